@@ -8,7 +8,9 @@ import (
 
 // Database is a vectord database: a *vectord.DB in the same process, or a *client.Client that calls
 // a server. Both have the same defaults, and their errors have the same kinds and codes. So a
-// program can use the first in its tests, and the second in production.
+// program can use the first in its tests, and the second in production. A server leaves out a few
+// details: the vectors of tasks and agents, the Version of a Record that is no Hit, and the parts
+// of a CollectionInfo that GET /collections/{name} lacks.
 //
 // All its interfaces are safe for concurrent use. They neither change nor keep their arguments, and
 // their results belong to the caller. When a method returns, its change is applied and durable. A
@@ -91,8 +93,8 @@ type Points interface {
 	// applied and durable. See also Upsert, Delete and DeleteMatching.
 	Write(ctx context.Context, collection string, ops []Operation,
 		o WriteOptions) ([]UpdateResult, error)
-	// Retrieve returns the points with the given ids. It skips ids that do not exist. An id that
-	// several shard keys have gives one record for each of them.
+	// Retrieve returns the points with the given ids, each once. It skips ids that do not exist. An id
+	// that several shard keys have gives one record for each of them.
 	Retrieve(ctx context.Context, collection string, r RetrieveRequest) ([]Record, error)
 	// Scroll returns a page of points.
 	Scroll(ctx context.Context, collection string, r ScrollRequest) (ScrollPage, error)

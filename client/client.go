@@ -139,6 +139,29 @@ type request struct {
 	stream   io.Reader // a body that can be sent only once; nil: see body
 }
 
+// checkPath refuses a path with an empty name, which would lead to another route. The error is the
+// one that the database has for that name.
+func (r *request) checkPath() error {
+	path, _, _ := strings.Cut(r.path, "?")
+	subject, _, empty := strings.Cut(path+"/", "//")
+	switch {
+	case !empty || path == "/":
+		return nil
+	case r.method == http.MethodPut && path == subject+"/":
+		return api.Errorf(api.KindUnprocessable, "%s %s: the name is empty", r.method, path)
+	}
+	code := map[string]api.Code{"/queues": api.CodeQueueNotFound, "/agents": api.CodeAgentNotFound}[subject]
+	return api.Refuse(api.KindNotFound, code, "%s %s: the name is empty", r.method, path)
+}
+
+// unencodable returns the error for an argument that has no JSON form, such as a NaN.
+func unencodable(err error) error {
+	if _, typed := errors.AsType[*api.Error](err); typed {
+		return err
+	}
+	return api.Errorf(api.KindInvalid, "%v", err)
+}
+
 // write returns a request that changes something. The request gets a new idempotency key unless o
 // contains one.
 func write(method, path string, body []byte, o api.WriteOptions) request {
@@ -173,6 +196,9 @@ func (c *Client) call(ctx context.Context, r request, result any) error {
 
 // exchange sends r until it succeeds or fails for good, and returns the response.
 func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, error) {
+	if err := r.checkPath(); err != nil {
+		return nil, nil, err
+	}
 	perhaps := false // whether an attempt may have taken effect
 	for attempt := 1; ; attempt++ {
 		at := c.servers.at()
@@ -218,7 +244,7 @@ func (c *Client) ask(ctx context.Context, path string, v, result any) error {
 func (c *Client) tell(ctx context.Context, r request, v, result any) (err error) {
 	if v != nil {
 		if r.body, err = rest.Marshal(v); err != nil {
-			return fmt.Errorf("%s %s: %w", r.method, r.path, err)
+			return fmt.Errorf("%s %s: %w", r.method, r.path, unencodable(err))
 		}
 	}
 	return c.call(ctx, r, result)
@@ -232,7 +258,7 @@ func (c *Client) get(ctx context.Context, path string, result any) error {
 // the error from encoding the body. If it is set, the method returns it.
 func (c *Client) read(ctx context.Context, collection, route string, body []byte, err error, result any) error {
 	if err != nil {
-		return err
+		return unencodable(err)
 	}
 	return c.call(ctx, request{method: http.MethodPost, path: collectionPath(collection, route), body: body}, result)
 }

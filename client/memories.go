@@ -35,7 +35,7 @@ func (c memories) Search(ctx context.Context, collection string, q api.MemoryQue
 	}
 	body, err := rest.MarshalMemoryQuery(&q)
 	if err != nil {
-		return nil, err
+		return nil, unencodable(err)
 	}
 	r := request{method: http.MethodPost, path: collectionPath(collection, "/memories/search"), body: body,
 		mutating: q.Touch, once: q.Touch}

@@ -23,14 +23,15 @@ func (c points) Write(ctx context.Context, collection string, ops []api.Operatio
 	}
 	if len(ops) != 1 {
 		body, err := rest.MarshalOperations(ops, AppendVector)
-		if err == nil {
-			err = c.call(ctx, write(http.MethodPost, collectionPath(collection, "/points/batch?wait=true"), body, o), &results)
+		if err != nil {
+			return nil, unencodable(err)
 		}
+		err = c.call(ctx, write(http.MethodPost, collectionPath(collection, "/points/batch?wait=true"), body, o), &results)
 		return results, err
 	}
 	body, err := rest.AppendOperation(nil, &ops[0], AppendVector)
 	if err != nil {
-		return nil, err
+		return nil, unencodable(err)
 	}
 	route, results := operationRoutes[ops[0].Kind], make([]api.UpdateResult, 1)
 	if err := c.call(ctx, write(route.method, collectionPath(collection, route.path+"?wait=true"), body, o), &results[0]); err != nil {

@@ -1,11 +1,17 @@
 package importer
 
 import (
+	"errors"
+	"io"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/daemon"
 	"github.com/vectord/vectord/importer/folder"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 func TestWorkLeft(t *testing.T) {
@@ -18,5 +24,22 @@ func TestWorkLeft(t *testing.T) {
 	w.finish(files[:1])
 	if got := w.String(); !strings.HasSuffix(got, " 25% 1 of 2 files, about 3h left") {
 		t.Errorf("after a quarter: %s", got)
+	}
+}
+
+// TestUnreadableFolderIsNotGone prunes while a folder cannot be read. Its documents must stay.
+func TestUnreadableFolderIsNotGone(t *testing.T) {
+	ctx, server := t.Context(), testserver.Client(t, testserver.Start(t, daemon.Config{}).URL())
+	testutil.Must(t, server.Collections().Create(ctx, "c", api.DefaultCollectionConfig(256, api.Cosine)))
+	for _, name := range []string{"book/bikes.txt", "book/lunch.html", "book/shop/rules.md", "book2/bikes.txt"} {
+		_, err := server.Documents().Store(ctx, "c", []api.NewDocument{{Name: name, Text: "Bikes stand in the yard."}})
+		testutil.Must(t, err)
+	}
+	im := documentImport{session: &session{Ctx: ctx, Stdout: io.Discard}, server: server, collection: "c"}
+	files := []folder.File{{Name: "book/bikes.txt"}, {Name: "book/shop", Err: errors.New("denied")}}
+	testutil.Must(t, im.pruneFiles(files, []string{"book/"}, true))
+	names, err := documentNames(ctx, server, "c", "")
+	if got, want := strings.Join(names, " "), "book/bikes.txt book/shop/rules.md book2/bikes.txt"; got != want {
+		t.Errorf("documents: %s (%v), want %s", got, err, want)
 	}
 }

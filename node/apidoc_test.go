@@ -4,12 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"mime/multipart"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,7 +16,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/internal/testutil"
@@ -194,32 +191,6 @@ func TestAPIPage(t *testing.T) {
 			t.Errorf("%s has no example in %s", operation, referenceDir)
 		}
 	}
-}
-
-// listen starts a server on a free port and returns its address. It stops the server at the end of
-// the test.
-func listen(t testing.TB, s interface {
-	Serve(net.Listener) error
-	Shutdown(context.Context) error
-}) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(l) }()
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		defer cancel()
-		if err := s.Shutdown(ctx); err != nil {
-			t.Error(err)
-		}
-		if err := <-served; err != nil {
-			t.Error(err)
-		}
-	})
-	return l.Addr().String()
 }
 
 type exampleRunner struct {

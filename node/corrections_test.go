@@ -5,6 +5,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestCorrections hands a task back in each way that the Go client has, and reassigns it.
@@ -39,7 +40,7 @@ func TestCorrections(t *testing.T) {
 		}
 		return api.TaskCall{Kind: api.CallRelease, ID: id, LeaseID: tasks[0].LeaseID, NotForMe: true}
 	}
-	must(c.Tasks().CallOne(ctx, api.TaskCall{Kind: api.CallRelease, ID: id, LeaseID: held("a").LeaseID, NotForMe: true}))
+	must(testutil.ErrOf(c.Tasks().CallOne(ctx, held("a"))))
 	_, err = byTCP.Call(ctx, held("b"))
 	must(err)
 	_, err = c.Tasks().Call(ctx, []api.TaskCall{held("c")})

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/internal/guard"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/server"
@@ -38,7 +39,7 @@ func TestDocumentsOverHTTP(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	useDocuments(t.Context(), t, c, c)
+	useDocuments(t.Context(), t, c.Documents(), c.Documents())
 }
 
 // TestDistributedDocuments writes on the leader, and reads on another node.
@@ -59,18 +60,18 @@ func TestDistributedDocuments(t *testing.T) {
 		if err := leader.get().Membership().Synced(ctx); err != nil {
 			t.Fatal(err)
 		}
-		useDocuments(ctx, t, leader.get().Engine(), other.get().Engine())
+		useDocuments(ctx, t, guard.New().Documents(leader.get().Engine()), guard.New().Documents(other.get().Engine()))
 	})
 }
 
-func useDocuments(ctx context.Context, t *testing.T, writer, reader backend.Documents) {
+func useDocuments(ctx context.Context, t *testing.T, writer, reader api.Documents) {
 	book := api.NewDocument{Name: "book.md", Metadata: []byte(`{"year":2020}`)}
 	for i := range 10 {
 		book.Text += fmt.Sprintf("# Chapter %d\nThe weather was fine.\n", i)
 	}
 	store := func(want api.DocumentResult) {
 		t.Helper()
-		if got, err := writer.StoreDocuments(ctx, "c", []api.NewDocument{book, {Name: "empty"}}); err != nil || got[0] != want {
+		if got, err := writer.Store(ctx, "c", []api.NewDocument{book, {Name: "empty"}}); err != nil || got[0] != want {
 			t.Fatalf("got %+v, want %+v: %v", got, want, err)
 		}
 	}
@@ -80,19 +81,19 @@ func useDocuments(ctx context.Context, t *testing.T, writer, reader backend.Docu
 	store(api.DocumentResult{Name: book.Name, Status: api.DocumentUnchanged, Passages: 11})
 
 	question := api.DocumentQuery{Text: "How do I get a refund?", Prefix: "book"}
-	hits, err := reader.SearchDocuments(ctx, "c", question)
+	hits, err := reader.Search(ctx, "c", question)
 	if err != nil || len(hits) != api.DefaultDocumentHits || hits[0].Heading != "Money" || hits[0].Line != 21 ||
 		!strings.Contains(string(hits[0].Metadata), "2020") {
 		t.Fatalf("%+v: %v", hits, err)
 	}
-	page, err := reader.ListDocuments(ctx, "c", api.DocumentList{Limit: 1})
+	page, err := reader.List(ctx, "c", api.DocumentList{Limit: 1})
 	if err != nil || page.Next != book.Name || page.Documents[0].Bytes != len(book.Text) || page.Documents[0].Updated == 0 {
 		t.Fatalf("%+v: %v", page, err)
 	}
-	if deleted, err := writer.DeleteDocuments(ctx, "c", []string{book.Name}); err != nil || deleted != 1 {
+	if deleted, err := writer.Delete(ctx, "c", []string{book.Name}); err != nil || deleted != 1 {
 		t.Fatalf("deleted %d: %v", deleted, err)
 	}
-	if hits, err := reader.SearchDocuments(ctx, "c", question); err != nil || len(hits) > 0 {
+	if hits, err := reader.Search(ctx, "c", question); err != nil || len(hits) > 0 {
 		t.Fatalf("%+v: %v", hits, err)
 	}
 }

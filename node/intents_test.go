@@ -127,7 +127,7 @@ func TestDeliveryOutlivesLeaders(t *testing.T) {
 		votes(t, n, 3)
 	}
 	for i, n := range c.nodes {
-		c.urls[i] = serveHTTP(t, n) // the old server belongs to a node that was closed
+		c.urls[i] = serveHTTP(t, n.get()) // the old server belongs to a node that was closed
 	}
 	by := c.by(t, leader, name)
 	task = heldTask(t, by)

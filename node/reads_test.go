@@ -16,8 +16,6 @@ import (
 	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/server"
-	mcpserver "github.com/vectord/vectord/server/mcp"
 )
 
 // sendPlain sends a request without a session, and returns the status and the body of the answer.
@@ -43,11 +41,7 @@ func TestOwnWritesOnAnyNode(t *testing.T) {
 	}
 	var urls []string
 	for _, c := range nodes {
-		n := c.get()
-		o := server.Options{Scheduler: n.Tasks(), Cluster: n.Membership(), Flags: n.Flags(), Logger: quiet, APIKey: testSecret, JWTRBAC: true,
-			MCP: mcpserver.New(n.Engine(), mcpserver.Options{Logger: quiet}).HandleHTTP}
-		s := server.New(n.Engine(), o)
-		n.Membership().SetServer(s)
+		s, _ := NewServers(c.get(), testSecret, 0)
 		urls = append(urls, "http://"+listen(t, s))
 	}
 	const leader, follower = 0, 1

@@ -7,7 +7,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/server"
 )
 
 // withNode runs a part of a test with a client of a node, which it opens before and closes after.
@@ -22,8 +21,7 @@ func withNode(t *testing.T, config Config, name string, use func(t *testing.T, c
 				t.Error(err)
 			}
 		})
-		use(t, rootClient(t, "http://"+listen(t, server.New(n.Engine(), server.Options{Logger: config.Logger,
-			Scheduler: n.Tasks(), Schedules: n.Schedules(), Webhooks: n.Webhooks()}))))
+		use(t, rootClient(t, serveHTTP(t, n)))
 	})
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/engine"
-	"github.com/vectord/vectord/server"
 )
 
 // describeKeys returns the shards of the collection c with their keys and copies, and its points.
@@ -94,7 +93,7 @@ func TestShardKeysOverHTTP(t *testing.T) {
 	n, err := Open(Config{DataDir: tempDir(t), Logger: quiet})
 	succeed(t, err)
 	t.Cleanup(func() { closeNode(t, n) })
-	c, err := client.New("http://"+listen(t, server.New(n.Engine(), server.Options{Logger: quiet})), client.Options{})
+	c, err := client.New(serveHTTP(t, n), client.Options{})
 	succeed(t, err)
 	ctx, config := t.Context(), api.DefaultCollectionConfig(1, api.Dot)
 	config.Params.ShardingMethod = api.ShardingCustom

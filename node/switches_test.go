@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"reflect"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,7 +18,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/server"
 	tcpserver "github.com/vectord/vectord/server/tcp"
 )
 
@@ -188,9 +188,8 @@ func TestOtherPorts(t *testing.T) {
 	}
 	defer n.Close()
 	putFlag(t, n, api.FlagBinaryProtocol, `{"variants": {"a": false}, "default_variant": "a"}`)
-	web := listen(t, server.New(n.Engine(), server.Options{Scheduler: n.Tasks(), Flags: n.Flags(), Logger: quiet}))
-	address := listen(t, tcpserver.New(n.Tasks(), n.Engine(), tcpserver.Options{Flags: n.Flags(), HTTPPort: 1, Logger: quiet}))
-	c, err := client.DialTCP(t.Context(), address, client.TCPOptions{HTTP: []string{"http://" + web}})
+	web, address := serveHTTP(t, n), serveTCP(t, n, 1)
+	c, err := client.DialTCP(t.Context(), address, client.TCPOptions{HTTP: []string{web}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,7 +205,7 @@ func TestOtherPorts(t *testing.T) {
 // binaryClient returns a client of the TCP protocol for a node, and one of the HTTP API.
 func binaryClient(t testing.TB, n *Node, metrics *prometheus.Registry) (*client.TCP, *client.Client) {
 	t.Helper()
-	web := listen(t, server.New(n.Engine(), server.Options{Scheduler: n.Tasks(), Flags: n.Flags(), Logger: quiet}))
+	web := strings.TrimPrefix(serveHTTP(t, n), "http://")
 	byHTTP, err := client.New("http://"+web, client.Options{})
 	if err != nil {
 		t.Fatal(err)

@@ -15,22 +15,7 @@ import (
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/server"
-	mcpserver "github.com/vectord/vectord/server/mcp"
-	tcpserver "github.com/vectord/vectord/server/tcp"
 )
-
-// serveHTTP starts an HTTP server for a node, which clients and other nodes can use, and returns
-// its URL. The server stops at the end of the test.
-func serveHTTP(t testing.TB, c *clusterNode) string {
-	t.Helper()
-	n := c.get()
-	o := server.Options{Scheduler: n.Tasks(), Cluster: n.Membership(), Logger: quiet}
-	o.Teams, _ = n.Teams()
-	o.MCP = mcpserver.New(n.Engine(), mcpserver.Options{Scheduler: n.Tasks(), Logger: quiet}).HandleHTTP
-	s := server.New(n.Engine(), o)
-	n.Membership().SetServer(s)
-	return "http://" + listen(t, s)
-}
 
 // teamCluster is a cluster whose nodes have HTTP servers.
 type teamCluster struct {
@@ -42,7 +27,7 @@ func newTeamCluster(t testing.TB, n int) *teamCluster {
 	t.Helper()
 	c := &teamCluster{nodes: newTestCluster(t, n)}
 	for _, node := range c.nodes {
-		c.urls = append(c.urls, serveHTTP(t, node))
+		c.urls = append(c.urls, serveHTTP(t, node.get()))
 	}
 	return c
 }
@@ -274,9 +259,7 @@ func TestTeamOverTCP(t *testing.T) {
 	leader := c.leader(t, c.nodes[0], team)
 	addresses := map[bool]string{} // true: the leader's; false: the other node's
 	for _, n := range c.nodes {
-		teams, _ := n.get().Teams()
-		s := tcpserver.New(n.get().Tasks(), n.get().Engine(), tcpserver.Options{Team: teams.OverTCP, Logger: quiet})
-		addresses[n == leader] = listen(t, s)
+		addresses[n == leader] = serveTCP(t, n.get(), 0)
 	}
 	byTCP, err := client.DialTCP(t.Context(), addresses[false],
 		client.TCPOptions{Team: "a", Servers: []string{addresses[true]}})
@@ -458,7 +441,7 @@ func TestBackupOfTeam(t *testing.T) {
 		t.Fatalf("left out %q: %v", leftOut, err)
 	}
 	first := restored(t, backup)
-	after := &teamCluster{nodes: []*clusterNode{first}, urls: []string{serveHTTP(t, first)}}
+	after := &teamCluster{nodes: []*clusterNode{first}, urls: []string{serveHTTP(t, first.get())}}
 	has := func() {
 		t.Helper()
 		for _, node := range after.nodes {
@@ -474,7 +457,7 @@ func TestBackupOfTeam(t *testing.T) {
 	joined := newClusterNode(t, first.address())
 	votes(t, first, 2)
 	// Either node may lead.
-	after.nodes, after.urls = append(after.nodes, joined), append(after.urls, serveHTTP(t, joined))
+	after.nodes, after.urls = append(after.nodes, joined), append(after.urls, serveHTTP(t, joined.get()))
 	testutil.Eventually(t, "the team has its copies", func() bool {
 		team, err := first.get().replica.DB.Team("support")
 		return err == nil && len(team.Nodes) == 2 && len(nodesOf(t, first, team.ShardPlacement)) == 2
@@ -488,10 +471,7 @@ func TestNewTeamAcceptsItsFirstTask(t *testing.T) {
 		nodes := newTestCluster(t, 3)
 		var servers []*server.Server
 		for _, c := range nodes {
-			n := c.get()
-			teams, _ := n.Teams()
-			s := server.New(n.Engine(), server.Options{Cluster: n.Membership(), Teams: teams, Logger: quiet})
-			n.Membership().SetServer(s)
+			s, _ := NewServers(c.get(), "", 0)
 			servers = append(servers, s)
 		}
 		c := teamCluster{nodes: nodes}

@@ -5,7 +5,6 @@ import (
 	"encoding/xml"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -16,8 +15,9 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/daemon"
 	"github.com/vectord/vectord/node"
-	"github.com/vectord/vectord/server"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // fakeS3 implements the part of S3 that backups use.
@@ -86,33 +86,14 @@ func unchunked(r *http.Request, body []byte) (content []byte) {
 }
 
 func TestBackupAndRestore(t *testing.T) {
-	n, err := node.Open(node.Config{DataDir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
+	d := testserver.Start(t, daemon.Config{})
+	n, url := d.Node(), d.URL()
 	if err := n.Engine().CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := n.Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: []byte(`1`)}}); err != nil {
 		t.Fatal(err)
 	}
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	srv := server.New(n.Engine(), server.Options{Scheduler: n.Tasks(), Backup: n.Backup})
-	served := make(chan error, 1)
-	go func() { served <- srv.Serve(ln) }()
-	defer func() {
-		if err := srv.Shutdown(t.Context()); err != nil {
-			t.Error(err)
-		}
-		if err := <-served; err != nil {
-			t.Error(err)
-		}
-	}()
-	url := "http://" + ln.Addr().String()
 	s3 := httptest.NewServer(&fakeS3{objects: map[string][]byte{}, parts: map[string][]byte{}})
 	defer s3.Close()
 

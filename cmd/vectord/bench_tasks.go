@@ -14,6 +14,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/daemon"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server"
 	tcpserver "github.com/vectord/vectord/server/tcp"
@@ -190,7 +191,7 @@ func (n *benchNode) serve(name string, service interface {
 	served := make(chan error, 1)
 	go func() { served <- service.Serve(ln) }()
 	n.closers = append(n.closers, func() error {
-		ctx, cancel := context.WithTimeout(context.Background(), drainWithin)
+		ctx, cancel := context.WithTimeout(context.Background(), daemon.StopWithin)
 		defer cancel()
 		return errors.Join(service.Shutdown(ctx), <-served)
 	})

@@ -2,15 +2,15 @@ package main
 
 import (
 	"encoding/json"
-	"log/slog"
-	"net"
 	"os"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/vectord/vectord/bench"
-	"github.com/vectord/vectord/server"
+	"github.com/vectord/vectord/daemon"
+	"github.com/vectord/vectord/node"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // TestBenchTasks briefly sends tasks through each of the APIs.
@@ -77,25 +77,8 @@ func TestBenchFootprint(t *testing.T) {
 	if _, err := os.Stat("/proc/self/status"); err != nil {
 		t.Skip("the system does not tell what is resident")
 	}
-	services, closer, err := openService(serviceOptions{dataDir: t.TempDir(), memoryLimit: 1 << 30,
-		logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer closer.Close()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- services.http.Serve(ln) }()
-	defer func() {
-		if err := services.http.(*server.Server).Shutdown(t.Context()); err != nil {
-			t.Error(err)
-		}
-		<-served
-	}()
-	code, stdout, stderr := invoke(t, nil, "bench", "footprint", "--url", "http://"+ln.Addr().String(), "--process", strconv.Itoa(os.Getpid()), "--points", "50",
+	d := testserver.Start(t, daemon.Config{Node: node.Config{MemoryLimit: 1 << 30}})
+	code, stdout, stderr := invoke(t, nil, "bench", "footprint", "--url", d.URL(), "--process", strconv.Itoa(os.Getpid()), "--points", "50",
 		"--dim", "4", "--agents", "2", "--queued", "10", "--rate", "100", "--duration", "300ms", "--json")
 	var report bench.FootprintReport
 	if err := json.Unmarshal([]byte(stdout), &report); err != nil || code != exitOK {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // TestImportDocuments imports a folder, searches it, and follows its changes.
@@ -90,7 +91,7 @@ func TestImportDocuments(t *testing.T) {
 	write("repo/.gitignore", "app/")
 	load(exitError, "skipped 1 ignored: .*--all also reads", at("repo/app"))
 	load(exitOK, "^secret.txt\n$", at("repo/app/secret.txt"), "--all", "--dry-run")
-	_, err = server.Documents().Delete(t.Context(), "c", []string{"app/main.txt"})
+	_, err := testserver.Client(t, url).Documents().Delete(t.Context(), "c", []string{"app/main.txt"})
 	must(err)
 
 	f(exitOK, "\n[0-9a-f-]+\n$", "memories", "add", "notes", "likes trains", "--user", "ada", "--pinned")

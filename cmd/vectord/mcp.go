@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 
+	"github.com/vectord/vectord/daemon"
 	"github.com/vectord/vectord/node"
 	mcpserver "github.com/vectord/vectord/server/mcp"
 )
@@ -63,14 +64,5 @@ func (c *mcpCmd) serve(s *session, logger *slog.Logger) (err error) {
 		return fmt.Errorf("%w (if a server has it open, give the server's address as --url)", err)
 	}
 	defer func() { err = errors.Join(err, n.Close()) }()
-	return newMCP(n, logger).RunStdio(s.Ctx, s.Stdin, s.Stdout)
-}
-
-// newMCP returns an MCP server for a node.
-func newMCP(n *node.Node, logger *slog.Logger) *mcpserver.Server {
-	o := mcpserver.Options{Logger: logger}
-	if tasks := n.Tasks(); tasks != nil { // a member of a ledger has none
-		o.Scheduler = tasks
-	}
-	return mcpserver.New(n.Engine(), o)
+	return daemon.NewMCP(n, logger).RunStdio(s.Ctx, s.Stdin, s.Stdout)
 }

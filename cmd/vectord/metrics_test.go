@@ -11,11 +11,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/vectord/vectord/daemon"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/replication/transport"
-	"github.com/vectord/vectord/server"
-	grpcserver "github.com/vectord/vectord/server/grpc"
-	tcpserver "github.com/vectord/vectord/server/tcp"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // TestMetricsPage compares the tables of docs/reference/metrics.md with the metrics that a
@@ -23,25 +23,16 @@ import (
 // have certificates.
 func TestMetricsPage(t *testing.T) {
 	registered := map[string]map[string]bool{} // labels by name
-	certFile, keyFile := writeCertificate(t, t.TempDir(), "server")
-	forClients, err := loadCertificate(certFile, keyFile, slog.New(slog.DiscardHandler))
+	certFile, keyFile := testutil.WriteCertificate(t, t.TempDir(), "server")
+	forClients, err := daemon.LoadCertificate(certFile, keyFile, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	f := func(cluster *node.Cluster, member *node.Ledger) {
 		t.Helper()
-		logger, metrics := slog.New(slog.DiscardHandler), prometheus.NewRegistry()
-		n, err := node.Open(node.Config{DataDir: t.TempDir(), Cluster: cluster, Ledger: member, AllowExec: []string{"/bin/false"},
-			Logger: logger, Metrics: metrics})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
-		forClients.register(metrics)
-		server.New(n.Engine(), server.Options{Logger: logger, Metrics: metrics})
-		grpcserver.New(n.Engine(), grpcserver.Options{Logger: logger, Metrics: metrics})
-		tcpserver.New(n.Tasks(), n.Engine(), tcpserver.Options{Logger: logger, Metrics: metrics})
-		addDescribed(t, registered, metrics)
+		d := testserver.Start(t, daemon.Config{Certificate: forClients,
+			Node: node.Config{Cluster: cluster, Ledger: member, AllowExec: []string{"/bin/false"}}})
+		addDescribed(t, registered, d.Metrics())
 	}
 	f(nil, nil)
 	f(&node.Cluster{Listen: "127.0.0.1:0", Security: transport.Security{Secret: "a secret of this test"}}, nil)

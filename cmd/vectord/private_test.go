@@ -1,12 +1,16 @@
 package main
 
 import (
+	"context"
 	"errors"
+	"io"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"testing"
+
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestDataAreReadableByTheirOwnerOnly opens nodes in directories that everybody can read: a new
@@ -23,14 +27,11 @@ func TestDataAreReadableByTheirOwnerOnly(t *testing.T) {
 		}
 		open := func() {
 			t.Helper()
-			_, closer, err := openService(serviceOptions{dataDir: dir, memoryLimit: 64 << 20,
-				logger: slog.New(slog.DiscardHandler)})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := closer.Close(); err != nil {
-				t.Fatal(err)
-			}
+			stopped, stop := context.WithCancel(t.Context())
+			stop()
+			serve := serveCmd{DataDir: dir, HTTP: "127.0.0.1:0", LogLevel: "error", MemoryLimit: 64 << 20}
+			defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+			testutil.Must(t, serve.Run(&session{Ctx: stopped, Stdout: io.Discard, Stderr: io.Discard}))
 		}
 		open()
 		if points {

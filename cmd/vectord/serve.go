@@ -3,39 +3,28 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"net"
 	"net/url"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
-	"sync"
-	"syscall"
 	"time"
 
-	"go.opentelemetry.io/otel/trace"
-
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/daemon"
 	"github.com/vectord/vectord/engine"
-	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/machine"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/scheduler/pool"
-	"github.com/vectord/vectord/server"
 	"github.com/vectord/vectord/web"
 )
 
 const (
-	// exitWithin limits the time from a signal to the end of the process. drainWithin is the part
-	// of it in which requests may finish. The rest is for closing the data directory.
-	exitWithin  = 10 * time.Second
-	drainWithin = 6 * time.Second
-
 	// signingKeyBytesMin is the minimum key length for HS256 (RFC 7518, section 3.2).
 	signingKeyBytesMin = 32
 
@@ -126,89 +115,6 @@ func hosts(list string) (out []string, err error) {
 	return out, nil
 }
 
-// service is a server for one protocol.
-type service interface {
-	Serve(net.Listener) error
-	ServeTLS(net.Listener, *tls.Config) error
-	Shutdown(context.Context) error
-}
-
-// Run serves until a signal arrives.
-func (c *serveCmd) Run(s *session) error {
-	return c.run(s, openService, func(code int) { os.Exit(code) })
-}
-
-// opener opens the data directory and returns the servers for it, and a closer to call after their
-// shutdown.
-type opener func(o serviceOptions) (services, io.Closer, error)
-
-// services are the servers for one data directory.
-type services struct {
-	http, grpc, tcp service
-	// reopen is closed when another node has sent a new state, so that the data directory must be
-	// opened again. It is nil for a server without a cluster.
-	reopen <-chan struct{}
-}
-
-// listener is an address that the server listens on, with the service that answers there.
-type listener struct {
-	flag, scheme, address string
-	socket                net.Listener
-	service               service
-}
-
-// serve runs the service. It always returns an error, because the service should not end by itself.
-func (l *listener) serve(secure *tls.Config) error {
-	var err error
-	if secure != nil {
-		err = l.service.ServeTLS(l.socket, secure)
-	} else {
-		err = l.service.Serve(l.socket)
-	}
-	if err == nil {
-		err = errors.New("the listener closed")
-	}
-	return fmt.Errorf("serve %s: %w", l.address, err)
-}
-
-// listeners returns a listener for each address in the flags.
-func (c *serveCmd) listeners() []*listener {
-	listeners := []*listener{{flag: "--http", scheme: "http", address: c.HTTP}}
-	if c.GRPC != "" {
-		listeners = append(listeners, &listener{flag: "--grpc", scheme: "grpc", address: c.GRPC})
-	}
-	if c.TCP != "" && !c.Ledger.on() { // the protocol is for tasks, which a ledger does not have
-		listeners = append(listeners, &listener{flag: "--tcp", scheme: "tcp", address: c.TCP})
-	}
-	return listeners
-}
-
-// serviceOptions contains the settings after they were checked and converted.
-type serviceOptions struct {
-	dataDir           string
-	memoryLimit       int64
-	apiKey, altAPIKey string
-	readOnlyAPIKey    string
-	jwtRBAC           bool
-	snapshotDir       string
-	snapshotURLs      []string
-	webhookURLs       []string
-	corsOrigins       []string
-	hosts             []string
-	embedder          embedding.Prefixed
-	oldEmbedder       embedding.Prefixed
-	facts             server.FactFinder // nil: none
-	pools             []pool.Definition
-	allowExec         []string
-	cluster           *node.Cluster // nil: standalone server
-	ledger            *node.Ledger  // nil: not a member of a ledger
-	certificate       *certificate  // for clients; nil: no TLS
-	dashboard         fs.FS         // files of the console; nil: none
-	tracer            trace.Tracer  // nil: no traces
-	httpPort          int           // of the HTTP API
-	logger            *slog.Logger
-}
-
 // listed returns the parts of a comma-separated list, without empty ones.
 func listed(list string) (parts []string) {
 	for text := range strings.SplitSeq(list, ",") {
@@ -219,7 +125,8 @@ func listed(list string) (parts []string) {
 	return parts
 }
 
-func (c *serveCmd) run(s *session, open opener, exit func(code int)) error {
+// Run serves until a signal arrives.
+func (c *serveCmd) Run(s *session) error {
 	if c.StopWithStdin {
 		stopping := *s
 		var stop context.CancelFunc
@@ -232,82 +139,13 @@ func (c *serveCmd) run(s *session, open opener, exit func(code int)) error {
 		s = &stopping
 	}
 	logger := c.logger(s.Stderr)
-	options := serviceOptions{dataDir: c.DataDir, jwtRBAC: c.JWTRBAC, snapshotDir: c.SnapshotDir, logger: logger}
-	options.snapshotURLs, options.webhookURLs = listed(c.SnapshotURLs), listed(c.WebhookURLs)
-	var err error
-	if options.corsOrigins, err = origins(c.CORS); err != nil {
+	config, err := c.config(s.Ctx, logger)
+	if err != nil {
 		return err
-	}
-	if options.hosts, err = hosts(c.Hosts); err != nil {
-		return err
-	}
-	if c.Pools != "" {
-		if options.pools, err = pool.ReadFile(c.Pools); err != nil {
-			return fmt.Errorf("--%w", err)
-		}
-	}
-	options.allowExec = listed(c.AllowExec)
-	for _, path := range options.allowExec {
-		if !filepath.IsAbs(path) {
-			return fmt.Errorf("--allow-exec: %q is not an absolute path", path)
-		}
-	}
-	if options.embedder, err = c.Embedding.embedder(s.Ctx, logger); err != nil {
-		return err
-	}
-	if options.oldEmbedder, err = c.OldEmbedding.embedder(s.Ctx, logger); err != nil {
-		return err
-	}
-	if options.facts, err = c.LLM.finder(logger); err != nil {
-		return err
-	}
-	if options.apiKey, err = readSecret("api-key", c.APIKey, c.APIKeyFile); err != nil {
-		return err
-	}
-	if options.altAPIKey, err = readSecret("alt-api-key", c.AltAPIKey, c.AltAPIKeyFile); err != nil {
-		return err
-	}
-	if options.readOnlyAPIKey, err = readSecret("read-only-api-key", c.ReadOnlyAPIKey, c.ReadOnlyAPIKeyFile); err != nil {
-		return err
-	}
-	if err := c.checkExposure(options); err != nil {
-		return err
-	}
-	if options.jwtRBAC && len(options.apiKey) < signingKeyBytesMin {
-		logger.Warn("tokens are signed with a short --api-key: anyone who has a token can try to guess the key offline",
-			"bytes", len(options.apiKey), "recommended", signingKeyBytesMin)
-	}
-	if options.memoryLimit, err = c.memoryLimit(); err != nil {
-		return err
-	}
-	if least := engine.MemoryLimitFor(0); options.memoryLimit < least {
-		logger.Warn("--memory-limit leaves little or no room for points, so writes may be refused",
-			"limit", byteSize(options.memoryLimit), "recommended", byteSize(least))
-	}
-	if options.certificate, err = c.certificate(logger); err != nil {
-		return err
-	}
-	switch {
-	case c.Dashboard && c.DashboardDir != "":
-		options.dashboard = os.DirFS(c.DashboardDir)
-	case c.Dashboard:
-		options.dashboard = web.Files()
-	}
-	if options.cluster, err = c.Cluster.options(); err != nil {
-		return err
-	}
-	if options.ledger, err = c.Ledger.options(); err != nil {
-		return err
-	}
-	if c.Ledger.on() && (options.cluster != nil || options.pools != nil || options.allowExec != nil) {
-		return errors.New("--consensus byzantine excludes --cluster-listen, --pools and --allow-exec: a ledger has its own members and no tasks")
-	}
-	if c.TraceURL == "" && c.TraceShare != 0 {
-		return errors.New("--trace-share requires --trace-url")
 	}
 	if c.TraceURL != "" {
 		var stop func(context.Context) error
-		options.tracer, stop, err = startTracing(tracingOptions{URL: c.TraceURL, Share: c.TraceShare, Logger: logger})
+		config.Node.Tracer, stop, err = startTracing(tracingOptions{URL: c.TraceURL, Share: c.TraceShare, Logger: logger})
 		if err != nil {
 			return fmt.Errorf("traces: %w", err)
 		}
@@ -319,83 +157,106 @@ func (c *serveCmd) run(s *session, open opener, exit func(code int)) error {
 			}
 		}()
 	}
-
-	// Use a watchdog instead of a context, because any part of the shutdown could hang.
-	finished := make(chan struct{})
-	defer close(finished)
-	context.AfterFunc(s.Ctx, func() {
-		select {
-		case <-finished:
-		case <-time.After(exitWithin):
-			logger.Error("shutting down took too long, exiting", "after", exitWithin.String())
-			exit(exitError)
+	config.Listening = func(protocol, url string) {
+		if protocol == "http" && c.LogFormat == "text" && config.APIKey == "" {
+			c.welcome(s.Stdout, url)
 		}
-	})
-
-	for again := true; again && err == nil; {
-		again, err = c.serve(s, options, open)
 	}
+	if err := keepPrivate(c.DataDir); err != nil {
+		return err
+	}
+	logger.Info("starting", "version", api.Version, "commit", cmp.Or(commit(), "unknown"), "data", c.DataDir,
+		"memory", byteSize(config.Node.MemoryLimit).String())
+	err = daemon.Run(s.Ctx, config, func() {
+		logger.Error("shutting down took too long, exiting", "after", daemon.StopWithin.String())
+		os.Exit(exitError)
+	})
 	if err == nil {
 		logger.Info("stopped")
 	}
 	return err
 }
 
-// serve serves until a signal arrives or the data directory must be opened again.
-func (c *serveCmd) serve(s *session, options serviceOptions, open opener) (again bool, err error) {
-	logger := options.logger
-	// Listen first, so that an address in use is reported before the data directory is opened and
-	// locked.
-	listeners := c.listeners()
-	for _, l := range listeners {
-		if l.socket, err = net.Listen("tcp", l.address); errors.Is(err, syscall.EADDRINUSE) {
-			return false, fmt.Errorf("%s: another program, perhaps another vectord, already listens on %s: stop it, or choose another address", l.flag, l.address)
-		} else if err != nil {
-			return false, fmt.Errorf("%s: %w", l.flag, err)
-		}
-		defer l.socket.Close()
+// config checks the flags and converts them.
+func (c *serveCmd) config(ctx context.Context, logger *slog.Logger) (d daemon.Config, err error) {
+	d = daemon.Config{HTTP: c.HTTP, GRPC: c.GRPC, TCP: c.TCP}
+	if c.TraceURL == "" && c.TraceShare != 0 {
+		return d, errors.New("--trace-share requires --trace-url")
 	}
-	options.httpPort = listeners[0].socket.Addr().(*net.TCPAddr).Port // the first listener is HTTP
-	logger.Info("starting", "version", api.Version, "commit", cmp.Or(commit(), "unknown"), "data", c.DataDir,
-		"memory", byteSize(options.memoryLimit).String())
-	begin := time.Now()
-	opened, closer, err := open(options)
-	if err != nil {
-		return false, err
+	if d.ServerOptions, err = c.serverOptions(logger); err != nil {
+		return d, err
 	}
-	served, secure := make(chan error, len(listeners)), options.certificate.config()
-	for _, l := range listeners {
-		switch l.scheme {
-		case "http":
-			l.service = opened.http
-		case "grpc":
-			l.service = opened.grpc
-		case "tcp":
-			l.service = opened.tcp
-		}
-		scheme := l.scheme
-		if secure != nil {
-			scheme += "s"
-		}
-		go func() { served <- l.serve(secure) }()
-		url := fmt.Sprintf("%s://%s", scheme, l.socket.Addr())
-		logger.Info("listening", "url", url, "started_in", time.Since(begin).Round(time.Millisecond).String())
-		if l.scheme == "http" && c.LogFormat == "text" && options.apiKey == "" {
-			c.welcome(s.Stdout, url)
-		}
+	if d.Node, err = c.nodeConfig(logger); err != nil {
+		return d, err
 	}
+	if err := c.checkExposure(&d); err != nil {
+		return d, err
+	}
+	if d.Certificate, err = c.certificate(logger); err != nil {
+		return d, err
+	}
+	// The models come last, because they may have to be downloaded.
+	if d.Node.Embedder, err = c.Embedding.embedder(ctx, logger); err != nil {
+		return d, err
+	}
+	d.Node.OldEmbedder, err = c.OldEmbedding.embedder(ctx, logger)
+	return d, err
+}
 
-	var broken error
-	select {
-	case broken = <-served: // a service failed
-	case <-s.Ctx.Done():
-		logger.Info("shutting down")
-	case <-opened.reopen:
-		logger.Info("restarting with the state that another node has sent")
-		again = true
+func (c *serveCmd) serverOptions(logger *slog.Logger) (o daemon.ServerOptions, err error) {
+	o = daemon.ServerOptions{JWTRBAC: c.JWTRBAC, Commit: commit()}
+	var errs [6]error
+	o.CORSOrigins, errs[0] = origins(c.CORS)
+	o.Hosts, errs[1] = hosts(c.Hosts)
+	o.Facts, errs[2] = c.LLM.finder(logger)
+	o.APIKey, errs[3] = readSecret("api-key", c.APIKey, c.APIKeyFile)
+	o.AltAPIKey, errs[4] = readSecret("alt-api-key", c.AltAPIKey, c.AltAPIKeyFile)
+	o.ReadOnlyAPIKey, errs[5] = readSecret("read-only-api-key", c.ReadOnlyAPIKey, c.ReadOnlyAPIKeyFile)
+	if o.JWTRBAC && o.APIKey != "" && len(o.APIKey) < signingKeyBytesMin {
+		logger.Warn("tokens are signed with a short --api-key: anyone who has a token can try to guess the key offline",
+			"bytes", len(o.APIKey), "recommended", signingKeyBytesMin)
 	}
-	shutdown(context.WithoutCancel(s.Ctx), listeners, logger)
-	return again, errors.Join(broken, closer.Close())
+	switch {
+	case c.Dashboard && c.DashboardDir != "":
+		o.Dashboard = os.DirFS(c.DashboardDir)
+	case c.Dashboard:
+		o.Dashboard = web.Files()
+	}
+	return o, cmp.Or(errs[:]...)
+}
+
+// nodeConfig returns the configuration of the node, without its models and its tracer.
+func (c *serveCmd) nodeConfig(logger *slog.Logger) (n node.Config, err error) {
+	n = node.Config{DataDir: c.DataDir, SnapshotDir: c.SnapshotDir, SnapshotURLs: listed(c.SnapshotURLs),
+		WebhookURLs: listed(c.WebhookURLs), AllowExec: listed(c.AllowExec), Logger: logger,
+		SetHeapLimit: func(bytes int64) { debug.SetMemoryLimit(bytes) }}
+	if c.Pools != "" {
+		if n.Pools, err = pool.ReadFile(c.Pools); err != nil {
+			return n, fmt.Errorf("--%w", err)
+		}
+	}
+	for _, path := range n.AllowExec {
+		if !filepath.IsAbs(path) {
+			return n, fmt.Errorf("--allow-exec: %q is not an absolute path", path)
+		}
+	}
+	if n.MemoryLimit, err = c.memoryLimit(); err != nil {
+		return n, err
+	}
+	if least := engine.MemoryLimitFor(0); n.MemoryLimit < least {
+		logger.Warn("--memory-limit leaves little or no room for points, so writes may be refused",
+			"limit", byteSize(n.MemoryLimit), "recommended", byteSize(least))
+	}
+	if n.Cluster, err = c.Cluster.options(); err != nil {
+		return n, err
+	}
+	if n.Ledger, err = c.Ledger.options(); err != nil {
+		return n, err
+	}
+	if n.Ledger != nil && (n.Cluster != nil || n.Pools != nil || n.AllowExec != nil) {
+		return n, errors.New("--consensus byzantine excludes --cluster-listen, --pools and --allow-exec: a ledger has its own members and no tasks")
+	}
+	return n, nil
 }
 
 // welcome prints the address of the server and a first command to try, for people who start the
@@ -407,21 +268,6 @@ func (c *serveCmd) welcome(out io.Writer, url string) {
 	}
 	fmt.Fprintf(out, "\nvectord is ready at %s, with its data in %s. Try it in another terminal:\n\n    %s demo --url %s\n\n",
 		url, c.DataDir, os.Args[0], url)
-}
-
-// shutdown shuts down all services at the same time, within drainWithin.
-func shutdown(ctx context.Context, listeners []*listener, logger *slog.Logger) {
-	ctx, cancel := context.WithTimeout(ctx, drainWithin)
-	defer cancel()
-	var all sync.WaitGroup
-	for _, l := range listeners {
-		all.Go(func() {
-			if err := l.service.Shutdown(ctx); err != nil {
-				logger.Warn("some requests were cut off", "address", l.address, "error", err)
-			}
-		})
-	}
-	all.Wait()
 }
 
 func (c *serveCmd) logger(w io.Writer) *slog.Logger {
@@ -438,32 +284,32 @@ func (c *serveCmd) logger(w io.Writer) *slog.Logger {
 
 // checkExposure returns an error if the keys contradict each other. It also returns an error if a
 // server without a key would listen on another interface than loopback, unless --insecure is given.
-func (c *serveCmd) checkExposure(o serviceOptions) error {
+func (c *serveCmd) checkExposure(o *daemon.Config) error {
 	switch {
-	case o.apiKey != "":
-	case o.readOnlyAPIKey != "":
+	case o.APIKey != "":
+	case o.ReadOnlyAPIKey != "":
 		return errors.New("--read-only-api-key without --api-key would allow everyone to write")
-	case o.altAPIKey != "":
+	case o.AltAPIKey != "":
 		return errors.New("--alt-api-key requires --api-key")
-	case o.jwtRBAC:
+	case o.JWTRBAC:
 		return errors.New("--jwt-rbac requires --api-key, which signs the tokens")
 	}
-	if o.readOnlyAPIKey != "" && (o.readOnlyAPIKey == o.apiKey || o.readOnlyAPIKey == o.altAPIKey) {
+	if o.ReadOnlyAPIKey != "" && (o.ReadOnlyAPIKey == o.APIKey || o.ReadOnlyAPIKey == o.AltAPIKey) {
 		return errors.New("--read-only-api-key is the same as a key that permits everything")
 	}
-	if o.altAPIKey != "" && o.altAPIKey == o.apiKey {
+	if o.AltAPIKey != "" && o.AltAPIKey == o.APIKey {
 		return errors.New("--api-key and --alt-api-key are the same")
 	}
-	if o.apiKey != "" || c.Insecure {
+	if o.APIKey != "" || c.Insecure {
 		return nil
 	}
-	for _, l := range c.listeners() {
-		addr, err := net.ResolveTCPAddr("tcp", l.address)
+	for _, a := range o.Addresses() {
+		addr, err := net.ResolveTCPAddr("tcp", a.HostPort)
 		if err != nil {
-			return fmt.Errorf("%s: %w", l.flag, err)
+			return fmt.Errorf("--%s: %w", a.Protocol, err)
 		}
 		if !addr.IP.IsLoopback() {
-			return fmt.Errorf("%s %s is reachable from other machines, and there is no key: give --api-key, or --insecure to allow this", l.flag, l.address)
+			return fmt.Errorf("--%s %s is reachable from other machines, and there is no key: give --api-key, or --insecure to allow this", a.Protocol, a.HostPort)
 		}
 	}
 	return nil
@@ -487,12 +333,12 @@ func (c *serveCmd) memoryLimit() (int64, error) {
 }
 
 // certificate returns the certificate for clients, or nil for a server without TLS.
-func (c *serveCmd) certificate(logger *slog.Logger) (*certificate, error) {
+func (c *serveCmd) certificate(logger *slog.Logger) (*daemon.Certificate, error) {
 	if (c.TLSCert == "") != (c.TLSKey == "") {
 		return nil, errors.New("--tls-cert and --tls-key must be given together")
 	}
 	if c.TLSCert == "" {
 		return nil, nil
 	}
-	return loadCertificate(c.TLSCert, c.TLSKey, logger)
+	return daemon.LoadCertificate(c.TLSCert, c.TLSKey, logger)
 }

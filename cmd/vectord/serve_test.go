@@ -2,19 +2,10 @@ package main
 
 import (
 	"bytes"
-	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
-	"log/slog"
-	"math/big"
 	"net"
 	"net/http"
 	"os"
@@ -24,11 +15,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/vectord/vectord/internal/testutil"
 )
@@ -257,81 +245,6 @@ func TestProcess(t *testing.T) {
 	}
 }
 
-// idle is a service that does nothing until it is shut down. The test defines what Shutdown does.
-type idle struct {
-	stop     chan struct{}
-	shutdown func(context.Context) error
-	closed   bool
-	serve    error // if set, returned by Serve at once
-	listener net.Listener
-}
-
-func (i *idle) Serve(l net.Listener) error {
-	i.listener = l
-	if i.serve != nil {
-		return i.serve
-	}
-	<-i.stop
-	return nil
-}
-func (i *idle) ServeTLS(l net.Listener, _ *tls.Config) error { return i.Serve(l) }
-func (i *idle) Shutdown(ctx context.Context) error {
-	defer close(i.stop)
-	if i.shutdown == nil {
-		return nil
-	}
-	return i.shutdown(ctx)
-}
-func (i *idle) Close() error { i.closed = true; return nil }
-
-// runIdle runs serve with an idle service and cancels it when it is listening. It returns the exit
-// code that the watchdog chose, or -1, and the error.
-func runIdle(t *testing.T, i *idle) (exitCode int, err error) {
-	t.Helper()
-	i.stop = make(chan struct{})
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	c := serveCmd{HTTP: "127.0.0.1:0", LogLevel: "info", MemoryLimit: 1 << 30}
-	var exited atomic.Int32
-	exited.Store(-1)
-	err = c.run(&session{Ctx: ctx, Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: io.Discard},
-		func(o serviceOptions) (services, io.Closer, error) {
-			if i.serve == nil {
-				cancel()
-			}
-			return services{http: i}, i, nil
-		}, func(code int) { exited.Store(int32(code)) })
-	return int(exited.Load()), err
-}
-
-func TestShutdown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		begin := time.Now()
-		i := &idle{shutdown: func(context.Context) error { return nil }}
-		if code, err := runIdle(t, i); err != nil || code != -1 || !i.closed || time.Since(begin) != 0 {
-			t.Errorf("a quick shutdown: %v, exit %d, closed %t after %v", err, code, i.closed, time.Since(begin))
-		}
-
-		begin = time.Now()
-		i = &idle{shutdown: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }}
-		if code, err := runIdle(t, i); err != nil || code != -1 || !i.closed || time.Since(begin) != drainWithin {
-			t.Errorf("requests that do not end: %v, exit %d, closed %t after %v", err, code,
-				i.closed, time.Since(begin))
-		}
-
-		begin = time.Now()
-		i = &idle{shutdown: func(context.Context) error { time.Sleep(time.Minute); return nil }}
-		if code, _ := runIdle(t, i); code != exitError || time.Since(begin) < exitWithin {
-			t.Errorf("a shutdown that hangs: exit %d after %v", code, time.Since(begin))
-		}
-
-		i = &idle{serve: errors.New("no more files")}
-		if _, err := runIdle(t, i); err == nil || !strings.Contains(err.Error(), "no more files") || !i.closed {
-			t.Errorf("a listener that breaks: %v, closed %t", err, i.closed)
-		}
-	})
-}
-
 // TestSecondSignal sends two signals to a server that waits for a request that never ends. The
 // second signal must end the server.
 func TestSecondSignal(t *testing.T) {
@@ -356,7 +269,7 @@ func TestSecondSignal(t *testing.T) {
 
 func TestServeRefuses(t *testing.T) {
 	dir := t.TempDir()
-	cert, key := writeCertificate(t, dir, "one")
+	cert, key := testutil.WriteCertificate(t, dir, "one")
 	f := func(want string, args ...string) {
 		t.Helper()
 		code, _, stderr := invoke(t, nil, append([]string{"serve", "--data-dir",
@@ -396,32 +309,6 @@ func TestServeRefuses(t *testing.T) {
 	}
 }
 
-// writeCertificate writes a self-signed certificate for localhost with the given common name.
-func writeCertificate(t *testing.T, dir, name string) (certFile, keyFile string) {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, DNSNames: []string{"localhost"},
-		NotAfter: time.Now().Add(time.Hour)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	certFile, keyFile = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
-	for path, block := range map[string]*pem.Block{certFile: {Type: "CERTIFICATE", Bytes: der}, keyFile: {Type: "PRIVATE KEY", Bytes: keyDER}} {
-		if err := os.WriteFile(path, pem.EncodeToMemory(block), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return certFile, keyFile
-}
-
 func TestOrigins(t *testing.T) {
 	got, err := origins(" https://a.example.com:8443,,http://localhost ,* ")
 	if want := []string{"https://a.example.com:8443", "http://localhost", "*"}; err != nil || !slices.Equal(got, want) {
@@ -429,63 +316,11 @@ func TestOrigins(t *testing.T) {
 	}
 }
 
-func TestCertificateFollowsItsFiles(t *testing.T) {
-	dir := t.TempDir()
-	certFile, keyFile := writeCertificate(t, dir, "one")
-	synctest.Test(t, func(t *testing.T) {
-		var logged bytes.Buffer
-		c, err := loadCertificate(certFile, keyFile, slog.New(slog.NewTextHandler(&logged, nil)))
-		if err != nil {
-			t.Fatal(err)
-		}
-		f := func(when, want string) {
-			t.Helper()
-			got, err := c.get(nil)
-			if err != nil || got.Leaf.Subject.CommonName != want {
-				t.Errorf("%s: %v, %v, want %s", when, got.Leaf.Subject, err, want)
-			}
-		}
-		stamp := 0
-		touch := func() { // sets new times explicitly, because file systems store them with low resolution
-			stamp++
-			for _, path := range []string{certFile, keyFile} {
-				if err := os.Chtimes(path, time.Time{}, time.Unix(int64(stamp), 0)); err != nil {
-					t.Fatal(err)
-				}
-			}
-		}
-		f("at first", "one")
-		writeCertificate(t, dir, "two")
-		touch()
-		f("within a second of the last look", "one")
-		time.Sleep(certificateCheckEvery)
-		f("after that", "two")
-		time.Sleep(certificateCheckEvery)
-		f("when nothing has changed", "two")
-		if n := strings.Count(logged.String(), "\n"); n != 1 {
-			t.Errorf("one change was logged %d times:\n%s", n, logged.String())
-		}
-		if err := os.WriteFile(certFile, []byte("half a certif"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		touch()
-		time.Sleep(certificateCheckEvery)
-		f("with a torn file", "two")
-		os.Remove(keyFile)
-		time.Sleep(certificateCheckEvery)
-		f("with a missing file", "two")
-		writeCertificate(t, dir, "three")
-		touch()
-		time.Sleep(certificateCheckEvery)
-		f("when all is well again", "three")
-	})
-}
-
 // TestTLSAndKeys starts a real server with a certificate and with keys from files.
 func TestTLSAndKeys(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	certFile, keyFile := writeCertificate(t, dir, "one")
+	certFile, keyFile := testutil.WriteCertificate(t, dir, "one")
 	secretFile := filepath.Join(dir, "secret")
 	if err := os.WriteFile(secretFile, []byte("full\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -64,7 +64,8 @@ type Collections interface {
 	CancelModelChange(ctx context.Context, collection string) (canceled bool, err error)
 }
 
-// Points writes, reads and searches the points of collections.
+// Points writes, reads and searches the points of collections. Retrieve returns a point as often as
+// its id is given.
 type Points interface {
 	api.Points
 	// HasMatch reports whether any point matches. It is for checks of the server itself, so the

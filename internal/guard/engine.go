@@ -122,6 +122,7 @@ func (x points) Write(ctx context.Context, collection string, ops []api.Operatio
 
 func (x points) Retrieve(ctx context.Context, collection string, r api.RetrieveRequest) ([]api.Record, error) {
 	return call(ctx, x.g, func(ctx context.Context) ([]api.Record, error) {
+		r.IDs = api.UniqueIDs(r.IDs)
 		return x.next.Retrieve(ctx, collection, r)
 	}, &r)
 }

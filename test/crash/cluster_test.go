@@ -174,7 +174,7 @@ func (m *member) ask(method, path string, body, result any) error {
 // kill kills the node's process with SIGKILL.
 func (m *member) kill() {
 	fmt.Fprintf(m.log, "--- %s is killed\n", time.Now().Format(time.RFC3339Nano))
-	m.process.kill()
+	m.process.Kill()
 }
 
 // terminate asks the node to stop and waits until it has.
@@ -188,14 +188,14 @@ func (m *member) terminate() {
 func (m *member) signal(s syscall.Signal) {
 	m.cluster.t.Helper()
 	fmt.Fprintf(m.log, "--- %s gets signal %v\n", time.Now().Format(time.RFC3339Nano), s)
-	if err := m.process.cmd.Process.Signal(s); err != nil {
+	if err := m.process.Cmd.Process.Signal(s); err != nil {
 		m.cluster.t.Fatal(err)
 	}
 }
 
 // running reports whether the node's process is running.
 func (m *member) running() bool {
-	return m.process != nil && m.process.running()
+	return m.process != nil && m.process.Running()
 }
 
 // peer is a node as described by the cluster.

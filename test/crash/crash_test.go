@@ -476,11 +476,11 @@ func killAgain(t *testing.T, rounds, points int) {
 	server, h := begin(t, dir, points)
 	var restarts []time.Duration
 	for round := range rounds {
-		acknowledged := h.load(t, server, server.kill)
+		acknowledged := h.load(t, server, server.Kill)
 		if h.random.IntN(5) == 0 {
 			recovering := start(t, dir)
 			time.Sleep(time.Duration(h.random.Int64N(int64(recoveryMax)))) // any moment of the recovery
-			recovering.kill()
+			recovering.Kill()
 		}
 		server = start(t, dir)
 		took := server.waitReady(t)

@@ -358,15 +358,15 @@ func (c *cluster) useClient(cl *client.Client, id uint64) error {
 		return err
 	}
 	if len(records) != 1 {
-		return fmt.Errorf("point %d was written by operation %d and is not there", id, u.OperationID)
+		return fmt.Errorf("point %d was written by operation %d and is not there", id, u[0].OperationID)
 	}
 	hits, err := cl.Points().Search(ctx, collection, api.Query{Nearest: api.Near(vectorOf(id, 1)), Limit: 1,
 		Params: api.SearchParams{Exact: true}})
 	if err != nil {
 		return err
 	}
-	if len(hits) != 1 || hits[0].ID != p.ID || hits[0].Version != u.OperationID {
-		return fmt.Errorf("the nearest to point %d of operation %d is %+v", id, u.OperationID, hits)
+	if len(hits) != 1 || hits[0].ID != p.ID || hits[0].Version != u[0].OperationID {
+		return fmt.Errorf("the nearest to point %d of operation %d is %+v", id, u[0].OperationID, hits)
 	}
 	out, err := cl.Tasks().Submit(ctx, countQueue, []api.NewTask{{Payload: json.RawMessage(fmt.Sprint(id))}})
 	if err != nil {

@@ -238,7 +238,7 @@ func leases(t *testing.T, kills int) {
 		if life < kills {
 			enough := h.calls() + rand.New(rand.NewPCG(seed, uint64(life))).IntN(leaseAgents*leaseCalls/2)
 			testutil.Eventually(t, "calls of agents", func() bool { return h.calls() >= enough })
-			server.kill()
+			server.Kill()
 			server = startAt(t, dataDir, address)
 			server.waitReady(t)
 		}

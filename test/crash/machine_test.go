@@ -66,8 +66,8 @@ func TestLongClusterDiskFull(t *testing.T) {
 		full.process.waitExit(t)
 		close(ended)
 		took := time.Since(began)
-		if full.process.cmd.ProcessState.ExitCode() <= 0 {
-			t.Errorf("node %d ended with %v", full.number, full.process.waitErr)
+		if full.process.Cmd.ProcessState.ExitCode() <= 0 {
+			t.Errorf("node %d ended with %v", full.number, full.process.Err)
 		}
 		c.leader(func(m *member) bool { return m != full })
 		l.markFault()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // A manual follows the procedures of docs/operations with
@@ -256,7 +257,7 @@ func (m *manual) try(args ...any) (output string, err error) {
 	for _, arg := range args {
 		cmd.Args = append(cmd.Args, fmt.Sprint(arg))
 	}
-	cmd.Dir, cmd.Env = m.dir, serverEnv()
+	cmd.Dir, cmd.Env = m.dir, testserver.Env()
 	if len(m.members) > 0 {
 		cmd.Env = append(cmd.Env, "VECTORD_URL=http://"+m.members[0].http)
 	}

@@ -182,11 +182,11 @@ func TestLongMemoryLimit(t *testing.T) {
 		working.Go(func() { neverRead(allKinds, overTCP, unreadSearch()) })
 	}
 	testutil.Eventually(t, "pages and uploads to be answered",
-		func() bool { return !server.running() || answered() && time.Since(begin) > memoryFor })
+		func() bool { return !server.Running() || answered() && time.Since(begin) > memoryFor })
 	cancel()
 	working.Wait()
-	if !server.running() {
-		t.Fatalf("the server ended: %v\n%s", server.waitErr, server.output)
+	if !server.Running() {
+		t.Fatalf("the server ended: %v\n%s", server.Err, server.output)
 	}
 	peak := peakMiB(t, server)
 	t.Logf("%d MiB after loading, %d MiB at the peak; %v", loaded, peak, outcomes)
@@ -288,7 +288,7 @@ var peakLine = regexp.MustCompile(`VmHWM:\s+(\d+) kB`)
 // peakMiB returns the largest amount of memory that the process has used.
 func peakMiB(t *testing.T, p *process) int {
 	t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Cmd.Process.Pid))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -506,10 +506,10 @@ func TestLongLedgerAlerts(t *testing.T) {
 	}
 	writing.Wait()
 	m.waitForAlert("VectordLedgerEvidence")
-	twin.kill()
-	members[0].kill()
+	twin.Kill()
+	members[0].Kill()
 	m.waitForAlert("VectordLedgerMemberAbsent")
-	members[2].kill()
+	members[2].Kill()
 	m.waitForAlert("VectordLedgerStalled")
 }
 

@@ -2,12 +2,10 @@ package crash
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +15,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 const (
@@ -27,26 +26,8 @@ const (
 // buildDir is the folder for server binaries. It exists while the tests run.
 var buildDir string
 
-// buildServer returns the path of the server to test. It builds the server from this tree once,
-// unless TEST_SERVER names an existing binary.
-var buildServer = sync.OnceValues(func() (string, error) {
-	if path := os.Getenv("TEST_SERVER"); path != "" {
-		return path, nil
-	}
-	return build("vectord")
-})
-
-// build builds the server with the given build tags.
-func build(name string, tags ...string) (string, error) {
-	path := filepath.Join(buildDir, name)
-	build := exec.Command("go", "build", "-tags", strings.Join(tags, ","), "-o", path,
-		"github.com/vectord/vectord/cmd/vectord")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0") // like make build
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the server: %w\n%s", err, out)
-	}
-	return path, nil
-}
+// buildServer returns the path of the server to test.
+var buildServer = sync.OnceValues(func() (string, error) { return testserver.Program(buildDir) })
 
 func TestMain(m *testing.M) {
 	if id := os.Getenv(agentVariable); id != "" {
@@ -66,12 +47,10 @@ func TestMain(m *testing.M) {
 
 // process is one running server.
 type process struct {
-	cmd     *exec.Cmd
+	*testserver.Process
 	url     string
 	started time.Time
 	output  *tail
-	exited  chan struct{} // closed when the process has ended
-	waitErr error         // valid once exited is closed
 }
 
 // start starts a server on dataDir without waiting until it is ready. The process is killed at the
@@ -102,74 +81,34 @@ func startProcess(t *testing.T, log io.Writer, server []string, args ...string) 
 			command = append(command, listener, "")
 		}
 	}
-	p := &process{
-		cmd:     exec.Command(command[0], command[1:]...),
-		url:     "http://" + args[slices.Index(args, "--http")+1],
-		started: time.Now(),
-		output:  new(tail),
-		exited:  make(chan struct{}),
-	}
-	p.cmd.Env = serverEnv()
-	p.cmd.Stdout = io.MultiWriter(p.output, log)
-	p.cmd.Stderr = p.cmd.Stdout
-	if err := p.cmd.Start(); err != nil {
-		t.Fatalf("start the server: %v", err)
-	}
-	go func() {
-		p.waitErr = p.cmd.Wait()
-		close(p.exited)
-	}()
-	t.Cleanup(p.kill)
+	p := &process{url: "http://" + args[slices.Index(args, "--http")+1], started: time.Now(), output: new(tail)}
+	var err error
+	p.Process, err = testserver.Launch(io.MultiWriter(p.output, log), nil, command...)
+	testutil.Must(t, err)
+	t.Cleanup(p.Kill)
 	return p
-}
-
-// serverEnv returns the environment without VECTORD_ variables, which a developer may have set.
-func serverEnv() []string {
-	return slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "VECTORD_") })
 }
 
 // waitReady waits until /readyz succeeds and returns the time since the process was started.
 func (p *process) waitReady(t *testing.T) time.Duration {
 	t.Helper()
-	client := http.Client{Timeout: askLimit, Transport: &http.Transport{DisableKeepAlives: true}}
-	testutil.Eventually(t, "a server to be ready", func() bool {
-		if !p.running() {
-			t.Fatalf("the server ended before it was ready: %v\n%s", p.waitErr, p.output)
-		}
-		response, err := client.Get(p.url + "/readyz")
-		if err != nil {
-			return false
-		}
-		response.Body.Close()
-		return response.StatusCode == http.StatusOK
-	})
-	return time.Since(p.started)
-}
-
-func (p *process) running() bool {
-	select {
-	case <-p.exited:
-		return false
-	default:
-		return true
+	ctx, cancel := context.WithTimeout(context.Background(), testutil.Timeout)
+	defer cancel()
+	if err := p.AwaitReady(ctx, p.url); err != nil {
+		t.Fatalf("%v\n%s", err, p.output)
 	}
+	return time.Since(p.started)
 }
 
 // waitExit waits until the process ends by itself.
 func (p *process) waitExit(t *testing.T) {
 	t.Helper()
 	defer func() {
-		if p.running() {
+		if p.Running() {
 			t.Logf("the server runs still, and said:\n%s", p.output)
 		}
 	}()
-	testutil.Receive(t, "a server to end", p.exited)
-}
-
-// kill kills the process with SIGKILL and waits until it is gone. It may be called repeatedly.
-func (p *process) kill() {
-	p.cmd.Process.Kill() // an error means that the process is already gone
-	<-p.exited
+	testutil.Receive(t, "a server to end", p.Exited)
 }
 
 // terminate asks the process to stop, like a service manager, and returns how long it took. The
@@ -177,12 +116,12 @@ func (p *process) kill() {
 func (p *process) terminate(t *testing.T) time.Duration {
 	t.Helper()
 	began := time.Now()
-	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+	if err := p.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatalf("send SIGTERM: %v\n%s", err, p.output)
 	}
 	p.waitExit(t)
-	if p.waitErr != nil {
-		t.Fatalf("after SIGTERM: %v\n%s", p.waitErr, p.output)
+	if p.Err != nil {
+		t.Fatalf("after SIGTERM: %v\n%s", p.Err, p.output)
 	}
 	return time.Since(began)
 }
@@ -219,7 +158,7 @@ func TestSecondProcess(t *testing.T) {
 
 	second := start(t, dir)
 	second.waitExit(t)
-	if code := second.cmd.ProcessState.ExitCode(); code <= 0 {
+	if code := second.Cmd.ProcessState.ExitCode(); code <= 0 {
 		t.Errorf("the second process ended with exit code %d, want a positive one\n%s", code, second.output)
 	}
 	for _, part := range []string{dir, "in use"} {

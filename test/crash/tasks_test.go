@@ -23,6 +23,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // An agent is a process that runs this test binary with these variables.
@@ -133,7 +134,7 @@ func (c *chaos) live(ctx context.Context, i int) {
 	random := rand.New(rand.NewPCG(c.seed, uint64(i)))
 	for life := 0; ctx.Err() == nil; life++ {
 		agent := exec.Command(os.Args[0])
-		agent.Env = append(serverEnv(), agentVariable+fmt.Sprintf("=agent-%d", i), agentURLVariable+"="+strings.Join(c.urls(i), ","),
+		agent.Env = append(testserver.Env(), agentVariable+fmt.Sprintf("=agent-%d", i), agentURLVariable+"="+strings.Join(c.urls(i), ","),
 			agentLogVariable+"="+filepath.Join(c.logs, fmt.Sprintf("%d-%d", i, life)),
 			agentEndVariable+"="+strconv.Itoa(1+random.IntN(2*agentTasks)))
 		agent.Stderr = os.Stderr
@@ -259,7 +260,7 @@ func serverChaos(t *testing.T, total, agents, kills int) {
 	server.waitReady(t)
 	c := newChaos(t, seed, func(int) []string { return []string{"http://" + address} })
 	c.run(total, agents, kills, func() {
-		server.kill()
+		server.Kill()
 		server = startAt(t, dataDir, address)
 		server.waitReady(t)
 	})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // twoReleases returns the binaries of a release and of the next one; "" is this tree's server.
@@ -24,7 +26,7 @@ func twoReleases(t *testing.T) (previous, next string) {
 	if path := os.Getenv("CRASH_PREVIOUS"); path != "" {
 		return path, ""
 	}
-	path, err := build("vectord-next", "vectord_next")
+	path, err := testserver.Build(filepath.Join(buildDir, "vectord-next"), "vectord_next")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -58,7 +58,7 @@ var owners = map[string][]string{
 	"go.etcd.io/raft":                  {"replication"},
 	"github.com/open-feature":          nil, // tests only
 	"github.com/qdrant/go-client":      {"server/grpc"},
-	"go.opentelemetry.io/otel":         {"cmd/vectord", "node", "internal/tracing", "server"},
+	"go.opentelemetry.io/otel":         {"cmd/vectord", "daemon", "node", "internal/tracing", "server"},
 	"google.golang.org/grpc":           {"server/grpc"},
 	"google.golang.org/protobuf":       {"cmd/vectord", "internal/embedding/bert", "server/grpc"},
 	"go.uber.org/goleak":               nil, // tests only

@@ -2,19 +2,16 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // retryTransport makes the client repeat requests that took too long. A busy machine must not fail
@@ -46,46 +43,32 @@ type server struct {
 	client       *client.Client
 	log          *os.File
 
-	process  *exec.Cmd
-	stopping *atomic.Bool  // the method stop has been called for this process
-	ended    chan struct{} // closed when the process has ended
+	process  *testserver.Process
+	stopping *atomic.Bool // the method stop has been called for this process
 	// died is called if the process ends by itself.
 	died func(error)
 }
 
 // start starts the server and waits until it is ready.
 func (s *server) start(ctx context.Context) error {
-	process := exec.Command(s.program, "serve", "--data-dir", filepath.Join(s.dir, "data"), "--http", s.http,
-		"--tcp", s.tcp, "--grpc", "", "--memory-limit", fmt.Sprintf("%dMiB", s.memory))
-	process.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "VECTORD_") })
-	process.Stdout, process.Stderr = s.log, s.log
-	if err := process.Start(); err != nil {
+	process, err := testserver.Launch(s.log, nil, s.program, "serve", "--data-dir", filepath.Join(s.dir, "data"),
+		"--http", s.http, "--tcp", s.tcp, "--grpc", "", "--memory-limit", fmt.Sprintf("%dMiB", s.memory))
+	if err != nil {
 		return err
 	}
-	ended, stopping := make(chan struct{}), new(atomic.Bool)
-	s.process, s.ended, s.stopping = process, ended, stopping
+	stopping := new(atomic.Bool)
+	s.process, s.stopping = process, stopping
 	go func() {
-		if err := process.Wait(); !stopping.Load() {
-			s.died(fmt.Errorf("the server has ended by itself: %w", err))
+		<-process.Exited
+		if !stopping.Load() {
+			s.died(fmt.Errorf("the server has ended by itself: %w", process.Err))
 		}
-		close(ended)
 	}()
-	for {
-		err := s.client.Ready(ctx)
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-		select {
-		case <-ended:
-			return errors.New("the server has ended before it was ready")
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
+	return process.AwaitReady(ctx, "http://"+s.http)
 }
 
 // stop sends a signal and waits until the process has ended.
 func (s *server) stop(signal syscall.Signal) {
 	s.stopping.Store(true)
-	_ = s.process.Process.Signal(signal) // an error means that the process has ended already
-	<-s.ended
+	s.process.Stop(signal)
 }

@@ -2,13 +2,13 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // TestLongSoak runs a small load for 20 seconds. That is too short to find leaks, but all checks of
@@ -17,14 +17,9 @@ func TestLongSoak(t *testing.T) {
 	testutil.Long(t)
 	minilmtest.Need(t)
 	t.Parallel()
-	o := options{program: os.Getenv("TEST_SERVER"), dir: filepath.Join(t.TempDir(), "soak"), length: 20 * time.Second, load: 0.2, seed: 1}
-	if o.program == "" {
-		o.program = filepath.Join(t.TempDir(), "vectord")
-		build := exec.Command("go", "build", "-o", o.program, "github.com/vectord/vectord/cmd/vectord")
-		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("build the server: %v\n%s", err, out)
-		}
-	}
+	program, err := testserver.Program(t.TempDir())
+	testutil.Must(t, err)
+	o := options{program: program, dir: filepath.Join(t.TempDir(), "soak"), length: 20 * time.Second, load: 0.2, seed: 1}
 	report, err := soak(t.Context(), o, t.Output())
 	if err != nil {
 		log, _ := os.ReadFile(o.logFile()) // it may be missing

@@ -20,6 +20,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // commands are what a scenario can do. Arguments without a value are the labels of tasks, unless a
@@ -68,7 +69,7 @@ type scene struct {
 }
 
 type workerProcess struct {
-	*process
+	*testserver.Process
 	env     []string
 	restart bool // after a crash, as a supervisor does
 }
@@ -80,7 +81,7 @@ func newScene(t *testing.T, name, url string, c *client.Client, command []string
 	t.Cleanup(func() {
 		cancel()
 		for _, w := range s.workers {
-			w.kill()
+			w.Kill()
 		}
 		showAfterFailure(t, s.path("workers.log"))
 	})
@@ -125,7 +126,7 @@ func (s *scene) startWorker() {
 	data, err := json.Marshal(config)
 	check(s.t, err)
 	w := &workerProcess{env: []string{configVariable + "=" + string(data), "TMPDIR=" + s.dir}, restart: s.arg("restart") == "true"}
-	w.process = start(s.t, s.path("workers.log"), w.env, s.command...)
+	w.Process = start(s.t, s.path("workers.log"), w.env, s.command...)
 	s.workers[name] = w
 	s.eventually("the worker", func() bool {
 		_, err := s.c.Agents().Get(s.ctx, config.Name)
@@ -135,21 +136,21 @@ func (s *scene) startWorker() {
 
 // killWorker sends SIGKILL to the named worker.
 func (s *scene) killWorker() {
-	s.workers[s.names()[0]].kill()
+	s.workers[s.names()[0]].Kill()
 	delete(s.workers, s.names()[0])
 }
 
 // terminateWorker sends SIGTERM to the named worker.
 func (s *scene) terminateWorker() {
-	check(s.t, s.workers[s.names()[0]].cmd.Process.Signal(syscall.SIGTERM))
+	check(s.t, s.workers[s.names()[0]].Cmd.Process.Signal(syscall.SIGTERM))
 }
 
 // awaitExit waits until the named worker has ended.
 func (s *scene) awaitExit() {
 	w := s.workers[s.names()[0]]
-	testutil.Receive(s.t, "the end of the worker", w.exited)
+	testutil.Receive(s.t, "the end of the worker", w.Exited)
 	delete(s.workers, s.names()[0])
-	s.say("%s", w.cmd.ProcessState)
+	s.say("%s", w.Cmd.ProcessState)
 }
 
 // openGate opens the named gate.
@@ -392,13 +393,13 @@ func (s *scene) eventually(what string, holds func() bool) {
 			return true
 		}
 		for name, w := range s.workers {
-			if !w.ended() {
+			if w.Running() {
 				continue
 			}
 			if !w.restart {
-				s.d.Fatalf(s.t, "waited for %s, but the worker %s has ended: %s", what, name, w.cmd.ProcessState)
+				s.d.Fatalf(s.t, "waited for %s, but the worker %s has ended: %s", what, name, w.Cmd.ProcessState)
 			}
-			w.process = start(s.t, s.path("workers.log"), w.env, s.command...)
+			w.Process = start(s.t, s.path("workers.log"), w.env, s.command...)
 		}
 		return false
 	})

@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 
@@ -16,6 +15,7 @@ import (
 
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 const (
@@ -106,20 +106,8 @@ func runScenarios(t *testing.T, command ...string) {
 	running.Wait()
 }
 
-// buildServer returns the path of the server to test. It builds the server from this tree once,
-// unless TEST_SERVER names an existing binary.
-var buildServer = sync.OnceValues(func() (string, error) {
-	if path := os.Getenv("TEST_SERVER"); path != "" {
-		return path, nil
-	}
-	path := filepath.Join(buildDir, "vectord")
-	build := exec.Command("go", "build", "-o", path, "github.com/vectord/vectord/cmd/vectord")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0") // like make build
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the server: %w\n%s", err, out)
-	}
-	return path, nil
-})
+// buildServer returns the path of the server to test.
+var buildServer = sync.OnceValues(func() (string, error) { return testserver.Program(buildDir) })
 
 // startServer starts a server that runs until the end of the test.
 func startServer(t *testing.T) (url string, c *client.Client) {
@@ -131,57 +119,24 @@ func startServer(t *testing.T) (url string, c *client.Client) {
 	server := start(t, filepath.Join(dir, "server.log"), nil,
 		binary, "serve", "--data-dir", filepath.Join(dir, "data"), "--http", address, "--grpc", "", "--tcp", "")
 	t.Cleanup(func() {
-		server.kill()
+		server.Kill()
 		showAfterFailure(t, filepath.Join(dir, "server.log"))
 	})
 	url = "http://" + address
-	c, err = client.New(url, client.Options{})
-	check(t, err)
-	testutil.Eventually(t, "the server", func() bool {
-		if server.ended() {
-			t.Fatal("the server has ended")
-		}
-		_, err := c.Queues().List(context.Background())
-		return err == nil
-	})
-	return url, c
+	ctx, cancel := context.WithTimeout(t.Context(), testutil.Timeout)
+	defer cancel()
+	check(t, server.AwaitReady(ctx, url))
+	return url, testserver.Client(t, url)
 }
 
-// process is a server or a worker.
-type process struct {
-	cmd    *exec.Cmd
-	exited chan struct{}
-}
-
-// start starts a process with further variables, and appends its output to the file log. The
-// process does not see the VECTORD_ variables that a developer may have set.
-func start(t *testing.T, log string, env []string, command ...string) *process {
+// start starts a server or a worker with further variables, and appends its output to the file log.
+func start(t *testing.T, log string, env []string, command ...string) *testserver.Process {
 	output, err := os.OpenFile(log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	check(t, err)
 	defer output.Close()
-	p := &process{exec.Command(command[0], command[1:]...), make(chan struct{})}
-	p.cmd.Env = append(slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "VECTORD_") }), env...)
-	p.cmd.Stdout, p.cmd.Stderr = output, output
-	check(t, p.cmd.Start())
-	go func() {
-		p.cmd.Wait()
-		close(p.exited)
-	}()
+	p, err := testserver.Launch(output, env, command...)
+	check(t, err)
 	return p
-}
-
-func (p *process) kill() {
-	p.cmd.Process.Kill()
-	<-p.exited
-}
-
-func (p *process) ended() bool {
-	select {
-	case <-p.exited:
-		return true
-	default:
-		return false
-	}
 }
 
 func showAfterFailure(t *testing.T, log string) {

@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"crypto/tls"
@@ -15,10 +15,10 @@ import (
 // have changed.
 const certificateCheckEvery = time.Second
 
-// certificate is a TLS certificate that is reloaded when its files change, for example after a
+// Certificate is a TLS certificate that is reloaded when its files change, for example after a
 // renewal. New connections then get the new certificate. If the files cannot be used, the old
 // certificate stays in use. It is safe for concurrent use.
-type certificate struct {
+type Certificate struct {
 	certFile, keyFile string
 	logger            *slog.Logger
 
@@ -34,9 +34,9 @@ type fileStamp struct {
 	certSize, keySize int64
 }
 
-// loadCertificate reads a certificate and its key from PEM files.
-func loadCertificate(certFile, keyFile string, logger *slog.Logger) (*certificate, error) {
-	c := &certificate{certFile: certFile, keyFile: keyFile, logger: logger, checked: time.Now()}
+// LoadCertificate reads a certificate and its key from PEM files.
+func LoadCertificate(certFile, keyFile string, logger *slog.Logger) (*Certificate, error) {
+	c := &Certificate{certFile: certFile, keyFile: keyFile, logger: logger, checked: time.Now()}
 	var err error
 	if c.stamp, err = c.readStamp(); err != nil {
 		return nil, fmt.Errorf("TLS certificate: %w", err)
@@ -48,7 +48,7 @@ func loadCertificate(certFile, keyFile string, logger *slog.Logger) (*certificat
 }
 
 // config returns a TLS configuration for servers with this certificate, or nil if c is nil.
-func (c *certificate) config() *tls.Config {
+func (c *Certificate) config() *tls.Config {
 	if c == nil {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (c *certificate) config() *tls.Config {
 }
 
 // register registers a metric with the certificate's expiry.
-func (c *certificate) register(r prometheus.Registerer) {
+func (c *Certificate) register(r prometheus.Registerer) {
 	r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "vectord_tls_certificate_expiry_timestamp_seconds",
 		Help: "When the certificate for clients expires, as Unix time.",
@@ -66,7 +66,7 @@ func (c *certificate) register(r prometheus.Registerer) {
 	}))
 }
 
-func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+func (c *Certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if time.Since(c.checked) < certificateCheckEvery {
@@ -89,7 +89,7 @@ func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return c.current, nil
 }
 
-func (c *certificate) read() error {
+func (c *Certificate) read() error {
 	pair, err := tls.LoadX509KeyPair(c.certFile, c.keyFile)
 	if err != nil {
 		return fmt.Errorf("TLS certificate %s with key %s: %w", c.certFile, c.keyFile, err)
@@ -98,7 +98,7 @@ func (c *certificate) read() error {
 	return nil
 }
 
-func (c *certificate) readStamp() (s fileStamp, err error) {
+func (c *Certificate) readStamp() (s fileStamp, err error) {
 	cert, err := os.Stat(c.certFile)
 	if err != nil {
 		return s, err

@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import "testing"
 
@@ -9,7 +9,7 @@ func TestBodiesBytes(t *testing.T) {
 			t.Errorf("of %d bytes bodies may take %d, want %d", limit, got, want)
 		}
 	}
-	f(memoryLimitMin, 88<<20)
+	f(32<<20, 88<<20)
 	f(1<<30, 128<<20)
 	f(1<<40, 512<<20)
 }

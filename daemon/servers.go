@@ -1,0 +1,99 @@
+package daemon
+
+import (
+	"io/fs"
+	"log/slog"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/node"
+	"github.com/vectord/vectord/server"
+	grpcserver "github.com/vectord/vectord/server/grpc"
+	mcpserver "github.com/vectord/vectord/server/mcp"
+	tcpserver "github.com/vectord/vectord/server/tcp"
+)
+
+// ServerOptions configure the servers of all protocols. With the zero value, everybody may do
+// everything. server.Options describes the fields.
+type ServerOptions struct {
+	APIKey, AltAPIKey, ReadOnlyAPIKey string
+	JWTRBAC                           bool
+	CORSOrigins, Hosts                []string
+	Facts                             server.FactFinder
+	Dashboard                         fs.FS
+	Commit                            string
+}
+
+// Environment is what the servers share with their node.
+type Environment struct {
+	MemoryLimit int64 // of the whole process, in bytes
+	HTTPPort    int   // to which the TCP server sends clients while its protocol is switched off
+	Logger      *slog.Logger
+	Metrics     *prometheus.Registry // nil: none
+	Tracer      trace.Tracer         // nil: no traces
+}
+
+// Servers are the servers of one node. They do not listen yet.
+type Servers struct {
+	HTTP *server.Server
+	GRPC *grpcserver.Server
+	TCP  *tcpserver.Server
+}
+
+// NewServers connects the servers to a node. In a cluster, the other nodes forward their requests
+// to the HTTP server from now on.
+func NewServers(n *node.Node, o ServerOptions, e Environment) Servers {
+	memory := quota.NewMemory(bodiesBytes(e.MemoryLimit))
+	keys := auth.Keys{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC, Now: n.Now}
+	overHTTP := server.Options{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC,
+		CORSOrigins: o.CORSOrigins, Hosts: o.Hosts, Facts: o.Facts, Dashboard: o.Dashboard, Commit: o.Commit,
+		Gate: n.Gate(), Clock: n, Now: n.Now, Pools: n, Backup: n.Backup, Usage: n.Usage, Measures: n.Measures,
+		Flags: n.Flags(), MCP: NewMCP(n, e.Logger).HandleHTTP,
+		Memory: memory, Logger: e.Logger, Metrics: e.Metrics, Tracer: e.Tracer}
+	overGRPC := grpcserver.Options{Keys: keys, Commit: o.Commit, Memory: memory, Logger: e.Logger}
+	overTCP := tcpserver.Options{Keys: keys, Flags: n.Flags(), HTTPPort: e.HTTPPort, Memory: memory, Logger: e.Logger}
+	if e.Metrics != nil {
+		overGRPC.Metrics, overTCP.Metrics = e.Metrics, e.Metrics
+	}
+	if l := n.Ledger(); l != nil {
+		overHTTP.Ledger = l
+	} else {
+		overHTTP.Scheduler, overHTTP.Schedules, overHTTP.Webhooks = n.Tasks(), n.Schedules(), n.Webhooks()
+		overHTTP.Purger = n.Purger()
+	}
+	membership := n.Membership()
+	if membership != nil {
+		teams, _ := n.Teams()
+		overHTTP.Cluster, overHTTP.Teams, overGRPC.Nodes = membership, teams, membership
+		overGRPC.CaughtUp = membership.CaughtUp
+		overGRPC.Current, overTCP.Current = membership.Current, membership.Current
+		overTCP.CaughtUp, overTCP.Team = membership.CaughtUp, teams.OverTCP
+	}
+	httpServer := server.New(n.Engine(), overHTTP)
+	if membership != nil {
+		membership.SetServer(httpServer)
+	}
+	return Servers{httpServer, grpcserver.New(n.Engine(), overGRPC), tcpserver.New(n.Tasks(), n.Engine(), overTCP)}
+}
+
+// NewMCP returns an MCP server for a node.
+func NewMCP(n *node.Node, logger *slog.Logger) *mcpserver.Server {
+	o := mcpserver.Options{Logger: logger}
+	if tasks := n.Tasks(); tasks != nil { // a member of a ledger has none
+		o.Scheduler = tasks
+	}
+	return mcpserver.New(n.Engine(), o)
+}
+
+// bodiesBytes returns how much memory the requests and responses of all protocols may use together.
+// It is an eighth of the memory limit, within bounds. Writes may use only three quarters of the
+// result. So the lower bound is large enough for the largest state, or for two other bodies of the
+// maximum size, to fit into these three quarters.
+func bodiesBytes(memoryLimit int64) int {
+	const least = (api.MaxStateBytes + 2<<20) / 3 * 4
+	return int(min(max(memoryLimit/8, least), quota.DefaultMemoryBytes))
+}
