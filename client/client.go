@@ -22,7 +22,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"strings"
@@ -31,6 +30,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -44,11 +44,11 @@ const (
 
 	connectionsPerHostMax = 256
 	idleTimeout           = 20 * time.Second // below the 30 s after which servers may close a connection
-	backoffFirst          = 50 * time.Millisecond
-	backoffMax            = 2 * time.Second
 	retryAfterMax         = 30 * time.Second // a longer Retry-After is cut to this
 	errorTextMax          = 1024             // bytes of an unexpected response that an error quotes
 )
+
+var backoff = service.Backoff{First: 50 * time.Millisecond, Max: 2 * time.Second}
 
 // Options tune a Client. The zero value works.
 type Options struct {
@@ -220,7 +220,7 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 		if attempt == c.attempts || r.once && perhaps {
 			return failed(err)
 		}
-		if waitErr := wait(ctx, delay); waitErr != nil {
+		if waitErr := service.Sleep(ctx, delay); waitErr != nil {
 			return failed(fmt.Errorf("%w (last answer: %w)", waitErr, err))
 		}
 	}
@@ -311,26 +311,7 @@ func retryDelay(attempt int, err error) time.Duration {
 	if errors.As(err, &e) && e.RetryAfter > 0 {
 		return min(e.RetryAfter, retryAfterMax)
 	}
-	return backoff(attempt)
-}
-
-func backoff(attempt int) time.Duration {
-	limit := backoffMax
-	if attempt < 6 { // else the limit is above the maximum anyway
-		limit = min(backoffFirst<<(attempt-1), backoffMax)
-	}
-	return limit/2 + rand.N(limit/2+1)
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
+	return backoff.After(attempt)
 }
 
 // errResponse marks a response that cannot be understood. Sending the request again would not help.

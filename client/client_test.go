@@ -233,7 +233,7 @@ func TestRetries(t *testing.T) {
 			if attempts != wantAttempts || len(keys) != 1 {
 				t.Errorf("%s: %d attempts under %d keys, want %d under 1", name, attempts, len(keys), wantAttempts)
 			}
-			if d := time.Since(begin); d < atLeast || d > atLeast+3*backoffMax {
+			if d := time.Since(begin); d < atLeast || d > atLeast+3*backoff.Max {
 				t.Errorf("%s: took %v, want at least %v and not much more", name, d, atLeast)
 			}
 		}
@@ -244,10 +244,10 @@ func TestRetries(t *testing.T) {
 		broken := func() (*http.Response, error) { return nil, errors.New("connection reset") }
 
 		f("at once", 1, 0, false, ok)
-		f("busy twice", 3, backoffFirst/2, false, status(429), status(503), ok)
+		f("busy twice", 3, backoff.First/2, false, status(429), status(503), ok)
 		f("comes back when told", 2, 3*time.Second, false, status(429, "Retry-After", "3"), ok)
 		f("asked to wait for ever", 2, retryAfterMax, false, status(503, "Retry-After", "999999"), ok)
-		f("connection lost", 2, backoffFirst/2, false, broken, ok)
+		f("connection lost", 2, backoff.First/2, false, broken, ok)
 		f("busy for ever", 4, 0, true, status(429))
 		f("a bad request stays bad", 1, 0, true, status(400))
 		f("an internal error may have had its effect", 1, 0, true, status(500))

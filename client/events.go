@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/service"
 )
 
 func eventsPath(s api.EventSource) string {
@@ -81,7 +82,7 @@ func follow[E any](ctx context.Context, c *Client, path string, after uint64, f 
 		if !c.servers.retryable(err) || attempt == c.attempts {
 			return fmt.Errorf("GET %s: %w", path, err)
 		}
-		if err := wait(ctx, c.servers.next(at, attempt, err)); err != nil {
+		if err := service.Sleep(ctx, c.servers.next(at, attempt, err)); err != nil {
 			return err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // purgePause is the time between two questions whether a purge is complete.
@@ -23,7 +24,7 @@ func (c *Client) Purge(ctx context.Context) error {
 		} else if done {
 			return nil
 		}
-		if err = wait(ctx, purgePause); err == nil {
+		if err = service.Sleep(ctx, purgePause); err == nil {
 			p, err = c.PurgeStatus(ctx)
 		}
 	}

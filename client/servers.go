@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -63,7 +64,7 @@ func (s *servers) next(at uint32, attempt int, err error) time.Duration {
 	case attempt%n != 0:
 		return rand.N(hopBackoff)
 	case StatusOf(err) == http.StatusServiceUnavailable:
-		return backoff(attempt / n)
+		return backoff.After(attempt / n)
 	}
 	return retryDelay(attempt/n, err)
 }
@@ -107,7 +108,7 @@ func (c *Client) watch(ctx context.Context, s *node, giveUp context.CancelCauseF
 				giveUp(errHangs)
 				return
 			}
-			_ = wait(ctx, hangsAfter) // the loop checks ctx
+			_ = service.Sleep(ctx, hangsAfter) // the loop checks ctx
 		}
 	})
 	return func() { t.Stop() }

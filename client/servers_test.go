@@ -163,8 +163,8 @@ func TestFailoverLastsAsLongAsTheContext(t *testing.T) {
 		if took := time.Since(begin); took != timeout {
 			t.Errorf("returned after %v", took)
 		}
-		if rounds := asked / 3; rounds < int(timeout/(backoffMax+2*hopBackoff)) ||
-			rounds > int(timeout/(backoffMax/2))+10 {
+		if rounds := asked / 3; rounds < int(timeout/(backoff.Max+2*hopBackoff)) ||
+			rounds > int(timeout/(backoff.Max/2))+10 {
 			t.Errorf("asked %d times in %v", asked, timeout)
 		}
 	})

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -215,14 +216,14 @@ func (c *TCP) run(t transport) {
 			begin := time.Now()
 			c.serve(t)
 			t = nil
-			if time.Since(begin) > backoffMax {
+			if time.Since(begin) > backoff.Max {
 				attempt = 1
 			}
 		} else if attempt >= c.options.Attempts*len(c.servers) || StatusOf(err) != 0 && !retryable(err) {
 			c.failRequests(err)
 		}
 		c.next()
-		if wait(ctx, c.dialDelay(attempt, err)) != nil {
+		if service.Sleep(ctx, c.dialDelay(attempt, err)) != nil {
 			return
 		}
 	}
@@ -241,7 +242,7 @@ func (c *TCP) dialDelay(attempt int, err error) time.Duration {
 // temporarily.
 func (c *TCP) refused(attempt int, err error) time.Duration {
 	if len(c.servers) > 1 && api.CodeOf(err) == api.CodeNotLeader {
-		return backoff(attempt)
+		return backoff.After(attempt)
 	}
 	return retryDelay(attempt, err)
 }
@@ -418,7 +419,7 @@ func roundTrip[R any](ctx context.Context, c *TCP, kind wire.FrameType, start fu
 		if StatusOf(err) == 0 || attempt == c.options.Attempts || !retryable(err) || ctx.Err() != nil {
 			return result, fmt.Errorf("%s: %w", kind, err)
 		}
-		if waitErr := wait(ctx, c.refused(attempt, err)); waitErr != nil {
+		if waitErr := service.Sleep(ctx, c.refused(attempt, err)); waitErr != nil {
 			return result, fmt.Errorf("%s: %w (last answer: %w)", kind, waitErr, err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -114,7 +115,7 @@ func (t *httpTransport) run() {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	go func() {
-		for wait(ctx, httpRetryEvery) == nil {
+		for service.Sleep(ctx, httpRetryEvery) == nil {
 			if t.tcpIsBack(ctx) {
 				t.drain()
 				return

@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // A request is admitted once, but may become many commands. And an operation that frees space in
@@ -39,7 +40,7 @@ func addsTerms(col *catalog.Collection, kind api.OperationKind) bool {
 func (b *budget) awaitSpareDisk(ctx context.Context, ops ...api.Operation) error {
 	writes := func(op api.Operation) bool { return op.Kind != api.OpDelete }
 	for waited := time.Duration(0); slices.ContainsFunc(ops, writes); waited += spareBackoff {
-		if err := b.NoSpareDisk(); err == nil || waited >= spareWaitMax || pause(ctx, spareBackoff) != nil {
+		if err := b.NoSpareDisk(); err == nil || waited >= spareWaitMax || service.Sleep(ctx, spareBackoff) != nil {
 			return err
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/yield"
 	"github.com/vectord/vectord/storage"
 )
@@ -115,14 +116,12 @@ type DB struct {
 	handover handover
 
 	// These services run only while the node leads, see Lead.
+	leader  service.Leader
 	fields  *fieldBuilder
 	expirer *expirer
 	driver  *pendingDriver
 	janitor *stagingJanitor
 	changer *modelChanger
-
-	leadMu sync.Mutex         // guards resign
-	resign context.CancelFunc // stops the leader's services; nil: they do not run
 
 	started    atomic.Bool
 	stop       context.Context // canceled by Close to end background work
@@ -220,18 +219,10 @@ func (db *DB) LastApplied() (index uint64, timeMillis int64, err error) {
 // Lead does not wait for the services to end. A last command of theirs does no harm, as it may
 // always reach the log after another node has taken over.
 func (db *DB) Lead(leading bool) {
-	db.leadMu.Lock()
-	defer db.leadMu.Unlock()
-	switch {
-	case leading && db.resign == nil && db.stop.Err() == nil:
-		var term context.Context
-		term, db.resign = context.WithCancel(db.stop)
-		for _, run := range []func(context.Context){db.fields.Run, db.expirer.Run, db.driver.Run, db.janitor.Run, db.changer.Run} {
-			db.background.Go(func() { run(term) })
-		}
-	case !leading && db.resign != nil:
-		db.resign()
-		db.resign = nil
+	if leading {
+		db.leader.Begin(db.stop)
+	} else {
+		db.leader.End()
 	}
 }
 
@@ -245,6 +236,9 @@ func (db *DB) Start(log Log) {
 	db.background.Go(db.maintain)
 	db.background.Go(db.recall.Run)
 	db.background.Go(db.indexTexts)
+	db.background.Go(func() {
+		db.leader.Run(db.stop, db.fields.Run, db.expirer.Run, db.driver.Run, db.janitor.Run, db.changer.Run)
+	})
 	db.Lead(!db.followsLeader())
 	db.eachIndex((*vectorindex.Index).Kick)
 }
@@ -264,7 +258,6 @@ func (db *DB) placementsChanged() <-chan struct{} { return db.placements.next() 
 // caller closes the log first, then the Coordinator, the DB and the store.
 func (db *DB) Close() error {
 	db.cancel()
-	db.Lead(false) // waits for a call that is just starting the services
 	db.background.Wait()
 	db.archives.close()
 	db.handover.eachRetired((*shard.Shard).Close)
@@ -280,21 +273,14 @@ func (db *DB) Close() error {
 // maintain runs the periodic work until the DB closes: it measures memory, starts index work that
 // is due, and drops the collections that recoveries have replaced.
 func (db *DB) maintain() {
-	tick := time.NewTicker(maintenanceInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case now := <-tick.C:
-			db.budget.Refresh(now)
-			db.eachIndex(func(x *vectorindex.Index) {
-				x.Balance(now, db.budget.Pressure(), db.budget.Claim)
-				x.Kick()
-			})
-			if err := db.releaseRetired(now); err != nil {
-				db.logger.Error("drop collections that a snapshot replaced", "error", err)
-			}
-		case <-db.stop.Done():
-			return
+	for now := range service.Ticks(db.stop, maintenanceInterval) {
+		db.budget.Refresh(now)
+		db.eachIndex(func(x *vectorindex.Index) {
+			x.Balance(now, db.budget.Pressure(), db.budget.Claim)
+			x.Kick()
+		})
+		if err := db.releaseRetired(now); err != nil {
+			db.logger.Error("drop collections that a snapshot replaced", "error", err)
 		}
 	}
 }

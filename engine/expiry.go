@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // A point may have an expiry time. After this time, reads leave the point out. Each node decides
@@ -35,7 +36,7 @@ type expirer struct {
 
 // Run removes the expired points of all collections until ctx ends. Only the leader runs it.
 func (e *expirer) Run(ctx context.Context) {
-	for pause(ctx, sweepInterval) == nil {
+	for service.Sleep(ctx, sweepInterval) == nil {
 		for _, col := range e.catalog.InUse() {
 			for _, s := range col.Shards {
 				if err := e.sweepShard(ctx, col, s); err != nil && ctx.Err() == nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // A collection knows its model by a fingerprint, which it gets before it stores its first text. It
@@ -239,9 +240,7 @@ func (c *modelChecker) start(ctx context.Context) (run func()) {
 		for {
 			logged = c.check(ctx, logged)
 			checked()
-			select {
-			case <-time.After(modelCheckInterval):
-			case <-ctx.Done():
+			if service.Sleep(ctx, modelCheckInterval) != nil {
 				return
 			}
 		}

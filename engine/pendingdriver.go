@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // pendingDriver finds the points of pending writes, and proposes the commands that change them.
@@ -56,7 +57,8 @@ func (d *pendingDriver) Run(ctx context.Context) {
 // after such writes have ended. A write that frees space makes one pass before, because the earlier
 // write may be waiting for that space.
 func (d *pendingDriver) drive(ctx context.Context, collection uint32, w *shard.Pending) {
-	passed, said := false, ""
+	passed := false
+	var last service.LastError
 	for ctx.Err() == nil {
 		wake := d.writes.changes.next()
 		all := d.writes.of(collection)
@@ -72,8 +74,7 @@ func (d *pendingDriver) drive(ctx context.Context, collection uint32, w *shard.P
 				passed = true
 				continue
 			}
-			if err.Error() != said && ctx.Err() == nil {
-				said = err.Error()
+			if last.Changed(err) && ctx.Err() == nil {
 				d.logger.Warn("a write by filter pauses and will continue", "operation_id", w.Index, "error", err)
 			}
 			wake, backoff = nil, time.After(pendingBackoff)

@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -26,7 +27,7 @@ func (db *DB) Purge(ctx context.Context) error {
 		}
 	}
 	for now := db.now(); db.hasExpired(now) || db.hasRetired(); {
-		if err := pause(ctx, purgePollInterval); err != nil {
+		if err := service.Sleep(ctx, purgePollInterval); err != nil {
 			return err
 		}
 	}
@@ -42,7 +43,7 @@ func (db *DB) Purge(ctx context.Context) error {
 		if err != nil || len(db.orphanFiles(files)) == 0 {
 			return err
 		}
-		if err := pause(ctx, purgePollInterval); err != nil {
+		if err := service.Sleep(ctx, purgePollInterval); err != nil {
 			return err
 		}
 	}
@@ -76,14 +77,4 @@ func (db *DB) orphanFiles(files []string) []string {
 		set, ok := vectorindex.SetOfFile(name)
 		return !ok || sets[set]
 	})
-}
-
-// pause waits for the duration d, or returns an error when ctx ends.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -203,10 +204,8 @@ func (s *staging) copyAll(ctx context.Context, to *catalog.Collection, sources [
 // renew renews the collection until ctx ends, or the leader must have given it up.
 func (s *staging) renew(ctx context.Context) error {
 	for renewed := time.Now(); ; {
-		select {
-		case <-ctx.Done():
+		if service.Sleep(ctx, renewInterval) != nil {
 			return nil
-		case <-time.After(renewInterval):
 		}
 		attempt, cancel := context.WithTimeout(ctx, renewInterval)
 		err := proposeCatalog(attempt, s.db, commands.KindStepStaged, stepStaged{Name: s.name})
@@ -293,10 +292,8 @@ func (s *staging) persist(ctx context.Context, fn func() error) error {
 		if err == nil || !passing || time.Since(begun) > stalledAfter {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if service.Sleep(ctx, stalledBackoff) != nil {
 			return context.Cause(ctx)
-		case <-time.After(stalledBackoff):
 		}
 	}
 }
@@ -358,7 +355,7 @@ type stagingJanitor struct {
 // Run looks for abandoned collections until ctx ends. Only the leader runs it.
 func (j *stagingJanitor) Run(ctx context.Context) {
 	j.unrenewed.Clear() // without a leader, nobody could renew them
-	for pause(ctx, maintenanceInterval) == nil {
+	for service.Sleep(ctx, maintenanceInterval) == nil {
 		j.dropAbandoned(ctx, time.Now())
 	}
 }

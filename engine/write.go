@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Write applies operations to a collection in order. It returns when all of them are durable and
@@ -185,7 +186,7 @@ func (r *writeRequest) whenThereIsRoom(ctx context.Context, ops []api.Operation,
 		if err := accept(); err == nil || !r.waitsForRoom || !commands.Filtered(ops) || api.KindOf(err) != api.KindOverloaded {
 			return err
 		}
-		if pause(ctx, roomBackoff) != nil {
+		if service.Sleep(ctx, roomBackoff) != nil {
 			return api.Errorf(api.KindTimeout, "the write by filter has reached only some of its shard keys, "+
 				"because too many such writes are pending: repeat it with a longer timeout")
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/durable"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
 
@@ -122,9 +123,7 @@ func afterPendingWrites(ctx context.Context, stderr io.Writer, read func() (api.
 		})
 	}
 	for err == nil && slices.ContainsFunc(info.PendingWrites, isAwaited) {
-		select {
-		case <-time.After(exportPollInterval):
-		case <-ctx.Done():
+		if service.Sleep(ctx, exportPollInterval) != nil {
 			return info, ctx.Err()
 		}
 		info, err = read()

@@ -14,7 +14,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -26,6 +25,7 @@ import (
 	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/flags"
 	"github.com/vectord/vectord/internal/logversion"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/simd"
 	"github.com/vectord/vectord/node/internal/cluster"
 	"github.com/vectord/vectord/node/internal/replica"
@@ -235,20 +235,14 @@ func (n *Node) startChecks() {
 	if n.cluster != nil {
 		o.Leading, o.ToLeader = n.cluster.Group().Leading, n.cluster.SendFlagMetrics
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { n.flags.Run(ctx, o) })
-	if n.replica.Tasks != nil {
-		running.Go(func() { n.schedules.WatchZones(ctx) })
-		running.Go(func() { n.replica.Tasks.WhileLeading(ctx, n.schedules.Run) })
-		running.Go(func() { n.replica.Tasks.WhileLeading(ctx, n.webhooks.Run) })
-		running.Go(func() { n.purger.watch(ctx, o.Leading) })
-		running.Go(func() { n.purger.work(ctx) })
+	checks := service.NewGroup(context.Background())
+	checks.Go(func(ctx context.Context) { n.flags.Run(ctx, o) })
+	if tasks := n.replica.Tasks; tasks != nil {
+		checks.Go(n.schedules.WatchZones, n.purger.work,
+			func(ctx context.Context) { tasks.WhileLeading(ctx, n.schedules.Run, n.webhooks.Run) },
+			func(ctx context.Context) { n.purger.watch(ctx, o.Leading) })
 	}
-	n.endChecks = func() {
-		cancel()
-		running.Wait()
-	}
+	n.endChecks = checks.Stop
 }
 
 // Engine returns the engine, which keeps and searches points.

@@ -22,7 +22,7 @@ func (l *slowLog) Propose(ctx context.Context, command []byte) (logentry.Result,
 
 // bareScheduler returns a Scheduler without a store, which can apply no command.
 func bareScheduler(ctx context.Context) *Scheduler {
-	s := &Scheduler{state: &state{}, now: func() int64 { return epoch }, nextLeadership: make(chan struct{})}
+	s := &Scheduler{state: &state{}, now: func() int64 { return epoch }}
 	s.stop, s.cancel = context.WithCancel(ctx)
 	return s
 }

@@ -2,17 +2,16 @@ package scheduler
 
 import (
 	"context"
-	"sync"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // leadership is a period during which this node leads, with the services that exist only then.
 // Without one, the Scheduler refuses all requests that need the leader.
 type leadership struct {
-	stop       context.Context // done when the leadership ends
-	cancel     context.CancelFunc
-	running    sync.WaitGroup // the services
+	services   *service.Group
+	stop       context.Context // of the services
 	dispatcher *dispatcher
 	driver     *driver
 	sweeper    *sweeper
@@ -29,9 +28,7 @@ func (s *Scheduler) Lead(leading bool) {
 		return
 	}
 	l := s.beginLeadership()
-	for _, run := range []func(context.Context){l.driver.Run, l.dispatcher.Run, l.dispatcher.refresh, l.sweeper.Run, s.state.outbox.Run} {
-		l.running.Go(func() { run(l.stop) })
-	}
+	l.services.Go(l.driver.Run, l.dispatcher.Run, l.dispatcher.refresh, l.sweeper.Run, s.state.outbox.Run)
 }
 
 // beginLeadership creates the services of a leadership, but does not run them.
@@ -41,50 +38,34 @@ func (s *Scheduler) beginLeadership() *leadership {
 			elected: make(chan struct{}), wake: newWakeup()},
 		sweeper: &sweeper{state: s.state, propose: s.propose, now: s.now, logger: s.o.Logger},
 	}
-	l.stop, l.cancel = context.WithCancel(s.stop)
+	l.services = service.NewGroup(s.stop)
+	l.stop = l.services.Context()
 	s.state.Lock()
 	defer s.state.Unlock()
 	l.dispatcher = newDispatcher(s.state, dispatcherOptions{stop: l.stop, background: &s.background, now: s.now,
 		embed: s.embedFunc(), flags: s.o.Flags, logger: s.o.Logger})
 	s.leads.Store(l)
-	close(s.nextLeadership)
-	s.nextLeadership = make(chan struct{})
+	s.leader.Begin(l.stop)
 	return l
 }
 
-// endLeadership stops the services and drops them, if this node leads.
+// endLeadership stops the services and drops them, if this node leads. It waits for them, because
+// they change the state that the next dispatcher takes over.
 func (s *Scheduler) endLeadership() {
 	l := s.leads.Swap(nil)
 	if l == nil {
 		return
 	}
-	l.cancel()
-	l.running.Wait()
+	s.leader.End()
+	l.services.Stop()
 	s.state.Lock()
 	defer s.state.Unlock()
 	l.dispatcher.close()
 }
 
-// WhileLeading calls run once for each period in which this node leads, with a context that ends
-// with that period. The calls do not overlap. WhileLeading returns when ctx has ended and run has
-// returned.
-func (s *Scheduler) WhileLeading(ctx context.Context, run func(context.Context)) {
-	for ctx.Err() == nil {
-		s.state.Lock()
-		l, next := s.leads.Load(), s.nextLeadership
-		s.state.Unlock()
-		if l != nil {
-			leading, cancel := context.WithCancel(ctx)
-			forget := context.AfterFunc(l.stop, cancel)
-			run(leading)
-			forget()
-			cancel()
-		}
-		select {
-		case <-next:
-		case <-ctx.Done():
-		}
-	}
+// WhileLeading runs further services of the leader until ctx ends; see service.Leader.Run.
+func (s *Scheduler) WhileLeading(ctx context.Context, services ...service.Func) {
+	s.leader.Run(ctx, services...)
 }
 
 // lead returns the current leadership, or an error if this node does not lead.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/journal"
 	"github.com/vectord/vectord/scheduler/internal/taskindex"
@@ -26,9 +27,7 @@ func (s *Scheduler) Purge(ctx context.Context) error {
 		if !left {
 			break
 		}
-		select {
-		case <-time.After(purgePause):
-		case <-ctx.Done():
+		if service.Sleep(ctx, purgePause) != nil {
 			return context.Cause(ctx)
 		}
 	}

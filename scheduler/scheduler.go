@@ -35,6 +35,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/outbox"
 	"github.com/vectord/vectord/scheduler/internal/states"
@@ -136,7 +137,8 @@ type Scheduler struct {
 	background sync.WaitGroup // calls that continue even if the client is gone (callAlone), and training
 	ticking    chan struct{}  // full while a goroutine proposes ticks for the backlog
 
-	changingLead sync.Mutex // held during Lead; it is taken before the state's lock
+	changingLead sync.Mutex     // held during Lead; it is taken before the state's lock
+	leader       service.Leader // runs the services of WhileLeading
 	// leads is nil if this node does not lead. A leadership that is loaded under the state's lock
 	// has an open dispatcher until the lock is released.
 	leads atomic.Pointer[leadership]
@@ -144,8 +146,7 @@ type Scheduler struct {
 	storingModel chan struct{} // full while storeModel runs
 
 	// The state's lock guards these fields.
-	nextLeadership chan struct{}            // closed when the next leadership begins
-	waiters        map[api.TaskID][]*waiter // callers that wait for the end of a task
+	waiters map[api.TaskID][]*waiter // callers that wait for the end of a task
 }
 
 // Open loads the queues, agents, tasks and states of a store.
@@ -157,7 +158,7 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		start := time.Now()
 		o.Now = func() int64 { return start.Add(time.Since(start)).UnixMilli() }
 	}
-	s := &Scheduler{o: o, now: o.Now, ticking: make(chan struct{}, 1), nextLeadership: make(chan struct{}),
+	s := &Scheduler{o: o, now: o.Now, ticking: make(chan struct{}, 1),
 		storingModel: make(chan struct{}, 1), waiters: map[api.TaskID][]*waiter{}}
 	s.stop, s.cancel = context.WithCancel(context.Background())
 	if err := s.load(store); err != nil {

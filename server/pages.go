@@ -15,6 +15,7 @@ import (
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/yield"
 )
 
@@ -130,7 +131,7 @@ func (p *page) WriteTo(w io.Writer) (int64, error) {
 		}
 		ctx, cancel := context.WithTimeout(p.ctx, p.timeout)
 		p.buffer, more, err = p.next(ctx, p.buffer[:0])
-		for api.KindOf(err) == api.KindOverloaded && sleep(ctx, pieceRetry) { // another node refused
+		for api.KindOf(err) == api.KindOverloaded && service.Sleep(ctx, pieceRetry) == nil { // another node refused
 			p.buffer, more, err = p.next(ctx, p.buffer)
 		}
 		cancel()
@@ -138,16 +139,6 @@ func (p *page) WriteTo(w io.Writer) (int64, error) {
 			p.log.Warn("a page was cut off", "path", string(p.http.Path()), "error", err)
 			return 0, err
 		}
-	}
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 

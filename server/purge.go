@@ -7,6 +7,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Purger erases deleted data from the files of all nodes. Only the leader's Purger is called.
@@ -52,9 +53,7 @@ func (a *purgeAPI) purge(r *request) error {
 	}
 	err = r.await(func(ctx context.Context) (err error) {
 		for requested, done := p.RequestedAt, false; !done && err == nil; {
-			select {
-			case <-time.After(purgePollInterval):
-			case <-ctx.Done():
+			if service.Sleep(ctx, purgePollInterval) != nil {
 				return api.Errorf(api.KindTimeout, "the purge is not complete yet, and continues: see GET /purge")
 			}
 			if p, err = a.purger.PurgeStatus(ctx); err == nil {

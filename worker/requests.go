@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Database is where a worker gets its tasks: a *client.Client or a *vectord.DB. Stop the worker
@@ -19,13 +19,13 @@ type Database interface {
 
 const (
 	requestTimeout = time.Minute
-	backoffFirst   = 50 * time.Millisecond
-	backoffMax     = 2 * time.Second
 
 	// A call of more than sharedBytesMax gets a request of its own, so that it delays no other task.
 	sharedBytesMax = 256 << 10
 	batchBytesMax  = 4 << 20
 )
+
+var backoff = service.Backoff{First: 50 * time.Millisecond, Max: 2 * time.Second}
 
 // retry calls request until it succeeds, fails for good, or ctx ends.
 func (w *Worker) retry(ctx context.Context, request func(context.Context) error) error {
@@ -43,25 +43,9 @@ func (w *Worker) retry(ctx context.Context, request func(context.Context) error)
 		case failures == 1:
 			w.log(slog.LevelWarn, "a request has failed, trying again", "error", err)
 		}
-		if err := backOff(ctx, failures); err != nil {
+		if err := service.Sleep(ctx, backoff.After(failures)); err != nil {
 			return err
 		}
-	}
-}
-
-// backOff waits for a random time that grows with the number of failures.
-func backOff(ctx context.Context, failures int) error {
-	const doublingsMax = 10
-	limit := min(backoffFirst<<min(failures-1, doublingsMax), backoffMax)
-	return sleep(ctx, limit/2+rand.N(limit/2))
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // renewalsPerLease is how often a lease is extended within its duration, so that it survives a
@@ -234,7 +235,7 @@ func (t *task) report(call api.TaskCall) error {
 // requests, so no large or refused write costs a task its lease.
 func (t *task) renew() {
 	duration := max(t.info.LeaseExpiresAt.Time().Sub(t.info.UpdatedAt.Time()), time.Second) // by the server's clock
-	for sleep(t.lease, duration/renewalsPerLease) == nil {
+	for service.Sleep(t.lease, duration/renewalsPerLease) == nil {
 		_, _ = t.heartbeat(t.w.renewals, api.TaskCall{}, 0) // it deals with the errors that matter
 	}
 }

@@ -45,6 +45,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -263,7 +264,7 @@ func (w *Worker) takeTasks(ctx, life context.Context, running *sync.WaitGroup) e
 				return fmt.Errorf("lease tasks: %w", err)
 			}
 			failures++
-			if err := cmp.Or(backOff(ctx, failures), w.register(ctx, false)); err != nil {
+			if err := cmp.Or(service.Sleep(ctx, backoff.After(failures)), w.register(ctx, false)); err != nil {
 				return err
 			}
 			continue
@@ -303,7 +304,7 @@ func (w *Worker) held() []*task {
 // watchCancellations interrupts the functions of cancelled tasks. Its requests also show the server
 // that a worker without free places is alive.
 func (w *Worker) watchCancellations(ctx context.Context) {
-	for sleep(ctx, newsInterval) == nil {
+	for service.Sleep(ctx, newsInterval) == nil {
 		tasks := w.held()
 		if len(tasks) == 0 {
 			continue
@@ -333,7 +334,7 @@ func (w *Worker) shutDown(life context.Context, end func(), running *sync.WaitGr
 		for _, t := range w.held() {
 			t.interrupt(errShutdown)
 		}
-		if sleep(life, w.interruptGrace+farewellTime) == nil {
+		if service.Sleep(life, w.interruptGrace+farewellTime) == nil {
 			end()
 		}
 	})

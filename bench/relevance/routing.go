@@ -14,6 +14,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -276,7 +277,7 @@ func (t *trial) work(ctx context.Context, busy float64) (chosen []string, wait t
 					chosen[n], got = agent, got+1
 					wait += time.Duration(held[0].UpdatedAt-held[0].CreatedAt) * time.Millisecond
 					mu.Unlock()
-					sleep(ctx, runTimes[n])
+					_ = service.Sleep(ctx, runTimes[n])
 					err = t.end(context.WithoutCancel(ctx), &held[0], completion)
 				}
 				if err != nil {
@@ -288,14 +289,14 @@ func (t *trial) work(ctx context.Context, busy float64) (chosen []string, wait t
 	due := time.Now()
 	for n := 0; n < len(t.requests) && ctx.Err() == nil; n++ {
 		due = due.Add(time.Duration(rng.ExpFloat64() * float64(t.RunTime) / busy / float64(len(t.agents))))
-		sleep(ctx, time.Until(due))
+		_ = service.Sleep(ctx, time.Until(due))
 		if _, err := t.submit(ctx, api.NewTask{Text: t.requests[n].text, Payload: strconv.AppendInt(nil, int64(n), 10)}); err != nil {
 			stop(err)
 		}
 	}
 	// Tasks that fit nobody stay in the queue. So the trial ends when no agent gets a task any more.
 	for before, now := -1, 0; before < now && now < len(t.requests) && ctx.Err() == nil; {
-		sleep(ctx, max(3*t.RunTime, time.Second))
+		_ = service.Sleep(ctx, max(3*t.RunTime, time.Second))
 		mu.Lock()
 		before, now = now, got
 		mu.Unlock()
@@ -304,13 +305,4 @@ func (t *trial) work(ctx context.Context, busy float64) (chosen []string, wait t
 	stop(nil)
 	workers.Wait()
 	return chosen, wait / time.Duration(max(got, 1)), err
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
 
@@ -183,10 +184,8 @@ func (c *agentsDrainCmd) Run(s *session, server *client.Client) error {
 		if agent.InFlight == 0 {
 			break
 		}
-		select {
-		case <-s.Ctx.Done():
+		if service.Sleep(s.Ctx, drainPoll) != nil {
 			return s.Ctx.Err()
-		case <-time.After(drainPoll):
 		}
 	}
 	_, err := fmt.Fprintln(s.Stdout, "drained")

@@ -15,6 +15,7 @@ import (
 	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/daemon"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server"
 	tcpserver "github.com/vectord/vectord/server/tcp"
@@ -312,9 +313,7 @@ func runFootprint(ctx context.Context, b *bench.Footprint, progress func(string)
 	ready, cancel := context.WithTimeout(ctx, footprintStart)
 	defer cancel()
 	for b.Client.Ready(ready) != nil {
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ready.Done():
+		if service.Sleep(ready, 10*time.Millisecond) != nil {
 			return report, fmt.Errorf("%s: no answer within %v", b.URL, footprintStart)
 		}
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/monitor"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node"
 )
 
@@ -74,10 +75,8 @@ func (c *clusterDoctorCmd) Run(s *session) error {
 	d := doctor{http: &http.Client{Timeout: doctorTimeout}, key: key}
 	defer d.http.CloseIdleConnections()
 	first := d.lookAtAll(s.Ctx, urls)
-	select {
-	case <-s.Ctx.Done():
+	if service.Sleep(s.Ctx, doctorInterval) != nil {
 		return s.Ctx.Err()
-	case <-time.After(doctorInterval):
 	}
 	second := d.lookAtAll(s.Ctx, urls)
 	if err := s.Ctx.Err(); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/health"
+	"github.com/vectord/vectord/internal/service"
 )
 
 type clusterCmd struct {
@@ -193,11 +194,9 @@ func (c *clusterTransferCmd) Run(s *session, server *client.Client) error {
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if service.Sleep(ctx, transferPause) != nil {
 			return fmt.Errorf("the leader has resigned, but there was no new leader within %v: see vectord cluster status",
 				transferWait)
-		case <-time.After(transferPause):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // oldEmbeddingFlags are embeddingFlags for a second model, which serves collections until they have
@@ -138,9 +139,7 @@ func (c *changeModelCmd) follow(s *session, server *client.Client) error {
 			said = line
 			fmt.Fprintln(s.Stderr, line)
 		}
-		select {
-		case <-time.After(changePollInterval):
-		case <-s.Ctx.Done():
+		if service.Sleep(s.Ctx, changePollInterval) != nil {
 			return s.Ctx.Err()
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -71,9 +73,7 @@ func await(ctx context.Context, holds func() (bool, error)) error {
 		if ok, err := holds(); ok || err != nil {
 			return err
 		}
-		select {
-		case <-time.After(purgePollInterval):
-		case <-ctx.Done():
+		if service.Sleep(ctx, purgePollInterval) != nil {
 			return context.Cause(ctx)
 		}
 	}

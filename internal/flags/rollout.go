@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -30,23 +31,16 @@ type RunOptions struct {
 // other nodes only send their metrics to the leader. Everything that the leader needs is in the
 // store, so another node can continue at any moment.
 func (m *Manager) Run(ctx context.Context, o RunOptions) {
-	ticker := time.NewTicker(checkInterval)
-	defer ticker.Stop()
-	mt, said := &meter{metrics: m.metrics}, ""
-	for {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
+	mt := &meter{metrics: m.metrics}
+	var last service.LastError
+	for range service.Ticks(ctx, checkInterval) {
+		err := m.checkAll(ctx, mt, &o)
+		if api.CodeOf(err) == api.CodeNotLeader {
+			err = nil
 		}
-		text := ""
-		if err := m.checkAll(ctx, mt, &o); err != nil && api.CodeOf(err) != api.CodeNotLeader {
-			text = err.Error()
+		if last.Changed(err) && ctx.Err() == nil {
+			m.log.Warn("cannot check the rollouts and guards of flags", "err", err)
 		}
-		if text != "" && text != said && ctx.Err() == nil { // an error that lasts is logged once
-			m.log.Warn("cannot check the rollouts and guards of flags", "err", text)
-		}
-		said = text
 	}
 }
 

@@ -11,13 +11,13 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"strconv"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // EndpointOptions configure an endpoint. Only the operator sets them: no request can choose where
@@ -113,15 +113,13 @@ func (e *Endpoint) Post(ctx context.Context, body []byte, responseBytesMax int) 
 		}
 		e.options.Logger.Warn("a request to the "+e.options.What+" failed", "model", e.options.Model, "attempt", attempt,
 			"error", failed.cause)
-		wait := max(failed.retryAfter, backoff(attempt))
+		wait := max(failed.retryAfter, service.Backoff{First: firstBackoff, Max: waitMax}.After(attempt))
 		deadline, bounded := ctx.Deadline()
 		if attempt == e.options.Attempts || wait > waitMax || bounded && time.Until(deadline) < wait {
 			return nil, &api.Error{Kind: api.KindOverloaded, RetryAfter: wait,
 				Text: fmt.Sprintf("model %q: %s, after attempt %d", e.options.Model, failed.shown, attempt)}
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if service.Sleep(ctx, wait) != nil {
 			return nil, ctx.Err()
 		}
 	}
@@ -130,13 +128,6 @@ func (e *Endpoint) Post(ctx context.Context, body []byte, responseBytesMax int) 
 // Errorf returns an error that names the model.
 func (e *Endpoint) Errorf(kind api.Kind, format string, args ...any) error {
 	return api.Errorf(kind, "model %q: the %s"+format, append([]any{e.options.Model, e.options.What}, args...)...)
-}
-
-// backoff returns a delay that doubles with each attempt, minus a random part of up to half. So
-// requests that failed together are not all retried at the same time.
-func backoff(attempt int) time.Duration {
-	full := min(firstBackoff<<(attempt-1), waitMax)
-	return full - rand.N(full/2)
 }
 
 // attemptError is a temporary failure. The request may be retried.

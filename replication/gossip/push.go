@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -101,10 +103,8 @@ func (g *Gossip) pushLoop() {
 		case <-g.wake:
 		}
 		if wait := time.Until(last.Add(bundleDelay)); wait > 0 {
-			select {
-			case <-g.ctx.Done():
+			if service.Sleep(g.ctx, wait) != nil {
 				return
-			case <-time.After(wait):
 			}
 		}
 		last = time.Now()

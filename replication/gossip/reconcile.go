@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -155,10 +157,8 @@ func (g *Gossip) joinLoop() {
 		if slices.ContainsFunc(missing, g.join) || len(missing) == 0 || g.nodes() > 1 {
 			return
 		}
-		select {
-		case <-g.ctx.Done():
+		if service.Sleep(g.ctx, delay/2+rand.N(delay/2)) != nil {
 			return
-		case <-time.After(delay/2 + rand.N(delay/2)):
 		}
 	}
 }

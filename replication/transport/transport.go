@@ -17,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Defaults of Options.
@@ -360,9 +361,7 @@ func (t *Transport) accept() {
 				return
 			}
 			t.refusals.Do(func() { t.o.Logger.Warn("a connection to the cluster's port was not accepted", "error", err) })
-			select {
-			case <-time.After(acceptBackoff):
-			case <-t.ctx.Done():
+			if service.Sleep(t.ctx, acceptBackoff) != nil {
 				return
 			}
 			continue

@@ -3,6 +3,8 @@ package vectorindex
 import (
 	"context"
 	"time"
+
+	"github.com/vectord/vectord/internal/service"
 )
 
 // purgePollInterval is the time between two checks whether the background goroutine has purged the
@@ -13,9 +15,7 @@ func (b *builder) awaitPurge(ctx context.Context) error {
 	wanted := b.purgesWanted.Add(1)
 	for b.graph.Load() != nil && b.purgesDone.Load() < wanted && !b.stopped() {
 		b.kick()
-		select {
-		case <-time.After(purgePollInterval):
-		case <-ctx.Done():
+		if service.Sleep(ctx, purgePollInterval) != nil {
 			return context.Cause(ctx)
 		}
 		if err := b.failed.Load(); err != nil {

@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication/gossip"
 	"github.com/vectord/vectord/replication/raftgroup"
 )
@@ -22,15 +23,8 @@ const (
 // voters are left. A member stays until other nodes have taken over all its copies of shards and
 // teams, because it may come back with the only data. A new leader measures the absences from zero.
 func (m *Member) removeAbsent() {
-	tick := time.NewTicker(min(absentInterval, m.config.RemoveAfter))
-	defer tick.Stop()
 	since := map[string]time.Time{} // member ID -> when it was first seen to be absent
-	for {
-		select {
-		case <-tick.C:
-		case <-m.stop.Done():
-			return
-		}
+	for range service.Ticks(m.stop, min(absentInterval, m.config.RemoveAfter)) {
 		members, err := m.group.Members()
 		if err != nil || m.mustLead() != nil {
 			clear(since)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/clock"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
@@ -40,9 +41,7 @@ func (m *Member) followClocks() {
 		if !m.clock.Agreed() {
 			interval = firstClockInterval
 		}
-		select {
-		case <-time.After(interval):
-		case <-m.stop.Done():
+		if service.Sleep(m.stop, interval) != nil {
 			return
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
 )
@@ -36,9 +37,7 @@ func (m *Member) Forward(ctx context.Context, request []byte) ([]byte, error) {
 			time.Now().After(deadline) {
 			return nil, err
 		}
-		select {
-		case <-time.After(forwardBackoff):
-		case <-ctx.Done():
+		if service.Sleep(ctx, forwardBackoff) != nil {
 			return nil, err
 		}
 	}

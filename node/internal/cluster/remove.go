@@ -10,6 +10,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/health"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // A node leaves in three steps. RemovePeer checks that its copies can move, and marks it in the
@@ -155,15 +156,8 @@ func (m *Member) AbortRemoval(ctx context.Context, id uint64) error {
 
 // removeLeaving is the goroutine in which the leader removes leaving nodes as soon as they may go.
 func (m *Member) removeLeaving() {
-	tick := time.NewTicker(leaveInterval)
-	defer tick.Stop()
 	var seen *health.Cluster
-	for {
-		select {
-		case <-tick.C:
-		case <-m.stop.Done():
-			return
-		}
+	for range service.Ticks(m.stop, leaveInterval) {
 		h := m.shards.LastHealth()
 		if h == seen || !m.group.Leading() {
 			continue

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication/raftgroup"
 )
 
@@ -61,13 +62,13 @@ func (s *Manager) copyOut(ctx context.Context, work *sync.WaitGroup, c *copier, 
 	work.Go(func() {
 		defer c.running.Store(false)
 		defer c.status.Store(nil)
-		for said := ""; ctx.Err() == nil && from.group.Leading(); {
+		var last service.LastError
+		for ctx.Err() == nil && from.group.Leading() {
 			change := from.change()
 			if change == nil {
 				return
 			}
-			if err := s.copyWhileLeading(ctx, c, from, change); err != nil && err.Error() != said {
-				said = err.Error()
+			if err := s.copyWhileLeading(ctx, c, from, change); last.Changed(err) {
 				s.logger(from.shard).Warn("a shard is not copied completely yet to those that will replace it", "err", err)
 			}
 			select {

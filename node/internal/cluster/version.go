@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication/gossip"
 )
 
@@ -14,16 +15,9 @@ const versionInterval = time.Second
 // members must have supported that version for Config.UpgradeWait. This time starts again if a
 // member is away or has an older program, or if another node becomes the leader.
 func (m *Member) raiseVersion() {
-	tick := time.NewTicker(min(versionInterval, m.config.UpgradeWait))
-	defer tick.Stop()
 	var since time.Time // since when all members support the next version; zero: some do not
 	var next uint32
-	for {
-		select {
-		case <-tick.C:
-		case <-m.stop.Done():
-			return
-		}
+	for range service.Ticks(m.stop, min(versionInterval, m.config.UpgradeWait)) {
 		known := m.CommonVersion()
 		switch {
 		case known <= m.db.Version():

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -17,9 +18,7 @@ const (
 // reclaim is the goroutine that frees the disk space of deleted data.
 func (r *Replica) reclaim() {
 	for wait := reclaimInterval; ; {
-		select {
-		case <-time.After(wait):
-		case <-r.stop.Done():
+		if service.Sleep(r.stop, wait) != nil {
 			return
 		}
 		wait = reclaimInterval

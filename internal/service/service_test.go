@@ -1,0 +1,95 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestLeader changes terms while a service is slow to return. The terms must not overlap.
+func TestLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var l Leader
+		var events []string
+		expect := func(want ...string) {
+			t.Helper()
+			synctest.Wait()
+			if !slices.Equal(events, want) {
+				t.Fatalf("got %q, want %q", events, want)
+			}
+			events = nil
+		}
+		release := make(chan struct{})
+		g := NewGroup(t.Context())
+		g.Go(func(ctx context.Context) {
+			l.Run(ctx, func(term context.Context) {
+				events = append(events, "begin")
+				<-term.Done()
+				<-release
+				events = append(events, "end")
+			})
+		})
+		expect()
+		l.Begin(t.Context())
+		expect("begin")
+		l.Begin(t.Context())
+		expect()
+
+		l.End() // does not wait
+		l.Begin(t.Context())
+		expect()
+		release <- struct{}{}
+		expect("end", "begin")
+
+		close(release)
+		l.End()
+		expect("end")
+		l.Begin(t.Context())
+		expect("begin")
+		g.Stop()
+		expect("end")
+	})
+}
+
+func TestTicks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3500*time.Millisecond)
+		defer cancel()
+		if ticks := slices.Collect(Ticks(ctx, time.Second)); len(ticks) != 3 {
+			t.Errorf("%d ticks", len(ticks))
+		}
+		if err := Sleep(ctx, time.Hour); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a sleep after the end: %v", err)
+		}
+	})
+}
+
+func TestBackoff(t *testing.T) {
+	f := func(failures int, full time.Duration) {
+		t.Helper()
+		for range 100 {
+			if got := (Backoff{10, 100}).After(failures); got < full/2 || got > full {
+				t.Fatalf("after %d failures: %d, want %d or up to half less", failures, got, full)
+			}
+		}
+	}
+	f(1, 10)
+	f(4, 80)
+	f(5, 100)
+	f(1000, 100)
+}
+
+func TestLastError(t *testing.T) {
+	var last LastError
+	a, b := errors.New("a"), errors.New("b")
+	var got []bool
+	for _, err := range []error{a, a, b, nil, b} {
+		got = append(got, last.Changed(err))
+	}
+	if want := []bool{true, false, true, false, true}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

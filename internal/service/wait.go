@@ -1,0 +1,65 @@
+package service
+
+import (
+	"context"
+	"iter"
+	"math/rand/v2"
+	"time"
+)
+
+// Sleep waits for d. If ctx ends first, it returns the cause.
+func Sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// Ticks yields the time after each interval, until ctx ends. A slow loop misses ticks.
+func Ticks(ctx context.Context, interval time.Duration) iter.Seq[time.Time] {
+	return func(yield func(time.Time) bool) {
+		ticker := time.NewTicker(interval)
+		defer ticker.Stop()
+		for {
+			select {
+			case now := <-ticker.C:
+				if !yield(now) {
+					return
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// Backoff is the time between the attempts of a request. It doubles from First up to Max.
+type Backoff struct{ First, Max time.Duration }
+
+// After returns how long to wait after some failures, at least one. It leaves out a random part of
+// up to half, so that requests which failed together are not retried together.
+func (b Backoff) After(failures int) time.Duration {
+	full := b.First
+	for i := 1; i < failures && full < b.Max; i++ {
+		full *= 2
+	}
+	full = min(full, b.Max)
+	return full - rand.N(full/2+1)
+}
+
+// LastError lets a loop log an error that lasts only once.
+type LastError struct{ text string }
+
+// Changed notes the outcome of a round, and reports whether it is an error other than the last one.
+func (l *LastError) Changed(err error) bool {
+	before := l.text
+	l.text = ""
+	if err != nil {
+		l.text = err.Error()
+	}
+	return err != nil && l.text != before
+}
