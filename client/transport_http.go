@@ -268,7 +268,8 @@ func (t *httpTransport) submitAll(queue string, messages []wire.NewTask) ([]api.
 	var at []int
 	for i := range messages {
 		task, err := messages[i].NewTask()
-		if results[i].Err = withStatus(err); err == nil {
+		results[i].Err = withStatus(err)
+		if err == nil {
 			tasks, at = append(tasks, task), append(at, i)
 		}
 	}

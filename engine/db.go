@@ -353,7 +353,8 @@ func (db *DB) indexTexts() {
 	defer tick.Stop()
 	var pace yield.Pace
 	next := func() error {
-		if pace.Next(); db.budget.IndexingPaused() {
+		pace.Next()
+		if db.budget.IndexingPaused() {
 			return context.Canceled
 		}
 		return db.stop.Err()

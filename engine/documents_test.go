@@ -278,7 +278,8 @@ func TestInterruptedDocument(t *testing.T) {
 			_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("a", "old")})
 			b.must(err)
 			b.hasPoints(editionPassages + 1)
-			if b.storeUntil(points, edition("a", "new")); points <= editionPassages {
+			b.storeUntil(points, edition("a", "new"))
+			if points <= editionPassages {
 				b.finds("old")
 			} else {
 				b.finds("new")

@@ -306,7 +306,8 @@ func (a *Applier) writeSome(parts []locatedWrite, done int) (_ int, more bool, e
 				done, more = done+cut.Done, true
 				break
 			}
-			if done += commands.Items(ops[i]); refusal != nil {
+			done += commands.Items(ops[i])
+			if refusal != nil {
 				a.skipped(p, refusal)
 			}
 		}

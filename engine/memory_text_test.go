@@ -313,7 +313,8 @@ func TestTextSearchByCodes(t *testing.T) {
 		}
 	}
 	coded.engine.main().eachIndex(func(x *vectorindex.Index) {
-		if x.Settle(); !x.HasFineCodes() {
+		x.Settle()
+		if !x.HasFineCodes() {
 			t.Fatal("there is no graph")
 		}
 	})

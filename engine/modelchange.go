@@ -164,7 +164,8 @@ func describeModelChange(col *catalog.Collection, info *api.CollectionInfo) {
 		lacking, points := s.Fields.Lacking(from, to)
 		p.Points, p.Embedded = p.Points+points, p.Embedded+points-int(lacking.GetCardinality())
 	}
-	if info.ModelChange = p; col.Switches.Problem != "" {
+	info.ModelChange = p
+	if col.Switches.Problem != "" {
 		info.Status, info.Problem = api.StatusRed, col.Switches.Problem
 	} else if info.Status == api.StatusGreen {
 		info.Status = api.StatusYellow

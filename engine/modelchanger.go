@@ -111,7 +111,8 @@ func (p *changePass) report(ctx context.Context, t catalog.ModelTrouble) error {
 	if t == p.reported {
 		return nil
 	}
-	if p.reported = t; t.Problem != "" {
+	p.reported = t
+	if t.Problem != "" {
 		p.logger.Warn("the change of a model cannot go on", "collection", p.col.Name, "error", t.Problem)
 	}
 	return p.step(ctx, stepModelChange{Step: stepReport, ModelTrouble: t})

@@ -142,7 +142,8 @@ func (db *DB) recordOldModels(ctx context.Context, tried map[uint32]bool) {
 		if col.Created != 0 || col.Distributed || tried[col.ID] || col.Points() == 0 {
 			continue
 		}
-		if tried[col.ID] = true; col.Fields.ByName(memories.CreatedPath) == nil {
+		tried[col.ID] = true
+		if col.Fields.ByName(memories.CreatedPath) == nil {
 			continue
 		}
 		for _, spec := range col.Specs {

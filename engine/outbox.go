@@ -302,7 +302,8 @@ func (db *DB) receive(ctx context.Context, d logentry.Delivery) (received, error
 			return received{}, err
 		}
 		got := r.Value.(received)
-		if got.Lost += lost; !got.more {
+		got.Lost += lost
+		if !got.more {
 			return got, nil
 		}
 		d, lost = after(d, got.Last), got.Lost
@@ -323,7 +324,8 @@ func (db *DB) fit(ctx context.Context, messages []logentry.OutboxMessage) error 
 	revision := uint64(0)
 	for _, i := range messages {
 		r := binary.Reader{Rest: i.Writes}
-		if revision = max(revision, r.Uvarint()); r.Err != nil {
+		revision = max(revision, r.Uvarint())
+		if r.Err != nil {
 			return api.Errorf(api.KindInvalid, "malformed intent of %d bytes", len(i.Writes))
 		}
 	}
@@ -363,7 +365,8 @@ func (a *Applier) deliver(e logentry.Entry, d *logentry.Delivery) (value any, er
 			done = before.Done
 		}
 		if slices.ContainsFunc(parts, locatedWrite.moved) {
-			if r.held, r.done = parts, done; r.Last == before.Last {
+			r.held, r.done = parts, done
+			if r.Last == before.Last {
 				return r, nil
 			}
 			break
@@ -374,7 +377,8 @@ func (a *Applier) deliver(e logentry.Entry, d *logentry.Delivery) (value any, er
 		if r.more {
 			return r, a.putSource(d.From, source{Last: r.Last, Index: e.Index, Next: message.ID, Done: done})
 		}
-		if r.Last = message.ID; gone {
+		r.Last = message.ID
+		if gone {
 			r.Lost++
 		}
 	}

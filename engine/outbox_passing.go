@@ -44,7 +44,8 @@ var errOtherDeliverer = api.Errorf(api.KindConflict, "another node delivers the 
 func (co *Coordinator) deliverToMain(ctx context.Context, d logentry.Delivery) (logentry.Delivered, error) {
 	for lost := 0; ; {
 		r, err := co.db.receive(ctx, d)
-		if r.Lost += lost; err != nil || r.held == nil {
+		r.Lost += lost
+		if err != nil || r.held == nil {
 			return r.Delivered, err
 		}
 		if slices.ContainsFunc(r.held, func(w locatedWrite) bool { return w.moved() && w.collection.Sealed() }) {
@@ -108,7 +109,8 @@ func passings(log uint64, id logentry.MessageID, r received) (all []passing, err
 	steps, first := [2]elsewhere{{}, {}}, 0
 	for _, w := range r.held {
 		_, left := commands.Divide(w.Operations, max(r.done-first, 0))
-		if first += commands.Items(w.Operations...); !w.moved() {
+		first += commands.Items(w.Operations...)
+		if !w.moved() {
 			continue
 		}
 		for i, ops := range commands.UpsertsFirst(left) {

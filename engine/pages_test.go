@@ -19,7 +19,8 @@ func TestPagesNeitherRepeatNorSkip(t *testing.T) {
 		for q.Params.HNSWEf = 4; q.Offset < end; q.Offset += q.Limit {
 			hits := b.search(q)
 			for i, hit := range hits {
-				if seen[hit.ID] = true; q.MMR == nil && i > 0 && hit.Score < hits[i-1].Score {
+				seen[hit.ID] = true
+				if q.MMR == nil && i > 0 && hit.Score < hits[i-1].Score {
 					t.Errorf("%s: the page at %d is not sorted", name, q.Offset)
 				}
 				if (len(hit.Vectors) > 0) != q.Select.Vectors {

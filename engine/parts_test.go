@@ -131,7 +131,8 @@ func TestJanitorDropsOnlyUnrenewedCollections(t *testing.T) {
 	j.catalog.Put(&catalog.Collection{ID: 1, Name: name, Schema: schema.Schema{Shape: &schema.Shape{}}})
 	j.dropAbandoned(t.Context(), now)
 	j.renewed(name)
-	if j.dropAbandoned(t.Context(), now.Add(abandonedAfter)); log.kinds != nil {
+	j.dropAbandoned(t.Context(), now.Add(abandonedAfter))
+	if log.kinds != nil {
 		t.Fatalf("proposed %v in spite of a renewal", log.kinds)
 	}
 	j.dropAbandoned(t.Context(), now.Add(2*abandonedAfter))

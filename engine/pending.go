@@ -360,7 +360,8 @@ func (a *Applier) continueWrite(c *commands.ContinueWrite) (done int, err error)
 	if err != nil {
 		return 0, err
 	}
-	if pending.Left = c.Left - done; !c.Last || done < len(c.IDs) {
+	pending.Left = c.Left - done
+	if !c.Last || done < len(c.IDs) {
 		return done, a.putProgress(pending)
 	}
 	var refusal error

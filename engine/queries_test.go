@@ -197,7 +197,8 @@ func TestLongRecallOfFeedback(t *testing.T) {
 			}
 		}
 		recall := float64(found) / (queries * recallK)
-		if t.Logf("%v: recall %.3f", d, recall); recall < 0.95 {
+		t.Logf("%v: recall %.3f", d, recall)
+		if recall < 0.95 {
 			t.Errorf("%v: the recall is too low", d)
 		}
 	}

@@ -71,7 +71,8 @@ func (l *randomLog) add(group uint32, command []byte, err error) {
 		l.late = append(l.late, e)
 		return
 	}
-	if l.entries = append(l.entries, e); l.replica == nil {
+	l.entries = append(l.entries, e)
+	if l.replica == nil {
 		return
 	}
 	a, kind := l.replica.db.Begin(), commands.Kind(command[1])
@@ -123,7 +124,8 @@ func (l *randomLog) generate(g generator) {
 	} else if g.suits == nil {
 		l.create(randomNames[0], randomNames[0])
 	}
-	if l.delaying = false; l.rng.IntN(30) < len(l.late) {
+	l.delaying = false
+	if l.rng.IntN(30) < len(l.late) {
 		l.add(l.late[0].Group, l.late[0].Command, nil)
 		l.late = l.late[1:]
 	}
@@ -354,7 +356,8 @@ func (l *randomLog) write(c *catalog.Collection) {
 	w := l.writeTo(c, s)
 	for range 1 + l.rng.IntN(3) {
 		op := l.edit()
-		if op.IDs = l.ids(); l.rng.IntN(3) > 0 {
+		op.IDs = l.ids()
+		if l.rng.IntN(3) > 0 {
 			op = api.Operation{Kind: oneOf(l, api.OpUpsert, api.OpUpsert, api.OpUpsert, api.OpUpdateVectors), Points: l.points()}
 		}
 		for i := range op.Points {
@@ -375,7 +378,8 @@ func (l *randomLog) write(c *catalog.Collection) {
 func (l *randomLog) filteredWrite(c *catalog.Collection) {
 	s := c.Around(oneOf(l, c.Shards...).ID).Shards[0]
 	w, op := commands.FilteredWrite{Write: l.writeTo(c, s), Resolved: l.rng.IntN(2) == 0}, l.edit()
-	if op.Filter = filterFrom(l.t, keyIs(oneOf(l, "b", "a.z"), l.rng.IntN(3))); w.Resolved {
+	op.Filter = filterFrom(l.t, keyIs(oneOf(l, "b", "a.z"), l.rng.IntN(3)))
+	if w.Resolved {
 		op.IDs = firstIDs(randomIDs)
 	}
 	w.Operations = []api.Operation{op}
@@ -403,7 +407,8 @@ func (l *randomLog) embedded(c *catalog.Collection) {
 	results := storeEmbedded{Collection: c.ID, Shard: s.ID, Number: c.Numbers[""]}
 	for _, id := range firstIDs(randomIDs) {
 		row, ok, err := l.replica.store.Point(s.ID, id)
-		if l.must(err); !ok {
+		l.must(err)
+		if !ok {
 			continue
 		}
 		e := shard.Embedded{ID: id, Text: xxh3.HashString("t0")}

@@ -110,10 +110,12 @@ func TestSlowSearches(t *testing.T) {
 		t.Errorf("the late search is missing: %+v", got)
 	}
 	values := make([]float64, 3)
-	if b.engine.Measures()[0].Read(values); values[0] != 4 {
+	b.engine.Measures()[0].Read(values)
+	if values[0] != 4 {
 		t.Errorf("%v searches were measured", values[0])
 	}
-	if b.engine.Measures()[1].Read(values); values[0] != 1 {
+	b.engine.Measures()[1].Read(values)
+	if values[0] != 1 {
 		t.Errorf("%v writes were measured", values[0])
 	}
 }

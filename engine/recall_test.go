@@ -673,7 +673,8 @@ func TestMeasurementIsOvertaken(t *testing.T) {
 	if !b.db.recall.Progress().Urgent {
 		t.Fatal("the next measurement is not urgent")
 	}
-	if b.measure(0); b.vectors().Recall.Last.State.Indexed != 2000 {
+	b.measure(0)
+	if b.vectors().Recall.Last.State.Indexed != 2000 {
 		t.Errorf("measured with %d vectors indexed", b.vectors().Recall.Last.State.Indexed)
 	}
 	b.ask(400, 0, b.hard)
@@ -856,7 +857,8 @@ func TestStaleEfAfterAStart(t *testing.T) {
 		b.measure(0)
 		change()
 		b.restart()
-		if b.db.recall.Step(b.now); !b.db.recall.Progress().Urgent {
+		b.db.recall.Step(b.now)
+		if !b.db.recall.Progress().Urgent {
 			t.Errorf("the measurement after %s and a restart is not urgent", what)
 		}
 	}
@@ -880,7 +882,8 @@ func TestRecallAfterAStart(t *testing.T) {
 	if b.ef() != ef || b.collection().RecallState(b.collection().Specs[0]).Ratio != nil {
 		t.Errorf("after a restart %+v, before it was ef %d", b.collection().RecallState(b.collection().Specs[0]), ef)
 	}
-	if b.db.recall.Step(b.now); b.db.recall.Progress().Urgent {
+	b.db.recall.Step(b.now)
+	if b.db.recall.Progress().Urgent {
 		t.Error("the measurement after the restart is urgent, and competes with the first searches")
 	}
 	if n := b.measure(0); n != 1 || b.collection().RecallState(b.collection().Specs[0]).Ratio == nil {
@@ -893,7 +896,8 @@ func TestRecallAfterAStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b.restart(); b.ef() != api.UncalibratedEf {
+	b.restart()
+	if b.ef() != api.UncalibratedEf {
 		t.Errorf("ef %d from a damaged file", b.ef())
 	}
 }

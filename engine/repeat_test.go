@@ -127,7 +127,8 @@ func TestOperationIDIsTheVersion(t *testing.T) {
 				api.WriteOptions{IdempotencyKey: "k"})
 			b.must(err)
 			hits, err := b.engine.Search(t.Context(), "c", api.Query{Nearest: api.Near([]float32{1, 2}), Limit: 1})
-			if b.must(err); hits[0].Version != results[0].OperationID {
+			b.must(err)
+			if hits[0].Version != results[0].OperationID {
 				t.Errorf("%+v: the %s attempt gets the id %d, and the version is %d", l, attempt, results[0].OperationID, hits[0].Version)
 			}
 		}

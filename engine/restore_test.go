@@ -35,7 +35,8 @@ func (l layout) cluster(t *testing.T) *cluster {
 	c.base = c.bench()
 	c.base.join(c)
 	config := api.DefaultCollectionConfig(2, api.Euclid)
-	if config.Params.ShardNumber, config.Params.Distributed = l.shards, l.distributed; l.keyed {
+	config.Params.ShardNumber, config.Params.Distributed = l.shards, l.distributed
+	if l.keyed {
 		config.Params.ShardingMethod = api.ShardingCustom
 	}
 	c.base.must(c.base.engine.CreateCollection(t.Context(), "c", config))

@@ -111,7 +111,8 @@ func (w tenants) writeTo(key api.ShardKey, op api.Operation) {
 	for i := range plain.Points {
 		plain.Points[i].ID = plainID(plain.Points[i].ID, key)
 	}
-	if plain.IDs = plainIDs(op.IDs, keys); op.Filter != nil {
+	plain.IDs = plainIDs(op.IDs, keys)
+	if op.Filter != nil {
 		plain.Filter = plainFilter(op.Filter, keys)
 	}
 	if op.UpdateFilter != nil {
@@ -159,7 +160,8 @@ func (w tenants) compareReads(keys []api.ShardKey) {
 		got, gotErr := w.distributed.Search(ctx, "c", q)
 		want, wantErr := w.ordinary.Search(ctx, "c", as)
 		w.same(q, plainHits(got), plainHits(want), gotErr, wantErr)
-		if batch, err := w.distributed.SearchBatch(ctx, "c", []api.Query{q}); wantErr == nil {
+		batch, err := w.distributed.SearchBatch(ctx, "c", []api.Query{q})
+		if wantErr == nil {
 			w.same(q, plainHits(slices.Concat(batch...)), plainHits(want), err, nil)
 		}
 	}
@@ -183,7 +185,8 @@ func (w tenants) compareReads(keys []api.ShardKey) {
 	for r := (api.ScrollRequest{Limit: 1 + w.rng.IntN(9), Filter: f, Select: s, MaxBytes: 300 * w.rng.IntN(3),
 		ShardKeys: selected}); ; {
 		page, err := w.distributed.Scroll(ctx, "c", r)
-		if found, r.Offset = append(found, page.Points...), page.Next; page.Next == nil {
+		found, r.Offset = append(found, page.Points...), page.Next
+		if page.Next == nil {
 			w.same(r, plainRecords(found), plainRecords(all.Points), err, wantErr)
 			break
 		}

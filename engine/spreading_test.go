@@ -133,7 +133,8 @@ func TestWriteInterruptedBySpreading(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				if write(); !reached {
+				write()
+				if !reached {
 					return
 				}
 				marked, err := co.Count(t.Context(), "c", api.CountRequest{Filter: valued("mark", 1)})

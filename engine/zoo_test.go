@@ -243,7 +243,8 @@ func TestLongBlurredSearchesGetFinerCodes(t *testing.T) {
 			b.search(api.Query{Nearest: api.Near(b.near(1e-3)()), Limit: recallK})
 		}
 		b.measure(recallRestMin)
-		if b.settle(); b.vectors().Dense.Codec() != codec {
+		b.settle()
+		if b.vectors().Dense.Codec() != codec {
 			t.Fatalf("the codes are %s after %d searches, want %s", b.vectors().Dense.Codec(), searches, codec)
 		}
 	}

@@ -365,7 +365,8 @@ func documentNames(ctx context.Context, server *client.Client, collection, prefi
 		for _, d := range page.Documents {
 			names = append(names, d.Name)
 		}
-		if list.After = page.Next; page.Next == "" {
+		list.After = page.Next
+		if page.Next == "" {
 			return names, nil
 		}
 	}

@@ -163,7 +163,8 @@ func (e *Export) copyPoints(s *session, server *client.Client, info *api.Collect
 			}
 			bytes += page.Points[i].Bytes()
 		}
-		if points += len(page.Points); page.Next == nil {
+		points += len(page.Points)
+		if page.Next == nil {
 			return points, nil
 		}
 		scroll.Offset, scroll.Limit = page.Next, min(max(1, len(page.Points)*exportPageBytes/bytes), pageMax)

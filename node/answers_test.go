@@ -46,7 +46,8 @@ func TestPagesOfManyQueues(t *testing.T) {
 		if err != nil || len(tasks) > 2 || reserved < len(tasks)*size || reserved > 4*size {
 			t.Fatalf("%d tasks reserved %d bytes, %v", len(tasks), reserved, err)
 		}
-		if listed += len(tasks); next == nil {
+		listed += len(tasks)
+		if next == nil {
 			break
 		}
 		c.After = *next

@@ -35,7 +35,8 @@ func TestCorrections(t *testing.T) {
 	held := func(agent string) api.TaskCall {
 		t.Helper()
 		tasks, err := n.Tasks().Lease(ctx, api.LeaseRequest{AgentID: agent, WaitMS: api.MaxLeaseWaitMillis})
-		if must(err); len(tasks) == 0 {
+		must(err)
+		if len(tasks) == 0 {
 			t.Fatalf("agent %s gets no task", agent)
 		}
 		return api.TaskCall{Kind: api.CallRelease, ID: id, LeaseID: tasks[0].LeaseID, NotForMe: true}
@@ -47,15 +48,18 @@ func TestCorrections(t *testing.T) {
 	must(err)
 	held("d")
 	task, err := c.Router().Reassign(ctx, id, "b")
-	if must(err); task.Status != api.TaskQueued || len(task.Attempts) != 4 || task.Attempts[3].Outcome != api.AttemptReassigned {
+	must(err)
+	if task.Status != api.TaskQueued || len(task.Attempts) != 4 || task.Attempts[3].Outcome != api.AttemptReassigned {
 		t.Fatalf("the reassigned task: %+v", task)
 	}
 	trades, err := c.Router().Trades(ctx, "q")
-	if must(err); trades[0].AgentIDs[0] != "b" || trades[0].Waiting != 1 || trades[0].Examples != 1 {
+	must(err)
+	if trades[0].AgentIDs[0] != "b" || trades[0].Waiting != 1 || trades[0].Examples != 1 {
 		t.Errorf("the trades: %+v", trades)
 	}
 	examples, err := c.Router().Examples(ctx, "q", trades[0].ID)
-	if must(err); len(examples) != 1 || examples[0].Source != api.ExampleReassigned || len(examples[0].NotFor) != 2 {
+	must(err)
+	if len(examples) != 1 || examples[0].Source != api.ExampleReassigned || len(examples[0].NotFor) != 2 {
 		t.Errorf("the examples: %+v", examples)
 	}
 	if examples, err := c.Router().Examples(ctx, "q", trades[1].ID); len(examples) > 0 || err != nil {

@@ -342,7 +342,8 @@ func TestTasksLeaveRoomOnDisk(t *testing.T) {
 		Variants: map[string]json.RawMessage{"on": []byte("true")}}, "", nil)
 	f("a flag", false, err)
 	leased, err := s.Lease(ctx, api.LeaseRequest{AgentID: "ann"})
-	if f("a lease", false, err); len(leased) != 1 {
+	f("a lease", false, err)
+	if len(leased) != 1 {
 		t.Fatalf("leased %v", leased)
 	}
 	complete := func(result string) error {

@@ -329,7 +329,8 @@ func TestCopiedMemoriesGetPassages(t *testing.T) {
 		b := &changeBench{t, c.get(), c.get().Engine()}
 		for _, distributed := range []bool{false, true} {
 			config := api.DefaultCollectionConfig(oldModel.dim, api.Dot)
-			if config.Params.Distributed = distributed; distributed {
+			config.Params.Distributed = distributed
+			if distributed {
 				config.Params.ShardNumber = 8 // some of them stay empty
 			}
 			must(b.CreateCollection(background, "c", config))

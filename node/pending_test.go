@@ -17,7 +17,8 @@ func TestPendingWriteOutlivesItsNode(t *testing.T) {
 		var nodes []*clusterNode
 		for i := range 3 {
 			c := describeNode(t)
-			if c.commandBytes = 2; i > 0 {
+			c.commandBytes = 2
+			if i > 0 {
 				c.cluster.Join = []string{nodes[0].address()}
 			}
 			nodes = append(nodes, c.run())
@@ -49,7 +50,8 @@ func TestPendingWriteOutlivesItsNode(t *testing.T) {
 		for name := range configs {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 			_, err := leader.get().Engine().Write(ctx, name, []api.Operation{{Kind: api.OpDelete, Filter: &api.Filter{}}}, api.WriteOptions{})
-			if cancel(); api.CodeOf(err) != api.CodeWritePending {
+			cancel()
+			if api.CodeOf(err) != api.CodeWritePending {
 				t.Fatalf("%s: the delete has no time to finish: %v", name, err)
 			}
 		}

@@ -297,7 +297,8 @@ func (p *Purger) askAll(ctx context.Context, request api.Timestamp) (through api
 	asked.Wait()
 	through = request
 	for i, a := range responses {
-		if through = min(through, a.Through); a.Through < request {
+		through = min(through, a.Through)
+		if a.Through < request {
 			id, _ := strconv.ParseUint(members[i].ID, 10, 64) // every node's id is a number
 			pending = append(pending, api.PurgingNode{Node: id, Error: a.Error})
 		}

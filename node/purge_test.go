@@ -359,7 +359,8 @@ func purgeCluster(t *testing.T, logs logstore.Kind) {
 		var nodes []*clusterNode
 		for len(nodes) < 3 {
 			c := describeNode(t)
-			if c.cluster.LogStore = logs; len(nodes) > 0 {
+			c.cluster.LogStore = logs
+			if len(nodes) > 0 {
 				c.cluster.Join = []string{nodes[0].address()}
 			}
 			nodes = append(nodes, c.run())

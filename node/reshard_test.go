@@ -381,7 +381,8 @@ func (w *reshardWriter) write() {
 		}
 	}
 	w.done = append(w.done, op)
-	if w.send(len(w.done) - 1); w.rng.IntN(4) == 0 {
+	w.send(len(w.done) - 1)
+	if w.rng.IntN(4) == 0 {
 		w.send(w.rng.IntN(len(w.done)))
 	}
 }
@@ -411,7 +412,8 @@ func (w *reshardWriter) check() {
 			}
 			found[p.ID.Number()] = string(p.Payload)
 		}
-		if scroll.Offset = page.Next; page.Next == nil {
+		scroll.Offset = page.Next
+		if page.Next == nil {
 			break
 		}
 	}

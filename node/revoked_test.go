@@ -63,7 +63,8 @@ func TestRevokedWaiter(t *testing.T) {
 			t.Errorf("the next lease gets %v, %v", got, err)
 		}
 		time.Sleep(5 * time.Second)
-		if synctest.Wait(); len(ended) == 0 {
+		synctest.Wait()
+		if len(ended) == 0 {
 			t.Error("the watch has not ended")
 		}
 	})

@@ -19,7 +19,8 @@ func TestNewNodeGetsItsShare(t *testing.T) {
 		var nodes []*clusterNode
 		join := func() {
 			c := describeNode(t)
-			if c.cluster.ReplaceAfter, c.mayEnd = time.Minute, true; len(nodes) > 0 {
+			c.cluster.ReplaceAfter, c.mayEnd = time.Minute, true
+			if len(nodes) > 0 {
 				c.cluster.Join = []string{nodes[0].address()}
 			}
 			nodes = append(nodes, c.run())

@@ -151,7 +151,8 @@ func (w *tenantWorld) addRun(u, other *tenant) {
 			next.OtherQueue = other.name + "-1"
 			beat.Steps = append(beat.Steps, api.NewStep{Name: "child", Task: &next})
 		}
-		if call(beat); end.Kind != 0 {
+		call(beat)
+		if end.Kind != 0 {
 			end.ID = id
 			call(end)
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/logentry"
 )
@@ -165,7 +166,8 @@ func TestOrder(t *testing.T) {
 			if index++; e.Index != index || e.Time < millis {
 				t.Fatalf("entry %d at time %d after entry %d at time %d", e.Index, e.Time, index-1, millis)
 			}
-			if millis = e.Time; string(e.Command) != fmt.Sprint(next[e.Group]) {
+			millis = e.Time
+			if string(e.Command) != fmt.Sprint(next[e.Group]) {
 				t.Fatalf("group %d: command %q, want %d", e.Group, e.Command, next[e.Group])
 			}
 			next[e.Group]++

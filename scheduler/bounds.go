@@ -75,7 +75,8 @@ func (x *tx) body(t *task) (api.NewTask, error) {
 // catchUp works on the backlog, and reports whether it has finished it.
 func (x *tx) catchUp() (done bool, err error) {
 	if x.s.renewFrom != 0 {
-		if x.renewLeases(); x.s.renewFrom != 0 {
+		x.renewLeases()
+		if x.s.renewFrom != 0 {
 			return false, nil
 		}
 	}
@@ -114,7 +115,8 @@ func (x *tx) wakeChildren(c cause, children []*task) error {
 		if t.Status != api.TaskBlocked {
 			continue
 		}
-		if t.openDependencies--; t.wake(c) {
+		t.openDependencies--
+		if t.wake(c) {
 			x.s.timersOf(t).set(t)
 			durable = durable || t.queue.durable()
 		}

@@ -43,7 +43,8 @@ func TestReadsReserveMemory(t *testing.T) {
 	for c := (api.TaskScroll{MaxBytes: 2 * size}); ; {
 		tasks, next, err := s.ScrollTasks(within(3*size), c)
 		must(t, err)
-		if pages = append(pages, len(tasks)); next == nil {
+		pages = append(pages, len(tasks))
+		if next == nil {
 			break
 		}
 		c.After = *next

@@ -34,7 +34,8 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed 
 	var ids []api.TaskID
 	runs := map[api.TaskID]bool{}
 	next, err = s.scroll(&c.Select, countLooks, func(t *task) bool {
-		if ids = append(ids, t.id); c.WithRun && (t.run() != t.id || t.Worked().Children > 0) {
+		ids = append(ids, t.id)
+		if c.WithRun && (t.run() != t.id || t.Worked().Children > 0) {
 			runs[t.run()] = true
 		}
 		return len(ids) < changesMax
@@ -49,7 +50,8 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed 
 	command := commands.ChangeOf(&c)
 	for command.IDs = range slices.Chunk(ids, changeBatch) {
 		n, err := s.changeSome(ctx, command)
-		if changed += n; err != nil {
+		changed += n
+		if err != nil {
 			return changed, nil, err
 		}
 		if ctx.Err() != nil {
@@ -142,7 +144,8 @@ func (x *tx) update(t *task, c *commands.ChangeTasks) error {
 	x.free -= t.size // on some replicas, body has read it
 	c.Update(&n, false)
 	body := commands.AppendBody(nil, &n)
-	if t.size = len(body); x.batch != nil {
+	t.size = len(body)
+	if x.batch != nil {
 		x.batch.PutRow(commands.TableBody, t.id[:], body)
 	}
 	status := t.Status

@@ -86,7 +86,8 @@ func TestCountsFollowChanges(t *testing.T) {
 			case 6:
 				h.must(h.sweeper.sweepTasks(background))
 			case 7:
-				if configure([]string{"payload.user", "payload.other"}[:random.IntN(3)]...); seed == 1 {
+				configure([]string{"payload.user", "payload.other"}[:random.IntN(3)]...)
+				if seed == 1 {
 					h.reopen()
 				}
 			case 8:

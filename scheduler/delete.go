@@ -33,7 +33,8 @@ func (s *Scheduler) deleteOthers(ctx context.Context, runs map[api.TaskID]bool, 
 			return deleted, errRunsLeft()
 		}
 		n, err := s.changeSome(ctx, command)
-		if deleted += n; err != nil {
+		deleted += n
+		if err != nil {
 			return deleted, err
 		}
 	}

@@ -139,7 +139,8 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 	d.relateFallbacks()
 	d.followFlags(now)
 	for _, q := range s.queues {
-		if q.followedSize = q.size; q.size > 0 && d.outdated[q.size] == nil {
+		q.followedSize = q.size
+		if q.size > 0 && d.outdated[q.size] == nil {
 			d.listOutdatedAgents(q.size)
 		}
 	}

@@ -40,10 +40,12 @@ func (s *state) need(t *task, change int32) {
 
 func (s *state) needOne(id api.TaskID, by *task, change int32) {
 	n := s.needed[id]
-	if n.all += change; by.queue.durable() {
+	n.all += change
+	if by.queue.durable() {
 		n.durable += change
 	}
-	if s.needed[id] = n; n.all == 0 {
+	s.needed[id] = n
+	if n.all == 0 {
 		delete(s.needed, id)
 	}
 }
@@ -84,7 +86,8 @@ func (x *tx) list(t *task) (err error) {
 	}
 	terms := taskindex.WithType(t.terms, t.new.Type)
 	if x.terms += len(terms); x.terms > taskindex.CommandTermsMax && len(terms) > 0 {
-		if terms = nil; !slices.Equal(q.unindexed, commands.QueueKey(q.id)) {
+		terms = nil
+		if !slices.Equal(q.unindexed, commands.QueueKey(q.id)) {
 			q.unindexed = commands.QueueKey(q.id)
 			err = x.saveQueue(q)
 		}

@@ -52,7 +52,8 @@ func TestStepsBindFunction(t *testing.T) {
 	h.record(task, returned("model", "1"))
 	h.offer("a", "bug", "bill")
 	h.must(h.under(task, api.TaskCall{Kind: api.CallRelease}).Err)
-	if h.agent("plain", 1, "q"); len(h.lease("plain", 1)) > 0 {
+	h.agent("plain", 1, "q")
+	if len(h.lease("plain", 1)) > 0 {
 		t.Fatal("an agent without functions got the steps of one")
 	}
 	h.must(h.s.RemoveAgent(background, "plain"))

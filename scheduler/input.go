@@ -39,7 +39,8 @@ func (x *tx) ask(t *task, question []byte, step string) (refusal, err error) {
 func (x *tx) storeQuestion(t *task, question []byte, name string) (refusal, err error) {
 	j := x.journal(t)
 	old, err := j.Named(name)
-	if refusal = checkKind(old, api.StepQuestion); old == nil {
+	refusal = checkKind(old, api.StepQuestion)
+	if old == nil {
 		refusal = t.checkSteps(t.Worked().Steps+1, 0)
 	}
 	if refusal != nil || err != nil {

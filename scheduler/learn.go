@@ -126,7 +126,8 @@ func (x *tx) storeAgent(t *task, agent string) error {
 	x.free -= t.size // on some replicas, body has read it
 	n.AgentID = agent
 	body := commands.AppendBody(nil, &n)
-	if t.size = len(body); x.batch != nil {
+	t.size = len(body)
+	if x.batch != nil {
 		x.batch.PutRow(commands.TableBody, t.id[:], body)
 	}
 	return nil
@@ -212,7 +213,8 @@ func (x *tx) forget(q *queue, c api.ExampleSelector) (n int) {
 			continue
 		}
 		n++
-		if q.examples.Remove(e.TaskID); q.durable() {
+		q.examples.Remove(e.TaskID)
+		if q.durable() {
 			x.batch.DeleteRow(commands.TableExample, commands.ExampleKey(q.id, e.TaskID))
 		}
 	}

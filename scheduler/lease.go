@@ -39,7 +39,8 @@ func (s *Scheduler) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, 
 	parents := reqctx.LeaseParents{Room: leaseBytesMax, Parent: s.parent}
 	for i, c := range p.chosen {
 		if err := parents.Add(ctx, c.task.id, c.size, c.dependsOn); err != nil {
-			if s.putBack(d, p, i); i == 0 {
+			s.putBack(d, p, i)
+			if i == 0 {
 				return nil, err
 			}
 			break
@@ -83,7 +84,8 @@ func (s *Scheduler) grantAll(ctx context.Context, d *dispatcher, p *poll, leaseS
 		// tasks are unreserved.
 		var value any
 		value, err = s.propose(context.WithoutCancel(ctx), durable.Append(nil))
-		if leased, _ := value.([]api.Task); len(out) == 0 {
+		leased, _ := value.([]api.Task)
+		if len(out) == 0 {
 			out = leased
 		} else {
 			out = append(out, leased...)

@@ -87,7 +87,8 @@ func (s *state) loadQueue(key, row []byte) (bool, error) {
 	}
 	q := &queue{id: r.ID, name: r.Name, config: r.Config, size: r.Size, unindexed: r.Unindexed, deleting: r.Deleting,
 		delayedUntil: r.DelayedUntil}
-	if s.addQueue(q); q.deleting {
+	s.addQueue(q)
+	if q.deleting {
 		s.deleting = q
 	}
 	return true, nil

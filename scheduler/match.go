@@ -71,7 +71,8 @@ func (d *dispatcher) dispatch(periodic bool) (more bool) {
 	for a := range d.freedAgents {
 		delete(d.freedAgents, a)
 		for _, p := range slices.Clone(a.polls) {
-			if d.collect(p); len(p.chosen) > 0 {
+			d.collect(p)
+			if len(p.chosen) > 0 {
 				d.wait(p, false)
 				p.end()
 			}

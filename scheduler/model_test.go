@@ -102,7 +102,8 @@ func (m *schedulerModel) set(t *modelTask, status api.TaskStatus) {
 	if t.status == api.TaskRunning {
 		t.expires, t.cancelBy = 0, 0
 	}
-	if t.status = status; status != api.TaskScheduled {
+	t.status = status
+	if status != api.TaskScheduled {
 		t.runAt = 0
 	}
 }
@@ -152,7 +153,8 @@ func (m *schedulerModel) fail(t *modelTask, final bool, pause int64) {
 		m.end(t, api.TaskCancelled)
 		return
 	}
-	if t.crashes++; pause != 0 { // only crashes have no backoff
+	t.crashes++
+	if pause != 0 { // only crashes have no backoff
 		t.crashes = 0
 	}
 	if pause < 0 {
@@ -369,7 +371,8 @@ func (m *schedulerModel) callSome(t *rapid.T) {
 		}
 	case api.CallRelease, api.CallRequestInput:
 		if holds {
-			if c.series--; call.Kind == api.CallRequestInput && c.cancelBy == 0 {
+			c.series--
+			if call.Kind == api.CallRequestInput && c.cancelBy == 0 {
 				c.crashes = 0
 			}
 			switch {

@@ -301,7 +301,8 @@ func TestNoMessageOvertakes(t *testing.T) {
 		others.overlapping = map[uint32][]uint32{1: {2}, 2: {1}}
 		f := func(to uint32, want int) {
 			t.Helper()
-			if h.deliverAll(to); len(others.got[to]) != want {
+			h.deliverAll(to)
+			if len(others.got[to]) != want {
 				t.Fatalf("log %d got %x, want %d messages", to, others.got[to], want)
 			}
 		}

@@ -30,7 +30,8 @@ func (x *tx) toStream(t *task, write func() error) error {
 	if err := write(); err != nil || w.Stream.Last == before {
 		return err
 	}
-	if end := (streamEnd{t, w.Stream.Last}); t.queue.durable() {
+	end := streamEnd{t, w.Stream.Last}
+	if t.queue.durable() {
 		x.s.streamed = append(x.s.streamed, end)
 	} else {
 		x.s.showStreams(end)
@@ -135,7 +136,8 @@ func (v *streamView) send(ctx context.Context, after uint64, fn func(api.StreamE
 		if err == nil {
 			err = fn(event)
 		}
-		if after = next; err != nil {
+		after = next
+		if err != nil {
 			return after, err
 		}
 	}

@@ -158,7 +158,8 @@ func TestSweeperDeletesExpiredTasks(t *testing.T) {
 	s, q := &sweeper{state: m.state, propose: m.propose, now: m.now}, m.queues["q"]
 	m.complete(m.grant(m.submit(api.NewTask{})))
 	for _, want := range []int{1, 0} {
-		if m.must(s.sweepTasks(t.Context())); q.endedTasks() != want {
+		m.must(s.sweepTasks(t.Context()))
+		if q.endedTasks() != want {
 			t.Errorf("%d tasks are kept, want %d", q.endedTasks(), want)
 		}
 		m.time += int64(q.config.ResultTTLSeconds) * 1000

@@ -126,7 +126,8 @@ func (x *tx) deleteTask(id api.TaskID, number uint32, h *commands.Header) error 
 	}
 	q := x.s.queueOrStandIn(number)
 	x.unlist(q, id, h.Status, &n)
-	if q.counts[h.Status]--; q.endedTasks() == 0 {
+	q.counts[h.Status]--
+	if q.endedTasks() == 0 {
 		delete(x.s.deleted, number)
 	}
 	x.batch.DeleteRow(commands.TableHeader, id[:])

@@ -281,7 +281,8 @@ func (s *Scheduler) queueInfo(q *queue, kept *counts, agents int) api.QueueInfo 
 		info.Counts[status] = cmp.Or(kept, &q.counts)[status]
 	}
 	now := s.now()
-	if info.OldestMS = s.oldestMillis(q, now); q.delayedUntil > now {
+	info.OldestMS = s.oldestMillis(q, now)
+	if q.delayedUntil > now {
 		info.DelayedUntil = api.Timestamp(q.delayedUntil)
 	}
 	if l := s.leads.Load(); l != nil {

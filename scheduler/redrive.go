@@ -71,7 +71,8 @@ func (s *Scheduler) redriveAll(ctx context.Context, queue string, tasks []ordina
 	for some := range slices.Chunk(tasks, api.MaxTaskBatch) {
 		var r redriven
 		for _, t := range some {
-			if r.rest = append(r.rest, t.id); t.byChild != queue {
+			r.rest = append(r.rest, t.id)
+			if t.byChild != queue {
 				continue
 			}
 			if err := s.redriveChildren(context.WithoutCancel(ctx), t.id); err != nil {
@@ -82,7 +83,8 @@ func (s *Scheduler) redriveAll(ctx context.Context, queue string, tasks []ordina
 			r, err = s.redrive(context.WithoutCancel(ctx), commands.Redrive{Queue: queue, IDs: r.rest})
 			// Agents may have made room since. But the tasks that are left come first, because
 			// later ones may depend on them.
-			if n += r.tasks; err != nil || r.full {
+			n += r.tasks
+			if err != nil || r.full {
 				return n, err
 			}
 		}

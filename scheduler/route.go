@@ -134,7 +134,8 @@ func (q query) run() ranking {
 			return ranking{c, true}
 		}
 	}
-	if q.request.Skip = nil; len(declined) > 0 {
+	q.request.Skip = nil
+	if len(declined) > 0 {
 		q.request.Skip = func(a *agent, d *affinity.Description) bool { return declines(declined, a, d, true) }
 	}
 	return ranking{comparison: q.nearest()}
@@ -185,7 +186,8 @@ func declines(list []commands.Decline, a *agent, of *affinity.Description, trade
 // route stores the result of a comparison in the task. A task that had one goes on waiting as it
 // did.
 func (t *task) route(a ranking, now int64) {
-	if t.comparison, t.avoiding = a.comparison, a.avoiding; !t.routed {
+	t.comparison, t.avoiding = a.comparison, a.avoiding
+	if !t.routed {
 		t.routed = true
 		t.rest(now)
 	}

@@ -39,7 +39,8 @@ func (s *state) joinRun(t *task, change int32) {
 	}
 	s.needOne(run, t, change)
 	if change < 0 {
-		if delete(s.runs[run], t); len(s.runs[run]) == 0 {
+		delete(s.runs[run], t)
+		if len(s.runs[run]) == 0 {
 			delete(s.runs, run)
 		}
 		return

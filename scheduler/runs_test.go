@@ -14,7 +14,8 @@ import (
 func withTwoQueues(t *testing.T, test func(t *testing.T, h *harness, onlyQ context.Context)) {
 	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
 		h.queue("pay", func(c *api.QueueConfig) {
-			if c.ResultTTLSeconds = 60; !durable {
+			c.ResultTTLSeconds = 60
+			if !durable {
 				c.Durability = api.InMemory
 			}
 		})
@@ -51,7 +52,8 @@ func TestStepsOfOtherQueues(t *testing.T) {
 		root = h.next()
 		out, err := h.s.Call(onlyQ, []api.TaskCall{{Kind: api.CallHeartbeat, ID: root.ID, LeaseID: root.LeaseID,
 			Steps: []api.NewStep{childIn("q", "charge")}}})
-		if h.must(err); api.CodeOf(out[0].Err) != api.CodeStepConflict {
+		h.must(err)
+		if api.CodeOf(out[0].Err) != api.CodeStepConflict {
 			t.Fatalf("calling the hidden child again: %+v", out)
 		}
 	})
@@ -68,10 +70,12 @@ func TestStepWithoutQueue(t *testing.T) {
 	h.must(err)
 	j.Rows = withoutQueue{j.Rows.Row}
 	step, err := j.Step(1)
-	if h.must(err); step.Queue != "" {
+	h.must(err)
+	if step.Queue != "" {
 		t.Fatalf("got %+v", step)
 	}
-	if h.must(h.s.fillQueue(step)); hidden(step, commands.Queues{"q"}) || !hidden(step, commands.Queues{"pay"}) {
+	h.must(h.s.fillQueue(step))
+	if hidden(step, commands.Queues{"q"}) || !hidden(step, commands.Queues{"pay"}) {
 		t.Fatalf("got %+v", step)
 	}
 }
@@ -99,7 +103,8 @@ func TestCancelWithinQueues(t *testing.T) {
 		h.wantStatus(charge.ID, api.TaskBlocked)
 		h.wantStatus(receipt, api.TaskQueued)
 		run, err := h.s.CancelRun(onlyQ, root.ID)
-		if h.must(err); run.Status != api.TaskCancelled || len(run.Tasks) != 2 {
+		h.must(err)
+		if run.Status != api.TaskCancelled || len(run.Tasks) != 2 {
 			t.Fatalf("got %+v", run)
 		}
 		h.wantStatus(receipt, api.TaskCancelled)

@@ -191,7 +191,8 @@ func (s *Scheduler) load(store *storage.Store) (err error) {
 		return err
 	}
 	return o.shared.Follow(func(key string, version uint64, value []byte) {
-		if s.state.followModel(key, value); s.o.Observer != nil {
+		s.state.followModel(key, value)
+		if s.o.Observer != nil {
 			s.o.Observer.ReservedChanged(key, version, value)
 		}
 	})

@@ -130,7 +130,8 @@ func (s *script) set(settings map[string]any, key string, values []string) {
 		if key == "functions" {
 			v = fmt.Sprintf(`{"name":%q}`, v)
 		}
-		if list[i] = v; json.Valid([]byte(v)) {
+		list[i] = v
+		if json.Valid([]byte(v)) {
 			list[i] = json.RawMessage(v)
 		}
 	}
@@ -212,7 +213,8 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		for _, name := range words {
 			p := &poll{agent: s.s.state.agents[name], want: 1, filled: make(chan struct{}, 1)}
 			p.agent.seen(s.now)
-			if s.dispatcher.collect(p); len(p.chosen) == 0 {
+			s.dispatcher.collect(p)
+			if len(p.chosen) == 0 {
 				s.dispatcher.wait(p, true)
 			}
 			s.waiting = append(s.waiting, p)

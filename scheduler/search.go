@@ -106,7 +106,8 @@ func (s *Scheduler) count(c *api.TaskScroll) (_ map[*queue]*counts, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if n.byQueue[l.queue][l.Status] += change; l.learn != nil {
+		n.byQueue[l.queue][l.Status] += change
+		if l.learn != nil {
 			s.state.Lock()
 			l.learn(rows)
 			s.state.Unlock()
@@ -130,7 +131,8 @@ func (s *state) countInMemory(c *api.TaskScroll, now int64) (*tally, error) {
 		if byTerm {
 			known, exact = q.byTerm.Unfinished(f.plan(q), c.SelectsStatus)
 		}
-		if n.byQueue[q] = &known; !exact || !f.plan(q).Exact && q.counts != (counts{}) {
+		n.byQueue[q] = &known
+		if !exact || !f.plan(q).Exact && q.counts != (counts{}) {
 			return nil, taskindex.ErrInexact
 		}
 		if !q.durable() {

@@ -309,7 +309,8 @@ func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, old *journal.S
 	default:
 		step.StartedAt = api.Timestamp(max(t.Started, x.now-n.DurationMS))
 		t.Work.StepBytes += len(n.Result)
-		if j.End(step, x.now, n.Result, n.Error); n.Error != nil {
+		j.End(step, x.now, n.Result, n.Error)
+		if n.Error != nil {
 			return step, j.Failed(n.Name)
 		}
 		return step, x.toStream(t, func() error { return j.Completed(t.Work, n.Name, t.Attempt, x.now) })

@@ -159,7 +159,8 @@ func TestDelay(t *testing.T) {
 		if durable {
 			h.reopen()
 		}
-		if h.pass(999); len(h.lease("a", 1)) > 0 {
+		h.pass(999)
+		if len(h.lease("a", 1)) > 0 {
 			t.Fatal("the delayed queue has leased a task")
 		}
 		h.pass(1)
@@ -247,11 +248,13 @@ func TestStreamFollows(t *testing.T) {
 		defer cancel()
 		go h.s.Stream(ctx, task.ID, 0, func(e api.StreamEvent) error { events <- e; return nil })
 		for i := range 3 {
-			if h.must(h.write(task, i, api.Output{Chunk: []byte("1")})); (<-events).ID != uint64(i+1) {
+			h.must(h.write(task, i, api.Output{Chunk: []byte("1")}))
+			if (<-events).ID != uint64(i+1) {
 				t.Fatalf("chunk %d is missing", i+1)
 			}
 		}
-		if h.complete(task); (<-events).Status != api.TaskCompleted {
+		h.complete(task)
+		if (<-events).Status != api.TaskCompleted {
 			t.Fatal("the end is missing")
 		}
 	})
@@ -394,7 +397,8 @@ func TestSuspectsRunApart(t *testing.T) {
 		if len(got) != 2 || got[1].ID != healthy {
 			t.Fatalf("got %+v", got)
 		}
-		if h.record(got[0], returned("a", "1")); len(h.lease("a", 10)) != 1 {
+		h.record(got[0], returned("a", "1"))
+		if len(h.lease("a", 10)) != 1 {
 			t.Fatal("a task that has stored a step is still a suspect")
 		}
 	})
@@ -465,13 +469,15 @@ func (h *harness) recurse(task api.Task, r *rand.Rand, paid map[api.TaskID]int) 
 	names, sum := []string{"nap"}, 0
 	h.record(task, api.NewStep{Name: "nap", SleepMS: 1 + r.Int64N(200)})
 	for i := 0; i < 2 && depth > 0; i++ {
-		if names = append(names, fmt.Sprint(i)); r.IntN(6) == 0 {
+		names = append(names, fmt.Sprint(i))
+		if r.IntN(6) == 0 {
 			return
 		}
 		h.record(task, api.NewStep{Name: fmt.Sprint(i), Task: &api.NewTask{Payload: fmt.Append(nil, depth-1)}})
 	}
 	for _, s := range steps {
-		if n := 0; s.Status == api.StepCompleted {
+		if s.Status == api.StepCompleted {
+			n := 0
 			_ = json.Unmarshal(s.Result, &n) // a sleep has no result
 			names, sum = slices.DeleteFunc(names, func(name string) bool { return name == s.Name }), sum+n
 		}

@@ -74,7 +74,8 @@ func (s *sweeper) sweepStates(ctx context.Context, now int64) error {
 func (s *sweeper) purge(ctx context.Context, p *commands.Purge, atLeast int) error {
 	for ; len(p.Tasks)+len(p.Keys)+len(p.States)+len(p.Agents) >= atLeast; atLeast = 1 {
 		rest, err := s.propose(ctx, commands.EncodeJSON(commands.CommandPurge, p))
-		if *p, _ = rest.(commands.Purge); err != nil {
+		*p, _ = rest.(commands.Purge)
+		if err != nil {
 			return err
 		}
 	}

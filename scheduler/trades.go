@@ -108,7 +108,8 @@ func addToTrades(list []api.Trade, indexes map[api.TradeID]int, a *agent, presen
 			indexes[description.Trade], list = len(list), append(list, api.Trade{ID: description.Trade, Description: description.Summary})
 		}
 		trade := &list[indexes[description.Trade]]
-		if trade.InFlight += len(a.held); len(trade.AgentIDs) < api.MaxTradeAgentsShown {
+		trade.InFlight += len(a.held)
+		if len(trade.AgentIDs) < api.MaxTradeAgentsShown {
 			trade.AgentIDs = append(trade.AgentIDs, a.id)
 		}
 		if present {

@@ -111,7 +111,8 @@ func (d *dispatcher) trained(q *queue, tr *training, model *affinity.Model, from
 		return
 	}
 	if err != nil {
-		if tr.retryAt = d.now() + trainBackoff.Milliseconds(); d.stop.Err() == nil {
+		tr.retryAt = d.now() + trainBackoff.Milliseconds()
+		if d.stop.Err() == nil {
 			d.logger.Warn("cannot train the routing of a queue, which routes as before", "queue", q.name, "error", err)
 		}
 		return

@@ -199,11 +199,13 @@ func TestAlikeAgentsShare(t *testing.T) {
 	for range workers {
 		id := h.route("please bug now").AgentID
 		h.accepted("desk", api.NewTask{Text: "please bug now"})
-		if got = append(got, id); id == "" || len(h.lease(id, 1)) != 1 {
+		got = append(got, id)
+		if id == "" || len(h.lease(id, 1)) != 1 {
 			t.Fatalf("the tasks went to %q", got)
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, workers) || h.route("please bug now").AgentID != "" {
+	slices.Sort(got)
+	if !slices.Equal(got, workers) || h.route("please bug now").AgentID != "" {
 		t.Errorf("the tasks went to %q, and the next goes to %q", got, h.route("please bug now").AgentID)
 	}
 }

@@ -289,7 +289,8 @@ func TestSlowBodyIsCut(t *testing.T) {
 	for _, partial := range []string{"Content-Length: 20000\r\n\r\n" + strings.Repeat(" ", 10_000),
 		"Content-Length: 10\r\n\r\n{", "Transfer-Encoding: chunked\r\n\r\n5\r\n{"} {
 		resp := h.rawRequest("POST " + countPath + " HTTP/1.1\r\nHost: x\r\n" + partial)
-		if response := readAll(t, resp.Body); resp.StatusCode != 408 {
+		response := readAll(t, resp.Body)
+		if resp.StatusCode != 408 {
 			t.Errorf("%.40q: %d %s, want 408", partial, resp.StatusCode, response)
 		}
 	}

@@ -224,7 +224,8 @@ func (r *reservation) leave() {
 
 // takeBody takes n bytes for the body.
 func (r *reservation) takeBody(n int) (err error) {
-	if m := r.limiter.memory; r.exempt {
+	m := r.limiter.memory
+	if r.exempt {
 		err = m.TakeFromShare(r.principal, n)
 	} else {
 		err = m.Grow(r.principal, r.body, n)

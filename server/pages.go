@@ -170,7 +170,8 @@ func (a *pointsAPI) scroll(r *request, request rest.Scroll) error {
 		dst = rest.AppendRecords(dst, page.Points, &request.Response, first)
 		first = first && len(page.Points) == 0
 		request.Limit -= len(page.Points)
-		if request.Offset = page.Next; page.Next != nil && request.Limit > 0 {
+		request.Offset = page.Next
+		if page.Next != nil && request.Limit > 0 {
 			return dst, true, nil
 		}
 		dst = append(dst, `],"next_page_offset":`...)
@@ -231,7 +232,8 @@ type pointList struct {
 }
 
 func (l *pointList) add(r *api.Record) {
-	if l.ids = append(l.ids, r.ID); r.ShardKey != nil {
+	l.ids = append(l.ids, r.ID)
+	if r.ShardKey != nil {
 		l.keys = append(l.keys, *r.ShardKey)
 	}
 }
@@ -274,7 +276,8 @@ func (a *pointsAPI) recordsInPieces(r *request, list pointList, n int, selected 
 				first = false
 				bytes += records[0].Bytes()
 				dst = add(dst, next+i, &records[0])
-				if records = records[1:]; i+1 < len(some) && some[i+1] == some[i] {
+				records = records[1:]
+				if i+1 < len(some) && some[i+1] == some[i] {
 					i++ // a list that is ordered by a payload value can have a point twice
 				}
 			}

@@ -34,7 +34,8 @@ func callAlone(t *testing.T, g group, method, path, body string) string {
 			if err == nil {
 				err = rt.handle(r)
 			}
-			if got = strings.TrimPrefix(string(r.out), `{"result":`); err != nil {
+			got = strings.TrimPrefix(string(r.out), `{"result":`)
+			if err != nil {
 				got = err.Error()
 			}
 		})

@@ -58,7 +58,8 @@ func (a *routingAPI) listTrades(r *request, queue string) error {
 
 func (a *routingAPI) listExamples(r *request, queue string) error {
 	var which api.ExampleSelector
-	if trade := r.http.QueryArgs().Peek("trade_id"); r.http.QueryArgs().Has("trade_id") {
+	trade := r.http.QueryArgs().Peek("trade_id")
+	if r.http.QueryArgs().Has("trade_id") {
 		if which.TradeID.UnmarshalText(trade) != nil || which.TradeID == 0 {
 			return badParameter("trade_id", trade, "the id of a trade")
 		}

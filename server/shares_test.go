@@ -212,7 +212,8 @@ func TestStreamsEndWithTheirClients(t *testing.T) {
 			time.Sleep(time.Second)
 			open := s.limiter.streams.open.Load() + s.limiter.pages.open.Load()
 			c.Close()
-			if synctest.Wait(); open != 1 || s.limiter.streams.open.Load()+s.limiter.pages.open.Load() != 0 {
+			synctest.Wait()
+			if open != 1 || s.limiter.streams.open.Load()+s.limiter.pages.open.Load() != 0 {
 				t.Errorf("%s: %d were open, %d are left", path, open, s.limiter.streams.open.Load()+s.limiter.pages.open.Load())
 			}
 		}

@@ -53,7 +53,8 @@ func TestAllNewSeesEveryPoint(t *testing.T) {
 			t.Fatal(ok, err)
 		}
 		lookup, before := b.Size().Since(before), b.Size()
-		if b.SkipPoint(shard, api.NumberID(7)); b.Size().Since(before) != lookup {
+		b.SkipPoint(shard, api.NumberID(7))
+		if b.Size().Since(before) != lookup {
 			t.Errorf("a skipped lookup counts %+v, and a real one %+v", b.Size().Since(before), lookup)
 		}
 	})

@@ -81,7 +81,8 @@ func TestPowerCut(t *testing.T) {
 			}
 			durable.Store(uint64(i))
 		}
-		if waiting = next; rng.IntN(3) == 0 {
+		waiting = next
+		if rng.IntN(3) == 0 {
 			if err := waiting(); err != nil {
 				t.Fatal(err)
 			}

@@ -208,7 +208,8 @@ func directHistory(b *directBench) {
 		default:
 			b.write(func(batch *Batch) {
 				for range b.rng.IntN(40) {
-					if r := some(); b.rng.IntN(4) > 0 {
+					r := some()
+					if b.rng.IntN(4) > 0 {
 						b.put(batch, r)
 					} else {
 						batch.DeletePoint(r.shard, r.id())

@@ -243,7 +243,8 @@ func (s *Store) dueRegions(full bool) map[string]tally {
 	g.checked = time.Now()
 	due, sum := g.copy(true)
 	growing := sum.lasting > g.lasting+g.lasting/8 // a long delete should cause few compactions
-	if g.lasting = sum.lasting; growing || sum.lasting < garbageBytesMin {
+	g.lasting = sum.lasting
+	if growing || sum.lasting < garbageBytesMin {
 		return nil
 	}
 	for prefix, t := range due {

@@ -117,7 +117,8 @@ func TestReclaimInSteps(t *testing.T) {
 		b.fillDisk(24 << 20) // compactions leave 16 MiB free
 		before := b.mib()
 		b.remove(0, rows, 2)
-		if b.wait(2 * time.Second); before-b.mib() < 19 {
+		b.wait(2 * time.Second)
+		if before-b.mib() < 19 {
 			t.Errorf("%d MiB were freed, want 20", before-b.mib())
 		}
 	})

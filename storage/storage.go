@@ -299,7 +299,8 @@ func (s *Store) Close() error {
 	}
 	s.direct.close()
 	err := s.db.Close()
-	if lockErr := s.lock.Close(); err == nil {
+	lockErr := s.lock.Close()
+	if err == nil {
 		err = lockErr
 	}
 	if err != nil {

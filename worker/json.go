@@ -83,7 +83,8 @@ func decode[T any](data json.RawMessage) (value T, err error) {
 func hasLongInteger(data []byte) bool {
 	digits := 0
 	for i, c := range data {
-		if digits++; c < '0' || c > '9' {
+		digits++
+		if c < '0' || c > '9' {
 			digits = 0
 		} else if digits == 16 && (i < digits || data[i-digits] != '.') {
 			return true

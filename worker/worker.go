@@ -172,7 +172,8 @@ func (w *Worker) Run(ctx context.Context) error {
 		return fmt.Errorf("register worker %q: %w", w.options.Name, err)
 	}
 	w.log(slog.LevelInfo, "the worker has started", "queues", w.options.Queues)
-	if err := w.takeTasks(taking, life, &running); taking.Err() == nil {
+	err := w.takeTasks(taking, life, &running)
+	if taking.Err() == nil {
 		stop(err)
 	}
 	w.shutDown(life, end, &running, context.Cause(failure))

@@ -384,7 +384,8 @@ func TestShutdownGivesTasksBack(t *testing.T) {
 	started, release, late := make(chan int), make(chan int), make(chan error)
 	f.start(func(ctx context.Context, stubborn int) (any, error) {
 		started <- 0
-		if <-ctx.Done(); stubborn == 0 {
+		<-ctx.Done()
+		if stubborn == 0 {
 			return nil, ctx.Err()
 		}
 		<-release

@@ -19,7 +19,8 @@ func TestSentencesResembleEmbeddings(t *testing.T) {
 		s.Vector(base.At(row), uint64(row))
 	}
 	query, distances := make([]float32, dim), make([]float32, points)
-	if s.Vector(query, 7); !slices.Equal(query, base.At(7)) {
+	s.Vector(query, 7)
+	if !slices.Equal(query, base.At(7)) {
 		t.Error("the same number gives another vector")
 	}
 	similarity := map[int]float32{1: 0, 20: 0, 200: 0, points / 2: 0}

@@ -43,7 +43,8 @@ func TestPlot(t *testing.T) {
 				circles++
 				for _, a := range start.Attr {
 					var at float64
-					if fmt.Sscan(a.Value, &at); a.Name.Local == "cx" && (at < plotLeft-1 || at > plotWidth-plotRight+1) ||
+					fmt.Sscan(a.Value, &at)
+					if a.Name.Local == "cx" && (at < plotLeft-1 || at > plotWidth-plotRight+1) ||
 						a.Name.Local == "cy" && (at < plotTop-1 || at > plotHeight-plotBottom+1) {
 						t.Errorf("a circle outside of the axes: %v", start)
 					}

@@ -59,7 +59,8 @@ func readIntents(data, agents, description, situation string) (d desk, err error
 	}
 	switch {
 	case agents == "teams":
-		if examples := read("train_5"); err == nil {
+		examples := read("train_5") // sets err
+		if err == nil {
 			err = d.formTeams(folder, description, examples)
 		}
 	case description == "sentence": // the sets have no descriptions, so the name of the intent has to do

@@ -68,7 +68,8 @@ func (b *Bench) Run(ctx context.Context, progress func(step string)) (report Rep
 	}
 	sets, names := b.Sets, []string{}
 	for _, f := range families {
-		if names = append(names, f.names); b.Sets == nil {
+		names = append(names, f.names)
+		if b.Sets == nil {
 			sets = append(sets, f.usual...)
 		}
 	}

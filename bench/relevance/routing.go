@@ -140,7 +140,8 @@ func (t *trial) score(chosen []string) Row {
 		if r.agent == "" {
 			all, good = &unfit, &refused
 		}
-		if *all++; agent == r.agent {
+		*all++
+		if agent == r.agent {
 			*good++
 			continue
 		}

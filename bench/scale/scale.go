@@ -308,7 +308,8 @@ func (r *runner) load(ctx context.Context, s *Step, size int) error {
 		}}
 	report, err := load.Run(ctx,
 		&stream{corpus: r.corpus, truth: r.truth, row: first, end: size, vector: make([]float32, r.Dim)})
-	if s.Refused = report.Refused; err != nil {
+	s.Refused = report.Refused
+	if err != nil {
 		return err
 	}
 	return r.settle(ctx, s)

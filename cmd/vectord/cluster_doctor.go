@@ -188,7 +188,8 @@ func (d *doctor) lookAt(ctx context.Context, url string) look {
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("GET /metrics: status %d", status)
 	}
-	if l.err = err; err == nil {
+	l.err = err
+	if err == nil {
 		l.metrics, l.err = gauges(body)
 	}
 	return l

@@ -79,7 +79,8 @@ func runPythonTests(t *testing.T, module string) {
 	path := strings.Join([]string{server.dir, filepath.Dir(python), os.Getenv("PATH")}, string(os.PathListSeparator))
 	tests.Env = append(os.Environ(), "PATH="+path, "VECTORD_URL="+server.url, "ANONYMIZED_TELEMETRY=False")
 	output, err := tests.CombinedOutput()
-	if t.Logf("%s", output); err != nil {
+	t.Logf("%s", output)
+	if err != nil {
 		t.Fatal(err)
 	}
 }

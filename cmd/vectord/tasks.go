@@ -214,7 +214,8 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 		if err != nil {
 			return err
 		}
-		if page.After = next; next == 0 {
+		page.After = next
+		if next == 0 {
 			return list.end("")
 		}
 	}
@@ -428,7 +429,8 @@ func (c *changeFlags) run(s *session, server *client.Client, change api.TaskChan
 	changed := 0
 	for _, id := range c.Tasks {
 		n, err := one(id)
-		if changed += n; err != nil {
+		changed += n
+		if err != nil {
 			return err
 		}
 	}

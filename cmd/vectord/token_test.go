@@ -26,7 +26,8 @@ func TestToken(t *testing.T) {
 				t.Errorf("token %q says %+v (%v), want %+v", args, got, err, want)
 				return
 			}
-			if got.Expires = want.Expires; !reflect.DeepEqual(*got, want) {
+			got.Expires = want.Expires
+			if !reflect.DeepEqual(*got, want) {
 				t.Errorf("token %q says %+v, want %+v", args, got, want)
 			}
 		}

@@ -504,7 +504,8 @@ func (m *migration) copy(ctx context.Context, name string, key *api.ShardKey, li
 		for i := range page.Points {
 			progress.add(page.Points[i].ID)
 		}
-		if progress.Next = page.Next; !given(page.Next) {
+		progress.Next = page.Next
+		if !given(page.Next) {
 			progress.Keys++
 		}
 		if now := time.Now(); now.Sub(saved) >= transfer.SaveInterval {

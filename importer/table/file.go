@@ -115,7 +115,8 @@ func openStored(path string, o *Options, read *atomic.Int64) (_ *file, err error
 	}
 	f.closers = append(f.closers, disk.Close)
 	f.disk = io.NewSectionReader(countingReader{disk, read}, 0, info.Size())
-	if f.r = f.disk; compressed {
+	f.r = f.disk
+	if compressed {
 		if f.r, err = gzip.NewReader(f.disk); err != nil {
 			return nil, err
 		}

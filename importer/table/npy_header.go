@@ -104,7 +104,8 @@ func parseNPYHeader(text string) (h npyHeader, err error) {
 			break
 		}
 	}
-	if p.skip(); p.rest != "" {
+	p.skip()
+	if p.rest != "" {
 		return h, fmt.Errorf("%q follows the dictionary", shorten(p.rest))
 	}
 	if len(seen) != 3 {

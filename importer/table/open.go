@@ -108,7 +108,8 @@ func Open(paths []string, o Options) (*Table, error) {
 		if err != nil {
 			return nil, err
 		}
-		if t.size += f.disk.Size(); i == 0 {
+		t.size += f.disk.Size()
+		if i == 0 {
 			t.settings = f.settings
 		}
 		err = s.sample(f)
@@ -308,7 +309,8 @@ func (t *Table) NextRow() (Row, error) {
 		if !isBad {
 			return r, err
 		}
-		if t.Counts.Bad++; t.Skip == nil {
+		t.Counts.Bad++
+		if t.Skip == nil {
 			return Row{}, bad
 		}
 		if err := t.Skip(bad); err != nil {
@@ -343,11 +345,13 @@ func (t *Table) nextRow() (Row, error) {
 	if err != nil {
 		return Row{}, t.current.rowError(cells, column, err)
 	}
-	if r.File = t.current.path; t.Numbered() {
+	r.File = t.current.path
+	if t.Numbered() {
 		if number < t.options.FirstID {
 			return Row{}, errors.New("--first-id: the ids do not fit into 64 bits")
 		}
-		if r.ID = api.NumberID(number); t.HasTexts() {
+		r.ID = api.NumberID(number)
+		if t.HasTexts() {
 			r.Key = strconv.FormatUint(t.current.rows-1, 10)
 		}
 	}

@@ -347,7 +347,8 @@ func (l *parquetLeaf) peek() (v parquet.Value, ok bool) {
 			l.buffer = make([]parquet.Value, parquetValuesMax)
 		}
 		n, err := l.values.ReadValues(l.buffer)
-		if l.unread = l.buffer[:n]; err != nil {
+		l.unread = l.buffer[:n]
+		if err != nil {
 			l.values = nil
 		}
 		if err != nil && err != io.EOF { //nolint:errorlint // a wrapped EOF means a truncated file
@@ -482,7 +483,8 @@ func (l *floatList) fill() bool {
 		default:
 			halves, _ := data.FixedLenByteArray()
 			l.floatBuffer = appendHalves(l.floatBuffer[:0], halves, binary.LittleEndian)
-			if l.floats = l.floatBuffer; dictionary != nil {
+			l.floats = l.floatBuffer
+			if dictionary != nil {
 				l.floats = lookUp(nil, l.floatBuffer, indexes)
 			}
 		}

@@ -83,7 +83,8 @@ type vectorLayout struct {
 func (l *Layout) vectors() (columns []vectorLayout) {
 	shapes := map[string]vectorShape{}
 	for name, v := range l.Config.Params.Vectors {
-		if shapes[name] = (vectorShape{api.DenseVector, v.Size}); v.Multi != nil {
+		shapes[name] = (vectorShape{api.DenseVector, v.Size})
+		if v.Multi != nil {
 			shapes[name] = vectorShape{api.MultiVector, v.Size}
 		}
 	}
@@ -144,7 +145,8 @@ func (w *jsonlWriter) Write(r *api.Record) error {
 		}
 	}
 	line = rest.AppendString(appendKey(line, payloadColumn), string(payloadOf(r)))
-	if line = appendKey(line, expiresColumn); r.Expires != 0 {
+	line = appendKey(line, expiresColumn)
+	if r.Expires != 0 {
 		line = rest.AppendString(line, api.Timestamp(r.Expires).String())
 	} else {
 		line = append(line, null...)
@@ -313,7 +315,8 @@ func (w *parquetWriter) addVector(column vectorLayout, v *api.Vector, present bo
 		if present { // an empty sparse vector
 			definition = 1
 		}
-		if w.addLeaf(parquet.NullValue(), definition); column.kind == api.SparseVector {
+		w.addLeaf(parquet.NullValue(), definition)
+		if column.kind == api.SparseVector {
 			w.addLeaf(parquet.NullValue(), definition)
 		}
 		return

@@ -377,7 +377,8 @@ func (f *frameReader) codeFiles(g *Graph, high uint32) error {
 	if slots < rangeSlotsMin || slots > rangeSlotsMax || slots%rangeSlotsMin != 0 {
 		return corrupt("ranges of %d slots", slots)
 	}
-	if g.ranges.slots = slots; len(list) != codeFileBytes*g.rangeCount(high) {
+	g.ranges.slots = slots
+	if len(list) != codeFileBytes*g.rangeCount(high) {
 		return corrupt("list of %d bytes for %d code files", len(list), g.rangeCount(high))
 	}
 	for i := range g.rangeCount(high) {

@@ -113,7 +113,8 @@ func TestCodeTableWithManyCopies(t *testing.T) {
 		t.Errorf("a search passes %d cells", passed)
 	}
 	for left := n; left > 0; left -= len(s.slots) {
-		if s.findCopies(a.code(0)); len(s.slots) != min(left, nodesPerCode) {
+		s.findCopies(a.code(0))
+		if len(s.slots) != min(left, nodesPerCode) {
 			t.Fatalf("found %d of %d copies", len(s.slots), left)
 		}
 		var victims index.Bitset
@@ -128,7 +129,8 @@ func TestCodeTableWithManyCopies(t *testing.T) {
 		a.dead[slot/64] |= 1 << (slot % 64)
 	}
 	table.add(a, n)
-	if s.findCopies(a.code(0)); !slices.Equal(s.slots, []uint32{n}) {
+	s.findCopies(a.code(0))
+	if !slices.Equal(s.slots, []uint32{n}) {
 		t.Errorf("found %v, want %d", s.slots, n)
 	}
 }

@@ -182,7 +182,8 @@ func TestNearDuplicatesHideNothing(t *testing.T) {
 	}
 	w := newWorld(t, api.Euclid, vectors, n, Config{})
 	spacing := w.graph.growth.spacing()
-	if w.reload(t); math.Abs(w.graph.growth.spacing()/spacing-1) > 0.25 {
+	w.reload(t)
+	if math.Abs(w.graph.growth.spacing()/spacing-1) > 0.25 {
 		t.Errorf("the spacing is %v after loading, and was %v", w.graph.growth.spacing(), spacing)
 	}
 	lost := 0

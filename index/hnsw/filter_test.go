@@ -146,7 +146,8 @@ func TestHoleOfDeletes(t *testing.T) {
 	if !s.prepare(w.graph, center, Params{K: k, Ef: ef}) || !s.startPlain(center) {
 		t.Fatal("search does not begin with a walk")
 	}
-	if s.walk(0); !s.settlePlain() && !s.searchVisible() {
+	s.walk(0)
+	if !s.settlePlain() && !s.searchVisible() {
 		t.Fatalf("walks ended with %d nodes", len(s.candidates.keys))
 	}
 	best := w.graph.Scan(nil, center, 1, w.graph.AppendLive(nil))[0].Distance

@@ -167,7 +167,8 @@ func (s *searcher) finish() {
 		s.work.Plan = PlanScan
 	}
 	if s.work.Plan == PlanWalk {
-		if s.reviewWalk(); !s.settlePlain() {
+		s.reviewWalk()
+		if !s.settlePlain() {
 			s.work.Plan = PlanFiltered
 		}
 	}

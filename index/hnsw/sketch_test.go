@@ -56,7 +56,8 @@ func (w *world) trusted(queries [][]float32) float64 {
 		s.startPlain(q)
 		s.walk(0)
 		if s.sketching {
-			if s.compareCodes(); s.checkEstimates(10) {
+			s.compareCodes()
+			if s.checkEstimates(10) {
 				n++
 			}
 		}

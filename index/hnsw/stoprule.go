@@ -200,7 +200,8 @@ func (s *searcher) sampleSpacing() {
 		s.startEmpty(goal{k: k, depth: k, ef: k})
 		s.visited.add(slot)
 		s.candidates.insert(key(math.MinInt32, slot))
-		if s.walk(0); len(s.candidates.keys) >= k {
+		s.walk(0)
+		if len(s.candidates.keys) >= k {
 			updateMean(&g.near, max(s.length(s.candidates.keys[k-1]), 0), g.told.Add(1))
 		}
 	}

@@ -274,7 +274,8 @@ func TestProductKernelsAgree(t *testing.T) {
 							compression, got, want, seed)
 					}
 					var table [productCentroids]float32
-					if tabulateAt(l, d, &table, q.vector[:p.width], p.of(0)); table != wantTable {
+					tabulateAt(l, d, &table, q.vector[:p.width], p.of(0))
+					if table != wantTable {
 						t.Fatalf("%s: table of %s at %d differs (seed %d)", l, d, compression, seed)
 					}
 				}

@@ -129,7 +129,8 @@ func TestSketchKernels(t *testing.T) {
 			k.estimatesPortable(want, operand, sketches, slots)
 			for _, l := range available {
 				got := make([]int32, count)
-				if k.estimatesAt(l, got, operand, sketches, slots); !slices.Equal(got, want) {
+				k.estimatesAt(l, got, operand, sketches, slots)
+				if !slices.Equal(got, want) {
 					t.Fatalf("%s, %d bytes, round %d:\ngot  %d\nwant %d", l, size, round, got, want)
 				}
 				if got, want := squaresAt(l, sketches, operand[0]), squaresPortable(sketches, operand[0]); got != want {
@@ -175,7 +176,8 @@ func TestPanels(t *testing.T) {
 		for _, values := range [][]byte{{255}, {0, 255}, {0, 1, 2, 3, 127, 128, 129, 254}} {
 			rows := make([]byte, (2*panelAxes+1)*s.rowSize)
 			for i := range rows {
-				if rows[i] = codeBias; i%s.rowSize < dim {
+				rows[i] = codeBias
+				if i%s.rowSize < dim {
 					rows[i] = values[r.IntN(len(values))]
 				}
 			}
@@ -188,7 +190,8 @@ func TestPanels(t *testing.T) {
 			}
 			for _, l := range levels(t) {
 				got := make([]int32, len(want))
-				if newPanels(s, axes).multiply(l, got, &q); !slices.Equal(got, want) {
+				newPanels(s, axes).multiply(l, got, &q)
+				if !slices.Equal(got, want) {
 					t.Fatalf("%s, %d components of %d:\ngot  %d\nwant %d", l, dim, values, got, want)
 				}
 			}

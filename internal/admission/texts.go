@@ -257,7 +257,8 @@ func (g *Gate) take(of int) (j *textJob, pass int) {
 		pass = j.next
 		j.next, j.left = j.next+1, j.left-j.Tokens[pass]
 		j.passes.Add(1)
-		if lane.running++; j.next == len(j.Tokens) {
+		lane.running++
+		if j.next == len(j.Tokens) {
 			lane.pop(nil)
 		}
 		return j, pass
@@ -279,7 +280,8 @@ func (g *Gate) run(j *textJob, pass int, step func()) {
 	done := j.Run(pass, step)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.texts.lanes[j.lane].running--; done {
+	g.texts.lanes[j.lane].running--
+	if done {
 		j.Speed.add(j.lane, j.Tokens[pass], time.Since(began))
 	}
 }

@@ -40,7 +40,8 @@ func (e *encoder) embed(ctx context.Context, passes int) error {
 		Run: func(_ int, step func()) bool {
 			e.passes.Add(1)
 			for range passSteps {
-				if step(); ctx.Err() != nil {
+				step()
+				if ctx.Err() != nil {
 					return false
 				}
 				time.Sleep(time.Second / passSteps)
@@ -217,7 +218,8 @@ func TestRandomTextJobs(t *testing.T) {
 						t.Errorf("seed %d: %d passes compute at the same time", seed, n)
 					}
 					defer computing.Add(-1)
-					if runs[pass]++; pass == stop {
+					runs[pass]++
+					if pass == stop {
 						cancel()
 					}
 					return true

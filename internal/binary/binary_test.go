@@ -83,14 +83,16 @@ func TestReader(t *testing.T) {
 	}
 	for size := range b {
 		r := binary.Reader{Rest: b[:size]}
-		if read(&r); !errors.Is(r.End(), binary.ErrMalformed) {
+		read(&r)
+		if !errors.Is(r.End(), binary.ErrMalformed) {
 			t.Errorf("%d of %d bytes: %v", size, len(b), r.Err)
 		}
 	}
 	f := func(b []byte, read func(r *binary.Reader)) {
 		t.Helper()
 		r := binary.Reader{Rest: b}
-		if read(&r); r.End() == nil {
+		read(&r)
+		if r.End() == nil {
 			t.Errorf("%x was accepted", b)
 		}
 	}

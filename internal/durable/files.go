@@ -46,7 +46,8 @@ func ReplaceFile(fsys vfs.FS, path, temp string, write func(File) error) error {
 	if err = write(f); err == nil {
 		err = f.Sync()
 	}
-	if closeErr := f.Close(); err == nil {
+	closeErr := f.Close()
+	if err == nil {
 		err = closeErr
 	}
 	if err == nil {

@@ -47,7 +47,8 @@ func TestReassemble(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if manifest := database.ManifestFilename; rng.IntN(2) == 0 {
+		manifest := database.ManifestFilename
+		if rng.IntN(2) == 0 {
 			err = fsys.Remove(manifest)
 		} else {
 			b := read(t, fsys, manifest)

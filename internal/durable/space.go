@@ -188,7 +188,8 @@ func (db *DB) reclaim(ctx context.Context, ranges []pebble.KeyRange, release fun
 	start := AllKeys.Start
 	for _, end := range ends {
 		step, ok := hullWithin(ranges, start, end)
-		if start = end; !ok {
+		start = end
+		if !ok {
 			continue
 		}
 		// Continue after an error: a later step may free the room that this one lacked.

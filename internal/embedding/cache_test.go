@@ -408,7 +408,8 @@ type slowModel struct{ counter }
 func (s *slowModel) Embed(ctx context.Context, texts []string) ([][]float32, error) {
 	vectors := make([][]float32, len(texts))
 	for i := range texts {
-		if time.Sleep(time.Second); ctx.Err() != nil {
+		time.Sleep(time.Second)
+		if ctx.Err() != nil {
 			return vectors, ctx.Err()
 		}
 		vectors[i] = []float32{float32(len(texts[i]))}

@@ -83,7 +83,8 @@ func (e *Encoder) Embed(ctx context.Context, texts []string) ([][]float32, error
 			return ctx.Err() == nil
 		})
 		for i, v := range made {
-			if vectors[firsts[pass]+i] = e.finish(v); cut[firsts[pass]+i] {
+			vectors[firsts[pass]+i] = e.finish(v)
+			if cut[firsts[pass]+i] {
 				cutTexts.Add(1)
 			}
 		}
@@ -110,7 +111,8 @@ func (e *Encoder) tokenize(ctx context.Context, texts []string) (tokens []bert.T
 	tokens, cut = make([]bert.Text, len(texts)), make([]bool, len(texts))
 	var pace yield.Pace
 	for i, text := range texts {
-		if pace.Next(); ctx.Err() != nil {
+		pace.Next()
+		if ctx.Err() != nil {
 			return nil, nil, ctx.Err()
 		}
 		var rows []uint32

@@ -112,7 +112,8 @@ func (s *settings) take(key string, into any) {
 // require fails unless a setting is missing, null or want.
 func (s *settings) require(key string, want any) {
 	var got any
-	if s.take(key, &got); got != nil && !reflect.DeepEqual(got, want) {
+	s.take(key, &got)
+	if got != nil && !reflect.DeepEqual(got, want) {
 		s.err = fmt.Errorf("%s: %s is %v, but only %v is supported", s.file, key, got, want)
 	}
 }

@@ -20,7 +20,8 @@ import (
 //   - model.safetensors, onnx/model.onnx or model.onnx has its weights;
 //   - tokenizer.json or vocab.txt has its vocabulary, and tokenizer_config.json says how to use it;
 //   - modules.json, the modules' folders, sentence_bert_config.json and
-//     config_sentence_transformers.json have settings of sentence-transformers. They may be missing.
+//     config_sentence_transformers.json have settings of sentence-transformers. They may be
+//     missing.
 //
 // Open either obeys a setting that changes vectors, or returns an error that names it. The encoder
 // gets the name of the directory.
@@ -102,7 +103,8 @@ func readUsage(f folder) (u usage, err error) {
 	var prompts map[string]string
 	var kind, defaultPrompt string
 	s := f.settings("config_sentence_transformers.json")
-	if s.take("model_type", &kind); kind == "CrossEncoder" {
+	s.take("model_type", &kind)
+	if kind == "CrossEncoder" {
 		return u, fmt.Errorf("%s: %w", s.file, errCrossEncoder)
 	} else if kind != "" && kind != "SentenceTransformer" {
 		return u, fmt.Errorf("%s: a model of type %s is not supported, expected SentenceTransformer", s.file, kind)

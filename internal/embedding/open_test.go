@@ -371,7 +371,8 @@ func (c libraryCase) check(t *testing.T) {
 	got, least := slices.Concat(passages, queries), 1.0
 	for i, want := range slices.Concat(c.Passages, c.Queries) {
 		cosine, ratio := float64(dot(got[i], want))/lengthOf(got[i])/lengthOf(want), lengthOf(got[i])/lengthOf(want)
-		if least = min(least, cosine); cosine < 0.99 || math.Abs(ratio-1) > 0.03 {
+		least = min(least, cosine)
+		if cosine < 0.99 || math.Abs(ratio-1) > 0.03 {
 			t.Errorf("vector %d has a cosine of %.4f with the library's, and %.3f times its length", i, cosine, ratio)
 		}
 	}

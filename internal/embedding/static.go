@@ -159,7 +159,8 @@ func (s *Static) Embed(ctx context.Context, texts []string) ([][]float32, error)
 	rows := space[:0]
 	var pace yield.Pace
 	for i, text := range texts {
-		if pace.Next(); ctx.Err() != nil {
+		pace.Next()
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 		var unknown int

@@ -130,7 +130,8 @@ func TestRolloutIsStable(t *testing.T) {
 			if had && !has {
 				t.Fatalf("user-%d had the variant in step %d and lost it", n, i-1)
 			}
-			if had = has; has {
+			had = has
+			if has {
 				counts[i]++
 			}
 		}

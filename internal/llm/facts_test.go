@@ -93,7 +93,8 @@ func TestRefusedOptionsAreReplaced(t *testing.T) {
 		t.Helper()
 		var requests atomic.Int32
 		_, err := ask(t, func(request string) (int, string) {
-			if requests.Add(1); strings.Contains(request, option) {
+			requests.Add(1)
+			if strings.Contains(request, option) {
 				return 400, reason
 			}
 			return 200, `{"choices": [` + noFacts + `]}`

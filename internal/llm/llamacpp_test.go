@@ -81,7 +81,8 @@ func TestLongLlamaChat(t *testing.T) {
 	// Without a schema, this small model repeats its input. With one, it either finds facts or goes on
 	// until it is cut off.
 	facts, err := finder.Facts(t.Context(), []api.Message{{Role: "user", Content: "I am allergic to peanuts."}}, nil)
-	if t.Logf("%+v", facts); len(facts) == 0 {
+	t.Logf("%+v", facts)
+	if len(facts) == 0 {
 		wantError(t, err, api.KindUnsupported, "cut off")
 	}
 }

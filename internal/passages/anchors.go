@@ -90,7 +90,8 @@ func bestAround(places []place, i int) bool {
 			if j < 0 || j >= len(places) || max(places[j].offset-p.offset, p.offset-places[j].offset) > anchorDistance {
 				continue
 			}
-			if near = true; places[j].rank <= p.rank {
+			near = true
+			if places[j].rank <= p.rank {
 				return false
 			}
 		}

@@ -61,7 +61,8 @@ func (p *page) addTag(name atom.Atom, kind html.TokenType) {
 	switch name {
 	case atom.Title, atom.H1, atom.H2, atom.H3, atom.H4, atom.H5, atom.H6:
 		p.endHeading()
-		if p.separate("\n\n"); depth > 0 {
+		p.separate("\n\n")
+		if depth > 0 {
 			p.open = heading{start: len(p.text), level: 1} // the first h1 replaces the title
 			if name != atom.Title {
 				p.open.level = int(name.String()[1] - '0')

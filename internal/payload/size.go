@@ -33,7 +33,8 @@ func (s *FilterSize) addFilter(f *api.Filter, depth int) {
 	if f == nil {
 		return
 	}
-	if s.Depth = max(s.Depth, depth); depth > api.MaxFilterDepth {
+	s.Depth = max(s.Depth, depth)
+	if depth > api.MaxFilterDepth {
 		return // the filter is invalid, and may even contain itself
 	}
 	for _, list := range Lists(f) {

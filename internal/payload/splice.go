@@ -140,7 +140,8 @@ func (s *splicer) mergeObject(text []byte) {
 	for key, child := range (Value{wide: &text}).children {
 		if i, ok := s.byName[string(nameOf(key))]; ok && s.members[i].seenIn != s.objects {
 			m := &s.members[i]
-			if m.seenIn, child = s.objects, m.text; m.null() {
+			m.seenIn, child = s.objects, m.text
+			if m.null() {
 				continue
 			}
 		}
@@ -193,7 +194,8 @@ func appendWithout(dst, text []byte, trees []*pathTree) []byte {
 		}
 	}
 	for key, child := range (Value{wide: &text}).children {
-		if below = below[:0]; key != nil {
+		below = below[:0]
+		if key != nil {
 			follow(segment{kind: keySegment, key: string(nameOf(key))})
 		} else {
 			follow(segment{kind: eachSegment})

@@ -41,7 +41,8 @@ func (v Value) children(yield func(key, text []byte) bool) {
 	all := *v.wide
 	for rest := bytes.TrimSpace(all[1 : len(all)-1]); len(rest) > 0; {
 		var key, text []byte
-		if text, rest = cutOutside(rest, ','); all[0] == '{' {
+		text, rest = cutOutside(rest, ',')
+		if all[0] == '{' {
 			key, text = cutOutside(text, ':')
 		}
 		if !yield(key, text) {

@@ -133,7 +133,8 @@ func appendFractions(out []float32, b []byte, i int) ([]float32, int) {
 			break
 		}
 		out = append(out, math.Float32frombits(math.Float32bits(float32(f))|sign<<31))
-		if i += end + 1; text[end+1] <= ' ' {
+		i += end + 1
+		if text[end+1] <= ' ' {
 			i = skipSpace(b, i)
 		}
 	}

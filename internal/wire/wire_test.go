@@ -360,10 +360,9 @@ func FuzzMessages(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%T was read but cannot be written: %v", m, err)
 		}
-		if again := reflect.New(reflect.TypeOf(m).Elem()).Interface().(decoder); true {
-			if _, err := again.UnmarshalMsg(once); err != nil {
-				t.Fatalf("%T was written but cannot be read: %v", m, err)
-			}
+		again := reflect.New(reflect.TypeOf(m).Elem()).Interface().(decoder)
+		if _, err := again.UnmarshalMsg(once); err != nil {
+			t.Fatalf("%T was written but cannot be read: %v", m, err)
 		}
 	})
 }

@@ -121,7 +121,8 @@ func (w *writer) Write(b []byte) (written int, err error) {
 	for part := range slices.Chunk(b, writeBytesMax) {
 		w.pace.Next()
 		n, err := w.to.Write(part)
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, err
 		}
 	}

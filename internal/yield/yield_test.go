@@ -67,7 +67,8 @@ func TestNextEvery(t *testing.T) {
 	var p Pace
 	for call := 1; call <= 9; call++ {
 		p.until = time.Time{}
-		if p.NextEvery(3); p.until.IsZero() == (call%3 == 0) {
+		p.NextEvery(3)
+		if p.until.IsZero() == (call%3 == 0) {
 			t.Errorf("call %d: read the clock: %v", call, !p.until.IsZero())
 		}
 	}

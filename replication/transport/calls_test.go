@@ -170,7 +170,8 @@ func TestHandlersAreBounded(t *testing.T) {
 	_, err := p.call(t.Context(), methodBlock, nil)
 	check(t, "one too many", err, ErrUnreachable, api.KindOverloaded)
 	var e *api.Error
-	if errors.As(err, &e); e.RetryAfter != overloadRetry {
+	errors.As(err, &e)
+	if e.RetryAfter != overloadRetry {
 		t.Errorf("retry after %s", e.RetryAfter)
 	}
 	if _, err := p.call(t.Context(), methodEcho, nil); err != nil {

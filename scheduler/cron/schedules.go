@@ -377,7 +377,8 @@ func (m *Manager) check(ctx context.Context, s *schedule) {
 	switch {
 	case m.fromFuture(s, now):
 		d := s.document
-		if d.After = api.Timestamp(now.UnixMilli()); d.OwnStart {
+		d.After = api.Timestamp(now.UnixMilli())
+		if d.OwnStart {
 			d.Schedule.Start = min(d.Schedule.Start, d.After)
 		}
 		_, _, _ = m.write(ctx, s.name, d, &s.version) // the next check tries again

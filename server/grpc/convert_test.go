@@ -197,7 +197,8 @@ func drawCondition(t *rapid.T, depth int, nested bool) (c api.Condition) {
 	case 3:
 		ids := make([]api.PointID, rapid.IntRange(0, 3).Draw(t, "ids"))
 		for i := range ids {
-			if ids[i] = api.NumberID(rapid.Uint64().Draw(t, "id")); rapid.Bool().Draw(t, "uuid") {
+			ids[i] = api.NumberID(rapid.Uint64().Draw(t, "id"))
+			if rapid.Bool().Draw(t, "uuid") {
 				ids[i] = api.UUIDID([16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "uuid")))
 			}
 		}

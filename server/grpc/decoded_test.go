@@ -40,7 +40,8 @@ func TestDecodedBytesCoverTheHeap(t *testing.T) {
 		}
 		kept := []any{b, m, out}
 		keep := func(converted any, err error) {
-			if kept = append(kept, converted); err != nil {
+			kept = append(kept, converted)
+			if err != nil {
 				t.Fatal(name, err)
 			}
 		}

@@ -21,7 +21,8 @@ func TestNewerQueries(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := new(call).queryOf(m)
-		if got.Select = want.Select; err != nil || !reflect.DeepEqual(got, want.Query) {
+		got.Select = want.Select
+		if err != nil || !reflect.DeepEqual(got, want.Query) {
 			t.Errorf("%s:\n got %+v, %v\nwant %+v", body, got, err, want.Query)
 		}
 	}

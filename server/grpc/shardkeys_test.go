@@ -55,11 +55,13 @@ func TestShardKeys(t *testing.T) {
 	h.ok(h.c.DeleteShardKey(ctx, "k", &qdrant.DeleteShardKey{ShardKey: a}))
 	f(nil, "2 in /7;")
 	shards, err := h.c.GetCollectionsClient().CollectionClusterInfo(ctx, &qdrant.CollectionClusterInfoRequest{CollectionName: "k"})
-	if h.ok(err); shards.GetShardCount() != 2 || shards.GetLocalShards()[1].GetShardKey().GetNumber() != 7 {
+	h.ok(err)
+	if shards.GetShardCount() != 2 || shards.GetLocalShards()[1].GetShardKey().GetNumber() != 7 {
 		t.Errorf("shards: %v", shards)
 	}
 	listed, err := h.c.ListShardKeys(ctx, "k")
-	if h.ok(err); len(listed) != 1 || listed[0].GetKey().GetNumber() != 7 {
+	h.ok(err)
+	if len(listed) != 1 || listed[0].GetKey().GetNumber() != 7 {
 		t.Errorf("keys: %v", listed)
 	}
 }

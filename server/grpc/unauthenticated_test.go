@@ -81,7 +81,8 @@ func TestBrowsersHaveNoCalls(t *testing.T) {
 		return
 	}
 	defer resp.Body.Close()
-	if b, _ := io.ReadAll(resp.Body); resp.StatusCode == 200 {
+	b, _ := io.ReadAll(resp.Body)
+	if resp.StatusCode == 200 {
 		t.Errorf("a call over HTTP/1.1: %d %q", resp.StatusCode, b)
 	}
 }
@@ -134,7 +135,8 @@ func TestReceivers(t *testing.T) {
 			for range 8 {
 				go r.run(ctx, h, func() error { <-ctx.Done(); return nil })
 			}
-			if synctest.Wait(); len(r.all)-before != want {
+			synctest.Wait()
+			if len(r.all)-before != want {
 				t.Errorf("holder %d has %d places, want %d", h, len(r.all)-before, want)
 			}
 		}
@@ -142,7 +144,8 @@ func TestReceivers(t *testing.T) {
 		f(2, 3)
 		f(quota.Owner, 1)
 		cancel()
-		if synctest.Wait(); len(r.all)+len(r.principals)+len(r.of) != 0 {
+		synctest.Wait()
+		if len(r.all)+len(r.principals)+len(r.of) != 0 {
 			t.Errorf("places are left: %+v", r)
 		}
 	})

@@ -34,7 +34,8 @@ func TestDocumentTools(t *testing.T) {
 
 	h := remote(t, url, key, sessionless, nil)
 	var stored api.DocumentResult
-	if h.ok("add_document", document, &stored); stored.Name != `ntcode{"a":1}` {
+	h.ok("add_document", document, &stored)
+	if stored.Name != `ntcode{"a":1}` {
 		t.Errorf("stored %+v", stored)
 	}
 	var found struct{ Passages []api.DocumentHit }

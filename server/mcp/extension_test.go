@@ -108,7 +108,8 @@ func TestExtension(t *testing.T) {
 			TaskID string `json:"task_id"`
 			Task   struct{ Result json.RawMessage }
 		}
-		if h.check("submit_task", state.Result, &done); done.TaskID != id || string(done.Task.Result) != `{"sum":3}` {
+		h.check("submit_task", state.Result, &done)
+		if done.TaskID != id || string(done.Task.Result) != `{"sum":3}` {
 			t.Errorf("result: %+v", done)
 		}
 		if state.TTLMs == nil || *state.TTLMs < 86_400_000 {
@@ -275,7 +276,8 @@ func TestUndeclared(t *testing.T) {
 	s, _, _ := newServer(t)
 	h := local(t, s, sessionless, nil)
 	var out struct{ Status string }
-	if h.ok("submit_task", `{"queue":"q","wait":true,"wait_ms":1}`, &out); out.Status != "queued" {
+	h.ok("submit_task", `{"queue":"q","wait":true,"wait_ms":1}`, &out)
+	if out.Status != "queued" {
 		t.Errorf("submitted: %+v", out)
 	}
 	for _, method := range []string{"tasks/get", "tasks/update", "tasks/cancel"} {

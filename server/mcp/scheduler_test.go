@@ -166,12 +166,14 @@ func (s *memoryScheduler) call(c *api.TaskCall) (out api.CallOutcome) {
 		t.LeaseExpiresAt = now() + 1000*api.Timestamp(c.Extend)
 		return api.CallOutcome{Status: t.Status, LeaseExpiresAt: t.LeaseExpiresAt, CancelRequested: t.CancelRequested}
 	case api.CallRelease:
-		if t.Status = api.TaskQueued; c.NotForMe {
+		t.Status = api.TaskQueued
+		if c.NotForMe {
 			t.Attempts = append(t.Attempts, api.Attempt{Outcome: api.AttemptHandedBack})
 		}
 	case api.CallFail:
 		t.Error = &c.Error
-		if t.Status = api.TaskQueued; c.Final {
+		t.Status = api.TaskQueued
+		if c.Final {
 			t.Status = api.TaskFailed
 		}
 	case api.CallRequestInput:

@@ -185,7 +185,8 @@ func TestTools(t *testing.T) {
 			t.Errorf("%s lacks annotations or a description", name)
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		t.Errorf("tools %v, want %v", got, want)
 	}
 	list, err := h.session.ListTools(t.Context(), nil)
@@ -415,7 +416,8 @@ func TestLife(t *testing.T) {
 			TaskID       string `json:"task_id"`
 			Deduplicated bool
 		}
-		if h.ok("submit_task", `{"queue":`+queue+`,"type":"add","idempotency_key":"k"}`, &again); again.TaskID != submitted.TaskID || !again.Deduplicated {
+		h.ok("submit_task", `{"queue":`+queue+`,"type":"add","idempotency_key":"k"}`, &again)
+		if again.TaskID != submitted.TaskID || !again.Deduplicated {
 			t.Errorf("submitted again: %+v", again)
 		}
 		var leased struct {
@@ -470,7 +472,8 @@ func TestLife(t *testing.T) {
 			}
 		}
 		for _, arguments := range []string{`{"task_id":"` + submitted.TaskID + `"}`, `{"queue":` + queue + `,"vector":[1,0]}`} {
-			if h.ok("explain_route", arguments, &why); len(why.Decisions) != 1 || why.Decisions[0].AgentID != "a" {
+			h.ok("explain_route", arguments, &why)
+			if len(why.Decisions) != 1 || why.Decisions[0].AgentID != "a" {
 				t.Errorf("explain_route(%s): %+v", arguments, why)
 			}
 		}
@@ -480,7 +483,8 @@ func TestLife(t *testing.T) {
 			t.Errorf("resource of a task: %+v, %v", read, err)
 		}
 		var agents struct{ Agents []api.Agent }
-		if h.ok("list_agents", `{}`, &agents); len(agents.Agents) != 1 || agents.Agents[0].ID != "a" {
+		h.ok("list_agents", `{}`, &agents)
+		if len(agents.Agents) != 1 || agents.Agents[0].ID != "a" {
 			t.Errorf("agents: %+v", agents)
 		}
 	}
@@ -505,7 +509,8 @@ func TestLongJob(t *testing.T) {
 				Input   json.RawMessage `json:"input_response"`
 			}
 		}
-		if h.ok("lease_tasks", `{"agent_id":"a"}`, &leased); len(leased.Tasks) != 1 || string(leased.Tasks[0].Input) != want {
+		h.ok("lease_tasks", `{"agent_id":"a"}`, &leased)
+		if len(leased.Tasks) != 1 || string(leased.Tasks[0].Input) != want {
 			t.Fatalf("leased %+v, want the answer %s", leased, want)
 		}
 		return `{"task_id":"` + task.TaskID + `","lease_id":"` + leased.Tasks[0].LeaseID + `"`
@@ -517,7 +522,8 @@ func TestLongJob(t *testing.T) {
 		Tasks          []string
 		Memories       []api.MemoryResult
 	}
-	if h.ok("heartbeat_task", held+`,"extend_seconds":600,"progress":"half of it"}`, &out); out.Status != "running" || out.LeaseExpiresAt == "" {
+	h.ok("heartbeat_task", held+`,"extend_seconds":600,"progress":"half of it"}`, &out)
+	if out.Status != "running" || out.LeaseExpiresAt == "" {
 		t.Errorf("heartbeat: %+v", out)
 	}
 	h.ok("release_task", held+`}`, nil)
@@ -539,7 +545,8 @@ func TestLongJob(t *testing.T) {
 			Request string `json:"input_request"`
 		}
 	}
-	if h.ok("list_tasks", `{"queue":"q","status":["input_required"]}`, &list); len(list.Tasks) != 1 || list.Tasks[0].Request != "Which colour?" {
+	h.ok("list_tasks", `{"queue":"q","status":["input_required"]}`, &list)
+	if len(list.Tasks) != 1 || list.Tasks[0].Request != "Which colour?" {
 		t.Errorf("tasks with a question: %+v", list)
 	}
 	h.ok("answer_task", `{"task_id":"`+task.TaskID+`","response":"blue"}`, nil)
@@ -573,7 +580,8 @@ func TestStates(t *testing.T) {
 		}
 	}
 	h.ok("put_state", fmt.Sprintf(`{"key":"plan/a","value":{"step":2},"if_version":%d}`, state.Version), nil)
-	if h.ok("get_state", `{"key":"plan/a"}`, &state); string(state.Value) != `{"step":2}` {
+	h.ok("get_state", `{"key":"plan/a"}`, &state)
+	if string(state.Value) != `{"step":2}` {
 		t.Errorf("state: %s", state.Value)
 	}
 	for value, want := range map[string]string{"a text": `"a text"`, "\xff": ""} {
@@ -586,7 +594,8 @@ func TestStates(t *testing.T) {
 		}
 	}
 	var list struct{ States []struct{ Key string } }
-	if h.ok("list_states", `{"prefix":"plan/","after":"plan/a"}`, &list); len(list.States) != 1 || list.States[0].Key != "plan/b" {
+	h.ok("list_states", `{"prefix":"plan/","after":"plan/a"}`, &list)
+	if len(list.States) != 1 || list.States[0].Key != "plan/b" {
 		t.Errorf("states: %+v", list)
 	}
 	h.ok("delete_state", `{"key":"plan/b"}`, nil)
@@ -619,7 +628,8 @@ func TestWait(t *testing.T) {
 		t.Errorf("waited for: %+v", done)
 	}
 	<-worked
-	if caller.ok("submit_task", `{"queue":"q","wait":true,"wait_ms":1}`, &done); done.Status != "queued" {
+	caller.ok("submit_task", `{"queue":"q","wait":true,"wait_ms":1}`, &done)
+	if done.Status != "queued" {
 		t.Errorf("not waited long enough: %+v", done)
 	}
 }
@@ -631,7 +641,8 @@ func TestWaitEndsWithRequest(t *testing.T) {
 		`{"agent_id":"a","queues":["q"]}`, nil)
 	h := remote(t, serve(t, m, s, server.Options{RequestTimeout: time.Second}), "", sessionless, nil)
 	var leased struct{ Tasks []api.Task }
-	if h.ok("lease_tasks", `{"agent_id":"a","wait_ms":30000}`, &leased); len(leased.Tasks) != 0 {
+	h.ok("lease_tasks", `{"agent_id":"a","wait_ms":30000}`, &leased)
+	if len(leased.Tasks) != 0 {
 		t.Errorf("leased: %+v", leased)
 	}
 }
@@ -682,7 +693,8 @@ func TestMemories(t *testing.T) {
 	store := func(arguments, want string) (id api.PointID) {
 		t.Helper()
 		var out api.MemoryResult
-		if h.ok("store_memory", `{"collection":"m",`+arguments+`}`, &out); string(out.Outcome) != want {
+		h.ok("store_memory", `{"collection":"m",`+arguments+`}`, &out)
+		if string(out.Outcome) != want {
 			t.Errorf("store_memory(%s): %+v, want %s", arguments, out, want)
 		}
 		return out.ID
@@ -708,7 +720,8 @@ func TestMemories(t *testing.T) {
 		h.ok("search_memories", `{"collection":"m",`+alice+`,`+arguments+`}`, &out)
 		var got []api.PointID
 		for _, m := range out.Memories {
-			if got = append(got, m.ID); m.Memory.Scope.UserID != "alice" || m.Memory.Text == "" {
+			got = append(got, m.ID)
+			if m.Memory.Scope.UserID != "alice" || m.Memory.Text == "" {
 				t.Errorf("search_memories(%s): %+v", arguments, m)
 			}
 		}
@@ -728,11 +741,13 @@ func TestMemories(t *testing.T) {
 	var history struct {
 		Memories []struct{ ID api.PointID }
 	}
-	if h.ok("memory_history", `{"collection":"m","id":"`+coffee.String()+`"}`, &history); len(history.Memories) != 2 {
+	h.ok("memory_history", `{"collection":"m","id":"`+coffee.String()+`"}`, &history)
+	if len(history.Memories) != 2 {
 		t.Errorf("history: %+v", history)
 	}
 	var gone struct{ Deleted int }
-	if h.ok("delete_memories", `{"collection":"m","ids":["`+coffee.String()+`"],"with_history":true}`, &gone); gone.Deleted != 2 {
+	h.ok("delete_memories", `{"collection":"m","ids":["`+coffee.String()+`"],"with_history":true}`, &gone)
+	if gone.Deleted != 2 {
 		t.Errorf("deleted: %+v", gone)
 	}
 	for _, arguments := range []string{`"text":""`, `"text":"x","vector":[1,0],"kind":"odd"`, `"text":"x","vector":[1,0],"ttl_seconds":-1`, `"text":"x","vector":[1,0],"dedup":"maybe"`} {

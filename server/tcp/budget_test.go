@@ -28,7 +28,8 @@ type large struct {
 
 func (l large) Search(ctx context.Context, _ string, _ api.Query) ([]api.Hit, error) {
 	err := reqctx.ReserveResponse(ctx, hitBytes)
-	if l.reserved <- err; err != nil {
+	l.reserved <- err
+	if err != nil {
 		return nil, err
 	}
 	return []api.Hit{{Record: api.Record{Payload: []byte(`{"a":"` + strings.Repeat("x", hitBytes) + `"}`)}}}, nil

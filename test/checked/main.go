@@ -79,7 +79,8 @@ func run(args []string) (int, error) {
 		_ = server.Process.Kill()
 		return 1, err
 	}
-	if err = server.Wait(); violations > 0 {
+	err = server.Wait()
+	if violations > 0 {
 		return 1, fmt.Errorf("%d answers contradict a description", violations)
 	}
 	return exitCode(err)

@@ -129,7 +129,8 @@ func (m *member) start(join bool) {
 func (m *member) launch(join bool) {
 	m.cluster.t.Helper()
 	args := []string{"serve", "--data-dir", m.dir, "--http", m.http, "--cluster-listen", m.listen}
-	if args = append(args, m.security...); m.security == nil {
+	args = append(args, m.security...)
+	if m.security == nil {
 		args = append(args, "--cluster-secret", clusterSecret)
 	}
 	if join {

@@ -81,7 +81,8 @@ var leaseModel = porcupine.NondeterministicModel{
 			could = could || s.done == in.lease // repeating a completion succeeds
 			after = leaseState{last: s.last, done: in.lease}
 		case agentLeft:
-			if could = true; s.agent == in.agent {
+			could = true
+			if s.agent == in.agent {
 				after = leaseState{last: s.last}
 			}
 		}

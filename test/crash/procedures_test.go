@@ -98,7 +98,8 @@ func TestLongManualNodes(t *testing.T) {
 	m.stopAll()
 	first := m.members[0].listen
 	for i, n := range m.members { // each gets the address of another one
-		if n.listen = first; i+1 < len(m.members) {
+		n.listen = first
+		if i+1 < len(m.members) {
 			n.listen = m.members[i+1].listen
 		}
 		m.copyData(n)

@@ -115,7 +115,8 @@ func TestLongLittleIsPreallocated(t *testing.T) {
 	for _, m := range c.members {
 		all += allocated(t, m.dir)
 	}
-	if t.Logf("12 shards take %d bytes on all nodes", all); all > 60e6 {
+	t.Logf("12 shards take %d bytes on all nodes", all)
+	if all > 60e6 {
 		t.Error("that is more than 60 MB")
 	}
 }

@@ -141,7 +141,8 @@ func start(t *testing.T, log string, env []string, command ...string) *testserve
 
 func showAfterFailure(t *testing.T, log string) {
 	const bytesMax = 8 << 10
-	if output, _ := os.ReadFile(log); t.Failed() {
+	output, _ := os.ReadFile(log)
+	if t.Failed() {
 		t.Logf("%s:\n%s", filepath.Base(log), output[max(0, len(output)-bytesMax):])
 	}
 }

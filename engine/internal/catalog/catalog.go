@@ -159,7 +159,8 @@ func (c *Catalog) set(col *Collection) {
 	} else {
 		delete(c.unready, col.ID)
 	}
-	if delete(c.changing, col.ID); col.ChangingModel() {
+	delete(c.changing, col.ID)
+	if col.ChangingModel() {
 		c.changing[col.ID] = col
 	}
 }
@@ -408,7 +409,8 @@ func (c *Catalog) SetLeaving(node uint64, leaving bool, losses []uint32) {
 	defer c.mu.Unlock()
 	next := map[uint64][]uint32{}
 	maps.Copy(next, c.leaving)
-	if next[node] = losses; !leaving {
+	next[node] = losses
+	if !leaving {
 		delete(next, node)
 	}
 	c.leaving = next

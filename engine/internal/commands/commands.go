@@ -463,7 +463,8 @@ func AppendMigrationBatch(dst []byte, p *logentry.MigrationBatch) ([]byte, error
 // DecodeMigrationBatch reads the body of a command that AppendMigrationBatch has encoded.
 func DecodeMigrationBatch(b []byte) (*logentry.MigrationBatch, error) {
 	r, p := binary.Reader{Rest: b}, &logentry.MigrationBatch{}
-	if head := r.Bytes(); r.Err == nil {
+	head := r.Bytes()
+	if r.Err == nil {
 		if err := json.Unmarshal(head, p); err != nil {
 			r.Fail(err)
 		}

@@ -198,7 +198,8 @@ func (s Store) List(ctx context.Context, l api.DocumentList) (page api.DocumentP
 	if err != nil {
 		return page, err
 	}
-	if keepFirst(); len(names) > limit {
+	keepFirst()
+	if len(names) > limit {
 		names, page.Next = names[:limit], names[limit-1]
 	}
 	heads, err := s.heads(ctx, names)

@@ -55,7 +55,8 @@ func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) ([]
 			// A running write may have passages of many documents. More hits reveal them in fewer rounds.
 			round.Limit = s.within(min(2*round.Limit, api.MaxMemories))
 		}
-		if before = after; i == 0 {
+		before = after
+		if i == 0 {
 			ctx = reqctx.WithoutResponseBudget(ctx) // the hits of a later round replace these
 		}
 	}

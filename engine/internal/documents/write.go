@@ -109,7 +109,8 @@ func (w *Write) Stage(ctx context.Context, began time.Time) error {
 		if err != nil {
 			return err
 		}
-		if left = left[len(batch):]; time.Since(started) < batchTime {
+		left = left[len(batch):]
+		if time.Since(started) < batchTime {
 			size = min(2*size, batchMax)
 		} else {
 			size = max(size/2, batchMin)
@@ -250,7 +251,8 @@ func (w *Write) Finish(ctx context.Context, now api.Datetime) (ops []api.Operati
 				r.Embedded++
 			}
 		}
-		if results = append(results, r); r.Status == api.DocumentUnchanged {
+		results = append(results, r)
+		if r.Status == api.DocumentUnchanged {
 			continue
 		}
 		object, err := json.Marshal(h)

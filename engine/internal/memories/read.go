@@ -289,7 +289,8 @@ func (r *memoryRanking) hit(m *rankedMemory, record api.Record) (h backend.Memor
 			h.Passage = &api.Passage{Start: m.start, End: m.end, Text: strings.ToValidUTF8(text[m.start:m.end], "")}
 		}
 	}
-	if h.Payload = nil; r.selection.Payload {
+	h.Payload = nil
+	if r.selection.Payload {
 		h.Payload, err = r.selection.Paths.Of(record.Payload)
 		hidePassages(&h.Record)
 	}

@@ -109,7 +109,8 @@ func (m *Memories) scaleOf(ctx context.Context, d *api.Document, spec *vectorind
 
 // compared returns a copy of a model's vector, scaled as the distance needs it.
 func compared(spec *vectorindex.Spec, v []float32) []float32 {
-	if v = slices.Clone(v); spec.Distance == api.Cosine {
+	v = slices.Clone(v)
+	if spec.Distance == api.Cosine {
 		spec.Normalize(v)
 	}
 	return v

@@ -836,7 +836,8 @@ func (w *Write) validFrom(id api.PointID) api.Datetime {
 func (w *Write) decisions(ops []api.Operation) [16]byte {
 	var b []byte
 	pair := func(role byte, id api.PointID, other *api.PointID) {
-		if b = id.AppendBinary(append(b, role)); other != nil {
+		b = id.AppendBinary(append(b, role))
+		if other != nil {
 			b = other.AppendBinary(b)
 		}
 	}

@@ -20,7 +20,8 @@ func newCounter(n int, among *roaring.Bitmap) *counter {
 	c := &counter{among: among, digits: make([]*roaring.Bitmap, bits.Len(uint(n-1))), reached: roaring.New()}
 	start := 1<<len(c.digits) - n
 	for i := range c.digits {
-		if c.digits[i] = roaring.New(); start>>i&1 == 1 {
+		c.digits[i] = roaring.New()
+		if start>>i&1 == 1 {
 			c.digits[i] = among.Clone()
 		}
 	}

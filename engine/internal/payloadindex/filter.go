@@ -191,7 +191,8 @@ func (e *evaluation) atLeast(n int, conditions []api.Condition) bounds {
 		if maybe == nil && !b.exact() {
 			maybe = sure.clone()
 		}
-		if sure.add(b.sure); maybe != nil {
+		sure.add(b.sure)
+		if maybe != nil {
 			maybe.add(b.maybe)
 		}
 	}

@@ -23,7 +23,8 @@ type tokenCounts map[string]uint32
 func (c tokenCounts) appendTerms(dst []string) []string {
 	length := uint32(0)
 	for token, n := range c {
-		if length += n; n > 1 {
+		length += n
+		if n > 1 {
 			dst = append(dst, postings.Repeats(token, n))
 		}
 	}

@@ -200,7 +200,8 @@ func (s *Spec) terms(root payload.Value, most int) []string {
 		if s.text != nil {
 			if text, ok := e.Text(); ok {
 				s.text.EachToken(string(text), func(token string) bool {
-					if tokens = true; counts != nil {
+					tokens = true
+					if counts != nil {
 						counts[token]++
 					}
 					return set.add(postings.Token(token), most)

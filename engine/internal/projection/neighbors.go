@@ -151,7 +151,8 @@ func link(found []int32, n int) links {
 	l := links{start: make([]int32, n+1)}
 	each := func(fn func(i, j int32)) {
 		for k, j := range found {
-			if i := int32(k / near); j >= 0 {
+			i := int32(k / near)
+			if j >= 0 {
 				fn(i, j)
 				fn(j, i)
 			}

@@ -21,7 +21,8 @@ func filterCost(f *api.Filter) int { return 1 + payload.SizeOf(f).Tests }
 func queryCost(q *api.Query, outerTests int) (cost int) {
 	tests, compared := outerTests+payload.SizeOf(q.Filter).Tests, 0
 	eachExample(q, func(e *api.Example) {
-		if compared += vectorCost(&e.Vector); e.ID != nil {
+		compared += vectorCost(&e.Vector)
+		if e.ID != nil {
 			cost++
 		}
 	})

@@ -22,7 +22,8 @@ func (s partitioned) Lookup(ctx context.Context, r *shard.Request, rows storage.
 	lookup, err := s.Shard.Lookup(ctx, r, rows, ids, needed)
 	return func(id api.PointID) (shard.Point, bool, error) {
 		p, ok, err := lookup(id.InPartition(0))
-		if p.ID = id; p.Record != nil {
+		p.ID = id
+		if p.Record != nil {
 			p.Record.ID = id
 		}
 		return p, ok, err

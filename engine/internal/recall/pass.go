@@ -323,8 +323,10 @@ func (p *pass) step() (done bool, err error) {
 		return false, p.scan()
 	}
 	if p.ef == 0 {
-		if p.trial = (trial{recallK, p.efToMeasure()}); p.ef == 0 {
-			if p.growth, p.trial = p.neededGrowth(); p.ef == 0 {
+		p.trial = (trial{recallK, p.efToMeasure()})
+		if p.ef == 0 {
+			p.growth, p.trial = p.neededGrowth()
+			if p.ef == 0 {
 				return true, nil
 			}
 		}

@@ -192,7 +192,8 @@ func (p *phrase) withMonth() (Period, int) {
 	n := 0
 	dayOfMonth, dated := p.dayOfMonth(0)
 	if dated {
-		if n = 1; p.is(1, "of") {
+		n = 1
+		if p.is(1, "of") {
 			n = 2
 		}
 	}
@@ -200,7 +201,8 @@ func (p *phrase) withMonth() (Period, int) {
 	if !ok {
 		return Period{}, 0
 	}
-	if n++; !dated {
+	n++
+	if !dated {
 		if dayOfMonth, dated = p.dayOfMonth(n); dated {
 			n++
 		}

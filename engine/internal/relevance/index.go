@@ -62,7 +62,8 @@ func (x *Index) Read(slot uint32, id api.PointID, object []byte) (e Entry) {
 		e.turn.Session = xxh3.HashSeed(session, xxh3.Hash(user)) | 1
 	}
 	// Clients count their numbers up, and slots ascend as long as few points were deleted.
-	if e.turn.Order = uint64(slot); !id.IsUUID() {
+	e.turn.Order = uint64(slot)
+	if !id.IsUUID() {
 		e.turn.Order = id.Number()
 	}
 	model, embedded := root.Get(PassagesKey, "model").Text()
@@ -117,7 +118,8 @@ func (x *Index) Set(slot uint32, e Entry) {
 	if old.hash != e.hash {
 		x.post(slot, old.words, e.words)
 	}
-	if x.long.Remove(slot); e.long != nil {
+	x.long.Remove(slot)
+	if e.long != nil {
 		x.long.Add(slot)
 	}
 	x.held += e.memoryBytes() - old.memoryBytes()

@@ -56,14 +56,16 @@ func TestIndexLikeMap(t *testing.T) {
 			return slices.DeleteFunc(slices.Clone(scope), func(slot uint32) bool { return !keep(slot) })
 		}
 		same := func(what string, got, want []uint32) {
-			if slices.Sort(got); !slices.Equal(got, want) {
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
 				t.Fatalf("%s: got %v, want %v", what, got, want)
 			}
 		}
 		for _, word := range vocabulary {
 			want := having(func(slot uint32) bool { return slices.Contains(texts[slot].words, word) })
 			got, counts := probeOf(&x, word, scope...).Candidates()
-			if same(word, got, want); counts.Having[0] != len(want) {
+			same(word, got, want)
+			if counts.Having[0] != len(want) {
 				t.Fatalf("%s: counts %+v of %v", word, counts, want)
 			}
 		}

@@ -85,7 +85,8 @@ func (p *Probe) byWords(having [][]uint32, isLong *roaring.Bitmap) (short, long 
 		}
 		for _, slot := range touched {
 			score, best := sums[slot%window], &bestShort
-			if sums[slot%window] = 0; anyLong && isLong.Contains(slot) {
+			sums[slot%window] = 0
+			if anyLong && isLong.Contains(slot) {
 				best = &bestLong
 			}
 			worst := -best.Worst().Distance

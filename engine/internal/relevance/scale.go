@@ -24,7 +24,8 @@ func NewScale(asked, stored [][]float32, distance func(a, b []float32) float32, 
 	s, n := Scale{Squared: squared}, float32(len(asked))
 	for i := range asked {
 		for j := range stored {
-			if d := s.linear(distance(asked[i], stored[j])); i == j {
+			d := s.linear(distance(asked[i], stored[j]))
+			if i == j {
 				s.Same += d / n
 			} else {
 				s.Unrelated += d / (n * (n - 1))

@@ -64,7 +64,8 @@ func (s *Shard) bestTexts(q *Search, found *payloadindex.Matches) ([]api.Hit, er
 	top.ResetTies(min(q.Wanted+len(q.Exclude), matching), s.slots.compare)
 	scored, threshold := 0, q.Query.ScoreThreshold
 	err := s.Fields.ScoreTexts(q.Field, q.Query.Text, q.Tokens, found.AsFilter(), func(slot uint32, score float32) {
-		if scored++; threshold == nil || score > *threshold {
+		scored++
+		if threshold == nil || score > *threshold {
 			top.Offer(index.Neighbor{Slot: slot, Distance: -score})
 		}
 	})

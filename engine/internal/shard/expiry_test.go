@@ -21,7 +21,8 @@ func TestExpiryIndex(t *testing.T) {
 		} else {
 			at := rng.Int64N(100)
 			e.set(slot, at)
-			if times[slot] = at; at == 0 {
+			times[slot] = at
+			if at == 0 {
 				delete(times, slot)
 			}
 		}

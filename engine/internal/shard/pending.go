@@ -86,7 +86,8 @@ func (w *Writer) catchUp(id api.PointID, row storage.PointRow) (_ storage.PointR
 		if refusal != nil {
 			w.undo(before)
 		}
-		if w.Deleted = before.deleted; !Gone(row, p.Time) {
+		w.Deleted = before.deleted
+		if !Gone(row, p.Time) {
 			w.Effects = append(w.Effects, Effect{p.Index, refusal})
 		}
 		if row, exists, err = w.batch.Point(s.ID, id); err != nil || !exists {

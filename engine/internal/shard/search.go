@@ -339,7 +339,8 @@ func (a *attempt) tell() {
 	} else if a.matches != nil {
 		matching = a.matches.Count
 	}
-	if m := a.shard.Metrics; !a.search.probe {
+	m := a.shard.Metrics
+	if !a.search.probe {
 		m.Candidates.Add(float64(compared))
 		if a.work.Widened {
 			m.widened.Inc()

@@ -149,7 +149,8 @@ func (a *attempt) passes(c candidate) (bool, error) {
 	if now, _ := a.shard.slots.words(c.slot); now != c.held || newer && !holds && a.matches != nil {
 		return false, errChanged
 	}
-	if d.tested++; holds {
+	d.tested++
+	if holds {
 		d.passed++
 	}
 	return holds, nil

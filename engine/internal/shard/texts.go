@@ -231,7 +231,8 @@ func (a *attempt) addSlots(ctx context.Context, slots []uint32) error {
 		seen, known[slot] = known[slot], true
 		return seen
 	})
-	if a.found = a.found[:0]; a.search.Query.Params.Quantization.ByCodes {
+	a.found = a.found[:0]
+	if a.search.Query.Params.Quantization.ByCodes {
 		a.found = a.vectors.Dense.Estimate(a.found, a.nearest.Vector, slots)
 	}
 	for _, slot := range slots { // compareFound prefers an estimate, which comes first

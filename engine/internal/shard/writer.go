@@ -120,7 +120,8 @@ func (w *Writer) edit(op *api.Operation) (refusal, err error) {
 func (w *Writer) change(e *edit, id api.PointID, row storage.PointRow) (refusal, err error) {
 	switch e.op.Kind {
 	case api.OpDelete:
-		if err = w.delete(id, row); Gone(row, w.time) {
+		err = w.delete(id, row)
+		if Gone(row, w.time) {
 			w.Deleted-- // no client could see this point
 		}
 	case api.OpSetExpiry:

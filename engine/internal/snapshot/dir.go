@@ -132,7 +132,8 @@ func (d Dir) writeTemp(root *os.Root, name string,
 	if err == nil {
 		err = file.Sync()
 	}
-	if closeErr := file.Close(); err == nil {
+	closeErr := file.Close()
+	if err == nil {
 		err = closeErr
 	}
 	if err != nil {

@@ -164,7 +164,8 @@ func TestBuilderWorksWithoutAnIndex(t *testing.T) {
 	if err := alone.load(roaring.BitmapOf(upTo(0, vectors)...), nil); err != nil {
 		t.Fatal(err)
 	}
-	if alone.settle(); of.Indexed() != vectors || of.Waiting() != 0 {
+	alone.settle()
+	if of.Indexed() != vectors || of.Waiting() != 0 {
 		t.Errorf("%d vectors are indexed and %d wait, want %d and 0", of.Indexed(), of.Waiting(), vectors)
 	}
 }

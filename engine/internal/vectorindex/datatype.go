@@ -61,7 +61,8 @@ func (s *Spec) checkRounding(model string, v []float32, lift float32) error {
 	if !s.Rounds() {
 		return nil
 	}
-	if v = slices.Clone(v); s.Distance == api.Cosine && !s.keepsLength() {
+	v = slices.Clone(v)
+	if s.Distance == api.Cosine && !s.keepsLength() {
 		api.Normalize(v)
 	}
 	rounded := make([]float32, len(v))

@@ -11,7 +11,8 @@ func TestRoundTo(t *testing.T) {
 	f := func(datatype string, values, want []float32) {
 		t.Helper()
 		got := slices.Clone(values)
-		if roundTo(datatype, got); !slices.Equal(got, want) {
+		roundTo(datatype, got)
+		if !slices.Equal(got, want) {
 			t.Errorf("%v as %s: %v, want %v", values, datatype, got, want)
 		}
 	}

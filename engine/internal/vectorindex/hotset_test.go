@@ -43,7 +43,8 @@ func TestHotSetForgetsOldVersions(t *testing.T) {
 	if got, n := h.MemoryBytes(), h.vectors(); got != 0 || n != 0 {
 		t.Errorf("%d bytes of %d vectors are left after the capacity became 0", got, n)
 	}
-	if h.add(hotKey{1, 2}, 6, v); h.vectors() != 0 {
+	h.add(hotKey{1, 2}, 6, v)
+	if h.vectors() != 0 {
 		t.Error("a set of 0 bytes keeps a vector")
 	}
 }

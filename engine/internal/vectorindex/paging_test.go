@@ -223,7 +223,8 @@ func TestFailedCheckpointGivesItsSpaceBack(t *testing.T) {
 		t.Errorf("the code files are %q, want %q", got, want)
 	}
 	b.builder.files = b.store
-	if b.restart(); b.Indexed() != pagedVectors+1 {
+	b.restart()
+	if b.Indexed() != pagedVectors+1 {
 		t.Errorf("the next checkpoint has %d vectors", b.Indexed())
 	}
 }
@@ -241,7 +242,8 @@ func TestDamagedCodeFileIsBuiltAgain(t *testing.T) {
 	if b.HasGraph() || len(b.codeFiles()) != 0 {
 		t.Error("the damaged file is still in use")
 	}
-	if b.Settle(); b.Indexed() != pagedVectors || b.nearest()[0].Slot != want {
+	b.Settle()
+	if b.Indexed() != pagedVectors || b.nearest()[0].Slot != want {
 		t.Errorf("the new graph has %d vectors, and finds %v", b.Indexed(), b.nearest())
 	}
 }
@@ -275,7 +277,8 @@ func TestUnnoticedDamageIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		find(b)
-		if b.Settle(); b.Rebuilds() != 1 || b.Indexed() != pagedVectors {
+		b.Settle()
+		if b.Rebuilds() != 1 || b.Indexed() != pagedVectors {
 			t.Errorf("%s: after %d rebuilds, the graph has %d vectors", what, b.Rebuilds(), b.Indexed())
 		}
 	}
@@ -400,7 +403,8 @@ func TestUsualShareOfOutliersEntersTheGraph(t *testing.T) {
 		b.put(slots, func(slot uint32) []float32 {
 			return append([]float32{peak}, b.vectors[slot-pagedVectors][1:]...) // the range ends at 0.5
 		})
-		if b.Settle(); b.Status().Outliers != want {
+		b.Settle()
+		if b.Status().Outliers != want {
 			t.Errorf("%s: %d outliers, want %d", what, b.Status().Outliers, want)
 		}
 	}

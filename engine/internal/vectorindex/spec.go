@@ -193,7 +193,8 @@ func (s *Spec) Read(r storage.Reader, shard, slot uint32) (v api.Vector, ok bool
 		v.Indices, v.Values, ok, err = r.Sparse(set, slot)
 		return v, ok, err
 	}
-	if v.Values, ok, err = r.Vector(set, slot, nil); s.Kind == api.MultiVector {
+	v.Values, ok, err = r.Vector(set, slot, nil)
+	if s.Kind == api.MultiVector {
 		v.Rows = len(v.Values) / s.Dim
 	}
 	return v, ok, err

@@ -63,7 +63,8 @@ func (t *tiers) init(r *Resources, shard Shard, spec *Spec) {
 	t.distance, t.dim, t.bufferBytesMax = spec.Distance, spec.Dim, r.BufferBytesMax
 	t.buffer = index.NewFlat(spec.Distance, spec.Dim)
 	t.spec.Store(spec)
-	if t.vectors = r.Store; spec.keepsLength() {
+	t.vectors = r.Store
+	if spec.keepsLength() {
 		t.vectors = normalizedVectors{r.Store, spec}
 	}
 }

@@ -18,7 +18,8 @@ func TestTuningAfterAStart(t *testing.T) {
 	ef := func() int { return b.EfFor(&b.spec.HNSW, MeasuredHits) }
 	b.SetEf(64, GrowthMin+GrowthStep)
 	b.Close()
-	if b.open(); ef() != 64 || b.Growth() != GrowthMin+GrowthStep {
+	b.open()
+	if ef() != 64 || b.Growth() != GrowthMin+GrowthStep {
 		t.Errorf("ef %d and growth %d after a restart, want 64 and %d", ef(), b.Growth(), GrowthMin+GrowthStep)
 	}
 	set := b.VectorSet()
@@ -35,7 +36,8 @@ func TestTuningAfterAStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.Close()
-		if b.open(); ef() != api.UncalibratedEf {
+		b.open()
+		if ef() != api.UncalibratedEf {
 			t.Errorf("ef %d from the file % x", ef(), damage)
 		}
 	}

@@ -218,7 +218,8 @@ func NewAVX512(d Distance) Level {
 func (*avx512) Name() string { return "AVX512" }
 
 func (l *avx512) Begin() {
-	if l.begin(l.distance); l.distance.Adds() {
+	l.begin(l.distance)
+	if l.distance.Adds() {
 		l.lowBits = Repeated(l.register, 0x7f7f7f7f)
 	}
 }

@@ -291,7 +291,8 @@ func (s *space) attend(c *Config, b biases, start, n int) bool {
 		for first := 0; first < n; first += queriesMax {
 			rows := min(queriesMax, n-first)
 			if computed += rows * n; computed > stepScores {
-				if computed = 0; !s.step() {
+				computed = 0
+				if !s.step() {
 					return false
 				}
 			}

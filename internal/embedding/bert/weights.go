@@ -285,7 +285,8 @@ func (r *reader) table(name string, rows, size int, addKind bool) (t table) {
 		if shape := r.tensors[kinds].Shape; len(shape) > 0 {
 			kindRows = max(shape[0], kindRows)
 		}
-		if added = r.floats(kinds, kindRows, size); r.err != nil {
+		added = r.floats(kinds, kindRows, size)
+		if r.err != nil {
 			return t
 		}
 	}

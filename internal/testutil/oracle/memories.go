@@ -46,7 +46,8 @@ func (c *collection) memories() (out []remembered) {
 func (c *collection) like(using string, a, b *api.Vector) (float64, bool) {
 	d := c.distance(using)
 	value, ok := c.similarity(using, new(c.weighed(using, *a, nil)), b)
-	if score := shown(d, value); d == api.Euclid || d == api.Manhattan {
+	score := shown(d, value)
+	if d == api.Euclid || d == api.Manhattan {
 		value = 1 / (1 + score)
 	}
 	return value, ok
@@ -491,7 +492,8 @@ func (m *Model) PinMemories(_ context.Context, name string, ids []api.PointID, p
 		if !slices.Contains(ids, r.id) {
 			continue
 		}
-		if r.Pinned, r.Expires = pinned, r.point.expires; pinned {
+		r.Pinned, r.Expires = pinned, r.point.expires
+		if pinned {
 			r.Expires = 0
 		}
 		if err := c.keep(r, m.operations); err != nil {

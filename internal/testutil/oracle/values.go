@@ -49,7 +49,8 @@ func (c *collection) inOrder(by *api.OrderBy, ids []api.PointID) ([]ranked, erro
 		if by.StartFrom.Kind == api.OrderTime && kind != api.FieldDatetime {
 			return nil, api.Errorf(api.KindInvalid, "start_from is a time, the index is of numbers")
 		}
-		if from = new(big.Rat).SetInt64(by.StartFrom.Int); by.StartFrom.Kind == api.OrderFloat {
+		from = new(big.Rat).SetInt64(by.StartFrom.Int)
+		if by.StartFrom.Kind == api.OrderFloat {
 			from.SetFloat64(by.StartFrom.Float)
 		}
 	}

@@ -139,7 +139,8 @@ func (m *Member) SetTime(ctx context.Context, action TimeAction) (logs int, err 
 	var failed error
 	for _, peer := range members {
 		changed, err := m.setTimeAt(ctx, peer, action)
-		if logs += changed; err != nil && failed == nil {
+		logs += changed
+		if err != nil && failed == nil {
 			failed = fmt.Errorf("node %s: %w", peer.ID, err)
 			if errors.Is(err, transport.ErrUnreachable) {
 				failed = api.Errorf(api.KindClosed,

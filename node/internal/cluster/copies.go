@@ -118,7 +118,8 @@ func (s *Manager) divisions() (of map[string]division, ready bool) {
 			d.first, d.last, d.shards = c.Shards[0].Shard, c.Shards[len(c.Shards)-1].Shard, len(c.Shards)
 		}
 		if c.Resharding != nil {
-			if d.step = c.Resharding.Step; c.Resharding.Sealed {
+			d.step = c.Resharding.Step
+			if c.Resharding.Sealed {
 				return nil, false
 			}
 		}

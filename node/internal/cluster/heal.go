@@ -156,7 +156,8 @@ func (l *healer) replace(h *health.Cluster, p catalogEntry, leaving map[uint64][
 	if lacking && !l.warned[p.Shard] {
 		l.logger(p.Shard).Warn("a node leaves or is away, and no other node can take its copy")
 	}
-	if l.warned[p.Shard] = true; !lacking {
+	l.warned[p.Shard] = true
+	if !lacking {
 		delete(l.warned, p.Shard)
 	}
 	// If the operator has accepted one copy less, the group must drop a running node before that

@@ -133,7 +133,8 @@ func (w *quorumPeer) sendAndUnlock() {
 		w.mu.Unlock()
 		return
 	}
-	if w.next = nil; conn == nil {
+	w.next = nil
+	if conn == nil {
 		w.mu.Unlock()
 		close(q.done)
 		return

@@ -445,7 +445,8 @@ func (s *Manager) incoming(number uint32) uint32 {
 // catchUp waits until this node's catalog has been up to date once; see Manager.informed.
 func (s *Manager) catchUp() {
 	for s.cluster.Synced(s.stop) != nil {
-		if s.sleep(askBackoff); s.stop.Err() != nil {
+		s.sleep(askBackoff)
+		if s.stop.Err() != nil {
 			return
 		}
 	}

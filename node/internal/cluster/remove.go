@@ -104,7 +104,8 @@ func mayLeave(h *health.Cluster, id uint64) error {
 	voters, alive := 0, 0
 	for _, c := range h.Own().Copies {
 		if c.Voter && c.Node != id && !h.Node(c.Node).Leaving {
-			if voters++; c.State.Answers() {
+			voters++
+			if c.State.Answers() {
 				alive++
 			}
 		}

@@ -88,7 +88,8 @@ func (s *Manager) copyWhileLeading(ctx context.Context, c *copier, from copySour
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	err := from.db.CopyTo(ctx, from.shard, change.ID(), targets, func(status engine.CopyStatus) {
-		if c.status.Store(&status); !from.group.Leading() {
+		c.status.Store(&status)
+		if !from.group.Leading() {
 			cancel()
 		}
 	})

@@ -360,7 +360,8 @@ func (k *replicaRunner) close(r *replica.Replica) error {
 func (k *replicaRunner) leave(logger *slog.Logger) {
 	for err := k.remove(); err != nil; err = k.remove() {
 		logger.Error("a shard is not removed completely yet", "err", err)
-		if k.manager.sleep(openBackoff); k.manager.stop.Err() != nil {
+		k.manager.sleep(openBackoff)
+		if k.manager.stop.Err() != nil {
 			return // the next start removes the rest
 		}
 	}

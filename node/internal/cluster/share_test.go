@@ -24,7 +24,8 @@ func TestNextMove(t *testing.T) {
 		}
 		takers, moves, leads := []uint64{4, 5, 6}[:added], 0, 0
 		for m, ok := nextMove(collections, takers); ok && moves <= wantMoves; m, ok = nextMove(collections, takers) {
-			if moves++; len(slices.Compact(slices.Sorted(slices.Values(m.to)))) != copies {
+			moves++
+			if len(slices.Compact(slices.Sorted(slices.Values(m.to)))) != copies {
 				t.Fatalf("a move to %v", m.to)
 			}
 			if m.to[0] != m.Nodes[0] {

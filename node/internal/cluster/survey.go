@@ -143,7 +143,8 @@ func healthMembers(members []raftgroup.Member, withAddresses bool) []health.Memb
 	all := make([]health.Member, len(members))
 	for i, m := range members {
 		all[i].Node, _ = strconv.ParseUint(m.ID, 10, 64) // every node's ID is a number
-		if all[i].Voter = m.Voter; withAddresses {
+		all[i].Voter = m.Voter
+		if withAddresses {
 			all[i].Address = m.Address
 		}
 	}

@@ -42,7 +42,8 @@ func (r *Replica) commit(entries []logentry.Entry, results []logentry.Result) (_
 	a := r.DB.Begin()
 	for _, e := range entries {
 		result := logentry.Result{Index: e.Index}
-		if e.Time = r.timeOf(e); a.Next(e) {
+		e.Time = r.timeOf(e)
+		if a.Next(e) {
 			if result.Value, result.Err, err = r.apply(a, e); err == nil {
 				err = a.Done(result.Err)
 			}
@@ -50,7 +51,8 @@ func (r *Replica) commit(entries []logentry.Entry, results []logentry.Result) (_
 				return nil, nil, errors.Join(fmt.Errorf("apply entry %d of group %d: %w", e.Index, e.Group, err), a.Close())
 			}
 		}
-		if results = append(results, result); a.Full() {
+		results = append(results, result)
+		if a.Full() {
 			break
 		}
 	}

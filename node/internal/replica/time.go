@@ -128,7 +128,8 @@ func (r *Replica) setTime(a *engine.Applier, e logentry.Entry, body []byte) (cha
 		return false, r.saveTime(a, e, state)
 	case timeConfirm:
 		held := state.Jump.Holds(e.Time)
-		if state.Jump = (clock.Jump{}); r.Tasks != nil {
+		state.Jump = (clock.Jump{})
+		if r.Tasks != nil {
 			r.Tasks.Confirm()
 		}
 		return held, r.saveTime(a, e, state)

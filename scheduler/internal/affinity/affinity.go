@@ -89,7 +89,8 @@ func (of *Agents[A]) Finish(size int, margin float64, quantize bool) {
 			of.bySummary[d.Summary] = d.Trade
 		}
 	}
-	if of.Tolerance = toleranceOf(of.trades, margin); quantize && size > 0 {
+	of.Tolerance = toleranceOf(of.trades, margin)
+	if quantize && size > 0 {
 		of.codes = newCodes(of.descriptions, size)
 	}
 }
@@ -194,7 +195,8 @@ func Similarity(vector []float32, vectors [][]float32) float64 {
 // the result contains every agent that is less similar than c.First by at most the margin.
 // These agents are either in c.Similars or in c.Around.
 func (of *Agents[A]) Nearest(r *Request[A]) (c Comparison[A]) {
-	if c.Tolerance = of.Tolerance; r.Model != nil && r.Model.size == len(r.Vector) {
+	c.Tolerance = of.Tolerance
+	if r.Model != nil && r.Model.size == len(r.Vector) {
 		of.rank(&c, r)
 		return c
 	}
@@ -221,7 +223,8 @@ func (of *Agents[A]) Nearest(r *Request[A]) (c Comparison[A]) {
 		defer b.release()
 		// An agent only matters if it may become one of the nearest, or the nearest active one.
 		b.visit(func(i int) (enough float32) {
-			if consider(i); !nearest.full() {
+			consider(i)
+			if !nearest.full() {
 				return -1
 			}
 			return cosineOf(min(c.First.Similarity, nearest.least()))
@@ -232,7 +235,8 @@ func (of *Agents[A]) Nearest(r *Request[A]) (c Comparison[A]) {
 		}
 	}
 	c.Unfit = first >= 0 && r.belowFloor(c.First.Description, c.First.Similarity)
-	if c.Reached = first >= 0 && c.First.Similarity >= r.MinSimilarity; c.More {
+	c.Reached = first >= 0 && c.First.Similarity >= r.MinSimilarity
+	if c.More {
 		c.Rest = nearest.least()
 	}
 	c.Similars = slices.Grow(c.Similars, nearest.count)
@@ -266,11 +270,13 @@ func (of *Agents[A]) rank(c *Comparison[A], r *Request[A]) {
 	all, suited := make([]Similar[A], len(of.List)), make([]bool, len(of.List))
 	for i, a := range of.List {
 		s, d := &all[i], of.descriptions[i]
-		if s.Agent, s.Description, s.Similarity = a, d, all[of.duplicates[i]].Similarity; of.duplicates[i] == i {
+		s.Agent, s.Description, s.Similarity = a, d, all[of.duplicates[i]].Similarity
+		if of.duplicates[i] == i {
 			s.Similarity = Similarity(r.Vector, d.exact)
 		}
 		suits, active := r.suits(a, d)
-		if suited[i] = suits; !suits {
+		suited[i] = suits
+		if !suits {
 			continue
 		}
 		rank, learned := v.fit(d.Trade, s.Similarity)

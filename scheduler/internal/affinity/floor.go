@@ -48,7 +48,8 @@ func Floor(ctx context.Context, size int, embed Embed) (float64, error) {
 		}
 		for j, request := range asked[:len(probes)] {
 			unit, _ := Normalize(request)
-			if s := Similarity(unit, vectors); i == j {
+			s := Similarity(unit, vectors)
+			if i == j {
 				proper += s / n
 			} else {
 				unrelated += s / (n * (n - 1))

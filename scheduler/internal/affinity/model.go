@@ -160,7 +160,8 @@ func (m *Model) embed(ctx context.Context, examples []classify.Example, embed Em
 		if _, ok := m.embedded[e.Text]; ok || e.Vector != nil {
 			continue
 		}
-		if m.embedded[e.Text] = nil; earlier != nil && earlier.size == m.size {
+		m.embedded[e.Text] = nil
+		if earlier != nil && earlier.size == m.size {
 			m.embedded[e.Text] = earlier.embedded[e.Text]
 		}
 		if m.embedded[e.Text] == nil {

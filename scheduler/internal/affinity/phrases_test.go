@@ -42,7 +42,8 @@ func TestLongListsKeepAllPhrases(t *testing.T) {
 		}
 		got := 0
 		for i, parts := range Phrases(texts) {
-			if got += len(parts) - 1; strings.Join(parts[1:], ", ") != texts[i] {
+			got += len(parts) - 1
+			if strings.Join(parts[1:], ", ") != texts[i] {
 				t.Errorf("lists of %v: the phrases of list %d are %q", lengths, i, parts[1:])
 			}
 		}

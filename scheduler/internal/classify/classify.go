@@ -131,7 +131,8 @@ func balanceOf(examples []Example, classes int) []float32 {
 		if !e.Sample && fragments[e.Class] == fragmentsCounted {
 			continue
 		}
-		if counts[e.Class]++; !e.Sample {
+		counts[e.Class]++
+		if !e.Sample {
 			fragments[e.Class]++
 		}
 	}

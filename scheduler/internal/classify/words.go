@@ -25,7 +25,8 @@ var analyzer = sync.OnceValue(func() *text.Analyzer {
 func termsOf(s string) (terms []string) {
 	last := ""
 	analyzer().EachToken(s, func(stem string) bool {
-		if terms = append(terms, stem); last != "" {
+		terms = append(terms, stem)
+		if last != "" {
 			terms = append(terms, last+" "+stem)
 		}
 		last = stem

@@ -125,7 +125,8 @@ func ReadSubmit(r *binary.Reader) (s Submit) {
 	own := make([]byte, 0, total) // one allocation for all small bodies, as they live about equally long
 	for i := range s.Tasks {
 		t := &s.Tasks[i]
-		if at := len(own); len(t.Body) <= LargeBodyBytes {
+		at := len(own)
+		if len(t.Body) <= LargeBodyBytes {
 			own = append(own, t.Body...)
 			t.Body = own[at:len(own):len(own)]
 		} else {

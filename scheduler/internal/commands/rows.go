@@ -152,7 +152,8 @@ func AppendHeader(dst []byte, queue uint32, seq uint64, h *Header) []byte {
 	for _, b := range [...][]byte{h.Progress, h.InputRequest, h.InputAnswer, h.Result} {
 		dst = binary.AppendBytes(dst, b)
 	}
-	if dst = AppendFailure(dst, h.Failure); h.Work != nil {
+	dst = AppendFailure(dst, h.Failure)
+	if h.Work != nil {
 		dst = h.Work.append(dst)
 	}
 	if len(h.Earlier) == 0 { // most tasks
@@ -222,7 +223,8 @@ func DecodeHeader(b []byte) (queue uint32, seq uint64, h Header, err error) {
 	h.CancelBy, h.Fingerprint = r.Int64(), r.Uvarint()
 	h.Agent, h.Preferred = r.String(), r.String()
 	h.Progress, h.InputRequest, h.InputAnswer, h.Result = r.Bytes(), r.Bytes(), r.Bytes(), r.Bytes()
-	if h.Failure = ReadFailure(&r); version == workVersion {
+	h.Failure = ReadFailure(&r)
+	if version == workVersion {
 		h.Work = readWork(&r)
 	}
 	if len(r.Rest) > 0 {

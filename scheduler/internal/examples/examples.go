@@ -111,7 +111,8 @@ func (s *Set) Restore(e *affinity.Learned) {
 		s.byTask, s.byText = map[api.TaskID]*affinity.Learned{}, map[string]*affinity.Learned{}
 		s.counts, s.handedBack = map[api.TradeID]int{}, map[api.TradeID]int{}
 	}
-	if s.byTask[e.TaskID] = e; e.Text != "" && len(e.Text) <= api.MaxExampleTextBytes-utf8.UTFMax { // cut texts may differ later
+	s.byTask[e.TaskID] = e
+	if e.Text != "" && len(e.Text) <= api.MaxExampleTextBytes-utf8.UTFMax { // cut texts may differ later
 		s.byText[e.Text] = e
 	}
 	s.count(e, 1)

@@ -51,7 +51,8 @@ func TestSameText(t *testing.T) {
 	if !s.HandsBack(1) || s.HandsBack(2) {
 		t.Errorf("trade 1 hands back: %t, trade 2: %t", s.HandsBack(1), s.HandsBack(2))
 	}
-	if s.Remove(example(4, 0, "").TaskID); s.HandsBack(1) || s.Len() != 0 {
+	s.Remove(example(4, 0, "").TaskID)
+	if s.HandsBack(1) || s.Len() != 0 {
 		t.Errorf("%d examples are left, and trade 1 hands back: %t", s.Len(), s.HandsBack(1))
 	}
 }
@@ -67,7 +68,8 @@ func TestBoundsAndRestarts(t *testing.T) {
 			e := example(n, api.TradeID(1+rng.IntN(60+n/100)), source)
 			e.Vector = vector
 			s.Learn(e)
-			if restored.Learn(e); n%500 == 0 {
+			restored.Learn(e)
+			if n%500 == 0 {
 				all := restored.All()
 				restored = Set{}
 				for _, e := range slices.Backward(all) {

@@ -100,8 +100,10 @@ func (r Reader) Step(number int) (*Step, error) {
 		flags := in.Byte()
 		s.Void, s.Erased = flags&flagVoid != 0, flags&flagErased != 0
 		s.StartedAt, s.EndedAt, s.Until = api.Timestamp(in.Int64()), api.Timestamp(in.Int64()), api.Timestamp(in.Int64())
-		if s.Error, s.Question = commands.ReadFailure(in), in.Bytes(); s.Kind == api.StepTask {
-			if s.TaskID = in.Bytes16(); len(in.Rest) > 0 { // earlier programs did not store the queue
+		s.Error, s.Question = commands.ReadFailure(in), in.Bytes()
+		if s.Kind == api.StepTask {
+			s.TaskID = in.Bytes16()
+			if len(in.Rest) > 0 { // earlier programs did not store the queue
 				s.Queue = in.String()
 			}
 		}
@@ -150,8 +152,10 @@ func (w Writer) Put(s *Step) {
 		int64(s.StartedAt), int64(s.EndedAt), int64(s.Until)} {
 		row = binary.AppendUvarint(row, n)
 	}
-	if row = binary.AppendBytes(commands.AppendFailure(row, s.Error), s.Question); s.Kind == api.StepTask {
-		if row = append(row, s.TaskID[:]...); s.Queue != "" {
+	row = binary.AppendBytes(commands.AppendFailure(row, s.Error), s.Question)
+	if s.Kind == api.StepTask {
+		row = append(row, s.TaskID[:]...)
+		if s.Queue != "" {
 			row = binary.AppendBytes(row, s.Queue)
 		}
 	}

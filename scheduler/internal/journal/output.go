@@ -124,7 +124,8 @@ func (w Writer) trim(l list, t *commands.Tail, keptFrom int64) error {
 			return err
 		}
 		if oldest != nil { // a salvaged store may lack it
-			if t.OldestAt = oldest.Time; !full() && oldest.Time >= keptFrom {
+			t.OldestAt = oldest.Time
+			if !full() && oldest.Time >= keptFrom {
 				return nil
 			}
 			t.Bytes -= oldest.size()

@@ -99,10 +99,12 @@ func (x *buckets[T]) remove(it *Item[T]) {
 	for _, k := range it.buckets {
 		b := x[k.Eligibility][k.Name]
 		tasks := b.rows[it.lane]
-		if tasks.Delete(it.Key()); tasks.Len() > 0 {
+		tasks.Delete(it.Key())
+		if tasks.Len() > 0 {
 			continue
 		}
-		if delete(b.rows, it.lane); len(b.rows) == 0 {
+		delete(b.rows, it.lane)
+		if len(b.rows) == 0 {
 			delete(x[k.Eligibility], k.Name)
 		}
 	}

@@ -72,7 +72,8 @@ func (l *List[V]) Set(k Key, value V) {
 		return
 	case i < len(l.chunks):
 		c := slices.Insert(l.chunks[i], at, e)
-		if l.chunks[i] = c; len(c) > chunkMax {
+		l.chunks[i] = c
+		if len(c) > chunkMax {
 			l.chunks = slices.Replace(l.chunks, i, i+1, slices.Clone(c[:chunkMax/2]), slices.Clone(c[chunkMax/2:]))
 		}
 	case i > 0 && len(l.chunks[i-1]) < chunkMax:

@@ -318,7 +318,8 @@ func (x *States) Mend(b *storage.Batch, now int64, limit int) (more bool) {
 	defer x.mu.Unlock()
 	x.byKey.Scan(func(key string, st *state) bool {
 		if early := st.UpdatedAt - api.Timestamp(now); early > 0 {
-			if st.UpdatedAt -= early; st.ExpiresAt != 0 {
+			st.UpdatedAt -= early
+			if st.ExpiresAt != 0 {
 				st.ExpiresAt -= early
 			}
 			b.PutRow(commands.TableState, []byte(key), commands.AppendState(nil, &st.State, st.size, st.chunks))

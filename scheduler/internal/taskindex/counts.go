@@ -70,7 +70,8 @@ func (c *Counts) add(n int, key counted) {
 // false if further tasks with a selected status must be tested.
 func (c *Counts) Unfinished(p Plan, selected func(api.TaskStatus) bool) (n [api.TaskCancelled + 1]int, exact bool) {
 	for status := api.TaskScheduled; !status.Terminal(); status++ {
-		if n[status] = c.open[counted{p.Term, status}]; c.open[counted{p.Many, status}] > 0 && selected(status) {
+		n[status] = c.open[counted{p.Term, status}]
+		if c.open[counted{p.Many, status}] > 0 && selected(status) {
 			return n, false
 		}
 	}

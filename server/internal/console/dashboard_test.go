@@ -62,7 +62,8 @@ func TestServe(t *testing.T) {
 	}
 	delete(files, "index.html")
 	f("GET", "/dashboard/", 200, "built without npm", html, forgotten)
-	if h = NewHandler(nil); request("GET", "/dashboard/") != nil {
+	h = NewHandler(nil)
+	if request("GET", "/dashboard/") != nil {
 		t.Error("a server without a console answers for it")
 	}
 }
