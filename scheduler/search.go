@@ -39,18 +39,18 @@ func (s *state) search(c *api.TaskScroll, now int64) (*search, error) {
 	return f, nil
 }
 
-func (f *search) plan(q *queue) taskindex.Plan {
-	p, ok := f.plans[q]
+func (s *search) plan(q *queue) taskindex.Plan {
+	p, ok := s.plans[q]
 	if !ok {
-		p = taskindex.NewPlan(f.TaskScroll, q.config.IndexFields, !q.indexing() && q.indexedAt <= f.s.commits)
-		f.plans[q] = p
+		p = taskindex.NewPlan(s.TaskScroll, q.config.IndexFields, !q.indexing() && q.indexedAt <= s.s.commits)
+		s.plans[q] = p
 	}
 	return p
 }
 
 // admits reports whether a task in memory may be selected. It does not test the filter.
-func (f *search) admits(t *task) bool {
-	return t.selectedBy(f.TaskScroll) && (f.Filter.Empty() || f.plan(t.queue).Admits(t.terms))
+func (s *search) admits(t *task) bool {
+	return t.selectedBy(s.TaskScroll) && (s.Filter.Empty() || s.plan(t.queue).Admits(t.terms))
 }
 
 // stored is a list of ended tasks that a search reads.
@@ -61,14 +61,14 @@ type stored struct {
 }
 
 // lists returns lists that together contain all selected tasks that are durable and have ended.
-func (f *search) lists() (lists []stored) {
-	for _, q := range f.queues {
+func (s *search) lists() (lists []stored) {
+	for _, q := range s.queues {
 		for status := api.TaskCompleted; status <= api.TaskCancelled; status++ {
-			if !q.durable() || q.counts[status] == 0 || !f.SelectsStatus(status) {
+			if !q.durable() || q.counts[status] == 0 || !s.SelectsStatus(status) {
 				continue
 			}
-			for _, l := range f.plan(q).Lists(taskindex.List{Queue: q.id, Status: status}) {
-				part := taskindex.Part{List: l, Plan: f.plan(q), ExpiredBy: q.expiredBy(f.now), Counted: l.Term == taskindex.Term{}}
+			for _, l := range s.plan(q).Lists(taskindex.List{Queue: q.id, Status: status}) {
+				part := taskindex.Part{List: l, Plan: s.plan(q), ExpiredBy: q.expiredBy(s.now), Counted: l.Term == taskindex.Term{}}
 				lists = append(lists, stored{Part: part, queue: q})
 			}
 		}

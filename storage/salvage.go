@@ -64,31 +64,31 @@ type salvager struct {
 	report Salvaged
 }
 
-func (v *salvager) lose(format string, args ...any) {
-	v.report.LostCount++
-	if len(v.report.Lost) < verifyProblemsMax {
-		v.report.Lost = append(v.report.Lost, fmt.Sprintf(format, args...))
+func (s *salvager) lose(format string, args ...any) {
+	s.report.LostCount++
+	if len(s.report.Lost) < verifyProblemsMax {
+		s.report.Lost = append(s.report.Lost, fmt.Sprintf(format, args...))
 	}
 }
 
 // copy copies the rows in the order of their keys.
-func (v *salvager) copy(ctx context.Context, progress func(points uint64)) error {
-	it, err := v.from.r.NewIter(nil)
+func (s *salvager) copy(ctx context.Context, progress func(points uint64)) error {
+	it, err := s.from.r.NewIter(nil)
 	if err != nil {
 		return err
 	}
 	for valid := it.First(); valid && err == nil; valid = it.Next() {
 		if value, valueErr := it.ValueAndErr(); valueErr != nil {
-			v.lose("%s: %v", keyText(it.Key()), valueErr)
+			s.lose("%s: %v", keyText(it.Key()), valueErr)
 		} else {
-			v.row(it.Key(), value)
+			s.row(it.Key(), value)
 		}
-		if v.batch.batch.Len() > salvageBatchBytes {
-			if err = v.batch.CommitUnsynced(); err == nil {
-				v.batch, err = v.to.NewBatch(), ctx.Err()
+		if s.batch.batch.Len() > salvageBatchBytes {
+			if err = s.batch.CommitUnsynced(); err == nil {
+				s.batch, err = s.to.NewBatch(), ctx.Err()
 			}
 			if progress != nil {
-				progress(v.report.Points)
+				progress(s.report.Points)
 			}
 		}
 	}
@@ -104,45 +104,45 @@ func boundText(key []byte, unknown string) string {
 }
 
 // row copies one row. For a point, it also copies the slot and the vectors.
-func (v *salvager) row(key, value []byte) {
+func (s *salvager) row(key, value []byte) {
 	k, ok := parseKey(key)
 	if !ok {
-		v.lose("%s", keyText(key))
+		s.lose("%s", keyText(key))
 		return
 	}
 	var err error
 	switch {
 	case k.kind == kindShard && k.sub == subPoint:
-		err = v.point(k, value)
+		err = s.point(k, value)
 	case k.kind == kindShard && k.sub == subSlot:
-		err = v.slot(k, value)
+		err = s.slot(k, value)
 	case k.kind == kindShard, k.kind == kindExpiry:
 		// Vectors are copied with their points, and expiries with their idempotency records.
 		// Postings and changes can be rebuilt.
 	case k.kind == kindIdempotency:
 		var record IdempotencyRecord
 		if record, err = decodeIdempotencyRecord(value); err == nil {
-			v.batch.PutIdempotencyRecord(k.group, k.idempotency, record)
-			v.report.Rows++
+			s.batch.PutIdempotencyRecord(k.group, k.idempotency, record)
+			s.report.Rows++
 		}
 	default:
 		if _, err = unseal(value); err == nil {
-			v.batch.set(key, value)
-			v.report.Rows++
+			s.batch.set(key, value)
+			s.report.Rows++
 		}
 	}
 	if err != nil {
-		v.lose("%s: %v", k, err)
+		s.lose("%s: %v", k, err)
 	}
 }
 
 // point copies a point if its rows can be read and are consistent.
-func (v *salvager) point(k parsedKey, value []byte) error {
+func (s *salvager) point(k parsedKey, value []byte) error {
 	row, err := decodePoint(value)
 	if err != nil {
 		return err
 	}
-	slot, ok, err := v.from.Slot(k.shard, row.Slot)
+	slot, ok, err := s.from.Slot(k.shard, row.Slot)
 	switch {
 	case err != nil:
 		return err
@@ -153,14 +153,14 @@ func (v *salvager) point(k parsedKey, value []byte) error {
 	}
 	type copied struct{ key, value []byte }
 	var rows []copied
-	check := verifier{r: v.from}
+	check := verifier{r: s.from}
 	for _, number := range slot.Vectors {
 		set := VectorSet{k.shard, number}
 		if err := check.expectVector(set, row.Slot); err != nil {
 			return err
 		}
 		key := vectorKey(set, row.Slot)
-		if _, err := v.from.get(key, func(vector []byte) error {
+		if _, err := s.from.get(key, func(vector []byte) error {
 			rows = append(rows, copied{key, slices.Clone(vector)})
 			_, err := unseal(vector)
 			return err
@@ -168,23 +168,23 @@ func (v *salvager) point(k parsedKey, value []byte) error {
 			return err
 		}
 	}
-	v.batch.set(pointKey(k.shard, k.id), value)
-	v.batch.PutSlot(k.shard, row.Slot, slot)
+	s.batch.set(pointKey(k.shard, k.id), value)
+	s.batch.PutSlot(k.shard, row.Slot, slot)
 	for _, r := range rows {
-		v.batch.set(r.key, r.value)
+		s.batch.set(r.key, r.value)
 	}
-	v.report.Points++
+	s.report.Points++
 	return nil
 }
 
 // slot returns an error if a slot has lost its point. Points sort before slots, so all readable
 // points have been copied.
-func (v *salvager) slot(k parsedKey, value []byte) error {
+func (s *salvager) slot(k parsedKey, value []byte) error {
 	row, err := decodeSlot(value)
 	if err != nil {
 		return err
 	}
-	if _, ok, err := v.from.Point(k.shard, row.ID); err != nil || ok {
+	if _, ok, err := s.from.Point(k.shard, row.ID); err != nil || ok {
 		return nil // copied, or already reported
 	}
 	return fmt.Errorf("point %s is lost", row.ID)

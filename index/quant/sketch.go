@@ -78,7 +78,7 @@ func newSketcher(s *Scalar, size int, step float32, axes []byte) *Sketcher {
 func (s *Scalar) Sketcher() *Sketcher { return s.sketcher }
 
 // Size returns the size of a sketch in bytes, a multiple of 64.
-func (k *Sketcher) Size() int { return k.size }
+func (s *Sketcher) Size() int { return s.size }
 
 // sketchQuery is the part of a Query that a Sketcher uses.
 type sketchQuery struct {
@@ -97,30 +97,30 @@ const sketchTerms = 4
 
 // project subtracts the center from the query. It returns the coordinates of the result, which are
 // valid until q is used again, and its squared length. The unit is one code step of a row.
-func (k *Sketcher) project(q *Query) (coordinates []float32, square float32) {
-	n, of, factor := 2*k.size, &q.sketch, q.factor
+func (s *Sketcher) project(q *Query) (coordinates []float32, square float32) {
+	n, of, factor := 2*s.size, &q.sketch, q.factor
 	if len(of.coordinates) != n {
 		of.products, of.coordinates = make([]int32, n+1), make([]float32, n)
 	}
-	k.panels.multiply(simd.Chosen, of.products, q)
+	s.panels.multiply(simd.Chosen, of.products, q)
 	codes := Query{codes: q.codes, add: codeBias * q.sum, sum: q.sum, absolute: q.absolute}
-	k.dot.Distances(of.products[n:], &codes, k.axes[n*k.dot.rowSize:], ascending[:1]) // the negative product
+	s.dot.Distances(of.products[n:], &codes, s.axes[n*s.dot.rowSize:], ascending[:1]) // the negative product
 	vek32.FromInt32_Into(of.coordinates, of.products[:n])
-	vek32.MulNumber_Inplace(of.coordinates, factor*panelUnit*k.step)
-	vek32.Sub_Inplace(of.coordinates, k.center)
+	vek32.MulNumber_Inplace(of.coordinates, factor*panelUnit*s.step)
+	vek32.Sub_Inplace(of.coordinates, s.center)
 	of.square = factor * factor * float32(squaredLength(q.codes, 0))
-	return of.coordinates, of.square + 2*factor*float32(of.products[n]) + k.centerSquare
+	return of.coordinates, of.square + 2*factor*float32(of.products[n]) + s.centerSquare
 }
 
 // Encode writes the sketch of a row to sketch[:Size()]. q must come from the Scalar's QueryFromRow.
-func (k *Sketcher) Encode(sketch []byte, q *Query) {
-	sketch = sketch[:k.size]
-	coordinates, square := k.project(q)
+func (s *Sketcher) Encode(sketch []byte, q *Query) {
+	sketch = sketch[:s.size]
+	coordinates, square := s.project(q)
 	covered := vek32.Dot(coordinates, coordinates)
 	clear(sketch)
 	var scale float32
 	if covered > 0 {
-		inverse := 1 / (levelStep * float32(math.Sqrt(float64(covered)/float64(sketchAxes(k.size)))))
+		inverse := 1 / (levelStep * float32(math.Sqrt(float64(covered)/float64(sketchAxes(s.size)))))
 		var product float32 // of the coordinates and their levels
 		for i, x := range coordinates {
 			level := byte(min(max(x*inverse+levelBias+0.5, 0), 2*levelBias))
@@ -131,10 +131,10 @@ func (k *Sketcher) Encode(sketch []byte, q *Query) {
 	}
 	residual := max(square-covered, 0)
 	length := covered + residualShare*residual
-	if k.distance == api.Cosine {
+	if s.distance == api.Cosine {
 		length -= q.sketch.square
 	}
-	appendFloats(sketch[:k.size-sketchTail], []float32{residual, length, scale})
+	appendFloats(sketch[:s.size-sketchTail], []float32{residual, length, scale})
 }
 
 // sketchAxes returns how many coordinates a sketch of the given size holds. A sketch is at most a
@@ -149,8 +149,8 @@ func sketchAxes(size int) int { return 2 * (size - sketchTail) }
 //
 // usual is false if the query has a longer residual than most vectors of the training. The query
 // may then belong to a group, such as a language, that differs from others only outside the axes.
-func (k *Sketcher) Prepare(q *Query) (own int32, usual bool) {
-	coordinates, square := k.project(q)
+func (s *Sketcher) Prepare(q *Query) (own int32, usual bool) {
+	coordinates, square := s.project(q)
 	covered := vek32.Dot(coordinates, coordinates)
 	q.sketch.residual = max(square-covered, 0)
 	residual := residualShare * q.sketch.residual
@@ -165,12 +165,12 @@ func (k *Sketcher) Prepare(q *Query) (own int32, usual bool) {
 	// So far, distances are squared Euclidean ones. Cosine has -x.q = (|x-q|² - |x|² - |q|²) / 2
 	// instead.
 	weight, lengths := float32(1), float32(0)
-	if k.distance == api.Cosine {
+	if s.distance == api.Cosine {
 		weight, lengths = 1/(2*q.factor), q.sketch.square
 	}
 	q.sketch.weight = weight
 	appendFloats(codes, []float32{levelBias * float32(sum), -2 * weight * step, weight, weight * (covered + residual - lengths)})
-	return truncate(weight * 2 * (residual - lengths)), q.sketch.residual <= k.residualMax
+	return truncate(weight * 2 * (residual - lengths)), q.sketch.residual <= s.residualMax
 }
 
 // Estimates does the same as the Scalar's Distances, but with sketches instead of rows. The results
@@ -179,9 +179,9 @@ func (k *Sketcher) Prepare(q *Query) (own int32, usual bool) {
 //	((sum(level*code) - t[0]) * t[1]) * scale + (t[2]*length + t[3])
 //
 // All kernels round in the same way, so they give the same results.
-func (k *Sketcher) Estimates(dst []int32, q *Query, sketches []byte, slots []uint32) {
+func (s *Sketcher) Estimates(dst []int32, q *Query, sketches []byte, slots []uint32) {
 	if len(slots) > 0 {
-		k.estimatesAt(simd.Chosen, dst[:len(slots)], q.sketch.operand, sketches, slots)
+		s.estimatesAt(simd.Chosen, dst[:len(slots)], q.sketch.operand, sketches, slots)
 	}
 }
 
@@ -198,21 +198,21 @@ func EstimateSketches(dst []int32, operand, sketches []byte, slots []uint32) {
 // The slots must be those with the lowest estimates. If their rows have much shorter residuals than
 // the query, the query may have a residual in common with rows of another group. The rows of that
 // group are nearer than their estimates say.
-func (k *Sketcher) Novelty(q *Query, sketches []byte, slots []uint32) float64 {
+func (s *Sketcher) Novelty(q *Query, sketches []byte, slots []uint32) float64 {
 	const (
 		usualFactor = 2   // by which the squared residuals of neighbors differ anyway
 		errorFactor = 1.5 // the largest error of an estimate, in squared residuals of the query
 	)
 	var sum float32
 	for _, slot := range slots {
-		sum += k.residualOf(sketches, slot)
+		sum += s.residualOf(sketches, slot)
 	}
 	return float64(errorFactor * q.sketch.weight * max(q.sketch.residual-usualFactor*sum/float32(len(slots)), 0))
 }
 
 // residualOf returns the squared length of the residual of a slot's row.
-func (k *Sketcher) residualOf(sketches []byte, slot uint32) float32 {
-	return floatAt(sketches[(int(slot)+1)*k.size-sketchTail:], 0)
+func (s *Sketcher) residualOf(sketches []byte, slot uint32) float32 {
+	return floatAt(sketches[(int(slot)+1)*s.size-sketchTail:], 0)
 }
 
 // floatAt returns the i-th float32 in b.
@@ -224,17 +224,17 @@ func floatAt(b []byte, i int) float32 {
 func (q *Query) SketchOperand() []byte { return q.sketch.operand }
 
 // estimatesPortable implements the kernels in Go. It is the reference for those in assembly.
-func (k *Sketcher) estimatesPortable(dst []int32, operand, sketches []byte, slots []uint32) {
-	terms := operand[2*k.size:]
+func (s *Sketcher) estimatesPortable(dst []int32, operand, sketches []byte, slots []uint32) {
+	terms := operand[2*s.size:]
 	for i, slot := range slots {
-		sketch := sketches[int(slot)*k.size:][:k.size]
+		sketch := sketches[int(slot)*s.size:][:s.size]
 		var sum int32
 		for j, b := range sketch {
 			low := j/rowAlign*rowAlign + j
 			sum += int32(b&0xf)*int32(int8(operand[low])) + int32(b>>4)*int32(int8(operand[low+rowAlign]))
 		}
 		// The conversions to float32 prevent fused multiply-adds.
-		tail := sketch[k.size-sketchTail:]
+		tail := sketch[s.size-sketchTail:]
 		product := float32(float32((float32(sum)-floatAt(terms, 0))*floatAt(terms, 1)) * floatAt(tail, 2))
 		dst[i] = truncate(product + float32(float32(floatAt(terms, 2)*floatAt(tail, 1))+floatAt(terms, 3)))
 	}
@@ -249,9 +249,9 @@ func truncate(x float32) int32 {
 }
 
 // appendBinary appends the binary form of the Sketcher to dst.
-func (k *Sketcher) appendBinary(dst []byte) []byte {
-	dst = binary.LittleEndian.AppendUint32(dst, uint32(k.size))
-	return append(appendFloats(dst, []float32{k.step, k.residualMax}), k.axes...)
+func (s *Sketcher) appendBinary(dst []byte) []byte {
+	dst = binary.LittleEndian.AppendUint32(dst, uint32(s.size))
+	return append(appendFloats(dst, []float32{s.step, s.residualMax}), s.axes...)
 }
 
 // decodeSketcher reads the Sketcher for the rows of s. b must contain nothing else.

@@ -7,16 +7,16 @@ func sketchesAreFast(l simd.Level) bool { return l != simd.Go }
 
 // estimatesAt does the same as estimatesPortable, with the kernel of level l. There must be at
 // least one slot.
-func (k *Sketcher) estimatesAt(l simd.Level, dst []int32, operand, sketches []byte, slots []uint32) {
+func (s *Sketcher) estimatesAt(l simd.Level, dst []int32, operand, sketches []byte, slots []uint32) {
 	if l == simd.Go {
-		k.estimatesPortable(dst, operand, sketches, slots)
+		s.estimatesPortable(dst, operand, sketches, slots)
 		return
 	}
-	reportAccesses(dst, operand, sketches, k.size, slots)
+	reportAccesses(dst, operand, sketches, s.size, slots)
 	if l.Wide() {
-		sketchAVX512(&dst[0], len(dst), &operand[0], &sketches[0], k.size, &slots[0])
+		sketchAVX512(&dst[0], len(dst), &operand[0], &sketches[0], s.size, &slots[0])
 	} else {
-		sketchAVX2(&dst[0], len(dst), &operand[0], &sketches[0], k.size, &slots[0])
+		sketchAVX2(&dst[0], len(dst), &operand[0], &sketches[0], s.size, &slots[0])
 	}
 }
 

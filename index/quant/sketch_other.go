@@ -8,8 +8,8 @@ import "github.com/vectord/vectord/internal/simd"
 
 func sketchesAreFast(simd.Level) bool { return false }
 
-func (k *Sketcher) estimatesAt(_ simd.Level, dst []int32, operand, sketches []byte, slots []uint32) {
-	k.estimatesPortable(dst, operand, sketches, slots)
+func (s *Sketcher) estimatesAt(_ simd.Level, dst []int32, operand, sketches []byte, slots []uint32) {
+	s.estimatesPortable(dst, operand, sketches, slots)
 }
 
 func projectAt(_ simd.Level, dst *[panelAxes]int32, panel, codes []byte, add int32) {

@@ -16,9 +16,9 @@ import (
 type definition struct{ *api.Flag }
 
 // check returns an error unless the flag is valid. The error names the field and the value.
-func (f definition) check() error {
-	for _, check := range []func() error{f.checkSizes, f.checkVariants, f.checkRules, f.checkSplit, f.checkRollout,
-		f.checkGuards, f.checkBytes} {
+func (d definition) check() error {
+	for _, check := range []func() error{d.checkSizes, d.checkVariants, d.checkRules, d.checkSplit, d.checkRollout,
+		d.checkGuards, d.checkBytes} {
 		if err := check(); err != nil {
 			return err
 		}
@@ -28,7 +28,7 @@ func (f definition) check() error {
 
 // checkOwn returns an error if the name is reserved for the server's own flags, and the server
 // would not understand the flag.
-func (f definition) checkOwn(name string) error {
+func (d definition) checkOwn(name string) error {
 	if !strings.HasPrefix(name, api.OwnFlagPrefix) {
 		return nil
 	}
@@ -38,7 +38,7 @@ func (f definition) checkOwn(name string) error {
 		return api.Errorf(api.KindUnprocessable, "flag: %.80q is reserved for the server, which only has %s", name,
 			strings.Join(own, ", "))
 	}
-	for variant, value := range f.Variants {
+	for variant, value := range d.Variants {
 		if text := string(bytes.TrimSpace(value)); text != "true" && text != "false" {
 			return api.Errorf(api.KindUnprocessable, "variants.%.80s: the values of %s must be true or false", variant, name)
 		}
@@ -46,29 +46,29 @@ func (f definition) checkOwn(name string) error {
 	return nil
 }
 
-func (f definition) checkSizes() error {
+func (d definition) checkSizes() error {
 	for _, list := range []struct {
 		field       string
 		length, max int
 	}{
-		{"variants", len(f.Variants), api.MaxFlagVariants},
-		{"rules", len(f.Rules), api.MaxFlagRules},
-		{"split", len(f.Split), api.MaxFlagVariants},
-		{"guards", len(f.Guards), api.MaxFlagGuards},
+		{"variants", len(d.Variants), api.MaxFlagVariants},
+		{"rules", len(d.Rules), api.MaxFlagRules},
+		{"split", len(d.Split), api.MaxFlagVariants},
+		{"guards", len(d.Guards), api.MaxFlagGuards},
 	} {
 		if list.length > list.max {
 			return api.Errorf(api.KindUnprocessable, "%s: %d of them, at most %d are accepted", list.field, list.length, list.max)
 		}
 	}
-	return cmp.Or(api.CheckRange("round", f.Round, 0, api.MaxFlagRound),
-		api.CheckText("description", f.Description, api.MaxFlagDescriptionBytes))
+	return cmp.Or(api.CheckRange("round", d.Round, 0, api.MaxFlagRound),
+		api.CheckText("description", d.Description, api.MaxFlagDescriptionBytes))
 }
 
-func (f definition) checkVariants() error {
-	if len(f.Variants) == 0 {
+func (d definition) checkVariants() error {
+	if len(d.Variants) == 0 {
 		return api.Errorf(api.KindUnprocessable, "variants: a flag needs at least one")
 	}
-	for name, value := range f.Variants {
+	for name, value := range d.Variants {
 		if err := api.CheckLabel("variants", name); err != nil {
 			return err
 		}
@@ -76,20 +76,20 @@ func (f definition) checkVariants() error {
 			return api.Errorf(api.KindInvalid, "variants.%.80s: is not valid JSON", name)
 		}
 	}
-	return f.checkVariant("default_variant", f.DefaultVariant)
+	return d.checkVariant("default_variant", d.DefaultVariant)
 }
 
-func (f definition) checkVariant(field, name string) error {
-	if _, ok := f.Variants[name]; !ok {
+func (d definition) checkVariant(field, name string) error {
+	if _, ok := d.Variants[name]; !ok {
 		return api.Refuse(api.KindUnprocessable, api.CodeFlagVariant, "%s: there is no variant %.80q", field, name)
 	}
 	return nil
 }
 
-func (f definition) checkRules() error {
-	for i, rule := range f.Rules {
+func (d definition) checkRules() error {
+	for i, rule := range d.Rules {
 		field := fmt.Sprintf("rules[%d]", i)
-		if err := f.checkVariant(field+".variant", rule.Variant); err != nil {
+		if err := d.checkVariant(field+".variant", rule.Variant); err != nil {
 			return err
 		}
 		if rule.Filter.Empty() {
@@ -123,14 +123,14 @@ func checkPercent(field string, percent float64) error {
 	return api.CheckRange(field, percent, 0, 100)
 }
 
-func (f definition) checkSplit() error {
-	if len(f.Split) > 0 && f.Rollout != nil {
+func (d definition) checkSplit() error {
+	if len(d.Split) > 0 && d.Rollout != nil {
 		return api.Errorf(api.KindUnprocessable, "split: cannot be given together with rollout")
 	}
 	total := 0.0
-	for i, share := range f.Split {
+	for i, share := range d.Split {
 		field := fmt.Sprintf("split[%d]", i)
-		if err := f.checkVariant(field+".variant", share.Variant); err != nil {
+		if err := d.checkVariant(field+".variant", share.Variant); err != nil {
 			return err
 		}
 		if err := checkPercent(field+".percent", share.Percent); err != nil {
@@ -144,14 +144,14 @@ func (f definition) checkSplit() error {
 	return nil
 }
 
-func (f definition) checkRollout() error {
-	if f.Rollout == nil {
+func (d definition) checkRollout() error {
+	if d.Rollout == nil {
 		return nil
 	}
-	if err := f.checkVariant("rollout.variant", f.Rollout.Variant); err != nil {
+	if err := d.checkVariant("rollout.variant", d.Rollout.Variant); err != nil {
 		return err
 	}
-	steps := f.Rollout.Steps
+	steps := d.Rollout.Steps
 	if len(steps) < 1 || len(steps) > api.MaxFlagSteps {
 		return api.Errorf(api.KindUnprocessable, "rollout.steps: %d of them, expected 1 to %d", len(steps), api.MaxFlagSteps)
 	}
@@ -175,8 +175,8 @@ func (f definition) checkRollout() error {
 	return nil
 }
 
-func (f definition) checkGuards() error {
-	for i, guard := range f.Guards {
+func (d definition) checkGuards() error {
+	for i, guard := range d.Guards {
 		field := fmt.Sprintf("guards[%d].", i)
 		if err := api.CheckLabel(field+"metric", guard.Metric); err != nil {
 			return err
@@ -187,10 +187,10 @@ func (f definition) checkGuards() error {
 		shortest, longest := api.MinFlagWindowSeconds, api.MaxFlagWindowSeconds
 		if guard.Baseline != "" {
 			shortest, longest = 0, 0
-			if err := f.checkVariant(field+"baseline", guard.Baseline); err != nil {
+			if err := d.checkVariant(field+"baseline", guard.Baseline); err != nil {
 				return err
 			}
-			if !f.gives(guard.Baseline, 0) {
+			if !d.gives(guard.Baseline, 0) {
 				return api.Errorf(api.KindUnprocessable,
 					"%sbaseline: no subject gets %.80q at first, so the guard would have nothing to compare with", field, guard.Baseline)
 			}
@@ -199,7 +199,7 @@ func (f definition) checkGuards() error {
 			api.CheckRange(field+"min_outcomes", guard.MinOutcomes, 0, api.MaxFlagMinOutcomes)); err != nil {
 			return err
 		}
-		if err := f.checkVariant(field+"return_to", guard.ReturnTo); err != nil {
+		if err := d.checkVariant(field+"return_to", guard.ReturnTo); err != nil {
 			return err
 		}
 	}
@@ -207,28 +207,28 @@ func (f definition) checkGuards() error {
 }
 
 // shares returns the shares of the subjects in a step of the rollout, or else the split.
-func (f definition) shares(step int) []api.FlagShare {
-	if f.Rollout == nil {
-		return f.Split
+func (d definition) shares(step int) []api.FlagShare {
+	if d.Rollout == nil {
+		return d.Split
 	}
-	return []api.FlagShare{{Variant: f.Rollout.Variant, Percent: f.Rollout.Steps[step].Percent}}
+	return []api.FlagShare{{Variant: d.Rollout.Variant, Percent: d.Rollout.Steps[step].Percent}}
 }
 
 // gives reports whether a subject with a key can get a variant in a step.
-func (f definition) gives(variant string, step int) bool {
+func (d definition) gives(variant string, step int) bool {
 	rest := 100.0
-	for _, share := range f.shares(step) {
+	for _, share := range d.shares(step) {
 		if share.Variant == variant && share.Percent > 0 {
 			return true
 		}
 		rest -= share.Percent
 	}
-	return rest > 0 && variant == f.DefaultVariant ||
-		slices.ContainsFunc(f.Rules, func(r api.FlagRule) bool { return r.Variant == variant })
+	return rest > 0 && variant == d.DefaultVariant ||
+		slices.ContainsFunc(d.Rules, func(r api.FlagRule) bool { return r.Variant == variant })
 }
 
-func (f definition) checkBytes() error {
-	b, err := json.Marshal(f.Flag)
+func (d definition) checkBytes() error {
+	b, err := json.Marshal(d.Flag)
 	if err != nil {
 		return api.Errorf(api.KindInvalid, "flag: %v", err)
 	}

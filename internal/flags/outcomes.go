@@ -140,13 +140,13 @@ func (t *tally) verdict(info *api.FlagInfo, now api.Timestamp, stepEnded bool) (
 }
 
 // describe puts outcomes of a variant into words, and adds the baseline if there is one.
-func (g *watch) describe(variant string, outcomes total) string {
-	text := fmt.Sprintf("%s was %.4g for %d outcomes", g.Metric, outcomes.mean(), outcomes.Count)
+func (w *watch) describe(variant string, outcomes total) string {
+	text := fmt.Sprintf("%s was %.4g for %d outcomes", w.Metric, outcomes.mean(), outcomes.Count)
 	if variant != "" {
 		text += fmt.Sprintf(" of %q", variant)
 	}
-	if g.BaselineName != "" {
-		text += fmt.Sprintf(", and %.4g for %d of %q", g.Baseline.mean(), g.Baseline.Count, g.BaselineName)
+	if w.BaselineName != "" {
+		text += fmt.Sprintf(", and %.4g for %d of %q", w.Baseline.mean(), w.Baseline.Count, w.BaselineName)
 	}
 	return text
 }

@@ -26,11 +26,11 @@ func snapshotDescription(s *api.Snapshot) *qdrant.SnapshotDescription {
 
 // run runs work and returns its error. If wait is false, run starts work in the background, and an
 // error appears only in the log.
-func (n snapshots) run(ctx context.Context, wait *bool, what string, work func(context.Context) error) error {
+func (s snapshots) run(ctx context.Context, wait *bool, what string, work func(context.Context) error) error {
 	if wait == nil || *wait {
 		return work(ctx)
 	}
-	log := n.s.log.With("collection", callOf(ctx).collection)
+	log := s.s.log.With("collection", callOf(ctx).collection)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), longTimeout)
 		defer cancel()
@@ -41,16 +41,16 @@ func (n snapshots) run(ctx context.Context, wait *bool, what string, work func(c
 	return nil
 }
 
-func (n snapshots) create(ctx context.Context, wait *bool) (*qdrant.CreateSnapshotResponse, error) {
+func (s snapshots) create(ctx context.Context, wait *bool) (*qdrant.CreateSnapshotResponse, error) {
 	collection := callOf(ctx).collection
 	if collection != "" { // check this even if the client does not wait
-		if _, err := n.s.engine.CollectionInfo(collection); err != nil {
+		if _, err := s.s.engine.CollectionInfo(collection); err != nil {
 			return nil, err
 		}
 	}
 	var made api.Snapshot
-	err := n.run(ctx, wait, "make a snapshot", func(ctx context.Context) (err error) {
-		made, err = n.s.engine.CreateSnapshot(ctx, collection)
+	err := s.run(ctx, wait, "make a snapshot", func(ctx context.Context) (err error) {
+		made, err = s.s.engine.CreateSnapshot(ctx, collection)
 		return err
 	})
 	if wait != nil && !*wait {
@@ -59,8 +59,8 @@ func (n snapshots) create(ctx context.Context, wait *bool) (*qdrant.CreateSnapsh
 	return &qdrant.CreateSnapshotResponse{SnapshotDescription: snapshotDescription(&made)}, err
 }
 
-func (n snapshots) list(ctx context.Context) (*qdrant.ListSnapshotsResponse, error) {
-	found, err := n.s.engine.Snapshots(callOf(ctx).collection)
+func (s snapshots) list(ctx context.Context) (*qdrant.ListSnapshotsResponse, error) {
+	found, err := s.s.engine.Snapshots(callOf(ctx).collection)
 	out := &qdrant.ListSnapshotsResponse{}
 	for i := range found {
 		out.SnapshotDescriptions = append(out.SnapshotDescriptions, snapshotDescription(&found[i]))
@@ -68,51 +68,51 @@ func (n snapshots) list(ctx context.Context) (*qdrant.ListSnapshotsResponse, err
 	return out, err
 }
 
-func (n snapshots) remove(ctx context.Context, name string, wait *bool) (*qdrant.DeleteSnapshotResponse, error) {
+func (s snapshots) remove(ctx context.Context, name string, wait *bool) (*qdrant.DeleteSnapshotResponse, error) {
 	if err := api.CheckSnapshotName(name); err != nil {
 		return nil, err
 	}
 	collection := callOf(ctx).collection
-	return &qdrant.DeleteSnapshotResponse{}, n.run(ctx, wait, "delete a snapshot",
-		func(context.Context) error { return n.s.engine.DeleteSnapshot(collection, name) })
+	return &qdrant.DeleteSnapshotResponse{}, s.run(ctx, wait, "delete a snapshot",
+		func(context.Context) error { return s.s.engine.DeleteSnapshot(collection, name) })
 }
 
-func (n snapshots) Create(ctx context.Context, m *qdrant.CreateSnapshotRequest) (*qdrant.CreateSnapshotResponse, error) {
+func (s snapshots) Create(ctx context.Context, m *qdrant.CreateSnapshotRequest) (*qdrant.CreateSnapshotResponse, error) {
 	more, err := newer[newerCreateSnapshotRequest](m)
 	if err != nil {
 		return nil, err
 	}
-	return n.create(ctx, more.Wait)
+	return s.create(ctx, more.Wait)
 }
 
-func (n snapshots) List(ctx context.Context, _ *qdrant.ListSnapshotsRequest) (*qdrant.ListSnapshotsResponse, error) {
-	return n.list(ctx)
+func (s snapshots) List(ctx context.Context, _ *qdrant.ListSnapshotsRequest) (*qdrant.ListSnapshotsResponse, error) {
+	return s.list(ctx)
 }
 
-func (n snapshots) Delete(ctx context.Context, m *qdrant.DeleteSnapshotRequest) (*qdrant.DeleteSnapshotResponse, error) {
+func (s snapshots) Delete(ctx context.Context, m *qdrant.DeleteSnapshotRequest) (*qdrant.DeleteSnapshotResponse, error) {
 	more, err := newer[newerDeleteSnapshotRequest](m)
 	if err != nil {
 		return nil, err
 	}
-	return n.remove(ctx, m.GetSnapshotName(), more.Wait)
+	return s.remove(ctx, m.GetSnapshotName(), more.Wait)
 }
 
-func (n snapshots) CreateFull(ctx context.Context, m *qdrant.CreateFullSnapshotRequest) (*qdrant.CreateSnapshotResponse, error) {
+func (s snapshots) CreateFull(ctx context.Context, m *qdrant.CreateFullSnapshotRequest) (*qdrant.CreateSnapshotResponse, error) {
 	more, err := newer[newerCreateFullSnapshotRequest](m)
 	if err != nil {
 		return nil, err
 	}
-	return n.create(ctx, more.Wait)
+	return s.create(ctx, more.Wait)
 }
 
-func (n snapshots) ListFull(ctx context.Context, _ *qdrant.ListFullSnapshotsRequest) (*qdrant.ListSnapshotsResponse, error) {
-	return n.list(ctx)
+func (s snapshots) ListFull(ctx context.Context, _ *qdrant.ListFullSnapshotsRequest) (*qdrant.ListSnapshotsResponse, error) {
+	return s.list(ctx)
 }
 
-func (n snapshots) DeleteFull(ctx context.Context, m *qdrant.DeleteFullSnapshotRequest) (*qdrant.DeleteSnapshotResponse, error) {
+func (s snapshots) DeleteFull(ctx context.Context, m *qdrant.DeleteFullSnapshotRequest) (*qdrant.DeleteSnapshotResponse, error) {
 	more, err := newer[newerDeleteFullSnapshotRequest](m)
 	if err != nil {
 		return nil, err
 	}
-	return n.remove(ctx, m.GetSnapshotName(), more.Wait)
+	return s.remove(ctx, m.GetSnapshotName(), more.Wait)
 }

@@ -54,10 +54,10 @@ type recorder struct {
 	body   bytes.Buffer
 }
 
-func (w *recorder) Header() http.Header         { return w.header }
-func (w *recorder) WriteHeader(status int)      { w.status = status }
-func (w *recorder) Write(b []byte) (int, error) { return w.body.Write(b) }
-func (w *recorder) Flush()                      {}
+func (r *recorder) Header() http.Header         { return r.header }
+func (r *recorder) WriteHeader(status int)      { r.status = status }
+func (r *recorder) Write(b []byte) (int, error) { return r.body.Write(b) }
+func (r *recorder) Flush()                      {}
 
 // Bridge forwards messages from a client's stdin to the endpoint of a running server, and the
 // responses back. Its only state is the protocol revision that a client with sessions has
@@ -147,66 +147,66 @@ func (m *message) name() string {
 // take forwards one line. If the line is the first request of a session, the method waits for the
 // response, because the following requests depend on it. For any other line, it does not wait for
 // the response.
-func (r *bridging) take(ctx context.Context, line []byte) {
+func (b *bridging) take(ctx context.Context, line []byte) {
 	if len(bytes.TrimSpace(line)) == 0 {
 		return
 	}
 	var m message
 	if err := json.Unmarshal(line, &m); err != nil {
-		r.fail(&message{ID: json.RawMessage("null")}, fmt.Errorf("the line is not a message: %w", err))
+		b.fail(&message{ID: json.RawMessage("null")}, fmt.Errorf("the line is not a message: %w", err))
 		return
 	}
 	if m.Method == "notifications/cancelled" {
-		r.mu.Lock()
-		if cancel := r.under[string(m.Params.RequestID)]; cancel != nil {
+		b.mu.Lock()
+		if cancel := b.under[string(m.Params.RequestID)]; cancel != nil {
 			cancel()
 		}
-		r.mu.Unlock()
+		b.mu.Unlock()
 		return
 	}
 	select {
-	case r.places <- struct{}{}:
+	case b.places <- struct{}{}:
 	case <-ctx.Done():
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	if m.ID != nil {
-		r.mu.Lock()
-		r.under[string(m.ID)] = cancel
-		r.mu.Unlock()
+		b.mu.Lock()
+		b.under[string(m.ID)] = cancel
+		b.mu.Unlock()
 	}
 	pass := func() {
-		if err := r.pass(ctx, &m, line); err != nil && ctx.Err() == nil {
-			r.fail(&m, err)
+		if err := b.pass(ctx, &m, line); err != nil && ctx.Err() == nil {
+			b.fail(&m, err)
 		}
 		cancel()
-		r.mu.Lock()
-		delete(r.under, string(m.ID))
-		r.mu.Unlock()
-		<-r.places
+		b.mu.Lock()
+		delete(b.under, string(m.ID))
+		b.mu.Unlock()
+		<-b.places
 	}
 	if m.Method == "initialize" {
 		pass()
 		return
 	}
-	r.running.Go(pass)
+	b.running.Go(pass)
 }
 
 // pass sends a message to the server and writes the response.
-func (r *bridging) pass(ctx context.Context, m *message, line []byte) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimRight(r.URL, "/")+"/mcp",
+func (b *bridging) pass(ctx context.Context, m *message, line []byte) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimRight(b.URL, "/")+"/mcp",
 		bytes.NewReader(line))
 	if err != nil {
 		return err
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Accept", "application/json, text/event-stream")
-	if r.Key != "" {
-		req.Header.Set("Api-Key", r.Key)
+	if b.Key != "" {
+		req.Header.Set("Api-Key", b.Key)
 	}
-	r.mu.Lock()
-	revision := r.revision
-	r.mu.Unlock()
+	b.mu.Lock()
+	revision := b.revision
+	b.mu.Unlock()
 	if own, ok := m.Params.Meta[sdk.MetaKeyProtocolVersion]; ok && json.Unmarshal(own, &revision) != nil {
 		return errors.New("the revision of the protocol is not a string")
 	}
@@ -219,13 +219,13 @@ func (r *bridging) pass(ctx context.Context, m *message, line []byte) error {
 	if name := m.name(); name != "" {
 		req.Header.Set("Mcp-Name", name)
 	}
-	resp, err := r.Client.Do(req)
+	resp, err := b.Client.Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	if kind, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type")); kind == "text/event-stream" {
-		return r.passEvents(resp.Body)
+		return b.passEvents(resp.Body)
 	}
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
@@ -241,11 +241,11 @@ func (r *bridging) pass(ctx context.Context, m *message, line []byte) error {
 	switch {
 	case isResponse:
 		if m.Method == "initialize" {
-			r.mu.Lock()
-			r.revision = response.Result.ProtocolVersion
-			r.mu.Unlock()
+			b.mu.Lock()
+			b.revision = response.Result.ProtocolVersion
+			b.mu.Unlock()
 		}
-		return r.write(body)
+		return b.write(body)
 	case resp.StatusCode/100 != 2:
 		return fmt.Errorf("the server answers %s: %s", resp.Status, bytes.TrimSpace(body))
 	case len(bytes.TrimSpace(body)) > 0:
@@ -255,12 +255,12 @@ func (r *bridging) pass(ctx context.Context, m *message, line []byte) error {
 }
 
 // passEvents writes the messages of an event stream.
-func (r *bridging) passEvents(body io.Reader) error {
+func (b *bridging) passEvents(body io.Reader) error {
 	scanner := bufio.NewScanner(body)
 	scanner.Buffer(nil, MaxMessageBytes)
 	for scanner.Scan() {
 		if data, ok := bytes.CutPrefix(scanner.Bytes(), []byte("data:")); ok {
-			if err := r.write(data); err != nil {
+			if err := b.write(data); err != nil {
 				return err
 			}
 		}
@@ -269,22 +269,22 @@ func (r *bridging) passEvents(body io.Reader) error {
 }
 
 // write writes a message on one line.
-func (r *bridging) write(text []byte) error {
+func (b *bridging) write(text []byte) error {
 	var line bytes.Buffer
 	if err := json.Compact(&line, text); err != nil {
 		return fmt.Errorf("the server's response is not a message: %w", err)
 	}
 	line.WriteByte('\n')
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	_, err := r.out.Write(line.Bytes())
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	_, err := b.out.Write(line.Bytes())
 	return err
 }
 
 // fail answers a request with an error. Errors of notifications are only logged.
-func (r *bridging) fail(m *message, err error) {
+func (b *bridging) fail(m *message, err error) {
 	if m.ID == nil {
-		r.Logger.Warn("a notification was not passed on", "method", m.Method, "error", err)
+		b.Logger.Warn("a notification was not passed on", "method", m.Method, "error", err)
 		return
 	}
 	type rpcError struct {
@@ -297,9 +297,9 @@ func (r *bridging) fail(m *message, err error) {
 		Error   rpcError        `json:"error"`
 	}{"2.0", m.ID, rpcError{codeServerError, err.Error()}})
 	if failed == nil {
-		failed = r.write(text)
+		failed = b.write(text)
 	}
 	if failed != nil {
-		r.Logger.Error("a response was not written", "error", failed)
+		b.Logger.Error("a response was not written", "error", failed)
 	}
 }

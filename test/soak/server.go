@@ -27,8 +27,8 @@ func newRetryTransport() *retryTransport {
 const connections = 1_000
 
 // RoundTrip implements http.RoundTripper.
-func (p *retryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	response, err := p.Transport.RoundTrip(r)
+func (t *retryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	response, err := t.Transport.RoundTrip(r)
 	if err == nil && response.StatusCode == http.StatusRequestTimeout {
 		response.StatusCode = http.StatusServiceUnavailable // the client tries again
 	}

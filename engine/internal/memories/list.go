@@ -72,39 +72,39 @@ type listing struct {
 
 // indexed reports whether there is an index to list memories by. It returns an error if the
 // collection has memories but no such index.
-func (r *listing) indexed(ctx context.Context) (bool, error) {
-	col, err := r.reader.Catalog.Resolve(r.collection)
+func (l *listing) indexed(ctx context.Context) (bool, error) {
+	col, err := l.reader.Catalog.Resolve(l.collection)
 	if err != nil {
 		return false, err
 	}
 	if d, err := col.Fields.On(CreatedPath, api.FieldDatetime); err != nil || d != nil {
 		return d != nil, err
 	}
-	if some, err := r.reader.HasMatch(ctx, r.collection, AnyMemory()); err != nil || !some {
+	if some, err := l.reader.HasMatch(ctx, l.collection, AnyMemory()); err != nil || !some {
 		return false, err
 	}
 	return false, api.Errorf(api.KindInvalid, "memories are listed by a payload index of type datetime on `%s`, "+
-		"and `%s` has none: create it, or store another memory, which creates it", CreatedPath, r.collection)
+		"and `%s` has none: create it, or store another memory, which creates it", CreatedPath, l.collection)
 }
 
 // dated adds memories that have a creation time. If a position is given, dated skips all memories
 // up to it.
-func (r *listing) dated(ctx context.Context, after *position) error {
+func (l *listing) dated(ctx context.Context, after *position) error {
 	order := &api.OrderBy{Key: CreatedPath, Descending: true}
 	if after != nil {
-		if err := r.sameTime(ctx, after.created, after); err != nil {
+		if err := l.sameTime(ctx, after.created, after); err != nil {
 			return err
 		}
 		order.StartFrom = &api.OrderValue{Kind: api.OrderTime, Int: int64(*after.created) - 1}
 	}
-	return r.scroll(ctx, api.ScrollRequest{Filter: r.filter, OrderBy: order})
+	return l.scroll(ctx, api.ScrollRequest{Filter: l.filter, OrderBy: order})
 }
 
 // sameTime adds the memories with the given creation time, ordered by id. If created is nil, it
 // adds the memories without a creation time. If a position is given, sameTime skips all memories up
 // to it.
-func (r *listing) sameTime(ctx context.Context, created *api.Datetime, after *position) error {
-	f := *r.filter
+func (l *listing) sameTime(ctx context.Context, created *api.Datetime, after *position) error {
+	f := *l.filter
 	if created != nil {
 		f.Must = append(f.Must[:len(f.Must):len(f.Must)],
 			OnField(CreatedPath, api.FieldCondition{Datetime: &api.DatetimeRange{GTE: created, LTE: created}}))
@@ -118,25 +118,25 @@ func (r *listing) sameTime(ctx context.Context, created *api.Datetime, after *po
 		f.MustNot = append(f.MustNot, api.Condition{HasID: &[]api.PointID{after.id}})
 		request.Offset = &after.id
 	}
-	first := len(r.found)
-	err := r.scroll(ctx, request)
+	first := len(l.found)
+	err := l.scroll(ctx, request)
 	if created != nil {
-		for i := range r.found[first:] {
-			r.found[first+i].Order = &api.OrderValue{Kind: api.OrderTime, Int: int64(*created)}
+		for i := range l.found[first:] {
+			l.found[first+i].Order = &api.OrderValue{Kind: api.OrderTime, Int: int64(*created)}
 		}
 	}
 	return err
 }
 
-// scroll adds up to r.missing memories, in the order of the request.
-func (r *listing) scroll(ctx context.Context, request api.ScrollRequest) error {
-	if r.missing == 0 {
+// scroll adds up to l.missing memories, in the order of the request.
+func (l *listing) scroll(ctx context.Context, request api.ScrollRequest) error {
+	if l.missing == 0 {
 		return nil
 	}
-	request.Limit, request.Select = r.missing, r.selection
-	page, err := r.reader.Scroll(ctx, r.collection, request)
-	r.found = append(r.found, page.Points...)
-	r.missing -= len(page.Points)
+	request.Limit, request.Select = l.missing, l.selection
+	page, err := l.reader.Scroll(ctx, l.collection, request)
+	l.found = append(l.found, page.Points...)
+	l.missing -= len(page.Points)
 	return err
 }
 

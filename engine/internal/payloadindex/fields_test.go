@@ -36,13 +36,13 @@ func newIndexes(specs Specs) *Indexes {
 }
 
 // put adds a point to the indexes.
-func (f *Indexes) put(t interface{ Fatal(...any) }, specs Specs, slot uint32, object []byte) {
+func (xs *Indexes) put(t interface{ Fatal(...any) }, specs Specs, slot uint32, object []byte) {
 	steps, err := specs.AppendSteps(nil, nil, &storage.PointRow{Slot: slot, Payload: object}, TermsMax)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.Add(slot, 0)
-	f.Apply(steps)
+	xs.Add(slot, 0)
+	xs.Apply(steps)
 }
 
 // slotsAsIDs implements Question.ByID for points whose ids are their slots. It is wrong for all

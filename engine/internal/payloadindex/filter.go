@@ -68,11 +68,11 @@ const (
 )
 
 // Evaluate returns the bounds of a filter. It only returns the errors of q.ByID.
-func (f *Indexes) Evaluate(q Question) (Bounds, error) {
-	f.RLock()
-	defer f.RUnlock()
-	e := evaluation{Question: q, live: &f.live, none: roaring.New(), having: f.having, indexes: map[string]*fieldIndex{}}
-	for _, x := range f.indexes {
+func (xs *Indexes) Evaluate(q Question) (Bounds, error) {
+	xs.RLock()
+	defer xs.RUnlock()
+	e := evaluation{Question: q, live: &xs.live, none: roaring.New(), having: xs.having, indexes: map[string]*fieldIndex{}}
+	for _, x := range xs.indexes {
 		if x.ready && q.Known.ByNumber(x.spec.Number) != nil {
 			e.indexes[x.spec.Key] = x
 		}
@@ -81,10 +81,10 @@ func (f *Indexes) Evaluate(q Question) (Bounds, error) {
 	switch {
 	case b == e.unknown():
 		b.maybe = nil
-	case b.maybe == &f.live: // the filter has no conditions
-		b = exactly(f.live.Clone())
+	case b.maybe == &xs.live: // the filter has no conditions
+		b = exactly(xs.live.Clone())
 	}
-	return Bounds{Sure: b.sure, Maybe: b.maybe, Live: int(f.live.GetCardinality())}, e.err
+	return Bounds{Sure: b.sure, Maybe: b.maybe, Live: int(xs.live.GetCardinality())}, e.err
 }
 
 // evaluation evaluates a filter with the payload indexes of a shard. The caller holds the lock of

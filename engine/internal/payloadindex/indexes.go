@@ -50,34 +50,34 @@ type fieldIndex struct {
 
 // Follow makes the indexes match the specs: it adds an empty index for each new spec, and drops the
 // indexes without a spec. It is called before a batch becomes visible.
-func (f *Indexes) Follow(specs Specs) {
-	f.Lock()
-	defer f.Unlock()
+func (xs *Indexes) Follow(specs Specs) {
+	xs.Lock()
+	defer xs.Unlock()
 	var indexes []*fieldIndex
 	for _, s := range specs {
-		x := f.byNumber(s.Number)
+		x := xs.byNumber(s.Number)
 		if x == nil {
 			x = &fieldIndex{postings: postings.New(), present: roaring.New()}
 		}
 		x.spec = s
 		indexes = append(indexes, x)
 	}
-	f.indexes = indexes
+	xs.indexes = indexes
 }
 
 // Release allows filters to use the indexes whose specs are ready. The caller must first apply all
 // changes of the batch to the indexes.
-func (f *Indexes) Release() {
-	f.Lock()
-	defer f.Unlock()
-	for _, x := range f.indexes {
+func (xs *Indexes) Release() {
+	xs.Lock()
+	defer xs.Unlock()
+	for _, x := range xs.indexes {
 		x.ready = x.spec.Ready
 	}
 }
 
 // byNumber returns the index with this number, or nil. The caller holds the lock.
-func (f *Indexes) byNumber(number uint16) *fieldIndex {
-	for _, x := range f.indexes {
+func (xs *Indexes) byNumber(number uint16) *fieldIndex {
+	for _, x := range xs.indexes {
 		if x.spec.Number == number {
 			return x
 		}
@@ -86,9 +86,9 @@ func (f *Indexes) byNumber(number uint16) *fieldIndex {
 }
 
 // Load reads the postings of all indexes from storage.
-func (f *Indexes) Load(store *storage.Store, shard uint32, specs Specs) error {
-	f.Lock()
-	defer f.Unlock()
+func (xs *Indexes) Load(store *storage.Store, shard uint32, specs Specs) error {
+	xs.Lock()
+	defer xs.Unlock()
 	for _, s := range specs {
 		x := &fieldIndex{spec: s, ready: s.Ready, present: roaring.New()}
 		loader := postings.NewLoader()
@@ -114,9 +114,9 @@ func (f *Indexes) Load(store *storage.Store, shard uint32, specs Specs) error {
 		}
 		flush()
 		x.postings = loader.Done()
-		f.indexes = append(f.indexes, x)
+		xs.indexes = append(xs.indexes, x)
 	}
-	f.measure()
+	xs.measure()
 	return nil
 }
 
@@ -124,34 +124,34 @@ func (f *Indexes) Load(store *storage.Store, shard uint32, specs Specs) error {
 const loadedSlots = 4096
 
 // measure updates the size of the indexes. The caller holds the lock.
-func (f *Indexes) measure() {
-	bytes := int64(f.live.GetSizeInBytes())
-	for _, slots := range f.having {
+func (xs *Indexes) measure() {
+	bytes := int64(xs.live.GetSizeInBytes())
+	for _, slots := range xs.having {
 		bytes += int64(slots.GetSizeInBytes())
 	}
-	for _, x := range f.indexes {
+	for _, x := range xs.indexes {
 		bytes += x.postings.MemoryBytes() + int64(x.present.GetSizeInBytes()) + x.lengths.memoryBytes()
 	}
-	f.bytes.Store(bytes)
+	xs.bytes.Store(bytes)
 }
 
 // MemoryBytes returns the size of the indexes.
-func (f *Indexes) MemoryBytes() int64 { return f.bytes.Load() }
+func (xs *Indexes) MemoryBytes() int64 { return xs.bytes.Load() }
 
 // Ready reports whether filters may use the index.
-func (f *Indexes) Ready(number uint16) bool {
-	f.RLock()
-	defer f.RUnlock()
-	x := f.byNumber(number)
+func (xs *Indexes) Ready(number uint16) bool {
+	xs.RLock()
+	defer xs.RUnlock()
+	x := xs.byNumber(number)
 	return x != nil && x.ready
 }
 
 // Points returns how many slots have a value in the index. It does not count the given expired
 // slots.
-func (f *Indexes) Points(number uint16, expired []uint32) int {
-	f.RLock()
-	defer f.RUnlock()
-	x := f.byNumber(number)
+func (xs *Indexes) Points(number uint16, expired []uint32) int {
+	xs.RLock()
+	defer xs.RUnlock()
+	x := xs.byNumber(number)
 	if x == nil {
 		return 0
 	}
@@ -166,24 +166,24 @@ func (f *Indexes) Points(number uint16, expired []uint32) int {
 
 // Add notes that a slot is in use, by a point that has the vectors with these numbers. The caller
 // holds the lock.
-func (f *Indexes) Add(slot uint32, vectors ...uint16) {
-	f.live.Add(slot)
+func (xs *Indexes) Add(slot uint32, vectors ...uint16) {
+	xs.live.Add(slot)
 	for _, number := range vectors {
-		if f.having[number] == nil {
-			if f.having == nil {
-				f.having = map[uint16]*roaring.Bitmap{}
+		if xs.having[number] == nil {
+			if xs.having == nil {
+				xs.having = map[uint16]*roaring.Bitmap{}
 			}
-			f.having[number] = roaring.New()
+			xs.having[number] = roaring.New()
 		}
-		f.having[number].Add(slot)
+		xs.having[number].Add(slot)
 	}
 }
 
 // Remove undoes Add. The caller holds the lock.
-func (f *Indexes) Remove(slot uint32, vectors ...uint16) {
-	f.live.Remove(slot)
+func (xs *Indexes) Remove(slot uint32, vectors ...uint16) {
+	xs.live.Remove(slot)
 	for _, number := range vectors {
-		if slots := f.having[number]; slots != nil {
+		if slots := xs.having[number]; slots != nil {
 			slots.Remove(slot)
 		}
 	}
@@ -191,29 +191,29 @@ func (f *Indexes) Remove(slot uint32, vectors ...uint16) {
 
 // Lacking returns the slots that have a vector with one number and none with another. It also
 // returns how many slots have the first.
-func (f *Indexes) Lacking(has, lacks uint16) (slots *roaring.Bitmap, having int) {
-	f.RLock()
-	defer f.RUnlock()
-	if f.having[has] == nil {
+func (xs *Indexes) Lacking(has, lacks uint16) (slots *roaring.Bitmap, having int) {
+	xs.RLock()
+	defer xs.RUnlock()
+	if xs.having[has] == nil {
 		return roaring.New(), 0
 	}
-	slots = f.having[has].Clone()
-	if f.having[lacks] != nil {
-		slots.AndNot(f.having[lacks])
+	slots = xs.having[has].Clone()
+	if xs.having[lacks] != nil {
+		slots.AndNot(xs.having[lacks])
 	}
-	return slots, int(f.having[has].GetCardinality())
+	return slots, int(xs.having[has].GetCardinality())
 }
 
 // Apply applies the steps of a batch that was committed. The caller holds the lock.
-func (f *Indexes) Apply(steps []Step) {
+func (xs *Indexes) Apply(steps []Step) {
 	for i := range steps {
-		f.step(&steps[i])
+		xs.step(&steps[i])
 	}
-	f.measure()
+	xs.measure()
 }
 
-func (f *Indexes) step(s *Step) {
-	x := f.byNumber(s.number)
+func (xs *Indexes) step(s *Step) {
+	x := xs.byNumber(s.number)
 	if x == nil {
 		return // the index was dropped later in the batch
 	}
@@ -234,11 +234,11 @@ func (f *Indexes) step(s *Step) {
 
 // Describe returns the slots in use and the terms of all ready indexes as text, so that tests can
 // compare them.
-func (f *Indexes) Describe() string {
-	f.RLock()
-	defer f.RUnlock()
-	text := fmt.Sprintf("in use %v\n", f.live.ToArray())
-	for _, x := range f.indexes {
+func (xs *Indexes) Describe() string {
+	xs.RLock()
+	defer xs.RUnlock()
+	text := fmt.Sprintf("in use %v\n", xs.live.ToArray())
+	for _, x := range xs.indexes {
 		if !x.ready {
 			continue
 		}

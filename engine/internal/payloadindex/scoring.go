@@ -94,11 +94,11 @@ type Frequencies struct {
 }
 
 // Frequencies counts the texts in the slots of a corpus; nil: in all slots.
-func (f *Indexes) Frequencies(s *Spec, tokens []string, corpus *index.Filter) (Frequencies, error) {
+func (xs *Indexes) Frequencies(s *Spec, tokens []string, corpus *index.Filter) (Frequencies, error) {
 	among := bitmapOf(corpus)
-	f.RLock()
-	defer f.RUnlock()
-	x, err := f.scored(s)
+	xs.RLock()
+	defer xs.RUnlock()
+	x, err := xs.scored(s)
 	if err != nil {
 		return Frequencies{}, err
 	}
@@ -124,12 +124,12 @@ func (f *Indexes) Frequencies(s *Spec, tokens []string, corpus *index.Filter) (F
 
 // ScoreTexts calls fn with the score of each slot that has one of the tokens and is in found; nil
 // means all slots. fn runs while the indexes are locked for reading.
-func (f *Indexes) ScoreTexts(s *Spec, q *api.TextQuery, t *api.WeightedTokens, found *index.Filter,
+func (xs *Indexes) ScoreTexts(s *Spec, q *api.TextQuery, t *api.WeightedTokens, found *index.Filter,
 	fn func(slot uint32, score float32)) error {
 	among := bitmapOf(found)
-	f.RLock()
-	defer f.RUnlock()
-	x, err := f.scored(s)
+	xs.RLock()
+	defer xs.RUnlock()
+	x, err := xs.scored(s)
 	if err != nil {
 		return err
 	}
@@ -148,8 +148,8 @@ func (f *Indexes) ScoreTexts(s *Spec, q *api.TextQuery, t *api.WeightedTokens, f
 }
 
 // scored returns the index for a text query. The caller holds the lock.
-func (f *Indexes) scored(s *Spec) (*fieldIndex, error) {
-	x := f.byNumber(s.Number)
+func (xs *Indexes) scored(s *Spec) (*fieldIndex, error) {
+	x := xs.byNumber(s.Number)
 	if x == nil || !x.ready {
 		return nil, noIndex(s.Name, "that has scoring and is ready")
 	}
@@ -183,48 +183,48 @@ type textSum struct {
 
 var scorings = sync.Pool{New: func() any { return new(scoring) }}
 
-func (w *scoring) begin(x *fieldIndex, q *api.TextQuery, meanLength float64, among *roaring.Bitmap) {
+func (s *scoring) begin(x *fieldIndex, q *api.TextQuery, meanLength float64, among *roaring.Bitmap) {
 	k, b := q.Params()
-	w.index, w.among, w.met = x, among, w.met[:0]
-	w.gain, w.fixed, w.perToken = float64(k)+1, float64(k), 0
+	s.index, s.among, s.met = x, among, s.met[:0]
+	s.gain, s.fixed, s.perToken = float64(k)+1, float64(k), 0
 	if meanLength > 0 { // otherwise the corpus is empty, and lengths do not count
-		w.fixed, w.perToken = float64(k)*float64(1-b), float64(k)*float64(b)/meanLength
+		s.fixed, s.perToken = float64(k)*float64(1-b), float64(k)*float64(b)/meanLength
 	}
-	if missing := len(x.lengths.of) - len(w.sums); missing > 0 {
-		w.sums = append(w.sums, make([]textSum, missing)...)
+	if missing := len(x.lengths.of) - len(s.sums); missing > 0 {
+		s.sums = append(s.sums, make([]textSum, missing)...)
 	}
 }
 
 // add adds the share of one token to the scores.
-func (w *scoring) add(token string, weight float64) {
-	having, ok := w.index.postings.Get(postings.Token(token))
+func (s *scoring) add(token string, weight float64) {
+	having, ok := s.index.postings.Get(postings.Token(token))
 	if !ok {
 		return
 	}
 	r := postings.RepeatsOf(token)
-	w.index.postings.Ascend(r.From, r.To, func(term string, repeating postings.Slots) bool {
+	s.index.postings.Ascend(r.From, r.To, func(term string, repeating postings.Slots) bool {
 		n := postings.CountOf(term)
-		for _, slot := range w.matching(repeating) {
-			w.sums[slot].repeats = n
+		for _, slot := range s.matching(repeating) {
+			s.sums[slot].repeats = n
 		}
 		return true
 	})
-	for _, slot := range w.matching(having) {
-		sum, length := &w.sums[slot], float64(w.index.lengths.of[slot])
+	for _, slot := range s.matching(having) {
+		sum, length := &s.sums[slot], float64(s.index.lengths.of[slot])
 		n := float64(max(sum.repeats, 1))
-		share := float32(weight * n * w.gain / (n + w.fixed + w.perToken*length))
+		share := float32(weight * n * s.gain / (n + s.fixed + s.perToken*length))
 		if sum.score == 0 && share > 0 {
-			w.met = append(w.met, slot)
+			s.met = append(s.met, slot)
 		}
 		*sum = textSum{score: sum.score + max(share, 0)}
 	}
 }
 
 // matching returns the given slots that the query may find. The next call overwrites them.
-func (w *scoring) matching(slots postings.Slots) []uint32 {
-	if w.among != nil {
-		return slots.In(w.among)
+func (s *scoring) matching(slots postings.Slots) []uint32 {
+	if s.among != nil {
+		return slots.In(s.among)
 	}
-	w.slots = slots.AppendTo(w.slots[:0])
-	return w.slots
+	s.slots = slots.AppendTo(s.slots[:0])
+	return s.slots
 }

@@ -27,10 +27,10 @@ import (
 //
 // The function read returns the payload of the point in a slot, or nil if there is no payload.
 // Counts calls this function only for slots with strings that are too long for a term.
-func (f *Indexes) Counts(s *Spec, found *index.Filter, most int, reserve func(bytes int) error,
+func (xs *Indexes) Counts(s *Spec, found *index.Filter, most int, reserve func(bytes int) error,
 	read func(slot uint32) ([]byte, error)) ([]api.FacetHit, error) {
 	counts := frequent{most: most, reserve: reserve}
-	long, err := f.countTerms(s, found, &counts)
+	long, err := xs.countTerms(s, found, &counts)
 	if err == nil {
 		err = s.countLong(long, found, read, &counts)
 	}
@@ -79,11 +79,11 @@ func (f *frequent) trim() {
 
 // countTerms adds the values that have a term of their own to counts. It returns the slots with a
 // string that is too long for a term.
-func (f *Indexes) countTerms(s *Spec, found *index.Filter, counts *frequent) (long []uint32, err error) {
+func (xs *Indexes) countTerms(s *Spec, found *index.Filter, counts *frequent) (long []uint32, err error) {
 	among := bitmapOf(found)
-	f.RLock()
-	defer f.RUnlock()
-	x := f.byNumber(s.Number)
+	xs.RLock()
+	defer xs.RUnlock()
+	x := xs.byNumber(s.Number)
 	if x == nil || !x.ready {
 		return nil, noIndex(s.Name, "that lists its values and is ready")
 	}
@@ -223,7 +223,7 @@ type Ordered struct {
 // InOrder stops after the given number of slots, but not between two slots with the same value. So
 // the caller can sort points with equal values by something else. If the index is not ready or has
 // a type without an order, the error has kind KindInvalid.
-func (f *Indexes) InOrder(s *Spec, found *index.Filter, descending bool, from *api.Number,
+func (xs *Indexes) InOrder(s *Spec, found *index.Filter, descending bool, from *api.Number,
 	limit int) ([]Ordered, error) {
 	all := postings.Numbers
 	bound := func(n api.Number) postings.Range { // the range of terms that stand for n
@@ -249,9 +249,9 @@ func (f *Indexes) InOrder(s *Spec, found *index.Filter, descending bool, from *a
 	} else if from != nil {
 		all.From = bound(*from).From
 	}
-	f.RLock()
-	defer f.RUnlock()
-	x := f.byNumber(s.Number)
+	xs.RLock()
+	defer xs.RUnlock()
+	x := xs.byNumber(s.Number)
 	if x == nil || !x.ready {
 		return nil, noIndex(s.Name, "that is ready")
 	}

@@ -45,14 +45,14 @@ func (s *Search) Enter(ctx context.Context) (working context.Context, leave func
 	if err := s.awaitIndexes(ctx); err != nil {
 		return nil, nil, err
 	}
-	return s.db.enter(ctx, s.Collection, class(s))
+	return s.reader.enter(ctx, s.Collection, class(s))
 }
 
 // awaitIndexes waits for the payload indexes that are needed to sort the hits of the search and its
 // prefetches.
 func (s *Search) awaitIndexes(ctx context.Context) error {
 	if s.ordering != nil {
-		if err := s.db.awaitIndex(ctx, s.Collection, s.ordering.Field); err != nil {
+		if err := s.reader.awaitIndex(ctx, s.Collection, s.ordering.Field); err != nil {
 			return err
 		}
 	}

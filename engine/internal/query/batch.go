@@ -12,12 +12,12 @@ import (
 // SearchBatch answers several queries, each like Search. It asks each shard only once. If a query
 // fails, SearchBatch returns no hits for any query, and an error that names the failed query. But
 // if the query's Failure catches the error, only this query has no hits.
-func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Query) ([][]api.Hit, error) {
+func (rd *Reader) SearchBatch(ctx context.Context, name string, queries []api.Query) ([][]api.Hit, error) {
 	cost := 0
 	for i := range queries {
 		cost += queryCost(&queries[i], 0)
 	}
-	col, err := db.Readable(ctx, name, nil, cost)
+	col, err := rd.Readable(ctx, name, nil, cost)
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +27,7 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 	searches, trials := make([]*Search, len(queries)), make([]trial, len(queries))
 	queries = slices.Clone(queries) // do not modify the caller's queries
 	for i := range queries {
-		if searches[i], err = db.prepareBatched(ctx, col, &queries[i], &trials[i]); err != nil {
+		if searches[i], err = rd.prepareBatched(ctx, col, &queries[i], &trials[i]); err != nil {
 			return nil, shard.OfQuery(i, err)
 		}
 	}
@@ -37,13 +37,13 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 			return nil, err
 		}
 	}
-	ctx, leave, err := db.enter(ctx, col, class(valid...))
+	ctx, leave, err := rd.enter(ctx, col, class(valid...))
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	db.Searching.Add(1)
-	defer db.Searching.Add(-1)
+	rd.Searching.Add(1)
+	defer rd.Searching.Add(-1)
 	direct := make([]*shard.Search, len(searches)) // nil for searches that run on their own
 	for i, s := range searches {
 		if s != nil && s.direct() && s.Collection == col {
@@ -52,7 +52,7 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 	}
 	var found [][][]api.Hit // by shard and query
 	if slices.ContainsFunc(direct, func(s *shard.Search) bool { return s != nil }) {
-		found, err = Ask(db.Of(col), func(_ int, s Shard) ([][]api.Hit, error) { return s.SearchBatch(ctx, direct) })
+		found, err = Ask(rd.Of(col), func(_ int, s Shard) ([][]api.Hit, error) { return s.SearchBatch(ctx, direct) })
 	}
 	if err != nil {
 		for i := range trials {
@@ -91,7 +91,7 @@ func (db *Reader) SearchBatch(ctx context.Context, name string, queries []api.Qu
 
 // prepareBatched prepares one query of a batch, and begins its trial. If the query's Failure
 // catches an error, both results are nil.
-func (db *Reader) prepareBatched(ctx context.Context, col *catalog.Collection, q *api.Query, t *trial) (*Search, error) {
+func (rd *Reader) prepareBatched(ctx context.Context, col *catalog.Collection, q *api.Query, t *trial) (*Search, error) {
 	if q.Failure != nil {
 		*q.Failure = api.QueryFailure{} // an earlier attempt may have set it
 	}
@@ -103,8 +103,8 @@ func (db *Reader) prepareBatched(ctx context.Context, col *catalog.Collection, q
 		return nil, q.Failure.Catch(err)
 	}
 	readTexts(col, q)
-	*t = db.try(col, q)
-	s, err := db.NewSearch(ctx, col, q)
+	*t = rd.try(col, q)
+	s, err := rd.NewSearch(ctx, col, q)
 	if err != nil {
 		t.failed(err)
 		*t = trial{} // it has ended

@@ -43,7 +43,7 @@ func vectorCost(v *api.Vector) int {
 }
 
 // chargeFetched takes the tokens for fetched examples that cost more than queryCost has assumed.
-func (db *Reader) chargeFetched(col *catalog.Collection, q *api.Query, fetched map[exampleID]api.Vectors) error {
+func (rd *Reader) chargeFetched(col *catalog.Collection, q *api.Query, fetched map[exampleID]api.Vectors) error {
 	more := 0
 	for _, vectors := range fetched {
 		for i := range vectors {
@@ -54,5 +54,5 @@ func (db *Reader) chargeFetched(col *catalog.Collection, q *api.Query, fetched m
 		return nil
 	}
 	paid := queryCost(q, 0)
-	return db.Catalog.Rates.Read(col, paid+more, paid)
+	return rd.Catalog.Rates.Read(col, paid+more, paid)
 }

@@ -31,9 +31,9 @@ type wantedExamples struct {
 }
 
 // fetchExamples returns the vectors of the points that are examples of a query or its prefetches.
-func (db *Reader) fetchExamples(ctx context.Context, col *catalog.Collection,
+func (rd *Reader) fetchExamples(ctx context.Context, col *catalog.Collection,
 	q *api.Query) (map[exampleID]api.Vectors, error) {
-	all, err := db.wantExamples(nil, col, q)
+	all, err := rd.wantExamples(nil, col, q)
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (db *Reader) fetchExamples(ctx context.Context, col *catalog.Collection,
 	for _, w := range all {
 		slices.SortFunc(w.ids, api.PointID.Compare)
 		slices.Sort(w.names)
-		of := db.Of(w.collection)
+		of := rd.Of(w.collection)
 		r := of.Request(nil)
 		r.Selection.Selection = api.Selection{Vectors: true, VectorNames: slices.Compact(w.names)}
 		err := of.Each(reqctx.RequireShards(ctx), r, slices.Compact(w.ids), r.Selection.Selection, func(p shard.Point) error {
@@ -63,8 +63,8 @@ func (db *Reader) fetchExamples(ctx context.Context, col *catalog.Collection,
 
 // wantExamples collects the examples that a query and its prefetches give by id. It appends them to
 // the given slice.
-func (db *Reader) wantExamples(all []wantedExamples, col *catalog.Collection, q *api.Query) ([]wantedExamples, error) {
-	in, err := db.lookedUp(col, q)
+func (rd *Reader) wantExamples(all []wantedExamples, col *catalog.Collection, q *api.Query) ([]wantedExamples, error) {
+	in, err := rd.lookedUp(col, q)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (db *Reader) wantExamples(all []wantedExamples, col *catalog.Collection, q 
 		all[i].ids, all[i].names = append(all[i].ids, *e.ID), append(all[i].names, lookupName(q))
 	})
 	for i := range q.Prefetch {
-		if all, err = db.wantExamples(all, col, &q.Prefetch[i]); err != nil {
+		if all, err = rd.wantExamples(all, col, &q.Prefetch[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -138,11 +138,11 @@ func lookupName(q *api.Query) string {
 }
 
 // lookedUp returns the collection that contains the examples given by id.
-func (db *Reader) lookedUp(col *catalog.Collection, q *api.Query) (*catalog.Collection, error) {
+func (rd *Reader) lookedUp(col *catalog.Collection, q *api.Query) (*catalog.Collection, error) {
 	if q.Lookup == nil {
 		return col, nil
 	}
-	col, err := db.resolveLookup(q.Lookup.Collection)
+	col, err := rd.resolveLookup(q.Lookup.Collection)
 	if err != nil {
 		return nil, err
 	}
@@ -151,8 +151,8 @@ func (db *Reader) lookedUp(col *catalog.Collection, q *api.Query) (*catalog.Coll
 
 // resolveLookup returns a collection in which a query looks up points. Its error differs from the
 // one for the query's own collection, so that programs can tell them apart.
-func (db *Reader) resolveLookup(name string) (*catalog.Collection, error) {
-	col, err := db.Catalog.Resolve(name)
+func (rd *Reader) resolveLookup(name string) (*catalog.Collection, error) {
+	col, err := rd.Catalog.Resolve(name)
 	if api.KindOf(err) == api.KindNotFound {
 		return nil, api.Errorf(api.KindNotFound, "Collection %s not found", name)
 	}
@@ -194,11 +194,11 @@ func eachExample(q *api.Query, fn func(*api.Example)) {
 }
 
 // embedQuery embeds the texts that a query and its prefetches compare with dense vectors.
-func (db *Reader) embedQuery(ctx context.Context, col *catalog.Collection,
+func (rd *Reader) embedQuery(ctx context.Context, col *catalog.Collection,
 	q *api.Query) (map[*api.Document][]float32, error) {
 	batch := schema.TextBatch{Queries: true}
 	made := map[*api.Document][]float32{}
-	if err := db.queryTexts(ctx, col, q, &batch, made); err != nil {
+	if err := rd.queryTexts(ctx, col, q, &batch, made); err != nil {
 		return nil, err
 	}
 	return made, batch.Embed(ctx)
@@ -206,7 +206,7 @@ func (db *Reader) embedQuery(ctx context.Context, col *catalog.Collection,
 
 // queryTexts adds the texts of a query to a batch. When the batch has embedded a text, it stores
 // the text's vector in the given map.
-func (db *Reader) queryTexts(ctx context.Context, col *catalog.Collection, q *api.Query, batch *schema.TextBatch,
+func (rd *Reader) queryTexts(ctx context.Context, col *catalog.Collection, q *api.Query, batch *schema.TextBatch,
 	made map[*api.Document][]float32) (err error) {
 	eachExample(q, func(x *api.Example) {
 		if err != nil || x.ID != nil || x.Vector.Kind != api.TextVector {
@@ -217,13 +217,13 @@ func (db *Reader) queryTexts(ctx context.Context, col *catalog.Collection, q *ap
 			return
 		}
 		var e schema.Embedder
-		if e, err = db.ModelFor(ctx, col, spec, x.Vector.Text); err == nil {
+		if e, err = rd.ModelFor(ctx, col, spec, x.Vector.Text); err == nil {
 			batch.Add(e, x.Vector.Text.Text, func(v []float32) { made[x.Vector.Text] = v })
 		}
 	})
 	for i := range q.Prefetch {
 		if err == nil {
-			err = db.queryTexts(ctx, col, &q.Prefetch[i], batch, made)
+			err = rd.queryTexts(ctx, col, &q.Prefetch[i], batch, made)
 		}
 	}
 	return err
@@ -232,7 +232,7 @@ func (db *Reader) queryTexts(ctx context.Context, col *catalog.Collection, q *ap
 // excludeExamples excludes the points of the collection that are examples of the query or of its
 // prefetches.
 func (s *Search) excludeExamples(q *api.Query) error {
-	lookup, err := s.db.lookedUp(s.Collection, q)
+	lookup, err := s.reader.lookedUp(s.Collection, q)
 	if err != nil {
 		return err
 	}

@@ -14,8 +14,8 @@ import (
 // Facet counts the matching points by their values at a payload path. The values with the most
 // points come first, and values with equal counts are in ascending order. Counts are exact. A point
 // with several values counts once for each value.
-func (db *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.FacetHit, error) {
-	col, err := db.Readable(ctx, name, f.ShardKeys, filterCost(f.Filter))
+func (rd *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.FacetHit, error) {
+	col, err := rd.Readable(ctx, name, f.ShardKeys, filterCost(f.Filter))
 	if err != nil {
 		return nil, err
 	}
@@ -38,15 +38,15 @@ func (db *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.Fa
 		return nil, api.Errorf(api.KindInvalid,
 			"No appropriate index for faceting: `%s`. Create one of type keyword, uuid, integer or bool on this field", f.Key)
 	}
-	if err := db.awaitIndex(ctx, col, def); err != nil {
+	if err := rd.awaitIndex(ctx, col, def); err != nil {
 		return nil, err
 	}
-	ctx, leave, err := db.enter(ctx, col, admission.Light)
+	ctx, leave, err := rd.enter(ctx, col, admission.Light)
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	of := db.Of(col)
+	of := rd.Of(col)
 	r := of.Request(filter)
 	most := f.Limit
 	if col.Width() > 1 { // a value may be rare in each shard, and frequent in all

@@ -12,15 +12,15 @@ import (
 
 // SearchGroups returns the best groups, ordered by their best hits, and the best hits of each
 // group. With mmr, it ranks at least as many candidates as the groups can hold.
-func (db *Reader) SearchGroups(ctx context.Context, name string, of api.Groups) ([]api.Group, error) {
-	col, err := db.Readable(ctx, name, of.ShardKeys, queryCost(&of.Query, 0))
+func (rd *Reader) SearchGroups(ctx context.Context, name string, of api.Groups) ([]api.Group, error) {
+	col, err := rd.Readable(ctx, name, of.ShardKeys, queryCost(&of.Query, 0))
 	if err != nil {
 		return nil, err
 	}
 	readTexts(col, &of.Query)
 	// Only failures are recorded, because groups take longer than other searches, and have other hits.
-	t := db.try(col, &of.Query)
-	groups, err := db.searchGroups(ctx, col, of)
+	t := rd.try(col, &of.Query)
+	groups, err := rd.searchGroups(ctx, col, of)
 	t.ended(err)
 	for i := range groups {
 		col.LabelHits(groups[i].Hits)
@@ -28,7 +28,7 @@ func (db *Reader) SearchGroups(ctx context.Context, name string, of api.Groups) 
 	return groups, err
 }
 
-func (db *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of api.Groups) ([]api.Group, error) {
+func (rd *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of api.Groups) ([]api.Group, error) {
 	g, err := ranking.NewGroups(&of, col.Fields.Rules)
 	if err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func (db *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of 
 	}
 	if of.WithPoint != nil {
 		of.WithPoint = new(*of.WithPoint)
-		other, err := db.resolveLookup(of.WithPoint.Collection)
+		other, err := rd.resolveLookup(of.WithPoint.Collection)
 		if err != nil {
 			return nil, err
 		}
@@ -68,7 +68,7 @@ func (db *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of 
 	}
 	err = g.Fill(selection.Paths, compare, func(q api.Query, also *api.Filter) ([]api.Hit, bool, error) {
 		q.Filter = schema.Both(q.Filter, also)
-		s, err := db.NewSearch(ctx, col, &q)
+		s, err := rd.NewSearch(ctx, col, &q)
 		if err != nil {
 			return nil, false, err
 		}
@@ -80,7 +80,7 @@ func (db *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of 
 	}
 	groups, err := g.Result(selection.Paths)
 	if err == nil && of.WithPoint != nil {
-		err = db.addPoints(ctx, groups, of.WithPoint)
+		err = rd.addPoints(ctx, groups, of.WithPoint)
 	}
 	return groups, err
 }
@@ -124,14 +124,14 @@ func orderOf(c *catalog.Collection, q *api.Query) (func(a, b *api.Hit) int, erro
 }
 
 // addPoints gives each group the point whose id is the group's value.
-func (db *Reader) addPoints(ctx context.Context, groups []api.Group, lookup *api.GroupLookup) error {
+func (rd *Reader) addPoints(ctx context.Context, groups []api.Group, lookup *api.GroupLookup) error {
 	var ids []api.PointID
 	for i := range groups {
 		if id, ok := idOf(groups[i].Value); ok {
 			ids = append(ids, id)
 		}
 	}
-	records, err := db.Retrieve(ctx, lookup.Collection,
+	records, err := rd.Retrieve(ctx, lookup.Collection,
 		api.RetrieveRequest{IDs: ids, Select: lookup.Select, ShardKeys: lookup.ShardKeys})
 	if err != nil {
 		return err

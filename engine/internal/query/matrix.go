@@ -23,8 +23,8 @@ const pairBytes = api.RecordBytes / 2
 
 // Matrix compares the points of a random sample with each other. The rows are ordered by id. A
 // sample of fewer than two points gives no rows.
-func (db *Reader) Matrix(ctx context.Context, name string, m api.Matrix) ([]api.MatrixRow, error) {
-	col, err := db.Readable(ctx, name, m.ShardKeys, filterCost(m.Filter))
+func (rd *Reader) Matrix(ctx context.Context, name string, m api.Matrix) ([]api.MatrixRow, error) {
+	col, err := rd.Readable(ctx, name, m.ShardKeys, filterCost(m.Filter))
 	if err != nil {
 		return nil, err
 	}
@@ -43,9 +43,9 @@ func (db *Reader) Matrix(ctx context.Context, name string, m api.Matrix) ([]api.
 	if err != nil {
 		return nil, err
 	}
-	of := db.Of(col)
+	of := rd.Of(col)
 	s := &Search{Shards: of, Search: shard.Search{Request: *of.Request(nil), Query: &api.Query{}, Spec: spec}}
-	ctx, leave, err := db.enter(ctx, col, classOf(m.Sample*m.Sample))
+	ctx, leave, err := rd.enter(ctx, col, classOf(m.Sample*m.Sample))
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ type sampledVector struct {
 func (s *Search) sampleVectors(ctx context.Context, f *api.Filter, n int) ([]sampledVector, error) {
 	with := api.Filter{Must: []api.Condition{{HasVector: &s.Spec.Name}}}
 	q := api.Query{Sample: true, Filter: schema.Both(&with, f), Limit: n}
-	hits, err := s.db.searchIn(ctx, s.Collection, &q)
+	hits, err := s.reader.searchIn(ctx, s.Collection, &q)
 	if err != nil {
 		return nil, err
 	}

@@ -81,34 +81,34 @@ func NewFindings() *Findings {
 }
 
 // ModelFor is schema.Models.For with the result of SpecFor.
-func (db *Reader) ModelFor(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
+func (rd *Reader) ModelFor(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
 	d *api.Document) (schema.Embedder, error) {
-	spec, err := db.SpecFor(ctx, col, spec, d)
+	spec, err := rd.SpecFor(ctx, col, spec, d)
 	if err != nil {
 		return nil, err
 	}
-	return db.Models.For(d, spec)
+	return rd.Models.For(d, spec)
 }
 
 // SpecFor returns the spec with which to embed a text for the dense vectors of a collection. It
 // returns an error if these vectors come from another model.
-func (db *Reader) SpecFor(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
+func (rd *Reader) SpecFor(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
 	d *api.Document) (*vectorindex.Spec, error) {
-	if spec = db.recorded(col, spec); spec.Fingerprint != nil {
+	if spec = rd.recorded(col, spec); spec.Fingerprint != nil {
 		return spec, nil
 	}
-	e, err := db.Models.For(d, spec)
+	e, err := rd.Models.For(d, spec)
 	if err != nil {
 		return nil, err
 	}
-	f, ok := db.Findings.Get(findingKey{col.ID, spec.Number, e.Name()})
+	f, ok := rd.Findings.Get(findingKey{col.ID, spec.Number, e.Name()})
 	if !ok || f.Empty || f.Mismatch != nil || time.Since(f.at) > findingAgeMax {
 		ctx, _ := reqctx.AllowMissingShards(ctx)
-		if f, err = db.Examine(ctx, col, spec, e); err != nil {
+		if f, err = rd.Examine(ctx, col, spec, e); err != nil {
 			return nil, err
 		}
 	}
-	switch spec = db.recorded(col, spec); {
+	switch spec = rd.recorded(col, spec); {
 	case spec.Fingerprint != nil:
 	case f.Mismatch != nil:
 		return nil, f.Mismatch
@@ -119,11 +119,11 @@ func (db *Reader) SpecFor(ctx context.Context, col *catalog.Collection, spec *ve
 }
 
 // recorded returns the latest form of a spec if that has got a fingerprint, and otherwise the spec.
-func (db *Reader) recorded(col *catalog.Collection, spec *vectorindex.Spec) *vectorindex.Spec {
+func (rd *Reader) recorded(col *catalog.Collection, spec *vectorindex.Spec) *vectorindex.Spec {
 	if spec.Fingerprint != nil {
 		return spec
 	}
-	if now := db.Catalog.Get(col.ID); now != nil {
+	if now := rd.Catalog.Get(col.ID); now != nil {
 		if latest := now.SpecOf(spec.Number); latest != nil && latest.Fingerprint != nil {
 			return latest
 		}
@@ -133,10 +133,10 @@ func (db *Reader) recorded(col *catalog.Collection, spec *vectorindex.Spec) *vec
 
 // LastMismatch returns why the collection refuses texts for its own model, as far as that is known
 // without calling a model. The spec has no fingerprint.
-func (db *Reader) LastMismatch(col *catalog.Collection, spec *vectorindex.Spec) error {
-	e, err := db.Models.For(&api.Document{}, spec)
+func (rd *Reader) LastMismatch(col *catalog.Collection, spec *vectorindex.Spec) error {
+	e, err := rd.Models.For(&api.Document{}, spec)
 	if err == nil {
-		f, _ := db.Findings.Peek(findingKey{col.ID, spec.Number, e.Name()})
+		f, _ := rd.Findings.Peek(findingKey{col.ID, spec.Number, e.Name()})
 		return f.Mismatch
 	} else if spec.Model == "" {
 		return nil // the collection never had a model
@@ -145,9 +145,9 @@ func (db *Reader) LastMismatch(col *catalog.Collection, spec *vectorindex.Spec) 
 }
 
 // Examine compares a model with the stored vectors of a spec without a fingerprint.
-func (db *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
+func (rd *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
 	e schema.Embedder) (Finding, error) {
-	points, placeholders, err := db.firstPoints(ctx, col.Whole(), spec)
+	points, placeholders, err := rd.firstPoints(ctx, col.Whole(), spec)
 	if err != nil {
 		return Finding{}, fmt.Errorf("compare model %q with the stored vectors: %w", e.Name(), err)
 	}
@@ -156,7 +156,7 @@ func (db *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *ve
 		return f, fmt.Errorf("model %q: %w", e.Name(), err)
 	}
 	switch f.Empty = len(points)+placeholders == 0; {
-	case f.Empty || f.Confirmed || f.Mismatch != nil || !db.RecordsModels:
+	case f.Empty || f.Confirmed || f.Mismatch != nil || !rd.RecordsModels:
 	case !strings.EqualFold(e.Name(), cmp.Or(spec.Model, e.Name())):
 		f.Mismatch = api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
 			"the collection has vectors for model %q, not for %q: name no model, or change the model of the collection. %s",
@@ -166,11 +166,11 @@ func (db *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *ve
 			"the first %d vectors of the collection have only zeros, so they do not show whether model %q fits the others: "+
 				"change the model of the collection. %s", placeholders, e.Name(), keepVectorsAdvice)
 	}
-	if db.recorded(col, spec) != spec { // the points may be from a write that has just recorded the model
+	if rd.recorded(col, spec) != spec { // the points may be from a write that has just recorded the model
 		return Finding{}, nil
 	}
 	f.at = time.Now()
-	db.Findings.Add(findingKey{col.ID, spec.Number, e.Name()}, f)
+	rd.Findings.Add(findingKey{col.ID, spec.Number, e.Name()}, f)
 	return f, nil
 }
 
@@ -181,12 +181,12 @@ type examined struct {
 }
 
 // firstPoints returns the points to examine, and how many placeholders it has skipped.
-func (db *Reader) firstPoints(ctx context.Context, col *catalog.Collection,
+func (rd *Reader) firstPoints(ctx context.Context, col *catalog.Collection,
 	spec *vectorindex.Spec) (points []examined, placeholders int, err error) {
-	of := db.Of(col)
+	of := rd.Of(col)
 	r := of.Request(nil)
 	r.Selection.Selection = api.Selection{Vectors: true, VectorNames: []string{spec.Name}}
-	r.Selection.Payload = db.RecordsModels
+	r.Selection.Payload = rd.RecordsModels
 	if r.Filter, err = col.CompileFilter(&api.Filter{Must: []api.Condition{{HasVector: &spec.Name}}}); err != nil {
 		return nil, 0, err
 	}

@@ -24,8 +24,8 @@ import (
 //
 // If more points match than the request wants, the map has a sample of them: those whose ids have
 // the lowest hashes. So the sample hardly changes when points are added.
-func (db *Reader) Map(ctx context.Context, name string, m api.MapRequest) (api.PointMap, error) {
-	col, err := db.Readable(ctx, name, nil, filterCost(m.Filter))
+func (rd *Reader) Map(ctx context.Context, name string, m api.MapRequest) (api.PointMap, error) {
+	col, err := rd.Readable(ctx, name, nil, filterCost(m.Filter))
 	if err != nil {
 		return api.PointMap{}, err
 	}
@@ -38,7 +38,7 @@ func (db *Reader) Map(ctx context.Context, name string, m api.MapRequest) (api.P
 		return api.PointMap{}, err
 	}
 	ctx = admission.OneRequest(ctx) // it computes in two steps
-	of := db.Of(col)
+	of := rd.Of(col)
 	r := of.Request(filter)
 	total, ids, err := of.sampleIDs(ctx, r, m.Limit)
 	if err != nil {
@@ -48,7 +48,7 @@ func (db *Reader) Map(ctx context.Context, name string, m api.MapRequest) (api.P
 	if err != nil {
 		return api.PointMap{}, err
 	}
-	ctx, leave, err := db.Gate.Enter(ctx, admission.Heavy) // also for a distributed collection, because this node computes the map
+	ctx, leave, err := rd.Gate.Enter(ctx, admission.Heavy) // also for a distributed collection, because this node computes the map
 	if err != nil {
 		return api.PointMap{}, err
 	}
@@ -87,7 +87,7 @@ func checkMap(col *catalog.Collection, m *api.MapRequest) (spec *vectorindex.Spe
 // sampleIDs returns the number of matching points, and the ids of at most limit of them in
 // ascending order.
 func (s Shards) sampleIDs(ctx context.Context, r *shard.Request, limit int) (total int, ids []api.PointID, err error) {
-	ctx, leave, err := s.db.enter(ctx, s.Collection, admission.Light)
+	ctx, leave, err := s.reader.enter(ctx, s.Collection, admission.Light)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -136,7 +136,7 @@ func (s Shards) mapped(ctx context.Context, r *shard.Request, ids []api.PointID,
 	if err := reqctx.ReserveWork(ctx, len(ids)*(4*dim+mapPointBytes)); err != nil {
 		return nil, err
 	}
-	ctx, leave, err := s.db.enter(ctx, s.Collection, admission.Heavy)
+	ctx, leave, err := s.reader.enter(ctx, s.Collection, admission.Heavy)
 	if err != nil {
 		return nil, err
 	}

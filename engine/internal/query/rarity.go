@@ -76,13 +76,13 @@ func (s Shards) frequencies(ctx context.Context, t *shard.Terms, corpus *api.Fil
 		return sum, err
 	}
 	if t.Field != nil {
-		if err := s.db.awaitIndex(ctx, s.Collection, t.Field); err != nil {
+		if err := s.reader.awaitIndex(ctx, s.Collection, t.Field); err != nil {
 			return sum, err
 		}
 	}
 	if filter != nil { // this costs as much as a count
 		var leave func()
-		if ctx, leave, err = s.db.enter(ctx, s.Collection, admission.Light); err != nil {
+		if ctx, leave, err = s.reader.enter(ctx, s.Collection, admission.Light); err != nil {
 			return sum, err
 		}
 		defer leave()
@@ -124,8 +124,8 @@ func (s remoteShard) Frequencies(ctx context.Context, r *shard.Request, t *shard
 }
 
 // Frequencies answers a FrequenciesRequest in the DB of a shard.
-func (db *Reader) Frequencies(ctx context.Context, name string, r FrequenciesRequest) (f shard.Frequencies, err error) {
-	col, err := db.Catalog.Resolve(name)
+func (rd *Reader) Frequencies(ctx context.Context, name string, r FrequenciesRequest) (f shard.Frequencies, err error) {
+	col, err := rd.Catalog.Resolve(name)
 	if err != nil {
 		return f, err
 	}
@@ -138,5 +138,5 @@ func (db *Reader) Frequencies(ctx context.Context, name string, r FrequenciesReq
 	if err != nil {
 		return f, err
 	}
-	return db.Of(col).frequencies(ctx, &t, r.Corpus)
+	return rd.Of(col).frequencies(ctx, &t, r.Corpus)
 }

@@ -14,9 +14,9 @@ import (
 )
 
 // Retrieve returns the points with the given ids, in that order. It skips ids without a point.
-func (db *Reader) Retrieve(ctx context.Context, name string, request api.RetrieveRequest) ([]api.Record, error) {
+func (rd *Reader) Retrieve(ctx context.Context, name string, request api.RetrieveRequest) ([]api.Record, error) {
 	ids, s := request.IDs, request.Select
-	col, err := db.Readable(ctx, name, request.ShardKeys, max(len(ids), 1))
+	col, err := rd.Readable(ctx, name, request.ShardKeys, max(len(ids), 1))
 	if err != nil {
 		return nil, err
 	}
@@ -24,12 +24,12 @@ func (db *Reader) Retrieve(ctx context.Context, name string, request api.Retriev
 	if err != nil {
 		return nil, err
 	}
-	ctx, leave, err := db.enter(ctx, col, classOf(rowsOf(col, len(ids), &sel)))
+	ctx, leave, err := rd.enter(ctx, col, classOf(rowsOf(col, len(ids), &sel)))
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	of := db.Of(col)
+	of := rd.Of(col)
 	r := of.Request(nil)
 	r.Selection = sel
 	const roomMax = 1024 // most ids of a long list may not exist
@@ -47,8 +47,8 @@ func (db *Reader) Retrieve(ctx context.Context, name string, request api.Retriev
 }
 
 // Scroll returns a page of the matching points, ordered by id or by a payload value.
-func (db *Reader) Scroll(ctx context.Context, name string, p api.ScrollRequest) (page api.ScrollPage, err error) {
-	col, err := db.Readable(ctx, name, p.ShardKeys, filterCost(p.Filter))
+func (rd *Reader) Scroll(ctx context.Context, name string, p api.ScrollRequest) (page api.ScrollPage, err error) {
+	col, err := rd.Readable(ctx, name, p.ShardKeys, filterCost(p.Filter))
 	if err != nil {
 		return page, err
 	}
@@ -59,7 +59,7 @@ func (db *Reader) Scroll(ctx context.Context, name string, p api.ScrollRequest) 
 	if err := cmp.Or(col.Strict().Limit(p.Limit), col.Strict().ReadFilter(p.Filter)); err != nil {
 		return page, err
 	}
-	of := db.Of(col)
+	of := rd.Of(col)
 	r := of.Request(nil)
 	if r.Filter, err = col.CompileFilter(p.Filter); err != nil {
 		return page, err
@@ -76,16 +76,16 @@ func (db *Reader) Scroll(ctx context.Context, name string, p api.ScrollRequest) 
 		if o, err = col.CompileOrder(p.OrderBy); err != nil {
 			return page, err
 		}
-		if err := db.awaitIndex(ctx, col, o.Field); err != nil {
+		if err := rd.awaitIndex(ctx, col, o.Field); err != nil {
 			return page, err
 		}
 	}
-	ctx, leave, err := db.enter(ctx, col, classOf(rowsOf(col, p.Limit, &r.Selection)))
+	ctx, leave, err := rd.enter(ctx, col, classOf(rowsOf(col, p.Limit, &r.Selection)))
 	if err != nil {
 		return page, err
 	}
 	defer leave()
-	r.Now = db.Now()
+	r.Now = rd.Now()
 	if o == nil {
 		page, err = of.scroll(ctx, r, p)
 	} else {
@@ -97,16 +97,16 @@ func (db *Reader) Scroll(ctx context.Context, name string, p api.ScrollRequest) 
 
 // MatchingIDs returns the ids of the points that a write by filter of this kind selects, and the
 // bytes of their payloads. It stops as soon as there are more than idsMax ids or bytesMax bytes.
-func (db *Reader) MatchingIDs(ctx context.Context, col *catalog.Collection, kind api.OperationKind,
+func (rd *Reader) MatchingIDs(ctx context.Context, col *catalog.Collection, kind api.OperationKind,
 	filter *schema.Filter, idsMax, bytesMax int) (ids []api.PointID, bytes int, err error) {
-	ctx, leave, err := db.enter(ctx, col, admission.Light)
+	ctx, leave, err := rd.enter(ctx, col, admission.Light)
 	if err != nil {
 		return nil, 0, err
 	}
 	defer leave()
 	more := true
 	for _, s := range col.Shards {
-		err = s.EachMatching(ctx, shard.LiveAt(kind, db.Now()), nil, idsMax, filter,
+		err = s.EachMatching(ctx, shard.LiveAt(kind, rd.Now()), nil, idsMax, filter,
 			func(_ *storage.Snapshot, id api.PointID, row storage.PointRow) (bool, error) {
 				ids, bytes = append(ids, id), bytes+len(row.Payload)
 				more = len(ids) <= idsMax && bytes <= bytesMax
@@ -120,8 +120,8 @@ func (db *Reader) MatchingIDs(ctx context.Context, col *catalog.Collection, kind
 }
 
 // Selected returns the result of Shard.Selected for each shard of a collection.
-func (db *Reader) Selected(ctx context.Context, col *catalog.Collection, p *shard.Pending) (slots [][]uint32, err error) {
-	ctx, leave, err := db.enter(ctx, col, admission.Light)
+func (rd *Reader) Selected(ctx context.Context, col *catalog.Collection, p *shard.Pending) (slots [][]uint32, err error) {
+	ctx, leave, err := rd.enter(ctx, col, admission.Light)
 	if err != nil {
 		return nil, err
 	}
@@ -136,48 +136,48 @@ func (db *Reader) Selected(ctx context.Context, col *catalog.Collection, p *shar
 }
 
 // Count returns the exact number of matching points.
-func (db *Reader) Count(ctx context.Context, name string, r api.CountRequest) (int, error) {
-	col, err := db.Readable(ctx, name, r.ShardKeys, filterCost(r.Filter))
+func (rd *Reader) Count(ctx context.Context, name string, r api.CountRequest) (int, error) {
+	col, err := rd.Readable(ctx, name, r.ShardKeys, filterCost(r.Filter))
 	if err != nil {
 		return 0, err
 	}
 	if err := col.Strict().ReadFilter(r.Filter); err != nil {
 		return 0, err
 	}
-	return db.CountIn(ctx, col, r.Filter)
+	return rd.CountIn(ctx, col, r.Filter)
 }
 
 // HasMatch reports whether any point matches. The server calls it for its own checks, so the limits
 // that the collection sets for its clients do not apply.
-func (db *Reader) HasMatch(ctx context.Context, name string, f *api.Filter) (bool, error) {
-	col, err := db.Catalog.Resolve(name)
+func (rd *Reader) HasMatch(ctx context.Context, name string, f *api.Filter) (bool, error) {
+	col, err := rd.Catalog.Resolve(name)
 	if err != nil {
 		return false, err
 	}
-	n, err := db.CountIn(ctx, col, f)
+	n, err := rd.CountIn(ctx, col, f)
 	return n > 0, err
 }
 
 // CountIn is like Count, but does not apply the limits of the collection.
-func (db *Reader) CountIn(ctx context.Context, col *catalog.Collection, f *api.Filter) (int, error) {
+func (rd *Reader) CountIn(ctx context.Context, col *catalog.Collection, f *api.Filter) (int, error) {
 	filter, err := col.CompileFilter(f)
 	if err != nil {
 		return 0, err
 	}
-	ctx, leave, err := db.enter(ctx, col, admission.Light)
+	ctx, leave, err := rd.enter(ctx, col, admission.Light)
 	if err != nil {
 		return 0, err
 	}
 	defer leave()
-	of := db.Of(col)
+	of := rd.Of(col)
 	return of.Count(ctx, of.Request(filter))
 }
 
 // Readable returns a collection for a request that reads it, or an error if the request exceeds the
 // collection's limits. cost is the number of tokens that the request takes from the rate limit.
 // If keys is not nil, the result is their view.
-func (db *Reader) Readable(ctx context.Context, name string, keys *api.ShardSelector, cost int) (*catalog.Collection, error) {
-	col, err := db.Catalog.Resolve(name)
+func (rd *Reader) Readable(ctx context.Context, name string, keys *api.ShardSelector, cost int) (*catalog.Collection, error) {
+	col, err := rd.Catalog.Resolve(name)
 	if err != nil {
 		return nil, err
 	}
@@ -187,12 +187,12 @@ func (db *Reader) Readable(ctx context.Context, name string, keys *api.ShardSele
 	if err := col.Strict().Timeout(ctx); err != nil {
 		return nil, err
 	}
-	return col, db.Catalog.Rates.Read(col, cost, 0)
+	return col, rd.Catalog.Rates.Read(col, cost, 0)
 }
 
 // awaitIndex waits until a payload index is ready.
-func (db *Reader) awaitIndex(ctx context.Context, col *catalog.Collection, d *payloadindex.Spec) error {
-	pending, err := db.AwaitField(ctx, col.ID, d.Name, true)
+func (rd *Reader) awaitIndex(ctx context.Context, col *catalog.Collection, d *payloadindex.Spec) error {
+	pending, err := rd.AwaitField(ctx, col.ID, d.Name, true)
 	if err != nil || !pending {
 		return err
 	}

@@ -49,8 +49,8 @@ type Reader struct {
 }
 
 // WithCluster returns a Reader of the same DB that also reads the shards in a cluster.
-func (db *Reader) WithCluster(c Cluster) *Reader {
-	return &Reader{Store: db.Store, Catalog: db.Catalog, Gate: db.Gate, Models: db.Models, Metrics: db.Metrics,
-		Now: db.Now, Cluster: c, AwaitField: db.AwaitField, Flags: db.Flags, Background: db.Background,
-		Findings: db.Findings, RecordsModels: db.RecordsModels, Searching: db.Searching}
+func (rd *Reader) WithCluster(c Cluster) *Reader {
+	return &Reader{Store: rd.Store, Catalog: rd.Catalog, Gate: rd.Gate, Models: rd.Models, Metrics: rd.Metrics,
+		Now: rd.Now, Cluster: c, AwaitField: rd.AwaitField, Flags: rd.Flags, Background: rd.Background,
+		Findings: rd.Findings, RecordsModels: rd.RecordsModels, Searching: rd.Searching}
 }

@@ -32,11 +32,11 @@ type Cluster interface {
 
 // ShardClient returns the DB of a shard of a distributed collection. It fails on a standalone
 // server. Such a server has distributed collections if its data come from the backup of a cluster.
-func (db *Reader) ShardClient(p api.ShardPlacement) (ShardClient, error) {
-	if db.Cluster == nil {
+func (rd *Reader) ShardClient(p api.ShardPlacement) (ShardClient, error) {
+	if rd.Cluster == nil {
 		return nil, errStandalone()
 	}
-	return db.Cluster.Shard(p), nil
+	return rd.Cluster.Shard(p), nil
 }
 
 func errStandalone() error {
@@ -48,7 +48,7 @@ func errStandalone() error {
 // form in which clients send them. The requests were already checked against the collection in the
 // catalog.
 type remoteShard struct {
-	db         *Reader
+	reader     *Reader
 	collection *catalog.Collection
 	shardIndex int
 }
@@ -56,13 +56,13 @@ type remoteShard struct {
 // AskDistributed calls fn with the DB of a shard of a distributed collection. If the shard does not
 // answer and the request allows missing shards, AskDistributed returns nil.
 func (s Shards) AskDistributed(ctx context.Context, shardIndex int, fn func(ShardClient) error) error {
-	return remoteShard{s.db, s.Collection, shardIndex}.ask(ctx, fn)
+	return remoteShard{s.reader, s.Collection, shardIndex}.ask(ctx, fn)
 }
 
 // ask calls fn with the DB of the shard. If the shard does not answer and the request allows
 // missing shards, ask returns nil.
 func (s remoteShard) ask(ctx context.Context, fn func(ShardClient) error) error {
-	shard, err := s.db.ShardClient(s.collection.Placement[s.shardIndex])
+	shard, err := s.reader.ShardClient(s.collection.Placement[s.shardIndex])
 	if err == nil {
 		err = fn(shard)
 	}
@@ -71,7 +71,7 @@ func (s remoteShard) ask(ctx context.Context, fn func(ShardClient) error) error 
 
 // outcome returns the error for the request, given the result of a call to the shard.
 func (s remoteShard) outcome(ctx context.Context, err error) error {
-	err = s.db.Catalog.Explain(s.collection, s.shardIndex, err)
+	err = s.reader.Catalog.Explain(s.collection, s.shardIndex, err)
 	switch api.KindOf(err) {
 	case api.KindClosed, api.KindTimeout:
 	default:
@@ -190,7 +190,7 @@ func (s *Search) searchDistributed(ctx context.Context) ([][]api.Hit, error) {
 	col, asked := s.Collection, forShard(&s.Search)
 	found, explanations := make([][]api.Hit, col.Width()), make([]api.Explanation, col.Width())
 	var errs []error
-	if cluster := s.db.Cluster; cluster == nil {
+	if cluster := s.reader.Cluster; cluster == nil {
 		errs = slices.Repeat([]error{errStandalone()}, col.Width())
 	} else {
 		errs = cluster.ReadAll(ctx, col.Placement, func(ctx context.Context, shardIndex int, db ShardClient) (err error) {
@@ -206,7 +206,7 @@ func (s *Search) searchDistributed(ctx context.Context) ([][]api.Hit, error) {
 	for shardIndex, err := range errs {
 		if err == nil {
 			s.Explain.Add(explanations[shardIndex])
-		} else if err := (remoteShard{s.db, col, shardIndex}).outcome(ctx, err); err != nil {
+		} else if err := (remoteShard{s.reader, col, shardIndex}).outcome(ctx, err); err != nil {
 			return nil, err
 		}
 	}
@@ -339,12 +339,12 @@ func (s remoteShard) Evidence(ctx context.Context, q *shard.Search, r relevance.
 }
 
 // Evidence answers an EvidenceRequest in the DB of a shard.
-func (db *Reader) Evidence(ctx context.Context, name string, r EvidenceRequest) (found relevance.Findings, err error) {
-	col, err := db.Catalog.Resolve(name)
+func (rd *Reader) Evidence(ctx context.Context, name string, r EvidenceRequest) (found relevance.Findings, err error) {
+	col, err := rd.Catalog.Resolve(name)
 	if err != nil {
 		return found, err
 	}
-	s, err := db.NewSearch(ctx, col, &api.Query{Nearest: &api.Example{Vector: r.Vector}, Using: r.Using,
+	s, err := rd.NewSearch(ctx, col, &api.Query{Nearest: &api.Example{Vector: r.Vector}, Using: r.Using,
 		Filter: r.Filter, Limit: max(r.Round.Wanted, 1), Shard: &api.ShardQuery{}})
 	if err != nil {
 		return found, err
@@ -354,7 +354,7 @@ func (db *Reader) Evidence(ctx context.Context, name string, r EvidenceRequest) 
 		return found, err
 	}
 	defer leave()
-	return db.shardAt(col, 0).Evidence(ctx, &s.Search, r.Round)
+	return rd.shardAt(col, 0).Evidence(ctx, &s.Search, r.Round)
 }
 
 // DuplicatesRequest asks a shard for the stored memories that dedup may pair with new ones.

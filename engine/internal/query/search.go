@@ -39,8 +39,8 @@ type Search struct {
 
 // Search returns the points that match the query, best first. Equal scores are ordered by id.
 // Scores are exact.
-func (db *Reader) Search(ctx context.Context, name string, q api.Query) ([]api.Hit, error) {
-	col, err := db.Readable(ctx, name, q.ShardKeys, queryCost(&q, 0))
+func (rd *Reader) Search(ctx context.Context, name string, q api.Query) ([]api.Hit, error) {
+	col, err := rd.Readable(ctx, name, q.ShardKeys, queryCost(&q, 0))
 	if err != nil {
 		return nil, err
 	}
@@ -48,8 +48,8 @@ func (db *Reader) Search(ctx context.Context, name string, q api.Query) ([]api.H
 		return nil, err
 	}
 	readTexts(col, &q)
-	t := db.try(col, &q)
-	s, err := db.NewSearch(ctx, col, &q)
+	t := rd.try(col, &q)
+	s, err := rd.NewSearch(ctx, col, &q)
 	var hits []api.Hit
 	if err == nil {
 		hits, err = s.run(ctx)
@@ -64,8 +64,8 @@ func (db *Reader) Search(ctx context.Context, name string, q api.Query) ([]api.H
 }
 
 // searchIn does the same as Search, but does not apply the collection's limits.
-func (db *Reader) searchIn(ctx context.Context, col *catalog.Collection, q *api.Query) ([]api.Hit, error) {
-	s, err := db.NewSearch(ctx, col, q)
+func (rd *Reader) searchIn(ctx context.Context, col *catalog.Collection, q *api.Query) ([]api.Hit, error) {
+	s, err := rd.NewSearch(ctx, col, q)
 	if err != nil {
 		return nil, err
 	}
@@ -79,13 +79,13 @@ func (s *Search) run(ctx context.Context) ([]api.Hit, error) {
 		return nil, err
 	}
 	defer leave()
-	s.db.Searching.Add(1)
-	defer s.db.Searching.Add(-1)
+	s.reader.Searching.Add(1)
+	defer s.reader.Searching.Add(-1)
 	return s.execute(ctx)
 }
 
 // NewSearch checks a query and prepares the search.
-func (db *Reader) NewSearch(ctx context.Context, col *catalog.Collection, q *api.Query) (*Search, error) {
+func (rd *Reader) NewSearch(ctx context.Context, col *catalog.Collection, q *api.Query) (*Search, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func (db *Reader) NewSearch(ctx context.Context, col *catalog.Collection, q *api
 	if err != nil {
 		return nil, err
 	}
-	of := db.Of(col)
+	of := rd.Of(col)
 	root := &Search{Shards: of, Search: shard.Search{Request: *of.Request(nil)}}
 	if q.Shard != nil { // the caller merges several shards, so it also needs the hits of earlier pages
 		whole := *q
@@ -108,17 +108,17 @@ func (db *Reader) NewSearch(ctx context.Context, col *catalog.Collection, q *api
 		root.Explain = &shard.Explainer{To: q.Explain}
 	}
 	var own []choice
-	root.Without, own = db.without(col, q)
+	root.Without, own = rd.without(col, q)
 	if err := root.excludeExamples(q); err != nil {
 		return nil, err
 	}
-	if root.fetched, err = db.fetchExamples(ctx, col, q); err != nil {
+	if root.fetched, err = rd.fetchExamples(ctx, col, q); err != nil {
 		return nil, err
 	}
-	if err := db.chargeFetched(col, q, root.fetched); err != nil {
+	if err := rd.chargeFetched(col, q, root.fetched); err != nil {
 		return nil, err
 	}
-	if root.texts, err = db.embedQuery(ctx, col, q); err != nil {
+	if root.texts, err = rd.embedQuery(ctx, col, q); err != nil {
 		return nil, err
 	}
 	s, err := root.part(ctx, q, nil)
@@ -197,7 +197,7 @@ func (s *Search) ExampleAsGiven(e *api.Example) (api.Vector, error) {
 	if s.Query.Lookup == nil {
 		return s.vectorOf(s.Spec, *e.ID)
 	}
-	col, err := s.db.lookedUp(s.Collection, s.Query)
+	col, err := s.reader.lookedUp(s.Collection, s.Query)
 	if err != nil {
 		return api.Vector{}, err
 	}

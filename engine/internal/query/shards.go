@@ -60,22 +60,22 @@ type Shard interface {
 
 // Shards are the shards of a collection, wherever they are.
 type Shards struct {
-	db         *Reader
+	reader     *Reader
 	Collection *catalog.Collection
 }
 
 // Of returns the shards of a collection.
-func (db *Reader) Of(c *catalog.Collection) Shards { return Shards{db, c} }
+func (rd *Reader) Of(c *catalog.Collection) Shards { return Shards{rd, c} }
 
 // Request returns a request that reads whole points which pass the filter.
 func (s Shards) Request(filter *schema.Filter) *shard.Request {
-	return &shard.Request{Schema: &s.Collection.Schema, Filter: filter, Now: s.db.Now()}
+	return &shard.Request{Schema: &s.Collection.Schema, Filter: filter, Now: s.reader.Now()}
 }
 
 // shardAt returns the shard at a position.
-func (db *Reader) shardAt(c *catalog.Collection, shardIndex int) (s Shard) {
+func (rd *Reader) shardAt(c *catalog.Collection, shardIndex int) (s Shard) {
 	if c.Distributed {
-		s = remoteShard{db, c, shardIndex}
+		s = remoteShard{rd, c, shardIndex}
 	} else {
 		s = c.Shards[shardIndex]
 	}
@@ -88,19 +88,19 @@ func (db *Reader) shardAt(c *catalog.Collection, shardIndex int) (s Shard) {
 // enter waits until the gate admits a read of the local shards (see package admission). Remote
 // shards are behind the gates of their own nodes. If a read also occupied the local gate while it
 // waits for remote shards, two nodes could block each other.
-func (db *Reader) enter(ctx context.Context, col *catalog.Collection,
+func (rd *Reader) enter(ctx context.Context, col *catalog.Collection,
 	c admission.Class) (working context.Context, leave func(), err error) {
 	if col.Distributed {
 		return ctx, func() {}, nil
 	}
-	return db.Gate.Enter(ctx, c)
+	return rd.Gate.Enter(ctx, c)
 }
 
 // This method returns the shard of a collection that has a single shard, and nil for other
 // collections. Calling a single shard directly is cheaper than Ask.
 func (s Shards) only() Shard {
 	if s.Collection.Width() == 1 {
-		return s.db.shardAt(s.Collection, 0)
+		return s.reader.shardAt(s.Collection, 0)
 	}
 	return nil
 }
@@ -118,9 +118,9 @@ func Ask[T any](of Shards, ask func(shardIndex int, s Shard) (T, error)) ([]T, e
 	results, errs := make([]T, of.Collection.Width()), make([]error, of.Collection.Width())
 	var wg sync.WaitGroup
 	for i := range results[1:] {
-		wg.Go(func() { results[i+1], errs[i+1] = ask(i+1, of.db.shardAt(of.Collection, i+1)) })
+		wg.Go(func() { results[i+1], errs[i+1] = ask(i+1, of.reader.shardAt(of.Collection, i+1)) })
 	}
-	results[0], errs[0] = ask(0, of.db.shardAt(of.Collection, 0)) // here, because another goroutine costs time
+	results[0], errs[0] = ask(0, of.reader.shardAt(of.Collection, 0)) // here, because another goroutine costs time
 	wg.Wait()
 	return results, cmp.Or(errs...)
 }
@@ -133,7 +133,7 @@ const lookedUpMax = 10_000
 // the parts of points that are in the given api.Selection.
 func (s Shards) Each(ctx context.Context, r *shard.Request, ids []api.PointID, needed api.Selection,
 	fn func(shard.Point) error) error {
-	snapshot := s.db.Store.NewSnapshot()
+	snapshot := s.reader.Store.NewSnapshot()
 	defer snapshot.Close()
 	return s.eachIn(ctx, r, snapshot.Reader, ids, needed, fn)
 }

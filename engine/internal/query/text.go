@@ -57,7 +57,7 @@ func (s *Search) prepareText(ctx context.Context) (err error) {
 		if s.Tokens = q.Shard.Tokens; s.Tokens == nil || len(s.Tokens.Weights) != len(s.Tokens.Tokens) {
 			return api.Errorf(api.KindInvalid, "a text query for a shard needs a weight for each token")
 		}
-		return s.db.awaitIndex(ctx, s.Collection, s.Field)
+		return s.reader.awaitIndex(ctx, s.Collection, s.Field)
 	}
 	tokens := s.Field.QueryTokens(q.Text.Text)
 	if len(tokens) > api.MaxSparseComponents {

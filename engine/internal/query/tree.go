@@ -232,7 +232,7 @@ func (s *Search) among(ctx context.Context, ids []api.PointID) ([]api.Hit, error
 		return nil, err
 	}
 	s.Explain.Compared(len(ids))
-	s.db.Metrics.Candidates.Add(float64(len(ids)))
+	s.reader.Metrics.Candidates.Add(float64(len(ids)))
 	s.sort(hits)
 	return hits, nil
 }
@@ -246,7 +246,7 @@ func (s *Search) comparedVectors() api.Selection {
 // the request selects. For the hits of earlier pages, Complete only checks whether their points
 // still exist and match.
 func (s *Search) Complete(ctx context.Context, ranked []api.Hit) ([]api.Hit, error) {
-	snapshot := s.db.Store.NewSnapshot()
+	snapshot := s.reader.Store.NewSnapshot()
 	defer snapshot.Close()
 	hits := make([]api.Hit, 0, min(s.Query.Limit, len(ranked)))
 	skip := s.Query.Offset

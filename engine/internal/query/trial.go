@@ -48,7 +48,7 @@ const (
 
 // trial measures a search for the flags that have a say in it.
 type trial struct {
-	db     *Reader
+	reader *Reader
 	col    *catalog.Collection
 	begin  time.Time
 	chosen []choice   // for the settings of the search
@@ -62,9 +62,9 @@ type choice struct {
 
 // The method try changes the settings of a query and its prefetches to the ones that their flags
 // choose.
-func (db *Reader) try(col *catalog.Collection, q *api.Query) trial {
-	t := trial{db: db, col: col, begin: time.Now()}
-	if db.Flags != nil && hasFlag(q) {
+func (rd *Reader) try(col *catalog.Collection, q *api.Query) trial {
+	t := trial{reader: rd, col: col, begin: time.Now()}
+	if rd.Flags != nil && hasFlag(q) {
 		t.asked = new(*q)
 		t.choose(q)
 	}
@@ -74,8 +74,8 @@ func (db *Reader) try(col *catalog.Collection, q *api.Query) trial {
 // without returns the optimizations that the server's own flags switch off for a query. It also
 // returns the variants of these flags, if the query is one that they can make slower or faster.
 // For a distributed collection, the nodes that keep its shards decide.
-func (db *Reader) without(col *catalog.Collection, q *api.Query) (w shard.Without, chosen []choice) {
-	if db.Flags == nil || col.Distributed {
+func (rd *Reader) without(col *catalog.Collection, q *api.Query) (w shard.Without, chosen []choice) {
+	if rd.Flags == nil || col.Distributed {
 		return w, nil
 	}
 	for _, own := range []struct {
@@ -83,10 +83,10 @@ func (db *Reader) without(col *catalog.Collection, q *api.Query) (w shard.Withou
 		off     *bool
 		matters bool
 	}{{api.FlagHotSet, &w.HotSet, true}, {api.FlagExactByCodes, &w.Proofs, q.Params.Exact}} {
-		if !db.Flags.Has(own.flag) {
+		if !rd.Flags.Has(own.flag) {
 			continue
 		}
-		on, variant := db.Flags.Enabled(own.flag, col.Name, subjectOf(q))
+		on, variant := rd.Flags.Enabled(own.flag, col.Name, subjectOf(q))
 		*own.off = !on
 		if variant != "" && own.matters {
 			chosen = append(chosen, choice{flag: own.flag, variant: variant})
@@ -108,7 +108,7 @@ func (t *trial) choose(q *api.Query) {
 	flag := q.Params.Flag
 	q.Params.Flag = ""
 	if flag != "" {
-		tuning, variant := t.db.Flags.Tuning(flag, subjectOf(q))
+		tuning, variant := t.reader.Flags.Tuning(flag, subjectOf(q))
 		if tuning.HNSWEf >= 1 && tuning.HNSWEf <= api.MaxEf {
 			q.Params.HNSWEf = tuning.HNSWEf
 		}
@@ -205,7 +205,7 @@ func (t *trial) ended(err error) (recorded bool) {
 
 func (t *trial) record(chosen []choice, metric string, value float64) {
 	for _, c := range chosen {
-		t.db.Flags.Searched(c.flag, c.variant, metric, value)
+		t.reader.Flags.Searched(c.flag, c.variant, metric, value)
 	}
 }
 
@@ -215,17 +215,17 @@ func (t *trial) inspect(hits []api.Hit) {
 	if len(t.chosen) == 0 {
 		return
 	}
-	db, col := t.db, t.col
-	if rested := db.rested.Load(); rested != nil && time.Now().Before(*rested) && rand.IntN(inspectedEvery) != 0 {
+	rd, col := t.reader, t.col
+	if rested := rd.rested.Load(); rested != nil && time.Now().Before(*rested) && rand.IntN(inspectedEvery) != 0 {
 		return
 	}
 	var exact *api.Query
-	if db.Flags.Watches(t.chosen[0].flag, api.MetricSearchMisses) {
+	if rd.Flags.Watches(t.chosen[0].flag, api.MetricSearchMisses) {
 		exact = exactly(t.asked) // without prefetches, there is only one choice
 	}
-	watched := func(c choice) bool { return db.Flags.Watches(c.flag, api.MetricSearchMemory) }
+	watched := func(c choice) bool { return rd.Flags.Watches(c.flag, api.MetricSearchMemory) }
 	memory := slices.ContainsFunc(t.chosen, watched)
-	if exact == nil && !memory || !db.inspecting.CompareAndSwap(false, true) {
+	if exact == nil && !memory || !rd.inspecting.CompareAndSwap(false, true) {
 		return
 	}
 	chosen := make([]choice, len(t.chosen)) // the caller may reuse the memory of the query
@@ -233,23 +233,23 @@ func (t *trial) inspect(hits []api.Hit) {
 		chosen[i] = choice{strings.Clone(c.flag), c.variant, strings.Clone(c.using)}
 	}
 	found := IdsIn([][]api.Hit{hits})
-	db.Background(func(ctx context.Context) {
-		defer db.inspecting.Store(false)
+	rd.Background(func(ctx context.Context) {
+		defer rd.inspecting.Store(false)
 		begin := time.Now()
 		if exact != nil {
-			db.measureMisses(ctx, col, chosen[0], exact, found)
+			rd.measureMisses(ctx, col, chosen[0], exact, found)
 		}
 		if memory {
-			db.measureMemory(ctx, col, chosen)
+			rd.measureMemory(ctx, col, chosen)
 		}
-		db.rested.Store(new(time.Now().Add(inspectionRest * time.Since(begin))))
+		rd.rested.Store(new(time.Now().Add(inspectionRest * time.Since(begin))))
 	})
 }
 
 // measureMisses records the share of an exact search's hits that are not among the sorted ids.
-func (db *Reader) measureMisses(ctx context.Context, col *catalog.Collection, c choice, exact *api.Query,
+func (rd *Reader) measureMisses(ctx context.Context, col *catalog.Collection, c choice, exact *api.Query,
 	found []api.PointID) {
-	nearest, err := db.searchIn(ctx, col, exact)
+	nearest, err := rd.searchIn(ctx, col, exact)
 	if err != nil || len(nearest) == 0 {
 		return // the query is wrong with its own settings too, there is nothing to find, or the server is busy
 	}
@@ -259,19 +259,19 @@ func (db *Reader) measureMisses(ctx context.Context, col *catalog.Collection, c 
 			missed++
 		}
 	}
-	db.Flags.Searched(c.flag, c.variant, api.MetricSearchMisses, float64(missed)/float64(len(nearest)))
+	rd.Flags.Searched(c.flag, c.variant, api.MetricSearchMisses, float64(missed)/float64(len(nearest)))
 }
 
 // measureMemory records the memory of the indexes that a search has used. It divides by the number
 // of points, so that a collection that grows does not look worse.
-func (db *Reader) measureMemory(ctx context.Context, col *catalog.Collection, chosen []choice) {
+func (rd *Reader) measureMemory(ctx context.Context, col *catalog.Collection, chosen []choice) {
 	var info api.CollectionInfo
-	if err := db.Of(col).AddInfo(ctx, &info); err != nil || info.Points == 0 {
+	if err := rd.Of(col).AddInfo(ctx, &info); err != nil || info.Points == 0 {
 		return
 	}
 	for _, c := range chosen {
 		if bytes, ok := info.IndexBytes[c.using]; ok {
-			db.Flags.Searched(c.flag, c.variant, api.MetricSearchMemory, float64(bytes)/float64(info.Points))
+			rd.Flags.Searched(c.flag, c.variant, api.MetricSearchMemory, float64(bytes)/float64(info.Points))
 		}
 	}
 }

@@ -26,15 +26,15 @@ type Filter struct {
 }
 
 // CompileFilter compiles a filter with the payload indexes and vector names of the collection.
-func (c *Schema) CompileFilter(f *api.Filter) (*Filter, error) {
-	filter, err := payload.NewFilter(f, c.Fields.Rules, c.Numbers)
+func (sc *Schema) CompileFilter(f *api.Filter) (*Filter, error) {
+	filter, err := payload.NewFilter(f, sc.Fields.Rules, sc.Numbers)
 	if filter == nil || err != nil {
 		return nil, err
 	}
-	m := &Filter{filter: filter, source: f, Fields: c.Fields, vectors: c.Numbers}
+	m := &Filter{filter: filter, source: f, Fields: sc.Fields, vectors: sc.Numbers}
 	// Creating or dropping an index or a vector name changes one of these counts, so they identify
 	// the schema.
-	m.Schema = fmt.Sprintf("%d of %d, %d of %d", len(c.Fields), c.NextField, len(c.Numbers), c.NextNumber)
+	m.Schema = fmt.Sprintf("%d of %d, %d of %d", len(sc.Fields), sc.NextField, len(sc.Numbers), sc.NextNumber)
 	for _, c := range f.Must {
 		if c.HasID != nil && (m.IDs == nil || len(*c.HasID) < len(m.IDs)) {
 			m.IDs = append([]api.PointID{}, *c.HasID...)
@@ -44,11 +44,11 @@ func (c *Schema) CompileFilter(f *api.Filter) (*Filter, error) {
 }
 
 // Matches reports whether a stored point passes the filter.
-func (m *Filter) Matches(id api.PointID, row storage.PointRow) (bool, error) {
-	if m == nil {
+func (f *Filter) Matches(id api.PointID, row storage.PointRow) (bool, error) {
+	if f == nil {
 		return true, nil
 	}
-	return m.filter.Matches(ViewOf(id, row))
+	return f.filter.Matches(ViewOf(id, row))
 }
 
 // ViewOf converts a stored point to a payload.View, which filters can test.
@@ -58,25 +58,25 @@ func ViewOf(id api.PointID, row storage.PointRow) payload.View {
 
 // Among returns a filter for the points with these ids that also pass m. Shards check the ids, but
 // the method Matches does not.
-func (m *Filter) Among(ids []api.PointID) *Filter {
-	among := &Filter{source: Both(WithIDs(ids), m.Source()), IDs: ids}
-	if m != nil {
-		among.filter, among.Fields, among.vectors = m.filter, m.Fields, m.vectors
+func (f *Filter) Among(ids []api.PointID) *Filter {
+	among := &Filter{source: Both(WithIDs(ids), f.Source()), IDs: ids}
+	if f != nil {
+		among.filter, among.Fields, among.vectors = f.filter, f.Fields, f.vectors
 	}
 	return among
 }
 
 // Question returns the filter in the form in which payload indexes evaluate it.
-func (m *Filter) Question() payloadindex.Question {
-	return payloadindex.Question{Filter: m.source, Known: m.Fields, Vectors: m.vectors}
+func (f *Filter) Question() payloadindex.Question {
+	return payloadindex.Question{Filter: f.source, Known: f.Fields, Vectors: f.vectors}
 }
 
 // Source returns the filter from which m was compiled.
-func (m *Filter) Source() *api.Filter {
-	if m == nil {
+func (f *Filter) Source() *api.Filter {
+	if f == nil {
 		return nil
 	}
-	return m.source
+	return f.source
 }
 
 // Both returns a filter that matches if both filters match. The result is nil only if both are nil,

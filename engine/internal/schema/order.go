@@ -22,8 +22,8 @@ type Order struct {
 
 // CompileOrder compiles an order by a payload path. The payload index on this path may still be
 // under construction.
-func (c *Schema) CompileOrder(by *api.OrderBy) (*Order, error) {
-	def, err := c.Fields.On(by.Key, api.FieldInteger, api.FieldFloat, api.FieldDatetime)
+func (sc *Schema) CompileOrder(by *api.OrderBy) (*Order, error) {
+	def, err := sc.Fields.On(by.Key, api.FieldInteger, api.FieldFloat, api.FieldDatetime)
 	if err != nil {
 		return nil, err
 	}

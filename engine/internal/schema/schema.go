@@ -23,8 +23,8 @@ type Schema struct {
 }
 
 // Spec returns the spec of a vector name.
-func (c *Schema) Spec(name string) (*vectorindex.Spec, error) {
-	for _, s := range c.Specs {
+func (sc *Schema) Spec(name string) (*vectorindex.Spec, error) {
+	for _, s := range sc.Specs {
 		if s.Name == name {
 			return s, nil
 		}
@@ -33,8 +33,8 @@ func (c *Schema) Spec(name string) (*vectorindex.Spec, error) {
 }
 
 // SpecOf returns the spec with the given number, or nil if its vector name was dropped.
-func (c *Schema) SpecOf(number uint16) *vectorindex.Spec {
-	for _, s := range c.Specs {
+func (sc *Schema) SpecOf(number uint16) *vectorindex.Spec {
+	for _, s := range sc.Specs {
 		if s.Number == number {
 			return s
 		}
@@ -113,10 +113,10 @@ func (s *Shapes) Of(config api.CollectionConfig, numbers map[string]uint16) (*Sh
 }
 
 // CheckVectors returns an error unless the collection can store the vectors.
-func (c *Schema) CheckVectors(vectors api.Vectors) error {
+func (sc *Schema) CheckVectors(vectors api.Vectors) error {
 	for i := range vectors {
 		v := &vectors[i]
-		spec, err := c.Spec(v.Name)
+		spec, err := sc.Spec(v.Name)
 		if err != nil {
 			return err
 		}
@@ -131,10 +131,10 @@ func (c *Schema) CheckVectors(vectors api.Vectors) error {
 }
 
 // NumbersOf returns the numbers of vector names.
-func (c *Schema) NumbersOf(names []string) ([]uint16, error) {
+func (sc *Schema) NumbersOf(names []string) ([]uint16, error) {
 	numbers := make([]uint16, len(names))
 	for i, name := range names {
-		spec, err := c.Spec(name)
+		spec, err := sc.Spec(name)
 		if err != nil {
 			return nil, err
 		}

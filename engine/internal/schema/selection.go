@@ -19,9 +19,9 @@ func (s *Selection) WantsVector(name string) bool {
 }
 
 // CompileSelection parses the paths of a selection.
-func (c *Schema) CompileSelection(s api.Selection) (compiled Selection, err error) {
+func (sc *Schema) CompileSelection(s api.Selection) (compiled Selection, err error) {
 	compiled.Selection = s
-	if _, err := c.NumbersOf(s.VectorNames); err != nil {
+	if _, err := sc.NumbersOf(s.VectorNames); err != nil {
 		return compiled, err
 	}
 	if compiled.Paths.Include, err = payload.ParsePaths(s.Include); err != nil {

@@ -108,28 +108,28 @@ func NewWriter(w io.Writer, head Head) (*Writer, error) {
 	return a, a.frame(frameHead, b)
 }
 
-func (a *Writer) frame(kind frameKind, raw []byte) error {
+func (w *Writer) frame(kind frameKind, raw []byte) error {
 	if len(raw) > frameMax {
 		return fmt.Errorf("archive: a frame of %d bytes, at most %d are possible", len(raw), frameMax)
 	}
-	a.packed = append(a.packed[:0], make([]byte, frameHeaderSize)...)
-	a.packed = a.zstd.EncodeAll(raw, a.packed)
+	w.packed = append(w.packed[:0], make([]byte, frameHeaderSize)...)
+	w.packed = w.zstd.EncodeAll(raw, w.packed)
 	encoding := byte(frameZstd)
-	if n := len(a.packed) - frameHeaderSize; n >= len(raw) || n*expansionMax < len(raw) {
+	if n := len(w.packed) - frameHeaderSize; n >= len(raw) || n*expansionMax < len(raw) {
 		encoding = frameAsIs
-		a.packed = append(a.packed[:frameHeaderSize], raw...)
+		w.packed = append(w.packed[:frameHeaderSize], raw...)
 	}
-	stored := a.packed[frameHeaderSize:]
-	h := append(a.packed[:0], byte(kind), encoding) // the header goes into the room before stored
-	h = binary.AppendFixed32(h, a.number)
+	stored := w.packed[frameHeaderSize:]
+	h := append(w.packed[:0], byte(kind), encoding) // the header goes into the room before stored
+	h = binary.AppendFixed32(h, w.number)
 	h = binary.AppendFixed32(h, uint32(len(stored)))
 	h = binary.AppendFixed32(h, uint32(len(raw)))
 	_ = binary.AppendFixed32(h, frameChecksum(h, stored))
-	if a.number == math.MaxUint32 {
+	if w.number == math.MaxUint32 {
 		return errors.New("archive: too many frames")
 	}
-	a.number++
-	_, err := a.w.Write(a.packed)
+	w.number++
+	_, err := w.w.Write(w.packed)
 	return err
 }
 
@@ -142,47 +142,47 @@ func frameChecksum(header, stored []byte) uint32 {
 }
 
 // Collection starts a collection. meta is its catalog entry.
-func (a *Writer) Collection(meta []byte) error {
-	if err := a.flush(); err != nil {
+func (w *Writer) Collection(meta []byte) error {
+	if err := w.flush(); err != nil {
 		return err
 	}
-	return a.frame(frameCollection, meta)
+	return w.frame(frameCollection, meta)
 }
 
 // Row adds a row of the collection. shard is the position of the row's shard in the collection's
 // list of shards. key and value have the form that storage.ExportShard gives them.
-func (a *Writer) Row(shard uint32, key, value []byte) error {
-	if len(a.rows) > 0 && (a.shard != shard || len(a.rows) >= frameTarget) {
-		if err := a.flush(); err != nil {
+func (w *Writer) Row(shard uint32, key, value []byte) error {
+	if len(w.rows) > 0 && (w.shard != shard || len(w.rows) >= frameTarget) {
+		if err := w.flush(); err != nil {
 			return err
 		}
 	}
-	if len(a.rows) == 0 {
-		a.shard = shard
-		a.rows = binary.AppendFixed32(a.rows, shard)
+	if len(w.rows) == 0 {
+		w.shard = shard
+		w.rows = binary.AppendFixed32(w.rows, shard)
 	}
-	a.rows = binary.AppendBytes(binary.AppendBytes(a.rows, key), value)
-	a.totals.rows++
-	a.totals.bytes += uint64(len(key) + len(value))
+	w.rows = binary.AppendBytes(binary.AppendBytes(w.rows, key), value)
+	w.totals.rows++
+	w.totals.bytes += uint64(len(key) + len(value))
 	return nil
 }
 
-func (a *Writer) flush() error {
-	if len(a.rows) == 0 {
+func (w *Writer) flush() error {
+	if len(w.rows) == 0 {
 		return nil
 	}
-	err := a.frame(frameRows, a.rows)
-	a.rows = a.rows[:0]
+	err := w.frame(frameRows, w.rows)
+	w.rows = w.rows[:0]
 	return err
 }
 
 // End writes the last frame.
-func (a *Writer) End() error {
-	if err := a.flush(); err != nil {
+func (w *Writer) End() error {
+	if err := w.flush(); err != nil {
 		return err
 	}
-	b := binary.AppendFixed64(nil, a.totals.rows)
-	return a.frame(frameEnd, binary.AppendFixed64(b, a.totals.bytes))
+	b := binary.AppendFixed64(nil, w.totals.rows)
+	return w.frame(frameEnd, binary.AppendFixed64(b, w.totals.bytes))
 }
 
 // Visitor receives the content of an archive, in the order in which the archive stores it. If a
@@ -280,13 +280,13 @@ func Read(ctx context.Context, r io.Reader, v Visitor) (head Head, err error) {
 }
 
 // body reads the frames after the head.
-func (a *reader) body(ctx context.Context, head Head, v Visitor) error {
+func (rd *reader) body(ctx context.Context, head Head, v Visitor) error {
 	rows := rowReader{visit: v.Row}
 	for collections := 0; ; {
-		if a.number%contextStep == 0 && ctx.Err() != nil {
+		if rd.number%contextStep == 0 && ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		kind, raw, err := a.next()
+		kind, raw, err := rd.next()
 		if err != nil {
 			return err
 		}
@@ -310,51 +310,51 @@ func (a *reader) body(ctx context.Context, head Head, v Visitor) error {
 			if r.End() != nil || end != rows.totals || collections != head.Collections {
 				return Damaged("the totals at its end do not match its content")
 			}
-			if n, err := io.ReadFull(a.r, a.stored[:1]); n > 0 {
+			if n, err := io.ReadFull(rd.r, rd.stored[:1]); n > 0 {
 				return Damaged("bytes follow its end")
 			} else if err != io.EOF {
-				return a.readError("its end", err)
+				return rd.readError("its end", err)
 			}
 			return nil
 		default:
-			return Damaged("frame %d is of kind %d", a.number-1, kind)
+			return Damaged("frame %d is of kind %d", rd.number-1, kind)
 		}
 	}
 }
 
 // next reads a frame. The returned bytes are valid until the next call.
-func (a *reader) next() (frameKind, []byte, error) {
-	what := fmt.Sprintf("frame %d", a.number)
+func (rd *reader) next() (frameKind, []byte, error) {
+	what := fmt.Sprintf("frame %d", rd.number)
 	var h [frameHeaderSize]byte
-	if _, err := io.ReadFull(a.r, h[:]); err != nil {
-		return 0, nil, a.readError(what, err)
+	if _, err := io.ReadFull(rd.r, h[:]); err != nil {
+		return 0, nil, rd.readError(what, err)
 	}
 	r := binary.Reader{Rest: h[:]}
 	kind, encoding, number := frameKind(r.Byte()), r.Byte(), r.Fixed32()
 	stored, raw, checksum := r.Fixed32(), r.Fixed32(), r.Fixed32()
 	switch {
-	case number != a.number:
-		return 0, nil, Damaged("frame %d says that it is frame %d", a.number, number)
+	case number != rd.number:
+		return 0, nil, Damaged("frame %d says that it is frame %d", rd.number, number)
 	case stored == 0 || raw == 0 || stored > frameMax || raw > frameMax || uint64(raw) > uint64(stored)*expansionMax:
 		return 0, nil, Damaged("%s of %d bytes says that it expands to %d", what, stored, raw)
 	case encoding > frameZstd || encoding == frameAsIs && stored != raw:
 		return 0, nil, Damaged("%s has encoding %d", what, encoding)
 	}
-	a.number++
+	rd.number++
 	var err error
-	if a.stored, err = fill(a.r, a.stored, int(stored)); err != nil {
-		return 0, nil, a.readError(what, err)
+	if rd.stored, err = fill(rd.r, rd.stored, int(stored)); err != nil {
+		return 0, nil, rd.readError(what, err)
 	}
-	if frameChecksum(h[:frameHeaderSize-4], a.stored) != checksum {
+	if frameChecksum(h[:frameHeaderSize-4], rd.stored) != checksum {
 		return 0, nil, Damaged("%s does not fit its checksum", what)
 	}
 	if encoding == frameAsIs {
-		return kind, a.stored, nil
+		return kind, rd.stored, nil
 	}
-	if cap(a.raw) < int(raw) {
-		a.raw = make([]byte, 0, raw)
+	if cap(rd.raw) < int(raw) {
+		rd.raw = make([]byte, 0, raw)
 	}
-	unpacked, err := a.zstd.DecodeAll(a.stored, a.raw[:0:raw])
+	unpacked, err := rd.zstd.DecodeAll(rd.stored, rd.raw[:0:raw])
 	if err != nil || len(unpacked) != int(raw) {
 		return 0, nil, Damaged("%s cannot be decompressed to %d bytes: %v", what, raw, err)
 	}
@@ -377,7 +377,7 @@ func fill(r io.Reader, b []byte, n int) ([]byte, error) {
 
 // readError returns the error for an archive that ended early or could not be read. The first
 // parameter names the part that was being read.
-func (a *reader) readError(what string, err error) error {
+func (rd *reader) readError(what string, err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return Damaged("it ends in %s", what)
 	}

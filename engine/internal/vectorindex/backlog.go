@@ -59,29 +59,29 @@ type writerQueue struct {
 }
 
 // wait returns nil when the earlier writers have left the queue and room is not negative.
-func (l *writerQueue) wait(ctx context.Context, deadline time.Time, n int, room func() int) error {
-	if l.length.Load() == 0 && room() >= 0 {
+func (q *writerQueue) wait(ctx context.Context, deadline time.Time, n int, room func() int) error {
+	if q.length.Load() == 0 && room() >= 0 {
 		return nil
 	}
-	l.length.Add(1)
-	defer l.length.Add(-1)
+	q.length.Add(1)
+	defer q.length.Add(-1)
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	select {
-	case l.turn <- struct{}{}:
-		defer func() { <-l.turn }()
+	case q.turn <- struct{}{}:
+		defer func() { <-q.turn }()
 	case <-ctx.Done():
 		return errBehind()
 	}
-	for free := room(); free < 0 || l.released >= releaseMax(free); free = room() {
+	for free := room(); free < 0 || q.released >= releaseMax(free); free = room() {
 		select {
 		case <-time.After(releaseInterval):
-			l.released = 0
+			q.released = 0
 		case <-ctx.Done():
 			return errBehind()
 		}
 	}
-	l.released += n
+	q.released += n
 	return nil
 }
 

@@ -11,27 +11,27 @@ type Feed struct {
 	marks map[uint16]uint64 // log index by number of the vector name
 }
 
-func (m *Feed) set(number uint16, through uint64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.marks == nil {
-		m.marks = map[uint16]uint64{}
+func (f *Feed) set(number uint16, through uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.marks == nil {
+		f.marks = map[uint16]uint64{}
 	}
-	m.marks[number] = through
+	f.marks[number] = through
 }
 
-func (m *Feed) drop(number uint16) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	delete(m.marks, number)
+func (f *Feed) drop(number uint16) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.marks, number)
 }
 
 // spare returns the log index up to which the change feed can be trimmed, because no vector index
 // needs that part. The result is at most upTo.
-func (m *Feed) spare(upTo uint64) uint64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, mark := range m.marks {
+func (f *Feed) spare(upTo uint64) uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, mark := range f.marks {
 		upTo = min(upTo, mark)
 	}
 	return upTo

@@ -85,19 +85,19 @@ func retriable(err error, e effect) bool {
 
 // send sends a call to a node that can answer it. If there is no such node, the method waits for
 // one. A call that may have had an effect is sent again only if it may run twice.
-func (r shardClient) send(ctx context.Context, c call, body []byte, e effect) ([]byte, error) {
+func (sc shardClient) send(ctx context.Context, c call, body []byte, e effect) ([]byte, error) {
 	attempts := c.attempts(e)
-	for deadline := time.Now().Add(r.manager.o.LeaderWait); ; {
+	for deadline := time.Now().Add(sc.manager.o.LeaderWait); ; {
 		var last error
 		for _, c.freshness = range attempts {
 			body[callHeadBytes-1] = byte(c.freshness)
-			reply, again, err := r.askEach(ctx, c, body, e)
+			reply, again, err := sc.askEach(ctx, c, body, e)
 			if !again {
 				return reply, err
 			}
 			last = err
 		}
-		if err := r.replaced(); err != nil && c.method != requestNumber {
+		if err := sc.replaced(); err != nil && c.method != requestNumber {
 			return nil, err
 		}
 		if ctx.Err() != nil || time.Now().After(deadline) {
@@ -126,18 +126,18 @@ func (c call) attempts(e effect) []freshness {
 
 // askEach sends a call to one node after the other, until one answers or refuses it for good. The
 // result again says that none did.
-func (r shardClient) askEach(ctx context.Context, c call, body []byte, e effect) (reply []byte, again bool, err error) {
-	for _, node := range r.nodes() {
+func (sc shardClient) askEach(ctx context.Context, c call, body []byte, e effect) (reply []byte, again bool, err error) {
+	for _, node := range sc.nodes() {
 		if e == readOnly {
-			reply, err = r.manager.readFrom(ctx, node, body)
+			reply, err = sc.manager.readFrom(ctx, node, body)
 		} else {
 			reply, err = raftgroup.WhileLeading(ctx, func() bool {
-				leader, ok := r.lately()
+				leader, ok := sc.lately()
 				return ok && leader != node
-			}, func(ctx context.Context) ([]byte, error) { return r.manager.callNode(ctx, node, body) })
+			}, func(ctx context.Context) ([]byte, error) { return sc.manager.callNode(ctx, node, body) })
 		}
 		if err == nil && (c.freshness == leading || c.freshness == confirmed) {
-			r.manager.led.Store(c.shard, node)
+			sc.manager.led.Store(c.shard, node)
 		}
 		elsewhere := api.CodeOf(err) == api.CodeNotLeader || errors.Is(err, transport.ErrUnreachable) ||
 			retriable(err, e)
@@ -164,13 +164,13 @@ type leaderLookup struct {
 // lately returns the shard's leader, like the method leader, but searches for it again only after
 // leaderLookupTimeout has passed. All calls to other nodes share the result, because thousands of
 // calls may be waiting for tasks.
-func (r shardClient) lately() (uint64, bool) {
-	last, _ := r.manager.looks.LoadOrStore(r.placement.Shard, &leaderLookup{turn: make(chan struct{}, 1)})
+func (sc shardClient) lately() (uint64, bool) {
+	last, _ := sc.manager.looks.LoadOrStore(sc.placement.Shard, &leaderLookup{turn: make(chan struct{}, 1)})
 	l := last.(*leaderLookup)
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
 	if time.Since(l.at) >= leaderLookupTimeout {
-		l.node, l.found = r.leader(r.manager.stop)
+		l.node, l.found = sc.leader(sc.manager.stop)
 		l.at = time.Now()
 	}
 	return l.node, l.found
@@ -178,15 +178,15 @@ func (r shardClient) lately() (uint64, bool) {
 
 // leader returns the node that says that it leads the shard's group, or false if no node says so
 // within leaderLookupTimeout.
-func (r shardClient) leader(ctx context.Context) (uint64, bool) {
+func (sc shardClient) leader(ctx context.Context) (uint64, bool) {
 	ctx, cancel := context.WithTimeout(ctx, leaderLookupTimeout)
 	defer cancel()
-	nodes := r.nodes()
+	nodes := sc.nodes()
 	leads := make(chan uint64, len(nodes))
 	var asked sync.WaitGroup
 	for _, node := range nodes {
 		asked.Go(func() {
-			if _, err := r.manager.members(ctx, node, r.placement.Shard); err == nil {
+			if _, err := sc.manager.members(ctx, node, sc.placement.Shard); err == nil {
 				leads <- node
 			}
 		})
@@ -202,13 +202,13 @@ func (r shardClient) leader(ctx context.Context) (uint64, bool) {
 // nodes returns the nodes that may keep the shard. The last known leader comes first, and nodes
 // that kept the shard earlier come last. The placement may have changed since the request began, so
 // this method reads the latest placement.
-func (r shardClient) nodes() []uint64 {
-	p := r.placement
-	if now, ok := r.manager.placement(p.Shard); ok {
+func (sc shardClient) nodes() []uint64 {
+	p := sc.placement
+	if now, ok := sc.manager.placement(p.Shard); ok {
 		p = now.ShardPlacement
 	}
 	nodes := slices.Concat(p.Nodes, p.Former)
-	if led, ok := r.manager.led.Load(p.Shard); ok {
+	if led, ok := sc.manager.led.Load(p.Shard); ok {
 		if i := slices.Index(nodes, led.(uint64)); i > 0 {
 			nodes = slices.Insert(slices.Delete(nodes, i, i+1), 0, led.(uint64))
 		}
@@ -217,75 +217,75 @@ func (r shardClient) nodes() []uint64 {
 }
 
 // Follow implements engine.ShardClient.
-func (r shardClient) Follow(ctx context.Context, definition []byte) error {
-	_, err := ask(ctx, r, follow, definition)
+func (sc shardClient) Follow(ctx context.Context, definition []byte) error {
+	_, err := ask(ctx, sc, follow, definition)
 	return err
 }
 
 // CreateFieldIndex implements engine.ShardClient.
-func (r shardClient) CreateFieldIndex(ctx context.Context, collection, field string, schema api.FieldSchema,
+func (sc shardClient) CreateFieldIndex(ctx context.Context, collection, field string, schema api.FieldSchema,
 	wait bool) (api.UpdateResult, error) {
-	return ask(ctx, r, createFieldIndex, fieldCall{collection, field, schema, wait})
+	return ask(ctx, sc, createFieldIndex, fieldCall{collection, field, schema, wait})
 }
 
 // CollectionInfo implements engine.ShardClient.
-func (r shardClient) CollectionInfo(name string) (api.CollectionInfo, error) {
+func (sc shardClient) CollectionInfo(name string) (api.CollectionInfo, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), infoTimeout)
 	defer cancel()
-	return ask(ctx, r, collectionInfo, name)
+	return ask(ctx, sc, collectionInfo, name)
 }
 
 // Write implements engine.ShardClient.
-func (r shardClient) Write(ctx context.Context, collection string, ops []api.Operation,
+func (sc shardClient) Write(ctx context.Context, collection string, ops []api.Operation,
 	o api.WriteOptions) ([]api.UpdateResult, error) {
 	m := write
 	if o.IdempotencyKey != "" {
 		m.effect = idempotent
 	}
-	return ask(ctx, r, m, writeCall{collection, ops, o})
+	return ask(ctx, sc, m, writeCall{collection, ops, o})
 }
 
 // WritePrepared implements engine.ShardClient.
-func (r shardClient) WritePrepared(ctx context.Context, collection string, w engine.PreparedWrite) (int, error) {
+func (sc shardClient) WritePrepared(ctx context.Context, collection string, w engine.PreparedWrite) (int, error) {
 	m := writePrepared
 	if w.Key != "" {
 		m.effect = idempotent
 	}
-	return ask(ctx, r, m, askCall[engine.PreparedWrite]{collection, w})
+	return ask(ctx, sc, m, askCall[engine.PreparedWrite]{collection, w})
 }
 
 // AwaitWrites implements engine.ShardClient.
-func (r shardClient) AwaitWrites(ctx context.Context, collection string, id uint64) error {
-	_, err := ask(ctx, r, awaitWrites, askCall[uint64]{collection, id})
+func (sc shardClient) AwaitWrites(ctx context.Context, collection string, id uint64) error {
+	_, err := ask(ctx, sc, awaitWrites, askCall[uint64]{collection, id})
 	return err
 }
 
 // Retrieve implements engine.ShardClient.
-func (r shardClient) Retrieve(ctx context.Context, collection string, ids []api.PointID,
+func (sc shardClient) Retrieve(ctx context.Context, collection string, ids []api.PointID,
 	sel api.Selection) ([]api.Record, error) {
-	return ask(ctx, r, retrieve, retrieveCall{collection, ids, sel})
+	return ask(ctx, sc, retrieve, retrieveCall{collection, ids, sel})
 }
 
 // Scroll implements engine.ShardClient.
-func (r shardClient) Scroll(ctx context.Context, collection string, q api.ScrollRequest) (api.ScrollPage, error) {
-	return ask(ctx, r, scroll, askCall[api.ScrollRequest]{collection, q})
+func (sc shardClient) Scroll(ctx context.Context, collection string, q api.ScrollRequest) (api.ScrollPage, error) {
+	return ask(ctx, sc, scroll, askCall[api.ScrollRequest]{collection, q})
 }
 
 // Count implements engine.ShardClient.
-func (r shardClient) Count(ctx context.Context, collection string, f *api.Filter) (int, error) {
-	return ask(ctx, r, count, askCall[*api.Filter]{collection, f})
+func (sc shardClient) Count(ctx context.Context, collection string, f *api.Filter) (int, error) {
+	return ask(ctx, sc, count, askCall[*api.Filter]{collection, f})
 }
 
 // Search implements engine.ShardClient.
-func (r shardClient) Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error) {
-	a, err := ask(ctx, r, search, askCall[api.Query]{collection, q})
+func (sc shardClient) Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error) {
+	a, err := ask(ctx, sc, search, askCall[api.Query]{collection, q})
 	a.tell(&q)
 	return a.Hits, err
 }
 
 // SearchBatch implements engine.ShardClient.
-func (r shardClient) SearchBatch(ctx context.Context, collection string, queries []api.Query) ([][]api.Hit, error) {
-	responses, err := ask(ctx, r, searchBatch, askCall[[]api.Query]{collection, queries})
+func (sc shardClient) SearchBatch(ctx context.Context, collection string, queries []api.Query) ([][]api.Hit, error) {
+	responses, err := ask(ctx, sc, searchBatch, askCall[[]api.Query]{collection, queries})
 	found := make([][]api.Hit, len(responses))
 	for i := range responses {
 		responses[i].tell(&queries[i])
@@ -302,48 +302,48 @@ func (a *searchResponse) tell(q *api.Query) {
 }
 
 // Facet implements engine.ShardClient.
-func (r shardClient) Facet(ctx context.Context, collection string, f api.Facet) ([]api.FacetHit, error) {
-	return ask(ctx, r, facet, askCall[api.Facet]{collection, f})
+func (sc shardClient) Facet(ctx context.Context, collection string, f api.Facet) ([]api.FacetHit, error) {
+	return ask(ctx, sc, facet, askCall[api.Facet]{collection, f})
 }
 
 // SearchMemories implements engine.ShardClient.
-func (r shardClient) SearchMemories(ctx context.Context, collection string,
+func (sc shardClient) SearchMemories(ctx context.Context, collection string,
 	q api.MemoryQuery) ([]backend.MemoryHit, error) {
-	return ask(ctx, r, searchMemories, askCall[api.MemoryQuery]{collection, q})
+	return ask(ctx, sc, searchMemories, askCall[api.MemoryQuery]{collection, q})
 }
 
 // Evidence implements engine.ShardClient.
-func (r shardClient) Evidence(ctx context.Context, collection string, q engine.EvidenceRequest) (engine.Findings, error) {
-	return ask(ctx, r, evidence, askCall[engine.EvidenceRequest]{collection, q})
+func (sc shardClient) Evidence(ctx context.Context, collection string, q engine.EvidenceRequest) (engine.Findings, error) {
+	return ask(ctx, sc, evidence, askCall[engine.EvidenceRequest]{collection, q})
 }
 
 // Duplicates implements engine.ShardClient.
-func (r shardClient) Duplicates(ctx context.Context, collection string, q engine.DuplicatesRequest) ([][]engine.Duplicate, error) {
-	return ask(ctx, r, duplicates, askCall[engine.DuplicatesRequest]{collection, q})
+func (sc shardClient) Duplicates(ctx context.Context, collection string, q engine.DuplicatesRequest) ([][]engine.Duplicate, error) {
+	return ask(ctx, sc, duplicates, askCall[engine.DuplicatesRequest]{collection, q})
 }
 
 // DeleteMatching implements engine.ShardClient.
-func (r shardClient) DeleteMatching(ctx context.Context, collection string, f *api.Filter) (int, error) {
-	return ask(ctx, r, deleteMatching, askCall[*api.Filter]{collection, f})
+func (sc shardClient) DeleteMatching(ctx context.Context, collection string, f *api.Filter) (int, error) {
+	return ask(ctx, sc, deleteMatching, askCall[*api.Filter]{collection, f})
 }
 
 // Frequencies implements engine.ShardClient.
-func (r shardClient) Frequencies(ctx context.Context, collection string, q engine.FrequenciesRequest) (engine.Frequencies, error) {
-	a, err := ask(ctx, r, frequencies, frequenciesCall{collection, q})
+func (sc shardClient) Frequencies(ctx context.Context, collection string, q engine.FrequenciesRequest) (engine.Frequencies, error) {
+	a, err := ask(ctx, sc, frequencies, frequenciesCall{collection, q})
 	return engine.Frequencies{Documents: a.Vectors, Having: a.Each, Tokens: a.Tokens}, err
 }
 
 // Receive implements engine.ShardClient.
-func (r shardClient) Receive(ctx context.Context, d logentry.Delivery) (logentry.Delivered, error) {
-	return ask(ctx, r, receive, d)
+func (sc shardClient) Receive(ctx context.Context, d logentry.Delivery) (logentry.Delivered, error) {
+	return ask(ctx, sc, receive, d)
 }
 
 // Take implements engine.ShardClient.
-func (r shardClient) Take(ctx context.Context, p logentry.MigrationBatch) (logentry.Copied, error) {
-	return ask(ctx, r, take, migrationCall{p, p.Operations})
+func (sc shardClient) Take(ctx context.Context, p logentry.MigrationBatch) (logentry.Copied, error) {
+	return ask(ctx, sc, take, migrationCall{p, p.Operations})
 }
 
 // IdempotencyRecords implements engine.ShardClient.
-func (r shardClient) IdempotencyRecords(ctx context.Context, collection string, keys [][16]byte) ([]logentry.IdempotencyRecord, error) {
-	return ask(ctx, r, receipts, askCall[[][16]byte]{collection, keys})
+func (sc shardClient) IdempotencyRecords(ctx context.Context, collection string, keys [][16]byte) ([]logentry.IdempotencyRecord, error) {
+	return ask(ctx, sc, receipts, askCall[[][16]byte]{collection, keys})
 }

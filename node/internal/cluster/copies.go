@@ -79,13 +79,13 @@ const (
 // The cluster's DB says which shards a collection has, so the copies of the shards must fit the
 // copy of that DB. If the number of shards has changed in between, the method makes all copies
 // again.
-func (s *Manager) Copies(ctx context.Context,
+func (m *Manager) Copies(ctx context.Context,
 	base func() (raftgroup.Part, error)) (parts []raftgroup.Part, lacking []string, err error) {
-	for begun := time.Now(); ; s.sleep(reshardInterval) {
-		before, ready := s.divisions()
+	for begun := time.Now(); ; m.sleep(reshardInterval) {
+		before, ready := m.divisions()
 		if ready {
-			parts, lacking, err = s.copyAll(ctx, base)
-			after, still := s.divisions()
+			parts, lacking, err = m.copyAll(ctx, base)
+			after, still := m.divisions()
 			// This node may learn later than the shards that others replace them.
 			if still && unchanged(before, after) && api.CodeOf(err) != api.CodeShardReplaced {
 				return parts, lacking, err
@@ -94,7 +94,7 @@ func (s *Manager) Copies(ctx context.Context,
 				return nil, nil, err
 			}
 		}
-		if ctx.Err() != nil || s.stop.Err() != nil || time.Since(begun) > copyTimeout {
+		if ctx.Err() != nil || m.stop.Err() != nil || time.Since(begun) > copyTimeout {
 			return nil, nil, api.Refuse(api.KindClosed, api.CodeShardUnavailable,
 				"the number of shards of a collection is changing at this moment: try again")
 		}
@@ -109,9 +109,9 @@ type division struct {
 
 // divisions returns the present division of each distributed collection. It returns false while
 // shards refuse requests because others are about to replace them.
-func (s *Manager) divisions() (of map[string]division, ready bool) {
+func (m *Manager) divisions() (of map[string]division, ready bool) {
 	of = map[string]division{}
-	collections, _, err := s.catalog.DistributedCollections()
+	collections, _, err := m.catalog.DistributedCollections()
 	for _, c := range collections {
 		var d division // first stays 0 until an ordinary collection is spread
 		if len(c.Shards) > 0 {
@@ -138,26 +138,26 @@ func unchanged(before, after map[string]division) bool {
 	return true
 }
 
-func (s *Manager) copyAll(ctx context.Context,
+func (m *Manager) copyAll(ctx context.Context,
 	base func() (raftgroup.Part, error)) (parts []raftgroup.Part, lacking []string, err error) {
 	copies := map[uint32]raftgroup.Part{}
-	s.copyEach(ctx, copies, func(p catalogEntry) bool { return p.team != "" }) // those that fail are tried again below
+	m.copyEach(ctx, copies, func(p catalogEntry) bool { return p.team != "" }) // those that fail are tried again below
 	first, err := base()
 	if err != nil {
 		return nil, nil, errors.Join(err, raftgroup.CloseParts(slices.Collect(maps.Values(copies))))
 	}
-	failed := s.copyEach(ctx, copies, func(p catalogEntry) bool { return p.number == p.shards-1 })
-	maps.Copy(failed, s.copyEach(ctx, copies, func(p catalogEntry) bool { return failed[p.Shard] == nil }))
+	failed := m.copyEach(ctx, copies, func(p catalogEntry) bool { return p.number == p.shards-1 })
+	maps.Copy(failed, m.copyEach(ctx, copies, func(p catalogEntry) bool { return failed[p.Shard] == nil }))
 	var replaced error
 	for shard, cause := range failed {
-		p, there := s.placement(shard)
+		p, there := m.placement(shard)
 		switch {
 		case !there: // it was deleted meanwhile
 		case api.CodeOf(cause) == api.CodeShardReplaced:
 			replaced = cause
 		case reqctx.NoteMissingShard(ctx, int(shard)):
 			lacking = append(lacking, p.owner())
-			if c, err := (shardClient{s, p.ShardPlacement}).copyOnce(ctx, copyFiles, stale); err == nil {
+			if c, err := (shardClient{m, p.ShardPlacement}).copyOnce(ctx, copyFiles, stale); err == nil {
 				copies[shard] = c
 			}
 		default:
@@ -167,7 +167,7 @@ func (s *Manager) copyAll(ctx context.Context,
 	}
 	err = cmp.Or(replaced, err)
 	parts = append(parts, first)
-	for _, shard := range slices.SortedFunc(maps.Keys(copies), func(a, b uint32) int { return cmp.Compare(s.copyName(a), s.copyName(b)) }) {
+	for _, shard := range slices.SortedFunc(maps.Keys(copies), func(a, b uint32) int { return cmp.Compare(m.copyName(a), m.copyName(b)) }) {
 		parts = append(parts, copies[shard])
 	}
 	if err != nil {
@@ -180,14 +180,14 @@ func (s *Manager) copyAll(ctx context.Context,
 // copyEach copies each shard for which wanted returns true, unless copies already has
 // a copy of it. It adds the new copies to this map, and returns an error for each shard that it
 // could not copy.
-func (s *Manager) copyEach(ctx context.Context, copies map[uint32]raftgroup.Part,
+func (m *Manager) copyEach(ctx context.Context, copies map[uint32]raftgroup.Part,
 	wanted func(catalogEntry) bool) (failed map[uint32]error) {
-	s.readCatalog()
+	m.readCatalog()
 	failed = map[uint32]error{}
 	var mu sync.Mutex // guards copies and failed
 	var asked sync.WaitGroup
 	turns := make(chan struct{}, copiesAtOnce)
-	for shard, p := range *s.entries.Load() {
+	for shard, p := range *m.entries.Load() {
 		mu.Lock()
 		_, made := copies[shard]
 		mu.Unlock()
@@ -196,7 +196,7 @@ func (s *Manager) copyEach(ctx context.Context, copies map[uint32]raftgroup.Part
 		}
 		turns <- struct{}{}
 		asked.Go(func() {
-			c, err := shardClient{s, p.ShardPlacement}.copy(ctx, copyFiles)
+			c, err := shardClient{m, p.ShardPlacement}.copy(ctx, copyFiles)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -212,32 +212,32 @@ func (s *Manager) copyEach(ctx context.Context, copies map[uint32]raftgroup.Part
 }
 
 // copyName returns the prefix of the names of a shard's files in a backup.
-func (s *Manager) copyName(shard uint32) string {
-	return path.Join(filepath.Base(s.o.Dir), strconv.FormatUint(uint64(shard), 10), dataDir) + "/"
+func (m *Manager) copyName(shard uint32) string {
+	return path.Join(filepath.Base(m.o.Dir), strconv.FormatUint(uint64(shard), 10), dataDir) + "/"
 }
 
 // DataDir returns the data directory of a shard's DB within the folder of all shards.
 func DataDir(dir string, shard uint32) string { return filepath.Join(folderOf(dir, shard), dataDir) }
 
 // Archive implements engine.ShardClient.
-func (r shardClient) Archive(ctx context.Context) (io.ReadCloser, error) {
-	p, err := r.copy(ctx, copyRows)
+func (sc shardClient) Archive(ctx context.Context) (io.ReadCloser, error) {
+	p, err := sc.copy(ctx, copyRows)
 	return p.ReadCloser, err
 }
 
 // copy gets a copy of the shard that has every acknowledged write. If there is none, the method
 // waits for one as requests wait for a leader.
-func (r shardClient) copy(ctx context.Context, method byte) (p raftgroup.Part, err error) {
-	wait := r.manager.o.LeaderWait
+func (sc shardClient) copy(ctx context.Context, method byte) (p raftgroup.Part, err error) {
+	wait := sc.manager.o.LeaderWait
 	if reqctx.AllowsMissingShards(ctx) {
 		wait = min(wait, recoverAfter)
 	}
-	for deadline := time.Now().Add(wait); ; r.manager.sleep(reshardInterval) {
-		p, err = r.copyOnce(ctx, method, confirmed, detour)
+	for deadline := time.Now().Add(wait); ; sc.manager.sleep(reshardInterval) {
+		p, err = sc.copyOnce(ctx, method, confirmed, detour)
 		if err == nil || ctx.Err() != nil || api.CodeOf(err) == api.CodeShardReplaced {
 			return p, err
 		}
-		if r.manager.stop.Err() != nil || time.Now().After(deadline) {
+		if sc.manager.stop.Err() != nil || time.Now().After(deadline) {
 			return p, api.Refuse(api.KindClosed, api.CodeShardUnavailable,
 				"the shard has no leader, and no copy that certainly has all writes: %v", err)
 		}
@@ -246,18 +246,18 @@ func (r shardClient) copy(ctx context.Context, method byte) (p raftgroup.Part, e
 
 // copyOnce asks each of the shard's nodes for a copy, with one freshness after the other. It tries
 // this node first, because a local copy costs no network traffic.
-func (r shardClient) copyOnce(ctx context.Context, method byte, accepted ...freshness) (p raftgroup.Part, err error) {
-	nodes := r.nodes()
-	if i := slices.Index(nodes, r.manager.o.Node); i > 0 {
+func (sc shardClient) copyOnce(ctx context.Context, method byte, accepted ...freshness) (p raftgroup.Part, err error) {
+	nodes := sc.nodes()
+	if i := slices.Index(nodes, sc.manager.o.Node); i > 0 {
 		nodes[0], nodes[i] = nodes[i], nodes[0]
 	}
 	for _, f := range accepted {
-		c := call{shard: r.placement.Shard, method: method, freshness: f}
+		c := call{shard: sc.placement.Shard, method: method, freshness: f}
 		for _, node := range nodes {
-			if node == r.manager.o.Node {
-				p, err = r.manager.copyHere(ctx, c)
+			if node == sc.manager.o.Node {
+				p, err = sc.manager.copyHere(ctx, c)
 			} else {
-				p, err = r.manager.copyFrom(ctx, node, c)
+				p, err = sc.manager.copyFrom(ctx, node, c)
 			}
 			// If the shard is being replaced, a node that does not know it yet may lack the last writes.
 			if err == nil || ctx.Err() != nil || api.CodeOf(err) == api.CodeShardReplaced {
@@ -265,25 +265,25 @@ func (r shardClient) copyOnce(ctx context.Context, method byte, accepted ...fres
 			}
 		}
 	}
-	if gone := r.replaced(); gone != nil {
+	if gone := sc.replaced(); gone != nil {
 		return p, gone
 	}
-	if now, _ := r.manager.placement(r.placement.Shard); now.resharding != nil && now.resharding.Sealed {
+	if now, _ := sc.manager.placement(sc.placement.Shard); now.resharding != nil && now.resharding.Sealed {
 		return p, engine.ErrShardReplaced()
 	}
 	return p, err
 }
 
 // copyHere returns a copy of this node's replica of a shard.
-func (s *Manager) copyHere(ctx context.Context, c call) (p raftgroup.Part, err error) {
-	k := s.runner(c.shard)
+func (m *Manager) copyHere(ctx context.Context, c call) (p raftgroup.Part, err error) {
+	k := m.runner(c.shard)
 	if k == nil {
 		return p, errElsewhere()
 	}
 	k.users.enter()
 	defer k.users.leave()
 	r := k.replica()
-	if r == nil || !k.mayAnswer(r, stale) || c.freshness != stale && s.mayBeOutdated(c.shard) {
+	if r == nil || !k.mayAnswer(r, stale) || c.freshness != stale && m.mayBeOutdated(c.shard) {
 		return p, errElsewhere()
 	}
 	if c.freshness == detour {
@@ -303,7 +303,7 @@ func (s *Manager) copyHere(ctx context.Context, c call) (p raftgroup.Part, err e
 	}
 	switch c.method {
 	case copyFiles:
-		return r.Copy(s.o.CopyDir, s.copyName(c.shard))
+		return r.Copy(m.o.CopyDir, m.copyName(c.shard))
 	case copyRows:
 		p.ReadCloser, err = r.DB.Archive(ctx)
 		return p, err
@@ -312,12 +312,12 @@ func (s *Manager) copyHere(ctx context.Context, c call) (p raftgroup.Part, err e
 }
 
 // copyFrom gets a copy from another node.
-func (s *Manager) copyFrom(ctx context.Context, node uint64, c call) (p raftgroup.Part, err error) {
-	address, err := s.address(node)
+func (m *Manager) copyFrom(ctx context.Context, node uint64, c call) (p raftgroup.Part, err error) {
+	address, err := m.address(node)
 	if err != nil {
 		return p, err
 	}
-	conn, err := s.copies.Connect(address)
+	conn, err := m.copies.Connect(address)
 	if err != nil {
 		return p, err
 	}
@@ -325,7 +325,7 @@ func (s *Manager) copyFrom(ctx context.Context, node uint64, c call) (p raftgrou
 	defer stop()
 	var head [copyHeadBytes]byte
 	from := pieces{conn}
-	c.shard = s.outgoing(c.shard)
+	c.shard = m.outgoing(c.shard)
 	_, err = conn.Write(c.append(nil))
 	if err == nil {
 		_, err = io.ReadFull(from, head[:])
@@ -360,18 +360,18 @@ func (p pieces) Read(b []byte) (int, error) {
 }
 
 // serveCopies sends copies to other nodes until the manager closes.
-func (s *Manager) serveCopies() {
+func (m *Manager) serveCopies() {
 	places := make(chan struct{}, copiesMax)
 	for {
-		conn, err := s.copies.Accept()
+		conn, err := m.copies.Accept()
 		if err != nil {
 			return
 		}
 		places <- struct{}{}
-		s.work.Go(func() {
+		m.work.Go(func() {
 			defer func() { <-places }()
-			if err := errors.Join(s.sendCopy(conn), conn.Close()); err != nil && s.stop.Err() == nil {
-				s.o.Logger.Warn("a copy of a shard was not sent completely", "err", err)
+			if err := errors.Join(m.sendCopy(conn), conn.Close()); err != nil && m.stop.Err() == nil {
+				m.o.Logger.Warn("a copy of a shard was not sent completely", "err", err)
 			}
 		})
 	}
@@ -379,7 +379,7 @@ func (s *Manager) serveCopies() {
 
 // sendCopy answers one request for a copy. Its writes have no timeout, because a backup reads one
 // copy after another, so the last copy may have to wait for long.
-func (s *Manager) sendCopy(conn net.Conn) error {
+func (m *Manager) sendCopy(conn net.Conn) error {
 	var question [callHeadBytes]byte
 	if _, err := io.ReadFull(pieces{conn}, question[:]); err != nil {
 		return err
@@ -388,8 +388,8 @@ func (s *Manager) sendCopy(conn net.Conn) error {
 	if err != nil {
 		return err
 	}
-	c.shard = s.incoming(c.shard)
-	p, err := s.copyHere(s.stop, c)
+	c.shard = m.incoming(c.shard)
+	p, err := m.copyHere(m.stop, c)
 	if err != nil {
 		outcome, text := copyRefused, err.Error()
 		if api.CodeOf(err) == api.CodeShardReplaced {
@@ -411,15 +411,15 @@ func copyHead(outcome byte, files int, size int64) []byte {
 }
 
 // Has reports whether this node has data of a shard. Call it before the Manager starts.
-func (s *Manager) Has(shard uint32) bool {
-	if _, err := os.Stat(s.dir(shard)); err != nil || !s.o.Recover {
+func (m *Manager) Has(shard uint32) bool {
+	if _, err := os.Stat(m.dir(shard)); err != nil || !m.o.Recover {
 		return err == nil
 	}
 	// A node that has just begun to join the shard's group has an empty replica.
-	logs, err := s.o.Logs.Group(groupOf(shard))
+	logs, err := m.o.Logs.Group(groupOf(shard))
 	if err != nil {
 		return true // opening the replica reports the error, here and below
 	}
-	state, err := raftgroup.LogStateOf(raftgroup.Options{Logs: logs, SnapshotDir: filepath.Join(s.dir(shard), snapshotDir)})
+	state, err := raftgroup.LogStateOf(raftgroup.Options{Logs: logs, SnapshotDir: filepath.Join(m.dir(shard), snapshotDir)})
 	return err != nil || state.LastIndex > 0 || state.Forgotten
 }

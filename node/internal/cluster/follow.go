@@ -25,19 +25,19 @@ import (
 
 // useCopy calls fn with this node's copy of a shard. It reports whether the copy had everything
 // that was acknowledged before the call. If not, fn may have run too, but its result is outdated.
-func (s *Manager) useCopy(ctx context.Context, p api.ShardPlacement,
+func (m *Manager) useCopy(ctx context.Context, p api.ShardPlacement,
 	fn func(engine.ShardClient) error) (complete bool, err error) {
-	c := s.check(ctx, []api.ShardPlacement{p})[0]
+	c := m.check(ctx, []api.ShardPlacement{p})[0]
 	if c == nil {
 		return false, nil
 	}
-	read, err := s.readCopy(ctx, c, fn)
-	return read && s.confirmed(ctx, c), err
+	read, err := m.readCopy(ctx, c, fn)
+	return read && m.confirmed(ctx, c), err
 }
 
 // readCopy calls fn with the copy that c checks. It returns false if that copy has been closed.
-func (s *Manager) readCopy(ctx context.Context, c *check, fn func(engine.ShardClient) error) (read bool, err error) {
-	held, done, err := s.hold(ctx, c.shard, stale)
+func (m *Manager) readCopy(ctx context.Context, c *check, fn func(engine.ShardClient) error) (read bool, err error) {
+	held, done, err := m.hold(ctx, c.shard, stale)
 	if held == nil {
 		return false, err
 	}
@@ -61,22 +61,22 @@ type check struct {
 // check starts to check the copies of shards, and asks as few nodes as it can. The check of a
 // shard is nil if this node leads the shard, if the leader must answer anyway, or if the read
 // accepts any copy.
-func (s *Manager) check(ctx context.Context, shards []api.ShardPlacement) []*check {
+func (m *Manager) check(ctx context.Context, shards []api.ShardPlacement) []*check {
 	checks := make([]*check, len(shards))
 	if reqctx.Stale(ctx) {
 		return checks
 	}
 	var asked []*quorumPeer
 	for i, p := range shards {
-		g := s.group(p.Shard)
-		if g == nil || g.Leading() || s.mayBeOutdated(p.Shard) {
+		g := m.group(p.Shard)
+		if g == nil || g.Leading() || m.mayBeOutdated(p.Shard) {
 			continue
 		}
 		claim, ok := g.Claim()
 		if !ok {
 			continue
 		}
-		chosen := s.choose(claim.Peers, asked)
+		chosen := m.choose(claim.Peers, asked)
 		if len(chosen) < claim.Needed {
 			continue
 		}
@@ -112,10 +112,10 @@ func askAbout(checks []*check, w *quorumPeer) {
 
 // choose returns the connected quorum-read peers among the given nodes. Nodes that are asked anyway
 // come first.
-func (s *Manager) choose(ids []string, asked []*quorumPeer) []*quorumPeer {
+func (m *Manager) choose(ids []string, asked []*quorumPeer) []*quorumPeer {
 	chosen := make([]*quorumPeer, 0, len(ids))
 	for _, id := range ids {
-		switch w := s.quorumPeer(id); {
+		switch w := m.quorumPeer(id); {
 		case !w.connected():
 		case slices.Contains(asked, w):
 			chosen = slices.Insert(chosen, 0, w)
@@ -130,7 +130,7 @@ func (c *check) needs(w *quorumPeer) bool { return c != nil && slices.Contains(c
 
 // confirmed waits for the quorum-read peers. It reports whether the copy was complete when the
 // check began.
-func (s *Manager) confirmed(ctx context.Context, c *check) bool {
+func (m *Manager) confirmed(ctx context.Context, c *check) bool {
 	for _, q := range c.questions {
 		if end := q.logEnd(ctx, c.shard); end == 0 || end > c.applied {
 			return false

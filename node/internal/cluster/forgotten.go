@@ -27,17 +27,17 @@ func forgetUnknown(store *logstore.Store) error {
 
 // mayHaveKept reports whether this node may have had a replica of a shard before, and must get its
 // data back from the other copies before it votes. The caller has brought the catalog up to date.
-func (s *Manager) mayHaveKept(p catalogEntry) (bool, error) {
+func (m *Manager) mayHaveKept(p catalogEntry) (bool, error) {
 	if len(p.Nodes) == 1 {
 		return false, nil
 	}
-	logs, err := s.o.Logs.Group(groupOf(0))
+	logs, err := m.o.Logs.Group(groupOf(0))
 	if err != nil {
 		return false, err
 	}
 	upTo, err := logs.GetUint64(keyForgottenUpTo)
 	if err == nil && upTo == anyShard {
-		upTo = uint64(slices.Max(append(slices.Collect(maps.Keys(*s.entries.Load())), p.Shard)))
+		upTo = uint64(slices.Max(append(slices.Collect(maps.Keys(*m.entries.Load())), p.Shard)))
 		err = logs.SetUint64(keyForgottenUpTo, upTo)
 	}
 	return uint64(p.Shard) <= upTo, err

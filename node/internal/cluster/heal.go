@@ -31,55 +31,55 @@ type healer struct {
 }
 
 // heal acts on the result of each survey while this node leads the cluster.
-func (s *Manager) heal() {
+func (m *Manager) heal() {
 	var l *healer
 	var seen *health.Cluster
-	for ; s.stop.Err() == nil; s.sleep(surveyInterval) {
-		h := s.LastHealth()
+	for ; m.stop.Err() == nil; m.sleep(surveyInterval) {
+		h := m.LastHealth()
 		switch {
-		case !s.cluster.Leading():
+		case !m.cluster.Leading():
 			l = nil
 			continue
-		case h == nil || h == seen || h.Own().Leader != s.o.Node:
+		case h == nil || h == seen || h.Own().Leader != m.o.Node:
 			continue
 		case l == nil:
-			l = &healer{Manager: s, away: map[uint64]time.Time{}, warned: map[uint32]bool{}}
+			l = &healer{Manager: m, away: map[uint64]time.Time{}, warned: map[uint32]bool{}}
 		}
 		seen = h
 		l.observe(h)
 		l.replaceAll(h)
-		if time.Since(l.steady) >= s.o.ReplaceAfter/steadyShare {
-			if err := s.spread(h); err != nil {
-				s.o.Logger.Warn("some shards or teams are not yet on as many nodes as they should be", "err", err)
+		if time.Since(l.steady) >= m.o.ReplaceAfter/steadyShare {
+			if err := m.spread(h); err != nil {
+				m.o.Logger.Warn("some shards or teams are not yet on as many nodes as they should be", "err", err)
 			}
-			if err := l.share(h); err != nil && s.stop.Err() == nil {
-				s.o.Logger.Warn("a new node does not have its share of the shards yet", "err", err)
+			if err := l.share(h); err != nil && m.stop.Err() == nil {
+				m.o.Logger.Warn("a new node does not have its share of the shards yet", "err", err)
 			}
 		}
 	}
 }
 
 // observe notes which nodes are away, and since when.
-func (l *healer) observe(h *health.Cluster) {
-	maps.DeleteFunc(l.away, func(node uint64, _ time.Time) bool {
+func (hl *healer) observe(h *health.Cluster) {
+	maps.DeleteFunc(hl.away, func(node uint64, _ time.Time) bool {
 		n := h.Node(node)
 		return n == nil || n.State == health.Current
 	})
 	for _, n := range h.Nodes {
-		if n.State != health.Current && l.away[n.ID].IsZero() {
-			l.away[n.ID] = time.Now()
+		if n.State != health.Current && hl.away[n.ID].IsZero() {
+			hl.away[n.ID] = time.Now()
 		}
 	}
-	if now := h.Eligible(); !slices.Equal(now, l.eligible) {
-		l.eligible, l.steady = now, time.Now()
+	if now := h.Eligible(); !slices.Equal(now, hl.eligible) {
+		hl.eligible, hl.steady = now, time.Now()
 	}
 }
 
 // spread makes the missing copies of teams and shards after a backup was restored, or a node was
 // removed with a loss. Each gets as many of them as there are nodes.
-func (s *Manager) spread(h *health.Cluster) (err error) {
+func (m *Manager) spread(h *health.Cluster) (err error) {
 	up := h.Eligible()
-	for _, p := range *s.entries.Load() {
+	for _, p := range *m.entries.Load() {
 		copies := min(p.Wanted, len(up))
 		all := copies == p.Wanted && len(up) > 1
 		// Until the group has started, other nodes could not join it.
@@ -87,9 +87,9 @@ func (s *Manager) spread(h *health.Cluster) (err error) {
 			continue
 		}
 		if p.team != "" {
-			err = errors.Join(err, s.assign(s.stop, p, s.placeTeam(p.team, copies, up)))
+			err = errors.Join(err, m.assign(m.stop, p, m.placeTeam(p.team, copies, up)))
 		} else {
-			err = errors.Join(err, s.assign(s.stop, p, place(p.collection, p.shards, copies, up, nil)[p.number]))
+			err = errors.Join(err, m.assign(m.stop, p, place(p.collection, p.shards, copies, up, nil)[p.number]))
 		}
 	}
 	return err
@@ -97,12 +97,12 @@ func (s *Manager) spread(h *health.Cluster) (err error) {
 
 // replaceAll begins the next moves. A group without a leader stays where it is, because it cannot
 // add members.
-func (l *healer) replaceAll(h *health.Cluster) {
-	placements, _, err := l.placements()
+func (hl *healer) replaceAll(h *health.Cluster) {
+	placements, _, err := hl.placements()
 	if err != nil {
 		return // the method readCatalog logs it
 	}
-	leaving := l.catalog.Leaving()
+	leaving := hl.catalog.Leaving()
 	load, moves := map[uint64]int{}, 0
 	for _, p := range placements {
 		for _, node := range p.Nodes {
@@ -119,30 +119,30 @@ func (l *healer) replaceAll(h *health.Cluster) {
 		if !ok || g.Leader == 0 || moves >= movesMax {
 			continue
 		}
-		nodes := l.replace(h, p, leaving, load)
+		nodes := hl.replace(h, p, leaving, load)
 		if len(nodes) == 0 || slices.Equal(nodes, p.Nodes) {
 			continue
 		}
 		moves++
-		l.logger(p.Shard).Info("a node leaves or is away, and gives up its copy", "before", p.Nodes, "now", nodes)
-		if err := l.assign(l.stop, p, nodes); err != nil && l.stop.Err() == nil {
-			l.logger(p.Shard).Warn("a copy could not be moved yet", "err", err)
+		hl.logger(p.Shard).Info("a node leaves or is away, and gives up its copy", "before", p.Nodes, "now", nodes)
+		if err := hl.assign(hl.stop, p, nodes); err != nil && hl.stop.Err() == nil {
+			hl.logger(p.Shard).Warn("a copy could not be moved yet", "err", err)
 		}
 	}
 }
 
 // replace returns the nodes that should keep a shard. load counts the copies of each
 // node, and the method adds the planned copies.
-func (l *healer) replace(h *health.Cluster, p catalogEntry, leaving map[uint64][]uint32, load map[uint64]int) []uint64 {
+func (hl *healer) replace(h *health.Cluster, p catalogEntry, leaving map[uint64][]uint32, load map[uint64]int) []uint64 {
 	nodes := slices.Clone(p.Nodes)
 	lacking := false
 	for i, node := range nodes {
 		_, leaves := leaving[node]
-		since, away := l.away[node]
-		if !leaves && l.isMember(node) && (!away || time.Since(since) < l.o.ReplaceAfter && !abandoned(h, p, node)) {
+		since, away := hl.away[node]
+		if !leaves && hl.isMember(node) && (!away || time.Since(since) < hl.o.ReplaceAfter && !abandoned(h, p, node)) {
 			continue
 		}
-		others := slices.DeleteFunc(slices.Clone(l.eligible), func(other uint64) bool { return slices.Contains(nodes, other) })
+		others := slices.DeleteFunc(slices.Clone(hl.eligible), func(other uint64) bool { return slices.Contains(nodes, other) })
 		if len(others) == 0 {
 			lacking = true
 			continue
@@ -153,12 +153,12 @@ func (l *healer) replace(h *health.Cluster, p catalogEntry, leaving map[uint64][
 		})
 		load[nodes[i]]++
 	}
-	if lacking && !l.warned[p.Shard] {
-		l.logger(p.Shard).Warn("a node leaves or is away, and no other node can take its copy")
+	if lacking && !hl.warned[p.Shard] {
+		hl.logger(p.Shard).Warn("a node leaves or is away, and no other node can take its copy")
 	}
-	l.warned[p.Shard] = true
+	hl.warned[p.Shard] = true
 	if !lacking {
-		delete(l.warned, p.Shard)
+		delete(hl.warned, p.Shard)
 	}
 	// If the operator has accepted one copy less, the group must drop a running node before that
 	// node leaves, or it could lose its majority. The place of a node that does not answer stays
@@ -168,7 +168,7 @@ func (l *healer) replace(h *health.Cluster, p catalogEntry, leaving map[uint64][
 		return n != nil && n.State.Answers() && slices.Contains(leaving[node], p.Shard)
 	}
 	if slices.ContainsFunc(nodes, dropped) {
-		return slices.DeleteFunc(nodes, func(node uint64) bool { return dropped(node) || !l.isMember(node) })
+		return slices.DeleteFunc(nodes, func(node uint64) bool { return dropped(node) || !hl.isMember(node) })
 	}
 	return nodes
 }
@@ -181,7 +181,7 @@ func abandoned(h *health.Cluster, p catalogEntry, node uint64) bool {
 }
 
 // isMember reports whether a node is a member of the cluster.
-func (s *Manager) isMember(node uint64) bool {
-	_, err := s.address(node)
+func (m *Manager) isMember(node uint64) bool {
+	_, err := m.address(node)
 	return err == nil
 }

@@ -36,10 +36,10 @@ type link struct {
 
 // broken reports whether the link to a node is known to be broken. It starts a probe in the
 // background if the link is broken or the caller suspects that, and no probe is recent.
-func (s *Manager) broken(node uint64, suspect bool) bool {
-	known, ok := s.links.Load(node)
+func (m *Manager) broken(node uint64, suspect bool) bool {
+	known, ok := m.links.Load(node)
 	if !ok {
-		known, _ = s.links.LoadOrStore(node, &link{})
+		known, _ = m.links.LoadOrStore(node, &link{})
 	}
 	l := known.(*link)
 	l.mu.Lock()
@@ -47,7 +47,7 @@ func (s *Manager) broken(node uint64, suspect bool) bool {
 	if (suspect || l.broken) && !l.probing && time.Since(l.probed) >= probeInterval {
 		l.probing = true
 		go func() {
-			answered := s.probe(node)
+			answered := m.probe(node)
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			l.broken, l.probed, l.probing = !answered, time.Now(), false
@@ -58,46 +58,46 @@ func (s *Manager) broken(node uint64, suspect bool) bool {
 
 // probe reports whether a node answers. It calls the cluster's group, because calls of shards may
 // wait behind searches.
-func (s *Manager) probe(node uint64) bool {
-	ctx, cancel := context.WithTimeout(s.stop, probeTimeout)
+func (m *Manager) probe(node uint64) bool {
+	ctx, cancel := context.WithTimeout(m.stop, probeTimeout)
 	defer cancel()
-	address, err := s.address(node)
+	address, err := m.address(node)
 	if err == nil {
-		_, err = s.o.Transport.Call(ctx, address, raftgroup.MethodTerm, nil)
+		_, err = m.o.Transport.Call(ctx, address, raftgroup.MethodTerm, nil)
 	}
 	return err == nil
 }
 
 // readFrom sends a read to a node, and gives up if the link to the node is broken.
-func (s *Manager) readFrom(ctx context.Context, node uint64, body []byte) ([]byte, error) {
-	if node == s.o.Node {
-		return s.callNode(ctx, node, body)
+func (m *Manager) readFrom(ctx context.Context, node uint64, body []byte) ([]byte, error) {
+	if node == m.o.Node {
+		return m.callNode(ctx, node, body)
 	}
-	if s.broken(node, false) {
+	if m.broken(node, false) {
 		return nil, api.Refuse(api.KindClosed, api.CodeNotLeader, "node %d does not answer", node)
 	}
 	ctx, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	watch := time.AfterFunc(probeInterval, func() {
-		for ctx.Err() == nil && s.stop.Err() == nil && !s.broken(node, true) {
-			s.sleep(askBackoff)
+		for ctx.Err() == nil && m.stop.Err() == nil && !m.broken(node, true) {
+			m.sleep(askBackoff)
 		}
 		giveUp()
 	})
 	defer watch.Stop()
-	reply, err := s.callNode(ctx, node, body)
+	reply, err := m.callNode(ctx, node, body)
 	if errors.Is(err, transport.ErrUnreachable) {
-		s.broken(node, true)
+		m.broken(node, true)
 	}
 	return reply, err
 }
 
 // makeCurrent returns nil once this node's copy of a shard has everything that was acknowledged
 // before the call. Any other result tells the caller to ask elsewhere.
-func (k *replicaRunner) makeCurrent(ctx context.Context, g *raftgroup.Group) error {
+func (rr *replicaRunner) makeCurrent(ctx context.Context, g *raftgroup.Group) error {
 	ctx, cancel := context.WithTimeout(ctx, detourTimeout)
 	defer cancel()
-	if k.halfOfPair(ctx, g) {
+	if rr.halfOfPair(ctx, g) {
 		return nil
 	}
 	if err := g.Current(ctx); err != nil {

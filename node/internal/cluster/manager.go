@@ -186,18 +186,18 @@ func newManager(o managerOptions) *Manager {
 }
 
 // Start begins to follow the catalog, which is in the DB that the given group replicates.
-func (s *Manager) Start(catalog *engine.DB, coordinator *engine.Coordinator, cluster *raftgroup.Group) (err error) {
-	s.catalog, s.coordinator, s.cluster, s.since = catalog, coordinator, cluster, time.Now()
-	s.started.Store(true)
-	if s.events, err = s.o.Transport.Streams(eventsGroup); err != nil {
+func (m *Manager) Start(catalog *engine.DB, coordinator *engine.Coordinator, cluster *raftgroup.Group) (err error) {
+	m.catalog, m.coordinator, m.cluster, m.since = catalog, coordinator, cluster, time.Now()
+	m.started.Store(true)
+	if m.events, err = m.o.Transport.Streams(eventsGroup); err != nil {
 		return err
 	}
-	s.work.Go(s.serveEvents)
-	if s.questions, err = s.o.Transport.Streams(questionsGroup); err != nil {
+	m.work.Go(m.serveEvents)
+	if m.questions, err = m.o.Transport.Streams(questionsGroup); err != nil {
 		return err
 	}
-	s.work.Go(s.serveQuestions)
-	entries, err := os.ReadDir(s.o.Dir)
+	m.work.Go(m.serveQuestions)
+	entries, err := os.ReadDir(m.o.Dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("list the shards of distributed collections: %w", err)
 	}
@@ -206,81 +206,81 @@ func (s *Manager) Start(catalog *engine.DB, coordinator *engine.Coordinator, clu
 		name, gone := strings.CutSuffix(e.Name(), removedSuffix)
 		shard, err := strconv.ParseUint(name, 10, 32)
 		if err != nil {
-			return fmt.Errorf("%q is not the folder of a shard", filepath.Join(s.o.Dir, e.Name()))
+			return fmt.Errorf("%q is not the folder of a shard", filepath.Join(m.o.Dir, e.Name()))
 		}
 		if gone {
-			if err := s.finishRemoval(uint32(shard)); err != nil {
+			if err := m.finishRemoval(uint32(shard)); err != nil {
 				return err
 			}
 			continue
 		}
 		kept = append(kept, uint32(shard))
 	}
-	s.readCatalog()
+	m.readCatalog()
 	for _, shard := range kept {
-		s.keep(shard) // even if the shard is placed elsewhere now: the new nodes may still need this replica
+		m.keep(shard) // even if the shard is placed elsewhere now: the new nodes may still need this replica
 	}
-	if s.copies, err = s.o.Transport.Streams(copyGroup); err != nil {
+	if m.copies, err = m.o.Transport.Streams(copyGroup); err != nil {
 		return err
 	}
-	s.work.Go(s.serveCopies)
-	s.work.Go(s.follow)
-	if s.o.Metrics != nil {
-		s.o.Metrics.MustRegister(healthMetrics{s})
+	m.work.Go(m.serveCopies)
+	m.work.Go(m.follow)
+	if m.o.Metrics != nil {
+		m.o.Metrics.MustRegister(healthMetrics{m})
 	}
-	s.work.Go(s.watch)
-	s.work.Go(s.catchUp)
-	s.work.Go(s.heal)
-	s.work.Go(s.reshard)
+	m.work.Go(m.watch)
+	m.work.Go(m.catchUp)
+	m.work.Go(m.heal)
+	m.work.Go(m.reshard)
 	return nil
 }
 
 // Opened waits until all replicas on this node are open. It returns an error if one cannot be
 // opened.
-func (s *Manager) Opened() error {
+func (m *Manager) Opened() error {
 	for {
 		opened := true
-		s.mu.RLock()
-		for shard, k := range s.runners {
+		m.mu.RLock()
+		for shard, k := range m.runners {
 			if err := k.failure.Load(); err != nil {
-				s.mu.RUnlock()
+				m.mu.RUnlock()
 				return fmt.Errorf("replica %d: %w", shard, *err)
 			}
 			opened = opened && (k.opened.Load() != nil || k.outdated.Load() != nil)
 		}
-		s.mu.RUnlock()
+		m.mu.RUnlock()
 		if opened {
 			return nil
 		}
-		s.sleep(askBackoff)
+		m.sleep(askBackoff)
 	}
 }
 
 // Close closes all replicas. Requests that come later are refused.
-func (s *Manager) Close() error {
-	s.cancel()
+func (m *Manager) Close() error {
+	m.cancel()
 	var errs []error
-	for _, streams := range []transport.Streams{s.copies, s.events, s.questions} {
+	for _, streams := range []transport.Streams{m.copies, m.events, m.questions} {
 		if streams.StreamLayer != nil {
 			errs = append(errs, streams.Close())
 		}
 	}
-	s.work.Wait()
+	m.work.Wait()
 	return errors.Join(errs...)
 }
 
 // follow adapts this node's replicas whenever the catalog changes.
-func (s *Manager) follow() {
+func (m *Manager) follow() {
 	for {
-		changed := s.readCatalog()
-		s.mu.RLock()
-		for _, k := range s.runners {
+		changed := m.readCatalog()
+		m.mu.RLock()
+		for _, k := range m.runners {
 			k.wake()
 		}
-		s.mu.RUnlock()
+		m.mu.RUnlock()
 		select {
 		case <-changed:
-		case <-s.stop.Done():
+		case <-m.stop.Done():
 			return
 		}
 	}
@@ -288,31 +288,31 @@ func (s *Manager) follow() {
 
 // readCatalog reads the catalog and starts the replicas that this node must keep. It returns a
 // channel that is closed when the catalog changes.
-func (s *Manager) readCatalog() <-chan struct{} {
-	s.readingCatalog.Lock()
-	defer s.readingCatalog.Unlock()
-	now, changed, err := s.placements()
+func (m *Manager) readCatalog() <-chan struct{} {
+	m.readingCatalog.Lock()
+	defer m.readingCatalog.Unlock()
+	now, changed, err := m.placements()
 	if err != nil {
-		s.o.Logger.Error("the placement of shards cannot be read", "err", err)
+		m.o.Logger.Error("the placement of shards cannot be read", "err", err)
 		return changed
 	}
 	for shard, p := range now {
 		if p.Group != 0 {
-			s.recovered.Store(p.Group, shard)
+			m.recovered.Store(p.Group, shard)
 		}
 	}
-	s.entries.Store(&now)
+	m.entries.Store(&now)
 	for shard, p := range now {
-		if slices.Contains(p.Nodes, s.o.Node) {
-			s.keep(shard)
+		if slices.Contains(p.Nodes, m.o.Node) {
+			m.keep(shard)
 		}
 	}
 	return changed
 }
 
 // placements reads all shards and teams from the catalog, by their numbers.
-func (s *Manager) placements() (now map[uint32]catalogEntry, changed <-chan struct{}, err error) {
-	collections, changed, err := s.catalog.DistributedCollections()
+func (m *Manager) placements() (now map[uint32]catalogEntry, changed <-chan struct{}, err error) {
+	collections, changed, err := m.catalog.DistributedCollections()
 	if err != nil {
 		return nil, changed, err
 	}
@@ -329,41 +329,41 @@ func (s *Manager) placements() (now map[uint32]catalogEntry, changed <-chan stru
 			}
 		}
 	}
-	for _, t := range s.catalog.Teams() {
+	for _, t := range m.catalog.Teams() {
 		now[t.Shard] = catalogEntry{ShardPlacement: t.ShardPlacement, team: t.Name}
 	}
 	return now, changed, nil
 }
 
 // keep starts this node's replica of a shard, unless it runs already.
-func (s *Manager) keep(shard uint32) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.runners[shard] == nil {
-		k := newReplicaRunner(s, shard)
-		s.runners[shard] = k
-		s.work.Go(k.run)
+func (m *Manager) keep(shard uint32) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.runners[shard] == nil {
+		k := newReplicaRunner(m, shard)
+		m.runners[shard] = k
+		m.work.Go(k.run)
 	}
 }
 
-func (s *Manager) forget(shard uint32) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.runners, shard)
+func (m *Manager) forget(shard uint32) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.runners, shard)
 }
 
 // placement returns where a shard is placed, or false if this node's catalog does not contain the
 // shard.
-func (s *Manager) placement(shard uint32) (catalogEntry, bool) {
-	p, ok := (*s.entries.Load())[shard]
+func (m *Manager) placement(shard uint32) (catalogEntry, bool) {
+	p, ok := (*m.entries.Load())[shard]
 	return p, ok
 }
 
 // logger returns a logger that names a shard as the API does. The key replica has the number that
 // the shard's folder and its metrics have.
-func (s *Manager) logger(shard uint32) *slog.Logger {
-	logger := s.o.Logger.With("replica", shard)
-	switch p, ok := s.placement(shard); {
+func (m *Manager) logger(shard uint32) *slog.Logger {
+	logger := m.o.Logger.With("replica", shard)
+	switch p, ok := m.placement(shard); {
 	case !ok:
 		return logger
 	case p.team != "":
@@ -373,24 +373,24 @@ func (s *Manager) logger(shard uint32) *slog.Logger {
 	}
 }
 
-func (s *Manager) runner(shard uint32) *replicaRunner {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.runners[shard]
+func (m *Manager) runner(shard uint32) *replicaRunner {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.runners[shard]
 }
 
 // Replica returns this node's replica of a shard or a team, or nil if the replica is not open. The
 // set may close the replica at any time, so requests use the method hold instead.
-func (s *Manager) Replica(shard uint32) *replica.Replica {
-	if k := s.runner(shard); k != nil {
+func (m *Manager) Replica(shard uint32) *replica.Replica {
+	if k := m.runner(shard); k != nil {
 		return k.replica()
 	}
 	return nil
 }
 
 // group returns the group of this node's replica of a shard, or nil if the replica is not open.
-func (s *Manager) group(shard uint32) *raftgroup.Group {
-	if r := s.Replica(shard); r != nil {
+func (m *Manager) group(shard uint32) *raftgroup.Group {
+	if r := m.Replica(shard); r != nil {
 		return r.Group
 	}
 	return nil
@@ -398,10 +398,10 @@ func (s *Manager) group(shard uint32) *raftgroup.Group {
 
 // Differed returns the latest raftgroup.Group.Differed of this node's open replicas, or the zero
 // time if there are none.
-func (s *Manager) Differed() (latest time.Time) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for _, k := range s.runners {
+func (m *Manager) Differed() (latest time.Time) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, k := range m.runners {
 		if r := k.opened.Load(); r != nil && r.Group.Differed().After(latest) {
 			latest = r.Group.Differed()
 		}
@@ -410,10 +410,10 @@ func (s *Manager) Differed() (latest time.Time) {
 }
 
 // EachOpen calls fn for each open replica of this node, which stays open during the call.
-func (s *Manager) EachOpen(fn func(*replica.Replica)) {
-	s.mu.RLock()
-	runners := slices.Collect(maps.Values(s.runners))
-	s.mu.RUnlock()
+func (m *Manager) EachOpen(fn func(*replica.Replica)) {
+	m.mu.RLock()
+	runners := slices.Collect(maps.Values(m.runners))
+	m.mu.RUnlock()
 	for _, k := range runners {
 		k.users.enter()
 		if r := k.opened.Load(); r != nil {
@@ -424,12 +424,12 @@ func (s *Manager) EachOpen(fn func(*replica.Replica)) {
 }
 
 // Shard implements engine.Shards.
-func (s *Manager) Shard(p api.ShardPlacement) engine.ShardClient { return shardClient{s, p} }
+func (m *Manager) Shard(p api.ShardPlacement) engine.ShardClient { return shardClient{m, p} }
 
 // hold returns this node's replica of a shard, or nil if this node may not answer with the given
 // freshness. The replica stays open until the caller calls the function done.
-func (s *Manager) hold(ctx context.Context, shard uint32, fresh freshness) (r *replica.Replica, done func(), err error) {
-	k := s.runner(shard)
+func (m *Manager) hold(ctx context.Context, shard uint32, fresh freshness) (r *replica.Replica, done func(), err error) {
+	k := m.runner(shard)
 	if k == nil {
 		return nil, nil, nil
 	}
@@ -455,9 +455,9 @@ func (s *Manager) hold(ctx context.Context, shard uint32, fresh freshness) (r *r
 }
 
 // mayAnswer reports whether the replica may answer a call with the given freshness.
-func (k *replicaRunner) mayAnswer(r *replica.Replica, fresh freshness) bool {
+func (rr *replicaRunner) mayAnswer(r *replica.Replica, fresh freshness) bool {
 	switch {
-	case fresh != stale && k.manager.mayBeOutdated(k.shard):
+	case fresh != stale && rr.manager.mayBeOutdated(rr.shard):
 		return false
 	case fresh == stale || fresh == detour:
 		return r.Group.Votes() // a node that is still joining may lack most of the data
@@ -466,9 +466,9 @@ func (k *replicaRunner) mayAnswer(r *replica.Replica, fresh freshness) bool {
 }
 
 // use calls fn with the DB of a shard if this node may answer, and reports whether it may.
-func (s *Manager) use(ctx context.Context, shard uint32, fresh freshness,
+func (m *Manager) use(ctx context.Context, shard uint32, fresh freshness,
 	fn func(engine.ShardClient) error) (may bool, err error) {
-	r, done, err := s.hold(ctx, shard, fresh)
+	r, done, err := m.hold(ctx, shard, fresh)
 	if r == nil {
 		return err != nil, err
 	}
@@ -482,43 +482,43 @@ func errElsewhere() error {
 }
 
 // handleShard answers a call from another node. It uses this node's replica of the shard.
-func (s *Manager) handleShard(ctx context.Context, _ string, body []byte) ([]byte, error) {
+func (m *Manager) handleShard(ctx context.Context, _ string, body []byte) ([]byte, error) {
 	c, rest, err := splitCall(body)
 	switch {
 	case err != nil:
 		return nil, err
 	case c.method == tracedNumber:
-		return s.serveTraced(ctx, rest)
+		return m.serveTraced(ctx, rest)
 	}
-	return s.serveCall(ctx, c, rest)
+	return m.serveCall(ctx, c, rest)
 }
 
 // serveCall answers a call with the given header and arguments.
-func (s *Manager) serveCall(ctx context.Context, c call, rest []byte) (response []byte, err error) {
-	c.shard = s.incoming(c.shard)
+func (m *Manager) serveCall(ctx context.Context, c call, rest []byte) (response []byte, err error) {
+	c.shard = m.incoming(c.shard)
 	switch c.method {
 	case copyStateNumber:
-		own, err := s.ownCopy(c.shard)
+		own, err := m.ownCopy(c.shard)
 		if err != nil {
 			return nil, err
 		}
 		return encode(nil, own)
 	case recoverNumber:
-		return nil, s.recoverHere(ctx, c.shard, rest)
+		return nil, m.recoverHere(ctx, c.shard, rest)
 	case membersNumber:
-		return s.ownMembers(c.shard)
+		return m.ownMembers(c.shard)
 	case copiesNumber:
-		return s.ownCopies(c.shard)
+		return m.ownCopies(c.shard)
 	case requestNumber:
-		return s.serveRequest(ctx, c.shard, rest)
+		return m.serveRequest(ctx, c.shard, rest)
 	}
 	do := handlers[c.method]
 	if do == nil {
 		return nil, api.Errorf(api.KindUnsupported, "call %d of a shard", c.method)
 	}
-	ctx, done := s.limitResponse(ctx)
+	ctx, done := m.limitResponse(ctx)
 	defer done()
-	may, err := s.use(ctx, c.shard, c.freshness, func(db engine.ShardClient) (err error) {
+	may, err := m.use(ctx, c.shard, c.freshness, func(db engine.ShardClient) (err error) {
 		response, err = do(ctx, db, rest)
 		return err
 	})
@@ -543,16 +543,16 @@ const (
 
 // limitResponse counts the memory of a response to another node against the limit for all such
 // answers, until the function done is called.
-func (s *Manager) limitResponse(ctx context.Context) (limited context.Context, done func()) {
+func (m *Manager) limitResponse(ctx context.Context) (limited context.Context, done func()) {
 	most := int64(responsesBytesMax)
-	if limit := s.o.Engine.Process.MemoryLimit(); limit > 0 {
+	if limit := m.o.Engine.Process.MemoryLimit(); limit > 0 {
 		most = min(max(limit/responsesShare, responsesBytesMin), most)
 	}
 	var reserved atomic.Int64
 	limited = reqctx.WithResponseBudget(ctx, func(bytes int) error {
 		n := int64(bytes) * responseFactor
-		if s.responses.Add(n) > most {
-			s.responses.Add(-n)
+		if m.responses.Add(n) > most {
+			m.responses.Add(-n)
 			return api.Errorf(api.KindOverloaded,
 				"answers to other nodes would take more than %d bytes: ask for fewer points, or without vectors and payloads",
 				most)
@@ -560,12 +560,12 @@ func (s *Manager) limitResponse(ctx context.Context) (limited context.Context, d
 		reserved.Add(n)
 		return nil
 	})
-	return limited, func() { s.responses.Add(-reserved.Load()) }
+	return limited, func() { m.responses.Add(-reserved.Load()) }
 }
 
 // ownMembers returns the members of a shard's group, if this node leads the group.
-func (s *Manager) ownMembers(shard uint32) ([]byte, error) {
-	g := s.group(shard)
+func (m *Manager) ownMembers(shard uint32) ([]byte, error) {
+	g := m.group(shard)
 	if g == nil || !g.Leading() {
 		return nil, errElsewhere()
 	}
@@ -578,8 +578,8 @@ func (s *Manager) ownMembers(shard uint32) ([]byte, error) {
 
 // members asks a node for the members of a shard's group. The node refuses if it does not lead the
 // group.
-func (s *Manager) members(ctx context.Context, node uint64, shard uint32) (members []raftgroup.Member, err error) {
-	reply, err := s.callNode(ctx, node, call{shard: shard, method: membersNumber}.append(nil))
+func (m *Manager) members(ctx context.Context, node uint64, shard uint32) (members []raftgroup.Member, err error) {
+	reply, err := m.callNode(ctx, node, call{shard: shard, method: membersNumber}.append(nil))
 	if err == nil {
 		err = decode(reply, &members)
 	}
@@ -587,12 +587,12 @@ func (s *Manager) members(ctx context.Context, node uint64, shard uint32) (membe
 }
 
 // handleGroup passes a call from another replica's group to the same group on this node.
-func (s *Manager) handleGroup(ctx context.Context, _ string, body []byte) ([]byte, error) {
+func (m *Manager) handleGroup(ctx context.Context, _ string, body []byte) ([]byte, error) {
 	c, rest, err := splitCall(body)
 	if err != nil {
 		return nil, err
 	}
-	if k := s.runner(s.incoming(c.shard)); k != nil {
+	if k := m.runner(m.incoming(c.shard)); k != nil {
 		if r := k.replica(); r != nil && k.number() == c.shard {
 			return r.Group.HandleCall(ctx, c.method, rest)
 		}
@@ -601,11 +601,11 @@ func (s *Manager) handleGroup(ctx context.Context, _ string, body []byte) ([]byt
 }
 
 // callNode sends a call to the given node. If that is this node, callNode answers the call itself.
-func (s *Manager) callNode(ctx context.Context, node uint64, body []byte) ([]byte, error) {
-	if node == s.o.Node {
-		return s.handleShard(ctx, "", body)
+func (m *Manager) callNode(ctx context.Context, node uint64, body []byte) ([]byte, error) {
+	if node == m.o.Node {
+		return m.handleShard(ctx, "", body)
 	}
-	address, err := s.address(node)
+	address, err := m.address(node)
 	if err != nil {
 		return nil, err
 	}
@@ -613,7 +613,7 @@ func (s *Manager) callNode(ctx context.Context, node uint64, body []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	if number := s.outgoing(c.shard); number != c.shard {
+	if number := m.outgoing(c.shard); number != c.shard {
 		body = append(call{number, c.method, c.freshness}.append(make([]byte, 0, len(body))), rest...)
 	}
 	method := methodShard
@@ -621,22 +621,22 @@ func (s *Manager) callNode(ctx context.Context, node uint64, body []byte) ([]byt
 		method = methodTeam
 	}
 	return callTraced(ctx, c, body, func(ctx context.Context, body []byte) ([]byte, error) {
-		return s.o.Transport.Call(ctx, address, method, body)
+		return m.o.Transport.Call(ctx, address, method, body)
 	})
 }
 
 // address returns the address at which a node is reached.
-func (s *Manager) address(node uint64) (string, error) {
-	if !s.started.Load() {
+func (m *Manager) address(node uint64) (string, error) {
+	if !m.started.Load() {
 		return "", errStarting()
 	}
-	members, err := s.cluster.Members()
+	members, err := m.cluster.Members()
 	if err != nil {
 		return "", err
 	}
-	for _, m := range members {
-		if m.ID == id(node) {
-			return m.Address, nil
+	for _, member := range members {
+		if member.ID == id(node) {
+			return member.Address, nil
 		}
 	}
 	return "", api.Refuse(api.KindClosed, api.CodeNotLeader, "node %d is not a member of the cluster", node)
@@ -662,9 +662,9 @@ func (p peers) Call(ctx context.Context, id, address string, method byte, body [
 }
 
 // sleep waits for d, or until the manager closes.
-func (s *Manager) sleep(d time.Duration) {
+func (m *Manager) sleep(d time.Duration) {
 	select {
 	case <-time.After(d):
-	case <-s.stop.Done():
+	case <-m.stop.Done():
 	}
 }

@@ -44,27 +44,27 @@ func (m *monitor) note(h *health.Cluster, begun time.Time) {
 }
 
 // watch surveys the cluster until the manager closes.
-func (s *Manager) watch() {
+func (m *Manager) watch() {
 	var alone time.Time // when the first survey began that found no leader; zero: the last found one
-	for s.stop.Err() == nil {
+	for m.stop.Err() == nil {
 		begun, interval := time.Now(), surveyInterval
-		if h, err := s.Health(s.stop); err == nil {
-			leader, _ := s.cluster.Leader()
+		if h, err := m.Health(m.stop); err == nil {
+			leader, _ := m.cluster.Leader()
 			found := leader != "" && h.Own().Leader != 0
 			if found {
 				alone = time.Time{}
 			} else if alone.IsZero() {
 				alone = begun
 			}
-			s.monitor.mu.Lock()
-			s.monitor.connected = found || s.monitor.connected && begun.Sub(alone) < cutOffAfter
-			complete := s.monitor.complete
-			s.monitor.mu.Unlock()
-			if !complete && !s.checkComplete(h) && time.Since(s.since) < cutOffAfter {
+			m.monitor.mu.Lock()
+			m.monitor.connected = found || m.monitor.connected && begun.Sub(alone) < cutOffAfter
+			complete := m.monitor.complete
+			m.monitor.mu.Unlock()
+			if !complete && !m.checkComplete(h) && time.Since(m.since) < cutOffAfter {
 				interval = surveyIntervalStarting
 			}
 		}
-		s.sleep(interval)
+		m.sleep(interval)
 	}
 }
 
@@ -77,64 +77,64 @@ var keyNew = []byte("vectord-new-node")
 func markNew(logs *logstore.Group) error { return logs.SetUint64(keyNew, 1) }
 
 // checkComplete finds out whether this starting node has its copies.
-func (s *Manager) checkComplete(h *health.Cluster) bool {
+func (m *Manager) checkComplete(h *health.Cluster) bool {
 	var isNew uint64
-	logs, err := s.o.Logs.Group(groupOf(0))
+	logs, err := m.o.Logs.Group(groupOf(0))
 	if err == nil {
 		isNew, err = logs.GetUint64(keyNew)
 	}
-	if g := h.Awaited(s.o.Node, isNew != 0); g != nil {
+	if g := h.Awaited(m.o.Node, isNew != 0); g != nil {
 		err = fmt.Errorf("this node waits for its copies: %s %s", g.Name, g.Problem)
 	}
 	// Without a leader, the node cannot know which copies it should have.
-	own := h.Node(s.o.Node)
+	own := h.Node(m.o.Node)
 	complete := err == nil && own != nil && own.State == health.Current
 	if complete && isNew != 0 {
 		err = logs.SetUint64(keyNew, 0)
 		complete = err == nil
 	}
-	s.monitor.mu.Lock()
-	defer s.monitor.mu.Unlock()
-	s.monitor.complete, s.monitor.awaited = complete, err
+	m.monitor.mu.Lock()
+	defer m.monitor.mu.Unlock()
+	m.monitor.complete, m.monitor.awaited = complete, err
 	return complete
 }
 
 // Complete returns nil once this node has had its copies since it started; see
 // health.Cluster.Awaited. It also returns nil while the cluster has no leader and no copy is
 // loading, because the other nodes may then be waiting for this one.
-func (s *Manager) Complete() error {
-	leader, _ := s.cluster.Leader()
-	m := &s.monitor
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if !m.complete && m.awaited == nil && (leader != "" || m.last == nil) {
+func (m *Manager) Complete() error {
+	leader, _ := m.cluster.Leader()
+	surveys := &m.monitor
+	surveys.mu.Lock()
+	defer surveys.mu.Unlock()
+	if !surveys.complete && surveys.awaited == nil && (leader != "" || surveys.last == nil) {
 		return errors.New("this node has not compared its copies with the others yet")
 	}
-	return m.awaited
+	return surveys.awaited
 }
 
 // Connected reports whether this node has lately reached a leader of the cluster, and heard from
 // it.
-func (s *Manager) Connected() bool {
-	s.monitor.mu.Lock()
-	defer s.monitor.mu.Unlock()
-	return s.monitor.connected
+func (m *Manager) Connected() bool {
+	m.monitor.mu.Lock()
+	defer m.monitor.mu.Unlock()
+	return m.monitor.connected
 }
 
 // LastHealth returns the result of the last survey, which is a few seconds old at most. It returns
 // nil before the first one has ended.
-func (s *Manager) LastHealth() *health.Cluster {
-	s.monitor.mu.Lock()
-	defer s.monitor.mu.Unlock()
-	return s.monitor.last
+func (m *Manager) LastHealth() *health.Cluster {
+	m.monitor.mu.Lock()
+	defer m.monitor.mu.Unlock()
+	return m.monitor.last
 }
 
 // Condition implements engine.Shards. It ignores a problem that only the last survey has seen, such
 // as a change of the leader.
-func (s *Manager) Condition(shards []api.ShardPlacement) (status api.CollectionStatus, problem string) {
-	s.monitor.mu.Lock()
-	last, before := s.monitor.last, s.monitor.before
-	s.monitor.mu.Unlock()
+func (m *Manager) Condition(shards []api.ShardPlacement) (status api.CollectionStatus, problem string) {
+	m.monitor.mu.Lock()
+	last, before := m.monitor.last, m.monitor.before
+	m.monitor.mu.Unlock()
 	status = api.StatusGreen
 	if before == nil {
 		return status, ""

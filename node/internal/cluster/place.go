@@ -14,8 +14,8 @@ import (
 )
 
 // Place implements engine.Shards.
-func (s *Manager) Place(collection string, shards, copies int) ([][]uint64, error) {
-	nodes, err := s.enough(copies, "each shard")
+func (m *Manager) Place(collection string, shards, copies int) ([][]uint64, error) {
+	nodes, err := m.enough(copies, "each shard")
 	if err != nil {
 		return nil, err
 	}
@@ -25,9 +25,9 @@ func (s *Manager) Place(collection string, shards, copies int) ([][]uint64, erro
 // enough returns the nodes that may get new copies. If there are fewer of them than copies are
 // wanted, the method waits for more, because some nodes may just have started. `of`
 // names the copied object, for the texts of errors.
-func (s *Manager) enough(copies int, of string) ([]uint64, error) {
-	for deadline := time.Now().Add(s.o.LeaderWait); ; s.sleep(surveyIntervalStarting) {
-		h, err := s.Health(s.stop)
+func (m *Manager) enough(copies int, of string) ([]uint64, error) {
+	for deadline := time.Now().Add(m.o.LeaderWait); ; m.sleep(surveyIntervalStarting) {
+		h, err := m.Health(m.stop)
 		if err != nil {
 			return nil, err
 		}
@@ -43,7 +43,7 @@ func (s *Manager) enough(copies int, of string) ([]uint64, error) {
 		case copies > voters:
 			return nil, api.Errorf(api.KindInvalid,
 				"replication_factor: %d copies of %s need as many nodes, and the cluster has %d", copies, of, voters)
-		case s.stop.Err() != nil || time.Now().After(deadline):
+		case m.stop.Err() != nil || time.Now().After(deadline):
 			return nil, api.Refuse(api.KindClosed, api.CodeShardUnavailable,
 				"replication_factor: %d copies of %s need as many nodes, and of %d only %d answer", copies, of, voters, len(nodes))
 		}
@@ -53,17 +53,17 @@ func (s *Manager) enough(copies int, of string) ([]uint64, error) {
 // MoveShard moves a shard of a collection to the nodes in p, which must all be members of the
 // cluster. The present nodes keep the shard until the new nodes have caught up. p.Version is the
 // version of the placement that the caller has seen.
-func (s *Manager) MoveShard(ctx context.Context, collection string, p api.ShardPlacement) error {
-	return s.move(ctx, catalogEntry{ShardPlacement: p, collection: collection},
+func (m *Manager) MoveShard(ctx context.Context, collection string, p api.ShardPlacement) error {
+	return m.move(ctx, catalogEntry{ShardPlacement: p, collection: collection},
 		fmt.Sprintf("the shard of collection `%s`", collection))
 }
 
 // MoveTeam moves a team in the same way as MoveShard moves a shard.
-func (s *Manager) MoveTeam(ctx context.Context, t api.Team) error {
-	return s.move(ctx, catalogEntry{ShardPlacement: t.ShardPlacement, team: t.Name}, fmt.Sprintf("team %q", t.Name))
+func (m *Manager) MoveTeam(ctx context.Context, t api.Team) error {
+	return m.move(ctx, catalogEntry{ShardPlacement: t.ShardPlacement, team: t.Name}, fmt.Sprintf("team %q", t.Name))
 }
 
-func (s *Manager) move(ctx context.Context, p catalogEntry, name string) error {
+func (m *Manager) move(ctx context.Context, p catalogEntry, name string) error {
 	if len(p.Nodes) == 0 {
 		return api.Errorf(api.KindInvalid, "%s would have no copy", name)
 	}
@@ -71,7 +71,7 @@ func (s *Manager) move(ctx context.Context, p catalogEntry, name string) error {
 		if slices.Contains(p.Nodes[:i], node) {
 			return api.Errorf(api.KindInvalid, "peer %d has a copy of %s already", node, name)
 		}
-		if _, err := s.address(node); err != nil {
+		if _, err := m.address(node); err != nil {
 			return api.Errorf(api.KindNotFound, "peer %d is not a member of the cluster", node)
 		}
 	}
@@ -79,17 +79,17 @@ func (s *Manager) move(ctx context.Context, p catalogEntry, name string) error {
 	if p.Version == 1 {
 		ctx, cancel := context.WithTimeout(ctx, attendTimeout)
 		defer cancel()
-		if !s.awaitLeader(ctx, p.ShardPlacement) {
+		if !m.awaitLeader(ctx, p.ShardPlacement) {
 			return api.Errorf(api.KindConflict, "%s has no leader, and cannot move until it has one", name)
 		}
 	}
-	return s.assign(ctx, p, p.Nodes)
+	return m.assign(ctx, p, p.Nodes)
 }
 
 // awaitLeader waits until the group of a shard has a leader. It returns false if ctx ends first.
-func (s *Manager) awaitLeader(ctx context.Context, p api.ShardPlacement) bool {
-	for ; ctx.Err() == nil && s.stop.Err() == nil; s.sleep(askBackoff) {
-		if _, led := (shardClient{s, p}).leader(ctx); led {
+func (m *Manager) awaitLeader(ctx context.Context, p api.ShardPlacement) bool {
+	for ; ctx.Err() == nil && m.stop.Err() == nil; m.sleep(askBackoff) {
+		if _, led := (shardClient{m, p}).leader(ctx); led {
 			return true
 		}
 	}

@@ -18,9 +18,9 @@ import (
 
 // Purge calls replica.Replica.Purge for all replicas on this node. The node's catalog must contain
 // all changes from before the request. After an error, Purge continues with the other replicas.
-func (s *Manager) Purge(ctx context.Context, request api.Timestamp) (err error) {
-	s.readCatalog()
-	for _, k := range s.allRunners() {
+func (m *Manager) Purge(ctx context.Context, request api.Timestamp) (err error) {
+	m.readCatalog()
+	for _, k := range m.allRunners() {
 		if failed := k.purge(ctx, request); failed != nil {
 			err = cmp.Or(err, fmt.Errorf("replica %d: %w", k.shard, failed))
 		}
@@ -30,8 +30,8 @@ func (s *Manager) Purge(ctx context.Context, request api.Timestamp) (err error) 
 
 // Purged returns the latest request that all replicas on this node have purged, but at most the
 // given one.
-func (s *Manager) Purged(request api.Timestamp) api.Timestamp {
-	for _, k := range s.allRunners() {
+func (m *Manager) Purged(request api.Timestamp) api.Timestamp {
+	for _, k := range m.allRunners() {
 		r := k.opened.Load()
 		if r == nil {
 			return 0
@@ -41,17 +41,17 @@ func (s *Manager) Purged(request api.Timestamp) api.Timestamp {
 	return request
 }
 
-func (s *Manager) allRunners() []*replicaRunner {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return slices.Collect(maps.Values(s.runners))
+func (m *Manager) allRunners() []*replicaRunner {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return slices.Collect(maps.Values(m.runners))
 }
 
-func (k *replicaRunner) purge(ctx context.Context, request api.Timestamp) error {
-	k.users.enter()
-	defer k.users.leave()
-	r := k.opened.Load()
-	p, ok := k.manager.placement(k.shard)
+func (rr *replicaRunner) purge(ctx context.Context, request api.Timestamp) error {
+	rr.users.enter()
+	defer rr.users.leave()
+	r := rr.opened.Load()
+	p, ok := rr.manager.placement(rr.shard)
 	switch {
 	case r == nil:
 		return errors.New("it is not open")
@@ -63,7 +63,7 @@ func (k *replicaRunner) purge(ctx context.Context, request api.Timestamp) error 
 		return fmt.Errorf("the number of shards of collection %q is changing", p.collection)
 	}
 	if p.team == "" { // the catalog may have dropped vectors or an index
-		bounded, cancel := context.WithTimeout(ctx, k.manager.o.LeaderWait)
+		bounded, cancel := context.WithTimeout(ctx, rr.manager.o.LeaderWait)
 		defer cancel()
 		if err := r.DB.Follow(bounded, p.definition); err != nil {
 			return err

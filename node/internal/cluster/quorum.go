@@ -65,19 +65,19 @@ type question struct {
 }
 
 // quorumPeer returns the node that has the given ID in groups.
-func (s *Manager) quorumPeer(member string) *quorumPeer {
-	w, ok := s.quorumPeers.Load(member)
+func (m *Manager) quorumPeer(member string) *quorumPeer {
+	w, ok := m.quorumPeers.Load(member)
 	if !ok {
-		w, _ = s.quorumPeers.LoadOrStore(member, newQuorumPeer(s.o.Node, func() (net.Conn, error) {
+		w, _ = m.quorumPeers.LoadOrStore(member, newQuorumPeer(m.o.Node, func() (net.Conn, error) {
 			node, err := strconv.ParseUint(member, 10, 64)
 			if err != nil {
 				return nil, err
 			}
-			address, err := s.address(node)
+			address, err := m.address(node)
 			if err != nil {
 				return nil, err
 			}
-			return s.questions.Connect(transport.At(member, address))
+			return m.questions.Connect(transport.At(member, address))
 		}))
 	}
 	return w.(*quorumPeer)
@@ -89,59 +89,59 @@ func newQuorumPeer(asker uint64, connect func() (net.Conn, error)) *quorumPeer {
 
 // connected reports whether the quorum-read peer can be asked. If not, it connects in the
 // background, so that reads never wait for a node that is known to be down.
-func (w *quorumPeer) connected() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.conn == nil && !w.connecting && time.Since(w.failed) >= quorumDialBackoff {
-		w.connecting = true
+func (p *quorumPeer) connected() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.conn == nil && !p.connecting && time.Since(p.failed) >= quorumDialBackoff {
+		p.connecting = true
 		go func() {
-			conn, err := w.connect()
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			w.connecting = false
+			conn, err := p.connect()
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.connecting = false
 			if err != nil {
-				w.failed = time.Now()
+				p.failed = time.Now()
 				return
 			}
-			w.conn = conn
+			p.conn = conn
 		}()
 	}
-	return w.conn != nil
+	return p.conn != nil
 }
 
 // ask returns a question about the given shards, which is sent during this call or later.
-func (w *quorumPeer) ask(shards []uint32) *question {
-	w.mu.Lock()
-	if w.next == nil {
-		w.next = &question{to: w, done: make(chan struct{})}
+func (p *quorumPeer) ask(shards []uint32) *question {
+	p.mu.Lock()
+	if p.next == nil {
+		p.next = &question{to: p, done: make(chan struct{})}
 	}
-	q := w.next
+	q := p.next
 	for _, shard := range shards {
 		if !slices.Contains(q.shards, shard) {
 			q.shards = append(q.shards, shard)
 		}
 	}
-	w.sendAndUnlock()
+	p.sendAndUnlock()
 	return q
 }
 
 // sendAndUnlock sends the next question, unless there is none or another one is under way. The
-// caller holds w.mu, and this method unlocks it.
-func (w *quorumPeer) sendAndUnlock() {
-	q, conn := w.next, w.conn
-	if q == nil || w.sent != nil {
-		w.mu.Unlock()
+// caller holds p.mu, and this method unlocks it.
+func (p *quorumPeer) sendAndUnlock() {
+	q, conn := p.next, p.conn
+	if q == nil || p.sent != nil {
+		p.mu.Unlock()
 		return
 	}
-	w.next = nil
+	p.next = nil
 	if conn == nil {
-		w.mu.Unlock()
+		p.mu.Unlock()
 		close(q.done)
 		return
 	}
-	w.sent = q
-	w.mu.Unlock()
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, questionHeadBytes+4*len(q.shards)), w.asker)
+	p.sent = q
+	p.mu.Unlock()
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, questionHeadBytes+4*len(q.shards)), p.asker)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(q.shards)))
 	for _, shard := range q.shards {
 		b = binary.BigEndian.AppendUint32(b, shard)
@@ -186,10 +186,10 @@ func (q *question) ended() bool {
 
 // receive ends the question that is under way, if any, and sends the next one. The caller has the
 // turn.
-func (w *quorumPeer) receive() {
-	w.mu.Lock()
-	q, conn := w.sent, w.conn
-	w.mu.Unlock()
+func (p *quorumPeer) receive() {
+	p.mu.Lock()
+	q, conn := p.sent, p.conn
+	p.mu.Unlock()
 	if q == nil {
 		return
 	}
@@ -198,39 +198,39 @@ func (w *quorumPeer) receive() {
 	if err == nil {
 		_, err = io.ReadFull(conn, response)
 	}
-	w.mu.Lock()
+	p.mu.Lock()
 	if err == nil {
 		q.response = response
 	} else {
 		// A late answer must not count for a later question. Closing may take seconds.
 		go func() { _ = conn.Close() }()
-		w.conn, w.failed = nil, time.Now()
+		p.conn, p.failed = nil, time.Now()
 	}
 	close(q.done)
-	w.sent = nil
-	w.sendAndUnlock()
+	p.sent = nil
+	p.sendAndUnlock()
 }
 
 // serveQuestions answers the questions of other nodes.
-func (s *Manager) serveQuestions() {
+func (m *Manager) serveQuestions() {
 	for {
-		conn, err := s.questions.Accept()
+		conn, err := m.questions.Accept()
 		if err != nil {
 			if !errors.Is(err, net.ErrClosed) {
-				s.o.Logger.Error("questions of other nodes are not answered any more", "err", err)
+				m.o.Logger.Error("questions of other nodes are not answered any more", "err", err)
 			}
 			return
 		}
-		s.work.Go(func() {
-			err := errors.Join(answerQuestions(conn, s.logEnd), conn.Close())
-			s.o.Logger.Debug("a connection for questions has ended", "err", err)
+		m.work.Go(func() {
+			err := errors.Join(answerQuestions(conn, m.logEnd), conn.Close())
+			m.o.Logger.Debug("a connection for questions has ended", "err", err)
 		})
 	}
 }
 
 // logEnd returns what this node tells another one about its log of a shard.
-func (s *Manager) logEnd(asker uint64, shard uint32) uint64 {
-	if g := s.group(shard); g != nil {
+func (m *Manager) logEnd(asker uint64, shard uint32) uint64 {
+	if g := m.group(shard); g != nil {
 		return g.LogEnd(id(asker))
 	}
 	return 0

@@ -18,16 +18,16 @@ const serialTime = 500 * time.Microsecond
 
 // ReadAll implements engine.Shards. It asks the quorum-read peers first, reads this node's copies,
 // and only then waits for the responses, which have usually arrived meanwhile.
-func (s *Manager) ReadAll(ctx context.Context, shards []api.ShardPlacement,
+func (m *Manager) ReadAll(ctx context.Context, shards []api.ShardPlacement,
 	read func(ctx context.Context, place int, db engine.ShardClient) error) []error {
-	checks := s.check(ctx, shards)
+	checks := m.check(ctx, shards)
 	reads := make([]shardRead, len(shards))
 	var others sync.WaitGroup
 	var serial []*shardRead
 	var expected time.Duration
 	for i, p := range shards {
 		r := &reads[i]
-		*r = shardRead{client: shardClient{s, p}, place: i, read: read, check: checks[i], runner: s.runner(p.Shard)}
+		*r = shardRead{client: shardClient{m, p}, place: i, read: read, check: checks[i], runner: m.runner(p.Shard)}
 		if expected >= serialTime || !r.local(ctx) {
 			others.Go(func() { r.run(ctx) })
 			continue

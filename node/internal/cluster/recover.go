@@ -71,8 +71,8 @@ func (c *copyState) intact(p catalogEntry) bool {
 }
 
 // ownCopy describes this node's copy of a shard.
-func (s *Manager) ownCopy(shard uint32) (*copyState, error) {
-	k := s.runner(shard)
+func (m *Manager) ownCopy(shard uint32) (*copyState, error) {
+	k := m.runner(shard)
 	if k == nil {
 		return nil, errElsewhere()
 	}
@@ -86,7 +86,7 @@ func (s *Manager) ownCopy(shard uint32) (*copyState, error) {
 		return nil, errElsewhere()
 	}
 	state, err := r.Group.LogState()
-	return &copyState{state, s.o.Node, k.group.Load()}, err
+	return &copyState{state, m.o.Node, k.group.Load()}, err
 }
 
 // A census has the copies of a shard whose nodes have answered.
@@ -97,7 +97,7 @@ type census struct {
 }
 
 // census asks all nodes that may keep a shard for their copies.
-func (s *Manager) census(ctx context.Context, p catalogEntry) census {
+func (m *Manager) census(ctx context.Context, p catalogEntry) census {
 	ctx, cancel := context.WithTimeout(ctx, censusTimeout)
 	defer cancel()
 	nodes := slices.Concat(p.Nodes, p.Former)
@@ -105,7 +105,7 @@ func (s *Manager) census(ctx context.Context, p catalogEntry) census {
 	var asked sync.WaitGroup
 	for i, node := range nodes {
 		asked.Go(func() {
-			reply, err := s.callNode(ctx, node, call{shard: p.Shard, method: copyStateNumber}.append(nil))
+			reply, err := m.callNode(ctx, node, call{shard: p.Shard, method: copyStateNumber}.append(nil))
 			if err != nil || decode(reply, &responses[i]) != nil {
 				responses[i] = copyState{}
 			}
@@ -169,25 +169,25 @@ func (v *census) missing() (nodes []uint64) {
 }
 
 // lossless reports whether this node's copy, which is the best one, has every acknowledged write.
-func (k *replicaRunner) lossless(v *census) bool {
-	return v.best.intact(v.catalogEntry) && len(v.best.Voters()) > 1 && len(v.missing()) <= 1 && k.needed.Load() == v.Version
+func (rr *replicaRunner) lossless(v *census) bool {
+	return v.best.intact(v.catalogEntry) && len(v.best.Voters()) > 1 && len(v.missing()) <= 1 && rr.needed.Load() == v.Version
 }
 
 // unsettled reports whether this node has one of two copies, and the method lossless would not yet
 // accept it after the loss of the other one.
-func (k *replicaRunner) unsettled(g *raftgroup.Group) bool {
-	p, _ := k.manager.placement(k.shard)
+func (rr *replicaRunner) unsettled(g *raftgroup.Group) bool {
+	p, _ := rr.manager.placement(rr.shard)
 	if len(p.Nodes) != 2 {
 		return false
 	}
 	state, err := g.LogState()
-	return err == nil && state.Changing || k.needed.Load() != p.Version
+	return err == nil && state.Changing || rr.needed.Load() != p.Version
 }
 
 // noteNeeded raises the field needed to the version of p, if that is certain.
-func (k *replicaRunner) noteNeeded(ctx context.Context, r *replica.Replica, p catalogEntry) error {
-	needed := k.needed.Load()
-	if needed == p.Version || len(p.Nodes) == 1 && p.Nodes[0] != k.manager.o.Node {
+func (rr *replicaRunner) noteNeeded(ctx context.Context, r *replica.Replica, p catalogEntry) error {
+	needed := rr.needed.Load()
+	if needed == p.Version || len(p.Nodes) == 1 && p.Nodes[0] != rr.manager.o.Node {
 		return nil
 	}
 	if needed+1 != p.Version { // this node has not seen the placements in between
@@ -195,53 +195,53 @@ func (k *replicaRunner) noteNeeded(ctx context.Context, r *replica.Replica, p ca
 			return nil
 		}
 	}
-	if err := k.logs.SetUint64(keyNeeded, uint64(p.Version)); err != nil {
+	if err := rr.logs.SetUint64(keyNeeded, uint64(p.Version)); err != nil {
 		return err
 	}
-	k.needed.Store(p.Version)
+	rr.needed.Store(p.Version)
 	return nil
 }
 
 // halfOfPair reports whether this node has one of two copies, and has applied every acknowledged
 // write. That needs no response of the other node. The catalog changes before the members of a
 // group do, so it shows that the other copy has not gone on without this one.
-func (k *replicaRunner) halfOfPair(ctx context.Context, g *raftgroup.Group) bool {
-	if state, err := g.LogState(); err != nil || !state.Pair() || state.Unapplied || k.manager.cluster.Current(ctx) != nil {
+func (rr *replicaRunner) halfOfPair(ctx context.Context, g *raftgroup.Group) bool {
+	if state, err := g.LogState(); err != nil || !state.Pair() || state.Unapplied || rr.manager.cluster.Current(ctx) != nil {
 		return false
 	}
-	k.manager.readCatalog()
-	p, _ := k.manager.placement(k.shard)
-	return k.needed.Load() == p.Version && k.group.Load() == p.Group
+	rr.manager.readCatalog()
+	p, _ := rr.manager.placement(rr.shard)
+	return rr.needed.Load() == p.Version && rr.group.Load() == p.Group
 }
 
 // rescue looks after a group that has no leader. It recovers the group if that loses nothing, and
 // if the missing copy will not come back soon. Until then, it lets one of two copies apply its
 // whole log, so that this copy can answer reads.
-func (k *replicaRunner) rescue(ctx context.Context, r *replica.Replica, p catalogEntry) error {
-	if leader, _ := r.Group.Leader(); leader != "" || k.led.IsZero() {
-		k.led, k.warned = time.Now(), false
+func (rr *replicaRunner) rescue(ctx context.Context, r *replica.Replica, p catalogEntry) error {
+	if leader, _ := r.Group.Leader(); leader != "" || rr.led.IsZero() {
+		rr.led, rr.warned = time.Now(), false
 	}
-	headless := time.Since(k.led)
+	headless := time.Since(rr.led)
 	if headless < censusAfter {
 		return nil
 	}
-	v := k.manager.census(ctx, p)
-	own := v.copies[k.manager.o.Node]
+	v := rr.manager.census(ctx, p)
+	own := v.copies[rr.manager.o.Node]
 	if own == nil || v.alive() {
 		return nil
 	}
-	if own == v.best && headless >= k.manager.o.RecoverAfter {
-		recovered, err := k.recoverByItself(ctx, &v, headless)
+	if own == v.best && headless >= rr.manager.o.RecoverAfter {
+		recovered, err := rr.recoverByItself(ctx, &v, headless)
 		if recovered {
 			return nil
 		}
-		if err != nil && !k.warned {
-			k.warned = true
-			k.manager.logger(k.shard).Warn("a shard has lost its majority, and is not recovered yet", "err", err)
+		if err != nil && !rr.warned {
+			rr.warned = true
+			rr.manager.logger(rr.shard).Warn("a shard has lost its majority, and is not recovered yet", "err", err)
 		}
 	}
-	if own.Pair() && own.Unapplied && k.needed.Load() == p.Version {
-		k.apply = &own.LogState
+	if own.Pair() && own.Unapplied && rr.needed.Load() == p.Version {
+		rr.apply = &own.LogState
 		return errReopen
 	}
 	return nil
@@ -249,48 +249,48 @@ func (k *replicaRunner) rescue(ctx context.Context, r *replica.Replica, p catalo
 
 // recoverByItself proposes that this node's copy, which is the best one, begins a new group. It
 // returns an error if that could lose writes, and false while the missing copy may come back.
-func (k *replicaRunner) recoverByItself(ctx context.Context, v *census, headless time.Duration) (bool, error) {
-	if !k.lossless(v) {
+func (rr *replicaRunner) recoverByItself(ctx context.Context, v *census, headless time.Duration) (bool, error) {
+	if !rr.lossless(v) {
 		return false, fmt.Errorf("its best copy may lack the last writes, which the nodes %v had", v.missing())
 	}
 	away := slices.ContainsFunc(v.missing(), func(node uint64) bool {
-		_, err := k.manager.address(node)
+		_, err := rr.manager.address(node)
 		return err == nil && v.copies[node] == nil // a member whose copy may be intact
 	})
-	if away && headless < k.manager.o.ReplaceAfter {
+	if away && headless < rr.manager.o.ReplaceAfter {
 		return false, nil
 	}
-	err := k.survive(ctx, v.catalogEntry)
+	err := rr.survive(ctx, v.catalogEntry)
 	return err == nil, err
 }
 
 // survive proposes that this node's copy begins a new group.
-func (k *replicaRunner) survive(ctx context.Context, p catalogEntry) error {
-	k.users.enter() // keeps the log from being removed
-	defer k.users.leave()
-	if k.opened.Load() == nil && k.outdated.Load() == nil {
+func (rr *replicaRunner) survive(ctx context.Context, p catalogEntry) error {
+	rr.users.enter() // keeps the log from being removed
+	defer rr.users.leave()
+	if rr.opened.Load() == nil && rr.outdated.Load() == nil {
 		return errElsewhere()
 	}
 	// An earlier proposal may still take effect, so its number stays.
-	k.survivor.CompareAndSwap(0, rand.Uint64N(1<<53)+1)
-	number := k.survivor.Load()
-	if err := k.logs.SetUint64(keySurvivor, number); err != nil {
+	rr.survivor.CompareAndSwap(0, rand.Uint64N(1<<53)+1)
+	number := rr.survivor.Load()
+	if err := rr.logs.SetUint64(keySurvivor, number); err != nil {
 		return err
 	}
-	return k.manager.catalog.RecoverGroup(ctx,
+	return rr.manager.catalog.RecoverGroup(ctx,
 		engine.Recovery{Collection: p.collection, Team: p.team, Shard: p.Shard, Version: p.Version, Survivor: number})
 }
 
 // survives reports whether the catalog has chosen this node's copy to begin a new group, and the
 // copy has not done so yet.
-func (k *replicaRunner) survives(p catalogEntry) bool {
-	return p.Survivor != 0 && p.Survivor == k.survivor.Load()
+func (rr *replicaRunner) survives(p catalogEntry) bool {
+	return p.Survivor != 0 && p.Survivor == rr.survivor.Load()
 }
 
 // joinGroup finds out to which group the replica belongs, before the replica is opened. It returns
 // errOutdated if that group was replaced. The result alone is true if the replica must become the
 // only member of its group.
-func (k *replicaRunner) joinGroup(o raftgroup.Options, p catalogEntry) (alone bool, err error) {
+func (rr *replicaRunner) joinGroup(o raftgroup.Options, p catalogEntry) (alone bool, err error) {
 	number, err1 := o.Logs.GetUint64(keyGroup)
 	survivor, err2 := o.Logs.GetUint64(keySurvivor)
 	needed, err3 := o.Logs.GetUint64(keyNeeded)
@@ -298,49 +298,49 @@ func (k *replicaRunner) joinGroup(o raftgroup.Options, p catalogEntry) (alone bo
 	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return false, err
 	}
-	k.group.Store(uint32(number))
-	k.survivor.Store(survivor)
-	k.needed.Store(uint32(needed))
+	rr.group.Store(uint32(number))
+	rr.survivor.Store(survivor)
+	rr.needed.Store(uint32(needed))
 	// The recovery of a whole cluster has placed all shards that this node has on this node alone.
-	alone = k.survives(p) || k.manager.o.Recover && p.Wanted > 0 && p.Nodes[0] == k.manager.o.Node
+	alone = rr.survives(p) || rr.manager.o.Recover && p.Wanted > 0 && p.Nodes[0] == rr.manager.o.Node
 	switch {
-	case p.Group <= k.group.Load(): // it is lower while this node's catalog catches up
+	case p.Group <= rr.group.Load(): // it is lower while this node's catalog catches up
 		return alone, nil
 	case !alone && (state.LastIndex > 0 || state.Forgotten):
-		k.outdated.Store(&copyState{state, k.manager.o.Node, k.group.Load()})
+		rr.outdated.Store(&copyState{state, rr.manager.o.Node, rr.group.Load()})
 		return false, errOutdated
 	}
-	k.group.Store(p.Group)
+	rr.group.Store(p.Group)
 	return alone, o.Logs.SetUint64(keyGroup, uint64(p.Group))
 }
 
 // beginAlone applies the replica's whole log, and makes the replica the only member of its group.
-func (k *replicaRunner) beginAlone(r *replica.Replica, o raftgroup.Options) error {
+func (rr *replicaRunner) beginAlone(r *replica.Replica, o raftgroup.Options) error {
 	if err := raftgroup.Recover(r, o); err != nil {
 		return err
 	}
-	k.survivor.Store(0)
-	k.manager.logger(k.shard).Warn("a shard or team continues with this node's copy alone")
+	rr.survivor.Store(0)
+	rr.manager.logger(rr.shard).Warn("a shard or team continues with this node's copy alone")
 	return o.Logs.SetUint64(keySurvivor, 0)
 }
 
 // outlive keeps an outdated copy closed until the new group has a leader, and then returns errGone.
 // It returns nil if another recovery has chosen the copy, or the manager closes.
-func (k *replicaRunner) outlive() error {
-	defer k.users.wait()
-	defer k.outdated.Store(nil)
-	for ; k.manager.stop.Err() == nil; k.manager.sleep(attendInterval) {
-		p, ok, err := k.present()
+func (rr *replicaRunner) outlive() error {
+	defer rr.users.wait()
+	defer rr.outdated.Store(nil)
+	for ; rr.manager.stop.Err() == nil; rr.manager.sleep(attendInterval) {
+		p, ok, err := rr.present()
 		switch {
 		case err != nil:
 			continue
 		case !ok:
 			return errGone
-		case k.survives(p):
+		case rr.survives(p):
 			return nil
 		}
-		if _, led := (shardClient{k.manager, p.ShardPlacement}).leader(k.manager.stop); led {
-			k.manager.logger(k.shard).Warn("a shard was recovered from another copy: this node removes its old one")
+		if _, led := (shardClient{rr.manager, p.ShardPlacement}).leader(rr.manager.stop); led {
+			rr.manager.logger(rr.shard).Warn("a shard was recovered from another copy: this node removes its old one")
 			return errGone
 		}
 	}
@@ -353,16 +353,16 @@ type recoverCall struct{ AcceptLoss bool }
 // Recover makes a shard or a team that has lost its majority continue with its best remaining copy,
 // and waits until it has a leader. Unless acceptLoss is set, Recover refuses if that copy may lack
 // acknowledged writes.
-func (s *Manager) Recover(ctx context.Context, shard uint32, acceptLoss bool) error {
-	v, err := s.recoverable(ctx, shard)
+func (m *Manager) Recover(ctx context.Context, shard uint32, acceptLoss bool) error {
+	v, err := m.recoverable(ctx, shard)
 	if err != nil {
 		return err
 	}
 	body, err := encode(call{shard: shard, method: recoverNumber}.append(nil), recoverCall{acceptLoss})
 	if err == nil {
-		_, err = s.callNode(ctx, v.best.Node, body)
+		_, err = m.callNode(ctx, v.best.Node, body)
 	}
-	if err == nil && !s.awaitLeader(ctx, v.ShardPlacement) {
+	if err == nil && !m.awaitLeader(ctx, v.ShardPlacement) {
 		return api.Errorf(api.KindTimeout, "node %d is still recovering %s, and continues to do so",
 			v.best.Node, v.title())
 	}
@@ -371,16 +371,16 @@ func (s *Manager) Recover(ctx context.Context, shard uint32, acceptLoss bool) er
 
 // recoverable returns the census of a shard, or an error if the shard needs no recovery or has no
 // copy left.
-func (s *Manager) recoverable(ctx context.Context, shard uint32) (v census, err error) {
-	if err := s.cluster.Synced(ctx); err != nil {
+func (m *Manager) recoverable(ctx context.Context, shard uint32) (v census, err error) {
+	if err := m.cluster.Synced(ctx); err != nil {
 		return v, err
 	}
-	s.readCatalog()
-	p, ok := s.placement(shard)
+	m.readCatalog()
+	p, ok := m.placement(shard)
 	if !ok {
 		return v, api.Errorf(api.KindNotFound, "the shard or team was deleted")
 	}
-	switch v = s.census(ctx, p); {
+	switch v = m.census(ctx, p); {
 	case v.best == nil:
 		return v, api.Errorf(api.KindConflict,
 			"no node that answers has data of %s: start a node that has, or delete it and restore a backup", p.title())
@@ -391,29 +391,29 @@ func (s *Manager) recoverable(ctx context.Context, shard uint32) (v census, err 
 }
 
 // recoverHere answers the call recoverNumber, which goes to the node with the best copy.
-func (s *Manager) recoverHere(ctx context.Context, shard uint32, body []byte) error {
+func (m *Manager) recoverHere(ctx context.Context, shard uint32, body []byte) error {
 	var c recoverCall
 	if err := decode(body, &c); err != nil {
 		return api.Errorf(api.KindInvalid, "malformed call of a shard: %v", err)
 	}
-	v, err := s.recoverable(ctx, shard)
+	v, err := m.recoverable(ctx, shard)
 	if err != nil {
 		return err
 	}
-	k := s.runner(shard)
+	k := m.runner(shard)
 	switch {
-	case k == nil || v.best.Node != s.o.Node:
+	case k == nil || v.best.Node != m.o.Node:
 		return api.Errorf(api.KindConflict, "the copies of %s are changing: try again", v.title())
 	case k.survives(v.catalogEntry):
 		return nil
 	case k.lossless(&v):
 	case c.AcceptLoss:
-		s.logger(shard).Warn("an operator has accepted that the last writes of a shard may be lost", "missing", v.missing())
+		m.logger(shard).Warn("an operator has accepted that the last writes of a shard may be lost", "missing", v.missing())
 	default:
 		return api.Errorf(api.KindConflict,
 			"the best copy of %s is on node %d, and may lack the last writes, which the nodes %s had: "+
 				"start these nodes, or stop them for good and accept the loss (accept_loss, --accept-loss)",
-			v.title(), s.o.Node, strings.Trim(fmt.Sprint(v.missing()), "[]"))
+			v.title(), m.o.Node, strings.Trim(fmt.Sprint(v.missing()), "[]"))
 	}
 	return k.survive(ctx, v.catalogEntry)
 }
@@ -429,37 +429,37 @@ func (p *catalogEntry) title() string {
 // outgoing returns the number by which this node names a shard in calls. For a recovered shard,
 // that is the number of the new group. A node that still runs the old group does not know this
 // number, and refuses the call.
-func (s *Manager) outgoing(shard uint32) uint32 {
-	p, _ := s.placement(shard)
+func (m *Manager) outgoing(shard uint32) uint32 {
+	p, _ := m.placement(shard)
 	return cmp.Or(p.Group, shard)
 }
 
 // incoming returns the shard that a number in a call names.
-func (s *Manager) incoming(number uint32) uint32 {
-	if shard, ok := s.recovered.Load(number); ok {
+func (m *Manager) incoming(number uint32) uint32 {
+	if shard, ok := m.recovered.Load(number); ok {
 		return shard.(uint32)
 	}
 	return number
 }
 
 // catchUp waits until this node's catalog has been up to date once; see Manager.informed.
-func (s *Manager) catchUp() {
-	for s.cluster.Synced(s.stop) != nil {
-		s.sleep(askBackoff)
-		if s.stop.Err() != nil {
+func (m *Manager) catchUp() {
+	for m.cluster.Synced(m.stop) != nil {
+		m.sleep(askBackoff)
+		if m.stop.Err() != nil {
 			return
 		}
 	}
-	s.readCatalog()
-	s.informed.Store(true)
+	m.readCatalog()
+	m.informed.Store(true)
 }
 
 // mayBeOutdated reports whether a shard may have been recovered while this node was down, and its
 // old copies could form a majority without the survivor.
-func (s *Manager) mayBeOutdated(shard uint32) bool {
-	if s.informed.Load() {
+func (m *Manager) mayBeOutdated(shard uint32) bool {
+	if m.informed.Load() {
 		return false
 	}
-	p, _ := s.placement(shard)
+	p, _ := m.placement(shard)
 	return len(p.Nodes) > 2
 }

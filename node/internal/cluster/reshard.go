@@ -55,7 +55,7 @@ type copySource struct {
 // copyOut starts a goroutine that copies a shard to the shards that will replace it, if this node
 // leads the shard and the copier does not run yet. The goroutine ends when copying is no longer
 // necessary, or when this node does not lead the shard any more.
-func (s *Manager) copyOut(ctx context.Context, work *sync.WaitGroup, c *copier, from copySource) {
+func (m *Manager) copyOut(ctx context.Context, work *sync.WaitGroup, c *copier, from copySource) {
 	if !from.group.Leading() || !c.running.CompareAndSwap(false, true) {
 		return
 	}
@@ -68,8 +68,8 @@ func (s *Manager) copyOut(ctx context.Context, work *sync.WaitGroup, c *copier, 
 			if change == nil {
 				return
 			}
-			if err := s.copyWhileLeading(ctx, c, from, change); last.Changed(err) {
-				s.logger(from.shard).Warn("a shard is not copied completely yet to those that will replace it", "err", err)
+			if err := m.copyWhileLeading(ctx, c, from, change); last.Changed(err) {
+				m.logger(from.shard).Warn("a shard is not copied completely yet to those that will replace it", "err", err)
 			}
 			select {
 			case <-ctx.Done():
@@ -80,10 +80,10 @@ func (s *Manager) copyOut(ctx context.Context, work *sync.WaitGroup, c *copier, 
 }
 
 // copyWhileLeading makes one attempt of copyOut.
-func (s *Manager) copyWhileLeading(ctx context.Context, c *copier, from copySource, change *engine.Resharding) error {
+func (m *Manager) copyWhileLeading(ctx context.Context, c *copier, from copySource, change *engine.Resharding) error {
 	targets := make([]engine.CopyTarget, len(change.Shards))
 	for i, to := range change.Shards {
-		targets[i] = shardClient{s, to}
+		targets[i] = shardClient{m, to}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -100,13 +100,13 @@ func (s *Manager) copyWhileLeading(ctx context.Context, c *copier, from copySour
 }
 
 // copyLocal starts the copiers for the shards of an ordinary collection that is being spread.
-func (s *Manager) copyLocal(c *engine.DistributedCollection) {
+func (m *Manager) copyLocal(c *engine.DistributedCollection) {
 	for _, shard := range c.Local {
-		if s.local[shard] == nil {
-			s.local[shard] = &copier{}
+		if m.local[shard] == nil {
+			m.local[shard] = &copier{}
 		}
-		s.copyOut(s.stop, &s.work, s.local[shard], copySource{s.catalog, s.cluster, shard, func() *engine.Resharding {
-			if now, _ := s.resharding(c.Name); now != nil && slices.Contains(now.Local, shard) { // readCatalog logs errors
+		m.copyOut(m.stop, &m.work, m.local[shard], copySource{m.catalog, m.cluster, shard, func() *engine.Resharding {
+			if now, _ := m.resharding(c.Name); now != nil && slices.Contains(now.Local, shard) { // readCatalog logs errors
 				return now.Resharding
 			}
 			return nil
@@ -115,9 +115,9 @@ func (s *Manager) copyLocal(c *engine.DistributedCollection) {
 }
 
 // ownCopies returns how far this node has copied a shard, if the node leads the shard's group.
-func (s *Manager) ownCopies(shard uint32) ([]byte, error) {
-	k := s.runner(shard)
-	if g := s.group(shard); k == nil || g == nil || !g.Leading() {
+func (m *Manager) ownCopies(shard uint32) ([]byte, error) {
+	k := m.runner(shard)
+	if g := m.group(shard); k == nil || g == nil || !g.Leading() {
 		return nil, errElsewhere()
 	}
 	return encode(nil, k.copier.progress())
@@ -125,75 +125,75 @@ func (s *Manager) ownCopies(shard uint32) ([]byte, error) {
 
 // reshard takes the next steps for all collections whose number of shards changes, while this node
 // leads the cluster.
-func (s *Manager) reshard() {
+func (m *Manager) reshard() {
 	opened := map[string]time.Time{} // by collection: when its shards were opened again
-	for s.stop.Err() == nil {
-		collections, changed, err := s.catalog.DistributedCollections()
+	for m.stop.Err() == nil {
+		collections, changed, err := m.catalog.DistributedCollections()
 		collections = slices.DeleteFunc(collections, func(c engine.DistributedCollection) bool { return c.Resharding == nil })
 		if err != nil || len(collections) == 0 {
 			clear(opened)
-			maps.DeleteFunc(s.local, func(_ uint32, c *copier) bool { return !c.running.Load() })
+			maps.DeleteFunc(m.local, func(_ uint32, c *copier) bool { return !c.running.Load() })
 			select {
 			case <-changed:
-			case <-s.stop.Done():
+			case <-m.stop.Done():
 			}
 			continue
 		}
 		for _, c := range collections {
-			s.copyLocal(&c)
-			if s.cluster.Leading() && time.Since(opened[c.Name]) > resealBackoff {
-				again, err := s.advance(&c)
-				if err != nil && s.stop.Err() == nil {
-					s.o.Logger.Warn("the number of shards cannot change yet", "collection", c.Name, "err", err)
+			m.copyLocal(&c)
+			if m.cluster.Leading() && time.Since(opened[c.Name]) > resealBackoff {
+				again, err := m.advance(&c)
+				if err != nil && m.stop.Err() == nil {
+					m.o.Logger.Warn("the number of shards cannot change yet", "collection", c.Name, "err", err)
 				}
 				if again {
 					opened[c.Name] = time.Now()
 				}
 			}
 		}
-		s.sleep(reshardInterval)
+		m.sleep(reshardInterval)
 	}
 }
 
 // advance lets the new shards of a collection take over, if their copies are nearly complete. If
 // the copies do not become complete in time, it opens the present shards and returns true.
-func (s *Manager) advance(c *engine.DistributedCollection) (opened bool, err error) {
+func (m *Manager) advance(c *engine.DistributedCollection) (opened bool, err error) {
 	near := func(status engine.CopyStatus) bool { return status.Near }
 	if !c.Resharding.Sealed {
-		if !s.copiesAre(c, near) {
+		if !m.copiesAre(c, near) {
 			return false, nil
 		}
-		if err := s.catalog.StepResharding(s.stop, c.Name, c.Resharding, engine.SealShards); err != nil {
+		if err := m.catalog.StepResharding(m.stop, c.Name, c.Resharding, engine.SealShards); err != nil {
 			return false, err
 		}
-		if c, err = s.resharding(c.Name); c == nil || !c.Resharding.Sealed {
+		if c, err = m.resharding(c.Name); c == nil || !c.Resharding.Sealed {
 			return false, err
 		}
 	}
 	begun := time.Now()
-	ctx, cancel := context.WithTimeout(s.stop, sealedMax)
+	ctx, cancel := context.WithTimeout(m.stop, sealedMax)
 	defer cancel()
 	// Every node does this by itself when it learns of the change, but here it is faster.
-	s.followAll(ctx, c.Shards, c.Definition)
-	s.followAll(ctx, c.Resharding.Shards, c.NewDefinition)
+	m.followAll(ctx, c.Shards, c.Definition)
+	m.followAll(ctx, c.Resharding.Shards, c.NewDefinition)
 	complete := func(status engine.CopyStatus) bool { return status.Complete && status.Step == c.Resharding.Step }
-	for !s.copiesAre(c, complete) {
+	for !m.copiesAre(c, complete) {
 		if ctx.Err() != nil {
-			return true, s.catalog.StepResharding(s.stop, c.Name, c.Resharding, engine.OpenShards)
+			return true, m.catalog.StepResharding(m.stop, c.Name, c.Resharding, engine.OpenShards)
 		}
-		s.sleep(sealedInterval)
+		m.sleep(sealedInterval)
 	}
-	if err := s.catalog.StepResharding(s.stop, c.Name, c.Resharding, engine.ReplaceShards); err != nil {
+	if err := m.catalog.StepResharding(m.stop, c.Name, c.Resharding, engine.ReplaceShards); err != nil {
 		return false, err
 	}
-	s.o.Logger.Info("the number of shards has changed", "collection", c.Name, "before", len(c.Shards)+len(c.Local),
+	m.o.Logger.Info("the number of shards has changed", "collection", c.Name, "before", len(c.Shards)+len(c.Local),
 		"now", len(c.Resharding.Shards), "requests_waited", time.Since(begun).String())
 	return false, nil
 }
 
 // resharding returns a collection whose number of shards changes, or nil if it does not.
-func (s *Manager) resharding(name string) (*engine.DistributedCollection, error) {
-	collections, _, err := s.catalog.DistributedCollections()
+func (m *Manager) resharding(name string) (*engine.DistributedCollection, error) {
+	collections, _, err := m.catalog.DistributedCollections()
 	for i := range collections {
 		if collections[i].Name == name && collections[i].Resharding != nil {
 			return &collections[i], err
@@ -203,12 +203,12 @@ func (s *Manager) resharding(name string) (*engine.DistributedCollection, error)
 }
 
 // followAll sends a definition to several shards. Shards that do not answer get it later.
-func (s *Manager) followAll(ctx context.Context, shards []api.ShardPlacement, definition []byte) {
+func (m *Manager) followAll(ctx context.Context, shards []api.ShardPlacement, definition []byte) {
 	var sent sync.WaitGroup
 	for _, p := range shards {
 		sent.Go(func() {
-			if err := (shardClient{s, p}).Follow(ctx, definition); err != nil {
-				s.logger(p.Shard).Debug("a shard does not follow its collection yet", "err", err)
+			if err := (shardClient{m, p}).Follow(ctx, definition); err != nil {
+				m.logger(p.Shard).Debug("a shard does not follow its collection yet", "err", err)
 			}
 		})
 	}
@@ -216,19 +216,19 @@ func (s *Manager) followAll(ctx context.Context, shards []api.ShardPlacement, de
 }
 
 // copiesAre reports whether a condition holds for the copies of all present shards of a collection.
-func (s *Manager) copiesAre(c *engine.DistributedCollection, holds func(engine.CopyStatus) bool) bool {
+func (m *Manager) copiesAre(c *engine.DistributedCollection, holds func(engine.CopyStatus) bool) bool {
 	// The status of an earlier change would replace the shards by new ones that are still empty.
 	counts := func(status engine.CopyStatus) bool { return status.Change == c.Resharding.ID() && holds(status) }
-	if slices.ContainsFunc(c.Local, func(shard uint32) bool { return s.local[shard] == nil || !counts(s.local[shard].progress()) }) {
+	if slices.ContainsFunc(c.Local, func(shard uint32) bool { return m.local[shard] == nil || !counts(m.local[shard].progress()) }) {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(s.stop, leaderLookupTimeout)
+	ctx, cancel := context.WithTimeout(m.stop, leaderLookupTimeout)
 	defer cancel()
 	hold := make([]bool, len(c.Shards))
 	var asked sync.WaitGroup
 	for i, p := range c.Shards {
 		asked.Go(func() {
-			reply, err := shardClient{s, p}.fromLeader(ctx, call{shard: p.Shard, method: copiesNumber}.append(nil))
+			reply, err := shardClient{m, p}.fromLeader(ctx, call{shard: p.Shard, method: copiesNumber}.append(nil))
 			var status engine.CopyStatus
 			hold[i] = err == nil && decode(reply, &status) == nil && counts(status)
 		})
@@ -239,10 +239,10 @@ func (s *Manager) copiesAre(c *engine.DistributedCollection, holds func(engine.C
 
 // fromLeader sends a call to the nodes of a shard, one after the other, until its leader has
 // answered.
-func (r shardClient) fromLeader(ctx context.Context, body []byte) (reply []byte, err error) {
-	for _, node := range r.nodes() {
-		if reply, err = r.manager.callNode(ctx, node, body); err == nil {
-			r.manager.led.Store(r.placement.Shard, node)
+func (sc shardClient) fromLeader(ctx context.Context, body []byte) (reply []byte, err error) {
+	for _, node := range sc.nodes() {
+		if reply, err = sc.manager.callNode(ctx, node, body); err == nil {
+			sc.manager.led.Store(sc.placement.Shard, node)
 			return reply, nil
 		}
 	}
@@ -251,12 +251,12 @@ func (r shardClient) fromLeader(ctx context.Context, body []byte) (reply []byte,
 
 // replaced returns an error if other shards have replaced the shard, or its collection was deleted.
 // This node may learn that later than the nodes that kept the shard.
-func (r shardClient) replaced() error {
-	if _, ok := r.manager.placement(r.placement.Shard); ok {
+func (sc shardClient) replaced() error {
+	if _, ok := sc.manager.placement(sc.placement.Shard); ok {
 		return nil
 	}
-	r.manager.readCatalog() // the shard may also be new
-	if _, ok := r.manager.placement(r.placement.Shard); ok {
+	sc.manager.readCatalog() // the shard may also be new
+	if _, ok := sc.manager.placement(sc.placement.Shard); ok {
 		return nil
 	}
 	return engine.ErrShardReplaced()

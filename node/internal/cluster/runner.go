@@ -152,29 +152,29 @@ func newReplicaRunner(s *Manager, shard uint32) *replicaRunner {
 	return &replicaRunner{manager: s, shard: shard, woken: make(chan struct{}, 1)}
 }
 
-func (k *replicaRunner) wake() {
+func (rr *replicaRunner) wake() {
 	select {
-	case k.woken <- struct{}{}:
+	case rr.woken <- struct{}{}:
 	default:
 	}
 }
 
 // replica returns the replica, or nil if it is not open or its group was replaced by a recovery.
-func (k *replicaRunner) replica() *replica.Replica {
-	r := k.opened.Load()
-	if p, _ := k.manager.placement(k.shard); p.Group > k.group.Load() {
+func (rr *replicaRunner) replica() *replica.Replica {
+	r := rr.opened.Load()
+	if p, _ := rr.manager.placement(rr.shard); p.Group > rr.group.Load() {
 		return nil
 	}
 	return r
 }
 
 // number returns the number under which the members of the replica's group reach each other.
-func (k *replicaRunner) number() uint32 { return cmp.Or(k.group.Load(), k.shard) }
+func (rr *replicaRunner) number() uint32 { return cmp.Or(rr.group.Load(), rr.shard) }
 
-func (k *replicaRunner) dir() string { return k.manager.dir(k.shard) }
+func (rr *replicaRunner) dir() string { return rr.manager.dir(rr.shard) }
 
 // dir returns the folder of a shard's replica.
-func (s *Manager) dir(shard uint32) string { return folderOf(s.o.Dir, shard) }
+func (m *Manager) dir(shard uint32) string { return folderOf(m.o.Dir, shard) }
 
 // folderOf returns the folder of a shard's replica within the folder of all shards.
 func folderOf(dir string, shard uint32) string {
@@ -188,79 +188,79 @@ var errGone = errors.New("the shard is kept by other nodes")
 var errReopen = errors.New("the replica must be opened again")
 
 // run keeps the replica open for as long as this node must keep the shard.
-func (k *replicaRunner) run() {
-	logger := k.manager.logger(k.shard)
-	for k.manager.stop.Err() == nil {
-		r, err := k.open()
+func (rr *replicaRunner) run() {
+	logger := rr.manager.logger(rr.shard)
+	for rr.manager.stop.Err() == nil {
+		r, err := rr.open()
 		if err == nil {
-			k.opened.Store(r)
-			err = k.attend(r)
-			if closed := k.close(r); closed != nil {
+			rr.opened.Store(r)
+			err = rr.attend(r)
+			if closed := rr.close(r); closed != nil {
 				logger.Error("a replica of a shard was not closed properly", "err", closed)
 			}
 		}
 		if errors.Is(err, errOutdated) {
-			err = k.outlive()
+			err = rr.outlive()
 		}
 		switch {
 		case errors.Is(err, errReopen):
 		case errors.Is(err, errGone):
-			k.leave(logger)
+			rr.leave(logger)
 			return
-		case err != nil && k.manager.stop.Err() == nil:
+		case err != nil && rr.manager.stop.Err() == nil:
 			logger.Error("a replica of a shard has failed, and is opened again", "err", err)
-			k.failure.Store(&err)
-			k.manager.sleep(openBackoff)
+			rr.failure.Store(&err)
+			rr.manager.sleep(openBackoff)
 		}
 	}
 }
 
 // open opens the replica, or creates it if this node has none.
-func (k *replicaRunner) open() (*replica.Replica, error) {
-	p, ok := k.manager.placement(k.shard)
+func (rr *replicaRunner) open() (*replica.Replica, error) {
+	p, ok := rr.manager.placement(rr.shard)
 	if !ok { // this node does not know the shard yet, or the shard was deleted
 		var err error
-		if p, ok, err = k.present(); err != nil {
+		if p, ok, err = rr.present(); err != nil {
 			return nil, err
 		}
 		if !ok {
 			return nil, errGone
 		}
 	}
-	logs, err := k.manager.o.Logs.Group(groupOf(k.shard))
+	logs, err := rr.manager.o.Logs.Group(groupOf(rr.shard))
 	if err != nil {
 		return nil, err
 	}
 	member := raftgroup.Options{
-		ID:             id(k.manager.o.Node),
+		ID:             id(rr.manager.o.Node),
 		Logs:           logs,
-		SnapshotDir:    filepath.Join(k.dir(), snapshotDir),
-		LeaderWait:     k.manager.o.LeaderWait,
+		SnapshotDir:    filepath.Join(rr.dir(), snapshotDir),
+		LeaderWait:     rr.manager.o.LeaderWait,
 		CommitInterval: commitInterval,
 		Others:         len(p.Nodes) > 1,
 	}
-	k.logs = logs
-	alone, err := k.joinGroup(member, p)
+	rr.logs = logs
+	alone, err := rr.joinGroup(member, p)
 	if err != nil {
 		return nil, err
 	}
-	member.Peers = peers{replica.Peers{Transport: k.manager.o.Transport}, k.number()}
-	first, forgotten, err := k.firstMembers(member)
-	if err == nil && k.apply != nil {
-		err, k.apply = k.apply.ApplyAll(logs), nil
+	member.Peers = peers{replica.Peers{Transport: rr.manager.o.Transport}, rr.number()}
+	first, forgotten, err := rr.firstMembers(member)
+	if err == nil && rr.apply != nil {
+		err, rr.apply = rr.apply.ApplyAll(logs), nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	o := replica.Options{
-		Dir:          filepath.Join(k.dir(), dataDir),
+		Dir:          filepath.Join(rr.dir(), dataDir),
 		StorageShare: storageShare,
-		Logger:       k.manager.o.Logger,
-		Fatal:        k.manager.o.Fatal,
-		Clock:        k.manager.o.Clock,
-		Engine:       k.manager.o.Engine,
-		LogMetrics:   replica.WithLabel(k.manager.o.Metrics, ShardLabel, strconv.FormatUint(uint64(k.shard), 10)),
-		Group: &replica.Group{Number: groupOf(k.number()), Transport: k.manager.o.Transport, Options: member,
+		Logger:       rr.manager.o.Logger,
+		Fatal:        rr.manager.o.Fatal,
+		Clock:        rr.manager.o.Clock,
+		Engine:       rr.manager.o.Engine,
+		LogMetrics:   replica.WithLabel(rr.manager.o.Metrics, ShardLabel, strconv.FormatUint(uint64(rr.shard), 10)),
+		Group: &replica.Group{Number: groupOf(rr.number()), Transport: rr.manager.o.Transport, Options: member,
 			Begin: func(r *replica.Replica, o raftgroup.Options) error {
 				switch {
 				case len(first) > 0 && forgotten:
@@ -270,17 +270,17 @@ func (k *replicaRunner) open() (*replica.Replica, error) {
 				case forgotten:
 					return raftgroup.Forget(o.Logs)
 				case alone:
-					return k.beginAlone(r, o)
+					return rr.beginAlone(r, o)
 				}
 				return nil
 			}},
 	}
 	o.Engine.ShardNumber = func() int {
-		p, _ := k.manager.placement(k.shard)
+		p, _ := rr.manager.placement(rr.shard)
 		return max(p.shards, 1)
 	}
 	if p.team != "" {
-		o.Tasks = k.manager.tasks(k.shard, p.team)
+		o.Tasks = rr.manager.tasks(rr.shard, p.team)
 	}
 	return replica.Open(o)
 }
@@ -288,31 +288,31 @@ func (k *replicaRunner) open() (*replica.Replica, error) {
 // firstMembers returns the members with which the replica starts its group. It returns no members
 // if the replica is already in the group, or must join an existing group. The result forgotten is
 // true if the node has no data of the replica, but may have had some before.
-func (k *replicaRunner) firstMembers(o raftgroup.Options) (members []raftgroup.Member, forgotten bool, err error) {
-	_, missing := os.Stat(k.dir())
+func (rr *replicaRunner) firstMembers(o raftgroup.Options) (members []raftgroup.Member, forgotten bool, err error) {
+	_, missing := os.Stat(rr.dir())
 	known, err := raftgroup.Known(o)
 	if err != nil {
 		return nil, false, err
 	}
 	if known && errors.Is(missing, os.ErrNotExist) {
-		return nil, false, k.startOver(o)
+		return nil, false, rr.startOver(o)
 	}
 	if known {
 		return nil, false, nil
 	}
-	p, ok, err := k.present()
+	p, ok, err := rr.present()
 	switch {
 	case err != nil:
 		return nil, false, err
-	case !ok || !slices.Contains(p.Nodes, k.manager.o.Node):
+	case !ok || !slices.Contains(p.Nodes, rr.manager.o.Node):
 		return nil, false, errGone
 	}
-	if forgotten, err = k.manager.mayHaveKept(p); err != nil || p.Version > 1 {
+	if forgotten, err = rr.manager.mayHaveKept(p); err != nil || p.Version > 1 {
 		return nil, forgotten, err
 	}
 	members = make([]raftgroup.Member, len(p.Nodes))
 	for i, node := range p.Nodes {
-		address, err := k.manager.address(node)
+		address, err := rr.manager.address(node)
 		if err != nil { // the node has left the cluster, and the others must begin without it
 			address = id(node) + ".invalid:0"
 		}
@@ -323,72 +323,72 @@ func (k *replicaRunner) firstMembers(o raftgroup.Options) (members []raftgroup.M
 
 // startOver makes a replica whose folder is lost get everything from the other copies. It returns
 // an error if there are none, so that an empty replica never stands in for the lost one.
-func (k *replicaRunner) startOver(o raftgroup.Options) error {
-	if !o.Others || k.manager.o.Recover {
-		return errors.Join(os.RemoveAll(k.dir()), // raftgroup.Known has created it
-			fmt.Errorf("folder %q is missing, and this node cannot get its data from another node", k.dir()))
+func (rr *replicaRunner) startOver(o raftgroup.Options) error {
+	if !o.Others || rr.manager.o.Recover {
+		return errors.Join(os.RemoveAll(rr.dir()), // raftgroup.Known has created it
+			fmt.Errorf("folder %q is missing, and this node cannot get its data from another node", rr.dir()))
 	}
-	k.manager.logger(k.shard).Error(
+	rr.manager.logger(rr.shard).Error(
 		"the folder of a replica is lost: this node gets everything from the others, and has no vote until then",
-		"folder", k.dir())
+		"folder", rr.dir())
 	return raftgroup.StartOver(o.Logs)
 }
 
 // present returns where the shard is placed at present, or false if it was deleted. It first waits
 // until this node's catalog is up to date.
-func (k *replicaRunner) present() (catalogEntry, bool, error) {
-	ctx, cancel := context.WithTimeout(k.manager.stop, attendTimeout)
+func (rr *replicaRunner) present() (catalogEntry, bool, error) {
+	ctx, cancel := context.WithTimeout(rr.manager.stop, attendTimeout)
 	defer cancel()
-	if err := k.manager.cluster.Synced(ctx); err != nil {
+	if err := rr.manager.cluster.Synced(ctx); err != nil {
 		return catalogEntry{}, false, err
 	}
-	k.manager.readCatalog()
-	p, ok := k.manager.placement(k.shard)
+	rr.manager.readCatalog()
+	p, ok := rr.manager.placement(rr.shard)
 	return p, ok, nil
 }
 
 // close closes the replica once nobody uses it any more.
-func (k *replicaRunner) close(r *replica.Replica) error {
-	err := r.Stop()     // ends the requests that wait
-	k.opened.Store(nil) // before waiting for running calls, so that new ones do not use it
-	k.users.wait()
+func (rr *replicaRunner) close(r *replica.Replica) error {
+	err := r.Stop()      // ends the requests that wait
+	rr.opened.Store(nil) // before waiting for running calls, so that new ones do not use it
+	rr.users.wait()
 	return errors.Join(err, r.Close())
 }
 
 // leave removes the replica from the disk and ends the runner. The manager forgets the runner last,
 // so that no other runner opens the replica while it is being removed.
-func (k *replicaRunner) leave(logger *slog.Logger) {
-	for err := k.remove(); err != nil; err = k.remove() {
+func (rr *replicaRunner) leave(logger *slog.Logger) {
+	for err := rr.remove(); err != nil; err = rr.remove() {
 		logger.Error("a shard is not removed completely yet", "err", err)
-		k.manager.sleep(openBackoff)
-		if k.manager.stop.Err() != nil {
+		rr.manager.sleep(openBackoff)
+		if rr.manager.stop.Err() != nil {
 			return // the next start removes the rest
 		}
 	}
-	k.manager.forget(k.shard)
-	k.manager.readCatalog() // the shard may have been placed here again meanwhile
+	rr.manager.forget(rr.shard)
+	rr.manager.readCatalog() // the shard may have been placed here again meanwhile
 }
 
 // remove removes the replica from the disk.
-func (k *replicaRunner) remove() error {
-	err := os.Rename(k.dir(), k.dir()+removedSuffix)
+func (rr *replicaRunner) remove() error {
+	err := os.Rename(rr.dir(), rr.dir()+removedSuffix)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	return k.manager.finishRemoval(k.shard)
+	return rr.manager.finishRemoval(rr.shard)
 }
 
 // finishRemoval removes the log of a shard whose folder was renamed, and then the folder.
-func (s *Manager) finishRemoval(shard uint32) error {
-	if err := s.o.Logs.DeleteGroup(groupOf(shard)); err != nil {
+func (m *Manager) finishRemoval(shard uint32) error {
+	if err := m.o.Logs.DeleteGroup(groupOf(shard)); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(s.dir(shard) + removedSuffix); err != nil {
+	if err := os.RemoveAll(m.dir(shard) + removedSuffix); err != nil {
 		return err
 	}
-	s.work.Go(func() { // on a full disk this may wait for long
-		if err := s.o.Logs.Reclaim(s.stop, groupOf(shard)); err != nil && s.stop.Err() == nil {
-			s.o.Logger.Warn("the disk space of a removed replica's log is not free yet", "replica", shard, "err", err)
+	m.work.Go(func() { // on a full disk this may wait for long
+		if err := m.o.Logs.Reclaim(m.stop, groupOf(shard)); err != nil && m.stop.Err() == nil {
+			m.o.Logger.Warn("the disk space of a removed replica's log is not free yet", "replica", shard, "err", err)
 		}
 	})
 	return nil
@@ -397,29 +397,29 @@ func (s *Manager) finishRemoval(shard uint32) error {
 // attend regularly compares the replica with the catalog until the replica must be closed. It
 // returns errGone if this node must not keep the shard any more, and nil or errReopen if the
 // replica must be opened again or the manager closes.
-func (k *replicaRunner) attend(r *replica.Replica) error {
+func (rr *replicaRunner) attend(r *replica.Replica) error {
 	tick := time.NewTicker(attendInterval)
 	defer tick.Stop()
-	ctx, cancel := context.WithCancel(k.manager.stop)
+	ctx, cancel := context.WithCancel(rr.manager.stop)
 	var copying sync.WaitGroup
 	defer copying.Wait()
 	defer cancel()
 	for {
-		if err := k.reconcile(r); err != nil {
+		if err := rr.reconcile(r); err != nil {
 			return err
 		}
-		if p, ok := k.manager.placement(k.shard); ok && p.resharding != nil {
-			k.manager.copyOut(ctx, &copying, &k.copier, copySource{r.DB, r.Group, k.shard, func() *engine.Resharding {
-				p, _ := k.manager.placement(k.shard)
+		if p, ok := rr.manager.placement(rr.shard); ok && p.resharding != nil {
+			rr.manager.copyOut(ctx, &copying, &rr.copier, copySource{r.DB, r.Group, rr.shard, func() *engine.Resharding {
+				p, _ := rr.manager.placement(rr.shard)
 				return p.resharding
 			}})
 		}
 		select {
 		case <-r.Reopen():
 			return nil
-		case <-k.manager.stop.Done():
+		case <-rr.manager.stop.Done():
 			return nil
-		case <-k.woken:
+		case <-rr.woken:
 		case <-tick.C:
 		}
 	}
@@ -428,27 +428,27 @@ func (k *replicaRunner) attend(r *replica.Replica) error {
 // reconcile compares the replica with the catalog. If this node leads the shard's group, the method
 // also changes the group to match the catalog. It returns errGone if this node must not keep the
 // shard any more, and errReopen if the replica must be opened again.
-func (k *replicaRunner) reconcile(r *replica.Replica) error {
-	ctx, cancel := context.WithTimeout(k.manager.stop, attendTimeout)
+func (rr *replicaRunner) reconcile(r *replica.Replica) error {
+	ctx, cancel := context.WithTimeout(rr.manager.stop, attendTimeout)
 	defer cancel()
-	p, ok := k.manager.placement(k.shard)
-	if p.Group > k.group.Load() || k.survives(p) {
+	p, ok := rr.manager.placement(rr.shard)
+	if p.Group > rr.group.Load() || rr.survives(p) {
 		return errReopen
 	}
 	if ok {
-		if err := cmp.Or(k.noteNeeded(ctx, r, p), k.rescue(ctx, r, p)); err != nil {
+		if err := cmp.Or(rr.noteNeeded(ctx, r, p), rr.rescue(ctx, r, p)); err != nil {
 			return err
 		}
 	}
 	if ok && r.Group.Leading() {
-		if err := k.lead(ctx, r, p); err != nil && api.CodeOf(err) != api.CodeNotLeader {
-			k.manager.logger(k.shard).Warn("the group of a shard does not match the catalog yet", "err", err)
+		if err := rr.lead(ctx, r, p); err != nil && api.CodeOf(err) != api.CodeNotLeader {
+			rr.manager.logger(rr.shard).Warn("the group of a shard does not match the catalog yet", "err", err)
 		}
 	}
-	if ok && slices.Contains(p.Nodes, k.manager.o.Node) {
+	if ok && slices.Contains(p.Nodes, rr.manager.o.Node) {
 		return nil
 	}
-	if p, ok, err := k.present(); err != nil || ok && !k.left(ctx, p) {
+	if p, ok, err := rr.present(); err != nil || ok && !rr.left(ctx, p) {
 		return nil
 	}
 	return errGone
@@ -456,21 +456,21 @@ func (k *replicaRunner) reconcile(r *replica.Replica) error {
 
 // left reports whether the catalog places a shard on other nodes only, and this node is no longer a
 // member of the shard's group.
-func (k *replicaRunner) left(ctx context.Context, p catalogEntry) bool {
-	if slices.Contains(p.Nodes, k.manager.o.Node) {
+func (rr *replicaRunner) left(ctx context.Context, p catalogEntry) bool {
+	if slices.Contains(p.Nodes, rr.manager.o.Node) {
 		return false
 	}
-	leader, ok := shardClient{k.manager, p.ShardPlacement}.leader(ctx)
+	leader, ok := shardClient{rr.manager, p.ShardPlacement}.leader(ctx)
 	if !ok {
 		return false
 	}
-	members, err := k.manager.members(ctx, leader, k.shard)
-	return err == nil && !slices.ContainsFunc(members, func(m raftgroup.Member) bool { return m.ID == id(k.manager.o.Node) })
+	members, err := rr.manager.members(ctx, leader, rr.shard)
+	return err == nil && !slices.ContainsFunc(members, func(m raftgroup.Member) bool { return m.ID == id(rr.manager.o.Node) })
 }
 
 // lead changes the shard's group, which this node leads, to match the catalog.
-func (k *replicaRunner) lead(ctx context.Context, r *replica.Replica, p catalogEntry) error {
-	err := r.DB.RaiseVersion(ctx, k.manager.catalog.Version())
+func (rr *replicaRunner) lead(ctx context.Context, r *replica.Replica, p catalogEntry) error {
+	err := r.DB.RaiseVersion(ctx, rr.manager.catalog.Version())
 	if err == nil && p.team == "" {
 		err = r.DB.Follow(ctx, p.definition)
 	}
@@ -483,7 +483,7 @@ func (k *replicaRunner) lead(ctx context.Context, r *replica.Replica, p catalogE
 	}
 	complete := true
 	for _, node := range p.Nodes {
-		address, err := k.manager.address(node)
+		address, err := rr.manager.address(node)
 		if err != nil { // the node was removed from the cluster, and will be replaced
 			complete = false
 			continue
@@ -506,16 +506,16 @@ func (k *replicaRunner) lead(ctx context.Context, r *replica.Replica, p catalogE
 	if err != nil || !complete {
 		return err
 	}
-	if p.Nodes[0] != k.manager.o.Node && time.Since(k.transferred) > transferBackoff {
-		k.transferred = time.Now()
-		return k.handOver(ctx, r, p.Nodes[0])
+	if p.Nodes[0] != rr.manager.o.Node && time.Since(rr.transferred) > transferBackoff {
+		rr.transferred = time.Now()
+		return rr.handOver(ctx, r, p.Nodes[0])
 	}
 	return nil
 }
 
 // handOver makes another node the leader, if that node answers and keeps up with the log.
-func (k *replicaRunner) handOver(ctx context.Context, r *replica.Replica, node uint64) error {
-	address, err := k.manager.address(node)
+func (rr *replicaRunner) handOver(ctx context.Context, r *replica.Replica, node uint64) error {
+	address, err := rr.manager.address(node)
 	if err != nil {
 		return err
 	}

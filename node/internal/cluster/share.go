@@ -25,24 +25,24 @@ func (m *Member) promiseShare(ctx context.Context, node uint64) error {
 
 // share takes the next step for one of the new nodes. It does nothing while other copies move or
 // are missing, or while a collection gets new shards.
-func (l *healer) share(h *health.Cluster) error {
-	joining := l.catalog.Joining()
+func (hl *healer) share(h *health.Cluster) error {
+	joining := hl.catalog.Joining()
 	if len(joining) == 0 {
 		return nil
 	}
-	collections, _, err := l.catalog.DistributedCollections()
+	collections, _, err := hl.catalog.DistributedCollections()
 	if err != nil || slices.ContainsFunc(collections, func(c engine.DistributedCollection) bool { return !settled(h, &c) }) {
 		return err
 	}
-	leaving := l.catalog.Leaving()
-	takers := slices.DeleteFunc(slices.Clone(joining), func(node uint64) bool { return !slices.Contains(l.eligible, node) })
+	leaving := hl.catalog.Leaving()
+	takers := slices.DeleteFunc(slices.Clone(joining), func(node uint64) bool { return !slices.Contains(hl.eligible, node) })
 	if m, ok := nextMove(collections, takers); ok {
-		l.logger(m.Shard).Info("a new node takes over a copy", "before", m.Nodes, "now", m.to)
-		return l.catalog.PlaceShard(l.stop, m.collection, m.Shard, m.Version, m.to)
+		hl.logger(m.Shard).Info("a new node takes over a copy", "before", m.Nodes, "now", m.to)
+		return hl.catalog.PlaceShard(hl.stop, m.collection, m.Shard, m.Version, m.to)
 	}
 	for _, node := range joining {
 		if _, leaves := leaving[node]; leaves || slices.Contains(takers, node) {
-			if err := l.catalog.MarkJoining(l.stop, node, false); err != nil {
+			if err := hl.catalog.MarkJoining(hl.stop, node, false); err != nil {
 				return err
 			}
 		}

@@ -27,16 +27,16 @@ const (
 
 // Health asks all nodes about their replicas, and returns the health of the cluster. It needs no
 // leader, and takes at most reportTimeout and catchUpTimeout together.
-func (s *Manager) Health(ctx context.Context) (*health.Cluster, error) {
+func (m *Manager) Health(ctx context.Context) (*health.Cluster, error) {
 	begun := time.Now()
-	members, err := s.cluster.Members()
+	members, err := m.cluster.Members()
 	if err != nil {
 		return nil, err
 	}
 	survey := health.Survey{Members: healthMembers(members, true), Reports: map[uint64]health.Report{}}
 	first, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	s.collect(first, &survey, func(uint64) bool { return true })
+	m.collect(first, &survey, func(uint64) bool { return true })
 	survey.Begin()
 	again, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
@@ -47,7 +47,7 @@ func (s *Manager) Health(ctx context.Context) (*health.Cluster, error) {
 		}
 		select {
 		case <-time.After(backoff):
-			s.collect(again, &survey, func(node uint64) bool { return slices.Contains(lagging, node) })
+			m.collect(again, &survey, func(node uint64) bool { return slices.Contains(lagging, node) })
 		case <-again.Done():
 		}
 	}
@@ -55,8 +55,8 @@ func (s *Manager) Health(ctx context.Context) (*health.Cluster, error) {
 		return nil, api.Errorf(api.KindTimeout, "not all nodes have reported their copies: %v", err)
 	}
 	// Read the catalog last. If this node's copy of it is current, no group is missing then.
-	survey.Leaving = slices.Collect(maps.Keys(s.catalog.Leaving()))
-	placements, _, err := s.placements()
+	survey.Leaving = slices.Collect(maps.Keys(m.catalog.Leaving()))
+	placements, _, err := m.placements()
 	if err != nil {
 		return nil, err
 	}
@@ -65,53 +65,53 @@ func (s *Manager) Health(ctx context.Context) (*health.Cluster, error) {
 			Collection: p.collection, Index: p.number, New: p.hidden, Team: p.team})
 	}
 	h := survey.Health()
-	s.monitor.note(h, begun)
+	m.monitor.note(h, begun)
 	return h, nil
 }
 
 // collect adds the reports of the wanted members to a survey.
-func (s *Manager) collect(ctx context.Context, survey *health.Survey, wanted func(node uint64) bool) {
+func (m *Manager) collect(ctx context.Context, survey *health.Survey, wanted func(node uint64) bool) {
 	var mu sync.Mutex // guards survey.Reports
 	var asked sync.WaitGroup
-	for _, m := range survey.Members {
-		if !wanted(m.Node) {
+	for _, member := range survey.Members {
+		if !wanted(member.Node) {
 			continue
 		}
 		asked.Go(func() {
-			if report, err := s.reportOf(ctx, m); err == nil {
+			if report, err := m.reportOf(ctx, member); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
-				survey.Reports[m.Node] = report
+				survey.Reports[member.Node] = report
 			}
 		})
 	}
 	asked.Wait()
 }
 
-func (s *Manager) reportOf(ctx context.Context, m health.Member) (report health.Report, err error) {
-	if m.Node == s.o.Node {
-		return s.report(), nil
+func (m *Manager) reportOf(ctx context.Context, member health.Member) (report health.Report, err error) {
+	if member.Node == m.o.Node {
+		return m.report(), nil
 	}
-	reply, err := s.o.Transport.Call(ctx, transport.At(id(m.Node), m.Address), methodReport, nil)
+	reply, err := m.o.Transport.Call(ctx, transport.At(id(member.Node), member.Address), methodReport, nil)
 	if err == nil {
 		err = decode(reply, &report)
 	}
 	return report, err
 }
 
-func (s *Manager) handleReport(context.Context, string, []byte) ([]byte, error) {
-	if !s.started.Load() {
+func (m *Manager) handleReport(context.Context, string, []byte) ([]byte, error) {
+	if !m.started.Load() {
 		return nil, errStarting()
 	}
-	return encode(nil, s.report())
+	return encode(nil, m.report())
 }
 
 // report describes this node's replicas. It skips a replica that could not be opened.
-func (s *Manager) report() health.Report {
-	report := health.Report{0: describe(s.cluster, true)}
-	s.mu.RLock()
-	runners := slices.Collect(maps.Values(s.runners))
-	s.mu.RUnlock()
+func (m *Manager) report() health.Report {
+	report := health.Report{0: describe(m.cluster, true)}
+	m.mu.RLock()
+	runners := slices.Collect(maps.Values(m.runners))
+	m.mu.RUnlock()
 	for _, k := range runners {
 		if r := k.replica(); r != nil {
 			described := describe(r.Group, false)

@@ -25,10 +25,10 @@ import (
 const eventsGroup = math.MaxUint32 - 2
 
 // tasks returns the options of the scheduler that keeps a team's tasks.
-func (s *Manager) tasks(shard uint32, team string) *scheduler.Options {
-	o := s.o.Tasks
-	o.Points, o.Logger = points{s, shard}, s.o.Logger.With("team", team)
-	o.Metrics = replica.WithLabel(s.o.Metrics, scheduler.TeamLabel, team)
+func (m *Manager) tasks(shard uint32, team string) *scheduler.Options {
+	o := m.o.Tasks
+	o.Points, o.Logger = points{m, shard}, m.o.Logger.With("team", team)
+	o.Metrics = replica.WithLabel(m.o.Metrics, scheduler.TeamLabel, team)
 	return &o
 }
 
@@ -61,12 +61,12 @@ func (p points) Overlapping(ctx context.Context, to uint32) ([]uint32, error) {
 
 // Tasks returns the scheduler of a team, or nil if this node does not lead the team. The scheduler
 // stays open until the caller calls the function done.
-func (s *Manager) Tasks(ctx context.Context, t api.Team) (tasks *scheduler.Scheduler, done func(), err error) {
+func (m *Manager) Tasks(ctx context.Context, t api.Team) (tasks *scheduler.Scheduler, done func(), err error) {
 	fresh := leading
 	if reqctx.Linearizable(ctx) {
 		fresh = confirmed
 	}
-	r, done, err := s.hold(ctx, t.Shard, fresh)
+	r, done, err := m.hold(ctx, t.Shard, fresh)
 	if r == nil {
 		return nil, nil, err
 	}
@@ -78,12 +78,12 @@ func (s *Manager) Tasks(ctx context.Context, t api.Team) (tasks *scheduler.Sched
 const electionWait = 3 * time.Second
 
 // AwaitElection waits while a team has no leader and this node may become its leader.
-func (s *Manager) AwaitElection(ctx context.Context, t api.Team) {
+func (m *Manager) AwaitElection(ctx context.Context, t api.Team) {
 	ctx, cancel := context.WithTimeout(ctx, electionWait)
 	defer cancel()
-	for slices.Contains(t.Nodes, s.o.Node) && ctx.Err() == nil && s.stop.Err() == nil {
-		if g := s.group(t.Shard); g != nil {
-			if leader, _ := g.Leader(); g.Leading() || leader != "" && leader != id(s.o.Node) {
+	for slices.Contains(t.Nodes, m.o.Node) && ctx.Err() == nil && m.stop.Err() == nil {
+		if g := m.group(t.Shard); g != nil {
+			if leader, _ := g.Leader(); g.Leading() || leader != "" && leader != id(m.o.Node) {
 				return
 			}
 		}
@@ -96,9 +96,9 @@ func (s *Manager) AwaitElection(ctx context.Context, t api.Team) {
 
 // Forward sends a request to the leader of a team and returns the response. Request and response
 // have the format of HTTP/1.1. If there is no leader, the method waits for one.
-func (s *Manager) Forward(ctx context.Context, t api.Team, request []byte) ([]byte, error) {
+func (m *Manager) Forward(ctx context.Context, t api.Team, request []byte) ([]byte, error) {
 	c := call{shard: t.Shard, method: requestNumber}
-	response, err := shardClient{s, t.ShardPlacement}.send(ctx, c,
+	response, err := shardClient{m, t.ShardPlacement}.send(ctx, c,
 		append(c.append(make([]byte, 0, callHeadBytes+len(request))), request...), mutating)
 	if api.CodeOf(err) == api.CodeShardUnavailable {
 		return nil, errLeaderless(t)
@@ -112,23 +112,23 @@ func errLeaderless(t api.Team) error {
 }
 
 // serveRequest answers a request that another node has forwarded, if this node leads the team.
-func (s *Manager) serveRequest(ctx context.Context, shard uint32, request []byte) ([]byte, error) {
-	if g := s.group(shard); g == nil || !g.Leading() || s.mayBeOutdated(shard) {
+func (m *Manager) serveRequest(ctx context.Context, shard uint32, request []byte) ([]byte, error) {
+	if g := m.group(shard); g == nil || !g.Leading() || m.mayBeOutdated(shard) {
 		return nil, errElsewhere()
 	}
-	return s.o.ServeRequest(ctx, request)
+	return m.o.ServeRequest(ctx, request)
 }
 
 // Connect returns a connection to the HTTP server of the node that leads a team. If there is no
 // leader, the method waits for one.
-func (s *Manager) Connect(ctx context.Context, t api.Team) (net.Conn, error) {
-	for deadline := time.Now().Add(s.o.LeaderWait); ctx.Err() == nil && time.Now().Before(deadline); {
-		if node, ok := (shardClient{s, t.ShardPlacement}).leader(ctx); ok {
-			address, err := s.address(node)
+func (m *Manager) Connect(ctx context.Context, t api.Team) (net.Conn, error) {
+	for deadline := time.Now().Add(m.o.LeaderWait); ctx.Err() == nil && time.Now().Before(deadline); {
+		if node, ok := (shardClient{m, t.ShardPlacement}).leader(ctx); ok {
+			address, err := m.address(node)
 			if err != nil {
 				return nil, err
 			}
-			if conn, err := s.events.Connect(transport.At(id(node), address)); err == nil {
+			if conn, err := m.events.Connect(transport.At(id(node), address)); err == nil {
 				return conn, nil
 			}
 		}
@@ -141,37 +141,37 @@ func (s *Manager) Connect(ctx context.Context, t api.Team) (net.Conn, error) {
 }
 
 // serveEvents passes connections from other nodes to the HTTP server.
-func (s *Manager) serveEvents() {
+func (m *Manager) serveEvents() {
 	for {
-		conn, err := s.events.Accept()
+		conn, err := m.events.Accept()
 		if err != nil {
 			if !errors.Is(err, net.ErrClosed) {
-				s.o.Logger.Error("streams of events of other nodes are not served any more", "err", err)
+				m.o.Logger.Error("streams of events of other nodes are not served any more", "err", err)
 			}
 			return
 		}
-		s.work.Go(func() {
-			if err := s.o.ServeConn(conn); err != nil {
-				s.o.Logger.Debug("a stream of events for another node has ended", "err", err)
+		m.work.Go(func() {
+			if err := m.o.ServeConn(conn); err != nil {
+				m.o.Logger.Debug("a stream of events for another node has ended", "err", err)
 			}
 		})
 	}
 }
 
 // PlaceTeam implements engine.Shards.
-func (s *Manager) PlaceTeam(team string, copies int) ([]uint64, error) {
-	nodes, err := s.enough(copies, "the team")
+func (m *Manager) PlaceTeam(team string, copies int) ([]uint64, error) {
+	nodes, err := m.enough(copies, "the team")
 	if err != nil {
 		return nil, err
 	}
-	return s.placeTeam(team, copies, nodes), nil
+	return m.placeTeam(team, copies, nodes), nil
 }
 
 // placeTeam chooses the nodes for a team. It spreads both the teams and their leaders evenly over
 // the nodes.
-func (s *Manager) placeTeam(team string, copies int, nodes []uint64) []uint64 {
+func (m *Manager) placeTeam(team string, copies int, nodes []uint64) []uint64 {
 	var others []api.ShardPlacement
-	for _, t := range s.catalog.Teams() {
+	for _, t := range m.catalog.Teams() {
 		if t.Name != team {
 			others = append(others, t.ShardPlacement)
 		}
@@ -180,9 +180,9 @@ func (s *Manager) placeTeam(team string, copies int, nodes []uint64) []uint64 {
 }
 
 // assign places a shard or a team on the given nodes.
-func (s *Manager) assign(ctx context.Context, p catalogEntry, nodes []uint64) error {
+func (m *Manager) assign(ctx context.Context, p catalogEntry, nodes []uint64) error {
 	if p.team != "" {
-		return s.catalog.PlaceTeam(ctx, p.team, p.Version, nodes)
+		return m.catalog.PlaceTeam(ctx, p.team, p.Version, nodes)
 	}
-	return s.catalog.PlaceShard(ctx, p.collection, p.Shard, p.Version, nodes)
+	return m.catalog.PlaceShard(ctx, p.collection, p.Shard, p.Version, nodes)
 }

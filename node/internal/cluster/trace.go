@@ -30,7 +30,7 @@ func callTraced(ctx context.Context, c call, body []byte,
 }
 
 // serveTraced answers a call that callTraced has wrapped. rest follows the header of the wrapper.
-func (s *Manager) serveTraced(ctx context.Context, rest []byte) ([]byte, error) {
+func (m *Manager) serveTraced(ctx context.Context, rest []byte) ([]byte, error) {
 	if len(rest) < parentBytes {
 		return nil, api.Errorf(api.KindInvalid, "traced call of a shard of %d bytes", len(rest))
 	}
@@ -38,13 +38,13 @@ func (s *Manager) serveTraced(ctx context.Context, rest []byte) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	if s.o.Tracer != nil {
+	if m.o.Tracer != nil {
 		parent := trace.NewSpanContext(trace.SpanContextConfig{TraceFlags: trace.FlagsSampled, Remote: true,
 			TraceID: trace.TraceID(rest), SpanID: trace.SpanID(rest[len(trace.TraceID{}):])})
 		var answering trace.Span
-		ctx, answering = s.o.Tracer.Start(trace.ContextWithSpanContext(ctx, parent), "answer another node",
-			trace.WithSpanKind(trace.SpanKindServer), trace.WithAttributes(attribute.String("vectord.node", id(s.o.Node))))
+		ctx, answering = m.o.Tracer.Start(trace.ContextWithSpanContext(ctx, parent), "answer another node",
+			trace.WithSpanKind(trace.SpanKindServer), trace.WithAttributes(attribute.String("vectord.node", id(m.o.Node))))
 		defer answering.End()
 	}
-	return s.serveCall(ctx, c, arguments)
+	return m.serveCall(ctx, c, arguments)
 }
