@@ -24,7 +24,7 @@ archives:
       - LICENSE
       - README.md
       - CHANGELOG.md
-      - src: internal/embedding/minilm/NOTICE
+      - src: models/embedding/minilm/NOTICE
         strip_parent: true
       - src: .cache/THIRD_PARTY_NOTICES
         strip_parent: true

@@ -141,7 +141,7 @@ func (o *Options) config(dir string) (c node.Config, err error) {
 		c.Metrics = prometheus.NewRegistry()
 	}
 	if o.Embedder != nil {
-		if c.Embedder.Embedder, err = guard.Embedder(o.Embedder); err != nil {
+		if c.Embedder.Embedder, err = checkEmbedder(o.Embedder); err != nil {
 			return c, err
 		}
 	}

@@ -20,7 +20,7 @@ COPY --from=web /src/web/dist web/dist
 # The embedding model comes from huggingface.co, a mirror, or a folder in the build context.
 ARG HF_ENDPOINT VECTORD_MINILM_DIR
 ENV CGO_ENABLED=0
-RUN weights=$(go run ./internal/embedding/minilm/fetch) && cp "$weights" internal/embedding/minilm/model.safetensors
+RUN weights=$(go run ./models/embedding/minilm/fetch) && cp "$weights" models/embedding/minilm/model.safetensors
 RUN go build -tags minilm -trimpath -buildvcs=false -ldflags="-s -w" -o /out/vectord ./cmd/vectord && mkdir /out/data
 
 FROM alpine:3.22

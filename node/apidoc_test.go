@@ -17,9 +17,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/internal/testutil/apicheck"
+	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/server"
 	mcpserver "github.com/vectord/vectord/server/mcp"
 )

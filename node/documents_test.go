@@ -10,10 +10,10 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/backend"
-	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/guard"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/server"
 )
 

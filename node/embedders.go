@@ -13,7 +13,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/admission"
-	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/models/embedding"
 )
 
 // builtIn is a model that is part of the program. It is loaded when the first text comes, because

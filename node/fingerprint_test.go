@@ -12,8 +12,8 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
-	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 

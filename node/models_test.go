@@ -17,7 +17,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset/glosses"
 	"github.com/vectord/vectord/index"
-	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/models/embedding"
 )
 
 // BenchmarkTexts measures the quality of models: how many requests reach the right agent, and how

@@ -18,8 +18,8 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
-	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/replication/logstore"
 	"github.com/vectord/vectord/scheduler"
 	"github.com/vectord/vectord/storage/storagetest"

@@ -35,7 +35,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: ~/.cache/vectord
-          key: model-${{ hashFiles('internal/embedding/minilm/minilm.go') }}
+          key: model-${{ hashFiles('models/embedding/minilm/minilm.go') }}
       # Without the model and actionlint, .ci/run would skip the tests and the check that need them.
       - run: make model
       - run: go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12

@@ -22,8 +22,8 @@ import (
 	"github.com/vectord/vectord/bench/suite"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/table"
-	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/terminal"
+	"github.com/vectord/vectord/models/embedding"
 )
 
 type benchAllCmd struct {

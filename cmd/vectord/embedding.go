@@ -9,8 +9,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/vectord/vectord/internal/embedding"
-	"github.com/vectord/vectord/internal/embedding/hub"
+	"github.com/vectord/vectord/models/embedding"
+	"github.com/vectord/vectord/models/embedding/hub"
 )
 
 // embeddingFlags configure a model that embeds texts. The server loads the model from a directory,

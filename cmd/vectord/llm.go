@@ -4,7 +4,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/vectord/vectord/internal/llm"
+	"github.com/vectord/vectord/models/llm"
 	"github.com/vectord/vectord/server"
 )
 

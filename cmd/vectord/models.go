@@ -11,8 +11,8 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/embedding"
 	"github.com/vectord/vectord/internal/service"
+	"github.com/vectord/vectord/models/embedding"
 )
 
 // oldEmbeddingFlags are embeddingFlags for a second model, which serves collections until they have

@@ -10,8 +10,8 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/vectord/vectord/cmd/vectord/internal/config"
-	"github.com/vectord/vectord/internal/embedding/minilm"
 	"github.com/vectord/vectord/internal/simd"
+	"github.com/vectord/vectord/models/embedding/minilm"
 )
 
 const (

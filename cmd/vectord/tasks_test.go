@@ -11,7 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
+	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 )
 
 // TestOperators runs the commands for tasks, queues, agents and memories as an operator would.

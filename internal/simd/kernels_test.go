@@ -9,8 +9,8 @@ import (
 	_ "github.com/vectord/vectord/index/hnsw"
 	_ "github.com/vectord/vectord/index/quant"
 	_ "github.com/vectord/vectord/index/sparse"
-	_ "github.com/vectord/vectord/internal/embedding/bert"
 	"github.com/vectord/vectord/internal/simd"
+	_ "github.com/vectord/vectord/models/embedding/bert"
 )
 
 // TestKernelsAgreeWithGo fails if the start has switched off a level. Otherwise all other tests

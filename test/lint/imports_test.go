@@ -19,7 +19,7 @@ const module = "github.com/vectord/vectord"
 // import packages of its own folder and of the folders after it. Tests may import any layer, so
 // that they can run a part against a real server.
 var layers = []string{"cmd", "test", "bench", "deploy", "examples", "daemon", ".", "node", "server", "importer", "worker", "client", "engine",
-	"scheduler", "replication", "storage", "index", "internal", "api", "docs", "web"}
+	"scheduler", "replication", "storage", "index", "models", "internal", "api", "docs", "web"}
 
 // owners lists modules that only certain packages may import. All packages may import modules that
 // are not listed.
@@ -31,7 +31,7 @@ var owners = map[string][]string{
 	"github.com/klippa-app/go-pdfium":   {"importer/folder"},
 	"github.com/tetratelabs/wazero":     {"importer/folder"},
 	"github.com/boltdb/bolt":            {"replication"},
-	"github.com/clipperhouse/uax29":     {"internal/embedding/unigram", "internal/text"},
+	"github.com/clipperhouse/uax29":     {"models/embedding/unigram", "internal/text"},
 	"github.com/cockroachdb/datadriven": nil, // tests only
 	"github.com/cockroachdb/pebble": {"storage", "replication/raftgroup", "replication/logstore",
 		"replication/pbft/ledger", "internal/durable"},
@@ -53,14 +53,14 @@ var owners = map[string][]string{
 	"github.com/tinylib/msgp":          {"internal/wire"},
 	"github.com/valyala/fasthttp":      {"server"},
 	"github.com/valyala/fastjson":      {"internal/payload"},
-	"github.com/yuin/goldmark":         {"internal/passages"},
+	"github.com/yuin/goldmark":         {"models/passages"},
 	"go.etcd.io/bbolt":                 {"replication"},
 	"go.etcd.io/raft":                  {"replication"},
 	"github.com/open-feature":          nil, // tests only
 	"github.com/qdrant/go-client":      {"server/grpc"},
 	"go.opentelemetry.io/otel":         {"cmd/vectord", "daemon", "node", "internal/tracing", "server"},
 	"google.golang.org/grpc":           {"server/grpc"},
-	"google.golang.org/protobuf":       {"cmd/vectord", "internal/embedding/bert", "server/grpc"},
+	"google.golang.org/protobuf":       {"cmd/vectord", "models/embedding/bert", "server/grpc"},
 	"go.uber.org/goleak":               nil, // tests only
 	"pgregory.net/rapid":               nil, // tests only
 	"github.com/rogpeppe/go-internal":  nil, // tests only

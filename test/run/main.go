@@ -168,7 +168,7 @@ var fullLanes = [][]part{
 		{name: "long", command: goTest("-run", longTests, slowest, "./..."), env: []string{"TEST_LONG=1", "CRASH_ROUNDS=10"},
 			read: readGo},
 		{name: "arm64",
-			command: []string{"tools/test-arm64", "-json", "./index", "./index/quant", "./internal/simd", "./internal/embedding/bert"}, read: readGo},
+			command: []string{"tools/test-arm64", "-json", "./index", "./index/quant", "./internal/simd", "./models/embedding/bert"}, read: readGo},
 		{name: "fuzz", command: []string{"tools/fuzz", "3s", "2", "unguided"}, read: readFuzz},
 		clients("js", "TEST_LONG=1"),
 		clients("python", "TEST_LONG=1"),

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/test/testserver"
 )
 

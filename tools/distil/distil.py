@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Makes the table of internal/embedding out of all-MiniLM-L6-v2. See README.md.
+"""Makes the table of models/embedding out of all-MiniLM-L6-v2. See README.md.
 
     distil.py WORDNET WORK OUT
 
 WORDNET is the folder with data.noun and its like, WORK is a folder where what the model said is kept
-between runs, OUT is the file to write. The vectors that internal/embedding is tested by are written to OUT's name with .json.
+between runs, OUT is the file to write. The vectors that models/embedding is tested by are written to OUT's name with .json.
 """
 
 import hashlib

@@ -1,4 +1,4 @@
-"""The file of a table of token vectors, as internal/embedding/static.go describes it."""
+"""The file of a table of token vectors, as models/embedding/static.go describes it."""
 
 import os
 import struct

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/models/embedding"
 )
 
 func main() {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/schema"
-	"github.com/vectord/vectord/internal/passages"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/models/passages"
 )
 
 // Write is one request that stores documents. The caller locks Names, calls Stage and Finish, and

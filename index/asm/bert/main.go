@@ -1,5 +1,5 @@
 // Command bert writes the assembly kernels of package bert. To run it, use "go generate" in
-// internal/embedding/bert, whose kernel.go has the same functions in Go.
+// models/embedding/bert, whose kernel.go has the same functions in Go.
 package main
 
 import (

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/embedding"
-	"github.com/vectord/vectord/internal/llm"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/models/embedding"
+	"github.com/vectord/vectord/models/llm"
 )
 
 // startLlama starts llama.cpp's server with a model of tools/model-peers, and returns its URL.

@@ -12,7 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/vectord/vectord/internal/embedding/added"
+	"github.com/vectord/vectord/models/embedding/added"
 )
 
 // Tokenizer splits texts into tokens. Any number of goroutines may use it.

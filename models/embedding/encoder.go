@@ -11,8 +11,8 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/admission"
-	"github.com/vectord/vectord/internal/embedding/bert"
 	"github.com/vectord/vectord/internal/yield"
+	"github.com/vectord/vectord/models/embedding/bert"
 )
 
 // Encoder embeds texts with a sentence encoder (Reimers and Gurevych, Sentence-BERT, EMNLP 2019).

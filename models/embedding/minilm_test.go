@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/embedding/bert"
+	"github.com/vectord/vectord/models/embedding/bert"
 )
 
 // slowHub returns a model whose fetches take a minute and end with the next error from results.

@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/vectord/vectord/internal/embedding/hub"
+	"github.com/vectord/vectord/models/embedding/hub"
 )
 
 // DirVariable is the environment variable for Source.Dir.

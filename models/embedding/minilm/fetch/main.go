@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/vectord/vectord/internal/embedding/minilm"
+	"github.com/vectord/vectord/models/embedding/minilm"
 )
 
 func main() {

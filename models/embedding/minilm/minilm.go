@@ -13,7 +13,7 @@ import (
 	"encoding/json"
 	"io"
 
-	"github.com/vectord/vectord/internal/embedding/bert"
+	"github.com/vectord/vectord/models/embedding/bert"
 )
 
 // Name is the name of the model, and of its repository on Hugging Face.

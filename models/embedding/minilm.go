@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/embedding/bert"
-	"github.com/vectord/vectord/internal/embedding/minilm"
+	"github.com/vectord/vectord/models/embedding/bert"
+	"github.com/vectord/vectord/models/embedding/minilm"
 )
 
 // MiniLMModel is the name of the built-in sentence encoder.

@@ -2,7 +2,7 @@ package bert
 
 import "math"
 
-//go:generate go run -C ../../../index/asm ./bert -pkg bert -out ../../internal/embedding/bert/kernel_amd64.s -stubs ../../internal/embedding/bert/kernel_stubs_amd64.go
+//go:generate go run -C ../../../index/asm ./bert -pkg bert -out ../../models/embedding/bert/kernel_amd64.s -stubs ../../models/embedding/bert/kernel_stubs_amd64.go
 
 // This file has the Go versions of the kernels. The assembly versions compute the same results,
 // except for rounding errors in sums. The Go versions run on processors for which there is no

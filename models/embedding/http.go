@@ -11,7 +11,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/llm"
+	"github.com/vectord/vectord/models/llm"
 )
 
 // HTTPOptions configure an endpoint that implements OpenAI's embeddings API, such as OpenAI,

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/vectord/vectord/internal/embedding/minilm"
+	"github.com/vectord/vectord/models/embedding/minilm"
 )
 
 // fetch tries only once. After a failure, it keeps the code under test and the servers that the

@@ -1,4 +1,4 @@
-package guard
+package vectord
 
 import (
 	"context"
@@ -7,24 +7,24 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/arguments"
-	"github.com/vectord/vectord/internal/embedding"
+	"github.com/vectord/vectord/models/embedding"
 )
 
-// Embedder wraps a program's own model. The database trusts the vectors of its models and caches
-// them, so the wrapper checks and copies them.
-func Embedder(model embedding.Embedder) (embedding.Embedder, error) {
+// checkEmbedder wraps a program's own model. The database trusts the vectors of its models and
+// caches them, so the wrapper checks and copies them.
+func checkEmbedder(model embedding.Embedder) (embedding.Embedder, error) {
 	if err := api.CheckLabel("name of the embedder", model.Name()); err != nil {
 		return nil, err
 	}
 	if err := api.CheckRange("dimension of the embedder", model.Dim(), 1, api.MaxDimension); err != nil {
 		return nil, err
 	}
-	return embedder{model}, nil
+	return checkedEmbedder{model}, nil
 }
 
-type embedder struct{ embedding.Embedder }
+type checkedEmbedder struct{ embedding.Embedder }
 
-func (e embedder) Embed(ctx context.Context, texts []string) ([][]float32, error) {
+func (e checkedEmbedder) Embed(ctx context.Context, texts []string) ([][]float32, error) {
 	vectors, err := e.Embedder.Embed(ctx, slices.Clone(texts))
 	if err != nil {
 		return nil, err

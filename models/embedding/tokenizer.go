@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vectord/vectord/internal/embedding/added"
-	"github.com/vectord/vectord/internal/embedding/unigram"
+	"github.com/vectord/vectord/models/embedding/added"
+	"github.com/vectord/vectord/models/embedding/unigram"
 )
 
 // tokenizer splits texts into the tokens of a model. It identifies a token by its row in the

@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/vectord/vectord/internal/embedding/added"
+	"github.com/vectord/vectord/models/embedding/added"
 )
 
 // An unknown character is less probable than the least probable piece. unknownPenalty is the

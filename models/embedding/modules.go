@@ -11,7 +11,7 @@ import (
 
 	"github.com/viterin/vek/vek32"
 
-	"github.com/vectord/vectord/internal/embedding/bert"
+	"github.com/vectord/vectord/models/embedding/bert"
 )
 
 // modules are the stages of a model of sentence-transformers. A Transformer computes a vector for

@@ -13,10 +13,10 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/internal/admission"
-	"github.com/vectord/vectord/internal/embedding/bert"
-	"github.com/vectord/vectord/internal/embedding/minilm"
-	"github.com/vectord/vectord/internal/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/models/embedding/bert"
+	"github.com/vectord/vectord/models/embedding/minilm"
+	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 )
 
 // TestMiniLM compares the built-in encoder with the original model, which onnxruntime ran in full

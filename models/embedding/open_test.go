@@ -19,8 +19,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/internal/embedding/hub"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/models/embedding/hub"
 )
 
 // files are the contents of a model's folder. An empty content stands for a missing file.

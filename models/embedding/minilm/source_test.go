@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord/internal/embedding/hub"
+	"github.com/vectord/vectord/models/embedding/hub"
 )
 
 const original, converted = "weights", "WEIGHTS"

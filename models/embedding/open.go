@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vectord/vectord/internal/embedding/bert"
-	"github.com/vectord/vectord/internal/embedding/hub"
+	"github.com/vectord/vectord/models/embedding/bert"
+	"github.com/vectord/vectord/models/embedding/hub"
 )
 
 // Open loads a sentence encoder from a directory with its usual files:
