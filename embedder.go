@@ -38,7 +38,7 @@ func (e checkedEmbedder) Embed(ctx context.Context, texts []string) ([][]float32
 		if err := v.Check("", api.DenseVector, e.Dim()); err != nil {
 			return nil, fmt.Errorf("the embedder has returned a wrong vector for text %d: %w", i, err)
 		}
-		if !slices.ContainsFunc(values, func(x float32) bool { return x != 0 }) {
+		if api.AllZeros(values) {
 			return nil, fmt.Errorf("the embedder has returned only zeros for text %d", i)
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -28,32 +29,22 @@ import (
 // TestMain fails if any test leaves a goroutine behind.
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// errOf drops the result of a call.
-func errOf[T any](_ T, err error) error { return err }
-
 // openWithCollection opens a DB that has the collection "c", with vectors of two components.
 func openWithCollection(t *testing.T, dir string, o *Options) *DB {
 	t.Helper()
 	db, err := Open(dir, o)
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { _ = db.Close() }) // the tests that care check the error
 	exists, err := db.Collections().Exists(t.Context(), "c")
-	must(t, err)
+	testutil.Must(t, err)
 	if !exists {
-		must(t, db.Collections().Create(t.Context(), "c", api.DefaultCollectionConfig(2, api.Cosine)))
+		testutil.Must(t, db.Collections().Create(t.Context(), "c", api.DefaultCollectionConfig(2, api.Cosine)))
 	}
 	return db
 }
 
 func write(ctx context.Context, db *DB, op api.Operation) error {
-	return errOf(db.Points().Write(ctx, "c", []api.Operation{op}, api.WriteOptions{}))
+	return testutil.ErrOf(db.Points().Write(ctx, "c", []api.Operation{op}, api.WriteOptions{}))
 }
 
 func upsert(id uint64, vector ...float32) api.Operation {
@@ -70,8 +61,8 @@ func wantPoints(t *testing.T, db *DB, want int) {
 func TestTwoDBsKeepTheirOwnData(t *testing.T) {
 	dir := t.TempDir()
 	first, second := openWithCollection(t, dir, nil), openWithCollection(t, t.TempDir(), nil)
-	must(t, write(t.Context(), first, upsert(1, 1, 0)))
-	must(t, first.Close())
+	testutil.Must(t, write(t.Context(), first, upsert(1, 1, 0)))
+	testutil.Must(t, first.Close())
 	wantPoints(t, second, 0)
 	wantPoints(t, openWithCollection(t, dir, nil), 1)
 }
@@ -79,20 +70,20 @@ func TestTwoDBsKeepTheirOwnData(t *testing.T) {
 func TestOpenDirectoryIsLockedUnderAllItsNames(t *testing.T) {
 	parent := t.TempDir()
 	t.Chdir(parent)
-	must(t, os.Symlink(parent, "link"))
+	testutil.Must(t, os.Symlink(parent, "link"))
 	db := openWithCollection(t, "link/data", nil)
 	for _, name := range []string{"link/data", "data", filepath.Join(parent, "data")} {
 		if _, err := Open(name, nil); !errors.Is(err, ErrLocked) {
 			t.Errorf("Open(%q): got %v, want ErrLocked", name, err)
 		}
 	}
-	must(t, write(t.Context(), db, upsert(1, 1, 0)))
+	testutil.Must(t, write(t.Context(), db, upsert(1, 1, 0)))
 }
 
 func TestEveryMethodRefusesAfterClose(t *testing.T) {
 	db := openWithCollection(t, t.TempDir(), nil)
-	must(t, db.Close())
-	must(t, db.Close())
+	testutil.Must(t, db.Close())
+	testutil.Must(t, db.Close())
 	for _, part := range []any{db.Collections(), db.Points(), db.Memories(), db.Documents(), db.Snapshots(), db.Queues(),
 		db.Tasks(), db.Agents(), db.Router(), db.States()} {
 		for method, fn := range reflect.ValueOf(part).Methods() {
@@ -112,16 +103,16 @@ func TestEveryMethodRefusesAfterClose(t *testing.T) {
 
 func TestCloseInterruptsWaitingCalls(t *testing.T) {
 	ctx, db := t.Context(), openWithCollection(t, t.TempDir(), nil)
-	must(t, db.Agents().Register(ctx, "idle", api.AgentConfig{Queues: []string{"empty"}}))
+	testutil.Must(t, db.Agents().Register(ctx, "idle", api.AgentConfig{Queues: []string{"empty"}}))
 	submitted, err := db.Tasks().Submit(ctx, "unserved", []api.NewTask{{}})
-	must(t, err)
+	testutil.Must(t, err)
 	state, err := db.States().Put(ctx, "key", nil, api.StateWrite{})
-	must(t, err)
+	testutil.Must(t, err)
 	calls := []func() error{
 		func() error {
-			return errOf(db.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "idle", WaitMS: api.MaxLeaseWaitMillis}))
+			return testutil.ErrOf(db.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "idle", WaitMS: api.MaxLeaseWaitMillis}))
 		},
-		func() error { return errOf(db.Tasks().Result(ctx, submitted[0].TaskID, time.Hour)) },
+		func() error { return testutil.ErrOf(db.Tasks().Result(ctx, submitted[0].TaskID, time.Hour)) },
 		func() error {
 			_, _, err := db.States().Wait(ctx, "key", state.Version, time.Hour)
 			return err
@@ -134,8 +125,8 @@ func TestCloseInterruptsWaitingCalls(t *testing.T) {
 	for _, call := range calls {
 		go func() { ended <- call() }()
 	}
-	must(t, write(ctx, db, upsert(1, 1, 0))) // the calls usually begin to wait meanwhile
-	must(t, db.Close())
+	testutil.Must(t, write(ctx, db, upsert(1, 1, 0))) // the calls usually begin to wait meanwhile
+	testutil.Must(t, db.Close())
 	for range calls {
 		if err := <-ended; !errors.Is(err, ErrClosed) {
 			t.Errorf("got %v, want ErrClosed", err)
@@ -152,12 +143,12 @@ func TestFailedDiskMakesCallsFail(t *testing.T) {
 		return nil
 	}), t.TempDir()
 	ctx, db := t.Context(), openWithCollection(t, dir, &Options{fs: disk})
-	must(t, write(ctx, db, upsert(1, 1, 0)))
+	testutil.Must(t, write(ctx, db, upsert(1, 1, 0)))
 	broken.Store(true)
 	for i, err := range []error{
 		write(ctx, db, upsert(2, 0, 1)),
-		errOf(db.Points().Count(ctx, "c", api.CountRequest{})),
-		errOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{}})),
+		testutil.ErrOf(db.Points().Count(ctx, "c", api.CountRequest{})),
+		testutil.ErrOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{}})),
 		db.Err(),
 		db.Close(),
 	} {
@@ -175,12 +166,12 @@ func TestProcessKeepsItsSettings(t *testing.T) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(&logged, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	limit := debug.SetMemoryLimit(-1)
 	db := openWithCollection(t, t.TempDir(), &Options{MemoryLimit: memoryLimitMin})
-	must(t, write(t.Context(), db, upsert(1, 1, 0)))
-	must(t, errOf(db.Snapshots().Create(t.Context(), "c")))
+	testutil.Must(t, write(t.Context(), db, upsert(1, 1, 0)))
+	testutil.Must(t, testutil.ErrOf(db.Snapshots().Create(t.Context(), "c")))
 	if hasMetrics(t, prometheus.DefaultGatherer) {
 		t.Error("the default registry has metrics of the DB")
 	}
-	must(t, db.Close())
+	testutil.Must(t, db.Close())
 	if got := debug.SetMemoryLimit(-1); got != limit {
 		t.Errorf("the memory limit has changed from %d to %d", limit, got)
 	}
@@ -192,7 +183,7 @@ func TestProcessKeepsItsSettings(t *testing.T) {
 func hasMetrics(t *testing.T, g prometheus.Gatherer) bool {
 	t.Helper()
 	families, err := g.Gather()
-	must(t, err)
+	testutil.Must(t, err)
 	for _, family := range families {
 		if strings.HasPrefix(family.GetName(), "vectord_") {
 			return true
@@ -213,7 +204,7 @@ func TestDBsShareARegistryByLabels(t *testing.T) {
 	if !hasMetrics(t, registry) {
 		t.Error("open DBs have no metrics")
 	}
-	must(t, errors.Join(a.Close(), b.Close()))
+	testutil.Must(t, errors.Join(a.Close(), b.Close()))
 	if hasMetrics(t, registry) {
 		t.Error("closed DBs have metrics")
 	}
@@ -223,10 +214,10 @@ func TestDBsShareARegistryByLabels(t *testing.T) {
 func TestZeroFieldsGetDefaults(t *testing.T) {
 	ctx, db := t.Context(), openWithCollection(t, t.TempDir(), nil)
 	complete, err := db.Collections().Info(ctx, "c")
-	must(t, err)
+	testutil.Must(t, err)
 	want := complete.Config
 	want.HNSW.M = 32
-	must(t, db.Collections().Create(ctx, "short", api.CollectionConfig{HNSW: api.HNSWConfig{M: 32},
+	testutil.Must(t, db.Collections().Create(ctx, "short", api.CollectionConfig{HNSW: api.HNSWConfig{M: 32},
 		Params: api.CollectionParams{Vectors: want.Params.Vectors}}))
 	if info, err := db.Collections().Info(ctx, "short"); err != nil || !reflect.DeepEqual(info.Config, want) {
 		t.Errorf("got %+v and error %v, want %+v", info.Config, err, want)
@@ -234,7 +225,7 @@ func TestZeroFieldsGetDefaults(t *testing.T) {
 
 	queue := func(given, want api.QueueConfig) {
 		t.Helper()
-		must(t, db.Queues().Put(ctx, "q", given))
+		testutil.Must(t, db.Queues().Put(ctx, "q", given))
 		if info, err := db.Queues().Get(ctx, "q"); err != nil || !reflect.DeepEqual(info.Config, want) {
 			t.Errorf("got %+v and error %v, want %+v", info.Config, err, want)
 		}
@@ -247,41 +238,41 @@ func TestZeroFieldsGetDefaults(t *testing.T) {
 	queue(config, config)
 
 	near := api.Query{Nearest: api.Near([]float32{1, 0})}
-	must(t, errOf(db.Collections().CreateFieldIndex(ctx, "c", "tag", api.FieldSchema{Type: api.FieldKeyword}, true)))
-	must(t, errors.Join(
-		errOf(db.Points().Search(ctx, "c", api.Query{Prefetch: []api.Query{near}, Fusion: &api.Fusion{}})),
-		errOf(db.Points().SearchGroups(ctx, "c", api.Groups{Query: near, By: "tag"})),
-		errOf(db.Points().Scroll(ctx, "c", api.ScrollRequest{})),
-		errOf(db.Points().Facet(ctx, "c", api.Facet{Key: "tag"})),
-		errOf(db.Points().Matrix(ctx, "c", api.Matrix{})),
-		errOf(db.Points().Map(ctx, "c", api.MapRequest{})),
-		errOf(db.Memories().Search(ctx, "c", api.MemoryQuery{Vector: &near.Nearest.Vector})),
-		errOf(db.Memories().List(ctx, "c", api.MemoryList{})),
-		errOf(db.Router().Route(ctx, api.RouteRequest{Queue: "q"})),
-		errOf(db.States().List(ctx, api.StateList{})),
+	testutil.Must(t, testutil.ErrOf(db.Collections().CreateFieldIndex(ctx, "c", "tag", api.FieldSchema{Type: api.FieldKeyword}, true)))
+	testutil.Must(t, errors.Join(
+		testutil.ErrOf(db.Points().Search(ctx, "c", api.Query{Prefetch: []api.Query{near}, Fusion: &api.Fusion{}})),
+		testutil.ErrOf(db.Points().SearchGroups(ctx, "c", api.Groups{Query: near, By: "tag"})),
+		testutil.ErrOf(db.Points().Scroll(ctx, "c", api.ScrollRequest{})),
+		testutil.ErrOf(db.Points().Facet(ctx, "c", api.Facet{Key: "tag"})),
+		testutil.ErrOf(db.Points().Matrix(ctx, "c", api.Matrix{})),
+		testutil.ErrOf(db.Points().Map(ctx, "c", api.MapRequest{})),
+		testutil.ErrOf(db.Memories().Search(ctx, "c", api.MemoryQuery{Vector: &near.Nearest.Vector})),
+		testutil.ErrOf(db.Memories().List(ctx, "c", api.MemoryList{})),
+		testutil.ErrOf(db.Router().Route(ctx, api.RouteRequest{Queue: "q"})),
+		testutil.ErrOf(db.States().List(ctx, api.StateList{})),
 	))
 }
 
 func TestCallerAndDBShareNoMemory(t *testing.T) {
 	ctx, db := t.Context(), openWithCollection(t, t.TempDir(), nil)
 	vector, explanation := []float32{3, 4}, api.Explanation{}
-	must(t, write(ctx, db, upsert(1, vector...)))
-	must(t, errOf(db.Points().Search(ctx, "c", api.Query{Nearest: api.Near(vector), Explain: &explanation})))
+	testutil.Must(t, write(ctx, db, upsert(1, vector...)))
+	testutil.Must(t, testutil.ErrOf(db.Points().Search(ctx, "c", api.Query{Nearest: api.Near(vector), Explain: &explanation})))
 	if !slices.Equal(vector, []float32{3, 4}) || explanation.Matching != 1 {
 		t.Errorf("the vector is now %v, and the explanation %+v", vector, explanation)
 	}
 
-	must(t, db.Queues().Put(ctx, "q", api.QueueConfig{Durability: api.InMemory}))
+	testutil.Must(t, db.Queues().Put(ctx, "q", api.QueueConfig{Durability: api.InMemory}))
 	buffer := []byte(`"mine"`)
 	submitted, err := db.Tasks().Submit(ctx, "q", []api.NewTask{{Payload: buffer}})
-	must(t, err)
-	must(t, errOf(db.States().Put(ctx, "key", buffer, api.StateWrite{})))
+	testutil.Must(t, err)
+	testutil.Must(t, testutil.ErrOf(db.States().Put(ctx, "key", buffer, api.StateWrite{})))
 	clear(buffer)
 	for range 2 {
 		task, err := db.Tasks().Get(ctx, submitted[0].TaskID)
-		must(t, err)
+		testutil.Must(t, err)
 		state, err := db.States().Get(ctx, "key")
-		must(t, err)
+		testutil.Must(t, err)
 		if string(task.Payload) != `"mine"` || string(state.Value) != `"mine"` {
 			t.Fatalf("the task has %q, and the state %q", task.Payload, state.Value)
 		}
@@ -307,20 +298,20 @@ func TestArgumentsThatNoServerPassesOnAreRefused(t *testing.T) {
 	f(write(ctx, db, upsert(1, 1, float32(math.NaN()))), "finite")
 	f(write(ctx, db, api.Operation{Kind: api.OpDelete,
 		Filter: field(api.FieldCondition{Key: "a", Match: &api.Match{Value: &api.Scalar{}}})}), "Kind must be")
-	f(errOf(db.Points().Count(ctx, "c", api.CountRequest{Filter: endless})), "contains itself")
-	f(errOf(db.Points().Search(ctx, "c", api.Query{Nearest: &api.Example{Vector: api.Vector{Kind: api.TextVector}}})),
+	f(testutil.ErrOf(db.Points().Count(ctx, "c", api.CountRequest{Filter: endless})), "contains itself")
+	f(testutil.ErrOf(db.Points().Search(ctx, "c", api.Query{Nearest: &api.Example{Vector: api.Vector{Kind: api.TextVector}}})),
 		"needs Text")
-	f(errOf(db.Points().Search(ctx, "c", api.Query{Shard: &api.ShardQuery{}})), "Shard")
-	f(errOf(db.Memories().Store(ctx, "c", []api.Memory{{Text: "\xff"}}, nil, api.WriteOptions{})), "UTF-8")
+	f(testutil.ErrOf(db.Points().Search(ctx, "c", api.Query{Shard: &api.ShardQuery{}})), "Shard")
+	f(testutil.ErrOf(db.Memories().Store(ctx, "c", []api.Memory{{Text: "\xff"}}, nil, api.WriteOptions{})), "UTF-8")
 	f(db.Collections().UpdateAliases(ctx, []api.AliasAction{{}}), "exactly one")
 	f(db.Collections().Update(ctx, "c", api.CollectionUpdate{HNSW: []byte(`{"max_layers":2}`)}), "max_layers")
-	f(errOf(db.Collections().CreateFieldIndex(ctx, "c", "a",
+	f(testutil.ErrOf(db.Collections().CreateFieldIndex(ctx, "c", "a",
 		api.FieldSchema{Type: api.FieldBool, Params: []byte(`{"type":"text"}`)}, false)), "Params")
-	f(errOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{}, {Payload: []byte("{")}})), "[1]: Payload")
-	f(errOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{Metadata: []byte("1")}})), "expected an object")
-	f(errOf(db.Tasks().Call(ctx, []api.TaskCall{{ID: api.TaskID{1}, LeaseID: 1}})), "no kind of call")
-	f(errOf(db.Tasks().Count(ctx, api.TaskScroll{Status: []api.TaskStatus{99}})), "no status")
-	must(t, write(ctx, db, upsert(1, 1, 0)))
+	f(testutil.ErrOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{}, {Payload: []byte("{")}})), "[1]: Payload")
+	f(testutil.ErrOf(db.Tasks().Submit(ctx, "q", []api.NewTask{{Metadata: []byte("1")}})), "expected an object")
+	f(testutil.ErrOf(db.Tasks().Call(ctx, []api.TaskCall{{ID: api.TaskID{1}, LeaseID: 1}})), "no kind of call")
+	f(testutil.ErrOf(db.Tasks().Count(ctx, api.TaskScroll{Status: []api.TaskStatus{99}})), "no status")
+	testutil.Must(t, write(ctx, db, upsert(1, 1, 0)))
 }
 
 // lengthModel embeds a text as its length and a 1. For the text "broken", it omits the 1.
@@ -343,20 +334,20 @@ func (lengthModel) Embed(_ context.Context, texts []string) (vectors [][]float32
 func TestOwnEmbedderIsUsedAndChecked(t *testing.T) {
 	db := openWithCollection(t, t.TempDir(), &Options{Embedder: lengthModel{}})
 	store := func(text string) error {
-		return errOf(db.Memories().Store(t.Context(), "c", []api.Memory{{Text: text}}, nil, api.WriteOptions{}))
+		return testutil.ErrOf(db.Memories().Store(t.Context(), "c", []api.Memory{{Text: text}}, nil, api.WriteOptions{}))
 	}
 	if err := store("broken"); err == nil {
 		t.Error("a vector of the wrong size was accepted")
 	}
-	must(t, store("sound"))
+	testutil.Must(t, store("sound"))
 	wantPoints(t, db, 1)
 }
 
 func TestBackupCanBeRestored(t *testing.T) {
 	db, dir := openWithCollection(t, t.TempDir(), nil), t.TempDir()
-	must(t, write(t.Context(), db, upsert(1, 1, 0)))
+	testutil.Must(t, write(t.Context(), db, upsert(1, 1, 0)))
 	var backup bytes.Buffer
-	must(t, db.Backup(t.Context(), &backup))
-	must(t, node.Restore(dir, &backup))
+	testutil.Must(t, db.Backup(t.Context(), &backup))
+	testutil.Must(t, node.Restore(dir, &backup))
 	wantPoints(t, openWithCollection(t, dir, nil), 1)
 }

@@ -319,3 +319,8 @@ func checkDimension(want, got int) error {
 	}
 	return nil
 }
+
+// AllZeros reports whether a vector has no direction: all of its components are 0, or it has none.
+func AllZeros(v []float32) bool {
+	return !slices.ContainsFunc(v, func(x float32) bool { return x != 0 })
+}

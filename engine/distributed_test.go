@@ -598,12 +598,12 @@ func TestSnapshotOfDistributed(t *testing.T) {
 	if _, err := w.distributed.DeleteFieldIndex(ctx, "c", "y"); err == nil {
 		t.Error("a shard that is down has lost an index")
 	}
-	if err := second(w.distributed.CreateSnapshot(ctx, "c")); api.KindOf(err) != api.KindClosed {
+	if err := testutil.ErrOf(w.distributed.CreateSnapshot(ctx, "c")); api.KindOf(err) != api.KindClosed {
 		t.Errorf("a snapshot without a shard: %v", err)
 	}
 	c.setDown(away, false)
 	useShards(w.distributed, cutShards{c})
-	if err := second(w.distributed.CreateSnapshot(ctx, "c")); api.CodeOf(err) != api.CodeShardUnavailable {
+	if err := testutil.ErrOf(w.distributed.CreateSnapshot(ctx, "c")); api.CodeOf(err) != api.CodeShardUnavailable {
 		t.Errorf("a snapshot of shards that break off: %v", err)
 	}
 	useShards(w.distributed, c)
@@ -1133,8 +1133,6 @@ func TestNotOfferedForDistributed(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-func second[T any](_ T, err error) error { return err }
 
 // TestDistributedPagesByBytes reads a distributed collection in pages of limited size. Each shard
 // may end its part of a page early.

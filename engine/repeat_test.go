@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestRepetitionGetsFirstResult repeats writes when the checks would refuse a new request: because
@@ -14,7 +15,7 @@ func TestRepetitionGetsFirstResult(t *testing.T) {
 	for _, l := range layouts {
 		c, ctx := l.cluster(t), t.Context()
 		b := c.base
-		b.must(second(b.engine.CreateVectorName(ctx, "c", "s", api.NewVectors{Sparse: &api.SparseParams{}})))
+		b.must(testutil.ErrOf(b.engine.CreateVectorName(ctx, "c", "s", api.NewVectors{Sparse: &api.SparseParams{}})))
 		sparse := upsertFirst(1, `{}`)
 		sparse.Points[0].Vectors = api.Vectors{{Name: "s", Vector: api.Vector{Kind: api.SparseVector, Indices: []uint32{1}, Values: []float32{1}}}}
 		set := api.Operation{Kind: api.OpSetPayload, IDs: firstIDs(4), Payload: []byte(`{"n":1}`)}
@@ -68,7 +69,7 @@ func TestRepetitionGetsFirstResult(t *testing.T) {
 			repeatAll("after a resharding")
 		}
 		b.write(l.in(upsertFirst(2, `{}`), tenantKeys[0]))
-		b.must(second(b.engine.DeleteVectorName(ctx, "c", "s")))
+		b.must(testutil.ErrOf(b.engine.DeleteVectorName(ctx, "c", "s")))
 		obstacle("without the vector name", "sparse")
 		b.must(b.engine.UpdateCollection(ctx, "c", api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"max_points_count":1}`)}))
 		obstacle("in a full collection", "upsert")
@@ -102,7 +103,7 @@ func TestRepetitionCompletesBatch(t *testing.T) {
 	home, ids := w.home(2), b.collection().ByShard(firstIDs(8))
 	b.write(upsertFirst(8, `{}`))
 	batch := func() error {
-		return second(b.engine.Write(t.Context(), "c", []api.Operation{
+		return testutil.ErrOf(b.engine.Write(t.Context(), "c", []api.Operation{
 			{Kind: api.OpClearPayload, IDs: ids[home]}, {Kind: api.OpDelete, IDs: ids[home]}, {Kind: api.OpDelete, IDs: ids[1-home]},
 		}, api.WriteOptions{IdempotencyKey: w.key}))
 	}

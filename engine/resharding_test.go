@@ -233,9 +233,9 @@ func TestChangesWhileResharding(t *testing.T) {
 				return co.UpdateCollection(ctx, "c", api.CollectionUpdate{Metadata: fmt.Appendf(nil, `{"n":%d}`, n)})
 			},
 			"new index": func(ctx context.Context) error {
-				return second(co.CreateFieldIndex(ctx, "c", field, api.FieldSchema{Type: api.FieldInteger}, false))
+				return testutil.ErrOf(co.CreateFieldIndex(ctx, "c", field, api.FieldSchema{Type: api.FieldInteger}, false))
 			},
-			"old index": func(ctx context.Context) error { return second(co.DeleteFieldIndex(ctx, "c", "old")) },
+			"old index": func(ctx context.Context) error { return testutil.ErrOf(co.DeleteFieldIndex(ctx, "c", "old")) },
 			"alias": func(ctx context.Context) error {
 				return co.UpdateAliases(ctx, []api.AliasAction{{Create: &alias}})
 			},
@@ -604,7 +604,7 @@ func TestRepeatedAfterRefusal(t *testing.T) {
 	}}
 	write := func() error {
 		op := api.Operation{Kind: api.OpSetPayload, Filter: valued("n", 1), Payload: []byte(`{"mark":1}`)}
-		return second(co.Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{IdempotencyKey: "key"}))
+		return testutil.ErrOf(co.Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{IdempotencyKey: "key"}))
 	}
 	if err := write(); api.KindOf(err) != api.KindClosed {
 		t.Fatalf("a new shard is down: %v", err)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/snapshot"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -102,7 +103,7 @@ func (b *fieldBench) content(name string) string {
 	for _, p := range page.Points {
 		fmt.Fprintln(&text, p.ShardKey, p.ID, p.Vectors, p.Expires, string(p.Payload))
 	}
-	b.must(second(b.engine.CreateFieldIndex(b.t.Context(), name, "n", api.FieldSchema{Type: api.FieldInteger}, true)))
+	b.must(testutil.ErrOf(b.engine.CreateFieldIndex(b.t.Context(), name, "n", api.FieldSchema{Type: api.FieldInteger}, true)))
 	for n := range 3 {
 		count, err := b.engine.Count(b.t.Context(), name, api.CountRequest{Filter: filterFrom(b.t, keyIs("n", n))})
 		fmt.Fprintln(&text, count, err)
@@ -133,7 +134,7 @@ func TestRestoresFinishPendingWrites(t *testing.T) {
 				continue
 			}
 			for _, s := range c.shards { // the Coordinator would wait for the end
-				b.must(second(s.db.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{NoWait: true})))
+				b.must(testutil.ErrOf(s.db.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{NoWait: true})))
 			}
 		}
 		if info, err := b.engine.CollectionInfo("c"); len(info.PendingWrites) == 0 {
@@ -168,7 +169,7 @@ func TestAllKeysAcceptAWriteByFilter(t *testing.T) {
 				defer cancel()
 				c.lead(false)
 				defer c.lead(true)
-				return second(b.engine.Write(ctx, "c", ops, api.WriteOptions{}))
+				return testutil.ErrOf(b.engine.Write(ctx, "c", ops, api.WriteOptions{}))
 			}
 			set := func(n int, keys ...api.ShardKey) api.Operation {
 				return in(api.Operation{Kind: api.OpSetPayload, Filter: &api.Filter{}, Payload: fmt.Appendf(nil, `{"n":%d}`, n)}, keys...)
@@ -220,7 +221,7 @@ func TestShardsWithRoomApplyAWriteOnce(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
 			op.Kind, op.Payload = api.OpSetPayload, []byte(payload)
-			return second(b.engine.Write(ctx, "c", []api.Operation{in(op, keys...)}, api.WriteOptions{}))
+			return testutil.ErrOf(b.engine.Write(ctx, "c", []api.Operation{in(op, keys...)}, api.WriteOptions{}))
 		}
 		c.lead(false)
 		for range api.MaxPendingWrites {

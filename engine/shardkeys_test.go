@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 var tenantKeys = []api.ShardKey{{Name: "a"}, {Number: 7}, {Name: "7"}}
@@ -32,8 +33,8 @@ func newTenants(t *testing.T, seed uint64, distributed bool) tenants {
 	keyed.Params.ShardingMethod, keyed.Params.Distributed = api.ShardingCustom, distributed
 	for co, config := range map[*Coordinator]api.CollectionConfig{w.distributed: keyed, w.ordinary: spreadConfig(w.distance, 1)} {
 		c.base.must(co.CreateCollection(t.Context(), "c", config))
-		c.base.must(second(co.CreateFieldIndex(t.Context(), "c", "n", api.FieldSchema{Type: api.FieldInteger}, true)))
-		c.base.must(second(co.CreateFieldIndex(t.Context(), "c", "t", scored, true)))
+		c.base.must(testutil.ErrOf(co.CreateFieldIndex(t.Context(), "c", "n", api.FieldSchema{Type: api.FieldInteger}, true)))
+		c.base.must(testutil.ErrOf(co.CreateFieldIndex(t.Context(), "c", "t", scored, true)))
 	}
 	w.compareReads(nil) // without any key
 	for i, key := range tenantKeys {
@@ -224,7 +225,7 @@ func TestShardKeysKeepPointsApart(t *testing.T) {
 // points become pending.
 func newKeyedBench(t *testing.T) *fieldBench {
 	b := newLimitedBench(t, 1, 1000)
-	b.must(second(b.engine.DeleteCollection(t.Context(), "c")))
+	b.must(testutil.ErrOf(b.engine.DeleteCollection(t.Context(), "c")))
 	config := api.DefaultCollectionConfig(2, api.Euclid)
 	config.Params.ShardingMethod, config.Params.ShardNumber = api.ShardingCustom, 2
 	b.must(b.engine.CreateCollection(t.Context(), "c", config))
@@ -291,14 +292,14 @@ func TestLifeOfShardKeys(t *testing.T) {
 	batch := []api.Operation{in(upsertFirst(9, `{"n":3}`), a), in(upsertFirst(8, `{"n":3}`), tenantKeys[1]),
 		in(api.Operation{Kind: api.OpDelete, IDs: firstIDs(2)}, a)}
 	for range 2 { // the repetition changes nothing
-		b.must(second(b.engine.Write(ctx, "c", cloned(batch), api.WriteOptions{IdempotencyKey: "k"})))
+		b.must(testutil.ErrOf(b.engine.Write(ctx, "c", cloned(batch), api.WriteOptions{IdempotencyKey: "k"})))
 		b.write(in(upsertFirst(1, `{"n":4}`), a))
 		b.sizes(keyIs("n", 3), `7:8 "7":0 "a":7`)
 	}
 
 	var snapshot bytes.Buffer
 	b.must(writeArchive(ctx, b.db.reader, &snapshot, "c"))
-	b.must(second(b.engine.DeleteCollection(ctx, "c")))
+	b.must(testutil.ErrOf(b.engine.DeleteCollection(ctx, "c")))
 	b.must(b.engine.recoverFile(ctx, "c", bytes.NewReader(snapshot.Bytes()), int64(snapshot.Len()), ""))
 	b.restart()
 	b.sizes(`{}`, `7:60 "7":50 "a":8`)
@@ -345,7 +346,7 @@ func TestRequestsWaitForNewShardKey(t *testing.T) {
 		view, err := b.engine.fanout.proposeKey(ctx, b.collection(), api.NewShardKey{Key: tenantKeys[0]})
 		b.must(err)
 		errs := make(chan error, 2)
-		go func() { errs <- second(b.engine.Count(ctx, "c", api.CountRequest{})) }()
+		go func() { errs <- testutil.ErrOf(b.engine.Count(ctx, "c", api.CountRequest{})) }()
 		go func() { errs <- b.accept(in(upsertFirst(1, `{}`), tenantKeys[0])) }()
 		synctest.Wait()
 		b.must(b.engine.fanout.settleShards(ctx, view))
@@ -365,15 +366,15 @@ func TestShardKeysRefuse(t *testing.T) {
 		}
 	}
 	write := func(ctx context.Context, name string, ops ...api.Operation) error {
-		return second(co.Write(ctx, name, ops, api.WriteOptions{}))
+		return testutil.ErrOf(co.Write(ctx, name, ops, api.WriteOptions{}))
 	}
 	deleteAll := api.Operation{Kind: api.OpDelete, Filter: &api.Filter{}}
 	f(write(ctx, "c", deleteAll), api.KindInvalid, "Shard key not specified")
 	f(write(ctx, "c", in(deleteAll)), api.KindInvalid, "Empty shard keys selection")
 	f(write(ctx, "c", in(deleteAll, tenantKeys[0]), in(deleteAll, unknown)), api.KindNotFound, `Shard key "x" not found`)
 	f(write(ctx, "plain", in(deleteAll, unknown)), api.KindInvalid, "Auto sharding method")
-	f(second(co.Count(ctx, "c", api.CountRequest{ShardKeys: only()})), api.KindInvalid, "Empty shard keys selection")
-	f(second(co.Count(ctx, "plain", api.CountRequest{ShardKeys: only(unknown)})), api.KindInvalid, "Auto sharding method")
+	f(testutil.ErrOf(co.Count(ctx, "c", api.CountRequest{ShardKeys: only()})), api.KindInvalid, "Empty shard keys selection")
+	f(testutil.ErrOf(co.Count(ctx, "plain", api.CountRequest{ShardKeys: only(unknown)})), api.KindInvalid, "Auto sharding method")
 	b.write(in(api.Operation{Kind: api.OpDelete, IDs: firstIDs(1)}, tenantKeys[2]))
 	f(write(ctx, "c", in(api.Operation{Kind: api.OpClearPayload, IDs: firstIDs(1)}, tenantKeys...)), api.KindNotFound, `(shard key "7")`)
 	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: tenantKeys[0]}), api.KindInvalid, "already exists")
@@ -381,8 +382,8 @@ func TestShardKeysRefuse(t *testing.T) {
 	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: unknown, ReplicationFactor: 2}), api.KindUnsupported, "replication_factor")
 	f(co.CreateShardKey(ctx, "plain", api.NewShardKey{Key: unknown}), api.KindInvalid, "Auto sharding method")
 	f(co.DeleteShardKey(ctx, "c", unknown), api.KindInvalid, "does not exist")
-	f(second(co.StoreMemories(ctx, "c", []api.Memory{aMemory(1, "u", 1, 2)}, nil, api.WriteOptions{})), api.KindUnsupported, "memories")
-	f(second(co.Matrix(ctx, "c", api.Matrix{Sample: 100, Limit: 1})), api.KindInvalid, "several shard keys")
+	f(testutil.ErrOf(co.StoreMemories(ctx, "c", []api.Memory{aMemory(1, "u", 1, 2)}, nil, api.WriteOptions{})), api.KindUnsupported, "memories")
+	f(testutil.ErrOf(co.Matrix(ctx, "c", api.Matrix{Sample: 100, Limit: 1})), api.KindInvalid, "several shard keys")
 	b.must(co.UpdateCollection(ctx, "c", api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"write_rate_limit":10}`)}))
 	f(write(ctx, "c", in(upsertFirst(4, `{}`), tenantKeys...)), api.KindLimited, "limit")
 	f(co.Reshard(ctx, "c", 2), api.KindUnsupported, "without shard keys")

@@ -162,7 +162,7 @@ func TestRepeatedAfterSpreading(t *testing.T) {
 	t.Parallel()
 	c, co := unspread(t, 3, 0)
 	write := func(key string, ops ...api.Operation) error {
-		return second(co.Write(t.Context(), "c", ops, api.WriteOptions{IdempotencyKey: key}))
+		return testutil.ErrOf(co.Write(t.Context(), "c", ops, api.WriteOptions{IdempotencyKey: key}))
 	}
 	if err := write("complete", pointsBetween(0, 20)); err != nil {
 		t.Fatal(err)
@@ -285,7 +285,7 @@ func TestWhileSpreading(t *testing.T) {
 	c.follow()
 	c.step(1, SealShards)
 	refused(co.Spread(t.Context(), "c", 4, 2), api.KindConflict)
-	refused(second(co.DeleteVectorName(t.Context(), "c", "")), api.KindConflict)
+	refused(testutil.ErrOf(co.DeleteVectorName(t.Context(), "c", "")), api.KindConflict)
 	a := c.base.db.Begin()
 	if refusal, err := a.Write(prepared.Own); api.CodeOf(refusal) != api.CodeShardReplaced || err != nil || a.Close() != nil {
 		t.Errorf("a completion that was prepared before: %v, %v", refusal, err)

@@ -81,37 +81,37 @@ func (s *specimen) build(t *testing.T) {
 	change := func(n *Node, first uint64) {
 		upsert(t, n.Engine(), first, clusteredOf(rng, 20, formatDim))
 		_, err := n.Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: fmt.Append(nil, first)}})
-		succeed(t, err)
+		testutil.Must(t, err)
 		for i := first; s.member && i < first+10; i++ {
-			succeed(t, pointIn("placed")(t.Context(), n, i))
+			testutil.Must(t, pointIn("placed")(t.Context(), n, i))
 		}
 	}
 	s.run(t, dir, func(n *Node) {
 		fillFormat(t, n)
 		for _, collection := range []string{"c", ""} {
 			_, err := n.Engine().CreateSnapshot(t.Context(), collection)
-			succeed(t, err)
+			testutil.Must(t, err)
 		}
 		if s.member {
-			succeed(t, n.Engine().CreateCollection(t.Context(), "placed", placedConfig(2, 1)))
+			testutil.Must(t, n.Engine().CreateCollection(t.Context(), "placed", placedConfig(2, 1)))
 		}
-		succeed(t, n.replica.Store.Compact(t.Context()))
+		testutil.Must(t, n.replica.Store.Compact(t.Context()))
 		change(n, 100)
 	})
 	s.run(t, dir, func(n *Node) { // the start has written the logs to tables
 		change(n, 150)
 		if s.member {
-			succeed(t, n.cluster.Group().Snapshot())
+			testutil.Must(t, n.cluster.Group().Snapshot())
 		}
 		change(n, 200)
 		s.answers = s.ask(t, n)
 		if s.killed {
 			synctest.Wait()
-			succeed(t, copyDir(s.dir, dir))
+			testutil.Must(t, copyDir(s.dir, dir))
 		}
 	})
 	if !s.killed {
-		succeed(t, copyDir(s.dir, dir))
+		testutil.Must(t, copyDir(s.dir, dir))
 	}
 }
 
@@ -167,11 +167,11 @@ func (s *specimen) round(t *testing.T, rng *rand.Rand, y *tally) {
 // copy returns a copy of a directory that a member takes for the original.
 func (s *specimen) copy(t *testing.T, from string) string {
 	dir := tempDir(t)
-	succeed(t, copyDir(dir, from))
+	testutil.Must(t, copyDir(dir, from))
 	if s.member {
 		i, err := cluster.OpenIdentity(dir)
-		succeed(t, err)
-		succeed(t, i.Save())
+		testutil.Must(t, err)
+		testutil.Must(t, i.Save())
 	}
 	return dir
 }
@@ -183,9 +183,9 @@ func (s *specimen) compare(t *testing.T, dir string, want map[string]string, res
 	if restore {
 		bare := s.copy(t, dir)
 		folders, err := stores(bare)
-		succeed(t, err)
+		testutil.Must(t, err)
 		for _, folder := range folders {
-			succeed(t, storage.Remove(nil, filepath.Join(bare, folder)))
+			testutil.Must(t, storage.Remove(nil, filepath.Join(bare, folder)))
 		}
 		dirs = append(dirs, bare)
 	}
@@ -198,7 +198,7 @@ func (s *specimen) compare(t *testing.T, dir string, want map[string]string, res
 				}
 			}
 			// Damage must not wait in a part of a table that only a compaction reads.
-			succeed(t, n.replica.Store.Compact(t.Context()))
+			testutil.Must(t, n.replica.Store.Compact(t.Context()))
 		})
 	}
 }
@@ -212,7 +212,7 @@ func (s *specimen) run(t *testing.T, dir string, f func(*Node)) {
 			LeaderWait: leaderWait, Dial: station.dial, NewListener: station.listen}
 	}
 	n, err := Open(c)
-	succeed(t, err)
+	testutil.Must(t, err)
 	defer func() {
 		if err := n.Close(); err != nil {
 			t.Error(err)
@@ -220,7 +220,7 @@ func (s *specimen) run(t *testing.T, dir string, f func(*Node)) {
 	}()
 	if s.member {
 		testutil.Eventually(t, "the only member leads", n.Membership().Leading)
-		succeed(t, n.Membership().Synced(t.Context()))
+		testutil.Must(t, n.Membership().Synced(t.Context()))
 	}
 	f(n)
 }
@@ -233,12 +233,12 @@ func (s *specimen) ask(t *testing.T, n *Node) map[string]string {
 	answers := askFormat(t, n)
 	for _, collection := range []string{"c", ""} {
 		list, err := db.Snapshots(collection)
-		succeed(t, err)
+		testutil.Must(t, err)
 		for _, snapshot := range list {
 			r, _, err := db.OpenSnapshot(collection, snapshot.Name)
-			succeed(t, err)
+			testutil.Must(t, err)
 			b, err := io.ReadAll(r)
-			succeed(t, errors.Join(err, r.Close()))
+			testutil.Must(t, errors.Join(err, r.Close()))
 			answers["snapshots"] += fmt.Sprintf("%s %d %x\n", snapshot.Name, snapshot.Size, sha256.Sum256(b))
 			answers["checksum of "+snapshot.Name] = snapshot.Checksum
 		}
@@ -246,17 +246,17 @@ func (s *specimen) ask(t *testing.T, n *Node) map[string]string {
 	if s.member {
 		all := api.Selection{Vectors: true, Payload: true}
 		page, err := db.Scroll(t.Context(), "placed", api.ScrollRequest{Limit: formatPoints, Select: all})
-		succeed(t, err)
+		testutil.Must(t, err)
 		for _, p := range page.Points {
 			answers["placed points"] += fmt.Sprintf("%s %s %v\n", p.ID, p.Payload, p.Vectors.Unnamed())
 		}
 		hits, err := db.Search(t.Context(), "placed", api.Query{Nearest: api.Near([]float32{1, 0}), Limit: 20})
-		succeed(t, err)
+		testutil.Must(t, err)
 		for _, h := range hits {
 			answers["placed search"] += fmt.Sprintln(h.ID, h.Score)
 		}
 		count, err := db.Count(t.Context(), "placed", api.CountRequest{})
-		succeed(t, err)
+		testutil.Must(t, err)
 		answers["placed count"] = fmt.Sprint(count)
 	}
 	return answers
@@ -294,7 +294,7 @@ func damageFile(t *testing.T, rng *rand.Rand, dir, how string) (name, where stri
 	name = names[rng.IntN(len(names))]
 	path, whole := filepath.Join(dir, name), files[name]
 	if how == "removal" {
-		succeed(t, os.Remove(path))
+		testutil.Must(t, os.Remove(path))
 		return name, ""
 	}
 	b := slices.Clone(whole)
@@ -313,7 +313,7 @@ func damageFile(t *testing.T, rng *rand.Rand, dir, how string) (name, where stri
 			clear(b[at:min(len(b), at+1<<rng.IntN(13))])
 		}
 	}
-	succeed(t, os.WriteFile(path, b, 0o600))
+	testutil.Must(t, os.WriteFile(path, b, 0o600))
 	return name, where
 }
 
@@ -348,18 +348,11 @@ func kindOfFile(name string) string {
 // readFiles returns the contents of all files below dir, by their relative names.
 func readFiles(t *testing.T, dir string) map[string][]byte {
 	files := map[string][]byte{}
-	succeed(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
+	testutil.Must(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
 			files[name], err = os.ReadFile(filepath.Join(dir, name))
 		}
 		return err
 	}))
 	return files
-}
-
-func succeed(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

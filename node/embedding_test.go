@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/storage/storagetest"
@@ -255,7 +256,7 @@ func TestPrefixes(t *testing.T) {
 	f("P point", err)
 	_, err = n.Engine().Search(t.Context(), "c", api.Query{Nearest: &api.Example{Vector: document("search", "")}, Limit: 1})
 	f("Q search", err)
-	succeed(t, n.Tasks().RegisterAgent(t.Context(), "first", api.AgentConfig{Queues: []string{"other"}, Texts: []string{"first"}}))
+	testutil.Must(t, n.Tasks().RegisterAgent(t.Context(), "first", api.AgentConfig{Queues: []string{"other"}, Texts: []string{"first"}}))
 	// The scheduler also measures the model, and compares the agent's texts with some vague requests.
 	if !slices.Contains(l.texts, "Q Can you help me?") {
 		t.Errorf("got %q, want a vague request as a query", l.texts)

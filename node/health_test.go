@@ -144,7 +144,7 @@ func TestMissingCopiesStayWanted(t *testing.T) {
 		nodes := newTestCluster(t, 3)
 		filled(t, nodes[0], 1, 3)
 		remove := func(at, c *clusterNode, acceptLoss bool) {
-			succeed(t, at.get().Membership().RemovePeer(t.Context(), c.get().cluster.Self(), acceptLoss))
+			testutil.Must(t, at.get().Membership().RemovePeer(t.Context(), c.get().cluster.Self(), acceptLoss))
 			c.shut()
 		}
 		has := func(at *clusterNode, current int) {

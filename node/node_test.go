@@ -432,7 +432,7 @@ func TestDeadlinesEndScans(t *testing.T) {
 
 	config := api.DefaultCollectionConfig(1, api.Dot)
 	config.Params.Vectors[""] = api.VectorParams{Size: 1, Distance: api.Dot, Multi: &api.MultiParams{Comparator: api.MaxSim}}
-	succeed(t, db.CreateCollection(background, "multi", config))
+	testutil.Must(t, db.CreateCollection(background, "multi", config))
 	op := api.Operation{Kind: api.OpUpsert}
 	for id := range uint64(20) {
 		op.Points = append(op.Points, api.Point{ID: api.NumberID(id), Vectors: api.Unnamed([]float32{1})})

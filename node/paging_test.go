@@ -14,6 +14,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestCodesMoveToDiskWhenMemoryIsShort writes more codes than the memory limit has room for, and
@@ -31,7 +32,7 @@ func TestCodesMoveToDiskWhenMemoryIsShort(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		start := func(limit int64) *Node {
 			n, err := Open(Config{DataDir: dir, MemoryLimit: limit, Logger: quiet})
-			succeed(t, err)
+			testutil.Must(t, err)
 			return n
 		}
 		f := func(n *Node, want string) {
@@ -43,26 +44,26 @@ func TestCodesMoveToDiskWhenMemoryIsShort(t *testing.T) {
 			}
 			time.Sleep(3 * time.Second) // the node decides once a second
 			info, err := n.Engine().CollectionInfo("c")
-			succeed(t, err)
+			testutil.Must(t, err)
 			warned := slices.ContainsFunc(rest.Warnings(&info), func(w string) bool { return strings.Contains(w, "on disk") })
 			if got := info.Recall[""].CodesOnDisk; got != want || warned != (want != "") || info.IndexedVectors != points {
 				t.Errorf("%d vectors are indexed, with codes on disk for the reason %q, want %q; warnings: %q",
 					info.IndexedVectors, got, want, rest.Warnings(&info))
 			}
-			succeed(t, n.Close())
+			testutil.Must(t, n.Close())
 		}
 		n := start(limit)
 		config := api.DefaultCollectionConfig(dim, api.Euclid)
 		config.Quantization, config.Optimizer.IndexingThreshold = []byte(api.QuantizationDisabled), 1
 		config.HNSW.M, config.HNSW.EfConstruct, config.HNSW.EfSearch = 4, 8, 16
-		succeed(t, n.Engine().CreateCollection(t.Context(), "c", config))
+		testutil.Must(t, n.Engine().CreateCollection(t.Context(), "c", config))
 		for first := 0; first < points; first += batch {
 			op := api.Operation{Kind: api.OpUpsert}
 			for id := first; id < first+batch; id++ {
 				op.Points = append(op.Points, api.Point{ID: api.NumberID(uint64(id)), Vectors: api.Unnamed(vector(id))})
 			}
 			_, err := n.Engine().Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{})
-			succeed(t, err)
+			testutil.Must(t, err)
 			time.Sleep(200 * time.Millisecond)
 		}
 		f(n, api.OnDiskForMemory)
@@ -70,8 +71,8 @@ func TestCodesMoveToDiskWhenMemoryIsShort(t *testing.T) {
 		f(start(limit), api.OnDiskForMemory)
 
 		files, err := filepath.Glob(filepath.Join(dir, "index", "*.codes"))
-		succeed(t, err)
-		succeed(t, os.Truncate(files[0], 1<<20))
+		testutil.Must(t, err)
+		testutil.Must(t, os.Truncate(files[0], 1<<20))
 		report, err := Check(context.Background(), dir, quiet, nil)
 		if err != nil || report.ProblemCount != 1 || !strings.Contains(report.Problems[0], "code file") {
 			t.Errorf("the check of a damaged code file reports %q: %v", report.Problems, err)

@@ -43,7 +43,7 @@ func erasedVector() (text string) {
 func mustWrite(t *testing.T, db *engine.Coordinator, name string, op api.Operation) {
 	t.Helper()
 	_, err := db.Write(t.Context(), name, []api.Operation{op}, api.WriteOptions{IdempotencyKey: fmt.Sprint(rand.Int())})
-	succeed(t, err)
+	testutil.Must(t, err)
 }
 
 // personalPoints creates a collection with a graph and a payload index. Points with ids below 40
@@ -55,9 +55,9 @@ func personalPoints(t *testing.T, db *engine.Coordinator, name string, copies in
 	if copies > 0 {
 		config.Params.ReplicationFactor, config.Params.Distributed = copies, true
 	}
-	succeed(t, db.CreateCollection(t.Context(), name, config))
+	testutil.Must(t, db.CreateCollection(t.Context(), name, config))
 	_, err := db.CreateFieldIndex(t.Context(), name, "text", api.FieldSchema{Type: api.FieldKeyword}, true)
-	succeed(t, err)
+	testutil.Must(t, err)
 	op := api.Operation{Kind: api.OpUpsert}
 	for i := range 80 {
 		p := api.Point{ID: api.NumberID(uint64(i)), Vectors: api.Unnamed([]float32{1, 2, 3, float32(i)}),
@@ -96,34 +96,34 @@ func personalTasks(t *testing.T, s *scheduler.Scheduler) {
 	ctx, text := t.Context(), []byte(`"`+erasedText+`"`)
 	brief := api.DefaultQueueConfig()
 	brief.ResultTTLSeconds = 1
-	succeed(t, s.PutQueue(ctx, "expires", brief))
+	testutil.Must(t, s.PutQueue(ctx, "expires", brief))
 	for _, queue := range []string{"expires", "emptied", "deleted"} {
-		succeed(t, s.RegisterAgent(ctx, queue, api.AgentConfig{Queues: []string{queue}}))
+		testutil.Must(t, s.RegisterAgent(ctx, queue, api.AgentConfig{Queues: []string{queue}}))
 		_, err := s.Submit(ctx, queue, []api.NewTask{{Payload: text, IdempotencyKey: erasedText}})
-		succeed(t, err)
+		testutil.Must(t, err)
 		tasks, err := s.Lease(ctx, api.LeaseRequest{Queue: queue, AgentID: queue, WaitMS: 1000})
 		if err != nil || len(tasks) != 1 {
 			t.Fatalf("leased %v: %v", tasks, err)
 		}
 		for _, kind := range []api.TaskCallKind{api.CallHeartbeat, api.CallComplete} {
 			outcomes, err := s.Call(ctx, []api.TaskCall{{Kind: kind, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Progress: text, Result: text}})
-			succeed(t, err)
-			succeed(t, outcomes[0].Err)
+			testutil.Must(t, err)
+			testutil.Must(t, outcomes[0].Err)
 		}
 	}
 	_, err := s.PutState(ctx, erasedText, text, api.StateWrite{})
-	succeed(t, err)
+	testutil.Must(t, err)
 	_, err = s.PutState(ctx, "expires", text, api.StateWrite{TTLSeconds: 1})
-	succeed(t, err)
+	testutil.Must(t, err)
 }
 
 func deletePersonalTasks(t *testing.T, s *scheduler.Scheduler) {
 	t.Helper()
 	_, _, err := s.ChangeTasks(t.Context(), api.TaskChange{Action: api.DeleteTasks, Select: api.TaskScroll{Queue: "emptied"}})
-	succeed(t, err)
-	succeed(t, s.DeleteQueue(t.Context(), "deleted", false))
+	testutil.Must(t, err)
+	testutil.Must(t, s.DeleteQueue(t.Context(), "deleted", false))
 	_, err = s.DeleteState(t.Context(), erasedText, nil)
-	succeed(t, err)
+	testutil.Must(t, err)
 }
 
 // personalRuns adds three runs, in which erasedText is in every place that a task can have it. The
@@ -133,7 +133,7 @@ func personalRuns(t *testing.T, s *scheduler.Scheduler) {
 	ctx, text := t.Context(), []byte(`"`+erasedText+`"`)
 	failure := api.TaskError{Code: "x", Message: erasedText, Traceback: erasedText}
 	for _, queue := range []string{"parents", "children", "orphans", "dropped"} {
-		succeed(t, s.RegisterAgent(ctx, queue, api.AgentConfig{Queues: []string{queue}, Capacity: 9, Texts: []string{"letters"}}))
+		testutil.Must(t, s.RegisterAgent(ctx, queue, api.AgentConfig{Queues: []string{queue}, Capacity: 9, Texts: []string{"letters"}}))
 	}
 	do := func(queue string, calls ...api.TaskCall) {
 		t.Helper()
@@ -144,14 +144,14 @@ func personalRuns(t *testing.T, s *scheduler.Scheduler) {
 		for _, c := range calls {
 			c.ID, c.LeaseID = tasks[0].ID, tasks[0].LeaseID
 			outcomes, err := s.Call(ctx, []api.TaskCall{c})
-			succeed(t, err)
-			succeed(t, outcomes[0].Err)
+			testutil.Must(t, err)
+			testutil.Must(t, outcomes[0].Err)
 		}
 	}
 	begin := func(parent api.NewTask, childQueue string, work api.TaskCall) {
 		t.Helper()
 		_, err := s.Submit(ctx, "parents", []api.NewTask{parent})
-		succeed(t, err)
+		testutil.Must(t, err)
 		child := &api.NewTask{OtherQueue: childQueue, Payload: text, Metadata: fmt.Appendf(nil, `{"a":%s}`, text)}
 		do("parents", work, api.TaskCall{Kind: api.CallHeartbeat, Steps: []api.NewStep{{Name: "a", Task: child}, {Name: "b", Task: child}}},
 			api.TaskCall{Kind: api.CallComplete})
@@ -167,9 +167,9 @@ func personalRuns(t *testing.T, s *scheduler.Scheduler) {
 		do(queue, api.TaskCall{Kind: api.CallComplete, Result: text,
 			Effects: api.Effects{Tasks: map[string][]api.NewTask{queue: {{Text: erasedText}}}}})
 		followUps, _, err := s.ScrollTasks(ctx, api.TaskScroll{Queue: queue, Status: []api.TaskStatus{api.TaskQueued}})
-		succeed(t, err)
+		testutil.Must(t, err)
 		_, err = s.Reassign(ctx, followUps[0].ID, queue) // the queue learns an example
-		succeed(t, err)
+		testutil.Must(t, err)
 		do(queue, api.TaskCall{Kind: api.CallComplete})
 	}
 }
@@ -180,12 +180,12 @@ func deletePersonalRuns(t *testing.T, s *scheduler.Scheduler) {
 		before, _ := s.Examples(cmp.Or(c.Select.Queue, "children"), api.ExampleSelector{})
 		c.Action = api.DeleteTasks
 		_, _, err := s.ChangeTasks(t.Context(), c)
-		succeed(t, err)
+		testutil.Must(t, err)
 		if after, _ := s.Examples(cmp.Or(c.Select.Queue, "children"), api.ExampleSelector{}); len(before) != 1 || len(after) != 0 {
 			t.Errorf("the examples %+v have become %+v", before, after)
 		}
 	}
-	succeed(t, s.DeleteQueue(t.Context(), "dropped", false))
+	testutil.Must(t, s.DeleteQueue(t.Context(), "dropped", false))
 }
 
 // deletedFlags puts erasedText into two flags and their outcomes. It then replaces the flag "kept",
@@ -196,11 +196,11 @@ func deletedFlags(t *testing.T, n *Node) {
 		putFlag(t, n, name, strings.ReplaceAll(`{"variants": {"off": "X", "X": 1}, "default_variant": "off",
 			"rules": [{"filter": {"must": [{"key": "user", "match": {"value": "X"}}]}, "variant": "X"}],
 			"guards": [{"metric": "X", "max": 1, "window_seconds": 60, "return_to": "off"}]}`, "X", erasedText))
-		succeed(t, n.Flags().Report(t.Context(), name, []api.FlagOutcome{{Variant: erasedText, Metric: erasedText}}))
+		testutil.Must(t, n.Flags().Report(t.Context(), name, []api.FlagOutcome{{Variant: erasedText, Metric: erasedText}}))
 	}
 	putFlag(t, n, "kept", `{"variants": {"on": 1}, "default_variant": "on"}`)
 	_, err := n.Flags().Delete(t.Context(), erasedText, "ann", nil)
-	succeed(t, err)
+	testutil.Must(t, err)
 }
 
 // nextEventID returns a channel with the id of the next event.
@@ -218,7 +218,7 @@ func nextEventID(t *testing.T, s *scheduler.Scheduler) <-chan uint64 {
 func hasPersonalEvent(t *testing.T, s *scheduler.Scheduler, after uint64) (found bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
-	succeed(t, s.Events(ctx, "", api.TaskID{}, after, func(e api.TaskEvent) error {
+	testutil.Must(t, s.Events(ctx, "", api.TaskID{}, after, func(e api.TaskEvent) error {
 		found = found || bytes.Contains(e.Progress, []byte(erasedText))
 		return nil
 	}))
@@ -228,7 +228,7 @@ func hasPersonalEvent(t *testing.T, s *scheduler.Scheduler, after uint64) (found
 func filesWith(t *testing.T, dir, text string) []string {
 	t.Helper()
 	paths, err := storagetest.Search(nil, dir, text)
-	succeed(t, err)
+	testutil.Must(t, err)
 	return paths
 }
 
@@ -262,9 +262,9 @@ func isErased(t *testing.T, dir string) {
 func backupDirOf(t *testing.T, n *Node) string {
 	t.Helper()
 	b, err := n.Backup(t.Context())
-	succeed(t, err)
+	testutil.Must(t, err)
 	dir := filepath.Join(tempDir(t), "restored")
-	succeed(t, errors.Join(Restore(dir, b), b.Close()))
+	testutil.Must(t, errors.Join(Restore(dir, b), b.Close()))
 	return dir
 }
 
@@ -286,8 +286,8 @@ func TestPurge(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dir := tempDir(t)
 		n, err := Open(Config{DataDir: dir, Logger: quiet, Embedder: embedding.Prefixed{Embedder: embedding.StaticMiniLM()}})
-		succeed(t, err)
-		defer func() { succeed(t, n.Close()) }()
+		testutil.Must(t, err)
+		defer func() { testutil.Must(t, n.Close()) }()
 		personalPoints(t, n.Engine(), "c", 0)
 		personalPoints(t, n.Engine(), "dropped", 0)
 		time.Sleep(61 * time.Second) // for the checkpoints of graphs
@@ -295,13 +295,13 @@ func TestPurge(t *testing.T) {
 		personalTasks(t, n.Tasks())
 		personalRuns(t, n.Tasks())
 		first := <-next
-		succeed(t, n.replica.Store.Compact(t.Context()))
+		testutil.Must(t, n.replica.Store.Compact(t.Context()))
 		time.Sleep(time.Second) // until tasks and states have expired
 		exactIDs(t, n.Engine(), []float32{1, 2, 3, 4}, true)
 
 		deletePersonalPoints(t, n.Engine(), "c")
 		_, err = n.Engine().DeleteCollection(t.Context(), "dropped")
-		succeed(t, err)
+		testutil.Must(t, err)
 		deletePersonalTasks(t, n.Tasks())
 		deletePersonalRuns(t, n.Tasks())
 		deletedFlags(t, n)
@@ -313,7 +313,7 @@ func TestPurge(t *testing.T) {
 		}
 
 		_, err = n.Purger().StartPurge(t.Context())
-		succeed(t, err)
+		testutil.Must(t, err)
 		awaitPurge(t, func() *Node { return n }, api.PurgeCompleted)
 		isErased(t, dir)
 		isErased(t, backupDirOf(t, n))
@@ -332,16 +332,16 @@ func TestPurgeOfGraph(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		dir := tempDir(t)
 		n, err := Open(Config{DataDir: dir, Logger: quiet})
-		succeed(t, err)
+		testutil.Must(t, err)
 		personalPoints(t, n.Engine(), "c", 0)
 		waitIndexed(t, n.Engine(), 80)
 		deletePersonalPoints(t, n.Engine(), "c")
 		_, err = n.Purger().StartPurge(t.Context())
-		succeed(t, errors.Join(err, n.Close()))
+		testutil.Must(t, errors.Join(err, n.Close()))
 		findsIn(t, dir, erasedVector(), "index/*.graph")
 		n, err = Open(Config{DataDir: dir, Logger: quiet})
-		succeed(t, err)
-		defer func() { succeed(t, n.Close()) }()
+		testutil.Must(t, err)
+		defer func() { testutil.Must(t, n.Close()) }()
 		awaitPurge(t, func() *Node { return n }, api.PurgeCompleted)
 		isErased(t, dir)
 	})
@@ -372,7 +372,7 @@ func purgeCluster(t *testing.T, logs logstore.Kind) {
 		personalPoints(t, db, "placed", 3)
 		personalPoints(t, db, "dropped", 3)
 		teams, _ := nodes[0].get().Teams()
-		succeed(t, teams.Create(t.Context(), "team", 3))
+		testutil.Must(t, teams.Create(t.Context(), "team", 3))
 		withTeam := func(use func(*scheduler.Scheduler) error) {
 			testutil.Eventually(t, "the team has a leader", func() bool {
 				return slices.ContainsFunc(running(nodes), func(n *Node) bool {
@@ -390,8 +390,8 @@ func purgeCluster(t *testing.T, logs logstore.Kind) {
 		})
 		time.Sleep(time.Second) // until all nodes have applied everything
 		for _, c := range nodes {
-			succeed(t, c.get().cluster.Group().Snapshot())
-			succeed(t, c.get().cluster.Shards().Replica(teams.All()[0].Shard).Group.Snapshot())
+			testutil.Must(t, c.get().cluster.Group().Snapshot())
+			testutil.Must(t, c.get().cluster.Shards().Replica(teams.All()[0].Shard).Group.Snapshot())
 			findsIn(t, c.dir, erasedText, "raft/log/*/*", "raft/snapshots/*/state/pebble/*", "shards/*/data/pebble/*",
 				"shards/*/snapshots/*/state/pebble/*")
 		}
@@ -403,13 +403,13 @@ func purgeCluster(t *testing.T, logs logstore.Kind) {
 		deletePersonalPoints(t, db, "c")
 		deletePersonalPoints(t, db, "placed")
 		_, err := db.DeleteCollection(t.Context(), "dropped")
-		succeed(t, err)
+		testutil.Must(t, err)
 		withTeam(func(s *scheduler.Scheduler) error {
 			_, err := s.DeleteState(t.Context(), erasedText, nil)
 			return err
 		})
 		_, err = leader().Purger().StartPurge(t.Context())
-		succeed(t, err)
+		testutil.Must(t, err)
 		p := awaitPurge(t, leader, api.PurgeBlocked)
 		if _, err := p.Done(p.RequestedAt); len(p.Pending) != 1 || p.Pending[0].Node != id || api.CodeOf(err) != api.CodePurgeBlocked {
 			t.Errorf("node %d is away, and the purge is %+v: %v", id, p, err)
@@ -435,15 +435,15 @@ func TestLongPurgeOfRemovedNode(t *testing.T) {
 		leader := func() *Node { return leaderOf(t, nodes).get() }
 		personalPoints(t, nodes[0].get().Engine(), "c", 0)
 		away := nodes[2]
-		succeed(t, away.get().Membership().Synced(t.Context()))
-		succeed(t, away.get().cluster.Group().Snapshot())
+		testutil.Must(t, away.get().Membership().Synced(t.Context()))
+		testutil.Must(t, away.get().cluster.Group().Snapshot())
 		id := away.get().cluster.Self()
 		away.shut()
 		findsIn(t, away.dir, erasedText, "raft/snapshots/*/state/pebble/*")
 		deletePersonalPoints(t, nodes[0].get().Engine(), "c")
-		succeed(t, leader().cluster.Group().Remove(t.Context(), fmt.Sprint(id)))
+		testutil.Must(t, leader().cluster.Group().Remove(t.Context(), fmt.Sprint(id)))
 		_, err := leader().Purger().StartPurge(t.Context())
-		succeed(t, err)
+		testutil.Must(t, err)
 		awaitPurge(t, leader, api.PurgeCompleted)
 		away.start()
 		testutil.Eventually(t, "the node has purged", func() bool { return away.get().Purger().progress().Through > 0 })

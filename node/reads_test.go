@@ -67,7 +67,7 @@ func TestOwnWritesOnAnyNode(t *testing.T) {
 	f(follower, "PUT", "/collections/d", `{"vectors": {"size": 1, "distance": "Dot"}}`, ok)
 	f(follower, "POST", "/mcp", `{"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "list_collections"}}`, `"d"`)
 	limited, err := token.Sign(testSecret, &token.Claims{Collections: []token.Collection{{Name: "c", Access: token.Read}}})
-	succeed(t, err)
+	testutil.Must(t, err)
 	f(leader, "POST", "/collections/aliases", `{"actions": [{"create_alias": {"alias_name": "a", "collection_name": "c"}}]}`, ok)
 	key = limited
 	f(follower, "GET", "/collections/a/points/2", "", ok)
@@ -91,12 +91,12 @@ func TestReadsAroundBrokenLink(t *testing.T) {
 				leader := numbered(t, nodes, p.Nodes[0])
 				testutil.Eventually(t, "the shard has its planned leader", leadsShard(p, leader))
 				if leaderOf(t, nodes) != leader {
-					succeed(t, leader.get().Membership().TransferLeadership(t.Context(), p.Nodes[0]))
+					testutil.Must(t, leader.get().Membership().TransferLeadership(t.Context(), p.Nodes[0]))
 				}
 				other := numbered(t, nodes, p.Nodes[1])
 				asked := nodes[slices.IndexFunc(nodes, func(n *clusterNode) bool { return n != leader && n != other })]
 				fill(t, asked, p, 5)
-				succeed(t, asked.get().Membership().Current(t.Context()))
+				testutil.Must(t, asked.get().Membership().Current(t.Context()))
 				asked.net.sever(asked.now.station, leader.now.station, silently)
 				for i, most := range []time.Duration{4 * time.Second, 2 * time.Second} { // of virtual time
 					fill(t, leader, p, 10+i)
@@ -107,7 +107,7 @@ func TestReadsAroundBrokenLink(t *testing.T) {
 					cancel()
 				}
 
-				succeed(t, leader.get().Engine().CreateCollection(t.Context(), "d", api.DefaultCollectionConfig(1, api.Dot)))
+				testutil.Must(t, leader.get().Engine().CreateCollection(t.Context(), "d", api.DefaultCollectionConfig(1, api.Dot)))
 				other.get().Membership().SetServer(echo{})
 				if err := asked.get().Membership().Current(t.Context()); api.CodeOf(err) != api.CodeNotLeader {
 					t.Errorf("the node lacks a collection: %v", err)

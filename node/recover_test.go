@@ -23,9 +23,9 @@ const recoveredPoints = 1100
 func fillForRecovery(t *testing.T, db *engine.Coordinator, config api.CollectionConfig) {
 	t.Helper()
 	config.Params.Vectors = api.DefaultCollectionConfig(2, api.Cosine).Params.Vectors
-	succeed(t, db.CreateCollection(t.Context(), "c", config))
+	testutil.Must(t, db.CreateCollection(t.Context(), "c", config))
 	_, err := db.CreateFieldIndex(t.Context(), "c", "i", api.FieldSchema{Type: api.FieldInteger}, true)
-	succeed(t, err)
+	testutil.Must(t, err)
 	op := api.Operation{Kind: api.OpUpsert}
 	for i := range uint64(recoveredPoints) {
 		op.Points = append(op.Points, api.Point{ID: api.NumberID(i), Payload: numberedPayload(i),
@@ -39,12 +39,12 @@ func describeCollection(t *testing.T, db *engine.Coordinator) (points []string, 
 	t.Helper()
 	page, err := db.Scroll(t.Context(), "c",
 		api.ScrollRequest{Limit: 2 * recoveredPoints, Select: api.Selection{Payload: true, Vectors: true}})
-	succeed(t, err)
+	testutil.Must(t, err)
 	for _, p := range page.Points {
 		points = append(points, fmt.Sprint(p.ID, p.Vectors, string(p.Payload)))
 	}
 	info, err := db.CollectionInfo("c")
-	succeed(t, err)
+	testutil.Must(t, err)
 	return points, fmt.Sprintf("%d indexes, %d shards, %d placed", len(info.Fields), len(info.ShardPoints), len(info.Placement))
 }
 
@@ -71,20 +71,20 @@ func TestRecoverInCluster(t *testing.T) {
 				points, shape := describeCollection(t, db)
 				snapshot := contentOf(t, db, "c", snapshotOf(t, db, "c"))
 				backup, _, err := backUp(t.Context(), t, nodes[1])
-				succeed(t, err)
+				testutil.Must(t, err)
 				recovered := func(what string) {
 					t.Helper()
 					for _, c := range nodes {
-						succeed(t, c.get().Membership().Synced(t.Context()))
+						testutil.Must(t, c.get().Membership().Synced(t.Context()))
 						if got, gotShape := describeCollection(t, c.get().Engine()); !reflect.DeepEqual(got, points) || gotShape != shape {
 							t.Fatalf("%s: %d points with %s, want the same %d with %s", what, len(got), gotShape, len(points), shape)
 						}
 						nothingStaged(t, c)
 					}
 				}
-				succeed(t, db.UpdateAliases(t.Context(), []api.AliasAction{{Create: &api.Alias{Name: "a", Collection: "c"}}}))
+				testutil.Must(t, db.UpdateAliases(t.Context(), []api.AliasAction{{Create: &api.Alias{Name: "a", Collection: "c"}}}))
 				writeOne(t, db, "c", api.Operation{Kind: api.OpDelete, IDs: []api.PointID{api.NumberID(3)}})
-				succeed(t, upload(db, "a", snapshot, ""))
+				testutil.Must(t, upload(db, "a", snapshot, ""))
 				recovered("snapshot")
 				if db.ResolveAlias("a") != "c" {
 					t.Error("the alias is gone")
@@ -102,16 +102,16 @@ func TestRecoverInCluster(t *testing.T) {
 					t.Errorf("a collection that the backup lacks: %v", err)
 				}
 				_, err = db.DeleteCollection(t.Context(), "c")
-				succeed(t, err)
-				succeed(t, upload(db, "c", backup, ""))
+				testutil.Must(t, err)
+				testutil.Must(t, upload(db, "c", backup, ""))
 				nodes[2].shut()
 				nodes[2].start()
 				recovered("backup")
 
 				alone, err := Open(Config{DataDir: tempDir(t), Logger: quiet})
-				succeed(t, err)
+				testutil.Must(t, err)
 				defer closeNode(t, alone)
-				succeed(t, upload(alone.Engine(), "c", backup, ""))
+				testutil.Must(t, upload(alone.Engine(), "c", backup, ""))
 				if got, _ := describeCollection(t, alone.Engine()); !reflect.DeepEqual(got, points) {
 					t.Errorf("a standalone server has %d points, want the same %d", len(got), len(points))
 				}
@@ -136,13 +136,13 @@ func TestRecoveryCutShort(t *testing.T) {
 		writeOne(t, db, "c", api.Operation{Kind: api.OpDelete, IDs: []api.PointID{api.NumberID(3)}})
 		staged := func() (bool, <-chan struct{}) {
 			placed, changed, err := other.get().replica.DB.DistributedCollections()
-			succeed(t, err)
+			testutil.Must(t, err)
 			return len(placed) > 1, changed
 		}
 		interrupt := func(by func(cancel func())) {
 			t.Helper()
 			recoverIt, err := db.ReceiveSnapshot(t.Context(), "c", bytes.NewReader(snapshot), "")
-			succeed(t, err)
+			testutil.Must(t, err)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			ended := make(chan error)
@@ -157,7 +157,7 @@ func TestRecoveryCutShort(t *testing.T) {
 			}
 		}
 		interrupt(func(cancel func()) { cancel() })
-		succeed(t, other.get().Membership().Synced(t.Context()))
+		testutil.Must(t, other.get().Membership().Synced(t.Context()))
 		if is, _ := staged(); is {
 			t.Error("the staged collection has outlived its request")
 		}

@@ -147,7 +147,7 @@ func TestUnfitRequestsAreRejected(t *testing.T) {
 		var rejected []string
 		for _, text := range texts {
 			out, err := n.Tasks().Submit(t.Context(), "desk", []api.NewTask{{Text: text}})
-			succeed(t, err)
+			testutil.Must(t, err)
 			if api.CodeOf(out[0].Err) == api.CodeNoEligibleAgent {
 				rejected = append(rejected, text)
 			}

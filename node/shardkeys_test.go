@@ -9,19 +9,20 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // describeKeys returns the shards of the collection c with their keys and copies, and its points.
 func describeKeys(t *testing.T, db *engine.Coordinator) (shards, points string) {
 	t.Helper()
 	info, err := db.CollectionInfo("c")
-	succeed(t, err)
+	testutil.Must(t, err)
 	shards = fmt.Sprint(info.ShardKeys, info.ShardPoints)
 	for _, p := range info.Placement {
 		shards += fmt.Sprint(" ", p.Copies())
 	}
 	page, err := db.Scroll(t.Context(), "c", api.ScrollRequest{Limit: 100, Select: api.Selection{Payload: true}})
-	succeed(t, err)
+	testutil.Must(t, err)
 	for _, p := range page.Points {
 		points += fmt.Sprintln(p.ID, p.ShardKey, string(p.Payload))
 	}
@@ -37,34 +38,34 @@ func TestShardKeysInCluster(t *testing.T) {
 				nodes, ctx := newTestCluster(t, 3), t.Context()
 				db := nodes[1].get().Engine()
 				config.Params.ShardingMethod = api.ShardingCustom
-				succeed(t, db.CreateCollection(ctx, "c", config))
+				testutil.Must(t, db.CreateCollection(ctx, "c", config))
 				keys := []api.NewShardKey{{Key: api.ShardKey{Name: "gone"}}, {Key: api.ShardKey{Name: "a"}, Shards: 2}, {Key: api.ShardKey{Number: 7}}}
 				if config.Params.Distributed {
 					keys[2].ReplicationFactor = 3
 				}
 				for i, k := range keys {
-					succeed(t, db.CreateShardKey(ctx, "c", k))
+					testutil.Must(t, db.CreateShardKey(ctx, "c", k))
 					op := api.Operation{Kind: api.OpUpsert, ShardKeys: &api.ShardSelector{Keys: []api.ShardKey{k.Key}}}
 					for id := range uint64(10) {
 						op.Points = append(op.Points, api.Point{ID: api.NumberID(id), Payload: numberedPayload(uint64(i))})
 					}
 					writeOne(t, db, "c", op)
 				}
-				succeed(t, db.DeleteShardKey(ctx, "c", keys[0].Key))
+				testutil.Must(t, db.DeleteShardKey(ctx, "c", keys[0].Key))
 				shards, points := describeKeys(t, db)
 				if n, err := db.Count(ctx, "c", api.CountRequest{}); n != 20 {
 					t.Fatalf("%d points in %s: %v", n, shards, err)
 				}
 				snapshot := contentOf(t, db, "c", snapshotOf(t, db, "c"))
 				backup, _, err := backUp(ctx, t, nodes[1])
-				succeed(t, err)
+				testutil.Must(t, err)
 				for _, file := range [][]byte{snapshot, backup} {
-					succeed(t, second(db.DeleteCollection(ctx, "c")))
-					succeed(t, upload(db, "c", file, ""))
+					testutil.Must(t, testutil.ErrOf(db.DeleteCollection(ctx, "c")))
+					testutil.Must(t, upload(db, "c", file, ""))
 					nodes[2].shut()
 					nodes[2].start()
 					for _, c := range nodes {
-						succeed(t, c.get().Membership().Synced(ctx))
+						testutil.Must(t, c.get().Membership().Synced(ctx))
 						if gotShards, got := describeKeys(t, c.get().Engine()); gotShards != shards || got != points {
 							t.Fatalf("recovered %s\n%s\nexpected %s\n%s", gotShards, got, shards, points)
 						}
@@ -72,10 +73,10 @@ func TestShardKeysInCluster(t *testing.T) {
 				}
 
 				alone, err := Open(Config{DataDir: tempDir(t), Logger: quiet})
-				succeed(t, err)
+				testutil.Must(t, err)
 				defer closeNode(t, alone)
-				succeed(t, upload(alone.Engine(), "c", snapshot, ""))
-				succeed(t, alone.Engine().CreateShardKey(ctx, "c", keys[0]))
+				testutil.Must(t, upload(alone.Engine(), "c", snapshot, ""))
+				testutil.Must(t, alone.Engine().CreateShardKey(ctx, "c", keys[0]))
 				if _, got := describeKeys(t, alone.Engine()); got != points {
 					t.Errorf("a standalone server has\n%s\nexpected\n%s", got, points)
 				}
@@ -91,16 +92,16 @@ func TestShardKeysInCluster(t *testing.T) {
 func TestShardKeysOverHTTP(t *testing.T) {
 	t.Parallel()
 	n, err := Open(Config{DataDir: tempDir(t), Logger: quiet})
-	succeed(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { closeNode(t, n) })
 	c, err := client.New(serveHTTP(t, n), client.Options{})
-	succeed(t, err)
+	testutil.Must(t, err)
 	ctx, config := t.Context(), api.DefaultCollectionConfig(1, api.Dot)
 	config.Params.ShardingMethod = api.ShardingCustom
-	succeed(t, c.Collections().Create(ctx, "c", config))
+	testutil.Must(t, c.Collections().Create(ctx, "c", config))
 	keys, ids := []api.ShardKey{{Name: "a"}, {Number: 7}}, []api.PointID{}
 	for i, key := range keys {
-		succeed(t, c.Collections().CreateShardKey(ctx, "c", api.NewShardKey{Key: key}))
+		testutil.Must(t, c.Collections().CreateShardKey(ctx, "c", api.NewShardKey{Key: key}))
 		points := make([]api.Point, 40)
 		for id := range points {
 			points[id] = api.Point{ID: api.NumberID(uint64(id)), Vectors: api.Unnamed([]float32{float32(2*id + i)}),
@@ -108,15 +109,15 @@ func TestShardKeysOverHTTP(t *testing.T) {
 			ids = append(ids, points[id].ID)
 		}
 		op := api.Operation{Kind: api.OpUpsert, Points: points, ShardKeys: &api.ShardSelector{Keys: keys[i : i+1]}}
-		succeed(t, second(c.Points().Write(ctx, "c", []api.Operation{op}, api.WriteOptions{})))
+		testutil.Must(t, testutil.ErrOf(c.Points().Write(ctx, "c", []api.Operation{op}, api.WriteOptions{})))
 	}
 	all := api.Selection{Payload: true}
 	hits, err := c.Points().Search(ctx, "c", api.Query{Nearest: api.Near([]float32{1}), Limit: 100, Select: all})
-	succeed(t, err)
+	testutil.Must(t, err)
 	records, err := c.Points().Retrieve(ctx, "c", api.RetrieveRequest{IDs: ids[:40], Select: all})
-	succeed(t, err)
+	testutil.Must(t, err)
 	page, err := c.Points().Scroll(ctx, "c", api.ScrollRequest{Limit: 100, Select: all})
-	succeed(t, err)
+	testutil.Must(t, err)
 	if len(hits) != 80 || len(records) != 80 || len(page.Points) != 80 {
 		t.Fatalf("%d hits, %d points by id, %d on a page", len(hits), len(records), len(page.Points))
 	}
@@ -127,10 +128,8 @@ func TestShardKeysOverHTTP(t *testing.T) {
 			}
 		}
 	}
-	succeed(t, c.Collections().DeleteShardKey(ctx, "c", keys[0]))
+	testutil.Must(t, c.Collections().DeleteShardKey(ctx, "c", keys[0]))
 	if left, err := c.Collections().ShardKeys(ctx, "c"); !slices.Equal(left, keys[1:]) {
 		t.Errorf("keys %v: %v", left, err)
 	}
 }
-
-func second[T any](_ T, err error) error { return err }

@@ -235,7 +235,7 @@ func TestShardOfLostNode(t *testing.T) {
 			if api.CodeOf(err) == api.CodeNotLeader { // the first leader hands over to the preferred one
 				return false
 			}
-			succeed(t, err)
+			testutil.Must(t, err)
 			return true
 		})
 		lost.shut()

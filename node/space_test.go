@@ -37,7 +37,7 @@ func createBulky(t *testing.T, db *engine.Coordinator, name string, copies int) 
 	if copies > 0 {
 		config.Params.ReplicationFactor, config.Params.Distributed = copies, true
 	}
-	succeed(t, db.CreateCollection(t.Context(), name, config))
+	testutil.Must(t, db.CreateCollection(t.Context(), name, config))
 }
 
 func writeBulky(t *testing.T, db *engine.Coordinator, name string, from, to uint64) error {
@@ -59,24 +59,24 @@ func TestDeletesHelpOnFullDisk(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		config := Config{DataDir: "/data", FS: storagetest.SmallDisk(api.DiskReserve + 6<<20), Logger: quiet}
 		n, err := Open(config)
-		succeed(t, err)
+		testutil.Must(t, err)
 		createBulky(t, n.Engine(), "c", 0)
 		points := uint64(0)
 		for refused := 0; refused < 3; time.Sleep(time.Second) {
 			if err := writeBulky(t, n.Engine(), "c", points, points+10); api.KindOf(err) == api.KindNoSpace {
 				refused++
 			} else {
-				succeed(t, err)
+				testutil.Must(t, err)
 				points, refused = points+10, 0
 			}
 		}
 		mustWrite(t, n.Engine(), "c", api.Operation{Kind: api.OpDelete, IDs: idRange(0, points*9/10)})
 		time.Sleep(5 * time.Second)
-		succeed(t, writeBulky(t, n.Engine(), "c", 0, 1))
-		succeed(t, n.Close())
+		testutil.Must(t, writeBulky(t, n.Engine(), "c", 0, 1))
+		testutil.Must(t, n.Close())
 		n, err = Open(config)
-		succeed(t, err)
-		succeed(t, n.Close())
+		testutil.Must(t, err)
+		testutil.Must(t, n.Close())
 	})
 }
 
@@ -86,14 +86,14 @@ func TestRewritesLeaveRoom(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		disk := storagetest.NewCrashFS(nil)
 		n, err := Open(Config{DataDir: "/data", FS: disk, Logger: quiet})
-		succeed(t, err)
-		defer func() { succeed(t, n.Close()) }()
+		testutil.Must(t, err)
+		defer func() { testutil.Must(t, n.Close()) }()
 		db, ids := n.Engine(), idRange(0, 3)
 		createBulky(t, db, "c", 0)
-		succeed(t, writeBulky(t, db, "c", 0, 3))
+		testutil.Must(t, writeBulky(t, db, "c", 0, 3))
 		mustWrite(t, db, "c", api.Operation{Kind: api.OpSetPayload, IDs: ids, Payload: []byte(`{"a":1}`)})
 		marked, err := api.ParseFilter([]byte(`{"must":[{"key":"a","match":{"value":1}}]}`))
-		succeed(t, err)
+		testutil.Must(t, err)
 		f := func(op api.Operation, want api.Kind, left int) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -111,7 +111,7 @@ func TestRewritesLeaveRoom(t *testing.T) {
 		f(api.Operation{Kind: api.OpDeletePayload, Filter: marked, Keys: []string{"a"}}, api.KindTimeout, 3)
 		f(api.Operation{Kind: api.OpDelete, IDs: ids[:1]}, api.KindOf(nil), 2)
 		disk.SetAvailable(api.DiskReserve - 1)
-		succeed(t, db.AwaitWrites(t.Context(), "c", 0))
+		testutil.Must(t, db.AwaitWrites(t.Context(), "c", 0))
 		f(api.Operation{Kind: api.OpClearPayload, IDs: ids[1:]}, api.KindOf(nil), 0)
 	})
 }
@@ -124,8 +124,8 @@ func TestLongDeletesFreeSpace(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				disk := storagetest.SmallDisk(1 << 40)
 				n, err := Open(Config{DataDir: "/data", FS: disk, Logger: quiet})
-				succeed(t, err)
-				defer func() { succeed(t, n.Close()) }()
+				testutil.Must(t, err)
+				defer func() { testutil.Must(t, n.Close()) }()
 				remove(t, n)
 				if size := storagetest.Size(disk, "/"); size < bulkyTotal/2 {
 					t.Fatalf("only %d bytes were written", size)
@@ -137,10 +137,10 @@ func TestLongDeletesFreeSpace(t *testing.T) {
 	ofPoints := func(name string, leftBytes int64, op api.Operation) {
 		f(name, leftBytes, func(t *testing.T, n *Node) {
 			createBulky(t, n.Engine(), "c", 0)
-			succeed(t, writeBulky(t, n.Engine(), "c", 0, bulkyPoints))
+			testutil.Must(t, writeBulky(t, n.Engine(), "c", 0, bulkyPoints))
 			if op.Kind == 0 {
 				_, err := n.Engine().DeleteCollection(t.Context(), "c")
-				succeed(t, err)
+				testutil.Must(t, err)
 				return
 			}
 			mustWrite(t, n.Engine(), "c", op)
@@ -157,13 +157,13 @@ func TestLongDeletesFreeSpace(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 2))
 		for range bulkyPoints {
 			_, err := n.Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: bulkyText(rng)}})
-			succeed(t, err)
+			testutil.Must(t, err)
 		}
-		succeed(t, n.Tasks().DeleteQueue(t.Context(), "q", true))
+		testutil.Must(t, n.Tasks().DeleteQueue(t.Context(), "q", true))
 	})
 	f("state", 0, func(t *testing.T, n *Node) {
 		_, err := n.Tasks().PutState(t.Context(), "s", make([]byte, bulkyTotal/2), api.StateWrite{TTLSeconds: 1})
-		succeed(t, err)
+		testutil.Must(t, err)
 	})
 }
 
@@ -175,17 +175,17 @@ func TestLongDeletesFreeSpaceInCluster(t *testing.T) {
 		db := nodes[0].get().Engine()
 		for name, copies := range map[string]int{"c": 0, "placed": 2, "dropped": 2} {
 			createBulky(t, db, name, copies)
-			succeed(t, writeBulky(t, db, name, 0, bulkyPoints/2))
+			testutil.Must(t, writeBulky(t, db, name, 0, bulkyPoints/2))
 		}
 		for _, c := range nodes {
-			succeed(t, c.get().Membership().Synced(t.Context()))
-			succeed(t, c.get().cluster.Group().Snapshot())
+			testutil.Must(t, c.get().Membership().Synced(t.Context()))
+			testutil.Must(t, c.get().cluster.Group().Snapshot())
 		}
 		for _, name := range []string{"c", "placed"} {
 			mustWrite(t, db, name, api.Operation{Kind: api.OpDelete, IDs: idRange(1, bulkyPoints)})
 		}
 		_, err := db.DeleteCollection(t.Context(), "dropped")
-		succeed(t, err)
+		testutil.Must(t, err)
 		for _, c := range nodes {
 			before := c.get()
 			testutil.Eventually(t, "the space is free", func() bool { return storagetest.Size(nil, c.dir) < 2<<20 })
@@ -202,14 +202,14 @@ func TestRedWhileWritesAreRefused(t *testing.T) {
 		f := func(memory int64, free uint64, advice string) {
 			disk := storagetest.NewCrashFS(nil)
 			n, err := Open(Config{DataDir: "/data", FS: disk, MemoryLimit: memory, Logger: quiet})
-			succeed(t, err)
-			defer func() { succeed(t, n.Close()) }()
+			testutil.Must(t, err)
+			defer func() { testutil.Must(t, n.Close()) }()
 			createBulky(t, n.Engine(), "c", 0)
 			disk.SetAvailable(free)
 			time.Sleep(2 * time.Second) // the budget measures every second
 			refusal := writeBulky(t, n.Engine(), "c", 0, 1)
 			info, err := n.Engine().CollectionInfo("c")
-			succeed(t, err)
+			testutil.Must(t, err)
 			if refused := advice != ""; refused != (refusal != nil) || refused != (info.Status == api.StatusRed) ||
 				refused && !strings.Contains(refusal.Error(), advice) || !strings.Contains(info.Problem, advice) {
 				t.Errorf("%d bytes of memory, %d of disk: the write: %v; status %s: %s", memory, free, refusal, info.Status, info.Problem)

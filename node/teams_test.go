@@ -485,7 +485,7 @@ func TestNewTeamAcceptsItsFirstTask(t *testing.T) {
 		}
 		teams, _ := numbered(t, nodes, c.create(t, "alone", 1).Nodes[0]).get().Teams()
 		broker, err := teams.OverTCP(t.Context(), "alone")
-		succeed(t, err)
+		testutil.Must(t, err)
 		if _, err := broker.Submit(t.Context(), "q", []api.NewTask{{}}); err != nil {
 			t.Errorf("over TCP: %v", err)
 		}

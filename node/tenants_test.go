@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 
@@ -57,7 +58,7 @@ func testTenantsAreSeparate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	succeed(t, n.Tasks().RegisterAgent(background, "operator", agentOf("zoe-1", "bob-1")))
+	testutil.Must(t, n.Tasks().RegisterAgent(background, "operator", agentOf("zoe-1", "bob-1")))
 	missing := func() (never []string) {
 		for _, what := range []string{"submit", "lease", "call", "cancel", "task", "scroll", "count", "change", "register", "store",
 			"steps", "run", "cancel run", "redrive", "delete run", "search", "list", "history", "pin", "forget"} {
@@ -119,8 +120,8 @@ func (w *tenantWorld) addRun(u, other *tenant) {
 	call := func(c api.TaskCall) []api.TaskID {
 		c.LeaseID = w.leases[c.ID]
 		out, err := all.Call(background, []api.TaskCall{c})
-		succeed(w.t, err)
-		succeed(w.t, out[0].Err)
+		testutil.Must(w.t, err)
+		testutil.Must(w.t, out[0].Err)
 		return out[0].Tasks
 	}
 	newTask := func(u *tenant) api.NewTask {
@@ -129,9 +130,9 @@ func (w *tenantWorld) addRun(u, other *tenant) {
 	// Tenants may have redriven tasks of earlier runs, which would be leased first.
 	_, _, err := all.ChangeTasks(background, api.TaskChange{Action: api.UpdateTasks, Priority: new(0),
 		Select: api.TaskScroll{Type: "spanning"}})
-	succeed(w.t, err)
+	testutil.Must(w.t, err)
 	_, err = all.Submit(background, u.name+"-1", []api.NewTask{newTask(u)})
-	succeed(w.t, err)
+	testutil.Must(w.t, err)
 	w.run = nil
 	for left := 2; left >= 0; left, u, other = left-1, other, u {
 		leased, err := all.Lease(background, api.LeaseRequest{AgentID: "operator", Queue: u.name + "-1", LeaseSeconds: api.MaxLeaseSeconds})

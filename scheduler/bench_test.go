@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // BenchmarkThrough submits, leases and completes tasks of 256 bytes in batches of 100. Producers
@@ -17,7 +18,7 @@ func BenchmarkThrough(b *testing.B) {
 			s := start(b)
 			config := api.DefaultQueueConfig()
 			config.Durability = durability
-			must(b, s.PutQueue(background, "q", config))
+			testutil.Must(b, s.PutQueue(background, "q", config))
 			const agents, batch = 8, 100
 			for i := range agents {
 				register(b, s, string(rune('a'+i)), api.AgentConfig{Capacity: 1000})
@@ -43,9 +44,9 @@ func BenchmarkThrough(b *testing.B) {
 							underWay <- struct{}{}
 						}
 						out, err := s.Submit(background, "q", tasks[:n])
-						must(b, err)
+						testutil.Must(b, err)
 						for _, o := range out {
-							must(b, o.Err)
+							testutil.Must(b, o.Err)
 						}
 						left -= n
 					}
@@ -65,9 +66,9 @@ func BenchmarkThrough(b *testing.B) {
 								Result: json.RawMessage(`1`)}
 						}
 						out, err := s.Call(background, calls)
-						must(b, err)
+						testutil.Must(b, err)
 						for _, o := range out {
-							must(b, o.Err)
+							testutil.Must(b, o.Err)
 						}
 						done.Add(int64(len(held)))
 						for range held {

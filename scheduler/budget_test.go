@@ -9,6 +9,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // within returns a context whose response may have so many bytes.
@@ -42,7 +43,7 @@ func TestReadsReserveMemory(t *testing.T) {
 	var pages []int
 	for c := (api.TaskScroll{MaxBytes: 2 * size}); ; {
 		tasks, next, err := s.ScrollTasks(within(3*size), c)
-		must(t, err)
+		testutil.Must(t, err)
 		pages = append(pages, len(tasks))
 		if next == nil {
 			break
@@ -54,11 +55,11 @@ func TestReadsReserveMemory(t *testing.T) {
 	}
 
 	_, err = s.PutState(background, "k", make([]byte, size), api.StateWrite{})
-	must(t, err)
+	testutil.Must(t, err)
 	_, err = s.State(within(size-1), "k", 0)
 	wantOverloaded(t, err)
 	_, err = s.State(within(size), "k", 0)
-	must(t, err)
+	testutil.Must(t, err)
 }
 
 func TestResultsReserveMemory(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/scheduler"
 )
@@ -39,19 +40,12 @@ func start(t testing.TB) *scheduler.Scheduler {
 	return s
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // submit submits one task and fails the test if it is refused.
 func submit(t testing.TB, s *scheduler.Scheduler, queue string, n api.NewTask) api.Submitted {
 	t.Helper()
 	out, err := s.Submit(background, queue, []api.NewTask{n})
-	must(t, err)
-	must(t, out[0].Err)
+	testutil.Must(t, err)
+	testutil.Must(t, out[0].Err)
 	return out[0]
 }
 
@@ -60,26 +54,26 @@ func register(t testing.TB, s *scheduler.Scheduler, id string, c api.AgentConfig
 	if c.Queues == nil {
 		c.Queues = []string{"q"}
 	}
-	must(t, s.RegisterAgent(background, id, c))
+	testutil.Must(t, s.RegisterAgent(background, id, c))
 }
 
 func lease(t testing.TB, s *scheduler.Scheduler, agent string, n int, wait int64) []api.Task {
 	t.Helper()
 	tasks, err := s.Lease(background, api.LeaseRequest{AgentID: agent, MaxTasks: n, WaitMS: wait})
-	must(t, err)
+	testutil.Must(t, err)
 	return tasks
 }
 
 func call(t testing.TB, s *scheduler.Scheduler, c api.TaskCall) api.CallOutcome {
 	t.Helper()
 	out, err := s.Call(background, []api.TaskCall{c})
-	must(t, err)
+	testutil.Must(t, err)
 	return out[0]
 }
 
 func complete(t testing.TB, s *scheduler.Scheduler, task api.Task, result string) {
 	t.Helper()
-	must(t, call(t, s, api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID, Result: json.RawMessage(result)}).Err)
+	testutil.Must(t, call(t, s, api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID, Result: json.RawMessage(result)}).Err)
 }
 
 func wantCode(t testing.TB, err error, want api.Code) {
@@ -129,7 +123,7 @@ func TestLife(t *testing.T) {
 		t.Fatalf("polled: %+v", held)
 	}
 	third := submit(t, s, "q", api.NewTask{Payload: json.RawMessage(`3`), Priority: new(int)})
-	must(t, n.Close())
+	testutil.Must(t, n.Close())
 
 	// After a restart, acknowledged results are still there, and leases are still valid.
 	n, s = open(t, dir)
@@ -160,7 +154,7 @@ func TestStates(t *testing.T) {
 		value[i] = byte(i >> 8)
 	}
 	first, err := s.PutState(background, "k", value, api.StateWrite{ContentType: "x/y"})
-	must(t, err)
+	testutil.Must(t, err)
 	zero := uint64(0)
 	_, err = s.PutState(background, "k", value, api.StateWrite{IfVersion: &zero})
 	wantCode(t, err, api.CodeVersionConflict)
@@ -177,7 +171,7 @@ func TestStates(t *testing.T) {
 		changed <- st
 	}()
 	_, err = s.PutState(background, "k", []byte("new"), api.StateWrite{IfVersion: &first.Version, TTLSeconds: 1})
-	must(t, err)
+	testutil.Must(t, err)
 	if st := <-changed; string(st.Value) != "new" {
 		t.Errorf("watched: %q", st.Value)
 	}
@@ -186,7 +180,7 @@ func TestStates(t *testing.T) {
 		t.Errorf("references: %+v", st)
 	}
 	out, err := s.Submit(background, "q", []api.NewTask{{StateRefs: []string{"absent"}}})
-	must(t, err)
+	testutil.Must(t, err)
 	wantCode(t, out[0].Err, api.CodeStateNotFound)
 	if existed, err := s.DeleteState(background, "k", nil); !existed || err != nil {
 		t.Errorf("deleted: %t, %v", existed, err)
@@ -247,8 +241,8 @@ func TestEffects(t *testing.T) {
 	dir := t.TempDir()
 	n, s := open(t, dir)
 	register(t, s, "a", api.AgentConfig{Capacity: 10})
-	must(t, n.Engine().CreateCollection(background, "c", api.DefaultCollectionConfig(2, api.Cosine)))
-	must(t, n.Engine().CreateCollection(background, "m", api.DefaultCollectionConfig(256, api.Cosine)))
+	testutil.Must(t, n.Engine().CreateCollection(background, "c", api.DefaultCollectionConfig(2, api.Cosine)))
+	testutil.Must(t, n.Engine().CreateCollection(background, "m", api.DefaultCollectionConfig(256, api.Cosine)))
 	point := func(v ...float32) api.Point {
 		return api.Point{ID: api.NumberID(7), Vectors: api.Unnamed(v)}
 	}
@@ -268,7 +262,7 @@ func TestEffects(t *testing.T) {
 		points, countErr := n.Engine().Count(background, "c", api.CountRequest{})
 		memories, memoriesErr := n.Engine().Count(background, "m", api.CountRequest{})
 		tasks, tasksErr := s.CountTasks(api.TaskScroll{})
-		must(t, errors.Join(err, countErr, memoriesErr, tasksErr))
+		testutil.Must(t, errors.Join(err, countErr, memoriesErr, tasksErr))
 		if stands.Status != api.TaskRunning || points != 0 || memories != 0 || tasks != 1 {
 			t.Fatalf("%s: %v; the task is %s, there are %d points, %d memories and %d tasks", why, o.Err, stands.Status,
 				points, memories, tasks)
@@ -295,15 +289,15 @@ func TestEffects(t *testing.T) {
 		o.Memories[0].Outcome != api.MemoryCreated {
 		t.Fatalf("%+v", o)
 	}
-	must(t, n.Close())
+	testutil.Must(t, n.Close())
 	n, s = open(t, dir)
 	defer n.Close()
 	records, err := n.Engine().Retrieve(background, "c", api.RetrieveRequest{IDs: []api.PointID{api.NumberID(7)}})
-	must(t, err)
+	testutil.Must(t, err)
 	memories, err := n.Engine().Count(background, "m", api.CountRequest{})
-	must(t, err)
+	testutil.Must(t, err)
 	next, err := s.Task(o.Tasks[0])
-	must(t, err)
+	testutil.Must(t, err)
 	if done, err := s.Task(task.ID); err != nil || len(records) != 1 || memories != 1 || next.Queue != "next" ||
 		done.Status != api.TaskCompleted {
 		t.Errorf("after a restart: %d points, %d memories, %+v, %+v, %v", len(records), memories, next, done, err)
@@ -317,8 +311,8 @@ func TestLeaseBytes(t *testing.T) {
 	payload := json.RawMessage(`"` + strings.Repeat("x", 1<<20-2) + `"`)
 	for range 4 {
 		out, err := s.Submit(background, "q", slices.Repeat([]api.NewTask{{Payload: payload}}, 6))
-		must(t, err)
-		must(t, out[5].Err)
+		testutil.Must(t, err)
+		testutil.Must(t, out[5].Err)
 	}
 	first, second := lease(t, s, "a", 100, 0), lease(t, s, "a", 100, 0)
 	if len(first) != 16 || len(second) != 8 {
@@ -332,7 +326,7 @@ func TestStateShared(t *testing.T) {
 	s := start(t)
 	const agents, size = 60, 1 << 20
 	_, err := s.PutState(background, "context", bytes.Repeat([]byte("c"), size), api.StateWrite{TTLSeconds: 3600})
-	must(t, err)
+	testutil.Must(t, err)
 	for i := range agents {
 		register(t, s, fmt.Sprint("a", i), api.AgentConfig{})
 		submit(t, s, "q", api.NewTask{StateRefs: []string{"context"}})
@@ -345,7 +339,7 @@ func TestStateShared(t *testing.T) {
 	for i := range agents {
 		held[i] = lease(t, s, fmt.Sprint("a", i), 1, 0)[0]
 		st, err := s.State(background, held[i].StateRefs[0], 0)
-		must(t, err)
+		testutil.Must(t, err)
 		values[i] = st.Value
 		if st.Refs != agents || len(st.Value) != size || &st.Value[0] != &values[0][0] {
 			t.Fatalf("agent %d: %d references, %d bytes, its own copy: %t", i, st.Refs, len(st.Value),
@@ -362,7 +356,7 @@ func TestStateShared(t *testing.T) {
 		complete(t, s, held[i], `1`)
 	}
 	st, err := s.State(background, "context", 0)
-	must(t, err)
+	testutil.Must(t, err)
 	if st.Refs != 0 {
 		t.Errorf("%d references after the last task", st.Refs)
 	}
@@ -383,7 +377,7 @@ func TestResultIsTheEnd(t *testing.T) {
 		}()
 		for status := api.TaskRunning; !status.Terminal(); {
 			now, err := s.Task(id)
-			must(t, err)
+			testutil.Must(t, err)
 			if result, err := s.TaskResult(background, id); err != nil || !result.Status.Terminal() {
 				t.Fatalf("%s, %v", result.Status, err)
 			}

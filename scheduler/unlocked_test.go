@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestComparedWithoutLock lets agents poll, drain and register again while the dispatcher compares
@@ -13,7 +14,7 @@ import (
 // without the lock.
 func TestComparedWithoutLock(t *testing.T) {
 	s := start(t)
-	must(t, s.PutQueue(background, "q", api.DefaultQueueConfig()))
+	testutil.Must(t, s.PutQueue(background, "q", api.DefaultQueueConfig()))
 	const agents, rounds = 300, 15
 	config := func(i int) api.AgentConfig {
 		return api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{"a"}, Capacity: 1000,

@@ -370,7 +370,7 @@ func (t *Table) nextRow() (Row, error) {
 }
 
 func isZeros(v api.NamedVector) bool {
-	return v.Kind == api.DenseVector && !slices.ContainsFunc(v.Values, func(x float32) bool { return x != 0 })
+	return v.Kind == api.DenseVector && api.AllZeros(v.Values)
 }
 
 // nextCells returns the next row of any file.

@@ -52,16 +52,9 @@ func (f *folder) OpenCodes(id uint64) (io.ReadCloser, error) {
 func (f *folder) flipBit(t *testing.T, id uint64) {
 	t.Helper()
 	b, err := os.ReadFile(f.path(id))
-	must(t, err)
+	testutil.Must(t, err)
 	b[100] ^= 0x40
-	must(t, os.WriteFile(f.path(id), b, 0o600))
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.Must(t, os.WriteFile(f.path(id), b, 0o600))
 }
 
 // The graph of filedWorld has two ranges and half of a third one.
@@ -100,9 +93,9 @@ func (w *world) found(g *Graph) (all []index.Neighbor) {
 func reloaded(t *testing.T, g *Graph, store CodeStore) *Graph {
 	t.Helper()
 	var b bytes.Buffer
-	must(t, g.SaveWith(&b, store))
+	testutil.Must(t, g.SaveWith(&b, store))
 	loaded, err := LoadWith(&b, store, Limits{})
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(loaded.Close)
 	return loaded
 }
@@ -111,7 +104,7 @@ func reloaded(t *testing.T, g *Graph, store CodeStore) *Graph {
 func moveToLargerArena(t *testing.T, g *Graph) {
 	t.Helper()
 	g.arena.Load().slots = g.high.Load()
-	must(t, g.grow(g.high.Load()))
+	testutil.Must(t, g.grow(g.high.Load()))
 }
 
 // TestPagingChangesNoGraph gives the same inserts and deletes to two graphs. One of them is paged
@@ -126,16 +119,16 @@ func TestPagingChangesNoGraph(t *testing.T) {
 		case 5:
 			moveToLargerArena(t, g)
 		case 0, 1:
-			must(t, g.PageOut(store, []float64{0, 0.1, 0.5}[rng.IntN(3)]))
+			testutil.Must(t, g.PageOut(store, []float64{0, 0.1, 0.5}[rng.IntN(3)]))
 		case 2:
-			must(t, g.PageIn())
+			testutil.Must(t, g.PageIn())
 		case 3:
 			paged.graph = reloaded(t, g, store)
 			plain.graph = reloaded(t, plain.graph, nil)
 		case 4:
 			for _, w := range []*world{plain, paged} {
 				_, err := w.graph.Unlink(t.Context())
-				must(t, err)
+				testutil.Must(t, err)
 			}
 		}
 		for range 40 {
@@ -144,12 +137,12 @@ func TestPagingChangesNoGraph(t *testing.T) {
 				if w.graph.Occupied(slot) {
 					w.graph.Delete(slot)
 				} else {
-					must(t, w.graph.Insert(slot, w.vectors[int(slot)+step]))
+					testutil.Must(t, w.graph.Insert(slot, w.vectors[int(slot)+step]))
 				}
 			}
 		}
 		var want, got bytes.Buffer
-		must(t, errors.Join(plain.graph.Save(&want), paged.graph.Save(&got)))
+		testutil.Must(t, errors.Join(plain.graph.Save(&want), paged.graph.Save(&got)))
 		if !bytes.Equal(got.Bytes(), want.Bytes()) {
 			t.Fatalf("seed %d: the graphs differ after step %d", seed, step)
 		}
@@ -168,7 +161,7 @@ func TestLongZooIsTheSameWhenPaged(t *testing.T) {
 			vectors := slices.Collect(slices.Chunk(slices.Concat(base.Data, asked.Data), kind.Dim))
 			w := newWorld(t, distances[i%len(distances)], vectors, n, Config{EfConstruction: 32})
 			g, want := w.graph, w.found(w.graph)
-			must(t, g.PageOut(&folder{dir: t.TempDir()}, 0))
+			testutil.Must(t, g.PageOut(&folder{dir: t.TempDir()}, 0))
 			if got := w.found(g); g.PagedBytes() == 0 || !slices.Equal(got, want) {
 				t.Errorf("with %d paged bytes, searches find %v, want %v", g.PagedBytes(), got, want)
 			}
@@ -187,14 +180,14 @@ func TestPageOutFreesMemory(t *testing.T) {
 			t.Errorf("%s: %d bytes are paged out, want %d to %d", what, got, least, most)
 		}
 	}
-	must(t, g.PageOut(store, 0.5))
+	testutil.Must(t, g.PageOut(store, 0.5))
 	f("at first", codes, codes)
 	if got := g.MemoryBytes(); got != before-codes {
 		t.Errorf("the graph takes %d bytes, and took %d with its %d bytes of codes", got, before, codes)
 	}
 	w.delete(t, 7)
 	_, err := g.Unlink(t.Context())
-	must(t, err)
+	testutil.Must(t, err)
 	f("after a delete", codes, codes)
 	w.insert(t, 7)
 	f("after an insert", codes-4*int64(os.Getpagesize()), codes-g.codeBytes())
@@ -207,7 +200,7 @@ func TestPageOutFreesMemory(t *testing.T) {
 	if !slices.Equal(w.found(g), want) {
 		t.Error("searches differ in a larger arena")
 	}
-	must(t, g.PageIn())
+	testutil.Must(t, g.PageIn())
 	f("after PageIn", 0, 0)
 }
 
@@ -216,7 +209,7 @@ func TestCheckpointWritesOnlyChangedCodes(t *testing.T) {
 	f := func(what string, want int) {
 		t.Helper()
 		store.written = 0
-		must(t, w.graph.SaveWith(io.Discard, store))
+		testutil.Must(t, w.graph.SaveWith(io.Discard, store))
 		if store.written != want {
 			t.Errorf("%s: %d files were written, want %d", what, store.written, want)
 		}
@@ -227,7 +220,7 @@ func TestCheckpointWritesOnlyChangedCodes(t *testing.T) {
 	f("after an insert", 1)
 	w.graph = reloaded(t, w.graph, store)
 	f("after a load", 0)
-	must(t, os.Remove(store.path(w.graph.CodeFiles()[1])))
+	testutil.Must(t, os.Remove(store.path(w.graph.CodeFiles()[1])))
 	f("without a file", 1)
 }
 
@@ -237,7 +230,7 @@ func TestCodeFilesForgetUnlinkedNodes(t *testing.T) {
 	code := slices.Clone(g.arena.Load().code(7))
 	has := func() bool {
 		b, err := os.ReadFile(store.path(g.CodeFiles()[0]))
-		must(t, err)
+		testutil.Must(t, err)
 		return bytes.Contains(b, code)
 	}
 	if !has() {
@@ -245,7 +238,7 @@ func TestCodeFilesForgetUnlinkedNodes(t *testing.T) {
 	}
 	g.Delete(7)
 	_, err := g.Unlink(t.Context())
-	must(t, errors.Join(err, g.SaveCodes(store)))
+	testutil.Must(t, errors.Join(err, g.SaveCodes(store)))
 	if has() || canMap && bytes.Equal(g.arena.Load().code(7), code) {
 		t.Error("the code is still in a file")
 	}
@@ -254,7 +247,7 @@ func TestCodeFilesForgetUnlinkedNodes(t *testing.T) {
 func TestLoadRefusesDamagedCodeFiles(t *testing.T) {
 	w, store := filedWorld(t)
 	var b bytes.Buffer
-	must(t, w.graph.SaveWith(&b, store))
+	testutil.Must(t, w.graph.SaveWith(&b, store))
 	f := func(store CodeStore, want error) {
 		t.Helper()
 		if g, err := LoadWith(bytes.NewReader(b.Bytes()), store, Limits{}); g != nil || !errors.Is(err, want) {
@@ -265,19 +258,19 @@ func TestLoadRefusesDamagedCodeFiles(t *testing.T) {
 	f(nil, ErrCorrupt)
 	store.flipBit(t, id)
 	f(store, ErrCorrupt)
-	must(t, os.Truncate(store.path(id), 100))
+	testutil.Must(t, os.Truncate(store.path(id), 100))
 	f(store, ErrCorrupt)
-	must(t, os.Remove(store.path(id)))
+	testutil.Must(t, os.Remove(store.path(id)))
 	f(store, os.ErrNotExist)
 }
 
 func TestPageOutReplacesDamagedFile(t *testing.T) {
 	needMapping(t)
 	w, store := filedWorld(t)
-	must(t, w.graph.SaveCodes(store))
+	testutil.Must(t, w.graph.SaveCodes(store))
 	store.flipBit(t, w.graph.CodeFiles()[0])
 	want := slices.Clone(w.graph.arena.Load().code(0))
-	must(t, w.graph.PageOut(store, 0))
+	testutil.Must(t, w.graph.PageOut(store, 0))
 	if !bytes.Equal(w.graph.arena.Load().code(0), want) {
 		t.Error("the graph uses the damaged code")
 	}
@@ -287,18 +280,18 @@ func TestDamageOfMappedFileIsFound(t *testing.T) {
 	needMapping(t)
 	w, store := filedWorld(t)
 	var saved bytes.Buffer
-	must(t, w.graph.SaveWith(&saved, store))
+	testutil.Must(t, w.graph.SaveWith(&saved, store))
 	id := w.graph.CodeFiles()[0]
 	good, err := os.ReadFile(store.path(id))
-	must(t, err)
+	testutil.Must(t, err)
 	flip := func() { store.flipBit(t, id) } // in the code of slot 0
-	cut := func() { must(t, os.Truncate(store.path(id), 0)) }
+	cut := func() { testutil.Must(t, os.Truncate(store.path(id), 0)) }
 	f := func(name string, refuses func(g *Graph) bool, damages ...func()) {
 		t.Helper()
 		for i, damage := range damages {
-			must(t, os.WriteFile(store.path(id), good, 0o600))
+			testutil.Must(t, os.WriteFile(store.path(id), good, 0o600))
 			g, err := LoadWith(bytes.NewReader(saved.Bytes()), store, Limits{})
-			must(t, err)
+			testutil.Must(t, err)
 			damage()
 			if refused := refuses(g); !refused || !errors.Is(g.Err(), ErrDamaged) {
 				t.Errorf("%s, damage %d: refused: %v, the graph's error: %v", name, i, refused, g.Err())
@@ -353,12 +346,12 @@ func TestLongLoadPagesOutCodesOfPlainCheckpoint(t *testing.T) {
 	needMapping(t)
 	w := newWorld(t, api.Dot, clustered(1, rangeSlotsMin+100, 17_000), 0, Config{M: 2, EfConstruction: 1})
 	for slot := range uint32(rangeSlotsMin + 10) {
-		must(t, w.graph.Insert(slot, w.vectors[slot]))
+		testutil.Must(t, w.graph.Insert(slot, w.vectors[slot]))
 	}
 	var b bytes.Buffer
-	must(t, w.graph.Save(&b))
+	testutil.Must(t, w.graph.Save(&b))
 	g, err := LoadWith(&b, &folder{dir: t.TempDir()}, Limits{})
-	must(t, err)
+	testutil.Must(t, err)
 	defer g.Close()
 	if got, want := g.PagedBytes(), rangeSlotsMin*g.codeBytes(); got != want {
 		t.Errorf("%d bytes are paged out, want the %d of the full range", got, want)
@@ -388,6 +381,6 @@ func TestSearchesContinueDuringPaging(t *testing.T) {
 		})
 	}
 	for range 10 {
-		must(t, errors.Join(w.graph.PageOut(store, 0), w.graph.PageIn()))
+		testutil.Must(t, errors.Join(w.graph.PageOut(store, 0), w.graph.PageIn()))
 	}
 }

@@ -112,8 +112,8 @@ func (s *scene) putQueue(changes string) {
 	config := api.DefaultQueueConfig()
 	config.Backoff.InitialMS = 10
 	config.Routing.VectorSize = 256 // the model that needs no download
-	check(s.t, json.Unmarshal([]byte(changes), &config))
-	check(s.t, s.c.Queues().Put(s.ctx, s.queue, config))
+	testutil.Must(s.t, json.Unmarshal([]byte(changes), &config))
+	testutil.Must(s.t, s.c.Queues().Put(s.ctx, s.queue, config))
 }
 
 // startWorker starts the named worker with places=N, and waits until the server knows the name. The
@@ -122,9 +122,9 @@ func (s *scene) putQueue(changes string) {
 func (s *scene) startWorker() {
 	name := s.names()[0]
 	config := workerConfig{URL: s.url, Queue: s.queue, Name: s.queue + "-" + name, Dir: s.dir, Places: s.number("places", 1)}
-	check(s.t, json.Unmarshal([]byte(cmp.Or(s.d.Input, `[{"name": "run"}]`)), &config.Functions))
+	testutil.Must(s.t, json.Unmarshal([]byte(cmp.Or(s.d.Input, `[{"name": "run"}]`)), &config.Functions))
 	data, err := json.Marshal(config)
-	check(s.t, err)
+	testutil.Must(s.t, err)
 	w := &workerProcess{env: []string{configVariable + "=" + string(data), "TMPDIR=" + s.dir}, restart: s.arg("restart") == "true"}
 	w.Process = start(s.t, s.path("workers.log"), w.env, s.command...)
 	s.workers[name] = w
@@ -142,7 +142,7 @@ func (s *scene) killWorker() {
 
 // terminateWorker sends SIGTERM to the named worker.
 func (s *scene) terminateWorker() {
-	check(s.t, s.workers[s.names()[0]].Cmd.Process.Signal(syscall.SIGTERM))
+	testutil.Must(s.t, s.workers[s.names()[0]].Cmd.Process.Signal(syscall.SIGTERM))
 }
 
 // awaitExit waits until the named worker has ended.
@@ -154,7 +154,7 @@ func (s *scene) awaitExit() {
 }
 
 // openGate opens the named gate.
-func (s *scene) openGate() { check(s.t, os.WriteFile(s.path(s.names()[0]), nil, 0o600)) }
+func (s *scene) openGate() { testutil.Must(s.t, os.WriteFile(s.path(s.names()[0]), nil, 0o600)) }
 
 // showNotes prints the notes of all workers, after waiting for count=N of them. With sorted=true,
 // their order does not matter.
@@ -177,10 +177,10 @@ func (s *scene) submit() {
 	task := api.NewTask{Payload: []byte(s.d.Input), Type: s.arg("type"), Text: s.arg("text"),
 		TimeoutSeconds: s.number("timeout", 0), DependsOn: s.tasks[s.arg("after")]}
 	submitted, err := s.c.Tasks().Submit(s.ctx, s.queue, slices.Repeat([]api.NewTask{task}, s.number("count", 1)))
-	check(s.t, err)
+	testutil.Must(s.t, err)
 	label := s.names()[0]
 	for _, one := range submitted {
-		check(s.t, one.Err)
+		testutil.Must(s.t, one.Err)
 		s.tasks[label] = append(s.tasks[label], one.TaskID)
 	}
 }
@@ -244,7 +244,7 @@ func (s *scene) checkGap() {
 // showSteps prints the steps of a task, sorted by name.
 func (s *scene) showSteps() {
 	steps, _, err := s.c.Tasks().Steps(s.ctx, s.id(), api.StepList{WithoutResults: true})
-	check(s.t, err)
+	testutil.Must(s.t, err)
 	slices.SortFunc(steps, func(a, b api.Step) int { return cmp.Compare(a.Name, b.Name) })
 	for _, step := range steps {
 		s.say("%s: %s %s in attempt %d", step.Name, step.Kind, step.Status, step.Attempt)
@@ -267,7 +267,7 @@ func (s *scene) checkError() {
 // showLogs prints the log lines of a task that contain with=. Libraries may add lines of their own.
 func (s *scene) showLogs() {
 	logs, err := s.c.Tasks().Logs(s.ctx, s.id())
-	check(s.t, err)
+	testutil.Must(s.t, err)
 	for _, line := range logs.Lines {
 		if strings.Contains(line.Log, s.arg("with")) {
 			s.say("attempt %d, step %q, %s: %s", line.Attempt, line.Step, line.Level, line.Log)
@@ -281,7 +281,7 @@ func (s *scene) answer() {
 		task := s.awaitStatus(s.id(), "input_required")
 		s.say("%s", task.InputRequest)
 		_, err := s.c.Tasks().GiveInput(s.ctx, task.ID, task.Attempt, []byte(s.d.Input))
-		check(s.t, err)
+		testutil.Must(s.t, err)
 	}
 }
 
@@ -298,7 +298,7 @@ func (s *scene) readStream() {
 		return nil
 	})
 	if !errors.Is(err, errEnough) {
-		check(s.t, err)
+		testutil.Must(s.t, err)
 	}
 	follows := func(a, b api.StreamEvent) bool {
 		n, err := strconv.Atoi(string(a.Chunk))
@@ -325,7 +325,7 @@ func (s *scene) showRun() {
 	s.eventually("the end of the run", func() bool {
 		var err error
 		run, err = s.c.Tasks().Run(s.ctx, s.id(), time.Second)
-		check(s.t, err)
+		testutil.Must(s.t, err)
 		return run.Status.Terminal()
 	})
 	s.say("run %s: %s", run.ID, run.Status)
@@ -344,13 +344,13 @@ func (s *scene) showRun() {
 // cancelRun cancels the run of a task.
 func (s *scene) cancelRun() {
 	_, err := s.c.Tasks().CancelRun(s.ctx, s.id())
-	check(s.t, err)
+	testutil.Must(s.t, err)
 }
 
 // redrive retries a failed task.
 func (s *scene) redrive() {
 	_, err := s.c.Tasks().Redrive(s.ctx, s.queue, []api.TaskID{s.id()})
-	check(s.t, err)
+	testutil.Must(s.t, err)
 }
 
 // each prints what describe says about the labelled tasks. It prints equal lines of a label once.

@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 
 func TestScenariosInGo(t *testing.T) {
 	self, err := os.Executable()
-	check(t, err)
+	testutil.Must(t, err)
 	runScenarios(t, self)
 }
 
@@ -79,7 +79,7 @@ func TestLongScenariosInTypeScript(t *testing.T) {
 	if output, err := exec.Command(tsc, "--outDir", out).CombinedOutput(); err != nil {
 		t.Fatalf("tsc: %v\n%s", err, output)
 	}
-	check(t, os.WriteFile(filepath.Join(out, "package.json"), []byte(`{"type": "module"}`), 0o600))
+	testutil.Must(t, os.WriteFile(filepath.Join(out, "package.json"), []byte(`{"type": "module"}`), 0o600))
 	runScenarios(t, "node", filepath.Join(out, "test/workers/worker.mjs"))
 }
 
@@ -112,7 +112,7 @@ var buildServer = sync.OnceValues(func() (string, error) { return testserver.Pro
 // startServer starts a server that runs until the end of the test.
 func startServer(t *testing.T) (url string, c *client.Client) {
 	binary, err := buildServer()
-	check(t, err)
+	testutil.Must(t, err)
 	address := testutil.Address(t)
 
 	dir := t.TempDir()
@@ -125,17 +125,17 @@ func startServer(t *testing.T) (url string, c *client.Client) {
 	url = "http://" + address
 	ctx, cancel := context.WithTimeout(t.Context(), testutil.Timeout)
 	defer cancel()
-	check(t, server.AwaitReady(ctx, url))
+	testutil.Must(t, server.AwaitReady(ctx, url))
 	return url, testserver.Client(t, url)
 }
 
 // start starts a server or a worker with further variables, and appends its output to the file log.
 func start(t *testing.T, log string, env []string, command ...string) *testserver.Process {
 	output, err := os.OpenFile(log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
-	check(t, err)
+	testutil.Must(t, err)
 	defer output.Close()
 	p, err := testserver.Launch(output, env, command...)
-	check(t, err)
+	testutil.Must(t, err)
 	return p
 }
 
@@ -151,19 +151,12 @@ func showAfterFailure(t *testing.T, log string) {
 // result after they have changed.
 func dependOn(t *testing.T, paths ...string) {
 	for _, path := range paths {
-		check(t, filepath.WalkDir(path, func(path string, entry fs.DirEntry, err error) error {
+		testutil.Must(t, filepath.WalkDir(path, func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.Name() == "__pycache__" {
 				return fs.SkipDir
 			}
 			os.Stat(path)
 			return err
 		}))
-	}
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -193,7 +193,7 @@ func (rd *Reader) firstPoints(ctx context.Context, col *catalog.Collection,
 	for offset := (*api.PointID)(nil); ; {
 		page, err := of.scroll(ctx, r, api.ScrollRequest{Offset: offset, Limit: examinedPointsMax + placeholders, MaxBytes: examinedBytesMax})
 		for _, p := range page.Points {
-			if v, _ := p.Vectors.Get(spec.Name); !slices.ContainsFunc(v.Values, func(x float32) bool { return x != 0 }) {
+			if v, _ := p.Vectors.Get(spec.Name); api.AllZeros(v.Values) {
 				placeholders++
 			} else if len(points) < examinedPointsMax {
 				points = append(points, examined{v.Values, textsAt(p.Payload, "text", "page_content", spec.Name)})

@@ -77,7 +77,7 @@ func (v *verified) embed(ctx context.Context, embed func(Embedder, context.Conte
 		if err := v.spec.CheckEmbedded(v.name, made); err != nil {
 			return nil, err
 		}
-		if v.spec.Hidden && !slices.ContainsFunc(made, func(x float32) bool { return x != 0 }) {
+		if v.spec.Hidden && api.AllZeros(made) {
 			return nil, api.Errorf(api.KindUnprocessable, "all components of its vector are 0")
 		}
 	}
