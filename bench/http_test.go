@@ -10,7 +10,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer"
 	"github.com/vectord/vectord/importer/table"
-	"github.com/vectord/vectord/internal/testutil/standin"
+	"github.com/vectord/vectord/test/standin"
 )
 
 func TestIngest(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord/internal/testutil/standin"
+	"github.com/vectord/vectord/test/standin"
 )
 
 // fixedServer reports a cost of one millisecond for every response. It refuses every tenth upload.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/testutil/standin"
+	"github.com/vectord/vectord/test/standin"
 )
 
 func TestLoad(t *testing.T) {

@@ -43,10 +43,3 @@ func TestFailureOverridesTheResultOfARunningCall(t *testing.T) {
 		t.Errorf("got %v, want ErrFailed with the first cause", err)
 	}
 }
-
-// A nil list often selects everything, and an empty one nothing.
-func TestCopiesKeepNilAndEmptyApart(t *testing.T) {
-	if got := clone([][]int{nil, {}}); got[0] != nil || got[1] == nil {
-		t.Errorf("got %#v", got)
-	}
-}

@@ -155,6 +155,7 @@ var raceLanes = [][]part{{
 	races(sequentialTests+"|"+slowRaces, "./replication", "./replication/raftgroup", "./replication/logstore", "./replication/transport",
 		"./engine", "./engine/internal/vectorindex", "./storage", "./scheduler", "./scheduler/internal/outbox", "./scheduler/cron",
 		"./scheduler/webhook", "./internal/auth", "./internal/admission", "./node/internal/cluster", "./internal/quota",
+		"./internal/service", "./test/system",
 		"./server", "./server/tcp", "./worker"),
 }}
 
