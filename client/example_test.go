@@ -11,7 +11,7 @@ import (
 	"github.com/vectord/vectord/client"
 )
 
-func ExampleClient_Query() {
+func ExampleClient_Points() {
 	// This fake server has one collection of words.
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		io.WriteString(w, `{"result":{"points":[{"id":1948,"version":1,"score":0.75,"payload":{"word":"queen"}}]},"status":"ok"}`)

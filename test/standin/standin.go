@@ -78,9 +78,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch path := strings.TrimPrefix(r.URL.Path, "/collections/c"); {
 	case r.Method == "PUT" && path == "":
 		var create struct{ Vectors api.VectorParams }
-		json.Unmarshal(body, &create)
+		_ = json.Unmarshal(body, &create)
 		s.Dim = create.Vectors.Size
-		io.WriteString(w, `{"result":true}`)
+		_, _ = io.WriteString(w, `{"result":true}`)
 	case s.Dim == 0:
 		refuse(404, "Not found: Collection `c` doesn't exist!")
 	case r.Method == "GET":
@@ -101,22 +101,22 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		for _, p := range points {
 			s.Points[p.ID] = p.Vectors.Unnamed()
 		}
-		io.WriteString(w, `{"result":{"operation_id":1}}`)
+		_, _ = io.WriteString(w, `{"result":{"operation_id":1}}`)
 	case path == "/points/delete":
 		var remove struct{ Points []api.PointID }
-		json.Unmarshal(body, &remove)
+		_ = json.Unmarshal(body, &remove)
 		for _, id := range remove.Points {
 			delete(s.Points, id)
 		}
 		s.Deletes++
-		io.WriteString(w, `{"result":{"operation_id":1}}`)
+		_, _ = io.WriteString(w, `{"result":{"operation_id":1}}`)
 	case path == "/points/query":
 		var q struct {
 			Query  []float32
 			Limit  int
 			Params struct{ Exact bool }
 		}
-		json.Unmarshal(body, &q)
+		_ = json.Unmarshal(body, &q)
 		type hit struct {
 			ID    api.PointID `json:"id"`
 			Score float32     `json:"score"`
@@ -139,7 +139,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			hits = hits[1:]
 		}
 		result, _ := json.Marshal(map[string]any{"result": map[string]any{"points": hits[:min(q.Limit, len(hits))]}})
-		w.Write(result)
+		_, _ = w.Write(result)
 	default:
 		refuse(404, "no such route "+r.Method+" "+r.URL.Path)
 	}
