@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -65,7 +64,7 @@ func TestCorrections(t *testing.T) {
 	if examples, err := c.Router().Examples(ctx, "q", trades[1].ID); len(examples) > 0 || err != nil {
 		t.Errorf("the examples of another trade: %+v, %v", examples, err)
 	}
-	if _, err := c.Router().ForgetExamples(ctx, "q", api.ExampleSelector{}); client.StatusOf(err) != 400 {
+	if _, err := c.Router().ForgetExamples(ctx, "q", api.ExampleSelector{}); api.KindOf(err) != api.KindInvalid {
 		t.Errorf("an empty selector: %v", err)
 	}
 	if forgotten, err := c.Router().ForgetAllExamples(ctx, "q"); forgotten != 1 || err != nil {

@@ -81,6 +81,9 @@ func addDescribed(t *testing.T, labels map[string]map[string]bool, metrics *prom
 			t.Errorf("cannot read %s", desc)
 			continue
 		}
+		if !strings.HasPrefix(m[1], "vectord_") { // the page does not list those of Go and of the process
+			continue
+		}
 		if labels[m[1]] == nil {
 			labels[m[1]] = map[string]bool{}
 		}
