@@ -48,15 +48,16 @@ func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.
 	if err := payload.Check("metadata", u.Metadata); err != nil {
 		return err
 	}
-	if err := co.checkUpdate(name, u); err != nil {
+	col, err := co.checkUpdate(name, u)
+	if err != nil {
 		return err
 	}
 	if u.ReplicationFactor != nil {
-		if err := co.spreadByUpdate(ctx, name, u); err != nil {
+		if err := co.spreadByUpdate(ctx, col, u); err != nil {
 			return err
 		}
 	}
-	err := co.fanout.retry(ctx, func() error {
+	err = co.fanout.retry(ctx, func() error {
 		return proposeCatalog(ctx, co.db, commands.KindUpdateCollection, updateCollection{Name: name, Update: u})
 	})
 	if err != nil {
@@ -65,18 +66,18 @@ func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.
 	return co.fanout.settle(ctx, name)
 }
 
-// checkUpdate returns an error if an update would give a collection settings that requests may not
-// choose. Apply checks the rest.
-func (co *Coordinator) checkUpdate(name string, u api.CollectionUpdate) error {
+// checkUpdate returns the collection, or an error if an update would give it settings that requests
+// may not choose. Apply checks the rest.
+func (co *Coordinator) checkUpdate(name string, u api.CollectionUpdate) (*catalog.Collection, error) {
 	col, err := co.catalog.Resolve(name)
 	if err != nil || col.Name != name { // updates take no alias
-		return catalog.NoCollection(name)
+		return nil, catalog.NoCollection(name)
 	}
 	config, err := api.UpdateConfig(col.Config, u)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return config.CheckChoices(&col.Config)
+	return col, config.CheckChoices(&col.Config)
 }
 
 // DeleteCollection removes a collection with its points and the aliases that point to it. It

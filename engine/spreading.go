@@ -67,12 +67,8 @@ func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies i
 // spreadByUpdate begins to spread a collection whose update has a replication factor. It keeps the
 // number of shards. It does nothing if the collection has this factor or is getting it, so clients
 // may repeat the update.
-func (co *Coordinator) spreadByUpdate(ctx context.Context, name string, u api.CollectionUpdate) error {
+func (co *Coordinator) spreadByUpdate(ctx context.Context, col *catalog.Collection, u api.CollectionUpdate) error {
 	// An update that Apply will refuse must change nothing.
-	col, err := co.catalog.Resolve(name)
-	if err != nil || col.Name != name { // updates take no alias
-		return catalog.NoCollection(name)
-	}
 	if _, err := updatedConfig(col, u); err != nil {
 		return err
 	}
@@ -86,7 +82,7 @@ func (co *Coordinator) spreadByUpdate(ctx context.Context, name string, u api.Co
 		return api.Errorf(api.KindUnsupported, "replication_factor: every node keeps all of `%s`, and with 1 "+
 			"a lost node would lose points: leave the field out, or ask for single copies by reshard", col.Name)
 	}
-	return co.Spread(ctx, name, params.ShardNumber, copies)
+	return co.Spread(ctx, col.Name, params.ShardNumber, copies)
 }
 
 // spread applies a spreadCollection command.

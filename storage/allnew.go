@@ -34,7 +34,9 @@ func (r Reader) AllNew(shard uint32, points []api.Point) (allNew bool, err error
 		ids[i] = points[i].ID
 	}
 	ascending := slices.IsSortedFunc(ids, api.PointID.Compare)
-	slices.SortFunc(ids, api.PointID.Compare)
+	if !ascending {
+		slices.SortFunc(ids, api.PointID.Compare)
+	}
 	if len(slices.Compact(ids)) < len(points) {
 		return false, nil
 	}

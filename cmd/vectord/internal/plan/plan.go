@@ -105,12 +105,13 @@ func Compute(w Workload) (Needs, error) {
 func (w *Workload) with(servers int) Needs {
 	points := (w.Points*int64(w.Replicas) + int64(servers) - 1) / int64(servers)
 	n := Needs{Servers: servers, Points: points}
+	withoutCodes := indexBytes(points, 0)
 	n.Index = indexBytes(points, w.codeBytes())
 	n.MemoryLimit = engine.MemoryLimitFor(n.Index)
-	n.MemoryLimitMin = engine.MemoryLimitFor(indexBytes(points, 0))
+	n.MemoryLimitMin = engine.MemoryLimitFor(withoutCodes)
 	n.Memory = int64(float64(n.MemoryLimit) / memoryShare)
 	n.MemoryMin = int64(float64(n.MemoryLimitMin) / memoryShare)
-	n.Codes = n.Index - indexBytes(points, 0)
+	n.Codes = n.Index - withoutCodes
 	n.Data = points * int64(w.pointBytes())
 	n.SavedGraph = points * int64(w.codeBytes()+savedNodeBytes)
 	// The disk has room for a second copy of the data. A node receives one after a long absence,
