@@ -386,7 +386,7 @@ func TestHelloRefused(t *testing.T) {
 		change(&h)
 		return h.append(nil)
 	}
-	f("another version", with(func(h *hello) { h.version = 2 }), api.KindUnsupported)
+	f("another version", with(func(h *hello) { h.version = version - 1 }), api.KindUnsupported)
 	f("another kind", with(func(h *hello) { h.kind = 9 }), api.KindUnsupported)
 	f("no kind", with(func(h *hello) { h.kind = 0 }), api.KindUnsupported)
 	f("nobody", with(func(h *hello) { h.from = "" }), api.KindInvalid)
