@@ -1316,9 +1316,9 @@ func TestLockOutlivesItsRequest(t *testing.T) {
 	if err := <-gaveUp; api.KindOf(err) != api.KindTimeout {
 		t.Errorf("given up: %v", err)
 	}
-	ended, end := context.WithCancel(t.Context())
-	end()
-	_, _, _, err := b.engine.prepareMemories(ended, b.collection(), []api.Memory{aMemory(3, "u", 1, 1)}, skip)
+	brief, end := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer end()
+	_, _, _, err := b.engine.prepareMemories(brief, b.collection(), []api.Memory{aMemory(3, "u", 1, 1)}, skip)
 	if err == nil {
 		t.Error("the scope is not locked while the command waits")
 	}

@@ -31,6 +31,16 @@ func testedPerCommand(tests int) int {
 	return min(max(api.MaxUpdateTests/max(tests, 1), 1), selectedPerCommand)
 }
 
+// mostTests returns the number of tests in the largest filter of some operations.
+func mostTests(ops []api.Operation) (tests int) {
+	for i := range ops {
+		if f := ops[i].Filter; f != nil {
+			tests = max(tests, payload.SizeOf(f).Tests)
+		}
+	}
+	return tests
+}
+
 // proposal sends the operations of one Write to the log.
 type proposal struct {
 	db         *DB
@@ -471,6 +481,9 @@ func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int,
 		last := i == len(steps)-1
 		if len(step) == 0 && (!last || p.key == "") {
 			continue
+		}
+		if p.db.untrusted { // a ledger refuses a command that needs too many tests
+			p.itemsMax = testedPerCommand(mostTests(step))
 		}
 		if _, err := p.propose(ctx, step, last); err != nil {
 			return p.deleted, err

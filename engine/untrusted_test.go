@@ -139,6 +139,20 @@ func TestLargeFilterInLedger(t *testing.T) {
 	}
 }
 
+// TestLargeForgetInLedger is TestLargeFilterInLedger for memories, with ids beside the filter.
+func TestLargeForgetInLedger(t *testing.T) {
+	const conditions, count = api.MaxWriteConditions / 2, 8 * api.MaxUpdateTests / api.MaxWriteConditions
+	l := newUntrusted(t)
+	l.write(t, upsertFirst(count, `{"n":1,"text":"x","kind":"semantic","created_at":"2026-01-01T00:00:00Z"}`))
+	s := api.MemorySelector{Filter: &api.Filter{Should: slices.Repeat(filterFrom(t, keyIs("n", 1)).Must, conditions)}}
+	for id := range uint64(count) {
+		s.IDs = append(s.IDs, api.NumberID(id))
+	}
+	if n, err := l.r.engine.ForgetMemories(t.Context(), "c", s); n != count || err != nil {
+		t.Errorf("%d of %d memories were forgotten: %v", n, count, err)
+	}
+}
+
 // TestIndexOfUntrusted checks that a new payload index is complete at once, so that nobody has to
 // say when it is.
 func TestIndexOfUntrusted(t *testing.T) {

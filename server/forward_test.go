@@ -57,6 +57,17 @@ func (c followingCluster) Forward(ctx context.Context, request []byte) ([]byte, 
 	return c.leader.ServeForwarded(ctx, request)
 }
 
+// TestForwardedTouch checks that the leader counts the uses of memories. Two nodes that count at
+// once would lose one of them.
+func TestForwardedTouch(t *testing.T) {
+	leader := withMemories(t, Options{})
+	c := newFakeCluster()
+	h := withMemories(t, Options{Cluster: followingCluster{c, leader.srv}})
+	c.leads = false
+	h.ok("POST", memoriesOfC+"/search", `{"vector":[1,0],"all_users":true,"touch":true}`, "")
+	leader.ok("POST", "/collections/c/points", `{"ids":[1],"with_payload":["uses"]}`, `[{"id":1,"payload":{"uses":1}}]`)
+}
+
 // TestForwardedPoll waits for tasks through a node that does not lead.
 func TestForwardedPoll(t *testing.T) {
 	const requestTimeout = 200 * time.Millisecond

@@ -57,14 +57,19 @@ func (a *memoriesAPI) storeMemories(r *request, w rest.MemoryWrite) error {
 }
 
 func (a *memoriesAPI) searchMemories(r *request, q rest.MemoryQuery) error {
-	if q.Touch { // a write
-		if _, err := a.authorizer.Authorize(&r.caller, permissionWrite, scopeMemories, r.collection); err != nil {
-			return err
-		}
+	search := func(r *request) error {
+		hits, err := a.of(r).SearchMemories(r.ctx, r.collection, q.MemoryQuery)
+		r.out = rest.AppendMemoryHits(r.out, hits, &q.Response)
+		return err
 	}
-	hits, err := a.of(r).SearchMemories(r.ctx, r.collection, q.MemoryQuery)
-	r.out = rest.AppendMemoryHits(r.out, hits, &q.Response)
-	return err
+	if !q.Touch {
+		return search(r)
+	}
+	// Counting a use reads the memory and writes it, under the leader's locks.
+	if _, err := a.authorizer.Authorize(&r.caller, permissionWrite, scopeMemories, r.collection); err != nil {
+		return err
+	}
+	return byLeader(a.cluster, search)(r)
 }
 
 func (a *memoriesAPI) listMemories(r *request, l rest.MemoryList) error {

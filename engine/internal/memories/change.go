@@ -185,7 +185,9 @@ func (m *Memories) Forget(ctx context.Context, to Writer, op api.Operation) (del
 	if op.IDs == nil {
 		deleted, err = to.DeleteMatching(ctx, op.Filter)
 	} else {
-		deleted, err = to.Commit(ctx, Changes{Steps: [][]api.Operation{{op}}})
+		sending, cancel := reqctx.Linger(ctx) // so that a caller who leaves does not stop it between two shards
+		defer cancel()
+		deleted, err = to.Commit(sending, Changes{Steps: [][]api.Operation{{op}}})
 	}
 	m.metrics.forgotten.Add(float64(deleted))
 	return deleted, err
