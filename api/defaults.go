@@ -46,8 +46,11 @@ func fillZeros(v, defaults reflect.Value) {
 // SetDefaults chooses MaxSim.
 func (p *MultiParams) SetDefaults() { p.Comparator = cmp.Or(p.Comparator, MaxSim) }
 
-// SetDefaults chooses DefaultLimit.
-func (q *Query) SetDefaults() { q.Limit = cmp.Or(q.Limit, DefaultLimit) }
+// SetDefaults chooses DefaultLimit, and lowers a limit or an offset to MaxLimit.
+func (q *Query) SetDefaults() { q.Limit, q.Offset = limitOf(q.Limit), min(q.Offset, MaxLimit) }
+
+// limitOf returns DefaultLimit for 0. Programs ask for everything with a huge limit.
+func limitOf(limit int) int { return min(cmp.Or(limit, DefaultLimit), MaxLimit) }
 
 // SetDefaults chooses DefaultLimit groups of DefaultGroupSize.
 func (g *Groups) SetDefaults() {
@@ -56,10 +59,10 @@ func (g *Groups) SetDefaults() {
 }
 
 // SetDefaults chooses DefaultLimit.
-func (r *ScrollRequest) SetDefaults() { r.Limit = cmp.Or(r.Limit, DefaultLimit) }
+func (r *ScrollRequest) SetDefaults() { r.Limit = limitOf(r.Limit) }
 
 // SetDefaults chooses DefaultLimit.
-func (f *Facet) SetDefaults() { f.Limit = cmp.Or(f.Limit, DefaultLimit) }
+func (f *Facet) SetDefaults() { f.Limit = limitOf(f.Limit) }
 
 // SetDefaults chooses DefaultMatrixSample and DefaultMatrixLimit.
 func (m *Matrix) SetDefaults() {

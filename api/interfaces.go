@@ -9,8 +9,9 @@ import (
 // Database is a vectord database: a *vectord.DB in the same process, or a *client.Client that calls
 // a server. Both have the same defaults, and their errors have the same kinds and codes. So a
 // program can use the first in its tests, and the second in production. A server leaves out a few
-// details: the vectors of tasks and agents, the Version of a Record that is no Hit, and the parts
-// of a CollectionInfo that GET /collections/{name} lacks.
+// details: the vectors of tasks and agents, the Version of a Record that is no Hit, the digits of a
+// score beyond those of a float32, and the parts of a CollectionInfo that GET /collections/{name}
+// lacks.
 //
 // All its interfaces are safe for concurrent use. They neither change nor keep their arguments, and
 // their results belong to the caller. When a method returns, its change is applied and durable. A
@@ -174,8 +175,11 @@ type Snapshots interface {
 
 // Queues manages the queues of tasks. A task or an agent that names a new queue creates it.
 type Queues interface {
-	// Put creates a queue or replaces its configuration.
+	// Put creates a queue or replaces its configuration. A paused queue stays paused, because many
+	// programs declare their queues at each start.
 	Put(ctx context.Context, name string, config QueueConfig) error
+	// Pause stops the leases of a queue, or allows them again. See QueueConfig.SetPaused.
+	Pause(ctx context.Context, name string, paused bool) error
 	// Get returns the configuration and the state of a queue.
 	Get(ctx context.Context, name string) (QueueInfo, error)
 	// List returns all queues, sorted by name.
@@ -186,10 +190,13 @@ type Queues interface {
 }
 
 // Tasks submits, leases, changes and reads tasks. A method that takes several tasks or calls
-// returns an outcome for each. An error that the method itself returns concerns all of them.
+// returns an outcome for each. An error that the method itself returns concerns all of them, and
+// one invalid task or call is such an error. Tell the errors in outcomes apart by their codes: a
+// server does not send their kinds, so a client infers them.
 type Tasks interface {
 	// Submit adds up to MaxTaskBatch tasks to a queue, and embeds their texts. If one of the tasks has
-	// a Ref or an OtherQueue, Submit accepts all of them or returns an error.
+	// a Ref or an OtherQueue, Submit accepts all of them or returns an error. It also returns an error
+	// if the queue has room for none. A client gives an idempotency key to each task that has none.
 	Submit(ctx context.Context, queue string, tasks []NewTask) ([]Submitted, error)
 	// Lease gives tasks to an agent. It waits up to r.WaitMS for the first one. If none arrives in
 	// time, the result is empty.

@@ -33,6 +33,14 @@ type QueueConfig struct {
 // Halted reports whether the queue leases no tasks at all.
 func (c *QueueConfig) Halted() bool { return c.Paused || c.MaxInFlight == 0 }
 
+// SetPaused pauses the queue or resumes it. Resuming also lifts a MaxInFlight of 0.
+func (c *QueueConfig) SetPaused(paused bool) {
+	c.Paused = paused
+	if !paused && c.MaxInFlight == 0 {
+		c.MaxInFlight = MaxQueueTasks
+	}
+}
+
 // MaxIndexFields is how many fields of its tasks a queue can index.
 const MaxIndexFields = 8
 

@@ -147,7 +147,7 @@ func (r *request) checkPath() error {
 	switch {
 	case !empty || path == "/":
 		return nil
-	case r.method == http.MethodPut && path == subject+"/":
+	case path == subject+"/" && (r.method == http.MethodPut || subject == "/states" || strings.HasSuffix(subject, "/index")):
 		return api.Errorf(api.KindUnprocessable, "%s %s: the name is empty", r.method, path)
 	}
 	code := map[string]api.Code{"/queues": api.CodeQueueNotFound, "/agents": api.CodeAgentNotFound}[subject]
@@ -221,7 +221,8 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 			return failed(err)
 		}
 		if waitErr := service.Sleep(ctx, delay); waitErr != nil {
-			return failed(fmt.Errorf("%w (last answer: %w)", waitErr, err))
+			ended := api.Refuse(api.KindTimeout, api.CodeOf(err), "no time for another attempt")
+			return failed(fmt.Errorf("%w: %w (last answer: %w)", ended, waitErr, err))
 		}
 	}
 }

@@ -263,7 +263,7 @@ func TestRetryEndsWithContext(t *testing.T) {
 		})
 		begin := time.Now()
 		_, err := c.Points().Count(ctx, "c", api.CountRequest{})
-		if !errors.Is(err, context.DeadlineExceeded) || StatusOf(err) != 429 {
+		if !errors.Is(err, context.DeadlineExceeded) || StatusOf(err) != 429 || api.KindOf(err) != api.KindTimeout {
 			t.Errorf("error %v, want both the deadline and the last refusal", err)
 		}
 		if d := time.Since(begin); d != time.Second {

@@ -37,7 +37,13 @@ func (c collections) Update(ctx context.Context, name string, u api.CollectionUp
 	return c.change(ctx, http.MethodPatch, collectionPath(name, ""), rest.CollectionUpdateOf(&u), nil)
 }
 
+// impossible reports whether no collection can have a name. A server refuses to look for it.
+func impossible(name string) bool { return api.CheckCollectionName(name) != nil }
+
 func (c collections) Delete(ctx context.Context, name string) (bool, error) {
+	if impossible(name) {
+		return false, nil
+	}
 	var deleted bool
 	err := c.call(ctx, writeOnce(http.MethodDelete, collectionPath(name, ""), nil), &deleted)
 	return deleted, err
@@ -62,6 +68,9 @@ func (c collections) Info(ctx context.Context, name string) (info api.Collection
 }
 
 func (c collections) Exists(ctx context.Context, name string) (bool, error) {
+	if impossible(name) {
+		return false, nil
+	}
 	var result struct {
 		Exists bool `json:"exists"`
 	}

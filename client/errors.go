@@ -89,6 +89,7 @@ var kindsOfCodes = map[api.Code]api.Kind{
 	api.CodeNoEligibleAgent:  api.KindUnprocessable,
 	api.CodeQueueFull:        api.KindOverloaded,
 	api.CodeRateLimited:      api.KindOverloaded,
+	api.CodeLargerThanRate:   api.KindLimited,
 }
 
 // StatusOf returns the HTTP status of the *Error in err, or 0 if there is none.

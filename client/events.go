@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
@@ -26,8 +27,13 @@ func eventsPath(s api.EventSource) string {
 	return "/events"
 }
 
-// eventBytesMax limits a line of the stream. It has room for the largest progress of a task.
-const eventBytesMax = 4 << 20
+const (
+	// eventBytesMax limits a line of the stream. It has room for the largest progress of a task.
+	eventBytesMax = 4 << 20
+	// streamSteadyAfter is how long a stream without events must last to count as a success. Proxies
+	// close such streams regularly.
+	streamSteadyAfter = 5 * time.Second
+)
 
 // Events connects again if the connection breaks, and continues after the last event. Only events
 // before the first one that arrives can be lost in this way.
@@ -52,9 +58,15 @@ func follow[E any](ctx context.Context, c *Client, path string, after uint64, f 
 
 	var stop error // result of the last call of f
 	for attempt := 1; ; attempt++ {
-		at, before := c.servers.at(), after
+		at, before, lasted := c.servers.at(), after, time.Duration(0)
 		err := c.whileAlive(ctx, c.servers.list[at], func(alive context.Context) error {
-			return c.readEvents(alive, c.servers.list[at], path, after, func(kind string, data []byte) error {
+			resp, err := c.open(alive, c.servers.list[at], eventsRequest(path, after))
+			if err != nil {
+				return err
+			}
+			defer resp.Body.Close()
+			defer func(opened time.Time) { lasted = time.Since(opened) }(time.Now())
+			return readEvents(resp.Body, func(kind string, data []byte) error {
 				event, err := readEvent[E](kind, data)
 				if err != nil {
 					return err
@@ -76,7 +88,7 @@ func follow[E any](ctx context.Context, c *Client, path string, after uint64, f 
 		case err == nil:
 			err = io.ErrUnexpectedEOF // the server is stopping
 		}
-		if after != before { // the attempt has succeeded for a while
+		if after != before || lasted >= streamSteadyAfter { // the attempt has succeeded for a while
 			attempt = 1
 		}
 		if !c.servers.retryable(err) || attempt == c.attempts {
@@ -88,18 +100,18 @@ func follow[E any](ctx context.Context, c *Client, path string, after uint64, f 
 	}
 }
 
-// readEvents reads one response with events until it ends.
-func (c *Client) readEvents(ctx context.Context, to *node, path string, after uint64, f func(kind string, data []byte) error) error {
+// eventsRequest returns the request for the events after an id.
+func eventsRequest(path string, after uint64) request {
 	r := request{method: http.MethodGet, path: path, header: http.Header{}}
 	if after > 0 {
 		r.header.Set("Last-Event-ID", strconv.FormatUint(after, 10))
 	}
-	resp, err := c.open(ctx, to, r)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	lines := bufio.NewScanner(resp.Body)
+	return r
+}
+
+// readEvents reads one response with events until it ends.
+func readEvents(body io.Reader, f func(kind string, data []byte) error) error {
+	lines := bufio.NewScanner(body)
 	lines.Buffer(nil, eventBytesMax)
 	kind, data := "", []byte(nil) // of the event that is being read; an empty line ends it
 	for lines.Scan() {

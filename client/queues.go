@@ -25,6 +25,10 @@ func (c queues) Put(ctx context.Context, name string, config api.QueueConfig) er
 	return c.change(ctx, http.MethodPut, queuePath(name, ""), config, nil)
 }
 
+func (c queues) Pause(ctx context.Context, name string, paused bool) error {
+	return c.change(ctx, http.MethodPatch, queuePath(name, ""), map[string]bool{"paused": paused}, nil)
+}
+
 func (c queues) Get(ctx context.Context, name string) (queue api.QueueInfo, err error) {
 	err = c.get(ctx, queuePath(name, ""), &queue)
 	return queue, err
@@ -38,9 +42,4 @@ func (c queues) List(ctx context.Context) ([]api.QueueInfo, error) {
 
 func (c queues) Delete(ctx context.Context, name string, force bool) error {
 	return c.changeOnce(ctx, http.MethodDelete, queuePath(name, "?force="+strconv.FormatBool(force)), nil, nil)
-}
-
-// PauseQueue stops the leases of a queue, or allows them again. Its limits stay as they are.
-func (c *Client) PauseQueue(ctx context.Context, name string, paused bool) error {
-	return c.change(ctx, http.MethodPatch, queuePath(name, ""), map[string]bool{"paused": paused}, nil)
 }

@@ -25,7 +25,7 @@ func taskPath(id api.TaskID, rest string) string { return "/tasks/" + id.String(
 // Submit gives a new idempotency key to each task that has none. So it can send all tasks again if
 // the connection breaks.
 func (c tasks) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
-	if err := arguments.Accept(&tasks); err != nil {
+	if err := arguments.Tasks(&tasks); err != nil {
 		return nil, err
 	}
 	return c.submit(ctx, queue, tasks)
@@ -101,7 +101,7 @@ func (c tasks) callOne(ctx context.Context, call api.TaskCall) (api.CallOutcome,
 }
 
 func (c tasks) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
-	if err := arguments.Accept(&calls); err != nil {
+	if err := arguments.Calls(&calls); err != nil {
 		return nil, err
 	}
 	return c.callAll(ctx, calls)

@@ -218,8 +218,11 @@ func withStatus(err error) error {
 	if !ok {
 		return refusalOf(wire.ErrorOf(err))
 	}
+	if e.Status != 0 {
+		return e
+	}
+	e.kind = wire.KindName(api.KindOf(e)) // which the status must not change
 	switch {
-	case e.Status != 0:
 	case e.RetryAfter > 0:
 		e.Status = http.StatusTooManyRequests
 	case e.Code != "":

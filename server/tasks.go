@@ -97,19 +97,15 @@ func (a *tasksAPI) submit(r *request, queue string, b rest.Submission) error {
 		}
 		return r.json(results[0])
 	}
-	full := 0
+	if err := backend.QueueFull(results); err != nil {
+		return err
+	}
 	items := make([]rest.SubmittedTask, len(results))
 	for i := range results {
-		if api.CodeOf(results[i].Err) == api.CodeQueueFull {
-			full++
-		}
 		items[i].Submitted = results[i]
 		if e := describeError(a.log, results[i].Err); e != nil {
 			items[i].Error, items[i].Code, items[i].RetryAfterMS = e.Error, e.Code, e.RetryAfterMS
 		}
-	}
-	if full > 0 && full == len(results) {
-		return results[0].Err
 	}
 	return r.json(rest.SubmittedTasks{Tasks: items})
 }

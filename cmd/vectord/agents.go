@@ -76,7 +76,7 @@ type queuesPauseCmd struct {
 
 // Run pauses the queue.
 func (c *queuesPauseCmd) Run(s *session, server *client.Client) error {
-	if err := server.PauseQueue(s.Ctx, c.Queue, true); err != nil {
+	if err := server.Queues().Pause(s.Ctx, c.Queue, true); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(s.Stdout, "paused")
@@ -90,7 +90,7 @@ type queuesResumeCmd struct {
 
 // Run resumes the queue.
 func (c *queuesResumeCmd) Run(s *session, server *client.Client) error {
-	if err := server.PauseQueue(s.Ctx, c.Queue, false); err != nil {
+	if err := server.Queues().Pause(s.Ctx, c.Queue, false); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(s.Stdout, "resumed")

@@ -5,9 +5,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/rest"
 )
 
 // check refuses a part of an argument that no server would pass on, because its protocol cannot
@@ -42,6 +44,10 @@ func check(part any) error {
 		if p.MaxBytes != 0 {
 			return invalid("MaxBytes is for the server itself, and must be 0")
 		}
+	case *api.Selection:
+		if len(p.Include) > 0 && len(p.Exclude) > 0 {
+			return invalid("Include and Exclude are both given, expected one of them")
+		}
 	case *api.MemorySelector:
 		return checkLoggedFilter(p.Filter)
 	case *api.AliasAction:
@@ -64,14 +70,37 @@ func check(part any) error {
 			return invalid("Kind %d is no kind of call", p.Kind)
 		}
 	case *api.TaskScroll:
+		if p.MaxBytes != 0 {
+			return invalid("MaxBytes is for the server itself, and must be 0")
+		}
 		unknown := func(s api.TaskStatus) bool { return s < api.TaskScheduled || s > api.TaskCancelled }
 		if slices.ContainsFunc(p.Status, unknown) {
 			return invalid("Status contains a value that is no status")
+		}
+	case *api.StateChange:
+		if strings.HasPrefix(p.ContentType, "text/plain") || p.ContentType == "application/json" {
+			return checkUTF8(p.Value)
 		}
 	case *api.AgentHeartbeat:
 		return p.Check()
 	}
 	return nil
+}
+
+// Tasks is Accept for the tasks of a submission. One invalid task refuses all.
+func Tasks(tasks *[]api.NewTask) error {
+	if err := Accept(tasks); err != nil {
+		return err
+	}
+	return rest.CheckTasks(*tasks)
+}
+
+// Calls is Accept for calls about leased tasks. One invalid call refuses all.
+func Calls(calls *[]api.TaskCall) error {
+	if err := Accept(calls); err != nil {
+		return err
+	}
+	return rest.CheckCalls(*calls)
 }
 
 // Forget returns an error unless a selector has ids exactly if the caller does not forget all.
@@ -165,11 +194,13 @@ func checkOperation(op *api.Operation) error {
 	case op.UpdateMode > api.WriteExists:
 		return invalid("UpdateMode %d is no mode", op.UpdateMode)
 	}
-	switch selects := op.IDs != nil || op.Filter != nil; {
-	case !selects && op.Kind == api.OpDelete:
-		return invalid("a delete needs IDs or Filter; DeleteMatching takes no empty filter, which would select every point")
-	case !selects && op.Kind != api.OpUpsert && op.Kind != api.OpUpdateVectors:
-		return invalid("an operation of kind %s needs IDs or Filter", op.Kind)
+	switch selects := op.Kind != api.OpUpsert && op.Kind != api.OpUpdateVectors; {
+	case selects && op.IDs == nil && op.Filter.Empty():
+		return invalid("an operation of kind %s needs IDs or Filter, and an empty filter would select every point", op.Kind)
+	case op.IDs != nil && op.Filter != nil:
+		return invalid("IDs and Filter are both given; a filter can name ids with HasID")
+	case op.Key != "" && op.Kind != api.OpSetPayload:
+		return invalid("Key is only for OpSetPayload")
 	}
 	if (op.Kind == api.OpSetPayload || op.Kind == api.OpOverwritePayload) && len(op.Payload) == 0 {
 		return invalid("an operation of kind %s needs Payload", op.Kind)

@@ -16,6 +16,7 @@ package backend
 import (
 	"context"
 	"io"
+	"slices"
 
 	"github.com/vectord/vectord/api"
 )
@@ -192,4 +193,14 @@ type States interface {
 	DeleteState(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error)
 	States(l api.StateList) ([]api.State, error)
 	WriteStates(ctx context.Context, changes []api.StateChange) ([]api.State, error)
+}
+
+// QueueFull returns the error of the first task if the queue had room for none, and otherwise nil.
+// Such a submission fails as a whole, so that its sender backs off.
+func QueueFull(results []api.Submitted) error {
+	hadRoom := func(s api.Submitted) bool { return api.CodeOf(s.Err) != api.CodeQueueFull }
+	if len(results) == 0 || slices.ContainsFunc(results, hadRoom) {
+		return nil
+	}
+	return results[0].Err
 }

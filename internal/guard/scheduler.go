@@ -23,7 +23,23 @@ type queues struct {
 }
 
 func (x queues) Put(ctx context.Context, name string, config api.QueueConfig) error {
-	return x.g.Do(ctx, func(ctx context.Context) error { return x.next.PutQueue(ctx, name, config) }, &config)
+	return x.g.Do(ctx, func(ctx context.Context) error {
+		if info, err := x.next.Queue(name); err == nil { // otherwise the queue is new, or PutQueue fails too
+			config.Paused = config.Paused || info.Config.Paused
+		}
+		return x.next.PutQueue(ctx, name, config)
+	}, &config)
+}
+
+func (x queues) Pause(ctx context.Context, name string, paused bool) error {
+	return x.g.Do(ctx, func(ctx context.Context) error {
+		info, err := x.next.Queue(name)
+		if err != nil {
+			return err
+		}
+		info.Config.SetPaused(paused)
+		return x.next.PutQueue(ctx, name, info.Config)
+	})
 }
 
 func (x queues) Get(ctx context.Context, name string) (api.QueueInfo, error) {
@@ -48,8 +64,15 @@ type tasks struct {
 
 func (x tasks) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	return call(ctx, x.g, func(ctx context.Context) ([]api.Submitted, error) {
-		return x.next.Submit(ctx, queue, tasks)
-	}, &tasks)
+		if err := arguments.Tasks(&tasks); err != nil {
+			return nil, err
+		}
+		results, err := x.next.Submit(ctx, queue, tasks)
+		if err = cmp.Or(err, backend.QueueFull(results)); err != nil {
+			return nil, err
+		}
+		return results, nil
+	})
 }
 
 func (x tasks) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
@@ -64,8 +87,11 @@ func (x tasks) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error
 
 func (x tasks) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	return call(ctx, x.g, func(ctx context.Context) ([]api.CallOutcome, error) {
+		if err := arguments.Calls(&calls); err != nil {
+			return nil, err
+		}
 		return x.next.Call(ctx, calls)
-	}, &calls)
+	})
 }
 
 func (x tasks) CallOne(ctx context.Context, c api.TaskCall) (api.CallOutcome, error) {

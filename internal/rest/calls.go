@@ -190,7 +190,7 @@ func ReadHeartbeats(body []byte) ([]api.TaskCall, error) {
 	if b.Tasks == nil {
 		return nil, missing("tasks")
 	}
-	return *b.Tasks, checkCalls(*b.Tasks)
+	return *b.Tasks, CheckCalls(*b.Tasks)
 }
 
 // ReadCalls reads the body of a request about several tasks, with a B for each.
@@ -215,12 +215,12 @@ func ReadCalls[B any, P interface {
 		c.ID = named.TaskID
 		calls[i] = c
 	}
-	return calls, checkCalls(calls)
+	return calls, CheckCalls(calls)
 }
 
-// checkCalls checks the calls of one request. All of them together may add as many tasks, points
+// CheckCalls checks the calls of one request. All of them together may add as many tasks, points
 // and memories as a single one.
-func checkCalls(calls []api.TaskCall) error {
+func CheckCalls(calls []api.TaskCall) error {
 	if len(calls) > api.MaxTaskBatch {
 		return api.Errorf(api.KindUnprocessable, "tasks: %d of them, at most %d are accepted",
 			len(calls), api.MaxTaskBatch)

@@ -130,10 +130,11 @@ func ReadSubmission(body []byte) (s Submission, err error) {
 	if err := checkAlone("tasks", "task", b.newTaskJSON); err != nil {
 		return s, err
 	}
-	return Submission{*b.Tasks, true}, checkTasks(*b.Tasks)
+	return Submission{*b.Tasks, true}, CheckTasks(*b.Tasks)
 }
 
-func checkTasks(tasks []api.NewTask) error {
+// CheckTasks checks the tasks of one request.
+func CheckTasks(tasks []api.NewTask) error {
 	if len(tasks) > api.MaxTaskBatch {
 		return api.Errorf(api.KindUnprocessable, "tasks: %d of them, at most %d are accepted",
 			len(tasks), api.MaxTaskBatch)
@@ -463,8 +464,8 @@ func ReadQueueConfig(c api.QueueConfig, body []byte) (api.QueueConfig, error) {
 	if err := decode(body, &given); err != nil {
 		return c, err
 	}
-	if given.Paused != nil && !c.Paused && given.MaxInFlight == nil && c.MaxInFlight == 0 {
-		c.MaxInFlight = api.MaxQueueTasks
+	if given.Paused != nil && given.MaxInFlight == nil {
+		c.SetPaused(*given.Paused)
 	}
 	_, rateErr := notZero("rate_limit.per_second", given.Rate.PerSecond)
 	_, keyErr := notZero("fairness.max_in_flight_per_key", given.Fairness.MaxInFlight)

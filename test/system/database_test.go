@@ -14,6 +14,7 @@ import (
 
 	"github.com/vectord/vectord"
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/daemon"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node"
@@ -27,7 +28,9 @@ func TestSameCalls(t *testing.T) {
 	db, err := vectord.Open(embeddedDir, nil)
 	testutil.Must(t, err)
 	t.Cleanup(func() { testutil.Must(t, db.Close()) })
-	server := testserver.Client(t, testserver.Start(t, daemon.Config{Node: node.Config{DataDir: serverDir}}).URL())
+	url := testserver.Start(t, daemon.Config{Node: node.Config{DataDir: serverDir}}).URL()
+	server, err := client.New(url, client.Options{Attempts: 1}) // a DB does not repeat a call either
+	testutil.Must(t, err)
 
 	run := func(name string, db api.Database, dir string) (s *transcript) {
 		t.Run(name, func(t *testing.T) {
@@ -92,6 +95,11 @@ func (t *transcript) collections() {
 	t.ok("Collections.Delete", of(c.Delete(ctx, "gone")))
 	t.ok("Collections.Exists", of(c.Exists(ctx, "c")), "true")
 	t.ok("Collections.Exists", of(c.Exists(ctx, "gone")))
+	for _, name := range []string{"", "a/b"} {
+		t.ok("Collections.Exists", of(c.Exists(ctx, name)))
+		t.ok("Collections.Delete", of(c.Delete(ctx, name)))
+	}
+	t.fails("Collections.DeleteFieldIndex", of(c.DeleteFieldIndex(ctx, "c", "")), api.KindUnprocessable)
 	t.fails("Collections.Info", t.config("gone"), api.KindNotFound)
 	t.fails("Collections.Info", t.config(""), api.KindNotFound)
 
@@ -151,6 +159,14 @@ func (t *transcript) writes() {
 	t.ok("Points.Write", write(api.Delete()...))
 
 	t.fails("Points.Write", write(api.DeleteMatching(&api.Filter{})...), api.KindInvalid)
+	for _, op := range []api.Operation{
+		{Kind: api.OpDelete, Filter: &api.Filter{}},
+		{Kind: api.OpClearPayload, Filter: &api.Filter{}},
+		{Kind: api.OpDelete, IDs: []api.PointID{}, Filter: filter(t, `{"must":[{"has_id":[5]}]}`)},
+		{Kind: api.OpOverwritePayload, IDs: []api.PointID{id(5)}, Payload: []byte(`{}`), Key: "in"},
+	} {
+		t.fails("Points.Write", write(op), api.KindInvalid)
+	}
 	t.fails("Points.Write", write(api.Upsert(api.Point{Vectors: api.Unnamed([]float32{1})})...), api.KindInvalid)
 	t.fails("Points.Write", write(api.Upsert(api.Point{Vectors: api.Unnamed([]float32{1, float32(math.NaN())})})...), api.KindInvalid)
 	t.fails("Points.Write", write(api.Upsert(api.Point{Payload: []byte(`{`)})...), api.KindInvalid)
@@ -170,6 +186,9 @@ func (t *transcript) searches() {
 	t.ok("Points.Search", of(p.Search(ctx, "c", explained)))
 	t.ok("Points.Search", of(explained.Explain.Matching, nil), "27")
 	t.ok("Points.Search", of(p.Search(ctx, "c", api.Query{Prefetch: []api.Query{near}, Fusion: &api.Fusion{}})))
+	t.ok("Points.Search", of(p.Search(ctx, "c", api.Query{Limit: math.MaxInt})))
+	t.ok("Points.Scroll", of(p.Scroll(ctx, "c", api.ScrollRequest{Limit: math.MaxInt})))
+	t.fails("Points.Search", of(p.Search(ctx, "c", api.Query{Select: api.Selection{Include: []string{"n"}, Exclude: []string{"tag"}}})), api.KindInvalid)
 	t.fails("Points.Search", of(p.Search(ctx, "c", api.Query{Limit: -1})), api.KindUnprocessable)
 	t.fails("Points.Search", of(p.Search(ctx, "c", api.Query{Nearest: api.NearPoint(id(99))})), api.KindNotFound)
 	t.fails("Points.Search", of(p.Search(ctx, "c", api.Query{Nearest: api.Near([]float32{float32(math.NaN()), 1})})), api.KindInvalid)
@@ -300,7 +319,11 @@ func (t *transcript) tasks() {
 	t.ok("Queues.Get", of(q.Get(ctx, "q")), "MaxAttempts:1")
 	t.fails("Queues.Get", of(q.Get(ctx, "absent")), api.KindNotFound)
 	t.fails("Queues.Get", of(q.Get(ctx, "")), api.KindNotFound)
-	t.ok("Queues.List", of(q.List(ctx)), "Name:q")
+	t.ok("Queues.Pause", of(q.Pause(ctx, "q", true)))
+	t.ok("Queues.Put", of(q.Put(ctx, "q", api.QueueConfig{MaxAttempts: 1})))
+	t.ok("Queues.List", of(q.List(ctx)), "Name:q", "Paused:true")
+	t.ok("Queues.Pause", of(q.Pause(ctx, "q", false)))
+	t.fails("Queues.Pause", of(q.Pause(ctx, "absent", true)), api.KindNotFound)
 	t.ok("Agents.Register", of(a.Register(ctx, "a", api.AgentConfig{Queues: []string{"q"}})))
 	t.ok("Agents.Get", of(a.Get(ctx, "a")), "Transport:pull")
 	t.fails("Agents.Get", of(a.Get(ctx, "absent")), api.KindNotFound)
@@ -313,6 +336,14 @@ func (t *transcript) tasks() {
 	t.ok("Tasks.Submit", of(tasks.Submit(ctx, "q", []api.NewTask{{Payload: []byte(`2`), IdempotencyKey: "k"}})),
 		"error(unprocessable, idempotency_key_reused)")
 	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "q", []api.NewTask{{Payload: []byte(`{`)}})), api.KindInvalid)
+	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "q", []api.NewTask{{}, {Priority: new(math.MaxInt32)}})), api.KindUnprocessable)
+	t.fails("Tasks.Call", of(tasks.Call(ctx, []api.TaskCall{{Kind: api.CallHeartbeat, ID: first, LeaseID: 1}, {Kind: api.CallFail, ID: first}})),
+		api.KindInvalid)
+	t.fails("Tasks.Count", of(tasks.Count(ctx, api.TaskScroll{MaxBytes: 1})), api.KindInvalid)
+	t.ok("Queues.Put", of(q.Put(ctx, "small", api.QueueConfig{MaxDepth: 1, MaxOverflow: 1})))
+	t.ok("Tasks.Submit", of(tasks.Submit(ctx, "small", make([]api.NewTask, 3))), "error(overloaded, queue_full)")
+	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "small", make([]api.NewTask, 2))), api.KindOverloaded)
+	t.ok("Queues.Delete", of(q.Delete(ctx, "small", true)))
 	call := t.lease("a", api.CallRequestInput)
 	call.Request = []byte(`"why?"`)
 	t.ok("Tasks.CallOne", of(tasks.CallOne(ctx, call)))
@@ -401,6 +432,10 @@ func (t *transcript) states() {
 	t.ok("States.Wait", of(s.Wait(ctx, "a/b", state.Version, time.Millisecond)))
 	t.fails("States.Wait", of(s.Wait(ctx, "absent", 0, 0)), api.KindNotFound)
 	t.ok("States.Write", of(s.Write(ctx, []api.StateChange{{Key: "c", Value: []byte("two")}, {Key: "d", Delete: true}})), "Key:c")
+	t.fails("States.Write", of(s.Write(ctx, []api.StateChange{{Key: "c", Value: []byte{0xff}, StateWrite: api.StateWrite{ContentType: "text/plain"}}})),
+		api.KindInvalid)
+	t.fails("States.Delete", of(s.Delete(ctx, "", nil)), api.KindUnprocessable)
+	t.fails("States.Get", of(s.Get(ctx, "")), api.KindUnprocessable)
 	t.ok("States.Read", of(s.Read(ctx, []string{"c", "absent", "a/b"})), "Value:two")
 	t.ok("States.Put", of(s.Put(ctx, "..", []byte("dots"), api.StateWrite{})), "Key:..")
 	t.ok("States.List", of(s.List(ctx, api.StateList{})), "Key:a/b")
