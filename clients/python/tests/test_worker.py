@@ -277,6 +277,8 @@ def test_stored_together(client: vectord.Client, queue: str) -> None:
         task.submit(queue, 20, type="double", ref="a")
         task.submit(queue, type="add", depends_on=["a"])
         task.remember("Ada prefers trains.", collection=queue, user_id="ada")
+        with pytest.raises(ValueError, match="same collection and dedup"):
+            task.remember("Ada prefers trains.", collection=queue, dedup="skip")
         return "planned"
 
     @worker.task

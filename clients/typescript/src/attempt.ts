@@ -425,8 +425,8 @@ export class Attempt {
         this.refuseInStep('task.remember');
         const memory = copyOf(toServer(memoryBody({...options, text} as MemoryOptions)));
         this.memories ??= {collection, memories: [], ...(dedup && {dedup: {action: dedup}})};
-        if (this.memories.collection !== collection) {
-            throw new TypeError(`this task already remembers something in ${JSON.stringify(this.memories.collection)}`);
+        if (this.memories.collection !== collection || this.memories.dedup?.action !== dedup) {
+            throw new TypeError(`this task already remembers something in ${JSON.stringify(this.memories.collection)}: use the same collection and dedup`);
         }
         this.memories.memories.push(memory);
     }

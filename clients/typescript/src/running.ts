@@ -86,7 +86,7 @@ export interface RunningTask<T = AnyTasks> {
     submit(queue: string, ...payload: PayloadAnd<PayloadOf<T, keyof T>, never>): void;
     /**
      * Stores a memory together with the result of this task: both, or neither. All memories of a
-     * task go to the same collection.
+     * task go to the same collection, with the same `dedup`.
      */
     remember(text: string, options: MemoryOptions & {collection: string; dedup?: Dedup}): void;
 }

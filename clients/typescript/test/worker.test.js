@@ -143,6 +143,7 @@ test('follow-up tasks and memories are stored with the result', needsModel, asyn
         task.submit('steps', null, {type: 'last', dependsOn: steps, metadata: {plan_id: task.id}});
         task.remember(`The plan had ${steps.length} steps.`, {collection: 'lessons', userId: 'ada'});
         assert.throws(() => task.remember('x', {collection: 'others'}), /already remembers/);
+        assert.throws(() => task.remember('x', {collection: 'lessons', dedup: 'skip'}), /already remembers/);
         return steps.length;
     });
     worker.task('step', (name) => name.toUpperCase());

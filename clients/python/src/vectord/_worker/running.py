@@ -162,12 +162,12 @@ class BaseTask:
         """
         self._refuse_in_step("remember")
         memory = self._encode_now(memory_body({"text": text, **options}))
+        action = None if dedup is None else {"action": dedup}
         if self._memories is None:
-            self._memories = {"collection": collection, "memories": []}
-            if dedup is not None:
-                self._memories["dedup"] = {"action": dedup}
-        elif collection != self._memories["collection"]:
-            raise ValueError(f"this task already remembers something in {self._memories['collection']!r}")
+            self._memories = {"collection": collection, "memories": [], **({"dedup": action} if action else {})}
+        elif (collection, action) != (self._memories["collection"], self._memories.get("dedup")):
+            first = self._memories["collection"]
+            raise ValueError(f"this task already remembers something in {first!r}: use the same collection and dedup")
         self._memories["memories"].append(memory)
 
     def _encode_now(self, body: object) -> msgspec.Raw:
