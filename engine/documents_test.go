@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // countingModel counts the stored texts that it embeds, apart from those of a relevance.Scale.
@@ -181,11 +182,13 @@ func TestDocuments(t *testing.T) {
 		lists(api.DocumentList{Limit: 2, After: "book"}, "empty:0 help/shop.md:3 > ")
 		lists(api.DocumentList{Prefix: "e"}, "empty:0 > ")
 
+		lookalike := api.Point{ID: api.NumberID(1), Payload: []byte(`{"kind":"passage","document":"empty"}`)} // of a client
+		b.must(testutil.ErrOf(b.engine.Write(t.Context(), "c", api.Upsert(lookalike), api.WriteOptions{})))
 		if n, err := b.engine.DeleteDocuments(t.Context(), "c", []string{shop.Name, "empty", "empty", "none"}); err != nil || n != 2 {
 			t.Fatalf("deleted %d: %v", n, err)
 		}
 		lists(api.DocumentList{}, "book:1 > ")
-		b.hasPoints(2 + 1)
+		b.hasPoints(2 + 1 + 1)
 	})
 }
 

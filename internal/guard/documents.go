@@ -17,7 +17,12 @@ type documents struct {
 
 func (x documents) Store(ctx context.Context, collection string, all []api.NewDocument) ([]api.DocumentResult, error) {
 	return call(ctx, x.g, func(ctx context.Context) ([]api.DocumentResult, error) {
-		return x.next.StoreDocuments(ctx, collection, all)
+		for { // each attempt keeps what it has embedded
+			results, err := x.next.StoreDocuments(ctx, collection, all)
+			if api.CodeOf(err) != api.CodeDocumentsIncomplete || ctx.Err() != nil {
+				return results, err
+			}
+		}
 	}, &all)
 }
 

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -285,11 +286,17 @@ func (t *transcript) smallModel() string {
 	return models[slices.IndexFunc(models, func(m api.TextModel) bool { return m.Size == 256 })].Name
 }
 
+// hurried is a context whose deadline is always near, so that a write of documents stops early.
+type hurried struct{ context.Context }
+
+func (hurried) Deadline() (time.Time, bool) { return time.Now(), true }
+
 func (t *transcript) documents() {
 	ctx, d := t.ctx, t.Documents()
 	t.ok("Documents.Store", of(d.Store(ctx, "m", []api.NewDocument{{Name: "a.md", Text: "# Money\nWe refund the price."},
 		{Name: "b.txt", Text: "Bikes stand in the yard."}})), "created")
 	t.fails("Documents.Store", of(d.Store(ctx, "m", []api.NewDocument{{}})), api.KindUnprocessable)
+	t.ok("Documents.Store", of(d.Store(hurried{ctx}, "m", []api.NewDocument{{Name: "c", Pages: strings.Fields("a b c d e f g h i j")}})), "Passages:10")
 	t.ok("Documents.Search", of(d.Search(ctx, "m", api.DocumentQuery{Text: "refund"})), "Heading:Money")
 	t.ok("Documents.List", of(d.List(ctx, "m", api.DocumentList{Limit: 1})), "Next:a.md")
 	t.ok("Documents.Delete", of(d.Delete(ctx, "m", []string{"a.md", "absent"})), "1")

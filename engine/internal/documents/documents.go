@@ -223,8 +223,10 @@ func (s Store) Delete(ctx context.Context, names []string) (ops []api.Operation,
 	for name := range heads {
 		ops[0].IDs = append(ops[0].IDs, headID(name))
 	}
-	err = scan(ctx, s, passagesOf(names), []string{NameKey}, func(id api.PointID, _ passage) {
-		ops[1].IDs = append(ops[1].IDs, id)
+	err = scan(ctx, s, passagesOf(names), []string{RevisionKey}, func(id api.PointID, p passage) {
+		if p.Revision != "" { // otherwise it is the point of a client
+			ops[1].IDs = append(ops[1].IDs, id)
+		}
 	})
 	return ops, len(heads), err
 }
