@@ -123,7 +123,7 @@ func (t FieldType) checkParam(name string, value json.RawMessage) error {
 	case "type":
 		return nil
 	case "memory":
-		return checkEnum("field_schema.memory", strings.Trim(string(value), `"`), memories)
+		return checkEnum("field_schema.memory", strings.Trim(string(value), `"`), residencies)
 	case "nested":
 		return Errorf(KindUnsupported, "field_schema: nested is not offered by this server: "+
 			"create the index without it, and use a nested condition to test single elements")

@@ -129,7 +129,7 @@ func ParseQuantization(raw json.RawMessage) (Quantization, error) {
 
 // placed adds the placement of the codes to q. memory overrides always_ram.
 func (o *codeOptions) placed(q Quantization, err error) (Quantization, error) {
-	if memory, _ := o.Memory.(string); slices.Contains(memories, memory) {
+	if memory, _ := o.Memory.(string); slices.Contains(residencies, memory) {
 		q.Memory = Residency(memory)
 	} else if o.AlwaysRAM {
 		q.Memory = ResidencyPinned

@@ -23,7 +23,7 @@ const (
 	ResidencyPinned Residency = "pinned"
 )
 
-var memories = []string{string(ResidencyCold), string(ResidencyCached), string(ResidencyPinned)}
+var residencies = []string{string(ResidencyCold), string(ResidencyCached), string(ResidencyPinned)}
 
 // Cold reports whether a part is kept out of memory. onDisk decides if r is empty.
 func (r Residency) Cold(onDisk bool) bool { return r == ResidencyCold || r == "" && onDisk }
@@ -86,15 +86,15 @@ var choices = map[string]struct {
 	"config.rescoring_strategy":      {values: []string{"auto", "by_segment", "by_shard"}},
 	"hnsw_config.indexing_algorithm": {values: []string{"auto", "hnsw"}},
 	"hnsw_config.indexing_effort":    {values: []string{"low", "medium", "high", "xhigh"}},
-	"hnsw_config.memory":             {values: memories},
-	"scalar.memory":                  {values: memories},
-	"binary.memory":                  {values: memories},
-	"product.memory":                 {values: memories},
-	"turbo.memory":                   {values: memories},
-	"id_tracker.memory":              {values: memories},
-	"index.memory":                   {values: memories},
-	"vectors.memory":                 {memories, "dense vectors", []string{string(ResidencyPinned)}},
-	"payload.memory":                 {memories, "payloads", []string{string(ResidencyPinned)}},
+	"hnsw_config.memory":             {values: residencies},
+	"scalar.memory":                  {values: residencies},
+	"binary.memory":                  {values: residencies},
+	"product.memory":                 {values: residencies},
+	"turbo.memory":                   {values: residencies},
+	"id_tracker.memory":              {values: residencies},
+	"index.memory":                   {values: residencies},
+	"vectors.memory":                 {residencies, "dense vectors", []string{string(ResidencyPinned)}},
+	"payload.memory":                 {residencies, "payloads", []string{string(ResidencyPinned)}},
 	"index.datatype":                 {datatypes, "sparse vectors", turboDatatypes},
 }
 

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 )
@@ -52,56 +53,40 @@ func (m *StrictMode) check() error {
 	if m == nil {
 		return nil
 	}
-	const field = "strict_mode_config."
-	least := func(name string, value *int64, least int64) error {
-		if value != nil && *value < least {
-			return Errorf(KindUnprocessable, "%s%s: value %d invalid, must be %d or larger", field, name, *value, least)
-		}
-		return nil
-	}
-	wide := func(n *int) *int64 {
-		if n == nil {
-			return nil
-		}
-		w := int64(*n)
-		return &w
-	}
-	for _, l := range []struct {
-		name  string
-		value *int64
-		least int64
-	}{
-		{"max_query_limit", wide(m.MaxQueryLimit), 1}, {"max_timeout", wide(m.MaxTimeout), 1},
-		{"search_max_hnsw_ef", wide(m.SearchMaxHNSWEf), 0},
-		{"upsert_max_batchsize", wide(m.UpsertMaxBatchSize), 0}, {"search_max_batchsize", wide(m.SearchMaxBatchSize), 0},
-		{"max_collection_vector_size_bytes", m.MaxVectorSizeBytes, 0},
-		{"max_collection_payload_size_bytes", m.MaxPayloadSizeBytes, 0},
-		{"max_points_count", m.MaxPointsCount, 1}, {"read_rate_limit", wide(m.ReadRateLimit), 1},
-		{"write_rate_limit", wide(m.WriteRateLimit), 1},
-		{"filter_max_conditions", wide(m.FilterMaxConditions), 0}, {"condition_max_size", wide(m.ConditionMaxSize), 0},
-		{"max_payload_index_count", wide(m.MaxPayloadIndexCount), 0},
-	} {
-		if err := least(l.name, l.value, l.least); err != nil {
-			return err
-		}
-	}
+	err := cmp.Or(
+		checkLeast("max_query_limit", m.MaxQueryLimit, 1),
+		checkLeast("max_timeout", m.MaxTimeout, 1),
+		checkLeast("search_max_hnsw_ef", m.SearchMaxHNSWEf, 0),
+		checkLeast("upsert_max_batchsize", m.UpsertMaxBatchSize, 0),
+		checkLeast("search_max_batchsize", m.SearchMaxBatchSize, 0),
+		checkLeast("max_collection_vector_size_bytes", m.MaxVectorSizeBytes, 0),
+		checkLeast("max_collection_payload_size_bytes", m.MaxPayloadSizeBytes, 0),
+		checkLeast("max_points_count", m.MaxPointsCount, 1),
+		checkLeast("read_rate_limit", m.ReadRateLimit, 1),
+		checkLeast("write_rate_limit", m.WriteRateLimit, 1),
+		checkLeast("filter_max_conditions", m.FilterMaxConditions, 0),
+		checkLeast("condition_max_size", m.ConditionMaxSize, 0),
+		checkLeast("max_payload_index_count", m.MaxPayloadIndexCount, 0),
+		checkLeast("search_max_oversampling", m.SearchMaxOversampling, 0),
+	)
 	if p := m.MaxResidentMemoryPercent; p != nil {
-		if err := checkRanges(field, rangeCheck{"max_resident_memory_percent", *p, 1, 100}); err != nil {
-			return err
-		}
-	}
-	if o := m.SearchMaxOversampling; o != nil && !(*o >= 0) {
-		return Errorf(KindUnprocessable, "%ssearch_max_oversampling: value %v invalid, must be 0 or larger", field, *o)
+		err = cmp.Or(err, checkRanges(strictField, rangeCheck{"max_resident_memory_percent", *p, 1, 100}))
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Multivector)) {
-		if err := least("multivector_config."+name+".max_vectors", wide(m.Multivector[name].MaxVectors), 1); err != nil {
-			return err
-		}
+		err = cmp.Or(err, checkLeast("multivector_config."+name+".max_vectors", m.Multivector[name].MaxVectors, 1))
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Sparse)) {
-		if err := least("sparse_config."+name+".max_length", wide(m.Sparse[name].MaxLength), 1); err != nil {
-			return err
-		}
+		err = cmp.Or(err, checkLeast("sparse_config."+name+".max_length", m.Sparse[name].MaxLength, 1))
 	}
-	return nil
+	return err
+}
+
+const strictField = "strict_mode_config."
+
+// checkLeast returns an error if a limit is set, and is NaN or below least.
+func checkLeast[T int | int64 | float64](name string, limit *T, least T) error {
+	if limit == nil || *limit >= least {
+		return nil
+	}
+	return Errorf(KindUnprocessable, "%s%s: value %v invalid, must be %v or larger", strictField, name, *limit, least)
 }

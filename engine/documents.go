@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -40,16 +39,18 @@ func (co *Coordinator) storeDocuments(ctx context.Context, name string, all []ap
 	if err != nil {
 		return nil, err
 	}
-	if err := co.indexDocuments(ctx, s.Collection); err != nil {
+	if err := co.createMissing(ctx, s.Collection, documentIndexes); err != nil {
 		return nil, err
 	}
 	var results []api.DocumentResult
 	err = co.changeDocuments(ctx, s, w.Names, func(ctx context.Context) (ops []api.Operation, err error) {
-		if err = w.Stage(withModelsOf(ctx, s.Collection), began); api.CodeOf(err) == api.CodeModelChanged {
+		err = w.Stage(withModelsOf(ctx, s.Collection), began)
+		if api.CodeOf(err) == api.CodeModelChanged {
 			// The next attempt splits the texts for the new model, and copies only its vectors.
 			return nil, api.Refuse(api.KindTimeout, api.CodeDocumentsIncomplete,
 				"the collection has switched to another model, and no document has changed yet: send the same request again")
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
 		ops, results, err = w.Finish(ctx, api.Datetime(co.reader.Now()*1000))
@@ -154,20 +155,7 @@ func (co *Coordinator) documentModel(col *catalog.Collection) (schema.Embedder, 
 	return co.reader.Models.For(&api.Document{}, spec)
 }
 
-// indexDocuments creates the missing payload indexes of documents, under the same conditions as
-// indexMemories.
-func (co *Coordinator) indexDocuments(ctx context.Context, col *catalog.Collection) error {
-	keys := []string{documents.KindKey, documents.NameKey, documents.RevisionKey}
-	if col.Strict().Mode() != nil || len(col.Fields)+len(keys) > api.MaxFieldIndexes {
-		return nil
-	}
-	for _, key := range keys {
-		if col.Fields.ByName(key) != nil {
-			continue
-		}
-		if _, err := co.CreateFieldIndex(ctx, col.Name, key, api.FieldSchema{Type: api.FieldKeyword}, false); err != nil {
-			return fmt.Errorf("payload index on %s: %w", key, err)
-		}
-	}
-	return nil
+// documentIndexes are the payload indexes that a write of documents creates.
+var documentIndexes = []payloadIndex{
+	{documents.KindKey, api.FieldKeyword}, {documents.NameKey, api.FieldKeyword}, {documents.RevisionKey, api.FieldKeyword},
 }

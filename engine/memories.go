@@ -178,22 +178,23 @@ type payloadIndex struct {
 }
 
 // indexMemories creates the missing payload indexes of memories, before memories are written. If
-// one of the scope fields already has an index, it does not index the other scope fields. If the
-// collection has strict limits, it creates no index at all.
+// one of the scope fields already has an index, it does not index the other scope fields.
 func (co *Coordinator) indexMemories(ctx context.Context, col *catalog.Collection) error {
-	if col.Strict().Mode() != nil {
-		return nil
-	}
-	var missing []payloadIndex
-	exists := func(x payloadIndex) bool { return col.Fields.ByName(x.path) != nil }
+	var scopes []payloadIndex
 	for _, key := range (api.MemoryScope{}).Keys() {
-		missing = append(missing, payloadIndex{key.Path, api.FieldKeyword})
+		if col.Fields.ByName(key.Path) != nil {
+			return co.createMissing(ctx, col, memoryIndexes)
+		}
+		scopes = append(scopes, payloadIndex{key.Path, api.FieldKeyword})
 	}
-	if slices.ContainsFunc(missing, exists) {
-		missing = nil
-	}
-	missing = slices.DeleteFunc(append(missing, memoryIndexes...), exists)
-	if len(col.Fields)+len(missing) > api.MaxFieldIndexes {
+	return co.createMissing(ctx, col, append(scopes, memoryIndexes...))
+}
+
+// createMissing creates those of some payload indexes whose paths have none. It creates nothing if
+// the collection has strict limits, or no room for all.
+func (co *Coordinator) createMissing(ctx context.Context, col *catalog.Collection, wanted []payloadIndex) error {
+	missing := slices.DeleteFunc(slices.Clone(wanted), func(x payloadIndex) bool { return col.Fields.ByName(x.path) != nil })
+	if col.Strict().Mode() != nil || len(col.Fields)+len(missing) > api.MaxFieldIndexes {
 		return nil
 	}
 	for _, x := range missing {

@@ -88,11 +88,14 @@ func (a *Applier) adaptToModels(w *commands.Write, ops []api.Operation) (fits bo
 			}
 			removed := given - len(vectors)
 			for j := len(vectors) - 1; j >= 0; j-- {
-				if name, number, hidden := vectorindex.CutHiddenName(vectors[j].Name); !hidden {
+				name, number, hidden := vectorindex.CutHiddenName(vectors[j].Name)
+				if !hidden {
 					continue
-				} else if spec := col.SpecOf(number); spec == nil {
+				}
+				switch spec := col.SpecOf(number); {
+				case spec == nil: // the change was canceled
 					vectors = slices.Delete(vectors, j, j+1)
-				} else if spec.Name == name {
+				case spec.Name == name: // the collection has switched
 					vectors[j].Name, removed, adapted = name, removed-1, true
 				}
 			}

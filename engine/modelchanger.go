@@ -223,17 +223,18 @@ func (p *changePass) embedPoints(ctx context.Context, e schema.Embedder, s *shar
 		return ctx.Err()
 	}
 	vectors, err := e.Embed(ctx, texts)
-	if err != nil && api.KindOf(err) == api.KindUnprocessable {
-		if len(found) == 1 {
-			p.noText(found[0], err)
-			return nil
-		}
+	switch {
+	case err == nil:
+	case api.KindOf(err) != api.KindUnprocessable:
+		return fmt.Errorf("model %q: %w", e.Name(), err)
+	case len(found) == 1:
+		p.noText(found[0], err)
+		return nil
+	default: // halve the batch until the refused texts are found
 		if err := p.embedPoints(ctx, e, s, found[:len(found)/2]); err != nil {
 			return err
 		}
 		return p.embedPoints(ctx, e, s, found[len(found)/2:])
-	} else if err != nil {
-		return fmt.Errorf("model %q: %w", e.Name(), err)
 	}
 	results := make([]shard.Embedded, len(found))
 	for i, id := range found {

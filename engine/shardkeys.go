@@ -171,7 +171,7 @@ func (a *Applier) deleteShardKey(c deleteShardKey) (refusal, err error) {
 }
 
 // keyedPart is a part of a write to a collection with shard keys: consecutive operations for one
-// key.
+// key. It does not keep the key's view, because the checks may record a model in the collection.
 type keyedPart struct {
 	key        api.ShardKey
 	first, end int  // the operations from first to end-1

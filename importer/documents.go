@@ -246,9 +246,7 @@ func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 		return nil
 	}
 	results, err := im.server.Documents().Store(im.Ctx, im.collection, batch)
-	status := client.StatusOf(err)
-	refused := status == http.StatusRequestEntityTooLarge || status == http.StatusUnprocessableEntity ||
-		api.KindOf(err) == api.KindTooLarge
+	refused := api.KindOf(err) == api.KindTooLarge || api.KindOf(err) == api.KindUnprocessable
 	switch {
 	case refused && len(batch) == 1:
 		im.fail(paths[0], err)

@@ -72,7 +72,7 @@ func (s *state) apply(b *storage.Batch, e logentry.Entry, command []byte, write 
 			return nil, nil, err
 		}
 	}
-	value = (postponed{})
+	value = postponed{}
 	if ready {
 		x.budget(len(command))
 		value, refusal, err = x.apply(commands.Kind(command[0]), command[1:])

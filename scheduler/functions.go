@@ -133,13 +133,18 @@ func (s *state) offersFunctions(q *queue) bool {
 
 // lacksFunction returns why a ready task waits if no agent that is present has a function for it.
 func (d *dispatcher) lacksFunction(t *task, now int64) string {
-	function := t.function()
-	if !t.queue.byFunction && !t.need().Bound || slices.ContainsFunc(d.registered().of(t.queue.name).List, func(a *agent) bool {
-		if function == "" && len(t.new.Vector) == 0 {
-			return len(a.config.Functions) <= 1 && a.present(now)
+	need := t.need()
+	function := need.Function
+	offers := func(a *agent) bool {
+		switch {
+		case !a.present(now):
+			return false
+		case function == "" && len(t.new.Vector) == 0:
+			return len(a.config.Functions) <= 1
 		}
-		return a.present(now) && slices.ContainsFunc(a.descriptions(), func(d *affinity.Description) bool { return d.Takes(t.need()) })
-	}) {
+		return slices.ContainsFunc(a.descriptions(), func(d *affinity.Description) bool { return d.Takes(need) })
+	}
+	if !t.queue.byFunction && !need.Bound || slices.ContainsFunc(d.registered().of(t.queue.name).List, offers) {
 		return ""
 	}
 	switch {

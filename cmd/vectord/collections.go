@@ -59,26 +59,22 @@ type collectionsListCmd struct {
 
 // Run prints the collections.
 func (c *collectionsListCmd) Run(s *session, server *client.Client) error {
-	var all struct {
-		Collections []struct {
-			Name string `json:"name"`
-		} `json:"collections"`
-	}
-	if err := server.Do(s.Ctx, http.MethodGet, "/collections", nil, &all); err != nil {
+	names, err := server.Collections().List(s.Ctx)
+	if err != nil {
 		return err
 	}
 	list := c.listing(s, "COLLECTION", "STATUS", "POINTS", "VECTORS")
 	var problems []error
-	for _, one := range all.Collections {
-		info, err := server.Collections().Info(s.Ctx, one.Name)
-		if client.StatusOf(err) == http.StatusNotFound { // deleted meanwhile
+	for _, name := range names {
+		info, err := server.Collections().Info(s.Ctx, name)
+		if api.KindOf(err) == api.KindNotFound { // deleted meanwhile
 			continue
 		}
 		if err != nil {
-			problems = append(problems, fmt.Errorf("collection %q: %w", one.Name, err))
+			problems = append(problems, fmt.Errorf("collection %q: %w", name, err))
 			continue
 		}
-		line := summarizeCollection(one.Name, &info)
+		line := summarizeCollection(name, &info)
 		if err := list.add(line, line.Name, line.Status, line.Points, line.Vectors); err != nil {
 			return err
 		}

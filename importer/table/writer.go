@@ -83,7 +83,7 @@ type vectorLayout struct {
 func (l *Layout) vectors() (columns []vectorLayout) {
 	shapes := map[string]vectorShape{}
 	for name, v := range l.Config.Params.Vectors {
-		shapes[name] = (vectorShape{api.DenseVector, v.Size})
+		shapes[name] = vectorShape{api.DenseVector, v.Size}
 		if v.Multi != nil {
 			shapes[name] = vectorShape{api.MultiVector, v.Size}
 		}

@@ -128,7 +128,7 @@ func (r *Replica) setTime(a *engine.Applier, e logentry.Entry, body []byte) (cha
 		return false, r.saveTime(a, e, state)
 	case timeConfirm:
 		held := state.Jump.Holds(e.Time)
-		state.Jump = (clock.Jump{})
+		state.Jump = clock.Jump{}
 		if r.Tasks != nil {
 			r.Tasks.Confirm()
 		}
