@@ -8,11 +8,11 @@ import (
 	"runtime/debug"
 )
 
-// A code file is verified before it is mapped, but the system reads its pages again whenever it has
+// A code file is verified when it is loaded, but the system reads its pages again whenever it has
 // evicted them. By then the disk may return other bytes, or none.
 //
 // Against other bytes, each node keeps a checksum in memory. Verifying every comparison would
-// double the time of a walk, which may miss a node anyway. So the graph verifies a code where a
+// slow down a walk, which may miss a node anyway. So the graph verifies a code where a
 // wrong one would do lasting harm or break a promise: before a search returns its distance, before
 // a scan rules it out, and before it is copied to a new file or back into memory. The owner of the
 // graph finds other damage by calling Verify now and then.
