@@ -440,10 +440,10 @@ func collectionParams(p *api.CollectionParams) (*qdrant.CollectionParams, error)
 	out := &qdrant.CollectionParams{ShardNumber: uint32(p.ShardNumber), OnDiskPayload: p.OnDiskPayload,
 		ReplicationFactor: &replicas, WriteConsistencyFactor: &consistent,
 		ReadFanOutFactor: p.ReadFanOutFactor, ReadFanOutDelayMs: p.ReadFanOutDelayMillis}
-	if memory := memories.optional(string(p.Payload.Memory)); memory != nil {
+	if memory := residencies.optional(string(p.Payload.Memory)); memory != nil {
 		out.Payload = &qdrant.PayloadStorageParams{Memory: memory}
 	}
-	if memory := memories.optional(string(p.IDTracker.Memory)); memory != nil {
+	if memory := residencies.optional(string(p.IDTracker.Memory)); memory != nil {
 		if err := setNewer(out, &newerCollectionParams{IDTracker: &idTrackerMessage{Memory: memory}}); err != nil {
 			return nil, err
 		}
@@ -480,7 +480,7 @@ func collectionParams(p *api.CollectionParams) (*qdrant.CollectionParams, error)
 
 func vectorParams(v api.VectorParams) (out *qdrant.VectorParams, err error) {
 	out = &qdrant.VectorParams{Size: uint64(v.Size), Distance: distances[v.Distance.String()], OnDisk: v.OnDisk,
-		Memory: memories.optional(string(v.Memory)), Datatype: datatypes.optional(v.Datatype)}
+		Memory: residencies.optional(string(v.Memory)), Datatype: datatypes.optional(v.Datatype)}
 	if v.Multi != nil {
 		out.MultivectorConfig = &qdrant.MultiVectorConfig{Comparator: qdrant.MultiVectorComparator_MaxSim}
 	}

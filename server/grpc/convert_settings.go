@@ -226,17 +226,17 @@ func (n names[E]) optional(name string) *E {
 
 // enums has the enums that settings and told convert.
 var enums = map[protoreflect.Name]enumNames{
-	"Memory": memories, "Datatype": datatypes, "CompressionRatio": compressions, "TokenizerType": tokenizers,
+	"Memory": residencies, "Datatype": datatypes, "CompressionRatio": compressions, "TokenizerType": tokenizers,
 	"BinaryQuantizationEncoding": encodings, "TurboQuantBitSize": turboBits,
 }
 
 func memoryOf(m qdrant.Memory) api.Residency {
-	name, _ := memories.of(m)
+	name, _ := residencies.of(m)
 	return api.Residency(name)
 }
 
 var (
-	memories = names[qdrant.Memory]{
+	residencies = names[qdrant.Memory]{
 		string(api.ResidencyCold):   qdrant.Memory_Cold,
 		string(api.ResidencyCached): qdrant.Memory_Cached,
 		string(api.ResidencyPinned): qdrant.Memory_Pinned,
