@@ -26,6 +26,10 @@ func (k OperationKind) String() string {
 	return names[0]
 }
 
+// WritesPayload reports whether operations of the kind write their Payload into the selected
+// points, whose payloads may grow by it.
+func (k OperationKind) WritesPayload() bool { return k == OpSetPayload || k == OpOverwritePayload }
+
 // Operation is one change of a collection's points. OpUpsert and OpUpdateVectors carry Points. The
 // other kinds select points by either IDs or Filter.
 type Operation struct {

@@ -32,7 +32,7 @@ func frees(kind api.OperationKind) bool {
 
 // addsTerms reports whether operations of a kind can make the payload indexes of a collection grow.
 func addsTerms(col *catalog.Collection, kind api.OperationKind) bool {
-	return len(col.Fields) > 0 && (kind == api.OpSetPayload || kind == api.OpOverwritePayload)
+	return len(col.Fields) > 0 && kind.WritesPayload()
 }
 
 // awaitSpareDisk waits until the disk has room for a command with these operations. It returns an

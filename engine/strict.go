@@ -44,14 +44,13 @@ func withoutRateCode(err error) error {
 // checkGrowth returns an error if the operations add data although a limit on sizes is reached. The
 // write that reaches a limit may exceed it.
 func (co *Coordinator) checkGrowth(ctx context.Context, c *catalog.Collection, ops []api.Operation) error {
-	has := func(kinds ...api.OperationKind) bool {
-		return slices.ContainsFunc(ops, func(op api.Operation) bool { return slices.Contains(kinds, op.Kind) })
-	}
+	addsVectors := func(op api.Operation) bool { return op.Kind == api.OpUpsert || op.Kind == api.OpUpdateVectors }
+	addsPayload := func(op api.Operation) bool { return op.Kind.WritesPayload() }
 	m := c.Strict().Mode()
 	var points, vectors *int64
-	if has(api.OpUpsert, api.OpUpdateVectors) {
+	if slices.ContainsFunc(ops, addsVectors) {
 		points, vectors = m.MaxPointsCount, m.MaxVectorSizeBytes
-	} else if !has(api.OpSetPayload, api.OpOverwritePayload) {
+	} else if !slices.ContainsFunc(ops, addsPayload) {
 		return nil
 	}
 	if err := co.checkMemory(c); err != nil || cmp.Or(points, vectors, m.MaxPayloadSizeBytes) == nil {

@@ -187,9 +187,9 @@ func checkExpiry(millis int64) error {
 
 func checkOperation(op *api.Operation) error {
 	switch {
-	case op.Kind == 0:
-		return invalid("Kind is missing")
-	case op.Kind > api.OpDeleteVectors:
+	case op.Kind.String() == api.OperationKind(0).String():
+		return invalid("Kind %d is no kind of operation", op.Kind)
+	case op.Kind == api.OpSetExpiry:
 		return api.Errorf(api.KindUnsupported, "operations of kind %s are not offered: write the points with their Expires", op.Kind)
 	case op.UpdateMode > api.WriteExists:
 		return invalid("UpdateMode %d is no mode", op.UpdateMode)
@@ -202,7 +202,7 @@ func checkOperation(op *api.Operation) error {
 	case op.Key != "" && op.Kind != api.OpSetPayload:
 		return invalid("Key is only for OpSetPayload")
 	}
-	if (op.Kind == api.OpSetPayload || op.Kind == api.OpOverwritePayload) && len(op.Payload) == 0 {
+	if op.Kind.WritesPayload() && len(op.Payload) == 0 {
 		return invalid("an operation of kind %s needs Payload", op.Kind)
 	}
 	return cmp.Or(checkJSON(op.Payload), checkLoggedFilter(op.Filter),

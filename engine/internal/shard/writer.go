@@ -2,6 +2,7 @@ package shard
 
 import (
 	"bytes"
+	"fmt"
 	"math"
 	"slices"
 
@@ -150,6 +151,9 @@ func (w *Writer) edited(e *edit, old []byte) (object []byte, fits bool, err erro
 		object, err = payload.DeleteKeys(old, e.paths)
 	case api.OpOverwritePayload:
 		object = e.op.Payload
+	case api.OpClearPayload:
+	default:
+		err = fmt.Errorf("operations of kind %s edit no payload", e.op.Kind)
 	}
 	return object, true, err
 }
