@@ -10,8 +10,7 @@ import (
 // a server. Both have the same defaults, and their errors have the same kinds and codes. So a
 // program can use the first in its tests, and the second in production. A server leaves out a few
 // details: the vectors of tasks and agents, the Version of a Record that is no Hit, the digits of a
-// score beyond those of a float32, and the parts of a CollectionInfo that GET /collections/{name}
-// lacks.
+// score that a float32 lacks, and the parts of a CollectionInfo that GET /collections/{name} lacks.
 //
 // All its interfaces are safe for concurrent use. They neither change nor keep their arguments, and
 // their results belong to the caller. When a method returns, its change is applied and durable. A

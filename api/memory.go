@@ -17,8 +17,8 @@ type Memory struct {
 	// the time of the write. If both are 0, the memory never expires.
 	Expires int64 `json:"-"`
 	TTL     int64 `json:"-"`
-	// Payload is set only in results. It is the JSON of the fields below, and of any others that
-	// were added to the point.
+	// Payload is set only in results. It is the JSON of the fields below, and of any further fields in
+	// the payload of the point.
 	Payload json.RawMessage `json:"-"`
 
 	Text       string      `json:"text"`

@@ -139,8 +139,8 @@ type request struct {
 	stream   io.Reader // a body that can be sent only once; nil: see body
 }
 
-// checkPath refuses a path with an empty name, which would lead to another route. The error is the
-// one that the database has for that name.
+// checkPath refuses a path with an empty name, which would lead to another route. A database
+// returns the same kind of error for that name.
 func (r *request) checkPath() error {
 	path, _, _ := strings.Cut(r.path, "?")
 	subject, _, empty := strings.Cut(path+"/", "//")

@@ -35,8 +35,8 @@ const (
 	streamSteadyAfter = 5 * time.Second
 )
 
-// Events connects again if the connection breaks, and continues after the last event. Only events
-// before the first one that arrives can be lost in this way.
+// Events connects again if the connection breaks, and continues after the last event. It can lose
+// events only if the connection breaks before any has arrived.
 func (c tasks) Events(ctx context.Context, s api.EventSource, f func(api.TaskEvent) error) error {
 	var last api.TaskStatus // in the last event
 	return follow(ctx, c.Client, eventsPath(s), s.After, func(event api.TaskEvent) (uint64, error) {

@@ -142,7 +142,7 @@ func Start(c Config) (_ *Daemon, err error) {
 // Address is where the daemon listens for one protocol.
 type Address struct{ Protocol, HostPort string }
 
-// Addresses returns the addresses on which the daemon will listen, that of HTTP first.
+// Addresses returns the addresses on which the daemon will listen, the HTTP address first.
 func (c *Config) Addresses() []Address {
 	addresses := []Address{{"http", c.HTTP}}
 	if c.GRPC != "" {

@@ -190,8 +190,8 @@ func (co *Coordinator) indexMemories(ctx context.Context, col *catalog.Collectio
 	return co.createMissing(ctx, col, append(scopes, memoryIndexes...))
 }
 
-// createMissing creates those of some payload indexes whose paths have none. It creates nothing if
-// the collection has strict limits, or no room for all.
+// createMissing creates the wanted payload indexes, unless their paths have one. It creates nothing
+// if the collection has strict limits, or no room for all.
 func (co *Coordinator) createMissing(ctx context.Context, col *catalog.Collection, wanted []payloadIndex) error {
 	missing := slices.DeleteFunc(slices.Clone(wanted), func(x payloadIndex) bool { return col.Fields.ByName(x.path) != nil })
 	if col.Strict().Mode() != nil || len(col.Fields)+len(missing) > api.MaxFieldIndexes {

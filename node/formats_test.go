@@ -29,8 +29,8 @@ import (
 
 // The archives in testdata/formats contain data directories written by earlier versions. The file
 // formatAnswers in each of them has that version's answers. Archives with the prefix member- come
-// from a cluster with one node, so they also contain a Raft log. That of formatOldMember is from
-// before logversion.OldestLog.
+// from a cluster with one node, so they also contain a Raft log. The data of formatOldMember are
+// from before logversion.OldestLog.
 const (
 	formatsDir      = "testdata/formats"
 	formatAnswers   = "answers.json"

@@ -188,7 +188,7 @@ func checkExpiry(millis int64) error {
 func checkOperation(op *api.Operation) error {
 	switch {
 	case op.Kind.String() == api.OperationKind(0).String():
-		return invalid("Kind %d is no kind of operation", op.Kind)
+		return invalid("Kind is missing or unknown")
 	case op.Kind == api.OpSetExpiry:
 		return api.Errorf(api.KindUnsupported, "operations of kind %s are not offered: write the points with their Expires", op.Kind)
 	case op.UpdateMode > api.WriteExists:

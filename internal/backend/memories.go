@@ -37,8 +37,9 @@ func DecodeMemories(records []api.Record) (decoded []api.Memory) {
 	return decoded
 }
 
-// decodeMemory returns the memory of a record. A client may have changed the payload as that of any
-// point. One such memory must not fail a whole search, so a field of the wrong type stays zero.
+// decodeMemory returns the memory of a record. A client may have changed the payload through the
+// points API. One such memory must not fail a whole search, so a field of the wrong type stays
+// zero.
 func decodeMemory(r *api.Record, using string) api.Memory {
 	m, err := api.ParseMemory(r.Payload)
 	if err != nil {

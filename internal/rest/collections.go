@@ -470,8 +470,8 @@ type newSparseJSON struct {
 	Datatype string `json:"datatype,omitzero"`
 }
 
-// NewVectorsOf returns the body that ReadNewVectors reads. Of the index of sparse vectors, it has
-// only the datatype.
+// NewVectorsOf returns the body that ReadNewVectors reads. It has no settings of a sparse index but
+// the datatype.
 func NewVectorsOf(v api.NewVectors) (body any, err error) {
 	b := struct {
 		Dense  *api.VectorParams `json:"dense,omitzero"`

@@ -73,8 +73,8 @@ func (l *Leader) End() {
 	}
 }
 
-// Run starts the services once in each term, but not before those of the previous term have
-// returned. It returns when ctx has ended and the services have returned.
+// Run starts the services once in each term, but not before they have returned from the previous
+// term. It returns when ctx has ended and the services have returned.
 func (l *Leader) Run(ctx context.Context, services ...Func) {
 	for ctx.Err() == nil {
 		term, next := l.terms()

@@ -230,7 +230,7 @@ func pins(memories []api.Memory, pinned bool) []api.Operation {
 	return ops
 }
 
-// existing reads the points with these ids and returns those that are memories.
+// existing reads the points with these ids and returns the memories among them.
 func (m *Memories) existing(ctx context.Context, col *catalog.Collection,
 	ids []api.PointID) (found []api.Memory, err error) {
 	filter, err := col.CompileFilter(AnyMemory())

@@ -31,7 +31,7 @@ import (
 )
 
 // Memories reads and changes the memories that a Reader sees. Any goroutine may call its methods.
-// In a cluster, only those of the leader may change memories, because the locks are in memory.
+// In a cluster, only the leader may change memories, because the locks are in memory.
 type Memories struct {
 	// AwaitDelivered waits until a distributed collection has the memories of all completed tasks.
 	// nil: there are no tasks. Set it before the first call.
