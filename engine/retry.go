@@ -28,14 +28,14 @@ func (f *fanout) retry(ctx context.Context, fn func() error) error {
 	for begun := time.Now(); catalog.IsStale(err); err = fn() {
 		if time.Since(begun) > staleWaitMax {
 			return api.Refuse(api.KindClosed, api.CodeShardUnavailable,
-				"the shards or the model of the collection are changing, and the change has not ended within %s", staleWaitMax)
+				"the model or the number of shards is changing, and the change has not ended within %s", staleWaitMax)
 		}
 		select {
 		case <-f.db.placementsChanged():
 		case <-time.After(stalePollInterval): // the catalog may have changed before
 		case <-ctx.Done():
 			return api.Errorf(api.KindTimeout,
-				"the shards or the model of the collection are changing, and the request has ended before the change: %v", ctx.Err())
+				"the model or the number of shards is changing, and the request has ended before that was done: %v", ctx.Err())
 		}
 	}
 	return err
