@@ -45,8 +45,13 @@ func newCluster(t testing.TB) *cluster {
 	return c
 }
 
-func (c *cluster) bench() *fieldBench {
+// bench starts a main DB.
+func (c *cluster) bench() *fieldBench { return c.startDB(false) }
+
+// startDB starts a main DB or the DB of a shard.
+func (c *cluster) startDB(ofShard bool) *fieldBench {
 	b := &fieldBench{replica: newLimitedReplica(c.t, c.commandBytes)}
+	b.db.catalog.OfShard, b.db.reader.RecordsModels = ofShard, !ofShard
 	// The log of the tests begins at time 0, and idempotency records of replaced shards are only read
 	// for a day.
 	b.db.now = func() int64 { return 0 }
@@ -89,8 +94,7 @@ func (c *cluster) Shard(p api.ShardPlacement) query.ShardClient {
 		return deadShard{}
 	}
 	if c.shards[p.Shard] == nil {
-		c.shards[p.Shard] = c.bench()
-		c.shards[p.Shard].db.catalog.OfShard = true
+		c.shards[p.Shard] = c.startDB(true)
 	}
 	return c.shards[p.Shard].db
 }

@@ -53,7 +53,7 @@ func newDocumentBench(t *testing.T, shards int, distributed bool) *documentBench
 	for _, p := range b.documents().Collection.Placement {
 		c.Shard(p)
 		db := c.shards[p.Shard].db
-		db.models, db.reader.Models, db.reader.RecordsModels = models, models, false
+		db.models, db.reader.Models = models, models
 	}
 	return b
 }

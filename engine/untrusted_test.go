@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -18,10 +19,14 @@ import (
 // heard is a log that remembers its entries.
 type heard struct {
 	logOf
-	entries []logentry.Entry
+
+	proposing sync.Mutex // keeps the entries in the order of the log when shards propose at once
+	entries   []logentry.Entry
 }
 
 func (l *heard) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
+	l.proposing.Lock()
+	defer l.proposing.Unlock()
 	r, err := l.logOf.Propose(ctx, group, command)
 	l.entries = append(l.entries, logentry.Entry{Group: group, Index: l.last, Time: int64(l.last), Command: command})
 	return r, err
