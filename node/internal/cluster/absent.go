@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"strconv"
 	"time"
 
@@ -17,21 +18,21 @@ const (
 	votersLeftMin = 3
 )
 
-// removeAbsent is the goroutine in which the leader removes members that have been absent for
+// removeAbsent is the leader's service that removes members that have been absent for
 // Config.RemoveAfter. Otherwise the cluster would count them forever whenever it needs a majority.
 // The leader removes one member at a time, and removes a voter only if at least votersLeftMin
 // voters are left. A member stays until other nodes have taken over all its copies of shards and
 // teams, because it may come back with the only data. A new leader measures the absences from zero.
-func (m *Member) removeAbsent() {
+func (m *Member) removeAbsent(term context.Context) {
+	if m.config.RemoveAfter <= 0 {
+		return
+	}
+	defer m.overdue.Store(0)
 	since := map[string]time.Time{} // member ID -> when it was first seen to be absent
-	for range service.Ticks(m.stop, min(absentInterval, m.config.RemoveAfter)) {
-		members, err := m.group.Members()
-		if err != nil || m.mustLead() != nil {
-			clear(since)
-			m.overdue.Store(0)
-			continue
+	for range service.Ticks(term, min(absentInterval, m.config.RemoveAfter)) {
+		if members, err := m.group.Members(); err == nil {
+			m.overdue.Store(int64(m.removeOne(members, since)))
 		}
-		m.overdue.Store(int64(m.removeOne(members, since)))
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
 )
@@ -104,10 +105,7 @@ func (sc shardClient) send(ctx context.Context, c call, body []byte, e effect) (
 			return nil, api.Refuse(api.KindClosed, api.CodeShardUnavailable,
 				"no node leads the shard and answers: %v", last)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(askBackoff):
-		}
+		_ = service.Sleep(ctx, askBackoff)
 	}
 }
 

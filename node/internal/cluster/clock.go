@@ -47,14 +47,13 @@ func (m *Member) followClocks() {
 	}
 }
 
-// askClocks asks all voters for their time. A voter of the oldest supported version cannot tell it,
-// and does not count.
+// askClocks asks all voters for their time.
 func (m *Member) askClocks() {
 	members, err := m.group.Members()
 	if err != nil {
 		return
 	}
-	var mu sync.Mutex // guards samples, voters
+	var mu sync.Mutex // guards samples
 	var samples []clock.Sample
 	voters := 0
 	var asked sync.WaitGroup
@@ -62,15 +61,13 @@ func (m *Member) askClocks() {
 		if !peer.Voter {
 			continue
 		}
+		voters++
 		asked.Go(func() {
 			s, err := m.askClock(peer)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {
 				samples = append(samples, s)
-			}
-			if api.KindOf(err) != api.KindUnsupported {
-				voters++
 			}
 		})
 	}

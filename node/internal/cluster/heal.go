@@ -2,12 +2,14 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/vectord/vectord/internal/health"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -30,20 +32,14 @@ type healer struct {
 	warned   map[uint32]bool      // shards of which the log has said that they lack a copy
 }
 
-// heal acts on the result of each survey while this node leads the cluster.
-func (m *Manager) heal() {
-	var l *healer
+// heal is the leader's service that acts on the result of each survey.
+func (m *Manager) heal(term context.Context) {
+	l := &healer{Manager: m, away: map[uint64]time.Time{}, warned: map[uint32]bool{}}
 	var seen *health.Cluster
-	for ; m.stop.Err() == nil; m.sleep(surveyInterval) {
+	for range service.Ticks(term, surveyInterval) {
 		h := m.LastHealth()
-		switch {
-		case !m.cluster.Leading():
-			l = nil
+		if h == nil || h == seen || h.Own().Leader != m.o.Node {
 			continue
-		case h == nil || h == seen || h.Own().Leader != m.o.Node:
-			continue
-		case l == nil:
-			l = &healer{Manager: m, away: map[uint64]time.Time{}, warned: map[uint32]bool{}}
 		}
 		seen = h
 		l.observe(h)

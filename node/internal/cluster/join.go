@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/raftgroup"
 )
@@ -112,10 +113,7 @@ func (m *Member) join() {
 		case !current || leader == "":
 			m.askToJoin(body, member, time.Since(begun) > joinWarnAfter, said)
 		}
-		select {
-		case <-time.After(joinBackoff):
-		case <-m.stop.Done():
-		}
+		_ = service.Sleep(m.stop, joinBackoff)
 	}
 }
 

@@ -36,7 +36,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -54,6 +53,7 @@ import (
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/logstore"
 	"github.com/vectord/vectord/replication/raftgroup"
@@ -124,8 +124,8 @@ type Manager struct {
 	quorumPeers sync.Map     // ID of a node (string) -> *quorumPeer
 	responses   atomic.Int64 // bytes reserved for responses to other nodes
 
-	// local has the copiers of the shards in the main DB, by their numbers. Only the goroutine of
-	// the method reshard uses it.
+	// local has the copiers of the shards in the main DB, by their numbers. Only the service
+	// reshard uses it.
 	local map[uint32]*copier
 
 	mu      sync.RWMutex // guards runners
@@ -185,9 +185,9 @@ func newManager(o managerOptions) *Manager {
 	return s
 }
 
-// Start begins to follow the catalog, which is in the DB that the given group replicates.
-func (m *Manager) Start(catalog *engine.DB, coordinator *engine.Coordinator, cluster *raftgroup.Group) (err error) {
-	m.catalog, m.coordinator, m.cluster, m.since = catalog, coordinator, cluster, time.Now()
+// Start begins to follow the catalog, which is in the replica that all nodes keep.
+func (m *Manager) Start(main *replica.Replica) (err error) {
+	m.catalog, m.coordinator, m.cluster, m.since = main.DB, main.Coordinator, main.Group, time.Now()
 	m.started.Store(true)
 	if m.events, err = m.o.Transport.Streams(eventsGroup); err != nil {
 		return err
@@ -230,8 +230,7 @@ func (m *Manager) Start(catalog *engine.DB, coordinator *engine.Coordinator, clu
 	}
 	m.work.Go(m.watch)
 	m.work.Go(m.catchUp)
-	m.work.Go(m.heal)
-	m.work.Go(m.reshard)
+	m.work.Go(func() { main.WhileLeading(m.stop, m.heal, m.reshard) })
 	return nil
 }
 
@@ -411,10 +410,7 @@ func (m *Manager) Differed() (latest time.Time) {
 
 // EachOpen calls fn for each open replica of this node, which stays open during the call.
 func (m *Manager) EachOpen(fn func(*replica.Replica)) {
-	m.mu.RLock()
-	runners := slices.Collect(maps.Values(m.runners))
-	m.mu.RUnlock()
-	for _, k := range runners {
+	for _, k := range m.allRunners() {
 		k.users.enter()
 		if r := k.opened.Load(); r != nil {
 			fn(r)
@@ -662,9 +658,4 @@ func (p peers) Call(ctx context.Context, id, address string, method byte, body [
 }
 
 // sleep waits for d, or until the manager closes.
-func (m *Manager) sleep(d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-m.stop.Done():
-	}
-}
+func (m *Manager) sleep(d time.Duration) { _ = service.Sleep(m.stop, d) }

@@ -263,17 +263,13 @@ func (m *Member) Start(r *replica.Replica, f *flags.Manager, metrics prometheus.
 			Help: "Absent members that cannot be removed: too few voters would be left, or their copies cannot move. Only the leader knows."},
 			func() float64 { return float64(m.overdue.Load()) }))
 	}
-	if err := m.shards.Start(m.db, m.coordinator, m.group); err != nil {
+	if err := m.shards.Start(r); err != nil {
 		return err
 	}
 	m.work.Go(m.followClocks)
 	m.work.Go(m.join)
 	m.work.Go(m.settle)
-	m.work.Go(m.raiseVersion)
-	m.work.Go(m.removeLeaving)
-	if m.config.RemoveAfter > 0 {
-		m.work.Go(m.removeAbsent)
-	}
+	m.work.Go(func() { r.WhileLeading(m.stop, m.raiseVersion, m.removeLeaving, m.removeAbsent) })
 	return nil
 }
 

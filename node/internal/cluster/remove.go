@@ -92,10 +92,7 @@ func (m *Member) obstacles(ctx context.Context, id uint64) ([]health.Obstacle, e
 		if len(obstacles) == 0 && err == nil || looks == obstacleSurveys {
 			return obstacles, err
 		}
-		select {
-		case <-time.After(obstacleInterval):
-		case <-ctx.Done():
-		}
+		_ = service.Sleep(ctx, obstacleInterval)
 	}
 }
 
@@ -155,12 +152,12 @@ func (m *Member) AbortRemoval(ctx context.Context, id uint64) error {
 	return m.db.UnmarkLeaving(ctx, id)
 }
 
-// removeLeaving is the goroutine in which the leader removes leaving nodes as soon as they may go.
-func (m *Member) removeLeaving() {
+// removeLeaving is the leader's service that removes leaving nodes as soon as they may go.
+func (m *Member) removeLeaving(term context.Context) {
 	var seen *health.Cluster
-	for range service.Ticks(m.stop, leaveInterval) {
+	for range service.Ticks(term, leaveInterval) {
 		h := m.shards.LastHealth()
-		if h == seen || !m.group.Leading() {
+		if h == seen {
 			continue
 		}
 		seen = h

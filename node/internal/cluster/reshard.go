@@ -71,10 +71,7 @@ func (m *Manager) copyOut(ctx context.Context, work *sync.WaitGroup, c *copier, 
 			if err := m.copyWhileLeading(ctx, c, from, change); last.Changed(err) {
 				m.logger(from.shard).Warn("a shard is not copied completely yet to those that will replace it", "err", err)
 			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(copyBackoff):
-			}
+			_ = service.Sleep(ctx, copyBackoff)
 		}
 	})
 }
@@ -123,11 +120,11 @@ func (m *Manager) ownCopies(shard uint32) ([]byte, error) {
 	return encode(nil, k.copier.progress())
 }
 
-// reshard takes the next steps for all collections whose number of shards changes, while this node
-// leads the cluster.
-func (m *Manager) reshard() {
+// reshard is the leader's service that takes the next steps for all collections whose number of
+// shards changes.
+func (m *Manager) reshard(term context.Context) {
 	opened := map[string]time.Time{} // by collection: when its shards were opened again
-	for m.stop.Err() == nil {
+	for term.Err() == nil {
 		collections, changed, err := m.catalog.DistributedCollections()
 		collections = slices.DeleteFunc(collections, func(c engine.DistributedCollection) bool { return c.Resharding == nil })
 		if err != nil || len(collections) == 0 {
@@ -135,15 +132,15 @@ func (m *Manager) reshard() {
 			maps.DeleteFunc(m.local, func(_ uint32, c *copier) bool { return !c.running.Load() })
 			select {
 			case <-changed:
-			case <-m.stop.Done():
+			case <-term.Done():
 			}
 			continue
 		}
 		for _, c := range collections {
 			m.copyLocal(&c)
-			if m.cluster.Leading() && time.Since(opened[c.Name]) > resealBackoff {
+			if term.Err() == nil && time.Since(opened[c.Name]) > resealBackoff {
 				again, err := m.advance(&c)
-				if err != nil && m.stop.Err() == nil {
+				if err != nil && term.Err() == nil {
 					m.o.Logger.Warn("the number of shards cannot change yet", "collection", c.Name, "err", err)
 				}
 				if again {
@@ -151,7 +148,7 @@ func (m *Manager) reshard() {
 				}
 			}
 		}
-		m.sleep(reshardInterval)
+		_ = service.Sleep(term, reshardInterval)
 	}
 }
 

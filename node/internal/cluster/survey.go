@@ -10,6 +10,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/health"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
 )
@@ -45,10 +46,8 @@ func (m *Manager) Health(ctx context.Context) (*health.Cluster, error) {
 		if len(lagging) == 0 {
 			break
 		}
-		select {
-		case <-time.After(backoff):
+		if service.Sleep(again, backoff) == nil {
 			m.collect(again, &survey, func(node uint64) bool { return slices.Contains(lagging, node) })
-		case <-again.Done():
 		}
 	}
 	if err := ctx.Err(); err != nil {
@@ -109,10 +108,7 @@ func (m *Manager) handleReport(context.Context, string, []byte) ([]byte, error) 
 // report describes this node's replicas. It skips a replica that could not be opened.
 func (m *Manager) report() health.Report {
 	report := health.Report{0: describe(m.cluster, true)}
-	m.mu.RLock()
-	runners := slices.Collect(maps.Values(m.runners))
-	m.mu.RUnlock()
-	for _, k := range runners {
+	for _, k := range m.allRunners() {
 		if r := k.replica(); r != nil {
 			described := describe(r.Group, false)
 			described.Unsettled = described.Votes && k.unsettled(r.Group)

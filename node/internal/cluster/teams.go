@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/transport"
 	"github.com/vectord/vectord/scheduler"
@@ -87,10 +88,7 @@ func (m *Manager) AwaitElection(ctx context.Context, t api.Team) {
 				return
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(askBackoff):
-		}
+		_ = service.Sleep(ctx, askBackoff)
 	}
 }
 
@@ -132,10 +130,7 @@ func (m *Manager) Connect(ctx context.Context, t api.Team) (net.Conn, error) {
 				return conn, nil
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(askBackoff):
-		}
+		_ = service.Sleep(ctx, askBackoff)
 	}
 	return nil, errLeaderless(t)
 }

@@ -11,13 +11,13 @@ import (
 // versionInterval is how often the leader checks which commands the members support.
 const versionInterval = time.Second
 
-// raiseVersion is the goroutine in which the leader activates the next version of commands. All
+// raiseVersion is the leader's service that activates the next version of commands. All
 // members must have supported that version for Config.UpgradeWait. This time starts again if a
 // member is away or has an older program, or if another node becomes the leader.
-func (m *Member) raiseVersion() {
+func (m *Member) raiseVersion(term context.Context) {
 	var since time.Time // since when all members support the next version; zero: some do not
 	var next uint32
-	for range service.Ticks(m.stop, min(versionInterval, m.config.UpgradeWait)) {
+	for range service.Ticks(term, min(versionInterval, m.config.UpgradeWait)) {
 		known := m.CommonVersion()
 		switch {
 		case known <= m.db.Version():
@@ -29,7 +29,7 @@ func (m *Member) raiseVersion() {
 		case time.Since(since) < m.config.UpgradeWait:
 			continue
 		}
-		ctx, cancel := context.WithTimeout(m.stop, callTimeout)
+		ctx, cancel := context.WithTimeout(term, callTimeout)
 		err := m.db.RaiseVersion(ctx, next)
 		cancel()
 		if err != nil {

@@ -27,6 +27,7 @@ import (
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication"
 	"github.com/vectord/vectord/replication/pbft/ledger"
 	"github.com/vectord/vectord/replication/raftgroup"
@@ -96,13 +97,13 @@ type Replica struct {
 	started    chan struct{} // closed after the calls of DB.Start and Tasks.Start
 	reopen     chan struct{} // see Reopen
 
-	logger  *slog.Logger
-	node    *clock.Node
-	leading atomic.Bool     // keepTime has work
-	stop    context.Context // ends keepTime, reclaim and Purge
-	cancel  context.CancelFunc
-	work    sync.WaitGroup // counts keepTime and reclaim
-	purged  atomic.Int64   // see Purged
+	logger *slog.Logger
+	node   *clock.Node
+	leader service.Leader  // runs the services of WhileLeading
+	stop   context.Context // ends keepTime, reclaim and Purge
+	cancel context.CancelFunc
+	work   sync.WaitGroup // counts keepTime and reclaim
+	purged atomic.Int64   // see Purged
 }
 
 // Open opens a replica, or creates it.
@@ -166,9 +167,10 @@ func (r *Replica) open(o *Options) (err error) {
 	r.DB.Start(r.Log)
 	if o.Ledger == nil {
 		r.measureTime(metrics)
-		r.work.Go(r.keepTime)
+		r.work.Go(func() { r.WhileLeading(r.stop, r.keepTime) })
 		if o.Group == nil {
 			r.beginTime()
+			r.leader.Begin(r.stop)
 		}
 	}
 	if r.Tasks != nil {
@@ -297,13 +299,22 @@ func (r *Replica) lead(leading bool) {
 	if leading {
 		r.beginTime()
 	} else {
-		r.leading.Store(false)
+		r.leader.End()
 		r.Clock.Lead(false)
 	}
 	r.DB.Lead(leading)
 	if r.Tasks != nil {
 		r.Tasks.Lead(leading)
 	}
+	if leading {
+		r.leader.Begin(r.stop)
+	}
+}
+
+// WhileLeading runs services in each term in which this node leads the replica's log, until ctx
+// ends; see service.Leader.Run.
+func (r *Replica) WhileLeading(ctx context.Context, services ...service.Func) {
+	r.leader.Run(ctx, services...)
 }
 
 // export registers the metrics of the registry own with the registerer all. The method Close

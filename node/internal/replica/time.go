@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // The leader keeps the log's time near its node's time by commands of the kind KindSetTime. Every
@@ -164,20 +165,13 @@ func (r *Replica) beginTime() {
 	ctx, cancel := context.WithTimeout(r.stop, firstStampTimeout)
 	defer cancel()
 	_ = r.correctTime(ctx) // keepTime tries again
-	r.leading.Store(true)
 }
 
-// keepTime is the goroutine that corrects the log's time while this node leads.
-func (r *Replica) keepTime() {
-	tick := time.NewTicker(timeCheckInterval)
-	defer tick.Stop()
-	for warned := false; ; {
-		select {
-		case <-tick.C:
-		case <-r.stop.Done():
-			return
-		}
-		if !r.leading.Load() || r.correctTime(r.stop) != nil {
+// keepTime is the leader's service that corrects the log's time.
+func (r *Replica) keepTime(term context.Context) {
+	warned := false
+	for range service.Ticks(term, timeCheckInterval) {
+		if r.correctTime(term) != nil {
 			continue
 		}
 		ahead := r.ahead()
