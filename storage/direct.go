@@ -252,18 +252,23 @@ const upperShare = 8
 
 var errNoRoomForTable = errors.New("too many tables are open for direct reads")
 
-// reserve takes room for the index of a table from the block cache, until release is called.
-func (d *directReader) reserve(bytes int64, last bool) (release func(), err error) {
+// fits reports whether so many open tables with indexes of so many bytes are allowed, if the newest
+// of them is in the last level or not.
+func (d *directReader) fits(tables, bytes int64, last bool) bool {
 	bytesMax, tablesMax := d.bytesMax, int64(openTablesMax)
 	if last {
 		bytesMax, tablesMax = bytesMax-bytesMax/upperShare, tablesMax-tablesMax/upperShare
 	}
-	total, tables := d.indexBytes.Add(bytes), d.openTables.Add(1)
+	return tables <= tablesMax && bytes <= bytesMax
+}
+
+// reserve takes room for the index of a table from the block cache, until release is called.
+func (d *directReader) reserve(bytes int64, last bool) (release func(), err error) {
 	uncount := func() {
 		d.indexBytes.Add(-bytes)
 		d.openTables.Add(-1)
 	}
-	if total > bytesMax || tables > tablesMax {
+	if !d.fits(d.openTables.Add(1), d.indexBytes.Add(bytes), last) {
 		uncount()
 		return nil, errNoRoomForTable
 	}

@@ -32,9 +32,10 @@ type directTable struct {
 	last  bool
 	asked atomic.Int32 // reads so far, up to about tableReadsMin
 
-	mu     sync.RWMutex // guards the fields below; read-locked during a read
-	closed bool         // the table is gone, or direct reads cannot use it
-	index  *tableIndex  // nil until the table is opened
+	mu         sync.RWMutex // guards the fields below; read-locked during a read
+	closed     bool         // the table is gone, or direct reads cannot use it
+	index      *tableIndex  // nil until the table is opened
+	indexBytes int64        // at the last attempt to open it; 0: unknown
 }
 
 // tableIndex finds the block of a key with eight bytes for each block. Pebble's index takes four
@@ -146,6 +147,9 @@ func (t *directTable) open(d *directReader, buffer *blockBuffer) error {
 	if t.closed || t.index != nil {
 		return nil
 	}
+	if !d.fits(d.openTables.Load()+1, d.indexBytes.Load()+t.indexBytes, t.last) {
+		return errNoRoomForTable // without reading the index in vain
+	}
 	file, err := d.fs.Open(d.fs.PathJoin(d.dir, t.number.String()+durable.TableSuffix), vfs.RandomReadsOption)
 	if err != nil {
 		return err
@@ -156,7 +160,8 @@ func (t *directTable) open(d *directReader, buffer *blockBuffer) error {
 	}
 	x := &tableIndex{file: file, prefix: t.smallest[:shared]}
 	if err = x.read(d.options, !t.last, buffer); err == nil {
-		x.release, err = d.reserve(x.bytes(), t.last)
+		t.indexBytes = x.bytes()
+		x.release, err = d.reserve(t.indexBytes, t.last)
 	}
 	if err != nil {
 		return errors.Join(err, file.Close())
