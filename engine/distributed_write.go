@@ -440,7 +440,7 @@ func (w *distributedWrite) await(ctx context.Context) error {
 	for ; len(w.pending) > 0; w.pending = w.pending[1:] {
 		part := w.pending[0]
 		err := w.retry(ctx, func() error {
-			shardIndex := slices.Index(w.collection.IDs(), part.shard)
+			shardIndex := w.collection.Index(part.shard)
 			if shardIndex < 0 {
 				return nil // a shard is replaced only after its pending writes have ended
 			}

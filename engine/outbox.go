@@ -179,7 +179,7 @@ func (co *Coordinator) Overlapping(ctx context.Context, to uint32) ([]uint32, er
 // overlapping is Overlapping by this node's catalog. It returns nil if no collection has the log.
 func (co *Coordinator) overlapping(to uint32) []uint32 {
 	for _, col := range co.catalog.AllDistributed() {
-		if !col.Distributed { // it is being spread
+		if spreading := !col.Distributed; spreading || !hasLog(col, to) {
 			continue
 		}
 		// The logs of each route divide all points of the collection among themselves.
@@ -190,11 +190,15 @@ func (co *Coordinator) overlapping(to uint32) []uint32 {
 			}
 			routes = append(routes, l.Shards)
 		}
-		if i := slices.IndexFunc(routes, func(logs []uint32) bool { return slices.Contains(logs, to) }); i >= 0 {
-			return slices.Concat(slices.Delete(routes, i, i+1)...)
-		}
+		return slices.Concat(slices.DeleteFunc(routes, func(logs []uint32) bool { return slices.Contains(logs, to) })...)
 	}
 	return nil
+}
+
+// hasLog reports whether a log leads to the points of a distributed collection, or once did.
+func hasLog(col *catalog.Collection, log uint32) bool {
+	return col.Index(log) >= 0 || log == memoryLog(col) ||
+		slices.ContainsFunc(col.Earlier, func(l catalog.Layout) bool { return !l.Ordinary && slices.Contains(l.Shards, log) })
 }
 
 // forward delivers messages to the shards that have replaced the one for which they are meant.

@@ -101,7 +101,7 @@ func (co *Coordinator) passOn(ctx context.Context, d logentry.Delivery, r receiv
 // inBacklog reports whether id belongs to the first message of d, or to a later one.
 func inBacklog(d logentry.Delivery, id logentry.MessageID) bool {
 	return slices.ContainsFunc(d.Messages, func(m logentry.OutboxMessage) bool { return m.ID == id }) ||
-		slices.Contains(d.Later, id)
+		d.Later != nil && d.Later(id)
 }
 
 // passings divides the moved writes of a held message among the shards. All upserts come first.

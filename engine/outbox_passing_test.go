@@ -74,7 +74,9 @@ func TestPassedOnOnceAfterRestore(t *testing.T) {
 	}
 	before := deliver(logentry.Delivery{From: 7, Messages: all[:3]})
 	delete(c.base.db.sources, 7) // the copy of the main DB has got no message
-	first := deliver(logentry.Delivery{From: 7, Messages: all[:1], Later: []logentry.MessageID{all[1].ID, all[2].ID, all[3].ID}})
+	first := deliver(logentry.Delivery{From: 7, Messages: all[:1], Later: func(id logentry.MessageID) bool {
+		return id == all[1].ID || id == all[2].ID || id == all[3].ID
+	}})
 	eachOnce(t, 4, before, first, deliver(logentry.Delivery{From: 7, After: all[0].ID, Messages: all[1:]}))
 }
 

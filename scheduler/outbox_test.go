@@ -286,8 +286,8 @@ func TestDeliveryNamesLaterMessages(t *testing.T) {
 		_, err := h.completeWith(api.Effects{Points: map[string][]api.Point{"c": nil}})
 		h.must(err)
 		h.deliverAll(1)
-		if later := others.sent[0].d.Later; !slices.Equal(later, []logentry.MessageID{{2}}) {
-			t.Errorf("the first delivery names %x", later)
+		if d := others.sent[0].d; !d.Later(logentry.MessageID{2}) || d.Later(d.Messages[0].ID) {
+			t.Error("the first delivery does not name exactly the second message as later")
 		}
 	})
 }

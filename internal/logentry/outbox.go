@@ -23,8 +23,8 @@ type Delivery struct {
 	From     uint64          // number of the log that the messages come from, or reshard.Forwarded of it
 	After    MessageID       // the last message of that log that was delivered before; zero: none
 	Messages []OutboxMessage `json:"Intents"` // the key is part of the protocol between nodes
-	// Later has the ids of the messages that wait behind Messages. Only the sending node uses them.
-	Later []MessageID `json:"-"`
+	// Later reports whether a message waits behind Messages. Only the sending node has it.
+	Later func(MessageID) bool `json:"-"`
 }
 
 // Delivered is the result of a Delivery. If Last is not the last message of the Delivery, none of

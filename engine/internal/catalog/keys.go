@@ -155,7 +155,7 @@ func (c *Collection) Around(shard uint32) *Collection {
 	if !c.Keyed() {
 		return c
 	}
-	i := slices.Index(c.IDs(), shard)
+	i := c.Index(shard)
 	if i < 0 {
 		return nil
 	}
@@ -201,7 +201,7 @@ func (c *Catalog) Explain(col *Collection, shardIndex int, err error) error {
 
 // IndexInWhole returns the index that a distributed shard of a view has in the whole collection.
 func (c *Collection) IndexInWhole(shardIndex int) int {
-	return slices.Index(c.Whole().IDs(), c.Placement[shardIndex].Shard)
+	return c.Whole().Index(c.Placement[shardIndex].Shard)
 }
 
 // Partition returns the partition for the ids of the shard at an index. It is 0 unless the

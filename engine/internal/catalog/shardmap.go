@@ -1,6 +1,8 @@
 package catalog
 
 import (
+	"slices"
+
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/shard"
 )
@@ -41,6 +43,12 @@ func (m *ShardMap) IDs() []uint32 {
 		ids = append(ids, p.Shard)
 	}
 	return ids
+}
+
+// Index returns the index of the shard with this id, or -1.
+func (m *ShardMap) Index(id uint32) int {
+	return max(slices.IndexFunc(m.Shards, func(s *shard.Shard) bool { return s.ID == id }),
+		slices.IndexFunc(m.Placement, func(p api.ShardPlacement) bool { return p.Shard == id }))
 }
 
 // Width returns the number of shards.

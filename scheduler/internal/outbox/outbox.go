@@ -43,6 +43,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/storage"
 )
@@ -301,10 +302,7 @@ func (x *Outbox) workOff(ctx context.Context, log uint32) {
 			x.o.Logger.Warn("writes of completed tasks could not be delivered yet and are retried",
 				"shard", log, "error", err)
 		}
-		select {
-		case <-time.After(redeliveryBackoff):
-		case <-ctx.Done():
-		}
+		_ = service.Sleep(ctx, redeliveryBackoff)
 	}
 }
 
@@ -413,8 +411,9 @@ func (x *Outbox) delivery(log uint32, last logentry.MessageID, waiting []waiting
 		}
 		d.Messages = append(d.Messages, logentry.OutboxMessage{ID: w.id, Writes: writes})
 	}
-	for _, w := range waiting[len(d.Messages):] {
-		d.Later = append(d.Later, w.id)
+	later := waiting[len(d.Messages):]
+	d.Later = func(id logentry.MessageID) bool {
+		return slices.ContainsFunc(later, func(w waitingMessage) bool { return w.id == id })
 	}
 	return d, nil
 }
