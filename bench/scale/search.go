@@ -88,11 +88,14 @@ func (k *kind) query(vector []float32, i int) (q api.Query, err error) {
 // search measures searches of one kind. The queries for the recall also warm the server up, so for
 // cold searches they come last.
 func (r *runner) search(ctx context.Context, k kind) {
-	r.step(ctx, k.name, func(step *Step) (err error) {
+	prepare := preload
+	if k.cold {
+		prepare = evict
+	}
+	err := prepare(r.Dir) // before the step, whose time is only for the searches
+	r.step(ctx, k.name, func(step *Step) error {
 		s := &Searches{Count: max(1, r.Searches/k.rarity)}
-		if k.cold {
-			err = evict(r.Dir)
-		} else if err = preload(r.Dir); err == nil {
+		if err == nil && !k.cold {
 			s.Recall, err = r.recall(ctx, &k)
 		}
 		if err == nil {
