@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/reshard"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -80,10 +81,7 @@ func (db *DB) CopyTo(ctx context.Context, number, first uint32, to []CopyTarget,
 		}
 		report(CopyStatus{Change: first, Step: now.Step, Near: near && !busy, Complete: complete})
 		if near && (complete || !now.Sealed) {
-			select {
-			case <-time.After(copyPollInterval):
-			case <-ctx.Done():
-			}
+			_ = service.Sleep(ctx, copyPollInterval)
 		}
 	}
 	return ctx.Err()

@@ -9,8 +9,7 @@ import (
 	"github.com/vectord/vectord/importer/internal/transfer"
 )
 
-// checkModels refuses an export if the existing collection embeds texts with another model than the
-// one that made the exported vectors.
+// checkModels refuses an export if its vectors and the existing collection have different models.
 func (im *tableImport) checkModels(t *target) error {
 	exported, err := im.table.Settings()
 	if exported == nil || len(exported.Models) == 0 || im.IgnoreModel {

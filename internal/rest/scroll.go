@@ -64,8 +64,7 @@ func ReadScroll(body []byte) (out Scroll, err error) {
 
 // MarshalScroll is the reverse of ReadScroll.
 func MarshalScroll(r *api.ScrollRequest) ([]byte, error) {
-	limit := uint64(max(r.Limit, 0))
-	b := scrollJSON{Limit: &limit, Offset: r.Offset, Filter: filterOf(r.Filter), selectionJSON: selectionOf(&r.Select),
+	b := scrollJSON{Limit: countOf(r.Limit), Offset: r.Offset, Filter: filterOf(r.Filter), selectionJSON: selectionOf(&r.Select),
 		ShardKey: r.ShardKeys}
 	if r.OrderBy != nil {
 		b.OrderBy = &orderByJSON{*r.OrderBy}

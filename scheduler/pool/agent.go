@@ -13,6 +13,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -235,10 +236,7 @@ func (a *agent) persist(calm context.Context, what string, fn func(context.Conte
 		if err == nil || attempt == callAttempts || !transient(err) || calm.Err() != nil {
 			break
 		}
-		select {
-		case <-time.After(delays.NextBackOff()):
-		case <-calm.Done():
-		}
+		_ = service.Sleep(calm, delays.NextBackOff())
 	}
 	if err != nil && api.CodeOf(err) == "" {
 		a.logger.Warn("could not "+what, "error", err)
@@ -344,10 +342,7 @@ func (a *agent) lease(polling context.Context, runs *sync.WaitGroup) {
 		if err != nil {
 			a.logger.Warn("could not lease tasks", "error", err)
 		}
-		select {
-		case <-time.After(delays.NextBackOff()):
-		case <-polling.Done():
-		}
+		_ = service.Sleep(polling, delays.NextBackOff())
 	}
 }
 

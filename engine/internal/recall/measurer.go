@@ -168,7 +168,7 @@ func (m *Measurer) Step(now time.Time) bool {
 	done, err := p.step()
 	switch {
 	// Misses must not lead to a remedy if damage has caused them.
-	case done && (!p.reachable() || p.Estimate.blurred.Load() >= blurredMax) && p.Index.Verify(m.Stop) != nil:
+	case done && p.missesTooMuch() && p.Index.Verify(m.Stop) != nil:
 		m.pass = nil
 	// The collection was dropped, the node is closing, or a new pass is more useful.
 	case p.Index.Stopped(), p.overtaken(now), !done && m.makesWay(now):
@@ -179,6 +179,9 @@ func (m *Measurer) Step(now time.Time) bool {
 	}
 	return true
 }
+
+// missesTooMuch reports whether end may apply a remedy after this complete pass.
+func (p *pass) missesTooMuch() bool { return !p.reachable() || p.Estimate.blurred.Load() >= blurredMax }
 
 // makesWay reports whether the running measurement is a routine, and clients wait for another one.
 // A routine may take minutes.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -74,12 +75,10 @@ func (q *writerQueue) wait(ctx context.Context, deadline time.Time, n int, room 
 		return errBehind()
 	}
 	for free := room(); free < 0 || q.released >= releaseMax(free); free = room() {
-		select {
-		case <-time.After(releaseInterval):
-			q.released = 0
-		case <-ctx.Done():
+		if service.Sleep(ctx, releaseInterval) != nil {
 			return errBehind()
 		}
+		q.released = 0
 	}
 	q.released += n
 	return nil

@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"encoding/json"
 	"slices"
 	"strings"
 
@@ -21,8 +20,8 @@ func Grows(command []byte) bool {
 	case CommandSubmit, CommandSubmitAll, CommandSubmitGraph, CommandRedrive:
 		return true
 	case CommandChangeTasks:
-		var c ChangeTasks
-		return json.Unmarshal(r.Rest, &c) == nil && (c.Action == api.UpdateTasks || c.Action == api.RedriveTasks)
+		c, err := DecodeJSON[ChangeTasks](r.Rest)
+		return err == nil && (c.Action == api.UpdateTasks || c.Action == api.RedriveTasks)
 	case CommandPutState:
 		return !strings.HasPrefix(r.String(), reservedPrefix)
 	case CommandWriteStates:
