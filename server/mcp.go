@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"io"
 	"net/http"
 	"net/url"
@@ -17,8 +18,8 @@ import (
 
 // MCPHandler answers requests to the endpoint of MCP's streamable HTTP transport. It is like
 // http.Handler, but has two more parameters: the caller, and the scheduler of the team in the path.
-// The scheduler is nil if the path names no team. w does not support streaming. The context of r
-// ends at the request's deadline.
+// The scheduler is nil if the path names no team, or if the tool is for a collection. w does not
+// support streaming. The context of r ends at the request's deadline.
 type MCPHandler func(w http.ResponseWriter, r *http.Request, caller auth.Caller, team Scheduler)
 
 // mcpPath is the path of MCP. It also exists below teamPath for each team. Each tool checks the
@@ -47,13 +48,37 @@ func (a *mcpAPI) routes() []route {
 	}
 }
 
-// routeMCP forwards the request to a leader, because MCP tools may access tasks. That is the leader
-// of the team in the path, or of the cluster if the path names no team.
+// routeMCP forwards the request to a leader. The tools for tasks need the leader of the team in the
+// path. The tools for collections need the leader of the cluster, because only one node may decide
+// about duplicates and count the uses of memories.
 func (a *mcpAPI) routeMCP(r *request) error {
 	if r.params.hasTeam() {
-		return a.schedulers.byTeam(r, a.serveMCP, a.schedulers.passRequest)
+		body, err := r.body.read()
+		if err != nil {
+			return err
+		}
+		if !namesCollection(body) {
+			return a.schedulers.byTeam(r, a.serveMCP, a.schedulers.passRequest)
+		}
+		if _, err := a.schedulers.team(r); err != nil {
+			return err
+		}
+		r.caller.In("") // the handler has the cluster's tasks, for which rights in the team do not count
 	}
 	return byLeader(a.cluster, a.serveMCP)(r)
+}
+
+// namesCollection reports whether a message of MCP calls a tool with the argument "collection". No
+// such tool uses tasks.
+func namesCollection(message []byte) bool {
+	var call struct {
+		Params struct {
+			Arguments struct {
+				Collection string `json:"collection"`
+			} `json:"arguments"`
+		} `json:"params"`
+	}
+	return json.Unmarshal(message, &call) == nil && call.Params.Arguments.Collection != ""
 }
 
 func (a *mcpAPI) serveMCP(r *request) error {

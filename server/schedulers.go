@@ -71,10 +71,7 @@ func (s *schedulers) choose(own, ofTeam handler, passOn func(*request, api.Team)
 // byTeam handles a request for the team in the path. If this node leads the team, it calls h.
 // Otherwise it calls passOn, which forwards the request to the leader.
 func (s *schedulers) byTeam(r *request, h handler, passOn func(*request, api.Team) error) error {
-	if s.teams == nil {
-		return api.Errorf(api.KindUnsupported, noTeams)
-	}
-	t, err := s.teams.Get(r.ctx, r.team)
+	t, err := s.team(r)
 	if err != nil {
 		return err
 	}
@@ -90,6 +87,14 @@ func (s *schedulers) byTeam(r *request, h handler, passOn func(*request, api.Tea
 		}
 	}()
 	return h(r)
+}
+
+// team returns the team in the path.
+func (s *schedulers) team(r *request) (api.Team, error) {
+	if s.teams == nil {
+		return api.Team{}, api.Errorf(api.KindUnsupported, noTeams)
+	}
+	return s.teams.Get(r.ctx, r.team)
 }
 
 // passRequest forwards the request to the team's leader.

@@ -2,14 +2,17 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 )
@@ -140,6 +143,36 @@ func TestTeams(t *testing.T) {
 	for _, path := range []string{"/teams", "/teams/a", "/teams/a/queues"} {
 		alone.refused(400, "GET", path, "", "Bad request: "+noTeams)
 	}
+}
+
+// TestMCPOfTeam checks which node serves a tool: the team's leader, or the cluster's. In the second
+// case, a token for the team must not open the cluster's tasks.
+func TestMCPOfTeam(t *testing.T) {
+	tool := func(node string) MCPHandler {
+		return func(w http.ResponseWriter, _ *http.Request, caller auth.Caller, team Scheduler) {
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprintf(w, `{"jsonrpc": "2.0", "id": 1, "result": {"by": "%s, team %t, may submit %t"}}`, node, team != nil, caller.CheckSubmit("q") == nil)
+		}
+	}
+	teams := map[string]api.Team{"a": {Name: "a"}}
+	leader := start(t, oracle.New(), Options{APIKey: "secret", JWTRBAC: true, MCP: tool("cluster's leader"),
+		Teams: &fakeTeams{teams: teams}, Cluster: newFakeCluster(), Scheduler: newFakeScheduler()})
+	c := newFakeCluster()
+	c.leads = false
+	h := start(t, oracle.New(), Options{APIKey: "secret", JWTRBAC: true, MCP: tool("team's leader"),
+		Teams: &fakeTeams{teams: teams, tasks: newFakeScheduler()}, Cluster: followingCluster{c, leader.srv},
+		Scheduler: newFakeScheduler()})
+	h.key = signed(t, "secret", token.Claims{Teams: []token.Team{{Name: "a", Access: token.Write}}})
+	f := func(team, arguments, want string) {
+		t.Helper()
+		call := `{"method": "tools/call", "params": {"arguments": ` + arguments + `}}`
+		if _, got, _ := h.send("POST", "/teams/"+team+"/mcp", strings.NewReader(call)); !strings.Contains(got, want) {
+			t.Errorf("%s: %s, want %s", arguments, got, want)
+		}
+	}
+	f("a", `{"queue": "q", "memories": {"collection": "c"}}`, "team's leader, team true, may submit true")
+	f("a", `{"collection": "c"}`, "cluster's leader, team false, may submit false")
+	f("b", `{"collection": "c"}`, "there is no team")
 }
 
 // taskRoutes are the routes of the groups that use the scheduler of a request.
