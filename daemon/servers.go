@@ -8,7 +8,6 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server"
@@ -30,7 +29,7 @@ type ServerOptions struct {
 
 // Environment is what the servers share with their node.
 type Environment struct {
-	MemoryLimit int64 // of the whole process, in bytes
+	MemoryLimit int64 // of the whole process, in bytes; 0: none
 	HTTPPort    int   // to which the TCP server sends clients while its protocol is switched off
 	Logger      *slog.Logger
 	Metrics     *prometheus.Registry // nil: none
@@ -47,37 +46,41 @@ type Servers struct {
 // NewServers connects the servers to a node. In a cluster, the other nodes forward their requests
 // to the HTTP server from now on.
 func NewServers(n *node.Node, o ServerOptions, e Environment) Servers {
-	memory := quota.NewMemory(bodiesBytes(e.MemoryLimit))
-	keys := auth.Keys{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC, Now: n.Now}
-	overHTTP := server.Options{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC,
-		CORSOrigins: o.CORSOrigins, Hosts: o.Hosts, Facts: o.Facts, Dashboard: o.Dashboard, Commit: o.Commit,
-		Gate: n.Gate(), Clock: n, Now: n.Now, Pools: n, Backup: n.Backup, Usage: n.Usage, Measures: n.Measures,
-		Flags: n.Flags(), MCP: NewMCP(n, e.Logger).HandleHTTP,
-		Memory: memory, Logger: e.Logger, Metrics: e.Metrics, Tracer: e.Tracer}
+	overHTTP := HTTPOptions(n, o, e)
+	keys, memory := overHTTP.Keys(), overHTTP.Memory
 	overGRPC := grpcserver.Options{Keys: keys, Commit: o.Commit, Memory: memory, Logger: e.Logger}
 	overTCP := tcpserver.Options{Keys: keys, Flags: n.Flags(), HTTPPort: e.HTTPPort, Memory: memory, Logger: e.Logger}
 	if e.Metrics != nil {
 		overGRPC.Metrics, overTCP.Metrics = e.Metrics, e.Metrics
 	}
-	if l := n.Ledger(); l != nil {
-		overHTTP.Ledger = l
-	} else {
-		overHTTP.Scheduler, overHTTP.Schedules, overHTTP.Webhooks = n.Tasks(), n.Schedules(), n.Webhooks()
-		overHTTP.Purger = n.Purger()
-	}
-	membership := n.Membership()
-	if membership != nil {
-		teams, _ := n.Teams()
-		overHTTP.Cluster, overHTTP.Teams, overGRPC.Nodes = membership, teams, membership
-		overGRPC.CaughtUp = membership.CaughtUp
-		overGRPC.Current, overTCP.Current = membership.Current, membership.Current
-		overTCP.CaughtUp, overTCP.Team = membership.CaughtUp, teams.OverTCP
-	}
 	httpServer := server.New(n.Engine(), overHTTP)
-	if membership != nil {
+	if membership := n.Membership(); membership != nil {
+		teams, _ := n.Teams()
+		overGRPC.Nodes, overTCP.Team = membership, teams.OverTCP
+		overGRPC.CaughtUp, overTCP.CaughtUp = membership.CaughtUp, membership.CaughtUp
+		overGRPC.Current, overTCP.Current = membership.Current, membership.Current
 		membership.SetServer(httpServer)
 	}
 	return Servers{httpServer, grpcserver.New(n.Engine(), overGRPC), tcpserver.New(n.Tasks(), n.Engine(), overTCP)}
+}
+
+// HTTPOptions returns the options with which NewServers makes the HTTP server.
+func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
+	h := server.Options{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC,
+		CORSOrigins: o.CORSOrigins, Hosts: o.Hosts, Facts: o.Facts, Dashboard: o.Dashboard, Commit: o.Commit,
+		Gate: n.Gate(), Clock: n, Now: n.Now, Pools: n, Backup: n.Backup, Usage: n.Usage, Measures: n.Measures,
+		Flags: n.Flags(), MCP: NewMCP(n, e.Logger).HandleHTTP,
+		Memory: quota.NewMemory(bodiesBytes(e.MemoryLimit)), Logger: e.Logger, Metrics: e.Metrics, Tracer: e.Tracer}
+	if l := n.Ledger(); l != nil {
+		h.Ledger = l
+	} else {
+		h.Scheduler, h.Schedules, h.Webhooks, h.Purger = n.Tasks(), n.Schedules(), n.Webhooks(), n.Purger()
+	}
+	if membership := n.Membership(); membership != nil {
+		teams, _ := n.Teams()
+		h.Cluster, h.Teams = membership, teams
+	}
+	return h
 }
 
 // NewMCP returns an MCP server for a node.
@@ -94,6 +97,9 @@ func NewMCP(n *node.Node, logger *slog.Logger) *mcpserver.Server {
 // result. So the lower bound is large enough for the largest state, or for two other bodies of the
 // maximum size, to fit into these three quarters.
 func bodiesBytes(memoryLimit int64) int {
+	if memoryLimit == 0 {
+		return quota.DefaultMemoryBytes
+	}
 	const least = (api.MaxStateBytes + 2<<20) / 3 * 4
 	return int(min(max(memoryLimit/8, least), quota.DefaultMemoryBytes))
 }

@@ -17,11 +17,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/internal/testutil/apicheck"
 	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/server"
-	mcpserver "github.com/vectord/vectord/server/mcp"
 )
 
 // referenceDir has the pages with the examples, which mention documentedDataDir.
@@ -144,9 +142,7 @@ func documented(t *testing.T) (n *Node, dataDir string, o server.Options) {
 			t.Error(err)
 		}
 	})
-	return n, dataDir, server.Options{Logger: quiet, RequestTimeout: testutil.Timeout, Scheduler: n.Tasks(),
-		Flags: n.Flags(), Schedules: n.Schedules(), Webhooks: n.Webhooks(), Clock: n, Pools: n, Backup: n.Backup, Purger: n.Purger(), Usage: n.Usage, Measures: n.Measures,
-		MCP: mcpserver.New(n.Engine(), mcpserver.Options{Scheduler: n.Tasks()}).HandleHTTP}
+	return n, dataDir, HTTPOptions(n)
 }
 
 // servedDescription returns the OpenAPI description that a server serves.

@@ -13,6 +13,9 @@ import (
 // NewServers is daemon.NewServers. Package daemon imports this one, so daemon_test.go sets it.
 var NewServers func(n *Node, apiKey string, httpPort int) (*server.Server, *tcpserver.Server)
 
+// HTTPOptions is daemon.HTTPOptions, for tests that replace a part. Requests get testutil.Timeout.
+var HTTPOptions func(n *Node) server.Options
+
 // serveHTTP starts the HTTP server of vectord serve for a node, which clients and other nodes can
 // use, and returns its URL. The server stops at the end of the test.
 func serveHTTP(t testing.TB, n *Node) string {

@@ -191,8 +191,7 @@ func TestProofsOfRequests(t *testing.T) {
 		defer p.stop(i)
 	}
 	n := p.nodes[1]
-	o := server.Options{Logger: quiet, RequestTimeout: testutil.Timeout, Ledger: n.Ledger()}
-	r := &exampleRunner{t: t, url: "http://" + listen(t, server.New(n.Engine(), o))}
+	r := &exampleRunner{t: t, url: "http://" + listen(t, server.New(n.Engine(), HTTPOptions(n)))}
 	type answer struct {
 		Result  json.RawMessage
 		Entries []uint64 `json:"ledger_entries"`

@@ -137,7 +137,8 @@ type Options struct {
 	Metrics *prometheus.Registry // registers the server's metrics and is shown by /metrics; nil means a new registry
 }
 
-func (o *Options) keys() auth.Keys {
+// Keys returns the keys, which the servers of the other protocols need too.
+func (o *Options) Keys() auth.Keys {
 	return auth.Keys{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC,
 		Now: o.Now}
 }
@@ -201,7 +202,7 @@ func New(e Engine, o Options) *Server {
 	s := &Server{options: o, log: o.Logger, dashboard: console.NewHandler(o.Dashboard),
 		limiter: newLimiter(&o), bodies: o.bodyLimits()}
 	s.serving, s.drain = context.WithCancel(context.Background())
-	s.guard = &guard{authorizer: auth.New(o.keys(), e), hasKey: len(o.givenKeys()) > 0, hosts: o.Hosts,
+	s.guard = &guard{authorizer: auth.New(o.Keys(), e), hasKey: len(o.givenKeys()) > 0, hosts: o.Hosts,
 		origins: o.CORSOrigins, inCluster: o.Cluster != nil}
 	if o.Cluster != nil {
 		s.barrier, s.position = &readBarrier{o.Cluster}, o.Cluster
