@@ -11,7 +11,6 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/service"
@@ -33,12 +32,9 @@ type clusterCmd struct {
 	RecoverTeam  clusterRecoverTeamCmd  `cmd:"" help:"Continue with the best copy of a team that has lost its majority."`
 }
 
-// members are the nodes of a cluster as one of them sees them.
-type members []api.Peer
-
 // membersOf requests the nodes of a server's cluster.
-func membersOf(ctx context.Context, c *client.Client) (members, error) {
-	var m members
+func membersOf(ctx context.Context, c *client.Client) (health.Peers, error) {
+	var m health.Peers
 	if err := c.Do(ctx, http.MethodGet, "/cluster/peers", nil, &m); err != nil {
 		return nil, err
 	}
@@ -48,67 +44,14 @@ func membersOf(ctx context.Context, c *client.Client) (members, error) {
 	return m, nil
 }
 
-// leader returns the leader, or nil if there is none.
-func (m members) leader() *api.Peer {
-	for i := range m {
-		if m[i].Leader && m[i].Alive {
-			return &m[i]
-		}
-	}
-	return nil
-}
-
-// find returns the node with this id, or nil.
-func (m members) find(id uint64) *api.Peer {
-	for i := range m {
-		if m[i].ID == id {
-			return &m[i]
-		}
-	}
-	return nil
-}
-
-// voters returns the number of voters, and how many of them are alive.
-func (m members) voters() (all, alive int) {
-	for _, p := range m {
-		if p.Voter {
-			all++
-			if p.Alive {
-				alive++
-			}
-		}
-	}
-	return all, alive
-}
-
-// newest returns the highest log position that any node has applied, usually the leader's.
-func (m members) newest() (position uint64) {
-	for _, p := range m {
-		position = max(position, p.Applied)
-	}
-	return position
-}
-
-// If the cluster accepts no writes, err returns the reason. Otherwise it returns nil.
-func (m members) err() error {
-	if all, alive := m.voters(); alive < health.Majority(all) {
-		return fmt.Errorf("%d of %d voters answer, which is no majority: nothing can be written until %d answer",
-			alive, all, health.Majority(all))
-	}
-	if m.leader() == nil {
-		return errors.New("the cluster has no leader")
-	}
-	return nil
-}
-
-// print prints the nodes as a table.
-func (m members) print(w io.Writer) error {
+// printPeers prints the nodes as a table.
+func printPeers(w io.Writer, m health.Peers) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "ID\tADDRESS\tLEADER\tVOTER\tALIVE\tAPPLIED\tBEHIND BY")
 	for _, p := range m {
 		applied, behind := "-", "-" // the node did not answer
 		if p.Alive {
-			applied, behind = strconv.FormatUint(p.Applied, 10), strconv.FormatUint(m.newest()-p.Applied, 10)
+			applied, behind = strconv.FormatUint(p.Applied, 10), strconv.FormatUint(m.Newest()-p.Applied, 10)
 		}
 		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%s\t%s\t%s\n", p.ID, p.Address, yesNo(p.Leader), yesNo(p.Voter), yesNo(p.Alive),
 			applied, behind)
@@ -139,18 +82,18 @@ A member of a ledger lists the members as it sees them. EVIDENCE says whether a 
 func (c *clusterStatusCmd) Run(s *session, server *client.Client) error {
 	m, err := membersOf(s.Ctx, server)
 	if client.StatusOf(err) == http.StatusBadRequest { // there is no cluster, but perhaps a ledger
-		var ledger ledgerMembers
+		var ledger health.LedgerMembers
 		if server.Do(s.Ctx, http.MethodGet, "/ledger/members", nil, &ledger) == nil {
-			return ledger.status(s.Stdout)
+			return printLedger(s.Stdout, ledger)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	if err := m.print(s.Stdout); err != nil {
+	if err := printPeers(s.Stdout, m); err != nil {
 		return err
 	}
-	return m.err()
+	return m.Err()
 }
 
 const (
@@ -170,7 +113,7 @@ func (c *clusterTransferCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	before := m.leader()
+	before := m.Leader()
 	if before != nil && before.ID == c.ID {
 		_, err = fmt.Fprintf(s.Stdout, "node %d leads already\n", c.ID)
 		return err
@@ -189,7 +132,7 @@ func (c *clusterTransferCmd) Run(s *session, server *client.Client) error {
 	for {
 		m, err := membersOf(ctx, server)
 		if err == nil {
-			if now := m.leader(); now != nil && (before == nil || now.ID != before.ID) {
+			if now := m.Leader(); now != nil && (before == nil || now.ID != before.ID) {
 				_, err = fmt.Fprintf(s.Stdout, "node %d leads\n", now.ID)
 				return err
 			}

@@ -12,18 +12,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/health"
-	"github.com/vectord/vectord/internal/monitor"
+	"github.com/vectord/vectord/internal/health/healthtest"
 )
 
 // stubNode answers the requests that the cluster commands send to a node.
 type stubNode struct {
 	mu      sync.Mutex
 	self    uint64 // 0: a standalone server
-	members members
-	ledger  ledgerMembers // nil: it is not a member of a ledger
-	ready   string        // reason why it is not ready; empty: it is ready
+	members health.Peers
+	ledger  health.LedgerMembers // nil: it is not a member of a ledger
+	ready   string               // reason why it is not ready; empty: it is ready
 	logs    float64
 	ahead   time.Duration // how far its clock is ahead
 	key     string
@@ -83,7 +82,7 @@ vectord_raft_log_bytes{shard="4"} 2
 		respond(n.ledger)
 		return
 	case "GET /cluster/health":
-		respond(healthOfMembers(n.members, n.shard))
+		respond(healthtest.Of(n.members, n.shard))
 		return
 	case "GET /cluster/peers":
 		if n.self == 0 {
@@ -107,42 +106,13 @@ vectord_raft_log_bytes{shard="4"} 2
 	respond(true)
 }
 
-// threeMembers returns the members of a healthy cluster. Node 1 leads.
-func threeMembers() members {
-	var m members
-	for id := range uint64(3) {
-		m = append(m, api.Peer{ID: id + 1, Address: fmt.Sprintf("10.0.0.%d:6336", id+1), Version: "1.0.0",
-			Voter: true, Leader: id == 0, Alive: true, Applied: 100, Term: 2})
-	}
-	return m
-}
-
-// healthOfMembers returns the health of a cluster whose leader has applied 100 entries when the
-// survey begins. The given nodes keep a shard, which has no leader.
-func healthOfMembers(m members, shard []uint64) *health.Cluster {
-	s := health.Survey{Reports: map[uint64]health.Report{}, Targets: map[uint32]uint64{0: 100}}
-	if shard != nil {
-		s.Placements = []health.Placement{{Collection: "c", ShardPlacement: api.ShardPlacement{Shard: 1, Nodes: shard}}}
-	}
-	for _, p := range m {
-		s.Members = append(s.Members, health.Member{Node: p.ID, Voter: p.Voter, Address: p.Address})
-	}
-	for _, p := range m {
-		if p.Alive {
-			s.Reports[p.ID] = health.Report{1: {Votes: true},
-				0: {Votes: p.Voter, Leading: p.Leader, Applied: p.Applied, Members: s.Members}}
-		}
-	}
-	return s.Health()
-}
-
 // TestClusterRemove checks that the command shows the progress, and repeats its request until the
 // node is gone.
 func TestClusterRemove(t *testing.T) {
 	var asked []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
-			h := healthOfMembers(threeMembers(), []uint64{1, 2, 3})
+			h := healthtest.Of(healthtest.ThreePeers(), []uint64{1, 2, 3})
 			h.Nodes[2].Leaving = true
 			json.NewEncoder(w).Encode(map[string]any{"result": h})
 			return
@@ -166,7 +136,7 @@ func TestClusterRemove(t *testing.T) {
 
 // TestClusterShards checks the list of a collection's shards, and the request that moves a shard.
 func TestClusterShards(t *testing.T) {
-	n := &stubNode{self: 1, members: threeMembers()}
+	n := &stubNode{self: 1, members: healthtest.ThreePeers()}
 	server := httptest.NewServer(n)
 	defer server.Close()
 	code, stdout, stderr := invoke(t, nil, "cluster", "shards", "c", "--url", server.URL)
@@ -204,7 +174,7 @@ func TestClusterShards(t *testing.T) {
 
 // TestClusterRecoverRequests checks the requests that recover a shard and a team.
 func TestClusterRecoverRequests(t *testing.T) {
-	n := &stubNode{self: 1, members: threeMembers()}
+	n := &stubNode{self: 1, members: healthtest.ThreePeers()}
 	server := httptest.NewServer(n)
 	defer server.Close()
 	f := func(want string, args ...string) {
@@ -221,7 +191,7 @@ func TestClusterRecoverRequests(t *testing.T) {
 
 // TestClusterTeams checks the list of teams, and the request that moves a team.
 func TestClusterTeams(t *testing.T) {
-	n := &stubNode{self: 1, members: threeMembers()}
+	n := &stubNode{self: 1, members: healthtest.ThreePeers()}
 	server := httptest.NewServer(n)
 	defer server.Close()
 	code, stdout, stderr := invoke(t, nil, "cluster", "teams", "--url", server.URL)
@@ -247,9 +217,9 @@ func TestClusterStatus(t *testing.T) {
 	n := &stubNode{self: 1, key: "k"}
 	server := httptest.NewServer(n)
 	defer server.Close()
-	f := func(change func(m members), wantCode int, want ...string) {
+	f := func(change func(m health.Peers), wantCode int, want ...string) {
 		t.Helper()
-		n.members = threeMembers()
+		n.members = healthtest.ThreePeers()
 		change(n.members)
 		code, stdout, stderr := invoke(t, nil, "cluster", "status", "--url", server.URL, "--api-key", "k")
 		if code != wantCode {
@@ -261,16 +231,16 @@ func TestClusterStatus(t *testing.T) {
 			}
 		}
 	}
-	f(func(members) {}, exitOK, "ID ADDRESS LEADER VOTER ALIVE APPLIED BEHIND BY 1 10.0.0.1:6336 yes yes yes 100 0 2 10.0.0.2:6336 no yes yes 100 0")
-	f(func(m members) { m[1].Applied, m[1].Voter = 93, false }, exitOK, "2 10.0.0.2:6336 no no yes 93 7")
-	f(func(m members) { m[2].Alive, m[2].Applied = false, 0 }, exitOK, "3 10.0.0.3:6336 no yes no - -")
-	f(func(m members) { m[0].Leader = false }, exitError, "1 10.0.0.1:6336 no yes yes 100 0",
+	f(func(health.Peers) {}, exitOK, "ID ADDRESS LEADER VOTER ALIVE APPLIED BEHIND BY 1 10.0.0.1:6336 yes yes yes 100 0 2 10.0.0.2:6336 no yes yes 100 0")
+	f(func(m health.Peers) { m[1].Applied, m[1].Voter = 93, false }, exitOK, "2 10.0.0.2:6336 no no yes 93 7")
+	f(func(m health.Peers) { m[2].Alive, m[2].Applied = false, 0 }, exitOK, "3 10.0.0.3:6336 no yes no - -")
+	f(func(m health.Peers) { m[0].Leader = false }, exitError, "1 10.0.0.1:6336 no yes yes 100 0",
 		"the cluster has no leader")
-	f(func(m members) { m[1].Alive, m[2].Alive = false, false }, exitError,
+	f(func(m health.Peers) { m[1].Alive, m[2].Alive = false, false }, exitError,
 		"1 of 3 voters answer, which is no majority: nothing can be written until 2 answer")
-	f(func(m members) { m[0].Alive = false }, exitError, "the cluster has no leader") // the leader is gone
+	f(func(m health.Peers) { m[0].Alive = false }, exitError, "the cluster has no leader") // the leader is gone
 	// Nodes without a vote do not count.
-	f(func(m members) { m[0].Voter, m[1].Voter, m[2].Alive = false, false, false }, exitError, "0 of 1 voters answer")
+	f(func(m health.Peers) { m[0].Voter, m[1].Voter, m[2].Alive = false, false, false }, exitError, "0 of 1 voters answer")
 
 	n.members = nil
 	if code, _, stderr := invoke(t, nil, "cluster", "status", "--url", server.URL, "--api-key", "k"); code != exitError || !strings.Contains(stderr, "has not joined a cluster yet") {
@@ -287,7 +257,7 @@ func TestClusterStatus(t *testing.T) {
 }
 
 func TestClusterChanges(t *testing.T) {
-	n := &stubNode{self: 1, members: threeMembers()}
+	n := &stubNode{self: 1, members: healthtest.ThreePeers()}
 	server := httptest.NewServer(n)
 	defer server.Close()
 	f := func(wantCode int, wantAsked, want string, args ...string) {
@@ -306,164 +276,11 @@ func TestClusterChanges(t *testing.T) {
 	f(exitUsage, "", "three", "remove", "three")
 	f(exitOK, "", "node 1 leads already", "transfer", "1")
 	f(exitOK, `POST /cluster/leader {"peer_id":2}`, "node 2 leads", "transfer", "2")
-	n.members = threeMembers()
+	n.members = healthtest.ThreePeers()
 	f(exitOK, `POST /cluster/leader {"peer_id":0}`, "node 2 leads", "transfer")
 	n.refuse = "Wrong input: only 1 of the 2 remaining voters answer, which is no majority"
 	f(exitError, "DELETE /cluster/peer/2", n.refuse, "remove", "2")
 	f(exitError, `POST /cluster/leader {"peer_id":3}`, n.refuse, "transfer", "3")
-}
-
-// TestDiagnose checks that every problem is reported, without false ones, and that a healthy
-// cluster has none.
-func TestDiagnose(t *testing.T) {
-	type looks = []look
-	well := func() looks {
-		var all looks
-		for id := range uint64(3) {
-			all = append(all, look{url: fmt.Sprintf("http://n%d", id+1), self: id + 1, members: threeMembers(),
-				metrics: map[string]float64{"vectord_raft_log_bytes": 3e8}})
-		}
-		return all
-	}
-	f := func(change func(first, second looks), want ...string) {
-		t.Helper()
-		first, second := well(), well()
-		change(first, second)
-		for i, l := range second {
-			if l.health == nil && l.members != nil {
-				second[i].health = healthOfMembers(l.members, nil)
-			}
-		}
-		found := diagnose(first, second)
-		for i, w := range want {
-			if i < len(found) && !strings.Contains(found[i].wrong, w) {
-				t.Errorf("finding %d: %q lacks %q", i, found[i].wrong, w)
-			}
-		}
-		if len(found) != len(want) {
-			t.Errorf("%d findings, want %d: %q", len(found), len(want), found)
-		}
-		for _, x := range found {
-			if !strings.HasSuffix(x.wrong, ".") || !strings.HasSuffix(x.remedy, ".") {
-				t.Errorf("no sentences: %q", x)
-			}
-		}
-	}
-	each := func(all looks, change func(m members)) {
-		for i := range all {
-			change(all[i].members)
-		}
-	}
-	f(func(_, _ looks) {})
-	// An election was in progress at the first look, and is over at the second.
-	f(func(first, _ looks) { each(first, func(m members) { m[0].Leader = false }) })
-	f(func(_, second looks) { each(second, func(m members) { m[0].Leader = false }) },
-		"The cluster has no leader at present")
-	f(func(_, second looks) {
-		each(second, func(m members) { m[1].Alive, m[2].Alive, m[0].Leader = false, false, false })
-	},
-		"The cluster has no majority", "Node 2 (10.0.0.2:6336) does not answer",
-		"Node 3 (10.0.0.3:6336) does not answer")
-	f(func(_, second looks) { each(second, func(m members) { m[2].Alive = false }) },
-		"No other voter may fail: 2 of 3 voters are current",
-		"Node 3 (10.0.0.3:6336) does not answer")
-	f(func(_, second looks) {
-		for i := range second {
-			second[i].members = second[i].members[:2]
-		}
-		second[2] = second[1]
-	}, "No other voter may fail: 2 of 2 voters", "The number of voters is even: 2 tolerate the failure of 0, as 1 would")
-	f(func(_, second looks) { each(second, func(m members) { m[1].Voter, m[2].Voter = false, false }) },
-		"There is only one voter", "Node 2 (10.0.0.2:6336) is no voter yet", "Node 3 (10.0.0.3:6336) is no voter yet")
-	f(func(first, second looks) {
-		for _, all := range []looks{first, second} {
-			for i := range all {
-				all[i].members = append(all[i].members, api.Peer{ID: 4, Address: "10.0.0.4:6336", Version: "1.0.0",
-					Voter: true, Alive: true, Applied: 100})
-			}
-		}
-	}, "The number of voters is even: 4 tolerate the failure of 1, as 3 would")
-
-	// A node may lack entries that were added during the survey, but no older ones.
-	f(func(_, second looks) { each(second, func(m members) { m[0].Applied, m[1].Applied = 5000, 100 }) })
-	f(func(_, second looks) {
-		each(second, func(m members) { m[0].Applied, m[1].Applied, m[2].Applied = 5000, 99, 4999 })
-	},
-		"No other voter may fail", "Node 2 (10.0.0.2:6336) is behind")
-
-	// All members are well, but a shard is not.
-	f(func(_, second looks) { second[0].health = healthOfMembers(threeMembers(), []uint64{1, 9}) },
-		`Shard 0 of collection "c" has lost its majority for good, and accepts no writes: node 9 is no longer a member`)
-	f(func(_, second looks) {
-		second[0].health = healthOfMembers(threeMembers(), nil)
-		second[0].health.Nodes[1].Leaving = true
-	}, "Node 2 (10.0.0.2:6336) is leaving")
-
-	f(func(_, second looks) { each(second, func(m members) { m[1].Version = "1.1.0" }) },
-		"The nodes run different versions: 1.0.0 on 1, 3; 1.1.0 on 2")
-	f(func(_, second looks) { each(second, func(m members) { m[1].Version, m[1].Alive = "", false }) },
-		"No other voter may fail", "Node 2 (10.0.0.2:6336) does not answer")
-	f(func(_, second looks) { second[0].clock, second[1].clock = time.Second, -time.Second })
-	f(func(_, second looks) { second[0].clock, second[1].clock = 9*time.Second, -time.Second },
-		"The clock of node 1 is about 10s ahead of node 2")
-	f(func(_, second looks) { second[0].metrics = map[string]float64{"vectord_log_time_ahead_seconds": 7200} },
-		"The time of a log on node 1 is 2h0m0s in the future")
-	f(func(_, second looks) { second[0].metrics = map[string]float64{"vectord_log_time_hold_seconds": 1800} },
-		"The time of a log on node 1 has jumped")
-	f(func(_, second looks) { second[1].metrics["vectord_raft_log_bytes"] = 1.5 * (1 << 30) },
-		"The replicated log of node 2 takes 1.50 GiB")
-	f(func(_, second looks) { second[0].metrics["vectord_cluster_overdue_members"] = 2 },
-		"Members that have been absent for a long time still count as voters: 2")
-	f(func(_, second looks) { second[2].ready = "the disk is full" },
-		"Node 3 at http://n3 is not ready: the disk is full")
-	f(func(_, second looks) { second[1] = look{url: "http://n2", err: io.ErrUnexpectedEOF} },
-		"http://n2 does not report its state: unexpected EOF")
-	f(func(_, second looks) { second[1] = look{url: "http://n2", alone: true} },
-		"The server at http://n2 is standalone")
-	f(func(_, second looks) { second[1] = look{url: "http://n2", self: 9} },
-		"Node 9 at http://n2 has not joined a cluster yet")
-	f(func(_, second looks) {
-		second[1].self, second[1].members = 9, members{{ID: 9, Voter: true, Leader: true,
-			Alive: true, Version: "1.0.0"}}
-	}, "Node 9 at http://n2 is not a member of the other nodes' cluster")
-	notices := []monitor.Warning{
-		{Level: monitor.LevelError, Path: "/collections/c/cluster", Text: "Collection \"c\" does not answer completely: so."},
-		{Level: monitor.LevelWarning, Path: "/collections/d", Text: "Searches of collection \"d\" are slow."}}
-	f(func(first, second looks) {
-		first[0].notices, second[0].notices = notices, notices
-		first[1].notices, second[1].notices = notices[:1], notices[:1]
-	}, "Collection \"c\" does not answer completely")
-	f(func(_, second looks) { second[2].metrics["vectord_storage_disk_free_bytes"] = 9 << 20 },
-		"Node 3 at http://n3 refuses writes: its disk has only 9")
-	f(func(_, second looks) { second[0].notices = notices }) // for a moment only
-	f(func(_, second looks) {                                // only removed nodes were asked
-		for i := range second {
-			second[i].self = 9
-			second[i].members[0].Leader = false
-		}
-	}, "Node 9 at http://n1 is not a member", "Node 9 at http://n2", "Node 9 at http://n3")
-	f(func(_, second looks) {
-		for i := range second {
-			second[i].members = nil
-		}
-	}, "Node 1 at http://n1 has not joined", "Node 2 at http://n2", "Node 3 at http://n3")
-	f(func(_, second looks) { second[1].members[0].Leader, second[1].members[2].Leader = false, true },
-		"The nodes disagree about who leads: node 1 is the leader for 1, 3, node 3 is the leader for 2")
-	f(func(_, second looks) {
-		for i := range second {
-			second[i] = look{url: second[i].url, err: io.EOF}
-		}
-	}, "http://n1", "http://n2", "http://n3")
-
-	// The leader's view counts. Without a leader, the view of the node that sees the most members
-	// does.
-	f(func(_, second looks) { second[2].members[1].Alive = false })
-	f(func(_, second looks) { second[0].members[2].Alive = false }, "No other voter may fail",
-		"Node 3 (10.0.0.3:6336) does not answer")
-	f(func(_, second looks) {
-		each(second, func(m members) { m[0].Leader = false })
-		second[0].members[1].Alive, second[0].members[2].Alive = false, false
-	}, "The cluster has no leader at present")
 }
 
 // TestDoctor checks real responses over HTTP.
@@ -472,7 +289,7 @@ func TestDoctor(t *testing.T) {
 	var nodes []*stubNode
 	var urls []string
 	for id := range uint64(3) {
-		n := &stubNode{self: id + 1, members: threeMembers(), key: "k"}
+		n := &stubNode{self: id + 1, members: healthtest.ThreePeers(), key: "k"}
 		server := httptest.NewServer(n)
 		defer server.Close()
 		nodes, urls = append(nodes, n), append(urls, server.URL)

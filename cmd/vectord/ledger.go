@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/replication/pbft/ledger"
 )
@@ -87,7 +88,7 @@ func (verifyCmd) Help() string {
 	return `Example:
 
     curl localhost:6333/ledger/proofs/16777217 > proof.json
-    vectord verify --members members proof.json
+    vectord verify --members health.Peers proof.json
 
 The response to a write lists its indexes in ledger_entries. The version of a point is such an index too. The command prints
 the entry, and which member has signed it. The exit code is 1 if the members have not agreed on it.
@@ -119,7 +120,7 @@ func (c *verifyCmd) Run(s *session) error {
 	if json.Unmarshal(text, &proof) == nil && proof.Result.Proof != nil {
 		return verifyProof(s.Stdout, group, proof.Result)
 	}
-	var members struct{ Result ledgerMembers }
+	var members struct{ Result health.LedgerMembers }
 	if json.Unmarshal(text, &members) == nil && len(members.Result) > 0 {
 		return verifyEvidence(s.Stdout, group, members.Result)
 	}
@@ -147,7 +148,7 @@ func verifyProof(w io.Writer, group ledger.Group, p api.LedgerProof) error {
 
 // verifyEvidence checks all evidence in a list of members. It takes the accused member from the
 // signatures, because nobody has signed the list.
-func verifyEvidence(w io.Writer, group ledger.Group, members ledgerMembers) error {
+func verifyEvidence(w io.Writer, group ledger.Group, members health.LedgerMembers) error {
 	var found strings.Builder
 	for i, m := range members {
 		if m.Evidence == nil {
@@ -167,25 +168,8 @@ func verifyEvidence(w io.Writer, group ledger.Group, members ledgerMembers) erro
 	return err
 }
 
-// ledgerMembers are the members of a ledger as one of them sees them.
-type ledgerMembers []api.LedgerMember
-
-// err returns an error if too few members answer to agree on a write.
-func (m ledgerMembers) err() error {
-	alive := 0
-	for _, member := range m {
-		if member.Alive {
-			alive++
-		}
-	}
-	if quorum := len(m) - (len(m)-1)/3; alive < quorum {
-		return fmt.Errorf("it hears from %d of %d members, itself included, but %d are needed", alive, len(m), quorum)
-	}
-	return nil
-}
-
-// status prints the members as a table, and returns an error if nothing can be written.
-func (m ledgerMembers) status(w io.Writer) error {
+// printLedger prints the members as a table, and returns an error if nothing can be written.
+func printLedger(w io.Writer, m health.LedgerMembers) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "MEMBER\tADDRESS\tPRIMARY\tALIVE\tEVIDENCE")
 	for i, member := range m {
@@ -194,7 +178,7 @@ func (m ledgerMembers) status(w io.Writer) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	if err := m.err(); err != nil {
+	if err := m.Err(); err != nil {
 		return fmt.Errorf("this member cannot write: %w", err)
 	}
 	return nil

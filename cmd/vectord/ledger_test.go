@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/cmd/vectord/internal/doctor"
+	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/replication/pbft"
@@ -122,19 +124,19 @@ func TestVerifyEvidence(t *testing.T) {
 	}
 	a, b := propose(t, group, keys[0], "a"), propose(t, group, keys[0], "b")
 	valid := "The evidence is valid.\n\nMember 0 (" + group.Members[0].Address + ") has signed two different digests for batch 1 in view 0"
-	f(ledgerMembers{{Evidence: evidence(a, b)}, {}}, exitOK, valid)
-	f(ledgerMembers{{}, {Address: "blamed:1", Evidence: evidence(a, b)}}, exitOK, valid)
-	f(ledgerMembers{{Evidence: evidence(a, a)}}, exitError, "the statements agree")
-	f(ledgerMembers{{Evidence: evidence(a, b)}, {Evidence: evidence(a, propose(t, group, keys[1], "b"))}}, exitError, "wrong signature")
-	f(ledgerMembers{{Evidence: pbft.Append(nil, a)}}, exitError, "another kind of message")
-	f(ledgerMembers{{}}, exitError, "has no evidence")
+	f(health.LedgerMembers{{Evidence: evidence(a, b)}, {}}, exitOK, valid)
+	f(health.LedgerMembers{{}, {Address: "blamed:1", Evidence: evidence(a, b)}}, exitOK, valid)
+	f(health.LedgerMembers{{Evidence: evidence(a, a)}}, exitError, "the statements agree")
+	f(health.LedgerMembers{{Evidence: evidence(a, b)}, {Evidence: evidence(a, propose(t, group, keys[1], "b"))}}, exitError, "wrong signature")
+	f(health.LedgerMembers{{Evidence: pbft.Append(nil, a)}}, exitError, "another kind of message")
+	f(health.LedgerMembers{{}}, exitError, "has no evidence")
 	f(api.LedgerProof{Index: 1, Proof: evidence(a, b)}, exitError, "no proof of entry 1")
 	f(true, exitError, "is not an answer of")
 }
 
 // TestLedgerStatus checks what cluster status and cluster doctor say about a ledger.
 func TestLedgerStatus(t *testing.T) {
-	f := func(m ledgerMembers, wantCode int, wantStatus string, wantFindings ...string) {
+	f := func(m health.LedgerMembers, wantCode int, wantStatus string, wantFindings ...string) {
 		t.Helper()
 		stub := httptest.NewServer(&stubNode{ledger: m})
 		defer stub.Close()
@@ -142,13 +144,12 @@ func TestLedgerStatus(t *testing.T) {
 		if got := strings.Join(strings.Fields(stdout+stderr), " "); code != wantCode || !strings.Contains(got, wantStatus) {
 			t.Errorf("exit code %d, want %d and %q: %s", code, wantCode, wantStatus, got)
 		}
-		looks := (&doctor{http: stub.Client()}).lookAtAll(t.Context(), []string{stub.URL})
-		found := diagnose(looks, looks)
-		if !slices.EqualFunc(found, wantFindings, func(f finding, want string) bool { return strings.Contains(f.wrong, want) }) {
-			t.Errorf("the doctor finds %q, want %q", found, wantFindings)
+		r, err := doctor.Examine(t.Context(), []string{stub.URL}, "", 0)
+		if !slices.EqualFunc(r.Findings, wantFindings, func(f doctor.Finding, want string) bool { return strings.Contains(f.Wrong, want) }) {
+			t.Errorf("the doctor finds %+v, want %q: %v", r.Findings, wantFindings, err)
 		}
 	}
-	m := ledgerMembers{{Address: "a:1", Alive: true, Primary: true}, {Address: "b:1", Alive: true}, {Address: "c:1", Alive: true},
+	m := health.LedgerMembers{{Address: "a:1", Alive: true, Primary: true}, {Address: "b:1", Alive: true}, {Address: "c:1", Alive: true},
 		{Address: "d:1", Alive: true}}
 	f(m, exitOK, "MEMBER ADDRESS PRIMARY ALIVE EVIDENCE 0 a:1 yes yes no 1 b:1 no yes no")
 	m[1].Evidence = []byte{1}

@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"fmt"
@@ -7,14 +7,14 @@ import (
 	"github.com/vectord/vectord/internal/health"
 )
 
-// This file turns the health of a cluster into the findings of cluster doctor.
+// This file turns the health of a cluster into findings.
 
 // healthView returns the health as the leader sees it. Without a leader, it returns the view of the
 // member that reaches the most nodes. It returns nil if no member has reported any.
 func healthView(looks []look) (best *health.Cluster) {
 	most := -1
 	for _, l := range looks {
-		if l.health == nil || l.health.Node(l.self) == nil || view(looks).find(l.self) == nil {
+		if l.health == nil || l.health.Node(l.self) == nil || view(looks).Find(l.self) == nil {
 			continue
 		}
 		sees := 0
@@ -34,35 +34,31 @@ func healthView(looks []look) (best *health.Cluster) {
 }
 
 // diagnoseMajority reports if the cluster's own group has no majority, or none to spare.
-func diagnoseMajority(own *health.Group, add func(remedy, wrong string, args ...any)) {
+func diagnoseMajority(own *health.Group, found *findings) {
 	all := own.Voters()
 	needed := health.Majority(all)
 	switch {
 	case own.Stuck():
-		add("Start the nodes that are down. If they are lost for good, see docs/operations/recovery.md, \"When the majority is lost\".",
+		found.add("Start the nodes that are down. If they are lost for good, see docs/operations/recovery.md, \"When the majority is lost\".",
 			"%s", own.Sentence())
 	case own.Leader == 0:
-		add(electionRemedy, "%s", own.Sentence())
+		found.add(electionRemedy, "%s", own.Sentence())
 	case all == 1:
-		add("Start two more nodes with --cluster-join.",
+		found.add("Start two more nodes with --cluster-join.",
 			"There is only one voter: if it fails, the cluster stops, and its data exists nowhere else.")
 	case own.Current <= needed:
 		remedy := "Start the nodes that are down, or let new ones join and remove those that are lost."
 		if all == own.Current {
 			remedy = "Start another node with --cluster-join."
 		}
-		add(remedy, "No other voter may fail: %d of %d voters are current, and a majority needs %d.", own.Current, all, needed)
+		found.add(remedy, "No other voter may fail: %d of %d voters are current, and a majority needs %d.", own.Current, all, needed)
 	}
 	if all%2 == 0 {
-		add(evenRemedy,
-			"The number of voters is even: %d tolerate the failure of %d, as %d would, and need one more for each write.", all,
-			all-needed, all-1)
+		*found = append(*found, Finding{Harmless: true, Remedy: "This does no harm, but consider adding a node or removing one.",
+			Wrong: fmt.Sprintf("The number of voters is even: %d tolerate the failure of %d, as %d would, and need one more for each write.",
+				all, all-needed, all-1)})
 	}
 }
-
-// evenRemedy belongs to the only finding that is no problem. Scripts wait until doctor finds no
-// problem, and that must also work with four nodes.
-const evenRemedy = "This does no harm, but consider adding a node or removing one."
 
 const electionRemedy = "An election takes up to three seconds, so check again. " +
 	"If there is still no leader, the nodes do not reach each other's cluster ports."
@@ -83,7 +79,7 @@ const recoverRemedy = "use vectord cluster recover-shard or recover-team."
 
 // diagnoseGroups reports the shards and teams that are not healthy, with one finding for each
 // status.
-func diagnoseGroups(h *health.Cluster, add func(remedy, wrong string, args ...any)) {
+func diagnoseGroups(h *health.Cluster, found *findings) {
 	for _, r := range groupRemedies {
 		var sentences []string
 		for _, g := range h.Distributed() {
@@ -92,29 +88,29 @@ func diagnoseGroups(h *health.Cluster, add func(remedy, wrong string, args ...an
 			}
 		}
 		if len(sentences) > 0 {
-			add(r.remedy, "%s", health.List(sentences, "\n   "))
+			found.add(r.remedy, "%s", health.List(sentences, "\n   "))
 		}
 	}
 }
 
 // diagnoseNodes reports the members that are not current, or that are leaving.
-func diagnoseNodes(h *health.Cluster, add func(remedy, wrong string, args ...any)) {
+func diagnoseNodes(h *health.Cluster, found *findings) {
 	for _, n := range h.Nodes {
 		switch n.State {
 		case health.Current, health.Leaderless:
 		case health.Unreachable:
-			add("Start it. If it is lost, let a new node join and remove the lost one (vectord cluster remove).",
+			found.add("Start it. If it is lost, let a new node join and remove the lost one (vectord cluster remove).",
 				"Node %d (%s) does not answer the others.", n.ID, n.Address)
 		case health.Behind:
-			add("Wait if it was away. If it stays behind, its disk, processor or network is slower than the others', or it has too little memory.",
+			found.add("Wait if it was away. If it stays behind, its disk, processor or network is slower than the others', or it has too little memory.",
 				"Node %d (%s) is behind: it does not hear the leader, or lacks entries that the leader applied a second earlier.",
 				n.ID, n.Address)
 		default:
-			add("Wait until it has caught up. If it takes long, see its log.",
+			found.add("Wait until it has caught up. If it takes long, see its log.",
 				"Node %d (%s) is no voter yet: it is catching up.", n.ID, n.Address)
 		}
 		if n.Leaving {
-			add("Do not stop it yet. vectord cluster remove shows the progress, and ends the removal with --abort.",
+			found.add("Do not stop it yet. vectord cluster remove shows the progress, and ends the removal with --abort.",
 				"Node %d (%s) is leaving, and still has %d copies.", n.ID, n.Address, n.Copies)
 		}
 	}
