@@ -122,3 +122,6 @@ func Table(w io.Writer, header []string, rows [][]string) error {
 	}
 	return t.Flush()
 }
+
+// Attempts is how often a benchmark sends a request. Retries would distort the measurement.
+const Attempts = 1

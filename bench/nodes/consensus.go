@@ -1,5 +1,5 @@
-// Package nodes measures how fast several nodes agree on a write, how fast news spreads among them,
-// and how many tasks a server loses when it is killed.
+// Package nodes starts the servers of benchmarks, and has those benchmarks that need several nodes
+// or kill one.
 package nodes
 
 import (

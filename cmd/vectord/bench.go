@@ -23,9 +23,6 @@ const (
 	// benchBaseMax and benchQueriesMax limit how many vectors a benchmark reads into memory.
 	benchBaseMax    = 1 << 27
 	benchQueriesMax = 1 << 20
-
-	// benchAttempts is 1, because retries would distort the measurement.
-	benchAttempts = 1
 )
 
 type benchCmd struct {
@@ -291,7 +288,7 @@ func (c *benchIngestCmd) Run(s *session) error {
 	if err != nil {
 		return fmt.Errorf("--metric: %w", err)
 	}
-	server, err := c.Client(benchAttempts)
+	server, err := c.Client(bench.Attempts)
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,9 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/vectord/vectord/bench/nodes"
 	"github.com/vectord/vectord/bench/relevance"
+	"github.com/vectord/vectord/daemon"
 	"github.com/vectord/vectord/node"
 )
 
@@ -45,7 +47,9 @@ func (c *benchRelevanceCmd) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	return withConfiguredNode(s, c.DataDir, node.Config{Embedder: embedder}, func(n *benchNode) error {
+	server := nodes.Local{Below: c.DataDir, Stderr: s.Stderr, Node: node.Config{Embedder: embedder}}
+	return server.Run(func(d *daemon.Daemon) error {
+		n := d.Node()
 		b := relevance.Bench{Engine: n.Engine(), Tasks: n.Tasks(), Data: c.Data, Sets: c.Sets, CSV: c.CSV, Examples: c.Examples,
 			RunTime: c.RunTime}
 		return printRun(s, c.JSON, b.Run)

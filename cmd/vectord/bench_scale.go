@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/vectord/vectord/bench/nodes"
 	"github.com/vectord/vectord/bench/scale"
 )
 
@@ -100,19 +101,19 @@ func (c *benchScaleCmd) smallerLimit(than int64) (smaller int64) {
 
 // measure runs the benchmark with a new server, and adds its steps to run, which is part of report.
 func (c *benchScaleCmd) measure(s *session, settings scale.Settings, program string, report *scale.Report, run *scale.Run) (err error) {
-	server, err := newBenchServer(s, program, c.DataDir)
+	stderr := &sharedWriter{w: s.Stderr}
+	server, err := nodes.NewProcess(stderr, program, c.DataDir)
 	if err != nil {
 		return err
 	}
-	end := server.close
+	end := server.Close
 	if c.Keep {
 		end = server.Stop
 	}
 	defer func() { err = errors.Join(err, end()) }()
-	server.stderr = &sharedWriter{w: s.Stderr}
-	show := func(text string) { fmt.Fprintln(server.stderr, time.Now().Format(time.TimeOnly), text) }
-	show(run.Name() + ", data in " + server.dir)
-	b := scale.Benchmark{Settings: settings, Server: server, URL: server.url, Dir: server.dir,
+	show := func(text string) { fmt.Fprintln(stderr, time.Now().Format(time.TimeOnly), text) }
+	show(run.Name() + ", data in " + server.Dir)
+	b := scale.Benchmark{Settings: settings, Server: server, URL: server.URL, Dir: server.Dir,
 		MemoryLimit: run.MemoryLimit, SmallerLimit: c.smallerLimit(run.MemoryLimit), Progress: show,
 		Done: func(step scale.Step) {
 			show(step.String())

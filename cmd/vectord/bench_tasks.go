@@ -4,21 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
-	"net"
 	"os"
 	"runtime/pprof"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
-	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/bench/nodes"
 	"github.com/vectord/vectord/daemon"
-	"github.com/vectord/vectord/internal/service"
-	"github.com/vectord/vectord/node"
-	"github.com/vectord/vectord/server"
-	tcpserver "github.com/vectord/vectord/server/tcp"
 )
 
 // throughFlags are the flags that bench tasks and bench messages share.
@@ -36,18 +29,13 @@ type throughFlags struct {
 	JSON      bool          `help:"Print one line of JSON instead of a table." name:"json"`
 }
 
-func (f *throughFlags) run(s *session, durability api.Durability, half bool) error {
-	return withBenchNode(s, f.DataDir, func(n *benchNode) error {
-		b := bench.Tasks{Node: n.Tasks(), Durability: durability, Batch: f.Batch, Producers: f.Producers, Agents: f.Agents,
-			UnderWay: f.UnderWay, Payload: f.Payload, Duration: f.Duration, Rounds: f.Rounds, Half: half}
-		for _, name := range f.Protocols {
-			protocol, err := n.protocol(name)
-			if err != nil {
-				return err
-			}
-			b.Protocols = append(b.Protocols, protocol)
-		}
-		return profiled(f.Profile, func() error { return printRun(s, f.JSON, b.Run) })
+func (f *throughFlags) run(s *session, durability api.Durability) error {
+	b := bench.Tasks{Durability: durability, Batch: f.Batch, Producers: f.Producers, Agents: f.Agents,
+		UnderWay: f.UnderWay, Payload: f.Payload, Duration: f.Duration, Rounds: f.Rounds, Half: true}
+	return profiled(f.Profile, func() error {
+		return printRun(s, f.JSON, func(ctx context.Context, progress func(string)) (bench.TasksReport, error) {
+			return nodes.Local{Below: f.DataDir, Stderr: s.Stderr}.Tasks(ctx, b, f.Protocols, progress)
+		})
 	})
 }
 
@@ -84,7 +72,7 @@ begin when a task should have been submitted.`
 }
 
 // Run runs the benchmark.
-func (c *benchMessagesCmd) Run(s *session) error { return c.run(s, api.InMemory, true) }
+func (c *benchMessagesCmd) Run(s *session) error { return c.run(s, api.InMemory) }
 
 type benchTasksCmd struct {
 	throughFlags `embed:""`
@@ -104,101 +92,7 @@ Good figures: at half of the peak, a task is acknowledged within 10 ms (p50), 30
 }
 
 // Run runs the benchmark.
-func (c *benchTasksCmd) Run(s *session) error { return c.run(s, api.Replicated, true) }
-
-// benchNode is a node in this process with its own data directory, and the servers that a benchmark
-// needs.
-type benchNode struct {
-	*node.Node
-	logger    *slog.Logger
-	closers   []func() error
-	listeners map[string]string // name → address
-}
-
-// withBenchNode opens a node, calls fn with it, and removes its data afterwards.
-func withBenchNode(s *session, below string, fn func(*benchNode) error) error {
-	return withConfiguredNode(s, below, node.Config{}, fn)
-}
-
-// withConfiguredNode is like withBenchNode. It sets the directory and the logger of the
-// configuration.
-func withConfiguredNode(s *session, below string, config node.Config, fn func(*benchNode) error) (err error) {
-	dir, err := os.MkdirTemp(below, "vectord-bench-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	logger := slog.New(slog.NewTextHandler(s.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	config.DataDir, config.Logger = dir, logger
-	opened, err := node.Open(config)
-	if err != nil {
-		return err
-	}
-	n := &benchNode{Node: opened, logger: logger, listeners: map[string]string{}}
-	defer func() {
-		n.Tasks().Interrupt() // ends polls
-		for _, stop := range n.closers {
-			err = errors.Join(err, stop())
-		}
-		err = errors.Join(err, opened.Close())
-	}()
-	return fn(n)
-}
-
-// protocol returns a way to reach the node: direct calls (name "process"), or a connection ("tcp"
-// or "http"). It starts the server for a connection if necessary.
-func (n *benchNode) protocol(name string) (bench.Protocol, error) {
-	protocol := bench.Protocol{Name: name}
-	switch name {
-	case "process":
-		protocol.Dial = func(context.Context) (bench.TaskClient, io.Closer, error) { return n.Tasks(), nil, nil }
-		return protocol, nil
-	case "tcp":
-		address, err := n.serve(name, tcpserver.New(n.Tasks(), n.Engine(), tcpserver.Options{Logger: n.logger}))
-		protocol.Dial = func(ctx context.Context) (bench.TaskClient, io.Closer, error) {
-			c, err := client.DialTCP(ctx, address, client.TCPOptions{Attempts: benchAttempts})
-			if err != nil {
-				return nil, nil, err
-			}
-			return bench.OverTCP(c), c, nil
-		}
-		return protocol, err
-	case "http":
-		address, err := n.serve(name, server.New(n.Engine(), server.Options{Scheduler: n.Tasks(), Logger: n.logger}))
-		protocol.Dial = func(context.Context) (bench.TaskClient, io.Closer, error) {
-			c, err := client.New("http://"+address, client.Options{Attempts: benchAttempts})
-			if err != nil {
-				return nil, nil, err
-			}
-			return bench.OverHTTP(c), nil, nil
-		}
-		return protocol, err
-	}
-	return protocol, fmt.Errorf("--protocols: %q is unknown, expected process, tcp or http", name)
-}
-
-// serve starts a service on a free loopback port and returns its address.
-func (n *benchNode) serve(name string, service interface {
-	Serve(net.Listener) error
-	Shutdown(context.Context) error
-}) (string, error) {
-	if address := n.listeners[name]; address != "" {
-		return address, nil
-	}
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	served := make(chan error, 1)
-	go func() { served <- service.Serve(ln) }()
-	n.closers = append(n.closers, func() error {
-		ctx, cancel := context.WithTimeout(context.Background(), daemon.StopWithin)
-		defer cancel()
-		return errors.Join(service.Shutdown(ctx), <-served)
-	})
-	n.listeners[name] = ln.Addr().String()
-	return n.listeners[name], nil
-}
+func (c *benchTasksCmd) Run(s *session) error { return c.run(s, api.Replicated) }
 
 type benchRouteCmd struct {
 	DataDir  string        `help:"Directory for the node's temporary data; default: the system's temporary directory." placeholder:"DIR"`
@@ -232,8 +126,8 @@ Good figures: a p99 of assignments below 1 ms with up to 10,000 agents, and an i
 
 // Run runs the benchmark.
 func (c *benchRouteCmd) Run(s *session) error {
-	return withBenchNode(s, c.DataDir, func(n *benchNode) error {
-		b := bench.Route{Node: n.Tasks(), Dim: c.Dim, Samples: c.Samples, Agents: c.Agents, Load: c.Load, RunTime: c.RunTime,
+	return nodes.Local{Below: c.DataDir, Stderr: s.Stderr}.Run(func(d *daemon.Daemon) error {
+		b := bench.Route{Node: d.Node().Tasks(), Dim: c.Dim, Samples: c.Samples, Agents: c.Agents, Load: c.Load, RunTime: c.RunTime,
 			Duration: c.Duration, Seed: c.Seed}
 		for _, text := range c.Cases {
 			var of bench.RouteCase
@@ -281,44 +175,15 @@ Good figures: below 512 MiB under the load, of which the index takes less than 1
 func (c *benchFootprintCmd) Run(s *session) error {
 	b := bench.Footprint{URL: c.URL, Process: c.Process, Points: c.Points, Dim: c.Dim, Agents: c.Agents, Queued: c.Queued,
 		Rate: c.Rate, Searches: c.Searches, Duration: c.Duration}
-	return printRun(s, c.JSON, func(ctx context.Context, progress func(string)) (bench.FootprintReport, error) {
+	return printRun(s, c.JSON, func(ctx context.Context, progress func(string)) (report bench.FootprintReport, err error) {
 		if c.URL != "" {
-			return runFootprint(ctx, &b, progress)
+			return nodes.Footprint(ctx, &b, progress)
 		}
-		return footprintOfNew(ctx, s, c.Server, c.DataDir, c.MemoryLimit.String(), &b, progress)
+		server, err := nodes.NewProcess(s.Stderr, c.Server, c.DataDir, "--memory-limit", c.MemoryLimit.String())
+		if err != nil {
+			return report, err
+		}
+		defer func() { err = errors.Join(err, server.Close()) }()
+		return server.Footprint(ctx, &b, progress)
 	})
 }
-
-// footprintOfNew starts a server with a memory limit, runs the benchmark with it, and stops it. See
-// newBenchServer for program and below.
-func footprintOfNew(ctx context.Context, s *session, program, below, memoryLimit string, b *bench.Footprint,
-	progress func(string)) (report bench.FootprintReport, err error) {
-	server, err := newBenchServer(s, program, below, "--memory-limit", memoryLimit)
-	if err != nil {
-		return report, err
-	}
-	defer func() { err = errors.Join(err, server.close()) }()
-	if err := server.Start(); err != nil {
-		return report, err
-	}
-	b.URL, b.Process = server.url, server.running.Process.Pid
-	return runFootprint(ctx, b, progress)
-}
-
-// runFootprint waits until the server is ready and runs the benchmark.
-func runFootprint(ctx context.Context, b *bench.Footprint, progress func(string)) (report bench.FootprintReport, err error) {
-	if b.Client, err = client.New(b.URL, client.Options{Attempts: benchAttempts}); err != nil {
-		return report, err
-	}
-	ready, cancel := context.WithTimeout(ctx, footprintStart)
-	defer cancel()
-	for b.Client.Ready(ready) != nil {
-		if service.Sleep(ready, 10*time.Millisecond) != nil {
-			return report, fmt.Errorf("%s: no answer within %v", b.URL, footprintStart)
-		}
-	}
-	return b.Run(ctx, progress)
-}
-
-// footprintStart limits how long the measured server may take to start.
-const footprintStart = 30 * time.Second
