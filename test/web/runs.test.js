@@ -131,6 +131,12 @@ test('the stream goes on without gaps after its connection breaks', needsModel, 
     assert.equal(await output.locator('pre').textContent(), 'one twö three {"tool":"search"}\n');
     await output.getByText('live').waitFor();
 
+    // An error in the stream is no chunk, and the page goes on after the last one.
+    const again = page.waitForRequest(/\/stream/);
+    streams.forEach((stream) => stream.destroyed || stream.write('event: error\ndata: {"error": "busy"}\n\n', () => stream.destroy()));
+    assert.match((await again).url(), /after=/);
+    await output.getByText('live').waitFor();
+
     // If the server drops chunks before the page has read them, the page says so and shows the
     // newest.
     await page.route(/stream/, (route) => route.abort());

@@ -303,7 +303,8 @@ export function useStream(path: string, receive: (events: StreamEvent[], fromSta
             for await (const text of response.body!.pipeThrough(new TextDecoderStream())) {
                 const lines = (rest + text).split('\n');
                 rest = lines.pop()!;
-                const events = lines.filter((line) => line.startsWith('data:')).map((line) => parse(line.slice(5)) as StreamEvent);
+                const events = lines.filter((line) => line.startsWith('data:')).map((line) => parse(line.slice(5)) as StreamEvent)
+                    .filter((event) => !('error' in event)); // it ends the connection, and the next request gets it as its status
                 if (events.length > 0) {
                     receive(events, after === 0);
                     after = events.at(-1)!.id;
