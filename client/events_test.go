@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strconv"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/vectord/vectord/api"
 )
@@ -71,6 +74,47 @@ func TestEvents(t *testing.T) {
 	if err := follow(api.EventSource{After: 2}, nil); err == nil || len(asked) != 1 {
 		t.Errorf("an error in the stream: %v after %q", err, asked)
 	}
+}
+
+// TestQuietEvents follows a stream that a proxy closes more often than the client has attempts.
+func TestQuietEvents(t *testing.T) {
+	f := func(lasts time.Duration, want int) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) {
+			opened := 0
+			c, err := New("http://server", Options{Attempts: 3, HTTPClient: &http.Client{Transport: quietStreams(func() (time.Duration, bool) {
+				opened++
+				return lasts, opened == 10
+			})}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			err = c.Tasks().Events(t.Context(), api.EventSource{}, func(api.TaskEvent) error { return context.Canceled })
+			if opened != want || errors.Is(err, context.Canceled) != (want == 10) {
+				t.Errorf("streams of %v: %d were opened, want %d; error %v", lasts, opened, want, err)
+			}
+		})
+	}
+	f(streamSteadyAfter, 10)
+	f(streamSteadyAfter/2, 3)
+}
+
+// quietStreams says for each stream how long it lasts, and whether it ends with an event.
+type quietStreams func() (lasts time.Duration, event bool)
+
+func (next quietStreams) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Path != "/events" { // the client asks whether the server is alive
+		return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
+	}
+	lasts, event := next()
+	body, w := io.Pipe()
+	time.AfterFunc(lasts, func() {
+		if event {
+			fmt.Fprint(w, "data: {\"id\":1}\n\n")
+		}
+		w.Close()
+	})
+	return &http.Response{StatusCode: http.StatusOK, Body: body}, nil
 }
 
 // TestEventsWhenTheServerStops checks that the events of a task go on after a server has ended the

@@ -1129,6 +1129,51 @@ func TestDistributedMemories(t *testing.T) {
 	both("left", func(co *Coordinator) (any, error) { return co.Count(ctx, "c", api.CountRequest{}) })
 }
 
+// leavingShards calls leave before each write to a shard, and refuses it if its context has ended.
+type leavingShards struct {
+	*cluster
+	leave func()
+}
+
+func (c leavingShards) Shard(p api.ShardPlacement) query.ShardClient {
+	return leavingShard{c.cluster.Shard(p), c.leave}
+}
+
+type leavingShard struct {
+	query.ShardClient
+	leave func()
+}
+
+func (s leavingShard) WritePrepared(ctx context.Context, name string, w PreparedWrite) (int, error) {
+	s.leave()
+	if err := ctx.Err(); err != nil {
+		return 0, err
+	}
+	return s.ShardClient.WritePrepared(ctx, name, w)
+}
+
+// TestForgetOutlivesItsCaller lets the caller leave when the first shard gets its part.
+func TestForgetOutlivesItsCaller(t *testing.T) {
+	t.Parallel()
+	w, c := newTwins(t, 1, 3)
+	var stored []api.Memory
+	var s api.MemorySelector
+	for i := range uint64(20) {
+		s.IDs = append(s.IDs, api.NumberID(i))
+		stored = append(stored, api.Memory{ID: &s.IDs[i], Text: "x", Vector: new(w.vector(""))})
+	}
+	if _, err := w.distributed.StoreMemories(t.Context(), "c", stored, nil, api.WriteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	ctx, leave := context.WithCancel(t.Context())
+	defer leave()
+	c.base.join(leavingShards{c, leave})
+	_, _ = c.base.engine.ForgetMemories(ctx, "c", s) // nobody waits for the result
+	if left, err := c.base.engine.Count(t.Context(), "c", api.CountRequest{}); left != 0 || err != nil {
+		t.Errorf("%d memories are left: %v", left, err)
+	}
+}
+
 // TestNotOfferedForDistributed checks that a single server cannot replace a distributed collection.
 func TestNotOfferedForDistributed(t *testing.T) {
 	_, co := threeShards(t)
