@@ -49,7 +49,7 @@ func newDocumentBench(t *testing.T, shards int, distributed bool) *documentBench
 	b.engine.main().models, b.engine.main().reader.Models, b.engine.reader.Models = models, models, models
 	config := api.DefaultCollectionConfig(toyDim, api.Cosine)
 	config.Params.ShardNumber, config.Params.Distributed = shards, distributed
-	b.must(b.engine.CreateCollection(t.Context(), "c", config))
+	testutil.Must(b.t, b.engine.CreateCollection(t.Context(), "c", config))
 	for _, p := range b.documents().Collection.Placement {
 		c.Shard(p)
 		db := c.shards[p.Shard].db
@@ -65,16 +65,9 @@ func forEachLayout(t *testing.T, test func(t *testing.T, b *documentBench)) {
 	t.Run("distributed", func(t *testing.T) { test(t, newDocumentBench(t, 3, true)) })
 }
 
-func (b *documentBench) must(err error) {
-	b.t.Helper()
-	if err != nil {
-		b.t.Fatal(err)
-	}
-}
-
 func (b *documentBench) documents() documents.Store {
 	s, err := b.engine.documentsOf("c")
-	b.must(err)
+	testutil.Must(b.t, err)
 	return s
 }
 
@@ -83,7 +76,7 @@ func (b *documentBench) store(d api.NewDocument, status api.DocumentStatus, pass
 	b.t.Helper()
 	b.embedded.Store(0)
 	got, err := b.engine.StoreDocuments(b.t.Context(), "c", []api.NewDocument{d})
-	b.must(err)
+	testutil.Must(b.t, err)
 	want := api.DocumentResult{Name: d.Name, Status: status, Passages: passages, Embedded: embedded}
 	if got[0] != want || b.embedded.Load() != int64(embedded) {
 		b.t.Fatalf("got %+v after embedding %d texts, want %+v", got[0], b.embedded.Load(), want)
@@ -93,7 +86,7 @@ func (b *documentBench) store(d api.NewDocument, status api.DocumentStatus, pass
 func (b *documentBench) search(q api.DocumentQuery) []api.DocumentHit {
 	b.t.Helper()
 	hits, err := b.engine.SearchDocuments(b.t.Context(), "c", q)
-	b.must(err)
+	testutil.Must(b.t, err)
 	return hits
 }
 
@@ -148,7 +141,7 @@ func TestDocuments(t *testing.T) {
 		b.store(api.NewDocument{Name: "empty"}, api.DocumentCreated, 0, 0)
 		b.hasPoints(3 + 4)
 		_, err := b.engine.StoreMemories(t.Context(), "c", []api.Memory{{Text: "dog"}}, nil, api.WriteOptions{})
-		b.must(err)
+		testutil.Must(b.t, err)
 
 		best := func(q api.DocumentQuery, want string) {
 			t.Helper()
@@ -183,7 +176,7 @@ func TestDocuments(t *testing.T) {
 		lists(api.DocumentList{Prefix: "e"}, "empty:0 > ")
 
 		lookalike := api.Point{ID: api.NumberID(1), Payload: []byte(`{"kind":"passage","document":"empty"}`)} // of a client
-		b.must(testutil.ErrOf(b.engine.Write(t.Context(), "c", api.Upsert(lookalike), api.WriteOptions{})))
+		testutil.Must(b.t, testutil.ErrOf(b.engine.Write(t.Context(), "c", api.Upsert(lookalike), api.WriteOptions{})))
 		if n, err := b.engine.DeleteDocuments(t.Context(), "c", []string{shop.Name, "empty", "empty", "none"}); err != nil || n != 2 {
 			t.Fatalf("deleted %d: %v", n, err)
 		}
@@ -262,10 +255,10 @@ func (b *documentBench) storeUntil(points int, d api.NewDocument) {
 	ctx, s := b.t.Context(), b.documents()
 	s.Points = &crashingPoints{s.Points, points}
 	w, err := s.NewWrite(ctx, toyModel{}, []api.NewDocument{d})
-	b.must(err)
+	testutil.Must(b.t, err)
 	if err = w.Stage(ctx, time.Now()); err == nil {
 		ops, _, failed := w.Finish(ctx, 1)
-		b.must(failed)
+		testutil.Must(b.t, failed)
 		err = s.Commit(ctx, ops)
 	}
 	if !errors.Is(err, errCrashed) {
@@ -279,7 +272,7 @@ func TestInterruptedDocument(t *testing.T) {
 		b.finds("")
 		for _, points := range []int{1, editionPassages, editionPassages + 1, 2 * editionPassages} {
 			_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("a", "old")})
-			b.must(err)
+			testutil.Must(b.t, err)
 			b.hasPoints(editionPassages + 1)
 			b.storeUntil(points, edition("a", "new"))
 			if points <= editionPassages {
@@ -296,7 +289,7 @@ func TestInterruptedDocument(t *testing.T) {
 		}
 		b.finds("")
 		_, err = b.engine.DeleteDocuments(t.Context(), "c", []string{"a"})
-		b.must(err)
+		testutil.Must(b.t, err)
 		b.hasPoints(0)
 	})
 }
@@ -306,7 +299,7 @@ func TestDocumentChangesDuringSearch(t *testing.T) {
 	b := newDocumentBench(t, 1, false)
 	store := func(word string) {
 		_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("a", word)})
-		b.must(err)
+		testutil.Must(b.t, err)
 	}
 	f := func(round int, before, after func(), want string) {
 		t.Helper()
@@ -385,8 +378,8 @@ func TestSearchDuringImport(t *testing.T) {
 		many = append(many, api.NewDocument{Name: fmt.Sprint(i), Text: "Refunds"})
 	}
 	w, err := b.documents().NewWrite(t.Context(), toyModel{}, many)
-	b.must(err)
-	b.must(w.Stage(t.Context(), time.Now()))
+	testutil.Must(b.t, err)
+	testutil.Must(b.t, w.Stage(t.Context(), time.Now()))
 	if hits := b.search(api.DocumentQuery{Text: "refunds", Limit: 1}); len(hits) != 1 || hits[0].Document != "done" {
 		t.Errorf("%+v", hits)
 	}
@@ -397,7 +390,7 @@ func TestStoringRepairsDocument(t *testing.T) {
 	b.store(edition("a", "old"), api.DocumentCreated, editionPassages, editionPassages)
 	_, err := b.engine.Write(t.Context(), "c", []api.Operation{{Kind: api.OpDelete,
 		Filter: &api.Filter{Must: []api.Condition{memories.Equals("heading", "Part 2")}}}}, api.WriteOptions{})
-	b.must(err)
+	testutil.Must(b.t, err)
 	b.store(edition("a", "old"), api.DocumentUpdated, editionPassages, 1)
 	b.finds("old")
 }
@@ -406,7 +399,7 @@ func TestStoringRepairsDocument(t *testing.T) {
 func TestDocumentsInStrictMode(t *testing.T) {
 	b := newDocumentBench(t, 1, false)
 	b.store(edition("a", "old"), api.DocumentCreated, editionPassages, editionPassages)
-	b.must(b.engine.UpdateCollection(t.Context(), "c", api.CollectionUpdate{StrictMode: json.RawMessage(
+	testutil.Must(b.t, b.engine.UpdateCollection(t.Context(), "c", api.CollectionUpdate{StrictMode: json.RawMessage(
 		`{"enabled":true,"max_query_limit":2,"upsert_max_batchsize":1,"unindexed_filtering_retrieve":false}`)}))
 	b.store(edition("a", "new"), api.DocumentUpdated, editionPassages, editionPassages)
 	b.hasPoints(editionPassages + 1)

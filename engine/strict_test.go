@@ -51,11 +51,7 @@ func (l strictCollection) index(path, schema string) {
 	l.want("", err)
 }
 
-func (l strictCollection) filter(text string) *api.Filter {
-	f, err := api.ParseFilter([]byte(text))
-	l.want("", err)
-	return f
-}
+func (l strictCollection) filter(text string) *api.Filter { return filterFrom(l.t, text) }
 
 func (l strictCollection) write(op api.Operation) error {
 	_, err := l.engine.Write(l.t.Context(), "c", []api.Operation{op}, api.WriteOptions{})
@@ -181,14 +177,15 @@ func TestTokens(t *testing.T) {
 	l.want("", l.set(`{"write_rate_limit":7}`))
 	l.want("", l.write(all))
 	var refused *api.Error
-	if err := l.write(all); !errors.As(err, &refused) || refused.RetryAfter.Round(5*time.Second) > 35*time.Second {
+	if err := l.write(all); !errors.As(err, &refused) || refused.Code != api.CodeRateLimited ||
+		refused.RetryAfter <= 0 || refused.RetryAfter.Round(5*time.Second) > 35*time.Second {
 		t.Errorf("5 matches with 2 of 7 tokens: %v", err)
 	}
 	l.want("", l.set(`{"write_rate_limit":2}`))
 	l.want("", l.write(all)) // it cannot be split, so it must be able to pass
 }
 
-// largeOperations returns operations that are just too large for older programs.
+// largeOperations returns operations that just exceed the limits that writes once had.
 func (l strictCollection) largeOperations() []api.Operation {
 	many := func(text string, n int) string { return strings.Repeat(text+",", n-1) + text }
 	indices := make([]uint32, 1<<16+1)
@@ -217,6 +214,6 @@ func TestLargeWritesAreAccepted(t *testing.T) {
 	for _, op := range l.largeOperations() {
 		l.want("", l.write(op))
 		// Every member of a ledger checks the commands itself.
-		l.want("", (&Applier{db: l.db}).checkWrite(&commands.Write{Operations: []api.Operation{op}, Collection: 99}))
+		l.want("", (&Applier{db: l.db}).checkWrite(&commands.Write{Operations: []api.Operation{op}, Collection: 1, Shard: 1}))
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -101,7 +102,7 @@ func (b *changeBench) await(holds func(p *api.ModelChangeProgress) bool) api.Col
 		if err == nil && holds(info.ModelChange) {
 			return info
 		}
-		if time.Since(begun) > time.Minute {
+		if time.Since(begun) > testutil.Timeout {
 			b.t.Fatalf("still %+v, %q, %v", info.ModelChange, info.Problem, err)
 		}
 	}
@@ -191,7 +192,7 @@ func TestModelChangeWithWritersAndCrash(t *testing.T) {
 		b := openChangeBench(t, disk, stallAt(next, "first 400", stalled, nil), oldModel)
 		busy(b, func() {
 			must(b.ChangeModel(background, "c", changeToNew))
-			<-stalled
+			testutil.Receive(t, "the model to stall", stalled)
 		})
 		crashed := disk.Crash(50, 1)
 		info := b.await(func(*api.ModelChangeProgress) bool { return true })
@@ -203,8 +204,8 @@ func TestModelChangeWithWritersAndCrash(t *testing.T) {
 
 		stalled, resume := make(chan struct{}), make(chan struct{})
 		b = openChangeBench(t, crashed, stallAt(next, "first 400", stalled, resume), oldModel)
-		<-stalled
-		if p := b.await(func(*api.ModelChangeProgress) bool { return true }).ModelChange; p.Embedded < info.ModelChange.Embedded {
+		testutil.Receive(t, "the model to stall", stalled)
+		if p := b.await(func(*api.ModelChangeProgress) bool { return true }).ModelChange; p == nil || p.Embedded < info.ModelChange.Embedded {
 			t.Errorf("after the crash %+v, before it %+v", p, info.ModelChange)
 		}
 		busy(b, func() {
@@ -233,10 +234,10 @@ func TestModelChangeMeetsWrites(t *testing.T) {
 		return done
 	}
 	before := slow(textPoint(3, "late")) // knows nothing of the change
-	<-late
+	testutil.Receive(t, "the late write to stall", late)
 	must(b.write(api.Operation{Kind: api.OpClearPayload, IDs: ids(99)}))
 	must(b.ChangeModel(background, "c", changeToNew))
-	<-stalled
+	testutil.Receive(t, "the model to stall", stalled)
 	// Point 1 has its hidden vector already, and point 70 is being embedded.
 	must(b.write(api.Operation{Kind: api.OpSetPayload, IDs: append(ids(1), ids(70)...), Payload: textPayload("edited")}))
 	must(b.write(api.Operation{Kind: api.OpDeleteVectors, IDs: ids(2), Keys: []string{"v"}}))
@@ -245,14 +246,14 @@ func TestModelChangeMeetsWrites(t *testing.T) {
 		t.Errorf("deleting the name: %v", err)
 	}
 	close(resume)
-	info := b.await(func(p *api.ModelChangeProgress) bool { return p.WithoutText == 1 })
+	info := b.await(func(p *api.ModelChangeProgress) bool { return p == nil || p.WithoutText == 1 })
 	if info.Status != api.StatusRed || !strings.Contains(info.Problem, "such as 99") {
 		t.Errorf("with a point without a text: %s, %q", info.Status, info.Problem)
 	}
 	must(b.write(api.Operation{Kind: api.OpSetPayload, IDs: ids(99), Payload: textPayload("found")}))
 	b.await(changeEnded)
 	close(goOn)
-	if err := <-before; api.CodeOf(err) != api.CodeModelChanged {
+	if err := testutil.Receive(t, "the late write", before); api.CodeOf(err) != api.CodeModelChanged {
 		t.Errorf("a write from before the change: %v", err)
 	}
 	for id, text := range map[int]string{1: "edited", 3: "first 3", 70: "edited", 99: "found"} {
@@ -273,7 +274,7 @@ func TestModelChangeIsCanceled(t *testing.T) {
 	b := &changeBench{t, n, n.Engine()}
 	b.fill(1, 100)
 	must(b.ChangeModel(background, "c", changeToNew))
-	<-stalled
+	testutil.Receive(t, "the model to stall", stalled)
 	snapshot, err := b.CreateSnapshot(background, "c")
 	must(err)
 	for _, want := range []bool{true, false} {
@@ -360,7 +361,7 @@ func TestModelChangeSurvivesItsLeader(t *testing.T) {
 		b := at(others[0])
 		b.fill(2, 100)
 		must(b.ChangeModel(background, "c", changeToNew))
-		<-stalled
+		testutil.Receive(t, "the model to stall", stalled)
 		leader.shut()
 		close(resume)
 		b.await(changeEnded)

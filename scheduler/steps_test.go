@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
@@ -196,8 +197,8 @@ func TestStream(t *testing.T) {
 		task := h.start(api.NewTask{})
 		h.must(h.write(task, 0, chunk("s", "1"), api.Output{Log: "hello"}))
 		h.must(h.write(task, 1, api.Output{Log: "hello"}, chunk("s", "2"))) // after a lost response
-		if err := h.write(task, 4, chunk("s", "9")); err == nil {
-			t.Fatal("a gap was accepted")
+		if err := h.write(task, 4, chunk("s", "9")); !strings.Contains(fmt.Sprint(err), "output_offset") {
+			t.Fatalf("a write after a gap: %v", err)
 		}
 		h.failWith(task, "x", false)
 		task = h.next()
@@ -229,11 +230,11 @@ func TestStreamLimits(t *testing.T) {
 		h.must(h.write(large, 0, slices.Repeat([]api.Output{{Chunk: []byte(strings.Repeat("1", api.MaxChunkBytes))}}, 130)...))
 		h.complete(large)
 		h.complete(old)
-		if got, _ := h.streamOf(old.ID, 0); !slices.Equal(got, []string{"1 truncated ", "2 chunk 2", "2 end "}) {
-			t.Fatalf("got %q", got)
+		if got, err := h.streamOf(old.ID, 0); err != nil || !slices.Equal(got, []string{"1 truncated ", "2 chunk 2", "2 end "}) {
+			t.Fatalf("got %q, %v", got, err)
 		}
-		if got, _ := h.streamOf(large.ID, 0); len(got) != 129 || got[0] != "3 truncated " {
-			t.Fatalf("got %d events from %q on", len(got), got[0])
+		if got, err := h.streamOf(large.ID, 0); err != nil || len(got) != 129 || got[0] != "3 truncated " {
+			t.Fatalf("got %d events from %q on: %v", len(got), got[:min(len(got), 1)], err)
 		}
 		if _, err := h.streamOf(large.ID, 2); api.CodeOf(err) != api.CodeEventsCompacted {
 			t.Fatalf("a reader that is left behind got %v", err)
@@ -243,18 +244,21 @@ func TestStreamLimits(t *testing.T) {
 
 func TestStreamFollows(t *testing.T) {
 	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
-		task, events := h.start(api.NewTask{}), make(chan api.StreamEvent)
+		task, events, ended := h.start(api.NewTask{}), make(chan api.StreamEvent, 4), make(chan error, 1)
 		ctx, cancel := context.WithCancel(background)
 		defer cancel()
-		go h.s.Stream(ctx, task.ID, 0, func(e api.StreamEvent) error { events <- e; return nil })
+		go func() {
+			ended <- h.s.Stream(ctx, task.ID, 0, func(e api.StreamEvent) error { events <- e; return nil })
+		}()
 		for i := range 3 {
 			h.must(h.write(task, i, api.Output{Chunk: []byte("1")}))
-			if (<-events).ID != uint64(i+1) {
+			if testutil.Receive(t, "a chunk", events).ID != uint64(i+1) {
 				t.Fatalf("chunk %d is missing", i+1)
 			}
 		}
 		h.complete(task)
-		if (<-events).Status != api.TaskCompleted {
+		h.must(testutil.Receive(t, "Stream to return", ended))
+		if testutil.Receive(t, "the end", events).Status != api.TaskCompleted {
 			t.Fatal("the end is missing")
 		}
 	})

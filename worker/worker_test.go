@@ -75,9 +75,9 @@ func (h brokenHandler) WithAttrs([]slog.Attr) slog.Handler     { return h }
 func newFixture(t *testing.T, o worker.Options) *fixture {
 	t.Parallel()
 	db, err := vectord.Open(t.TempDir(), nil)
-	check(err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { db.Close() })
-	check(db.Queues().Put(t.Context(), "q", api.QueueConfig{MaxAttempts: 1}))
+	testutil.Must(t, db.Queues().Put(t.Context(), "q", api.QueueConfig{MaxAttempts: 1}))
 	f := &fixture{T: t, db: db, ended: make(chan error, 1)}
 	o.Queues, o.Name, o.Logger = []string{"q"}, "w", slog.New(brokenHandler{})
 	f.w = worker.New(intercepted{db, f}, o)
@@ -96,8 +96,8 @@ func (f *fixture) start(fn func(ctx context.Context, n int) (any, error)) {
 
 func (f *fixture) submit(task api.NewTask) api.TaskID {
 	submitted, err := f.db.Tasks().Submit(f.Context(), "q", []api.NewTask{task})
-	check(err)
-	check(submitted[0].Err)
+	testutil.Must(f.T, err)
+	testutil.Must(f.T, submitted[0].Err)
 	return submitted[0].TaskID
 }
 
@@ -109,7 +109,7 @@ func (f *fixture) expect(id api.TaskID, want string) api.Task {
 	ctx, cancel := context.WithTimeout(f.Context(), testutil.Timeout)
 	defer cancel()
 	task, err := f.db.Tasks().Result(ctx, id, time.Hour)
-	check(err)
+	testutil.Must(f.T, err)
 	got := string(task.Result)
 	if task.Status == api.TaskFailed {
 		got = task.Error.Code
@@ -121,7 +121,7 @@ func (f *fixture) expect(id api.TaskID, want string) api.Task {
 }
 
 func (f *fixture) chunks(id api.TaskID) (chunks []string) {
-	check(f.db.Tasks().Stream(f.Context(), id, 0, func(e api.StreamEvent) error {
+	testutil.Must(f.T, f.db.Tasks().Stream(f.Context(), id, 0, func(e api.StreamEvent) error {
 		if e.Type == api.StreamChunk {
 			chunks = append(chunks, string(e.Chunk))
 		}
@@ -264,7 +264,7 @@ func TestMistakesOfFunctions(t *testing.T) {
 
 func TestEffectsComeWithTheCompletion(t *testing.T) {
 	f := newFixture(t, worker.Options{})
-	check(f.db.Collections().Create(t.Context(), "notes", api.DefaultCollectionConfig(256, api.Cosine)))
+	testutil.Must(t, f.db.Collections().Create(t.Context(), "notes", api.DefaultCollectionConfig(256, api.Cosine)))
 	f.start(func(ctx context.Context, n int) (any, error) {
 		check(worker.Submit(ctx, "next", n, &api.NewTask{OtherQueue: "later"}))
 		check(worker.Remember(ctx, "notes", nil, api.Memory{Text: fmt.Sprint("fact ", n)}))
@@ -273,9 +273,9 @@ func TestEffectsComeWithTheCompletion(t *testing.T) {
 	f.expect(f.submit(number(1)), "error")
 	f.expect(f.submit(number(0)), "0")
 	tasks, err := f.db.Tasks().Count(t.Context(), api.TaskScroll{Queue: "later", Type: "next"})
-	check(err)
+	testutil.Must(t, err)
 	memories, err := f.db.Points().Count(t.Context(), "notes", api.CountRequest{})
-	check(err)
+	testutil.Must(t, err)
 	if tasks != 1 || memories != 1 {
 		t.Errorf("%d follow-up tasks and %d memories, want one of each", tasks, memories)
 	}
@@ -353,7 +353,7 @@ func TestLogger(t *testing.T) {
 	})
 	last := func(lines int) api.LogLine {
 		logs, err := f.db.Tasks().Logs(t.Context(), f.expect(f.submit(number(lines)), "true").ID)
-		check(err)
+		testutil.Must(t, err)
 		return logs.Lines[len(logs.Lines)-1]
 	}
 	if line := last(10 * api.MaxTaskBatch); !strings.Contains(line.Log, "lines were dropped") {
@@ -366,7 +366,7 @@ func TestLogger(t *testing.T) {
 
 func TestLeaseIsRenewed(t *testing.T) {
 	f := newFixture(t, worker.Options{})
-	check(f.db.Queues().Put(t.Context(), "q", api.QueueConfig{LeaseSeconds: 3}))
+	testutil.Must(t, f.db.Queues().Put(t.Context(), "q", api.QueueConfig{LeaseSeconds: 3}))
 	f.start(func(ctx context.Context, _ int) (any, error) {
 		for leased := worker.Task(ctx); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 			if now, err := f.db.Tasks().Get(ctx, leased.ID); err != nil || now.LeaseExpiresAt > leased.LeaseExpiresAt {
@@ -396,14 +396,14 @@ func TestShutdownGivesTasksBack(t *testing.T) {
 	testutil.Receive(t, "a start", started)
 	testutil.Receive(t, "a start", started)
 	f.stop()
-	check(testutil.Receive(t, "the end", f.ended))
+	testutil.Must(t, testutil.Receive(t, "the end", f.ended))
 	close(release)
 	if testutil.Receive(t, "the abandoned function", late) == nil {
 		t.Error("an abandoned function can still stream")
 	}
 	for _, id := range ids {
-		if task, _ := f.db.Tasks().Get(t.Context(), id); task.Status != api.TaskQueued {
-			t.Errorf("the task is %s: %+v", task.Status, task.Attempts)
+		if task, err := f.db.Tasks().Get(t.Context(), id); err != nil || task.Status != api.TaskQueued {
+			t.Errorf("the task is %s: %+v, %v", task.Status, task.Attempts, err)
 		}
 	}
 	if agents, err := f.db.Agents().List(t.Context()); err != nil || len(agents) > 0 {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/test/testserver"
 )
@@ -15,12 +16,6 @@ import (
 func TestImportDocuments(t *testing.T) {
 	minilmtest.Need(t)
 	url := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "").url()
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	f := func(wantCode int, want string, args ...string) {
 		t.Helper()
 		code, stdout, stderr := invoke(t, []string{"VECTORD_URL=" + url}, args...)
@@ -32,8 +27,8 @@ func TestImportDocuments(t *testing.T) {
 	at := func(name string) string { return filepath.Join(root, name) }
 	write := func(name, text string) {
 		t.Helper()
-		must(os.MkdirAll(filepath.Dir(at(name)), 0o700))
-		must(os.WriteFile(at(name), []byte(text), 0o600))
+		testutil.Must(t, os.MkdirAll(filepath.Dir(at(name)), 0o700))
+		testutil.Must(t, os.WriteFile(at(name), []byte(text), 0o600))
 	}
 	load := func(wantCode int, want string, args ...string) {
 		t.Helper()
@@ -71,7 +66,7 @@ func TestImportDocuments(t *testing.T) {
 	write("book/shop/rules.md", refunds+"Fridays.\n")
 	write("book/bikes.txt", "v\xe9lo")
 	write("book/long.md", strings.Repeat("\n", 500_000)+"The server refuses so many lines.")
-	must(os.Remove(at("book/lunch.html")))
+	testutil.Must(t, os.Remove(at("book/lunch.html")))
 	load(exitError, "bikes.txt: is not in UTF-8.*long.md: .*2 files could not be imported.*1 changed, 0 unchanged; embedded 1 of 2.*"+
 		"kept 1 document of deleted or skipped files, such as book/lunch.html", at("book"))
 	load(exitOK, "rules.md\nwould delete book/lunch.html\n$", at("book"), "--prune", "--dry-run")
@@ -92,7 +87,7 @@ func TestImportDocuments(t *testing.T) {
 	load(exitError, "skipped 1 ignored: .*--all also reads", at("repo/app"))
 	load(exitOK, "^secret.txt\n$", at("repo/app/secret.txt"), "--all", "--dry-run")
 	_, err := testserver.Client(t, url).Documents().Delete(t.Context(), "c", []string{"app/main.txt"})
-	must(err)
+	testutil.Must(t, err)
 
 	f(exitOK, "\n[0-9a-f-]+\n$", "memories", "add", "notes", "likes trains", "--user", "ada", "--pinned")
 	f(exitOK, "has no documents.*memories search", "search", "notes", "trains")

@@ -142,7 +142,7 @@ func TestMigration(t *testing.T) {
 	g.closed.Store(killedAt)
 	p := start(t, args...)
 	p.until("a page that does not come", stuck)
-	p.cmd.Process.Kill()
+	p.Cmd.Process.Kill()
 	p.wait()
 
 	if code, _, stderr := invoke(t, nil, args...); code != exitError ||
@@ -157,7 +157,7 @@ func TestMigration(t *testing.T) {
 	g.closed.Store(interruptedAt)
 	p = start(t, append(args, "--resume")...)
 	p.until("a page that does not come", stuck)
-	p.cmd.Process.Signal(os.Interrupt)
+	p.Cmd.Process.Signal(os.Interrupt)
 	if code := p.wait(); code != exitInterrupted || !strings.Contains(p.output(), "--resume to continue") {
 		t.Fatalf("exit code %d:\n%s", code, p.output())
 	}
@@ -283,16 +283,7 @@ func TestMigrationRefuses(t *testing.T) {
 func TestMigrationKeepsTheModel(t *testing.T) {
 	t.Chdir(t.TempDir())
 	serve := func(vector ...int) string {
-		endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			var request struct{ Input []string }
-			json.NewDecoder(r.Body).Decode(&request)
-			var data []any
-			for i := range request.Input {
-				data = append(data, map[string]any{"index": i, "embedding": vector})
-			}
-			json.NewEncoder(w).Encode(map[string]any{"data": data})
-		}))
-		t.Cleanup(endpoint.Close)
+		endpoint := constantEndpoint(t, vector...)
 		return start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "",
 			"--embed-url", endpoint.URL, "--embed-model", "mine", "--embed-dim", "2").url()
 	}

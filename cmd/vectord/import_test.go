@@ -15,7 +15,9 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer/table"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/internal/wire"
+	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 )
 
 // fakeCollection is a fake server that stores the points of one collection.
@@ -193,10 +195,8 @@ func TestImport(test *testing.T) {
 }
 
 func TestImportOfTexts(test *testing.T) {
+	minilmtest.Need(test)
 	t := newImportTest(test)
-	if !strings.Contains(ask(test, "GET", t.url+"/models", ""), "MiniLM") {
-		t.Skip("the server has no model for texts")
-	}
 	faq := t.file("faq.csv", "id,text,team\n7,We refund your money within a week.,billing\n8,Dogs are welcome.,office\n9,,none\n")
 	t.expect(exitError, `line 4, column "text": there is no text`, "import", faq, "--collection", "faq")
 	t.expect(exitOK, "2 documents", "import", faq, "--collection", "faq", "--skip-bad-rows", filepath.Join(t.dir, "1"))
@@ -237,16 +237,7 @@ func TestImportOfTexts(test *testing.T) {
 
 // TestImportKeepsTheModel imports exports into a server that has two models of their size.
 func TestImportKeepsTheModel(test *testing.T) {
-	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var request struct{ Input []string }
-		json.NewDecoder(r.Body).Decode(&request)
-		var data []any
-		for i := range request.Input {
-			data = append(data, map[string]any{"index": i, "embedding": []int{1, 2}})
-		}
-		json.NewEncoder(w).Encode(map[string]any{"data": data})
-	}))
-	defer endpoint.Close()
+	endpoint := constantEndpoint(test, 1, 2)
 	server := start(test, "serve", "--data-dir", test.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "",
 		"--embed-url", endpoint.URL, "--embed-model", "new", "--embed-dim", "2",
 		"--old-embed-url", endpoint.URL, "--old-embed-model", "old", "--old-embed-dim", "2")
@@ -312,7 +303,7 @@ func TestImportResumes(t *testing.T) {
 		return k.writes >= k.freeze
 	}
 	p.until("half of the import", frozen)
-	p.cmd.Process.Signal(os.Interrupt)
+	p.Cmd.Process.Signal(os.Interrupt)
 	if code := p.wait(); code != exitInterrupted || !strings.Contains(p.output(), "--resume to continue") {
 		t.Fatalf("exit code %d:\n%s", code, p.output())
 	}
@@ -333,7 +324,7 @@ func TestImportResumes(t *testing.T) {
 	k.mu.Unlock()
 	p = start(t, append(args, "--resume")...)
 	p.until("three quarters of the import", frozen)
-	p.cmd.Process.Kill()
+	p.Cmd.Process.Kill()
 	p.wait()
 	k.mu.Lock()
 	again := k.writes - received
@@ -370,8 +361,12 @@ func TestImportOfExport(test *testing.T) {
 			Config json.RawMessage
 			Schema map[string]api.FieldSchema `json:"payload_schema"`
 		}
-		json.Unmarshal([]byte(ask(test, "GET", t.url+"/collections/"+name, "")), &info)
-		text, _ := json.Marshal(info)
+		testutil.Must(test, json.Unmarshal([]byte(ask(test, "GET", t.url+"/collections/"+name, "")), &info))
+		if len(info.Config) == 0 || len(info.Schema) == 0 {
+			t.Fatalf("%s has no config or no index: %+v", name, info)
+		}
+		text, err := json.Marshal(info)
+		testutil.Must(test, err)
 		return string(text)
 	}
 	f := func(name, config, route, items string) {
@@ -416,4 +411,22 @@ func TestImportOfExport(test *testing.T) {
 		{"id":1,"text":"Prefers trains.","vector":[1,0],"scope":{"user_id":"ada"},"pinned":true,"metadata":{"a":[1]}},
 		{"id":2,"text":"Is in Oslo.","vector":[0,1],"scope":{"user_id":"ada"},"ttl_seconds":86400}`)
 	t.expect(exitOK, "pinned", "memories", "list", "notes.parquet", "--user", "ada")
+}
+
+// constantEndpoint starts an embedding endpoint that returns the same vector for every text.
+func constantEndpoint(t *testing.T, vector ...int) *httptest.Server {
+	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var request struct{ Input []string }
+		if err := json.NewDecoder(r.Body).Decode(&request); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		var data []any
+		for i := range request.Input {
+			data = append(data, map[string]any{"index": i, "embedding": vector})
+		}
+		json.NewEncoder(w).Encode(map[string]any{"data": data})
+	}))
+	t.Cleanup(endpoint.Close)
+	return endpoint
 }

@@ -19,13 +19,13 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // process is a real server process.
 type process struct {
-	t    *testing.T
-	cmd  *exec.Cmd
-	done chan struct{}
+	*testserver.Process
+	t *testing.T
 
 	mu  sync.Mutex // guards out
 	out bytes.Buffer
@@ -40,22 +40,17 @@ func start(t *testing.T, args ...string) *process {
 // startWith is like start, and gives the program a standard input.
 func startWith(t *testing.T, stdin *os.File, args ...string) *process {
 	t.Helper()
-	p := &process{t: t, cmd: exec.Command(os.Args[0], args...), done: make(chan struct{})}
+	p, cmd := &process{t: t}, exec.Command(os.Args[0], args...)
 	if stdin != nil {
-		p.cmd.Stdin = stdin
+		cmd.Stdin = stdin
 	}
-	p.cmd.Env = append(os.Environ(), runAsProgram+"=1")
-	p.cmd.Stdout, p.cmd.Stderr = p, p
-	if err := p.cmd.Start(); err != nil {
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), runAsProgram+"=1"), p, p
+	var err error
+	if p.Process, err = testserver.LaunchCmd(cmd); err != nil {
 		t.Fatal(err)
 	}
-	go func() {
-		p.cmd.Wait()
-		close(p.done)
-	}()
 	t.Cleanup(func() {
-		p.cmd.Process.Kill()
-		<-p.done
+		p.Kill()
 		if t.Failed() {
 			t.Logf("vectord %q wrote:\n%s", args, p.output())
 		}
@@ -78,8 +73,8 @@ func (p *process) output() string {
 // wait waits until the process has ended and returns its exit code.
 func (p *process) wait() int {
 	p.t.Helper()
-	testutil.Receive(p.t, "the end of the process", p.done)
-	return p.cmd.ProcessState.ExitCode()
+	testutil.Receive(p.t, "the end of the process", p.Exited)
+	return p.Cmd.ProcessState.ExitCode()
 }
 
 var listening = regexp.MustCompile(`url=(https?://\S+)`)
@@ -105,15 +100,12 @@ func (p *process) says(re *regexp.Regexp) string {
 func (p *process) until(what string, holds func() bool) {
 	p.t.Helper()
 	testutil.Eventually(p.t, what, func() bool {
-		select {
-		case <-p.done:
-			if !holds() {
-				p.t.Fatalf("the process ended before there was %s", what)
-			}
-			return true
-		default:
-			return holds()
+		ended := !p.Running()
+		held := holds()
+		if ended && !held {
+			p.t.Fatalf("the process ended before there was %s", what)
 		}
+		return held
 	})
 }
 
@@ -209,7 +201,7 @@ func TestProcess(t *testing.T) {
 		t.Errorf("a second process on the same port: exit code %d\n%s", code, second.output())
 	}
 
-	p.cmd.Process.Signal(syscall.SIGTERM)
+	p.Cmd.Process.Signal(syscall.SIGTERM)
 	if code := p.wait(); code != exitOK || !strings.Contains(p.output(), "stopped") {
 		t.Errorf("SIGTERM: exit code %d\n%s", code, p.output())
 	}
@@ -239,7 +231,7 @@ func TestProcess(t *testing.T) {
 	p = start(t, "serve", "--data-dir", dir, "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "", "--memory-limit",
 		"256MiB", "--log-format", "json")
 	p.says(regexp.MustCompile(`"url":"http://`))
-	p.cmd.Process.Signal(os.Interrupt)
+	p.Cmd.Process.Signal(os.Interrupt)
 	if code := p.wait(); code != exitOK {
 		t.Errorf("SIGINT: exit code %d\n%s", code, p.output())
 	}
@@ -259,9 +251,9 @@ func TestSecondSignal(t *testing.T) {
 	defer conn.Close()
 	io.WriteString(conn, "PUT /collections/c HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{")
 	get(t, http.DefaultClient, url+"/readyz") // after this, the connection above has been accepted
-	p.cmd.Process.Signal(syscall.SIGTERM)
+	p.Cmd.Process.Signal(syscall.SIGTERM)
 	p.says(regexp.MustCompile("shutting down"))
-	p.cmd.Process.Signal(syscall.SIGTERM)
+	p.Cmd.Process.Signal(syscall.SIGTERM)
 	if code := p.wait(); code != exitInterrupted {
 		t.Errorf("the second signal did not end the server: exit code %d", code)
 	}
@@ -359,7 +351,7 @@ func TestTLSAndKeys(t *testing.T) {
 	}
 	h2.CloseIdleConnections()
 	web.CloseIdleConnections()
-	p.cmd.Process.Signal(syscall.SIGTERM)
+	p.Cmd.Process.Signal(syscall.SIGTERM)
 	if code := p.wait(); code != exitOK {
 		t.Errorf("exit code %d\n%s", code, p.output())
 	}

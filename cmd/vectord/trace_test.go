@@ -95,7 +95,7 @@ func (s *tracedServers) send(method, path, body, parent string) {
 // the names of its ancestors, in the order in which the spans began.
 func (s *tracedServers) steps() (lines []string) {
 	for _, p := range s.servers {
-		if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		if err := p.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			s.t.Fatal(err)
 		}
 	}

@@ -13,8 +13,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/x448/float16"
-
 	"github.com/vectord/vectord/api"
 )
 
@@ -267,7 +265,7 @@ func (a *npyArray) float(b []byte) float64 {
 	case a.kind != 'f':
 		return float64(a.bits(b))
 	case a.size == 2:
-		return float64(float16.Frombits(a.order.Uint16(b)).Float32())
+		return float64(halfToFloat(a.order.Uint16(b)))
 	case a.size == 4:
 		return float64(math.Float32frombits(a.order.Uint32(b)))
 	}

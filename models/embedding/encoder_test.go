@@ -25,6 +25,9 @@ import (
 func TestMiniLM(t *testing.T) {
 	minilmtest.Need(t)
 	compare(t, MiniLM(), "testdata/encoder.json")
+	if length := lengthOf(vectorOf(t, MiniLM(), "tea")); !(math.Abs(length-1) < 1e-4) {
+		t.Errorf("a vector has the length %g, want 1", length)
+	}
 }
 
 // TestLongMultilingual compares a model for many languages with the Python package
@@ -67,7 +70,7 @@ func compare(t *testing.T, e Embedder, name string) {
 			want[i] = float32(int8(x))
 			squares += float64(want[i]) * float64(want[i])
 		}
-		if got := float64(dot(vectors[0], want)) / math.Sqrt(squares*float64(dot(vectors[0], vectors[0]))); got < 0.99 {
+		if got := float64(dot(vectors[0], want)) / math.Sqrt(squares*float64(dot(vectors[0], vectors[0]))); !(got >= 0.99) { // NaN fails too
 			t.Errorf("%.40q has a cosine of %.4f to the original's vector", g.Text, got)
 		}
 	}

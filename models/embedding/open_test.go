@@ -225,7 +225,10 @@ func TestModulesChangeTheVector(t *testing.T) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	}
-	unit := normalize(slices.Clone(pooled))
+	var unit []float32
+	for _, x := range pooled {
+		unit = append(unit, x/float32(lengthOf(pooled)))
+	}
 	f(files{"modules.json": modulesJSON("Normalize")}, unit...)
 	f(files{"modules.json": modulesJSON("Normalize"), "config_sentence_transformers.json": `{"truncate_dim": 3}`}, unit[:3]...)
 
@@ -311,6 +314,7 @@ func TestDownloadedModelWorksOffline(t *testing.T) {
 		if p.Name() != "me/tiny" || !alike(vectorOf(t, p, "a b"), vectorOf(t, openTiny(t, nil), "a b")) {
 			t.Errorf("%q differs from its folder", p.Name())
 		}
+		server.Close() // the second round has only the cache
 	}
 }
 
@@ -372,7 +376,7 @@ func (c libraryCase) check(t *testing.T) {
 	for i, want := range slices.Concat(c.Passages, c.Queries) {
 		cosine, ratio := float64(dot(got[i], want))/lengthOf(got[i])/lengthOf(want), lengthOf(got[i])/lengthOf(want)
 		least = min(least, cosine)
-		if cosine < 0.99 || math.Abs(ratio-1) > 0.03 {
+		if !(cosine >= 0.99) || math.Abs(ratio-1) > 0.03 { // NaN fails too
 			t.Errorf("vector %d has a cosine of %.4f with the library's, and %.3f times its length", i, cosine, ratio)
 		}
 	}

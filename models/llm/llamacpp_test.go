@@ -1,10 +1,10 @@
 package llm_test
 
 import (
+	"bytes"
 	"errors"
 	"log/slog"
 	"net/http"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/models/llm"
+	"github.com/vectord/vectord/test/testserver"
 )
 
 // startLlama starts llama.cpp's server with a model of tools/model-peers, and returns its URL.
@@ -20,14 +21,16 @@ func startLlama(t *testing.T, model string, flags ...string) string {
 	t.Helper()
 	peers := testutil.ModelPeers(t)
 	port := strings.TrimPrefix(testutil.Address(t), "127.0.0.1:")
-	server := exec.CommandContext(t.Context(), filepath.Join(peers, "bin", "llama-server"),
-		append(flags, "--model", filepath.Join(peers, model+".gguf"), "--port", port, "--threads", "1")...)
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = server.Wait() }) // the end of the test's context kills it
+	var output bytes.Buffer
+	server, err := testserver.Launch(&output, nil, append([]string{filepath.Join(peers, "bin", "llama-server"),
+		"--model", filepath.Join(peers, model+".gguf"), "--port", port, "--threads", "1"}, flags...)...)
+	testutil.Must(t, err)
+	t.Cleanup(server.Kill)
 	url := "http://127.0.0.1:" + port
 	testutil.Eventually(t, "llama.cpp to load its model", func() bool {
+		if !server.Running() {
+			t.Fatalf("llama-server has ended: %v\n%s", server.Err, &output)
+		}
 		response, err := http.Get(url + "/health")
 		if err != nil {
 			return false

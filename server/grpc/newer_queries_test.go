@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/qdrant/go-client/qdrant"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/rest"
@@ -65,8 +67,8 @@ func TestNewerResults(t *testing.T) {
 			{Query: qdrant.NewQuery(3), Prefetch: []*qdrant.PrefetchQuery{{}}},
 			{Query: qdrant.NewQuery(1), ScoreThreshold: new(float32(5))}}},
 			&newerQueryPoints{WithPrefetchScores: &enableMessage{new(true)}})}}
-	if _, err := points.QueryBatch(ctx, batch); err == nil {
-		t.Error("the batch has not failed")
+	if _, err := points.QueryBatch(ctx, batch); status.Code(err) != codes.NotFound {
+		t.Errorf("a batch with a missing example: %v", err)
 	}
 	response, err := points.QueryBatch(ctx, extended(t, batch, &newerQueryBatchPoints{OnError: new(failQuery)}))
 	if err != nil {

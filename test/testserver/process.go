@@ -47,10 +47,16 @@ type Process struct {
 // Launch starts a command with the variables of Env and further ones. Its standard output and error
 // go to output. The caller must stop the process.
 func Launch(output io.Writer, env []string, command ...string) (*Process, error) {
-	p := &Process{Cmd: exec.Command(command[0], command[1:]...), Exited: make(chan struct{})}
-	p.Cmd.Env, p.Cmd.Stdout, p.Cmd.Stderr = append(Env(), env...), output, output
-	if err := p.Cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start %s: %w", command[0], err)
+	cmd := exec.Command(command[0], command[1:]...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(Env(), env...), output, output
+	return LaunchCmd(cmd)
+}
+
+// LaunchCmd is Launch for a command that the caller has prepared.
+func LaunchCmd(cmd *exec.Cmd) (*Process, error) {
+	p := &Process{Cmd: cmd, Exited: make(chan struct{})}
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
 	go func() {
 		p.Err = p.Cmd.Wait()

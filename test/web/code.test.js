@@ -98,8 +98,12 @@ async function runCode(t, actions) {
     });
     const put = (path, body) => async () => void (await send('PUT', path, body));
     const post = (path, body) => async () => void (await send('POST', path, body));
-    const remove = (path) => async () => void (await fetch(server.url + path, {method: 'DELETE', headers: {'api-key': key}}));
-    const read = async (path) => (await fetch(server.url + path, {headers: {'api-key': key}})).text();
+    const remove = (path) => async () => void (await send('DELETE', path));
+    const read = async (path) => {
+        const response = await fetch(server.url + path, {headers: {'api-key': key}});
+        assert.ok(response.ok, `GET ${path}: ${response.status}`);
+        return response.text();
+    };
     const has = (path, pattern) => async (id) => assert.match(await read(path.replace('ID', id)), pattern);
     const lacks = (path, pattern) => async (id) => assert.doesNotMatch(await read(path.replace('ID', id)), pattern);
 

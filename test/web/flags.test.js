@@ -39,7 +39,7 @@ both('flags', async (t, device) => {
     await form.getByLabel('Description').fill('mine');
     await call(server, 'PUT', '/flags/ranking', {...JSON.parse(ranking), description: 'a colleague was faster'});
     await page.getByText('a colleague was faster').waitFor();
-    await form.getByRole('button', {name: 'Save'}).click();
+    await Promise.all([page.waitForResponse((response) => response.status() === 409), form.getByRole('button', {name: 'Save'}).click()]);
     await form.getByRole('alert').waitFor();
     assert.equal((await stored()).flag.description, 'a colleague was faster');
     await page.keyboard.press('Escape');

@@ -21,7 +21,7 @@ both('schedules', async (t, device) => {
     await form.getByLabel('Type').fill('ping');
     await form.getByLabel('If the last task is unfinished').selectOption('skip');
     await check();
-    await form.getByRole('button', {name: 'Save'}).click();
+    await Promise.all([page.waitForResponse((response) => response.status() === 409), form.getByRole('button', {name: 'Save'}).click()]);
     await form.getByRole('alert').waitFor(); // a new schedule replaces no other
     assert.equal((await stored('report')).queue, 'reports');
     await form.getByLabel('Name').fill('ping');
@@ -42,7 +42,7 @@ both('schedules', async (t, device) => {
 
     await page.getByRole('button', {name: 'Edit'}).click();
     await call(server, 'PUT', '/schedules/ping', {queue: 'pings', cron: '0 4 1 1 *', task: {type: 'ping'}}); // a colleague is faster
-    await form.getByRole('button', {name: 'Save'}).click();
+    await Promise.all([page.waitForResponse((response) => response.status() === 409), form.getByRole('button', {name: 'Save'}).click()]);
     await form.getByRole('alert').waitFor();
     assert.equal((await stored('ping')).cron, '0 4 1 1 *');
     await page.keyboard.press('Escape');

@@ -71,7 +71,7 @@ def measure_vectord(folder: Path, mode: str, tasks: int, steps: int) -> float:
             seconds, ids = timed(run, steps)
         for task_id in ids:
             task = client.tasks.get(task_id)
-            assert task.steps == steps and task.durable is not False
+            assert task.steps == steps and task.durable
         return seconds
 
 

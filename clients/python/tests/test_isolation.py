@@ -174,6 +174,7 @@ def test_programs_end_with_their_process(client: vectord.Client, queue: str, how
         task = client.tasks.submit(queue, how, type="starts_a_program", max_attempts=1)
         [step] = eventually("the program", lambda: client.tasks.steps(task))
         if how == "hangs":
+            assert not has_ended(step.result)
             client.tasks.cancel(task)
         eventually("the end of the program", lambda: has_ended(step.result))
         assert client.tasks.result(client.tasks.submit(queue, type="healthy", max_attempts=1)) == "done"
@@ -245,6 +246,7 @@ def test_processes_end_with_a_killed_worker(client: vectord.Client, queue: str) 
     with running(*program(queue, 1, starts_a_program)) as worker:
         task = client.tasks.submit(queue, "hangs")
         [step] = eventually("the program", lambda: client.tasks.steps(task))
+        assert not has_ended(step.result)
         worker.kill()
         eventually("the end of the program", lambda: has_ended(step.result))
 
@@ -297,10 +299,11 @@ def test_forked_child_leaves_the_worker_alone(client: vectord.Client, queue: str
             try:
                 worker.stop()
                 task.log("nowhere")
-                task.step("nowhere", int)
-            except RuntimeError:
+                with pytest.raises(RuntimeError, match="a forked process cannot use the task"):
+                    task.step("nowhere", int)
                 os._exit(7)
-            os._exit(1)
+            finally:
+                os._exit(1)
         return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
 
     with worker:

@@ -1,7 +1,7 @@
 """Runs examples/research: as its README says, and on a cluster whose workers and leader are killed.
 
-TEST_LONG=1 makes the second test do 200 runs. RESEARCH_SEED repeats the random choices of an
-earlier one; the timing of processes still differs.
+Both tests are long. The second does 200 runs with TEST_LONG=1, and 10 if you run it by name without
+that. RESEARCH_SEED repeats the random choices of an earlier test; the timing still differs.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import contextlib
 import json
 import os
 import random
+import signal
 import subprocess
 import sys
 import threading
@@ -133,6 +134,7 @@ def test_runs_survive_kills(tmp_path: Path, environment: dict[str, str]) -> None
         runs = [users.submit(use, client, number) for number in range(RUNS)]
 
         def answers_begun(count: int) -> bool:
+            assert crew.failures == [], "workers ended by themselves"
             for run in runs:
                 if run.done():
                     run.result()  # raises what went wrong
@@ -298,7 +300,7 @@ class Crew:
                 self._processes[number] = process
             code = process.wait()
             with self._lock:
-                if code >= 0:
+                if code != -signal.SIGKILL:
                     self.failures.append(code)
                 elif not self._closed:
                     self.kills += 1

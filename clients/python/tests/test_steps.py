@@ -6,6 +6,7 @@ import dataclasses
 import email.utils
 import hashlib
 import logging
+import re
 import threading
 import time
 from collections.abc import Callable
@@ -181,7 +182,7 @@ def test_redrive_continues_at_the_failed_step(client: vectord.Client, queue: str
 
 
 def test_mistakes_are_final(client: vectord.Client, queue: str) -> None:
-    """They hold even if the function catches them."""
+    """They hold even if the function catches them. Only blocking_wait is raised again here."""
     mistakes: list[Callable[[RunningTask], object]] = []
 
     def mistaken(number: int, task: RunningTask) -> None:
@@ -342,7 +343,8 @@ def test_error_of_child_stays_in_its_queue(client: vectord.Client, queue: str) -
         for child_queue in queue, queue + "-2":
             error = end_of(client, client.tasks.submit(queue, child_queue, type="parent")).error
             assert error and error.code == "child_failed"
-            assert ("sign" in f"{error.message} {error.traceback}") == (child_queue == queue)
+            words = re.findall(r"\w+", f"{error.message} {error.traceback}")
+            assert ["sign" in words, "negative" in words] == 2 * [child_queue == queue]
 
 
 def test_delete_with_run(client: vectord.Client, queue: str) -> None:

@@ -116,6 +116,6 @@ test('the types of the examples fit', async () => {
     for (const {file, text} of files) writeFileSync(file, text);
     const types = ['--typeRoots', join(client, 'node_modules/@types'), '--types', 'node'];
     const options = [...types, '--noEmit', '--strict', '--noUncheckedIndexedAccess', '--target', 'es2022', '--module', 'nodenext'];
-    const {stdout} = await run(process.execPath, [join(client, 'node_modules/typescript/bin/tsc'), ...options, ...files.map(({file}) => file)]).catch((error) => error);
+    const {stdout} = await run(process.execPath, [join(client, 'node_modules/typescript/bin/tsc'), ...options, ...files.map(({file}) => file)]).catch((error) => assert.fail(`${error.message}${error.stdout}`));
     assert.equal(stdout, '');
 });

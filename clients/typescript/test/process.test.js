@@ -86,6 +86,7 @@ describe('a worker as a program', {concurrency: true}, () => {
         const {program} = await start(t, 'cancels');
         const id = await tasks.submit('cancels', null, {type: 'child'});
         const [, pid] = await prints(program, /child (\d+) runs/);
+        assert.ok(isAlive(Number(pid)));
         await tasks.cancel(id);
         await eventually(() => !isAlive(Number(pid)));
     });

@@ -151,7 +151,7 @@ test('concurrent steps share requests', async (t) => {
     const counting = (url, init) => ((requests += url.endsWith('/tasks/heartbeat')), fetch(url, init));
     const main = async (_, task) => (await Promise.all(Array.from({length: 1500}, (_, i) => task.step(`s${i}`, () => i)))).length;
     assert.equal(await resultOf(t, {main}, {fetch: counting}), 1500);
-    assert.ok(requests < 10, `${requests} requests`);
+    assert.ok(requests > 0 && requests < 10, `${requests} requests`);
 });
 
 test('a heartbeat whose answer is lost has its effect once', async (t) => {
@@ -169,6 +169,7 @@ test('a heartbeat whose answer is lost has its effect once', async (t) => {
     const events = await Array.fromAsync(client.tasks.stream(id));
     assert.deepEqual(events.filter(({type}) => type === 'chunk').map(({chunk}) => chunk), ['once']);
     assert.equal((await client.runs.get(id)).tasks.length, 2);
+    assert.ok(lost > 0, 'no answer was lost');
 });
 
 test('waiting holds no place, and uses no attempt', async (t) => {
@@ -284,7 +285,7 @@ test('a number in after is seconds', async (t) => {
     const id = await start(t, {main: () => Promise.reject(new Retry('429', {after: 3600, wholeQueue: true}))});
     await reaches(id, 'scheduled');
     const {delayedUntil} = await client.queues.get((await client.tasks.get(id)).queue);
-    assert.ok(delayedUntil.getTime() > Date.now() + 3_000_000);
+    assert.equal(Math.round((delayedUntil - Date.now()) / 3_600_000), 1, 'hours');
 });
 
 test('the error of a child stays in its queue', async (t) => {
@@ -341,7 +342,7 @@ test('a delay uses no attempt, and nonsense is a failed attempt', async (t) => {
     const id = await start(t, {main: () => Promise.reject(new Retry('429', {after: '9'.repeat(12), wholeQueue: true}))});
     await reaches(id, 'scheduled');
     const {delayedUntil} = await client.queues.get((await client.tasks.get(id)).queue);
-    assert.ok(delayedUntil.getTime() > Date.now() + 3_000_000);
+    assert.equal(Math.round((delayedUntil - Date.now()) / 86_400_000), 7, 'days');
 });
 
 test('large results reach steps, parents and dependents', async (t) => {

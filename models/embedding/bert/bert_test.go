@@ -152,7 +152,7 @@ func TestEmbed(t *testing.T) {
 			}
 			vectors := m.Embed(texts, goOn)
 			for i, text := range texts {
-				if got := cosine(vectors[i], plain(t, c, file, text.Tokens, text.Prompt)); got < 0.995 {
+				if got := cosine(vectors[i], plain(t, c, file, text.Tokens, text.Prompt)); !(got >= 0.995) { // NaN fails too
 					t.Errorf("a text of %d tokens has a vector with a cosine of %.4f to the right one", len(text.Tokens), got)
 				}
 				if !slices.Equal(m.Embed([]Text{text}, goOn)[0], vectors[i]) {
@@ -243,7 +243,7 @@ func longText(t *testing.T, tokens int) (m *Model, file string, texts []Text) {
 func TestTextLongerThanAPass(t *testing.T) {
 	m, file, texts := longText(t, rowsMax+queriesMax+3)
 	want := plain(t, m.config, file, texts[0].Tokens, texts[0].Prompt)
-	if got := cosine(m.Embed(texts, goOn)[0], want); got < 0.995 {
+	if got := cosine(m.Embed(texts, goOn)[0], want); !(got >= 0.995) { // NaN fails too
 		t.Errorf("the vector has a cosine of %.4f to the right one", got)
 	}
 }

@@ -5,6 +5,7 @@ import os
 import subprocess
 import tempfile
 import unittest
+import urllib.error
 import urllib.request
 import uuid
 
@@ -16,8 +17,11 @@ VECTORS = np.random.default_rng(1).normal(size=(40, 6)).astype("float32")
 def call(method, path, body=None):
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(os.environ["VECTORD_URL"] + path, data, {"Content-Type": "application/json"}, method=method)
-    with urllib.request.urlopen(request) as response:
-        return json.load(response)["result"]
+    try:
+        with urllib.request.urlopen(request) as response:
+            return json.load(response)["result"]
+    except urllib.error.HTTPError as error:
+        raise AssertionError(f"{method} {path}: {error.code} {error.read().decode()}") from None
 
 
 def points(collection):

@@ -25,7 +25,8 @@ class Pair:
     """The same collection in both engines."""
 
     def __init__(self, url, config):
-        self.ours, self.theirs = Vectord(url, config), Edge(config)
+        self.theirs = Edge(config)  # first, so that its failure leaves no collection on the server
+        self.ours = Vectord(url, config)
         self.vectors = config["vectors"] | config.get("sparse_vectors", {})  # their settings by name
         self.indexes = {}  # their settings by key
         self.points = []
@@ -130,7 +131,9 @@ class Pair:
         every = self.theirs.send(Request(request.route, request.body | {"limit": ALL}))
         unused = {group["id"]: group["hits"] for group in every["groups"]}
         for group in ours["groups"]:
-            expect(ids(group["hits"]) == ids(unused.pop(group["id"], [])), "the groups differ", summary(ours), summary(every))
+            hits, twins = group["hits"], unused.pop(group["id"], [])
+            same = ids(hits) == ids(twins) and all(map(self._same_rank, hits, twins))
+            expect(same, "the groups differ", summary(ours), summary(every))
 
     def _all_hits(self, request):
         body = {name: value for name, value in request.body.items() if name != "offset"}

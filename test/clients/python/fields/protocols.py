@@ -49,7 +49,7 @@ class Rest:
         content = response.read()
         assert response.status < 500, (route.name, body, content)
         if "json" not in response.getheader("Content-Type", ""):
-            return content
+            return content if response.status < 400 else Refusal(content.decode())
         answer = json.loads(content)
         if response.status < 400:
             return answer.get("result")
