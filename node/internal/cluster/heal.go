@@ -43,12 +43,12 @@ func (m *Manager) heal(term context.Context) {
 		}
 		seen = h
 		l.observe(h)
-		l.replaceAll(h)
+		l.replaceAll(term, h)
 		if time.Since(l.steady) >= m.o.ReplaceAfter/steadyShare {
-			if err := m.spread(h); err != nil {
+			if err := m.spread(term, h); err != nil && term.Err() == nil {
 				m.o.Logger.Warn("some shards or teams are not yet on as many nodes as they should be", "err", err)
 			}
-			if err := l.share(h); err != nil && m.stop.Err() == nil {
+			if err := l.share(term, h); err != nil && term.Err() == nil {
 				m.o.Logger.Warn("a new node does not have its share of the shards yet", "err", err)
 			}
 		}
@@ -73,7 +73,7 @@ func (hl *healer) observe(h *health.Cluster) {
 
 // spread makes the missing copies of teams and shards after a backup was restored, or a node was
 // removed with a loss. Each gets as many of them as there are nodes.
-func (m *Manager) spread(h *health.Cluster) (err error) {
+func (m *Manager) spread(ctx context.Context, h *health.Cluster) (err error) {
 	up := h.Eligible()
 	for _, p := range *m.entries.Load() {
 		copies := min(p.Wanted, len(up))
@@ -83,9 +83,9 @@ func (m *Manager) spread(h *health.Cluster) (err error) {
 			continue
 		}
 		if p.team != "" {
-			err = errors.Join(err, m.assign(m.stop, p, m.placeTeam(p.team, copies, up)))
+			err = errors.Join(err, m.assign(ctx, p, m.placeTeam(p.team, copies, up)))
 		} else {
-			err = errors.Join(err, m.assign(m.stop, p, place(p.collection, p.shards, copies, up, nil)[p.number]))
+			err = errors.Join(err, m.assign(ctx, p, place(p.collection, p.shards, copies, up, nil)[p.number]))
 		}
 	}
 	return err
@@ -93,7 +93,7 @@ func (m *Manager) spread(h *health.Cluster) (err error) {
 
 // replaceAll begins the next moves. A group without a leader stays where it is, because it cannot
 // add members.
-func (hl *healer) replaceAll(h *health.Cluster) {
+func (hl *healer) replaceAll(ctx context.Context, h *health.Cluster) {
 	placements, _, err := hl.placements()
 	if err != nil {
 		return // the method readCatalog logs it
@@ -121,7 +121,7 @@ func (hl *healer) replaceAll(h *health.Cluster) {
 		}
 		moves++
 		hl.logger(p.Shard).Info("a node leaves or is away, and gives up its copy", "before", p.Nodes, "now", nodes)
-		if err := hl.assign(hl.stop, p, nodes); err != nil && hl.stop.Err() == nil {
+		if err := hl.assign(ctx, p, nodes); err != nil && ctx.Err() == nil {
 			hl.logger(p.Shard).Warn("a copy could not be moved yet", "err", err)
 		}
 	}

@@ -176,7 +176,8 @@ func (m *Member) removeLeaving(term context.Context) {
 }
 
 // removeUnused ends the membership of a node, unless a new survey finds a group that counts on it.
-// If leaving is true, the node must still have its mark.
+// If leaving is true, the node must still have its mark. The call outlasts the term, which ends if
+// the leader removes itself.
 func (m *Member) removeUnused(id uint64, leaving bool) error {
 	ctx, cancel := context.WithTimeout(m.stop, 2*callTimeout)
 	defer cancel()

@@ -139,7 +139,7 @@ func (m *Manager) reshard(term context.Context) {
 		for _, c := range collections {
 			m.copyLocal(&c)
 			if term.Err() == nil && time.Since(opened[c.Name]) > resealBackoff {
-				again, err := m.advance(&c)
+				again, err := m.advance(term, &c)
 				if err != nil && term.Err() == nil {
 					m.o.Logger.Warn("the number of shards cannot change yet", "collection", c.Name, "err", err)
 				}
@@ -154,13 +154,13 @@ func (m *Manager) reshard(term context.Context) {
 
 // advance lets the new shards of a collection take over, if their copies are nearly complete. If
 // the copies do not become complete in time, it opens the present shards and returns true.
-func (m *Manager) advance(c *engine.DistributedCollection) (opened bool, err error) {
+func (m *Manager) advance(term context.Context, c *engine.DistributedCollection) (opened bool, err error) {
 	near := func(status engine.CopyStatus) bool { return status.Near }
 	if !c.Resharding.Sealed {
-		if !m.copiesAre(c, near) {
+		if !m.copiesAre(term, c, near) {
 			return false, nil
 		}
-		if err := m.catalog.StepResharding(m.stop, c.Name, c.Resharding, engine.SealShards); err != nil {
+		if err := m.catalog.StepResharding(term, c.Name, c.Resharding, engine.SealShards); err != nil {
 			return false, err
 		}
 		if c, err = m.resharding(c.Name); c == nil || !c.Resharding.Sealed {
@@ -168,19 +168,22 @@ func (m *Manager) advance(c *engine.DistributedCollection) (opened bool, err err
 		}
 	}
 	begun := time.Now()
-	ctx, cancel := context.WithTimeout(m.stop, sealedMax)
+	ctx, cancel := context.WithTimeout(term, sealedMax)
 	defer cancel()
 	// Every node does this by itself when it learns of the change, but here it is faster.
 	m.followAll(ctx, c.Shards, c.Definition)
 	m.followAll(ctx, c.Resharding.Shards, c.NewDefinition)
 	complete := func(status engine.CopyStatus) bool { return status.Complete && status.Step == c.Resharding.Step }
-	for !m.copiesAre(c, complete) {
-		if ctx.Err() != nil {
-			return true, m.catalog.StepResharding(m.stop, c.Name, c.Resharding, engine.OpenShards)
+	for !m.copiesAre(term, c, complete) {
+		if term.Err() != nil { // the next leader goes on with the sealed shards
+			return false, nil
 		}
-		m.sleep(sealedInterval)
+		if ctx.Err() != nil {
+			return true, m.catalog.StepResharding(term, c.Name, c.Resharding, engine.OpenShards)
+		}
+		_ = service.Sleep(term, sealedInterval)
 	}
-	if err := m.catalog.StepResharding(m.stop, c.Name, c.Resharding, engine.ReplaceShards); err != nil {
+	if err := m.catalog.StepResharding(term, c.Name, c.Resharding, engine.ReplaceShards); err != nil {
 		return false, err
 	}
 	m.o.Logger.Info("the number of shards has changed", "collection", c.Name, "before", len(c.Shards)+len(c.Local),
@@ -213,13 +216,13 @@ func (m *Manager) followAll(ctx context.Context, shards []api.ShardPlacement, de
 }
 
 // copiesAre reports whether a condition holds for the copies of all present shards of a collection.
-func (m *Manager) copiesAre(c *engine.DistributedCollection, holds func(engine.CopyStatus) bool) bool {
+func (m *Manager) copiesAre(ctx context.Context, c *engine.DistributedCollection, holds func(engine.CopyStatus) bool) bool {
 	// The status of an earlier change would replace the shards by new ones that are still empty.
 	counts := func(status engine.CopyStatus) bool { return status.Change == c.Resharding.ID() && holds(status) }
 	if slices.ContainsFunc(c.Local, func(shard uint32) bool { return m.local[shard] == nil || !counts(m.local[shard].progress()) }) {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(m.stop, leaderLookupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, leaderLookupTimeout)
 	defer cancel()
 	hold := make([]bool, len(c.Shards))
 	var asked sync.WaitGroup

@@ -25,7 +25,7 @@ func (m *Member) promiseShare(ctx context.Context, node uint64) error {
 
 // share takes the next step for one of the new nodes. It does nothing while other copies move or
 // are missing, or while a collection gets new shards.
-func (hl *healer) share(h *health.Cluster) error {
+func (hl *healer) share(ctx context.Context, h *health.Cluster) error {
 	joining := hl.catalog.Joining()
 	if len(joining) == 0 {
 		return nil
@@ -38,11 +38,11 @@ func (hl *healer) share(h *health.Cluster) error {
 	takers := slices.DeleteFunc(slices.Clone(joining), func(node uint64) bool { return !slices.Contains(hl.eligible, node) })
 	if m, ok := nextMove(collections, takers); ok {
 		hl.logger(m.Shard).Info("a new node takes over a copy", "before", m.Nodes, "now", m.to)
-		return hl.catalog.PlaceShard(hl.stop, m.collection, m.Shard, m.Version, m.to)
+		return hl.catalog.PlaceShard(ctx, m.collection, m.Shard, m.Version, m.to)
 	}
 	for _, node := range joining {
 		if _, leaves := leaving[node]; leaves || slices.Contains(takers, node) {
-			if err := hl.catalog.MarkJoining(hl.stop, node, false); err != nil {
+			if err := hl.catalog.MarkJoining(ctx, node, false); err != nil {
 				return err
 			}
 		}
