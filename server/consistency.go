@@ -129,7 +129,7 @@ func (b *readBarrier) wait(r *request) (answered bool, err error) {
 	case readBounded:
 		return false, r.await(func(ctx context.Context) error { return c.Fresh(ctx, r.params.maxLag) })
 	case readLeader:
-		if !c.Leading() && !r.params.hasTeam() { // requests for a team go to the team's leader anyway
+		if !c.Leading() && !r.params.hasTeam() { // requests for a team go to a leader anyway
 			return forward(r, c.Forward)
 		}
 		return false, nil

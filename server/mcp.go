@@ -3,11 +3,11 @@ package server
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"io"
 	"net/http"
 	"net/url"
 
+	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
@@ -57,6 +57,9 @@ func (a *mcpAPI) routeMCP(r *request) error {
 		if err != nil {
 			return err
 		}
+		if bytes.HasPrefix(bytes.TrimSpace(body), []byte("[")) { // its calls may need different nodes
+			return api.Errorf(api.KindUnsupported, "the endpoint of a team takes no batches: send each call alone")
+		}
 		if !namesCollection(body) {
 			return a.schedulers.byTeam(r, a.serveMCP, a.schedulers.passRequest)
 		}
@@ -68,17 +71,19 @@ func (a *mcpAPI) routeMCP(r *request) error {
 	return byLeader(a.cluster, a.serveMCP)(r)
 }
 
-// namesCollection reports whether a message of MCP calls a tool with the argument "collection". No
-// such tool uses tasks.
+// namesCollection reports whether a message of MCP calls a tool with the argument "collection",
+// which the tools for tasks refuse. Like the handler, it heeds the case of keys. It returns false
+// if a key occurs twice.
 func namesCollection(message []byte) bool {
 	var call struct {
+		Method string `json:"method"`
 		Params struct {
 			Arguments struct {
 				Collection string `json:"collection"`
 			} `json:"arguments"`
 		} `json:"params"`
 	}
-	return json.Unmarshal(message, &call) == nil && call.Params.Arguments.Collection != ""
+	return jsonv2.Unmarshal(message, &call) == nil && call.Method == "tools/call" && call.Params.Arguments.Collection != ""
 }
 
 func (a *mcpAPI) serveMCP(r *request) error {

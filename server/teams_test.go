@@ -163,16 +163,22 @@ func TestMCPOfTeam(t *testing.T) {
 		Teams: &fakeTeams{teams: teams, tasks: newFakeScheduler()}, Cluster: followingCluster{c, leader.srv},
 		Scheduler: newFakeScheduler()})
 	h.key = signed(t, "secret", token.Claims{Teams: []token.Team{{Name: "a", Access: token.Write}}})
-	f := func(team, arguments, want string) {
+	f := func(team, message, want string) {
 		t.Helper()
-		call := `{"method": "tools/call", "params": {"arguments": ` + arguments + `}}`
-		if _, got, _ := h.send("POST", "/teams/"+team+"/mcp", strings.NewReader(call)); !strings.Contains(got, want) {
-			t.Errorf("%s: %s, want %s", arguments, got, want)
+		if _, got, _ := h.send("POST", "/teams/"+team+"/mcp", strings.NewReader(message)); !strings.Contains(got, want) {
+			t.Errorf("%s: %s, want %s", message, got, want)
 		}
 	}
-	f("a", `{"queue": "q", "memories": {"collection": "c"}}`, "team's leader, team true, may submit true")
-	f("a", `{"collection": "c"}`, "cluster's leader, team false, may submit false")
-	f("b", `{"collection": "c"}`, "there is no team")
+	const byTeam, byCluster = "team's leader, team true, may submit true", "cluster's leader, team false, may submit false"
+	call := func(params string) string { return `{"method": "tools/call", "params": {` + params + `}}` }
+	task, memory := call(`"arguments": {"queue": "q", "memories": {"collection": "c"}}`), call(`"arguments": {"collection": "c"}`)
+	f("a", task, byTeam)
+	f("a", memory+"\n", byCluster)
+	f("b", memory, "there is no team")
+	f("a", " ["+memory+"]", "no batches")
+	f("a", call(`"arguments": {}, "Arguments": {"collection": "c"}`), byTeam)
+	f("a", call(`"arguments": {"collection": "c"}, "arguments": {}`), byTeam)
+	f("a", strings.Replace(memory, "tools/call", "resources/read", 1), byTeam)
 }
 
 // taskRoutes are the routes of the groups that use the scheduler of a request.

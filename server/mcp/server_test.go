@@ -289,6 +289,7 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 	const nobody = `"00000000-0000-7000-8000-000000000099"`
+	f("list_tasks", `{"collection":"c"}`, "bad_request") // the endpoint of a team relies on this
 	f("create_collection", `{"collection":"c","size":2}`, "already_exists")
 	f("create_collection", `{"collection":"d"}`, "bad_request")
 	f("create_collection", `{"collection":"d","size":2,"distance":"Taxi"}`, "bad_request")
