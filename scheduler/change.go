@@ -137,16 +137,9 @@ func (x *tx) changeTask(c *commands.ChangeTasks, t *task) error {
 // update replaces fields of a task that waits. A queued task then waits as if it had just been
 // queued, but keeps its position among the tasks of the same priority.
 func (x *tx) update(t *task, c *commands.ChangeTasks) error {
-	n, err := x.body(t)
+	n, err := x.changeBody(t, func(n *api.NewTask) { c.Update(n, false) })
 	if err != nil {
-		return fmt.Errorf("task %s: %w", t.id, err)
-	}
-	x.free -= t.size // on some replicas, body has read it
-	c.Update(&n, false)
-	body := commands.AppendBody(nil, &n)
-	t.size = len(body)
-	if x.batch != nil {
-		x.batch.PutRow(commands.TableBody, t.id[:], body)
+		return err
 	}
 	status := t.Status
 	x.set(t, api.TaskBlocked) // a queued task leaves the lists of its old priority
@@ -165,4 +158,21 @@ func (x *tx) update(t *task, c *commands.ChangeTasks) error {
 		x.save(t)
 	}
 	return nil
+}
+
+// changeBody changes the stored form of what was submitted, and returns it. The caller must change
+// t.new in the same way.
+func (x *tx) changeBody(t *task, change func(*api.NewTask)) (api.NewTask, error) {
+	n, err := x.body(t)
+	if err != nil {
+		return n, fmt.Errorf("task %s: %w", t.id, err)
+	}
+	x.free -= t.size // on some replicas, body has read it
+	change(&n)
+	body := commands.AppendBody(nil, &n)
+	t.size = len(body)
+	if x.batch != nil {
+		x.batch.PutRow(commands.TableBody, t.id[:], body)
+	}
+	return n, nil
 }

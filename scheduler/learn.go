@@ -2,7 +2,6 @@ package scheduler
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -55,7 +54,7 @@ func (s *Scheduler) ForgetExamples(ctx context.Context, queue string, c api.Exam
 // handBack notes that a running task is not for its agent. The caller queues the task.
 func (x *tx) handBack(t *task) error {
 	if t.new.AgentID != "" { // the task would otherwise wait for this agent forever
-		if err := x.storeAgent(t, ""); err != nil {
+		if _, err := x.changeBody(t, func(n *api.NewTask) { n.AgentID = "" }); err != nil {
 			return err
 		}
 		t.new.AgentID = ""
@@ -89,7 +88,7 @@ func (x *tx) reassign(c commands.Reassign) (value any, refusal, err error) {
 	case t.CancelBy != 0:
 		return nil, api.Errorf(api.KindConflict, "task %s is being cancelled", t.id), nil
 	}
-	if err := x.storeAgent(t, a.id); err != nil {
+	if _, err := x.changeBody(t, func(n *api.NewTask) { n.AgentID = a.id }); err != nil {
 		return nil, nil, err
 	}
 	if err := x.learn(t, a, api.ExampleReassigned); err != nil {
@@ -115,22 +114,6 @@ func (x *tx) reassign(c commands.Reassign) (value any, refusal, err error) {
 	}
 	x.event(t, "reassigned")
 	return nil, nil, nil
-}
-
-// storeAgent changes the agent_id in the stored body of a task.
-func (x *tx) storeAgent(t *task, agent string) error {
-	n, err := x.body(t)
-	if err != nil {
-		return fmt.Errorf("task %s: %w", t.id, err)
-	}
-	x.free -= t.size // on some replicas, body has read it
-	n.AgentID = agent
-	body := commands.AppendBody(nil, &n)
-	t.size = len(body)
-	if x.batch != nil {
-		x.batch.PutRow(commands.TableBody, t.id[:], body)
-	}
-	return nil
 }
 
 // learnFromCompletion takes a completion as evidence that the task was for its agent, but only if
