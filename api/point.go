@@ -46,7 +46,7 @@ type Selection struct {
 	VectorNames []string
 	Payload     bool
 	// If Include is set, only these payload paths are returned. Exclude lists payload paths that
-	// are left out. At most one of the two is set.
+	// are left out. At most one is set. Each implies Payload, as VectorNames implies Vectors.
 	Include []string
 	Exclude []string
 }

@@ -147,7 +147,8 @@ func (r *request) checkPath() error {
 	switch {
 	case !empty || path == "/":
 		return nil
-	case path == subject+"/" && (r.method == http.MethodPut || subject == "/states" || strings.HasSuffix(subject, "/index")):
+	case path == subject+"/" && (r.method == http.MethodPut || subject == "/states" || strings.HasSuffix(subject, "/index")),
+		path == "/queues//tasks": // a submission would create the queue
 		return api.Errorf(api.KindUnprocessable, "%s %s: the name is empty", r.method, path)
 	}
 	code := map[string]api.Code{"/queues": api.CodeQueueNotFound, "/agents": api.CodeAgentNotFound}[subject]
@@ -198,6 +199,9 @@ func (c *Client) call(ctx context.Context, r request, result any) error {
 func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, error) {
 	if err := r.checkPath(); err != nil {
 		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil { // nothing was sent, so the outcome is known
+		return nil, nil, fmt.Errorf("%s %s: %w", r.method, r.path, err)
 	}
 	perhaps := false // whether an attempt may have taken effect
 	for attempt := 1; ; attempt++ {

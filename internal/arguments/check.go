@@ -40,14 +40,24 @@ func check(part any) error {
 		if p.Shard != nil {
 			return invalid("Shard is for the nodes of a cluster, and must be nil")
 		}
+		return checkCount("limit", p.Limit)
 	case *api.ScrollRequest:
 		if p.MaxBytes != 0 {
 			return invalid("MaxBytes is for the server itself, and must be 0")
 		}
+		return checkCount("limit", p.Limit)
+	case *api.Groups:
+		return checkCount("group_size", p.Size)
+	case *api.Facet:
+		return checkCount("limit", p.Limit)
+	case *api.Matrix:
+		return cmp.Or(checkCount("sample", p.Sample), checkCount("limit", p.Limit))
 	case *api.Selection:
 		if len(p.Include) > 0 && len(p.Exclude) > 0 {
 			return invalid("Include and Exclude are both given, expected one of them")
 		}
+		p.Payload = p.Payload || len(p.Include)+len(p.Exclude) > 0
+		p.Vectors = p.Vectors || len(p.VectorNames) > 0
 	case *api.MemorySelector:
 		return checkLoggedFilter(p.Filter)
 	case *api.AliasAction:
@@ -110,6 +120,8 @@ func Forget(s *api.MemorySelector, all bool) error {
 		return api.Errorf(api.KindUnprocessable, "ids: is nil; ForgetAll deletes memories without a list of ids")
 	case s.IDs != nil && all:
 		return api.Errorf(api.KindUnprocessable, "ids: Forget deletes memories by their ids")
+	case all && s.Scope == (api.MemoryScope{}) && s.Kind == "" && s.Filter.Empty():
+		return api.Errorf(api.KindUnprocessable, "at least one of Scope, Kind and Filter must be given")
 	}
 	return s.Check()
 }
@@ -178,6 +190,14 @@ func checkObject(field string, b []byte) error {
 	return nil
 }
 
+// checkCount refuses a negative number, which a client would send as 0.
+func checkCount(field string, n int) error {
+	if n < 0 {
+		return api.Errorf(api.KindUnprocessable, "%s: value %d invalid, must not be negative", field, n)
+	}
+	return nil
+}
+
 func checkExpiry(millis int64) error {
 	if millis < 0 || api.Timestamp(millis) > api.MaxTimestamp {
 		return invalid("Expires: %d is not a time in milliseconds since 1970", millis)
@@ -196,7 +216,8 @@ func checkOperation(op *api.Operation) error {
 	}
 	switch selects := op.Kind != api.OpUpsert && op.Kind != api.OpUpdateVectors; {
 	case selects && op.IDs == nil && op.Filter.Empty():
-		return invalid("an operation of kind %s needs IDs or Filter, and an empty filter would select every point", op.Kind)
+		return invalid("an operation of kind %s needs IDs or Filter, and an empty filter would select every point: "+
+			"if you mean that, put an empty HasID into MustNot", op.Kind)
 	case op.IDs != nil && op.Filter != nil:
 		return invalid("IDs and Filter are both given; a filter can name ids with HasID")
 	case op.Key != "" && op.Kind != api.OpSetPayload:

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/vectord/vectord/api"
@@ -29,7 +30,12 @@ func Clone[T any](v T) T {
 // Accept replaces the values to which args point by copies, which it completes and checks.
 func Accept(args ...any) error {
 	for _, arg := range args {
-		if err := detach(reflect.ValueOf(arg).Elem(), 0, acceptPart); err != nil {
+		v := reflect.ValueOf(arg).Elem()
+		switch err := detach(v, 0, acceptPart); {
+		case err == nil:
+		case strings.HasPrefix(err.Error(), "[") && v.Kind() == reflect.Slice:
+			return fmt.Errorf("%s%w", v.Type().Elem().Name(), err) // such as "NewTask[1]: …"
+		default:
 			return err
 		}
 	}

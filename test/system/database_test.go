@@ -208,6 +208,18 @@ func (t *transcript) searches() {
 	t.ok("Points.Map", of(p.Map(ctx, "c", api.MapRequest{GroupBy: "tag"})), "Total:27")
 	t.ok("Points.Count", of(p.Count(ctx, "c", api.CountRequest{})), "27")
 	t.ok("Points.Scroll", of(p.Scroll(ctx, "c", api.ScrollRequest{})), "Next:10")
+	t.fails("Points.Scroll", of(p.Scroll(ctx, "c", api.ScrollRequest{Limit: -1})), api.KindUnprocessable)
+	parts, err := p.Scroll(ctx, "c", api.ScrollRequest{Limit: 1, Select: api.Selection{Include: []string{"n"}, VectorNames: []string{""}}})
+	if err != nil || len(parts.Points[0].Payload) == 0 || len(parts.Points[0].Vectors) == 0 {
+		t.Errorf("a selection of parts returns %+v, %v", parts, err)
+	}
+	ended, end := context.WithCancel(ctx)
+	end()
+	if _, err := p.Write(ended, "c", api.Delete(id(1)), plainly); !errors.Is(err, context.Canceled) || errors.Is(err, client.ErrOutcomeUnknown) {
+		t.Errorf("a write after the end of its context: %v", err)
+	}
+	all := api.Filter{MustNot: []api.Condition{{HasID: &[]api.PointID{}}}}
+	t.ok("Points.Write", of(p.Write(ctx, "c", []api.Operation{{Kind: api.OpDeletePayload, Filter: &all, Keys: []string{"absent"}}}, plainly)))
 	t.ok("Points.Scroll", of(p.Scroll(ctx, "c", api.ScrollRequest{Limit: 2, OrderBy: &api.OrderBy{Key: "n", Descending: true}})), "Int:26")
 
 	t.ok("Collections.Update", of(t.Collections().Update(ctx, "c", api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"max_query_limit":5}`)})))
@@ -343,6 +355,7 @@ func (t *transcript) tasks() {
 	t.ok("Tasks.Submit", of(tasks.Submit(ctx, "q", []api.NewTask{{Payload: []byte(`2`), IdempotencyKey: "k"}})),
 		"error(unprocessable, idempotency_key_reused)")
 	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "q", []api.NewTask{{Payload: []byte(`{`)}})), api.KindInvalid)
+	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "", []api.NewTask{{}})), api.KindUnprocessable)
 	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "q", []api.NewTask{{}, {Priority: new(math.MaxInt32)}})), api.KindUnprocessable)
 	t.fails("Tasks.Call", of(tasks.Call(ctx, []api.TaskCall{{Kind: api.CallHeartbeat, ID: first, LeaseID: 1}, {Kind: api.CallFail, ID: first}})),
 		api.KindInvalid)
