@@ -160,7 +160,7 @@ func (x *tx) update(t *task, c *commands.ChangeTasks) error {
 	return nil
 }
 
-// changeBody changes the stored form of what was submitted, and returns it. The caller must change
+// changeBody changes the stored submission of a task, and returns it. The caller must change
 // t.new in the same way.
 func (x *tx) changeBody(t *task, change func(*api.NewTask)) (api.NewTask, error) {
 	n, err := x.body(t)

@@ -1,5 +1,5 @@
-// Package suite runs benchmarks in turn. It compares their results with targets and with an earlier
-// run, and finds out what limits them.
+// Package suite runs the parts of vectord bench all. It compares their results with targets and
+// with an earlier run, and finds out what limits them.
 package suite
 
 import (

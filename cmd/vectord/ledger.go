@@ -88,7 +88,7 @@ func (verifyCmd) Help() string {
 	return `Example:
 
     curl localhost:6333/ledger/proofs/16777217 > proof.json
-    vectord verify --members health.Peers proof.json
+    vectord verify --members members proof.json
 
 The response to a write lists its indexes in ledger_entries. The version of a point is such an index too. The command prints
 the entry, and which member has signed it. The exit code is 1 if the members have not agreed on it.

@@ -18,7 +18,7 @@ const (
 	votersLeftMin = 3
 )
 
-// removeAbsent is the leader's service that removes members that have been absent for
+// removeAbsent is the leader's service that removes members which have been absent for
 // Config.RemoveAfter. Otherwise the cluster would count them forever whenever it needs a majority.
 // The leader removes one member at a time, and removes a voter only if at least votersLeftMin
 // voters are left. A member stays until other nodes have taken over all its copies of shards and
