@@ -35,6 +35,14 @@ both('schedules', async (t, device) => {
     await form.getByLabel('Repeat').selectOption('cron');
     await form.getByRole('textbox', {name: 'Expression'}).fill('0 3 1 1 *');
     await form.getByLabel('Payload').fill('{"id": 18446744073709551615}');
+    let delayed = false; // the first write meets a run that came after the page had read the version
+    await page.route('**/schedules/ping', async (route) => {
+        const expected = route.request().headers()['if-match'];
+        while (expected && !delayed) {
+            delayed = expected !== `"${(await call(server, 'GET', '/schedules/ping')).version}"`;
+        }
+        await route.continue();
+    });
     await form.getByRole('button', {name: 'Save'}).click();
     await page.getByLabel('The task').getByText('18446744073709551615').waitFor();
     assert.equal((await stored('ping')).cron, '0 3 1 1 *');

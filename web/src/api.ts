@@ -110,8 +110,28 @@ export const lastHits = signal<{collection: string; ids: Id[]}>({collection: '',
 
 const retryMs = 2000;
 
-/** Sends a request and returns the answer, whatever its status is. */
-export async function send({method, path, body, version}: Request, aborted?: AbortSignal) {
+/**
+ * Sends a request and returns the answer, whatever its status is. If a function finds the version,
+ * the object may change between that and the write, so a conflict is tried again with a newer one.
+ */
+export async function send(request: Request, aborted?: AbortSignal) {
+    const {version: find} = request;
+    if (typeof find !== 'function') {
+        return sendOnce(request, find, aborted);
+    }
+    for (let attempt = 1, version = await find(); ; attempt++) {
+        const response = await sendOnce(request, version, aborted);
+        const next = response.status === 409 && attempt < conflictsMax ? await find() : version;
+        if (JSON.stringify(next) === JSON.stringify(version)) {
+            return response;
+        }
+        version = next;
+    }
+}
+
+const conflictsMax = 10;
+
+async function sendOnce({method, path, body}: Request, version: Version | undefined, aborted?: AbortSignal) {
     const headers = new Headers();
     if (key.value) {
         headers.set('api-key', key.value);
@@ -120,8 +140,7 @@ export async function send({method, path, body, version}: Request, aborted?: Abo
         headers.set('content-type', 'application/json');
     }
     if (version !== undefined) {
-        const expected = typeof version === 'function' ? await version() : version;
-        expected === 0 ? headers.set('if-none-match', '*') : headers.set('if-match', `"${JSON.stringify(expected)}"`);
+        version === 0 ? headers.set('if-none-match', '*') : headers.set('if-match', `"${JSON.stringify(version)}"`);
     }
     const text = typeof body === 'string' || body === undefined ? body : JSON.stringify(body);
     try {
