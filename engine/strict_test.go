@@ -10,6 +10,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/logentry"
 )
 
 // strictCollection is a collection "c" with five points and all kinds of vectors.
@@ -211,9 +212,12 @@ func (l strictCollection) largeOperations() []api.Operation {
 
 func TestLargeWritesAreAccepted(t *testing.T) {
 	l := newStrictCollection(t)
+	col, err := l.db.catalog.Resolve("c")
+	l.want("", err)
+	member := &Applier{db: l.db, entry: logentry.Entry{Group: col.Shards[0].Group}}
 	for _, op := range l.largeOperations() {
 		l.want("", l.write(op))
 		// Every member of a ledger checks the commands itself.
-		l.want("", (&Applier{db: l.db}).checkWrite(&commands.Write{Operations: []api.Operation{op}, Collection: 1, Shard: 1}))
+		l.want("", member.checkWrite(&commands.Write{Operations: []api.Operation{op}, Collection: col.ID, Shard: col.Shards[0].ID}))
 	}
 }
