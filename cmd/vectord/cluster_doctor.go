@@ -41,21 +41,17 @@ func (c *clusterDoctorCmd) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	problems := 0
 	for i, f := range report.Findings {
 		fmt.Fprintf(s.Stdout, "%d. %s\n   %s\n", i+1, f.Wrong, f.Remedy)
-		if !f.Harmless {
-			problems++
-		}
 	}
 	for _, line := range report.Notes {
 		fmt.Fprintln(s.Stdout, line)
 	}
 	switch {
-	case problems == 1:
+	case report.Problems == 1:
 		return errors.New("found 1 problem")
-	case problems > 1:
-		return fmt.Errorf("found %d problems", problems)
+	case report.Problems > 1:
+		return fmt.Errorf("found %d problems", report.Problems)
 	}
 	return nil
 }

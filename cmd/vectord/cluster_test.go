@@ -14,6 +14,7 @@ import (
 
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/health/healthtest"
+	"github.com/vectord/vectord/internal/monitor"
 )
 
 // stubNode answers the requests that the cluster commands send to a node.
@@ -29,6 +30,7 @@ type stubNode struct {
 	asked   []string
 	shard   []uint64 // the nodes of a distributed shard; nil: there is none
 	refuse  string   // if set, the error for all changes
+	broken  string   // if set, the path whose requests fail
 }
 
 func (n *stubNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -48,6 +50,9 @@ func (n *stubNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	switch r.Method + " " + r.URL.Path {
+	case "GET " + n.broken:
+		refuse(http.StatusInternalServerError, "broken")
+		return
 	case "GET /readyz":
 		if n.ready != "" {
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -83,6 +88,9 @@ vectord_raft_log_bytes{shard="4"} 2
 		return
 	case "GET /cluster/health":
 		respond(healthtest.Of(n.members, n.shard))
+		return
+	case "GET /overview":
+		respond(monitor.Overview{})
 		return
 	case "GET /cluster/peers":
 		if n.self == 0 {
@@ -315,6 +323,8 @@ func TestDoctor(t *testing.T) {
 	nodes[1].logs, nodes[1].ahead, nodes[2].ready, nodes[2].key = 0, 0, "", "another"
 	f(exitError, urls, "1. "+urls[2]+" does not report its state: GET "+urls[2]+"/cluster: the key is refused.",
 		"found 1 problem", "did not answer: node 3 (")
+	nodes[2].key, nodes[2].broken = "k", "/overview" // so the state of the collections is unknown
+	f(exitError, urls, "GET "+urls[2]+"/overview: status 500.", "found 1 problem")
 	f(exitError, []string{"http://127.0.0.1:1"}, "1. http://127.0.0.1:1 does not report its state: ")
 }
 

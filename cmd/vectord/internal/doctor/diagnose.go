@@ -42,8 +42,6 @@ func diagnose(first, second []look) []Finding {
 	if h != nil {
 		diagnoseMajority(h.Own(), &found)
 		diagnoseGroups(h, &found)
-	} else if len(m) > 0 {
-		found.add("Use cluster doctor of the version that the nodes run.", "No node reports its copies: their version is too old.")
 	}
 	for _, l := range second {
 		switch {
@@ -61,7 +59,7 @@ func diagnose(first, second []look) []Finding {
 		case len(l.members) == 0:
 			found.add("Its log says which servers it asks and what they answer. All nodes need the same cluster name and the same secret or authority, and must reach each other's cluster ports.",
 				"Node %d at %s has not joined a cluster yet.", l.self, l.url)
-		case m.Find(l.self) == nil:
+		case !l.isMember(m):
 			found.add("Stop it. If its data are not needed, start it again with an empty data directory and --cluster-join.",
 				"Node %d at %s is not a member of the other nodes' cluster: it was removed, or it has started its own cluster.",
 				l.self, l.url)

@@ -136,12 +136,20 @@ func TestDiagnose(t *testing.T) {
 	f(func(_, second looks) { second[2].metrics["vectord_storage_disk_free_bytes"] = 9 << 20 },
 		"Node 3 at http://n3 refuses writes: its disk has only 9")
 	f(func(_, second looks) { second[0].notices = notices }) // for a moment only
-	f(func(_, second looks) {                                // only removed nodes were asked
+
+	// Only removed nodes were asked.
+	f(func(_, second looks) {
 		for i := range second {
 			second[i].self = 9
 			second[i].members[0].Leader = false
 		}
 	}, "Node 9 at http://n1 is not a member", "Node 9 at http://n2", "Node 9 at http://n3")
+	f(func(_, second looks) { // the nodes were removed between two requests
+		for i := range second {
+			second[i].health = healthtest.Of(healthtest.ThreePeers(), nil)
+			second[i].health.Nodes = nil
+		}
+	}, "Node 1 at http://n1 is not a member", "Node 2 at http://n2", "Node 3 at http://n3")
 	f(func(_, second looks) {
 		for i := range second {
 			second[i].members = nil

@@ -5,11 +5,9 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -33,6 +31,7 @@ const (
 // Report is the result of Examine.
 type Report struct {
 	Findings []Finding // the worst first
+	Problems int       // number of findings that are not harmless
 	Notes    []string  // sentences: which nodes may stop, which were not checked, and that all is well
 }
 
@@ -62,13 +61,18 @@ func Examine(ctx context.Context, urls []string, key string, interval time.Durat
 	if unseen := notLookedAt(second); unseen != "" {
 		r.Notes = append(r.Notes, unseen)
 	}
-	if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return !f.Harmless }) {
+	for _, f := range r.Findings {
+		if !f.Harmless {
+			r.Problems++
+		}
+	}
+	if r.Problems == 0 {
 		r.Notes = append(r.Notes, "No problems found: "+allWell(second))
 	}
 	return r, nil
 }
 
-// allWell describes nodes without problems.
+// allWell describes nodes without problems. Each is a member of a cluster or of a ledger.
 func allWell(looks []look) string {
 	if members := looks[0].ledger; members != nil {
 		return fmt.Sprintf("all %d members of the ledger are alive.", len(members))
@@ -86,13 +90,18 @@ type look struct {
 	self    uint64               // its id
 	members health.Peers         // as this node sees them; empty: it has not joined a cluster yet
 	ledger  health.LedgerMembers // as this member sees them; empty: it is not a member of a ledger
-	health  *health.Cluster      // as this node sees it; nil: its version does not report that
+	health  *health.Cluster      // as this node sees it; nil: it is in no cluster, or did not answer
 	metrics map[string]float64
 	clock   time.Duration     // how far its clock is ahead of ours
 	notices []monitor.Warning // what the leader warns about; without one, the node
 }
 
-// doctor requests the state of nodes.
+// isMember reports whether the node counts itself as a member, and the given members include it.
+func (l *look) isMember(of health.Peers) bool {
+	return l.health != nil && l.health.Node(l.self) != nil && of.Find(l.self) != nil
+}
+
+// doctor requests the state of nodes. Unlike package client, it sees headers and plain texts.
 type doctor struct {
 	http *http.Client
 	key  string
@@ -140,17 +149,16 @@ func (d *doctor) lookAt(ctx context.Context, url string) look {
 	if l.err = d.result(ctx, l.url+"/cluster/peers", &l.members); l.err != nil {
 		return l
 	}
-	if l.err = d.result(ctx, l.url+"/cluster/health", &l.health); errors.Is(l.err, errNoRoute) {
-		l.err = nil // the upgraded nodes also report the copies of this one
-	} else if l.err != nil {
+	if l.err = d.result(ctx, l.url+"/cluster/health", &l.health); l.err != nil {
 		return l
 	}
-	var own struct {
+	var overview struct {
 		Warnings []monitor.Warning `json:"warnings"`
 	}
-	if err := d.result(ctx, l.url+"/overview", &own); err == nil { // older versions refuse it
-		l.notices = own.Warnings
+	if l.err = d.result(ctx, l.url+"/overview", &overview); l.err != nil {
+		return l
 	}
+	l.notices = overview.Warnings
 	status, body, _, err = d.get(ctx, l.url+"/metrics")
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("GET /metrics: status %d", status)
@@ -182,8 +190,6 @@ func (d *doctor) get(ctx context.Context, url string) (status int, body []byte, 
 	return response.StatusCode, body, response.Header, nil
 }
 
-var errNoRoute = errors.New("status 404")
-
 // result requests url and decodes the result in the response into v.
 func (d *doctor) result(ctx context.Context, url string, v any) error {
 	status, body, _, err := d.get(ctx, url)
@@ -193,15 +199,12 @@ func (d *doctor) result(ctx context.Context, url string, v any) error {
 	if status == http.StatusUnauthorized || status == http.StatusForbidden {
 		return fmt.Errorf("GET %s: the key is refused", url)
 	}
-	if status == http.StatusNotFound {
-		return fmt.Errorf("GET %s: %w", url, errNoRoute)
+	if status != http.StatusOK {
+		return fmt.Errorf("GET %s: status %d", url, status)
 	}
 	envelope := struct {
 		Result any `json:"result"`
 	}{v}
-	if status != http.StatusOK {
-		return fmt.Errorf("GET %s: status %d", url, status)
-	}
 	if err := json.Unmarshal(body, &envelope); err != nil {
 		return fmt.Errorf("GET %s: the answer does not come from vectord: %w", url, err)
 	}

@@ -12,9 +12,9 @@ import (
 // healthView returns the health as the leader sees it. Without a leader, it returns the view of the
 // member that reaches the most nodes. It returns nil if no member has reported any.
 func healthView(looks []look) (best *health.Cluster) {
-	most := -1
+	most, members := -1, view(looks)
 	for _, l := range looks {
-		if l.health == nil || l.health.Node(l.self) == nil || view(looks).Find(l.self) == nil {
+		if !l.isMember(members) {
 			continue
 		}
 		sees := 0
