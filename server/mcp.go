@@ -53,7 +53,7 @@ func (a *mcpAPI) routes() []route {
 // about duplicates and count the uses of memories.
 func (a *mcpAPI) routeMCP(r *request) error {
 	if r.params.hasTeam() {
-		body, err := r.body.read()
+		body, err := r.body.readToDecode(quota.UntypedBytes)
 		if err != nil {
 			return err
 		}
