@@ -42,7 +42,7 @@ func (w *distributedWrite) progress(ctx context.Context, ops []api.Operation) (l
 	var record logentry.IdempotencyRecord
 	var layouts []earlierRecords
 	err = w.retry(ctx, func() (err error) {
-		if record, done, err = w.record(ctx, w.home(w.collection.Width()), w.key); !done && err == nil {
+		if record, done, err = w.record(ctx, homeShard(w.key, w.collection.Width()), w.key); !done && err == nil {
 			layouts, err = w.earlier(ctx, ops)
 		}
 		return err
@@ -114,7 +114,7 @@ func (w *distributedWrite) left(layouts []earlierRecords, ops []api.Operation) (
 			}
 			continue
 		}
-		if record, ok := l.found[recordID{-1, w.home(len(l.Shards))}]; ok {
+		if record, ok := l.found[recordID{-1, homeShard(w.key, len(l.Shards))}]; ok {
 			return nil, true, w.wholeOutcome(record, ops, l.Whole)
 		}
 		of := catalog.DistributedMap(l.Shards)
@@ -229,7 +229,7 @@ func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (la
 			}
 			continue
 		}
-		want(w.key, -1, w.home(len(l.Shards)))
+		want(w.key, -1, homeShard(w.key, len(l.Shards)))
 		division := catalog.DistributedMap(l.Shards)
 		for operation := range ops {
 			for shardIndex, part := range partsOf(division, &ops[operation], nil) {

@@ -954,8 +954,7 @@ func TestDistributedIdempotency(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := distributedWrite{writeRequest: writeRequest{key: "c"}}
-	lost := (p.home(3) + 1) % 3
+	lost := (homeShard("c", 3) + 1) % 3
 	lacking := len(col.ByShard(ids)[lost])
 	c.setDown(col.Placement[lost].Shard, true)
 	upsert := pointsTo(30)

@@ -146,9 +146,8 @@ func (w *distributedWrite) retry(ctx context.Context, fn func() error) error {
 	})
 }
 
-// home returns the index of the shard that records the key of the whole request, among so many
-// shards.
-func (w *distributedWrite) home(shards int) int { return int(xxh3.HashString(w.key) % uint64(shards)) }
+// homeShard returns the index of the shard that records the idempotency key of a whole request.
+func homeShard(key string, shards int) int { return int(xxh3.HashString(key) % uint64(shards)) }
 
 // note records the request in the key's home shard. It returns an error if another request is
 // recorded there with this key.
@@ -157,7 +156,7 @@ func (w *distributedWrite) note(ctx context.Context) error {
 		return nil
 	}
 	return w.retry(ctx, func() error {
-		home := w.home(w.collection.Width())
+		home := homeShard(w.key, w.collection.Width())
 		if w.result == nil {
 			_, err := w.send(ctx, home, w.noted(), w.key)
 			return err

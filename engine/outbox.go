@@ -195,7 +195,8 @@ func (co *Coordinator) overlapping(to uint32) []uint32 {
 	return nil
 }
 
-// hasLog reports whether a log leads to the points of a distributed collection, or once did.
+// hasLog reports whether a log leads to the points of a distributed collection, or once did. It
+// runs for every collection, so it builds no routes.
 func hasLog(col *catalog.Collection, log uint32) bool {
 	return col.Index(log) >= 0 || log == memoryLog(col) ||
 		slices.ContainsFunc(col.Earlier, func(l catalog.Layout) bool { return !l.Ordinary && slices.Contains(l.Shards, log) })

@@ -99,13 +99,14 @@ func TestKeyIsRefusedInOtherShards(t *testing.T) {
 func TestRepetitionCompletesBatch(t *testing.T) {
 	t.Parallel()
 	c := layout{shards: 2, distributed: true}.cluster(t)
-	b, w := c.base, distributedWrite{writeRequest: writeRequest{key: "k"}}
-	home, ids := w.home(2), b.collection().ByShard(firstIDs(8))
+	const key = "k"
+	b := c.base
+	home, ids := homeShard(key, 2), b.collection().ByShard(firstIDs(8))
 	b.write(upsertFirst(8, `{}`))
 	batch := func() error {
 		return testutil.ErrOf(b.engine.Write(t.Context(), "c", []api.Operation{
 			{Kind: api.OpClearPayload, IDs: ids[home]}, {Kind: api.OpDelete, IDs: ids[home]}, {Kind: api.OpDelete, IDs: ids[1-home]},
-		}, api.WriteOptions{IdempotencyKey: w.key}))
+		}, api.WriteOptions{IdempotencyKey: key}))
 	}
 	other := b.collection().Placement[1-home].Shard
 	c.setDown(other, true)

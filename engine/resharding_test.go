@@ -341,7 +341,7 @@ func TestReshardedIdempotency(t *testing.T) {
 	write("complete filter", 0, false, mark(2, all))
 	col := c.base.collection()
 	lost := 0 // the index of a shard that records neither of the following keys for the whole request
-	for lost == (&distributedWrite{writeRequest: writeRequest{key: "points"}}).home(3) || lost == (&distributedWrite{writeRequest: writeRequest{key: "filter"}}).home(3) {
+	for lost == homeShard("points", 3) || lost == homeShard("filter", 3) {
 		lost++
 	}
 	lacking := len(col.ByShard(ids)[lost])
