@@ -93,6 +93,9 @@ func CheckDocuments(documents []NewDocument) error {
 	for i := range documents {
 		d := &documents[i]
 		if err := d.Check(); err != nil {
+			if d.Name == "" {
+				return fmt.Errorf("%w (documents[%d])", err, i)
+			}
 			return fmt.Errorf("%w (documents[%d], %s)", err, i, Excerpt(d.Name))
 		}
 		if named[d.Name] {

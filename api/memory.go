@@ -469,7 +469,7 @@ type MemorySelector struct {
 // Check returns an error if the selector would select everything, or is invalid.
 func (s *MemorySelector) Check() error {
 	if s.IDs == nil && s.Scope == (MemoryScope{}) && s.Kind == "" && s.Filter.Empty() {
-		return Errorf(KindUnprocessable, "ids: at least one of ids, scope, kind and filter must be given")
+		return Errorf(KindUnprocessable, "ids: without them, at least one of scope, kind and filter must be given")
 	}
 	if s.History && s.IDs == nil {
 		return Errorf(KindUnprocessable, "with_history: needs ids; the other conditions select replaced memories anyway")

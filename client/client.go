@@ -147,8 +147,7 @@ func (r *request) checkPath() error {
 	switch {
 	case !empty || path == "/":
 		return nil
-	case path == subject+"/" && (r.method == http.MethodPut || subject == "/states" || strings.HasSuffix(subject, "/index")),
-		path == "/queues//tasks": // a submission would create the queue
+	case path == subject+"/" && (r.method == http.MethodPut || subject == "/states" || strings.HasSuffix(subject, "/index")):
 		return api.Errorf(api.KindUnprocessable, "%s %s: the name is empty", r.method, path)
 	}
 	code := map[string]api.Code{"/queues": api.CodeQueueNotFound, "/agents": api.CodeAgentNotFound}[subject]

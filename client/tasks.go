@@ -33,6 +33,9 @@ func (c tasks) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([
 
 // submit is Submit for tasks that it may change.
 func (c tasks) submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+	if err := api.CheckName("queue", queue); err != nil {
+		return nil, err
+	}
 	for i := range tasks {
 		if tasks[i].IdempotencyKey == "" {
 			tasks[i].IdempotencyKey = newIdempotencyKey()

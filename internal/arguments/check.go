@@ -120,8 +120,6 @@ func Forget(s *api.MemorySelector, all bool) error {
 		return api.Errorf(api.KindUnprocessable, "ids: is nil; ForgetAll deletes memories without a list of ids")
 	case s.IDs != nil && all:
 		return api.Errorf(api.KindUnprocessable, "ids: Forget deletes memories by their ids")
-	case all && s.Scope == (api.MemoryScope{}) && s.Kind == "" && s.Filter.Empty():
-		return api.Errorf(api.KindUnprocessable, "at least one of Scope, Kind and Filter must be given")
 	}
 	return s.Check()
 }
@@ -190,7 +188,7 @@ func checkObject(field string, b []byte) error {
 	return nil
 }
 
-// checkCount refuses a negative number, which a client would send as 0.
+// checkCount refuses a negative number, which the requests of a server cannot hold.
 func checkCount(field string, n int) error {
 	if n < 0 {
 		return api.Errorf(api.KindUnprocessable, "%s: value %d invalid, must not be negative", field, n)

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
-	"strings"
 	"unicode/utf8"
 
 	"github.com/vectord/vectord/api"
@@ -30,12 +29,7 @@ func Clone[T any](v T) T {
 // Accept replaces the values to which args point by copies, which it completes and checks.
 func Accept(args ...any) error {
 	for _, arg := range args {
-		v := reflect.ValueOf(arg).Elem()
-		switch err := detach(v, 0, acceptPart); {
-		case err == nil:
-		case strings.HasPrefix(err.Error(), "[") && v.Kind() == reflect.Slice:
-			return fmt.Errorf("%s%w", v.Type().Elem().Name(), err) // such as "NewTask[1]: …"
-		default:
+		if err := detach(reflect.ValueOf(arg).Elem(), 0, acceptPart); err != nil {
 			return err
 		}
 	}
@@ -104,6 +98,9 @@ func detachSlice(v reflect.Value, depth int, visit func(reflect.Value) error) er
 	}
 	for i := range own.Len() {
 		if err := detach(own.Index(i), depth, visit); err != nil {
+			if depth == 1 { // no field names the slice
+				return fmt.Errorf("%s[%d]: %w", v.Type().Elem().Name(), i, err)
+			}
 			return fmt.Errorf("[%d]: %w", i, err)
 		}
 	}

@@ -89,8 +89,8 @@ func limitOf(v *uint64, otherwise int, field string) (int, error) {
 	return int(min(*v, api.MaxLimit)), nil
 }
 
-// countOf returns a number for a request. A negative one becomes 0, which the server refuses.
-func countOf(n int) *uint64 { return new(uint64(max(n, 0))) }
+// countOf returns a number for a request. n must not be negative.
+func countOf(n int) *uint64 { return new(uint64(n)) }
 
 // unlessZero returns a pointer to n, or nil if n is 0. So the JSON omits the field if n is 0.
 func unlessZero(n int) *uint64 {

@@ -356,6 +356,7 @@ func (t *transcript) tasks() {
 		"error(unprocessable, idempotency_key_reused)")
 	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "q", []api.NewTask{{Payload: []byte(`{`)}})), api.KindInvalid)
 	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "", []api.NewTask{{}})), api.KindUnprocessable)
+	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "", []api.NewTask{{}})), api.KindUnprocessable)
 	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "q", []api.NewTask{{}, {Priority: new(math.MaxInt32)}})), api.KindUnprocessable)
 	t.fails("Tasks.Call", of(tasks.Call(ctx, []api.TaskCall{{Kind: api.CallHeartbeat, ID: first, LeaseID: 1}, {Kind: api.CallFail, ID: first}})),
 		api.KindInvalid)
