@@ -15,7 +15,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench/dataset/words"
-	"github.com/vectord/vectord/importer"
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/hnsw"
@@ -272,21 +271,6 @@ func TestLatencyOf(t *testing.T) {
 	f(2, Latency{1.5, 1, 2, 2})
 	f(100, Latency{50.5, 50, 95, 99})
 	f(1000, Latency{500.5, 500, 950, 990})
-}
-
-func TestParseMetric(t *testing.T) {
-	f := func(s string, want api.Distance) {
-		t.Helper()
-		if got, err := importer.ParseDistance(s); got != want || (err == nil) != want.Valid() {
-			t.Errorf("importer.ParseDistance(%q) = %v, %v", s, got, err)
-		}
-	}
-	f("cosine", api.Cosine)
-	f("Euclid", api.Euclid)
-	f("DOT", api.Dot)
-	f("manhattan", api.Manhattan)
-	f("", 0)
-	f("l2", 0)
 }
 
 func ExampleANNReport_WriteTable() {

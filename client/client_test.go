@@ -84,16 +84,15 @@ func TestRequests(t *testing.T) {
 	}
 	f("upsert", `PUT /collections/a%20b/points?wait=true {"points":[{"id":18446744073709551615,"vector":[0.1,-2e-07],"payload":{"n":1.0}},{"id":"00000000-0000-0000-0000-000000000001","vector":[1,2]}]}`, updated,
 		func() (any, error) {
-			return c.Points().Write(ctx, "a b", api.Upsert([]api.Point{
-				{ID: api.NumberID(math.MaxUint64), Vectors: api.Unnamed([]float32{0.1, -2e-7}),
+			return c.Points().Write(ctx, "a b", api.Upsert(
+				api.Point{ID: api.NumberID(math.MaxUint64), Vectors: api.Unnamed([]float32{0.1, -2e-7}),
 					Payload: []byte(`{"n":1.0}`)},
-				{ID: id, Vectors: api.Unnamed([]float32{1, 2})},
-			}...), api.WriteOptions{})
+				api.Point{ID: id, Vectors: api.Unnamed([]float32{1, 2})},
+			), api.WriteOptions{})
 		}, []api.UpdateResult{{OperationID: 7}})
 	f("delete", `POST /collections/c/points/delete?wait=true {"points":[3,4]}`, updated,
 		func() (any, error) {
-			return c.Points().Write(ctx, "c", api.Delete([]api.PointID{api.NumberID(3),
-				api.NumberID(4)}...), api.WriteOptions{})
+			return c.Points().Write(ctx, "c", api.Delete(api.NumberID(3), api.NumberID(4)), api.WriteOptions{})
 		}, []api.UpdateResult{{OperationID: 7}})
 	f("delete matching", `POST /collections/c/points/delete?wait=true {"filter":{"must":[{"key":"city","match":{"value":"Oslo"}}]}}`, updated,
 		func() (any, error) { return c.Points().Write(ctx, "c", api.DeleteMatching(city), api.WriteOptions{}) },
@@ -167,8 +166,8 @@ func TestRefusedBeforeSending(t *testing.T) {
 		}
 	}
 	f("NaN", "component 1 of the vector is NaN", func() error {
-		_, err := c.Points().Write(ctx, "c", api.Upsert([]api.Point{{Vectors: api.Unnamed([]float32{0,
-			float32(math.NaN())})}}...), api.WriteOptions{})
+		p := api.Point{Vectors: api.Unnamed([]float32{0, float32(math.NaN())})}
+		_, err := c.Points().Write(ctx, "c", api.Upsert(p), api.WriteOptions{})
 		return err
 	})
 	f("NaN in a completion", "component 0 of the vector is NaN", func() error {

@@ -251,11 +251,11 @@ func TestHangingServer(t *testing.T) {
 			t.Errorf("events of a server that hangs: %v", err)
 		}
 		c.servers.current.Store(0)
-		_, err := c.Points().Write(context.Background(), "c", api.Upsert(nil...), api.WriteOptions{})
+		_, err := c.Points().Write(context.Background(), "c", api.Upsert(), api.WriteOptions{})
 		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, errHangs) {
 			t.Errorf("a write at a server that hangs: %v", err)
 		}
-		if _, err := c.Points().Write(context.Background(), "c", api.Upsert(nil...), api.WriteOptions{}); err != nil {
+		if _, err := c.Points().Write(context.Background(), "c", api.Upsert(), api.WriteOptions{}); err != nil {
 			t.Errorf("the next write, which goes elsewhere: %v", err)
 		}
 	})
@@ -376,8 +376,8 @@ func TestClusterThatFails(t *testing.T) {
 			}
 			read := 0
 			for i := range writes {
-				u, err := c.Points().Write(t.Context(), "c", api.Upsert([]api.Point{{ID: api.NumberID(uint64(w*writes + i)),
-					Vectors: api.Unnamed([]float32{1})}}...), api.WriteOptions{})
+				p := api.Point{ID: api.NumberID(uint64(w*writes + i)), Vectors: api.Unnamed([]float32{1})}
+				u, err := c.Points().Write(t.Context(), "c", api.Upsert(p), api.WriteOptions{})
 				if err != nil {
 					t.Errorf("write: %v", err)
 					return

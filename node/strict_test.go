@@ -256,7 +256,7 @@ func TestStrictMode(t *testing.T) {
 		var err error
 		for i := 0; i < 4 && err == nil; i++ {
 			if limit == "read" {
-				_, err = db.Retrieve(background, "c", api.RetrieveRequest{IDs: nil})
+				_, err = db.Retrieve(background, "c", api.RetrieveRequest{})
 			} else {
 				err = upserted(1, 1, ``)()
 			}

@@ -195,8 +195,8 @@ func (s *Settings) routing(ctx context.Context, show shower) (result Result, err
 	return result, nil
 }
 
-// texts measures how often the cache already has the vector of a text. The frequencies of the texts
-// follow Zipf's law, like those of real words and queries.
+// texts measures how often the cache already has the vector of a text. Like real words and queries,
+// the texts follow Zipf's law.
 func (s *Settings) texts(ctx context.Context, show shower) (Result, error) {
 	const different, asked = 20_000, 200_000
 	show(fmt.Sprintf("%d texts", asked))

@@ -81,7 +81,7 @@ func addDescribed(t *testing.T, labels map[string]map[string]bool, metrics *prom
 			t.Errorf("cannot read %s", desc)
 			continue
 		}
-		if !strings.HasPrefix(m[1], "vectord_") { // the page does not list those of Go and of the process
+		if !strings.HasPrefix(m[1], "vectord_") { // the page omits the metrics of Go and of the process
 			continue
 		}
 		if labels[m[1]] == nil {
