@@ -8,6 +8,7 @@ import (
 	"net/url"
 
 	jsonv2 "github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
@@ -60,6 +61,9 @@ func (a *mcpAPI) routeMCP(r *request) error {
 		if bytes.HasPrefix(bytes.TrimSpace(body), []byte("[")) { // its calls may need different nodes
 			return api.Errorf(api.KindUnsupported, "the endpoint of a team takes no batches: send each call alone")
 		}
+		if !jsontext.Value(body).IsValid(lenientUTF8) { // the handler might read it in another way
+			return api.Errorf(api.KindInvalid, "the message is not one JSON value, or has a key twice")
+		}
 		if !namesCollection(body) {
 			return a.schedulers.byTeam(r, a.serveMCP, a.schedulers.passRequest)
 		}
@@ -71,9 +75,12 @@ func (a *mcpAPI) routeMCP(r *request) error {
 	return byLeader(a.cluster, a.serveMCP)(r)
 }
 
+// lenientUTF8 accepts half of a surrogate pair, as the handler does. JavaScript sends one if it has
+// cut a text in the middle of a character.
+var lenientUTF8 = jsontext.AllowInvalidUTF8(true)
+
 // namesCollection reports whether a message of MCP calls a tool with the argument "collection",
-// which the tools for tasks refuse. Like the handler, it heeds the case of keys. It returns false
-// if a key occurs twice.
+// which the tools for tasks refuse. Like the handler, it heeds the case of keys.
 func namesCollection(message []byte) bool {
 	var call struct {
 		Method string `json:"method"`
@@ -83,7 +90,8 @@ func namesCollection(message []byte) bool {
 			} `json:"arguments"`
 		} `json:"params"`
 	}
-	return jsonv2.Unmarshal(message, &call) == nil && call.Method == "tools/call" && call.Params.Arguments.Collection != ""
+	err := jsonv2.Unmarshal(message, &call, lenientUTF8)
+	return err == nil && call.Method == "tools/call" && call.Params.Arguments.Collection != ""
 }
 
 func (a *mcpAPI) serveMCP(r *request) error {

@@ -177,7 +177,9 @@ func TestMCPOfTeam(t *testing.T) {
 	f("b", memory, "there is no team")
 	f("a", " ["+memory+"]", "no batches")
 	f("a", call(`"arguments": {}, "Arguments": {"collection": "c"}`), byTeam)
-	f("a", call(`"arguments": {"collection": "c"}, "arguments": {}`), byTeam)
+	f("a", call(`"arguments": {"collection": "c"}, "arguments": {}`), "a key twice")
+	f("a", memory+" x", "not one JSON value")
+	f("a", call(`"arguments": {"text": "\ud83d", "collection": "c"}`), byCluster)
 	f("a", strings.Replace(memory, "tools/call", "resources/read", 1), byTeam)
 }
 
