@@ -52,10 +52,10 @@ func (q *Query) SetDefaults() { q.Limit, q.Offset = limitOf(q.Limit), min(q.Offs
 // limitOf returns DefaultLimit for 0. Programs ask for everything with a huge limit.
 func limitOf(limit int) int { return min(cmp.Or(limit, DefaultLimit), MaxLimit) }
 
-// SetDefaults chooses DefaultLimit groups of DefaultGroupSize.
+// SetDefaults chooses DefaultLimit groups of DefaultGroupSize, and lowers both to MaxLimit.
 func (g *Groups) SetDefaults() {
 	g.Query.SetDefaults()
-	g.Size = cmp.Or(g.Size, DefaultGroupSize)
+	g.Size = min(cmp.Or(g.Size, DefaultGroupSize), MaxLimit)
 }
 
 // SetDefaults chooses DefaultLimit.
@@ -64,9 +64,9 @@ func (r *ScrollRequest) SetDefaults() { r.Limit = limitOf(r.Limit) }
 // SetDefaults chooses DefaultLimit.
 func (f *Facet) SetDefaults() { f.Limit = limitOf(f.Limit) }
 
-// SetDefaults chooses DefaultMatrixSample and DefaultMatrixLimit.
+// SetDefaults chooses DefaultMatrixSample and DefaultMatrixLimit, and lowers a limit to MaxLimit.
 func (m *Matrix) SetDefaults() {
-	m.Sample, m.Limit = cmp.Or(m.Sample, DefaultMatrixSample), cmp.Or(m.Limit, DefaultMatrixLimit)
+	m.Sample, m.Limit = cmp.Or(m.Sample, DefaultMatrixSample), min(cmp.Or(m.Limit, DefaultMatrixLimit), MaxLimit)
 }
 
 // SetDefaults chooses MaxMapPoints.

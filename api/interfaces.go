@@ -316,7 +316,7 @@ type States interface {
 	// its time in whole seconds.
 	Wait(ctx context.Context, key string, since uint64, wait time.Duration) (s State, changed bool, err error)
 	// Delete deletes a state if it has the given version, and reports whether it existed. nil matches
-	// any version.
+	// any version, and 0 is refused.
 	Delete(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error)
 	// List returns a page of states, without their values.
 	List(ctx context.Context, l StateList) ([]State, error)

@@ -14,7 +14,8 @@ type Memory struct {
 	Model  string   `json:"-"` // the model that embeds Text; "": the only one that fits
 	Using  string   `json:"-"` // name of the vector; "" is the default one
 	// Expires is when the memory expires, as in Point. TTL, in milliseconds, sets Expires relative to
-	// the time of the write. If both are 0, the memory never expires.
+	// the time of the write. A Database rounds it up to whole seconds. If both are 0, the memory
+	// never expires.
 	Expires int64 `json:"-"`
 	TTL     int64 `json:"-"`
 	// Payload is set only in results. It is the JSON of the fields below, and of any further fields in
@@ -324,7 +325,7 @@ type MemoryQuery struct {
 	AsOf Datetime
 
 	Weights  MemoryWeights // all zero: only the relevance counts
-	HalfLife int64         // milliseconds; 0: DefaultMemoryHalfAge
+	HalfLife int64         // milliseconds, rounded as Memory.TTL; 0: DefaultMemoryHalfAge
 	Of       RecencyOf
 	MinScore *float64
 

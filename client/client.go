@@ -139,19 +139,43 @@ type request struct {
 	stream   io.Reader // a body that can be sent only once; nil: see body
 }
 
-// checkPath refuses a path with an empty name, which would lead to another route. A database
-// returns the same kind of error for that name.
+// checkPath refuses a path with an empty name, which would lead to another route, or with a name
+// that no collection, queue or agent can have. A DB returns the same kind of error for that name.
 func (r *request) checkPath() error {
 	path, _, _ := strings.Cut(r.path, "?")
-	subject, _, empty := strings.Cut(path+"/", "//")
-	switch {
-	case !empty || path == "/":
+	if path == "/" {
 		return nil
-	case path == subject+"/" && (r.method == http.MethodPut || subject == "/states" || strings.HasSuffix(subject, "/index")):
-		return api.Errorf(api.KindUnprocessable, "%s %s: the name is empty", r.method, path)
 	}
-	code := map[string]api.Code{"/queues": api.CodeQueueNotFound, "/agents": api.CodeAgentNotFound}[subject]
-	return api.Refuse(api.KindNotFound, code, "%s %s: the name is empty", r.method, path)
+	parts := strings.Split(path, "/")
+	for i := 1; i < len(parts); i++ {
+		subject := strings.Join(parts[:i], "/")
+		code, err := checkName(subject, parts[i])
+		if err == nil {
+			continue
+		}
+		if i == len(parts)-1 && (r.method == http.MethodPut || subject == "/states" || strings.HasSuffix(subject, "/index")) {
+			return fmt.Errorf("%s %s: %w", r.method, path, err)
+		}
+		return api.Refuse(api.KindNotFound, code, "%s %s: %v", r.method, path, err)
+	}
+	return nil
+}
+
+// checkName checks the part of a path that follows subject. It also returns the code with which
+// such a thing is not found.
+func checkName(subject, escaped string) (api.Code, error) {
+	name, _ := url.PathUnescape(escaped) // "" if it is malformed
+	switch {
+	case subject == "/collections":
+		return "", api.CheckCollectionName(name)
+	case subject == "/queues":
+		return api.CodeQueueNotFound, api.CheckName("queue", name)
+	case subject == "/agents":
+		return api.CodeAgentNotFound, api.CheckName("agent", name)
+	case escaped == "":
+		return "", api.Errorf(api.KindUnprocessable, "the name is empty")
+	}
+	return "", nil
 }
 
 // unencodable returns the error for an argument that has no JSON form, such as a NaN.

@@ -105,6 +105,9 @@ func (c states) Wait(ctx context.Context, key string, since uint64, wait time.Du
 }
 
 func (c states) Delete(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error) {
+	if err := arguments.DeleteState(ifVersion); err != nil {
+		return false, err
+	}
 	err = c.call(ctx, deletion(statePath(key, ""), ifVersion), &existed)
 	return existed, err
 }

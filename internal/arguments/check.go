@@ -18,13 +18,34 @@ import (
 func check(part any) error {
 	switch p := part.(type) {
 	case *api.Vector:
-		if p.Kind == api.TextVector && p.Text == nil {
-			return invalid("a vector of kind TextVector needs Text")
-		}
+		return checkVector(p)
 	case *api.Point:
+		p.Payload = nilIfEmpty(p.Payload)
+		empty := func(v api.NamedVector) bool { return isEmpty(&v.Vector) }
+		if slices.ContainsFunc(p.Vectors, empty) {
+			return rest.ErrEmptyVector
+		}
 		return cmp.Or(checkUTF8(p.Payload), checkExpiry(p.Expires))
 	case *api.Memory:
-		return checkExpiry(p.Expires)
+		if isEmpty(p.Vector) {
+			return rest.ErrEmptyVector
+		}
+		return cmp.Or(checkExpiry(p.Expires), roundToSeconds("TTL", &p.TTL))
+	case *api.MemoryQuery:
+		return roundToSeconds("HalfLife", &p.HalfLife)
+	case *api.Condition:
+		if *p == (api.Condition{}) { // a server would read it as a filter that matches everything
+			return invalid("a condition is empty")
+		}
+	case *api.ShardSelector:
+		return p.Check()
+	case *api.SearchParams:
+		if p.Flag != "" {
+			if err := api.CheckFlagName("Flag", p.Flag); err != nil {
+				return err
+			}
+		}
+		return checkCount("max_sparse_dims", p.MaxSparseDims)
 	case *api.Operation:
 		return checkOperation(p)
 	case *api.WriteOptions:
@@ -47,6 +68,9 @@ func check(part any) error {
 		}
 		return checkCount("limit", p.Limit)
 	case *api.Groups:
+		if p.By == "" {
+			return api.Errorf(api.KindUnprocessable, "group_by: is empty")
+		}
 		return checkCount("group_size", p.Size)
 	case *api.Facet:
 		return checkCount("limit", p.Limit)
@@ -65,7 +89,8 @@ func check(part any) error {
 	case *api.FieldSchema:
 		return checkFieldSchema(p)
 	case *api.CollectionUpdate:
-		return checkGraphUpdate(p.HNSW)
+		return cmp.Or(checkGraphUpdate(p.HNSW), checkFactor("replication_factor", p.ReplicationFactor),
+			checkFactor("write_consistency_factor", p.WriteConsistencyFactor))
 	case *api.VectorUpdate:
 		return checkGraphUpdate(p.HNSW)
 	case *api.NewTask:
@@ -74,7 +99,18 @@ func check(part any) error {
 		if (p.Select.Queue == "") != p.AllQueues {
 			return api.Errorf(api.KindUnprocessable, "select.queue: either a queue or AllQueues must be given")
 		}
+		if p.Select.Filter != nil && p.Select.Filter.Empty() {
+			return api.Errorf(api.KindUnprocessable, "select.filter: is empty, which selects all; leave this out")
+		}
 		return checkObject("Metadata", p.Metadata)
+	case *api.LeaseRequest:
+		if p.Queue != "" {
+			return api.CheckName("queue", p.Queue)
+		}
+	case *api.RouteRequest:
+		if p.Vector != nil && len(p.Vector) == 0 {
+			return rest.ErrEmptyVector
+		}
 	case *api.TaskCall:
 		if p.Kind < api.CallComplete || p.Kind > api.CallRequestInput {
 			return invalid("Kind %d is no kind of call", p.Kind)
@@ -157,6 +193,14 @@ func ReadStates(keys []string) error {
 	return api.CheckStateChanges(changes)
 }
 
+// DeleteState returns an error for the version 0, which no state has.
+func DeleteState(ifVersion *uint64) error {
+	if ifVersion != nil && *ifVersion == 0 {
+		return invalid("ifVersion: no state has the version 0; nil matches any version")
+	}
+	return nil
+}
+
 func invalid(format string, args ...any) error { return api.Errorf(api.KindInvalid, format, args...) }
 
 // checkJSON accepts one JSON value, or nothing.
@@ -196,12 +240,54 @@ func checkCount(field string, n int) error {
 	return nil
 }
 
+// checkFactor is checkCount for a number that may be absent.
+func checkFactor(field string, n *int) error {
+	if n == nil {
+		return nil
+	}
+	return checkCount(field, *n)
+}
+
 func checkExpiry(millis int64) error {
 	if millis < 0 || api.Timestamp(millis) > api.MaxTimestamp {
 		return invalid("Expires: %d is not a time in milliseconds since 1970", millis)
 	}
+	if rest.InSeconds(millis) {
+		return api.Errorf(api.KindUnprocessable, "Expires: %d must be in milliseconds since 1970, not in seconds", millis)
+	}
 	return nil
 }
+
+// roundToSeconds rounds a duration of a memory up to the whole seconds that a server gets.
+func roundToSeconds(field string, millis *int64) error {
+	if *millis < 0 || *millis > api.MaxMemoryMillis {
+		return api.Errorf(api.KindUnprocessable, "%s: value %d invalid, must be from 0 to %d", field, *millis, api.MaxMemoryMillis)
+	}
+	*millis = (*millis + 999) / 1000 * 1000
+	return nil
+}
+
+func nilIfEmpty(b []byte) []byte {
+	if len(b) == 0 {
+		return nil
+	}
+	return b
+}
+
+func checkVector(v *api.Vector) error {
+	switch {
+	case v.Kind > api.TextVector:
+		return invalid("Kind %d is no kind of vector", v.Kind)
+	case v.Kind == api.TextVector && v.Text == nil:
+		return invalid("a vector of kind TextVector needs Text")
+	case v.Kind == api.SparseVector && len(v.Values) != len(v.Indices):
+		return api.Errorf(api.KindUnprocessable, "a sparse vector has %d Values, but %d Indices", len(v.Values), len(v.Indices))
+	}
+	return nil
+}
+
+// isEmpty reports whether v is a dense vector without components. v may be nil.
+func isEmpty(v *api.Vector) bool { return v != nil && v.Kind == api.DenseVector && len(v.Values) == 0 }
 
 func checkOperation(op *api.Operation) error {
 	switch {
@@ -212,20 +298,45 @@ func checkOperation(op *api.Operation) error {
 	case op.UpdateMode > api.WriteExists:
 		return invalid("UpdateMode %d is no mode", op.UpdateMode)
 	}
-	switch selects := op.Kind != api.OpUpsert && op.Kind != api.OpUpdateVectors; {
+	op.Payload = nilIfEmpty(op.Payload)
+	selects := op.Kind != api.OpUpsert && op.Kind != api.OpUpdateVectors
+	if field := unusedField(op, selects); field != "" {
+		return invalid("an operation of kind %s has no use for %s", op.Kind, field)
+	}
+	switch {
 	case selects && op.IDs == nil && op.Filter.Empty():
 		return invalid("an operation of kind %s needs IDs or Filter, and an empty filter would select every point: "+
 			"if you mean that, put an empty HasID into MustNot", op.Kind)
 	case op.IDs != nil && op.Filter != nil:
 		return invalid("IDs and Filter are both given; a filter can name ids with HasID")
-	case op.Key != "" && op.Kind != api.OpSetPayload:
-		return invalid("Key is only for OpSetPayload")
-	}
-	if op.Kind.WritesPayload() && len(op.Payload) == 0 {
+	case op.Kind.WritesPayload() && op.Payload == nil:
 		return invalid("an operation of kind %s needs Payload", op.Kind)
 	}
-	return cmp.Or(checkJSON(op.Payload), checkLoggedFilter(op.Filter),
-		checkLoggedFilter(op.UpdateFilter))
+	return cmp.Or(checkJSON(op.Payload), checkLoggedFilter(op.Filter), checkLoggedFilter(op.UpdateFilter))
+}
+
+// unusedField returns the name of a field that is set although the operation's kind ignores it, or
+// "". selects says whether the kind selects points, instead of carrying them.
+func unusedField(op *api.Operation, selects bool) string {
+	for _, field := range []struct {
+		name        string
+		given, used bool
+	}{
+		{"Points", len(op.Points) > 0, !selects},
+		{"IDs", op.IDs != nil, selects},
+		{"Filter", op.Filter != nil, selects},
+		{"Payload", op.Payload != nil, op.Kind.WritesPayload()},
+		{"Key", op.Key != "", op.Kind == api.OpSetPayload},
+		{"Keys", len(op.Keys) > 0, op.Kind == api.OpDeletePayload || op.Kind == api.OpDeleteVectors},
+		{"Expires", op.Expires != 0, false},
+		{"UpdateFilter", op.UpdateFilter != nil, !selects},
+		{"UpdateMode", op.UpdateMode != api.WriteAll, op.Kind == api.OpUpsert},
+	} {
+		if field.given && !field.used {
+			return field.name
+		}
+	}
+	return ""
 }
 
 // checkLoggedFilter makes sure that a filter can be read back from the log, which has it as JSON.

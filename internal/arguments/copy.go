@@ -6,6 +6,7 @@ package arguments
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"reflect"
 	"unicode/utf8"
 
@@ -40,7 +41,12 @@ func acceptPart(v reflect.Value) error {
 	switch {
 	case v.Kind() == reflect.String && !utf8.ValidString(v.String()):
 		return api.Errorf(api.KindInvalid, "%q is not valid UTF-8", api.Excerpt(v.String()))
+	case v.CanFloat() && (math.IsNaN(v.Float()) || math.IsInf(v.Float(), 0)):
+		return api.Errorf(api.KindInvalid, "%v is not a finite number", v.Float())
+	case v.Type() == reflect.TypeFor[api.Timestamp]() && (v.Int() < 0 || v.Int() > int64(api.MaxTimestamp)):
+		return api.Errorf(api.KindUnprocessable, "%d is not a time in milliseconds since 1970", v.Int())
 	case v.Type() == reflect.TypeFor[json.RawMessage]():
+		v.SetBytes(nilIfEmpty(v.Bytes()))
 		return checkJSON(v.Bytes())
 	case v.Kind() == reflect.Struct:
 		part := v.Addr().Interface()

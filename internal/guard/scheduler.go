@@ -182,12 +182,19 @@ func (x tasks) Redrive(ctx context.Context, queue string, ids []api.TaskID) (int
 		if err := arguments.Redrive(ids); err != nil {
 			return 0, err
 		}
-		return x.next.Redrive(ctx, queue, ids)
+		return x.redrive(ctx, queue, ids)
 	}, &ids)
 }
 
 func (x tasks) RedriveAll(ctx context.Context, queue string) (int, error) {
-	return call(ctx, x.g, func(ctx context.Context) (int, error) { return x.next.Redrive(ctx, queue, nil) })
+	return call(ctx, x.g, func(ctx context.Context) (int, error) { return x.redrive(ctx, queue, nil) })
+}
+
+func (x tasks) redrive(ctx context.Context, queue string, ids []api.TaskID) (int, error) {
+	if err := api.CheckName("queue", queue); err != nil { // for "", the scheduler would take all queues
+		return 0, api.Refuse(api.KindNotFound, api.CodeQueueNotFound, "%v", err)
+	}
+	return x.next.Redrive(ctx, queue, ids)
 }
 
 func (x tasks) Change(ctx context.Context, c api.TaskChange) (int, error) {
@@ -418,6 +425,9 @@ func (x states) Read(ctx context.Context, keys []string) ([]api.State, error) {
 
 func (x states) Delete(ctx context.Context, key string, ifVersion *uint64) (bool, error) {
 	return call(ctx, x.g, func(ctx context.Context) (bool, error) {
+		if err := arguments.DeleteState(ifVersion); err != nil {
+			return false, err
+		}
 		return x.next.DeleteState(ctx, key, ifVersion)
 	}, &ifVersion)
 }

@@ -147,7 +147,7 @@ func (e *exampleJSON) parse(raw jsontext.Value) error {
 	}
 	var v vectorJSON
 	err := v.parse(raw)
-	if errors.Is(err, errEmptyVector) { // an example of any other wrong size has this kind too
+	if errors.Is(err, ErrEmptyVector) { // an example of any other wrong size has this kind too
 		return api.Errorf(api.KindInvalid, "%v", err)
 	}
 	e.Vector = v.Vector

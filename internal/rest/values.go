@@ -128,13 +128,13 @@ func ReadTime(field []byte) (int64, error) {
 	return int64(t), err
 }
 
-// Numbers from secondsIn1973 to secondsIn2286 are seconds since 1970, sent by a client that has
-// mistaken the unit. As milliseconds they would be times in the first months of 1970. So a new
-// point would expire at once, and a task would not wait for its start.
-const (
-	secondsIn1973 = 100_000_000
-	secondsIn2286 = 10_000_000_000
-)
+// InSeconds reports whether a time in milliseconds since 1970 comes from a client that has mistaken
+// the unit for seconds. It would be a time in the first months of 1970. So a new point would expire
+// at once, and a task would not wait for its start.
+func InSeconds(millis int64) bool {
+	const secondsIn1973, secondsIn2286 = 100_000_000, 10_000_000_000
+	return millis >= secondsIn1973 && millis < secondsIn2286
+}
 
 // millisOf reads a number of milliseconds since 1970. It returns false if raw is no such number,
 // and an error if the time cannot be written as text.
@@ -146,7 +146,7 @@ func millisOf(raw jsontext.Value) (n int64, ok bool, err error) {
 	if n > int64(api.MaxTimestamp) {
 		err = invalid(n, fmt.Sprintf("from 0 to %d milliseconds since 1970", api.MaxTimestamp))
 	}
-	if n >= secondsIn1973 && n < secondsIn2286 {
+	if InSeconds(n) {
 		err = invalid(n, "in milliseconds since 1970, not in seconds")
 	}
 	return n, true, err

@@ -45,7 +45,7 @@ func (v *vectorJSON) parse(raw jsontext.Value) (err error) {
 		}
 		v.Values, err = ParseFloats(raw)
 		if err == nil && len(v.Values) == 0 {
-			err = errEmptyVector
+			err = ErrEmptyVector
 		}
 		return err
 	case '{':
@@ -58,7 +58,8 @@ func (v *vectorJSON) parse(raw jsontext.Value) (err error) {
 	return api.Errorf(api.KindInvalid, "expected an array of numbers, got %s", api.Excerpt(raw))
 }
 
-var errEmptyVector = api.Errorf(api.KindUnprocessable, "dense vector must not be empty")
+// ErrEmptyVector refuses a dense vector without components.
+var ErrEmptyVector = api.Errorf(api.KindUnprocessable, "dense vector must not be empty")
 
 // parseRows reads a multivector.
 func (v *vectorJSON) parseRows(raw jsontext.Value) error {

@@ -26,12 +26,7 @@ import (
 // and errors. It fails unless it has called every method of api.Database.
 func TestSameCalls(t *testing.T) {
 	embeddedDir, serverDir := t.TempDir(), t.TempDir()
-	db, err := vectord.Open(embeddedDir, nil)
-	testutil.Must(t, err)
-	t.Cleanup(func() { testutil.Must(t, db.Close()) })
-	url := testserver.Start(t, daemon.Config{Node: node.Config{DataDir: serverDir}}).URL()
-	server, err := client.New(url, client.Options{Attempts: 1}) // a DB does not repeat a call either
-	testutil.Must(t, err)
+	db, server := bothDatabases(t, embeddedDir, serverDir)
 
 	run := func(name string, db api.Database, dir string) (s *transcript) {
 		t.Run(name, func(t *testing.T) {
@@ -57,6 +52,17 @@ func TestSameCalls(t *testing.T) {
 			}
 		}
 	}
+}
+
+// bothDatabases opens a DB, and starts a server with a client.
+func bothDatabases(t *testing.T, embeddedDir, serverDir string) (embedded, remote api.Database) {
+	db, err := vectord.Open(embeddedDir, nil)
+	testutil.Must(t, err)
+	t.Cleanup(func() { testutil.Must(t, db.Close()) })
+	url := testserver.Start(t, daemon.Config{Node: node.Config{DataDir: serverDir}}).URL()
+	server, err := client.New(url, client.Options{Attempts: 1}) // a DB does not repeat a call either
+	testutil.Must(t, err)
+	return db, server
 }
 
 var (
@@ -356,7 +362,6 @@ func (t *transcript) tasks() {
 		"error(unprocessable, idempotency_key_reused)")
 	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "q", []api.NewTask{{Payload: []byte(`{`)}})), api.KindInvalid)
 	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "", []api.NewTask{{}})), api.KindUnprocessable)
-	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "", []api.NewTask{{}})), api.KindUnprocessable)
 	t.fails("Tasks.Submit", of(tasks.Submit(ctx, "q", []api.NewTask{{}, {Priority: new(math.MaxInt32)}})), api.KindUnprocessable)
 	t.fails("Tasks.Call", of(tasks.Call(ctx, []api.TaskCall{{Kind: api.CallHeartbeat, ID: first, LeaseID: 1}, {Kind: api.CallFail, ID: first}})),
 		api.KindInvalid)
@@ -498,6 +503,7 @@ func (t *transcript) snapshots(dataDir string) {
 	ctx, s := t.ctx, t.Snapshots()
 	made, err := s.Create(ctx, "m")
 	t.ok("Snapshots.Create", of(made, err), "Checksum")
+	t.fails("Snapshots.Recover", of(s.Recover(ctx, "a/b", api.SnapshotSource{Location: "file:///absent"})), api.KindUnprocessable)
 	t.fails("Snapshots.Create", of(s.Create(ctx, "absent")), api.KindNotFound)
 	t.ok("Snapshots.List", of(s.List(ctx, "m")), "Checksum")
 	var file, backup bytes.Buffer
