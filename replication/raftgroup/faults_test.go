@@ -931,6 +931,45 @@ func TestSnapshotInstallsDuringWrites(t *testing.T) {
 	})
 }
 
+// TestTwoSlowReceiversCatchUp: two nodes take long to start again from a snapshot, so that Raft
+// sends to each only every ten seconds. If the leader has a new snapshot each time, they never
+// catch up.
+func TestTwoSlowReceiversCatchUp(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, Options{TrailingLogs: 1})
+		leader := c.leader()
+		write := func() {
+			leader.must(kvCommand{Op: "put", Key: "k", New: "v"})
+			time.Sleep(testHeartbeat)
+		}
+		for range 5 {
+			write()
+		}
+		if err := leader.get().Snapshot(); err != nil {
+			t.Fatal(err)
+		}
+		slow := []*testNode{c.add("a", false), c.add("b", false)}
+		for _, n := range slow {
+			n.mu.Lock() // keeps Reopen waiting
+			if err := leader.get().Add(n.id, n.id); err != nil {
+				t.Error(err)
+			}
+		}
+		for end := time.Now().Add(30 * time.Second); time.Now().Before(end); {
+			write()
+		}
+		for _, n := range slow {
+			n.mu.Unlock()
+		}
+		c.eventually("three voters", func() bool {
+			write()
+			servers, err := leader.get().servers()
+			return err == nil && len(voters(servers)) == 3
+		})
+		c.same()
+	})
+}
+
 // TestEntriesWaitForInstalledSnapshot: a node has stored a snapshot, but has not opened its group
 // again yet. A new leader sends it the entries after that snapshot.
 func TestEntriesWaitForInstalledSnapshot(t *testing.T) {

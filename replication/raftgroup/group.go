@@ -288,7 +288,8 @@ func Open(state State, o Options) (*Group, error) {
 	}
 	g.metrics = newMetrics(o.Registerer, g)
 	g.snapshots.has = g.hasSnapshot
-	outgoing := &retryTransport{Transport: o.Transport, follows: g.follows, pollInterval: o.Heartbeat / 10, closing: g.closing}
+	outgoing := &retryTransport{Transport: o.Transport, follows: g.follows, pollInterval: o.Heartbeat / 10, closing: g.closing,
+		doubted: &g.snapshots.doubted}
 	incoming := &receiver{Transport: outgoing, calls: make(chan raft.RPC), mayAsk: g.mayAsk}
 	if err := g.openRaft(&logCache{LogStore: g.logs}, incoming); err != nil {
 		return nil, fmt.Errorf("open replicated log: %w", err)

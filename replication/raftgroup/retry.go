@@ -4,6 +4,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -20,6 +21,12 @@ type retryTransport struct {
 	pollInterval time.Duration                            // time between two calls of the function follows
 	closing      <-chan struct{}
 	heard        sync.Map // raft.ServerID of a follower -> time.Time of its last response to a heartbeat
+
+	// doubted is set when a follower needs the same snapshot again, because it may have found it
+	// damaged. Other followers do not count: two of them would make the leader replace the snapshot
+	// after each attempt, and neither would ever get one that it already has.
+	doubted *atomic.Bool
+	sent    sync.Map // raft.ServerID of a follower -> index of the last snapshot that was sent to it
 }
 
 // AppendEntries implements raft.Transport.
@@ -39,6 +46,9 @@ func (t *retryTransport) AppendEntries(id raft.ServerID, target raft.ServerAddre
 // InstallSnapshot implements raft.Transport.
 func (t *retryTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest,
 	resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	if before, _ := t.sent.Swap(id, args.LastLogIndex); before == args.LastLogIndex {
+		t.doubted.Store(true)
+	}
 	err := t.Transport.InstallSnapshot(id, target, args, resp, data)
 	if err != nil {
 		t.wait(id, args.Term)

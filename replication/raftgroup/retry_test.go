@@ -2,6 +2,8 @@ package raftgroup
 
 import (
 	"errors"
+	"io"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,4 +54,27 @@ func TestFollowerIsBack(t *testing.T) {
 	}
 	f(59*time.Second+time.Second/4, time.Hour, 60*time.Second)
 	f(time.Hour, 10*time.Second, 10*time.Second)
+}
+
+// installing is a transport whose followers accept every snapshot.
+type installing struct{ Transport }
+
+func (installing) InstallSnapshot(raft.ServerID, raft.ServerAddress, *raft.InstallSnapshotRequest,
+	*raft.InstallSnapshotResponse, io.Reader) error {
+	return nil
+}
+
+func TestSnapshotIsDoubtedIfOneFollowerNeedsItTwice(t *testing.T) {
+	p := &retryTransport{Transport: installing{}, doubted: new(atomic.Bool)}
+	f := func(follower raft.ServerID, index uint64, want bool) {
+		t.Helper()
+		err := p.InstallSnapshot(follower, "", &raft.InstallSnapshotRequest{LastLogIndex: index}, nil, nil)
+		if got := p.doubted.Load(); got != want || err != nil {
+			t.Errorf("snapshot %d for %s: doubted is %t: %v", index, follower, got, err)
+		}
+	}
+	f("a", 7, false)
+	f("b", 7, false)
+	f("a", 8, false)
+	f("b", 7, true)
 }

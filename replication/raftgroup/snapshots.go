@@ -39,14 +39,8 @@ type snapshotStore struct {
 	has func(index, term uint64) (bool, error)
 	mu  sync.Mutex // held while snapshots are listed, added or removed, so that readers find them whole
 
-	sent    map[string]int // how often each snapshot was opened; guarded by mu
-	doubted atomic.Bool    // the newest snapshot may be damaged: a new one is needed
+	doubted atomic.Bool // the newest snapshot may be damaged: a new one is needed
 }
-
-// sentMax is for snapshots that are opened repeatedly. When a snapshot is opened for the sentMax-th
-// time, the store sets the field doubted, because a node that needs the same snapshot again may
-// have found it damaged.
-const sentMax = 2
 
 var _ raft.SnapshotStore = (*snapshotStore)(nil)
 
@@ -86,7 +80,7 @@ func (m snapshotMeta) checksum() uint32 {
 }
 
 func openSnapshots(fsys vfs.FS, root string) (*snapshotStore, error) {
-	s := &snapshotStore{fs: fsys, root: root, sent: map[string]int{}}
+	s := &snapshotStore{fs: fsys, root: root}
 	if err := durable.MakeDir(fsys, root); err != nil {
 		return nil, fmt.Errorf("create folder for snapshots: %w", err)
 	}
@@ -233,9 +227,6 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	files, err := listFiles(s.fs, s.path(id, stateDir))
 	if err != nil {
 		return nil, nil, fmt.Errorf("snapshot %s: %w", id, err)
-	}
-	if s.sent[id]++; s.sent[id] >= sentMax {
-		s.doubted.Store(true)
 	}
 	if size := streamSize(files); size != m.Size {
 		s.doubted.Store(true)
