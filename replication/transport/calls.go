@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -205,11 +206,7 @@ func (l *lane) dial(d *dialling, backoff time.Duration) {
 }
 
 func (l *lane) dialAfter(backoff time.Duration) (*clientConn, error) {
-	timer := time.NewTimer(backoff)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-l.t.ctx.Done():
+	if backoff > 0 && service.Sleep(l.t.ctx, backoff) != nil {
 		return nil, errClosed
 	}
 	ctx, cancel := context.WithTimeout(l.t.ctx, dialTimeout)
