@@ -13,6 +13,9 @@ import (
 // Redrive implements backend.Tasks. If ids is nil, it redrives all failed tasks. If ids is
 // an empty list, it redrives none.
 func (s *Scheduler) Redrive(ctx context.Context, queue string, ids []api.TaskID) (n int, err error) {
+	if api.CheckName("queue", queue) != nil { // above all "", which would select the tasks of all queues
+		return 0, errNoQueue(queue)
+	}
 	if len(ids) > api.MaxTaskBatch {
 		return 0, api.Errorf(api.KindUnprocessable,
 			"task_ids: %d of them, at most %d are accepted", len(ids), api.MaxTaskBatch)

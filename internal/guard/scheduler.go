@@ -182,19 +182,12 @@ func (x tasks) Redrive(ctx context.Context, queue string, ids []api.TaskID) (int
 		if err := arguments.Redrive(ids); err != nil {
 			return 0, err
 		}
-		return x.redrive(ctx, queue, ids)
+		return x.next.Redrive(ctx, queue, ids)
 	}, &ids)
 }
 
 func (x tasks) RedriveAll(ctx context.Context, queue string) (int, error) {
-	return call(ctx, x.g, func(ctx context.Context) (int, error) { return x.redrive(ctx, queue, nil) })
-}
-
-func (x tasks) redrive(ctx context.Context, queue string, ids []api.TaskID) (int, error) {
-	if err := api.CheckName("queue", queue); err != nil { // for "", the scheduler would take all queues
-		return 0, api.Refuse(api.KindNotFound, api.CodeQueueNotFound, "%v", err)
-	}
-	return x.next.Redrive(ctx, queue, ids)
+	return call(ctx, x.g, func(ctx context.Context) (int, error) { return x.next.Redrive(ctx, queue, nil) })
 }
 
 func (x tasks) Change(ctx context.Context, c api.TaskChange) (int, error) {
