@@ -101,7 +101,7 @@ func checkLabels(what string, texts []string, countMax int) error {
 }
 
 // CheckRange returns an error unless value is from low to high. It also refuses NaN.
-func CheckRange[T int | float64](field string, value, low, high T) error {
+func CheckRange[T int | int64 | float64](field string, value, low, high T) error {
 	if value >= low && value <= high {
 		return nil
 	}

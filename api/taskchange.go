@@ -58,7 +58,9 @@ func (c *TaskChange) Check() error {
 		return Errorf(KindOf(err), "select.%v", err)
 	case s.Limit != 0:
 		return Errorf(KindUnprocessable, "select.limit: a change has no limit")
-	case s.Queue+s.Agent+s.Type == "" && s.Status == nil && len(s.Tags) == 0 && s.Filter.Empty():
+	case s.Filter != nil && s.Filter.Empty():
+		return Errorf(KindUnprocessable, "select.filter: is empty, which selects all; leave this out")
+	case s.Queue+s.Agent+s.Type == "" && s.Status == nil && len(s.Tags) == 0 && s.Filter == nil:
 		return Errorf(KindUnprocessable, "select: is empty, name at least a queue or a status")
 	case s.Tags != nil && len(s.Tags) == 0:
 		return Errorf(KindUnprocessable, "select.tags: is empty, which selects all; leave this out")

@@ -30,9 +30,9 @@ func check(part any) error {
 		if isEmpty(p.Vector) {
 			return rest.ErrEmptyVector
 		}
-		return cmp.Or(checkExpiry(p.Expires), roundToSeconds("TTL", &p.TTL))
+		return cmp.Or(checkExpiry(p.Expires), rest.RoundToSeconds("TTL", &p.TTL))
 	case *api.MemoryQuery:
-		return roundToSeconds("HalfLife", &p.HalfLife)
+		return rest.RoundToSeconds("HalfLife", &p.HalfLife)
 	case *api.Condition:
 		if *p == (api.Condition{}) { // a server would read it as a filter that matches everything
 			return invalid("a condition is empty")
@@ -69,7 +69,7 @@ func check(part any) error {
 		return checkCount("limit", p.Limit)
 	case *api.Groups:
 		if p.By == "" {
-			return api.Errorf(api.KindUnprocessable, "group_by: is empty")
+			return rest.ErrEmptyGroupBy
 		}
 		return checkCount("group_size", p.Size)
 	case *api.Facet:
@@ -98,9 +98,6 @@ func check(part any) error {
 	case *api.TaskChange:
 		if (p.Select.Queue == "") != p.AllQueues {
 			return api.Errorf(api.KindUnprocessable, "select.queue: either a queue or AllQueues must be given")
-		}
-		if p.Select.Filter != nil && p.Select.Filter.Empty() {
-			return api.Errorf(api.KindUnprocessable, "select.filter: is empty, which selects all; leave this out")
 		}
 		return checkObject("Metadata", p.Metadata)
 	case *api.LeaseRequest:
@@ -255,15 +252,6 @@ func checkExpiry(millis int64) error {
 	if rest.InSeconds(millis) {
 		return api.Errorf(api.KindUnprocessable, "Expires: %d must be in milliseconds since 1970, not in seconds", millis)
 	}
-	return nil
-}
-
-// roundToSeconds rounds a duration of a memory up to the whole seconds that a server gets.
-func roundToSeconds(field string, millis *int64) error {
-	if *millis < 0 || *millis > api.MaxMemoryMillis {
-		return api.Errorf(api.KindUnprocessable, "%s: value %d invalid, must be from 0 to %d", field, *millis, api.MaxMemoryMillis)
-	}
-	*millis = (*millis + 999) / 1000 * 1000
 	return nil
 }
 

@@ -58,6 +58,9 @@ func (w *withLookup) MarshalJSON() ([]byte, error) {
 	}{selectionOf(&w.response.Selection), w.collection, w.shardKeys})
 }
 
+// ErrEmptyGroupBy refuses a group query without a payload path.
+var ErrEmptyGroupBy = api.Errorf(api.KindUnprocessable, "group_by: is empty")
+
 // groups turns q into a group query. by is the payload path whose values form the
 // groups.
 func (g *groupsJSON) groups(q Query, by *string) (out Groups, err error) {
@@ -65,7 +68,7 @@ func (g *groupsJSON) groups(q Query, by *string) (out Groups, err error) {
 		return out, missing("group_by")
 	}
 	if *by == "" {
-		return out, api.Errorf(api.KindUnprocessable, "group_by: is empty")
+		return out, ErrEmptyGroupBy
 	}
 	out.Query, out.Response = q.Query, q.Response
 	out.Explain = nil // an explanation describes one search, but a group query runs many

@@ -422,7 +422,10 @@ func ReadMemorySelector(body []byte) (out api.MemorySelector, err error) {
 	if b.IDs != nil {
 		out.IDs = *b.IDs
 	}
-	return out, checkSelecting("filter", b.Filter)
+	if b.Filter != nil && out.Filter == nil {
+		return out, api.Errorf(api.KindUnprocessable, "filter: is empty, which selects all; leave this out")
+	}
+	return out, nil
 }
 
 // MarshalMemorySelector is the reverse of ReadMemorySelector.

@@ -140,14 +140,6 @@ func decodeSelecting(body []byte, dst any, depth int) error {
 	return decode(body, dst, ownBodies, jsonv2.WithUnmarshalers(jsonv2.JoinUnmarshalers(noNulls, ownForms)))
 }
 
-// checkSelecting returns an error if a filter that selects what to change is given, but empty.
-func checkSelecting(field string, f *filterJSON) error {
-	if f != nil && f.filter().Empty() {
-		return InBody(api.Errorf(api.KindUnprocessable, "%s: is empty, which selects all; leave this out", field))
-	}
-	return nil
-}
-
 // decodeInner reads a value inside the body, once its type is known. Its errors name the place
 // within the value. The outer decoder adds the place of the value itself.
 func decodeInner(raw jsontext.Value, dst any) error {

@@ -400,7 +400,10 @@ func ReadTaskChange(body []byte) (api.TaskChange, error) {
 	}
 	c := b.TaskChange
 	c.Select, c.Priority, c.Metadata = b.Select.selection(), (*int)(b.Priority), json.RawMessage(b.Metadata)
-	return c, cmp.Or(checkSelecting("select.filter", b.Select.Filter), c.Check())
+	if f := b.Select.Filter; f != nil {
+		c.Select.Filter = &f.Filter // even an empty one, so that Check refuses it
+	}
+	return c, c.Check()
 }
 
 // ChangedTasks is the response to a change of several tasks.

@@ -197,7 +197,19 @@ func (s *secondsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 }
 
 func (s secondsJSON) MarshalJSON() ([]byte, error) {
-	return strconv.AppendInt(nil, int64(s+999)/1000, 10), nil
+	return strconv.AppendInt(nil, s.seconds(), 10), nil
+}
+
+func (s secondsJSON) seconds() int64 { return int64(s+999) / 1000 }
+
+// RoundToSeconds changes a duration of a memory to the value that a server would read. It returns
+// an error if a request cannot hold the duration.
+func RoundToSeconds(field string, millis *int64) error {
+	if err := api.CheckRange(field, *millis, 0, api.MaxMemoryMillis); err != nil {
+		return err
+	}
+	*millis = secondsJSON(*millis).seconds() * 1000
+	return nil
 }
 
 // AppendString appends s as a JSON string.
