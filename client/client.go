@@ -146,14 +146,15 @@ func (r *request) checkPath() error {
 	if path == "/" {
 		return nil
 	}
-	parts := strings.Split(path, "/")
-	for i := 1; i < len(parts); i++ {
-		subject := strings.Join(parts[:i], "/")
-		code, err := checkName(subject, parts[i])
+	end := 0 // of the parts that have been checked
+	for part := range strings.SplitSeq(strings.TrimPrefix(path, "/"), "/") {
+		subject := path[:end]
+		end += len("/") + len(part)
+		code, err := checkName(subject, part)
 		if err == nil {
 			continue
 		}
-		if i == len(parts)-1 && (r.method == http.MethodPut || subject == "/states" || strings.HasSuffix(subject, "/index")) {
+		if end == len(path) && (r.method == http.MethodPut || subject == "/states" || strings.HasSuffix(subject, "/index")) {
 			return fmt.Errorf("%s %s: %w", r.method, path, err)
 		}
 		return api.Refuse(api.KindNotFound, code, "%s %s: %v", r.method, path, err)
@@ -178,7 +179,7 @@ func checkName(subject, escaped string) (api.Code, error) {
 	return "", nil
 }
 
-// unencodable returns the error for an argument that has no JSON form, such as a NaN.
+// unencodable returns the error for an argument that has no JSON form, such as a vector with a NaN.
 func unencodable(err error) error {
 	if _, typed := errors.AsType[*api.Error](err); typed {
 		return err

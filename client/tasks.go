@@ -33,6 +33,7 @@ func (c tasks) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([
 
 // submit is Submit for tasks that it may change.
 func (c tasks) submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+	// checkPath would report a missing queue, but a submission creates its queue.
 	if err := api.CheckName("queue", queue); err != nil {
 		return nil, err
 	}
