@@ -87,7 +87,7 @@ vectord_raft_log_bytes{shard="4"} 2
 		respond(n.ledger)
 		return
 	case "GET /cluster/health":
-		respond(healthtest.Of(n.members, n.shard))
+		respond(healthtest.Cluster(n.members, n.shard))
 		return
 	case "GET /overview":
 		respond(monitor.Overview{})
@@ -120,7 +120,7 @@ func TestClusterRemove(t *testing.T) {
 	var asked []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
-			h := healthtest.Of(healthtest.ThreePeers(), []uint64{1, 2, 3})
+			h := healthtest.Cluster(healthtest.ThreePeers(), []uint64{1, 2, 3})
 			h.Nodes[2].Leaving = true
 			json.NewEncoder(w).Encode(map[string]any{"result": h})
 			return

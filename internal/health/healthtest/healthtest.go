@@ -18,9 +18,9 @@ func ThreePeers() health.Peers {
 	return m
 }
 
-// Of returns the health of a cluster whose leader has applied 100 entries when the survey begins.
-// The given nodes keep a shard, which has no leader.
-func Of(m health.Peers, shard []uint64) *health.Cluster {
+// Cluster returns the health of a cluster whose leader has applied 100 entries when the survey
+// begins. The given nodes keep a shard, which has no leader.
+func Cluster(m health.Peers, shard []uint64) *health.Cluster {
 	s := health.Survey{Reports: map[uint64]health.Report{}, Targets: map[uint32]uint64{0: 100}}
 	if shard != nil {
 		s.Placements = []health.Placement{{Collection: "c", ShardPlacement: api.ShardPlacement{Shard: 1, Nodes: shard}}}

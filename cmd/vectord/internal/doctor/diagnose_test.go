@@ -31,7 +31,7 @@ func TestDiagnose(t *testing.T) {
 		change(first, second)
 		for i, l := range second {
 			if l.health == nil && l.members != nil {
-				second[i].health = healthtest.Of(l.members, nil)
+				second[i].health = healthtest.Cluster(l.members, nil)
 			}
 		}
 		found := diagnose(first, second)
@@ -92,10 +92,10 @@ func TestDiagnose(t *testing.T) {
 		"No other voter may fail", "Node 2 (10.0.0.2:6336) is behind")
 
 	// All members are well, but a shard is not.
-	f(func(_, second looks) { second[0].health = healthtest.Of(healthtest.ThreePeers(), []uint64{1, 9}) },
+	f(func(_, second looks) { second[0].health = healthtest.Cluster(healthtest.ThreePeers(), []uint64{1, 9}) },
 		`Shard 0 of collection "c" has lost its majority for good, and accepts no writes: node 9 is no longer a member`)
 	f(func(_, second looks) {
-		second[0].health = healthtest.Of(healthtest.ThreePeers(), nil)
+		second[0].health = healthtest.Cluster(healthtest.ThreePeers(), nil)
 		second[0].health.Nodes[1].Leaving = true
 	}, "Node 2 (10.0.0.2:6336) is leaving")
 
@@ -146,7 +146,7 @@ func TestDiagnose(t *testing.T) {
 	}, "Node 9 at http://n1 is not a member", "Node 9 at http://n2", "Node 9 at http://n3")
 	f(func(_, second looks) { // the nodes were removed between two requests
 		for i := range second {
-			second[i].health = healthtest.Of(healthtest.ThreePeers(), nil)
+			second[i].health = healthtest.Cluster(healthtest.ThreePeers(), nil)
 			second[i].health.Nodes = nil
 		}
 	}, "Node 1 at http://n1 is not a member", "Node 2 at http://n2", "Node 3 at http://n3")
