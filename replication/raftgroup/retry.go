@@ -15,6 +15,8 @@ import (
 // hashicorp/raft backs off after each error before it sends the follower more of the log. The
 // backoff doubles each time, up to ten seconds. So without the delay, a restarted node would get
 // nothing for about as long as it was away. Heartbeats continue meanwhile, at least twice a second.
+//
+// It also notices when the leader's snapshot may be damaged.
 type retryTransport struct {
 	Transport
 	follows      func(id raft.ServerID, term uint64) bool // whether this node leads in the term and id is a member
@@ -23,8 +25,8 @@ type retryTransport struct {
 	heard        sync.Map // raft.ServerID of a follower -> time.Time of its last response to a heartbeat
 
 	// doubted is set when a follower needs the same snapshot again, because it may have found it
-	// damaged. Other followers do not count: two of them would make the leader replace the snapshot
-	// after each attempt, and neither would ever get one that it already has.
+	// damaged. Each follower counts alone. Otherwise two slow followers would make the leader replace
+	// the snapshot after each attempt, and neither would catch up.
 	doubted *atomic.Bool
 	sent    sync.Map // raft.ServerID of a follower -> index of the last snapshot that was sent to it
 }
