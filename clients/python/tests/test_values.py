@@ -92,7 +92,7 @@ def test_models() -> None:
 
     private = Private()
     kept(private, {})
-    private._currency = "JPY"
+    private._currency = "JPY"  # pyright: ignore[reportPrivateUsage]
     refused(private, "Private._currency")
     kept(Square(side=2), {"side": 2, "area": 4})
     kept(StrictSquare(side=2), {"side": 2})
