@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,7 +15,9 @@ type AgentConfig struct {
 	Vectors [][]float32 `json:"vectors,omitempty"`
 	Texts   []string    `json:"texts,omitempty"` // the server's model turns them into further vectors
 	// Functions limit the agent to the tasks that one of them can do; none: it takes any task.
-	Functions       []Function        `json:"functions,omitempty"`
+	Functions []Function `json:"functions,omitempty"`
+	// Version names the agent's code. A task with steps stays with agents of the same version.
+	Version         string            `json:"version,omitempty"`
 	Capabilities    []string          `json:"capabilities,omitempty"`
 	Capacity        int               `json:"capacity,omitzero"` // tasks that it can hold at a time; 0: 1
 	LeaseTTLSeconds int               `json:"lease_ttl_seconds"` // the agent is offline after so many seconds without a heartbeat; 0: 30
@@ -36,7 +39,7 @@ func (c *AgentConfig) Check() error {
 	if err := c.checkVectors(); err != nil {
 		return err
 	}
-	if err := c.checkFunctions(); err != nil {
+	if err := cmp.Or(c.checkFunctions(), CheckText("version", c.Version, MaxNameBytes)); err != nil {
 		return err
 	}
 	if err := checkLabels("capabilities", c.Capabilities, MaxAgentCapabilities); err != nil {

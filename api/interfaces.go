@@ -227,10 +227,8 @@ type Tasks interface {
 	// Cancel cancels a waiting task. If the task is running, Cancel asks its agent to stop. It does
 	// the same with the children that the task has called, and with theirs.
 	Cancel(ctx context.Context, id TaskID) (Task, error)
-	// GiveInput answers the question that an agent asked with CallRequestInput. The response is any
-	// JSON. Pass the Attempt that the task had when its question was read: if another question has
-	// replaced that one, the error has CodeQuestionReplaced. 0 answers whichever question is open.
-	GiveInput(ctx context.Context, id TaskID, attempt int, response []byte) (Task, error)
+	// GiveInput answers an open question of a task.
+	GiveInput(ctx context.Context, id TaskID, a Answer) (Task, error)
 	// Redrive retries failed tasks of a queue, each with its full number of attempts, and returns
 	// their number. It refuses ids that are nil, because a program may have found none.
 	Redrive(ctx context.Context, queue string, ids []TaskID) (int, error)
@@ -251,7 +249,7 @@ type EventSource struct {
 	After uint64 // id of the last known event; 0: only new events
 }
 
-// Runs shows what tasks do while they run: their steps, their output and their children.
+// Runs shows and steers what tasks do while they run: their steps, their output and their children.
 type Runs interface {
 	// Steps returns a page of the steps of a task, in the order in which they were first stored. The
 	// result next is StepList.After for the next page, or 0 on the last page.
@@ -260,6 +258,14 @@ type Runs interface {
 	// without gaps. It returns after StreamEnd, or when ctx ends or fn returns an error. If after is
 	// not 0 and the next event is no longer kept, it fails with CodeEventsCompacted.
 	Stream(ctx context.Context, id TaskID, after uint64, fn func(StreamEvent) error) error
+	// RunStream is like Stream for all tasks of the run to which a task belongs.
+	RunStream(ctx context.Context, id TaskID, after uint64, fn func(StreamEvent) error) error
+	// Send gives a message to a task. It fails with CodeTaskTerminal if the task has ended.
+	Send(ctx context.Context, id TaskID, m TaskMessage) (Task, error)
+	// Rerun forgets the named step of a task and all later ones, cancels their children, and queues
+	// the task for any version. With an empty name it forgets nothing, which lets a parked task try
+	// again. The task may wait or have ended. If it is running, the error has KindConflict.
+	Rerun(ctx context.Context, id TaskID, step string) (Task, error)
 	// Logs returns the log of a task.
 	Logs(ctx context.Context, id TaskID) (Logs, error)
 	// Run returns the run to which a task belongs. It first waits for the end of all its tasks, but

@@ -22,8 +22,8 @@ type QueueConfig struct {
 	Routing                  Routing    `json:"routing"`
 	Durability               Durability `json:"durability"`
 	// TagFlag names a feature flag that chooses one more tag for each task: the value of the
-	// variant, if that is a text. The subject is the task's id, and the attribute "type" is the
-	// task's type. A tag that no active agent has is ignored. "": none.
+	// variant, if that is a text. The subject is the id of the task's run, and the attribute "type" is
+	// the task's type. A tag that no active agent has is ignored. "": none.
 	TagFlag string `json:"tag_flag,omitempty"`
 	// IndexFields are paths such as payload.user or metadata.run. Filters that match one value of
 	// such a field do not examine other tasks.
@@ -69,6 +69,7 @@ func (c *QueueConfig) Check() error {
 		rangeCheck{"cancel_grace_seconds", c.CancelGraceSeconds, 0, MaxLeaseSeconds},
 		rangeCheck{"max_in_flight", c.MaxInFlight, 0, MaxQueueTasks},
 		rangeCheck{"fairness.max_in_flight_per_key", c.Fairness.MaxInFlightPerKey, 0, MaxQueueTasks},
+		rangeCheck{"fairness.max_runs_per_key", c.Fairness.MaxRunsPerKey, 0, MaxQueueTasks},
 		rangeCheck{"routing.vector_size", c.Routing.VectorSize, 0, MaxDimension},
 	)
 	if err != nil {
@@ -122,6 +123,12 @@ func (b *Backoff) check() error {
 func (l *RateLimit) check(field string) error {
 	if err := CheckRange(field+".per_second", l.PerSecond, 0, MaxRatePerSecond); err != nil {
 		return err
+	}
+	if err := CheckText(field+".steps", l.Steps, MaxNameBytes); err != nil {
+		return err
+	}
+	if strings.Contains(strings.TrimSuffix(l.Steps, "*"), "*") {
+		return Errorf(KindUnprocessable, "%s.steps: %q may only have a * at its end", field, l.Steps)
 	}
 	least := 0
 	if l.PerSecond > 0 {
@@ -210,12 +217,24 @@ type Backoff struct {
 type RateLimit struct {
 	PerSecond float64 `json:"per_second,omitzero"`
 	Burst     int     `json:"burst"`
+	// Steps makes the limit count the tries of function steps instead of leases. It is their name, or
+	// the beginning of their names followed by *.
+	Steps string `json:"steps,omitempty"`
+}
+
+// MatchesStep reports whether a pattern in the form of RateLimit.Steps includes a step.
+func MatchesStep(pattern, name string) bool {
+	prefix, open := strings.CutSuffix(pattern, "*")
+	return open && strings.HasPrefix(name, prefix) || name == pattern
 }
 
 // Fairness limits the leases of each fairness key.
 type Fairness struct {
-	MaxInFlightPerKey int       `json:"max_in_flight_per_key,omitzero"` // 0: no limit
-	RateLimitPerKey   RateLimit `json:"rate_limit_per_key"`
+	MaxInFlightPerKey int `json:"max_in_flight_per_key,omitzero"` // 0: no limit
+	// MaxRunsPerKey limits the tasks that have begun and not ended, also while they wait. Called
+	// children and tasks without a key do not count. 0: no limit.
+	MaxRunsPerKey   int       `json:"max_runs_per_key,omitzero"`
+	RateLimitPerKey RateLimit `json:"rate_limit_per_key"`
 }
 
 // RoutingPolicy says how to choose among the agents that may get a task.
@@ -257,5 +276,14 @@ type QueueInfo struct {
 	DelayedUntil Timestamp `json:"delayed_until,omitzero"`
 	// Stalled says why one of the oldest tasks waits, if it will wait until somebody acts. For
 	// example, its agent may be gone. Empty: there is no such task.
-	Stalled string `json:"stalled,omitempty"`
+	Stalled  string         `json:"stalled,omitempty"`
+	Versions []QueueVersion `json:"versions,omitempty"` // of its agents and unfinished tasks, sorted by name
+}
+
+// QueueVersion says how much a version of the agents' code is still needed in a queue.
+type QueueVersion struct {
+	Version string `json:"version"` // empty for parked tasks of agents without a version
+	Agents  int    `json:"agents"`  // that are active
+	Tasks   int    `json:"tasks"`   // that are unfinished
+	Parked  int    `json:"parked"`  // among Tasks
 }

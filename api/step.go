@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"unicode/utf8"
@@ -8,19 +9,31 @@ import (
 
 // Limits of the steps and the output of a task.
 const (
-	MaxSteps        = 10_000    // of one task
-	MaxStepsBytes   = 256 << 20 // of the results of all steps of a task, without those of its children
-	MaxChunkBytes   = 64 << 10
-	MaxLogLineBytes = 4 << 10
+	MaxSteps          = 10_000    // of one task, and its messages
+	MaxStepsBytes     = 256 << 20 // of the steps and messages of a task, without the results of its children
+	MaxStepInputBytes = 8 << 10
+	MaxStepTypeBytes  = 64 << 10
+	MaxKnownRanges    = 100 // in a StepList
+	MaxChunkBytes     = 64 << 10
+	MaxLogLineBytes   = 4 << 10
+
+	MaxChoices       = 100 // of a question
+	MaxOpenQuestions = 100 // that a task shows; further ones follow when these are answered
+	MaxOpenReceives  = 100 // steps of a task that wait for messages at the same time
+	MaxRaceSteps     = 1_000
+	// MaxChangedQuestions is how often a task may forget answers without completing a function step.
+	MaxChangedQuestions = 5
 
 	// A task keeps only the newest chunks of its stream, and the newest lines of its log.
 	MaxStreamBytes  = 8 << 20
 	MaxStreamChunks = 100_000
 	MaxLogBytes     = 256 << 10
 
-	// MaxDelayedMillis is how long a task without a deadline may be delayed again and again without
-	// storing a step. Each further delay is a failed attempt.
+	// MaxDelayedMillis is how long a step or a task without a deadline may be delayed again and
+	// again. Each further delay is a failure.
 	MaxDelayedMillis = 24 * 60 * 60 * 1000
+	// MaxUndoMillis is how long a task that undoes its work may go without storing a step.
+	MaxUndoMillis = 10 * 60 * 1000
 	// MaxRunTasks is how many tasks a Run lists.
 	MaxRunTasks = 10_000
 )
@@ -30,10 +43,12 @@ type StepKind string
 
 // The kinds of steps.
 const (
-	StepFunction StepKind = "function" // the agent has computed a result
+	StepFunction StepKind = "function" // the agent computes its result
 	StepSleep    StepKind = "sleep"
 	StepTask     StepKind = "task"     // a child task
 	StepQuestion StepKind = "question" // its result is the answer
+	StepMessage  StepKind = "message"  // its result is the next message of a topic
+	StepRace     StepKind = "race"     // its result is the name of the first of its members that has ended
 )
 
 // StepStatus is the state of a step.
@@ -41,22 +56,61 @@ type StepStatus string
 
 // The statuses of steps.
 const (
-	StepWaiting   StepStatus = "waiting"
+	StepRunning   StepStatus = "running" // a function
+	StepWaiting   StepStatus = "waiting" // a function waits for its next try
 	StepCompleted StepStatus = "completed"
 	StepFailed    StepStatus = "failed"
+	StepCancelled StepStatus = "cancelled" // it has lost a race
 )
 
-// NewStep is a step that an agent stores with a heartbeat. At most one of Result, Error, SleepMS
-// and Task is set. With none of them, the step is a function that has returned null.
+// Ended reports whether the step has its outcome. Only a redrive or a rerun changes that.
+func (s StepStatus) Ended() bool { return s != StepRunning && s != StepWaiting }
+
+// NewStep is a step that an agent stores with a heartbeat. SleepMS, Task, Question, Topic and Race
+// each make a kind of step. Without any of them, it reports a try of a function.
 //
-// If the task has a step with this name, that step stays as it is, unless it is a failed function.
+// If the task has a step with this name, that step stays as it is, unless it is a function that has
+// not ended.
 type NewStep struct {
-	Name       string          `json:"name"`
+	Name string `json:"name"`
+	// Handles names the failed steps whose errors the function had seen when this step began. A
+	// redrive does not retry them, because the function has acted on their errors.
+	Handles []string `json:"handles,omitempty"`
+
+	StepTry
+
+	SleepMS int64    `json:"sleep_ms,omitzero"`
+	Task    *NewTask `json:"task,omitempty"`  // a child to submit, by default to the same queue
+	Topic   string   `json:"topic,omitempty"` // whose next message the step receives
+	Race    []string `json:"race,omitempty"`  // names of sleeps, children, questions and receiving steps
+
+	Question  json.RawMessage `json:"question,omitempty"`
+	Choices   []string        `json:"choices,omitempty"`   // the only answers to Question; empty: any JSON
+	TimeoutMS int64           `json:"timeout_ms,omitzero"` // after which a Question or a Topic fails; 0: never
+
+	// Type is a note for the worker's library, which the server only stores: how to decode Result,
+	// or which Question was asked.
+	Type string `json:"type,omitempty"`
+}
+
+// StepTry reports one try of a function step. The zero value says that it has returned null.
+type StepTry struct {
+	Running bool            `json:"running,omitzero"` // the try has not ended, or asks the rate limit to begin
+	Input   json.RawMessage `json:"input,omitempty"`  // for people who look at the step
+	// Result is what the function has returned. With Error, it is what the library needs to raise the
+	// same error again.
 	Result     json.RawMessage `json:"result,omitempty"`
 	Error      *TaskError      `json:"error,omitempty"`
-	DurationMS int64           `json:"duration_ms,omitzero"` // how long the function ran
-	SleepMS    int64           `json:"sleep_ms,omitzero"`
-	Task       *NewTask        `json:"task,omitempty"` // a child to submit, by default to the same queue
+	DurationMS int64           `json:"duration_ms,omitzero"`
+	// Failures is how many tries had failed before this one. So a repeated report changes nothing.
+	Failures int `json:"failures,omitzero"`
+
+	// These decide whether the step is tried again after Error, and when.
+	MaxRetries   *int  `json:"max_retries,omitzero"`    // nil: one less than the task's attempts
+	BackoffMS    int64 `json:"backoff_ms,omitzero"`     // before the first retry; 0: as the queue says
+	MaxBackoffMS int64 `json:"max_backoff_ms,omitzero"` // 0: as the queue says
+	DelayMS      int64 `json:"delay_ms,omitzero"`       // a provider is busy for so long, which uses no retry
+	WholeQueue   bool  `json:"whole_queue,omitzero"`    // no task of the queue is leased during DelayMS
 }
 
 // Kind returns the kind of the step.
@@ -66,6 +120,12 @@ func (s *NewStep) Kind() StepKind {
 		return StepTask
 	case s.SleepMS != 0:
 		return StepSleep
+	case len(s.Question) > 0:
+		return StepQuestion
+	case s.Topic != "":
+		return StepMessage
+	case len(s.Race) > 0:
+		return StepRace
 	}
 	return StepFunction
 }
@@ -75,25 +135,69 @@ func (s *NewStep) Check() error {
 	if err := CheckLabel("name", s.Name); err != nil {
 		return err
 	}
-	given := 0
-	for _, set := range [...]bool{len(s.Result) > 0, s.Error != nil, s.SleepMS != 0, s.Task != nil} {
+	kinds := 0
+	for _, set := range [...]bool{s.StepTry.given(), s.SleepMS != 0, s.Task != nil, len(s.Question) > 0, s.Topic != "", len(s.Race) > 0} {
 		if set {
-			given++
+			kinds++
 		}
 	}
-	switch {
-	case given > 1:
-		return Errorf(KindUnprocessable, "name: step %q has more than one of result, error, sleep_ms and task", s.Name)
-	case len(s.Result) > MaxResultBytes:
-		return Errorf(KindTooLarge, "result: %d bytes, at most %d are accepted", len(s.Result), MaxResultBytes)
-	case s.SleepMS < 0 || s.SleepMS > MaxDelayMillis:
-		return Errorf(KindUnprocessable, "sleep_ms: value %d invalid, must be from 1 to %d", s.SleepMS, int64(MaxDelayMillis))
-	case s.DurationMS < 0 || s.DurationMS > MaxDelayMillis:
-		return Errorf(KindUnprocessable, "duration_ms: value %d invalid, must be from 0 to %d", s.DurationMS, int64(MaxDelayMillis))
-	case s.Error != nil:
-		return s.Error.check()
+	switch kind := s.Kind(); {
+	case kinds > 1:
+		return Errorf(KindUnprocessable,
+			"name: step %q is more than one of a function, sleep_ms, task, question, topic and race", s.Name)
+	case len(s.Choices) > 0 && kind != StepQuestion:
+		return Errorf(KindUnprocessable, "choices: belong to a question")
+	case s.TimeoutMS != 0 && kind != StepQuestion && kind != StepMessage:
+		return Errorf(KindUnprocessable, "timeout_ms: belongs to a question or a topic")
 	case s.Task != nil:
-		return s.checkChild()
+		if err := s.checkChild(); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(s.StepTry.check(),
+		checkLabels("handles", s.Handles, MaxSteps),
+		checkLabels("race", s.Race, MaxRaceSteps),
+		checkLabels("choices", s.Choices, MaxChoices),
+		CheckText("topic", s.Topic, MaxNameBytes),
+		CheckText("type", s.Type, MaxStepTypeBytes),
+		checkSize("question", s.Question, MaxTaskBytes),
+		CheckRange("sleep_ms", s.SleepMS, 0, MaxDelayMillis),
+		CheckRange("timeout_ms", s.TimeoutMS, 0, MaxDelayMillis))
+}
+
+func (s *StepTry) given() bool {
+	return s.Running || len(s.Input)+len(s.Result) > 0 || s.Error != nil || s.Failures != 0 || s.steersRetry()
+}
+
+func (s *StepTry) steersRetry() bool {
+	return s.MaxRetries != nil || s.BackoffMS != 0 || s.MaxBackoffMS != 0 || s.DelayMS != 0 || s.WholeQueue
+}
+
+func (s *StepTry) check() error {
+	switch {
+	case s.Running && (len(s.Result) > 0 || s.Error != nil):
+		return Errorf(KindUnprocessable, "running: cannot be given together with result or error")
+	case s.Error == nil && s.steersRetry():
+		return Errorf(KindUnprocessable, "error: is needed for max_retries, backoff_ms, max_backoff_ms and delay_ms")
+	case s.WholeQueue && s.DelayMS == 0:
+		return Errorf(KindUnprocessable, "delay_ms: is needed for whole_queue")
+	case s.Failures < 0:
+		return Errorf(KindUnprocessable, "failures: %d is negative", s.Failures)
+	case s.MaxRetries != nil && (*s.MaxRetries < 0 || *s.MaxRetries > MaxAttempts):
+		return CheckRange("max_retries", *s.MaxRetries, 0, MaxAttempts)
+	case s.Error != nil:
+		if err := s.Error.check(); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(checkSize("result", s.Result, MaxResultBytes), checkSize("input", s.Input, MaxStepInputBytes),
+		CheckRange("duration_ms", s.DurationMS, 0, MaxDelayMillis), checkMillis("delay_ms", s.DelayMS),
+		checkMillis("backoff_ms", s.BackoffMS), checkMillis("max_backoff_ms", s.MaxBackoffMS))
+}
+
+func checkSize(field string, value []byte, bytesMax int) error {
+	if len(value) > bytesMax {
+		return Errorf(KindTooLarge, "%s: %d bytes, at most %d are accepted", field, len(value), bytesMax)
 	}
 	return nil
 }
@@ -110,31 +214,112 @@ func (s *NewStep) checkChild() error {
 	return nil
 }
 
-// Step is a stored step of a task.
+// Step is a stored step of a task. NewStep describes the fields that both have.
 type Step struct {
 	Number      int             `json:"number"` // 1 for the step that was stored first
 	Name        string          `json:"name"`
 	Kind        StepKind        `json:"kind"`
 	Status      StepStatus      `json:"status"`
-	Attempt     int             `json:"attempt"` // that has stored the step
-	StartedAt   Timestamp       `json:"started_at"`
+	Attempt     int             `json:"attempt"`    // of the task, which has last stored the step
+	StartedAt   Timestamp       `json:"started_at"` // of a function: its first try
 	EndedAt     Timestamp       `json:"ended_at,omitzero"`
+	Until       Timestamp       `json:"until,omitzero"` // the end of a sleep, a backoff or a timeout
+	Input       json.RawMessage `json:"input,omitempty"`
+	InputBytes  int             `json:"input_bytes,omitzero"` // of Input or Question
 	Result      json.RawMessage `json:"result,omitempty"`
 	ResultBytes int             `json:"result_bytes,omitzero"`
-	Error       *TaskError      `json:"error,omitempty"`
-	// Handled says that the function has caught the step's Error and gone on. Workers raise the error
-	// again instead of repeating the step, so that the function takes the same branch.
-	Handled  bool            `json:"handled,omitzero"`
-	TaskID   TaskID          `json:"task_id,omitzero"`   // StepTask
-	Queue    string          `json:"queue,omitempty"`    // StepTask: of the child
-	Until    Timestamp       `json:"until,omitzero"`     // StepSleep
-	Question json.RawMessage `json:"question,omitempty"` // StepQuestion
+	Type        string          `json:"type,omitempty"`
+	Error       *TaskError      `json:"error,omitempty"`   // of a function that has not ended: that of its last try
+	Failures    int             `json:"failures,omitzero"` // StepFunction: tries that have failed
+	Handled     bool            `json:"handled,omitzero"`  // a later step has it in Handles
+
+	TaskID     TaskID          `json:"task_id,omitzero"` // StepTask
+	Queue      string          `json:"queue,omitempty"`  // StepTask: of the child
+	Question   json.RawMessage `json:"question,omitempty"`
+	Choices    []string        `json:"choices,omitempty"`
+	AnsweredBy string          `json:"answered_by,omitempty"` // StepQuestion; StepMessage: its sender
+	Topic      string          `json:"topic,omitempty"`
+	Race       []string        `json:"race,omitempty"`
 }
 
 // StepList selects a page of steps.
 type StepList struct {
-	After          int // number of the last step of the previous page; 0: the first page
+	After int // number of the last step of the previous page; 0: the first page
+	// Known are steps to leave out, in ascending order. A step that has ended stays the same while
+	// its task has the same StepsEpoch, except that it may become Handled.
+	Known []StepRange
+	// WithoutResults leaves out results, inputs, and questions of more than MaxStepInputBytes.
 	WithoutResults bool
+}
+
+// StepRange stands for the steps with the numbers From to To, including both.
+type StepRange struct{ From, To int }
+
+// Check returns an error unless the selection is valid. The error names the field and the value.
+func (l *StepList) Check() error {
+	err := cmp.Or(CheckRange("after", l.After, 0, MaxSteps), CheckRange("number of ranges in known", len(l.Known), 0, MaxKnownRanges))
+	for i, last := 0, 0; i < len(l.Known) && err == nil; i++ {
+		r := l.Known[i]
+		if r.From <= last || r.To < r.From || r.To > MaxSteps {
+			err = Errorf(KindUnprocessable, "known: %d-%d invalid, the ranges must ascend from 1 to %d", r.From, r.To, MaxSteps)
+		}
+		last = r.To
+	}
+	return err
+}
+
+// Question is an open question of a task.
+type Question struct {
+	Name     string          `json:"name"` // of its step
+	Question json.RawMessage `json:"question"`
+	Choices  []string        `json:"choices,omitempty"` // the only answers; empty: any JSON
+	Until    Timestamp       `json:"until,omitzero"`    // when it times out; 0: never
+}
+
+// Answer answers a question of a task.
+type Answer struct {
+	Response json.RawMessage `json:"response"`       // any JSON up to MaxTaskBytes
+	Name     string          `json:"name,omitempty"` // of the question; empty: the first open one
+	// Attempt is the attempt that the task had when its question was read. If another question has
+	// replaced that one, the error has CodeQuestionReplaced. 0: it does not matter.
+	Attempt int    `json:"attempt,omitempty"`
+	By      string `json:"by,omitempty"` // who answers; a server adds the subject of the caller's token
+}
+
+// Check returns an error unless the answer is valid. The error names the field and the value.
+func (a *Answer) Check() error {
+	if a.Attempt < 0 {
+		return Errorf(KindUnprocessable, "attempt: %d is negative", a.Attempt)
+	}
+	return cmp.Or(checkJSON("response", a.Response), CheckText("name", a.Name, MaxNameBytes), CheckText("by", a.By, MaxSenderBytes))
+}
+
+// MaxSenderBytes limits Answer.By and TaskMessage.By.
+const MaxSenderBytes = 512
+
+// DefaultTopic is the topic of a TaskMessage that names none.
+const DefaultTopic = "default"
+
+// TaskMessage is a message to a task. The task keeps it until one of its steps receives it.
+type TaskMessage struct {
+	Message json.RawMessage `json:"message"`         // any JSON up to MaxTaskBytes
+	Topic   string          `json:"topic,omitempty"` // its messages are received in order; empty: DefaultTopic
+	By      string          `json:"by,omitempty"`    // as in an Answer
+	// IdempotencyKey makes retries safe: the task ignores a second message with the same key.
+	IdempotencyKey string `json:"idempotency_key,omitempty"`
+}
+
+// Check returns an error unless the message is valid. The error names the field and the value.
+func (m *TaskMessage) Check() error {
+	return cmp.Or(checkJSON("message", m.Message), CheckText("topic", m.Topic, MaxNameBytes),
+		CheckText("by", m.By, MaxSenderBytes), CheckText("idempotency_key", m.IdempotencyKey, MaxTaskKeyBytes))
+}
+
+func checkJSON(field string, value []byte) error {
+	if len(value) <= MaxTaskBytes && !json.Valid(value) {
+		return Errorf(KindInvalid, "%s: is not valid JSON", field)
+	}
+	return checkSize(field, value, MaxTaskBytes)
 }
 
 // Output is a chunk of a task's stream, or a line of its log. It has either Chunk or Log.
@@ -189,7 +374,7 @@ func (c *TaskCall) checkReport() error {
 		if names[c.Steps[i].Name] {
 			return Errorf(KindUnprocessable, "steps[%d].name: %q appears twice", i, c.Steps[i].Name)
 		}
-		names[c.Steps[i].Name] = true
+		names[c.Steps[i].Name] = !c.Steps[i].Running // the end of a try may follow its beginning
 	}
 	if c.OutputOffset < 0 {
 		return Errorf(KindUnprocessable, "output_offset: %d is negative", c.OutputOffset)
@@ -199,17 +384,25 @@ func (c *TaskCall) checkReport() error {
 
 // checkWait checks what a released task waits for.
 func (c *TaskCall) checkWait() error {
-	switch delayed := c.DelayMS != 0; {
-	case delayed && len(c.WaitFor) > 0 || c.NotForMe && (delayed || len(c.WaitFor) > 0):
-		return Errorf(KindUnprocessable, "wait_for: only one of wait_for, delay_ms and not_for_me can be given")
-	case !delayed && (c.WholeQueue || c.Error != TaskError{}):
+	reasons := 0
+	for _, set := range [...]bool{len(c.WaitFor) > 0, c.DelayMS != 0, c.NotForMe, c.Park} {
+		if set {
+			reasons++
+		}
+	}
+	switch hasError := c.Error != (TaskError{}); {
+	case reasons > 1:
+		return Errorf(KindUnprocessable, "wait_for: only one of wait_for, delay_ms, not_for_me and park can be given")
+	case c.DelayMS == 0 && (c.WholeQueue || hasError && !c.Park):
 		return Errorf(KindUnprocessable, "delay_ms: is needed for whole_queue and error")
-	case c.Error != TaskError{}:
+	case len(c.Forget) > 0 && len(c.WaitFor) == 0:
+		return Errorf(KindUnprocessable, "wait_for: is needed for forget")
+	case hasError || c.Park:
 		if err := c.Error.check(); err != nil {
 			return err
 		}
 	}
-	if err := checkLabels("wait_for", c.WaitFor, MaxSteps); err != nil {
+	if err := cmp.Or(checkLabels("wait_for", c.WaitFor, MaxSteps), checkLabels("forget", c.Forget, MaxSteps)); err != nil {
 		return err
 	}
 	return checkMillis("delay_ms", c.DelayMS)
@@ -221,10 +414,13 @@ type StreamEventType string
 // The types of the events of a stream.
 const (
 	StreamChunk StreamEventType = "chunk"
-	// StreamAttempt says that the output of a step begins again, or without a step, the output
-	// outside of steps. Readers drop the earlier chunks that have the same Step.
+	// StreamAttempt says that a try of a step has failed or begins again, or without a step, the
+	// output outside of steps. Readers drop the earlier chunks that have the same Step and TaskID.
 	StreamAttempt StreamEventType = "attempt"
-	// StreamTruncated comes first if the oldest chunks are no longer kept.
+	// StreamQuestion says that the task has asked the question whose name is in Step.
+	StreamQuestion StreamEventType = "question"
+	// StreamTruncated comes first if the oldest chunks are no longer kept. In the stream of a run, it
+	// also stands for later chunks that their task no longer keeps.
 	StreamTruncated StreamEventType = "truncated"
 	// StreamEnd comes last, when the task has ended.
 	StreamEnd StreamEventType = "end"
@@ -234,6 +430,7 @@ const (
 type StreamEvent struct {
 	ID      uint64          `json:"id"` // a reader that has got this event continues after ID
 	Type    StreamEventType `json:"type"`
+	TaskID  TaskID          `json:"task_id,omitzero"` // only in the stream of a run
 	Attempt int             `json:"attempt"`
 	Step    string          `json:"step,omitempty"`
 	Time    Timestamp       `json:"time"`

@@ -39,8 +39,8 @@ const (
 	MaxLeaseWaitMillis   = 30_000
 	MaxLeaseSeconds      = 24 * 60 * 60
 	MaxAttempts          = 1_000
-	MaxReleases          = 20                   // of one task; each further one is a failed attempt
-	MaxQuestions         = 100                  // of one task; it fails if it asks another
+	MaxReleases          = 20                   // of one task since its last step; each further one is a failed attempt
+	MaxQuestions         = 2_000                // that one task asks with CallRequestInput; it fails if it asks another
 	MaxQueueTasks        = 10_000_000           // waiting tasks in one queue, and its leases at a time
 	MaxKeepSeconds       = 365 * 24 * 60 * 60   // how long a terminal task or an idempotency key may be kept
 	MaxBackoffMillis     = 7 * 24 * 3600 * 1000 // of the backoff before a retry, and of the wait for an agent
@@ -181,10 +181,10 @@ func (id *LeaseID) UnmarshalText(text []byte) error {
 // TaskStatus is the state of a task.
 type TaskStatus uint8
 
-// The statuses of tasks. Only a redrive takes a task out of a terminal status.
+// The statuses of tasks. Only a redrive or a rerun takes a task out of a terminal status.
 const (
 	TaskScheduled     TaskStatus = iota + 1 // waits until run_at, or for the end of a backoff, a delay or a sleep
-	TaskBlocked                             // waits for the tasks on which it depends, or for its children
+	TaskBlocked                             // waits for the tasks on which it depends, for its children or for a message
 	TaskQueued                              // waits for an agent
 	TaskRunning                             // leased by an agent
 	TaskInputRequired                       // waits for input that its agent has requested
@@ -491,14 +491,14 @@ const (
 	ErrorDelayed          = "delayed"    // of a delay for which the agent has given no reason
 	ErrorCancelled        = "cancelled"  // of a step whose child was cancelled
 	ErrorChildLost        = "child_lost" // of a step whose child a repair of the store has removed
-)
-
-// Error codes that workers give, and that the server acts on.
-const (
+	ErrorStepTimeout      = "timeout"    // of a step that got no answer or message in time
 	// ErrorUnstableQuestion fails a task that asks something else after each answer.
 	ErrorUnstableQuestion = "unstable_question"
-	// ErrorChildFailed fails a task because of its child. A redrive of the task includes its failed
-	// children.
+)
+
+// Error codes that workers give.
+const (
+	// ErrorChildFailed fails a task because of its child.
 	ErrorChildFailed = "child_failed"
 	// ErrorWorkerCrashed ends an attempt during which the worker's process has died. Tasks that were
 	// present at repeated crashes are tried apart from each other.
@@ -520,7 +520,7 @@ type Task struct {
 	Progress        json.RawMessage `json:"progress,omitempty"`
 	CancelRequested bool            `json:"cancel_requested,omitempty"`
 	WaitingReason   string          `json:"waiting_reason,omitempty"`
-	InputRequest    json.RawMessage `json:"input_request,omitempty"`
+	InputRequest    json.RawMessage `json:"input_request,omitempty"` // as an agent has sent it, or else the first of Questions
 	InputResponse   json.RawMessage `json:"input_response,omitempty"`
 	Result          json.RawMessage `json:"result,omitempty"`
 	Error           *TaskError      `json:"error,omitempty"` // reason for the last failed attempt
@@ -531,6 +531,20 @@ type Task struct {
 	Steps           int             `json:"steps,omitzero"`     // number of stored steps
 	Parents         []Parent        `json:"parents,omitempty"`  // the tasks on which it depends; only when it is leased
 	Attempts        []Attempt       `json:"attempts,omitempty"` // the oldest first; not when the task is leased
+
+	// StepsEpoch changes when steps that have ended are changed or forgotten; see StepList.Known.
+	StepsEpoch     int        `json:"steps_epoch,omitzero"`
+	Questions      []Question `json:"questions,omitempty"`      // the open ones, the oldest first; not when the task is leased
+	UnreadMessages int        `json:"unread_messages,omitzero"` // that no step has received
+	// Version is that of the agent that has last stored a step, or else that of the task's parent.
+	// Only agents of this version get the task, as long as one of them is there.
+	Version string `json:"version,omitempty"`
+	Parked  bool   `json:"parked,omitzero"` // its steps do not fit the code of its last agent; Error says why
+	// Undoing says that the task was cancelled or has passed its deadline. Its agent may only run
+	// steps that undo its work.
+	Undoing bool `json:"undoing,omitzero"`
+	// LimitedSteps are the RateLimit.Steps of its queue; only when the task is leased.
+	LimitedSteps []string `json:"limited_steps,omitempty"`
 }
 
 // Parent is the outcome of a task on which a leased task depends.
@@ -578,7 +592,7 @@ type TaskCall struct {
 
 	Result       json.RawMessage // CallComplete
 	Effects      Effects         // CallComplete
-	Error        TaskError       // CallFail; CallRelease: the reason for DelayMS
+	Error        TaskError       // CallFail; CallRelease: the reason for DelayMS or Park
 	Final        bool            // CallFail: do not retry
 	RetryAfterMS int64           // CallFail: delay before a retry; 0: the queue's backoff
 	NotForMe     bool            // CallRelease: the task belongs to another trade, and the queue learns that
@@ -594,11 +608,16 @@ type TaskCall struct {
 	OutputOffset int
 
 	// CallRelease can make the task wait, without using an attempt. WaitFor names steps: the task
-	// waits for all children among them, or if none is unfinished, for the earliest sleep. DelayMS is
-	// for a provider that is busy. With WholeQueue, no task of the queue is leased meanwhile.
-	WaitFor    []string
+	// waits until all children among them have ended, or any of the others. Forget names answered
+	// questions that the function no longer asks, so that their answers do not count later.
+	WaitFor []string
+	Forget  []string
+	// DelayMS is for a provider that is busy. With WholeQueue, no task of the queue is leased
+	// meanwhile.
 	DelayMS    int64
 	WholeQueue bool
+	// Park says that the stored steps do not fit the agent's code. The task waits for another version.
+	Park bool
 }
 
 // Check returns an error unless the call is valid for its kind. The error names the field and the
@@ -741,6 +760,9 @@ type CallOutcome struct {
 	// the order of the request. For CallHeartbeat, they are the children of its steps.
 	Tasks    []TaskID
 	Memories []MemoryResult // CallComplete
+	// RetryInMS has the function steps of a CallHeartbeat that wait for their next try, and how long.
+	// A step with an error that is not in it has failed for good.
+	RetryInMS map[string]int64
 	// PointsPending says that the completion took effect, but some of its points or memories could not
 	// be delivered to their collections yet. They are durable and will be delivered without any
 	// further call.

@@ -1,28 +1,60 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/arguments"
 	"github.com/vectord/vectord/internal/rest"
 )
 
 func (c tasks) Steps(ctx context.Context, id api.TaskID, l api.StepList) (steps []api.Step, next int, err error) {
+	if err := l.Check(); err != nil {
+		return nil, 0, err
+	}
 	var page rest.Steps
-	err = c.get(ctx, taskPath(id, fmt.Sprintf("/steps?after=%d&with_result=%t", l.After, !l.WithoutResults)), &page)
+	query := fmt.Sprintf("?after=%d&with_result=%t&known=%s", l.After, !l.WithoutResults, rest.FormatStepRanges(l.Known))
+	err = c.get(ctx, taskPath(id, "/steps"+query), &page)
 	if page.NextAfter != nil {
 		next = *page.NextAfter
 	}
 	return page.Steps, next, err
 }
 
-// Stream connects again if the connection breaks, and continues after the last event.
+func (c tasks) Send(ctx context.Context, id api.TaskID, m api.TaskMessage) (task api.Task, err error) {
+	if err := cmp.Or(arguments.Accept(&m), m.Check()); err != nil {
+		return task, err
+	}
+	m.IdempotencyKey = cmp.Or(m.IdempotencyKey, rand.Text()) // makes it safe to repeat the request
+	err = c.change(ctx, http.MethodPost, taskPath(id, "/messages"), m, &task)
+	return task, err
+}
+
+func (c tasks) Rerun(ctx context.Context, id api.TaskID, step string) (task api.Task, err error) {
+	body := rest.Rerun{Step: step}
+	if err = body.Check(); err == nil {
+		err = c.changeOnce(ctx, http.MethodPost, taskPath(id, "/rerun"), body, &task)
+	}
+	return task, err
+}
+
 func (c tasks) Stream(ctx context.Context, id api.TaskID, after uint64, f func(api.StreamEvent) error) error {
+	return c.stream(ctx, taskPath(id, "/stream"), after, f)
+}
+
+func (c tasks) RunStream(ctx context.Context, id api.TaskID, after uint64, f func(api.StreamEvent) error) error {
+	return c.stream(ctx, taskPath(id, "/run/stream"), after, f)
+}
+
+// stream connects again if the connection breaks, and continues after the last event.
+func (c tasks) stream(ctx context.Context, path string, after uint64, f func(api.StreamEvent) error) error {
 	ended := false
-	return follow(ctx, c.Client, taskPath(id, "/stream"), after, func(event api.StreamEvent) (uint64, error) {
+	return follow(ctx, c.Client, path, after, func(event api.StreamEvent) (uint64, error) {
 		ended = event.Type == api.StreamEnd
 		return event.ID, f(event)
 	}, func() (bool, error) { return ended, nil })

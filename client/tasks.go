@@ -1,8 +1,8 @@
 package client
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -152,11 +152,11 @@ func (c tasks) callTasks(ctx context.Context, path string, body any, n int) ([]a
 	return outcomes, nil
 }
 
-func (c tasks) GiveInput(ctx context.Context, id api.TaskID, attempt int, response []byte) (task api.Task, err error) {
-	if err := arguments.Accept((*json.RawMessage)(&response)); err != nil {
+func (c tasks) GiveInput(ctx context.Context, id api.TaskID, a api.Answer) (task api.Task, err error) {
+	if err := cmp.Or(arguments.Accept(&a), a.Check()); err != nil {
 		return task, err
 	}
-	err = c.changeOnce(ctx, http.MethodPost, taskPath(id, "/input"), rest.Input{Response: response, Attempt: attempt}, &task)
+	err = c.changeOnce(ctx, http.MethodPost, taskPath(id, "/input"), a, &task)
 	return task, err
 }
 

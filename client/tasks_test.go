@@ -67,8 +67,8 @@ func (m *mouthpiece) Cancel(_ context.Context, id api.TaskID) (api.Task, error) 
 	m.asked = said{id}
 	return m.tasks[0], m.err
 }
-func (m *mouthpiece) GiveInput(_ context.Context, id api.TaskID, attempt int, response []byte) (api.Task, error) {
-	m.asked = said{id, attempt, string(response)}
+func (m *mouthpiece) GiveInput(_ context.Context, id api.TaskID, a api.Answer) (api.Task, error) {
+	m.asked = said{id, a}
 	return m.tasks[0], m.err
 }
 func (m *mouthpiece) Task(id api.TaskID) (api.Task, error) {
@@ -236,8 +236,9 @@ func TestTasks(t *testing.T) {
 	f("task", task, err, want, id)
 	task, err = c.Tasks().Cancel(ctx, id)
 	f("cancel", task, err, want, id)
-	task, err = c.Tasks().GiveInput(ctx, id, 2, json.RawMessage(`"yes"`))
-	f("give input", task, err, want, id, 2, `"yes"`)
+	answer := api.Answer{Response: []byte(`"yes"`), Name: "pay", Attempt: 2, By: "ada"}
+	task, err = c.Tasks().GiveInput(ctx, id, answer)
+	f("give input", task, err, want, id, answer)
 	task, err = c.Tasks().Result(ctx, id, time.Second)
 	f("result", task, err, api.Task{ID: id, Status: held.Status, Attempt: 1, Progress: held.Progress,
 		InputRequest: held.InputRequest, Result: held.Result, Error: held.Error}, id)
@@ -410,7 +411,10 @@ func TestOnce(t *testing.T) {
 		return c.Collections().Create(t.Context(), "c", api.DefaultCollectionConfig(2, api.Cosine))
 	})
 	f("the end of a collection", 1, func() error { _, err := c.Collections().Delete(t.Context(), "c"); return err })
-	f("an answer", 1, func() error { _, err := c.Tasks().GiveInput(t.Context(), api.TaskID{}, 0, nil); return err })
+	f("an answer", 1, func() error {
+		_, err := c.Tasks().GiveInput(t.Context(), api.TaskID{}, api.Answer{Response: []byte(`1`)})
+		return err
+	})
 	f("a redrive", 1, func() error { _, err := c.Tasks().RedriveAll(t.Context(), "q"); return err })
 	f("a use", 1, func() error { _, err := c.Memories().Touch(t.Context(), "c", nil); return err })
 	f("a call of a task", 2, func() error {

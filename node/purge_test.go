@@ -157,7 +157,8 @@ func personalRuns(t *testing.T, s *scheduler.Scheduler) {
 			api.TaskCall{Kind: api.CallComplete})
 	}
 	work := api.TaskCall{Kind: api.CallHeartbeat, Progress: text,
-		Steps:  []api.NewStep{{Name: erasedText, Result: text}, {Name: "failed", Error: &failure}},
+		Steps: []api.NewStep{{Name: erasedText, StepTry: api.StepTry{Input: text, Result: text}},
+			{Name: "failed", StepTry: api.StepTry{Error: &failure}}, {Name: "asked", Question: text}},
 		Output: append(slices.Repeat([]api.Output{{Chunk: text}}, api.MaxTaskBatch-1), api.Output{Log: erasedText})} // a range is deleted
 	begin(api.NewTask{Type: "personal", Payload: text}, "children", work)
 	begin(api.NewTask{}, "orphans", api.TaskCall{Kind: api.CallHeartbeat})

@@ -141,7 +141,7 @@ func (w *tenantWorld) addRun(u, other *tenant) {
 		}
 		id, own := leased[0].ID, fmt.Appendf(nil, "%q", u.name)
 		w.tasks, w.run, w.leases[id] = append(w.tasks, id), append(w.run, id), leased[0].LeaseID
-		beat := api.TaskCall{Kind: api.CallHeartbeat, ID: id, Steps: []api.NewStep{{Name: "own", Result: own}},
+		beat := api.TaskCall{Kind: api.CallHeartbeat, ID: id, Steps: []api.NewStep{{Name: "own", StepTry: api.StepTry{Result: own}}},
 			Output: []api.Output{{Log: u.name}}}
 		end := pick(w, []api.TaskCall{{}, {Kind: api.CallComplete, Result: own},
 			{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: api.ErrorChildFailed, Message: u.name}}})

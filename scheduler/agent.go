@@ -116,14 +116,18 @@ func (s *state) queuesOf(a *agent) func(yield func(*queue) bool) {
 	}
 }
 
-// activeAgents returns how many active agents serve each queue.
-func (s *state) activeAgents(now int64) map[string]int {
-	active := map[string]int{}
+// activeAgents returns how many active agents serve each queue, by their versions.
+func (s *state) activeAgents(now int64) map[string]map[string]int {
+	active := map[string]map[string]int{}
 	for _, a := range s.agents {
-		if a.status(now) == api.AgentActive {
-			for _, name := range a.config.Queues {
-				active[name]++
+		if a.status(now) != api.AgentActive {
+			continue
+		}
+		for _, name := range a.config.Queues {
+			if active[name] == nil {
+				active[name] = map[string]int{}
 			}
+			active[name][a.config.Version]++
 		}
 	}
 	return active

@@ -118,6 +118,10 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		value, refusal, err = decoded(body, x.cancelRun)
 	case commands.CommandGiveInput:
 		value, refusal, err = decoded(body, x.giveInput)
+	case commands.CommandSend:
+		value, refusal, err = decoded(body, x.send)
+	case commands.CommandRerun:
+		value, refusal, err = decoded(body, x.rerun)
 	case commands.CommandRedrive:
 		value, refusal, err = decoded(body, x.redrive)
 	case commands.CommandChangeTasks:

@@ -69,7 +69,7 @@ func TestAttempts(t *testing.T) {
 			check("")
 			attempt(api.TaskCall{Kind: api.CallRelease}, "1 a 1 running", "1 a 1-2 released")
 			attempt(api.TaskCall{Kind: api.CallRequestInput, Request: json.RawMessage(`"?"`)}, "2 a 3 running", "2 a 3-4 input_required")
-			_, err := h.s.GiveInput(background, id, 0, []byte(`"!"`))
+			_, err := h.s.GiveInput(background, id, api.Answer{Response: []byte(`"!"`)})
 			h.must(err)
 			failure := api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: "no", Message: strings.Repeat("é", 500)}}
 			attempt(failure, "3 a 5 running", "3 a 5-6 failed no")

@@ -180,7 +180,7 @@ func (s *state) loadCauses(tasks []*task) error {
 	}
 	for _, t := range tasks {
 		for _, parent := range t.new.DependsOn {
-			if status, ok := causes[parent]; ok && t.Status == api.TaskBlocked && !t.awaitsChildren() && t.wake(cause{parent, status}) {
+			if status, ok := causes[parent]; ok && t.Status == api.TaskBlocked && !t.suspended() && t.wake(cause{parent, status}) {
 				s.timers.set(t)
 			}
 		}

@@ -1,12 +1,21 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
+
+// This file stops tasks: after a cancellation, or at their deadline.
+//
+// A task that may have work to undo does not end at once. It is queued once more, with Undoing. Its
+// function replays its steps, gets an error where it would go on, and may then run steps that undo
+// its work. A running task first gets its agent to stop. The agent releases it to ask for that last
+// run, or fails it if there is nothing to undo.
 
 // Cancel implements backend.Tasks.
 func (s *Scheduler) Cancel(ctx context.Context, id api.TaskID) (api.Task, error) {
@@ -28,14 +37,14 @@ func (x *tx) cancel(c commands.TaskCommand) (value any, refusal, err error) {
 		}
 		return nil, api.Refuse(api.KindConflict, api.CodeTaskTerminal, "task %s is %s", c.ID, h.Status), nil
 	}
-	value, err = x.cancelAll(x.s.withCalled(t, c.Only), false)
+	value, err = x.stopAll(x.s.withCalled(t, c.Only), api.ErrorCancelled, false)
 	return value, nil, err
 }
 
-// cancelAll cancels tasks that are in the order of submission. It begins with the last, because the
+// stopAll stops tasks that are in the order of submission. It begins with the last, because the
 // end of a task would make those fail that depend on it. It returns postponed if the budget was not
 // enough, and otherwise nil.
-func (x *tx) cancelAll(tasks []*task, wholeRun bool) (again any, err error) {
+func (x *tx) stopAll(tasks []*task, code string, wholeRun bool) (again any, err error) {
 	for i, t := range slices.Backward(tasks) {
 		if i < len(tasks)-1 && x.exhausted() {
 			return postponed{}, nil
@@ -44,25 +53,99 @@ func (x *tx) cancelAll(tasks []*task, wholeRun bool) (again any, err error) {
 			t.NeedWork().RunCancelled = true
 			x.save(t)
 		}
-		if err := x.cancelOne(t); err != nil {
+		if err := x.stop(t, code); err != nil {
 			return nil, err
 		}
 	}
 	return nil, nil
 }
 
-// cancelOne cancels a waiting task, or asks the agent of a running one to stop. It ignores nil and
-// tasks that have ended.
-func (x *tx) cancelOne(t *task) error {
+// stop stops a task for the reason api.ErrorCancelled or api.ErrorDeadline. It ignores nil, and
+// tasks that have ended or are being stopped.
+func (x *tx) stop(t *task, code string) error {
 	switch {
-	case t == nil || t.Status.Terminal():
-	case t.Status != api.TaskRunning:
-		return x.end(t, api.TaskCancelled, nil)
-	case t.CancelBy == 0:
-		t.CancelBy = x.now + int64(t.queue.config.CancelGraceSeconds)*1000
-		t.Updated = x.now
+	case t == nil || t.Status.Terminal() || t.Worked().Stop != "" || t.CancelBy != 0 && code == api.ErrorCancelled:
+		return nil
+	case t.CancelBy != 0 && x.mayUndo(t): // it was cancelled, and has now passed its deadline
+		t.NeedWork().Stop = api.ErrorCancelled
 		x.save(t)
-		x.event(t, "cancel_requested")
+		return nil
+	case t.Status != api.TaskRunning || code == api.ErrorDeadline && !x.mayUndo(t):
+		return x.stopped(t, code)
+	case code == api.ErrorDeadline:
+		t.Work.Stop = code
 	}
+	t.CancelBy = x.now + int64(t.queue.config.CancelGraceSeconds)*1000
+	t.Updated = x.now
+	x.save(t)
+	x.event(t, "cancel_requested")
 	return nil
+}
+
+// stopCode returns why the task is being stopped, or "" if it is not.
+func (t *task) stopCode() string {
+	switch {
+	case t.Work != nil && t.Work.Stop != "":
+		return t.Work.Stop
+	case t.CancelBy != 0:
+		return api.ErrorCancelled
+	}
+	return ""
+}
+
+// undoing reports whether the task has its last run, or waits for it.
+func (t *task) undoing() bool { return t.Work != nil && t.Work.UndoBy != 0 }
+
+// mayUndo reports whether a task that is stopped now gets a last run.
+func (x *tx) mayUndo(t *task) bool {
+	w := t.Work
+	if w == nil || !w.Undoable || t.undoing() || w.Parked || t.queue.config.CancelGraceSeconds == 0 ||
+		t.Status == api.TaskBlocked && !t.suspended() {
+		return false
+	}
+	for _, a := range x.s.agents {
+		if !a.draining.Load() && slices.Contains(a.config.Queues, t.queue.name) {
+			return true
+		}
+	}
+	return false
+}
+
+// stopped queues a task that no agent works on any more for its last run, or else ends it.
+func (x *tx) stopped(t *task, code string) error {
+	if !x.mayUndo(t) {
+		status, failure := t.stopOutcome(code, nil)
+		return x.end(t, status, failure)
+	}
+	running := t.Status == api.TaskRunning
+	if running {
+		x.attemptEnded(t, api.AttemptReleased, nil)
+	}
+	w := t.Work
+	t.Series, w.Stop, w.UndoBy, w.Asking = 0, code, x.now+api.MaxUndoMillis, nil
+	x.event(t, "undoing")
+	x.queue(t)
+	return nil
+}
+
+// stopOutcome returns how a stopped task ends. last is the error of its last attempt, or nil.
+func (t *task) stopOutcome(code string, last *api.TaskError) (api.TaskStatus, *api.TaskError) {
+	if last != nil && last.Code == api.ErrorCancelled { // its agent only confirms the stop
+		last = nil
+	}
+	switch {
+	case code == api.ErrorCancelled:
+		return api.TaskCancelled, last
+	case last != nil && last.Code == api.ErrorDeadline:
+		return api.TaskFailed, last
+	}
+	failure := api.TaskError{Code: api.ErrorDeadline, Message: "not completed in time"}
+	if t.new.Deadline != 0 {
+		failure.Message = "not completed by " + t.new.Deadline.String()
+	}
+	if last != nil {
+		failure.Step, failure.Traceback = last.Step, last.Traceback
+		failure.Message = fmt.Sprintf("%s, and then: %.1000s", failure.Message, cmp.Or(last.Message, last.Code))
+	}
+	return api.TaskFailed, &failure
 }

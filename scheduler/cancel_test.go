@@ -24,9 +24,9 @@ func TestCancelledRunning(t *testing.T) {
 			t.Error("the error is missing")
 		}
 	}
-	f(func(l api.Task) { // as a pool does
+	f(func(l api.Task) {
 		h.must(h.call(api.TaskCall{Kind: api.CallFail, ID: l.ID, LeaseID: l.LeaseID, Final: true,
-			Error: api.TaskError{Code: "cancelled"}}).Err)
+			Error: api.TaskError{Code: "killed"}}).Err)
 	})
 	f(func(api.Task) { h.must(h.s.EndLeases(background, "a", "died")) })
 	f(func(api.Task) { h.pass(1000) })

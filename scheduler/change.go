@@ -113,7 +113,7 @@ func (x *tx) changeTasks(c commands.ChangeTasks) (value any, refusal, err error)
 		if x.exhausted() {
 			return changes{changed, idsOf(tasks[:i+1])}, nil, nil
 		}
-		if !slices.Contains(c.Status, t.Status) || t.CancelBy != 0 {
+		if !slices.Contains(c.Status, t.Status) || t.stopCode() != "" {
 			continue
 		}
 		if err := x.changeTask(&c, t); err != nil {
@@ -127,7 +127,7 @@ func (x *tx) changeTasks(c commands.ChangeTasks) (value any, refusal, err error)
 func (x *tx) changeTask(c *commands.ChangeTasks, t *task) error {
 	switch c.Action {
 	case api.CancelTasks:
-		return x.cancelOne(t)
+		return x.stop(t, api.ErrorCancelled)
 	case api.UpdateTasks:
 		return x.update(t, c)
 	}
@@ -149,6 +149,12 @@ func (x *tx) update(t *task, c *commands.ChangeTasks) error {
 	switch {
 	case status == api.TaskQueued && c.RunAt == 0:
 		x.queue(t)
+	case t.suspended() && t.Work.Wait.Alarm != 0 && c.RunAt != 0:
+		x.set(t, status)
+		if t.RunAt = c.RunAt; t.RunAt <= x.now {
+			return x.ring(t)
+		}
+		x.save(t)
 	case status == api.TaskBlocked:
 		x.save(t)
 	case c.RunAt != 0:

@@ -155,7 +155,9 @@ func (s *Scheduler) callAlone(ctx context.Context, c commands.Call) (api.CallOut
 func (s *Scheduler) prepareCall(ctx context.Context, c *api.TaskCall) (_ commands.Call, err error) {
 	plain := commands.Call{TaskCall: *c}
 	if c.Kind == api.CallHeartbeat {
-		plain.Submits, err = s.prepareChildren(ctx, c)
+		if plain.Submits, err = s.prepareChildren(ctx, c); err == nil {
+			plain.Steps, err = s.admitSteps(c)
+		}
 		return plain, err
 	}
 	if c.Kind != api.CallComplete || c.Effects.Empty() || s.completed(c) {
@@ -269,7 +271,7 @@ func (t *task) outcome(refusal, err error) (api.CallOutcome, error) {
 // heartbeat extends a lease, and stores what the agent reports.
 func (x *tx) heartbeat(t *task, c *commands.Call) (out api.CallOutcome, err error) {
 	if commands.Detailed(&c.TaskCall) {
-		if out.Tasks, out.Err, err = x.record(t, c); out.Err != nil || err != nil {
+		if out, err = x.record(t, c); out.Err != nil || err != nil {
 			return out, err
 		}
 	}
@@ -287,6 +289,9 @@ func (x *tx) heartbeat(t *task, c *commands.Call) (out api.CallOutcome, err erro
 // complete completes a task together with all effects of the completion. If one effect is refused,
 // the completion is refused.
 func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
+	if t.Work != nil && t.Work.Stop != "" { // it is too late
+		return t.outcome(nil, x.end(t, api.TaskFailed, nil))
+	}
 	if refusal := t.checkResult(c.Result); refusal != nil {
 		return api.CallOutcome{Err: refusal}, nil
 	}
@@ -345,7 +350,7 @@ func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
 func (x *tx) cancelFollowUps(t *task, ids []api.TaskID) (err error) {
 	for i := len(ids) - 1; i >= 0 && err == nil; i-- {
 		if next := x.s.tasks[ids[i]]; next != nil && next.run() == t.run() { // an idempotency key may name another
-			err = x.cancelOne(next)
+			err = x.stop(next, api.ErrorCancelled)
 		}
 	}
 	return err
@@ -386,14 +391,14 @@ func (x *tx) checkSubmits(c *commands.Call) (refusal, err error) {
 // giveBack queues a task that its agent has released. The attempt counts only if the task was
 // released too often, so that no agent can repeat a task without end.
 func (x *tx) giveBack(t *task, notForMe bool) error {
-	if t.Releases >= api.MaxReleases && t.CancelBy == 0 {
+	switch {
+	case t.CancelBy != 0:
+		return x.stopped(t, t.stopCode())
+	case t.Releases >= api.MaxReleases:
 		return x.fail(t, api.TaskError{Code: api.ErrorTooManyReleases,
 			Message: fmt.Sprintf("agents gave the task back more than %d times", api.MaxReleases)}, false, -1)
 	}
 	t.Series--
-	if t.CancelBy != 0 {
-		return x.end(t, api.TaskCancelled, nil)
-	}
 	t.Releases++
 	outcome := api.AttemptReleased
 	if notForMe {

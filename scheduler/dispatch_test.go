@@ -312,7 +312,7 @@ func (m *dispatchModel) callOne(t *rapid.T) {
 
 func (m *dispatchModel) answerOne(*rapid.T) {
 	for _, id := range m.asked {
-		_, _ = m.s.GiveInput(background, id, 0, []byte(`1`)) // the task may have ended
+		_, _ = m.s.GiveInput(background, id, api.Answer{Response: []byte(`1`)}) // the task may have ended
 	}
 	m.asked = nil
 }

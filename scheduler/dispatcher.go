@@ -85,8 +85,10 @@ type (
 		reserved     int // tasks that are chosen for polls and not granted yet
 		training     training
 		flagged      flagged
-		followedSize int  // see followSize
-		byFunction   bool // whether an agent that lists its functions serves the queue, or did
+		followedSize int            // see followSize
+		byFunction   bool           // whether an agent that lists its functions serves the queue, or did
+		byRuns       bool           // whether the runs of a key were limited when its tasks became ready
+		offers       []versionOffer // see followVersions
 	}
 
 	agentDispatch struct {
@@ -105,14 +107,15 @@ type (
 	taskDispatch struct {
 		ready.Item[*task] // its position in queue.ready
 		comparison
-		required []string // all tags that an agent needs, while it is ready; nil: only its own
-		routed   bool     // whether comparison is set
-		avoiding bool     // whether comparison leaves out the agents that release the task again and again
-		fresh    bool     // whether it is in queue.fresh
-		chosenBy *poll    // last poll that chose it; only this poll may make it ready again
-		steps    int      // how often its similarity margin was widened
-		widenAt  int64
-		waiting  string // why it waits, as shown to clients
+		required    []string // all tags that an agent needs, while it is ready; nil: only its own
+		routed      bool     // whether comparison is set
+		avoiding    bool     // whether comparison leaves out the agents that release the task again and again
+		fresh       bool     // whether it is in queue.fresh
+		countsAsRun bool     // see countRun
+		chosenBy    *poll    // last poll that chose it; only this poll may make it ready again
+		steps       int      // how often its similarity margin was widened
+		widenAt     int64
+		waiting     string // why it waits, as shown to clients
 
 		vectorState vectorState
 		refreshed   []float32 // replaces the stored vector; nil: none
@@ -152,6 +155,7 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 		}
 	}
 	for _, t := range s.tasks {
+		t.queue.limits.countRun(t)
 		if t.Status == api.TaskRunning {
 			t.queue.limits.hold(t.new.FairnessKey)
 			if a := s.agents[t.Agent]; a != nil && t.suspect() {
@@ -165,7 +169,7 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 
 func (q *queue) beginDispatch() {
 	q.queueDispatch = &queueDispatch{ready: ready.New[*task](), pollers: map[*agent]struct{}{}, limits: newLimits(),
-		flagged: flagged{configured: q.config.TagFlag != ""}}
+		flagged: flagged{configured: q.config.TagFlag != ""}, byRuns: q.config.Fairness.MaxRunsPerKey > 0}
 	q.setLimits()
 }
 
@@ -186,6 +190,7 @@ func (d *dispatcher) close() {
 }
 
 func (d *dispatcher) statusChanged(t *task, before api.TaskStatus) {
+	t.queue.limits.countRun(t)
 	switch before {
 	case api.TaskQueued:
 		d.dequeue(t)
@@ -226,6 +231,9 @@ func (d *dispatcher) agentChanged(a *agent, served []string) {
 	a.askedAt = d.now()
 	for q := range d.state.queuesOf(a) {
 		d.reclassify(q, q.byFunction || len(a.config.Functions) > 0)
+		if a.config.Version != "" || len(q.offers) > 0 {
+			d.followVersions(q)
+		}
 	}
 	for _, name := range served {
 		if q := d.state.queues[name]; q != nil && !slices.Contains(a.config.Queues, name) {
@@ -257,6 +265,9 @@ func (d *dispatcher) agentRemoved(a *agent) {
 	a.polls = nil
 	a.waiting.Store(0)
 	for q := range d.state.queuesOf(a) {
+		if a.config.Version != "" {
+			d.followVersions(q)
+		}
 		if slices.ContainsFunc(a.descriptions(), func(of *affinity.Description) bool { return of.Misfits(q.size) }) {
 			d.rematch(q) // its tasks have waited for the agent
 		}
@@ -300,7 +311,7 @@ func (d *dispatcher) dequeue(t *task) {
 // makeReady adds a task to q.ready, from which agents get their tasks.
 func (q *queue) makeReady(t *task, now int64) {
 	t.required = t.requires()
-	q.ready.Push(t, &t.Item, ready.Class{Priority: t.priority(), Key: t.new.FairnessKey, Weight: t.new.FairnessWeight,
+	q.ready.Push(t, &t.Item, ready.Class{Priority: t.priority(), Key: t.lane(), Weight: t.new.FairnessWeight,
 		Constrained: t.constrained()})
 	t.settle(now)
 }
@@ -329,5 +340,6 @@ func (q *queue) limited(t *task, now int64) (all, this bool) {
 	if now < q.delayedUntil {
 		return true, true
 	}
-	return q.limits.check(t.new.FairnessKey, q.counts[api.TaskRunning]+q.reserved, now)
+	all, this = q.limits.check(t.new.FairnessKey, q.counts[api.TaskRunning]+q.reserved, now)
+	return all, this || q.limits.runsFull(t)
 }

@@ -36,6 +36,7 @@ func (s *state) need(t *task, change int32) {
 		s.needOne(parent, t, change)
 	}
 	s.joinRun(t, change)
+	t.countVersion(int(change))
 }
 
 func (s *state) needOne(id api.TaskID, by *task, change int32) {

@@ -19,7 +19,7 @@ func (x *tx) event(t *task, what string) {
 		event.AgentID, event.Progress = t.Agent, t.Progress
 	case "leased", "released", "waiting", "cancel_requested", "completed":
 		event.AgentID = t.Agent
-	case "failed", "attempt_failed", "delayed":
+	case "failed", "attempt_failed", "delayed", "parked":
 		event.AgentID, event.Error = t.Agent, t.Failure.Brief()
 	}
 	x.s.events.add(event)

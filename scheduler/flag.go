@@ -11,7 +11,7 @@ import (
 // goroutine may call its methods. A TagFlag never changes: when a flag is changed, Flags.TagFlag
 // returns another TagFlag. The scheduler compares the two with != to notice the change.
 type TagFlag interface {
-	// Tag returns the tag for a task of the given type, or "" for none.
+	// Tag returns the tag for a task of a run and a type, or "" for none.
 	Tag(id api.TaskID, kind string) string
 	// Tags returns all tags that the flag can choose.
 	Tags() []string
@@ -30,17 +30,19 @@ type flagged struct {
 	offered []string
 }
 
-// requires returns all tags that an agent needs to get a task: the task's own, the flag's tag and
-// the function's tag. The result is nil if it needs only its own.
+// requires returns all tags that an agent needs to get a task: the task's own, the function's tag,
+// and the version's tag or else the flag's tag. The result is nil if it needs only its own.
 func (t *task) requires() (tags []string) {
 	q := t.queue
-	if q.flagged.flag != nil {
-		if tag := q.flagged.flag.Tag(t.id, t.new.Type); slices.Contains(q.flagged.offered, tag) {
-			tags = append(tags, tag)
-		}
-	}
 	if function := t.function(); q.byFunction && (function != "" || len(t.new.Vector) == 0) {
 		tags = append(tags, functionTag+function)
+	}
+	if tag := t.versionTag(tags); tag != "" {
+		tags = append(tags, tag)
+	} else if q.flagged.flag != nil {
+		if tag := q.flagged.flag.Tag(t.run(), t.new.Type); slices.Contains(q.flagged.offered, tag) {
+			tags = append(tags, tag)
+		}
 	}
 	if tags == nil {
 		return nil
@@ -57,13 +59,14 @@ func (t *task) tags() []string {
 }
 
 // reclassify makes the ready tasks of a queue ready anew if the queue has got or lost its TagFlag,
-// or has got an agent with functions. With either, all tasks are constrained.
+// or has got an agent with functions. With either, all tasks are constrained. It does the same for
+// a limit on runs, which changes their lanes.
 func (d *dispatcher) reclassify(q *queue, byFunction bool) {
-	configured := q.config.TagFlag != ""
-	if q.flagged.configured == configured && q.byFunction == byFunction {
+	configured, byRuns := q.config.TagFlag != "", q.config.Fairness.MaxRunsPerKey > 0
+	if q.flagged.configured == configured && q.byFunction == byFunction && q.byRuns == byRuns {
 		return
 	}
-	q.flagged.configured, q.byFunction = configured, byFunction
+	q.flagged.configured, q.byFunction, q.byRuns = configured, byFunction, byRuns
 	moved, now := d.state.ordered(func(t *task) bool { return t.queue == q && t.Queued() }), d.now()
 	for _, t := range moved {
 		q.unready(t)
@@ -80,6 +83,7 @@ func (d *dispatcher) followFlags(now int64) {
 	}
 	d.flagsDue = now + flagInterval.Milliseconds()
 	for _, q := range d.state.queues {
+		d.followVersions(q)
 		if q.config.TagFlag == "" && q.flagged.flag == nil {
 			continue
 		}
@@ -108,7 +112,7 @@ func (d *dispatcher) offered(q *queue, flag TagFlag, now int64) (tags []string) 
 	return tags
 }
 
-// retag uses the flag of a queue to choose the tags of all ready tasks again.
+// retag chooses the tags of all ready tasks of a queue again.
 func (d *dispatcher) retag(q *queue, now int64) {
 	for p := range q.queued {
 		for t := range q.queued[p].Values() {

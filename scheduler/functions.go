@@ -19,9 +19,12 @@ import (
 // control characters. Without a name, it stands for the only function of an agent.
 const functionTag = "\x00"
 
-// tagsOf returns the capabilities of an agent and the tags of its functions.
+// tagsOf returns the capabilities of an agent, and the tags of its version and its functions.
 func tagsOf(c *api.AgentConfig) []string {
 	tags := slices.Clip(c.Capabilities)
+	if c.Version != "" {
+		tags = append(tags, versionTag+c.Version)
+	}
 	for i := range c.Functions {
 		tags = append(tags, functionTag+c.Functions[i].Name)
 	}
@@ -33,6 +36,9 @@ func tagsOf(c *api.AgentConfig) []string {
 
 // describeMissing says what it means that an agent lacks a tag.
 func describeMissing(tag string) string {
+	if version, ok := strings.CutPrefix(tag, versionTag); ok {
+		return describeVersion(version)
+	}
 	switch name, ok := strings.CutPrefix(tag, functionTag); {
 	case !ok:
 		return "missing tag " + tag

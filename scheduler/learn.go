@@ -85,7 +85,7 @@ func (x *tx) reassign(c commands.Reassign) (value any, refusal, err error) {
 		return nil, api.Errorf(api.KindUnprocessable, "agent_id: agent %q lacks the task's tag %q", a.id, a.missing(t.new.Tags)), nil
 	case t.new.Type != "" && a.missing([]string{functionTag + t.new.Type}) != "":
 		return nil, api.Errorf(api.KindUnprocessable, "agent_id: agent %q has no function %q", a.id, t.new.Type), nil
-	case t.CancelBy != 0:
+	case t.stopCode() != "":
 		return nil, api.Errorf(api.KindConflict, "task %s is being cancelled", t.id), nil
 	}
 	if _, err := x.changeBody(t, func(n *api.NewTask) { n.AgentID = a.id }); err != nil {

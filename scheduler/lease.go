@@ -128,6 +128,7 @@ func (x *tx) grant(leased []api.Task, g *commands.Grant) []api.Task {
 			x.lease(t, a, l)
 			leased = leased[:len(leased)+1]
 			t.public(&leased[len(leased)-1])
+			leased[len(leased)-1].LimitedSteps = t.queue.limitedSteps()
 		}
 	}
 	return leased
@@ -153,6 +154,10 @@ func (x *tx) lease(t *task, a *agent, l commands.Granted) {
 	t.Preferred, t.Progress = "", nil
 	if t.Work != nil {
 		t.Work.Sent = 0
+		if t.Work.Parked { // the attempt that has parked it keeps the reason
+			t.Failure = nil
+		}
+		t.setVersion(t.Work.Version, false)
 	}
 	x.bind(t, l.Function)
 	a.hold(t)

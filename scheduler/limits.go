@@ -11,23 +11,28 @@ type limits struct {
 	// leases has the number of leases by fairness key. They are counted even without a limit,
 	// because a limit may be set before they end.
 	leases map[string]int
+	runs   map[string]int // likewise, the runs; see countRun
 
 	inFlight int           // maximum number of leases at a time
 	rate     *rate.Limiter // nil: no limit
+	steps    string        // that rate counts; empty: it counts leases
 	perKey   api.Fairness
 	rates    map[string]*rate.Limiter // by fairness key, if there is a limit for each key
 }
 
-// ratesMax is how many fairness keys have a limiter before those without leases lose theirs.
+// ratesMax is how many fairness keys have a limiter before those without leases or runs lose
+// theirs.
 const ratesMax = 10_000
 
 // newLimits returns limits that lease nothing until set is called.
-func newLimits() limits { return limits{leases: map[string]int{}, rates: map[string]*rate.Limiter{}} }
+func newLimits() limits {
+	return limits{leases: map[string]int{}, runs: map[string]int{}, rates: map[string]*rate.Limiter{}}
+}
 
 // set replaces the limits. inFlight is the maximum number of leases at a time; 0
 // pauses the queue.
 func (l *limits) set(inFlight int, r api.RateLimit, perKey api.Fairness) {
-	l.inFlight, l.rate, l.perKey = inFlight, newLimiter(r), perKey
+	l.inFlight, l.rate, l.steps, l.perKey = inFlight, newLimiter(r), r.Steps, perKey
 	clear(l.rates)
 }
 
@@ -54,11 +59,71 @@ func (l *limits) letGo(key string) {
 // spend notes that a task with the given fairness key gets leased now. Times are in milliseconds
 // since the Unix epoch.
 func (l *limits) spend(key string, now int64) {
-	for _, r := range [...]*rate.Limiter{l.rate, l.rateOf(key)} {
+	all, own := l.leaseRates(key)
+	for _, r := range [...]*rate.Limiter{all, own} {
 		if r != nil {
 			r.AllowN(api.Timestamp(now).Time(), 1)
 		}
 	}
+}
+
+// leaseRates returns the limiters that count the leases of the queue and of a key. Each may be nil.
+func (l *limits) leaseRates(key string) (all, own *rate.Limiter) {
+	if l.steps == "" {
+		all = l.rate
+	}
+	if l.perKey.RateLimitPerKey.Steps == "" {
+		own = l.rateOf(key)
+	}
+	return all, own
+}
+
+// reserveStep reserves the next turn for a try of a step, and returns the milliseconds until then.
+func (l *limits) reserveStep(name, key string, now int64) (waitMillis int64) {
+	at := api.Timestamp(now).Time()
+	reserve := func(r *rate.Limiter, pattern string) {
+		if r != nil && api.MatchesStep(pattern, name) {
+			waitMillis = max(waitMillis, r.ReserveN(at, 1).DelayFrom(at).Milliseconds())
+		}
+	}
+	reserve(l.rate, l.steps)
+	reserve(l.rateOf(key), l.perKey.RateLimitPerKey.Steps)
+	return min(waitMillis, api.MaxDelayMillis)
+}
+
+// leadsRun reports whether the limit on the runs of a key applies to the task.
+func (t *task) leadsRun() bool {
+	return t.new.FairnessKey != "" && (t.Work == nil || t.Work.ParentStep == 0)
+}
+
+// countRun makes a task count as a run of its key from its first reservation until its end.
+func (l *limits) countRun(t *task) {
+	counts := t.leadsRun() && !t.Status.Terminal() && (t.Status == api.TaskRunning || t.chosenBy != nil || t.Worked().Begun)
+	switch key := t.new.FairnessKey; {
+	case counts == t.countsAsRun:
+	case counts:
+		l.runs[key]++
+	case l.runs[key] == 1:
+		delete(l.runs, key)
+	default:
+		l.runs[key]--
+	}
+	t.countsAsRun = counts
+}
+
+// runsFull reports whether a task must wait for the end of another run with its key.
+func (l *limits) runsFull(t *task) bool {
+	most := l.perKey.MaxRunsPerKey
+	return most > 0 && t.leadsRun() && !t.countsAsRun && l.runs[t.new.FairnessKey] >= most
+}
+
+// lane returns the key of the lane in which a task waits. A limit holds back a whole lane. So with
+// a limit on runs, the tasks of runs that have begun need a lane of their own.
+func (t *task) lane() string {
+	if key := t.new.FairnessKey; t.queue.byRuns && key != "" && (!t.leadsRun() || t.Worked().Begun) {
+		return key + "\x00"
+	}
+	return t.new.FairnessKey
 }
 
 // check reports whether a limit keeps a task with the given fairness key from being leased, while
@@ -66,11 +131,12 @@ func (l *limits) spend(key string, now int64) {
 // holds back all of its tasks. (false, true) means that the limit of the key holds back only the
 // tasks of this key.
 func (l *limits) check(key string, leases int, now int64) (all, this bool) {
-	if leases >= l.inFlight || spent(l.rate, now) {
+	ofQueue, ofKey := l.leaseRates(key)
+	if leases >= l.inFlight || spent(ofQueue, now) {
 		return true, true
 	}
 	most := l.perKey.MaxInFlightPerKey
-	return false, most > 0 && l.leases[key] >= most || spent(l.rateOf(key), now)
+	return false, most > 0 && l.leases[key] >= most || spent(ofKey, now)
 }
 
 func spent(r *rate.Limiter, now int64) bool {
@@ -86,7 +152,7 @@ func (l *limits) rateOf(key string) *rate.Limiter {
 	if r == nil {
 		if len(l.rates) >= ratesMax {
 			for other := range l.rates {
-				if l.leases[other] == 0 {
+				if l.leases[other]+l.runs[other] == 0 {
 					delete(l.rates, other)
 				}
 			}

@@ -181,7 +181,7 @@ func (s *state) adopt(t *task) {
 		q.queued[t.priority()].Set(t.key(), t)
 	case api.TaskBlocked:
 		for _, parent := range t.new.DependsOn {
-			if s.tasks[parent] != nil && !t.awaitsChildren() {
+			if s.tasks[parent] != nil && !t.suspended() {
 				t.openDependencies++
 				s.dependents[parent] = append(s.dependents[parent], t)
 			}

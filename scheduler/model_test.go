@@ -425,7 +425,7 @@ func (m *schedulerModel) giveSome(t *rapid.T) {
 	if asked {
 		m.set(c, api.TaskQueued)
 	}
-	if _, err := m.s.GiveInput(background, c.id, 0, []byte(`1`)); (err == nil) != asked {
+	if _, err := m.s.GiveInput(background, c.id, api.Answer{Response: []byte(`1`)}); (err == nil) != asked {
 		t.Fatalf("give input to task %s, which asked: %t: %v", c.id, asked, err)
 	}
 }

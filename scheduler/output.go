@@ -30,6 +30,11 @@ func (x *tx) toStream(t *task, write func() error) error {
 	if err := write(); err != nil || w.Stream.Last == before {
 		return err
 	}
+	if j, ok := x.relativeJournal(t, t.run()); ok && (t.run() != t.id || w.Children > 0) {
+		if err := j.AddToRun(t.id, before, w.Stream.Last); err != nil {
+			return err
+		}
+	}
 	end := streamEnd{t, w.Stream.Last}
 	if t.queue.durable() {
 		x.s.streamed = append(x.s.streamed, end)
@@ -50,20 +55,32 @@ type streamEnd struct {
 func (s *state) showStreams(ends ...streamEnd) {
 	for _, end := range ends {
 		end.task.shown = max(end.task.shown, end.last)
-		s.wakeReaders(end.task.id)
+		s.wakeReaders(end.task)
 	}
 }
 
-func (s *state) wakeReaders(id api.TaskID) {
-	if changed, ok := s.readers[id]; ok {
-		close(changed)
-		delete(s.readers, id)
+// wakeReaders wakes the readers of the streams of a task and of its run.
+func (s *state) wakeReaders(t *task) {
+	for _, id := range [...]api.TaskID{t.id, t.run()} {
+		if changed, ok := s.readers[id]; ok {
+			close(changed)
+			delete(s.readers, id)
+		}
 	}
+}
+
+// streamChange returns a channel that wakeReaders closes.
+func (s *state) streamChange(id api.TaskID) chan struct{} {
+	if s.readers[id] == nil {
+		s.readers[id] = make(chan struct{})
+	}
+	return s.readers[id]
 }
 
 // streamView is the part of a stream that a reader may see now.
 type streamView struct {
 	recorded
+	queue   string
 	end     api.StreamEvent
 	changed chan struct{} // closed when there is more; nil: the task has ended
 }
@@ -75,13 +92,10 @@ func (s *Scheduler) viewStream(id api.TaskID) (v streamView, err error) {
 	if t == nil {
 		return v, cmp.Or(err, errNoTask(id))
 	}
-	v.recorded = s.state.recorded(t)
+	v.recorded, v.queue = s.state.recorded(t), t.queue.name
 	v.end = api.StreamEvent{ID: v.Stream.Last, Type: api.StreamEnd, Attempt: t.Attempt, Time: api.Timestamp(t.Updated), Status: t.Status}
 	if s.state.present(id) != nil {
-		if s.state.readers[id] == nil {
-			s.state.readers[id] = make(chan struct{})
-		}
-		v.Stream.Last, v.changed = t.shown, s.state.readers[id]
+		v.Stream.Last, v.changed = t.shown, s.state.streamChange(id)
 	}
 	return v, nil
 }
@@ -99,14 +113,26 @@ func (s *Scheduler) Stream(ctx context.Context, id api.TaskID, after uint64, fn 
 		if v.changed == nil {
 			return fn(v.end)
 		}
-		select {
-		case <-v.changed:
-		case <-ctx.Done():
-			return nil
-		case <-s.stop.Done():
+		if !s.awaitChange(ctx, v.changed) {
 			return nil
 		}
 	}
+}
+
+// awaitChange waits until a channel is closed. It returns false if the reader must stop first.
+func (s *Scheduler) awaitChange(ctx context.Context, changed chan struct{}) bool {
+	select {
+	case <-changed:
+		return true
+	case <-ctx.Done():
+	case <-s.stop.Done():
+	}
+	return false
+}
+
+func eventOf(id uint64, it *journal.Item) api.StreamEvent {
+	return api.StreamEvent{ID: id, Type: cmp.Or(api.StreamEventType(it.Level), api.StreamChunk), Attempt: it.Attempt, Step: it.Step,
+		Time: api.Timestamp(it.Time), Chunk: it.Data}
 }
 
 // send passes the items that follow after to fn, and returns the number of the last one.
@@ -126,10 +152,7 @@ func (v *streamView) send(ctx context.Context, after uint64, fn func(api.StreamE
 			return after, api.Refuse(api.KindConflict, api.CodeEventsCompacted,
 				"the stream of task %s no longer has the events after %d: read it from its beginning", v.Task, after)
 		}
-		event := api.StreamEvent{ID: next, Type: api.StreamChunk, Attempt: it.Attempt, Step: it.Step, Time: api.Timestamp(it.Time), Chunk: it.Data}
-		if len(it.Data) == 0 {
-			event.Type = api.StreamAttempt
-		}
+		event := eventOf(next, it)
 		if after == 0 && next > 1 {
 			err = fn(api.StreamEvent{ID: next - 1, Type: api.StreamTruncated, Attempt: event.Attempt, Time: event.Time})
 		}

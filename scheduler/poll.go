@@ -191,6 +191,7 @@ func (d *dispatcher) reserve(p *poll, t *task, decision *api.Decision, now int64
 		p.chosen = make([]choice, 0, min(p.want, q.ready.Len()+1))
 	}
 	t.chosenBy = p
+	q.limits.countRun(t)
 	p.chosen = append(p.chosen, choice{t, decision, t.chosenFunction(p.agent), q.durable(), q.config.LeaseSeconds, t.size, t.new.DependsOn})
 	p.bytes += t.size
 	d.state.metrics.assigned(now - t.Since)
@@ -205,6 +206,7 @@ func (d *dispatcher) unreserve(p *poll, t *task) {
 		return
 	}
 	t.chosenBy = nil
+	t.queue.limits.countRun(t)
 	if t.Status == api.TaskQueued && !t.Queued() && d.state.tasks[t.id] == t {
 		d.push(t, d.now())
 	}

@@ -25,10 +25,11 @@ type queue struct {
 	indexedAt    uint64  // readers see all rows that indexSome has written once state.commits reaches it
 	stale        []*task // includes all tasks in memory whose terms are stale
 
-	waiting int    // tasks that are neither running nor terminal
-	counts  counts // includes expired tasks until they are purged
-	byTerm  taskindex.Counts
-	queued  [api.MaxPriority + 1]sorted.List[*task] // queued tasks by priority and seq
+	waiting  int    // tasks that are neither running nor terminal
+	counts   counts // includes expired tasks until they are purged
+	byTerm   taskindex.Counts
+	versions map[string]versionCount
+	queued   [api.MaxPriority + 1]sorted.List[*task] // queued tasks by priority and seq
 
 	examples examples.Set
 	runTimes movingMedian // milliseconds that the tasks took on this node
@@ -272,10 +273,13 @@ func (s *Scheduler) Queues() []api.QueueInfo {
 	return list
 }
 
-// queueInfo describes a queue that has so many active agents. If kept is nil, the counts include
-// expired tasks.
-func (s *Scheduler) queueInfo(q *queue, kept *counts, agents int) api.QueueInfo {
-	info := api.QueueInfo{Name: q.name, Config: q.config, Agents: agents, Counts: map[api.TaskStatus]int{}}
+// queueInfo describes a queue that has so many active agents of each version. If kept is nil, the
+// counts include expired tasks.
+func (s *Scheduler) queueInfo(q *queue, kept *counts, agents map[string]int) api.QueueInfo {
+	info := api.QueueInfo{Name: q.name, Config: q.config, Counts: map[api.TaskStatus]int{}, Versions: versionsOf(q, agents)}
+	for _, n := range agents {
+		info.Agents += n
+	}
 	info.Config.Routing.VectorSize = q.size
 	for status := api.TaskScheduled; status <= api.TaskCancelled; status++ {
 		info.Counts[status] = cmp.Or(kept, &q.counts)[status]

@@ -33,12 +33,10 @@ func (s *Scheduler) task(id api.TaskID) (api.Task, error) {
 		return api.Task{}, errNoTask(id)
 	}
 	p := s.shown(t)
-	if t.spilled {
-		if err := s.state.loadPayload(&p); err != nil {
-			return api.Task{}, err
-		}
+	if err = s.state.addQuestions(t, &p); err == nil && t.spilled {
+		err = s.state.loadPayload(&p)
 	}
-	return p, nil
+	return p, err
 }
 
 // shown returns a task as clients see it when they read it.
@@ -72,7 +70,9 @@ func (s *Scheduler) ScrollTasks(ctx context.Context, c api.TaskScroll) (tasks []
 		if t.spilled {
 			spilled, unloaded = append(spilled, len(page.Tasks)), t.size
 		}
-		return page.Add(ctx, &c, s.shown(t), unloaded)
+		p := s.shown(t)
+		page.Err = s.state.addQuestions(t, &p)
+		return page.Err == nil && page.Add(ctx, &c, p, unloaded)
 	})
 	tasks, err = page.Tasks, cmp.Or(err, page.Err)
 	for _, i := range spilled {
@@ -211,6 +211,9 @@ func (s *Scheduler) objectOf(t *task) ([]byte, error) {
 	}{Task: t.withAttempts()}
 	object.AgentID, object.Vector = object.Agent, nil
 	object.WaitingReason = t.waitingReason()
+	if err := s.state.addQuestions(t, &object.Task); err != nil {
+		return nil, err
+	}
 	if t.spilled {
 		if err := s.state.loadPayload(&object.Task); err != nil {
 			return nil, err

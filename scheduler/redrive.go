@@ -42,14 +42,14 @@ func (s *Scheduler) Redrive(ctx context.Context, queue string, ids []api.TaskID)
 type ordinalTask struct {
 	id  api.TaskID
 	seq uint64
-	// byChild is the task's queue if it has failed because of a child, and otherwise empty.
-	byChild string
+	// parentIn is the task's queue if it has children, and otherwise empty.
+	parentIn string
 }
 
 func ordinalOf(t *task) ordinalTask {
 	o := ordinalTask{id: t.id, seq: t.Seq}
-	if failedByChild(t.Failure) {
-		o.byChild = t.queue.name
+	if t.Worked().Children > 0 {
+		o.parentIn = t.queue.name
 	}
 	return o
 }
@@ -75,7 +75,7 @@ func (s *Scheduler) redriveAll(ctx context.Context, queue string, tasks []ordina
 		var r redriven
 		for _, t := range some {
 			r.rest = append(r.rest, t.id)
-			if t.byChild != queue {
+			if t.parentIn != queue {
 				continue
 			}
 			if err := s.redriveChildren(context.WithoutCancel(ctx), t.id); err != nil {
@@ -155,7 +155,7 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			rest = append(idsOf(tasks[i:]), rest...)
 			break
 		}
-		ofRun := c.Children || t.Work != nil && failedByChild(t.Failure) // a run goes on as a whole
+		ofRun := c.Children || t.Worked().Children > 0 // a run goes on as a whole
 		if full = !ofRun && q.depth(false) >= q.config.MaxDepth+q.config.MaxOverflow; full {
 			break
 		}
@@ -163,17 +163,21 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			return nil, nil, err
 		} else if !doomed && !again[t.id] {
 			again[t.id] = true
-			if err := x.restartSteps(t, c.Only); err != nil {
+			if err := cmp.Or(x.retrySteps(t, c.Only), x.redriveOne(t, "redriven")); err != nil {
 				return nil, nil, err
 			}
-			x.redriveOne(t)
 		}
 	}
-	// A task with a failed dependency may still wait for its other dependencies, if it was redriven
-	// or has RunOnDependencyFailure. If the failed dependency is queued again here, the task must
-	// wait for it again, as it would after a restart.
+	x.dependAgain(again)
+	return redriven{len(again), full, rest}, nil, nil
+}
+
+// dependAgain is called for ended tasks that were queued again. A task that depends on one of them
+// may still wait for its other dependencies. It must then wait for this one again, as it would
+// after a restart.
+func (x *tx) dependAgain(again map[api.TaskID]bool) {
 	for _, t := range x.s.ordered(func(t *task) bool {
-		return len(again) > 0 && t.Status == api.TaskBlocked && !again[t.id] && !t.awaitsChildren()
+		return len(again) > 0 && t.Status == api.TaskBlocked && !again[t.id] && !t.suspended()
 	}) {
 		for _, parent := range t.new.DependsOn {
 			if again[parent] {
@@ -182,7 +186,6 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			}
 		}
 	}
-	return redriven{len(again), full, rest}, nil, nil
 }
 
 // doomed reports whether a task must not run because a task on which it depends has failed or was
@@ -202,44 +205,56 @@ func (x *tx) doomed(t *task) (bool, error) {
 	return false, nil
 }
 
-func (x *tx) redriveOne(t *task) {
+// redriveOne lets a task that has ended wait again, and reports that as an event.
+func (x *tx) redriveOne(t *task, event string) error {
+	if err := x.restartWork(t); err != nil {
+		return err
+	}
 	if last, ok := t.LastAttempt(); ok {
 		t.KeepAttempt(last)
 	}
+	ended := t.Status
 	t.Series, t.Releases, t.Questions, t.Status, t.CancelBy, t.Declined = 0, 0, 0, 0, 0, nil
-	if t.Failure != nil && t.Failure.Code == api.ErrorUnstableQuestion {
-		t.InputRequest, t.InputAnswer = nil, nil // the worker's count of changes is in the request
-	}
 	t.new.Deadline = 0 // the old deadline may have passed
 	if x.batch != nil {
-		t.queue.counts[api.TaskFailed]--
+		t.queue.counts[ended]--
 		body := commands.AppendBody(nil, &t.new)
 		t.size = len(body)
 		x.batch.PutRow(commands.TableBody, t.id[:], body)
-		x.unlist(t.queue, t.id, api.TaskFailed, &t.new)
+		x.unlist(t.queue, t.id, ended, &t.new)
 	} else {
 		x.s.volatile.forget(t)
 	}
 	x.s.tasks[t.id] = t
 	x.s.refer(t)
-	x.event(t, "redriven")
+	x.event(t, event)
 	x.begin(t, slices.DeleteFunc(slices.Clone(t.new.DependsOn), func(id api.TaskID) bool { return x.s.tasks[id] == nil }))
 	x.s.spillSoon(t)
+	return nil
 }
 
 // failed returns a failed task of a queue, or nil if the queue has no failed task with this id.
 func (x *tx) failed(q *queue, id api.TaskID) (*task, error) {
-	if x.batch == nil {
-		t := x.s.volatile.done[id]
-		if t == nil || t.queue != q || t.Status != api.TaskFailed {
-			return nil, nil
-		}
-		// A new task, because the tasks on which it depends may still refer to t.
-		return &task{id: id, Seq: t.Seq, queue: q, new: t.new, size: t.size, Header: t.Header, keptAt: t.keptAt, rows: t.rows}, nil
-	}
-	t, err := x.s.storedTask(x.batch.Reader, id)
-	if err != nil || t == nil || t.queue != q || t.Status != api.TaskFailed || x.s.tasks[id] != nil {
+	t, err := x.anyTask(id)
+	if t == nil || t.queue != q || t.Status != api.TaskFailed {
 		return nil, err
 	}
 	return t, nil
+}
+
+// anyTask returns a task, or nil if there is none. If it has ended, the result is a copy, which the
+// state does not keep.
+func (x *tx) anyTask(id api.TaskID) (*task, error) {
+	if t := x.s.tasks[id]; t != nil {
+		return t, nil
+	}
+	if x.batch != nil {
+		return x.s.storedTask(x.batch.Reader, id)
+	}
+	t := x.s.volatile.done[id]
+	if t == nil {
+		return nil, nil
+	}
+	// The tasks on which it depends may still refer to t.
+	return &task{id: id, Seq: t.Seq, queue: t.queue, new: t.new, size: t.size, Header: t.Header, keptAt: t.keptAt, rows: t.rows}, nil
 }

@@ -14,7 +14,7 @@ func (h *harness) ask(agent string) {
 }
 
 func (h *harness) answer(id api.TaskID, attempt int) error {
-	_, err := h.s.GiveInput(background, id, attempt, []byte(`"yes"`))
+	_, err := h.s.GiveInput(background, id, api.Answer{Response: []byte(`"yes"`), Attempt: attempt})
 	return err
 }
 

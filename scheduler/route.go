@@ -85,7 +85,9 @@ func (d *dispatcher) agentsOf(q *queue) iter.Seq[*agent] {
 }
 
 // constrained reports whether the task may only go to certain agents.
-func (t *task) constrained() bool { return t.queue.byFunction || t.need().Bound || t.choosy() }
+func (t *task) constrained() bool {
+	return t.queue.byFunction || t.need().Bound || t.versioned() || t.choosy()
+}
 
 // choosy reports whether more than its function decides which agents may get the task. Only then is
 // the decision worth a row.

@@ -64,18 +64,37 @@ func (s *state) unfinished(run api.TaskID, only commands.Queues) []*task {
 
 // adoptChild makes a submission the child of a task. step is the number of the step that waits for
 // it, or 0 for a follow-up task.
+//
+// Unless the child has its own, it gets the tenant, the priority and the trace of its parent. A
+// called child also gets its deadline. A follow-up task does not, because its parent is done in
+// time.
 func adoptChild(parent *task, j journal.Writer, child *commands.Submission, step int) {
+	w := parent.NeedWork()
+	if w.Children == 0 && parent.run() == parent.id {
+		j.BeginRun(w)
+	}
+	j.AddChild(w, child.ID)
 	child.Work = &commands.Work{Parent: parent.id, Run: parent.run(), ParentStep: step}
-	j.AddChild(parent.NeedWork(), child.ID)
+	from, n := &parent.new, &child.New
+	if n.FairnessKey == "" {
+		n.FairnessKey, n.FairnessWeight = from.FairnessKey, cmp.Or(n.FairnessWeight, from.FairnessWeight)
+	}
+	n.Priority, n.TraceParent = cmp.Or(n.Priority, from.Priority), cmp.Or(n.TraceParent, from.TraceParent)
+	if step != 0 { // a chain of follow-up tasks must reach a new version some day
+		n.Deadline, child.Work.Version = cmp.Or(n.Deadline, from.Deadline), w.Version
+	}
+	if child.Body != nil {
+		child.Body = commands.AppendBody(nil, n)
+	}
 }
 
 // submitChild submits the one task of c for a step.
 func (x *tx) submitChild(parent *task, j journal.Writer, c *commands.Submit, step int) error {
 	adoptChild(parent, j, &c.Tasks[0], step)
-	if _, _, err := x.submitChecked(c); err != nil || parent.CancelBy == 0 {
+	if _, _, err := x.submitChecked(c); err != nil || parent.stopCode() == "" {
 		return err
 	}
-	return x.cancelOne(x.s.tasks[c.Tasks[0].ID])
+	return x.stop(x.s.tasks[c.Tasks[0].ID], parent.stopCode())
 }
 
 // Run implements api.Runs.
@@ -196,7 +215,7 @@ func (x *tx) cancelRun(c commands.TaskCommand) (value any, refusal, err error) {
 	tasks := slices.DeleteFunc(x.s.unfinished(c.ID, c.Only), func(t *task) bool {
 		return t.queue.durable() != (x.batch != nil)
 	})
-	value, err = x.cancelAll(tasks, true)
+	value, err = x.stopAll(tasks, api.ErrorCancelled, true)
 	return value, nil, err
 }
 
@@ -214,106 +233,4 @@ func (s *state) withCalled(t *task, only commands.Queues) []*task {
 		}
 	}
 	return tasks
-}
-
-// redriveChildren redrives the failed children of a task that has failed because of a child, and
-// theirs before them. It stops at children in queues that the caller may not use.
-func (s *Scheduler) redriveChildren(ctx context.Context, id api.TaskID) error {
-	var failed []api.Task
-	for next := []api.TaskID{id}; len(next) > 0; next = next[1:] {
-		t, j, err := s.summary(next[0])
-		again := t.Status == api.TaskFailed && queuesOf(ctx).Has(t.Queue)
-		if again {
-			failed = append(failed, t)
-		}
-		if again && failedByChild(t.Error) {
-			var steps []*journal.Step
-			steps, err = j.fatalChildren()
-			for _, step := range steps {
-				next = append(next, step.TaskID)
-			}
-		}
-		if err != nil {
-			return err
-		}
-	}
-	for i := len(failed) - 1; i > 0; i-- {
-		c := commands.Redrive{Queue: failed[i].Queue, IDs: []api.TaskID{failed[i].ID}, Children: true}
-		if _, err := s.redrive(ctx, c); err != nil && api.CodeOf(err) != api.CodeQueueNotFound {
-			return err
-		}
-	}
-	return nil
-}
-
-func failedByChild(e *api.TaskError) bool { return e != nil && e.Code == api.ErrorChildFailed }
-
-// fatalChildren returns the steps of the failed children that a task has not dealt with. These
-// include all that were called together with the one that its error names.
-func (r *recorded) fatalChildren() (steps []*journal.Step, err error) {
-	named, err := r.Named(r.failedStep)
-	for n := 1; n <= r.Steps && err == nil; n++ {
-		var step *journal.Step
-		if step, err = r.Step(n); step != nil && step.Kind == api.StepTask && step.Status == api.StepFailed &&
-			(!r.handled(step) || named != nil && step.Attempt >= named.Attempt) {
-			steps = append(steps, step)
-		}
-	}
-	return steps, err
-}
-
-// restartSteps prepares the steps for a redrive of a task. Children outside the given queues stay
-// failed.
-func (x *tx) restartSteps(t *task, only commands.Queues) error {
-	if t.Work == nil {
-		return nil
-	}
-	t.Work.Waits, t.Work.DelayedSince, t.Work.RunCancelled, t.shown = 0, 0, false, t.Work.Stream.Last
-	if err := x.reopenParentStep(t); err != nil {
-		return err
-	}
-	j, r := x.journal(t), x.s.recorded(t)
-	r.Reader = j.Reader
-	if failedByChild(t.Failure) { // the task calls those children anew that could not be redriven
-		steps, err := r.fatalChildren()
-		if err != nil {
-			return err
-		}
-		for _, step := range steps {
-			if !hidden(step, only) {
-				step.Void = true
-				j.Put(step)
-			}
-		}
-	}
-	unstable := t.Failure != nil && t.Failure.Code == api.ErrorUnstableQuestion // workers count the answers that they did not use
-	for n := 1; n <= t.Work.Steps; n++ {
-		step, err := j.Step(n)
-		switch {
-		case err != nil:
-			return err
-		case step == nil:
-		case step.Kind == api.StepQuestion && unstable:
-			step.Void = true
-			j.Put(step)
-		case step.Kind == api.StepSleep && int64(step.Until) > x.now: // the task has failed during this sleep
-			step.Status, step.EndedAt = api.StepWaiting, 0
-			j.Put(step)
-		}
-	}
-	return nil
-}
-
-// reopenParentStep makes the step that has called a task wait again, unless the parent has seen the
-// failure and is going on.
-func (x *tx) reopenParentStep(t *task) error {
-	j, step, err := x.parentStep(t)
-	if step == nil {
-		return err
-	}
-	if parent := x.s.tasks[t.Work.Parent]; parent == nil || !wentOnAfter(parent.Work, step) {
-		step.Status, step.EndedAt, step.Error, step.Void = api.StepWaiting, 0, nil, false
-		j.Put(step)
-	}
-	return nil
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
-	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // withTwoQueues is like withEachDurability, but a also serves the queue pay. The context limits
@@ -59,37 +58,6 @@ func TestStepsOfOtherQueues(t *testing.T) {
 	})
 }
 
-// TestStepWithoutQueue reads a step as earlier programs have stored it.
-func TestStepWithoutQueue(t *testing.T) {
-	h := newHarness(t)
-	defer h.close()
-	h.agent("a", 10, "q")
-	root := h.start(api.NewTask{})
-	h.record(root, childIn("q", "own"))
-	j, err := h.s.recorded(root.ID)
-	h.must(err)
-	j.Rows = withoutQueue{j.Rows.Row}
-	step, err := j.Step(1)
-	h.must(err)
-	if step.Queue != "" {
-		t.Fatalf("got %+v", step)
-	}
-	h.must(h.s.fillQueue(step))
-	if hidden(step, commands.Queues{"q"}) || !hidden(step, commands.Queues{"pay"}) {
-		t.Fatalf("got %+v", step)
-	}
-}
-
-// withoutQueue cuts the name of the queue q from the rows of steps.
-type withoutQueue struct {
-	read func(table byte, key []byte) ([]byte, bool, error)
-}
-
-func (w withoutQueue) Row(table byte, key []byte) ([]byte, bool, error) {
-	row, ok, err := w.read(table, key)
-	return row[:len(row)-len("\x01q")], ok, err
-}
-
 func TestCancelWithinQueues(t *testing.T) {
 	withTwoQueues(t, func(t *testing.T, h *harness, onlyQ context.Context) {
 		root := h.start(api.NewTask{})
@@ -98,6 +66,9 @@ func TestCancelWithinQueues(t *testing.T) {
 		receipt := h.record(charge, childIn("q", "receipt"))[0]
 		h.waitFor(charge, "receipt")
 		h.waitFor(root, "charge")
+		h.queue("q", func(c *api.QueueConfig) { // no last runs
+			c.CancelGraceSeconds, c.Durability = 0, h.s.state.queues["q"].config.Durability
+		})
 		_, err := h.s.Cancel(onlyQ, root.ID)
 		h.must(err)
 		h.wantStatus(charge.ID, api.TaskBlocked)

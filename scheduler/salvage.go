@@ -89,8 +89,8 @@ func (r *repair) task(key, row []byte) error {
 	}
 	r.open[id] = true
 	if status == api.TaskBlocked {
-		if _, seq, h, err := commands.DecodeHeader(row); err == nil && h.Worked().Awaiting > 0 {
-			h.Status, h.Work.Awaiting = api.TaskQueued, 0 // its next wait finds out which children are left
+		if _, seq, h, err := commands.DecodeHeader(row); err == nil && h.Worked().Wait.Suspended {
+			h.Status, h.RunAt, h.Work.Wait = api.TaskQueued, 0, commands.Wait{} // its next wait finds out which steps are left
 			r.batch.PutRow(commands.TableHeader, id[:], commands.AppendHeader(nil, queue, seq, &h))
 			return nil
 		}

@@ -279,7 +279,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 	case "ask": // TASK...: ask for input
 		return s.calls(words, api.TaskCall{Kind: api.CallRequestInput, Request: []byte(`"?"`)})
 	case "answer": // TASK: give the input
-		_, err := s.s.GiveInput(background, s.tasks[words[0]].id, 0, []byte(`"!"`))
+		_, err := s.s.GiveInput(background, s.tasks[words[0]].id, api.Answer{Response: []byte(`"!"`)})
 		return err
 	case "cancel": // TASK
 		_, err := s.s.Cancel(background, s.tasks[words[0]].id)

@@ -38,7 +38,7 @@ type state struct {
 	dependents map[api.TaskID][]*task            // blocked tasks by the task that they wait for, in the order of submission
 	needed     map[api.TaskID]children           // tasks on which unfinished tasks depend; they do not expire
 	runs       map[api.TaskID]map[*task]struct{} // unfinished tasks by the first task of their run, which they need
-	readers    map[api.TaskID]chan struct{}      // closed when the stream of a task grows or ends
+	readers    map[api.TaskID]chan struct{}      // closed when the stream of a task or its run grows or ends
 	timers     timers                            // of durable tasks
 	volatile   volatile
 	events     *eventLog
@@ -125,7 +125,7 @@ func (s *state) synced(ended []*task) {
 		if s.ending[t.id] == t {
 			delete(s.ending, t.id)
 		}
-		s.wakeReaders(t.id)
+		s.wakeReaders(t)
 	}
 	s.events.announce()
 }

@@ -28,8 +28,8 @@ func (x *tx) set(t *task, status api.TaskStatus) {
 		}
 		t.LeaseExpires, t.CancelBy, t.RunAt = 0, 0, 0
 	}
-	if t.Work != nil && status != api.TaskBlocked {
-		t.Work.Awaiting = 0
+	if t.Work != nil && (status == api.TaskQueued || status.Terminal()) {
+		t.Work.Wait = commands.Wait{}
 	}
 	if before == api.TaskQueued {
 		q.queued[t.priority()].Delete(t.key())
@@ -73,12 +73,16 @@ func (x *tx) schedule(t *task, at int64) {
 	x.event(t, "scheduled")
 }
 
-// end makes a task terminal. If a task fails after a client has cancelled it, its status becomes
-// cancelled.
+// end makes a task terminal. A task that is being stopped ends as its stop says, unless it
+// completes.
 func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 	s, q := x.s, t.queue
-	if status == api.TaskFailed && t.CancelBy != 0 {
-		status = api.TaskCancelled
+	if code := t.stopCode(); code != "" && status != api.TaskCompleted {
+		status, failure = t.stopOutcome(code, failure)
+	}
+	if t.Work != nil {
+		t.Work.Asking = nil
+		t.setVersion(t.Work.Version, false)
 	}
 	if failure != nil {
 		t.Failure = failure
@@ -151,11 +155,11 @@ func (x *tx) unblock(t *task) { x.schedule(t, int64(t.new.RunAt)) }
 // Otherwise it is tried again after the given backoff in milliseconds. A negative value stands for
 // the queue's backoff.
 func (x *tx) fail(t *task, failure api.TaskError, final bool, backoff int64) error {
-	if final || t.Series >= t.limit() {
-		return x.end(t, api.TaskFailed, &failure)
+	if t.CancelBy != 0 && crashed(&failure) && x.mayUndo(t) {
+		return x.stopped(t, t.stopCode())
 	}
-	if t.CancelBy != 0 {
-		return x.end(t, api.TaskCancelled, &failure)
+	if final || t.Series >= t.limit() || t.CancelBy != 0 {
+		return x.end(t, api.TaskFailed, &failure)
 	}
 	if a := x.s.agents[t.Agent]; a != nil {
 		a.meter.count(api.TaskFailed, x.now-t.Started)
@@ -177,6 +181,9 @@ func (x *tx) fail(t *task, failure api.TaskError, final bool, backoff int64) err
 func (x *tx) attemptEnded(t *task, outcome api.AttemptOutcome, failure *api.TaskError) {
 	t.KeepAttempt(api.Attempt{Number: t.Attempt, AgentID: t.Agent, StartedAt: api.Timestamp(t.Started),
 		EndedAt: api.Timestamp(x.now), Outcome: outcome, Error: failure})
+	if t.leadsRun() {
+		t.NeedWork().Begun = true
+	}
 	switch {
 	case outcome == api.AttemptFailed && crashed(failure):
 		t.NeedWork().Crashes++

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -12,7 +13,8 @@ import (
 )
 
 // This file stores and reads the steps of tasks. A heartbeat carries them, so the lease fences
-// them, and the steps of many tasks share one fsync. wait.go makes a task wait for its steps.
+// them, and the steps of many tasks share one fsync. tries.go has the function steps, and wait.go
+// makes a task wait for its steps.
 
 // journal returns the writer of a task's journal.
 func (x *tx) journal(t *task) journal.Writer {
@@ -25,25 +27,25 @@ func (x *tx) journal(t *task) journal.Writer {
 	return journal.NewWriter(t.id, t.rows)
 }
 
+// relativeJournal returns the journal of another task of the run of t, which may have ended. ok is
+// false if that task was only in memory, and is gone.
+func (x *tx) relativeJournal(t *task, id api.TaskID) (j journal.Writer, ok bool) {
+	if t.queue.durable() {
+		return journal.NewWriter(id, x.batch), true
+	}
+	if other := cmp.Or(x.s.tasks[id], x.s.volatile.done[id]); other != nil {
+		return x.journal(other), true
+	}
+	return j, false
+}
+
 // recorded is a copy of what is needed to read the journal of a task without the lock. Its counts
 // may be ahead of the rows until a commit.
 type recorded struct {
 	journal.Reader
 	commands.Work
-	failedStep string // that the task's last error names
-	ended      bool
-}
-
-// handled reports whether the function has gone on after a step failed. It has if a step began
-// later, unless the step's error has failed the task's last attempt.
-func (r *recorded) handled(s *journal.Step) bool {
-	return s.Status == api.StepFailed && wentOnAfter(&r.Work, s) && s.Name != r.failedStep
-}
-
-// wentOnAfter reports whether a task has begun a step after it could see how s ended. It sees the
-// end of a child only in a later attempt.
-func wentOnAfter(w *commands.Work, s *journal.Step) bool {
-	return int64(s.EndedAt) <= w.BegunAt && (s.Kind != api.StepTask || s.Attempt < w.BegunBy)
+	ended   bool
+	running int // the attempt that is running; 0: none
 }
 
 func (s *state) recorded(t *task) recorded {
@@ -51,8 +53,8 @@ func (s *state) recorded(t *task) recorded {
 	if t.queue.durable() {
 		r.Rows = s.store.Reader
 	}
-	if t.Failure != nil {
-		r.failedStep = t.Failure.Step
+	if t.Status == api.TaskRunning {
+		r.running = t.Attempt
 	}
 	return r
 }
@@ -70,7 +72,7 @@ func (s *Scheduler) recorded(id api.TaskID) (recorded, error) {
 
 // Steps implements api.Runs.
 func (s *Scheduler) Steps(ctx context.Context, id api.TaskID, l api.StepList) (steps []api.Step, next int, err error) {
-	if err := api.CheckRange("after", l.After, 0, api.MaxSteps); err != nil {
+	if err := l.Check(); err != nil {
 		return nil, 0, err
 	}
 	j, err := s.recorded(id)
@@ -78,42 +80,70 @@ func (s *Scheduler) Steps(ctx context.Context, id api.TaskID, l api.StepList) (s
 		return nil, 0, err
 	}
 	steps = []api.Step{}
-	only := queuesOf(ctx)
+	only, known, now := queuesOf(ctx), l.Known, s.Now()
 	for n, page := l.After+1, 0; n <= j.Steps; n++ {
+		for len(known) > 0 && known[0].To < n {
+			known = known[1:]
+		}
+		if len(known) > 0 && known[0].From <= n {
+			n = known[0].To
+			continue
+		}
 		if page >= reqctx.ResultsBytes {
 			return steps, n - 1, nil
 		}
 		step, err := j.Step(n)
-		if err == nil {
-			err = s.fillQueue(step)
-		}
 		if err != nil {
 			return nil, 0, err
 		}
 		if step == nil || step.Void || hidden(step, only) || step.Erased && (j.ended || l.WithoutResults) {
 			continue
 		}
-		if step.Erased { // the task was redriven, and its agent must not go on without the outcome
-			return nil, 0, api.Refuse(api.KindConflict, api.CodeStepConflict,
-				"the child of step %q was deleted, so task %s cannot continue: submit it anew", step.Name, id)
-		}
-		step.Handled = step.Kind == api.StepFunction && j.handled(step)
-		size := reqctx.StepBytes(&step.Step)
-		if !l.WithoutResults {
-			size += step.ResultBytes
-		}
-		if err := reqctx.ReserveResponse(ctx, size); err != nil {
+		size, err := j.fill(ctx, step, !l.WithoutResults, now)
+		if err != nil {
 			return nil, 0, err
-		}
-		if !l.WithoutResults {
-			var kept bool
-			if step.Result, kept, err = j.Result(step); !kept { // null would be a wrong result
-				return nil, 0, cmp.Or(err, api.Errorf(api.KindConflict, "the result of step %q of task %s is gone", step.Name, id))
-			}
 		}
 		steps, page = append(steps, step.Step), page+size
 	}
 	return steps, 0, nil
+}
+
+// fill makes a step what readers see. It reserves memory for the step, and returns its size.
+func (r *recorded) fill(ctx context.Context, step *journal.Step, whole bool, now api.Timestamp) (size int, err error) {
+	if step.Erased { // the task was redriven, and its agent must not go on without the outcome
+		return 0, api.Refuse(api.KindConflict, api.CodeStepConflict,
+			"the child of step %q was deleted, so task %s cannot continue: rerun it from that step", step.Name, r.Task)
+	}
+	if step.Status == api.StepRunning && step.Attempt != r.running { // the try was interrupted
+		step.Status = api.StepWaiting
+	}
+	if step.Kind == api.StepFunction && step.Until <= now { // its backoff is over
+		step.Until = 0
+	}
+	size = reqctx.StepBytes(&step.Step)
+	withInput := whole || step.Kind == api.StepQuestion && step.InputBytes <= api.MaxStepInputBytes
+	if withInput {
+		size += step.InputBytes
+	}
+	if whole {
+		size += step.ResultBytes
+	}
+	if err := reqctx.ReserveResponse(ctx, size); err != nil {
+		return 0, err
+	}
+	switch {
+	case withInput && step.Kind == api.StepQuestion:
+		step.Question, err = r.Input(step)
+	case withInput:
+		step.Input, err = r.Input(step)
+	}
+	if whole && err == nil {
+		var kept bool
+		if step.Result, kept, err = r.Result(step); !kept { // null would be a wrong result
+			err = cmp.Or(err, api.Errorf(api.KindConflict, "the result of step %q of task %s is gone", step.Name, r.Task))
+		}
+	}
+	return size, err
 }
 
 // hidden reports whether a step belongs to a child in another queue than the given ones. Readers do
@@ -121,17 +151,6 @@ func (s *Scheduler) Steps(ctx context.Context, id api.TaskID, l api.StepList) (s
 // calls the child again instead, and checkHidden refuses that.
 func hidden(step *journal.Step, only commands.Queues) bool {
 	return step != nil && step.Kind == api.StepTask && !only.Has(step.Queue)
-}
-
-// fillQueue adds the child's queue to a step that an earlier program has stored, if the child is
-// still kept. It ignores nil.
-func (s *Scheduler) fillQueue(step *journal.Step) error {
-	if step == nil || step.Kind != api.StepTask || step.Queue != "" {
-		return nil
-	}
-	child, _, err := s.summary(step.TaskID)
-	step.Queue = child.Queue
-	return err
 }
 
 // checkHidden refuses to store steps with the given names if one of them is hidden from the caller.
@@ -142,10 +161,7 @@ func (s *Scheduler) checkHidden(id api.TaskID, names []string, only commands.Que
 	j, err := s.recorded(id)
 	for i := 0; i < len(names) && err == nil; i++ {
 		var step *journal.Step
-		if step, err = j.Named(names[i]); err == nil {
-			err = s.fillQueue(step)
-		}
-		if err == nil && !open(step) && hidden(step, only) {
+		if step, err = j.Named(names[i]); exists(step) && hidden(step, only) {
 			err = api.Refuse(api.KindConflict, api.CodeStepConflict,
 				"step %q has a child in a queue that this token may not read", step.Name)
 		}
@@ -187,42 +203,47 @@ func (s *Scheduler) prepareChildren(ctx context.Context, c *api.TaskCall) (comma
 	return children, err
 }
 
-// record stores the output and the steps of a heartbeat: all of them, or none. It returns the ids
-// of the children. The caller saves the task.
-func (x *tx) record(t *task, c *commands.Call) (children []api.TaskID, refusal, err error) {
+// record stores the output and the steps of a heartbeat: all of them, or none. The caller saves the
+// task.
+func (x *tx) record(t *task, c *commands.Call) (out api.CallOutcome, err error) {
 	j := x.journal(t)
 	stored, refusal, err := x.checkRecord(t, j, c)
 	if refusal != nil || err != nil {
-		return nil, refusal, err
+		return api.CallOutcome{Err: refusal}, err
 	}
 	if err := x.addOutput(t, j, c); err != nil {
-		return nil, nil, err
+		return out, err
 	}
 	for i := range c.Steps {
+		n := &c.Steps[i]
 		var child *commands.Submit
-		if c.Steps[i].Task != nil {
-			child = &c.Submits[len(children)]
+		if n.Task != nil {
+			child = &c.Submits[len(out.Tasks)]
 		}
-		step := stored[i]
-		if open(step) {
-			if step, err = x.storeStep(t, j, &c.Steps[i], step, child); err != nil {
-				return nil, nil, err
-			}
+		step := stored[n.Name]
+		if step, err = x.storeStep(t, j, n, step, child); err != nil {
+			return out, err
 		}
+		stored[n.Name] = step
 		if child != nil {
-			children = append(children, step.TaskID)
+			out.Tasks = append(out.Tasks, step.TaskID)
+		}
+		delete(out.RetryInMS, n.Name)
+		if step.Kind == api.StepFunction && step.Status == api.StepWaiting {
+			if out.RetryInMS == nil {
+				out.RetryInMS = map[string]int64{}
+			}
+			out.RetryInMS[n.Name] = max(int64(step.Until)-x.now, 1)
 		}
 	}
-	return children, nil, nil
+	return out, x.markHandled(j, c.Steps)
 }
 
-// open reports whether a step may be stored in place of the stored step with its name, if any.
-func open(stored *journal.Step) bool {
-	return stored == nil || stored.Void || stored.Kind == api.StepFunction && stored.Status == api.StepFailed
-}
+// exists reports whether a step that was read by its name still has this name.
+func exists(step *journal.Step) bool { return step != nil && !step.Void }
 
-// checkRecord returns the stored step with the name of each step of a heartbeat, or nil.
-func (x *tx) checkRecord(t *task, j journal.Writer, c *commands.Call) (stored []*journal.Step, refusal, err error) {
+// checkRecord returns the existing steps with the names of the steps of a heartbeat.
+func (x *tx) checkRecord(t *task, j journal.Writer, c *commands.Call) (stored map[string]*journal.Step, refusal, err error) {
 	w := t.Worked()
 	if c.OutputOffset > w.Sent && len(c.Output) > 0 {
 		return nil, api.Errorf(api.KindConflict,
@@ -230,23 +251,32 @@ func (x *tx) checkRecord(t *task, j journal.Writer, c *commands.Call) (stored []
 	}
 	var fresh commands.Call
 	children := c.Submits
-	stored = make([]*journal.Step, len(c.Steps))
+	stored = make(map[string]*journal.Step, len(c.Steps))
 	for i := range c.Steps {
 		n := &c.Steps[i]
-		if stored[i], err = j.Named(n.Name); err != nil {
-			return nil, nil, err
+		step, running := stored[n.Name]
+		if running && n.Kind() != api.StepFunction {
+			return nil, errOtherKind(n.Name, api.StepFunction, n.Kind()), nil
 		}
-		if stored[i] == nil {
-			w.Steps++
+		if !running {
+			if step, err = j.Named(n.Name); err != nil {
+				return nil, nil, err
+			}
+			if !exists(step) {
+				step = nil
+				w.Steps++
+				w.StepBytes += len(n.Input) + len(n.Question)
+			}
+			stored[n.Name] = step
 		}
-		if refusal := cmp.Or(checkKind(stored[i], n.Kind()), t.checkResult(n.Result)); refusal != nil {
+		if refusal := cmp.Or(checkKind(step, n.Kind()), t.checkResult(n.Result)); refusal != nil {
 			return nil, refusal, nil
 		}
-		if open(stored[i]) {
+		if step == nil || !step.Status.Ended() {
 			w.StepBytes += len(n.Result)
 		}
 		if n.Task != nil {
-			if open(stored[i]) {
+			if step == nil {
 				fresh.Submits = append(fresh.Submits, children[0])
 			}
 			children = children[1:]
@@ -261,10 +291,14 @@ func (x *tx) checkRecord(t *task, j journal.Writer, c *commands.Call) (stored []
 
 // checkKind refuses a step whose name belongs to a step of another kind.
 func checkKind(stored *journal.Step, kind api.StepKind) error {
-	if stored == nil || stored.Kind == kind {
+	if !exists(stored) || stored.Kind == kind {
 		return nil
 	}
-	return api.Refuse(api.KindConflict, api.CodeStepConflict, "step %q is of the kind %s, not %s", stored.Name, stored.Kind, kind)
+	return errOtherKind(stored.Name, stored.Kind, kind)
+}
+
+func errOtherKind(name string, stored, kind api.StepKind) error {
+	return api.Refuse(api.KindConflict, api.CodeStepConflict, "step %q is of the kind %s, not %s", name, stored, kind)
 }
 
 // checkSteps refuses so many steps, with so many bytes in their results, unless the task may have
@@ -291,49 +325,82 @@ func (t *task) checkResult(result []byte) error {
 		"result: %d bytes, at most %d are accepted in a queue that is only in memory", len(result), api.MaxTaskBytes)
 }
 
-// storeStep stores a step that checkRecord has accepted. old is the step that it replaces, or nil.
-func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, old *journal.Step, child *commands.Submit) (*journal.Step, error) {
-	step := x.newStep(t, j, n.Name, n.Kind(), old)
-	if n.Error == nil {
-		x.progressed(t)
-		t.Work.BegunAt, t.Work.BegunBy = max(t.Work.BegunAt, x.now-max(n.DurationMS-1, 0)), t.Attempt // the duration is rounded
+// storeStep stores a step that checkRecord has accepted, and returns it. step is the existing step
+// with its name, or nil.
+func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, step *journal.Step, child *commands.Submit) (*journal.Step, error) {
+	kind, isNew := n.Kind(), step == nil
+	if isNew {
+		step = x.newStep(t, j, n)
 	}
-	switch step.Kind {
-	case api.StepSleep:
-		step.Until = api.Timestamp(x.now + n.SleepMS)
-		j.Put(step)
-	case api.StepTask:
+	switch {
+	case kind == api.StepFunction:
+		return step, x.storeTry(t, j, n, step)
+	case !isNew:
+		return step, nil
+	}
+	x.progressed(t)
+	if kind == api.StepTask {
 		step.TaskID, step.Queue = child.Tasks[0].ID, child.Queue
-		j.Put(step)
+	}
+	j.Put(step)
+	switch kind {
+	case api.StepTask:
 		return step, x.submitChild(t, j, child, step.Number)
-	default:
-		step.StartedAt = api.Timestamp(max(t.Started, x.now-n.DurationMS))
-		t.Work.StepBytes += len(n.Result)
-		j.End(step, x.now, n.Result, n.Error)
-		if n.Error != nil {
-			return step, j.Failed(n.Name)
-		}
-		return step, x.toStream(t, func() error { return j.Completed(t.Work, n.Name, t.Attempt, x.now) })
+	case api.StepQuestion:
+		return step, x.showQuestion(t, j, step)
 	}
 	return step, nil
 }
 
-// newStep returns a step that waits from now on. It replaces old, unless that is nil.
-func (x *tx) newStep(t *task, j journal.Writer, name string, kind api.StepKind, old *journal.Step) *journal.Step {
-	step := &journal.Step{Step: api.Step{Name: name, Kind: kind, Status: api.StepWaiting, Attempt: t.Attempt,
-		StartedAt: api.Timestamp(x.now)}}
-	if old == nil {
-		j.Add(t.NeedWork(), step)
-	} else {
-		step.Number = old.Number
+// newStep returns a step that waits from now on. The caller writes it.
+func (x *tx) newStep(t *task, j journal.Writer, n *api.NewStep) *journal.Step {
+	step := &journal.Step{Step: api.Step{Name: n.Name, Kind: n.Kind(), Status: api.StepWaiting, Attempt: t.Attempt,
+		StartedAt: api.Timestamp(max(min(t.Started, x.now), x.now-n.DurationMS)),
+		Type:      n.Type, Topic: n.Topic, Choices: n.Choices, Race: n.Race}}
+	if millis := n.SleepMS + n.TimeoutMS; millis > 0 {
+		step.Until = api.Timestamp(x.now + millis)
 	}
+	input := n.Input
+	if step.Kind == api.StepQuestion {
+		input = n.Question
+	}
+	w := t.NeedWork()
+	j.Add(w, step, input)
+	w.Undoable = w.Undoable || step.Kind == api.StepFunction || step.Kind == api.StepTask
+	x.keepVersion(t)
 	return step
 }
 
-// progressed notes that a running task has stored a step, so its delays and crashes were no loop.
+// markHandled marks the failed steps whose errors the given steps handle.
+func (x *tx) markHandled(j journal.Writer, steps []api.NewStep) error {
+	var names []string
+	for i := range steps {
+		names = append(names, steps[i].Handles...)
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		step, err := j.Named(name)
+		if err != nil {
+			return err
+		}
+		if exists(step) && step.Status == api.StepFailed && !step.Handled {
+			step.Handled = true
+			j.Put(step)
+		}
+	}
+	return nil
+}
+
+// progressed notes that a running task has ended a function step or has begun a wait. Its earlier
+// failures, delays and releases were then no loop, so it gets all of its attempts again.
 func (x *tx) progressed(t *task) {
-	if a := x.s.agents[t.Agent]; a != nil && t.Work.Crashes > 0 {
+	w := t.Work
+	if a := x.s.agents[t.Agent]; a != nil && (w.Crashes > 0 || t.Series > 1) {
 		x.s.listener.agentFreed(a) // it may now take another suspect
 	}
-	t.Work.Crashes, t.Work.DelayedSince = 0, 0
+	t.Series, t.Releases, t.failedBy = 1, len(t.Declined), nil
+	w.Crashes, w.DelayedSince, w.Misfits = 0, 0, nil
+	if w.UndoBy != 0 {
+		w.UndoBy = x.now + api.MaxUndoMillis
+	}
 }

@@ -80,7 +80,17 @@ func (h *harness) wantSteps(id api.TaskID, want string) {
 }
 
 func returned(name, result string) api.NewStep {
-	return api.NewStep{Name: name, Result: []byte(result)}
+	return api.NewStep{Name: name, StepTry: api.StepTry{Result: []byte(result)}}
+}
+
+// raised returns the report about a failed try, after so many others.
+func raised(name string, failures int) api.NewStep {
+	return api.NewStep{Name: name, StepTry: api.StepTry{Error: &api.TaskError{Code: "x"}, Failures: failures}}
+}
+
+func handling(step api.NewStep, failed ...string) api.NewStep {
+	step.Handles = failed
+	return step
 }
 
 func child(name string) api.NewStep { return api.NewStep{Name: name, Task: &api.NewTask{Type: name}} }
@@ -88,7 +98,7 @@ func child(name string) api.NewStep { return api.NewStep{Name: name, Task: &api.
 func TestSteps(t *testing.T) {
 	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
 		first := h.start(api.NewTask{})
-		h.record(first, returned("a", "1"), api.NewStep{Name: "b", Error: &api.TaskError{Code: "x"}})
+		h.record(first, returned("a", "1"), api.NewStep{Name: "b", StepTry: api.StepTry{Running: true}})
 		h.failWith(first, "x", false)
 		if out := h.under(first, api.TaskCall{Kind: api.CallHeartbeat, Steps: []api.NewStep{returned("late", "0")}}); api.CodeOf(out.Err) != api.CodeLeaseLost {
 			t.Fatalf("a step under an old lease: %v", out.Err)
@@ -127,7 +137,7 @@ func TestWaitingIsFree(t *testing.T) {
 		h.wantStatus(parent.ID, api.TaskScheduled)
 		h.pass(1)
 		h.must(h.under(h.next(), api.TaskCall{Kind: api.CallRequestInput, Step: "ok?", Request: []byte("1")}).Err)
-		_, err := h.s.GiveInput(background, parent.ID, 0, []byte("true"))
+		_, err := h.s.GiveInput(background, parent.ID, api.Answer{Response: []byte("true")})
 		h.must(err)
 		h.failWith(h.next(), "x", false) // the first attempt that counts
 		h.complete(h.next())
@@ -264,6 +274,16 @@ func TestStreamFollows(t *testing.T) {
 	})
 }
 
+// endLastRun leases a task that was stopped, and finds nothing to undo.
+func (h *harness) endLastRun(id api.TaskID) {
+	h.t.Helper()
+	task := h.next()
+	if task.ID != id || !task.Undoing {
+		h.t.Fatalf("got %+v, want the last run of %s", task, id)
+	}
+	h.failWith(task, api.ErrorCancelled, true)
+}
+
 func TestCancelChildrenAndRuns(t *testing.T) {
 	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
 		root := h.start(api.NewTask{})
@@ -275,10 +295,12 @@ func TestCancelChildrenAndRuns(t *testing.T) {
 		h.must(err)
 		h.wantStatus(grandchild, api.TaskCancelled)
 		h.wantStatus(root.ID, api.TaskRunning)
+		h.endLastRun(x.ID)
 		h.waitFor(root, "x", "y")
-		if run, err := h.s.CancelRun(background, x.ID); run.Status != api.TaskRunning || run.Unfinished != 1 {
+		if run, err := h.s.CancelRun(background, x.ID); run.Status != api.TaskRunning || run.Unfinished != 2 {
 			t.Fatalf("got %+v, %v", run, err)
 		}
+		h.endLastRun(root.ID)
 		// The last task does not notice, and tries to go on.
 		late := h.record(y, child("late"))[0]
 		followUp := h.under(y, api.TaskCall{Kind: api.CallComplete, Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": {{}}}}}).Tasks[0]
@@ -311,27 +333,6 @@ func TestRedriveFromFailedChild(t *testing.T) {
 	})
 }
 
-func TestHandledFailures(t *testing.T) {
-	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
-		task := h.start(api.NewTask{})
-		f := func(want bool) {
-			t.Helper()
-			if steps, _, err := h.s.Steps(background, task.ID, api.StepList{}); err != nil || steps[0].Handled != want {
-				t.Fatalf("got %+v, %v", steps, err)
-			}
-		}
-		h.pass(10)
-		h.record(task, api.NewStep{Name: "primary", Error: &api.TaskError{Code: "x"}})
-		h.pass(1)
-		h.record(task, api.NewStep{Name: "concurrent", DurationMS: 5})
-		f(false)
-		h.record(task, returned("fallback", "1"))
-		f(true)
-		h.must(h.under(task, api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: "x", Step: "primary"}}).Err)
-		f(false)
-	})
-}
-
 // TestRedriveKeepsDecisions redrives a parent that has dealt with one failed child, and not with
 // others, whose queue is full.
 func TestRedriveKeepsDecisions(t *testing.T) {
@@ -343,7 +344,7 @@ func TestRedriveKeepsDecisions(t *testing.T) {
 	h.waitFor(root, "card")
 	h.failWith(h.next(), "x", true)
 	root = h.next()
-	h.record(root, returned("invoice", "1"), child("ship 1"), child("ship 2"), api.NewStep{Name: "nap", SleepMS: 1000})
+	h.record(root, handling(returned("invoice", "1"), "card"), child("ship 1"), child("ship 2"), api.NewStep{Name: "nap", SleepMS: 1000})
 	h.pass(1)
 	h.waitFor(root, "ship 1", "ship 2")
 	h.failWith(h.next(), "x", true)
@@ -461,6 +462,10 @@ func TestRandomRuns(t *testing.T) {
 func (h *harness) recurse(task api.Task, r *rand.Rand, paid map[api.TaskID]int) {
 	steps, _, err := h.s.Steps(background, task.ID, api.StepList{})
 	h.must(err)
+	if task.Undoing && r.IntN(2) == 0 { // otherwise it ignores that
+		h.failWith(task, api.ErrorCancelled, true)
+		return
+	}
 	var depth int
 	h.must(json.Unmarshal(task.Payload, &depth))
 	if len(steps) == 0 {

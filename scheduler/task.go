@@ -96,10 +96,15 @@ func (t *task) due(j clock.Jump) int64 {
 			due = at
 		}
 	}
+	if t.undoing() {
+		sooner(t.Work.UndoBy)
+	}
 	switch t.Status {
 	case api.TaskQueued:
-		sooner(int64(t.new.Deadline))
-	case api.TaskScheduled:
+		if !t.undoing() {
+			sooner(int64(t.new.Deadline))
+		}
+	case api.TaskScheduled, api.TaskBlocked, api.TaskInputRequired:
 		sooner(t.RunAt)
 	case api.TaskRunning:
 		sooner(t.LeaseExpires)

@@ -16,8 +16,8 @@ import (
 // its exported methods, in place of Apply.
 //
 // During the hold after a jump, purges do nothing. A task does not fail by a deadline that only the
-// jump has reached, but no agent gets the task either: it is parked as a scheduled task. All else
-// goes on, and can be taken back when the time goes back.
+// jump has reached, but no agent gets the task either: it is held back as a scheduled task. All
+// else goes on, and can be taken back when the time goes back.
 
 const (
 	// One call of Mend changes at most mendItemsMax tasks or states, and stops after the task with
@@ -124,14 +124,17 @@ func (s *state) setJump(j clock.Jump) {
 // deadline returns when the task fails for being late, 0 for never.
 func (t *task) deadline(j clock.Jump) int64 {
 	at := int64(t.new.Deadline)
+	if t.Work != nil && t.Work.Stop != "" { // it is ending already
+		return 0
+	}
 	if at > j.From && (at <= j.To || t.Created <= j.From) {
 		return max(at, j.Until)
 	}
 	return at
 }
 
-// park keeps a queued task from agents until the hold ends.
-func (x *tx) park(t *task) { x.schedule(t, x.s.timers.jump.Until) }
+// holdBack keeps a queued task from agents until the hold ends.
+func (x *tx) holdBack(t *task) { x.schedule(t, x.s.timers.jump.Until) }
 
 func (s *state) mend(b *storage.Batch, e logentry.Entry, rewound int64) (more bool, err error) {
 	s.lastTime = max(s.lastTime, e.Time)
@@ -154,8 +157,8 @@ func (t *task) fromFuture(now int64) bool { return max(t.Created, t.Updated) > n
 
 // mend lets the wait of a task begin again now.
 func (x *tx) mend(t *task, rewound int64) error {
-	parked := t.new.Deadline != 0 && int64(t.new.Deadline) <= t.Updated
-	retrying := t.RunAt != int64(t.new.RunAt) && !parked
+	heldBack := t.new.Deadline != 0 && int64(t.new.Deadline) <= t.Updated
+	retrying := t.RunAt != int64(t.new.RunAt) && !heldBack
 	backoff := t.RunAt - t.Updated
 	// A task stores its delay as a run_at. If this is hardly later than a wrong time of submission,
 	// it comes from this time and not from a client's calendar.
@@ -169,8 +172,11 @@ func (x *tx) mend(t *task, rewound int64) error {
 		}
 	}
 	t.Created, t.Updated, t.Started = min(t.Created, x.now), min(t.Updated, x.now), min(t.Started, x.now)
+	if t.undoing() {
+		t.Work.UndoBy = min(t.Work.UndoBy, x.now+api.MaxUndoMillis)
+	}
 	switch {
-	case t.Status == api.TaskScheduled && retrying:
+	case t.suspended() && t.RunAt != 0, t.Status == api.TaskScheduled && retrying:
 		t.RunAt = x.now + backoff
 		x.save(t)
 	case t.Status == api.TaskScheduled, t.Status == api.TaskQueued:

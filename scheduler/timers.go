@@ -65,16 +65,21 @@ func (x *tx) expire(t *task) error {
 		x.unblock(t)
 		return nil
 	case due(t.deadline(x.s.timers.jump)):
-		return x.end(t, api.TaskFailed,
-			&api.TaskError{Code: api.ErrorDeadline, Message: "not completed by " + t.new.Deadline.String()})
+		_, err := x.stopAll(x.s.withCalled(t, nil), api.ErrorDeadline, false) // t comes last, so it stays due until then
+		return err
+	case due(t.Worked().UndoBy):
+		return x.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorTimeout,
+			Message: fmt.Sprintf("no agent has undone its work within %v", millis(api.MaxUndoMillis))})
 	case t.Status == api.TaskQueued: // a jump of the time has postponed its deadline
-		x.park(t)
+		x.holdBack(t)
 		return nil
+	case t.suspended():
+		return x.ring(t)
 	case t.Status == api.TaskScheduled:
 		x.queue(t)
 		return nil
 	case due(t.CancelBy):
-		return x.end(t, api.TaskCancelled, nil)
+		return x.stopped(t, t.stopCode())
 	case due(t.LeaseExpires):
 		x.s.metrics.leaseExpired()
 		return x.fail(t, api.TaskError{Code: api.ErrorLeaseExpired,

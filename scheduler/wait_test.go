@@ -1,55 +1,203 @@
 package scheduler
 
 import (
-	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/vectord/vectord/api"
 )
 
-// TestTaskResults waits for the first of two tasks, and then for both.
-func TestTaskResults(t *testing.T) {
+func asking(name string, choices ...string) api.NewStep {
+	return api.NewStep{Name: name, Question: []byte(`"?"`), Choices: choices}
+}
+
+func receiving(name string) api.NewStep { return api.NewStep{Name: name, Topic: api.DefaultTopic} }
+
+func (h *harness) answerTo(id api.TaskID, name, response string) error {
+	_, err := h.s.GiveInput(background, id, api.Answer{Name: name, Response: []byte(response)})
+	return err
+}
+
+func (h *harness) send(id api.TaskID, message string) {
+	h.t.Helper()
+	_, err := h.s.Send(background, id, api.TaskMessage{Message: []byte(message), IdempotencyKey: message})
+	h.must(err)
+}
+
+func TestQuestions(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		task, late := h.start(api.NewTask{}), asking("late")
+		late.TimeoutMS = 1000
+		h.record(task, asking("pay", "yes", "no"), asking("to"), late)
+		h.waitFor(task, "pay", "to", "late")
+		if durable {
+			h.reopen()
+		}
+		f := func(name, response string, want api.Kind) {
+			t.Helper()
+			if err := h.answerTo(task.ID, name, response); err == nil || api.KindOf(err) != want {
+				t.Fatalf("the answer %s to %q: %v", response, name, err)
+			}
+		}
+		f("pay", `"perhaps"`, api.KindUnprocessable)
+		f("other", `1`, api.KindNotFound)
+		h.must(h.answerTo(task.ID, "to", `1`))
+		f("to", `2`, api.KindConflict)
+
+		task = h.next()
+		h.must(h.answerTo(task.ID, "pay", `"no"`)) // while the function runs, and does not see it
+		h.waitFor(task, "pay", "late")
+		h.waitFor(h.next(), "late")
+		h.pass(1000)
+		f("late", `1`, api.KindConflict)
+		h.wantSteps(task.ID, `pay completed "no", to completed 1, late failed`)
+	})
+}
+
+// TestChatFits has more turns than a task has attempts or releases, and one large question.
+func TestChatFits(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	h.agent("a", 2, "q")
-	ids := []api.TaskID{h.accepted("q", api.NewTask{}), h.accepted("q", api.NewTask{})}
-	held := h.lease("a", 2)
-	wait := func(ctx context.Context, one bool) chan []api.TaskStatus {
-		statuses := make(chan []api.TaskStatus, 1)
-		go func() {
-			tasks, err := h.s.TaskResults(ctx, ids, one)
-			if err != nil {
-				t.Error(err)
-			}
-			var got []api.TaskStatus
-			for i := range tasks {
-				got = append(got, tasks[i].Status)
-			}
-			statuses <- got
-		}()
-		return statuses
-	}
-	want := func(got []api.TaskStatus, want ...api.TaskStatus) {
-		t.Helper()
-		if !slices.Equal(got, want) {
-			t.Errorf("the tasks are %v, want %v", got, want)
+	h.agent("a", 1, "q")
+	task := h.start(api.NewTask{MaxAttempts: 1})
+	for turn := range 1000 {
+		question := asking(fmt.Sprint(turn))
+		if turn == 500 {
+			question.Question = fmt.Appendf(nil, "%q", strings.Repeat("x", 200<<10))
 		}
+		h.record(task, question)
+		h.waitFor(task, question.Name)
+		h.must(h.answerTo(task.ID, "", `1`))
+		task = h.next()
 	}
-	gone, cancel := context.WithCancel(background)
-	cancel()
-	want(<-wait(gone, false), api.TaskRunning, api.TaskRunning)
-	first, both := wait(background, true), wait(background, false)
-	h.complete(held[1])
-	want(<-first, api.TaskRunning, api.TaskCompleted)
-	want(<-wait(background, true), api.TaskRunning, api.TaskCompleted)
-	h.complete(held[0])
-	want(<-both, api.TaskCompleted, api.TaskCompleted)
-	want(<-wait(background, false), api.TaskCompleted, api.TaskCompleted)
-	if len(h.s.waiters) > 0 {
-		t.Errorf("%d tasks still have waiters", len(h.s.waiters))
-	}
-	if _, err := h.s.TaskResults(background, append(ids, api.TaskID{1}), false); api.CodeOf(err) != api.CodeTaskNotFound {
-		t.Errorf("an unknown task: %v", err)
-	}
+}
+
+func TestMessages(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		task := h.start(api.NewTask{})
+		h.send(task.ID, "1")
+		h.send(task.ID, "1") // after a lost response
+		h.record(task, receiving("a"))
+		h.waitFor(task, "a")
+		task = h.next()
+		h.record(task, receiving("b"))
+		h.waitFor(task, "b")
+		if durable {
+			h.reopen()
+		}
+		h.wantStatus(task.ID, api.TaskBlocked)
+		h.send(task.ID, "2")
+		h.complete(h.next())
+		h.wantSteps(task.ID, "a completed 1, b completed 2")
+		if _, err := h.s.Send(background, task.ID, api.TaskMessage{Message: []byte("3")}); api.CodeOf(err) != api.CodeTaskTerminal {
+			t.Fatalf("a message after the end: %v", err)
+		}
+	})
+}
+
+func TestRaceHasOneWinner(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{})
+		h.record(task, asking("ask"), receiving("stop"), api.NewStep{Name: "nap", SleepMS: 10},
+			api.NewStep{Name: "first", Race: []string{"ask", "stop", "nap"}})
+		h.waitFor(task, "first")
+		h.pass(10)
+		h.send(task.ID, "1")
+		if h.answerTo(task.ID, "ask", "1") == nil || h.task(task.ID).UnreadMessages != 1 {
+			t.Fatal("a loser has taken an answer or a message")
+		}
+		h.wantSteps(task.ID, `ask cancelled, stop cancelled, nap completed, first completed "nap"`)
+	})
+}
+
+func TestChildrenInherit(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+		deadline := api.Timestamp(h.now + 1000)
+		parent := h.start(api.NewTask{FairnessKey: "ada", Priority: new(9), Deadline: deadline, TraceParent: trace})
+		id := h.record(parent, child("x"))[0]
+		if got := h.task(id); got.FairnessKey != "ada" || *got.Priority != 9 || got.Deadline != deadline || got.TraceParent != trace {
+			t.Fatalf("got %+v", got)
+		}
+	})
+}
+
+func TestLastRunIsBounded(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		task := h.start(api.NewTask{Deadline: api.Timestamp(h.now + 10)})
+		h.record(task, returned("book", "1"), asking("ok"))
+		h.waitFor(task, "ok")
+		h.pass(10)
+		if durable {
+			h.reopen()
+		}
+		if got := h.task(task.ID); !got.Undoing || got.Status != api.TaskQueued || len(got.Questions) > 0 {
+			t.Fatalf("after its deadline: %+v", got)
+		}
+		h.pass(api.MaxUndoMillis) // no agent takes it
+		if got := h.task(task.ID); got.Status != api.TaskFailed || got.Error.Code != api.ErrorDeadline {
+			t.Fatalf("got %+v", got)
+		}
+	})
+}
+
+func TestRerun(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		task := h.start(api.NewTask{})
+		f := func(step string, want api.Kind) {
+			t.Helper()
+			if _, err := h.s.Rerun(background, task.ID, step); err == nil || api.KindOf(err) != want {
+				t.Fatalf("a rerun from %q: %v", step, err)
+			}
+		}
+		h.send(task.ID, "7")
+		h.record(task, returned("a", "1"), returned("b", "2"), receiving("m"))
+		f("b", api.KindConflict) // it is running
+		h.waitFor(task, "m")
+		task = h.next()
+		called := h.record(task, child("c"))
+		h.waitFor(task, "c")
+		f("", api.KindUnprocessable)
+		f("other", api.KindNotFound)
+		_, err := h.s.Rerun(background, task.ID, "b")
+		h.must(err)
+		if durable {
+			h.reopen()
+		}
+		h.wantStatus(called[0], api.TaskCancelled)
+		h.wantSteps(task.ID, "a completed 1")
+		task = h.next()
+		h.record(task, returned("b", "3"), receiving("m"))
+		h.waitFor(task, "m")
+		h.wantSteps(task.ID, "a completed 1, b completed 3, m completed 7")
+	})
+}
+
+func TestParkedTaskWaitsForAnotherVersion(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		deploy := func(version string) {
+			h.must(h.s.RegisterAgent(background, "a", api.AgentConfig{Queues: []string{"q"}, Version: version}))
+		}
+		deploy("1")
+		task := h.start(api.NewTask{MaxAttempts: 1})
+		h.record(task, returned("a", "1"))
+		h.must(h.under(task, api.TaskCall{Kind: api.CallRelease}).Err)
+		deploy("2")
+		h.must(h.under(h.next(), api.TaskCall{Kind: api.CallRelease, Park: true, Error: api.TaskError{Code: "misfit"}}).Err)
+		if durable {
+			h.reopen()
+		}
+		queue, err := h.s.Queue("q")
+		want := []api.QueueVersion{{Version: "1", Tasks: 1, Parked: 1}, {Version: "2", Agents: 1}}
+		if len(h.lease("a", 1)) > 0 || !slices.Equal(queue.Versions, want) {
+			t.Fatalf("the task is not parked: %+v, %v", queue.Versions, err)
+		}
+		deploy("3")
+		h.record(h.next(), returned("b", "2"))
+		if got := h.task(task.ID); got.Parked || got.Error != nil || got.Version != "3" {
+			t.Fatalf("got %+v", got)
+		}
+	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/rest"
 )
@@ -50,6 +51,7 @@ type eventsAPI struct {
 type eventSource interface {
 	Events(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error
 	Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error
+	RunStream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error
 	Task(id api.TaskID) (api.Task, error)
 	Queue(name string) (api.QueueInfo, error)
 }
@@ -59,6 +61,7 @@ func (a *eventsAPI) routes() []route {
 	return []route{
 		{"GET", "/tasks/{task}/events", permissionRead, scopeQueues, streamed(ofTask(a.taskEvents))},
 		{"GET", "/tasks/{task}/stream", permissionRead, scopeQueues, streamed(ofTask(a.taskStream))},
+		{"GET", "/tasks/{task}/run/stream", permissionRead, scopeQueues, streamed(ofTask(a.runStream))},
 		{"GET", "/events", permissionRead, scopeQueues, streamed(a.events)},
 	}
 }
@@ -107,16 +110,23 @@ func (a *eventsAPI) taskEvents(r *request, id api.TaskID) error {
 }
 
 func (a *eventsAPI) taskStream(r *request, id api.TaskID) error {
+	return a.stream(r, id, a.of(r).Stream)
+}
+
+func (a *eventsAPI) runStream(r *request, id api.TaskID) error {
+	return a.stream(r, id, a.of(r).RunStream)
+}
+
+func (a *eventsAPI) stream(r *request, id api.TaskID, read backend.StreamReader) error {
 	after, err := r.params.integer("after", 0, math.MaxInt64, 0)
 	if err != nil {
 		return err
 	}
-	tasks := a.of(r)
-	if _, err := tasks.Task(id); err != nil {
+	if _, err := a.of(r).Task(id); err != nil {
 		return err
 	}
 	return a.streamEvents(r, feed{follow: func(ctx context.Context, after uint64, send func(sentEvent) error) error {
-		return tasks.Stream(ctx, id, after, func(e api.StreamEvent) error {
+		return read(ctx, id, after, func(e api.StreamEvent) error {
 			return send(sentEvent{e.ID, string(e.Type), e, e.Type == api.StreamEnd})
 		})
 	}}, uint64(after))

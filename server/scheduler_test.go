@@ -120,9 +120,9 @@ func (f *fakeScheduler) Cancel(_ context.Context, id api.TaskID) (api.Task, erro
 	return task, err
 }
 
-func (f *fakeScheduler) GiveInput(_ context.Context, id api.TaskID, _ int, response []byte) (api.Task, error) {
+func (f *fakeScheduler) GiveInput(_ context.Context, id api.TaskID, a api.Answer) (api.Task, error) {
 	task, err := f.Task(id)
-	task.InputResponse = response
+	task.InputResponse = a.Response
 	return task, err
 }
 

@@ -52,6 +52,8 @@ func (a *tasksAPI) routes() []route {
 		{"POST", "/tasks/{task}/fail", permissionWrite, scopeQueues, scheduled(ofTask(a.taskCall(rest.ReadCall[rest.Fail])))},
 		{"POST", "/tasks/{task}/release", permissionWrite, scopeQueues, scheduled(ofTask(a.taskCall(rest.ReadCall[rest.Release])))},
 		{"POST", "/tasks/{task}/input", permissionWrite, scopeQueues, scheduled(ofTask(alsoTakes(rest.ReadOwn[rest.Input], a.giveInput)))},
+		{"POST", "/tasks/{task}/messages", permissionWrite, scopeQueues, scheduled(ofTask(alsoTakes(rest.ReadOwn[rest.TaskMessage], a.send)))},
+		{"POST", "/tasks/{task}/rerun", permissionMaintain, scopeQueues, scheduled(ofTask(alsoTakes(optional(rest.ReadOwn[rest.Rerun]), a.rerun)))},
 		{"POST", "/tasks/{task}/cancel", permissionWrite, scopeQueues, scheduled(ofTask(a.cancelTask))},
 		{"GET", "/tasks/{task}/steps", permissionRead, scopeQueues, scheduled(ofTask(a.getSteps))},
 		{"GET", "/tasks/{task}/logs", permissionRead, scopeQueues, scheduled(ofTask(a.getLogs))},
@@ -243,7 +245,19 @@ func (a *tasksAPI) giveInput(r *request, id api.TaskID, in rest.Input) error {
 		}
 		return a.callOne(r, question)
 	}
-	task, err := a.of(r).GiveInput(r.ctx, id, in.Attempt, in.Response)
+	task, err := a.of(r).GiveInput(r.ctx, id, api.Answer{Response: in.Response, Name: in.Name, Attempt: in.Attempt, By: r.caller.Sender(in.By)})
+	return replyTask(r, task, err, false)
+}
+
+func (a *tasksAPI) send(r *request, id api.TaskID, b rest.TaskMessage) error {
+	m := b.TaskMessage
+	m.By, m.IdempotencyKey = r.caller.Sender(m.By), cmp.Or(m.IdempotencyKey, r.params.idempotencyKey)
+	task, err := a.of(r).Send(r.ctx, id, m)
+	return replyTask(r, task, err, false)
+}
+
+func (a *tasksAPI) rerun(r *request, id api.TaskID, b rest.Rerun) error {
+	task, err := a.of(r).Rerun(r.ctx, id, b.Step)
 	return replyTask(r, task, err, false)
 }
 
@@ -304,6 +318,12 @@ func (a *tasksAPI) getSteps(r *request, id api.TaskID) error {
 		return err
 	}
 	l := api.StepList{After: int(after), WithoutResults: !withResult && r.http.QueryArgs().Has("with_result")}
+	if known := r.http.QueryArgs().Peek("known"); len(known) > 0 {
+		var ok bool
+		if l.Known, ok = rest.ParseStepRanges(string(known)); !ok {
+			return badParameter("known", known, "ranges of numbers such as 1-57,59-400")
+		}
+	}
 	steps, next, err := a.of(r).Steps(r.ctx, id, l)
 	page := rest.Steps{Steps: steps}
 	if next != 0 {

@@ -27,6 +27,8 @@ type tasksCmd struct {
 	Redrive tasksRedriveCmd `cmd:"" help:"Queue failed tasks again."`
 	Delete  tasksDeleteCmd  `cmd:"" help:"Delete tasks that have ended."`
 	Answer  tasksAnswerCmd  `cmd:"" help:"Answer the question of a task that waits for input."`
+	Send    tasksSendCmd    `cmd:"" help:"Send a message to a task."`
+	Rerun   tasksRerunCmd   `cmd:"" help:"Run a task again from one of its steps."`
 }
 
 // selector is the value of a flag that selects by a name. The usual cause of an empty one is a
@@ -134,6 +136,8 @@ func remark(t *api.Task) string {
 	switch {
 	case t.Status == api.TaskInputRequired:
 		return string(t.InputRequest)
+	case t.Parked && t.Error != nil:
+		return "parked: " + t.Error.Message
 	case t.Error != nil && t.Status != api.TaskCompleted:
 		return t.Error.Code + ": " + t.Error.Message
 	case t.WaitingReason != "":
@@ -510,6 +514,8 @@ type tasksAnswerCmd struct {
 	Task        api.TaskID `arg:"" help:"Id of the task."`
 	Answer      string     `arg:"" help:"JSON for the agent; a text needs no quotes."`
 	Attempt     int        `help:"Refuse the answer unless the question is from this attempt, as tasks list shows it." placeholder:"N"`
+	Name        string     `help:"Answer the question with this name, instead of the first open one." placeholder:"NAME"`
+	By          string     `help:"Who answers." placeholder:"NAME"`
 	serverFlags `embed:""`
 }
 
@@ -526,11 +532,65 @@ replaced the one that you have read.`
 
 // Run answers the question.
 func (c *tasksAnswerCmd) Run(s *session, server *client.Client) error {
-	answer := json.RawMessage(c.Answer)
-	if !json.Valid(answer) {
-		answer = jsonValue(c.Answer)
+	task, err := server.Tasks().GiveInput(s.Ctx, c.Task, api.Answer{Response: jsonOrText(c.Answer), Name: c.Name, Attempt: c.Attempt, By: c.By})
+	return printStatus(s, &task, err)
+}
+
+type tasksSendCmd struct {
+	Task        api.TaskID `arg:"" help:"Id of the task."`
+	Message     string     `arg:"" help:"JSON for the agent; a text needs no quotes."`
+	Topic       string     `help:"Topic of the message." default:"default" placeholder:"NAME"`
+	By          string     `help:"Who sends it." placeholder:"NAME"`
+	serverFlags `embed:""`
+}
+
+// Help is shown by tasks send --help.
+func (tasksSendCmd) Help() string {
+	return `Examples:
+
+    vectord tasks send 01a20edb-0459-718d-898d-8548cd753421 'Make it shorter.'
+
+The task keeps the message until its function asks for the next one of this topic.`
+}
+
+// Run sends the message.
+func (c *tasksSendCmd) Run(s *session, server *client.Client) error {
+	task, err := server.Tasks().Send(s.Ctx, c.Task, api.TaskMessage{Message: jsonOrText(c.Message), Topic: c.Topic, By: c.By})
+	return printStatus(s, &task, err)
+}
+
+type tasksRerunCmd struct {
+	Task        api.TaskID `arg:"" help:"Id of the task."`
+	Step        string     `arg:"" optional:"" help:"Name of the first step to run again, as tasks show lists it."`
+	serverFlags `embed:""`
+}
+
+// Help is shown by tasks rerun --help.
+func (tasksRerunCmd) Help() string {
+	return `Examples:
+
+    vectord tasks rerun 01a20edb-0459-718d-898d-8548cd753421 'turn 7'
+
+The task forgets this step and all later ones, and their children are cancelled. It may wait or have ended. Without a step, a
+parked task tries again with all of its steps.`
+}
+
+// Run queues the task again.
+func (c *tasksRerunCmd) Run(s *session, server *client.Client) error {
+	task, err := server.Tasks().Rerun(s.Ctx, c.Task, c.Step)
+	return printStatus(s, &task, err)
+}
+
+// jsonOrText returns valid JSON as it is, and anything else as a text.
+func jsonOrText(argument string) json.RawMessage {
+	if json.Valid([]byte(argument)) {
+		return json.RawMessage(argument)
 	}
-	task, err := server.Tasks().GiveInput(s.Ctx, c.Task, c.Attempt, answer)
+	return jsonValue(argument)
+}
+
+// printStatus prints the status of a task after a change, unless that has failed.
+func printStatus(s *session, task *api.Task, err error) error {
 	if err == nil {
 		_, err = fmt.Fprintf(s.Stdout, "%s %s\n", task.ID, task.Status)
 	}

@@ -79,6 +79,9 @@ func TestOperators(t *testing.T) {
 	f(exitError, "the open question is from attempt 2", "tasks", "answer", one, "yes", "--attempt", "1")
 	f(exitOK, "^"+one+" queued\n$", "tasks", "answer", one, "yes, you may", "--attempt", "2")
 	f(exitError, "", "tasks", "answer", one, "again")
+	f(exitOK, "^"+one+" queued\n$", "tasks", "send", one, "hurry up", "--topic", "user")
+	f(exitError, "has no step", "tasks", "rerun", one, "absent")
+	f(exitOK, "^"+one+" queued\n$", "tasks", "rerun", one, "question of attempt 2")
 	f(exitError, "is queued, only failed tasks", "tasks", "redrive", one)
 	f(exitOK, "^cancelled 1\n$", "tasks", "cancel", "--queue", "desk", "--type", "count")
 	f(exitError, "cannot be deleted until", "tasks", "delete", one)
@@ -116,7 +119,7 @@ func TestCompletion(t *testing.T) {
 		t.Fatalf("exit code %d: %s", code, script)
 	}
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = []string{runAsProgram + "=1", "COMP_LINE=vectord tasks re"}
+	cmd.Env = []string{runAsProgram + "=1", "COMP_LINE=vectord tasks red"}
 	if out, err := cmd.Output(); err != nil || !bytes.Equal(bytes.TrimSpace(out), []byte("redrive")) {
 		t.Errorf("completed to %q: %v", out, err)
 	}

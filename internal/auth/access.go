@@ -2,6 +2,7 @@
 package auth
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/vectord/vectord/api"
@@ -119,6 +120,16 @@ func (c *Caller) Principal() quota.Principal {
 
 // Subject returns the subject of the caller's token, if it names one.
 func (c *Caller) Subject() string { return c.subject }
+
+// Sender returns who sends an answer or a message. claimed is the name that the request gives,
+// which does not hide the subject of the caller's token.
+func (c *Caller) Sender(claimed string) string {
+	subject := c.Author()
+	if subject == "" || claimed == "" || claimed == subject {
+		return cmp.Or(claimed, subject)
+	}
+	return claimed + " (via " + subject + ")"
+}
 
 // Author returns the subject for use as the author of a memory. It shortens a subject that is too
 // long for that.

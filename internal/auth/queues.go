@@ -214,11 +214,25 @@ func (o *ownQueues) Cancel(ctx context.Context, id api.TaskID) (api.Task, error)
 	return o.all.Cancel(o.within(ctx, token.QueueSubmit), id)
 }
 
-func (o *ownQueues) GiveInput(ctx context.Context, id api.TaskID, attempt int, response []byte) (api.Task, error) {
+func (o *ownQueues) GiveInput(ctx context.Context, id api.TaskID, a api.Answer) (api.Task, error) {
 	if t, err := o.task(token.QueueSubmit, id); err != nil {
 		return t, err
 	}
-	return o.all.GiveInput(ctx, id, attempt, response)
+	return o.all.GiveInput(ctx, id, a)
+}
+
+func (o *ownQueues) Send(ctx context.Context, id api.TaskID, m api.TaskMessage) (api.Task, error) {
+	if t, err := o.task(token.QueueSubmit, id); err != nil {
+		return t, err
+	}
+	return o.all.Send(ctx, id, m)
+}
+
+func (o *ownQueues) Rerun(ctx context.Context, id api.TaskID, step string) (api.Task, error) {
+	if t, err := o.task(token.QueueSubmit, id); err != nil {
+		return t, err
+	}
+	return o.all.Rerun(o.within(ctx, token.QueueSubmit), id, step)
 }
 
 func (o *ownQueues) Task(id api.TaskID) (api.Task, error) { return o.task(token.QueueRead, id) }
@@ -251,6 +265,13 @@ func (o *ownQueues) Stream(ctx context.Context, id api.TaskID, after uint64, fn 
 		return err
 	}
 	return o.all.Stream(ctx, id, after, fn)
+}
+
+func (o *ownQueues) RunStream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
+	if _, err := o.task(token.QueueRead, id); err != nil {
+		return err
+	}
+	return o.all.RunStream(o.within(ctx, token.QueueRead), id, after, fn)
 }
 
 func (o *ownQueues) Logs(ctx context.Context, id api.TaskID) (api.Logs, error) {

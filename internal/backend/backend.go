@@ -127,12 +127,15 @@ type Queues interface {
 	DeleteQueue(ctx context.Context, name string, force bool) error
 }
 
+// StreamReader is Stream or RunStream of api.Runs.
+type StreamReader func(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error
+
 // Tasks submits, leases, changes and reads tasks.
 type Tasks interface {
 	TaskCaller
 	api.Runs
 	Cancel(ctx context.Context, id api.TaskID) (api.Task, error)
-	GiveInput(ctx context.Context, id api.TaskID, attempt int, response []byte) (api.Task, error)
+	GiveInput(ctx context.Context, id api.TaskID, a api.Answer) (api.Task, error)
 	Task(id api.TaskID) (api.Task, error)
 	TaskResult(ctx context.Context, id api.TaskID) (api.Task, error)
 	// TaskResults leaves out the last tasks if the results are large.

@@ -3,7 +3,6 @@ package guard
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"sync"
 	"time"
@@ -109,10 +108,16 @@ func (x tasks) Cancel(ctx context.Context, id api.TaskID) (api.Task, error) {
 	return call(ctx, x.g, func(ctx context.Context) (api.Task, error) { return x.next.Cancel(ctx, id) })
 }
 
-func (x tasks) GiveInput(ctx context.Context, id api.TaskID, attempt int, response []byte) (api.Task, error) {
-	return call(ctx, x.g, func(ctx context.Context) (api.Task, error) {
-		return x.next.GiveInput(ctx, id, attempt, response)
-	}, (*json.RawMessage)(&response))
+func (x tasks) GiveInput(ctx context.Context, id api.TaskID, a api.Answer) (api.Task, error) {
+	return call(ctx, x.g, func(ctx context.Context) (api.Task, error) { return x.next.GiveInput(ctx, id, a) }, &a)
+}
+
+func (x tasks) Send(ctx context.Context, id api.TaskID, m api.TaskMessage) (api.Task, error) {
+	return call(ctx, x.g, func(ctx context.Context) (api.Task, error) { return x.next.Send(ctx, id, m) }, &m)
+}
+
+func (x tasks) Rerun(ctx context.Context, id api.TaskID, step string) (api.Task, error) {
+	return call(ctx, x.g, func(ctx context.Context) (api.Task, error) { return x.next.Rerun(ctx, id, step) })
 }
 
 func (x tasks) Get(ctx context.Context, id api.TaskID) (api.Task, error) {
@@ -261,9 +266,17 @@ func (x tasks) Steps(ctx context.Context, id api.TaskID, l api.StepList) (page [
 }
 
 func (x tasks) Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
+	return x.stream(ctx, x.next.Stream, id, after, fn)
+}
+
+func (x tasks) RunStream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
+	return x.stream(ctx, x.next.RunStream, id, after, fn)
+}
+
+func (x tasks) stream(ctx context.Context, read backend.StreamReader, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
 	return x.g.Do(ctx, func(ctx context.Context) error {
 		ended := false
-		err := x.next.Stream(ctx, id, after, func(e api.StreamEvent) error {
+		err := read(ctx, id, after, func(e api.StreamEvent) error {
 			ended = e.Type == api.StreamEnd
 			return fn(arguments.Clone(e))
 		})

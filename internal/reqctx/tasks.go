@@ -124,6 +124,9 @@ func TaskBytes(t *api.Task) int {
 	const componentBytes = 4
 	n := taskFixedBytes + len(t.Payload) + len(t.Metadata) + len(t.Text) + componentBytes*len(t.Vector) +
 		len(api.TaskID{})*len(t.DependsOn) + len(t.Progress) + len(t.InputRequest) + len(t.InputResponse) + len(t.Result)
+	for i := range t.Questions {
+		n += len(t.Questions[i].Question) + api.MaxNameBytes*(1+len(t.Questions[i].Choices))
+	}
 	for i := range t.Attempts {
 		n += errorBytes(t.Attempts[i].Error)
 	}
@@ -133,7 +136,7 @@ func TaskBytes(t *api.Task) int {
 // StepBytes returns the approximate memory that a step takes without its result.
 func StepBytes(s *api.Step) int {
 	const fixedBytes = 256
-	return fixedBytes + len(s.Name) + len(s.Question) + errorBytes(s.Error)
+	return fixedBytes + len(s.Name) + len(s.Type) + api.MaxNameBytes*(len(s.Choices)+len(s.Race)) + errorBytes(s.Error)
 }
 
 // errorBytes returns the size of an error's texts, or 0 for nil.

@@ -2,6 +2,9 @@ package rest
 
 import (
 	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
 
 	"github.com/vectord/vectord/api"
 )
@@ -67,6 +70,8 @@ type Release struct {
 	LeaseID    api.LeaseID   `json:"lease_id"`
 	NotForMe   bool          `json:"not_for_me,omitzero"`
 	WaitFor    []string      `json:"wait_for,omitempty"`
+	Forget     []string      `json:"forget,omitempty"`
+	Park       bool          `json:"park,omitzero"`
 	DelayMS    int64         `json:"delay_ms,omitzero"`
 	WholeQueue bool          `json:"whole_queue,omitzero"`
 	Error      api.TaskError `json:"error,omitzero"`
@@ -92,11 +97,57 @@ type Heartbeats struct {
 // Input is the body of POST /tasks/{task}/input: an agent's question, or the response to such a
 // question.
 type Input struct {
-	LeaseID  api.LeaseID     `json:"lease_id,omitempty"`
-	Request  json.RawMessage `json:"request,omitempty"`
-	Step     string          `json:"step,omitempty"` // that gets the response to Request
+	LeaseID api.LeaseID     `json:"lease_id,omitempty"`
+	Request json.RawMessage `json:"request,omitempty"`
+	Step    string          `json:"step,omitempty"` // that gets the response to Request
+
+	// These are the fields of api.Answer.
 	Response json.RawMessage `json:"response,omitempty"`
-	Attempt  int             `json:"attempt,omitempty"` // whose question Response answers; 0: any
+	Name     string          `json:"name,omitempty"`
+	Attempt  int             `json:"attempt,omitempty"`
+	By       string          `json:"by,omitempty"`
+}
+
+// TaskMessage is the body of POST /tasks/{task}/messages.
+type TaskMessage struct{ api.TaskMessage }
+
+// Check returns an error unless the body is valid.
+func (b *TaskMessage) Check() error {
+	if b.Message == nil {
+		return missing("message")
+	}
+	return b.TaskMessage.Check()
+}
+
+// Rerun is the body of POST /tasks/{task}/rerun.
+type Rerun struct {
+	Step string `json:"step,omitempty"`
+}
+
+// Check returns an error unless the body is valid.
+func (b *Rerun) Check() error { return api.CheckText("step", b.Step, api.MaxNameBytes) }
+
+// FormatStepRanges returns ranges in the form of the parameter known, such as "1-57,59-400".
+func FormatStepRanges(ranges []api.StepRange) string {
+	texts := make([]string, len(ranges))
+	for i, r := range ranges {
+		texts[i] = fmt.Sprintf("%d-%d", r.From, r.To)
+	}
+	return strings.Join(texts, ",")
+}
+
+// ParseStepRanges is the reverse of FormatStepRanges. api.StepList checks the numbers.
+func ParseStepRanges(text string) (ranges []api.StepRange, ok bool) {
+	for part := range strings.SplitSeq(text, ",") {
+		first, last, _ := strings.Cut(part, "-")
+		from, fromErr := strconv.Atoi(first)
+		to, toErr := strconv.Atoi(last)
+		if fromErr != nil || toErr != nil {
+			return nil, false
+		}
+		ranges = append(ranges, api.StepRange{From: from, To: to})
+	}
+	return ranges, true
 }
 
 // callOf returns the body of a call.
@@ -116,7 +167,7 @@ func callOf(c api.TaskCall) any {
 }
 
 func releaseOf(c *api.TaskCall) Release {
-	return Release{c.LeaseID, c.NotForMe, c.WaitFor, c.DelayMS, c.WholeQueue, c.Error}
+	return Release{c.LeaseID, c.NotForMe, c.WaitFor, c.Forget, c.Park, c.DelayMS, c.WholeQueue, c.Error}
 }
 
 func completeOf(c *api.TaskCall) Complete {
@@ -173,7 +224,7 @@ func (b *Fail) call() (c api.TaskCall, err error) {
 
 func (b *Release) call() (api.TaskCall, error) {
 	return api.TaskCall{Kind: api.CallRelease, LeaseID: b.LeaseID, NotForMe: b.NotForMe, WaitFor: b.WaitFor,
-		DelayMS: b.DelayMS, WholeQueue: b.WholeQueue, Error: b.Error}, nil
+		Forget: b.Forget, Park: b.Park, DelayMS: b.DelayMS, WholeQueue: b.WholeQueue, Error: b.Error}, nil
 }
 
 func (b *Heartbeat) call() (api.TaskCall, error) {
@@ -254,15 +305,11 @@ func (b *Input) Check() error {
 	if (b.Request == nil) == (b.Response == nil) {
 		return InBody(api.Errorf(api.KindInvalid, "exactly one of request, with lease_id, and response must be given"))
 	}
-	if b.Attempt != 0 && b.Response == nil {
-		return InBody(api.Errorf(api.KindInvalid, "attempt: belongs to a response, not to a request"))
+	if (b.Attempt != 0 || b.Name+b.By != "") && b.Response == nil {
+		return InBody(api.Errorf(api.KindInvalid, "attempt: belongs to a response, not to a request, and so do name and by"))
 	}
 	if b.Step != "" && b.Request == nil {
 		return InBody(api.Errorf(api.KindInvalid, "step: belongs to a request, not to a response"))
-	}
-	if len(b.Response) > api.MaxMetadataBytes {
-		return api.Errorf(api.KindUnprocessable, "response: %d bytes, at most %d are accepted",
-			len(b.Response), api.MaxMetadataBytes)
 	}
 	return nil
 }
@@ -280,6 +327,7 @@ type Outcome struct {
 	CancelRequested *bool              `json:"cancel_requested,omitempty"` // only for heartbeats
 	Tasks           []api.TaskID       `json:"tasks,omitempty"`
 	Memories        []api.MemoryResult `json:"memories,omitempty"`
+	RetryInMS       map[string]int64   `json:"retry_in_ms,omitempty"`
 	PointsPending   bool               `json:"points_pending,omitempty"`
 	Repeated        bool               `json:"repeated,omitempty"`
 	*Refusal
@@ -293,7 +341,7 @@ type Outcomes struct {
 // OutcomeOf returns the response to a call that was not refused.
 func OutcomeOf(c *api.TaskCall, o *api.CallOutcome) Outcome {
 	response := Outcome{TaskID: c.ID, Status: o.Status, LeaseExpiresAt: o.LeaseExpiresAt, Tasks: o.Tasks,
-		Memories: o.Memories, PointsPending: o.PointsPending, Repeated: o.Repeated}
+		Memories: o.Memories, RetryInMS: o.RetryInMS, PointsPending: o.PointsPending, Repeated: o.Repeated}
 	if c.Kind == api.CallHeartbeat {
 		response.CancelRequested = &o.CancelRequested
 	}
@@ -304,5 +352,5 @@ func OutcomeOf(c *api.TaskCall, o *api.CallOutcome) Outcome {
 func (o *Outcome) Outcome() api.CallOutcome {
 	return api.CallOutcome{Status: o.Status, LeaseExpiresAt: o.LeaseExpiresAt,
 		CancelRequested: o.CancelRequested != nil && *o.CancelRequested, Tasks: o.Tasks, Memories: o.Memories,
-		PointsPending: o.PointsPending, Repeated: o.Repeated}
+		RetryInMS: o.RetryInMS, PointsPending: o.PointsPending, Repeated: o.Repeated}
 }

@@ -461,6 +461,7 @@ func ReadQueueConfig(c api.QueueConfig, body []byte) (api.QueueConfig, error) {
 		Rate        rate  `json:"rate_limit"`
 		Fairness    struct {
 			MaxInFlight *int `json:"max_in_flight_per_key"`
+			MaxRuns     *int `json:"max_runs_per_key"`
 			Rate        rate `json:"rate_limit_per_key"`
 		} `json:"fairness"`
 	}
@@ -473,7 +474,8 @@ func ReadQueueConfig(c api.QueueConfig, body []byte) (api.QueueConfig, error) {
 	_, rateErr := notZero("rate_limit.per_second", given.Rate.PerSecond)
 	_, keyErr := notZero("fairness.max_in_flight_per_key", given.Fairness.MaxInFlight)
 	_, keyRateErr := notZero("fairness.rate_limit_per_key.per_second", given.Fairness.Rate.PerSecond)
-	return c, cmp.Or(rateErr, keyErr, keyRateErr, c.Check())
+	_, runsErr := notZero("fairness.max_runs_per_key", given.Fairness.MaxRuns)
+	return c, cmp.Or(rateErr, keyErr, runsErr, keyRateErr, c.Check())
 }
 
 // These types are lists in responses.

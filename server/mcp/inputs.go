@@ -78,8 +78,9 @@ func question(request json.RawMessage) json.RawMessage {
 	message := string(request)
 	var text string
 	var object struct {
-		Message  string `json:"message"`
-		Question string `json:"question"` // as the workers of Python and TypeScript ask
+		Message  string   `json:"message"`
+		Question string   `json:"question"` // as an api.Question has it
+		Choices  []string `json:"choices"`
 	}
 	switch {
 	case json.Unmarshal(request, &text) == nil:
@@ -87,10 +88,14 @@ func question(request json.RawMessage) json.RawMessage {
 	case json.Unmarshal(request, &object) == nil && object.Message+object.Question != "":
 		message = cmp.Or(object.Message, object.Question)
 	}
+	response := map[string]any{"type": "string"}
+	if len(object.Choices) > 0 {
+		response["enum"] = object.Choices
+	}
 	asked, err := json.Marshal(map[string]any{"method": "elicitation/create",
 		"params": map[string]any{"mode": "form", "message": message,
 			"requestedSchema": map[string]any{"type": "object", "required": []string{"response"},
-				"properties": map[string]any{"response": map[string]any{"type": "string"}}}}})
+				"properties": map[string]any{"response": response}}}})
 	if err != nil {
 		panic("a question without a JSON form: " + err.Error()) // it consists of strings
 	}
@@ -180,7 +185,7 @@ func (s *Server) giveInputs(ctx context.Context, t api.Task, answers map[string]
 			api.StateWrite{ContentType: jsonType, TTLSeconds: inputsKeptSeconds, IfVersion: &in.version})
 		return err
 	}
-	if _, err := s.tasksOf(ctx).GiveInput(ctx, t.ID, t.Attempt, response); err != nil {
+	if _, err := s.tasksOf(ctx).GiveInput(ctx, t.ID, api.Answer{Response: response, Attempt: t.Attempt, By: visitOf(ctx).caller.Sender("")}); err != nil {
 		return err
 	}
 	if in.version != 0 {

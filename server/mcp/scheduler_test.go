@@ -205,14 +205,14 @@ func (s *memoryScheduler) Cancel(_ context.Context, id api.TaskID) (api.Task, er
 }
 
 // GiveInput stores the answer to a task's question and queues the task again.
-func (s *memoryScheduler) GiveInput(_ context.Context, id api.TaskID, _ int, response []byte) (api.Task, error) {
+func (s *memoryScheduler) GiveInput(_ context.Context, id api.TaskID, a api.Answer) (api.Task, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, err := s.find(id)
 	if err != nil {
 		return api.Task{}, err
 	}
-	t.Status, t.InputRequest, t.InputResponse = api.TaskQueued, nil, slices.Clone(response)
+	t.Status, t.InputRequest, t.InputResponse = api.TaskQueued, nil, slices.Clone(a.Response)
 	s.change(t)
 	return *t, nil
 }

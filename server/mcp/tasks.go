@@ -403,11 +403,7 @@ type answerTaskIn struct {
 // answerTask answers a whole question. Clients that support the tasks extension can answer a
 // question in parts.
 func (s *Server) answerTask(ctx context.Context, in answerTaskIn) (getTaskOut, error) {
-	if len(in.Response) > api.MaxTaskBytes {
-		return getTaskOut{}, api.Errorf(api.KindTooLarge, "response: %d bytes, at most %d are accepted",
-			len(in.Response), api.MaxTaskBytes)
-	}
-	t, err := s.tasksOf(ctx).GiveInput(ctx, in.TaskID, in.Attempt, in.Response)
+	t, err := s.tasksOf(ctx).GiveInput(ctx, in.TaskID, api.Answer{Response: in.Response, Attempt: in.Attempt, By: visitOf(ctx).caller.Sender("")})
 	return getTaskOut{outOf(t)}, err
 }
 

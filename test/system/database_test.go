@@ -373,8 +373,8 @@ func (t *transcript) tasks() {
 	call := t.lease("a", api.CallRequestInput)
 	call.Request = []byte(`"why?"`)
 	t.ok("Tasks.CallOne", of(tasks.CallOne(ctx, call)))
-	t.fails("Tasks.GiveInput", of(tasks.GiveInput(ctx, first, 7, []byte(`1`))), api.KindConflict)
-	t.ok("Tasks.GiveInput", of(testutil.ErrOf(tasks.GiveInput(ctx, first, 0, []byte(`"so"`)))))
+	t.fails("Tasks.GiveInput", of(tasks.GiveInput(ctx, first, api.Answer{Response: []byte(`1`), Attempt: 7})), api.KindConflict)
+	t.ok("Tasks.GiveInput", of(testutil.ErrOf(tasks.GiveInput(ctx, first, api.Answer{Response: []byte(`"so"`)}))))
 	call = t.lease("a", api.CallFail)
 	call.Error, call.Final = api.TaskError{Code: "bad", Message: "no"}, true
 	lost := call
@@ -410,7 +410,10 @@ func (t *transcript) runs() {
 	t.ok("Agents.Register", of(t.Agents().Register(ctx, "r", api.AgentConfig{Queues: []string{"runs"}})))
 	task := t.submit("runs", api.NewTask{})
 	call := t.lease("r", api.CallHeartbeat)
-	call.Steps = []api.NewStep{{Name: "plan", Result: []byte(`1`)}}
+	call.Steps = []api.NewStep{{Name: "plan", StepTry: api.StepTry{Result: []byte(`1`)}}}
+	t.ok("Tasks.Send", of(tasks.Send(ctx, task, api.TaskMessage{Message: []byte(`1`)})), "UnreadMessages:1")
+	t.fails("Tasks.Send", of(tasks.Send(ctx, task, api.TaskMessage{Message: []byte(`{`)})), api.KindInvalid)
+	t.fails("Tasks.Rerun", of(tasks.Rerun(ctx, task, "plan")), api.KindConflict)
 	t.ok("Tasks.CallOne", of(tasks.CallOne(ctx, call)))
 	t.ok("Tasks.Run", of(tasks.Run(ctx, task, 0)), "running")
 	t.ok("Tasks.CallOne", of(tasks.CallOne(ctx, api.TaskCall{Kind: api.CallComplete, ID: task, LeaseID: call.LeaseID, Result: []byte(`2`)})))
@@ -420,6 +423,11 @@ func (t *transcript) runs() {
 	var last api.StreamEvent
 	err := tasks.Stream(ctx, task, 0, func(e api.StreamEvent) error { last = e; return nil })
 	t.ok("Tasks.Stream", of(last.Type, err), string(api.StreamEnd))
+	err = tasks.RunStream(ctx, task, 0, func(e api.StreamEvent) error { last = e; return nil })
+	t.ok("Tasks.RunStream", of(last.Status, err), "completed")
+	t.fails("Tasks.Rerun", of(tasks.Rerun(ctx, task, "absent")), api.KindNotFound)
+	t.ok("Tasks.Rerun", of(tasks.Rerun(ctx, task, "plan")), "queued")
+	t.ok("Tasks.Cancel", of(tasks.Cancel(ctx, task)))
 
 	ignore := func(api.TaskEvent) error { return nil }
 	t.ok("Tasks.Events", of(tasks.Events(ctx, api.EventSource{Task: task}, ignore)))

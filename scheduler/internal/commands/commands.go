@@ -51,6 +51,8 @@ const (
 	CommandForgetExamples Kind = 26
 	CommandGrantFunctions Kind = 27
 	CommandCancelRun      Kind = 28
+	CommandSend           Kind = 29
+	CommandRerun          Kind = 30
 )
 
 // Version returns the version that has introduced the kind, see package logversion.
@@ -421,9 +423,18 @@ type (
 	}
 	// GiveInput answers the question of a task.
 	GiveInput struct {
-		ID       api.TaskID      `json:"id"`
-		Response json.RawMessage `json:"response"`
-		Attempt  int             `json:"attempt,omitempty"` // that has asked; 0: any
+		ID api.TaskID `json:"id"`
+		api.Answer
+	}
+	// Send gives a message to a task.
+	Send struct {
+		ID api.TaskID `json:"id"`
+		api.TaskMessage
+	}
+	// Rerun queues a task again, without a step and the later ones.
+	Rerun struct {
+		TaskCommand
+		Step string `json:"step,omitempty"`
 	}
 	// TaskCommand is about one task, and about others of its run.
 	TaskCommand struct {

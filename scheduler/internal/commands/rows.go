@@ -32,15 +32,15 @@ const (
 // RowVersion is the first byte of binary rows.
 const RowVersion = 1
 
-// workVersion replaces RowVersion in a header that has a Work.
-const workVersion = 2
+// workVersion replaces RowVersion in a header that has a Work. Development builds wrote version 2.
+const workVersion = 3
 
 // Header is the part of a task that changes. Its times are in milliseconds since the Unix epoch.
 type Header struct {
 	Status       api.TaskStatus
 	Created      int64
 	Updated      int64
-	RunAt        int64 // when a scheduled task is queued, or when the timeout of a running one began again (0: it did not)
+	RunAt        int64 // when a scheduled or suspended task is queued, or when the timeout of a running one began again (0: it did not)
 	Attempt      int   // number of the current or last attempt
 	Series       int   // attempts that count against the limit
 	Started      int64 // when the attempt started
@@ -213,7 +213,7 @@ func DecodeHeader(b []byte) (queue uint32, seq uint64, h Header, err error) {
 	r := binary.Reader{Rest: b}
 	version := r.Byte()
 	if version != RowVersion && version != workVersion {
-		return 0, 0, h, fmt.Errorf("task of version %d, this program reads up to version %d", version, workVersion)
+		return 0, 0, h, fmt.Errorf("task of version %d, this program reads versions %d and %d", version, RowVersion, workVersion)
 	}
 	h.Status = api.TaskStatus(r.Byte())
 	queue, seq = r.Uvarint32(), r.Uvarint()

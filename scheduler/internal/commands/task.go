@@ -20,6 +20,8 @@ func (h *Header) Public(p *api.Task) {
 	p.InputRequest, p.InputResponse, p.Result, p.Error = h.InputRequest, h.InputAnswer, h.Result, h.Failure
 	if w := h.Work; w != nil {
 		p.Function, p.ParentID, p.RunID, p.Steps = w.Function, w.Parent, w.Run, w.Steps
+		p.StepsEpoch, p.UnreadMessages, p.Version, p.Parked = w.Epoch, w.Unread, w.Version, w.Parked
+		p.Undoing = w.UndoBy != 0 && !h.Status.Terminal()
 	}
 	if h.Status == api.TaskRunning {
 		p.LeaseID, p.LeaseExpiresAt = h.Lease, api.Timestamp(h.LeaseExpires)

@@ -18,16 +18,34 @@ type Work struct {
 
 	// The size of its journal.
 	Steps, StepBytes, Children int
+	Messages, Unread           int
 	Stream, Log                Tail
 	Sent                       int // items of output that have come under the current lease
+	Epoch                      int // see api.Task.StepsEpoch
 
-	Asking       int   // number of the step with its last question
-	Awaiting     int   // children for which it is blocked
-	Waits        int   // releases with wait_for, since the submission or the last redrive
+	Wait         Wait
+	Asking       []int // numbers of the steps with open questions; replace the slice to change it
+	Forgotten    int   // releases with forget since the last completed function step
 	Crashes      int   // attempts in a row whose agents have died without storing a step
-	BegunAt      int64 // the latest start of a step that has not failed
-	BegunBy      int   // the last attempt that has stored such a step
 	DelayedSince int64 // when the current series of delays began; 0: there is none
+	Begun        bool  // it has a fairness key, and an attempt has ended since its submission or redrive
+
+	Version string   // see api.Task.Version
+	Misfits []string // the versions that have parked it since its last step
+	Parked  bool     // no agent has got it since then
+
+	Undoable bool   // it has stored a function step or a child
+	Stop     string // api.ErrorCancelled or api.ErrorDeadline, once that has happened
+	UndoBy   int64  // when it ends although it is still undoing its work; 0: it has not begun with that
+	Undone   bool   // it has stored a step while undoing
+}
+
+// Wait is what a task waits for after a release with wait_for. It is zero at all other times.
+type Wait struct {
+	Suspended bool
+	Children  int   // for whose end it waits together
+	Alarm     int   // number of the step whose time is over at Header.RunAt; 0: none
+	Receiving []int // numbers of the steps that wait for messages
 }
 
 // Queues are the names of the queues whose tasks a caller may use. Empty stands for all queues.
@@ -60,34 +78,69 @@ func (h *Header) NeedWork() *Work {
 	return h.Work
 }
 
-func (w *Work) numbers() [10]*int {
-	return [...]*int{&w.ParentStep, &w.Steps, &w.StepBytes, &w.Children, &w.Sent, &w.Asking, &w.Awaiting, &w.Waits, &w.Crashes,
-		&w.BegunBy}
+func (w *Work) numbers() [12]*int {
+	return [...]*int{&w.ParentStep, &w.Steps, &w.StepBytes, &w.Children, &w.Messages, &w.Unread, &w.Sent, &w.Epoch,
+		&w.Wait.Children, &w.Wait.Alarm, &w.Forgotten, &w.Crashes}
+}
+
+func (w *Work) flags() []*bool {
+	return []*bool{&w.RunCancelled, &w.Unbound, &w.Wait.Suspended, &w.Begun, &w.Parked, &w.Undoable, &w.Undone}
 }
 
 func (w *Work) append(dst []byte) []byte {
-	dst = append(append(dst, w.Parent[:]...), w.Run[:]...)
-	dst = binary.AppendBytes(append(dst, byteOf(w.RunCancelled), byteOf(w.Unbound)), w.Function)
+	dst = AppendFlags(append(append(dst, w.Parent[:]...), w.Run[:]...), w.flags()...)
+	dst = binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(dst, w.Function), w.Version), w.Stop)
+	dst = binary.AppendStrings(dst, w.Misfits)
 	for _, n := range w.numbers() {
 		dst = binary.AppendUvarint(dst, *n)
+	}
+	for _, list := range [...][]int{w.Asking, w.Wait.Receiving} {
+		dst = binary.AppendUvarint(dst, len(list))
+		for _, n := range list {
+			dst = binary.AppendUvarint(dst, n)
+		}
 	}
 	for _, t := range [...]Tail{w.Stream, w.Log} {
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, t.Dropped), t.Last)
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, t.Bytes), t.OldestAt)
 	}
-	return binary.AppendUvarint(binary.AppendUvarint(dst, w.BegunAt), w.DelayedSince)
+	return binary.AppendUvarint(binary.AppendUvarint(dst, w.DelayedSince), w.UndoBy)
 }
 
 func readWork(r *binary.Reader) *Work {
-	w := &Work{Parent: r.Bytes16(), Run: r.Bytes16(), RunCancelled: r.Byte() == 1, Unbound: r.Byte() == 1, Function: r.String()}
+	w := &Work{Parent: r.Bytes16(), Run: r.Bytes16()}
+	ReadFlags(r, w.flags()...)
+	w.Function, w.Version, w.Stop, w.Misfits = r.String(), r.String(), r.String(), r.Strings()
 	for _, n := range w.numbers() {
 		*n = r.Int()
+	}
+	for _, list := range [...]*[]int{&w.Asking, &w.Wait.Receiving} {
+		for range r.Count(1) {
+			*list = append(*list, r.Int())
+		}
 	}
 	for _, t := range [...]*Tail{&w.Stream, &w.Log} {
 		*t = Tail{r.Uvarint(), r.Uvarint(), r.Int(), r.Int64()}
 	}
-	w.BegunAt, w.DelayedSince = r.Int64(), r.Int64()
+	w.DelayedSince, w.UndoBy = r.Int64(), r.Int64()
 	return w
+}
+
+// AppendFlags appends a byte that has up to eight flags, the first one in its lowest bit.
+func AppendFlags(dst []byte, flags ...*bool) []byte {
+	bits := byte(0)
+	for i, flag := range flags {
+		bits |= byteOf(*flag) << i
+	}
+	return append(dst, bits)
+}
+
+// ReadFlags reads what AppendFlags has encoded.
+func ReadFlags(r *binary.Reader, flags ...*bool) {
+	bits := r.Byte()
+	for i, flag := range flags {
+		*flag = bits>>i&1 == 1
+	}
 }
 
 func byteOf(b bool) byte {
@@ -107,7 +160,7 @@ func Detailed(c *api.TaskCall) bool {
 	case api.CallFail:
 		return hasDetails(&c.Error)
 	case api.CallRelease:
-		return len(c.WaitFor) > 0 || c.DelayMS != 0
+		return len(c.WaitFor) > 0 || c.DelayMS != 0 || c.Park
 	case api.CallHeartbeat:
 		return len(c.Steps)+len(c.Output) > 0
 	case api.CallRequestInput:
@@ -121,16 +174,14 @@ func (c *Call) appendDetails(dst []byte) []byte {
 	case api.CallFail:
 		return AppendFailure(dst, &c.Error)
 	case api.CallRelease:
-		dst = binary.AppendUvarint(binary.AppendStrings(dst, c.WaitFor), c.DelayMS)
-		return AppendFailure(append(dst, byteOf(c.WholeQueue)), &c.Error)
+		dst = binary.AppendUvarint(binary.AppendStrings(binary.AppendStrings(dst, c.WaitFor), c.Forget), c.DelayMS)
+		return AppendFailure(AppendFlags(dst, &c.WholeQueue, &c.Park), &c.Error)
 	case api.CallRequestInput:
 		return binary.AppendBytes(dst, c.Step)
 	}
 	dst = binary.AppendUvarint(dst, len(c.Steps))
 	for i := range c.Steps {
-		s := &c.Steps[i]
-		dst = AppendFailure(binary.AppendBytes(binary.AppendBytes(dst, s.Name), s.Result), s.Error)
-		dst = append(binary.AppendUvarint(binary.AppendUvarint(dst, s.DurationMS), s.SleepMS), byteOf(s.Task != nil))
+		dst = appendStep(dst, &c.Steps[i])
 	}
 	dst = binary.AppendUvarint(binary.AppendUvarint(c.Submits.Append(dst), c.OutputOffset), len(c.Output))
 	for i := range c.Output {
@@ -151,7 +202,8 @@ func (c *Call) readDetails(r *binary.Reader) {
 	case api.CallFail:
 		readError()
 	case api.CallRelease:
-		c.WaitFor, c.DelayMS, c.WholeQueue = r.Strings(), r.Int64(), r.Byte() == 1
+		c.WaitFor, c.Forget, c.DelayMS = r.Strings(), r.Strings(), r.Int64()
+		ReadFlags(r, &c.WholeQueue, &c.Park)
 		readError()
 	case api.CallRequestInput:
 		c.Step = r.String()
@@ -166,8 +218,7 @@ func (c *Call) readReport(r *binary.Reader) {
 	var children []*api.NewStep
 	c.Steps = make([]api.NewStep, r.Count(6))
 	for i := range c.Steps {
-		c.Steps[i] = api.NewStep{Name: r.String(), Result: r.Bytes(), Error: ReadFailure(r), DurationMS: r.Int64(), SleepMS: r.Int64()}
-		if r.Byte() == 1 {
+		if isChild := readStep(r, &c.Steps[i]); isChild {
 			children = append(children, &c.Steps[i])
 		}
 	}
@@ -184,4 +235,40 @@ func (c *Call) readReport(r *binary.Reader) {
 	for i := range c.Output {
 		c.Output[i] = api.Output{Chunk: r.Bytes(), Log: r.String(), Level: r.String(), Step: r.String()}
 	}
+}
+
+func stepMillis(s *api.NewStep) [6]*int64 {
+	return [...]*int64{&s.DurationMS, &s.BackoffMS, &s.MaxBackoffMS, &s.DelayMS, &s.SleepMS, &s.TimeoutMS}
+}
+
+// appendStep appends a step without its child.
+func appendStep(dst []byte, s *api.NewStep) []byte {
+	dst = AppendFlags(dst, new(s.Task != nil), new(s.MaxRetries != nil), &s.Running, &s.WholeQueue)
+	dst = binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(dst, s.Name), s.Topic), s.Type)
+	dst = binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(dst, s.Input), s.Result), s.Question)
+	dst = binary.AppendStrings(binary.AppendStrings(binary.AppendStrings(dst, s.Handles), s.Race), s.Choices)
+	dst = binary.AppendUvarint(AppendFailure(dst, s.Error), s.Failures)
+	for _, n := range stepMillis(s) {
+		dst = binary.AppendUvarint(dst, *n)
+	}
+	if s.MaxRetries != nil {
+		dst = binary.AppendUvarint(dst, *s.MaxRetries)
+	}
+	return dst
+}
+
+func readStep(r *binary.Reader, s *api.NewStep) (isChild bool) {
+	hasMaxRetries := false
+	ReadFlags(r, &isChild, &hasMaxRetries, &s.Running, &s.WholeQueue)
+	s.Name, s.Topic, s.Type = r.String(), r.String(), r.String()
+	s.Input, s.Result, s.Question = r.Bytes(), r.Bytes(), r.Bytes()
+	s.Handles, s.Race, s.Choices = r.Strings(), r.Strings(), r.Strings()
+	s.Error, s.Failures = ReadFailure(r), r.Int()
+	for _, n := range stepMillis(s) {
+		*n = r.Int64()
+	}
+	if hasMaxRetries {
+		s.MaxRetries = new(r.Int())
+	}
+	return isChild
 }

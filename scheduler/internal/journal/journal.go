@@ -1,6 +1,6 @@
 // Package journal keeps the rows in which a task records its work: its steps, its children, its
-// stream and its log. The task's header counts them (commands.Work), so every read is a lookup by
-// key. docs/internals/format.md describes the bytes.
+// messages, its stream and its log. The task's header counts them (commands.Work), so every read is
+// a lookup by key. docs/internals/format.md describes the bytes.
 package journal
 
 import (
@@ -18,11 +18,19 @@ import (
 const (
 	kindStep   = 's' // number → the step without its result
 	kindResult = 'r' // number → the step's result
+	kindInput  = 'i' // number → the step's input or question
 	kindName   = 'n' // name → the step's number
 	kindChild  = 't' // number → id
 	kindChunk  = 'c' // number → item of the stream
 	kindLine   = 'l' // number → item of the log
-	kindWriter = 'w' // name of a step → the attempt that has last streamed in it; 0: it has failed since
+	kindWriter = 'w' // name of a step → the attempt whose chunks of this step are in the stream
+
+	kindTopic   = 'p' // topic → how many messages were sent and received
+	kindMessage = 'm' // topic, 0, number → message
+	kindKey     = 'k' // idempotency key of a message → nothing
+
+	kindRun     = 'u' // the length of the run's stream, in the journal of its first task
+	kindRunItem = 'v' // number → the task and the number of an item of the run's stream
 )
 
 // Rows is a store, a batch or a Memory.
@@ -77,35 +85,43 @@ func (r Reader) read(key []byte, decode func(*binary.Reader)) (bool, error) {
 
 func (w Writer) put(key, row []byte) { w.batch.PutRow(commands.TableJournal, key, row) }
 
-// Step is a step without its result.
+// Step is a step without its result, its input and its question.
 type Step struct {
 	api.Step
-	AwaitedBy int  // the attempt after which the task is blocked until this child ends; 0: none
-	Void      bool // readers do not see it, and the next attempt stores it again
-	Erased    bool // its child was deleted, so it has lost its result and its error
+	AwaitedBy int // the attempt after which the task waits for this child and others together; 0: none
+	InRace    int // number of the last race that has waited for the step; 0: none
+	Delays    int // Failures that have used no retry
+	Message   int // its number within its topic, if the step has received one
+
+	Admitted bool // the rate limit lets its next try begin at Until
+	Void     bool // readers do not see it, and the next attempt stores another step with its name
+	Erased   bool // its child was deleted, so it has lost its result and its error
 }
 
-// The bits of a stored step's flags.
-const (
-	flagVoid = 1 << iota
-	flagErased
-)
+func (s *Step) numbers() [8]*int {
+	return [...]*int{&s.Attempt, &s.InputBytes, &s.ResultBytes, &s.Failures, &s.AwaitedBy, &s.InRace, &s.Delays, &s.Message}
+}
+
+func (s *Step) flags() []*bool { return []*bool{&s.Void, &s.Erased, &s.Handled, &s.Admitted} }
 
 // Step returns the step with a number, or nil if there is none.
 func (r Reader) Step(number int) (*Step, error) {
 	s := &Step{Step: api.Step{Number: number}}
 	ok, err := r.read(r.numbered(kindStep, uint64(number)), func(in *binary.Reader) {
-		s.Name, s.Kind, s.Status = in.String(), api.StepKind(in.String()), api.StepStatus(in.String())
-		s.Attempt, s.ResultBytes, s.AwaitedBy = in.Int(), in.Int(), in.Int()
-		flags := in.Byte()
-		s.Void, s.Erased = flags&flagVoid != 0, flags&flagErased != 0
+		s.Name, s.Kind, s.Status, s.Type = in.String(), api.StepKind(in.String()), api.StepStatus(in.String()), in.String()
+		commands.ReadFlags(in, s.flags()...)
+		for _, n := range s.numbers() {
+			*n = in.Int()
+		}
 		s.StartedAt, s.EndedAt, s.Until = api.Timestamp(in.Int64()), api.Timestamp(in.Int64()), api.Timestamp(in.Int64())
-		s.Error, s.Question = commands.ReadFailure(in), in.Bytes()
-		if s.Kind == api.StepTask {
-			s.TaskID = in.Bytes16()
-			if len(in.Rest) > 0 { // earlier programs did not store the queue
-				s.Queue = in.String()
-			}
+		s.Error = commands.ReadFailure(in)
+		switch s.Kind {
+		case api.StepTask:
+			s.TaskID, s.Queue = in.Bytes16(), in.String()
+		case api.StepQuestion, api.StepMessage:
+			s.AnsweredBy, s.Topic, s.Choices = in.String(), in.String(), in.Strings()
+		case api.StepRace:
+			s.Race = in.Strings()
 		}
 	})
 	if !ok {
@@ -131,33 +147,41 @@ func (r Reader) Result(s *Step) (result []byte, ok bool, err error) {
 	return r.Rows.Row(commands.TableJournal, r.numbered(kindResult, uint64(s.Number)))
 }
 
-// Add gives a new step its number. The caller then calls Put.
-func (w Writer) Add(work *commands.Work, s *Step) {
+// Input returns the input of a function step, or the question of a question step.
+func (r Reader) Input(s *Step) (input []byte, err error) {
+	if s.InputBytes > 0 {
+		input, _, err = r.Rows.Row(commands.TableJournal, r.numbered(kindInput, uint64(s.Number)))
+	}
+	return input, err
+}
+
+// Add gives a new step its number, and stores its input or question. The caller then calls Put.
+func (w Writer) Add(work *commands.Work, s *Step, input []byte) {
 	work.Steps++
-	s.Number = work.Steps
+	work.StepBytes += len(input)
+	s.Number, s.InputBytes = work.Steps, len(input)
 	w.put(w.named(kindName, s.Name), binary.AppendUvarint(nil, s.Number))
+	if len(input) > 0 {
+		w.put(w.numbered(kindInput, uint64(s.Number)), input)
+	}
 }
 
 // Put writes a step.
 func (w Writer) Put(s *Step) {
 	row := binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(nil, s.Name), s.Kind), s.Status)
-	flags := 0
-	if s.Void {
-		flags |= flagVoid
+	row = commands.AppendFlags(binary.AppendBytes(row, s.Type), s.flags()...)
+	for _, n := range s.numbers() {
+		row = binary.AppendUvarint(row, *n)
 	}
-	if s.Erased {
-		flags |= flagErased
-	}
-	for _, n := range [...]int64{int64(s.Attempt), int64(s.ResultBytes), int64(s.AwaitedBy), int64(flags),
-		int64(s.StartedAt), int64(s.EndedAt), int64(s.Until)} {
-		row = binary.AppendUvarint(row, n)
-	}
-	row = binary.AppendBytes(commands.AppendFailure(row, s.Error), s.Question)
-	if s.Kind == api.StepTask {
-		row = append(row, s.TaskID[:]...)
-		if s.Queue != "" {
-			row = binary.AppendBytes(row, s.Queue)
-		}
+	row = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(row, s.StartedAt), s.EndedAt), s.Until)
+	row = commands.AppendFailure(row, s.Error)
+	switch s.Kind {
+	case api.StepTask:
+		row = binary.AppendBytes(append(row, s.TaskID[:]...), s.Queue)
+	case api.StepQuestion, api.StepMessage:
+		row = binary.AppendStrings(binary.AppendBytes(binary.AppendBytes(row, s.AnsweredBy), s.Topic), s.Choices)
+	case api.StepRace:
+		row = binary.AppendStrings(row, s.Race)
 	}
 	w.put(w.numbered(kindStep, uint64(s.Number)), row)
 }
@@ -181,12 +205,33 @@ func (w Writer) Erase(s *Step) {
 	w.Put(s)
 }
 
+// Void hides a step, so that its name is free again.
+func (w Writer) Void(work *commands.Work, s *Step) {
+	s.Void = true
+	work.Epoch++
+	w.Put(s)
+}
+
+// Remove removes a step. The caller must also remove all later ones, and lower work.Steps.
+func (w Writer) Remove(work *commands.Work, s *Step) {
+	for _, kind := range [...]byte{kindStep, kindResult, kindInput} {
+		w.batch.DeleteRow(commands.TableJournal, w.numbered(kind, uint64(s.Number)))
+	}
+	w.batch.DeleteRow(commands.TableJournal, w.named(kindName, s.Name))
+	work.StepBytes -= s.InputBytes
+	if s.Kind == api.StepFunction || s.Kind == api.StepQuestion {
+		work.StepBytes -= s.ResultBytes
+	}
+	work.StepBytes = max(work.StepBytes, 0)
+}
+
 // ForgetSteps removes all steps.
 func (w Writer) ForgetSteps(work *commands.Work) {
-	for _, kind := range [...]byte{kindStep, kindResult, kindName} {
+	for _, kind := range [...]byte{kindStep, kindResult, kindInput, kindName} {
 		w.batch.DropRows(commands.TableJournal, w.named(kind, ""))
 	}
-	work.Steps, work.StepBytes, work.Asking, work.Waits = 0, 0, 0, 0
+	work.Steps, work.StepBytes, work.Asking = 0, 0, nil
+	work.Epoch++
 }
 
 // AddChild adds a task to the list of children.

@@ -13,8 +13,8 @@ type Item struct {
 	Time    int64
 	Attempt int
 	Step    string
-	Level   string // only in a log
-	Data    []byte // a chunk or a line; empty in a stream: the output of Step begins again
+	Level   string // of a line; in a stream, the type of an event that is no chunk
+	Data    []byte // a chunk or a line
 }
 
 // itemBytes is what an item counts against the limit of its list, besides its step and its data.
@@ -59,7 +59,7 @@ func (w Writer) Append(work *commands.Work, output []api.Output, attempt int, no
 			continue
 		}
 		if !begun[o.Step] {
-			if err := w.begin(work, &it); err != nil {
+			if err := w.begin(work, o.Step, attempt, now); err != nil {
 				return err
 			}
 			begun[o.Step] = true
@@ -73,37 +73,43 @@ func (w Writer) Append(work *commands.Work, output []api.Output, attempt int, no
 	return w.trim(log, &work.Log, keptFrom)
 }
 
-// begin adds the marker to the stream if an earlier execution of its step has streamed.
-func (w Writer) begin(work *commands.Work, marker *Item) error {
-	key, writer := w.named(kindWriter, marker.Step), 0
-	streamed, err := w.read(key, func(in *binary.Reader) { writer = in.Int() })
-	if err != nil || writer == marker.Attempt {
+// begin notes that an attempt streams in a step. It discards what an earlier attempt has streamed
+// in that step.
+func (w Writer) begin(work *commands.Work, step string, attempt int, now int64) error {
+	writer, err := w.writer(step)
+	if err != nil || writer == attempt {
 		return err
 	}
-	if streamed {
-		w.push(stream, &work.Stream, marker)
+	if writer != 0 {
+		w.Announce(work, api.StreamAttempt, step, attempt, now)
 	}
-	w.put(key, binary.AppendUvarint(nil, marker.Attempt))
+	w.put(w.named(kindWriter, step), binary.AppendUvarint(nil, attempt))
 	return nil
 }
 
-// Completed notes that an attempt has completed a step. If only an earlier execution of the step
-// has streamed, the marker tells readers to drop its chunks.
-func (w Writer) Completed(work *commands.Work, step string, attempt int, now int64) error {
+// writer returns the attempt whose chunks of a step are in the stream, or 0 if there are none.
+func (r Reader) writer(step string) (attempt int, err error) {
+	_, err = r.read(r.named(kindWriter, step), func(in *binary.Reader) { attempt = in.Int() })
+	return attempt, err
+}
+
+// Discard tells readers to drop the chunks of a step, if it has any. With keepOwn, it keeps them if
+// they are from the given attempt.
+func (w Writer) Discard(work *commands.Work, step string, keepOwn bool, attempt int, now int64) error {
 	if work.Stream.Last == 0 {
 		return nil
 	}
-	return w.begin(work, &Item{Time: now, Attempt: attempt, Step: step})
-}
-
-// Failed notes that a step has failed, so that its output begins again even in the same attempt.
-func (w Writer) Failed(step string) error {
-	key := w.named(kindWriter, step)
-	streamed, err := w.read(key, func(in *binary.Reader) { in.Int() })
-	if streamed {
-		w.put(key, []byte{0})
+	writer, err := w.writer(step)
+	if writer != 0 && (!keepOwn || writer != attempt) {
+		w.Announce(work, api.StreamAttempt, step, attempt, now)
+		w.batch.DeleteRow(commands.TableJournal, w.named(kindWriter, step))
 	}
 	return err
+}
+
+// Announce adds an event about a step to the stream.
+func (w Writer) Announce(work *commands.Work, event api.StreamEventType, step string, attempt int, now int64) {
+	w.push(stream, &work.Stream, &Item{Time: now, Attempt: attempt, Step: step, Level: string(event)})
 }
 
 func (w Writer) push(l list, t *commands.Tail, it *Item) {

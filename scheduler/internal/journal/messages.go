@@ -1,0 +1,78 @@
+package journal
+
+import (
+	bigendian "encoding/binary"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+)
+
+// topic counts the messages of a topic. A message keeps its row after it was received, so that a
+// rerun can receive it again.
+type topic struct{ sent, received int }
+
+func (r Reader) topic(name string) (t topic, err error) {
+	_, err = r.read(r.named(kindTopic, name), func(in *binary.Reader) { t = topic{in.Int(), in.Int()} })
+	return t, err
+}
+
+func (w Writer) putTopic(name string, t topic) {
+	w.put(w.named(kindTopic, name), binary.AppendUvarint(binary.AppendUvarint(nil, t.sent), t.received))
+}
+
+func (r Reader) messageKey(topic string, number int) []byte {
+	return bigendian.BigEndian.AppendUint64(append(r.named(kindMessage, topic), 0), uint64(number))
+}
+
+// HasMessage reports whether a message was sent with an idempotency key.
+func (r Reader) HasMessage(key string) (bool, error) {
+	if key == "" {
+		return false, nil
+	}
+	return r.read(r.named(kindKey, key), func(*binary.Reader) {})
+}
+
+// Send adds a message to its topic.
+func (w Writer) Send(work *commands.Work, m *api.TaskMessage) error {
+	t, err := w.topic(m.Topic)
+	if err != nil {
+		return err
+	}
+	t.sent++
+	w.putTopic(m.Topic, t)
+	w.put(w.messageKey(m.Topic, t.sent), binary.AppendBytes(binary.AppendBytes(nil, m.By), m.Message))
+	if m.IdempotencyKey != "" {
+		w.put(w.named(kindKey, m.IdempotencyKey), nil)
+	}
+	work.Messages++
+	work.Unread++
+	work.StepBytes += len(m.Message)
+	return nil
+}
+
+// Receive takes the next message of a step's topic, and notes it in the step. The caller then ends
+// the step with the message. ok is false if there is none.
+func (w Writer) Receive(work *commands.Work, s *Step) (message []byte, ok bool, err error) {
+	t, err := w.topic(s.Topic)
+	if err != nil || t.received == t.sent {
+		return nil, false, err
+	}
+	t.received++
+	w.putTopic(s.Topic, t)
+	work.Unread--
+	s.Message = t.received
+	_, err = w.read(w.messageKey(s.Topic, s.Message), func(in *binary.Reader) { s.AnsweredBy, message = in.String(), in.Bytes() })
+	return message, true, err
+}
+
+// Unreceive makes the message of a step the next one of its topic again, unless an earlier one is.
+func (w Writer) Unreceive(work *commands.Work, s *Step) error {
+	t, err := w.topic(s.Topic)
+	if err == nil && s.Message > 0 && s.Message <= t.received {
+		work.Unread += t.received - (s.Message - 1)
+		t.received = s.Message - 1
+		w.putTopic(s.Topic, t)
+	}
+	return err
+}

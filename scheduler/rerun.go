@@ -1,0 +1,223 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/journal"
+)
+
+// This file has the two ways in which an operator changes steps that have ended.
+//
+// A redrive retries the failed steps that are not handled: no step has begun after the function saw
+// their errors, so nothing rests on them. A rerun forgets a step and all later ones, whatever they
+// have done.
+
+// redriveChildren redrives the failed children of a failed task, and theirs before them. It leaves
+// out handled ones, and stops at children in queues that the caller may not use.
+func (s *Scheduler) redriveChildren(ctx context.Context, id api.TaskID) error {
+	var failed []api.Task
+	for next := []api.TaskID{id}; len(next) > 0; next = next[1:] {
+		t, j, err := s.summary(next[0])
+		if err != nil {
+			return err
+		}
+		if t.Status != api.TaskFailed || !queuesOf(ctx).Has(t.Queue) {
+			continue
+		}
+		failed = append(failed, t)
+		for n := 1; n <= j.Steps && j.Children > 0 && !j.Undone; n++ {
+			step, err := j.Step(n)
+			if err != nil {
+				return err
+			}
+			if retriable(step) && step.Kind == api.StepTask {
+				next = append(next, step.TaskID)
+			}
+		}
+	}
+	for i := len(failed) - 1; i > 0; i-- {
+		c := commands.Redrive{Queue: failed[i].Queue, IDs: []api.TaskID{failed[i].ID}, Children: true}
+		if _, err := s.redrive(ctx, c); err != nil && api.CodeOf(err) != api.CodeQueueNotFound {
+			return err
+		}
+	}
+	return nil
+}
+
+func retriable(step *journal.Step) bool {
+	return exists(step) && step.Status == api.StepFailed && !step.Handled
+}
+
+// retrySteps prepares the steps for a redrive of a task. The task calls those children anew that
+// could not be redriven, except in other queues than the given ones.
+func (x *tx) retrySteps(t *task, only commands.Queues) error {
+	w := t.Work
+	if w == nil {
+		return nil
+	}
+	j := x.journal(t)
+	for n := 1; n <= w.Steps; n++ {
+		step, err := j.Step(n)
+		switch {
+		case err != nil:
+			return err
+		case !retriable(step) || hidden(step, only):
+		case step.Kind == api.StepFunction:
+			w.StepBytes -= step.ResultBytes
+			j.Erase(step)
+			step.Status, step.StartedAt, step.EndedAt = api.StepWaiting, api.Timestamp(x.now), 0
+			step.Failures, step.Delays, step.Erased = 0, 0, false
+			j.Put(step)
+		case !w.Undone:
+			j.Void(w, step)
+		}
+	}
+	if w.Undone { // its completed steps no longer hold, so it can only finish undoing them
+		w.UndoBy = x.now + api.MaxUndoMillis
+	} else {
+		w.Stop, w.UndoBy = "", 0
+	}
+	return nil
+}
+
+// restartWork prepares a task that has ended for its next attempt.
+func (x *tx) restartWork(t *task) error {
+	w := t.Work
+	if w == nil {
+		return nil
+	}
+	w.Epoch++
+	w.DelayedSince, w.Forgotten, w.RunCancelled, w.Begun, t.shown = 0, 0, false, false, w.Stream.Last
+	return x.reopenParentStep(t)
+}
+
+// reopenParentStep makes the step that has called a failed task wait again, unless the parent has
+// handled the failure, or may be doing so now.
+func (x *tx) reopenParentStep(t *task) error {
+	j, step, err := x.parentStep(t)
+	if step == nil || step.Status != api.StepFailed || step.Handled || step.Void {
+		return err
+	}
+	if parent := x.s.tasks[t.Work.Parent]; parent != nil {
+		if parent.Status == api.TaskRunning {
+			return nil
+		}
+		parent.Work.Epoch++
+		x.save(parent)
+	}
+	step.Status, step.EndedAt, step.Error = api.StepWaiting, 0, nil
+	j.Put(step)
+	return nil
+}
+
+// Rerun implements api.Runs.
+func (s *Scheduler) Rerun(ctx context.Context, id api.TaskID, step string) (api.Task, error) {
+	if err := api.CheckText("step", step, api.MaxNameBytes); err != nil {
+		return api.Task{}, err
+	}
+	if err := s.elected(ctx); err != nil {
+		return api.Task{}, err
+	}
+	if _, err := s.recorded(id); err != nil { // it may have expired
+		return api.Task{}, err
+	}
+	c := commands.Rerun{TaskCommand: commands.TaskCommand{ID: id, Only: queuesOf(ctx)}, Step: step}
+	return s.change(ctx, id, commands.EncodeJSON(commands.CommandRerun, c))
+}
+
+func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
+	t, err := x.anyTask(c.ID)
+	if t == nil {
+		return nil, errNoTask(c.ID), err
+	}
+	steps, refusal, err := x.checkRerun(t, &c)
+	if refusal != nil || err != nil {
+		return nil, refusal, err
+	}
+	// The children come first, because the command is repeated if its budget is not enough for them.
+	for _, step := range steps {
+		if child := x.s.tasks[step.TaskID]; child != nil {
+			if again, err := x.stopAll(x.s.withCalled(child, c.Only), api.ErrorCancelled, false); again != nil || err != nil {
+				return again, nil, err
+			}
+		}
+	}
+	ended := t.Status.Terminal()
+	w := t.NeedWork()
+	w.Stop, w.UndoBy, w.Undone, w.Misfits, w.Asking = "", 0, false, nil, nil
+	t.Result, t.Failure, t.InputRequest, t.InputAnswer = nil, nil, nil, nil
+	if ended {
+		w.Version = ""
+		if err := x.redriveOne(t, "rerun"); err != nil {
+			return nil, nil, err
+		}
+		x.dependAgain(map[api.TaskID]bool{t.id: true})
+	} else {
+		x.set(t, api.TaskBlocked) // the listener must see it leave the queue before it changes
+		t.Series = 0
+		t.setVersion("", false)
+		x.event(t, "rerun")
+		x.queue(t)
+	}
+	err = x.removeSteps(t, steps)
+	x.save(t)
+	return nil, nil, err
+}
+
+// checkRerun returns the steps that a rerun forgets.
+func (x *tx) checkRerun(t *task, c *commands.Rerun) (steps []*journal.Step, refusal, err error) {
+	switch {
+	case t.Status == api.TaskRunning:
+		return nil, api.Errorf(api.KindConflict, "task %s is running: cancel it, or wait until it ends or waits", t.id), nil
+	case x.s.queues[t.queue.name] != t.queue:
+		return nil, api.Errorf(api.KindConflict, "the queue of task %s was deleted", t.id), nil
+	case t.Status == api.TaskBlocked && !t.suspended():
+		return nil, api.Errorf(api.KindConflict, "task %s waits for the tasks on which it depends", t.id), nil
+	case c.Step == "" && !t.Worked().Parked:
+		return nil, api.Errorf(api.KindUnprocessable, "step: is needed, because task %s is not parked", t.id), nil
+	case c.Step == "":
+		return nil, nil, nil
+	}
+	j := x.journal(t)
+	first, err := j.Named(c.Step)
+	if !exists(first) || hidden(first, c.Only) {
+		return nil, api.Errorf(api.KindNotFound, "task %s has no step %q", t.id, c.Step), err
+	}
+	for n := first.Number; n <= t.Work.Steps; n++ {
+		step, err := j.Step(n)
+		switch {
+		case err != nil:
+			return nil, nil, err
+		case hidden(step, c.Only):
+			return nil, api.Errorf(api.KindConflict, "a later step has a child in a queue that this token may not use"), nil
+		case step != nil:
+			steps = append(steps, step)
+		}
+	}
+	return steps, nil, nil
+}
+
+// removeSteps removes the last steps of a task. Their chunks leave its stream, and their messages
+// wait for it again.
+func (x *tx) removeSteps(t *task, steps []*journal.Step) error {
+	if len(steps) == 0 {
+		return nil
+	}
+	j, w := x.journal(t), t.Work
+	w.Steps = steps[0].Number - 1
+	w.Undoable = w.Undoable && w.Steps > 0
+	w.Epoch++
+	return x.toStream(t, func() error {
+		for _, step := range slices.Backward(steps) {
+			j.Remove(w, step)
+			if err := cmp.Or(j.Unreceive(w, step), j.Discard(w, step.Name, false, t.Attempt, x.now)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,95 @@
+package scheduler
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+)
+
+// retryIn reports a try, and returns the milliseconds until the next one, or 0.
+func (h *harness) retryIn(task api.Task, step api.NewStep) int64 {
+	h.t.Helper()
+	out := h.under(task, api.TaskCall{Kind: api.CallHeartbeat, Steps: []api.NewStep{step}})
+	h.must(out.Err)
+	return out.RetryInMS[step.Name]
+}
+
+func TestStepRetries(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		task := h.start(api.NewTask{MaxAttempts: 3})
+		backoff := h.retryIn(task, raised("a", 0))
+		if again := h.retryIn(task, raised("a", 0)); backoff == 0 || again != backoff {
+			t.Fatalf("a backoff of %d ms, and of %d ms after the same report", backoff, again)
+		}
+		h.waitFor(task, "a")
+		if durable {
+			h.reopen()
+		}
+		h.pass(backoff - 1)
+		h.wantStatus(task.ID, api.TaskScheduled)
+		h.pass(1)
+		task = h.next()
+		if h.retryIn(task, raised("a", 1)) == 0 || h.retryIn(task, raised("a", 2)) != 0 {
+			t.Fatal("the step must have three tries, like its task")
+		}
+		late := returned("a", "1")
+		late.Failures = 3
+		h.record(task, late)
+		h.wantSteps(task.ID, "a failed")
+	})
+}
+
+func TestStepDelayUsesNoRetry(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{MaxAttempts: 1})
+		for failures := range 5 {
+			busy := raised("a", failures)
+			busy.DelayMS = 500
+			if got := h.retryIn(task, busy); got != 500 {
+				t.Fatalf("delay %d takes %d ms", failures, got)
+			}
+		}
+		if h.retryIn(task, raised("a", 5)) != 0 {
+			t.Fatal("the step has got a retry")
+		}
+	})
+}
+
+func TestRedriveRetriesUnhandledSteps(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{MaxAttempts: 1})
+		h.record(task, raised("card", 0), raised("mail", 0))
+		h.record(task, handling(returned("transfer", "1"), "card"))
+		h.failWith(task, "x", true)
+		_, err := h.s.Redrive(background, "q", nil)
+		h.must(err)
+		h.wantSteps(task.ID, "card failed, mail waiting, transfer completed 1")
+		if again := h.next(); again.StepsEpoch == task.StepsEpoch {
+			t.Fatal("workers would use the steps in their caches")
+		}
+	})
+}
+
+func TestKnownStepsAreLeftOut(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{})
+		h.record(task, returned("a", "1"), returned("b", "2"), returned("c", "3"), returned("d", "4"), returned("e", "5"))
+		steps, _, err := h.s.Steps(background, task.ID, api.StepList{Known: []api.StepRange{{From: 1, To: 2}, {From: 4, To: 4}}})
+		if err != nil || len(steps) != 2 || steps[0].Name != "c" || steps[1].Name != "e" {
+			t.Fatalf("got %+v, %v", steps, err)
+		}
+	})
+}
+
+func TestFailedTryLeavesStream(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{MaxAttempts: 1})
+		h.must(h.write(task, 0, api.Output{Step: "a", Chunk: []byte("1")}))
+		h.record(task, raised("a", 0))
+		h.complete(task)
+		if got, err := h.streamOf(task.ID, 0); err != nil || !slices.Equal(got, []string{"1 chunk a1", "2 attempt a", "2 end "}) {
+			t.Fatalf("got %q, %v", got, err)
+		}
+	})
+}
