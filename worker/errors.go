@@ -2,10 +2,12 @@ package worker
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +21,11 @@ var (
 	// ErrSuspended says that the task must wait. The function should return it. The task also waits if
 	// the function returns anything else, and no further step, child or sleep starts in this run.
 	ErrSuspended = errors.New("the task must wait, and its function will run again")
+	// ErrCancelled says that the task was cancelled or has passed its deadline. The function may run
+	// steps with StepOptions.Undo, and should then return it.
+	ErrCancelled = errors.New("the task was cancelled, or has passed its deadline")
+	// ErrTimeout matches the [*StepFailed] of a step, a question or a message that has timed out.
+	ErrTimeout = errors.New("the step has timed out")
 	// ErrNotForMe is for functions to return. It hands a task back that belongs to another kind of
 	// agent. The task goes to the next best agent without losing an attempt, and the queue learns.
 	ErrNotForMe = errors.New("the task belongs to another kind of agent")
@@ -31,10 +38,9 @@ var (
 
 // Why a function is interrupted. context.Cause returns these.
 var (
-	errTimeout   = errors.New("the attempt has taken longer than the task's timeout")
-	errCancelled = errors.New("the task was cancelled")
-	errShutdown  = errors.New("the worker shuts down")
-	errEnded     = errors.New("the attempt has ended")
+	errTimeout  = errors.New("the attempt has taken longer than the task's timeout")
+	errShutdown = errors.New("the worker shuts down")
+	errEnded    = errors.New("the attempt has ended")
 )
 
 // The codes of failures that this package chooses.
@@ -50,11 +56,12 @@ const (
 	codeInvalidQuestion = "invalid_question"
 	codeInvalidStep     = "invalid_step"
 	codeDuplicateStep   = "duplicate_step"
+	codeMisfit          = "misfit"
 	codeNestedStep      = "nested_step"
 )
 
-// Retry is an error that makes the task run again later. With a delay, as after a provider's 429,
-// the task uses no attempt. Without one, Retry is a failed attempt like any other error.
+// Retry is an error that makes its step or task run again later. With a delay, as after a
+// provider's 429, that uses no retry and no attempt. Without one, Retry is like any other error.
 type Retry struct {
 	Err   error
 	Code  string        // for programs that read the task's error; empty: "retry"
@@ -93,7 +100,7 @@ func (e *Retry) delay() (time.Duration, error) {
 	return min(max(d, time.Millisecond), api.MaxBackoffMillis*time.Millisecond), nil
 }
 
-// Fail is an error that fails the task for good, without further attempts.
+// Fail is an error that fails its step or task for good, without further tries.
 type Fail struct {
 	Err  error
 	Code string // for programs that read the task's error; empty: "failed"
@@ -134,17 +141,63 @@ func (e *ChildFailed) Error() string {
 	return fmt.Sprintf("child %q has failed with %s: %s", e.Child.Name, e.Reason.Code, e.Reason.Message)
 }
 
-// StepFailed stands for the error of a step in an earlier run, after which the function went on.
-// [Step] returns it so that the function takes the same branch again. If the function returns it,
-// the attempt fails as with any error, and the next attempt runs the step.
+// StepFailed is the stored error of a step that has failed for good. All runs of the function get
+// the same one, so they take the same branch. If the function returns it, the task fails for good.
+//
+// errors.Is finds the errors that the step's own error has matched, by their types and texts.
+// errors.As does not, so look into other errors inside the step, and return a [*Fail] with a code.
 type StepFailed struct {
 	Step    string
 	Code    string // of the original error
 	Message string
+
+	traceback string
+	chain     []string // see describeChain
 }
 
-// Error returns the text of the original error.
-func (e *StepFailed) Error() string { return e.Message }
+// Error names the step, and has the text of the original error.
+func (e *StepFailed) Error() string { return fmt.Sprintf("step %q: %s", e.Step, e.Message) }
+
+// Is reports whether the original error was target, or has wrapped it.
+func (e *StepFailed) Is(target error) bool {
+	return target == ErrTimeout && e.Code == api.ErrorStepTimeout || slices.Contains(e.chain, describeOne(target))
+}
+
+// stepOutcome is an error that a step or a child has stored.
+type stepOutcome interface {
+	error
+	stored()
+}
+
+func (*StepFailed) stored()  {}
+func (*ChildFailed) stored() {}
+
+// chainMax is how many of the errors that an error wraps are stored with it.
+const chainMax = 16
+
+// describeChain returns the JSON that lets StepFailed.Is recognize an error and those that it
+// wraps.
+func describeChain(err error) json.RawMessage {
+	var chain []string
+	_ = protect(func() error { // the methods of an error are user code, too
+		for next := []error{err}; len(next) > 0 && len(chain) < chainMax; next = next[1:] {
+			switch wrapper := next[0].(type) { //nolint:errorlint // this is what unwraps them
+			case nil:
+				continue
+			case interface{ Unwrap() error }:
+				next = append(next, wrapper.Unwrap())
+			case interface{ Unwrap() []error }:
+				next = append(next, wrapper.Unwrap()...)
+			}
+			chain = append(chain, describeOne(next[0]))
+		}
+		return nil
+	})
+	data, _ := encode(chain) // cannot fail: these are digests
+	return data
+}
+
+func describeOne(err error) string { return digest(fmt.Sprintf("%T %v", err, err)) }
 
 // stepError says in which step an error has happened.
 type stepError struct {
@@ -196,8 +249,16 @@ func interpret(err error) api.TaskCall {
 	} else if details := fmt.Sprintf("%+v", err); details != e.Message { // some libraries record stacks
 		e.Traceback = details
 	}
+	step, ofStep := errors.AsType[*StepFailed](err)
+	if ofStep { // another attempt would get the same error
+		e.Code, e.Step, e.Traceback, call.Final = step.Code, step.Step, step.traceback, true
+	}
 	if fail, ok := errors.AsType[*Fail](err); ok {
 		e.Code, call.Final = cmp.Or(fail.Code, codeFailed), true
+	} else if ofStep {
+		e.Message = strings.TrimPrefix(e.Message, fmt.Sprintf("step %q: ", step.Step))
+	} else if errors.Is(err, ErrCancelled) {
+		e.Code, call.Final = api.ErrorCancelled, true
 	} else if retry, ok := errors.AsType[*Retry](err); ok {
 		e.Code = cmp.Or(retry.Code, codeRetry)
 		if delay, err := retry.delay(); err != nil {
@@ -207,8 +268,6 @@ func interpret(err error) api.TaskCall {
 		}
 	} else if child, ok := errors.AsType[*ChildFailed](err); ok {
 		e.Code, e.Step, call.Final = api.ErrorChildFailed, child.Child.Name, true
-	} else if step, ok := errors.AsType[*StepFailed](err); ok {
-		e.Code, e.Step = step.Code, step.Step
 	} else if errors.Is(err, reqctx.ErrWaitInFunction) {
 		e.Code, call.Final = string(api.CodeOf(reqctx.ErrWaitInFunction)), true
 	}

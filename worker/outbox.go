@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/vectord/vectord/api"
 )
@@ -20,8 +21,8 @@ const (
 // in flight. Items that arrive meanwhile share the next one. After an error it sends nothing more,
 // so the stream has no gaps.
 type outbox struct {
-	// send stores a heartbeat of about the given size, and returns the ids of its children.
-	send func(call api.TaskCall, bytes int) ([]api.TaskID, error)
+	// send stores a heartbeat of about the given size.
+	send func(call api.TaskCall, bytes int) (api.CallOutcome, error)
 
 	mu      sync.Mutex   // guards the fields below
 	backlog []*heartbeat // not sent yet
@@ -37,27 +38,39 @@ type heartbeat struct {
 	bytes    int
 	children int
 
-	done chan struct{} // closed once ids and err are set
-	ids  []api.TaskID
-	err  error
+	done    chan struct{} // closed once outcome and err are set
+	outcome api.CallOutcome
+	err     error
 }
 
-// addStep returns once a step of about the given size is durable. For a child, it returns its id.
-func (o *outbox) addStep(step api.NewStep, bytes int) (api.TaskID, error) {
+// storedStep is what the server says about a step that it has stored.
+type storedStep struct {
+	child   api.TaskID
+	retryIn time.Duration // until the next try of a function; 0: there is none
+}
+
+// add adds a step of about the given size. It returns its heartbeat, and how many children are
+// before it.
+func (o *outbox) add(step api.NewStep, bytes int) (h *heartbeat, children int) {
 	o.mu.Lock()
-	h := o.open(bytes)
-	child := h.children
-	h.call.Steps = append(h.call.Steps, step)
+	defer o.mu.Unlock()
+	h = o.open(bytes)
+	h.call.Steps, children = append(h.call.Steps, step), h.children
 	if step.Task != nil {
 		h.children++
 	}
-	o.mu.Unlock()
+	return h, children
+}
 
+// addStep is like add, but returns once the step is durable.
+func (o *outbox) addStep(step api.NewStep, bytes int) (stored storedStep, err error) {
+	h, children := o.add(step, bytes)
 	<-h.done
-	if h.err != nil || step.Task == nil {
-		return api.TaskID{}, h.err
+	if h.err == nil && step.Task != nil {
+		stored.child = h.outcome.Tasks[children]
 	}
-	return h.ids[child], nil
+	stored.retryIn = time.Duration(h.outcome.RetryInMS[step.Name]) * time.Millisecond
+	return stored, h.err
 }
 
 // addChunk waits until the backlog has room, and adds a chunk.
@@ -164,7 +177,7 @@ func (o *outbox) drain() {
 		o.backlog[0], o.backlog = nil, o.backlog[1:]
 		if h.err = o.err; h.err == nil {
 			o.mu.Unlock()
-			h.ids, h.err = o.send(h.call, h.bytes)
+			h.outcome, h.err = o.send(h.call, h.bytes)
 			o.mu.Lock()
 			o.err = cmp.Or(o.err, h.err)
 		}

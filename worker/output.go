@@ -57,7 +57,10 @@ type logHandler struct {
 	with  func(slog.Handler) slog.Handler // adds the attributes and groups of Logger.With
 }
 
-func (logHandler) Enabled(context.Context, slog.Level) bool { return true }
+// Enabled leaves out the lines that an earlier run has written.
+func (h logHandler) Enabled(context.Context, slog.Level) bool {
+	return h.scope.step != "" || !h.scope.replaying()
+}
 
 func (h logHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return logHandler{h.scope, func(next slog.Handler) slog.Handler { return h.with(next).WithAttrs(attrs) }}

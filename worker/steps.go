@@ -1,70 +1,236 @@
 package worker
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
-// skippedAnswersMax is how many answers of earlier runs a run may leave unused and still ask a new
-// question. A function that exceeds it asks something else each time, and would never end.
-const skippedAnswersMax = 5
+const (
+	// shortBackoff is the longest backoff for which a step keeps its worker. A replay would cost more.
+	shortBackoff = 3 * time.Second
+	// runningAfter is how long a try runs before the server learns of it.
+	runningAfter = 500 * time.Millisecond
+)
 
-// Step calls fn and stores its result. A later run of the function gets the stored result without
-// calling fn. Step returns once the result is durable, and always as it is decoded from its JSON.
-// If fn fails or panics, Step records that and returns the error; the step may then be tried again.
-// If the function goes on after the error, the first use of the name in a later run returns a
-// [*StepFailed] without calling fn.
+// NoRetries is a value for StepOptions.Retries.
+const NoRetries = -1
+
+// StepOptions configure a step. The zero value retries it as its queue retries tasks.
+type StepOptions struct {
+	Retries    int           // after the first try; 0: one less than the task's attempts
+	Backoff    time.Duration // before the first retry; 0: as the queue says
+	MaxBackoff time.Duration // 0: as the queue says
+	Timeout    time.Duration // ends the context of each try; 0: never
+	// Undo lets the step run after its task was cancelled or has passed its deadline. Other steps and
+	// all waits then return [ErrCancelled].
+	Undo  bool
+	Input any // that the console shows with the step, if its JSON has at most 8 KiB
+}
+
+// Step calls fn and stores its outcome. A later run of the function gets the stored outcome without
+// calling fn. Step returns once the outcome is durable, and a result always as it is decoded from
+// its JSON. It takes at most one StepOptions.
 //
-// The name identifies the step, so use each name once in a run. Steps may run concurrently, but not
-// inside each other. If the worker crashes before the result is stored, fn runs again;
-// [IdempotencyKey] lets an outside service notice that.
+// If fn fails or panics, it is tried again after a backoff, unless the error is a [*Fail]. A
+// [*Retry] with a delay uses no retry. For a long backoff, Step returns [ErrSuspended]. After the
+// last try, it returns a [*StepFailed], in this run and in all later ones.
+//
+// The name identifies the step, so use each name once in a run. Steps may run concurrently. Inside
+// another step, Step only calls fn. If the worker crashes before the outcome is stored, fn runs
+// again; [IdempotencyKey] lets an outside service notice that.
 //
 // A step that has started is finished and stored before the task waits or fails. So the context of
 // fn ignores a cancellation of ctx that has an error as its cause, as that of an errgroup has. It
 // still ends with the deadline of ctx, with a plain cancel, and when the function is interrupted.
-func Step[T any](ctx context.Context, name string, fn func(context.Context) (T, error)) (value T, err error) {
-	t, stored, err := begin(ctx, name, api.StepFunction)
+func Step[T any](ctx context.Context, name string, fn func(context.Context) (T, error), options ...StepOptions) (value T, err error) {
+	s, err := scopeOf(ctx)
 	if err != nil {
 		return value, err
 	}
-	if stored != nil {
-		return decodeStep[T](name, stored.Result)
+	if s.step != "" {
+		return fn(ctx)
 	}
-	defer t.steps.Done()
-	ctx, cancel := t.stepContext(ctx, name)
-	defer cancel()
-
-	step, started := api.NewStep{Name: name}, time.Now()
-	failure := protect(func() error {
+	o, err := only(options)
+	if err != nil {
+		return value, err
+	}
+	if o.Retries < NoRetries || o.Backoff < 0 || o.MaxBackoff < 0 || o.Timeout < 0 {
+		return value, failf(codeInvalidStep, "the step %q has a negative option", name)
+	}
+	stored, err := s.begin(ctx, name, api.StepFunction, o.Undo)
+	if err != nil {
+		return value, err
+	}
+	if stored.Status.Ended() {
+		return storedOutcome[T](s.task, stored)
+	}
+	r := stepRun{t: s.task, options: o, step: stored, call: func(ctx context.Context) (json.RawMessage, error) {
 		result, err := fn(ctx)
-		if err == nil {
-			step.Result, err = encodeResult(result)
+		if err != nil {
+			return nil, err
 		}
+		return encodeResult(result)
+	}}
+	if err := r.run(ctx); err != nil {
+		return value, err
+	}
+	if r.step.Status == api.StepFailed {
+		return value, s.raise(r.step)
+	}
+	if value, err = decode[T](r.step.Result); err != nil {
+		err = &stepError{name, failf(codeInvalidResult, "the result does not fit: %w", err)}
+	}
+	return value, err
+}
+
+// only returns the options that a caller has given, or their zero value.
+func only[O any](options []O) (o O, err error) {
+	if len(options) > 1 {
+		return o, failf(codeInvalidStep, "%d times %T, at most one is possible", len(options), o)
+	}
+	if len(options) == 1 {
+		o = options[0]
+	}
+	return o, nil
+}
+
+// stepRun makes the tries of a function step that has not ended.
+type stepRun struct {
+	t       *task
+	options StepOptions
+	call    func(context.Context) (json.RawMessage, error)
+	step    *api.Step   // as far as the server knows it
+	report  api.NewStep // the fields that all reports have
+}
+
+// run returns nil once the step has ended.
+func (r *stepRun) run(ctx context.Context) error {
+	suspend, err := r.tries(ctx)
+	r.t.idle()
+	if suspend {
+		return r.t.suspend(ctx, r.step.Name)
+	}
+	return err
+}
+
+func (r *stepRun) tries(caller context.Context) (suspend bool, err error) {
+	t, name := r.t, r.step.Name
+	if r.step.Until != 0 {
+		return true, nil
+	}
+	ctx, cancel := t.stepContext(caller, name)
+	defer cancel()
+	r.report = api.NewStep{Name: name, Handles: t.unhandled()}
+	if r.options.Input != nil {
+		r.report.Input, _ = encodeAtMost("input", r.options.Input, api.MaxStepInputBytes) // it is only for show
+	}
+	limited := slices.ContainsFunc(t.info.LimitedSteps, func(pattern string) bool { return api.MatchesStep(pattern, name) })
+	for {
+		var backoff time.Duration
+		if limited {
+			backoff, err = r.store(api.StepTry{Running: true}, "")
+		}
+		if backoff == 0 && err == nil {
+			backoff, err = r.try(ctx, !limited)
+		}
+		if backoff == 0 || backoff > shortBackoff || err != nil {
+			return backoff > 0, err
+		}
+		if service.Sleep(ctx, backoff) != nil {
+			return false, t.interruptedStep(context.Cause(ctx))
+		}
+	}
+}
+
+// try calls the function once, and returns the backoff before the next try, or 0 if there is none.
+func (r *stepRun) try(stepCtx context.Context, announce bool) (backoff time.Duration, err error) {
+	ctx, o := stepCtx, &r.options
+	if o.Timeout > 0 {
+		var cancel func()
+		ctx, cancel = context.WithTimeout(ctx, o.Timeout)
+		defer cancel()
+	}
+	var try api.StepTry
+	started, stop := time.Now(), r.announceLater(announce)
+	failure := protect(func() (err error) {
+		try.Result, err = r.call(ctx)
 		return err
 	})
-	step.DurationMS = time.Since(started).Milliseconds()
-	if failure != nil {
-		reason := callFor(failure).Error
-		step.Error = &api.TaskError{Code: cmp.Or(reason.Code, codeError), Message: reason.Message}
+	stop()
+	try.DurationMS = time.Since(started).Milliseconds()
+	if failure == nil {
+		return r.store(try, api.StepCompleted)
 	}
-	if _, err := t.outbox.addStep(step, len(step.Result)); err != nil {
-		return value, &stepError{name, err}
+	call := callFor(failure)
+	switch {
+	case r.t.ctx.Err() != nil: // the error is probably a result of the interruption
+		return 0, r.t.interruptedStep(context.Cause(r.t.ctx))
+	case call.NotForMe:
+		return 0, failure
+	case call.Final || stepCtx.Err() != nil || o.Retries == NoRetries:
+		try.MaxRetries = new(0)
+	case o.Retries > 0:
+		try.MaxRetries = &o.Retries
 	}
-	if failure != nil {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		delete(t.used, name)
-		return value, &stepError{name, failure}
+	if ctx.Err() != nil && stepCtx.Err() == nil {
+		call.Error.Code = api.ErrorStepTimeout
 	}
-	return decodeStep[T](name, step.Result)
+	try.Error, try.Result, try.DelayMS, try.WholeQueue = &call.Error, describeChain(failure), call.DelayMS, call.WholeQueue
+	try.BackoffMS, try.MaxBackoffMS = millis(o.Backoff), millis(o.MaxBackoff)
+	backoff, err = r.store(try, api.StepFailed)
+	r.step.Failures++
+	return backoff, err
+}
+
+// announceLater tells the server of a try that takes a while, unless stop is called first. It also
+// does so if the function is interrupted, because a cancelled task without steps gets no last run.
+func (r *stepRun) announceLater(announce bool) (stop func()) {
+	if !announce {
+		return func() {}
+	}
+	var once sync.Once // keeps the announcement before the report about the end
+	report, started := r.newStep(api.StepTry{Running: true}), time.Now()
+	send := func() {
+		once.Do(func() {
+			report.DurationMS = time.Since(started).Milliseconds()
+			r.t.outbox.add(report, len(report.Input))
+		})
+	}
+	timer := time.AfterFunc(runningAfter, send)
+	return func() {
+		timer.Stop()
+		if r.t.ctx.Err() != nil {
+			send()
+		}
+		once.Do(func() {})
+	}
+}
+
+func (r *stepRun) newStep(try api.StepTry) api.NewStep {
+	n := r.report
+	try.Input, try.Failures = n.Input, r.step.Failures
+	n.StepTry = try
+	return n
+}
+
+// store reports a try, and returns the backoff before the next one. Without a backoff, the step
+// gets the given status.
+func (r *stepRun) store(try api.StepTry, status api.StepStatus) (backoff time.Duration, err error) {
+	stored, err := r.t.storeStep(r.newStep(try), len(try.Result)+len(r.report.Input))
+	if err == nil && stored.retryIn == 0 && status != "" {
+		r.step.Status, r.step.Result, r.step.Error = status, try.Result, try.Error
+	}
+	return stored.retryIn, err
 }
 
 // stepContext returns the context for the function of a step. Step says when it ends.
@@ -75,7 +241,7 @@ func (t *task) stepContext(caller context.Context, name string) (_ context.Conte
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		// After a suspension, a plain cancel is from the deferred calls of the returning function.
-		if errors.Is(context.Cause(caller), context.Canceled) && !t.suspended() {
+		if errors.Is(context.Cause(caller), context.Canceled) && !t.suspended {
 			cancel(nil)
 		}
 	})
@@ -91,8 +257,9 @@ func (t *task) stepContext(caller context.Context, name string) (_ context.Conte
 	}
 }
 
-// IdempotencyKey returns a key that is the same in all runs of a step, and differs from that of any
-// other step. Give it to services that must not act twice. It is empty unless ctx is from [Step].
+// IdempotencyKey returns a key that is the same in all tries of a step, and differs from that of
+// any other step. Give it to services that must not act twice. It is empty unless ctx is from
+// [Step].
 func IdempotencyKey(ctx context.Context) string {
 	s, err := scopeOf(ctx)
 	if err != nil || s.step == "" {
@@ -101,245 +268,27 @@ func IdempotencyKey(ctx context.Context) string {
 	return s.info.ID.String() + "-" + digest(s.step)
 }
 
-// Sleep returns nil if d has passed since the first run that reached this step. Otherwise it
-// returns [ErrSuspended].
-func Sleep(ctx context.Context, name string, d time.Duration) error {
-	t, stored, err := begin(ctx, name, api.StepSleep)
-	if err != nil {
-		return err
+// storedOutcome returns the result or the error of a step that an earlier run has ended. If the
+// result does not fit, the task is parked.
+func storedOutcome[T any](t *task, step *api.Step) (value T, err error) {
+	if step.Status != api.StepCompleted {
+		t.awaitEarlierErrors(step)
+		return value, t.raise(step)
 	}
-	if stored == nil {
-		defer t.steps.Done()
-		if _, err := t.outbox.addStep(api.NewStep{Name: name, SleepMS: max(millis(d), 1)}, 0); err != nil {
-			return &stepError{name, err}
-		}
-	} else if stored.Status == api.StepCompleted {
-		return nil
+	if value, err = decode[T](step.Result); err != nil {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		err = t.park(step.Name, "the stored result of the step %q does not fit its type: %v", step.Name, err)
 	}
-	return t.suspend(name)
+	return value, err
 }
 
-// Child is a task that [Spawn] has submitted.
-type Child struct {
-	Name string // of its step
-	ID   api.TaskID
-}
-
-// Spawn submits a child task for a function, unless an earlier run has done so under this name. It
-// does not wait for the child; [Gather] does. o may be nil. It has further fields of the task, such
-// as OtherQueue for another queue than the parent's, or a Text instead of the function's name.
-func Spawn(ctx context.Context, name, function string, payload any, o *api.NewTask) (Child, error) {
-	child, size, err := newChild(function, payload, o)
-	if err != nil {
-		return Child{}, err
-	}
-	t, stored, err := begin(ctx, name, api.StepTask)
-	if err != nil {
-		return Child{}, err
-	}
-	if stored != nil {
-		return Child{name, stored.TaskID}, nil
-	}
-	defer t.steps.Done()
-	id, err := t.outbox.addStep(api.NewStep{Name: name, Task: &child}, size)
-	if err != nil {
-		return Child{}, &stepError{name, err}
-	}
-	return Child{name, id}, nil
-}
-
-// newChild returns the task for the arguments of Spawn or Submit, and its size as JSON.
-func newChild(function string, payload any, o *api.NewTask) (child api.NewTask, size int, err error) {
-	if o != nil {
-		child = *o
-	}
-	if child.Type != "" || child.Payload != nil {
-		return child, 0, failf(codeInvalidPayload, "the type and the payload of a task are arguments, not options")
-	}
-	child.Type = function
-	if child.Payload, err = encodeAtMost("payload", payload, api.MaxTaskBytes); err != nil {
-		return child, 0, &Fail{Code: codeInvalidPayload, Err: err}
-	}
-	whole, err := encode(child)
-	if err != nil {
-		return child, 0, &Fail{Code: codeInvalidPayload, Err: err}
-	}
-	return child, len(whole), nil
-}
-
-// Gather returns the results of children in their order. Until all of them have ended, it returns
-// [ErrSuspended]. If some have failed, the error joins a [*ChildFailed] for each of them, and the
-// results of the others are valid.
-func Gather[T any](ctx context.Context, children ...Child) ([]T, error) {
-	t, err := outsideSteps(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var open []string
-	for _, child := range children {
-		if status := t.stored[child.Name].Status; status != api.StepCompleted && status != api.StepFailed {
-			open = append(open, child.Name)
-		}
-	}
-	if len(open) > 0 {
-		return nil, t.suspend(open...)
-	}
-	results, errs := make([]T, len(children)), make([]error, len(children))
-	for i, child := range children {
-		if step := t.stored[child.Name]; step.Status == api.StepFailed {
-			errs[i] = &ChildFailed{child, *cmp.Or(step.Error, &api.TaskError{Code: codeFailed}), step.Queue != t.info.Queue}
-		} else {
-			results[i], errs[i] = decodeStep[T](child.Name, step.Result)
-		}
-	}
-	return results, errors.Join(errs...)
-}
-
-// Call is [Spawn] and [Gather] for one child. To run children side by side, spawn them first.
-func Call[T any](ctx context.Context, name, function string, payload any, o *api.NewTask) (result T, err error) {
-	child, err := Spawn(ctx, name, function, payload, o)
-	if err != nil {
-		return result, err
-	}
-	results, err := Gather[T](ctx, child)
-	if err != nil {
-		return result, err
-	}
-	return results[0], nil
-}
-
-// Ask returns the answer to a question for the people who follow the task. Until GiveInput has
-// brought the answer, it returns [ErrSuspended].
-//
-// An answer belongs to its question and to the questions before it. If a later run asks something
-// else, people are asked again. After five such changes the task fails, so compute the question
-// from the payload and the results of steps.
-func Ask[T any](ctx context.Context, question any) (answer T, err error) {
-	t, err := outsideSteps(ctx)
-	if err != nil {
-		return answer, err
-	}
-	text, err := canonical(question)
-	if err != nil {
-		return answer, failf(codeInvalidQuestion, "question: %w", err)
-	}
-	request, err := encodeAtMost("question", map[string]any{"question": text}, api.MaxMetadataBytes)
-	if err != nil {
-		return answer, &Fail{Code: codeInvalidQuestion, Err: err}
-	}
-	step, err := t.ask(text, request)
-	if err != nil {
-		return answer, err
-	}
-	return decodeStep[T](step.Name, step.Result)
-}
-
-// ask returns the step with the answer to a question, or notes that the task must ask it.
-func (t *task) ask(question, request json.RawMessage) (api.Step, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.question != nil {
-		return api.Step{}, ErrSuspended
-	}
-	answered := func(s api.Step) bool { return s.Kind == api.StepQuestion && s.Status == api.StepCompleted }
-	name := "ask " + digest(t.lastQuestion+string(question))
-	if step := t.stored[name]; answered(step) {
-		t.used[name], t.lastQuestion = true, name
-		return step, nil
-	}
-	skipped := 0
-	for _, step := range t.stored {
-		if answered(step) && !t.used[step.Name] {
-			skipped++
-		}
-	}
-	if skipped > skippedAnswersMax {
-		return api.Step{}, failf(api.ErrorUnstableQuestion, "the question has changed %d times, last to %s", skipped, question)
-	}
-	t.question = &api.TaskCall{Kind: api.CallRequestInput, Step: name, Request: request}
-	return api.Step{}, ErrSuspended
-}
-
-// begin claims the name of a step. If an earlier run has stored the step, begin returns it.
-// Otherwise the caller must store the step, and then call t.steps.Done.
-func begin(ctx context.Context, name string, kind api.StepKind) (t *task, stored *api.Step, err error) {
-	if t, err = outsideSteps(ctx); err != nil {
-		return nil, nil, err
-	}
-	if err := api.CheckLabel("name of a step", name); err != nil {
-		return nil, nil, &Fail{Code: codeInvalidStep, Err: err}
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	step, found := t.stored[name]
-	switch {
-	case t.used[name]:
-		return nil, nil, failf(codeDuplicateStep, "the function has two steps called %q: give each its own name", name)
-	case found && step.Kind != kind:
-		return nil, nil, failf(string(api.CodeStepConflict), "the step %q was a %s, and is now a %s", name, step.Kind, kind)
-	case found && (kind != api.StepFunction || step.Status == api.StepCompleted):
-		t.used[name] = true
-		return t, &step, nil
-	case step.Handled && !t.replayed[name]:
-		t.replayed[name] = true // the name stays free, and its next use calls the function
-		reason := cmp.Or(step.Error, &api.TaskError{Code: codeError})
-		return nil, nil, &stepError{name, &StepFailed{name, reason.Code, reason.Message}}
-	case t.suspended(): // the caller may have mistaken the suspension for a failure, or ignored it
-		return nil, nil, ErrSuspended
-	case t.ended:
-		return nil, nil, errEnded
-	case ctx.Err() != nil:
-		return nil, nil, context.Cause(ctx)
-	}
-	t.used[name] = true
-	t.steps.Add(1)
-	return t, nil, nil
-}
-
-// outsideSteps returns the task of a context that must not be from a step.
-func outsideSteps(ctx context.Context) (*task, error) {
-	s, err := scopeOf(ctx)
-	if err == nil && s.step != "" {
-		return nil, failf(codeNestedStep, "the step %q contains another step or a wait: move that out of it", s.step)
-	}
-	return s.task, err
-}
-
-// suspend notes that the task must wait for steps.
-func (t *task) suspend(names ...string) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, name := range names {
-		t.waitFor[name] = true
-	}
-	return ErrSuspended
-}
-
-// suspended reports whether the task must wait. The caller holds t.mu.
-func (t *task) suspended() bool { return t.question != nil || len(t.waitFor) > 0 }
-
-// decodeStep decodes the result of a step. It is stored, so each attempt would fail alike.
-func decodeStep[T any](name string, result json.RawMessage) (T, error) {
-	value, err := decode[T](result)
-	if err != nil {
-		return value, &stepError{name, failf(codeInvalidResult, "the result does not fit: %w", err)}
-	}
-	return value, nil
-}
-
-// canonical returns the same JSON for the same value, whatever the order of an object's fields.
-func canonical(v any) (json.RawMessage, error) {
-	data, err := encodeValue(v)
-	if err != nil {
-		return nil, err
-	}
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.UseNumber()
-	var plain any
-	if err := decoder.Decode(&plain); err != nil {
-		return nil, err
-	}
-	return encode(plain) // which sorts the keys of maps
+// raise returns the error of a step that has failed for good, and notes that the function sees it.
+func (t *task) raise(step *api.Step) error {
+	t.saw(step)
+	reason := cmp.Or(step.Error, &api.TaskError{Code: codeError})
+	chain, _ := decode[[]string](step.Result) // another library may have stored something else
+	return &StepFailed{Step: step.Name, Code: reason.Code, Message: reason.Message, traceback: reason.Traceback, chain: chain}
 }
 
 // digest returns the first 16 hexadecimal digits of the SHA-256 of text, as the libraries for other

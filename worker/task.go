@@ -7,9 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"reflect"
-	"slices"
 	"sync"
 	"time"
 
@@ -36,22 +34,16 @@ type task struct {
 	interrupt context.CancelCauseFunc
 
 	outbox outbox
-	stored map[string]api.Step // from earlier runs; does not change once the function has started
-	steps  sync.WaitGroup      // steps that have started and are not stored yet
+	known  knownSteps // from earlier runs; does not change once the function has started
 
-	mu           sync.Mutex      // guards the fields below
-	ended        bool            // the function has returned or was abandoned, so no step starts
-	used         map[string]bool // names of the steps of this run, unless they have failed
-	replayed     map[string]bool // names of the steps that have returned StepFailed in this run
-	waitFor      map[string]bool // names of the sleeps and children for which the task must wait
-	question     *api.TaskCall   // the first question without an answer
-	lastQuestion string          // name of the step of the last answered question
-	effects      api.Effects
+	mu sync.Mutex // guards the fields below
+	journal
+	effects api.Effects
 }
 
 func newTask(life context.Context, w *Worker, info api.Task) *task {
-	t := &task{w: w, info: info, stored: map[string]api.Step{}}
-	t.used, t.replayed, t.waitFor = map[string]bool{}, map[string]bool{}, map[string]bool{}
+	t := &task{w: w, info: info}
+	t.used, t.asked, t.waitFor = map[string]bool{}, map[string]int{}, map[string]bool{}
 	t.lease, t.endLease = context.WithCancelCause(life)
 	t.ctx, t.interrupt = context.WithCancelCause(t.lease)
 	t.outbox.send = t.store
@@ -84,7 +76,13 @@ func (t *task) await() api.TaskCall {
 	done := make(chan api.TaskCall, 1)
 	go func() {
 		call := callFor(errors.New("the function has called runtime.Goexit"))
-		defer func() { done <- t.finish(call) }()
+		defer func() {
+			call = t.finish(call)
+			if t.known.byName != nil && call.Kind != api.CallComplete && !call.Final {
+				t.w.cache.keep(t.info.ID, t.known)
+			}
+			done <- call
+		}()
 		call = t.run()
 	}()
 	select {
@@ -107,6 +105,8 @@ func (t *task) await() api.TaskCall {
 		<-done
 		t.w.abandoned.Add(-1)
 	}()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	return t.interrupted()
 }
 
@@ -121,7 +121,7 @@ func (t *task) run() api.TaskCall {
 		return callFor(&Retry{Code: codeUnknownType, Err: fmt.Errorf("this worker has no function %q", name)})
 	}
 	if err := t.load(); err != nil {
-		return callFor(err)
+		return callFor(t.interruptedStep(err))
 	}
 	var result json.RawMessage
 	err := protect(func() (err error) {
@@ -150,14 +150,19 @@ func (t *task) load() error {
 			return refusal(fmt.Errorf("read the result of the parent %s: %w", p.TaskID, err))
 		}
 	}
-	for more, after := t.info.Steps > 0, 0; more; more = after > 0 {
+	if t.info.Steps == 0 {
+		return nil
+	}
+	steps := t.w.cache.take(t.info.ID)
+	known, complete := steps.update(&t.info)
+	for more, after := !complete, 0; more; more = after > 0 {
 		err := t.w.retry(t.ctx, func(ctx context.Context) error {
-			page, next, err := t.w.db.Tasks().Steps(ctx, t.info.ID, api.StepList{After: after})
+			page, next, err := t.w.db.Tasks().Steps(ctx, t.info.ID, api.StepList{After: after, Known: known})
 			if err != nil {
 				return err
 			}
 			for _, step := range page {
-				t.stored[step.Name] = step
+				steps.add(step)
 			}
 			after = next
 			return nil
@@ -166,14 +171,19 @@ func (t *task) load() error {
 			return refusal(fmt.Errorf("read the stored steps: %w", err))
 		}
 	}
+	t.known = steps
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.replay(steps.byName)
 	return nil
 }
 
 // finish waits until running steps and all output are stored, and returns the outcome of the task.
 // call is what the function itself has returned.
 func (t *task) finish(call api.TaskCall) api.TaskCall {
-	t.end()
-	t.steps.Wait()
+	if quiet := t.end(); quiet != nil {
+		<-quiet
+	}
 	t.outbox.flush()
 
 	t.mu.Lock()
@@ -182,28 +192,31 @@ func (t *task) finish(call api.TaskCall) api.TaskCall {
 	switch {
 	case refused:
 		return t.interrupted()
-	case t.question != nil:
-		return *t.question
+	case t.misfit != nil:
+		t.log(slog.LevelWarn, "parking a task until a worker of another version starts", "reason", t.misfit.Message)
+		return api.TaskCall{Kind: api.CallRelease, Park: true, Error: *t.misfit}
 	case len(t.waitFor) > 0:
-		return api.TaskCall{Kind: api.CallRelease, WaitFor: slices.Sorted(maps.Keys(t.waitFor))}
+		return t.waiting()
 	case call.Kind == api.CallComplete:
 		call.Effects = t.effects
 	case t.ctx.Err() != nil: // the error is probably a result of the interruption
 		return t.interrupted()
-	case call.Kind == api.CallFail:
+	case call.Kind == api.CallFail && call.Error.Code != api.ErrorCancelled:
 		t.log(slog.LevelWarn, "a task has failed", "code", call.Error.Code, "error", call.Error.Message)
 	}
 	return call
 }
 
-// end keeps further steps from starting.
-func (t *task) end() {
+// end keeps further steps from starting. It returns nil, or a channel that is closed when no step
+// runs.
+func (t *task) end() chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.ended = true
+	return t.quiet
 }
 
-// interrupted returns the outcome of a function that was told to stop.
+// interrupted returns the outcome of a function that was told to stop. The caller holds t.mu.
 func (t *task) interrupted() api.TaskCall {
 	cause := context.Cause(t.ctx)
 	if errors.Is(cause, errTimeout) {
@@ -212,7 +225,12 @@ func (t *task) interrupted() api.TaskCall {
 	if _, refused := errors.AsType[*Fail](cause); refused {
 		return callFor(cause)
 	}
-	return api.TaskCall{Kind: api.CallRelease} // the server ends the task if it was cancelled
+	// After a release, a cancelled task gets a last run. That would repeat code outside of steps, so
+	// it is only for a function that was in a step, or wants to undo something.
+	if errors.Is(cause, ErrCancelled) && !t.mayUndo && t.busy == 0 {
+		return callFor(cause)
+	}
+	return api.TaskCall{Kind: api.CallRelease}
 }
 
 // report sends the last call of the lease.
@@ -240,14 +258,14 @@ func (t *task) renew() {
 	}
 }
 
-// store sends steps and output, and returns the ids of the children among the steps.
-func (t *task) store(call api.TaskCall, bytes int) ([]api.TaskID, error) {
+// store sends steps and output.
+func (t *task) store(call api.TaskCall, bytes int) (api.CallOutcome, error) {
 	outcome, err := t.heartbeat(t.w.writes, call, bytes)
 	if err != nil && t.lease.Err() == nil {
 		err = refusal(err)
 		t.interrupt(err)
 	}
-	return outcome.Tasks, err
+	return outcome, err
 }
 
 // heartbeat sends a heartbeat, and interrupts the function if nobody wants its result any more.
@@ -263,7 +281,7 @@ func (t *task) heartbeat(b *batcher, call api.TaskCall, bytes int) (outcome api.
 	if leaseLost(err) || closed(err) {
 		t.endLease(err)
 	} else if outcome.CancelRequested {
-		t.interrupt(errCancelled)
+		t.interrupt(ErrCancelled)
 	}
 	return outcome, err
 }

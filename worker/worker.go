@@ -12,14 +12,16 @@
 // # Functions run more than once
 //
 // What a function returns is the result of its task. After an error, a panic or a crash, the
-// function runs again from its beginning, perhaps on another machine. [Step] stores the result of
-// work that must not be repeated. [Retry], [Fail] and [ErrNotForMe] choose what an error means.
+// function runs again from its beginning, perhaps on another machine. [Step] stores the outcome of
+// work that must not be repeated, and retries that work alone.
+// [Retry], [Fail] and [ErrNotForMe] choose what an error means.
 //
 // # Waiting
 //
-// [Sleep], [Gather], [Call] and [Ask] do not block. If they must wait, they return [ErrSuspended],
-// which the function returns like any other error. The task then holds no worker and uses no
-// attempt. When the wait is over, the function runs again, and the same call returns its result.
+// If [Sleep], [Gather], [Call], [Ask], [Receive] or [First] must wait, they return [ErrSuspended]
+// as soon as the other goroutines of the function run no step. The function returns that like any
+// other error. The task then holds no worker and uses no attempt. When the wait is over, the
+// function runs again, and the same call returns its result.
 //
 // # Contexts
 //
@@ -37,12 +39,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/service"
@@ -54,6 +59,7 @@ const (
 	abandonedMax   = 100              // abandoned functions that still run; one more ends the worker
 	farewellTime   = 5 * time.Second  // how long a worker that shuts down tries to reach the server
 	pollTime       = 10 * time.Second // how long one request waits for tasks
+	versionDigits  = 12               // of a version that is a hash
 	newsInterval   = time.Second      // between two requests for cancelled tasks
 )
 
@@ -63,7 +69,10 @@ type Options struct {
 	// Name is the worker's id on the server. Each running worker needs its own. Keep it across
 	// restarts: after a crash, the next process then reports the tasks of its predecessor at once.
 	// Empty: a random name, and such tasks wait until the server notices the crash.
-	Name        string
+	Name string
+	// Version names the worker's code. A task with steps stays with workers of its version as long as
+	// there is one. Empty: the variable VECTORD_VERSION, or else a hash of the program and the tags.
+	Version     string
 	Concurrency int           // how many functions run at the same time; 0: 1
 	Tags        []string      // capabilities that tasks may ask for
 	Texts       []string      // describe the worker, in addition to the texts of its functions
@@ -78,6 +87,7 @@ type Worker struct {
 	described []api.Function
 	functions map[string]function
 	started   atomic.Bool
+	cache     *stepCache
 
 	interruptGrace time.Duration
 	abandonedMax   int64
@@ -106,15 +116,31 @@ func New(db Database, o Options) *Worker {
 		host, _ := os.Hostname() // the random part suffices
 		o.Name = fmt.Sprintf("%.64s-%.10s", cmp.Or(host, "worker"), rand.Text())
 	}
+	if o.Version = cmp.Or(o.Version, os.Getenv("VECTORD_VERSION")); o.Version == "" {
+		o.Version = digest(fmt.Sprint(programHash(), o.Tags))[:versionDigits]
+	}
 	o.Concurrency, o.Grace = cmp.Or(o.Concurrency, 1), cmp.Or(o.Grace, defaultGrace)
 	o.Logger = cmp.Or(o.Logger, slog.Default()).With("worker", o.Name)
 	return &Worker{db: db, options: o, functions: map[string]function{}, tasks: map[leaseKey]*task{},
-		interruptGrace: interruptGrace, abandonedMax: abandonedMax}
+		cache: newStepCache(), interruptGrace: interruptGrace, abandonedMax: abandonedMax}
 }
+
+// programHash returns a hash of the running program's file. If that cannot be read, all such
+// programs have the same version.
+var programHash = sync.OnceValue(func() uint64 {
+	hash := xxh3.New()
+	if path, err := os.Executable(); err == nil {
+		if file, err := os.Open(path); err == nil {
+			defer file.Close()
+			_, _ = io.Copy(hash, file)
+		}
+	}
+	return hash.Sum64()
+})
 
 // Register lets fn do the tasks whose type is f.Name. It also gets tasks without a type whose text
 // fits f.Description or f.Examples best. The payload is decoded into In with encoding/json; if it
-// does not fit, the task fails for good.
+// does not fit, the task fails for good, or is parked if it has steps.
 //
 // Register panics if the name is taken, or if the worker has started.
 func Register[In, Out any](w *Worker, f api.Function, fn func(context.Context, In) (Out, error)) {
@@ -127,7 +153,11 @@ func Register[In, Out any](w *Worker, f api.Function, fn func(context.Context, I
 	w.described = append(w.described, f)
 	w.functions[f.Name] = func(ctx context.Context, payload json.RawMessage) (json.RawMessage, error) {
 		in, err := decode[In](payload)
-		if err != nil {
+		if s, _ := scopeOf(ctx); err != nil && s.info.Steps > 0 { // it has fitted the code that stored these
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			return nil, s.park("", "the payload does not fit: %v", err)
+		} else if err != nil {
 			return nil, failf(codeInvalidPayload, "the payload does not fit: %w", err)
 		}
 		out, err := fn(ctx, in)
@@ -199,7 +229,7 @@ func (w *Worker) check() error {
 func (w *Worker) config() api.AgentConfig {
 	o := &w.options
 	return api.AgentConfig{Queues: o.Queues, Functions: w.described, Texts: o.Texts, Capabilities: o.Tags,
-		Capacity: o.Concurrency}
+		Capacity: o.Concurrency, Version: o.Version}
 }
 
 // register tells the server about the worker, and ends the leases that the worker does not know.
@@ -318,7 +348,7 @@ func (w *Worker) watchCancellations(ctx context.Context) {
 		}
 		for _, t := range tasks {
 			if slices.Contains(news.CancelRequested, t.info.ID) {
-				t.interrupt(errCancelled)
+				t.interrupt(ErrCancelled)
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"runtime"
 	"slices"
@@ -221,8 +222,12 @@ func TestStepReturnsWhatIsStored(t *testing.T) {
 	}
 	f := newFixture(t, worker.Options{})
 	f.start(func(ctx context.Context, _ int) (any, error) {
-		if _, err := worker.Step(ctx, "plan", func(context.Context) (plan, error) { panic("not yet") }); err == nil {
-			return nil, errors.New("the step has not failed")
+		broken := func(context.Context) (plan, error) { return plan{}, fmt.Errorf("read: %w", io.EOF) }
+		if _, err := worker.Step(ctx, "broken", broken, worker.StepOptions{Retries: worker.NoRetries}); !errors.Is(err, io.EOF) {
+			return nil, fmt.Errorf("the step has returned %q", err)
+		}
+		if err := worker.Sleep(ctx, "replay", 1); err != nil {
+			return nil, err
 		}
 		p, err := worker.Step(ctx, "plan", constant(plan{"<a>", "b"}))
 		return p.Public + p.Skipped, err

@@ -1,0 +1,106 @@
+package worker
+
+import (
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"github.com/vectord/vectord/api"
+)
+
+// A worker keeps the steps of waiting tasks within these limits.
+const (
+	cacheBytesMax = 256 << 20
+	cacheAgeMax   = time.Hour
+	stepBytes     = 256 // that a step needs besides its content
+)
+
+// knownSteps are the steps of a task that a worker has fetched.
+type knownSteps struct {
+	byName map[string]*api.Step
+
+	// The task's fields at that time.
+	attempt, epoch, steps int
+
+	bytes  int
+	keptAt time.Time
+}
+
+// update prepares the steps for a new lease. It drops those that may have changed, and returns the
+// others. complete is true if nothing must be fetched.
+func (k *knownSteps) update(t *api.Task) (known []api.StepRange, complete bool) {
+	// Attempts and steps only go back if the server was restored from a backup.
+	if k.byName == nil || k.epoch != t.StepsEpoch || k.attempt >= t.Attempt || k.steps > t.Steps {
+		*k = knownSteps{byName: map[string]*api.Step{}}
+	}
+	gaps := []int{k.steps + 1}
+	for name, step := range k.byName {
+		if !step.Status.Ended() || step.Status == api.StepFailed && !step.Handled {
+			gaps = append(gaps, step.Number)
+			k.remove(name)
+		}
+	}
+	slices.Sort(gaps)
+	from := 1
+	for _, gap := range gaps {
+		if from < gap && len(known) < api.MaxKnownRanges {
+			known = append(known, api.StepRange{From: from, To: gap - 1})
+		}
+		from = gap + 1
+	}
+	k.attempt, k.epoch, k.steps = t.Attempt, t.StepsEpoch, t.Steps
+	return known, gaps[0] > t.Steps
+}
+
+func (k *knownSteps) add(step api.Step) {
+	step.Input, step.Question = nil, nil
+	k.remove(step.Name)
+	k.byName[step.Name] = &step
+	k.bytes += stepBytes + len(step.Result)
+}
+
+func (k *knownSteps) remove(name string) {
+	if step := k.byName[name]; step != nil {
+		k.bytes -= stepBytes + len(step.Result)
+		delete(k.byName, name)
+	}
+}
+
+// stepCache keeps the steps of tasks between their runs, and evicts the least recently used ones.
+type stepCache struct {
+	mu    sync.Mutex // guards the fields below
+	tasks *simplelru.LRU[api.TaskID, knownSteps]
+	bytes int
+}
+
+func newStepCache() *stepCache {
+	c := new(stepCache)
+	c.tasks, _ = simplelru.NewLRU(math.MaxInt, func(_ api.TaskID, k knownSteps) { c.bytes -= k.bytes }) // the size is positive
+	return c
+}
+
+// take removes the steps of a task from the cache, and returns them.
+func (c *stepCache) take(id api.TaskID) knownSteps {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k, _ := c.tasks.Peek(id)
+	c.tasks.Remove(id)
+	return k
+}
+
+// keep adds steps that no function reads any more.
+func (c *stepCache) keep(id api.TaskID, k knownSteps) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k.keptAt = time.Now()
+	c.tasks.Remove(id)
+	c.tasks.Add(id, k)
+	for c.bytes += k.bytes; ; c.tasks.RemoveOldest() {
+		if _, oldest, ok := c.tasks.GetOldest(); !ok || c.bytes <= cacheBytesMax && time.Since(oldest.keptAt) < cacheAgeMax {
+			return
+		}
+	}
+}
