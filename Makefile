@@ -301,6 +301,11 @@ DBOS_VERSION := 3.9.0
 # Options of clients/python/bench/steps.py, such as --rounds 5 --dir /mnt/disk
 DBOSFLAGS ?=
 
+.PHONY: bench-turns
+bench-turns: build ## Measure the bytes and the processor time of a Python task with hundreds of waits
+	@tools/test-clients install
+	VECTORD_BINARY=$(CURDIR)/$(BIN) PYTHONPATH=clients/python/src $(CACHE)/clients-python/bin/python -B clients/python/bench/turns.py
+
 .PHONY: bench-dbos
 bench-dbos: build ## Measure the durable steps of a Python worker beside those of DBOS; needs PostgreSQL 15
 	python3 -m venv $(CACHE)/dbos

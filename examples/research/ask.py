@@ -15,7 +15,7 @@ def approve(client: vectord.Client, task_id: str, unasked: bool) -> None:
         if task.status in ("completed", "failed", "cancelled"):
             return
         time.sleep(POLL_SECONDS)
-    question = task.input_request["question"]
+    question = task.questions[0].question
     for finding in question["findings"]:
         print(f"{finding['source']}: {finding['notes']}\n")
     approved = unasked or input(f"{question['text']} [y/N] ").strip().lower() in ("y", "yes")

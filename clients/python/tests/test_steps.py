@@ -155,7 +155,7 @@ def test_types_of_results(client: vectord.Client, queue: str) -> None:
     seen: list[Any] = []
     with worker_of(queue, typed, double):
         assert client.tasks.result(client.tasks.submit(queue, type="typed")) == "2.0"
-    assert seen == 2 * [[[1, {"numbers": []}], Plan([3]), [Cat(lives=9)], Dog(tricks=1)]]
+    assert seen == 2 * [[(1, Plan([])), Plan([3]), [Cat(lives=9)], Dog(tricks=1)]]
 
 
 def test_redrive_continues_at_the_failed_step(client: vectord.Client, queue: str) -> None:
@@ -164,10 +164,7 @@ def test_redrive_continues_at_the_failed_step(client: vectord.Client, queue: str
 
     def look_up(task: RunningTask) -> int:
         task.step("first", calls.append, "first")
-        try:
-            return task.step("user", lambda: users["eve"])
-        except KeyError:
-            return task.step("user", lambda: users["eve"])  # a failed step may be repeated
+        return task.step("user", lambda: users["eve"])
 
     with worker_of(queue, look_up):
         task = client.tasks.submit(queue, max_attempts=1)
@@ -192,15 +189,13 @@ def test_mistakes_are_final(client: vectord.Client, queue: str) -> None:
             if e.code == "blocking_wait":
                 raise
 
-    def f(code: str, mistake: Callable[[RunningTask], object], attempts: int = 1) -> None:
+    def f(code: str, mistake: Callable[[RunningTask], object]) -> None:
         mistakes.append(mistake)
         task = end_of(client, client.tasks.submit(queue, len(mistakes) - 1, type="mistaken"))
-        assert (task.error and task.error.code, task.attempt) == (code, attempts)
+        assert (task.error and task.error.code, task.attempt) == (code, 1)
 
     with worker_of(queue, mistaken):
         f("duplicate_step", lambda task: [task.step("a", int), task.step("a", int)])
-        f("step_conflict", lambda task: task.sleep("a", 0) if task.attempt == 1 else task.step("a", int), 2)
-        f("nested_step", lambda task: task.step("a", task.step, "b", int))
         f("nested_step", lambda task: task.step("a", task.sleep, "b", 1))
         f("nested_step", lambda task: task.step("a", task.submit, queue))
         f("invalid_step", lambda task: task.step("x" * 129, int))
@@ -388,6 +383,7 @@ def test_running_steps_finish(client: vectord.Client, queue: str, kind: str, oth
         await asyncio.to_thread(began.wait)
         if other == "fails" and task.attempt == 1:
             raise ValueError("beside a step")
+        ended.set()  # a wait in a branch lets the step finish first
         await task.sleep("nap", 0)
 
     async def gather(task: AsyncRunningTask) -> None:
@@ -566,4 +562,4 @@ def test_cancel_a_run(client: vectord.Client, queue: str) -> None:
         task = client.tasks.submit(queue, type="parent")
         eventually("the wait", lambda: client.tasks.get(task).status == "blocked")
         client.runs.cancel(client.runs.get(task).tasks[1].task_id)
-    assert [one.status for one in client.runs.wait(task).tasks] == ["cancelled", "cancelled"]
+        assert [one.status for one in client.runs.wait(task).tasks] == ["cancelled", "cancelled"]

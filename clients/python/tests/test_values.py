@@ -144,7 +144,7 @@ def test_other_values() -> None:
         refused(value, "JSON has no number")
     refused(Cents(9), "Cents.amount")
     refused({1: "a", "1": "b"}, "two keys")
-    refused(Name("a"), "Name is no JSON")
+    assert encode(Name("a")) == b'"a"'
 
 
 def test_results_of_steps() -> None:
@@ -214,11 +214,11 @@ def test_through_the_server(client: vectord.Client, queue: str) -> None:
         return [given, step, child]
 
     @worker.task
-    def clock(task: vectord.RunningTask) -> None:
-        task.step("now", lambda: datetime.datetime.now())
+    def leak(task: vectord.RunningTask) -> None:
+        task.step("secret", lambda: pydantic.SecretStr("swordfish"))
 
     with worker:
-        ids = [client.tasks.submit(queue, YEN, type="book"), client.tasks.submit(queue, type="clock")]
+        ids = [client.tasks.submit(queue, YEN, type="book"), client.tasks.submit(queue, type="leak")]
         booked, failure = client.tasks.results(ids, return_exceptions=True, timeout=GIVE_UP_SECONDS)
         assert [Invoice.model_validate(one) for one in booked] == 3 * [YEN]
         assert failure.code == "invalid_result"

@@ -13,7 +13,9 @@ from ._options import ChildOptions, NewTask, TaskOptions
 from ._sync.client import Client
 from ._sync.documents import Documents
 from ._sync.memories import Memories
-from ._worker.running import AsyncRunningTask, Child, RunningTask
+from ._worker.policy import StepPolicy
+from ._worker.running import AsyncRunningTask, RunningTask, current_task
+from ._worker.waits import Ask, Child, First, Receive, Sleep
 from .errors import (
     ChildFailed,
     Conflict,
@@ -28,6 +30,7 @@ from .errors import (
     Retry,
     StepFailed,
     Stopped,
+    Suspended,
     TaskCancelled,
     TaskEnded,
     TaskFailed,
@@ -48,6 +51,7 @@ from .models import (
     Memory,
     Passage,
     Parent,
+    Question,
     Queue,
     RoutingExample,
     Run,
@@ -70,6 +74,7 @@ from .worker import Worker
 __all__ = [
     "Agent",
     "AgentLoad",
+    "Ask",
     "AsyncClient",
     "AsyncDocuments",
     "AsyncMemories",
@@ -87,6 +92,7 @@ __all__ = [
     "Event",
     "EventsLost",
     "Fail",
+    "First",
     "Flag",
     "FlagInfo",
     "FlagSettings",
@@ -106,9 +112,11 @@ __all__ = [
     "Owner",
     "Parent",
     "Passage",
+    "Question",
     "Queue",
     "QueueFull",
     "QueueSettings",
+    "Receive",
     "Retry",
     "RoutingExample",
     "Run",
@@ -117,14 +125,17 @@ __all__ = [
     "ScheduleInfo",
     "Selection",
     "Server",
+    "Sleep",
     "State",
     "StateValue",
     "Step",
     "StepFailed",
+    "StepPolicy",
     "Stopped",
     "StoredDocument",
     "StoredMemory",
     "StreamEvent",
+    "Suspended",
     "Task",
     "TaskCancelled",
     "TaskEnded",
@@ -135,5 +146,6 @@ __all__ = [
     "Unavailable",
     "VectordError",
     "Worker",
+    "current_task",
     "local",
 ]

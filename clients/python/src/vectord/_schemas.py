@@ -21,6 +21,21 @@ class TaskError:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Question:
+    name: str
+    question: Any
+    choices: list[str] | None = None
+    """
+    The only answers. Absent: any JSON.
+    """
+
+    until: datetime | None = None
+    """
+    When the question times out.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
 class State:
     key: str
     version: int
@@ -113,6 +128,25 @@ class RoutingExample:
 
 
 @dataclass(frozen=True, kw_only=True)
+class QueueVersion:
+    version: str
+    agents: int
+    """
+    Active agents of this version.
+    """
+
+    tasks: int
+    """
+    Unfinished tasks of this version.
+    """
+
+    parked: int
+    """
+    Parked ones among these tasks.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
 class Backoff:
     initial_ms: int | None = None
     factor: float | None = None
@@ -127,6 +161,11 @@ class RateLimit:
     """
 
     per_second: float | None = None
+    steps: str | None = None
+    """
+    Counts the tries of steps with this name instead of leases. It may end with *.
+    """
+
     burst: int | None = None
 
 
@@ -137,11 +176,17 @@ class RateLimitPerKey:
     """
 
     per_second: float | None = None
+    steps: str | None = None
+    """
+    Counts the tries of steps with this name instead of leases. It may end with *.
+    """
+
     burst: int | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
 class Fairness:
+    max_runs_per_key: int | None = None
     max_in_flight_per_key: int | None = None
     rate_limit_per_key: RateLimitPerKey | None = None
     """
@@ -362,6 +407,7 @@ class Attempt:
         "input_required",
         "waiting",
         "delayed",
+        "parked",
     ]
     ended_at: datetime | None = None
     error: TaskError | None = None
@@ -420,6 +466,7 @@ class Queue:
     An agent has asked that no task is leased before this time.
     """
 
+    versions: list[QueueVersion] | None = None
     stalled: str | None = None
     """
     Why one of the oldest tasks will wait until somebody acts. Absent if there is no such task.
@@ -507,6 +554,7 @@ class Agent:
     vectors: list[list[float]] | None = None
     texts: list[str] | None = None
     functions: list[AgentFunction] | None = None
+    version: str | None = None
     capabilities: list[str] | None = None
     labels: dict[str, str] | None = None
 
@@ -559,6 +607,37 @@ class Task:
     steps: int | None = None
     """
     The number of stored steps.
+    """
+
+    steps_epoch: int | None = None
+    """
+    Changes when steps that have ended are changed or forgotten.
+    """
+
+    questions: list[Question] | None = None
+    """
+    The open questions, the oldest first.
+    """
+
+    unread_messages: int | None = None
+    version: str | None = None
+    """
+    Agents of this version get the task, as long as there is one.
+    """
+
+    parked: bool | None = None
+    """
+    Its steps do not fit the code of its last agent.
+    """
+
+    undoing: bool | None = None
+    """
+    It was stopped, and may only run steps that undo its work.
+    """
+
+    limited_steps: list[str] | None = None
+    """
+    The steps that rate limits count. Only when the task is leased.
     """
 
     lease_id: str | None = None

@@ -3,17 +3,38 @@
 from __future__ import annotations
 
 import contextvars
+import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from . import errors
 
 if TYPE_CHECKING:
-    from ._worker.journal import Journal, Step
+    from ._worker.journal import Journal
+    from ._worker.running import BaseTask
+
+
+class Try:
+    """One call of the function of a step."""
+
+    __slots__ = ("abandoned", "announced", "began", "running", "step")
+
+    def __init__(self, step: str, *, announced: bool) -> None:
+        self.step = step
+        self.began = time.perf_counter()
+        self.running = True
+        self.announced = announced
+        """The server knows that it runs."""
+        self.abandoned = False
+        """It has timed out, but its thread may go on."""
+
+    def seconds(self) -> float:
+        return time.perf_counter() - self.began
 
 
 class Scope(NamedTuple):
     journal: Journal
-    step: Step | None
+    task: BaseTask
+    trying: Try | None
 
 
 current: contextvars.ContextVar[Scope | None] = contextvars.ContextVar("vectord", default=None)

@@ -109,7 +109,7 @@ def _check(value: Any) -> None:
             _check(item)
     elif isinstance(value, enum.Enum):
         _check(value.value)
-    elif not _is_model(value) and (fields := _fields(value)) is not None:  # _dump_model checks models
+    elif not _is_model(value) and (fields := fields_of(value)) is not None:  # _dump_model checks models
         if not _reads_back(value, _encode(value)):
             _check(fields)
 
@@ -138,12 +138,12 @@ def require_same(given: Any, got: Any, path: str) -> None:
     kind, new_kind = given.__class__, got.__class__
     if kind in _JSON and kind is not new_kind and (new_kind not in _JSON or (kind is str and got is not None)):
         return
-    if (fields := _fields(given)) is not None:
+    if (fields := fields_of(given)) is not None:
         if new_kind is dict:
             encode(given)
             return
         if isinstance(given, new_kind) or issubclass(new_kind, kind):
-            new_fields = _fields(got) or {}
+            new_fields = fields_of(got) or {}
             for name, field in fields.items():
                 require_same(field, new_fields.get(name, _ABSENT), f"{path}.{name}")
             return
@@ -167,7 +167,12 @@ def _equal(a: Any, b: Any) -> bool:
     same_class = type(a) is type(b)
     if same_class and isinstance(a, datetime.datetime):
         return a.isoformat() == b.isoformat()  # == is false between zones in the hour that clocks repeat
-    if same_class and b.__class__.__eq__ is object.__eq__ and not issubclass(type(b), enum.Enum) and _fields(b) is None:
+    if (
+        same_class
+        and b.__class__.__eq__ is object.__eq__
+        and not issubclass(type(b), enum.Enum)
+        and fields_of(b) is None
+    ):
         return True  # it cannot be compared, so trust the serializer that its model has for it
     try:
         return bool(a == b)
@@ -179,7 +184,7 @@ def _is_model(value: object) -> bool:
     return hasattr(type(value), "model_fields")
 
 
-def _fields(value: Any) -> dict[str, Any] | None:
+def fields_of(value: Any) -> dict[str, Any] | None:
     """Returns the fields of an object by their names, or None for other values."""
     kind = value.__class__
     if _is_model(value):
@@ -196,7 +201,10 @@ def _fields(value: Any) -> dict[str, Any] | None:
 
 
 def _dump_model(model: Any) -> msgspec.Raw:
-    """Returns a pydantic model as JSON from which its class reads the same fields."""
+    """Returns a subclass of str as its text, and a pydantic model as JSON from which its class
+    reads the same fields."""
+    if isinstance(model, str):  # a subclass, such as the text of a message in LangChain
+        return msgspec.Raw(_encode(str.__str__(model)))
     if not _is_model(model):
         raise TypeError(f"{type(model).__name__} is no JSON: use a dict, a dataclass or a pydantic model")
     unread: list[bytes] = []
@@ -215,7 +223,7 @@ def _dump_model(model: Any) -> msgspec.Raw:
         if field.exclude:
             default = _ABSENT if field.is_required() else field.get_default(call_default_factory=True)
             require_same(getattr(model, name, None), default, f"{type(model).__name__}.{name}")
-    encode(_fields(model))  # refuses fields such as a SecretStr
+    encode(fields_of(model))  # refuses fields such as a SecretStr
     return msgspec.Raw(unread[0])
 
 
@@ -243,7 +251,7 @@ def _with_aliases(value: Any, dump: Any) -> Any:
         return {key: _with_aliases(value.get(key, item), dump[key]) for key, item in items.items()}
     if not _is_model(value) or not isinstance(dump, dict):
         return dump
-    fields, moved = _fields(value) or {}, dict[Any, Any]()
+    fields, moved = fields_of(value) or {}, dict[Any, Any]()
     for name, item in dump.items():
         alias: Any = getattr(kind.model_fields.get(name), "validation_alias", None)
         if alias is None or kind.model_config.get("validate_by_alias") is False:

@@ -90,12 +90,13 @@ class TaskCancelled(VectordError):
 
 
 class Retry(Exception):
-    """Raise it in a worker's function to try the task again.
+    """Raise it in a step to try the step again, or outside of steps to try the task again.
 
-    With `after`, the task waits at least that long and loses no attempt, which suits a provider's
-    429. `after` is a number of seconds, a timedelta, a time, or the text of a Retry-After header.
-    `whole_queue` holds back the other tasks of the queue, too. Delays end at the task's deadline,
-    or without one after a day. Without `after`, the attempt has failed, as with any exception.
+    With `after`, the step or the task waits at least that long and loses no retry, which suits a
+    provider's 429. `after` is a number of seconds, a timedelta, a time, or the text of a
+    Retry-After header. `whole_queue` holds back the other tasks of the queue, too. Delays end at
+    the task's deadline, or without one after a day. Without `after`, it is like any other
+    exception.
     """
 
     def __init__(
@@ -120,7 +121,8 @@ class NotForMe(Exception):
 
 
 class Fail(Exception):
-    """Raise it in a worker's function to fail the task for good, without further attempts."""
+    """Raise it in a worker's function to fail its step or its task for good, without further
+    tries."""
 
     def __init__(self, message: str = "", *, code: str = "failed") -> None:
         super().__init__(message)
@@ -147,11 +149,7 @@ class ChildFailed(Fail):
 
 
 class StepFailed(Exception):
-    """Raised by `task.step` instead of calling the function, if an earlier run has caught an error
-    of this step and gone on. So the function takes the same branch again.
-
-    Uncaught, it fails the attempt as any error does, and the next attempt runs the step.
-    """
+    """Raised by `task.step` for a stored error whose own class this program cannot make."""
 
     def __init__(self, step: str, code: str, message: str) -> None:
         super().__init__(message)
@@ -164,6 +162,16 @@ class StepFailed(Exception):
 class Stopped(BaseException):
     """Raised inside a worker's function whose result nobody wants any more.
 
-    The task was cancelled, has passed its timeout or belongs to another worker, or the worker shuts
-    down. It is no Exception, so that `except Exception` does not hide it. Clean up in `finally`.
+    The task was cancelled, has passed its deadline or its timeout, or belongs to another worker, or
+    the worker shuts down. It is no Exception, so that `except Exception` does not hide it. After a
+    cancellation or a deadline, the steps in the `except` and `finally` blocks that it passes still
+    run.
+    """
+
+
+class Suspended(BaseException):
+    """Ends a worker's function that must wait. The function runs again later.
+
+    It is no Exception, so that `except Exception` does not hide it. Catching it changes nothing:
+    the task waits, and no further step begins.
     """

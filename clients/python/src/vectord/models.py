@@ -15,6 +15,7 @@ from ._schemas import (
     Flag,
     FlagInfo,
     Parent,
+    Question,
     Queue,
     RoutingExample,
     Schedule,
@@ -40,6 +41,7 @@ __all__ = [
     "Parent",
     "Purge",
     "PurgingNode",
+    "Question",
     "Queue",
     "RoutingExample",
     "Run",
@@ -74,28 +76,39 @@ class Event(msgspec.Struct, kw_only=True, frozen=True):
 
 
 class Step(msgspec.Struct, kw_only=True, frozen=True):
-    """A step of a task: the call of a function, a sleep, a child or a question."""
+    """A step of a task: the call of a function, a child, or a wait."""
 
     number: int
     name: str
-    kind: Literal["function", "sleep", "task", "question"]
-    status: Literal["waiting", "completed", "failed"]
+    kind: Literal["function", "sleep", "task", "question", "message", "race"]
+    status: Literal["running", "waiting", "completed", "failed", "cancelled"]
     attempt: int
     started_at: datetime.datetime
     ended_at: datetime.datetime | None = None
+    until: datetime.datetime | None = None
+    """The end of a sleep, a backoff or a timeout."""
+    input: Any = None
+    """The arguments of the function, shortened."""
     result: Any = None
-    """What the function or the child has returned, or the answer to the question."""
+    """What the function or the child has returned, the answer, the message, or the name of the
+    winner."""
     result_bytes: int = 0
     error: TaskError | None = None
+    failures: int = 0
+    """How many tries of the function have failed."""
     handled: bool = False
-    """The function has caught the error, and gone on."""
+    """A later step has begun after the function saw the error."""
     task_id: str | None = None
     """The id of the child."""
     queue: str | None = None
     """The queue of the child."""
-    until: datetime.datetime | None = None
-    """The end of the sleep."""
     question: Any = None
+    choices: list[str] | None = None
+    answered_by: str | None = None
+    """Who has answered the question, or sent the message."""
+    topic: str | None = None
+    race: list[str] | None = None
+    """The names of the steps that compete."""
 
 
 class StreamEvent(msgspec.Struct, kw_only=True, frozen=True):
@@ -103,9 +116,12 @@ class StreamEvent(msgspec.Struct, kw_only=True, frozen=True):
 
     id: int
     """To continue after an event, pass its id as `after`."""
-    type: Literal["chunk", "attempt", "truncated", "end"]
-    """After "attempt", drop the earlier chunks with the same `step`, because they come again.
-    "truncated" says that the oldest chunks are gone. "end" is the last event."""
+    type: Literal["chunk", "attempt", "question", "truncated", "end"]
+    """After "attempt", drop the earlier chunks with the same `step`, because their try has failed.
+    "question" says that the task asks the question `step`. "truncated" says that chunks are gone.
+    "end" is the last event."""
+    task_id: str | None = None
+    """The task that has sent it, in the stream of a run."""
     attempt: int = 0
     step: str | None = None
     time: datetime.datetime | None = None

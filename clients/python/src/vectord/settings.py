@@ -70,6 +70,11 @@ class RateLimit(TypedDict):
     """
 
     per_second: NotRequired[float]
+    steps: NotRequired[str]
+    """
+    Counts the tries of steps with this name instead of leases. It may end with *.
+    """
+
     burst: NotRequired[int]
 
 
@@ -79,10 +84,16 @@ class RateLimitPerKey(TypedDict):
     """
 
     per_second: NotRequired[float]
+    steps: NotRequired[str]
+    """
+    Counts the tries of steps with this name instead of leases. It may end with *.
+    """
+
     burst: NotRequired[int]
 
 
 class Fairness(TypedDict):
+    max_runs_per_key: NotRequired[int]
     max_in_flight_per_key: NotRequired[int]
     rate_limit_per_key: NotRequired[RateLimitPerKey]
     """

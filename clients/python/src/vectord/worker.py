@@ -14,7 +14,7 @@ from typing import Any, Self, TypeVar, overload
 
 from . import _forks, _requests
 from ._async.transport import AsyncTransport
-from ._worker import logs, names, process, signals
+from ._worker import logs, names, process, signals, version
 from ._worker.engine import Engine
 from ._worker.functions import Function
 from ._worker.logs import logger
@@ -49,6 +49,9 @@ class Worker:
     capabilities that tasks may ask for, and `texts` describe the worker as a whole. `grace` is how
     many seconds functions have to finish when the worker is told to stop.
 
+    A task with steps stays with workers of the same `version` as long as there is one. The default
+    is the variable VECTORD_VERSION, or else a hash of the program's own files and the tags.
+
     A worker needs no `name`: it takes the first one that is free on its machine, and after a crash
     it gives back at once what it held. If machines share their temporary folder or their host name,
     name the workers yourself.
@@ -60,6 +63,7 @@ class Worker:
         url: str | Sequence[str] | None = None,
         api_key: str | None = None,
         name: str | None = None,
+        version: str | None = None,
         concurrency: int = 1,
         processes: int = 0,
         texts: Sequence[str] = (),
@@ -74,6 +78,7 @@ class Worker:
         self._url = url
         self._api_key = api_key
         self._name = name
+        self._version = version
         self._concurrency = concurrency
         self._processes = processes
         self._texts = tuple(texts)
@@ -182,14 +187,15 @@ class Worker:
         name = names.take(transport.url, self._queues, self._name, 2 * places)  # threads and the event loop
         try:
             sender = Sender(self._url, self._api_key)
-            engine = Engine(
-                transport, sender, name, self._queues, functions, self._texts, self._tags, places, setup, self._grace
-            )
+            code = self._version or version.default((function.call for function in functions.values()), self._tags)
+            about = self._queues, functions, self._texts, self._tags, code
+            engine = Engine(transport, sender, name, *about, places, setup, self._grace)
             started(engine)
 
             def tell() -> None:
                 queues = ", ".join(self._queues)
-                logger.info("%s does %s for %s at %s", name.text, ", ".join(functions), queues, transport.url)
+                does = ", ".join(functions)
+                logger.info("%s does %s for %s at %s, in version %s", name.text, does, queues, transport.url, code)
                 ready()
 
             with logs.collecting():

@@ -50,9 +50,9 @@ async def follow(
         await _pause(transport, failures)
 
 
-async def stream(transport: AsyncTransport, task_id: str, after: int) -> AsyncIterator[models.StreamEvent]:
-    """Yields a task's stream up to its end, and continues when the connection breaks."""
-    path = _requests.path("tasks", task_id, "stream")
+async def stream(transport: AsyncTransport, path: str, after: int) -> AsyncIterator[models.StreamEvent]:
+    """Yields the stream of a task or a run up to its end, and continues when the connection
+    breaks."""
     failures = 0
     while True:
         ended = False

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import time
+from collections.abc import AsyncIterator
 
 from .. import _requests, _scope, models
+from . import events
 from .transport import AsyncTransport
 
 
@@ -38,6 +40,11 @@ class AsyncRuns:
     async def _get(self, task_id: str, wait: float) -> models.Run:
         path = _requests.path("tasks", task_id, "run")
         return await self._transport.call("GET", path, models.Run, query={"wait_ms": int(wait * 1000)}, wait=wait)
+
+    def stream(self, task_id: str, *, after: int = 0) -> AsyncIterator[models.StreamEvent]:
+        """Like `client.tasks.stream`, for all tasks of a run until its end. Each event has a
+        `task_id`."""
+        return events.stream(self._transport, _requests.path("tasks", task_id, "run", "stream"), after)
 
     async def cancel(self, task_id: str) -> models.Run:
         """Cancels all tasks of a run that have not ended."""

@@ -51,9 +51,9 @@ def follow(
         _pause(transport, failures)
 
 
-def stream(transport: Transport, task_id: str, after: int) -> Iterator[models.StreamEvent]:
-    """Yields a task's stream up to its end, and continues when the connection breaks."""
-    path = _requests.path("tasks", task_id, "stream")
+def stream(transport: Transport, path: str, after: int) -> Iterator[models.StreamEvent]:
+    """Yields the stream of a task or a run up to its end, and continues when the connection
+    breaks."""
     failures = 0
     while True:
         ended = False

@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 
 from .. import _requests, _scope, models
+from . import events
 from .transport import Transport
 
 
@@ -39,6 +41,11 @@ class Runs:
     def _get(self, task_id: str, wait: float) -> models.Run:
         path = _requests.path("tasks", task_id, "run")
         return self._transport.call("GET", path, models.Run, query={"wait_ms": int(wait * 1000)}, wait=wait)
+
+    def stream(self, task_id: str, *, after: int = 0) -> Iterator[models.StreamEvent]:
+        """Like `client.tasks.stream`, for all tasks of a run until its end. Each event has a
+        `task_id`."""
+        return events.stream(self._transport, _requests.path("tasks", task_id, "run", "stream"), after)
 
     def cancel(self, task_id: str) -> models.Run:
         """Cancels all tasks of a run that have not ended."""

@@ -199,7 +199,7 @@ class Tasks:
         It begins with the first chunk, or after the event with the id `after`, and continues there
         when the connection breaks. If the server no longer has the next chunk, it raises EventsLost.
         """
-        return events.stream(self._transport, task_id, after)
+        return events.stream(self._transport, _requests.path("tasks", task_id, "stream"), after)
 
     def steps(self, task_id: str, *, with_result: bool = True) -> Steps:
         """Returns the steps of a task, the oldest first."""
@@ -272,21 +272,56 @@ class Tasks:
         path = _requests.path("tasks", task_id, "reassign")
         return self._transport.call("POST", path, models.Task, {"agent_id": agent_id})
 
-    def answer(self, task_id: str, answer: object, *, attempt: int | None = None) -> models.Task:
-        """Answers the question of a task, which then continues. The question is its
-        `input_request`.
+    def answer(
+        self,
+        task_id: str,
+        answer: object,
+        *,
+        name: str | None = None,
+        attempt: int | None = None,
+        by: str | None = None,
+    ) -> models.Task:
+        """Answers one of the `questions` of a task, which then continues.
 
-        Pass the `attempt` that the task had when you read the question. If another question has
-        replaced that one, the error has the code `question_replaced`. Without it, the answer is for
-        whichever question is open.
+        Pass the `name` of the question that you have read. Without it, the answer is for the first
+        open one. `attempt` is what the task had when you read the question: if it has asked anew
+        since then, the error has the code `question_replaced`. The question's step records `by`.
         """
         path = _requests.path("tasks", task_id, "input")
-        body = {"response": answer} if attempt is None else {"response": answer, "attempt": attempt}
+        body = {"response": answer, **_given(name=name, attempt=attempt, by=by)}
         return self._transport.call("POST", path, models.Task, body, repeatable=False)
+
+    def send(
+        self,
+        task_id: str,
+        message: object,
+        *,
+        topic: str = "default",
+        by: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> models.Task:
+        """Sends any JSON up to 1 MiB to a task, which keeps it until `task.receive` asks for it.
+
+        Raises TaskEnded if the task has ended. It ignores a second message with the same key.
+        """
+        body = {"message": message, "topic": topic, "idempotency_key": idempotency_key or _requests.new_key()}
+        path = _requests.path("tasks", task_id, "messages")
+        return self._transport.call("POST", path, models.Task, body | _given(by=by))
+
+    def rerun(self, task_id: str, step: str | None = None) -> models.Task:
+        """Runs a task again from a step, on a worker of any version. The task may wait or have
+        ended.
+
+        It forgets that step and all later ones, and their children are cancelled. Without a step, a
+        parked task tries again with all of its steps.
+        """
+        path = _requests.path("tasks", task_id, "rerun")
+        return self._transport.call("POST", path, models.Task, _given(step=step), repeatable=False)
 
     def redrive(self, queue: str, task_ids: Sequence[str] = ALL) -> int:
         """Gives failed tasks of a queue new attempts, by default all of them, and returns their
-        number. They keep their stored steps, so they continue at the step that has failed."""
+        number. They keep their stored steps, and retry those that failed last: see `rerun` for
+        others."""
         path = _requests.path("queues", queue, "dead_letters", "redrive")
         # Never redrive everything because a variable was not set.
         if task_ids is None:  # pyright: ignore[reportUnnecessaryComparison]
@@ -301,6 +336,10 @@ class Tasks:
 
 
 _running = object()
+
+
+def _given(**fields: object) -> dict[str, object]:
+    return {name: value for name, value in fields.items() if value is not None}
 
 
 def _value(task: _Result) -> Any:

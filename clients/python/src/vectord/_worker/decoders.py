@@ -12,28 +12,36 @@ from typing import Any
 from .._values import DECODERS_KEPT, Decode, decoder
 
 
-def result_decoder(function: Any, returns: Any) -> Decode:
+def result_decoder(function: Any, returns: Any) -> Decode | None:
     """Returns the decoder for the result of a step: that of `returns`, or else of the function's
-    return annotation, or else that of plain JSON."""
+    return annotation. Returns None if it has none, or one that JSON cannot be decoded as."""
     if returns is not None:
         return decoder(returns)
     while isinstance(function, functools.partial):
         function = typing.cast(Any, function).func
     wanted = getattr(function, "__annotations__", {}).get("return", Any)
+    if wanted is Any:
+        return None
+    if isinstance(wanted, str):
+        return _decoder_of_text(wanted, getattr(inspect.unwrap(function), "__module__", ""))
+    return _decoder_of(wanted)
+
+
+def _decoder_of(wanted: Any) -> Decode | None:
     try:
-        if isinstance(wanted, str):
-            wanted = _evaluate(wanted, inspect.unwrap(function).__module__)
         if typing.get_origin(wanted) in (collections.abc.Awaitable, collections.abc.Coroutine):
             wanted = typing.get_args(wanted)[-1]
         return decoder(wanted)
-    except (NameError, TypeError) as e:
-        name = getattr(function, "__name__", "the function")
-        raise TypeError(f"JSON cannot be decoded as the return type of {name}, so pass returns=: {e}") from e
+    except Exception:  # pydantic has errors of its own, for example for `ChatCompletion | Stream[…]`
+        return None
 
 
 @functools.lru_cache(DECODERS_KEPT)
-def _evaluate(annotation: str, module: str) -> Any:
+def _decoder_of_text(annotation: str, module: str) -> Decode | None:
     def holder() -> None: ...
 
     holder.__annotations__ = {"return": annotation}
-    return typing.get_type_hints(holder, getattr(sys.modules.get(module), "__dict__", {}))["return"]
+    try:
+        return _decoder_of(typing.get_type_hints(holder, getattr(sys.modules.get(module), "__dict__", {}))["return"])
+    except (NameError, AttributeError, TypeError):  # it is only for type checkers
+        return None

@@ -17,7 +17,7 @@ from .._async.transport import AsyncTransport
 from .functions import Function, Functions
 from .logs import logger
 from .names import Name
-from .outcomes import Leased, Outcome, failed, refused, released
+from .outcomes import Leased, Outcome, cancelled, failed, refused, released
 from .process import Setup
 from .runners import Runners
 from .sender import JSON_HEADERS, LOST, OUTAGE, Sender
@@ -79,6 +79,7 @@ class _Held(msgspec.Struct):
     progress: bytes | None = None  # not sent yet
     stopped_at: float | None = None  # when the function was interrupted
     timed_out: bool = False
+    cancelled: bool = False
 
 
 class Engine:
@@ -93,13 +94,14 @@ class Engine:
         functions: Mapping[str, Function],
         texts: Sequence[str],
         tags: Sequence[str],
+        version: str,
         places: int,
         setup: Setup | None,
         grace: float,
     ) -> None:
         self._transport = transport
         self._name = name
-        self._config: dict[str, Any] = {"queues": queues, "texts": texts, "capabilities": tags}
+        self._config: dict[str, Any] = {"queues": queues, "texts": texts, "capabilities": tags, "version": version}
         self._config["functions"] = [function.registration() for function in functions.values()]
         self._places = places
         self._capacity = self._places
@@ -260,6 +262,8 @@ class Engine:
                 if (held := self._held.get(outcome.lease_id)) and held.timed_out and outcome.call == "release":
                     message = f"the attempt took longer than {held.leased.timeout_seconds} s"
                     outcome = failed(outcome, "attempt_timeout", message)
+                elif held and held.cancelled and outcome.stopped:
+                    outcome = cancelled(outcome)
                 self._seconds += outcome.seconds
                 self._measured += outcome.seconds > 0  # others did not run
                 if outcome.call in batches:
@@ -402,15 +406,19 @@ class Engine:
             if held.progress is progress:  # there is no newer one
                 held.progress = None
             held.renew_at = begin + _lease_seconds(held.leased) / 3
+            held.cancelled |= outcome.cancel_requested
             if outcome.cancel_requested or outcome.error:
                 self._interrupt(held)
 
     async def _stop_cancelled(self) -> None:
         """Interrupts the functions whose tasks were cancelled."""
         path = _requests.path("agents", self._name.text, "heartbeat")
-        cancelled = (await self._transport.call("POST", path, _News, {}, retry_seconds=0)).cancel_requested
-        for held in list(self._held.values()) if cancelled else ():
-            if held.leased.task_id in cancelled:
+        # The news may be about an earlier lease of the same task.
+        asked = [held for held in self._held.values() if not held.leased.undoing]
+        ids = (await self._transport.call("POST", path, _News, {}, retry_seconds=0)).cancel_requested
+        for held in asked if ids else ():
+            if held.leased.task_id in ids and held.leased.lease_id in self._held:
+                held.cancelled = True
                 self._interrupt(held)
 
     # The end.

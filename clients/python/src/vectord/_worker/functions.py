@@ -9,6 +9,7 @@ import functools
 import inspect
 import threading
 import time
+import traceback
 import typing
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -19,7 +20,7 @@ from .. import _scope, errors
 from .._values import decoder
 from . import outcomes
 from .interrupter import Interrupter
-from .journal import Journal, Suspended
+from .journal import Journal
 from .logs import logger
 from .outcomes import Leased, Outcome, failed, released
 from .running import AsyncRunningTask, BaseTask, Report, RunningTask
@@ -39,7 +40,7 @@ class Function:
         self.description = description
         self.examples = tuple(examples)
         self.is_async = inspect.iscoroutinefunction(call)
-        self.task_class: type[BaseTask] = BaseTask
+        self.task_class: type[BaseTask] = AsyncRunningTask if self.is_async else RunningTask
         self._task_parameter: str | None = None
         input_type: Any = None
         self._input_parameter: str | None = None  # set if the input cannot be the first argument
@@ -112,10 +113,20 @@ class Call:
         """Interrupts the function. It can still store its last log lines."""
         self._journal.stop()
 
-    def abandon(self) -> None:
+    def abandon(self) -> Outcome:
         """Makes sure that the function stores nothing more, whether it ends or not."""
         self._journal.stop()
         self._journal.close()
+        return self._interrupted()
+
+    def _interrupted(self) -> Outcome:
+        """Returns the outcome of a function that was told to stop."""
+        journal = self._journal
+        if journal.outbox.cancel_requested and not journal.may_undo:
+            return outcomes.cancelled(self.leased)
+        outcome = released(self.leased)
+        outcome.stopped = not journal.may_undo
+        return outcome
 
     def _interrupt(self) -> None:
         self._interrupter.interrupt()
@@ -180,8 +191,13 @@ class Call:
             wanted, known = self.leased.function or self.leased.type, ", ".join(sorted(self._functions.by_name))
             raise errors.Retry(f"this worker has no function {wanted!r}, only {known}", code="unknown_type")
         self._task = self._function.task_class(self._journal, self._functions.report)
-        _scope.current.set(_scope.Scope(self._journal, None))
-        return self._function.bind(self._task, self.leased.payload)
+        _scope.current.set(_scope.Scope(self._journal, self._task, None))
+        try:
+            return self._function.bind(self._task, self.leased.payload)
+        except errors.Fail as e:
+            if self.leased.steps:  # it has fitted the code that stored these
+                self._journal.park(str(e))
+            raise
 
     def _finish(self, result: object, error: BaseException | None, begin: float) -> Outcome:
         try:
@@ -190,6 +206,10 @@ class Call:
             described = outcomes.describe(e if error is None else error)
             outcome = failed(self.leased, described.code, described.message)
         self._journal.close()
+        if self._journal.known is not None and outcome.call != "complete":
+            self._functions.sender.cache.keep(self.leased.task_id, self._journal.known)
+        if error is not None:  # its frames are in a cycle, and may hold the values of all steps
+            traceback.clear_frames(error.__traceback__)
         outcome.seconds = time.perf_counter() - begin
         return outcome
 
@@ -202,6 +222,11 @@ class Call:
             return released(leased)
         if journal.mistake is not None:
             return self._raised(journal.mistake)
+        if (misfit := journal.misfit) is not None:
+            logger.warning(
+                "parking task %s until a worker of another version starts: %s", leased.task_id, misfit.message
+            )
+            return released(leased, park=True, error=misfit)
         if journal.suspended:
             return journal.waiting()
         if error is None:
@@ -211,11 +236,10 @@ class Call:
             except errors.Fail as e:
                 return self._raised(e)
         # Libraries let CancelledError escape, too. The attempt is free only if the worker ended it.
-        if journal.cancelled.is_set() and isinstance(
-            outcomes.decisive(error), (errors.Stopped, asyncio.CancelledError)
-        ):
-            return released(leased)
-        return self._raised(error)
+        stopped = isinstance(outcomes.decisive(error), (errors.Stopped, asyncio.CancelledError))
+        if journal.cancelled.is_set() and (stopped or journal.may_undo):
+            return self._interrupted()
+        return outcomes.cancelled(leased) if stopped and leased.undoing else self._raised(error)
 
     def _raised(self, error: BaseException) -> Outcome:
         leased = self.leased
@@ -233,7 +257,7 @@ def new_loop() -> asyncio.AbstractEventLoop:
 
     def report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         # A function that was suspended or stopped leaves behind asyncio tasks that nobody awaits.
-        if not isinstance(context.get("exception"), (Suspended, errors.Stopped)):
+        if not isinstance(context.get("exception"), (errors.Suspended, errors.Stopped)):
             loop.default_exception_handler(context)
 
     loop = asyncio.new_event_loop()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import concurrent.futures
+import contextvars
 import ctypes
 import threading
 from collections.abc import Callable
@@ -46,6 +48,23 @@ class Interrupter:
             # ends.
             self._leave()
             raise
+
+    def run_within(self, seconds: float, function: Callable[[], T]) -> concurrent.futures.Future[T] | None:
+        """Runs the function in a thread of its own, because one that waits in C code cannot be
+        ended. Returns its outcome, or interrupts it and returns None if it takes too long."""
+        outcome: concurrent.futures.Future[T] = concurrent.futures.Future()
+
+        def run() -> None:
+            try:
+                outcome.set_result(self.run(function))
+            except BaseException as e:
+                outcome.set_exception(e)
+
+        threading.Thread(target=contextvars.copy_context().run, args=(run,), name="vectord-try", daemon=True).start()
+        if concurrent.futures.wait([outcome], seconds).done:
+            return outcome
+        self.interrupt()
+        return None
 
     def _leave(self) -> None:
         with self._lock:

@@ -2,12 +2,14 @@
 
 A wait that is not over ends the function by raising Suspended. The journal remembers the wait, so
 it holds even if the function catches that. From then on no step begins, but running steps finish
-and are stored. The same is true after a mistake that is final, and after the function has ended.
+and are stored. The same is true after a mistake that is final, after a step that does not fit the
+code, and after the function has ended.
 """
 
 from __future__ import annotations
 
 import asyncio
+import collections
 import dataclasses
 import hashlib
 import re
@@ -19,59 +21,51 @@ from typing import Any, NoReturn
 import msgspec
 
 from .. import _forks, _json, _requests, _scope, errors, models
-from .._values import Decode, require_same
-from . import outcomes
+from .._values import Decode
+from . import failures, outcomes, shapes
+from .cache import Known, Stored
 from .logs import Level
 from .outcomes import RESULT_BYTES_MAX, Leased, Outcome
+from .policy import StepPolicy, retry_fields
 from .sender import Entry, Outbox, Sender, Signal, wake
 
 NAME_BYTES_MAX = 128
 CHUNK_BYTES_MAX = 64 << 10
 LINE_BYTES_MAX = 4 << 10
+QUESTION_BYTES_MAX = 1 << 20
 UNSENT_BYTES_MAX = 1 << 20
 """Beyond this, `stream` waits for the server, and log lines are dropped."""
 
-UNVISITED_ANSWERS_MAX = 5
-"""How many answers a function may pass over before its questions count as unstable."""
+RUNNING_AFTER_SECONDS = 0.5
+"""How long a try runs before the server learns of it."""
+
+ERROR_PATIENCE_SECONDS = 0.1
+"""How long a replay waits for another branch to reach an earlier error."""
+
+ASK_PREFIX = "ask "  # of the names of questions that the function has not named
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
-_NULL = msgspec.Raw(b"null")
 
 
-class Suspended(BaseException):
-    """Ends a function that waits. It is no Exception, so `except Exception` does not hide it."""
-
-
-class Stored(msgspec.Struct):
-    """A step that the server has."""
+@dataclasses.dataclass(eq=False, slots=True)
+class Step:
+    """A function step that has begun in this run."""
 
     name: str
-    kind: str
-    status: str
-    result: msgspec.Raw = _NULL
-    error: models.TaskError | None = None
-    handled: bool = False
-    task_id: str = ""
-    queue: str = ""
-
-
-class _Page(msgspec.Struct):
-    steps: list[Stored]
-    next_after: int | None = None
-
-
-class Step:
-    """A step whose function has begun."""
-
-    __slots__ = ("began", "interrupt", "name", "result", "running")
-
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.began = time.perf_counter()
-        self.running = True
-        self.result: bytes | None = None
-        self.interrupt: Callable[[], object] | None = None
-        """Ends the step, unless it runs in the function's own thread. Any thread may call it."""
+    failures: int
+    input: bytes | None = None
+    handles: Sequence[str] = ()
+    running: bool = True
+    trying: _scope.Try | None = None
+    """The try whose function is running."""
+    reported: Stored | None = None
+    """The step as it will be, unless the server wants another try."""
+    outcome: Stored | None = None
+    """Set once the step has ended."""
+    value: Any = None
+    """The result of the last try as a later run gets it, or its original error."""
+    interrupt: Callable[[], object] | None = None
+    """Ends the step, unless it runs in the function's own thread. Any thread may call it."""
 
 
 class Journal:
@@ -81,20 +75,32 @@ class Journal:
         self.leased = leased
         self.outbox = Outbox(sender, leased, self.stop)
         self.cancelled = threading.Event()
-        self._transport = sender.transport
+        self.known: Known | None = None
+        """Set once `load` has fetched steps."""
+        self._sender = sender
         self._interrupt = interrupt
         self._process = _forks.process()
         self._dropped_lines = 0
         self._lock = threading.RLock()  # guards the fields below, and is taken before the outbox's
-        self._stored: dict[str, Stored] = {}
+        self._stored: Mapping[str, Stored] = {}  # by earlier runs
+        self._given_up: dict[str, Stored] = {}  # steps of this run whose callers were cancelled
         self._used: set[str] = set()
+        self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
+        self._unraised: collections.deque[Stored] = collections.deque()  # see `error_pause`
+        self._seen: dict[str, None] = {}  # failed steps whose errors the function has got, unless handled
         self._running: dict[str, Step] = {}
-        self._idle: Signal | None = None  # wakes when no step runs
-        self._waits: dict[str, None] = {}  # the names of open sleeps and children, in order
-        self._question: Outcome | None = None  # the first one without an answer
-        self._last_question = ""
+        self._idle: list[Signal] = []  # they wake when no step runs
+        self.begun = 0
+        """How many steps have begun."""
+        self._waits: dict[str, None] = {}  # the names of the steps for which the task must wait, in order
+        self._asked: dict[str, int] = {}  # how often this run has asked each question, by its digest
+        self._asked_anew = False  # a question without a name was not stored
         self.suspended = False
         self.mistake: errors.Fail | None = None
+        self.misfit: outcomes.Error | None = None
+        self.may_undo = False
+        """The function was interrupted where a last run would be, too, or has tried to undo
+        something."""
         self._ended = False
 
     # Before the function.
@@ -105,114 +111,204 @@ class Journal:
 
     def load(self) -> None:
         """Fetches the stored steps, and the results of parents that the lease has left out."""
-        leased = self.leased
-        self._transport.session.advance(leased.session)
-        after = 0 if leased.steps else None
-        while after is not None:
-            path = _requests.path("tasks", leased.task_id, "steps")
-            page = self._transport.call("GET", path, _Page, query={"after": after})
-            self._stored.update((step.name, step) for step in page.steps)
-            after = page.next_after
+        leased, transport = self.leased, self._sender.transport
+        transport.session.advance(leased.session)
+        if leased.steps:
+            known = self._sender.cache.take(leased)
+            known.update(transport, leased)
+            self.known, self._stored, self._replays = known, known.by_name, known.ended
+            self._unraised.extend(known.failed)
         parents = leased.parents or []
         for i, parent in enumerate(parents):
             if parent.result_omitted:
-                task = self._transport.call("GET", _requests.path("tasks", parent.task_id), models.Task)
+                task = transport.call("GET", _requests.path("tasks", parent.task_id), models.Task)
                 parents[i] = dataclasses.replace(parent, result=task.result, result_omitted=None)
 
-    # Steps.
+    # Function steps.
 
-    def begin(self, name: str) -> Stored | Step:
-        """Returns the completed step of this name, or else a new one, which needs an `end`.
-        Raises StepFailed, once, if an earlier run has caught the error of the step."""
+    def begin(self, name: str, *, undo: bool) -> Stored | Step:
+        """Returns the step of this name if it has ended or is in a backoff. Otherwise it returns a
+        step to try, which needs an `end`."""
         with self._lock:
-            stored = self._claim(name, "function")
-            if stored is not None and stored.status == "completed":
+            stored = self._claim(name, "function", undo=undo)
+            if stored is not None and (stored.ended or stored.until):
                 return stored
-            if stored is not None and stored.handled:
-                stored.handled = False  # a second use of the name calls the function
-                self._used.discard(name)
-                reason = stored.error or models.TaskError(code="failed")
-                error = errors.StepFailed(name, reason.code, reason.message or "")
-                outcomes.blame(error, name)
-                raise error
-            step = self._running[name] = Step(name)
+            if not self.begun:
+                self._sender.watch(self.announce_tries)
+            self.begun += 1
+            step = self._running[name] = Step(name, stored.failures if stored else 0, handles=list(self._seen))
             return step
 
-    def succeed(self, step: Step, value: object, decode: Decode, signal: Signal) -> tuple[Entry, Any]:
-        """Sends the result of a step. Returns its entry, and the value that a replay would see."""
+    def is_limited(self, name: str) -> bool:
+        """Reports whether each try of a step must ask the rate limit first."""
+        patterns = self.leased.limited_steps
+        return any(name == one or (one.endswith("*") and name.startswith(one[:-1])) for one in patterns)
+
+    def request_turn(self, step: Step, signal: Signal) -> Entry:
+        """Tells the server that a try wants to begin."""
+        step.reported = None
+        return self._send(Entry("step", self._report(step, b'"running":true'), signal, step.name), signal)
+
+    def announce_tries(self, seconds: float = RUNNING_AFTER_SECONDS) -> bool:
+        """Tells the server of the tries that take a while. Returns False once this run has
+        ended."""
+        with self._lock:
+            for step in self._running.values():
+                one = step.trying
+                if one is not None and not one.announced and one.seconds() >= seconds:
+                    one.announced = True
+                    report = self._report(step, b'"running":true,"duration_ms":%d' % (one.seconds() * 1000))
+                    self.outbox.offer(Entry("step", report))
+        return not self.outbox.closed
+
+    def succeed(self, step: Step, value: object, decode: Decode | None, converts: bool, signal: Signal) -> Entry:
+        """Sends the result of a try."""
         try:
-            result = outcomes.encode_within(value, RESULT_BYTES_MAX, "it")
+            stored = shapes.store(value, decode, converts=converts)
+            if len(stored.data) > RESULT_BYTES_MAX:
+                raise ValueError(
+                    f"it has {len(stored.data):,} bytes as JSON, at most {RESULT_BYTES_MAX:,} are possible"
+                )
         except _json.ENCODE_ERRORS as e:
             self.reject("invalid_result", f"the result of the step {step.name!r} cannot be stored: {e}", step.name)
-        decoded = self.decode(step.name, result, decode)
-        try:
-            require_same(value, decoded, "result")
-        except _json.ENCODE_ERRORS as e:
-            message = f"the step {step.name!r} needs the exact type of its result, as an annotation or returns=: {e}"
-            self.reject("invalid_result", message, step.name)
-        step.result = result
-        return self._record(step, b'"result":' + result, signal), decoded
+        step.value = stored.value
+        step.reported = Stored(step.name, "function", "completed", result=msgspec.Raw(stored.data), type=stored.shape)
+        shape = b',"type":' + msgspec.json.encode(stored.shape) if stored.shape else b""
+        return self._end_try(step, b'"result":' + stored.data + shape, signal)
 
-    def fail(self, step: Step, error: Exception, signal: Signal) -> Entry:
-        """Sends the error of a step."""
-        outcomes.blame(error, step.name)
-        return self._record(step, b'"error":' + msgspec.json.encode(outcomes.describe(error)), signal)
+    def fail(self, step: Step, error: Exception, policy: StepPolicy, signal: Signal) -> Entry:
+        """Sends the error of a try. Raises the errors that are no outcome of the step."""
+        if self.cancelled.is_set():  # the error is probably a result of the interruption
+            raise errors.Stopped from error
+        if isinstance(error, errors.NotForMe):
+            raise error
+        described, packed = outcomes.describe(outcomes.decisive(error)), msgspec.Raw(failures.pack(error))
+        described.traceback = outcomes.traceback_of(error)
+        reason = models.TaskError(code=described.code, message=described.message)
+        step.value, step.reported = error, Stored(step.name, "function", "failed", result=packed, error=reason)
+        fields = {"error": described, "result": packed, **retry_fields(policy, error)}
+        return self._end_try(step, msgspec.json.encode(fields)[1:-1], signal)
 
-    def _record(self, step: Step, field: bytes, signal: Signal) -> Entry:
-        milliseconds = (time.perf_counter() - step.began) * 1000
-        data = b'{"name":%b,"duration_ms":%d,%b}' % (_json.encode(step.name), milliseconds, field)
-        entry = Entry("step", data, signal)
+    def _end_try(self, step: Step, fields: bytes, signal: Signal) -> Entry:
+        with self._lock:  # so that no announcement follows
+            one, step.trying = step.trying, None
+        report = self._report(step, b'"duration_ms":%d,%b' % (one.seconds() * 1000 if one else 0, fields))
+        return self._send(Entry("step", report, signal, step.name), signal)
+
+    def _report(self, step: Step, fields: bytes) -> bytes:
+        if step.failures:
+            fields += b',"failures":%d' % step.failures
+        elif step.input is not None:
+            fields += b',"input":' + step.input
+        if step.handles:
+            fields += b',"handles":' + msgspec.json.encode(step.handles)
+        return b'{"name":%b,%b}' % (msgspec.json.encode(step.name), fields)
+
+    def _send(self, entry: Entry, signal: Signal) -> Entry:
         if signal.future is None:
             self.outbox.add_blocking(entry)
         else:
             self.outbox.add(entry)
         return entry
 
+    def backoff(self, step: Step, entry: Entry) -> float:
+        """Takes the response to a report. Returns the seconds until the next try, or 0."""
+        if not entry.stored:
+            raise errors.Stopped
+        if step.handles:
+            with self._lock:
+                self._seen = {name: None for name in self._seen if name not in step.handles}
+        if step.reported is not None and step.reported.status == "failed":
+            step.failures += 1
+        if not entry.retry_in_ms:
+            step.outcome = step.reported
+        step.reported = None
+        return entry.retry_in_ms / 1000
+
     def end(self, step: Step, *, delivered: bool) -> None:
-        """Ends a step. Its name may be used again, unless the caller has got its result."""
+        """Ends a step. Its name may be used again, unless the caller has got its outcome."""
         with self._lock:
-            step.running = False
+            step.running, step.trying = False, None
             self._running.pop(step.name, None)
             if not delivered:
                 self._used.discard(step.name)
-                if step.result is not None:
-                    self._stored[step.name] = Stored(step.name, "function", "completed", msgspec.Raw(step.result))
+                waiting = Stored(step.name, "function", "waiting", failures=step.failures)
+                self._given_up[step.name] = step.outcome or waiting
             if not self._running:
                 self._wake_idle()
 
-    def decode(self, name: str, result: bytes | msgspec.Raw, decode: Decode) -> Any:
-        """Returns the value of a step's result."""
-        try:
-            return decode(result)
-        except _json.ENCODE_ERRORS as e:
-            self.reject("invalid_result", f"the result of the step {name!r} does not fit its type: {e}", name)
+    def error_pause(self, step: Stored, since: float) -> float:
+        """Returns how long to pause before a stored error is raised, or 0. Stored steps return at
+        once, so without that, the error of one branch could overtake one that came first in an
+        earlier run."""
+        with self._lock:
+            if step not in self._unraised:
+                return 0
+            if self._unraised[0] is not step and time.monotonic() - since < ERROR_PATIENCE_SECONDS:
+                return 0.001
+            while self._unraised.popleft() is not step:  # the function no longer has these steps
+                pass
+            return 0
+
+    def outcome(self, step: Stored, decode: Decode | None, cause: Exception | None = None) -> Any:
+        """Returns the result of a step that has ended, or raises its error."""
+        if step.status == "completed":
+            try:
+                return shapes.load(step.result, step.type if step.kind == "function" else "", decode)
+            except _json.ENCODE_ERRORS as e:
+                self.park(f"the stored result of the step {step.name!r} does not fit its type: {e}", step.name)
+        reason = step.error or models.TaskError(code="failed")
+        if step.kind == "function":
+            error = failures.unpack(step.result) or errors.StepFailed(step.name, reason.code, reason.message or "")
+        else:
+            error = TimeoutError(reason.message)
+        self.saw(step)
+        outcomes.blame(error, step.name, stored=outcomes.Error(reason.code, reason.message or ""))
+        raise error from cause or (failures.EarlierTry(reason.traceback) if reason.traceback else None)
+
+    def saw(self, step: Stored) -> None:
+        """Notes that the function gets the error of a step."""
+        if not step.handled:
+            with self._lock:
+                self._seen[step.name] = None
 
     def current_step(self) -> str | None:
-        """Returns the name of the step in whose function the caller runs."""
+        """Returns the name of the step in whose function the caller runs. Raises Stopped in a try
+        that has timed out."""
         scope = _scope.current.get()
-        if scope is not None and scope.journal is self and scope.step is not None and scope.step.running:
-            return scope.step.name
-        return None
+        if scope is None or scope.journal is not self or scope.trying is None:
+            return None
+        if scope.trying.abandoned:
+            raise errors.Stopped
+        return scope.trying.step if scope.trying.running else None
 
-    def _claim(self, name: str, kind: str) -> Stored | None:
-        """Uses up a name, and returns the step that an earlier run has stored under it."""
+    def _claim(self, name: str, kind: str, *, undo: bool = False) -> Stored | None:
+        """Uses up a name, and returns the step that is stored under it."""
         self._refuse_nesting(name)
         self._refuse_fork()
-        if self.cancelled.is_set():
-            raise errors.Stopped
-        if self.suspended or self._ended:
-            raise Suspended
         if self.mistake is not None:
             raise self.mistake
-        if not _is_name(name):
+        stored = (self._given_up.get(name) or self._stored.get(name)) if isinstance(name, str) else None  # pyright: ignore[reportUnnecessaryIsInstance]
+        if stored is None and not _is_name(name):
             expected = f"1 to {NAME_BYTES_MAX} bytes without control characters"
             self.reject("invalid_step", f"{name!r} cannot be the name of a step, expected {expected}")
+        starts = stored is None or (kind == "function" and not stored.ended)
+        if self.cancelled.is_set():
+            self.may_undo |= undo
+            raise errors.Stopped
+        if self.misfit is not None or self._ended or (starts and self.suspended):
+            raise errors.Suspended
         if name in self._used:
             self.reject("duplicate_step", f"the step {name!r} is used twice: give each its own name", name)
-        stored = self._stored.get(name)
         if stored is not None and stored.kind != kind:
-            self.reject("step_conflict", f"the step {name!r} is stored as a {stored.kind}, not a {kind}", name)
+            self.park(f"the step {name!r} is stored as a {stored.kind}, and is a {kind} now", name)
+        if starts and self.leased.undoing and not undo:
+            raise errors.Stopped
         self._used.add(name)
+        if starts:
+            self._replays = 0
+        elif self._replays and stored is not None and stored.ended:
+            self._replays -= 1
         return stored
 
     def _refuse_nesting(self, name: str) -> None:
@@ -230,72 +326,93 @@ class Journal:
         self.mistake = self.mistake or error
         raise error
 
-    # Waits. A method that notes an open wait leaves it to its caller to `suspend`.
+    def park(self, message: str, step: str = "") -> NoReturn:
+        """Ends the function, because what is stored does not fit its code."""
+        self.misfit = self.misfit or outcomes.Error("misfit", outcomes.cut(message, outcomes.MESSAGE_BYTES_MAX), step)
+        raise errors.Suspended
 
-    def spawn(self, name: str, task: Mapping[str, Any], signal: Signal | None) -> Stored | Entry:
-        """Returns the stored child of this name, or sends a new one."""
+    # Waits.
+
+    def open(self, name: str, kind: str, fields: Mapping[str, Any], signal: Signal | None = None) -> Stored | Entry:
+        """Returns the stored step of this name, or sends a new one. It is no function step."""
         with self._lock:
-            stored = self._claim(name, "task")
+            stored = self._claim(name, kind)
             if stored is not None:
+                if stored.type != fields.get("type", ""):
+                    self.park(f"the step {name!r} has asked another question before", name)
                 return stored
+            handles = {"handles": list(self._seen)} if self._seen else {}
             try:
-                data = outcomes.encode_within({"name": name, "task": task}, RESULT_BYTES_MAX, "it")
+                data = outcomes.encode_within({"name": name, **fields, **handles}, RESULT_BYTES_MAX, "it")
             except _json.ENCODE_ERRORS as e:
-                self.reject("invalid_payload", f"the child {name!r} cannot be submitted: {e}", name)
-            entry = Entry("child", data, signal)
+                self.reject("invalid_payload", f"the {kind} {name!r} cannot be stored: {e}", name)
+            entry = Entry("child" if kind == "task" else "step", data, signal)
             self.outbox.add(entry)
+            self.begun += 1
+            self._seen = {}  # later entries follow this one
             return entry
 
-    def children(self, names: Sequence[str]) -> list[Stored] | None:
-        """Returns the steps of children, or None if one of them has not ended."""
-        with self._lock:
-            self._refuse_nesting("gather")
-            open_names = [name for name in names if name not in self._stored or self._stored[name].status == "waiting"]
-            self._waits.update(dict.fromkeys(open_names))
-            return None if open_names else [self._stored[name] for name in names]
-
-    def sleep(self, name: str, duration: _json.Seconds) -> bool:
-        """Reports whether the sleep of this name is over. The first call starts it."""
-        data = {"name": name, "sleep_ms": max(1, _json.milliseconds(duration))}
-        with self._lock:
-            stored = self._claim(name, "sleep")
-            if stored is None:
-                self.outbox.add(Entry("step", _json.encode(data)))
-            elif stored.status == "completed":
-                return True
-            self._waits[name] = None
-            return False
-
-    def ask(self, question: object) -> Stored | None:
-        """Returns the step with the answer to a question, or None if there is no answer yet."""
+    def question(self, question: object, choices: Sequence[str] | None) -> dict[str, Any]:
+        """Returns the fields of a question's step."""
         try:
-            data = _json.encode(question)
+            data = outcomes.encode_within(question, QUESTION_BYTES_MAX, "it")
             canonical = msgspec.json.encode(msgspec.json.decode(data), order="sorted")
         except _json.ENCODE_ERRORS as e:
-            self.reject("invalid_question", f"the question is no JSON: {e}")
+            self.reject("invalid_question", f"the question cannot be stored: {e}")
+        if choices is not None and (isinstance(choices, str) or not choices or not all(map(_is_name, choices))):
+            self.reject("invalid_question", f"the choices are {choices!r}, expected a list of short texts")
+        return {"question": msgspec.Raw(data), "type": digest(canonical), "choices": list(choices or ())}
+
+    def name_question(self, fields: Mapping[str, Any]) -> str:
+        """Returns the name for a question that the function has not named."""
         with self._lock:
-            name = "ask " + digest(self._last_question.encode() + canonical)
-            stored = self._claim(name, "question")
-            self._last_question = name
-            if stored is not None and stored.status == "completed":
-                return stored
-            answers = (s for s in self._stored.values() if s.kind == "question" and s.status == "completed")
-            unvisited = sum(step.name not in self._used for step in answers)
-            if stored is None and unvisited > UNVISITED_ANSWERS_MAX:
-                message = f"{unvisited} answers fit no question any more, and the new one is {canonical.decode()}"
-                self.reject("unstable_question", message + ": make what it asks about in a step")
-            self._question = self._question or outcomes.asked(self.leased, name, data)
-            return None
+            count = self._asked[fields["type"]] = self._asked.get(fields["type"], 0) + 1
+            name = ASK_PREFIX + fields["type"] + (f" {count}" if count > 1 else "")
+            self._asked_anew |= name not in self._stored
+            return name
+
+    def children(self, names: Sequence[str]) -> list[Stored | None]:
+        """Returns the steps of children, with None for those that have not ended."""
+        self._refuse_nesting("gather")
+        return [step if step is not None and step.ended else None for step in map(self._stored.get, names)]
+
+    def wait_for(self, names: Sequence[str]) -> None:
+        """Notes steps for which the task must wait. The caller then calls `suspend` or
+        `withdraw`."""
+        with self._lock:
+            self._waits.update(dict.fromkeys(names))
+            self._replays = 0
+
+    def withdraw(self, names: Sequence[str]) -> None:
+        """Takes back the waits of a branch that was cancelled."""
+        with self._lock:
+            for name in () if self.suspended else names:
+                self._waits.pop(name, None)
+
+    def idleness(self, loop: asyncio.AbstractEventLoop | None) -> Signal | None:
+        """Returns a signal for the moment when no step runs, or None if none does."""
+        with self._lock:
+            if not self._running or self.outbox.closed:
+                return None
+            self._idle.append(Signal(loop))
+            return self._idle[-1]
 
     def suspend(self) -> NoReturn:
-        """Ends the function, so that it runs again when its waits are over."""
-        self.suspended = True
-        raise Suspended
+        """Ends the function, so that it runs again when one of its waits is over."""
+        with self._lock:
+            if self._waits and not self._ended:  # otherwise the function has not cared for this branch
+                self.suspended = True
+        raise errors.Suspended
 
     def waiting(self) -> Outcome:
         """Returns the outcome of a suspended function."""
         with self._lock:
-            return self._question or outcomes.released(self.leased, wait_for=list(self._waits))
+            # The function asks something else now. An old "Sure?" must not confirm the new
+            # question.
+            steps = self._stored.values() if self._asked_anew else ()
+            answered = (step.name for step in steps if step.kind == "question" and step.ended)
+            forget = [name for name in answered if name.startswith(ASK_PREFIX) and name not in self._used]
+            return outcomes.released(self.leased, wait_for=list(self._waits), forget=forget or None)
 
     # Output.
 
@@ -304,14 +421,17 @@ class Journal:
         data = outcomes.encode_within(chunk, CHUNK_BYTES_MAX, "the chunk")
         self._refuse_fork()
         if self.suspended and self.current_step() is None:
-            raise Suspended
+            raise errors.Suspended
         if not self._output({"chunk": msgspec.Raw(data)}):
             raise errors.Stopped
         return self.outbox.flush(loop) if self.outbox.unsent_bytes > UNSENT_BYTES_MAX else None
 
     def log(self, text: str, level: Level) -> None:
-        """Sends a log line, unless too much is unsent or the lease has ended."""
-        if not self.is_open():
+        """Sends a log line, unless an earlier run has sent it, too much is unsent or the lease has
+        ended."""
+        scope = _scope.current.get()
+        trying = scope.trying if scope is not None else None
+        if not self.is_open() or (trying.abandoned if trying is not None else self._replays > 0):
             return
         if self.outbox.unsent_bytes > UNSENT_BYTES_MAX:
             self._dropped_lines += 1
@@ -339,9 +459,8 @@ class Journal:
         """Returns the next signal to wait for after the function, or None when all is stored."""
         with self._lock:
             self._ended = True
-            if self._running and not self.outbox.closed:
-                self._idle = Signal(loop)
-                return self._idle
+            if (signal := self.idleness(loop)) is not None:
+                return signal
         self._note_dropped_lines()
         return self.outbox.flush(loop)
 
@@ -351,7 +470,9 @@ class Journal:
             if self.cancelled.is_set():
                 return
             self.cancelled.set()
+            self.announce_tries(0)  # without any step, a cancelled task gets no last run
             steps = list(self._running.values())
+            self.may_undo = bool(steps or self._waits or self._replays or (self.leased.steps and self.known is None))
         self._interrupt()
         for step in steps:
             if step.interrupt is not None:
@@ -364,9 +485,8 @@ class Journal:
             self._wake_idle()
 
     def _wake_idle(self) -> None:
-        idle, self._idle = self._idle, None
-        if idle is not None:
-            wake([idle])
+        idle, self._idle = self._idle, []
+        wake(idle)
 
 
 def digest(data: bytes) -> str:

@@ -21,6 +21,7 @@ RESULT_BYTES_MAX = 16 << 20  # of a task or a step
 DELAY_MILLISECONDS_MAX = 7 * 24 * 3600 * 1000  # the server refuses a longer one
 
 _STEP = "_vectord_step"  # the attribute in which an exception names the step that raised it
+_STORED = "_vectord_stored"  # the attribute with the code and the message that the step has stored
 
 
 class Leased(msgspec.Struct):
@@ -40,6 +41,9 @@ class Leased(msgspec.Struct):
     parent_id: str | None = None
     run_id: str | None = None
     steps: int = 0
+    steps_epoch: int = 0
+    undoing: bool = False
+    limited_steps: tuple[str, ...] = ()
     timeout_seconds: int = 0
     updated_at: str = ""
     lease_expires_at: str = ""
@@ -50,12 +54,14 @@ class Leased(msgspec.Struct):
 class Outcome(msgspec.Struct):
     """The last call about a lease, with its body as JSON."""
 
-    call: Literal["complete", "fail", "release", "input"]
+    call: Literal["complete", "fail", "release"]
     task_id: str
     lease_id: str
     body: bytes
     seconds: float = 0.0
     """How long the function ran."""
+    stopped: bool = False
+    """It is the release of a function that was interrupted, and has nothing to undo."""
 
 
 class Error(msgspec.Struct, omit_defaults=True):
@@ -84,6 +90,8 @@ class _Release(msgspec.Struct, omit_defaults=True):
     lease_id: str
     not_for_me: bool = False
     wait_for: Sequence[str] | None = None
+    forget: Sequence[str] | None = None
+    park: bool = False
     delay_ms: int = 0
     whole_queue: bool = False
     error: Error | None = None
@@ -123,10 +131,10 @@ def released(leased: Leased, **fields: Any) -> Outcome:
     return Outcome("release", leased.task_id, leased.lease_id, msgspec.json.encode(body))
 
 
-def asked(leased: Leased, step: str, question: bytes) -> Outcome:
-    """Returns the outcome of a task that waits for an answer."""
-    body = {"lease_id": leased.lease_id, "step": step, "request": {"question": msgspec.Raw(question)}}
-    return Outcome("input", leased.task_id, leased.lease_id, msgspec.json.encode(body))
+def cancelled(leased: Leased | Outcome) -> Outcome:
+    """Returns the outcome that ends a cancelled task. After a release it would get a last run
+    instead."""
+    return failed(leased, "cancelled", "the function has stopped", final=True)
 
 
 def raised(leased: Leased, whole: BaseException) -> Outcome:
@@ -134,17 +142,17 @@ def raised(leased: Leased, whole: BaseException) -> Outcome:
     error = decisive(whole)
     if isinstance(error, NotForMe):
         return released(leased, not_for_me=True)
-    described = describe(error)
+    described = msgspec.structs.replace(vars(error).get(_STORED) or describe(error))
     described.step = next((step for one in chain(error) if (step := vars(one).get(_STEP))), "")
-    if isinstance(error, Retry) and (error.after is not None or error.whole_queue):
-        delay = _delay_milliseconds(error.after)
-        if delay is not None:
-            delay = min(delay, DELAY_MILLISECONDS_MAX)
+    # The next attempt would get the same error from the step. An error that only happens while the
+    # function handles that one may pass.
+    causes = chain(error, with_context=isinstance(error, Retry))
+    final = isinstance(error, Fail) or any(_STORED in vars(one) for one in causes)
+    if isinstance(error, Retry) and not final and (error.after is not None or error.whole_queue):
+        if (delay := delay_milliseconds(error.after)) is not None:
             return released(leased, delay_ms=delay, whole_queue=bool(error.whole_queue), error=described)
-        problem = f"Retry got after={error.after!r}, expected seconds or an HTTP date: {described.message}"
-        described.message = cut(problem, MESSAGE_BYTES_MAX)
-    described.traceback = _traceback(whole)
-    return _failure(leased, described, isinstance(error, Fail))
+    described.traceback = traceback_of(whole)
+    return _failure(leased, described, final)
 
 
 def decisive(error: BaseException) -> BaseException:
@@ -155,8 +163,8 @@ def decisive(error: BaseException) -> BaseException:
     return min(members, key=lambda e: (not isinstance(e, Fail), not isinstance(e, Exception), isinstance(e, Retry)))
 
 
-def chain(error: BaseException) -> Iterator[BaseException]:
-    """Yields an error, its members, and the errors that led to them."""
+def chain(error: BaseException, *, with_context: bool = True) -> Iterator[BaseException]:
+    """Yields an error, its members, their causes, and the errors that were being handled."""
     seen: set[int] = set()
     errors: list[BaseException | None] = [error]
     while errors:
@@ -164,14 +172,19 @@ def chain(error: BaseException) -> Iterator[BaseException]:
         if one is not None and id(one) not in seen:
             seen.add(id(one))
             yield one
-            errors += [one.__context__, one.__cause__]
+            errors += [one.__context__ if with_context else None, one.__cause__]
             if isinstance(one, BaseExceptionGroup):
                 errors += cast(BaseExceptionGroup[BaseException], one).exceptions
 
 
-def blame(error: BaseException, step: str) -> None:
-    """Notes the step from which an error comes."""
+def blame(error: BaseException, step: str, *, stored: Error | None = None) -> None:
+    """Notes the step from which an error comes, and what the step has stored if it has failed for
+    good."""
     vars(error)[_STEP] = step
+    if stored is not None:
+        vars(error)[_STORED] = stored
+    for member in error.exceptions if isinstance(error, ExceptionGroup) else ():  # pyright: ignore
+        blame(cast(BaseException, member), step, stored=stored)
 
 
 def describe(error: BaseException) -> Error:
@@ -181,12 +194,16 @@ def describe(error: BaseException) -> Error:
         if isinstance(error, (Fail, Retry, StepFailed)):
             code = str(error.code) or code
         message = str(error)
+        if isinstance(error, Retry) and (error.after is not None or error.whole_queue):
+            if delay_milliseconds(error.after) is None:
+                message = f"Retry got after={error.after!r}, expected seconds or an HTTP date: {message}"
     except BaseException:
         message = f"the message of this {type(error).__name__} cannot be read"
     return Error(cut(code, CODE_BYTES_MAX), cut(message, MESSAGE_BYTES_MAX))
 
 
-def _traceback(error: BaseException) -> str:
+def traceback_of(error: BaseException) -> str:
+    """Returns the end of the traceback of an error."""
     try:
         lines = traceback.format_exception(error)
     except BaseException:
@@ -195,16 +212,16 @@ def _traceback(error: BaseException) -> str:
     return text.encode()[-TRACEBACK_BYTES_MAX:].decode("utf-8", "ignore")
 
 
-def _delay_milliseconds(after: Any) -> int | None:
+def delay_milliseconds(after: Any) -> int | None:
     """Reads a duration, a time, or a Retry-After header. Returns None for anything else."""
     try:
         if isinstance(after, str) and ":" in after:
             after = email.utils.parsedate_to_datetime(after)
             after = after.replace(tzinfo=after.tzinfo or datetime.UTC)
         if isinstance(after, datetime.datetime):
-            return max(1, math.ceil((after.timestamp() - datetime.datetime.now().timestamp()) * 1000))
+            after = max(0, after.timestamp() - datetime.datetime.now().timestamp())
         seconds = after.total_seconds() if isinstance(after, datetime.timedelta) else float(after)
-        return max(1, math.ceil(seconds * 1000)) if seconds >= 0 else None
+        return min(max(1, math.ceil(seconds * 1000)), DELAY_MILLISECONDS_MAX) if seconds >= 0 else None
     except (TypeError, ValueError, OverflowError):
         return None
 

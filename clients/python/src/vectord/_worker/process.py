@@ -77,6 +77,8 @@ def _serve(pipe: Connection, setup: Setup) -> None:
     functions = Functions(by_name, Sender(setup.url, setup.api_key), lambda _, progress: outgoing.put(progress))
     calls: queue.SimpleQueue[Call] = queue.SimpleQueue()
 
+    main = threading.get_ident()
+
     def receive() -> None:
         call = None
         while True:
@@ -86,6 +88,8 @@ def _serve(pipe: Connection, setup: Setup) -> None:
                 calls.put(call)
             elif call is not None and call.leased.lease_id == message:
                 call.stop()
+                if hasattr(signal, "pthread_kill"):  # ends a system call, such as the wait for a program
+                    signal.pthread_kill(main, signal.SIGINT)
 
     def send() -> None:  # not in the function's thread, where an interruption could cut a message
         while True:
@@ -138,6 +142,8 @@ class Process:
                 return released(leased)
             while not isinstance(message := pipe.recv(), Outcome):
                 self._report(leased, message)
+            if job.stopped:  # the function may have left programs behind
+                self._end(0)
             return message
         except (EOFError, OSError) as e:
             code = self._end()
@@ -169,12 +175,13 @@ class Process:
         pipe.recv()  # READY
         return pipe
 
-    def _end(self) -> int | None:
-        """Cleans up after the end of the process, and returns its exit code."""
+    def _end(self, seconds: float = EXIT_SECONDS) -> int | None:
+        """Ends the process and its programs unless it exits within some seconds. Returns its exit
+        code."""
         process, pipe = self._process, self._pipe
         if process is None or pipe is None:
             return None
-        process.join(EXIT_SECONDS)
+        process.join(seconds)
         with self._lock:
             self._kill()
             self._process = self._pipe = None
@@ -227,6 +234,7 @@ class _Job:
                 with contextlib.suppress(OSError):  # the process has just ended, and `run` notices it
                     self._pipe.send(self.leased.lease_id)
 
-    def abandon(self) -> None:
+    def abandon(self) -> Outcome:
         self.stopped = True
         self._process.kill()
+        return released(self.leased)

@@ -30,8 +30,9 @@ class Job(Protocol):
     def stop(self) -> None:
         """Interrupts the function."""
 
-    def abandon(self) -> None:
-        """Makes sure that the function stores nothing more."""
+    def abandon(self) -> Outcome:
+        """Makes sure that the function stores nothing more, and returns what to report instead."""
+        ...
 
 
 class Runner:
@@ -73,10 +74,10 @@ class Runner:
         if running is None:
             self.abandoned.discard(lease_id)
             return False
-        place, leased, job = running
-        job.abandon()
+        place, _, job = running
+        outcome = job.abandon()
         self._name.mark(place, None)
-        self._done(released(leased))
+        self._done(outcome)
         self._replace(place)
         return True
 

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import dataclasses
 import functools
 import inspect
+import sys
 import threading
 import time
 import typing
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Any, NoReturn, TypeVar, Unpack, overload
+from typing import Any, NamedTuple, NoReturn, TypeVar, Unpack, overload
 
 import msgspec
 
@@ -19,14 +21,17 @@ from .. import _json, _scope, errors, models
 from .._memories import Dedup, MemoryOptions, memory_body
 from .._options import ChildOptions, TaskOptions, task_body
 from .._values import Decode, decoder
-from . import outcomes
+from . import inputs, outcomes
 from .awaiting import Calls, Pending
+from .cache import Stored
 from .decoders import result_decoder
 from .interrupter import Interrupter
-from .journal import Journal, Step, Stored, digest
+from .journal import Journal, Step, digest
 from .logs import Level
 from .outcomes import Leased, Outcome
+from .policy import DEFAULT, StepPolicy
 from .sender import Entry, Signal
+from .waits import Ask, Child, First, Receive, Sleep, Wait
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -34,22 +39,38 @@ F = TypeVar("F", bound=Callable[..., Any])
 PROGRESS_BYTES_MAX = 16 << 10
 LINGER_SECONDS = 0.05
 """How long a wait in a function's helper thread or asyncio task lets the other helpers reach their
-own steps and waits, before it suspends them all."""
+next step, before it suspends them all."""
+
+SHORT_BACKOFF_SECONDS = 3.0
+"""The longest backoff for which a step keeps its worker. A replay would cost more."""
 
 TYPE_ATTRIBUTE = "_vectord_type"  # in which `Worker.task` notes the type of a function's tasks
 
 Report = Callable[[Leased, bytes], None]
 
 
-@dataclasses.dataclass(frozen=True)
-class Child:
-    """A task that `spawn` has submitted. `gather` waits for it."""
+def current_task() -> RunningTask | AsyncRunningTask | None:
+    """Returns the task of the worker's function in which the caller runs, or None outside of one.
 
-    id: str
-    name: str
-    """The name of its step."""
-    returns: Any = None
-    """The type of its result; None: plain JSON."""
+    An async function has an AsyncRunningTask, unless it takes a RunningTask.
+    """
+    scope = _scope.current.get()
+    return typing.cast(Any, scope.task) if scope is not None and scope.journal.is_open() else None
+
+
+class _Call(NamedTuple):
+    """The function of a step with its arguments, and what is known about its result."""
+
+    run: Callable[[], Any]
+    decode: Decode | None
+    converts: bool
+    policy: StepPolicy
+
+
+class _Open(NamedTuple):
+    """The steps for which a wait must still wait."""
+
+    names: Sequence[str]
 
 
 class BaseTask:
@@ -117,8 +138,19 @@ class BaseTask:
         return self._leased.run_id or self._leased.task_id
 
     @property
+    def current_step(self) -> str | None:
+        """The name of the step in whose function the caller runs, or None outside of steps."""
+        return self._journal.current_step()
+
+    @property
+    def in_branch(self) -> bool:
+        """Whether the caller is a helper thread or an asyncio task of the function. Branches may
+        reach their steps in another order in each run, so a counter cannot name their steps."""
+        return threading.get_ident() != self._thread or _asyncio_task() is not self._flow
+
+    @property
     def idempotency_key(self) -> str:
-        """A key for the current step that is the same in each attempt. Give it to outside services,
+        """A key for the current step that is the same in each try. Give it to outside services,
         so that a step which is repeated after a crash has its effect once."""
         step = self._journal.current_step()
         if step is None:
@@ -189,111 +221,243 @@ class BaseTask:
     def function_ended(self, error: BaseException | None) -> None:
         """For the worker: the function has returned, or raised this error."""
 
-    def _decoder(self, name: str, function: object, returns: Any) -> Decode:
-        """Checks the function of a step, and returns the decoder for its result."""
+    def _begin(self, name: str, function: object, returns: Any, policy: object) -> tuple[Stored | Step, Decode | None]:
+        """Checks the arguments of a step, and begins it. Also returns the decoder for its
+        result."""
         if not callable(function):
             got = function.__class__.__name__
             if inspect.iscoroutine(function):
                 function.close()
             message = f"the step {name!r} got a {got}, expected a function: write task.step({name!r}, f, x), not f(x)"
             self._journal.reject("invalid_step", message)
-        return result_decoder(function, returns)
+        if not isinstance(policy, StepPolicy):
+            message = f"the policy of the step {name!r} is no vectord.StepPolicy: use functools.partial to pass it on"
+            self._journal.reject("invalid_step", message)
+        decode = result_decoder(function, returns)
+        return self._journal.begin(name, undo=policy.undo or is_stopping()), decode
+
+    def _begin_try(self, step: Step) -> contextvars.Token[_scope.Scope | None]:
+        step.trying = _scope.Try(step.name, announced=self._journal.is_limited(step.name))
+        return _scope.current.set(_scope.Scope(self._journal, self, step.trying))
+
+    def _deliver(self, step: Step) -> Any:
+        """Returns the result of a step that has just ended, or raises its error."""
+        assert step.outcome is not None
+        value, step.value = step.value, None
+        return value if step.outcome.status == "completed" else self._journal.outcome(step.outcome, None, value)
+
+    # Each wait has a method here that returns its outcome, or else an _Open.
 
     def _spawn(
         self, name: str, kind: object, payload: object, options: Mapping[str, Any], signal: Signal | None
     ) -> Stored | Entry:
         if callable(kind):
             kind = getattr(kind, TYPE_ATTRIBUTE, None) or kind.__name__
-        return self._journal.spawn(name, task_body({"type": kind, "payload": payload, **options}), signal)
+        return self._journal.open(
+            name, "task", {"task": task_body({"type": kind, "payload": payload, **options})}, signal
+        )
 
-    def _results(self, children: Sequence[Child], return_exceptions: bool) -> list[Any] | None:
-        """Returns the results of children, or None if one of them has not ended."""
+    def _gather(self, children: Sequence[Child], return_exceptions: bool) -> list[Any] | _Open:
+        journal = self._journal
         for child in children:
             if isinstance(child, Pending):
                 child.reject()
-        steps = self._journal.children([child.name for child in children])
-        if steps is None:
-            return None
-        results: list[Any] = []
-        for child, step in zip(children, steps, strict=True):
-            if step.status == "completed":
-                results.append(self._journal.decode(step.name, step.result, decoder(child.returns or Any)))
-                continue
-            reason = step.error or models.TaskError(code="failed")
-            error = errors.ChildFailed(step.name, step.task_id, reason, elsewhere=step.queue != self.queue)
-            outcomes.blame(error, step.name)
-            if not return_exceptions:
-                raise error
-            results.append(error)
-        return results
+        found = journal.children([child.name for child in children])
+        # Also a last run waits, so that the children have stopped before their work is undone.
+        if names := [child.name for child, step in zip(children, found, strict=True) if step is None]:
+            return _Open(names)
+        steps = [step for step in found if step is not None]
+        failed = [step for step in steps if step.status != "completed"]
+        if self._leased.undoing and any(not step.handled for step in failed):
+            raise errors.Stopped
+        for step in failed:
+            journal.saw(step)
+        if failed and not return_exceptions:
+            raise self._child_error(failed[0])
+        return [
+            journal.outcome(step, _decoder(child.returns)) if step.status == "completed" else self._child_error(step)
+            for child, step in zip(children, steps, strict=True)
+        ]
 
-    def _linger(self) -> float:
-        in_function = threading.get_ident() == self._thread and _asyncio_task() is self._flow
-        return 0 if in_function else LINGER_SECONDS
+    def _child_error(self, step: Stored) -> errors.ChildFailed:
+        reason = step.error or models.TaskError(code="failed")
+        error = errors.ChildFailed(step.name, step.task_id, reason, elsewhere=step.queue != self.queue)
+        outcomes.blame(error, step.name)
+        return error
+
+    def _wait(self, name: str | None, wait: Ask | Receive | Sleep, timeout: _json.Seconds | None = None) -> Any:
+        name, step = self._open(name, wait, timeout)
+        return self._outcome(name, step, wait.returns)
+
+    def _open(self, name: str | None, wait: object, timeout: _json.Seconds | None) -> tuple[str, Stored | Entry]:
+        """Stores the step of a wait, unless an earlier run has done so. Returns it with its
+        name."""
+        journal = self._journal
+        if isinstance(wait, Sleep):
+            kind, fields = "sleep", {"sleep_ms": max(1, _json.milliseconds(wait.duration))}
+        elif isinstance(wait, Receive):
+            kind, fields = "message", {"topic": wait.topic or "default"}
+        elif isinstance(wait, Ask):
+            kind, fields = "question", journal.question(wait.question, wait.choices)
+        else:
+            journal.reject(
+                "invalid_step", f"{name!r} is a {type(wait).__name__}, expected a Child, Ask, Receive or Sleep"
+            )
+        if timeout is not None:
+            fields |= {"timeout_ms": max(1, _json.milliseconds(timeout))}
+        name = journal.name_question(fields) if name is None and kind == "question" else typing.cast(str, name)
+        return name, journal.open(name, kind, fields)
+
+    def _outcome(self, name: str, step: Stored | Entry, returns: Any) -> Any:
+        if isinstance(step, Stored) and step.ended:
+            return self._journal.outcome(step, _decoder(returns))
+        if self._leased.undoing:
+            raise errors.Stopped
+        return _Open([name])
+
+    def _first(self, name: str, waits: Mapping[str, Wait]) -> First | _Open:
+        journal = self._journal
+        if not waits:
+            journal.reject("invalid_step", f"the step {name!r} waits for nothing")
+        members: dict[str, tuple[str, Stored | Entry | None]] = {}  # by the names of their steps
+        for key, wait in waits.items():
+            if isinstance(wait, Pending):
+                wait.reject()
+            member, step = (wait.name, None) if isinstance(wait, Child) else self._open(f"{name}/{key}", wait, None)
+            members[member] = key, step
+        winner = self._outcome(name, journal.open(name, "race", {"race": list(members)}), None)
+        if isinstance(winner, _Open):
+            return winner
+        if winner not in members:
+            journal.park(f"the step {name!r} no longer waits for {winner!r}, which came first", name)
+        key, step = members[winner]
+        if step is None:
+            results = self._gather([typing.cast(Child, waits[key])], False)
+            return results if isinstance(results, _Open) else First(key, results[0])
+        value = self._outcome(winner, step, waits[key].returns)
+        return value if isinstance(value, _Open) else First(key, value)
 
 
 class RunningTask(BaseTask):
     """The task that a function works on. A function that has a parameter of this type gets it there.
 
-    `sleep`, `call`, `gather` and `ask` wait without holding the worker: the function ends there,
-    and later runs again from its beginning, perhaps on another machine. So put all that costs money
-    or differs from run to run into steps. Threads that the function starts may use the task, too.
+    `sleep`, `call`, `gather`, `ask`, `receive` and `first` wait without holding the worker: the
+    function ends there, and later runs again from its beginning, perhaps on another machine. So put
+    all that costs money or differs from run to run into steps. Threads that the function starts may
+    use the task, too.
     """
 
     @overload
-    def step(self, name: str, function: Callable[..., T], /, *args: Any, returns: None = None, **kwargs: Any) -> T: ...
+    def step(
+        self,
+        name: str,
+        function: Callable[..., T],
+        /,
+        *args: Any,
+        returns: None = None,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> T: ...
 
     @overload
-    def step(self, name: str, function: Callable[..., Any], /, *args: Any, returns: type[T], **kwargs: Any) -> T: ...
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: type[T],
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> T: ...
 
     @overload
-    def step(self, name: str, function: Callable[..., Any], /, *args: Any, returns: Any, **kwargs: Any) -> Any: ...
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: Any,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> Any: ...
 
-    def step(self, name: str, function: Callable[..., Any], /, *args: Any, returns: Any = None, **kwargs: Any) -> Any:
-        """Calls a function and stores its result. Later runs get that result without the call.
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: Any = None,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> Any:
+        """Calls a function and stores its outcome. Later runs get that outcome without the call.
 
-        The name identifies the step, so use it once in a task. The result is any JSON up to 16 MiB.
-        Each run gets it as decoded from that JSON, with the type `returns`, or else that of the
-        function's return annotation. A result that would come back changed fails the task.
+        The name identifies the step, so use it once in a task. The result may have 16 MiB as JSON.
+        Each run gets it as decoded from that JSON, with its own classes or with the type `returns`.
+        A result that would come back changed fails the task.
 
-        If the function raises an error, the step may be tried again. If the caller goes on instead,
-        the first use of the name in a later run raises StepFailed.
+        If the function raises an error, it is tried again as the `policy` says. After the last try,
+        this run and all later ones get the stored error, as its own class where that is possible.
+
+        Inside another step, it only calls the function.
         """
         self._refuse_in_loop("step")
         journal = self._journal
-        decode = self._decoder(name, function, returns)
-        step = journal.begin(name)
+        if journal.current_step() is not None:
+            return _finished(function(*args, **kwargs))
+        step, decode = self._begin(name, function, returns, policy)
         if isinstance(step, Stored):
-            return journal.decode(name, step.result, decode)
-        delivered = False
+            if not step.ended:
+                self._suspend(_Open([name]))
+            since = time.monotonic() if step.status == "failed" else 0
+            while since and (pause := journal.error_pause(step, since)):
+                time.sleep(pause)
+            return journal.outcome(step, decode)
         try:
-            signal = Signal()
-            try:
-                entry, value = journal.succeed(step, self._call(step, function, args, kwargs), decode, signal)
-            except Exception as e:
-                journal.fail(step, e, signal)
-                signal.wait()
-                raise
-            signal.wait()
-            _require_stored(entry)
-            delivered = True
-            return value
+            step.input = inputs.describe(function, args, kwargs)
+            call = _Call(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
+            while 0 < (backoff := self._try(step, call)) <= SHORT_BACKOFF_SECONDS:
+                if journal.cancelled.wait(backoff):
+                    raise errors.Stopped
         finally:
-            journal.end(step, delivered=delivered)
+            journal.end(step, delivered=True)
+        return self._suspend(_Open([name])) if step.outcome is None else self._deliver(step)
 
-    def _call(self, step: Step, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        def call() -> Any:
-            value = function(*args, **kwargs)
-            return asyncio.run(value) if inspect.iscoroutine(value) else value
-
-        token = _scope.current.set(_scope.Scope(self._journal, step))
+    def _try(self, step: Step, call: _Call) -> float:
+        """Calls the function of a step once. Returns the seconds until the next try, or 0."""
+        journal = self._journal
+        if journal.is_limited(step.name):
+            entry = journal.request_turn(step, signal := Signal())
+            signal.wait()
+            if backoff := journal.backoff(step, entry):
+                return backoff
+        signal = Signal()
         try:
-            if threading.get_ident() == self._thread:
-                return call()
+            entry = journal.succeed(step, self._call(step, call), call.decode, call.converts, signal)
+        except Exception as e:
+            entry = journal.fail(step, e, call.policy, signal)
+        signal.wait()
+        return journal.backoff(step, entry)
+
+    def _call(self, step: Step, call: _Call) -> Any:
+        token, trying = self._begin_try(step), step.trying
+        assert trying is not None
+        try:
+            if threading.get_ident() == self._thread and call.policy.timeout is None:
+                return _finished(call.run())
             interrupter = Interrupter()
             step.interrupt = interrupter.interrupt
-            return interrupter.run(call)
+            if (seconds := call.policy.timeout_seconds) is None:
+                return interrupter.run(lambda: _finished(call.run()))
+            if (ended := interrupter.run_within(seconds, lambda: _finished(call.run()))) is None:
+                trying.abandoned = True
+                raise _timeout(step, seconds)
+            return ended.result()
         finally:
+            trying.running = False
             _scope.current.reset(token)
 
     def spawn(
@@ -308,8 +472,9 @@ class RunningTask(BaseTask):
         """Submits a child task, once for each name, and returns without waiting for it.
 
         `type` is the child's function or its name. The child goes to this task's queue unless you
-        give another `queue`. `returns` is the type of its result. Cancelling this task also cancels
-        the child.
+        give another `queue`. `returns` is the type of its result. By default, it has the fairness
+        key, the priority, the deadline and the trace of this task. Cancelling this task also
+        cancels it.
         """
         self._refuse_in_loop("spawn")
         signal = Signal()
@@ -325,8 +490,7 @@ class RunningTask(BaseTask):
         `return_exceptions`, that error is returned in the place of the result.
         """
         self._refuse_in_loop("gather")
-        results = self._results(list(children), return_exceptions)
-        return self._suspend() if results is None else results
+        return self._or_suspend(self._gather(list(children), return_exceptions))
 
     def call(
         self,
@@ -345,17 +509,44 @@ class RunningTask(BaseTask):
     def sleep(self, name: str, duration: _json.Seconds) -> None:
         """Waits for some seconds, counted from the first run that gets here."""
         self._refuse_in_loop("sleep")
-        if not self._journal.sleep(name, duration):
-            self._suspend()
+        self._or_suspend(self._wait(name, Sleep(duration)))
 
-    def ask(self, question: object) -> Any:
+    def ask(
+        self,
+        question: object,
+        *,
+        name: str | None = None,
+        choices: Sequence[str] | None = None,
+        timeout: _json.Seconds | None = None,
+        returns: Any = None,
+    ) -> Any:
         """Asks the people who follow the task, and waits until `client.tasks.answer` answers.
 
-        An answer belongs to its question, and to the questions before it. If the next run asks
-        something else, people are asked again. After five such changes the task fails.
+        The question is any JSON up to 1 MiB. With `choices`, the server accepts only these answers.
+        After the `timeout`, this raises TimeoutError.
+
+        Without a `name`, the question identifies itself: if the next run asks something else,
+        people are asked again, and after five such changes the task fails. If a question with a
+        name changes, the task is parked.
         """
-        answered = self._journal.ask(question)
-        return self._suspend() if answered is None else msgspec.json.decode(answered.result)
+        return self._or_suspend(self._wait(name, Ask(question, choices=choices, returns=returns), timeout))
+
+    def receive(
+        self, name: str, *, topic: str = "default", timeout: _json.Seconds | None = None, returns: Any = None
+    ) -> Any:
+        """Returns the next message that `client.tasks.send` has given the task for a topic, and
+        waits if there is none. After the `timeout`, it raises TimeoutError."""
+        return self._or_suspend(self._wait(name, Receive(topic, returns=returns), timeout))
+
+    def first(self, name: str, /, **waits: Wait) -> First:
+        """Waits for the first of several things, and returns its keyword and its value.
+
+            key, value = task.first("review", answer=vectord.Ask("Ship it?"), late=vectord.Sleep(3600))
+
+        Each is an Ask, a Receive, a Sleep or a Child. Later runs get the same one. The other
+        questions close, and the other topics keep their messages. The other children go on.
+        """
+        return self._or_suspend(self._first(name, waits))
 
     def stream(self, chunk: object) -> None:
         """Sends any JSON up to 64 KiB to those who read `client.tasks.stream`.
@@ -366,10 +557,20 @@ class RunningTask(BaseTask):
         if (signal := self._journal.stream(chunk, None)) is not None:
             signal.wait()
 
-    def _suspend(self) -> NoReturn:
-        if _asyncio_task() is None and (seconds := self._linger()):
-            time.sleep(seconds)
-        self._journal.suspend()
+    def _or_suspend(self, outcome: T | _Open) -> T:
+        return self._suspend(outcome) if isinstance(outcome, _Open) else outcome
+
+    def _suspend(self, wait: _Open) -> NoReturn:
+        """Suspends the function. A helper thread first lets the others go on until they wait,
+        too."""
+        journal, begun = self._journal, -1
+        journal.wait_for(wait.names)
+        while self.in_branch and _asyncio_task() is None and not journal.suspended and begun != journal.begun:
+            begun = journal.begun
+            if (signal := journal.idleness(None)) is not None:
+                signal.wait()
+            time.sleep(LINGER_SECONDS)
+        journal.suspend()
 
     def _refuse_in_loop(self, call: str) -> None:
         if self._flow is not None and threading.get_ident() == self._thread:
@@ -396,6 +597,8 @@ def _awaited(method: F) -> F:
     @functools.wraps(method)
     def call(task: AsyncRunningTask, /, *args: Any, **kwargs: Any) -> Pending:
         task.calls.check()
+        if method.__name__ == "step" and is_stopping():  # it may run in an asyncio task, which cannot tell
+            kwargs["policy"] = dataclasses.replace(kwargs.get("policy", DEFAULT), undo=True)
         return Pending(task.calls, method.__name__, method(task, *args, **kwargs))
 
     return typing.cast(F, call)
@@ -404,12 +607,12 @@ def _awaited(method: F) -> F:
 class AsyncRunningTask(BaseTask):
     """The task that an async function works on. It has the methods of RunningTask.
 
-    Await `step`, `spawn`, `gather`, `call`, `sleep`, `ask` and `stream`, or else the task fails.
+    Await `stream`, `step`, `spawn` and all waits, or else the task fails.
 
     Steps and waits may run concurrently, with `asyncio.gather` or a `TaskGroup`. If one member
-    waits or fails, the running steps of the others still finish and are stored. A step whose caller
-    was cancelled for another reason, such as `asyncio.timeout`, is cancelled when the function
-    begins its next step or ends.
+    waits, the others go on until they wait, too. If one fails, the running steps of the others
+    still finish and are stored. A step whose caller was cancelled for another reason, such as
+    `asyncio.timeout`, is cancelled when the function begins its next step or ends.
     """
 
     def __init__(self, journal: Journal, report: Report) -> None:
@@ -421,40 +624,83 @@ class AsyncRunningTask(BaseTask):
 
     @overload
     async def step(
-        self, name: str, function: Callable[..., Awaitable[T]], /, *args: Any, returns: None = None, **kwargs: Any
+        self,
+        name: str,
+        function: Callable[..., Awaitable[T]],
+        /,
+        *args: Any,
+        returns: None = None,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
     ) -> T: ...
 
     @overload
     async def step(
-        self, name: str, function: Callable[..., T], /, *args: Any, returns: None = None, **kwargs: Any
+        self,
+        name: str,
+        function: Callable[..., T],
+        /,
+        *args: Any,
+        returns: None = None,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
     ) -> T: ...
 
     @overload
     async def step(
-        self, name: str, function: Callable[..., Any], /, *args: Any, returns: type[T], **kwargs: Any
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: type[T],
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
     ) -> T: ...
 
     @overload
     async def step(
-        self, name: str, function: Callable[..., Any], /, *args: Any, returns: Any, **kwargs: Any
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: Any,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
     ) -> Any: ...
 
     @_awaited
     async def step(
-        self, name: str, function: Callable[..., Any], /, *args: Any, returns: Any = None, **kwargs: Any
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: Any = None,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
     ) -> Any:
         """Like `RunningTask.step`. The function runs in the event loop, so pass one that blocks to
         `asyncio.to_thread`: `await task.step("read", asyncio.to_thread, read, path)`."""
         journal = self._journal
-        decode = self._decoder(name, function, returns)
-        if self._orphans:
+        if journal.current_step() is not None:
+            return await _resolved(function(*args, **kwargs))
+        if self._orphans and callable(function):
             await self._cancel_orphans()
-        step = journal.begin(name)
+        step, decode = self._begin(name, function, returns, policy)
         if isinstance(step, Stored):
-            return journal.decode(name, step.result, decode)
+            if not step.ended:
+                await self._suspend(_Open([name]))
+            since = time.monotonic() if step.status == "failed" else 0
+            while since and (pause := journal.error_pause(step, since)):
+                await asyncio.sleep(pause)
+            return journal.outcome(step, decode)
+        step.input = inputs.describe(function, args, kwargs)
+        call = _Call(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[None] = loop.create_future()
-        work = loop.create_task(self._run(step, functools.partial(function, *args, **kwargs), decode))
+        work = loop.create_task(self._run(step, call))
         step.interrupt = functools.partial(_cancel_step, step, work)
         self._works.add(work)
         work.add_done_callback(functools.partial(self._step_ended, step, ended))
@@ -467,23 +713,46 @@ class AsyncRunningTask(BaseTask):
             elif not journal.suspended:
                 self._orphans[step] = _Orphan(step, work, e)
             raise
-        return work.result()
+        work.result()
+        return await self._suspend(_Open([name])) if step.outcome is None else self._deliver(step)
 
-    async def _run(self, step: Step, call: Callable[[], Any], decode: Decode) -> Any:
-        _scope.current.set(_scope.Scope(self._journal, step))
-        signal = Signal(asyncio.get_running_loop())
-        try:
-            value = call()
-            entry, value = self._journal.succeed(
-                step, await value if inspect.isawaitable(value) else value, decode, signal
-            )
-        except Exception as e:
-            self._journal.fail(step, e, signal)
+    async def _run(self, step: Step, call: _Call) -> None:
+        while 0 < (backoff := await self._try(step, call)) <= SHORT_BACKOFF_SECONDS:
+            await asyncio.sleep(backoff)
+            if self._journal.cancelled.is_set():
+                raise errors.Stopped
+
+    async def _try(self, step: Step, call: _Call) -> float:
+        """Calls the function of a step once. Returns the seconds until the next try, or 0."""
+        journal, loop = self._journal, asyncio.get_running_loop()
+        if journal.is_limited(step.name):
+            entry = journal.request_turn(step, signal := Signal(loop))
             await signal.wait_async()
-            raise
+            if backoff := journal.backoff(step, entry):
+                return backoff
+        signal = Signal(loop)
+        try:
+            entry = journal.succeed(step, await self._call(step, call), call.decode, call.converts, signal)
+        except Exception as e:
+            entry = journal.fail(step, e, call.policy, signal)
         await signal.wait_async()
-        _require_stored(entry)
-        return value
+        return journal.backoff(step, entry)
+
+    async def _call(self, step: Step, call: _Call) -> Any:
+        token, trying = self._begin_try(step), step.trying
+        assert trying is not None
+        limit = asyncio.timeout(seconds := call.policy.timeout_seconds)
+        try:
+            async with limit:
+                return await _resolved(call.run())
+        except TimeoutError as e:
+            if seconds is None or not limit.expired():
+                raise
+            trying.abandoned = True
+            raise _timeout(step, seconds) from e
+        finally:
+            trying.running = False
+            _scope.current.reset(token)
 
     def _step_ended(self, step: Step, ended: asyncio.Future[None], work: asyncio.Task[Any]) -> None:
         self._works.discard(work)
@@ -535,8 +804,7 @@ class AsyncRunningTask(BaseTask):
     @_awaited
     async def gather(self, children: Iterable[Child], *, return_exceptions: bool = False) -> list[Any]:
         """Like `RunningTask.gather`."""
-        results = self._results(list(children), return_exceptions)
-        return await self._suspend() if results is None else results
+        return await self._or_suspend(self._gather(list(children), return_exceptions))
 
     @_awaited
     async def call(
@@ -555,14 +823,32 @@ class AsyncRunningTask(BaseTask):
     @_awaited
     async def sleep(self, name: str, duration: _json.Seconds) -> None:
         """Like `RunningTask.sleep`."""
-        if not self._journal.sleep(name, duration):
-            await self._suspend()
+        await self._or_suspend(self._wait(name, Sleep(duration)))
 
     @_awaited
-    async def ask(self, question: object) -> Any:
+    async def ask(
+        self,
+        question: object,
+        *,
+        name: str | None = None,
+        choices: Sequence[str] | None = None,
+        timeout: _json.Seconds | None = None,
+        returns: Any = None,
+    ) -> Any:
         """Like `RunningTask.ask`."""
-        answered = self._journal.ask(question)
-        return await self._suspend() if answered is None else msgspec.json.decode(answered.result)
+        return await self._or_suspend(self._wait(name, Ask(question, choices=choices, returns=returns), timeout))
+
+    @_awaited
+    async def receive(
+        self, name: str, *, topic: str = "default", timeout: _json.Seconds | None = None, returns: Any = None
+    ) -> Any:
+        """Like `RunningTask.receive`."""
+        return await self._or_suspend(self._wait(name, Receive(topic, returns=returns), timeout))
+
+    @_awaited
+    async def first(self, name: str, /, **waits: Wait) -> First:
+        """Like `RunningTask.first`."""
+        return await self._or_suspend(self._first(name, waits))
 
     @_awaited
     async def stream(self, chunk: object) -> None:
@@ -570,9 +856,49 @@ class AsyncRunningTask(BaseTask):
         if (signal := self._journal.stream(chunk, asyncio.get_running_loop())) is not None:
             await signal.wait_async()
 
-    async def _suspend(self) -> NoReturn:
-        await asyncio.sleep(self._linger())
-        self._journal.suspend()
+    async def _or_suspend(self, outcome: T | _Open) -> T:
+        return await self._suspend(outcome) if isinstance(outcome, _Open) else outcome
+
+    async def _suspend(self, wait: _Open) -> NoReturn:
+        """Suspends the function. An asyncio task first lets the others go on until they wait,
+        too."""
+        journal, begun = self._journal, -1
+        journal.wait_for(wait.names)
+        try:
+            await asyncio.sleep(0)
+            while self.in_branch and not journal.suspended and begun != journal.begun:
+                begun = journal.begun
+                if not self._orphans and (signal := journal.idleness(asyncio.get_running_loop())) is not None:
+                    await signal.wait_async()
+                await asyncio.sleep(LINGER_SECONDS)
+        except asyncio.CancelledError:
+            journal.withdraw(wait.names)
+            raise
+        journal.suspend()
+
+
+def is_stopping() -> bool:
+    """Reports whether the caller is in a block that handles the interruption of its function."""
+    if (error := sys.exception()) is None or (scope := _scope.current.get()) is None:
+        return False
+    kinds = (errors.Stopped, asyncio.CancelledError) if scope.journal.cancelled.is_set() else errors.Stopped
+    return any(isinstance(one, kinds) for one in outcomes.chain(error))
+
+
+def _decoder(returns: Any) -> Decode | None:
+    return None if returns is None else decoder(returns)
+
+
+def _finished(value: Any) -> Any:
+    return asyncio.run(value) if inspect.iscoroutine(value) else value
+
+
+async def _resolved(value: Any) -> Any:
+    return await value if inspect.isawaitable(value) else value
+
+
+def _timeout(step: Step, seconds: float) -> TimeoutError:
+    return TimeoutError(f"the step {step.name!r} took longer than its timeout of {seconds:g} s")
 
 
 def _asyncio_task() -> asyncio.Task[Any] | None:
@@ -584,20 +910,16 @@ def _asyncio_task() -> asyncio.Task[Any] | None:
 
 def _cancel_step(step: Step, work: asyncio.Task[Any]) -> None:
     def cancel() -> None:
-        if step.result is None:  # otherwise it only waits until its result is stored
+        if step.reported is None:  # otherwise it only waits until its try is stored
             work.cancel()
 
     with contextlib.suppress(RuntimeError):  # the loop is closed
         work.get_loop().call_soon_threadsafe(cancel)
 
 
-def _require_stored(entry: Entry) -> None:
-    if not entry.stored:
-        raise errors.Stopped
-
-
 def _child(name: str, spawned: Stored | Entry, returns: Any) -> Child:
     if isinstance(spawned, Stored):
         return Child(spawned.task_id, name, returns)
-    _require_stored(spawned)
+    if not spawned.stored:
+        raise errors.Stopped
     return Child(spawned.child_id, name, returns)

@@ -23,6 +23,7 @@ import msgspec
 
 from .. import _json, _requests, errors
 from .._sync.transport import Transport
+from .cache import Cache
 from .connection import Connection
 from .logs import logger
 from .outcomes import Leased
@@ -33,6 +34,7 @@ ENTRIES_MAX = 1000  # of one task in one request
 TASKS_MAX = 1000  # in one request
 REQUEST_BYTES = 4 << 20  # a request takes no further entry once it has this size
 LOST = ("lease_lost", "task_terminal", "task_not_found")
+WATCH_SECONDS = 0.25
 OUTAGE = (502, 504)  # what proxies answer while the server is away
 
 Kind = Literal["output", "step", "child"]
@@ -78,20 +80,24 @@ def _resolve(futures: Iterable[asyncio.Future[None]]) -> None:
 class Entry:
     """A step, a chunk or a log line, as JSON."""
 
-    __slots__ = ("child_id", "data", "kind", "signals", "stored")
+    __slots__ = ("child_id", "data", "kind", "retry_in_ms", "signals", "step", "stored")
 
-    def __init__(self, kind: Kind, data: bytes, signal: Signal | None = None) -> None:
+    def __init__(self, kind: Kind, data: bytes, signal: Signal | None = None, step: str = "") -> None:
+        self.step = step
+        """The name of a function step that waits for the response."""
         self.kind = kind
         self.data = data
         self.signals = [] if signal is None else [signal]
         """They wake when the entry is stored, or its outbox is closed."""
         self.stored = False
         self.child_id = ""
+        self.retry_in_ms = 0
 
 
 class _Answer(msgspec.Struct):
     cancel_requested: bool = False
     tasks: list[str] | None = None
+    retry_in_ms: dict[str, int] = {}
     error: str = ""
     code: str | None = None
 
@@ -117,6 +123,7 @@ class Outbox:
         self.leased = leased
         self.stop = stop
         """Interrupts the function."""
+        self.cancel_requested = False
         self.refusal: errors.VectordError | None = None
         """Why the server did not accept an entry although the lease was valid."""
         self._lock = threading.RLock()  # guards the fields below; a finalizer may log while it is held
@@ -200,10 +207,10 @@ class Outbox:
             body += b',"output":[%b],"output_offset":%d' % (b",".join(output), self._offset)
         return _Beat(self, entries, body + b"}")
 
-    def confirm(self, entries: Sequence[Entry], child_ids: Sequence[str]) -> list[Signal]:
+    def confirm(self, entries: Sequence[Entry], answer: _Answer) -> list[Signal]:
         """Removes the entries of a heartbeat that has succeeded, and returns their signals."""
         signals: list[Signal] = []
-        children = iter(child_ids)
+        children = iter(answer.tasks or ())
         with self._lock:
             if self.closed:
                 return signals
@@ -214,6 +221,7 @@ class Outbox:
                     self._offset += 1
                 elif entry.kind == "child":
                     entry.child_id = next(children, "")
+                entry.retry_in_ms = answer.retry_in_ms.get(entry.step, 0)
                 entry.stored = True
                 signals += entry.signals
             self._announce_rest()
@@ -246,11 +254,24 @@ class Sender:
         self._spare: list[Connection] = []  # for `send_here`, which removes it while it is in use
         self.lone_lease = ""
         """The lease that had this thread's last request to itself."""
+        self.cache = Cache()
+        self._watched: set[Callable[[], bool]] = set()
+        self._closed = threading.Event()
         threading.Thread(target=self._run, name="vectord-sender", daemon=True).start()
+        threading.Thread(target=self._watch, name="vectord-steps", daemon=True).start()
 
     def close(self) -> None:
-        """Ends the thread after its current request."""
+        """Ends the threads after the current request."""
         self._ready.put(None)
+        self._closed.set()
+
+    def watch(self, look: Callable[[], bool]) -> None:
+        """Calls a function now and then, until it returns False."""
+        self._watched.add(look)
+
+    def _watch(self) -> None:
+        while not self._closed.wait(WATCH_SECONDS):
+            self._watched.difference_update([look for look in self._watched.copy() if not look()])
 
     def send_here(self, beat: _Beat) -> None:
         """Tries a heartbeat in the calling thread. After anything but a plain success, the entries
@@ -268,7 +289,7 @@ class Sender:
         with contextlib.suppress(ValueError, msgspec.MsgspecError):
             [answer] = _json.decode_result(content, _Answers).tasks
             if not answer.error and not answer.cancel_requested:
-                wake(beat.outbox.confirm(beat.entries, answer.tasks or ()))
+                wake(beat.outbox.confirm(beat.entries, answer))
 
     def _run(self) -> None:
         while (beats := self._collect()) is not None:
@@ -303,8 +324,9 @@ class Sender:
                 beat.outbox.refuse(_requests.refusal(409, answer.error, answer.code, None))
                 continue
             if answer.cancel_requested:
+                beat.outbox.cancel_requested = True
                 beat.outbox.stop()
-            signals += beat.outbox.confirm(beat.entries, answer.tasks or ())
+            signals += beat.outbox.confirm(beat.entries, answer)
         wake(signals)
 
     def _post(self, beats: Sequence[_Beat]) -> list[_Answer]:

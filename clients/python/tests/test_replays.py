@@ -1,0 +1,171 @@
+"""Each run of a function gets the same values and errors from its steps, and can undo its work."""
+
+import asyncio
+import collections
+import datetime
+import decimal
+import math
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import anthropic
+import openai
+import pydantic
+import pytest
+from conftest import GIVE_UP_SECONDS, eventually
+from model_server import Call, ModelServer, Reply
+from test_steps import end_of, in_and_out_of_process, worker_of
+
+import vectord
+from vectord import AsyncRunningTask, RunningTask
+
+ONCE = vectord.StepPolicy(retries=0)
+
+
+def in_two_runs(client: vectord.Client, queue: str, work: Callable[[RunningTask], object]) -> list[Any]:
+    """Returns what some work has returned or raised in its first run, and in a replay."""
+    outcomes: list[Any] = []
+
+    def main(task: RunningTask) -> None:
+        try:
+            outcomes.append(work(task))
+        except Exception as e:
+            outcomes.append(e)
+        task.sleep("replay", 0)
+
+    client.queues.set(queue, backoff={"initial_ms": 1, "factor": 1})
+    with worker_of(queue, main):
+        client.tasks.result(client.tasks.submit(queue), timeout=GIVE_UP_SECONDS)
+    assert len(outcomes) == 2
+    return outcomes
+
+
+class Text(str):
+    pass
+
+
+def test_values_keep_their_classes(client: vectord.Client, queue: str) -> None:
+    message = anthropic.types.Message.construct(id="1", content=[{"type": "text", "text": "Hello"}], unknown=1)
+    values: list[Any] = [message, Text("a"), {1: (b"\xff", {decimal.Decimal("0.10")})}, collections.Counter("aab")]
+    values.append(datetime.datetime(2030, 1, 2, tzinfo=datetime.UTC))
+    for got in in_two_runs(client, queue, lambda task: task.step("a", lambda: values)):
+        assert (got, repr(got), type(got[1])) == (values, repr(values), Text)
+
+
+@pytest.mark.parametrize("value", [math.nan, pydantic.SecretStr("a"), threading.Lock()], ids=["nan", "secret", "lock"])
+def test_values_that_would_change_are_refused(client: vectord.Client, queue: str, value: object) -> None:
+    def main(task: RunningTask) -> None:
+        task.step("a", lambda: {"in": [value]})
+
+    with worker_of(queue, main):
+        error = end_of(client, client.tasks.submit(queue)).error
+    assert error and (error.code, error.step) == ("invalid_result", "a")
+
+
+@pytest.mark.parametrize(("status", "requests"), [(200, 1), (401, 1), (500, 5)])
+def test_client_of_openai(client: vectord.Client, queue: str, status: int, requests: int) -> None:
+    with ModelServer(lambda _: Reply("Hello", [Call("look")], status)) as model:
+        create = openai.OpenAI(base_url=model.url, api_key="none", max_retries=0).chat.completions.create
+        messages = [{"role": "user", "content": "Hi"}]
+        outcomes = in_two_runs(client, queue, lambda task: task.step("m", create, model="m", messages=messages))
+    assert len(model.requests) == requests
+    for got in outcomes:
+        if status == 200:
+            assert got.choices[0].message.tool_calls[0].function.name == "look"
+        else:
+            assert type(got) is {401: openai.AuthenticationError, 500: openai.InternalServerError}[status]
+            assert (got.status_code, got.response.json()["error"]["message"]) == (status, "Hello")
+
+
+class Declined(Exception):
+    def __init__(self, card: str, *, cents: int) -> None:
+        super().__init__(f"{card} is declined")
+        self.cents, self.lock = cents, threading.Lock()
+
+
+def test_errors_keep_their_classes(client: vectord.Client, queue: str) -> None:
+    class Local(LookupError):
+        pass
+
+    def throw(error: Exception) -> None:
+        raise error
+
+    def catch(task: RunningTask, error: Exception) -> Any:
+        with pytest.raises(type(error)) as caught:
+            task.step(type(error).__name__, throw, error, policy=ONCE)
+        return caught.value
+
+    errors = [Declined("visa", cents=9), FileNotFoundError(2, "gone", "a.txt"), Local("a"), KeyError(1)]
+    for got in in_two_runs(client, queue, lambda task: [catch(task, error) for error in errors]):
+        assert list(map(str, got)) == list(map(str, errors))
+        assert (got[0].cents, hasattr(got[0], "lock"), got[1].filename) == (9, False, "a.txt")
+
+
+def test_input_hides_secrets(client: vectord.Client, queue: str) -> None:
+    def search(query: str, api_key: str) -> None:
+        pass
+
+    in_two_runs(client, queue, lambda task: task.step("a", search, "tea", api_key="swordfish"))
+    [task] = client.tasks.list(queue=queue)
+    assert client.tasks.steps(task.task_id)[0].input == {"query": "tea", "api_key": "<hidden>"}
+
+
+def note(file: str, what: str) -> None:
+    with open(file, "a") as notes:
+        print(what, file=notes)
+
+
+def trip(file: str, task: RunningTask) -> None:
+    def fly() -> None:
+        note(file, "flying")
+        while True:
+            threading.Event().wait(0.01)
+
+    task.step("book", note, file, "booked")
+    try:
+        task.step("fly", fly)
+    finally:
+        task.step("unbook", note, file, "unbooked")
+
+
+async def async_trip(file: str, task: AsyncRunningTask) -> None:
+    async def fly() -> None:
+        note(file, "flying")
+        await asyncio.Event().wait()
+
+    await task.step("book", note, file, "booked")
+    try:
+        await task.step("fly", fly)
+    finally:
+        await task.step("unbook", note, file, "unbooked")
+
+
+@pytest.mark.long
+@in_and_out_of_process
+@pytest.mark.parametrize("kind", ["trip", "async_trip"])
+def test_finally_undoes(client: vectord.Client, queue: str, tmp_path: Path, kind: str, processes: int) -> None:
+    notes = tmp_path / "notes"
+    client.queues.set(queue, cancel_grace_seconds=3600)
+    with worker_of(queue, trip, async_trip, processes=processes):
+        task = client.tasks.submit(queue, str(notes), type=kind)
+        eventually("the flight", lambda: notes.exists() and "flying" in notes.read_text())
+        client.tasks.cancel(task)
+        assert end_of(client, task).status == "cancelled"
+    assert notes.read_text().split() == ["booked", "flying", "unbooked"]
+
+
+def test_finally_does_not_undo_for_a_wait(client: vectord.Client, queue: str) -> None:
+    calls: list[str] = []
+
+    def main(task: RunningTask) -> None:
+        try:
+            task.sleep("nap", 0)
+            task.step("work", calls.append, "work")
+        finally:
+            task.step("clean", calls.append, "clean")
+
+    with worker_of(queue, main):
+        client.tasks.result(client.tasks.submit(queue), timeout=GIVE_UP_SECONDS)
+    assert calls == ["work", "clean"]
