@@ -1,12 +1,13 @@
-import {currentScope, within} from './context.js';
+import type {KnownSteps, StepCache} from './cache.js';
+import {currentScope, type StepScope, within} from './context.js';
 import {type Duration, sleep} from './duration.js';
-import {VectordError} from './errors.js';
-import {deliver, type Heartbeats, Outbox, wouldRepeat} from './heartbeats.js';
+import {TaskCancelled, VectordError} from './errors.js';
+import {deliver, type Heartbeats, Outbox, type Receipt, wouldRepeat} from './heartbeats.js';
 import {fromServer, parse, stringify, toServer} from './json.js';
 import {chunkBytesMax, encode, logBytesMax, memoryResultBytesMax, progressBytesMax, resultBytesMax, shorten} from './limits.js';
 import {type Dedup, memoryBody, type MemoryOptions} from './memories.js';
-import {causesOf, Fail, failed, messageOf, NotForMe, orElse, type Outcome, outcomeOf, released, Retry, Suspended} from './outcomes.js';
-import {type Child, type ChildOptions, type LogLevel, logLevels, type StepContext} from './running.js';
+import {cancelled, causesOf, errorBody, Fail, failed, messageOf, NotForMe, orElse, type Outcome, outcome, outcomeOf, released, Retry, Suspended} from './outcomes.js';
+import {type AskOptions, type Child, type ChildOptions, type LogLevel, logLevels, type ReceiveOptions, type StepContext, type StepOptions, type WaitFor} from './running.js';
 import type {Parent} from './schema.js';
 import {Steps} from './steps.js';
 import {taskBody, type TaskOptions} from './tasks.js';
@@ -33,6 +34,9 @@ export interface Leased {
     readonly parent_id?: string;
     readonly run_id?: string;
     readonly steps?: number;
+    readonly steps_epoch?: number;
+    readonly limited_steps?: readonly string[];
+    readonly undoing?: boolean;
     readonly timeout_seconds?: number;
     readonly durable?: boolean;
     readonly updated_at: string;
@@ -51,6 +55,7 @@ export interface TaskFunction {
 export interface Host {
     readonly transport: Transport;
     readonly heartbeats: Heartbeats;
+    readonly cache: StepCache;
     readonly functions: ReadonlyMap<string, TaskFunction>;
     /** Aborts when the worker begins to shut down. */
     readonly stopping: AbortSignal;
@@ -85,6 +90,7 @@ export class Attempt {
 
     private verdict: Outcome | undefined; // once it is set, the function's result does not count
     private over = false; // the function has ended or was abandoned, and can store nothing
+    private hasNothingToUndo = false; // it was cancelled outside of its steps and waits
     private giveUp = () => {}; // makes `run` stop waiting for the function
     private abandonTimer: ReturnType<typeof setTimeout> | undefined;
 
@@ -93,6 +99,7 @@ export class Attempt {
     private abortion: Promise<never> | undefined;
     private ownOutbox: Outbox | undefined;
     private ownSteps: Steps | undefined;
+    private known: KnownSteps | undefined;
     private ownParents: Parent[] | undefined;
     private followUps: Record<string, unknown[]> | undefined;
     private memories: {collection: string; memories: unknown[]; dedup?: {action: Dedup}} | undefined;
@@ -116,13 +123,14 @@ export class Attempt {
         clearTimeout(this.abandonTimer);
         if (this.active) {
             const message = `the function was abandoned, because it went on after this: ${messageOf(this.signal.reason)}`;
-            this.log(message, 'warning');
+            this.outbox.log(stringify({log: shorten(message, logBytesMax), level: 'warning'}));
             this.host.warn(`${this.title}: ${message}; pass task.signal to the calls that it waits for`);
             this.host.abandoned(ended);
         }
         this.over = true;
         if (this.ownOutbox) await this.ownOutbox.flush({withProgress: this.verdict!.call !== 'complete'});
-        return this.verdict!;
+        if (this.known && this.verdict!.call !== 'complete' && !this.active) this.host.cache.keep(this.id, this.known);
+        return this.verdict === released && this.hasNothingToUndo && !this.ownSteps?.triedUndo ? cancelled : this.verdict!;
     }
 
     private async execute(): Promise<void> {
@@ -149,15 +157,23 @@ export class Attempt {
         }
         // The guard learns whose code runs when a callback begins, so this one begins with `await`.
         if (this.leased.parents || this.timeoutAt < Infinity) await this.fetchParents();
+        if (this.leased.steps) await this.fetchSteps();
         let input = this.leased.payload;
         if (found.parse) {
             try {
                 input = await found.parse(input);
             } catch (cause) {
+                if (this.leased.steps) this.park(`the payload does not fit: ${messageOf(cause)}`); // it has fitted other code
                 throw new Fail(messageOf(cause), {code: 'invalid_payload', cause});
             }
         }
         return found.run(input, this);
+    }
+
+    private async fetchSteps(): Promise<void> {
+        const known = this.host.cache.take(this.leased);
+        await known.update(this.leased, (path) => this.fetch(path));
+        [this.known, this.ownSteps] = [known, new Steps(this, known)];
     }
 
     /** Fetches the results that were too large for the lease. */
@@ -177,19 +193,20 @@ export class Attempt {
     }
 
     private failure(error: unknown): Outcome {
+        if (this.undoing && causesOf(error).some((one) => orElse(() => one instanceof TaskCancelled, false))) return cancelled;
         const isExpected = orElse(() => error instanceof Retry || error instanceof NotForMe, false);
         if (!isExpected) this.host.warn(`${this.title} failed:`, error);
-        return outcomeOf(error, this.ownSteps?.stepOf(error));
+        return outcomeOf(error);
     }
 
     private completed(result: unknown): Outcome {
         try {
-            let fields = `,"result":${this.encodeResult('the result', result)}`;
+            let fields = `,"result":${encode('the result', result, this.resultBytesMax)}`;
             if (this.followUps) fields += `,"tasks":${stringify(this.followUps)}`;
             if (this.memories) fields += `,"memories":${stringify(this.memories)}`;
             return {call: 'complete', fields};
         } catch (error) {
-            return this.failure(error instanceof Fail ? error : new Fail(messageOf(error), {code: 'invalid_result'}));
+            return this.failure(new Fail(messageOf(error), {code: 'invalid_result'}));
         }
     }
 
@@ -203,11 +220,30 @@ export class Attempt {
     }
 
     revoke(reason: Error): void {
+        if (reason instanceof TaskCancelled && this.active && !this.interrupted) {
+            this.hasNothingToUndo = this.ownSteps ? !this.ownSteps.underway : !this.leased.steps;
+        }
         this.interrupt(released, reason);
     }
 
     suspend(wait: Outcome): void {
         this.interrupt(wait, this.closed ?? new Suspended('the function ends here, and runs again when its wait is over'));
+    }
+
+    /** Throws a final error, which holds even if the function catches it. */
+    reject(code: string, message: string, step?: string): never {
+        const error = new Fail(message, {code});
+        if (!this.verdict) this.host.warn(`${this.title} failed:`, error);
+        this.endAfterSteps(failed(code, message, {final: true, step, traceback: error.stack}), error);
+        throw error;
+    }
+
+    /** Ends the function, because what is stored does not fit its code. */
+    park(message: string, step?: string): never {
+        const reason = new Suspended(message);
+        if (!this.verdict) this.host.warn(`parking ${this.title} until a worker of another version starts: ${message}`);
+        this.endAfterSteps(outcome('release', {park: true, error: {...errorBody('misfit', message), step}}), reason);
+        throw reason;
     }
 
     checkTimeout(): void {
@@ -220,19 +256,19 @@ export class Attempt {
         this.host.warn(`the server refused data of ${this.title}: ${error.message}`);
         const verdict = failed(error.code ?? 'refused', error.message, {final: wouldRepeat(error), step});
         if (this.verdict?.call !== 'fail') this.verdict = verdict; // also after the function's end
-        this.failAfterSteps(verdict, error);
+        this.endAfterSteps(verdict, error);
     }
 
     stray(error: unknown): void {
         if (this.active && !this.verdict) {
             const reason = new Error(`nobody handled an error of the function: ${messageOf(error)}`, {cause: error});
-            this.failAfterSteps(this.failure(error), reason);
+            this.endAfterSteps(this.failure(error), reason);
         } else if (!causesOf(error).some((one) => one === this.closed || one === this.controller?.signal.reason)) {
             this.host.warn(`${this.title} has ended, and left an error that nobody handled:`, error);
         }
     }
 
-    private failAfterSteps(verdict: Outcome, reason: Error): void {
+    private endAfterSteps(verdict: Outcome, reason: Error): void {
         this.verdict ??= verdict;
         this.closed ??= reason;
         void this.steps.idle().then(() => this.interrupt(verdict, reason));
@@ -257,8 +293,17 @@ export class Attempt {
         return Date.parse(this.leased.lease_expires_at) - Date.parse(this.leased.updated_at);
     }
 
-    get hasSteps(): boolean {
-        return Boolean(this.leased.steps);
+    /** The task was cancelled or has passed its deadline, and this is its last run. */
+    get undoing(): boolean {
+        return this.leased.undoing === true;
+    }
+
+    get limitedSteps(): readonly string[] {
+        return this.leased.limited_steps ?? [];
+    }
+
+    private get resultBytesMax(): number {
+        return this.leased.durable === false ? memoryResultBytesMax : resultBytesMax;
     }
 
     get outbox(): Outbox {
@@ -269,16 +314,17 @@ export class Attempt {
         return (this.ownSteps ??= new Steps(this));
     }
 
-    /** The name of the step whose function is running here. */
-    private get currentStep(): string | undefined {
+    /** The try from which the running code comes. It may be over. */
+    private get scope(): StepScope | undefined {
         const scope = currentScope();
-        return scope?.task === this && scope.step?.active ? scope.step.name : undefined;
+        return scope?.task === this ? scope.step : undefined;
     }
 
     /** Throws inside a step, because a later run skips the step with everything in it. */
     refuseInStep(what: string): void {
+        if (this.scope?.state === 'abandoned') throw this.scope.context.signal.reason;
         const step = this.currentStep;
-        if (step !== undefined) throw new Fail(`${what} cannot be inside the step ${step}: move it out`, {code: 'nested_step'});
+        if (step !== undefined) this.reject('nested_step', `${what} cannot be inside the step ${step}: move it out`, step);
     }
 
     /** Rejects with the reason why the attempt is closed. */
@@ -295,12 +341,12 @@ export class Attempt {
         }));
     }
 
-    store(name: string, json: string, isChild = false): Promise<string | undefined> {
+    store(name: string, json: string, isChild = false): Promise<Receipt> {
         return this.over ? this.refuse() : this.outbox.store(name, json, isChild);
     }
 
     /** Reads something that the function cannot do without. If that fails, so does the attempt. */
-    async fetch<T>(path: string): Promise<T> {
+    private async fetch<T>(path: string): Promise<T> {
         try {
             return await deliver<T>(this.host.transport, 'GET', path, undefined, this.signal);
         } catch (error) {
@@ -309,11 +355,11 @@ export class Attempt {
         }
     }
 
-    encodeResult(what: string, result: unknown): string {
+    encodeResult(what: string, result: unknown, step: string): string {
         try {
-            return encode(what, result, this.leased.durable === false ? memoryResultBytesMax : resultBytesMax);
+            return encode(what, result, this.resultBytesMax);
         } catch (error) {
-            throw new Fail(messageOf(error), {code: 'invalid_result'});
+            this.reject('invalid_result', messageOf(error), step);
         }
     }
 
@@ -349,6 +395,9 @@ export class Attempt {
     get parents() {
         return (this.ownParents ??= fromServer(this.leased.parents ?? []) as Parent[]);
     }
+    get currentStep() {
+        return this.scope?.state === 'running' ? this.scope.name : undefined;
+    }
     get signal() {
         if (!this.controller) {
             this.controller = new AbortController();
@@ -357,9 +406,10 @@ export class Attempt {
         return this.controller.signal;
     }
 
-    step(name: string, run: (context: StepContext) => unknown, ...extra: unknown[]): Promise<unknown> {
-        refuseExtra('task.step(name, () => …)', extra);
-        return this.steps.step(name, run);
+    step(name: string, run: (context: StepContext) => unknown, options?: StepOptions, ...extra: unknown[]): Promise<unknown> {
+        refuseExtra('task.step(name, () => …, options)', extra);
+        const {scope} = this;
+        return scope?.state === 'running' ? (async () => run(scope.context))() : this.steps.step(name, run, options);
     }
 
     spawn(name: string, type: string, payload?: unknown, options?: ChildOptions, ...extra: unknown[]): Promise<Child> {
@@ -387,13 +437,24 @@ export class Attempt {
         return this.steps.sleep(name, duration);
     }
 
-    ask(question: unknown, ...extra: unknown[]): Promise<unknown> {
-        refuseExtra('task.ask(question)', extra);
-        return this.steps.ask(question);
+    ask(question: unknown, options?: AskOptions, ...extra: unknown[]): Promise<unknown> {
+        refuseExtra('task.ask(question, options)', extra);
+        return this.steps.ask(question, options);
+    }
+
+    receive(name: string, options?: ReceiveOptions, ...extra: unknown[]): Promise<unknown> {
+        refuseExtra('task.receive(name, options)', extra);
+        return this.steps.receive(name, options);
+    }
+
+    first(name: string, waits: Readonly<Record<string, WaitFor>>, ...extra: unknown[]): Promise<unknown> {
+        refuseExtra('task.first(name, {key: wait, …})', extra);
+        return this.steps.first(name, waits);
     }
 
     async stream(chunk: unknown, ...extra: unknown[]): Promise<void> {
         refuseExtra('task.stream(chunk)', extra);
+        if (this.scope?.state === 'abandoned') throw this.scope.context.signal.reason;
         const step = this.currentStep;
         // A step that runs to its end in a closed attempt is stored, so its output must be whole.
         if (this.over || (this.closed && (step === undefined || this.interrupted))) return this.refuse();
@@ -404,7 +465,8 @@ export class Attempt {
     log(text: string, level: LogLevel = 'info', ...extra: unknown[]): void {
         refuseExtra('task.log(text, level)', extra);
         if (!logLevels.includes(level)) throw new TypeError(`${stringify(level)} is no log level, expected one of ${logLevels.join(', ')}`);
-        if (!this.over) this.outbox.log(stringify({log: shorten(String(text), logBytesMax) || ' ', level, step: this.currentStep}));
+        const isRepeated = this.scope ? this.scope.state === 'abandoned' : this.ownSteps?.replaying;
+        if (!this.over && !isRepeated) this.outbox.log(stringify({log: shorten(String(text), logBytesMax) || ' ', level, step: this.currentStep}));
     }
 
     progress(value: unknown, ...extra: unknown[]): void {

@@ -4,6 +4,16 @@
  * handles fails one task instead of the process.
  */
 
+import type {RunningTask, StepContext} from './running.js';
+
+/** One call of the function of a step. */
+export interface StepScope {
+    readonly name: string;
+    readonly context: StepContext;
+    /** A try that has timed out is abandoned, but its code may go on. */
+    state: 'running' | 'ended' | 'abandoned';
+}
+
 export interface Scope {
     readonly task: {
         /** False once the function and its steps have ended. Their callbacks may live longer. */
@@ -13,7 +23,7 @@ export interface Scope {
         /** Takes an error of the function that nobody has handled. */
         stray(error: unknown): void;
     };
-    readonly step?: {readonly name: string; active: boolean};
+    readonly step?: StepScope;
 }
 
 interface Storage {
@@ -56,6 +66,15 @@ function shared(): Shared {
 const sharedKey = Symbol.for('vectord.context');
 
 export const currentScope = (): Scope | undefined => shared().storage.getStore();
+
+/**
+ * Returns the task of the worker's function in which the caller runs, or undefined outside of one.
+ * In a browser, it knows that only until the function's first `await`.
+ */
+export function currentTask(): RunningTask | undefined {
+    const task = currentScope()?.task;
+    return task?.active ? (task as unknown as RunningTask) : undefined;
+}
 
 /** Calls a function in a scope. Without a scope, it belongs to no task. */
 export const within = <T>(scope: Scope | undefined, act: () => T): T => shared().storage.run(scope, act);

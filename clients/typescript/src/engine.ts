@@ -1,4 +1,5 @@
 import {allowManyListeners, Attempt, type Host, type Leased, type TaskFunction} from './attempt.js';
+import {StepCache} from './cache.js';
 import {sleep, soon} from './duration.js';
 import {isOutage, NotFound, TaskCancelled, VectordError} from './errors.js';
 import type {Guard} from './guard.js';
@@ -37,6 +38,7 @@ export interface EngineOptions {
     queues: readonly string[];
     texts: readonly string[];
     tags: readonly string[];
+    version: string | undefined;
     concurrency: number;
     graceMs: number;
     functions: ReadonlyMap<string, TaskFunction>;
@@ -86,6 +88,7 @@ export class Engine {
         this.host = {
             transport,
             heartbeats: new Heartbeats(transport, this.end.signal),
+            cache: new StepCache(),
             functions: options.functions,
             stopping: options.stopping.signal,
             warn: options.log.warn,
@@ -115,10 +118,10 @@ export class Engine {
      * know.
      */
     private async register(signal: AbortSignal): Promise<Attempt[]> {
-        const {queues, texts, tags, log} = this.options;
+        const {queues, texts, tags, version, log} = this.options;
         this.registered = this.capacity;
         const functions = [...this.options.functions].map(([name, {description, examples}]) => ({name, description, examples}));
-        const content = stringify({queues, texts, functions, capabilities: tags, capacity: this.capacity});
+        const content = stringify({queues, texts, functions, capabilities: tags, version, capacity: this.capacity});
         for (let failures = 1; ; failures++) {
             try {
                 const {tasks} = await this.transport.exchange<{tasks: Leased[]}>('PUT', this.agent, {content, retryForMs: patienceMs, signal});
@@ -344,10 +347,11 @@ export class Engine {
     /** Stops the functions whose tasks were cancelled. */
     private async stopCancelled(): Promise<void> {
         const options = {content: '{}', retryForMs: 0, signal: this.end.signal};
+        const asked = [...this.held.values()].filter(({undoing}) => !undoing); // the news may be about an earlier lease
         const news = await this.transport.exchange<{cancel_requested: string[]}>('POST', `${this.agent}/heartbeat`, options);
         if (news.cancel_requested.length === 0) return;
         const cancelled = new Set(news.cancel_requested);
-        for (const attempt of this.held.values()) {
+        for (const attempt of asked) {
             if (cancelled.has(attempt.id)) attempt.revoke(new TaskCancelled(attempt.id));
         }
     }

@@ -89,7 +89,7 @@ export class TaskFailed extends VectordError {
     }
 }
 
-/** The task whose result you asked for was cancelled. */
+/** The task whose result you asked for was cancelled, or the one on which a function works. */
 export class TaskCancelled extends VectordError {
     override name = 'TaskCancelled';
 

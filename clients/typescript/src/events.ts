@@ -61,10 +61,12 @@ export async function* follow(transport: Transport, options: EventOptions): Asyn
 const isOver = ({status}: Task) => ['completed', 'failed', 'cancelled'].includes(status);
 
 /** An event in the output of a task. To continue after it, pass its `id` as `after`. */
-export type StreamEvent<Chunk = unknown> = {id: number; time: Date; attempt: number; step?: string} & (
+export type StreamEvent<Chunk = unknown> = {id: number; time: Date; attempt: number; step?: string; taskId?: string} & (
     | {type: 'chunk'; chunk: Chunk}
-    /** A new attempt starts over: drop the earlier chunks that have the same `step`. */
+    /** A try has failed or starts over: drop earlier chunks with the same `step` and `taskId`. */
     | {type: 'attempt'}
+    /** The task has asked the question whose name is in `step`. */
+    | {type: 'question'}
     /** The server no longer has the oldest chunks. */
     | {type: 'truncated'}
     | {type: 'end'; status: TaskStatus}
@@ -77,9 +79,8 @@ export interface StreamOptions {
     signal?: AbortSignal;
 }
 
-/** Yields the output of a task up to its `end`, and continues when the connection breaks. */
-export async function* readOutput<Chunk>(transport: Transport, taskId: string, {after, signal}: StreamOptions): AsyncGenerator<StreamEvent<Chunk>, void, undefined> {
-    const path = `${pathOf('tasks', taskId)}/stream`;
+/** Yields the output of a task or a run up to its `end`, also if the connection breaks. */
+export async function* readOutput<Chunk>(transport: Transport, path: string, {after, signal}: StreamOptions): AsyncGenerator<StreamEvent<Chunk>, void, undefined> {
     for (let failures = 1; !signal?.aborted; failures++) {
         try {
             for await (const event of messages<StreamEvent<Chunk>>(transport, path, {query: {after}}, signal)) {

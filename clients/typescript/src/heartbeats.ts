@@ -15,8 +15,17 @@ export interface CallResult {
     cancel_requested?: boolean;
     /** The ids of the children that the heartbeat has submitted. */
     tasks?: string[];
+    /** When the steps that have not ended may be tried again, by their names. */
+    retry_in_ms?: Record<string, number>;
     error?: string;
     code?: string;
+}
+
+/** The server's answer about one step. */
+export interface Receipt {
+    childId: string | undefined;
+    /** 0 unless the step must wait for its next try. */
+    retryInMs: number;
 }
 
 /** The attempt to which an outbox belongs. */
@@ -33,7 +42,7 @@ interface Item {
     json: string;
     bytes: number;
     /** Absent for output. */
-    step?: {name: string; isChild: boolean; resolve: (childId: string | undefined) => void; reject: (error: Error) => void};
+    step?: {name: string; isChild: boolean; resolve: (receipt: Receipt) => void; reject: (error: Error) => void};
 }
 
 /** One heartbeat: the first items of an outbox. */
@@ -70,8 +79,8 @@ export class Outbox {
         private readonly heartbeats: Heartbeats,
     ) {}
 
-    /** Resolves when a step is durable, with the id of its child if it has one. */
-    store(name: string, json: string, isChild = false): Promise<string | undefined> {
+    /** Resolves when a step is durable. */
+    store(name: string, json: string, isChild = false): Promise<Receipt> {
         return new Promise((resolve, reject) => {
             if (this.closed) return reject(this.closed);
             this.items.push({json, bytes: byteLength(json), step: {name, isChild, resolve, reject}});
@@ -141,11 +150,11 @@ export class Outbox {
         return {outbox: this, count: steps.length + output.length, progress, bytes: bytes + (progress?.length ?? 0), fields};
     }
 
-    stored(beat: Beat, {tasks = [], cancel_requested: cancelled}: CallResult): void {
+    stored(beat: Beat, {tasks = [], retry_in_ms: retries = {}, cancel_requested: cancelled}: CallResult): void {
         let children = 0;
         for (const {step} of this.remove(beat)) {
-            if (step) step.resolve(step.isChild ? tasks[children++] : undefined);
-            else this.outputSent++;
+            if (!step) this.outputSent++;
+            else step.resolve({childId: step.isChild ? tasks[children++] : undefined, retryInMs: Object.hasOwn(retries, step.name) ? retries[step.name]! : 0});
         }
         if (cancelled) this.sender.revoke(new TaskCancelled(this.sender.id));
         this.goOn();

@@ -59,6 +59,13 @@ export function canonical(value: unknown): string {
     return write(parse(stringify(value)));
 }
 
+/** Returns a copy of parsed JSON. It shares the texts, so their length costs nothing. */
+export function copy(value: unknown): unknown {
+    if (value === null || typeof value !== 'object') return value;
+    if (Array.isArray(value)) return value.map(copy);
+    return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, copy(field)]));
+}
+
 /** Remembers the other form of each name, because there are few names and many objects. */
 function renamer(rename: (name: string) => string): (name: string) => string {
     const known = new Map<string, string>();

@@ -7,6 +7,8 @@ import {stringify} from './json.js';
 export const resultBytesMax = 16 << 20; // of a task or a step
 export const memoryResultBytesMax = 1 << 20; // the same in a queue that is not durable
 export const progressBytesMax = 16 << 10;
+export const questionBytesMax = 1 << 20;
+export const inputBytesMax = 8 << 10; // of a step
 export const chunkBytesMax = 64 << 10;
 export const logBytesMax = 4 << 10;
 export const messageBytesMax = 4 << 10; // of an error
@@ -14,6 +16,7 @@ export const tracebackBytesMax = 16 << 10;
 export const codeBytesMax = 128;
 export const stepNameBytesMax = 128;
 export const delayMaxMs = 7 * 86_400_000; // of a Retry
+export const retriesMax = 1000; // of a step
 export const batchMax = 1000; // tasks in a request; also the steps or the output in a heartbeat
 
 export function byteLength(text: string): number {

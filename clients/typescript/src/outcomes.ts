@@ -7,9 +7,9 @@ const httpDate = /^[A-Z][a-z]+,? .+ \d\d:\d\d:\d\d (GMT|\d{4})$/;
 
 export interface RetryOptions {
     /**
-     * How long the task waits at least: a text such as `'30s'`, a `Date`, or the value of a
-     * Retry-After header. As in that header, `2` and `'2'` are seconds, not milliseconds. With it,
-     * the task uses no attempt. Longer times than 7 days count as 7 days.
+     * How long the step or the task waits at least: a `Duration`, a `Date`, or the value of a
+     * Retry-After header. So `2` is milliseconds, as everywhere, and `'2'` is seconds. With it, no
+     * retry and no attempt is used. Longer times than 7 days count as 7 days.
      */
     after?: Duration | Date | (string & {}) | null | undefined;
     /** No other task of the queue starts during that time either. It needs `after`. */
@@ -18,8 +18,8 @@ export interface RetryOptions {
 }
 
 /**
- * Throw it in a worker's function to try the task again. With `after`, the task waits without
- * using an attempt, as for a provider's 429. Without it, the attempt fails as with any error.
+ * Throw it in a step or a worker's function to try that again. With `after`, it waits without using
+ * a retry or an attempt, as for a provider's 429. Without it, it is like any other error.
  */
 export class Retry extends Error {
     override name = 'Retry';
@@ -35,7 +35,7 @@ export class Retry extends Error {
     }
 }
 
-/** Throw it in a worker's function to fail the task for good, without further attempts. */
+/** Throw it in a step or a worker's function to fail that for good, without further tries. */
 export class Fail extends Error {
     override name = 'Fail';
     readonly code: string;
@@ -75,26 +75,32 @@ export class ChildFailed extends Fail {
 }
 
 /**
- * A step has failed in an earlier run, and the function caught the error and went on. The step
- * throws this instead of running, so that the function takes the same branch again. Uncaught, it
- * fails the attempt as any error does, and the next attempt runs the step.
+ * A step has failed for good, or a question or a message has timed out. This run and all later ones
+ * get the same error, so they take the same branch. Unless the function catches it, the task fails
+ * for good.
  */
 export class StepFailed extends Error {
     override name = 'StepFailed';
-    /** The code of the original error, or else its name, such as `TypeError`. */
+    /**
+     * The code of a `Fail`, or else the name of the original error, such as `TypeError`. After a
+     * timeout it is `timeout`.
+     */
     readonly code: string;
 
     constructor(
         readonly step: string,
-        {code, message}: {code: string; message?: string},
+        {code, message, traceback}: {code: string; message?: string; traceback?: string | undefined},
+        /** The original error's own texts, numbers and booleans, such as its `status`. */
+        readonly data: Readonly<Record<string, string | number | boolean>> = {},
     ) {
         super(message);
         this.code = code;
+        if (traceback) this.stack = traceback;
     }
 }
 
 /**
- * Ends a function that must wait for a child, a time or an answer. The function runs again later.
+ * Ends a function that must wait for a child, a time, an answer or a retry. It runs again later.
  * Catching this error changes nothing: the task waits, and no further step starts.
  */
 export class Suspended extends Error {
@@ -105,7 +111,7 @@ export class Suspended extends Error {
  * The last call about a lease: the end of its path, and the fields of its body besides the lease.
  */
 export interface Outcome {
-    call: 'complete' | 'fail' | 'release' | 'input';
+    call: 'complete' | 'fail' | 'release';
     fields: string;
 }
 
@@ -114,6 +120,8 @@ export function outcome(call: Outcome['call'], fields: Record<string, unknown>):
 }
 
 export const released: Outcome = {call: 'release', fields: ''};
+/** Ends a cancelled task. After a release, it would get a last run to undo its work. */
+export const cancelled = failed('cancelled', 'the function has stopped', {final: true});
 const handedBack = outcome('release', {not_for_me: true});
 
 interface Failure {
@@ -132,33 +140,40 @@ export function errorBody(code: string, message: string): {code: string; message
 }
 
 /** Returns the outcome for a value that a function threw. It never throws, whatever the value. */
-export function outcomeOf(error: unknown, step: string | undefined): Outcome {
+export function outcomeOf(error: unknown): Outcome {
     const [code, message] = [codeOf(error), messageOf(error)];
-    const details = {step, traceback: tracebackOf(error)};
-    const ordinary = () => failed(code, message, details);
+    // The next attempt would get the same error from this step.
+    const stored = causesOf(error).find((one) => orElse(() => one instanceof StepFailed, false)) as StepFailed | undefined;
+    const details = {step: stored?.step, traceback: tracebackOf(error), final: stored !== undefined};
     const special = () => {
         if (error instanceof NotForMe) return handedBack;
         if (error instanceof ChildFailed) return failed(code, message, {...details, final: true, step: error.step});
         if (error instanceof Fail) return failed(code, message, {...details, final: true});
-        return error instanceof Retry ? retried(error, details) : undefined;
+        return error instanceof Retry && !stored ? retried(error, details) : undefined;
     };
-    return orElse(special, undefined) ?? ordinary();
+    return orElse(special, undefined) ?? failed(code, message, details);
 }
 
 function retried({after, wholeQueue, code, message}: Retry, details: Failure): Outcome {
     if (after === undefined || after === null) {
         return failed(code, wholeQueue ? `${message} (wholeQueue needs after)` : message, details);
     }
-    const delayMs = orElse(() => delayOf(after), NaN);
-    if (!Number.isFinite(delayMs)) {
+    const delayMs = delayOf(after);
+    if (delayMs === undefined) {
         return failed(code, `${message} (after is ${String(after)}, expected a time such as '30s', or a Retry-After header)`, details);
     }
-    return outcome('release', {delay_ms: Math.min(delayMaxMs, Math.max(1, Math.ceil(delayMs))), error: errorBody(code, message), whole_queue: wholeQueue || undefined});
+    return outcome('release', {delay_ms: delayMs, error: errorBody(code, message), whole_queue: wholeQueue || undefined});
 }
 
-function delayOf(after: number | string | Date): number {
+/** Returns the milliseconds that the server takes for a delay, or undefined if it is none. */
+export function delayOf(after: RetryOptions['after']): number | undefined {
+    const ms = orElse(() => millisecondsIn(after!), NaN);
+    return Number.isFinite(ms) ? Math.min(delayMaxMs, Math.max(1, Math.ceil(ms))) : undefined;
+}
+
+function millisecondsIn(after: number | string | Date): number {
     if (after instanceof Date) return after.getTime() - Date.now();
-    if (typeof after === 'number') return after >= 0 ? after * 1000 : NaN;
+    if (typeof after === 'number') return toMilliseconds(after);
     const text = after.trim();
     if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1000;
     if (httpDate.test(text)) return Date.parse(text.endsWith('GMT') ? text : `${text} GMT`) - Date.now();

@@ -11,9 +11,10 @@ import type {AnyTasks, PayloadAnd, PayloadOf, ResultOf, Stored, TaskId, TypeName
  * wait. It then starts from its beginning, perhaps on another machine, and its stored steps return
  * at once. So put everything that costs money, or differs from run to run, into a `step`.
  *
- * `sleep`, `call`, `gather`, `settled` and `ask` wait without holding the worker or using an
- * attempt: they throw `Suspended`, and the function ends. Before that, concurrent steps finish, and
- * concurrent waits are collected. A wait that has begun holds, even if it loses a `Promise.race`.
+ * `sleep`, `call`, `gather`, `settled`, `ask`, `receive` and `first` wait without holding the
+ * worker or using an attempt: they throw `Suspended`, and the function ends. Before that,
+ * concurrent steps finish, and concurrent waits are collected. A wait that has begun holds, even if
+ * it loses a `Promise.race`, so use `first` for that.
  */
 export interface RunningTask<T = AnyTasks> {
     readonly id: string;
@@ -39,16 +40,23 @@ export interface RunningTask<T = AnyTasks> {
      * others that can stop. The worker abandons a function that goes on for 3 more seconds.
      */
     readonly signal: AbortSignal;
+    /** The name of the step in whose function the caller runs, or undefined outside of steps. */
+    readonly currentStep: string | undefined;
     /**
-     * Runs a function, and stores its result: any JSON up to 16 MiB. Later runs get the result
-     * without running the function. If it throws, the step can be tried again.
+     * Runs a function, and stores its outcome. Later runs get the outcome without running the
+     * function. A result is any JSON up to 16 MiB. If the function throws, it is tried again as the
+     * options say. After the last try, this run and all later ones reject with `StepFailed`.
      *
-     * Each step of a task needs a name of its own. Steps may run concurrently, but a step cannot
-     * contain other steps, or wait. It fails the task instead of starting if nothing awaits an
-     * earlier wait: to run both at once, put them into one `Promise.all`.
+     * Each step of a task needs a name of its own. Steps may run concurrently. A step cannot wait,
+     * and a step inside of it only runs its function. It fails the task instead of starting if
+     * nothing awaits an earlier wait: to run both at once, put them into one `Promise.all`.
      */
-    step<Result>(name: string, run: (context: StepContext) => Result): Promise<Stored<Awaited<Result>>>;
-    /** Submits a child once, as a step with this name. `gather` waits for its result. */
+    step<Parsed>(name: string, run: (context: StepContext) => unknown, options: StepOptions & {parse: (result: unknown) => Parsed}): Promise<Awaited<Parsed>>;
+    step<Result>(name: string, run: (context: StepContext) => Result, options?: StepOptions): Promise<Stored<Awaited<Result>>>;
+    /**
+     * Submits a child once, as a step with this name. `gather` waits for its result. By default, it
+     * has the fairness key, the priority, the deadline and the trace of this task.
+     */
     spawn<Type extends TypeName<T>>(name: string, type: Type, ...rest: PayloadAnd<PayloadOf<T, Type>, ChildOptions>): Promise<Child<ResultOf<T, Type>>>;
     /**
      * Waits until all children have ended, and returns their results. Rejects with `ChildFailed` if
@@ -64,10 +72,22 @@ export interface RunningTask<T = AnyTasks> {
     /**
      * Asks the people who follow the task, and waits for `client.tasks.answer`.
      *
-     * An answer belongs to its question and to the questions before it. If the next run asks
-     * something else, people are asked again. After five such changes the task fails.
+     * The question is any JSON up to 1 MiB. Without a `name`, it identifies itself: if the next run
+     * asks something else, people are asked again, and after five such changes the task fails.
      */
-    ask<Answer = unknown>(question: unknown): Promise<Answer>;
+    ask<const Choice extends string>(question: unknown, options: AskOptions & {choices: readonly Choice[]}): Promise<Choice>;
+    ask<Answer = unknown>(question: unknown, options?: AskOptions): Promise<Answer>;
+    /** Returns the next message that `client.tasks.send` has given the task, or waits for one. */
+    receive<Message = unknown>(name: string, options?: ReceiveOptions): Promise<Message>;
+    /**
+     * Waits for the first of several things, and returns its key and its value.
+     *
+     *     const {key} = await task.first('review', {answer: {ask: 'Ship?'}, late: {sleep: '1h'}});
+     *
+     * Later runs get the same one. The other questions close, and the other topics keep their
+     * messages. The other children go on.
+     */
+    first<const Waits extends Record<string, WaitFor>>(name: string, waits: Waits): Promise<{[Key in keyof Waits]: {key: Key; value: Waits[Key] extends Child<infer Result> ? Result : unknown}}[keyof Waits]>;
     /**
      * Sends a chunk to the readers of `client.tasks.stream`: any JSON up to 64 KiB. It resolves at
      * once, unless much output is not sent yet.
@@ -94,14 +114,62 @@ export interface RunningTask<T = AnyTasks> {
 export const logLevels = ['debug', 'info', 'warning', 'error'] as const;
 export type LogLevel = (typeof logLevels)[number];
 
+/**
+ * Says how a step is tried. By default, it is retried as its queue retries tasks: four times, after
+ * 1, 2, 4 and 8 seconds. It is not retried after a `Fail`, or after an error with an HTTP status
+ * such as 400, which would come again. The Retry-After header of an error counts like a `Retry`.
+ */
+export interface StepOptions {
+    /** How often the step is tried again. 0 lets the function see the first error. */
+    retries?: number;
+    /** The pause before the first retry. The later ones grow. */
+    backoff?: Duration;
+    maxBackoff?: Duration;
+    /** A try that takes longer fails with the code `timeout`, and its signal aborts. */
+    timeout?: Duration;
+    /** Says which errors are worth a retry, instead of their HTTP status. */
+    retryIf?: (error: unknown) => boolean;
+    /**
+     * The step also runs after its task was cancelled or has passed its deadline. The function then
+     * runs a last time, in which other new steps and all open waits reject with `TaskCancelled`.
+     */
+    undo?: boolean;
+    /** What the console shows with the step, if it has at most 8 KiB as JSON. */
+    input?: unknown;
+    /**
+     * Checks and converts the stored result, for example with a schema of Zod. If it throws for the
+     * result of an earlier run, the task is parked.
+     */
+    parse?: (result: unknown) => unknown;
+}
+
+export interface AskOptions {
+    /** Identifies the question. If a later run asks something else under it, the task is parked. */
+    name?: string;
+    /** The only answers that the server accepts. */
+    choices?: readonly string[];
+    /** After this time, the question rejects with a `StepFailed` whose code is `timeout`. */
+    timeout?: Duration;
+}
+
+export interface ReceiveOptions {
+    /** The messages of a topic are received in order. The default is `default`. */
+    topic?: string;
+    /** After this time, the wait rejects with a `StepFailed` whose code is `timeout`. */
+    timeout?: Duration;
+}
+
+/** What `first` can wait for: an answer, the next message of a topic, a time, or a child. */
+export type WaitFor = {ask: unknown; choices?: readonly string[]} | {receive: string} | {sleep: Duration} | Child;
+
 /** The parameter of a step's function. */
 export interface StepContext {
     /**
-     * Stays the same in all attempts. A step runs again if its worker crashes before the result is
+     * Stays the same in all tries. A step runs again if its worker crashes before the result is
      * stored, so give this key to services that ignore repetitions.
      */
     readonly idempotencyKey: string;
-    /** The signal of the task. */
+    /** Aborts with the signal of the task, and when the try has timed out. */
     readonly signal: AbortSignal;
 }
 

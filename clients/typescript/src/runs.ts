@@ -1,3 +1,4 @@
+import {readOutput, type StreamEvent, type StreamOptions} from './events.js';
 import type {Run} from './schema.js';
 import {pathOf, type Transport} from './transport.js';
 import {endOfWait, notEnded, waitMsUntil, type WaitOptions} from './waiting.js';
@@ -24,6 +25,11 @@ export class Runs {
             if (run.unfinished === 0) return run;
             if (performance.now() >= end) throw notEnded(`${run.unfinished} tasks of the run have not ended in time`);
         }
+    }
+
+    /** Like `client.tasks.stream`, for all tasks of a run. Each event has a `taskId`. */
+    stream<Chunk = unknown>(taskId: string, options: StreamOptions = {}): AsyncGenerator<StreamEvent<Chunk>, void, undefined> {
+        return readOutput(this.transport, `${pathOf('tasks', taskId)}/run/stream`, options);
     }
 
     /** Cancels all tasks of a run that have not ended, and returns the run. */

@@ -10,6 +10,7 @@ export type Agent = {
         description?: string;
         examples?: string[];
     }[];
+    version?: string;
     capabilities?: string[];
     capacity: number;
     leaseTtlSeconds: number;
@@ -183,6 +184,15 @@ export type Queue = {
      * An agent has asked that no task is leased before this time.
      */
     delayedUntil?: Date;
+    versions?: {
+        version: string;
+        /** Active agents of this version. */
+        agents: number;
+        /** Unfinished tasks of this version. */
+        tasks: number;
+        /** Parked ones among these tasks. */
+        parked: number;
+    }[];
     oldestMs: number;
     /** Why one of the oldest tasks will wait until somebody acts. Absent if there is no such task. */
     stalled?: string;
@@ -209,6 +219,8 @@ export type QueueSettings = {
     /** burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit. */
     rateLimit?: {
         perSecond?: number;
+        /** Counts the tries of steps with this name instead of leases. It may end with *. */
+        steps?: string;
         burst?: number;
     };
     /** Leases at the same time. 0 allows none. */
@@ -216,10 +228,13 @@ export type QueueSettings = {
     /** No task is leased. A PUT without this field keeps it. */
     paused?: boolean;
     fairness?: {
+        maxRunsPerKey?: number;
         maxInFlightPerKey?: number;
         /** burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit. */
         rateLimitPerKey?: {
             perSecond?: number;
+            /** Counts the tries of steps with this name instead of leases. It may end with *. */
+            steps?: string;
             burst?: number;
         };
     };
@@ -329,15 +344,19 @@ export type State = {
 export type Step = {
     number: number;
     name: string;
-    kind: "function" | "sleep" | "task" | "question";
-    status: "waiting" | "completed" | "failed";
+    kind: "function" | "sleep" | "task" | "question" | "message" | "race";
+    status: "running" | "waiting" | "completed" | "failed" | "cancelled";
     attempt: number;
     startedAt: Date;
     endedAt?: Date;
+    input?: unknown;
+    inputBytes?: number;
+    type?: string;
+    failures?: number;
     result?: unknown;
     resultBytes?: number;
     error?: TaskError;
-    /** The function has caught the step's error and gone on. */
+    /** A later step has begun after the function saw this step's error. */
     handled?: boolean;
     /**
      * Format: uuid
@@ -347,6 +366,11 @@ export type Step = {
     /** The queue of the child. */
     queue?: string;
     until?: Date;
+    choices?: string[];
+    /** Who has answered the question, or sent the message. */
+    answeredBy?: string;
+    topic?: string;
+    race?: string[];
     question?: unknown;
 };
 export type Task = {
@@ -397,6 +421,28 @@ export type Task = {
     runId?: string;
     /** The number of stored steps. */
     steps?: number;
+    /** Changes when steps that have ended are changed or forgotten. */
+    stepsEpoch?: number;
+    /** The open questions, the oldest first. */
+    questions?: {
+        name: string;
+        question: unknown;
+        /** The only answers. Absent: any JSON. */
+        choices?: string[];
+        /**
+         * When the question times out.
+         */
+        until?: Date;
+    }[];
+    unreadMessages?: number;
+    /** Agents of this version get the task, as long as there is one. */
+    version?: string;
+    /** Its steps do not fit the code of its last agent. */
+    parked?: boolean;
+    /** It was stopped, and may only run steps that undo its work. */
+    undoing?: boolean;
+    /** The steps that rate limits count. Only when the task is leased. */
+    limitedSteps?: string[];
     createdAt: Date;
     updatedAt: Date;
     attempt: number;
@@ -418,7 +464,7 @@ export type Task = {
         agentId: string;
         startedAt: Date;
         endedAt?: Date;
-        outcome: "running" | "completed" | "failed" | "cancelled" | "released" | "handed_back" | "reassigned" | "input_required" | "waiting" | "delayed";
+        outcome: "running" | "completed" | "failed" | "cancelled" | "released" | "handed_back" | "reassigned" | "input_required" | "waiting" | "delayed" | "parked";
         error?: TaskError;
     }[];
     durable: boolean;
@@ -456,6 +502,7 @@ export const free: ReadonlySet<string> = new Set([
     'chunk',
     'counts',
     'filter',
+    'input',
     'input_request',
     'input_response',
     'labels',

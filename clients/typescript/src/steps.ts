@@ -1,28 +1,30 @@
 import type {Attempt} from './attempt.js';
-import {within} from './context.js';
+import {hasEnded, KnownSteps, type StoredStep} from './cache.js';
 import {type Duration, soon, toMilliseconds} from './duration.js';
-import {canonical, parse, stringify, toServer} from './json.js';
-import {byteLength, encode, resultBytesMax, stepNameBytesMax} from './limits.js';
-import {causesOf, ChildFailed, codeOf, errorBody, Fail, messageOf, type Outcome, outcome, StepFailed} from './outcomes.js';
-import type {Child, StepContext} from './running.js';
+import {TaskCancelled} from './errors.js';
+import {canonical, copy, parse, stringify, toServer} from './json.js';
+import {byteLength, encode, questionBytesMax, resultBytesMax, stepNameBytesMax} from './limits.js';
+import {refuseUnknown} from './options.js';
+import {ChildFailed, Fail, messageOf, type Outcome, outcome, StepFailed} from './outcomes.js';
+import type {AskOptions, Child, ReceiveOptions, StepContext, StepOptions, WaitFor} from './running.js';
 import {type NewTask, taskBody} from './tasks.js';
-import {pathOf} from './transport.js';
+import {checkStepOptions, Tries} from './tries.js';
 
-const staleAnswersMax = 5; // answered questions that a run may leave out and still ask a new one
+const askPrefix = 'ask '; // of the names of questions that the function has not named
+const patienceMs = 100; // how long a replay waits for another branch to reach an earlier step
 
-/** A step as the server stores it, with the names of the API. */
-interface StoredStep {
-    kind: 'function' | 'sleep' | 'task' | 'question';
-    status: 'waiting' | 'completed' | 'failed';
-    result?: unknown;
-    error?: {code: string; message?: string};
-    handled?: boolean; // the function has caught the error, and gone on
-    task_id?: string;
-    queue?: string; // of the child
-}
+const stepOptions: (keyof StepOptions)[] = ['retries', 'backoff', 'maxBackoff', 'timeout', 'retryIf', 'undo', 'input', 'parse'];
+const askOptions: (keyof AskOptions)[] = ['name', 'choices', 'timeout'];
+const receiveOptions: (keyof ReceiveOptions)[] = ['topic', 'timeout'];
 
 /** An operation returns this if it must wait. */
 const mustWait = Symbol('mustWait');
+
+/** A step that is no function, with the fields that the API takes for it. */
+interface Opening {
+    kind: StoredStep['kind'];
+    fields: {type?: string} & Record<string, unknown>;
+}
 
 /**
  * The steps of one attempt: it replays those that are stored, and stores new ones.
@@ -34,153 +36,241 @@ const mustWait = Symbol('mustWait');
  * that catches the error would go on to paid steps without the answer that it waited for.
  */
 export class Steps {
-    private loading: Promise<Map<string, StoredStep>> | undefined;
+    /** The function has tried to undo something. */
+    triedUndo = false;
+
     private readonly used = new Set<string>(); // names in this run of the function
-    private readonly failures = new Map<unknown, string>(); // thrown values, with their steps
-    private lastQuestion = Promise.resolve(''); // its name
+    private readonly spawned = new Set<string>();
+    private readonly seen = new Set<string>(); // failed steps whose errors the function has got, unless handled
+    private readonly asked = new Map<string, number>(); // how often this run has asked each question
+    private askedAnew = false; // a question without a name was not stored
+    private replays: number; // stored steps that this run has not reached; 0 once it has got beyond them
+    private readonly due: Set<StoredStep>; // function steps whose outcomes it has not got, the earliest first
 
     private busy = 0; // operations that run a function or talk to the server
     private idleListeners: (() => void)[] = [];
     private readonly waitFor = new Set<string>();
-    private readonly unawaited = new Set<{what: string}>(); // questions and sleeps with unused promises
-    private question: Outcome | undefined; // the first one without an answer
+    private readonly unawaited = new Set<{what: string}>(); // waits with unused promises, other than for children
 
-    constructor(private readonly attempt: Attempt) {}
+    constructor(
+        private readonly attempt: Attempt,
+        private readonly known = new KnownSteps(),
+    ) {
+        this.replays = [...known.byName.values()].filter(hasEnded).length;
+        this.due = new Set(known.history);
+    }
 
-    step(name: string, run: (context: StepContext) => unknown): Promise<unknown> {
+    /** An earlier run has been where the function is now. */
+    get replaying(): boolean {
+        return this.replays > 0;
+    }
+
+    /** The function is where a last run, after a cancellation, would stop too. */
+    get underway(): boolean {
+        return this.busy > 0 || this.waitFor.size > 0 || this.replaying;
+    }
+
+    step(name: string, run: (context: StepContext) => unknown, options: StepOptions = {}): Promise<unknown> {
+        this.triedUndo ||= options?.undo === true;
         return this.perform(`the step ${name}`, async () => {
             if (typeof run !== 'function') throw new Fail(`the step ${name} needs a function, such as () => fetch(url)`, {code: 'invalid_step'});
-            const earlierWaits = [...this.unawaited];
-            const stored = await this.claim(name, 'function');
-            if (stored?.status === 'completed') return stored.result ?? null;
-            if (stored?.handled) {
-                stored.handled = false; // a second use of the name runs the function
-                this.used.delete(name);
-                const error = new StepFailed(name, stored.error ?? {code: 'failed'});
-                this.failures.set(error, name);
-                throw error;
-            }
-            if (earlierWaits.length > 0) await this.refuseUnawaited(`the step ${name}`, earlierWaits);
-            const idempotencyKey = `${this.attempt.id}-${await digest(name)}`;
-            const begin = performance.now();
-            const fields = () => `"name":${stringify(name)},"duration_ms":${Math.round(performance.now() - begin)}`;
-            let json: string;
+            checked(() => {
+                refuseUnknown(`the step ${name}`, options, stepOptions);
+                checkStepOptions(options);
+            });
+            const stored = this.claim(name, 'function', options.undo);
+            if (stored && hasEnded(stored)) await this.takeTurn(stored);
+            const step = stored && (hasEnded(stored) || stored.until) ? stored : await this.try(name, run, options, stored);
+            if (!step || !hasEnded(step)) return this.waitsFor([name]);
+            const result = this.outcomeOf(step);
             try {
-                json = this.attempt.encodeResult(`the result of the step ${name}`, await this.runFunction(name, run, idempotencyKey));
-            } catch (error) {
-                this.failures.set(error, name);
-                if (!this.attempt.interrupted) {
-                    await this.attempt.store(name, `{${fields()},"error":${stringify(errorBody(codeOf(error), messageOf(error)))}}`);
-                }
-                this.used.delete(name); // the function may try it again
-                throw error;
+                return options.parse ? await options.parse(result) : result;
+            } catch (cause) {
+                const message = `the result of the step ${stringify(name)} does not fit: ${messageOf(cause)}`;
+                return step === stored ? this.attempt.park(message, name) : this.attempt.reject('invalid_result', message, name);
             }
-            await this.attempt.store(name, `{${fields()},"result":${json}}`);
-            return parse(json);
         });
+    }
+
+    private async try(name: string, run: (context: StepContext) => unknown, options: StepOptions, stored?: StoredStep): Promise<StoredStep | undefined> {
+        const handles = [...this.seen];
+        if (this.unawaited.size > 0) await this.refuseUnawaited(`the step ${name}`);
+        const idempotencyKey = `${this.attempt.id}-${await digest(name)}`;
+        const step = await new Tries(this.attempt, {name, run, options, idempotencyKey, handles}, stored?.failures ?? 0).run();
+        for (const handled of handles) this.seen.delete(handled);
+        return step;
+    }
+
+    /**
+     * Resolves when the function has got the outcomes that came before that of a stored step. So
+     * the same step wins a `Promise.race` in each run, and the same error ends a `Promise.all`.
+     */
+    private async takeTurn(step: StoredStep): Promise<void> {
+        const isNext = () => !this.due.has(step) || this.due.values().next().value === step;
+        for (const end = performance.now() + patienceMs; !isNext() && performance.now() < end; ) await soon();
+        for (const earlier of this.due.has(step) ? this.due : []) {
+            if (earlier === step) break;
+            this.due.delete(earlier); // the function no longer has that step
+        }
+        if (this.busy > 1) await soon(); // lets the previous outcome arrive
+        this.due.delete(step);
     }
 
     /** Keeps `if (task.ask('Pay?')) await task.step('pay', …)` from paying without an answer. */
-    private async refuseUnawaited(what: string, waits: readonly {what: string}[]): Promise<void> {
+    private async refuseUnawaited(what: string): Promise<void> {
+        const waits = [...this.unawaited];
         await soon(); // `await` and `Promise.all` call `then` a little later
         const forgotten = waits.find((wait) => this.unawaited.has(wait));
         if (!forgotten) return;
-        const message = `${what} cannot start, because ${forgotten.what} was not awaited: add await, or put both into one Promise.all`;
-        throw new Fail(message, {code: 'missing_await'});
+        this.attempt.reject('missing_await', `${what} cannot start, because ${forgotten.what} was not awaited: add await, or put both into one Promise.all`);
     }
 
-    private async runFunction(name: string, run: (context: StepContext) => unknown, idempotencyKey: string): Promise<unknown> {
-        const {attempt} = this;
-        if (attempt.interrupted) attempt.signal.throwIfAborted();
-        const step = {name, active: true};
-        try {
-            return await within({task: attempt, step}, () => run({idempotencyKey, signal: attempt.signal}));
-        } finally {
-            step.active = false;
-        }
+    /** Returns the result of a step that has ended, or throws its error. */
+    private outcomeOf(step: StoredStep): unknown {
+        if (step.status === 'completed') return copy(step.result ?? null); // later runs need the original
+        if (!step.handled) this.seen.add(step.name);
+        throw new StepFailed(step.name, step.error ?? {code: 'failed'}, copy(step.result ?? {}) as StepFailed['data']);
     }
 
-    sleep(name: string, duration: Duration): Promise<void> {
-        return this.guardedWait(`the sleep ${name}`, async () => {
-            const sleepMs = Math.max(1, Math.ceil(toMilliseconds(duration)));
-            const stored = await this.claim(name, 'sleep');
-            if (stored?.status === 'completed') return undefined;
-            if (!stored) await this.attempt.store(name, stringify({name, sleep_ms: sleepMs}));
-            this.waitFor.add(name);
-            return mustWait;
-        });
-    }
+    // Children.
 
     spawn(name: string, task: NewTask): Promise<Child> {
         return this.perform(`the child ${name}`, () => this.submit(name, task));
     }
 
     call(name: string, task: NewTask): Promise<unknown> {
-        return this.wait(`the child ${name}`, async () => {
-            const outcomes = await this.outcomesOf([await this.submit(name, task)]);
-            return outcomes === mustWait ? mustWait : valuesOf(outcomes)[0];
-        });
+        return this.wait(`the child ${name}`, async () => this.resultOf(await this.submit(name, task)));
     }
 
     gather(children: Iterable<Child>): Promise<unknown[]> {
         return this.wait('gather', async () => {
-            const outcomes = await this.outcomesOf([...children]);
+            const outcomes = this.outcomesOf([...children]);
             return outcomes === mustWait ? mustWait : valuesOf(outcomes);
         });
     }
 
     settled(children: Iterable<Child>): Promise<PromiseSettledResult<unknown>[]> {
-        return this.wait('settled', () => this.outcomesOf([...children]));
+        return this.wait('settled', async () => this.outcomesOf([...children]));
     }
 
     private async submit(name: string, task: NewTask): Promise<Child> {
-        const json = encode(`the child ${name}`, {name, task: toServer(taskBody(task))}, resultBytesMax);
-        const earlierWaits = [...this.unawaited];
-        let stored = await this.claim(name, 'task');
-        if (!stored) {
-            if (earlierWaits.length > 0) await this.refuseUnawaited(`the child ${name}`, earlierWaits);
-            stored = {kind: 'task', status: 'waiting', task_id: (await this.attempt.store(name, json, true)) as string};
-            (await this.load()).set(name, stored);
+        const step = await this.open(name, {kind: 'task', fields: {task: toServer(taskBody(task))}});
+        this.spawned.add(name);
+        return {name, id: step.task_id as string};
+    }
+
+    private resultOf(child: Child): unknown {
+        const outcomes = this.outcomesOf([child]);
+        return outcomes === mustWait ? mustWait : valuesOf(outcomes)[0];
+    }
+
+    private outcomesOf(children: readonly Child[]): PromiseSettledResult<unknown>[] | typeof mustWait {
+        if (!children.every((child) => this.spawned.has(child?.name))) {
+            throw new Fail('gather takes the children that `await task.spawn(…)` returns', {code: 'invalid_step'});
         }
-        return {name, id: stored.task_id as string};
-    }
-
-    private async outcomesOf(children: readonly Child[]): Promise<PromiseSettledResult<unknown>[] | typeof mustWait> {
-        const all = await this.load();
-        const steps = children.map((child) => {
-            const step = all.get(child?.name);
-            if (step?.kind !== 'task') throw new Fail('gather takes the children that `await task.spawn(…)` returns', {code: 'invalid_step'});
-            return {...step, ...child};
-        });
-        const open = steps.filter(({status}) => status === 'waiting');
-        for (const {name} of open) this.waitFor.add(name);
-        if (open.length > 0) return mustWait;
-        return steps.map(({name, id, queue, status, result = null, error = {code: 'failed'}}) =>
+        const found = children.map(({name}) => this.known.byName.get(name));
+        const open = children.filter((_, i) => !found[i] || !hasEnded(found[i]));
+        // Also a last run waits, so that the children have stopped before their work is undone.
+        if (open.length > 0) return this.waitsFor(open.map(({name}) => name));
+        const steps = found as StoredStep[];
+        const unhandled = steps.filter(({status, handled}) => status !== 'completed' && !handled);
+        if (this.attempt.undoing && unhandled.length > 0) throw new TaskCancelled(this.attempt.id);
+        for (const {name} of unhandled) this.seen.add(name);
+        return steps.map(({name, task_id: id = '', queue, status, result = null, error = {code: 'failed'}}) =>
             status === 'completed'
-                ? {status: 'fulfilled', value: result}
-                : {status: 'rejected', reason: new ChildFailed(name, id, error, queue !== this.attempt.queue)});
+                ? {status: 'fulfilled', value: copy(result)}
+                : {status: 'rejected', reason: new ChildFailed(name, id, {...error}, queue !== this.attempt.queue)});
     }
 
-    ask(question: unknown): Promise<unknown> {
+    // Other waits.
+
+    sleep(name: string, duration: Duration): Promise<void> {
+        return this.guardedWait(`the sleep ${name}`, async () => (this.endOf(await this.open(name, sleeping(duration))) === mustWait ? mustWait : undefined));
+    }
+
+    ask(question: unknown, options: AskOptions = {}): Promise<unknown> {
         return this.guardedWait('a question', async () => {
-            // The name depends on the questions before: "Are you sure?" means the previous one.
-            const json = canonical(question);
-            const name = await (this.lastQuestion = this.lastQuestion.then(async (previous) => `ask ${await digest(previous + json)}`));
-            const stored = await this.claim(name, 'question');
-            if (stored?.status === 'completed') return stored.result ?? null;
-            const stale = [...(await this.load())].filter(([other, {kind, status}]) => kind === 'question' && status === 'completed' && !this.used.has(other));
-            if (!this.question && stale.length > staleAnswersMax) {
-                throw new Fail(`the question changed ${stale.length} times, last to ${json}: compute it in a step`, {code: 'unstable_question'});
-            }
-            this.question ??= outcome('input', {step: name, request: {question: parse(json)}});
-            return mustWait;
+            checked(() => refuseUnknown('a question', options, askOptions));
+            const opening = await asking(question, options);
+            return this.endOf(await this.open(options.name ?? this.nameQuestion(opening.fields.type!), opening));
         });
     }
 
-    /** Returns the step in which an error, or one of its causes, was thrown. */
-    stepOf(error: unknown): string | undefined {
-        return causesOf(error).map((one) => this.failures.get(one)).find((name) => name !== undefined);
+    receive(name: string, options: ReceiveOptions = {}): Promise<unknown> {
+        return this.guardedWait(`the message ${name}`, async () => {
+            checked(() => refuseUnknown(`the message ${name}`, options, receiveOptions));
+            return this.endOf(await this.open(name, receiving(options)));
+        });
     }
+
+    first(name: string, waits: Readonly<Record<string, WaitFor>>): Promise<{key: string; value: unknown}> {
+        return this.guardedWait(`the step ${name}`, async () => {
+            const members = await Promise.all(Object.entries(waits ?? {}).map(async ([key, wait]) => {
+                if (this.spawned.has((wait as Child)?.name)) return {key, name: (wait as Child).name, child: wait as Child};
+                return {key, name: `${name}/${key}`, step: await this.open(`${name}/${key}`, await openingOf(key, wait))};
+            }));
+            if (members.length === 0) throw new Fail(`the step ${name} waits for nothing`, {code: 'invalid_step'});
+            const first = this.endOf(await this.open(name, {kind: 'race', fields: {race: members.map((member) => member.name)}}));
+            if (first === mustWait) return mustWait;
+            const {key, child, step} = members.find((member) => member.name === first) ??
+                this.attempt.park(`the step ${stringify(name)} no longer waits for ${stringify(first)}, which came first`, name);
+            const value = child ? this.resultOf(child) : this.endOf(step);
+            return value === mustWait ? mustWait : {key, value};
+        });
+    }
+
+    private nameQuestion(type: string): string {
+        const count = (this.asked.get(type) ?? 0) + 1;
+        this.asked.set(type, count);
+        const name = askPrefix + type + (count > 1 ? ` ${count}` : '');
+        this.askedAnew ||= !this.known.byName.has(name);
+        return name;
+    }
+
+    /** Returns a step that is no function. It stores the step unless an earlier run has done so. */
+    private async open(name: string, {kind, fields}: Opening): Promise<StoredStep> {
+        const stored = this.claim(name, kind);
+        if (stored && stored.type !== fields.type) this.attempt.park(`the step ${stringify(name)} has asked another question before`, name);
+        if (stored) return stored;
+        const handles = [...this.seen];
+        const what = `the ${kind === 'task' ? 'child' : kind} ${name}`;
+        const json = checked(() => encode(what, {name, ...fields, ...(handles.length > 0 && {handles})}, resultBytesMax), 'invalid_payload');
+        if (kind === 'task' && this.unawaited.size > 0) await this.refuseUnawaited(what);
+        const {childId} = await this.attempt.store(name, json, kind === 'task');
+        for (const handled of handles) this.seen.delete(handled);
+        return {name, kind, status: 'waiting', task_id: childId};
+    }
+
+    /** Returns the outcome of a step from `open`, or `mustWait`. */
+    private endOf(step: StoredStep): unknown {
+        if (hasEnded(step)) return this.outcomeOf(step);
+        if (this.attempt.undoing) throw new TaskCancelled(this.attempt.id);
+        return this.waitsFor([step.name]);
+    }
+
+    private waitsFor(names: readonly string[]): typeof mustWait {
+        for (const name of names) this.waitFor.add(name);
+        this.replays = 0;
+        return mustWait;
+    }
+
+    /** Reserves a name for this run of the function, and returns its stored step. */
+    private claim(name: string, kind: StoredStep['kind'], undo = false): StoredStep | undefined {
+        const stored = this.known.byName.get(name);
+        if (!stored && (typeof name !== 'string' || !/^[^\p{Cc}\p{Cs}]+$/u.test(name) || byteLength(name) > stepNameBytesMax)) {
+            this.attempt.reject('invalid_step', `${stringify(name)} cannot name a step: use 1 to ${stepNameBytesMax} bytes without control characters`);
+        }
+        if (this.used.has(name)) this.attempt.reject('duplicate_step', `two steps have the name ${stringify(name)}: in a loop, add a number or an id to it`, name);
+        if (stored && stored.kind !== kind) this.attempt.park(`the step ${stringify(name)} is stored as a ${stored.kind}, and is a ${kind} now`, name);
+        const starts = !stored || (kind === 'function' && !hasEnded(stored));
+        if (starts && this.attempt.undoing && !undo) throw new TaskCancelled(this.attempt.id);
+        this.used.add(name);
+        if (starts) this.replays = 0;
+        else if (this.replays > 0 && hasEnded(stored)) this.replays--;
+        return stored;
+    }
+
+    // Operations, and the end of the function.
 
     /** Resolves when no operation is busy. If one must wait, the attempt is suspended by then. */
     idle(): Promise<void> {
@@ -223,40 +313,47 @@ export class Steps {
     }
 
     private async checkIdle(): Promise<void> {
-        if (this.busy > 0 || (this.idleListeners.length === 0 && this.waitFor.size === 0 && !this.question)) return;
+        if (this.busy > 0 || (this.idleListeners.length === 0 && this.waitFor.size === 0)) return;
         await soon(); // a branch whose step has just ended may start its next one
         if (this.busy > 0) return;
-        if (this.question) this.attempt.suspend(this.question);
-        else if (this.waitFor.size > 0) this.attempt.suspend(outcome('release', {wait_for: [...this.waitFor]}));
+        if (this.waitFor.size > 0) this.attempt.suspend(this.waiting());
         for (const listener of this.idleListeners.splice(0)) listener();
     }
 
-    /** Reserves a name for this run of the function, and returns its stored step. */
-    private async claim(name: string, kind: StoredStep['kind']): Promise<StoredStep | undefined> {
-        if (typeof name !== 'string' || !/^[^\p{Cc}\p{Cs}]+$/u.test(name) || byteLength(name) > stepNameBytesMax) {
-            throw new Fail(`${stringify(name)} cannot name a step: use 1 to ${stepNameBytesMax} bytes without control characters`, {code: 'invalid_step'});
-        }
-        if (this.used.has(name)) throw new Fail(`two steps have the name ${stringify(name)}: in a loop, add a number or an id to it`, {code: 'duplicate_step'});
-        this.used.add(name);
-        const stored = (await this.load()).get(name);
-        if (stored && stored.kind !== kind) {
-            throw new Fail(`the step ${stringify(name)} is stored as a ${stored.kind}, and is a ${kind} now`, {code: 'step_conflict'});
-        }
-        return stored;
+    private waiting(): Outcome {
+        // The function asks something else now. An old "Sure?" must not confirm the new question.
+        const answered = this.askedAnew ? [...this.known.byName.values()].filter((step) => step.kind === 'question' && hasEnded(step)) : [];
+        const forget = answered.map(({name}) => name).filter((name) => name.startsWith(askPrefix) && !this.used.has(name));
+        return outcome('release', {wait_for: [...this.waitFor], ...(forget.length > 0 && {forget})});
     }
+}
 
-    /** Returns the stored steps by name. It asks the server once. */
-    private load(): Promise<Map<string, StoredStep>> {
-        return (this.loading ??= (async () => {
-            const all = new Map<string, StoredStep>();
-            for (let after: number | null | undefined = this.attempt.hasSteps ? 0 : null; typeof after === 'number'; ) {
-                const path: string = `${pathOf('tasks', this.attempt.id)}/steps?after=${after}`;
-                const page = await this.attempt.fetch<{steps: (StoredStep & {name: string})[]; next_after: number | null}>(path);
-                for (const step of page.steps) all.set(step.name, step);
-                after = page.next_after;
-            }
-            return all;
-        })());
+const wholeMs = (duration: Duration) => checked(() => Math.max(1, Math.ceil(toMilliseconds(duration))));
+const timeoutOf = ({timeout}: {timeout?: Duration}) => timeout !== undefined && {timeout_ms: wholeMs(timeout)};
+
+const sleeping = (duration: Duration): Opening => ({kind: 'sleep', fields: {sleep_ms: wholeMs(duration)}});
+const receiving = (options: ReceiveOptions): Opening => ({kind: 'message', fields: {topic: options.topic || 'default', ...timeoutOf(options)}});
+
+async function asking(question: unknown, options: AskOptions): Promise<Opening> {
+    const json = checked(() => encode('the question', question, questionBytesMax), 'invalid_question');
+    const fields = {question: parse(json), choices: options.choices, ...timeoutOf(options)};
+    return {kind: 'question', fields: {...fields, type: await digest(canonical(fields.question))}};
+}
+
+async function openingOf(key: string, wait: WaitFor): Promise<Opening> {
+    const fields = Object.keys(wait ?? {}).sort().join();
+    if (fields === 'sleep') return sleeping((wait as {sleep: Duration}).sleep);
+    if (fields === 'receive') return receiving({topic: (wait as {receive: string}).receive});
+    if (fields === 'ask' || fields === 'ask,choices') return asking((wait as {ask: unknown}).ask, wait as AskOptions);
+    throw new Fail(`${key} is nothing to wait for, expected {ask}, {receive}, {sleep} or a child from task.spawn`, {code: 'invalid_step'});
+}
+
+/** Makes the error of a check final, because the next attempt would repeat it. */
+function checked<T>(check: () => T, code = 'invalid_arguments'): T {
+    try {
+        return check();
+    } catch (cause) {
+        throw new Fail(messageOf(cause), {code, cause});
     }
 }
 
@@ -286,7 +383,7 @@ function valuesOf(outcomes: readonly PromiseSettledResult<unknown>[]): unknown[]
 }
 
 /** Returns the first 16 hex digits of the SHA-256 of a text. */
-async function digest(text: string): Promise<string> {
+export async function digest(text: string): Promise<string> {
     const node = globalThis.process?.getBuiltinModule?.('node:crypto');
     if (node) return node.createHash('sha256').update(text).digest('hex').slice(0, 16);
     if (!crypto.subtle) throw new Error('in a browser, steps and questions need a page from HTTPS or localhost');

@@ -263,7 +263,7 @@ export class Tasks<T = AnyTasks> {
      * longer has the next chunk, it rejects with `EventsLost`.
      */
     stream<Chunk = unknown>(taskId: string, options: StreamOptions = {}): AsyncGenerator<StreamEvent<Chunk>, void, undefined> {
-        return readOutput(this.transport, taskId, options);
+        return readOutput(this.transport, `${pathOf('tasks', taskId)}/stream`, options);
     }
 
     /** Returns the steps of a task, in the order of their creation. */
@@ -330,15 +330,34 @@ export class Tasks<T = AnyTasks> {
     }
 
     /**
-     * Answers the question of a task, which then continues. The question is in its `inputRequest`.
+     * Answers one of the `questions` of a task, which then continues.
      *
-     * Pass the `attempt` that the task had when you read the question. If another question has
-     * replaced that one, the error has the code `question_replaced`. Without it, the answer is for
-     * whichever question is open.
+     * Pass the `name` of the question that you have read. Without it, the answer is for the first
+     * open one. `attempt` is what the task had when you read the question: if it has asked anew
+     * since then, the error has the code `question_replaced`. The question's step records `by`.
      */
-    async answer(taskId: string, response: unknown, {attempt}: {attempt?: number} = {}): Promise<void> {
-        const content = stringify({response, attempt});
+    async answer(taskId: string, response: unknown, {name, attempt, by}: {name?: string; attempt?: number; by?: string} = {}): Promise<void> {
+        const content = stringify({response, name, attempt, by});
         await this.transport.exchange('POST', `${pathOf('tasks', taskId)}/input`, {content, repeatable: false});
+    }
+
+    /**
+     * Sends any JSON up to 1 MiB to a task, which keeps it until `task.receive` asks for it. It
+     * ignores a second message with the same key. Rejects with `Conflict` if the task has ended.
+     */
+    async send(taskId: string, message: unknown, {topic, by, idempotencyKey = newKey()}: {topic?: string; by?: string; idempotencyKey?: string} = {}): Promise<void> {
+        const content = stringify({message: message ?? null, topic, by, idempotency_key: idempotencyKey});
+        await this.transport.exchange('POST', `${pathOf('tasks', taskId)}/messages`, {content});
+    }
+
+    /**
+     * Runs a task again from a step, on a worker of any version. The task may wait or have ended.
+     *
+     * It forgets that step and all later ones, and their children are cancelled. Without a step, a
+     * parked task tries again with all of its steps.
+     */
+    rerun(taskId: string, step?: string): Promise<Task> {
+        return this.transport.call('POST', `${pathOf('tasks', taskId)}/rerun`, {body: {step}, repeatable: false});
     }
 
     /**

@@ -4,17 +4,19 @@ import {type Duration, toMilliseconds} from './duration.js';
 import {Engine, type Logger} from './engine.js';
 import {startGuard} from './guard.js';
 import {takeName} from './names.js';
+import {refuseUnknown} from './options.js';
 import type {RunningTask} from './running.js';
 import {onSignal} from './signals.js';
 import {type ClientOptions, Transport} from './transport.js';
 import type {AnyTasks, PayloadOf, ReturnOf, TaskTypes, TypeName} from './types.js';
+import {defaultVersion} from './version.js';
 
 const textsMax = 16; // of a worker, and of each of its functions
 const functionsMax = 256;
 const functionTextsMax = 512; // of all functions together
 const graceDefault = '30s';
 
-const workerOptions: (keyof WorkerOptions)[] = ['url', 'concurrency', 'texts', 'tags', 'name', 'grace', 'log', 'apiKey', 'retryFor', 'fetch'];
+const workerOptions: (keyof WorkerOptions)[] = ['url', 'concurrency', 'texts', 'tags', 'version', 'name', 'grace', 'log', 'apiKey', 'retryFor', 'fetch'];
 const functionOptions: (keyof FunctionOptions<unknown>)[] = ['description', 'examples', 'parse'];
 
 export interface WorkerOptions extends ClientOptions {
@@ -26,6 +28,12 @@ export interface WorkerOptions extends ClientOptions {
     texts?: readonly string[];
     /** Capabilities that tasks may ask for. */
     tags?: readonly string[];
+    /**
+     * The version of the code. A run stays with the version that began it while a worker of that
+     * version exists. The default is the variable VECTORD_VERSION, or else a hash of the functions
+     * and the program's main file. Set it to your commit if other files decide about steps, too.
+     */
+    version?: string;
     /**
      * The worker's id on the server. By default, it takes the first one that is free on its
      * machine, so that after a crash the next worker returns at once what this one held. Each
@@ -135,11 +143,12 @@ export class Worker<T extends TaskTypes<T> = AnyTasks> {
         const {url, concurrency = 1, texts = [], tags = [], grace = graceDefault, log: logger = standardError, ...options} = this.options;
         const graceMs = toMilliseconds(grace);
         const log = harmless(logger);
+        const version = options.version ?? (await defaultVersion(this.functions.values(), tags));
         const transport = new Transport(url, options);
         const name = takeName(transport.url, this.queues, options.name);
         const guard = startGuard(transport, name.text, log.warn);
         const {queues, functions, stopping} = this;
-        const engine = new Engine(transport, {name: name.text, queues, texts, tags, concurrency, graceMs, functions, log, guard, stopping});
+        const engine = new Engine(transport, {name: name.text, queues, texts, tags, version, concurrency, graceMs, functions, log, guard, stopping});
         catchStrayErrors();
         const ignoreSignals = onSignal(() => stopping.abort());
         try {
@@ -150,12 +159,6 @@ export class Worker<T extends TaskTypes<T> = AnyTasks> {
             name.free();
         }
     }
-}
-
-/** Throws for an option that nobody would read, such as a misspelled one. */
-function refuseUnknown(owner: string, options: object, known: readonly string[]): void {
-    const unknown = Object.keys(options).find((name) => !known.includes(name));
-    if (unknown !== undefined) throw new TypeError(`${owner} has no option ${JSON.stringify(unknown)}, only ${known.join(', ')}`);
 }
 
 const textsOf = ({description, examples}: TaskFunction) => examples.length + (description ? 1 : 0);

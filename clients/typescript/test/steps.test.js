@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import {createHash} from 'node:crypto';
 import {after, before, test} from 'node:test';
 import {setTimeout as sleep} from 'node:timers/promises';
-import {ChildFailed, Client, Fail, local, Retry, StepFailed, Suspended, TaskCancelled, Worker} from '../dist/index.js';
+import {ChildFailed, Client, currentTask, Fail, local, Retry, StepFailed, Suspended, TaskCancelled, Worker} from '../dist/index.js';
 import {eventually, gate, quiet, startMortal, startWorker} from './server.js';
 
 let server;
@@ -44,6 +44,7 @@ test('a later attempt gets the stored steps', async (t) => {
         async main(_, task) {
             seen.push(await task.step('plan', () => calls.push('plan') && {at: new Date(0), my_id: 2n ** 60n}));
             seen.push(await task.step('nothing', () => void calls.push('nothing')));
+            if (task.attempt === 1) throw new Error('once');
             return task.step('write', ({idempotencyKey}) => {
                 if (keys.push(idempotencyKey) === 1) throw new RangeError('once');
                 return 'done';
@@ -77,9 +78,79 @@ test('a failure names its step, and running steps are stored before it', async (
     assert.deepEqual(await stepsOf(id), ['broken failed', 'slow completed']);
 });
 
-test('a step that has failed may be repeated', async (t) => {
-    const main = (_, task) => task.step('a', () => Promise.reject('no')).catch(() => task.step('a', () => 'second'));
-    assert.equal(await resultOf(t, {main}), 'second');
+test('an error with an HTTP status is retried if that can help', async (t) => {
+    const f = async (error, options, tries) => {
+        let calls = 0;
+        const main = (_, task) => task.step('a', () => (calls++, Promise.reject(error)), options).catch(({data}) => data);
+        const data = await resultOf(t, {main});
+        assert.equal(calls, tries, JSON.stringify(error));
+        return data;
+    };
+    assert.deepEqual(await f({status: 401, request: {key: 'secret'}}, undefined, 1), {status: 401});
+    await f({response: {status: 503}}, {retries: 1}, 2);
+    await f({statusCode: 400}, {retries: 2, retryIf: () => true}, 3);
+
+    const busy = {status: 429, headers: new Headers({'Retry-After': '3600'})};
+    const id = await start(t, {main: (_, task) => task.step('a', () => Promise.reject(busy))});
+    await reaches(id, 'scheduled');
+    assert.equal(Math.round(((await client.tasks.steps(id))[0].until - Date.now()) / 3_600_000), 1, 'hours');
+});
+
+test('the same step wins a race in each run', async (t) => {
+    const [fast, winners] = [gate(), []];
+    await resultOf(t, {
+        async main(_, task) {
+            winners.push(await Promise.race([task.step('slow', () => fast.opened), task.step('fast', () => 'fast')]));
+            await task.step('next', () => fast.open('slow'));
+            await task.sleep('nap', 1);
+        },
+    });
+    assert.deepEqual(winners, ['fast', 'fast']);
+});
+
+test('a worker fetches each step once, and each run gets its own copy', async (t) => {
+    const fetched = [];
+    async function noting(url, init) {
+        const response = await fetch(url, init);
+        if (url.includes('/steps?')) fetched.push(...(await response.clone().json()).result.steps.map(({name}) => name));
+        return response;
+    }
+    async function main(_, task) {
+        const list = await task.step('list', () => []);
+        for (const turn of [1, 2, 3]) await task.sleep(`nap ${list.push(turn)}`, 1);
+        return list;
+    }
+    assert.deepEqual(await resultOf(t, {main}, {fetch: noting}), [1, 2, 3]);
+    assert.deepEqual(fetched, ['list', 'nap 1', 'nap 2', 'nap 3']);
+});
+
+test('a stored result that does not fit parks the task', async (t) => {
+    let wanted = 'old';
+    const parse = (result) => (result === wanted ? result : Promise.reject(new Error(`expected ${wanted}`)));
+    const id = await start(t, {
+        async main(_, task) {
+            const result = await task.step('a', () => wanted, {parse}).catch(() => 'swallowed');
+            wanted = 'new';
+            await task.sleep('nap', 1);
+            return result;
+        },
+    });
+    await eventually(async () => (await client.tasks.get(id)).parked);
+    assert.match((await client.tasks.get(id)).error.message, /"a" does not fit: expected new/);
+    await client.tasks.rerun(id, 'a');
+    assert.equal(await client.tasks.result(id), 'new');
+});
+
+test('messages, named questions and the stream of a run', async (t) => {
+    const id = await start(t, {
+        main: async (_, task) => [await task.receive('hello'), await task.call('child', 'child')],
+        child: () => currentTask().ask('Pay?', {name: 'pay', choices: ['yes']}),
+    });
+    await client.tasks.send(id, {my_key: 1});
+    for await (const {type, taskId, step} of client.runs.stream(id)) {
+        if (type === 'question') await client.tasks.answer(taskId, 'yes', {name: step, by: 'ada'});
+    }
+    assert.deepEqual(await client.tasks.result(id), [{my_key: 1}, 'yes']);
 });
 
 test('a step and a follow-up task keep their values', async (t) => {
@@ -99,16 +170,14 @@ test('a step and a follow-up task keep their values', async (t) => {
 test('misuse is final', async (t) => {
     const f = async (code, main) => {
         const {error, attempt} = await failureOf(await start(t, {main, child() {}}));
-        assert.deepEqual([error.code, attempt], [code, code === 'step_conflict' ? 2 : 1], String(main));
+        assert.deepEqual([error.code, attempt], [code, 1], String(main));
     };
     await f('duplicate_step', (_, task) => Promise.all([task.step('a', () => 1), task.step('a', () => 2)]));
-    await f('step_conflict', (_, task) => (task.attempt === 1 ? task.sleep('a', 1) : task.step('a', () => 1)));
     await f('nested_step', (_, task) => task.step('a', () => sleep(1).then(() => task.sleep('b', 1))));
     await f('nested_step', (_, task) => {
         const page = task.call('page', 'child');
         return Promise.all([page, task.step('a', async () => await page)]);
     });
-    await f('nested_step', (_, task) => task.step('a', () => task.step('b', () => 1)));
     await f('nested_step', (_, task) => task.step('a', () => task.submit('lost')));
     await f('invalid_step', (_, task) => task.step('a\n', () => 1));
     await f('invalid_step', (_, task) => task.step('a', Promise.resolve(1)));
@@ -117,6 +186,8 @@ test('misuse is final', async (t) => {
     await f('invalid_result', (_, task) => task.step('a', () => 'é'.repeat(8 << 20)));
     await f('invalid_arguments', (_, task) => task.ask('approve', 'Refund 250?'));
     await f('invalid_arguments', (_, task) => task.step('a', (text) => text, 'hello'));
+    await f('invalid_arguments', (_, task) => task.step('a', () => 1, {retry: 1}));
+    await f('invalid_step', (_, task) => task.first('a', {late: {seconds: 1}}));
     await f('invalid_result', () => 'x'.repeat(16 << 20));
     await f('blocking_wait', (_, task) => client.tasks.run(task.queue, null, {type: 'child'}));
     await f('blocking_wait', async (_, task) => client.tasks.result(await client.tasks.submit(task.queue, null, {type: 'child'})));
@@ -201,7 +272,7 @@ test('a suspension holds when the function catches it', async (t) => {
     const [caught, paid] = [[], []];
     const id = await start(t, {
         async main(_, task) {
-            const [answer] = await Promise.allSettled([task.ask('Pay?'), task.sleep('nap', 1)]);
+            const [answer] = await Promise.allSettled([task.ask('Pay?')]);
             if (answer.reason) caught.push(answer.reason);
             return task.step('pay', () => paid.push(answer.value)).catch(() => 'swallowed');
         },
@@ -245,7 +316,7 @@ test('a call may be awaited after a later step', async (t) => {
     assert.deepEqual(await resultOf(t, {main, child: () => 1}), [2, 1]);
 });
 
-test('a caught error of a step is replayed as StepFailed', async (t) => {
+test('each run gets the error of a step as StepFailed', async (t) => {
     const caught = [];
     await resultOf(t, {
         async main(_, task) {
@@ -253,9 +324,10 @@ test('a caught error of a step is replayed as StepFailed', async (t) => {
             await task.sleep('nap', 1);
         },
     });
-    const {step, code, message} = caught[1];
-    assert.ok(caught[1] instanceof StepFailed);
-    assert.deepEqual([step, code, message], ['primary', 'RangeError', 'down']);
+    for (const error of [caught[0], caught[1]]) {
+        assert.ok(error instanceof StepFailed);
+        assert.deepEqual([error.step, error.code, error.message], ['primary', 'RangeError', 'down']);
+    }
 });
 
 test('misspelled options are refused', () => {
@@ -281,8 +353,8 @@ test('a timeout says what a task waits for, and an ended task is a conflict', as
     await assert.rejects(client.tasks.cancel(first), {name: 'Conflict', code: 'task_terminal'});
 });
 
-test('a number in after is seconds', async (t) => {
-    const id = await start(t, {main: () => Promise.reject(new Retry('429', {after: 3600, wholeQueue: true}))});
+test('a number in after is milliseconds', async (t) => {
+    const id = await start(t, {main: () => Promise.reject(new Retry('429', {after: 3_600_000, wholeQueue: true}))});
     await reaches(id, 'scheduled');
     const {delayedUntil} = await client.queues.get((await client.tasks.get(id)).queue);
     assert.equal(Math.round((delayedUntil - Date.now()) / 3_600_000), 1, 'hours');
@@ -362,11 +434,12 @@ test('large results reach steps, parents and dependents', async (t) => {
     assert.equal(await client.tasks.result(tasks.find(({type}) => type === 'join').taskId), true);
 });
 
-test('a stream has all chunks in order, and marks a new attempt', async (t) => {
+test('a stream has all chunks in order, and marks a failed try', async (t) => {
+    let tries = 0;
     const id = await start(t, {
         main: (_, task) => task.step('answer', async () => {
             for (let n = 0; n < 1500; n++) await task.stream({my_n: n, text: 'x'.repeat(1000)});
-            if (task.attempt === 1) throw new Error('once');
+            if (tries++ === 0) throw new Error('once');
         }),
     });
     const events = await Array.fromAsync(client.tasks.stream(id));
@@ -427,9 +500,12 @@ test('errors inside error handling do not stop the worker', async (t) => {
     };
     const log = {info: trap, warn: async () => trap()};
     const values = [new Proxy({}, {get: trap, getPrototypeOf: trap}), Object.create(null), Symbol(), undefined, new Fail('x', {code: 5})];
-    const main = (_, task) => task.step('a', () => Promise.reject(values[task.attempt - 1]));
-    const {error, attempt} = await failureOf(await start(t, {main}, {log}));
-    assert.deepEqual([error.code, attempt], ['5', 5]);
+    const f = async (main, attempts) => {
+        const {error, attempt} = await failureOf(await start(t, {main}, {log}));
+        assert.deepEqual([error.code, attempt], ['5', attempts]);
+    };
+    await f((_, task) => Promise.reject(values[task.attempt - 1]), 5);
+    await f((_, task) => task.step('a', () => Promise.reject(values.shift())), 1);
 });
 
 test('a function that hangs beyond its timeout is abandoned, and stores nothing', async (t) => {
@@ -443,7 +519,7 @@ test('a function that hangs beyond its timeout is abandoned, and stores nothing'
     assert.equal(await client.tasks.run(queue, null, {type: 'next'}), 'next');
     go.open();
     assert.ok((await refused.opened) instanceof Error);
-    assert.deepEqual(await stepsOf(id), []);
+    assert.deepEqual(await stepsOf(id), ['late waiting']);
 });
 
 test('too many abandoned functions end the worker', async () => {

@@ -61,14 +61,10 @@ test('a function asks people', async (t) => {
     });
     startWorker(t, worker);
     const id = await client.tasks.submit('refunds', 250);
-    const asked = () => client.tasks.get(id).then((task) => task.status === 'input_required' && task.inputRequest);
-    assert.deepEqual(await eventually(asked), {question: 'Refund 250?'});
+    const asked = () => client.tasks.get(id).then((task) => task.status === 'input_required' && task.questions[0].question);
+    assert.deepEqual(await eventually(asked), 'Refund 250?');
     await client.tasks.answer(id, {my_answer: 'yes'});
-    const second = await eventually(async () => {
-        const request = await asked();
-        return request?.question?.question && request;
-    });
-    assert.deepEqual(second, {question: {question: 'Why?'}});
+    assert.deepEqual(await eventually(asked), {question: 'Why?'});
     await client.tasks.answer(id, 'broken');
     assert.deepEqual(await client.tasks.result(id), {sure: {my_answer: 'yes'}, why: 'broken'});
     assert.equal(runs.length, 3);
@@ -86,7 +82,7 @@ test('an answer fits only its question', async (t) => {
     worker.task('refund', async (_, task) => {
         const amount = task.attempt < 3 ? 20 : 2000;
         const question = task.attempt % 2 ? {amount, unit: '€'} : {unit: '€', amount};
-        return [amount, ...(await Promise.all([task.ask(question), task.ask('Sure?')]))];
+        return [amount, await task.ask(question), await task.ask('Sure?')];
     });
     startWorker(t, worker);
     const id = await client.tasks.submit('changed');

@@ -1,0 +1,106 @@
+import type {Leased} from './attempt.js';
+import {pathOf} from './transport.js';
+
+const cacheBytesMax = 256 << 20;
+const cacheAgeMaxMs = 3_600_000;
+const stepBytes = 512; // that a step needs besides its result
+const rangesMax = 100; // in a request
+
+/** A step as the server stores it, with the names of the API. */
+export interface StoredStep {
+    name: string;
+    kind: 'function' | 'sleep' | 'task' | 'question' | 'message' | 'race';
+    status: 'running' | 'waiting' | 'completed' | 'failed' | 'cancelled';
+    number?: number;
+    result?: unknown;
+    result_bytes?: number;
+    type?: string;
+    error?: {code: string; message?: string; traceback?: string};
+    failures?: number;
+    handled?: boolean; // the function has got the error, and gone on
+    until?: string;
+    ended_at?: string;
+    task_id?: string;
+    queue?: string; // of the child
+}
+
+export const hasEnded = ({status}: StoredStep): boolean => status !== 'running' && status !== 'waiting';
+
+/** The steps of one task that a worker has fetched. They do not change while its function runs. */
+export class KnownSteps {
+    readonly byName = new Map<string, StoredStep>();
+    /** The function steps that have ended, the earliest first. */
+    history: StoredStep[] = [];
+    bytes = 0;
+    private task = {attempt: 0, epoch: 0, steps: 0}; // at the last update
+
+    /** Attempts and steps only go back if the server was restored from a backup. */
+    fits({attempt, steps = 0, steps_epoch: epoch = 0}: Leased): boolean {
+        return this.task.epoch === epoch && this.task.attempt < attempt && this.task.steps <= steps;
+    }
+
+    /** Fetches the steps that are new, or may have changed. */
+    async update({task_id: id, attempt, steps = 0, steps_epoch: epoch = 0}: Leased, fetch: <T>(path: string) => Promise<T>): Promise<void> {
+        const open = [...this.byName.values()].filter((step) => !hasEnded(step) || (step.status === 'failed' && !step.handled));
+        const gaps = [...open.map(({number = 0}) => number), this.task.steps + 1].sort((a, b) => a - b);
+        const ranges = gaps.map((gap, i) => [(gaps[i - 1] ?? 0) + 1, gap - 1] as const).filter(([from, to]) => from <= to);
+        const known = ranges.slice(0, rangesMax).map((range) => range.join('-')).join();
+        for (const {name} of open) this.remove(name);
+        const added: StoredStep[] = [];
+        for (let after: number | null = gaps[0]! <= steps ? 0 : null; after !== null; ) {
+            const page: {steps: StoredStep[]; next_after?: number | null} = await fetch(`${pathOf('tasks', id)}/steps?after=${after}&known=${known}`);
+            for (const step of page.steps) added.push(this.add(step));
+            after = page.next_after ?? null;
+        }
+        const kept = this.history.filter((step) => this.byName.get(step.name) === step);
+        this.history = [...kept, ...added.filter((step) => step.kind === 'function' && hasEnded(step))].sort(byEnd);
+        this.task = {attempt, epoch, steps};
+    }
+
+    private add({input, question, ...step}: StoredStep & {input?: unknown; question?: unknown}): StoredStep {
+        this.remove(step.name);
+        this.byName.set(step.name, step);
+        this.bytes += sizeOf(step);
+        return step;
+    }
+
+    private remove(name: string): void {
+        const step = this.byName.get(name);
+        if (step) this.bytes -= sizeOf(step);
+        this.byName.delete(name);
+    }
+}
+
+const sizeOf = (step: StoredStep) => stepBytes + (step.result_bytes ?? 0);
+const byEnd = (a: StoredStep, b: StoredStep) => Date.parse(a.ended_at!) - Date.parse(b.ended_at!) || a.number! - b.number!;
+
+/** Keeps the steps of tasks between their runs, and evicts the least recently used ones. */
+export class StepCache {
+    private readonly tasks = new Map<string, {known: KnownSteps; keptAt: number}>(); // the oldest first
+    private bytes = 0;
+
+    /** Removes the steps of a task from the cache, and returns those that are still valid. */
+    take(leased: Leased): KnownSteps {
+        const known = this.remove(leased.task_id);
+        return known?.fits(leased) ? known : new KnownSteps();
+    }
+
+    /** Adds steps that no function reads any more. */
+    keep(taskId: string, known: KnownSteps): void {
+        const now = performance.now();
+        this.remove(taskId);
+        this.tasks.set(taskId, {known, keptAt: now});
+        this.bytes += known.bytes;
+        for (const [id, {keptAt}] of this.tasks) {
+            if (this.bytes <= cacheBytesMax && now - keptAt < cacheAgeMaxMs) break;
+            this.remove(id);
+        }
+    }
+
+    private remove(taskId: string): KnownSteps | undefined {
+        const known = this.tasks.get(taskId)?.known;
+        this.tasks.delete(taskId);
+        this.bytes -= known?.bytes ?? 0;
+        return known;
+    }
+}
