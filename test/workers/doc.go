@@ -3,6 +3,7 @@
 //
 // Each file in scenarios/ is one scenario: commands for the test, each followed by "----" and its
 // expected output. The output is the same for all libraries. scene_test.go has the commands.
+// model_test.go runs random programs in the same way.
 //
 //	go test ./test/workers -run 'InPython/crash'   # one scenario with one library
 //
@@ -16,6 +17,7 @@
 //	["list" X...]            the values of all scripts
 //	["parallel" X...]        the same, but they run concurrently
 //	["catch" X]              the value of X, or "caught" after an error or a suspension
+//	["rescue" X X]           the value of the first script or, if a step or child fails, the second
 //	["if" GATE X X]          the first script if the gate is open, else the second
 //	["once" GATE X]          opens the gate and runs X, unless the gate is open
 //	["open" GATE]            opens a gate
@@ -27,12 +29,18 @@
 //	["hang"]                 blocks forever, and ignores interruptions
 //	["crash"]                kills the process
 //	["explode" MESSAGE]      throws or panics, in a function called explode
+//	["flaky" NAME N]         explodes in its first N calls, then returns the number of the call
 //	["retry" AFTER WHOLE]    raises Retry with a Retry-After header, perhaps for the whole queue
 //	["fail" CODE]            raises Fail
 //
 //	["step" NAME X...]       runs the scripts as a durable step
+//	["step" NAME {…} X...]   the same with retries, backoff_ms or timeout_ms
+//	["undoing" X NAME X]     runs the second script as a step if the task is stopped in the first
 //	["sleep" NAME MS]        sleeps without holding the worker
-//	["ask" X]                asks a question
+//	["ask" X {…}]            asks a question, perhaps with a name, choices or timeout_ms
+//	["receive" NAME TOPIC]   receives a message
+//	["first" NAME Q TOPIC MS X]  the key and value of the first of an answer, a message, a sleep
+//	                         and a child
 //	["call" NAME X]          calls a child with the script X
 //	["gather" X...]          spawns the children "child 1" and so on, and gathers their results
 //	["client wait" X]        spawns a child, and waits for it through a client

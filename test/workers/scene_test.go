@@ -32,6 +32,7 @@ var commands = map[string]func(*scene){
 	"terminate":  (*scene).terminateWorker,
 	"exit":       (*scene).awaitExit,
 	"open":       (*scene).openGate,
+	"close":      (*scene).closeGate,
 	"notes":      (*scene).showNotes,
 	"submit":     (*scene).submit,
 	"await":      (*scene).await,
@@ -47,6 +48,11 @@ var commands = map[string]func(*scene){
 	"run":        (*scene).showRun,
 	"cancel-run": (*scene).cancelRun,
 	"redrive":    (*scene).redrive,
+	"rerun":      (*scene).rerun,
+	"send":       (*scene).send,
+	"questions":  (*scene).showQuestions,
+	"versions":   (*scene).showVersions,
+	"parked":     (*scene).awaitParked,
 }
 
 // scene is a running scenario. It has a queue and a folder of its own.
@@ -116,12 +122,13 @@ func (s *scene) putQueue(changes string) {
 	testutil.Must(s.t, s.c.Queues().Put(s.ctx, s.queue, config))
 }
 
-// startWorker starts the named worker with places=N, and waits until the server knows the name. The
-// input lists its functions as JSON; by default it has one called "run". With restart=true, the
-// worker is started again whenever it ends.
+// startWorker starts the named worker with places=N and version=, and waits until the server knows
+// the name. The input lists its functions as JSON; by default it has one called "run". With
+// restart=true, the worker is started again whenever it ends.
 func (s *scene) startWorker() {
 	name := s.names()[0]
-	config := workerConfig{URL: s.url, Queue: s.queue, Name: s.queue + "-" + name, Dir: s.dir, Places: s.number("places", 1)}
+	config := workerConfig{URL: s.url, Queue: s.queue, Name: s.queue + "-" + name, Dir: s.dir, Places: s.number("places", 1),
+		Version: cmp.Or(s.arg("version"), "1")}
 	testutil.Must(s.t, json.Unmarshal([]byte(cmp.Or(s.d.Input, `[{"name": "run"}]`)), &config.Functions))
 	data, err := json.Marshal(config)
 	testutil.Must(s.t, err)
@@ -156,6 +163,9 @@ func (s *scene) awaitExit() {
 // openGate opens the named gate.
 func (s *scene) openGate() { testutil.Must(s.t, os.WriteFile(s.path(s.names()[0]), nil, 0o600)) }
 
+// closeGate closes the named gate.
+func (s *scene) closeGate() { testutil.Must(s.t, os.Remove(s.path(s.names()[0]))) }
+
 // showNotes prints the notes of all workers, after waiting for count=N of them. With sorted=true,
 // their order does not matter.
 func (s *scene) showNotes() {
@@ -172,10 +182,10 @@ func (s *scene) showNotes() {
 }
 
 // submit submits count=N tasks with the script in the input. It also takes type=, text=, timeout=
-// in seconds, and after= with the label of tasks on which they depend.
+// in seconds, key= for fairness, and after= with the label of tasks on which they depend.
 func (s *scene) submit() {
 	task := api.NewTask{Payload: []byte(s.d.Input), Type: s.arg("type"), Text: s.arg("text"),
-		TimeoutSeconds: s.number("timeout", 0), DependsOn: s.tasks[s.arg("after")]}
+		TimeoutSeconds: s.number("timeout", 0), FairnessKey: s.arg("key"), DependsOn: s.tasks[s.arg("after")]}
 	submitted, err := s.c.Tasks().Submit(s.ctx, s.queue, slices.Repeat([]api.NewTask{task}, s.number("count", 1)))
 	testutil.Must(s.t, err)
 	label := s.names()[0]
@@ -241,13 +251,21 @@ func (s *scene) checkGap() {
 	}
 }
 
-// showSteps prints the steps of a task, sorted by name.
+// showSteps prints the steps of a task, sorted by name, after waiting for count=N of them.
 func (s *scene) showSteps() {
+	s.awaitTask(s.id(), "steps", func(t api.Task) bool { return t.Steps >= s.number("count", 0) })
 	steps, _, err := s.c.Tasks().Steps(s.ctx, s.id(), api.StepList{WithoutResults: true})
 	testutil.Must(s.t, err)
 	slices.SortFunc(steps, func(a, b api.Step) int { return cmp.Compare(a.Name, b.Name) })
 	for _, step := range steps {
-		s.say("%s: %s %s in attempt %d", step.Name, step.Kind, step.Status, step.Attempt)
+		details := ""
+		if step.Failures > 0 {
+			details += fmt.Sprintf(" after %d failures", step.Failures)
+		}
+		if step.AnsweredBy != "" {
+			details += " by " + step.AnsweredBy
+		}
+		s.say("%s: %s %s in attempt %d%s", step.Name, step.Kind, step.Status, step.Attempt, details)
 	}
 }
 
@@ -275,22 +293,70 @@ func (s *scene) showLogs() {
 	}
 }
 
-// answer waits for a question, prints it, and answers it with the input; times=N repeats that.
+// answer waits for a question, prints it, and answers it with the input; times=N repeats that. It
+// takes the name= of the question, and by=.
 func (s *scene) answer() {
 	for range s.number("times", 1) {
 		task := s.awaitStatus(s.id(), "input_required")
-		s.say("%s", task.InputRequest)
-		_, err := s.c.Tasks().GiveInput(s.ctx, task.ID, task.Attempt, []byte(s.d.Input))
-		testutil.Must(s.t, err)
+		if s.arg("name") == "" {
+			s.say("%s", task.Questions[0].Question)
+		}
+		answer := api.Answer{Response: []byte(s.d.Input), Name: s.arg("name"), Attempt: task.Attempt, By: s.arg("by")}
+		if _, err := s.c.Tasks().GiveInput(s.ctx, task.ID, answer); err != nil {
+			s.say("refused: %v", api.KindOf(err))
+		}
+	}
+}
+
+// showQuestions waits until a task has count=N questions, and prints them, sorted by name.
+func (s *scene) showQuestions() {
+	questions := s.awaitTask(s.id(), "questions", func(t api.Task) bool {
+		return t.Status == api.TaskInputRequired && len(t.Questions) >= s.number("count", 1)
+	}).Questions
+	slices.SortFunc(questions, func(a, b api.Question) int { return cmp.Compare(a.Name, b.Name) })
+	for _, q := range questions {
+		s.say("%s: %s %v", q.Name, q.Question, q.Choices)
+	}
+}
+
+// send sends the input to a task, with a topic=.
+func (s *scene) send() {
+	_, err := s.c.Tasks().Send(s.ctx, s.id(), api.TaskMessage{Message: []byte(s.d.Input), Topic: s.arg("topic")})
+	testutil.Must(s.t, err)
+}
+
+// rerun runs a task again from a step=.
+func (s *scene) rerun() {
+	_, err := s.c.Tasks().Rerun(s.ctx, s.id(), s.arg("step"))
+	testutil.Must(s.t, err)
+}
+
+// awaitParked waits until a task is parked, and prints why.
+func (s *scene) awaitParked() {
+	task := s.awaitTask(s.id(), "parking", func(t api.Task) bool { return t.Parked })
+	s.say("%s in step %q", task.Error.Code, task.Error.Step)
+}
+
+// showVersions prints the versions of the tasks in the run of a task.
+func (s *scene) showVersions() {
+	run, err := s.c.Tasks().Run(s.ctx, s.id(), 0)
+	testutil.Must(s.t, err)
+	for _, task := range run.Tasks {
+		s.say("%s", task.Version)
 	}
 }
 
 // readStream connects to the stream of a task, continues after the last event that it has read, and
-// disconnects after events=N or at the end. It prints consecutive numbers as a range.
+// disconnects after events=N or at the end. It prints consecutive numbers as a range. With
+// run=true, it reads the stream of the task's run.
 func (s *scene) readStream() {
 	var events []api.StreamEvent
 	errEnough := errors.New("enough")
-	err := s.c.Tasks().Stream(s.ctx, s.id(), s.read[s.id()], func(e api.StreamEvent) error {
+	stream := s.c.Tasks().Stream
+	if s.arg("run") == "true" {
+		stream = s.c.Tasks().RunStream
+	}
+	err := stream(s.ctx, s.id(), s.read[s.id()], func(e api.StreamEvent) error {
 		s.read[s.id()] = e.ID
 		if events = append(events, e); len(events) == s.number("events", 0) {
 			return errEnough
@@ -302,7 +368,7 @@ func (s *scene) readStream() {
 	}
 	follows := func(a, b api.StreamEvent) bool {
 		n, err := strconv.Atoi(string(a.Chunk))
-		return err == nil && string(b.Chunk) == strconv.Itoa(n+1) && a.Step == b.Step && a.Attempt == b.Attempt
+		return err == nil && string(b.Chunk) == strconv.Itoa(n+1) && a.Step == b.Step && a.Attempt == b.Attempt && a.TaskID == b.TaskID
 	}
 	for i := 0; i < len(events); i++ {
 		switch e := events[i]; e.Type {
@@ -313,6 +379,8 @@ func (s *scene) readStream() {
 			s.say("chunks %s to %s of step %q in attempt %d", e.Chunk, events[i].Chunk, e.Step, e.Attempt)
 		case api.StreamAttempt:
 			s.say("attempt %d starts step %q over", e.Attempt, e.Step)
+		case api.StreamQuestion:
+			s.say("question %q", e.Step)
 		default:
 			s.say("%s %s", e.Type, e.Status)
 		}

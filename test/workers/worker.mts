@@ -1,8 +1,8 @@
 // The worker for TypeScript. It runs the scripts that doc.go describes.
-import {appendFileSync, existsSync} from 'node:fs';
+import {appendFileSync, existsSync, statSync} from 'node:fs';
 import {join} from 'node:path';
 import {setTimeout as pause} from 'node:timers/promises';
-import {Client, Fail, Retry, type RunningTask, Worker} from '../../clients/typescript/src/index.js';
+import {ChildFailed, Client, Fail, Retry, type RunningTask, StepFailed, TaskCancelled, Worker} from '../../clients/typescript/src/index.js';
 
 const config = JSON.parse(process.env.SCENARIO_WORKER ?? '');
 const isOpen = (gate: string) => existsSync(join(config.dir, gate));
@@ -30,6 +30,8 @@ async function interpret(script: unknown, task: RunningTask, name: string): Prom
             return Promise.all(args.map(run));
         case 'catch':
             return run(args[0]).catch(() => 'caught');
+        case 'rescue':
+            return run(args[0]).catch((error) => (error instanceof StepFailed || error instanceof ChildFailed ? run(args[1]) : Promise.reject(error)));
         case 'if':
             return run(isOpen(args[0]) ? args[1] : args[2]);
         case 'once':
@@ -59,17 +61,38 @@ async function interpret(script: unknown, task: RunningTask, name: string): Prom
             return process.kill(process.pid, 'SIGKILL');
         case 'explode':
             return explode(args[0]);
+        case 'flaky': {
+            append(args[0], '.');
+            const calls = statSync(join(config.dir, args[0])).size;
+            return calls <= args[1] ? explode(`call ${calls}`) : calls;
+        }
         case 'retry':
             throw new Retry('busy', {after: args[0], wholeQueue: args[1]});
         case 'fail':
             throw new Fail('the task has failed', {code: args[0]});
 
-        case 'step':
-            return task.step(args[0], ({idempotencyKey}) => run(['do', ...args.slice(1).map((one) => withKey(one, idempotencyKey))]));
+        case 'step': {
+            const {retries, backoff_ms: backoff, timeout_ms: timeout} = args[1] ?? {};
+            return task.step(args[0], ({idempotencyKey}) => run(['do', ...args.slice(1).map((one) => withKey(one, idempotencyKey))]), {retries, backoff, timeout});
+        }
+        case 'undoing':
+            return run(args[0]).catch(async (error) => {
+                if (error instanceof TaskCancelled || task.signal.reason instanceof TaskCancelled) await task.step(args[1], () => run(args[2]), {undo: true});
+                throw error;
+            });
         case 'sleep':
             return task.sleep(args[0], `${Number(args[1])}ms`);
-        case 'ask':
-            return task.ask(await run(args[0]));
+        case 'ask': {
+            const {timeout_ms: timeout, ...options} = args[1] ?? {};
+            return task.ask(await run(args[0]), {timeout, ...options});
+        }
+        case 'receive':
+            return task.receive(args[0], {topic: args[1]});
+        case 'first': {
+            const child = await task.spawn(`${args[0]} child`, name, args[4]);
+            const {key, value} = await task.first(args[0], {answer: {ask: args[1]}, message: {receive: args[2]}, sleep: {sleep: args[3]}, child});
+            return [key, value];
+        }
         case 'call':
             return task.call(args[0], name, args[1]);
         case 'gather':
@@ -103,7 +126,7 @@ function withKey(script: unknown, key: string): unknown {
     return script[0] === 'key' ? key : script.map((part) => withKey(part, key));
 }
 
-const worker = new Worker(config.queue, {url: config.url, name: config.name, concurrency: config.places});
+const worker = new Worker(config.queue, {url: config.url, name: config.name, version: config.version, concurrency: config.places});
 for (const {name, ...texts} of config.functions) {
     worker.task(name, texts, (script: unknown, task: RunningTask) => interpret(script, task, name));
 }

@@ -25,6 +25,10 @@ def pause(ms: int) -> None:
         time.sleep(0.01)  # an interruption arrives between two calls
 
 
+def seconds(options: dict[str, Any], name: str) -> float | None:
+    return options[name] / 1000 if name in options else None
+
+
 def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
     def run(script: Any) -> Any:
         match script:
@@ -40,6 +44,11 @@ def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
                     return run(one)
                 except BaseException:
                     return "caught"
+            case ["rescue", one, otherwise]:
+                try:
+                    return run(one)
+                except Exception:
+                    return run(otherwise)
             case ["if", gate, opened, closed]:
                 return run(opened if (folder / gate).exists() else closed)
             case ["once", gate, one]:
@@ -67,17 +76,41 @@ def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
                 os.kill(os.getpid(), signal.SIGKILL)
             case ["explode", message]:
                 explode(message)
+            case ["flaky", name, failures]:
+                with (folder / name).open("a") as file:
+                    file.write(".")
+                calls = (folder / name).stat().st_size
+                return explode(f"call {calls}") if calls <= failures else calls
             case ["retry", after, whole_queue]:
                 raise vectord.Retry("busy", after=after, whole_queue=whole_queue)
             case ["fail", code]:
                 raise vectord.Fail("the task has failed", code=code)
 
+            case ["step", name, dict() as options, *scripts]:
+                backoff, timeout = seconds(options, "backoff_ms"), seconds(options, "timeout_ms")
+                policy = vectord.StepPolicy(retries=options.get("retries"), backoff=backoff, timeout=timeout)
+                return task.step(name, run, ["do", *scripts], policy=policy)
             case ["step", name, *scripts]:
                 return task.step(name, run, ["do", *scripts])
+            case ["undoing", one, name, undo]:
+                try:
+                    return run(one)
+                except vectord.Stopped:
+                    task.step(name, run, undo)
+                    raise
             case ["sleep", name, ms]:
                 task.sleep(name, ms / 1000)
             case ["ask", question]:
                 return task.ask(run(question))
+            case ["ask", question, options]:
+                name, choices, timeout = options.get("name"), options.get("choices"), seconds(options, "timeout_ms")
+                return task.ask(run(question), name=name, choices=choices, timeout=timeout)
+            case ["receive", name, topic]:
+                return task.receive(name, topic=topic)
+            case ["first", name, question, topic, ms, one]:
+                child = task.spawn(f"{name} child", function, one)
+                answer, message, sleep = vectord.Ask(question), vectord.Receive(topic), vectord.Sleep(ms / 1000)
+                return list(task.first(name, answer=answer, message=message, sleep=sleep, child=child))
             case ["call", name, one]:
                 return task.call(name, function, one)
             case ["gather", *scripts]:
@@ -119,7 +152,9 @@ def register(name: str, **texts: Any) -> None:
         return interpret(payload, task, name)
 
 
-worker = vectord.Worker(config["queue"], url=config["url"], name=config["name"], concurrency=config["places"])
+worker = vectord.Worker(
+    config["queue"], url=config["url"], name=config["name"], version=config["version"], concurrency=config["places"]
+)
 for described in config["functions"]:
     register(**described)
 worker.run()

@@ -1,6 +1,7 @@
 package workers
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -27,6 +28,7 @@ type workerConfig struct {
 	URL       string         `json:"url"`
 	Queue     string         `json:"queue"`
 	Name      string         `json:"name"`
+	Version   string         `json:"version"`
 	Dir       string         `json:"dir"` // for gates and notes
 	Places    int            `json:"places"`
 	Functions []api.Function `json:"functions"`
@@ -41,7 +43,7 @@ func runWorker(configJSON string) error {
 	if err != nil {
 		return err
 	}
-	w := worker.New(c, worker.Options{Queues: []string{config.Queue}, Name: config.Name, Concurrency: config.Places})
+	w := worker.New(c, worker.Options{Queues: []string{config.Queue}, Name: config.Name, Version: config.Version, Concurrency: config.Places})
 	for _, f := range config.Functions {
 		worker.Register(w, f, interpreter{c, config.Dir, f.Name}.run)
 	}
@@ -82,6 +84,11 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 		group, ctx := errgroup.WithContext(ctx)
 		for i, arg := range args {
 			group.Go(func() (err error) {
+				defer func() { // as the worker does for the function's own goroutine
+					if value := recover(); value != nil {
+						err = fmt.Errorf("panic: %v", value)
+					}
+				}()
 				values[i], err = in.run(ctx, arg)
 				return err
 			})
@@ -92,6 +99,14 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 			return value, nil
 		}
 		return "caught", nil
+	case "rescue":
+		value, err := in.run(ctx, args[0])
+		_, ofStep := errors.AsType[*worker.StepFailed](err)
+		_, ofChild := errors.AsType[*worker.ChildFailed](err)
+		if ctx.Err() == nil && (ofStep || ofChild) {
+			return in.run(ctx, args[1])
+		}
+		return value, err
 	case "if":
 		if in.isOpen(text(0)) {
 			return in.run(ctx, args[1])
@@ -122,17 +137,46 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 		return nil, syscall.Kill(os.Getpid(), syscall.SIGKILL)
 	case "explode":
 		return explode(text(0))
+	case "flaky":
+		err := in.append(text(0), ".")
+		calls, _ := os.ReadFile(filepath.Join(in.dir, text(0)))
+		if len(calls) <= number(1) {
+			return explode(fmt.Sprint("call ", len(calls)))
+		}
+		return len(calls), err
 	case "retry":
 		return nil, &worker.Retry{Err: errors.New("busy"), AfterHeader: text(0), WholeQueue: args[1].(bool)}
 	case "fail":
 		return nil, &worker.Fail{Code: text(0)}
 
 	case "step":
-		return worker.Step(ctx, text(0), func(ctx context.Context) (any, error) { return in.last(ctx, args[1:]) })
+		return worker.Step(ctx, text(0), func(ctx context.Context) (any, error) { return in.last(ctx, args[1:]) }, optionsIn(args).ofStep())
+	case "undoing":
+		value, err := in.run(ctx, args[0])
+		if errors.Is(err, worker.ErrCancelled) || errors.Is(context.Cause(ctx), worker.ErrCancelled) {
+			_, undoErr := worker.Step(ctx, text(1), func(ctx context.Context) (any, error) { return in.run(ctx, args[2]) },
+				worker.StepOptions{Undo: true})
+			err = cmp.Or(undoErr, err)
+		}
+		return value, err
 	case "sleep":
-		return nil, worker.Sleep(ctx, text(0), time.Duration(number(1))*time.Millisecond)
+		return nil, worker.Sleep(ctx, text(0), millis(number(1)))
 	case "ask":
-		return with(func(question any) (any, error) { return worker.Ask[any](ctx, question) })
+		o := optionsIn(args)
+		return with(func(question any) (any, error) {
+			return worker.Ask[any](ctx, question, worker.AskOptions{Name: o.Name, Choices: o.Choices, Timeout: millis(o.TimeoutMS)})
+		})
+	case "receive":
+		return worker.Receive[any](ctx, text(0), text(1), 0)
+	case "first":
+		child, err := worker.Spawn(ctx, text(0)+" child", in.function, args[4], nil)
+		if err != nil {
+			return nil, err
+		}
+		key, value, err := worker.First[any](ctx, text(0), worker.Wait{Key: "answer", Question: args[1]},
+			worker.Wait{Key: "message", Topic: text(2)}, worker.Wait{Key: "sleep", Sleep: millis(number(3))},
+			worker.Wait{Key: "child", Child: child})
+		return []any{key, value}, err
 	case "call":
 		return worker.Call[any](ctx, text(0), in.function, args[1], nil)
 	case "gather":
@@ -184,6 +228,31 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 	return nil, &worker.Fail{Err: fmt.Errorf("unknown operation %q", op)}
 }
 
+// options are the second argument of a step or a question, if that is an object.
+type options struct {
+	Retries   *int     `json:"retries"`
+	BackoffMS int      `json:"backoff_ms"`
+	TimeoutMS int      `json:"timeout_ms"`
+	Name      string   `json:"name"`
+	Choices   []string `json:"choices"`
+}
+
+func optionsIn(args []any) (o options) {
+	if len(args) > 1 {
+		data, _ := json.Marshal(args[1])
+		_ = json.Unmarshal(data, &o) // other values are no options
+	}
+	return o
+}
+
+func (o options) ofStep() worker.StepOptions {
+	step := worker.StepOptions{Backoff: millis(o.BackoffMS), Timeout: millis(o.TimeoutMS)}
+	if o.Retries != nil {
+		step.Retries = cmp.Or(*o.Retries, worker.NoRetries)
+	}
+	return step
+}
+
 func (in interpreter) all(ctx context.Context, scripts []any) (values []any, err error) {
 	values = make([]any, len(scripts))
 	for i := 0; i < len(scripts) && err == nil; i++ {
@@ -213,11 +282,13 @@ func (in interpreter) append(name, text string) error {
 
 func pause(ctx context.Context, ms int) error {
 	select {
-	case <-time.After(time.Duration(ms) * time.Millisecond):
+	case <-time.After(millis(ms)):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
+
+func millis(n int) time.Duration { return time.Duration(n) * time.Millisecond }
 
 func explode(message string) (any, error) { panic(message) }

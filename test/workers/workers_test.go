@@ -83,7 +83,7 @@ func TestLongScenariosInTypeScript(t *testing.T) {
 	runScenarios(t, "node", filepath.Join(out, "test/workers/worker.mjs"))
 }
 
-// runScenarios runs all scenarios with the worker that a command starts.
+// runScenarios runs all scenarios, and random programs, with the worker that a command starts.
 func runScenarios(t *testing.T, command ...string) {
 	t.Parallel()
 	url, c := startServer(t)
@@ -94,6 +94,9 @@ func runScenarios(t *testing.T, command ...string) {
 	// t.Parallel would run only as many as there are processors.
 	var running sync.WaitGroup
 	permits := make(chan struct{}, scenariosAtOnce)
+	running.Go(func() {
+		t.Run("random-programs", func(t *testing.T) { runRandomPrograms(newScene(t, "random-programs", url, c, command)) })
+	})
 	for _, file := range files {
 		permits <- struct{}{}
 		running.Go(func() {

@@ -1,0 +1,190 @@
+package workers
+
+import (
+	"cmp"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+const (
+	randomPrograms = 40
+	programDepth   = 4
+	crashesMax     = 6 // in all programs together, because a worker takes time to start
+)
+
+var programSeed = flag.Uint64("seed", 0, "of the random programs; 0: a new one")
+
+// runRandomPrograms runs programs of steps, caught and uncaught errors, parallel branches,
+// children, waits and crashes. It checks that no step runs again after it has ended, that no run
+// takes another branch than an earlier one, and that each result follows from the stored steps.
+//
+// A step fails in its first calls, and would succeed later. So one that runs again is noticed.
+func runRandomPrograms(s *scene) {
+	seed := cmp.Or(*programSeed, rand.Uint64())
+	s.t.Logf("-seed %d repeats these programs", seed)
+	g := generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+	s.putQueue(`{"max_attempts": 100}`)
+	s.d = &datadriven.TestData{Pos: "random programs", CmdArgs: []datadriven.CmdArg{
+		{Key: "w"}, {Key: "places", Vals: []string{"4"}}, {Key: "restart", Vals: []string{"true"}}}}
+	s.startWorker()
+
+	programs, tasks := make([][]any, randomPrograms), make([]api.NewTask, randomPrograms)
+	for i := range programs {
+		programs[i] = []any{"list", g.program(programDepth), g.program(programDepth)}
+		tasks[i].Payload = asJSON(programs[i])
+	}
+	submitted, err := s.c.Tasks().Submit(s.ctx, s.queue, tasks)
+	testutil.Must(s.t, err)
+	for i, one := range submitted {
+		s.eventually(fmt.Sprintf("the end of %s", tasks[i].Payload), func() bool {
+			run, err := s.c.Tasks().Run(s.ctx, one.TaskID, 100*time.Millisecond)
+			testutil.Must(s.t, err)
+			return run.Status.Terminal()
+		})
+		checkProgram(s, one.TaskID, programs[i])
+	}
+
+	data, _ := os.ReadFile(s.path("notes"))
+	notes := strings.Split(string(data), "\n")
+	for _, note := range notes {
+		if place, ok := strings.CutSuffix(note, " rescued"); ok && slices.Contains(notes, place+" went on") {
+			s.t.Fatalf("runs have taken both branches of %s", place)
+		}
+	}
+}
+
+type generator struct {
+	*rand.Rand
+	names, crashes int
+}
+
+func (g *generator) program(depth int) []any {
+	g.names++
+	name := fmt.Sprint("n", g.names)
+	part := func() []any { return g.program(depth - 1) }
+	if depth == 0 {
+		return g.leaf(name)
+	}
+	switch g.IntN(10) {
+	case 0, 1:
+		return []any{"list", part(), part(), part()}
+	case 2, 3:
+		return []any{"parallel", part(), part()}
+	case 4, 5, 6:
+		return []any{"rescue", []any{"list", part(), []any{"note", name + " went on"}}, []any{"list", []any{"note", name + " rescued"}, part()}}
+	case 7:
+		return []any{"call", name, part()}
+	}
+	return g.leaf(name)
+}
+
+func (g *generator) leaf(name string) []any {
+	if g.IntN(5) == 0 {
+		return []any{"sleep", name, 1 + g.IntN(20)}
+	}
+	work := []any{"pause", g.IntN(3) * 5}
+	if g.crashes < crashesMax && g.IntN(30) == 0 {
+		g.crashes++
+		work = []any{"once", name + " crashed", []any{"do", []any{"crash"}, []any{"hang"}}}
+	}
+	failures := []int{0, 0, 0, 1, 1, 2}[g.IntN(6)]
+	return []any{"step", name, map[string]int{"retries": g.IntN(3), "backoff_ms": 1}, work, []any{"flaky", name, failures}}
+}
+
+// verdict is how a part of a program has ended, according to the stored steps.
+type verdict int
+
+const (
+	returned   verdict = iota
+	unfinished         // a parallel branch has failed before
+	raised
+)
+
+// checkProgram compares a task that has ended with what its program makes of its stored steps.
+func checkProgram(s *scene, id api.TaskID, program []any) {
+	steps, _, err := s.c.Tasks().Steps(s.ctx, id, api.StepList{})
+	testutil.Must(s.t, err)
+	m := model{s, map[string]api.Step{}}
+	for _, step := range steps {
+		m.steps[step.Name] = step
+	}
+	value, end := m.evaluate(program)
+	switch task := s.task(id); {
+	case task.Status == api.TaskCancelled: // a child whose parent has failed
+	case task.Status == api.TaskCompleted && end == returned && string(asJSON(task.Result)) == string(asJSON(value)):
+	case task.Status == api.TaskFailed && end == raised && m.steps[task.Error.Step].Status == api.StepFailed:
+	default:
+		s.t.Fatalf("the task is %s with %s %+v, expected %s (verdict %d)\nprogram: %s\nsteps: %s",
+			task.Status, task.Result, task.Error, asJSON(value), end, asJSON(program), asJSON(steps))
+	}
+}
+
+type model struct {
+	s     *scene
+	steps map[string]api.Step
+}
+
+func (m model) evaluate(program []any) (value any, end verdict) {
+	switch op := program[0]; op {
+	case "note":
+		return program[1], returned
+	case "list", "parallel":
+		var values []any
+		for _, part := range program[1:] {
+			value, partEnd := m.evaluate(part.([]any))
+			values, end = append(values, value), max(end, partEnd)
+			if op == "list" && end != returned {
+				break
+			}
+		}
+		return values, end
+	case "rescue":
+		if value, end = m.evaluate(program[1].([]any)); end == raised {
+			return m.evaluate(program[2].([]any))
+		}
+		return value, end
+	}
+	step, stored := m.steps[program[1].(string)]
+	if !stored || !step.Status.Ended() {
+		return nil, unfinished
+	}
+	switch step.Kind {
+	case api.StepTask:
+		checkProgram(m.s, step.TaskID, program[2].([]any))
+	case api.StepFunction:
+		m.checkCalls(step, program[2].(map[string]int)["retries"])
+	default:
+	}
+	if step.Status == api.StepFailed {
+		return nil, raised
+	}
+	return step.Result, returned
+}
+
+// checkCalls checks that the outcome of a step is that of its last call.
+func (m model) checkCalls(step api.Step, retries int) {
+	calls, _ := os.ReadFile(m.s.path(step.Name))
+	isLast := string(step.Result) == fmt.Sprint(len(calls)) && step.Failures <= retries
+	if step.Status == api.StepFailed {
+		isLast = strings.HasSuffix(step.Error.Message, fmt.Sprint("call ", len(calls))) && step.Failures == retries+1
+	}
+	if !isLast {
+		m.s.t.Fatalf("a step with %d retries had %d calls, but is %s", retries, len(calls), asJSON(step))
+	}
+}
+
+func asJSON(value any) []byte {
+	data, _ := json.Marshal(value) // cannot fail for programs and steps
+	return data
+}
