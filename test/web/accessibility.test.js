@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import axe from 'axe-core';
 import {both, call, fill, go, open, pageOf, serve} from './browser.js';
-import {failedResearch} from './research.js';
+import {failedResearch, researcher} from './research.js';
 
 both('long: no violation of accessibility', async (t, device) => {
     const server = await serve(t);
@@ -13,6 +13,10 @@ both('long: no violation of accessibility', async (t, device) => {
     await end(await lease('ann'), 'fail', {error: {code: 'no_access', message: 'the branch is private'}, retryable: false});
     const waiting = await submit('translate this');
     const {root} = await failedResearch(server);
+    const worker = await researcher(server, undefined, 'v1');
+    const asking = await worker.submit();
+    await (await worker.lease()).steps({name: 'ship', question: 'Ship it?', choices: ['yes', 'no']}, {name: 'news', topic: 'news'}, {name: 'search', running: true});
+    await researcher(server, undefined, 'v2');
     const {page} = await open(t, pageOf(server), device, {bypassCSP: true});
     await page.evaluate(axe.source);
     const found = [];
@@ -27,6 +31,7 @@ both('long: no violation of accessibility', async (t, device) => {
         'collections/notes/visualize?color=city': 'Near points', 'collections/notes/settings': 'Searches', 'tasks': 'translate this', 'queues/desk': 'translate this',
         [`tasks/${failed}?routing`]: 'gets the task', [`tasks/${waiting}`]: 'Why does it wait?', 'agents': 'Who would get a task?', 'metrics': 'The slowest searches',
         [`tasks/${root}`]: 'Answer: yes', 'schedules': 'Europe/Berlin', 'schedules/report': 'Next run', 'flags': 'rolling out', 'flags/ranking': '1: saved',
+        [`tasks/${asking}`]: 'Send a message', 'runs': '2 versions',
         'console': 'The answer appears here', 'cluster': 'This server works alone', 'nowhere': 'There is no such page',
     };
     for (const [path, text] of Object.entries(pages)) {
@@ -36,7 +41,8 @@ both('long: no violation of accessibility', async (t, device) => {
     }
     for (const [path, name] of [['', 'New collection'], ['collections/notes', 'Add a point'], ['collections/notes', 'Edit'], ['collections/notes/memories', 'Remember something'],
         ['collections/notes/settings', 'Change'], ['tasks', 'Submit a task'], ['queues/desk', 'Settings'], ['collections/notes', 'As code'],
-        ['collections/notes/documents', 'Upload documents'], ['schedules', 'New schedule'], ['flags/ranking', 'Give to all'], ['flags', 'New flag']]) {
+        ['collections/notes/documents', 'Upload documents'], ['schedules', 'New schedule'], ['flags/ranking', 'Give to all'], ['flags', 'New flag'],
+        [`tasks/${root}`, 'Rerun from a step']]) {
         await go(page, path);
         await page.getByRole('button', {name}).first().click();
         await page.getByRole('dialog').waitFor();

@@ -173,14 +173,34 @@ async function runCode(t, actions) {
     await f('tasks/ID', 'an answer', 'vectord', done('Answer', page.locator('.question'), {'Your answer': '{"go_on": true}'}), {
         before: inState('input', {request: {question: 'Go on?'}}), after: has('/tasks/ID', /"input_response":\{"go_on": ?true\}/),
     });
+    const beginRun = async () => {
+        const id = await worker.submit();
+        let task = await worker.lease();
+        for (; task.id !== id; task = await worker.lease()) {
+            await task.act('complete', {}); // an earlier program has queued it
+        }
+        return task;
+    };
+    const waitingForNews = async () => {
+        const task = await beginRun();
+        await task.steps({name: 'plan'}, {name: 'news', topic: 'news'});
+        await task.act('release', {wait_for: ['news']});
+        return task.id;
+    };
+    await f('tasks/ID', 'a message', 'vectord', form('Send a message', {Message: 'rain'}), {before: waitingForNews, after: has('/tasks/ID/steps', /"result":"rain"/)});
+    await f('tasks/ID', 'a rerun', 'vectord', async () => {
+        await button('Rerun from a step').click();
+        await dialog.getByLabel('From the step').selectOption('news');
+        await dialog.getByText('As code').click();
+        return dialog;
+    }, {before: waitingForNews, after: has('/tasks/ID', /"steps":1\b/)});
     await f('tasks/ID', 'cancelling a run', 'vectord', form('Cancel the run'), {
         async before() {
             await send('POST', '/tasks/change', {select: {queue: 'research'}, action: 'cancel'});
-            const id = await worker.submit();
-            const task = await worker.lease();
+            const task = await beginRun();
             await task.steps(reading('news'));
             await task.act('complete', {});
-            return id;
+            return task.id;
         },
         after: has('/tasks/ID/run', /"unfinished":0/),
     });

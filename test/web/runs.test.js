@@ -7,10 +7,8 @@ import {createServer, request} from 'node:http';
 import {test} from 'node:test';
 import {needsModel} from '../clients/server.js';
 import {both, call, devices, go, open, pageOf, serve} from './browser.js';
-import {failedResearch, reading, researcher, traceback} from './research.js';
+import {failedResearch, line, reading, region, researcher, traceback} from './research.js';
 
-const region = (page, name) => page.getByRole('region', {name, exact: true});
-const line = (page, text) => page.locator('.run .line', {has: page.locator('.name').getByText(text, {exact: true})});
 
 both('a failed run, and a retry from its failed step', async (t, device) => {
     const server = await serve(t);
@@ -18,7 +16,7 @@ both('a failed run, and a retry from its failed step', async (t, device) => {
     const {page, check} = await open(t, pageOf(server, `tasks/${root}`), device);
     await line(page, 'May I spend 2 dollars?').getByText('Answer: yes').waitFor();
     await region(page, 'Log').getByText('no author for <b>news</b>').waitFor();
-    await region(page, 'Output').getByText('Night trains are back because').waitFor();
+    await region(page, 'Output').getByText('Step “answer”: discarded output').waitFor();
     assert.equal(await page.getByLabel('Traceback').textContent(), traceback);
     const headings = await page.locator('main h2:visible').allTextContents();
     assert.deepEqual(headings, ["KeyError: 'eve'", 'Log', 'Output', 'The run 3 tasks', 'The task itself', 'Why this agent?']);
@@ -34,7 +32,8 @@ both('a failed run, and a retry from its failed step', async (t, device) => {
     await line(page, 'download').nth(1).waitFor();
     await page.getByRole('button', {name: 'Parts of read news'}).press('Enter');
     await line(page, 'download').nth(1).waitFor({state: 'detached'});
-    await page.getByRole('button', {name: 'Result of plan'}).press('Enter');
+    await page.getByRole('button', {name: 'Details of plan'}).press('Enter');
+    await page.getByLabel('Input of plan').getByText('{"depth":2}').waitFor();
     await line(page, 'plan').getByText('{"sources":["timetables","news"]}').waitFor();
     await check();
 
@@ -44,10 +43,9 @@ both('a failed run, and a retry from its failed step', async (t, device) => {
     assert.deepEqual(steps.filter(({status}) => status !== 'completed').map(({name}) => name), ['answer']);
     await task.output({chunk: 'People fly less.', step: 'answer'});
     await region(page, 'Output').getByText('People fly less.', {exact: true}).waitFor();
-    await region(page, 'Output').getByText('started it over').waitFor();
     assert.equal(await region(page, 'Output').getByText('Night trains').isVisible(), false);
     await task.steps({name: 'answer', result: 'People fly less.', duration_ms: 1});
-    await line(page, 'answer').getByText('failed').waitFor({state: 'detached'});
+    await line(page, 'answer').getByText('failed', {exact: true}).waitFor({state: 'detached'});
     await task.act('complete', {result: 'all done'});
     await page.getByLabel('Result', {exact: true}).getByText('all done').waitFor();
     await region(page, 'Output').getByText('live').waitFor({state: 'detached'});
@@ -84,6 +82,9 @@ both('children that ask, fail and are cancelled', async (t, device) => {
     await page.getByRole('button', {name: 'Cancel the run'}).click();
     await page.getByRole('dialog').getByRole('button', {name: 'Cancel the run'}).click();
     await line(page, 'read news').getByText('cancelled').waitFor();
+    await page.getByText('The task was stopped, and now undoes its work.').waitFor();
+    await (await worker.lease()).act('fail', {error: {code: 'cancelled'}, retryable: false});
+    await page.locator('.lead').getByText('cancelled').waitFor();
     assert.equal((await call(server, 'GET', `/tasks/${root}/run`)).unfinished, 0);
 });
 
@@ -93,7 +94,7 @@ test('a large run shows its failures, and folds the rest', needsModel, async (t)
     const root = await worker.submit();
     const task = await worker.lease();
     await task.steps(...Array.from({length: 300}, (_, i) => reading(i)));
-    await task.steps({name: 'last', error: {code: 'broken', message: 'the last step broke'}, duration_ms: 0});
+    await task.steps({name: 'last', error: {code: 'broken', message: 'the last step broke'}, max_retries: 0, duration_ms: 0});
     const {page} = await open(t, pageOf(server, `tasks/${root}`));
     await line(page, 'last').getByText('the last step broke').waitFor();
     assert.ok(await page.locator('.run .line').count() < 60);
@@ -156,10 +157,12 @@ test('a token for one queue sees its runs', needsModel, async (t) => {
     const {page} = await open(t, pageOf(server, `tasks/${root}`)); // it notices refused requests
     await page.getByLabel('API key or token').fill(`${parts}.${createHmac('sha256', key).update(parts).digest('base64url')}`);
     await page.getByRole('button', {name: 'Open'}).click();
-    for (const text of ['Answer: yes', 'planning with 2 sources', 'are back because']) {
+    for (const text of ['Answer: yes', 'planning with 2 sources', 'discarded output']) {
         await page.getByText(text).waitFor();
     }
-    assert.equal(await page.getByRole('button', {name: 'Retry'}).count(), 0);
+    assert.equal(await page.getByRole('button', {name: /Retry|Rerun/}).count(), 0);
+    await go(page, 'runs');
+    await page.getByRole('link', {name: 'Why are night trains'}).waitFor();
 });
 
 both('functions of agents, and a delayed queue', async (t, device) => {

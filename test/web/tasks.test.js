@@ -49,7 +49,7 @@ both('tasks', async (t, device) => {
     await page.getByLabel('Your answer').fill('yes');
     const sent = page.waitForRequest(/\/input/);
     await page.getByRole('button', {name: 'Answer'}).click();
-    assert.deepEqual((await sent).postDataJSON(), {response: 'yes', attempt: 2});
+    assert.deepEqual((await sent).postDataJSON(), {response: 'yes', name: 'question of attempt 2', attempt: 2});
     await page.getByText('Why does it wait?').waitFor();
     assert.equal((await call(server, 'GET', `/tasks/${asking}`)).input_response, 'yes');
 });

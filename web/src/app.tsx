@@ -48,6 +48,7 @@ function opens([first = '', name = '']: string[]) {
         case 'collections':
             return !name || may('read', name) || mayRemember('read', name);
         case 'tasks':
+        case 'runs':
         case 'queues':
         case 'agents':
             return seesTasks.value;
@@ -144,6 +145,7 @@ function Frame() {
                 <ul>
                     <Item to="#/">Home</Item>
                     {seesTasks.value && <Item to={taskLink('tasks')}>Tasks</Item>}
+                    {seesTasks.value && <Item to={taskLink('runs')}>Runs</Item>}
                     {seesTasks.value && <Item to={taskLink('agents')}>Agents</Item>}
                     {may('read') && <Item to="#/schedules">Schedules</Item>}
                     {may('read') && <Item to="#/flags">Flags</Item>}

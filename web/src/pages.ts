@@ -27,6 +27,7 @@ export const pages: Record<string, {default: ComponentType<{names: string[]}>}> 
     'collections/*/visualize': map,
     'collections/*/settings': settings,
     'tasks': tasks,
+    'runs': {default: tasks.Runs},
     'queues/*': tasks,
     'tasks/*': task,
     'agents': agents,

@@ -167,7 +167,17 @@ export type Task = {
     error?: TaskError;
     metadata?: Json;
     durable: boolean;
+    steps_epoch?: number;
+    questions?: Question[];
+    unread_messages?: number;
+    version?: string;
+    parked?: boolean;
+    undoing?: boolean;
 };
+
+export type Question = {name: string; question: Json; choices?: string[]; until?: string};
+
+export type QueueVersion = {version: string; agents: number; tasks: number; parked: number};
 
 export type Run = {
     run_id: string;
@@ -180,20 +190,25 @@ export type Run = {
 export type Step = {
     number: number;
     name: string;
-    kind: 'function' | 'sleep' | 'task' | 'question';
-    status: 'waiting' | 'completed' | 'failed';
+    kind: 'function' | 'sleep' | 'task' | 'question' | 'message' | 'race';
+    status: 'running' | 'waiting' | 'completed' | 'failed' | 'cancelled';
     attempt: number;
     started_at: string;
     ended_at?: string;
     result?: Json;
     result_bytes?: number;
+    input?: Json;
+    failures?: number;
     error?: TaskError;
     task_id?: string;
     until?: string;
     question?: Json;
+    answered_by?: string;
+    topic?: string;
+    race?: string[];
 };
 
-export type StreamEvent = {id: number; type: 'chunk' | 'attempt' | 'truncated' | 'end'; attempt: number; step?: string; chunk?: Json};
+export type StreamEvent = {id: number; type: 'chunk' | 'attempt' | 'question' | 'truncated' | 'end'; attempt: number; step?: string; chunk?: Json};
 
 export type Logs = {
     logs: {time: string; attempt: number; level: string; step?: string; log: string}[];
@@ -298,6 +313,7 @@ export type Decision = {
 export type Agent = {
     agent_id: string;
     queues: string[];
+    version?: string;
     texts?: string[];
     functions?: {name: string; description?: string; examples?: string[]}[];
     capabilities?: string[];

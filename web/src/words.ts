@@ -79,10 +79,19 @@ export const ended = (task: Task | undefined) => !!task && ['completed', 'failed
 
 export const errorText = ({message, code}: TaskError) => (message ? `${code}: ${message}` : code);
 
-/**
- * Returns the question in a request for input. The libraries send {"question": …}, others anything.
- */
-export const questionIn = (request: Json | undefined) => (request as {question?: Json} | null | undefined)?.question ?? request;
+export const isParked = (task: Task) => !!task.parked && task.status === 'queued';
+
+/** Returns how many attempts of a task have failed. Other attempts may have ended in a wait. */
+export const failedAttempts = ({attempts = []}: Task) => attempts.filter(({outcome}) => outcome === 'failed').length;
+
+/** False if the server has made up the name of a question. */
+export const isNamed = ({name}: {name: string}) => !/^question of attempt \d+$/.test(name);
+
+/** Unwraps a question that is only {"question": …}. People must see any further fields. */
+export function questionIn(request: Json | undefined) {
+    const inner = (request as {question?: Json} | null | undefined)?.question;
+    return inner !== undefined && Object.keys(request!).length === 1 ? inner : request;
+}
 
 /** Returns the first line about a task: its text, or else its payload. */
 export function taskTitle(task: Task) {
@@ -121,6 +130,12 @@ export function jsonIn(text: string): Json | undefined | Error {
     } catch (error) {
         return new Error(`This is not valid JSON: ${(error as Error).message}`);
     }
+}
+
+/** Like `vectord tasks answer`, it takes valid JSON as it is, and anything else as a text. */
+export function jsonOrText(text: string) {
+    const json = jsonIn(text);
+    return json === undefined || json instanceof Error ? text : json;
 }
 
 /** Returns the JSON object in a text, or a sentence that says why it is none. */

@@ -56,6 +56,7 @@ function Row({agent, named, done}: {agent: Agent; named: boolean; done: () => vo
         <tr class={named ? 'named' : ''}>
             <th scope="row">
                 {id}
+                {agent.version && <small>version <code>{agent.version}</code></small>}
                 {texts?.map((text) => <small key={text}>{text}</small>)}
                 {functions.length > functionsShown
                     ? <details><summary>{count(functions.length)} functions</summary><Functions of={agent} /></details>

@@ -1,20 +1,20 @@
 import {useState} from 'preact/hooks';
 import {mayRemember, mayTasks, ofTeam, overview, taskPath, useCall, useChange, useEvents} from '../api';
 import {Answer, When} from '../parts/answer';
-import {Act, Ask, Field} from '../parts/ask';
+import {Act, Ask} from '../parts/ask';
 import {Bars} from '../parts/bars';
 import {AsCode} from '../parts/code';
 import {Log, Stream, Tail} from '../parts/output';
-import {RunTree, runSummary, useSteps} from '../parts/run';
+import {Questions} from '../parts/questions';
+import {RunTree, runSummary, TaskBadge} from '../parts/run';
+import {isOpen, Now, Rerun, useSteps} from '../parts/steps';
 import {Title} from '../parts/title';
 import {Text} from '../parts/text';
 import {Reassign} from '../parts/trades';
 import {Value} from '../parts/value';
 import {link, place, taskLink} from '../router';
-import type {Decision, Json, Memory, Run, Task, TaskError} from '../types';
-import {counted, ended, errorText, jsonIn, plain, questionIn, statuses, taskTitle} from '../words';
-
-const questionsShown = 5; // of a run; the tree has all
+import type {Decision, Json, Memory, Run, Step, Task, TaskError} from '../types';
+import {counted, ended, errorText, isParked, plain, taskTitle} from '../words';
 
 /** No event announces a step, so the page asks again: rarely if the run is large or has ended. */
 const runRefreshMs = ({tasks, unfinished}: Run) => Math.max(unfinished > 0 ? 1000 : 10_000, 5 * tasks.length);
@@ -31,7 +31,9 @@ export default function TaskPage({names: [id = '']}: {names: string[]}) {
     };
     useEvents(task.value && !ended(task.value) ? `${path}/events` : null, refresh);
     const tasks = run.value?.tasks ?? [];
-    const changed = tasks.find(({task_id}) => task_id === id)?.updated_at;
+    const inRun = tasks.find(({task_id}) => task_id === id);
+    const steps = useSteps(run.value && (inRun ?? task.value));
+    const changed = inRun?.updated_at;
     useChange([changed], () => changed !== task.value?.updated_at && task.again()); // somebody else may retry an ended task
     if (task.error?.status === 404) {
         return (
@@ -48,23 +50,24 @@ export default function TaskPage({names: [id = '']}: {names: string[]}) {
                 <>
                     <Title text={taskTitle(value)}>
                         <AsCode request={{method: 'GET', path}} />
-                        <Actions task={value} run={run.value} done={refresh} />
+                        <Actions task={value} run={run.value} steps={steps.steps} done={refresh} />
                     </Title>
                     <Summary task={value} />
-                    {value.cancel_requested && !ended(value) && <p class="warning">The agent was asked to stop.</p>}
+                    {!ended(value) && (value.undoing
+                        ? <p class="warning">The task was stopped, and now undoes its work.</p>
+                        : value.cancel_requested && <p class="warning">The agent was asked to stop.</p>)}
                     {value.error && value.status !== 'completed' && <Failure task={value} error={value.error} tasks={tasks} />}
                     {value.status === 'failed' && <Log task={value} />}
-                    {[value, ...tasks.filter(({task_id}) => task_id !== id)].filter(({status}) => status === 'input_required').slice(0, questionsShown).map((asking) => (
-                        <Question key={`${asking.task_id} ${asking.attempt}`} task={asking} isOther={asking !== value} done={refresh} />
-                    ))}
-                    <Waiting task={value} tasks={tasks} />
+                    <Questions task={value} tasks={tasks} done={refresh} />
+                    <Now task={inRun ?? value} steps={steps.steps} done={refresh} />
+                    <Waiting task={value} steps={steps.steps} />
                     <Stream task={value} />
                     <section aria-label="The run">
                         <div class="row between">
                             <h2>The run {run.value && tasks.length > 1 && <small>{runSummary(run.value)}</small>}</h2>
                             <AsCode request={runRequest} />
                         </div>
-                        <Answer call={run}>{(whole) => <RunTree run={whole} current={id} />}</Answer>
+                        <Answer call={run}>{(whole) => <RunTree run={whole} current={id} steps={steps} changed={refresh} />}</Answer>
                     </section>
                     {value.status !== 'failed' && <Log task={value} />}
                     <Outcome task={value} />
@@ -85,11 +88,13 @@ function Summary({task}: {task: Task}) {
     const name = task.function ?? task.type;
     return (
         <p class="lead">
-            <span class={`badge ${task.status}`}>{statuses[task.status]}</span>
+            <TaskBadge task={task} />
             {name && <><code>{name}</code>, </>}
             submitted <When time={task.created_at} /> to {task.queue ? <a href={taskLink('queues', task.queue)}>{task.queue}</a> : 'a queue that was deleted'}
             {task.parent_id && <> by <a href={taskLink('tasks', task.parent_id)}>its parent</a></>}
             {task.agent_id && <>, {task.status === 'running' ? 'with' : task.status === 'completed' ? 'done by' : 'last with'} <a href={`${taskLink('agents')}?agent=${encodeURIComponent(task.agent_id)}`}>{task.agent_id}</a></>}
+            {task.version && <>, version <code>{task.version}</code></>}
+            {!!task.unread_messages && `, ${counted(task.unread_messages, 'unread message')}`}
             {!task.durable && ', only in memory'}
         </p>
     );
@@ -102,12 +107,13 @@ function Failure({task, error, tasks}: {task: Task; error: TaskError; tasks: Tas
     const isChilds = error.code === 'child_failed';
     return (
         <section class={isFinal ? 'failure' : 'failure past'} aria-label="Error">
-            {!isFinal && <p class="quiet">{ended(task) ? 'Its last error:' : 'The task goes on after this error:'}</p>}
+            {!isFinal && <p class="quiet">{ended(task) ? 'Its last error:' : isParked(task) ? 'The task is parked, because its stored steps do not fit the code:' : 'The task goes on after this error:'}</p>}
             <h2>{errorText(error)}</h2>
             {error.step && <p>in the step <strong>{error.step}</strong></p>}
             {error.traceback && (isFinal && !isChilds
                 ? <Traceback label="Traceback" text={error.traceback} />
                 : <details><summary>Traceback</summary><Traceback label="Traceback" text={error.traceback} /></details>)}
+            {isParked(task) && <p>It continues when a worker of another version takes it. You can also rerun it from the first step that does not fit.</p>}
             {isFinal && isChilds && <Cause task={task} />}
             {isFinal && parent?.status === 'failed' && parent.error?.code === 'child_failed' && (
                 <p><a href={taskLink('tasks', parent.task_id)}>Its parent</a> has failed, too. Retry the parent to continue both.</p>
@@ -142,7 +148,7 @@ function submitted(id: string) {
     return /^[0-9a-f-]{36}$/.test(id) && time < Date.now() ? `It was submitted on ${new Date(time).toLocaleString('en')}. ` : '';
 }
 
-function Actions({task, run, done}: {task: Task; run?: Run; done: () => void}) {
+function Actions({task, run, steps, done}: {task: Task; run?: Run; steps: Step[]; done: () => void}) {
     const path = taskPath(task.task_id);
     const redrive = {method: 'POST', path: ofTeam(`/queues/${encodeURIComponent(task.queue)}/dead_letters/redrive`), body: {task_ids: [task.task_id]}};
     return (
@@ -152,11 +158,15 @@ function Actions({task, run, done}: {task: Task; run?: Run; done: () => void}) {
                     {task.error?.step ? 'Retry from the failed step' : 'Retry'}
                 </Act>
             )}
+            {isParked(task) && mayTasks('write', task.queue) && (
+                <Act request={{method: 'POST', path: `${path}/rerun`, body: {}}} said="A worker of any version tries the task again, with all its steps." done={done}>Unpark</Act>
+            )}
+            <Rerun label="Rerun from a step" task={task} steps={steps} from={task.error?.step} done={done} />
             {!ended(task) && mayTasks('write') && <Reassign task={task} done={done} />}
             {!ended(task) && mayTasks('write', task.queue) && <Act request={{method: 'POST', path: `${path}/cancel`}} said="The task is cancelled, or its agent was asked to stop." done={done}>Cancel</Act>}
             {run && run.tasks.length > 1 && run.unfinished > 0 && mayTasks('write', task.queue) && (
                 <Ask label="Cancel the run" title="Cancel the whole run?" send="Cancel the run" danger said="The run is cancelled. Agents that work on it were asked to stop." request={() => ({method: 'POST', path: `${path}/run/cancel`})} done={done}>
-                    <p>This ends {counted(run.unfinished, 'unfinished task')}. A cancelled task cannot be retried.</p>
+                    <p>This ends {counted(run.unfinished, 'unfinished task')}. Tasks with steps may first undo their work.</p>
                 </Ask>
             )}
         </>
@@ -164,19 +174,20 @@ function Actions({task, run, done}: {task: Task; run?: Run; done: () => void}) {
 }
 
 /** Explains why a task has no agent. */
-function Waiting({task, tasks}: {task: Task; tasks: Task[]}) {
+function Waiting({task, steps}: {task: Task; steps: Step[]}) {
     const asks = task.status === 'queued' && task.text && mayTasks('read');
     const route = useCall<Decision>(asks ? {method: 'POST', path: ofTeam('/route'), body: {queue: task.queue, text: task.text, tags: task.tags, agent_id: task.pinned_agent_id}} : null, 5000);
-    if (!['queued', 'scheduled', 'blocked'].includes(task.status)) {
+    const open = steps.filter(isOpen);
+    const isExplained = isParked(task) || (task.status !== 'queued' && open.some(({kind}) => kind !== 'task')); // further up
+    if (!['queued', 'scheduled', 'blocked'].includes(task.status) || isExplained) {
         return null;
     }
     const hasBegun = task.attempt > 0;
-    const children = tasks.filter((other) => other.parent_id === task.task_id && !ended(other)).length;
     return (
         <section>
             <h2>Why does it wait?</h2>
             {task.status === 'blocked' && task.steps ? (
-                <p>It continues when its children have ended{children > 0 && `: ${counted(children, 'task')} to go`}. It holds no agent meanwhile.</p>
+                <p>{open.length > 0 && `It continues when its children have ended: ${counted(open.length, 'task')} to go. `}It holds no agent meanwhile.</p>
             ) : task.status === 'blocked' ? (
                 <>
                     <p>It begins when these tasks have ended:</p>
@@ -196,30 +207,8 @@ export function TaskName({id, everyMs = 0}: {id: string; everyMs?: number}) {
     return (
         <>
             <a href={taskLink('tasks', id)}>{task ? taskTitle(task) : id}</a>
-            {task && <span class={`badge ${task.status}`}>{statuses[task.status]}</span>}
+            {task && <TaskBadge task={task} />}
         </>
-    );
-}
-
-/**
- * The question of an agent, with a field for the answer. Like `vectord tasks answer`, it sends
- * valid JSON as it is, and anything else as a text.
- */
-function Question({task, isOther, done}: {task: Task; isOther: boolean; done: () => void}) {
-    const [answer, setAnswer] = useState('');
-    const json = jsonIn(answer);
-    const response = json === undefined || json instanceof Error ? answer : json;
-    return (
-        <section class="question">
-            <h2>{isOther ? <><a href={taskLink('tasks', task.task_id)}>{task.function ?? task.type ?? 'Another task'}</a> of this run asks</> : 'The agent asks'}</h2>
-            <blockquote>{plain(questionIn(task.input_request))}</blockquote>
-            {mayTasks('write', task.queue) && (
-                <>
-                    <Field label="Your answer" hint="A text, or JSON"><textarea rows={2} value={answer} onInput={(event) => setAnswer(event.currentTarget.value)} /></Field>
-                    <Act look="main" request={{method: 'POST', path: `${taskPath(task.task_id)}/input`, body: {response, attempt: task.attempt}}} said="The agent gets your answer." done={done}>Answer</Act>
-                </>
-            )}
-        </section>
     );
 }
 
@@ -240,12 +229,12 @@ function Routing({task}: {task: Task}) {
 }
 
 function Choice({decision}: {decision: Decision}) {
-    const {agent_id: agent, threshold, policy, fallback, candidates, at, attempt} = decision;
+    const {agent_id: agent, threshold, policy, fallback, candidates, at} = decision;
     return (
         <>
             <p>
                 {agent ? <>The server chose <strong>{agent}</strong></> : 'The server chose nobody'}
-                {at && <> <When time={at} /></>}{attempt && attempt > 1 && ` for attempt ${attempt}`}.{' '}
+                {at && <> <When time={at} /></>}.{' '}
                 {threshold > 0 && `An agent needed a similarity of ${threshold.toFixed(2)}. `}
                 {fallback ? `Nobody was near enough, so the rule “${fallback}” decided.` : policies[policy]}
             </p>
@@ -279,7 +268,7 @@ function Outcome({task}: {task: Task}) {
             {!!following.value?.tasks.length && (
                 <>
                     <h3>Tasks that waited for it</h3>
-                    <ul>{following.value.tasks.map((next) => <li key={next.task_id}><a href={taskLink('tasks', next.task_id)}>{taskTitle(next)}</a> <span class={`badge ${next.status}`}>{statuses[next.status]}</span></li>)}</ul>
+                    <ul>{following.value.tasks.map((next) => <li key={next.task_id}><a href={taskLink('tasks', next.task_id)}>{taskTitle(next)}</a> <TaskBadge task={next} /></li>)}</ul>
                 </>
             )}
         </section>

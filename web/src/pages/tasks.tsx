@@ -1,17 +1,20 @@
 import {useMemo, useState} from 'preact/hooks';
-import {mayTasks, ofTeam, overview, parse, useCall, useEvents, type Request} from '../api';
+import {mayTasks, ofTeam, overview, parse, useCall, useChange, useEvents, type Request} from '../api';
 import {Answer, When} from '../parts/answer';
 import {Act, Ask, Field, Form} from '../parts/ask';
 import {AsCode} from '../parts/code';
+import {TaskBadge} from '../parts/run';
 import {Title} from '../parts/title';
 import {Trades} from '../parts/trades';
+import {unfinished, Versions} from '../parts/versions';
 import {place, setQuery, taskLink} from '../router';
-import type {Json, Status, Task} from '../types';
-import {count, counted, duration, ended, errorText, objectIn, statuses, taskTitle} from '../words';
+import type {Json, QueueVersion, Status, Task} from '../types';
+import {count, counted, duration, ended, errorText, failedAttempts, isParked, objectIn, statuses, taskTitle} from '../words';
 
 const pageSize = 100;
 const pageSizeMax = 1000;
 const queueRefreshMs = 5000; // no event says that a task has stalled
+const runsRefreshMs = 3000; // nor that it has stored a step
 
 type Queue = {
     name: string;
@@ -21,32 +24,38 @@ type Queue = {
     oldest_ms: number;
     stalled?: string;
     delayed_until?: string;
+    versions?: QueueVersion[];
 };
 
+/** The first task of each run, the newest first. */
+export const Runs = () => <Tasks names={place.value.query.getAll('queue')} runs />;
+
 /** The tasks of a queue, or of all queues, the newest first. */
-export default function Tasks({names: [queue]}: {names: string[]}) {
+export default function Tasks({names: [queue], runs}: {names: string[]; runs?: boolean}) {
     const {query} = place.value;
     const status = query.get('status') ?? '';
     const [size, setSize] = useState(pageSize);
     const [chosen, setChosen] = useState<Set<string>>(new Set());
     const filter = useMemo(() => conditionIn(query.get('where') ?? ''), [query.get('where')]);
-    const request: Request = {
-        method: 'POST',
-        path: ofTeam('/tasks/scroll'),
-        body: {queue, status: status ? status.split(' ') : undefined, filter: filter && {must: [filter]}, limit: size},
-    };
-    const tasks = useCall<{tasks: Task[]; next_after: string | null}>(request);
-    const info = useCall<Queue>(queue === undefined ? null : {method: 'GET', path: ofTeam(`/queues/${encodeURIComponent(queue)}`)}, queueRefreshMs);
+    const must = [filter, runs && {is_empty: {key: 'parent_id'}}, status === 'parked' && {key: 'parked', match: {value: true}}].filter(Boolean);
+    const selection = {queue, status: status ? status.replace('parked', 'queued').split(' ') : undefined, filter: must.length ? {must} : undefined};
+    const [after, setAfter] = useState<string>();
+    useChange([JSON.stringify(selection)], () => setAfter(undefined));
+    const request: Request = {method: 'POST', path: ofTeam('/tasks/scroll'), body: {...selection, limit: size, after}};
+    const tasks = useCall<{tasks: Task[]; next_after: string | null}>(request, runs ? runsRefreshMs : 0);
+    const info = useCall<Queue>(queue === undefined || runs ? null : {method: 'GET', path: ofTeam(`/queues/${encodeURIComponent(queue)}`)}, queueRefreshMs);
+    const queues = useCall<{queues: Queue[]}>(runs ? {method: 'GET', path: ofTeam('/queues')} : null, queueRefreshMs);
     const refresh = () => {
         tasks.again();
         info.again();
     };
-    useEvents(ofTeam(queue === undefined ? '/events' : `/events?queue=${encodeURIComponent(queue)}`), refresh);
+    useEvents(runs ? null : ofTeam(queue === undefined ? '/events' : `/events?queue=${encodeURIComponent(queue)}`), refresh);
     const [submitting, setSubmitting] = useState(query.get('submit') !== null);
+    const next = tasks.value?.next_after;
     const selected = tasks.value?.tasks.filter(({task_id}) => chosen.has(task_id)) ?? [];
     return (
         <>
-            <Title text={queue ?? 'Tasks'}>
+            <Title text={runs ? 'Runs' : queue ?? 'Tasks'}>
                 {mayTasks('write', queue) && <button type="button" class="main" onClick={() => setSubmitting(true)}>Submit a task</button>}
                 {info.value && <QueueActions queue={info.value} done={refresh} />}
             </Title>
@@ -65,15 +74,18 @@ export default function Tasks({names: [queue]}: {names: string[]}) {
                 <p class="warning">A worker has delayed the whole queue, as after a provider's rate limit. It continues <When time={info.value.delayed_until} />.</p>
             )}
             {info.value?.stalled && <p class="warning">No agent takes {info.value.stalled}.</p>}
+            <Versions queues={info.value ? [info.value] : queues.value?.queues.filter(({name}) => name === (queue ?? name)) ?? []} />
             {info.value && mayTasks('read') && <Trades queue={info.value.name} />}
             <div class="row">
                 <select aria-label="Status" value={status} onChange={(event) => setQuery({status: event.currentTarget.value})}>
                     <option value="">every status</option>
                     <option value="queued scheduled blocked input_required">waiting</option>
+                    <option value={unfinished}>unfinished</option>
+                    <option value="parked">parked</option>
                     {Object.entries(statuses).map(([value, label]) => <option key={value} value={value}>{label}{info.value && `: ${count(info.value.counts[value as Status] ?? 0)}`}</option>)}
                 </select>
-                {queue === undefined && (
-                    <select aria-label="Queue" value="" onChange={(event) => (location.hash = taskLink('queues', event.currentTarget.value))}>
+                {(queue === undefined || runs) && (
+                    <select aria-label="Queue" value={queue ?? ''} onChange={({currentTarget: {value}}) => runs ? setQuery({queue: value}) : (location.hash = taskLink('queues', value))}>
                         <option value="">every queue</option>
                         {overview.value.value?.queues.map(({name}) => <option key={name}>{name}</option>)}
                     </select>
@@ -89,56 +101,64 @@ export default function Tasks({names: [queue]}: {names: string[]}) {
             </div>
             {selected.length > 0 && <Chosen tasks={selected} done={() => setChosen(new Set())} refresh={refresh} />}
             <Answer call={tasks}>
-                {({tasks: list, next_after: next}) => list.length === 0 ? (
-                    <p class="empty">{status || filter ? 'No task is like this.' : 'There are no tasks. Submit one, or let a program do it.'}</p>
+                {({tasks: list}) => list.length === 0 ? (
+                    <p class="empty">{next ? 'None of the tasks that the server has looked at so far is like this.' : status || filter || after ? 'No task is like this.' : 'There are no tasks. Submit one, or let a program do it.'}</p>
                 ) : (
-                    <>
-                        <table class="tasks">
-                            <thead>
-                                <tr>
-                                    {mayTasks('maintain', queue) && <th scope="col"><span class="hidden">Choose</span></th>}
-                                    <th scope="col">Task</th><th scope="col">Status</th>
-                                    {queue === undefined && <th scope="col" class="wide">Queue</th>}
-                                    <th scope="col" class="wide">Agent</th><th scope="col" class="wide">Submitted</th>
+                    <table class="tasks">
+                        <thead>
+                            <tr>
+                                {mayTasks('maintain', queue) && <th scope="col"><span class="hidden">Choose</span></th>}
+                                <th scope="col">{runs ? 'Run' : 'Task'}</th><th scope="col">Status</th>
+                                {queue === undefined && <th scope="col" class="wide">Queue</th>}
+                                <th scope="col" class="wide">{runs ? 'Version' : 'Agent'}</th><th scope="col" class="wide">Submitted</th>
+                            </tr>
+                        </thead>
+                        <tbody>
+                            {list.map((task) => (
+                                <tr key={task.task_id}>
+                                    {mayTasks('maintain', queue) && (
+                                        <td>
+                                            <input
+                                                type="checkbox"
+                                                aria-label={`Choose ${taskTitle(task)}`}
+                                                checked={chosen.has(task.task_id)}
+                                                onChange={(event) => setChosen((old) => {
+                                                    const all = new Set(old);
+                                                    event.currentTarget.checked ? all.add(task.task_id) : all.delete(task.task_id);
+                                                    return all;
+                                                })}
+                                            />
+                                        </td>
+                                    )}
+                                    <th scope="row">
+                                        <a href={taskLink('tasks', task.task_id)}>{taskTitle(task)}</a>
+                                        {(task.function ?? task.type) && taskTitle(task) !== task.type && <small><code>{task.function ?? task.type}</code></small>}
+                                        {task.error && task.status !== 'completed' && <small>{errorText(task.error)}</small>}
+                                        {task.waiting_reason && !isParked(task) && <small>{task.waiting_reason}</small>}
+                                    </th>
+                                    <td>
+                                        <TaskBadge task={task} />
+                                        {!!task.steps && <small>{counted(task.steps, 'step')}</small>}
+                                        {failedAttempts(task) > (task.status === 'failed' ? 1 : 0) && <small>{counted(failedAttempts(task), 'failed attempt')}</small>}
+                                    </td>
+                                    {queue === undefined && <td class="wide">{task.queue ? <a href={taskLink('queues', task.queue)}>{task.queue}</a> : 'deleted'}</td>}
+                                    <td class="wide">{(runs ? task.version : task.agent_id) ?? '–'}</td>
+                                    <td class="wide"><When time={task.created_at} /></td>
                                 </tr>
-                            </thead>
-                            <tbody>
-                                {list.map((task) => (
-                                    <tr key={task.task_id}>
-                                        {mayTasks('maintain', queue) && (
-                                            <td>
-                                                <input
-                                                    type="checkbox"
-                                                    aria-label={`Choose ${taskTitle(task)}`}
-                                                    checked={chosen.has(task.task_id)}
-                                                    onChange={(event) => setChosen((old) => {
-                                                        const all = new Set(old);
-                                                        event.currentTarget.checked ? all.add(task.task_id) : all.delete(task.task_id);
-                                                        return all;
-                                                    })}
-                                                />
-                                            </td>
-                                        )}
-                                        <th scope="row">
-                                            <a href={taskLink('tasks', task.task_id)}>{taskTitle(task)}</a>
-                                            {(task.function ?? task.type) && taskTitle(task) !== task.type && <small><code>{task.function ?? task.type}</code></small>}
-                                            {task.error && task.status !== 'completed' && <small>{errorText(task.error)}</small>}
-                                            {task.waiting_reason && <small>{task.waiting_reason}</small>}
-                                        </th>
-                                        <td><span class={`badge ${task.status}`}>{statuses[task.status]}</span>{task.attempt > 1 && <small>attempt {task.attempt}</small>}</td>
-                                        {queue === undefined && <td class="wide">{task.queue ? <a href={taskLink('queues', task.queue)}>{task.queue}</a> : 'deleted'}</td>}
-                                        <td class="wide">{task.agent_id ?? '–'}</td>
-                                        <td class="wide"><When time={task.created_at} /></td>
-                                    </tr>
-                                ))}
-                            </tbody>
-                        </table>
-                        {next && (size < pageSizeMax
-                            ? <p class="row"><button type="button" onClick={() => setSize(Math.min(pageSizeMax, size * 3))}>More</button></p>
-                            : <p class="quiet">These are the newest {count(size)}. Choose a status, a queue or a field to see others.</p>)}
-                    </>
+                            ))}
+                        </tbody>
+                    </table>
                 )}
             </Answer>
+            {(after || next) && (
+                <p class="row">
+                    {after && <button type="button" onClick={() => setAfter(undefined)}>The newest</button>}
+                    {/* With a filter, the server may stop before a page is full. */}
+                    {next && (tasks.value?.tasks.length === size && size < pageSizeMax
+                        ? <button type="button" onClick={() => setSize(Math.min(pageSizeMax, size * 3))}>More</button>
+                        : <button type="button" onClick={() => setAfter(next)}>Older</button>)}
+                </p>
+            )}
         </>
     );
 }

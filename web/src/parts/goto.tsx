@@ -22,7 +22,7 @@ export function Goto({close}: {close: () => void}) {
     const {collections = [], queues = []} = overview.value.value ?? {};
     const items: Item[] = [
         {name: 'Home', kind: 'page', to: '#/'},
-        ...(seesTasks.value ? [{name: 'Tasks', kind: 'page', to: taskLink('tasks')}, {name: 'Agents', kind: 'page', to: taskLink('agents')}, {name: 'Submit a task', kind: 'action', to: `${taskLink('tasks')}?submit=yes`}] : []),
+        ...(seesTasks.value ? [{name: 'Tasks', kind: 'page', to: taskLink('tasks')}, {name: 'Runs', kind: 'page', to: taskLink('runs')}, {name: 'Agents', kind: 'page', to: taskLink('agents')}, {name: 'Submit a task', kind: 'action', to: `${taskLink('tasks')}?submit=yes`}] : []),
         ...(may('read') ? [{name: 'Schedules', kind: 'page', to: '#/schedules'}, {name: 'Flags', kind: 'page', to: '#/flags'}] : []),
         ...(may('read') ? [{name: 'Metrics', kind: 'page', to: '#/metrics'}, {name: 'Cluster', kind: 'page', to: '#/cluster'}, {name: 'The first minute', kind: 'page', to: '#/start'}] : []),
         {name: 'Requests', kind: 'page', to: '#/console'},

@@ -12,8 +12,8 @@ const lettersMax = 200_000; // of one passage; a browser lays out more only slow
 const passagesMax = 100;
 const logRefreshMs = 2000;
 
-/** The chunks of one step, or those outside of steps, until an attempt starts them over. */
-type Passage = {id: number; step?: string; attempt: number; text: string; replacedBy?: number};
+/** The chunks of one step, or those outside of steps, until the server discards them. */
+type Passage = {id: number; step?: string; text: string; discarded?: boolean};
 
 type Streamed = {passages: Passage[]; cut: boolean};
 
@@ -23,15 +23,15 @@ const nothing: Streamed = {passages: [], cut: false};
 function withEvents(before: Streamed, events: StreamEvent[]): Streamed {
     const passages = before.passages.map((passage) => ({...passage}));
     let cut = before.cut;
-    for (const {id, type, step, attempt, chunk = null} of events) {
-        let passage = passages.findLast((one) => one.step === step && !one.replacedBy);
+    for (const {id, type, step, chunk = null} of events) {
+        let passage = passages.findLast((one) => one.step === step && !one.discarded);
         if (type === 'truncated') {
             cut = true;
         } else if (type === 'attempt' && passage) {
-            passage.replacedBy = attempt;
+            passage.discarded = true;
         } else if (type === 'chunk') {
             if (!passage) {
-                passages.push((passage = {id, step, attempt, text: ''}));
+                passages.push((passage = {id, step, text: ''}));
             }
             passage.text += typeof chunk === 'string' ? chunk : `${JSON.stringify(chunk)}\n`;
         }
@@ -65,11 +65,11 @@ export function Stream({task}: {task: Task}) {
             </div>
             {stream.error && <Trouble error={stream.error} />}
             {cut && <p class="quiet">This is only the end of the output.</p>}
-            {passages.map(({id, step, attempt, text, replacedBy}) => {
-                const name = `${step === undefined ? 'Attempt' : `Step “${step}”, attempt`} ${attempt}`;
-                return replacedBy ? (
+            {passages.map(({id, step, text, discarded}) => {
+                const name = step === undefined ? 'The task' : `Step “${step}”`;
+                return discarded ? (
                     <details key={id}>
-                        <summary>{name}: attempt {replacedBy} started it over</summary>
+                        <summary>{name}: discarded output</summary>
                         <Tail label={name}>{text}</Tail>
                     </details>
                 ) : (
@@ -89,6 +89,7 @@ export function Log({task}: {task: Task}) {
     const log = useCall<Logs>(request, task.status === 'running' ? logRefreshMs : 0);
     useChange([task.status, task.attempt], log.again);
     const lines = log.value?.logs ?? [];
+    const failed = task.attempts?.filter(({outcome}) => outcome === 'failed') ?? [];
     if (!lines.length && !log.error && !(log.value && task.status === 'failed')) {
         return null;
     }
@@ -101,7 +102,7 @@ export function Log({task}: {task: Task}) {
                 <Tail label="Log lines">
                     {lines.map(({time, attempt, level, step, log: text}, i) => (
                         <span key={i} class={`logged ${level}-level`}>
-                            {task.attempt > 1 && attempt !== lines[i - 1]?.attempt && <b>Attempt {attempt}{'\n'}</b>}
+                            {i > 0 && failed.some((one) => one.attempt >= lines[i - 1]!.attempt && one.attempt < attempt) && <b>After a failed attempt{'\n'}</b>}
                             <span class="quiet">{clock.format(new Date(time))}</span> {level.padEnd(7)} {step !== undefined && `[${step}] `}{text}{'\n'}
                         </span>
                     ))}

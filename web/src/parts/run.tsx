@@ -1,48 +1,51 @@
 // A run as a tree on a time axis: its tasks, and below each its attempts, steps and children.
 
 import type {ComponentChildren} from 'preact';
-import {useEffect, useMemo, useState} from 'preact/hooks';
-import {taskPath, useCall, useChange, type Request} from '../api';
+import {useMemo, useState} from 'preact/hooks';
 import {taskLink} from '../router';
-import type {Attempt, Json, Run, Step, Task} from '../types';
-import {bytes, count, counted, duration, ended, errorText, plain, questionIn, statuses} from '../words';
-import {Answer, Trouble, When} from './answer';
+import type {Attempt, Run, Step, Task} from '../types';
+import {count, counted, duration, ended, errorText, isNamed, isParked, plain, questionIn, statuses} from '../words';
+import {Answer, Trouble} from './answer';
+import {axisOf, timeOf, type Axis} from './axis';
+import {Doing, isOpen, Rerun, useSteps, useWholeStep, type Steps} from './steps';
 import {Value} from './value';
 
 const openTasksMax = 12; // a larger run begins folded, because the steps of each task take a request
-const rowsAtFirst = 50; // below one task
+const rowsAtFirst = 50; // below one task: a fifth of them are the oldest, and the rest the newest
 const indentsMax = 6; // deeper levels would leave no room for their names
 
 /** What all rows of a tree share. */
-type Tree = {
+type Tree = Axis & {
     current: string; // the task of the page
+    steps: Steps; // of the current task
     above: Set<string>; // the current task and its ancestors
     children: Map<string | undefined, Task[]>; // by the id of their parent
     allOpen: boolean;
-    begin: number;
-    end: number;
+    changed: () => void;
 };
 
-const timeOf = (text: string) => new Date(text).getTime();
-
-export function RunTree({run, current}: {run: Run; current: string}) {
-    const tree = useMemo((): Tree => {
+export function RunTree({run, current, steps, changed}: {run: Run; current: string; steps: Steps; changed: () => void}) {
+    const shape = useMemo(() => {
         const byId = new Map(run.tasks.map((task) => [task.task_id, task]));
         const above = new Set<string>();
         for (let task = byId.get(current); task; task = byId.get(task.parent_id ?? '')) {
             above.add(task.task_id);
         }
-        const begin = Math.min(...run.tasks.map((task) => timeOf(task.created_at)));
-        const end = Math.max(begin + 1, run.unfinished > 0 ? Date.now() : 0, ...run.tasks.map((task) => timeOf(task.updated_at)));
         // A task whose parent is not kept any more is at the top, too.
         const children = Map.groupBy(run.tasks, ({parent_id: parent}) => (byId.has(parent ?? '') ? parent : undefined));
-        return {current, above, children, allOpen: run.tasks.length <= openTasksMax, begin, end};
+        return {...axisOf(run), above, children, allOpen: run.tasks.length <= openTasksMax};
     }, [run, current]);
+    const tree = {...shape, current, steps, changed};
+    const shades = tree.shortened.map(({from, to}) => `transparent 0 ${tree.at(from)}%, var(--shade) 0 ${tree.at(to)}%, `);
     return (
-        <div class="run">
+        <div class="run" style={{'--shades': `linear-gradient(to right, transparent, ${shades.join('')}transparent 0)`}}>
             <div class="line axis" aria-hidden="true">
                 <span />
-                <span class="ticks">{[0, 0.5, 1].map((part) => <span key={part}>{part ? duration(part * (tree.end - tree.begin)) : '0'}</span>)}</span>
+                <span class="ticks">
+                    <span>0</span>
+                    <span>{shades.length > 0 ? 'shaded times are shortened' : duration((tree.end - tree.begin) / 2)}</span>
+                    <span>{duration(tree.end - tree.begin)}</span>
+                </span>
             </div>
             <Rows depth={0} rows={(tree.children.get(undefined) ?? []).map((task) => taskRow(tree, task, 0))} />
             {run.truncated && <p class="quiet">The run has more tasks than these {count(run.tasks.length)}.</p>}
@@ -55,19 +58,20 @@ type Row = {key: string; at: number; important: boolean; content: ComponentChild
 
 function Rows({rows, depth}: {rows: Row[]; depth: number}) {
     const [limit, setLimit] = useState(rowsAtFirst);
+    const [touched, setTouched] = useState<string[]>([]); // new rows must not push away one that somebody reads
     const sorted = rows.toSorted((a, b) => a.at - b.at);
     const important = new Set(sorted.filter((row) => row.important).slice(-limit));
-    const shown = sorted.filter((row, i) => i < limit || important.has(row));
-    return (
-        <ol>
-            {shown.map(({key, content}) => <li key={key}>{content}</li>)}
-            {shown.length < rows.length && (
-                <li class="more" style={indented(depth)}>
-                    <button type="button" class="plain" onClick={() => setLimit(limit * 4)}>Show more: {count(rows.length - shown.length)} are hidden</button>
-                </li>
-            )}
-        </ol>
-    );
+    const oldest = limit / 5;
+    const shown = sorted.filter((row, i) => i < oldest || i >= rows.length - limit + oldest || important.has(row) || touched.includes(row.key));
+    const items = shown.map(({key, content}) => <li key={key} onClick={() => touched.includes(key) || setTouched([...touched, key])}>{content}</li>);
+    if (shown.length < rows.length) {
+        items.splice(oldest, 0, (
+            <li key="more" class="more" style={indented(depth)}>
+                <button type="button" class="plain" onClick={() => setLimit(limit * 4)}>Show more: {count(rows.length - shown.length)} are hidden</button>
+            </li>
+        ));
+    }
+    return <ol>{items}</ol>;
 }
 
 const indented = (depth: number) => ({'--depth': Math.min(depth, indentsMax)});
@@ -86,7 +90,6 @@ function Line({tree, depth, name, spans, current, children}: {
     current?: boolean;
     children?: ComponentChildren;
 }) {
-    const percent = (ms: number) => (100 * Math.max(0, ms)) / (tree.end - tree.begin);
     const [{from, to}] = spans;
     const start = `begins after ${duration(Math.max(0, from - tree.begin))}`;
     return (
@@ -94,7 +97,7 @@ function Line({tree, depth, name, spans, current, children}: {
             <span class="name">{name}</span>
             <span class="track" role="img" aria-label={start} title={start}>
                 {spans.map((span, i) => (
-                    <i key={i} class={span.look} style={{left: `min(${percent(span.from - tree.begin)}%, 100% - 4px)`, width: `${percent(span.to - span.from)}%`}} />
+                    <i key={i} class={span.look} style={{left: `min(${tree.at(span.from)}%, 100% - 4px)`, width: `${Math.max(0, tree.at(span.to) - tree.at(span.from))}%`}} />
                 ))}
             </span>
             <span class="number">{duration(Math.max(0, to - from))}</span>
@@ -107,7 +110,9 @@ function Badge({status, words = statuses}: {status: string; words?: Record<strin
     return <span class={`badge ${status}`}>{words[status] ?? status.replaceAll('_', ' ')}</span>;
 }
 
-const outcomes = {waiting: 'stopped to wait', input_required: 'stopped to ask'}; // of attempts
+export const TaskBadge = ({task}: {task: Task}) => <Badge status={isParked(task) ? 'parked' : task.status} />;
+
+const waits = {waiting: 'stopped to wait', input_required: 'stopped to ask'}; // outcomes of attempts
 
 const attemptSpan = (tree: Tree, {started_at: from, ended_at: to, outcome}: Attempt): Span => ({
     from: timeOf(from),
@@ -119,7 +124,7 @@ function taskRow(tree: Tree, task: Task, depth: number, step?: Step): Row {
     return {
         key: task.task_id,
         at: timeOf(task.created_at),
-        important: tree.above.has(task.task_id) || task.status === 'failed' || task.status === 'input_required',
+        important: tree.above.has(task.task_id) || task.status === 'failed' || task.status === 'input_required' || task.status === 'running' || isParked(task),
         content: <TaskLine tree={tree} task={task} depth={depth} step={step} />,
     };
 }
@@ -145,7 +150,7 @@ function TaskLine({tree, task, depth, step}: {tree: Tree; task: Task; depth: num
                         {hasParts && <button type="button" class="fold" aria-expanded={open} aria-label={`Parts of ${name}`} onClick={() => setChosen(!open)} />}
                         {id === tree.current ? <strong>{name}</strong> : <a href={taskLink('tasks', id)}>{name}</a>}
                         {kind && kind !== name && <small>{kind}</small>}
-                        <Badge status={task.status} />
+                        <TaskBadge task={task} />
                     </>
                 }
             >
@@ -157,52 +162,41 @@ function TaskLine({tree, task, depth, step}: {tree: Tree; task: Task; depth: num
     );
 }
 
-type StepPage = {steps: Step[]; next_after: number | null};
-
-const stepsAfter = (task: Task, after: number, withResults: boolean): Request =>
-    ({method: 'GET', path: `${taskPath(task.task_id)}/steps?after=${after}&with_result=${withResults}`});
-
-/** Returns the steps of a task without their results. It reads one page after the other. */
-export function useSteps(task: Task) {
-    const [read, setRead] = useState<{steps: Step[]; after: number}>({steps: [], after: 0});
-    const page = useCall<StepPage>(task.steps ? stepsAfter(task, read.after, false) : null);
-    useEffect(() => {
-        if (page.value) {
-            const {steps, next_after: next} = page.value;
-            setRead((old) => ({steps: [...new Map([...old.steps, ...steps].map((step) => [step.number, step])).values()], after: next ?? old.after}));
-        }
-    }, [page.value]);
-    useChange([task.steps, task.status, task.updated_at], () => (read.after > 0 ? setRead({...read, after: 0}) : page.again()));
-    return {steps: read.steps, error: page.error};
-}
-
 /** The attempts, the steps and the children of a task, in the order in which they began. */
 function Parts({tree, task, depth}: {tree: Tree; task: Task; depth: number}) {
-    const {steps, error} = useSteps(task);
+    const own = useSteps(task.task_id === tree.current ? undefined : task);
+    const {steps, error} = task.task_id === tree.current ? tree.steps : own;
     const children = tree.children.get(task.task_id) ?? [];
     const kept = new Set(children.map(({task_id: id}) => id));
     const calls = new Map(steps.map((step) => [step.task_id, step]));
+    let reached = 0;
     const rows: Row[] = [
-        ...(task.attempts ?? []).map((attempt) => ({
+        // The task's own bar shows each wait. A line for each would hide the steps.
+        ...(task.attempts ?? []).filter(({outcome, agent_id: agent}, i, all) => !(outcome in waits) || agent !== all[i - 1]?.agent_id).map((attempt) => ({
             key: `attempt ${attempt.attempt}`,
             at: timeOf(attempt.started_at),
             important: attempt.attempt === task.attempt,
             content: <AttemptLine tree={tree} attempt={attempt} depth={depth} />,
         })),
         ...steps.filter((step) => !kept.has(step.task_id ?? '')).map((step) => ({
-            key: `step ${step.number}`,
-            // The worker measures a step, so it may seem to begin before its attempt.
-            at: Math.max(timeOf(step.started_at), timeOf(task.attempts?.find(({attempt}) => attempt === step.attempt)?.started_at ?? step.started_at)),
-            important: step.status !== 'completed',
-            content: <StepLine tree={tree} task={task} step={step} depth={depth} />,
+            key: `step ${step.name}`,
+            at: (reached = Math.max(reached, beginOf(task, step))), // keeps them in the order in which a rerun forgets them
+            important: step.status === 'failed' || isOpen(step),
+            content: <StepLine tree={tree} task={task} steps={steps} step={step} depth={depth} />,
         })),
         ...children.map((child) => taskRow(tree, child, depth, calls.get(child.task_id))),
     ];
     return <>{error && <Trouble error={error} />}<Rows rows={rows} depth={depth} /></>;
 }
 
+/** The worker measures a step, so it may seem to begin before its attempt. */
+function beginOf({attempts}: Task, step: Step) {
+    const attempt = step.failures ? undefined : attempts?.find((one) => one.attempt === step.attempt);
+    return Math.max(timeOf(step.started_at), timeOf((attempt ?? step).started_at));
+}
+
 function AttemptLine({tree, attempt, depth}: {tree: Tree; attempt: Attempt; depth: number}) {
-    const name = <><span class="quiet">attempt {attempt.attempt}, {attempt.agent_id}</span><Badge status={attempt.outcome} words={outcomes} /></>;
+    const name = <><span class="quiet">with {attempt.agent_id}</span><Badge status={attempt.outcome} words={waits} /></>;
     return (
         <Line tree={tree} depth={depth} spans={[attemptSpan(tree, attempt)]} name={name}>
             {attempt.error && <small>{errorText(attempt.error)}</small>}
@@ -210,40 +204,67 @@ function AttemptLine({tree, attempt, depth}: {tree: Tree; attempt: Attempt; dept
     );
 }
 
-const kinds = {function: 'step', sleep: 'sleep', task: 'task', question: 'question'};
+const stepWords = {cancelled: 'lost the race'};
 
-function StepLine({tree, task, step, depth}: {tree: Tree; task: Task; step: Step; depth: number}) {
+function StepLine({tree, task, steps, step, depth}: {tree: Tree; task: Task; steps: Step[]; step: Step; depth: number}) {
     const [open, setOpen] = useState(false);
-    const {kind, status, error, until, result_bytes: size} = step;
-    const isQuestion = kind === 'question';
-    const hasResult = !isQuestion && !!size;
-    const waits = status === 'waiting' && !ended(task);
+    const {kind, status, error, failures = 0, answered_by: by} = step;
+    const question = questionIn(step.question);
+    const isLive = isOpen(step) && (status === 'running' ? task.status === 'running' : !ended(task));
     const span = {
         from: timeOf(step.started_at),
-        to: step.ended_at ? timeOf(step.ended_at) : waits ? tree.end : timeOf(task.updated_at),
-        look: status === 'failed' ? 'failed' : kind === 'function' ? 'step' : 'waiting',
+        to: step.ended_at ? timeOf(step.ended_at) : isLive ? tree.end : timeOf(task.updated_at),
+        look: status === 'failed' ? 'failed' : kind !== 'function' || status === 'waiting' ? 'waiting' : status === 'running' ? 'working' : 'step',
     };
     const name = (
         <>
-            {hasResult && <button type="button" class="fold" aria-expanded={open} aria-label={`Result of ${step.name}, ${bytes(size)}`} onClick={() => setOpen(!open)} />}
-            <span>{isQuestion ? plain(questionIn(step.question)).slice(0, 300) : step.name}</span>
-            <small>{kinds[kind]}</small>
-            {status !== 'completed' && <Badge status={status === 'waiting' && !waits ? 'unfinished' : status} />}
+            <button type="button" class="fold" aria-expanded={open} aria-label={`Details of ${step.name}`} onClick={() => setOpen(!open)} />
+            <span>{typeof question === 'string' ? question.slice(0, 200) : step.name}</span>
+            <small>{kind === 'function' ? 'step' : kind}{typeof question === 'string' && isNamed(step) && ` ${step.name}`}</small>
+            {status !== 'completed' && <Badge status={isOpen(step) && !isLive ? 'unfinished' : status} words={stepWords} />}
+            {failures > (status === 'failed' ? 1 : 0) && <span class="badge yellow">{count(failures)} failed {failures === 1 ? 'try' : 'tries'}</span>}
         </>
     );
     return (
         <Line tree={tree} depth={depth} spans={[span]} name={name}>
             {error && <small>{errorText(error)}</small>}
-            {waits && until && <small>wakes up <When time={until} /></small>}
-            {isQuestion && status === 'completed' && <Result task={task} step={step}>{(answer) => <small>Answer: <strong>{plain(answer).slice(0, 1000)}</strong></small>}</Result>}
-            {open && <Result task={task} step={step}>{(result) => <Value label={`Result of ${step.name}`} value={result} />}</Result>}
+            {isLive && <small><Doing step={step} /></small>}
+            {status === 'completed' && kind in outcomes && (
+                <Whole task={task} step={step}>
+                    {({result = null}) => <small>{outcomes[kind]}{by && ` from ${by}`}: <strong>{plain(result).slice(0, 300)}</strong></small>}
+                </Whole>
+            )}
+            {open && (
+                <>
+                    <Whole task={task} step={step}>{(whole) => <Details step={whole} />}</Whole>
+                    <Rerun label="Rerun from here" task={task} steps={steps} from={step.name} done={tree.changed} />
+                </>
+            )}
         </Line>
     );
 }
 
-function Result({task, step, children}: {task: Task; step: Step; children: (result: Json) => ComponentChildren}) {
-    const page = useCall<StepPage>(stepsAfter(task, step.number - 1, true));
-    return <Answer call={page}>{({steps}) => children(steps.find(({number}) => number === step.number)?.result ?? null)}</Answer>;
+/** The kinds of steps whose results show without a click. */
+const outcomes: Record<string, string> = {question: 'Answer', message: 'Message', race: 'Winner'};
+
+function Whole({task, step, children}: {task: Task; step: Step; children: (whole: Step) => ComponentChildren}) {
+    return <Answer call={useWholeStep(task, step)}>{({steps: [whole]}) => whole?.name === step.name && children(whole)}</Answer>;
+}
+
+function Details({step}: {step: Step}) {
+    const parts = {
+        Input: step.input,
+        Question: step.question,
+        Topic: step.topic,
+        Members: step.race,
+        Result: step.status === 'completed' ? step.result : undefined, // that of a failed step is for the worker's library
+    };
+    return (
+        <>
+            {Object.entries(parts).map(([name, value]) => value !== undefined && <div key={name}><small>{name}</small><Value label={`${name} of ${step.name}`} value={value} /></div>)}
+            {step.error?.traceback && <pre class="tail" tabIndex={0} aria-label={`Traceback of ${step.name}`}>{step.error.traceback}</pre>}
+        </>
+    );
 }
 
 /** Says in a few words how large a run is and how far it has come. */
