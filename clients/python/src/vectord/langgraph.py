@@ -3,6 +3,7 @@
     pip install './clients/python[langgraph]'
 
 `VectordSaver` is a checkpointer and `VectordStore` a store. Both work with and without asyncio.
+`run` runs a graph as the steps of a task.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from ._async.items import AsyncItems
 from ._async.memories import BUILT_IN_MODEL_SIZE
 from ._async.transport import AsyncTransport
 from ._checkpoints import Recent
+from ._graphs import run
 from ._items import Index
 from ._loops import PerLoop
 from ._requests import RETRY_SECONDS
@@ -37,7 +39,7 @@ from ._sync.client import Client
 from ._sync.items import Items
 from ._sync.transport import Transport
 
-__all__ = ["VectordSaver", "VectordStore"]
+__all__ = ["VectordSaver", "VectordStore", "run"]
 
 
 class VectordSaver(BaseCheckpointSaver[Any]):

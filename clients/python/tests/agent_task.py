@@ -1,0 +1,97 @@
+"""Follows a task that runs an agent, as its users would."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Generator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from conftest import GIVE_UP_SECONDS, eventually
+from model_server import Hold
+
+import vectord
+
+
+class AgentTask:
+    def __init__(self, client: vectord.Client, queue: str, payload: object = None) -> None:
+        client.queues.set(queue, backoff={"initial_ms": 1, "factor": 1})
+        self.client, self.queue = client, queue
+        self.id = client.tasks.submit(queue, payload, type="main")
+
+    def result(self) -> Any:
+        return self.client.tasks.result(self.id, timeout=GIVE_UP_SECONDS)
+
+    def failure(self) -> vectord.TaskFailed:
+        with pytest.raises(vectord.TaskFailed) as failed:
+            self.result()
+        return failed.value
+
+    def questions(self) -> dict[str, Any]:
+        """Waits until the task asks something, and returns its open questions by their names."""
+
+        def waiting() -> vectord.Task | None:
+            task = self.client.tasks.get(self.id)
+            assert task.status not in ("completed", "failed"), task.error
+            return task if task.status == "input_required" else None
+
+        return {one.name: one.question for one in eventually("a question", waiting).questions or ()}
+
+    def answer(self, name: str, answer: object) -> None:
+        assert name in self.questions()
+        self.client.tasks.answer(self.id, answer, name=name)
+
+    def steps(self) -> list[str]:
+        return [step.name for step in self.client.tasks.steps(self.id)]
+
+    def chunks(self) -> list[str]:
+        """Returns the chunks that a reader keeps who follows the stream to its end."""
+        kept: list[vectord.StreamEvent] = []
+        for event in self.client.tasks.stream(self.id):
+            if event.type == "chunk":
+                kept.append(event)
+            elif event.type == "attempt":
+                kept = [chunk for chunk in kept if chunk.step != event.step]
+        return [event.chunk for event in kept]
+
+    def crash(self, main: Callable[..., Any], hold: Hold, chunk: str) -> None:
+        """Runs the task in a process, and kills it when the model holds a reply after this
+        chunk."""
+        program = (
+            f"import vectord, {main.__module__} as tests\n"
+            f"worker = vectord.Worker({self.queue!r})\n"
+            f"worker.task(type='main')(tests.{main.__name__})\n"
+            "worker.run()"
+        )
+        with subprocess.Popen([sys.executable, "-c", program], cwd=Path(__file__).parent) as process:
+            try:
+                hold.wait_until_reached()
+                next(event for event in self.client.tasks.stream(self.id) if event.chunk == chunk)
+            finally:
+                process.kill()
+
+
+@contextlib.contextmanager
+def working(queue: str, main: Callable[..., Any]) -> Generator[None]:
+    worker = vectord.Worker(queue)
+    worker.task(type="main")(main)
+    with worker:
+        yield
+
+
+class Ledger:
+    """The effects of tools, in a file that all processes of a test share."""
+
+    VARIABLE = "TEST_LEDGER"
+
+    def add(self, line: str) -> None:
+        with open(os.environ[self.VARIABLE], "a") as file:
+            print(line, file=file)
+
+    def lines(self) -> list[str]:
+        path = Path(os.environ[self.VARIABLE])
+        return sorted(path.read_text().splitlines()) if path.exists() else []

@@ -1,0 +1,463 @@
+"""Runs agents of the OpenAI Agents SDK as tasks, with a stand-in for their model."""
+
+import asyncio
+import contextlib
+import dataclasses
+import os
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+pytest.importorskip("agents")
+
+import agents
+import openai
+import pydantic
+from agent_task import AgentTask, Ledger, working
+from agents import Agent, RunContextWrapper, function_tool
+from agents.mcp import MCPServerStdio
+from conftest import eventually
+from model_server import Call, Hold, ModelServer, Reply, Request
+
+import vectord
+from vectord import AsyncRunningTask
+from vectord.openai_agents import as_tool, run
+
+agents.set_tracing_disabled(True)
+ledger = Ledger()
+both_apis = pytest.mark.parametrize("api", ["chat", pytest.param("responses", marks=pytest.mark.long)])
+Start = Callable[[Callable[..., Any]], AgentTask]
+
+
+@pytest.fixture
+def model(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[ModelServer]:
+    with ModelServer(shopping) as model:
+        monkeypatch.setenv("OPENAI_BASE_URL", model.url)
+        monkeypatch.setenv("OPENAI_API_KEY", "none")
+        monkeypatch.setenv(Ledger.VARIABLE, str(tmp_path / "ledger"))
+        yield model
+
+
+@pytest.fixture
+def start(client: vectord.Client, queue: str, model: ModelServer) -> Iterator[Start]:
+    """Starts a worker with a function, and a task for it."""
+    with contextlib.ExitStack() as workers:
+
+        def start(main: Callable[..., Any]) -> AgentTask:
+            workers.enter_context(working(queue, main))
+            return AgentTask(client, queue)
+
+        yield start
+
+
+def llm(api: str = "chat") -> agents.Model:
+    kind = agents.OpenAIChatCompletionsModel if api == "chat" else agents.OpenAIResponsesModel
+    return kind("stand-in", openai.AsyncOpenAI(max_retries=0))
+
+
+def running(agent: Agent[Any], **options: Any) -> Callable[..., Any]:
+    """Returns a worker's function that runs an agent, and then once more as a replay."""
+
+    async def main(_: None, task: AsyncRunningTask) -> Any:
+        result = await run(task, agent, "Buy tea and milk", **options)
+        await task.sleep("replay", 0.001)
+        return result.final_output
+
+    return main
+
+
+def in_turns(*replies: Reply) -> Callable[[Request], Reply]:
+    """Returns a script that gives these replies, and then repeats the results of the tools."""
+
+    def script(request: Request) -> Reply:
+        results = 0
+        for reply in replies:
+            if results == len(request.results):
+                return reply
+            results += len(reply.calls)
+        return Reply(" | ".join(request.results))
+
+    return script
+
+
+@dataclasses.dataclass
+class Price:
+    item: str
+    cents: int
+
+
+@function_tool
+def lookup(item: str) -> Price:
+    ledger.add(f"lookup {item}")
+    return Price(item, len(item))
+
+
+@function_tool(needs_approval=True)
+async def pay(item: str) -> str:
+    ledger.add(f"pay {item}")
+    return f"paid {item}"
+
+
+def calls(tool: str, *items: str) -> list[Call]:
+    return [Call(tool, {"item": item}, f"{tool}-{item}") for item in items]
+
+
+shopping = in_turns(Reply("Let me look. ", calls("lookup", "tea", "milk")))
+PRICES = "Price(item='tea', cents=3) | Price(item='milk', cents=4)"
+
+
+def shopper(api: str = "chat", **options: Any) -> Agent[Any]:
+    options.setdefault("tools", [lookup, pay])
+    return Agent("shop", model=llm(api), **options)
+
+
+@both_apis
+def test_steps_and_requests(start: Start, model: ModelServer, api: str) -> None:
+    """The model gets the same requests as without a task, also after a replay."""
+    model.script = in_turns(Reply("Let me look. ", calls("lookup", "tea", "milk")), Reply(calls=calls("pay", "tea")))
+    task = start(running(shopper(api)))
+    assert task.questions() == {"shop/approval 1": {"tool": "pay", "arguments": {"item": "tea"}}}
+    with pytest.raises(vectord.VectordError):
+        task.answer("shop/approval 1", "perhaps")
+    task.answer("shop/approval 1", "approve")
+    assert task.result() == f"{PRICES} | paid tea"
+    assert task.chunks()[:3] == ["Let ", "me ", "look. "]
+    assert "".join(task.chunks()) == f"Let me look. {PRICES} | paid tea"
+    assert ledger.lines() == ["lookup milk", "lookup tea", "pay tea"]
+    names = ["model 1", "tool 1.1 lookup", "tool 1.2 lookup", "model 2", "approval 1", "tool 2.1 pay", "model 3"]
+    assert sorted(task.steps()) == sorted(["replay", *(f"shop/{name}" for name in names)])
+
+    async def plain() -> None:
+        agent = shopper(api, tools=[lookup, dataclasses.replace(pay, needs_approval=False)])
+        async for _ in agents.Runner.run_streamed(agent, "Buy tea and milk").stream_events():
+            pass
+
+    asyncio.run(plain())
+    assert [one.body for one in model.requests[:3]] == [one.body for one in model.requests[3:]]
+
+
+async def shop(api: str, task: AsyncRunningTask) -> str:
+    return (await run(task, shopper(api), "Buy tea and milk")).final_output
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("api", ["chat", "responses"])
+def test_killed_worker(client: vectord.Client, queue: str, model: ModelServer, api: str) -> None:
+    hold = Hold()
+    model.script = lambda r: Reply("Half a", hold=hold) if r.results and not hold.reached.is_set() else shopping(r)
+    task = AgentTask(client, queue, api)
+    task.crash(shop, hold, "Half ")
+    with working(queue, shop):
+        assert task.result() == PRICES
+    assert [request.repeats for request in model.requests] == [0, 0, 1]
+    assert ledger.lines() == ["lookup milk", "lookup tea"]
+    assert "".join(task.chunks()) == f"Let me look. {PRICES}"
+
+
+@both_apis
+def test_failing_model(start: Start, model: ModelServer, api: str) -> None:
+    failures = [
+        Reply(status=429),
+        Reply(status=500),
+        Reply("Half a", broken="quietly"),
+        Reply("Half a", broken="abruptly"),
+    ]
+    model.script = lambda r: failures[r.repeats] if r.results and r.repeats < len(failures) else shopping(r)
+    task = start(running(shopper(api, model_settings=agents.ModelSettings(include_usage=True))))
+    assert task.result() == PRICES
+    assert "".join(task.chunks()) == f"Let me look. {PRICES}"
+    assert (len(model.requests), ledger.lines()) == (6, ["lookup milk", "lookup tea"])
+
+
+@pytest.mark.long
+def test_long_backoff(start: Start, model: ModelServer) -> None:
+    """The suspension passes through two runners."""
+    model.script = lambda r: Reply(status=500) if r.instructions and not r.repeats and r.results else delegating(r)
+    task = start(running(boss(), policy=vectord.StepPolicy(backoff=7)))
+    task.answer("boss/approval 1", "approve")
+    assert task.result() == "paid tea"
+    assert (len(model.requests), ledger.lines()) == (5, ["pay tea"])
+
+
+def test_refused_request(start: Start, model: ModelServer) -> None:
+    model.script = lambda _: Reply("too long", status=400)
+    failure = start(running(shopper())).failure()
+    assert (failure.code, failure.step, len(model.requests)) == ("BadRequestError", "shop/model 1", 1)
+
+
+def test_parallel_approvals(start: Start, model: ModelServer) -> None:
+    model.script = in_turns(Reply(calls=calls("pay", "tea", "milk") + calls("lookup", "tea")))
+    task = start(running(shopper(), context={"user": "ada"}))
+    assert [question["arguments"] for question in task.questions().values()] == [{"item": "tea"}, {"item": "milk"}]
+    task.answer("shop/approval 2", "approve")
+    task.answer("shop/approval 1", "deny")
+    assert "paid milk" in task.result()
+    assert (len(model.requests), ledger.lines()) == (2, ["lookup tea", "pay milk"])
+
+
+def test_conditional_approval(start: Start, model: ModelServer) -> None:
+    """The SDK also asks if the condition cannot have seen the real arguments."""
+
+    async def is_large(context: RunContextWrapper[Any], arguments: dict[str, Any], call_id: str) -> bool:
+        return arguments.get("cents", 0) > 100
+
+    @function_tool(needs_approval=is_large)
+    def tip(cents: int = 5000) -> str:
+        ledger.add(f"tip {cents}")
+        return "thanks"
+
+    model.script = in_turns(Reply(calls=[Call("tip", {"cents": 1}), Call("tip", {"cents": 200}), Call("tip")]))
+    task = start(running(shopper(tools=[tip])))
+    assert [question["arguments"] for question in task.questions().values()] == [{"cents": 200}, {}]
+    assert ledger.lines() == ["tip 1"]
+
+
+@pytest.mark.long
+def test_failing_tools(start: Start, model: ModelServer) -> None:
+    @function_tool
+    def explained() -> str:
+        ledger.add("explained")
+        raise ConnectionError
+
+    @function_tool(failure_error_function=None)
+    def retried() -> str:
+        ledger.add("retried")
+        if ledger.lines().count("retried") == 1:
+            raise ConnectionError
+        return "at last"
+
+    @function_tool(timeout=0.01)
+    async def slow() -> None:
+        await asyncio.Event().wait()
+
+    model.script = in_turns(Reply(calls=[Call("explained"), Call("retried"), Call("slow")]))
+    task = start(running(shopper(tools=[explained, retried, slow])))
+    results = task.result().split(" | ")
+    assert "error" in results[0] and results[1] == "at last" and "timed out" in results[2]
+    assert ledger.lines() == ["explained", "retried", "retried"]
+    assert {step.status for step in task.client.tasks.steps(task.id)} == {"completed"}
+
+
+@pytest.mark.long
+def test_tool_fails_the_task(start: Start, model: ModelServer) -> None:
+    @function_tool(failure_error_function=None)
+    def charge() -> str:
+        ledger.add("charge")
+        raise vectord.Fail("declined", code="card")
+
+    model.script = in_turns(Reply(calls=[Call("charge")]))
+    failure = start(running(shopper(tools=[charge]))).failure()
+    assert (failure.code, failure.step, ledger.lines()) == ("card", "shop/tool 1.1 charge", ["charge"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("link", [lambda agent: agent, agents.handoff], ids=["agent", "handoff"])  # pyright: ignore
+def test_handoffs(start: Start, model: ModelServer, link: Callable[[Agent[Any]], Any]) -> None:
+    """The second agent has a model by name, and a way back."""
+    cashier = Agent[Any]("cashier", model="stand-in", tools=[pay])
+    desk = Agent[Any]("desk", model=llm(), handoffs=[link(cashier)])
+    cashier.handoffs.append(link(desk))
+    model.script = in_turns(Reply(calls=[Call("transfer_to_cashier")]), Reply(calls=calls("pay", "tea")))
+
+    async def main(_: None, task: AsyncRunningTask) -> bool:
+        config = agents.RunConfig(model_provider=agents.OpenAIProvider(openai_client=openai.AsyncOpenAI()))
+        result = await run(task, desk, "Buy tea", run_config=config)
+        await task.sleep("replay", 0.001)
+        return result.last_agent is cashier
+
+    task = start(main)
+    task.answer("desk/approval 1", "approve")
+    assert task.result()
+    assert (len(model.requests), ledger.lines()) == (3, ["pay tea"])
+
+
+def boss() -> Agent[Any]:
+    return Agent("boss", model=llm(), tools=[as_tool(shopper(instructions="Pay"), "buy", "Buys something")])
+
+
+def delegating(request: Request) -> Reply:
+    if request.instructions:
+        return in_turns(Reply("Paying. ", calls("pay", request.prompt)))(request)
+    return in_turns(Reply(calls=[Call("buy", {"input": "tea"})]))(request)
+
+
+def test_agents_as_tools(start: Start, model: ModelServer) -> None:
+    both = in_turns(Reply(calls=[Call("buy", {"input": "tea"}), Call("buy", {"input": "milk"})]))
+    model.script = lambda request: delegating(request) if request.instructions else both(request)
+    task = start(running(boss()))
+    task.answer("boss/approval 1", "approve")
+    task.answer("boss/approval 2", "deny")
+    result = task.result()
+    assert result.startswith("paid tea | ") and "".join(task.chunks()) == result
+    assert (len(model.requests), ledger.lines()) == (6, ["pay tea"])
+    assert "boss/tool 1.1/tool 1.1 pay" in task.steps()
+
+
+@pytest.mark.long
+def test_agent_as_tool_without_task(model: ModelServer) -> None:
+    model.script = delegating
+    assert [call.name for call in asyncio.run(agents.Runner.run(boss(), "Buy tea")).interruptions] == ["pay"]
+
+
+MCP_SERVER = """
+import sys
+from mcp.server.mcpserver import MCPServer
+
+server = MCPServer("till")
+
+@server.tool()
+def pay(item: str) -> str:
+    with open(sys.argv[1], "a") as file:
+        print("pay", item, file=file)
+    return "paid"
+
+server.run()
+"""
+
+
+@pytest.mark.long
+def test_mcp_tools(start: Start, model: ModelServer) -> None:
+    async def main(_: None, task: AsyncRunningTask) -> Any:
+        command: Any = {"command": sys.executable, "args": ["-c", MCP_SERVER, os.environ[Ledger.VARIABLE]]}
+        async with MCPServerStdio(command, require_approval="always", client_session_timeout_seconds=None) as till:
+            return await running(shopper(tools=[], mcp_servers=[till]))(None, task)
+
+    model.script = in_turns(Reply(calls=calls("pay", "tea")))
+    task = start(main)
+    task.answer("shop/approval 1", "approve")
+    assert "paid" in task.result()
+    assert (len(model.requests), ledger.lines()) == (2, ["pay tea"])
+
+
+class Verdict(pydantic.BaseModel):
+    harmless: bool
+
+
+@pytest.mark.long
+def test_guardrails_and_structured_output(start: Start, model: ModelServer) -> None:
+    @agents.input_guardrail
+    async def polite(context: RunContextWrapper[Any], agent: Agent[Any], input: Any) -> agents.GuardrailFunctionOutput:
+        judged = await agents.Runner.run(Agent("judge", model=llm(), output_type=Verdict), input)
+        return agents.GuardrailFunctionOutput(judged.final_output, not judged.final_output.harmless)
+
+    @agents.tool_input_guardrail
+    def no_milk(data: agents.ToolInputGuardrailData) -> agents.ToolGuardrailFunctionOutput:
+        ledger.add("check")
+        output = agents.ToolGuardrailFunctionOutput
+        return output.reject_content("no") if "milk" in data.context.tool_arguments else output.allow()
+
+    async def main(_: None, task: AsyncRunningTask) -> bool:
+        tools = [dataclasses.replace(lookup, tool_input_guardrails=[no_milk])]
+        result = await run(task, shopper(tools=tools, input_guardrails=[polite], output_type=Verdict), "Hello")
+        await task.sleep("replay", 0.001)
+        return result.final_output == result.input_guardrail_results[0].output.output_info == Verdict(harmless=True)
+
+    model.script = lambda r: shopping(r) if r.tools and not r.results else Reply('{"harmless": true}')
+    assert start(main).result()
+    assert (len(model.requests), ledger.lines()) == (3, ["check", "check", "lookup tea"])
+
+
+@pytest.mark.long
+def test_two_runs_with_a_session(start: Start, model: ModelServer, tmp_path: Path) -> None:
+    async def main(_: None, task: AsyncRunningTask) -> int:
+        with contextlib.closing(agents.SQLiteSession("ada", tmp_path / "chats")) as session:
+            first = await run(task, shopper(), "tea", name="first", session=session)
+            await run(task, first.last_agent, "milk", name="second", session=session)
+            await task.sleep("replay", 0.001)
+            return len(await session.get_items())
+
+    model.script = lambda r: Reply("Done") if f"paid {r.prompt}" in r.results else Reply(calls=calls("pay", r.prompt))
+    task = start(main)
+    task.answer("first/approval 1", "approve")
+    task.answer("second/approval 1", "approve")
+    assert task.result() == 8
+    assert [len(request.messages) for request in model.requests] == [1, 3, 5, 7]
+    assert ledger.lines() == ["pay milk", "pay tea"]
+
+
+@pytest.mark.long
+def test_conversation_at_the_provider(start: Start, model: ModelServer) -> None:
+    model.script = in_turns(Reply(calls=calls("pay", "tea")))
+    task = start(running(shopper("responses"), previous_response_id="resp_0"))
+    task.answer("shop/approval 1", "approve")
+    assert task.result() == "paid tea"
+    assert [request.body["previous_response_id"] for request in model.requests] == ["resp_0", "resp_1"]
+
+
+@pytest.mark.long
+def test_rerun(start: Start, model: ModelServer) -> None:
+    model.script = lambda request: Reply("Better") if request.repeats else shopping(request)
+    task = start(running(shopper()))
+    assert task.result() == PRICES
+    task.client.tasks.rerun(task.id, "shop/model 2")
+    assert task.result() == "Better"
+    assert "".join(task.chunks()) == "Let me look. Better"
+    assert (len(model.requests), ledger.lines()) == (3, ["lookup milk", "lookup tea"])
+
+
+@pytest.mark.long
+def test_cancellation(start: Start, model: ModelServer) -> None:
+    @function_tool
+    async def wait() -> None:
+        try:
+            ledger.add("began")
+            await asyncio.Event().wait()
+        finally:
+            ledger.add("ended")
+
+    async def main(_: None, task: AsyncRunningTask) -> None:
+        try:
+            await run(task, shopper(tools=[wait]), "Wait")
+            ledger.add("went on")
+        finally:
+            await task.step("undo", ledger.add, "undone")
+
+    model.script = in_turns(Reply(calls=[Call("wait")]))
+    task = start(main)
+    eventually("the tool", ledger.lines)
+    task.client.tasks.cancel(task.id)
+    eventually("the end", lambda: "undone" in ledger.lines())
+    assert (len(model.requests), ledger.lines()) == (1, ["began", "ended", "undone"])
+
+
+@function_tool
+def note(context: RunContextWrapper[list[str]], item: str) -> None:
+    context.context.append(item)
+
+
+class Item(pydantic.BaseModel):
+    item: str
+
+
+def impatient() -> Agent[Any]:
+    return shopper(model_settings=agents.ModelSettings(timeout=60))
+
+
+async def twice(_: None, task: AsyncRunningTask) -> None:
+    await run(task, shopper(), "tea")
+    await run(task, shopper(), "milk")
+
+
+def blocking(_: None, task: vectord.RunningTask) -> Any:
+    return asyncio.run(running(shopper())(None, task))
+
+
+REFUSED: dict[str, Callable[[], Callable[..., Any]]] = {
+    "as_tool": lambda: running(shopper(tools=[shopper().as_tool("buy", "Buys")])),
+    "LocalShellTool": lambda: running(shopper(tools=[agents.LocalShellTool(lambda _: "")])),
+    "StepPolicy": lambda: running(impatient()),
+    "context": lambda: running(shopper(tools=[dataclasses.replace(note, name="lookup")]), context=[]),
+    "ModelSettings": lambda: running(shopper(tools=[as_tool(impatient(), "lookup", "Asks", parameters=Item)])),
+    "twice": lambda: twice,
+    "AsyncRunningTask": lambda: blocking,
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("reason", REFUSED)
+def test_refusals(start: Start, reason: str) -> None:
+    failure = start(REFUSED[reason]()).failure()
+    assert failure.code in ("not_durable", "duplicate_step") and reason in str(failure)

@@ -1,0 +1,338 @@
+// The adapter for the AI SDK, with the real SDK and a local stand-in for the model's API.
+
+import assert from 'node:assert/strict';
+import {execFile} from 'node:child_process';
+import {once} from 'node:events';
+import {mkdir, mkdtemp, readFile, rm, symlink, writeFile} from 'node:fs/promises';
+import {createServer} from 'node:http';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {json} from 'node:stream/consumers';
+import {after, before, test} from 'node:test';
+import {promisify} from 'node:util';
+import {createOpenAICompatible} from '@ai-sdk/openai-compatible';
+import * as ai from 'ai';
+import {MockLanguageModelV4} from 'ai/test';
+import {generate, generateText} from 'vectord/ai';
+import {z} from 'zod';
+import {Client, currentTask, local, Retry, Worker} from '../dist/index.js';
+import {atEnd, eventually, gate, quiet, startGroup, startProgram, startWorker} from './server.js';
+
+let server;
+let client;
+let queues = 0;
+
+before(async () => {
+    server = await local();
+    client = new Client(server.url);
+});
+after(() => server?.stop());
+
+// Replies of the model.
+
+function send(response, delta, reason) {
+    const chunk = {id: 'chat', created: 1, model: 'small', choices: [{index: 0, delta, finish_reason: reason}]};
+    response.write(`data: ${JSON.stringify(chunk)}\n\n`);
+}
+
+const begins = (...words) => (response) => words.forEach((content) => send(response, {content}));
+const says = (...words) => (response) => {
+    begins(...words)(response);
+    send(response, {}, 'stop');
+    response.end('data: [DONE]\n\n');
+};
+/** Calls tools, with the same ids in each turn. */
+const calls = (...names) => (response) => {
+    const callOf = (name, index) => ({index, id: `call-${index}`, function: {name, arguments: '{"item":"tea"}'}});
+    send(response, {content: 'Wait. ', tool_calls: names.map(callOf)}, 'tool_calls');
+    response.end('data: [DONE]\n\n');
+};
+const fails = (status, headers) => (response) => response.writeHead(status, headers).end(`{"error":{"message":"status ${status}"}}`);
+
+/** Starts an API that gives each reply once. It records the chats, and the paths of other calls. */
+async function startModel(t, ...replies) {
+    const [chats, paths] = [[], []];
+    const api = createServer(async (request, response) => {
+        if (request.method === 'GET') return response.end(`done ${paths.push(request.url)}`);
+        chats.push((await json(request)).messages);
+        (replies.shift() ?? fails(400))(response);
+    }).listen(0, '127.0.0.1');
+    await once(api, 'listening');
+    atEnd(t, () => api.close().closeAllConnections());
+    const baseURL = `http://127.0.0.1:${api.address().port}`;
+    const results = () => chats.at(-1).filter(({role}) => role === 'tool').map(({content}) => content);
+    return {model: createOpenAICompatible({name: 'local', baseURL, supportsStructuredOutputs: true})('small'), baseURL, chats, paths, results};
+}
+
+const tool = (execute, more) => ai.tool({inputSchema: z.object({item: z.string()}), execute, ...more});
+const loop = {prompt: 'Buy tea', stopWhen: ai.isStepCount(9)};
+
+/** Starts a worker with one function in a new queue, and submits a task. */
+async function start(t, run) {
+    const queue = `queue-${queues++}`;
+    await client.queues.set(queue, {backoff: {initialMs: 1}});
+    const worker = new Worker(queue, {url: server.url, log: quiet});
+    worker.task('main', (_, task) => run(task));
+    startWorker(t, worker);
+    return client.tasks.submit(queue, null);
+}
+
+const startText = (t, ...what) => start(t, async (task) => (await generateText(task, ...what)).text);
+const stepsOf = async (id) => (await client.tasks.steps(id)).map(({name}) => name).sort();
+
+async function errorOf(id) {
+    await assert.rejects(client.tasks.result(id));
+    return (await client.tasks.get(id)).error;
+}
+
+/** Waits for a question, answers it, and returns it. */
+async function answer(id, name, choice) {
+    const question = await eventually(async () => (await client.tasks.get(id)).questions?.find((one) => one.name === name));
+    await client.tasks.answer(id, choice, {name});
+    return question;
+}
+
+/** Returns the chunks of a task that no later try has taken back. */
+async function chunksOf(id) {
+    let events = [];
+    for await (const event of client.tasks.stream(id)) {
+        if (event.type === 'chunk') events.push(event);
+        if (event.type === 'attempt') events = events.filter(({step}) => step !== event.step);
+    }
+    return events.map(({chunk}) => chunk);
+}
+
+test('long: a killed worker repeats only the call that was running', async (t) => {
+    const {baseURL, chats, paths, results} = await startModel(t, calls('find', 'find'), calls('pay'), begins('Lost'), says('Paid ', 'for tea.'));
+    await client.queues.set('shop', {leaseSeconds: 5, backoff: {initialMs: 1}});
+    const startShop = () => {
+        const worker = startProgram('shop.js', server.url, baseURL);
+        atEnd(t, () => worker.kill('SIGKILL') && worker.ended);
+        return worker;
+    };
+    const first = startShop();
+    const id = await client.tasks.submit('shop', 'Buy tea');
+    await answer(id, 'agent/approval 2.1 pay', 'approve');
+    for await (const {chunk} of client.tasks.stream(id)) if (chunk === 'Lost') break;
+    first.kill('SIGKILL');
+    startShop();
+    assert.equal(await client.tasks.result(id), 'Paid for tea.');
+    assert.deepEqual([paths, chats.length, results().sort()], [['/find', '/find', '/pay'], 4, ['done 1', 'done 2', 'done 3']]);
+    assert.deepEqual(chats[3], chats[2]);
+    assert.deepEqual(await chunksOf(id), ['Wait. ', 'Wait. ', 'Paid ', 'for tea.']);
+});
+
+test('the model gets the same chats as without a task', async (t) => {
+    const replies = [calls('slow', 'fast', 'broken', 'counts', 'unknown'), calls('fast'), says('Done.')];
+    const [plain, durable] = [await startModel(t, ...replies), await startModel(t, ...replies)];
+    let broken = 0;
+    const tools = (ran = gate()) => ({
+        slow: tool(() => ran.opened),
+        fast: tool(() => (ran.open(), {at: new Date(0)})),
+        broken: tool(() => Promise.reject(new RangeError('sold out')).finally(() => broken++)),
+        counts: tool(async function* () {
+            yield* [1, 2];
+        }),
+    });
+    await ai.streamText({...loop, model: plain.model, tools: tools()}).consumeStream();
+    const id = await startText(t, {...loop, model: durable.model, tools: tools()});
+    assert.equal(await client.tasks.result(id), 'Done.');
+    assert.deepEqual([durable.chats, broken], [plain.chats, 2]);
+    const names = ['model 1', 'model 2', 'model 3', 'tool 1.1 slow', 'tool 1.2 fast', 'tool 1.3 broken', 'tool 1.4 counts', 'tool 2.1 fast'];
+    assert.deepEqual(await stepsOf(id), names.map((name) => `agent/${name}`));
+});
+
+test('approvals are questions, and their rules run once', async (t) => {
+    const {model, chats, results} = await startModel(t, calls('pay', 'ship', 'find'), says('Done.'));
+    const ran = [];
+    const tools = {
+        pay: tool(() => ran.push('pay'), {needsApproval: () => ran.push('rule') === 1}),
+        ship: tool(() => ran.push('ship') && 'shipped', {needsApproval: true}),
+        find: tool(() => ran.push('find')),
+    };
+    const agent = new ai.ToolLoopAgent({id: 'shop', model, tools, toolApproval: {find: 'denied'}, onError: () => ran.push('onError')});
+    const id = await start(t, async (task) => (await generate(task, agent, {prompt: 'Buy tea'})).steps.length);
+    const {question, choices} = await answer(id, 'shop/approval 1.1 pay', 'deny');
+    assert.deepEqual([question, choices], [{tool: 'pay', arguments: {item: 'tea'}}, ['approve', 'deny']]);
+    await answer(id, 'shop/approval 1.2 ship', 'approve');
+    assert.equal(await client.tasks.result(id), 2);
+    assert.deepEqual([ran, chats.length], [['rule', 'ship'], 2]);
+    assert.deepEqual(results().map((text) => (/denied/.test(text) ? 'denied' : text)).sort(), ['denied', 'denied', 'shipped']);
+});
+
+test('one function may decide all approvals', async (t) => {
+    const {model, results} = await startModel(t, calls('find', 'pay'), says('Done.'));
+    const toolApproval = ({toolCall}) => (toolCall.toolName === 'pay' ? {type: 'user-approval'} : undefined);
+    const id = await startText(t, {...loop, model, toolApproval, tools: {find: tool(() => 'found'), pay: tool(() => 'paid')}});
+    await answer(id, 'agent/approval 1.2 pay', 'approve');
+    await client.tasks.result(id);
+    assert.deepEqual(results(), ['found', 'paid']);
+});
+
+test('a model call is retried after a 429, a 500 and a stream that breaks off', async (t) => {
+    const endsEarly = (response) => (begins('Refund 1')(response), response.end());
+    const loses = (response) => (begins('Refund 10')(response), response.socket.end());
+    const {model} = await startModel(t, fails(429, {'retry-after': '0'}), fails(500), endsEarly, loses, says('Refund 100'));
+    const id = await startText(t, {...loop, model});
+    assert.equal(await client.tasks.result(id), 'Refund 100');
+    assert.deepEqual(await chunksOf(id), ['Refund 100']);
+});
+
+test('a later model call fails the task, and a rerun goes on from it', async (t) => {
+    const {model, chats} = await startModel(t, calls('pay'), fails(400), says('Paid.'));
+    let paid = 0;
+    const id = await startText(t, {...loop, model, tools: {pay: tool(() => ++paid)}});
+    const {message, step} = await errorOf(id);
+    assert.deepEqual([message, step], ['status 400', 'agent/model 2']);
+    await client.tasks.rerun(id, step);
+    assert.deepEqual([await client.tasks.result(id), paid, chats.length], ['Paid.', 1, 3]);
+});
+
+test('a long backoff frees the worker, and the SDK does not see it', async (t) => {
+    const busy = tool(() => Promise.reject(new Retry('busy', {after: '1h'})));
+    for (const reply of [calls('busy'), fails(429, {'retry-after': '3600'})]) {
+        const {model, chats} = await startModel(t, reply);
+        const [ended, seen] = [gate(), []];
+        const note = (event) => void seen.push(event);
+        const settings = {...loop, model, tools: {busy}, onToolExecutionEnd: note, onStepEnd: note, onStepError: note};
+        await start(t, (task) => generateText(task, settings).catch(ended.open));
+        assert.deepEqual([(await ended.opened).name, seen, chats.length], ['Suspended', [], 1]);
+    }
+});
+
+test('long: a cancellation stops a model call and a tool', async (t) => {
+    for (const inTool of [false, true]) {
+        const [began, stopped, ended] = [gate(), gate(), gate()];
+        const hangs = (response) => began.open(response.on('close', stopped.open));
+        const {model, chats} = await startModel(t, inTool ? calls('wait') : hangs);
+        const wait = tool(async (_, {abortSignal}) => {
+            began.open();
+            stopped.open(await once(abortSignal, 'abort'));
+            abortSignal.throwIfAborted();
+        });
+        const id = await start(t, (task) => generateText(task, {...loop, model, tools: {wait}}).finally(ended.open));
+        await began.opened;
+        await client.tasks.cancel(id);
+        await Promise.all([stopped.opened, ended.opened]);
+        await assert.rejects(client.tasks.result(id), {name: 'TaskCancelled'});
+        assert.equal(chats.length, 1);
+    }
+});
+
+test('a task that is cancelled during a question can undo its work', async (t) => {
+    const {model, chats} = await startModel(t, calls('pay'));
+    const [undone, tools] = [gate(), {pay: tool(() => 'paid', {needsApproval: true})}];
+    const undo = (task, error) => task.step('undo', () => undone.open(error.name), {undo: true});
+    const id = await start(t, (task) => generateText(task, {...loop, model, tools}).catch((error) => undo(task, error)));
+    await eventually(async () => (await client.tasks.get(id)).status === 'input_required');
+    await client.tasks.cancel(id);
+    assert.deepEqual([await undone.opened, chats.length], ['TaskCancelled', 1]);
+});
+
+test('the options of steps give a model a timeout, and a tool retries with one key', async (t) => {
+    const model = new MockLanguageModelV4({doStream: () => gate().opened});
+    const late = await startText(t, {...loop, model, maxRetries: 0}, {model: {timeout: 1}});
+    assert.equal((await errorOf(late)).code, 'timeout');
+
+    const [other, keys] = [await startModel(t, calls('pay'), says('Paid.')), []];
+    const pay = tool(() => currentTask().step('pay', ({idempotencyKey}) => assert.equal(keys.push(idempotencyKey), 2)));
+    await client.tasks.result(await startText(t, {...loop, model: other.model, tools: {pay}}, {tools: {pay: {retries: 1}}}));
+    assert.deepEqual(keys, [keys[0], keys[0]]);
+});
+
+test('a result that is no JSON fails the task, and does not reach the model', async (t) => {
+    const {model, chats} = await startModel(t, calls('scan'));
+    const id = await startText(t, {...loop, model, tools: {scan: tool(() => Uint8Array.of(1))}});
+    assert.deepEqual([(await errorOf(id)).code, chats.length], ['invalid_result', 1]);
+});
+
+test('a tool that is no step can run an agent that asks', async (t) => {
+    const {model, chats, results} = await startModel(t, calls('buyer'), calls('pay'), says('Paid.'), says('Done.'));
+    const buyer = new ai.ToolLoopAgent({id: 'buyer', model, tools: {pay: tool(() => 'paid', {needsApproval: true})}});
+    const id = await start(t, async (task) => {
+        const tools = {buyer: tool(async ({item}) => (await generate(task, buyer, {prompt: item})).text)};
+        return (await generateText(task, {...loop, model, tools}, {tools: {buyer: false}})).text;
+    });
+    await answer(id, 'buyer/approval 1.1 pay', 'approve');
+    assert.deepEqual([await client.tasks.result(id), results(), chats.length], ['Done.', ['Paid.'], 4]);
+});
+
+test('a replay repeats no call of a second run, of another model or of a repair', async (t) => {
+    const small = await startModel(t, calls('fnid'), says('Found.'));
+    const large = await startModel(t, says('{"price"', ':3}'));
+    let repairs = 0;
+    const repairToolCall = async ({toolCall}) => ++repairs && {...toolCall, toolName: 'find'};
+    const output = ai.Output.object({schema: z.object({price: z.number()})});
+    const agent = new ai.ToolLoopAgent({model: small.model, output, prepareCall: (call) => ({...call, prepareStep: () => ({model: large.model})})});
+    const id = await start(t, async (task) => {
+        const {text} = await generateText(task, {...loop, model: small.model, tools: {find: tool(() => 'tea')}, repairToolCall});
+        const result = await generate(task, agent, {prompt: text}, {name: 'price'});
+        if (task.attempt === 1) throw new Error('once');
+        return result.output;
+    });
+    assert.deepEqual(await client.tasks.result(id), {price: 3});
+    assert.deepEqual([small.results(), small.chats.length, large.chats.length, repairs], [['tea'], 2, 1, 1]);
+});
+
+function modelOf(...parts) {
+    const finish = {type: 'finish', finishReason: {unified: 'stop'}, usage: {inputTokens: {total: 2}, outputTokens: {total: 3}}};
+    return new MockLanguageModelV4({doStream: async () => ({stream: ReadableStream.from([...parts, finish])})});
+}
+
+test('a stored response keeps its date, bytes, signatures and usage', async (t) => {
+    const [signed, long] = [{local: {signature: 'abc'}}, '🍵'.repeat(20_000)];
+    const model = modelOf(
+        {type: 'response-metadata', timestamp: new Date(5)},
+        {type: 'reasoning-start', id: '0'},
+        {type: 'reasoning-delta', id: '0', delta: 'Hm.', providerMetadata: signed},
+        {type: 'reasoning-end', id: '0'},
+        {type: 'text-start', id: '0'},
+        {type: 'text-delta', id: '0', delta: long},
+        {type: 'file', mediaType: 'image/png', data: {type: 'data', data: Uint8Array.of(0, 255)}},
+    );
+    let result;
+    const id = await start(t, async (task) => void (result = await generateText(task, {...loop, model})));
+    assert.equal((await chunksOf(id)).join(''), long);
+    const {response, content: [thought], files: [file]} = result.finalStep;
+    assert.deepEqual([response.timestamp, thought.text, thought.providerMetadata], [new Date(5), 'Hm.', signed]);
+    assert.deepEqual([file.uint8Array, result.usage.totalTokens], [Uint8Array.of(0, 255), 5]);
+});
+
+test('the task fails if a replay could not reproduce the run', async (t) => {
+    const {model} = await startModel(t, calls('inner'));
+    const f = async (run, message) => {
+        const error = await errorOf(await start(t, run));
+        assert.equal(error.code, 'not_durable');
+        assert.match(error.message, message);
+    };
+    const agent = new ai.ToolLoopAgent({model});
+    await f((task) => generateText(task, {...loop, model, timeout: 1000}), /^timeout/);
+    await f((task) => generate(task, new ai.ToolLoopAgent({model, timeout: 1000}), {prompt: 'Hi'}), /^timeout/);
+    await f((task) => generate(task, agent, {prompt: 'Hi', abortSignal: new AbortController().signal}), /^abortSignal/);
+    await f((task) => generate(task, {generate() {}}, {prompt: 'Hi'}), /ToolLoopAgent/);
+    await f((task) => generateText(task, {...loop, model, tools: {inner: tool(() => generate(task, agent, {prompt: 'Hi'}))}}), /inside the step/);
+    await f((task) => generateText(task, {...loop, model: modelOf({type: 'tool-approval-request'})}), /provider/);
+});
+
+test('long: the examples of the guide have the right types, and run', async (t) => {
+    const root = join(import.meta.dirname, '..');
+    const cwd = await mkdtemp(join(tmpdir(), 'vectord-ai-'));
+    atEnd(t, () => rm(cwd, {recursive: true, force: true}));
+    await mkdir(join(cwd, 'node_modules'));
+    await symlink(root, join(cwd, 'node_modules/vectord'));
+    for (const name of ['ai', 'zod', '@ai-sdk', '@types']) await symlink(join(root, 'node_modules', name), join(cwd, 'node_modules', name));
+    const page = await readFile(join(root, '../../docs/guides/ai-sdk.md'), 'utf8');
+    const [shop, buyer] = [...page.matchAll(/^```ts skip\n(.*?)^```$/gms)].map(([, text]) => text);
+    const {baseURL, results} = await startModel(t, calls('pay'), says('Paid.'));
+    await writeFile(join(cwd, 'buyer.mts'), buyer);
+    await writeFile(join(cwd, 'shop.mts'), `
+        import {createOpenAICompatible} from '@ai-sdk/openai-compatible';
+        globalThis.AI_SDK_DEFAULT_PROVIDER = createOpenAICompatible({name: 'local', baseURL: '${baseURL}'});
+        ${shop}`);
+    const options = {cwd, env: {...process.env, VECTORD_URL: server.url}};
+    const node = (...args) => promisify(execFile)(process.execPath, args, options).catch((error) => assert.fail(error.message + error.stdout));
+    await node(join(root, 'node_modules/typescript/bin/tsc'), '--strict', '--skipLibCheck', '--module', 'nodenext', 'shop.mts', 'buyer.mts');
+    startGroup(t, [process.execPath, 'shop.mjs'], options);
+    assert.equal((await node('buyer.mjs')).stdout, "Wait. { tool: 'pay', arguments: { item: 'tea' } }\nPaid.");
+    assert.deepEqual(results(), ['paid: tea']);
+});
