@@ -107,9 +107,9 @@ type Standalone struct {
 	lastIndex  uint64
 	lastMillis int64
 
-	taken       int       // bytes of the batches in flight
-	respondedAt time.Time // when the last batch was durable
-	perByte     float64   // nanoseconds that the log needs per byte, a moving average
+	takenBytes, takenProposals int       // of the batches in flight
+	respondedAt                time.Time // when the last batch was durable
+	perByte, perProposal       float64   // nanoseconds that the log needs, as moving averages
 }
 
 var _ Log = (*Standalone)(nil)
@@ -140,6 +140,7 @@ func (p *proposal) size() int { return len(p.command) + proposalBytes }
 // queue is a list of proposals in order.
 type queue struct {
 	first, last *proposal
+	length      int
 	bytes       int // the sum of their sizes
 }
 
@@ -150,12 +151,14 @@ func (q *queue) push(p *proposal) {
 		q.last.next = p
 	}
 	q.last = p
+	q.length++
 	q.bytes += p.size()
 }
 
 func (q *queue) pop() *proposal {
 	p := q.first
 	q.first, p.next = p.next, nil
+	q.length--
 	q.bytes -= p.size()
 	return p
 }
@@ -267,7 +270,7 @@ func (l *Standalone) accept(ctx context.Context, p *proposal) error {
 			RetryAfter: retryAfter,
 		}
 	}
-	wait := time.Duration(l.perByte * float64(l.taken+l.queue.bytes+p.size()))
+	wait := l.expectedWait(p)
 	if deadline, ok := ctx.Deadline(); ok && l.queue.first != nil && time.Until(deadline) < wait {
 		l.metrics.refused.Inc()
 		return &api.Error{
@@ -280,6 +283,17 @@ func (l *Standalone) accept(ctx context.Context, p *proposal) error {
 	l.queue.push(p)
 	l.work.Signal()
 	return nil
+}
+
+// expectedWait returns how long p would take if it joined the queue. The caller holds l.mu.
+//
+// Small writes spend their time on the sync, so their time per byte is far too high for a large
+// one. Likewise, the time per write of large ones is too high for small ones. The lower estimate
+// counts.
+func (l *Standalone) expectedWait(p *proposal) time.Duration {
+	return time.Duration(min(
+		l.perByte*float64(l.takenBytes+l.queue.bytes+p.size()),
+		l.perProposal*float64(l.takenProposals+l.queue.length+1)))
 }
 
 // applyBatches is the goroutine that applies batches.
@@ -352,7 +366,8 @@ func (l *Standalone) take() (batch, bool) {
 			Group: p.group, Index: l.lastIndex, Time: l.lastMillis, Command: p.command,
 		})
 	}
-	l.taken += b.bytes
+	l.takenBytes += b.bytes
+	l.takenProposals += len(b.proposals)
 	return b, true
 }
 
@@ -396,7 +411,8 @@ func (l *Standalone) respond(b batch) {
 		p.outcome <- outcome{result: results[0], steps: b.steps}
 		results = results[1:]
 	}
-	l.taken -= b.bytes
+	l.takenBytes -= b.bytes
+	l.takenProposals -= len(b.proposals)
 	begun := b.steps.taken
 	if l.respondedAt.After(begun) {
 		begun = l.respondedAt // until then, the log was busy with the previous batch
@@ -404,7 +420,9 @@ func (l *Standalone) respond(b batch) {
 	l.respondedAt = b.steps.durable
 	if b.bytes > 0 {
 		const weight = 8 // the last batch counts for one eighth
-		l.perByte += (float64(l.respondedAt.Sub(begun))/float64(b.bytes) - l.perByte) / weight
+		took := float64(l.respondedAt.Sub(begun))
+		l.perByte += (took/float64(b.bytes) - l.perByte) / weight
+		l.perProposal += (took/float64(len(b.proposals)) - l.perProposal) / weight
 	}
 	if len(b.entries) > 0 {
 		l.metrics.batchEntries.Observe(float64(len(b.entries)))

@@ -452,6 +452,30 @@ func TestWritesThatWouldBeLate(t *testing.T) {
 	})
 }
 
+// TestLargeWriteAfterSmallOnes checks that one large write does not make the log seem overloaded.
+func TestLargeWriteAfterSmallOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := NewStandalone(&disk{applyTime: 5 * time.Millisecond}, 0, 0, StandaloneOptions{InFlight: 1})
+		defer closeLog(t, l)
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		propose := func(bytes int) {
+			if _, err := l.Propose(ctx, 0, make([]byte, bytes)); err != nil {
+				t.Errorf("a write of %d bytes: %v", bytes, err)
+			}
+		}
+		for range 30 {
+			propose(100)
+		}
+		var writers sync.WaitGroup
+		for _, bytes := range []int{16 << 20, 100, 100} {
+			writers.Go(func() { propose(bytes) })
+			synctest.Wait()
+		}
+		writers.Wait()
+	})
+}
+
 // TestLeavingTheQueue checks the error that a client gets if its context ends while its write is
 // still queued.
 func TestLeavingTheQueue(t *testing.T) {
