@@ -174,6 +174,17 @@ def test_results_of_steps() -> None:
     f(YEN, Other | Invoice, "as Other, not as Invoice")
 
 
+@dataclasses.dataclass(frozen=True)
+class Branch:
+    length: int = 1
+    branches: "list[Branch]" = dataclasses.field(default_factory=list["Branch"])
+
+
+def test_defaults_of_decoded_dataclasses_are_written() -> None:
+    value = decoder(dict[str, Branch])(b'{"trunk": {"branches": [{}]}}')
+    assert json.loads(encode(value)) == {"trunk": {"length": 1, "branches": [{"length": 1, "branches": []}]}}
+
+
 def test_unions() -> None:
     @pydantic.dataclasses.dataclass
     class Price:

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import msgspec
+import msgspec.inspect
 
 Decode = Callable[[Any], Any]
 
@@ -55,7 +56,7 @@ def _decoder(wanted: Any) -> Decode:
     if validate is not None:
         return lambda data: validate(bytes(data))
     try:
-        return msgspec.json.Decoder(wanted, dec_hook=_decode_other).decode
+        decode = msgspec.json.Decoder(wanted, dec_hook=_decode_other).decode
     except TypeError:
         pydantic = sys.modules.get("pydantic")  # it can tell the classes of a union apart
         if pydantic is None:
@@ -65,6 +66,35 @@ def _decoder(wanted: Any) -> Decode:
         if "by_name" in inspect.signature(validate).parameters:  # msgspec writes the names in a dataclass
             validate = functools.partial(validate, by_alias=True, by_name=True)
         return lambda data: validate(bytes(data))
+    if any(isinstance(part, msgspec.inspect.DataclassType) for part in _parts(msgspec.inspect.type_info(wanted))):
+        return lambda data: _with_defaults(decode(data))
+    return decode
+
+
+def _with_defaults(value: Any) -> Any:
+    """Sets the fields that decoded dataclasses only inherit from their classes. msgspec would leave
+    them out of JSON. See findings/msgspec-drops-defaults-of-decoded-dataclasses.sh."""
+    for part in _parts(value):
+        if dataclasses.is_dataclass(type(part)):
+            for name, field in (fields_of(part) or {}).items():
+                if field is getattr(type(part), name, _ABSENT):
+                    vars(part)[name] = field
+    return value
+
+
+def _parts(value: Any) -> Iterator[Any]:
+    """Yields a value and what it holds at any depth, except for texts and numbers."""
+    left, seen = [value], dict[int, Any]()
+    while left:
+        part = left.pop()
+        if type(part) in _EXACT or type(part) is float or id(part) in seen:
+            continue
+        seen[id(part)] = part
+        yield part
+        if isinstance(part, (list, tuple, set, frozenset)):
+            left += part
+        else:
+            left += (part if isinstance(part, dict) else fields_of(part) or {}).values()
 
 
 def _refuse_twins(wanted: Any) -> None:
