@@ -262,10 +262,10 @@ type Runs interface {
 	RunStream(ctx context.Context, id TaskID, after uint64, fn func(StreamEvent) error) error
 	// Send gives a message to a task. It fails with CodeTaskTerminal if the task has ended.
 	Send(ctx context.Context, id TaskID, m TaskMessage) (Task, error)
-	// Rerun forgets the named step of a task and all later ones, cancels their children, and queues
-	// the task for any version. With an empty name it forgets nothing, which lets a parked task try
-	// again. The task may wait or have ended. If it is running, the error has KindConflict.
-	Rerun(ctx context.Context, id TaskID, step string) (Task, error)
+	// Rerun forgets a step of a task and all later ones, cancels their children, and queues the task
+	// for any version. The task may wait or have ended. If it is running or has undone its work, the
+	// error has KindConflict.
+	Rerun(ctx context.Context, id TaskID, r Rerun) (Task, error)
 	// Logs returns the log of a task.
 	Logs(ctx context.Context, id TaskID) (Logs, error)
 	// Run returns the run to which a task belongs. It first waits for the end of all its tasks, but

@@ -231,7 +231,9 @@ type Step struct {
 	Type        string          `json:"type,omitempty"`
 	Error       *TaskError      `json:"error,omitempty"`   // of a function that has not ended: that of its last try
 	Failures    int             `json:"failures,omitzero"` // StepFunction: tries that have failed
-	Handled     bool            `json:"handled,omitzero"`  // a later step has it in Handles
+	// HandledBy is the number of the first step that has had it in Handles; 0: none has. So a replay
+	// can raise errors in the order in which the function has first seen them.
+	HandledBy int `json:"handled_by,omitzero"`
 
 	TaskID     TaskID          `json:"task_id,omitzero"` // StepTask
 	Queue      string          `json:"queue,omitempty"`  // StepTask: of the child
@@ -246,7 +248,7 @@ type Step struct {
 type StepList struct {
 	After int // number of the last step of the previous page; 0: the first page
 	// Known are steps to leave out, in ascending order. A step that has ended stays the same while
-	// its task has the same StepsEpoch, except that it may become Handled.
+	// its task has the same StepsEpoch, except that it may get a HandledBy.
 	Known []StepRange
 	// WithoutResults leaves out results, inputs, and questions of more than MaxStepInputBytes.
 	WithoutResults bool
@@ -292,6 +294,23 @@ func (a *Answer) Check() error {
 		return Errorf(KindUnprocessable, "attempt: %d is negative", a.Attempt)
 	}
 	return cmp.Or(checkJSON("response", a.Response), CheckText("name", a.Name, MaxNameBytes), CheckText("by", a.By, MaxSenderBytes))
+}
+
+// Rerun says from where a task runs again.
+type Rerun struct {
+	// Step is the first step to forget. Empty: none, which lets a parked task try again.
+	Step string `json:"step,omitempty"`
+	// KeepLater forgets only the outcome of Step, which must be a function. The caller vouches that no
+	// later step rests on that outcome.
+	KeepLater bool `json:"keep_later,omitzero"`
+}
+
+// Check returns an error unless the rerun is valid. The error names the field and the value.
+func (r *Rerun) Check() error {
+	if r.KeepLater && r.Step == "" {
+		return Errorf(KindUnprocessable, "step: is needed for keep_later")
+	}
+	return CheckText("step", r.Step, MaxNameBytes)
 }
 
 // MaxSenderBytes limits Answer.By and TaskMessage.By.

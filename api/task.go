@@ -491,6 +491,7 @@ const (
 	ErrorDelayed          = "delayed"    // of a delay for which the agent has given no reason
 	ErrorCancelled        = "cancelled"  // of a step whose child was cancelled
 	ErrorChildLost        = "child_lost" // of a step whose child a repair of the store has removed
+	ErrorNotUndone        = "not_undone" // a stopped task has not had its whole last run
 	ErrorStepTimeout      = "timeout"    // of a step that got no answer or message in time
 	// ErrorUnstableQuestion fails a task that asks something else after each answer.
 	ErrorUnstableQuestion = "unstable_question"

@@ -35,10 +35,9 @@ func (c tasks) Send(ctx context.Context, id api.TaskID, m api.TaskMessage) (task
 	return task, err
 }
 
-func (c tasks) Rerun(ctx context.Context, id api.TaskID, step string) (task api.Task, err error) {
-	body := rest.Rerun{Step: step}
-	if err = body.Check(); err == nil {
-		err = c.changeOnce(ctx, http.MethodPost, taskPath(id, "/rerun"), body, &task)
+func (c tasks) Rerun(ctx context.Context, id api.TaskID, r api.Rerun) (task api.Task, err error) {
+	if err = r.Check(); err == nil {
+		err = c.changeOnce(ctx, http.MethodPost, taskPath(id, "/rerun"), r, &task)
 	}
 	return task, err
 }

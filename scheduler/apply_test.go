@@ -99,7 +99,7 @@ func TestEveryCommandIsReplayed(t *testing.T) {
 	call(0, api.TaskCall{Kind: api.CallRequestInput})
 	step(s.GiveInput(background, leased[0].ID, api.Answer{Response: []byte(`1`)}))
 	step(s.Send(background, leased[0].ID, api.TaskMessage{Message: []byte(`1`)}))
-	step(s.Rerun(background, leased[0].ID, "question of attempt 1"))
+	step(s.Rerun(background, leased[0].ID, api.Rerun{Step: "question of attempt 1"}))
 	step(s.Reassign(background, leased[0].ID, "b"))
 	step(s.ForgetExamples(background, "q", api.ExampleSelector{}))
 	call(1, api.TaskCall{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: "x"}})

@@ -66,11 +66,11 @@ func (x *tx) stop(t *task, code string) error {
 	switch {
 	case t == nil || t.Status.Terminal() || t.Worked().Stop != "" || t.CancelBy != 0 && code == api.ErrorCancelled:
 		return nil
-	case t.CancelBy != 0 && x.mayUndo(t): // it was cancelled, and has now passed its deadline
+	case t.CancelBy != 0 && t.mayUndo(): // it was cancelled, and has now passed its deadline
 		t.NeedWork().Stop = api.ErrorCancelled
 		x.save(t)
 		return nil
-	case t.Status != api.TaskRunning || code == api.ErrorDeadline && !x.mayUndo(t):
+	case t.Status != api.TaskRunning || code == api.ErrorDeadline && !t.mayUndo():
 		return x.stopped(t, code)
 	case code == api.ErrorDeadline:
 		t.Work.Stop = code
@@ -97,23 +97,25 @@ func (t *task) stopCode() string {
 func (t *task) undoing() bool { return t.Work != nil && t.Work.UndoBy != 0 }
 
 // mayUndo reports whether a task that is stopped now gets a last run.
-func (x *tx) mayUndo(t *task) bool {
-	w := t.Work
-	if w == nil || !w.Undoable || t.undoing() || w.Parked || t.queue.config.CancelGraceSeconds == 0 ||
-		t.Status == api.TaskBlocked && !t.suspended() {
-		return false
-	}
+func (t *task) mayUndo() bool {
+	return t.Work != nil && t.Work.Undoable && !t.undoing() && t.queue.config.CancelGraceSeconds > 0 &&
+		(t.Status != api.TaskBlocked || t.suspended())
+}
+
+// lastRunMillis returns how long a stopped task waits for its last run. If no agent could take it
+// now, that is only as long as a restart takes.
+func (x *tx) lastRunMillis(t *task) int64 {
 	for _, a := range x.s.agents {
-		if !a.draining.Load() && slices.Contains(a.config.Queues, t.queue.name) {
-			return true
+		if !t.Work.Parked && !a.draining.Load() && slices.Contains(a.config.Queues, t.queue.name) {
+			return api.MaxUndoMillis
 		}
 	}
-	return false
+	return int64(t.queue.config.CancelGraceSeconds) * 1000
 }
 
 // stopped queues a task that no agent works on any more for its last run, or else ends it.
 func (x *tx) stopped(t *task, code string) error {
-	if !x.mayUndo(t) {
+	if !t.mayUndo() {
 		status, failure := t.stopOutcome(code, nil)
 		return x.end(t, status, failure)
 	}
@@ -122,7 +124,7 @@ func (x *tx) stopped(t *task, code string) error {
 		x.attemptEnded(t, api.AttemptReleased, nil)
 	}
 	w := t.Work
-	t.Series, w.Stop, w.UndoBy, w.Asking = 0, code, x.now+api.MaxUndoMillis, nil
+	t.Series, w.Stop, w.UndoBy, w.Asking, w.NeedsTurn = 0, code, x.now+x.lastRunMillis(t), nil, ""
 	x.event(t, "undoing")
 	x.queue(t)
 	return nil

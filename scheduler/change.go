@@ -138,6 +138,9 @@ func (x *tx) changeTask(c *commands.ChangeTasks, t *task) error {
 // queued, but keeps its position among the tasks of the same priority.
 func (x *tx) update(t *task, c *commands.ChangeTasks) error {
 	n, err := x.changeBody(t, func(n *api.NewTask) { c.Update(n, false) })
+	if err == nil {
+		err = x.moveInheritedDeadlines(t, n.Deadline)
+	}
 	if err != nil {
 		return err
 	}
@@ -181,4 +184,24 @@ func (x *tx) changeBody(t *task, change func(*api.NewTask)) (api.NewTask, error)
 		x.batch.PutRow(commands.TableBody, t.id[:], body)
 	}
 	return n, nil
+}
+
+// moveInheritedDeadlines gives the new deadline of a task to the descendants that have its old one.
+func (x *tx) moveInheritedDeadlines(t *task, deadline api.Timestamp) error {
+	if t.new.Deadline == 0 || t.new.Deadline == deadline {
+		return nil
+	}
+	for _, child := range x.s.withCalled(t, nil)[1:] {
+		if child.new.Deadline != t.new.Deadline {
+			continue
+		}
+		n, err := x.changeBody(child, func(n *api.NewTask) { n.Deadline = deadline })
+		if err != nil {
+			return err
+		}
+		child.new.Deadline = deadline
+		child.setTerms(&n)
+		x.save(child)
+	}
+	return nil
 }

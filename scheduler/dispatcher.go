@@ -112,6 +112,7 @@ type (
 		avoiding    bool     // whether comparison leaves out the agents that release the task again and again
 		fresh       bool     // whether it is in queue.fresh
 		countsAsRun bool     // see countRun
+		hasTurn     string   // see giveTurn
 		chosenBy    *poll    // last poll that chose it; only this poll may make it ready again
 		steps       int      // how often its similarity margin was widened
 		widenAt     int64
@@ -341,5 +342,5 @@ func (q *queue) limited(t *task, now int64) (all, this bool) {
 		return true, true
 	}
 	all, this = q.limits.check(t.new.FairnessKey, q.counts[api.TaskRunning]+q.reserved, now)
-	return all, this || q.limits.runsFull(t)
+	return all, this || q.limits.runsFull(t) || q.limits.lacksTurn(t, now)
 }

@@ -197,6 +197,8 @@ func (t *task) waitingReason() string {
 	switch {
 	case t.Status != api.TaskQueued:
 		return ""
+	case t.Queued() && t.queue.ready.Held(&t.Item) && t.Worked().NeedsTurn != "":
+		return "rate limit of the step " + t.Work.NeedsTurn
 	case t.Queued() && t.queue.ready.Held(&t.Item):
 		return "limit of the fairness key"
 	}

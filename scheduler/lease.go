@@ -153,7 +153,10 @@ func (x *tx) lease(t *task, a *agent, l commands.Granted) {
 	t.LeaseExpires = x.now + int64(l.LeaseSeconds)*1000
 	t.Preferred, t.Progress = "", nil
 	if t.Work != nil {
-		t.Work.Sent = 0
+		t.Work.Sent, t.Work.NeedsTurn = 0, ""
+		if t.undoing() {
+			t.Work.UndoBy = x.now + api.MaxUndoMillis
+		}
 		if t.Work.Parked { // the attempt that has parked it keeps the reason
 			t.Failure = nil
 		}

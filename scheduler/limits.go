@@ -1,6 +1,8 @@
 package scheduler
 
 import (
+	"math"
+
 	"golang.org/x/time/rate"
 
 	"github.com/vectord/vectord/api"
@@ -17,7 +19,13 @@ type limits struct {
 	rate     *rate.Limiter // nil: no limit
 	steps    string        // that rate counts; empty: it counts leases
 	perKey   api.Fairness
-	rates    map[string]*rate.Limiter // by fairness key, if there is a limit for each key
+	rates    map[string]*rate.Limiter   // by fairness key, if there is a limit for each key
+	heldAt   map[*rate.Limiter]heldTask // the last task that has waited in the queue for a turn
+}
+
+type heldTask struct {
+	task api.TaskID
+	at   int64
 }
 
 // ratesMax is how many fairness keys have a limiter before those without leases or runs lose
@@ -26,7 +34,8 @@ const ratesMax = 10_000
 
 // newLimits returns limits that lease nothing until set is called.
 func newLimits() limits {
-	return limits{leases: map[string]int{}, runs: map[string]int{}, rates: map[string]*rate.Limiter{}}
+	return limits{leases: map[string]int{}, runs: map[string]int{}, rates: map[string]*rate.Limiter{},
+		heldAt: map[*rate.Limiter]heldTask{}}
 }
 
 // set replaces the limits. inFlight is the maximum number of leases at a time; 0
@@ -34,6 +43,7 @@ func newLimits() limits {
 func (l *limits) set(inFlight int, r api.RateLimit, perKey api.Fairness) {
 	l.inFlight, l.rate, l.steps, l.perKey = inFlight, newLimiter(r), r.Steps, perKey
 	clear(l.rates)
+	clear(l.heldAt)
 }
 
 func newLimiter(r api.RateLimit) *rate.Limiter {
@@ -78,17 +88,71 @@ func (l *limits) leaseRates(key string) (all, own *rate.Limiter) {
 	return all, own
 }
 
-// reserveStep reserves the next turn for a try of a step, and returns the milliseconds until then.
-func (l *limits) reserveStep(name, key string, now int64) (waitMillis int64) {
-	at := api.Timestamp(now).Time()
-	reserve := func(r *rate.Limiter, pattern string) {
-		if r != nil && api.MatchesStep(pattern, name) {
-			waitMillis = max(waitMillis, r.ReserveN(at, 1).DelayFrom(at).Milliseconds())
+// A try that finds its rate limit spent waits in its agent, if its turn comes within turnMillisMax
+// and no other task waits for one. Otherwise its task goes back to the queue, and is leased again
+// when it has a turn. So turns follow priorities and fairness keys, and none is promised far ahead.
+const (
+	turnMillisMax   = 3000                // the libraries keep a task for no longer than this
+	sentBackMillis  = turnMillisMax + 100 // how long a step waits before its task is queued
+	contendedMillis = 1000                // how long a held back task counts as waiting for a turn
+)
+
+// stepRates returns the limiters that count a step of a task.
+func (l *limits) stepRates(t *task, step string) (rates []*rate.Limiter) {
+	if l.rate != nil && api.MatchesStep(l.steps, step) {
+		rates = append(rates, l.rate)
+	}
+	if r := l.rateOf(t.new.FairnessKey); r != nil && api.MatchesStep(l.perKey.RateLimitPerKey.Steps, step) {
+		rates = append(rates, r)
+	}
+	return rates
+}
+
+// requestTurn returns the milliseconds until the turn of a try, and reserves it. If it returns
+// sentBackMillis, it has reserved nothing.
+func (l *limits) requestTurn(t *task, step string, now int64) (waitMillis int64) {
+	if t.hasTurn == step {
+		t.hasTurn = ""
+		return 0
+	}
+	at, rates := api.Timestamp(now).Time(), l.stepRates(t, step)
+	for _, r := range rates {
+		wait := math.Ceil(1000 * (1 - r.TokensAt(at)) / float64(r.Limit()))
+		if held := l.heldAt[r]; wait > turnMillisMax || wait > 0 && held.task != t.id && now-held.at < contendedMillis {
+			return sentBackMillis
+		}
+		waitMillis = max(waitMillis, int64(wait))
+	}
+	for _, r := range rates {
+		r.ReserveN(at, 1)
+	}
+	return waitMillis
+}
+
+// lacksTurn reports whether a task that was sent back must still wait in the queue.
+func (l *limits) lacksTurn(t *task, now int64) bool {
+	if t.Work == nil || t.Work.NeedsTurn == "" {
+		return false
+	}
+	for _, r := range l.stepRates(t, t.Work.NeedsTurn) {
+		if spent(r, now) {
+			l.heldAt[r] = heldTask{t.id, now}
+			return true
 		}
 	}
-	reserve(l.rate, l.steps)
-	reserve(l.rateOf(key), l.perKey.RateLimitPerKey.Steps)
-	return min(waitMillis, api.MaxDelayMillis)
+	return false
+}
+
+// giveTurn reserves a turn for a task that gets leased now, if it was sent back for one.
+func (l *limits) giveTurn(t *task, now int64) {
+	t.hasTurn = ""
+	if t.Work == nil || t.Work.NeedsTurn == "" {
+		return
+	}
+	t.hasTurn = t.Work.NeedsTurn
+	for _, r := range l.stepRates(t, t.hasTurn) {
+		r.ReserveN(api.Timestamp(now).Time(), 1)
+	}
 }
 
 // leadsRun reports whether the limit on the runs of a key applies to the task.
@@ -118,8 +182,12 @@ func (l *limits) runsFull(t *task) bool {
 }
 
 // lane returns the key of the lane in which a task waits. A limit holds back a whole lane. So with
-// a limit on runs, the tasks of runs that have begun need a lane of their own.
+// a limit on runs, the tasks of runs that have begun need a lane of their own, and so do tasks
+// that wait for a turn.
 func (t *task) lane() string {
+	if t.Work != nil && t.Work.NeedsTurn != "" {
+		return t.new.FairnessKey + "\x01"
+	}
 	if key := t.new.FairnessKey; t.queue.byRuns && key != "" && (!t.leadsRun() || t.Worked().Begun) {
 		return key + "\x00"
 	}
@@ -153,6 +221,7 @@ func (l *limits) rateOf(key string) *rate.Limiter {
 		if len(l.rates) >= ratesMax {
 			for other := range l.rates {
 				if l.leases[other]+l.runs[other] == 0 {
+					delete(l.heldAt, l.rates[other])
 					delete(l.rates, other)
 				}
 			}

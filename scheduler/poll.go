@@ -184,6 +184,7 @@ func (d *dispatcher) reserve(p *poll, t *task, decision *api.Decision, now int64
 	q.reserved++
 	q.limits.hold(t.new.FairnessKey)
 	q.limits.spend(t.new.FairnessKey, now)
+	q.limits.giveTurn(t, now)
 	p.agent.reserved++
 	d.turns++
 	p.agent.turn, p.agent.idleAt = d.turns, now

@@ -188,11 +188,12 @@ func (x *tx) dependAgain(again map[api.TaskID]bool) {
 	}
 }
 
-// doomed reports whether a task must not run because a task on which it depends has failed or was
-// cancelled. Dependencies that are no longer kept do not count.
+// doomed reports whether a task must not run, because its parent has given it up, or because a task
+// on which it depends has failed or was cancelled. Dependencies that are no longer kept do not
+// count.
 func (x *tx) doomed(t *task) (bool, error) {
-	if t.new.RunOnDependencyFailure {
-		return false, nil
+	if givenUp, err := x.givenUp(t); givenUp || err != nil || t.new.RunOnDependencyFailure {
+		return givenUp, err
 	}
 	for _, id := range t.new.DependsOn {
 		if x.s.tasks[id] != nil {

@@ -49,7 +49,28 @@ func (s *Scheduler) redriveChildren(ctx context.Context, id api.TaskID) error {
 }
 
 func retriable(step *journal.Step) bool {
-	return exists(step) && step.Status == api.StepFailed && !step.Handled
+	return exists(step) && step.Status == api.StepFailed && step.HandledBy == 0
+}
+
+// givenUp reports whether the parent of a failed child has gone on without it. The child's work
+// would then come on top of a fallback, or after the parent has undone its own.
+func (x *tx) givenUp(child *task) (bool, error) {
+	_, step, err := x.parentStep(child)
+	if step == nil {
+		return false, err
+	}
+	parent, err := x.anyTask(child.Work.Parent)
+	if parent == nil {
+		return false, err
+	}
+	switch w := parent.Worked(); parent.Status {
+	case api.TaskCancelled:
+		return true, nil
+	case api.TaskCompleted:
+		return step.HandledBy != 0 || step.AwaitedBy != 0 || step.InRace != 0, nil
+	default:
+		return step.HandledBy != 0 || step.Void || w.Undone, nil
+	}
 }
 
 // retrySteps prepares the steps for a redrive of a task. The task calls those children anew that
@@ -67,11 +88,7 @@ func (x *tx) retrySteps(t *task, only commands.Queues) error {
 			return err
 		case !retriable(step) || hidden(step, only):
 		case step.Kind == api.StepFunction:
-			w.StepBytes -= step.ResultBytes
-			j.Erase(step)
-			step.Status, step.StartedAt, step.EndedAt = api.StepWaiting, api.Timestamp(x.now), 0
-			step.Failures, step.Delays, step.Erased = 0, 0, false
-			j.Put(step)
+			x.resetStep(t, step)
 		case !w.Undone:
 			j.Void(w, step)
 		}
@@ -82,6 +99,17 @@ func (x *tx) retrySteps(t *task, only commands.Queues) error {
 		w.Stop, w.UndoBy = "", 0
 	}
 	return nil
+}
+
+// resetStep gives a function step all of its tries again.
+func (x *tx) resetStep(t *task, step *journal.Step) {
+	j := x.journal(t)
+	t.Work.StepBytes -= step.ResultBytes
+	t.Work.Epoch++
+	j.Erase(step)
+	step.Status, step.StartedAt, step.EndedAt, step.Until = api.StepWaiting, api.Timestamp(x.now), 0, 0
+	step.Failures, step.Delays, step.HandledBy, step.Erased = 0, 0, 0, false
+	j.Put(step)
 }
 
 // restartWork prepares a task that has ended for its next attempt.
@@ -99,7 +127,7 @@ func (x *tx) restartWork(t *task) error {
 // handled the failure, or may be doing so now.
 func (x *tx) reopenParentStep(t *task) error {
 	j, step, err := x.parentStep(t)
-	if step == nil || step.Status != api.StepFailed || step.Handled || step.Void {
+	if !retriable(step) {
 		return err
 	}
 	if parent := x.s.tasks[t.Work.Parent]; parent != nil {
@@ -115,8 +143,8 @@ func (x *tx) reopenParentStep(t *task) error {
 }
 
 // Rerun implements api.Runs.
-func (s *Scheduler) Rerun(ctx context.Context, id api.TaskID, step string) (api.Task, error) {
-	if err := api.CheckText("step", step, api.MaxNameBytes); err != nil {
+func (s *Scheduler) Rerun(ctx context.Context, id api.TaskID, r api.Rerun) (api.Task, error) {
+	if err := r.Check(); err != nil {
 		return api.Task{}, err
 	}
 	if err := s.elected(ctx); err != nil {
@@ -125,7 +153,7 @@ func (s *Scheduler) Rerun(ctx context.Context, id api.TaskID, step string) (api.
 	if _, err := s.recorded(id); err != nil { // it may have expired
 		return api.Task{}, err
 	}
-	c := commands.Rerun{TaskCommand: commands.TaskCommand{ID: id, Only: queuesOf(ctx)}, Step: step}
+	c := commands.Rerun{TaskCommand: commands.TaskCommand{ID: id, Only: queuesOf(ctx)}, Rerun: r}
 	return s.change(ctx, id, commands.EncodeJSON(commands.CommandRerun, c))
 }
 
@@ -148,7 +176,7 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 	}
 	ended := t.Status.Terminal()
 	w := t.NeedWork()
-	w.Stop, w.UndoBy, w.Undone, w.Misfits, w.Asking = "", 0, false, nil, nil
+	w.Stop, w.UndoBy, w.Misfits, w.Asking, w.NeedsTurn = "", 0, nil, nil, ""
 	t.Result, t.Failure, t.InputRequest, t.InputAnswer = nil, nil, nil, nil
 	if ended {
 		w.Version = ""
@@ -163,7 +191,12 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 		x.event(t, "rerun")
 		x.queue(t)
 	}
-	err = x.removeSteps(t, steps)
+	if c.KeepLater {
+		x.resetStep(t, steps[0])
+		err = x.toStream(t, func() error { return x.journal(t).Discard(w, c.Step, false, t.Attempt, x.now) })
+	} else {
+		err = x.removeSteps(t, steps)
+	}
 	x.save(t)
 	return nil, nil, err
 }
@@ -177,6 +210,11 @@ func (x *tx) checkRerun(t *task, c *commands.Rerun) (steps []*journal.Step, refu
 		return nil, api.Errorf(api.KindConflict, "the queue of task %s was deleted", t.id), nil
 	case t.Status == api.TaskBlocked && !t.suspended():
 		return nil, api.Errorf(api.KindConflict, "task %s waits for the tasks on which it depends", t.id), nil
+	case t.Worked().Undone:
+		return nil, api.Errorf(api.KindConflict,
+			"task %s has undone its work, so its steps and their idempotency keys no longer hold: submit a new task", t.id), nil
+	case c.Step == "" && t.undoing():
+		return nil, api.Errorf(api.KindConflict, "task %s is being stopped", t.id), nil
 	case c.Step == "" && !t.Worked().Parked:
 		return nil, api.Errorf(api.KindUnprocessable, "step: is needed, because task %s is not parked", t.id), nil
 	case c.Step == "":
@@ -187,17 +225,31 @@ func (x *tx) checkRerun(t *task, c *commands.Rerun) (steps []*journal.Step, refu
 	if !exists(first) || hidden(first, c.Only) {
 		return nil, api.Errorf(api.KindNotFound, "task %s has no step %q", t.id, c.Step), err
 	}
-	for n := first.Number; n <= t.Work.Steps; n++ {
+	if c.KeepLater {
+		return []*journal.Step{first}, checkKind(first, api.StepFunction), nil
+	}
+	for n, from := t.Work.Steps, first.Number; n >= from; n-- {
 		step, err := j.Step(n)
 		switch {
 		case err != nil:
 			return nil, nil, err
 		case hidden(step, c.Only):
 			return nil, api.Errorf(api.KindConflict, "a later step has a child in a queue that this token may not use"), nil
-		case step != nil:
-			steps = append(steps, step)
+		case step == nil:
+			continue
+		}
+		steps = append(steps, step)
+		for _, name := range step.Race { // its members come before it, and have ended with it
+			member, err := j.Named(name)
+			if err != nil {
+				return nil, nil, err
+			}
+			if exists(member) && member.Kind != api.StepTask {
+				from = min(from, member.Number)
+			}
 		}
 	}
+	slices.Reverse(steps)
 	return steps, nil, nil
 }
 

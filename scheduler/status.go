@@ -155,7 +155,7 @@ func (x *tx) unblock(t *task) { x.schedule(t, int64(t.new.RunAt)) }
 // Otherwise it is tried again after the given backoff in milliseconds. A negative value stands for
 // the queue's backoff.
 func (x *tx) fail(t *task, failure api.TaskError, final bool, backoff int64) error {
-	if t.CancelBy != 0 && crashed(&failure) && x.mayUndo(t) {
+	if t.CancelBy != 0 && crashed(&failure) && t.mayUndo() {
 		return x.stopped(t, t.stopCode())
 	}
 	if final || t.Series >= t.limit() || t.CancelBy != 0 {

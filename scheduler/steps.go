@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -236,7 +235,7 @@ func (x *tx) record(t *task, c *commands.Call) (out api.CallOutcome, err error) 
 			out.RetryInMS[n.Name] = max(int64(step.Until)-x.now, 1)
 		}
 	}
-	return out, x.markHandled(j, c.Steps)
+	return out, markHandled(j, c.Steps, stored)
 }
 
 // exists reports whether a step that was read by its name still has this name.
@@ -372,20 +371,22 @@ func (x *tx) newStep(t *task, j journal.Writer, n *api.NewStep) *journal.Step {
 }
 
 // markHandled marks the failed steps whose errors the given steps handle.
-func (x *tx) markHandled(j journal.Writer, steps []api.NewStep) error {
-	var names []string
+func markHandled(j journal.Writer, steps []api.NewStep, stored map[string]*journal.Step) error {
+	marked := map[string]bool{}
 	for i := range steps {
-		names = append(names, steps[i].Handles...)
-	}
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		step, err := j.Named(name)
-		if err != nil {
-			return err
-		}
-		if exists(step) && step.Status == api.StepFailed && !step.Handled {
-			step.Handled = true
-			j.Put(step)
+		for _, name := range steps[i].Handles {
+			if marked[name] {
+				continue
+			}
+			marked[name] = true
+			step, err := j.Named(name)
+			if err != nil {
+				return err
+			}
+			if retriable(step) {
+				step.HandledBy = stored[steps[i].Name].Number
+				j.Put(step)
+			}
 		}
 	}
 	return nil
@@ -401,6 +402,6 @@ func (x *tx) progressed(t *task) {
 	t.Series, t.Releases, t.failedBy = 1, len(t.Declined), nil
 	w.Crashes, w.DelayedSince, w.Misfits = 0, 0, nil
 	if w.UndoBy != 0 {
-		w.UndoBy = x.now + api.MaxUndoMillis
+		w.UndoBy, t.Failure = x.now+api.MaxUndoMillis, nil
 	}
 }

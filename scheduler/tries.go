@@ -22,7 +22,7 @@ func (x *tx) storeTry(t *task, j journal.Writer, n *api.NewStep, step *journal.S
 	step.Attempt, step.Type = t.Attempt, n.Type
 	w.Undone = w.Undone || w.UndoBy != 0
 	if n.Running {
-		x.beginTry(step, n.DelayMS)
+		x.beginTry(t, step, n.DelayMS)
 		j.Put(step)
 		return nil
 	}
@@ -53,8 +53,10 @@ func (x *tx) storeTry(t *task, j journal.Writer, n *api.NewStep, step *journal.S
 }
 
 // beginTry lets a try begin, unless it must wait for its turn under a rate limit. See admitSteps.
-func (x *tx) beginTry(step *journal.Step, waitMillis int64) {
+func (x *tx) beginTry(t *task, step *journal.Step, waitMillis int64) {
 	switch {
+	case waitMillis > turnMillisMax:
+		step.Status, step.Until, t.Work.NeedsTurn = api.StepWaiting, api.Timestamp(x.now+waitMillis), step.Name
 	case waitMillis > 0:
 		step.Status, step.Until, step.Admitted = api.StepWaiting, api.Timestamp(x.now+waitMillis), true
 	case !step.Admitted || int64(step.Until) <= x.now:
@@ -114,8 +116,9 @@ func (s *Scheduler) admitSteps(c *api.TaskCall) ([]api.NewStep, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !exists(step) || !step.Admitted && !step.Status.Ended() {
-			n.DelayMS = t.queue.limits.reserveStep(n.Name, t.new.FairnessKey, s.now())
+		repeated := exists(step) && step.Status == api.StepRunning && step.Attempt == t.Attempt
+		if !exists(step) || !step.Admitted && !step.Status.Ended() && !repeated {
+			n.DelayMS = t.queue.limits.requestTurn(t, n.Name, s.now())
 		}
 	}
 	return steps, nil

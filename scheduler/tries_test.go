@@ -93,3 +93,66 @@ func TestFailedTryLeavesStream(t *testing.T) {
 		}
 	})
 }
+
+func TestRedriveSkipsChildrenThatWereGivenUp(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		parent := h.start(api.NewTask{})
+		children := h.record(parent, child("card"), child("mail"))
+		h.waitFor(parent, "card")
+		h.failWith(h.next(), "x", true)
+		parent = h.next()
+		h.record(parent, handling(returned("transfer", "1"), "card"))
+		h.complete(parent)
+		h.failWith(h.next(), "x", true) // nobody has waited for it
+		_, err := h.s.Redrive(background, "q", nil)
+		h.must(err)
+		h.wantStatus(children[0], api.TaskFailed)
+		h.wantStatus(children[1], api.TaskQueued)
+	})
+}
+
+func TestRepeatedHeartbeatTakesOneTurn(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("q", func(c *api.QueueConfig) { c.RateLimit = api.RateLimit{PerSecond: 0.001, Burst: 2, Steps: "*"} })
+	h.agent("a", 1, "q")
+	task := h.start(api.NewTask{})
+	for i, name := range []string{"first", "first", "second", "third"} {
+		wait := h.retryIn(task, api.NewStep{Name: name, StepTry: api.StepTry{Running: true}})
+		if (wait > 0) != (name == "third") {
+			t.Fatalf("heartbeat %d must wait for %d ms", i, wait)
+		}
+	}
+}
+
+// TestTurnsFollowPriorities lets many tasks ask for a turn each second, and then an urgent one.
+func TestTurnsFollowPriorities(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("q", func(c *api.QueueConfig) { c.RateLimit = api.RateLimit{PerSecond: 1, Burst: 1, Steps: "model"} })
+	h.agent("a", 100, "q")
+	begin := api.NewStep{Name: "model", StepTry: api.StepTry{Running: true}}
+	ask := func(n api.NewTask) (api.TaskID, int64) {
+		task := h.start(n)
+		wait := h.retryIn(task, begin)
+		if wait > turnMillisMax {
+			h.waitFor(task, "model")
+		}
+		return task.ID, wait
+	}
+	for i := range int64(20) {
+		if _, wait := ask(api.NewTask{}); wait != min(1000*i, sentBackMillis) {
+			t.Fatalf("task %d waits for %d ms", i, wait)
+		}
+	}
+	urgent, _ := ask(api.NewTask{Priority: new(9)})
+	h.pass(sentBackMillis)
+	if _, wait := ask(api.NewTask{}); wait != sentBackMillis {
+		t.Fatalf("a new task overtakes the others, and waits for %d ms", wait)
+	}
+	h.pass(20_000) // as in a pause
+	leased := h.lease("a", 100)
+	if len(leased) != 1 || leased[0].ID != urgent || h.retryIn(leased[0], begin) != 0 {
+		t.Fatalf("got %+v", leased)
+	}
+}

@@ -148,7 +148,7 @@ func TestRerun(t *testing.T) {
 		task := h.start(api.NewTask{})
 		f := func(step string, want api.Kind) {
 			t.Helper()
-			if _, err := h.s.Rerun(background, task.ID, step); err == nil || api.KindOf(err) != want {
+			if _, err := h.s.Rerun(background, task.ID, api.Rerun{Step: step}); err == nil || api.KindOf(err) != want {
 				t.Fatalf("a rerun from %q: %v", step, err)
 			}
 		}
@@ -161,7 +161,7 @@ func TestRerun(t *testing.T) {
 		h.waitFor(task, "c")
 		f("", api.KindUnprocessable)
 		f("other", api.KindNotFound)
-		_, err := h.s.Rerun(background, task.ID, "b")
+		_, err := h.s.Rerun(background, task.ID, api.Rerun{Step: "b"})
 		h.must(err)
 		if durable {
 			h.reopen()
@@ -198,6 +198,82 @@ func TestParkedTaskWaitsForAnotherVersion(t *testing.T) {
 		h.record(h.next(), returned("b", "2"))
 		if got := h.task(task.ID); got.Parked || got.Error != nil || got.Version != "3" {
 			t.Fatalf("got %+v", got)
+		}
+	})
+}
+
+func TestRerunFromRace(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{})
+		h.record(task, returned("a", "1"), asking("ask"), api.NewStep{Name: "nap", SleepMS: 1}, api.NewStep{Name: "first", Race: []string{"ask", "nap"}})
+		h.waitFor(task, "first")
+		h.pass(1)
+		_, err := h.s.Rerun(background, task.ID, api.Rerun{Step: "first"})
+		h.must(err)
+		h.wantSteps(task.ID, "a completed 1")
+	})
+}
+
+func TestRerunKeepsLaterSteps(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{MaxAttempts: 1})
+		h.record(task, raised("page 1", 0))
+		h.record(task, handling(returned("page 2", "2"), "page 1"))
+		h.failWith(task, "x", true)
+		_, err := h.s.Rerun(background, task.ID, api.Rerun{Step: "page 1", KeepLater: true})
+		h.must(err)
+		h.record(h.next(), returned("page 1", "1"))
+		h.wantSteps(task.ID, "page 1 completed 1, page 2 completed 2")
+	})
+}
+
+// TestLastRunOutlastsRestart cancels a task while its only agent is away.
+func TestLastRunOutlastsRestart(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		cancelled := func() api.TaskID {
+			h.agent("a", 1, "q")
+			task := h.start(api.NewTask{})
+			h.record(task, returned("book", "1"), asking("ok"))
+			h.waitFor(task, "ok")
+			h.must(h.s.RemoveAgent(background, "a"))
+			_, err := h.s.Cancel(background, task.ID)
+			h.must(err)
+			return task.ID
+		}
+		id := cancelled()
+		h.pass(29_999)
+		h.agent("a", 1, "q")
+		task := h.next()
+		h.pass(1000)
+		h.record(task, returned("unbook", "1"))
+		h.failWith(task, api.ErrorCancelled, true)
+		if _, err := h.s.Rerun(background, id, api.Rerun{Step: "ok"}); err == nil || api.KindOf(err) != api.KindConflict {
+			t.Fatalf("a rerun without the booking: %v", err)
+		}
+
+		id = cancelled()
+		h.pass(30_000)
+		if got := h.task(id); got.Status != api.TaskCancelled || got.Error.Code != api.ErrorNotUndone {
+			t.Fatalf("without an agent: %+v", got)
+		}
+	})
+}
+
+func TestChildrenFollowDeadline(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		parent := h.start(api.NewTask{Type: "parent", Deadline: api.Timestamp(h.now + 1000)})
+		h.record(parent, child("running"), child("queued"))
+		h.waitFor(parent, "running", "queued")
+		running, later := h.next(), api.Timestamp(h.now+2000)
+		_, _, err := h.s.ChangeTasks(background, api.TaskChange{Select: api.TaskScroll{Type: "parent"}, Action: api.UpdateTasks, Deadline: later})
+		h.must(err)
+		if durable {
+			h.reopen()
+		}
+		h.pass(1000)
+		h.complete(running)
+		if queued := h.next(); queued.Deadline != later {
+			t.Fatalf("got %+v", queued)
 		}
 	})
 }

@@ -53,7 +53,7 @@ func (a *tasksAPI) routes() []route {
 		{"POST", "/tasks/{task}/release", permissionWrite, scopeQueues, scheduled(ofTask(a.taskCall(rest.ReadCall[rest.Release])))},
 		{"POST", "/tasks/{task}/input", permissionWrite, scopeQueues, scheduled(ofTask(alsoTakes(rest.ReadOwn[rest.Input], a.giveInput)))},
 		{"POST", "/tasks/{task}/messages", permissionWrite, scopeQueues, scheduled(ofTask(alsoTakes(rest.ReadOwn[rest.TaskMessage], a.send)))},
-		{"POST", "/tasks/{task}/rerun", permissionMaintain, scopeQueues, scheduled(ofTask(alsoTakes(optional(rest.ReadOwn[rest.Rerun]), a.rerun)))},
+		{"POST", "/tasks/{task}/rerun", permissionMaintain, scopeQueues, scheduled(ofTask(alsoTakes(optional(rest.ReadOwn[api.Rerun]), a.rerun)))},
 		{"POST", "/tasks/{task}/cancel", permissionWrite, scopeQueues, scheduled(ofTask(a.cancelTask))},
 		{"GET", "/tasks/{task}/steps", permissionRead, scopeQueues, scheduled(ofTask(a.getSteps))},
 		{"GET", "/tasks/{task}/logs", permissionRead, scopeQueues, scheduled(ofTask(a.getLogs))},
@@ -256,8 +256,8 @@ func (a *tasksAPI) send(r *request, id api.TaskID, b rest.TaskMessage) error {
 	return replyTask(r, task, err, false)
 }
 
-func (a *tasksAPI) rerun(r *request, id api.TaskID, b rest.Rerun) error {
-	task, err := a.of(r).Rerun(r.ctx, id, b.Step)
+func (a *tasksAPI) rerun(r *request, id api.TaskID, b api.Rerun) error {
+	task, err := a.of(r).Rerun(r.ctx, id, b)
 	return replyTask(r, task, err, false)
 }
 

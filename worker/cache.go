@@ -38,7 +38,7 @@ func (k *knownSteps) update(t *api.Task) (known []api.StepRange, complete bool) 
 	}
 	gaps := []int{k.steps + 1}
 	for name, step := range k.byName {
-		if !step.Status.Ended() || step.Status == api.StepFailed && !step.Handled {
+		if !step.Status.Ended() || step.Status == api.StepFailed && step.HandledBy == 0 {
 			gaps = append(gaps, step.Number)
 			k.remove(name)
 		}

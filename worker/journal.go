@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -18,14 +19,14 @@ const (
 	// all.
 	linger = 2 * time.Millisecond
 	// errorPatience is how long a replay waits for another goroutine to reach a stored error.
-	errorPatience = 100 * time.Millisecond
+	errorPatience = 500 * time.Millisecond
 )
 
 // journal is what one run of a function has done with its steps. The mutex of its task guards it.
 type journal struct {
 	used      map[string]bool // names of the steps of this run
 	asked     map[string]int  // how often this run has asked each question without a name, by its digest
-	unraised  []*api.Step     // stored errors of function steps that this run has not reached, the earliest first
+	unraised  []*api.Step     // errors that earlier runs may have seen and this one has not; see compareErrors
 	seen      []*api.Step     // failed steps whose errors the function has got, and that are not handled
 	lastError api.Timestamp   // the end of the last step that has left unraised
 	replays   int             // stored steps that this run has not reached; 0 once it has got beyond them
@@ -48,11 +49,16 @@ func (j *journal) replay(stored map[string]*api.Step) {
 		if step.Status.Ended() {
 			j.replays++
 		}
-		if step.Kind == api.StepFunction && step.Status == api.StepFailed {
+		if step.Status == api.StepFailed && (step.Kind == api.StepFunction || step.HandledBy != 0) {
 			j.unraised = append(j.unraised, step)
 		}
 	}
-	slices.SortFunc(j.unraised, func(a, b *api.Step) int { return cmp.Or(cmp.Compare(a.EndedAt, b.EndedAt), a.Number-b.Number) })
+	slices.SortFunc(j.unraised, compareErrors)
+}
+
+// compareErrors orders failed steps as the function has seen them, and the unhandled ones last.
+func compareErrors(a, b *api.Step) int {
+	return cmp.Or(cmp.Or(a.HandledBy, math.MaxInt32)-cmp.Or(b.HandledBy, math.MaxInt32), cmp.Compare(a.EndedAt, b.EndedAt), a.Number-b.Number)
 }
 
 // begin claims the name of a step, and returns the step. It has no number if it is not stored. The
@@ -87,6 +93,7 @@ func (t *task) begin(ctx context.Context, name string, kind api.StepKind, undo b
 		t.mayUndo = t.mayUndo || undo
 		return nil, context.Cause(t.ctx)
 	case t.info.Undoing && !undo:
+		t.outbox.addLog(api.Output{Level: "warning", Log: fmt.Sprintf("%q does not start: the task was stopped, so only steps with Undo do", name)})
 		return nil, ErrCancelled
 	case ctx.Err() != nil && !undo:
 		return nil, context.Cause(ctx)
@@ -118,7 +125,7 @@ func (t *task) awaitEarlierErrors(step *api.Step) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	end := time.Now().Add(errorPatience)
-	for len(t.unraised) > 0 && (step == nil || slices.Index(t.unraised, step) > 0) {
+	for len(t.unraised) > 0 && (step == nil || compareErrors(t.unraised[0], step) < 0) {
 		if time.Now().After(end) { // the function no longer has that step
 			t.unraised = t.unraised[1:]
 			continue
@@ -141,7 +148,7 @@ func (t *task) awaitEarlierErrors(step *api.Step) {
 func (t *task) saw(step *api.Step) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !step.Handled && !slices.Contains(t.seen, step) {
+	if step.HandledBy == 0 && !slices.Contains(t.seen, step) {
 		t.seen = append(t.seen, step)
 	}
 }

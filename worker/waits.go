@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -248,20 +249,27 @@ func Gather[T any](ctx context.Context, children ...Child) ([]T, error) {
 		return nil, err
 	}
 	var open []string
+	var failed []*api.Step
 	for _, child := range children {
 		if step := t.known.byName[child.Name]; step == nil || !step.Status.Ended() {
 			open = append(open, child.Name)
+		} else if step.Status != api.StepCompleted {
+			failed = append(failed, step)
 		}
 	}
 	if len(open) > 0 { // also in a last run, so that children have stopped before their work is undone
 		return nil, t.suspend(ctx, open...)
+	}
+	slices.SortFunc(failed, compareErrors)
+	for _, step := range failed {
+		t.awaitEarlierErrors(step)
 	}
 	results, errs := make([]T, len(children)), make([]error, len(children))
 	for i, child := range children {
 		switch step := t.known.byName[child.Name]; {
 		case step.Status == api.StepCompleted:
 			results[i], errs[i] = storedOutcome[T](t, step)
-		case t.info.Undoing && !step.Handled:
+		case t.info.Undoing && step.HandledBy == 0:
 			return nil, ErrCancelled
 		default:
 			t.saw(step)

@@ -41,8 +41,14 @@ func (c *queuesListCmd) Run(s *session, server *client.Client) error {
 		if q.OldestMS > 0 {
 			oldest = terminal.InOneUnit(time.Duration(q.OldestMS) * time.Millisecond)
 		}
+		parked := 0
+		for _, version := range q.Versions {
+			parked += version.Parked
+		}
 		if q.Config.Halted() {
 			state = "paused"
+		} else if parked > 0 {
+			state = fmt.Sprint(parked, " parked")
 		}
 		if err := list.add(q, q.Name, waiting, q.Counts[api.TaskRunning], q.Counts[api.TaskFailed], oldest, q.Agents, state); err != nil {
 			return err
@@ -66,7 +72,19 @@ func (c *queuesShowCmd) Run(s *session, server *client.Client) error {
 	if c.JSON {
 		return c.listing(s).add(queue)
 	}
-	return fieldsOf(s, queue)
+	versions := queue.Versions
+	queue.Versions = nil
+	if err := fieldsOf(s, queue); err != nil || len(versions) == 0 {
+		return err
+	}
+	fmt.Fprintln(s.Stdout)
+	list := c.listing(s, "VERSION", "AGENTS", "UNFINISHED", "PARKED")
+	for _, v := range versions {
+		if err := list.add(v, v.Version, v.Agents, v.Tasks, v.Parked); err != nil {
+			return err
+		}
+	}
+	return list.end("")
 }
 
 type queuesPauseCmd struct {
@@ -116,9 +134,9 @@ func (c *agentsListCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	list := c.listing(s, "AGENT", "STATUS", "TASKS", "CAPACITY", "COMPLETED", "FAILED", "SEEN", "QUEUES")
+	list := c.listing(s, "AGENT", "STATUS", "TASKS", "CAPACITY", "COMPLETED", "FAILED", "SEEN", "VERSION", "QUEUES")
 	for _, a := range agents {
-		if err := list.add(a, a.ID, a.Status, a.InFlight, a.Capacity, a.Completed, a.Failed, age(a.LastSeen), strings.Join(a.Queues, " ")); err != nil {
+		if err := list.add(a, a.ID, a.Status, a.InFlight, a.Capacity, a.Completed, a.Failed, age(a.LastSeen), a.Version, strings.Join(a.Queues, " ")); err != nil {
 			return err
 		}
 	}

@@ -136,6 +136,8 @@ func remark(t *api.Task) string {
 	switch {
 	case t.Status == api.TaskInputRequired:
 		return string(t.InputRequest)
+	case t.Undoing:
+		return "stopped, and may undo its work"
 	case t.Parked && t.Error != nil:
 		return "parked: " + t.Error.Message
 	case t.Error != nil && t.Status != api.TaskCompleted:
@@ -562,6 +564,7 @@ func (c *tasksSendCmd) Run(s *session, server *client.Client) error {
 type tasksRerunCmd struct {
 	Task        api.TaskID `arg:"" help:"Id of the task."`
 	Step        string     `arg:"" optional:"" help:"Name of the first step to run again, as tasks show lists it."`
+	KeepLater   bool       `help:"Run only this step again, and keep the later ones."`
 	serverFlags `embed:""`
 }
 
@@ -577,7 +580,7 @@ parked task tries again with all of its steps.`
 
 // Run queues the task again.
 func (c *tasksRerunCmd) Run(s *session, server *client.Client) error {
-	task, err := server.Tasks().Rerun(s.Ctx, c.Task, c.Step)
+	task, err := server.Tasks().Rerun(s.Ctx, c.Task, api.Rerun{Step: c.Step, KeepLater: c.KeepLater})
 	return printStatus(s, &task, err)
 }
 

@@ -228,11 +228,11 @@ func (o *ownQueues) Send(ctx context.Context, id api.TaskID, m api.TaskMessage) 
 	return o.all.Send(ctx, id, m)
 }
 
-func (o *ownQueues) Rerun(ctx context.Context, id api.TaskID, step string) (api.Task, error) {
+func (o *ownQueues) Rerun(ctx context.Context, id api.TaskID, r api.Rerun) (api.Task, error) {
 	if t, err := o.task(token.QueueSubmit, id); err != nil {
 		return t, err
 	}
-	return o.all.Rerun(o.within(ctx, token.QueueSubmit), id, step)
+	return o.all.Rerun(o.within(ctx, token.QueueSubmit), id, r)
 }
 
 func (o *ownQueues) Task(id api.TaskID) (api.Task, error) { return o.task(token.QueueRead, id) }

@@ -116,8 +116,8 @@ func (x tasks) Send(ctx context.Context, id api.TaskID, m api.TaskMessage) (api.
 	return call(ctx, x.g, func(ctx context.Context) (api.Task, error) { return x.next.Send(ctx, id, m) }, &m)
 }
 
-func (x tasks) Rerun(ctx context.Context, id api.TaskID, step string) (api.Task, error) {
-	return call(ctx, x.g, func(ctx context.Context) (api.Task, error) { return x.next.Rerun(ctx, id, step) })
+func (x tasks) Rerun(ctx context.Context, id api.TaskID, r api.Rerun) (api.Task, error) {
+	return call(ctx, x.g, func(ctx context.Context) (api.Task, error) { return x.next.Rerun(ctx, id, r) })
 }
 
 func (x tasks) Get(ctx context.Context, id api.TaskID) (api.Task, error) {

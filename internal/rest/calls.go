@@ -119,14 +119,6 @@ func (b *TaskMessage) Check() error {
 	return b.TaskMessage.Check()
 }
 
-// Rerun is the body of POST /tasks/{task}/rerun.
-type Rerun struct {
-	Step string `json:"step,omitempty"`
-}
-
-// Check returns an error unless the body is valid.
-func (b *Rerun) Check() error { return api.CheckText("step", b.Step, api.MaxNameBytes) }
-
 // FormatStepRanges returns ranges in the form of the parameter known, such as "1-57,59-400".
 func FormatStepRanges(ranges []api.StepRange) string {
 	texts := make([]string, len(ranges))

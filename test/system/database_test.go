@@ -413,7 +413,7 @@ func (t *transcript) runs() {
 	call.Steps = []api.NewStep{{Name: "plan", StepTry: api.StepTry{Result: []byte(`1`)}}}
 	t.ok("Tasks.Send", of(tasks.Send(ctx, task, api.TaskMessage{Message: []byte(`1`)})), "UnreadMessages:1")
 	t.fails("Tasks.Send", of(tasks.Send(ctx, task, api.TaskMessage{Message: []byte(`{`)})), api.KindInvalid)
-	t.fails("Tasks.Rerun", of(tasks.Rerun(ctx, task, "plan")), api.KindConflict)
+	t.fails("Tasks.Rerun", of(tasks.Rerun(ctx, task, api.Rerun{Step: "plan"})), api.KindConflict)
 	t.ok("Tasks.CallOne", of(tasks.CallOne(ctx, call)))
 	t.ok("Tasks.Run", of(tasks.Run(ctx, task, 0)), "running")
 	t.ok("Tasks.CallOne", of(tasks.CallOne(ctx, api.TaskCall{Kind: api.CallComplete, ID: task, LeaseID: call.LeaseID, Result: []byte(`2`)})))
@@ -425,8 +425,8 @@ func (t *transcript) runs() {
 	t.ok("Tasks.Stream", of(last.Type, err), string(api.StreamEnd))
 	err = tasks.RunStream(ctx, task, 0, func(e api.StreamEvent) error { last = e; return nil })
 	t.ok("Tasks.RunStream", of(last.Status, err), "completed")
-	t.fails("Tasks.Rerun", of(tasks.Rerun(ctx, task, "absent")), api.KindNotFound)
-	t.ok("Tasks.Rerun", of(tasks.Rerun(ctx, task, "plan")), "queued")
+	t.fails("Tasks.Rerun", of(tasks.Rerun(ctx, task, api.Rerun{Step: "absent"})), api.KindNotFound)
+	t.ok("Tasks.Rerun", of(tasks.Rerun(ctx, task, api.Rerun{Step: "plan"})), "queued")
 	t.ok("Tasks.Cancel", of(tasks.Cancel(ctx, task)))
 
 	ignore := func(api.TaskEvent) error { return nil }

@@ -49,7 +49,7 @@ test('a long wait leaves room for the work', needsModel, async (t) => {
     const {server, root, task} = await begin(t);
     await task.steps({name: 'plan'}, {name: 'rest', sleep_ms: 7 * 86_400_000});
     await task.act('release', {wait_for: ['rest']});
-    const {page} = await open(t, pageOf(server));
+    const {page} = await open(t, pageOf(server, 'agents')); // it reads no clock, which is 0 while it is being set
     await page.clock.setFixedTime(Date.now() + 86_400_000);
     await go(page, `tasks/${root}`);
     await region(page, 'Now').getByText('wakes up in 6 days').waitFor();

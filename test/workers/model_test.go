@@ -90,8 +90,11 @@ func (g *generator) program(depth int) []any {
 }
 
 func (g *generator) leaf(name string) []any {
-	if g.IntN(5) == 0 {
+	switch g.IntN(15) {
+	case 0, 1, 2:
 		return []any{"sleep", name, 1 + g.IntN(20)}
+	case 3:
+		return []any{"ask", name, map[string]any{"name": name, "timeout_ms": 1 + g.IntN(20)}}
 	}
 	work := []any{"pause", g.IntN(3) * 5}
 	if g.crashes < crashesMax && g.IntN(30) == 0 {

@@ -327,7 +327,7 @@ func (s *scene) send() {
 
 // rerun runs a task again from a step=.
 func (s *scene) rerun() {
-	_, err := s.c.Tasks().Rerun(s.ctx, s.id(), s.arg("step"))
+	_, err := s.c.Tasks().Rerun(s.ctx, s.id(), api.Rerun{Step: s.arg("step")})
 	testutil.Must(s.t, err)
 }
 

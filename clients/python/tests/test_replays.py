@@ -2,6 +2,7 @@
 
 import asyncio
 import collections
+import dataclasses
 import datetime
 import decimal
 import math
@@ -80,6 +81,8 @@ def test_client_of_openai(client: vectord.Client, queue: str, status: int, reque
 
 
 class Declined(Exception):
+    __slots__ = ("cents",)
+
     def __init__(self, card: str, *, cents: int) -> None:
         super().__init__(f"{card} is declined")
         self.cents, self.lock = cents, threading.Lock()
@@ -169,3 +172,103 @@ def test_finally_does_not_undo_for_a_wait(client: vectord.Client, queue: str) ->
     with worker_of(queue, main):
         client.tasks.result(client.tasks.submit(queue), timeout=GIVE_UP_SECONDS)
     assert calls == ["work", "clean"]
+
+
+def decline() -> None:
+    raise Declined("visa", cents=9)
+
+
+@pytest.mark.parametrize("kind", ["gather", "group"])
+@pytest.mark.parametrize("other", ["child", "question", "step"])
+def test_first_error_wins_in_each_run(client: vectord.Client, queue: str, kind: str, other: str) -> None:
+    """The other branch fails or goes on later, but a replay reaches it first."""
+    calls: list[str] = []
+
+    def hotel() -> None:
+        raise vectord.Fail("no rooms")
+
+    async def pack() -> None:
+        calls.append("pack")
+        await asyncio.Event().wait()
+
+    async def branch(task: AsyncRunningTask) -> None:
+        if other == "child":
+            await task.call("hotel", hotel)
+        elif other == "question":
+            await task.ask("Anyone?", timeout=0)
+        elif kind == "group":
+            await task.step("pack", pack)
+
+    async def main(task: AsyncRunningTask) -> None:
+        try:
+            if kind == "gather":
+                await asyncio.gather(branch(task), task.step("card", decline, policy=ONCE))
+            else:
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(branch(task))
+                    group.create_task(task.step("card", decline, policy=ONCE))
+        except* Declined:
+            await task.step("transfer", calls.append, "transfer")
+        except* Exception:
+            await task.step("voucher", calls.append, "voucher")
+        await task.call("later", done)
+        await task.sleep("again", 0)
+
+    with worker_of(queue, main, hotel, done):
+        client.tasks.result(client.tasks.submit(queue, type="main"), timeout=GIVE_UP_SECONDS)
+    assert calls == ["pack"] * ((kind, other) == ("group", "step")) + ["transfer"]
+
+
+def done() -> None:
+    pass
+
+
+@pytest.mark.parametrize("kind", ["gather", "group"])
+def test_all_branches_undo(client: vectord.Client, queue: str, kind: str) -> None:
+    calls: list[str] = []
+
+    async def book(task: AsyncRunningTask, name: str, undo_steps: int) -> None:
+        await task.step(name, done)
+        try:
+            await task.ask(name)
+        except vectord.Stopped:
+            for n in range(undo_steps):
+                await task.step(f"undo {name} {n}", calls.append, f"{name} {n}")
+            raise
+
+    async def main(task: AsyncRunningTask) -> None:
+        branches = book(task, "a", 1), book(task, "b", 4)
+        if kind == "gather":
+            await asyncio.gather(*branches)
+        else:
+            async with asyncio.TaskGroup() as group:
+                for branch in branches:
+                    group.create_task(branch)
+
+    with worker_of(queue, main):
+        task = client.tasks.submit(queue)
+        eventually("the questions", lambda: client.tasks.get(task).status == "input_required")
+        client.tasks.cancel(task)
+        assert (end_of(client, task).status, client.tasks.get(task).error) == ("cancelled", None)
+    assert sorted(calls) == ["a 0", "b 0", "b 1", "b 2", "b 3"]
+
+
+@dataclasses.dataclass
+class Price:
+    item: str = ""
+    cents: int = 0
+
+
+@pytest.mark.parametrize("stored", [{"item": "tea"}, {"item": "tea", "cents": 0, "euros": 7}, {"euros": 7}])
+def test_renamed_field_parks(client: vectord.Client, queue: str, stored: dict[str, Any]) -> None:
+    """New code may add a field or remove one."""
+
+    def main(task: RunningTask) -> None:
+        task.step("price", lambda: stored, returns=Price if task.attempt > 1 else None)
+        if task.attempt == 1:
+            raise vectord.Retry(after=0)
+
+    with worker_of(queue, main):
+        id = client.tasks.submit(queue)
+        eventually("an end", lambda: (task := client.tasks.get(id)).parked or task.status == "completed")
+        assert bool(client.tasks.get(id).parked) == ("item" not in stored)

@@ -123,7 +123,7 @@ export class Attempt {
         clearTimeout(this.abandonTimer);
         if (this.active) {
             const message = `the function was abandoned, because it went on after this: ${messageOf(this.signal.reason)}`;
-            this.outbox.log(stringify({log: shorten(message, logBytesMax), level: 'warning'}));
+            this.warn(message);
             this.host.warn(`${this.title}: ${message}; pass task.signal to the calls that it waits for`);
             this.host.abandoned(ended);
         }
@@ -227,6 +227,7 @@ export class Attempt {
     }
 
     suspend(wait: Outcome): void {
+        if (this.isStillUndoing && this.verdict === cancelled) this.verdict = wait;
         this.interrupt(wait, this.closed ?? new Suspended('the function ends here, and runs again when its wait is over'));
     }
 
@@ -296,6 +297,16 @@ export class Attempt {
     /** The task was cancelled or has passed its deadline, and this is its last run. */
     get undoing(): boolean {
         return this.leased.undoing === true;
+    }
+
+    /** One branch has ended the function of a last run, but others may have more to undo. */
+    get isStillUndoing(): boolean {
+        return this.undoing && this.closed === functionEnded && !this.interrupted && this.active;
+    }
+
+    /** Adds a line to the task's log, also during a replay. */
+    warn(message: string): void {
+        this.outbox.log(stringify({log: shorten(message, logBytesMax), level: 'warning'}));
     }
 
     get limitedSteps(): readonly string[] {

@@ -17,7 +17,7 @@ export interface StoredStep {
     type?: string;
     error?: {code: string; message?: string; traceback?: string};
     failures?: number;
-    handled?: boolean; // the function has got the error, and gone on
+    handled_by?: number; // the first step that began after the function had got the error
     until?: string;
     ended_at?: string;
     task_id?: string;
@@ -41,7 +41,7 @@ export class KnownSteps {
 
     /** Fetches the steps that are new, or may have changed. */
     async update({task_id: id, attempt, steps = 0, steps_epoch: epoch = 0}: Leased, fetch: <T>(path: string) => Promise<T>): Promise<void> {
-        const open = [...this.byName.values()].filter((step) => !hasEnded(step) || (step.status === 'failed' && !step.handled));
+        const open = [...this.byName.values()].filter((step) => !hasEnded(step) || (step.status === 'failed' && !step.handled_by));
         const gaps = [...open.map(({number = 0}) => number), this.task.steps + 1].sort((a, b) => a - b);
         const ranges = gaps.map((gap, i) => [(gaps[i - 1] ?? 0) + 1, gap - 1] as const).filter(([from, to]) => from <= to);
         const known = ranges.slice(0, rangesMax).map((range) => range.join('-')).join();
@@ -72,7 +72,7 @@ export class KnownSteps {
 }
 
 const sizeOf = (step: StoredStep) => stepBytes + (step.result_bytes ?? 0);
-const byEnd = (a: StoredStep, b: StoredStep) => Date.parse(a.ended_at!) - Date.parse(b.ended_at!) || a.number! - b.number!;
+export const byEnd = (a: StoredStep, b: StoredStep) => Date.parse(a.ended_at!) - Date.parse(b.ended_at!) || a.number! - b.number!;
 
 /** Keeps the steps of tasks between their runs, and evicts the least recently used ones. */
 export class StepCache {

@@ -98,12 +98,12 @@ export class Engine {
 
     /** Does tasks until the worker must stop. After `force`, it does not wait for functions. */
     async run(force: AbortSignal): Promise<void> {
-        const {name, queues, functions, log, stopping: {signal: stop}} = this.options;
+        const {name, version, queues, functions, log, stopping: {signal: stop}} = this.options;
         stop.addEventListener('abort', () => this.settled(), {once: true});
         const timer = setInterval(() => void this.lookAfter(), tickMs);
         try {
             await this.takeBack(stop);
-            log.info(`${name} does ${[...functions.keys()].join(', ')} for ${queues.join(', ')} at ${this.transport.url}`);
+            log.info(`${name} (version ${version ?? 'unknown'}) does ${[...functions.keys()].join(', ')} for ${queues.join(', ')} at ${this.transport.url}`);
             await this.takeTasks(stop).catch((error: Error) => (this.fault ??= error));
             await this.shutDown(force);
             if (this.fault) throw this.fault;

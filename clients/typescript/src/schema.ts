@@ -356,8 +356,8 @@ export type Step = {
     result?: unknown;
     resultBytes?: number;
     error?: TaskError;
-    /** A later step has begun after the function saw this step's error. */
-    handled?: boolean;
+    /** The number of the first step that has begun after the function saw this step's error. */
+    handledBy?: number;
     /**
      * Format: uuid
      * A UUID that the server chooses.

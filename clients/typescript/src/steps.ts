@@ -1,6 +1,6 @@
 import type {Attempt} from './attempt.js';
-import {hasEnded, KnownSteps, type StoredStep} from './cache.js';
-import {type Duration, soon, toMilliseconds} from './duration.js';
+import {byEnd, hasEnded, KnownSteps, type StoredStep} from './cache.js';
+import {type Duration, sleep, soon, toMilliseconds} from './duration.js';
 import {TaskCancelled} from './errors.js';
 import {canonical, copy, parse, stringify, toServer} from './json.js';
 import {byteLength, encode, questionBytesMax, resultBytesMax, stepNameBytesMax} from './limits.js';
@@ -11,7 +11,7 @@ import {type NewTask, taskBody} from './tasks.js';
 import {checkStepOptions, Tries} from './tries.js';
 
 const askPrefix = 'ask '; // of the names of questions that the function has not named
-const patienceMs = 100; // how long a replay waits for another branch to reach an earlier step
+const patienceMs = 500; // how long a replay waits for another branch to reach an earlier step
 
 const stepOptions: (keyof StepOptions)[] = ['retries', 'backoff', 'maxBackoff', 'timeout', 'retryIf', 'undo', 'input', 'parse'];
 const askOptions: (keyof AskOptions)[] = ['name', 'choices', 'timeout'];
@@ -46,6 +46,7 @@ export class Steps {
     private askedAnew = false; // a question without a name was not stored
     private replays: number; // stored steps that this run has not reached; 0 once it has got beyond them
     private readonly due: Set<StoredStep>; // function steps whose outcomes it has not got, the earliest first
+    private readonly dueErrors: Set<StoredStep>; // handled errors that it has not got, in their first order
 
     private busy = 0; // operations that run a function or talk to the server
     private idleListeners: (() => void)[] = [];
@@ -58,6 +59,7 @@ export class Steps {
     ) {
         this.replays = [...known.byName.values()].filter(hasEnded).length;
         this.due = new Set(known.history);
+        this.dueErrors = new Set([...known.byName.values()].filter((step) => step.handled_by).sort(byHandling));
     }
 
     /** An earlier run has been where the function is now. */
@@ -79,7 +81,8 @@ export class Steps {
                 checkStepOptions(options);
             });
             const stored = this.claim(name, 'function', options.undo);
-            if (stored && hasEnded(stored)) await this.takeTurn(stored);
+            if (stored && this.due.has(stored)) await this.takeTurn(this.due, stored);
+            if (stored?.status === 'failed') await this.takeTurn(this.dueErrors, stored);
             const step = stored && (hasEnded(stored) || stored.until) ? stored : await this.try(name, run, options, stored);
             if (!step || !hasEnded(step)) return this.waitsFor([name]);
             const result = this.outcomeOf(step);
@@ -103,17 +106,18 @@ export class Steps {
 
     /**
      * Resolves when the function has got the outcomes that came before that of a stored step. So
-     * the same step wins a `Promise.race` in each run, and the same error ends a `Promise.all`.
+     * the same step wins a `Promise.race` in each run, and the same error ends a `Promise.all`. A
+     * step that is not among the due ones comes after all of them.
      */
-    private async takeTurn(step: StoredStep): Promise<void> {
-        const isNext = () => !this.due.has(step) || this.due.values().next().value === step;
-        for (const end = performance.now() + patienceMs; !isNext() && performance.now() < end; ) await soon();
-        for (const earlier of this.due.has(step) ? this.due : []) {
+    private async takeTurn(due: Set<StoredStep>, step: StoredStep): Promise<void> {
+        const isNext = () => due.size === 0 || due.values().next().value === step;
+        for (const end = performance.now() + patienceMs; !isNext() && performance.now() < end; ) await (this.busy > 1 ? soon() : sleep(1));
+        for (const earlier of due) {
             if (earlier === step) break;
-            this.due.delete(earlier); // the function no longer has that step
+            due.delete(earlier); // the function no longer has that step
         }
         if (this.busy > 1) await soon(); // lets the previous outcome arrive
-        this.due.delete(step);
+        due.delete(step);
     }
 
     /** Keeps `if (task.ask('Pay?')) await task.step('pay', …)` from paying without an answer. */
@@ -128,7 +132,7 @@ export class Steps {
     /** Returns the result of a step that has ended, or throws its error. */
     private outcomeOf(step: StoredStep): unknown {
         if (step.status === 'completed') return copy(step.result ?? null); // later runs need the original
-        if (!step.handled) this.seen.add(step.name);
+        if (!step.handled_by) this.seen.add(step.name);
         throw new StepFailed(step.name, step.error ?? {code: 'failed'}, copy(step.result ?? {}) as StepFailed['data']);
     }
 
@@ -144,7 +148,7 @@ export class Steps {
 
     gather(children: Iterable<Child>): Promise<unknown[]> {
         return this.wait('gather', async () => {
-            const outcomes = this.outcomesOf([...children]);
+            const outcomes = await this.outcomesOf([...children]);
             return outcomes === mustWait ? mustWait : valuesOf(outcomes);
         });
     }
@@ -159,12 +163,12 @@ export class Steps {
         return {name, id: step.task_id as string};
     }
 
-    private resultOf(child: Child): unknown {
-        const outcomes = this.outcomesOf([child]);
+    private async resultOf(child: Child): Promise<unknown> {
+        const outcomes = await this.outcomesOf([child]);
         return outcomes === mustWait ? mustWait : valuesOf(outcomes)[0];
     }
 
-    private outcomesOf(children: readonly Child[]): PromiseSettledResult<unknown>[] | typeof mustWait {
+    private async outcomesOf(children: readonly Child[]): Promise<PromiseSettledResult<unknown>[] | typeof mustWait> {
         if (!children.every((child) => this.spawned.has(child?.name))) {
             throw new Fail('gather takes the children that `await task.spawn(…)` returns', {code: 'invalid_step'});
         }
@@ -173,8 +177,10 @@ export class Steps {
         // Also a last run waits, so that the children have stopped before their work is undone.
         if (open.length > 0) return this.waitsFor(open.map(({name}) => name));
         const steps = found as StoredStep[];
-        const unhandled = steps.filter(({status, handled}) => status !== 'completed' && !handled);
+        const failed = steps.filter(({status}) => status !== 'completed');
+        const unhandled = failed.filter((step) => !step.handled_by);
         if (this.attempt.undoing && unhandled.length > 0) throw new TaskCancelled(this.attempt.id);
+        for (const step of failed.sort(byHandling)) if (this.dueErrors.size > 0) await this.takeTurn(this.dueErrors, step);
         for (const {name} of unhandled) this.seen.add(name);
         return steps.map(({name, task_id: id = '', queue, status, result = null, error = {code: 'failed'}}) =>
             status === 'completed'
@@ -185,7 +191,7 @@ export class Steps {
     // Other waits.
 
     sleep(name: string, duration: Duration): Promise<void> {
-        return this.guardedWait(`the sleep ${name}`, async () => (this.endOf(await this.open(name, sleeping(duration))) === mustWait ? mustWait : undefined));
+        return this.guardedWait(`the sleep ${name}`, async () => ((await this.endOf(await this.open(name, sleeping(duration)))) === mustWait ? mustWait : undefined));
     }
 
     ask(question: unknown, options: AskOptions = {}): Promise<unknown> {
@@ -210,11 +216,11 @@ export class Steps {
                 return {key, name: `${name}/${key}`, step: await this.open(`${name}/${key}`, await openingOf(key, wait))};
             }));
             if (members.length === 0) throw new Fail(`the step ${name} waits for nothing`, {code: 'invalid_step'});
-            const first = this.endOf(await this.open(name, {kind: 'race', fields: {race: members.map((member) => member.name)}}));
+            const first = await this.endOf(await this.open(name, {kind: 'race', fields: {race: members.map((member) => member.name)}}));
             if (first === mustWait) return mustWait;
             const {key, child, step} = members.find((member) => member.name === first) ??
                 this.attempt.park(`the step ${stringify(name)} no longer waits for ${stringify(first)}, which came first`, name);
-            const value = child ? this.resultOf(child) : this.endOf(step);
+            const value = await (child ? this.resultOf(child) : this.endOf(step));
             return value === mustWait ? mustWait : {key, value};
         });
     }
@@ -242,7 +248,8 @@ export class Steps {
     }
 
     /** Returns the outcome of a step from `open`, or `mustWait`. */
-    private endOf(step: StoredStep): unknown {
+    private async endOf(step: StoredStep): Promise<unknown> {
+        if (step.status === 'failed') await this.takeTurn(this.dueErrors, step);
         if (hasEnded(step)) return this.outcomeOf(step);
         if (this.attempt.undoing) throw new TaskCancelled(this.attempt.id);
         return this.waitsFor([step.name]);
@@ -263,7 +270,10 @@ export class Steps {
         if (this.used.has(name)) this.attempt.reject('duplicate_step', `two steps have the name ${stringify(name)}: in a loop, add a number or an id to it`, name);
         if (stored && stored.kind !== kind) this.attempt.park(`the step ${stringify(name)} is stored as a ${stored.kind}, and is a ${kind} now`, name);
         const starts = !stored || (kind === 'function' && !hasEnded(stored));
-        if (starts && this.attempt.undoing && !undo) throw new TaskCancelled(this.attempt.id);
+        if (starts && this.attempt.undoing && !undo) {
+            this.attempt.warn(`${stringify(name)} does not start: the task was stopped, so only steps with {undo: true} do`);
+            throw new TaskCancelled(this.attempt.id);
+        }
         this.used.add(name);
         if (starts) this.replays = 0;
         else if (this.replays > 0 && hasEnded(stored)) this.replays--;
@@ -300,7 +310,7 @@ export class Steps {
     private perform<T>(what: string, work: () => Promise<T | typeof mustWait>): Promise<T> {
         const result = (async () => {
             this.attempt.refuseInStep(what);
-            if (this.attempt.closed) return this.attempt.refuse();
+            if (this.attempt.closed && !this.attempt.isStillUndoing) return this.attempt.refuse();
             this.busy++;
             const value = await work().finally(() => {
                 this.busy--;
@@ -327,6 +337,9 @@ export class Steps {
         return outcome('release', {wait_for: [...this.waitFor], ...(forget.length > 0 && {forget})});
     }
 }
+
+/** Orders failed steps as the function has seen them, and the unhandled ones last. */
+const byHandling = (a: StoredStep, b: StoredStep) => (a.handled_by ?? Number.MAX_VALUE) - (b.handled_by ?? Number.MAX_VALUE) || byEnd(a, b);
 
 const wholeMs = (duration: Duration) => checked(() => Math.max(1, Math.ceil(toMilliseconds(duration))));
 const timeoutOf = ({timeout}: {timeout?: Duration}) => timeout !== undefined && {timeout_ms: wholeMs(timeout)};

@@ -354,10 +354,10 @@ export class Tasks<T = AnyTasks> {
      * Runs a task again from a step, on a worker of any version. The task may wait or have ended.
      *
      * It forgets that step and all later ones, and their children are cancelled. Without a step, a
-     * parked task tries again with all of its steps.
+     * parked task tries again with all of its steps. With `keepLater`, only that step runs again.
      */
-    rerun(taskId: string, step?: string): Promise<Task> {
-        return this.transport.call('POST', `${pathOf('tasks', taskId)}/rerun`, {body: {step}, repeatable: false});
+    rerun(taskId: string, step?: string, {keepLater}: {keepLater?: boolean} = {}): Promise<Task> {
+        return this.transport.call('POST', `${pathOf('tasks', taskId)}/rerun`, {body: {step, keepLater}, repeatable: false});
     }
 
     /**

@@ -108,6 +108,39 @@ test('the same step wins a race in each run', async (t) => {
     assert.deepEqual(winners, ['fast', 'fast']);
 });
 
+test('the error that came first wins in each run, also against a child and a timeout', async (t) => {
+    for (const other of [(task) => task.call('hotel', 'hotel'), (task) => task.ask('Anyone?', {timeout: 1})]) {
+        const winners = [];
+        await resultOf(t, {
+            async main(_, task) {
+                const card = () => task.step('card', () => Promise.reject(new Fail('declined')));
+                winners.push(await Promise.all([other(task), card()]).catch(({step}) => step));
+                await task.step('transfer', () => {});
+                for (const n of [1, 2]) await task.call(`later ${n}`, 'later');
+            },
+            hotel: () => Promise.reject(new Fail('no rooms')),
+            later() {},
+        });
+        assert.deepEqual([...new Set(winners)], ['card']);
+    }
+});
+
+test('all branches undo their work', async (t) => {
+    const undone = [];
+    async function book(task, name, undoSteps) {
+        await task.step(name, () => {});
+        await task.ask(name).catch(async (error) => {
+            for (let n = 0; n < undoSteps && error instanceof TaskCancelled; n++) await task.step(`undo ${name} ${n}`, () => undone.push(name), {undo: true});
+            throw error;
+        });
+    }
+    const id = await start(t, {main: (_, task) => Promise.all([book(task, 'a', 1), book(task, 'b', 4)])});
+    await reaches(id, 'input_required');
+    await client.tasks.cancel(id);
+    await assert.rejects(client.tasks.result(id), TaskCancelled);
+    assert.equal(undone.sort().join(''), 'abbbb');
+});
+
 test('a worker fetches each step once, and each run gets its own copy', async (t) => {
     const fetched = [];
     async function noting(url, init) {

@@ -434,7 +434,7 @@ type (
 	// Rerun queues a task again, without a step and the later ones.
 	Rerun struct {
 		TaskCommand
-		Step string `json:"step,omitempty"`
+		api.Rerun
 	}
 	// TaskCommand is about one task, and about others of its run.
 	TaskCommand struct {

@@ -24,11 +24,12 @@ type Work struct {
 	Epoch                      int // see api.Task.StepsEpoch
 
 	Wait         Wait
-	Asking       []int // numbers of the steps with open questions; replace the slice to change it
-	Forgotten    int   // releases with forget since the last completed function step
-	Crashes      int   // attempts in a row whose agents have died without storing a step
-	DelayedSince int64 // when the current series of delays began; 0: there is none
-	Begun        bool  // it has a fairness key, and an attempt has ended since its submission or redrive
+	Asking       []int  // numbers of the steps with open questions; replace the slice to change it
+	Forgotten    int    // releases with forget since the last completed function step
+	Crashes      int    // attempts in a row whose agents have died without storing a step
+	DelayedSince int64  // when the current series of delays began; 0: there is none
+	NeedsTurn    string // the step that a rate limit has sent back to the queue, until the next lease
+	Begun        bool   // it has a fairness key, and an attempt has ended since its submission or redrive
 
 	Version string   // see api.Task.Version
 	Misfits []string // the versions that have parked it since its last step
@@ -90,7 +91,7 @@ func (w *Work) flags() []*bool {
 func (w *Work) append(dst []byte) []byte {
 	dst = AppendFlags(append(append(dst, w.Parent[:]...), w.Run[:]...), w.flags()...)
 	dst = binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(dst, w.Function), w.Version), w.Stop)
-	dst = binary.AppendStrings(dst, w.Misfits)
+	dst = binary.AppendStrings(binary.AppendBytes(dst, w.NeedsTurn), w.Misfits)
 	for _, n := range w.numbers() {
 		dst = binary.AppendUvarint(dst, *n)
 	}
@@ -110,7 +111,8 @@ func (w *Work) append(dst []byte) []byte {
 func readWork(r *binary.Reader) *Work {
 	w := &Work{Parent: r.Bytes16(), Run: r.Bytes16()}
 	ReadFlags(r, w.flags()...)
-	w.Function, w.Version, w.Stop, w.Misfits = r.String(), r.String(), r.String(), r.Strings()
+	w.Function, w.Version, w.Stop, w.NeedsTurn = r.String(), r.String(), r.String(), r.String()
+	w.Misfits = r.Strings()
 	for _, n := range w.numbers() {
 		*n = r.Int()
 	}

@@ -98,11 +98,11 @@ type Step struct {
 	Erased   bool // its child was deleted, so it has lost its result and its error
 }
 
-func (s *Step) numbers() [8]*int {
-	return [...]*int{&s.Attempt, &s.InputBytes, &s.ResultBytes, &s.Failures, &s.AwaitedBy, &s.InRace, &s.Delays, &s.Message}
+func (s *Step) numbers() [9]*int {
+	return [...]*int{&s.Attempt, &s.InputBytes, &s.ResultBytes, &s.Failures, &s.AwaitedBy, &s.InRace, &s.Delays, &s.Message, &s.HandledBy}
 }
 
-func (s *Step) flags() []*bool { return []*bool{&s.Void, &s.Erased, &s.Handled, &s.Admitted} }
+func (s *Step) flags() []*bool { return []*bool{&s.Void, &s.Erased, &s.Admitted} }
 
 // Step returns the step with a number, or nil if there is none.
 func (r Reader) Step(number int) (*Step, error) {

@@ -96,7 +96,7 @@ class Step(msgspec.Struct, kw_only=True, frozen=True):
     error: TaskError | None = None
     failures: int = 0
     """How many tries of the function have failed."""
-    handled: bool = False
+    handled_by: int = 0
     """A later step has begun after the function saw the error."""
     task_id: str | None = None
     """The id of the child."""

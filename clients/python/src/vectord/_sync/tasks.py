@@ -308,15 +308,16 @@ class Tasks:
         path = _requests.path("tasks", task_id, "messages")
         return self._transport.call("POST", path, models.Task, body | _given(by=by))
 
-    def rerun(self, task_id: str, step: str | None = None) -> models.Task:
+    def rerun(self, task_id: str, step: str | None = None, *, keep_later: bool = False) -> models.Task:
         """Runs a task again from a step, on a worker of any version. The task may wait or have
         ended.
 
         It forgets that step and all later ones, and their children are cancelled. Without a step, a
-        parked task tries again with all of its steps.
+        parked task tries again with all of its steps. With `keep_later`, only that step runs again.
         """
         path = _requests.path("tasks", task_id, "rerun")
-        return self._transport.call("POST", path, models.Task, _given(step=step), repeatable=False)
+        body = _given(step=step, keep_later=keep_later)
+        return self._transport.call("POST", path, models.Task, body, repeatable=False)
 
     def redrive(self, queue: str, task_ids: Sequence[str] = ALL) -> int:
         """Gives failed tasks of a queue new attempts, by default all of them, and returns their

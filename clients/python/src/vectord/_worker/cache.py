@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import datetime
+import math
 import threading
 import time
 
@@ -29,16 +30,22 @@ class Stored(msgspec.Struct, eq=False, gc=False):
     result: msgspec.Raw = msgspec.Raw(b"null")
     type: str = ""
     error: models.TaskError | None = None
-    handled: bool = False
+    handled_by: int = 0
     failures: int = 0
     until: str = ""
     ended_at: str = ""
     task_id: str = ""
     queue: str = ""
+    fits: bool = False
+    """A run has found that no field of its result was renamed."""
 
     @property
     def ended(self) -> bool:
         return self.status not in ("waiting", "running")
+
+    def error_order(self) -> tuple[float, datetime.datetime, int]:
+        """Orders failed steps as the function has seen them, and the unhandled ones last."""
+        return self.handled_by or math.inf, datetime.datetime.fromisoformat(self.ended_at), self.number
 
 
 class _Page(msgspec.Struct):
@@ -52,7 +59,7 @@ class Known:
     def __init__(self) -> None:
         self.by_name: dict[str, Stored] = {}
         self.failed: list[Stored] = []
-        """The function steps that have failed, the earliest first."""
+        """The failed steps whose errors an earlier run may have seen, in that order."""
         self.ended = 0
         """How many steps have ended."""
         self.bytes = 0
@@ -79,7 +86,7 @@ class Known:
             for step in page.steps:
                 self._add(step)
             after = page.next_after
-        self.failed.sort(key=lambda step: (datetime.datetime.fromisoformat(step.ended_at), step.number))
+        self.failed.sort(key=Stored.error_order)
         self._attempt, self._epoch, self._count = leased.attempt, leased.steps_epoch, leased.steps
 
     def _add(self, step: Stored) -> None:
@@ -88,9 +95,9 @@ class Known:
         self.by_name[step.name] = step
         self.bytes += STEP_BYTES + len(step.result)
         self.ended += step.ended
-        if step.kind == "function" and step.status == "failed":
+        if step.status == "failed" and (step.kind == "function" or step.handled_by):
             self.failed.append(step)
-        if not step.ended or (step.status == "failed" and not step.handled):
+        if not step.ended or (step.status == "failed" and not step.handled_by):
             self._open.append(step)
 
     def _remove(self, name: str) -> None:

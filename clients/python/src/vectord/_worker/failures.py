@@ -11,6 +11,7 @@ crash.
 from __future__ import annotations
 
 import contextlib
+import inspect
 import sys
 from collections.abc import Iterator
 from typing import Any
@@ -50,6 +51,11 @@ def _builtin_base(kind: type) -> Any:
     return next(base for base in kind.__mro__ if base.__module__ == "builtins")
 
 
+def _slots(kind: type) -> list[str]:
+    bases = [vars(base) for base in kind.__mro__ if "__slots__" in vars(base)]
+    return [name for base in bases for name, member in base.items() if inspect.ismemberdescriptor(member)]
+
+
 def _pack(error: Any, depth: int) -> dict[str, Any]:
     packed: dict[str, Any] = {"classes": _class_names(error)}
     if "pydantic_core._pydantic_core:ValidationError" in packed["classes"]:
@@ -58,7 +64,8 @@ def _pack(error: Any, depth: int) -> dict[str, Any]:
     if isinstance(error, ExceptionGroup):
         return packed | {"title": error.message, "members": [_pack(one, depth - 1) for one in error.exceptions]}
     arguments = _builtin_base(type(error)).__reduce__(error)[1]  # unlike args, with the file name of an OSError
-    fields = {name: _pack_value(value, depth) for name, value in vars(error).items() if not name.startswith("_vectord")}
+    attributes = {name: getattr(error, name) for name in _slots(type(error)) if hasattr(error, name)} | vars(error)
+    fields = {name: _pack_value(value, depth) for name, value in attributes.items() if not name.startswith("_vectord")}
     return packed | {
         "args": [_pack_value(one, depth) or {"value": str(one)[:VALUE_BYTES_MAX]} for one in arguments],
         "fields": {name: value for name, value in fields.items() if value is not None},
@@ -123,7 +130,10 @@ def _make(kind: Any, packed: dict[str, Any]) -> Exception:
     base.__init__(error, *arguments)
     for name, value in packed["fields"].items():
         with contextlib.suppress(Exception):  # its class is gone
-            vars(error)[name] = _unpack_value(value)
+            if name in _slots(kind):
+                object.__setattr__(error, name, _unpack_value(value))
+            else:
+                vars(error)[name] = _unpack_value(value)
     return error
 
 

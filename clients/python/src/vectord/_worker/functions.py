@@ -229,6 +229,8 @@ class Call:
             return released(leased, park=True, error=misfit)
         if journal.suspended:
             return journal.waiting()
+        if (rest := journal.rest_of_undoing()) is not None:
+            return rest
         if error is None:
             assert self._task is not None
             try:

@@ -9,13 +9,12 @@ code, and after the function has ended.
 from __future__ import annotations
 
 import asyncio
-import collections
 import dataclasses
 import hashlib
 import re
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NoReturn
 
 import msgspec
@@ -39,7 +38,8 @@ UNSENT_BYTES_MAX = 1 << 20
 RUNNING_AFTER_SECONDS = 0.5
 """How long a try runs before the server learns of it."""
 
-ERROR_PATIENCE_SECONDS = 0.1
+PAUSE_SECONDS = 0.001
+ERROR_PATIENCE_SECONDS = 0.5
 """How long a replay waits for another branch to reach an earlier error."""
 
 ASK_PREFIX = "ask "  # of the names of questions that the function has not named
@@ -86,7 +86,8 @@ class Journal:
         self._given_up: dict[str, Stored] = {}  # steps of this run whose callers were cancelled
         self._used: set[str] = set()
         self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
-        self._unraised: collections.deque[Stored] = collections.deque()  # see `error_pause`
+        self._unraised: dict[Stored, None] = {}  # see `pauses`
+        self._just_raised = False  # a stored error may still be on its way to other branches
         self._seen: dict[str, None] = {}  # failed steps whose errors the function has got, unless handled
         self._running: dict[str, Step] = {}
         self._idle: list[Signal] = []  # they wake when no step runs
@@ -101,6 +102,8 @@ class Journal:
         self.may_undo = False
         """The function was interrupted where a last run would be, too, or has tried to undo
         something."""
+        self.began_in_branch = False
+        """A branch of the function has begun a step."""
         self._ended = False
 
     # Before the function.
@@ -117,7 +120,7 @@ class Journal:
             known = self._sender.cache.take(leased)
             known.update(transport, leased)
             self.known, self._stored, self._replays = known, known.by_name, known.ended
-            self._unraised.extend(known.failed)
+            self._unraised = dict.fromkeys(known.failed)
         parents = leased.parents or []
         for i, parent in enumerate(parents):
             if parent.result_omitted:
@@ -237,24 +240,41 @@ class Journal:
             if not self._running:
                 self._wake_idle()
 
-    def error_pause(self, step: Stored, since: float) -> float:
-        """Returns how long to pause before a stored error is raised, or 0. Stored steps return at
-        once, so without that, the error of one branch could overtake one that came first in an
-        earlier run."""
+    def pauses(self, step: Stored | None, *, in_branch: bool) -> Iterator[float]:
+        """Yields the pauses before a stored error is raised, or with None, before a new step.
+
+        Stored steps return at once. Without these pauses, a branch could overtake the error that
+        came first in an earlier run, and that has cancelled the branch or chosen a handler.
+        """
+        end = time.monotonic() + ERROR_PATIENCE_SECONDS
+        while (earlier := self._error_before(step)) is not None:
+            if time.monotonic() < end:
+                yield PAUSE_SECONDS
+            else:  # the function no longer has that step
+                with self._lock:
+                    self._unraised.pop(earlier, None)
+        if in_branch and self._just_raised:
+            yield from 3 * [PAUSE_SECONDS]  # each level of nested task groups needs turns of the loop
+            self._just_raised = False
+
+    def _error_before(self, step: Stored | None) -> Stored | None:
         with self._lock:
-            if step not in self._unraised:
-                return 0
-            if self._unraised[0] is not step and time.monotonic() - since < ERROR_PATIENCE_SECONDS:
-                return 0.001
-            while self._unraised.popleft() is not step:  # the function no longer has these steps
-                pass
-            return 0
+            first = next(iter(self._unraised), None)
+        return first if first is not None and (step is None or first.error_order() < step.error_order()) else None
+
+    def is_new(self, name: str) -> bool:
+        """Reports whether no earlier run has ended a step of this name."""
+        return not isinstance(name, str) or (step := self._stored.get(name)) is None or not step.ended  # pyright: ignore[reportUnnecessaryIsInstance]
 
     def outcome(self, step: Stored, decode: Decode | None, cause: Exception | None = None) -> Any:
         """Returns the result of a step that has ended, or raises its error."""
         if step.status == "completed":
             try:
-                return shapes.load(step.result, step.type if step.kind == "function" else "", decode)
+                value = shapes.load(step.result, step.type if step.kind == "function" else "", decode)
+                if step.kind == "function" and (decode or step.type) and not step.fits:
+                    shapes.refuse_renaming(step.result, value)
+                    step.fits = True
+                return value
             except _json.ENCODE_ERRORS as e:
                 self.park(f"the stored result of the step {step.name!r} does not fit its type: {e}", step.name)
         reason = step.error or models.TaskError(code="failed")
@@ -268,8 +288,10 @@ class Journal:
 
     def saw(self, step: Stored) -> None:
         """Notes that the function gets the error of a step."""
-        if not step.handled:
-            with self._lock:
+        with self._lock:
+            self._just_raised |= step in self._unraised
+            self._unraised.pop(step, None)
+            if not step.handled_by:
                 self._seen[step.name] = None
 
     def current_step(self) -> str | None:
@@ -303,6 +325,8 @@ class Journal:
         if stored is not None and stored.kind != kind:
             self.park(f"the step {name!r} is stored as a {stored.kind}, and is a {kind} now", name)
         if starts and self.leased.undoing and not undo:
+            reason = "the task was stopped, so only a task.step in `except vectord.Stopped` or `finally` does"
+            self._output({"log": f"{name!r} does not start: {reason}", "level": "warning"})
             raise errors.Stopped
         self._used.add(name)
         if starts:
@@ -386,7 +410,7 @@ class Journal:
     def withdraw(self, names: Sequence[str]) -> None:
         """Takes back the waits of a branch that was cancelled."""
         with self._lock:
-            for name in () if self.suspended else names:
+            for name in () if self.suspended or self.leased.undoing else names:
                 self._waits.pop(name, None)
 
     def idleness(self, loop: asyncio.AbstractEventLoop | None) -> Signal | None:
@@ -413,6 +437,13 @@ class Journal:
             answered = (step.name for step in steps if step.kind == "question" and step.ended)
             forget = [name for name in answered if name.startswith(ASK_PREFIX) and name not in self._used]
             return outcomes.released(self.leased, wait_for=list(self._waits), forget=forget or None)
+
+    def rest_of_undoing(self) -> Outcome | None:
+        """Returns the outcome that asks for another last run, if a branch may have more to undo.
+        The first branch that is done ends the function."""
+        if not self.leased.undoing:
+            return None
+        return self.waiting() if self._waits else outcomes.released(self.leased) if self.began_in_branch else None
 
     # Output.
 

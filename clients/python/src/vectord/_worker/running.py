@@ -73,6 +73,13 @@ class _Open(NamedTuple):
     names: Sequence[str]
 
 
+class _Failed(NamedTuple):
+    """The stored error of a wait. `throw` raises it, after the pauses for its step."""
+
+    step: Stored
+    throw: Callable[[], Any]
+
+
 class BaseTask:
     """What RunningTask and AsyncRunningTask have in common."""
 
@@ -234,7 +241,14 @@ class BaseTask:
             message = f"the policy of the step {name!r} is no vectord.StepPolicy: use functools.partial to pass it on"
             self._journal.reject("invalid_step", message)
         decode = result_decoder(function, returns)
-        return self._journal.begin(name, undo=policy.undo or is_stopping()), decode
+        step = self._journal.begin(name, undo=policy.undo or is_stopping())
+        if self._leased.undoing and isinstance(step, Step) and self.in_branch:
+            self._journal.began_in_branch = True
+        return step, decode
+
+    def _pauses_for(self, step: Stored) -> Iterable[float]:
+        """Returns the pauses before the outcome of a stored step."""
+        return () if step.status == "completed" else self._journal.pauses(step, in_branch=self.in_branch)
 
     def _begin_try(self, step: Step) -> contextvars.Token[_scope.Scope | None]:
         step.trying = _scope.Try(step.name, announced=self._journal.is_limited(step.name))
@@ -246,7 +260,7 @@ class BaseTask:
         value, step.value = step.value, None
         return value if step.outcome.status == "completed" else self._journal.outcome(step.outcome, None, value)
 
-    # Each wait has a method here that returns its outcome, or else an _Open.
+    # Each wait has a method here that returns its value, an _Open or a _Failed.
 
     def _spawn(
         self, name: str, kind: object, payload: object, options: Mapping[str, Any], signal: Signal | None
@@ -257,7 +271,7 @@ class BaseTask:
             name, "task", {"task": task_body({"type": kind, "payload": payload, **options})}, signal
         )
 
-    def _gather(self, children: Sequence[Child], return_exceptions: bool) -> list[Any] | _Open:
+    def _gather(self, children: Sequence[Child], return_exceptions: bool) -> list[Any] | _Open | _Failed:
         journal = self._journal
         for child in children:
             if isinstance(child, Pending):
@@ -268,12 +282,18 @@ class BaseTask:
             return _Open(names)
         steps = [step for step in found if step is not None]
         failed = [step for step in steps if step.status != "completed"]
-        if self._leased.undoing and any(not step.handled for step in failed):
+        if self._leased.undoing and any(not step.handled_by for step in failed):
             raise errors.Stopped
+
+        def throw() -> NoReturn:
+            for step in failed:
+                journal.saw(step)
+            raise self._child_error(failed[0])
+
+        if failed and not return_exceptions:
+            return _Failed(min(failed, key=Stored.error_order), throw)
         for step in failed:
             journal.saw(step)
-        if failed and not return_exceptions:
-            raise self._child_error(failed[0])
         return [
             journal.outcome(step, _decoder(child.returns)) if step.status == "completed" else self._child_error(step)
             for child, step in zip(children, steps, strict=True)
@@ -309,13 +329,15 @@ class BaseTask:
         return name, journal.open(name, kind, fields)
 
     def _outcome(self, name: str, step: Stored | Entry, returns: Any) -> Any:
-        if isinstance(step, Stored) and step.ended:
+        if isinstance(step, Stored) and step.status == "completed":
             return self._journal.outcome(step, _decoder(returns))
+        if isinstance(step, Stored) and step.ended:
+            return _Failed(step, functools.partial(self._journal.outcome, step, None))
         if self._leased.undoing:
             raise errors.Stopped
         return _Open([name])
 
-    def _first(self, name: str, waits: Mapping[str, Wait]) -> First | _Open:
+    def _first(self, name: str, waits: Mapping[str, Wait]) -> First | _Open | _Failed:
         journal = self._journal
         if not waits:
             journal.reject("invalid_step", f"the step {name!r} waits for nothing")
@@ -326,16 +348,16 @@ class BaseTask:
             member, step = (wait.name, None) if isinstance(wait, Child) else self._open(f"{name}/{key}", wait, None)
             members[member] = key, step
         winner = self._outcome(name, journal.open(name, "race", {"race": list(members)}), None)
-        if isinstance(winner, _Open):
+        if isinstance(winner, (_Open, _Failed)):
             return winner
         if winner not in members:
             journal.park(f"the step {name!r} no longer waits for {winner!r}, which came first", name)
         key, step = members[winner]
         if step is None:
             results = self._gather([typing.cast(Child, waits[key])], False)
-            return results if isinstance(results, _Open) else First(key, results[0])
+            return results if isinstance(results, (_Open, _Failed)) else First(key, results[0])
         value = self._outcome(winner, step, waits[key].returns)
-        return value if isinstance(value, _Open) else First(key, value)
+        return value if isinstance(value, (_Open, _Failed)) else First(key, value)
 
 
 class RunningTask(BaseTask):
@@ -412,8 +434,7 @@ class RunningTask(BaseTask):
         if isinstance(step, Stored):
             if not step.ended:
                 self._suspend(_Open([name]))
-            since = time.monotonic() if step.status == "failed" else 0
-            while since and (pause := journal.error_pause(step, since)):
+            for pause in self._pauses_for(step):
                 time.sleep(pause)
             return journal.outcome(step, decode)
         try:
@@ -557,7 +578,11 @@ class RunningTask(BaseTask):
         if (signal := self._journal.stream(chunk, None)) is not None:
             signal.wait()
 
-    def _or_suspend(self, outcome: T | _Open) -> T:
+    def _or_suspend(self, outcome: T | _Open | _Failed) -> T:
+        if isinstance(outcome, _Failed):
+            for pause in self._pauses_for(outcome.step):
+                time.sleep(pause)
+            return outcome.throw()
         return self._suspend(outcome) if isinstance(outcome, _Open) else outcome
 
     def _suspend(self, wait: _Open) -> NoReturn:
@@ -686,14 +711,15 @@ class AsyncRunningTask(BaseTask):
         journal = self._journal
         if journal.current_step() is not None:
             return await _resolved(function(*args, **kwargs))
+        if callable(function):
+            await self._pause_before(name)
         if self._orphans and callable(function):
             await self._cancel_orphans()
         step, decode = self._begin(name, function, returns, policy)
         if isinstance(step, Stored):
             if not step.ended:
                 await self._suspend(_Open([name]))
-            since = time.monotonic() if step.status == "failed" else 0
-            while since and (pause := journal.error_pause(step, since)):
+            for pause in self._pauses_for(step):
                 await asyncio.sleep(pause)
             return journal.outcome(step, decode)
         step.input = inputs.describe(function, args, kwargs)
@@ -710,7 +736,7 @@ class AsyncRunningTask(BaseTask):
             # Nothing tells a task group's cancellation from a timeout's, but what follows does.
             if not step.running:
                 journal.end(step, delivered=False)
-            elif not journal.suspended:
+            elif not journal.suspended and not self._leased.undoing:
                 self._orphans[step] = _Orphan(step, work, e)
             raise
         work.result()
@@ -795,6 +821,7 @@ class AsyncRunningTask(BaseTask):
         **options: Unpack[ChildOptions],
     ) -> Child:
         """Like `RunningTask.spawn`."""
+        await self._pause_before(name)
         signal = Signal(asyncio.get_running_loop())
         spawned = self._spawn(name, type, payload, options, signal)
         if isinstance(spawned, Entry):
@@ -817,6 +844,7 @@ class AsyncRunningTask(BaseTask):
         **options: Unpack[ChildOptions],
     ) -> Any:
         """Like `RunningTask.call`."""
+        await self._pause_before(name)
         self._spawn(name, type, payload, options, None)
         return (await self.gather([Child("", name, returns)]))[0]
 
@@ -856,7 +884,17 @@ class AsyncRunningTask(BaseTask):
         if (signal := self._journal.stream(chunk, asyncio.get_running_loop())) is not None:
             await signal.wait_async()
 
-    async def _or_suspend(self, outcome: T | _Open) -> T:
+    async def _pause_before(self, name: str) -> None:
+        """Lets a stored error cancel the caller's branch, before that begins a step or a child."""
+        if self._journal.is_new(name) and self.in_branch:
+            for pause in self._journal.pauses(None, in_branch=True):
+                await asyncio.sleep(pause)
+
+    async def _or_suspend(self, outcome: T | _Open | _Failed) -> T:
+        if isinstance(outcome, _Failed):
+            for pause in self._pauses_for(outcome.step):
+                await asyncio.sleep(pause)
+            return outcome.throw()
         return await self._suspend(outcome) if isinstance(outcome, _Open) else outcome
 
     async def _suspend(self, wait: _Open) -> NoReturn:

@@ -50,14 +50,15 @@ def store(value: object, decode: Decode | None = None, *, converts: bool = False
     plain, shape = flatten(value)
     if shape is None:
         data = _json.encode(value)
-        return Stored(data, "", _checked(value, load(data, "", decode)))
+        again = _checked(value, load(data, "", decode))
+        return Stored(_json.encode(again) if decode and _renaming(data, again) else data, "", again)
     text = msgspec.json.encode(shape).decode()
     if decode is not None and '"lenient":' not in text:
         try:
             data = _json.encode(value)
             again = _checked(value, decode(data))
             if converts or flatten(again)[1] == shape:
-                return Stored(data, "", again)
+                return Stored(_json.encode(again) if converts and _renaming(data, again) else data, "", again)
         except _json.ENCODE_ERRORS:
             if converts:
                 raise
@@ -83,6 +84,29 @@ def load(data: bytes | msgspec.Raw, shape: str, decode: Decode | None) -> Any:
         return rebuild(msgspec.json.decode(data), msgspec.json.decode(shape))
     except (LookupError, AttributeError) as e:  # another library has stored it
         raise ValueError(f"its shape cannot be read: {e!r}") from e
+
+
+def refuse_renaming(data: bytes | msgspec.Raw, value: object) -> None:
+    """Raises ValueError if a value has lost a stored field and got another one. New code may add a
+    field or remove one. But a renamed field would silently get its default."""
+    if renaming := _renaming(data, value):
+        raise ValueError(renaming)
+
+
+def _renaming(data: bytes | msgspec.Raw, value: object) -> str:
+    try:
+        pairs = [(msgspec.json.decode(data), msgspec.json.decode(_json.encode(flatten(value)[0])))]
+    except _json.ENCODE_ERRORS:
+        return ""
+    while pairs:
+        old, new = pairs.pop()
+        if isinstance(old, dict) and isinstance(new, dict):
+            if (lost := old.keys() - new.keys()) and (got := new.keys() - old.keys()):
+                return f"it has the field {min(lost)!r}, and the code has {min(got)!r} instead"
+            pairs += [(old[name], new[name]) for name in old.keys() & new.keys()]
+        elif isinstance(old, list) and isinstance(new, list):
+            pairs += zip(old, new, strict=False)
+    return ""
 
 
 def flatten(value: Any) -> tuple[Any, Shape]:
