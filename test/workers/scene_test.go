@@ -253,9 +253,13 @@ func (s *scene) checkGap() {
 
 // showSteps prints the steps of a task, sorted by name, after waiting for count=N of them.
 func (s *scene) showSteps() {
-	s.awaitTask(s.id(), "steps", func(t api.Task) bool { return t.Steps >= s.number("count", 0) })
-	steps, _, err := s.c.Tasks().Steps(s.ctx, s.id(), api.StepList{WithoutResults: true})
-	testutil.Must(s.t, err)
+	var steps []api.Step
+	s.eventually("steps", func() bool {
+		var err error
+		steps, _, err = s.c.Tasks().Steps(s.ctx, s.id(), api.StepList{WithoutResults: true})
+		testutil.Must(s.t, err)
+		return len(steps) >= s.number("count", 0)
+	})
 	slices.SortFunc(steps, func(a, b api.Step) int { return cmp.Compare(a.Name, b.Name) })
 	for _, step := range steps {
 		details := ""
