@@ -95,9 +95,14 @@ func TestOperators(t *testing.T) {
 	f(exitOK, "desk .* paused\n$", "queues", "list")
 	f(exitOK, "^resumed\n$", "queues", "resume", "desk")
 	f(exitOK, `"max_in_flight":3,"fairness"`, "queues", "show", "desk", "--json")
+	f(exitOK, "^cancelled 1\n$", "tasks", "cancel", one)
+	tasks, err = c.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "ann"}) // it has steps, so it gets a last run
+	must(err)
+	_, err = c.Tasks().CallOne(ctx, api.TaskCall{Kind: api.CallFail, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
+		Final: true, Error: api.TaskError{Code: api.ErrorCancelled}})
+	must(err)
 	f(exitOK, "^drained\n$", "agents", "drain", "ann", "--wait")
 	f(exitOK, "ann +draining", "agents", "list")
-	f(exitOK, "^cancelled 1\n$", "tasks", "cancel", one)
 	f(exitOK, "^deleted 1\n$", "tasks", "delete", "--with-run", one)
 
 	must(c.Do(ctx, "PUT", "/collections/notes", []byte(`{"vectors": {"size": 384, "distance": "Cosine"}}`), nil))
