@@ -44,8 +44,8 @@ DOCUMENTS = {
     "stones.md": "# Stones\n\nGranite is hard.",
 }
 
-# The agent, with a journal outside the process: a line before the function of a step runs, and one
-# after the library has said that its result is stored.
+# The agent, with a journal outside the process: a line before the function of a step runs, one if
+# it raises an error, and one after the library has said that its result is stored.
 JOURNALED_AGENT = """
 import functools, json, os, vectord
 journal = os.open(os.environ["JOURNAL"], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
@@ -58,7 +58,11 @@ def journaled_step(task, name, function, *arguments):
     @functools.wraps(function)
     def journaled(*arguments):
         note("ran")
-        return function(*arguments)
+        try:
+            return function(*arguments)
+        except Exception:
+            note("raised")
+            raise
 
     result = step(task, name, journaled, *arguments)
     note("stored")
@@ -183,8 +187,8 @@ def use(client: vectord.Client, number: int) -> tuple[str, int]:
 
 def check_stream(events: Iterable[Any]) -> list[list[str]]:
     """Returns the pieces of each attempt, which must be the start of one reply of the model."""
-    *output, end = events
-    assert (end.type, end.status) == ("end", "completed")
+    question, *output, end = events
+    assert (question.type, end.type, end.status) == ("question", "end", "completed")
     replies: list[list[str]] = [[]]
     for event in output:
         assert event.type in ("chunk", "attempt") and event.step == "answer", event
@@ -224,7 +228,10 @@ def check_journal(journal: Path, stored: dict[tuple[str, str], int]) -> int:
     for (task_id, name), attempt in stored.items():
         ran, confirmed = attempts[task_id, name, "ran"], attempts[task_id, name, "stored"]
         story = f"step {name!r} of {task_id} is stored from attempt {attempt}, ran in {ran}, returned in {confirmed}"
-        assert max(ran) == attempt and len(set(ran)) == len(ran), story
+        assert max(ran) == attempt, story
+        for failed in attempts[task_id, name, "raised"]:  # only such a try is repeated within an attempt
+            ran.remove(failed)
+        assert attempt in ran and len(set(ran)) == len(ran), story
         # Otherwise a step was lost or replaced after the worker had relied on it.
         assert min(confirmed) >= attempt, story
         interrupted += len(ran) - 1
