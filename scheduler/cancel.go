@@ -105,12 +105,16 @@ func (t *task) mayUndo() bool {
 // lastRunMillis returns how long a stopped task waits for its last run. If no agent could take it
 // now, that is only as long as a restart takes.
 func (x *tx) lastRunMillis(t *task) int64 {
+	grace := int64(t.queue.config.CancelGraceSeconds) * 1000
+	if t.Work.Parked {
+		return grace
+	}
 	for _, a := range x.s.agents {
-		if !t.Work.Parked && !a.draining.Load() && slices.Contains(a.config.Queues, t.queue.name) {
+		if !a.draining.Load() && slices.Contains(a.config.Queues, t.queue.name) {
 			return api.MaxUndoMillis
 		}
 	}
-	return int64(t.queue.config.CancelGraceSeconds) * 1000
+	return grace
 }
 
 // stopped queues a task that no agent works on any more for its last run, or else ends it.
@@ -119,8 +123,7 @@ func (x *tx) stopped(t *task, code string) error {
 		status, failure := t.stopOutcome(code, nil)
 		return x.end(t, status, failure)
 	}
-	running := t.Status == api.TaskRunning
-	if running {
+	if t.Status == api.TaskRunning {
 		x.attemptEnded(t, api.AttemptReleased, nil)
 	}
 	w := t.Work

@@ -197,9 +197,10 @@ func (t *task) waitingReason() string {
 	switch {
 	case t.Status != api.TaskQueued:
 		return ""
-	case t.Queued() && t.queue.ready.Held(&t.Item) && t.Worked().NeedsTurn != "":
-		return "rate limit of the step " + t.Work.NeedsTurn
 	case t.Queued() && t.queue.ready.Held(&t.Item):
+		if step := t.Worked().NeedsTurn; step != "" {
+			return "rate limit of the step " + step
+		}
 		return "limit of the fairness key"
 	}
 	return t.waiting

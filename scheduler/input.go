@@ -189,8 +189,8 @@ func (w *wait) question(a *api.Answer) (step *journal.Step, refusal, err error) 
 	return step, nil, nil
 }
 
-// chosen returns the response as it is stored. It refuses one that is none of the question's
-// choices.
+// chosen returns the response as it is stored. If the question has choices, the response must be
+// one of them.
 func chosen(question *journal.Step, response []byte) ([]byte, error) {
 	if len(question.Choices) == 0 {
 		return response, nil

@@ -401,7 +401,7 @@ func (x *tx) progressed(t *task) {
 	}
 	t.Series, t.Releases, t.failedBy = 1, len(t.Declined), nil
 	w.Crashes, w.DelayedSince, w.Misfits = 0, 0, nil
-	if w.UndoBy != 0 {
+	if t.undoing() {
 		w.UndoBy, t.Failure = x.now+api.MaxUndoMillis, nil
 	}
 }

@@ -20,7 +20,7 @@ func (x *tx) storeTry(t *task, j journal.Writer, n *api.NewStep, step *journal.S
 	}
 	w := t.Work
 	step.Attempt, step.Type = t.Attempt, n.Type
-	w.Undone = w.Undone || w.UndoBy != 0
+	w.Undone = w.Undone || t.undoing()
 	if n.Running {
 		x.beginTry(t, step, n.DelayMS)
 		j.Put(step)

@@ -68,8 +68,11 @@ func (w Writer) Receive(work *commands.Work, s *Step) (message []byte, ok bool, 
 
 // Unreceive makes the message of a step the next one of its topic again, unless an earlier one is.
 func (w Writer) Unreceive(work *commands.Work, s *Step) error {
+	if s.Message == 0 {
+		return nil
+	}
 	t, err := w.topic(s.Topic)
-	if err == nil && s.Message > 0 && s.Message <= t.received {
+	if err == nil && s.Message <= t.received {
 		work.Unread += t.received - (s.Message - 1)
 		t.received = s.Message - 1
 		w.putTopic(s.Topic, t)

@@ -7,8 +7,8 @@ import (
 )
 
 // RunStream describes the stream of a whole run, which the journal of its first task keeps. Most
-// runs never get a second task. So the first Own items are simply those of the first task's stream,
-// and only later items have rows, which point to the items of their tasks.
+// runs never get a second task. So the first Own items are read from the first task's stream. Only
+// later items have rows, which point to the items of their tasks.
 type RunStream struct{ Own, Last uint64 }
 
 // Dropped returns the number of the last item that is no longer kept, or 0.
