@@ -6,13 +6,13 @@ import contextlib
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from conftest import GIVE_UP_SECONDS, eventually
-from model_server import Hold
+from model_server import Hold, ModelServer
 
 import vectord
 
@@ -81,6 +81,21 @@ def working(queue: str, main: Callable[..., Any]) -> Generator[None]:
     worker.task(type="main")(main)
     with worker:
         yield
+
+
+Start = Callable[[Callable[..., Any]], AgentTask]
+
+
+@pytest.fixture
+def start(client: vectord.Client, queue: str, model: ModelServer) -> Iterator[Start]:
+    """Starts a worker with a function, and a task for it."""
+    with contextlib.ExitStack() as workers:
+
+        def start(main: Callable[..., Any]) -> AgentTask:
+            workers.enter_context(working(queue, main))
+            return AgentTask(client, queue)
+
+        yield start
 
 
 class Ledger:

@@ -1,7 +1,6 @@
 """Runs graphs of LangGraph as tasks, with a stand-in for their model."""
 
 import asyncio
-import contextlib
 import operator
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -15,7 +14,8 @@ graphs: Any = pytest.importorskip("langgraph.graph")
 functional: Any = pytest.importorskip("langgraph.func")
 
 import pydantic
-from agent_task import AgentTask, Ledger, working
+from agent_task import AgentTask, Ledger, Start, working
+from agent_task import start as start
 from conftest import eventually
 from langchain_openai import ChatOpenAI
 from langgraph.checkpoint.memory import InMemorySaver
@@ -27,7 +27,6 @@ from vectord import AsyncRunningTask
 from vectord.langgraph import VectordSaver, run
 
 ledger = Ledger()
-Start = Callable[[Callable[..., Any]], AgentTask]
 ORDER = {"messages": [("user", "Buy tea and milk")]}
 
 
@@ -38,18 +37,6 @@ def model(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[ModelServ
         monkeypatch.setenv("OPENAI_API_KEY", "none")
         monkeypatch.setenv(Ledger.VARIABLE, str(tmp_path / "ledger"))
         yield model
-
-
-@pytest.fixture
-def start(client: vectord.Client, queue: str, model: ModelServer) -> Iterator[Start]:
-    """Starts a worker with a function, and a task for it."""
-    with contextlib.ExitStack() as workers:
-
-        def start(main: Callable[..., Any]) -> AgentTask:
-            workers.enter_context(working(queue, main))
-            return AgentTask(client, queue)
-
-        yield start
 
 
 def running(graph: Any, input: Any = ORDER, config: Any = None, **options: Any) -> Callable[..., Any]:

@@ -16,7 +16,8 @@ pytest.importorskip("agents")
 import agents
 import openai
 import pydantic
-from agent_task import AgentTask, Ledger, working
+from agent_task import AgentTask, Ledger, Start, working
+from agent_task import start as start
 from agents import Agent, RunContextWrapper, function_tool
 from agents.mcp import MCPServerStdio
 from conftest import eventually
@@ -29,7 +30,6 @@ from vectord.openai_agents import as_tool, run
 agents.set_tracing_disabled(True)
 ledger = Ledger()
 both_apis = pytest.mark.parametrize("api", ["chat", pytest.param("responses", marks=pytest.mark.long)])
-Start = Callable[[Callable[..., Any]], AgentTask]
 
 
 @pytest.fixture
@@ -39,18 +39,6 @@ def model(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[ModelServ
         monkeypatch.setenv("OPENAI_API_KEY", "none")
         monkeypatch.setenv(Ledger.VARIABLE, str(tmp_path / "ledger"))
         yield model
-
-
-@pytest.fixture
-def start(client: vectord.Client, queue: str, model: ModelServer) -> Iterator[Start]:
-    """Starts a worker with a function, and a task for it."""
-    with contextlib.ExitStack() as workers:
-
-        def start(main: Callable[..., Any]) -> AgentTask:
-            workers.enter_context(working(queue, main))
-            return AgentTask(client, queue)
-
-        yield start
 
 
 def llm(api: str = "chat") -> agents.Model:
