@@ -537,7 +537,7 @@ type Task struct {
 	StepsEpoch     int        `json:"steps_epoch,omitzero"`
 	Questions      []Question `json:"questions,omitempty"`      // the open ones, the oldest first; not when the task is leased
 	UnreadMessages int        `json:"unread_messages,omitzero"` // that no step has received
-	// Version is that of the agent that has last stored a step, or else that of the task's parent.
+	// Version comes from the last agent that has stored a step, or else from the task's parent.
 	// Only agents of this version get the task, as long as one of them is there.
 	Version string `json:"version,omitempty"`
 	Parked  bool   `json:"parked,omitzero"` // its steps do not fit the code of its last agent; Error says why

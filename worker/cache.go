@@ -29,8 +29,8 @@ type knownSteps struct {
 	keptAt time.Time
 }
 
-// update prepares the steps for a new lease. It drops those that may have changed, and returns the
-// others. complete is true if nothing must be fetched.
+// update prepares the steps for a new lease. It drops the steps that may have changed, and returns
+// the others. complete is true if nothing must be fetched.
 func (k *knownSteps) update(t *api.Task) (known []api.StepRange, complete bool) {
 	// Attempts and steps only go back if the server was restored from a backup.
 	if k.byName == nil || k.epoch != t.StepsEpoch || k.attempt >= t.Attempt || k.steps > t.Steps {

@@ -175,8 +175,8 @@ func (*ChildFailed) stored() {}
 // chainMax is how many of the errors that an error wraps are stored with it.
 const chainMax = 16
 
-// describeChain returns the JSON that lets StepFailed.Is recognize an error and those that it
-// wraps.
+// describeChain returns the JSON that lets StepFailed.Is recognize an error and its wrapped
+// errors.
 func describeChain(err error) json.RawMessage {
 	var chain []string
 	_ = protect(func() error { // the methods of an error are user code, too

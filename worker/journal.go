@@ -118,8 +118,8 @@ func (t *task) idle() {
 	}
 }
 
-// awaitEarlierErrors waits until the function has got the stored errors that came before that of a
-// step, or all of them for nil. Stored steps return at once, so another goroutine's error could
+// awaitEarlierErrors waits until the function has got the stored errors that came before a step's
+// error, or all of them for nil. Stored steps return at once, so another goroutine's error could
 // otherwise lose against this one, although it won in the first run.
 func (t *task) awaitEarlierErrors(step *api.Step) {
 	t.mu.Lock()

@@ -257,8 +257,8 @@ func (t *task) stepContext(caller context.Context, name string) (_ context.Conte
 	}
 }
 
-// IdempotencyKey returns a key that is the same in all tries of a step, and differs from that of
-// any other step. Give it to services that must not act twice. It is empty unless ctx is from
+// IdempotencyKey returns a key that is the same in all tries of a step, and differs between
+// steps. Give it to services that must not act twice. It is empty unless ctx is from
 // [Step].
 func IdempotencyKey(ctx context.Context) string {
 	s, err := scopeOf(ctx)

@@ -175,7 +175,7 @@ func (m model) evaluate(program []any) (value any, end verdict) {
 	return step.Result, returned
 }
 
-// checkCalls checks that the outcome of a step is that of its last call.
+// checkCalls checks that a step has stored the outcome of its last call.
 func (m model) checkCalls(step api.Step, retries int) {
 	calls, _ := os.ReadFile(m.s.path(step.Name))
 	isLast := string(step.Result) == fmt.Sprint(len(calls)) && step.Failures <= retries
