@@ -53,7 +53,7 @@ func (db *DB) Purge(ctx context.Context) error {
 // time.
 func (db *DB) hasExpired(now int64) bool {
 	return slices.ContainsFunc(db.catalog.InUse(), func(c *catalog.Collection) bool {
-		return !c.Sealed() && slices.ContainsFunc(c.Shards, func(s *shard.Shard) bool { return len(s.ExpiredIDs(now, 1)) > 0 })
+		return !c.Sealed() && slices.ContainsFunc(c.Shards, func(s *shard.Shard) bool { return s.HasExpired(now) })
 	})
 }
 

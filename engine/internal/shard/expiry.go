@@ -113,6 +113,15 @@ func (s *Shard) ExpiredIDs(now int64, limit int) (ids []api.PointID) {
 	return ids
 }
 
+// HasExpired reports whether the shard still has a point that has expired at the given time. It
+// waits for a commit that is in progress, so after false the indexes no longer have such a point.
+// ExpiredIDs cannot tell that: it skips the points of a commit as soon as the commit begins.
+func (s *Shard) HasExpired(now int64) bool {
+	s.applying.RLock()
+	defer s.applying.RUnlock()
+	return len(s.expiry.expired(now, 1)) > 0
+}
+
 // without returns the given matches without the expired slots. If the matches are nil, it starts
 // from all slots in use.
 func (s *Shard) without(found *payloadindex.Matches, expired []uint32) *payloadindex.Matches {

@@ -3,9 +3,12 @@ package shard
 import (
 	"math"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/vectord/vectord/api"
 )
 
 // TestExpiryIndex compares the expiry index with a plain map.
@@ -41,6 +44,29 @@ func TestExpiryIndex(t *testing.T) {
 		}
 		if limited := e.expired(now, 3); len(limited) != min(3, len(want)) {
 			t.Fatalf("seed %d: %d of %d, limited to 3", seed, len(limited), len(want))
+		}
+	}
+}
+
+// TestHasExpiredDuringWrite asks while one of two expired points is being deleted. A purge that
+// missed the other one would leave it in the graph's checkpoint.
+func TestHasExpiredDuringWrite(t *testing.T) {
+	b := newLine(t, 2)
+	ids := []api.PointID{api.NumberID(0), api.NumberID(1)}
+	b.write(api.Operation{Kind: api.OpSetExpiry, IDs: ids, Expires: 5})
+	for i, want := range []bool{true, false} {
+		got := make(chan bool, 1)
+		b.writeDuring(func() {
+			go func() { got <- b.shard.HasExpired(5) }()
+			for range 100 {
+				runtime.Gosched()
+			}
+			if len(got) > 0 {
+				t.Error("HasExpired has returned while the indexes still had the deleted point")
+			}
+		}, api.Operation{Kind: api.OpDelete, IDs: ids[i : i+1]})
+		if has := <-got; has != want {
+			t.Errorf("after %d deletes, HasExpired is %t", i+1, has)
 		}
 	}
 }
