@@ -94,6 +94,8 @@ def refuse_renaming(data: bytes | msgspec.Raw, value: object) -> None:
 
 
 def _renaming(data: bytes | msgspec.Raw, value: object) -> str:
+    if type(value) in _PLAIN:
+        return ""
     try:
         pairs = [(msgspec.json.decode(data), msgspec.json.decode(_json.encode(flatten(value)[0])))]
     except _json.ENCODE_ERRORS:
