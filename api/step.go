@@ -321,7 +321,7 @@ const DefaultTopic = "default"
 
 // TaskMessage is a message to a task. The task keeps it until one of its steps receives it.
 type TaskMessage struct {
-	Message json.RawMessage `json:"message"`         // any JSON up to MaxTaskBytes
+	Message json.RawMessage `json:"message"`         // any JSON up to MaxTaskBytes, over HTTP except null
 	Topic   string          `json:"topic,omitempty"` // its messages are received in order; empty: DefaultTopic
 	By      string          `json:"by,omitempty"`    // as in an Answer
 	// IdempotencyKey makes retries safe: the task ignores a second message with the same key.

@@ -533,7 +533,8 @@ type Task struct {
 	Parents         []Parent        `json:"parents,omitempty"`  // the tasks on which it depends; only when it is leased
 	Attempts        []Attempt       `json:"attempts,omitempty"` // the oldest first; not when the task is leased
 
-	// StepsEpoch changes when steps that have ended are changed or forgotten; see StepList.Known.
+	// StepsEpoch changes when steps that have ended are changed or forgotten; see StepList.Known. In
+	// leases, it also changes after a restart and with the leader.
 	StepsEpoch     int        `json:"steps_epoch,omitzero"`
 	Questions      []Question `json:"questions,omitempty"`      // the open ones, the oldest first; not when the task is leased
 	UnreadMessages int        `json:"unread_messages,omitzero"` // that no step has received

@@ -31,16 +31,20 @@ type flagged struct {
 }
 
 // requires returns all tags that an agent needs to get a task: the task's own, the function's tag,
-// and the version's tag or else the flag's tag. The result is nil if it needs only its own.
+// the version's tag and the flag's tag. The result is nil if it needs only its own.
 func (t *task) requires() (tags []string) {
 	q := t.queue
 	if function := t.function(); q.byFunction && (function != "" || len(t.new.Vector) == 0) {
 		tags = append(tags, functionTag+function)
 	}
-	if tag := t.versionTag(tags); tag != "" {
-		tags = append(tags, tag)
-	} else if q.flagged.flag != nil {
-		if tag := q.flagged.flag.Tag(t.run(), t.new.Type); slices.Contains(q.flagged.offered, tag) {
+	version := t.versionTag(tags)
+	if version != "" {
+		tags = append(tags, version)
+	}
+	if q.flagged.flag != nil {
+		// The flag may have changed since the run began. Then its version comes first.
+		tag := q.flagged.flag.Tag(t.run(), t.new.Type)
+		if slices.Contains(q.flagged.offered, tag) && (version == "" || q.hasOffer(slices.Concat(t.new.Tags, tags, []string{tag}))) {
 			tags = append(tags, tag)
 		}
 	}

@@ -92,3 +92,35 @@ func TestTagFlag(t *testing.T) {
 		t.Errorf("attempts: %q, want %q", flags.attempts, want)
 	}
 }
+
+// TestTagFlagWithinVersion: both variants run the same commit, so the version alone does not keep a
+// run with its variant.
+func TestTagFlagWithinVersion(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	flags := &fakeFlags{flag: &typeFlag{"": "old"}}
+	h.dispatcher.flags = flags
+	register := func(name, version string) {
+		h.must(h.s.RegisterAgent(background, name, api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{name}, Version: version}))
+	}
+	f := func(idle, chosen string) {
+		t.Helper()
+		h.pass(flagInterval.Milliseconds())
+		h.dispatcher.dispatch(true)
+		wrong, right := h.lease(idle, 1), h.lease(chosen, 1)
+		if len(wrong) != 0 || len(right) != 1 {
+			t.Fatalf("%s got %d tasks, and %s got %d", idle, len(wrong), chosen, len(right))
+		}
+		h.record(right[0], returned("a", "1"))
+		h.must(h.under(right[0], api.TaskCall{Kind: api.CallRelease}).Err)
+	}
+	register("old", "1")
+	register("new", "1")
+	h.queue("q", func(c *api.QueueConfig) { c.TagFlag = "rollout" })
+	h.accepted("q", api.NewTask{})
+	f("new", "old")
+	f("new", "old")
+	register("new", "2")
+	flags.flag = &typeFlag{"": "new"}
+	f("new", "old")
+}

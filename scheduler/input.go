@@ -165,6 +165,8 @@ func (w *wait) question(a *api.Answer) (step *journal.Step, refusal, err error) 
 	t, asking := w.t, w.t.Worked().Asking
 	if a.Name == "" {
 		switch {
+		case t.Status == api.TaskBlocked && t.Worked().Wait.Children > 0:
+			return nil, api.Errorf(api.KindConflict, "task %s waits for its children: answer the task of its run that has asked", t.id), nil
 		case t.Status != api.TaskInputRequired:
 			return nil, api.Errorf(api.KindConflict, "task %s is %s and waits for no input", t.id, t.Status), nil
 		case a.Attempt != 0 && a.Attempt != t.Attempt:

@@ -49,6 +49,9 @@ func (s *Scheduler) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, 
 	leased, err := s.grantAll(ctx, d, p, r.LeaseSeconds)
 	for i := range leased {
 		leased[i].Parents = parents.Parents(leased[i].ID)
+		if leased[i].Steps > 0 {
+			leased[i].StepsEpoch += s.firstEpoch
+		}
 	}
 	return leased, err
 }

@@ -163,7 +163,7 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			return nil, nil, err
 		} else if !doomed && !again[t.id] {
 			again[t.id] = true
-			if err := cmp.Or(x.retrySteps(t, c.Only), x.redriveOne(t, "redriven")); err != nil {
+			if err := cmp.Or(x.explainKeptError(t), x.retrySteps(t, c.Only), x.redriveOne(t, "redriven")); err != nil {
 				return nil, nil, err
 			}
 		}

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -101,6 +102,22 @@ func (x *tx) retrySteps(t *task, only commands.Queues) error {
 	return nil
 }
 
+// explainKeptError writes to the log of a task why its redrive does not retry the step that has
+// failed it. Otherwise it would look as if the cause was still there.
+func (x *tx) explainKeptError(t *task) error {
+	if t.Work == nil || t.Failure == nil || t.Failure.Step == "" {
+		return nil
+	}
+	j := x.journal(t)
+	step, err := j.Named(t.Failure.Step)
+	if !exists(step) || step.HandledBy == 0 {
+		return err
+	}
+	text := fmt.Sprintf("the redrive does not try the step %q again, because a later step has reacted to its error: "+
+		"submit a new task if that step has undone work, and otherwise rerun this one", step.Name)
+	return j.Append(t.Work, []api.Output{{Level: "warning", Log: text}}, t.Attempt, x.now, t.queue.expiredBy(x.now))
+}
+
 // resetStep gives a function step all of its tries again.
 func (x *tx) resetStep(t *task, step *journal.Step) {
 	j := x.journal(t)
@@ -166,12 +183,18 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 	if refusal != nil || err != nil {
 		return nil, refusal, err
 	}
+	stopping := t.Worked().Wait.Stopping // after an earlier rerun
 	// The children come first, because the command is repeated if its budget is not enough for them.
 	for _, step := range steps {
 		if child := x.s.tasks[step.TaskID]; child != nil {
 			if again, err := x.stopAll(x.s.withCalled(child, c.Only), api.ErrorCancelled, false); again != nil || err != nil {
 				return again, nil, err
 			}
+		}
+	}
+	for _, step := range steps {
+		if x.s.tasks[step.TaskID] != nil {
+			stopping++
 		}
 	}
 	ended := t.Status.Terminal()
@@ -197,8 +220,24 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 	} else {
 		err = x.removeSteps(t, steps)
 	}
+	if stopping > 0 && t.Status == api.TaskQueued { // otherwise a child could undo what its successor has done
+		x.set(t, api.TaskBlocked)
+		w.Wait = commands.Wait{Suspended: true, Stopping: stopping}
+	}
 	x.save(t)
 	return nil, nil, err
+}
+
+// forgottenChildEnded resumes a parent that has waited for this child since a rerun.
+func (x *tx) forgottenChildEnded(child *task) {
+	w := child.Worked()
+	if parent := x.s.tasks[w.Parent]; w.ParentStep != 0 && parent != nil && parent.Worked().Wait.Stopping > 0 {
+		if parent.Work.Wait.Stopping--; parent.Work.Wait.Stopping == 0 {
+			x.queue(parent)
+		} else {
+			x.save(parent)
+		}
+	}
 }
 
 // checkRerun returns the steps that a rerun forgets.

@@ -26,6 +26,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -133,6 +134,9 @@ type Scheduler struct {
 	log    Log // set by Start
 	stop   context.Context
 	cancel context.CancelFunc
+	// firstEpoch is random, and is added to the StepsEpoch of leased tasks. The store may come from
+	// a backup, so agents must not trust steps that they have fetched from another Scheduler.
+	firstEpoch int
 
 	background sync.WaitGroup // calls that continue even if the client is gone (callAlone), and training
 	ticking    chan struct{}  // full while a goroutine proposes ticks for the backlog
@@ -158,7 +162,7 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		start := time.Now()
 		o.Now = func() int64 { return start.Add(time.Since(start)).UnixMilli() }
 	}
-	s := &Scheduler{o: o, now: o.Now, ticking: make(chan struct{}, 1),
+	s := &Scheduler{o: o, now: o.Now, ticking: make(chan struct{}, 1), firstEpoch: rand.IntN(1 << 52),
 		storingModel: make(chan struct{}, 1), waiters: map[api.TaskID][]*waiter{}}
 	s.stop, s.cancel = context.WithCancel(context.Background())
 	if err := s.load(store); err != nil {

@@ -68,8 +68,11 @@ func (x *tx) expire(t *task) error {
 		_, err := x.stopAll(x.s.withCalled(t, nil), api.ErrorDeadline, false) // t comes last, so it stays due until then
 		return err
 	case due(t.Worked().UndoBy):
-		return x.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorNotUndone,
-			Message: "no agent has finished its last run in time, so its work may not be undone"})
+		why := "no agent has finished its last run in time"
+		if t.Work.Parked {
+			why = "it was parked, and no agent of a version that fits has come"
+		}
+		return x.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorNotUndone, Message: why + ", so its work may not be undone"})
 	case t.Status == api.TaskQueued: // a jump of the time has postponed its deadline
 		x.holdBack(t)
 		return nil

@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -67,6 +68,41 @@ func TestRedriveRetriesUnhandledSteps(t *testing.T) {
 		h.wantSteps(task.ID, "card failed, mail waiting, transfer completed 1")
 		if again := h.next(); again.StepsEpoch == task.StepsEpoch {
 			t.Fatal("workers would use the steps in their caches")
+		}
+	})
+}
+
+func TestRedriveExplainsHandledError(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{MaxAttempts: 1})
+		h.record(task, raised("pay", 0))
+		h.record(task, handling(returned("unbook", "1"), "pay"))
+		h.must(h.under(task, api.TaskCall{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: "x", Step: "pay"}}).Err)
+		_, err := h.s.Redrive(background, "q", nil)
+		h.must(err)
+		logs, err := h.s.Logs(background, task.ID)
+		if err != nil || len(logs.Lines) != 1 || !strings.Contains(logs.Lines[0].Log, `does not try the step "pay"`) {
+			t.Fatalf("got %+v, %v", logs, err)
+		}
+	})
+}
+
+// TestEpochChangesWithRestart: the store may have been restored, and other steps stored since then.
+func TestEpochChangesWithRestart(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		task := h.start(api.NewTask{})
+		h.record(task, returned("a", "1"))
+		var epochs []int
+		for i := range 3 {
+			h.must(h.under(task, api.TaskCall{Kind: api.CallRelease}).Err)
+			if i == 2 && durable {
+				h.reopen()
+			}
+			task = h.next()
+			epochs = append(epochs, task.StepsEpoch)
+		}
+		if epochs[0] != epochs[1] || (epochs[1] != epochs[2]) != durable {
+			t.Errorf("the epochs are %v", epochs)
 		}
 	})
 }

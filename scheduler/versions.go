@@ -126,6 +126,11 @@ func (o versionOffer) equal(other versionOffer) bool {
 	return slices.Equal(o.traits.tags, other.traits.tags)
 }
 
+// hasOffer reports whether one of the queue's agents with a version has all these tags.
+func (q *queue) hasOffer(tags []string) bool {
+	return slices.ContainsFunc(q.offers, func(o versionOffer) bool { return o.agent.missing(tags) == "" })
+}
+
 // versionTag returns the tag of the version that must do a task, or "" if any may. needs are the
 // tags that it requires besides its own.
 func (t *task) versionTag(needs []string) string {

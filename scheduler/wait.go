@@ -383,6 +383,9 @@ func (x *tx) parentStep(child *task) (j journal.Writer, step *journal.Step, err 
 // keeps it however long it lives. It resumes the parent if that has waited for no other child.
 func (x *tx) childEnded(child *task) error {
 	j, step, err := x.parentStep(child)
+	if step == nil && err == nil {
+		x.forgottenChildEnded(child)
+	}
 	if step == nil || step.Status != api.StepWaiting {
 		return err
 	}

@@ -175,6 +175,31 @@ func TestRerun(t *testing.T) {
 	})
 }
 
+func TestRerunWaitsUntilChildrenHaveUndoneTheirWork(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
+		task := h.start(api.NewTask{})
+		h.record(task, returned("a", "1"), child("c"), child("d"))
+		h.waitFor(task, "c", "d")
+		for range 2 {
+			booking := h.next()
+			h.record(booking, returned("book", "1"), asking("ok"))
+			h.waitFor(booking, "ok")
+		}
+		for _, step := range []string{"d", "a"} {
+			_, err := h.s.Rerun(background, task.ID, api.Rerun{Step: step})
+			h.must(err)
+		}
+		for range 2 {
+			if durable {
+				h.reopen()
+			}
+			h.wantStatus(task.ID, api.TaskBlocked)
+			h.failWith(h.next(), api.ErrorCancelled, true)
+		}
+		h.wantStatus(task.ID, api.TaskQueued)
+	})
+}
+
 func TestParkedTaskWaitsForAnotherVersion(t *testing.T) {
 	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
 		deploy := func(version string) {

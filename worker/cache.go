@@ -20,10 +20,12 @@ const (
 
 // knownSteps are the steps of a task that a worker has fetched.
 type knownSteps struct {
-	byName map[string]*api.Step
+	byName  map[string]*api.Step
+	checked map[*api.Step]bool // no field of their results was renamed; the task's mutex guards it
+	newest  *api.Step          // the last one that has begun
 
 	// The task's fields at that time.
-	attempt, epoch, steps int
+	epoch, steps int
 
 	bytes  int
 	keptAt time.Time
@@ -32,9 +34,8 @@ type knownSteps struct {
 // update prepares the steps for a new lease. It drops the steps that may have changed, and returns
 // the others. complete is true if nothing must be fetched.
 func (k *knownSteps) update(t *api.Task) (known []api.StepRange, complete bool) {
-	// Attempts and steps only go back if the server was restored from a backup.
-	if k.byName == nil || k.epoch != t.StepsEpoch || k.attempt >= t.Attempt || k.steps > t.Steps {
-		*k = knownSteps{byName: map[string]*api.Step{}}
+	if k.byName == nil || k.epoch != t.StepsEpoch {
+		*k = knownSteps{byName: map[string]*api.Step{}, checked: map[*api.Step]bool{}}
 	}
 	gaps := []int{k.steps + 1}
 	for name, step := range k.byName {
@@ -51,12 +52,15 @@ func (k *knownSteps) update(t *api.Task) (known []api.StepRange, complete bool) 
 		}
 		from = gap + 1
 	}
-	k.attempt, k.epoch, k.steps = t.Attempt, t.StepsEpoch, t.Steps
+	k.epoch, k.steps = t.StepsEpoch, t.Steps
 	return known, gaps[0] > t.Steps
 }
 
 func (k *knownSteps) add(step api.Step) {
 	step.Input, step.Question = nil, nil
+	if k.newest == nil || step.Number >= k.newest.Number {
+		k.newest = &step
+	}
 	k.remove(step.Name)
 	k.byName[step.Name] = &step
 	k.bytes += stepBytes + len(step.Result)

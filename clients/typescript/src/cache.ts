@@ -32,15 +32,15 @@ export class KnownSteps {
     /** The function steps that have ended, the earliest first. */
     history: StoredStep[] = [];
     bytes = 0;
-    private task = {attempt: 0, epoch: 0, steps: 0}; // at the last update
+    private task = {epoch: 0, steps: 0}; // at the last update
 
-    /** Attempts and steps only go back if the server was restored from a backup. */
-    fits({attempt, steps = 0, steps_epoch: epoch = 0}: Leased): boolean {
-        return this.task.epoch === epoch && this.task.attempt < attempt && this.task.steps <= steps;
+    /** Reports whether the steps that had ended are still the same. */
+    fits({steps_epoch: epoch = 0}: Leased): boolean {
+        return this.task.epoch === epoch;
     }
 
     /** Fetches the steps that are new, or may have changed. */
-    async update({task_id: id, attempt, steps = 0, steps_epoch: epoch = 0}: Leased, fetch: <T>(path: string) => Promise<T>): Promise<void> {
+    async update({task_id: id, steps = 0, steps_epoch: epoch = 0}: Leased, fetch: <T>(path: string) => Promise<T>): Promise<void> {
         const open = [...this.byName.values()].filter((step) => !hasEnded(step) || (step.status === 'failed' && !step.handled_by));
         const gaps = [...open.map(({number = 0}) => number), this.task.steps + 1].sort((a, b) => a - b);
         const ranges = gaps.map((gap, i) => [(gaps[i - 1] ?? 0) + 1, gap - 1] as const).filter(([from, to]) => from <= to);
@@ -54,7 +54,7 @@ export class KnownSteps {
         }
         const kept = this.history.filter((step) => this.byName.get(step.name) === step);
         this.history = [...kept, ...added.filter((step) => step.kind === 'function' && hasEnded(step))].sort(byEnd);
-        this.task = {attempt, epoch, steps};
+        this.task = {epoch, steps};
     }
 
     private add({input, question, ...step}: StoredStep & {input?: unknown; question?: unknown}): StoredStep {

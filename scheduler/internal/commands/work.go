@@ -41,10 +41,12 @@ type Work struct {
 	Undone   bool   // it has stored a step while undoing
 }
 
-// Wait is what a task waits for after a release with wait_for. It is zero at all other times.
+// Wait is what a task waits for after a release with wait_for, or after a rerun. It is zero at all
+// other times.
 type Wait struct {
 	Suspended bool
 	Children  int   // for whose end it waits together
+	Stopping  int   // children that a rerun has forgotten, and that have not ended
 	Alarm     int   // number of the step whose time is over at Header.RunAt; 0: none
 	Receiving []int // numbers of the steps that wait for messages
 }
@@ -79,9 +81,9 @@ func (h *Header) NeedWork() *Work {
 	return h.Work
 }
 
-func (w *Work) numbers() [12]*int {
+func (w *Work) numbers() [13]*int {
 	return [...]*int{&w.ParentStep, &w.Steps, &w.StepBytes, &w.Children, &w.Messages, &w.Unread, &w.Sent, &w.Epoch,
-		&w.Wait.Children, &w.Wait.Alarm, &w.Forgotten, &w.Crashes}
+		&w.Wait.Children, &w.Wait.Alarm, &w.Forgotten, &w.Crashes, &w.Wait.Stopping}
 }
 
 func (w *Work) flags() []*bool {
