@@ -550,7 +550,7 @@ func TestLongJob(t *testing.T) {
 	if len(list.Tasks) != 1 || list.Tasks[0].Request != "Which colour?" {
 		t.Errorf("tasks with a question: %+v", list)
 	}
-	h.ok("answer_task", `{"task_id":"`+task.TaskID+`","response":"blue"}`, nil)
+	h.ok("answer_task", `{"task_id":"`+task.TaskID+`","response":"blue","name":"question of attempt 1"}`, nil)
 	h.ok("complete_task", lease(`"blue"`)+`,"result":true,"tasks":{"q":[{"payload":"clean up"}]},`+
 		`"memories":{"collection":"m","memories":[{"text":"The house is blue.","scope":{"user_id":"u"}}]}}`, &out)
 	if out.Status != "completed" || len(out.Tasks) != 1 || len(out.Memories) != 1 {

@@ -35,7 +35,7 @@ func (s *Server) addTaskTools() {
 	addTool(s, toolSpec{name: "cancel_task", needs: auth.Write, scope: auth.ScopeQueues, effect: mutatingIdempotent, required: []string{"task_id"},
 		description: "Cancel a waiting task, or ask its agent to stop."}, s.cancelTask)
 	addTool(s, toolSpec{name: "answer_task", needs: auth.Write, scope: auth.ScopeQueues, effect: mutating, required: []string{"task_id", "response"},
-		description: "Answer the input_request of a task with the status input_required."}, s.answerTask)
+		description: "Answer a question of a task. Pass its name if it has one."}, s.answerTask)
 	addTool(s, toolSpec{name: "explain_route", needs: auth.Read, scope: auth.ScopeTeam, effect: readOnly,
 		arguments:   map[string]string{"queue": "instead of task_id: where a task would go", "text": "of that task"},
 		description: "Explain why a task went to its agent, or which agent would get it."}, s.explainRoute)
@@ -397,13 +397,15 @@ func (s *Server) listTasks(ctx context.Context, in api.TaskScroll) (out listTask
 type answerTaskIn struct {
 	TaskID   api.TaskID      `json:"task_id" jsonschema:"of the task"`
 	Response json.RawMessage `json:"response" jsonschema:"a text or any JSON"`
+	Name     string          `json:"name,omitempty" jsonschema:"of one of its questions"`
 	Attempt  int             `json:"attempt,omitempty" jsonschema:"of the task when it asked"`
 }
 
 // answerTask answers a whole question. Clients that support the tasks extension can answer a
 // question in parts.
 func (s *Server) answerTask(ctx context.Context, in answerTaskIn) (getTaskOut, error) {
-	t, err := s.tasksOf(ctx).GiveInput(ctx, in.TaskID, api.Answer{Response: in.Response, Attempt: in.Attempt, By: visitOf(ctx).caller.Sender("")})
+	t, err := s.tasksOf(ctx).GiveInput(ctx, in.TaskID, api.Answer{Response: in.Response, Name: in.Name, Attempt: in.Attempt,
+		By: visitOf(ctx).caller.Sender("")})
 	return getTaskOut{outOf(t)}, err
 }
 
