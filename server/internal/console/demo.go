@@ -59,7 +59,7 @@ var questions = []struct{ text, title string }{
 	{"How do I make a backup?", "Backups"},
 	{"Can I run a task every night?", "Schedules"},
 	{"How do I replace a node of a cluster?", "Add, remove and move nodes"},
-	{"How do I roll out a feature in steps?", "Roll out in steps"},
+	{"How do I roll out a feature gradually?", "Roll out in steps"},
 	{"How do I move my data from Qdrant?", "Moving from Qdrant"},
 	{"How do I connect an AI assistant?", "Using vectord from an AI assistant (MCP)"},
 }
