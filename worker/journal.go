@@ -95,7 +95,8 @@ func (t *task) begin(ctx context.Context, name string, kind api.StepKind, undo b
 	case t.info.Undoing && !undo:
 		t.outbox.addLog(api.Output{Level: "warning", Log: fmt.Sprintf("%q does not start: the task was stopped, so only steps with Undo do", name)})
 		return nil, ErrCancelled
-	case ctx.Err() != nil && !undo:
+	// A function step stores that it is too late, because the next run has a new deadline.
+	case ctx.Err() != nil && !undo && (kind != api.StepFunction || !errors.Is(ctx.Err(), context.DeadlineExceeded)):
 		return nil, context.Cause(ctx)
 	}
 	t.used[name], t.replays = true, 0
@@ -214,6 +215,30 @@ func (t *task) suspend(ctx context.Context, names ...string) error {
 	}
 	t.suspended = true
 	return ErrSuspended
+}
+
+// HasStep reports whether the task has a step, a wait or a child of this name, ended or not. New
+// code tells by it where old code has been. Outside of a function, it returns false.
+func HasStep(ctx context.Context, name string) bool {
+	s, err := scopeOf(ctx)
+	if err != nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.known.byName[name] != nil || s.used[name]
+}
+
+// Park says that the code cannot continue the stored steps. Return its error, which wraps
+// [ErrSuspended]. The task then waits for a worker of another version, or for a rerun.
+func Park(ctx context.Context, reason string) error {
+	s, err := scopeOf(ctx)
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.park("", "%s", reason)
 }
 
 // park notes that the stored steps do not fit the function. The caller holds t.mu.

@@ -2,11 +2,14 @@ package worker
 
 import (
 	"bytes"
+	"cmp"
 	"encoding"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -77,6 +80,69 @@ func decode[T any](data json.RawMessage) (value T, err error) {
 		return value, err
 	}
 	return value, walk(reflect.ValueOf(&exact), 0, refuseRounding)
+}
+
+// refuseRenaming returns an error if an object in data has a field that its struct in T lacks, and
+// lacks one that the struct has. New code may add a field or remove one. But a renamed field would
+// silently be zero.
+func refuseRenaming[T any](data json.RawMessage) error {
+	var stored any
+	_ = json.Unmarshal(data, &stored) // it stays nil for a number that is too large, or no bytes
+	return compareFields(stored, reflect.TypeFor[T]())
+}
+
+func compareFields(stored any, t reflect.Type) (err error) {
+	for t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()) {
+		return nil
+	}
+	items, _ := stored.([]any)
+	object, _ := stored.(map[string]any)
+	switch t.Kind() {
+	case reflect.Slice, reflect.Array, reflect.Map:
+		for _, item := range slices.AppendSeq(items, maps.Values(object)) {
+			err = cmp.Or(err, compareFields(item, t.Elem()))
+		}
+	case reflect.Struct:
+		fields, lost := fieldTypes(t), ""
+		for name, item := range object {
+			if field, ok := fields[strings.ToLower(name)]; ok {
+				err = cmp.Or(err, compareFields(item, field))
+				delete(fields, strings.ToLower(name))
+			} else {
+				lost = max(lost, name)
+			}
+		}
+		if lost != "" && len(fields) > 0 {
+			return fmt.Errorf("it has the field %q, and the code has %q instead", lost, slices.Min(slices.Collect(maps.Keys(fields))))
+		}
+	default:
+	}
+	return err
+}
+
+// fieldTypes returns the fields of a struct by their names in JSON, in lower case.
+func fieldTypes(t reflect.Type) map[string]reflect.Type {
+	fields := map[string]reflect.Type{}
+	for field := range t.Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		inner := field.Type
+		if inner.Kind() == reflect.Pointer {
+			inner = inner.Elem()
+		}
+		switch {
+		case !isWritten(field):
+		case field.Anonymous && name == "" && inner.Kind() == reflect.Struct && inner != t:
+			outer := fields
+			fields = fieldTypes(inner)
+			maps.Copy(fields, outer)
+		default:
+			fields[strings.ToLower(cmp.Or(name, field.Name))] = field.Type
+		}
+	}
+	return fields
 }
 
 // hasLongInteger reports whether data may contain an integer beyond 2^53, which has 16 digits.

@@ -55,3 +55,23 @@ func TestDecodeRefusesRounding(t *testing.T) {
 		t.Errorf("got %v, want an error", got)
 	}
 }
+
+func TestRefuseRenaming(t *testing.T) {
+	type Common struct{ ID int }
+	type price struct {
+		*Common
+		Cents int `json:"amount,omitempty"`
+		At    time.Time
+	}
+	f := func(data string, refused bool) {
+		t.Helper()
+		if err := refuseRenaming[map[string][]*price]([]byte(`{"a":[null,` + data + `]}`)); (err != nil) != refused {
+			t.Errorf("%s: %v", data, err)
+		}
+	}
+	f(`{"id":1,"amount":950,"At":null}`, false)
+	f(`{"amount":950}`, false)
+	f(`{"ID":1,"amount":950,"At":null,"removed":1}`, false)
+	f(`{"ID":1,"cents":950,"At":null}`, true)
+	f(`{"Key":1,"amount":950,"At":null}`, true)
+}

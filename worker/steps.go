@@ -52,6 +52,7 @@ type StepOptions struct {
 // A step that has started is finished and stored before the task waits or fails. So the context of
 // fn ignores a cancellation of ctx that has an error as its cause, as that of an errgroup has. It
 // still ends with the deadline of ctx, with a plain cancel, and when the function is interrupted.
+// After the first two, the step is not tried again, and fails for good.
 func Step[T any](ctx context.Context, name string, fn func(context.Context) (T, error), options ...StepOptions) (value T, err error) {
 	s, err := scopeOf(ctx)
 	if err != nil {
@@ -135,6 +136,9 @@ func (r *stepRun) tries(caller context.Context) (suspend bool, err error) {
 		r.report.Input, _ = encodeAtMost("input", r.options.Input, api.MaxStepInputBytes) // it is only for show
 	}
 	limited := slices.ContainsFunc(t.info.LimitedSteps, func(pattern string) bool { return api.MatchesStep(pattern, name) })
+	if deadline, ok := caller.Deadline(); ok && !r.options.Undo && !time.Now().Before(deadline) {
+		return false, r.giveUp(context.DeadlineExceeded)
+	}
 	for {
 		var backoff time.Duration
 		if limited {
@@ -147,9 +151,20 @@ func (r *stepRun) tries(caller context.Context) (suspend bool, err error) {
 			return backoff > 0, err
 		}
 		if service.Sleep(ctx, backoff) != nil {
-			return false, t.interruptedStep(context.Cause(ctx))
+			return false, r.giveUp(context.Cause(ctx))
 		}
 	}
+}
+
+// giveUp fails a step whose context has ended between its tries. The caller may now run a fallback,
+// so no later run may try the step again.
+func (r *stepRun) giveUp(cause error) error {
+	if r.t.ctx.Err() != nil {
+		return r.t.interruptedStep(context.Cause(r.t.ctx))
+	}
+	call := callFor(cause)
+	_, err := r.store(api.StepTry{Error: &call.Error, Result: describeChain(cause), MaxRetries: new(0)}, api.StepFailed)
+	return err
 }
 
 // try calls the function once, and returns the backoff before the next try, or 0 if there is none.
@@ -275,12 +290,20 @@ func storedOutcome[T any](t *task, step *api.Step) (value T, err error) {
 		t.awaitEarlierErrors(step)
 		return value, t.raise(step)
 	}
-	if value, err = decode[T](step.Result); err != nil {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		err = t.park(step.Name, "the stored result of the step %q does not fit its type: %v", step.Name, err)
+	value, err = decode[T](step.Result)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err == nil && step.Kind == api.StepFunction && !t.known.checked[step] {
+		err = refuseRenaming[T](step.Result)
+		t.known.checked[step] = err == nil
 	}
-	return value, err
+	switch {
+	case err == nil:
+		return value, nil
+	case step.Kind == api.StepTask && step.Queue != t.info.Queue: // err may quote what readers of this queue may not see
+		return value, t.park(step.Name, "the stored result of the step %q does not fit its type", step.Name)
+	}
+	return value, t.park(step.Name, "the stored result of the step %q does not fit its type: %v", step.Name, err)
 }
 
 // raise returns the error of a step that has failed for good, and notes that the function sees it.

@@ -43,11 +43,43 @@ func await[T any](ctx context.Context, n api.NewStep) (value T, err error) {
 	if err != nil {
 		return value, err
 	}
-	step, err := t.open(ctx, n, len(n.Question))
-	if err != nil {
-		return value, err
+	for name, number := n.Name, 2; ; number++ {
+		step, err := t.open(ctx, n, len(n.Question))
+		if err != nil {
+			return value, err
+		}
+		if n.Name = laterName(name, number); !passesOver[T](t, step, n.Name) {
+			return outcomeOf[T](ctx, t, step)
+		}
 	}
-	return outcomeOf[T](ctx, t, step)
+}
+
+// passesOver reports whether a message or an answer is refused, so that the step again waits anew.
+// Once a later step has begun, earlier code has accepted it. Then it is the code that does not fit,
+// and storedOutcome parks the task.
+func passesOver[T any](t *task, step *api.Step, again string) bool {
+	switch {
+	case step.Kind != api.StepMessage && step.Kind != api.StepQuestion || step.Status != api.StepCompleted:
+		return false
+	case t.known.byName[again] != nil:
+		return true
+	case t.known.newest.Attempt > step.Attempt && t.known.newest.StartedAt >= step.EndedAt:
+		return false
+	}
+	_, err := decode[T](step.Result)
+	if err != nil {
+		text := fmt.Sprintf("the step %q got a value of another type, so the task waits for the next one: %.1000v", step.Name, err)
+		t.outbox.addLog(api.Output{Level: "warning", Log: text})
+	}
+	return err != nil
+}
+
+// laterName returns the name under which a wait is repeated after a value of another type.
+func laterName(name string, number int) string {
+	if later := fmt.Sprint(name, " again ", number); len(later) <= api.MaxNameBytes {
+		return later
+	}
+	return fmt.Sprint(digest(name), " again ", number)
 }
 
 func outcomeOf[T any](ctx context.Context, t *task, step *api.Step) (value T, err error) {
@@ -78,7 +110,8 @@ type AskOptions struct {
 
 // Ask returns the answer to a question for the people who follow the task. Until GiveInput has
 // brought the answer, it returns [ErrSuspended]. The question is any JSON up to 1 MiB. Compute it
-// from the payload and the results of steps. Ask takes at most one AskOptions.
+// from the payload and the results of steps. After an answer that is no T, it asks again. Ask takes
+// at most one AskOptions.
 func Ask[T any](ctx context.Context, question any, options ...AskOptions) (answer T, err error) {
 	t, err := outsideSteps(ctx)
 	o, optionsErr := only(options)
@@ -121,7 +154,7 @@ func (t *task) nameQuestion(digest string) string {
 
 // Receive returns the next message that Send has given the task for a topic. Until there is one, it
 // returns [ErrSuspended]. An empty topic is api.DefaultTopic. After the timeout, it returns an
-// error that is [ErrTimeout]; 0: never.
+// error that is [ErrTimeout]; 0: never. It logs and skips a message that is no T.
 func Receive[T any](ctx context.Context, name, topic string, timeout time.Duration) (T, error) {
 	return await[T](ctx, api.NewStep{Name: name, Topic: cmp.Or(topic, api.DefaultTopic), TimeoutMS: millis(timeout)})
 }
@@ -148,35 +181,45 @@ func First[T any](ctx context.Context, name string, waits ...Wait) (key string, 
 	if len(waits) == 0 {
 		return "", value, failf(codeInvalidStep, "the step %q waits for nothing", name)
 	}
-	race := api.NewStep{Name: name}
-	members := make([]*api.Step, len(waits))
-	for i := range waits {
-		if members[i], err = t.openMember(ctx, name, &waits[i]); err != nil {
+	for race, number := name, 2; ; number++ {
+		w, step, err := t.race(ctx, race, waits)
+		if err != nil {
 			return "", value, err
 		}
-		race.Race = append(race.Race, members[i].Name)
-	}
-	winner, err := await[string](ctx, race)
-	if err != nil {
-		return "", value, err
-	}
-	for i, w := range waits {
-		switch {
-		case members[i].Name != winner:
-		case w.Child.Name != "":
+		if w.Child.Name != "" {
 			results, err := Gather[T](ctx, w.Child)
 			if err != nil {
 				return w.Key, value, err
 			}
 			return w.Key, results[0], nil
-		default:
-			value, err = outcomeOf[T](ctx, t, members[i])
+		}
+		if race = laterName(name, number); !passesOver[T](t, step, race) {
+			value, err = outcomeOf[T](ctx, t, step)
 			return w.Key, value, err
 		}
 	}
+}
+
+// race returns the wait that has ended first, and its step.
+func (t *task) race(ctx context.Context, name string, waits []Wait) (_ *Wait, _ *api.Step, err error) {
+	race := api.NewStep{Name: name}
+	members := make([]*api.Step, len(waits))
+	for i := range waits {
+		if members[i], err = t.openMember(ctx, name, &waits[i]); err != nil {
+			return nil, nil, err
+		}
+		race.Race = append(race.Race, members[i].Name)
+	}
+	winner, err := await[string](ctx, race)
+	if err != nil {
+		return nil, nil, err
+	}
+	if i := slices.Index(race.Race, winner); i >= 0 {
+		return &waits[i], members[i], nil
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return "", value, t.park(name, "the step %q no longer waits for %q, which came first", name, winner)
+	return nil, nil, t.park(name, "the step %q no longer waits for %q, which came first", name, winner)
 }
 
 func (t *task) openMember(ctx context.Context, race string, w *Wait) (*api.Step, error) {

@@ -192,6 +192,70 @@ func TestContextOfStep(t *testing.T) {
 	f.expect(f.submit(number(1)), `"context deadline exceeded"`)
 }
 
+// TestDeadlineOfCallerIsStored: the deadline comes before the first try or during a backoff, and a
+// fallback follows. The replay has all the time that it wants.
+func TestDeadlineOfCallerIsStored(t *testing.T) {
+	f := newFixture(t, worker.Options{})
+	f.start(func(ctx context.Context, n int) (any, error) {
+		first := worker.Task(ctx).Attempt == 1
+		timeout := time.Hour
+		if first {
+			timeout = time.Duration(n) * time.Millisecond
+		}
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		paid, err := worker.Step(limited, "card", func(context.Context) (string, error) {
+			if first {
+				return "", io.EOF
+			}
+			return "card", nil
+		}, worker.StepOptions{Retries: 9, Backoff: 2 * time.Second})
+		if err != nil {
+			paid, err = worker.Step(ctx, "transfer", constant("transfer"))
+		}
+		return paid, cmp.Or(err, worker.Sleep(ctx, "replay", 1))
+	})
+	f.expect(f.submit(number(0)), `"transfer"`)
+	f.expect(f.submit(number(100)), `"transfer"`)
+}
+
+func TestValuesOfOtherTypes(t *testing.T) {
+	f := newFixture(t, worker.Options{})
+	f.start(func(ctx context.Context, _ int) (any, error) {
+		one, err := worker.Receive[string](ctx, "one", "", 0)
+		if err != nil {
+			return nil, err
+		}
+		_, two, err := worker.First[string](ctx, "two", worker.Wait{Key: "m", Topic: api.DefaultTopic}, worker.Wait{Key: "s", Sleep: time.Hour})
+		return one + two, cmp.Or(err, worker.Sleep(ctx, "replay", 1))
+	})
+	id := f.submit(api.NewTask{})
+	for _, message := range []string{`1`, `2`, `"a"`, `3`, `"b"`} {
+		_, err := f.db.Tasks().Send(t.Context(), id, api.TaskMessage{Message: []byte(message)})
+		testutil.Must(t, err)
+	}
+	f.expect(id, `"ab"`)
+	if logs, err := f.db.Tasks().Logs(t.Context(), id); err != nil || len(logs.Lines) != 3 {
+		t.Errorf("the log is %+v, %v", logs, err)
+	}
+}
+
+func TestRenamedFieldParks(t *testing.T) {
+	f := newFixture(t, worker.Options{})
+	f.start(func(ctx context.Context, _ int) (any, error) {
+		if worker.Task(ctx).Attempt > 1 {
+			return worker.Step(ctx, "price", constant(struct{ Amount int }{950}))
+		}
+		_, err := worker.Step(ctx, "price", constant(struct{ Cents int }{950}))
+		return nil, cmp.Or(err, worker.Sleep(ctx, "deployment", 1))
+	})
+	id := f.submit(api.NewTask{})
+	testutil.Eventually(t, "the task is parked", func() bool {
+		task, err := f.db.Tasks().Get(t.Context(), id)
+		return err == nil && task.Parked
+	})
+}
+
 func TestErrorOfChildStaysInItsQueue(t *testing.T) {
 	f := newFixture(t, worker.Options{})
 	f.start(func(ctx context.Context, n int) (any, error) {

@@ -36,6 +36,8 @@
 //	["step" NAME X...]       runs the scripts as a durable step
 //	["step" NAME {…} X...]   the same with retries, backoff_ms or timeout_ms
 //	["undoing" X NAME X]     runs the second script as a step if the task is stopped in the first
+//	["old" NAME X X]         the first script if the task has this step, else the second
+//	["park" REASON]          parks the task
 //	["sleep" NAME MS]        sleeps without holding the worker
 //	["ask" X {…}]            asks a question, perhaps with a name, choices or timeout_ms
 //	["receive" NAME TOPIC]   receives a message

@@ -34,6 +34,10 @@ async function interpret(script: unknown, task: RunningTask, name: string): Prom
             return run(args[0]).catch((error) => (error instanceof StepFailed || error instanceof ChildFailed ? run(args[1]) : Promise.reject(error)));
         case 'if':
             return run(isOpen(args[0]) ? args[1] : args[2]);
+        case 'old':
+            return run(task.hasStep(args[0]) ? args[1] : args[2]);
+        case 'park':
+            return task.park(args[0]);
         case 'once':
             return run(['if', args[0], null, ['do', ['open', args[0]], args[1]]]);
         case 'open':

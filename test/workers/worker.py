@@ -51,6 +51,10 @@ def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
                     return run(otherwise)
             case ["if", gate, opened, closed]:
                 return run(opened if (folder / gate).exists() else closed)
+            case ["old", name, old, new]:
+                return run(old if task.has_step(name) else new)
+            case ["park", reason]:
+                task.park(reason)
             case ["once", gate, one]:
                 return run(["if", gate, None, ["do", ["open", gate], one]])
             case ["open", gate]:

@@ -112,6 +112,13 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 			return in.run(ctx, args[1])
 		}
 		return in.run(ctx, args[2])
+	case "old":
+		if worker.HasStep(ctx, text(0)) {
+			return in.run(ctx, args[1])
+		}
+		return in.run(ctx, args[2])
+	case "park":
+		return nil, worker.Park(ctx, text(0))
 	case "once":
 		return in.run(ctx, []any{"if", args[0], nil, []any{"do", []any{"open", args[0]}, args[1]}})
 	case "open":

@@ -467,6 +467,95 @@ def test_timeout_around_a_step(client: vectord.Client, queue: str) -> None:
         f("group", "TimeoutError")
 
 
+@pytest.mark.parametrize("way", ["timeout", "wait_for", "race", "late", "child"])
+def test_step_that_was_given_up(client: vectord.Client, queue: str, way: str) -> None:
+    """A replay takes the fallback too, although the card would now be charged at once."""
+    charges: list[int] = []
+
+    async def pay(task: AsyncRunningTask) -> Any:
+        began, may_end = asyncio.Event(), asyncio.Event()
+
+        async def card() -> str:
+            charges.append(task.attempt)
+            began.set()
+            if task.attempt == 1:
+                await may_end.wait()
+            return "card"
+
+        async def by_card() -> Any:
+            if way == "wait_for":
+                return await asyncio.wait_for(task.step("card", card), 0.05)
+            if way != "race":
+                async with asyncio.timeout(0.05):
+                    return await task.step("card", card)
+            steps = [asyncio.ensure_future(task.step(*one)) for one in (("card", card), ("other", began.wait))]
+            await asyncio.wait(steps, return_when=asyncio.FIRST_COMPLETED)
+            if steps[0].cancel():
+                await asyncio.wait(steps)
+                raise TimeoutError
+            return steps[0].result()
+
+        try:
+            paid = await by_card()
+        except TimeoutError:
+            if way == "late":  # the card succeeds after all, before the fallback begins
+                may_end.set()
+                await asyncio.to_thread(eventually, "the card", lambda: steps_of(client, task.id).get("card") == "completed")
+            paid = await (task.call("transfer", double, 1) if way == "child" else task.step("transfer", lambda: 2))
+        await task.sleep("replay", 0.001)
+        return paid
+
+    with worker_of(queue, pay, double):
+        task = end_of(client, client.tasks.submit(queue, type="pay"))
+    assert (task.result, charges) == (2, [1])
+
+
+def test_values_of_other_types(client: vectord.Client, queue: str) -> None:
+    def chat(task: RunningTask) -> str:
+        one = task.receive("one", returns=str)
+        _, two = task.first("two", message=vectord.Receive(returns=str), late=vectord.Sleep(3600))
+        return one + two + task.ask("Where?", name="w" * 128, returns=str)
+
+    with worker_of(queue, chat):
+        task_id = client.tasks.submit(queue)
+        for message in (1, 2, "a", 3, "b"):
+            client.tasks.send(task_id, message)
+        for answer in (10115, "c"):
+            eventually("a question", lambda: client.tasks.get(task_id).status == "input_required")
+            client.tasks.answer(task_id, answer)
+        assert end_of(client, task_id).result == "abc"
+    assert [line.level for line in client.tasks.logs(task_id).logs] == 4 * ["warning"]
+
+
+def test_accepted_message_that_no_longer_fits(client: vectord.Client, queue: str) -> None:
+    def chat(task: RunningTask) -> None:
+        task.receive("one", returns=str if task.has_step("two") else int)
+        task.receive("two")
+
+    with worker_of(queue, chat):
+        task_id = client.tasks.submit(queue)
+        for message in (1, 2):
+            client.tasks.send(task_id, message)
+        eventually("parking", lambda: client.tasks.get(task_id).parked)
+
+
+def test_child_cannot_undo(client: vectord.Client, queue: str) -> None:
+    def book(task: RunningTask) -> None:
+        task.step("book", lambda: 1)
+        try:
+            task.ask("Keep it?")
+        except vectord.Stopped:
+            task.call("unbook", double, 1)
+            raise
+
+    with worker_of(queue, book):
+        task_id = client.tasks.submit(queue)
+        eventually("a question", lambda: client.tasks.get(task_id).status == "input_required")
+        client.tasks.cancel(task_id)
+        task = end_of(client, task_id)
+    assert (task.status, task.error and task.error.code) == ("cancelled", "not_undone")
+
+
 def test_delays(client: vectord.Client, queue: str) -> None:
     afters: list[Any] = []
 

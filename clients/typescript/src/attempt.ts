@@ -423,6 +423,10 @@ export class Attempt {
         return scope?.state === 'running' ? (async () => run(scope.context))() : this.steps.step(name, run, options);
     }
 
+    hasStep(name: string): boolean {
+        return this.steps.has(name);
+    }
+
     spawn(name: string, type: string, payload?: unknown, options?: ChildOptions, ...extra: unknown[]): Promise<Child> {
         refuseExtra('task.spawn(name, type, payload, options)', extra);
         return this.steps.spawn(name, {...options, type, payload});

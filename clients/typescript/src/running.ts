@@ -89,6 +89,16 @@ export interface RunningTask<T = AnyTasks> {
      */
     first<const Waits extends Record<string, WaitFor>>(name: string, waits: Waits): Promise<{[Key in keyof Waits]: {key: Key; value: Waits[Key] extends Child<infer Result> ? Result : unknown}}[keyof Waits]>;
     /**
+     * Reports whether the task has a step, a wait or a child of this name, ended or not. New code
+     * tells by it where old code has been.
+     */
+    hasStep(name: string): boolean;
+    /**
+     * Throws `Suspended`, because this code cannot continue the stored steps. The task then waits
+     * for a worker of another version, or for a rerun.
+     */
+    park(reason: string): never;
+    /**
      * Sends a chunk to the readers of `client.tasks.stream`: any JSON up to 64 KiB. It resolves at
      * once, unless much output is not sent yet.
      */

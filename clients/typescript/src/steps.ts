@@ -72,6 +72,10 @@ export class Steps {
         return this.busy > 0 || this.waitFor.size > 0 || this.replaying;
     }
 
+    has(name: string): boolean {
+        return this.known.byName.has(name) || this.used.has(name);
+    }
+
     step(name: string, run: (context: StepContext) => unknown, options: StepOptions = {}): Promise<unknown> {
         this.triedUndo ||= options?.undo === true;
         return this.perform(`the step ${name}`, async () => {

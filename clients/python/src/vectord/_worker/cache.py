@@ -27,12 +27,14 @@ class Stored(msgspec.Struct, eq=False, gc=False):
     kind: str
     status: str
     number: int = 0
+    attempt: int = 0
     result: msgspec.Raw = msgspec.Raw(b"null")
     type: str = ""
     error: models.TaskError | None = None
     handled_by: int = 0
     failures: int = 0
     until: str = ""
+    started_at: str = ""
     ended_at: str = ""
     task_id: str = ""
     queue: str = ""
@@ -62,15 +64,16 @@ class Known:
         """The failed steps whose errors an earlier run may have seen, in that order."""
         self.ended = 0
         """How many steps have ended."""
+        self.last_start = ("", 0)
+        """The latest time and attempt at which a step has begun. Such times sort as texts."""
         self.bytes = 0
         self.kept_at = 0.0
         self._open: list[Stored] = []  # the steps that may still change
-        self._attempt = self._epoch = self._count = 0  # of the task, at the last update
+        self._epoch = self._count = 0  # of the task, at the last update
 
     def fits(self, leased: Leased) -> bool:
-        """Reports whether the steps that had ended are still the same. Attempts and steps only go
-        back if the server was restored from a backup."""
-        return self._epoch == leased.steps_epoch and self._attempt < leased.attempt and self._count <= leased.steps
+        """Reports whether the steps that had ended are still the same."""
+        return self._epoch == leased.steps_epoch
 
     def update(self, transport: Transport, leased: Leased) -> None:
         """Fetches the steps that are new, or may have changed."""
@@ -87,7 +90,7 @@ class Known:
                 self._add(step)
             after = page.next_after
         self.failed.sort(key=Stored.error_order)
-        self._attempt, self._epoch, self._count = leased.attempt, leased.steps_epoch, leased.steps
+        self._epoch, self._count = leased.steps_epoch, leased.steps
 
     def _add(self, step: Stored) -> None:
         self._remove(step.name)
@@ -95,6 +98,7 @@ class Known:
         self.by_name[step.name] = step
         self.bytes += STEP_BYTES + len(step.result)
         self.ended += step.ended
+        self.last_start = max(self.last_start, (step.started_at, step.attempt))
         if step.status == "failed" and (step.kind == "function" or step.handled_by):
             self.failed.append(step)
         if not step.ended or (step.status == "failed" and not step.handled_by):

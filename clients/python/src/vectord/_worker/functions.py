@@ -231,6 +231,8 @@ class Call:
             return journal.waiting()
         if (rest := journal.rest_of_undoing()) is not None:
             return rest
+        if journal.not_undone:
+            return failed(leased, "not_undone", journal.not_undone, final=True)
         if error is None:
             assert self._task is not None
             try:

@@ -12,6 +12,7 @@ import asyncio
 import dataclasses
 import hashlib
 import re
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -43,6 +44,7 @@ ERROR_PATIENCE_SECONDS = 0.5
 """How long a replay waits for another branch to reach an earlier error."""
 
 ASK_PREFIX = "ask "  # of the names of questions that the function has not named
+GIVEN_UP = "(given up)"  # ends the name of the step that says so about another one
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 
@@ -64,6 +66,8 @@ class Step:
     """Set once the step has ended."""
     value: Any = None
     """The result of the last try as a later run gets it, or its original error."""
+    follows_marks: bool = False
+    """It must not begin before the outbox has stored which steps the function has given up."""
     interrupt: Callable[[], object] | None = None
     """Ends the step, unless it runs in the function's own thread. Any thread may call it."""
 
@@ -84,6 +88,7 @@ class Journal:
         self._lock = threading.RLock()  # guards the fields below, and is taken before the outbox's
         self._stored: Mapping[str, Stored] = {}  # by earlier runs
         self._given_up: dict[str, Stored] = {}  # steps of this run whose callers were cancelled
+        self._unmarked: set[str] = set()  # see `give_up`
         self._used: set[str] = set()
         self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
         self._unraised: dict[Stored, None] = {}  # see `pauses`
@@ -102,6 +107,8 @@ class Journal:
         self.may_undo = False
         """The function was interrupted where a last run would be, too, or has tried to undo
         something."""
+        self.not_undone = ""
+        """Why a block that handles the stop of the task has not run to its end."""
         self.began_in_branch = False
         """A branch of the function has begun a step."""
         self._ended = False
@@ -140,6 +147,7 @@ class Journal:
                 self._sender.watch(self.announce_tries)
             self.begun += 1
             step = self._running[name] = Step(name, stored.failures if stored else 0, handles=list(self._seen))
+            step.follows_marks = self._mark(name)
             return step
 
     def is_limited(self, name: str) -> bool:
@@ -240,6 +248,40 @@ class Journal:
             if not self._running:
                 self._wake_idle()
 
+    def give_up(self, step: Step) -> None:
+        """Notes that the caller of a step was cancelled, as by `asyncio.timeout`.
+
+        If the function then begins another step, that may be a fallback, and no later run may get
+        this step's outcome or try it. So a mark is stored first. A sibling's stored error needs no
+        mark, because it cancels the caller again in each run.
+        """
+        with self._lock:
+            if not self.leased.undoing and self._seen.keys() <= set(step.handles):
+                self._unmarked.add(step.name)
+
+    def _mark(self, beginning: str) -> bool:
+        """Sends the marks that come before a new step, and reports whether there were any."""
+        if not self._unmarked:
+            return False
+        marks = [derived_name(name, GIVEN_UP) for name in sorted(self._unmarked - {beginning})]
+        self._unmarked = set()
+        self._used.update(marks)
+        for mark in marks:
+            self.outbox.offer(Entry("step", msgspec.json.encode({"name": mark})))
+        return bool(marks)
+
+    def given_up(self, name: str) -> TimeoutError | None:
+        """Returns the error that stands for a step with a mark, or None."""
+        if not isinstance(name, str) or not self.has(mark := derived_name(name, GIVEN_UP)):  # pyright: ignore[reportUnnecessaryIsInstance]
+            return None
+        with self._lock:
+            for step in filter(None, map(self._stored.get, (name, mark))):
+                self._unraised.pop(step, None)
+                self._replays = max(0, self._replays - step.ended)
+        error = TimeoutError(f"the function has stopped waiting for the step {name!r}, and has gone on without it")
+        outcomes.blame(error, mark, stored=outcomes.describe(error))
+        return error
+
     def pauses(self, step: Stored | None, *, in_branch: bool) -> Iterator[float]:
         """Yields the pauses before a stored error is raised, or with None, before a new step.
 
@@ -266,6 +308,12 @@ class Journal:
         """Reports whether no earlier run has ended a step of this name."""
         return not isinstance(name, str) or (step := self._stored.get(name)) is None or not step.ended  # pyright: ignore[reportUnnecessaryIsInstance]
 
+    def has(self, name: str) -> bool:
+        """Reports whether an earlier run has stored a step of this name, or this one has begun
+        it."""
+        with self._lock:
+            return name in self._stored or name in self._used
+
     def outcome(self, step: Stored, decode: Decode | None, cause: Exception | None = None) -> Any:
         """Returns the result of a step that has ended, or raises its error."""
         if step.status == "completed":
@@ -276,7 +324,9 @@ class Journal:
                     step.fits = True
                 return value
             except _json.ENCODE_ERRORS as e:
-                self.park(f"the stored result of the step {step.name!r} does not fit its type: {e}", step.name)
+                # The error may quote the result, which readers of this queue may not see.
+                why = "" if step.kind == "task" and step.queue != self.leased.queue else f": {e}"
+                self.park(f"the stored result of the step {step.name!r} does not fit its type{why}", step.name)
         reason = step.error or models.TaskError(code="failed")
         if step.kind == "function":
             error = failures.unpack(step.result) or errors.StepFailed(step.name, reason.code, reason.message or "")
@@ -325,8 +375,8 @@ class Journal:
         if stored is not None and stored.kind != kind:
             self.park(f"the step {name!r} is stored as a {stored.kind}, and is a {kind} now", name)
         if starts and self.leased.undoing and not undo:
-            reason = "the task was stopped, so only a task.step in `except vectord.Stopped` or `finally` does"
-            self._output({"log": f"{name!r} does not start: {reason}", "level": "warning"})
+            if is_stopping():  # the rest of its block is skipped, too
+                self.not_undone = f"the {kind} {name!r} cannot undo work: use a task.step"
             raise errors.Stopped
         self._used.add(name)
         if starts:
@@ -370,11 +420,32 @@ class Journal:
                 data = outcomes.encode_within({"name": name, **fields, **handles}, RESULT_BYTES_MAX, "it")
             except _json.ENCODE_ERRORS as e:
                 self.reject("invalid_payload", f"the {kind} {name!r} cannot be stored: {e}", name)
+            self._mark(name)
             entry = Entry("child" if kind == "task" else "step", data, signal)
             self.outbox.add(entry)
             self.begun += 1
             self._seen = {}  # later entries follow this one
             return entry
+
+    def passes_over(self, step: Stored | Entry | None, decode: Decode | None, again: str) -> bool:
+        """Reports whether a message or an answer is refused, so that the step `again` waits anew.
+
+        Once a later step has begun, earlier code has accepted it. Then it is the code that does not
+        fit, and `outcome` parks the task.
+        """
+        if not isinstance(step, Stored) or step.kind not in ("message", "question") or step.status != "completed":
+            return False
+        if self.has(again):
+            return True
+        if decode is None or self.known is None or (step.ended_at, step.attempt) < self.known.last_start:
+            return False
+        try:
+            decode(step.result)
+        except _json.ENCODE_ERRORS as e:
+            text = f"the step {step.name!r} got a value of another type, so the task waits for the next one: {e}"
+            self._output({"log": outcomes.cut(text, LINE_BYTES_MAX), "level": "warning"})
+            return True
+        return False
 
     def question(self, question: object, choices: Sequence[str] | None) -> dict[str, Any]:
         """Returns the fields of a question's step."""
@@ -520,9 +591,23 @@ class Journal:
         wake(idle)
 
 
+def is_stopping() -> bool:
+    """Reports whether the caller is in a block that handles the interruption of its function."""
+    if (error := sys.exception()) is None or (scope := _scope.current.get()) is None:
+        return False
+    kinds = (errors.Stopped, asyncio.CancelledError) if scope.journal.cancelled.is_set() else errors.Stopped
+    return any(isinstance(one, kinds) for one in outcomes.chain(error))
+
+
 def digest(data: bytes) -> str:
     """Returns the short hash that all of vectord's libraries use for steps."""
     return hashlib.sha256(data).hexdigest()[:16]
+
+
+def derived_name(name: str, end: str) -> str:
+    """Returns the name of a step that belongs to another one."""
+    whole = f"{name} {end}"
+    return whole if len(whole.encode(errors="replace")) <= NAME_BYTES_MAX else f"{digest(ascii(name).encode())} {end}"
 
 
 def _is_name(name: object) -> bool:

@@ -8,11 +8,11 @@ import contextvars
 import dataclasses
 import functools
 import inspect
-import sys
+import itertools
 import threading
 import time
 import typing
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, NoReturn, TypeVar, Unpack, overload
 
 import msgspec
@@ -26,7 +26,7 @@ from .awaiting import Calls, Pending
 from .cache import Stored
 from .decoders import result_decoder
 from .interrupter import Interrupter
-from .journal import Journal, Step, digest
+from .journal import PAUSE_SECONDS, Journal, Step, derived_name, digest, is_stopping
 from .logs import Level
 from .outcomes import Leased, Outcome
 from .policy import DEFAULT, StepPolicy
@@ -40,6 +40,9 @@ PROGRESS_BYTES_MAX = 16 << 10
 LINGER_SECONDS = 0.05
 """How long a wait in a function's helper thread or asyncio task lets the other helpers reach their
 next step, before it suspends them all."""
+
+GIVEN_UP_PAUSES = 50
+"""For how many pauses a step that was given up lets other branches win, and cancel it again."""
 
 SHORT_BACKOFF_SECONDS = 3.0
 """The longest backoff for which a step keeps its worker. A replay would cost more."""
@@ -78,6 +81,15 @@ class _Failed(NamedTuple):
 
     step: Stored
     throw: Callable[[], Any]
+
+
+class _Member(NamedTuple):
+    """One of the things for which `first` waits."""
+
+    key: str
+    name: str
+    step: Stored | Entry | None
+    """None for a child."""
 
 
 class BaseTask:
@@ -163,6 +175,16 @@ class BaseTask:
         if step is None:
             raise RuntimeError("only a step has an idempotency key: read it inside the step's function")
         return f"{self.id}-{digest(step.encode())}"
+
+    def has_step(self, name: str) -> bool:
+        """Reports whether the task has a step, a wait or a child of this name, ended or not. New
+        code tells by it where old code has been."""
+        return self._journal.has(name)
+
+    def park(self, reason: str) -> NoReturn:
+        """Ends the function, because its code cannot continue the stored steps. The task then waits
+        for a worker of another version, or for a rerun."""
+        self._journal.park(str(reason))
 
     def progress(self, value: object) -> None:
         """Stores how far the task is: any JSON up to 16 KiB. Others see it in
@@ -307,6 +329,10 @@ class BaseTask:
 
     def _wait(self, name: str | None, wait: Ask | Receive | Sleep, timeout: _json.Seconds | None = None) -> Any:
         name, step = self._open(name, wait, timeout)
+        for again in _later_names(name):
+            if not self._journal.passes_over(step, _decoder(wait.returns), again):
+                break
+            name, step = self._open(again, wait, timeout)
         return self._outcome(name, step, wait.returns)
 
     def _open(self, name: str | None, wait: object, timeout: _json.Seconds | None) -> tuple[str, Stored | Entry]:
@@ -338,26 +364,33 @@ class BaseTask:
         return _Open([name])
 
     def _first(self, name: str, waits: Mapping[str, Wait]) -> First | _Open | _Failed:
+        later = _later_names(name)
+        while not isinstance(won := self._race(name, waits), (_Open, _Failed)):
+            key, winner, step = won
+            if step is None:
+                results = self._gather([typing.cast(Child, waits[key])], False)
+                return results if isinstance(results, (_Open, _Failed)) else First(key, results[0])
+            if not self._journal.passes_over(step, _decoder(waits[key].returns), name := next(later)):
+                value = self._outcome(winner, step, waits[key].returns)
+                return value if isinstance(value, (_Open, _Failed)) else First(key, value)
+        return won
+
+    def _race(self, name: str, waits: Mapping[str, Wait]) -> _Member | _Open | _Failed:
         journal = self._journal
         if not waits:
             journal.reject("invalid_step", f"the step {name!r} waits for nothing")
-        members: dict[str, tuple[str, Stored | Entry | None]] = {}  # by the names of their steps
+        members: dict[str, _Member] = {}  # by the names of their steps
         for key, wait in waits.items():
             if isinstance(wait, Pending):
                 wait.reject()
             member, step = (wait.name, None) if isinstance(wait, Child) else self._open(f"{name}/{key}", wait, None)
-            members[member] = key, step
+            members[member] = _Member(key, member, step)
         winner = self._outcome(name, journal.open(name, "race", {"race": list(members)}), None)
         if isinstance(winner, (_Open, _Failed)):
             return winner
         if winner not in members:
             journal.park(f"the step {name!r} no longer waits for {winner!r}, which came first", name)
-        key, step = members[winner]
-        if step is None:
-            results = self._gather([typing.cast(Child, waits[key])], False)
-            return results if isinstance(results, (_Open, _Failed)) else First(key, results[0])
-        value = self._outcome(winner, step, waits[key].returns)
-        return value if isinstance(value, (_Open, _Failed)) else First(key, value)
+        return members[winner]
 
 
 class RunningTask(BaseTask):
@@ -544,7 +577,8 @@ class RunningTask(BaseTask):
         """Asks the people who follow the task, and waits until `client.tasks.answer` answers.
 
         The question is any JSON up to 1 MiB. With `choices`, the server accepts only these answers.
-        After the `timeout`, this raises TimeoutError.
+        After an answer that does not fit the type `returns`, it asks again. After the `timeout`, it
+        raises TimeoutError.
 
         Without a `name`, the question identifies itself: if the next run asks something else,
         people are asked again, and after five such changes the task fails. If a question with a
@@ -556,7 +590,8 @@ class RunningTask(BaseTask):
         self, name: str, *, topic: str = "default", timeout: _json.Seconds | None = None, returns: Any = None
     ) -> Any:
         """Returns the next message that `client.tasks.send` has given the task for a topic, and
-        waits if there is none. After the `timeout`, it raises TimeoutError."""
+        waits if there is none. After the `timeout`, it raises TimeoutError. It logs and skips a
+        message that does not fit the type `returns`."""
         return self._or_suspend(self._wait(name, Receive(topic, returns=returns), timeout))
 
     def first(self, name: str, /, **waits: Wait) -> First:
@@ -637,7 +672,8 @@ class AsyncRunningTask(BaseTask):
     Steps and waits may run concurrently, with `asyncio.gather` or a `TaskGroup`. If one member
     waits, the others go on until they wait, too. If one fails, the running steps of the others
     still finish and are stored. A step whose caller was cancelled for another reason, such as
-    `asyncio.timeout`, is cancelled when the function begins its next step or ends.
+    `asyncio.timeout`, is cancelled when the function begins its next step or ends. Unless that next
+    step has the same name, the step is given up for good, and raises TimeoutError in later runs.
     """
 
     def __init__(self, journal: Journal, report: Report) -> None:
@@ -715,6 +751,10 @@ class AsyncRunningTask(BaseTask):
             await self._pause_before(name)
         if self._orphans and callable(function):
             await self._cancel_orphans()
+        if (error := journal.given_up(name)) is not None:
+            for _ in range(GIVEN_UP_PAUSES if self.in_branch else 0):
+                await asyncio.sleep(PAUSE_SECONDS)
+            raise error
         step, decode = self._begin(name, function, returns, policy)
         if isinstance(step, Stored):
             if not step.ended:
@@ -733,6 +773,7 @@ class AsyncRunningTask(BaseTask):
         try:
             await ended
         except asyncio.CancelledError as e:
+            journal.give_up(step)
             # Nothing tells a task group's cancellation from a timeout's, but what follows does.
             if not step.running:
                 journal.end(step, delivered=False)
@@ -743,6 +784,10 @@ class AsyncRunningTask(BaseTask):
         return await self._suspend(_Open([name])) if step.outcome is None else self._deliver(step)
 
     async def _run(self, step: Step, call: _Call) -> None:
+        if step.follows_marks and (signal := self._journal.outbox.flush(asyncio.get_running_loop())) is not None:
+            await signal.wait_async()
+            if self._journal.outbox.closed:
+                raise errors.Stopped
         while 0 < (backoff := await self._try(step, call)) <= SHORT_BACKOFF_SECONDS:
             await asyncio.sleep(backoff)
             if self._journal.cancelled.is_set():
@@ -915,12 +960,9 @@ class AsyncRunningTask(BaseTask):
         journal.suspend()
 
 
-def is_stopping() -> bool:
-    """Reports whether the caller is in a block that handles the interruption of its function."""
-    if (error := sys.exception()) is None or (scope := _scope.current.get()) is None:
-        return False
-    kinds = (errors.Stopped, asyncio.CancelledError) if scope.journal.cancelled.is_set() else errors.Stopped
-    return any(isinstance(one, kinds) for one in outcomes.chain(error))
+def _later_names(name: str) -> Iterator[str]:
+    """Yields the names under which a wait is repeated after values of another type."""
+    return (derived_name(name, f"again {number}") for number in itertools.count(2))
 
 
 def _decoder(returns: Any) -> Decode | None:
