@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 from conftest import GIVE_UP_SECONDS, eventually
@@ -96,6 +97,63 @@ def start(client: vectord.Client, queue: str, model: ModelServer) -> Iterator[St
             return AgentTask(client, queue)
 
         yield start
+
+
+Code = Literal["asks", "pays", "refuses"]
+"""What a version of an agent does when its model calls the tool that pays."""
+
+
+@dataclasses.dataclass
+class Deployment:
+    """A change of an agent under a chat, whose model wants to pay once. People deny all calls."""
+
+    old: Code
+    new: Code
+    denied_late: bool = False
+    """The question is still open during the deployment."""
+
+    def check(
+        self, start: Start, answer: Callable[[vectord.AsyncRunningTask, Code], Awaitable[str]], paid: Callable[[], Any]
+    ) -> None:
+        """Checks that the new code neither pays nor asks about a payment that was made."""
+        code: Code = self.old
+
+        async def chat(_: None, task: vectord.AsyncRunningTask) -> str:
+            text = await answer(task, code)
+            await task.receive("next")
+            return text
+
+        task = start(chat)
+        tasks = task.client.tasks
+        if self.old == "asks":
+            [name] = task.questions()
+            code = self.new if self.denied_late else code
+            task.answer(name, "deny")
+        eventually("a wait", lambda: tasks.get(task.id).status == "blocked")
+        before = task.steps()
+        code = self.new
+        tasks.send(task.id, "thanks")
+        if self.old == "refuses":
+            eventually("parking", lambda: tasks.get(task.id).parked)
+            assert "has gone on without that call" in str(tasks.get(task.id).error)
+        else:
+            task.result()
+        assert (len(paid()), task.steps()) == (self.old == "pays", before)
+
+
+DEPLOYMENTS = [
+    pytest.param(Deployment("asks", "pays", denied_late=True), id="open question"),
+    pytest.param(Deployment("asks", "pays"), id="denial", marks=pytest.mark.long),
+    pytest.param(Deployment("pays", "asks"), id="payment", marks=pytest.mark.long),
+    pytest.param(Deployment("refuses", "pays"), id="refusal", marks=pytest.mark.long),
+]
+
+
+def current_key() -> str:
+    """Returns the idempotency key of the current step."""
+    task = vectord.current_task()
+    assert task is not None
+    return task.idempotency_key
 
 
 class Ledger:

@@ -297,11 +297,54 @@ def test_rerun(start: Start, model: ModelServer) -> None:
     model.script = lambda r: Reply(f"Take {r.repeats}") if r.results else shopping(r)
     task = start(running(shopper()))
     assert task.result() == "Take 0"
-    for take, (step, lookups) in enumerate([("4 model", 2), ("4 model", 2), ("3 tools", 4), ("start", 6)], 1):
+    reruns = [("4 model", 2), ("4 model", 2), ("3 tools", 4), ("start", 6), ("1 input", 8)]
+    for take, (step, lookups) in enumerate(reruns, 1):
         task.client.tasks.rerun(task.id, f"graph/{step}")
         assert (task.result(), len(ledger.lines())) == (f"Take {take}", lookups)
-    task.client.tasks.rerun(task.id, "graph/1 input")
-    assert "'start'" in str(task.failure())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("earlier", [[], ["earlier", 1]], ids=["new thread", "old thread"])
+def test_rerun_of_a_chat(start: Start, queue: str, earlier: list[Any]) -> None:
+    """The thread forgets the turns that the task forgets, and keeps what came before the task."""
+
+    def count(state: Notes) -> Notes:
+        return {"notes": [len(state["notes"])]}
+
+    graph = side_by_side(count)
+    thread: Any = {"configurable": {"thread_id": queue}}
+    if earlier:
+        graph.invoke({"notes": earlier[:1]}, thread)
+
+    async def chat(_: None, task: AsyncRunningTask) -> Any:
+        return [(await run(task, graph, {"notes": [text]}, thread, name=text))["notes"] for text in "abc"]
+
+    task = start(chat)
+    first = task.result()
+    assert first[-1] == [*earlier, *(part for n, text in enumerate("abc") for part in (text, len(earlier) + 2 * n + 1))]
+    for step in ("a/2 count", "a/output", "b/start", "b/1 input", "c/start", "c/1 input", "a/start", "a/1 input"):
+        task.client.tasks.rerun(task.id, step)
+        assert (step, task.result(), graph.get_state(thread).values["notes"]) == (step, first, first[-1])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("kind", "mode"), [("chat", "batched"), ("chat", "per_call"), ("subgraph", "batched")])
+def test_denial_after_a_deployment(start: Start, model: ModelServer, kind: str, mode: str) -> None:
+    """The new graph no longer asks, so it would ignore the answer."""
+    model.script = lambda request: shopping(request, "pay")
+    rules = {"pay": True}
+
+    async def main(_: None, task: AsyncRunningTask) -> None:
+        review = middleware.HumanInTheLoopMiddleware(rules, interrupt_mode=mode)
+        await run(task, shopper(kind, middleware=[review]), ORDER)
+
+    task = start(main)
+    names = list(task.questions())
+    rules = {"lookup": True}
+    for name in names:
+        task.answer(name, "deny")
+    eventually("parking", lambda: task.client.tasks.get(task.id).parked)
+    assert ledger.lines() == []
 
 
 @pytest.mark.long

@@ -16,7 +16,7 @@ pytest.importorskip("agents")
 import agents
 import openai
 import pydantic
-from agent_task import AgentTask, Ledger, Start, working
+from agent_task import DEPLOYMENTS, AgentTask, Code, Deployment, Ledger, Start, current_key, working
 from agent_task import start as start
 from agents import Agent, RunContextWrapper, function_tool
 from agents.mcp import MCPServerStdio
@@ -107,15 +107,16 @@ def test_steps_and_requests(start: Start, model: ModelServer, api: str) -> None:
     """The model gets the same requests as without a task, also after a replay."""
     model.script = in_turns(Reply("Let me look. ", calls("lookup", "tea", "milk")), Reply(calls=calls("pay", "tea")))
     task = start(running(shopper(api)))
-    assert task.questions() == {"shop/approval 1": {"tool": "pay", "arguments": {"item": "tea"}}}
+    assert task.questions() == {"shop/approval 2.1 pay": {"tool": "pay", "arguments": {"item": "tea"}}}
     with pytest.raises(vectord.VectordError):
-        task.answer("shop/approval 1", "perhaps")
-    task.answer("shop/approval 1", "approve")
+        task.answer("shop/approval 2.1 pay", "perhaps")
+    task.answer("shop/approval 2.1 pay", "approve")
     assert task.result() == f"{PRICES} | paid tea"
     assert task.chunks()[:3] == ["Let ", "me ", "look. "]
     assert "".join(task.chunks()) == f"Let me look. {PRICES} | paid tea"
     assert ledger.lines() == ["lookup milk", "lookup tea", "pay tea"]
-    names = ["model 1", "tool 1.1 lookup", "tool 1.2 lookup", "model 2", "approval 1", "tool 2.1 pay", "model 3"]
+    names = ["model 1", "tool 1.1 lookup d37bf1", "tool 1.2 lookup f1a4cd", "model 2"]
+    names += ["approval 2.1 pay", "tool 2.1 pay d37bf1", "model 3"]
     assert sorted(task.steps()) == sorted(["replay", *(f"shop/{name}" for name in names)])
 
     async def plain() -> None:
@@ -165,7 +166,7 @@ def test_long_backoff(start: Start, model: ModelServer) -> None:
     """The suspension passes through two runners."""
     model.script = lambda r: Reply(status=500) if r.instructions and not r.repeats and r.results else delegating(r)
     task = start(running(boss(), policy=vectord.StepPolicy(backoff=7)))
-    task.answer("boss/approval 1", "approve")
+    task.answer("boss/tool 1.1/approval 1.1 pay", "approve")
     assert task.result() == "paid tea"
     assert (len(model.requests), ledger.lines()) == (5, ["pay tea"])
 
@@ -180,8 +181,8 @@ def test_parallel_approvals(start: Start, model: ModelServer) -> None:
     model.script = in_turns(Reply(calls=calls("pay", "tea", "milk") + calls("lookup", "tea")))
     task = start(running(shopper(), context={"user": "ada"}))
     assert [question["arguments"] for question in task.questions().values()] == [{"item": "tea"}, {"item": "milk"}]
-    task.answer("shop/approval 2", "approve")
-    task.answer("shop/approval 1", "deny")
+    task.answer("shop/approval 1.2 pay", "approve")
+    task.answer("shop/approval 1.1 pay", "deny")
     assert "paid milk" in task.result()
     assert (len(model.requests), ledger.lines()) == (2, ["lookup tea", "pay milk"])
 
@@ -238,7 +239,7 @@ def test_tool_fails_the_task(start: Start, model: ModelServer) -> None:
 
     model.script = in_turns(Reply(calls=[Call("charge")]))
     failure = start(running(shopper(tools=[charge]))).failure()
-    assert (failure.code, failure.step, ledger.lines()) == ("card", "shop/tool 1.1 charge", ["charge"])
+    assert (failure.code, failure.step, ledger.lines()) == ("card", "shop/tool 1.1 charge 44136f", ["charge"])
 
 
 @pytest.mark.long
@@ -257,7 +258,7 @@ def test_handoffs(start: Start, model: ModelServer, link: Callable[[Agent[Any]],
         return result.last_agent is cashier
 
     task = start(main)
-    task.answer("desk/approval 1", "approve")
+    task.answer("desk/approval 2.1 pay", "approve")
     assert task.result()
     assert (len(model.requests), ledger.lines()) == (3, ["pay tea"])
 
@@ -276,12 +277,12 @@ def test_agents_as_tools(start: Start, model: ModelServer) -> None:
     both = in_turns(Reply(calls=[Call("buy", {"input": "tea"}), Call("buy", {"input": "milk"})]))
     model.script = lambda request: delegating(request) if request.instructions else both(request)
     task = start(running(boss()))
-    task.answer("boss/approval 1", "approve")
-    task.answer("boss/approval 2", "deny")
+    task.answer("boss/tool 1.1/approval 1.1 pay", "approve")
+    task.answer("boss/tool 1.2/approval 1.1 pay", "deny")
     result = task.result()
     assert result.startswith("paid tea | ") and "".join(task.chunks()) == result
     assert (len(model.requests), ledger.lines()) == (6, ["pay tea"])
-    assert "boss/tool 1.1/tool 1.1 pay" in task.steps()
+    assert "boss/tool 1.1/tool 1.1 pay d37bf1" in task.steps()
 
 
 @pytest.mark.long
@@ -315,7 +316,7 @@ def test_mcp_tools(start: Start, model: ModelServer) -> None:
 
     model.script = in_turns(Reply(calls=calls("pay", "tea")))
     task = start(main)
-    task.answer("shop/approval 1", "approve")
+    task.answer("shop/approval 1.1 pay", "approve")
     assert "paid" in task.result()
     assert (len(model.requests), ledger.lines()) == (2, ["pay tea"])
 
@@ -359,8 +360,8 @@ def test_two_runs_with_a_session(start: Start, model: ModelServer, tmp_path: Pat
 
     model.script = lambda r: Reply("Done") if f"paid {r.prompt}" in r.results else Reply(calls=calls("pay", r.prompt))
     task = start(main)
-    task.answer("first/approval 1", "approve")
-    task.answer("second/approval 1", "approve")
+    task.answer("first/approval 1.1 pay", "approve")
+    task.answer("second/approval 1.1 pay", "approve")
     assert task.result() == 8
     assert [len(request.messages) for request in model.requests] == [1, 3, 5, 7]
     assert ledger.lines() == ["pay milk", "pay tea"]
@@ -370,7 +371,7 @@ def test_two_runs_with_a_session(start: Start, model: ModelServer, tmp_path: Pat
 def test_conversation_at_the_provider(start: Start, model: ModelServer) -> None:
     model.script = in_turns(Reply(calls=calls("pay", "tea")))
     task = start(running(shopper("responses"), previous_response_id="resp_0"))
-    task.answer("shop/approval 1", "approve")
+    task.answer("shop/approval 1.1 pay", "approve")
     assert task.result() == "paid tea"
     assert [request.body["previous_response_id"] for request in model.requests] == ["resp_0", "resp_1"]
 
@@ -384,6 +385,45 @@ def test_rerun(start: Start, model: ModelServer) -> None:
     assert task.result() == "Better"
     assert "".join(task.chunks()) == "Let me look. Better"
     assert (len(model.requests), ledger.lines()) == (3, ["lookup milk", "lookup tea"])
+
+
+@pytest.mark.long
+def test_long_names(start: Start, model: ModelServer) -> None:
+    model.script = in_turns(Reply(calls=calls("p" * 64, "tea")))
+    task = start(running(shopper(tools=[dataclasses.replace(pay, name="p" * 64)]), name="é" * 61))
+    task.answer(next(iter(task.questions())), "approve")
+    assert (task.result(), ledger.lines()) == ("paid tea", ["pay tea"])
+
+
+def test_keys_after_a_rerun(start: Start, model: ModelServer) -> None:
+    keys: list[str] = []
+
+    @function_tool
+    def buy(item: str) -> None:
+        keys.append(current_key())
+
+    model.script = lambda r: Reply("Done") if r.results else Reply(calls=calls("buy", ["tea", "tea", "milk"][r.repeats]))
+    task = start(running(shopper(tools=[buy])))
+    for _ in range(2):
+        task.result()
+        task.client.tasks.rerun(task.id, "shop/model 1")
+    task.result()
+    assert keys[0] == keys[1] != keys[2]
+
+
+@pytest.mark.parametrize("deployment", DEPLOYMENTS)
+def test_deployment(start: Start, model: ModelServer, deployment: Deployment) -> None:
+    @agents.tool_input_guardrail
+    def closed(data: agents.ToolInputGuardrailData) -> agents.ToolGuardrailFunctionOutput:
+        return agents.ToolGuardrailFunctionOutput.reject_content("The shop is closed.")
+
+    async def answer(task: AsyncRunningTask, code: Code) -> str:
+        tool = dataclasses.replace(pay, needs_approval=code == "asks")
+        tool.tool_input_guardrails = [closed] if code == "refuses" else []
+        return (await run(task, shopper(tools=[tool]), "Buy tea")).final_output
+
+    model.script = in_turns(Reply(calls=calls("pay", "tea")))
+    deployment.check(start, answer, ledger.lines)
 
 
 @pytest.mark.long

@@ -11,11 +11,22 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from agent_task import DEPLOYMENTS, Code, Deployment, Start, current_key
+from agent_task import start as start
 from conftest import GIVE_UP_SECONDS, eventually
 from model_server import Call, Hold, ModelServer, Reply, Request
 from openai import AsyncOpenAI
 from pydantic import BaseModel
-from pydantic_ai import Agent, DeferredToolRequests, ModelHTTPError, ModelRateLimitError, ModelRetry, RunContext, Tool
+from pydantic_ai import (
+    Agent,
+    ApprovalRequired,
+    DeferredToolRequests,
+    ModelHTTPError,
+    ModelRateLimitError,
+    ModelRetry,
+    RunContext,
+    Tool,
+)
 from pydantic_ai.capabilities import HandleDeferredToolCalls
 from pydantic_ai.durable_exec.conformance import DurableEngineSuite, EngineRun
 from pydantic_ai.messages import ModelMessage, ModelResponse, TextPart
@@ -121,9 +132,14 @@ class Shop:
 
 
 @pytest.fixture
-def shop(client: vectord.Client, queue: str) -> Iterator[Shop]:
+def model() -> Iterator[ModelServer]:
     with ModelServer(lambda request: Reply(f"Got {request.prompt}")) as model:
-        yield Shop(client, queue, model)
+        yield model
+
+
+@pytest.fixture
+def shop(client: vectord.Client, queue: str, model: ModelServer) -> Shop:
+    return Shop(client, queue, model)
 
 
 def calls(tool: str, *items: str) -> Reply:
@@ -183,10 +199,59 @@ def test_tools_approvals_and_tokens(shop: Shop, way: str) -> None:
     assert sorted(step.name for step in shop.client.tasks.steps(id)) == [
         f"shop{' 9581393b07dc' if way.endswith('sync') else ''}: turn {name}"
         for name in (
-            *("1 model", "1 price call_0", "1 price call_1", "2 model", "2 price call_0"),
-            *("3 approve refund call_0", "3 approve refund call_1", "3 model", "3 refund call_0", "4 model"),
+            *("1 model", "1.1 price d37bf1", "1.2 price f1a4cd", "2 model", "2.1 price 8875d9"),
+            *("3 model", "3.1 approve refund", "3.1 refund d37bf1", "3.2 approve refund", "4 model"),
         )
     ]
+
+
+@pytest.mark.parametrize("deployment", DEPLOYMENTS)
+def test_deployment(shop: Shop, start: Start, deployment: Deployment) -> None:
+    def pay(item: str) -> str:
+        shop.calls.append("pay")
+        return "paid"
+
+    def pay_by_number(item: int) -> None: ...
+
+    async def answer(task: vectord.AsyncRunningTask, code: Code) -> str:
+        tool = Tool(pay_by_number, name="pay") if code == "refuses" else Tool(pay, requires_approval=code == "asks")
+        return await output(shop.agent(tool))
+
+    shop.turns(calls("pay", "tea"))
+    deployment.check(start, answer, lambda: shop.calls)
+
+
+@long
+def test_tool_that_asks_for_approval_itself(shop: Shop) -> None:
+    def pay(ctx: RunContext[Any], item: str) -> str:
+        if not ctx.tool_call_approved:
+            raise ApprovalRequired
+        shop.calls.append(f"pay {item}")
+        return "paid"
+
+    shop.turns(calls("pay", "tea", "milk"))
+    with shop.task(runner(shop.agent(pay))) as id:
+        for answer in ("approve", "deny"):
+            shop.client.tasks.answer(id, answer, name=shop.question(id).name)
+        assert shop.result(id) == "paid The tool call was denied."
+    assert shop.calls == ["pay tea"]
+
+
+def test_keys_after_a_rerun(shop: Shop) -> None:
+    def buy(item: str) -> None:
+        shop.calls.append(current_key())
+
+    def script(request: Request) -> Reply:
+        item = ["tea", "tea", "milk"][request.repeats]
+        return Reply("Done") if request.results else Reply(calls=[Call("buy", {"item": item}, f"id-{request.repeats}")])
+
+    shop.script(script)
+    with shop.task(runner(shop.agent(buy))) as id:
+        for _ in range(2):
+            shop.result(id)
+            shop.client.tasks.rerun(id, "shop: turn 1 model")
+        shop.result(id)
+    assert shop.calls[0] == shop.calls[1] != shop.calls[2]
 
 
 def test_outside_a_task(shop: Shop) -> None:
@@ -316,7 +381,7 @@ def test_tool_that_raises(shop: Shop, way: str) -> None:
     with shop.task(runner(shop.agent(broken, endless), way)) as id, pytest.raises(vectord.TaskFailed) as failed:
         shop.result(id)
     assert failed.value.code == "KeyError"
-    assert str(failed.value.step).endswith("turn 1 broken call_0")
+    assert str(failed.value.step).endswith("turn 1.1 broken 44136f")
     assert shop.calls == ["broken"] * 3
 
 

@@ -3,10 +3,16 @@
  *
  * The SDK's `generateText` drives the loop, and each model call streams inside its step. With
  * `streamText`, a run whose later call has failed would resolve with the words of an earlier one.
+ *
+ * After a deployment, a replay of that loop may decide otherwise: a tool needs no approval any
+ * more, or accepts input that it had refused. So a question about a call still counts, and a call
+ * in a turn that is over parks the task.
  */
 
 import * as ai from 'ai';
 import {Fail, type RunningTask, type StepContext, StepFailed, type StepOptions} from './index.js';
+import {canonical} from './json.js';
+import {digest} from './steps.js';
 
 /** Names the steps of a run, and says how they are tried. */
 export interface RunOptions<Tools = ai.ToolSet> {
@@ -21,7 +27,7 @@ export interface RunOptions<Tools = ai.ToolSet> {
     tools?: {[Name in keyof Tools]?: StepOptions | false};
 }
 
-type Task = Pick<RunningTask, 'step' | 'ask' | 'stream' | 'signal' | 'currentStep'>;
+type Task = Pick<RunningTask, 'step' | 'ask' | 'stream' | 'signal' | 'currentStep' | 'hasStep' | 'park'>;
 type Context = Record<string, unknown>;
 type Settings = Parameters<typeof ai.generateText<ai.ToolSet>>[0];
 type Model = ReturnType<typeof ai.wrapLanguageModel>;
@@ -31,6 +37,7 @@ type Stream = Awaited<ReturnType<Model['doStream']>>['stream'];
 type Call = {toolName: string; toolCallId: string; input: unknown};
 
 const chunks = /.{1,8192}/gsu; // short enough for `task.stream`
+const toolNameMax = 40; // characters in the name of a step, which a call's place makes unique
 
 /** The settings that a replay could not reproduce, and what to use instead. */
 const refused = {
@@ -80,6 +87,8 @@ class Run {
     private turn = 0;
     /** The turn and the position of each tool call, such as `2.1`, by its id. Ids may repeat. */
     private readonly places = new Map<string, string>();
+    /** After a rerun, a call with other input at the same place must get another idempotency key. */
+    private readonly digests = new Map<string, string>();
 
     constructor(
         private readonly task: Task,
@@ -124,7 +133,10 @@ class Run {
                 throw notDurable('a tool that the provider runs cannot ask for approval: use a tool with execute');
             }
             const calls = response.content.filter((part) => part.type === 'tool-call');
-            calls.forEach(({toolCallId}, i) => this.places.set(toolCallId, `${this.turn}.${i + 1}`));
+            for (const [i, {toolCallId, input}] of calls.entries()) {
+                this.places.set(toolCallId, `${this.turn}.${i + 1}`);
+                this.digests.set(toolCallId, (await digest(canonicalInput(input))).slice(0, 6));
+            }
             return response;
         };
         const model = typeof given === 'string' ? (globalThis.AI_SDK_DEFAULT_PROVIDER ?? ai.gateway).languageModel(given) : given;
@@ -177,7 +189,11 @@ class Run {
             const run = ({signal}: {signal: AbortSignal}) => lastOf(tool.execute!(input as never, {...call, abortSignal: signal} as never));
             try {
                 if (options === false) return await run(this.task);
-                return await this.task.step(this.nameOf('tool', {...call, toolName}), run, {retries: 0, input, ...options});
+                const name = this.nameOf('tool', {...call, toolName});
+                if (!this.task.hasStep(name) && this.task.hasStep(`${this.name}/model ${this.turn + 1}`)) {
+                    this.task.park(`the step ${name} would call a tool now, although the agent has gone on without that call`);
+                }
+                return await this.task.step(name, run, {retries: 0, input, ...options});
             } catch (error) {
                 if (!(error instanceof StepFailed) || error.code === 'not_durable') return this.halt(error);
                 // The model reads the name and the message, as it would without a task.
@@ -191,10 +207,17 @@ class Run {
         return (input, call) => this.approve({...call, toolName, input}, typeof rule === 'function' ? () => rule(input, call) : rule);
     }
 
-    /** Asks people if the rule says so. A function is a step, so that no replay skips a denial. */
+    /** Asks people if the rule says so. Steps that the task has come before the rule. */
     private async approve(call: Call, rule: ai.ToolApprovalStatus | (() => ReturnType<Rule>)): Promise<ai.ToolApprovalStatus> {
-        const status = (typeof rule === 'function' ? await this.step(this.nameOf('check', call), async () => rule()) : rule) ?? undefined;
-        if ((typeof status === 'object' ? status.type : status) !== 'user-approval') return status;
+        const has = (kind: string) => this.task.hasStep(this.nameOf(kind, call));
+        const isChecked = has('check') || (typeof rule === 'function' && !has('approval') && !has('tool'));
+        const decide = async () => (typeof rule === 'function' ? rule() : rule);
+        const status = (isChecked ? await this.step(this.nameOf('check', call), decide) : typeof rule === 'function' ? undefined : rule) ?? undefined;
+        const type = typeof status === 'object' ? status.type : status;
+        if (!has('approval')) {
+            if (has('tool') && type !== 'approved') return undefined;
+            if (type !== 'user-approval') return status;
+        }
         const question = {tool: call.toolName, arguments: call.input};
         const answer = await this.task.ask(question, {name: this.nameOf('approval', call), choices: ['approve', 'deny']}).catch((error) => this.halt(error));
         return answer === 'approve' ? 'approved' : 'denied';
@@ -220,7 +243,8 @@ class Run {
 
     private nameOf(kind: string, {toolCallId, toolName}: Omit<Call, 'input'>): string {
         // A call has no place if it comes from the messages with which the run began.
-        return `${this.name}/${kind} ${this.places.get(toolCallId) ?? toolCallId} ${toolName}`;
+        const name = `${this.name}/${kind} ${this.places.get(toolCallId) ?? toolCallId} ${toolName.slice(0, toolNameMax)}`;
+        return kind === 'tool' && this.digests.has(toolCallId) ? `${name} ${this.digests.get(toolCallId)}` : name;
     }
 }
 
@@ -231,6 +255,15 @@ function ruleOf({needsApproval}: ai.ToolSet[string]): ai.ToolApprovalStatus | Ru
     const statusOf = (needed: boolean | undefined) => (needed ? 'user-approval' : undefined);
     if (typeof needsApproval !== 'function') return statusOf(needsApproval);
     return async (input, call) => statusOf(await needsApproval(input as never, {...call, context: call.toolContext as never}));
+}
+
+/** Returns the JSON of a tool's input without the model's choice of spaces and order. */
+function canonicalInput(json: string): string {
+    try {
+        return canonical(JSON.parse(json));
+    } catch {
+        return json;
+    }
 }
 
 /** Restores the dates and URLs of a stored response, which JSON has turned into strings. */

@@ -138,7 +138,8 @@ test('the model gets the same chats as without a task', async (t) => {
     const id = await startText(t, {...loop, model: durable.model, tools: tools()});
     assert.equal(await client.tasks.result(id), 'Done.');
     assert.deepEqual([durable.chats, broken], [plain.chats, 2]);
-    const names = ['model 1', 'model 2', 'model 3', 'tool 1.1 slow', 'tool 1.2 fast', 'tool 1.3 broken', 'tool 1.4 counts', 'tool 2.1 fast'];
+    const called = ['1.1 slow', '1.2 fast', '1.3 broken', '1.4 counts', '2.1 fast'].map((call) => `tool ${call} b5dc57`);
+    const names = ['model 1', 'model 2', 'model 3', ...called];
     assert.deepEqual(await stepsOf(id), names.map((name) => `agent/${name}`));
 });
 
@@ -158,6 +159,49 @@ test('approvals are questions, and their rules run once', async (t) => {
     assert.equal(await client.tasks.result(id), 2);
     assert.deepEqual([ran, chats.length], [['rule', 'ship'], 2]);
     assert.deepEqual(results().map((text) => (/denied/.test(text) ? 'denied' : text)).sort(), ['denied', 'denied', 'shipped']);
+});
+
+// The rule for the tool before and after a deployment, and how the task goes on. People deny all calls.
+for (const [what, before, after, outcome] of [
+    ['an open question', 'user-approval', undefined, 'denied'],
+    ['a denial', 'user-approval', undefined, 'denied'],
+    ['a denial after a rule', () => 'user-approval', undefined, 'denied'],
+    ['a payment', undefined, 'user-approval', 'paid'],
+    ['a refusal', 'denied', undefined, 'parked'],
+]) {
+    test(`${what} holds after a deployment`, async (t) => {
+        const {model} = await startModel(t, calls('pay'), says('Done.'));
+        let [rule, paid] = [before, 0];
+        const id = await start(t, async (task) => {
+            await generateText(task, {...loop, model, toolApproval: {pay: rule}, tools: {pay: tool(() => ++paid)}});
+            await task.receive('next');
+        });
+        const until = (check) => eventually(async () => check(await client.tasks.get(id)));
+        if (outcome === 'denied') {
+            await until(({status}) => status === 'input_required');
+            if (what === 'an open question') rule = after;
+            await answer(id, 'agent/approval 1.1 pay', 'deny');
+        }
+        await until(({status}) => status === 'blocked');
+        const steps = await stepsOf(id);
+        rule = after;
+        await client.tasks.send(id, 'thanks');
+        await until(({status, parked}) => (outcome === 'parked' ? parked : status === 'completed'));
+        assert.deepEqual([paid, await stepsOf(id)], [outcome === 'paid' ? 1 : 0, steps]);
+    });
+}
+
+test('after a rerun, only the same call has the same idempotency key', async (t) => {
+    const pays = (json) => (response) => {
+        send(response, {tool_calls: [{index: 0, id: `call-${json.length}`, function: {name: 'pay', arguments: json}}]}, 'tool_calls');
+        response.end('data: [DONE]\n\n');
+    };
+    const {model} = await startModel(t, ...['{"item":"tea"}', '{"item": "tea"}', '{"item":"milk"}'].flatMap((json) => [pays(json), says('Done.')]));
+    const keys = [];
+    const pay = tool(() => currentTask().step('key', ({idempotencyKey}) => keys.push(idempotencyKey)));
+    const id = await startText(t, {...loop, model, tools: {pay}});
+    for (let run = 1; await client.tasks.result(id) && run < 3; run++) await client.tasks.rerun(id, 'agent/model 1');
+    assert.deepEqual([keys.length, keys[0] === keys[1], keys[1] === keys[2]], [3, true, false]);
 });
 
 test('one function may decide all approvals', async (t) => {

@@ -30,8 +30,11 @@ writeFileSync(join(folder, 'package.json'), '{"type": "module"}');
  */
 function blocksOf(page) {
     const blocks = [];
+    let program = '';
     for (const [, language, note, text] of readFileSync(join(guides, page), 'utf8').matchAll(/^```(\w+)(.*?)\n(.*?)^```$/gms)) {
-        if (!note.includes('skip') && ['ts', 'sh', 'text', 'json'].includes(language)) blocks.push({language, text, file: join(folder, `${basename(page)}-${blocks.length}.ts`)});
+        if (note.includes('skip')) continue;
+        if (!['text', 'json'].includes(language)) program = language;
+        if (['ts', 'sh'].includes(program)) blocks.push({language, text, file: join(folder, `${basename(page)}-${blocks.length}.ts`)});
     }
     return blocks;
 }

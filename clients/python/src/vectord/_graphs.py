@@ -7,7 +7,7 @@ stream. After an error, a crash or a question, a new stream continues at the new
 That would be wrong after an operator's rerun, which forgets steps but no checkpoints. So each step
 leaves a mark on the checkpoint at which it begins. A step that finds the mark of a later step, or
 its own mark with other answers, forks the thread at the checkpoint that the step before it has
-stored.
+stored. So does a step that finds the checkpoints of a later run, which the task has forgotten.
 """
 
 # LangGraph's signatures have generic types without their arguments.
@@ -26,15 +26,17 @@ from langchain_core.messages import AIMessageChunk
 from langchain_core.outputs import ChatGeneration, LLMResult
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import merge_configs
-from langgraph.checkpoint.base import BaseCheckpointSaver
+from langgraph.checkpoint.base import BaseCheckpointSaver, CheckpointTuple
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.errors import GraphRecursionError
 from langgraph.pregel import Pregel  # pyright: ignore[reportMissingTypeStubs]
 from langgraph.types import Command
 
 from . import AsyncRunningTask, Fail, StepPolicy
+from ._adapters import CHOICES, unsupported
 
 RUN_KEY = "vectord_run"  # in the metadata of a checkpoint
+START_KEY = "vectord_start"  # there too: the task's ID, and the name of the run's first step
 MARK_CHANNEL = "vectord_step"  # which no graph has, so LangGraph ignores its writes
 NODES_CHARACTERS_MAX = 40  # in the name of a step
 
@@ -66,29 +68,31 @@ async def run(
     """Runs a graph to its end like `graph.ainvoke`, and returns its output.
 
     The graph needs a checkpointer such as `VectordSaver`. Without a `thread_id` in `config`, the
-    run gets a thread of its own. Each superstep is a step with the given `policy`. The text of
-    models goes to the task's stream, and each interrupt is a question.
+    run gets the thread "TASK_ID/NAME". Each superstep is a step with the given `policy`. The text
+    of models goes to the task's stream, and each interrupt is a question.
 
     The names of the steps begin with `name`. A task that runs several graphs needs a name for each
     run.
     """
     if not isinstance(task, AsyncRunningTask):  # pyright: ignore[reportUnnecessaryIsInstance]
-        raise _unsupported("a graph needs an async function that takes a vectord.AsyncRunningTask")
+        raise unsupported("a graph needs an async function that takes a vectord.AsyncRunningTask")
     saver = graph.checkpointer
     if not isinstance(saver, BaseCheckpointSaver) or isinstance(saver, InMemorySaver):
-        raise _unsupported("the graph needs a checkpointer that outlives the worker: add checkpointer=VectordSaver()")
+        raise unsupported("the graph needs a checkpointer that outlives the worker: add checkpointer=VectordSaver()")
     if graph.interrupt_before_nodes or graph.interrupt_after_nodes:
         raise _breakpoint()
 
     key = await task.step(f"{name}/start", lambda: str(uuid.uuid4()))
-    own: RunnableConfig = {"metadata": {RUN_KEY: key}, "callbacks": [_FinishCheck()]}
-    config = merge_configs({"configurable": {"thread_id": key}}, config, own)
-    thread = _Thread(task, graph, saver, input, config, context, key)
+    start = f"{task.id} {name}/start"
+    questions = _Questions(task)
+    own: RunnableConfig = {"metadata": {RUN_KEY: key, START_KEY: start}, "callbacks": [_FinishCheck(), questions]}
+    config = merge_configs({"configurable": {"thread_id": f"{task.id}/{name}"}}, config, own)
+    thread = _Thread(task, graph, saver, input, config, context, key, start)
     policy = policy or StepPolicy()
     number, at = 1, Position(checkpoint=None, next=["input"], interrupts={}, answers={})
     try:
         while at["next"]:
-            resume = await _answers(task, f"{name}/question {number}", at)
+            resume = await questions.answers(f"{name}/question {number}", at)
             nodes = ", ".join(dict.fromkeys(at["next"]))[:NODES_CHARACTERS_MAX]
             at = await task.step(f"{name}/{number} {nodes}", thread.advance, number, at, resume, policy=policy)
             number += 1
@@ -97,30 +101,49 @@ async def run(
         await thread.close()
 
 
-async def _answers(task: AsyncRunningTask, name: str, at: Position) -> dict[str, Any]:
-    """Returns the answers to all open interrupts, and asks for the missing ones at once."""
-    missing = [id for id in at["interrupts"] if id not in at["answers"]]
-    questions = [_ask(task, f"{name}.{n}", at["interrupts"][id]) for n, id in enumerate(missing, 1)]
-    answers = at["answers"] | dict(zip(missing, await asyncio.gather(*questions), strict=True))
-    return {id: answers[id] for id in at["interrupts"]}
+class _Questions(BaseCallbackHandler):
+    """Turns interrupts into questions. It also keeps denied tools from running, because LangGraph
+    ignores the answer to an interrupt that new code has removed."""
 
+    raise_error = True
+    run_inline = True
 
-async def _ask(task: AsyncRunningTask, name: str, value: Any) -> Any:
-    """Returns the answer to an interrupt. LangChain's HumanInTheLoopMiddleware has two kinds of
-    them."""
-    match value:
-        case {"type": "tool_approval", "name": _, "args": _}:
-            return await _approve(task, name, value)
-        case {"action_requests": [*calls], "review_configs": _}:
-            decisions = [_approve(task, f"{name}.{n}", call) for n, call in enumerate(calls, 1)]
-            return {"decisions": await asyncio.gather(*decisions)}
-        case _:
-            return await task.ask(value, name=name)
+    def __init__(self, task: AsyncRunningTask) -> None:
+        self._task = task
+        self._denied: list[dict[str, Any]] = []  # as in their questions
 
+    async def answers(self, name: str, at: Position) -> dict[str, Any]:
+        """Returns the answers to all open interrupts, and asks for the missing ones at once."""
+        missing = [id for id in at["interrupts"] if id not in at["answers"]]
+        decisions: list[tuple[dict[str, Any], bool]] = []
+        asks = [self._ask(f"{name}.{n}", at["interrupts"][id], decisions) for n, id in enumerate(missing, 1)]
+        answers = at["answers"] | dict(zip(missing, await asyncio.gather(*asks), strict=True))
+        self._denied += [call for call, approved in decisions if not approved]
+        self._denied = [call for call in self._denied if (call, True) not in decisions]
+        return {id: answers[id] for id in at["interrupts"]}
 
-async def _approve(task: AsyncRunningTask, name: str, call: Any) -> dict[str, str]:
-    answer = await task.ask({"tool": call["name"], "arguments": call["args"]}, name=name, choices=["approve", "deny"])
-    return {"type": "approve" if answer == "approve" else "reject"}
+    async def _ask(self, name: str, value: Any, decisions: list[tuple[dict[str, Any], bool]]) -> Any:
+        """Returns the answer to an interrupt. LangChain's HumanInTheLoopMiddleware has two kinds of
+        them, whose calls are added to `decisions`."""
+
+        async def approve(name: str, call: Any) -> dict[str, str]:
+            question = {"tool": call["name"], "arguments": call["args"]}
+            approved = await self._task.ask(question, name=name, choices=CHOICES) == "approve"
+            decisions.append((question, approved))
+            return {"type": "approve" if approved else "reject"}
+
+        match value:
+            case {"type": "tool_approval", "name": _, "args": _}:
+                return await approve(name, value)
+            case {"action_requests": [*calls], "review_configs": _}:
+                approvals = [approve(f"{name}.{n}", call) for n, call in enumerate(calls, 1)]
+                return {"decisions": await asyncio.gather(*approvals)}
+            case _:
+                return await self._task.ask(value, name=name)
+
+    def on_tool_start(self, serialized: dict[str, Any], input_str: str, **kwargs: Any) -> None:
+        if {"tool": (tool := serialized.get("name")), "arguments": kwargs.get("inputs")} in self._denied:
+            self._task.park(f"the graph would call the tool {tool!r}, although that call was denied")
 
 
 @dataclasses.dataclass
@@ -134,6 +157,7 @@ class _Thread:
     config: RunnableConfig
     context: Any
     key: str
+    start: str
     events: AsyncGenerator[Any] | None = None
     """The stream of the graph, if the step before has left it open."""
 
@@ -154,7 +178,9 @@ class _Thread:
         """Returns the output of the finished graph, encoded as in its checkpoints."""
         await self.close()
         await self._mark(number, at["checkpoint"], {})
-        return self.saver.serde.dumps_typed(await self.graph.ainvoke(None, self.config, context=self.context))
+        head = await self.saver.aget_tuple(self.config)
+        config = self._at(at["checkpoint"]) if head and self._is_forgotten(head) else self.config
+        return self.saver.serde.dumps_typed(await self.graph.ainvoke(None, config, context=self.context))
 
     async def close(self) -> None:
         events, self.events = self.events, None
@@ -165,12 +191,14 @@ class _Thread:
         """Advances with a new stream, which depends on what has happened to the thread."""
         head = await self.saver.aget_tuple(self.config)
         if head is None or head.metadata.get(RUN_KEY) != self.key:
-            if number > 1:
+            if number == 1:
+                return await self._begin(head)
+            if head is None or not self._is_forgotten(head):
                 raise Fail("another run has changed or deleted the thread of the graph", code="thread_changed")
-            return await self._stream(self.input, self.config, {})
+            return await self._fork(at, resume)
         marks = dict(value for _, channel, value in head.pending_writes or () if channel == MARK_CHANNEL)
         if max(marks, default=0) > number or marks.get(number, resume) != resume:
-            return await self._fork(at, resume)
+            return await (self._begin(head) if number == 1 else self._fork(at, resume))
         await self._mark(number, head.checkpoint["id"], resume)
         if resume and number not in marks and head.checkpoint["id"] == at["checkpoint"]:
             return await self._stream(Command(resume=resume), self.config, {})
@@ -179,9 +207,21 @@ class _Thread:
         # only once, because they may be the reason for the failure.
         return await self._stream(None, self.config, {id: resume[id] for id in resume if id not in at["answers"]})
 
+    async def _begin(self, head: CheckpointTuple | None) -> Position:
+        """Gives the graph its input, after the last checkpoint that the task has not forgotten."""
+        kept = head
+        while kept and (kept.metadata.get(START_KEY) == self.start or self._is_forgotten(kept)):
+            kept = await self.saver.aget_tuple(kept.parent_config) if kept.parent_config else None
+        if head and not kept:  # no fork can begin before the first checkpoint
+            await self.saver.adelete_thread(self.config.get("configurable", {})["thread_id"])
+        config = self._at(kept.checkpoint["id"]) if kept and kept is not head else self.config
+        return await self._stream(self.input, config, {})
+
+    def _is_forgotten(self, checkpoint: CheckpointTuple) -> bool:
+        task_id, _, step = str(checkpoint.metadata.get(START_KEY)).partition(" ")
+        return task_id == self.task.id and not self.task.has_step(step)
+
     async def _fork(self, at: Position, resume: dict[str, Any]) -> Position:
-        if at["checkpoint"] is None:
-            raise _unsupported("the thread already has its input: rerun the task from the graph's step 'start'")
         after = await self._stream(None, self._at(at["checkpoint"]), {})
         if list(after["interrupts"].values()) == list(at["interrupts"].values()):  # only their IDs are new
             after["answers"] = dict(zip(after["interrupts"], resume.values(), strict=True))
@@ -249,8 +289,4 @@ class _FinishCheck(BaseCallbackHandler):
 
 
 def _breakpoint() -> Fail:
-    return _unsupported("interrupt_before and interrupt_after ask no question: call interrupt() in a node")
-
-
-def _unsupported(message: str) -> Fail:
-    return Fail(message, code="not_durable")
+    return unsupported("interrupt_before and interrupt_after ask no question: call interrupt() in a node")

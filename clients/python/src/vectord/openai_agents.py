@@ -15,19 +15,19 @@ import copy
 import dataclasses
 import functools
 import inspect
-import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any, TypeVar, Unpack
+from typing import Any, NamedTuple, TypeVar, Unpack
 
 import agents
 from agents import Agent, FunctionTool, Handoff, Model, ModelResponse, RunConfig, RunContextWrapper, Tool
 from agents.items import TResponseInputItem
 from agents.run_config import RunOptions
-from agents.tool import get_function_tool_origin, invoke_function_tool
+from agents.tool import DEFAULT_APPROVAL_REJECTION_MESSAGE, get_function_tool_origin, invoke_function_tool
 from agents.tool_context import ToolContext
 from openai.types.responses import ResponseCompletedEvent
 
 from . import AsyncRunningTask, Fail, StepPolicy
+from ._adapters import CHOICES, arguments_digest, fitted, late_call, parsed, unsupported
 
 __all__ = ["as_tool", "run"]
 
@@ -64,7 +64,7 @@ async def run(
     agent twice needs a name for each run.
     """
     if not isinstance(task, AsyncRunningTask):  # pyright: ignore[reportUnnecessaryIsInstance]
-        raise _unsupported("an agent needs an async function that takes a vectord.AsyncRunningTask")
+        raise unsupported("an agent needs an async function that takes a vectord.AsyncRunningTask")
     steps = _Steps(task, name or agent.name, policy or StepPolicy(), options.get("run_config"))
     settings = steps.options(options)
     result = agents.Runner.run_streamed(steps.agent(agent), input, **settings)
@@ -80,7 +80,8 @@ async def run(
             result.current_agent = steps.original(result.current_agent)
             return result
         state = result.to_state()
-        for call, approved in zip(result.interruptions, await steps.ask(result.interruptions), strict=True):
+        answers = await asyncio.gather(*map(steps.approve, result.interruptions))
+        for call, approved in zip(result.interruptions, answers, strict=True):
             (state.approve if approved else state.reject)(call)
         result = agents.Runner.run_streamed(steps.agent(agent), state, **settings)
 
@@ -92,6 +93,24 @@ def as_tool(agent: Agent[Any], tool_name: str | None, tool_description: str | No
     tool = agent.as_tool(**options)
     tool.on_invoke_tool = _AgentInvoker(agent, options, tool.on_invoke_tool)
     return tool
+
+
+class _Call(NamedTuple):
+    """A tool call of the model, and the names of its steps within its run."""
+
+    turn: int
+    place: str
+    """Its turn and its position, such as "2.1"."""
+    tool: str
+    arguments: str
+
+    @property
+    def step(self) -> str:
+        return f"tool {self.place} {self.tool} {arguments_digest(self.arguments)}"
+
+    @property
+    def approval(self) -> str:
+        return f"approval {self.place} {self.tool}"
 
 
 class _Steps:
@@ -106,16 +125,15 @@ class _Steps:
         self._config = config if isinstance(config, RunConfig) else RunConfig(**config or {})
         self._counts = collections.Counter[str]()
         self._agents: list[tuple[Agent[Any], Agent[Any]]] = []  # originals and their copies
-        # The turn and the position of each tool call, such as "2.1", by its ID. IDs may be long, or
-        # repeat.
-        self._places: dict[str, str] = {}
+        self._calls: dict[str, _Call] = {}  # by their IDs, which may be long, or repeat
+        self._asked: set[_Call] = set()
         self._nested: dict[str, _Steps] = {}  # the runs of agents as tools, which go on after an approval
 
     def options(self, options: Any) -> Any:
         """Returns the options for the SDK's runner."""
         config = copy.copy(self._config)
         if config.sandbox is not None or config.input_queue is not None:
-            raise _unsupported("a run with a sandbox or an input queue cannot be replayed")
+            raise unsupported("a run with a sandbox or an input queue cannot be replayed")
         config.model_provider = _Provider(config.model_provider, self._model)
         if isinstance(config.model, Model):
             config.model = self._model(config.model)
@@ -146,14 +164,40 @@ class _Steps:
     def original(self, agent: Agent[Any]) -> Agent[Any]:
         return next(original for original, durable in self._agents if durable is agent)
 
-    async def ask(self, calls: Sequence[agents.ToolApprovalItem]) -> list[bool]:
-        """Asks for all approvals at once."""
-        questions = [{"tool": call.name, "arguments": _parsed(call.arguments)} for call in calls]
-        answers = [
-            self._task.ask(question, name=f"{self._name}/{self._next('approval')}", choices=["approve", "deny"])
-            for question in questions
-        ]
-        return [answer == "approve" for answer in await asyncio.gather(*answers)]
+    async def approve(self, item: agents.ToolApprovalItem) -> bool:
+        """Returns whether a call of this run, or of a nested one, may be made."""
+        steps = self._run_of(item.agent) or self
+        call = steps._calls[str(item.call_id)]
+        return (steps._has_begun(call) and not steps._has(call.approval)) or await steps._ask(call)
+
+    def _run_of(self, agent: Agent[Any]) -> _Steps | None:
+        if any(durable is agent for _, durable in self._agents):
+            return self
+        return next(filter(None, (steps._run_of(agent) for steps in self._nested.values())), None)
+
+    async def _ask(self, call: _Call) -> bool:
+        self._asked.add(call)
+        question = {"tool": call.tool, "arguments": parsed(call.arguments)}
+        return await self._task.ask(question, name=self._full(call.approval), choices=CHOICES) == "approve"
+
+    async def _may_begin(self, call: _Call) -> bool:
+        """Holds a call to what the task has stored, whatever the code says now."""
+        if self._has_begun(call):
+            return True
+        if call not in self._asked and self._has(call.approval) and not await self._ask(call):
+            return False
+        if self._has(f"model {call.turn + 1}"):
+            self._task.park(late_call(self._full(call.step)))
+        return True
+
+    def _has_begun(self, call: _Call) -> bool:
+        return self._has(call.step) or self._has(f"tool {call.place}/model 1")  # the tool may be an agent
+
+    def _has(self, step: str) -> bool:
+        return self._task.has_step(self._full(step))
+
+    def _full(self, step: str) -> str:
+        return fitted(f"{self._name}/{step}")
 
     def _handoff(self, handoff: Handoff[Any, Any]) -> Handoff[Any, Any]:
         async def invoke(context: RunContextWrapper[Any], arguments: str) -> Agent[Any]:
@@ -205,35 +249,39 @@ class _Steps:
         return completed
 
     def _place(self, output: Sequence[Any]) -> None:
-        calls = [item for item in output if item.type == "function_call"]
-        self._places |= {call.call_id: f"{self._counts['model']}.{n}" for n, call in enumerate(calls, 1)}
+        turn = self._counts["model"]
+        calls = [item for item in output if item.type in ("function_call", "mcp_approval_request")]
+        for n, item in enumerate(calls, 1):
+            self._calls[getattr(item, "call_id", item.id)] = _Call(turn, f"{turn}.{n}", item.name, item.arguments)
 
     def _tool(self, tool: Tool) -> Tool:
         if isinstance(tool, _HOSTED_TOOLS):
             return tool
         if not isinstance(tool, FunctionTool):
-            raise _unsupported(f"a {type(tool).__name__} cannot be a step: use a function tool")
+            raise unsupported(f"a {type(tool).__name__} cannot be a step: use a function tool")
 
         async def call(context: ToolContext[Any], arguments: str) -> Any:
             before = repr(context.context)
             result = await invoke_function_tool(function_tool=tool, context=context, arguments=arguments)
             if repr(context.context) != before:
-                raise _unsupported(f"the tool {tool.name!r} has changed the context, which a replay would not do")
+                raise unsupported(f"the tool {tool.name!r} has changed the context, which a replay would not do")
             return result
 
         async def invoke(context: ToolContext[Any], arguments: str) -> Any:
-            name = f"tool {self._places[context.tool_call_id]} {tool.name}"
-            return await self._step(name, functools.partial(call, context), arguments=arguments)
+            placed = self._calls[context.tool_call_id]
+            if not await self._may_begin(placed):
+                return DEFAULT_APPROVAL_REJECTION_MESSAGE
+            return await self._step(placed.step, functools.partial(call, context), arguments=arguments)
 
         durable = copy.copy(tool)
         durable.tool_input_guardrails = self._guardrails(tool.tool_input_guardrails)
         durable.tool_output_guardrails = self._guardrails(tool.tool_output_guardrails)
         if isinstance(tool.on_invoke_tool, _AgentInvoker):
             if tool.timeout_seconds is not None:
-                raise _unsupported(f"the timeout of the agent {tool.name!r} cannot be replayed")
+                raise unsupported(f"the timeout of the agent {tool.name!r} cannot be replayed")
             durable.on_invoke_tool = functools.partial(self._run_nested, tool.on_invoke_tool)
         elif (origin := get_function_tool_origin(tool)) and origin.type is agents.ToolOriginType.AGENT_AS_TOOL:
-            raise _unsupported(f"make the tool {tool.name!r} with vectord.openai_agents.as_tool(agent, …)")
+            raise unsupported(f"make the tool {tool.name!r} with vectord.openai_agents.as_tool(agent, …)")
         else:
             durable.on_invoke_tool = _Proxy(tool.on_invoke_tool, invoke)
             durable.timeout_seconds = None  # it counts inside the step, which then stores the timeout
@@ -250,7 +298,10 @@ class _Steps:
                 raise error
             return explain(context, error)
 
-        name = f"{self._name}/tool {self._places[context.tool_call_id]}"
+        call = self._calls[context.tool_call_id]
+        if not await self._may_begin(call):
+            return DEFAULT_APPROVAL_REJECTION_MESSAGE
+        name = f"{self._name}/tool {call.place}"
         config = invoker.options.get("run_config") or self._config
         steps = self._nested.setdefault(name, _Steps(self._task, name, self._policy, config))
         options = steps.options(invoker.options) | {"failure_error_function": explain_unless_final}
@@ -270,7 +321,7 @@ class _Steps:
             name = f"guardrail {guardrail.get_name()}"
             if isinstance(guardrail, (agents.InputGuardrail, agents.OutputGuardrail)):
                 return agents.GuardrailFunctionOutput(**await self._step(self._next(name), call))
-            name += f" for {self._places[args[0].context.tool_call_id]}"  # the calls of a turn come in any order
+            name += f" for {self._calls[args[0].context.tool_call_id].place}"  # a turn's calls come in any order
             return agents.ToolGuardrailFunctionOutput(**await self._step(self._next(name), call))
 
         return dataclasses.replace(guardrail, guardrail_function=check, name=guardrail.get_name())
@@ -278,7 +329,7 @@ class _Steps:
     def _session(self, session: agents.Session) -> agents.Session:
         """Returns a copy with which a replay neither reads its own messages nor adds them again."""
         if agents.is_openai_responses_compaction_aware_session(session):
-            raise _unsupported("the compaction of a session cannot be replayed")
+            raise unsupported("the compaction of a session cannot be replayed")
 
         def as_step(method: Callable[..., Any]) -> Callable[..., Any]:
             @functools.wraps(method)
@@ -297,7 +348,7 @@ class _Steps:
         return f"{kind} {self._counts[kind]}"
 
     async def _step(self, name: str, function: Callable[..., Any], **shown: Any) -> Any:
-        return await self._task.step(f"{self._name}/{name}", function, policy=self._policy, **shown)
+        return await self._task.step(self._full(name), function, policy=self._policy, **shown)
 
 
 @dataclasses.dataclass
@@ -347,16 +398,5 @@ def _settings(args: Sequence[Any], kwargs: dict[str, Any]) -> agents.ModelSettin
     """Returns the settings among the arguments of a model call, and checks them."""
     settings = next(one for one in (*args, *kwargs.values()) if isinstance(one, agents.ModelSettings))
     if settings.timeout is not None:
-        raise _unsupported("ModelSettings.timeout cannot be replayed: pass policy=vectord.StepPolicy(timeout=…)")
+        raise unsupported("ModelSettings.timeout cannot be replayed: pass policy=vectord.StepPolicy(timeout=…)")
     return settings
-
-
-def _parsed(arguments: str | None) -> Any:
-    try:
-        return json.loads(arguments or "{}")
-    except ValueError:  # the tool will tell the model
-        return arguments
-
-
-def _unsupported(message: str) -> Fail:
-    return Fail(message, code="not_durable")

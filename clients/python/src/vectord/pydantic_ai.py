@@ -4,7 +4,7 @@
 
 After a crash or a wait, the worker's function runs the agent from its beginning, and the stored
 steps return at once. A step must get the same name each time, also if branches run in another
-order. So its name says where it belongs, as in "support: turn 2 refund call_7".
+order. So its name says where it belongs, as in "support: turn 2.1 refund 3fa2c1".
 """
 
 from __future__ import annotations
@@ -27,8 +27,10 @@ from pydantic import JsonValue
 from pydantic_ai import (
     AgentRunResult,
     AgentStreamEvent,
+    ApprovalRequired,
     DeferredToolRequests,
     DeferredToolResults,
+    ModelResponse,
     PartDeltaEvent,
     PartStartEvent,
     RunContext,
@@ -61,10 +63,10 @@ from pydantic_ai.models import Model
 from pydantic_ai.tools import AgentDepsT
 
 from . import AsyncRunningTask, Fail, RunningTask, StepPolicy, Stopped, Suspended, current_task
+from ._adapters import CHOICES, arguments_digest, fitted, late_call
 
 __all__ = ["VectordDurability"]
 
-_NAME_BYTES_MAX = 128
 _CHUNK_CHARACTERS_MAX = 8 << 10  # so that a chunk fits into 64 KiB, however JSON escapes it
 _INTERRUPT_SECONDS = 0.05  # how often a thread that waits for the event loop can be interrupted
 
@@ -143,9 +145,11 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
             return None
 
         async def is_approved(call: ToolCallPart) -> bool:
+            approval, step = _labels(ctx, call.tool_name, call.tool_call_id)
+            if _is_stored(step) and not _is_stored(approval):  # earlier code has called it unasked
+                return True
             question = {"tool": call.tool_name, "arguments": call.args_as_dict()}
-            name = _step_name(f"turn {ctx.run_step} approve {call.tool_name} {call.tool_call_id}")
-            return await _call(_task().ask, question, name=name, choices=["approve", "deny"]) == "approve"
+            return await _call(_task().ask, question, name=_step_name(approval), choices=CHOICES) == "approve"
 
         answers = await asyncio.gather(*map(is_approved, requests.approvals))
         ids = [call.tool_call_id for call in requests.approvals]
@@ -202,11 +206,15 @@ class _Backend(JournalCallableOperationBackend[StepPolicy]):
         if not _may_store() or (isinstance(operation_id, EventStreamHandlerId) and not self.stores_events):
             return await body()
         ctx = next((cast(RunContext[Any], one) for one in cache_key if isinstance(one, RunContext)), None)
-        if ctx is not None:
-            if isinstance(operation_id, ModelRequestId):
-                name = "model"
-            elif isinstance(operation_id, ToolsetCallToolId):
-                name = ctx.tool_name or name
+        if ctx is not None and isinstance(operation_id, ToolsetCallToolId):
+            approval, name = _labels(ctx, ctx.tool_name or name, ctx.tool_call_id or "")
+            if not _is_stored(name):
+                if _is_stored(approval):  # earlier code has asked, so the answer counts
+                    raise ApprovalRequired
+                if _is_stored(f"turn {ctx.run_step + 1} model"):
+                    _task().park(late_call(_step_name(name)))
+        elif ctx is not None:
+            name = "model" if isinstance(operation_id, ModelRequestId) else name
             name = f"turn {ctx.run_step} {name} {ctx.tool_call_id or ''}".rstrip()
         return await _step(_step_name(name), body, config)
 
@@ -265,18 +273,31 @@ def _run_key(ctx: RunContext[Any]) -> str:
     return _digest([next(history, None), ctx.prompt])
 
 
-def _step_name(label: str) -> str:
-    name = _unique(f"{_run_name.get()}: {label}")
-    if name.isprintable() and len(name.encode()) <= _NAME_BYTES_MAX:
-        return name
-    digest = _digest(name)
-    return f"{ascii(name)[1 : _NAME_BYTES_MAX - len(digest)]} {digest}"
+def _labels(ctx: RunContext[Any], tool: str, call_id: str) -> tuple[str, str]:
+    """Returns the labels of a tool call's approval and of its step. They leave out the call's ID if
+    they can, because the model gives the same call another one after a rerun."""
+    response = next((one for one in reversed(ctx.messages) if isinstance(one, ModelResponse)), None)
+    for n, call in enumerate(response.tool_calls if response else (), 1):
+        if call.tool_call_id == call_id:
+            turn = f"turn {ctx.run_step}.{n}"
+            return f"{turn} approve {tool}", f"{turn} {tool} {arguments_digest(call.args)}"
+    return f"turn {ctx.run_step} approve {tool} {call_id}", f"turn {ctx.run_step} {tool} {call_id}".rstrip()
 
 
-def _unique(name: str) -> str:
+def _is_stored(label: str) -> bool:
+    """Reports whether the task has the step that the next use of a label would name."""
+    return _task().has_step(_step_name(label, use=False))
+
+
+def _step_name(label: str, *, use: bool = True) -> str:
+    return fitted(_unique(f"{_run_name.get()}: {label}", use=use))
+
+
+def _unique(name: str, *, use: bool = True) -> str:
     uses = _uses.setdefault(_task(), collections.Counter())
-    uses[name] += 1
-    return name if uses[name] == 1 else f"{name} #{uses[name]}"
+    earlier = uses[name]
+    uses[name] += use
+    return f"{name} #{earlier + 1}" if earlier else name
 
 
 def _digest(value: object) -> str:
