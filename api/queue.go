@@ -127,8 +127,8 @@ func (l *RateLimit) check(field string) error {
 	if err := CheckText(field+".steps", l.Steps, MaxNameBytes); err != nil {
 		return err
 	}
-	if strings.Contains(strings.TrimSuffix(l.Steps, "*"), "*") {
-		return Errorf(KindUnprocessable, "%s.steps: %q may only have a * at its end", field, l.Steps)
+	if strings.Contains(strings.TrimSuffix(strings.TrimPrefix(l.Steps, "*"), "*"), "*") {
+		return Errorf(KindUnprocessable, "%s.steps: %q may only have a * at its beginning and at its end", field, l.Steps)
 	}
 	least := 0
 	if l.PerSecond > 0 {
@@ -217,15 +217,17 @@ type Backoff struct {
 type RateLimit struct {
 	PerSecond float64 `json:"per_second,omitzero"`
 	Burst     int     `json:"burst"`
-	// Steps makes the limit count the tries of function steps instead of leases. It is their name, or
-	// the beginning of their names followed by *.
+	// Steps makes the limit count the tries of function steps instead of leases. It is their name,
+	// or a part of their names with a * before it, after it, or both.
 	Steps string `json:"steps,omitempty"`
 }
 
 // MatchesStep reports whether a pattern in the form of RateLimit.Steps includes a step.
 func MatchesStep(pattern, name string) bool {
-	prefix, open := strings.CutSuffix(pattern, "*")
-	return open && strings.HasPrefix(name, prefix) || name == pattern
+	part, anyStart := strings.CutPrefix(pattern, "*")
+	part, anyEnd := strings.CutSuffix(part, "*")
+	return name == part || anyStart && strings.HasSuffix(name, part) || anyEnd && strings.HasPrefix(name, part) ||
+		anyStart && anyEnd && strings.Contains(name, part)
 }
 
 // Fairness limits the leases of each fairness key.

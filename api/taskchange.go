@@ -22,7 +22,7 @@ const (
 var actionStatuses = map[TaskAction][]TaskStatus{
 	CancelTasks:  {TaskScheduled, TaskBlocked, TaskQueued, TaskRunning, TaskInputRequired},
 	RedriveTasks: {TaskFailed},
-	UpdateTasks:  {TaskScheduled, TaskBlocked, TaskQueued},
+	UpdateTasks:  {TaskScheduled, TaskBlocked, TaskQueued, TaskInputRequired},
 	DeleteTasks:  {TaskCompleted, TaskFailed, TaskCancelled},
 }
 

@@ -158,7 +158,8 @@ func (x *tx) update(t *task, c *commands.ChangeTasks) error {
 			return x.ring(t)
 		}
 		x.save(t)
-	case status == api.TaskBlocked:
+	case status == api.TaskBlocked || status == api.TaskInputRequired:
+		x.set(t, status)
 		x.save(t)
 	case c.RunAt != 0:
 		x.unblock(t)

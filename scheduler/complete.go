@@ -289,9 +289,12 @@ func (x *tx) heartbeat(t *task, c *commands.Call) (out api.CallOutcome, err erro
 // complete completes a task together with all effects of the completion. If one effect is refused,
 // the completion is refused.
 func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
-	if t.Work != nil && t.Work.Stop != "" { // it is too late
+	// Otherwise a stop has come too late. All steps have their effects, so "cancelled" would be
+	// untrue.
+	if t.Worked().Undone {
 		return t.outcome(nil, x.end(t, api.TaskFailed, nil))
 	}
+	stopped := t.Worked().Stop != ""
 	if refusal := t.checkResult(c.Result); refusal != nil {
 		return api.CallOutcome{Err: refusal}, nil
 	}
@@ -340,7 +343,7 @@ func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
 			out.Tasks = append(out.Tasks, followUps[j].TaskID)
 		}
 	}
-	if t.Worked().RunCancelled {
+	if stopped || t.Worked().RunCancelled {
 		return out, x.cancelFollowUps(t, out.Tasks)
 	}
 	return out, nil

@@ -183,18 +183,12 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 	if refusal != nil || err != nil {
 		return nil, refusal, err
 	}
-	stopping := t.Worked().Wait.Stopping // after an earlier rerun
 	// The children come first, because the command is repeated if its budget is not enough for them.
 	for _, step := range steps {
 		if child := x.s.tasks[step.TaskID]; child != nil {
 			if again, err := x.stopAll(x.s.withCalled(child, c.Only), api.ErrorCancelled, false); again != nil || err != nil {
 				return again, nil, err
 			}
-		}
-	}
-	for _, step := range steps {
-		if x.s.tasks[step.TaskID] != nil {
-			stopping++
 		}
 	}
 	ended := t.Status.Terminal()
@@ -220,12 +214,31 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 	} else {
 		err = x.removeSteps(t, steps)
 	}
-	if stopping > 0 && t.Status == api.TaskQueued { // otherwise a child could undo what its successor has done
-		x.set(t, api.TaskBlocked)
-		w.Wait = commands.Wait{Suspended: true, Stopping: stopping}
-	}
+	err = cmp.Or(err, x.awaitForgottenChildren(t))
 	x.save(t)
 	return nil, nil, err
+}
+
+// awaitForgottenChildren suspends a queued task while children without a step are still stopping.
+// Otherwise such a child could undo what its successor has done.
+func (x *tx) awaitForgottenChildren(t *task) error {
+	stopping := 0
+	for _, child := range x.s.unfinished(t.run(), nil) {
+		if w := child.Worked(); w.Parent == t.id && w.ParentStep != 0 {
+			_, step, err := x.parentStep(child)
+			if err != nil {
+				return err
+			}
+			if step == nil {
+				stopping++
+			}
+		}
+	}
+	if stopping > 0 && t.Status == api.TaskQueued {
+		x.set(t, api.TaskBlocked)
+		t.Work.Wait = commands.Wait{Suspended: true, Stopping: stopping}
+	}
+	return nil
 }
 
 // forgottenChildEnded resumes a parent that has waited for this child since a rerun.

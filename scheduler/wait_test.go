@@ -302,3 +302,17 @@ func TestChildrenFollowDeadline(t *testing.T) {
 		}
 	})
 }
+
+func TestDeadlineMovesDuringQuestion(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		task := h.start(api.NewTask{Deadline: api.Timestamp(h.now + 1000)})
+		h.record(task, asking("ok"))
+		h.waitFor(task, "ok")
+		_, _, err := h.s.ChangeTasks(background, api.TaskChange{Action: api.UpdateTasks, Select: api.TaskScroll{Queue: "q"},
+			Deadline: api.Timestamp(h.now + 5000)})
+		h.must(err)
+		h.pass(2000)
+		h.must(h.answerTo(task.ID, "ok", "true"))
+		h.wantStatus(task.ID, api.TaskQueued)
+	})
+}

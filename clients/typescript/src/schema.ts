@@ -219,7 +219,7 @@ export type QueueSettings = {
     /** burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit. */
     rateLimit?: {
         perSecond?: number;
-        /** Counts the tries of steps with this name instead of leases. It may end with *. */
+        /** Counts the tries of steps with this name instead of leases. It may begin and end with *. */
         steps?: string;
         burst?: number;
     };
@@ -233,7 +233,7 @@ export type QueueSettings = {
         /** burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit. */
         rateLimitPerKey?: {
             perSecond?: number;
-            /** Counts the tries of steps with this name instead of leases. It may end with *. */
+            /** Counts the tries of steps with this name instead of leases. It may begin and end with *. */
             steps?: string;
             burst?: number;
         };

@@ -163,7 +163,7 @@ class RateLimit:
     per_second: float | None = None
     steps: str | None = None
     """
-    Counts the tries of steps with this name instead of leases. It may end with *.
+    Counts the tries of steps with this name instead of leases. It may begin and end with *.
     """
 
     burst: int | None = None
@@ -178,7 +178,7 @@ class RateLimitPerKey:
     per_second: float | None = None
     steps: str | None = None
     """
-    Counts the tries of steps with this name instead of leases. It may end with *.
+    Counts the tries of steps with this name instead of leases. It may begin and end with *.
     """
 
     burst: int | None = None
