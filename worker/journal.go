@@ -9,6 +9,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -41,6 +42,8 @@ type journal struct {
 	ended     bool // the function has returned or was abandoned, so no step starts
 	mayUndo   bool // it was interrupted where a last run would be, too
 	misfit    *api.TaskError
+
+	wasStopped atomic.Bool // a last run has got ErrCancelled, so the task cannot complete
 }
 
 // replay prepares the journal for the stored steps.
@@ -94,9 +97,11 @@ func (t *task) begin(ctx context.Context, name string, kind api.StepKind, undo b
 		return nil, context.Cause(t.ctx)
 	case t.info.Undoing && !undo:
 		t.outbox.addLog(api.Output{Level: "warning", Log: fmt.Sprintf("%q does not start: the task was stopped, so only steps with Undo do", name)})
+		t.wasStopped.Store(true)
 		return nil, ErrCancelled
-	// A function step stores that it is too late, because the next run has a new deadline.
-	case ctx.Err() != nil && !undo && (kind != api.StepFunction || !errors.Is(ctx.Err(), context.DeadlineExceeded)):
+	// The next run has a new deadline. So a function step stores that it is too late, and waits and
+	// children ignore it.
+	case errors.Is(ctx.Err(), context.Canceled) && !undo:
 		return nil, context.Cause(ctx)
 	}
 	t.used[name], t.replays = true, 0

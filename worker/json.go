@@ -82,8 +82,8 @@ func decode[T any](data json.RawMessage) (value T, err error) {
 	return value, walk(reflect.ValueOf(&exact), 0, refuseRounding)
 }
 
-// refuseRenaming returns an error if an object in data has a field that its struct in T lacks, and
-// lacks one that the struct has. New code may add a field or remove one. But a renamed field would
+// refuseRenaming returns an error if an object in data has an unknown field, while a field of its
+// struct in T is missing. New code may add a field or remove one. But a renamed field would
 // silently be zero.
 func refuseRenaming[T any](data json.RawMessage) error {
 	var stored any
@@ -95,7 +95,7 @@ func compareFields(stored any, t reflect.Type) (err error) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	if reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()) {
+	if p := reflect.PointerTo(t); marshalsItself(p) || p.Implements(reflect.TypeFor[json.Unmarshaler]()) {
 		return nil
 	}
 	items, _ := stored.([]any)
@@ -106,26 +106,37 @@ func compareFields(stored any, t reflect.Type) (err error) {
 			err = cmp.Or(err, compareFields(item, t.Elem()))
 		}
 	case reflect.Struct:
-		fields, lost := fieldTypes(t), ""
-		for name, item := range object {
-			if field, ok := fields[strings.ToLower(name)]; ok {
-				err = cmp.Or(err, compareFields(item, field))
-				delete(fields, strings.ToLower(name))
+		missing, unknown := jsonFields(t), []string(nil)
+		for _, name := range slices.Sorted(maps.Keys(object)) {
+			if field, ok := missing[strings.ToLower(name)]; ok {
+				err = cmp.Or(err, compareFields(object[name], field.Type))
+				delete(missing, strings.ToLower(name))
 			} else {
-				lost = max(lost, name)
+				unknown = append(unknown, name)
 			}
 		}
-		if lost != "" && len(fields) > 0 {
-			return fmt.Errorf("it has the field %q, and the code has %q instead", lost, slices.Min(slices.Collect(maps.Keys(fields))))
+		for _, name := range unknown {
+			for _, field := range missing {
+				if mayReplace(field, object[name]) {
+					return fmt.Errorf("it has the field %q, and the code has %s instead", name, field.Name)
+				}
+			}
 		}
 	default:
 	}
 	return err
 }
 
-// fieldTypes returns the fields of a struct by their names in JSON, in lower case.
-func fieldTypes(t reflect.Type) map[string]reflect.Type {
-	fields := map[string]reflect.Type{}
+// mayReplace reports whether a missing field may be the new name of a stored one. A field that JSON
+// omits may also be missing because it was empty, so it counts only if the stored value fits it.
+func mayReplace(field reflect.StructField, stored any) bool {
+	data, _ := json.Marshal(stored) // cannot fail: it was just decoded
+	return !strings.Contains(field.Tag.Get("json"), ",omit") || json.Unmarshal(data, reflect.New(field.Type).Interface()) == nil
+}
+
+// jsonFields returns the fields of a struct by their names in JSON, in lower case.
+func jsonFields(t reflect.Type) map[string]reflect.StructField {
+	fields := map[string]reflect.StructField{}
 	for field := range t.Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		inner := field.Type
@@ -136,10 +147,10 @@ func fieldTypes(t reflect.Type) map[string]reflect.Type {
 		case !isWritten(field):
 		case field.Anonymous && name == "" && inner.Kind() == reflect.Struct && inner != t:
 			outer := fields
-			fields = fieldTypes(inner)
+			fields = jsonFields(inner)
 			maps.Copy(fields, outer)
 		default:
-			fields[strings.ToLower(cmp.Or(name, field.Name))] = field.Type
+			fields[strings.ToLower(cmp.Or(name, field.Name))] = field
 		}
 	}
 	return fields

@@ -74,4 +74,15 @@ func TestRefuseRenaming(t *testing.T) {
 	f(`{"ID":1,"amount":950,"At":null,"removed":1}`, false)
 	f(`{"ID":1,"cents":950,"At":null}`, true)
 	f(`{"Key":1,"amount":950,"At":null}`, true)
+	f(`{"ID":1,"At":null,"removed":"text"}`, false)
+	if err := refuseRenaming[withKind]([]byte(`{"kind":"a"}`)); err != nil {
+		t.Error(err)
+	}
 }
+
+// withKind writes a field that it does not have.
+type withKind struct {
+	Note string `json:",omitempty"`
+}
+
+func (withKind) MarshalJSON() ([]byte, error) { return []byte(`{"kind":"a"}`), nil }

@@ -197,7 +197,9 @@ func (t *task) finish(call api.TaskCall) api.TaskCall {
 		return api.TaskCall{Kind: api.CallRelease, Park: true, Error: *t.misfit}
 	case len(t.waitFor) > 0:
 		return t.waiting()
-	case call.Kind == api.CallComplete:
+	case call.Kind == api.CallComplete && t.wasStopped.Load():
+		return callFor(ErrCancelled)
+	case call.Kind == api.CallComplete && !t.mayUndo: // otherwise it has ignored the error of a step
 		call.Effects = t.effects
 	case t.ctx.Err() != nil: // the error is probably a result of the interruption
 		return t.interrupted()

@@ -213,7 +213,7 @@ func TestDeadlineOfCallerIsStored(t *testing.T) {
 		if err != nil {
 			paid, err = worker.Step(ctx, "transfer", constant("transfer"))
 		}
-		return paid, cmp.Or(err, worker.Sleep(ctx, "replay", 1))
+		return paid, cmp.Or(err, worker.Sleep(limited, "replay", 1))
 	})
 	f.expect(f.submit(number(0)), `"transfer"`)
 	f.expect(f.submit(number(100)), `"transfer"`)

@@ -467,7 +467,7 @@ def test_timeout_around_a_step(client: vectord.Client, queue: str) -> None:
         f("group", "TimeoutError")
 
 
-@pytest.mark.parametrize("way", ["timeout", "wait_for", "race", "late", "child"])
+@pytest.mark.parametrize("way", ["timeout", "wait_for", "race", "group", "late", "child"])
 def test_step_that_was_given_up(client: vectord.Client, queue: str, way: str) -> None:
     """A replay takes the fallback too, although the card would now be charged at once."""
     charges: list[int] = []
@@ -485,9 +485,15 @@ def test_step_that_was_given_up(client: vectord.Client, queue: str, way: str) ->
         async def by_card() -> Any:
             if way == "wait_for":
                 return await asyncio.wait_for(task.step("card", card), 0.05)
+            if way == "group":
+                async with asyncio.timeout(0.05), asyncio.TaskGroup() as group:
+                    return group.create_task(task.step("card", card))
             if way != "race":
                 async with asyncio.timeout(0.05):
-                    return await task.step("card", card)
+                    try:
+                        return await task.step("card", card)
+                    except Exception:
+                        return "a handler that the timeout passes by"
             steps = [asyncio.ensure_future(task.step(*one)) for one in (("card", card), ("other", began.wait))]
             await asyncio.wait(steps, return_when=asyncio.FIRST_COMPLETED)
             if steps[0].cancel():
@@ -508,6 +514,48 @@ def test_step_that_was_given_up(client: vectord.Client, queue: str, way: str) ->
     with worker_of(queue, pay, double):
         task = end_of(client, client.tasks.submit(queue, type="pay"))
     assert (task.result, charges) == (2, [1])
+
+
+def test_step_that_a_failed_group_has_cancelled(client: vectord.Client, queue: str) -> None:
+    """The error comes from no step, and the next attempt does not have it."""
+
+    async def load(task: AsyncRunningTask) -> str:
+        began = asyncio.Event()
+
+        async def read() -> str:
+            began.set()
+            await asyncio.sleep(3600 if task.attempt == 1 else 0)
+            return "read"
+
+        async def flaky() -> None:
+            await began.wait()
+            if task.attempt == 1:
+                raise ConnectionError
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                reading = group.create_task(task.step("read", read))
+                group.create_task(flaky())
+        finally:
+            await task.step("audit", lambda: None)
+        return reading.result()
+
+    with worker_of(queue, load):
+        assert end_of(client, client.tasks.submit(queue)).result == "read"
+
+
+@pytest.mark.long
+def test_timeout_that_new_code_has_removed(client: vectord.Client, queue: str) -> None:
+    async def pay(task: AsyncRunningTask) -> None:
+        try:
+            async with asyncio.timeout(0.05 if task.attempt == 1 else None):
+                await task.step("card", asyncio.Event().wait)
+        except TimeoutError:
+            await task.sleep("deployment", 0.001)
+
+    with worker_of(queue, pay):
+        task_id = client.tasks.submit(queue)
+        eventually("parking", lambda: client.tasks.get(task_id).parked)
 
 
 def test_values_of_other_types(client: vectord.Client, queue: str) -> None:

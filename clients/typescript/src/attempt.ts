@@ -143,7 +143,7 @@ export class Attempt {
         }
         this.closed ??= functionEnded;
         if (this.ownSteps) await this.ownSteps.idle();
-        this.verdict ??= this.completed(result);
+        this.verdict ??= this.ownSteps?.wasStopped ? cancelled : this.completed(result);
         this.active = false;
         if (this.verdict.call !== 'complete') this.abort(this.closed); // stops what it left behind
     }

@@ -38,6 +38,8 @@ interface Opening {
 export class Steps {
     /** The function has tried to undo something. */
     triedUndo = false;
+    /** A last run has got `TaskCancelled`, so the task cannot complete. */
+    wasStopped = false;
 
     private readonly used = new Set<string>(); // names in this run of the function
     private readonly spawned = new Set<string>();
@@ -183,7 +185,7 @@ export class Steps {
         const steps = found as StoredStep[];
         const failed = steps.filter(({status}) => status !== 'completed');
         const unhandled = failed.filter((step) => !step.handled_by);
-        if (this.attempt.undoing && unhandled.length > 0) throw new TaskCancelled(this.attempt.id);
+        if (this.attempt.undoing && unhandled.length > 0) this.stopLastRun();
         for (const step of failed.sort(byHandling)) if (this.dueErrors.size > 0) await this.takeTurn(this.dueErrors, step);
         for (const {name} of unhandled) this.seen.add(name);
         return steps.map(({name, task_id: id = '', queue, status, result = null, error = {code: 'failed'}}) =>
@@ -255,8 +257,13 @@ export class Steps {
     private async endOf(step: StoredStep): Promise<unknown> {
         if (step.status === 'failed') await this.takeTurn(this.dueErrors, step);
         if (hasEnded(step)) return this.outcomeOf(step);
-        if (this.attempt.undoing) throw new TaskCancelled(this.attempt.id);
+        if (this.attempt.undoing) this.stopLastRun();
         return this.waitsFor([step.name]);
+    }
+
+    private stopLastRun(): never {
+        this.wasStopped = true;
+        throw new TaskCancelled(this.attempt.id);
     }
 
     private waitsFor(names: readonly string[]): typeof mustWait {
@@ -276,7 +283,7 @@ export class Steps {
         const starts = !stored || (kind === 'function' && !hasEnded(stored));
         if (starts && this.attempt.undoing && !undo) {
             this.attempt.warn(`${stringify(name)} does not start: the task was stopped, so only steps with {undo: true} do`);
-            throw new TaskCancelled(this.attempt.id);
+            this.stopLastRun();
         }
         this.used.add(name);
         if (starts) this.replays = 0;

@@ -46,7 +46,7 @@ export class Tries {
         private failures: number,
     ) {
         const {name, options: {input}} = step;
-        this.limited = attempt.limitedSteps.some((one) => one === name || (one.endsWith('*') && name.startsWith(one.slice(0, -1))));
+        this.limited = attempt.limitedSteps.some((pattern) => matches(pattern, name));
         this.input = input === undefined ? undefined : orElse(() => encode('', input, inputBytesMax), undefined); // it is only for show
     }
 
@@ -159,4 +159,11 @@ function dataOf(error: unknown): Record<string, unknown> {
     const simple = fields.filter(([, value]) => typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value));
     const short = (value: unknown) => (typeof value === 'string' ? shorten(value, messageBytesMax) : value);
     return Object.fromEntries(simple.slice(0, dataFieldsMax).map(([name, value]) => [short(name), short(value)]));
+}
+
+/** Reports whether a name fits a pattern, which may begin and end with `*`. */
+function matches(pattern: string, name: string): boolean {
+    const part = pattern.replace(/^\*|\*$/g, '');
+    if (pattern.startsWith('*')) return pattern.endsWith('*') ? name.includes(part) : name.endsWith(part);
+    return pattern.endsWith('*') ? name.startsWith(part) : name === part;
 }

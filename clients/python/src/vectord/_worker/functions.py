@@ -233,6 +233,10 @@ class Call:
             return rest
         if journal.not_undone:
             return failed(leased, "not_undone", journal.not_undone, final=True)
+        if error is None and journal.was_stopped:
+            return outcomes.cancelled(leased)
+        if error is None and journal.may_undo:  # it has swallowed the interruption of a step
+            return self._interrupted()
         if error is None:
             assert self._task is not None
             try:

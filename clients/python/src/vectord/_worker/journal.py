@@ -84,11 +84,12 @@ class Journal:
         self._sender = sender
         self._interrupt = interrupt
         self._process = _forks.process()
+        self._began = time.monotonic()
         self._dropped_lines = 0
         self._lock = threading.RLock()  # guards the fields below, and is taken before the outbox's
         self._stored: Mapping[str, Stored] = {}  # by earlier runs
-        self._given_up: dict[str, Stored] = {}  # steps of this run whose callers were cancelled
-        self._unmarked: set[str] = set()  # see `give_up`
+        self._given_up: dict[str, Stored] = {}  # steps of this run whose callers were cancelled, and marks
+        self._unmarked: dict[str, float] = {}  # see `give_up`
         self._used: set[str] = set()
         self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
         self._unraised: dict[Stored, None] = {}  # see `pauses`
@@ -107,6 +108,7 @@ class Journal:
         self.may_undo = False
         """The function was interrupted where a last run would be, too, or has tried to undo
         something."""
+        self.was_stopped = False
         self.not_undone = ""
         """Why a block that handles the stop of the task has not run to its end."""
         self.began_in_branch = False
@@ -153,7 +155,7 @@ class Journal:
     def is_limited(self, name: str) -> bool:
         """Reports whether each try of a step must ask the rate limit first."""
         patterns = self.leased.limited_steps
-        return any(name == one or (one.endswith("*") and name.startswith(one[:-1])) for one in patterns)
+        return any(re.fullmatch(re.escape(one).replace(r"\*", ".*"), name) for one in patterns)
 
     def request_turn(self, step: Step, signal: Signal) -> Entry:
         """Tells the server that a try wants to begin."""
@@ -252,35 +254,40 @@ class Journal:
         """Notes that the caller of a step was cancelled, as by `asyncio.timeout`.
 
         If the function then begins another step, that may be a fallback, and no later run may get
-        this step's outcome or try it. So a mark is stored first. A sibling's stored error needs no
-        mark, because it cancels the caller again in each run.
+        this step's outcome or try it. So a mark is stored first. With a mark, the step only waits
+        until its caller is cancelled again, because no error of its own would take the same way
+        through the function's handlers. The mark's result bounds that wait: it says how many
+        seconds this run had taken.
         """
         with self._lock:
-            if not self.leased.undoing and self._seen.keys() <= set(step.handles):
-                self._unmarked.add(step.name)
+            if not self.leased.undoing:
+                self._unmarked[step.name] = round(time.monotonic() - self._began, 3)
 
     def _mark(self, beginning: str) -> bool:
         """Sends the marks that come before a new step, and reports whether there were any."""
-        if not self._unmarked:
+        self._unmarked.pop(beginning, None)
+        if not self._unmarked or _handles_failed_group():
             return False
-        marks = [derived_name(name, GIVEN_UP) for name in sorted(self._unmarked - {beginning})]
-        self._unmarked = set()
-        self._used.update(marks)
-        for mark in marks:
-            self.outbox.offer(Entry("step", msgspec.json.encode({"name": mark})))
-        return bool(marks)
+        for name, seconds in self._unmarked.items():
+            mark = derived_name(name, GIVEN_UP)
+            self._given_up[mark] = Stored(mark, "function", "completed", result=msgspec.Raw(b"%g" % seconds))
+            self.outbox.offer(Entry("step", msgspec.json.encode({"name": mark, "result": seconds})))
+        self._unmarked = {}
+        return True
 
-    def given_up(self, name: str) -> TimeoutError | None:
-        """Returns the error that stands for a step with a mark, or None."""
-        if not isinstance(name, str) or not self.has(mark := derived_name(name, GIVEN_UP)):  # pyright: ignore[reportUnnecessaryIsInstance]
+    def begin_marked(self, name: str) -> tuple[Step, float] | None:
+        """If a step has a mark, returns a step that needs an `end`, and the mark's seconds."""
+        if not isinstance(name, str):  # pyright: ignore[reportUnnecessaryIsInstance]
             return None
         with self._lock:
-            for step in filter(None, map(self._stored.get, (name, mark))):
+            mark_name = derived_name(name, GIVEN_UP)
+            if (mark := self._given_up.get(mark_name) or self._stored.get(mark_name)) is None or not mark.ended:
+                return None
+            for step in filter(None, map(self._stored.get, (name, mark_name))):
                 self._unraised.pop(step, None)
                 self._replays = max(0, self._replays - step.ended)
-        error = TimeoutError(f"the function has stopped waiting for the step {name!r}, and has gone on without it")
-        outcomes.blame(error, mark, stored=outcomes.describe(error))
-        return error
+            step = self._running[name] = Step(name, 0)
+            return step, msgspec.json.decode(mark.result, type=float)
 
     def pauses(self, step: Stored | None, *, in_branch: bool) -> Iterator[float]:
         """Yields the pauses before a stored error is raised, or with None, before a new step.
@@ -377,13 +384,18 @@ class Journal:
         if starts and self.leased.undoing and not undo:
             if is_stopping():  # the rest of its block is skipped, too
                 self.not_undone = f"the {kind} {name!r} cannot undo work: use a task.step"
-            raise errors.Stopped
+            self.stop_last_run()
         self._used.add(name)
         if starts:
             self._replays = 0
         elif self._replays and stored is not None and stored.ended:
             self._replays -= 1
         return stored
+
+    def stop_last_run(self) -> NoReturn:
+        """Raises Stopped where a last run would go on. The task then cannot complete."""
+        self.was_stopped = True
+        raise errors.Stopped
 
     def _refuse_nesting(self, name: str) -> None:
         if (outer := self.current_step()) is not None:
@@ -597,6 +609,14 @@ def is_stopping() -> bool:
         return False
     kinds = (errors.Stopped, asyncio.CancelledError) if scope.journal.cancelled.is_set() else errors.Stopped
     return any(isinstance(one, kinds) for one in outcomes.chain(error))
+
+
+def _handles_failed_group() -> bool:
+    """Reports whether the caller handles the error of a task group, which has cancelled its other
+    members. Either a step has stored that error, or the next run may not have it."""
+    error = sys.exception()
+    chain = list(outcomes.chain(error)) if isinstance(error, BaseExceptionGroup) else ()
+    return bool(chain) and not any(isinstance(one, TimeoutError) for one in chain)
 
 
 def digest(data: bytes) -> str:

@@ -26,7 +26,7 @@ from .awaiting import Calls, Pending
 from .cache import Stored
 from .decoders import result_decoder
 from .interrupter import Interrupter
-from .journal import PAUSE_SECONDS, Journal, Step, derived_name, digest, is_stopping
+from .journal import Journal, Step, derived_name, digest, is_stopping
 from .logs import Level
 from .outcomes import Leased, Outcome
 from .policy import DEFAULT, StepPolicy
@@ -41,8 +41,8 @@ LINGER_SECONDS = 0.05
 """How long a wait in a function's helper thread or asyncio task lets the other helpers reach their
 next step, before it suspends them all."""
 
-GIVEN_UP_PAUSES = 50
-"""For how many pauses a step that was given up lets other branches win, and cancel it again."""
+CANCELLATION_SLACK_SECONDS = 5.0
+"""How much longer than in the first run it may take until a step is cancelled again."""
 
 SHORT_BACKOFF_SECONDS = 3.0
 """The longest backoff for which a step keeps its worker. A replay would cost more."""
@@ -305,7 +305,7 @@ class BaseTask:
         steps = [step for step in found if step is not None]
         failed = [step for step in steps if step.status != "completed"]
         if self._leased.undoing and any(not step.handled_by for step in failed):
-            raise errors.Stopped
+            journal.stop_last_run()
 
         def throw() -> NoReturn:
             for step in failed:
@@ -360,7 +360,7 @@ class BaseTask:
         if isinstance(step, Stored) and step.ended:
             return _Failed(step, functools.partial(self._journal.outcome, step, None))
         if self._leased.undoing:
-            raise errors.Stopped
+            self._journal.stop_last_run()
         return _Open([name])
 
     def _first(self, name: str, waits: Mapping[str, Wait]) -> First | _Open | _Failed:
@@ -673,7 +673,8 @@ class AsyncRunningTask(BaseTask):
     waits, the others go on until they wait, too. If one fails, the running steps of the others
     still finish and are stored. A step whose caller was cancelled for another reason, such as
     `asyncio.timeout`, is cancelled when the function begins its next step or ends. Unless that next
-    step has the same name, the step is given up for good, and raises TimeoutError in later runs.
+    step has the same name, the step is given up for good: in later runs, it only waits until its
+    caller is cancelled again.
     """
 
     def __init__(self, journal: Journal, report: Report) -> None:
@@ -751,10 +752,8 @@ class AsyncRunningTask(BaseTask):
             await self._pause_before(name)
         if self._orphans and callable(function):
             await self._cancel_orphans()
-        if (error := journal.given_up(name)) is not None:
-            for _ in range(GIVEN_UP_PAUSES if self.in_branch else 0):
-                await asyncio.sleep(PAUSE_SECONDS)
-            raise error
+        if (marked := journal.begin_marked(name)) is not None:
+            await self._await_cancellation(*marked)
         step, decode = self._begin(name, function, returns, policy)
         if isinstance(step, Stored):
             if not step.ended:
@@ -782,6 +781,16 @@ class AsyncRunningTask(BaseTask):
             raise
         work.result()
         return await self._suspend(_Open([name])) if step.outcome is None else self._deliver(step)
+
+    async def _await_cancellation(self, step: Step, seconds: float) -> NoReturn:
+        """Repeats a step that the function has given up. See `Journal.give_up`."""
+        waiting = asyncio.ensure_future(asyncio.sleep(seconds + CANCELLATION_SLACK_SECONDS))
+        step.interrupt = functools.partial(_cancel_step, step, waiting)
+        try:
+            await waiting
+        finally:
+            self._journal.end(step, delivered=True)
+        self._journal.park(f"an earlier run has cancelled the step {step.name!r}, and this one does not", step.name)
 
     async def _run(self, step: Step, call: _Call) -> None:
         if step.follows_marks and (signal := self._journal.outbox.flush(asyncio.get_running_loop())) is not None:
