@@ -348,6 +348,30 @@ def test_denial_after_a_deployment(start: Start, model: ModelServer, kind: str, 
 
 
 @pytest.mark.long
+def test_node_that_new_code_has_removed(start: Start, model: ModelServer) -> None:
+    model.script = lambda request: shopping(request, "pay")
+    reviews = [middleware.HumanInTheLoopMiddleware({"pay": True})]
+
+    async def main(_: None, task: AsyncRunningTask) -> None:
+        await run(task, shopper(middleware=reviews), ORDER)
+
+    task = start(main)
+    names = list(task.questions())
+    reviews = []
+    for name in names:
+        task.answer(name, "approve")
+    eventually("parking", lambda: task.client.tasks.get(task.id).parked)
+
+
+@pytest.mark.long
+def test_graph_inside_a_step(start: Start) -> None:
+    async def main(_: None, task: AsyncRunningTask) -> None:
+        await task.step("turn", run, task, shopper(), ORDER)
+
+    assert start(main).failure().code == "not_durable"
+
+
+@pytest.mark.long
 def test_rerun_from_a_question(start: Start) -> None:
     """The new answer counts, also where the node has taken the old one and then failed."""
 

@@ -29,6 +29,7 @@ from langchain_core.runnables.config import merge_configs
 from langgraph.checkpoint.base import BaseCheckpointSaver, CheckpointTuple
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.errors import GraphRecursionError
+from langgraph.graph.state import CompiledStateGraph  # pyright: ignore[reportMissingTypeStubs]
 from langgraph.pregel import Pregel  # pyright: ignore[reportMissingTypeStubs]
 from langgraph.types import Command
 
@@ -76,6 +77,8 @@ async def run(
     """
     if not isinstance(task, AsyncRunningTask):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise unsupported("a graph needs an async function that takes a vectord.AsyncRunningTask")
+    if task.current_step is not None:
+        raise unsupported(f"a graph cannot have steps inside the step {task.current_step!r}: call `ainvoke` there")
     saver = graph.checkpointer
     if not isinstance(saver, BaseCheckpointSaver) or isinstance(saver, InMemorySaver):
         raise unsupported("the graph needs a checkpointer that outlives the worker: add checkpointer=VectordSaver()")
@@ -163,6 +166,9 @@ class _Thread:
 
     async def advance(self, number: int, at: Position, resume: dict[str, Any]) -> Position:
         """Runs the graph until its next checkpoint, its interrupts or its end."""
+        if number > 1 and isinstance(self.graph, CompiledStateGraph):
+            for node in set(at["next"]) - self.graph.nodes.keys():  # LangGraph would end the run there
+                self.task.park(f"the graph no longer has the node {node!r}, which comes next")
         try:
             if self.events is None:
                 return await self._reopen(number, at, resume)

@@ -72,7 +72,7 @@ class RateLimit(TypedDict):
     per_second: NotRequired[float]
     steps: NotRequired[str]
     """
-    Counts the tries of steps with this name instead of leases. It may end with *.
+    Counts the tries of steps with this name instead of leases. It may begin and end with *.
     """
 
     burst: NotRequired[int]
@@ -86,7 +86,7 @@ class RateLimitPerKey(TypedDict):
     per_second: NotRequired[float]
     steps: NotRequired[str]
     """
-    Counts the tries of steps with this name instead of leases. It may end with *.
+    Counts the tries of steps with this name instead of leases. It may begin and end with *.
     """
 
     burst: NotRequired[int]
