@@ -614,9 +614,8 @@ def is_stopping() -> bool:
 def _handles_failed_group() -> bool:
     """Reports whether the caller handles the error of a task group, which has cancelled its other
     members. Either a step has stored that error, or the next run may not have it."""
-    error = sys.exception()
-    chain = list(outcomes.chain(error)) if isinstance(error, BaseExceptionGroup) else ()
-    return bool(chain) and not any(isinstance(one, TimeoutError) for one in chain)
+    chain = [] if (error := sys.exception()) is None else list(outcomes.chain(error))
+    return isinstance(error, BaseExceptionGroup) and not any(isinstance(one, TimeoutError) for one in chain)
 
 
 def digest(data: bytes) -> str:
