@@ -253,7 +253,7 @@ func TestTasks(t *testing.T) {
 	n, err := c.Tasks().Change(ctx, api.TaskChange{AllQueues: true, Select: api.TaskScroll{Type: "t"}, Action: api.UpdateTasks, Priority: new(3), RunAt: 5,
 		Deadline: 6, TimeoutSeconds: 7, MaxAttempts: 8, Payload: []byte(`{}`), Metadata: []byte(`{}`)})
 	f("change", n, err, 6, api.TaskChange{Select: api.TaskScroll{Type: "t", After: api.TaskID{7},
-		Status: []api.TaskStatus{api.TaskScheduled, api.TaskBlocked, api.TaskQueued}},
+		Status: []api.TaskStatus{api.TaskScheduled, api.TaskBlocked, api.TaskQueued, api.TaskInputRequired}},
 		Action: api.UpdateTasks, Priority: new(3), RunAt: 5,
 		Deadline: 6, TimeoutSeconds: 7, MaxAttempts: 8, Payload: []byte(`{}`), Metadata: []byte(`{}`)})
 	n, err = c.Tasks().Count(ctx, scroll)
