@@ -71,7 +71,7 @@ func showError(err error) string {
 var (
 	volatileTypes = []reflect.Type{reflect.TypeFor[api.Timestamp](), reflect.TypeFor[api.Datetime](),
 		reflect.TypeFor[time.Time](), reflect.TypeFor[api.TaskID](), reflect.TypeFor[api.LeaseID]()}
-	volatileFields = []string{"State.Version", "Memory.Payload", "MemoryPage.Next",
+	volatileFields = []string{"Task.StepsEpoch", "State.Version", "Memory.Payload", "MemoryPage.Next",
 		"Snapshot.Name", "Snapshot.Size", "Snapshot.Checksum"}
 )
 
