@@ -152,14 +152,16 @@ func (x *tx) update(t *task, c *commands.ChangeTasks) error {
 	switch {
 	case status == api.TaskQueued && c.RunAt == 0:
 		x.queue(t)
+	case status == api.TaskInputRequired: // a run_at must not end its question
+		x.set(t, status)
+		x.save(t)
 	case t.suspended() && t.Work.Wait.Alarm != 0 && c.RunAt != 0:
 		x.set(t, status)
 		if t.RunAt = c.RunAt; t.RunAt <= x.now {
 			return x.ring(t)
 		}
 		x.save(t)
-	case status == api.TaskBlocked || status == api.TaskInputRequired:
-		x.set(t, status)
+	case status == api.TaskBlocked:
 		x.save(t)
 	case c.RunAt != 0:
 		x.unblock(t)

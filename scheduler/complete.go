@@ -289,9 +289,6 @@ func (x *tx) heartbeat(t *task, c *commands.Call) (out api.CallOutcome, err erro
 // complete completes a task together with all effects of the completion. If one effect is refused,
 // the completion is refused.
 func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
-	if t.Worked().Undone {
-		return t.outcome(nil, x.end(t, api.TaskFailed, nil))
-	}
 	// A stop has come too late if all steps have their effects. It ends only the follow-up tasks.
 	stopped := t.Worked().Stop != ""
 	if refusal := t.checkResult(c.Result); refusal != nil {

@@ -306,10 +306,12 @@ func TestChildrenFollowDeadline(t *testing.T) {
 func TestDeadlineMovesDuringQuestion(t *testing.T) {
 	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
 		task := h.start(api.NewTask{Deadline: api.Timestamp(h.now + 1000)})
-		h.record(task, asking("ok"))
+		question := asking("ok")
+		question.TimeoutMS = 9000
+		h.record(task, question)
 		h.waitFor(task, "ok")
 		_, _, err := h.s.ChangeTasks(background, api.TaskChange{Action: api.UpdateTasks, Select: api.TaskScroll{Queue: "q"},
-			Deadline: api.Timestamp(h.now + 5000)})
+			Deadline: api.Timestamp(h.now + 5000), RunAt: api.Timestamp(h.now)})
 		h.must(err)
 		h.pass(2000)
 		h.must(h.answerTo(task.ID, "ok", "true"))
