@@ -2,6 +2,7 @@
 
 import asyncio
 import concurrent.futures
+import contextlib
 import dataclasses
 import email.utils
 import hashlib
@@ -467,7 +468,7 @@ def test_timeout_around_a_step(client: vectord.Client, queue: str) -> None:
         f("group", "TimeoutError")
 
 
-@pytest.mark.parametrize("way", ["timeout", "wait_for", "race", "group", "late", "child"])
+@pytest.mark.parametrize("way", ["timeout", "wait_for", "race", "group", "late", "child", "handler"])
 def test_step_that_was_given_up(client: vectord.Client, queue: str, way: str) -> None:
     """A replay takes the fallback too, although the card would now be charged at once."""
     charges: list[int] = []
@@ -501,6 +502,14 @@ def test_step_that_was_given_up(client: vectord.Client, queue: str, way: str) ->
                 raise TimeoutError
             return steps[0].result()
 
+        if way == "handler":  # of a task group's error, which has not cancelled the card
+            try:
+                raise ExceptionGroup("earlier", [ValueError()])
+            except ExceptionGroup:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(task.step("card", card), 0.05)
+                await task.sleep("replay", 0.001)
+                return 2
         try:
             paid = await by_card()
         except TimeoutError:

@@ -92,6 +92,7 @@ export class Attempt {
     private over = false; // the function has ended or was abandoned, and can store nothing
     private hasNothingToUndo = false; // it was cancelled outside of its steps and waits
     private giveUp = () => {}; // makes `run` stop waiting for the function
+    private hasRefused = false; // see `refuse`
     private abandonTimer: ReturnType<typeof setTimeout> | undefined;
 
     // Most functions need none of these, so they are made on demand.
@@ -137,6 +138,9 @@ export class Attempt {
         let result: unknown;
         try {
             result = await this.invoke();
+            // The cancellation has come too late: all steps have their effects, and none was
+            // refused.
+            if (this.verdict === released && this.hasNothingToUndo && this.ownSteps && !this.hasRefused) this.verdict = undefined;
         } catch (error) {
             if (!this.verdict && wasSignalled(error) && (await this.workerStops())) this.verdict ??= released;
             this.verdict ??= this.failure(error);
@@ -340,6 +344,7 @@ export class Attempt {
 
     /** Rejects with the reason why the attempt is closed. */
     async refuse(): Promise<never> {
+        this.hasRefused = true;
         await sleep(1); // a loop that catches the error and tries again must not block the thread
         throw this.closed;
     }

@@ -108,6 +108,8 @@ class Journal:
         self.may_undo = False
         """The function was interrupted where a last run would be, too, or has tried to undo
         something."""
+        self.called_in_handler: set[str] = set()
+        """The steps that the function has called while it handled an error."""
         self.was_stopped = False
         self.not_undone = ""
         """Why a block that handles the stop of the task has not run to its end."""
@@ -266,14 +268,15 @@ class Journal:
     def _mark(self, beginning: str) -> bool:
         """Sends the marks that come before a new step, and reports whether there were any."""
         self._unmarked.pop(beginning, None)
-        if not self._unmarked or _handles_failed_group():
-            return False
-        for name, seconds in self._unmarked.items():
+        names = list(self._unmarked)
+        if names and _handles_failed_group():
+            names = [name for name in names if name in self.called_in_handler]
+        for name in names:
+            seconds = self._unmarked.pop(name)
             mark = derived_name(name, GIVEN_UP)
             self._given_up[mark] = Stored(mark, "function", "completed", result=msgspec.Raw(b"%g" % seconds))
             self.outbox.offer(Entry("step", msgspec.json.encode({"name": mark, "result": seconds})))
-        self._unmarked = {}
-        return True
+        return bool(names)
 
     def begin_marked(self, name: str) -> tuple[Step, float] | None:
         """If a step has a mark, returns a step that needs an `end`, and the mark's seconds."""

@@ -9,6 +9,7 @@ import dataclasses
 import functools
 import inspect
 import itertools
+import sys
 import threading
 import time
 import typing
@@ -657,8 +658,10 @@ def _awaited(method: F) -> F:
     @functools.wraps(method)
     def call(task: AsyncRunningTask, /, *args: Any, **kwargs: Any) -> Pending:
         task.calls.check()
-        if method.__name__ == "step" and is_stopping():  # it may run in an asyncio task, which cannot tell
-            kwargs["policy"] = dataclasses.replace(kwargs.get("policy", DEFAULT), undo=True)
+        if method.__name__ == "step" and sys.exception() is not None:  # an asyncio task could not tell
+            task.calls.note_handler(*args[:1])
+            if is_stopping():
+                kwargs["policy"] = dataclasses.replace(kwargs.get("policy", DEFAULT), undo=True)
         return Pending(task.calls, method.__name__, method(task, *args, **kwargs))
 
     return typing.cast(F, call)
