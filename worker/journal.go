@@ -43,7 +43,7 @@ type journal struct {
 	mayUndo   bool // it was interrupted where a last run would be, too
 	misfit    *api.TaskError
 
-	wasStopped atomic.Bool // a last run has got ErrCancelled, so the task cannot complete
+	wasStopped atomic.Bool // see stopLastRun
 }
 
 // replay prepares the journal for the stored steps.
@@ -97,8 +97,7 @@ func (t *task) begin(ctx context.Context, name string, kind api.StepKind, undo b
 		return nil, context.Cause(t.ctx)
 	case t.info.Undoing && !undo:
 		t.outbox.addLog(api.Output{Level: "warning", Log: fmt.Sprintf("%q does not start: the task was stopped, so only steps with Undo do", name)})
-		t.wasStopped.Store(true)
-		return nil, ErrCancelled
+		return nil, t.stopLastRun()
 	// The next run has a new deadline. So a function step stores that it is too late, and waits and
 	// children ignore it.
 	case errors.Is(ctx.Err(), context.Canceled) && !undo:
@@ -113,6 +112,12 @@ func (t *task) begin(ctx context.Context, name string, kind api.StepKind, undo b
 		return new(*step), nil
 	}
 	return &api.Step{Name: name, Kind: kind, Status: api.StepWaiting}, nil
+}
+
+// stopLastRun returns the error for a last run that would go on. The task then cannot complete.
+func (j *journal) stopLastRun() error {
+	j.wasStopped.Store(true)
+	return ErrCancelled
 }
 
 // idle notes that a step from begin is stored, or will not be.

@@ -50,7 +50,7 @@ type StepOptions struct {
 // again; [IdempotencyKey] lets an outside service notice that.
 //
 // A step that has started is finished and stored before the task waits or fails. So the context of
-// fn ignores a cancellation of ctx that has an error as its cause, as that of an errgroup has. It
+// fn ignores a cancellation of ctx that has an error as its cause, as an errgroup gives it. It
 // still ends with the deadline of ctx, with a plain cancel, and when the function is interrupted.
 // After the first two, the step is not tried again, and fails for good.
 func Step[T any](ctx context.Context, name string, fn func(context.Context) (T, error), options ...StepOptions) (value T, err error) {

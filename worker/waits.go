@@ -87,8 +87,7 @@ func outcomeOf[T any](ctx context.Context, t *task, step *api.Step) (value T, er
 	case step.Status.Ended():
 		return storedOutcome[T](t, step)
 	case t.info.Undoing:
-		t.wasStopped.Store(true)
-		return value, ErrCancelled
+		return value, t.stopLastRun()
 	}
 	return value, t.suspend(ctx, step.Name)
 }
@@ -314,8 +313,7 @@ func Gather[T any](ctx context.Context, children ...Child) ([]T, error) {
 		case step.Status == api.StepCompleted:
 			results[i], errs[i] = storedOutcome[T](t, step)
 		case t.info.Undoing && step.HandledBy == 0:
-			t.wasStopped.Store(true)
-			return nil, ErrCancelled
+			return nil, t.stopLastRun()
 		default:
 			t.saw(step)
 			errs[i] = &ChildFailed{child, *cmp.Or(step.Error, &api.TaskError{Code: codeFailed}), step.Queue != t.info.Queue}
