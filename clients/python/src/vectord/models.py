@@ -97,7 +97,7 @@ class Step(msgspec.Struct, kw_only=True, frozen=True):
     failures: int = 0
     """How many tries of the function have failed."""
     handled_by: int = 0
-    """A later step has begun after the function saw the error."""
+    """The number of the first step that has begun after the function saw the error, or 0."""
     task_id: str | None = None
     """The id of the child."""
     queue: str | None = None

@@ -128,9 +128,10 @@ def _make(kind: Any, packed: dict[str, Any]) -> Exception:
     base = _builtin_base(kind)
     error = base.__new__(kind, *arguments)
     base.__init__(error, *arguments)
+    slots = _slots(kind)
     for name, value in packed["fields"].items():
         with contextlib.suppress(Exception):  # its class is gone
-            if name in _slots(kind):
+            if name in slots:
                 object.__setattr__(error, name, _unpack_value(value))
             else:
                 vars(error)[name] = _unpack_value(value)
