@@ -88,8 +88,9 @@ class Journal:
         self._dropped_lines = 0
         self._lock = threading.RLock()  # guards the fields below, and is taken before the outbox's
         self._stored: Mapping[str, Stored] = {}  # by earlier runs
-        self._given_up: dict[str, Stored] = {}  # steps of this run whose callers were cancelled, and marks
+        self._given_up: dict[str, Stored] = {}  # steps of this run whose callers were cancelled
         self._unmarked: dict[str, float] = {}  # see `give_up`
+        self._marked: dict[str, float] = {}  # by this run
         self._used: set[str] = set()
         self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
         self._unraised: dict[Stored, None] = {}  # see `pauses`
@@ -272,10 +273,9 @@ class Journal:
         if names and _handles_failed_group():
             names = [name for name in names if name in self.called_in_handler]
         for name in names:
-            seconds = self._unmarked.pop(name)
-            mark = derived_name(name, GIVEN_UP)
-            self._given_up[mark] = Stored(mark, "function", "completed", result=msgspec.Raw(b"%g" % seconds))
-            self.outbox.offer(Entry("step", msgspec.json.encode({"name": mark, "result": seconds})))
+            self._marked[name] = self._unmarked.pop(name)
+            mark = {"name": derived_name(name, GIVEN_UP), "result": self._marked[name]}
+            self.outbox.offer(Entry("step", msgspec.json.encode(mark)))
         return bool(names)
 
     def begin_marked(self, name: str) -> tuple[Step, float] | None:
@@ -283,14 +283,16 @@ class Journal:
         if not isinstance(name, str):  # pyright: ignore[reportUnnecessaryIsInstance]
             return None
         with self._lock:
-            mark_name = derived_name(name, GIVEN_UP)
-            if (mark := self._given_up.get(mark_name) or self._stored.get(mark_name)) is None or not mark.ended:
+            seconds, mark = self._marked.get(name), self._stored.get(derived_name(name, GIVEN_UP))
+            if mark is not None and mark.ended:
+                seconds = msgspec.json.decode(mark.result, type=float)
+            if seconds is None:
                 return None
-            for step in filter(None, map(self._stored.get, (name, mark_name))):
+            for step in filter(None, (self._stored.get(name), mark)):
                 self._unraised.pop(step, None)
                 self._replays = max(0, self._replays - step.ended)
             step = self._running[name] = Step(name, 0)
-            return step, msgspec.json.decode(mark.result, type=float)
+            return step, seconds
 
     def pauses(self, step: Stored | None, *, in_branch: bool) -> Iterator[float]:
         """Yields the pauses before a stored error is raised, or with None, before a new step.
