@@ -194,6 +194,13 @@ async function runCode(t, actions) {
         await dialog.getByText('As code').click();
         return dialog;
     }, {before: waitingForNews, after: has('/tasks/ID', /"steps":1\b/)});
+    await f('tasks/ID', 'a rerun of one step', 'vectord', async () => {
+        await button('Rerun from a step').click();
+        await dialog.getByLabel('From the step').selectOption('plan');
+        await dialog.getByLabel('Keep the later steps').check();
+        await dialog.getByText('As code').click();
+        return dialog;
+    }, {before: waitingForNews, after: has('/tasks/ID/steps', /"name":"plan","kind":"function","status":"waiting".*"news"/)});
     await f('tasks/ID', 'cancelling a run', 'vectord', form('Cancel the run'), {
         async before() {
             await send('POST', '/tasks/change', {select: {queue: 'research'}, action: 'cancel'});

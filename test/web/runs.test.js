@@ -9,7 +9,6 @@ import {needsModel} from '../clients/server.js';
 import {both, call, devices, go, open, pageOf, serve} from './browser.js';
 import {failedResearch, line, reading, region, researcher, traceback} from './research.js';
 
-
 both('a failed run, and a retry from its failed step', async (t, device) => {
     const server = await serve(t);
     const {root, worker} = await failedResearch(server);

@@ -133,7 +133,7 @@ const routes: [route: string, fields: string, translate: Translate][] = [
     ['POST /tasks/*/reassign', 'agent_id', ({agent_id: agent}, id) => silent(ours('tasks.reassign', [id, agent]))],
     ['POST /tasks/*/input', 'response name attempt by', ({response, ...which}, id) => silent(ours('tasks.answer', [id, response], which))],
     ['POST /tasks/*/messages', 'message topic by idempotency_key', ({message, ...options}, id) => silent(ours('tasks.send', [id, message], options))],
-    ['POST /tasks/*/rerun', 'step', ({step}, id) => silent(ours('tasks.rerun', step === undefined ? [id] : [id, step]))],
+    ['POST /tasks/*/rerun', 'step keep_later', ({step, ...options}, id) => silent(ours('tasks.rerun', step === undefined ? [id] : [id, step], options))],
     ['POST /queues/*/dead_letters/redrive', 'task_ids', ({task_ids: ids}, queue) => ours('tasks.redrive', ids ? [queue, ids] : [queue])],
 
     ['GET /queues', '', () => ours('queues.list')],

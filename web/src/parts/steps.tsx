@@ -99,14 +99,17 @@ function RerunForm({task, steps, from, done, close}: {task: Task; steps: Step[];
     const [chosen, setChosen] = useState(from);
     const at = steps.findIndex(({name}) => name === chosen);
     const name = steps[at]?.name;
-    const later = steps.length - at - 1;
+    const [keeps, setKeeps] = useState(false);
+    const mayKeep = steps[at]?.kind === 'function' && at < steps.length - 1;
+    const alone = mayKeep && keeps;
+    const later = alone ? 0 : steps.length - at - 1;
     return (
         <Form
             title="Run the task again from a step?"
             send="Forget and rerun"
             danger
             said={`The task runs again from the step “${name}”.`}
-            request={() => name === undefined ? 'Choose a step.' : {method: 'POST', path: `${taskPath(task.task_id)}/rerun`, body: {step: name}}}
+            request={() => name === undefined ? 'Choose a step.' : {method: 'POST', path: `${taskPath(task.task_id)}/rerun`, body: {step: name, keep_later: alone || undefined}}}
             done={done}
             close={close}
         >
@@ -116,14 +119,20 @@ function RerunForm({task, steps, from, done, close}: {task: Task; steps: Step[];
                     {steps.map((step) => <option key={step.number} value={step.name}>{step.name}</option>)}
                 </select>
             </Field>
+            {mayKeep && (
+                <label class="inline">
+                    <input type="checkbox" checked={keeps} onChange={(event) => setKeeps(event.currentTarget.checked)} />
+                    Keep the later steps, because none of them depends on this one
+                </label>
+            )}
             {name !== undefined && (
                 <p class="warning">
-                    The task forgets “{name}”{later > 0 && ` and ${counted(later, 'later step')}`} for good, and cancels the children of
-                    forgotten steps. Effects such as a payment are not undone, and may happen again.
+                    The task forgets “{name}”{later > 0 && ` and ${counted(later, 'later step')}`} for good{!alone && ', and cancels the children of forgotten steps'}.
+                    Effects such as a payment are not undone, and may happen again.
                 </p>
             )}
             {task.parent_id && ended(task) && <p>If its parent has already used this task's outcome, rerun the parent instead.</p>}
-            {task.status === 'running' && <p>The task is running. Cancel it first, or wait until it waits or ends.</p>}
+            {task.status === 'running' && <p>The task is running. You can rerun it when it waits or has ended.</p>}
         </Form>
     );
 }
