@@ -48,6 +48,7 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed 
 		return changed, nil, err
 	}
 	command := commands.ChangeOf(&c)
+	command.Only = queuesOf(ctx)
 	for command.IDs = range slices.Chunk(ids, changeBatch) {
 		n, err := s.changeSome(ctx, command)
 		changed += n
@@ -116,22 +117,23 @@ func (x *tx) changeTasks(c commands.ChangeTasks) (value any, refusal, err error)
 		if !slices.Contains(c.Status, t.Status) || t.stopCode() != "" {
 			continue
 		}
-		if err := x.changeTask(&c, t); err != nil {
-			return nil, nil, err
+		if again, err := x.changeTask(&c, t); again != nil || err != nil {
+			return changes{changed, idsOf(tasks[:i+1])}, nil, err
 		}
 		changed++
 	}
 	return changes{tasks: changed}, nil, nil
 }
 
-func (x *tx) changeTask(c *commands.ChangeTasks, t *task) error {
+// changeTask returns postponed if the budget was not enough for the task's children.
+func (x *tx) changeTask(c *commands.ChangeTasks, t *task) (again any, err error) {
 	switch c.Action {
 	case api.CancelTasks:
-		return x.stop(t, api.ErrorCancelled)
+		return x.stopAll(x.s.withCalled(t, c.Only), api.ErrorCancelled, false)
 	case api.UpdateTasks:
-		return x.update(t, c)
+		return nil, x.update(t, c)
 	}
-	return fmt.Errorf("change of tasks with the unknown action %q", c.Action)
+	return nil, fmt.Errorf("change of tasks with the unknown action %q", c.Action)
 }
 
 // update replaces fields of a task that waits. A queued task then waits as if it had just been

@@ -258,8 +258,11 @@ func (w *wait) closed(step *journal.Step) {
 
 // decide makes a step the winner of its race, if that is open. The other members are cancelled,
 // except for children, which another wait may need.
+//
+// A race stays open once its task is undoing its work. Otherwise the next replay would get a winner
+// where the function has got the stop.
 func (w *wait) decide(winner *journal.Step) error {
-	if winner.InRace == 0 {
+	if winner.InRace == 0 || w.t.undoing() {
 		return nil
 	}
 	race, err := w.j.Step(winner.InRace)

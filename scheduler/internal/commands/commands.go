@@ -419,6 +419,7 @@ type (
 		Status   []api.TaskStatus `json:"status"`
 		Priority *int             `json:"priority,omitempty"`
 		RunAt    int64            `json:"run_at,omitempty"`
+		Only     Queues           `json:"only,omitempty"` // the queues in which it may cancel children
 		Edits
 	}
 	// GiveInput answers the question of a task.
