@@ -300,8 +300,8 @@ func (a *Answer) Check() error {
 type Rerun struct {
 	// Step is the first step to forget. Empty: none, which lets a parked task try again.
 	Step string `json:"step,omitempty"`
-	// KeepLater forgets only the outcome of Step, which must be a function. The caller vouches that no
-	// later step rests on that outcome.
+	// KeepLater forgets only the outcome of Step, which must be a function or a child that has
+	// ended. The caller vouches that no later step rests on that outcome.
 	KeepLater bool `json:"keep_later,omitzero"`
 }
 

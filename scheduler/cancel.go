@@ -96,6 +96,13 @@ func (t *task) stopCode() string {
 // undoing reports whether the task has its last run, or waits for it.
 func (t *task) undoing() bool { return t.Work != nil && t.Work.UndoBy != 0 }
 
+// onlyUndoes reports whether a redrive of the task can only finish its last run: its completed
+// steps no longer hold, or nobody wants its result.
+func (t *task) onlyUndoes() bool {
+	w := t.Worked()
+	return w.Undone || w.Stop == api.ErrorCancelled
+}
+
 // mayUndo reports whether a task that is stopped now gets a last run.
 func (t *task) mayUndo() bool {
 	return t.Work != nil && t.Work.Undoable && !t.undoing() && t.queue.config.CancelGraceSeconds > 0 &&
@@ -139,6 +146,8 @@ func (t *task) stopOutcome(code string, last *api.TaskError) (api.TaskStatus, *a
 		last = nil
 	}
 	switch {
+	case code == api.ErrorCancelled && last != nil && t.Worked().Undone: // a dead letter, so that somebody finishes that
+		return api.TaskFailed, last
 	case code == api.ErrorCancelled:
 		return api.TaskCancelled, last
 	case last != nil && last.Code == api.ErrorDeadline:

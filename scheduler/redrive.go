@@ -163,7 +163,7 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			return nil, nil, err
 		} else if !doomed && !again[t.id] {
 			again[t.id] = true
-			if err := cmp.Or(x.explainKeptError(t), x.retrySteps(t, c.Only), x.redriveOne(t, "redriven")); err != nil {
+			if err := cmp.Or(x.retrySteps(t, c.Only), x.redriveOne(t, "redriven")); err != nil {
 				return nil, nil, err
 			}
 		}
@@ -190,8 +190,11 @@ func (x *tx) dependAgain(again map[api.TaskID]bool) {
 
 // doomed reports whether a task must not run, because its parent has given it up, or because a task
 // on which it depends has failed or was cancelled. Dependencies that are no longer kept do not
-// count.
+// count. A task may always finish undoing its work.
 func (x *tx) doomed(t *task) (bool, error) {
+	if t.onlyUndoes() {
+		return false, nil
+	}
 	if givenUp, err := x.givenUp(t); givenUp || err != nil || t.new.RunOnDependencyFailure {
 		return givenUp, err
 	}
@@ -234,11 +237,15 @@ func (x *tx) redriveOne(t *task, event string) error {
 	return nil
 }
 
-// failed returns a failed task of a queue, or nil if the queue has no failed task with this id.
+// failed returns a task of a queue if it has failed, or was cancelled and has missed its last run.
 func (x *tx) failed(q *queue, id api.TaskID) (*task, error) {
 	t, err := x.anyTask(id)
-	if t == nil || t.queue != q || t.Status != api.TaskFailed {
+	if t == nil || t.queue != q {
 		return nil, err
+	}
+	notUndone := t.Status == api.TaskCancelled && t.undoing() && t.Failure != nil && t.Failure.Code == api.ErrorNotUndone
+	if t.Status != api.TaskFailed && !notUndone {
+		return nil, nil
 	}
 	return t, nil
 }

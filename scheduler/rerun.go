@@ -82,40 +82,41 @@ func (x *tx) retrySteps(t *task, only commands.Queues) error {
 		return nil
 	}
 	j := x.journal(t)
+	var handled []string
 	for n := 1; n <= w.Steps; n++ {
 		step, err := j.Step(n)
 		switch {
 		case err != nil:
 			return err
-		case !retriable(step) || hidden(step, only):
+		case !exists(step) || step.Status != api.StepFailed || hidden(step, only):
+		case step.HandledBy != 0:
+			if step.Kind == api.StepFunction || step.Queue == t.queue.name { // readers of the log may see these
+				handled = append(handled, step.Name)
+			}
 		case step.Kind == api.StepFunction:
 			x.resetStep(t, step)
-		case !w.Undone:
+		case !t.onlyUndoes():
 			j.Void(w, step)
 		}
 	}
-	if w.Undone { // its completed steps no longer hold, so it can only finish undoing them
+	if t.onlyUndoes() {
 		w.UndoBy = x.now + api.MaxUndoMillis
 	} else {
 		w.Stop, w.UndoBy = "", 0
 	}
-	return nil
+	return x.explainKeptErrors(t, handled)
 }
 
-// explainKeptError writes to the log of a task why its redrive does not retry the step that has
-// failed it. Otherwise it would look as if the cause was still there.
-func (x *tx) explainKeptError(t *task) error {
-	if t.Work == nil || t.Failure == nil || t.Failure.Step == "" {
+// explainKeptErrors writes to the log of a task why its redrive does not retry some failed steps.
+// Otherwise it would look as if their causes were still there.
+func (x *tx) explainKeptErrors(t *task, steps []string) error {
+	const namesMax = 10
+	if len(steps) == 0 {
 		return nil
 	}
-	j := x.journal(t)
-	step, err := j.Named(t.Failure.Step)
-	if !exists(step) || step.HandledBy == 0 {
-		return err
-	}
-	text := fmt.Sprintf("the redrive does not try the step %q again, because a later step has reacted to its error: "+
-		"submit a new task if that step has undone work, and otherwise rerun this one", step.Name)
-	return j.Append(t.Work, []api.Output{{Level: "warning", Log: text}}, t.Attempt, x.now, t.queue.expiredBy(x.now))
+	text := fmt.Sprintf("the redrive does not try the steps %q again, because later steps have reacted to their errors: "+
+		"submit a new task if those have undone work, and otherwise rerun this one", steps[max(0, len(steps)-namesMax):])
+	return x.journal(t).Append(t.Work, []api.Output{{Level: "warning", Log: text}}, t.Attempt, x.now, t.queue.expiredBy(x.now))
 }
 
 // resetStep gives a function step all of its tries again.
@@ -208,11 +209,14 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 		x.event(t, "rerun")
 		x.queue(t)
 	}
-	if c.KeepLater {
+	switch {
+	case !c.KeepLater:
+		err = x.removeSteps(t, steps)
+	case steps[0].Kind == api.StepTask:
+		x.journal(t).Void(w, steps[0])
+	default:
 		x.resetStep(t, steps[0])
 		err = x.toStream(t, func() error { return x.journal(t).Discard(w, c.Step, false, t.Attempt, x.now) })
-	} else {
-		err = x.removeSteps(t, steps)
 	}
 	err = cmp.Or(err, x.awaitForgottenChildren(t))
 	x.save(t)
@@ -257,14 +261,15 @@ func (x *tx) forgottenChildEnded(child *task) {
 func (x *tx) checkRerun(t *task, c *commands.Rerun) (steps []*journal.Step, refusal, err error) {
 	switch {
 	case t.Status == api.TaskRunning:
-		return nil, api.Errorf(api.KindConflict, "task %s is running: cancel it, or wait until it ends or waits", t.id), nil
+		return nil, api.Errorf(api.KindConflict, "task %s is running: wait until it ends or waits", t.id), nil
 	case x.s.queues[t.queue.name] != t.queue:
 		return nil, api.Errorf(api.KindConflict, "the queue of task %s was deleted", t.id), nil
 	case t.Status == api.TaskBlocked && !t.suspended():
 		return nil, api.Errorf(api.KindConflict, "task %s waits for the tasks on which it depends", t.id), nil
 	case t.Worked().Undone:
 		return nil, api.Errorf(api.KindConflict,
-			"task %s has undone its work, so its steps and their idempotency keys no longer hold: submit a new task", t.id), nil
+			"task %s has undone its work, so its steps and their idempotency keys no longer hold: submit a new task, "+
+				"or redrive this one if the undoing has failed", t.id), nil
 	case c.Step == "" && t.undoing():
 		return nil, api.Errorf(api.KindConflict, "task %s is being stopped", t.id), nil
 	case c.Step == "" && !t.Worked().Parked:
@@ -278,7 +283,10 @@ func (x *tx) checkRerun(t *task, c *commands.Rerun) (steps []*journal.Step, refu
 		return nil, api.Errorf(api.KindNotFound, "task %s has no step %q", t.id, c.Step), err
 	}
 	if c.KeepLater {
-		return []*journal.Step{first}, checkKind(first, api.StepFunction), nil
+		if first.Kind != api.StepFunction && (first.Kind != api.StepTask || !first.Status.Ended()) {
+			refusal = api.Errorf(api.KindConflict, "keep_later: the step %q is no function, and no child that has ended", c.Step)
+		}
+		return []*journal.Step{first}, refusal, nil
 	}
 	for n, from := t.Work.Steps, first.Number; n >= from; n-- {
 		step, err := j.Step(n)

@@ -88,6 +88,7 @@ func (r *runReader) send(ctx context.Context) error {
 			"the stream of run %s no longer has the events after %d: read it from its beginning", r.run, r.after)
 	}
 	views := map[api.TaskID]*streamView{r.run: &first}
+	forgotten := map[api.TaskID]bool{}
 	for n := max(r.after+1, stream.Dropped()); n != 0 && n <= stream.Last && ctx.Err() == nil; n++ {
 		id, number, err := first.RunItem(stream, n)
 		if err != nil {
@@ -99,17 +100,39 @@ func (r *runReader) send(ctx context.Context) error {
 				return err
 			}
 			views[id] = &v
+			if forgotten[id], err = r.s.forgotten(v.recorded); err != nil {
+				return err
+			}
 		}
 		v := views[id]
 		if v.changed != nil && number > v.Stream.Last { // it is not durable yet
 			return nil
 		}
-		if err := r.sendItem(ctx, v, n, number); err != nil {
-			return err
+		if !forgotten[id] {
+			if err := r.sendItem(ctx, v, n, number); err != nil {
+				return err
+			}
 		}
 		r.after = n
 	}
 	return nil
+}
+
+// forgotten reports whether a rerun has forgotten the step that called a task or an ancestor.
+func (s *Scheduler) forgotten(child recorded) (bool, error) {
+	for child.ParentStep != 0 {
+		parent, err := s.recorded(child.Parent)
+		if api.CodeOf(err) == api.CodeTaskNotFound {
+			break
+		} else if err != nil {
+			return false, err
+		}
+		if step, err := parent.Step(child.ParentStep); !exists(step) || step.TaskID != child.Task {
+			return true, err
+		}
+		child = parent
+	}
+	return false, nil
 }
 
 // sendItem passes on the item of a task's stream that is the item n of the run's stream. v is zero

@@ -81,7 +81,7 @@ func TestRedriveExplainsHandledError(t *testing.T) {
 		_, err := h.s.Redrive(background, "q", nil)
 		h.must(err)
 		logs, err := h.s.Logs(background, task.ID)
-		if err != nil || len(logs.Lines) != 1 || !strings.Contains(logs.Lines[0].Log, `does not try the step "pay"`) {
+		if err != nil || len(logs.Lines) != 1 || !strings.Contains(logs.Lines[0].Log, `does not try the steps ["pay"]`) {
 			t.Fatalf("got %+v, %v", logs, err)
 		}
 	})

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -316,5 +317,101 @@ func TestDeadlineMovesDuringQuestion(t *testing.T) {
 		h.pass(2000)
 		h.must(h.answerTo(task.ID, "ok", "true"))
 		h.wantStatus(task.ID, api.TaskQueued)
+	})
+}
+
+func TestCancellingManyStopsChildren(t *testing.T) {
+	withTwoQueues(t, func(t *testing.T, h *harness, onlyQ context.Context) {
+		parent := h.start(api.NewTask{Type: "parent"})
+		children := h.record(parent, child("own"), childIn("pay", "other"))
+		h.waitFor(parent, "own", "other")
+		n, _, err := h.s.ChangeTasks(onlyQ, api.TaskChange{Select: api.TaskScroll{Type: "parent"}, Action: api.CancelTasks})
+		if n != 1 || err != nil {
+			t.Fatalf("cancelled %d, %v", n, err)
+		}
+		h.wantStatus(children[0], api.TaskCancelled)
+		h.wantStatus(children[1], api.TaskQueued)
+	})
+}
+
+// TestRaceStaysOpenWhileUndoing lets a child complete after its parent has got the stop instead.
+func TestRaceStaysOpenWhileUndoing(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		parent := h.start(api.NewTask{})
+		h.record(parent, child("c"), api.NewStep{Name: "first", Race: []string{"c"}})
+		h.waitFor(parent, "first")
+		called := h.next()
+		_, err := h.s.Cancel(background, parent.ID)
+		h.must(err)
+		parent = h.next()
+		h.record(parent, raised("unbook", 0))
+		h.waitFor(parent, "unbook")
+		h.complete(called)
+		h.wantSteps(parent.ID, "c completed 1, first waiting, unbook waiting")
+	})
+}
+
+func TestRedriveFinishesUndoing(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		parent := h.start(api.NewTask{})
+		id := h.record(parent, child("c"))[0]
+		h.complete(parent)
+		task := h.next()
+		h.record(task, returned("book", "1"), asking("ok"))
+		h.waitFor(task, "ok")
+		_, err := h.s.Cancel(background, id)
+		h.must(err)
+		redrive := func(from api.TaskStatus, want int) {
+			t.Helper()
+			h.wantStatus(id, from)
+			if n, err := h.s.Redrive(background, "q", []api.TaskID{id}); n != want || err != nil {
+				t.Fatalf("redriven %d, %v", n, err)
+			}
+		}
+		h.pass(api.MaxUndoMillis) // no agent takes it
+		redrive(api.TaskCancelled, 1)
+
+		h.agent("a", 1, "q")
+		task, broken := h.next(), raised("unbook", 0)
+		broken.MaxRetries = new(0)
+		h.record(task, broken)
+		h.failWith(task, "x", true)
+		redrive(api.TaskFailed, 1)
+		h.wantSteps(id, "book completed 1, ok waiting, unbook waiting")
+		h.endLastRun(id)
+		redrive(api.TaskCancelled, 0)
+	})
+}
+
+func TestRerunOfOneChild(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		parent := h.start(api.NewTask{})
+		h.record(parent, child("a"), child("b"))
+		h.waitFor(parent, "a", "b")
+		again := api.Rerun{Step: "a", KeepLater: true}
+		if _, err := h.s.Rerun(background, parent.ID, again); err == nil || api.KindOf(err) != api.KindConflict {
+			t.Fatalf("a rerun of a child that has not ended: %v", err)
+		}
+		says := func(text string) {
+			task := h.next()
+			h.must(h.write(task, 0, api.Output{Chunk: []byte(text)}))
+			h.complete(task)
+		}
+		says("1")
+		says("2")
+		_, err := h.s.Rerun(background, parent.ID, again)
+		h.must(err)
+		parent = h.next()
+		h.record(parent, child("a"))
+		says("3")
+		h.complete(parent)
+		chunks := ""
+		h.must(h.s.RunStream(background, parent.ID, 0, func(e api.StreamEvent) error {
+			chunks += string(e.Chunk)
+			return nil
+		}))
+		if chunks != "23" {
+			t.Fatalf("the run has streamed %s", chunks)
+		}
 	})
 }

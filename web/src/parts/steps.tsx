@@ -98,11 +98,12 @@ export function Rerun({label, task, steps, from, done}: {label: string; task: Ta
 function RerunForm({task, steps, from, done, close}: {task: Task; steps: Step[]; from?: string; done: () => void; close: () => void}) {
     const [chosen, setChosen] = useState(from);
     const at = steps.findIndex(({name}) => name === chosen);
-    const name = steps[at]?.name;
+    const step = steps[at];
+    const name = step?.name;
+    const later = steps.length - at - 1;
     const [keeps, setKeeps] = useState(false);
-    const mayKeep = steps[at]?.kind === 'function' && at < steps.length - 1;
+    const mayKeep = later > 0 && (step?.kind === 'function' || (step?.kind === 'task' && !isOpen(step)));
     const alone = mayKeep && keeps;
-    const later = alone ? 0 : steps.length - at - 1;
     return (
         <Form
             title="Run the task again from a step?"
@@ -116,7 +117,7 @@ function RerunForm({task, steps, from, done, close}: {task: Task; steps: Step[];
             <Field label="From the step" hint="Earlier steps keep their results. A worker of any version may continue the task.">
                 <select value={name ?? ''} onChange={(event) => setChosen(event.currentTarget.value)}>
                     <option value="">choose one</option>
-                    {steps.map((step) => <option key={step.number} value={step.name}>{step.name}</option>)}
+                    {steps.map((one) => <option key={one.number} value={one.name}>{one.name}</option>)}
                 </select>
             </Field>
             {mayKeep && (
@@ -127,7 +128,7 @@ function RerunForm({task, steps, from, done, close}: {task: Task; steps: Step[];
             )}
             {name !== undefined && (
                 <p class="warning">
-                    The task forgets “{name}”{later > 0 && ` and ${counted(later, 'later step')}`} for good{!alone && ', and cancels the children of forgotten steps'}.
+                    The task forgets “{name}”{later > 0 && !alone && ` and ${counted(later, 'later step')}`} for good{!alone && ', and cancels the children of forgotten steps'}.
                     Effects such as a payment are not undone, and may happen again.
                 </p>
             )}
