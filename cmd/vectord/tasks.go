@@ -24,7 +24,7 @@ type tasksCmd struct {
 	Follow  tasksFollowCmd  `cmd:"" help:"Print what happens to a task, or to the tasks of a queue."`
 	Submit  tasksSubmitCmd  `cmd:"" help:"Submit tasks."`
 	Cancel  tasksCancelCmd  `cmd:"" help:"Cancel tasks."`
-	Redrive tasksRedriveCmd `cmd:"" help:"Queue failed tasks again."`
+	Redrive tasksRedriveCmd `cmd:"" help:"Queue failed tasks again, by their ids or those of one --queue."`
 	Delete  tasksDeleteCmd  `cmd:"" help:"Delete tasks that have ended."`
 	Answer  tasksAnswerCmd  `cmd:"" help:"Answer the question of a task that waits for input."`
 	Send    tasksSendCmd    `cmd:"" help:"Send a message to a task."`
@@ -275,6 +275,10 @@ func (c *tasksFollowCmd) Run(s *session, server *client.Client) error {
 		if err != nil {
 			return err
 		}
+		if err := show(api.TaskEvent{Time: task.UpdatedAt, TaskID: task.ID, Type: task.Status.String(), Status: task.Status,
+			Queue: task.Queue, AgentID: task.AgentID, Error: task.Error}); err != nil {
+			return err
+		}
 		return endOf(&task)
 	}
 	return endOf(&api.Task{ID: c.Task, Status: last})
@@ -474,8 +478,14 @@ func (c *tasksRedriveCmd) Run(s *session, server *client.Client) error {
 			return 0, err
 		}
 		redriven, err := server.Tasks().Redrive(s.Ctx, task.Queue, []api.TaskID{id})
-		if err == nil && redriven == 0 {
+		switch {
+		case err != nil || redriven > 0:
+		case task.Status != api.TaskFailed:
 			err = fmt.Errorf("task %s is %s, only failed tasks can be redriven", id, task.Status)
+		case task.ParentID != (api.TaskID{}):
+			err = fmt.Errorf("task %s stays failed: if its parent has gone on without it, rerun the parent, %s", id, task.ParentID)
+		default:
+			err = fmt.Errorf("task %s stays failed: its queue is full, or a task on which it depends has failed", id)
 		}
 		return redriven, err
 	})
