@@ -159,6 +159,40 @@ def test_finally_undoes(client: vectord.Client, queue: str, tmp_path: Path, kind
     assert notes.read_text().split() == ["booked", "flying", "unbooked"]
 
 
+@pytest.mark.parametrize("kind", ["in_thread", "in_loop"])
+def test_finally_after_a_block_that_has_ended(client: vectord.Client, queue: str, kind: str) -> None:
+    """The cancellation comes after the answer, so no error is on its way when `finally` begins."""
+    calls: list[str] = []
+
+    def in_thread(task: RunningTask) -> None:
+        task.step("start", calls.append, "start")
+        try:
+            task.ask("Done?")
+        finally:
+            task.step("stop", calls.append, "stop")
+        task.step("bill", calls.append, "bill")
+
+    async def stop(task: AsyncRunningTask) -> None:
+        await task.step("stop", calls.append, "stop")
+
+    async def in_loop(task: AsyncRunningTask) -> None:
+        await task.step("start", calls.append, "start")
+        try:
+            await task.ask("Done?")
+        finally:
+            await stop(task)
+        await task.step("bill", calls.append, "bill")
+
+    with worker_of(queue, in_thread, in_loop):
+        task = client.tasks.submit(queue, type=kind)
+        eventually("the question", lambda: client.tasks.get(task).status == "input_required")
+        client.queues.pause(queue)
+        client.tasks.answer(task, "yes")
+        client.tasks.cancel(task)
+        client.queues.resume(queue)
+        assert (end_of(client, task).status, calls) == ("cancelled", ["start", "stop"])
+
+
 def test_finally_does_not_undo_for_a_wait(client: vectord.Client, queue: str) -> None:
     calls: list[str] = []
 

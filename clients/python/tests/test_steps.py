@@ -468,7 +468,7 @@ def test_timeout_around_a_step(client: vectord.Client, queue: str) -> None:
         f("group", "TimeoutError")
 
 
-@pytest.mark.parametrize("way", ["timeout", "wait_for", "race", "group", "late", "child", "handler"])
+@pytest.mark.parametrize("way", ["timeout", "wait_for", "race", "group", "late", "child", "old child", "handler"])
 def test_step_that_was_given_up(client: vectord.Client, queue: str, way: str) -> None:
     """A replay takes the fallback too, although the card would now be charged at once."""
     charges: list[int] = []
@@ -502,12 +502,21 @@ def test_step_that_was_given_up(client: vectord.Client, queue: str, way: str) ->
                 raise TimeoutError
             return steps[0].result()
 
+        async def helper() -> str:
+            return await task.step("card", card)
+
+        if way == "old child":
+            invoice = await task.spawn("invoice", double, 1)
+            try:
+                return await by_card()
+            except TimeoutError:
+                return (await task.gather([invoice]))[0]
         if way == "handler":  # of a task group's error, which has not cancelled the card
             try:
                 raise ExceptionGroup("earlier", [ValueError()])
             except ExceptionGroup:
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(task.step("card", card), 0.05)
+                    await asyncio.wait_for(helper(), 0.05)
                 await task.sleep("replay", 0.001)
                 return 2
         try:
@@ -542,6 +551,8 @@ def test_step_that_a_failed_group_has_cancelled(client: vectord.Client, queue: s
                 raise ConnectionError
 
         try:
+            raise KeyError("an earlier error")
+        except KeyError:
             async with asyncio.TaskGroup() as group:
                 reading = group.create_task(task.step("read", read))
                 group.create_task(flaky())

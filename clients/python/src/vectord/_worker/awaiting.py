@@ -25,10 +25,6 @@ class Calls:
         if name is not None and not self._journal.suspended:
             self.reject(name)
 
-    def note_handler(self, step: object = None) -> None:
-        """Notes that the function calls a step while it handles an error."""
-        self._journal.called_in_handler.add(str(step))
-
     def reject(self, name: str) -> NoReturn:
         self._journal.reject("missing_await", f"task.{name} was not awaited: write await task.{name}(…)")
 

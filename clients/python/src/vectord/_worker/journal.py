@@ -22,7 +22,7 @@ import msgspec
 
 from .. import _forks, _json, _requests, _scope, errors, models
 from .._values import Decode
-from . import failures, outcomes, shapes
+from . import callers, failures, outcomes, shapes
 from .cache import Known, Stored
 from .logs import Level
 from .outcomes import RESULT_BYTES_MAX, Leased, Outcome
@@ -89,7 +89,7 @@ class Journal:
         self._lock = threading.RLock()  # guards the fields below, and is taken before the outbox's
         self._stored: Mapping[str, Stored] = {}  # by earlier runs
         self._given_up: dict[str, Stored] = {}  # steps of this run whose callers were cancelled
-        self._unmarked: dict[str, float] = {}  # see `give_up`
+        self._unmarked: dict[str, tuple[float, bool]] = {}  # see `give_up`
         self._marked: dict[str, float] = {}  # by this run
         self._used: set[str] = set()
         self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
@@ -109,8 +109,6 @@ class Journal:
         self.may_undo = False
         """The function was interrupted where a last run would be, too, or has tried to undo
         something."""
-        self.called_in_handler: set[str] = set()
-        """The steps that the function has called while it handled an error."""
         self.was_stopped = False
         self.not_undone = ""
         """Why a block that handles the stop of the task has not run to its end."""
@@ -253,7 +251,7 @@ class Journal:
             if not self._running:
                 self._wake_idle()
 
-    def give_up(self, step: Step) -> None:
+    def give_up(self, step: Step, *, by_group: bool) -> None:
         """Notes that the caller of a step was cancelled, as by `asyncio.timeout`.
 
         If the function then begins another step, that may be a fallback, and no later run may get
@@ -261,19 +259,23 @@ class Journal:
         until its caller is cancelled again, because no error of its own would take the same way
         through the function's handlers. The mark's result bounds that wait: it says how many
         seconds this run had taken.
+
+        A task group cancels its members after a timeout around it, but also after an error. Only
+        what the function handles next tells them apart.
         """
         with self._lock:
             if not self.leased.undoing:
-                self._unmarked[step.name] = round(time.monotonic() - self._began, 3)
+                self._unmarked[step.name] = round(time.monotonic() - self._began, 3), by_group
 
-    def _mark(self, beginning: str) -> bool:
-        """Sends the marks that come before a new step, and reports whether there were any."""
+    def _mark(self, beginning: str = "") -> bool:
+        """Sends the marks that come before a new step or a wait, and reports whether there were
+        any."""
         self._unmarked.pop(beginning, None)
         names = list(self._unmarked)
         if names and _handles_failed_group():
-            names = [name for name in names if name in self.called_in_handler]
+            names = [name for name in names if not self._unmarked[name][1]]
         for name in names:
-            self._marked[name] = self._unmarked.pop(name)
+            self._marked[name], _ = self._unmarked.pop(name)
             mark = {"name": derived_name(name, GIVEN_UP), "result": self._marked[name]}
             self.outbox.offer(Entry("step", msgspec.json.encode(mark)))
         return bool(names)
@@ -492,6 +494,8 @@ class Journal:
         """Notes steps for which the task must wait. The caller then calls `suspend` or
         `withdraw`."""
         with self._lock:
+            if not self.suspended and not self._ended:  # otherwise the suspension may have cancelled them
+                self._mark()
             self._waits.update(dict.fromkeys(names))
             self._replays = 0
 
@@ -614,6 +618,12 @@ def is_stopping() -> bool:
         return False
     kinds = (errors.Stopped, asyncio.CancelledError) if scope.journal.cancelled.is_set() else errors.Stopped
     return any(isinstance(one, kinds) for one in outcomes.chain(error))
+
+
+def is_cleaning_up() -> bool:
+    """Reports whether the steps of the caller may run although its task was stopped."""
+    scope = _scope.current.get()
+    return is_stopping() or (scope is not None and scope.journal.leased.undoing and callers.in_finally())
 
 
 def _handles_failed_group() -> bool:

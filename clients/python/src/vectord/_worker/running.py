@@ -9,7 +9,6 @@ import dataclasses
 import functools
 import inspect
 import itertools
-import sys
 import threading
 import time
 import typing
@@ -22,12 +21,12 @@ from .. import _json, _scope, errors, models
 from .._memories import Dedup, MemoryOptions, memory_body
 from .._options import ChildOptions, TaskOptions, task_body
 from .._values import Decode, decoder
-from . import inputs, outcomes
+from . import callers, inputs, outcomes
 from .awaiting import Calls, Pending
 from .cache import Stored
 from .decoders import result_decoder
 from .interrupter import Interrupter
-from .journal import Journal, Step, derived_name, digest, is_stopping
+from .journal import Journal, Step, derived_name, digest, is_cleaning_up
 from .logs import Level
 from .outcomes import Leased, Outcome
 from .policy import DEFAULT, StepPolicy
@@ -264,7 +263,7 @@ class BaseTask:
             message = f"the policy of the step {name!r} is no vectord.StepPolicy: use functools.partial to pass it on"
             self._journal.reject("invalid_step", message)
         decode = result_decoder(function, returns)
-        step = self._journal.begin(name, undo=policy.undo or is_stopping())
+        step = self._journal.begin(name, undo=policy.undo or is_cleaning_up())
         if self._leased.undoing and isinstance(step, Step) and self.in_branch:
             self._journal.began_in_branch = True
         return step, decode
@@ -658,10 +657,8 @@ def _awaited(method: F) -> F:
     @functools.wraps(method)
     def call(task: AsyncRunningTask, /, *args: Any, **kwargs: Any) -> Pending:
         task.calls.check()
-        if method.__name__ == "step" and sys.exception() is not None:  # an asyncio task could not tell
-            task.calls.note_handler(*args[:1])
-            if is_stopping():
-                kwargs["policy"] = dataclasses.replace(kwargs.get("policy", DEFAULT), undo=True)
+        if method.__name__ == "step" and is_cleaning_up():  # an asyncio task could not tell
+            kwargs["policy"] = dataclasses.replace(kwargs.get("policy", DEFAULT), undo=True)
         return Pending(task.calls, method.__name__, method(task, *args, **kwargs))
 
     return typing.cast(F, call)
@@ -767,7 +764,7 @@ class AsyncRunningTask(BaseTask):
         step.input = inputs.describe(function, args, kwargs)
         call = _Call(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
         loop = asyncio.get_running_loop()
-        ended: asyncio.Future[None] = loop.create_future()
+        ended = callers.StepEnd(loop=loop)
         work = loop.create_task(self._run(step, call))
         step.interrupt = functools.partial(_cancel_step, step, work)
         self._works.add(work)
@@ -775,8 +772,7 @@ class AsyncRunningTask(BaseTask):
         try:
             await ended
         except asyncio.CancelledError as e:
-            journal.give_up(step)
-            # Nothing tells a task group's cancellation from a timeout's, but what follows does.
+            journal.give_up(step, by_group=ended.by_group)
             if not step.running:
                 journal.end(step, delivered=False)
             elif not journal.suspended and not self._leased.undoing:
