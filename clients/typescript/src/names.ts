@@ -64,8 +64,15 @@ function isAlive(pid: number, linkedAt: number): boolean {
     if (pid === process.pid) return linkedAt >= Date.now() - process.uptime() * 1000;
     try {
         process.kill(pid, 0);
-        return true;
+        return !isZombie(pid);
     } catch (error) {
         return (error as NodeJS.ErrnoException).code === 'EPERM';
     }
+}
+
+/** A process that has ended takes signals until its parent reaps it. Only Linux shows that. */
+function isZombie(pid: number): boolean {
+    const {existsSync, readFileSync} = process.getBuiltinModule('node:fs');
+    const file = `/proc/${pid}/status`;
+    return existsSync(file) && /^State:\s+Z/m.test(readFileSync(file, 'utf8'));
 }

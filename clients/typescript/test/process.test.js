@@ -1,7 +1,7 @@
 // Workers as real programs: stray errors, signals, child processes, a blocked thread, and bundles.
 
 import assert from 'node:assert/strict';
-import {execFile} from 'node:child_process';
+import {execFile, spawn} from 'node:child_process';
 import {once} from 'node:events';
 import {mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
@@ -104,6 +104,20 @@ describe('a worker as a program', {concurrency: true}, () => {
         const thread = new Thread(unruly, {argv: [server.url, 'threads'], stderr: true});
         atEnd(t, () => thread.terminate());
         assert.match(String(await once(thread.stderr, 'data')), /-js2 \(version \w+\) does/);
+    });
+});
+
+test('a name is free while its dead owner waits to be reaped', {skip: process.platform !== 'linux'}, async (t) => {
+    const names = new URL('../dist/names.js', import.meta.url);
+    const {takeName} = await import(names);
+    const owner = `import('${names}').then(({takeName}) => console.log(takeName('${server.url}', ['zombie']).text))`;
+    const parent = spawn('sh', ['-c', '"$0" -e "$1" & exec sleep 3600', process.execPath, owner]);
+    atEnd(t, () => parent.kill());
+    const name = String(await once(parent.stdout, 'data')).trim();
+    await eventually(() => {
+        const {text, free} = takeName(server.url, ['zombie']);
+        free();
+        return text === name;
     });
 });
 
