@@ -516,6 +516,7 @@ def test_cancellation(shop: Shop, way: str) -> None:
     shop.turns(Reply("Wait", calls=[Call("price", {"item": "tea"})], hold=hold))
     with shop.task(runner(shop.agent(), way)) as id:
         hold.wait_until_reached()
+        eventually("a step, for which the task gets a last run", lambda: shop.client.tasks.steps(id))
         shop.client.tasks.cancel(id)
         with pytest.raises(vectord.TaskCancelled):
             shop.result(id)

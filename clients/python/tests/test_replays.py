@@ -2,12 +2,13 @@
 
 import asyncio
 import collections
+import contextlib
 import dataclasses
 import datetime
 import decimal
 import math
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from pathlib import Path
 from typing import Any
 
@@ -170,7 +171,15 @@ def test_finally_after_a_block_that_has_ended(client: vectord.Client, queue: str
             task.ask("Done?")
         finally:
             task.step("stop", calls.append, "stop")
-        task.step("bill", calls.append, "bill")
+        with billing(task):
+            try:
+                pass
+            finally:
+                done()
+
+    @contextlib.contextmanager
+    def billing(task: RunningTask) -> Generator[None]:
+        yield task.step("bill", calls.append, "bill")
 
     async def stop(task: AsyncRunningTask) -> None:
         await task.step("stop", calls.append, "stop")

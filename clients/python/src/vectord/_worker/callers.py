@@ -22,22 +22,24 @@ def in_finally() -> bool:
     """
     frames = itertools.dropwhile(_is_ours, (frame for frame, _ in traceback.walk_stack(sys._getframe())))  # pyright: ignore[reportPrivateUsage]
     for frame in itertools.takewhile(lambda frame: not _is_ours(frame), frames):
-        _, line, _, column = next(itertools.islice(frame.f_code.co_positions(), frame.f_lasti // 2, None))
-        if (line, column) in _calls_in_finally(frame.f_code.co_filename):
+        first, last, _, column = next(itertools.islice(frame.f_code.co_positions(), frame.f_lasti // 2, None))
+        call = _calls_in_finally(frame.f_code.co_filename).get((last, column))
+        if call is not None and call <= (first or 0):  # a `with` around the block may end there, too
             return True
     return False
 
 
 @functools.lru_cache(maxsize=256)
-def _calls_in_finally(file: str) -> set[tuple[int | None, int | None]]:
-    """Returns the lines and columns at which these calls end."""
+def _calls_in_finally(file: str) -> dict[tuple[int | None, int | None], int]:
+    """Returns the first lines of these calls, by the lines and columns at which they end."""
     try:
         tree = ast.parse("".join(linecache.getlines(file)))
     except (SyntaxError, ValueError):
-        return set()
+        return {}
     blocks = (node.finalbody for node in ast.walk(tree) if isinstance(node, (ast.Try, ast.TryStar)))
     nodes = (node for block in blocks for statement in block for node in ast.walk(statement))
-    return {(node.end_lineno, node.end_col_offset) for node in nodes if isinstance(node, (ast.Call, ast.Await))}
+    calls = (node for node in nodes if isinstance(node, (ast.Call, ast.Await)))
+    return {(call.end_lineno, call.end_col_offset): call.lineno for call in calls}
 
 
 def _is_ours(frame: FrameType) -> bool:
