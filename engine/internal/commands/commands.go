@@ -241,7 +241,7 @@ func DecodeWriteWithResult(b []byte) (*Write, error) {
 // DecodeSwitchedWrite reads the body of a write with a number of switches.
 func DecodeSwitchedWrite(b []byte) (*Write, error) {
 	r := binary.Reader{Rest: b}
-	switches := r.Int()
+	switches := int(r.Uvarint32())
 	w, err := readWrite(&r, bytes.Clone(r.Bytes()))
 	if err == nil {
 		w.Switches = switches

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/internal/logentry"
 )
 
@@ -157,6 +158,7 @@ func FuzzDecodeSwitchedWrite(f *testing.F) {
 			f.Fatal(err)
 		}
 		f.Add(b[2:])
+		f.Add(append(binary.AppendUvarint(nil, -1), b[3:]...))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		w, err := DecodeSwitchedWrite(body)
