@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"math"
 	"strings"
@@ -42,6 +43,10 @@ type Memory struct {
 	LinkedTo   *PointID        `json:"linked_to,omitempty"` // a similar memory, see DedupLink
 	Pinned     bool            `json:"pinned,omitempty"`    // never ages or expires; forgotten only by id or with IncludePinned
 	Metadata   json.RawMessage `json:"metadata,omitempty"`
+
+	Role    string    `json:"role,omitempty"`    // of a message: RoleUser or RoleAssistant
+	Speaker string    `json:"speaker,omitempty"` // of a message: the name of who said it
+	Sources []PointID `json:"sources,omitempty"` // of a fact: the messages in which a model has found it
 }
 
 // MemoryScope says to whom a memory belongs. Any field may be empty.
@@ -74,11 +79,12 @@ const (
 	MemorySemantic   MemoryKind = "semantic"   // a fact
 	MemoryEpisodic   MemoryKind = "episodic"   // an event
 	MemoryProcedural MemoryKind = "procedural" // how to do something
+	MemoryMessage    MemoryKind = "message"    // what somebody has said, see Conversation
 )
 
 // MemoryKinds returns all kinds.
 func MemoryKinds() []MemoryKind {
-	return []MemoryKind{MemorySemantic, MemoryEpisodic, MemoryProcedural}
+	return []MemoryKind{MemorySemantic, MemoryEpisodic, MemoryProcedural, MemoryMessage}
 }
 
 // Limits and defaults of memories.
@@ -128,7 +134,8 @@ func (m *Memory) Check() error {
 	case m.Vector != nil && m.Model != "":
 		return Errorf(KindUnprocessable, "model: cannot be given together with vector")
 	}
-	if err := checkMemoryKind(m.Kind); err != nil {
+	if err := cmp.Or(checkMemoryKind(m.Kind), CheckText("role", m.Role, MaxMemoryScopeBytes),
+		CheckText("speaker", m.Speaker, MaxMemoryScopeBytes), CheckRange("sources", len(m.Sources), 0, MaxMemories)); err != nil {
 		return err
 	}
 	if err := checkMetadata(m.Metadata); err != nil {
@@ -168,10 +175,10 @@ func checkMetadata(metadata json.RawMessage) error {
 
 func checkMemoryKind(k MemoryKind) error {
 	switch k {
-	case "", MemorySemantic, MemoryEpisodic, MemoryProcedural:
+	case "", MemorySemantic, MemoryEpisodic, MemoryProcedural, MemoryMessage:
 		return nil
 	}
-	return Errorf(KindUnprocessable, "kind: expected semantic, episodic or procedural, got %s", Excerpt(k))
+	return Errorf(KindUnprocessable, "kind: expected semantic, episodic, procedural or message, got %s", Excerpt(k))
 }
 
 // Check returns an error if a field of the scope is too long.
@@ -323,6 +330,8 @@ type MemoryQuery struct {
 	// AsOf selects the memories that were valid at this time; 0: now. A memory without a ValidFrom
 	// begins when it was created. Dates in Text, such as "yesterday", count from AsOf.
 	AsOf Datetime
+	// TimeZone decides when the days in Text begin, see ParseTimeZone.
+	TimeZone string
 
 	Weights  MemoryWeights // all zero: only the relevance counts
 	HalfLife int64         // milliseconds, rounded as Memory.TTL; 0: DefaultMemoryHalfAge
@@ -382,6 +391,9 @@ func (q *MemoryQuery) Check() error {
 			return Errorf(KindUnprocessable, "weights.%s: value %v invalid, must be 0 or larger and finite", w.name, w.value)
 		}
 	}
+	if _, err := ParseTimeZone(q.TimeZone); err != nil {
+		return err
+	}
 	if err := checkMemoryKind(q.Kind); err != nil {
 		return err
 	}
@@ -397,6 +409,7 @@ type MemoryList struct {
 	Filter            *Filter    // further conditions; nil: none
 	AsOf              Datetime   // as in MemoryQuery
 	IncludeSuperseded *bool      // as in MemoryQuery
+	IncludeMessages   bool       // without a Kind, list messages too
 
 	Limit  int    // up to MaxMemories; 0: DefaultLimit
 	After  string // MemoryPage.Next of the page before; "": the first page
@@ -438,7 +451,7 @@ type Passage struct {
 }
 
 // MemoryParts explain a score. In a search by vector, the relevance is Similarity. In a search by
-// text, it is the sum of Meaning, Words, Date and Neighbors.
+// text, it is the sum of Meaning, Words, Date, Neighbors and Length.
 type MemoryParts struct {
 	// Similarity is the collection's score for Cosine and Dot, and 1/(1+distance) for the other
 	// distances.
@@ -447,8 +460,9 @@ type MemoryParts struct {
 	// texts, and 1 for equal ones.
 	Meaning   float64 `json:"meaning,omitempty"`
 	Words     float64 `json:"words,omitempty"`     // up to 0.5 for the query's words; rare ones count most
-	Date      float64 `json:"date,omitempty"`      // up to 0.3 if it was created at a time that the query names
+	Date      float64 `json:"date,omitempty"`      // up to 0.3 if the query names its time, or a date in it
 	Neighbors float64 `json:"neighbors,omitempty"` // for what the turns around it in its session match
+	Length    float64 `json:"length,omitempty"`    // down to -0.2 for a long text, which has many chances to match
 
 	Recency    float64 `json:"recency"`
 	Importance float64 `json:"importance"`

@@ -88,6 +88,13 @@ type Memories interface {
 	ForgetMemories(ctx context.Context, collection string, s api.MemorySelector) (deleted int, err error)
 }
 
+// Conversations are Memories that also take conversations, and compose contexts.
+type Conversations interface {
+	Memories
+	Remember(ctx context.Context, collection string, c api.Conversation) (api.Remembered, error)
+	Recall(ctx context.Context, collection string, q api.RecallQuery) (api.Recalled, error)
+}
+
 // Documents stores long texts and searches their passages.
 type Documents interface {
 	// StoreDocuments returns an error with api.CodeDocumentsIncomplete if ctx is about to end.

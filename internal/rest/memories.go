@@ -1,10 +1,11 @@
 package rest
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"strconv"
-	"strings"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
@@ -107,78 +108,6 @@ func (b *MemoryWrite) Write() (memories []api.Memory, dedup *api.MemoryDedup, er
 	return memories, dedup, nil
 }
 
-// Conversation is the body of POST memories.
-type Conversation struct {
-	Messages []Message         `json:"messages"`
-	Scope    api.ScopeSelector `json:"scope,omitzero"`
-}
-
-// Message is a part of a conversation, in the form of OpenAI's chat API. Only the speaker and the
-// text matter here.
-type Message struct {
-	Role    string  `json:"role"`
-	Name    string  `json:"name,omitempty"`
-	Content Content `json:"content"`
-}
-
-// UnmarshalJSON implements json.Unmarshaler. It ignores other members, such as tool_calls.
-func (m *Message) UnmarshalJSON(b []byte) error {
-	type plain Message
-	return decodeInner(b, (*plain)(m))
-}
-
-// Content is the text of a message. Its JSON is a string, null, or a list of parts. Parts without a
-// text, such as images, are ignored.
-type Content string
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (c *Content) UnmarshalJSON(b []byte) error {
-	if b[0] != '[' {
-		return decodeInner(b, (*string)(c))
-	}
-	var parts []struct {
-		Text string `json:"text"`
-	}
-	if err := decodeInner(b, &parts); err != nil {
-		return err
-	}
-	var texts []string
-	for _, p := range parts {
-		if p.Text != "" {
-			texts = append(texts, p.Text)
-		}
-	}
-	*c = Content(strings.Join(texts, "\n"))
-	return nil
-}
-
-// maxConversationBytes bounds the texts of a conversation.
-const maxConversationBytes = 256 << 10
-
-// Check returns an error if the conversation is empty or too long.
-func (c *Conversation) Check() error {
-	if len(c.Messages) == 0 {
-		return missing("messages")
-	}
-	bytes := 0
-	for i, m := range c.Messages {
-		if m.Role == "" {
-			return api.Errorf(api.KindUnprocessable, "messages[%d]: needs a role", i)
-		}
-		bytes += len(m.Role) + len(m.Name) + len(m.Content)
-	}
-	if bytes > maxConversationBytes {
-		return api.Errorf(api.KindTooLarge, "messages: %d bytes, at most %d are accepted", bytes, maxConversationBytes)
-	}
-	return c.Scope.Scope().Check()
-}
-
-// LearnedMemory is a memory in the response to POST memories.
-type LearnedMemory struct {
-	api.MemoryResult
-	Text string `json:"text"`
-}
-
 // MemoryResults is the response to PUT memories.
 type MemoryResults struct {
 	Memories []api.MemoryResult `json:"memories"`
@@ -201,13 +130,30 @@ type memoryQueryJSON struct {
 	AllUsers          bool              `json:"all_users,omitempty"`
 	Kind              api.MemoryKind    `json:"kind,omitempty"`
 	Filter            *filterJSON       `json:"filter,omitempty"`
-	AsOf              api.Datetime      `json:"as_of,omitzero"`
+	AsOf              zonedTime         `json:"as_of,omitzero"`
+	TimeZone          string            `json:"time_zone,omitempty"`
 	Weights           *weightsJSON      `json:"weights,omitempty"`
 	Recency           recencyJSON       `json:"recency,omitzero"`
 	MinScore          *float64          `json:"min_score,omitempty"`
 	Touch             bool              `json:"touch,omitempty"`
 	IncludeSuperseded *bool             `json:"include_superseded,omitempty"`
 	selectionJSON
+}
+
+// zonedTime is a time with the offset in which it was written. That is the default for the zone of
+// its request.
+type zonedTime struct {
+	api.Datetime
+	zone string // such as -05:00; empty: none, or UTC
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (z *zonedTime) UnmarshalJSON(b []byte) error {
+	var written time.Time
+	if written.UnmarshalJSON(b) == nil && written.Location() != time.UTC {
+		z.zone = written.Format("-07:00")
+	}
+	return z.Datetime.UnmarshalJSON(b)
 }
 
 type weightsJSON struct {
@@ -228,7 +174,8 @@ func ReadMemoryQuery(body []byte) (out MemoryQuery, err error) {
 		return out, err
 	}
 	out.MemoryQuery = api.MemoryQuery{Text: b.Text, Model: b.Model, Vector: b.Vector.vector(), Using: b.Using,
-		Scope: b.Scope.Scope(), AllUsers: b.AllUsers, Kind: b.Kind, Filter: b.Filter.filter(), AsOf: b.AsOf,
+		Scope: b.Scope.Scope(), AllUsers: b.AllUsers, Kind: b.Kind, Filter: b.Filter.filter(),
+		AsOf: b.AsOf.Datetime, TimeZone: cmp.Or(b.TimeZone, b.AsOf.zone),
 		Weights: api.MemoryWeights{Similarity: 1}, HalfLife: int64(b.Recency.HalfLife), Of: b.Recency.Of,
 		MinScore: b.MinScore, Touch: b.Touch, IncludeSuperseded: b.IncludeSuperseded}
 	if w := b.Weights; w != nil {
@@ -250,7 +197,8 @@ func ReadMemoryQuery(body []byte) (out MemoryQuery, err error) {
 func MarshalMemoryQuery(q *api.MemoryQuery) ([]byte, error) {
 	limit := uint64(max(q.Limit, 0))
 	b := memoryQueryJSON{Limit: &limit, Text: q.Text, Model: q.Model, Vector: vectorOf(q.Vector), Using: q.Using,
-		Scope: api.SelectScope(q.Scope), AllUsers: q.AllUsers, Kind: q.Kind, Filter: filterOf(q.Filter), AsOf: q.AsOf, Recency: recencyJSON{secondsJSON(q.HalfLife), q.Of},
+		Scope: api.SelectScope(q.Scope), AllUsers: q.AllUsers, Kind: q.Kind, Filter: filterOf(q.Filter), AsOf: zonedTime{Datetime: q.AsOf}, TimeZone: q.TimeZone,
+		Recency:  recencyJSON{secondsJSON(q.HalfLife), q.Of},
 		MinScore: q.MinScore, Touch: q.Touch, IncludeSuperseded: q.IncludeSuperseded, selectionJSON: selectionOf(&q.Select)}
 	if w := q.Weights; w != (api.MemoryWeights{}) {
 		b.Weights = &weightsJSON{&w.Similarity, w.Recency, w.Importance}
@@ -273,6 +221,7 @@ type memoryListJSON struct {
 	Filter            *filterJSON       `json:"filter,omitempty"`
 	AsOf              api.Datetime      `json:"as_of,omitzero"`
 	IncludeSuperseded *bool             `json:"include_superseded,omitempty"`
+	IncludeMessages   bool              `json:"include_messages,omitempty"`
 	selectionJSON
 }
 
@@ -283,7 +232,7 @@ func ReadMemoryList(body []byte) (out MemoryList, err error) {
 		return out, err
 	}
 	out.MemoryList = api.MemoryList{Scope: b.Scope.Scope(), AllUsers: b.AllUsers, Kind: b.Kind, Filter: b.Filter.filter(), AsOf: b.AsOf,
-		IncludeSuperseded: b.IncludeSuperseded, After: b.After}
+		IncludeSuperseded: b.IncludeSuperseded, IncludeMessages: b.IncludeMessages, After: b.After}
 	out.Response = b.selection(true)
 	out.Select = out.Response.Selection
 	out.Limit, err = memoriesLimit(b.Limit)
@@ -294,7 +243,7 @@ func ReadMemoryList(body []byte) (out MemoryList, err error) {
 func MarshalMemoryList(l *api.MemoryList) ([]byte, error) {
 	limit := uint64(max(l.Limit, 0))
 	return Marshal(&memoryListJSON{Limit: &limit, After: l.After, Scope: api.SelectScope(l.Scope), AllUsers: l.AllUsers, Kind: l.Kind,
-		Filter: filterOf(l.Filter), AsOf: l.AsOf, IncludeSuperseded: l.IncludeSuperseded,
+		Filter: filterOf(l.Filter), AsOf: l.AsOf, IncludeSuperseded: l.IncludeSuperseded, IncludeMessages: l.IncludeMessages,
 		selectionJSON: selectionOf(&l.Select)})
 }
 
@@ -342,6 +291,7 @@ func AppendMemoryHits(dst []byte, hits []backend.MemoryHit, s *Selection) []byte
 		dst = appendUnlessZero(dst, `,"words":`, h.Parts.Words)
 		dst = appendUnlessZero(dst, `,"date":`, h.Parts.Date)
 		dst = appendUnlessZero(dst, `,"neighbors":`, h.Parts.Neighbors)
+		dst = appendUnlessZero(dst, `,"length":`, h.Parts.Length)
 		dst = AppendFloat(append(dst, `,"recency":`...), float32(h.Parts.Recency))
 		dst = AppendFloat(append(dst, `,"importance":`...), float32(h.Parts.Importance))
 		dst = append(dst, '}')

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/backend"
 )
 
@@ -34,6 +35,9 @@ func (m *Memories) List(ctx context.Context, name string, l api.MemoryList) (pag
 		Filter: l.Filter, AsOf: l.AsOf, IncludeSuperseded: l.IncludeSuperseded})
 	if err != nil {
 		return page, err
+	}
+	if l.Kind == "" && !l.IncludeMessages {
+		filter = schema.Both(filter, &api.Filter{MustNot: []api.Condition{isMessage}})
 	}
 	r := listing{reader: m.reader, collection: name, missing: l.Limit + 1, selection: l.Select, filter: filter}
 	if indexed, err := r.indexed(ctx); err != nil || !indexed {

@@ -375,7 +375,10 @@ func (m *Memories) filterOf(ctx context.Context, name string, q *api.MemoryQuery
 	return schema.Both(f, q.Filter), nil
 }
 
-var notSuperseded = api.Condition{IsEmpty: "superseded_by"}
+var (
+	notSuperseded = api.Condition{IsEmpty: "superseded_by"}
+	isMessage     = Equals("kind", string(api.MemoryMessage))
+)
 
 // validNow returns the conditions that select the valid memories among the given ones. A memory
 // begins a little early, because the clock of the client that wrote it may be ahead. The memory
@@ -430,7 +433,8 @@ func SelectedMemories(scope api.MemoryScope, kind api.MemoryKind, allUsers bool)
 	return f
 }
 
-// currentMemories selects the memories of exactly this scope that are valid now or later.
+// currentMemories selects the memories of exactly this scope that are valid now or later. It leaves
+// out messages, because a fact is no duplicate of the words in which somebody has said it.
 func currentMemories(scope api.MemoryScope, now int64) *api.Filter {
 	f := SelectedMemories(scope, "", true)
 	for _, key := range scope.Keys() {
@@ -439,6 +443,7 @@ func currentMemories(scope api.MemoryScope, now int64) *api.Filter {
 		}
 	}
 	f.Must = append(f.Must, notSuperseded, validAfter(api.Datetime(now*1000)))
+	f.MustNot = append(f.MustNot, isMessage)
 	return f
 }
 

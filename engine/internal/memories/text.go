@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/query"
@@ -45,7 +46,9 @@ func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Docum
 			return of.Evidence(ctx, &s.Search, round)
 		})
 	}
-	question := relevance.NewQuestion(d.Text, cmp.Or(q.AsOf, api.Datetime(s.Now*1000)), s.Spec.PassageModel(d.Model), scale)
+	zone, _ := api.ParseTimeZone(q.TimeZone) // the query was checked
+	now := time.UnixMicro(cmp.Or(int64(q.AsOf), s.Now*1000)).In(zone)
+	question := relevance.NewQuestion(d.Text, now, s.Spec.PassageModel(d.Model), scale)
 	wanted := max(q.Limit, candidatesMin)
 	if weighted(q) {
 		wanted *= weightedFactor

@@ -11,7 +11,8 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-// Period is a time that a question names, from From until just before To. All days are in UTC.
+// Period is a time that a text names, from From until just before To. Both are on the clock of the
+// text's zone, as if that was UTC.
 type Period struct {
 	From, To api.Datetime
 	Yearly   bool // the question names no year; From and To are in anyYear
@@ -21,8 +22,8 @@ type Period struct {
 }
 
 const (
-	periodsMax    = 8    // of one question
-	datedBytesMax = 4096 // only the beginning of a question is searched for dates
+	periodsMax    = 8    // of one text
+	datedBytesMax = 4096 // only the beginning of a text is searched for dates
 	anyYear       = 2000 // a leap year, so that it has all days
 
 	day = 24 * 3600 * 1_000_000 // in microseconds
@@ -37,7 +38,7 @@ func (q *Question) dateScore(created api.Datetime) float64 {
 		return 0
 	}
 	const halvingsMax = 8 // a smaller score would only clutter the result
-	if n := q.halvings(created); n <= halvingsMax {
+	if n := q.halvings(created + q.Offset); n <= halvingsMax {
 		return dateWeight * math.Exp2(-n)
 	}
 	return 0
@@ -49,16 +50,23 @@ func (q *Question) halvings(t api.Datetime) float64 {
 	for _, p := range q.Periods {
 		at := t
 		if p.Yearly {
-			moment := time.UnixMicro(int64(t)).UTC()
-			at = api.Datetime(moment.AddDate(anyYear-moment.Year(), 0, 0).UnixMicro())
+			at = inAnyYear(t)
 		}
 		n := max(float64(p.From-at)/halfBefore, float64(at-p.To)/halfAfter, 0)
-		if p.Relative && n > 0 {
+		switch {
+		case n > 0 && p.Relative:
 			n++
+		case n > 0: // otherwise the next day could hardly be told from the right one
+			n += 0.5
 		}
 		least = min(least, n)
 	}
 	return least
+}
+
+func inAnyYear(t api.Datetime) api.Datetime {
+	moment := time.UnixMicro(int64(t)).UTC()
+	return api.Datetime(moment.AddDate(anyYear-moment.Year(), 0, 0).UnixMicro())
 }
 
 // periodsOf finds the dates in an English text, and those in the forms 2026-08-04 and 4.8.2026. It
@@ -234,7 +242,7 @@ func (p *phrase) withMonth() (Period, int) {
 	return Period{}, 0
 }
 
-// relative reads "yesterday", "last week", "on Monday", "the past 3 days" and "two months ago".
+// relative reads "yesterday", "next week", "on Monday", "the past 3 days" and "two months ago".
 func (p *phrase) relative() (Period, int) {
 	switch {
 	case p.is(0, "today", "tonight"):
@@ -245,6 +253,13 @@ func (p *phrase) relative() (Period, int) {
 		return p.ago(2, days), 3
 	case p.is(0, "yesterday"):
 		return p.ago(1, days), 1
+	case p.is(0, "day") && p.is(1, "after") && p.is(2, "tomorrow"):
+		return p.ago(-2, days), 3
+	case p.is(0, "tomorrow"):
+		return p.ago(-1, days), 1
+	case p.is(0, "next", "coming") && p.is(1, "weekend"):
+		saturday := p.daysSince(time.Saturday, false) - 7
+		return Period{From: p.ago(saturday, days).From, To: p.ago(saturday-1, days).To}, 2
 	case p.is(0, "last") && p.is(1, "night"):
 		return p.ago(1, days), 2
 	case p.is(0, "last", "this", "the") && p.is(1, "weekend") && !p.is(2, "of", "before", "after"):
@@ -260,6 +275,9 @@ func (p *phrase) relative() (Period, int) {
 			return p.ago(p.daysSince(weekday, p.is(0, "last")), days), 2
 		}
 	}
+	if weekday, ok := weekdayNames[p.word(1)]; ok && p.is(0, "next", "coming") {
+		return p.ago(p.daysSince(weekday, false)-7, days), 2
+	}
 	if u, ok := unitNames[p.word(1)]; ok && !p.is(2, "of", "before", "after") { // not "the last week of May"
 		switch {
 		case p.is(0, "past") || p.is(0, "last") && p.is(-1, "the"):
@@ -268,6 +286,8 @@ func (p *phrase) relative() (Period, int) {
 			return p.ago(1, u), 2
 		case p.is(0, "this"):
 			return p.ago(0, u), 2
+		case p.is(0, "next") && !p.is(-1, "the"): // "the next day" counts from another one
+			return p.ago(-1, u), 2
 		}
 	}
 	if u, ok := unitNames[strings.TrimSuffix(p.word(2), "s")]; ok && p.is(0, "couple") && p.is(3, "ago") {
@@ -278,6 +298,8 @@ func (p *phrase) relative() (Period, int) {
 	switch {
 	case counted && ok && p.is(2, "ago"):
 		return p.ago(count, u), 3
+	case counted && ok && p.is(-1, "in"):
+		return p.ago(-count, u), 2
 	case counted && ok && p.is(-1, "last", "past"):
 		return p.latest(count, u), 2
 	}

@@ -19,6 +19,8 @@ func moment(s string) api.Datetime {
 
 var wednesday = moment("2026-03-11T15:00:00Z")
 
+func utc(t api.Datetime) time.Time { return time.UnixMicro(int64(t)).UTC() }
+
 func TestPeriods(t *testing.T) {
 	f := func(question, want string) {
 		t.Helper()
@@ -38,6 +40,10 @@ func TestPeriods(t *testing.T) {
 	f("What did I eat yesterday?", "2026-03-10..2026-03-10")
 	f("yesterday's meeting, or today", "2026-03-10..2026-03-10 2026-03-11..2026-03-11")
 	f("the day before yesterday", "2026-03-09..2026-03-09")
+	f("tomorrow's call, or the day after tomorrow", "2026-03-12..2026-03-12 2026-03-13..2026-03-13")
+	f("next Wednesday, next Friday", "2026-03-18..2026-03-18 2026-03-13..2026-03-13")
+	f("next week, next weekend", "2026-03-16..2026-03-22 2026-03-14..2026-03-15")
+	f("in three days, but not the next day", "2026-03-14..2026-03-14")
 	f("last night", "2026-03-10..2026-03-10")
 	f("last week", "2026-03-02..2026-03-08")
 	f("this week", "2026-03-09..2026-03-15")
@@ -78,14 +84,14 @@ func TestPeriods(t *testing.T) {
 func TestDateScore(t *testing.T) {
 	f := func(question, created string, want float64) {
 		t.Helper()
-		q := NewQuestion(question, wednesday, "", Scale{})
+		q := NewQuestion(question, utc(wednesday), "", Scale{})
 		if got := q.dateScore(moment(created)); math.Abs(got-want*dateWeight) > 1e-9 {
 			t.Errorf("%q, created %s: got %v, want %v", question, created, got, want*dateWeight)
 		}
 	}
 	f("on 2025-06-10", "2025-06-10T23:00", 1)
-	f("on 2025-06-10", "2025-06-09", 0.5)
-	f("on 2025-06-10", "2025-06-15", 0.5)
+	f("on 2025-06-10", "2025-06-09", 0.5/math.Sqrt2)
+	f("on 2025-06-10", "2025-06-15", 0.5/math.Sqrt2)
 	f("on 2025-06-10", "2026-06-10", 0)
 	f("yesterday", "2026-03-10T01:00", 1)
 	f("yesterday", "2026-03-15", 0.25)
@@ -93,10 +99,30 @@ func TestDateScore(t *testing.T) {
 	f("no date", "2025-06-10", 0)
 }
 
+func TestMentions(t *testing.T) {
+	newYork := utc(wednesday).In(time.FixedZone("", -5*3600))
+	f := func(question, text, created string, want float64) {
+		t.Helper()
+		q := NewQuestion(question, newYork, "", Scale{})
+		e := Entry{turn: Turn{Created: moment(created)}, mentions: mentionsOf(text, moment(created))}
+		if got := q.mentioned(&e); math.Abs(got-want) > 1e-9 {
+			t.Errorf("%q and %q of %s: got %v, want %v", question, text, created, got, want)
+		}
+	}
+	f("tomorrow", "dentist on 12 March 2026", "2026-01-01", 1)
+	f("tomorrow", "dentist on March 12", "2026-01-01", 1)
+	f("tomorrow", "dentist on March 13", "2026-01-01", 0)
+	f("tomorrow", "dentist in March 2026", "2026-01-01", 1.0/31)
+	f("in March", "dentist on 2026-03-12", "2026-01-01", 1)
+	f("in 2025", "dentist on March 12", "2026-01-01", 0)
+	f("today", "dentist tomorrow", "2026-03-10T21:00:00-05:00", 1)
+	f("today", "dentist tomorrow", "2026-03-09T21:00:00-05:00", 0)
+}
+
 func FuzzQuestion(f *testing.F) {
 	f.Add("between the 31st of feb and 999 years ago, 今天 last weekend")
 	f.Fuzz(func(t *testing.T, s string) {
-		q := NewQuestion(s, wednesday, "", Scale{})
+		q := NewQuestion(s, utc(wednesday), "", Scale{})
 		if score := q.dateScore(wednesday); len(q.Words) > questionWordsMax || !(score >= 0 && score <= dateWeight) {
 			t.Fatalf("%+v scores %v", q, score)
 		}

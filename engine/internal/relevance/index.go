@@ -28,15 +28,17 @@ type Index struct {
 	postings map[Word]postings.Slots
 	turns    *btree.BTreeG[slotTurn] // the texts that are in a session; nil: none so far
 	long     roaring.Bitmap          // the slots of long texts
+	dated    roaring.Bitmap          // the slots of texts with mentions
 	held     int64                   // bytes that the entries refer to
 }
 
 // Entry describes one point in an Index. The zero value describes a point that is not a memory.
 type Entry struct {
-	turn  Turn
-	words []Word    // ascending
-	long  *longText // nil for a short text
-	hash  uint64    // of all that the words and passages were made of
+	turn     Turn
+	words    []Word    // ascending
+	long     *longText // nil for a short text
+	mentions []mention
+	hash     uint64 // of all that the words and passages were made of
 }
 
 type slotTurn struct {
@@ -68,9 +70,12 @@ func (x *Index) Read(slot uint32, id api.PointID, object []byte) (e Entry) {
 	}
 	model, embedded := root.Get(PassagesKey, "model").Text()
 	e.hash = xxh3.HashSeed(s, xxh3.Hash(model))
-	if old := x.entry(slot); old.hash == e.hash { // most changes only count a use
-		e.words, e.long = old.words, old.long
-	} else if e.long = newLongText(string(s), object, embedded); e.long == nil {
+	if old := x.entry(slot); old.hash == e.hash && old.turn.Created == e.turn.Created { // most changes only count a use
+		e.words, e.long, e.mentions = old.words, old.long, old.mentions
+		return e
+	}
+	e.mentions = mentionsOf(string(s), e.turn.Created)
+	if e.long = newLongText(string(s), object, embedded); e.long == nil {
 		e.words = wordsOf(string(s))
 	} else {
 		for i := range e.long.passages {
@@ -122,6 +127,10 @@ func (x *Index) Set(slot uint32, e Entry) {
 	if e.long != nil {
 		x.long.Add(slot)
 	}
+	x.dated.Remove(slot)
+	if len(e.mentions) > 0 {
+		x.dated.Add(slot)
+	}
 	x.held += e.memoryBytes() - old.memoryBytes()
 	if more := int(slot) + 1 - len(x.entries); more > 0 {
 		x.entries = slices.Grow(x.entries, more)[:slot+1]
@@ -158,10 +167,11 @@ func (x *Index) post(slot uint32, removed, added []Word) {
 }
 
 func (e *Entry) memoryBytes() int64 {
+	bytes := int64(postingBytes*len(e.words) + int(unsafe.Sizeof(mention{}))*cap(e.mentions))
 	if e.long != nil {
-		return int64(postingBytes*len(e.words)) + e.long.memoryBytes()
+		bytes += e.long.memoryBytes()
 	}
-	return int64(postingBytes * len(e.words))
+	return bytes
 }
 
 // MemoryBytes returns the estimated size of the index on the heap.

@@ -20,7 +20,7 @@ func put(x *Index, slot uint32, payload map[string]any) {
 
 func probeOf(x *Index, question string, scope ...uint32) *Probe {
 	p := &Probe{Index: x, Scope: &index.Filter{Count: len(scope)}, Vector: []float32{1, 0}, Distance: index.DistanceFunc(api.Dot),
-		Round: Round{Question: NewQuestion(question, wednesday, "m", Scale{Same: -1}), Wanted: 100}}
+		Round: Round{Question: NewQuestion(question, utc(wednesday), "m", Scale{Same: -1}), Wanted: 100}}
 	for _, slot := range scope {
 		p.Scope.Slots = p.Scope.Slots.Set(slot)
 	}
@@ -91,7 +91,7 @@ func TestIndexLikeMap(t *testing.T) {
 func TestWords(t *testing.T) {
 	f := func(question, text string, want int) {
 		t.Helper()
-		q := NewQuestion(question, 0, "", Scale{})
+		q := NewQuestion(question, utc(0), "", Scale{})
 		got := 0
 		for set := q.among(wordsOf(text)); set != 0; set &= set - 1 {
 			got++

@@ -128,6 +128,8 @@ func (l *longText) differingSigns(signs []uint64) int {
 	return least
 }
 
+func (l *longText) bytes() int { return l.passages[len(l.passages)-1].end }
+
 func (l *longText) memoryBytes() int64 {
 	const textBytes, passageBytes = 80, 64
 	bytes := textBytes + 8*cap(l.signs)

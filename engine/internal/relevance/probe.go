@@ -91,7 +91,7 @@ func (p *Probe) byWords(having [][]uint32, isLong *roaring.Bitmap) (short, long 
 			}
 			worst := -best.Worst().Distance
 			if len(p.Periods) > 0 && score+dateWeight > worst {
-				score += float32(p.dateScore(p.Index.created[slot]))
+				score += float32(p.dateOf(&p.Index.entries[slot]))
 			}
 			if score > worst {
 				best.Offer(index.Neighbor{Slot: slot, Distance: -score})
@@ -136,7 +136,7 @@ func (p *Probe) bestLong(slots []uint32) []uint32 {
 			best = &embedded
 		}
 		_, score := p.bestPassage(entry.long, p.Scale.Unrelated)
-		best.Offer(index.Neighbor{Slot: slot, Distance: -float32(score + p.dateScore(entry.turn.Created))})
+		best.Offer(index.Neighbor{Slot: slot, Distance: -float32(score + p.dateOf(entry) + lengthScore(entry.long.bytes()))})
 	}
 	return append(slotsOf(&embedded), slotsOf(&others)...)
 }
@@ -175,7 +175,7 @@ func slotsOf(top *index.Top) (slots []uint32) {
 }
 
 // Dated returns the slots of the texts that were created at or near the times that the question
-// names. It returns nil if there are none.
+// names, or that mention them. It returns nil if there are none.
 func (p *Probe) Dated() *index.Filter {
 	if len(p.Periods) == 0 {
 		return nil
@@ -193,16 +193,22 @@ func (p *Probe) Dated() *index.Filter {
 			if slot >= len(x.created) || x.created[slot] == 0 {
 				continue
 			}
-			created := x.created[slot] / day
+			created := (x.created[slot] + p.Offset) / day
 			c := &cache[uint64(created)%uint64(len(cache))]
 			if !c.known || c.day != created {
-				c.day, c.known, c.near = created, true, p.halvings(created*day+day/2) <= 1
+				c.day, c.known, c.near = created, true, p.halvings(created*day+day/2) <= 1.5
 			}
 			if c.near {
 				dated.Slots[i] |= word & -word
 			}
 		}
 	}
+	x.dated.Iterate(func(slot uint32) bool {
+		if p.Scope.Slots.Contains(slot) && p.mentioned(&x.entries[slot]) >= 0.5 {
+			dated.Slots[slot/64] |= 1 << (slot % 64)
+		}
+		return true
+	})
 	if dated.Count = dated.Slots.Count(); dated.Count == 0 {
 		return nil
 	}
@@ -245,7 +251,8 @@ func (p *Probe) Evidence(slot uint32, distance float32) Evidence {
 	e := Evidence{Distance: distance, Words: p.among(entry.words)}
 	if entry.long != nil {
 		e, _ = p.bestPassage(entry.long, distance)
+		e.Bytes = entry.long.bytes()
 	}
-	e.Turn = entry.turn
+	e.Turn, e.Date = entry.turn, p.dateOf(&entry)
 	return e
 }

@@ -1,14 +1,14 @@
 // Package relevance decides how well a stored text answers a question.
 //
-// The relevance of a text is the sum of four parts:
+// The relevance of a text is the sum of five parts:
 //
 //   - Meaning: the similarity of its vector to the question's, on the Scale of the model.
 //   - Words: the question's words that it has. Rare words count most, so an identifier decides.
-//   - Date: how near its creation is to a time that the question names.
+//   - Date: how near its creation, or a date in it, is to a time that the question names.
 //   - Neighbors: an answer often lacks the words of the question that was asked just before it. So
 //     the best texts lend a share of what they match to the turns around them in their session.
-//
-// A long text counts with its best passage.
+//   - Length: a long text counts with its best passage, and the best of many fits by chance. This
+//     part is negative, and takes that advantage back.
 //
 // The turns of a session may be in different shards, and a word is only rare or common among the
 // texts of all shards. So a search has two rounds. In the first, each shard proposes candidates and
@@ -23,8 +23,10 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 const (
@@ -37,6 +39,9 @@ const (
 	lendersMax = 16
 	// reach is how many turns before and after a text are its neighbors.
 	reach = 2
+	// A text loses lengthWeight each time it grows by the factor e beyond one passage, and at most
+	// lengthLossMax. Without that bound, a book could never be found.
+	lengthWeight, lengthLossMax = 0.2, 0.2
 )
 
 // lent has the shares that a text lends to the turns around it, in the order of the conversation.
@@ -46,17 +51,21 @@ var lent = [2*reach + 1]float64{0.2, 0.4, 0, 0.6, 0.4}
 type Question struct {
 	Words   []Word // at most questionWordsMax, without duplicates
 	Periods []Period
-	Model   string // has embedded the question
+	Offset  api.Datetime // of the asker's zone from UTC; add it to a time to compare that with a Period
+	Model   string       // has embedded the question
 	Scale   Scale
 }
 
-// NewQuestion analyzes a text. Dates such as "yesterday" count from now.
-func NewQuestion(text string, now api.Datetime, model string, scale Scale) Question {
-	periods, relative := periodsOf(text, now)
+// NewQuestion analyzes a text. Dates such as "yesterday" count from now, and days are those of its
+// zone. The zone's present offset also holds for other times, which is wrong by an hour at most.
+func NewQuestion(s string, now time.Time, model string, scale Scale) Question {
+	_, seconds := now.Zone()
+	offset := api.Datetime(seconds) * 1_000_000
+	periods, relative := periodsOf(s, api.Datetime(now.UnixMicro())+offset)
 	// In an older text, "yesterday" meant another day, so it is no match.
 	dates := wordsOf(relative)
-	words := slices.DeleteFunc(questionWords(text), func(w Word) bool { return slices.Contains(dates, w) })
-	return Question{Words: words, Periods: periods, Model: model, Scale: scale}
+	words := slices.DeleteFunc(questionWords(s), func(w Word) bool { return slices.Contains(dates, w) })
+	return Question{Words: words, Periods: periods, Offset: offset, Model: model, Scale: scale}
 }
 
 // A WordSet has bit i set if a text has the word i of a Question.
@@ -68,7 +77,17 @@ type Evidence struct {
 	Turn       Turn
 	Distance   float32 // from the question's vector, see index.DistanceFunc
 	Words      WordSet
-	Start, End int // the bytes of the passage; both are 0 for a short text
+	Date       float64 // see api.MemoryParts
+	Start, End int     // the bytes of the passage; both are 0 for a short text
+	Bytes      int     // of the whole text; 0 for a short one
+}
+
+// lengthScore returns the part of the relevance that a text gets for its length.
+func lengthScore(bytes int) float64 {
+	if bytes <= text.PassageBytesMax {
+		return 0
+	}
+	return -min(lengthWeight*math.Log(float64(bytes)/text.PassageBytesMax), lengthLossMax)
 }
 
 // Turn is the place of a text in a conversation.
@@ -139,7 +158,7 @@ type Ranking struct {
 	lenders  int // the first texts
 }
 
-// Scored is a text with its relevance. Parts has only the four parts of the relevance.
+// Scored is a text with its relevance. Parts has only the parts of the relevance.
 type Scored struct {
 	Evidence
 	Parts api.MemoryParts
@@ -147,7 +166,7 @@ type Scored struct {
 
 // Relevance returns the sum of the parts.
 func (s *Scored) Relevance() float64 {
-	return s.Parts.Meaning + s.Parts.Words + s.Parts.Date + s.Parts.Neighbors
+	return s.Parts.Meaning + s.Parts.Words + s.Parts.Date + s.Parts.Neighbors + s.Parts.Length
 }
 
 // NewRanking scores the findings of the first round.
@@ -184,7 +203,7 @@ func (r *Ranking) add(all []Findings) {
 			if !known[e.ID] {
 				known[e.ID] = true
 				r.texts = append(r.texts, Scored{e, api.MemoryParts{Meaning: r.question.Scale.meaning(e.Distance),
-					Words: r.weights.of(e.Words), Date: r.question.dateScore(e.Turn.Created)}})
+					Words: r.weights.of(e.Words), Date: e.Date, Length: lengthScore(e.Bytes)}})
 			}
 		}
 	}

@@ -391,6 +391,9 @@ func (m *Model) ListMemories(_ context.Context, name string, l api.MemoryList) (
 		return page, err
 	}
 	found := slices.DeleteFunc(c.memories(), func(r remembered) bool {
+		if r.Kind == api.MemoryMessage && l.Kind == "" && !l.IncludeMessages {
+			return true
+		}
 		return !c.asked(&r, &api.MemoryQuery{Scope: l.Scope, AllUsers: l.AllUsers, Kind: l.Kind, Filter: l.Filter,
 			AsOf: l.AsOf, IncludeSuperseded: l.IncludeSuperseded}, m.now())
 	})
