@@ -99,6 +99,11 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		if err = r.End(); err == nil {
 			value, refusal, err = x.submitAll(g)
 		}
+	case commands.CommandSubmitWriting:
+		c := commands.ReadSubmitWriting(r)
+		if err = r.End(); err == nil {
+			refusal, err = x.submitWriting(&c)
+		}
 	case commands.CommandGrant, commands.CommandGrantFunctions:
 		g := commands.ReadGrant(r)
 		if kind == commands.CommandGrantFunctions {

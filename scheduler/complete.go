@@ -119,34 +119,18 @@ func (s *Scheduler) AwaitDelivered(ctx context.Context, log uint32) error {
 	return s.state.outbox.AwaitLog(ctx, log)
 }
 
-// callAlone applies a call with memories. Their scopes stay locked until the outcome is known, even
-// if the client stops waiting.
+// callAlone applies a call with memories.
 func (s *Scheduler) callAlone(ctx context.Context, c commands.Call) (api.CallOutcome, error) {
-	type outcome struct {
-		value any
-		err   error
+	value, err := s.proposeHolding(ctx, commands.AppendCalls(nil, []commands.Call{c}), c.Writes.Release)
+	if err != nil {
+		return api.CallOutcome{}, err
 	}
-	known := make(chan outcome, 1)
-	s.background.Go(func() {
-		defer c.Writes.Release()
-		value, err := s.propose(context.WithoutCancel(ctx), commands.AppendCalls(nil, []commands.Call{c}))
-		known <- outcome{value, err}
-	})
-	select {
-	case o := <-known:
-		if o.err != nil {
-			return api.CallOutcome{}, o.err
-		}
-		result := o.value.([]api.CallOutcome)[0]
-		commands.AsRequested(c.Submits, result.Tasks)
-		if result.Err == nil && !result.Repeated {
-			result.Memories = c.Writes.Memories
-		}
-		return result, nil
-	case <-ctx.Done():
-		return api.CallOutcome{}, api.Errorf(api.KindTimeout,
-			"the outcome is unknown, the call may still take effect: %v", ctx.Err())
+	result := value.([]api.CallOutcome)[0]
+	commands.AsRequested(c.Submits, result.Tasks)
+	if result.Err == nil && !result.Repeated {
+		result.Memories = c.Writes.Memories
 	}
+	return result, nil
 }
 
 // prepareCall converts the effects of a completion to the form in which they are applied. If the
@@ -297,15 +281,9 @@ func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
 	if refusal, err := x.checkFollowUps(t, c); refusal != nil || err != nil {
 		return api.CallOutcome{Err: refusal}, err
 	}
-	if refusal := x.s.outbox.Admit(c.Writes.Outbox); refusal != nil {
-		return api.CallOutcome{Err: refusal}, nil
+	if refusal, err := x.applyWrites(t.id, &c.Writes); refusal != nil || err != nil {
+		return api.CallOutcome{Err: refusal}, err
 	}
-	if len(c.Writes.Own) > 0 {
-		if refusal, err := x.write(c.Writes.Own); refusal != nil || err != nil {
-			return api.CallOutcome{Err: refusal}, err
-		}
-	}
-	x.s.outbox.Add(x.batch, t.id, c.Writes.Outbox, x.now, x.number)
 	if err := x.learnFromCompletion(t); err != nil {
 		return api.CallOutcome{}, err
 	}

@@ -32,7 +32,7 @@ type sentDelivery struct {
 }
 
 func (o *otherLogs) PrepareWrites(context.Context, *api.Effects) (logentry.EffectWrites, error) {
-	return logentry.EffectWrites{Outbox: o.prepare}, nil
+	return logentry.EffectWrites{Outbox: o.prepare, Release: func() {}}, nil
 }
 
 func (o *otherLogs) Overlapping(_ context.Context, to uint32) ([]uint32, error) {

@@ -53,6 +53,7 @@ const (
 	CommandCancelRun      Kind = 28
 	CommandSend           Kind = 29
 	CommandRerun          Kind = 30
+	CommandSubmitWriting  Kind = 31
 )
 
 // Version returns the version that has introduced the kind, see package logversion.
@@ -289,6 +290,26 @@ func ReadCalls(r *binary.Reader) []Call {
 		}
 	}
 	return calls
+}
+
+// SubmitWriting submits one task, and makes writes in the same commit.
+type SubmitWriting struct {
+	Submit Submit
+	Writes logentry.EffectWrites // as in Call
+}
+
+// Encode returns the command.
+func (c *SubmitWriting) Encode() []byte {
+	return appendOutbox(binary.AppendBytes(c.Submit.Append([]byte{byte(CommandSubmitWriting)}), c.Writes.Own), c.Writes.Outbox)
+}
+
+// ReadSubmitWriting reads what Encode has written after the kind.
+func ReadSubmitWriting(r *binary.Reader) SubmitWriting {
+	c := SubmitWriting{ReadSubmit(r), logentry.EffectWrites{Own: r.Bytes(), Outbox: readOutbox(r)}}
+	if len(c.Submit.Tasks) != 1 {
+		r.Fail(binary.ErrMalformed)
+	}
+	return c
 }
 
 func appendOutbox(dst []byte, all []logentry.OutboxMessage) []byte {
