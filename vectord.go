@@ -33,6 +33,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/guard"
+	"github.com/vectord/vectord/memory"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/storage"
 )
@@ -172,7 +173,7 @@ func (db *DB) Collections() api.Collections { return db.guard.Collections(db.nod
 func (db *DB) Points() api.Points { return db.guard.Points(db.node.Engine()) }
 
 // Memories stores and searches memories. They are points, so create their collection first.
-func (db *DB) Memories() api.Memories { return db.guard.Memories(db.node.Engine()) }
+func (db *DB) Memories() api.Memories { return db.guard.Memories(conversations{db.node.Memories()}) }
 
 // Documents stores long texts and searches their passages. Create their collection first.
 func (db *DB) Documents() api.Documents { return db.guard.Documents(db.node.Engine()) }
@@ -233,4 +234,15 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 		c.Registry.Collect(metrics)
 		return nil
 	})
+}
+
+// conversations serves a caller who may use all memories. A DB has no language model to wait for.
+type conversations struct{ *memory.Manager }
+
+func (c conversations) Remember(ctx context.Context, collection string, conversation api.Conversation) (api.Remembered, error) {
+	return c.Manager.Remember(ctx, collection, conversation, memory.Caller{})
+}
+
+func (c conversations) Recall(ctx context.Context, collection string, q api.RecallQuery) (api.Recalled, error) {
+	return c.Manager.Recall(ctx, c.Manager, collection, q)
 }

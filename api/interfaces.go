@@ -118,6 +118,13 @@ type Points interface {
 // Memories stores and searches the memories of agents. A memory is a point, so create its
 // collection first.
 type Memories interface {
+	// Remember stores the messages of a conversation that it does not have yet. If the server has a
+	// language model, tasks then find facts in them. The collection "" is DefaultMemoryCollection.
+	// Remember creates a missing one.
+	Remember(ctx context.Context, collection string, c Conversation) (Remembered, error)
+	// Recall returns a text for a prompt, with the memories that fit a question. The collection is as
+	// for Remember. A missing one has no memories.
+	Recall(ctx context.Context, collection string, q RecallQuery) (Recalled, error)
 	// Store writes up to MaxMemories memories, and returns one result for each, in order. dedup says
 	// what to do with a memory that resembles an existing one; nil: all are written.
 	Store(ctx context.Context, collection string, memories []Memory, dedup *MemoryDedup,
@@ -332,25 +339,4 @@ type States interface {
 	// Write makes up to MaxTaskBatch changes, either all or none, and returns the written states
 	// without their values.
 	Write(ctx context.Context, changes []StateChange) ([]State, error)
-}
-
-// FactFinder extracts facts from conversations, so that they can be stored as memories.
-type FactFinder interface {
-	// Facts returns the new facts in a conversation. The texts in known are existing memories, which
-	// may already contain a fact or contradict it.
-	Facts(ctx context.Context, conversation []Message, known []string) ([]Fact, error)
-}
-
-// Message is a part of a conversation.
-type Message struct {
-	Role    string `json:"role"`           // such as user or assistant
-	Name    string `json:"name,omitempty"` // of the speaker
-	Content string `json:"content"`
-}
-
-// Fact is a sentence to remember.
-type Fact struct {
-	Text     string
-	Kind     MemoryKind // "": unknown
-	Replaces int        // index of the known text that is no longer true; -1: none
 }

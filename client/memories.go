@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 
@@ -15,6 +16,28 @@ import (
 func (c *Client) Memories() api.Memories { return memories{c} }
 
 type memories struct{ *Client }
+
+func (c memories) Remember(ctx context.Context, collection string, conversation api.Conversation) (r api.Remembered, err error) {
+	if err := arguments.Accept(&conversation); err != nil {
+		return r, err
+	}
+	body, err := rest.MarshalConversation(&conversation)
+	if err != nil {
+		return r, unencodable(err)
+	}
+	path := collectionPath(cmp.Or(collection, api.DefaultMemoryCollection), "/memories")
+	err = c.call(ctx, request{method: http.MethodPost, path: path, body: body, mutating: true}, &r)
+	return r, err
+}
+
+func (c memories) Recall(ctx context.Context, collection string, q api.RecallQuery) (r api.Recalled, err error) {
+	if err := arguments.Accept(&q); err != nil {
+		return r, err
+	}
+	body, err := rest.MarshalRecallQuery(&q)
+	err = c.read(ctx, cmp.Or(collection, api.DefaultMemoryCollection), "/memories/recall", body, err, &r)
+	return r, err
+}
 
 func (c memories) Store(ctx context.Context, collection string, memories []api.Memory, d *api.MemoryDedup, o api.WriteOptions) ([]api.MemoryResult, error) {
 	if err := arguments.Accept(&memories, &d, &o); err != nil {

@@ -22,7 +22,6 @@ type ServerOptions struct {
 	APIKey, AltAPIKey, ReadOnlyAPIKey string
 	JWTRBAC                           bool
 	CORSOrigins, Hosts                []string
-	Facts                             server.FactFinder
 	Dashboard                         fs.FS
 	Commit                            string
 }
@@ -67,7 +66,7 @@ func NewServers(n *node.Node, o ServerOptions, e Environment) Servers {
 // HTTPOptions returns the options with which NewServers makes the HTTP server.
 func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
 	h := server.Options{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC,
-		CORSOrigins: o.CORSOrigins, Hosts: o.Hosts, Facts: o.Facts, Dashboard: o.Dashboard, Commit: o.Commit,
+		CORSOrigins: o.CORSOrigins, Hosts: o.Hosts, Memories: n.Memories(), Dashboard: o.Dashboard, Commit: o.Commit,
 		Gate: n.Gate(), Clock: n, Now: n.Now, Pools: n, Backup: n.Backup, Usage: n.Usage, Measures: n.Measures,
 		Flags: n.Flags(), MCP: NewMCP(n, e.Logger).HandleHTTP,
 		Memory: quota.NewMemory(bodiesBytes(e.MemoryLimit)), Logger: e.Logger, Metrics: e.Metrics, Tracer: e.Tracer}
@@ -85,7 +84,7 @@ func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
 
 // NewMCP returns an MCP server for a node.
 func NewMCP(n *node.Node, logger *slog.Logger) *mcpserver.Server {
-	o := mcpserver.Options{Logger: logger}
+	o := mcpserver.Options{Memories: n.Memories(), Logger: logger}
 	if tasks := n.Tasks(); tasks != nil { // a member of a ledger has none
 		o.Scheduler = tasks
 	}

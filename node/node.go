@@ -26,6 +26,7 @@ import (
 	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/simd"
+	"github.com/vectord/vectord/memory"
 	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/node/internal/cluster"
 	"github.com/vectord/vectord/node/internal/replica"
@@ -65,6 +66,8 @@ type Config struct {
 	// OldEmbedder is a further model, for collections that have yet to change to another one; zero:
 	// there is none.
 	OldEmbedder embedding.Prefixed
+	// Finder finds facts in conversations; nil: they are only stored.
+	Finder memory.Finder
 	// Pools are pools of agents that the node starts itself. Requests may also start the programs
 	// whose absolute paths are in AllowExec. If both are empty, the node starts no programs.
 	Pools     []pool.Definition
@@ -73,7 +76,8 @@ type Config struct {
 	// must be nil.
 	Cluster *Cluster
 	// Ledger makes the node a member of a ledger, whose members do not trust each other; nil: the
-	// node is in no ledger. With Ledger, FS and Cluster must be nil, and the node starts no pools.
+	// node is in no ledger. With Ledger, FS, Cluster and Finder must be nil, and the node starts no
+	// pools.
 	Ledger *Ledger
 	// Fatal is called with the first error after which the node cannot continue safely. nil: the
 	// node logs the error and exits with status 1.
@@ -96,6 +100,7 @@ type Node struct {
 	process   *engine.Process
 	gate      *admission.Gate
 	flags     *flags.Manager
+	memories  *memory.Manager
 	schedules *cron.Manager // nil for a member of a ledger, like the next two fields
 	webhooks  *webhook.Manager
 	purger    *Purger
@@ -155,6 +160,9 @@ func (n *Node) open(c *Config) (err error) {
 		return err
 	}
 	if err := n.openReplica(c, db, tasks, set, member, metrics); err != nil {
+		return err
+	}
+	if err := n.openMemories(c); err != nil {
 		return err
 	}
 	if metrics != nil {
@@ -228,8 +236,22 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks scheduler.Options
 	return nil
 }
 
-// startChecks starts the goroutines that advance rollouts, submit scheduled tasks and send the
-// messages of webhooks. They work only while this node leads. It also starts the purger.
+func (n *Node) openMemories(c *Config) error {
+	o := memory.Options{Finder: c.Finder, Now: n.Now, Logger: c.Logger}
+	if n.replica.Tasks != nil {
+		o.Tasks = n.replica.Tasks
+	} else if c.Finder != nil {
+		return errors.New("a member of a ledger has no tasks, so it cannot use a language model")
+	}
+	n.memories = memory.New(n.Engine(), o)
+	return nil
+}
+
+// Memories returns the memories of the engine, together with their conversations.
+func (n *Node) Memories() *memory.Manager { return n.memories }
+
+// startChecks starts the goroutines that advance rollouts, submit scheduled tasks, find facts and
+// send the messages of webhooks. They work only while this node leads. It also starts the purger.
 func (n *Node) startChecks() {
 	o := flags.RunOptions{Leading: func() bool { return true }}
 	if n.cluster != nil {
@@ -239,7 +261,7 @@ func (n *Node) startChecks() {
 	checks.Go(func(ctx context.Context) { n.flags.Run(ctx, o) })
 	if tasks := n.replica.Tasks; tasks != nil {
 		checks.Go(n.schedules.WatchZones, n.purger.work,
-			func(ctx context.Context) { tasks.WhileLeading(ctx, n.schedules.Run, n.webhooks.Run) },
+			func(ctx context.Context) { tasks.WhileLeading(ctx, n.schedules.Run, n.webhooks.Run, n.memories.Learn) },
 			func(ctx context.Context) { n.purger.watch(ctx, o.Leading) })
 	}
 	n.endChecks = checks.Stop

@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"strconv"
@@ -10,13 +11,13 @@ import (
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/memory"
 )
 
 // memoriesAPI serves the routes for the memories of agents.
 type memoriesAPI struct {
-	all        auth.MemoryStore // handlers use it only through the method of
-	facts      FactFinder       // nil: conversations are refused
-	cluster    Forwarder        // nil: standalone
+	all        *memory.Manager // handlers use its backend.Memories only through the method of
+	cluster    Forwarder       // nil: standalone
 	authorizer *auth.Authorizer
 	log        *slog.Logger
 }
@@ -24,7 +25,8 @@ type memoriesAPI struct {
 func (a *memoriesAPI) routes() []route {
 	return []route{
 		{"PUT", "/collections/{name}/memories", permissionWrite, scopeMemories, byLeader(a.cluster, takes(rest.ReadMemories, a.storeMemories))},
-		{"POST", "/collections/{name}/memories", permissionWrite, scopeMemories, byLeader(a.cluster, takes(rest.ReadOwn[rest.Conversation], a.learnMemories))},
+		{"POST", "/collections/{name}/memories", permissionWrite, scopeMemories, byLeader(a.cluster, takes(rest.ReadConversation, a.remember))},
+		{"POST", "/collections/{name}/memories/recall", permissionRead, scopeMemories, takes(rest.ReadRecallQuery, a.recall)},
 		{"POST", "/collections/{name}/memories/search", permissionRead, scopeMemories, takes(rest.ReadMemoryQuery, a.searchMemories)},
 		{"POST", "/collections/{name}/memories/list", permissionRead, scopeMemories, takes(rest.ReadMemoryList, a.listMemories)},
 		{"POST", "/collections/{name}/memories/history", permissionRead, scopeMemories, takes(rest.ReadOwn[rest.MemoryID], a.memoryHistory)},
@@ -54,6 +56,36 @@ func (a *memoriesAPI) storeMemories(r *request, w rest.MemoryWrite) error {
 		return fmt.Errorf("the engine answered %d memories with %d results", len(memories), len(results))
 	}
 	return r.json(rest.MemoryResults{Memories: results})
+}
+
+func (a *memoriesAPI) remember(r *request, c api.Conversation) (err error) {
+	by := memory.Caller{Author: r.caller.Author()}
+	if by.Bound, err = r.caller.MemoryScope(r.collection, api.MemoryScope{}); err != nil {
+		return err
+	}
+	if c.Scope, err = r.caller.MemoryScope(r.collection, c.Scope); err != nil {
+		return err
+	}
+	remembered, err := a.all.Remember(r.ctx, r.collection, c, by)
+	if err == nil && len(remembered.Tasks) > 0 && c.WaitMS > 0 {
+		_ = r.await(func(ctx context.Context) error { // the messages are stored, even if it may not wait
+			a.all.AwaitFacts(ctx, &remembered, c.WaitMS)
+			return nil
+		})
+	}
+	return r.reply(remembered, err)
+}
+
+func (a *memoriesAPI) recall(r *request, q api.RecallQuery) (err error) {
+	if q.Scope, err = r.caller.MemoryScope(r.collection, q.Scope); err != nil {
+		return err
+	}
+	if q.Documents != "" {
+		if q.Documents, err = a.authorizer.Authorize(&r.caller, permissionRead, scopeCollection, q.Documents); err != nil {
+			return err
+		}
+	}
+	return r.reply(a.all.Recall(r.ctx, a.of(r), r.collection, q))
 }
 
 func (a *memoriesAPI) searchMemories(r *request, q rest.MemoryQuery) error {

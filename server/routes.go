@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"crypto/rand"
 	"strings"
 	"sync"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/memory"
 	"github.com/vectord/vectord/server/internal/apidoc"
 	"github.com/vectord/vectord/server/internal/console"
 )
@@ -87,7 +89,7 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 
 		&collectionsAPI{engine: e},
 		&pointsAPI{engine: e, flags: o.Flags, authorizer: authorizer, log: s.log},
-		&memoriesAPI{all: e, facts: o.Facts, cluster: o.Cluster, authorizer: authorizer, log: s.log},
+		&memoriesAPI{all: cmp.Or(o.Memories, memory.New(e, memory.Options{})), cluster: o.Cluster, authorizer: authorizer, log: s.log},
 		&documentsAPI{documents: e, cluster: o.Cluster, log: s.log},
 		&snapshotsAPI{engine: e, backup: o.Backup, downloads: l.downloads, log: s.log},
 

@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/flags/flagstest"
 	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/memory"
 )
 
 // callAlone passes one request to a group of handlers, without a Server. It returns the result, or
@@ -65,7 +66,7 @@ func TestEachGroupWorksAlone(t *testing.T) {
 	f(&collectionsAPI{engine: engine}, "PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`, "true")
 	f(&pointsAPI{engine: engine}, "PUT", "/collections/c/points", `{"points":[{"id":7,"vector":[1,0]}]}`, "operation_id")
 	f(&pointsAPI{engine: engine}, "POST", "/collections/c/points/query", `{"query":[1,0]}`, `"id":7`)
-	f(&memoriesAPI{all: engine, log: log}, "POST", "/collections/c/memories/touch", `{"ids":[8]}`, `{"touched":0}`)
+	f(&memoriesAPI{all: memory.New(engine, memory.Options{}), log: log}, "POST", "/collections/c/memories/touch", `{"ids":[8]}`, `{"touched":0}`)
 	f(&snapshotsAPI{engine: engine}, "GET", "/collections/c/snapshots", "", "[]")
 	f(&clusterAPI{engine: engine}, "GET", "/collections/c/cluster", "", `"points_count":1`)
 	f(&serviceAPI{engine: engine}, "GET", "/readyz", "", "all shards are ready")

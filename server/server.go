@@ -43,6 +43,7 @@ import (
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/monitor"
 	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/memory"
 	"github.com/vectord/vectord/server/internal/console"
 )
 
@@ -51,8 +52,6 @@ type (
 	Engine = backend.Engine
 	// Scheduler executes the requests for tasks, agents and states.
 	Scheduler = backend.Scheduler
-	// FactFinder extracts facts from conversations, for agents to remember.
-	FactFinder = api.FactFinder
 )
 
 // The defaults of Options, and limits without an option.
@@ -119,7 +118,7 @@ type Options struct {
 	Flags     Flags           // feature flags; nil: no routes for them
 	Schedules Schedules       // nil: no routes for them
 	Webhooks  Webhooks        // of queues; nil: no routes for them
-	Facts     FactFinder      // learns from conversations; nil: such requests are refused
+	Memories  *memory.Manager // of the server's engine; nil: one that finds no facts
 	// Purger erases deleted data; nil: the server refuses purges.
 	Purger Purger
 	// Backup returns the current state of the whole server; nil means no such route.

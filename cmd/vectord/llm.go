@@ -4,8 +4,8 @@ import (
 	"errors"
 	"log/slog"
 
+	"github.com/vectord/vectord/memory"
 	"github.com/vectord/vectord/models/llm"
-	"github.com/vectord/vectord/server"
 )
 
 // llmFlags configure the language model that finds memories in conversations.
@@ -17,7 +17,7 @@ type llmFlags struct {
 }
 
 // finder returns the configured model, or nil if there is none.
-func (f *llmFlags) finder(logger *slog.Logger) (server.FactFinder, error) {
+func (f *llmFlags) finder(logger *slog.Logger) (memory.Finder, error) {
 	key, err := readSecret("llm-key", f.Key, f.KeyFile)
 	switch {
 	case err != nil:

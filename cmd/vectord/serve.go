@@ -205,13 +205,12 @@ func (c *serveCmd) config(ctx context.Context, logger *slog.Logger) (d daemon.Co
 
 func (c *serveCmd) serverOptions(logger *slog.Logger) (o daemon.ServerOptions, err error) {
 	o = daemon.ServerOptions{JWTRBAC: c.JWTRBAC, Commit: commit()}
-	var errs [6]error
+	var errs [5]error
 	o.CORSOrigins, errs[0] = origins(c.CORS)
 	o.Hosts, errs[1] = hosts(c.Hosts)
-	o.Facts, errs[2] = c.LLM.finder(logger)
-	o.APIKey, errs[3] = readSecret("api-key", c.APIKey, c.APIKeyFile)
-	o.AltAPIKey, errs[4] = readSecret("alt-api-key", c.AltAPIKey, c.AltAPIKeyFile)
-	o.ReadOnlyAPIKey, errs[5] = readSecret("read-only-api-key", c.ReadOnlyAPIKey, c.ReadOnlyAPIKeyFile)
+	o.APIKey, errs[2] = readSecret("api-key", c.APIKey, c.APIKeyFile)
+	o.AltAPIKey, errs[3] = readSecret("alt-api-key", c.AltAPIKey, c.AltAPIKeyFile)
+	o.ReadOnlyAPIKey, errs[4] = readSecret("read-only-api-key", c.ReadOnlyAPIKey, c.ReadOnlyAPIKeyFile)
 	if o.JWTRBAC && o.APIKey != "" && len(o.APIKey) < signingKeyBytesMin {
 		logger.Warn("tokens are signed with a short --api-key: anyone who has a token can try to guess the key offline",
 			"bytes", len(o.APIKey), "recommended", signingKeyBytesMin)
@@ -230,6 +229,9 @@ func (c *serveCmd) nodeConfig(logger *slog.Logger) (n node.Config, err error) {
 	n = node.Config{DataDir: c.DataDir, SnapshotDir: c.SnapshotDir, SnapshotURLs: listed(c.SnapshotURLs),
 		WebhookURLs: listed(c.WebhookURLs), AllowExec: listed(c.AllowExec), Logger: logger,
 		SetHeapLimit: func(bytes int64) { debug.SetMemoryLimit(bytes) }}
+	if n.Finder, err = c.LLM.finder(logger); err != nil {
+		return n, err
+	}
 	if c.Pools != "" {
 		if n.Pools, err = pool.ReadFile(c.Pools); err != nil {
 			return n, fmt.Errorf("--%w", err)

@@ -174,11 +174,19 @@ func (x points) Map(ctx context.Context, collection string, m api.MapRequest) (a
 }
 
 // Memories returns the api.Memories of a DB.
-func (g *Guard) Memories(next backend.Memories) api.Memories { return memories{g, next} }
+func (g *Guard) Memories(next backend.Conversations) api.Memories { return memories{g, next} }
 
 type memories struct {
 	g    *Guard
-	next backend.Memories
+	next backend.Conversations
+}
+
+func (x memories) Remember(ctx context.Context, collection string, c api.Conversation) (api.Remembered, error) {
+	return call(ctx, x.g, func(ctx context.Context) (api.Remembered, error) { return x.next.Remember(ctx, collection, c) }, &c)
+}
+
+func (x memories) Recall(ctx context.Context, collection string, q api.RecallQuery) (api.Recalled, error) {
+	return call(ctx, x.g, func(ctx context.Context) (api.Recalled, error) { return x.next.Recall(ctx, collection, q) }, &q)
 }
 
 func (x memories) Store(ctx context.Context, collection string, memories []api.Memory, dedup *api.MemoryDedup,

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/vectord/vectord/api"
 )
@@ -17,11 +18,11 @@ import (
 // TestFacts plays back responses of a chat endpoint.
 func TestFacts(t *testing.T) {
 	conversation := []api.Message{{Role: "user", Content: "Call me Ada."}}
-	f := func(content string, want ...api.Fact) {
+	f := func(content string, want ...Fact) {
 		t.Helper()
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, err := io.ReadAll(r.Body)
-			for _, part := range []string{`"model":"m"`, "Call me Ada.", "likes tea", "is tired"} {
+			for _, part := range []string{`"model":"m"`, "Call me Ada.", "likes tea", "is tired", "Wednesday, 1969-12-31", "-05:00", "Only names."} {
 				if err != nil || !strings.Contains(string(body), part) {
 					t.Errorf("the request %s (%v) has no %s", body, err, part)
 				}
@@ -39,20 +40,21 @@ func TestFacts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := finder.Facts(t.Context(), conversation, []string{"likes tea", "is tired"})
+		got, err := finder.Facts(t.Context(), &Excerpt{Messages: conversation, Known: []string{"likes tea", "is tired"},
+			Zone: time.FixedZone("-05:00", -5*3600), Instructions: "Only names."})
 		if (err != nil) != (want == nil) || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v (%v), want %+v", content, got, err, want)
 		}
 	}
-	f(`{"facts": [{"text": " Is called Ada. ", "kind": "semantic"}, {"text": ""}, {"text": "Slept well.", "kind": "dream", "replaces": 2}]}`,
-		api.Fact{Text: "Is called Ada.", Kind: api.MemorySemantic, Replaces: -1}, api.Fact{Text: "Slept well.", Replaces: 1})
-	f("```json\n{\"facts\": [{\"text\": \"x\", \"replaces\": 3}]}\n```", api.Fact{Text: "x", Replaces: -1})
+	f(`{"facts": [{"text": " Is called Ada. ", "kind": "semantic", "sources": [0, 1, 1, 2]}, {"text": ""}, {"text": "Slept well.", "kind": "dream", "replaces": 2}]}`,
+		Fact{Text: "Is called Ada.", Kind: api.MemorySemantic, Sources: []int{0}, Replaces: -1}, Fact{Text: "Slept well.", Replaces: 1})
+	f("```json\n{\"facts\": [{\"text\": \"x\", \"replaces\": 3}]}\n```", Fact{Text: "x", Replaces: -1})
 	f("I found nothing.")
 	f(`{"facts": "none"}`)
 }
 
 // ask returns the facts that an endpoint finds, which answers each request's body with reply.
-func ask(t *testing.T, reply func(request string) (status int, body string)) ([]api.Fact, error) {
+func ask(t *testing.T, reply func(request string) (status int, body string)) ([]Fact, error) {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		request, _ := io.ReadAll(r.Body)
@@ -65,7 +67,7 @@ func ask(t *testing.T, reply func(request string) (status int, body string)) ([]
 	if err != nil {
 		t.Fatal(err)
 	}
-	return finder.Facts(t.Context(), []api.Message{{Role: "user", Content: "Hello."}}, nil)
+	return finder.Facts(t.Context(), &Excerpt{Messages: []api.Message{{Role: "user", Content: "Hello."}}, Zone: time.UTC})
 }
 
 const noFacts = `{"message": {"content": "{\"facts\": []}"}, "finish_reason": "stop"}`
@@ -74,7 +76,7 @@ func TestOnlyAnEmptyListMeansNoFacts(t *testing.T) {
 	f := func(choice, want string) {
 		t.Helper()
 		_, err := ask(t, func(string) (int, string) { return 200, `{"choices": [` + choice + `]}` })
-		if (err == nil) != (want == "") || err != nil && (api.KindOf(err) != api.KindUnsupported || !strings.Contains(err.Error(), want)) {
+		if (err == nil) != (want == "") || err != nil && (api.KindOf(err) != api.KindUnprocessable || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %v, want %q", choice, err, want)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/testutil"
@@ -78,14 +79,14 @@ func TestLongLlamaChat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = finder.Facts(t.Context(), []api.Message{{Role: "user", Content: strings.Repeat("cat ", 600)}}, nil)
+	_, err = finder.Facts(t.Context(), &llm.Excerpt{Zone: time.UTC, Messages: []api.Message{{Role: "user", Content: strings.Repeat("cat ", 600)}}})
 	wantError(t, err, api.KindUnprocessable, "context size")
 
 	// Without a schema, this small model repeats its input. With one, it either finds facts or goes on
 	// until it is cut off.
-	facts, err := finder.Facts(t.Context(), []api.Message{{Role: "user", Content: "I am allergic to peanuts."}}, nil)
+	facts, err := finder.Facts(t.Context(), &llm.Excerpt{Zone: time.UTC, Messages: []api.Message{{Role: "user", Content: "I am allergic to peanuts."}}})
 	t.Logf("%+v", facts)
-	if len(facts) == 0 {
-		wantError(t, err, api.KindUnsupported, "cut off")
+	if err != nil {
+		wantError(t, err, api.KindUnprocessable, "cut off")
 	}
 }

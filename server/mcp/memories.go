@@ -103,7 +103,7 @@ type searchMemoriesIn struct {
 	Model             string            `json:"model,omitempty"`
 	Scope             api.ScopeSelector `json:"scope,omitzero" jsonschema:"owner: {user_id?, agent_id?, session_id?, run_id?}; without user_id, only what belongs to no user"`
 	AllUsers          bool              `json:"all_users,omitempty" jsonschema:"instead of a user_id"`
-	Kind              api.MemoryKind    `json:"kind,omitempty" jsonschema:"semantic, episodic or procedural"`
+	Kind              api.MemoryKind    `json:"kind,omitempty" jsonschema:"semantic, episodic, procedural or message"`
 	Filter            *api.Filter       `json:"filter,omitempty"`
 	AsOf              api.Datetime      `json:"as_of,omitzero" jsonschema:"what was true at this time"`
 	IncludeSuperseded *bool             `json:"include_superseded,omitempty" jsonschema:"also replaced ones"`

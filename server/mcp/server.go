@@ -15,6 +15,7 @@
 package mcpserver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -28,6 +29,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/memory"
 )
 
 type (
@@ -45,6 +47,7 @@ type (
 // Options configure a Server.
 type Options struct {
 	Scheduler Scheduler         // nil: no tools for tasks and agents
+	Memories  *memory.Manager   // of the engine; nil: one that finds no facts
 	Tools     func(*sdk.Server) // adds more tools; nil: none
 	Version   string            // of this build; empty means api.Version
 	Logger    *slog.Logger      // nil means slog.Default()
@@ -53,6 +56,7 @@ type Options struct {
 // Server answers MCP requests. Its methods may be called concurrently.
 type Server struct {
 	engine     Engine
+	memories   *memory.Manager
 	tasks      Scheduler        // the default; see tasksOf
 	authorizer *auth.Authorizer // checks permissions, but not keys
 	sdk        *sdk.Server
@@ -66,6 +70,7 @@ To have work done, submit a task with submit_task. To work as an agent, call reg
 // New returns a server of e.
 func New(e Engine, o Options) *Server {
 	s := &Server{engine: e, tasks: o.Scheduler, authorizer: auth.New(auth.Keys{}, e), log: o.Logger}
+	s.memories = cmp.Or(o.Memories, memory.New(e, memory.Options{}))
 	if s.log == nil {
 		s.log = slog.Default()
 	}
@@ -146,7 +151,7 @@ func (s *Server) allTasksOf(ctx context.Context) Scheduler {
 
 // memoriesOf gives access to the memories of a collection, within the caller's permissions.
 func (s *Server) memoriesOf(ctx context.Context, collection string) backend.Memories {
-	return visitOf(ctx).caller.Memories(s.engine, collection)
+	return visitOf(ctx).caller.Memories(s.memories, collection)
 }
 
 // responseWithin is the time reserved for sending the response after a tool stops waiting.

@@ -293,6 +293,14 @@ func (t *transcript) memories() {
 	t.ok("Memories.Forget", of(m.Forget(ctx, "m", api.MemorySelector{IDs: []api.PointID{id(4)}, History: true})), "2")
 	t.ok("Memories.ForgetAll", of(m.ForgetAll(ctx, "m", api.MemorySelector{Scope: ada})), "1")
 
+	const may = api.Datetime(1_778_000_000_000_000)
+	said := api.Conversation{Scope: ada, Created: may, Messages: []api.Message{{Role: api.RoleUser, Name: "Ada", Content: "I keep bees."}}}
+	t.ok("Memories.Remember", of(m.Remember(ctx, "m", said)))
+	t.fails("Memories.Remember", of(m.Remember(ctx, "m", api.Conversation{Messages: []api.Message{{Role: "cat"}}})), api.KindUnprocessable)
+	t.ok("Memories.Recall", of(m.Recall(ctx, "m", api.RecallQuery{Scope: ada, Text: "bees", AsOf: may + 9})), "(2026-05-05) Ada: I keep bees.")
+	t.ok("Memories.Recall", of(m.Recall(ctx, "", api.RecallQuery{Scope: ada, Text: "bees"})))
+	t.fails("Memories.Recall", of(m.Recall(ctx, "m", api.RecallQuery{Tokens: 1})), api.KindUnprocessable)
+
 	t.fails("Collections.ChangeModel", of(t.Collections().ChangeModel(ctx, "m", api.ModelChange{Model: "absent"})), api.KindUnsupported)
 	t.ok("Collections.ChangeModel", of(t.Collections().ChangeModel(ctx, "m", api.ModelChange{Model: t.smallModel(), KeepVectors: true})))
 	t.ok("Collections.CancelModelChange", of(t.Collections().CancelModelChange(ctx, "m")))

@@ -146,7 +146,8 @@ var operations = map[string]operation{
 	"POST /collections/{name}/facet":                        {tag: tagSearch, summary: "Number of points for each value of a payload field", params: readParams, body: "Facet", result: "FacetHits"},
 
 	"PUT /collections/{name}/memories":          {tag: tagMemories, summary: "Store memories, optionally without duplicates", params: writeParams, body: "StoreMemories", result: "StoredMemories"},
-	"POST /collections/{name}/memories":         {tag: tagMemories, summary: "Store the facts of a conversation, found by a language model", params: "wait ordering timeout", body: "Conversation", result: "LearnedMemories"},
+	"POST /collections/{name}/memories":         {tag: tagMemories, summary: "Store the new messages of a conversation, and let a language model find its facts", params: "wait ordering timeout", body: "Conversation", result: "Remembered"},
+	"POST /collections/{name}/memories/recall":  {tag: tagMemories, summary: "Compose a text for a prompt from the memories that fit a question", params: readParams, body: "RecallQuery", result: "Recalled"},
 	"POST /collections/{name}/memories/search":  {tag: tagMemories, summary: "Search memories by meaning, words and dates; touch needs the permission write", params: readParams, body: "SearchMemories", result: "FoundMemories"},
 	"POST /collections/{name}/memories/list":    {tag: tagMemories, summary: "List memories, the newest first", params: readParams, body: "ListMemories", result: "MemoryPage"},
 	"POST /collections/{name}/memories/history": {tag: tagMemories, summary: "A memory with all that it has replaced and that have replaced it, the newest first", params: readParams, body: "MemoryID", result: "MemoryHistory"},

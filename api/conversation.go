@@ -1,0 +1,129 @@
+package api
+
+import (
+	"cmp"
+	"fmt"
+)
+
+// Limits and defaults of conversations and contexts.
+const (
+	DefaultMemoryCollection = "memories"
+	// LearningQueue has the tasks that find facts in conversations.
+	LearningQueue = "vectord.learning"
+
+	MaxConversationMessages = 10_000
+	MaxInstructionsBytes    = 8 << 10
+	MaxRememberWaitMillis   = 25_000
+
+	DefaultRecallTokens = 1_000
+	MinRecallTokens     = 50
+	MaxRecallTokens     = 32_000
+)
+
+// The roles of messages.
+const (
+	RoleUser      = "user"
+	RoleAssistant = "assistant"
+)
+
+// Conversation is a chat, or a part of it. It may repeat messages that were stored before.
+type Conversation struct {
+	Messages []Message // the oldest first
+	Scope    MemoryScope
+	Created  Datetime // of the messages that have no time; 0: now
+	TimeZone string   // of the speakers, see ParseTimeZone
+	// Instructions tell the language model what the application wants to have remembered.
+	Instructions string
+	// WaitMS is how long to wait for the facts, up to MaxRememberWaitMillis.
+	WaitMS int64
+}
+
+// Message is what somebody has said.
+type Message struct {
+	Role    string   `json:"role"`           // RoleUser or RoleAssistant
+	Name    string   `json:"name,omitempty"` // of the speaker
+	Content string   `json:"content"`
+	Created Datetime `json:"created_at,omitzero"`
+}
+
+// Check returns an error unless the conversation is valid. It may have no messages.
+func (c *Conversation) Check() error {
+	for i := range c.Messages {
+		m, field := &c.Messages[i], fmt.Sprintf("messages[%d].", i)
+		if m.Role != RoleUser && m.Role != RoleAssistant {
+			return Errorf(KindUnprocessable, "%srole: expected user or assistant, got %s", field, Excerpt(m.Role))
+		}
+		err := cmp.Or(CheckText(field+"name", m.Name, MaxMemoryScopeBytes),
+			CheckRange("size of "+field+"content", len(m.Content), 0, MaxDocumentBytes))
+		if err != nil {
+			return err
+		}
+	}
+	_, err := ParseTimeZone(c.TimeZone)
+	return cmp.Or(err, c.Scope.Check(), CheckRange("number of messages", len(c.Messages), 0, MaxConversationMessages),
+		CheckRange("size of instructions", len(c.Instructions), 0, MaxInstructionsBytes),
+		CheckRange("wait_ms", int(c.WaitMS), 0, MaxRememberWaitMillis))
+}
+
+// Remembered is the result of storing a Conversation.
+type Remembered struct {
+	Messages []PointID `json:"messages"` // the new ones, in order
+	// Tasks find the facts in these messages. There are none without a language model.
+	Tasks []TaskID `json:"tasks,omitempty"`
+	// Learning is TaskCompleted if all Tasks have completed, TaskFailed if one has ended otherwise,
+	// and TaskQueued until then. It is 0 without tasks.
+	Learning TaskStatus `json:"learning,omitzero"`
+}
+
+// RecallQuery asks for the context of a question.
+type RecallQuery struct {
+	Text string // the question; empty: the pinned memories and the newest facts
+	// Scope says who asks. The context covers that user's memories from all sessions, those of that
+	// agent, and those that belong to nobody. It has nothing of other users or other agents.
+	Scope MemoryScope
+	// OwnOnly leaves out the memories that belong to no user, if Scope names one.
+	OwnOnly   bool
+	Documents string // a collection whose passages count too; empty: none
+
+	Tokens   int      // the budget, from MinRecallTokens to MaxRecallTokens; 0: DefaultRecallTokens
+	MinScore *float64 // for all but pinned memories; nil: a third of the best score, and at least 0.1
+	AsOf     Datetime // as in MemoryQuery
+	TimeZone string   // of the dates in Text and in the result, see ParseTimeZone
+}
+
+// Check returns an error unless the query is valid.
+func (q *RecallQuery) Check() error {
+	if q.MinScore != nil && !finite(*q.MinScore) {
+		return Errorf(KindUnprocessable, "min_score: value %v invalid, must be finite", *q.MinScore)
+	}
+	if q.Text == "" && (q.Documents != "" || q.MinScore != nil) {
+		return Errorf(KindUnprocessable, "text: is needed for documents and min_score")
+	}
+	_, err := ParseTimeZone(q.TimeZone)
+	return cmp.Or(err, q.Scope.Check(), CheckRange("size of text", len(q.Text), 0, MaxDocumentBytes),
+		CheckRange("tokens", cmp.Or(q.Tokens, DefaultRecallTokens), MinRecallTokens, MaxRecallTokens))
+}
+
+// Recalled is a context: a text for a prompt, and what it was made of.
+type Recalled struct {
+	Text string `json:"text"` // empty if nothing fits
+	// Tokens is an estimate, because each model counts in its own way. It is a little too high for
+	// English and code, and up to a quarter too low for languages with long words, such as Finnish.
+	Tokens    int              `json:"tokens"`
+	Memories  []RecalledMemory `json:"memories"` // the pinned ones first, then the best
+	Documents []DocumentHit    `json:"documents,omitempty"`
+}
+
+// RecalledMemory is a memory in a context. Memory describes the fields.
+type RecalledMemory struct {
+	ID      PointID     `json:"id"`
+	Text    string      `json:"text"` // as in the context: on one line, and perhaps only an excerpt
+	Score   float64     `json:"score,omitempty"`
+	Kind    MemoryKind  `json:"kind"`
+	Scope   MemoryScope `json:"scope"`
+	Created Datetime    `json:"created_at,omitzero"`
+	Pinned  bool        `json:"pinned,omitempty"`
+	Role    string      `json:"role,omitempty"`
+	Speaker string      `json:"speaker,omitempty"`
+	Sources []PointID   `json:"sources,omitempty"`
+}

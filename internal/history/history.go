@@ -1,0 +1,151 @@
+// Package history reads what people and assistants have said from the message histories of agent
+// frameworks.
+//
+// It knows the JSON of OpenAI's chat and Responses APIs, Anthropic, Gemini, Google's ADK,
+// LangChain, Pydantic AI and Vercel's AI SDK. They all have a speaker and parts, under different
+// names, so one rule reads them. Reasoning, tool calls, their results and system prompts are
+// nobody's words.
+package history
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+)
+
+type object = map[string]any
+
+// Read returns the messages with a text among the items of a history. A plain string is a message
+// of the user. An item in an unknown form is an error, because it might hold somebody's words.
+func Read(items []json.RawMessage) (messages []api.Message, err error) {
+	for i, raw := range items {
+		var item any
+		if err := json.Unmarshal(raw, &item); err != nil {
+			return nil, api.Errorf(api.KindInvalid, "messages[%d]: %v", i, err)
+		}
+		m, known := read(item)
+		if !known {
+			return nil, api.Errorf(api.KindUnprocessable,
+				`messages[%d]: its form is unknown, expected one such as {"role": "user", "content": "…"}`, i)
+		}
+		if m.Content = strings.TrimSpace(m.Content); m.Content != "" {
+			messages = append(messages, m)
+		}
+	}
+	return messages, nil
+}
+
+func read(item any) (m api.Message, known bool) {
+	if text, ok := item.(string); ok {
+		return api.Message{Role: api.RoleUser, Content: text}, true
+	}
+	outer, _ := item.(object)
+	inner := unwrap(outer)
+	speaker := strings.ToLower(cmp.Or(textOf(inner["role"]), classOf(outer), textOf(outer["type"]), textOf(outer["kind"]), textOf(outer["role"])))
+	m.Role = roles[strings.TrimSuffix(strings.TrimSuffix(speaker, "chunk"), "message")]
+	if m.Role == "" {
+		return m, isSilent(speaker, outer)
+	}
+	m.Name = textOf(inner["name"])
+	if m.Created, known = timeOf(outer); !known {
+		return m, false
+	}
+	var texts []string
+	for _, key := range []string{"content", "content_blocks", "parts"} {
+		if texts, known = textsOf(inner[key]); len(texts) > 0 || !known {
+			m.Content = strings.Join(texts, "\n")
+			return m, known
+		}
+	}
+	return m, hasAny(inner, "content", "content_blocks", "parts", "tool_calls", "function_call", "refusal", "audio") || len(inner) == 1
+}
+
+var roles = map[string]string{
+	"user": api.RoleUser, "human": api.RoleUser, "request": api.RoleUser,
+	"assistant": api.RoleAssistant, "ai": api.RoleAssistant, "model": api.RoleAssistant, "response": api.RoleAssistant,
+}
+
+// isSilent reports whether an item is known to have nobody's words.
+func isSilent(speaker string, item object) bool {
+	if speaker == "" { // an event of the ADK that only changes the session's state
+		return hasAny(item, "invocationId", "invocation_id")
+	}
+	// The Responses API has a pair of types for each tool, and keeps adding tools.
+	return slices.ContainsFunc([]string{"system", "developer", "tool", "function", "reasoning", "compaction", "remove", "mcp_", "item_reference"},
+		func(prefix string) bool { return strings.HasPrefix(speaker, prefix) }) ||
+		strings.HasSuffix(speaker, "_call") || strings.HasSuffix(speaker, "_call_output")
+}
+
+// unwrap returns the object that has the parts of an item.
+func unwrap(item object) object {
+	for _, key := range []string{"kwargs", "data", "content"} {
+		if inner, ok := item[key].(object); ok {
+			return inner
+		}
+	}
+	return item
+}
+
+// classOf returns the class of an object that LangChain has serialized, such as HumanMessage.
+func classOf(item object) string {
+	if path, _ := item["id"].([]any); len(path) > 0 {
+		return textOf(path[len(path)-1])
+	}
+	return ""
+}
+
+// timeOf returns the time of an item, or 0 if it has none. ok is false if it cannot be read.
+func timeOf(item object) (t api.Datetime, ok bool) {
+	const secondsMax = 1e11 // larger numbers are milliseconds; as such, this one is in 1973
+	for _, key := range []string{"created_at", "createdAt", "timestamp"} {
+		switch value := item[key].(type) {
+		case string:
+			return api.ParseDatetime(value)
+		case float64:
+			if value < secondsMax {
+				value *= 1000
+			}
+			return api.Datetime(value * 1000), value >= 0 && value < 1000*secondsMax
+		}
+	}
+	return 0, true
+}
+
+// textsOf returns the texts in the content of a message: a string, a list of parts, or null.
+func textsOf(content any) (texts []string, known bool) {
+	if text, ok := content.(string); ok {
+		content = []any{text}
+	}
+	parts, known := content.([]any)
+	afterTool := false
+	for _, item := range parts {
+		part, _ := item.(object)
+		switch kind := cmp.Or(textOf(part["type"]), textOf(part["part_kind"])); {
+		case part == nil:
+			texts = append(texts, textOf(item))
+		case part["thought"] == true:
+		case kind == "tool-return":
+			// Pydantic AI sends further content of a tool as a prompt. But it also merges a real prompt
+			// into the message that confirms a structured output.
+			afterTool = afterTool || !strings.HasPrefix(textOf(part["tool_name"]), "final_result")
+		case part["part_kind"] == "text" || kind == "user-prompt" && !afterTool:
+			inner, _ := textsOf(part["content"])
+			texts = append(texts, inner...)
+		case kind == "" || kind == "text" || kind == "input_text" || kind == "output_text":
+			texts = append(texts, textOf(part["text"]))
+		}
+	}
+	return slices.DeleteFunc(texts, func(text string) bool { return text == "" }), known || content == nil
+}
+
+func textOf(value any) string {
+	text, _ := value.(string)
+	return text
+}
+
+func hasAny(item object, keys ...string) bool {
+	return slices.ContainsFunc(keys, func(key string) bool { _, ok := item[key]; return ok })
+}

@@ -1,0 +1,73 @@
+package history
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+// TestFrameworks reads histories that the real libraries have written.
+func TestFrameworks(t *testing.T) {
+	data, err := os.ReadFile("testdata/histories.json")
+	testutil.Must(t, err)
+	var all map[string]struct {
+		Messages []json.RawMessage
+		Said     [][2]string
+	}
+	testutil.Must(t, json.Unmarshal(data, &all))
+	for name, h := range all {
+		messages, err := Read(h.Messages)
+		var said [][2]string
+		for _, m := range messages {
+			for text := range strings.SplitSeq(m.Content, "\n") {
+				said = append(said, [2]string{m.Role, text})
+			}
+			if timed := strings.HasPrefix(name, "ADK") || strings.HasPrefix(name, "Pydantic"); timed != strings.HasPrefix(m.Created.String(), "2026-12-") {
+				t.Errorf("%s: the time is %s", name, m.Created)
+			}
+		}
+		if err != nil || !slices.Equal(said, h.Said) {
+			t.Errorf("%s: got %q, %v, want %q", name, said, err, h.Said)
+		}
+	}
+}
+
+func TestForms(t *testing.T) {
+	f := func(item, want string) {
+		t.Helper()
+		messages, err := Read([]json.RawMessage{[]byte(item)})
+		got := fmt.Sprint(messages)
+		if err != nil {
+			got = api.KindOf(err).String()
+		}
+		if got != want {
+			t.Errorf("%s: got %s, want %s", item, got, want)
+		}
+	}
+	f(`"Hi"`, "[{user  Hi 1970-01-01T00:00:00Z}]")
+	f(`{"role":"user","name":"Ada","content":"Hi","createdAt":1700000000000}`, "[{user Ada Hi 2023-11-14T22:13:20Z}]")
+	f(`{"role":"assistant","tool_calls":[]}`, "[]")
+	f(`{"type":"web_search_call"}`, "[]")
+	for _, unknown := range []string{`null`, `7`, `{}`, `{"content":"Hi"}`, `{"role":"usr","content":"Hi"}`, `{"role":"user","text":"Hi"}`,
+		`{"role":"user","content":7}`, `{"role":"user","content":{"type":"text","text":"Hi"}}`, `{"role":"user","content":"Hi","created_at":"noon"}`} {
+		f(unknown, "unprocessable")
+	}
+}
+
+func FuzzRead(f *testing.F) {
+	f.Add(`{"kind":"request","timestamp":1.5,"parts":[{"part_kind":"user-prompt","content":["a",{}]}]}`)
+	f.Fuzz(func(t *testing.T, item string) {
+		messages, _ := Read([]json.RawMessage{[]byte(item)})
+		for _, m := range messages {
+			if _, err := json.Marshal(m); err != nil || m.Role == "" || m.Content == "" {
+				t.Fatalf("got %+v, %v", m, err)
+			}
+		}
+	})
+}

@@ -1,0 +1,71 @@
+package rest
+
+import (
+	"cmp"
+	"encoding/json"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/history"
+)
+
+// defaultRememberWaitMillis lets a person with curl see the facts of a conversation at once.
+// Programs should not wait, so the clients always send wait_ms.
+const defaultRememberWaitMillis = 10_000
+
+type conversationJSON[M any] struct {
+	Messages     []M               `json:"messages"`
+	Scope        api.ScopeSelector `json:"scope,omitzero"`
+	Created      zonedTime         `json:"created_at,omitzero"`
+	TimeZone     string            `json:"time_zone,omitempty"`
+	Instructions string            `json:"instructions,omitempty"`
+	WaitMS       *int64            `json:"wait_ms,omitzero"`
+}
+
+// ReadConversation reads the body of POST memories.
+func ReadConversation(body []byte) (c api.Conversation, err error) {
+	var b conversationJSON[json.RawMessage]
+	if err := decodeOwn(body, &b); err != nil {
+		return c, err
+	}
+	if b.Messages == nil {
+		return c, missing("messages")
+	}
+	c = api.Conversation{Scope: b.Scope.Scope(), Created: b.Created.Datetime, TimeZone: cmp.Or(b.TimeZone, b.Created.zone),
+		Instructions: b.Instructions, WaitMS: *cmp.Or(b.WaitMS, new(int64(defaultRememberWaitMillis)))}
+	c.Messages, err = history.Read(b.Messages)
+	return c, err
+}
+
+// MarshalConversation is the reverse of ReadConversation.
+func MarshalConversation(c *api.Conversation) ([]byte, error) {
+	return Marshal(&conversationJSON[api.Message]{c.Messages, api.SelectScope(c.Scope), zonedTime{Datetime: c.Created},
+		c.TimeZone, c.Instructions, &c.WaitMS})
+}
+
+type recallQueryJSON struct {
+	Text      string            `json:"text,omitempty"`
+	Scope     api.ScopeSelector `json:"scope,omitzero"`
+	OwnOnly   bool              `json:"own_only,omitempty"`
+	Documents string            `json:"documents,omitempty"`
+	Tokens    *int              `json:"tokens,omitzero"`
+	MinScore  *float64          `json:"min_score,omitzero"`
+	AsOf      zonedTime         `json:"as_of,omitzero"`
+	TimeZone  string            `json:"time_zone,omitempty"`
+}
+
+// ReadRecallQuery reads the body of POST memories/recall.
+func ReadRecallQuery(body []byte) (q api.RecallQuery, err error) {
+	var b recallQueryJSON
+	if err := decodeOwn(body, &b); err != nil {
+		return q, err
+	}
+	q = api.RecallQuery{Text: b.Text, Scope: b.Scope.Scope(), OwnOnly: b.OwnOnly, Documents: b.Documents, MinScore: b.MinScore,
+		Tokens: *cmp.Or(b.Tokens, new(api.DefaultRecallTokens)), AsOf: b.AsOf.Datetime, TimeZone: cmp.Or(b.TimeZone, b.AsOf.zone)}
+	return q, api.CheckRange("tokens", q.Tokens, api.MinRecallTokens, api.MaxRecallTokens) // 0 is no default here
+}
+
+// MarshalRecallQuery is the reverse of ReadRecallQuery.
+func MarshalRecallQuery(q *api.RecallQuery) ([]byte, error) {
+	return Marshal(&recallQueryJSON{q.Text, api.SelectScope(q.Scope), q.OwnOnly, q.Documents, new(cmp.Or(q.Tokens, api.DefaultRecallTokens)),
+		q.MinScore, zonedTime{Datetime: q.AsOf}, q.TimeZone})
+}

@@ -1,0 +1,189 @@
+package memory
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/models/llm"
+)
+
+// This file asks the model for facts, and checks what it answers.
+
+const (
+	earlierMessages = 2   // that explain a part of a conversation
+	shownBytesMax   = 400 // of each of them, and of a known memory
+	knownPerMessage = 10
+	knownMax        = 30
+	factBytesMax    = 1_000
+	// A fact may only replace one of the replaceableMax known memories that it resembles most.
+	replaceableMax = 3
+)
+
+// findFacts returns the memories that the messages of a job teach.
+func (m *Manager) findFacts(ctx context.Context, j *job, messages []api.Memory) (facts []api.Memory, err error) {
+	zone, err := api.ParseTimeZone(j.TimeZone)
+	if err != nil || len(messages) == 0 {
+		return nil, err
+	}
+	earlier, err := m.earlier(ctx, j, messages[0].Created)
+	if err != nil {
+		return nil, err
+	}
+	for rest := splitLong(messages); len(rest) > 0; {
+		part := rest[:learnedPart.of(rest)]
+		rest = rest[len(part):]
+		known, err := m.known(ctx, j, part)
+		if err != nil {
+			return nil, err
+		}
+		excerpt := llm.Excerpt{Messages: said(part), Earlier: said(earlier), Zone: zone, Instructions: j.Instructions}
+		for i := range known {
+			excerpt.Known = append(excerpt.Known, clip(known[i].Text, shownBytesMax))
+		}
+		found, err := m.o.Finder.Facts(ctx, &excerpt)
+		if err != nil {
+			return nil, err
+		}
+		for i := range found {
+			fact, ok := checked(&found[i], j, part, slices.Concat(known, facts))
+			if !ok {
+				continue
+			}
+			if at := found[i].Replaces; at >= 0 && !replaced(facts, known[at].ID) {
+				if err := m.replace(ctx, j, &fact, &known[at], known); err != nil {
+					return nil, err
+				}
+			}
+			facts = append(facts, fact)
+		}
+	}
+	return facts[:min(len(facts), api.MaxMemories)], nil
+}
+
+// splitLong returns the messages, with several pieces for each that is too long for the model.
+func splitLong(messages []api.Memory) (pieces []api.Memory) {
+	for _, m := range messages {
+		for rest := m.Text; rest != ""; rest = rest[len(m.Text):] {
+			m.Text = clip(rest, learnedPart.bytes)
+			pieces = append(pieces, m)
+		}
+	}
+	return pieces
+}
+
+func said(messages []api.Memory) []api.Message {
+	out := make([]api.Message, len(messages))
+	for i := range messages {
+		m := &messages[i]
+		out[i] = api.Message{Role: m.Role, Name: m.Speaker, Content: m.Text, Created: m.Created}
+	}
+	return out
+}
+
+// earlier returns the ends of the last messages before a time, so that the model knows what a "yes"
+// answers.
+func (m *Manager) earlier(ctx context.Context, j *job, before api.Datetime) ([]api.Memory, error) {
+	filter := &api.Filter{Must: []api.Condition{{Field: &api.FieldCondition{Key: "created_at", Datetime: &api.DatetimeRange{LT: &before}}}}}
+	for _, key := range j.Scope.Keys() {
+		filter.Must = append(filter.Must, exactly(key.Path, key.Value))
+	}
+	page, err := m.ListMemories(ctx, j.Collection, api.MemoryList{Scope: j.Scope, Kind: api.MemoryMessage, Filter: filter,
+		Limit: earlierMessages, Select: api.Selection{Payload: true}})
+	messages := backend.DecodeMemories(page.Memories)
+	for i := range messages {
+		text := messages[i].Text
+		messages[i].Text = strings.ToValidUTF8(text[max(0, len(text)-shownBytesMax):], "")
+	}
+	slices.Reverse(messages)
+	return messages, err
+}
+
+// known returns the owner's memories from all sessions that fit the messages best, the oldest
+// first.
+func (m *Manager) known(ctx context.Context, j *job, messages []api.Memory) ([]api.Memory, error) {
+	// A memory is still found if its successor begins in the future.
+	filter := &api.Filter{Must: []api.Condition{{IsEmpty: "superseded_by"}, exactly("scope.agent_id", j.Owner.AgentID)},
+		MustNot: []api.Condition{isMessage}}
+	if j.Owner.UserID == "" && j.Owner.AgentID == "" { // other sessions may be other people's
+		filter.Must = append(filter.Must, exactly("scope.session_id", j.Owner.SessionID), exactly("scope.run_id", j.Owner.RunID))
+	}
+	var hits [][]api.MemoryHit
+	for i := range messages {
+		found, err := m.search(ctx, j, messages[i].Text, filter, knownPerMessage)
+		if err != nil {
+			return nil, err
+		}
+		hits = append(hits, found)
+	}
+	var known []api.Memory
+	for rank := range knownPerMessage { // so that each message gets its best ones
+		for _, found := range hits {
+			if rank < len(found) && len(known) < knownMax && !slices.Contains(idsOf(known), *found[rank].ID) {
+				known = append(known, found[rank].Memory)
+			}
+		}
+	}
+	slices.SortFunc(known, func(a, b api.Memory) int { return cmp.Or(a.Created.Compare(b.Created), a.ID.Compare(*b.ID)) })
+	return known, nil
+}
+
+func (m *Manager) search(ctx context.Context, j *job, text string, filter *api.Filter, limit int) ([]api.MemoryHit, error) {
+	if !hasWord(text) {
+		return nil, nil
+	}
+	hits, err := m.SearchMemories(ctx, j.Collection, api.MemoryQuery{Text: text, Scope: j.Owner, Filter: filter, Limit: limit,
+		TimeZone: j.TimeZone, Select: api.Selection{Payload: true}})
+	return backend.DecodeHits(hits, ""), err
+}
+
+// checked returns the memory for a fact. ok is false if the fact has no words, repeats a memory, or
+// has nothing to do with the messages.
+func checked(f *llm.Fact, j *job, messages, have []api.Memory) (fact api.Memory, ok bool) {
+	words := wordsOf(f.Text)
+	repeats := func(m api.Memory) bool { return slices.Equal(wordsOf(m.Text), words) }
+	if len(words) == 0 || len(f.Text) > factBytesMax || slices.ContainsFunc(have, repeats) {
+		return fact, false
+	}
+	// Small models make up the numbers of messages, so shared words count first.
+	shared := make([]int, len(messages))
+	for i := range messages {
+		shared[i] = sharedStems(words, messages[i].Text)
+	}
+	best := slices.Max(shared)
+	sources := slices.Clone(f.Sources)
+	if best > 0 && !slices.ContainsFunc(sources, func(i int) bool { return 2*shared[i] > best }) {
+		sources = []int{slices.Index(shared, best)}
+	}
+	if best == 0 {
+		f.Replaces = -1 // a translation may be right, but an invention must not cost a memory
+	}
+	fact = api.Memory{Text: f.Text, Kind: f.Kind, Scope: j.Owner, Author: j.Author}
+	for _, i := range sources {
+		fact.Sources, fact.Created = append(fact.Sources, *messages[i].ID), messages[i].Created
+	}
+	fact.Sources = slices.Compact(fact.Sources)
+	return fact, len(sources) > 0
+}
+
+func replaced(facts []api.Memory, id *api.PointID) bool {
+	return slices.ContainsFunc(facts, func(f api.Memory) bool { return f.Supersedes != nil && *f.Supersedes == *id })
+}
+
+// replace lets a fact supersede the memory that it contradicts according to the model. A pinned
+// memory stays, and so does one about something else. If the memory is newer, as after the import
+// of an old conversation, it is the fact that has ended.
+func (m *Manager) replace(ctx context.Context, j *job, fact, old *api.Memory, known []api.Memory) error {
+	similar, err := m.search(ctx, j, fact.Text, &api.Filter{Must: []api.Condition{{HasID: new(idsOf(known))}}}, replaceableMax)
+	switch {
+	case old.Pinned || !slices.ContainsFunc(similar, func(h api.MemoryHit) bool { return *h.ID == *old.ID }):
+	case old.Created > fact.Created:
+		fact.ValidTo = old.Created
+	default:
+		fact.Supersedes, fact.Scope = old.ID, old.Scope
+	}
+	return err
+}

@@ -1,0 +1,106 @@
+// Package memory turns conversations into memories, and memories into the context for a prompt.
+//
+// Messages are memories of their own kind, so they need no language model. If there is one, each
+// part of a conversation is stored in one commit with a task. The leader works on these tasks, and
+// stores the facts of each in the commit that completes it. So a crash neither loses nor repeats a
+// fact. A task has only the ids of its messages, so their texts are in one place.
+//
+// This package is not a stable API: it may change in any release.
+package memory
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/models/llm"
+)
+
+// Engine has the collections.
+type Engine interface {
+	backend.Collections
+	backend.Memories
+	Retrieve(ctx context.Context, collection string, r api.RetrieveRequest) ([]api.Record, error)
+	SearchDocuments(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error)
+}
+
+// Tasks is the scheduler whose completions write to the Engine.
+type Tasks interface {
+	backend.Scheduler
+	EndLeases(ctx context.Context, agentID, reason string) error
+	SubmitWithMemories(ctx context.Context, queue string, task api.NewTask, m api.MemoryEffects) (api.TaskID, error)
+	AwaitWrites(ctx context.Context, id api.TaskID) bool
+}
+
+// Finder is a language model.
+type Finder interface {
+	Facts(ctx context.Context, e *llm.Excerpt) ([]llm.Fact, error)
+}
+
+// Options configure a Manager.
+type Options struct {
+	Tasks  Tasks            // nil: there are none, and Finder must be nil
+	Finder Finder           // nil: conversations are only stored
+	Now    func() time.Time // nil: time.Now
+	Logger *slog.Logger     // nil: slog.Default()
+}
+
+// Manager is an Engine that also knows conversations. Its methods are safe for concurrent use. In a
+// cluster, call those that write on the leader.
+type Manager struct {
+	Engine
+	o Options
+
+	owners keyedMutex // held while Remember decides which messages are new, and stores them
+	// forgetting keeps a task from storing facts about messages that are deleted meanwhile. Each
+	// deletion holds one permit. A task holds all while it checks its messages and completes.
+	forgetting *semaphore.Weighted
+	running    running
+}
+
+const forgettingPermits = 1 << 20
+
+// New returns a Manager. With a Finder, the caller must call Learn whenever its node leads.
+func New(e Engine, o Options) *Manager {
+	o.Logger = cmp.Or(o.Logger, slog.Default())
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+	return &Manager{Engine: e, o: o, forgetting: semaphore.NewWeighted(forgettingPermits)}
+}
+
+// ensureCollection creates a missing collection for the server's default model.
+func (m *Manager) ensureCollection(ctx context.Context, name string) error {
+	if m.CollectionExists(name) {
+		return nil
+	}
+	for _, model := range m.TextModels() {
+		if model.Default && model.Size > 0 {
+			err := m.CreateCollection(ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
+			if err != nil && m.CollectionExists(name) { // another request was faster
+				return nil
+			}
+			return err
+		}
+	}
+	return api.Errorf(api.KindUnsupported, "collection %q does not exist, and the server has no model for texts", name)
+}
+
+func equals(key, value string) api.Condition {
+	return api.Condition{Field: &api.FieldCondition{Key: key, Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarString, String: value}}}}
+}
+
+// exactly returns the condition that a key has a value, or none if the value is empty.
+func exactly(key, value string) api.Condition {
+	if value == "" {
+		return api.Condition{IsEmpty: key}
+	}
+	return equals(key, value)
+}
+
+var isMessage = equals("kind", string(api.MemoryMessage))

@@ -1,0 +1,349 @@
+package memory_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/memory"
+	"github.com/vectord/vectord/models/embedding"
+	"github.com/vectord/vectord/models/llm"
+	"github.com/vectord/vectord/node"
+	"github.com/vectord/vectord/storage"
+	"github.com/vectord/vectord/storage/storagetest"
+)
+
+var ada = api.MemoryScope{UserID: "ada"}
+
+// model stands in for a language model.
+type model func(context.Context, *llm.Excerpt) ([]llm.Fact, error)
+
+func (m model) Facts(ctx context.Context, e *llm.Excerpt) ([]llm.Fact, error) { return m(ctx, e) }
+
+// fixture is a node with the collection c, whose model needs no download.
+type fixture struct {
+	*memory.Manager
+	t    *testing.T
+	node *node.Node
+}
+
+func open(t *testing.T, disk storage.FS, finder memory.Finder) *fixture {
+	n, err := node.Open(node.Config{DataDir: "data", FS: disk, Finder: finder, Logger: slog.New(slog.DiscardHandler)})
+	testutil.Must(t, err)
+	if !n.Engine().CollectionExists("c") {
+		testutil.Must(t, n.Engine().CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(embedding.StaticDim, api.Cosine)))
+	}
+	return &fixture{n.Memories(), t, n}
+}
+
+func start(t *testing.T, finder memory.Finder) *fixture {
+	f := open(t, storagetest.NewCrashFS(nil), finder)
+	t.Cleanup(func() { testutil.Must(t, f.node.Close()) })
+	return f
+}
+
+// chat returns messages of the user and the assistant in turn.
+func chat(texts ...string) (messages []api.Message) {
+	for i, text := range texts {
+		messages = append(messages, api.Message{Role: []string{api.RoleUser, api.RoleAssistant}[i%2], Content: text})
+	}
+	return messages
+}
+
+func (f *fixture) remember(c api.Conversation) api.Remembered {
+	f.t.Helper()
+	r, err := f.Remember(f.t.Context(), "c", c, memory.Caller{})
+	testutil.Must(f.t, err)
+	return r
+}
+
+// learn is like remember, and waits for the facts.
+func (f *fixture) learn(c api.Conversation) api.Remembered {
+	f.t.Helper()
+	r := f.remember(c)
+	for r.Learning == api.TaskQueued {
+		f.AwaitFacts(f.t.Context(), &r, api.MaxRememberWaitMillis)
+	}
+	return r
+}
+
+func (f *fixture) store(memories ...api.Memory) {
+	f.t.Helper()
+	_, err := f.StoreMemories(f.t.Context(), "c", memories, nil, api.WriteOptions{})
+	testutil.Must(f.t, err)
+}
+
+// list returns the current memories of all users, the oldest first.
+func (f *fixture) list(kind api.MemoryKind) []api.Memory {
+	f.t.Helper()
+	page, err := f.ListMemories(f.t.Context(), "c", api.MemoryList{AllUsers: true, Kind: kind, Limit: api.MaxMemories, Select: api.Selection{Payload: true}})
+	testutil.Must(f.t, err)
+	slices.Reverse(page.Memories)
+	return backend.DecodeMemories(page.Memories)
+}
+
+func (f *fixture) want(kind api.MemoryKind, want string) {
+	f.t.Helper()
+	var texts []string
+	for _, m := range f.list(kind) {
+		texts = append(texts, m.Text)
+	}
+	if got := strings.Join(texts, " "); got != want {
+		f.t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func day(s string) api.Datetime {
+	d, _ := api.ParseDatetime(s)
+	return d
+}
+
+func TestEachMessageIsStoredOnce(t *testing.T) {
+	all := chat("one", "ok", "yes", "ok", "yes", "ok", "two", "fine")
+	f := func(name string, windows ...[2]int) {
+		t.Run(name, func(t *testing.T) {
+			f := start(t, nil)
+			for _, w := range windows {
+				f.remember(api.Conversation{Scope: ada, Messages: all[w[0]:w[1]]})
+			}
+			f.want(api.MemoryMessage, "one ok yes ok yes ok two fine")
+		})
+	}
+	f("growing", [2]int{0, 1}, [2]int{0, 2}, [2]int{0, 5}, [2]int{0, 8}, [2]int{0, 8})
+	f("sliding", [2]int{0, 6}, [2]int{2, 7}, [2]int{4, 8}, [2]int{6, 8})
+	f("new turns, and then all", [2]int{0, 6}, [2]int{6, 8}, [2]int{0, 8})
+}
+
+func TestTurnIsSaidAgain(t *testing.T) {
+	f := start(t, nil)
+	for _, when := range []string{"2026-03-01T08:00:00Z", "2026-03-01T08:50:00Z", "2026-03-02T08:00:00Z", "2026-03-02T08:01:00Z"} {
+		f.remember(api.Conversation{Scope: ada, Created: day(when), Messages: chat("pill", "ok")})
+		f.remember(api.Conversation{Scope: ada, Created: day(when) + 9, Messages: chat("one", "two", "three")})
+	}
+	f.want(api.MemoryMessage, "pill ok one two three pill ok")
+}
+
+// TestOverlappingCalls also checks that the model reads each message once, and in order.
+func TestOverlappingCalls(t *testing.T) {
+	var read []string // the tasks of one user never run at once
+	f := start(t, model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
+		for _, m := range e.Messages {
+			read = append(read, m.Content)
+		}
+		return nil, nil
+	}))
+	texts := strings.Fields("one two three four five six seven eight")
+	var calls sync.WaitGroup
+	for n := range texts {
+		calls.Go(func() { f.learn(api.Conversation{Scope: ada, Messages: chat(texts[:n+1]...)}) })
+	}
+	calls.Wait()
+	f.want(api.MemoryMessage, strings.Join(texts, " "))
+	if !slices.Equal(read, texts) {
+		t.Errorf("the model has read %q", read)
+	}
+}
+
+func TestAnswersOfTheModel(t *testing.T) {
+	const known = "Ada is allergic to peanuts. Ada lives in Paris."
+	check := func(fact, replaces, said, when, want string) {
+		t.Helper()
+		f := start(t, model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
+			return []llm.Fact{{Text: fact, Replaces: slices.Index(e.Known, replaces)}}, nil
+		}))
+		f.store(api.Memory{Text: "Ada is allergic to peanuts.", Scope: ada, Pinned: true, Created: day("2026-01-01")},
+			api.Memory{Text: "Ada lives in Paris.", Scope: api.MemoryScope{UserID: "ada", SessionID: "old"}, Created: day("2026-02-01")})
+		r := f.learn(api.Conversation{Scope: api.MemoryScope{UserID: "ada", SessionID: "new"}, Messages: chat("Hello", "Hi", said), Created: day(when)})
+		f.want("", want)
+		if facts := f.list(""); want != known && !slices.Equal(facts[len(facts)-1].Sources, r.Messages[2:]) {
+			t.Errorf("%q has the sources %v, want %v", fact, facts[len(facts)-1].Sources, r.Messages[2:])
+		}
+	}
+	check("Ada lives in Berlin.", "Ada lives in Paris.", "I moved to Berlin.", "2026-03-01", "Ada is allergic to peanuts. Ada lives in Berlin.")
+	check("Ada lives in Berlin.", "Ada lives in Paris.", "I moved to Berlin.", "2020-03-01", known)
+	check("Ada lives in Berlin.", "Ada lives in Paris.", "Thanks!", "2026-03-01", known)
+	check("ada lives in paris", "Ada lives in Paris.", "I am in Paris.", "2026-03-01", known)
+	check("…", "Ada lives in Paris.", "I moved to Berlin.", "2026-03-01", known)
+	check("Ada likes peanuts.", "Ada is allergic to peanuts.", "Peanuts are nice.", "2026-03-01", known+" Ada likes peanuts.")
+}
+
+func TestLongChat(t *testing.T) {
+	read := 0
+	f := start(t, model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
+		bytes := 0
+		for _, m := range e.Messages {
+			bytes += len(m.Content)
+		}
+		read += bytes
+		if bytes > 6000 || !slices.Equal(e.Known, []string{"Ada keeps bees."}) {
+			t.Errorf("the model got %d bytes, and knows %q", bytes, e.Known)
+		}
+		return nil, nil
+	}))
+	f.store(api.Memory{Text: "Ada keeps bees.", Scope: ada}, api.Memory{Text: "Bob keeps bees.", Scope: api.MemoryScope{UserID: "bob"}},
+		api.Memory{Text: "Ada sells honey.", Scope: api.MemoryScope{UserID: "ada", AgentID: "shop"}})
+	texts := append(slices.Repeat([]string{strings.Repeat("bee ", 200) + "!"}, 20), strings.Repeat("hive ", 4000)+"!")
+	if r := f.learn(api.Conversation{Scope: ada, Messages: chat(texts...)}); read != len(strings.Join(texts, "")) || len(r.Tasks) < 3 {
+		t.Errorf("the model has read %d bytes in %d tasks", read, len(r.Tasks))
+	}
+}
+
+func TestForgettingEndsPendingWork(t *testing.T) {
+	for name, byID := range map[string]bool{"user": false, "message": true} {
+		t.Run(name, func(t *testing.T) {
+			reading, goOn := make(chan struct{}, 9), make(chan struct{})
+			f := start(t, model(func(ctx context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
+				reading <- struct{}{}
+				select {
+				case <-goOn:
+				case <-ctx.Done(): // the answer was on its way
+				}
+				return []llm.Fact{{Text: e.Messages[0].Content, Replaces: -1}}, nil
+			}))
+			first := f.remember(api.Conversation{Scope: ada, Messages: chat("I have diabetes.")})
+			second := f.remember(api.Conversation{Scope: ada, Messages: chat("I take insulin.")})
+			testutil.Receive(t, "the model", reading)
+			selector := api.MemorySelector{Scope: ada}
+			if byID {
+				selector.IDs = append(first.Messages, second.Messages...)
+			}
+			_, err := f.ForgetMemories(t.Context(), "c", selector)
+			testutil.Must(t, err)
+			if n, err := f.node.Tasks().CountTasks(api.TaskScroll{Queue: api.LearningQueue}); !byID && (n != 0 || err != nil) {
+				t.Errorf("%d tasks are left, %v", n, err)
+			}
+			close(goOn)
+			f.learn(api.Conversation{Scope: ada, Messages: chat("I am new here.")})
+			f.want("", "I am new here.")
+		})
+	}
+}
+
+// TestPowerCuts stores 200 conversations while the model fails and the power goes off. The caller
+// repeats the conversations whose responses it may have lost.
+func TestPowerCuts(t *testing.T) {
+	const conversations, users, perLife = 200, 7, 40
+	var mu sync.Mutex // guards calls
+	calls := 0
+	finder := model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if calls++; calls%4 == 0 {
+			return nil, api.Errorf(api.KindOverloaded, "busy")
+		}
+		// No two answers are equal, so only the commit keeps a fact from being stored twice.
+		return []llm.Fact{{Text: fmt.Sprint(e.Messages[0].Content, " call ", calls), Replaces: -1}}, nil
+	})
+	disk := storagetest.NewCrashFS(nil)
+	f := open(t, disk, finder)
+	for i := range conversations {
+		c := api.Conversation{Scope: api.MemoryScope{UserID: fmt.Sprint(i % users)}, Messages: chat(fmt.Sprint("note ", i), "Noted.")}
+		if i%perLife == perLife-1 {
+			var after *storagetest.CrashFS
+			var cut sync.WaitGroup
+			cut.Go(func() { after = disk.Crash(50, uint64(i)) })
+			f.remember(c)
+			cut.Wait()
+			testutil.Must(t, f.node.Close())
+			disk, f = after, open(t, after, finder)
+		}
+		f.remember(c)
+		if i == 0 {
+			queue, err := f.node.Tasks().Queue(api.LearningQueue)
+			queue.Config.Backoff = api.Backoff{InitialMS: 1, Factor: 1, MaxMS: 1}
+			testutil.Must(t, cmp.Or(err, f.node.Tasks().PutQueue(t.Context(), api.LearningQueue, queue.Config)))
+		}
+	}
+	defer f.node.Close()
+	testutil.Eventually(t, "the tasks", func() bool {
+		n, _ := f.node.Tasks().CountTasks(api.TaskScroll{Queue: api.LearningQueue, Status: []api.TaskStatus{api.TaskCompleted}})
+		return n >= conversations
+	})
+	facts, lastCall := f.list(""), map[string]int{}
+	if messages := f.list(api.MemoryMessage); len(messages) != 2*conversations || len(facts) != conversations {
+		t.Fatalf("%d messages and %d facts", len(messages), len(facts))
+	}
+	for i, fact := range facts {
+		var note, call int
+		if _, err := fmt.Sscanf(fact.Text, "note %d call %d", &note, &call); err != nil || note != i || call < lastCall[fact.Scope.UserID] {
+			t.Fatalf("fact %d is %q, after the user's call %d", i, fact.Text, lastCall[fact.Scope.UserID])
+		}
+		lastCall[fact.Scope.UserID] = call
+	}
+}
+
+func (f *fixture) recall(q api.RecallQuery) api.Recalled {
+	f.t.Helper()
+	r, err := f.Recall(f.t.Context(), f.Manager, "c", q)
+	testutil.Must(f.t, err)
+	return r
+}
+
+func TestContext(t *testing.T) {
+	f := start(t, nil)
+	said := f.remember(api.Conversation{Scope: ada, Created: day("2026-03-02T01:00:00Z"),
+		Messages: chat("I love green tea.", "Green tea needs\ncool water.", "Which tea do I love?")})
+	f.store(api.Memory{Text: "Ada loves green tea.", Scope: ada, Created: day("2026-03-02T12:00:00Z"), Sources: said.Messages[:1]},
+		api.Memory{Text: "ada loves green tea", Scope: api.MemoryScope{UserID: "ada", SessionID: "s"}, Created: day("2026-03-02T12:00:00Z"), Sources: said.Messages[:1]},
+		api.Memory{Text: "Call her Countess.", Scope: ada, Pinned: true, Created: day("2026-01-01T12:00:00Z")},
+		api.Memory{Text: "Deployments run on Fridays.", Scope: ada, Created: day("2026-01-02T12:00:00Z")})
+	got := f.recall(api.RecallQuery{Text: "Which tea do I love?", Scope: ada, AsOf: day("2026-03-05T02:00:00Z"), TimeZone: "America/New_York"})
+	const want = `today is wednesday, 2026-03-04.
+known facts:
+- (2026-01-01) call her countess.
+- (2026-03-02) ada loves green tea
+from earlier conversations:
+- (2026-03-01) assistant: green tea needs cool water.
+`
+	if strings.Replace(strings.ToLower(got.Text), "tea.\n", "tea\n", 1) != want || len(got.Memories) != 3 {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestWhoseMemories(t *testing.T) {
+	f := start(t, nil)
+	for text, scope := range map[string]api.MemoryScope{"ada": ada, "ada+shop": {UserID: "ada", AgentID: "shop"}, "ada+bank": {UserID: "ada", AgentID: "bank"},
+		"ada+old": {UserID: "ada", SessionID: "old"}, "bob": {UserID: "bob"}, "shop": {AgentID: "shop"}, "bank": {AgentID: "bank"}, "all": {}, "guest": {SessionID: "guest"}} {
+		f.store(api.Memory{Text: "tea " + text, Scope: scope})
+	}
+	f.remember(api.Conversation{Messages: chat("tea anonymous")})
+	check := func(q api.RecallQuery, want string) {
+		t.Helper()
+		q.Text, q.MinScore = "tea", new(-1.0)
+		var got []string
+		for _, m := range f.recall(q).Memories {
+			got = append(got, strings.TrimPrefix(m.Text, "tea "))
+		}
+		slices.Sort(got)
+		if strings.Join(got, " ") != want {
+			t.Errorf("%+v: got %q, want %s", q.Scope, got, want)
+		}
+	}
+	check(api.RecallQuery{Scope: api.MemoryScope{UserID: "ada", AgentID: "shop", SessionID: "new"}}, "ada ada+old ada+shop all shop")
+	check(api.RecallQuery{Scope: ada}, "ada ada+bank ada+old ada+shop all")
+	check(api.RecallQuery{Scope: ada, OwnOnly: true}, "ada ada+bank ada+old ada+shop")
+	check(api.RecallQuery{Scope: api.MemoryScope{AgentID: "shop"}}, "all anonymous guest shop")
+}
+
+func TestBudget(t *testing.T) {
+	f := start(t, nil)
+	filler := strings.Repeat("The weather was mild, and nothing happened. ", 60)
+	for i := range 30 {
+		f.store(api.Memory{Text: fmt.Sprint(filler, "The code of locker ", i, " is secret. ", filler), Scope: ada},
+			api.Memory{Text: fmt.Sprint("Rule ", i, ": 请用中文回答 and be brief."), Scope: ada, Pinned: true})
+	}
+	for _, tokens := range []int{100, 333, 2000} {
+		got := f.recall(api.RecallQuery{Text: "What is the code of locker 17?", Scope: ada, Tokens: tokens})
+		if got.Tokens > tokens || got.Tokens < tokens/2 || !strings.Contains(got.Text, "locker 17 is secret") {
+			t.Errorf("%d of %d tokens: %s", got.Tokens, tokens, got.Text)
+		}
+	}
+}
