@@ -102,6 +102,7 @@ def generate(schemas: dict[str, Any], target: Path, about: str, *options: str) -
 
 def write_sync() -> None:
     names = {f"Async{name}": name for name in ("Client", "Transport", "Checkpoints", "Items", "Runs", "Documents")}
+    names["AsyncScopedMemory"] = "ScopedMemory"
     names |= {
         f"Async{name}": name for name in ("Tasks", "Queues", "Agents", "States", "Schedules", "Flags", "Memories")
     }

@@ -65,7 +65,7 @@ def test_guide(page: Path, tmp_path: Path) -> None:
                 if "skip" in note:
                     continue
                 if language == "text":
-                    assert printed == text
+                    assert re.fullmatch(re.escape(text).replace("…", ".*"), printed, re.DOTALL), printed
                 elif language == "json":
                     check(json.loads(text), {**json.loads(printed), "time": 0.001})
                 elif language == "sh":

@@ -80,7 +80,7 @@ def test_slow_requests_stay_at_their_server() -> None:
         return httpx.Response(200, json={"result": {"memories": []}})
 
     cluster = Cluster(slow, slow)
-    cluster.client.memories("notes").learn([{"role": "user", "content": "I moved."}], user_id="ada")
+    cluster.client.memories("notes").search("Where does she live?")
     assert cluster.asked == "a"
 
 

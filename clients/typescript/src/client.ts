@@ -1,3 +1,4 @@
+import {ScopedMemory, type ScopedMemoryOptions} from './conversations.js';
 import {Documents} from './documents.js';
 import {type EventOptions, follow, type TaskEvent} from './events.js';
 import {Flags} from './flags.js';
@@ -48,6 +49,11 @@ export class Client<T extends TaskTypes<T> = AnyTasks> {
     /** Returns the memories of a collection. */
     memories(collection: string): Memories {
         return new Memories(this.transport, collection);
+    }
+
+    /** Returns the memory of an owner: conversations go in, and contexts for prompts come out. */
+    memory(options: ScopedMemoryOptions = {}): ScopedMemory {
+        return new ScopedMemory(this.transport, options);
     }
 
     /** Returns the documents of a collection. */

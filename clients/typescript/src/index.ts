@@ -27,7 +27,6 @@ export type {
     MemoryKind,
     MemoryOptions,
     MemorySelection,
-    Message,
     NewMemory,
     Owner,
     PointId,
@@ -35,6 +34,7 @@ export type {
     Passage,
     StoredMemory,
 } from './memories.js';
+export type {Context, RecallOptions, Remembered, RememberOptions, ScopedMemory, ScopedMemoryOptions} from './conversations.js';
 export {ChildFailed, Fail, NotForMe, Retry, type RetryOptions, StepFailed, Suspended} from './outcomes.js';
 export type {Purge} from './purge.js';
 export type {Agents, Queues} from './queues.js';

@@ -12,7 +12,7 @@ export const builtInModelSize = 384;
  */
 export type PointId = string | number | bigint;
 
-export type MemoryKind = 'semantic' | 'episodic' | 'procedural';
+export type MemoryKind = 'semantic' | 'episodic' | 'procedural' | 'message';
 
 /**
  * What happens if a similar memory exists: `skip` and `refresh` store no text twice,
@@ -83,6 +83,8 @@ export interface SearchOptions extends MemorySelection {
     halfLife?: Duration;
     /** Counts the search as a use of what it finds. */
     touch?: boolean;
+    /** Days count in this zone, such as `Europe/Berlin`, or else in that of this machine. */
+    timeZone?: string;
 }
 
 /** A memory, with the owner to which it belongs. */
@@ -110,6 +112,12 @@ export interface Memory extends Owner {
     sourceTaskId?: string;
     author?: string;
     metadata?: Record<string, unknown>;
+    /** Of a message. */
+    role?: 'user' | 'assistant';
+    /** Of a message: the name of who said it. */
+    speaker?: string;
+    /** Of a fact: the messages that it came from. */
+    sources?: PointId[];
 }
 
 /** A part of a long text. `start` and `end` count the bytes of the text in UTF-8. */
@@ -131,15 +139,6 @@ export interface StoredMemory {
     similarity?: number;
     /** The text is so long that searches find its end only by its words. */
     truncated?: boolean;
-    /** The text, if a language model found it in a conversation. */
-    text?: string;
-}
-
-/** A message of OpenAI's chat API. The server ignores everything but the speaker and the text. */
-export interface Message {
-    role: string;
-    name?: string;
-    content?: string | readonly object[] | null;
 }
 
 interface Page {
@@ -200,25 +199,20 @@ export class Memories {
         const stored: StoredMemory[] = [];
         for (const batch of batches(bodies)) {
             const body = {memories: batch, ...(dedup && {dedup: {action: dedup}})};
-            stored.push(...(await this.write('PUT', body)));
+            stored.push(...(await this.write(body)));
         }
         return stored;
     }
 
-    /** Lets the server's language model find facts in a conversation, and stores them. */
-    learn(messages: readonly Message[], owner: Owner = {}): Promise<StoredMemory[]> {
-        return this.write('POST', {messages, ...memoryBody(owner)});
-    }
-
     /** Replaces a memory by a new one for the same owner. The old one remains in the history. */
     async correct(id: PointId, text: string, options: MemoryOptions = {}): Promise<StoredMemory> {
-        const [stored] = await this.write('PUT', {text, supersedes: id, ...memoryBody(options)});
+        const [stored] = await this.write({text, supersedes: id, ...memoryBody(options)});
         return stored as StoredMemory;
     }
 
-    private async write(method: string, body: unknown): Promise<StoredMemory[]> {
+    private async write(body: unknown): Promise<StoredMemory[]> {
         const headers = {'Idempotency-Key': newKey()};
-        return (await this.transport.call<{memories: StoredMemory[]}>(method, this.path, {body, headers})).memories;
+        return (await this.transport.call<{memories: StoredMemory[]}>('PUT', this.path, {body, headers})).memories;
     }
 
     /** Finds memories by the meaning, words and dates of a text, or by a vector. */
@@ -226,14 +220,18 @@ export class Memories {
         const body = {
             ...(typeof query === 'string' ? {text: query} : {vector: Array.from(query)}),
             ...memoryBody(options),
+            timeZone: options.timeZone ?? localZone(),
             ...(halfLife !== undefined && {recency: {halfLifeSeconds: toSeconds(halfLife)}}),
         };
         const page = await this.transport.call<Page>('POST', `${this.path}/search`, {body, repeatable: !options.touch});
         return memoriesOf(page);
     }
 
-    /** Iterates over all matching memories, the newest first. */
-    async *list(selection: MemorySelection = {}): AsyncGenerator<Memory, void, undefined> {
+    /**
+     * Iterates over all matching memories, the newest first. It leaves out the messages of
+     * conversations, unless `kind` or `includeMessages` asks for them.
+     */
+    async *list(selection: MemorySelection & {includeMessages?: boolean} = {}): AsyncGenerator<Memory, void, undefined> {
         const fields = memoryBody(selection);
         for (let after: string | undefined, more = true; more; more = after !== undefined) {
             const page = await this.transport.call<Page>('POST', `${this.path}/list`, {body: {limit: 100, ...fields, after}});
@@ -297,6 +295,12 @@ export interface ForgetSelection extends Owner {
     kind?: MemoryKind;
     filter?: Record<string, unknown>;
     includePinned?: boolean;
+}
+
+/** Returns the present offset of this machine's time zone, such as -05:00. */
+export function localZone(): string {
+    const minutes = -new Date().getTimezoneOffset();
+    return (minutes < 0 ? '-' : '+') + new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16);
 }
 
 function memoriesOf({memories}: Page): Memory[] {

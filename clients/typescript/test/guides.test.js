@@ -60,7 +60,7 @@ for (const page of pages) {
         let printed = '';
         for (const {language, text, file} of blocksOf(page)) {
             if (language === 'text') {
-                assert.equal(printed, text);
+                assert.match(printed, new RegExp(`^${text.replace(/[$()*+.?[\\\]^{|}]/g, '\\$&').replaceAll('…', '.*')}$`, 's'));
             } else if (language === 'json') {
                 check(JSON.parse(text), {...JSON.parse(printed), time: 0.001});
             } else if (language === 'sh') {

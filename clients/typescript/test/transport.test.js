@@ -59,7 +59,7 @@ test('slow requests stay at their server, and others leave one that hangs', asyn
     const learned = says({result: {memories: []}});
     const slow = after(25_000, learned);
     const alive = cluster((path, options) => (path === '/livez' ? learned() : slow(path, options)), learned);
-    const learning = alive.client.memories('notes').learn([{role: 'user', content: 'I moved.'}], {userId: 'ada'});
+    const learning = alive.client.memory({userId: 'ada'}).remember('I moved.');
     assert.ok((await secondsUntil(t, learning)) >= 25);
     assert.equal(alive.asked, 'a');
 

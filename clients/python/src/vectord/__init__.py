@@ -6,13 +6,13 @@ with your functions. `local` starts a private server for tests and notebooks.
 
 from ._async.client import AsyncClient
 from ._async.documents import AsyncDocuments
-from ._async.memories import AsyncMemories
+from ._async.memories import AsyncMemories, AsyncScopedMemory
 from ._documents import DocumentOptions, NewDocument
 from ._memories import MemoryOptions, NewMemory, Owner, Selection
 from ._options import ChildOptions, NewTask, TaskOptions
 from ._sync.client import Client
 from ._sync.documents import Documents
-from ._sync.memories import Memories
+from ._sync.memories import Memories, ScopedMemory
 from ._worker.policy import StepPolicy
 from ._worker.running import AsyncRunningTask, RunningTask, current_task
 from ._worker.waits import Ask, Child, First, Receive, Sleep
@@ -48,7 +48,9 @@ from .models import (
     FlagInfo,
     LogLine,
     Logs,
+    Context,
     Memory,
+    Remembered,
     Passage,
     Parent,
     Question,
@@ -103,6 +105,10 @@ __all__ = [
     "Logs",
     "Memories",
     "Memory",
+    "AsyncScopedMemory",
+    "Context",
+    "Remembered",
+    "ScopedMemory",
     "MemoryOptions",
     "NewDocument",
     "NewMemory",

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
+import enum
+import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal, TypedDict, cast
 
 import msgspec
 
 from ._json import Seconds, time_text, whole_seconds
-from .models import Memory
+from .models import Memory, MemoryKind
 
 BATCH_MAX = 1000  # memories or documents in one request
 BATCH_CHARACTERS_MAX = 250_000  # of their texts, unless there is only one
+
+_HISTORY_DEPTH_MAX = 5
 
 SCOPE = ("user_id", "agent_id", "session_id", "run_id")
 TIMES = ("created_at", "expires_at", "valid_from", "valid_to", "as_of")
@@ -67,7 +72,7 @@ class Selection(Owner, total=False):
 
     all_users: bool
     """The memories of all users."""
-    kind: Literal["semantic", "episodic", "procedural"]
+    kind: MemoryKind
     filter: Mapping[str, Any]
     """Conditions on the payload, as for points. Your own data is below `metadata`."""
     as_of: datetime.datetime
@@ -91,6 +96,40 @@ def memory_body(memory: Mapping[str, Any]) -> dict[str, Any]:
     if "ttl" in body:
         body["ttl_seconds"] = whole_seconds(body.pop("ttl"))
     return body
+
+
+def local_zone() -> str:
+    """Returns the present offset of this machine's time zone, such as -05:00."""
+    offset = datetime.datetime.now().astimezone().strftime("%z")
+    return f"{offset[:3]}:{offset[3:5]}"
+
+
+def history_of(messages: object) -> list[Any]:
+    """Returns a history, a message or a text as a list that JSON can hold."""
+    plain: Any = _plain(messages, 0)
+    return cast(list[Any], plain) if isinstance(plain, list) else [plain]
+
+
+def _plain(value: Any, depth: int) -> Any:
+    """Converts the objects of frameworks. What it leaves out holds nobody's words: bytes, objects of
+    tools, and all that lies deeper than the texts of any known form."""
+    if isinstance(value, enum.Enum):
+        value = value.value
+    if isinstance(value, (str, int)) or (isinstance(value, float) and math.isfinite(value)):
+        return value
+    if isinstance(value, datetime.datetime):
+        return value.astimezone().isoformat()
+    if depth > _HISTORY_DEPTH_MAX or isinstance(value, (bytes, bytearray, type)):
+        return None
+    if dataclasses.is_dataclass(value):
+        value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    elif hasattr(value, "model_dump"):
+        value = dict(value)  # its fields, with their objects
+    if isinstance(value, Mapping):
+        return {str(name): _plain(one, depth + 1) for name, one in cast(Mapping[Any, Any], value).items()}
+    if isinstance(value, Sequence) or (depth == 0 and isinstance(value, Iterable)):
+        return [_plain(one, depth + 1) for one in cast(Iterable[Any], value)]
+    return None
 
 
 def batches(bodies: Iterable[dict[str, Any]]) -> Iterator[list[dict[str, Any]]]:

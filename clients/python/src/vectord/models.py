@@ -188,6 +188,9 @@ class Purge(msgspec.Struct, kw_only=True, frozen=True):
     pending: list[PurgingNode]
 
 
+MemoryKind = Literal["semantic", "episodic", "procedural", "message"]
+
+
 class StoredMemory(msgspec.Struct, kw_only=True, frozen=True):
     """What became of a memory that was stored."""
 
@@ -201,8 +204,6 @@ class StoredMemory(msgspec.Struct, kw_only=True, frozen=True):
     similarity: float | None = None
     truncated: bool = False
     """The text is so long that searches find its end only by its words."""
-    text: str | None = None
-    """The text, if a language model found it in a conversation."""
 
 
 class Passage(msgspec.Struct, frozen=True):
@@ -224,7 +225,7 @@ class Memory(msgspec.Struct, kw_only=True, frozen=True):
     """Explains the score: `meaning`, `words`, `date`, `neighbors` and others. An absent part is 0."""
     passage: Passage | None = None
     """The part of a long text that fits the search best."""
-    kind: Literal["semantic", "episodic", "procedural"] = "semantic"
+    kind: MemoryKind = "semantic"
     importance: float = 0.5
     user_id: str | None = None
     agent_id: str | None = None
@@ -243,6 +244,33 @@ class Memory(msgspec.Struct, kw_only=True, frozen=True):
     source_task_id: str | None = None
     author: str | None = None
     metadata: Mapping[str, Any] = msgspec.field(default_factory=dict[str, Any])
+    role: str | None = None
+    """Of a message: "user" or "assistant"."""
+    speaker: str | None = None
+    """Of a message: the name of who said it."""
+    sources: list[int | str] = []
+    """Of a fact: the ids of the messages that it came from."""
+
+
+class Remembered(msgspec.Struct, kw_only=True, frozen=True):
+    """What became of a conversation."""
+
+    messages: list[str]
+    """The ids of those that were new."""
+    tasks: list[str] = []
+    """They find the facts. There are none if the server has no language model."""
+    learning: Literal["queued", "completed", "failed"] | None = None
+    """How far these tasks are."""
+
+
+class Context(str):
+    """A text for a prompt, with what it was made of. It is empty if nothing fits."""
+
+    tokens: int
+    """An estimate, which is a little too high for English."""
+    memories: list[Memory]
+    """Their texts are as in the context, so some are only excerpts."""
+    documents: list[DocumentPassage]
 
 
 class StoredDocument(msgspec.Struct, kw_only=True, frozen=True):

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from types import TracebackType
-from typing import Self
+from typing import Self, Unpack
 
 import httpx
 
 from .. import _requests, errors, models
+from .._memories import Owner
 from . import events
 from .documents import AsyncDocuments
 from .flags import AsyncFlags
-from .memories import AsyncMemories
+from .memories import AsyncMemories, AsyncScopedMemory
 from .queues import AsyncAgents, AsyncQueues
 from .runs import AsyncRuns
 from .schedules import AsyncSchedules
@@ -54,6 +55,22 @@ class AsyncClient:
         self.states = AsyncStates(self._transport)
         self.schedules = AsyncSchedules(self._transport)
         self.flags = AsyncFlags(self._transport)
+
+    def memory(
+        self,
+        collection: str = "memories",
+        *,
+        time_zone: str | None = None,
+        instructions: str | None = None,
+        **owner: Unpack[Owner],
+    ) -> AsyncScopedMemory:
+        """Returns the memory of an owner, such as `user_id="ada"`. Its collection is created with
+        the first conversation.
+
+        Days count in `time_zone`, such as "Europe/Berlin", or else in that of this machine.
+        `instructions` tell the server's language model what to remember.
+        """
+        return AsyncScopedMemory(self._transport, collection, owner, time_zone, instructions)
 
     def memories(self, collection: str) -> AsyncMemories:
         """Returns the memories of a collection."""

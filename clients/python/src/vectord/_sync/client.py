@@ -5,15 +5,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from types import TracebackType
-from typing import Self
+from typing import Self, Unpack
 
 import httpx
 
 from .. import _requests, errors, models
+from .._memories import Owner
 from . import events
 from .documents import Documents
 from .flags import Flags
-from .memories import Memories
+from .memories import Memories, ScopedMemory
 from .queues import Agents, Queues
 from .runs import Runs
 from .schedules import Schedules
@@ -55,6 +56,22 @@ class Client:
         self.states = States(self._transport)
         self.schedules = Schedules(self._transport)
         self.flags = Flags(self._transport)
+
+    def memory(
+        self,
+        collection: str = "memories",
+        *,
+        time_zone: str | None = None,
+        instructions: str | None = None,
+        **owner: Unpack[Owner],
+    ) -> ScopedMemory:
+        """Returns the memory of an owner, such as `user_id="ada"`. Its collection is created with
+        the first conversation.
+
+        Days count in `time_zone`, such as "Europe/Berlin", or else in that of this machine.
+        `instructions` tell the server's language model what to remember.
+        """
+        return ScopedMemory(self._transport, collection, owner, time_zone, instructions)
 
     def memories(self, collection: str) -> Memories:
         """Returns the memories of a collection."""

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import datetime
 from collections.abc import Iterator, Iterable, Mapping, Sequence
 from typing import Any, Literal, Unpack
 
@@ -10,7 +11,19 @@ import msgspec
 
 from .. import _json, _requests, errors, models
 from .._json import Seconds
-from .._memories import SCOPE, Dedup, MemoryOptions, NewMemory, Owner, Record, Selection, batches, memory_body
+from .._memories import (
+    SCOPE,
+    Dedup,
+    MemoryOptions,
+    NewMemory,
+    Owner,
+    Record,
+    Selection,
+    batches,
+    history_of,
+    local_zone,
+    memory_body,
+)
 from .transport import Transport
 
 BUILT_IN_MODEL_SIZE = 384
@@ -43,6 +56,13 @@ class _Touched(msgspec.Struct):
 
 class _Deleted(msgspec.Struct):
     deleted: int
+
+
+class _Recalled(msgspec.Struct):
+    text: str
+    tokens: int
+    memories: list[dict[str, Any]]
+    documents: list[models.DocumentPassage] = []
 
 
 def create_collection(transport: Transport, path: str, size: int) -> None:
@@ -87,24 +107,17 @@ class Memories:
             body: dict[str, Any] = {"memories": batch}
             if dedup is not None:
                 body["dedup"] = {"action": dedup}
-            stored += (self._write("PUT", body)).memories
+            stored += (self._write(body)).memories
         return stored
-
-    def learn(self, messages: Sequence[Mapping[str, Any]], **owner: Unpack[Owner]) -> Stored:
-        """Lets the server's language model find facts in a conversation, and stores them.
-
-        Messages are those of OpenAI's chat API: `{"role": "user", "content": "I moved."}`.
-        """
-        return (self._write("POST", {"messages": messages, **memory_body(owner)})).memories
 
     def correct(self, memory_id: int | str, text: str, **options: Unpack[MemoryOptions]) -> models.StoredMemory:
         """Replaces a memory by a new one for the same owner. The old one remains in the history."""
         body = {"text": text, "supersedes": memory_id, **memory_body(options)}
-        return (self._write("PUT", body)).memories[0]
+        return (self._write(body)).memories[0]
 
-    def _write(self, method: str, body: Mapping[str, Any]) -> _Stored:
+    def _write(self, body: Mapping[str, Any]) -> _Stored:
         headers = {"Idempotency-Key": _requests.new_key()}
-        return self._transport.call(method, self._path, _Stored, body, headers=headers)
+        return self._transport.call("PUT", self._path, _Stored, body, headers=headers)
 
     def search(
         self,
@@ -116,24 +129,29 @@ class Memories:
         weights: Mapping[Literal["similarity", "recency", "importance"], float] | None = None,
         half_life: Seconds | None = None,
         touch: bool = False,
+        time_zone: str | None = None,
         **selection: Unpack[Selection],
     ) -> Found:
         """Finds memories by the meaning, words and dates of a text, or by a vector.
 
         `weights` favors young and important ones. The recency of a memory halves with
         each `half_life`, a week by default. `touch` counts the search as a use of what it finds.
+        Days count in `time_zone`, such as "Europe/Berlin", or else in that of this machine.
         """
         fields = {"text": text, "vector": vector, "min_score": min_score, "weights": weights}
         body: dict[str, Any] = {name: value for name, value in fields.items() if value is not None}
-        body |= {"limit": limit, "touch": touch, **memory_body(selection)}
+        body |= {"limit": limit, "touch": touch, "time_zone": time_zone or local_zone(), **memory_body(selection)}
         if half_life is not None:
             body["recency"] = {"half_life_seconds": _json.whole_seconds(half_life)}
         page = self._transport.call("POST", self._path + "/search", _Page, body, repeatable=not touch)
         return [record.memory() for record in page.memories]
 
-    def list(self, **selection: Unpack[Selection]) -> Iterator[models.Memory]:
-        """Iterates over all matching memories, the newest first."""
-        body: dict[str, Any] = {"limit": 100, **memory_body(selection)}
+    def list(
+        self, *, include_messages: bool = False, **selection: Unpack[Selection]
+    ) -> Iterator[models.Memory]:
+        """Iterates over all matching memories, the newest first. It leaves out the messages of
+        conversations, unless `kind` or `include_messages` asks for them."""
+        body: dict[str, Any] = {"limit": 100, "include_messages": include_messages, **memory_body(selection)}
         while True:
             page = self._transport.call("POST", self._path + "/list", _Page, body)
             for record in page.memories:
@@ -179,7 +197,7 @@ class Memories:
     def forget_all(
         self,
         *,
-        kind: Literal["semantic", "episodic", "procedural"] | None = None,
+        kind: models.MemoryKind | None = None,
         filter: Mapping[str, Any] | None = None,
         all_users: bool = False,
         include_pinned: bool = False,
@@ -197,3 +215,67 @@ class Memories:
     def _forget(self, body: dict[str, Any], owner: Owner) -> int:
         body |= memory_body(owner)
         return (self._transport.call("POST", self._path + "/delete", _Deleted, body, repeatable=False)).deleted
+
+
+class ScopedMemory:
+    """What an application remembers about one owner. `client.memory(user_id=…)` returns it."""
+
+    def __init__(
+        self, transport: Transport, collection: str, owner: Owner, time_zone: str | None, instructions: str | None
+    ) -> None:
+        self._transport, self._owner, self._time_zone = transport, owner, time_zone
+        self._path = _requests.path("collections", collection, "memories")
+        self._memories = Memories(transport, collection)
+        self._instructions = instructions
+        memory_body(owner)  # refuses an owner that was not set
+
+    def _body(self, more: Mapping[str, Any], **fields: Any) -> dict[str, Any]:
+        given = {name: value for name, value in fields.items() if value is not None}
+        return memory_body({**self._owner, **more, **given, "time_zone": self._time_zone or local_zone()})
+
+    def remember(
+        self, messages: object, *, created_at: datetime.datetime | None = None, wait: Seconds = 0, **owner: Unpack[Owner]
+    ) -> models.Remembered:
+        """Stores the messages of a conversation that are new, so you may pass all of it each time.
+
+        `messages` is a history as your framework keeps it, one message, or a text of the user.
+        `created_at` is the time of messages that have none, and now by default. If the server has a
+        language model, it then finds facts in them; `wait` waits up to 25 seconds for that. Further
+        keywords add to the owner, such as `session_id`.
+        """
+        milliseconds = _json.milliseconds(wait)
+        body = self._body(owner, created_at=created_at, instructions=self._instructions, wait_ms=milliseconds)
+        body["messages"] = history_of(messages)
+        return self._transport.call("POST", self._path, models.Remembered, body, wait=milliseconds / 1000)
+
+    def recall(
+        self,
+        question: str = "",
+        *,
+        tokens: int | None = None,
+        documents: str | None = None,
+        min_score: float | None = None,
+        as_of: datetime.datetime | None = None,
+        own_only: bool = False,
+    ) -> models.Context:
+        """Returns a text for a prompt, with at most so many `tokens`, 1,000 by default.
+
+        It has the pinned memories, and the facts and messages that fit the question: the user's
+        from all sessions, the agent's, and unless `own_only` is set, those of nobody. `documents`
+        names a collection whose passages count too. Without a question, it has the newest facts.
+        """
+        body = self._body({}, tokens=tokens, documents=documents, min_score=min_score, as_of=as_of)
+        body |= {"text": question, "own_only": own_only}
+        found = self._transport.call("POST", self._path + "/recall", _Recalled, body)
+        context = models.Context(found.text)
+        context.tokens, context.documents = found.tokens, found.documents
+        context.memories = [Record(one["id"], one, one.get("score")).memory() for one in found.memories]
+        return context
+
+    def forget(self) -> int:
+        """Deletes all messages and memories of the owner, even pinned ones, and ends the search for
+        further facts. Returns their number."""
+        try:
+            return self._memories.forget_all(include_pinned=True, **self._owner)
+        except errors.NotFound:  # nothing was remembered yet
+            return 0

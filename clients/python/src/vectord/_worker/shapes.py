@@ -132,6 +132,9 @@ def flatten(value: Any) -> tuple[Any, Shape]:
     if _MAPPINGS.get(kind.__name__) is kind:
         plain, shape = flatten([list(value), list(value.values())])
         return plain, {"mapping": kind.__name__, "of": shape}
+    if isinstance(value, str) and not isinstance(value, enum.Enum) and getattr(value, "__dict__", None):
+        plain, shape = flatten([str.__str__(value), vars(value)])
+        return plain, {"text": name_of(kind), "of": shape}
     if _is_lenient(kind):
         given = {name: item for name, item in vars(value).items() if name in value.model_fields_set or name[0] == "_"}
         plain, shape = flatten(given | (value.model_extra or {}))
@@ -167,6 +170,11 @@ def rebuild(plain: Any, shape: Shape) -> Any:
             return _COLLECTIONS[name](rebuild(plain, of))
         case {"mapping": name, "of": of}:
             return _MAPPINGS[name](dict(zip(*rebuild(plain, of), strict=True)))
+        case {"text": name, "of": of}:  # a subclass of str with attributes
+            text, attributes = rebuild(plain, of)
+            value: Any = str.__new__(find(name), text)  # pyright: ignore[reportArgumentType]
+            vars(value).update(attributes)
+            return value
         case {"lenient": name, "of": of}:
             return _construct(find(name), rebuild(plain, of))
         case _:

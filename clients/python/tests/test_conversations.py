@@ -1,0 +1,56 @@
+"""Conversations go in, as the objects of real frameworks, and contexts come out."""
+
+import asyncio
+import datetime
+from typing import Any
+
+import anthropic
+import openai
+import pytest
+from conftest import needs_model
+from google.genai import types as genai
+from langchain_core import messages as langchain
+from pydantic_ai import Agent, BinaryContent
+from test_replays import in_two_runs
+
+import vectord
+
+pytestmark = needs_model
+
+SAID = "I am vegan."
+
+
+def pydantic_ai() -> Any:
+    return asyncio.run(Agent("test", system_prompt="Be brief.").run([SAID, BinaryContent(b"\xff", media_type="image/png")]))
+
+
+HISTORIES: dict[str, Any] = {
+    "openai": lambda: [SAID, openai.types.chat.ChatCompletionMessage(role="assistant", content="Noted.")],
+    "anthropic": lambda: [
+        {"role": "user", "content": SAID},
+        {"role": "assistant", "content": [anthropic.types.TextBlock(type="text", text="Noted.")]},
+    ],
+    "gemini": lambda: [genai.UserContent(SAID), genai.ModelContent("Noted.")],
+    "langchain": lambda: [langchain.SystemMessage("Be brief."), langchain.HumanMessage(SAID), langchain.AIMessage("Noted.")],
+    "pydantic_ai": lambda: pydantic_ai().all_messages(),
+}
+
+
+@pytest.mark.parametrize("framework", HISTORIES)
+def test_objects_of_frameworks(client: vectord.Client, framework: str) -> None:
+    memory, history = client.memory(user_id=framework), HISTORIES[framework]()
+    assert (len(memory.remember(history).messages), memory.remember(history).messages) == (2, [])
+    said, reply = reversed(list(client.memories("memories").list(user_id=framework, kind="message")))
+    assert (said.role, said.text, reply.role) == ("user", SAID, "assistant")
+
+
+def test_context(client: vectord.Client, queue: str) -> None:
+    memory = client.memory("diary", user_id="ada", time_zone="America/New_York")
+    assert (memory.recall("What do I eat?"), memory.forget()) == ("", 0)
+    memory.remember(SAID, created_at=datetime.datetime(2026, 3, 2, 1, tzinfo=datetime.UTC), session_id="monday")
+    for context in in_two_runs(client, queue, lambda task: task.step("recall", memory.recall, "What do I eat?")):
+        assert ("Hello. " + context).endswith(f"- (2026-03-01) user: {SAID}\n")
+        assert [(one.text, one.session_id) for one in context.memories] == [(SAID, "monday")]
+    with pytest.raises(vectord.InvalidRequest, match=r"messages\[1\]"):
+        memory.remember([SAID, object()])
+    assert memory.forget() == 1
