@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -32,13 +31,9 @@ const unanswerable = 5
 // readLoCoMo returns the users of a set, and how many hits count.
 func readLoCoMo(dir, set string) (users []user, hits int, err error) {
 	path := filepath.Join(dir, "locomo10.json")
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return nil, 0, err
-	}
 	var all []conversation
-	if err := json.Unmarshal(content, &all); err != nil {
-		return nil, 0, fmt.Errorf("%s: %w", path, err)
+	if err := readJSON(path, &all); err != nil {
+		return nil, 0, err
 	}
 	for _, c := range all {
 		var u user

@@ -11,15 +11,20 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/memory"
 )
 
 var memorySetNames = []string{"locomo", "locomo-facts", "locomo-long", "identifiers"}
 
+// beamSetNames need further files, so they are only measured on request.
+var beamSetNames = []string{"beam", "beam-context"}
+
 var memorySets = family{
-	usual:   memorySetNames,
-	names:   strings.Join(memorySetNames, ", "),
-	has:     func(set string) bool { return slices.Contains(memorySetNames, set) },
+	usual: memorySetNames,
+	names: strings.Join(slices.Concat(memorySetNames, beamSetNames), ", "),
+	has: func(set string) bool {
+		return slices.Contains(memorySetNames, set) || slices.Contains(beamSetNames, set)
+	},
 	measure: (*Bench).measureMemories,
 }
 
@@ -47,10 +52,13 @@ const memoryBatch = 100
 
 func (b *Bench) measureMemories(ctx context.Context, set string) (row Row, err error) {
 	users, hits := identifierUsers(), 1
-	if set != "identifiers" {
-		if users, hits, err = readLoCoMo(b.Data, set); err != nil {
-			return row, err
-		}
+	if slices.Contains(beamSetNames, set) {
+		users, hits, err = readBEAM(b.Data)
+	} else if set != "identifiers" {
+		users, hits, err = readLoCoMo(b.Data, set)
+	}
+	if err != nil {
+		return row, err
 	}
 	size := 0
 	for _, m := range b.Engine.TextModels() { // the last one is the model for texts of tasks, too
@@ -80,22 +88,43 @@ func (b *Bench) measureMemories(ctx context.Context, set string) (row Row, err e
 	found := 0.0
 	for i, u := range users {
 		for _, q := range u.questions {
-			best, err := b.Engine.SearchMemories(ctx, set, api.MemoryQuery{Text: q.text, Limit: hits,
-				Scope: api.MemoryScope{UserID: fmt.Sprint(i)}})
+			best, err := b.find(ctx, set, q.text, api.MemoryScope{UserID: fmt.Sprint(i)}, hits)
 			if err != nil {
 				return row, err
 			}
 			row.Cases++
 			for _, fact := range q.needs {
-				if slices.ContainsFunc(best, func(h backend.MemoryHit) bool { return slices.Contains(stored[h.ID.Number()].holds, fact) }) {
+				if slices.ContainsFunc(best, func(id api.PointID) bool { return slices.Contains(stored[id.Number()].holds, fact) }) {
 					found += 1 / float64(len(q.needs))
 				}
 			}
 		}
 	}
 	row.Measure, row.Percent = fmt.Sprint("recall@", hits), 100*found/float64(max(row.Cases, 1))
+	if set == "beam-context" {
+		row.Measure = fmt.Sprint("recall in ", contextTokens, " tokens")
+	}
 	row.Note = fmt.Sprint(len(stored), " memories")
 	return row, nil
+}
+
+const contextTokens = 2000
+
+// find returns the memories that a search finds, or that are in the context for a question.
+func (b *Bench) find(ctx context.Context, set, text string, scope api.MemoryScope, hits int) (ids []api.PointID, err error) {
+	if set == "beam-context" {
+		m := memory.New(b.Engine, memory.Options{})
+		found, err := m.Recall(ctx, m, set, api.RecallQuery{Text: text, Scope: scope, Tokens: contextTokens})
+		for i := range found.Memories {
+			ids = append(ids, found.Memories[i].ID)
+		}
+		return ids, err
+	}
+	found, err := b.Engine.SearchMemories(ctx, set, api.MemoryQuery{Text: text, Limit: hits, Scope: scope})
+	for i := range found {
+		ids = append(ids, found[i].ID)
+	}
+	return ids, err
 }
 
 // identifierUsers generates users whose notes differ mainly by an identifier. A question names one.

@@ -32,7 +32,7 @@ The first line of the CSV file names the columns text and agent. The first reque
 test it. To choose them yourself, add a column use with the values describe and test. A request without an agent should reach
 nobody. The report lists the agents that are confused most.
 
-The sets for memories are locomo, locomo-facts, locomo-long and identifiers. The first three read locomo10.json.
+The sets for memories are locomo, locomo-facts, locomo-long, beam, beam-context and identifiers.
 
 The name of a set for routing has two or three parts. The agents: clinc (150), banking (77) or teams (10). Their description:
 sentence, or 5 or 10 examples. The situation: warm (the agents have different run times), load50 (they are busy for half of the
