@@ -172,7 +172,7 @@ func (db *DB) Collections() api.Collections { return db.guard.Collections(db.nod
 // Points writes, reads and searches the points of collections.
 func (db *DB) Points() api.Points { return db.guard.Points(db.node.Engine()) }
 
-// Memories stores and searches memories. They are points, so create their collection first.
+// Memories stores conversations and memories, and finds them again.
 func (db *DB) Memories() api.Memories { return db.guard.Memories(conversations{db.node.Memories()}) }
 
 // Documents stores long texts and searches their passages. Create their collection first.

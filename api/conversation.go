@@ -7,7 +7,8 @@ import (
 
 // Limits and defaults of conversations and contexts.
 const (
-	DefaultMemoryCollection = "memories"
+	DefaultMemoryCollection   = "memories"
+	DefaultDocumentCollection = "documents" // of the tools of MCP
 	// LearningQueue has the tasks that find facts in conversations.
 	LearningQueue = "vectord.learning"
 
@@ -83,7 +84,8 @@ type RecallQuery struct {
 	Scope MemoryScope
 	// OwnOnly leaves out the memories that belong to no user, if Scope names one.
 	OwnOnly   bool
-	Documents string // a collection whose passages count too; empty: none
+	Filter    *Filter // further conditions for memories; nil: none
+	Documents string  // a collection whose passages count too; empty: none
 
 	Tokens   int      // the budget, from MinRecallTokens to MaxRecallTokens; 0: DefaultRecallTokens
 	MinScore *float64 // for all but pinned memories; nil: a third of the best score, and at least 0.1

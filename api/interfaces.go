@@ -116,7 +116,7 @@ type Points interface {
 }
 
 // Memories stores and searches the memories of agents. A memory is a point, so create its
-// collection first.
+// collection first, unless that is DefaultMemoryCollection.
 type Memories interface {
 	// Remember stores the messages of a conversation that it does not have yet. If the server has a
 	// language model, tasks then find facts in them. The collection "" is DefaultMemoryCollection.

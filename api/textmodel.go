@@ -75,3 +75,14 @@ func (c *CollectionConfig) SetModels(models map[string]CollectionModel) error {
 	c.Params.Vectors = vectors
 	return nil
 }
+
+// DefaultModel returns the model for new collections of texts. It is the last dense one of the
+// defaults, which is the operator's own if there is any.
+func DefaultModel(models []TextModel) (model TextModel, ok bool) {
+	for _, m := range models {
+		if m.Default && m.Size > 0 {
+			model, ok = m, true
+		}
+	}
+	return model, ok
+}

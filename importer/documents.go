@@ -324,8 +324,7 @@ func (im *documentImport) prune(prefixes []string, source string, remove bool, p
 	return nil
 }
 
-// EnsureTextCollection creates a collection for texts, unless it exists. It takes the last of the
-// default models, which is the operator's own one if there is any.
+// EnsureTextCollection creates a collection for texts, unless it exists.
 func EnsureTextCollection(ctx context.Context, server *client.Client, name string, notes io.Writer) error {
 	if _, err := server.Collections().Info(ctx, name); client.StatusOf(err) != http.StatusNotFound {
 		return err
@@ -334,13 +333,8 @@ func EnsureTextCollection(ctx context.Context, server *client.Client, name strin
 	if err != nil {
 		return err
 	}
-	var model api.TextModel
-	for _, m := range models {
-		if m.Default && m.Size > 0 {
-			model = m
-		}
-	}
-	if model.Size == 0 {
+	model, ok := api.DefaultModel(models)
+	if !ok {
 		return fmt.Errorf("create collection %q: the server has no model for texts; start it with --embed-model", name)
 	}
 	err = server.Collections().Create(ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))

@@ -12,6 +12,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -74,21 +75,44 @@ func New(e Engine, o Options) *Manager {
 	return &Manager{Engine: e, o: o, forgetting: semaphore.NewWeighted(forgettingPermits)}
 }
 
-// ensureCollection creates a missing collection for the server's default model.
-func (m *Manager) ensureCollection(ctx context.Context, name string) error {
-	if m.CollectionExists(name) {
+// EnsureCollection creates a missing collection for the server's default model.
+func (m *Manager) EnsureCollection(ctx context.Context, name string) error {
+	if m.CollectionExists(m.ResolveAlias(name)) {
 		return nil
 	}
-	for _, model := range m.TextModels() {
-		if model.Default && model.Size > 0 {
-			err := m.CreateCollection(ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
-			if err != nil && m.CollectionExists(name) { // another request was faster
-				return nil
-			}
-			return err
-		}
+	model, ok := api.DefaultModel(m.TextModels())
+	if !ok {
+		return api.Errorf(api.KindUnsupported, "collection %q does not exist, and the server has no model for texts", name)
 	}
-	return api.Errorf(api.KindUnsupported, "collection %q does not exist, and the server has no model for texts", name)
+	err := m.CreateCollection(ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
+	if err != nil && m.CollectionExists(name) { // another request was faster
+		return nil
+	}
+	return err
+}
+
+// StoreMemories implements backend.Memories. Texts create the default collection, as in Remember.
+func (m *Manager) StoreMemories(ctx context.Context, collection string, memories []api.Memory, dedup *api.MemoryDedup,
+	o api.WriteOptions) ([]api.MemoryResult, error) {
+	results, err := m.Engine.StoreMemories(ctx, collection, memories, dedup, o)
+	needsOwnCollection := func(one api.Memory) bool { return one.Vector != nil || one.Model != "" || one.Using != "" || one.Check() != nil }
+	if api.KindOf(err) != api.KindNotFound || collection != api.DefaultMemoryCollection || slices.ContainsFunc(memories, needsOwnCollection) {
+		return results, err
+	}
+	if err := m.EnsureCollection(ctx, collection); err != nil {
+		return nil, err
+	}
+	return m.Engine.StoreMemories(ctx, collection, memories, dedup, o)
+}
+
+// Learning reports whether this server has facts to find.
+func (m *Manager) Learning() bool {
+	if m.o.Finder == nil {
+		return false
+	}
+	n, _ := m.o.Tasks.CountTasks(api.TaskScroll{Queue: api.LearningQueue, // without the queue, there are none
+		Status: []api.TaskStatus{api.TaskScheduled, api.TaskQueued, api.TaskRunning}})
+	return n > 0
 }
 
 func equals(key, value string) api.Condition {

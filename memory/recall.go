@@ -40,6 +40,10 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	if err != nil {
 		return api.Recalled{}, err
 	}
+	// Applications store a prompt before they recall for it.
+	hits = slices.DeleteFunc(hits, func(h candidate) bool {
+		return h.memory.Kind == api.MemoryMessage && api.SameText(h.memory.Text, q.Text)
+	})
 	if q.Documents != "" && hasWord(q.Text) {
 		passages, err := m.SearchDocuments(ctx, q.Documents, api.DocumentQuery{Text: q.Text, Limit: min(limit, api.MaxDocuments)})
 		if err != nil {
@@ -72,6 +76,9 @@ func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, coll
 		return nil, nil, nil
 	}
 	scope, allUsers, visible := visibleTo(q)
+	if !q.Filter.Empty() {
+		visible = api.Condition{Filter: &api.Filter{Must: []api.Condition{visible, {Filter: q.Filter}}}}
+	}
 	list := func(more ...api.Condition) (found []candidate, err error) {
 		page, err := allowed.ListMemories(ctx, collection, api.MemoryList{Scope: scope, AllUsers: allUsers, AsOf: q.AsOf, Limit: limit,
 			IncludeMessages: len(more) > 0, Filter: &api.Filter{Must: append(more, visible)}, Select: api.Selection{Payload: true}})
@@ -95,10 +102,7 @@ func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, coll
 		if h.Passage != nil {
 			c.text, c.cut = h.Passage.Text, true
 		}
-		// Applications store a prompt before they recall for it.
-		if h.Kind != api.MemoryMessage || !api.SameText(h.Text, q.Text) {
-			hits = append(hits, c)
-		}
+		hits = append(hits, c)
 	}
 	return pinned, hits, err
 }
@@ -184,7 +188,7 @@ type composer struct {
 	head     string
 	tokens   int // of head, and of all sections with lines
 	sections [len(headings)][]line
-	have     map[string]bool // the words of each line
+	have     map[string]bool // the normalized text of each line
 	out      api.Recalled
 }
 
@@ -209,7 +213,7 @@ func (c *composer) addAll(candidates []candidate, tokensMax int) {
 	for i := range candidates {
 		one := &candidates[i]
 		text := clip(one.text, max(searchedBytesMax, 2*tokensMax))
-		key := strings.Join(wordsOf(text), " ")
+		key := normalized(text)
 		if c.have[key] {
 			continue
 		}

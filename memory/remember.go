@@ -29,6 +29,8 @@ type Caller struct {
 	Author string
 	// Bound has the parts of a scope beyond which the caller may not read or write.
 	Bound api.MemoryScope
+	// NoCreate says that the caller may not create the collection.
+	NoCreate bool
 }
 
 // Remember implements api.Memories.Remember, but does not wait for the facts; see AwaitFacts. After
@@ -43,8 +45,10 @@ func (m *Manager) Remember(ctx context.Context, collection string, c api.Convers
 		return r, nil
 	}
 	collection = m.ResolveAlias(cmp.Or(collection, api.DefaultMemoryCollection))
-	if err := m.ensureCollection(ctx, collection); err != nil {
-		return r, err
+	if !by.NoCreate {
+		if err := m.EnsureCollection(ctx, collection); err != nil {
+			return r, err
+		}
 	}
 	job := job{Collection: collection, Scope: c.Scope, Owner: ownerOf(c.Scope, by.Bound), Author: by.Author,
 		TimeZone: c.TimeZone, Instructions: c.Instructions}

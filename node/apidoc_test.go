@@ -70,7 +70,7 @@ func forEachPage(t *testing.T, test func(*testing.T, []pageExample)) (all []page
 	for _, file := range pages {
 		if examples := readExamples(t, file); len(examples) > 0 {
 			t.Run(filepath.Base(file), func(t *testing.T) {
-				if slices.ContainsFunc(examples, func(e pageExample) bool { return e.path == "/demo" }) {
+				if slices.ContainsFunc(examples, func(e pageExample) bool { return e.path == "/demo" || strings.HasSuffix(e.path, "/recall") }) {
 					minilmtest.Need(t)
 				}
 				test(t, examples)

@@ -59,7 +59,7 @@ func (a *memoriesAPI) storeMemories(r *request, w rest.MemoryWrite) error {
 }
 
 func (a *memoriesAPI) remember(r *request, c api.Conversation) (err error) {
-	by := memory.Caller{Author: r.caller.Author()}
+	by := memory.Caller{Author: r.caller.Author(), NoCreate: !r.caller.MayCreate(r.collection)}
 	if by.Bound, err = r.caller.MemoryScope(r.collection, api.MemoryScope{}); err != nil {
 		return err
 	}

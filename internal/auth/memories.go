@@ -88,6 +88,12 @@ func (c *Caller) MemoryScope(collection string, scope api.MemoryScope) (api.Memo
 	return c.memoriesOf(collection).narrow(scope)
 }
 
+// MayCreate reports whether a write of the caller may create its missing collection. Writers may
+// create only the default ones, so that an old token does not bring a deleted collection back.
+func (c *Caller) MayCreate(collection string) bool {
+	return c.May(Manage, collection) || collection == api.DefaultMemoryCollection || collection == api.DefaultDocumentCollection
+}
+
 // NewMemories checks memories that the caller wants to write to a collection, and completes their
 // scopes. It is for writes that do not use the result of the method Memories.
 func (c *Caller) NewMemories(ctx context.Context, all MemoryStore, collection string,

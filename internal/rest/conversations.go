@@ -46,6 +46,7 @@ type recallQueryJSON struct {
 	Text      string            `json:"text,omitempty"`
 	Scope     api.ScopeSelector `json:"scope,omitzero"`
 	OwnOnly   bool              `json:"own_only,omitempty"`
+	Filter    *filterJSON       `json:"filter,omitempty"`
 	Documents string            `json:"documents,omitempty"`
 	Tokens    *int              `json:"tokens,omitzero"`
 	MinScore  *float64          `json:"min_score,omitzero"`
@@ -59,13 +60,14 @@ func ReadRecallQuery(body []byte) (q api.RecallQuery, err error) {
 	if err := decodeOwn(body, &b); err != nil {
 		return q, err
 	}
-	q = api.RecallQuery{Text: b.Text, Scope: b.Scope.Scope(), OwnOnly: b.OwnOnly, Documents: b.Documents, MinScore: b.MinScore,
+	q = api.RecallQuery{Text: b.Text, Scope: b.Scope.Scope(), OwnOnly: b.OwnOnly, Filter: b.Filter.filter(),
+		Documents: b.Documents, MinScore: b.MinScore,
 		Tokens: *cmp.Or(b.Tokens, new(api.DefaultRecallTokens)), AsOf: b.AsOf.Datetime, TimeZone: cmp.Or(b.TimeZone, b.AsOf.zone)}
 	return q, api.CheckRange("tokens", q.Tokens, api.MinRecallTokens, api.MaxRecallTokens) // 0 is no default here
 }
 
 // MarshalRecallQuery is the reverse of ReadRecallQuery.
 func MarshalRecallQuery(q *api.RecallQuery) ([]byte, error) {
-	return Marshal(&recallQueryJSON{q.Text, api.SelectScope(q.Scope), q.OwnOnly, q.Documents, new(cmp.Or(q.Tokens, api.DefaultRecallTokens)),
+	return Marshal(&recallQueryJSON{q.Text, api.SelectScope(q.Scope), q.OwnOnly, filterOf(q.Filter), q.Documents, new(cmp.Or(q.Tokens, api.DefaultRecallTokens)),
 		q.MinScore, zonedTime{Datetime: q.AsOf}, q.TimeZone})
 }

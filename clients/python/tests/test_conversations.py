@@ -51,6 +51,7 @@ def test_context(client: vectord.Client, queue: str) -> None:
     for context in in_two_runs(client, queue, lambda task: task.step("recall", memory.recall, "What do I eat?")):
         assert ("Hello. " + context).endswith(f"- (2026-03-01) user: {SAID}\n")
         assert [(one.text, one.session_id) for one in context.memories] == [(SAID, "monday")]
+    assert memory.recall("What do I eat?", filter={"must_not": [{"key": "scope.session_id", "match": {"value": "monday"}}]}) == ""
     with pytest.raises(vectord.InvalidRequest, match=r"messages\[1\]"):
         memory.remember([SAID, object()])
     assert memory.forget() == 1

@@ -1,7 +1,7 @@
 import type {DocumentPassage} from './documents.js';
 import {type Duration, toMilliseconds} from './duration.js';
 import {NotFound} from './errors.js';
-import {localZone, Memories, type Memory, memoryBody, type Owner} from './memories.js';
+import {localZone, Memories, type Memory, memoryBody, type MemorySelection, type Owner} from './memories.js';
 import {pathOf, type Transport} from './transport.js';
 
 /** Whose memory it is, and how it is kept. */
@@ -41,6 +41,8 @@ export interface RecallOptions {
     asOf?: Date;
     /** Leaves out the memories that belong to no user. */
     ownOnly?: boolean;
+    /** Further conditions for memories. */
+    filter?: MemorySelection['filter'];
 }
 
 type RecalledMemory = Omit<Memory, 'importance'>;

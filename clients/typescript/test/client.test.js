@@ -119,6 +119,21 @@ test('states keep versions and types', async () => {
     await assert.rejects(states.get('plans/c'), NotFound);
 });
 
+test('a conversation comes back as a context', needsModel, async () => {
+    await client.memories('memories').add('Call her Countess.', {userId: 'ada', pinned: true}); // creates the collection
+    const memory = client.memory({userId: 'ada', timeZone: 'America/New_York'});
+    const history = [{id: '1', role: 'user', parts: [{type: 'text', text: 'I am vegan.'}, {type: 'file', data: new Uint8Array(9)}]}];
+    const options = {sessionId: 'monday', createdAt: new Date('2026-03-02T01:00:00Z')};
+    assert.equal((await memory.remember(history, options)).messages.length, 1);
+    assert.deepEqual((await memory.remember(history, options)).messages, []);
+    const context = await memory.recall('What do I eat?');
+    assert.match(`${context}`, /Call her Countess\.\n.*\n- \(2026-03-01\) user: I am vegan\.\n$/);
+    assert.deepEqual(context.memories.map(({sessionId}) => sessionId), [undefined, 'monday']);
+    assert.equal((await memory.recall('What do I eat?', {filter: {must_not: [{key: 'kind', match: {value: 'message'}}]}})).memories.length, 1);
+    await assert.rejects(memory.remember([{said: 'hello'}]), InvalidRequest);
+    assert.equal(await memory.forget(), 2);
+});
+
 test('memories belong to somebody', needsModel, async () => {
     const memories = client.memories('notes');
     await memories.create();

@@ -111,8 +111,8 @@ def history_of(messages: object) -> list[Any]:
 
 
 def _plain(value: Any, depth: int) -> Any:
-    """Converts the objects of frameworks. What it leaves out holds nobody's words: bytes, objects of
-    tools, and all that lies deeper than the texts of any known form."""
+    """Converts the objects of frameworks. What it leaves out holds nobody's words: bytes, objects
+    of tools, and all that lies deeper than the texts of any known form."""
     if isinstance(value, enum.Enum):
         value = value.value
     if isinstance(value, (str, int)) or (isinstance(value, float) and math.isfinite(value)):

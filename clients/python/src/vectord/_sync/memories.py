@@ -257,6 +257,7 @@ class ScopedMemory:
         min_score: float | None = None,
         as_of: datetime.datetime | None = None,
         own_only: bool = False,
+        filter: Mapping[str, Any] | None = None,
     ) -> models.Context:
         """Returns a text for a prompt, with at most so many `tokens`, 1,000 by default.
 
@@ -264,7 +265,7 @@ class ScopedMemory:
         from all sessions, the agent's, and unless `own_only` is set, those of nobody. `documents`
         names a collection whose passages count too. Without a question, it has the newest facts.
         """
-        body = self._body({}, tokens=tokens, documents=documents, min_score=min_score, as_of=as_of)
+        body = self._body({}, tokens=tokens, documents=documents, min_score=min_score, as_of=as_of, filter=filter)
         body |= {"text": question, "own_only": own_only}
         found = self._transport.call("POST", self._path + "/recall", _Recalled, body)
         context = models.Context(found.text)

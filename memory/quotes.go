@@ -1,0 +1,67 @@
+package memory
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
+)
+
+// label matches what a context writes before the text of a memory.
+var label = regexp.MustCompile(`^\s*(- )?\(\d{4}-\d\d-\d\d\) ((user|assistant): )?`)
+
+// Quoted returns the owner's memories that a quote from a context means: all with this text, or
+// else the only one that contains it. So a context needs no ids, each of which would cost more
+// tokens than a short memory. If there is no such memory, the error names similar ones.
+func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collection string, owner api.MemoryScope, quote string) ([]api.Memory, error) {
+	const similarMax, similarTokens = 3, 50
+	quote = label.ReplaceAllString(quote, "")
+	if !hasWord(quote) {
+		return nil, api.Errorf(api.KindUnprocessable, "%s has no words", api.Excerpt(quote))
+	}
+	q := api.RecallQuery{Text: quote, Scope: owner, OwnOnly: true}
+	_, hits, err := m.candidates(ctx, allowed, collection, &q, hitsMax)
+	if err != nil {
+		return nil, err
+	}
+	var equal, containing []api.Memory
+	for _, h := range hits {
+		if text, want := normalized(h.memory.Text), normalized(quote); text == want {
+			equal = append(equal, *h.memory)
+		} else if strings.Contains(text, want) {
+			containing = append(containing, *h.memory)
+		}
+	}
+	problem := "no memory has this text"
+	switch {
+	case len(equal) > 0:
+		return equal, nil
+	case len(containing) == 1:
+		return containing, nil
+	case len(containing) > 1:
+		problem = "several memories contain this text"
+	}
+	hits = relevant(hits, &q)
+	for i, h := range hits[:min(len(hits), similarMax)] {
+		if i == 0 {
+			problem += ". Quote one of these:"
+		}
+		problem += fmt.Sprintf("\n- %s", excerptOf(h.text, wordsOf(clip(quote, searchedBytesMax)), similarTokens))
+	}
+	return nil, api.Errorf(api.KindUnprocessable, "%s", problem)
+}
+
+// normalized returns a text in lower case, without the punctuation around its words, and with one
+// space around each word. "C++" and "C#" still differ.
+func normalized(text string) string {
+	words := []string{""}
+	for field := range strings.FieldsSeq(strings.ToLower(text)) {
+		if field = strings.Trim(field, `.,;:!?"'()…。`); field != "" {
+			words = append(words, field)
+		}
+	}
+	return strings.Join(words, " ") + " "
+}
