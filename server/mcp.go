@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -79,19 +80,25 @@ func (a *mcpAPI) routeMCP(r *request) error {
 // cut a text in the middle of a character.
 var lenientUTF8 = jsontext.AllowInvalidUTF8(true)
 
-// namesCollection reports whether a message of MCP calls a tool with the argument "collection",
-// which the tools for tasks refuse. Like the handler, it heeds the case of keys.
+// toolsOfCollections are the tools of MCP whose argument "collection" has a default.
+var toolsOfCollections = []string{"remember", "recall", "forget", "add_document", "search_documents"}
+
+// namesCollection reports whether a message of MCP calls one of these tools, or one with the
+// argument "collection", which the tools for tasks refuse. Like the handler, it heeds the case of
+// keys.
 func namesCollection(message []byte) bool {
 	var call struct {
 		Method string `json:"method"`
 		Params struct {
+			Name      string `json:"name"`
 			Arguments struct {
 				Collection string `json:"collection"`
 			} `json:"arguments"`
 		} `json:"params"`
 	}
 	err := jsonv2.Unmarshal(message, &call, lenientUTF8)
-	return err == nil && call.Method == "tools/call" && call.Params.Arguments.Collection != ""
+	return err == nil && call.Method == "tools/call" &&
+		(call.Params.Arguments.Collection != "" || slices.Contains(toolsOfCollections, call.Params.Name))
 }
 
 func (a *mcpAPI) serveMCP(r *request) error {
@@ -112,7 +119,8 @@ func (a *mcpAPI) serveMCP(r *request) error {
 		h.Add(string(name), string(value))
 	}
 	h.Del(fasthttp.HeaderContentEncoding) // already decoded
-	in := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: mcpPath}, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: h,
+	in := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: mcpPath, RawQuery: string(r.http.URI().QueryString())},
+		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: h,
 		Host: string(r.http.Host()), Body: io.NopCloser(bytes.NewReader(body)), ContentLength: int64(len(body)), RemoteAddr: r.address()}
 	w := &mcpResponse{header: http.Header{}, body: r.out[:0]}
 	ctx, cancel, err := r.startWaiting(r.ctx) // many tools wait

@@ -174,6 +174,7 @@ func TestMCPOfTeam(t *testing.T) {
 	task, memory := call(`"arguments": {"queue": "q", "memories": {"collection": "c"}}`), call(`"arguments": {"collection": "c"}`)
 	f("a", task, byTeam)
 	f("a", memory+"\n", byCluster)
+	f("a", call(`"name": "recall"`), byCluster)
 	f("b", memory, "there is no team")
 	f("a", " ["+memory+"]", "no batches")
 	f("a", call(`"arguments": {}, "Arguments": {"collection": "c"}`), byTeam)

@@ -4,13 +4,17 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
+	"math"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 func (s *Server) addMemoryTools() {
-	addTool(s, toolSpec{name: "store_memory", needs: auth.Write, scope: auth.ScopeMemories, effect: mutating, required: []string{"collection", "text"},
+	addTool(s, toolSpec{name: "store_memory", needs: auth.Write, scope: auth.ScopeMemories, effect: additive, required: []string{"collection", "text"},
 		description: "Store a text that you or others should remember, unless the scope has it already. With supersedes, correct a memory."}, s.storeMemory)
 	addTool(s, toolSpec{name: "search_memories", needs: auth.Read, scope: auth.ScopeMemories, effect: readOnly, required: []string{"collection"},
 		description: "Find memories by meaning, words and dates. Without text, list the newest first."}, s.searchMemories)
@@ -121,12 +125,45 @@ type searchMemoriesOut struct {
 	NextAfter string      `json:"next_after,omitempty"` // set if a list has more pages
 }
 
+// memoryOut has those fields of a memory that differ from their defaults.
 type memoryOut struct {
-	ID      api.PointID      `json:"id"`
-	Score   float64          `json:"score,omitempty"`
-	Parts   *api.MemoryParts `json:"parts,omitempty"`   // the components of the score
-	Passage *api.Passage     `json:"passage,omitempty"` // the part of a long text that fits best
-	Memory  json.RawMessage  `json:"memory"`            // its payload: text, scope, kind, importance, times
+	ID           api.PointID     `json:"id"`
+	Score        float64         `json:"score,omitempty"`
+	Text         string          `json:"text"`
+	Partial      bool            `json:"partial,omitempty"` // memory_history has the whole text
+	Created      string          `json:"created_at,omitempty"`
+	Scope        api.MemoryScope `json:"scope,omitzero"`
+	Kind         api.MemoryKind  `json:"kind,omitempty"`
+	Role         string          `json:"role,omitempty"`
+	Pinned       bool            `json:"pinned,omitempty"`
+	ValidFrom    api.Datetime    `json:"valid_from,omitzero"`
+	ValidTo      api.Datetime    `json:"valid_to,omitzero"`
+	SupersededBy *api.PointID    `json:"superseded_by,omitempty"`
+	Metadata     json.RawMessage `json:"metadata,omitempty"`
+}
+
+func describeMemory(m *api.Memory) memoryOut {
+	out := memoryOut{ID: *m.ID, Text: m.Text, Scope: m.Scope, Role: m.Role, Pinned: m.Pinned, ValidFrom: m.ValidFrom,
+		ValidTo: m.ValidTo, SupersededBy: m.SupersededBy, Metadata: m.Metadata}
+	if m.Created != 0 {
+		out.Created = time.UnixMicro(int64(m.Created)).UTC().Format(time.DateOnly)
+	}
+	if m.Kind != api.MemorySemantic {
+		out.Kind = m.Kind
+	}
+	return out
+}
+
+// cut leaves only the given passage of a long text, or else its beginning.
+func (m memoryOut) cut(passage *api.Passage) memoryOut {
+	const runesMax = 1_200
+	whole := len(m.Text)
+	if passage != nil {
+		m.Text = passage.Text
+	}
+	m.Text = fmt.Sprintf("%.*s", runesMax, m.Text)
+	m.Partial = len(m.Text) < whole
+	return m
 }
 
 func (s *Server) searchMemories(ctx context.Context, in searchMemoriesIn) (out searchMemoriesOut, err error) {
@@ -161,8 +198,9 @@ func (s *Server) searchMemories(ctx context.Context, in searchMemoriesIn) (out s
 		return out, err
 	}
 	out.Memories = make([]memoryOut, len(hits))
-	for i, h := range hits {
-		out.Memories[i] = memoryOut{h.ID, h.Score, &h.Parts, h.Passage, h.Payload}
+	for i, h := range backend.DecodeHits(hits, "") {
+		out.Memories[i] = describeMemory(&h.Memory).cut(h.Passage)
+		out.Memories[i].Score = math.Round(h.Score*100) / 100
 	}
 	return out, nil
 }
@@ -172,13 +210,17 @@ func (s *Server) listMemories(ctx context.Context, in *searchMemoriesIn, limit i
 	page, err := s.memoriesOf(ctx, in.Collection).ListMemories(ctx, in.Collection, api.MemoryList{Scope: in.Scope.Scope(), AllUsers: in.AllUsers, Kind: in.Kind,
 		Filter: in.Filter, AsOf: in.AsOf, IncludeSuperseded: in.IncludeSuperseded, Limit: limit, After: in.After,
 		Select: api.Selection{Payload: true}})
-	return searchMemoriesOut{memoriesOf(page.Memories), page.Next}, err
+	out = searchMemoriesOut{memoriesOf(page.Memories), page.Next}
+	for i, m := range out.Memories {
+		out.Memories[i] = m.cut(nil)
+	}
+	return out, err
 }
 
 func memoriesOf(records []api.Record) []memoryOut {
 	out := make([]memoryOut, len(records))
-	for i := range records {
-		out[i] = memoryOut{ID: records[i].ID, Memory: records[i].Payload}
+	for i, m := range backend.DecodeMemories(records) {
+		out[i] = describeMemory(&m)
 	}
 	return out
 }
@@ -217,12 +259,17 @@ func (s *Server) deleteMemories(ctx context.Context, in deleteMemoriesIn) (out d
 	if in.IDs != nil {
 		selector.IDs = *in.IDs
 	}
-	out.Deleted, err = s.memoriesOf(ctx, in.Collection).ForgetMemories(ctx, in.Collection, selector)
-	if err == nil || out.Deleted > 0 {
-		caller := &visitOf(ctx).caller
-		s.log.Info("memories forgotten", "collection", in.Collection, "credential", caller.Credential(),
-			"subject", caller.Subject(), "scope", selector.Scope, "kind", in.Kind, "ids", len(selector.IDs),
-			"pinned_too", in.IncludePinned, "history_too", in.WithHistory, "deleted", out.Deleted, "error", err)
-	}
+	out.Deleted, err = s.forgetMemories(ctx, in.Collection, selector)
 	return out, err
+}
+
+func (s *Server) forgetMemories(ctx context.Context, collection string, selector api.MemorySelector) (deleted int, err error) {
+	deleted, err = s.memoriesOf(ctx, collection).ForgetMemories(ctx, collection, selector)
+	if err == nil || deleted > 0 {
+		caller := &visitOf(ctx).caller
+		s.log.Info("memories forgotten", "collection", collection, "credential", caller.Credential(),
+			"subject", caller.Subject(), "scope", selector.Scope, "kind", selector.Kind, "ids", len(selector.IDs),
+			"pinned_too", selector.IncludePinned, "history_too", selector.History, "deleted", deleted, "error", err)
+	}
+	return deleted, err
 }

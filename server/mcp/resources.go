@@ -21,7 +21,7 @@ const (
 	jsonType      = "application/json"
 )
 
-func (s *Server) addResources() {
+func (s *Server) addResources(withTasks bool) {
 	s.sdk.AddResourceTemplate(&sdk.ResourceTemplate{Name: "collection", URITemplate: collectionURI + "{name}", MIMEType: jsonType,
 		Description: "A collection: its points, vectors and status"}, s.resource(func(ctx context.Context, name string) (any, error) {
 		name, err := s.authorizeCollection(ctx, name, auth.Read)
@@ -30,7 +30,7 @@ func (s *Server) addResources() {
 		}
 		return s.describeCollection(name)
 	}))
-	if s.tasks == nil {
+	if !withTasks {
 		return
 	}
 	s.sdk.AddResourceTemplate(&sdk.ResourceTemplate{Name: "task", URITemplate: taskURI + "{id}", MIMEType: jsonType,

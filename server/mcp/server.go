@@ -1,6 +1,6 @@
 // Package mcpserver offers vectord to agents through the Model Context Protocol (MCP). Collections,
 // memories, tasks and agents are available as tools and resources. Package server mounts its
-// handler for HTTP. RunStdio uses the same handler for requests over stdin.
+// handler for HTTP. A Bridge passes the requests of stdin to such a server.
 //
 // The server supports both generations of the protocol: with sessions, and without (2026-07-28). It
 // keeps no state between requests except in the engine and the scheduler, so a client may send each
@@ -62,14 +62,18 @@ type Server struct {
 	sdk        *sdk.Server
 	http       *sdk.StreamableHTTPHandler
 	log        *slog.Logger
+
+	sets   map[string]string // the set of each tool
+	adding string            // the set to which addTool adds, while the server is made
 }
 
-const instructions = `vectord stores vectors with payloads, memories of agents, and queues of tasks. It routes each task to the agent that can do it best.
-To have work done, submit a task with submit_task. To work as an agent, call register_agent once, then lease_tasks in a loop. While you work on a long task, call heartbeat_task before lease_expires_at. Finish each task with complete_task or fail_task, or give it back with release_task or ask_question.`
-
 // New returns a server of e.
-func New(e Engine, o Options) *Server {
-	s := &Server{engine: e, tasks: o.Scheduler, authorizer: auth.New(auth.Keys{}, e), log: o.Logger}
+func New(e Engine, o Options) *Server { return newServer(e, o, o.Scheduler != nil) }
+
+// newServer can also make a server without an engine and a scheduler, which only describes its
+// tools.
+func newServer(e Engine, o Options, withTasks bool) *Server {
+	s := &Server{engine: e, tasks: o.Scheduler, authorizer: auth.New(auth.Keys{}, e), log: o.Logger, sets: map[string]string{}}
 	s.memories = cmp.Or(o.Memories, memory.New(e, memory.Options{}))
 	if s.log == nil {
 		s.log = slog.Default()
@@ -79,17 +83,21 @@ func New(e Engine, o Options) *Server {
 	}
 	// Tools and resources do not change while the server runs, so it does not declare listChanged.
 	capabilities := &sdk.ServerCapabilities{Tools: &sdk.ToolCapabilities{}, Resources: &sdk.ResourceCapabilities{}}
-	if s.tasks != nil {
+	if withTasks {
 		capabilities.Extensions = map[string]any{tasksExtension: struct{}{}}
 	}
 	s.sdk = sdk.NewServer(&sdk.Implementation{Name: "vectord", Title: "vectord", Version: o.Version},
-		&sdk.ServerOptions{Instructions: instructions, Capabilities: capabilities, SetCacheable: setCacheable})
+		&sdk.ServerOptions{Capabilities: capabilities, SetCacheable: setCacheable})
 	s.sdk.AddReceivingMiddleware(s.receive)
+	s.addResources(withTasks)
+	s.adding = ToolsMemory
+	s.addAssistantTools()
+	s.addDocumentTools()
+	s.adding = ToolsCollections
 	s.addCollectionTools()
 	s.addMemoryTools()
-	s.addDocumentTools()
-	s.addResources()
-	if s.tasks != nil {
+	if withTasks {
+		s.adding = ToolsTasks
 		s.addTaskTools()
 		s.addAgentTools()
 		s.addStateTools()
@@ -109,17 +117,28 @@ func New(e Engine, o Options) *Server {
 // nil, the request uses the tasks and agents of that team, otherwise those of Options.Scheduler.
 // The caller must limit the size of the body.
 func (s *Server) HandleHTTP(w http.ResponseWriter, r *http.Request, caller auth.Caller, team Scheduler) {
-	v := &visit{caller: caller, team: team, request: r.Context(), address: r.RemoteAddr}
+	s.serve(w, r, &visit{caller: caller, team: team})
+}
+
+func (s *Server) serve(w http.ResponseWriter, r *http.Request, v *visit) {
+	var err error
+	if v.setup, err = parseSetup(r.URL.Query()); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	v.request, v.address = r.Context(), r.RemoteAddr
 	s.http.ServeHTTP(w, r.WithContext(v.in(r.Context())))
 }
 
 // visit holds the caller and the context of a request.
 type visit struct {
 	caller        auth.Caller
-	address       string          // of the client; empty: it uses standard input
+	setup         Setup
+	address       string          // of the client
 	team          Scheduler       // nil: the request is not for a team
 	request       context.Context // ends when the client no longer waits for the response
 	declaresTasks bool            // the client supports the tasks extension
+	unreachable   error           // a Bridge could not pass the request on; it is the result of any tool
 }
 
 type visitKey struct{}
@@ -196,13 +215,14 @@ func (s *Server) receive(next sdk.MethodHandler) sdk.MethodHandler {
 		if err != nil {
 			return nil, err
 		}
+		s.narrow(res, &v.setup)
 		return s.resolveHandle(ctx, res)
 	}
 }
 
 // setCacheable tells clients how long they may cache a response. They must not cache resources,
 // because these depend on the caller's permissions and change often. They may cache the lists of
-// tools and resources, which are the same for all callers while the server runs.
+// tools and resources, which are the same for all callers of a URL while the server runs.
 func setCacheable(_ context.Context, req sdk.Request, c *sdk.Cacheable) {
 	const listsForMillis = 60_000
 	if _, read := req.(*sdk.ReadResourceRequest); read {

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -73,23 +75,41 @@ func connect(t *testing.T, transport sdk.Transport, revision string, o *sdk.Clie
 	return h
 }
 
-// local connects a client over pipes that replace stdin and stdout.
+// local connects a client with all tools, over pipes that replace stdin and stdout.
 func local(t *testing.T, s *mcpserver.Server, revision string, o *sdk.ClientOptions) *harness {
 	t.Helper()
+	return connect(t, piped(t, bridgeTo(s, mcpserver.Setup{Tools: mcpserver.ToolsAll})), revision, o)
+}
+
+// bridgeTo returns a bridge to a server in this process.
+func bridgeTo(s *mcpserver.Server, setup mcpserver.Setup) *mcpserver.Bridge {
+	return &mcpserver.Bridge{URL: "http://localhost", Client: &http.Client{Transport: direct{s}}, Setup: setup, Logger: slog.New(slog.DiscardHandler)}
+}
+
+type direct struct{ *mcpserver.Server }
+
+func (d direct) RoundTrip(r *http.Request) (*http.Response, error) {
+	caller, err := auth.New(auth.Keys{}, nil).Authenticate("") // without keys, everyone is admitted
+	w := httptest.NewRecorder()
+	d.HandleHTTP(w, r, caller, nil)
+	return w.Result(), err
+}
+
+func piped(t *testing.T, b *mcpserver.Bridge) sdk.Transport {
 	theirIn, ourOut := io.Pipe()
 	ourIn, theirOut := io.Pipe()
 	ended := make(chan error, 1)
-	go func() { ended <- s.RunStdio(context.WithoutCancel(t.Context()), ourIn, ourOut) }()
+	go func() { ended <- b.Run(context.WithoutCancel(t.Context()), ourIn, ourOut) }()
 	t.Cleanup(func() { // ends after the client has closed its side
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
 	})
-	return connect(t, &sdk.IOTransport{Reader: theirIn, Writer: theirOut}, revision, o)
+	return &sdk.IOTransport{Reader: theirIn, Writer: theirOut}
 }
 
 // serve starts an HTTP server and returns the URL for MCP.
-func serve(t *testing.T, m *oracle.Model, s *mcpserver.Server, o server.Options) string {
+func serve(t *testing.T, m server.Engine, s *mcpserver.Server, o server.Options) string {
 	t.Helper()
 	o.Logger = slog.New(slog.DiscardHandler)
 	o.MCP = func(w http.ResponseWriter, r *http.Request, caller auth.Caller, team server.Scheduler) {
@@ -172,31 +192,41 @@ func (h *harness) ok(name, arguments string, out any) {
 // TestTools checks what a model learns about the tools. Every conversation contains it, so it must
 // be short.
 func TestTools(t *testing.T) {
-	const listMax = 17 << 10
-	s, _, _ := newServer(t)
-	h := local(t, s, sessionless, nil)
-	want := strings.Fields("add_document answer_task ask_question cancel_task complete_task create_collection delete_memories delete_state explain_route " +
-		"fail_task get_state get_task heartbeat_task lease_tasks list_agents list_collections list_states list_tasks memory_history put_state " +
-		"reassign_task register_agent release_task search_documents search_memories search_points store_memory submit_task upsert_points")
-	var got []string
-	for name, tool := range h.tools {
-		got = append(got, name)
-		if tool.Annotations == nil || !tool.Annotations.ReadOnlyHint && tool.Annotations.DestructiveHint == nil || tool.Description == "" {
-			t.Errorf("%s lacks annotations or a description", name)
+	s, m, _ := newServer(t)
+	url := serve(t, m, s, server.Options{})
+	f := func(sets string, bytesMax int, want string) {
+		t.Helper()
+		for _, h := range []*harness{connect(t, piped(t, bridgeTo(s, mcpserver.Setup{Tools: sets})), sessions, nil),
+			remote(t, strings.TrimSuffix(url+"?tools="+sets, "?tools="), "", sessionless, nil)} {
+			if got := slices.Sorted(maps.Keys(h.tools)); !slices.Equal(got, strings.Fields(want)) {
+				t.Errorf("%q has the tools %v", sets, got)
+			}
+			list, err := json.Marshal(slices.Collect(maps.Values(h.tools)))
+			instructions := h.session.InitializeResult().Instructions
+			if size := len(list) + len(instructions); err != nil || size > bytesMax {
+				t.Errorf("%q takes %d bytes (%v), want at most %d", sets, size, err, bytesMax)
+			}
+			if sets == "" && (len(instructions) > 250 || !strings.Contains(instructions, "recall")) { // Codex shows no more
+				t.Errorf("the instructions are %q", instructions)
+			}
+			for name, tool := range h.tools {
+				if tool.Annotations == nil || !tool.Annotations.ReadOnlyHint && tool.Annotations.DestructiveHint == nil || tool.Description == "" {
+					t.Errorf("%s lacks annotations or a description", name)
+				}
+				for argument, schema := range tool.InputSchema.(map[string]any)["properties"].(map[string]any) {
+					schema := schema.(map[string]any)
+					if items, _ := schema["items"].(map[string]any); schema["type"] == "array" && items["type"] == nil {
+						t.Errorf("hosts take the items of %s in %s for strings", argument, name)
+					}
+				}
+			}
 		}
 	}
-	slices.Sort(got)
-	if !slices.Equal(got, want) {
-		t.Errorf("tools %v, want %v", got, want)
-	}
-	list, err := h.session.ListTools(t.Context(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text, err := json.Marshal(list)
-	if err != nil || len(text) >= listMax {
-		t.Errorf("the list of tools has %d bytes (%v), want less than %d", len(text), err, listMax)
-	}
+	f("", 3_000, "add_document forget recall remember search_documents") // about 650 tokens
+	f("collections", 6_000, "create_collection delete_memories list_collections memory_history search_memories search_points store_memory upsert_points")
+	f("tasks,memory", 15_000, "add_document answer_task ask_question cancel_task complete_task delete_state explain_route fail_task forget get_state "+
+		"get_task heartbeat_task lease_tasks list_agents list_states list_tasks put_state reassign_task recall register_agent release_task "+
+		"remember search_documents submit_task")
 }
 
 // TestAdvice checks that errors say how to fix the call.
@@ -714,15 +744,16 @@ func TestMemories(t *testing.T) {
 		t.Helper()
 		var out struct {
 			Memories []struct {
-				ID     api.PointID
-				Memory api.Memory
+				ID    api.PointID
+				Text  string
+				Scope api.MemoryScope
 			}
 		}
 		h.ok("search_memories", `{"collection":"m",`+alice+`,`+arguments+`}`, &out)
 		var got []api.PointID
 		for _, m := range out.Memories {
 			got = append(got, m.ID)
-			if m.Memory.Scope.UserID != "alice" || m.Memory.Text == "" {
+			if m.Scope.UserID != "alice" || m.Text == "" {
 				t.Errorf("search_memories(%s): %+v", arguments, m)
 			}
 		}

@@ -3,6 +3,7 @@ package mcpserver
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,41 +12,18 @@ import (
 	"log/slog"
 	"mime"
 	"net/http"
+	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
 
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
-
-	"github.com/vectord/vectord/internal/auth"
 )
 
 // MaxMessageBytes limits one message over stdin.
 const MaxMessageBytes = 32 << 20
-
-// RunStdio reads requests from a stream, one per line, and answers them until the stream or ctx
-// ends. The caller has all permissions.
-func (s *Server) RunStdio(ctx context.Context, in io.Reader, out io.Writer) error {
-	caller, err := s.authorizer.Authenticate("") // without keys, everyone is admitted
-	if err != nil {
-		return err
-	}
-	b := &Bridge{URL: "http://localhost", Client: &http.Client{Transport: within{s, caller}}, Logger: s.log}
-	return b.Run(ctx, in, out)
-}
-
-// within is an http.RoundTripper that passes requests to a server in this process.
-type within struct {
-	server *Server
-	caller auth.Caller
-}
-
-// RoundTrip implements http.RoundTripper.
-func (w within) RoundTrip(r *http.Request) (*http.Response, error) {
-	response := &recorder{header: http.Header{}, status: http.StatusOK}
-	w.server.HandleHTTP(response, r, w.caller, nil)
-	return &http.Response{StatusCode: response.status, Status: http.StatusText(response.status), Header: response.header,
-		Body: io.NopCloser(&response.body), Request: r}, nil
-}
 
 // recorder is an http.ResponseWriter that stores the response.
 type recorder struct {
@@ -59,15 +37,28 @@ func (r *recorder) WriteHeader(status int)      { r.status = status }
 func (r *recorder) Write(b []byte) (int, error) { return r.body.Write(b) }
 func (r *recorder) Flush()                      {}
 
-// Bridge forwards messages from a client's stdin to the endpoint of a running server, and the
-// responses back. Its only state is the protocol revision that a client with sessions has
-// negotiated.
+// Bridge passes the calls of tools from a client's stdin to a server, and the responses back.
+//
+// It answers the handshake and the lists itself, because Codex waits only a second for them, and
+// hosts hide the failure of a server. If it cannot reach the server, the result of each tool says
+// why.
 type Bridge struct {
 	URL    string // base URL of the server
 	Key    string // API key; empty: none
 	Client *http.Client
+	Setup  Setup
+	// ProjectOf, if not nil, returns the Setup.Project for a folder. The bridge asks the client for
+	// its first root before the first call. Without an answer, Setup.Project stays.
+	ProjectOf func(folder string) string
+	// Broken, if not nil, says what is wrong with the configuration. All calls fail with it.
+	Broken error
 	Logger *slog.Logger
 }
+
+var errUnreachable = errors.New("vectord is not available")
+
+// rootsWithin limits the wait for a client's roots.
+const rootsWithin = 2 * time.Second
 
 // maxInFlight limits the requests that a Bridge forwards at the same time.
 const maxInFlight = 64
@@ -77,7 +68,8 @@ const maxInFlight = 64
 func (b *Bridge) Run(ctx context.Context, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	r := &bridging{Bridge: b, out: out, under: map[string]context.CancelFunc{}, places: make(chan struct{}, maxInFlight)}
+	r := &bridging{Bridge: b, out: out, under: map[string]context.CancelFunc{}, places: make(chan struct{}, maxInFlight),
+		front: newServer(nil, Options{Logger: b.Logger}, true), roots: make(chan []byte, 1)}
 	lines, failed := make(chan []byte), make(chan error, 1)
 	go func() { // may outlive Run, because reading stdin cannot be interrupted
 		defer close(lines)
@@ -111,6 +103,12 @@ type bridging struct {
 	*Bridge
 	running sync.WaitGroup
 	places  chan struct{}
+	front   *Server // answers without a server
+
+	hasRoots atomic.Bool // the client has declared them
+	roots    chan []byte // gets the client's response to roots/list
+	asked    sync.Once
+	project  string // the result of asking
 
 	mu       sync.Mutex // guards the fields below
 	out      io.Writer
@@ -123,11 +121,14 @@ type message struct {
 	ID     json.RawMessage `json:"id"`
 	Method string          `json:"method"`
 	Params struct {
-		Name      string                     `json:"name"`
-		URI       string                     `json:"uri"`
-		TaskID    string                     `json:"taskId"`
-		RequestID json.RawMessage            `json:"requestId"`
-		Meta      map[string]json.RawMessage `json:"_meta"`
+		Name         string                     `json:"name"`
+		URI          string                     `json:"uri"`
+		TaskID       string                     `json:"taskId"`
+		RequestID    json.RawMessage            `json:"requestId"`
+		Meta         map[string]json.RawMessage `json:"_meta"`
+		Capabilities struct {
+			Roots *struct{} `json:"roots"`
+		} `json:"capabilities"`
 	} `json:"params"`
 }
 
@@ -144,6 +145,11 @@ func (m *message) name() string {
 	return ""
 }
 
+// needsServer reports whether the response depends on data.
+func (m *message) needsServer() bool {
+	return m.Method == "tools/call" || m.Method == "resources/read" || strings.HasPrefix(m.Method, "tasks/")
+}
+
 // take forwards one line. If the line is the first request of a session, the method waits for the
 // response, because the following requests depend on it. For any other line, it does not wait for
 // the response.
@@ -154,6 +160,13 @@ func (b *bridging) take(ctx context.Context, line []byte) {
 	var m message
 	if err := json.Unmarshal(line, &m); err != nil {
 		b.fail(&message{ID: json.RawMessage("null")}, fmt.Errorf("the line is not a message: %w", err))
+		return
+	}
+	if string(m.ID) == rootsID && m.Method == "" {
+		select {
+		case b.roots <- line:
+		default: // a second response
+		}
 		return
 	}
 	if m.Method == "notifications/cancelled" {
@@ -176,7 +189,7 @@ func (b *bridging) take(ctx context.Context, line []byte) {
 		b.mu.Unlock()
 	}
 	pass := func() {
-		if err := b.pass(ctx, &m, line); err != nil && ctx.Err() == nil {
+		if err := b.answer(ctx, &m, line); err != nil && ctx.Err() == nil {
 			b.fail(&m, err)
 		}
 		cancel()
@@ -186,16 +199,70 @@ func (b *bridging) take(ctx context.Context, line []byte) {
 		<-b.places
 	}
 	if m.Method == "initialize" {
+		b.hasRoots.Store(m.Params.Capabilities.Roots != nil)
 		pass()
 		return
 	}
 	b.running.Go(pass)
 }
 
-// pass sends a message to the server and writes the response.
-func (b *bridging) pass(ctx context.Context, m *message, line []byte) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimRight(b.URL, "/")+"/mcp",
-		bytes.NewReader(line))
+// answer writes the response to a message.
+func (b *bridging) answer(ctx context.Context, m *message, line []byte) error {
+	var unreachable error
+	if m.needsServer() {
+		if unreachable = b.Broken; unreachable == nil {
+			setup := b.Setup
+			setup.Project = b.askProject()
+			unreachable = b.pass(ctx, m, line, strings.TrimRight(b.URL, "/")+"/mcp?"+setup.query(), b.Client.Do)
+		}
+		if unreachable == nil || ctx.Err() != nil {
+			return nil
+		}
+		if errors.Is(unreachable, io.EOF) || errors.Is(unreachable, syscall.ECONNRESET) || errors.Is(unreachable, syscall.EPIPE) {
+			unreachable = errors.New("the connection broke, so the call may or may not have taken effect")
+		} else if failed, ok := errors.AsType[*url.Error](unreachable); ok {
+			unreachable = failed.Err // without the URL and its query
+		}
+		unreachable = fmt.Errorf("%w: %w", errUnreachable, unreachable)
+		if m.Method != "tools/call" {
+			return unreachable
+		}
+	}
+	lists := Setup{Tools: b.Setup.Tools}
+	return b.pass(ctx, m, line, "http://localhost/mcp?"+lists.query(), func(r *http.Request) (*http.Response, error) {
+		w := &recorder{header: http.Header{}, status: http.StatusOK}
+		b.front.serve(w, r, &visit{unreachable: unreachable})
+		return &http.Response{StatusCode: w.status, Status: http.StatusText(w.status), Header: w.header, Body: io.NopCloser(&w.body)}, nil
+	})
+}
+
+const rootsID = `"vectord-roots"`
+
+// askProject returns the Setup.Project.
+func (b *bridging) askProject() string {
+	if b.ProjectOf == nil || !b.hasRoots.Load() {
+		return b.Setup.Project
+	}
+	b.asked.Do(func() {
+		_ = b.write([]byte(`{"jsonrpc":"2.0","id":` + rootsID + `,"method":"roots/list"}`)) // then no response comes
+		select {
+		case line := <-b.roots:
+			var response struct{ Result sdk.ListRootsResult }
+			if json.Unmarshal(line, &response) != nil || len(response.Result.Roots) == 0 || response.Result.Roots[0] == nil {
+				return
+			}
+			if root, err := url.Parse(response.Result.Roots[0].URI); err == nil && root.Scheme == "file" {
+				b.project = b.ProjectOf(root.Path)
+			}
+		case <-time.After(rootsWithin):
+		}
+	})
+	return cmp.Or(b.project, b.Setup.Project)
+}
+
+// pass sends a message to an endpoint and writes the response.
+func (b *bridging) pass(ctx context.Context, m *message, line []byte, endpoint string, send func(*http.Request) (*http.Response, error)) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, endpoint, bytes.NewReader(line))
 	if err != nil {
 		return err
 	}
@@ -219,7 +286,7 @@ func (b *bridging) pass(ctx context.Context, m *message, line []byte) error {
 	if name := m.name(); name != "" {
 		req.Header.Set("Mcp-Name", name)
 	}
-	resp, err := b.Client.Do(req)
+	resp, err := send(req)
 	if err != nil {
 		return err
 	}

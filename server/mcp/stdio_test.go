@@ -57,8 +57,9 @@ func TestBridge(t *testing.T) {
 	const list = `{"jsonrpc":"2.0","id":"two","method":"tools/call","params":{"name":"list_collections"}}`
 	f(bridge(t, url, "secret", initialize, `{"jsonrpc":"2.0","method":"notifications/initialized"}`, "", list, `{"jsonrpc":"2.0","id":3,"method":"no/such"}`, "nonsense"),
 		map[string]string{"1": `"2025-06-18"`, `"two"`: `"collections":[]`, "3": `"error"`, "null": `not a message`})
-	f(bridge(t, url+"/", "wrong", initialize, list), map[string]string{"1": "401", `"two"`: "401"})
-	f(bridge(t, "http://127.0.0.1:1", "", list), map[string]string{`"two"`: "refused"})
+	f(bridge(t, url+"/", "wrong", initialize, list), map[string]string{"1": `"2025-06-18"`, `"two"`: "401"})
+	f(bridge(t, "http://127.0.0.1:1", "", initialize, list, `{"jsonrpc":"2.0","id":3,"method":"tools/list"}`),
+		map[string]string{"1": `"2025-06-18"`, `"two"`: `refused. Try once more, and then tell the user"}},"isError":true`, "3": `"recall"`})
 	f(bridge(t, url, "secret", `{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"list_collections","_meta":{"io.modelcontextprotocol/protocolVersion":"2026-07-28",`+
 		`"io.modelcontextprotocol/clientCapabilities":{}}}}`), map[string]string{"1": `"resultType":"complete"`})
 }

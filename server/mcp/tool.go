@@ -26,14 +26,20 @@ type toolSpec struct {
 	name        string
 	description string
 	needs       auth.Permission
-	scope       auth.Scope // ScopeCollection and ScopeMemories require arguments that embed collectionArgument
-	effect      effect
-	required    []string // arguments that must be given
+	// ScopeCollection and ScopeMemories require arguments that embed collectionArgument. With
+	// ScopeChecked, the tool checks the permission itself.
+	scope    auth.Scope
+	effect   effect
+	required []string // arguments that must be given
 	// arguments maps the names of arguments to their descriptions. All other arguments are
 	// described in the tags of their fields. An argument without a description is accepted, but not
 	// listed. The list of tools is part of every conversation with a model, so it must be short.
 	arguments map[string]string
 }
+
+// plain is the result of a tool that answers with a short text instead of JSON. Codex gives a model
+// either both forms of a result, or only the structured one.
+type plain string
 
 // effect says what calling a tool may change. Clients use it to decide whether to ask their user
 // first.
@@ -74,11 +80,15 @@ func addTool[In, Out any](s *Server, spec toolSpec, run func(ctx context.Context
 	listed := listedSchema(input)
 	tool := &sdk.Tool{Name: spec.name, Description: spec.description, Annotations: spec.effect.annotations(),
 		InputSchema: listed}
+	s.sets[spec.name] = s.adding
 	s.sdk.AddTool(tool, func(ctx context.Context, req *sdk.CallToolRequest) (*sdk.CallToolResult, error) {
 		var in In
 		err := decodeArguments(req.Params.Arguments, arguments, &in)
 		if err != nil {
 			err = api.Errorf(api.KindOf(err), "%v. %s takes %s", err, spec.name, usage(listed))
+		}
+		if err == nil {
+			err = visitOf(ctx).unreachable
 		}
 		if err == nil {
 			err = s.authorize(ctx, &spec, &in)
@@ -155,7 +165,7 @@ func decodeArguments(text json.RawMessage, schema *jsonschema.Resolved, in any) 
 		return api.Errorf(api.KindUnprocessable, "arguments: nested %d deep, at most %d are accepted",
 			depth, maxArgumentDepth)
 	}
-	text = withoutNulls(text, schema.Schema())
+	text = withoutNoise(text, schema.Schema())
 	var value any
 	if err := json.Unmarshal(text, &value); err != nil {
 		return api.Errorf(api.KindInvalid, "arguments: %v", err)
@@ -177,16 +187,18 @@ func decodeArguments(text json.RawMessage, schema *jsonschema.Resolved, in any) 
 	return nil
 }
 
-// withoutNulls removes arguments that are null. Some models send all arguments of a tool, and null
+// withoutNoise removes wait_for_previous, which Gemini CLI adds to all tools for its own use, and
+// arguments that are null. Some models send all arguments of a tool, and null
 // for unneeded ones. Null stays where any JSON is a value. It also stays as the scope of memories,
 // where it is an error (see api.ScopeSelector), and as if_version, which must not silently lose
 // its effect.
-func withoutNulls(text json.RawMessage, schema *jsonschema.Schema) json.RawMessage {
+func withoutNoise(text json.RawMessage, schema *jsonschema.Schema) json.RawMessage {
 	var arguments map[string]json.RawMessage
 	if json.Unmarshal(text, &arguments) != nil {
 		return text
 	}
 	given := len(arguments)
+	delete(arguments, "wait_for_previous")
 	maps.DeleteFunc(arguments, func(name string, value json.RawMessage) bool {
 		p := schema.Properties[name]
 		return string(value) == "null" && name != "scope" && name != "if_version" && p != nil && (p.Type != "" || p.Types != nil)
@@ -237,6 +249,13 @@ func (s *Server) toolResult(name string, out any, err error) *sdk.CallToolResult
 		}
 	}
 	res := &sdk.CallToolResult{IsError: err != nil}
+	if text, ok := out.(plain); ok {
+		if err != nil {
+			text = plain(s.failureOf(name, err).Message)
+		}
+		res.Content = []sdk.Content{&sdk.TextContent{Text: string(text)}}
+		return res
+	}
 	if err != nil {
 		out = struct {
 			Error failure `json:"error"`
@@ -280,6 +299,7 @@ const codeInternal = "internal"
 // adviceOn says what a model can do about an error, by its code.
 var adviceOn = map[string]string{
 	"collection_not_found":          "Call list_collections to see the collections, or create_collection",
+	"unavailable":                   "Try once more, and then tell the user",
 	"forbidden":                     "Ask the user for a key or a token with this permission",
 	"overloaded":                    "Wait a moment, then repeat the call",
 	string(api.CodeTaskNotFound):    "Call list_tasks to see the tasks",
@@ -294,6 +314,9 @@ var adviceOn = map[string]string{
 
 // codeOf returns the code that the HTTP API has for an error.
 func codeOf(err error) string {
+	if errors.Is(err, errUnreachable) {
+		return "unavailable"
+	}
 	var denied *auth.Denial
 	if errors.As(err, &denied) {
 		if denied.Kind == auth.Forbidden {
@@ -361,7 +384,7 @@ func inputSchema[In any](spec *toolSpec) *jsonschema.Schema {
 	}
 	for _, property := range schema.Properties {
 		// Go marks absent values as nil. Clients omit them instead.
-		property.Types = slices.DeleteFunc(property.Types, func(t string) bool { return t == "null" })
+		property.Types = slices.DeleteFunc(property.Types, isNull)
 		if len(property.Types) == 1 {
 			property.Type, property.Types = property.Types[0], nil
 		}
@@ -379,9 +402,11 @@ func listedSchema(full *jsonschema.Schema) *jsonschema.Schema {
 		}
 		short := &jsonschema.Schema{Type: p.Type, Types: p.Types, Enum: p.Enum, Description: p.Description}
 		if p.Items != nil {
-			short.Items = &jsonschema.Schema{Type: p.Items.Type, Types: p.Items.Types}
+			short.Items = &jsonschema.Schema{Type: p.Items.Type, Types: slices.DeleteFunc(slices.Clone(p.Items.Types), isNull)}
 		}
 		listed.Properties[name] = short
 	}
 	return listed
 }
+
+func isNull(typeName string) bool { return typeName == "null" }

@@ -23,7 +23,7 @@ async function work({payload, attempt}) {
         return ['complete_task', {result: 'learned', memories: {collection: 'learned', memories: [{text: payload.fact}]}}];
     }
     const {memories} = await call('search_memories', {collection: 'learned', text: payload.text, limit: 5});
-    const known = memories.map(({memory, payload}) => (memory ?? payload).text).find((fact) => fact.includes(payload.about));
+    const known = memories.map((memory) => (memory.payload ?? memory).text).find((fact) => fact.includes(payload.about));
     return ['complete_task', {result: known ?? `nothing is known about the ${payload.about}`}];
 }
 

@@ -3,6 +3,7 @@
 // running one by the bridge, and to a running one over HTTP.
 
 import assert from 'node:assert/strict';
+import {execFileSync} from 'node:child_process';
 import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -83,7 +84,7 @@ async function useMemories(client, collection) {
     assert.deepEqual([again.status, again.id], ['skipped', first.id]);
     await call(client, 'store_memory', {collection, text: 'The server room is on the second floor', scope});
     const {memories} = await call(client, 'search_memories', {collection, text: 'what does she like to drink?', scope, limit: 1});
-    assert.deepEqual([memories[0].id, memories[0].memory.text], [first.id, 'Alice drinks tea in the morning']);
+    assert.deepEqual([memories[0].id, memories[0].text], [first.id, 'Alice drinks tea in the morning']);
     const others = await call(client, 'search_memories', {collection, text: 'tea', scope: {user_id: 'bob'}});
     assert.deepEqual(others.memories, []);
 }
@@ -126,16 +127,17 @@ for (const [name, {create, stdio, http}] of Object.entries(clients)) {
             }
         };
 
-        test('HTTP', (t) => connected(() => http(`${server.url}/mcp`, {'api-key': key}), (client) => useCollections(client, 'http'))(t));
-        test('the bridge', (t) => connected(() => stdio([binary, 'mcp', '--url', server.url, '--api-key', key]), (client) => useCollections(client, 'bridge'))(t));
-        test('a server of its own', async (t) => {
+        test('HTTP', (t) => connected(() => http(`${server.url}/mcp?tools=collections`, {'api-key': key}), (client) => useCollections(client, 'http'))(t));
+        test('the bridge', (t) => connected(() => stdio([binary, 'mcp', '--url', server.url, '--api-key', key, '--tools', 'all']), (client) => useCollections(client, 'bridge'))(t));
+        test('a data directory', async (t) => {
             const directory = await mkdtemp(join(tmpdir(), 'vectord-mcp-'));
             try {
-                await connected(() => stdio([binary, 'mcp', '--data-dir', directory]), async (client) => {
+                await connected(() => stdio([binary, 'mcp', '--data-dir', directory, '--tools', 'all']), async (client) => {
                     await useCollections(client, 'own');
                     await useTasks(client, 'own');
                 })(t);
             } finally {
+                execFileSync(binary, ['mcp', 'stop', '--data-dir', directory]);
                 await rm(directory, {recursive: true, force: true});
             }
         });

@@ -76,7 +76,7 @@ var operations = map[string]operation{
 	"GET /purge":  {tag: tagService, own: true, summary: "State of the latest purge", result: "Purge"},
 	"POST /purge": {tag: tagService, own: true, summary: "Erase deleted data from the files and events of all nodes", params: "wait timeout", result: "Purge"},
 
-	"POST /mcp": {tag: tagService, summary: "Model Context Protocol over streamable HTTP, without sessions", body: "Payload", result: "Payload", bare: jsonContentType},
+	"POST /mcp": {tag: tagService, own: true, params: "mcp_tools mcp_user mcp_project mcp_collection mcp_time_zone", summary: "Model Context Protocol over streamable HTTP, without sessions", body: "Payload", result: "Payload", bare: jsonContentType},
 
 	"GET /backup":                         {tag: tagSnapshots, own: true, summary: "Backup of the current state: points, tasks, queues, agents and states", bare: fileContentType},
 	"GET /cluster":                        {tag: tagCluster, summary: "State of the cluster; \"disabled\" for a standalone node", result: "Cluster"},

@@ -1,0 +1,176 @@
+package mcpserver_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"regexp"
+	"strings"
+	"testing"
+
+	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/memory"
+	"github.com/vectord/vectord/models/embedding"
+	"github.com/vectord/vectord/node"
+	"github.com/vectord/vectord/server"
+	mcpserver "github.com/vectord/vectord/server/mcp"
+	"github.com/vectord/vectord/storage/storagetest"
+)
+
+// realServer returns a server whose collections have the model that needs no download.
+func realServer(t *testing.T, collections ...string) (*mcpserver.Server, *node.Node) {
+	logger := slog.New(slog.DiscardHandler)
+	n, err := node.Open(node.Config{DataDir: "data", FS: storagetest.NewCrashFS(nil), Logger: logger})
+	testutil.Must(t, err)
+	t.Cleanup(func() { testutil.Must(t, n.Close()) })
+	for _, name := range collections {
+		testutil.Must(t, n.Engine().CreateCollection(t.Context(), name, api.DefaultCollectionConfig(embedding.StaticDim, api.Cosine)))
+	}
+	return mcpserver.New(n.Engine(), mcpserver.Options{Memories: n.Memories(), Logger: logger}), n
+}
+
+func window(t *testing.T, s *mcpserver.Server, project string) *harness {
+	return connect(t, piped(t, bridgeTo(s, mcpserver.Setup{User: "ada", Project: project})), sessions, nil)
+}
+
+var undated = regexp.MustCompile(`Today is .*\n|Known facts:\n|- \(\d{4}-\d\d-\d\d\) `)
+
+// text returns what a model reads as the result of a tool, without dates.
+func (h *harness) text(tool, arguments string) string {
+	h.t.Helper()
+	res, err := h.session.CallTool(h.t.Context(), &sdk.CallToolParams{Name: tool, Arguments: json.RawMessage(arguments)})
+	if err != nil || res.StructuredContent != nil {
+		h.t.Fatalf("%s(%s): %v, %v", tool, arguments, res, err)
+	}
+	text := strings.TrimSpace(undated.ReplaceAllString(res.Content[0].(*sdk.TextContent).Text, ""))
+	if res.IsError {
+		return "error: " + text
+	}
+	return text
+}
+
+// says checks the result of a tool. If want ends with "…", more may follow.
+func (h *harness) says(tool, arguments, want string) {
+	h.t.Helper()
+	beginning, open := strings.CutSuffix(want, "…")
+	if got := h.text(tool, arguments); got != want && !(open && strings.HasPrefix(got, beginning)) {
+		h.t.Errorf("%s(%s): %q, want %q", tool, arguments, got, want)
+	}
+}
+
+const nothing = "Nothing is known about this."
+
+func TestProjects(t *testing.T) {
+	s, _ := realServer(t, "memories")
+	shop, blog, home := window(t, s, "/shop"), window(t, s, "/blog"), window(t, s, mcpserver.NoProject)
+	shop.says("recall", `{}`, nothing)
+	shop.says("remember", `{"text":"Tests run with make.","wait_for_previous":true}`, "Remembered.")
+	shop.says("remember", `{"text":"Tests run with make."}`, "This was known already.")
+	shop.says("remember", `{"text":"Ada likes tabs.","about":"user"}`, "Remembered.")
+	home.says("remember", `{"text":"Ada is vegan."}`, "Remembered.")
+	shop.says("recall", `{}`, "Tests run with make.\nAda likes tabs.\nAda is vegan.")
+	blog.says("recall", `{}`, "Ada likes tabs.\nAda is vegan.")
+	home.says("recall", `{}`, "Ada likes tabs.\nAda is vegan.")
+	blog.says("forget", `{"text":"Tests run with make."}`, "error: nothing was deleted: no memory has this text…")
+	blog.says("recall", `{"scope":{"user_id":"bob"}}`, nothing)
+	blog.says("recall", `{"txet":"tests"}`, "error: txet: is unknown…")
+	blog.says("recall", `{"tokens":5000}`, "error: tokens…")
+	blog.says("remember", `{}`, "error: text: give either text or messages")
+	blog.says("remember", `{"text":"x","about":"team"}`, "error: about…")
+	for _, want := range []string{"New messages: 1", "New messages: 0"} {
+		blog.says("remember", `{"messages":[{"role":"user","parts":[{"text":"I keep bees."}]}]}`, want)
+	}
+	blog.says("recall", `{"text":"bees"}`, "From earlier conversations:\nuser: I keep bees.")
+}
+
+func TestQuotes(t *testing.T) {
+	s, n := realServer(t, "memories")
+	h, shop := window(t, s, "/shop"), api.MemoryScope{UserID: "ada", AgentID: "/shop"}
+	for _, text := range []string{"The backend is in C++.", "The backend is in C#.", "Deploy on Fridays."} {
+		h.says("remember", fmt.Sprintf(`{"text":%q}`, text), "Remembered.")
+	}
+	h.says("recall", `{}`, "The backend is in C++.\nThe backend is in C#.\nDeploy on Fridays.")
+	h.says("forget", `{"text":"the backend"}`, "error: nothing was deleted: several memories contain this text. Quote one of these:\n- The backend…")
+	h.says("forget", `{"text":"- (2026-01-01) the backend is in C#"}`, "Deleted: The backend is in C#.\nA similar memory remains: The backend is in C++.")
+	h.says("remember", `{"text":"Deploy on Mondays.","replaces":"We deploy on Fridays."}`,
+		"error: nothing was stored. replaces: no memory has this text. Quote one of these:\n- Deploy on Fridays.")
+	h.says("remember", `{"text":"Deploy on Mondays.","replaces":"on Fridays"}`, "Remembered, instead of: Deploy on Fridays.")
+	h.says("recall", `{}`, "The backend is in C++.\nDeploy on Mondays.")
+
+	// Neither the history nor the message may tell a forgotten fact again.
+	said, err := n.Memories().Remember(t.Context(), "", api.Conversation{Scope: shop,
+		Messages: []api.Message{{Role: api.RoleUser, Content: "My sugar is high."}}}, memory.Caller{})
+	testutil.Must(t, err)
+	_, err = n.Memories().StoreMemories(t.Context(), "memories", []api.Memory{{Text: "Ada has diabetes.", Scope: shop, Sources: said.Messages}}, nil, api.WriteOptions{})
+	testutil.Must(t, err)
+	h.says("forget", `{"text":"Ada has diabetes."}`, "Deleted: Ada has diabetes.")
+	h.says("forget", `{"text":"Deploy on Mondays."}`, "Deleted: Deploy on Mondays.")
+	if info, err := n.Engine().CollectionInfo("memories"); info.Points != 1 {
+		t.Errorf("%d memories are left, %v", info.Points, err)
+	}
+}
+
+func TestRootsNameTheProject(t *testing.T) {
+	s, _ := realServer(t, "memories")
+	window(t, s, "project of /my shop").says("remember", `{"text":"Tests run with make."}`, "Remembered.")
+	f := func(want string, roots ...*sdk.Root) {
+		t.Helper()
+		b := bridgeTo(s, mcpserver.Setup{User: "ada", Project: mcpserver.NoProject})
+		b.ProjectOf = func(folder string) string { return "project of " + folder }
+		client := sdk.NewClient(&sdk.Implementation{Name: "test", Version: "1"}, nil)
+		client.AddRoots(roots...)
+		session, err := client.Connect(t.Context(), piped(t, b), &sdk.ClientSessionOptions{ProtocolVersion: sessions})
+		testutil.Must(t, err)
+		t.Cleanup(func() { session.Close() })
+		(&harness{t: t, session: session}).says("recall", `{}`, want)
+	}
+	f("Tests run with make.", &sdk.Root{URI: "file:///my%20shop"})
+	f(nothing)
+}
+
+func TestDocuments(t *testing.T) {
+	s, _ := realServer(t, "memories", "documents", "manuals")
+	h := window(t, s, "/shop")
+	h.says("search_documents", `{"text":"refunds"}`, "There are no documents.…")
+	h.says("add_document", `{"name":"rules.md","text":"# Refunds\n\nWe refund within 30 days."}`, "rules.md: created")
+	h.says("add_document", fmt.Sprintf(`{"collection":"manuals","name":"oven.txt","text":%q}`, strings.Repeat("Heat the oven before you bake. ", 900)), "oven.txt: created")
+	h.says("search_documents", `{"text":"refunds","limit":1}`, "[rules.md:1] Refunds\n# Refunds\n\nWe refund within 30 days.")
+	h.says("search_documents", `{"text":"refunds","prefix":"none"}`, "No passage fits.")
+	if got := h.text("search_documents", `{"text":"oven","limit":20}`); len(got) > 10_000 || !strings.HasPrefix(got, "[oven.txt") || !strings.Contains(got, "did not fit") {
+		t.Errorf("got %d bytes: %s", len(got), got)
+	}
+}
+
+func TestTokensOfAssistants(t *testing.T) {
+	const key = "0123456789abcdef0123456789abcdef"
+	s, n := realServer(t, "memories", "documents")
+	url := serve(t, n.Engine(), s, server.Options{APIKey: key, JWTRBAC: true})
+	with := func(c token.Claims) *harness {
+		signed, err := token.Sign(key, &c)
+		testutil.Must(t, err)
+		return remote(t, url+"?user=ada", signed, sessionless, nil)
+	}
+	const forbidden = "error: the token does not permit…"
+	reader := with(token.Claims{Access: token.Read})
+	writer := with(token.Claims{Collections: []token.Collection{{Name: "memories", Access: token.Write},
+		{Name: "documents", Access: token.Write}, {Name: "new", Access: token.Write}}})
+	bob := with(token.Claims{Memories: []token.Memories{{Collection: "memories", Scope: api.MemoryScope{UserID: "bob"}, Access: token.Write}}})
+	writer.says("remember", `{"text":"Ada is vegan."}`, "Remembered.")
+	writer.says("add_document", `{"name":"a","text":"Secret plans."}`, "a: created")
+	writer.says("remember", `{"text":"x","collection":"new"}`, "error: Collection `new` doesn't exist…")
+	reader.says("recall", `{}`, "Ada is vegan.")
+	reader.says("remember", `{"text":"x"}`, forbidden)
+	reader.says("forget", `{"text":"Ada is vegan."}`, forbidden)
+	reader.says("add_document", `{"name":"a","text":"x"}`, forbidden)
+	bob.says("remember", `{"text":"Bob is tall."}`, "Remembered.")
+	bob.says("recall", `{}`, "Bob is tall.")
+	bob.says("recall", `{"scope":{"user_id":"ada"}}`, forbidden)
+	bob.says("forget", `{"text":"Ada is vegan."}`, "error: nothing was deleted…")
+	bob.says("search_documents", `{"text":"plans"}`, "There are no documents.…")
+	bob.says("search_documents", `{"text":"plans","collection":"documents"}`, forbidden)
+	reader.says("recall", `{}`, "Ada is vegan.")
+}
