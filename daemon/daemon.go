@@ -33,11 +33,16 @@ const (
 type Config struct {
 	Node node.Config // its Metrics are replaced; its Logger also serves the daemon
 	ServerOptions
-	// HTTP, GRPC and TCP are the addresses to listen on. GRPC and TCP may be empty: no such listener.
+	// HTTP, GRPC and TCP are the addresses to listen on. Empty: no such listener.
 	HTTP, GRPC, TCP string
-	Certificate     *Certificate // for clients; nil: no TLS
+	// Socket, if not nil, returns a further listener for HTTP without TLS. It is called once the data
+	// directory is open.
+	Socket func() (net.Listener, error)
+	// Unneeded, if not nil, is called each second, and ends Run by returning true.
+	Unneeded    func(*node.Node) bool
+	Certificate *Certificate // for clients; nil: no TLS
 	// Listening, if not nil, is called with the URL of each listener once it serves. protocol is
-	// http, grpc or tcp.
+	// http, grpc, tcp or unix.
 	Listening func(protocol, url string)
 
 	open func(c *Config, httpPort int) (*opened, error) // for tests; nil: openNode
@@ -62,7 +67,7 @@ func Run(ctx context.Context, c Config, hung func()) error {
 		if err != nil {
 			return err
 		}
-		again, err = d.wait(ctx)
+		again, err = d.wait(ctx, c.Unneeded)
 		if err = errors.Join(err, d.Close()); err != nil {
 			return err
 		}
@@ -93,6 +98,9 @@ type protocolServer interface {
 	Shutdown(context.Context) error
 }
 
+// unix is the protocol of Config.Socket.
+const unix = "unix"
+
 type listener struct {
 	net.Listener
 	protocol string
@@ -119,14 +127,26 @@ func Start(c Config) (_ *Daemon, err error) {
 	if c.open != nil {
 		open = c.open
 	}
-	if d.opened, err = open(&c, d.listeners[0].Addr().(*net.TCPAddr).Port); err != nil {
+	httpPort := 0
+	if c.HTTP != "" {
+		httpPort = d.listeners[0].Addr().(*net.TCPAddr).Port
+	}
+	if d.opened, err = open(&c, httpPort); err != nil {
 		return nil, err
 	}
+	if c.Socket != nil {
+		socket, err := c.Socket()
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("listen on the socket of the data directory: %w", err), d.opened.Close())
+		}
+		d.listeners, d.servers[unix] = append(d.listeners, &listener{Listener: socket, protocol: unix}), d.servers["http"]
+	}
 	d.failed = make(chan error, len(d.listeners))
-	secure := c.Certificate.config()
 	for _, l := range d.listeners {
-		scheme := l.protocol
-		if secure != nil {
+		scheme, secure := l.protocol, c.Certificate.config()
+		if l.protocol == unix {
+			secure = nil
+		} else if secure != nil {
 			scheme += "s"
 		}
 		l.url = fmt.Sprintf("%s://%s", scheme, l.Addr())
@@ -143,8 +163,10 @@ func Start(c Config) (_ *Daemon, err error) {
 type Address struct{ Protocol, HostPort string }
 
 // Addresses returns the addresses on which the daemon will listen, the HTTP address first.
-func (c *Config) Addresses() []Address {
-	addresses := []Address{{"http", c.HTTP}}
+func (c *Config) Addresses() (addresses []Address) {
+	if c.HTTP != "" {
+		addresses = append(addresses, Address{"http", c.HTTP})
+	}
 	if c.GRPC != "" {
 		addresses = append(addresses, Address{"grpc", c.GRPC})
 	}
@@ -220,16 +242,27 @@ func (d *Daemon) Address(protocol string) string {
 }
 
 // wait waits until the daemon must close, and reports whether it should start again.
-func (d *Daemon) wait(ctx context.Context) (again bool, err error) {
-	select {
-	case err = <-d.failed:
-	case <-ctx.Done():
-		d.logger.Info("shutting down")
-	case <-d.reopen:
-		d.logger.Info("restarting with the state that another node has sent")
-		again = true
+func (d *Daemon) wait(ctx context.Context, unneeded func(*node.Node) bool) (again bool, err error) {
+	var ticks <-chan time.Time
+	if unneeded != nil {
+		ticks = time.Tick(time.Second)
 	}
-	return again, err
+	for {
+		select {
+		case err = <-d.failed:
+		case <-ctx.Done():
+			d.logger.Info("shutting down")
+		case <-d.reopen:
+			d.logger.Info("restarting with the state that another node has sent")
+			again = true
+		case <-ticks:
+			if !unneeded(d.node) {
+				continue
+			}
+			d.logger.Info("shutting down until a client needs the server again")
+		}
+		return again, err
+	}
 }
 
 // Close lets running requests finish for a few seconds, and then closes the node. Call it once.

@@ -68,7 +68,7 @@ func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
 	h := server.Options{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC,
 		CORSOrigins: o.CORSOrigins, Hosts: o.Hosts, Memories: n.Memories(), Dashboard: o.Dashboard, Commit: o.Commit,
 		Gate: n.Gate(), Clock: n, Now: n.Now, Pools: n, Backup: n.Backup, Usage: n.Usage, Measures: n.Measures,
-		Flags: n.Flags(), MCP: NewMCP(n, e.Logger).HandleHTTP,
+		Flags: n.Flags(), MCP: newMCP(n, e.Logger).HandleHTTP,
 		Memory: quota.NewMemory(bodiesBytes(e.MemoryLimit)), Logger: e.Logger, Metrics: e.Metrics, Tracer: e.Tracer}
 	if l := n.Ledger(); l != nil {
 		h.Ledger = l
@@ -82,8 +82,7 @@ func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
 	return h
 }
 
-// NewMCP returns an MCP server for a node.
-func NewMCP(n *node.Node, logger *slog.Logger) *mcpserver.Server {
+func newMCP(n *node.Node, logger *slog.Logger) *mcpserver.Server {
 	o := mcpserver.Options{Memories: n.Memories(), Logger: logger}
 	if tasks := n.Tasks(); tasks != nil { // a member of a ledger has none
 		o.Scheduler = tasks

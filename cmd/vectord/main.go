@@ -12,6 +12,7 @@ import (
 	"os/signal"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -63,7 +64,7 @@ type commands struct {
 	Import importCmd `cmd:"" group:"start" help:"Load documents, tables or vectors from files into a collection."`
 	Export exportCmd `cmd:"" group:"start" help:"Write a collection to a Parquet or JSON lines file."`
 	Search searchCmd `cmd:"" group:"start" help:"Find the passages of documents that answer a question."`
-	MCP    mcpCmd    `cmd:"" group:"start" name:"mcp" help:"Speak the Model Context Protocol over stdin and stdout."`
+	MCP    mcpCmd    `cmd:"" group:"start" name:"mcp" help:"Give a coding assistant a memory, by the Model Context Protocol."`
 
 	Tasks    tasksCmd    `cmd:"" group:"work" help:"List, follow, submit, cancel and redrive tasks."`
 	Queues   queuesCmd   `cmd:"" group:"work" help:"List, pause and resume queues."`
@@ -108,6 +109,14 @@ func main() {
 
 // run executes one command line and returns the exit code.
 func run(s *session, args, environ []string) int {
+	code := execute(s, args, environ)
+	if at := slices.Index(args, "mcp"); at >= 0 && slices.Contains(args[at:], "hook") { // see its help
+		return exitOK
+	}
+	return code
+}
+
+func execute(s *session, args, environ []string) int {
 	exited := -1 // set after the parser has printed the help or the version
 	parser := newParser(&commands{environ: environ}, s, func(code int) { exited = code })
 	kongplete.Complete(parser) // answers a shell that completes a command line
@@ -131,7 +140,7 @@ func run(s *session, args, environ []string) int {
 	}
 	fmt.Fprintf(s.Stderr, "vectord: %v\n", err)
 	if serverIsAbsent(command, err) {
-		fmt.Fprintln(s.Stderr, `No server listens there. Start one with "vectord serve", or name another with --url.`)
+		fmt.Fprintln(s.Stderr, `No server listens there. Start one with "vectord serve", or name another with --url. Coding assistants have their data at --url local.`)
 	}
 	if interrupted {
 		return exitInterrupted

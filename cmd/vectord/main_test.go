@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,7 +18,7 @@ import (
 
 // TestMain lets the test binary act as the program, so that tests can start real processes.
 func TestMain(m *testing.M) {
-	if os.Getenv(runAsProgram) != "" {
+	if os.Getenv(runAsProgram) != "" || slices.Contains(os.Args, "--background") { // see package local
 		os.Unsetenv(runAsProgram)
 		main()
 	}

@@ -1,68 +1,198 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strings"
 
-	"github.com/vectord/vectord/daemon"
-	"github.com/vectord/vectord/node"
+	"github.com/vectord/vectord/cmd/vectord/internal/assistant"
+	"github.com/vectord/vectord/cmd/vectord/internal/local"
 	mcpserver "github.com/vectord/vectord/server/mcp"
 )
 
 type mcpCmd struct {
-	URL         string         `help:"Address of a running server that answers the requests; by default the command opens the data directory itself." placeholder:"URL" name:"url" setting:""`
-	APIKey      string         `help:"The server's API key." placeholder:"KEY" name:"api-key" setting:""`
-	APIKeyFile  string         `help:"File with the key in its first line." placeholder:"FILE" name:"api-key-file" setting:""`
-	DataDir     string         `help:"Directory of the data, created if missing; no server may have it open." default:"./data" setting:""`
-	MemoryLimit byteSize       `help:"Memory to use, such as 512MiB; default: no limit." setting:"" placeholder:"SIZE"`
-	Embedding   embeddingFlags `embed:""`
+	Serve  mcpServeCmd  `cmd:"" default:"withargs" help:"Speak the Model Context Protocol over stdin and stdout; the default."`
+	Hook   mcpHookCmd   `cmd:"" help:"Add memories to each prompt of an assistant, and store its conversation."`
+	Config mcpConfigCmd `cmd:"" help:"Print the configuration for an assistant."`
+	Stop   mcpStopCmd   `cmd:"" help:"Stop the server in the background. The next call starts it again."`
 }
 
 // Help is shown by mcp --help.
 func (mcpCmd) Help() string {
-	return `Speaks the Model Context Protocol over stdin and stdout, for clients that start their servers themselves. It ends when stdin
-ends. The log goes to stderr. Examples:
+	return `Examples:
 
-    vectord mcp --url http://127.0.0.1:6333
-    vectord mcp --data-dir /home/me/vectord
+    codex mcp add vectord -- vectord mcp
+    vectord mcp config codex --remember
+    vectord mcp --url http://127.0.0.1:6333 --tools all
+    vectord import ./handbook --collection handbook --url local
 
-A running server offers the same at POST /mcp, for clients that support streamable HTTP.`
+All windows, hooks and commands share the data in ~/.vectord. The first one starts a server in the background, which reads
+its settings from config.yaml in that folder, and stops after 10 idle minutes. "vectord mcp serve --help" shows the flags.
+
+These commands read no VECTORD_ variables except the API key, because some hosts pass them to hooks, but not to servers.`
 }
 
-// Run serves until stdin ends or a signal arrives.
-func (c *mcpCmd) Run(s *session) error {
-	logger := slog.New(slog.NewTextHandler(s.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	err := c.serve(s, logger)
+// assistantFlags say where the memories of an assistant are.
+type assistantFlags struct {
+	URL        string `help:"Address of a running server, instead of a data directory." placeholder:"URL" name:"url" setting:""`
+	APIKey     string `help:"The server's API key." placeholder:"KEY" name:"api-key" setting:""`
+	APIKeyFile string `help:"File with the key in its first line." placeholder:"FILE" name:"api-key-file" setting:""`
+	DataDir    string `help:"Directory of the data, created if missing; default: ~/.vectord." placeholder:"DIR" setting:""`
+	Project    string `help:"Folder of the project, or a name without a slash; default: the Git repository in which the assistant works." placeholder:"DIR"`
+	User       string `help:"The user to whom the memories belong; default: me, or with --url your login name." placeholder:"ID"`
+	Collection string `help:"Collection of the memories; default: memories." placeholder:"NAME"`
+}
+
+// connect returns the URL of the server, a client that reaches it, and its key.
+func (f *assistantFlags) connect() (url string, c *http.Client, key string, err error) {
+	key, err = readSecret("api-key", f.APIKey, f.APIKeyFile)
+	if f.URL != "" && f.DataDir != "" {
+		err = errors.New("--url and --data-dir cannot be given together")
+	}
+	if err != nil {
+		return "", nil, "", err
+	}
+	url, c, err = reach(cmp.Or(f.URL, localURL+":"+f.DataDir))
+	return url, cmp.Or(c, http.DefaultClient), key, err
+}
+
+// setup returns whose memories a host uses that works in a folder.
+func (f *assistantFlags) setup(folder string) (s mcpserver.Setup, err error) {
+	s = mcpserver.Setup{User: f.User, Collection: f.Collection, TimeZone: assistant.TimeZone(),
+		Project: projectOf(cmp.Or(f.Project, os.Getenv("CLAUDE_PROJECT_DIR"), folder))}
+	if f.namesProject() {
+		s.Project = f.Project
+	}
+	if _, isLocal := localPath(f.URL); s.User == "" && (isLocal || f.URL == "") {
+		s.User = "me" // the directory is the user's, whatever their name is on this machine
+	} else if s.User == "" {
+		login, err := user.Current()
+		if err != nil {
+			return s, fmt.Errorf("--user is needed: %w", err)
+		}
+		s.User = login.Username
+	}
+	return s, s.Check()
+}
+
+// namesProject reports whether --project is a name instead of a folder.
+func (f *assistantFlags) namesProject() bool {
+	return strings.Trim(f.Project, ".") != "" && !strings.Contains(f.Project, "/")
+}
+
+func projectOf(folder string) string {
+	home, _ := os.UserHomeDir() // then only / is no project
+	return cmp.Or(assistant.Project(folder, cmp.Or(home, "/")), mcpserver.NoProject)
+}
+
+// args returns the flags as a command line that works in any folder.
+func (f *assistantFlags) args() (args []string, err error) {
+	for _, flag := range []struct {
+		name, value string
+		isPath      bool
+	}{{"url", f.URL, false}, {"api-key-file", f.APIKeyFile, true}, {"data-dir", f.DataDir, true}, {"project", f.Project, !f.namesProject()},
+		{"user", f.User, false}, {"collection", f.Collection, false}} {
+		if flag.value == "" {
+			continue
+		}
+		if flag.isPath {
+			if flag.value, err = filepath.Abs(flag.value); err != nil {
+				return nil, err
+			}
+		}
+		args = append(args, "--"+flag.name, flag.value)
+	}
+	return args, nil
+}
+
+type toolsFlag struct {
+	Tools string `help:"Comma-separated sets of tools: memory (the default), collections, tasks or all." placeholder:"SETS"`
+}
+
+// Validate refuses unknown sets. kong calls it.
+func (f *toolsFlag) Validate() error { return (&mcpserver.Setup{Tools: f.Tools}).Check() }
+
+type mcpServeCmd struct {
+	assistantFlags `embed:""`
+	toolsFlag      `embed:""`
+}
+
+// Run serves until stdin ends or a signal arrives. Hosts hide stderr, so it does not end for an
+// error: the tools return it.
+func (c *mcpServeCmd) Run(s *session) error {
+	b := &mcpserver.Bridge{Logger: slog.New(slog.NewTextHandler(s.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))}
+	var errs [2]error
+	b.Setup, errs[0] = c.setup(".")
+	b.URL, b.Client, b.Key, errs[1] = c.connect()
+	b.Setup.Tools, b.Broken = c.Tools, errors.Join(errs[:]...)
+	if b.Setup.Project == mcpserver.NoProject && c.Project == "" {
+		b.ProjectOf = projectOf
+	}
+	for _, name := range []string{"VECTORD_URL", "VECTORD_DATA_DIR"} {
+		if os.Getenv(name) != "" && c.URL+c.DataDir == "" {
+			b.Logger.Warn("this command ignores the variable, and uses ~/.vectord: give --url or --data-dir", "variable", name)
+		}
+	}
+	if b.Broken != nil {
+		b.Logger.Error("all tools will fail", "error", b.Broken)
+	}
+	err := b.Run(s.Ctx, s.Stdin, s.Stdout)
 	if errors.Is(err, context.Canceled) && s.Ctx.Err() != nil { // clients end an MCP server with a signal
 		return nil
 	}
 	return err
 }
 
-func (c *mcpCmd) serve(s *session, logger *slog.Logger) (err error) {
-	if c.URL != "" {
-		key, err := readSecret("api-key", c.APIKey, c.APIKeyFile)
-		if err != nil {
-			return err
-		}
-		b := &mcpserver.Bridge{URL: c.URL, Key: key, Client: http.DefaultClient, Logger: logger}
-		return b.Run(s.Ctx, s.Stdin, s.Stdout)
+type mcpConfigCmd struct {
+	Host           string `arg:"" enum:"codex,gemini,opencode,claude" help:"codex, gemini, opencode or claude."`
+	assistantFlags `embed:""`
+	toolsFlag      `embed:""`
+	Remember       bool `help:"Let the hook store each prompt and each reply."`
+}
+
+// Run prints the configuration.
+func (c *mcpConfigCmd) Run(s *session) error {
+	if c.APIKey != "" && c.URL != "" {
+		return errors.New("hosts do not pass the API key to hooks and servers: put it into a file, and give --api-key-file")
 	}
-	embedder, err := c.Embedding.embedder(s.Ctx, logger)
+	_, _, _, unreachable := c.connect()
+	_, invalid := c.setup(".")
+	flags, err := c.args()
+	program, missing := os.Executable()
+	if err := cmp.Or(unreachable, invalid, err, missing); err != nil {
+		return err
+	}
+	commands := assistant.Commands{Server: append([]string{program, "mcp"}, flags...),
+		Hook: append([]string{program, "mcp", "hook"}, flags...), Remember: c.Remember}
+	if c.Tools != "" {
+		commands.Server = append(commands.Server, "--tools", c.Tools)
+	}
+	if c.Remember {
+		commands.Hook = append(commands.Hook, "--remember")
+	}
+	return assistant.PrintConfig(s.Stdout, c.Host, commands)
+}
+
+type mcpStopCmd struct {
+	DataDir string `help:"Directory of the data; default: ~/.vectord." placeholder:"DIR"`
+}
+
+// Run stops the server, and waits for that.
+func (c *mcpStopCmd) Run(s *session) error {
+	dir, err := local.Find(c.DataDir)
 	if err != nil {
 		return err
 	}
-	if err := keepPrivate(c.DataDir); err != nil {
-		return err
+	stopped, err := dir.Stop(s.Ctx)
+	if err == nil && !stopped {
+		fmt.Fprintf(s.Stderr, "no server runs in the background for %s\n", dir)
 	}
-	n, err := node.Open(node.Config{DataDir: c.DataDir, MemoryLimit: int64(c.MemoryLimit), Embedder: embedder,
-		Logger: logger})
-	if err != nil {
-		return fmt.Errorf("%w (if a server has it open, give the server's address as --url)", err)
-	}
-	defer func() { err = errors.Join(err, n.Close()) }()
-	return daemon.NewMCP(n, logger).RunStdio(s.Ctx, s.Stdin, s.Stdout)
+	return err
 }

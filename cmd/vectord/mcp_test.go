@@ -2,39 +2,72 @@ package main
 
 import (
 	"bytes"
+	"io"
+	"net"
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/node"
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/daemon"
+	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/models/embedding"
+	"github.com/vectord/vectord/test/testserver"
 )
 
-// TestMCP checks that stdout only contains the protocol's responses, and that a data directory in
-// use is refused with advice.
-func TestMCP(t *testing.T) {
-	dir := t.TempDir()
-	speak := func() (code int, stdout, stderr string) {
-		var out, errs bytes.Buffer
-		in := strings.NewReader(`{"jsonrpc":"2.0","id":1,"method":"initialize","params":{"protocolVersion":"2025-11-25","capabilities":{},"clientInfo":{"name":"t","version":"1"}}}
-{"jsonrpc":"2.0","method":"notifications/initialized"}
-{"jsonrpc":"2.0","id":2,"method":"tools/call","params":{"name":"submit_task","arguments":{"queue":"q"}}}
-`)
-		code = run(&session{Ctx: t.Context(), Stdin: in, Stdout: &out, Stderr: &errs}, []string{"mcp", "--data-dir", dir}, nil)
-		return code, out.String(), errs.String()
-	}
-	code, stdout, stderr := speak()
-	lines := strings.Split(strings.TrimSpace(stdout), "\n")
-	if code != exitOK || stderr != "" || len(lines) != 2 ||
-		!strings.Contains(lines[0], `"protocolVersion":"2025-11-25"`) ||
-		!strings.Contains(lines[1], `"status":"queued"`) {
-		t.Errorf("exit code %d\n%s%s", code, stdout, stderr)
-	}
+// The tests in test/crash start the server in the background.
 
-	n, err := node.Open(node.Config{DataDir: dir})
-	if err != nil {
-		t.Fatal(err)
+const promptEvent = `{"hook_event_name":"UserPromptSubmit","cwd":"/","prompt":"bees"}`
+
+// TestHookNeverFails checks the exit code, after which hosts would drop the prompt.
+func TestHookNeverFails(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	testutil.Must(t, err)
+	defer silent.Close()
+	endless, _ := io.Pipe()
+	defer endless.Close()
+	f := func(stdin io.Reader, want string, flags ...string) {
+		t.Helper()
+		var out, errs bytes.Buffer
+		code := run(&session{Ctx: t.Context(), Stdin: stdin, Stdout: &out, Stderr: &errs},
+			append([]string{"mcp", "hook", "--url", "http://" + silent.Addr().String()}, flags...), []string{"VECTORD_UNKNOWN=1"})
+		if code != exitOK || out.Len() > 0 || !strings.Contains(errs.String(), want) {
+			t.Errorf("%q: exit code %d, want %q\n%s%s", flags, code, want, &out, &errs)
+		}
 	}
-	defer n.Close()
-	if code, stdout, stderr := speak(); code != exitError || stdout != "" || !strings.Contains(stderr, "--url") {
-		t.Errorf("in use: exit code %d\n%s%s", code, stdout, stderr)
+	f(strings.NewReader(promptEvent), "unknown flag", "--wrong")
+	f(strings.NewReader("nonsense"), "read the event")
+	f(strings.NewReader(promptEvent), "--tokens", "--tokens", "1")
+	f(strings.NewReader(promptEvent), "within 50ms", "--timeout", "50ms")
+	f(endless, "within 50ms", "--timeout", "50ms")
+}
+
+func TestHookWithTokenOfUser(t *testing.T) {
+	const key = "0123456789abcdef0123456789abcdef"
+	d := testserver.Start(t, daemon.Config{ServerOptions: daemon.ServerOptions{APIKey: key, JWTRBAC: true}})
+	ada, e := api.MemoryScope{UserID: "ada"}, d.Node().Engine()
+	testutil.Must(t, e.CreateCollection(t.Context(), "memories", api.DefaultCollectionConfig(embedding.StaticDim, api.Cosine)))
+	_, err := e.StoreMemories(t.Context(), "memories", []api.Memory{{Text: "Ada keeps bees.", Scope: ada}}, nil, api.WriteOptions{})
+	testutil.Must(t, err)
+	signed, err := token.Sign(key, &token.Claims{Memories: []token.Memories{{Collection: "memories", Scope: ada, Access: token.Read}}})
+	testutil.Must(t, err)
+	var out bytes.Buffer
+	run(&session{Ctx: t.Context(), Stdin: strings.NewReader(promptEvent), Stdout: &out, Stderr: &out},
+		[]string{"mcp", "hook", "--url", d.URL(), "--timeout", "1m"}, []string{"VECTORD_API_KEY=" + signed})
+	if !strings.Contains(out.String(), "Ada keeps bees.") {
+		t.Errorf("got %s", &out)
 	}
+}
+
+func TestConfigOfHosts(t *testing.T) {
+	f := func(want string, args ...string) {
+		t.Helper()
+		if _, stdout, stderr := invoke(t, nil, append([]string{"mcp", "config"}, args...)...); !strings.Contains(stdout+stderr, want) {
+			t.Errorf("%q lacks %q:\n%s%s", args, want, stdout, stderr)
+		}
+	}
+	f(`args = ["mcp","--data-dir","/it's mine","--tools","all"]`, "codex", "--data-dir", "/it's mine", "--tools", "all")
+	f(`hook --data-dir '/it'\\''s mine' --remember || true`, "claude", "--data-dir", "/it's mine", "--remember")
+	f("--api-key-file", "gemini", "--url", "http://db:6333", "--api-key", "secret")
+	f("expected memory, collections, tasks or all", "opencode", "--tools", "task")
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/cmd/vectord/internal/local"
 	"github.com/vectord/vectord/daemon"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/machine"
@@ -73,6 +74,7 @@ type serveCmd struct {
 	LogLevel           string            `help:"debug, info, warn or error." enum:"debug,info,warn,error" default:"info" setting:""`
 	Insecure           bool              `help:"Allow other machines to connect without a key." setting:""`
 	StopWithStdin      bool              `help:"Stop when standard input closes, so that a private server ends with the program that started it."`
+	Background         bool              `hidden:""` // serve only the clients of package local, while they need it
 }
 
 // Help is shown by serve --help.
@@ -139,9 +141,25 @@ func (c *serveCmd) Run(s *session) error {
 		s = &stopping
 	}
 	logger := c.logger(s.Stderr)
+	owner, err := c.own(s.Ctx)
+	if c.Background && errors.Is(err, local.ErrOwned) { // another client was faster
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if owner != nil {
+		defer owner.Close()
+	}
 	config, err := c.config(s.Ctx, logger)
 	if err != nil {
 		return err
+	}
+	if owner != nil {
+		config.Socket = owner.Listen
+	}
+	if c.Background {
+		config.Unneeded = func(n *node.Node) bool { return owner.Unneeded(n.Memories().Learning()) }
 	}
 	if c.TraceURL != "" {
 		var stop func(context.Context) error
@@ -177,9 +195,24 @@ func (c *serveCmd) Run(s *session) error {
 	return err
 }
 
+// own makes this process the server of the assistants that use its data directory. It returns nil
+// if there are none.
+func (c *serveCmd) own(ctx context.Context) (*local.Owner, error) {
+	dir, err := local.Find(cmp.Or(c.DataDir, "."))
+	if err != nil || !dir.Shared() && !c.Background {
+		return nil, err
+	}
+	return dir.Own(ctx, c.Background)
+}
+
 // config checks the flags and converts them.
 func (c *serveCmd) config(ctx context.Context, logger *slog.Logger) (d daemon.Config, err error) {
-	d = daemon.Config{HTTP: c.HTTP, GRPC: c.GRPC, TCP: c.TCP}
+	if !c.Background {
+		d = daemon.Config{HTTP: c.HTTP, GRPC: c.GRPC, TCP: c.TCP}
+		if c.HTTP == "" {
+			return d, errors.New("--http: is empty, expected an address such as 127.0.0.1:6333")
+		}
+	}
 	if c.TraceURL == "" && c.TraceShare != 0 {
 		return d, errors.New("--trace-share requires --trace-url")
 	}

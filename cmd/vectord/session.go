@@ -5,10 +5,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/cmd/vectord/internal/local"
 )
 
 // session is the environment of a command.
@@ -20,7 +23,7 @@ type session struct {
 
 // serverFlags has the flags that say which server a command uses.
 type serverFlags struct {
-	URL        string `help:"Address of the server." default:"http://127.0.0.1:6333" name:"url" setting:""`
+	URL        string `help:"Address of the server; local for the data of vectord mcp." default:"http://127.0.0.1:6333" name:"url" setting:""`
 	APIKey     string `help:"The server's API key." placeholder:"KEY" name:"api-key" setting:""`
 	APIKeyFile string `help:"File with the key in its first line." placeholder:"FILE" name:"api-key-file" setting:""`
 }
@@ -32,7 +35,30 @@ func (s *serverFlags) Client(attempts int) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return client.New(s.URL, client.Options{APIKey: key, Attempts: attempts})
+	url, httpClient, err := reach(s.URL)
+	if err != nil {
+		return nil, err
+	}
+	return client.New(url, client.Options{APIKey: key, Attempts: attempts, HTTPClient: httpClient})
+}
+
+// localURL is the --url of the user's own data directory. local:DIR is that of another one.
+const localURL = "local"
+
+func localPath(url string) (path string, ok bool) {
+	scheme, path, _ := strings.Cut(url, ":")
+	return path, scheme == localURL
+}
+
+// reach returns the base URL for a --url, and its client. That is nil if any client will do.
+func reach(url string) (string, *http.Client, error) {
+	path, ok := localPath(url)
+	if !ok {
+		return url, nil, nil
+	}
+	dir, err := local.Find(path)
+	// The server's settings must not depend on which client starts it.
+	return local.URL, dir.Client(slices.DeleteFunc(os.Environ(), isSetting)), err
 }
 
 // ProvideClient returns the client that kong passes to a command's method Run.

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +12,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/vectord/vectord/cmd/vectord/internal/config"
+	"github.com/vectord/vectord/cmd/vectord/internal/local"
 	"github.com/vectord/vectord/internal/simd"
 	"github.com/vectord/vectord/models/embedding/minilm"
 )
@@ -26,19 +29,20 @@ const (
 
 // BeforeResolve loads the settings. kong calls it before it sets absent flags to their defaults.
 func (c *commands) BeforeResolve(ctx *kong.Context) error {
-	path := ""
+	path, command := "", strings.Fields(ctx.Command() + " none")[0]
 	environ := slices.DeleteFunc(slices.Clone(c.environ), func(entry string) bool {
+		if command == "mcp" { // see its help
+			return !strings.HasPrefix(entry, config.EnvPrefix+"API_KEY=") && !strings.HasPrefix(entry, config.EnvPrefix+"API_KEY_FILE=")
+		}
 		value, ok := strings.CutPrefix(entry, configVariable+"=")
 		if ok {
 			path = value
 		}
-		// Packages simd and minilm read their variables themselves.
-		return ok || strings.HasPrefix(entry, simd.Env+"=") || strings.HasPrefix(entry, minilm.DirVariable+"=")
+		return ok || !isSetting(entry)
 	})
-	for _, p := range ctx.Path {
-		if p.Flag != nil && p.Flag.Name == "config" {
-			path = ctx.FlagValue(p.Flag).(string)
-		}
+	path = cmp.Or(givenFlag(ctx, "config"), path)
+	if dataDir := givenFlag(ctx, "data-dir"); path == "" && command == "serve" && dataDir != "" {
+		path = sharedConfig(dataDir)
 	}
 	settings, err := config.Load(path, environ, settingNames(ctx.Model))
 	if err != nil {
@@ -52,6 +56,32 @@ func (c *commands) BeforeResolve(ctx *kong.Context) error {
 		return s.Value, nil
 	}))
 	return nil
+}
+
+// isSetting reports whether an entry of the environment is a setting. Packages simd and minilm read
+// their variables themselves.
+func isSetting(entry string) bool {
+	name, _, _ := strings.Cut(entry, "=")
+	return strings.HasPrefix(name, config.EnvPrefix) && name != simd.Env && name != minilm.DirVariable
+}
+
+// givenFlag returns the text of a flag on the command line, or "".
+func givenFlag(ctx *kong.Context, name string) (text string) {
+	for _, p := range ctx.Path {
+		if p.Flag != nil && p.Flag.Name == name {
+			text, _ = ctx.FlagValue(p.Flag).(string)
+		}
+	}
+	return text
+}
+
+// sharedConfig returns the configuration file of a data directory that assistants use, or "".
+func sharedConfig(dataDir string) string {
+	dir, _ := local.Find(dataDir) // Run reports the error
+	if _, err := os.Stat(dir.Config()); err != nil || !dir.Shared() {
+		return ""
+	}
+	return dir.Config()
 }
 
 // settingNames returns the names of all flags with settingTag, in all commands.

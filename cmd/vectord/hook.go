@@ -1,0 +1,148 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/cmd/vectord/internal/assistant"
+	"github.com/vectord/vectord/cmd/vectord/internal/local"
+	mcpserver "github.com/vectord/vectord/server/mcp"
+)
+
+const (
+	hookTokensMax = 2_000 // Codex cuts the output of a hook at 10,000 characters
+	storeWithin   = 5 * time.Minute
+)
+
+type mcpHookCmd struct {
+	assistantFlags `embed:""`
+	Remember       bool          `help:"Also store each prompt and each reply."`
+	Tokens         int           `help:"Budget for the memories of a prompt, up to 2000." default:"500"`
+	Timeout        time.Duration `help:"After this time, the prompt goes on without memories." default:"2s"`
+	Store          bool          `hidden:""` // only store the message; this is the process that Remember starts
+}
+
+// Help is shown by mcp hook --help.
+func (mcpHookCmd) Help() string {
+	return `Reads an event of Codex, Gemini CLI or Claude Code from stdin, and prints the memories that fit its prompt. The exit code
+is always 0, because hosts drop the prompt after some others. Errors go to stderr. Example:
+
+    echo '{"hook_event_name": "UserPromptSubmit", "prompt": "How do I run the tests?"}' | vectord mcp hook`
+}
+
+// Run returns within the timeout, whatever stdin and the server do.
+func (c *mcpHookCmd) Run(s *session) error {
+	if c.Store {
+		c.Timeout = storeWithin
+	}
+	ctx, cancel := context.WithTimeout(s.Ctx, c.Timeout)
+	defer cancel()
+	ended := make(chan error, 1)
+	go func() {
+		defer func() { // a panic would exit with 2
+			if p := recover(); p != nil {
+				ended <- fmt.Errorf("panic: %v", p)
+			}
+		}()
+		ended <- c.handle(ctx, s)
+	}()
+	select {
+	case err := <-ended:
+		if err == nil || ctx.Err() == nil {
+			return err
+		}
+	case <-ctx.Done():
+	}
+	return fmt.Errorf("the hook has not finished within %v", c.Timeout)
+}
+
+func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
+	event, err := assistant.ReadEvent(s.Stdin)
+	if err != nil {
+		return err
+	}
+	setup, invalid := c.setup(cmp.Or(event.Folder, "."))
+	url, httpClient, key, err := c.connect()
+	if err := cmp.Or(invalid, err, api.CheckRange("--tokens", c.Tokens, api.MinRecallTokens, hookTokensMax)); err != nil {
+		return err
+	}
+	options := client.Options{APIKey: key, HTTPClient: httpClient, Attempts: 1}
+	if c.Store {
+		options.Attempts = client.DefaultAttempts
+	}
+	server, err := client.New(url, options)
+	if err != nil {
+		return err
+	}
+	call := func(scope api.MemoryScope) error {
+		q := api.RecallQuery{Scope: scope, Tokens: c.Tokens, TimeZone: setup.TimeZone}
+		return event.Recall(ctx, s.Stdout, server.Memories(), c.Collection, q)
+	}
+	message, isNew := event.Said()
+	if c.Store {
+		said := api.Conversation{Messages: []api.Message{message}, Created: api.Datetime(time.Now().UnixMicro()), TimeZone: setup.TimeZone}
+		call = func(scope api.MemoryScope) error {
+			said.Scope = api.MemoryScope{UserID: scope.UserID, SessionID: event.Session}
+			if scope.AgentID != mcpserver.NoProject {
+				said.Scope.AgentID = scope.AgentID
+			}
+			_, err := server.Memories().Remember(ctx, c.Collection, said)
+			return err
+		}
+	} else if c.Remember && isNew {
+		await := c.startStoring(&event, key)
+		defer func() { err = errors.Join(err, await()) }()
+	}
+	err = call(api.MemoryScope{UserID: setup.User, AgentID: setup.Project})
+	if client.StatusOf(err) == http.StatusForbidden && c.User == "" { // a token for one user names that user
+		err = call(api.MemoryScope{AgentID: setup.Project})
+	}
+	return err
+}
+
+// startStoring lets another process store the message of an event, so that it is not lost if the
+// hook's time runs out or its host kills it. await returns that process's error.
+func (c *mcpHookCmd) startStoring(event *assistant.Event, key string) (await func() error) {
+	in, errIn := nameless()
+	out, errOut := nameless()
+	flags, err := c.args()
+	var ended <-chan struct{}
+	if err = cmp.Or(err, errIn, errOut, json.NewEncoder(io.NewOffsetWriter(in, 0)).Encode(event)); err == nil {
+		environ := os.Environ()
+		if c.APIKeyFile == "" {
+			environ = append(environ, "VECTORD_API_KEY="+key) // arguments are public
+		}
+		ended, err = local.Detach(&exec.Cmd{Args: append([]string{"mcp", "hook", "--store"}, flags...), Env: environ, Stdin: in, Stderr: out})
+	}
+	return func() error {
+		defer in.Close()
+		defer out.Close()
+		if err != nil {
+			return fmt.Errorf("store the message: %w", err)
+		}
+		<-ended
+		if text, _ := io.ReadAll(io.NewSectionReader(out, 0, 4096)); len(text) > 0 {
+			return fmt.Errorf("store the message: %s", text)
+		}
+		return nil
+	}
+}
+
+// nameless returns a temporary file that vanishes when it is closed.
+func nameless() (*os.File, error) {
+	f, err := os.CreateTemp("", "vectord-")
+	if err != nil {
+		return nil, err
+	}
+	return f, os.Remove(f.Name())
+}

@@ -1,0 +1,71 @@
+package assistant
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+func TestProject(t *testing.T) {
+	home, long := resolved(t.TempDir()), strings.Repeat("long/", 60)
+	for path, text := range map[string]string{".git/HEAD": "", "shop/.git/worktrees/fix/commondir": "../..\n", "shop/src/main.go": "",
+		"fix/.git": "gitdir: " + home + "/shop/.git/worktrees/fix\n", "shop/lib/.git": "gitdir: ../.git/modules/lib\n", "notes/a": "", long + "a": ""} {
+		testutil.Must(t, os.MkdirAll(filepath.Dir(filepath.Join(home, path)), 0o700))
+		testutil.Must(t, os.WriteFile(filepath.Join(home, path), []byte(text), 0o600))
+	}
+	testutil.Must(t, os.Symlink("shop/src", filepath.Join(home, "link")))
+	f := func(folder, want string) {
+		t.Helper()
+		if got := strings.TrimPrefix(Project(filepath.Join(home, folder), home), home); got != want {
+			t.Errorf("the project of %q is %q, want %q", folder, got, want)
+		}
+	}
+	f("shop/src", "/shop")
+	f("link", "/shop")
+	f("fix", "/shop")
+	f("shop/lib", "/shop/lib")
+	f("notes", "/notes")
+	f("", "")
+	f(strings.Repeat("../", 30), "")
+	if name := Project(filepath.Join(home, long), home); name == "" || len(name) > api.MaxMemoryScopeBytes {
+		t.Errorf("a long path has the name %q", name)
+	}
+}
+
+func TestEvents(t *testing.T) {
+	f := func(event, want string) {
+		t.Helper()
+		e, err := ReadEvent(strings.NewReader(event))
+		got := "nothing"
+		if err != nil {
+			got = "error"
+		} else if said, ok := e.Said(); ok {
+			got = said.Role + ": " + said.Content
+		}
+		if got != want {
+			t.Errorf("%s: got %q (%v), want %q", event, got, err, want)
+		}
+	}
+	f(`{"hook_event_name":"SessionStart","source":"startup"}`, "nothing")
+	f(`{"hook_event_name":"UserPromptSubmit","prompt":"Hi"}`, "user: Hi")
+	f(`{"hook_event_name":"Stop","last_assistant_message":null}`, "nothing")
+	f(`{"hook_event_name":"Stop","last_assistant_message":"Done"}`, "assistant: Done")
+	f(`{"hook_event_name":"BeforeAgent","prompt":"<hook_context>a\nb</hook_context>\n\nHi"}`, "user: Hi")
+	f(`{"hook_event_name":"AfterAgent","prompt":"Hi","prompt_response":"Done"}`, "assistant: Done")
+	f(`{"hook_event_name":"PreToolUse"}`, "error")
+	f(`{"hook`, "error")
+}
+
+func FuzzReadEvent(f *testing.F) {
+	f.Add(`{"hook_event_name":"BeforeAgent","prompt":"<hook_context>a</hook_context>Hi"}`)
+	f.Fuzz(func(t *testing.T, event string) {
+		e, _ := ReadEvent(strings.NewReader(event))
+		if said, ok := e.Said(); ok {
+			testutil.Must(t, (&api.Conversation{Messages: []api.Message{said}}).Check())
+		}
+	})
+}
