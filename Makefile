@@ -357,4 +357,4 @@ data-fashion-mnist:
 
 .PHONY: clean
 clean: ## Remove what the other targets built; ./data stays
-	rm -rf bin $(CACHE) models/embedding/minilm/model.safetensors web/dist/{assets,index.html,licenses.txt} web/node_modules test/web/node_modules test/mcp/node_modules test/clients/node_modules test/clients/js-1.18/node_modules bench/peers/node_modules clients/typescript/node_modules clients/typescript/bench/node_modules clients/typescript/dist
+	rm -rf bin $(CACHE) models/embedding/minilm/model.safetensors web/dist/{assets,index.html,licenses.txt} web/node_modules test/web/node_modules test/mcp/node_modules test/assistants/node_modules test/clients/node_modules test/clients/js-1.18/node_modules bench/peers/node_modules clients/typescript/node_modules clients/typescript/bench/node_modules clients/typescript/dist

@@ -156,7 +156,7 @@ var raceLanes = [][]part{{
 		"./engine", "./engine/internal/vectorindex", "./storage", "./scheduler", "./scheduler/internal/outbox", "./scheduler/cron",
 		"./scheduler/webhook", "./internal/auth", "./internal/admission", "./node/internal/cluster", "./internal/quota",
 		"./internal/service", "./test/system",
-		"./server", "./server/tcp", "./worker"),
+		"./memory", "./server", "./server/tcp", "./worker"),
 }}
 
 var fullLanes = [][]part{
@@ -175,6 +175,7 @@ var fullLanes = [][]part{
 		clients("python", "TEST_LONG=1"),
 		clients("java"),
 		clients("mcp", "TEST_LONG=1"),
+		clients("assistants", "TEST_LONG=1"),
 		clients("web", "TEST_LONG=1"),
 	},
 }
