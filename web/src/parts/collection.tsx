@@ -49,10 +49,10 @@ function vectorsOf({config: {params}, models: kept}: Collection, models: Model[]
     ].sort((a, b) => Number(a.name !== '') - Number(b.name !== ''));
 }
 
-/** Reads a collection and the models that make vectors for it. A key for memories does not open the first. */
+/** Reads a collection and the models that make vectors for it. A key for memories opens neither. */
 export function useCollection(name: string, everyMs = 0) {
     const info = useCall<Collection>(may('read', name) ? {method: 'GET', path: `/collections/${encodeURIComponent(name)}`} : null, everyMs);
-    const models = useCall<{models: Model[]}>({method: 'GET', path: '/models'});
+    const models = useCall<{models: Model[]}>(may('read', name) ? {method: 'GET', path: '/models'} : null);
     const vectors = info.value && models.value ? vectorsOf(info.value, models.value.models) : undefined;
     return {info, vectors};
 }
