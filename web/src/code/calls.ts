@@ -11,7 +11,7 @@ export type ClientCall = {
     args: unknown[];
     keywords?: Fields;
     typeScript: {method: string; args: unknown[]};
-    of?: {kind: 'memories' | 'documents'; collection: string}; // for a method of client.memories(collection), or the like
+    of?: ClientCall; // returns the object that has the method, such as client.memories(collection)
     returns?: 'nothing' | 'iterator';
 };
 
@@ -65,8 +65,8 @@ function ours(method: string, args: unknown[] = [], keywords: Fields = {}, typeS
 
 const silent = (call: ClientCall): ClientCall => ({...call, returns: 'nothing'});
 const iterated = (call: ClientCall): ClientCall => ({...call, returns: 'iterator'});
-const ofMemories = (collection: string, call: ClientCall): ClientCall => ({...call, of: {kind: 'memories', collection}});
-const ofDocuments = (collection: string, call: ClientCall): ClientCall => ({...call, of: {kind: 'documents', collection}});
+const ofMemories = (collection: string, call: ClientCall): ClientCall => ({...call, of: ours('memories', [collection])});
+const ofDocuments = (collection: string, call: ClientCall): ClientCall => ({...call, of: ours('documents', [collection])});
 
 const taskFields = 'payload type text vector tags agent_id priority fairness_key fairness_weight delay_ms run_at deadline ' +
     'timeout_seconds max_attempts depends_on on_dependency_failure state_refs metadata idempotency_key traceparent';
@@ -171,13 +171,18 @@ const routes: [route: string, fields: string, translate: Translate][] = [
 
     ['POST /collections/*/documents/search', 'text limit prefix filter min_score', ({text, ...body}, name) => ofDocuments(name, ours('search', [text], body))],
     ['POST /collections/*/documents/delete', 'names', ({names}, name) => ofDocuments(name, ours('delete', names, {}, [names]))],
-    ['POST /collections/*/memories/list', memorySelectionFields, ({limit: _, ...body}, name) => ofMemories(name, iterated(ours('list', [], memoryOptions(body))))],
-    ['POST /collections/*/memories/search', `${memorySelectionFields} text weights`, ({text, ...body}, name) => ofMemories(name, ours('search', [text], memoryOptions(body)))],
+    ['POST /collections/*/memories/list', `${memorySelectionFields} include_messages`, ({limit: _, ...body}, name) => ofMemories(name, iterated(ours('list', [], memoryOptions(body))))],
+    ['POST /collections/*/memories/search', `${memorySelectionFields} text weights time_zone`, ({text, ...body}, name) => ofMemories(name, ours('search', [text], memoryOptions(body)))],
+    ['POST /collections/*/memories/recall', 'text scope tokens as_of time_zone', ({text = '', scope, time_zone, ...body}, collection) => ({
+        ...ours('recall', [text], memoryOptions(body)),
+        of: ours('memory', [collection], {...scope, time_zone}, [camelCased({collection, ...scope, time_zone})]),
+    })],
     ['PUT /collections/*/memories', 'text scope kind importance metadata', ({text, ...body}, name) => ofMemories(name, ours('add', [text], memoryOptions(body)))],
     ['PUT /collections/*/memories', 'text supersedes', ({text, supersedes}, name) => ofMemories(name, ours('correct', [supersedes, text]))],
     ['POST /collections/*/memories/pin', 'ids pinned', ({ids, pinned}, name) => ofMemories(name, ours('pin', ids, {pinned}, [ids, pinned ?? true]))],
     ['POST /collections/*/memories/delete', 'ids with_history', ({ids, with_history: withHistory = false}, name) =>
         ids && ofMemories(name, ours('forget', ids, {with_history: withHistory}, [ids, {withHistory}]))],
+    ['POST /collections/*/memories/delete', 'scope include_pinned', (body, name) => body.scope && ofMemories(name, ours('forget_all', [], memoryOptions(body)))],
 
     ['GET /collections/*', '', (_, name) => name === 'aliases' ? undefined : qdrant('get_collection', 'getCollection', name, {})],
     ['DELETE /collections/*', '', (_, name) => qdrant('delete_collection', 'deleteCollection', name, {})],

@@ -84,7 +84,7 @@ const qdrantAddress = () => ({
 
 function pythonClient({library, method, args, keywords, of, returns}: ClientCall, url: string) {
     const python = new Python();
-    const call = python.call(`client.${of ? `${python.call(of.kind, [of.collection])}.` : ''}${method}`, args, keywords);
+    const call = python.call(`client.${of ? `${python.call(of.method, of.args, of.keywords)}.` : ''}${method}`, args, keywords);
     const client = library === 'vectord'
         ? python.call('vectord.Client', [url])
         : python.call('QdrantClient', [], {...qdrantAddress(), api_key: keyIfNeeded(), cloud_inference: call.includes('models.Document(') || undefined});
@@ -101,7 +101,7 @@ function pythonClient({library, method, args, keywords, of, returns}: ClientCall
 
 function typeScriptClient({library, typeScript: {method, args}, of, returns}: ClientCall, url: string) {
     const typeScript = new TypeScript(true);
-    const call = typeScript.call(`client.${of ? `${typeScript.call(of.kind, [of.collection])}.` : ''}${method}`, args);
+    const call = typeScript.call(`client.${of ? `${typeScript.call(of.typeScript.method, of.typeScript.args)}.` : ''}${method}`, args);
     const print = (name: string) => `console.dir(${name}, {depth: null});`;
     return [
         library === 'vectord' ? 'import {Client} from "vectord";' : 'import {QdrantClient} from "@qdrant/js-client-rest";',
