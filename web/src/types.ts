@@ -340,6 +340,9 @@ export type Memory = {
         text: string;
         scope?: Scope;
         kind: string;
+        role?: string;
+        speaker?: string;
+        sources?: Id[];
         importance: number;
         created_at?: string;
         last_used_at?: string;

@@ -1,4 +1,4 @@
-import {useCall} from '../api';
+import {useCall, useChange} from '../api';
 import type {Collection, Json} from '../types';
 import {count, plain} from '../words';
 import {Trouble} from './answer';
@@ -9,6 +9,7 @@ export type Condition = [key: string, value: Json];
 type Options = {
     name: string; // of the collection
     filter?: object;
+    changes?: number; // a new number counts the values again
     conditions: Condition[];
     choose: (key: string, value: Json) => void;
 };
@@ -28,12 +29,13 @@ export function Facets({schema, ...options}: Options & {schema: Collection['payl
     ) : null;
 }
 
-function Facet({name, field, filter, conditions, choose}: Options & {field: string}) {
+function Facet({name, field, filter, changes, conditions, choose}: Options & {field: string}) {
     const facet = useCall<{hits: {value: string | number | boolean; count: number}[]}>({
         method: 'POST',
         path: `/collections/${encodeURIComponent(name)}/facet`,
         body: {key: field, limit: valuesShown, filter},
     });
+    useChange([changes], facet.again);
     const chosen = conditions.filter(([key]) => key === field).map(([, value]) => value);
     return (
         <section>
