@@ -4,7 +4,20 @@
 import assert from 'node:assert/strict';
 import axe from 'axe-core';
 import {both, call, fill, go, open, pageOf, serve} from './browser.js';
+import {serveConversations} from './conversations.js';
 import {failedResearch, researcher} from './research.js';
+
+/** Returns a function that checks the page as it is now, and the violations that it has found. */
+async function checker(page) {
+    await page.evaluate(axe.source);
+    const found = [];
+    const check = async (place) => {
+        await page.evaluate(() => Promise.all(document.getAnimations().map((animation) => animation.finished.catch(() => undefined))));
+        const {violations} = await page.evaluate(() => axe.run());
+        found.push(...violations.map(({id, nodes}) => `${place}: ${id}: ${nodes.slice(0, 3).map(({html, failureSummary}) => `${html.slice(0, 200)} ${failureSummary}`).join('\n')}`));
+    };
+    return {found, check};
+}
 
 both('long: no violation of accessibility', async (t, device) => {
     const server = await serve(t);
@@ -18,13 +31,7 @@ both('long: no violation of accessibility', async (t, device) => {
     await (await worker.lease()).steps({name: 'ship', question: 'Ship it?', choices: ['yes', 'no']}, {name: 'news', topic: 'news'}, {name: 'search', running: true});
     await researcher(server, undefined, 'v2');
     const {page} = await open(t, pageOf(server), device, {bypassCSP: true});
-    await page.evaluate(axe.source);
-    const found = [];
-    const check = async (place) => {
-        await page.evaluate(() => Promise.all(document.getAnimations().map((animation) => animation.finished.catch(() => undefined))));
-        const {violations} = await page.evaluate(() => axe.run());
-        found.push(...violations.map(({id, nodes}) => `${place}: ${id}: ${nodes.slice(0, 3).map(({html, failureSummary}) => `${html.slice(0, 200)} ${failureSummary}`).join('\n')}`));
-    };
+    const {found, check} = await checker(page);
     const pages = {
         '': 'Searches per second', 'start': 'Load the manual', 'collections/notes?text=food': 'How was this found?', 'collections/notes/memories?text=trains': 'importance',
         'collections/notes/documents': 'There are no documents here',
@@ -51,4 +58,24 @@ both('long: no violation of accessibility', async (t, device) => {
     }
     assert.equal(found.join('\n\n'), '');
     await call(server, 'DELETE', '/collections/notes');
+});
+
+both('long: no violation of accessibility in conversations', async (t, device) => {
+    const {server, talk, release} = await serveConversations(t);
+    await talk('ada', 'odd', undefined, ['Gibberish.']);
+    await talk('ada', 'games', undefined, ['Slowly: I play chess.'], {wait: false});
+    const {page} = await open(t, pageOf(server, 'collections/chats/memories?user_id=ada'), device, {bypassCSP: true});
+    const {found, check} = await checker(page);
+    await page.getByText('1 task failed').waitFor();
+    await page.getByText('From 1 message').first().click();
+    await page.getByRole('list', {name: 'Sources'}).waitFor();
+    await check('the timeline');
+    await page.getByRole('button', {name: 'context'}).click();
+    await page.getByLabel('The context').waitFor();
+    await check('the context');
+    await page.getByRole('button', {name: 'Forget this user'}).click();
+    await page.getByRole('dialog').waitFor();
+    await check('forgetting a user');
+    release();
+    assert.equal(found.join('\n\n'), '');
 });

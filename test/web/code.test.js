@@ -139,10 +139,12 @@ async function runCode(t, actions) {
     const eve = 'collections/notes/memories?user_id=eve';
     await f('collections/notes/memories', 'memories', 'vectord', shown(), {prints: 'Bob works in Oslo'});
     await f('collections/notes/memories?text=travel&user_id=ada', 'a search', 'vectord', shown(), {prints: 'Ada prefers trains'});
+    await f('collections/notes/memories?text=trains&user_id=ada&show=context', 'a context', 'vectord', shown(), {prints: 'Ada prefers trains'});
     await f(eve, 'remembering', 'vectord', form('Remember something', {Text: 'Eve has a cat.'}), {before: remember, after: remembers('Eve has a cat.', 'Eve likes tea.')});
     await f(eve, 'correcting', 'vectord', form('Correct', {Text: 'Eve likes coffee.'}), {before: remember, after: remembers('Eve likes coffee.')});
     await f(eve, 'pinning', 'vectord', done('Pin'), {before: remember, after: remembers('Eve likes tea. pinned')});
     await f(eve, 'forgetting', 'vectord', form('Forget'), {before: remember, after: remembers()});
+    await f(eve, 'forgetting a user', 'vectord', form('Forget this user', {'to confirm': 'eve'}), {before: remember, after: remembers()});
 
     const storeDocument = async () => void (await send('PUT', '/collections/notes/documents', {documents: [{name: 'tea.md', text: 'Tea is at five.'}]}));
     await f('collections/notes/documents?text=tea', 'passages', 'vectord', shown(), {before: storeDocument, prints: 'Tea is at five'});
