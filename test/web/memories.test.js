@@ -66,6 +66,7 @@ both("a user's timeline", async (t, device) => {
     await shows(page, 'Monday, March 2, 2026', 'Conversation, session dinner', 'I am vegan.', 'Good to know!');
 
     await button(page, 'Remember something').click();
+    await page.getByRole('dialog').waitFor();
     assert.deepEqual(await page.getByLabel('Kind').getByRole('option').allTextContents(), ['fact', 'event', 'how to do it']);
     assert.equal(await page.getByRole('dialog').getByLabel('user_id').inputValue(), 'ada');
 });
