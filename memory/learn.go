@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 )
 
@@ -179,7 +180,7 @@ func (m *Manager) learn(ctx context.Context, task *api.Task) error {
 	if err != nil {
 		return err
 	}
-	facts, err := m.findFacts(ctx, &j, messages)
+	facts, err := m.findFacts(reqctx.Composing(ctx), &j, messages)
 	if err != nil {
 		return err
 	}

@@ -95,7 +95,9 @@ func (m *Manager) EnsureCollection(ctx context.Context, name string) error {
 func (m *Manager) StoreMemories(ctx context.Context, collection string, memories []api.Memory, dedup *api.MemoryDedup,
 	o api.WriteOptions) ([]api.MemoryResult, error) {
 	results, err := m.Engine.StoreMemories(ctx, collection, memories, dedup, o)
-	needsOwnCollection := func(one api.Memory) bool { return one.Vector != nil || one.Model != "" || one.Using != "" || one.Check() != nil }
+	needsOwnCollection := func(one api.Memory) bool {
+		return one.Vector != nil || one.Model != "" || one.Using != "" || one.Check() != nil
+	}
 	if api.KindOf(err) != api.KindNotFound || collection != api.DefaultMemoryCollection || slices.ContainsFunc(memories, needsOwnCollection) {
 		return results, err
 	}

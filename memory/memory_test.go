@@ -308,6 +308,18 @@ from earlier conversations:
 	}
 }
 
+func TestOutdatedMessage(t *testing.T) {
+	f := start(t, nil)
+	said := f.remember(api.Conversation{Scope: ada, Created: day("2026-01-01"), Messages: chat("I live in Berlin.")})
+	f.store(api.Memory{ID: new(api.NumberID(1)), Text: "Ada is at home in Germany.", Scope: ada, Created: day("2026-01-01"), Sources: said.Messages})
+	f.store(api.Memory{Text: "Ada has moved.", Supersedes: new(api.NumberID(1)), Created: day("2026-03-01")})
+	for asOf, want := range map[api.Datetime]bool{0: true, day("2026-02-01"): false} {
+		if got := f.recall(api.RecallQuery{Text: "live in Berlin?", Scope: ada, AsOf: asOf}); strings.Contains(got.Text, "user, since changed: I live") != want {
+			t.Errorf("as of %v: %s", asOf, got.Text)
+		}
+	}
+}
+
 func TestWhoseMemories(t *testing.T) {
 	f := start(t, nil)
 	for text, scope := range map[string]api.MemoryScope{"ada": ada, "ada+shop": {UserID: "ada", AgentID: "shop"}, "ada+bank": {UserID: "ada", AgentID: "bank"},
@@ -331,6 +343,23 @@ func TestWhoseMemories(t *testing.T) {
 	check(api.RecallQuery{Scope: ada}, "ada ada+bank ada+old ada+shop all")
 	check(api.RecallQuery{Scope: ada, OwnOnly: true}, "ada ada+bank ada+old ada+shop")
 	check(api.RecallQuery{Scope: api.MemoryScope{AgentID: "shop"}}, "all anonymous guest shop")
+}
+
+func TestStrictMode(t *testing.T) {
+	f := start(t, model(func(context.Context, *llm.Excerpt) ([]llm.Fact, error) {
+		return []llm.Fact{{Text: "Ada is vegan.", Replaces: -1}}, nil
+	}))
+	f.store(api.Memory{Text: "Call her Countess.", Scope: ada, Pinned: true})
+	testutil.Must(t, f.UpdateCollection(t.Context(), "c", api.CollectionUpdate{
+		StrictMode: []byte(`{"enabled":true,"max_query_limit":5,"filter_max_conditions":10,"unindexed_filtering_retrieve":false}`)}))
+	f.learn(api.Conversation{Scope: ada, Messages: chat("I am vegan, and have been for many years now.")})
+	if got := f.recall(api.RecallQuery{Text: "vegan", Scope: ada}); len(got.Memories) != 3 {
+		t.Errorf("got %s", got.Text)
+	}
+	unindexed := &api.Filter{Must: []api.Condition{{IsEmpty: "metadata.topic"}}}
+	if _, err := f.Recall(t.Context(), f.Manager, "c", api.RecallQuery{Scope: ada, Filter: unindexed}); api.KindOf(err) != api.KindLimited {
+		t.Errorf("the caller's own filter: %v", err)
+	}
 }
 
 func TestBudget(t *testing.T) {

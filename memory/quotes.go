@@ -11,7 +11,7 @@ import (
 )
 
 // label matches what a context writes before the text of a memory.
-var label = regexp.MustCompile(`^\s*(- )?\(\d{4}-\d\d-\d\d\) ((user|assistant): )?`)
+var label = regexp.MustCompile(`^\s*(- )?\(\d{4}-\d\d-\d\d\) ((user|assistant)(, since changed)?: )?`)
 
 // Quoted returns the owner's memories that a quote from a context means: all with this text, or
 // else the only one that contains it. So a context needs no ids, each of which would cost more

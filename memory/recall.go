@@ -6,9 +6,11 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 const (
@@ -36,7 +38,8 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	}
 	q.Tokens = cmp.Or(q.Tokens, api.DefaultRecallTokens)
 	limit := min(max(q.Tokens/tokensPerHit, hitsMin), hitsMax)
-	pinned, hits, err := m.candidates(ctx, allowed, cmp.Or(collection, api.DefaultMemoryCollection), &q, limit)
+	collection = cmp.Or(collection, api.DefaultMemoryCollection)
+	pinned, hits, err := m.candidates(ctx, allowed, collection, &q, limit)
 	if err != nil {
 		return api.Recalled{}, err
 	}
@@ -44,8 +47,11 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	hits = slices.DeleteFunc(hits, func(h candidate) bool {
 		return h.memory.Kind == api.MemoryMessage && api.SameText(h.memory.Text, q.Text)
 	})
+	if err := markOutdated(ctx, allowed, collection, &q, hits); err != nil {
+		return api.Recalled{}, err
+	}
 	if q.Documents != "" && hasWord(q.Text) {
-		passages, err := m.SearchDocuments(ctx, q.Documents, api.DocumentQuery{Text: q.Text, Limit: min(limit, api.MaxDocuments)})
+		passages, err := m.SearchDocuments(ctx, q.Documents, api.DocumentQuery{Text: q.Text, Limit: min(limit, m.hitsMaxOf(q.Documents))})
 		if err != nil {
 			return api.Recalled{}, err
 		}
@@ -60,11 +66,20 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	return c.recalled(), nil
 }
 
+// hitsMaxOf returns how many hits a search of a collection's documents may ask for.
+func (m *Manager) hitsMaxOf(collection string) int {
+	info, _ := m.ReachableInfo(collection) // the search reports the error
+	if s := info.Config.StrictMode; s != nil && s.Enabled != nil && *s.Enabled && s.MaxQueryLimit != nil {
+		return *s.MaxQueryLimit
+	}
+	return api.MaxDocuments
+}
+
 // candidate is a memory or a document's passage that may become a line of a context.
 type candidate struct {
 	text     string
 	score    float64
-	cut      bool // text is a passage of a longer one
+	outdated bool // it is a message, and a fact from it has been replaced
 	memory   *api.Memory
 	document *api.DocumentHit
 }
@@ -75,6 +90,11 @@ func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, coll
 	if !m.CollectionExists(m.ResolveAlias(collection)) {
 		return nil, nil, nil
 	}
+	// Strict mode judges what the caller has asked for, as in a list.
+	if _, err := allowed.ListMemories(ctx, collection, api.MemoryList{Scope: q.Scope, Filter: q.Filter, IncludeMessages: true, Limit: 1}); err != nil {
+		return nil, nil, err
+	}
+	ctx = reqctx.Composing(ctx)
 	scope, allUsers, visible := visibleTo(q)
 	if !q.Filter.Empty() {
 		visible = api.Condition{Filter: &api.Filter{Must: []api.Condition{visible, {Filter: q.Filter}}}}
@@ -100,11 +120,37 @@ func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, coll
 	for _, h := range backend.DecodeHits(found, "") {
 		c := candidate{text: h.Text, score: h.Score, memory: &h.Memory}
 		if h.Passage != nil {
-			c.text, c.cut = h.Passage.Text, true
+			c.text = withGaps(h.Passage.Text, h.Passage.Start > 0, h.Passage.End < len(strings.TrimRightFunc(h.Text, unicode.IsSpace)))
 		}
 		hits = append(hits, c)
 	}
 	return pinned, hits, err
+}
+
+// markOutdated marks the messages whose facts have been replaced. Otherwise a reader would trust "I
+// live in Berlin" whenever the context lacks the move to Oslo.
+func markOutdated(ctx context.Context, allowed backend.Memories, collection string, q *api.RecallQuery, hits []candidate) error {
+	messages, ids := map[api.PointID]*candidate{}, []api.Scalar{}
+	for i, h := range hits {
+		if h.memory.Kind == api.MemoryMessage {
+			messages[*h.memory.ID], ids = &hits[i], append(ids, api.Scalar{Kind: api.ScalarString, String: h.memory.ID.String()})
+		}
+	}
+	if len(messages) == 0 {
+		return nil
+	}
+	page, err := allowed.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{Scope: api.MemoryScope{UserID: q.Scope.UserID},
+		IncludeSuperseded: new(true), Limit: api.MaxMemories, Select: api.Selection{Payload: true}, Filter: &api.Filter{
+			Must:    []api.Condition{{Field: &api.FieldCondition{Key: "sources", Match: &api.Match{Any: &ids}}}},
+			MustNot: []api.Condition{{IsEmpty: "superseded_by"}}}})
+	for _, fact := range backend.DecodeMemories(page.Memories) {
+		for _, id := range fact.Sources {
+			if message := messages[id]; message != nil && (q.AsOf == 0 || fact.ValidTo <= q.AsOf) {
+				message.outdated = true
+			}
+		}
+	}
+	return err
 }
 
 // visibleTo selects the memories that a context may have. One search ranks them all, so that the
@@ -228,10 +274,7 @@ func (c *composer) addAll(candidates []candidate, tokensMax int) {
 		} else if isBest { // it is shortened to fit; the others would only be fragments
 			tokens, isBest = max(min(tokens, tokensMax-c.tokens-fixed-1), usefulTokensMin), false
 		}
-		if one.cut || len(text) < len(one.text) {
-			text += " …"
-		}
-		excerpt := excerptOf(text, c.words, tokens)
+		excerpt := excerptOf(withGaps(text, false, len(text) < len(one.text)), c.words, tokens)
 		if cost := fixed + tokensIn(" "+excerpt); c.tokens+cost <= tokensMax {
 			c.tokens, c.have[key] = c.tokens+cost, true
 			c.sections[section] = append(c.sections[section], line{label + " " + excerpt + "\n", created})
@@ -252,7 +295,11 @@ func (c *composer) place(one *candidate) (section int, label string, created api
 	if m.Kind != api.MemoryMessage {
 		return sectionFacts, label, m.Created
 	}
-	return sectionMessages, label + " " + oneLine(cmp.Or(m.Speaker, m.Role, "somebody")) + ":", m.Created
+	label += " " + oneLine(cmp.Or(m.Speaker, m.Role, "somebody"))
+	if one.outdated {
+		label += ", since changed"
+	}
+	return sectionMessages, label + ":", m.Created
 }
 
 func (c *composer) record(one *candidate, excerpt string) {
@@ -287,4 +334,15 @@ func (c *composer) recalled() api.Recalled {
 	c.out.Text = b.String()
 	c.out.Tokens = tokensIn(c.out.Text)
 	return c.out
+}
+
+// withGaps returns a part of a text, with marks where more comes before or after it.
+func withGaps(part string, before, after bool) string {
+	if before {
+		part = "… " + part
+	}
+	if after {
+		part += " …"
+	}
+	return part
 }

@@ -217,3 +217,14 @@ func Hold(ctx context.Context, release func(), commit func(ctx context.Context) 
 // Deciding returns the context for reads on which a write depends. They see all shards, and all
 // that was acknowledged before.
 func Deciding(ctx context.Context) context.Context { return WithLinearizable(RequireShards(ctx)) }
+
+type composedKey struct{}
+
+// Composing returns the context for reads whose filter and limit the server has composed. Strict
+// mode does not judge these, because the client could not change them.
+func Composing(ctx context.Context) context.Context {
+	return context.WithValue(ctx, composedKey{}, true)
+}
+
+// Composed reports whether ctx comes from Composing.
+func Composed(ctx context.Context) bool { return ctx.Value(composedKey{}) != nil }

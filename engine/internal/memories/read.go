@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -65,7 +66,7 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
 		return nil, err
 	}
 	query := api.Query{Nearest: &api.Example{Vector: *v}, Using: q.Using, Filter: filter, Limit: q.Limit}
-	if err := col.Strict().Query(&query); err != nil {
+	if err := col.Strict().Query(&query); err != nil && !reqctx.Composed(ctx) {
 		return nil, err
 	}
 	byText := q.Vector == nil && spec.Kind == api.DenseVector // a sparse vector has the words already

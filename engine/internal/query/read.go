@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -56,7 +57,7 @@ func (rd *Reader) Scroll(ctx context.Context, name string, p api.ScrollRequest) 
 		return page, api.Errorf(api.KindUnprocessable,
 			"limit: value %d invalid, must be from 1 to %d", p.Limit, api.MaxLimit)
 	}
-	if err := cmp.Or(col.Strict().Limit(p.Limit), col.Strict().ReadFilter(p.Filter)); err != nil {
+	if err := cmp.Or(col.Strict().Limit(p.Limit), col.Strict().ReadFilter(p.Filter)); err != nil && !reqctx.Composed(ctx) {
 		return page, err
 	}
 	of := rd.Of(col)
