@@ -20,7 +20,7 @@ type partSize struct{ messages, bytes int }
 
 var (
 	storedPart = partSize{api.MaxMemories, 100_000} // is embedded within seconds
-	// learnedPart fits, with the known memories and the answer, into a context of 4,096 tokens.
+	// learnedPart fits, with the known memories and the answer, into a context of 8,192 tokens.
 	learnedPart = partSize{30, 6_000}
 )
 

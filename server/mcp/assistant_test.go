@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -53,11 +54,13 @@ func (h *harness) text(tool, arguments string) string {
 	return text
 }
 
-// says checks the result of a tool. If want ends with "…", more may follow.
+// says checks the result of a tool. If want ends with "…", more may follow. Lines may be in any
+// order, because memories of the same millisecond have none.
 func (h *harness) says(tool, arguments, want string) {
 	h.t.Helper()
 	beginning, open := strings.CutSuffix(want, "…")
-	if got := h.text(tool, arguments); got != want && !(open && strings.HasPrefix(got, beginning)) {
+	lines := func(text string) []string { return slices.Sorted(strings.SplitSeq(text, "\n")) }
+	if got := h.text(tool, arguments); !slices.Equal(lines(got), lines(want)) && !(open && strings.HasPrefix(got, beginning)) {
 		h.t.Errorf("%s(%s): %q, want %q", tool, arguments, got, want)
 	}
 }
