@@ -136,7 +136,8 @@ func (f *Finder) Facts(ctx context.Context, e *Excerpt) ([]Fact, error) {
 	return facts, nil
 }
 
-// prompt returns the excerpt as JSON. Messages and memories are numbered from 1.
+// prompt returns the excerpt as JSON. Messages and memories are numbered from 1. The conversation
+// comes first, because small models take their facts from the first list that they see.
 func (e *Excerpt) prompt() ([]byte, error) {
 	type item struct {
 		Number  int    `json:"number,omitempty"`
@@ -149,10 +150,10 @@ func (e *Excerpt) prompt() ([]byte, error) {
 		return item{number, day, strings.TrimSpace(m.Role + " " + m.Name), m.Content}
 	}
 	p := struct {
-		Zone         string `json:"time_zone"`
-		Known        []item `json:"known"`
-		Earlier      []item `json:"earlier,omitempty"`
 		Conversation []item `json:"conversation"`
+		Earlier      []item `json:"earlier,omitempty"`
+		Known        []item `json:"known"`
+		Zone         string `json:"time_zone"`
 	}{Zone: e.Zone.String(), Known: []item{}}
 	for i, text := range e.Known {
 		p.Known = append(p.Known, item{Number: i + 1, Text: text})

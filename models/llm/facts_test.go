@@ -27,6 +27,9 @@ func TestFacts(t *testing.T) {
 					t.Errorf("the request %s (%v) has no %s", body, err, part)
 				}
 			}
+			if strings.Index(string(body), "likes tea") < strings.Index(string(body), "Call me Ada.") {
+				t.Errorf("the known memories come before the conversation: %s", body)
+			}
 			if key := r.Header.Get("Authorization"); key != "Bearer secret" {
 				t.Errorf("Authorization: %q", key)
 			}
