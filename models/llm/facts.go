@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/vectord/vectord/api"
 )
@@ -28,6 +30,10 @@ const (
 	// answerTokensMax ends the answer of a model that repeats itself. It leaves room for models that
 	// reason before they answer.
 	answerTokensMax = 4096
+	// The schema's limits end such an answer sooner, and leave it readable.
+	factsMax     = 50
+	factRunesMax = 500
+	sourcesMax   = 30
 )
 
 // Excerpt is a part of a conversation, with what a model must know to find the facts in it.
@@ -75,16 +81,24 @@ Answer with only a JSON object. Its field "facts" is a list, which is empty if t
 - "sources": a list with the numbers of the messages that say it.
 - "replaces": the number of the known memory that it contradicts or updates, or else 0.`
 
-// answerFormat makes an endpoint enforce the form that task asks for. In strict mode, OpenAI
-// accepts only schemas in which all properties are required.
-const answerFormat = `{"type": "json_schema", "json_schema": {"name": "facts", "strict": true, "schema": {
+// formatTemplate makes an endpoint enforce the form that task asks for. It has gaps for limits. In
+// strict mode, OpenAI accepts only schemas in which all properties are required.
+const formatTemplate = `{"type": "json_schema", "json_schema": {"name": "facts", "strict": true, "schema": {
 	"type": "object", "required": ["facts"], "additionalProperties": false, "properties": {
-		"facts": {"type": "array", "items": {
+		"facts": {"type": "array"%s, "items": {
 			"type": "object", "required": ["text", "kind", "sources", "replaces"], "additionalProperties": false, "properties": {
-				"text": {"type": "string"},
+				"text": {"type": "string"%s},
 				"kind": {"type": "string", "enum": ["semantic", "episodic", "procedural"]},
-				"sources": {"type": "array", "items": {"type": "integer"}},
+				"sources": {"type": "array"%s, "items": {"type": "integer"}},
 				"replaces": {"type": "integer"}}}}}}}}`
+
+var (
+	limitedFormat = fmt.Sprintf(formatTemplate, fmt.Sprint(`, "maxItems": `, factsMax),
+		fmt.Sprint(`, "maxLength": `, factRunesMax), fmt.Sprint(`, "maxItems": `, sourcesMax))
+	unlimitedFormat = fmt.Sprintf(formatTemplate, "", "", "")
+)
+
+const anyObjectFormat = `{"type": "json_object"}`
 
 // chatRequest is a request of the chat API.
 type chatRequest struct {
@@ -97,15 +111,18 @@ type chatRequest struct {
 }
 
 // adapt replaces an option that an endpoint names in its refusal, because no request fits all
-// endpoints. It returns false if it has nothing to replace. It replaces each option only once.
+// endpoints. It returns false if it has nothing to replace. It never returns to a refused value.
 func (r *chatRequest) adapt(reason string) bool {
+	names := func(a, b string) bool { return strings.Contains(reason, a) || strings.Contains(reason, b) }
 	switch {
 	case r.TokensMax != 0 && strings.Contains(reason, "max_completion_tokens"):
 		r.TokensMax, r.CompletionTokensMax = 0, r.TokensMax
 	case r.Temperature != nil && strings.Contains(reason, "temperature"):
 		r.Temperature = nil
-	case string(r.Format) == answerFormat && (strings.Contains(reason, "response_format") || strings.Contains(reason, "json_schema")):
-		r.Format = json.RawMessage(`{"type": "json_object"}`)
+	case string(r.Format) == limitedFormat && names("maxItems", "maxLength"):
+		r.Format = json.RawMessage(unlimitedFormat)
+	case string(r.Format) != anyObjectFormat && names("response_format", "json_schema"):
+		r.Format = json.RawMessage(anyObjectFormat)
 	default:
 		return false
 	}
@@ -113,8 +130,8 @@ func (r *chatRequest) adapt(reason string) bool {
 }
 
 // Facts asks the model once. Its errors have the kinds of Endpoint.Post. An answer that lacks the
-// list of facts, or that was cut off, is an error of KindUnprocessable, because asking again would
-// give the same answer.
+// list of facts, or that was cut off before the end of its first fact, is an error of
+// KindUnprocessable, because asking again would give the same answer.
 func (f *Finder) Facts(ctx context.Context, e *Excerpt) ([]Fact, error) {
 	data, err := e.prompt()
 	if err != nil {
@@ -124,14 +141,24 @@ func (f *Finder) Facts(ctx context.Context, e *Excerpt) ([]Fact, error) {
 	if e.Instructions != "" {
 		system += "\nThe application adds these instructions:\n" + e.Instructions
 	}
-	response, err := f.ask(ctx, chatRequest{Model: f.model, Temperature: new(0.0), Format: json.RawMessage(answerFormat),
+	response, err := f.ask(ctx, chatRequest{Model: f.model, Temperature: new(0.0), Format: json.RawMessage(limitedFormat),
 		TokensMax: answerTokensMax, Messages: []api.Message{{Role: "system", Content: system}, {Role: "user", Content: string(data)}}})
 	if err != nil {
 		return nil, err
 	}
-	facts, err := decodeResponse(response, e)
+	answered, cutOff, err := decodeResponse(response)
 	if err != nil {
 		return nil, f.endpoint.Errorf(api.KindUnprocessable, "'s answer is not as requested: %v", err)
+	}
+	if cutOff || len(answered) == factsMax {
+		f.endpoint.options.Logger.Warn("the model's answer reached a limit, so facts may be missing; use a larger model or context",
+			"model", f.model, "facts", len(answered))
+	}
+	var facts []Fact
+	for i := range answered {
+		if fact, ok := answered[i].resolve(e); ok {
+			facts = append(facts, fact)
+		}
 	}
 	return facts, nil
 }
@@ -181,9 +208,9 @@ func (f *Finder) ask(ctx context.Context, request chatRequest) ([]byte, error) {
 	}
 }
 
-// decodeResponse returns the facts in a response of the chat API. It ignores references to memories
-// and messages that do not exist.
-func decodeResponse(response []byte, e *Excerpt) ([]Fact, error) {
+// decodeResponse returns the facts in a response of the chat API. Of an answer that was cut off, it
+// returns the complete ones.
+func decodeResponse(response []byte) (facts []answeredFact, cutOff bool, err error) {
 	var chat struct {
 		Choices []struct {
 			Message struct {
@@ -194,56 +221,84 @@ func decodeResponse(response []byte, e *Excerpt) ([]Fact, error) {
 		} `json:"choices"`
 	}
 	if err := json.Unmarshal(response, &chat); err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	if len(chat.Choices) == 0 {
-		return nil, errors.New("it has no choices")
+		return nil, false, errors.New("it has no choices")
 	}
 	choice := chat.Choices[0]
 	switch {
 	case choice.Finish == "length":
-		return nil, fmt.Errorf("it was cut off after %d tokens or at the end of the model's context; "+
-			"use a larger model or context", answerTokensMax)
+		if facts = completeFacts(choice.Message.Content); len(facts) == 0 {
+			return nil, false, fmt.Errorf("it was cut off after %d tokens or at the end of the model's context; "+
+				"use a larger model or context", answerTokensMax)
+		}
 	case choice.Finish == "content_filter", choice.Message.Refusal != "":
-		return nil, fmt.Errorf("the model refuses: %s", shorten(cmp.Or(choice.Message.Refusal, choice.Finish)))
-	}
-	var found struct {
-		Facts []struct {
-			Text     string         `json:"text"`
-			Kind     api.MemoryKind `json:"kind"`
-			Sources  []int          `json:"sources"`
-			Replaces int            `json:"replaces"`
-		} `json:"facts"`
-	}
-	if err := json.Unmarshal([]byte(withoutFence(choice.Message.Content)), &found); err != nil {
-		return nil, err
-	}
-	if found.Facts == nil {
-		return nil, errors.New(`it has no list of "facts"`)
-	}
-	var facts []Fact
-	for _, f := range found.Facts {
-		if f.Text = strings.TrimSpace(f.Text); f.Text == "" {
-			continue
+		return nil, false, fmt.Errorf("the model refuses: %s", shorten(cmp.Or(choice.Message.Refusal, choice.Finish)))
+	default:
+		var answer struct {
+			Facts []answeredFact `json:"facts"`
 		}
-		fact := Fact{Text: f.Text, Replaces: -1}
-		if f.Kind != api.MemoryMessage && slices.Contains(api.MemoryKinds(), f.Kind) {
-			fact.Kind = f.Kind
+		if err := json.Unmarshal([]byte(withoutFence(choice.Message.Content)), &answer); err != nil {
+			return nil, false, err
 		}
-		for i := range e.Messages {
-			if slices.Contains(f.Sources, i+1) {
-				fact.Sources = append(fact.Sources, i)
-			}
-		}
-		if f.Replaces >= 1 && f.Replaces <= len(e.Known) {
-			fact.Replaces = f.Replaces - 1
+		facts = answer.Facts
+	}
+	switch {
+	case facts == nil:
+		return nil, false, errors.New(`it has no list of "facts"`)
+	case len(facts) > 0 && !slices.ContainsFunc(facts, func(f answeredFact) bool { return f.Text != nil }):
+		return nil, false, errors.New(`none of its facts has a "text"`)
+	}
+	return facts, choice.Finish == "length", nil
+}
+
+// listStart matches an answer up to its first fact. It does not match a draft in a model's reasoning.
+var listStart = regexp.MustCompile(`^\s*(\x60{3}\w*\s*)?\{\s*"facts"\s*:\s*`)
+
+// completeFacts returns the facts before the place where an answer breaks off.
+func completeFacts(answer string) (facts []answeredFact) {
+	start := listStart.FindString(answer)
+	list := json.NewDecoder(strings.NewReader(answer[len(start):]))
+	if token, _ := list.Token(); start == "" || token != json.Delim('[') {
+		return nil
+	}
+	for {
+		var fact answeredFact
+		if list.Decode(&fact) != nil {
+			return facts
 		}
 		facts = append(facts, fact)
 	}
-	if len(facts) == 0 && len(found.Facts) > 0 {
-		return nil, errors.New(`none of its facts has a "text"`)
+}
+
+// answeredFact is a fact in the form that task asks for.
+type answeredFact struct {
+	Text     *string        `json:"text"`
+	Kind     api.MemoryKind `json:"kind"`
+	Sources  []int          `json:"sources"`
+	Replaces int            `json:"replaces"`
+}
+
+// resolve returns the fact without references to memories and messages that do not exist. ok is
+// false if the text is empty, or if the schema's limit has ended it.
+func (a *answeredFact) resolve(e *Excerpt) (fact Fact, ok bool) {
+	if a.Text == nil || utf8.RuneCountInString(*a.Text) == factRunesMax {
+		return fact, false
 	}
-	return facts, nil
+	fact = Fact{Text: strings.TrimSpace(*a.Text), Replaces: -1}
+	if a.Kind != api.MemoryMessage && slices.Contains(api.MemoryKinds(), a.Kind) {
+		fact.Kind = a.Kind
+	}
+	for i := range e.Messages {
+		if slices.Contains(a.Sources, i+1) {
+			fact.Sources = append(fact.Sources, i)
+		}
+	}
+	if a.Replaces >= 1 && a.Replaces <= len(e.Known) {
+		fact.Replaces = a.Replaces - 1
+	}
+	return fact, fact.Text != ""
 }
 
 // withoutFence returns the JSON that some models put into a Markdown code block.

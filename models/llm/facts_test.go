@@ -93,6 +93,34 @@ func TestOnlyAnEmptyListMeansNoFacts(t *testing.T) {
 	f(`{"message": {"content": null, "refusal": "I cannot."}}`, "I cannot.")
 }
 
+// TestAnswersThatGoAstray plays back the ways in which small models fail.
+func TestAnswersThatGoAstray(t *testing.T) {
+	f := func(finish, content, want string) {
+		t.Helper()
+		quoted, _ := json.Marshal(content)
+		facts, err := ask(t, func(string) (int, string) {
+			return 200, `{"choices": [{"message": {"content": ` + string(quoted) + `}, "finish_reason": "` + finish + `"}]}`
+		})
+		got := ""
+		for _, fact := range facts {
+			got += fact.Text
+		}
+		if err != nil {
+			got = "error"
+		}
+		if got != want {
+			t.Errorf("%s: got %q (%v), want %q", content, got, err, want)
+		}
+	}
+	f("length", `{"facts": [{"text": "a"}, {"text": "b"}, {"text": "c}", "kind": "sem`, "ab")
+	f("length", "```json\n{\n \"facts\": [{\"text\": \"a\"},", "a")
+	f("length", `{"facts": [{"text": "a"}]}   `, "a")
+	f("length", `{"facts": [{"text": "a a a a`, "error")
+	f("length", `<think>Perhaps {"facts": [{"text": "a"}]}, but`, "error")
+	f("stop", `{"facts": [{"text": "`+strings.Repeat("ä ", factRunesMax/2)+`"}, {"text": "b"}]}`, "b")
+	f("stop", `{"facts": [{"text": ""}, {"text": ""}]}`, "")
+}
+
 func TestRefusedOptionsAreReplaced(t *testing.T) {
 	f := func(option, reason string, succeeds bool) {
 		t.Helper()
@@ -109,6 +137,8 @@ func TestRefusedOptionsAreReplaced(t *testing.T) {
 		}
 	}
 	f(`"json_schema"`, "This response_format type is unavailable", true)
+	f(`"maxLength":500`, "Invalid schema for response_format 'facts': 'maxLength' is not permitted.", true)
+	f(`"maxItems":50`, "For 'array' type, property 'maxItems' is not supported", true)
 	f(`"max_tokens":4096`, "Use 'max_completion_tokens' instead.", true)
 	f(`"temperature":0`, "'temperature' does not support 0 with this model", true)
 	f(`"response_format"`, "response_format is unknown", false)
