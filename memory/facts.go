@@ -19,8 +19,10 @@ const (
 	knownPerMessage = 10
 	knownMax        = 30
 	factBytesMax    = 1_000
-	// A fact may only replace one of the replaceableMax known memories that it resembles most.
-	replaceableMax = 3
+	// A fact may only replace one of the replaceableMax known memories that it resembles most,
+	// and only if the memory scores higher for meaning and words than unrelated ones do.
+	replaceableMax      = 3
+	replaceableScoreMin = 0.1
 )
 
 // findFacts returns the memories that the messages of a job teach.
@@ -50,7 +52,7 @@ func (m *Manager) findFacts(ctx context.Context, j *job, messages []api.Memory) 
 		}
 		for i := range found {
 			fact, ok := checked(&found[i], j, part, slices.Concat(known, facts))
-			if !ok {
+			if !ok || isCopy(fact.Text, &excerpt) {
 				continue
 			}
 			if at := found[i].Replaces; at >= 0 && !replaced(facts, known[at].ID) {
@@ -140,12 +142,12 @@ func (m *Manager) search(ctx context.Context, j *job, text string, filter *api.F
 	return backend.DecodeHits(hits, ""), err
 }
 
-// checked returns the memory for a fact. ok is false if the fact has no words, repeats a memory, or
-// has nothing to do with the messages.
+// checked returns the memory for a fact. ok is false if the fact has no words, is a question,
+// repeats a memory, or has nothing to do with the messages.
 func checked(f *llm.Fact, j *job, messages, have []api.Memory) (fact api.Memory, ok bool) {
 	words := wordsOf(f.Text)
 	repeats := func(m api.Memory) bool { return slices.Equal(wordsOf(m.Text), words) }
-	if len(words) == 0 || len(f.Text) > factBytesMax || slices.ContainsFunc(have, repeats) {
+	if len(words) == 0 || len(f.Text) > factBytesMax || isQuestion(f.Text) || slices.ContainsFunc(have, repeats) {
 		return fact, false
 	}
 	// Small models make up the numbers of messages, so shared words count first.
@@ -169,6 +171,18 @@ func checked(f *llm.Fact, j *job, messages, have []api.Memory) (fact api.Memory,
 	return fact, len(sources) > 0
 }
 
+// isCopy reports whether a fact only repeats a text that the model was shown, as small models do.
+// A user's new message is the exception, because it may well be a fact as it stands.
+func isCopy(fact string, e *llm.Excerpt) bool {
+	words := wordsOf(fact)
+	same := func(text string) bool { return slices.Equal(wordsOf(text), words) }
+	says := func(m api.Message) bool { return same(m.Content) }
+	if slices.ContainsFunc(e.Messages, func(m api.Message) bool { return m.Role == api.RoleUser && says(m) }) {
+		return false
+	}
+	return slices.ContainsFunc(e.Known, same) || slices.ContainsFunc(e.Earlier, says) || slices.ContainsFunc(e.Messages, says)
+}
+
 func replaced(facts []api.Memory, id *api.PointID) bool {
 	return slices.ContainsFunc(facts, func(f api.Memory) bool { return f.Supersedes != nil && *f.Supersedes == *id })
 }
@@ -178,8 +192,11 @@ func replaced(facts []api.Memory, id *api.PointID) bool {
 // of an old conversation, it is the fact that has ended.
 func (m *Manager) replace(ctx context.Context, j *job, fact, old *api.Memory, known []api.Memory) error {
 	similar, err := m.search(ctx, j, fact.Text, &api.Filter{Must: []api.Condition{{HasID: new(idsOf(known))}}}, replaceableMax)
+	isOld := func(h api.MemoryHit) bool {
+		return *h.ID == *old.ID && h.Parts.Meaning+h.Parts.Words >= replaceableScoreMin
+	}
 	switch {
-	case old.Pinned || !slices.ContainsFunc(similar, func(h api.MemoryHit) bool { return *h.ID == *old.ID }):
+	case old.Pinned || !slices.ContainsFunc(similar, isOld):
 	case old.Created > fact.Created:
 		fact.ValidTo = old.Created
 	default:

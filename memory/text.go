@@ -25,6 +25,11 @@ func wordsOf(s string) (words []string) {
 	return words
 }
 
+func isQuestion(s string) bool {
+	last, _ := utf8.DecodeLastRuneInString(s)
+	return strings.ContainsRune("?？؟", last)
+}
+
 func isIdeograph(r rune) bool { return unicode.Is(unicode.Han, r) }
 
 // sharedStems counts the words that a text has too, perhaps with another ending. Words of fewer
