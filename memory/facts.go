@@ -18,6 +18,7 @@ const (
 	shownBytesMax   = 400 // of each of them, and of a known memory
 	knownPerMessage = 10
 	knownMax        = 30
+	knownBytesMax   = 4_000 // in all, so that a prompt and its answer fit into 8,192 tokens
 	factBytesMax    = 1_000
 	// A fact may only replace one of the replaceableMax known memories that it resembles most,
 	// and only if the memory scores higher for meaning and words than unrelated ones do.
@@ -122,10 +123,14 @@ func (m *Manager) known(ctx context.Context, j *job, messages []api.Memory) ([]a
 		hits = append(hits, found)
 	}
 	var known []api.Memory
+	bytes := 0
 	for rank := range knownPerMessage { // so that each message gets its best ones
 		for _, found := range hits {
-			if rank < len(found) && len(known) < knownMax && !slices.Contains(idsOf(known), *found[rank].ID) {
-				known = append(known, found[rank].Memory)
+			if rank >= len(found) || len(known) == knownMax || slices.Contains(idsOf(known), *found[rank].ID) {
+				continue
+			}
+			if size := min(len(found[rank].Text), shownBytesMax); bytes+size <= knownBytesMax {
+				known, bytes = append(known, found[rank].Memory), bytes+size
 			}
 		}
 	}

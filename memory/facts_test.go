@@ -54,3 +54,19 @@ func TestUnrelatedFactReplacesNothing(t *testing.T) {
 	check("Ada loves steak.", "Ada is vegan.", true)
 	check("Works at Acme.", "Works at Globex.", true)
 }
+
+func TestKnownMemoriesFitTheContext(t *testing.T) {
+	shown := 0
+	f := start(t, model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
+		shown = len(strings.Join(e.Known, ""))
+		return nil, nil
+	}))
+	topics := []string{"bees ", "trains ", "opera "}
+	for i := range 30 {
+		f.store(api.Memory{Text: strings.Repeat(topics[i%3], 100+i), Scope: ada})
+	}
+	f.learn(api.Conversation{Scope: ada, Messages: chat(topics...)})
+	if shown < 3000 || shown > 4000 {
+		t.Errorf("the model got %d bytes of known memories", shown)
+	}
+}
