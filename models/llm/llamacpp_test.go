@@ -6,14 +6,18 @@ import (
 	"log/slog"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+	"unicode"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/daemon"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/models/llm"
+	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/test/testserver"
 )
 
@@ -89,4 +93,64 @@ func TestLongLlamaChat(t *testing.T) {
 	if err != nil {
 		wantError(t, err, api.KindUnprocessable, "cut off")
 	}
+}
+
+// TestLongLlamaConversations lets a server learn with a model that is far too small. The model's
+// answers may change with the processor, so the test only checks that they do no harm.
+func TestLongLlamaConversations(t *testing.T) {
+	testutil.Long(t)
+	// The small context ends an endless answer after about 200 tokens.
+	url := startLlama(t, "chat", "--ctx-size", "512", "--parallel", "1")
+	finder, err := llm.NewFinder(llm.FinderOptions{URL: url + "/v1/chat/completions", Model: "m", Logger: slog.New(slog.DiscardHandler)})
+	testutil.Must(t, err)
+	ctx := t.Context()
+	c := testserver.Client(t, testserver.Start(t, daemon.Config{Node: node.Config{Finder: finder}}).URL())
+	testutil.Must(t, c.Collections().Create(ctx, "c", api.DefaultCollectionConfig(embedding.StaticDim, api.Cosine)))
+	list := func(scope api.MemoryScope, kind api.MemoryKind) []api.Memory {
+		page, err := c.Memories().List(ctx, "c", api.MemoryList{Scope: scope, Kind: kind, Limit: api.MaxMemories, Select: api.Selection{Payload: true}})
+		testutil.Must(t, err)
+		return page.Memories
+	}
+
+	f := func(said, reply string) {
+		t.Helper()
+		scope := api.MemoryScope{UserID: said}
+		kept := []api.Memory{{Text: "Ada is allergic to peanuts.", Scope: scope, Pinned: true}, {Text: "The printer needs toner.", Scope: scope}}
+		stored, err := c.Memories().Store(ctx, "c", kept, nil, api.WriteOptions{})
+		testutil.Must(t, err)
+		r, err := c.Memories().Remember(ctx, "c", api.Conversation{Scope: scope,
+			Messages: []api.Message{{Role: api.RoleUser, Content: said}, {Role: api.RoleAssistant, Content: reply}}})
+		testutil.Must(t, err)
+		var task api.Task
+		testutil.Eventually(t, "the task to end", func() bool {
+			task, err = c.Tasks().Result(ctx, r.Tasks[0], time.Second)
+			return err == nil && task.Status >= api.TaskCompleted
+		})
+		t.Logf("%s: %v", said, task.Status)
+		if task.Status != api.TaskCompleted && !strings.Contains(task.Error.Message, "cut off") {
+			t.Errorf("%s: the task ends with %+v", said, task.Error)
+		}
+		if messages := list(scope, api.MemoryMessage); len(messages) != 2 {
+			t.Errorf("%s: the messages are %+v", said, messages)
+		}
+		untouched := 0
+		for _, m := range list(scope, "") {
+			if slices.ContainsFunc(stored, func(s api.MemoryResult) bool { return s.ID == *m.ID }) {
+				untouched++
+				continue
+			}
+			t.Logf("  %s", m.Text)
+			foreign := func(id api.PointID) bool { return !slices.Contains(r.Messages, id) }
+			if !strings.ContainsFunc(m.Text, unicode.IsLetter) || len(m.Sources) == 0 || slices.ContainsFunc(m.Sources, foreign) {
+				t.Errorf("%s: the fact %q has the sources %v", said, m.Text, m.Sources)
+			}
+		}
+		if untouched != len(kept) {
+			t.Errorf("%s: %d of %d memories are left", said, untouched, len(kept))
+		}
+	}
+	f("I moved from Paris to Berlin last month.", "How exciting! How do you like Berlin?")
+	f("Thanks, that is all for today!", "You are welcome.")
+	f("Peanuts are fine for me now.", "That is good news.")
+	f("Ich habe morgen einen Termin beim Zahnarzt.", "Viel Glück!")
 }
