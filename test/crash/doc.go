@@ -7,7 +7,8 @@
 // mistake in shared code would stay hidden.
 //
 // The kill test writes points. The chaos test submits tasks, and also kills agents. It uses package
-// client. At the end, it compares what the agents were told with what the server has.
+// client. At the end, it compares what the agents were told with what the server has. The test
+// of conversations lets a scripted language model fail too, and counts the messages and the facts.
 //
 // The tests of clusters run three nodes and write to all of them while faults happen. The faults
 // are: the leader is killed or stopped, all nodes are killed, a node loses its disk, all nodes are
