@@ -208,7 +208,7 @@ func (f *Finder) ask(ctx context.Context, request chatRequest) ([]byte, error) {
 	}
 }
 
-// decodeResponse returns the facts in a response of the chat API. Of an answer that was cut off, it
+// decodeResponse returns the facts in a response of the chat API. If the answer was cut off, it
 // returns the complete ones.
 func decodeResponse(response []byte) (facts []answeredFact, cutOff bool, err error) {
 	var chat struct {
@@ -253,7 +253,7 @@ func decodeResponse(response []byte) (facts []answeredFact, cutOff bool, err err
 	return facts, choice.Finish == "length", nil
 }
 
-// listStart matches an answer up to its first fact. It does not match a draft in a model's reasoning.
+// listStart matches an answer up to its list, but not a draft in a model's reasoning.
 var listStart = regexp.MustCompile(`^\s*(\x60{3}\w*\s*)?\{\s*"facts"\s*:\s*`)
 
 // completeFacts returns the facts before the place where an answer breaks off.
