@@ -151,7 +151,7 @@ func (m *Manager) search(ctx context.Context, j *job, text string, filter *api.F
 // repeats a memory, or has nothing to do with the messages.
 func checked(f *llm.Fact, j *job, messages, have []api.Memory) (fact api.Memory, ok bool) {
 	words := wordsOf(f.Text)
-	repeats := func(m api.Memory) bool { return slices.Equal(wordsOf(m.Text), words) }
+	repeats := func(m api.Memory) bool { return normalized(m.Text) == normalized(f.Text) }
 	if len(words) == 0 || len(f.Text) > factBytesMax || isQuestion(f.Text) || slices.ContainsFunc(have, repeats) {
 		return fact, false
 	}
@@ -179,8 +179,7 @@ func checked(f *llm.Fact, j *job, messages, have []api.Memory) (fact api.Memory,
 // isCopy reports whether a fact only repeats a text that the model was shown, as small models do.
 // A user's new message is the exception, because it may well be a fact as it stands.
 func isCopy(fact string, e *llm.Excerpt) bool {
-	words := wordsOf(fact)
-	same := func(text string) bool { return slices.Equal(wordsOf(text), words) }
+	same := func(text string) bool { return normalized(text) == normalized(fact) }
 	says := func(m api.Message) bool { return same(m.Content) }
 	if slices.ContainsFunc(e.Messages, func(m api.Message) bool { return m.Role == api.RoleUser && says(m) }) {
 		return false

@@ -171,6 +171,7 @@ func TestAnswersOfTheModel(t *testing.T) {
 	check("Ada lives in Berlin.", "Ada lives in Paris.", "I moved to Berlin.", "2020-03-01", known)
 	check("Ada lives in Berlin.", "Ada lives in Paris.", "Thanks!", "2026-03-01", known)
 	check("ada lives in paris", "Ada lives in Paris.", "I am in Paris.", "2026-03-01", known)
+	check("Ada lives in Paris++.", "", "I am in Paris++.", "2026-03-01", known+" Ada lives in Paris++.")
 	check("…", "Ada lives in Paris.", "I moved to Berlin.", "2026-03-01", known)
 	check("Ada likes peanuts.", "Ada is allergic to peanuts.", "Peanuts are nice.", "2026-03-01", known+" Ada likes peanuts.")
 }

@@ -53,15 +53,3 @@ func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collecti
 	}
 	return nil, api.Errorf(api.KindUnprocessable, "%s", problem)
 }
-
-// normalized returns a text in lower case, without the punctuation around its words, and with one
-// space around each word. "C++" and "C#" still differ.
-func normalized(text string) string {
-	words := []string{""}
-	for field := range strings.FieldsSeq(strings.ToLower(text)) {
-		if field = strings.Trim(field, `.,;:!?"'()…。`); field != "" {
-			words = append(words, field)
-		}
-	}
-	return strings.Join(words, " ") + " "
-}

@@ -138,3 +138,15 @@ func sentencesOf(text string, tokensMax int) (sentences []string) {
 
 // oneLine keeps a stored text from passing for another line of a context.
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
+
+// normalized returns a text in lower case, without the punctuation around its words, and with one
+// space around each word. "C++" and "C#" still differ.
+func normalized(text string) string {
+	words := []string{""}
+	for field := range strings.FieldsSeq(strings.ToLower(text)) {
+		if field = strings.Trim(field, `.,;:!?"'()…。`); field != "" {
+			words = append(words, field)
+		}
+	}
+	return strings.Join(words, " ") + " "
+}
