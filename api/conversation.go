@@ -79,8 +79,8 @@ type Remembered struct {
 // RecallQuery asks for the context of a question.
 type RecallQuery struct {
 	Text string // the question; empty: the pinned memories and the newest facts
-	// Scope says who asks. The context covers that user's memories from all sessions, those of that
-	// agent, and those that belong to nobody. It has nothing of other users or other agents.
+	// Scope says who asks. The context covers that user's memories from all sessions, that agent's
+	// memories, and the shared ones. It has nothing of other users or other agents.
 	Scope MemoryScope
 	// OwnOnly leaves out the memories that belong to no user, if Scope names one.
 	OwnOnly   bool

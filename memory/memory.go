@@ -52,7 +52,7 @@ type Options struct {
 }
 
 // Manager is an Engine that also knows conversations. Its methods are safe for concurrent use. In a
-// cluster, call those that write on the leader.
+// cluster, only the leader may write.
 type Manager struct {
 	Engine
 	o Options

@@ -107,7 +107,7 @@ func idsOf(memories []api.Memory) []api.PointID {
 // newMessages returns the messages of a conversation that are not stored yet.
 //
 // Applications send a growing history, a sliding window of it, or only its newest turns, and most
-// messages have no ids. So a message is known by its content and that of the message before it: a
+// messages have no ids. So a message is known by its content together with the message before it: a
 // second "yes" is new if it answers something else. The first message of a request lacks that
 // predecessor. It is known if the second one is, whose id covers it.
 //

@@ -97,7 +97,7 @@ func count(run int, continues bool) int {
 	return 0
 }
 
-// excerptOf returns a text on one line, within a number of tokens. Of a longer one, it returns the
+// excerptOf returns a text on one line, within a number of tokens. From a longer text, it takes the
 // sentences in a row that have most of the given words.
 func excerptOf(text string, words []string, tokensMax int) string {
 	if whole := oneLine(text); tokensIn(whole) <= tokensMax {

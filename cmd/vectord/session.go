@@ -42,7 +42,7 @@ func (s *serverFlags) Client(attempts int) (*client.Client, error) {
 	return client.New(url, client.Options{APIKey: key, Attempts: attempts, HTTPClient: httpClient})
 }
 
-// localURL is the --url of the user's own data directory. local:DIR is that of another one.
+// localURL is the --url of the user's own data directory. local:DIR names another directory.
 const localURL = "local"
 
 func localPath(url string) (path string, ok bool) {

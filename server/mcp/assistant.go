@@ -96,7 +96,7 @@ func (s *Server) remember(ctx context.Context, in rememberIn) (plain, error) {
 		if err != nil {
 			return "", api.Errorf(api.KindOf(err), "nothing was stored. replaces: %v", err)
 		}
-		// Of a fact and the message that has the same text, the fact is meant.
+		// If a fact and a message have the same text, the caller means the fact.
 		meant := old[max(0, slices.IndexFunc(old, func(m api.Memory) bool { return m.Kind != api.MemoryMessage }))]
 		m.Supersedes, m.Scope, said = meant.ID, meant.Scope, "Remembered, instead of: "+shortened(meant.Text)
 		if meant.Kind == api.MemoryMessage {

@@ -66,7 +66,7 @@ const hosts = {
 async function newDesk(t, ...names) {
     const cache = join(import.meta.dirname, '../../.cache');
     mkdirSync(cache, {recursive: true});
-    const home = mkdtempSync(join(cache, 'home-')); // Codex refuses a home in the temporary folder
+    const home = mkdtempSync(join(cache, 'home-')); // Codex creates no helpers for a home in the temporary folder
     const env = {HOME: home, PATH: `${dirname(process.execPath)}:/usr/bin:/bin`};
     const path = (name) => join(home, name);
     const desk = {env, path, project: path('shop')};

@@ -6,7 +6,7 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-// A mention is a date in a stored text, such as that of an appointment.
+// A mention is a date in a stored text, such as the day of an appointment.
 //
 // The day that "tomorrow" means depends on the writer's zone, which is taken to be the asker's. The
 // index does not know it, so it has such a date once for each day on which the text may have been

@@ -56,7 +56,7 @@ type Question struct {
 	Scale   Scale
 }
 
-// NewQuestion analyzes a text. Dates such as "yesterday" count from now, and days are those of its
+// NewQuestion analyzes a text. Dates such as "yesterday" count from now, and days begin in its
 // zone. The zone's present offset also holds for other times, which is wrong by an hour at most.
 func NewQuestion(s string, now time.Time, model string, scale Scale) Question {
 	_, seconds := now.Zone()
