@@ -88,7 +88,7 @@ func (l *listing) indexed(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	return false, api.Errorf(api.KindInvalid, "memories are listed by a payload index of type datetime on `%s`, "+
-		"and `%s` has none: create it, or store another memory, which creates it", CreatedPath, l.collection)
+		"and `%s` has none: create it, or store another memory without strict mode", CreatedPath, l.collection)
 }
 
 // dated adds memories that have a creation time. If a position is given, dated skips all memories

@@ -38,7 +38,7 @@ func (q *Question) dateScore(created api.Datetime) float64 {
 		return 0
 	}
 	const halvingsMax = 8 // a smaller score would only clutter the result
-	if n := q.halvings(created + q.Offset); n <= halvingsMax {
+	if n := q.halvings(q.Zone.local(created)); n <= halvingsMax {
 		return dateWeight * math.Exp2(-n)
 	}
 	return 0

@@ -128,3 +128,17 @@ func FuzzQuestion(f *testing.F) {
 		}
 	})
 }
+
+func TestClocksChange(t *testing.T) {
+	newYork, err := api.ParseTimeZone("America/New_York")
+	if err != nil {
+		t.Fatal(err)
+	}
+	q := NewQuestion("yesterday", time.Date(2026, 11, 2, 12, 0, 0, 0, newYork), "", Scale{})
+	for minutes, want := range map[time.Duration]bool{-30: false, 30: true, 24*60 + 30: true, 25*60 + 30: false} { // the day has 25 hours
+		created := time.Date(2026, 11, 1, 0, 0, 0, 0, newYork).Add(minutes * time.Minute)
+		if got := q.dateScore(api.Datetime(created.UnixMicro())); (got == dateWeight) != want {
+			t.Errorf("%v scores %v", created, got)
+		}
+	}
+}

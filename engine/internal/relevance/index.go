@@ -59,7 +59,8 @@ func (x *Index) Read(slot uint32, id api.PointID, object []byte) (e Entry) {
 		return e
 	}
 	e.turn.Created, _ = root.Get("created_at").Time()
-	if session, _ := root.Get("scope", "session_id").Text(); len(session) > 0 {
+	kind, _ := root.Get("kind").Text()
+	if session, _ := root.Get("scope", "session_id").Text(); len(session) > 0 || string(kind) == string(api.MemoryMessage) {
 		user, _ := root.Get("scope", "user_id").Text()
 		e.turn.Session = xxh3.HashSeed(session, xxh3.Hash(user)) | 1
 	}

@@ -43,7 +43,7 @@ func (q *Question) dateOf(e *Entry) float64 {
 // May" answers a question about May, but "in May" says little about the 7th.
 func (q *Question) mentioned(e *Entry) (share float64) {
 	for _, m := range e.mentions {
-		if m.Relative && m.written != dayOf(e.turn.Created+q.Offset) {
+		if m.Relative && m.written != dayOf(q.Zone.local(e.turn.Created)) {
 			continue
 		}
 		for _, p := range q.Periods {

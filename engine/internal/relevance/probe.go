@@ -193,7 +193,7 @@ func (p *Probe) Dated() *index.Filter {
 			if slot >= len(x.created) || x.created[slot] == 0 {
 				continue
 			}
-			created := (x.created[slot] + p.Offset) / day
+			created := p.Zone.local(x.created[slot]) / day
 			c := &cache[uint64(created)%uint64(len(cache))]
 			if !c.known || c.day != created {
 				c.day, c.known, c.near = created, true, p.halvings(created*day+day/2) <= 1.5

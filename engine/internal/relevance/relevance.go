@@ -51,21 +51,20 @@ var lent = [2*reach + 1]float64{0.2, 0.4, 0, 0.6, 0.4}
 type Question struct {
 	Words   []Word // at most questionWordsMax, without duplicates
 	Periods []Period
-	Offset  api.Datetime // of the asker's zone from UTC; add it to a time to compare that with a Period
-	Model   string       // has embedded the question
+	Zone    Zone
+	Model   string // has embedded the question
 	Scale   Scale
 }
 
 // NewQuestion analyzes a text. Dates such as "yesterday" count from now, and days begin in its
-// zone. The zone's present offset also holds for other times, which is wrong by an hour at most.
+// zone.
 func NewQuestion(s string, now time.Time, model string, scale Scale) Question {
-	_, seconds := now.Zone()
-	offset := api.Datetime(seconds) * 1_000_000
-	periods, relative := periodsOf(s, api.Datetime(now.UnixMicro())+offset)
+	zone := zoneAt(now)
+	periods, relative := periodsOf(s, zone.local(api.Datetime(now.UnixMicro())))
 	// In an older text, "yesterday" meant another day, so it is no match.
 	dates := wordsOf(relative)
 	words := slices.DeleteFunc(questionWords(s), func(w Word) bool { return slices.Contains(dates, w) })
-	return Question{Words: words, Periods: periods, Offset: offset, Model: model, Scale: scale}
+	return Question{Words: words, Periods: periods, Zone: zone, Model: model, Scale: scale}
 }
 
 // A WordSet has bit i set if a text has the word i of a Question.
