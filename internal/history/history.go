@@ -42,6 +42,9 @@ func read(item any) (m api.Message, known bool) {
 	if text, ok := item.(string); ok {
 		return api.Message{Role: api.RoleUser, Content: text}, true
 	}
+	if pair, _ := item.([]any); len(pair) == 2 { // LangChain's short form
+		item = object{"role": pair[0], "content": pair[1]}
+	}
 	outer, _ := item.(object)
 	inner := unwrap(outer)
 	speaker := strings.ToLower(cmp.Or(textOf(inner["role"]), classOf(outer), textOf(outer["type"]), textOf(outer["kind"]), textOf(outer["role"])))
@@ -60,7 +63,8 @@ func read(item any) (m api.Message, known bool) {
 			return m, known
 		}
 	}
-	return m, hasAny(inner, "content", "content_blocks", "parts", "tool_calls", "function_call", "refusal", "audio") || len(inner) == 1
+	return m, hasAny(inner, "content", "content_blocks", "parts", "tool_calls", "function_call", "refusal", "audio") ||
+		len(inner) == 1 && hasAny(inner, "role")
 }
 
 var roles = map[string]string{
@@ -135,7 +139,11 @@ func textsOf(content any) (texts []string, known bool) {
 			inner, _ := textsOf(part["content"])
 			texts = append(texts, inner...)
 		case kind == "" || kind == "text" || kind == "input_text" || kind == "output_text":
-			texts = append(texts, textOf(part["text"]))
+			text, isString := part["text"].(string)
+			if !isString && (kind != "" || part["text"] != nil || hasAny(part, "content")) {
+				return nil, false
+			}
+			texts = append(texts, text)
 		}
 	}
 	return slices.DeleteFunc(texts, func(text string) bool { return text == "" }), known || content == nil

@@ -53,8 +53,11 @@ func TestForms(t *testing.T) {
 	f(`"Hi"`, "[{user  Hi 1970-01-01T00:00:00Z}]")
 	f(`{"role":"user","name":"Ada","content":"Hi","createdAt":1700000000000}`, "[{user Ada Hi 2023-11-14T22:13:20Z}]")
 	f(`{"role":"assistant","tool_calls":[]}`, "[]")
+	f(`["human","Hi"]`, "[{user  Hi 1970-01-01T00:00:00Z}]")
 	f(`{"type":"web_search_call"}`, "[]")
 	for _, unknown := range []string{`null`, `7`, `{}`, `{"content":"Hi"}`, `{"role":"usr","content":"Hi"}`, `{"role":"user","text":"Hi"}`,
+		`{"role":"user","content":{"text":"Hi"}}`, `{"role":"user","parts":[{"type":"text","content":"Hi"}]}`,
+		`{"role":"user","content":[{"type":"text","text":{"value":"Hi"}}]}`, `{"role":"user","content":[{"content":"Hi"}]}`,
 		`{"role":"user","content":7}`, `{"role":"user","content":{"type":"text","text":"Hi"}}`, `{"role":"user","content":"Hi","created_at":"noon"}`} {
 		f(unknown, "unprocessable")
 	}
