@@ -129,9 +129,9 @@ func (r *chatRequest) adapt(reason string) bool {
 	return true
 }
 
-// Facts asks the model once. Its errors have the kinds of Endpoint.Post. An answer that lacks the
-// list of facts, or that was cut off before the end of its first fact, is an error of
-// KindUnprocessable, because asking again would give the same answer.
+// Facts asks the model once. Its errors have the kinds of Endpoint.Post, also for a response that
+// has no answer. An answer that lacks the list of facts, or that was cut off before the end of its
+// first fact, is an error of KindUnprocessable, because asking again would give the same answer.
 func (f *Finder) Facts(ctx context.Context, e *Excerpt) ([]Fact, error) {
 	data, err := e.prompt()
 	if err != nil {
@@ -147,6 +147,9 @@ func (f *Finder) Facts(ctx context.Context, e *Excerpt) ([]Fact, error) {
 		return nil, err
 	}
 	answered, cutOff, err := decodeResponse(response)
+	if errors.Is(err, errNoAnswer) { // such as the page of a proxy
+		return nil, f.endpoint.Errorf(api.KindOverloaded, ": %v", err)
+	}
 	if err != nil {
 		return nil, f.endpoint.Errorf(api.KindUnprocessable, "'s answer is not as requested: %v", err)
 	}
@@ -208,6 +211,8 @@ func (f *Finder) ask(ctx context.Context, request chatRequest) ([]byte, error) {
 	}
 }
 
+var errNoAnswer = errors.New("the response has no answer of a model")
+
 // decodeResponse returns the facts in a response of the chat API. If the answer was cut off, it
 // returns the complete ones.
 func decodeResponse(response []byte) (facts []answeredFact, cutOff bool, err error) {
@@ -220,11 +225,8 @@ func decodeResponse(response []byte) (facts []answeredFact, cutOff bool, err err
 			Finish string `json:"finish_reason"`
 		} `json:"choices"`
 	}
-	if err := json.Unmarshal(response, &chat); err != nil {
-		return nil, false, err
-	}
-	if len(chat.Choices) == 0 {
-		return nil, false, errors.New("it has no choices")
+	if json.Unmarshal(response, &chat) != nil || len(chat.Choices) == 0 {
+		return nil, false, fmt.Errorf("%w: %s", errNoAnswer, shorten(string(response)))
 	}
 	choice := chat.Choices[0]
 	switch {

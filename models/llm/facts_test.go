@@ -84,13 +84,17 @@ func TestOnlyAnEmptyListMeansNoFacts(t *testing.T) {
 		}
 	}
 	f(noFacts, "")
-	f("", "no choices")
 	f(strings.Replace(noFacts, "stop", "length", 1), "cut off")
 	f(strings.Replace(noFacts, "stop", "content_filter", 1), "content_filter")
 	f(strings.Replace(noFacts, "facts", "known", 1), `no list of "facts"`)
 	f(strings.Replace(noFacts, "[]", "null", 1), `no list of "facts"`)
 	f(strings.Replace(noFacts, "[]", `[{\"fact\": \"x\"}]`, 1), `has a "text"`)
 	f(`{"message": {"content": null, "refusal": "I cannot."}}`, "I cannot.")
+	for _, notOfAModel := range []string{`{"choices": []}`, "<html>Please wait</html>"} {
+		if _, err := ask(t, func(string) (int, string) { return 200, notOfAModel }); api.KindOf(err) != api.KindOverloaded {
+			t.Errorf("%s would not be retried: %v", notOfAModel, err)
+		}
+	}
 }
 
 // TestAnswersThatGoAstray plays back the ways in which small models fail.
