@@ -84,7 +84,16 @@ func Example_memories() {
 	for _, hit := range hits {
 		fmt.Println(hit.Text)
 	}
-	// Output: Has a dog called Pixel
+
+	_, err = db.Memories().Remember(ctx, "memories", api.Conversation{Scope: ada,
+		Messages: []api.Message{{Role: api.RoleUser, Content: "I am vegan."}}})
+	check(err)
+	known, err := db.Memories().Recall(ctx, "memories", api.RecallQuery{Scope: ada, Text: "Am I vegan?", Tokens: 500})
+	check(err)
+	fmt.Println(known.Memories[0].Text) // known.Text has them all, with their dates
+	// Output:
+	// Has a dog called Pixel
+	// I am vegan.
 }
 
 // This example submits a task, and waits until a worker in another goroutine has completed it.

@@ -54,9 +54,7 @@ func (c *Conversation) Check() error {
 		if m.Role != RoleUser && m.Role != RoleAssistant {
 			return Errorf(KindUnprocessable, "%srole: expected user or assistant, got %s", field, Excerpt(m.Role))
 		}
-		err := cmp.Or(CheckText(field+"name", m.Name, MaxMemoryScopeBytes),
-			CheckRange("size of "+field+"content", len(m.Content), 0, MaxDocumentBytes))
-		if err != nil {
+		if err := CheckText(field+"name", m.Name, MaxMemoryScopeBytes); err != nil {
 			return err
 		}
 	}
@@ -88,7 +86,7 @@ type RecallQuery struct {
 	Documents string  // a collection whose passages count too; empty: none
 
 	Tokens   int      // the budget, from MinRecallTokens to MaxRecallTokens; 0: DefaultRecallTokens
-	MinScore *float64 // for all but pinned memories; nil: a third of the best score, and at least 0.1
+	MinScore *float64 // for all but pinned memories; nil: the hits near the best one
 	AsOf     Datetime // as in MemoryQuery
 	TimeZone string   // of the dates in Text and in the result, see ParseTimeZone
 }

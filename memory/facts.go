@@ -52,16 +52,20 @@ func (m *Manager) findFacts(ctx context.Context, j *job, messages []api.Memory) 
 			return nil, err
 		}
 		for i := range found {
-			fact, ok := checked(&found[i], j, part, slices.Concat(known, facts))
-			if !ok || isCopy(fact.Text, &excerpt) {
-				continue
-			}
-			if at := found[i].Replaces; at >= 0 && !replaced(facts, known[at].ID) {
-				if err := m.replace(ctx, j, &fact, &known[at], known); err != nil {
-					return nil, err
+			fact, ok := checked(&found[i], j, part)
+			same := func(m api.Memory) bool { return m.ValidTo == 0 && normalized(m.Text) == normalized(fact.Text) }
+			switch at := slices.IndexFunc(known, same); {
+			case !ok || slices.ContainsFunc(facts, same):
+			case at >= 0:
+				overtake(facts, &known[at], fact.Created-1) // only a later message, and no copy, brings it back
+			case !isCopy(fact.Text, &excerpt):
+				if at := found[i].Replaces; at >= 0 && overtake(facts, &known[at], fact.Created) {
+					if err := m.replace(ctx, j, &fact, &known[at], known); err != nil {
+						return nil, err
+					}
 				}
+				facts = append(facts, fact)
 			}
-			facts = append(facts, fact)
 		}
 	}
 	return facts[:min(len(facts), api.MaxMemories)], nil
@@ -90,13 +94,7 @@ func said(messages []api.Memory) []api.Message {
 // earlier returns the ends of the last messages before a time, so that the model knows what a "yes"
 // answers.
 func (m *Manager) earlier(ctx context.Context, j *job, before api.Datetime) ([]api.Memory, error) {
-	filter := &api.Filter{Must: []api.Condition{{Field: &api.FieldCondition{Key: "created_at", Datetime: &api.DatetimeRange{LT: &before}}}}}
-	for _, key := range j.Scope.Keys() {
-		filter.Must = append(filter.Must, exactly(key.Path, key.Value))
-	}
-	page, err := m.ListMemories(ctx, j.Collection, api.MemoryList{Scope: j.Scope, Kind: api.MemoryMessage, Filter: filter,
-		Limit: earlierMessages, Select: api.Selection{Payload: true}})
-	messages := backend.DecodeMemories(page.Memories)
+	messages, err := m.lastMessages(ctx, j.Collection, j.Scope, before, earlierMessages)
 	for i := range messages {
 		text := messages[i].Text
 		messages[i].Text = strings.ToValidUTF8(text[max(0, len(text)-shownBytesMax):], "")
@@ -109,9 +107,12 @@ func (m *Manager) earlier(ctx context.Context, j *job, before api.Datetime) ([]a
 // first.
 func (m *Manager) known(ctx context.Context, j *job, messages []api.Memory) ([]api.Memory, error) {
 	// A memory is still found if its successor begins in the future.
-	filter := &api.Filter{Must: []api.Condition{{IsEmpty: "superseded_by"}, exactly("scope.agent_id", j.Owner.AgentID)},
-		MustNot: []api.Condition{isMessage}}
-	if j.Owner.UserID == "" && j.Owner.AgentID == "" { // other sessions may be other people's
+	agent := exactly("scope.agent_id", j.Owner.AgentID)
+	if j.Owner.UserID != "" && !j.AgentOnly {
+		agent = noOther("scope.agent_id", j.Owner.AgentID)
+	}
+	filter := &api.Filter{Must: []api.Condition{{IsEmpty: "superseded_by"}, agent}, MustNot: []api.Condition{isMessage}}
+	if j.Owner.UserID == "" { // other sessions may be other people's
 		filter.Must = append(filter.Must, exactly("scope.session_id", j.Owner.SessionID), exactly("scope.run_id", j.Owner.RunID))
 	}
 	var hits [][]api.MemoryHit
@@ -142,17 +143,18 @@ func (m *Manager) search(ctx context.Context, j *job, text string, filter *api.F
 	if !hasWord(text) {
 		return nil, nil
 	}
-	hits, err := m.SearchMemories(ctx, j.Collection, api.MemoryQuery{Text: text, Scope: j.Owner, Filter: filter, Limit: limit,
+	scope := j.Owner
+	scope.AgentID = "" // the filter decides
+	hits, err := m.SearchMemories(ctx, j.Collection, api.MemoryQuery{Text: text, Scope: scope, Filter: filter, Limit: limit,
 		TimeZone: j.TimeZone, Select: api.Selection{Payload: true}})
 	return backend.DecodeHits(hits, ""), err
 }
 
-// checked returns the memory for a fact. ok is false if the fact has no words, is a question,
-// repeats a memory, or has nothing to do with the messages.
-func checked(f *llm.Fact, j *job, messages, have []api.Memory) (fact api.Memory, ok bool) {
+// checked returns the memory for a fact. ok is false if the fact has no words, is a question, or
+// has nothing to do with the messages.
+func checked(f *llm.Fact, j *job, messages []api.Memory) (fact api.Memory, ok bool) {
 	words := wordsOf(f.Text)
-	repeats := func(m api.Memory) bool { return normalized(m.Text) == normalized(f.Text) }
-	if len(words) == 0 || len(f.Text) > factBytesMax || isQuestion(f.Text) || slices.ContainsFunc(have, repeats) {
+	if len(words) == 0 || len(f.Text) > factBytesMax || isQuestion(f.Text) {
 		return fact, false
 	}
 	// Small models make up the numbers of messages, so shared words count first.
@@ -187,8 +189,16 @@ func isCopy(fact string, e *llm.Excerpt) bool {
 	return slices.ContainsFunc(e.Known, same) || slices.ContainsFunc(e.Earlier, says) || slices.ContainsFunc(e.Messages, says)
 }
 
-func replaced(facts []api.Memory, id *api.PointID) bool {
-	return slices.ContainsFunc(facts, func(f api.Memory) bool { return f.Supersedes != nil && *f.Supersedes == *id })
+// overtake handles a memory that changes twice within one task. It ends the fact that would replace
+// the memory, unless that fact is from after the given time. It reports whether no fact replaces
+// the memory now.
+func overtake(facts []api.Memory, old *api.Memory, at api.Datetime) bool {
+	i := slices.IndexFunc(facts, func(f api.Memory) bool { return f.Supersedes != nil && *f.Supersedes == *old.ID })
+	if i >= 0 && facts[i].Created <= at {
+		facts[i].Supersedes, facts[i].ValidTo = nil, at+1
+		return true
+	}
+	return i < 0
 }
 
 // replace lets a fact supersede the memory that it contradicts according to the model. A pinned

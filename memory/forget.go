@@ -6,12 +6,13 @@ import (
 	"sync"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 const userPath = "payload.scope.user_id"
 
 // ForgetMemories implements backend.Memories. Afterwards, no task stores a fact from the deleted
-// messages. If it deletes all messages of a scope, it also ends and deletes their tasks.
+// messages. If it deletes all messages of a scope, it also deletes their tasks and their facts.
 func (m *Manager) ForgetMemories(ctx context.Context, collection string, s api.MemorySelector) (deleted int, err error) {
 	if err := s.Check(); err != nil {
 		return 0, err
@@ -26,7 +27,36 @@ func (m *Manager) ForgetMemories(ctx context.Context, collection string, s api.M
 		return 0, err
 	}
 	defer m.forgetting.Release(1)
-	return m.Engine.ForgetMemories(ctx, collection, s)
+	if s.IDs == nil && s.Filter.Empty() && s.Kind == "" && (s.Scope.SessionID != "" || s.Scope.RunID != "") {
+		if deleted, err = m.forgetFacts(reqctx.Composing(ctx), collection, s); err != nil {
+			return deleted, err
+		}
+	}
+	n, err := m.Engine.ForgetMemories(ctx, collection, s)
+	return deleted + n, err
+}
+
+// forgetFacts deletes the facts from the messages of a session or a run. They belong only to the
+// user, so its scope does not select them.
+func (m *Manager) forgetFacts(ctx context.Context, collection string, s api.MemorySelector) (deleted int, err error) {
+	list := api.MemoryList{Scope: s.Scope, AllUsers: s.AllUsers, Kind: api.MemoryMessage, IncludeSuperseded: new(true), Limit: api.MaxMemories}
+	s.Scope.SessionID, s.Scope.RunID = "", ""
+	for {
+		page, err := m.ListMemories(ctx, collection, list)
+		if err != nil || len(page.Memories) == 0 {
+			return deleted, err
+		}
+		var ids []api.Scalar
+		for i := range page.Memories {
+			ids = append(ids, api.Scalar{Kind: api.ScalarString, String: page.Memories[i].ID.String()})
+		}
+		s.Filter = &api.Filter{Must: []api.Condition{{Field: &api.FieldCondition{Key: "sources", Match: &api.Match{Any: &ids}}}}}
+		n, err := m.Engine.ForgetMemories(ctx, collection, s)
+		deleted, list.After = deleted+n, page.Next
+		if err != nil || page.Next == "" {
+			return deleted, err
+		}
+	}
 }
 
 func (m *Manager) forgetTasks(ctx context.Context, collection string, s *api.MemorySelector) error {

@@ -32,8 +32,9 @@ const (
 // job is the payload of a task.
 type job struct {
 	Collection   string          `json:"collection"`
-	Scope        api.MemoryScope `json:"scope"` // of the messages
-	Owner        api.MemoryScope `json:"owner"` // of the facts
+	Scope        api.MemoryScope `json:"scope"`                // of the messages
+	Owner        api.MemoryScope `json:"owner"`                // of the facts
+	AgentOnly    bool            `json:"agent_only,omitempty"` // the caller may not use the user's other memories
 	Author       string          `json:"author,omitempty"`
 	TimeZone     string          `json:"time_zone,omitempty"`
 	Instructions string          `json:"instructions,omitempty"`

@@ -19,6 +19,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/models/llm"
 )
 
@@ -129,4 +130,28 @@ func exactly(key, value string) api.Condition {
 	return equals(key, value)
 }
 
+// noOther returns the condition that a key has a value or none.
+func noOther(key, value string) api.Condition {
+	return api.Condition{Filter: &api.Filter{Should: []api.Condition{{IsEmpty: key}, exactly(key, value)}}}
+}
+
 var isMessage = equals("kind", string(api.MemoryMessage))
+
+// strictModeOf returns the limits that are in effect for a collection.
+func strictModeOf(info *api.CollectionInfo) *api.StrictMode {
+	if s := info.Config.StrictMode; s != nil && s.Enabled != nil && *s.Enabled {
+		return s
+	}
+	return &api.StrictMode{}
+}
+
+// lastMessages returns the messages of exactly this scope from before a time, the newest first.
+func (m *Manager) lastMessages(ctx context.Context, collection string, scope api.MemoryScope, before api.Datetime, limit int) ([]api.Memory, error) {
+	filter := &api.Filter{Must: []api.Condition{{Field: &api.FieldCondition{Key: "created_at", Datetime: &api.DatetimeRange{LT: &before}}}}}
+	for _, key := range scope.Keys() {
+		filter.Must = append(filter.Must, exactly(key.Path, key.Value))
+	}
+	page, err := m.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{Scope: scope, Kind: api.MemoryMessage, Filter: filter,
+		Limit: limit, Select: api.Selection{Payload: true}})
+	return backend.DecodeMemories(page.Memories), err
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -122,13 +123,93 @@ func TestEachMessageIsStoredOnce(t *testing.T) {
 	f("new turns, and then all", [2]int{0, 6}, [2]int{6, 8}, [2]int{0, 8})
 }
 
-func TestTurnIsSaidAgain(t *testing.T) {
-	f := start(t, nil)
-	for _, when := range []string{"2026-03-01T08:00:00Z", "2026-03-01T08:50:00Z", "2026-03-02T08:00:00Z", "2026-03-02T08:01:00Z"} {
-		f.remember(api.Conversation{Scope: ada, Created: day(when), Messages: chat("pill", "ok")})
-		f.remember(api.Conversation{Scope: ada, Created: day(when) + 9, Messages: chat("one", "two", "three")})
+// TestRequests sends requests, which "|" separates. Words in capitals are the assistant's. "+" lets
+// a day pass, and "-word" deletes a message.
+func TestRequests(t *testing.T) {
+	f := func(requests, want string) {
+		t.Helper()
+		f, now := start(t, nil), day("2026-03-01")
+		for request := range strings.SplitSeq(requests, "|") {
+			var messages []api.Message
+			for word := range strings.FieldsSeq(request) {
+				if word == "+" {
+					now += day("1970-01-02")
+				} else if text, ok := strings.CutPrefix(word, "-"); ok {
+					all := f.list(api.MemoryMessage)
+					_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: []api.PointID{*all[slices.IndexFunc(all, func(m api.Memory) bool { return m.Text == text })].ID}})
+					testutil.Must(t, err)
+				} else {
+					messages = append(messages, api.Message{Role: map[bool]string{true: api.RoleUser, false: api.RoleAssistant}[word[0] >= 'a'], Content: word})
+				}
+			}
+			f.remember(api.Conversation{Scope: ada, Created: now, Messages: messages})
+		}
+		f.want(api.MemoryMessage, want)
 	}
-	f.want(api.MemoryMessage, "pill ok one two three pill ok")
+	f("a | a | a A | a A | a A b | a | a A", "a A b")                         // retries, and beginnings that arrive late
+	f("a | a A | b | a A b B | c | a A b B c C", "a A b B c C")               // the prompt first
+	f("x | OK | y | OK | x | x | OK", "x OK y OK x OK")                       // a hook
+	f("x OK | y OK | x OK | x OK", "x OK y OK x OK")                          // turns
+	f("yes A | yes B | yes B", "yes A yes B")                                 // the same answer to another question
+	f("a go OK b | OK b go OK | b go OK c", "a go OK b go OK c")              // a window with a pair that was said before
+	f("t A a | t A a B b | t B b C c | t C c D d", "t A a B b C c D d")       // the task and a window
+	f("a A b B | a A b C", "a A b B C")                                       // a regenerated reply
+	f("a A secret B | -secret a A secret B c", "a A B c")                     // a deleted message stays deleted
+	f("pill OK | + pill OK | pill OK | + pill OK", "pill OK pill OK pill OK") // each day
+	f("a A b | + a A b", "a A b")
+	f("a A b B | c C d | a A b B e | c C d D", "a A b B c C d e D") // two chats without sessions
+}
+
+// TestRandomHistories sends each of many histories with few different texts in one of several ways.
+func TestRandomHistories(t *testing.T) {
+	f, seed := start(t, nil), rand.Uint64()
+	random := rand.New(rand.NewPCG(seed, 0))
+	for user := range 40 {
+		scope, promptFirst := api.MemoryScope{UserID: fmt.Sprint(user)}, user%2 == 0
+		var texts []string
+		stored := 0
+		for len(texts) < 20 {
+			texts = append(texts, fmt.Sprint("text", random.IntN(3)))
+			history := chat(texts...)
+			if promptFirst && len(texts)%2 == 1 {
+				history = history[len(texts)-1:]
+			} else if !promptFirst && len(texts) < 20 && random.IntN(3) == 0 {
+				continue
+			}
+			for range 1 + random.IntN(2) {
+				stored += len(f.remember(api.Conversation{Scope: scope, Messages: history}).Messages)
+			}
+			// A prompt that equals the first one may wait for its history, see cameInHistories.
+			if stored != len(texts) && (len(history) > 1 || history[0].Content != texts[0]) {
+				t.Fatalf("seed %d, prompt first: %v: %d are stored of %q", seed, promptFirst, stored, texts)
+			}
+		}
+	}
+}
+
+func TestTwoChangesInOneTask(t *testing.T) {
+	check := func(second, want string) {
+		t.Helper()
+		f := start(t, model(func(context.Context, *llm.Excerpt) ([]llm.Fact, error) {
+			return []llm.Fact{{Text: "Ada lives in Oslo.", Replaces: 0}, {Text: "Ada lives in " + second + ".", Replaces: 0}}, nil
+		}))
+		f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: ada, Created: day("2026-01-01")})
+		f.learn(api.Conversation{Scope: api.MemoryScope{UserID: "ada", AgentID: "shop"}, Created: day("2026-02-01"),
+			Messages: chat("I moved to Oslo.", "Nice.", "And then to "+second+".")})
+		f.want("", want)
+	}
+	check("Rome", "Ada lives in Rome.")
+	check("Berlin", "Ada lives in Berlin.")
+}
+
+func TestNewestOfEqualStatements(t *testing.T) {
+	f := start(t, nil)
+	for year, city := range map[string]string{"2024": "Berlin", "2025": "Oslo", "2026": "Berlin"} {
+		f.remember(api.Conversation{Scope: api.MemoryScope{UserID: "ada", SessionID: year}, Created: day(year + "-03-01"), Messages: chat("I live in " + city)})
+	}
+	if got := f.recall(api.RecallQuery{Text: "Where do I live?", Scope: ada}).Text; !strings.HasSuffix(got, "Oslo\n- (2024-03-01, 2026-03-01) user: I live in Berlin\n") {
+		t.Errorf("got %s", got)
+	}
 }
 
 // TestOverlappingCalls also checks that the model reads each message once, and in order.
@@ -298,8 +379,9 @@ func TestContext(t *testing.T) {
 		api.Memory{Text: "Deployments run on Fridays.", Scope: ada, Created: day("2026-01-02T12:00:00Z")})
 	got := f.recall(api.RecallQuery{Text: "Which tea do I love?", Scope: ada, AsOf: day("2026-03-05T02:00:00Z"), TimeZone: "America/New_York"})
 	const want = `today is wednesday, 2026-03-04.
-known facts:
+always keep in mind:
 - (2026-01-01) call her countess.
+known facts:
 - (2026-03-02) ada loves green tea
 from earlier conversations:
 - (2026-03-01) assistant: green tea needs cool water.
@@ -315,9 +397,48 @@ func TestOutdatedMessage(t *testing.T) {
 	f.store(api.Memory{ID: new(api.NumberID(1)), Text: "Ada is at home in Germany.", Scope: ada, Created: day("2026-01-01"), Sources: said.Messages})
 	f.store(api.Memory{Text: "Ada has moved.", Supersedes: new(api.NumberID(1)), Created: day("2026-03-01")})
 	for asOf, want := range map[api.Datetime]bool{0: true, day("2026-02-01"): false} {
-		if got := f.recall(api.RecallQuery{Text: "live in Berlin?", Scope: ada, AsOf: asOf}); strings.Contains(got.Text, "user, since changed: I live") != want {
+		if got := f.recall(api.RecallQuery{Text: "live in Berlin?", Scope: ada, AsOf: asOf}); strings.Contains(got.Text, "user, since changed: I live") != want ||
+			strings.Contains(got.Text, "Ada has moved.") != want {
 			t.Errorf("as of %v: %s", asOf, got.Text)
 		}
+	}
+}
+
+// parrot takes each message of a user for a fact.
+var parrot = model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
+	return []llm.Fact{{Text: "Fact: " + e.Messages[0].Content, Replaces: -1}}, nil
+})
+
+func TestFactsOfGuestsStayTheirs(t *testing.T) {
+	f := start(t, parrot)
+	scopes := []api.MemoryScope{{SessionID: "a"}, {SessionID: "b", AgentID: "shop"}, {RunID: "c"}, {UserID: "d", AgentID: "shop"}}
+	for i, scope := range append(scopes, api.MemoryScope{}, api.MemoryScope{AgentID: "shop"}) {
+		f.learn(api.Conversation{Scope: scope, Messages: chat(fmt.Sprint("my code is ", i))})
+	}
+	for i, scope := range scopes {
+		if got := f.recall(api.RecallQuery{Text: "my code", Scope: scope}); len(got.Memories) != 1 || got.Memories[0].Text != fmt.Sprint("Fact: my code is ", i) {
+			t.Errorf("%+v gets %s", scope, got.Text)
+		}
+	}
+}
+
+func TestForgettingASession(t *testing.T) {
+	f := start(t, parrot)
+	for _, session := range []string{"monday", "tuesday"} {
+		f.learn(api.Conversation{Scope: api.MemoryScope{UserID: "ada", SessionID: session}, Messages: chat(session)})
+	}
+	if n, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{Scope: api.MemoryScope{UserID: "ada", SessionID: "monday"}}); n != 2 || err != nil {
+		t.Errorf("deleted %d, %v", n, err)
+	}
+	f.want("", "Fact: tuesday")
+}
+
+func TestSmallTalk(t *testing.T) {
+	f := start(t, nil)
+	f.remember(api.Conversation{Scope: ada, Messages: chat("My bicycle is red.", "Good to know!", "Which lock fits my bicycle?", "A folding one.", "thanks")})
+	got := f.recall(api.RecallQuery{Text: "the lock of my bicycle", Scope: ada}).Text
+	if !strings.Contains(got, "is red") || !strings.Contains(got, "A folding one") || strings.Contains(got, "Good to") || strings.Contains(got, "thanks") {
+		t.Errorf("got %s", got)
 	}
 }
 
@@ -344,6 +465,8 @@ func TestWhoseMemories(t *testing.T) {
 	check(api.RecallQuery{Scope: ada}, "ada ada+bank ada+old ada+shop all")
 	check(api.RecallQuery{Scope: ada, OwnOnly: true}, "ada ada+bank ada+old ada+shop")
 	check(api.RecallQuery{Scope: api.MemoryScope{AgentID: "shop"}}, "all anonymous guest shop")
+	check(api.RecallQuery{Scope: api.MemoryScope{SessionID: "guest"}}, "all guest")
+	check(api.RecallQuery{Scope: api.MemoryScope{SessionID: "other", AgentID: "shop"}}, "all shop")
 }
 
 func TestStrictMode(t *testing.T) {
@@ -352,8 +475,8 @@ func TestStrictMode(t *testing.T) {
 	}))
 	f.store(api.Memory{Text: "Call her Countess.", Scope: ada, Pinned: true})
 	testutil.Must(t, f.UpdateCollection(t.Context(), "c", api.CollectionUpdate{
-		StrictMode: []byte(`{"enabled":true,"max_query_limit":5,"filter_max_conditions":10,"unindexed_filtering_retrieve":false}`)}))
-	f.learn(api.Conversation{Scope: ada, Messages: chat("I am vegan, and have been for many years now.")})
+		StrictMode: []byte(`{"enabled":true,"max_query_limit":5,"upsert_max_batchsize":1,"filter_max_conditions":10,"unindexed_filtering_retrieve":false}`)}))
+	f.learn(api.Conversation{Scope: ada, Messages: chat("I am vegan, and have been for many years now.", "OK")})
 	if got := f.recall(api.RecallQuery{Text: "vegan", Scope: ada}); len(got.Memories) != 3 {
 		t.Errorf("got %s", got.Text)
 	}

@@ -8,16 +8,18 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // label matches what a context writes before the text of a memory.
-var label = regexp.MustCompile(`^\s*(- )?\(\d{4}-\d\d-\d\d\) ((user|assistant)(, since changed)?: )?`)
+var label = regexp.MustCompile(`^\s*(- )?\((…, )?(\d{4}-\d\d-\d\d(, )?)+\) ((user|assistant)(, since changed)?: )?`)
 
 // Quoted returns the owner's memories that a quote from a context means: all with this text, or
-// else the only one that contains it. So a context needs no ids, each of which would cost more
-// tokens than a short memory. If there is no such memory, the error names similar ones.
+// else the only one of which it is half, or a long excerpt. So a context needs no ids, each of
+// which would cost more tokens than a short memory. If there is no such memory, the error names
+// similar ones.
 func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collection string, owner api.MemoryScope, quote string) ([]api.Memory, error) {
-	const similarMax, similarTokens = 3, 50
+	const excerptBytesMin, similarMax, similarTokens = 60, 3, 50
 	quote = label.ReplaceAllString(quote, "")
 	if !hasWord(quote) {
 		return nil, api.Errorf(api.KindUnprocessable, "%s has no words", api.Excerpt(quote))
@@ -31,11 +33,11 @@ func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collecti
 	for _, h := range hits {
 		if text, want := normalized(h.memory.Text), normalized(quote); text == want {
 			equal = append(equal, *h.memory)
-		} else if strings.Contains(text, want) {
+		} else if strings.Contains(text, want) && len(want) >= min(len(text)/2, excerptBytesMin) {
 			containing = append(containing, *h.memory)
 		}
 	}
-	problem := "no memory has this text"
+	problem := "none of the user's memories has this text"
 	switch {
 	case len(equal) > 0:
 		return equal, nil
@@ -52,4 +54,27 @@ func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collecti
 		problem += fmt.Sprintf("\n- %s", excerptOf(h.text, wordsOf(clip(quote, searchedBytesMax)), similarTokens))
 	}
 	return nil, api.Errorf(api.KindUnprocessable, "%s", problem)
+}
+
+// Related returns the ids of some memories and of those that tell the same: their versions, the
+// messages from which these came, and the facts that came from them.
+func Related(ctx context.Context, allowed backend.Memories, collection string, memories []api.Memory) (ids []api.PointID, err error) {
+	for _, m := range memories {
+		records, err := allowed.MemoryHistory(ctx, collection, *m.ID)
+		if err != nil {
+			return nil, err
+		}
+		for _, version := range backend.DecodeMemories(records) {
+			ids = append(append(ids, *version.ID), version.Sources...)
+		}
+		facts, err := allowed.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{Scope: api.MemoryScope{UserID: m.Scope.UserID},
+			Filter: &api.Filter{Must: []api.Condition{equals("sources", m.ID.String())}}, IncludeSuperseded: new(true), Limit: api.MaxMemories})
+		if err != nil {
+			return nil, err
+		}
+		for i := range facts.Memories {
+			ids = append(ids, facts.Memories[i].ID)
+		}
+	}
+	return ids, nil
 }

@@ -272,6 +272,11 @@ class Context(str):
     """Their texts are as in the context, so some are only excerpts."""
     documents: list[DocumentPassage]
 
+    @property
+    def text(self) -> str:
+        """The context as a plain string."""
+        return str(self)
+
 
 class StoredDocument(msgspec.Struct, kw_only=True, frozen=True):
     """What became of a document that was stored."""
