@@ -24,7 +24,7 @@ func (s *Server) addAssistantTools() {
 	addTool(s, toolSpec{name: "recall", needs: auth.Read, scope: auth.ScopeChecked, effect: readOnly,
 		description: "Get what is known about the user and this project from earlier sessions."}, s.recall)
 	addTool(s, toolSpec{name: "forget", needs: auth.Write, scope: auth.ScopeChecked, effect: mutatingIdempotent, required: []string{"text"},
-		description: "Delete a memory for good. To correct one, call remember with replaces."}, s.forget)
+		description: "Delete a memory. To correct one, call remember with replaces."}, s.forget)
 }
 
 // recallTokensMax keeps a result below the 10,000 characters at which some hosts cut it.
@@ -91,6 +91,9 @@ func (s *Server) remember(ctx context.Context, in rememberIn) (plain, error) {
 	caller := &visitOf(ctx).caller
 	m := api.Memory{Text: in.Text, Scope: scope, Pinned: in.Pinned, Author: caller.Author()}
 	said := "Remembered."
+	if o.scope.AgentID == NoProject && in.About != "user" {
+		said = "Remembered for all projects, because this folder is none."
+	}
 	if in.Replaces != "" {
 		old, err := s.memories.Quoted(ctx, o.memories, o.collection, o.scope, in.Replaces)
 		if err != nil {
@@ -98,7 +101,14 @@ func (s *Server) remember(ctx context.Context, in rememberIn) (plain, error) {
 		}
 		// If a fact and a message have the same text, the caller means the fact.
 		meant := old[max(0, slices.IndexFunc(old, func(m api.Memory) bool { return m.Kind != api.MemoryMessage }))]
-		m.Supersedes, m.Scope, said = meant.ID, meant.Scope, "Remembered, instead of: "+shortened(meant.Text)
+		if in.About != "" && meant.Scope.AgentID != scope.AgentID { // a correction cannot change the owner
+			said = "Remembered. The other memory stays, because it is not about the " + in.About + "."
+		} else {
+			m.Supersedes, m.Scope, said = meant.ID, meant.Scope, "Remembered, instead of: "+shortened(meant.Text)
+			if meant.Scope.AgentID == "" && scope.AgentID != "" {
+				said += "\nThis holds in all projects."
+			}
+		}
 		if meant.Kind == api.MemoryMessage {
 			m.Kind = api.MemorySemantic
 		}
@@ -161,8 +171,7 @@ type forgetIn struct {
 	Text string `json:"text" jsonschema:"of the memory, as recall has returned it"`
 }
 
-// forget also deletes what a memory has replaced and the messages that it came from, because these
-// would tell it again.
+// forget also deletes the memories that would tell the same again.
 func (s *Server) forget(ctx context.Context, in forgetIn) (plain, error) {
 	o, err := s.ownerOf(ctx, in.ownerIn, auth.Write)
 	if err != nil {
@@ -173,11 +182,14 @@ func (s *Server) forget(ctx context.Context, in forgetIn) (plain, error) {
 		return "", api.Errorf(api.KindOf(err), "nothing was deleted: %v", err)
 	}
 	selector := api.MemorySelector{Scope: api.MemoryScope{UserID: o.scope.UserID}, History: true}
-	for i := range meant {
-		selector.IDs = slices.Concat(selector.IDs, []api.PointID{*meant[i].ID}, meant[i].Sources)
-	}
-	if _, err := s.forgetMemories(ctx, o.collection, selector); err != nil {
+	if selector.IDs, err = memory.Related(ctx, o.memories, o.collection, meant); err != nil {
 		return "", err
+	}
+	for ids := range slices.Chunk(selector.IDs, api.MaxMemories) {
+		selector.IDs = ids
+		if _, err := s.forgetMemories(ctx, o.collection, selector); err != nil {
+			return "", err
+		}
 	}
 	const similarTokens, similarScore = 200, 0.5
 	said := "Deleted: " + shortened(meant[0].Text)

@@ -74,11 +74,13 @@ func TestProjects(t *testing.T) {
 	shop.says("remember", `{"text":"Tests run with make.","wait_for_previous":true}`, "Remembered.")
 	shop.says("remember", `{"text":"Tests run with make."}`, "This was known already.")
 	shop.says("remember", `{"text":"Ada likes tabs.","about":"user"}`, "Remembered.")
-	home.says("remember", `{"text":"Ada is vegan."}`, "Remembered.")
+	home.says("remember", `{"text":"Ada is vegan."}`, "Remembered for all projects, because this folder is none.")
 	shop.says("recall", `{}`, "Tests run with make.\nAda likes tabs.\nAda is vegan.")
 	blog.says("recall", `{}`, "Ada likes tabs.\nAda is vegan.")
 	home.says("recall", `{}`, "Ada likes tabs.\nAda is vegan.")
-	blog.says("forget", `{"text":"Tests run with make."}`, "error: nothing was deleted: no memory has this text…")
+	shop.says("remember", `{"text":"Use spaces.","about":"project","replaces":"Ada likes tabs."}`, "Remembered. The other memory stays…")
+	blog.says("recall", `{}`, "Ada likes tabs.\nAda is vegan.")
+	blog.says("forget", `{"text":"Tests run with make."}`, "error: nothing was deleted: none of the user's memories has this text…")
 	blog.says("recall", `{"scope":{"user_id":"bob"}}`, nothing)
 	blog.says("recall", `{"txet":"tests"}`, "error: txet: is unknown…")
 	blog.says("recall", `{"tokens":5000}`, "error: tokens…")
@@ -97,10 +99,11 @@ func TestQuotes(t *testing.T) {
 		h.says("remember", fmt.Sprintf(`{"text":%q}`, text), "Remembered.")
 	}
 	h.says("recall", `{}`, "The backend is in C++.\nThe backend is in C#.\nDeploy on Fridays.")
+	h.says("forget", `{"text":"deploy"}`, "error: nothing was deleted: none of the user's memories has this text. Quote one of these:\n- Deploy on Fridays.")
 	h.says("forget", `{"text":"the backend"}`, "error: nothing was deleted: several memories contain this text. Quote one of these:\n- The backend…")
 	h.says("forget", `{"text":"- (2026-01-01) the backend is in C#"}`, "Deleted: The backend is in C#.\nA similar memory remains: The backend is in C++.")
 	h.says("remember", `{"text":"Deploy on Mondays.","replaces":"We deploy on Fridays."}`,
-		"error: nothing was stored. replaces: no memory has this text. Quote one of these:\n- Deploy on Fridays.")
+		"error: nothing was stored. replaces: none of the user's memories has this text. Quote one of these:\n- Deploy on Fridays.")
 	h.says("remember", `{"text":"Deploy on Mondays.","replaces":"on Fridays"}`, "Remembered, instead of: Deploy on Fridays.")
 	h.says("recall", `{}`, "The backend is in C++.\nDeploy on Mondays.")
 
@@ -110,7 +113,8 @@ func TestQuotes(t *testing.T) {
 	testutil.Must(t, err)
 	_, err = n.Memories().StoreMemories(t.Context(), "memories", []api.Memory{{Text: "Ada has diabetes.", Scope: shop, Sources: said.Messages}}, nil, api.WriteOptions{})
 	testutil.Must(t, err)
-	h.says("forget", `{"text":"Ada has diabetes."}`, "Deleted: Ada has diabetes.")
+	h.says("remember", `{"text":"Ada had diabetes.","replaces":"Ada has diabetes."}`, "Remembered, instead…")
+	h.says("forget", `{"text":"Ada had diabetes."}`, "Deleted: Ada had diabetes.")
 	h.says("forget", `{"text":"Deploy on Mondays."}`, "Deleted: Deploy on Mondays.")
 	if info, err := n.Engine().CollectionInfo("memories"); info.Points != 1 {
 		t.Errorf("%d memories are left, %v", info.Points, err)
@@ -141,6 +145,9 @@ func TestDocuments(t *testing.T) {
 	h.says("search_documents", `{"text":"refunds"}`, "There are no documents.…")
 	h.says("add_document", `{"name":"rules.md","text":"# Refunds\n\nWe refund within 30 days."}`, "rules.md: created")
 	h.says("add_document", fmt.Sprintf(`{"collection":"manuals","name":"oven.txt","text":%q}`, strings.Repeat("Heat the oven before you bake. ", 900)), "oven.txt: created")
+	blog := window(t, s, "/blog")
+	blog.says("add_document", `{"name":"rules.md","text":"No refunds."}`, "rules.md: created")
+	blog.says("search_documents", `{"text":"refunds","prefix":"rules"}`, "[rules.md:1]\nNo refunds.")
 	h.says("search_documents", `{"text":"refunds","limit":1}`, "[rules.md:1] Refunds\n# Refunds\n\nWe refund within 30 days.")
 	h.says("search_documents", `{"text":"refunds","prefix":"none"}`, "No passage fits.")
 	if got := h.text("search_documents", `{"text":"oven","limit":20}`); len(got) > 10_000 || !strings.HasPrefix(got, "[oven.txt") || !strings.Contains(got, "did not fit") {
