@@ -27,6 +27,7 @@ const (
 type mcpHookCmd struct {
 	assistantFlags `embed:""`
 	Remember       bool          `help:"Also store each prompt and each reply."`
+	Documents      string        `help:"Also add the passages of this collection that fit a prompt." placeholder:"NAME"`
 	Tokens         int           `help:"Budget for the memories of a prompt, up to 2000." default:"500"`
 	Timeout        time.Duration `help:"After this time, the prompt goes on without memories." default:"2s"`
 	Store          bool          `hidden:""` // only store the message; this is the process that Remember starts
@@ -85,7 +86,7 @@ func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
 		return err
 	}
 	call := func(scope api.MemoryScope) error {
-		q := api.RecallQuery{Scope: scope, Tokens: c.Tokens, TimeZone: setup.TimeZone}
+		q := api.RecallQuery{Scope: scope, Tokens: c.Tokens, Documents: c.Documents, TimeZone: setup.TimeZone}
 		return event.Recall(ctx, s.Stdout, server.Memories(), c.Collection, q)
 	}
 	message, isNew := event.Said()

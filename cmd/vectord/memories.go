@@ -1,7 +1,9 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -90,7 +92,7 @@ func (c *memoriesAddCmd) Run(s *session, server *client.Client) error {
 
 type memoriesListCmd struct {
 	scopeFlags  `embed:""`
-	All         bool `help:"List replaced memories too."`
+	All         bool `help:"List replaced memories and the messages of conversations too."`
 	serverFlags `embed:""`
 }
 
@@ -99,7 +101,7 @@ func (c *memoriesListCmd) Run(s *session, server *client.Client) error {
 	list, after := c.listing(s, "MEMORY", "TEXT", "AGE", "USER", "AGENT", "STATE"), ""
 	for left := c.Limit; left > 0; {
 		page, err := server.Memories().List(s.Ctx, c.Collection, api.MemoryList{Scope: c.scope(), AllUsers: c.User == "", IncludeSuperseded: &c.All,
-			Limit: min(left, api.MaxMemories), After: after})
+			IncludeMessages: c.All, Limit: min(left, api.MaxMemories), After: after})
 		if err != nil {
 			return err
 		}
@@ -175,24 +177,42 @@ func (c *memoriesShowCmd) Run(s *session, server *client.Client) error {
 
 type memoriesForgetCmd struct {
 	Collection  string   `arg:"" help:"Collection with the memories."`
-	IDs         []string `arg:"" help:"Ids of the memories." name:"id"`
+	IDs         []string `arg:"" optional:"" help:"Ids of the memories." name:"id"`
 	History     bool     `help:"Delete what they have replaced too."`
+	User        selector `help:"Instead of ids: all memories and messages of this user, also pinned ones." placeholder:"ID"`
+	Agent       selector `help:"With --user: only those of this agent or project." placeholder:"ID"`
+	Session     selector `help:"With --user: only this session, with its facts." placeholder:"ID"`
 	serverFlags `embed:""`
+}
+
+// Validate refuses a selection that is not clear. kong calls it.
+func (c *memoriesForgetCmd) Validate() error {
+	if (len(c.IDs) == 0) == (c.User == "") || c.User == "" && c.Agent+c.Session != "" {
+		return errors.New("give either ids or --user")
+	}
+	return nil
 }
 
 // Run deletes the memories.
 func (c *memoriesForgetCmd) Run(s *session, server *client.Client) error {
-	ids := make([]api.PointID, len(c.IDs))
-	for i := range ids {
-		var err error
-		if ids[i], err = api.ParsePointID(c.IDs[i]); err != nil {
-			return err
-		}
-	}
-	n, err := server.Memories().Forget(s.Ctx, c.Collection, api.MemorySelector{IDs: ids, History: c.History})
+	n, err := c.forget(s.Ctx, server.Memories())
 	if err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(s.Stdout, "forgotten %d\n", n)
 	return err
+}
+
+func (c *memoriesForgetCmd) forget(ctx context.Context, memories api.Memories) (deleted int, err error) {
+	if c.User != "" {
+		return memories.ForgetAll(ctx, c.Collection, api.MemorySelector{IncludePinned: true,
+			Scope: api.MemoryScope{UserID: string(c.User), AgentID: string(c.Agent), SessionID: string(c.Session)}})
+	}
+	ids := make([]api.PointID, len(c.IDs))
+	for i := range ids {
+		if ids[i], err = api.ParsePointID(c.IDs[i]); err != nil {
+			return 0, err
+		}
+	}
+	return memories.Forget(ctx, c.Collection, api.MemorySelector{IDs: ids, History: c.History})
 }

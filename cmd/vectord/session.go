@@ -35,6 +35,11 @@ func (s *serverFlags) Client(attempts int) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	if path, ok := localPath(s.URL); ok && path != "" { // a typo must not start a server
+		if _, err := os.Stat(path); err != nil {
+			return nil, fmt.Errorf("--url: %w", err)
+		}
+	}
 	url, httpClient, err := reach(s.URL)
 	if err != nil {
 		return nil, err

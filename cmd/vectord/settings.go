@@ -50,7 +50,9 @@ func (c *commands) BeforeResolve(ctx *kong.Context) error {
 	}
 	ctx.AddResolver(kong.ResolverFunc(func(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
 		s, ok := settings[flag.Name]
-		if !ok || !flag.Tag.Has(settingTag) {
+		// A secret on the command line overrides a setting that names its file, and the reverse.
+		other := givenFlag(ctx, flag.Name+"-file") + givenFlag(ctx, strings.TrimSuffix(flag.Name, "-file"))
+		if !ok || !flag.Tag.Has(settingTag) || other != "" {
 			return nil, nil
 		}
 		return s.Value, nil
@@ -68,7 +70,7 @@ func isSetting(entry string) bool {
 // givenFlag returns the text of a flag on the command line, or "".
 func givenFlag(ctx *kong.Context, name string) (text string) {
 	for _, p := range ctx.Path {
-		if p.Flag != nil && p.Flag.Name == name {
+		if p.Flag != nil && p.Flag.Name == name && !p.Resolved {
 			text, _ = ctx.FlagValue(p.Flag).(string)
 		}
 	}

@@ -51,6 +51,7 @@ func PrintConfig(w io.Writer, host string, c Commands) error {
 	default:
 		return fmt.Errorf("%q is no known host", host)
 	}
+	fmt.Fprintf(&b, "# If you have run \"%s mcp add\" before, replace its entry for vectord.\n", host)
 	_, err := fmt.Fprintln(w, strings.TrimSpace(b.String()))
 	return err
 }

@@ -63,7 +63,6 @@ func (e *Event) Said() (m api.Message, ok bool) {
 	case atReply:
 		m = api.Message{Role: api.RoleAssistant, Content: e.Reply}
 	}
-	m.Content = beginning(m.Content, api.MaxDocumentBytes)
 	return m, strings.TrimSpace(m.Content) != ""
 }
 
@@ -74,6 +73,9 @@ func (e *Event) Recall(ctx context.Context, out io.Writer, memories api.Memories
 		q.Text = beginning(e.Prompt, questionBytesMax)
 	case atReply:
 		return nil
+	}
+	if q.Text == "" {
+		q.Documents = "" // only a question finds passages
 	}
 	if e.Session != "" { // the model has the messages of this session
 		q.Filter = &api.Filter{MustNot: []api.Condition{{Field: &api.FieldCondition{Key: "scope.session_id",
