@@ -1105,6 +1105,26 @@ func TestMemoryPages(t *testing.T) {
 	}
 }
 
+// TestShortAndLongLists compares the lists that are sorted with those that follow the index.
+func TestShortAndLongLists(t *testing.T) {
+	for _, n := range []uint64{200, 400} {
+		b := newMemoryBench(t, api.Cosine, 3)
+		var memories []api.Memory
+		var want []api.PointID
+		for i := range n {
+			m := aMemory(i/3*3+2-i%3+1, "u", 1, 0) // three have each time
+			m.Created = api.Datetime(i/3 + 1)
+			memories, want = append(memories, m), append(want, *m.ID)
+		}
+		b.store(nil, memories...)
+		b.indexed()
+		slices.Reverse(want)
+		if got := b.listed(b.engine, api.MemoryList{Limit: 7, Scope: api.MemoryScope{UserID: "u"}}); !slices.Equal(got, want) {
+			t.Errorf("%d memories: %v, want %v", n, got, want)
+		}
+	}
+}
+
 // untie evens out the use counts after a search that counted uses. If only one side returned a
 // memory, untie also touches it on the other side.
 func (h *memoryHistory) untie(got, want []backend.MemoryHit) {

@@ -147,11 +147,25 @@ func strictModeOf(info *api.CollectionInfo) *api.StrictMode {
 
 // lastMessages returns the messages of exactly this scope from before a time, the newest first.
 func (m *Manager) lastMessages(ctx context.Context, collection string, scope api.MemoryScope, before api.Datetime, limit int) ([]api.Memory, error) {
-	filter := &api.Filter{Must: []api.Condition{{Field: &api.FieldCondition{Key: "created_at", Datetime: &api.DatetimeRange{LT: &before}}}}}
+	filter := &api.Filter{}
 	for _, key := range scope.Keys() {
 		filter.Must = append(filter.Must, exactly(key.Path, key.Value))
 	}
-	page, err := m.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{Scope: scope, Kind: api.MemoryMessage, Filter: filter,
-		Limit: limit, Select: api.Selection{Payload: true}})
-	return backend.DecodeMemories(page.Memories), err
+	list := func(limit int) ([]api.Memory, error) {
+		page, err := m.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{Scope: scope, Kind: api.MemoryMessage, Filter: filter,
+			Limit: limit, Select: api.Selection{Payload: true}})
+		return backend.DecodeMemories(page.Memories), err
+	}
+	// A condition on the time reads the times of all users, and usually few messages are later.
+	const laterMax = 8
+	messages, err := list(limit + laterMax)
+	later := 0
+	for later < len(messages) && messages[later].Created >= before {
+		later++
+	}
+	if err != nil || later <= laterMax {
+		return messages[later:min(len(messages), later+limit)], err
+	}
+	filter.Must = append(filter.Must, api.Condition{Field: &api.FieldCondition{Key: "created_at", Datetime: &api.DatetimeRange{LT: &before}}})
+	return list(limit)
 }

@@ -32,11 +32,11 @@ func (m model) Facts(ctx context.Context, e *llm.Excerpt) ([]llm.Fact, error) { 
 // fixture is a node with the collection c, whose model needs no download.
 type fixture struct {
 	*memory.Manager
-	t    *testing.T
+	t    testing.TB
 	node *node.Node
 }
 
-func open(t *testing.T, disk storage.FS, finder memory.Finder) *fixture {
+func open(t testing.TB, disk storage.FS, finder memory.Finder) *fixture {
 	n, err := node.Open(node.Config{DataDir: "data", FS: disk, Finder: finder, Logger: slog.New(slog.DiscardHandler)})
 	testutil.Must(t, err)
 	if !n.Engine().CollectionExists("c") {
@@ -45,7 +45,7 @@ func open(t *testing.T, disk storage.FS, finder memory.Finder) *fixture {
 	return &fixture{n.Memories(), t, n}
 }
 
-func start(t *testing.T, finder memory.Finder) *fixture {
+func start(t testing.TB, finder memory.Finder) *fixture {
 	f := open(t, storagetest.NewCrashFS(nil), finder)
 	t.Cleanup(func() { testutil.Must(t, f.node.Close()) })
 	return f

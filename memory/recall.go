@@ -86,8 +86,11 @@ func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, coll
 	if !m.CollectionExists(m.ResolveAlias(collection)) {
 		return nil, nil, nil
 	}
-	// Strict mode judges what the caller has asked for, as in a list.
-	if _, err := allowed.ListMemories(ctx, collection, api.MemoryList{Scope: q.Scope, Filter: q.Filter, IncludeMessages: true, Limit: 1}); err != nil {
+	// Strict mode judges what the caller has asked for, as in a list. This list is empty, and so it is
+	// fast.
+	asked := new(*cmp.Or(q.Filter, &api.Filter{}))
+	asked.Must = append(slices.Clip(asked.Must), api.Condition{HasID: &[]api.PointID{}})
+	if _, err := allowed.ListMemories(ctx, collection, api.MemoryList{Scope: q.Scope, Filter: asked, IncludeMessages: true, Limit: 1}); err != nil {
 		return nil, nil, err
 	}
 	ctx = reqctx.Composing(ctx)

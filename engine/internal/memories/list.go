@@ -1,7 +1,11 @@
 package memories
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
+	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -9,6 +13,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // CreatedPath is the payload path of a memory's creation time. Lists of memories are ordered by
@@ -43,14 +48,12 @@ func (m *Memories) List(ctx context.Context, name string, l api.MemoryList) (pag
 	if indexed, err := r.indexed(ctx); err != nil || !indexed {
 		return page, err
 	}
-	if after == nil || after.created != nil {
-		if err := r.dated(ctx, after); err != nil {
+	if done, err := r.few(ctx, after); err != nil {
+		return page, err
+	} else if !done {
+		if err := r.byIndex(ctx, after); err != nil {
 			return page, err
 		}
-		after = nil
-	}
-	if err := r.sameTime(ctx, nil, after); err != nil {
-		return page, err
 	}
 	page.Memories = r.found
 	if len(r.found) > l.Limit {
@@ -89,6 +92,72 @@ func (l *listing) indexed(ctx context.Context) (bool, error) {
 	}
 	return false, api.Errorf(api.KindInvalid, "memories are listed by a payload index of type datetime on `%s`, "+
 		"and `%s` has none: create it, or store another memory without strict mode", CreatedPath, l.collection)
+}
+
+// sortedMax is how many memories few sorts.
+const sortedMax = 256
+
+// few fills the page by sorting all matching memories, unless there are too many. The index on
+// their times has the memories of all users, so it is slow for one user among many.
+func (l *listing) few(ctx context.Context, after *position) (done bool, err error) {
+	read := func(filter *api.Filter, selection api.Selection) (api.ScrollPage, error) {
+		return l.reader.Scroll(reqctx.Composing(ctx), l.collection, api.ScrollRequest{Filter: filter, Limit: sortedMax, Select: selection})
+	}
+	col, err := l.reader.Catalog.Resolve(l.collection)
+	if err != nil {
+		return false, err
+	}
+	if err := cmp.Or(col.Strict().Limit(l.missing), col.Strict().ReadFilter(l.filter)); err != nil && !reqctx.Composed(ctx) {
+		return false, err
+	}
+	all, err := read(l.filter, api.Selection{Payload: true, Include: []string{CreatedPath}})
+	if err != nil || all.Next != nil {
+		return false, err
+	}
+	var places []position
+	for i := range all.Points {
+		var times struct {
+			Created *api.Datetime `json:"created_at"`
+		}
+		if json.Unmarshal(all.Points[i].Payload, &times) != nil { // the index knows what to make of other values
+			return false, nil
+		}
+		if place := (position{times.Created, all.Points[i].ID}); after == nil || after.compare(place) < 0 {
+			places = append(places, place)
+		}
+	}
+	slices.SortFunc(places, position.compare)
+	places = places[:min(len(places), l.missing)]
+	if len(places) == 0 {
+		return true, nil
+	}
+	ids := make([]api.PointID, len(places))
+	for i := range places {
+		ids[i] = places[i].id
+	}
+	page, err := read(schema.Both(l.filter, &api.Filter{Must: []api.Condition{{HasID: &ids}}}), l.selection)
+	if err != nil || len(page.Points) < len(ids) { // one has just been deleted, so the page would seem to be the last
+		return false, err
+	}
+	for _, place := range places {
+		record := page.Points[slices.IndexFunc(page.Points, func(r api.Record) bool { return r.ID == place.id })]
+		if place.created != nil {
+			record.Order = &api.OrderValue{Kind: api.OrderTime, Int: int64(*place.created)}
+		}
+		l.found = append(l.found, record)
+	}
+	return true, nil
+}
+
+// byIndex fills the page in the order of the index.
+func (l *listing) byIndex(ctx context.Context, after *position) error {
+	if after == nil || after.created != nil {
+		if err := l.dated(ctx, after); err != nil {
+			return err
+		}
+		after = nil
+	}
+	return l.sameTime(ctx, nil, after)
 }
 
 // dated adds memories that have a creation time. If a position is given, dated skips all memories
@@ -156,6 +225,12 @@ func positionOf(r *api.Record) position {
 		p.created = new(api.Datetime(r.Order.Int))
 	}
 	return p
+}
+
+// compare orders the newest first, and those without a time last.
+func (p position) compare(q position) int {
+	oldest := new(api.Datetime(math.MinInt64))
+	return cmp.Or(cmp.Or(q.created, oldest).Compare(*cmp.Or(p.created, oldest)), p.id.Compare(q.id))
 }
 
 // String returns the time in microseconds and the id.
