@@ -538,7 +538,7 @@ func (w *Write) nearest(ctx context.Context, i int) (earlier *memoryItem, d dupl
 	for j := range i {
 		other := &w.items[j]
 		m := &other.memory
-		if !other.written || m.SupersededBy != nil || !w.available(item, other.point.ID) ||
+		if !other.written || m.SupersededBy != nil || m.Kind == api.MemoryMessage || !w.available(item, other.point.ID) ||
 			m.Scope != item.memory.Scope || m.Using != item.memory.Using || !m.Current(w.now) {
 			continue
 		}

@@ -290,6 +290,9 @@ func (c *collection) duplicate(r *remembered, dedup *api.MemoryDedup, now int64,
 	best, given := math.Inf(-1), r.point.vectors[r.Using]
 	for _, old := range c.memories() {
 		v, ok := old.point.vectors[r.Using]
+		if old.Kind == api.MemoryMessage {
+			continue
+		}
 		if !ok || old.Scope != r.Scope || old.SupersededBy != nil || !old.Current(now) || passed(old.id) {
 			continue
 		}
