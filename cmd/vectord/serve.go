@@ -149,7 +149,7 @@ func (c *serveCmd) Run(s *session) error {
 		return err
 	}
 	if owner != nil {
-		defer owner.Close()
+		defer func() { _ = owner.Close() }() // the end of the process releases its lock, too
 	}
 	config, err := c.config(s.Ctx, logger)
 	if err != nil {

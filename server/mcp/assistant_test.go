@@ -121,6 +121,7 @@ func TestQuotes(t *testing.T) {
 	}
 }
 
+//nolint:staticcheck // roots are deprecated, but clients with sessions still have them
 func TestRootsNameTheProject(t *testing.T) {
 	s, _ := realServer(t, "memories")
 	window(t, s, "project of /my shop").says("remember", `{"text":"Tests run with make."}`, "Remembered.")

@@ -247,8 +247,10 @@ func (b *bridging) askProject() string {
 		_ = b.write([]byte(`{"jsonrpc":"2.0","id":` + rootsID + `,"method":"roots/list"}`)) // then no response comes
 		select {
 		case line := <-b.roots:
-			var response struct{ Result sdk.ListRootsResult }
-			if json.Unmarshal(line, &response) != nil || len(response.Result.Roots) == 0 || response.Result.Roots[0] == nil {
+			var response struct {
+				Result struct{ Roots []struct{ URI string } }
+			}
+			if json.Unmarshal(line, &response) != nil || len(response.Result.Roots) == 0 {
 				return
 			}
 			if root, err := url.Parse(response.Result.Roots[0].URI); err == nil && root.Scheme == "file" {
