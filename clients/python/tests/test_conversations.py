@@ -5,11 +5,11 @@ import datetime
 from typing import Any
 
 import anthropic
-import openai
 import pytest
 from conftest import needs_model
 from google.genai import types as genai
 from langchain_core import messages as langchain
+from openai.types.chat import ChatCompletionMessage
 from pydantic_ai import Agent, BinaryContent
 from test_replays import in_two_runs
 
@@ -25,7 +25,7 @@ def pydantic_ai() -> Any:
 
 
 HISTORIES: dict[str, Any] = {
-    "openai": lambda: [SAID, openai.types.chat.ChatCompletionMessage(role="assistant", content="Noted.")],
+    "openai": lambda: [SAID, ChatCompletionMessage(role="assistant", content="Noted.")],
     "anthropic": lambda: [
         {"role": "user", "content": SAID},
         {"role": "assistant", "content": [anthropic.types.TextBlock(type="text", text="Noted.")]},

@@ -124,7 +124,7 @@ def _plain(value: Any, depth: int) -> Any:
     if dataclasses.is_dataclass(value):
         value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     elif hasattr(value, "model_dump"):
-        value = dict(value)  # its fields, with their objects
+        value = dict(cast(Any, value))  # its fields, with their objects
     if isinstance(value, Mapping):
         return {str(name): _plain(one, depth + 1) for name, one in cast(Mapping[Any, Any], value).items()}
     if isinstance(value, Sequence) or (depth == 0 and isinstance(value, Iterable)):

@@ -132,7 +132,7 @@ def flatten(value: Any) -> tuple[Any, Shape]:
     if _MAPPINGS.get(kind.__name__) is kind:
         plain, shape = flatten([list(value), list(value.values())])
         return plain, {"mapping": kind.__name__, "of": shape}
-    if isinstance(value, str) and not isinstance(value, enum.Enum) and getattr(value, "__dict__", None):
+    if issubclass(type(value), str) and not issubclass(type(value), enum.Enum) and getattr(value, "__dict__", None):
         plain, shape = flatten([str.__str__(value), vars(value)])
         return plain, {"text": name_of(kind), "of": shape}
     if _is_lenient(kind):
