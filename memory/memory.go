@@ -76,6 +76,16 @@ func New(e Engine, o Options) *Manager {
 	return &Manager{Engine: e, o: o, forgetting: semaphore.NewWeighted(forgettingPermits)}
 }
 
+// named returns the name of a collection, or the default for "". An invalid name is not found, as
+// in all other calls.
+func named(collection string) (string, error) {
+	collection = cmp.Or(collection, api.DefaultMemoryCollection)
+	if err := api.CheckCollectionName(collection); err != nil {
+		return "", api.Errorf(api.KindNotFound, "%v", err)
+	}
+	return collection, nil
+}
+
 // EnsureCollection creates a missing collection for the server's default model.
 func (m *Manager) EnsureCollection(ctx context.Context, name string) error {
 	if m.CollectionExists(m.ResolveAlias(name)) {

@@ -19,7 +19,8 @@ const tokensPerHit, hitsMin, hitsMax = 20, 20, 200
 // Recall implements api.Memories.Recall. It reads memories through allowed, which may hide some.
 // The caller checks the permission for q.Documents.
 func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collection string, q api.RecallQuery) (api.Recalled, error) {
-	if err := q.Check(); err != nil {
+	collection, err := named(collection)
+	if err := cmp.Or(err, q.Check()); err != nil {
 		return api.Recalled{}, err
 	}
 	zone, _ := api.ParseTimeZone(q.TimeZone)
@@ -29,7 +30,6 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	}
 	q.Tokens = cmp.Or(q.Tokens, api.DefaultRecallTokens)
 	limit := min(max(q.Tokens/tokensPerHit, hitsMin), hitsMax)
-	collection = cmp.Or(collection, api.DefaultMemoryCollection)
 	pinned, hits, err := m.candidates(ctx, allowed, collection, &q, limit)
 	if err != nil {
 		return api.Recalled{}, err

@@ -32,13 +32,14 @@ type Caller struct {
 // an error, some of the first messages may be stored, and the same call stores the others.
 func (m *Manager) Remember(ctx context.Context, collection string, c api.Conversation, by Caller) (r api.Remembered, err error) {
 	r.Messages = []api.PointID{}
-	if err := c.Check(); err != nil {
+	collection, err = named(collection)
+	if err := cmp.Or(err, c.Check()); err != nil {
 		return r, err
 	}
 	if c.Messages = worded(c.Messages); len(c.Messages) == 0 {
 		return r, nil
 	}
-	collection = m.ResolveAlias(cmp.Or(collection, api.DefaultMemoryCollection))
+	collection = m.ResolveAlias(collection)
 	if !by.NoCreate {
 		if err := m.EnsureCollection(ctx, collection); err != nil {
 			return r, err

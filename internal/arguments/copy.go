@@ -45,6 +45,9 @@ func acceptPart(v reflect.Value) error {
 		return api.Errorf(api.KindInvalid, "%v is not a finite number", v.Float())
 	case v.Type() == reflect.TypeFor[api.Timestamp]() && (v.Int() < 0 || v.Int() > int64(api.MaxTimestamp)):
 		return api.Errorf(api.KindUnprocessable, "%d is not a time in milliseconds since 1970", v.Int())
+	case v.Type() == reflect.TypeFor[api.Datetime]():
+		_, err := api.Datetime(v.Int()).MarshalJSON()
+		return err
 	case v.Type() == reflect.TypeFor[json.RawMessage]():
 		v.SetBytes(nilIfEmpty(v.Bytes()))
 		return checkJSON(v.Bytes())

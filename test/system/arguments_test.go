@@ -68,6 +68,8 @@ func TestSameErrors(t *testing.T) {
 	f("Memories", "Store", "m", []api.Memory{{Text: "Drinks tea"}}, (*api.MemoryDedup)(nil), plainly)
 	f("Memories", "Search", "m", api.MemoryQuery{Text: "tea"})
 	f("Memories", "List", "m", api.MemoryList{})
+	f("Memories", "Remember", "m", api.Conversation{Messages: []api.Message{{Role: api.RoleUser, Content: "I drink tea"}}})
+	f("Memories", "Recall", "m", api.RecallQuery{Text: "tea"})
 	f("Memories", "Pin", "m", absent, true)
 	f("Memories", "Touch", "m", absent)
 	f("Memories", "Forget", "m", api.MemorySelector{IDs: absent})
