@@ -45,6 +45,9 @@ type Message struct {
 	Name    string   `json:"name,omitempty"` // of the speaker
 	Content string   `json:"content"`
 	Created Datetime `json:"created_at,omitzero"`
+	// Item is set by a server. It is a hash of the framework's item, if that has more than the fields
+	// above, such as an id. Two messages with the same text may differ in it.
+	Item string `json:"-"`
 }
 
 // Check returns an error unless the conversation is valid. It may have no messages.

@@ -160,6 +160,14 @@ func TestRequests(t *testing.T) {
 	f("a A b B | c C d | a A b B e | c C d D", "a A b B c C d e D") // two chats without sessions
 }
 
+func TestSameTextInAnotherItem(t *testing.T) {
+	f := start(t, nil)
+	for _, item := range []string{"1", "1", "2", "2"} {
+		f.remember(api.Conversation{Scope: ada, Messages: []api.Message{{Role: api.RoleUser, Content: "go", Item: item}}})
+	}
+	f.want(api.MemoryMessage, "go go")
+}
+
 // TestRandomHistories sends each of many histories with few different texts in one of several ways.
 func TestRandomHistories(t *testing.T) {
 	f, seed := start(t, nil), rand.Uint64()

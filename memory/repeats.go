@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -22,7 +23,8 @@ import (
 //  1. A message's id is a hash of its text and of the text before it, or of its own time. It is
 //     known if this id is stored. It is also known if the next message is, whose id covers it: then
 //     it is the first of a window, or it has been deleted.
-//  2. If the request has the scope's last stored message, all messages after that one are new.
+//  2. If the request has the scope's last stored message, all messages after that one are new. A
+//     message that comes alone is that one only if its whole item is the same, with its id.
 //  3. Otherwise a request with a single turn is new, even if the same was said before. The
 //     exception is a scope that gets histories, where it may be a beginning that arrives late.
 
@@ -68,7 +70,7 @@ func (m *Manager) newMessages(ctx context.Context, collection string, c *api.Con
 			id = hashID(id, last.ID, int64(c.Created))
 		}
 		memories = append(memories, api.Memory{ID: &id, Kind: api.MemoryMessage, Text: message.Content, Scope: c.Scope,
-			Role: message.Role, Speaker: message.Name, Author: author,
+			Role: message.Role, Speaker: message.Name, Author: author, Metadata: metadataOf(&message),
 			Created: cmp.Or(message.Created, max(c.Created, last.Created+1)) + api.Datetime(i)})
 	}
 	return memories, nil
@@ -93,12 +95,22 @@ func overlap(c *api.Conversation, ids []api.PointID, tail []api.Memory) (lastKno
 		}
 	}
 	switch {
+	case at >= 0 && len(ids) == 1 && !bytes.Equal(tail[0].Metadata, metadataOf(&c.Messages[0])):
+		return -1, 0 // only the text is the same
 	case at >= 0:
 		return at, at + 1
 	case isTurn && !cameInHistories(c.Scope, tail, len(ids)):
 		return -1, 0
 	}
 	return -1, len(ids)
+}
+
+// metadataOf returns what a stored message keeps of its framework's item.
+func metadataOf(m *api.Message) json.RawMessage {
+	if m.Item == "" {
+		return nil
+	}
+	return fmt.Appendf(nil, `{"item":%q}`, m.Item)
 }
 
 // cameInHistories reports whether the last turn was sent together with what came before it. If the

@@ -9,7 +9,9 @@ package history
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -32,10 +34,23 @@ func Read(items []json.RawMessage) (messages []api.Message, err error) {
 				`messages[%d]: its form is unknown, expected one such as {"role": "user", "content": "…"}`, i)
 		}
 		if m.Content = strings.TrimSpace(m.Content); m.Content != "" {
+			m.Item = hashOf(item)
 			messages = append(messages, m)
 		}
 	}
 	return messages, nil
+}
+
+// hashOf returns api.Message.Item.
+func hashOf(item any) string {
+	fields, _ := item.(object)
+	for key, value := range fields {
+		if _, isText := value.(string); !isText || !slices.Contains([]string{"role", "name", "content", "created_at"}, key) {
+			sorted, _ := json.Marshal(item) // it was JSON before
+			return fmt.Sprintf("%.8x", sha256.Sum256(sorted))
+		}
+	}
+	return ""
 }
 
 func read(item any) (m api.Message, known bool) {

@@ -42,7 +42,10 @@ func TestForms(t *testing.T) {
 	f := func(item, want string) {
 		t.Helper()
 		messages, err := Read([]json.RawMessage{[]byte(item)})
-		got := fmt.Sprint(messages)
+		got := ""
+		for _, m := range messages {
+			got += fmt.Sprint(m.Role, " ", m.Name, " ", m.Content, " ", m.Created)
+		}
 		if err != nil {
 			got = api.KindOf(err).String()
 		}
@@ -50,17 +53,30 @@ func TestForms(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", item, got, want)
 		}
 	}
-	f(`"Hi"`, "[{user  Hi 1970-01-01T00:00:00Z}]")
-	f(`{"role":"user","name":"Ada","content":"Hi","createdAt":1700000000000}`, "[{user Ada Hi 2023-11-14T22:13:20Z}]")
-	f(`{"role":"assistant","tool_calls":[]}`, "[]")
-	f(`["human","Hi"]`, "[{user  Hi 1970-01-01T00:00:00Z}]")
-	f(`{"type":"web_search_call"}`, "[]")
+	f(`"Hi"`, "user  Hi 1970-01-01T00:00:00Z")
+	f(`{"role":"user","name":"Ada","content":"Hi","createdAt":1700000000000}`, "user Ada Hi 2023-11-14T22:13:20Z")
+	f(`{"role":"assistant","tool_calls":[]}`, "")
+	f(`["human","Hi"]`, "user  Hi 1970-01-01T00:00:00Z")
+	f(`{"type":"web_search_call"}`, "")
 	for _, unknown := range []string{`null`, `7`, `{}`, `{"content":"Hi"}`, `{"role":"usr","content":"Hi"}`, `{"role":"user","text":"Hi"}`,
 		`{"role":"user","content":{"text":"Hi"}}`, `{"role":"user","parts":[{"type":"text","content":"Hi"}]}`,
 		`{"role":"user","content":[{"type":"text","text":{"value":"Hi"}}]}`, `{"role":"user","content":[{"content":"Hi"}]}`,
 		`{"role":"user","content":7}`, `{"role":"user","content":{"type":"text","text":"Hi"}}`, `{"role":"user","content":"Hi","created_at":"noon"}`} {
 		f(unknown, "unprocessable")
 	}
+}
+
+func TestItems(t *testing.T) {
+	f := func(a, b string, same bool) {
+		t.Helper()
+		m, err := Read([]json.RawMessage{[]byte(a), []byte(b)})
+		if err != nil || (m[0] == m[1]) != same {
+			t.Errorf("%s and %s: %+v, %v", a, b, m, err)
+		}
+	}
+	f(`"go"`, `{"role":"user","content":"go"}`, true)
+	f(`{"id":"1","role":"user","content":"go"}`, `{"content": "go", "role": "user", "id": "1"}`, true)
+	f(`{"id":"1","role":"user","content":"go"}`, `{"id":"2","role":"user","content":"go"}`, false)
 }
 
 func FuzzRead(f *testing.F) {
