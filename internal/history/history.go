@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/vectord/vectord/api"
 )
@@ -22,13 +23,18 @@ type object = map[string]any
 
 // Read returns the messages with a text among the items of a history. A plain string is a message
 // of the user. An item in an unknown form is an error, because it might hold somebody's words.
-func Read(items []json.RawMessage) (messages []api.Message, err error) {
+// Times without an offset count in the time zone; see api.ParseTimeZone.
+func Read(items []json.RawMessage, timeZone string) (messages []api.Message, err error) {
+	zone, err := api.ParseTimeZone(timeZone)
+	if err != nil {
+		return nil, err
+	}
 	for i, raw := range items {
 		var item any
 		if err := json.Unmarshal(raw, &item); err != nil {
 			return nil, api.Errorf(api.KindInvalid, "messages[%d]: %v", i, err)
 		}
-		m, known := read(item)
+		m, known := read(item, zone)
 		if !known {
 			return nil, api.Errorf(api.KindUnprocessable,
 				`messages[%d]: its form is unknown, expected one such as {"role": "user", "content": "…"}`, i)
@@ -53,7 +59,7 @@ func hashOf(item any) string {
 	return ""
 }
 
-func read(item any) (m api.Message, known bool) {
+func read(item any, zone *time.Location) (m api.Message, known bool) {
 	if text, ok := item.(string); ok {
 		return api.Message{Role: api.RoleUser, Content: text}, true
 	}
@@ -68,7 +74,7 @@ func read(item any) (m api.Message, known bool) {
 		return m, isSilent(speaker, outer)
 	}
 	m.Name = textOf(inner["name"])
-	if m.Created, known = timeOf(outer); !known {
+	if m.Created, known = timeOf(outer, zone); !known {
 		return m, false
 	}
 	var texts []string
@@ -77,6 +83,9 @@ func read(item any) (m api.Message, known bool) {
 			m.Content = strings.Join(texts, "\n")
 			return m, known
 		}
+	}
+	if textOf(inner["text"]) != "" { // beside an empty content
+		return m, false
 	}
 	return m, hasAny(inner, "content", "content_blocks", "parts", "tool_calls", "function_call", "refusal", "audio") ||
 		len(inner) == 1 && hasAny(inner, "role")
@@ -98,6 +107,12 @@ func isSilent(speaker string, item object) bool {
 		strings.HasSuffix(speaker, "_call") || strings.HasSuffix(speaker, "_call_output")
 }
 
+// isSilentPart reports whether the text in a part of this type is known to be nobody's words.
+func isSilentPart(kind string) bool {
+	return slices.ContainsFunc([]string{"reasoning", "thinking", "summary", "tool", "document", "file", "text-plain", "source", "citation"},
+		func(word string) bool { return strings.Contains(kind, word) })
+}
+
 // unwrap returns the object that has the parts of an item.
 func unwrap(item object) object {
 	for _, key := range []string{"kwargs", "data", "content"} {
@@ -117,11 +132,16 @@ func classOf(item object) string {
 }
 
 // timeOf returns the time of an item, or 0 if it has none. ok is false if it cannot be read.
-func timeOf(item object) (t api.Datetime, ok bool) {
+func timeOf(item object, zone *time.Location) (t api.Datetime, ok bool) {
 	const secondsMax = 1e11 // larger numbers are milliseconds; as such, this one is in 1973
 	for _, key := range []string{"created_at", "createdAt", "timestamp"} {
 		switch value := item[key].(type) {
 		case string:
+			for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
+				if local, err := time.ParseInLocation(layout, strings.Replace(value, " ", "T", 1), zone); err == nil {
+					return api.Datetime(local.UnixMicro()), true
+				}
+			}
 			return api.ParseDatetime(value)
 		case float64:
 			if value < secondsMax {
@@ -159,6 +179,8 @@ func textsOf(content any) (texts []string, known bool) {
 				return nil, false
 			}
 			texts = append(texts, text)
+		case textOf(part["text"]) != "" && !isSilentPart(kind):
+			return nil, false
 		}
 	}
 	return slices.DeleteFunc(texts, func(text string) bool { return text == "" }), known || content == nil

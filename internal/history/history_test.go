@@ -22,7 +22,7 @@ func TestFrameworks(t *testing.T) {
 	}
 	testutil.Must(t, json.Unmarshal(data, &all))
 	for name, h := range all {
-		messages, err := Read(h.Messages)
+		messages, err := Read(h.Messages, "")
 		var said [][2]string
 		for _, m := range messages {
 			for text := range strings.SplitSeq(m.Content, "\n") {
@@ -41,7 +41,7 @@ func TestFrameworks(t *testing.T) {
 func TestForms(t *testing.T) {
 	f := func(item, want string) {
 		t.Helper()
-		messages, err := Read([]json.RawMessage{[]byte(item)})
+		messages, err := Read([]json.RawMessage{[]byte(item)}, "Asia/Tokyo")
 		got := ""
 		for _, m := range messages {
 			got += fmt.Sprint(m.Role, " ", m.Name, " ", m.Content, " ", m.Created)
@@ -55,12 +55,16 @@ func TestForms(t *testing.T) {
 	}
 	f(`"Hi"`, "user  Hi 1970-01-01T00:00:00Z")
 	f(`{"role":"user","name":"Ada","content":"Hi","createdAt":1700000000000}`, "user Ada Hi 2023-11-14T22:13:20Z")
+	f(`{"role":"user","content":"Hi","created_at":"2026-03-02 10:00:00.5"}`, "user  Hi 2026-03-02T01:00:00.5Z")
+	f(`{"role":"user","content":"Hi","created_at":"2026-03-02T10:00:00Z"}`, "user  Hi 2026-03-02T10:00:00Z")
+	f(`{"role":"assistant","content":[{"type":"reasoning_text","text":"Hm"},{"type":"hologram"}]}`, "")
 	f(`{"role":"assistant","tool_calls":[]}`, "")
 	f(`["human","Hi"]`, "user  Hi 1970-01-01T00:00:00Z")
 	f(`{"type":"web_search_call"}`, "")
 	for _, unknown := range []string{`null`, `7`, `{}`, `{"content":"Hi"}`, `{"role":"usr","content":"Hi"}`, `{"role":"user","text":"Hi"}`,
 		`{"role":"user","content":{"text":"Hi"}}`, `{"role":"user","parts":[{"type":"text","content":"Hi"}]}`,
 		`{"role":"user","content":[{"type":"text","text":{"value":"Hi"}}]}`, `{"role":"user","content":[{"content":"Hi"}]}`,
+		`{"role":"user","content":[{"type":"txt","text":"Hi"}]}`, `{"role":"user","content":"","text":"Hi"}`,
 		`{"role":"user","content":7}`, `{"role":"user","content":{"type":"text","text":"Hi"}}`, `{"role":"user","content":"Hi","created_at":"noon"}`} {
 		f(unknown, "unprocessable")
 	}
@@ -69,7 +73,7 @@ func TestForms(t *testing.T) {
 func TestItems(t *testing.T) {
 	f := func(a, b string, same bool) {
 		t.Helper()
-		m, err := Read([]json.RawMessage{[]byte(a), []byte(b)})
+		m, err := Read([]json.RawMessage{[]byte(a), []byte(b)}, "")
 		if err != nil || (m[0] == m[1]) != same {
 			t.Errorf("%s and %s: %+v, %v", a, b, m, err)
 		}
@@ -82,7 +86,7 @@ func TestItems(t *testing.T) {
 func FuzzRead(f *testing.F) {
 	f.Add(`{"kind":"request","timestamp":1.5,"parts":[{"part_kind":"user-prompt","content":["a",{}]}]}`)
 	f.Fuzz(func(t *testing.T, item string) {
-		messages, _ := Read([]json.RawMessage{[]byte(item)})
+		messages, _ := Read([]json.RawMessage{[]byte(item)}, "")
 		for _, m := range messages {
 			if _, err := json.Marshal(m); err != nil || m.Role == "" || m.Content == "" {
 				t.Fatalf("got %+v, %v", m, err)

@@ -32,7 +32,7 @@ func ReadConversation(body []byte) (c api.Conversation, err error) {
 	}
 	c = api.Conversation{Scope: b.Scope.Scope(), Created: b.Created.Datetime, TimeZone: cmp.Or(b.TimeZone, b.Created.zone),
 		Instructions: b.Instructions, WaitMS: *cmp.Or(b.WaitMS, new(int64(defaultRememberWaitMillis)))}
-	c.Messages, err = history.Read(b.Messages)
+	c.Messages, err = history.Read(b.Messages, c.TimeZone)
 	return c, err
 }
 

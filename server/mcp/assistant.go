@@ -132,7 +132,7 @@ func (s *Server) rememberMessages(ctx context.Context, o *owner, scope api.Memor
 	for i := range messages {
 		texts[i], _ = json.Marshal(messages[i]) // it was JSON before
 	}
-	said, err := history.Read(texts)
+	said, err := history.Read(texts, v.setup.TimeZone)
 	if err != nil {
 		return "", err
 	}
