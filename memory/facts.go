@@ -1,8 +1,10 @@
 package memory
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"slices"
 	"strings"
 
@@ -57,9 +59,9 @@ func (m *Manager) findFacts(ctx context.Context, j *job, messages []api.Memory) 
 			switch at := slices.IndexFunc(known, same); {
 			case !ok || slices.ContainsFunc(facts, same):
 			case at >= 0:
-				overtake(facts, &known[at], fact.Created-1) // only a later message, and no copy, brings it back
+				overtake(facts, &known[at], &fact)
 			case !isCopy(fact.Text, &excerpt):
-				if at := found[i].Replaces; at >= 0 && overtake(facts, &known[at], fact.Created) {
+				if at := found[i].Replaces; at >= 0 && overtake(facts, &known[at], &fact) {
 					if err := m.replace(ctx, j, &fact, &known[at], known); err != nil {
 						return nil, err
 					}
@@ -135,6 +137,10 @@ func (m *Manager) known(ctx context.Context, j *job, messages []api.Memory) ([]a
 			}
 		}
 	}
+	all := slices.Clone(known)
+	known = slices.DeleteFunc(known, func(old api.Memory) bool {
+		return slices.ContainsFunc(all, func(fact api.Memory) bool { return overrides(&fact, &old) })
+	})
 	slices.SortFunc(known, func(a, b api.Memory) int { return cmp.Or(a.Created.Compare(b.Created), a.ID.Compare(*b.ID)) })
 	return known, nil
 }
@@ -190,15 +196,24 @@ func isCopy(fact string, e *llm.Excerpt) bool {
 }
 
 // overtake handles a memory that changes twice within one task. It ends the fact that would replace
-// the memory, unless that fact is from after the given time. It reports whether no fact replaces
-// the memory now.
-func overtake(facts []api.Memory, old *api.Memory, at api.Datetime) bool {
-	i := slices.IndexFunc(facts, func(f api.Memory) bool { return f.Supersedes != nil && *f.Supersedes == *old.ID })
-	if i >= 0 && facts[i].Created <= at {
-		facts[i].Supersedes, facts[i].ValidTo = nil, at+1
+// the memory, if next is from a later message, and keeps the same words of the memory. Otherwise
+// they may change different parts of it. It reports whether no fact replaces the memory now.
+func overtake(facts []api.Memory, old, next *api.Memory) bool {
+	i := slices.IndexFunc(facts, func(f api.Memory) bool {
+		return f.Supersedes != nil && *f.Supersedes == *old.ID || overrides(&f, old)
+	})
+	if i < 0 {
 		return true
 	}
-	return i < 0
+	differs := func(word string) bool {
+		return sharedStems([]string{word}, facts[i].Text) != sharedStems([]string{word}, next.Text)
+	}
+	isReturn := normalized(next.Text) == normalized(old.Text)
+	if facts[i].Created >= next.Created || !isReturn && slices.ContainsFunc(wordsOf(old.Text), differs) {
+		return false
+	}
+	facts[i].Supersedes, facts[i].Metadata, facts[i].ValidTo = nil, nil, next.Created
+	return true
 }
 
 // replace lets a fact supersede the memory that it contradicts according to the model. A pinned
@@ -213,8 +228,25 @@ func (m *Manager) replace(ctx context.Context, j *job, fact, old *api.Memory, kn
 	case old.Pinned || !slices.ContainsFunc(similar, isOld):
 	case old.Created > fact.Created:
 		fact.ValidTo = old.Created
+	case old.Scope.AgentID != fact.Scope.AgentID:
+		fact.Metadata, _ = json.Marshal(override{old.ID}) // an id has a JSON form
 	default:
 		fact.Supersedes, fact.Scope = old.ID, old.Scope
 	}
 	return err
+}
+
+// override is the metadata of an agent's fact that contradicts a memory of the user. A successor
+// would belong to the user, and so tell all other agents what this one has heard. Instead the fact
+// hides that memory from those who see both.
+type override struct {
+	Overrides *api.PointID `json:"overrides"`
+}
+
+func overrides(fact, old *api.Memory) bool {
+	if fact.Scope.UserID != old.Scope.UserID || !bytes.Contains(fact.Metadata, []byte(`"overrides"`)) {
+		return false
+	}
+	var o override
+	return json.Unmarshal(fact.Metadata, &o) == nil && o.Overrides != nil && *o.Overrides == *old.ID
 }

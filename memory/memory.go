@@ -155,7 +155,8 @@ func strictModeOf(info *api.CollectionInfo) *api.StrictMode {
 	return &api.StrictMode{}
 }
 
-// lastMessages returns the messages of exactly this scope from before a time, the newest first.
+// lastMessages returns the messages of exactly this scope from before a time, the newest first. It
+// includes those that have been corrected.
 func (m *Manager) lastMessages(ctx context.Context, collection string, scope api.MemoryScope, before api.Datetime, limit int) ([]api.Memory, error) {
 	filter := &api.Filter{}
 	for _, key := range scope.Keys() {
@@ -163,7 +164,7 @@ func (m *Manager) lastMessages(ctx context.Context, collection string, scope api
 	}
 	list := func(limit int) ([]api.Memory, error) {
 		page, err := m.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{Scope: scope, Kind: api.MemoryMessage, Filter: filter,
-			Limit: limit, Select: api.Selection{Payload: true}})
+			IncludeSuperseded: new(true), Limit: limit, Select: api.Selection{Payload: true}})
 		return backend.DecodeMemories(page.Memories), err
 	}
 	// A condition on the time reads the times of all users, and usually few messages are later.

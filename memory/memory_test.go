@@ -158,6 +158,99 @@ func TestRequests(t *testing.T) {
 	f("pill OK | + pill OK | pill OK | + pill OK", "pill OK pill OK pill OK") // each day
 	f("a A b | + a A b", "a A b")
 	f("a A b B | c C d | a A b B e | c C d D", "a A b B c C d e D") // two chats without sessions
+	f("a A | c C | b | d | a A b B | c C d D", "a A c C b d B D")
+	f("hi HI a A | c C | hi HI | hi HI a A b B", "hi HI a A c C hi HI b B")
+	f("a A thx OK b B | c C thx OK | a A thx OK b B d", "a A thx OK b B c C thx d")
+	f("hi HI y Y thx OK | hi HI x X thx OK", "hi HI y Y thx OK x X thx")
+	f("a A | b | c | a A b c C", "a A b c C") // two prompts
+	f("a | A | b | B | c | C | d | D | e | E | f | a A b B c C d D e E f F", "a A b B c C d D e E f F")
+	f("a A | b | a A b B | c | a A b B c C | -B d | a A b B c C d D", "a A b c C d D")
+	f("a A secret SECRET b | -secret -SECRET a A secret SECRET b B", "a A b B")
+	f("secret SECRET b | -secret -SECRET secret SECRET b B", "b B")
+	f("a A | C d D | a A b B c C d D", "a A C d D b B c") // a request was lost
+	f("rome OK oslo OK | oslo OK rome OK x X", "rome OK oslo OK rome OK x X")
+	f("go OK x X | x X go OK | go OK go OK | go OK y Y", "go OK x X go OK go OK y Y")
+}
+
+func TestLateRequestsWithTimes(t *testing.T) {
+	all := chat("a", "A", "b", "B", "c", "C", "d", "D", "e", "E")
+	for _, size := range []int{2, 4, len(all)} {
+		f := start(t, nil)
+		send := func(from, to int) {
+			f.remember(api.Conversation{Scope: ada, Messages: all[max(from, 0):to], Created: day(fmt.Sprintf("2026-03-02T18:%02d:00Z", to))})
+		}
+		send(0, 2)
+		send(0, len(all))
+		send(8-size, 8)
+		f.want(api.MemoryMessage, "a A b B c C d D e E")
+	}
+}
+
+func TestCorrectedMessageIsKnown(t *testing.T) {
+	f := start(t, nil)
+	r := f.remember(api.Conversation{Scope: ada, Messages: chat("a", "A", "wrong")})
+	f.store(api.Memory{Text: "right", Kind: api.MemorySemantic, Supersedes: &r.Messages[2]})
+	f.remember(api.Conversation{Scope: ada, Messages: chat("a", "A", "wrong", "B")})
+	f.want(api.MemoryMessage, "a A B")
+}
+
+// TestWaysOfSending sends random conversations turn by turn, in a random way each. Meanwhile it
+// deletes some messages, and in the end it sends the whole history.
+func TestWaysOfSending(t *testing.T) {
+	seed := rand.Uint64()
+	random := rand.New(rand.NewPCG(seed, 0))
+	f := start(t, nil)
+	for round := range 60 {
+		way := []string{"history", "window", "turn", "single", "prompt first"}[round%5]
+		timed := []string{"", api.RoleUser, api.RoleAssistant, "both"}[round/5%4]
+		var history []api.Message
+		var want []string
+		now := day("2026-03-01")
+		send := func(messages []api.Message) {
+			for range 1 + random.IntN(2) {
+				f.remember(api.Conversation{Scope: ada, Created: now, Messages: messages})
+			}
+		}
+		for turn := range 8 {
+			now += day("1970-01-01T00:02:00Z")
+			texts := []string{fmt.Sprint("q", turn), fmt.Sprint("r", turn)}
+			if way == "prompt first" {
+				send(chat(texts[0]))
+			}
+			for _, message := range chat(texts...) {
+				if timed == message.Role || timed == "both" {
+					message.Created = now + 10
+				}
+				history, want = append(history, message), append(want, message.Content)
+				if way == "single" {
+					send(history[len(history)-1:])
+				}
+			}
+			if size := map[string]int{"history": 99, "prompt first": 99, "window": 3 + round%4, "turn": 2}[way]; size > 0 {
+				send(history[max(0, len(history)-size):])
+			}
+			if turn == 4 && way != "single" && way != "turn" {
+				from := random.IntN(6)
+				to := from + 1 + random.IntN(3)
+				_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: idsOf(f.list(api.MemoryMessage)[from:to])})
+				testutil.Must(t, err)
+				want = slices.Delete(want, from, to)
+			}
+		}
+		send(history)
+		if f.want(api.MemoryMessage, strings.Join(want, " ")); t.Failed() {
+			t.Fatalf("seed %d, round %d: %s, with times: %s", seed, round, way, timed)
+		}
+		_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{Scope: ada})
+		testutil.Must(t, err)
+	}
+}
+
+func idsOf(memories []api.Memory) (ids []api.PointID) {
+	for _, m := range memories {
+		ids = append(ids, *m.ID)
+	}
+	return ids
 }
 
 func TestSameTextInAnotherItem(t *testing.T) {
@@ -187,7 +280,7 @@ func TestRandomHistories(t *testing.T) {
 			for range 1 + random.IntN(2) {
 				stored += len(f.remember(api.Conversation{Scope: scope, Messages: history}).Messages)
 			}
-			// A prompt that equals the first one may wait for its history, see cameInHistories.
+			// A prompt that equals the first one may wait for its history, see getsHistories.
 			if stored != len(texts) && (len(history) > 1 || history[0].Content != texts[0]) {
 				t.Fatalf("seed %d, prompt first: %v: %d are stored of %q", seed, promptFirst, stored, texts)
 			}
@@ -196,18 +289,63 @@ func TestRandomHistories(t *testing.T) {
 }
 
 func TestTwoChangesInOneTask(t *testing.T) {
-	check := func(second, want string) {
+	check := func(old, first, second string, messages []api.Message, want string) {
 		t.Helper()
-		f := start(t, model(func(context.Context, *llm.Excerpt) ([]llm.Fact, error) {
-			return []llm.Fact{{Text: "Ada lives in Oslo.", Replaces: 0}, {Text: "Ada lives in " + second + ".", Replaces: 0}}, nil
-		}))
-		f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: ada, Created: day("2026-01-01")})
-		f.learn(api.Conversation{Scope: api.MemoryScope{UserID: "ada", AgentID: "shop"}, Created: day("2026-02-01"),
-			Messages: chat("I moved to Oslo.", "Nice.", "And then to "+second+".")})
-		f.want("", want)
+		for _, agent := range []string{"", "shop"} {
+			f := start(t, model(func(context.Context, *llm.Excerpt) ([]llm.Fact, error) {
+				return []llm.Fact{{Text: first, Replaces: 0}, {Text: second, Replaces: 0}}, nil
+			}))
+			scope := api.MemoryScope{UserID: "ada", AgentID: agent}
+			f.store(api.Memory{Text: old, Scope: ada, Created: day("2026-01-01")})
+			f.learn(api.Conversation{Scope: scope, Created: day("2026-02-01"), Messages: messages})
+			if got := f.facts(scope, ""); got != want {
+				t.Errorf("agent %q: got %q, want %q", agent, got, want)
+			}
+		}
 	}
-	check("Rome", "Ada lives in Rome.")
-	check("Berlin", "Ada lives in Berlin.")
+	const berlin, oslo, both = "Ada lives in Berlin.", "Ada lives in Oslo.", "Ada lives in Berlin and works at Siemens."
+	check(berlin, oslo, "Ada lives in Rome.", chat("I moved to Oslo.", "Nice.", "And then to Rome."), "Ada lives in Rome.")
+	check(berlin, oslo, berlin, chat("I moved to Oslo.", "Nice.", "And then to Berlin."), berlin)
+	check(both, oslo, "Ada works at Equinor.", chat("I moved to Oslo for Equinor."), oslo+" Ada works at Equinor.")
+	check(both, oslo, "Ada works at Equinor.", chat("I moved to Oslo.", "Nice.", "For Equinor."), oslo+" Ada works at Equinor.")
+}
+
+// facts returns the sorted facts in the context for a question.
+func (f *fixture) facts(scope api.MemoryScope, question string) string {
+	f.t.Helper()
+	var texts []string
+	for _, m := range f.recall(api.RecallQuery{Scope: scope, Text: question}).Memories {
+		if m.Kind != api.MemoryMessage {
+			texts = append(texts, m.Text)
+		}
+	}
+	slices.Sort(texts)
+	return strings.Join(texts, " ")
+}
+
+func TestFactsStayWithTheirAgent(t *testing.T) {
+	f := start(t, model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
+		if len(e.Known) != 1 {
+			t.Errorf("the model knows %q", e.Known)
+		}
+		return []llm.Fact{{Text: "Ada lives " + e.Messages[0].Content, Replaces: 0}}, nil
+	}))
+	therapy, shop := api.MemoryScope{UserID: "ada", AgentID: "therapy", SessionID: "s"}, api.MemoryScope{UserID: "ada", AgentID: "shop"}
+	want := func(scope api.MemoryScope, want string) {
+		t.Helper()
+		if got := f.facts(scope, "Where does Ada live?"); got != want {
+			t.Errorf("%s gets %q, want %q", scope.AgentID, got, want)
+		}
+	}
+	f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: ada})
+	for _, place := range []string{"in a clinic.", "in another clinic."} {
+		f.learn(api.Conversation{Scope: therapy, Messages: chat(place)})
+		want(therapy, "Ada lives "+place)
+		want(shop, "Ada lives in Berlin.")
+	}
+	_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{Scope: therapy})
+	testutil.Must(t, err)
+	want(ada, "Ada lives in Berlin.")
 }
 
 func TestNewestOfEqualStatements(t *testing.T) {
@@ -472,7 +610,8 @@ func TestWhoseMemories(t *testing.T) {
 	check(api.RecallQuery{Scope: api.MemoryScope{UserID: "ada", AgentID: "shop", SessionID: "new"}}, "ada ada+old ada+shop all shop")
 	check(api.RecallQuery{Scope: ada}, "ada ada+bank ada+old ada+shop all")
 	check(api.RecallQuery{Scope: ada, OwnOnly: true}, "ada ada+bank ada+old ada+shop")
-	check(api.RecallQuery{Scope: api.MemoryScope{AgentID: "shop"}}, "all anonymous guest shop")
+	check(api.RecallQuery{Scope: api.MemoryScope{AgentID: "shop"}}, "all anonymous shop")
+	check(api.RecallQuery{}, "all anonymous")
 	check(api.RecallQuery{Scope: api.MemoryScope{SessionID: "guest"}}, "all guest")
 	check(api.RecallQuery{Scope: api.MemoryScope{SessionID: "other", AgentID: "shop"}}, "all shop")
 }

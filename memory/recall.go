@@ -43,8 +43,9 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 			return api.Recalled{}, err
 		}
 	}
+	hits = withoutOverridden(hits)
 	if q.Documents != "" && hasWord(q.Text) {
-		passages, err := m.SearchDocuments(ctx, q.Documents, api.DocumentQuery{Text: q.Text, Limit: min(limit, m.hitsMaxOf(q.Documents))})
+		passages, err := m.Passages(ctx, q.Documents, q.Scope.AgentID, api.DocumentQuery{Text: q.Text, Limit: min(limit, m.hitsMaxOf(q.Documents))})
 		if err != nil {
 			return api.Recalled{}, err
 		}
@@ -136,11 +137,11 @@ func visibleTo(q *api.RecallQuery) (scope api.MemoryScope, allUsers bool, visibl
 		own = append(own, agent)
 	}
 	// Without a user, only a session or a run tells people apart.
-	if s.UserID == "" && s.SessionID != "" {
-		own = append(own, equals("scope.session_id", s.SessionID))
+	if s.UserID == "" && (s.SessionID != "" || s.RunID == "") {
+		own = append(own, exactly("scope.session_id", s.SessionID))
 	}
-	if s.UserID == "" && s.RunID != "" {
-		own = append(own, equals("scope.run_id", s.RunID))
+	if s.UserID == "" && (s.RunID != "" || s.SessionID == "") {
+		own = append(own, exactly("scope.run_id", s.RunID))
 	}
 	scope, visible = api.MemoryScope{UserID: s.UserID}, all(own...)
 	if !q.OwnOnly {
