@@ -3,6 +3,7 @@ package memory
 import (
 	"context"
 	"fmt"
+	"math"
 	"regexp"
 	"strings"
 
@@ -33,7 +34,7 @@ func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collecti
 	for _, h := range hits {
 		if text, want := normalized(h.memory.Text), normalized(quote); text == want {
 			equal = append(equal, *h.memory)
-		} else if strings.Contains(text, want) && len(want) >= min(len(text)/2, excerptBytesMin) {
+		} else if len(want) >= min(len(text)/2, excerptBytesMin) && hasExcerpt(h.memory.Text, quote) {
 			containing = append(containing, *h.memory)
 		}
 	}
@@ -54,6 +55,22 @@ func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collecti
 		problem += fmt.Sprintf("\n- %s", excerptOf(h.text, wordsOf(clip(quote, searchedBytesMax)), similarTokens))
 	}
 	return nil, api.Errorf(api.KindUnprocessable, "%s", problem)
+}
+
+// hasExcerpt reports whether a text has a quote at the beginning of a sentence, or anywhere if the
+// quote begins with the mark of a gap. "use pnpm" is no excerpt of "Do not use pnpm".
+func hasExcerpt(text, quote string) bool {
+	rest, want := normalized(text), normalized(quote)
+	if strings.HasPrefix(strings.TrimSpace(quote), "…") {
+		return strings.Contains(rest, want)
+	}
+	for _, sentence := range sentencesOf(text, math.MaxInt) {
+		if strings.HasPrefix(rest, want) {
+			return true
+		}
+		rest = rest[len(normalized(sentence))-1:]
+	}
+	return false
 }
 
 // Related returns the ids of some memories and of those that tell the same: their versions, the

@@ -20,17 +20,48 @@ import (
 )
 
 const (
+	hookTokens    = 500
+	hookTimeout   = 2 * time.Second
 	hookTokensMax = 2_000 // Codex cuts the output of a hook at 10,000 characters
 	storeWithin   = 5 * time.Minute
 )
 
+// hookFlags say what a hook does.
+type hookFlags struct {
+	Remember  bool          `help:"Let the hook store each prompt and each reply."`
+	Documents string        `help:"Let the hook also add the passages of this collection that fit a prompt." placeholder:"NAME"`
+	Tokens    int           `help:"Budget for the memories of a prompt, up to 2000; default: 500." placeholder:"N"`
+	Timeout   time.Duration `help:"After this time, the prompt goes on without memories; default: 2s." placeholder:"DURATION"`
+}
+
+func (f *hookFlags) check() error {
+	if f.Timeout < 0 {
+		return errors.New("--timeout must be positive")
+	}
+	return api.CheckRange("--tokens", cmp.Or(f.Tokens, hookTokens), api.MinRecallTokens, hookTokensMax)
+}
+
+// hookArgs returns the flags that were given.
+func (f *hookFlags) hookArgs() (args []string) {
+	if f.Remember {
+		args = append(args, "--remember")
+	}
+	if f.Documents != "" {
+		args = append(args, "--documents", f.Documents)
+	}
+	if f.Tokens != 0 {
+		args = append(args, "--tokens", fmt.Sprint(f.Tokens))
+	}
+	if f.Timeout != 0 {
+		args = append(args, "--timeout", f.Timeout.String())
+	}
+	return args
+}
+
 type mcpHookCmd struct {
 	assistantFlags `embed:""`
-	Remember       bool          `help:"Also store each prompt and each reply."`
-	Documents      string        `help:"Also add the passages of this collection that fit a prompt." placeholder:"NAME"`
-	Tokens         int           `help:"Budget for the memories of a prompt, up to 2000." default:"500"`
-	Timeout        time.Duration `help:"After this time, the prompt goes on without memories." default:"2s"`
-	Store          bool          `hidden:""` // only store the message; this is the process that Remember starts
+	hookFlags      `embed:""`
+	Store          bool `hidden:""` // only store the message; this is the process that Remember starts
 }
 
 // Help is shown by mcp hook --help.
@@ -43,6 +74,10 @@ is always 0, because hosts drop the prompt after some others. Errors go to stder
 
 // Run returns within the timeout, whatever stdin and the server do.
 func (c *mcpHookCmd) Run(s *session) error {
+	if err := c.check(); err != nil {
+		return err
+	}
+	c.Tokens, c.Timeout = cmp.Or(c.Tokens, hookTokens), cmp.Or(c.Timeout, hookTimeout)
 	if c.Store {
 		c.Timeout = storeWithin
 	}
@@ -74,7 +109,7 @@ func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
 	}
 	setup, invalid := c.setup(cmp.Or(event.Folder, "."))
 	url, httpClient, key, err := c.connect()
-	if err := cmp.Or(invalid, err, api.CheckRange("--tokens", c.Tokens, api.MinRecallTokens, hookTokensMax)); err != nil {
+	if err := cmp.Or(invalid, err); err != nil {
 		return err
 	}
 	options := client.Options{APIKey: key, HTTPClient: httpClient, Attempts: 1}
@@ -104,9 +139,16 @@ func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
 		await := c.startStoring(&event, key)
 		defer func() { err = errors.Join(err, await()) }()
 	}
-	err = call(api.MemoryScope{UserID: setup.User, AgentID: setup.Project})
-	if client.StatusOf(err) == http.StatusForbidden && c.User == "" { // a token for one user names that user
-		err = call(api.MemoryScope{AgentID: setup.Project})
+	callAsOwner := func() error {
+		err := call(api.MemoryScope{UserID: setup.User, AgentID: setup.Project})
+		if client.StatusOf(err) == http.StatusForbidden && c.User == "" { // a token for one user names that user
+			err = call(api.MemoryScope{AgentID: setup.Project})
+		}
+		return err
+	}
+	if err = callAsOwner(); err != nil && c.Documents != "" { // a missing collection must not cost the memories
+		c.Documents = ""
+		err = cmp.Or(callAsOwner(), err)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/vectord/vectord/cmd/vectord/internal/assistant"
@@ -154,7 +155,7 @@ type mcpConfigCmd struct {
 	Host           string `arg:"" enum:"codex,gemini,opencode,claude" help:"codex, gemini, opencode or claude."`
 	assistantFlags `embed:""`
 	toolsFlag      `embed:""`
-	Remember       bool `help:"Let the hook store each prompt and each reply."`
+	hookFlags      `embed:""`
 }
 
 // Run prints the configuration.
@@ -166,16 +167,13 @@ func (c *mcpConfigCmd) Run(s *session) error {
 	_, invalid := c.setup(".")
 	flags, err := c.args()
 	program, missing := os.Executable()
-	if err := cmp.Or(unreachable, invalid, err, missing); err != nil {
+	if err := cmp.Or(unreachable, invalid, err, missing, c.check()); err != nil {
 		return err
 	}
 	commands := assistant.Commands{Server: append([]string{program, "mcp"}, flags...),
-		Hook: append([]string{program, "mcp", "hook"}, flags...), Remember: c.Remember}
+		Hook: slices.Concat([]string{program, "mcp", "hook"}, flags, c.hookArgs()), Remember: c.Remember}
 	if c.Tools != "" {
 		commands.Server = append(commands.Server, "--tools", c.Tools)
-	}
-	if c.Remember {
-		commands.Hook = append(commands.Hook, "--remember")
 	}
 	return assistant.PrintConfig(s.Stdout, c.Host, commands)
 }

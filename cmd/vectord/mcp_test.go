@@ -42,7 +42,7 @@ func TestHookNeverFails(t *testing.T) {
 	f(endless, "within 50ms", "--timeout", "50ms")
 }
 
-func TestHookWithTokenOfUser(t *testing.T) {
+func TestHookRecallsWhatItMay(t *testing.T) {
 	const key = "0123456789abcdef0123456789abcdef"
 	d := testserver.Start(t, daemon.Config{ServerOptions: daemon.ServerOptions{APIKey: key, JWTRBAC: true}})
 	ada, e := api.MemoryScope{UserID: "ada"}, d.Node().Engine()
@@ -51,12 +51,18 @@ func TestHookWithTokenOfUser(t *testing.T) {
 	testutil.Must(t, err)
 	signed, err := token.Sign(key, &token.Claims{Memories: []token.Memories{{Collection: "memories", Scope: ada, Access: token.Read}}})
 	testutil.Must(t, err)
-	var out bytes.Buffer
-	run(&session{Ctx: t.Context(), Stdin: strings.NewReader(promptEvent), Stdout: &out, Stderr: &out},
-		[]string{"mcp", "hook", "--url", d.URL(), "--timeout", "1m"}, []string{"VECTORD_API_KEY=" + signed})
-	if !strings.Contains(out.String(), "Ada keeps bees.") {
-		t.Errorf("got %s", &out)
+	f := func(key, wantErr string, flags ...string) {
+		t.Helper()
+		var out, errs bytes.Buffer
+		run(&session{Ctx: t.Context(), Stdin: strings.NewReader(promptEvent), Stdout: &out, Stderr: &errs},
+			append([]string{"mcp", "hook", "--url", d.URL(), "--timeout", "1m"}, flags...), []string{"VECTORD_API_KEY=" + key})
+		if strings.Count(out.String(), "Ada keeps bees.") != 1 || !strings.Contains(errs.String(), wantErr) {
+			t.Errorf("%q: got %s%s", flags, &out, &errs)
+		}
 	}
+	f(signed, "")
+	f(signed, "does not permit", "--documents", "secrets")
+	f(key, "handbook", "--user", "ada", "--documents", "handbook")
 }
 
 func TestConfigOfHosts(t *testing.T) {
@@ -68,6 +74,8 @@ func TestConfigOfHosts(t *testing.T) {
 	}
 	f(`args = ["mcp","--data-dir","/it's mine","--tools","all"]`, "codex", "--data-dir", "/it's mine", "--tools", "all")
 	f(`hook --data-dir '/it'\\''s mine' --remember || true`, "claude", "--data-dir", "/it's mine", "--remember")
+	f(`hook --documents handbook --tokens 900 --timeout 5s || true`, "codex", "--documents", "handbook", "--tokens", "900", "--timeout", "5s")
+	f("--tokens", "codex", "--tokens", "9000")
 	f("--api-key-file", "gemini", "--url", "http://db:6333", "--api-key", "secret")
 	f("expected memory, collections, tasks or all", "opencode", "--tools", "task")
 }

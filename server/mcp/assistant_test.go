@@ -104,7 +104,8 @@ func TestQuotes(t *testing.T) {
 	h.says("forget", `{"text":"- (2026-01-01) the backend is in C#"}`, "Deleted: The backend is in C#.\nA similar memory remains: The backend is in C++.")
 	h.says("remember", `{"text":"Deploy on Mondays.","replaces":"We deploy on Fridays."}`,
 		"error: nothing was stored. replaces: none of the user's memories has this text. Quote one of these:\n- Deploy on Fridays.")
-	h.says("remember", `{"text":"Deploy on Mondays.","replaces":"on Fridays"}`, "Remembered, instead of: Deploy on Fridays.")
+	h.says("forget", `{"text":"on Fridays"}`, "error: nothing was deleted: none…") // it might follow a "not"
+	h.says("remember", `{"text":"Deploy on Mondays.","replaces":"… on Fridays"}`, "Remembered, instead of: Deploy on Fridays.")
 	h.says("recall", `{}`, "The backend is in C++.\nDeploy on Mondays.")
 
 	// Neither the history nor the message may tell a forgotten fact again.
@@ -141,15 +142,20 @@ func TestRootsNameTheProject(t *testing.T) {
 }
 
 func TestDocuments(t *testing.T) {
-	s, _ := realServer(t, "memories", "documents", "manuals")
+	s, n := realServer(t, "memories", "documents", "manuals")
 	h := window(t, s, "/shop")
 	h.says("search_documents", `{"text":"refunds"}`, "There are no documents.…")
 	h.says("add_document", `{"name":"rules.md","text":"# Refunds\n\nWe refund within 30 days."}`, "rules.md: created")
 	h.says("add_document", fmt.Sprintf(`{"collection":"manuals","name":"oven.txt","text":%q}`, strings.Repeat("Heat the oven before you bake. ", 900)), "oven.txt: created")
 	blog := window(t, s, "/blog")
-	blog.says("add_document", `{"name":"rules.md","text":"No refunds."}`, "rules.md: created")
+	blog.says("add_document", `{"collection":"documents","name":"rules.md","text":"No refunds."}`, "rules.md: created")
 	blog.says("search_documents", `{"text":"refunds","prefix":"rules"}`, "[rules.md:1]\nNo refunds.")
 	h.says("search_documents", `{"text":"refunds","limit":1}`, "[rules.md:1] Refunds\n# Refunds\n\nWe refund within 30 days.")
+	got, err := n.Memories().Recall(t.Context(), n.Memories(), "", api.RecallQuery{Text: "refunds", Documents: "documents",
+		Scope: api.MemoryScope{UserID: "ada", AgentID: "/blog"}})
+	if len(got.Documents) != 1 || got.Documents[0].Document != "rules.md" || !strings.Contains(got.Text, "No refunds.") {
+		t.Errorf("the hook gets %+v, %v", got, err)
+	}
 	h.says("search_documents", `{"text":"refunds","prefix":"none"}`, "No passage fits.")
 	if got := h.text("search_documents", `{"text":"oven","limit":20}`); len(got) > 10_000 || !strings.HasPrefix(got, "[oven.txt") || !strings.Contains(got, "did not fit") {
 		t.Errorf("got %d bytes: %s", len(got), got)

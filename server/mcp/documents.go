@@ -10,6 +10,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/memory"
 )
 
 const (
@@ -40,8 +41,8 @@ func (s *Server) addDocument(ctx context.Context, in addDocumentIn) (plain, erro
 	if err := cmp.Or(err, document.Check()); err != nil {
 		return "", err
 	}
-	if project := visitOf(ctx).setup.Project; in.Collection == "" && project != "" && project != NoProject {
-		document.Name = projectPrefix(project) + in.Name // each project has a README.md
+	if project := visitOf(ctx).setup.Project; project != NoProject {
+		document.Name = memory.DocumentName(collection, project, in.Name)
 	}
 	if err := s.ensureCollection(ctx, collection); err != nil {
 		return "", err
@@ -52,11 +53,6 @@ func (s *Server) addDocument(ctx context.Context, in addDocumentIn) (plain, erro
 	}
 	return plain(fmt.Sprintf("%s: %s", in.Name, results[0].Status)), nil
 }
-
-const anyProject = "[project "
-
-// projectPrefix begins the names of a project's documents in the default collection.
-func projectPrefix(project string) string { return anyProject + project + "] " }
 
 type searchDocumentsIn struct {
 	Text       string      `json:"text" jsonschema:"a question or topic"`
@@ -78,7 +74,8 @@ func (s *Server) searchDocuments(ctx context.Context, in searchDocumentsIn) (pla
 	}
 	var hits []api.DocumentHit
 	for _, name := range collections {
-		found, err := s.passagesIn(ctx, name, api.DocumentQuery{Text: in.Text, Limit: limit, Prefix: in.Prefix, Filter: in.Filter, MinScore: in.MinScore})
+		found, err := s.memories.Passages(ctx, name, visitOf(ctx).setup.Project,
+			api.DocumentQuery{Text: in.Text, Limit: limit, Prefix: in.Prefix, Filter: in.Filter, MinScore: in.MinScore})
 		if err != nil {
 			return "", err
 		}
@@ -86,29 +83,6 @@ func (s *Server) searchDocuments(ctx context.Context, in searchDocumentsIn) (pla
 	}
 	slices.SortStableFunc(hits, func(a, b api.DocumentHit) int { return cmp.Compare(b.Score, a.Score) })
 	return describePassages(hits[:min(len(hits), limit)]), nil
-}
-
-// passagesIn searches a collection, without the documents of other projects.
-func (s *Server) passagesIn(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error) {
-	project := visitOf(ctx).setup.Project
-	if collection != api.DefaultDocumentCollection || project == "" {
-		return s.engine.SearchDocuments(ctx, collection, q)
-	}
-	named := func(prefix string) api.Condition {
-		return api.Condition{Field: &api.FieldCondition{Key: "document", Match: &api.Match{Prefix: &prefix}}}
-	}
-	own := projectPrefix(project)
-	ofNoProject := &api.Filter{Must: []api.Condition{named(q.Prefix)}, MustNot: []api.Condition{named(anyProject)}}
-	visible := &api.Filter{Should: []api.Condition{named(own + q.Prefix), {Filter: ofNoProject}}}
-	if !q.Filter.Empty() {
-		visible.Must = []api.Condition{{Filter: q.Filter}}
-	}
-	q.Prefix, q.Filter = "", visible
-	hits, err := s.engine.SearchDocuments(ctx, collection, q)
-	for i := range hits {
-		hits[i].Document = strings.TrimPrefix(hits[i].Document, own)
-	}
-	return hits, err
 }
 
 // documentCollections returns the named collection, or else all with documents that the caller may
