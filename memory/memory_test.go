@@ -550,6 +550,20 @@ func TestOutdatedMessage(t *testing.T) {
 	}
 }
 
+func TestLaterStatementComesAlong(t *testing.T) {
+	f := start(t, nil)
+	for i, text := range []string{"Vim macros are fun.", "My favourite editor is Vim.", "I gave up Vim.", "The soup was cold."} {
+		f.remember(api.Conversation{Scope: api.MemoryScope{UserID: "ada", SessionID: text}, Created: day(fmt.Sprint(2020+i, "-01-01")), Messages: chat(text)})
+	}
+	f.remember(api.Conversation{Scope: api.MemoryScope{UserID: "bob"}, Messages: chat("I have left Vim.")})
+	for asOf, want := range map[api.Datetime]int{0: 2, day("2021-06-01"): 1} {
+		got := f.recall(api.RecallQuery{Text: "favourite editor?", Scope: ada, AsOf: asOf, MinScore: new(0.6)})
+		if len(got.Memories) != want || strings.HasSuffix(got.Text, "I gave up Vim.\n") != (want == 2) {
+			t.Errorf("as of %v: %s", asOf, got.Text)
+		}
+	}
+}
+
 // parrot takes each message of a user for a fact.
 var parrot = model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
 	return []llm.Fact{{Text: "Fact: " + e.Messages[0].Content, Replaces: -1}}, nil

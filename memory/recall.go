@@ -53,7 +53,12 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 			hits = append(hits, candidate{text: passages[i].Text, score: passages[i].Score, document: &passages[i]})
 		}
 	}
-	hits = newestOfEach(relevant(hits, &q))
+	if hits = relevant(hits, &q); hasWord(q.Text) {
+		if hits, err = withUpdates(reqctx.Composing(ctx), allowed, collection, &q, hits); err != nil {
+			return api.Recalled{}, err
+		}
+	}
+	hits = newestOfEach(hits)
 	slices.SortStableFunc(pinned, func(a, b candidate) int { return cmp.Compare(rankOf(hits, &a), rankOf(hits, &b)) })
 	c := newComposer(&q, now.In(zone))
 	c.addAll(pinned, q.Tokens/2) // they must leave room for the answer

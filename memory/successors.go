@@ -9,8 +9,14 @@ import (
 	"github.com/vectord/vectord/internal/backend"
 )
 
-// replacedMax is how many replaced facts a context follows to their successors.
-const replacedMax = 5
+// This file keeps a context from telling only what is no longer true.
+
+const (
+	replacedMax = 5 // how many replaced facts a context follows to their successors
+	// A context follows statementsMax statements, of up to statementBytesMax each, to updatesMax later
+	// ones. These need updateMeaningMin; other remarks of the same person reach about 0.4.
+	statementsMax, statementBytesMax, updatesMax, updateMeaningMin = 2, 300, 2, 0.45
+)
 
 // withSuccessors adds the facts that have replaced facts that fit the question, with their scores.
 // "Ada has moved to Oslo" may fit "Where do I live?" far worse than "Ada lives in Berlin" did. It
@@ -81,4 +87,43 @@ func withoutOverridden(hits []candidate) []candidate {
 		}
 	}
 	return slices.DeleteFunc(hits, func(h candidate) bool { return dropped[h.memory] })
+}
+
+// withUpdates adds later statements that resemble the best ones, with their scores. Without a
+// language model nothing is superseded, and "I gave up on Vim" fits "My editor is Vim" far better
+// than "Which editor do I use?". The hits are sorted, the best first.
+func withUpdates(ctx context.Context, allowed backend.Memories, collection string, q *api.RecallQuery, hits []candidate) ([]candidate, error) {
+	isStatement := func(m *api.Memory) bool {
+		return m != nil && m.Role != api.RoleAssistant && len(m.Text) <= statementBytesMax && !isQuestion(m.Text)
+	}
+	scope, allUsers, visible := visibleTo(q)
+	filter := &api.Filter{Must: []api.Condition{visible}}
+	for _, old := range slices.Clone(hits[:min(len(hits), statementsMax)]) {
+		if !isStatement(old.memory) {
+			continue
+		}
+		found, err := allowed.SearchMemories(ctx, collection, api.MemoryQuery{Text: old.text, Scope: scope, AllUsers: allUsers, AsOf: q.AsOf,
+			Filter: filter, Limit: hitsMin, Select: api.Selection{Payload: true}})
+		if err != nil {
+			return nil, err
+		}
+		updates := slices.DeleteFunc(backend.DecodeHits(found, ""), func(h api.MemoryHit) bool {
+			return !isStatement(&h.Memory) || h.Created <= old.memory.Created || h.Parts.Meaning < updateMeaningMin ||
+				slices.Contains(h.Sources, *old.memory.ID) || isStoodFor(*h.ID, hits) || api.SameText(h.Text, q.Text)
+		})
+		for _, h := range updates[:min(len(updates), updatesMax)] {
+			at := slices.IndexFunc(hits, func(c candidate) bool { return c.memory != nil && *c.memory.ID == *h.ID })
+			if at < 0 {
+				at, hits = len(hits), append(hits, candidate{text: h.Text, memory: &h.Memory})
+			}
+			hits[at].score = max(hits[at].score, old.score)
+		}
+	}
+	slices.SortStableFunc(hits, func(a, b candidate) int { return cmp.Compare(b.score, a.score) })
+	return hits, nil
+}
+
+// isStoodFor reports whether a message is the source of one of the hits.
+func isStoodFor(message api.PointID, hits []candidate) bool {
+	return slices.ContainsFunc(hits, func(h candidate) bool { return h.memory != nil && slices.Contains(h.memory.Sources, message) })
 }
