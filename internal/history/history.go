@@ -12,6 +12,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -39,6 +40,9 @@ func Read(items []json.RawMessage, timeZone string) (messages []api.Message, err
 			return nil, api.Errorf(api.KindUnprocessable,
 				`messages[%d]: its form is unknown, expected one such as {"role": "user", "content": "…"}`, i)
 		}
+		if m.Role == api.RoleAssistant {
+			m.Content = thinking.ReplaceAllString(m.Content, "")
+		}
 		if m.Content = strings.TrimSpace(m.Content); m.Content != "" {
 			m.Item = hashOf(item)
 			messages = append(messages, m)
@@ -46,6 +50,9 @@ func Read(items []json.RawMessage, timeZone string) (messages []api.Message, err
 	}
 	return messages, nil
 }
+
+// thinking matches the reasoning with which open models begin a reply.
+var thinking = regexp.MustCompile(`(?s)^\s*<think>.*?</think>`)
 
 // hashOf returns api.Message.Item.
 func hashOf(item any) string {
@@ -109,7 +116,8 @@ func isSilent(speaker string, item object) bool {
 
 // isSilentPart reports whether the text in a part of this type is known to be nobody's words.
 func isSilentPart(kind string) bool {
-	return slices.ContainsFunc([]string{"reasoning", "thinking", "summary", "tool", "document", "file", "text-plain", "source", "citation"},
+	return slices.ContainsFunc([]string{"reasoning", "thinking", "summary", "tool", "document", "file", "text-plain", "source", "citation",
+		"prompt", "compaction"},
 		func(word string) bool { return strings.Contains(kind, word) })
 }
 
@@ -164,6 +172,9 @@ func textsOf(content any) (texts []string, known bool) {
 		part, _ := item.(object)
 		switch kind := cmp.Or(textOf(part["type"]), textOf(part["part_kind"])); {
 		case part == nil:
+			if _, isList := item.([]any); isList {
+				return nil, false
+			}
 			texts = append(texts, textOf(item))
 		case part["thought"] == true:
 		case kind == "tool-return":
@@ -179,7 +190,9 @@ func textsOf(content any) (texts []string, known bool) {
 				return nil, false
 			}
 			texts = append(texts, text)
-		case textOf(part["text"]) != "" && !isSilentPart(kind):
+		case strings.HasSuffix(kind, "audio"):
+			texts = append(texts, textOf(part["transcript"]))
+		case cmp.Or(textOf(part["text"]), textOf(part["content"])) != "" && !isSilentPart(kind):
 			return nil, false
 		}
 	}

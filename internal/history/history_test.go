@@ -58,6 +58,8 @@ func TestForms(t *testing.T) {
 	f(`{"role":"user","content":"Hi","created_at":"2026-03-02 10:00:00.5"}`, "user  Hi 2026-03-02T01:00:00.5Z")
 	f(`{"role":"user","content":"Hi","created_at":"2026-03-02T10:00:00Z"}`, "user  Hi 2026-03-02T10:00:00Z")
 	f(`{"role":"assistant","content":[{"type":"reasoning_text","text":"Hm"},{"type":"hologram"}]}`, "")
+	f(`{"role":"user","content":[{"type":"input_audio","transcript":"Hi"}]}`, "user  Hi 1970-01-01T00:00:00Z")
+	f(`{"role":"assistant","content":"<think>Hm.\n</think>\nHi"}`, "assistant  Hi 1970-01-01T00:00:00Z")
 	f(`{"role":"assistant","tool_calls":[]}`, "")
 	f(`["human","Hi"]`, "user  Hi 1970-01-01T00:00:00Z")
 	f(`{"type":"web_search_call"}`, "")
@@ -65,6 +67,7 @@ func TestForms(t *testing.T) {
 		`{"role":"user","content":{"text":"Hi"}}`, `{"role":"user","parts":[{"type":"text","content":"Hi"}]}`,
 		`{"role":"user","content":[{"type":"text","text":{"value":"Hi"}}]}`, `{"role":"user","content":[{"content":"Hi"}]}`,
 		`{"role":"user","content":[{"type":"txt","text":"Hi"}]}`, `{"role":"user","content":"","text":"Hi"}`,
+		`{"role":"user","content":[{"type":"note","content":"Hi"}]}`, `{"role":"user","content":[["Hi"]]}`,
 		`{"role":"user","content":7}`, `{"role":"user","content":{"type":"text","text":"Hi"}}`, `{"role":"user","content":"Hi","created_at":"noon"}`} {
 		f(unknown, "unprocessable")
 	}
