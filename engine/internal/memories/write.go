@@ -213,6 +213,9 @@ func (w *Write) inherit(ctx context.Context) error {
 				m.Scope = old.Scope
 			}
 			m.Kind = cmp.Or(m.Kind, old.Kind)
+			if m.Kind == api.MemoryMessage && m.Role == "" {
+				m.Role, m.Speaker = old.Role, cmp.Or(m.Speaker, old.Speaker)
+			}
 			m.Importance = cmp.Or(m.Importance, old.Importance)
 			if m.Metadata == nil {
 				m.Metadata = old.Metadata
@@ -597,6 +600,7 @@ func (w *Write) load(ctx context.Context, ids ...api.PointID) error {
 		s := &storedMemory{expires: record.Expires, expired: record.Expires, Memory: memoryOf(p.Payload)}
 		if of, err := api.ParseMemory(p.Payload); err == nil {
 			s.Kind, s.Metadata, s.Supersedes, s.SupersededBy = of.Kind, of.Metadata, of.Supersedes, of.SupersededBy
+			s.Role, s.Speaker = of.Role, of.Speaker
 		}
 		w.stored[p.ID] = s
 		return err
