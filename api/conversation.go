@@ -21,6 +21,13 @@ const (
 	MaxRecallTokens     = 32_000
 )
 
+// AnyProjectPrefix begins every ProjectPrefix.
+const AnyProjectPrefix = "[project "
+
+// ProjectPrefix begins the names of a project's documents in DefaultDocumentCollection, because
+// each project has a README.md. A project is the agent in the scope of a coding assistant.
+func ProjectPrefix(project string) string { return AnyProjectPrefix + project + "] " }
+
 // The roles of messages.
 const (
 	RoleUser      = "user"

@@ -1,7 +1,6 @@
 package memory
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -26,6 +25,8 @@ const (
 	// and only if the memory scores higher for meaning and words than unrelated ones do.
 	replaceableMax      = 3
 	replaceableScoreMin = 0.1
+	// invented is the llm.Fact.Replaces of a fact that shares no word with the messages.
+	invented = -2
 )
 
 // findFacts returns the memories that the messages of a job teach.
@@ -60,6 +61,11 @@ func (m *Manager) findFacts(ctx context.Context, j *job, messages []api.Memory) 
 			case !ok || slices.ContainsFunc(facts, same):
 			case at >= 0:
 				overtake(facts, &known[at], &fact)
+				if isNews, err := m.renew(ctx, j, &fact, &known[at]); err != nil {
+					return nil, err
+				} else if isNews && found[i].Replaces != invented {
+					facts = append(facts, fact)
+				}
 			case !isCopy(fact.Text, &excerpt):
 				if at := found[i].Replaces; at >= 0 && overtake(facts, &known[at], &fact) {
 					if err := m.replace(ctx, j, &fact, &known[at], known); err != nil {
@@ -137,12 +143,17 @@ func (m *Manager) known(ctx context.Context, j *job, messages []api.Memory) ([]a
 			}
 		}
 	}
-	all := slices.Clone(known)
-	known = slices.DeleteFunc(known, func(old api.Memory) bool {
-		return slices.ContainsFunc(all, func(fact api.Memory) bool { return overrides(&fact, &old) })
-	})
+	if j.Owner.AgentID != "" {
+		facts, err := overriders(ctx, m, j.Collection, api.MemoryList{Scope: j.Owner}, known)
+		if err != nil {
+			return nil, err
+		}
+		for i := range known {
+			known[i] = *cmp.Or(facts[*known[i].ID], &known[i])
+		}
+	}
 	slices.SortFunc(known, func(a, b api.Memory) int { return cmp.Or(a.Created.Compare(b.Created), a.ID.Compare(*b.ID)) })
-	return known, nil
+	return slices.CompactFunc(known, func(a, b api.Memory) bool { return *a.ID == *b.ID }), nil
 }
 
 func (m *Manager) search(ctx context.Context, j *job, text string, filter *api.Filter, limit int) ([]api.MemoryHit, error) {
@@ -174,7 +185,7 @@ func checked(f *llm.Fact, j *job, messages []api.Memory) (fact api.Memory, ok bo
 		sources = []int{slices.Index(shared, best)}
 	}
 	if best == 0 {
-		f.Replaces = -1 // a translation may be right, but an invention must not cost a memory
+		f.Replaces = invented // a translation may be right, but an invention must not cost a memory
 	}
 	fact = api.Memory{Text: f.Text, Kind: f.Kind, Scope: j.Owner, Author: j.Author}
 	for _, i := range sources {
@@ -236,17 +247,12 @@ func (m *Manager) replace(ctx context.Context, j *job, fact, old *api.Memory, kn
 	return err
 }
 
-// override is the metadata of an agent's fact that contradicts a memory of the user. A successor
-// would belong to the user, and so tell all other agents what this one has heard. Instead the fact
-// hides that memory from those who see both.
-type override struct {
-	Overrides *api.PointID `json:"overrides"`
-}
-
-func overrides(fact, old *api.Memory) bool {
-	if fact.Scope.UserID != old.Scope.UserID || !bytes.Contains(fact.Metadata, []byte(`"overrides"`)) {
-		return false
+// renew handles a fact that repeats a memory of the user. That is news if an agent has heard
+// otherwise in between. Then a new version of the memory ends the override.
+func (m *Manager) renew(ctx context.Context, j *job, fact, old *api.Memory) (isNews bool, err error) {
+	found, err := overriders(ctx, m, j.Collection, api.MemoryList{Scope: api.MemoryScope{UserID: old.Scope.UserID}}, []api.Memory{*old})
+	if fact.Scope.AgentID == "" {
+		fact.Supersedes, fact.Scope = old.ID, old.Scope
 	}
-	var o override
-	return json.Unmarshal(fact.Metadata, &o) == nil && o.Overrides != nil && *o.Overrides == *old.ID
+	return found[*old.ID] != nil && found[*old.ID].Created < fact.Created, err
 }

@@ -3,16 +3,25 @@ package memory
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"math"
+	"slices"
 	"sync"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
 const userPath = "payload.scope.user_id"
 
+// tombstonesMax is how many ids of deleted messages a stored message keeps. Older ones are known by
+// the messages that followed them.
+const tombstonesMax = 100
+
 // ForgetMemories implements backend.Memories. Afterwards, no task stores a fact from the deleted
-// messages. If it deletes all messages of a scope, it also deletes their tasks and their facts.
+// messages. If it deletes all messages of a scope, it also deletes their tasks. Without a kind and
+// a filter, it also deletes their facts.
 func (m *Manager) ForgetMemories(ctx context.Context, collection string, s api.MemorySelector) (deleted int, err error) {
 	if err := s.Check(); err != nil {
 		return 0, err
@@ -27,8 +36,11 @@ func (m *Manager) ForgetMemories(ctx context.Context, collection string, s api.M
 		return 0, err
 	}
 	defer m.forgetting.Release(1)
-	if s.IDs == nil && s.Filter.Empty() && s.Kind == "" && (s.Scope.SessionID != "" || s.Scope.RunID != "") {
-		if deleted, err = m.forgetFacts(reqctx.Composing(ctx), collection, s); err != nil {
+	switch {
+	case len(s.IDs) > 0 && s.Filter.Empty() && (s.Kind == "" || s.Kind == api.MemoryMessage):
+		return m.forgetByID(ctx, collection, s)
+	case s.IDs == nil && s.Filter.Empty() && s.Kind == "" && (s.Scope.SessionID != "" || s.Scope.RunID != ""):
+		if deleted, err = m.forgetFactsOfScope(ctx, collection, &s); err != nil {
 			return deleted, err
 		}
 	}
@@ -36,27 +48,141 @@ func (m *Manager) ForgetMemories(ctx context.Context, collection string, s api.M
 	return deleted + n, err
 }
 
-// forgetFacts deletes the facts from the messages of a session or a run. They belong only to the
-// user, so its scope does not select them.
-func (m *Manager) forgetFacts(ctx context.Context, collection string, s api.MemorySelector) (deleted int, err error) {
-	list := api.MemoryList{Scope: s.Scope, AllUsers: s.AllUsers, Kind: api.MemoryMessage, IncludeSuperseded: new(true), Limit: api.MaxMemories}
-	s.Scope.SessionID, s.Scope.RunID = "", ""
-	for {
-		page, err := m.ListMemories(ctx, collection, list)
-		if err != nil || len(page.Memories) == 0 {
-			return deleted, err
+// forgetByID deletes the messages last, so that another attempt finds their facts.
+func (m *Manager) forgetByID(ctx context.Context, collection string, s api.MemorySelector) (deleted int, err error) {
+	messages, err := m.storedMessages(ctx, collection, s.IDs, s.Scope)
+	if err != nil || len(messages) == 0 {
+		return m.Engine.ForgetMemories(ctx, collection, s) // it reports a missing collection
+	}
+	// Two deletions must not leave their tombstones with each other's messages.
+	unlock, err := m.owners.lock(ctx, "tombstones of "+m.ResolveAlias(collection))
+	if err != nil {
+		return 0, err
+	}
+	defer unlock()
+	if messages, err = m.storedMessages(ctx, collection, idsOf(messages), s.Scope); err != nil {
+		return 0, err
+	}
+	for _, ofScope := range byScope(messages) {
+		if s.Kind == "" {
+			n, err := m.forgetFacts(ctx, collection, ofScope, s.IncludePinned)
+			if deleted += n; err != nil {
+				return deleted, err
+			}
 		}
-		var ids []api.Scalar
-		for i := range page.Memories {
-			ids = append(ids, api.Scalar{Kind: api.ScalarString, String: page.Memories[i].ID.String()})
-		}
-		s.Filter = &api.Filter{Must: []api.Condition{{Field: &api.FieldCondition{Key: "sources", Match: &api.Match{Any: &ids}}}}}
-		n, err := m.Engine.ForgetMemories(ctx, collection, s)
-		deleted, list.After = deleted+n, page.Next
-		if err != nil || page.Next == "" {
+		if err := m.leaveTombstones(ctx, collection, ofScope); err != nil {
 			return deleted, err
 		}
 	}
+	n, err := m.Engine.ForgetMemories(ctx, collection, s)
+	return deleted + n, err
+}
+
+// storedMessages returns the messages among some ids that have all parts of a scope.
+func (m *Manager) storedMessages(ctx context.Context, collection string, ids []api.PointID, scope api.MemoryScope) (messages []api.Memory, err error) {
+	selected := api.Selection{Payload: true, Include: []string{"kind", "scope", "created_at", "metadata"}}
+	for some := range slices.Chunk(ids, api.MaxMemories) {
+		records, err := m.Retrieve(ctx, collection, api.RetrieveRequest{IDs: some, Select: selected})
+		if err != nil {
+			return nil, err
+		}
+		for _, one := range backend.DecodeMemories(records) {
+			s := one.Scope
+			within := api.MemoryScope{UserID: cmp.Or(scope.UserID, s.UserID), AgentID: cmp.Or(scope.AgentID, s.AgentID),
+				SessionID: cmp.Or(scope.SessionID, s.SessionID), RunID: cmp.Or(scope.RunID, s.RunID)}
+			if one.Kind == api.MemoryMessage && within == s {
+				messages = append(messages, one)
+			}
+		}
+	}
+	return messages, nil
+}
+
+// byScope returns the messages of each scope, the oldest first.
+func byScope(messages []api.Memory) map[api.MemoryScope][]api.Memory {
+	slices.SortFunc(messages, func(a, b api.Memory) int { return a.Created.Compare(b.Created) })
+	groups := map[api.MemoryScope][]api.Memory{}
+	for _, one := range messages {
+		groups[one.Scope] = append(groups[one.Scope], one)
+	}
+	return groups
+}
+
+// leaveTombstones adds the ids of one scope's messages to a message that stays, so that a history
+// that still has them does not bring them back. It takes the message before them if there is one,
+// because the history has that too. So the ids vanish with the scope's last message.
+func (m *Manager) leaveTombstones(ctx context.Context, collection string, messages []api.Memory) error {
+	newest, ids := &messages[len(messages)-1], idsOf(messages)
+	stays := api.Condition{Filter: &api.Filter{MustNot: []api.Condition{{HasID: &ids}}}}
+	holder, err := m.lastMessages(ctx, collection, newest.Scope, newest.Created, 1, stays)
+	if err == nil && len(holder) == 0 {
+		holder, err = m.lastMessages(ctx, collection, newest.Scope, math.MaxInt64, 1, stays)
+	}
+	if err != nil || len(holder) == 0 {
+		return err
+	}
+	all := originOf(&holder[0]).Deleted
+	for i := range messages {
+		all = append(all, originOf(&messages[i]).Deleted...)
+	}
+	all = append(all, ids...)
+	payload, _ := json.Marshal(origin{Deleted: all[max(0, len(all)-tombstonesMax):]}) // ids have a JSON form
+	_, err = m.Write(reqctx.Composing(ctx), collection, []api.Operation{{Kind: api.OpSetPayload, Key: "metadata", Payload: payload,
+		Filter: &api.Filter{Must: []api.Condition{{HasID: new(idsOf(holder))}}}}}, api.WriteOptions{})
+	return err
+}
+
+// forgetFactsOfScope deletes the facts from the messages of a session or a run. They belong only
+// to the user, so its scope does not select them.
+func (m *Manager) forgetFactsOfScope(ctx context.Context, collection string, s *api.MemorySelector) (deleted int, err error) {
+	list := api.MemoryList{Scope: s.Scope, AllUsers: s.AllUsers, Kind: api.MemoryMessage, IncludeSuperseded: new(true), Limit: api.MaxMemories,
+		Select: api.Selection{Payload: true, Include: []string{"scope"}}}
+	for {
+		page, err := m.ListMemories(reqctx.Composing(ctx), collection, list)
+		if err != nil {
+			return deleted, err
+		}
+		for _, ofScope := range byScope(backend.DecodeMemories(page.Memories)) {
+			n, err := m.forgetFacts(ctx, collection, ofScope, s.IncludePinned)
+			if deleted += n; err != nil {
+				return deleted, err
+			}
+		}
+		if list.After = page.Next; page.Next == "" {
+			return deleted, nil
+		}
+	}
+}
+
+// forgetFacts deletes the facts that came from one scope's messages.
+func (m *Manager) forgetFacts(ctx context.Context, collection string, messages []api.Memory, pinnedToo bool) (deleted int, err error) {
+	scope := api.MemoryScope{UserID: messages[0].Scope.UserID, AgentID: messages[0].Scope.AgentID}
+	return m.Engine.ForgetMemories(reqctx.Composing(ctx), collection, api.MemorySelector{Scope: scope, IncludePinned: pinnedToo,
+		Filter: &api.Filter{Must: []api.Condition{namesAny("sources", idsOf(messages))}}})
+}
+
+// forgetCorrected deletes the facts from the messages that a write has superseded.
+func (m *Manager) forgetCorrected(ctx context.Context, collection string, results []api.MemoryResult) error {
+	var ids []api.PointID
+	for _, r := range results {
+		if r.Superseded != nil {
+			ids = append(ids, *r.Superseded)
+		}
+	}
+	messages, err := m.storedMessages(ctx, collection, ids, api.MemoryScope{})
+	if err != nil || len(messages) == 0 {
+		return err
+	}
+	if err := m.forgetting.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer m.forgetting.Release(1)
+	for _, ofScope := range byScope(messages) {
+		if _, err := m.forgetFacts(ctx, collection, ofScope, false); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (m *Manager) forgetTasks(ctx context.Context, collection string, s *api.MemorySelector) error {

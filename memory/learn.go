@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -208,11 +209,11 @@ func (m *Manager) learn(ctx context.Context, task *api.Task) error {
 	return nil
 }
 
-// messagesOf returns the messages of a job that still exist, in order.
+// messagesOf returns the messages of a job that were neither deleted nor corrected, in order.
 func (m *Manager) messagesOf(ctx context.Context, j *job) (messages []api.Memory, err error) {
 	if !m.CollectionExists(j.Collection) {
 		return nil, nil
 	}
 	records, err := m.Retrieve(ctx, j.Collection, api.RetrieveRequest{IDs: j.Messages, Select: api.Selection{Payload: true}})
-	return backend.DecodeMemories(records), err
+	return slices.DeleteFunc(backend.DecodeMemories(records), func(m api.Memory) bool { return m.SupersededBy != nil }), err
 }

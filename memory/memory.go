@@ -13,6 +13,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strconv"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -28,6 +29,7 @@ type Engine interface {
 	backend.Collections
 	backend.Memories
 	Retrieve(ctx context.Context, collection string, r api.RetrieveRequest) ([]api.Record, error)
+	Write(ctx context.Context, collection string, ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error)
 	SearchDocuments(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error)
 }
 
@@ -103,9 +105,13 @@ func (m *Manager) EnsureCollection(ctx context.Context, name string) error {
 }
 
 // StoreMemories implements backend.Memories. Texts create the default collection, as in Remember.
+// The correction of a message deletes its facts.
 func (m *Manager) StoreMemories(ctx context.Context, collection string, memories []api.Memory, dedup *api.MemoryDedup,
 	o api.WriteOptions) ([]api.MemoryResult, error) {
 	results, err := m.Engine.StoreMemories(ctx, collection, memories, dedup, o)
+	if err == nil {
+		return results, m.forgetCorrected(ctx, collection, results)
+	}
 	needsOwnCollection := func(one api.Memory) bool {
 		return one.Vector != nil || one.Model != "" || one.Using != "" || one.Check() != nil
 	}
@@ -145,6 +151,25 @@ func noOther(key, value string) api.Condition {
 	return api.Condition{Filter: &api.Filter{Should: []api.Condition{{IsEmpty: key}, exactly(key, value)}}}
 }
 
+// namesAny returns the condition that a key has one of some ids. There must be at least one.
+func namesAny(key string, ids []api.PointID) api.Condition {
+	var numbers, texts []api.Scalar
+	for _, id := range ids {
+		if n, err := strconv.ParseInt(id.String(), 10, 64); err == nil {
+			numbers = append(numbers, api.Scalar{Kind: api.ScalarInt, Int: n})
+		} else {
+			texts = append(texts, api.Scalar{Kind: api.ScalarString, String: id.String()})
+		}
+	}
+	either := &api.Filter{}
+	for _, values := range [][]api.Scalar{numbers, texts} {
+		if len(values) > 0 {
+			either.Should = append(either.Should, api.Condition{Field: &api.FieldCondition{Key: key, Match: &api.Match{Any: &values}}})
+		}
+	}
+	return api.Condition{Filter: either}
+}
+
 var isMessage = equals("kind", string(api.MemoryMessage))
 
 // strictModeOf returns the limits that are in effect for a collection.
@@ -157,8 +182,9 @@ func strictModeOf(info *api.CollectionInfo) *api.StrictMode {
 
 // lastMessages returns the messages of exactly this scope from before a time, the newest first. It
 // includes those that have been corrected.
-func (m *Manager) lastMessages(ctx context.Context, collection string, scope api.MemoryScope, before api.Datetime, limit int) ([]api.Memory, error) {
-	filter := &api.Filter{}
+func (m *Manager) lastMessages(ctx context.Context, collection string, scope api.MemoryScope, before api.Datetime, limit int,
+	conditions ...api.Condition) ([]api.Memory, error) {
+	filter := &api.Filter{Must: conditions}
 	for _, key := range scope.Keys() {
 		filter.Must = append(filter.Must, exactly(key.Path, key.Value))
 	}

@@ -170,6 +170,12 @@ func TestRequests(t *testing.T) {
 	f("a A | C d D | a A b B c C d D", "a A C d D b B c") // a request was lost
 	f("rome OK oslo OK | oslo OK rome OK x X", "rome OK oslo OK rome OK x X")
 	f("go OK x X | x X go OK | go OK go OK | go OK y Y", "go OK x X go OK go OK y Y")
+	f("a A s S | -s -S a A s S b B | a A s S b B c", "a A b B c") // the last turn stays deleted
+	f("a A | -A a A b B", "a b B")
+	f("a A s S | -s -S | s S", "a A s S") // unless it is said again
+	f("a A s S t T | -t -T | -s -S | s S t T b B", "a A b B")
+	f("pill A B | + pill C D | pill E F | pill G", "pill A B pill C D pill E F pill G") // turns with tools
+	f("t A B | t A | + t A B C | t A B C D | t", "t A B C D")                           // an agent's run
 }
 
 func TestLateRequestsWithTimes(t *testing.T) {
@@ -184,6 +190,16 @@ func TestLateRequestsWithTimes(t *testing.T) {
 		send(8-size, 8)
 		f.want(api.MemoryMessage, "a A b B c C d D e E")
 	}
+}
+
+func TestRetryOfAnOldTurn(t *testing.T) {
+	f := start(t, nil)
+	for _, date := range []string{"2020-01-01", "2020-01-01", "2020-01-02", "2020-01-02"} {
+		turn := chat("pill", "OK")
+		turn[0].Created = day(date)
+		f.remember(api.Conversation{Scope: ada, Messages: turn})
+	}
+	f.want(api.MemoryMessage, "pill OK pill OK")
 }
 
 func TestCorrectedMessageIsKnown(t *testing.T) {
@@ -213,25 +229,31 @@ func TestWaysOfSending(t *testing.T) {
 		}
 		for turn := range 8 {
 			now += day("1970-01-01T00:02:00Z")
-			texts := []string{fmt.Sprint("q", turn), fmt.Sprint("r", turn)}
-			if way == "prompt first" {
-				send(chat(texts[0]))
+			messages := chat(fmt.Sprint("q", turn), fmt.Sprint("r", turn))
+			if random.IntN(3) == 0 {
+				messages = append(messages, api.Message{Role: api.RoleAssistant, Content: fmt.Sprint("s", turn)})
 			}
-			for _, message := range chat(texts...) {
+			for i, message := range messages {
+				if way == "prompt first" && i == 0 && round%2 == 0 {
+					send(messages[:1])
+				}
 				if timed == message.Role || timed == "both" {
 					message.Created = now + 10
+				}
+				if way == "prompt first" && i == 0 && round%2 == 1 {
+					send([]api.Message{message})
 				}
 				history, want = append(history, message), append(want, message.Content)
 				if way == "single" {
 					send(history[len(history)-1:])
 				}
 			}
-			if size := map[string]int{"history": 99, "prompt first": 99, "window": 3 + round%4, "turn": 2}[way]; size > 0 {
+			if size := map[string]int{"history": 99, "prompt first": 99, "window": 4 + round%4, "turn": len(messages)}[way]; size > 0 {
 				send(history[max(0, len(history)-size):])
 			}
 			if turn == 4 && way != "single" && way != "turn" {
-				from := random.IntN(6)
-				to := from + 1 + random.IntN(3)
+				from := random.IntN(len(want))
+				to := min(from+1+random.IntN(3), len(want))
 				_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: idsOf(f.list(api.MemoryMessage)[from:to])})
 				testutil.Must(t, err)
 				want = slices.Delete(want, from, to)
@@ -259,6 +281,10 @@ func TestSameTextInAnotherItem(t *testing.T) {
 		f.remember(api.Conversation{Scope: ada, Messages: []api.Message{{Role: api.RoleUser, Content: "go", Item: item}}})
 	}
 	f.want(api.MemoryMessage, "go go")
+	for _, item := range []string{"3", "3", "4"} {
+		f.remember(api.Conversation{Scope: ada, Messages: []api.Message{{Role: api.RoleUser, Content: "add"}, {Role: api.RoleAssistant, Content: "OK", Item: item}}})
+	}
+	f.want(api.MemoryMessage, "go go add OK add OK")
 }
 
 // TestRandomHistories sends each of many histories with few different texts in one of several ways.
@@ -337,7 +363,7 @@ func TestFactsStayWithTheirAgent(t *testing.T) {
 			t.Errorf("%s gets %q, want %q", scope.AgentID, got, want)
 		}
 	}
-	f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: ada})
+	f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: ada, ID: new(api.NumberID(1))})
 	for _, place := range []string{"in a clinic.", "in another clinic."} {
 		f.learn(api.Conversation{Scope: therapy, Messages: chat(place)})
 		want(therapy, "Ada lives "+place)
@@ -346,6 +372,46 @@ func TestFactsStayWithTheirAgent(t *testing.T) {
 	_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{Scope: therapy})
 	testutil.Must(t, err)
 	want(ada, "Ada lives in Berlin.")
+
+	f.learn(api.Conversation{Scope: therapy, Messages: chat("in a clinic.")})
+	f.learn(api.Conversation{Scope: ada, Messages: chat("in Berlin.")})
+	if got := f.facts(therapy, "Where does Ada live?"); !strings.Contains(got, "Berlin") {
+		t.Errorf("after her return: %s", got)
+	}
+}
+
+func TestOverrideAmongManyFacts(t *testing.T) {
+	f, shop := start(t, nil), api.MemoryScope{UserID: "ada", AgentID: "shop"}
+	f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: ada, ID: new(api.NumberID(1))},
+		api.Memory{Text: "Oslo.", Scope: shop, Metadata: []byte(`{"overrides":1}`)})
+	for i := range 60 {
+		f.store(api.Memory{Text: fmt.Sprint("Ada has read book ", i), Scope: ada})
+	}
+	if got := f.facts(shop, "Where does Ada live?"); strings.Contains(got, "Berlin") || !strings.Contains(got, "Oslo") {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestFactsGoWithTheirMessage(t *testing.T) {
+	f, scope := start(t, parrot), api.MemoryScope{UserID: "ada", SessionID: "s"}
+	said := func(text string) []api.PointID {
+		return f.learn(api.Conversation{Scope: scope, Messages: []api.Message{{Role: api.RoleUser, Name: "Ada", Content: text}}}).Messages
+	}
+	forget := func(s api.MemorySelector, want int) {
+		t.Helper()
+		if n, err := f.ForgetMemories(t.Context(), "c", s); n != want || err != nil {
+			t.Errorf("%+v: deleted %d, %v", s, n, err)
+		}
+	}
+	pin := said("pin")
+	forget(api.MemorySelector{IDs: pin, Scope: api.MemoryScope{UserID: "bob"}}, 0)
+	forget(api.MemorySelector{IDs: pin, Scope: scope}, 2)
+	forget(api.MemorySelector{IDs: said("old"), Kind: api.MemoryMessage}, 1)
+	f.store(api.Memory{Text: "walnuts", Supersedes: &said("peanuts")[0]})
+	f.want("", "Fact: old")
+	if got := f.list(api.MemoryMessage); len(got) != 1 || got[0].Role != api.RoleUser || got[0].Speaker != "Ada" {
+		t.Errorf("got %+v", got)
+	}
 }
 
 func TestNewestOfEqualStatements(t *testing.T) {

@@ -43,7 +43,9 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 			return api.Recalled{}, err
 		}
 	}
-	hits = withoutOverridden(hits)
+	if hits, err = withOverriders(reqctx.Composing(ctx), allowed, collection, &q, hits); err != nil {
+		return api.Recalled{}, err
+	}
 	if q.Documents != "" && hasWord(q.Text) {
 		passages, err := m.Passages(ctx, q.Documents, q.Scope.AgentID, api.DocumentQuery{Text: q.Text, Limit: min(limit, m.hitsMaxOf(q.Documents))})
 		if err != nil {

@@ -3,15 +3,12 @@ package memory
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
-	"fmt"
+	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/backend"
 )
 
 // This file decides which messages of a request are new.
@@ -23,12 +20,13 @@ import (
 // its text and that time instead.
 //
 // A message is known if its id is stored, or if the next message was stored after its text: then it
-// is the first of a window, or it has been deleted. But people also say things again, which only a
-// whole history can count. So known messages are new after all in two cases:
+// is the first of a window, or it has been deleted. Messages that were deleted by their ids are
+// also known by their tombstones. But people also say things again, which only a whole history can
+// count. So known messages are new after all in two cases:
 //
 //  1. They follow the scope's last stored message in the request.
 //  2. The request is a single turn without that message. The exception is a scope that gets
-//     histories, where the turn may be a beginning that arrives late.
+//     histories, where a turn that is known as a whole may be a beginning that arrives late.
 //
 // Where that leaves a doubt, a message is rather stored twice than lost.
 
@@ -50,6 +48,8 @@ const (
 type origin struct {
 	Item  string `json:"item,omitempty"`  // see api.Message
 	After string `json:"after,omitempty"` // the digest of the message before it in its request
+	// Deleted has the tombstones of other messages; see leaveTombstones.
+	Deleted []api.PointID `json:"deleted,omitempty"`
 }
 
 func originOf(m *api.Memory) (o origin) {
@@ -64,6 +64,8 @@ type request struct {
 	ids        []api.PointID
 	stored     []*api.Memory // for each message, or nil; only with its time and its metadata
 	tail       []api.Memory  // the scope's last messages, the newest first
+	deleted    []bool        // for each message
+	tombstones map[api.PointID]bool
 }
 
 // newMessages returns the messages of a conversation that are not stored yet.
@@ -76,7 +78,7 @@ func (m *Manager) newMessages(ctx context.Context, collection string, c *api.Con
 	if err != nil {
 		return nil, err
 	}
-	times, taken := r.times(), map[api.PointID]bool{}
+	times, taken := r.times(), maps.Clone(r.tombstones)
 	for _, id := range r.ids {
 		taken[id] = true
 	}
@@ -96,7 +98,7 @@ func (m *Manager) newMessages(ctx context.Context, collection string, c *api.Con
 		}
 		memory := api.Memory{ID: &id, Kind: api.MemoryMessage, Text: message.Content, Scope: c.Scope,
 			Role: message.Role, Speaker: message.Name, Author: author, Created: times[i]}
-		if o != (origin{}) {
+		if o.Item != "" || o.After != "" {
 			memory.Metadata, _ = json.Marshal(o) // it has only strings
 		}
 		memories = append(memories, memory)
@@ -111,7 +113,7 @@ func (m *Manager) compare(ctx context.Context, collection string, c *api.Convers
 	if err != nil {
 		return nil, err
 	}
-	r = &request{Conversation: c, collection: collection, ids: ids, stored: make([]*api.Memory, len(ids))}
+	r = &request{Conversation: c, collection: collection, ids: ids, stored: make([]*api.Memory, len(ids)), tombstones: map[api.PointID]bool{}}
 	for i, message := range c.Messages {
 		r.stored[i] = found[ids[i]]
 		if untimed := found[pairs[i]]; untimed != nil && max(untimed.Created-message.Created, message.Created-untimed.Created) <= stampedWithin {
@@ -119,23 +121,29 @@ func (m *Manager) compare(ctx context.Context, collection string, c *api.Convers
 		}
 	}
 	r.tail, err = m.lastMessages(ctx, collection, c.Scope, c.Created+orderWithin, tailMessages)
+	for i := range r.tail {
+		found[*r.tail[i].ID] = &r.tail[i]
+	}
+	for _, holder := range found {
+		for _, id := range originOf(holder).Deleted {
+			r.tombstones[id] = true
+		}
+	}
+	for i := range ids {
+		r.deleted = append(r.deleted, r.stored[i] == nil && (r.tombstones[ids[i]] || r.tombstones[pairs[i]]))
+	}
 	return r, err
 }
 
 // lookUp returns the times and the metadata of the stored messages with these ids.
 func (m *Manager) lookUp(ctx context.Context, collection string, ids []api.PointID) (map[api.PointID]*api.Memory, error) {
 	slices.SortFunc(ids, api.PointID.Compare)
+	messages, err := m.storedMessages(ctx, collection, slices.Compact(ids), api.MemoryScope{})
 	found := map[api.PointID]*api.Memory{}
-	for some := range slices.Chunk(slices.Compact(ids), api.MaxMemories) {
-		records, err := m.Retrieve(ctx, collection, api.RetrieveRequest{IDs: some, Select: api.Selection{Payload: true, Include: []string{"created_at", "metadata"}}})
-		if err != nil {
-			return nil, err
-		}
-		for _, message := range backend.DecodeMemories(records) {
-			found[*message.ID] = &message
-		}
+	for i := range messages {
+		found[*messages[i].ID] = &messages[i]
 	}
-	return found, nil
+	return found, err
 }
 
 // knownIn tells for each message of a request whether it has been stored before.
@@ -147,9 +155,13 @@ func (m *Manager) knownIn(ctx context.Context, r *request) ([]bool, error) {
 		if i >= saidAgain && r.Messages[i].Created == 0 && !r.isLate(i) {
 			known[i] = false
 		}
+		// The first message of a request has another id than in its history.
+		if saidAgain > 0 && (r.deleted[i] || i == 0 && len(known) > 1 && r.deleted[1]) {
+			known[i] = true
+		}
 	}
 	for i := 1; i < saidAgain; i++ {
-		if !known[i-1] && r.stored[i] == nil && r.precedesStored(i) {
+		if !known[i-1] && r.stored[i] == nil && !r.deleted[i] && r.precedesStored(i) {
 			if err := m.checkGap(ctx, r, known[:i+1]); err != nil {
 				return nil, err
 			}
@@ -178,7 +190,10 @@ func (m *Manager) checkGap(ctx context.Context, r *request, known []bool) error 
 	return err
 }
 
-func (r *request) isTurn() bool { return len(r.Messages) <= turnMessages }
+// isTurn reports whether the request has two messages at most, or one prompt and its replies.
+func (r *request) isTurn() bool {
+	return len(r.Messages) <= turnMessages || !slices.ContainsFunc(r.Messages[1:], func(m api.Message) bool { return m.Role == api.RoleUser })
+}
 
 // has reports whether message i has the text of a stored message.
 func (r *request) has(i int, m *api.Memory) bool {
@@ -224,11 +239,10 @@ func (r *request) overlap() (last, saidAgain int) {
 		return -1, n
 	}
 	last = r.lastStored()
-	isOtherItem := n == 1 && originOf(&r.tail[0]).Item != r.Messages[0].Item
-	switch {
-	case r.isTurn() && r.Created-r.tail[0].Created > repeatWithin, last >= 0 && isOtherItem, last < 0 && r.isTurn() && !r.getsHistories():
+	if r.isTurn() && r.isNewTurn(last) {
 		return -1, 0
-	case last < 0:
+	}
+	if last < 0 {
 		return -1, n
 	}
 	// As far as the request is a stored history from its beginning, it repeats nothing. It only has
@@ -256,87 +270,24 @@ func (r *request) lastStored() (at int) {
 	return at
 }
 
+// isNewTurn reports whether all messages of a turn are new. last is as in overlap.
+func (r *request) isNewTurn(last int) bool {
+	n := len(r.Messages)
+	isOld := cmp.Or(ownTimes(r.Messages)[n-1], r.Created)-r.tail[0].Created > repeatWithin
+	switch {
+	case last < 0:
+		return isOld || !r.getsHistories() || r.stored[n-1] == nil && !r.deleted[n-1] && n <= tailMessages
+	case last < n-1: // more than two messages are an agent's growing run
+		return isOld && n <= turnMessages
+	}
+	stored, sent := originOf(&r.tail[0]).Item, r.Messages[last].Item
+	return isOld && n <= tailMessages || stored != sent && (n == 1 || stored != "" && sent != "")
+}
+
 // getsHistories reports whether the last turn was sent together with what came before it. If the
-// scope has only one turn, a request with one message may be the beginning of that turn.
+// scope has only one turn, a shorter request may be the beginning of that turn.
 func (r *request) getsHistories() bool {
-	follows := func(i int) bool { return i < len(r.tail) && originOf(&r.tail[i]).After != "" }
-	return follows(0) && (follows(1) || len(r.tail) == turnMessages && len(r.Messages) == 1)
-}
-
-// times returns a time for each message. Among messages with their own times, a reply gets the time
-// of the message before it, and any other the time of the next.
-func (r *request) times() []api.Datetime {
-	var end api.Datetime // of the stored messages
-	if len(r.tail) > 0 {
-		end = r.tail[0].Created + 1
-	}
-	times, next := make([]api.Datetime, len(r.Messages)), max(r.Created, end)
-	for i, message := range slices.Backward(r.Messages) {
-		if i > 0 && message.Role == api.RoleAssistant {
-			message.Created = cmp.Or(message.Created, r.Messages[i-1].Created)
-		}
-		// A stored message with the same time is up to a microsecond per message ahead.
-		if next = cmp.Or(message.Created, next); next < end && end <= next+api.MaxConversationMessages {
-			next = end
-		}
-		times[i] = next + api.Datetime(i)
-	}
-	return times
-}
-
-// nextID returns the id that message i has in the whole conversation: that with the first free
-// count.
-func (m *Manager) nextID(ctx context.Context, r *request, i int, taken map[api.PointID]bool) (api.PointID, error) {
-	before := &said(r.tail)[0]
-	if i > 0 {
-		before = &r.Messages[i-1]
-	}
-	pair, ids := pairOf(r.Scope, before, &r.Messages[i]), make([]api.PointID, countsProbed)
-	for count := range ids {
-		ids[count] = hashID(pair, count)
-	}
-	found, err := m.lookUp(ctx, r.collection, slices.Clone(ids))
-	if at := slices.IndexFunc(ids, func(id api.PointID) bool { return found[id] == nil && !taken[id] }); at >= 0 {
-		return ids[at], err
-	}
-	return hashID(pair, r.tail[0].ID, int64(r.Created), i), err
-}
-
-// messageIDs returns the ids that messages have without their own times, and with them.
-func messageIDs(scope api.MemoryScope, messages []api.Message) (pairs, ids []api.PointID) {
-	counts := map[api.PointID]int{}
-	counted := func(key api.PointID) api.PointID {
-		counts[key]++
-		return hashID(key, counts[key]-1)
-	}
-	before := &api.Message{}
-	for i := range messages {
-		m := &messages[i]
-		id := counted(pairOf(scope, before, m))
-		pairs, before = append(pairs, id), m
-		if m.Created != 0 {
-			id = counted(hashID(scope, textOf(m), int64(m.Created)))
-		}
-		ids = append(ids, id)
-	}
-	return pairs, ids
-}
-
-func pairOf(scope api.MemoryScope, before, m *api.Message) api.PointID {
-	return hashID(scope, textOf(before), textOf(m))
-}
-
-func (r *request) digest(m *api.Message) string { return hashID(r.Scope, textOf(m)).String()[:8] }
-
-func textOf(m *api.Message) [3]string { return [3]string{m.Role, m.Name, strings.TrimSpace(m.Content)} }
-
-// hashID is cryptographic, so that nobody can take an id of another scope.
-func hashID(parts ...any) api.PointID {
-	h := sha256.New()
-	if err := json.NewEncoder(h).Encode(parts); err != nil {
-		panic(fmt.Sprintf("the parts of an id have no JSON form: %v", err)) // they are strings, numbers and ids
-	}
-	id := [16]byte(h.Sum(nil))
-	id[6], id[8] = id[6]&0x0f|0x80, id[8]&0x3f|0x80 // a UUID of version 8
-	return api.UUIDID(id)
+	began := slices.IndexFunc(r.tail, func(m api.Memory) bool { return originOf(&m).After == "" })
+	prompt := slices.IndexFunc(r.tail, func(m api.Memory) bool { return m.Role == api.RoleUser })
+	return began < 0 || began >= turnMessages && prompt < began || began == len(r.tail)-1 && len(r.Messages) < len(r.tail)
 }

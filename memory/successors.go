@@ -71,24 +71,6 @@ func replacedFacts(ctx context.Context, allowed backend.Memories, collection str
 	return facts[:min(len(facts), replacedMax)], err
 }
 
-// withoutOverridden drops the hits that another one overrides. That one gets their scores.
-func withoutOverridden(hits []candidate) []candidate {
-	dropped := map[*api.Memory]bool{}
-	for i := range hits {
-		for _, old := range hits {
-			if !old.memory.Pinned && overrides(hits[i].memory, old.memory) {
-				hits[i].score, dropped[old.memory] = max(hits[i].score, old.score), true
-			}
-		}
-	}
-	for old := range dropped {
-		for i := range hits {
-			hits[i].outdated = hits[i].outdated || slices.Contains(old.Sources, *hits[i].memory.ID)
-		}
-	}
-	return slices.DeleteFunc(hits, func(h candidate) bool { return dropped[h.memory] })
-}
-
 // withUpdates adds later statements that resemble the best ones, with their scores. Without a
 // language model nothing is superseded, and "I gave up on Vim" fits "My editor is Vim" far better
 // than "Which editor do I use?". The hits are sorted, the best first.

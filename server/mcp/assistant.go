@@ -186,9 +186,11 @@ func (s *Server) forget(ctx context.Context, in forgetIn) (plain, error) {
 		return "", err
 	}
 	for ids := range slices.Chunk(selector.IDs, api.MaxMemories) {
-		selector.IDs = ids
-		if _, err := s.forgetMemories(ctx, o.collection, selector); err != nil {
-			return "", err
+		for _, kind := range []api.MemoryKind{api.MemoryMessage, ""} { // so that other facts from the messages stay
+			selector.IDs, selector.Kind = ids, kind
+			if _, err := s.forgetMemories(ctx, o.collection, selector); err != nil {
+				return "", err
+			}
 		}
 	}
 	const similarTokens, similarScore = 200, 0.5

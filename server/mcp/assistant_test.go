@@ -112,12 +112,13 @@ func TestQuotes(t *testing.T) {
 	said, err := n.Memories().Remember(t.Context(), "", api.Conversation{Scope: shop,
 		Messages: []api.Message{{Role: api.RoleUser, Content: "My sugar is high."}}}, memory.Caller{})
 	testutil.Must(t, err)
-	_, err = n.Memories().StoreMemories(t.Context(), "memories", []api.Memory{{Text: "Ada has diabetes.", Scope: shop, Sources: said.Messages}}, nil, api.WriteOptions{})
+	_, err = n.Memories().StoreMemories(t.Context(), "memories", []api.Memory{{Text: "Ada has diabetes.", Scope: shop, Sources: said.Messages},
+		{Text: "Ada has seen a doctor.", Scope: shop, Sources: said.Messages}}, nil, api.WriteOptions{})
 	testutil.Must(t, err)
 	h.says("remember", `{"text":"Ada had diabetes.","replaces":"Ada has diabetes."}`, "Remembered, instead…")
-	h.says("forget", `{"text":"Ada had diabetes."}`, "Deleted: Ada had diabetes.")
+	h.says("forget", `{"text":"Ada had diabetes."}`, "Deleted: Ada had diabetes.…")
 	h.says("forget", `{"text":"Deploy on Mondays."}`, "Deleted: Deploy on Mondays.")
-	if info, err := n.Engine().CollectionInfo("memories"); info.Points != 1 {
+	if info, err := n.Engine().CollectionInfo("memories"); info.Points != 2 {
 		t.Errorf("%d memories are left, %v", info.Points, err)
 	}
 }
@@ -151,7 +152,10 @@ func TestDocuments(t *testing.T) {
 	blog.says("add_document", `{"collection":"documents","name":"rules.md","text":"No refunds."}`, "rules.md: created")
 	blog.says("search_documents", `{"text":"refunds","prefix":"rules"}`, "[rules.md:1]\nNo refunds.")
 	h.says("search_documents", `{"text":"refunds","limit":1}`, "[rules.md:1] Refunds\n# Refunds\n\nWe refund within 30 days.")
-	got, err := n.Memories().Recall(t.Context(), n.Memories(), "", api.RecallQuery{Text: "refunds", Documents: "documents",
+	testutil.Must(t, n.Engine().UpdateAliases(t.Context(), []api.AliasAction{{Create: &api.Alias{Name: "docs", Collection: "documents"}}}))
+	testutil.Must(t, n.Engine().UpdateCollection(t.Context(), "documents", api.CollectionUpdate{
+		StrictMode: []byte(`{"enabled":true,"unindexed_filtering_retrieve":false}`)}))
+	got, err := n.Memories().Recall(t.Context(), n.Memories(), "", api.RecallQuery{Text: "refunds", Documents: "docs",
 		Scope: api.MemoryScope{UserID: "ada", AgentID: "/blog"}})
 	if len(got.Documents) != 1 || got.Documents[0].Document != "rules.md" || !strings.Contains(got.Text, "No refunds.") {
 		t.Errorf("the hook gets %+v, %v", got, err)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
-	"github.com/vectord/vectord/memory"
 )
 
 const (
@@ -42,7 +41,7 @@ func (s *Server) addDocument(ctx context.Context, in addDocumentIn) (plain, erro
 		return "", err
 	}
 	if project := visitOf(ctx).setup.Project; project != NoProject {
-		document.Name = memory.DocumentName(collection, project, in.Name)
+		document.Name = s.memories.DocumentName(collection, project, in.Name)
 	}
 	if err := s.ensureCollection(ctx, collection); err != nil {
 		return "", err

@@ -1,0 +1,102 @@
+package memory
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+)
+
+// This file gives messages their times and their ids; repeats.go explains the ids.
+
+// ownTimes returns the time of each message, or 0. A reply without one has that of the message
+// before it.
+func ownTimes(messages []api.Message) []api.Datetime {
+	times := make([]api.Datetime, len(messages))
+	for i, m := range messages {
+		if times[i] = m.Created; i > 0 && m.Role == api.RoleAssistant {
+			times[i] = cmp.Or(m.Created, times[i-1])
+		}
+	}
+	return times
+}
+
+// times returns the times under which the messages are stored. One without a time gets that of the
+// next, or else the request's.
+func (r *request) times() []api.Datetime {
+	var end api.Datetime // of the stored messages
+	if len(r.tail) > 0 {
+		end = r.tail[0].Created + 1
+	}
+	times, next := ownTimes(r.Messages), max(r.Created, end)
+	for i, own := range slices.Backward(times) {
+		// A stored message with the same time is up to a microsecond per message ahead.
+		if next = cmp.Or(own, next); next < end && end <= next+api.MaxConversationMessages {
+			next = end
+		}
+		times[i] = next + api.Datetime(i)
+	}
+	return times
+}
+
+// nextID returns the id that message i has in the whole conversation: that with the first free
+// count.
+func (m *Manager) nextID(ctx context.Context, r *request, i int, taken map[api.PointID]bool) (api.PointID, error) {
+	before := &said(r.tail)[0]
+	if i > 0 {
+		before = &r.Messages[i-1]
+	}
+	pair, ids := pairOf(r.Scope, before, &r.Messages[i]), make([]api.PointID, countsProbed)
+	for count := range ids {
+		ids[count] = hashID(pair, count)
+	}
+	found, err := m.lookUp(ctx, r.collection, slices.Clone(ids))
+	if at := slices.IndexFunc(ids, func(id api.PointID) bool { return found[id] == nil && !taken[id] }); at >= 0 {
+		return ids[at], err
+	}
+	return hashID(pair, r.tail[0].ID, int64(r.Created), i), err
+}
+
+// messageIDs returns the ids that messages have without their own times, and with them.
+func messageIDs(scope api.MemoryScope, messages []api.Message) (pairs, ids []api.PointID) {
+	counts := map[api.PointID]int{}
+	counted := func(key api.PointID) api.PointID {
+		counts[key]++
+		return hashID(key, counts[key]-1)
+	}
+	before := &api.Message{}
+	for i := range messages {
+		m := &messages[i]
+		id := counted(pairOf(scope, before, m))
+		pairs, before = append(pairs, id), m
+		if m.Created != 0 {
+			id = counted(hashID(scope, textOf(m), int64(m.Created)))
+		}
+		ids = append(ids, id)
+	}
+	return pairs, ids
+}
+
+func pairOf(scope api.MemoryScope, before, m *api.Message) api.PointID {
+	return hashID(scope, textOf(before), textOf(m))
+}
+
+func (r *request) digest(m *api.Message) string { return hashID(r.Scope, textOf(m)).String()[:8] }
+
+func textOf(m *api.Message) [3]string { return [3]string{m.Role, m.Name, strings.TrimSpace(m.Content)} }
+
+// hashID is cryptographic, so that nobody can take an id of another scope.
+func hashID(parts ...any) api.PointID {
+	h := sha256.New()
+	if err := json.NewEncoder(h).Encode(parts); err != nil {
+		panic(fmt.Sprintf("the parts of an id have no JSON form: %v", err)) // they are strings, numbers and ids
+	}
+	id := [16]byte(h.Sum(nil))
+	id[6], id[8] = id[6]&0x0f|0x80, id[8]&0x3f|0x80 // a UUID of version 8
+	return api.UUIDID(id)
+}
