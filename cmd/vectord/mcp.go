@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/cmd/vectord/internal/assistant"
 	"github.com/vectord/vectord/cmd/vectord/internal/local"
 	mcpserver "github.com/vectord/vectord/server/mcp"
@@ -22,6 +24,7 @@ type mcpCmd struct {
 	Serve  mcpServeCmd  `cmd:"" default:"withargs" help:"Speak the Model Context Protocol over stdin and stdout; the default."`
 	Hook   mcpHookCmd   `cmd:"" help:"Add memories to each prompt of an assistant, and store its conversation."`
 	Config mcpConfigCmd `cmd:"" help:"Print the configuration for an assistant."`
+	Forget mcpForgetCmd `cmd:"" help:"Delete the memories and the documents of a project."`
 	Stop   mcpStopCmd   `cmd:"" help:"Stop the server in the background. The next call starts it again."`
 }
 
@@ -176,6 +179,60 @@ func (c *mcpConfigCmd) Run(s *session) error {
 		commands.Server = append(commands.Server, "--tools", c.Tools)
 	}
 	return assistant.PrintConfig(s.Stdout, c.Host, commands)
+}
+
+type mcpForgetCmd struct {
+	assistantFlags `embed:""`
+	Yes            bool `help:"Confirm that they are lost for good."`
+}
+
+// Run deletes what the tools and the hook have stored for the project. Memories about the user
+// stay.
+func (c *mcpForgetCmd) Run(s *session) error {
+	setup, invalid := c.setup(".")
+	url, httpClient, key, err := c.connect()
+	switch err := cmp.Or(invalid, err); {
+	case err != nil:
+		return err
+	case setup.Project == mcpserver.NoProject:
+		return errors.New("this folder is no project: name one with --project")
+	case !c.Yes:
+		return fmt.Errorf("add --yes to delete the memories and the documents of %s for good", setup.Project)
+	}
+	server, err := client.New(url, client.Options{APIKey: key, HTTPClient: httpClient})
+	if err != nil {
+		return err
+	}
+	memories, err := server.Memories().ForgetAll(s.Ctx, cmp.Or(c.Collection, api.DefaultMemoryCollection),
+		api.MemorySelector{Scope: api.MemoryScope{UserID: setup.User, AgentID: setup.Project}, IncludePinned: true})
+	if err != nil && client.StatusOf(err) != http.StatusNotFound {
+		return err
+	}
+	documents, err := deleteDocuments(s.Ctx, server.Documents(), api.ProjectPrefix(setup.Project))
+	fmt.Fprintf(s.Stdout, "%s: deleted %d memories and %d documents\n", setup.Project, memories, documents)
+	if client.StatusOf(err) == http.StatusNotFound {
+		return nil
+	}
+	return err
+}
+
+// deleteDocuments deletes the documents of the default collection whose names have a prefix.
+func deleteDocuments(ctx context.Context, from api.Documents, prefix string) (deleted int, err error) {
+	list := api.DocumentList{Prefix: prefix, Limit: api.MaxDocuments}
+	for {
+		page, err := from.List(ctx, api.DefaultDocumentCollection, list)
+		if err != nil || len(page.Documents) == 0 {
+			return deleted, err
+		}
+		var names []string
+		for i := range page.Documents {
+			names = append(names, page.Documents[i].Name)
+		}
+		n, err := from.Delete(ctx, api.DefaultDocumentCollection, names)
+		if deleted, list.After = deleted+n, page.Next; err != nil || page.Next == "" {
+			return deleted, err
+		}
+	}
 }
 
 type mcpStopCmd struct {

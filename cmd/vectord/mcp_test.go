@@ -79,3 +79,29 @@ func TestConfigOfHosts(t *testing.T) {
 	f("--api-key-file", "gemini", "--url", "http://db:6333", "--api-key", "secret")
 	f("expected memory, collections, tasks or all", "opencode", "--tools", "task")
 }
+
+func TestForgettingAProject(t *testing.T) {
+	d := testserver.Start(t, daemon.Config{})
+	e := d.Node().Engine()
+	f := func(want string, flags ...string) {
+		t.Helper()
+		_, stdout, stderr := invoke(t, nil, append([]string{"mcp", "forget", "--url", d.URL(), "--user", "ada", "--project"}, flags...)...)
+		if !strings.Contains(stdout+stderr, want) {
+			t.Errorf("%q: got %s%s", flags, stdout, stderr)
+		}
+	}
+	f("shop: deleted 0 memories and 0 documents", "shop", "--yes")
+	for _, name := range []string{"memories", "documents"} {
+		testutil.Must(t, e.CreateCollection(t.Context(), name, api.DefaultCollectionConfig(embedding.StaticDim, api.Cosine)))
+	}
+	for _, project := range []string{"shop", "shop2", ""} {
+		_, err := e.StoreMemories(t.Context(), "memories", []api.Memory{{Text: "Bees.", Pinned: true, Scope: api.MemoryScope{UserID: "ada", AgentID: project}}}, nil, api.WriteOptions{})
+		testutil.Must(t, err)
+		_, err = e.StoreDocuments(t.Context(), "documents", []api.NewDocument{{Name: api.ProjectPrefix(project) + "a.md", Text: "Bees."}})
+		testutil.Must(t, err)
+	}
+	f("add --yes", "shop")
+	f("no project", "/", "--yes")
+	f("shop: deleted 1 memories and 1 documents", "shop", "--yes")
+	f("shop2: deleted 1 memories and 1 documents", "shop2", "--yes")
+}
