@@ -16,8 +16,8 @@ func (m *Manager) DocumentName(collection, project, name string) string {
 	return api.ProjectPrefix(project) + name
 }
 
-// Passages searches the documents of a collection, without those of other projects. For the project
-// "", it searches all. The caller checks the permission.
+// Passages searches the documents of a collection, and skips other projects' documents. For the
+// project "", it searches all. The caller checks the permission.
 func (m *Manager) Passages(ctx context.Context, collection, project string, q api.DocumentQuery) ([]api.DocumentHit, error) {
 	own := m.DocumentName(collection, project, "")
 	if own == "" {

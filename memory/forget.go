@@ -66,7 +66,8 @@ func (m *Manager) forgetByID(ctx context.Context, collection string, s api.Memor
 	for _, ofScope := range byScope(messages) {
 		if s.Kind == "" {
 			n, err := m.forgetFacts(ctx, collection, ofScope, s.IncludePinned)
-			if deleted += n; err != nil {
+			deleted += n
+			if err != nil {
 				return deleted, err
 			}
 		}
@@ -144,11 +145,13 @@ func (m *Manager) forgetFactsOfScope(ctx context.Context, collection string, s *
 		}
 		for _, ofScope := range byScope(backend.DecodeMemories(page.Memories)) {
 			n, err := m.forgetFacts(ctx, collection, ofScope, s.IncludePinned)
-			if deleted += n; err != nil {
+			deleted += n
+			if err != nil {
 				return deleted, err
 			}
 		}
-		if list.After = page.Next; page.Next == "" {
+		list.After = page.Next
+		if page.Next == "" {
 			return deleted, nil
 		}
 	}

@@ -14,20 +14,21 @@ import (
 
 // This file gives messages their times and their ids; repeats.go explains the ids.
 
-// ownTimes returns the time of each message, or 0. A reply without one has that of the message
+// ownTimes returns the time of each message, or 0. A reply inherits the time of the message
 // before it.
 func ownTimes(messages []api.Message) []api.Datetime {
 	times := make([]api.Datetime, len(messages))
 	for i, m := range messages {
-		if times[i] = m.Created; i > 0 && m.Role == api.RoleAssistant {
+		times[i] = m.Created
+		if i > 0 && m.Role == api.RoleAssistant {
 			times[i] = cmp.Or(m.Created, times[i-1])
 		}
 	}
 	return times
 }
 
-// times returns the times under which the messages are stored. One without a time gets that of the
-// next, or else the request's.
+// times returns the times under which the messages are stored. A message without a time gets the
+// next message's, or else the request's.
 func (r *request) times() []api.Datetime {
 	var end api.Datetime // of the stored messages
 	if len(r.tail) > 0 {

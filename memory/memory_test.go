@@ -260,7 +260,8 @@ func TestWaysOfSending(t *testing.T) {
 			}
 		}
 		send(history)
-		if f.want(api.MemoryMessage, strings.Join(want, " ")); t.Failed() {
+		f.want(api.MemoryMessage, strings.Join(want, " "))
+		if t.Failed() {
 			t.Fatalf("seed %d, round %d: %s, with times: %s", seed, round, way, timed)
 		}
 		_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{Scope: ada})

@@ -55,7 +55,8 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 			hits = append(hits, candidate{text: passages[i].Text, score: passages[i].Score, document: &passages[i]})
 		}
 	}
-	if hits = relevant(hits, &q); hasWord(q.Text) {
+	hits = relevant(hits, &q)
+	if hasWord(q.Text) {
 		if hits, err = withUpdates(reqctx.Composing(ctx), allowed, collection, &q, hits); err != nil {
 			return api.Recalled{}, err
 		}

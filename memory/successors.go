@@ -9,7 +9,7 @@ import (
 	"github.com/vectord/vectord/internal/backend"
 )
 
-// This file keeps a context from telling only what is no longer true.
+// This file adds newer statements to a context, so that it does not tell only outdated ones.
 
 const (
 	replacedMax = 5 // how many replaced facts a context follows to their successors

@@ -229,7 +229,8 @@ func deleteDocuments(ctx context.Context, from api.Documents, prefix string) (de
 			names = append(names, page.Documents[i].Name)
 		}
 		n, err := from.Delete(ctx, api.DefaultDocumentCollection, names)
-		if deleted, list.After = deleted+n, page.Next; err != nil || page.Next == "" {
+		deleted, list.After = deleted+n, page.Next
+		if err != nil || page.Next == "" {
 			return deleted, err
 		}
 	}
