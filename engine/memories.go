@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // SearchMemories returns the memories that match a query, best first. Equal scores are ordered by
@@ -97,7 +98,12 @@ func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.Me
 		if err != nil {
 			return 0, err
 		}
-		if err := co.checkLimits(ctx, col, []api.Operation{op}, nil); err != nil {
+		judged := op
+		judged.Filter = s.Filter // strict mode judges only what the caller has written
+		if reqctx.Composed(ctx) {
+			judged.Filter = nil
+		}
+		if err := co.checkLimits(ctx, col, []api.Operation{judged}, nil); err != nil {
 			return 0, err
 		}
 		return co.memories.Forget(ctx, co.fanout.writeTo(col, writeRequest{}), op)

@@ -220,7 +220,7 @@ func Deciding(ctx context.Context) context.Context { return WithLinearizable(Req
 
 type composedKey struct{}
 
-// Composing returns the context for reads whose filter and limit the server has composed. Strict
+// Composing returns the context for calls whose filter and limit the server has composed. Strict
 // mode does not judge these, because the client could not change them.
 func Composing(ctx context.Context) context.Context {
 	return context.WithValue(ctx, composedKey{}, true)
