@@ -270,7 +270,8 @@ func TestProvenance(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, forged := range []api.Memory{{Text: "x", Author: "admin"}, {Text: "x", SourceTask: "t"}} {
+	for _, forged := range []api.Memory{{Text: "x", Author: "admin"}, {Text: "x", SourceTask: "t"},
+		{Text: "x", Metadata: []byte(`{"overrides":1}`)}} {
 		memories := []api.Memory{forged}
 		_, stored := caller.Memories(m, "notes").StoreMemories(t.Context(), "notes", memories, nil, api.WriteOptions{})
 		_, completed := caller.NewMemories(t.Context(), m, "notes", memories)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -157,6 +158,10 @@ func (o *ownMemories) toStore(ctx context.Context, name string, memories []api.M
 		}
 		if m.SourceTask != "" {
 			return nil, forbidden("name the source of memories, leave source_task_id out: completing a task sets it")
+		}
+		var metadata map[string]json.RawMessage
+		if json.Unmarshal(m.Metadata, &metadata) == nil && metadata["overrides"] != nil { // it may name a memory of a wider scope
+			return nil, forbidden("override memories, leave metadata.overrides out")
 		}
 		m.Author = o.author
 		if m.Supersedes != nil {
