@@ -15,9 +15,9 @@ import (
 
 const userPath = "payload.scope.user_id"
 
-// tombstonesMax is how many ids of deleted messages a stored message keeps. Older ones are known by
-// the messages that followed them.
-const tombstonesMax = 100
+// tombstonesMax is how many ids of deleted messages a stored message keeps, two for each. Older
+// ones are known by the messages that followed them.
+const tombstonesMax = 128
 
 // ForgetMemories implements backend.Memories. Afterwards, no task stores a fact from the deleted
 // messages. If it deletes all messages of a scope, it also deletes their tasks. Without a kind and
@@ -50,9 +50,12 @@ func (m *Manager) ForgetMemories(ctx context.Context, collection string, s api.M
 
 // forgetByID deletes the messages last, so that another attempt finds their facts.
 func (m *Manager) forgetByID(ctx context.Context, collection string, s api.MemorySelector) (deleted int, err error) {
-	messages, err := m.storedMessages(ctx, collection, s.IDs, s.Scope)
-	if err != nil || len(messages) == 0 {
-		return m.Engine.ForgetMemories(ctx, collection, s) // it reports a missing collection
+	messages, err := m.selectedMessages(ctx, collection, &s)
+	if err != nil {
+		return 0, err
+	}
+	if len(messages) == 0 {
+		return m.Engine.ForgetMemories(ctx, collection, s)
 	}
 	// Two deletions must not leave their tombstones with each other's messages.
 	unlock, err := m.owners.lock(ctx, "tombstones of "+m.ResolveAlias(collection))
@@ -60,12 +63,12 @@ func (m *Manager) forgetByID(ctx context.Context, collection string, s api.Memor
 		return 0, err
 	}
 	defer unlock()
-	if messages, err = m.storedMessages(ctx, collection, idsOf(messages), s.Scope); err != nil {
+	if messages, err = m.selectedMessages(ctx, collection, &s); err != nil {
 		return 0, err
 	}
 	for _, ofScope := range byScope(messages) {
 		if s.Kind == "" {
-			n, err := m.forgetFacts(ctx, collection, ofScope, s.IncludePinned)
+			n, err := m.forgetFacts(ctx, collection, ofScope)
 			deleted += n
 			if err != nil {
 				return deleted, err
@@ -79,24 +82,23 @@ func (m *Manager) forgetByID(ctx context.Context, collection string, s api.Memor
 	return deleted + n, err
 }
 
-// storedMessages returns the messages among some ids that have all parts of a scope.
-func (m *Manager) storedMessages(ctx context.Context, collection string, ids []api.PointID, scope api.MemoryScope) (messages []api.Memory, err error) {
-	selected := api.Selection{Payload: true, Include: []string{"kind", "scope", "created_at", "metadata"}}
-	for some := range slices.Chunk(ids, api.MaxMemories) {
-		records, err := m.Retrieve(ctx, collection, api.RetrieveRequest{IDs: some, Select: selected})
-		if err != nil {
-			return nil, err
+// selectedMessages returns the messages that a selector with ids selects.
+func (m *Manager) selectedMessages(ctx context.Context, collection string, s *api.MemorySelector) ([]api.Memory, error) {
+	memories, err := m.retrieve(ctx, collection, s.IDs, api.Selection{Payload: true})
+	for _, one := range slices.Clone(memories) {
+		if err != nil || !s.History || one.Supersedes == nil {
+			continue
 		}
-		for _, one := range backend.DecodeMemories(records) {
-			s := one.Scope
-			within := api.MemoryScope{UserID: cmp.Or(scope.UserID, s.UserID), AgentID: cmp.Or(scope.AgentID, s.AgentID),
-				SessionID: cmp.Or(scope.SessionID, s.SessionID), RunID: cmp.Or(scope.RunID, s.RunID)}
-			if one.Kind == api.MemoryMessage && within == s {
-				messages = append(messages, one)
-			}
-		}
+		var records []api.Record
+		records, err = m.MemoryHistory(ctx, collection, *one.ID)
+		versions := backend.DecodeMemories(records) // the newest first
+		memories = append(memories, versions[1+slices.Index(idsOf(versions), *one.ID):]...)
 	}
-	return messages, nil
+	return slices.DeleteFunc(memories, func(one api.Memory) bool {
+		has, wants := one.Scope, s.Scope
+		return one.Kind != api.MemoryMessage || has != api.MemoryScope{UserID: cmp.Or(wants.UserID, has.UserID),
+			AgentID: cmp.Or(wants.AgentID, has.AgentID), SessionID: cmp.Or(wants.SessionID, has.SessionID), RunID: cmp.Or(wants.RunID, has.RunID)}
+	}), err
 }
 
 // byScope returns the messages of each scope, the oldest first.
@@ -126,10 +128,18 @@ func (m *Manager) leaveTombstones(ctx context.Context, collection string, messag
 	for i := range messages {
 		all = append(all, originOf(&messages[i]).Deleted...)
 	}
-	all = append(all, ids...)
+	for i, message := range said(messages) {
+		asFirst, _ := messageIDs(newest.Scope, []api.Message{message}) // a window may begin with it
+		all = append(all, ids[i], asFirst[0])
+	}
 	payload, _ := json.Marshal(origin{Deleted: all[max(0, len(all)-tombstonesMax):]}) // ids have a JSON form
-	_, err = m.Write(reqctx.Composing(ctx), collection, []api.Operation{{Kind: api.OpSetPayload, Key: "metadata", Payload: payload,
+	_, err = m.Write(ctx, collection, []api.Operation{{Kind: api.OpSetPayload, Key: "metadata", Payload: payload,
 		Filter: &api.Filter{Must: []api.Condition{{HasID: new(idsOf(holder))}}}}}, api.WriteOptions{})
+	// A deletion must be able to make room.
+	if slices.Contains([]api.Kind{api.KindLimited, api.KindNoMemory, api.KindNoSpace}, api.KindOf(err)) {
+		m.o.Logger.Warn("a history can bring back deleted messages, because their ids were not stored", "collection", collection, "error", err)
+		return nil
+	}
 	return err
 }
 
@@ -144,7 +154,7 @@ func (m *Manager) forgetFactsOfScope(ctx context.Context, collection string, s *
 			return deleted, err
 		}
 		for _, ofScope := range byScope(backend.DecodeMemories(page.Memories)) {
-			n, err := m.forgetFacts(ctx, collection, ofScope, s.IncludePinned)
+			n, err := m.forgetFacts(ctx, collection, ofScope)
 			deleted += n
 			if err != nil {
 				return deleted, err
@@ -157,11 +167,11 @@ func (m *Manager) forgetFactsOfScope(ctx context.Context, collection string, s *
 	}
 }
 
-// forgetFacts deletes the facts that came from one scope's messages.
-func (m *Manager) forgetFacts(ctx context.Context, collection string, messages []api.Memory, pinnedToo bool) (deleted int, err error) {
-	scope := api.MemoryScope{UserID: messages[0].Scope.UserID, AgentID: messages[0].Scope.AgentID}
-	return m.Engine.ForgetMemories(reqctx.Composing(ctx), collection, api.MemorySelector{Scope: scope, IncludePinned: pinnedToo,
-		Filter: &api.Filter{Must: []api.Condition{namesAny("sources", idsOf(messages))}}})
+// forgetFacts deletes the facts that came from one scope's messages, except pinned ones.
+func (m *Manager) forgetFacts(ctx context.Context, collection string, messages []api.Memory) (deleted int, err error) {
+	scope := messages[0].Scope
+	return m.Engine.ForgetMemories(reqctx.Composing(ctx), collection, api.MemorySelector{Scope: api.MemoryScope{UserID: scope.UserID},
+		Filter: &api.Filter{Must: []api.Condition{exactly("scope.agent_id", scope.AgentID), namesAny("sources", idsOf(messages))}}})
 }
 
 // forgetCorrected deletes the facts from the messages that a write has superseded.
@@ -172,7 +182,7 @@ func (m *Manager) forgetCorrected(ctx context.Context, collection string, result
 			ids = append(ids, *r.Superseded)
 		}
 	}
-	messages, err := m.storedMessages(ctx, collection, ids, api.MemoryScope{})
+	messages, err := m.selectedMessages(ctx, collection, &api.MemorySelector{IDs: ids})
 	if err != nil || len(messages) == 0 {
 		return err
 	}
@@ -181,7 +191,7 @@ func (m *Manager) forgetCorrected(ctx context.Context, collection string, result
 	}
 	defer m.forgetting.Release(1)
 	for _, ofScope := range byScope(messages) {
-		if _, err := m.forgetFacts(ctx, collection, ofScope, false); err != nil {
+		if _, err := m.forgetFacts(ctx, collection, ofScope); err != nil {
 			return err
 		}
 	}

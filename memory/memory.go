@@ -180,6 +180,18 @@ func strictModeOf(info *api.CollectionInfo) *api.StrictMode {
 	return &api.StrictMode{}
 }
 
+// retrieve returns the existing memories with any number of ids.
+func (m *Manager) retrieve(ctx context.Context, collection string, ids []api.PointID, s api.Selection) (memories []api.Memory, err error) {
+	for some := range slices.Chunk(ids, api.MaxMemories) {
+		records, err := m.Retrieve(ctx, collection, api.RetrieveRequest{IDs: some, Select: s})
+		if err != nil {
+			return nil, err
+		}
+		memories = append(memories, backend.DecodeMemories(records)...)
+	}
+	return memories, nil
+}
+
 // lastMessages returns the messages of exactly this scope from before a time, the newest first. It
 // includes those that have been corrected.
 func (m *Manager) lastMessages(ctx context.Context, collection string, scope api.MemoryScope, before api.Datetime, limit int,

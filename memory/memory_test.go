@@ -172,6 +172,8 @@ func TestRequests(t *testing.T) {
 	f("go OK x X | x X go OK | go OK go OK | go OK y Y", "go OK x X go OK go OK y Y")
 	f("a A s S | -s -S a A s S b B | a A s S b B c", "a A b B c") // the last turn stays deleted
 	f("a A | -A a A b B", "a b B")
+	f("a A b B c | -B b B c C", "a A b c C")
+	f("a A s S | -s -S S b B c", "a A b B c")
 	f("a A s S | -s -S | s S", "a A s S") // unless it is said again
 	f("a A s S t T | -t -T | -s -S | s S t T b B", "a A b B")
 	f("pill A B | + pill C D | pill E F | pill G", "pill A B pill C D pill E F pill G") // turns with tools
@@ -206,6 +208,10 @@ func TestCorrectedMessageIsKnown(t *testing.T) {
 	f := start(t, nil)
 	r := f.remember(api.Conversation{Scope: ada, Messages: chat("a", "A", "wrong")})
 	f.store(api.Memory{Text: "right", Kind: api.MemorySemantic, Supersedes: &r.Messages[2]})
+	f.remember(api.Conversation{Scope: ada, Messages: chat("a", "A", "wrong")})
+	f.want(api.MemoryMessage, "a A")
+	_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: idsOf(f.list("")), History: true})
+	testutil.Must(t, err)
 	f.remember(api.Conversation{Scope: ada, Messages: chat("a", "A", "wrong", "B")})
 	f.want(api.MemoryMessage, "a A B")
 }
@@ -703,14 +709,26 @@ func TestStrictMode(t *testing.T) {
 	}))
 	f.store(api.Memory{Text: "Call her Countess.", Scope: ada, Pinned: true})
 	testutil.Must(t, f.UpdateCollection(t.Context(), "c", api.CollectionUpdate{
-		StrictMode: []byte(`{"enabled":true,"max_query_limit":5,"upsert_max_batchsize":1,"filter_max_conditions":10,"unindexed_filtering_retrieve":false}`)}))
-	f.learn(api.Conversation{Scope: ada, Messages: chat("I am vegan, and have been for many years now.", "OK")})
+		StrictMode: []byte(`{"enabled":true,"max_query_limit":5,"upsert_max_batchsize":1,"filter_max_conditions":10,"unindexed_filtering_retrieve":false,
+			"unindexed_filtering_update":false}`)}))
+	r := f.learn(api.Conversation{Scope: ada, Messages: chat("I am vegan, and have been for many years now.", "OK")})
 	if got := f.recall(api.RecallQuery{Text: "vegan", Scope: ada}); len(got.Memories) != 3 {
 		t.Errorf("got %s", got.Text)
 	}
 	unindexed := &api.Filter{Must: []api.Condition{{IsEmpty: "metadata.topic"}}}
 	if _, err := f.Recall(t.Context(), f.Manager, "c", api.RecallQuery{Scope: ada, Filter: unindexed}); api.KindOf(err) != api.KindLimited {
 		t.Errorf("the caller's own filter: %v", err)
+	}
+	if _, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{Scope: ada, Filter: unindexed}); api.KindOf(err) != api.KindLimited {
+		t.Errorf("the caller's own filter: %v", err)
+	}
+	testutil.Must(t, f.UpdateCollection(t.Context(), "c", api.CollectionUpdate{StrictMode: []byte(`{"max_collection_payload_size_bytes":1}`)}))
+	for _, s := range []api.MemorySelector{{IDs: r.Messages[:1]}, {Scope: ada}} {
+		_, err := f.ForgetMemories(t.Context(), "c", s)
+		testutil.Must(t, err)
+	}
+	if got := f.recall(api.RecallQuery{Text: "vegan", Scope: ada}); len(got.Memories) != 1 {
+		t.Errorf("got %s", got.Text)
 	}
 }
 

@@ -138,7 +138,7 @@ func (m *Manager) compare(ctx context.Context, collection string, c *api.Convers
 // lookUp returns the times and the metadata of the stored messages with these ids.
 func (m *Manager) lookUp(ctx context.Context, collection string, ids []api.PointID) (map[api.PointID]*api.Memory, error) {
 	slices.SortFunc(ids, api.PointID.Compare)
-	messages, err := m.storedMessages(ctx, collection, slices.Compact(ids), api.MemoryScope{})
+	messages, err := m.retrieve(ctx, collection, slices.Compact(ids), api.Selection{Payload: true, Include: []string{"created_at", "metadata"}})
 	found := map[api.PointID]*api.Memory{}
 	for i := range messages {
 		found[*messages[i].ID] = &messages[i]
@@ -155,7 +155,7 @@ func (m *Manager) knownIn(ctx context.Context, r *request) ([]bool, error) {
 		if i >= saidAgain && r.Messages[i].Created == 0 && !r.isLate(i) {
 			known[i] = false
 		}
-		// The first message of a request has another id than in its history.
+		// The first message of a window is known by the next one, even if that has been deleted.
 		if saidAgain > 0 && (r.deleted[i] || i == 0 && len(known) > 1 && r.deleted[1]) {
 			known[i] = true
 		}
