@@ -146,7 +146,7 @@ func (b *textBench) begins(question string, want ...uint64) []backend.MemoryHit 
 		}
 	}
 	for _, h := range hits {
-		if p := h.Parts; math.Abs(p.Meaning+p.Words+p.Date+p.Neighbors-h.Score) > 1e-9 {
+		if p := h.Parts; math.Abs(p.Meaning+p.Words+p.Date+p.Neighbors+p.Length-h.Score) > 1e-9 {
 			b.t.Errorf("%q: the parts %+v do not explain the score %v", question, p, h.Score)
 		}
 	}

@@ -135,8 +135,9 @@ func (p *Probe) bestLong(slots []uint32) []uint32 {
 		if p.comparable(entry.long) {
 			best = &embedded
 		}
-		_, score := p.bestPassage(entry.long, p.Scale.Unrelated)
-		best.Offer(index.Neighbor{Slot: slot, Distance: -float32(score + p.dateOf(entry) + lengthScore(entry.long.bytes()))})
+		e, score := p.bestPassage(entry.long, p.Scale.Unrelated)
+		score += p.dateOf(entry) + lengthScore(entry.long.bytes(), p.Scale.meaning(e.Distance))
+		best.Offer(index.Neighbor{Slot: slot, Distance: -float32(score)})
 	}
 	return append(slotsOf(&embedded), slotsOf(&others)...)
 }

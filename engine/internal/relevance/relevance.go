@@ -81,12 +81,13 @@ type Evidence struct {
 	Bytes      int     // of the whole text; 0 for a short one
 }
 
-// lengthScore returns the part of the relevance that a text gets for its length.
-func lengthScore(bytes int) float64 {
-	if bytes <= text.PassageBytesMax {
+// lengthScore returns the part of the relevance that a text gets for its length. It takes at
+// most the meaning, so that an identifier is still found in a text about something else.
+func lengthScore(bytes int, meaning float64) float64 {
+	if bytes <= text.PassageBytesMax || meaning <= 0 {
 		return 0
 	}
-	return -min(lengthWeight*math.Log(float64(bytes)/text.PassageBytesMax), lengthLossMax)
+	return -min(lengthWeight*math.Log(float64(bytes)/text.PassageBytesMax), lengthLossMax, meaning)
 }
 
 // Turn is the place of a text in a conversation.
@@ -201,8 +202,9 @@ func (r *Ranking) add(all []Findings) {
 		for _, e := range f.Evidence {
 			if !known[e.ID] {
 				known[e.ID] = true
-				r.texts = append(r.texts, Scored{e, api.MemoryParts{Meaning: r.question.Scale.meaning(e.Distance),
-					Words: r.weights.of(e.Words), Date: e.Date, Length: lengthScore(e.Bytes)}})
+				meaning := r.question.Scale.meaning(e.Distance)
+				r.texts = append(r.texts, Scored{e, api.MemoryParts{Meaning: meaning,
+					Words: r.weights.of(e.Words), Date: e.Date, Length: lengthScore(e.Bytes, meaning)}})
 			}
 		}
 	}
