@@ -61,7 +61,7 @@ var questions = []struct{ text, title string }{
 	{"How do I replace a node of a cluster?", "Add, remove and move nodes"},
 	{"How do I roll out a feature gradually?", "Roll out in steps"},
 	{"How do I move my data from Qdrant?", "Moving from Qdrant"},
-	{"How do I connect an AI assistant?", "Using vectord from an AI assistant (MCP)"},
+	{"How do I give my coding assistant a memory?", "A memory for your coding assistant"},
 }
 
 // Content is the response to POST /demo: what the demo has created, and what to try with it.
