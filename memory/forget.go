@@ -51,7 +51,7 @@ func (m *Manager) ForgetMemories(ctx context.Context, collection string, s api.M
 // forgetByID deletes the messages last, so that another attempt finds their facts.
 func (m *Manager) forgetByID(ctx context.Context, collection string, s api.MemorySelector) (deleted int, err error) {
 	messages, err := m.selectedMessages(ctx, collection, &s)
-	if err != nil {
+	if err != nil && api.KindOf(err) != api.KindNotFound { // the engine reports that below
 		return 0, err
 	}
 	if len(messages) == 0 {
@@ -174,12 +174,12 @@ func (m *Manager) forgetFacts(ctx context.Context, collection string, messages [
 		Filter: &api.Filter{Must: []api.Condition{exactly("scope.agent_id", scope.AgentID), namesAny("sources", idsOf(messages))}}})
 }
 
-// forgetCorrected deletes the facts from the messages that a write has superseded.
-func (m *Manager) forgetCorrected(ctx context.Context, collection string, results []api.MemoryResult) error {
+// forgetCorrected deletes the facts from the messages that stored memories have superseded.
+func (m *Manager) forgetCorrected(ctx context.Context, collection string, stored []api.Memory) error {
 	var ids []api.PointID
-	for _, r := range results {
-		if r.Superseded != nil {
-			ids = append(ids, *r.Superseded)
+	for i := range stored {
+		if id := stored[i].Supersedes; id != nil {
+			ids = append(ids, *id)
 		}
 	}
 	messages, err := m.selectedMessages(ctx, collection, &api.MemorySelector{IDs: ids})

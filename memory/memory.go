@@ -110,7 +110,7 @@ func (m *Manager) StoreMemories(ctx context.Context, collection string, memories
 	o api.WriteOptions) ([]api.MemoryResult, error) {
 	results, err := m.Engine.StoreMemories(ctx, collection, memories, dedup, o)
 	if err == nil {
-		return results, m.forgetCorrected(ctx, collection, results)
+		return results, m.forgetCorrected(ctx, collection, memories)
 	}
 	needsOwnCollection := func(one api.Memory) bool {
 		return one.Vector != nil || one.Model != "" || one.Using != "" || one.Check() != nil
