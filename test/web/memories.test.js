@@ -24,7 +24,7 @@ async function shows(page, ...lines) {
 }
 
 both("a user's timeline", async (t, device) => {
-    const {server, task} = await serveConversations(t);
+    const {server, send, task} = await serveConversations(t);
     const {page, check} = await open(t, pageOf(server, chats), device, inTokyo);
     await entry(page, 'Bob collects stamps.').waitFor();
     await page.getByLabel('User', {exact: true}).fill('ada');
@@ -49,9 +49,8 @@ both("a user's timeline", async (t, device) => {
     await oslo.getByText('From 1 message').click();
     await oslo.getByText('I moved, and live in Oslo now.').waitFor();
     await check();
-    await button(entry(page, 'I moved, and live in Oslo now.'), 'Forget').click();
-    await button(page.getByRole('dialog'), 'Forget').click();
-    await entry(page, 'I moved, and live in Oslo now.').waitFor({state: 'detached'});
+    await send('POST', `/${chats}/delete`, {scope: {user_id: 'ada', session_id: 'move'}, kind: 'message'});
+    await page.reload();
     await oslo.getByText('From 1 message').click(); // the fact has left the conversation
     await oslo.getByText('This message has been forgotten.').waitFor();
 
@@ -64,6 +63,13 @@ both("a user's timeline", async (t, device) => {
     await button(page, 'messages').click();
     await button(page.getByRole('heading'), 'dinner').click();
     await shows(page, 'Monday, March 2, 2026', 'Conversation, session dinner', 'I am vegan.', 'Good to know!');
+
+    await button(entry(page, 'I am vegan.'), 'Forget').click();
+    await page.getByText('This also forgets the facts').waitFor();
+    await button(page.getByRole('dialog'), 'Forget').click();
+    await entry(page, 'I am vegan.').waitFor({state: 'detached'});
+    const {memories} = await send('POST', `/${chats}/list`, {scope: {user_id: 'ada'}});
+    assert.deepEqual(memories.map(({payload}) => payload.text), ['Ada lives in Oslo.']);
 
     await button(page, 'Remember something').click();
     await page.getByRole('dialog').waitFor();

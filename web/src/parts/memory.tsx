@@ -214,7 +214,7 @@ function Actions({memory, source: {path, using, changed}}: {memory: Memory; sour
                 request={() => ({method: 'POST', path: `${path}/delete`, body: {ids: [id], with_history: true}})}
             >
                 <blockquote>{beginning(payload.text)}</blockquote>
-                {isMessage(memory) && <p>Facts that came from this message stay.</p>}
+                {isMessage(memory) && <p>This also forgets the facts that were found in it, unless they are pinned.</p>}
                 {payload.supersedes !== undefined && <p>This also forgets its earlier versions.</p>}
                 {payload.sources && <p>The messages that it came from stay, and a context can still have them.</p>}
             </Ask>

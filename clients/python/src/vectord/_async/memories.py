@@ -185,7 +185,7 @@ class AsyncMemories:
         """Deletes the named memories, even pinned ones, and returns their number.
 
         With an owner, it deletes only those that belong to it. `with_history` also deletes what the
-        memories have replaced.
+        memories have replaced. A message takes its unpinned facts with it.
         """
         if unknown := owner.keys() - set(SCOPE):
             raise TypeError(f"forget() has no {', '.join(sorted(unknown))}: use forget_all")
