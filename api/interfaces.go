@@ -142,7 +142,7 @@ type Memories interface {
 	Pin(ctx context.Context, collection string, ids []PointID, pinned bool) (int, error)
 	// Forget deletes the memories with the ids of the selector, and returns their number. If its other
 	// fields are set, the memories must match them too. It refuses ids that are nil, because a program
-	// may have found none.
+	// may have found none. Without a Kind and a Filter, a message takes its unpinned facts with it.
 	Forget(ctx context.Context, collection string, s MemorySelector) (int, error)
 	// ForgetAll is like Forget for all memories that match a selector without ids.
 	ForgetAll(ctx context.Context, collection string, s MemorySelector) (int, error)

@@ -268,6 +268,7 @@ export class Memories {
     /**
      * Deletes the named memories, even pinned ones, and returns their number. With an owner, it
      * deletes only those that belong to it.
+     * A message takes its unpinned facts with it.
      */
     async forget(ids: PointId | readonly PointId[], options: ForgetOptions = {}): Promise<number> {
         return this.delete({...memoryBody(options), ids: [ids].flat()});
