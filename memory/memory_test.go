@@ -172,6 +172,7 @@ func TestRequests(t *testing.T) {
 	f("go OK x X | x X go OK | go OK go OK | go OK y Y", "go OK x X go OK go OK y Y")
 	f("a A s S | -s -S a A s S b B | a A s S b B c", "a A b B c") // the last turn stays deleted
 	f("a A | -A a A b B", "a b B")
+	f("a A s S b B | -s | s", "a A S b B s")
 	f("a A b B c | -B b B c C", "a A b c C")
 	f("a A s S | -s -S S b B c", "a A b B c")
 	f("a A s S | -s -S | s S", "a A s S") // unless it is said again
@@ -191,6 +192,18 @@ func TestLateRequestsWithTimes(t *testing.T) {
 		send(0, len(all))
 		send(8-size, 8)
 		f.want(api.MemoryMessage, "a A b B c C d D e E")
+	}
+}
+
+// TestDeletedByFilter deletes messages in a way that leaves no tombstones.
+func TestDeletedByFilter(t *testing.T) {
+	for from, want := range map[int]string{0: "B c C", 1: "a c C"} {
+		f, history := start(t, nil), chat("a", "A", "b", "B", "c", "C")
+		ids := f.remember(api.Conversation{Scope: ada, Messages: history[:5]}).Messages[from : from+3]
+		_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{Scope: ada, Filter: &api.Filter{Must: []api.Condition{{HasID: &ids}}}})
+		testutil.Must(t, err)
+		f.remember(api.Conversation{Scope: ada, Messages: history})
+		f.want(api.MemoryMessage, want)
 	}
 }
 

@@ -276,7 +276,7 @@ func (r *request) isNewTurn(last int) bool {
 	isOld := cmp.Or(ownTimes(r.Messages)[n-1], r.Created)-r.tail[0].Created > repeatWithin
 	switch {
 	case last < 0:
-		return isOld || !r.getsHistories() || r.stored[n-1] == nil && !r.deleted[n-1] && n <= tailMessages
+		return isOld || !r.getsHistories() || r.stored[n-1] == nil && n <= tailMessages
 	case last < n-1: // more than two messages are an agent's growing run
 		return isOld && n <= turnMessages
 	}
