@@ -135,7 +135,11 @@ func (w *tenantWorld) addRun(u, other *tenant) {
 	testutil.Must(w.t, err)
 	w.run = nil
 	for left := 2; left >= 0; left, u, other = left-1, other, u {
-		leased, err := all.Lease(background, api.LeaseRequest{AgentID: "operator", Queue: u.name + "-1", LeaseSeconds: api.MaxLeaseSeconds})
+		request := api.LeaseRequest{AgentID: "operator", Queue: u.name + "-1", LeaseSeconds: api.MaxLeaseSeconds}
+		leased, err := all.Lease(background, request)
+		for len(leased) == 1 && leased[0].Undoing { // an update skips a task that waits for its last run
+			leased, err = all.Lease(background, request)
+		}
 		if err != nil || len(leased) != 1 {
 			w.t.Fatalf("leased %v: %v", leased, err)
 		}
