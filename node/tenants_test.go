@@ -180,6 +180,7 @@ func (w *tenantWorld) dump(u *tenant) string {
 		tasks, _, err := w.n.Tasks().ScrollTasks(background, api.TaskScroll{Queue: queue, Limit: api.MaxTaskBatch})
 		for i := range tasks {
 			tasks[i].WaitingReason = "" // depends on the time
+			tasks[i].StepsEpoch = 0     // a child's redrive lets its parent's step wait again
 		}
 		add(tasks, err)
 	}
