@@ -137,7 +137,8 @@ func (w *tenantWorld) addRun(u, other *tenant) {
 	for left := 2; left >= 0; left, u, other = left-1, other, u {
 		request := api.LeaseRequest{AgentID: "operator", Queue: u.name + "-1", LeaseSeconds: api.MaxLeaseSeconds}
 		leased, err := all.Lease(background, request)
-		for len(leased) == 1 && leased[0].Undoing { // an update skips a task that waits for its last run
+		// The update has skipped tasks that wait for their last run, and the tenants' own children.
+		for len(leased) == 1 && (leased[0].Undoing || leased[0].Type != "spanning") {
 			leased, err = all.Lease(background, request)
 		}
 		if err != nil || len(leased) != 1 {
