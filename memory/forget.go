@@ -66,14 +66,12 @@ func (m *Manager) forgetByID(ctx context.Context, collection string, s api.Memor
 	if messages, err = m.selectedMessages(ctx, collection, &s); err != nil {
 		return 0, err
 	}
-	for _, ofScope := range byScope(messages) {
-		if s.Kind == "" {
-			n, err := m.forgetFacts(ctx, collection, ofScope)
-			deleted += n
-			if err != nil {
-				return deleted, err
-			}
+	if s.Kind == "" {
+		if deleted, err = m.forgetFacts(ctx, collection, messages); err != nil {
+			return deleted, err
 		}
+	}
+	for _, ofScope := range byScope(messages) {
 		if err := m.leaveTombstones(ctx, collection, ofScope); err != nil {
 			return deleted, err
 		}
@@ -153,25 +151,25 @@ func (m *Manager) forgetFactsOfScope(ctx context.Context, collection string, s *
 		if err != nil {
 			return deleted, err
 		}
-		for _, ofScope := range byScope(backend.DecodeMemories(page.Memories)) {
-			n, err := m.forgetFacts(ctx, collection, ofScope)
-			deleted += n
-			if err != nil {
-				return deleted, err
-			}
-		}
-		list.After = page.Next
-		if page.Next == "" {
-			return deleted, nil
+		n, err := m.forgetFacts(ctx, collection, backend.DecodeMemories(page.Memories))
+		deleted, list.After = deleted+n, page.Next
+		if err != nil || page.Next == "" {
+			return deleted, err
 		}
 	}
 }
 
-// forgetFacts deletes the facts that came from one scope's messages, except pinned ones.
+// forgetFacts deletes the facts that came from messages, except pinned ones.
 func (m *Manager) forgetFacts(ctx context.Context, collection string, messages []api.Memory) (deleted int, err error) {
-	scope := messages[0].Scope
-	return m.Engine.ForgetMemories(reqctx.Composing(ctx), collection, api.MemorySelector{Scope: api.MemoryScope{UserID: scope.UserID},
-		Filter: &api.Filter{Must: []api.Condition{exactly("scope.agent_id", scope.AgentID), namesAny("sources", idsOf(messages))}}})
+	for scope, ofScope := range byScope(messages) {
+		n, err := m.Engine.ForgetMemories(reqctx.Composing(ctx), collection, api.MemorySelector{Scope: api.MemoryScope{UserID: scope.UserID},
+			Filter: &api.Filter{Must: []api.Condition{exactly("scope.agent_id", scope.AgentID), namesAny("sources", idsOf(ofScope))}}})
+		deleted += n
+		if err != nil {
+			return deleted, err
+		}
+	}
+	return deleted, nil
 }
 
 // forgetCorrected deletes the facts from the messages that stored memories have superseded.
@@ -190,12 +188,8 @@ func (m *Manager) forgetCorrected(ctx context.Context, collection string, stored
 		return err
 	}
 	defer m.forgetting.Release(1)
-	for _, ofScope := range byScope(messages) {
-		if _, err := m.forgetFacts(ctx, collection, ofScope); err != nil {
-			return err
-		}
-	}
-	return nil
+	_, err = m.forgetFacts(ctx, collection, messages)
+	return err
 }
 
 func (m *Manager) forgetTasks(ctx context.Context, collection string, s *api.MemorySelector) error {

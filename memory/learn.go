@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 )
@@ -214,6 +213,6 @@ func (m *Manager) messagesOf(ctx context.Context, j *job) (messages []api.Memory
 	if !m.CollectionExists(j.Collection) {
 		return nil, nil
 	}
-	records, err := m.Retrieve(ctx, j.Collection, api.RetrieveRequest{IDs: j.Messages, Select: api.Selection{Payload: true}})
-	return slices.DeleteFunc(backend.DecodeMemories(records), func(m api.Memory) bool { return m.SupersededBy != nil }), err
+	messages, err = m.retrieve(ctx, j.Collection, j.Messages, api.Selection{Payload: true})
+	return slices.DeleteFunc(messages, func(m api.Memory) bool { return m.SupersededBy != nil }), err
 }

@@ -193,7 +193,7 @@ func (m *Manager) retrieve(ctx context.Context, collection string, ids []api.Poi
 }
 
 // lastMessages returns the messages of exactly this scope from before a time, the newest first. It
-// includes those that have been corrected.
+// includes corrected messages.
 func (m *Manager) lastMessages(ctx context.Context, collection string, scope api.MemoryScope, before api.Datetime, limit int,
 	conditions ...api.Condition) ([]api.Memory, error) {
 	filter := &api.Filter{Must: conditions}

@@ -11,7 +11,7 @@ import (
 
 // override is the metadata of an agent's fact that contradicts a memory of the user. A successor
 // would belong to the user, and so tell all other agents what this one has heard. Instead the fact
-// takes the place of that memory for those who see both.
+// replaces that memory in each context that may have both.
 type override struct {
 	Overrides *api.PointID `json:"overrides"`
 }

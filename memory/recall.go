@@ -62,7 +62,7 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 		}
 	}
 	hits = newestOfEach(hits)
-	slices.SortStableFunc(pinned, func(a, b candidate) int { return cmp.Compare(rankOf(hits, &a), rankOf(hits, &b)) })
+	slices.SortStableFunc(pinned, func(a, b candidate) int { return cmp.Compare(rankOf(hits, a.memory), rankOf(hits, b.memory)) })
 	c := newComposer(&q, now.In(zone))
 	c.addAll(pinned, q.Tokens/2) // they must leave room for the answer
 	c.addAll(hits, q.Tokens)

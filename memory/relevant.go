@@ -117,8 +117,8 @@ func newestOfEach(hits []candidate) (kept []candidate) {
 }
 
 // rankOf returns the position of a memory among the hits, or their number.
-func rankOf(hits []candidate, one *candidate) int {
-	if at := slices.IndexFunc(hits, func(h candidate) bool { return h.memory != nil && *h.memory.ID == *one.memory.ID }); at >= 0 {
+func rankOf(hits []candidate, m *api.Memory) int {
+	if at := slices.IndexFunc(hits, func(h candidate) bool { return h.memory != nil && *h.memory.ID == *m.ID }); at >= 0 {
 		return at
 	}
 	return len(hits)

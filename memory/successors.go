@@ -38,11 +38,7 @@ func withSuccessors(ctx context.Context, allowed backend.Memories, collection st
 			return nil, err
 		}
 		for _, current := range backend.DecodeMemories(page.Memories) {
-			at := slices.IndexFunc(hits, func(h candidate) bool { return *h.memory.ID == *current.ID })
-			if at < 0 {
-				at, hits = len(hits), append(hits, candidate{text: current.Text, memory: &current})
-			}
-			hits[at].score = max(hits[at].score, old.score)
+			hits = withScore(hits, &current, old.score)
 		}
 	}
 	return hits, nil
@@ -94,15 +90,21 @@ func withUpdates(ctx context.Context, allowed backend.Memories, collection strin
 				slices.Contains(h.Sources, *old.memory.ID) || isStoodFor(*h.ID, hits) || api.SameText(h.Text, q.Text)
 		})
 		for _, h := range updates[:min(len(updates), updatesMax)] {
-			at := slices.IndexFunc(hits, func(c candidate) bool { return c.memory != nil && *c.memory.ID == *h.ID })
-			if at < 0 {
-				at, hits = len(hits), append(hits, candidate{text: h.Text, memory: &h.Memory})
-			}
-			hits[at].score = max(hits[at].score, old.score)
+			hits = withScore(hits, &h.Memory, old.score)
 		}
 	}
 	slices.SortStableFunc(hits, func(a, b candidate) int { return cmp.Compare(b.score, a.score) })
 	return hits, nil
+}
+
+// withScore makes a memory a hit with at least the given score.
+func withScore(hits []candidate, m *api.Memory, score float64) []candidate {
+	at := rankOf(hits, m)
+	if at == len(hits) {
+		hits = append(hits, candidate{text: m.Text, memory: m})
+	}
+	hits[at].score = max(hits[at].score, score)
+	return hits
 }
 
 // isStoodFor reports whether a message is the source of one of the hits.
