@@ -26,8 +26,11 @@ var (
 // +0200, +02 or "+0200 CEST". Without a zone it is UTC. Numbers may be padded with blanks. Second
 // 60 is the first second of the next minute. Digits beyond microseconds are cut off. For any other
 // text it returns false.
-func ParseDatetime[T string | []byte](s T) (Datetime, bool) {
-	micros, ok := parseDatetime(s)
+func ParseDatetime[T string | []byte](s T) (Datetime, bool) { return ParseDatetimeIn(s, time.UTC) }
+
+// ParseDatetimeIn is like ParseDatetime, but a text without a zone is a time in the given one.
+func ParseDatetimeIn[T string | []byte](s T, zone *time.Location) (Datetime, bool) {
+	micros, ok := parseDatetime(s, zone)
 	d := Datetime(micros)
 	return d, ok && d >= datetimeMin && d <= datetimeMax
 }

@@ -7,7 +7,7 @@ import (
 
 // parseDatetime returns a time in microseconds since the Unix epoch. ParseDatetime lists the
 // forms. For any other text, ok is false.
-func parseDatetime[T string | []byte](s T) (micros int64, ok bool) {
+func parseDatetime[T string | []byte](s T, zone *time.Location) (micros int64, ok bool) {
 	c := dateCursor[T]{text: s}
 	year := c.number(4, 4, 9999)
 	c.expect("-")
@@ -29,12 +29,14 @@ func parseDatetime[T string | []byte](s T) (micros int64, ok bool) {
 				fraction = c.fraction()
 			}
 		}
-		offset = c.zone()
+		if c.at < len(s) {
+			zone, offset = time.UTC, c.zone()
+		}
 	}
 	if c.bad || c.at < len(s) {
 		return 0, false
 	}
-	seconds := time.Date(year, time.Month(month), day, hour, minute, second, 0, time.UTC).Unix() - int64(offset)
+	seconds := time.Date(year, time.Month(month), day, hour, minute, second, 0, zone).Unix() - int64(offset)
 	return seconds*1_000_000 + int64(fraction), true
 }
 
@@ -103,11 +105,8 @@ func (c *dateCursor[T]) fraction() (micros int) {
 	return micros
 }
 
-// zone reads a time zone if there is one.
+// zone reads a time zone.
 func (c *dateCursor[T]) zone() (secondsEast int) {
-	if c.at == len(c.text) {
-		return 0
-	}
 	c.blanks()
 	if c.take("Zz") || c.word("UTC") || c.word("utc") || c.word("GMT") {
 		return 0

@@ -145,12 +145,7 @@ func timeOf(item object, zone *time.Location) (t api.Datetime, ok bool) {
 	for _, key := range []string{"created_at", "createdAt", "timestamp"} {
 		switch value := item[key].(type) {
 		case string:
-			for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
-				if local, err := time.ParseInLocation(layout, strings.Replace(value, " ", "T", 1), zone); err == nil {
-					return api.Datetime(local.UnixMicro()), true
-				}
-			}
-			return api.ParseDatetime(value)
+			return api.ParseDatetimeIn(value, zone)
 		case float64:
 			if value < secondsMax {
 				value *= 1000

@@ -56,6 +56,7 @@ func TestForms(t *testing.T) {
 	f(`"Hi"`, "user  Hi 1970-01-01T00:00:00Z")
 	f(`{"role":"user","name":"Ada","content":"Hi","createdAt":1700000000000}`, "user Ada Hi 2023-11-14T22:13:20Z")
 	f(`{"role":"user","content":"Hi","created_at":"2026-03-02 10:00:00.5"}`, "user  Hi 2026-03-02T01:00:00.5Z")
+	f(`{"role":"user","content":"Hi","created_at":"2026-3-2 10:00"}`, "user  Hi 2026-03-02T01:00:00Z")
 	f(`{"role":"user","content":"Hi","created_at":"2026-03-02T10:00:00Z"}`, "user  Hi 2026-03-02T10:00:00Z")
 	f(`{"role":"assistant","content":[{"type":"reasoning_text","text":"Hm"},{"type":"hologram"}]}`, "")
 	f(`{"role":"user","content":[{"type":"input_audio","transcript":"Hi"}]}`, "user  Hi 1970-01-01T00:00:00Z")
