@@ -61,9 +61,12 @@ func (m *Manager) findFacts(ctx context.Context, j *job, messages []api.Memory) 
 			case !ok || slices.ContainsFunc(facts, same):
 			case at >= 0:
 				overtake(facts, &known[at], &fact)
+				if found[i].Replaces == invented {
+					continue
+				}
 				if isNews, err := m.renew(ctx, j, &fact, &known[at]); err != nil {
 					return nil, err
-				} else if isNews && found[i].Replaces != invented {
+				} else if isNews {
 					facts = append(facts, fact)
 				}
 			case !isCopy(fact.Text, &excerpt):

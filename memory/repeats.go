@@ -61,6 +61,7 @@ func originOf(m *api.Memory) (o origin) {
 type request struct {
 	*api.Conversation
 	collection string
+	isTurn     bool
 	ids        []api.PointID
 	stored     []*api.Memory // for each message, or nil; only with its time and its metadata
 	tail       []api.Memory  // the scope's last messages, the newest first
@@ -90,7 +91,7 @@ func (m *Manager) newMessages(ctx context.Context, collection string, c *api.Con
 		if i > 0 {
 			o.After = r.digest(&c.Messages[i-1])
 		}
-		if continues := i == 0 && r.isTurn() && len(r.tail) > 0; message.Created == 0 && (continues || r.stored[i] != nil) {
+		if continues := i == 0 && r.isTurn && len(r.tail) > 0; message.Created == 0 && (continues || r.stored[i] != nil) {
 			if id, err = m.nextID(ctx, r, i, taken); err != nil {
 				return nil, err
 			}
@@ -113,7 +114,8 @@ func (m *Manager) compare(ctx context.Context, collection string, c *api.Convers
 	if err != nil {
 		return nil, err
 	}
-	r = &request{Conversation: c, collection: collection, ids: ids, stored: make([]*api.Memory, len(ids)), tombstones: map[api.PointID]bool{}}
+	r = &request{Conversation: c, collection: collection, isTurn: isTurn(c.Messages), ids: ids,
+		stored: make([]*api.Memory, len(ids)), tombstones: map[api.PointID]bool{}}
 	for i, message := range c.Messages {
 		r.stored[i] = found[ids[i]]
 		if untimed := found[pairs[i]]; untimed != nil && max(untimed.Created-message.Created, message.Created-untimed.Created) <= stampedWithin {
@@ -190,9 +192,9 @@ func (m *Manager) checkGap(ctx context.Context, r *request, known []bool) error 
 	return err
 }
 
-// isTurn reports whether the request has two messages at most, or one prompt and its replies.
-func (r *request) isTurn() bool {
-	return len(r.Messages) <= turnMessages || !slices.ContainsFunc(r.Messages[1:], func(m api.Message) bool { return m.Role == api.RoleUser })
+// isTurn reports whether there are two messages at most, or one prompt and its replies.
+func isTurn(messages []api.Message) bool {
+	return len(messages) <= turnMessages || !slices.ContainsFunc(messages[1:], func(m api.Message) bool { return m.Role == api.RoleUser })
 }
 
 // has reports whether message i has the text of a stored message.
@@ -216,7 +218,7 @@ func (r *request) precedesStored(i int) bool {
 // cameAlone reports whether message i of a history has recently begun a request. Its id does not
 // tell that if another conversation of the scope came in between.
 func (r *request) cameAlone(i int) bool {
-	return !r.isTurn() && slices.ContainsFunc(r.tail, func(m api.Memory) bool {
+	return !r.isTurn && slices.ContainsFunc(r.tail, func(m api.Memory) bool {
 		isClaimed := func(other *api.Memory) bool { return other != nil && *other.ID == *m.ID }
 		return r.has(i, &m) && originOf(&m).After == "" && r.Created-m.Created <= repeatWithin && !slices.ContainsFunc(r.stored, isClaimed)
 	})
@@ -228,7 +230,7 @@ func (r *request) isLate(i int) bool {
 	if m == nil && r.precedesStored(i) {
 		m = r.stored[i+1]
 	}
-	return m != nil && m.Created >= r.Created+orderWithin && (!r.isTurn() || m.Created-r.Created <= repeatWithin)
+	return m != nil && m.Created >= r.Created+orderWithin && (!r.isTurn || m.Created-r.Created <= repeatWithin)
 }
 
 // overlap returns the position of the last stored message in the request, or -1, and the position
@@ -239,7 +241,7 @@ func (r *request) overlap() (last, saidAgain int) {
 		return -1, n
 	}
 	last = r.lastStored()
-	if r.isTurn() && r.isNewTurn(last) {
+	if r.isTurn && r.isNewTurn(last) {
 		return -1, 0
 	}
 	if last < 0 {
