@@ -33,6 +33,7 @@ type composer struct {
 	zone          *time.Location
 	words         []string // of the question
 	excerptTokens int
+	outdated      map[api.PointID]bool // see follower
 
 	head     string
 	tokens   int // of head, and of all sections with lines
@@ -46,12 +47,12 @@ type line struct {
 	created api.Datetime
 }
 
-func newComposer(q *api.RecallQuery, now time.Time) *composer {
+func newComposer(q *api.RecallQuery, now time.Time, outdated map[api.PointID]bool) *composer {
 	head := now.Format("Today is Monday, 2006-01-02.\n")
 	words := wordsOf(clip(q.Text, searchedBytesMax))
 	slices.Sort(words)
 	return &composer{zone: now.Location(), words: slices.Compact(words), excerptTokens: max(q.Tokens/excerptsMin, excerptTokensMin),
-		head: head, tokens: tokensIn(head), have: map[string]bool{},
+		outdated: outdated, head: head, tokens: tokensIn(head), have: map[string]bool{},
 		out: api.Recalled{Memories: []api.RecalledMemory{}}}
 }
 
@@ -98,7 +99,7 @@ func (c *composer) place(one *candidate) (section int, label string, created api
 	section = sectionFacts
 	if one.isMessage() {
 		section, label = sectionMessages, label+" "+oneLine(cmp.Or(m.Speaker, m.Role, "somebody"))
-		if one.outdated {
+		if c.outdated[*m.ID] {
 			label += ", since changed"
 		}
 		label += ":"

@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
@@ -17,8 +18,11 @@ func (m *Manager) DocumentName(collection, project, name string) string {
 }
 
 // Passages searches the documents of a collection, and skips other projects' documents. For the
-// project "", it searches all. The caller checks the permission.
+// project "", it searches all. It lowers q.Limit to what strict mode allows. The caller checks the
+// permission.
 func (m *Manager) Passages(ctx context.Context, collection, project string, q api.DocumentQuery) ([]api.DocumentHit, error) {
+	info, _ := m.ReachableInfo(collection) // the search reports the error
+	q.Limit = min(q.Limit, *cmp.Or(strictModeOf(&info).MaxQueryLimit, new(api.MaxDocuments)))
 	own := m.DocumentName(collection, project, "")
 	if own == "" {
 		return m.SearchDocuments(ctx, collection, q)
@@ -29,7 +33,7 @@ func (m *Manager) Passages(ctx context.Context, collection, project string, q ap
 	ofNoProject := &api.Filter{Must: []api.Condition{named(q.Prefix)}, MustNot: []api.Condition{named(api.AnyProjectPrefix)}}
 	visible := &api.Filter{Should: []api.Condition{named(own + q.Prefix), {Filter: ofNoProject}}}
 	if q.Filter.Empty() { // strict mode must not judge the prefixes
-		ctx, q.Limit = reqctx.Composing(ctx), min(q.Limit, m.hitsMaxOf(collection))
+		ctx = reqctx.Composing(ctx)
 	} else {
 		visible.Must = []api.Condition{{Filter: q.Filter}}
 	}

@@ -412,6 +412,39 @@ func TestOverrideAmongManyFacts(t *testing.T) {
 	}
 }
 
+// The overridden fact does not fit the question, but resembles a statement that does.
+func TestLaterStatementIsOverridden(t *testing.T) {
+	f, shop := start(t, nil), api.MemoryScope{UserID: "ada", AgentID: "shop"}
+	f.store(api.Memory{Text: "My favourite editor is Vim.", Scope: ada, Created: day("2020-01-01")},
+		api.Memory{Text: "I gave up Vim.", Scope: ada, Created: day("2021-01-01"), ID: new(api.NumberID(1))},
+		api.Memory{Text: "She is back.", Scope: shop, Created: day("2022-01-01"), Metadata: []byte(`{"overrides":1}`)})
+	got := f.recall(api.RecallQuery{Text: "favourite editor?", Scope: shop, MinScore: new(0.6)}).Text
+	if strings.Contains(got, "gave up") || !strings.Contains(got, "She is back.") {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestLaterStatementIsOutdated(t *testing.T) {
+	f := start(t, nil)
+	f.store(api.Memory{Text: "My favourite editor is Vim.", Scope: ada, Created: day("2020-01-01")})
+	said := f.remember(api.Conversation{Scope: ada, Created: day("2021-01-01"), Messages: chat("I gave up Vim.")})
+	f.store(api.Memory{Text: "She quit.", Scope: ada, Created: day("2021-01-01"), ID: new(api.NumberID(1)), Sources: said.Messages})
+	f.store(api.Memory{Text: "She is back.", Created: day("2022-01-01"), Supersedes: new(api.NumberID(1))})
+	got := f.recall(api.RecallQuery{Text: "favourite editor?", Scope: ada, MinScore: new(0.6)}).Text
+	if !strings.Contains(got, "since changed: I gave up Vim.") {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestRelatedByNumber(t *testing.T) {
+	f, one, two := start(t, nil), api.NumberID(1), api.NumberID(2)
+	f.store(api.Memory{Text: "I like tea.", Kind: api.MemoryMessage, Scope: ada, ID: &one},
+		api.Memory{Text: "Ada likes tea.", Scope: ada, ID: &two, Sources: []api.PointID{one}})
+	if ids, err := memory.Related(t.Context(), f.Manager, "c", f.list(api.MemoryMessage)); err != nil || !slices.Contains(ids, two) {
+		t.Errorf("got %v, %v", ids, err)
+	}
+}
+
 func TestFactsGoWithTheirMessage(t *testing.T) {
 	f, scope := start(t, parrot), api.MemoryScope{UserID: "ada", SessionID: "s"}
 	said := func(text string) []api.PointID {

@@ -85,7 +85,8 @@ func Related(ctx context.Context, allowed backend.Memories, collection string, m
 			ids = append(append(ids, *version.ID), version.Sources...)
 		}
 		facts, err := allowed.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{Scope: api.MemoryScope{UserID: m.Scope.UserID},
-			Filter: &api.Filter{Must: []api.Condition{equals("sources", m.ID.String())}}, IncludeSuperseded: new(true), Limit: api.MaxMemories})
+			Filter: &api.Filter{Must: []api.Condition{namesAny("sources", []api.PointID{*m.ID})}}, IncludeSuperseded: new(true),
+			Limit: api.MaxMemories})
 		if err != nil {
 			return nil, err
 		}

@@ -38,16 +38,17 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	hits = slices.DeleteFunc(hits, func(h candidate) bool {
 		return h.isMessage() && api.SameText(h.memory.Text, q.Text)
 	})
+	f := follower{allowed: allowed, collection: collection, q: &q, outdated: map[api.PointID]bool{}}
 	if len(hits) > 0 && hasWord(q.Text) { // without any hit, there is no successor
-		if hits, err = withSuccessors(reqctx.Composing(ctx), allowed, collection, &q, hits); err != nil {
+		if hits, err = f.withSuccessors(reqctx.Composing(ctx), hits); err != nil {
 			return api.Recalled{}, err
 		}
 	}
-	if hits, err = withOverriders(reqctx.Composing(ctx), allowed, collection, &q, hits); err != nil {
+	if hits, err = f.withOverriders(reqctx.Composing(ctx), hits); err != nil {
 		return api.Recalled{}, err
 	}
 	if q.Documents != "" && hasWord(q.Text) {
-		passages, err := m.Passages(ctx, q.Documents, q.Scope.AgentID, api.DocumentQuery{Text: q.Text, Limit: min(limit, m.hitsMaxOf(q.Documents))})
+		passages, err := m.Passages(ctx, q.Documents, q.Scope.AgentID, api.DocumentQuery{Text: q.Text, Limit: limit})
 		if err != nil {
 			return api.Recalled{}, err
 		}
@@ -57,23 +58,17 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	}
 	hits = relevant(hits, &q)
 	if hasWord(q.Text) {
-		if hits, err = withUpdates(reqctx.Composing(ctx), allowed, collection, &q, hits); err != nil {
+		if hits, err = f.withUpdates(reqctx.Composing(ctx), hits); err != nil {
 			return api.Recalled{}, err
 		}
 	}
 	hits = newestOfEach(hits)
 	slices.SortStableFunc(pinned, func(a, b candidate) int { return cmp.Compare(rankOf(hits, a.memory), rankOf(hits, b.memory)) })
-	c := newComposer(&q, now.In(zone))
+	c := newComposer(&q, now.In(zone), f.outdated)
 	c.addAll(pinned, q.Tokens/2) // they must leave room for the answer
 	c.addAll(hits, q.Tokens)
 	c.addAll(pinned, q.Tokens)
 	return c.recalled(), nil
-}
-
-// hitsMaxOf returns how many hits a search of a collection's documents may ask for.
-func (m *Manager) hitsMaxOf(collection string) int {
-	info, _ := m.ReachableInfo(collection) // the search reports the error
-	return *cmp.Or(strictModeOf(&info).MaxQueryLimit, new(api.MaxDocuments))
 }
 
 // candidate is a memory or a document's passage that may become a line of a context.
@@ -82,7 +77,6 @@ type candidate struct {
 	score    float64
 	parts    api.MemoryParts
 	again    []api.Datetime // the times of older hits with the same text
-	outdated bool           // it is a message, and a fact from it has been replaced
 	memory   *api.Memory
 	document *api.DocumentHit
 }
