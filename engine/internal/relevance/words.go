@@ -2,7 +2,6 @@ package relevance
 
 import (
 	"slices"
-	"sync"
 	"unicode"
 	"unicode/utf8"
 
@@ -18,17 +17,6 @@ type Word uint32
 // questionWordsMax is how many different words of a question count. A WordSet has a bit for each.
 const questionWordsMax = 64
 
-// analyzer knows the stop words and stems of English. Other languages lose little by that: their
-// frequent words get low weights anyway, and the meaning finds other forms of a word.
-var analyzer = sync.OnceValue(func() *text.Analyzer {
-	a, err := text.New(text.Params{Tokenizer: text.Multilingual, Stopwords: &text.Stopwords{Languages: []string{"english"}},
-		Stemmer: &text.Stemmer{Type: text.StemmerSnowball, Language: "english"}})
-	if err != nil {
-		panic(err) // the parameters are constant
-	}
-	return a
-})
-
 // unspaced are the scripts without spaces between words, which the analyzer cuts into letters.
 var unspaced = []*unicode.RangeTable{unicode.Han, unicode.Hiragana, unicode.Thai, unicode.Lao, unicode.Khmer, unicode.Myanmar}
 
@@ -36,7 +24,7 @@ var unspaced = []*unicode.RangeTable{unicode.Han, unicode.Hiragana, unicode.Thai
 // each pair of letters counts as a word, and so does each ideograph.
 func eachWord(s string, yield func(Word) bool) {
 	letter := "" // the token before, if it is a letter of such a script
-	analyzer().EachToken(s, func(token string) bool {
+	text.Prose().EachToken(s, func(token string) bool {
 		first, _ := utf8.DecodeRuneInString(token)
 		if first < utf8.RuneSelf || !unicode.In(first, unspaced...) {
 			letter = ""
