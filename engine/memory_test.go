@@ -834,6 +834,8 @@ func TestCorrectMemory(t *testing.T) {
 		foreign := correct(4, 3)
 		foreign.Scope.UserID = "v"
 		refused(foreign, "leave scope out")
+		foreign.Scope = api.MemoryScope{UserID: m.Scope.UserID, SessionID: "narrower"}
+		refused(foreign, "leave scope out")
 		n, err := b.engine.ForgetMemories(t.Context(), "c",
 			api.MemorySelector{IDs: []api.PointID{api.NumberID(3)}, History: true})
 		if n != 3 || err != nil {

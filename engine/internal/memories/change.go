@@ -97,7 +97,7 @@ func (w *Write) Stored(ctx context.Context, to Writer) (done bool, err error) {
 // Prepare is like Store for a caller that commits the operations together with something else. The
 // scopes stay locked until it calls release, when it knows the outcome or gives up.
 func (w *Write) Prepare(ctx context.Context) (ops []api.Operation, release func(), err error) {
-	ctx = reqctx.Deciding(ctx)
+	ctx, w.prepared = reqctx.Deciding(ctx), true
 	if release, err = w.lock(ctx); err != nil {
 		return nil, nil, err
 	}

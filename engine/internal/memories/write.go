@@ -56,6 +56,7 @@ type Write struct {
 	Collection  *catalog.Collection
 	dedup       *api.MemoryDedup // with its defaults set
 	keyed       bool             // the request has an idempotency key
+	prepared    bool             // it is part of a completion
 	Fingerprint uint64           // hash of the request, if it has a key
 
 	// Set by lock and decide:
@@ -216,6 +217,9 @@ func (w *Write) inherit(ctx context.Context) error {
 			if m.Kind == api.MemoryMessage && m.Role == "" {
 				m.Role, m.Speaker = old.Role, cmp.Or(m.Speaker, old.Speaker)
 			}
+			if m.Kind == api.MemoryMessage {
+				m.Created = cmp.Or(m.Created, old.Created)
+			}
 			m.Importance = cmp.Or(m.Importance, old.Importance)
 			if m.Metadata == nil {
 				m.Metadata = old.Metadata
@@ -290,6 +294,9 @@ func (w *Write) lock(ctx context.Context) (release func(), err error) {
 		if item.chosen {
 			ids = append(ids, item.point.ID)
 		}
+	}
+	for _, old := range w.stored { // a correction may have a wider scope
+		scopes = append(scopes, old.Scope)
 	}
 	return w.of.lock(ctx, w.Collection, scopes, ids...)
 }
@@ -473,12 +480,26 @@ func (w *Write) correct(ctx context.Context, item *memoryItem) (r api.MemoryResu
 	if by != nil && *by != item.point.ID {
 		return r, api.Errorf(api.KindConflict, "supersedes: memory %s was already replaced by %s, correct that one", id, by)
 	}
-	if old.Scope != item.memory.Scope {
+	if !maySucceed(item.memory.Scope, old.Scope) {
 		return r, api.Errorf(api.KindUnprocessable,
 			"scope: memory %s belongs to another one; leave scope out to keep it", id)
 	}
+	// The facts of a message are deleted right after its correction, in a write of their own.
+	if old.Kind == api.MemoryMessage && (w.prepared || item.memory.ValidFrom > presentUntil(w.now)) {
+		return r, api.Errorf(api.KindUnprocessable,
+			"supersedes: %s is a message, which can only be corrected at once: not in a completion, and not with a future valid_from", id)
+	}
 	r = api.MemoryResult{ID: item.point.ID, Outcome: api.MemorySuperseded, Superseded: &id}
 	return r, item.replace(id, old, w.now)
+}
+
+// maySucceed reports whether a memory of one scope may supersede a memory of another. A user's
+// correction may outlast the session and the run of the old memory.
+func maySucceed(next, old api.MemoryScope) bool {
+	if next.UserID != "" {
+		next.SessionID, next.RunID = cmp.Or(next.SessionID, old.SessionID), cmp.Or(next.RunID, old.RunID)
+	}
+	return next == old
 }
 
 // replace records that the item will be written, and that it supersedes the old memory, which has
