@@ -271,7 +271,7 @@ func TestProvenance(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, forged := range []api.Memory{{Text: "x", Author: "admin"}, {Text: "x", SourceTask: "t"},
-		{Text: "x", Metadata: []byte(`{"overrides":1}`)}} {
+		{Text: "x", Metadata: []byte(`{"overrides":1}`)}, {Text: "x", Sources: []api.PointID{api.NumberID(1)}}} {
 		memories := []api.Memory{forged}
 		_, stored := caller.Memories(m, "notes").StoreMemories(t.Context(), "notes", memories, nil, api.WriteOptions{})
 		_, completed := caller.NewMemories(t.Context(), m, "notes", memories)

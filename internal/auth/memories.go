@@ -163,6 +163,9 @@ func (o *ownMemories) toStore(ctx context.Context, name string, memories []api.M
 		if json.Unmarshal(m.Metadata, &metadata) == nil && metadata["overrides"] != nil { // it may name a memory of a wider scope
 			return nil, forbidden("override memories, leave metadata.overrides out")
 		}
+		if err := o.checkSources(ctx, m.Sources); err != nil {
+			return nil, err
+		}
 		m.Author = o.author
 		if m.Supersedes != nil {
 			old, err := o.find(ctx, []api.PointID{*m.Supersedes})
@@ -183,6 +186,24 @@ func (o *ownMemories) toStore(ctx context.Context, name string, memories []api.M
 		}
 	}
 	return memories, nil
+}
+
+// checkSources refuses sources outside of the token's scope, because a fact stands in for its
+// sources in the contexts of others.
+func (o *ownMemories) checkSources(ctx context.Context, sources []api.PointID) error {
+	if len(sources) == 0 {
+		return nil
+	}
+	found, err := o.find(ctx, sources)
+	if err != nil {
+		return err
+	}
+	for _, id := range sources {
+		if !slices.ContainsFunc(found, func(m api.Memory) bool { return *m.ID == id }) {
+			return forbidden("name sources outside of its scope")
+		}
+	}
+	return nil
 }
 
 // find returns the memories with the given ids, except memories outside of the token's scope.
