@@ -52,8 +52,8 @@ type ScopePart string
 // UnmarshalJSON implements json.Unmarshaler.
 func (p *ScopePart) UnmarshalJSON(b []byte) error {
 	var s *string
-	if err := json.Unmarshal(b, &s); err != nil {
-		return err
+	if json.Unmarshal(b, &s) != nil {
+		return Errorf(KindInvalid, "scope: got %.60s, expected an id as a string", b)
 	}
 	if s == nil || *s == "" {
 		return selectsNobody(b)

@@ -30,8 +30,8 @@ func ReadConversation(body []byte) (c api.Conversation, err error) {
 	if b.Messages == nil {
 		return c, missing("messages")
 	}
-	c = api.Conversation{Scope: b.Scope.Scope(), Created: b.Created.Datetime, TimeZone: cmp.Or(b.TimeZone, b.Created.zone),
-		Instructions: b.Instructions, WaitMS: *cmp.Or(b.WaitMS, new(int64(defaultRememberWaitMillis)))}
+	c = api.Conversation{Scope: b.Scope.Scope(), Instructions: b.Instructions, WaitMS: *cmp.Or(b.WaitMS, new(int64(defaultRememberWaitMillis)))}
+	c.Created, c.TimeZone = b.Created.in(b.TimeZone)
 	c.Messages, err = history.Read(b.Messages, c.TimeZone)
 	return c, err
 }
@@ -61,8 +61,8 @@ func ReadRecallQuery(body []byte) (q api.RecallQuery, err error) {
 		return q, err
 	}
 	q = api.RecallQuery{Text: b.Text, Scope: b.Scope.Scope(), OwnOnly: b.OwnOnly, Filter: b.Filter.filter(),
-		Documents: b.Documents, MinScore: b.MinScore,
-		Tokens: *cmp.Or(b.Tokens, new(api.DefaultRecallTokens)), AsOf: b.AsOf.Datetime, TimeZone: cmp.Or(b.TimeZone, b.AsOf.zone)}
+		Documents: b.Documents, MinScore: b.MinScore, Tokens: *cmp.Or(b.Tokens, new(api.DefaultRecallTokens))}
+	q.AsOf, q.TimeZone = b.AsOf.in(b.TimeZone)
 	return q, api.CheckRange("tokens", q.Tokens, api.MinRecallTokens, api.MaxRecallTokens) // 0 is no default here
 }
 

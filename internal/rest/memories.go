@@ -145,6 +145,18 @@ type memoryQueryJSON struct {
 type zonedTime struct {
 	api.Datetime
 	zone string // such as -05:00; empty: none, or UTC
+	text string
+}
+
+// in returns the time and the zone of a request. named is the request's time_zone, in which a time
+// without an offset counts.
+func (z *zonedTime) in(named string) (api.Datetime, string) {
+	if zone, err := api.ParseTimeZone(named); err == nil { // the request's check reports the error
+		if local, ok := api.ParseDatetimeIn(z.text, zone); ok {
+			return local, cmp.Or(named, z.zone)
+		}
+	}
+	return z.Datetime, cmp.Or(named, z.zone)
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -153,6 +165,7 @@ func (z *zonedTime) UnmarshalJSON(b []byte) error {
 	if written.UnmarshalJSON(b) == nil && written.Location() != time.UTC {
 		z.zone = written.Format("-07:00")
 	}
+	_ = json.Unmarshal(b, &z.text) // the next line reports the error
 	return z.Datetime.UnmarshalJSON(b)
 }
 
@@ -175,9 +188,9 @@ func ReadMemoryQuery(body []byte) (out MemoryQuery, err error) {
 	}
 	out.MemoryQuery = api.MemoryQuery{Text: b.Text, Model: b.Model, Vector: b.Vector.vector(), Using: b.Using,
 		Scope: b.Scope.Scope(), AllUsers: b.AllUsers, Kind: b.Kind, Filter: b.Filter.filter(),
-		AsOf: b.AsOf.Datetime, TimeZone: cmp.Or(b.TimeZone, b.AsOf.zone),
 		Weights: api.MemoryWeights{Similarity: 1}, HalfLife: int64(b.Recency.HalfLife), Of: b.Recency.Of,
 		MinScore: b.MinScore, Touch: b.Touch, IncludeSuperseded: b.IncludeSuperseded}
+	out.AsOf, out.TimeZone = b.AsOf.in(b.TimeZone)
 	if w := b.Weights; w != nil {
 		out.Weights.Recency, out.Weights.Importance = w.Recency, w.Importance
 		if w.Similarity != nil {
