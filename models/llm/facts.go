@@ -241,7 +241,7 @@ func decodeResponse(response []byte) (facts []answeredFact, cutOff bool, err err
 		var answer struct {
 			Facts []answeredFact `json:"facts"`
 		}
-		if err := json.Unmarshal([]byte(withoutFence(choice.Message.Content)), &answer); err != nil {
+		if err := json.Unmarshal([]byte(objectIn(choice.Message.Content)), &answer); err != nil {
 			return nil, false, err
 		}
 		facts = answer.Facts
@@ -303,8 +303,12 @@ func (a *answeredFact) resolve(e *Excerpt) (fact Fact, ok bool) {
 	return fact, fact.Text != ""
 }
 
-// withoutFence returns the JSON that some models put into a Markdown code block.
-func withoutFence(text string) string {
+// objectIn returns the JSON of an answer. Some models begin with their reasoning, or put the JSON
+// into a Markdown code block.
+func objectIn(text string) string {
+	if _, rest, ok := strings.Cut(text, "</think>"); ok && strings.HasPrefix(strings.TrimSpace(text), "<think>") {
+		text = rest
+	}
 	begin, end := strings.IndexByte(text, '{'), strings.LastIndexByte(text, '}')
 	if begin < 0 || end < begin {
 		return text

@@ -122,6 +122,7 @@ func TestAnswersThatGoAstray(t *testing.T) {
 	f("length", `{"facts": [{"text": "a a a a`, "error")
 	f("length", `<think>Perhaps {"facts": [{"text": "a"}]}, but`, "error")
 	f("stop", `{"facts": [{"text": "`+strings.Repeat("ä ", factRunesMax/2)+`"}, {"text": "b"}]}`, "b")
+	f("stop", `<think>Perhaps {"facts": []}?</think>{"facts": [{"text": "a"}]}`, "a")
 	f("stop", `{"facts": [{"text": ""}, {"text": ""}]}`, "")
 }
 
