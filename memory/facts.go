@@ -245,7 +245,7 @@ func (m *Manager) replace(ctx context.Context, j *job, fact, old *api.Memory, kn
 	case old.Scope.AgentID != fact.Scope.AgentID:
 		fact.Metadata, _ = json.Marshal(override{old.ID}) // an id has a JSON form
 	default:
-		fact.Supersedes, fact.Scope = old.ID, old.Scope
+		fact.Supersedes = old.ID
 	}
 	return err
 }
@@ -255,7 +255,7 @@ func (m *Manager) replace(ctx context.Context, j *job, fact, old *api.Memory, kn
 func (m *Manager) renew(ctx context.Context, j *job, fact, old *api.Memory) (isNews bool, err error) {
 	found, err := overriders(ctx, m, j.Collection, api.MemoryList{Scope: api.MemoryScope{UserID: old.Scope.UserID}}, []api.Memory{*old})
 	if fact.Scope.AgentID == "" {
-		fact.Supersedes, fact.Scope = old.ID, old.Scope
+		fact.Supersedes = old.ID
 	}
 	return found[*old.ID] != nil && found[*old.ID].Created < fact.Created, err
 }

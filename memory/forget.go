@@ -15,9 +15,8 @@ import (
 
 const userPath = "payload.scope.user_id"
 
-// tombstonesMax is how many ids of deleted messages a stored message keeps, two for each. Older
-// ones are known by the messages that followed them.
-const tombstonesMax = 128
+// tombstonesMax is how many ids a stored message keeps: two for each of 1,000 deleted messages.
+const tombstonesMax = 2_000
 
 // ForgetMemories implements backend.Memories. Afterwards, no task stores a fact from the deleted
 // messages. If it deletes all messages of a scope, it also deletes their tasks. Without a kind and

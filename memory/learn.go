@@ -122,6 +122,9 @@ func (m *Manager) work(term context.Context, task *api.Task) {
 	} else if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.RetryAfter > time.Second {
 		call.RetryAfterMS = refusal.RetryAfter.Milliseconds()
 	}
+	if call.Final {
+		m.o.Logger.Warn("no facts were found in a conversation, and its task is a dead letter", "task", task.ID, "error", err)
+	}
 	if _, err := m.call(term, call); err != nil && api.CodeOf(err) != api.CodeLeaseLost {
 		m.o.Logger.Warn("the failure of a task was not stored, so its lease will expire", "task", task.ID, "error", err)
 	}

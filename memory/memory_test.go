@@ -124,7 +124,7 @@ func TestEachMessageIsStoredOnce(t *testing.T) {
 }
 
 // TestRequests sends requests, which "|" separates. Words in capitals are the assistant's. "+" lets
-// a day pass, and "-word" deletes a message.
+// a day pass, and "-word" deletes a message. "word@2" has its own time, on the second day.
 func TestRequests(t *testing.T) {
 	f := func(requests, want string) {
 		t.Helper()
@@ -139,7 +139,9 @@ func TestRequests(t *testing.T) {
 					_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: []api.PointID{*all[slices.IndexFunc(all, func(m api.Memory) bool { return m.Text == text })].ID}})
 					testutil.Must(t, err)
 				} else {
-					messages = append(messages, api.Message{Role: map[bool]string{true: api.RoleUser, false: api.RoleAssistant}[word[0] >= 'a'], Content: word})
+					text, date, _ := strings.Cut(word, "@")
+					messages = append(messages, api.Message{Role: map[bool]string{true: api.RoleUser, false: api.RoleAssistant}[word[0] >= 'a'],
+						Content: text, Created: day("2026-02-" + date)})
 				}
 			}
 			f.remember(api.Conversation{Scope: ada, Created: now, Messages: messages})
@@ -179,6 +181,13 @@ func TestRequests(t *testing.T) {
 	f("a A s S t T | -t -T | -s -S | s S t T b B", "a A b B")
 	f("pill A B | + pill C D | pill E F | pill G", "pill A B pill C D pill E F pill G") // turns with tools
 	f("t A B | t A | + t A B C | t A B C D | t", "t A B C D")                           // an agent's run
+	f("a A b B c C | summary b B c C d D", "a A b B c C summary d D")
+	f("a@1 A pill@2 OK | -pill pill@3 FINE b@4 B", "a A OK pill FINE b B") // a time tells that it is new
+	f("a@1 A pill@2 OK | -pill -OK pill@3 OK b@4 B", "a A pill OK b B")
+	f("pill@1 OK | pill@2 OK b@3 B | pill@2 OK b@3 B", "pill OK pill OK b B")
+	f("a@1 A | s@2 S | b@3 B | s@2 S", "a A s S b B") // or that it is not
+	f("a@1 A | s@2 S | b@3 B | -s -S s@2 S", "a A b B")
+	f("a@1 A | s@2 S | b@3 B | -s s@2 S", "a A S b B")
 }
 
 func TestLateRequestsWithTimes(t *testing.T) {
@@ -193,6 +202,18 @@ func TestLateRequestsWithTimes(t *testing.T) {
 		send(8-size, 8)
 		f.want(api.MemoryMessage, "a A b B c C d D e E")
 	}
+}
+
+func TestManyDeletedInARow(t *testing.T) {
+	texts := make([]string, 1_004)
+	for i := range texts {
+		texts[i] = fmt.Sprint(i)
+	}
+	f, history := start(t, nil), api.Conversation{Scope: ada, Messages: chat(texts...)}
+	_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: f.remember(history).Messages[2:1_002]})
+	testutil.Must(t, err)
+	f.remember(history)
+	f.want(api.MemoryMessage, "0 1 1002 1003")
 }
 
 // TestDeletedByFilter deletes messages in a way that leaves no tombstones.
@@ -397,6 +418,45 @@ func TestFactsStayWithTheirAgent(t *testing.T) {
 	f.learn(api.Conversation{Scope: ada, Messages: chat("in Berlin.")})
 	if got := f.facts(therapy, "Where does Ada live?"); !strings.Contains(got, "Berlin") {
 		t.Errorf("after her return: %s", got)
+	}
+}
+
+func TestFactsStayOutOfOtherSessions(t *testing.T) {
+	f := start(t, model(func(context.Context, *llm.Excerpt) ([]llm.Fact, error) {
+		return []llm.Fact{{Text: "Ada lives in Oslo.", Replaces: 0}}, nil
+	}))
+	first := api.MemoryScope{UserID: "ada", SessionID: "first"}
+	f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: first})
+	f.learn(api.Conversation{Scope: api.MemoryScope{UserID: "ada", SessionID: "second"}, Messages: chat("I moved to Oslo.")})
+	if got := f.list(api.MemorySemantic); len(got) != 1 || got[0].Scope != ada {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestMessageSaysMoreThanItsFacts(t *testing.T) {
+	for text, want := range map[string]int{"I'm vegan and I love Thai food.": 1, "I'm vegan, love Thai food, but no nuts.": 2} {
+		f := start(t, nil)
+		said := f.remember(api.Conversation{Scope: ada, Messages: chat(text)})
+		f.store(api.Memory{Text: "Ada is vegan and loves Thai food.", Scope: ada, Sources: said.Messages})
+		if got := f.recall(api.RecallQuery{Text: "Which food do I eat?", Scope: ada}); len(got.Memories) != want {
+			t.Errorf("got %s", got.Text)
+		}
+	}
+}
+
+func TestCorrectionOfAMessage(t *testing.T) {
+	f := start(t, parrot)
+	id := &f.learn(api.Conversation{Scope: ada, Created: day("2026-03-02"), Messages: chat("wrong")}).Messages[0]
+	_, planned := f.StoreMemories(t.Context(), "c", []api.Memory{{Text: "right", Supersedes: id, ValidFrom: day("2999-01-01")}}, nil, api.WriteOptions{})
+	_, completed := f.node.Engine().PrepareWrites(t.Context(),
+		&api.Effects{Memories: &api.MemoryEffects{Collection: "c", Memories: []api.Memory{{Text: "right", Supersedes: id}}}}, false)
+	if api.KindOf(planned) != api.KindUnprocessable || api.KindOf(completed) != api.KindUnprocessable {
+		t.Fatalf("got %v and %v", planned, completed)
+	}
+	f.want("", "Fact: wrong")
+	f.store(api.Memory{Text: "right", Supersedes: id})
+	if got := f.recall(api.RecallQuery{Text: "Is it right?", Scope: ada}).Text; !strings.HasSuffix(got, ":\n- (2026-03-02) user: right\n") {
+		t.Errorf("got %s", got)
 	}
 }
 

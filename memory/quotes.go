@@ -47,7 +47,7 @@ func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collecti
 	case len(containing) > 1:
 		problem = "several memories contain this text"
 	}
-	hits = relevant(hits, &q)
+	hits = newestOfEach(relevant(hits, &q))
 	for i, h := range hits[:min(len(hits), similarMax)] {
 		if i == 0 {
 			problem += ". Quote one of these:"

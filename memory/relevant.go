@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // This file decides which hits are worth their tokens.
@@ -69,7 +70,8 @@ func withoutSmallTalk(hits []candidate) []candidate {
 }
 
 // withoutSources lets facts stand in for the message that they came from, with its score if that is
-// better. The message stays if it says much more than they do.
+// better. The message stays if it has a word that they lack, because the model may have missed
+// something.
 func withoutSources(hits []candidate) []candidate {
 	facts := map[api.PointID][]*candidate{}
 	for i := range hits {
@@ -83,11 +85,16 @@ func withoutSources(hits []candidate) []candidate {
 		if !h.isMessage() {
 			continue
 		}
-		bytes := 0
+		var told []string
 		for _, fact := range facts[*h.memory.ID] {
-			bytes += len(fact.text)
+			told = text.Prose().Tokens(told, fact.text)
 		}
-		if covered[h.memory] = len(h.memory.Text) <= 2*bytes; covered[h.memory] {
+		isCovered := len(told) > 0
+		text.Prose().EachToken(h.memory.Text, func(word string) bool {
+			isCovered = isCovered && slices.Contains(told, word)
+			return isCovered
+		})
+		if covered[h.memory] = isCovered; isCovered {
 			for _, fact := range facts[*h.memory.ID] {
 				fact.score, fact.parts.Meaning = max(fact.score, h.score), max(fact.parts.Meaning, h.parts.Meaning)
 			}

@@ -132,7 +132,9 @@ func (m *Manager) compare(ctx context.Context, collection string, c *api.Convers
 		}
 	}
 	for i := range ids {
-		r.deleted = append(r.deleted, r.stored[i] == nil && (r.tombstones[ids[i]] || r.tombstones[pairs[i]]))
+		// Each deleted message has a tombstone as the first of a window, which only its text identifies.
+		isLater := i == 0 && len(r.tail) > 0 && c.Messages[0].Created > r.tail[0].Created+stampedWithin
+		r.deleted = append(r.deleted, r.stored[i] == nil && (r.tombstones[ids[i]] || r.tombstones[pairs[i]] && !isLater))
 	}
 	return r, err
 }
@@ -151,14 +153,17 @@ func (m *Manager) lookUp(ctx context.Context, collection string, ids []api.Point
 // knownIn tells for each message of a request whether it has been stored before.
 func (m *Manager) knownIn(ctx context.Context, r *request) ([]bool, error) {
 	last, saidAgain := r.overlap()
-	known := make([]bool, len(r.Messages))
+	known, times := make([]bool, len(r.Messages)), ownTimes(r.Messages)
+	// A time tells a message from an earlier one with the same text.
+	isStoredSince := func(i int) bool { return times[i] != 0 && r.stored[i] != nil && r.stored[i].Created >= times[i] }
 	for i := range known {
 		known[i] = r.stored[i] != nil || r.precedesStored(i) || i == last || r.cameAlone(i)
-		if i >= saidAgain && r.Messages[i].Created == 0 && !r.isLate(i) {
+		if i >= saidAgain && r.Messages[i].Created == 0 && !r.isLate(i) && !isStoredSince(i) {
 			known[i] = false
 		}
 		// The first message of a window is known by the next one, even if that has been deleted.
-		if saidAgain > 0 && (r.deleted[i] || i == 0 && len(known) > 1 && r.deleted[1]) {
+		isDeleted := r.deleted[i] || i == 0 && times[0] == 0 && len(known) > 1 && r.deleted[1]
+		if isDeleted && (saidAgain > 0 || times[i] != 0 && r.tombstones[r.ids[i]]) {
 			known[i] = true
 		}
 	}
@@ -167,6 +172,11 @@ func (m *Manager) knownIn(ctx context.Context, r *request) ([]bool, error) {
 			if err := m.checkGap(ctx, r, known[:i+1]); err != nil {
 				return nil, err
 			}
+		}
+	}
+	for i := 1; i < len(known); i++ {
+		if hasInherited := times[i] != r.Messages[i].Created; hasInherited && !known[i-1] && !isStoredSince(i) {
+			known[i] = false // it is the reply to a new prompt
 		}
 	}
 	return known, nil
@@ -183,10 +193,11 @@ func (m *Manager) checkGap(ctx context.Context, r *request, known []bool) error 
 	}
 	before, err := m.lastMessages(ctx, r.collection, r.Scope, r.stored[last+1].Created, tailMessages)
 	at := slices.IndexFunc(before, func(m api.Memory) bool { return r.has(last, &m) })
+	goesOn := last+2 < len(r.stored) && r.stored[last+2] != nil // as after a summary; chance explains only one turn
 	switch {
 	case first == 0 && at < 0, first > 0 && len(before) > 0 && r.has(first-1, &before[0]):
 		copy(known[first:], slices.Repeat([]bool{true}, last-first))
-	case at >= 0 && originOf(&before[at]).After != "":
+	case at >= 0 && originOf(&before[at]).After != "" && !goesOn:
 		known[last] = false
 	}
 	return err
