@@ -210,6 +210,9 @@ func (c *mcpForgetCmd) Run(s *session) error {
 	}
 	documents, err := deleteDocuments(s.Ctx, server.Documents(), api.ProjectPrefix(setup.Project))
 	fmt.Fprintf(s.Stdout, "%s: deleted %d memories and %d documents\n", setup.Project, memories, documents)
+	if memories+documents == 0 && c.namesProject() {
+		fmt.Fprintf(s.Stdout, "If you mean a folder, write ./%s\n", c.Project)
+	}
 	if client.StatusOf(err) == http.StatusNotFound {
 		return nil
 	}

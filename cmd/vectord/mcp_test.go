@@ -90,7 +90,7 @@ func TestForgettingAProject(t *testing.T) {
 			t.Errorf("%q: got %s%s", flags, stdout, stderr)
 		}
 	}
-	f("shop: deleted 0 memories and 0 documents", "shop", "--yes")
+	f("shop: deleted 0 memories and 0 documents\nIf you mean a folder, write ./shop", "shop", "--yes")
 	for _, name := range []string{"memories", "documents"} {
 		testutil.Must(t, e.CreateCollection(t.Context(), name, api.DefaultCollectionConfig(embedding.StaticDim, api.Cosine)))
 	}

@@ -64,7 +64,7 @@ type rememberIn struct {
 	ownerIn
 	Text     string                       `json:"text,omitempty" jsonschema:"the fact"`
 	About    string                       `json:"about,omitempty" jsonschema:"project (default), or user if it holds in all projects"`
-	Replaces string                       `json:"replaces,omitempty" jsonschema:"text of a recalled memory that is no longer true"`
+	Replaces string                       `json:"replaces,omitempty" jsonschema:"text of a recalled memory that is no longer true in any project"`
 	Pinned   bool                         `json:"pinned,omitempty" jsonschema:"recall it for every question; default false"`
 	Messages []map[string]json.RawMessage `json:"messages,omitempty" jsonschema:"instead of text: a conversation, [{role, content}]"`
 }
@@ -107,6 +107,9 @@ func (s *Server) remember(ctx context.Context, in rememberIn) (plain, error) {
 			m.Supersedes, m.Scope, said = meant.ID, meant.Scope, "Remembered, instead of: "+shortened(meant.Text)
 			if meant.Scope.AgentID == "" && scope.AgentID != "" {
 				said += "\nThis holds in all projects."
+			}
+			if meant.Pinned && !in.Pinned { // models send false as a default, which must not unpin a rule
+				said += "\nIt stays pinned. To change that, forget it and remember it again."
 			}
 		}
 		if meant.Kind == api.MemoryMessage {

@@ -108,6 +108,10 @@ func TestQuotes(t *testing.T) {
 	h.says("remember", `{"text":"Deploy on Mondays.","replaces":"… on Fridays"}`, "Remembered, instead of: Deploy on Fridays.")
 	h.says("recall", `{}`, "The backend is in C++.\nDeploy on Mondays.")
 
+	h.says("remember", `{"text":"Never push.","pinned":true}`, "Remembered.")
+	h.says("remember", `{"text":"Push rarely.","replaces":"Never push.","pinned":false}`, "Remembered, instead of: Never push.\nIt stays pinned.…")
+	h.says("forget", `{"text":"Push rarely."}`, "Deleted: Push rarely.")
+
 	// Neither the history nor the message may tell a forgotten fact again.
 	said, err := n.Memories().Remember(t.Context(), "", api.Conversation{Scope: shop,
 		Messages: []api.Message{{Role: api.RoleUser, Content: "My sugar is high."}}}, memory.Caller{})

@@ -27,7 +27,7 @@ func (s *Server) addDocumentTools() {
 }
 
 type addDocumentIn struct {
-	Collection string             `json:"collection,omitempty" jsonschema:"default: documents"`
+	Collection string             `json:"collection,omitempty" jsonschema:"default: documents, for this project; others are for all projects"`
 	Name       string             `json:"name" jsonschema:"such as policies/refunds.md"`
 	Text       string             `json:"text" jsonschema:"the whole document"`
 	Format     api.DocumentFormat `json:"format,omitempty"`
