@@ -109,7 +109,8 @@ export class ScopedMemory {
      * Deletes all messages and memories of the owner, even pinned ones, and ends the search for
      * further facts. Returns their number.
      */
-    async forget(): Promise<number> {
+    async forget(...nothing: never[]): Promise<number> {
+        if (nothing.length > 0) throw new TypeError('forget() deletes everything, and takes no arguments: use memories(collection).forget(id)');
         try {
             return await new Memories(this.transport, this.collection).forgetAll({...this.owner, includePinned: true});
         } catch (error) {

@@ -131,6 +131,7 @@ test('a conversation comes back as a context', needsModel, async () => {
     assert.deepEqual(context.memories.map(({sessionId}) => sessionId), [undefined, 'monday']);
     assert.equal((await memory.recall('What do I eat?', {filter: {must_not: [{key: 'kind', match: {value: 'message'}}]}})).memories.length, 1);
     await assert.rejects(memory.remember([{said: 'hello'}]), InvalidRequest);
+    await assert.rejects(memory.forget(context.memories[0].id), TypeError);
     assert.equal(await memory.forget(), 2);
 });
 
