@@ -82,25 +82,23 @@ func withoutSources(hits []candidate) []candidate {
 	}
 	covered := map[*api.Memory]bool{}
 	for _, h := range hits {
-		if !h.isMessage() {
-			continue
-		}
-		var told []string
-		for _, fact := range facts[*h.memory.ID] {
-			told = text.Prose().Tokens(told, fact.text)
-		}
-		isCovered := len(told) > 0
-		text.Prose().EachToken(h.memory.Text, func(word string) bool {
-			isCovered = isCovered && slices.Contains(told, word)
-			return isCovered
-		})
-		if covered[h.memory] = isCovered; isCovered {
+		if h.isMessage() && tellAll(facts[*h.memory.ID], h.memory.Text) {
+			covered[h.memory] = true
 			for _, fact := range facts[*h.memory.ID] {
 				fact.score, fact.parts.Meaning = max(fact.score, h.score), max(fact.parts.Meaning, h.parts.Meaning)
 			}
 		}
 	}
 	return slices.DeleteFunc(hits, func(h candidate) bool { return covered[h.memory] })
+}
+
+// tellAll reports whether there are facts, and they have all words of a message except stop words.
+func tellAll(facts []*candidate, message string) bool {
+	var told []string
+	for _, fact := range facts {
+		told = text.Prose().Tokens(told, fact.text)
+	}
+	return len(told) > 0 && !slices.ContainsFunc(text.Prose().Tokens(nil, message), func(word string) bool { return !slices.Contains(told, word) })
 }
 
 // newestOfEach leaves one hit for each text, at the place of the best. It is the newest one,
