@@ -226,7 +226,7 @@ func (w *Write) inherit(ctx context.Context) error {
 			}
 			if m.TTL == 0 && m.Expires == 0 {
 				m.Pinned = m.Pinned || old.Pinned
-				if !m.Pinned {
+				if !m.Pinned && m.Scope == old.Scope { // otherwise it outlasts the session
 					m.Expires = old.expires
 				}
 			}
@@ -480,7 +480,7 @@ func (w *Write) correct(ctx context.Context, item *memoryItem) (r api.MemoryResu
 	if by != nil && *by != item.point.ID {
 		return r, api.Errorf(api.KindConflict, "supersedes: memory %s was already replaced by %s, correct that one", id, by)
 	}
-	if !maySucceed(item.memory.Scope, old.Scope) {
+	if !maySucceed(&item.memory, old.Scope) {
 		return r, api.Errorf(api.KindUnprocessable,
 			"scope: memory %s belongs to another one; leave scope out to keep it", id)
 	}
@@ -493,13 +493,14 @@ func (w *Write) correct(ctx context.Context, item *memoryItem) (r api.MemoryResu
 	return r, item.replace(id, old, w.now)
 }
 
-// maySucceed reports whether a memory of one scope may supersede a memory of another. A user's
-// correction may outlast the session and the run of the old memory.
-func maySucceed(next, old api.MemoryScope) bool {
-	if next.UserID != "" {
-		next.SessionID, next.RunID = cmp.Or(next.SessionID, old.SessionID), cmp.Or(next.RunID, old.RunID)
+// maySucceed reports whether a memory may supersede one of the scope old. A fact about a user may
+// outlast the session and the run of the old memory.
+func maySucceed(m *api.Memory, old api.MemoryScope) bool {
+	s := m.Scope
+	if s.UserID != "" && m.Kind != api.MemoryMessage {
+		s.SessionID, s.RunID = cmp.Or(s.SessionID, old.SessionID), cmp.Or(s.RunID, old.RunID)
 	}
-	return next == old
+	return s == old
 }
 
 // replace records that the item will be written, and that it supersedes the old memory, which has

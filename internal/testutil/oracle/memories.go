@@ -142,6 +142,9 @@ func (c *collection) corrected(m api.Memory) api.Memory {
 		m.Scope = old.Scope
 	}
 	m.Kind, m.Importance = cmp.Or(m.Kind, old.Kind), cmp.Or(m.Importance, old.Importance)
+	if m.Kind == api.MemoryMessage {
+		m.Created = cmp.Or(m.Created, old.Created)
+	}
 	if m.Metadata == nil {
 		m.Metadata = old.Metadata
 	}
