@@ -185,6 +185,8 @@ func TestRequests(t *testing.T) {
 	f("a@1 A pill@2 OK | -pill pill@3 FINE b@4 B", "a A OK pill FINE b B") // a time tells that it is new
 	f("a@1 A pill@2 OK | -pill -OK pill@3 OK b@4 B", "a A pill OK b B")
 	f("pill@1 OK | pill@2 OK b@3 B | pill@2 OK b@3 B", "pill OK pill OK b B")
+	f("yes@1 OK@2 | yes@3 OK@4", "yes OK yes OK")
+	f("a@1 A | yes@2 OK@2 | yes@3 OK@3 b@4", "a A yes OK yes OK b")
 	f("a@1 A | s@2 S | b@3 B | s@2 S", "a A s S b B") // or that it is not
 	f("a@1 A | s@2 S | b@3 B | -s -S s@2 S", "a A b B")
 	f("a@1 A | s@2 S | b@3 B | -s s@2 S", "a A S b B")
@@ -202,6 +204,17 @@ func TestLateRequestsWithTimes(t *testing.T) {
 		send(8-size, 8)
 		f.want(api.MemoryMessage, "a A b B c C d D e E")
 	}
+}
+
+func TestWindowsWithTimes(t *testing.T) {
+	f, all := start(t, nil), chat("next", "A", "hint", "B", "skip", "C", "next", "D", "stop", "E")
+	for i := range all {
+		all[i].Created = day(fmt.Sprintf("2026-03-02T18:00:%02dZ", 2*i))
+		if i%2 == 1 {
+			f.remember(api.Conversation{Scope: ada, Created: all[i].Created, Messages: all[max(0, i-5) : i+1]})
+		}
+	}
+	f.want(api.MemoryMessage, "next A hint B skip C next D stop E")
 }
 
 func TestManyDeletedInARow(t *testing.T) {
@@ -426,9 +439,9 @@ func TestFactsStayOutOfOtherSessions(t *testing.T) {
 		return []llm.Fact{{Text: "Ada lives in Oslo.", Replaces: 0}}, nil
 	}))
 	first := api.MemoryScope{UserID: "ada", SessionID: "first"}
-	f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: first})
+	f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: first, TTL: 3_600_000})
 	f.learn(api.Conversation{Scope: api.MemoryScope{UserID: "ada", SessionID: "second"}, Messages: chat("I moved to Oslo.")})
-	if got := f.list(api.MemorySemantic); len(got) != 1 || got[0].Scope != ada {
+	if got := f.list(api.MemorySemantic); len(got) != 1 || got[0].Scope != ada || got[0].Expires != 0 {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -446,12 +459,15 @@ func TestMessageSaysMoreThanItsFacts(t *testing.T) {
 
 func TestCorrectionOfAMessage(t *testing.T) {
 	f := start(t, parrot)
-	id := &f.learn(api.Conversation{Scope: ada, Created: day("2026-03-02"), Messages: chat("wrong")}).Messages[0]
+	id := &f.learn(api.Conversation{Scope: api.MemoryScope{UserID: "ada", SessionID: "s"}, Created: day("2026-03-02"), Messages: chat("wrong")}).Messages[0]
+	_, moved := f.StoreMemories(t.Context(), "c", []api.Memory{{Text: "right", Supersedes: id, Scope: ada}}, nil, api.WriteOptions{})
 	_, planned := f.StoreMemories(t.Context(), "c", []api.Memory{{Text: "right", Supersedes: id, ValidFrom: day("2999-01-01")}}, nil, api.WriteOptions{})
 	_, completed := f.node.Engine().PrepareWrites(t.Context(),
 		&api.Effects{Memories: &api.MemoryEffects{Collection: "c", Memories: []api.Memory{{Text: "right", Supersedes: id}}}}, false)
-	if api.KindOf(planned) != api.KindUnprocessable || api.KindOf(completed) != api.KindUnprocessable {
-		t.Fatalf("got %v and %v", planned, completed)
+	for i, err := range []error{moved, planned, completed} {
+		if api.KindOf(err) != api.KindUnprocessable {
+			t.Errorf("correction %d: got %v", i, err)
+		}
 	}
 	f.want("", "Fact: wrong")
 	f.store(api.Memory{Text: "right", Supersedes: id})

@@ -157,7 +157,7 @@ func (m *Manager) knownIn(ctx context.Context, r *request) ([]bool, error) {
 	// A time tells a message from an earlier one with the same text.
 	isStoredSince := func(i int) bool { return times[i] != 0 && r.stored[i] != nil && r.stored[i].Created >= times[i] }
 	for i := range known {
-		known[i] = r.stored[i] != nil || r.precedesStored(i) || i == last || r.cameAlone(i)
+		known[i] = r.stored[i] != nil || r.precedesStored(i) || i == last && r.Messages[i].Created == 0 || r.cameAlone(i)
 		if i >= saidAgain && r.Messages[i].Created == 0 && !r.isLate(i) && !isStoredSince(i) {
 			known[i] = false
 		}
@@ -231,7 +231,11 @@ func (r *request) precedesStored(i int) bool {
 func (r *request) cameAlone(i int) bool {
 	return !r.isTurn && slices.ContainsFunc(r.tail, func(m api.Memory) bool {
 		isClaimed := func(other *api.Memory) bool { return other != nil && *other.ID == *m.ID }
-		return r.has(i, &m) && originOf(&m).After == "" && r.Created-m.Created <= repeatWithin && !slices.ContainsFunc(r.stored, isClaimed)
+		if !r.has(i, &m) || originOf(&m).After != "" || r.Created-m.Created > repeatWithin || slices.ContainsFunc(r.stored, isClaimed) {
+			return false
+		}
+		_, timed := messageIDs(r.Scope, said([]api.Memory{m})) // two own times are two messages
+		return r.Messages[i].Created == 0 || timed[0] != *m.ID && r.Messages[i].Created <= m.Created+stampedWithin
 	})
 }
 
