@@ -37,8 +37,9 @@ type Memory struct {
 	ValidTo      Datetime `json:"valid_to,omitzero"`
 	SupersededBy *PointID `json:"superseded_by,omitempty"`
 	// Supersedes is the id of the memory that this one replaces. The new memory gets the scope of
-	// the old one. It also gets the old kind, importance, metadata, expiry and pin, and a message's
-	// role and speaker, unless it sets its own.
+	// the old one, though a fact about a user may leave out the session and the run. It also gets the
+	// old kind, importance, metadata and pin, in the same scope the expiry, and a message's role,
+	// speaker and time, unless it sets its own.
 	Supersedes *PointID        `json:"supersedes,omitempty"`
 	LinkedTo   *PointID        `json:"linked_to,omitempty"` // a similar memory, see DedupLink
 	Pinned     bool            `json:"pinned,omitempty"`    // never ages or expires; forgotten only by id or with IncludePinned

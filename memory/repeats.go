@@ -28,7 +28,8 @@ import (
 //  2. The request is a single turn without that message. The exception is a scope that gets
 //     histories, where a turn that is known as a whole may be a beginning that arrives late.
 //
-// Where that leaves a doubt, a message is rather stored twice than lost.
+// Own times overrule these cases, also for the replies that inherit them. Where a doubt remains, a
+// message is rather stored twice than lost.
 
 const (
 	turnMessages = 2
