@@ -53,6 +53,7 @@ var owners = map[string][]string{
 	"github.com/tinylib/msgp":          {"internal/wire"},
 	"github.com/valyala/fasthttp":      {"server"},
 	"github.com/valyala/fastjson":      {"internal/payload"},
+	"github.com/xuri/excelize":         {"importer/convert"},
 	"github.com/yuin/goldmark":         {"models/passages"},
 	"go.etcd.io/bbolt":                 {"replication"},
 	"go.etcd.io/raft":                  {"replication"},

@@ -1,0 +1,81 @@
+package convert
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/net/html"
+
+	"github.com/vectord/vectord/api"
+)
+
+// readBook joins the chapters of an EPUB into one page of HTML, in the order of the spine. It keeps
+// chapters that are not linear, and skips ids that do not exist, because Sphinx writes both.
+func readBook(a *archive) Document {
+	name := a.tree("META-INF/container.xml").at("rootfiles", "rootfile").attr("full-path")
+	book, encrypted := a.tree(name), map[string]bool{}
+	for _, reference := range a.optional("META-INF/encryption.xml").find("CipherReference") { // often only fonts
+		encrypted[a.resolve("", reference.attr("URI"))] = true
+	}
+	var page strings.Builder
+	hasText := false
+	items := book.at("manifest").index("item", "id")
+	for _, entry := range book.at("spine").find("itemref") {
+		item := items[entry.attr("idref")]
+		delete(items, entry.attr("idref")) // each chapter comes once
+		if !strings.Contains(item.attr("media-type"), "html") || slices.Contains(strings.Fields(item.attr("properties")), "nav") {
+			continue
+		}
+		chapter := a.resolve(name, item.attr("href"))
+		if encrypted[chapter] {
+			a.fail(errors.New("is protected against copying"))
+		}
+		hasText = writeChapter(&page, a.read(chapter)) || hasText
+	}
+	if !utf8.ValidString(page.String()) {
+		a.fail(errors.New("has a chapter that is not in UTF-8"))
+	}
+	if !hasText { // the names of tags would pass for words
+		return Document{}
+	}
+	return Document{Text: page.String(), Format: api.FormatHTML}
+}
+
+// writeChapter copies a chapter without its head, whose title is often the name of its file. Only
+// links keep their attributes, because the others would count towards the limit for texts.
+func writeChapter(page *strings.Builder, chapter []byte) (hasText bool) {
+	inHead := false
+	tokens := html.NewTokenizer(bytes.NewReader(bytes.TrimPrefix(chapter, []byte("\ufeff"))))
+	for kind := tokens.Next(); kind != html.ErrorToken; kind = tokens.Next() { // the only error is the end
+		if kind == html.SelfClosingTagToken {
+			tokens.NextIsNotRawText() // XHTML has <script/> and <title/>
+		}
+		t := tokens.Token()
+		switch isTag := kind == html.StartTagToken || kind == html.EndTagToken || kind == html.SelfClosingTagToken; {
+		case isTag && (t.Data == "head" || t.Data == "body"):
+			inHead = t.Data == "head" && kind == html.StartTagToken
+		case inHead:
+		case isTag:
+			if slices.ContainsFunc(t.Attr, func(a html.Attribute) bool { return strings.Contains(a.Val, "noteref") }) {
+				page.WriteString(" ") // otherwise its mark would join the word before it
+			}
+			if t.Data != "a" {
+				t.Attr = nil
+			}
+			if t.Data == "main" { // it would hide the other chapters
+				t.Data = "div"
+			}
+			page.WriteString(t.String())
+		case kind == html.TextToken:
+			page.WriteString(textEscapes.Replace(t.Data))
+			hasText = hasText || hasWord(t.Data)
+		}
+	}
+	page.WriteString("<hr/>\n")
+	return hasText
+}
+
+var textEscapes = strings.NewReplacer("&", "&amp;", "<", "&lt;")

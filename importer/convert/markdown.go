@@ -1,0 +1,92 @@
+package convert
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+)
+
+// block is a paragraph, a heading or a table. Its texts have no markup.
+type block struct {
+	text  string
+	level int        // of a heading, from 1
+	rows  [][]string // of a table; the first is its header
+}
+
+// markdownOf returns a document with the blocks.
+func markdownOf(blocks []block) Document {
+	const levelMax = 6
+	var out strings.Builder
+	for _, b := range blocks {
+		var lines []string
+		switch {
+		case b.rows != nil:
+			lines = tableLines(b.rows)
+		case b.level > 0 && hasWord(b.text):
+			lines = []string{strings.Repeat("#", min(b.level, levelMax)) + " " + oneLine(b.text)}
+		default:
+			for line := range strings.Lines(b.text) {
+				if line = oneLine(line); line != "" {
+					lines = append(lines, blockMarkup.ReplaceAllString(line, `\$0`))
+				}
+			}
+		}
+		if len(lines) > 0 {
+			out.WriteString(strings.Join(lines, "\n") + "\n\n")
+		}
+	}
+	return Document{Text: strings.TrimSuffix(out.String(), "\n"), Format: api.FormatMarkdown}
+}
+
+// blockMarkup matches the beginning of a line that would make a heading, or hide the later ones.
+// Other markup stays as it is, because it changes no passage and backslashes disturb a reader.
+var blockMarkup = regexp.MustCompile("^(#|```|~~~|<[a-zA-Z/!?]|=+$|-+$)")
+
+// tableLines returns a line for each row with a text.
+func tableLines(rows [][]string) (lines []string) {
+	for _, row := range rows {
+		cells := make([]string, len(row))
+		for i := range row {
+			cells[i] = strings.ReplaceAll(oneLine(row[i]), "|", `\|`)
+		}
+		if !slices.ContainsFunc(cells, func(cell string) bool { return cell != "" }) {
+			continue
+		}
+		if lines = append(lines, "| "+strings.Join(cells, " | ")+" |"); len(lines) == 1 {
+			lines = append(lines, "|"+strings.Repeat(" --- |", len(cells)))
+		}
+	}
+	return lines
+}
+
+// flatten returns the text of blocks that are within a cell or a note.
+func flatten(blocks []block) string {
+	var texts []string
+	for _, b := range blocks {
+		texts = append(texts, b.text)
+		for _, row := range b.rows {
+			texts = append(texts, row...)
+		}
+	}
+	return oneLine(strings.Join(texts, " "))
+}
+
+func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
+
+// paragraph collects the text of a paragraph, and the blocks that stand in the middle of it: notes,
+// text boxes and the descriptions of pictures. They follow it, so that its sentences stay whole.
+type paragraph struct {
+	text  strings.Builder
+	after []block
+}
+
+// blocks returns the paragraph, behind its number or bullet if it has a text.
+func (p *paragraph) blocks(label string, level int) []block {
+	text := strings.TrimSpace(p.text.String())
+	if text != "" {
+		text = label + " " + text
+	}
+	return append([]block{{text: text, level: level}}, p.after...)
+}

@@ -1,0 +1,113 @@
+package convert
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+)
+
+// outputRunesMax is how much of a cell's output is kept, half from its beginning and half from its
+// end.
+const outputRunesMax = 2_000
+
+// notebook is version 4 of Jupyter's format.
+type notebook struct {
+	Version int `json:"nbformat"`
+	Cells   []struct {
+		Type    string `json:"cell_type"`
+		Source  lines  `json:"source"`
+		Outputs []struct {
+			Stream lines `json:"text"`
+			Data   struct {
+				Plain lines `json:"text/plain"`
+			} `json:"data"`
+			ErrorName string `json:"ename"`
+			Error     string `json:"evalue"`
+		} `json:"outputs"`
+	} `json:"cells"`
+}
+
+// lines is a text that JSON has as a string, or as a list of its lines.
+type lines string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (l *lines) UnmarshalJSON(b []byte) error {
+	var list []string
+	if json.Unmarshal(b, &list) != nil {
+		return json.Unmarshal(b, (*string)(l))
+	}
+	*l = lines(strings.Join(list, ""))
+	return nil
+}
+
+var (
+	inlineData = regexp.MustCompile(`data:[\w/+.-]+;base64,[A-Za-z0-9+/=]+`)
+	// terminalCodes matches the codes for colours and the cursor, and what a carriage return
+	// overwrites.
+	terminalCodes = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]|(?m:^.*\r)`)
+	lineEnd       = regexp.MustCompile(`\r+(\n|$)`)
+)
+
+func readNotebook(_ context.Context, data []byte) (Document, error) {
+	if len(data) > unpackedBytesMax || bytes.Count(data, []byte("{")) > nodesMax {
+		return Document{}, errTooLarge
+	}
+	var n notebook
+	if err := json.Unmarshal(data, &n); err != nil {
+		return Document{}, damaged(err)
+	}
+	if n.Version < 4 {
+		return Document{}, errors.New("is no notebook of version 4; convert it with jupyter nbconvert --to notebook")
+	}
+	var parts []string
+	for _, cell := range n.Cells {
+		source := inlineData.ReplaceAllString(string(cell.Source), "")
+		if cell.Type != "markdown" {
+			source = fenced(source)
+		}
+		var output strings.Builder
+		for _, o := range cell.Outputs {
+			output.WriteString(string(o.Stream)) // a line of a stream may come in several outputs
+			if o.Data.Plain != "" {
+				fmt.Fprintln(&output, o.Data.Plain)
+			} else if o.ErrorName != "" {
+				fmt.Fprintln(&output, o.ErrorName+":", o.Error)
+			}
+		}
+		shown := terminalCodes.ReplaceAllString(lineEnd.ReplaceAllString(output.String(), "\n"), "")
+		for _, part := range []string{source, fenced(shortened(shown))} {
+			if hasWord(part) {
+				parts = append(parts, strings.TrimRight(part, "\n")+"\n")
+			}
+		}
+	}
+	return Document{Text: strings.Join(parts, "\n"), Format: api.FormatMarkdown}, nil
+}
+
+func shortened(output string) string {
+	runes := []rune(output)
+	if len(runes) <= outputRunesMax {
+		return output
+	}
+	return string(runes[:outputRunesMax/2]) + "\n…\n" + string(runes[len(runes)-outputRunesMax/2:])
+}
+
+// fenced returns a block of code, so that its comments do not become headings.
+func fenced(code string) string {
+	longest, run := 2, 0
+	for _, c := range []byte(code) {
+		run++
+		if c != '`' {
+			run = 0
+		}
+		longest = max(longest, run)
+	}
+	fence := strings.Repeat("`", longest+1)
+	return fence + "\n" + strings.Trim(code, "\n") + "\n" + fence
+}
