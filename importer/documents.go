@@ -209,7 +209,7 @@ func (im *documentImport) storeAll(files []folder.File) error {
 		taken := files[:batchLength(files)]
 		for _, f := range taken {
 			content, err := reader.Read(im.Ctx, f)
-			d := api.NewDocument{Name: f.Name, Text: content.Text, Pages: content.Pages}
+			d := api.NewDocument{Name: f.Name, Text: content.Text, Pages: content.Pages, Format: content.Format}
 			if im.Ctx.Err() != nil {
 				return im.Ctx.Err()
 			}

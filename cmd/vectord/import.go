@@ -92,10 +92,11 @@ func (c *importCmd) Validate() error {
 }
 
 // documentsHelp is the part of import --help about documents.
-const documentsHelp = `A folder, or a file with text, Markdown, HTML, source code or PDF, becomes documents that vectord search finds. Their
-collection is created if necessary. Hidden, ignored and binary files and tables are skipped. If a file cannot be read, the others
-are still imported, and the exit code is 1. Importing again embeds only what has changed. --dry-run only
-prints the names of the documents, and of those that --prune would delete.`
+const documentsHelp = `A folder or a file becomes documents that vectord search finds: text, Markdown, HTML, source
+code, PDF, Word, PowerPoint, Excel, OpenDocument text, EPUB and Jupyter notebooks. Their collection is created if
+necessary. Hidden, ignored and binary files and tables are skipped. If a file cannot be read, the others are still
+imported, and the exit code is 1. Importing again embeds only what has changed. --dry-run only prints the names of the
+documents, and of those that --prune would delete.`
 
 // documentFlags are the flags of import for documents.
 type documentFlags struct {

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/vectord/vectord/importer/convert"
 )
 
 // File is a file or folder that List has met.
@@ -28,6 +30,7 @@ const (
 	Hidden    Reason = "hidden"
 	Ignored   Reason = "ignored"
 	Binary    Reason = "binary"
+	Unknown   Reason = "in other formats"
 	Data      Reason = "with data"
 	Generated Reason = "generated"
 	Key       Reason = "with keys"
@@ -40,6 +43,7 @@ var endings = map[Reason][]string{
 	Data: {".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".parquet", ".arrow", ".feather", ".npy", ".npz",
 		".fvecs", ".ivecs", ".bvecs", ".fbin", ".u8bin", ".h5", ".hdf5", ".vectord-import"},
 	Generated: {".lock", "-lock.yaml", "go.sum", ".min.js", ".min.css", ".js.map", ".css.map", ".svg"},
+	Unknown:   {".rtf", ".doc", ".ppt", ".xls", ".odp", ".ods"},
 	Key:       {".pem", ".key", "id_rsa", "id_ecdsa", "id_ed25519"},
 }
 
@@ -133,7 +137,7 @@ func Examine(file, name string) File {
 		f.Skip = Special
 	case f.Bytes == 0:
 		f.Skip = Empty
-	case !isPDF(file):
+	case !isPDF(file) && !convert.Supports(file):
 		var binary bool
 		if binary, f.Err = isBinary(file); binary {
 			f.Skip = Binary
@@ -143,6 +147,9 @@ func Examine(file, name string) File {
 }
 
 func reasonInName(file string) Reason {
+	if strings.HasPrefix(filepath.Base(file), "~$") { // Office's lock on an open file
+		return Generated
+	}
 	name := strings.TrimSuffix(strings.ToLower(file), ".gz")
 	for reason, list := range endings {
 		if slices.ContainsFunc(list, func(ending string) bool { return strings.HasSuffix(name, ending) }) {

@@ -28,7 +28,7 @@ func write(t *testing.T, pairs ...string) string {
 func TestList(t *testing.T) {
 	root := write(t, ".env", "x", ".git/config", "x", ".gitignore", "*.log", "a.log", "x", "a.md", "x", "b.png", "x\x00",
 		"c.CSV", "x", "d.txt", "", "node_modules/e.js", "x", "sub/.gitignore", "!b.log", "sub/b.log", "x", "sub/c.log", "x",
-		"tls.key", "x", "yarn.lock", "x")
+		"tls.key", "x", "u.docx", "x\x00", "v.rtf", "x", "yarn.lock", "x", "~$u.docx", "x")
 	if err := os.Symlink("a.md", filepath.Join(root, "link.md")); err != nil {
 		t.Fatal(err)
 	}
@@ -47,10 +47,10 @@ func TestList(t *testing.T) {
 	}
 	f(false, "p/.env hidden, p/.git hidden, p/.gitignore hidden, p/a.log ignored, p/a.md, p/b.png binary, p/c.CSV with data, "+
 		"p/d.txt empty, p/link.md linked or special, p/node_modules ignored, p/sub/.gitignore hidden, p/sub/b.log, "+
-		"p/sub/c.log ignored, p/tls.key with keys, p/yarn.lock generated")
+		"p/sub/c.log ignored, p/tls.key with keys, p/u.docx, p/v.rtf in other formats, p/yarn.lock generated, p/~$u.docx generated")
 	f(true, "p/.env, p/.git hidden, p/.gitignore, p/a.log, p/a.md, p/b.png binary, p/c.CSV with data, "+
 		"p/d.txt empty, p/link.md linked or special, p/node_modules/e.js, p/sub/.gitignore, p/sub/b.log, "+
-		"p/sub/c.log, p/tls.key with keys, p/yarn.lock generated")
+		"p/sub/c.log, p/tls.key with keys, p/u.docx, p/v.rtf in other formats, p/yarn.lock generated, p/~$u.docx generated")
 }
 
 func TestIgnore(t *testing.T) {
@@ -99,6 +99,7 @@ func TestTextsAndPDFs(t *testing.T) {
 	f("little.txt", "\xff\xfeh\x00\xe9\x00", "hé")
 	f("big.txt", "\xfe\xff\x00h\x00\xe9", "hé")
 	f("latin.txt", "caf\xe9", "error: is not in UTF-8; convert it, for example with iconv")
+	f("a.ipynb", `{"nbformat": 4, "cells": [{"cell_type": "markdown", "source": "Hi"}]}`, "Hi\n")
 	f("damaged.pdf", "%PDF-1.4 oops", "error: is damaged or no PDF (PDFium's error 3: incorrect format)")
 	f("scan.pdf", pdfOf(""), "error: has no text; if it is a scan, run it through OCR first")
 	f("a.PDF", pdfOf("(First) ' (page) '", "", "(Third) '"), "First\npage||Third")

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/klippa-app/go-pdfium"
 	pdfiumerrors "github.com/klippa-app/go-pdfium/errors"
@@ -17,13 +16,8 @@ import (
 	"github.com/tetratelabs/wazero/experimental"
 )
 
-const (
-	// pdfTimeout ends the reading of a PDF on which PDFium makes no progress.
-	pdfTimeout = 5 * time.Minute
-
-	// pdfMemoryPagesMax limits PDFium's memory to 1 GiB, in WebAssembly's pages of 64 KiB.
-	pdfMemoryPagesMax = 1 << 14
-)
+// pdfMemoryPagesMax limits PDFium's memory to 1 GiB, in WebAssembly's pages of 64 KiB.
+const pdfMemoryPagesMax = 1 << 14
 
 // pdfMarks cleans up PDFium's text. It joins a word that was hyphenated at the end of a line, and
 // leaves one of two marks in place of the hyphen.
@@ -35,8 +29,6 @@ func (r *Reader) readPDF(ctx context.Context, data []byte) ([]string, error) {
 	if err := r.startPDFium(); err != nil {
 		return nil, fmt.Errorf("start PDFium: %w", err)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, pdfTimeout, fmt.Errorf("took longer than %v to read", pdfTimeout))
-	defer cancel()
 	instance, err := r.pdfium.GetInstanceWithContext(ctx)
 	if err != nil {
 		return nil, err

@@ -7,10 +7,13 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 	"unicode/utf8"
 
 	"github.com/klippa-app/go-pdfium"
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/vectord/vectord/importer/convert"
 )
 
 const (
@@ -19,13 +22,10 @@ const (
 
 	// fileBytesMax limits the files that a Reader loads. The server has a lower limit for texts.
 	fileBytesMax = 256 << 20
-)
 
-// Content is the text of a document: Pages for a PDF, and otherwise Text.
-type Content struct {
-	Text  string
-	Pages []string
-}
+	// readTimeout ends the reading of a file that would otherwise hold up all others.
+	readTimeout = 5 * time.Minute
+)
 
 // Reader reads documents, one at a time. Its zero value is ready to use.
 type Reader struct {
@@ -36,27 +36,32 @@ type Reader struct {
 }
 
 // Read returns the content of a file that List or Examine has accepted.
-func (r *Reader) Read(ctx context.Context, f File) (Content, error) {
+func (r *Reader) Read(ctx context.Context, f File) (convert.Document, error) {
 	if f.Bytes > fileBytesMax {
-		return Content{}, fmt.Errorf("is larger than %d MiB", fileBytesMax>>20)
+		return convert.Document{}, fmt.Errorf("is larger than %d MiB", fileBytesMax>>20)
 	}
 	data, err := os.ReadFile(f.Path)
 	if err != nil {
-		return Content{}, err
+		return convert.Document{}, err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, readTimeout, fmt.Errorf("took longer than %v to read", readTimeout))
+	defer cancel()
+	if convert.Supports(f.Path) {
+		return convert.File(ctx, f.Path, data)
 	}
 	if isPDF(f.Path) {
 		pages, err := r.readPDF(ctx, data)
-		return Content{Pages: pages}, err
+		return convert.Document{Pages: pages}, err
 	}
 	if isUTF16(data) {
 		if data, err = unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Bytes(data); err != nil {
-			return Content{}, err
+			return convert.Document{}, err
 		}
 	}
 	if !utf8.Valid(data) {
-		return Content{}, errors.New("is not in UTF-8; convert it, for example with iconv")
+		return convert.Document{}, errors.New("is not in UTF-8; convert it, for example with iconv")
 	}
-	return Content{Text: string(bytes.TrimPrefix(data, []byte("\ufeff")))}, nil
+	return convert.Document{Text: string(bytes.TrimPrefix(data, []byte("\ufeff")))}, nil
 }
 
 // Close frees the memory of PDFium.

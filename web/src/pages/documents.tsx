@@ -129,7 +129,7 @@ function Upload({path, close, done}: {path: string; close: () => void; done: () 
     };
     return (
         <Dialog title="Upload documents" close={close}>
-            <Field label="Files" hint={<>Text, Markdown, HTML or source code. A file replaces the document of the same name. For PDF and whole folders, use <code>vectord import</code>.</>}>
+            <Field label="Files" hint={<>Text, Markdown, HTML or source code. A file replaces the document of the same name. For PDF, office files and whole folders, use <code>vectord import</code>.</>}>
                 <input type="file" multiple disabled={!!progress} onChange={(event) => upload(event.currentTarget)} />
             </Field>
             <p class="source" role="status">{progress}</p>
@@ -139,8 +139,9 @@ function Upload({path, close, done}: {path: string; close: () => void; done: () 
 }
 
 async function textOf(file: File) {
-    if (/\.pdf$/i.test(file.name)) {
-        throw new Error('only vectord import reads PDF.');
+    const extension = /\.(pdf|docx|pptx|xlsx|odt|epub|ipynb)$/i.exec(file.name)?.[1];
+    if (extension) {
+        throw new Error(`only vectord import reads ${extension.toUpperCase()}.`);
     }
     if (file.size > textBytesMax) {
         throw new Error(`it is larger than ${bytes(textBytesMax)}.`);
