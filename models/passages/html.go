@@ -2,6 +2,8 @@ package passages
 
 import (
 	"bytes"
+	"slices"
+	"sort"
 	"strings"
 
 	"golang.org/x/net/html"
@@ -9,9 +11,18 @@ import (
 )
 
 // visibleText returns the text that a browser shows for an HTML page, and its title. Blocks become
-// paragraphs. It reads tokens instead of a tree, because only they tell the lines of the source.
+// paragraphs. It leaves out navigation, and all around the main content if the page marks that.
 func visibleText(source string) outline {
-	p := page{line: 1}
+	p := readPage(source, true)
+	if !p.hasMainText {
+		p = readPage(source, false)
+	}
+	return outline{text: string(p.text), headings: p.headings, marks: p.marks, links: p.links}
+}
+
+// readPage reads tokens instead of a tree, because only they tell the lines of the source.
+func readPage(source string, onlyMain bool) *page {
+	p := &page{line: 1, onlyMain: onlyMain}
 	tokens := html.NewTokenizer(strings.NewReader(source))
 	for kind := tokens.Next(); kind != html.ErrorToken; kind = tokens.Next() { // the only error is the end
 		next := p.line + bytes.Count(tokens.Raw(), []byte("\n"))
@@ -19,16 +30,17 @@ func visibleText(source string) outline {
 		case html.TextToken:
 			p.addText(tokens.Text(), next)
 		case html.StartTagToken, html.EndTagToken, html.SelfClosingTagToken:
-			name, _ := tokens.TagName()
+			tag := tokens.Token()
 			if kind == html.SelfClosingTagToken {
 				tokens.NextIsNotRawText() // XHTML has <script/> and <title/>
 			}
-			p.addTag(atom.Lookup(name), kind)
+			p.trackRegions(&tag)
+			p.addTag(tag.DataAtom, kind)
 		}
 		p.line = next
 	}
 	p.endHeading()
-	return outline{text: string(p.text), headings: p.headings, marks: p.marks}
+	return p
 }
 
 // page collects the visible text of HTML.
@@ -36,11 +48,65 @@ type page struct {
 	text     []byte
 	headings []heading
 	marks    []mark
+	links    []span
 
 	line        int    // of the source
 	separator   string // comes before the next visible character
 	hidden, pre int    // how many elements are open that hide their text, and that keep its spaces
 	open        heading
+
+	main, navigation, title, link region
+	onlyMain, hasMainText         bool
+}
+
+// region follows an element from its start tag to its end tag. Its zero value is closed.
+type region struct {
+	name  string
+	depth int // of open elements with this name
+}
+
+func (r *region) isOpen() bool { return r.depth > 0 }
+
+// track handles a tag. begins tells whether the tag begins such a region.
+func (r *region) track(tag *html.Token, begins bool) {
+	switch {
+	case !r.isOpen() && begins && tag.Type == html.StartTagToken:
+		*r = region{tag.Data, 1}
+	case !r.isOpen() || tag.Data != r.name:
+	case tag.Type == html.StartTagToken:
+		r.depth++
+	case tag.Type == html.EndTagToken:
+		r.depth--
+	}
+}
+
+// closedElements are those that pages use for navigation, and whose end tags are not optional.
+var closedElements = []atom.Atom{atom.Div, atom.Section, atom.Aside, atom.Header, atom.Footer, atom.Ul, atom.Table, atom.Form}
+
+func (p *page) trackRegions(tag *html.Token) {
+	attributes := map[string]string{}
+	for _, a := range tag.Attr {
+		attributes[a.Key] = a.Val
+	}
+	_, hasAddress := attributes["href"]
+	isMain := tag.DataAtom == atom.Main || attributes["role"] == "main"
+	if isMain || tag.DataAtom == atom.A && p.navigation.name == "a" { // its end tag may be missing
+		p.navigation = region{}
+	}
+	p.main.track(tag, isMain)
+	p.title.track(tag, tag.DataAtom == atom.Title)
+	p.navigation.track(tag, tag.DataAtom == atom.Nav ||
+		attributes["role"] == "navigation" && slices.Contains(closedElements, tag.DataAtom) ||
+		tag.DataAtom == atom.A && attributes["class"] == "headerlink") // the sign behind a heading
+	if slices.Contains([]atom.Atom{atom.A, atom.P, atom.Li, atom.Td}, tag.DataAtom) { // a missing end tag must not cost the page
+		p.link = region{}
+	}
+	p.link.track(tag, tag.DataAtom == atom.A && hasAddress)
+}
+
+// isLeftOut reports whether the present place is hidden, or is not the page's own content.
+func (p *page) isLeftOut() bool {
+	return p.hidden > 0 || p.navigation.isOpen() || p.onlyMain && !p.main.isOpen() && !p.title.isOpen()
 }
 
 func (p *page) addTag(name atom.Atom, kind html.TokenType) {
@@ -62,7 +128,7 @@ func (p *page) addTag(name atom.Atom, kind html.TokenType) {
 	case atom.Title, atom.H1, atom.H2, atom.H3, atom.H4, atom.H5, atom.H6:
 		p.endHeading()
 		p.separate("\n\n")
-		if depth > 0 {
+		if depth > 0 && !p.isLeftOut() {
 			p.open = heading{start: len(p.text), level: 1} // the first h1 replaces the title
 			if name != atom.Title {
 				p.open.level = int(name.String()[1] - '0')
@@ -98,9 +164,10 @@ func (p *page) endHeading() {
 
 // addText adds a text that ends in lastLine. An entity such as &#10; looks like a further line.
 func (p *page) addText(text []byte, lastLine int) {
-	if p.hidden > 0 {
+	if p.isLeftOut() {
 		return
 	}
+	start := len(p.text)
 	for _, c := range text {
 		if p.pre == 0 && (c == ' ' || c == '\t' || c == '\n' || c == '\r' || c == '\f') {
 			p.separate(" ")
@@ -117,4 +184,35 @@ func (p *page) addText(text []byte, lastLine int) {
 			p.line = min(p.line+1, lastLine)
 		}
 	}
+	p.hasMainText = p.hasMainText || p.main.isOpen() && len(p.text) > start
+	if p.link.isOpen() && p.open.level == 0 { // a heading often links to itself
+		p.links = append(p.links, span{start, len(p.text)})
+	}
+}
+
+// span is a range of bytes in outline.text.
+type span struct{ start, end int }
+
+// isNavigation reports whether a range is like a table of contents: more than half of it is links,
+// and no line has a sentence of its own.
+func (o *outline) isNavigation(s span) bool {
+	const sentenceBytesMin = 60
+	if 2*o.linkedBytes(s) <= s.end-s.start {
+		return false
+	}
+	for line := range strings.Lines(o.text[s.start:s.end]) {
+		if len(line)-o.linkedBytes(span{s.start, s.start + len(line)}) >= sentenceBytesMin {
+			return false
+		}
+		s.start += len(line)
+	}
+	return true
+}
+
+func (o *outline) linkedBytes(s span) (n int) {
+	first := sort.Search(len(o.links), func(i int) bool { return o.links[i].end > s.start })
+	for i := first; i < len(o.links) && o.links[i].start < s.end; i++ {
+		n += min(o.links[i].end, s.end) - max(o.links[i].start, s.start)
+	}
+	return n
 }

@@ -27,9 +27,9 @@ type Passage struct {
 	Page    int    // from 1; 0 if the document has none
 }
 
-// Split returns the passages of a document, in order. It leaves out the space between passages, and
-// passages without a letter or a digit. The function fits is as in text.Split. Split returns an
-// error if there are more than limit passages.
+// Split returns the passages of a document, in order. It leaves out the space between passages,
+// Base64, navigation, and passages without a letter or a digit. The function fits is as in
+// text.Split. Split returns an error if there are more than limit passages.
 func Split(ctx context.Context, d *api.NewDocument, fits func(string) bool, limit int) ([]Passage, error) {
 	s := splitter{format: FormatOf(d), fits: fits, limit: limit}
 	if err := s.add(ctx, d.Text, 0); err != nil {
@@ -68,6 +68,7 @@ type outline struct {
 	headings []heading // in the order of the text
 	// marks, if not nil, say from which lines of the source the text comes.
 	marks []mark
+	links []span // in the order of the text
 }
 
 type heading struct {
@@ -154,12 +155,12 @@ func (s *splitter) add(ctx context.Context, source string, page int) (err error)
 	lineOf := o.lines()
 	// After the end of ctx everything fits, so that a long piece without anchors ends quickly.
 	fits := func(passage string) bool { return s.fits == nil || ctx.Err() != nil || s.fits(passage) }
-	for _, section := range o.sections() {
+	for _, section := range withoutBase64(o.text, o.sections()) {
 		start := section.start
 		for _, piece := range pieces(o.text[section.start:section.end], s.format == api.FormatCode) {
 			from := 0
 			for _, end := range text.Split(piece, fits) {
-				if skipped, passage := trim(piece[from:end]); hasWords(passage) {
+				if skipped, passage := trim(piece[from:end]); hasWords(passage) && !o.isNavigation(span{start + from, start + end}) {
 					p := Passage{Text: passage, Heading: section.heading, Page: page}
 					if page == 0 {
 						p.Line = lineOf(start + from + skipped)

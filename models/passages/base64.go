@@ -1,0 +1,36 @@
+package passages
+
+import (
+	"strings"
+	"unicode"
+)
+
+// base64BytesMin is the length from which a run of Base64's characters counts as data. Paths,
+// hashes and keys that somebody may search for are shorter.
+const base64BytesMin = 256
+
+// withoutBase64 cuts inline pictures and other data out of the sections of a text.
+func withoutBase64(text string, sections []section) (parts []section) {
+	for _, s := range sections {
+		for at := s.start; at < s.end; at++ {
+			begin := at
+			for at < s.end && isBase64(text[at]) {
+				at++
+			}
+			if run := text[begin:at]; len(run) >= base64BytesMin && isMixed(run) {
+				parts, s.start = append(parts, section{s.start, begin, s.heading}), at
+			}
+		}
+		parts = append(parts, s)
+	}
+	return parts
+}
+
+func isBase64(c byte) bool {
+	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '+' || c == '/' || c == '='
+}
+
+// isMixed tells data from a long number or the sequence of a gene.
+func isMixed(run string) bool {
+	return strings.ContainsFunc(run, unicode.IsUpper) && strings.ContainsFunc(run, unicode.IsLower) && strings.ContainsFunc(run, unicode.IsDigit)
+}
