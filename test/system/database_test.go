@@ -322,7 +322,12 @@ func (t *transcript) documents() {
 	t.ok("Documents.Store", of(d.Store(ctx, "m", []api.NewDocument{{Name: "a.md", Text: "# Money\nWe refund the price."},
 		{Name: "b.txt", Text: "Bikes stand in the yard."}})), "created")
 	t.fails("Documents.Store", of(d.Store(ctx, "m", []api.NewDocument{{}})), api.KindUnprocessable)
-	t.ok("Documents.Store", of(d.Store(hurried{ctx}, "m", []api.NewDocument{{Name: "c", Pages: strings.Fields("a b c d e f g h i j")}})), "Passages:10")
+	long := []api.NewDocument{{Name: "c", Pages: strings.Fields("a b c d e f g h i j")}}
+	stored, err := d.Store(hurried{ctx}, "m", long)
+	for err != nil && api.KindOf(err) == api.KindOverloaded { // such a write may not wait behind one of the background
+		stored, err = d.Store(hurried{ctx}, "m", long)
+	}
+	t.ok("Documents.Store", of(stored, err), "Passages:10")
 	t.ok("Documents.Search", of(d.Search(ctx, "m", api.DocumentQuery{Text: "refund"})), "Heading:Money")
 	t.ok("Documents.List", of(d.List(ctx, "m", api.DocumentList{Limit: 1})), "Next:a.md")
 	t.ok("Documents.Delete", of(d.Delete(ctx, "m", []string{"a.md", "absent"})), "1")
