@@ -14,9 +14,7 @@ func withoutBase64(text string, sections []section) (parts []section) {
 	for _, s := range sections {
 		for at := s.start; at < s.end; at++ {
 			begin := at
-			for at < s.end && isBase64(text[at]) {
-				at++
-			}
+			at += runBytes(text[at:s.end])
 			if run := text[begin:at]; len(run) >= base64BytesMin && isMixed(run) {
 				parts, s.start = append(parts, section{s.start, begin, s.heading}), at
 			}
@@ -24,6 +22,20 @@ func withoutBase64(text string, sections []section) (parts []section) {
 		parts = append(parts, s)
 	}
 	return parts
+}
+
+// runBytes returns the length of the Base64 with which a text begins. It continues after full
+// lines.
+func runBytes(text string) (n int) {
+	const wrappedAtMin = 60
+	for line := 0; n < len(text); n++ {
+		if text[n] == '\n' && n-line >= wrappedAtMin {
+			line = n + 1
+		} else if !isBase64(text[n]) {
+			break
+		}
+	}
+	return n
 }
 
 func isBase64(c byte) bool {

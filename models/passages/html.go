@@ -11,18 +11,20 @@ import (
 )
 
 // visibleText returns the text that a browser shows for an HTML page, and its title. Blocks become
-// paragraphs. It leaves out navigation, and all around the main content if the page marks that.
+// paragraphs. It leaves out navigation, and all around the main content if that has the headline.
 func visibleText(source string) outline {
-	p := readPage(source, true)
-	if !p.hasMainText {
-		p = readPage(source, false)
+	p := &page{onlyMain: true}
+	p.read(source)
+	if !p.hasHeadline {
+		p = &page{keepNavigation: p.navigation.isOpen()} // without its end tag, it would take the rest
+		p.read(source)
 	}
 	return outline{text: string(p.text), headings: p.headings, marks: p.marks, links: p.links}
 }
 
-// readPage reads tokens instead of a tree, because only they tell the lines of the source.
-func readPage(source string, onlyMain bool) *page {
-	p := &page{line: 1, onlyMain: onlyMain}
+// read takes tokens instead of a tree, because only they tell the lines of the source.
+func (p *page) read(source string) {
+	p.line = 1
 	tokens := html.NewTokenizer(strings.NewReader(source))
 	for kind := tokens.Next(); kind != html.ErrorToken; kind = tokens.Next() { // the only error is the end
 		next := p.line + bytes.Count(tokens.Raw(), []byte("\n"))
@@ -40,7 +42,6 @@ func readPage(source string, onlyMain bool) *page {
 		p.line = next
 	}
 	p.endHeading()
-	return p
 }
 
 // page collects the visible text of HTML.
@@ -56,7 +57,8 @@ type page struct {
 	open        heading
 
 	main, navigation, title, link region
-	onlyMain, hasMainText         bool
+	onlyMain, keepNavigation      bool
+	hasHeadline                   bool // the main content has an h1
 }
 
 // region follows an element from its start tag to its end tag. Its zero value is closed.
@@ -88,20 +90,21 @@ func (p *page) trackRegions(tag *html.Token) {
 	for _, a := range tag.Attr {
 		attributes[a.Key] = a.Val
 	}
-	_, hasAddress := attributes["href"]
-	isMain := tag.DataAtom == atom.Main || attributes["role"] == "main"
-	if isMain || tag.DataAtom == atom.A && p.navigation.name == "a" { // its end tag may be missing
+	_, isHidden := attributes["hidden"]
+	isMain := !isHidden && (tag.DataAtom == atom.Main || attributes["role"] == "main")
+	if isMain { // the end tag may be missing
 		p.navigation = region{}
 	}
 	p.main.track(tag, isMain)
+	p.hasHeadline = p.hasHeadline || p.main.isOpen() && tag.DataAtom == atom.H1
 	p.title.track(tag, tag.DataAtom == atom.Title)
-	p.navigation.track(tag, tag.DataAtom == atom.Nav ||
-		attributes["role"] == "navigation" && slices.Contains(closedElements, tag.DataAtom) ||
-		tag.DataAtom == atom.A && attributes["class"] == "headerlink") // the sign behind a heading
-	if slices.Contains([]atom.Atom{atom.A, atom.P, atom.Li, atom.Td}, tag.DataAtom) { // a missing end tag must not cost the page
+	p.navigation.track(tag, !p.keepNavigation &&
+		(tag.DataAtom == atom.Nav || attributes["role"] == "navigation" && slices.Contains(closedElements, tag.DataAtom)))
+	if slices.Contains([]atom.Atom{atom.A, atom.P, atom.Li, atom.Td, atom.Div}, tag.DataAtom) { // also without its end tag
 		p.link = region{}
 	}
-	p.link.track(tag, tag.DataAtom == atom.A && hasAddress)
+	address := attributes["href"]
+	p.link.track(tag, tag.DataAtom == atom.A && address != "" && !strings.HasPrefix(address, "mailto:") && !strings.HasPrefix(address, "tel:"))
 }
 
 // isLeftOut reports whether the present place is hidden, or is not the page's own content.
@@ -164,7 +167,7 @@ func (p *page) endHeading() {
 
 // addText adds a text that ends in lastLine. An entity such as &#10; looks like a further line.
 func (p *page) addText(text []byte, lastLine int) {
-	if p.isLeftOut() {
+	if p.isLeftOut() || p.link.isOpen() && p.open.level > 0 && !hasWords(string(text)) { // the ¶ behind a heading
 		return
 	}
 	start := len(p.text)
@@ -184,7 +187,6 @@ func (p *page) addText(text []byte, lastLine int) {
 			p.line = min(p.line+1, lastLine)
 		}
 	}
-	p.hasMainText = p.hasMainText || p.main.isOpen() && len(p.text) > start
 	if p.link.isOpen() && p.open.level == 0 { // a heading often links to itself
 		p.links = append(p.links, span{start, len(p.text)})
 	}
@@ -193,20 +195,25 @@ func (p *page) addText(text []byte, lastLine int) {
 // span is a range of bytes in outline.text.
 type span struct{ start, end int }
 
-// isNavigation reports whether a range is like a table of contents: more than half of it is links,
-// and no line has a sentence of its own.
+// isNavigation reports whether a range is like a table of contents: it is mostly links, several of
+// its lines are nothing else, and no line has a sentence of its own.
 func (o *outline) isNavigation(s span) bool {
-	const sentenceBytesMin = 60
+	const entriesMin, sentenceBytesMin = 5, 60
 	if 2*o.linkedBytes(s) <= s.end-s.start {
 		return false
 	}
-	for line := range strings.Lines(o.text[s.start:s.end]) {
-		if len(line)-o.linkedBytes(span{s.start, s.start + len(line)}) >= sentenceBytesMin {
+	entries := 0
+	for line := range strings.SplitSeq(o.text[s.start:s.end], "\n") {
+		own := len(line) - o.linkedBytes(span{s.start, s.start + len(line)})
+		if own >= sentenceBytesMin {
 			return false
 		}
-		s.start += len(line)
+		if line != "" && own == 0 {
+			entries++
+		}
+		s.start += len(line) + 1
 	}
-	return true
+	return entries >= entriesMin
 }
 
 func (o *outline) linkedBytes(s span) (n int) {

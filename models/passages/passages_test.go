@@ -46,8 +46,9 @@ func TestSplit(t *testing.T) {
 		"1|A|# A\n```sh\n# no\n```\n> # no\n1. ```\n   # no\n   ```", "9|B|# B")
 	f("a.md", "---\ntitle: T\n---\n# A\na", "1||---\ntitle: T\n---", "4|A|# A\na")
 	picture, gene := strings.Repeat("aB3+/", 60), strings.Repeat("ACGT", 75)
-	f("a.md", "# A\n![Cat](data:image/png;base64,"+picture+"==)\nMore\n# B\n"+picture+"\n"+gene,
-		"1|A|# A\n![Cat](data:image/png;base64,", "2|A|)\nMore", "4|B|# B", "6|B|"+gene)
+	f("a.md", "# A\n![Cat](data:image/png;base64,"+picture+"==)\nMore\n# B\n"+picture+"\n\n"+gene,
+		"1|A|# A\n![Cat](data:image/png;base64,", "2|A|)\nMore", "4|B|# B", "7|B|"+gene)
+	f("a.txt", "Logo:\n"+strings.Repeat(picture[:76]+"\n", 4)+"aB3=\nEnd", "1||Logo:", "7||End")
 
 	f("a.html", "<title>T</title><style>p{}</style>\n<h1>A &amp; <i>B</i></h1>\n<p>one\n  t<b>wo</b><br>three"+
 		"<script>if (a<b) x()\n</script>\n<h2>C</h2><table><tr><td>1<td>2<tr><td>3</table><pre>a\n  b</pre>",
@@ -55,15 +56,16 @@ func TestSplit(t *testing.T) {
 	f("a.html", "<ul><li><a>Home</a></li><li><a>About</a></li></ul><a>in</a><a>line</a>", "1||Home\nAbout\n\ninline")
 	f("a.html", "<!-- no\n--><svg><title>no</title></svg><script src=x />\n<h2>A<h2>B</h2>b", "3|B|A\n\nB\n\nb")
 
-	f("a.html", `<title>T</title><header><h1>Site</h1></header><div role=main><div><h2>A<a class=headerlink href=#a>¶</a></h2></div>a</div>Foot`,
-		"1|T > A|T\n\nA\n\na")
-	f("a.html", `<nav><h1>Menu</h1><nav>x</nav>y</nav>a<div role=navigation><div>x</div>y</div>b<main> </main>`, "1||a\nb")
-	sentence, links := "This chapter explains how packages are built, signed and uploaded.", strings.Repeat("Building", 10)
-	f("a.html", "<a href=a>"+links+"</a><p>"+sentence, "1||"+links+"\n\n"+sentence)
-	f("a.html", "<a href=a>Open<p>"+sentence, "1||Open\n\n"+sentence)
-	f("a.html", `<nav>never closed<main>a</main>`, "1||a")
-	f("a.html", `<h1>Index</h1><a href=a>First chapter</a> <a href=b>Second</a><h1><a href=#b>Long title</a></h1>See <a href=c>c</a>.`,
-		"1|Long title|Long title\n\nSee c.")
+	f("a.html", `<title>T</title><header><h1>Site</h1></header><div role=main><div><h1>A<a href=#a>¶</a></h1></div>a</div>Foot`, "1|A|T\n\nA\n\na")
+	f("a.html", `<header><h1><a href=#a>A</a></h1></header><main>a</main>`, "1|A|A\n\na")
+	f("a.html", `<nav><h1>Menu</h1><nav>x</nav>y</nav>a<div role=navigation><div>x</div>y</div>b`, "1||a\nb")
+	f("a.html", `<nav>never closed<main><h1>A</h1></main>`, "1|A|A")
+	f("a.html", `<div><nav>never closed</div>a`, "1||never closed\na")
+	const sentence = "This chapter explains how packages are built, signed and uploaded."
+	entries, contents := strings.Repeat("<li><a href=a>Building packages</a>", 5), strings.Repeat("Building packages\n", 5)
+	f("a.html", "<h1>Index</h1>"+entries+"<h1>B</h1>See <a href=c>the other page</a>.", "1|B|B\n\nSee the other page.")
+	f("a.html", entries+"<p>"+sentence, "1||"+contents+"\n"+sentence)
+	f("a.html", "<a href=a>"+strings.Repeat("<p>Open", 5), "1||"+strings.Repeat("Open\n\n", 4)+"Open")
 }
 
 func TestPagesAndFormats(t *testing.T) {
