@@ -17,11 +17,11 @@ import (
 // These limits bound the memory and the stack for one file. A part counts each time it is read.
 const (
 	unpackedBytesMax = 128 << 20
-	nodesMax         = 4_000_000 // elements, attributes, texts and cells
+	nodesMax         = 5_000_000 // tags, attributes, and the cells that are added to fill a table
 	depthMax         = 200
 )
 
-var errTooLarge = fmt.Errorf("is too large: its content has more than %d MiB, or more than %d elements or cells",
+var errTooLarge = fmt.Errorf("is too large: its content has more than %d MiB, or more than %d tags, attributes and cells",
 	unpackedBytesMax>>20, nodesMax)
 
 // archive is a ZIP file whose parts are mostly XML. After the first error, all parts are empty. So
@@ -102,6 +102,13 @@ func (a *archive) read(name string) []byte {
 	return data
 }
 
+// readXML is like read, and counts the nodes before a parser allocates them.
+func (a *archive) readXML(name string) []byte {
+	data := a.read(name)
+	a.count(bytes.Count(data, []byte("<")) + bytes.Count(data, []byte("=")))
+	return data
+}
+
 // optional is like tree, but returns nil for a part that does not exist.
 func (a *archive) optional(name string) *node {
 	if !a.has(name) {
@@ -112,7 +119,7 @@ func (a *archive) optional(name string) *node {
 
 // tree returns the root element of a part, which must exist.
 func (a *archive) tree(name string) *node {
-	decoder, open := xml.NewDecoder(bytes.NewReader(a.read(name))), []*node{{}}
+	decoder, open := xml.NewDecoder(bytes.NewReader(a.readXML(name))), []*node{{}}
 	for a.ok() {
 		token, err := decoder.Token()
 		parent := open[len(open)-1]
@@ -120,14 +127,12 @@ func (a *archive) tree(name string) *node {
 		case xml.StartElement:
 			n := &node{name: t.Name.Local, attrs: t.Attr}
 			parent.children, open = append(parent.children, n), append(open, n)
-			a.count(1 + len(t.Attr))
 		case xml.EndElement:
 			if open = open[:len(open)-1]; len(open) == 1 {
 				return parent
 			}
 		case xml.CharData:
 			parent.children = append(parent.children, &node{text: string(t)})
-			a.count(1)
 		}
 		if err != nil {
 			a.fail(damaged(fmt.Errorf("%.100q: %w", name, err)))

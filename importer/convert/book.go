@@ -44,21 +44,26 @@ func readBook(a *archive) Document {
 	return Document{Text: page.String(), Format: api.FormatHTML}
 }
 
-// writeChapter copies a chapter without its head, whose title is often the name of its file. Only
-// links keep their attributes, because the others would count towards the limit for texts.
+// writeChapter copies what a reader sees of a chapter. Only links keep their attributes, because
+// the others would count towards the limit for texts.
 func writeChapter(page *strings.Builder, chapter []byte) (hasText bool) {
-	inHead := false
-	tokens := html.NewTokenizer(bytes.NewReader(bytes.TrimPrefix(chapter, []byte("\ufeff"))))
+	var skipped string // the name of the element that is left out
+	depth, tokens := 0, html.NewTokenizer(bytes.NewReader(bytes.TrimPrefix(chapter, []byte("\ufeff"))))
 	for kind := tokens.Next(); kind != html.ErrorToken; kind = tokens.Next() { // the only error is the end
 		if kind == html.SelfClosingTagToken {
 			tokens.NextIsNotRawText() // XHTML has <script/> and <title/>
 		}
-		t := tokens.Token()
-		switch isTag := kind == html.StartTagToken || kind == html.EndTagToken || kind == html.SelfClosingTagToken; {
-		case isTag && (t.Data == "head" || t.Data == "body"):
-			inHead = t.Data == "head" && kind == html.StartTagToken
-		case inHead:
-		case isTag:
+		switch t := tokens.Token(); {
+		case kind == html.StartTagToken && (depth == 0 && isUnseen(&t) || depth > 0 && t.Data == skipped):
+			skipped, depth = t.Data, depth+1
+		case depth > 0:
+			if kind == html.EndTagToken && t.Data == skipped {
+				depth--
+			}
+		case kind == html.TextToken:
+			page.WriteString(textEscapes.Replace(t.Data))
+			hasText = hasText || hasWord(t.Data)
+		case kind != html.CommentToken && kind != html.DoctypeToken:
 			if slices.ContainsFunc(t.Attr, func(a html.Attribute) bool { return strings.Contains(a.Val, "noteref") }) {
 				page.WriteString(" ") // otherwise its mark would join the word before it
 			}
@@ -69,13 +74,23 @@ func writeChapter(page *strings.Builder, chapter []byte) (hasText bool) {
 				t.Data = "div"
 			}
 			page.WriteString(t.String())
-		case kind == html.TextToken:
-			page.WriteString(textEscapes.Replace(t.Data))
-			hasText = hasText || hasWord(t.Data)
 		}
 	}
 	page.WriteString("<hr/>\n")
 	return hasText
+}
+
+// isUnseen reports whether an element is no part of the running text. A head's title is often the
+// name of its file, and an annotation repeats its formula.
+func isUnseen(tag *html.Token) bool {
+	if slices.Contains([]string{"img", "br", "hr", "input"}, tag.Data) { // careless books do not close them
+		return false
+	}
+	return slices.Contains([]string{"head", "del", "rt", "rp", "annotation", "annotation-xml"}, tag.Data) ||
+		slices.ContainsFunc(tag.Attr, func(a html.Attribute) bool {
+			return a.Key == "hidden" || a.Key == "style" && strings.Contains(strings.ReplaceAll(a.Val, " ", ""), "display:none") ||
+				a.Key == "epub:type" && a.Val == "pagebreak" || a.Key == "role" && a.Val == "doc-pagebreak"
+		})
 }
 
 var textEscapes = strings.NewReplacer("&", "&amp;", "<", "&lt;")

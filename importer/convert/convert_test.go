@@ -138,6 +138,13 @@ func TestWord(t *testing.T) {
 	f(`<p>[One]<r><endnoteReference id="1"/></r>[ line.]</p><p>[Next.]</p>`, "One line.¶Note.¶Next.")
 	f(`<p>[See]<r><docPr descr="A cat"/><relIds dm="diagramData"/></r></p>`, "See¶A cat¶Plan¶Do")
 	f(`<p><oMath><f><num>[1]</num><den>[2]</den></f><sSup><e>[x]</e><sup>[3]</sup></sSup><sub/></oMath></p>`, "1/2x^3")
+	f(`<p><oMath>[2]<d><e><f><num>[a+b]</num><den><rad><deg/><e>[2]</e></rad></den></f></e></d><del>[0]</del>
+		<nary><naryPr><chr val="∑"/></naryPr><sub>[i]</sub><e><m><mr><e>[1]</e><e>[2]</e></mr><mr>[3]</mr></m></e></nary></oMath></p>`,
+		"2((a+b)/(√(2)))∑_i 1 2; 3")
+	const raised = `<r><rPr><vertAlign val="superscript"/></rPr><t>`
+	f(`<p>[5 ]<r><sym font="Symbol" char="F06D"/></r>[g, 10]`+raised+`6][, 1]`+raised+`st]</p>`, "5 μg, 10^6, 1st")
+	f(item("1", "2")+item("1", "1")+item("1", "0"), "(z) x¶4.2 x¶Article V x")
+	f(`<p><pPr><numPr><numId val="1"/></numPr><rPr><vanish/><specVanish/></rPr></pPr>[a]</p>`, "Article IV a")
 	f(`<p><ruby><rt>[kan]</rt><rubyBase>[漢]</rubyBase></ruby></p>`, "漢")
 	f(item("1", "0")+item("1", "1")+item("1", "2")+item("1", "2")+item("2", "0")+item("1", "1")+item("3", "0")+item("3", "0")+item("0", "0"),
 		"Article IV x¶4.1 x¶(z) x¶(aa) x¶Article V x¶5.1 x¶Article I x¶Article II x¶x")
@@ -174,7 +181,9 @@ func openDocumentFile(body string) []byte {
 	return zipOf("styles.xml", `<document-styles><styles><outline-style><outline-level-style level="1" num-format="I" num-suffix="."/>
 			<outline-level-style level="2" num-format="1" display-levels="2"/></outline-style>
 			<style name="Secret"><text-properties display="none"/></style></styles></document-styles>`,
+		"Object 1/content.xml", `<math><semantics><msqrt>2</msqrt><annotation>sqrt 2</annotation></semantics></math>`,
 		"content.xml", `<document-content><automatic-styles><style name="T" parent-style-name="Secret"/>
+			<style name="Up"><text-properties text-position="super 58%"/></style>
 			<list-style name="L"><list-level-style-number level="1" num-format="1" num-suffix=")"/><list-level-style-bullet level="2"/></list-style>
 			</automatic-styles><body><text>`+body+`</text></body></document-content>`)
 }
@@ -192,6 +201,8 @@ func TestOpenDocument(t *testing.T) {
 	f(`<p>One <frame><text-box><p>Box.</p></text-box><desc>A cat</desc></frame>line.</p>`, "One line.¶Box.¶A cat")
 	f(list(`id="first"`, `<p>y</p><list><list-item><p>z</p></list-item></list>`)+list(`continue-numbering="true"`, "")+list("", "")+
 		list(`continue-list="first"`, ""), "1) x¶y¶- z¶2) x¶1) x¶3) x")
+	f(`<p><hidden-paragraph is-hidden="true"/>a</p><section display="condition" condition="ooow:1"><p>b</p></section><p>c</p>`, "c")
+	f(`<p>10<span style-name="Up">6</span><frame><object href="./Object 1"/></frame></p>`, "10^6¶sqrt 2")
 	f(`<table><table-header-rows><table-row><table-cell><p>a</p></table-cell></table-row></table-header-rows></table>`, "| a |\n| --- |")
 	check(t, "a.odt", zipOf("META-INF/manifest.xml", "<manifest><encryption-data/></manifest>"), "error: "+errPassword.Error())
 }
@@ -206,7 +217,8 @@ func bookFile(chapter, encrypted string) []byte {
 func TestBook(t *testing.T) {
 	const chapter = `<html><head><title/></head><body><p>Text</p></body></html>`
 	check(t, "a.epub", bookFile(chapter, "b/font.otf"), "[] Text")
-	check(t, "a.epub", bookFile("<p>a</p><main>b</main>", ""), "[] a¶b")
+	check(t, "a.epub", bookFile("<p>a</p><main><h1>B</h1></main>", ""), "[] a\n[B] B")
+	check(t, "a.epub", bookFile(`<del>10</del>12 in<span epub:type="pagebreak">57</span>k<div hidden=""><div>a</div>b</div>!`, ""), "[] 12 ink!")
 	check(t, "a.epub", bookFile(chapter, "b/a%20b.xhtml"), "error: is protected against copying")
 	check(t, "a.epub", bookFile("caf\xe9", ""), "error: has a chapter that is not in UTF-8")
 	check(t, "a.epub", bookFile(`<p><img src="scan.png"/></p>`, ""), "error: has no text")
@@ -222,6 +234,8 @@ func TestNotebook(t *testing.T) {
 	f("{\"cell_type\": \"code\", \"source\": \"```a\"}", "~~~~\n~~~a\n~~~~")
 	f(`{"outputs": [{"text": "10%\r"}, {"text": ["\u001b[32m100%\u001b[0m\r\n"]}, {"data": {"image/png": "AAAA", "text/plain": ["0.93"]}},
 		{"ename": "KeyError", "evalue": "'age'"}]}`, "~~~\n100%\n0.93\nKeyError: 'age'\n~~~")
+	f("{\"cell_type\": \"markdown\", \"source\": \"```py\\na\"}", "~~~py\na\n~~~")
+	f(`{"outputs": [{"data": {"text/markdown": "93%", "text/plain": "<Markdown object>"}}]}`, "~~~\n93%\n~~~")
 	half := strings.Repeat("é", outputRunesMax/2)
 	f(`{"outputs": [{"text": "`+half+"middle"+half+`"}]}`, "~~~\n"+half+"\n…\n"+half+"\n~~~")
 	f(``, "error: has no text")
@@ -243,7 +257,7 @@ func TestBadFiles(t *testing.T) {
 	f("a.docx", wordFile(strings.Repeat("<a>", depthMax)), "has elements that are nested")
 	f("a.docx", wordFile("<p>["+strings.Repeat("a", api.MaxDocumentTextBytes)+"]</p>"), "has more than 8 MiB")
 	f("a.docx", wordFile("<tbl><tr>"+strings.Repeat(`<tc><tcPr><gridSpan val="63"/></tcPr></tc>`, nodesMax/63)+"</tr></tbl>"), "is too large")
-	f("a.ipynb", bytes.Repeat([]byte("{}"), nodesMax+1), "is too large")
+	f("a.ipynb", bytes.Repeat([]byte(","), nodesMax+1), "is too large")
 	f("a.ipynb", []byte(`{"nbformat": 3}`), "is no notebook of version 4")
 
 	var b bytes.Buffer
@@ -251,7 +265,8 @@ func TestBadFiles(t *testing.T) {
 	_, err := w.CreateRaw(&zip.FileHeader{Name: "content.xml", UncompressedSize64: unpackedBytesMax + 1})
 	testutil.Must(t, errors.Join(err, w.Close()))
 	f("a.odt", b.Bytes(), "is too large")
-	f("a.xlsx", b.Bytes(), "is damaged or too large")
+	f("a.xlsx", b.Bytes(), "is too large")
+	f("a.docx", wordFile(strings.Repeat("=", nodesMax)), "is too large")
 
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("too slow"))

@@ -1,6 +1,7 @@
 package convert
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 )
@@ -16,29 +17,27 @@ const (
 // counter has the numbers of the last item of a list and of the items above it.
 type counter struct {
 	numbers [listLevelsMax]int
-	begun   [listLevelsMax]bool
+	begun   int // how many levels have a number
 }
 
-// next counts an item, and restarts the levels below it. Levels are from 0.
-func (c *counter) next(level, start int) {
-	c.numbers[level], c.begun[level] = c.number(level, start-1)+1, true
-	clear(c.begun[level+1:])
-}
-
-// number returns the present number of a level, or start if it has had no item yet.
-func (c *counter) number(level, start int) int {
-	if !c.begun[level] {
-		return start
+// next counts an item, and restarts the levels below it. Levels are from 0. A level that the item
+// skips begins with it.
+func (c *counter) next(level int, start func(level int) int) {
+	c.numbers[level]++
+	for i := c.begun; i <= level; i++ {
+		c.numbers[i] = start(i)
 	}
-	return c.numbers[level]
+	c.begun = level + 1
 }
 
-// numeral writes a number in the format whose first numeral is one: 1, a, A, i or I.
+// numeral writes a number in the format whose first numeral is one: 1, 01, a, A, i or I.
 func numeral(n int, one string) string {
 	const lettersMax, romanMax = 26 * 30, 3999
 	switch {
 	case one == "A" || one == "I":
 		return strings.ToUpper(numeral(n, strings.ToLower(one)))
+	case one == "01":
+		return fmt.Sprintf("%02d", n)
 	case one == "a" && n > 0 && n <= lettersMax: // y, z, aa, bb
 		return strings.Repeat(string(rune('a'+(n-1)%26)), (n+25)/26)
 	case one == "i" && n > 0 && n <= romanMax:

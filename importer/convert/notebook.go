@@ -2,6 +2,7 @@ package convert
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -25,7 +26,8 @@ type notebook struct {
 		Outputs []struct {
 			Stream lines `json:"text"`
 			Data   struct {
-				Plain lines `json:"text/plain"`
+				Markdown lines `json:"text/markdown"`
+				Plain    lines `json:"text/plain"`
 			} `json:"data"`
 			ErrorName string `json:"ename"`
 			Error     string `json:"evalue"`
@@ -55,7 +57,7 @@ var (
 )
 
 func readNotebook(_ context.Context, data []byte) (Document, error) {
-	if len(data) > unpackedBytesMax || bytes.Count(data, []byte("{")) > nodesMax {
+	if len(data) > unpackedBytesMax || bytes.Count(data, []byte(",")) > nodesMax {
 		return Document{}, errTooLarge
 	}
 	var n notebook
@@ -68,14 +70,16 @@ func readNotebook(_ context.Context, data []byte) (Document, error) {
 	var parts []string
 	for _, cell := range n.Cells {
 		source := inlineData.ReplaceAllString(string(cell.Source), "")
-		if cell.Type != "markdown" {
+		if cell.Type == "markdown" {
+			source = withClosedFence(source)
+		} else {
 			source = fenced(source)
 		}
 		var output strings.Builder
 		for _, o := range cell.Outputs {
 			output.WriteString(string(o.Stream)) // a line of a stream may come in several outputs
-			if o.Data.Plain != "" {
-				fmt.Fprintln(&output, o.Data.Plain)
+			if result := cmp.Or(o.Data.Markdown, o.Data.Plain); result != "" {
+				fmt.Fprintln(&output, inlineData.ReplaceAllString(string(result), ""))
 			} else if o.ErrorName != "" {
 				fmt.Fprintln(&output, o.ErrorName+":", o.Error)
 			}
@@ -96,6 +100,21 @@ func shortened(output string) string {
 		return output
 	}
 	return string(runes[:outputRunesMax/2]) + "\n…\n" + string(runes[len(runes)-outputRunesMax/2:])
+}
+
+var fenceLine = regexp.MustCompile("(?m)^ {0,3}(`{3,}|~{3,})([^`\n]*)$")
+
+// withClosedFence ends an open block of code, because Jupyter renders each cell by itself.
+func withClosedFence(markdown string) string {
+	open := ""
+	for _, m := range fenceLine.FindAllStringSubmatch(markdown, nodesMax) {
+		if open == "" {
+			open = m[1]
+		} else if strings.HasPrefix(m[1], open) && strings.TrimSpace(m[2]) == "" {
+			open = ""
+		}
+	}
+	return markdown + "\n" + open
 }
 
 // fenced returns a block of code, so that its comments do not become headings.

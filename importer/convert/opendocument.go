@@ -3,6 +3,8 @@ package convert
 import (
 	"cmp"
 	"fmt"
+	"path"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -62,19 +64,20 @@ var openLeftOut = strings.Fields(`tracked-changes annotation table-of-content al
 	object-index user-index forms binary-data note-citation ruby-text number script`)
 
 func (d *openDocument) isLeftOut(n *node) bool {
-	return slices.Contains(openLeftOut, n.name) || n.attr("display") == "none" || n.isTrue("is-hidden")
+	return slices.Contains(openLeftOut, n.name) || n.attr("display") == "none" || n.isTrue("is-hidden") ||
+		n.at("hidden-paragraph").isTrue("is-hidden") || n.attr("display") == "condition" && n.attr("condition") == "ooow:1"
 }
 
-// isHidden reports whether the text in an element is hidden. around tells that for its parent.
-func (d *openDocument) isHidden(n *node, around bool) bool {
+// property returns a property of the text in an element, from its style or those above that, or "".
+func (d *openDocument) property(n *node, name string) string {
 	style := n.attr("style-name")
 	for depth := 0; depth < styleDepthMax && style != ""; depth++ {
-		if display := d.styles[style].at("text-properties").attr("display"); display != "" {
-			return display == "none"
+		if value := d.styles[style].at("text-properties").attr(name); value != "" {
+			return value
 		}
 		style = d.styles[style].attr("parent-style-name")
 	}
-	return around
+	return ""
 }
 
 // blocks returns the content of an element. If that is an item of a list, the first paragraph gets
@@ -86,7 +89,7 @@ func (d *openDocument) blocks(parent *node, list openList) (blocks []block) {
 		case !d.ok() || d.isLeftOut(n):
 		case n.name == "p" || n.name == "h":
 			var p paragraph
-			d.addText(&p, n, d.isHidden(n, false))
+			d.addText(&p, n, d.property(n, "display"))
 			label, level := "", 0
 			if n.name == "h" {
 				level = n.number("outline-level", 1)
@@ -105,8 +108,11 @@ func (d *openDocument) blocks(parent *node, list openList) (blocks []block) {
 			}
 		case n.name == "table":
 			blocks = append(blocks, d.table(n))
-		case n.name == "desc": // of a picture
+		case n.name == "desc" || n.name == "title": // of a picture
 			blocks = append(blocks, block{text: n.content()})
+		case n.name == "object": // a formula has its source as an annotation
+			formula := d.optional(path.Join(n.attr("href"), "content.xml")).at("semantics", "annotation")
+			blocks = append(blocks, block{text: formula.content()})
 		default:
 			return true
 		}
@@ -115,13 +121,20 @@ func (d *openDocument) blocks(parent *node, list openList) (blocks []block) {
 	return blocks
 }
 
-func (d *openDocument) addText(p *paragraph, parent *node, hidden bool) {
+// loweredOrLevel matches the positions of a text that is not raised.
+var loweredOrLevel = regexp.MustCompile(`^(sub|-|0)`)
+
+// addText adds the content of an element. display is "none" if that is hidden.
+func (d *openDocument) addText(p *paragraph, parent *node, display string) {
 	for _, n := range parent.children {
 		switch {
 		case d.isLeftOut(n):
 		case n.name == "span" || n.name == "a":
-			d.addText(p, n, d.isHidden(n, hidden))
-		case hidden:
+			if position := d.property(n, "text-position"); position != "" && !loweredOrLevel.MatchString(position) {
+				p.text.WriteString(powerSign(p.text.String(), n.content()))
+			}
+			d.addText(p, n, cmp.Or(d.property(n, "display"), display))
+		case display == "none":
 		case n.name == "":
 			p.text.WriteString(strings.ReplaceAll(n.text, "\n", " "))
 		case n.name == "s" || n.name == "tab":
@@ -131,7 +144,7 @@ func (d *openDocument) addText(p *paragraph, parent *node, hidden bool) {
 		case n.name == "note" || n.attr("anchor-type") != "" || n.name == "frame":
 			p.after = append(p.after, d.blocks(n, openList{})...)
 		default:
-			d.addText(p, n, false)
+			d.addText(p, n, display)
 		}
 	}
 }
@@ -179,8 +192,7 @@ func (l openList) next(item *node) string {
 		return ""
 	}
 	own := l.style[l.level]
-	start := func(level int) int { return l.style[level].number("start-value", 1) }
-	l.counter.next(l.level, start(l.level))
+	l.counter.next(l.level, func(level int) int { return l.style[level].number("start-value", 1) })
 	l.counter.numbers[l.level] = item.number("start-value", l.counter.numbers[l.level])
 	if own != nil && (own.name == "list-level-style-bullet" || own.name == "list-level-style-image") {
 		return "-"
@@ -188,7 +200,7 @@ func (l openList) next(item *node) string {
 	var numbers []string
 	for i := levelOf(l.level + 1 - own.number("display-levels", 1)); i <= l.level; i++ {
 		if one := l.style[i].attr("num-format"); one != "" {
-			numbers = append(numbers, numeral(l.counter.number(i, start(i)), one))
+			numbers = append(numbers, numeral(l.counter.numbers[i], one))
 		}
 	}
 	return fmt.Sprintf("%.*s%s%.*s", labelRunesMax, own.attr("num-prefix"), strings.Join(numbers, "."), labelRunesMax, own.attr("num-suffix"))

@@ -86,10 +86,7 @@ func (a *archive) diagram(l links, reference *node) []block {
 func paragraphsIn(parent *node) (blocks []block) {
 	for _, p := range parent.find("p") {
 		var text strings.Builder
-		p.walk(func(n *node) bool {
-			text.WriteString(charactersOf(n))
-			return n.name != "pPr"
-		})
+		p.walk(func(n *node) bool { return n.name != "pPr" && writeCharacters(&text, n) })
 		blocks = append(blocks, block{text: text.String()})
 	}
 	return blocks

@@ -85,7 +85,7 @@ func (w *word) table(table *node) (b block) {
 // Built-in styles have these names in all languages, unlike their ids.
 var (
 	headingStyle  = regexp.MustCompile(`^[hH]eading ([1-9])$`)
-	contentsStyle = regexp.MustCompile(`^(toc|TOC) ([1-9]|Heading)$`)
+	contentsStyle = regexp.MustCompile(`^((toc|TOC) ([1-9]|Heading)|table of figures)$`)
 )
 
 func (w *word) paragraph(n *node) []block {
@@ -107,7 +107,8 @@ func (w *word) paragraph(n *node) []block {
 	var p paragraph
 	w.addRuns(&p, n, style)
 	label, mark := "", n.at("pPr", "rPr")
-	if mark.at("del") == nil && mark.at("moveFrom") == nil && !w.isHidden(mark, style) {
+	isShown := !w.isHidden(mark, style) || mark.at("specVanish") != nil // a heading that runs into its text
+	if isShown && mark.at("del") == nil && mark.at("moveFrom") == nil {
 		label = w.numbering.next(property("numPr", "numId").attr("val"), property("numPr", "ilvl").number("val", 0))
 	}
 	return p.blocks(label, level)
@@ -132,31 +133,10 @@ func (w *word) addRuns(p *paragraph, parent *node, style string) {
 		case "relIds":
 			p.after = append(p.after, w.diagram(w.links, n)...)
 		default:
-			p.text.WriteString(charactersOf(n))
-			return true
+			return writeCharacters(&p.text, n)
 		}
 		return false
 	})
-}
-
-// charactersOf returns the text with which an element of a paragraph begins, in Word and
-// PowerPoint.
-func charactersOf(n *node) string {
-	switch n.name {
-	case "t":
-		return n.content()
-	case "noBreakHyphen":
-		return "-"
-	case "tab", "ptab":
-		return " "
-	case "br", "cr":
-		return "\n"
-	case "den", "sup", "sub": // without a sign, a half would be 12
-		if n.hasText() {
-			return map[string]string{"den": "/", "sup": "^", "sub": "_"}[n.name]
-		}
-	}
-	return ""
 }
 
 // isHidden reports whether a run with these properties is hidden in a paragraph with a style.
@@ -216,7 +196,7 @@ func newWordNumbering(root *node, styles map[string]*node) wordNumbering {
 	return lists
 }
 
-var wordNumerals = map[string]string{"lowerLetter": "a", "upperLetter": "A", "lowerRoman": "i", "upperRoman": "I"}
+var wordNumerals = map[string]string{"decimalZero": "01", "lowerLetter": "a", "upperLetter": "A", "lowerRoman": "i", "upperRoman": "I"}
 
 // next counts an item, and returns its number or bullet. It returns "" if there is no such list.
 func (lists wordNumbering) next(id string, level int) string {
@@ -224,23 +204,22 @@ func (lists wordNumbering) next(id string, level int) string {
 	if list == nil {
 		return ""
 	}
-	start := func(i int) int { return list.levels[i].at("start").number("val", 0) }
-	list.counter.next(level, start(level))
+	list.counter.next(level, func(i int) int { return list.levels[i].at("start").number("val", 0) })
 	if restart := list.restarts[level]; restart != nil {
 		list.counter.numbers[level], list.restarts[level] = restart.number("val", 0), nil
 	}
 	own := list.levels[level]
-	if own.at("numFmt").attr("val") == "bullet" {
+	label := fmt.Sprintf("%.*s", labelRunesMax, own.at("lvlText").attr("val")) // such as "%1.%2"
+	if own.at("numFmt").attr("val") == "bullet" && strings.TrimSpace(label) != "" {
 		return "-"
 	}
-	label := fmt.Sprintf("%.*s", labelRunesMax, own.at("lvlText").attr("val")) // such as "%1.%2"
 	for i := range level + 1 {
 		format := list.levels[i].at("numFmt").attr("val")
-		number := numeral(list.counter.number(i, start(i)), wordNumerals[format])
+		number := numeral(list.counter.numbers[i], wordNumerals[format])
 		if format == "none" {
 			number = ""
 		} else if own.at("isLgl") != nil { // "Article IV" has the section 4.1
-			number = numeral(list.counter.number(i, start(i)), "1")
+			number = numeral(list.counter.numbers[i], "1")
 		}
 		label = strings.ReplaceAll(label, "%"+strconv.Itoa(i+1), number)
 	}

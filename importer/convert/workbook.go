@@ -41,10 +41,14 @@ func readWorkbook(ctx context.Context, data []byte) (d Document, err error) {
 	if err != nil {
 		return d, err
 	}
-	a.optional("xl/sharedStrings.xml") // excelize loads these two, so the limits must apply to them
-	a.optional("xl/styles.xml")
-	if !a.ok() {
-		return d, a.err
+	probe := *a // excelize parses any part, so the limits must hold for all
+	for name := range a.parts {
+		if !strings.HasPrefix(name, "xl/media/") {
+			probe.readXML(name)
+		}
+	}
+	if !probe.ok() {
+		return d, probe.err
 	}
 	// With equal limits, excelize writes no temporary files.
 	file, err := excelize.OpenReader(bytes.NewReader(data), excelize.Options{ShortDatePattern: "yyyy-mm-dd",
