@@ -68,7 +68,7 @@ func (a *archive) ok() bool {
 	return a.err == nil
 }
 
-// count adds nodes or cells to those that the limit applies to.
+// count adds nodes or cells, and enforces their limit.
 func (a *archive) count(nodes int) {
 	if a.nodes += nodes; a.nodes > nodesMax {
 		a.fail(errTooLarge)
@@ -170,7 +170,7 @@ func (l links) of(entry *node) string {
 	return ""
 }
 
-// linksOf returns the links of a part, or for "" those of the whole file.
+// linksOf returns the links of a part. The name "" means the whole file.
 func (a *archive) linksOf(name string) links {
 	l := links{map[string]string{}, map[string]string{}}
 	dir, file := path.Split(name)

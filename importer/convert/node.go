@@ -72,8 +72,8 @@ func (n *node) index(name, attr string) map[string]*node {
 	return all
 }
 
-// walk calls enter for each child, and continues within those for which it returns true. Of the
-// alternatives that Office offers to different programs, it takes the first with a text.
+// walk calls enter for each child, and continues within the child if enter returns true. Where
+// Office offers alternatives to different programs, walk takes the first with a text.
 func (n *node) walk(enter func(*node) bool) {
 	if n == nil {
 		return

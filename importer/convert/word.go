@@ -125,7 +125,9 @@ func (w *word) addRuns(p *paragraph, parent *node, style string) {
 		case "footnoteReference", "endnoteReference":
 			note := w.notes[n.name][n.attr("id")]
 			delete(w.notes[n.name], n.attr("id")) // each note comes once
-			p.after = append(p.after, w.blocks(note)...)
+			within := *w
+			within.notes = nil // a chain of notes would have no limit
+			p.after = append(p.after, within.blocks(note)...)
 		case "txbxContent":
 			p.after = append(p.after, w.blocks(n)...)
 		case "docPr":

@@ -82,7 +82,7 @@ func (r *region) track(tag *html.Token, begins bool) {
 	}
 }
 
-// closedElements are those that pages use for navigation, and whose end tags are not optional.
+// closedElements may have the role navigation. Their end tags are not optional.
 var closedElements = []atom.Atom{atom.Div, atom.Section, atom.Aside, atom.Header, atom.Footer, atom.Ul, atom.Table, atom.Form}
 
 func (p *page) trackRegions(tag *html.Token) {
@@ -167,7 +167,8 @@ func (p *page) endHeading() {
 
 // addText adds a text that ends in lastLine. An entity such as &#10; looks like a further line.
 func (p *page) addText(text []byte, lastLine int) {
-	if p.isLeftOut() || p.link.isOpen() && p.open.level > 0 && !hasWords(string(text)) { // the ¶ behind a heading
+	isPermalink := p.link.isOpen() && p.open.level > 0 && slices.Contains([]string{"¶", "#", "§", "\uf0c1"}, string(text))
+	if p.isLeftOut() || isPermalink {
 		return
 	}
 	start := len(p.text)
@@ -196,7 +197,7 @@ func (p *page) addText(text []byte, lastLine int) {
 type span struct{ start, end int }
 
 // isNavigation reports whether a range is like a table of contents: it is mostly links, several of
-// its lines are nothing else, and no line has a sentence of its own.
+// its lines have only links, and no line has a sentence of its own.
 func (o *outline) isNavigation(s span) bool {
 	const entriesMin, sentenceBytesMin = 5, 60
 	if 2*o.linkedBytes(s) <= s.end-s.start {
