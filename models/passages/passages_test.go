@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -141,19 +142,21 @@ func FuzzSplit(f *testing.F) {
 	f.Add("# A\n- b\n  > c\n\nD\n---\n<h1>é</h1>\n\n<pre>\r\n x</pre>")
 	f.Add(strings.Join(sentences(80), "\n"))
 	f.Add(strings.Repeat("語", 2_000))
+	f.Add("A" + strings.Repeat("0", base64BytesMin) + "a")
+	longRun := regexp.MustCompile(fmt.Sprintf(`[A-Za-z0-9+/=\n]{%d}`, base64BytesMin))
 	f.Fuzz(func(t *testing.T, source string) {
 		if !utf8.ValidString(source) {
 			return
 		}
 		fits := func(s string) bool { return len(strings.Fields(s)) <= 30 }
 		for _, format := range []api.DocumentFormat{api.FormatText, api.FormatMarkdown, api.FormatCode, api.FormatHTML} {
-			end := 0
+			end, keepsAll := 0, format != api.FormatHTML && !longRun.MatchString(source) // Base64 is left out
 			for _, p := range split(t, api.NewDocument{Format: format, Text: source}, fits) {
 				if !fits(p.Text) || len(p.Text) > text.PassageBytesMax || !utf8.ValidString(p.Text+p.Heading) ||
 					p.Line < 1 || p.Line > 1+strings.Count(source, "\n") {
 					t.Fatalf("%s: %+v", format, p)
 				}
-				if format == api.FormatHTML {
+				if !keepsAll {
 					continue
 				}
 				gap, _, found := strings.Cut(source[end:], p.Text)
@@ -162,7 +165,7 @@ func FuzzSplit(f *testing.F) {
 				}
 				end += len(p.Text)
 			}
-			if format != api.FormatHTML && hasWords(source[end:]) {
+			if keepsAll && hasWords(source[end:]) {
 				t.Fatalf("%s: lost %q", format, source[end:])
 			}
 		}
