@@ -36,6 +36,8 @@ type Carrier struct {
 	stop    context.Context
 	cancel  context.CancelFunc
 	work    sync.WaitGroup
+	// starting keeps WriteTo from adding to work once Shutdown waits for it.
+	starting sync.Mutex
 }
 
 var _ memberlist.Transport = (*Carrier)(nil)
@@ -105,6 +107,8 @@ func (c *Carrier) WriteTo(b []byte, address string) (time.Time, error) {
 	default:
 		return now, nil // lost
 	}
+	c.starting.Lock()
+	defer c.starting.Unlock()
 	if c.stop.Err() != nil {
 		<-c.sending
 		return now, c.stop.Err()
@@ -132,7 +136,9 @@ func (c *Carrier) StreamCh() <-chan net.Conn { return c.conns }
 
 // Shutdown implements memberlist.Transport.
 func (c *Carrier) Shutdown() error {
+	c.starting.Lock()
 	c.cancel()
+	c.starting.Unlock()
 	err := c.streams.Close()
 	c.work.Wait()
 	if errors.Is(err, net.ErrClosed) {
