@@ -569,7 +569,9 @@ func (c *conn) write() {
 		// If this fails, so does the write.
 		_ = c.net.SetWriteDeadline(time.Now().Add(c.server.options.RequestTimeout))
 		_, err := c.net.Write(sending)
-		c.server.options.Memory.Return(c.principal, counted)
+		if counted > 0 { // a goaway counts nothing, and may come while the first frame sets the principal
+			c.server.options.Memory.Return(c.principal, counted)
+		}
 		if err != nil {
 			c.kill()
 			return
