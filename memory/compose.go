@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // This file writes the text of a context.
@@ -90,7 +91,7 @@ func (c *composer) addAll(candidates []candidate, tokensMax int) {
 // place returns the section of a candidate, and the beginning of its line.
 func (c *composer) place(one *candidate) (section int, label string, created api.Datetime) {
 	if d := one.document; d != nil {
-		return sectionDocuments, "- " + oneLine(strings.TrimSuffix(d.Document+", "+d.Heading, ", ")) + ":", 0
+		return sectionDocuments, "- " + text.OneLine(strings.TrimSuffix(d.Document+", "+d.Heading, ", ")) + ":", 0
 	}
 	m, label := one.memory, "-"
 	if days := c.days(one); len(days) > 0 {
@@ -98,7 +99,7 @@ func (c *composer) place(one *candidate) (section int, label string, created api
 	}
 	section = sectionFacts
 	if one.isMessage() {
-		section, label = sectionMessages, label+" "+oneLine(cmp.Or(m.Speaker, m.Role, "somebody"))
+		section, label = sectionMessages, label+" "+text.OneLine(cmp.Or(m.Speaker, m.Role, "somebody"))
 		if c.outdated[*m.ID] {
 			label += ", since changed"
 		}

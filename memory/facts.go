@@ -9,6 +9,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/text"
 	"github.com/vectord/vectord/models/llm"
 )
 
@@ -159,13 +160,13 @@ func (m *Manager) known(ctx context.Context, j *job, messages []api.Memory) ([]a
 	return slices.CompactFunc(known, func(a, b api.Memory) bool { return *a.ID == *b.ID }), nil
 }
 
-func (m *Manager) search(ctx context.Context, j *job, text string, filter *api.Filter, limit int) ([]api.MemoryHit, error) {
-	if !hasWord(text) {
+func (m *Manager) search(ctx context.Context, j *job, about string, filter *api.Filter, limit int) ([]api.MemoryHit, error) {
+	if !text.HasWord(about) {
 		return nil, nil
 	}
 	scope := j.Owner
 	scope.AgentID = "" // the filter decides
-	hits, err := m.SearchMemories(ctx, j.Collection, api.MemoryQuery{Text: text, Scope: scope, Filter: filter, Limit: limit,
+	hits, err := m.SearchMemories(ctx, j.Collection, api.MemoryQuery{Text: about, Scope: scope, Filter: filter, Limit: limit,
 		TimeZone: j.TimeZone, Select: api.Selection{Payload: true}})
 	return backend.DecodeHits(hits, ""), err
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // label matches what a context writes before the text of a memory.
@@ -22,7 +23,7 @@ var label = regexp.MustCompile(`^\s*(- )?\((…, )?(\d{4}-\d\d-\d\d(, )?)+\) ((u
 func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collection string, owner api.MemoryScope, quote string) ([]api.Memory, error) {
 	const excerptBytesMin, similarMax, similarTokens = 60, 3, 50
 	quote = label.ReplaceAllString(quote, "")
-	if !hasWord(quote) {
+	if !text.HasWord(quote) {
 		return nil, api.Errorf(api.KindUnprocessable, "%s has no words", api.Excerpt(quote))
 	}
 	q := api.RecallQuery{Text: quote, Scope: owner, OwnOnly: true}

@@ -25,7 +25,7 @@ const (
 
 // relevant returns the hits that score high enough, the best first.
 func relevant(hits []candidate, q *api.RecallQuery) []candidate {
-	if !hasWord(q.Text) {
+	if !text.HasWord(q.Text) {
 		return hits
 	}
 	if q.MinScore == nil {
@@ -96,9 +96,9 @@ func withoutSources(hits []candidate) []candidate {
 func tellAll(facts []*candidate, message string) bool {
 	var told []string
 	for _, fact := range facts {
-		told = text.Prose().Tokens(told, fact.text)
+		told = slices.AppendSeq(told, text.Terms(fact.text))
 	}
-	return len(told) > 0 && !slices.ContainsFunc(text.Prose().Tokens(nil, message), func(word string) bool { return !slices.Contains(told, word) })
+	return len(told) > 0 && !slices.ContainsFunc(slices.Collect(text.Terms(message)), func(word string) bool { return !slices.Contains(told, word) })
 }
 
 // newestOfEach leaves one hit for each text, at the place of the best. It is the newest one,

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // partSize limits the messages that are stored in one commit. A longer message is a part of its
@@ -71,8 +72,8 @@ func (m *Manager) Remember(ctx context.Context, collection string, c api.Convers
 // Refusing it would also refuse all later histories of its conversation.
 func worded(messages []api.Message) (out []api.Message) {
 	for _, m := range messages {
-		for rest := m.Content; hasWord(rest); rest = rest[len(m.Content):] {
-			if m.Content = clip(rest, api.MaxDocumentBytes); hasWord(m.Content) {
+		for rest := m.Content; text.HasWord(rest); rest = rest[len(m.Content):] {
+			if m.Content = clip(rest, api.MaxDocumentBytes); text.HasWord(m.Content) {
 				out = append(out, m)
 			}
 		}

@@ -5,13 +5,11 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/vectord/vectord/internal/text"
 )
 
 func isWordRune(r rune) bool { return unicode.IsLetter(r) || unicode.IsNumber(r) || unicode.IsMark(r) }
-
-func hasWord(s string) bool {
-	return strings.ContainsFunc(s, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsNumber(r) })
-}
 
 // wordsOf returns the words of a text in lower case. Each ideograph is a word.
 func wordsOf(s string) (words []string) {
@@ -99,12 +97,12 @@ func count(run int, continues bool) int {
 
 // excerptOf returns a text on one line, within a number of tokens. From a longer text, it takes the
 // sentences in a row that have most of the given words.
-func excerptOf(text string, words []string, tokensMax int) string {
-	if whole := oneLine(text); tokensIn(whole) <= tokensMax {
+func excerptOf(s string, words []string, tokensMax int) string {
+	if whole := text.OneLine(s); tokensIn(whole) <= tokensMax {
 		return whole
 	}
 	tokensMax -= 2 * tokensIn(" …")
-	sentences := sentencesOf(text, tokensMax)
+	sentences := sentencesOf(s, tokensMax)
 	best, bestShared := "", -1
 	for from := range sentences {
 		to, tokens := from+1, tokensIn(sentences[from])
@@ -121,9 +119,9 @@ func excerptOf(text string, words []string, tokensMax int) string {
 
 // sentencesOf splits a text at the ends of sentences and lines, and further where one has too many
 // tokens.
-func sentencesOf(text string, tokensMax int) (sentences []string) {
-	for line := range strings.Lines(text) {
-		for sentence := range strings.SplitAfterSeq(oneLine(line), ". ") {
+func sentencesOf(s string, tokensMax int) (sentences []string) {
+	for line := range strings.Lines(s) {
+		for sentence := range strings.SplitAfterSeq(text.OneLine(line), ". ") {
 			for sentence = strings.TrimSpace(sentence); sentence != ""; {
 				piece := sentence
 				for tokensIn(piece) > tokensMax && len(piece) > 2*utf8.UTFMax {
@@ -135,9 +133,6 @@ func sentencesOf(text string, tokensMax int) (sentences []string) {
 	}
 	return sentences
 }
-
-// oneLine keeps a stored text from passing for another line of a context.
-func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 // normalized returns a text in lower case, without the punctuation around its words, and with one
 // space around each word. "C++" and "C#" still differ.

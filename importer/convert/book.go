@@ -10,6 +10,7 @@ import (
 	"golang.org/x/net/html"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // readBook joins the chapters of an EPUB into one page of HTML, in the order of the spine. It keeps
@@ -62,7 +63,7 @@ func writeChapter(page *strings.Builder, chapter []byte) (hasText bool) {
 			}
 		case kind == html.TextToken:
 			page.WriteString(textEscapes.Replace(t.Data))
-			hasText = hasText || hasWord(t.Data)
+			hasText = hasText || text.HasWord(t.Data)
 		case kind != html.CommentToken && kind != html.DoctypeToken:
 			if slices.ContainsFunc(t.Attr, func(a html.Attribute) bool { return strings.Contains(a.Val, "noteref") }) {
 				page.WriteString(" ") // otherwise its mark would join the word before it

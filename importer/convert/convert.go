@@ -14,9 +14,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // Document is the text of a file. A presentation has Pages, and all others have Text.
@@ -62,14 +62,10 @@ func File(ctx context.Context, name string, data []byte) (Document, error) {
 		return Document{}, err
 	case (&api.NewDocument{Text: d.Text, Pages: d.Pages}).Bytes() > api.MaxDocumentTextBytes:
 		return Document{}, errTooLong
-	case !hasWord(d.Text) && !slices.ContainsFunc(d.Pages, hasWord):
+	case !text.HasWord(d.Text) && !slices.ContainsFunc(d.Pages, text.HasWord):
 		return Document{}, errors.New("has no text")
 	}
 	return d, nil
-}
-
-func hasWord(s string) bool {
-	return strings.ContainsFunc(s, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsNumber(r) })
 }
 
 func damaged(err error) error { return fmt.Errorf("is damaged: %w", err) }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // block is a paragraph, a heading or a table. Its texts have no markup.
@@ -24,11 +25,11 @@ func markdownOf(blocks []block) Document {
 		switch {
 		case b.rows != nil:
 			lines = tableLines(b.rows)
-		case b.level > 0 && hasWord(b.text):
-			lines = []string{strings.Repeat("#", min(b.level, levelMax)) + " " + oneLine(b.text)}
+		case b.level > 0 && text.HasWord(b.text):
+			lines = []string{strings.Repeat("#", min(b.level, levelMax)) + " " + text.OneLine(b.text)}
 		default:
 			for line := range strings.Lines(b.text) {
-				if line = oneLine(line); line != "" {
+				if line = text.OneLine(line); line != "" {
 					lines = append(lines, blockMarkup.ReplaceAllString(line, `\$0`))
 				}
 			}
@@ -49,7 +50,7 @@ func tableLines(rows [][]string) (lines []string) {
 	for _, row := range rows {
 		cells := make([]string, len(row))
 		for i := range row {
-			cells[i] = strings.ReplaceAll(oneLine(row[i]), "|", `\|`)
+			cells[i] = strings.ReplaceAll(text.OneLine(row[i]), "|", `\|`)
 		}
 		if !slices.ContainsFunc(cells, func(cell string) bool { return cell != "" }) {
 			continue
@@ -70,10 +71,8 @@ func flatten(blocks []block) string {
 			texts = append(texts, row...)
 		}
 	}
-	return oneLine(strings.Join(texts, " "))
+	return text.OneLine(strings.Join(texts, " "))
 }
-
-func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 // paragraph collects the text of a paragraph, and the blocks that stand in the middle of it: notes,
 // text boxes and the descriptions of pictures. They follow it, so that its sentences stay whole.

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // outputRunesMax is how much of a cell's output is kept, half from its beginning and half from its
@@ -86,7 +87,7 @@ func readNotebook(_ context.Context, data []byte) (Document, error) {
 		}
 		shown := terminalCodes.ReplaceAllString(lineEnd.ReplaceAllString(output.String(), "\n"), "")
 		for _, part := range []string{source, fenced(shortened(shown))} {
-			if hasWord(part) {
+			if text.HasWord(part) {
 				parts = append(parts, strings.TrimRight(part, "\n")+"\n")
 			}
 		}

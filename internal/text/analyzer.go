@@ -11,7 +11,6 @@ package text
 
 import (
 	"strings"
-	"sync"
 	"unicode/utf8"
 
 	"github.com/blevesearch/snowballstem"
@@ -38,20 +37,6 @@ type Analyzer struct {
 	stopwords      []map[string]struct{}        // shared with other analyzers
 	stem           func(*snowballstem.Env) bool // nil means no stemmer
 }
-
-// Prose returns the analyzer for prose in any language. It knows the stop words and stems of
-// English. A search in other languages loses little by that: their frequent words get low weights
-// anyway, and the meaning finds other forms of a word.
-func Prose() *Analyzer { return prose() }
-
-var prose = sync.OnceValue(func() *Analyzer {
-	a, err := New(Params{Tokenizer: Multilingual, Stopwords: &Stopwords{Languages: []string{"english"}},
-		Stemmer: &Stemmer{Type: StemmerSnowball, Language: "english"}})
-	if err != nil {
-		panic(err) // the parameters are constant
-	}
-	return a
-})
 
 // New returns the analyzer that p describes, or the error of p.Validate.
 func New(p Params) (*Analyzer, error) {

@@ -3,6 +3,7 @@ package text
 import (
 	"sort"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -56,3 +57,11 @@ func firstPassage(s string, fits func(string) bool) int {
 	_, first := utf8.DecodeRuneInString(s)
 	return max(len(longest), first)
 }
+
+// HasWord reports whether s has a letter or a number.
+func HasWord(s string) bool {
+	return strings.ContainsFunc(s, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsNumber(r) })
+}
+
+// OneLine replaces each run of white space by one space, and removes it at both ends.
+func OneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
