@@ -314,6 +314,7 @@ type CollectionInfo struct {
 	Resharding     *ReshardingProgress
 	PendingWrites  []PendingWrite
 	ModelChange    *ModelChangeProgress // nil: none is running
+	Embedding      *EmbeddingProgress   // nil: no passage is waiting; Embedded also counts other points
 	IndexedVectors int                  // vectors of all names in graphs and inverted indexes
 	VectorBytes    int64                // approximate size of all vectors
 	PayloadBytes   int64                // approximate size of all payloads

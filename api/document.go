@@ -3,6 +3,7 @@ package api
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -16,6 +17,7 @@ const (
 	MaxDocumentTextBytes     = 8 << 20 // of the texts and pages of one write together
 	MaxDocumentPassages      = 20_000  // of the documents of one write together
 	MaxDocumentMetadataBytes = 64 << 10
+	MaxPassageCopies         = 10 // in one hit
 	// MaxCopiedMetadataBytes bounds the metadata of one write, of which each passage has a copy.
 	MaxCopiedMetadataBytes = 32 << 20
 
@@ -135,15 +137,31 @@ func checkDocumentName(field, name string) error {
 	return nil
 }
 
+// DocumentOptions are the options of a write of documents.
+type DocumentOptions struct {
+	// NoWait makes the write return as soon as the documents are durable and found by their words.
+	// Otherwise it also waits for their vectors, until two thirds of its time have passed.
+	NoWait bool
+}
+
 // DocumentResult is the result of storing one document.
 type DocumentResult struct {
 	Name     string         `json:"name"`
 	Status   DocumentStatus `json:"status"`
 	Passages int            `json:"passages"`
-	Embedded int            `json:"embedded"` // passages whose text the document did not have before
-	// Unsearchable counts the passages of which the model makes no vector. They are stored, but no
-	// search finds them.
-	Unsearchable int `json:"unsearchable,omitempty"`
+	// Embedded counts the passages that this write has given to the model, because the collection
+	// had no vector of their text.
+	Embedded int `json:"embedded"`
+	// Waiting counts the passages that have no vector yet. The server embeds them in the background.
+	Waiting int `json:"waiting,omitempty"`
+	// UnknownScript is the script of most of the text, such as "Thai", if the model cannot read it.
+	UnknownScript string `json:"unknown_script,omitempty"`
+}
+
+// EmbeddingProgress says how far the server has embedded the passages of documents.
+type EmbeddingProgress struct {
+	Embedded int `json:"embedded"`
+	Waiting  int `json:"waiting"` // searches find these only by their words
 }
 
 // DocumentStatus says what a write did with a document.
@@ -188,16 +206,91 @@ func checkDocumentSelection(prefix string, limit, limitMax int) error {
 	return checkDocumentName("prefix", prefix)
 }
 
+// FoundPassages is the result of a DocumentQuery.
+type FoundPassages struct {
+	Passages []DocumentHit `json:"passages"` // the best first
+	// Embedding counts the passages that were searched. It is nil if none of them is waiting.
+	Embedding *EmbeddingProgress `json:"embedding,omitempty"`
+}
+
+// PassagePlace says where a passage is.
+type PassagePlace struct {
+	Document string `json:"document"` // its name
+	Revision string `json:"revision"` // identifies the version of the document
+	Position int    `json:"position"` // among the passages of the document, from 1
+	// Heading has the headings above the passage, from the outermost, with " > " between them.
+	Heading string `json:"heading,omitempty"`
+	Line    int    `json:"line,omitempty"` // where the passage begins, from 1; 0 if it has a page
+	Page    int    `json:"page,omitempty"` // from 1
+}
+
+// Location returns the document with the page or the line, such as "a.md:3". Terminals and editors
+// open that form.
+func (p *PassagePlace) Location() string {
+	switch {
+	case p.Page > 0:
+		return fmt.Sprintf("%s, page %d", p.Document, p.Page)
+	case p.Line > 0:
+		return fmt.Sprintf("%s:%d", p.Document, p.Line)
+	}
+	return p.Document
+}
+
 // DocumentHit is a passage that a query has found.
 type DocumentHit struct {
-	Document string  `json:"document"` // its name
-	Text     string  `json:"text"`
-	Score    float64 `json:"score"` // the sum of Meaning and Words in MemoryParts
-	// Heading has the headings above the passage, from the outermost, with " > " between them.
-	Heading  string          `json:"heading,omitempty"`
-	Line     int             `json:"line,omitempty"` // where the passage begins, from 1; 0 if it has a page
-	Page     int             `json:"page,omitempty"` // from 1
+	PassagePlace
+	Text     string          `json:"text"`
+	Score    float64         `json:"score"` // the sum of Meaning, Words and Neighbors in MemoryParts
 	Metadata json.RawMessage `json:"metadata,omitempty"`
+	// Copies has up to MaxPassageCopies other places with the same text. They are no hits.
+	Copies []PassagePlace `json:"copies,omitempty"`
+}
+
+// AlsoIn names the locations of up to n copies, for people to read.
+func (h *DocumentHit) AlsoIn(n int) string {
+	var locations []string
+	for _, c := range h.Copies {
+		locations = append(locations, c.Location())
+	}
+	if locations = slices.Compact(locations); len(locations) > n {
+		locations = append(locations[:n], "…")
+	}
+	return "also in " + strings.Join(locations, "; ")
+}
+
+// DocumentRange selects consecutive passages of a document by their positions.
+type DocumentRange struct {
+	Name string `json:"name"`
+	From int    `json:"from,omitempty"` // the first position; 0: from the beginning
+	To   int    `json:"to,omitempty"`   // the last position; 0, or beyond the end: to the end
+	// Revision, if given, must be the current one. Positions of another version mean other passages.
+	Revision string `json:"revision,omitempty"`
+}
+
+// Around returns the range with the passage and up to n passages on each side of it.
+func (p *PassagePlace) Around(n int) DocumentRange {
+	return DocumentRange{Name: p.Document, From: max(p.Position-n, 1), To: p.Position + n, Revision: p.Revision}
+}
+
+// Check returns an error unless the range is valid.
+func (r *DocumentRange) Check() error {
+	switch {
+	case r.From < 0:
+		return Errorf(KindUnprocessable, "from: value %d invalid, must be 1 or larger", r.From)
+	case r.To < 0 || r.To > 0 && r.To < r.From:
+		return Errorf(KindUnprocessable, "to: value %d invalid, must be %d or larger", r.To, max(r.From, 1))
+	}
+	return checkDocumentName("name", r.Name)
+}
+
+// DocumentText is the text of a DocumentRange. It lacks what no passage has, such as tags, Base64
+// and navigation.
+type DocumentText struct {
+	PassagePlace                 // of the first passage
+	Text         string          `json:"text"`
+	To           int             `json:"to"`       // the position of the last passage
+	Passages     int             `json:"passages"` // of the whole document
+	Metadata     json.RawMessage `json:"metadata,omitempty"`
 }
 
 // DocumentList asks for a page of documents.

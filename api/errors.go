@@ -106,9 +106,8 @@ const CodeModelChanged Code = "model_changed"
 // response. It continues in the background.
 const CodeWritePending Code = "write_pending"
 
-// CodeDocumentsIncomplete means that time ran out before all passages of some documents were
-// embedded. No document has changed, and the same request continues the work.
-const CodeDocumentsIncomplete Code = "documents_incomplete"
+// CodeDocumentChanged means that a document no longer has the revision that a request names.
+const CodeDocumentChanged Code = "document_changed"
 
 // CodeNothingToEmbed means that a model makes no vector of a text, because it knows none of its
 // words.

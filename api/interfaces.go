@@ -151,10 +151,12 @@ type Memories interface {
 // Documents stores long texts and searches their passages. Create their collection first.
 type Documents interface {
 	// Store creates or replaces documents, and returns one result for each. It splits them into
-	// passages, and embeds the new ones.
-	Store(ctx context.Context, collection string, documents []NewDocument) ([]DocumentResult, error)
-	// Search returns the passages that fit q best, the best first.
-	Search(ctx context.Context, collection string, q DocumentQuery) ([]DocumentHit, error)
+	// passages, of which the server embeds the new ones in the background.
+	Store(ctx context.Context, collection string, documents []NewDocument, o DocumentOptions) ([]DocumentResult, error)
+	// Search returns the passages that fit q best.
+	Search(ctx context.Context, collection string, q DocumentQuery) (FoundPassages, error)
+	// Read returns the text of a document, or of a part of it. See also PassagePlace.Around.
+	Read(ctx context.Context, collection string, r DocumentRange) (DocumentText, error)
 	// List returns a page of documents, sorted by name.
 	List(ctx context.Context, collection string, l DocumentList) (DocumentPage, error)
 	// Delete deletes documents with their passages, and returns how many of them existed.

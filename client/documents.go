@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"net/http"
+	"strconv"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/arguments"
@@ -14,8 +15,7 @@ func (c *Client) Documents() api.Documents { return documents{c} }
 
 type documents struct{ *Client }
 
-// Store repeats its request while the server needs more time than one request may take.
-func (c documents) Store(ctx context.Context, collection string, documents []api.NewDocument) ([]api.DocumentResult, error) {
+func (c documents) Store(ctx context.Context, collection string, documents []api.NewDocument, o api.DocumentOptions) ([]api.DocumentResult, error) {
 	if err := arguments.Accept(&documents); err != nil {
 		return nil, err
 	}
@@ -25,24 +25,25 @@ func (c documents) Store(ctx context.Context, collection string, documents []api
 	var result struct {
 		Documents []api.DocumentResult `json:"documents"`
 	}
-	for {
-		err := c.change(ctx, http.MethodPut, collectionPath(collection, "/documents"),
-			rest.Documents{Documents: documents}, &result)
-		if api.CodeOf(err) != api.CodeDocumentsIncomplete || ctx.Err() != nil {
-			return result.Documents, err
-		}
-	}
+	err := c.change(ctx, http.MethodPut, collectionPath(collection, "/documents?wait="+strconv.FormatBool(!o.NoWait)),
+		rest.Documents{Documents: documents}, &result)
+	return result.Documents, err
 }
 
-func (c documents) Search(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error) {
+func (c documents) Search(ctx context.Context, collection string, q api.DocumentQuery) (found api.FoundPassages, err error) {
 	if err := arguments.Accept(&q); err != nil {
-		return nil, err
+		return found, err
 	}
-	var result struct {
-		Passages []api.DocumentHit `json:"passages"`
+	err = c.ask(ctx, collectionPath(collection, "/documents/search"), q, &found)
+	return found, err
+}
+
+func (c documents) Read(ctx context.Context, collection string, r api.DocumentRange) (text api.DocumentText, err error) {
+	if err := arguments.Accept(&r); err != nil {
+		return text, err
 	}
-	err := c.ask(ctx, collectionPath(collection, "/documents/search"), q, &result)
-	return result.Passages, err
+	err = c.ask(ctx, collectionPath(collection, "/documents/read"), r, &text)
+	return text, err
 }
 
 func (c documents) List(ctx context.Context, collection string, l api.DocumentList) (page api.DocumentPage, err error) {

@@ -143,7 +143,10 @@ func (a *Applier) Commit() (durable func() error, err error) {
 		}
 	}
 	if len(a.changed) > 0 {
-		db.changer.changes.send()
+		db.backfiller.changes.send()
+	}
+	if len(a.changed) > 0 || a.changes.Unembedded() {
+		db.backfiller.stored.send()
 	}
 	for _, c := range a.dropped {
 		db.release(c)

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// embeddedPerCommand is how many points the modelChanger reads and embeds at a time.
+	// embeddedPerCommand is how many points the backfiller reads and embeds at a time.
 	embeddedPerCommand = 32
 	// scannedPerStep is how many points it reads with one iterator when it looks for passages.
 	scannedPerStep = 1024
@@ -36,13 +36,13 @@ const (
 	// sameVectorErrorMax is the distance, relative to their length, up to which two vectors differ
 	// only by noise.
 	sameVectorErrorMax = 0.005
-	// changerPauseMax bounds the pause after a round that has achieved nothing.
-	changerPauseMax = 30 * time.Second
+	// backfillPauseMax bounds the pause after a round that has achieved nothing.
+	backfillPauseMax = 30 * time.Second
 )
 
-// modelChanger does the leader's part of a change of the model, see modelchange.go. It works on one
-// collection at a time.
-type modelChanger struct {
+// backfiller embeds the texts of stored points on the leader: for a change of the model (see
+// modelchange.go), and for new documents (see backfill_passages.go).
+type backfiller struct {
 	catalog *catalog.Catalog
 	store   *storage.Store
 	models  schema.Models
@@ -53,10 +53,17 @@ type modelChanger struct {
 	// recordOld is DB.recordOldModels.
 	recordOld func(ctx context.Context, tried map[uint32]bool)
 	changes   broadcast // sent when a configuration has changed
+	stored    broadcast // sent when new passages may be waiting
 }
 
-// Run continues all changes until ctx ends. Only the leader runs it.
-func (m *modelChanger) Run(ctx context.Context) {
+// backfillPause returns how long to wait after a round that has achieved nothing.
+func backfillPause(began time.Time) time.Duration {
+	return min(maintenanceInterval+4*time.Since(began), backfillPauseMax)
+}
+
+// ChangeModels continues all changes of models until ctx ends, one collection at a time. Only the
+// leader runs it.
+func (m *backfiller) ChangeModels(ctx context.Context) {
 	for tried := map[uint32]bool{}; ctx.Err() == nil; {
 		changed, began, progress := m.changes.next(), time.Now(), false
 		m.recordOld(ctx, tried)
@@ -68,15 +75,15 @@ func (m *modelChanger) Run(ctx context.Context) {
 		}
 		select {
 		case <-changed:
-		case <-time.After(min(maintenanceInterval+4*time.Since(began), changerPauseMax)):
+		case <-time.After(backfillPause(began)):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// changePass is one pass of a modelChanger over a collection.
+// changePass is one pass of a backfiller over a collection.
 type changePass struct {
-	*modelChanger
+	*backfiller
 	col      *catalog.Collection
 	reported catalog.ModelTrouble
 	progress bool // the pass has changed something
@@ -87,13 +94,13 @@ type changePass struct {
 }
 
 // advance makes one pass over a collection, and reports whether it has achieved something.
-func (m *modelChanger) advance(ctx context.Context, id uint32) bool {
+func (m *backfiller) advance(ctx context.Context, id uint32) bool {
 	// Apply changes the catalog before it commits the points, so read the catalog first.
 	col := m.catalog.Get(id)
 	if _, err := m.log.Barrier(ctx); err != nil || col == nil || !col.ChangingModel() {
 		return false
 	}
-	p := &changePass{modelChanger: m, col: col, reported: col.Switches.ModelTrouble}
+	p := &changePass{backfiller: m, col: col, reported: col.Switches.ModelTrouble}
 	run := p.embedPassages
 	if col.Change != nil {
 		run = p.embedVectors
@@ -219,30 +226,43 @@ func (p *changePass) embedPoints(ctx context.Context, e schema.Embedder, s *shar
 			p.noText(id, nil)
 		}
 	}
+	return embedSome(ctx, e, c.To, found, texts, func(results []shard.Embedded, refusal error) error {
+		if refusal != nil {
+			p.noText(results[0].ID, refusal)
+			return nil
+		}
+		return p.propose(ctx, s, c.To, results)
+	})
+}
+
+// embedSome embeds the texts of points, and passes the results to done. A model refuses a whole
+// batch because of one text. Then embedSome halves the batch until it has found such texts, and
+// passes each of them alone, without a vector and with the refusal.
+func embedSome(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, ids []api.PointID, texts []string,
+	done func(results []shard.Embedded, refusal error) error) error {
 	if len(texts) == 0 {
 		return ctx.Err()
 	}
 	vectors, err := e.Embed(ctx, texts)
-	switch {
-	case err == nil:
-	case api.KindOf(err) != api.KindUnprocessable:
+	if err != nil && api.KindOf(err) != api.KindUnprocessable {
 		return fmt.Errorf("model %q: %w", e.Name(), err)
-	case len(found) == 1:
-		p.noText(found[0], err)
-		return nil
-	default: // halve the batch until the refused texts are found
-		if err := p.embedPoints(ctx, e, s, found[:len(found)/2]); err != nil {
+	}
+	if half := len(ids) / 2; err != nil && half > 0 {
+		if err := embedSome(ctx, e, spec, ids[:half], texts[:half], done); err != nil {
 			return err
 		}
-		return p.embedPoints(ctx, e, s, found[len(found)/2:])
+		return embedSome(ctx, e, spec, ids[half:], texts[half:], done)
 	}
-	results := make([]shard.Embedded, len(found))
-	for i, id := range found {
-		v := api.Dense(slices.Clone(vectors[i]))
-		c.To.Prepare(&v)
-		results[i] = shard.Embedded{ID: id, Text: xxh3.HashString(texts[i]), Vector: binary.AppendFloat32s(nil, v.Values)}
+	results := make([]shard.Embedded, len(ids))
+	for i, id := range ids {
+		results[i] = shard.Embedded{ID: id, Text: xxh3.HashString(texts[i])}
+		if err == nil {
+			v := api.Dense(slices.Clone(vectors[i]))
+			spec.Prepare(&v)
+			results[i].Vector = binary.AppendFloat32s(nil, v.Values)
+		}
 	}
-	return p.propose(ctx, s, c.To, results)
+	return done(results, err)
 }
 
 func (p *changePass) noText(id api.PointID, refusal error) {
@@ -251,19 +271,29 @@ func (p *changePass) noText(id api.PointID, refusal error) {
 	}
 }
 
-// propose stores results of the model of a spec.
-func (p *changePass) propose(ctx context.Context, s *shard.Shard, spec *vectorindex.Spec, results []shard.Embedded) error {
+// proposeEmbedded stores results of the model of a spec.
+func (m *backfiller) proposeEmbedded(ctx context.Context, col *catalog.Collection, s *shard.Shard, spec *vectorindex.Spec,
+	results []shard.Embedded) error {
 	for len(results) > 0 {
-		if err := p.admit(ctx, p.col, []api.Operation{{Kind: api.OpUpsert, Points: make([]api.Point, len(results))}}); err != nil {
+		if err := m.admit(ctx, col, []api.Operation{{Kind: api.OpUpsert, Points: make([]api.Point, len(results))}}); err != nil {
 			return err
 		}
-		r, err := proposeJSON(ctx, p.log, s.Group, commands.KindEmbedded, storeEmbedded{p.col.ID, s.ID, spec.Number, results})
+		r, err := proposeJSON(ctx, m.log, s.Group, commands.KindEmbedded, storeEmbedded{col.ID, s.ID, spec.Number, results})
 		if err != nil {
 			return err
 		}
-		results, p.progress = results[r.Value.(int):], true
+		results = results[r.Value.(int):]
 	}
-	if p.progress && p.reported.WithoutText == 0 { // an earlier failure is over
+	return nil
+}
+
+// propose is proposeEmbedded, and notes the progress.
+func (p *changePass) propose(ctx context.Context, s *shard.Shard, spec *vectorindex.Spec, results []shard.Embedded) error {
+	if err := p.proposeEmbedded(ctx, p.col, s, spec, results); err != nil {
+		return err
+	}
+	p.progress = true
+	if p.reported.WithoutText == 0 { // an earlier failure is over
 		return p.report(ctx, catalog.ModelTrouble{})
 	}
 	return nil

@@ -164,6 +164,9 @@ func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInf
 		if err = co.reader.Of(c).AddInfo(ctx, &info); err == nil && c.Resharding != nil {
 			info.Resharding, err = co.reshardingProgress(c)
 		}
+		if info.Embedding != nil && info.Embedding.Waiting == 0 {
+			info.Embedding = nil
+		}
 		return info, err
 	})
 }
@@ -173,6 +176,9 @@ func (db *DB) describeCollection(c *catalog.Collection, info *api.CollectionInfo
 	info.Config, info.Created = c.Config, c.Created
 	db.models.Describe(info)
 	describeModelChange(c, info)
+	if c.Switches.Stalled != "" {
+		info.Status, info.Problem = api.StatusRed, c.Switches.Stalled
+	}
 	db.checker.describe(c, info)
 	if len(c.Fields) > 0 {
 		info.Fields = make(map[string]api.FieldInfo, len(c.Fields))

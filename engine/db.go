@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/documents"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/recall"
@@ -116,12 +117,12 @@ type DB struct {
 	handover handover
 
 	// These services run only while the node leads, see Lead.
-	leader  service.Leader
-	fields  *fieldBuilder
-	expirer *expirer
-	driver  *pendingDriver
-	janitor *stagingJanitor
-	changer *modelChanger
+	leader     service.Leader
+	fields     *fieldBuilder
+	expirer    *expirer
+	driver     *pendingDriver
+	janitor    *stagingJanitor
+	backfiller *backfiller
 
 	started    atomic.Bool
 	stop       context.Context // canceled by Close to end background work
@@ -199,7 +200,7 @@ func newDB(store *storage.Store, o Options) *DB {
 	db.expirer = &expirer{catalog: db.catalog, log: db.log, logger: o.Logger, expiredBy: o.ExpiredBy, removed: m.expired}
 	db.driver = &pendingDriver{writes: &db.pending, reader: db.reader, log: db.log, budget: db.budget,
 		logger: o.Logger, turn: make(chan struct{}, 1)}
-	db.changer = &modelChanger{catalog: db.catalog, store: store, models: db.models, log: db.log, logger: o.Logger,
+	db.backfiller = &backfiller{catalog: db.catalog, store: store, models: db.models, log: db.log, logger: o.Logger,
 		admit: db.admitWrite, now: now, recordOld: db.recordOldModels}
 	db.janitor = &stagingJanitor{catalog: db.catalog, log: db.log, logger: o.Logger}
 	return db
@@ -213,8 +214,8 @@ func (db *DB) LastApplied() (index uint64, timeMillis int64, err error) {
 }
 
 // Lead starts or stops the services that only the leader runs. They propose the commands that build
-// payload indexes, remove expired points, continue pending writes, drop abandoned recoveries and
-// change models. An unreplicated DB always leads.
+// payload indexes, remove expired points, continue pending writes, drop abandoned recoveries,
+// embed passages and change models. An unreplicated DB always leads.
 //
 // Lead does not wait for the services to end. A last command of theirs does no harm, as it may
 // always reach the log after another node has taken over.
@@ -237,7 +238,8 @@ func (db *DB) Start(log Log) {
 	db.background.Go(db.recall.Run)
 	db.background.Go(db.indexTexts)
 	db.background.Go(func() {
-		db.leader.Run(db.stop, db.fields.Run, db.expirer.Run, db.driver.Run, db.janitor.Run, db.changer.Run)
+		db.leader.Run(db.stop, db.fields.Run, db.expirer.Run, db.driver.Run, db.janitor.Run,
+			db.backfiller.ChangeModels, db.backfiller.EmbedWaiting)
 	})
 	db.Lead(!db.followsLeader())
 	db.eachIndex((*vectorindex.Index).Kick)
@@ -361,10 +363,10 @@ func (db *DB) indexTexts() {
 	}
 	for {
 		for _, col := range db.catalog.InUse() {
-			// The first memory of a collection has usually created this index.
-			hasMemories := col.Fields.ByName(api.MemoryScope{}.Keys()[0].Path) != nil
+			// The first memory or document of a collection has usually created one of these indexes.
+			hasTexts := col.Fields.ByName(api.MemoryScope{}.Keys()[0].Path) != nil || col.Fields.ByName(documents.HashKey) != nil
 			for _, s := range col.Shards {
-				if !hasMemories && !s.SearchedByText() {
+				if !hasTexts && !s.SearchedByText() {
 					continue
 				}
 				if err := s.IndexTexts(next); err != nil && !errors.Is(err, context.Canceled) {

@@ -1,29 +1,50 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/documents"
+	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // StoreDocuments creates or replaces documents. Package documents explains how the passages of a
 // document change together. In a cluster, only the leader may call it.
-func (co *Coordinator) StoreDocuments(ctx context.Context, name string, all []api.NewDocument) ([]api.DocumentResult, error) {
+func (co *Coordinator) StoreDocuments(ctx context.Context, name string, all []api.NewDocument,
+	o api.DocumentOptions) ([]api.DocumentResult, error) {
 	began := time.Now()
-	return retry(ctx, co.fanout, func() ([]api.DocumentResult, error) {
-		results, err := co.storeDocuments(ctx, name, all, began)
-		return results, withNewModel(err)
+	w, err := retry(ctx, co.fanout, func() (*documents.Write, error) {
+		w, err := co.storeDocuments(ctx, name, all)
+		return w, withNewModel(err)
 	})
+	if err != nil {
+		return nil, err
+	}
+	ctx = reqctx.Deciding(ctx)
+	waiting := !w.EmbedNow
+	if waiting && !o.NoWait {
+		if waiting, err = co.awaitVectors(ctx, w, began); err != nil {
+			return nil, err
+		}
+	}
+	results, err := w.Results(ctx, waiting)
+	if err != nil {
+		return nil, err
+	}
+	co.noteScripts(ctx, w, results)
+	return results, nil
 }
 
-// storeDocuments is one attempt of StoreDocuments.
-func (co *Coordinator) storeDocuments(ctx context.Context, name string, all []api.NewDocument, began time.Time) ([]api.DocumentResult, error) {
+// storeDocuments is one attempt to make documents durable.
+func (co *Coordinator) storeDocuments(ctx context.Context, name string, all []api.NewDocument) (*documents.Write, error) {
 	s, err := co.documentsOf(name)
 	if err != nil {
 		return nil, err
@@ -39,28 +60,84 @@ func (co *Coordinator) storeDocuments(ctx context.Context, name string, all []ap
 	if err != nil {
 		return nil, err
 	}
-	if err := co.createMissing(ctx, s.Collection, documentIndexes); err != nil {
+	if w.EmbedNow, err = co.prepareForDocuments(ctx, s.Collection); err != nil {
 		return nil, err
 	}
-	var results []api.DocumentResult
-	err = co.changeDocuments(ctx, s, w.Names, func(ctx context.Context) (ops []api.Operation, err error) {
-		err = w.Stage(withModelsOf(ctx, s.Collection), began)
-		if api.CodeOf(err) == api.CodeModelChanged {
-			// The next attempt splits the texts for the new model, and copies only its vectors.
-			return nil, api.Refuse(api.KindTimeout, api.CodeDocumentsIncomplete,
-				"the collection has switched to another model, and no document has changed yet: send the same request again")
-		}
-		if err != nil {
+	w.Collection = cmp.Or(co.catalog.Get(s.Collection.ID), s.Collection) // with the new indexes
+	return w, co.changeDocuments(ctx, s, w.Names, func(ctx context.Context) ([]api.Operation, error) {
+		if err := w.Stage(withModelsOf(ctx, s.Collection)); err != nil {
 			return nil, err
 		}
-		ops, results, err = w.Finish(ctx, api.Datetime(co.reader.Now()*1000))
-		return ops, err
+		return w.Finish(api.Datetime(co.reader.Now() * 1000))
 	})
-	if err != nil {
-		return nil, err
-	}
-	return results, nil
 }
+
+// prepareForDocuments records the model of a collection, and creates its payload indexes. embedNow
+// is true if no model can be recorded, as in a ledger, so that the backfiller does not embed.
+func (co *Coordinator) prepareForDocuments(ctx context.Context, col *catalog.Collection) (embedNow bool, err error) {
+	anyText := api.Vectors{{Vector: api.Vector{Kind: api.TextVector, Text: &api.Document{}}}}
+	recorded, err := co.recordModels(ctx, col, api.Upsert(api.Point{Vectors: anyText}))
+	if err == nil && recorded != col {
+		err = co.fanout.settleShards(ctx, recorded)
+	}
+	if err != nil {
+		return false, err
+	}
+	spec, err := recorded.Spec("")
+	if err != nil {
+		return false, err
+	}
+	if embedNow = !shard.Backfills(spec); !embedNow {
+		// No search could embed its question with another model.
+		co.reader.Models.Measure(ctx, spec)
+		err = co.reader.Models.Problem(spec)
+	}
+	if err == nil {
+		err = co.createMissing(ctx, col, documentIndexes)
+	}
+	return embedNow, err
+}
+
+// A write looks for its vectors again after an eighth of the time that it has waited, and within
+// these bounds.
+const vectorPollMin, vectorPollMax = time.Millisecond, 250 * time.Millisecond
+
+// awaitVectors waits until the passages of a write are embedded. It gives up when embedding has
+// stalled, or when two thirds of the time between began and the deadline have passed. It reports
+// whether passages are still waiting.
+func (co *Coordinator) awaitVectors(ctx context.Context, w *documents.Write, began time.Time) (waiting bool, err error) {
+	deadline, limited := ctx.Deadline()
+	for since, filter := time.Now(), w.Waiting(); ; {
+		if waiting, err = co.HasMatch(ctx, w.Collection.Name, filter); !waiting || err != nil {
+			return waiting, err
+		}
+		info, err := co.info(ctx, w.Collection.Name)
+		if err != nil || info.Status == api.StatusRed || limited && time.Since(began) > deadline.Sub(began)/3*2 {
+			return true, err
+		}
+		if service.Sleep(ctx, min(vectorPollMin+time.Since(since)/8, vectorPollMax)) != nil {
+			return true, api.Errorf(api.KindTimeout, "the documents are stored, but the request has ended before they were embedded")
+		}
+	}
+}
+
+// noteScripts sets UnknownScript in the results of a write. That is only advice, so a model that
+// fails does not fail the write.
+func (co *Coordinator) noteScripts(ctx context.Context, w *documents.Write, results []api.DocumentResult) {
+	ctx, cancel := context.WithTimeout(ctx, scriptWaitMax)
+	defer cancel()
+	spec, err := w.Collection.Spec("")
+	for i := 0; i < len(results) && err == nil; i++ {
+		var reads bool
+		script := w.Script(i)
+		if reads, err = co.memories.ReadsScript(ctx, spec, script); !reads && err == nil {
+			results[i].UnknownScript = script
+		}
+	}
+}
+
+// scriptWaitMax is how long a write waits for the model to say which scripts it reads.
+const scriptWaitMax = 5 * time.Second
 
 // DeleteDocuments deletes documents, and returns how many of them existed. In a cluster, only the
 // leader may call it.
@@ -102,29 +179,38 @@ func (co *Coordinator) changeDocuments(ctx context.Context, s documents.Store, n
 }
 
 // SearchDocuments returns the passages that fit a text best. It ranks them like memories.
-func (co *Coordinator) SearchDocuments(ctx context.Context, name string, q api.DocumentQuery) ([]api.DocumentHit, error) {
+func (co *Coordinator) SearchDocuments(ctx context.Context, name string, q api.DocumentQuery) (found api.FoundPassages, err error) {
 	began := time.Now()
 	s, err := co.documentsOf(name)
 	if err != nil {
-		return nil, err
+		return found, err
 	}
 	if err := q.Check(); err != nil {
-		return nil, err
+		return found, err
 	}
 	if _, err := co.documentModel(s.Collection); err != nil {
-		return nil, err
+		return found, err
 	}
-	hits, err := s.Search(ctx, func(ctx context.Context, q api.MemoryQuery) (hits []backend.MemoryHit, whole bool, err error) {
+	found, err = s.Search(ctx, func(ctx context.Context, q api.MemoryQuery) (hits []backend.MemoryHit, o *memories.Outcome, err error) {
 		err = co.fanout.retry(ctx, func() (err error) {
-			hits, whole, err = co.memories.SearchTexts(ctx, s.Collection.Name, q)
+			hits, o, err = co.memories.SearchTexts(ctx, s.Collection.Name, q)
 			return err
 		})
-		return hits, whole, err
+		return hits, o, err
 	}, q)
 	co.searched(began, err, func() api.SlowSearch {
-		return co.describe(name, api.SearchedDocuments, &api.Query{Filter: q.Filter, Limit: q.Limit}, len(hits))
+		return co.describe(name, api.SearchedDocuments, &api.Query{Filter: q.Filter, Limit: q.Limit}, len(found.Passages))
 	})
-	return hits, err
+	return found, err
+}
+
+// ReadDocument returns the text of a document, or of a part of it.
+func (co *Coordinator) ReadDocument(ctx context.Context, name string, r api.DocumentRange) (text api.DocumentText, err error) {
+	s, err := co.documentsOf(name)
+	if err = cmp.Or(err, r.Check()); err != nil {
+		return text, err
+	}
+	return s.Read(ctx, r)
 }
 
 // ListDocuments returns a page of documents, sorted by name.
@@ -158,4 +244,5 @@ func (co *Coordinator) documentModel(col *catalog.Collection) (schema.Embedder, 
 // documentIndexes are the payload indexes that a write of documents creates.
 var documentIndexes = []payloadIndex{
 	{documents.KindKey, api.FieldKeyword}, {documents.NameKey, api.FieldKeyword}, {documents.RevisionKey, api.FieldKeyword},
+	{documents.HashKey, api.FieldKeyword},
 }

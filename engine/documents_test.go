@@ -10,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/documents"
@@ -23,14 +22,20 @@ import (
 // countingModel counts the stored texts that it embeds, apart from those of a relevance.Scale.
 type countingModel struct {
 	toyModel
-	embedded *atomic.Int64
+	of *documentBench
 }
 
 func (m countingModel) Embed(ctx context.Context, all []string) ([][]float32, error) {
 	for _, s := range all {
-		if strings.Contains(s, "# ") {
-			m.embedded.Add(1)
+		if !strings.Contains(s, "# ") {
+			continue
 		}
+		if before := m.of.beforeEmbedding.Load(); before != nil {
+			if err := (*before)(ctx, s); err != nil {
+				return nil, err
+			}
+		}
+		m.of.embedded.Add(1)
 	}
 	return m.toyModel.Embed(ctx, all)
 }
@@ -40,20 +45,23 @@ type documentBench struct {
 	t        *testing.T
 	engine   *Coordinator
 	embedded atomic.Int64
+	// beforeEmbedding, if set, can hold up or fail the embedding of a passage.
+	beforeEmbedding atomic.Pointer[func(ctx context.Context, text string) error]
 }
 
 func newDocumentBench(t *testing.T, shards int, distributed bool) *documentBench {
 	c := newCluster(t)
 	b := &documentBench{t: t, engine: c.base.engine}
-	models := schema.Models{countingModel{embedded: &b.embedded}}
+	models := schema.Models{countingModel{of: b}}
 	b.engine.main().models, b.engine.main().reader.Models, b.engine.reader.Models = models, models, models
+	b.engine.main().backfiller.models = models
 	config := api.DefaultCollectionConfig(toyDim, api.Cosine)
 	config.Params.ShardNumber, config.Params.Distributed = shards, distributed
 	testutil.Must(b.t, b.engine.CreateCollection(t.Context(), "c", config))
 	for _, p := range b.documents().Collection.Placement {
 		c.Shard(p)
 		db := c.shards[p.Shard].db
-		db.models, db.reader.Models = models, models
+		db.models, db.reader.Models, db.backfiller.models = models, models, models
 	}
 	return b
 }
@@ -75,7 +83,7 @@ func (b *documentBench) documents() documents.Store {
 func (b *documentBench) store(d api.NewDocument, status api.DocumentStatus, passages, embedded int) {
 	b.t.Helper()
 	b.embedded.Store(0)
-	got, err := b.engine.StoreDocuments(b.t.Context(), "c", []api.NewDocument{d})
+	got, err := b.engine.StoreDocuments(b.t.Context(), "c", []api.NewDocument{d}, api.DocumentOptions{})
 	testutil.Must(b.t, err)
 	want := api.DocumentResult{Name: d.Name, Status: status, Passages: passages, Embedded: embedded}
 	if got[0] != want || b.embedded.Load() != int64(embedded) {
@@ -85,9 +93,9 @@ func (b *documentBench) store(d api.NewDocument, status api.DocumentStatus, pass
 
 func (b *documentBench) search(q api.DocumentQuery) []api.DocumentHit {
 	b.t.Helper()
-	hits, err := b.engine.SearchDocuments(b.t.Context(), "c", q)
+	found, err := b.engine.SearchDocuments(b.t.Context(), "c", q)
 	testutil.Must(b.t, err)
-	return hits
+	return found.Passages
 }
 
 func (b *documentBench) hasPoints(want int) {
@@ -189,20 +197,24 @@ func TestDocumentsFitTheModel(t *testing.T) {
 	b := newDocumentBench(t, 1, false)
 	// The model reads toyTokens words, and makes no vector of digits.
 	results, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{
-		{Name: "a", Pages: []string{strings.Repeat("word ", 2*toyTokens) + "hound", "12345", "cat"}}})
-	if err != nil || results[0].Passages != 5 || results[0].Unsearchable != 1 {
+		{Name: "a", Pages: []string{strings.Repeat("word ", 2*toyTokens) + "hound", "12345", "cat"}}}, api.DocumentOptions{})
+	if err != nil || results[0].Passages != 5 || results[0].Waiting != 0 {
 		t.Fatalf("%+v: %v", results, err)
 	}
-	if hits := b.search(api.DocumentQuery{Text: "dog"}); len(hits) != 4 || hits[0].Text != "hound" {
+	if hits := b.search(api.DocumentQuery{Text: "dog"}); hits[0].Text != "hound" {
 		t.Errorf("%+v", hits)
 	}
+	if hits := b.search(api.DocumentQuery{Text: "12345"}); hits[0].Text != "12345" { // neither text has a vector
+		t.Errorf("%+v", hits)
+	}
+	b.waits(0)
 }
 
 func TestDocumentsAreRefused(t *testing.T) {
 	b := newDocumentBench(t, 1, false)
 	f := func(d api.NewDocument, kind api.Kind, want string) {
 		t.Helper()
-		_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("good", "old"), d})
+		_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("good", "old"), d}, api.DocumentOptions{})
 		if api.KindOf(err) != kind || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %s with %q", err, kind, want)
 		}
@@ -256,8 +268,8 @@ func (b *documentBench) storeUntil(points int, d api.NewDocument) {
 	s.Points = &crashingPoints{s.Points, points}
 	w, err := s.NewWrite(ctx, toyModel{}, []api.NewDocument{d})
 	testutil.Must(b.t, err)
-	if err = w.Stage(ctx, time.Now()); err == nil {
-		ops, _, failed := w.Finish(ctx, 1)
+	if err = w.Stage(ctx); err == nil {
+		ops, failed := w.Finish(1)
 		testutil.Must(b.t, failed)
 		err = s.Commit(ctx, ops)
 	}
@@ -271,7 +283,7 @@ func TestInterruptedDocument(t *testing.T) {
 		b.storeUntil(editionPassages, edition("a", "old"))
 		b.finds("")
 		for _, points := range []int{1, editionPassages, editionPassages + 1, 2 * editionPassages} {
-			_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("a", "old")})
+			_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("a", "old")}, api.DocumentOptions{})
 			testutil.Must(b.t, err)
 			b.hasPoints(editionPassages + 1)
 			b.storeUntil(points, edition("a", "new"))
@@ -298,20 +310,20 @@ func TestInterruptedDocument(t *testing.T) {
 func TestDocumentChangesDuringSearch(t *testing.T) {
 	b := newDocumentBench(t, 1, false)
 	store := func(word string) {
-		_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("a", word)})
+		_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("a", word)}, api.DocumentOptions{})
 		testutil.Must(b.t, err)
 	}
 	f := func(round int, before, after func(), want string) {
 		t.Helper()
 		store("old")
-		hits, err := b.documents().Search(t.Context(), func(ctx context.Context, q api.MemoryQuery) ([]backend.MemoryHit, bool, error) {
+		hits, err := b.documents().Search(t.Context(), func(ctx context.Context, q api.MemoryQuery) ([]backend.MemoryHit, *memories.Outcome, error) {
 			if round--; round == 0 {
 				before()
 				defer after()
 			}
 			return b.engine.memories.SearchTexts(ctx, "c", q)
 		}, allOfEdition)
-		if word, ok := editionOf(hits); err != nil || !ok || word != want {
+		if word, ok := editionOf(hits.Passages); err != nil || !ok || word != want {
 			t.Errorf("want the edition %q, got %+v: %v", want, hits, err)
 		}
 	}
@@ -332,7 +344,7 @@ func TestConcurrentDocuments(t *testing.T) {
 		writers.Go(func() {
 			defer running.Add(-1)
 			for i := range 15 {
-				if _, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("a", fmt.Sprint(word, i))}); err != nil {
+				if _, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("a", fmt.Sprint(word, i))}, api.DocumentOptions{}); err != nil {
 					t.Error(err)
 				}
 			}
@@ -340,33 +352,12 @@ func TestConcurrentDocuments(t *testing.T) {
 	}
 	for running.Load() > 0 && !t.Failed() {
 		hits, err := b.engine.SearchDocuments(t.Context(), "c", allOfEdition)
-		if _, ok := editionOf(hits); !ok {
+		if _, ok := editionOf(hits.Passages); !ok {
 			t.Errorf("%+v: %v", hits, err)
 		}
 	}
 	writers.Wait()
 	b.hasPoints(editionPassages + 1)
-}
-
-// nearDeadline is a context whose time is always used up, but which does not end.
-type nearDeadline struct{ context.Context }
-
-func (nearDeadline) Deadline() (time.Time, bool) { return time.Now(), true }
-
-func TestLargeDocumentContinues(t *testing.T) {
-	b := newDocumentBench(t, 1, false)
-	b.store(edition("a", "old"), api.DocumentCreated, editionPassages, editionPassages)
-	b.embedded.Store(0)
-	request := []api.NewDocument{edition("a", "new")}
-	if _, err := b.engine.StoreDocuments(nearDeadline{t.Context()}, "c", request); api.CodeOf(err) != api.CodeDocumentsIncomplete {
-		t.Fatal(err)
-	}
-	b.finds("old")
-	results, err := b.engine.StoreDocuments(nearDeadline{t.Context()}, "c", request)
-	if err != nil || results[0].Embedded != editionPassages || b.embedded.Load() != editionPassages {
-		t.Fatalf("%+v after embedding %d texts: %v", results, b.embedded.Load(), err)
-	}
-	b.finds("new")
 }
 
 // TestSearchDuringImport checks that the passages of many unfinished documents hide no hit.
@@ -379,7 +370,7 @@ func TestSearchDuringImport(t *testing.T) {
 	}
 	w, err := b.documents().NewWrite(t.Context(), toyModel{}, many)
 	testutil.Must(b.t, err)
-	testutil.Must(b.t, w.Stage(t.Context(), time.Now()))
+	testutil.Must(b.t, w.Stage(t.Context()))
 	if hits := b.search(api.DocumentQuery{Text: "refunds", Limit: 1}); len(hits) != 1 || hits[0].Document != "done" {
 		t.Errorf("%+v", hits)
 	}
@@ -413,14 +404,97 @@ func TestPassagesVanishDuringSearch(t *testing.T) {
 	b := newDocumentBench(t, 1, false)
 	b.store(edition("a", "old"), api.DocumentCreated, editionPassages, editionPassages)
 	first := true
-	hits, err := b.documents().Search(t.Context(), func(ctx context.Context, q api.MemoryQuery) ([]backend.MemoryHit, bool, error) {
+	hits, err := b.documents().Search(t.Context(), func(ctx context.Context, q api.MemoryQuery) ([]backend.MemoryHit, *memories.Outcome, error) {
 		if first {
 			first = false
-			return nil, false, nil
+			lost := new(memories.Outcome)
+			lost.Lost.Store(true)
+			return nil, lost, nil
 		}
 		return b.engine.memories.SearchTexts(ctx, "c", q)
 	}, allOfEdition)
-	if _, ok := editionOf(hits); !ok {
+	if _, ok := editionOf(hits.Passages); !ok {
 		t.Errorf("%+v: %v", hits, err)
 	}
+}
+
+func TestMovedDocumentKeepsItsVectors(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, b *documentBench) {
+		b.store(edition("inbox/a", "hound"), api.DocumentCreated, editionPassages, editionPassages)
+		b.store(edition("archive/b", "hound"), api.DocumentCreated, editionPassages, 0)
+		testutil.Must(t, testutil.ErrOf(b.engine.DeleteDocuments(t.Context(), "c", []string{"inbox/a"})))
+		b.waits(0)
+		b.first("dog", "archive/b")
+	})
+}
+
+func TestPassagesKnowTheirPlace(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, b *documentBench) {
+		b.add(api.NewDocument{Name: "people/Hana Brandt.md", Text: "phone 1"}, api.NewDocument{Name: "people/Emil Novak.md", Text: "phone 2"},
+			api.NewDocument{Name: "calls.md", Text: "Hana Brandt has asked for a phone"},
+			api.NewDocument{Name: "one.md", Text: "# Kettle\nhot\n## Cleaning\nuse vinegar"},
+			api.NewDocument{Name: "two.md", Text: "# Oven\nwarm\n## Cleaning\nuse soap"},
+			api.NewDocument{Name: "code", Pages: []string{"x = time.perf_counter()", "lorem", "ipsum", "dolor"}})
+		b.awaitEmbedded()
+		b.first("phone of Hana Brandt", "people/Hana Brandt.md")
+		b.first("phone of Emil Novak", "people/Emil Novak.md")
+		for question, want := range map[string]string{"cleaning kettle": "one.md", "cleaning oven": "two.md"} {
+			if hits := b.search(api.DocumentQuery{Text: question, Filter: &api.Filter{MustNot: []api.Condition{
+				memories.Equals("heading", "Kettle"), memories.Equals("heading", "Oven")}}}); hits[0].Document != want {
+				t.Errorf("%s: %+v", question, hits)
+			}
+		}
+		if hits := b.search(api.DocumentQuery{Text: "perf_counter"}); hits[0].Text != "x = time.perf_counter()" ||
+			hits[1].Text != "lorem" || hits[1].Score < 0.3*hits[0].Score {
+			t.Errorf("want the passage and its neighbor, got %+v", hits)
+		}
+	})
+}
+
+func TestEqualPassagesAppearOnce(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, b *documentBench) {
+		var all []api.NewDocument
+		for i := range 100 {
+			all = append(all, api.NewDocument{Name: fmt.Sprint("copy/", i), Text: "licence terms"})
+		}
+		b.add(append(all, api.NewDocument{Name: "a", Text: "a licence to drive a car"}, api.NewDocument{Name: "b", Text: "a licence to drive a car"})...)
+		b.storeUntil(1, api.NewDocument{Name: "unfinished", Text: "a licence to drive a car"})
+		b.awaitEmbedded()
+		hits := b.search(api.DocumentQuery{Text: "licence terms", Limit: 3})
+		if len(hits) != 2 || len(hits[0].Copies) != api.MaxPassageCopies || len(hits[1].Copies) != 1 ||
+			len(hits[1].Document+hits[1].Copies[0].Document) != 2 || hits[1].Copies[0].Document == hits[1].Document {
+			t.Errorf("%+v", hits)
+		}
+		if hits := b.search(api.DocumentQuery{Text: "car", Prefix: "a"}); len(hits) != 1 || hits[0].Copies != nil {
+			t.Errorf("the prefix also holds for copies: %+v", hits)
+		}
+	})
+}
+
+func TestReadDocument(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, b *documentBench) {
+		code := strings.Repeat("func f() {\n\tif a {\n\t\tb(c, d, e)\n\t}\n}\n\n", 50)
+		b.add(edition("a", "old"), api.NewDocument{Name: "f.go", Text: code}, api.NewDocument{Name: "empty"},
+			api.NewDocument{Name: "book", Pages: []string{"one", "", "two\n"}})
+		f := func(r api.DocumentRange, want string) {
+			t.Helper()
+			got, err := b.engine.ReadDocument(t.Context(), "c", r)
+			if err == nil && got.Text != want || err != nil && (want == "" || !strings.Contains(err.Error(), want)) {
+				t.Errorf("%+v: got %q and %v, want %q", r, got.Text, err, want)
+			}
+		}
+		f(api.DocumentRange{Name: "f.go"}, code)
+		f(api.DocumentRange{Name: "empty"}, "")
+		f(api.DocumentRange{Name: "book", To: 9}, "one\n\ntwo\n\n")
+		f(api.DocumentRange{Name: "none"}, "has no document")
+		f(api.DocumentRange{Name: "a", From: 7}, "has 6 passages")
+		f(api.DocumentRange{Name: "a", From: 3, To: 2}, "must be 3 or larger")
+		hit := b.search(api.DocumentQuery{Text: "part 0", Prefix: "a"})[0]
+		f(hit.Around(1), "# Part 0\nRefunds old\n# Part 1\nRefunds old\n")
+		b.add(edition("a", "new"))
+		f(hit.Around(1), "has changed")
+		testutil.Must(t, testutil.ErrOf(b.engine.Write(t.Context(), "c", []api.Operation{{Kind: api.OpDelete,
+			Filter: &api.Filter{Must: []api.Condition{memories.Equals("heading", "Part 2")}}}}, api.WriteOptions{})))
+		f(api.DocumentRange{Name: "a"}, "store it again")
+	})
 }

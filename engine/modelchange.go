@@ -23,7 +23,7 @@ import (
 //
 //  1. It gets hidden vectors, which are stored and indexed as if they had another name.
 //  2. The leader embeds the text of each point that has an old vector and no hidden one (see
-//     modelChanger). Writes bring their hidden vectors themselves (see modelchange_writes.go).
+//     backfiller). Writes bring their hidden vectors themselves (see modelchange_writes.go).
 //  3. The leader verifies a sample of the hidden vectors. Then one command gives them the name and
 //     drops the old ones. Apply refuses it if a point lacks its hidden vector.
 //  4. The leader embeds the passages of long memories again. A payload holds the passages of only
@@ -53,7 +53,7 @@ type (
 		catalog.ModelTrouble // stepReport
 	}
 
-	// storeEmbedded is the command that stores hidden vectors, or passages, in one shard.
+	// storeEmbedded is the command that stores results of the backfiller in one shard.
 	storeEmbedded struct {
 		Collection uint32           `json:"collection"`
 		Shard      uint32           `json:"shard"`
@@ -68,6 +68,7 @@ const (
 	stepCancel = "cancel"
 	stepSwitch = "switch"
 	stepFinish = "finish"
+	stepStall  = "stall" // sets ModelSwitches.Stalled to the problem, and needs no running change
 )
 
 // errOvertaken is the refusal for a command of a change whose state is another one now.
@@ -217,10 +218,15 @@ func (a *Applier) stepModelChange(c stepModelChange) (refusal, err error) {
 	if col == nil {
 		return errCollectionGone, nil
 	}
+	changed := *col
+	if c.Step == stepStall {
+		changed.Switches.Stalled = c.Problem
+		a.db.catalog.Put(&changed)
+		return nil, a.putCollection(&changed)
+	}
 	if !col.ChangingModel() || c.Number != hiddenNumber(col) {
 		return errOvertaken, nil
 	}
-	changed := *col
 	changed.Switches.ModelTrouble = c.ModelTrouble
 	switch {
 	case c.Step == stepCancel && col.Change != nil:
@@ -292,12 +298,14 @@ func (a *Applier) switchModel(changed *catalog.Collection) (refusal, err error) 
 // storeEmbedded applies a storeEmbedded command, and returns how many of its points have fitted.
 func (a *Applier) storeEmbedded(c storeEmbedded) (done any, refusal, err error) {
 	col := a.db.catalog.Get(c.Collection)
-	if col == nil || !col.ChangingModel() || col.Sealed() || col.Around(c.Shard) == nil {
+	if col == nil || moved(col) || col.Around(c.Shard) == nil {
 		return nil, errOvertaken, nil
 	}
 	// Vectors from a former leader may arrive after the switch.
 	spec := col.SpecOf(c.Number)
-	if spec == nil || slices.ContainsFunc(c.Points, func(e shard.Embedded) bool { return (e.Vector != nil) != spec.Hidden }) {
+	if spec == nil || slices.ContainsFunc(c.Points, func(e shard.Embedded) bool {
+		return !e.Waited && (!col.ChangingModel() || (e.Vector != nil) != spec.Hidden)
+	}) {
 		return nil, errOvertaken, nil
 	}
 	s, err := a.entryShard(col, c.Shard)

@@ -48,7 +48,7 @@ func textsForNextModel(col *catalog.Collection, ops []api.Operation) (texts []ne
 }
 
 // addNextVectors gives points their hidden vectors. If the next model fails, the write goes on
-// without them: the modelChanger embeds these points later, or reports why it cannot.
+// without them: the backfiller embeds these points later, or reports why it cannot.
 func addNextVectors(ctx context.Context, models schema.Models, col *catalog.Collection, texts []nextText) error {
 	if len(texts) == 0 {
 		return nil

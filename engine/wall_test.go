@@ -15,7 +15,7 @@ import (
 func TestWall(t *testing.T) {
 	node := []string{"Coordinator", "fanout", "distributedWrite", "snapshotter", "staging"}
 	log := []string{"DB", "Applier", "proposer", "proposal", "recovery", "budget", "versionGate", "handover",
-		"pendingWrites", "pendingDriver", "fieldBuilder", "expirer", "stagingJanitor", "modelChanger", "modelChecker"}
+		"pendingWrites", "pendingDriver", "fieldBuilder", "expirer", "stagingJanitor", "backfiller", "modelChecker"}
 	files, seen := token.NewFileSet(), map[string]bool{}
 	check := func(owner string, declaration ast.Node) {
 		seen[owner] = true

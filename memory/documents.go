@@ -20,7 +20,7 @@ func (m *Manager) DocumentName(collection, project, name string) string {
 // Passages searches the documents of a collection, and skips other projects' documents. For the
 // project "", it searches all. It lowers q.Limit to what strict mode allows. The caller checks the
 // permission.
-func (m *Manager) Passages(ctx context.Context, collection, project string, q api.DocumentQuery) ([]api.DocumentHit, error) {
+func (m *Manager) Passages(ctx context.Context, collection, project string, q api.DocumentQuery) (api.FoundPassages, error) {
 	info, _ := m.ReachableInfo(collection) // the search reports the error
 	q.Limit = min(q.Limit, *cmp.Or(strictModeOf(&info).MaxQueryLimit, new(api.MaxDocuments)))
 	own := m.DocumentName(collection, project, "")
@@ -38,9 +38,27 @@ func (m *Manager) Passages(ctx context.Context, collection, project string, q ap
 		visible.Must = []api.Condition{{Filter: q.Filter}}
 	}
 	q.Prefix, q.Filter = "", visible
-	hits, err := m.SearchDocuments(ctx, collection, q)
-	for i := range hits {
-		hits[i].Document = strings.TrimPrefix(hits[i].Document, own)
+	found, err := m.SearchDocuments(ctx, collection, q)
+	for i := range found.Passages {
+		hit := &found.Passages[i]
+		hit.Document = strings.TrimPrefix(hit.Document, own)
+		for j := range hit.Copies {
+			hit.Copies[j].Document = strings.TrimPrefix(hit.Copies[j].Document, own)
+		}
 	}
-	return hits, err
+	return found, err
+}
+
+// Read reads a document by the name that Passages returns for it. The project's own document comes
+// before one of no project. The caller checks the permission.
+func (m *Manager) Read(ctx context.Context, collection, project string, r api.DocumentRange) (api.DocumentText, error) {
+	own, name := m.DocumentName(collection, project, ""), r.Name
+	r.Name = own + name
+	t, err := m.ReadDocument(ctx, collection, r)
+	if own != "" && api.KindOf(err) == api.KindNotFound && !strings.HasPrefix(name, api.AnyProjectPrefix) {
+		r.Name = name
+		t, err = m.ReadDocument(ctx, collection, r)
+	}
+	t.Document = name
+	return t, err
 }

@@ -30,7 +30,8 @@ type Engine interface {
 	backend.Memories
 	Retrieve(ctx context.Context, collection string, r api.RetrieveRequest) ([]api.Record, error)
 	Write(ctx context.Context, collection string, ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error)
-	SearchDocuments(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error)
+	SearchDocuments(ctx context.Context, collection string, q api.DocumentQuery) (api.FoundPassages, error)
+	ReadDocument(ctx context.Context, collection string, r api.DocumentRange) (api.DocumentText, error)
 }
 
 // Tasks is the scheduler whose completions write to the Engine.

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // A search finds a candidate for each tokensPerHit of the budget, within these bounds.
@@ -39,7 +40,7 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 		return h.isMessage() && api.SameText(h.memory.Text, q.Text)
 	})
 	f := follower{allowed: allowed, collection: collection, q: &q, outdated: map[api.PointID]bool{}}
-	if len(hits) > 0 && hasWord(q.Text) { // without any hit, there is no successor
+	if len(hits) > 0 && text.HasWord(q.Text) { // without any hit, there is no successor
 		if hits, err = f.withSuccessors(reqctx.Composing(ctx), hits); err != nil {
 			return api.Recalled{}, err
 		}
@@ -47,17 +48,17 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	if hits, err = f.withOverriders(reqctx.Composing(ctx), hits); err != nil {
 		return api.Recalled{}, err
 	}
-	if q.Documents != "" && hasWord(q.Text) {
-		passages, err := m.Passages(ctx, q.Documents, q.Scope.AgentID, api.DocumentQuery{Text: q.Text, Limit: limit})
+	if q.Documents != "" && text.HasWord(q.Text) {
+		found, err := m.Passages(ctx, q.Documents, q.Scope.AgentID, api.DocumentQuery{Text: q.Text, Limit: limit})
 		if err != nil {
 			return api.Recalled{}, err
 		}
-		for i := range passages {
-			hits = append(hits, candidate{text: passages[i].Text, score: passages[i].Score, document: &passages[i]})
+		for _, hit := range found.Passages {
+			hits = append(hits, candidate{text: hit.Text, score: hit.Score, document: &hit})
 		}
 	}
 	hits = relevant(hits, &q)
-	if hasWord(q.Text) {
+	if text.HasWord(q.Text) {
 		if hits, err = f.withUpdates(reqctx.Composing(ctx), hits); err != nil {
 			return api.Recalled{}, err
 		}
@@ -110,7 +111,7 @@ func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, coll
 	if pinned, err = list(api.Condition{Field: &isPinned}); err != nil {
 		return nil, nil, err
 	}
-	if !hasWord(q.Text) {
+	if !text.HasWord(q.Text) {
 		hits, err = list()
 		return pinned, hits, err
 	}

@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
-	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/guard"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
@@ -17,25 +15,14 @@ import (
 	"github.com/vectord/vectord/server"
 )
 
-// hurried is an engine whose requests for documents have used up their time from the start.
-type hurried struct{ backend.Engine }
-
-type usedUp struct{ context.Context }
-
-func (usedUp) Deadline() (time.Time, bool) { return time.Now(), true }
-
-func (e hurried) StoreDocuments(ctx context.Context, name string, all []api.NewDocument) ([]api.DocumentResult, error) {
-	return e.Engine.StoreDocuments(usedUp{ctx}, name, all)
-}
-
-// TestDocumentsOverHTTP uses the Go client, which needs several requests for one write here.
+// TestDocumentsOverHTTP uses the Go client.
 func TestDocumentsOverHTTP(t *testing.T) {
 	t.Parallel()
 	n, _, o := documented(t)
 	if err := n.Engine().CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(embedding.StaticDim, api.Cosine)); err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.New("http://"+listen(t, server.New(hurried{n.Engine()}, o)), client.Options{})
+	c, err := client.New("http://"+listen(t, server.New(n.Engine(), o)), client.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +58,7 @@ func useDocuments(ctx context.Context, t *testing.T, writer, reader api.Document
 	}
 	store := func(want api.DocumentResult) {
 		t.Helper()
-		if got, err := writer.Store(ctx, "c", []api.NewDocument{book, {Name: "empty"}}); err != nil || got[0] != want {
+		if got, err := writer.Store(ctx, "c", []api.NewDocument{book, {Name: "empty"}}, api.DocumentOptions{}); err != nil || got[0] != want {
 			t.Fatalf("got %+v, want %+v: %v", got, want, err)
 		}
 	}
@@ -81,10 +68,14 @@ func useDocuments(ctx context.Context, t *testing.T, writer, reader api.Document
 	store(api.DocumentResult{Name: book.Name, Status: api.DocumentUnchanged, Passages: 11})
 
 	question := api.DocumentQuery{Text: "How do I get a refund?", Prefix: "book"}
-	hits, err := reader.Search(ctx, "c", question)
-	if err != nil || len(hits) != api.DefaultDocumentHits || hits[0].Heading != "Money" || hits[0].Line != 21 ||
+	found, err := reader.Search(ctx, "c", question)
+	hits := found.Passages
+	if err != nil || found.Embedding != nil || len(hits) != api.DefaultDocumentHits || hits[0].Heading != "Money" || hits[0].Line != 21 ||
 		!strings.Contains(string(hits[0].Metadata), "2020") {
 		t.Fatalf("%+v: %v", hits, err)
+	}
+	if read, err := reader.Read(ctx, "c", api.DocumentRange{Name: book.Name}); err != nil || read.Text != book.Text {
+		t.Fatalf("%+v: %v", read, err)
 	}
 	page, err := reader.List(ctx, "c", api.DocumentList{Limit: 1})
 	if err != nil || page.Next != book.Name || page.Documents[0].Bytes != len(book.Text) || page.Documents[0].Updated == 0 {
@@ -93,7 +84,7 @@ func useDocuments(ctx context.Context, t *testing.T, writer, reader api.Document
 	if deleted, err := writer.Delete(ctx, "c", []string{book.Name}); err != nil || deleted != 1 {
 		t.Fatalf("deleted %d: %v", deleted, err)
 	}
-	if hits, err := reader.Search(ctx, "c", question); err != nil || len(hits) > 0 {
-		t.Fatalf("%+v: %v", hits, err)
+	if found, err := reader.Search(ctx, "c", question); err != nil || len(found.Passages) > 0 {
+		t.Fatalf("%+v: %v", found, err)
 	}
 }

@@ -77,7 +77,7 @@ func (b *changeBench) textPaths() []func() error {
 			return err
 		},
 		func() error {
-			_, err := b.StoreDocuments(background, "c", []api.NewDocument{{Name: "a.txt", Text: "tea"}})
+			_, err := b.StoreDocuments(background, "c", []api.NewDocument{{Name: "a.txt", Text: "tea"}}, api.DocumentOptions{})
 			return err
 		},
 		func() error { return b.put(1000, document("tea", ""), nil) },

@@ -19,19 +19,24 @@ func (a *documentsAPI) routes() []route {
 	return []route{
 		{"PUT", "/collections/{name}/documents", permissionWrite, scopeCollection, byLeader(a.cluster, takes(rest.ReadOwn[rest.Documents], a.storeDocuments))},
 		{"POST", "/collections/{name}/documents/search", permissionRead, scopeCollection, takes(rest.ReadOwn[api.DocumentQuery], a.searchDocuments)},
+		{"POST", "/collections/{name}/documents/read", permissionRead, scopeCollection, takes(rest.ReadOwn[api.DocumentRange], a.readDocument)},
 		{"POST", "/collections/{name}/documents/list", permissionRead, scopeCollection, takes(rest.ReadOwn[api.DocumentList], a.listDocuments)},
 		{"POST", "/collections/{name}/documents/delete", permissionWrite, scopeCollection, byLeader(a.cluster, takes(rest.ReadOwn[rest.DocumentNames], a.deleteDocuments))},
 	}
 }
 
 func (a *documentsAPI) storeDocuments(r *request, body rest.Documents) error {
-	results, err := a.documents.StoreDocuments(r.ctx, r.collection, body.Documents)
+	o := api.DocumentOptions{NoWait: string(r.http.QueryArgs().Peek("wait")) == "false"}
+	results, err := a.documents.StoreDocuments(r.ctx, r.collection, body.Documents, o)
 	return r.reply(map[string]any{"documents": results}, err)
 }
 
 func (a *documentsAPI) searchDocuments(r *request, q api.DocumentQuery) error {
-	hits, err := a.documents.SearchDocuments(r.ctx, r.collection, q)
-	return r.reply(map[string]any{"passages": hits}, err)
+	return r.reply(a.documents.SearchDocuments(r.ctx, r.collection, q))
+}
+
+func (a *documentsAPI) readDocument(r *request, part api.DocumentRange) error {
+	return r.reply(a.documents.ReadDocument(r.ctx, r.collection, part))
 }
 
 func (a *documentsAPI) listDocuments(r *request, l api.DocumentList) error {

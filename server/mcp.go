@@ -81,7 +81,7 @@ func (a *mcpAPI) routeMCP(r *request) error {
 var lenientUTF8 = jsontext.AllowInvalidUTF8(true)
 
 // toolsOfCollections are the tools of MCP whose argument "collection" has a default.
-var toolsOfCollections = []string{"remember", "recall", "forget", "add_document", "search_documents"}
+var toolsOfCollections = []string{"remember", "recall", "forget", "add_document", "search_documents", "read_document"}
 
 // namesCollection reports whether a message of MCP calls one of these tools, or one with the
 // argument "collection", which the tools for tasks refuse. Like the handler, it heeds the case of

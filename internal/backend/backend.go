@@ -97,9 +97,9 @@ type Conversations interface {
 
 // Documents stores long texts and searches their passages.
 type Documents interface {
-	// StoreDocuments returns an error with api.CodeDocumentsIncomplete if ctx is about to end.
-	StoreDocuments(ctx context.Context, collection string, documents []api.NewDocument) ([]api.DocumentResult, error)
-	SearchDocuments(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error)
+	StoreDocuments(ctx context.Context, collection string, documents []api.NewDocument, o api.DocumentOptions) ([]api.DocumentResult, error)
+	SearchDocuments(ctx context.Context, collection string, q api.DocumentQuery) (api.FoundPassages, error)
+	ReadDocument(ctx context.Context, collection string, r api.DocumentRange) (api.DocumentText, error)
 	ListDocuments(ctx context.Context, collection string, l api.DocumentList) (api.DocumentPage, error)
 	DeleteDocuments(ctx context.Context, collection string, names []string) (deleted int, err error)
 }

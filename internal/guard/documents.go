@@ -15,21 +15,22 @@ type documents struct {
 	next backend.Documents
 }
 
-func (x documents) Store(ctx context.Context, collection string, all []api.NewDocument) ([]api.DocumentResult, error) {
+func (x documents) Store(ctx context.Context, collection string, all []api.NewDocument, o api.DocumentOptions) ([]api.DocumentResult, error) {
 	return call(ctx, x.g, func(ctx context.Context) ([]api.DocumentResult, error) {
-		for { // each attempt keeps what it has embedded
-			results, err := x.next.StoreDocuments(ctx, collection, all)
-			if api.CodeOf(err) != api.CodeDocumentsIncomplete || ctx.Err() != nil {
-				return results, err
-			}
-		}
+		return x.next.StoreDocuments(ctx, collection, all, o)
 	}, &all)
 }
 
-func (x documents) Search(ctx context.Context, collection string, q api.DocumentQuery) ([]api.DocumentHit, error) {
-	return call(ctx, x.g, func(ctx context.Context) ([]api.DocumentHit, error) {
+func (x documents) Search(ctx context.Context, collection string, q api.DocumentQuery) (api.FoundPassages, error) {
+	return call(ctx, x.g, func(ctx context.Context) (api.FoundPassages, error) {
 		return x.next.SearchDocuments(ctx, collection, q)
 	}, &q)
+}
+
+func (x documents) Read(ctx context.Context, collection string, r api.DocumentRange) (api.DocumentText, error) {
+	return call(ctx, x.g, func(ctx context.Context) (api.DocumentText, error) {
+		return x.next.ReadDocument(ctx, collection, r)
+	}, &r)
 }
 
 func (x documents) List(ctx context.Context, collection string, l api.DocumentList) (api.DocumentPage, error) {

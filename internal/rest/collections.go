@@ -570,6 +570,7 @@ type infoJSON struct {
 	Models          map[string]api.CollectionModel `json:"models,omitempty"`         // not in Qdrant's API
 	PendingWrites   []api.PendingWrite             `json:"pending_writes,omitempty"` // not in Qdrant's API
 	ModelChange     *api.ModelChangeProgress       `json:"model_change,omitempty"`   // not in Qdrant's API
+	Embedding       *api.EmbeddingProgress         `json:"embedding,omitempty"`      // not in Qdrant's API
 }
 
 // requestHints are the fields and parameters of Qdrant's requests that the server accepts although
@@ -589,7 +590,7 @@ type warningJSON struct {
 func infoOf(info api.CollectionInfo) infoJSON {
 	out := infoJSON{Status: info.Status, OptimizerStatus: OptimizerStatus(info.Problem), Points: info.Points, Indexed: info.IndexedVectors,
 		Segments: len(info.ShardPoints), Config: ShownConfig(info.Config), Fields: info.Fields, Recall: info.Recall,
-		Models: info.Models, PendingWrites: info.PendingWrites, ModelChange: info.ModelChange,
+		Models: info.Models, PendingWrites: info.PendingWrites, ModelChange: info.ModelChange, Embedding: info.Embedding,
 		UpdateQueue: updateQueueJSON{len(info.PendingWrites)}, Created: info.Created, RequestHints: requestHints}
 	for _, text := range Warnings(&info) {
 		out.Warnings = append(out.Warnings, warningJSON{text})
@@ -599,7 +600,8 @@ func infoOf(info api.CollectionInfo) infoJSON {
 
 func (i *infoJSON) info() (api.CollectionInfo, error) {
 	out := api.CollectionInfo{Status: i.Status, Points: i.Points, IndexedVectors: i.Indexed, Config: i.Config, Created: i.Created,
-		Fields: i.Fields, Recall: i.Recall, Models: i.Models, PendingWrites: i.PendingWrites, ModelChange: i.ModelChange}
+		Fields: i.Fields, Recall: i.Recall, Models: i.Models, PendingWrites: i.PendingWrites, ModelChange: i.ModelChange,
+		Embedding: i.Embedding}
 	if status, ok := i.OptimizerStatus.(map[string]any); ok {
 		out.Problem, _ = status["error"].(string)
 	}

@@ -23,6 +23,12 @@ const (
 // the line before it into a heading.
 var frontMatter = regexp.MustCompile(`\A---\r?\n[\w#"'](?s:.*?)\n---\r?\n`)
 
+// FrontMatter returns the settings at the top of a Markdown text without the lines around them, or
+// "".
+func FrontMatter(s string) string {
+	return strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(frontMatter.FindString(s)), "---"), "---")
+}
+
 // markdownHeadings returns the headings that are not inside a list or a quote.
 func markdownHeadings(s string) (headings []heading, err error) {
 	if lines := strings.Count(s, "\n"); lines > markdownLinesMax {

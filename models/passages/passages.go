@@ -21,8 +21,11 @@ import (
 
 // Passage is a range of a document's text. For HTML, it is a range of the visible text.
 type Passage struct {
-	Text    string
-	Heading string // as in api.DocumentHit
+	Text string
+	// After has the space and punctuation up to the next passage, or an empty line if more was left
+	// out. So the passages of a document add up to its text.
+	After   string
+	Heading string // as in api.PassagePlace
 	Line    int    // from 1; 0 if the document has pages
 	Page    int    // from 1; 0 if the document has none
 }
@@ -94,7 +97,7 @@ func (o *outline) sections() (all []section) {
 	var above []heading
 	open, body := section{}, 0 // the text of the open section begins at body
 	for _, h := range o.headings {
-		if hasWords(o.text[body:h.start]) {
+		if text.HasWord(o.text[body:h.start]) {
 			open.end = h.start
 			all, open.start = append(all, open), h.start
 		}
@@ -111,10 +114,6 @@ func (o *outline) sections() (all []section) {
 	}
 	open.end = len(o.text)
 	return append(all, open)
-}
-
-func hasWords(s string) bool {
-	return strings.ContainsFunc(s, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsNumber(r) })
 }
 
 // lines returns a function that returns the line of an offset. The offsets must ascend.
@@ -155,17 +154,24 @@ func (s *splitter) add(ctx context.Context, source string, page int) (err error)
 	lineOf := o.lines()
 	// After the end of ctx everything fits, so that a long piece without anchors ends quickly.
 	fits := func(passage string) bool { return s.fits == nil || ctx.Err() != nil || s.fits(passage) }
+	ended := -1 // the end of the latest passage in o.text
+	endGap := func(at int) {
+		if ended >= 0 {
+			s.passages[len(s.passages)-1].After = gap(o.text[ended:at])
+		}
+	}
 	for _, section := range withoutBase64(o.text, o.sections()) {
 		start := section.start
 		for _, piece := range pieces(o.text[section.start:section.end], s.format == api.FormatCode) {
 			from := 0
 			for _, end := range text.Split(piece, fits) {
-				if skipped, passage := trim(piece[from:end]); hasWords(passage) && !o.isNavigation(span{start + from, start + end}) {
+				if skipped, passage := trim(piece[from:end]); text.HasWord(passage) && !o.isNavigation(span{start + from, start + end}) {
 					p := Passage{Text: passage, Heading: section.heading, Page: page}
 					if page == 0 {
 						p.Line = lineOf(start + from + skipped)
 					}
-					s.passages = append(s.passages, p)
+					endGap(start + from + skipped)
+					s.passages, ended = append(s.passages, p), start+from+skipped+len(passage)
 				}
 				from = end
 			}
@@ -175,7 +181,22 @@ func (s *splitter) add(ctx context.Context, source string, page int) (err error)
 			start += len(piece)
 		}
 	}
+	endGap(len(o.text))
+	if page > 0 && ended >= 0 {
+		last := &s.passages[len(s.passages)-1]
+		last.After = strings.TrimRightFunc(last.After, unicode.IsSpace) + emptyLine
+	}
 	return nil
+}
+
+const emptyLine = "\n\n"
+
+// gap returns Passage.After for the text between two passages.
+func gap(between string) string {
+	if len(between) > text.PassageBytesMax || text.HasWord(between) {
+		return emptyLine
+	}
+	return between
 }
 
 func (s *splitter) checkLimit() error {

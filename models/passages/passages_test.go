@@ -71,7 +71,7 @@ func TestSplit(t *testing.T) {
 
 func TestPagesAndFormats(t *testing.T) {
 	got := split(t, api.NewDocument{Name: "a.html", Format: api.FormatText, Pages: []string{"<b>one", "", "\nthree"}}, nil)
-	if want := []Passage{{Text: "<b>one", Page: 1}, {Text: "three", Page: 3}}; !slices.Equal(got, want) {
+	if want := []Passage{{Text: "<b>one", After: "\n\n", Page: 1}, {Text: "three", After: "\n\n", Page: 3}}; !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -160,12 +160,12 @@ func FuzzSplit(f *testing.F) {
 					continue
 				}
 				gap, _, found := strings.Cut(source[end:], p.Text)
-				if end += len(gap); !found || hasWords(gap) || p.Line != 1+strings.Count(source[:end], "\n") {
+				if end += len(gap); !found || text.HasWord(gap) || p.Line != 1+strings.Count(source[:end], "\n") {
 					t.Fatalf("%s: %+v after %q", format, p, gap)
 				}
 				end += len(p.Text)
 			}
-			if keepsAll && hasWords(source[end:]) {
+			if keepsAll && text.HasWord(source[end:]) {
 				t.Fatalf("%s: lost %q", format, source[end:])
 			}
 		}

@@ -151,11 +151,23 @@ func TestDocuments(t *testing.T) {
 	h := window(t, s, "/shop")
 	h.says("search_documents", `{"text":"refunds"}`, "There are no documents.…")
 	h.says("add_document", `{"name":"rules.md","text":"# Refunds\n\nWe refund within 30 days."}`, "rules.md: created")
-	h.says("add_document", fmt.Sprintf(`{"collection":"manuals","name":"oven.txt","text":%q}`, strings.Repeat("Heat the oven before you bake. ", 900)), "oven.txt: created")
+	manual := ""
+	for step := range 20 {
+		manual += fmt.Sprintf("Step %d\n%s\n\n", step, strings.Repeat("Heat the oven before you bake. ", 36))
+	}
+	h.says("add_document", fmt.Sprintf(`{"collection":"manuals","name":"oven.txt","text":%q}`, manual), "oven.txt: created")
 	blog := window(t, s, "/blog")
 	blog.says("add_document", `{"collection":"documents","name":"rules.md","text":"No refunds."}`, "rules.md: created")
-	blog.says("search_documents", `{"text":"refunds","prefix":"rules"}`, "[rules.md:1]\nNo refunds.")
-	h.says("search_documents", `{"text":"refunds","limit":1}`, "[rules.md:1] Refunds\n# Refunds\n\nWe refund within 30 days.")
+	blog.says("search_documents", `{"text":"refunds","prefix":"rules"}`, "[rules.md:1 #1]\nNo refunds.")
+	h.says("search_documents", `{"text":"refunds","limit":1}`, "[rules.md:1 #1] Refunds\n# Refunds\n\nWe refund within 30 days.")
+	blog.says("read_document", `{"name":"rules.md"}`, "[rules.md:1 #1 to #1 of 1]\nNo refunds.")
+	h.says("read_document", `{"name":"oven.txt","around":5}`, "[oven.txt:7 #3 to #7 of 20]…")
+	if got := h.text("read_document", `{"name":"oven.txt"}`); len(got) > 10_000 || !strings.HasSuffix(got, "from=9.") {
+		t.Errorf("got %d bytes: %s", len(got), got)
+	}
+	if code := h.call("read_document", fmt.Sprintf(`{"name":%q}`, api.ProjectPrefix("/blog")+"rules.md"), nil); code == "" {
+		t.Error("a project has read the document of another")
+	}
 	testutil.Must(t, n.Engine().UpdateAliases(t.Context(), []api.AliasAction{{Create: &api.Alias{Name: "docs", Collection: "documents"}}}))
 	testutil.Must(t, n.Engine().UpdateCollection(t.Context(), "documents", api.CollectionUpdate{
 		StrictMode: []byte(`{"enabled":true,"unindexed_filtering_retrieve":false}`)}))

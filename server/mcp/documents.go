@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
@@ -15,6 +16,7 @@ import (
 const (
 	defaultPassages, maxPassages = 4, 20
 	passagesBytesMax             = 8_000 // see recallTokensMax
+	copiesShownMax               = 3
 	// A search that names no collection covers at most searchedCollectionsMax.
 	searchedCollectionsMax = 20
 )
@@ -24,6 +26,8 @@ func (s *Server) addDocumentTools() {
 		description: "Store a long text for search_documents. It replaces the document with the same name."}, s.addDocument)
 	addTool(s, toolSpec{name: "search_documents", needs: auth.Read, scope: auth.ScopeChecked, effect: readOnly, required: []string{"text"},
 		description: "Find the passages of imported documents that answer a question."}, s.searchDocuments)
+	addTool(s, toolSpec{name: "read_document", needs: auth.Read, scope: auth.ScopeChecked, effect: readOnly, required: []string{"name"},
+		description: "Read a document, or around a passage of search_documents."}, s.readDocument)
 }
 
 type addDocumentIn struct {
@@ -46,7 +50,7 @@ func (s *Server) addDocument(ctx context.Context, in addDocumentIn) (plain, erro
 	if err := s.ensureCollection(ctx, collection); err != nil {
 		return "", err
 	}
-	results, err := s.engine.StoreDocuments(ctx, collection, []api.NewDocument{document})
+	results, err := s.engine.StoreDocuments(ctx, collection, []api.NewDocument{document}, api.DocumentOptions{})
 	if err != nil {
 		return "", err
 	}
@@ -72,17 +76,73 @@ func (s *Server) searchDocuments(ctx context.Context, in searchDocumentsIn) (pla
 		return "There are no documents. The user can add a folder with the command vectord import.", err
 	}
 	var hits []api.DocumentHit
+	waiting := 0
 	for _, name := range collections {
 		found, err := s.memories.Passages(ctx, name, visitOf(ctx).setup.Project,
 			api.DocumentQuery{Text: in.Text, Limit: limit, Prefix: in.Prefix, Filter: in.Filter, MinScore: in.MinScore})
 		if err != nil {
 			return "", err
 		}
-		hits = append(hits, found...)
+		hits = append(hits, found.Passages...)
+		if found.Embedding != nil {
+			waiting += found.Embedding.Waiting
+		}
 	}
 	slices.SortStableFunc(hits, func(a, b api.DocumentHit) int { return cmp.Compare(b.Score, a.Score) })
-	return describePassages(hits[:min(len(hits), limit)]), nil
+	answer := describePassages(hits[:min(len(hits), limit)])
+	if waiting > 0 {
+		answer += plain(fmt.Sprintf("\n\nPassages that are not embedded yet, and found only by their words: %d", waiting))
+	}
+	return answer, nil
 }
+
+type readDocumentIn struct {
+	Name       string `json:"name"`
+	Collection string `json:"collection,omitempty" jsonschema:"default: all"`
+	Around     int    `json:"around,omitempty" jsonschema:"a passage's # number"`
+	From       int    `json:"from,omitempty" jsonschema:"a # number; default 1"`
+}
+
+// readPassagesMax passages usually fit in passagesBytesMax. aroundPassages are on each side of one.
+const readPassagesMax, aroundPassages = 8, 2
+
+func (s *Server) readDocument(ctx context.Context, in readDocumentIn) (plain, error) {
+	r := api.DocumentRange{Name: in.Name, From: in.From, To: max(in.From, 1) + readPassagesMax - 1}
+	switch {
+	case in.Around < 0 || in.Around > 0 && in.From != 0:
+		return "", api.Errorf(api.KindInvalid, "around: must be 1 or larger, and cannot be given together with from")
+	case in.Around > 0:
+		r = (&api.PassagePlace{Document: in.Name, Position: in.Around}).Around(aroundPassages)
+	}
+	collections, err := s.documentCollections(ctx, in.Collection)
+	if err = cmp.Or(err, r.Check()); err != nil {
+		return "", err
+	}
+	var having []string
+	var t api.DocumentText
+	var failure error
+	for _, name := range collections {
+		if read, err := s.memories.Read(ctx, name, visitOf(ctx).setup.Project, r); api.KindOf(err) != api.KindNotFound {
+			having, t, failure = append(having, name), read, err
+		}
+	}
+	switch {
+	case len(having) == 0:
+		return "", api.Errorf(api.KindNotFound, "there is no document %q: use a name from search_documents", in.Name)
+	case len(having) > 1:
+		return "", api.Errorf(api.KindInvalid, "collection: is needed, because these have such a document: %s", strings.Join(having, ", "))
+	case failure != nil:
+		return "", failure
+	}
+	answer := fmt.Sprintf("[%s to #%d of %d]\n%s", placeOf(t.PassagePlace), t.To, t.Passages, strings.TrimRightFunc(t.Text, unicode.IsSpace))
+	if t.To < t.Passages {
+		answer += fmt.Sprintf("\n\nIt continues with from=%d.", t.To+1)
+	}
+	return plain(answer), nil
+}
+
+// placeOf says where a passage is, and gives its number for read_document.
+func placeOf(p api.PassagePlace) string { return fmt.Sprintf("%s #%d", p.Location(), p.Position) }
 
 // documentCollections returns the named collection, or else all with documents that the caller may
 // read.
@@ -112,13 +172,11 @@ func (s *Server) documentCollections(ctx context.Context, named string) (names [
 func describePassages(hits []api.DocumentHit) plain {
 	var b strings.Builder
 	for i, hit := range hits {
-		place := hit.Document
-		if hit.Page > 0 {
-			place += fmt.Sprint(", page ", hit.Page)
-		} else if hit.Line > 0 {
-			place += fmt.Sprint(":", hit.Line)
+		passage := strings.TrimSpace("["+placeOf(hit.PassagePlace)+"] "+shortened(hit.Heading)) + "\n" + strings.TrimSpace(hit.Text) + "\n"
+		if len(hit.Copies) > 0 {
+			passage += "(" + hit.AlsoIn(copiesShownMax) + ")\n"
 		}
-		passage := strings.TrimSpace("["+place+"] "+shortened(hit.Heading)) + "\n" + strings.TrimSpace(hit.Text) + "\n\n"
+		passage += "\n"
 		if i > 0 && b.Len()+len(passage) > passagesBytesMax {
 			fmt.Fprintf(&b, "Passages that did not fit: %d", len(hits)-i)
 			break

@@ -222,10 +222,10 @@ func TestTools(t *testing.T) {
 			}
 		}
 	}
-	f("", 3_000, "add_document forget recall remember search_documents") // about 650 tokens
+	f("", 3_300, "add_document forget read_document recall remember search_documents") // about 700 tokens
 	f("collections", 6_000, "create_collection delete_memories list_collections memory_history search_memories search_points store_memory upsert_points")
 	f("tasks,memory", 15_000, "add_document answer_task ask_question cancel_task complete_task delete_state explain_route fail_task forget get_state "+
-		"get_task heartbeat_task lease_tasks list_agents list_states list_tasks put_state reassign_task recall register_agent release_task "+
+		"get_task heartbeat_task lease_tasks list_agents list_states list_tasks put_state read_document reassign_task recall register_agent release_task "+
 		"remember search_documents submit_task")
 }
 

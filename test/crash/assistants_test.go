@@ -223,7 +223,7 @@ func TestHookAndFolder(t *testing.T) {
 
 	testutil.Must(t, os.WriteFile(filepath.Join(d.home, "shop", "src", "refunds.md"), []byte("We refund within 30 days."), 0o600))
 	d.run("", "import", ".", "--collection", "manual", "--url", "local")
-	w.want("search_documents", `{"text":"refund"}`, "[src/refunds.md:1]")
+	w.want("search_documents", `{"text":"refund"}`, "[src/refunds.md:1 #1]")
 
 	if got := d.run("", "memories", "list", "memories", "--all", "--url", "local"); !strings.Contains(got, "Postgres") {
 		t.Errorf("the list lacks the prompts:\n%s", got)

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -312,22 +311,13 @@ func (t *transcript) smallModel() string {
 	return models[slices.IndexFunc(models, func(m api.TextModel) bool { return m.Size == 256 })].Name
 }
 
-// hurried is a context whose deadline is always near, so that a write of documents stops early.
-type hurried struct{ context.Context }
-
-func (hurried) Deadline() (time.Time, bool) { return time.Now(), true }
-
 func (t *transcript) documents() {
 	ctx, d := t.ctx, t.Documents()
 	t.ok("Documents.Store", of(d.Store(ctx, "m", []api.NewDocument{{Name: "a.md", Text: "# Money\nWe refund the price."},
-		{Name: "b.txt", Text: "Bikes stand in the yard."}})), "created")
-	t.fails("Documents.Store", of(d.Store(ctx, "m", []api.NewDocument{{}})), api.KindUnprocessable)
-	long := []api.NewDocument{{Name: "c", Pages: strings.Fields("a b c d e f g h i j")}}
-	stored, err := d.Store(hurried{ctx}, "m", long)
-	for err != nil && api.KindOf(err) == api.KindOverloaded { // such a write may not wait behind one of the background
-		stored, err = d.Store(hurried{ctx}, "m", long)
-	}
-	t.ok("Documents.Store", of(stored, err), "Passages:10")
+		{Name: "b.txt", Text: "Bikes stand in the yard."}}, api.DocumentOptions{})), "created")
+	t.fails("Documents.Store", of(d.Store(ctx, "m", []api.NewDocument{{}}, api.DocumentOptions{})), api.KindUnprocessable)
+	t.ok("Documents.Read", of(d.Read(ctx, "m", api.DocumentRange{Name: "a.md"})), "We refund")
+	t.fails("Documents.Read", of(d.Read(ctx, "m", api.DocumentRange{Name: "a.md", Revision: "old"})), api.KindConflict)
 	t.ok("Documents.Search", of(d.Search(ctx, "m", api.DocumentQuery{Text: "refund"})), "Heading:Money")
 	t.ok("Documents.List", of(d.List(ctx, "m", api.DocumentList{Limit: 1})), "Next:a.md")
 	t.ok("Documents.Delete", of(d.Delete(ctx, "m", []string{"a.md", "absent"})), "1")

@@ -67,7 +67,9 @@ export type Overview = {
 
 export type DocumentInfo = {name: string; bytes: number; passages: number; updated_at: string};
 
-export type DocumentPassage = {document: string; text: string; score: number; heading?: string; line?: number; page?: number};
+export type PassagePlace = {document: string; heading?: string; line?: number; page?: number};
+
+export type DocumentPassage = PassagePlace & {text: string; score: number; copies?: PassagePlace[]};
 
 export type Model = {name: string; kind: 'dense' | 'sparse'; size?: number; default: boolean};
 

@@ -371,6 +371,18 @@ def test_documents(client: vectord.Client) -> None:
     assert [hit.document for hit in documents.search("soup", filter=ours)] == ["refunds.md"]
     assert documents.search("soup", min_score=100) == []
 
+    documents.add("refunds.md", f"# Shop\n\nWelcome.\n\n{text}\n\n# Hours\n\nAt nine.\n\n# End\n\nBye.", wait=False)
+    with pytest.raises(vectord.VectordError, match="has changed"):
+        documents.read_around(hit)
+    documents.add("copy.md", text)
+    found = documents.search("parcel", limit=1)
+    assert {place.document for place in (found[0], *found[0].copies)} == {"copy.md", "refunds.md"}
+    assert found.waiting in range(4)
+    [hit] = documents.search("parcel", limit=1, prefix="refunds")
+    assert documents.read_around(hit).text == f"# Shop\n\nWelcome.\n\n{text}\n\n# Hours\n\nAt nine.\n\n"
+    assert documents.read("copy.md").text == text
+    documents.delete("copy.md")
+
     names = [f"notes/{n:03}" for n in range(101)]  # more than a page
     documents.add_many({"name": name, "text": "note"} for name in names)
     assert [document.name for document in documents.list(prefix="notes/")] == names

@@ -1,4 +1,3 @@
-import {VectordError} from './errors.js';
 import {batches, batchMax, builtInModelSize, createCollection} from './memories.js';
 import {pathOf, type Transport} from './transport.js';
 
@@ -12,6 +11,11 @@ export interface DocumentOptions {
     metadata?: Record<string, unknown>;
 }
 
+export interface DocumentWriteOptions {
+    /** Also wait about 20 s for the vectors of the passages. The default is true. */
+    wait?: boolean;
+}
+
 /** A document that is stored together with others. It has one text, or the text of each page. */
 export type NewDocument = DocumentOptions & {name: string} & ({text: string} | {pages: readonly string[]});
 
@@ -20,10 +24,12 @@ export interface StoredDocument {
     name: string;
     status: 'created' | 'updated' | 'unchanged';
     passages: number;
-    /** The number of passages whose text the document did not have before. */
+    /** The number of passages that this call has given to the model, because their texts were new. */
     embedded: number;
-    /** The number of passages that no search finds, because the model makes no vector of them. */
-    unsearchable?: number;
+    /** The number of passages that have no vector yet. Searches find them by their words. */
+    waiting?: number;
+    /** The script of most of the text, such as `Thai`, if the collection's model cannot read it. */
+    unknownScript?: string;
 }
 
 /** A document in a list. */
@@ -47,18 +53,49 @@ export interface DocumentSearchOptions {
     minScore?: number;
 }
 
-/** A passage that a search has found. */
-export interface DocumentPassage {
+/** Where a passage is. */
+export interface PassagePlace {
     /** The name of its document. */
     document: string;
-    text: string;
-    score: number;
+    /** Identifies the version of the document. */
+    revision: string;
+    /** Among the passages of the document, from 1. */
+    position: number;
     /** The headings above it, with ` > ` between them. */
     heading?: string;
     /** Where it begins, from 1. In a document with pages, it has a page instead. */
     line?: number;
     page?: number;
+}
+
+/** A passage that a search has found. */
+export interface DocumentPassage extends PassagePlace {
+    text: string;
+    score: number;
     metadata?: Record<string, unknown>;
+    /** Up to ten other places with the same text. */
+    copies?: PassagePlace[];
+}
+
+/** The passages that a search has found, the best first. */
+export interface FoundPassages extends Array<DocumentPassage> {
+    /** How many of the searched passages have no vector yet, and count only with their words. */
+    waiting?: number;
+}
+
+/** The text of consecutive passages, with the place of the first. */
+export interface DocumentText extends PassagePlace {
+    text: string;
+    /** The position of the last passage. */
+    to: number;
+    /** The number of passages in the whole document. */
+    passages: number;
+    metadata?: Record<string, unknown>;
+}
+
+interface Found {
+    passages: DocumentPassage[];
+    embedding?: {waiting: number};
 }
 
 interface Page {
@@ -90,38 +127,46 @@ export class Documents {
 
     /**
      * Stores a text, or the text of each page, and replaces the document that had this name. The
-     * server splits it into passages, and embeds only those that are new.
+     * server splits it into passages, and embeds the new ones in the background. Searches find them
+     * by their words at once.
      */
-    async add(name: string, content: string | readonly string[], options: DocumentOptions = {}): Promise<StoredDocument> {
-        const [stored] = await this.addMany([{...options, name, ...(typeof content === 'string' ? {text: content} : {pages: content})}]);
+    async add(name: string, content: string | readonly string[], {wait = true, ...options}: DocumentOptions & DocumentWriteOptions = {}): Promise<StoredDocument> {
+        const [stored] = await this.addMany([{...options, name, ...(typeof content === 'string' ? {text: content} : {pages: content})}], {wait});
         return stored as StoredDocument;
     }
 
     /** Stores many documents. */
-    async addMany(documents: Iterable<NewDocument>): Promise<StoredDocument[]> {
+    async addMany(documents: Iterable<NewDocument>, {wait = true}: DocumentWriteOptions = {}): Promise<StoredDocument[]> {
         const bodies = Array.from(documents, (document): Record<string, unknown> => ({...document}));
         // Never empty a document because a variable was not set.
         const blank = bodies.find((body) => (body['text'] ?? body['pages'] ?? null) === null);
         if (blank) throw new TypeError(`document ${JSON.stringify(blank['name'])} has neither text nor pages`);
         const stored: StoredDocument[] = [];
-        for (const batch of batches(bodies)) stored.push(...(await this.store(batch)));
+        for (const batch of batches(bodies)) {
+            const result = await this.transport.call<{documents: StoredDocument[]}>('PUT', this.path, {body: {documents: batch}, query: {wait}});
+            stored.push(...result.documents);
+        }
         return stored;
     }
 
-    private async store(documents: unknown[]): Promise<StoredDocument[]> {
-        for (;;) {
-            try {
-                return (await this.transport.call<{documents: StoredDocument[]}>('PUT', this.path, {body: {documents}})).documents;
-            } catch (error) {
-                // With this code, the next request continues the work.
-                if (!(error instanceof VectordError && error.code === 'documents_incomplete')) throw error;
-            }
-        }
+    /** Finds passages by the meaning and the words of a text, the best first. */
+    async search(text: string, options: DocumentSearchOptions = {}): Promise<FoundPassages> {
+        const {passages, embedding} = await this.transport.call<Found>('POST', `${this.path}/search`, {body: {...options, text}});
+        return embedding ? Object.assign(passages, {waiting: embedding.waiting}) : passages;
     }
 
-    /** Finds passages by the meaning and the words of a text, the best first. */
-    async search(text: string, options: DocumentSearchOptions = {}): Promise<DocumentPassage[]> {
-        return (await this.transport.call<{passages: DocumentPassage[]}>('POST', `${this.path}/search`, {body: {...options, text}})).passages;
+    /** Returns the whole text of a document, as searches see it. */
+    read(name: string): Promise<DocumentText> {
+        return this.transport.call<DocumentText>('POST', `${this.path}/read`, {body: {name}});
+    }
+
+    /**
+     * Returns a hit with so many passages before and after it. If the document has changed since
+     * the search, the error has the code `document_changed`.
+     */
+    readAround({document, revision, position}: PassagePlace, {passages = 1} = {}): Promise<DocumentText> {
+        const body = {name: document, revision, from: Math.max(position - passages, 1), to: position + passages};
+        return this.transport.call<DocumentText>('POST', `${this.path}/read`, {body});
     }
 
     /** Iterates over the documents whose names begin with `prefix`, sorted by name. */

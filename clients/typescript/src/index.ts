@@ -1,6 +1,6 @@
 export {Client} from './client.js';
 export {currentTask} from './context.js';
-export type {DocumentFormat, DocumentInfo, DocumentOptions, DocumentPassage, Documents, DocumentSearchOptions, NewDocument, StoredDocument} from './documents.js';
+export type {DocumentFormat, DocumentInfo, DocumentOptions, DocumentPassage, Documents, DocumentSearchOptions, DocumentText, DocumentWriteOptions, FoundPassages, NewDocument, PassagePlace, StoredDocument} from './documents.js';
 export type {Duration} from './duration.js';
 export type {Logger} from './engine.js';
 export {

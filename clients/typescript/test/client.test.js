@@ -186,6 +186,12 @@ test('documents are stored, searched, listed and deleted', needsModel, async () 
     assert.equal((await documents.search('where can I eat?', {prefix: 'office'}))[0].page, 2);
     assert.deepEqual(await documents.search('soup', {minScore: 100}), []);
 
+    assert.equal((await documents.read('refunds.md')).text, refunds[1]);
+    await documents.add('refunds.md', `# Shop\n\nWelcome.\n\n${refunds[1]}\n\n# Hours\n\nAt nine.\n\n# End\n\nBye.`, {wait: false});
+    await assert.rejects(documents.readAround(hit), {code: 'document_changed'});
+    const {position, to, passages} = await documents.readAround((await documents.search('parcel'))[0]);
+    assert.deepEqual([position, to, passages], [1, 3, 4]);
+
     const names = Array.from({length: 101}, (_, n) => `notes/${100 + n}`); // more than a page
     await documents.addMany(names.map((name) => ({name, text: 'note'})));
     const listed = [];

@@ -123,6 +123,8 @@ type ModelSwitches struct {
 	// former model. 0: all were embedded again.
 	StaleAt uint64 `json:"stale_at,omitempty"`
 	ModelTrouble
+	// Stalled says why the leader cannot embed the waiting passages of documents; "": it can.
+	Stalled string `json:"stalled,omitempty"`
 }
 
 // ModelTrouble says why a change of the model cannot go on.

@@ -4,6 +4,9 @@
 // belong to a revision, which is a hash of all that they contain. The head names the current
 // revision, and passages of other revisions do not count.
 //
+// A new passage gets the vector of any passage with the same text. Otherwise it is stored without
+// one, and the engine embeds it in the background. Searches find it by its words meanwhile.
+//
 // A large document fits neither in one command nor in one shard. So a write has three steps: it
 // stores the passages of the new revision, replaces the head, and deletes all other passages. Only
 // the second step changes what searches find, and it changes a single point. If a write is
@@ -18,6 +21,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -26,6 +30,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -47,6 +52,7 @@ const (
 	KindKey     = "kind"
 	NameKey     = "document"
 	RevisionKey = "revision"
+	HashKey     = "hash"
 )
 
 // The values of KindKey.
@@ -72,20 +78,24 @@ type head struct {
 // passage is the payload of a passage. Its JSON is a storage format. The default vector of the
 // point embeds Text.
 type passage struct {
-	Kind     string          `json:"kind"`
-	Document string          `json:"document"`
-	Revision string          `json:"revision"`
+	Kind string `json:"kind"`
+	api.PassagePlace
 	Text     string          `json:"text"`
-	Heading  string          `json:"heading,omitempty"`
-	Line     int             `json:"line,omitempty"`
-	Page     int             `json:"page,omitempty"`
+	After    string          `json:"after,omitempty"` // see passages.Passage
+	Hash     string          `json:"hash"`            // of Text
 	Metadata json.RawMessage `json:"metadata,omitempty"`
+}
+
+// hashOf returns 128 bits of a hash that nobody can make collide.
+func hashOf(data []byte) string {
+	hash := sha256.Sum256(data)
+	return hex.EncodeToString(hash[:16])
 }
 
 func headID(name string) api.PointID { return hashedID("document " + name) }
 
-func passageID(revision string, i int) api.PointID {
-	return hashedID(fmt.Sprintf("passage %s %d", revision, i))
+func passageID(revision string, position int) api.PointID {
+	return hashedID(fmt.Sprintf("passage %s %d", revision, position-1))
 }
 
 // hashedID returns a UUID of version 8.
@@ -146,6 +156,37 @@ func scan[T head | passage](ctx context.Context, s Store, f *api.Filter, keys []
 		}
 	}
 }
+
+// eachWithHash calls fn for passages that match a filter and have one of the hashes. When fn
+// returns false, it needs no more passages with that hash. Thousands of files may share a passage.
+func (s Store) eachWithHash(ctx context.Context, f *api.Filter, hashes []string, parts api.Selection,
+	fn func(*api.Record, passage) bool) error {
+	ctx = reqctx.Composing(reqctx.WithoutResponseBudget(ctx))
+	hashes = slices.Compact(slices.Sorted(slices.Values(hashes)))
+	for r := (api.ScrollRequest{Limit: batchMax, Select: parts}); len(hashes) > 0; {
+		r.Filter = schema.Both(f, &api.Filter{Must: []api.Condition{oneOf(HashKey, hashes)}})
+		page, err := s.Points.Scroll(ctx, s.Collection.Name, r)
+		if err != nil {
+			return err
+		}
+		for i := range page.Points {
+			p, err := decode[passage](&page.Points[i])
+			if err != nil {
+				return err
+			}
+			if at, wanted := slices.BinarySearch(hashes, p.Hash); wanted && !fn(&page.Points[i], p) {
+				hashes = slices.Delete(hashes, at, at+1)
+			}
+		}
+		if r.Offset = page.Next; r.Offset == nil {
+			break
+		}
+	}
+	return nil
+}
+
+// indexesHashes reports whether eachWithHash is cheap without a narrow filter.
+func (s Store) indexesHashes() bool { return s.Collection.Fields.ByName(HashKey) != nil }
 
 // within returns the limit of a read, lowered to the maximum of the collection's strict mode.
 func (s Store) within(limit int) int {

@@ -8,75 +8,128 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// Ranker ranks the points that match q.Filter like memories. whole is false if some of the best
-// points were deleted before it could read them.
-type Ranker func(ctx context.Context, q api.MemoryQuery) (hits []backend.MemoryHit, whole bool, err error)
+// Ranker ranks the points that match q.Filter like memories.
+type Ranker func(ctx context.Context, q api.MemoryQuery) ([]backend.MemoryHit, *memories.Outcome, error)
 
-// roundsMax is how often a search ranks passages before it gives up.
-const roundsMax = 100
+const (
+	// roundsMax is how often a search ranks passages, or a read begins, before it gives up.
+	roundsMax = 100
+	// refillsMax is how many further rounds a search makes because copies have displaced other hits.
+	refillsMax = 10
+)
 
-// Search returns the best passages of current revisions.
+var errChanging = &api.Error{Kind: api.KindOverloaded, RetryAfter: time.Second,
+	Text: "the documents change too often to be read: try again"}
+
+// Search returns the best passages of current revisions, each text once.
 //
 // It ranks passages in rounds, and reads the heads of their documents after each round. The next
 // round leaves out the other revisions of these documents. A round counts if the heads of all its
 // hits were read before it, and if no head has changed when they are read again after it. These
-// revisions were then complete during the whole round. Without writes, the second round counts.
-func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) ([]api.DocumentHit, error) {
+// revisions were then complete during the whole round. Without writes and copies, the second round
+// counts.
+func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (found api.FoundPassages, err error) {
 	limit := cmp.Or(q.Limit, api.DefaultDocumentHits)
 	round := api.MemoryQuery{Text: q.Text, Limit: limit, MinScore: q.MinScore, Select: api.Selection{Payload: true}}
 	before := map[string]head{} // a document that does not exist has the zero head
-	for i := range roundsMax {
-		round.Filter = schema.Both(currentPassages(q.Prefix, before), q.Filter)
-		hits, whole, err := rankPassages(ctx, rank, round)
+	var copied []hit            // the next round leaves out their copies
+	for i, refills := 0, 0; i < roundsMax; i++ {
+		current := schema.Both(currentPassages(q.Prefix, before), q.Filter)
+		round.Filter = schema.Both(current, withoutCopies(copied))
+		hits, outcome, err := rankPassages(ctx, rank, round)
 		if err != nil {
-			return nil, err
+			return found, err
 		}
 		after, err := s.revisions(ctx, before, hits)
 		if err != nil {
-			return nil, err
+			return found, err
 		}
-		best := hits[:min(len(hits), limit)]
-		for _, h := range best {
-			_, known := before[h.Document]
-			whole = whole && known
-		}
-		for name, h := range before {
-			whole = whole && after[name].Write == h.Write
-		}
-		if whole {
-			return results(best), nil
-		}
-		if slices.ContainsFunc(best, func(h hit) bool { return h.Revision != after[h.Document].Revision }) {
+		outdated := func(h hit) bool { return h.Revision != after[h.Document].Revision }
+		distinct := firstOfEach(hits)
+		best := distinct[:min(len(distinct), limit)]
+		if len(best) < limit && len(hits) == round.Limit && refills < refillsMax {
+			copied, refills = firstOfEach(append(copied, distinct...)), refills+1
+			round.Limit = min(2*round.Limit, api.MaxMemories)
+		} else if !outcome.Lost.Load() && unchanged(best, before, after) {
+			if c := outcome.Counts; c.Waiting > 0 {
+				found.Embedding = &api.EmbeddingProgress{Embedded: c.Texts - c.Waiting, Waiting: c.Waiting}
+			}
+			found.Passages, err = s.withCopies(ctx, current, best)
+			return found, err
+		} else if slices.ContainsFunc(best, outdated) {
 			// A running write may have passages of many documents. More hits reveal them in fewer rounds.
-			round.Limit = s.within(min(2*round.Limit, api.MaxMemories))
+			round.Limit = min(2*round.Limit, api.MaxMemories)
 		}
-		before = after
-		if i == 0 {
-			ctx = reqctx.WithoutResponseBudget(ctx) // the hits of a later round replace these
+		before, copied = after, slices.DeleteFunc(copied, outdated)
+		if i == 0 { // the client's query was judged, and the hits of a later round replace these
+			ctx = reqctx.Composing(reqctx.WithoutResponseBudget(ctx))
 		}
 	}
-	return nil, &api.Error{Kind: api.KindOverloaded, RetryAfter: time.Second,
-		Text: "the documents that fit the text change too often for a search: try again"}
+	return found, errChanging
+}
+
+// unchanged reports whether the heads of the hits were read before their round, and no head has
+// changed since.
+func unchanged(hits []hit, before, after map[string]head) bool {
+	for name, h := range before {
+		if after[name].Write != h.Write {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(hits, func(h hit) bool {
+		_, known := before[h.Document]
+		return !known
+	})
 }
 
 type hit struct {
 	passage
+	id    api.PointID
 	score float64
 }
 
-func rankPassages(ctx context.Context, rank Ranker, q api.MemoryQuery) (hits []hit, whole bool, err error) {
-	found, whole, err := rank(ctx, q)
-	hits = make([]hit, len(found))
+func rankPassages(ctx context.Context, rank Ranker, q api.MemoryQuery) ([]hit, *memories.Outcome, error) {
+	found, outcome, err := rank(ctx, q)
+	hits := make([]hit, len(found))
 	for i := 0; i < len(found) && err == nil; i++ {
-		hits[i].score = found[i].Score
+		hits[i].id, hits[i].score = found[i].ID, found[i].Score
 		hits[i].passage, err = decode[passage](&found[i].Record)
 	}
-	return hits, whole, err
+	return hits, outcome, err
+}
+
+// firstOfEach returns the first hit with each text.
+func firstOfEach(hits []hit) []hit {
+	seen := make(map[string]bool, len(hits))
+	return slices.DeleteFunc(slices.Clone(hits), func(h hit) (again bool) {
+		again, seen[h.Text] = seen[h.Text], true
+		return again
+	})
+}
+
+// withoutCopies leaves out the other passages with the texts of some hits.
+func withoutCopies(hits []hit) *api.Filter {
+	if len(hits) == 0 {
+		return nil
+	}
+	hashes, others := copiesOf(hits)
+	others.Must = []api.Condition{oneOf(HashKey, hashes)}
+	return &api.Filter{MustNot: []api.Condition{{Filter: others}}}
+}
+
+// copiesOf returns the hashes of some hits, and a filter for all points except the hits.
+func copiesOf(hits []hit) (hashes []string, others *api.Filter) {
+	ids := make([]api.PointID, len(hits))
+	for i, h := range hits {
+		ids[i], hashes = h.id, append(hashes, h.Hash)
+	}
+	return hashes, &api.Filter{MustNot: []api.Condition{{HasID: &ids}}}
 }
 
 // currentPassages selects the passages with a prefix, without other revisions of known documents.
@@ -110,11 +163,34 @@ func (s Store) revisions(ctx context.Context, known map[string]head, hits []hit)
 	return all, err
 }
 
-func results(hits []hit) []api.DocumentHit {
+// withCopies returns the hits with the other places of their texts that match a filter.
+func (s Store) withCopies(ctx context.Context, f *api.Filter, hits []hit) ([]api.DocumentHit, error) {
+	var copies []hit
+	if s.indexesHashes() {
+		hashes, others := copiesOf(hits)
+		counts := map[string]int{}
+		parts := api.Selection{Payload: true, Exclude: []string{"text", "metadata"}}
+		err := s.eachWithHash(ctx, schema.Both(f, others), hashes, parts, func(_ *api.Record, p passage) bool {
+			copies, counts[p.Hash] = append(copies, hit{passage: p}), counts[p.Hash]+1
+			return counts[p.Hash] < api.MaxPassageCopies
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	heads, err := s.revisions(ctx, nil, copies)
+	slices.SortFunc(copies, func(a, b hit) int {
+		return cmp.Or(cmp.Compare(a.Document, b.Document), cmp.Compare(a.Position, b.Position))
+	})
+	places := map[string][]api.PassagePlace{}
+	for _, c := range copies {
+		if c.Revision == heads[c.Document].Revision {
+			places[c.Hash] = append(places[c.Hash], c.PassagePlace)
+		}
+	}
 	all := make([]api.DocumentHit, len(hits))
 	for i, h := range hits {
-		all[i] = api.DocumentHit{Document: h.Document, Text: h.Text, Score: h.score, Heading: h.Heading,
-			Line: h.Line, Page: h.Page, Metadata: h.Metadata}
+		all[i] = api.DocumentHit{PassagePlace: h.PassagePlace, Text: h.Text, Score: h.score, Metadata: h.Metadata, Copies: places[h.Hash]}
 	}
-	return all
+	return all, err
 }

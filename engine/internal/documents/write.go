@@ -3,17 +3,17 @@ package documents
 import (
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/text"
 	"github.com/vectord/vectord/models/passages"
 )
 
@@ -22,7 +22,10 @@ import (
 type Write struct {
 	Store
 	Names []string
+	// EmbedNow makes Stage embed the passages, for a collection in which nobody would do it later.
+	EmbedNow bool
 
+	model     string
 	documents []*document
 	obsolete  map[api.PointID]bool // the stored passages that belong to none of the new revisions
 }
@@ -32,16 +35,11 @@ type document struct {
 	head     head // the new one
 	passages []passages.Passage
 
-	// Set by Write.compare:
-	before   *head                    // nil: the document is new
-	stored   map[textHash]api.PointID // a stored passage with each text, of any revision
-	current  map[textHash]bool        // the texts of the revision before
-	complete bool                     // all passages of the new revision were stored already
+	// Set by Write.Stage:
+	before   *head // nil: the document is new
+	complete bool  // all passages of the new revision were stored already
+	embedded int   // see api.DocumentResult
 }
-
-type textHash [sha256.Size]byte
-
-func hashOf(text string) textHash { return sha256.Sum256([]byte(text)) }
 
 // missing is a passage that is not stored yet.
 type missing struct {
@@ -51,8 +49,8 @@ type missing struct {
 
 // NewWrite splits checked documents into passages that the model reads completely.
 func (s Store) NewWrite(ctx context.Context, model schema.Embedder, documents []api.NewDocument) (*Write, error) {
-	w := &Write{Store: s}
-	fits := func(text string) bool { return !model.Truncates(text, false) }
+	w := &Write{Store: s, model: model.Name()}
+	fits := func(passage string) bool { return !model.Truncates(passage, false) }
 	count, metadataBytes := 0, 0
 	for i := range documents {
 		d := &documents[i]
@@ -67,53 +65,29 @@ func (s Store) NewWrite(ctx context.Context, model schema.Embedder, documents []
 		}
 		h := head{Kind: kindHead, Document: d.Name, Format: passages.FormatOf(d), Bytes: d.Bytes(),
 			Passages: len(split), Metadata: d.Metadata}
-		hash := sha256.New()
-		if err := json.NewEncoder(hash).Encode([]any{h, split}); err != nil {
+		content, err := json.Marshal([]any{h, split})
+		if err != nil {
 			return nil, err
 		}
-		h.Revision = hex.EncodeToString(hash.Sum(nil)[:16])
+		h.Revision = hashOf(content)
 		w.Names, w.documents = append(w.Names, d.Name), append(w.documents, &document{head: h, passages: split})
 	}
 	return w, nil
 }
 
-// The number of passages in one write adapts to the model, so that a write takes about batchTime.
-const (
-	batchMin  = 4
-	batchMax  = 256
-	batchTime = time.Second
-)
+// batchMax is the number of passages in one write.
+const batchMax = 256
 
-// Stage stores the passages of the new revisions. It stops with api.CodeDocumentsIncomplete when
-// two thirds of the time between began and the deadline have passed. The rest is for the running
-// batch and the commit.
-func (w *Write) Stage(ctx context.Context, began time.Time) error {
+// Stage stores the passages of the new revisions.
+func (w *Write) Stage(ctx context.Context) error {
 	ctx = reqctx.WithoutResponseBudget(ctx) // only one batch is in memory
-	left, total, err := w.compare(ctx)
+	left, err := w.compare(ctx)
 	if err != nil {
 		return err
 	}
-	deadline, limited := ctx.Deadline()
-	stop := began.Add(deadline.Sub(began) / 3 * 2)
-	for size, progress := batchMin, false; len(left) > 0; progress = true {
-		batch, started := left[:min(len(left), size, w.batchLimit())], time.Now()
-		late := progress && limited && started.After(stop)
-		if !late {
-			err = w.stage(ctx, batch)
-		}
-		if late || progress && api.KindOf(err) == api.KindTimeout {
-			return api.Refuse(api.KindTimeout, api.CodeDocumentsIncomplete,
-				"%d of %d passages are embedded, and no document has changed yet: send the same request again to continue",
-				total-len(left), total)
-		}
-		if err != nil {
+	for batch := range slices.Chunk(left, w.batchLimit()) {
+		if err := w.stage(ctx, batch); err != nil {
 			return err
-		}
-		left = left[len(batch):]
-		if time.Since(started) < batchTime {
-			size = min(2*size, batchMax)
-		} else {
-			size = max(size/2, batchMin)
 		}
 	}
 	return nil
@@ -122,101 +96,95 @@ func (w *Write) Stage(ctx context.Context, began time.Time) error {
 // batchLimit returns how many points the collection accepts in one write.
 func (w *Write) batchLimit() int {
 	if m := w.Collection.Strict().Mode(); m != nil && m.UpsertMaxBatchSize != nil {
-		return max(*m.UpsertMaxBatchSize, 1)
+		return min(max(*m.UpsertMaxBatchSize, 1), batchMax)
 	}
 	return batchMax
 }
 
-// compare reads what the collection has of the documents. It returns the passages that are missing,
-// and the number of all passages.
-func (w *Write) compare(ctx context.Context) (left []missing, total int, err error) {
+// compare reads what the collection has of the documents, and returns the passages that are
+// missing.
+func (w *Write) compare(ctx context.Context) (left []missing, err error) {
 	heads, err := w.heads(ctx, w.Names, NameKey, RevisionKey)
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
-	named := make(map[string]*document, len(w.documents))
+	w.obsolete = map[api.PointID]bool{}
+	err = scan(ctx, w.Store, passagesOf(w.Names), []string{RevisionKey}, func(id api.PointID, p passage) {
+		if p.Revision != "" { // otherwise it is the point of a client
+			w.obsolete[id] = true
+		}
+	})
 	for _, d := range w.documents {
 		if h, ok := heads[d.head.Document]; ok {
 			d.before = &h
 		}
-		d.stored, d.current, named[d.head.Document] = map[textHash]api.PointID{}, map[textHash]bool{}, d
-	}
-	w.obsolete = map[api.PointID]bool{}
-	err = scan(ctx, w.Store, passagesOf(w.Names), []string{NameKey, RevisionKey, "text"}, func(id api.PointID, p passage) {
-		if d := named[p.Document]; d != nil && p.Revision != "" {
-			hash := hashOf(p.Text)
-			w.obsolete[id], d.stored[hash] = true, id
-			if d.before != nil && p.Revision == d.before.Revision {
-				d.current[hash] = true
-			}
-		}
-	})
-	for _, d := range w.documents {
-		d.complete, total = true, total+len(d.passages)
+		d.complete = true
 		for i := range d.passages {
-			if id := passageID(d.head.Revision, i); w.obsolete[id] {
+			if id := passageID(d.head.Revision, i+1); w.obsolete[id] {
 				delete(w.obsolete, id)
 			} else {
 				left, d.complete = append(left, missing{d, i}), false
 			}
 		}
 	}
-	return left, total, err
+	return left, err
 }
 
-// stage stores some passages. If the document has a passage with the same text, the new one gets
-// its vector. The engine embeds the other texts.
+// stage stores some passages, with the vectors that the collection has for their texts.
 func (w *Write) stage(ctx context.Context, batch []missing) error {
-	var sources []api.PointID
-	for _, m := range batch {
-		if id, ok := m.source(); ok {
-			sources = append(sources, id)
-		}
+	hashes := make([]string, len(batch))
+	for i, m := range batch {
+		hashes[i] = hashOf([]byte(m.of.passages[m.index].Text))
 	}
-	vectors, err := w.vectors(ctx, sources)
+	known, err := w.knownVectors(ctx, hashes)
 	if err != nil {
 		return err
 	}
 	points := make([]api.Point, len(batch))
 	for i, m := range batch {
 		h, p := &m.of.head, &m.of.passages[m.index]
-		v := api.Vector{Kind: api.TextVector, Text: &api.Document{Text: p.Text}}
-		if id, ok := m.source(); ok && vectors[id] != nil {
-			v = vectors[id].Clone()
-		}
-		points[i] = api.Point{ID: passageID(h.Revision, m.index), Vectors: api.Vectors{{Vector: v}}}
-		points[i].Payload, err = json.Marshal(passage{Kind: kindPassage, Document: h.Document, Revision: h.Revision,
-			Text: p.Text, Heading: p.Heading, Line: p.Line, Page: p.Page, Metadata: h.Metadata})
+		place := api.PassagePlace{Document: h.Document, Revision: h.Revision, Position: m.index + 1,
+			Heading: p.Heading, Line: p.Line, Page: p.Page}
+		points[i].ID = passageID(h.Revision, place.Position)
+		points[i].Payload, err = json.Marshal(passage{Kind: kindPassage, PassagePlace: place, Text: p.Text, After: p.After,
+			Hash: hashes[i], Metadata: h.Metadata})
 		if err != nil {
 			return err
+		}
+		if v := known[p.Text]; v != nil {
+			points[i].Vectors = api.Vectors{{Vector: v.Clone()}}
+			continue
+		}
+		m.of.embedded++
+		if w.EmbedNow {
+			points[i].Vectors = api.Vectors{{Vector: api.Vector{Kind: api.TextVector, Text: &api.Document{Text: p.Text}}}}
 		}
 	}
 	return w.upsert(ctx, points)
 }
 
-// source returns the id of a stored passage with the same text.
-func (m missing) source() (id api.PointID, ok bool) {
-	id, ok = m.of.stored[hashOf(m.of.passages[m.index].Text)]
-	return id, ok
-}
-
-// vectors returns the default vectors of those points that have one.
-func (w *Write) vectors(ctx context.Context, ids []api.PointID) (map[api.PointID]*api.Vector, error) {
-	if len(ids) == 0 {
-		return nil, nil
+// knownVectors returns the vectors of the stored passages with some hashes, by their texts.
+func (w *Write) knownVectors(ctx context.Context, hashes []string) (map[string]*api.Vector, error) {
+	f := selected(kindPassage, "")
+	if !w.indexesHashes() {
+		f = passagesOf(w.Names)
 	}
-	records, err := w.Points.Retrieve(ctx, w.Collection.Name, api.RetrieveRequest{IDs: ids, Select: api.Selection{Vectors: true, VectorNames: []string{""}}})
-	vectors := make(map[api.PointID]*api.Vector, len(records))
-	for _, r := range records {
+	f.Must = append(f.Must, hasVector)
+	known := map[string]*api.Vector{}
+	parts := api.Selection{Payload: true, Include: []string{HashKey, "text"}, Vectors: true, VectorNames: []string{""}}
+	return known, w.eachWithHash(ctx, f, hashes, parts, func(r *api.Record, p passage) bool {
 		if len(r.Vectors) > 0 {
-			vectors[r.ID] = &r.Vectors[0].Vector
+			known[p.Text] = &r.Vectors[0].Vector
 		}
-	}
-	return vectors, err
+		return false
+	})
 }
 
-// upsert writes passages. A model that knows no word of a text refuses the whole batch. Then upsert
-// halves the batch until it has found that passage, and stores it without a vector.
+var hasVector = api.Condition{HasVector: new("")}
+
+// upsert writes passages. With EmbedNow, a model that knows no word of a text refuses the whole
+// batch. Then upsert halves the batch until it has found that passage, and stores it without a
+// vector.
 func (w *Write) upsert(ctx context.Context, points []api.Point) error {
 	op := api.Operation{Kind: api.OpUpsert, Points: slices.Clone(points)}
 	for i := range op.Points {
@@ -235,36 +203,25 @@ func (w *Write) upsert(ctx context.Context, points []api.Point) error {
 	return w.upsert(ctx, points[len(points)/2:])
 }
 
-// Finish returns the operations that make the staged revisions current, and the results.
-func (w *Write) Finish(ctx context.Context, now api.Datetime) (ops []api.Operation, results []api.DocumentResult, err error) {
-	unsearchable, err := w.unsearchable(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
+// Finish returns the operations that make the staged revisions current.
+func (w *Write) Finish(now api.Datetime) (ops []api.Operation, err error) {
 	var heads []api.Point
 	for _, d := range w.documents {
-		h := d.head
-		h.Write, h.Updated = rand.Text(), now
-		r := api.DocumentResult{Name: h.Document, Status: d.status(), Passages: h.Passages, Unsearchable: unsearchable[h.Revision]}
-		for i := range d.passages {
-			if !d.current[hashOf(d.passages[i].Text)] {
-				r.Embedded++
-			}
-		}
-		results = append(results, r)
-		if r.Status == api.DocumentUnchanged {
+		if d.status() == api.DocumentUnchanged {
 			continue
 		}
+		h := d.head
+		h.Write, h.Updated = rand.Text(), now
 		object, err := json.Marshal(h)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		heads = append(heads, api.Point{ID: headID(h.Document), Payload: object})
 	}
 	for some := range slices.Chunk(heads, w.batchLimit()) {
 		ops = append(ops, api.Operation{Kind: api.OpUpsert, Points: some})
 	}
-	return append(ops, api.Operation{Kind: api.OpDelete, IDs: slices.Collect(maps.Keys(w.obsolete))}), results, nil
+	return append(ops, api.Operation{Kind: api.OpDelete, IDs: slices.Collect(maps.Keys(w.obsolete))}), nil
 }
 
 func (d *document) status() api.DocumentStatus {
@@ -277,10 +234,39 @@ func (d *document) status() api.DocumentStatus {
 	return api.DocumentUpdated
 }
 
-// unsearchable counts the passages without a vector, by their revisions. An earlier request may
-// have stored them.
-func (w *Write) unsearchable(ctx context.Context) (map[string]int, error) {
-	f, counts := passagesOf(w.Names), map[string]int{}
-	f.MustNot = []api.Condition{{HasVector: new("")}}
-	return counts, scan(ctx, w.Store, f, []string{RevisionKey}, func(_ api.PointID, p passage) { counts[p.Revision]++ })
+// Waiting selects the passages of the new revisions that wait for a vector.
+func (w *Write) Waiting() *api.Filter {
+	revisions := make([]string, len(w.documents))
+	for i, d := range w.documents {
+		revisions[i] = d.head.Revision
+	}
+	f := selected(kindPassage, "")
+	f.Must = append(f.Must, oneOf(RevisionKey, revisions))
+	f.MustNot = []api.Condition{hasVector, memories.Equals(relevance.RefusedKey, w.model)}
+	return f
+}
+
+// Results returns the results of a committed write. With waiting, it counts the passages that wait.
+func (w *Write) Results(ctx context.Context, waiting bool) (results []api.DocumentResult, err error) {
+	counts := map[string]int{}
+	if waiting {
+		err = scan(reqctx.Composing(ctx), w.Store, w.Waiting(), []string{RevisionKey}, func(_ api.PointID, p passage) { counts[p.Revision]++ })
+	}
+	for _, d := range w.documents {
+		results = append(results, api.DocumentResult{Name: d.head.Document, Status: d.status(), Passages: d.head.Passages,
+			Embedded: d.embedded, Waiting: counts[d.head.Revision]})
+	}
+	return results, err
+}
+
+// scriptSamplesMax is how many passages, from all over a document, decide about its script.
+const scriptSamplesMax = 16
+
+// Script returns the text.Script of the document with an index.
+func (w *Write) Script(index int) string {
+	sample, all := "", w.documents[index].passages
+	for some := range slices.Chunk(all, len(all)/scriptSamplesMax+1) {
+		sample += some[0].Text
+	}
+	return text.Script(sample)
 }

@@ -13,30 +13,39 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/text"
 	"github.com/vectord/vectord/storage"
 )
 
 // Search implements Coordinator.SearchMemories, but does not count the uses of the memories.
 func (m *Memories) Search(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
-	return m.search(ctx, name, q, func() (*api.Filter, error) { return m.filterOf(ctx, name, &q) }, new(atomic.Bool))
+	return m.search(ctx, name, q, func() (*api.Filter, error) { return m.filterOf(ctx, name, &q) }, new(Outcome))
+}
+
+// Outcome is what a search has learned besides its hits.
+type Outcome struct {
+	// Lost says that some of the best points were deleted after they were ranked, so that worse ones
+	// have taken their places.
+	Lost   atomic.Bool
+	Counts relevance.Counts // only of a search by text
 }
 
 // SearchTexts is like Search for all points that match q.Filter. They need the payload keys "text"
-// and "kind", but need not be memories. whole is false if some of the best points were deleted
-// after they were ranked, so that worse ones have taken their places.
-func (m *Memories) SearchTexts(ctx context.Context, name string, q api.MemoryQuery) (hits []backend.MemoryHit, whole bool, err error) {
-	var lost atomic.Bool
-	hits, err = m.search(ctx, name, q, func() (*api.Filter, error) { return q.Filter, nil }, &lost)
-	return hits, !lost.Load(), err
+// and "kind", but need not be memories.
+func (m *Memories) SearchTexts(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, *Outcome, error) {
+	outcome := new(Outcome)
+	hits, err := m.search(ctx, name, q, func() (*api.Filter, error) { return q.Filter, nil }, outcome)
+	return hits, outcome, err
 }
 
 func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
-	filterOf func() (*api.Filter, error), lost *atomic.Bool) ([]backend.MemoryHit, error) {
+	filterOf func() (*api.Filter, error), outcome *Outcome) ([]backend.MemoryHit, error) {
 	col, err := m.reader.Readable(ctx, name, nil, 1)
 	if err != nil {
 		return nil, err
@@ -65,22 +74,27 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
 	if err != nil {
 		return nil, err
 	}
-	query := api.Query{Nearest: &api.Example{Vector: *v}, Using: q.Using, Filter: filter, Limit: q.Limit}
-	if err := col.Strict().Query(&query); err != nil && !reqctx.Composed(ctx) {
+	nearest := api.Query{Nearest: &api.Example{Vector: *v}, Using: q.Using, Filter: filter, Limit: q.Limit}
+	if err := col.Strict().Query(&nearest); err != nil && !reqctx.Composed(ctx) {
 		return nil, err
 	}
 	byText := q.Vector == nil && spec.Kind == api.DenseVector // a sparse vector has the words already
 	if weighted(&q) && !byText {
-		query.Limit = api.MaxMemoryCandidates
+		nearest.Limit = api.MaxMemoryCandidates
 	}
-	s, err := m.reader.NewSearch(ctx, col, &query)
+	s, err := m.reader.NewSearch(ctx, col, &nearest)
+	wordsOnly := byText && api.CodeOf(err) == api.CodeNothingToEmbed && text.HasWord(q.Text)
+	if wordsOnly { // a search needs some vector, which then does not count
+		nearest.Nearest = &api.Example{Vector: api.Vector{Kind: api.TextVector, Text: &api.Document{Text: query.ProbeText, Model: v.Text.Model}}}
+		s, err = m.reader.NewSearch(ctx, col, &nearest)
+	}
 	if err != nil {
 		return nil, err
 	}
 	m.reader.Searching.Add(1)
 	defer m.reader.Searching.Add(-1)
-	r := memoryRanking{search: s, query: &q, selection: selection, scored: new(atomic.Int64), lost: lost,
-		searches: m.metrics.searches}
+	r := memoryRanking{search: s, query: &q, selection: selection, scored: new(atomic.Int64), outcome: outcome,
+		wordsOnly: wordsOnly, searches: m.metrics.searches}
 	if byText {
 		return m.searchText(ctx, r, v.Text)
 	}
@@ -98,7 +112,8 @@ type memoryRanking struct {
 	query     *api.MemoryQuery
 	selection schema.Selection
 	scored    *atomic.Int64 // number of memories scored so far in all local shards
-	lost      *atomic.Bool  // one of the best memories was deleted before it was read
+	outcome   *Outcome
+	wordsOnly bool // the model makes no vector of the question
 	ranked    []rankedMemory
 	searches  *prometheus.CounterVec
 }
@@ -270,7 +285,7 @@ func (r *memoryRanking) hits(ctx context.Context) ([]backend.MemoryHit, error) {
 	}
 	found, err := best.Complete(ctx, ranked)
 	if !slices.EqualFunc(found, ranked[:min(len(ranked), r.query.Limit)], func(a, b api.Hit) bool { return a.ID == b.ID }) {
-		r.lost.Store(true)
+		r.outcome.Lost.Store(true)
 	}
 	hits := make([]backend.MemoryHit, len(found))
 	for i := 0; i < len(found) && err == nil; i++ {
@@ -286,8 +301,8 @@ func (r *memoryRanking) hit(m *rankedMemory, record api.Record) (h backend.Memor
 		h.Parts = r.completeParts(m.parts, record.Payload)
 	}
 	if m.end > 0 {
-		if text := statementOf(record.Payload).Text; m.end <= len(text) { // the text may just have changed
-			h.Passage = &api.Passage{Start: m.start, End: m.end, Text: strings.ToValidUTF8(text[m.start:m.end], "")}
+		if s := statementOf(record.Payload).Text; m.end <= len(s) { // the text may just have changed
+			h.Passage = &api.Passage{Start: m.start, End: m.end, Text: strings.ToValidUTF8(s[m.start:m.end], "")}
 		}
 	}
 	h.Payload = nil

@@ -15,6 +15,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/text"
 )
 
 const (
@@ -32,9 +33,12 @@ func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Docum
 	if err != nil {
 		return nil, err
 	}
-	scale, err := m.scaleOf(ctx, d, spec)
+	scale, err := m.scaleOf(ctx, d.Model, spec, text.Script(d.Text))
 	if err != nil {
 		return nil, err
+	}
+	if r.wordsOnly {
+		scale.Discount = 1
 	}
 	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
@@ -58,6 +62,7 @@ func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Docum
 		return nil, err
 	}
 	ranking := relevance.NewRanking(question, found)
+	r.outcome.Counts = ranking.Counts()
 	var around []relevance.Findings
 	if round, ok := ranking.SecondRound(); ok {
 		if around, err = ask(round); err != nil {
@@ -82,32 +87,67 @@ type scaleKey struct {
 	model       string
 	fingerprint string
 	distance    api.Distance
+	script      string
 }
 
-// scaleOf returns the scale of the model that embeds a text. The first call for a model measures
-// it.
-func (m *Memories) scaleOf(ctx context.Context, d *api.Document, spec *vectorindex.Spec) (s relevance.Scale, err error) {
-	key := scaleKey{d.Model, string(spec.Fingerprint), spec.Distance}
+// ReadsScript reports whether the model of a spec can read a script, which text.Script names.
+func (m *Memories) ReadsScript(ctx context.Context, spec *vectorindex.Spec, script string) (bool, error) {
+	if script == text.Latin {
+		return true, nil
+	}
+	e, err := m.reader.Models.For(&api.Document{}, spec)
+	if err != nil {
+		return false, err
+	}
+	s, err := m.scaleOf(ctx, e.Name(), spec, script)
+	return s.Discount == 0, err
+}
+
+// scaleOf returns the scale of a model for questions in a script. The first call measures it.
+func (m *Memories) scaleOf(ctx context.Context, model string, spec *vectorindex.Spec, script string) (s relevance.Scale, err error) {
+	key := scaleKey{model, string(spec.Fingerprint), spec.Distance, script}
 	if known, ok := m.scales.Load(key); ok {
 		return known.(relevance.Scale), nil
 	}
-	e, err := m.reader.Models.For(d, spec)
-	if err != nil {
-		return s, err
-	}
-	var made [2][][]float32 // as questions, and as stored texts
-	for i := range made {
-		batch := schema.TextBatch{Queries: i == 0}
-		for _, text := range relevance.ScaleTexts {
-			batch.Add(e, text, func(v []float32) { made[i] = append(made[i], compared(spec, v)) })
+	if script == text.Latin {
+		asked, stored, err := m.embedSamples(ctx, model, spec, relevance.ScaleTexts)
+		if err != nil {
+			return s, err
 		}
-		if err := batch.Embed(admission.AsQuery(ctx)); err != nil { // a search waits for it
-			return s, fmt.Errorf("measure the similarity of unrelated texts: %w", err)
+		s = relevance.NewScale(asked, stored, spec.Compare(), spec.Distance == api.Manhattan)
+	} else {
+		if s, err = m.scaleOf(ctx, model, spec, text.Latin); err != nil {
+			return s, err
+		}
+		asked, stored, err := m.embedSamples(ctx, model, spec, relevance.ScriptTexts[script])
+		if err != nil && api.CodeOf(err) != api.CodeNothingToEmbed {
+			return s, err
+		}
+		if len(asked) == 0 || !s.Reads(asked, stored, spec.Compare()) {
+			s.Discount = relevance.UnknownScriptDiscount
 		}
 	}
-	s = relevance.NewScale(made[0], made[1], spec.Compare(), spec.Distance == api.Manhattan)
 	m.scales.Store(key, s)
 	return s, nil
+}
+
+// embedSamples returns the vectors of texts as questions, and as stored texts.
+func (m *Memories) embedSamples(ctx context.Context, model string, spec *vectorindex.Spec, texts []string) (asked, stored [][]float32, err error) {
+	e, err := m.reader.Models.For(&api.Document{Model: model}, spec)
+	if err != nil {
+		return nil, nil, err
+	}
+	var made [2][][]float32
+	for i := range made {
+		batch := schema.TextBatch{Queries: i == 0}
+		for _, s := range texts {
+			batch.Add(e, s, func(v []float32) { made[i] = append(made[i], compared(spec, v)) })
+		}
+		if err := batch.Embed(admission.AsQuery(ctx)); err != nil { // a search waits for it
+			return nil, nil, fmt.Errorf("measure the similarity of unrelated texts: %w", err)
+		}
+	}
+	return made[0], made[1], nil
 }
 
 // compared returns a copy of a model's vector, scaled as the distance needs it.

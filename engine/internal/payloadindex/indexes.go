@@ -14,6 +14,7 @@
 package payloadindex
 
 import (
+	"cmp"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -203,6 +204,20 @@ func (xs *Indexes) Lacking(has, lacks uint16) (slots *roaring.Bitmap, having int
 	}
 	return slots, int(xs.having[has].GetCardinality())
 }
+
+// Without returns the slots that have no vector with a number, or nil if there are none. It also
+// returns how many slots have one.
+func (xs *Indexes) Without(number uint16) (slots *roaring.Bitmap, having int) {
+	xs.RLock()
+	defer xs.RUnlock()
+	with := cmp.Or(xs.having[number], &noSlots)
+	if with.GetCardinality() < xs.live.GetCardinality() {
+		slots = roaring.AndNot(&xs.live, with)
+	}
+	return slots, int(with.GetCardinality())
+}
+
+var noSlots roaring.Bitmap
 
 // Apply applies the steps of a batch that was committed. The caller holds the lock.
 func (xs *Indexes) Apply(steps []Step) {

@@ -306,6 +306,11 @@ func (s Shards) AddInfo(ctx context.Context, info *api.CollectionInfo) error {
 		info.IndexedVectors += of.IndexedVectors
 		info.VectorBytes += of.VectorBytes
 		info.PayloadBytes += of.PayloadBytes
+		if e := of.Embedding; e != nil {
+			info.Embedding = cmp.Or(info.Embedding, new(api.EmbeddingProgress))
+			info.Embedding.Embedded += e.Embedded
+			info.Embedding.Waiting += e.Waiting
+		}
 		for _, w := range of.PendingWrites { // only the DB of a shard reports them here
 			w.Shard = &i
 			info.PendingWrites = append(info.PendingWrites, w)

@@ -16,9 +16,9 @@ import (
 	"github.com/vectord/vectord/internal/postings"
 )
 
-// Index has the words, times and sessions of the memories in a shard, by their slots. It is only in
-// memory, and derived from the payloads. The zero value is empty. All methods are safe for
-// concurrent use.
+// Index has the words, times and sessions of the memories and passages in a shard, by their slots.
+// It is only in memory, and derived from the payloads. The zero value is empty. All methods are
+// safe for concurrent use.
 type Index struct {
 	bytes atomic.Int64
 
@@ -35,7 +35,8 @@ type Index struct {
 // Entry describes one point in an Index. The zero value describes a point that is not a memory.
 type Entry struct {
 	turn     Turn
-	words    []Word    // ascending
+	words    []Word    // ascending; for a passage, also those of its headings and its name
+	name     []Word    // ascending; only for a passage: the words of its document's name
 	long     *longText // nil for a short text
 	mentions []mention
 	hash     uint64 // of all that the words and passages were made of
@@ -57,6 +58,9 @@ func (x *Index) Read(slot uint32, id api.PointID, object []byte) (e Entry) {
 	s, ok := root.Get("text").Text()
 	if _, isMemory := root.Get("kind").Text(); !ok || !isMemory {
 		return e
+	}
+	if position := positionOf(root); position > 0 {
+		return passageEntry(root, s, position)
 	}
 	e.turn.Created, _ = root.Get("created_at").Time()
 	kind, _ := root.Get("kind").Text()
@@ -168,7 +172,7 @@ func (x *Index) post(slot uint32, removed, added []Word) {
 }
 
 func (e *Entry) memoryBytes() int64 {
-	bytes := int64(postingBytes*len(e.words) + int(unsafe.Sizeof(mention{}))*cap(e.mentions))
+	bytes := int64(postingBytes*len(e.words) + 4*len(e.name) + int(unsafe.Sizeof(mention{}))*cap(e.mentions))
 	if e.long != nil {
 		bytes += e.long.memoryBytes()
 	}

@@ -228,7 +228,10 @@ func (p *Probe) Neighbors() (slots []uint32) {
 	}
 	for _, turn := range p.Around {
 		for _, walk := range []func(slotTurn, func(slotTurn) bool){x.turns.Ascend, x.turns.Descend} {
-			found, skipped := 0, 0
+			found, skipped, reach := 0, 0, reach
+			if turn.Passage {
+				reach = 1
+			}
 			walk(slotTurn{Turn: turn}, func(t slotTurn) bool {
 				switch {
 				case t.Session != turn.Session:
@@ -246,14 +249,18 @@ func (p *Probe) Neighbors() (slots []uint32) {
 }
 
 // Evidence returns what the index knows about the text in a slot, without its ID. It gets the
-// distance of the point's own vector. Call Candidates or Neighbors first.
+// distance of the point's own vector, or NaN. Call Candidates or Neighbors first.
 func (p *Probe) Evidence(slot uint32, distance float32) Evidence {
 	entry := p.Index.entry(slot)
-	e := Evidence{Distance: distance, Words: p.among(entry.words)}
+	noVector := distance != distance
+	if noVector {
+		distance = p.Scale.Unrelated
+	}
+	e := Evidence{Distance: distance, Words: p.among(entry.words), Name: p.among(entry.name)}
 	if entry.long != nil {
 		e, _ = p.bestPassage(entry.long, distance)
 		e.Bytes = entry.long.bytes()
 	}
-	e.Turn, e.Date = entry.turn, p.dateOf(&entry)
+	e.Turn, e.Date, e.NoVector = entry.turn, p.dateOf(&entry), noVector
 	return e
 }

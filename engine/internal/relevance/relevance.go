@@ -3,10 +3,12 @@
 // The relevance of a text is the sum of five parts:
 //
 //   - Meaning: the similarity of its vector to the question's, on the Scale of the model.
-//   - Words: the question's words that it has. Rare words count most, so an identifier decides.
+//   - Words: the question's words that it has. Rare words count most, so an identifier decides. The
+//     passage of a document also has the words of its headings and of the document's name.
 //   - Date: how near its creation, or a date in it, is to a time that the question names.
 //   - Neighbors: an answer often lacks the words of the question that was asked just before it. So
-//     the best texts lend a share of what they match to the turns around them in their session.
+//     the best texts lend a share of what they match to the turns around them in their session. The
+//     passages of a document do the same.
 //   - Length: a long text counts with its best passage, and the best of many fits by chance. This
 //     part is negative, and takes that advantage back.
 //
@@ -42,6 +44,13 @@ const (
 	// A text loses lengthWeight each time it grows by the factor e beyond one passage, and at most
 	// lengthLossMax. Without that bound, a book could never be found.
 	lengthWeight, lengthLossMax = 0.2, 0.2
+	// A word in the name of a passage's document counts nameShare times once more. A name has few
+	// words, which somebody has chosen to describe the whole text.
+	nameShare = 1.5
+	// passageLent is the share of the distance to a better neighbor that a passage gains.
+	passageLent = 0.4
+	// guessedMeaningMin is about the meaning of a text that answers a question.
+	guessedMeaningMin = 0.5
 )
 
 // lent has the shares that a text lends to the turns around it, in the order of the conversation.
@@ -75,7 +84,9 @@ type Evidence struct {
 	ID         api.PointID
 	Turn       Turn
 	Distance   float32 // from the question's vector, see index.DistanceFunc
+	NoVector   bool    // the text has none, and Distance says nothing
 	Words      WordSet
+	Name       WordSet // those of Words that are in the name of a passage's document
 	Date       float64 // see api.MemoryParts
 	Start, End int     // the bytes of the passage; both are 0 for a short text
 	Bytes      int     // of the whole text; 0 for a short one
@@ -90,11 +101,12 @@ func lengthScore(bytes int, meaning float64) float64 {
 	return -min(lengthWeight*math.Log(float64(bytes)/text.PassageBytesMax), lengthLossMax, meaning)
 }
 
-// Turn is the place of a text in a conversation.
+// Turn is the place of a text in a conversation, or of a passage in its document.
 type Turn struct {
 	Session uint64 // hash of the user and the session; 0: the text is in no session
 	Created api.Datetime
 	Order   uint64 // orders the texts that were created at the same time
+	Passage bool   // Session stands for the revision of a document, and Order is the position
 }
 
 func (t Turn) compare(u Turn) int {
@@ -103,8 +115,9 @@ func (t Turn) compare(u Turn) int {
 
 // Counts tell how rare the words of a Question are among the texts that a search may return.
 type Counts struct {
-	Texts  int
-	Having []int // for each word, the number of texts that have it
+	Texts   int
+	Having  []int // for each word, the number of texts that have it
+	Waiting int   // the number of passages that wait for a vector
 }
 
 // Round is a request to a shard. The first round has no Around, and asks for candidates.
@@ -156,6 +169,8 @@ type Ranking struct {
 	weights  weights
 	texts    []Scored
 	lenders  int // the first texts
+	// meaningBest is the meaning that a passage without a vector gets if it has the best words.
+	meaningBest float64
 }
 
 // Scored is a text with its relevance. Parts has only the parts of the relevance.
@@ -174,6 +189,7 @@ func NewRanking(q Question, all []Findings) *Ranking {
 	r := &Ranking{question: q, counts: Counts{Having: make([]int, len(q.Words))}}
 	for _, f := range all {
 		r.counts.Texts += f.Counts.Texts
+		r.counts.Waiting += f.Counts.Waiting
 		for i, n := range f.Counts.Having {
 			r.counts.Having[i] += n
 		}
@@ -186,6 +202,14 @@ func NewRanking(q Question, all []Findings) *Ranking {
 		}
 		return best
 	})
+	r.meaningBest = (1 - q.Scale.Discount) * guessedMeaningMin
+	for _, f := range all {
+		for _, e := range f.Evidence {
+			if !e.NoVector {
+				r.meaningBest = max(r.meaningBest, q.Scale.meaning(e.Distance))
+			}
+		}
+	}
 	r.add(all)
 	r.sort()
 	r.lenders = min(len(r.texts), lendersMax)
@@ -202,13 +226,25 @@ func (r *Ranking) add(all []Findings) {
 		for _, e := range f.Evidence {
 			if !known[e.ID] {
 				known[e.ID] = true
-				meaning := r.question.Scale.meaning(e.Distance)
-				r.texts = append(r.texts, Scored{e, api.MemoryParts{Meaning: meaning,
-					Words: r.weights.of(e.Words), Date: e.Date, Length: lengthScore(e.Bytes, meaning)}})
+				r.texts = append(r.texts, Scored{e, r.partsOf(&e)})
 			}
 		}
 	}
 }
+
+// partsOf returns the relevance of a text without its neighbors. A passage that has no vector
+// competes with those that have one, so its words stand in for its meaning.
+func (r *Ranking) partsOf(e *Evidence) api.MemoryParts {
+	words, meaning := r.weights.of(e.Words), r.question.Scale.meaning(e.Distance)
+	if e.NoVector {
+		meaning = r.meaningBest * words / wordsWeight
+	}
+	return api.MemoryParts{Meaning: meaning, Words: words + nameShare*r.weights.of(e.Name), Date: e.Date,
+		Length: lengthScore(e.Bytes, meaning)}
+}
+
+// Counts returns the counts of all shards.
+func (r *Ranking) Counts() Counts { return r.counts }
 
 func (r *Ranking) sort() {
 	slices.SortFunc(r.texts, func(a, b Scored) int {
@@ -241,6 +277,7 @@ func (r *Ranking) Finish(all []Findings) []Scored {
 	slices.SortFunc(turns, func(a, b int) int {
 		return cmp.Or(r.texts[a].Turn.compare(r.texts[b].Turn), r.texts[a].ID.Compare(r.texts[b].ID))
 	})
+	gains := make([]float64, len(r.texts))
 	for at, i := range turns {
 		var loans []loan
 		for from := max(at-reach, 0); from <= min(at+reach, len(turns)-1); from++ {
@@ -248,7 +285,10 @@ func (r *Ranking) Finish(all []Findings) []Scored {
 				loans = append(loans, loan{&r.texts[j], lent[reach+at-from]})
 			}
 		}
-		r.texts[i].Parts.Neighbors = r.borrowed(&r.texts[i], loans)
+		gains[i] = r.borrowed(&r.texts[i], loans)
+	}
+	for i, gain := range gains {
+		r.texts[i].Parts.Neighbors = gain
 	}
 	r.sort()
 	return r.texts
@@ -261,8 +301,16 @@ type loan struct {
 }
 
 // borrowed returns what a text gains from its neighbors. For the meaning and for each word that it
-// lacks, it takes the best offer.
+// lacks, it takes the best offer. A passage only moves towards the better one of the two beside it.
 func (r *Ranking) borrowed(s *Scored, loans []loan) (sum float64) {
+	if s.Turn.Passage {
+		for _, l := range loans {
+			if a, b := s.Turn.Order, l.from.Turn.Order; a == b+1 || b == a+1 {
+				sum = max(sum, passageLent*(l.from.Relevance()-s.Relevance()))
+			}
+		}
+		return sum
+	}
 	slices.SortFunc(loans, func(a, b loan) int { return cmp.Compare(b.share, a.share) })
 	has, meaning := s.Words, 0.0
 	for _, l := range loans {

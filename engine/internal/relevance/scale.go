@@ -7,6 +7,9 @@ type Scale struct {
 	Same      float32 // the mean distance of a text from itself
 	Unrelated float32 // the mean distance of unrelated texts
 	Squared   bool    // distances are squared first, because they grow like the root of 1 - cosine
+	// Discount is the share of the meaning that does not count, because the model cannot read the
+	// question; see UnknownScriptDiscount.
+	Discount float64
 }
 
 // ScaleTexts are unrelated to each other. Callers must not change them.
@@ -21,6 +24,14 @@ var ScaleTexts = []string{
 
 // NewScale measures a model. It gets the vectors of ScaleTexts as questions and as stored texts.
 func NewScale(asked, stored [][]float32, distance func(a, b []float32) float32, squared bool) Scale {
+	s := measured(asked, stored, distance, squared)
+	if !(s.Unrelated > s.Same) { // the model cannot tell these texts apart
+		s.Unrelated = s.Same + 1
+	}
+	return s
+}
+
+func measured(asked, stored [][]float32, distance func(a, b []float32) float32, squared bool) Scale {
 	s, n := Scale{Squared: squared}, float32(len(asked))
 	for i := range asked {
 		for j := range stored {
@@ -32,9 +43,6 @@ func NewScale(asked, stored [][]float32, distance func(a, b []float32) float32, 
 			}
 		}
 	}
-	if !(s.Unrelated > s.Same) { // the model cannot tell these texts apart
-		s.Unrelated = s.Same + 1
-	}
 	return s
 }
 
@@ -45,7 +53,7 @@ func (s Scale) linear(distance float32) float32 {
 	return distance
 }
 
-// meaning returns 1 for the distance Same, and 0 for Unrelated.
+// meaning returns 0 for the distance Unrelated. For Same, it returns 1 minus the discount.
 func (s Scale) meaning(distance float32) float64 {
-	return (float64(s.Unrelated) - float64(s.linear(distance))) / (float64(s.Unrelated) - float64(s.Same))
+	return (1 - s.Discount) * (float64(s.Unrelated) - float64(s.linear(distance))) / (float64(s.Unrelated) - float64(s.Same))
 }

@@ -17,12 +17,15 @@ import (
 
 // This file has the part of a shard in a change of the model, see engine/modelchange.go.
 
-// Embedded is what a new model has made of the text of a point. Its JSON form is part of the log's
-// format.
+// Embedded is what a model has made of the text of a point in the background. Its JSON form is part
+// of the log's format.
 type Embedded struct {
 	ID   api.PointID `json:"id"`
 	Text uint64      `json:"text,string"` // XXH3 of the text
-	// Vector is the hidden vector, as binary.AppendFloat32s encodes it. Without it, Passages
+	// Waited says that the point is a waiting passage, see waiting.go. It gets Vector, if there is
+	// one.
+	Waited bool `json:"waited,omitempty"`
+	// Vector is otherwise the hidden vector, as binary.AppendFloat32s encodes it. Without it, Passages
 	// replaces the passages of a memory. If that is missing too, the memory needs none any more.
 	Vector   []byte          `json:"vector,omitempty"`
 	Passages json.RawMessage `json:"passages,omitempty"`
@@ -44,6 +47,8 @@ func (w *Writer) StoreEmbedded(spec *vectorindex.Spec, all []Embedded) (done int
 		row, ok, _, err := w.point(e.ID)
 		switch {
 		case err != nil || !ok:
+		case e.Waited:
+			refusal, err = w.storeWaited(spec, e, row)
 		case spec.Hidden:
 			refusal, err = w.storeHidden(e, row)
 		case slices.Contains(row.Vectors, spec.Number):
@@ -65,8 +70,12 @@ func (w *Writer) storeHidden(e *Embedded, row storage.PointRow) (refusal, err er
 		xxh3.HashString(schema.TextAt(row.Payload, c.Field)) != e.Text {
 		return nil, nil
 	}
+	return w.storeVector(c.To, e, row)
+}
+
+func (w *Writer) storeVector(spec *vectorindex.Spec, e *Embedded, row storage.PointRow) (refusal, err error) {
 	r := binary.Reader{Rest: e.Vector}
-	vectors := api.Vectors{{Name: c.To.Name, Vector: api.Dense(r.Float32s())}}
+	vectors := api.Vectors{{Name: spec.Name, Vector: api.Dense(r.Float32s())}}
 	if refusal := w.schema.CheckVectors(vectors); refusal != nil {
 		return refusal, nil
 	}

@@ -200,7 +200,7 @@ func (s *Shard) eachID(ctx context.Context, r *Request, fn func(api.PointID)) er
 }
 
 // Info returns the numbers and the status of the shard.
-func (s *Shard) Info(_ context.Context, r *Request) (api.CollectionInfo, error) {
+func (s *Shard) Info(ctx context.Context, r *Request) (api.CollectionInfo, error) {
 	points, expired := s.live(r.Now)
 	info := api.CollectionInfo{Status: api.StatusGreen, Points: points,
 		PayloadBytes: max(s.payload.Load(), 0), Fields: map[string]api.FieldInfo{},
@@ -214,6 +214,15 @@ func (s *Shard) Info(_ context.Context, r *Request) (api.CollectionInfo, error) 
 		}
 		if spec.Kind != api.DenseVector {
 			continue
+		}
+		if Backfills(spec) {
+			info.Embedding = new(api.EmbeddingProgress)
+			_, info.Embedding.Embedded = s.Fields.Without(spec.Number)
+			if waiting, err := s.waitingSlots(ctx, spec, false); err != nil {
+				return info, err
+			} else if waiting != nil {
+				info.Status, info.Embedding.Waiting = api.StatusYellow, int(waiting.GetCardinality())
+			}
 		}
 		info.Recall[spec.Name] = s.RecallState(spec)
 		if v := s.VectorsOf(spec.Number); v != nil && v.Recall.Unknown(v.Dense, &spec.HNSW) {

@@ -25,6 +25,7 @@ import (
 // IndexTexts does the same for all slots in the background. After a start, all slots are stale.
 type texts struct {
 	index    relevance.Index
+	waiting  waiting
 	searched atomic.Bool // the shard was searched by a text since the start
 	indexing sync.Mutex  // held for one step of indexing; taken after Shard.applying
 
@@ -58,6 +59,7 @@ func (t *texts) memoryBytes() int64 {
 
 // changed notes that the points in some slots have changed.
 func (t *texts) changed(slots ...uint32) {
+	t.waiting.forget(slots)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.stale.AddMany(slots)
@@ -174,6 +176,11 @@ func (s *Shard) evidence(ctx context.Context, q Search, r relevance.Round, settl
 		slots = p.Neighbors()
 	} else {
 		slots, f.Counts = p.Candidates()
+		if waiting, err := s.waitingSlots(ctx, q.Spec, settled); err != nil {
+			return f, err
+		} else if waiting != nil {
+			f.Counts.Waiting = int(waiting.AndCardinality(roaring.FromDense(scope.Slots, false)))
+		}
 		q.Wanted = r.Wanted
 		if err := errors.Join(a.addNearest(ctx, p.Scope), a.addNearest(ctx, p.Dated())); err != nil {
 			return f, err
@@ -183,10 +190,10 @@ func (s *Shard) evidence(ctx context.Context, q Search, r relevance.Round, settl
 		return f, err
 	}
 	for _, c := range a.candidates {
-		if c.distance != c.distance {
-			break // the rest has no vector of this name
-		}
 		e := p.Evidence(c.slot, c.distance)
+		if e.NoVector && (!e.Turn.Passage || e.Words == 0 && len(r.Around) == 0) {
+			continue // a memory with a vector of another name, or a passage for which nothing speaks
+		}
 		e.ID = c.held.id()
 		f.Evidence = append(f.Evidence, e)
 		// The filter and the index may know an earlier point in this slot, or a later one.

@@ -10,13 +10,18 @@ import (
 var errNoDocuments = api.Errorf(api.KindUnsupported, "the model has no documents")
 
 // StoreDocuments is not supported.
-func (m *Model) StoreDocuments(context.Context, string, []api.NewDocument) ([]api.DocumentResult, error) {
+func (m *Model) StoreDocuments(context.Context, string, []api.NewDocument, api.DocumentOptions) ([]api.DocumentResult, error) {
 	return nil, errNoDocuments
 }
 
 // SearchDocuments is not supported.
-func (m *Model) SearchDocuments(context.Context, string, api.DocumentQuery) ([]api.DocumentHit, error) {
-	return nil, errNoDocuments
+func (m *Model) SearchDocuments(context.Context, string, api.DocumentQuery) (api.FoundPassages, error) {
+	return api.FoundPassages{}, errNoDocuments
+}
+
+// ReadDocument is not supported.
+func (m *Model) ReadDocument(context.Context, string, api.DocumentRange) (api.DocumentText, error) {
+	return api.DocumentText{}, errNoDocuments
 }
 
 // ListDocuments is not supported.

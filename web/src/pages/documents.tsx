@@ -1,18 +1,19 @@
 import {useState} from 'preact/hooks';
-import {call, may, Problem, useCall, type Call, type Request} from '../api';
+import {call, may, useCall, type Call, type Request} from '../api';
 import {Answer, When} from '../parts/answer';
 import {Ask, Dialog, Field, say} from '../parts/ask';
 import {AsCode} from '../parts/code';
 import {CollectionTitle} from '../parts/collection';
 import {Text} from '../parts/text';
 import {place, setQuery} from '../router';
-import type {DocumentInfo, DocumentPassage} from '../types';
+import type {DocumentInfo, DocumentPassage, PassagePlace} from '../types';
 import {bytes, count, counted, score} from '../words';
 
 const pageSize = 100;
 const textBytesMax = 8 << 20; // the server's limit for a document
 
 type Page = {documents: DocumentInfo[]; next_after: string | null};
+type Found = {passages: DocumentPassage[]; embedding?: {waiting: number}};
 
 /** The documents of a collection, and the passages that answer a question. */
 export default function Documents({names: [name = '']}: {names: string[]}) {
@@ -20,7 +21,7 @@ export default function Documents({names: [name = '']}: {names: string[]}) {
     const {query} = place.value;
     const [text, after] = [query.get('text') ?? '', query.get('after') ?? ''];
     const search: Request | null = text.trim() ? {method: 'POST', path: `${path}/search`, body: {text}} : null;
-    const found = useCall<{passages: DocumentPassage[]}>(search);
+    const found = useCall<Found>(search);
     const page = useCall<Page>(search ? null : {method: 'POST', path: `${path}/list`, body: {after: after || undefined, limit: pageSize}});
     const [uploading, setUploading] = useState(false);
     const mayWrite = may('write', name);
@@ -39,8 +40,9 @@ export default function Documents({names: [name = '']}: {names: string[]}) {
                 <section class="found" aria-label={search ? 'Passages' : 'Documents'}>
                     {search ? (
                         <Answer call={found}>
-                            {({passages}) => passages.length === 0 ? <p class="empty">No passage is like this.</p> : (
+                            {({passages, embedding}) => passages.length === 0 ? <p class="empty">No passage is like this.</p> : (
                                 <>
+                                    {embedding && <p class="quiet">Not embedded yet, and found only by their words: {counted(embedding.waiting, 'passage')}.</p>}
                                     <ol class="hits">{passages.map((passage, i) => <Hit key={i} passage={passage} words={text} />)}</ol>
                                     <div class="row"><AsCode request={search} /></div>
                                 </>
@@ -53,13 +55,17 @@ export default function Documents({names: [name = '']}: {names: string[]}) {
     );
 }
 
-function Hit({passage: {document, text, heading, line, page, score: total}, words}: {passage: DocumentPassage; words: string}) {
-    const source = `${document}${page ? `, page ${page}` : line ? `, line ${line}` : ''}`;
+const sourceOf = ({document, line, page}: PassagePlace) => `${document}${page ? `, page ${page}` : line ? `, line ${line}` : ''}`;
+
+function Hit({passage, words}: {passage: DocumentPassage; words: string}) {
+    const {text, heading, copies, score: total} = passage;
+    const source = sourceOf(passage);
     return (
         <li>
             <article aria-label={source}>
                 <p class="quiet source"><b>{score(total)}</b> {source}{heading && `: ${heading}`}</p>
                 <Text text={text} words={words} />
+                {copies && <p class="quiet source">Also in {copies.map(sourceOf).join('; ')}</p>}
             </article>
         </li>
     );
@@ -115,7 +121,7 @@ function Upload({path, close, done}: {path: string; close: () => void; done: () 
         for (const [i, file] of files.entries()) {
             setProgress(`Storing ${file.name} (${i + 1} of ${files.length}) …`);
             try {
-                await store(path, file.name, await textOf(file));
+                await call({method: 'PUT', path: `${path}?wait=false`, body: {documents: [{name: file.name, text: await textOf(file)}]}});
             } catch (error) {
                 failed.push(`${file.name}: ${(error as Error).message}`);
                 setFailures([...failed]);
@@ -156,17 +162,4 @@ async function textOf(file: File) {
         // It is binary, or has another encoding.
     }
     throw new Error('it is no text in UTF-8.');
-}
-
-/** Stores a document. A long one takes several requests, each of which continues the one before. */
-async function store(path: string, name: string, text: string) {
-    for (;;) {
-        try {
-            return await call({method: 'PUT', path, body: {documents: [{name, text}]}});
-        } catch (error) {
-            if (!(error instanceof Problem && error.code === 'documents_incomplete')) {
-                throw error;
-            }
-        }
-    }
 }

@@ -285,9 +285,11 @@ class StoredDocument(msgspec.Struct, kw_only=True, frozen=True):
     status: Literal["created", "updated", "unchanged"]
     passages: int
     embedded: int
-    """The number of passages whose text the document did not have before."""
-    unsearchable: int = 0
-    """The number of passages that no search finds, because the model makes no vector of them."""
+    """The number of passages that this call has given to the model, because their texts were new."""
+    waiting: int = 0
+    """The number of passages that have no vector yet. Searches find them by their words."""
+    unknown_script: str | None = None
+    """The script of most of the text, such as "Thai", if the collection's model cannot read it."""
 
 
 class Document(msgspec.Struct, kw_only=True, frozen=True):
@@ -302,16 +304,45 @@ class Document(msgspec.Struct, kw_only=True, frozen=True):
     metadata: Mapping[str, Any] | None = None
 
 
-class DocumentPassage(msgspec.Struct, kw_only=True, frozen=True):
-    """A passage that a search has found."""
+class PassagePlace(msgspec.Struct, kw_only=True, frozen=True):
+    """Where a passage is."""
 
     document: str
     """The name of its document."""
-    text: str
-    score: float
+    revision: str
+    """Identifies the version of the document."""
+    position: int
+    """Among the passages of the document, from 1."""
     heading: str | None = None
     """The headings above it, with " > " between them."""
     line: int | None = None
     """Where it begins, from 1. In a document with pages, it has a page instead."""
     page: int | None = None
+
+
+class DocumentPassage(PassagePlace, kw_only=True, frozen=True):
+    """A passage that a search has found."""
+
+    text: str
+    score: float
+    metadata: Mapping[str, Any] | None = None
+    copies: tuple[PassagePlace, ...] = ()
+    """Up to ten other places with the same text."""
+
+
+class FoundPassages(list[DocumentPassage]):
+    """The passages that a search has found, the best first."""
+
+    waiting: int = 0
+    """How many of the searched passages have no vector yet, and count only with their words."""
+
+
+class DocumentText(PassagePlace, kw_only=True, frozen=True):
+    """The text of consecutive passages, with the place of the first."""
+
+    text: str
+    to: int
+    """The position of the last passage."""
+    passages: int
+    """The number of passages in the whole document."""
     metadata: Mapping[str, Any] | None = None

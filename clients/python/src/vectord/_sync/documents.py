@@ -3,19 +3,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Iterable, Mapping, Sequence
+from collections.abc import Iterator, Iterable, Mapping
 from typing import Any, Unpack
 
 import msgspec
 
-from .. import _requests, errors, models
+from .. import _requests, models
 from .._documents import DocumentOptions, NewDocument
 from .._memories import BATCH_MAX, batches
 from .memories import BUILT_IN_MODEL_SIZE, create_collection
 from .transport import Transport
 
 # Inside of the class below, the name list is a method.
-Found = list[models.DocumentPassage]
 Stored = list[models.StoredDocument]
 
 
@@ -23,8 +22,13 @@ class _Stored(msgspec.Struct):
     documents: Stored
 
 
+class _Embedding(msgspec.Struct):
+    waiting: int
+
+
 class _Found(msgspec.Struct):
-    passages: Found
+    passages: list[models.DocumentPassage]
+    embedding: _Embedding | None = None
 
 
 class _Page(msgspec.Struct):
@@ -49,35 +53,30 @@ class Documents:
         create_collection(self._transport, self._collection, size)
 
     def add(
-        self, name: str, text: str | None = None, **options: Unpack[DocumentOptions]
+        self, name: str, text: str | None = None, *, wait: bool = True, **options: Unpack[DocumentOptions]
     ) -> models.StoredDocument:
         """Stores a text or `pages` under a name, and replaces the document that had this name.
 
-        The server splits the text into passages, and embeds only those that are new.
+        The server splits the text into passages, and embeds the new ones in the background. Searches
+        find them by their words at once. With `wait`, the call also waits about 20 s for their
+        vectors; `waiting` in the result counts those that are left.
         """
         document = NewDocument(name=name, **options)
         if text is not None:
             document["text"] = text
-        return (self.add_many([document]))[0]
+        return (self.add_many([document], wait=wait))[0]
 
-    def add_many(self, documents: Iterable[NewDocument]) -> Stored:
-        """Stores many documents."""
+    def add_many(self, documents: Iterable[NewDocument], *, wait: bool = True) -> Stored:
+        """Stores many documents. `wait` is as for `add`, for each request that they take."""
         bodies = [dict(document) for document in documents]
         for body in bodies:
             if body.get("text") is None and body.get("pages") is None:  # never empty a document by mistake
                 raise TypeError(f"document {body.get('name')!r} has neither text nor pages")
         stored: Stored = []
         for batch in batches(bodies):
-            stored += self._store(batch)
+            query = {"wait": "true" if wait else "false"}
+            stored += (self._transport.call("PUT", self._path, _Stored, {"documents": batch}, query=query)).documents
         return stored
-
-    def _store(self, batch: Sequence[Mapping[str, Any]]) -> Stored:
-        while True:
-            try:
-                return (self._transport.call("PUT", self._path, _Stored, {"documents": batch})).documents
-            except errors.VectordError as error:
-                if error.code != "documents_incomplete":  # otherwise the next request continues the work
-                    raise
 
     def search(
         self,
@@ -87,7 +86,7 @@ class Documents:
         prefix: str | None = None,
         filter: Mapping[str, Any] | None = None,
         min_score: float | None = None,
-    ) -> Found:
+    ) -> models.FoundPassages:
         """Finds passages by the meaning and the words of a text, the best first.
 
         `prefix` selects documents by the beginning of their names. `filter` has conditions as for
@@ -95,7 +94,23 @@ class Documents:
         """
         fields = {"text": text, "limit": limit, "prefix": prefix, "filter": filter, "min_score": min_score}
         body = {name: value for name, value in fields.items() if value is not None}
-        return (self._transport.call("POST", self._path + "/search", _Found, body)).passages
+        result = self._transport.call("POST", self._path + "/search", _Found, body)
+        found = models.FoundPassages(result.passages)
+        found.waiting = result.embedding.waiting if result.embedding else 0
+        return found
+
+    def read(self, name: str) -> models.DocumentText:
+        """Returns the whole text of a document, as searches see it."""
+        return self._transport.call("POST", self._path + "/read", models.DocumentText, {"name": name})
+
+    def read_around(self, hit: models.PassagePlace, passages: int = 1) -> models.DocumentText:
+        """Returns a hit with so many passages before and after it.
+
+        If the document has changed since the search, the error has the code `document_changed`.
+        """
+        first, last = max(hit.position - passages, 1), hit.position + passages
+        body = {"name": hit.document, "revision": hit.revision, "from": first, "to": last}
+        return self._transport.call("POST", self._path + "/read", models.DocumentText, body)
 
     def list(self, *, prefix: str = "") -> Iterator[models.Document]:
         """Iterates over the documents whose names begin with `prefix`, sorted by name."""

@@ -1,0 +1,165 @@
+package shard
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+
+	"github.com/RoaringBitmap/roaring/v2"
+	"github.com/zeebo/xxh3"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/relevance"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/storage"
+)
+
+// The passages of documents are stored without a vector, and wait for the leader to embed them; see
+// engine/backfill_passages.go. Only the points themselves record this work. So it survives
+// restarts, backups and changes of the leader or of the shards.
+
+// waiting remembers which of the slots without a vector have a waiting passage, so that each
+// payload is read only once.
+type waiting struct {
+	mu     sync.Mutex // guards the fields below; taken after Shard.applying
+	model  string     // for which the passages wait
+	number uint16     // of its vectors
+	read   roaring.Bitmap
+	found  roaring.Bitmap // Invariant: a subset of read.
+}
+
+// forget notes that the points in some slots have changed.
+func (w *waiting) forget(slots []uint32) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i := 0; i < len(slots) && !w.read.IsEmpty(); i++ {
+		w.read.Remove(slots[i])
+		w.found.Remove(slots[i])
+	}
+}
+
+// Backfills reports whether the passages of a spec are embedded in the background. That needs a
+// recorded model, because any node may come to do it. The spec may be nil.
+func Backfills(spec *vectorindex.Spec) bool {
+	return spec != nil && spec.Name == "" && spec.Fingerprint != nil
+}
+
+// WaitingText returns the text of a passage that waits for a vector, and "" for other points.
+func WaitingText(row storage.PointRow, spec *vectorindex.Spec) string {
+	if slices.Contains(row.Vectors, spec.Number) {
+		return ""
+	}
+	return relevance.TextToEmbed(row.Payload, spec.Model)
+}
+
+// waitingSlots returns the slots of the passages that wait for a vector, or nil. If settled is
+// true, the caller holds s.applying.
+func (s *Shard) waitingSlots(ctx context.Context, spec *vectorindex.Spec, settled bool) (slots *roaring.Bitmap, err error) {
+	if !Backfills(spec) {
+		return nil, nil
+	}
+	if bare, _ := s.Fields.Without(spec.Number); bare == nil {
+		return nil, nil
+	}
+	for slots == nil && err == nil {
+		slots, err = s.readWaiting(spec, settled)
+		err = cmp.Or(err, ctx.Err())
+	}
+	if err != nil || slots.IsEmpty() {
+		return nil, err
+	}
+	return slots, nil
+}
+
+// waitingReadMax is how many payloads readWaiting reads while it holds up the shard's writers.
+const waitingReadMax = 256
+
+// readWaiting is one step of waitingSlots. It returns nil if payloads are left to read.
+func (s *Shard) readWaiting(spec *vectorindex.Spec, settled bool) (*roaring.Bitmap, error) {
+	if !settled {
+		s.applying.RLock()
+		defer s.applying.RUnlock()
+	}
+	unread, _ := s.Fields.Without(spec.Number)
+	if unread == nil {
+		return roaring.New(), nil
+	}
+	w := &s.texts().waiting
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.model != spec.Model || w.number != spec.Number {
+		w.model, w.number, w.read, w.found = spec.Model, spec.Number, roaring.Bitmap{}, roaring.Bitmap{}
+	}
+	unread.AndNot(&w.read)
+	for slots, n := unread.Iterator(), 0; slots.HasNext(); n++ {
+		if n == waitingReadMax {
+			return nil, nil
+		}
+		slot := slots.Next()
+		object, err := s.payloadIn(slot)
+		if err != nil {
+			return nil, err
+		}
+		w.read.Add(slot)
+		if relevance.TextToEmbed(object, spec.Model) != "" {
+			w.found.Add(slot)
+		}
+	}
+	return w.found.Clone(), nil
+}
+
+// NewestWaiting returns up to n passages that wait for a vector. The newest come first, so that a
+// small write need not wait for a large import.
+func (s *Shard) NewestWaiting(ctx context.Context, spec *vectorindex.Spec, n int) ([]api.PointID, error) {
+	slots, err := s.waitingSlots(ctx, spec, false)
+	if slots == nil {
+		return nil, err
+	}
+	newest := make([]slotPoint, 0, n+1) // the highest version first
+	slots.Iterate(func(slot uint32) bool {
+		if p, ok := s.slots.get(slot); ok && (len(newest) < n || p.version > newest[n-1].version) {
+			at, _ := slices.BinarySearchFunc(newest, p, func(a, b slotPoint) int { return cmp.Compare(b.version, a.version) })
+			newest = slices.Insert(newest, at, p)[:min(len(newest)+1, n)]
+		}
+		return true
+	})
+	ids := make([]api.PointID, len(newest))
+	for i, p := range newest {
+		ids[i] = p.id
+	}
+	return ids, nil
+}
+
+// storeWaited gives a waiting passage its vector. Without one, it notes that the model has refused
+// the text, so that only another model tries again.
+func (w *Writer) storeWaited(spec *vectorindex.Spec, e *Embedded, row storage.PointRow) (refusal, err error) {
+	if text := WaitingText(row, spec); text == "" || xxh3.HashString(text) != e.Text {
+		return nil, nil
+	}
+	if e.Vector != nil {
+		return w.storeVector(spec, e, row)
+	}
+	mark, err := json.Marshal(map[string]string{relevance.RefusedKey: spec.Model})
+	if err != nil {
+		return nil, err
+	}
+	object, fits, err := payload.SetKeys(row.Payload, mark, nil, api.MaxPayloadBytes)
+	if err != nil {
+		return nil, err
+	}
+	if !fits {
+		return api.Errorf(api.KindTooLarge, "the model refuses the text of point %s: delete this point", e.ID), nil
+	}
+	return nil, w.setPayload(e.ID, row, object)
+}
+
+// Unembedded reports whether the batch has stored a point without any vector, which may be a
+// passage.
+func (c *Changes) Unembedded() bool {
+	return slices.ContainsFunc(c.all, func(of *shardChanges) bool {
+		return slices.ContainsFunc(of.steps, func(s slotStep) bool { return s.kind == slotFilled && len(s.numbers) == 0 })
+	})
+}
