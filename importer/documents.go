@@ -19,14 +19,19 @@ import (
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/folder"
 	"github.com/vectord/vectord/importer/internal/transfer"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
 
 const (
 	// A request has at most this many documents and bytes of text, unless one document is larger.
-	// The built-in model embeds that within seconds, so the progress bar keeps moving.
-	documentBatchMax      = 64
-	documentBatchBytesMax = 32 << 10
+	documentBatchMax      = 256
+	documentBatchBytesMax = 256 << 10
+
+	// Without --wait, import waits for the vectors of up to awaitedPassagesMax passages. The built-in
+	// model needs a few seconds for them.
+	awaitedPassagesMax    = 200
+	embeddingPollInterval = 100 * time.Millisecond
 
 	// skippedShownMax is how many files import names for each reason to skip them.
 	skippedShownMax = 3
@@ -34,7 +39,7 @@ const (
 
 // ReadsDocuments reports whether the arguments are documents, rather than files with points.
 func (o *Options) ReadsDocuments() bool {
-	return o.All || slices.ContainsFunc(o.Files, func(file string) bool {
+	return o.All || o.Watch || len(o.Exclude) > 0 || slices.ContainsFunc(o.Files, func(file string) bool {
 		f := folder.Examine(file, "")
 		return isFolder(file) || f.Skip == "" && f.Err == nil
 	})
@@ -51,14 +56,13 @@ func (o *Options) importDocuments(s *session) error {
 	if err := api.CheckCollectionName(o.Collection); err != nil {
 		return err
 	}
-	files, prefixes, err := o.listDocuments()
+	files, prefixes, err := o.listFiles()
 	if err != nil {
 		return err
 	}
-	im := &documentImport{session: s, collection: o.Collection, dryRun: o.DryRun, bar: terminal.NewProgress(s.Stderr),
-		stored: map[api.DocumentStatus]int{}}
+	im := o.newDocumentImport(s, nil)
 	documents := im.sortOut(files)
-	if len(documents) == 0 { // not even with --prune: the folder may be a drive that is not mounted
+	if len(documents) == 0 && !o.Watch { // not even with --prune: the folder may be a drive that is not mounted
 		if slices.ContainsFunc(files, func(f folder.File) bool { return f.Skip == folder.Ignored }) {
 			return errors.New("found no documents; --all also reads ignored and hidden files")
 		}
@@ -82,22 +86,37 @@ func (o *Options) importDocuments(s *session) error {
 	if err := EnsureTextCollection(s.Ctx, im.server, o.Collection, s.Stderr); err != nil {
 		return err
 	}
+	if err := im.checkSources(documents, prefixes, o.Prefix != ""); err != nil {
+		return err
+	}
 	begin := time.Now()
 	if err := im.storeAll(documents); err != nil {
 		return fmt.Errorf("%w (after %s; run the same command to continue)", err, terminal.Counted(im.total(), "document"))
 	}
+	// Pruning comes after storing, so that a file that has moved finds its vectors.
+	if err := im.pruneFiles(files, prefixes, o.Prune && len(documents) > 0); err != nil {
+		return err
+	}
+	if err := im.awaitVectors(o.Wait); err != nil {
+		return err
+	}
 	fmt.Fprintf(s.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged; embedded %d of %s in %.1f s\n",
 		terminal.Counted(im.total(), "document"), o.Collection, im.stored[api.DocumentCreated], im.stored[api.DocumentUpdated],
-		im.stored[api.DocumentUnchanged], im.embedded, terminal.Counted(im.passages, "passage"), time.Since(begin).Seconds())
-	if err := im.pruneFiles(files, prefixes, o.Prune); err != nil {
-		return err
+		im.stored[api.DocumentUnchanged], max(im.embedded-im.waiting, 0), terminal.Counted(im.passages, "passage"), time.Since(begin).Seconds())
+	im.advise()
+	if o.Watch {
+		return o.watch(s, im.server, files)
 	}
 	return im.outcome()
 }
 
-// listDocuments returns all files that the arguments name, and the prefixes of the names in their
+// listFiles returns all files that the arguments name, and the prefixes of the names in their
 // folders. A name does not depend on the current directory.
-func (o *Options) listDocuments() (files []folder.File, prefixes []string, err error) {
+func (o *Options) listFiles() (files []folder.File, prefixes []string, err error) {
+	selection := folder.Selection{All: o.All}
+	if err := selection.Exclude(o.Exclude); err != nil {
+		return nil, nil, fmt.Errorf("--exclude: %w", err)
+	}
 	for _, arg := range o.Files {
 		absolute, err := filepath.Abs(arg)
 		if err != nil {
@@ -108,10 +127,13 @@ func (o *Options) listDocuments() (files []folder.File, prefixes []string, err e
 			if prefix == "." || prefix == "/" {
 				return nil, nil, fmt.Errorf("%s: give --prefix a name for its documents", arg)
 			}
-			files, prefixes = append(files, folder.List(arg, prefix, o.All)...), append(prefixes, prefix+"/")
+			files, prefixes = append(files, selection.List(arg, prefix)...), append(prefixes, prefix+"/")
 			continue
 		}
-		f := folder.Single(arg, path.Join(o.Prefix, filepath.Base(absolute)), o.All)
+		if o.Watch {
+			return nil, nil, fmt.Errorf("%s is no folder, and --watch follows only folders", arg)
+		}
+		f := selection.Single(arg, path.Join(o.Prefix, filepath.Base(absolute)))
 		switch {
 		case errors.Is(f.Err, os.ErrNotExist):
 			return nil, nil, f.Err
@@ -142,9 +164,18 @@ type documentImport struct {
 	collection string
 	dryRun     bool
 	bar        *terminal.Progress
+	remembered source // of the latest file
 
-	stored                     map[api.DocumentStatus]int
-	passages, embedded, failed int
+	stored             map[api.DocumentStatus]int
+	passages, embedded int
+	failed             []string       // the paths of the files
+	waiting            int            // passages of the whole collection, see awaitVectors
+	unknownScripts     map[string]int // the number of documents in each script that the model cannot read
+}
+
+func (o *Options) newDocumentImport(s *session, server *client.Client) *documentImport {
+	return &documentImport{session: s, server: server, collection: o.Collection, dryRun: o.DryRun, bar: terminal.NewProgress(s.Stderr),
+		stored: map[api.DocumentStatus]int{}, unknownScripts: map[string]int{}}
 }
 
 func (im *documentImport) total() int {
@@ -153,15 +184,15 @@ func (im *documentImport) total() int {
 
 // outcome returns an error if any file has failed.
 func (im *documentImport) outcome() error {
-	if im.failed > 0 {
-		return fmt.Errorf("%s could not be imported", terminal.Counted(im.failed, "file"))
+	if len(im.failed) > 0 {
+		return fmt.Errorf("%s could not be imported", terminal.Counted(len(im.failed), "file"))
 	}
 	return nil
 }
 
 // fail reports a file that cannot be imported.
 func (im *documentImport) fail(file string, err error) {
-	im.failed++
+	im.failed = append(im.failed, file)
 	im.bar.Clear()
 	fmt.Fprintf(im.Stderr, "%s: %v\n", terminal.Printable(file), folder.Cause(err))
 }
@@ -213,7 +244,10 @@ func (im *documentImport) storeAll(files []folder.File) error {
 			if im.Ctx.Err() != nil {
 				return im.Ctx.Err()
 			}
-			if err = cmp.Or(err, d.Check()); err != nil {
+			if err = cmp.Or(err, d.Check()); err == nil {
+				err = im.describe(&d, f)
+			}
+			if err != nil {
 				im.fail(f.Path, err)
 				continue
 			}
@@ -224,6 +258,23 @@ func (im *documentImport) storeAll(files []folder.File) error {
 		}
 		left.finish(taken)
 		files = files[len(taken):]
+	}
+	return nil
+}
+
+// describe gives a document the metadata of its file.
+func (im *documentImport) describe(d *api.NewDocument, f folder.File) error {
+	from, err := sourceOfFile(f)
+	if err != nil {
+		return err
+	}
+	if from != im.remembered {
+		from.remember()
+		im.remembered = from
+	}
+	if err := setMetadata(d, from, f.Modified); err != nil {
+		im.bar.Clear()
+		fmt.Fprintf(im.Stderr, "%s: filters do not see its front matter: %s\n", terminal.Printable(f.Path), terminal.Printable(err.Error()))
 	}
 	return nil
 }
@@ -245,7 +296,7 @@ func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 	if len(batch) == 0 {
 		return nil
 	}
-	results, err := im.server.Documents().Store(im.Ctx, im.collection, batch)
+	results, err := im.server.Documents().Store(im.Ctx, im.collection, batch, api.DocumentOptions{NoWait: true})
 	refused := api.KindOf(err) == api.KindTooLarge || api.KindOf(err) == api.KindUnprocessable
 	switch {
 	case refused && len(batch) == 1:
@@ -259,21 +310,63 @@ func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 		}
 		return nil
 	}
-	for i, r := range results {
+	for _, r := range results {
 		im.stored[r.Status]++
 		im.passages, im.embedded = im.passages+r.Passages, im.embedded+r.Embedded
-		if r.Unsearchable > 0 {
-			im.bar.Clear()
-			fmt.Fprintf(im.Stderr, "%s: no search finds %s, because the model makes no vector of them\n",
-				terminal.Printable(paths[i]), terminal.Counted(r.Unsearchable, "passage"))
+		if r.UnknownScript != "" {
+			im.unknownScripts[r.UnknownScript]++
 		}
 	}
 	return err
 }
 
-// pruneFiles prunes the documents that no longer have a file. A file or folder that could not be
-// read is not gone.
+// awaitVectors waits until the server has embedded the collection's passages. Unless all is set, it
+// does not wait for many.
+func (im *documentImport) awaitVectors(all bool) error {
+	defer im.bar.Clear()
+	for first, begin := 0, time.Now(); ; {
+		info, err := im.server.Collections().Info(im.Ctx, im.collection)
+		if err != nil || info.Embedding == nil {
+			im.waiting = 0
+			return err
+		}
+		im.waiting = info.Embedding.Waiting
+		if info.Status == api.StatusRed {
+			return fmt.Errorf("the documents are stored, but %s of the collection cannot be embedded now: %s",
+				terminal.Counted(im.waiting, "passage"), info.Problem)
+		}
+		if !all && im.waiting > awaitedPassagesMax {
+			return nil
+		}
+		first = max(first, im.waiting)
+		im.bar.Show(progressLine(begin, 1-float64(im.waiting)/float64(first), terminal.Counted(im.waiting, "passage")+" to embed"))
+		if service.Sleep(im.Ctx, embeddingPollInterval) != nil {
+			return fmt.Errorf("the documents are stored, and the server goes on embedding them: %w", im.Ctx.Err())
+		}
+	}
+}
+
+// advise says what keeps searches from being as good as they can be.
+func (im *documentImport) advise() {
+	if im.waiting > 0 {
+		fmt.Fprintf(im.Stdout, "you can search now: %s are found by their words while the server embeds them; --wait waits for that\n",
+			terminal.Counted(im.waiting, "passage"))
+	}
+	for _, script := range slices.Sorted(maps.Keys(im.unknownScripts)) {
+		fmt.Fprintf(im.Stderr, "the collection's model cannot read the %s script of %s, so searches rely on their words: "+
+			"a multilingual model would also find them by their meaning, see vectord change-model --help\n",
+			script, terminal.Counted(im.unknownScripts[script], "document"))
+	}
+}
+
+// pruneFiles prunes the documents that no longer have a file.
 func (im *documentImport) pruneFiles(files []folder.File, prefixes []string, remove bool) error {
+	return im.prune(prefixes, "file", remove, presentAmong(files))
+}
+
+// presentAmong returns a function that reports whether a document has one of the files. A file or
+// folder that could not be read is not gone.
+func presentAmong(files []folder.File) func(name string) bool {
 	present, unreadable := map[string]bool{}, []string(nil)
 	for _, f := range files {
 		if f.Skip == "" {
@@ -283,9 +376,9 @@ func (im *documentImport) pruneFiles(files []folder.File, prefixes []string, rem
 			unreadable = append(unreadable, f.Name+"/")
 		}
 	}
-	return im.prune(prefixes, "file", remove, func(name string) bool {
+	return func(name string) bool {
 		return present[name] || slices.ContainsFunc(unreadable, func(dir string) bool { return strings.HasPrefix(name, dir) })
-	})
+	}
 }
 
 // prune finds the documents below prefixes whose source, a "file" or a "row", is not present. It
@@ -293,14 +386,18 @@ func (im *documentImport) pruneFiles(files []folder.File, prefixes []string, rem
 func (im *documentImport) prune(prefixes []string, source string, remove bool, present func(name string) bool) error {
 	var gone []string
 	for _, prefix := range prefixes {
-		names, err := documentNames(im.Ctx, im.server, im.collection, prefix)
+		stored, err := listDocuments(im.Ctx, im.server, im.collection, prefix)
 		if im.dryRun && client.StatusOf(err) == http.StatusNotFound { // the import would create the collection
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		gone = append(gone, slices.DeleteFunc(names, present)...)
+		for _, d := range stored {
+			if !present(d.Name) {
+				gone = append(gone, d.Name)
+			}
+		}
 	}
 	if len(gone) > 0 && !remove {
 		fmt.Fprintf(im.Stdout, "kept %s of deleted or skipped %ss, such as %s; --prune deletes them\n", terminal.Counted(len(gone), "document"),
@@ -313,6 +410,10 @@ func (im *documentImport) prune(prefixes []string, source string, remove bool, p
 		}
 		return nil
 	}
+	return im.delete(gone)
+}
+
+func (im *documentImport) delete(gone []string) error {
 	for names := range slices.Chunk(gone, api.MaxDocuments) {
 		if _, err := im.server.Documents().Delete(im.Ctx, im.collection, names); err != nil {
 			return err
@@ -347,19 +448,16 @@ func EnsureTextCollection(ctx context.Context, server *client.Client, name strin
 	return err
 }
 
-// documentNames returns the names of all documents that begin with prefix.
-func documentNames(ctx context.Context, server *client.Client, collection, prefix string) (names []string, err error) {
+// listDocuments returns all documents whose names begin with prefix.
+func listDocuments(ctx context.Context, server *client.Client, collection, prefix string) (all []api.DocumentInfo, err error) {
 	for list := (api.DocumentList{Prefix: prefix, Limit: api.MaxDocumentList}); ; {
 		page, err := server.Documents().List(ctx, collection, list)
 		if err != nil {
 			return nil, err
 		}
-		for _, d := range page.Documents {
-			names = append(names, d.Name)
-		}
-		list.After = page.Next
+		all, list.After = append(all, page.Documents...), page.Next
 		if page.Next == "" {
-			return names, nil
+			return all, nil
 		}
 	}
 }
@@ -388,10 +486,15 @@ func (w *workLeft) finish(files []folder.File) {
 
 // String returns the line for the progress bar.
 func (w *workLeft) String() string {
-	share := float64(w.bytesDone) / float64(w.bytes)
-	line := fmt.Sprintf("%s %d of %d files", terminal.Bar(share), w.filesDone, w.files)
+	return progressLine(w.begin, float64(w.bytesDone)/float64(w.bytes), fmt.Sprintf("%d of %d files", w.filesDone, w.files))
+}
+
+// progressLine returns a bar for the share of some work that is done, a text, and the remaining
+// time.
+func progressLine(begin time.Time, share float64, text string) string {
+	line := terminal.Bar(share) + " " + text
 	if share == 0 {
 		return line
 	}
-	return fmt.Sprintf("%s, about %s left", line, terminal.InOneUnit(time.Duration(float64(time.Since(w.begin))*(1-share)/share)))
+	return fmt.Sprintf("%s, about %s left", line, terminal.InOneUnit(time.Duration(float64(time.Since(begin))*(1-share)/share)))
 }

@@ -36,8 +36,10 @@ type Options struct {
 	IgnoreModel        bool
 
 	// These are for documents.
-	Prefix     string
-	Prune, All bool
+	Prefix      string
+	Prune, All  bool
+	Exclude     []string
+	Wait, Watch bool
 }
 
 // Run imports files. It writes its results to stdout, and its progress and notes to stderr. After

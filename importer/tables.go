@@ -100,6 +100,9 @@ func (im *tableImport) checkFlags() error {
 		if im.Prune {
 			return errors.New("--prune needs a folder, or a table of texts; this table has vectors")
 		}
+		if im.Wait {
+			return errors.New("--wait is for documents, but this table has vectors")
+		}
 		if im.Prefix != "" {
 			return errors.New("--prefix names documents, but this table has vectors")
 		}
@@ -462,7 +465,7 @@ func (im *tableImport) dryRun() error {
 	case counts.Bad > 0 && im.SkipBadRows == "":
 		return errors.New("the import would stop at the first bad row; --skip-bad-rows FILE skips such rows")
 	case im.Prune:
-		return im.pruneRows(im.documents())
+		return im.pruneRows(im.newDocumentImport(im.session, im.server))
 	}
 	return nil
 }

@@ -2,9 +2,6 @@ package importer
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -25,15 +22,10 @@ func (im *tableImport) rowPrefix(file string) string {
 	return path.Join(im.Prefix, filepath.Base(file)) + "#"
 }
 
-// sourceKey is the key of a row's metadata that tells tables with the same file name apart.
-const sourceKey = "vectord_source"
-
-// sourceOf returns a hash of a file's absolute path. Readers of the collection need not learn the
-// path itself.
+// sourceOf returns the value of sourceKey for the rows of a table.
 func sourceOf(file string) (string, error) {
 	absolute, err := filepath.Abs(file)
-	hash := sha256.Sum256([]byte(absolute))
-	return hex.EncodeToString(hash[:8]), err
+	return hashOfPath(absolute), err
 }
 
 // documentOf returns the document for a row of a table of texts.
@@ -64,9 +56,7 @@ func (im *tableImport) checkSources() error {
 		}
 		sources := map[string]bool{}
 		for _, d := range page.Documents {
-			var metadata map[string]any
-			_ = json.Unmarshal(d.Metadata, &metadata) // a document may have none
-			if source, ok := metadata[sourceKey].(string); ok {
+			if source := sourceIn(d.Metadata); source != "" {
 				sources[source] = true
 			}
 		}
@@ -86,7 +76,7 @@ func (im *tableImport) storeTexts() error {
 	if err := EnsureTextCollection(im.Ctx, im.server, im.Collection, im.Stderr); err != nil {
 		return err
 	}
-	documents := im.documents()
+	documents := im.newDocumentImport(im.session, im.server)
 	begin := time.Now()
 	err := im.storeRows(documents)
 	documents.bar.Clear()
@@ -96,7 +86,10 @@ func (im *tableImport) storeTexts() error {
 	if err != nil {
 		return fmt.Errorf("%w (after %s, which will not be embedded again)", err, terminal.Counted(documents.total(), "row"))
 	}
-	fmt.Fprintf(im.Stdout, "the table has no vectors, so column %q was embedded in %.1f s\n", im.table.TextColumn(),
+	if err := documents.awaitVectors(im.Wait); err != nil {
+		return err
+	}
+	fmt.Fprintf(im.Stdout, "the table has no vectors, so column %q became documents in %.1f s\n", im.table.TextColumn(),
 		time.Since(begin).Seconds())
 	fmt.Fprintf(im.Stdout, "%s: %d new, %d changed, %d unchanged\n", terminal.Counted(documents.total(), "row"),
 		documents.stored[api.DocumentCreated], documents.stored[api.DocumentUpdated], documents.stored[api.DocumentUnchanged])
@@ -110,20 +103,16 @@ func (im *tableImport) storeTexts() error {
 	if err := im.pruneRows(documents); err != nil {
 		return err
 	}
-	all, err := documentNames(im.Ctx, im.server, im.Collection, "")
+	all, err := listDocuments(im.Ctx, im.server, im.Collection, "")
 	if err != nil {
 		return fmt.Errorf("the rows were stored, but counting the documents failed: %w", err)
 	}
 	fmt.Fprintf(im.Stdout, "%s in collection %q\n", terminal.Counted(len(all), "document"), im.Collection)
-	if documents.failed > 0 {
-		return fmt.Errorf("%s could not be imported", terminal.Counted(documents.failed, "row"))
+	documents.advise()
+	if len(documents.failed) > 0 {
+		return fmt.Errorf("%s could not be imported", terminal.Counted(len(documents.failed), "row"))
 	}
 	return nil
-}
-
-func (im *tableImport) documents() *documentImport {
-	return &documentImport{session: im.session, server: im.server, collection: im.Collection, dryRun: im.DryRun,
-		bar: terminal.NewProgress(im.Stderr), stored: map[api.DocumentStatus]int{}}
 }
 
 // pruneRows prunes the documents of the files that no longer have a good row. All rows must have

@@ -53,6 +53,7 @@ func (importCmd) Help() string {
 	return `Examples:
 
     vectord import ./handbook --collection handbook
+    vectord import ./notes --collection notes --exclude 'drafts/' --watch
     vectord import embeddings.npy --collection papers --create --distance cosine
     vectord import part-*.parquet --collection shop --dry-run
     vectord import products.csv --collection products --text description
@@ -76,8 +77,8 @@ HOST_PORT.vectord-import. --url and --api-key belong to the target, a vectord se
 
 // Validate refuses flags that cannot be combined. kong calls it.
 func (c *importCmd) Validate() error {
-	fromFiles := len(c.Files) > 0 || c.Create || c.Distance != "" || c.DryRun || c.SkipBadRows != "" || c.IgnoreModel || c.documentFlags != documentFlags{} ||
-		!reflect.DeepEqual(c.columnFlags, columnFlags{LinesField: c.LinesField})
+	fromFiles := len(c.Files) > 0 || c.Create || c.Distance != "" || c.DryRun || c.SkipBadRows != "" || c.IgnoreModel ||
+		!reflect.DeepEqual(c.documentFlags, documentFlags{}) || !reflect.DeepEqual(c.columnFlags, columnFlags{LinesField: c.LinesField})
 	switch {
 	case c.FromQdrant != "" && fromFiles:
 		return errors.New("--from-qdrant and files, with the flags for them, cannot be given together")
@@ -85,6 +86,8 @@ func (c *importCmd) Validate() error {
 		return nil
 	case len(c.Files) == 0:
 		return errors.New(`expected "<files> ..." or --from-qdrant`)
+	case c.DryRun && (c.Watch || c.Wait):
+		return errors.New("--dry-run cannot be given together with --watch or --wait")
 	case c.Collection == "":
 		return errors.New("missing flags: --collection=STRING")
 	}
@@ -100,13 +103,16 @@ documents, and of those that --prune would delete.`
 
 // documentFlags are the flags of import for documents.
 type documentFlags struct {
-	Prefix string `help:"Documents: begin their names with this instead of the folder's name, or before the name of a file or table of texts." placeholder:"NAME"`
-	Prune  bool   `help:"Documents: delete those of the folder or table of texts whose files or rows are gone or are now skipped."`
-	All    bool   `help:"Documents: also read hidden files, and those that Git ignores."`
+	Prefix  string   `help:"Documents: begin their names with this instead of the folder's name, or before the name of a file or table of texts." placeholder:"NAME"`
+	Prune   bool     `help:"Documents: delete those of the folder or table of texts whose files or rows are gone or are now skipped."`
+	All     bool     `help:"Documents: also read hidden files, those that Git ignores, and a website's scripts and styles."`
+	Exclude []string `help:"Documents: skip the files that match this pattern, as in a .gitignore; repeat it for several." placeholder:"PATTERN" sep:"none"`
+	Watch   bool     `help:"Documents: go on until Ctrl-C, store files when they change, and delete the documents of those that disappear."`
+	Wait    bool     `help:"Documents: wait until all passages are embedded. Searches find them by their words before that."`
 }
 
 // flagsForDocuments are all flags of import that fit documents.
-var flagsForDocuments = []string{"collection", "create", "dry-run", "prefix", "prune", "all",
+var flagsForDocuments = []string{"collection", "create", "dry-run", "prefix", "prune", "all", "exclude", "watch", "wait",
 	"url", "api-key", "api-key-file", "config"}
 
 // AfterApply refuses the flags that an import would ignore. kong calls it.
@@ -147,5 +153,5 @@ func (c *importCmd) options() *importer.Options {
 		SkipBadRows: c.SkipBadRows, IgnoreModel: c.IgnoreModel, Given: c.given,
 		Columns: table.Options{IDField: c.IDField, NumberRows: c.NumberRows, Vectors: c.Vector, Text: c.Text,
 			Ignore: c.Ignore, Lines: c.Lines, LinesField: c.LinesField},
-		FirstID: c.FirstID, Prefix: c.Prefix, Prune: c.Prune, All: c.All}
+		FirstID: c.FirstID, Prefix: c.Prefix, Prune: c.Prune, All: c.All, Exclude: c.Exclude, Wait: c.Wait, Watch: c.Watch}
 }

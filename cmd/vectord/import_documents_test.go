@@ -4,36 +4,56 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/test/testserver"
 )
 
+// folderUser has a server, and stands in an empty folder.
+type folderUser struct {
+	t         *testing.T
+	url, root string
+}
+
+func newFolderUser(t *testing.T) folderUser {
+	minilmtest.Need(t)
+	u := folderUser{t, start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "").url(), t.TempDir()}
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	t.Chdir(u.root)
+	return u
+}
+
+// run checks the exit code of a command, and that a pattern matches its notes and its output.
+func (u folderUser) run(wantCode int, want string, args ...string) {
+	u.t.Helper()
+	code, stdout, stderr := invoke(u.t, []string{"VECTORD_URL=" + u.url}, args...)
+	if code != wantCode || !regexp.MustCompile("(?s)"+want).MatchString(stderr+stdout) {
+		u.t.Errorf("vectord %q: exit code %d, want %d; output does not match %q:\n%s%s", args, code, wantCode, want, stderr, stdout)
+	}
+}
+
+func (u folderUser) load(wantCode int, want string, args ...string) {
+	u.t.Helper()
+	u.run(wantCode, want, append([]string{"import", "--collection", "c"}, args...)...)
+}
+
+func (u folderUser) at(name string) string { return filepath.Join(u.root, name) }
+
+func (u folderUser) write(name, text string) {
+	u.t.Helper()
+	testutil.Must(u.t, os.MkdirAll(filepath.Dir(u.at(name)), 0o700))
+	testutil.Must(u.t, os.WriteFile(u.at(name), []byte(text), 0o600))
+}
+
 // TestImportDocuments imports a folder, searches it, and follows its changes.
 func TestImportDocuments(t *testing.T) {
-	minilmtest.Need(t)
-	url := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "").url()
-	f := func(wantCode int, want string, args ...string) {
-		t.Helper()
-		code, stdout, stderr := invoke(t, []string{"VECTORD_URL=" + url}, args...)
-		if code != wantCode || !regexp.MustCompile("(?s)"+want).MatchString(stderr+stdout) {
-			t.Errorf("vectord %q: exit code %d, want %d; output does not match %q:\n%s%s", args, code, wantCode, want, stderr, stdout)
-		}
-	}
-	root := t.TempDir()
-	at := func(name string) string { return filepath.Join(root, name) }
-	write := func(name, text string) {
-		t.Helper()
-		testutil.Must(t, os.MkdirAll(filepath.Dir(at(name)), 0o700))
-		testutil.Must(t, os.WriteFile(at(name), []byte(text), 0o600))
-	}
-	load := func(wantCode int, want string, args ...string) {
-		t.Helper()
-		f(wantCode, want, append([]string{"import", "--collection", "c"}, args...)...)
-	}
+	u := newFolderUser(t)
+	url, f, load, at, write := u.url, u.run, u.load, u.at, u.write
 	const refunds = "# Refunds\n\nReturn the parcel, and we pay you back.\n\n# Shipping\n\nParcels leave on "
 	write("book/shop/rules.md", refunds+"Mondays.\n")
 	write("book/lunch.html", "<h1>Canteen</h1><p>We serve soup at noon.</p>")
@@ -67,11 +87,11 @@ func TestImportDocuments(t *testing.T) {
 	write("book/bikes.txt", "v\xe9lo")
 	write("book/long.md", strings.Repeat("\n", 500_000)+"The server refuses so many lines.")
 	testutil.Must(t, os.Remove(at("book/lunch.html")))
-	load(exitError, "bikes.txt: is not in UTF-8.*long.md: .*2 files could not be imported.*1 changed, 0 unchanged; embedded 1 of 2.*"+
-		"kept 1 document of deleted or skipped files, such as book/lunch.html", at("book"))
+	load(exitError, "bikes.txt: is not in UTF-8.*long.md: .*2 files could not be imported.*"+
+		"kept 1 document of deleted or skipped files, such as book/lunch.html.*1 changed, 0 unchanged; embedded 1 of 2", at("book"))
 	load(exitOK, "rules.md\nwould delete book/lunch.html\n$", at("book"), "--prune", "--dry-run")
 	load(exitOK, "rules.md\n$", at("book"), "--prune", "--dry-run", "--collection", "absent")
-	load(exitError, " 1 unchanged; embedded 0 [^\n]*\ndeleted book/lunch.html\n$", at("book"), "--prune")
+	load(exitError, "deleted book/lunch.html\n.* 1 unchanged; embedded 0 ", at("book"), "--prune")
 	load(exitOK, "1 new", at("other/book/bikes.txt"), "--prefix", "more")
 
 	// Git's rules also hold for named files and folders, and for documents of an earlier import.
@@ -98,4 +118,100 @@ func TestImportDocuments(t *testing.T) {
 	f(exitError, "has 9 points; add --yes", "collections", "delete", "c")
 	f(exitOK, "^deleted\n$", "collections", "delete", "c", "--yes")
 	f(exitError, `no collection "c"`, "collections", "delete", "c", "--yes")
+}
+
+func TestFoldersWithOneName(t *testing.T) {
+	u := newFolderUser(t)
+	u.write("work/notes/todo.md", "Call the supplier.")
+	u.write("home/notes/todo.md", "Buy milk.")
+	u.write("club/notes/dates.md", "We meet on Fridays.")
+	u.load(exitOK, "1 new", "work/notes")
+	u.load(exitError, `a "notes" from another place, such as \S+work/notes/todo.md`, "home/notes")
+	u.load(exitOK, "1 new", "home/notes/todo.md")
+	u.load(exitError, `a "todo.md" from another place`, "work/notes/todo.md")
+	u.load(exitOK, "1 unchanged", "work/notes/todo.md", "--prefix", "notes")
+	testutil.Must(t, os.Rename("work", "job"))
+	u.load(exitError, `a "notes" from another place: --prefix`, "club/notes", "--prune")
+	u.load(exitOK, "replacing 1 document.*embedded 0 of 1", "job/notes")
+	u.load(exitOK, "replacing 1 document", "home/notes", "--prefix", "notes")
+}
+
+func TestHitsOpenAndAreRead(t *testing.T) {
+	u := newFolderUser(t)
+	const text = "# One\n\tfirst\n\n# Two\nA kettle.\n\n# Three\nthird\n\n# Four\nfourth\n"
+	u.write("deep/notes/a.md", text)
+	u.write("deep/notes/b.md", "# Two\nA kettle.")
+	u.load(exitOK, "2 new", "deep/notes", "--prefix", "mine")
+	u.run(exitOK, `  deep/notes/[ab].md:\d .*\(also in deep/notes/[ab].md:\d\)\n$`, "search", "c", "kettle", "--limit", "1")
+	t.Chdir("deep/notes")
+	u.run(exitOK, `^\S+  a.md:1  One\n.*first.*kettle.*third\n$`, "search", "c", "kettle", "--limit", "1", "--prefix", "mine/a", "--around", "1")
+	u.run(exitOK, "^"+text+"$", "read", "c", "a.md")
+	u.run(exitOK, "^# Four\nfourth\n$", "read", "c", "mine/a.md", "--from", "4")
+	u.run(exitError, `no document "c.md"`, "read", "c", "c.md")
+	testutil.Must(t, os.Remove("a.md"))
+	u.run(exitOK, "  mine/a.md:", "search", "c", "fourth")
+}
+
+func TestSearchFilters(t *testing.T) {
+	u := newFolderUser(t)
+	u.write("n/a.md", "---\ntags: [work, urgent]\nyear: 2020\ndue date: 2024-05-01\ndraft: true\n---\nBudget A")
+	u.write("n/b.md", "---\ntags:\n  - home\nyear: '2021'\n---\nBudget B")
+	u.write("n/c.md", "---\ntags: [open\n---\nBudget C")
+	u.write("n/old/d.md", "Budget D")
+	testutil.Must(t, os.Chtimes("n/b.md", time.Time{}, time.Date(2001, 2, 3, 23, 0, 0, 0, time.Local)))
+	u.load(exitOK, "skipped 1 excluded.*c.md: filters do not see its front matter.*3 new", "n", "--exclude", "old")
+	f := func(want string, flags ...string) {
+		t.Helper()
+		_, stdout, stderr := invoke(t, []string{"VECTORD_URL=" + u.url}, append([]string{"search", "c", "budget"}, flags...)...)
+		got := regexp.MustCompile(`Budget \w`).FindAllString(stdout, -1)
+		slices.Sort(got)
+		if strings.ReplaceAll(strings.Join(got, ""), "Budget ", "") != want {
+			t.Errorf("%q: got %s %s, want %s", flags, got, stderr, want)
+		}
+	}
+	f("A", "--where", "tags=urgent")
+	f("BC", "--where", "tags!=work")
+	f("A", "--where", "year=2020", "--where", "draft=true")
+	f("B", "--where", "year=2021")
+	f("A", "--where", "year<2020.5")
+	f("A", "--where", "due date <= 2024-05-01")
+	f("", "--where", "due date>2024-05-01")
+	f("B", "--until", "2001-02-03")
+	f("AC", "--since", "2001-02-04")
+	u.run(exitUsage, "needs a number or a date", "search", "c", "x", "--where", "year<soon")
+	u.run(exitUsage, "is no date", "search", "c", "x", "--since", "today")
+}
+
+func TestWatch(t *testing.T) {
+	u := newFolderUser(t)
+	u.write("n/a.md", "Apples.")
+	u.write("n/b.md", "Pears.")
+	watcher := start(t, "import", u.at("n"), "--collection", "c", "--watch", "--url", u.url)
+	says := func(want string) {
+		t.Helper()
+		testutil.Eventually(t, want, func() bool { return strings.Contains(watcher.output(), want) })
+	}
+	says("watching")
+	u.write("n/a.md", "Apples and plums.")
+	says("stored n/a.md")
+	u.run(exitOK, "^Apples and plums.\n$", "read", "c", "n/a.md")
+	testutil.Must(t, os.Rename("n", "away"))
+	says("trying again")
+	testutil.Must(t, os.Rename("away/b.md", "away/c.md"))
+	testutil.Must(t, os.Rename("away", "n"))
+	says("stored n/c.md\ndeleted n/b.md\n")
+	u.run(exitOK, "deleted", "collections", "delete", "c", "--yes")
+	u.write("n/d.md", "Figs.")
+	if code := watcher.wait(); code != exitError {
+		t.Errorf("exit code %d", code)
+	}
+}
+
+func TestImportAdvises(t *testing.T) {
+	u := newFolderUser(t)
+	u.write("shop/a.txt", "ลูกค้าขอคืนเงินได้ภายใน 30 วัน")
+	u.write("shop/b.txt", "ห้ามสูบบุหรี่")
+	u.write("shop/c.txt", "No smoking.")
+	u.load(exitOK, "cannot read the Thai script of 2 documents", "shop", "--wait")
+	u.run(exitOK, `^\S+  shop/a.txt`, "search", "c", "ขอคืนเงินได้ภายในกี่วัน")
 }

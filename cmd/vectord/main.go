@@ -64,6 +64,7 @@ type commands struct {
 	Import importCmd `cmd:"" group:"start" help:"Load documents, tables or vectors from files into a collection."`
 	Export exportCmd `cmd:"" group:"start" help:"Write a collection to a Parquet or JSON lines file."`
 	Search searchCmd `cmd:"" group:"start" help:"Find the passages of documents that answer a question."`
+	Read   readCmd   `cmd:"" group:"start" help:"Print the text of a document."`
 	MCP    mcpCmd    `cmd:"" group:"start" name:"mcp" help:"Give a coding assistant a memory, by the Model Context Protocol."`
 
 	Tasks    tasksCmd    `cmd:"" group:"work" help:"List, follow, submit, cancel and redrive tasks."`

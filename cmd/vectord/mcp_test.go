@@ -97,7 +97,7 @@ func TestForgettingAProject(t *testing.T) {
 	for _, project := range []string{"shop", "shop2", ""} {
 		_, err := e.StoreMemories(t.Context(), "memories", []api.Memory{{Text: "Bees.", Pinned: true, Scope: api.MemoryScope{UserID: "ada", AgentID: project}}}, nil, api.WriteOptions{})
 		testutil.Must(t, err)
-		_, err = e.StoreDocuments(t.Context(), "documents", []api.NewDocument{{Name: api.ProjectPrefix(project) + "a.md", Text: "Bees."}})
+		_, err = e.StoreDocuments(t.Context(), "documents", []api.NewDocument{{Name: api.ProjectPrefix(project) + "a.md", Text: "Bees."}}, api.DocumentOptions{})
 		testutil.Must(t, err)
 	}
 	f("add --yes", "shop")

@@ -1,12 +1,16 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"unicode"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer"
 	"github.com/vectord/vectord/internal/terminal"
 )
 
@@ -15,6 +19,10 @@ type searchCmd struct {
 	Question    []string `arg:"" help:"What to look for."`
 	Limit       int      `help:"Maximum number of passages." default:"3"`
 	Prefix      string   `help:"Only documents whose names begin with this." placeholder:"TEXT"`
+	Since       string   `help:"Only files that were changed on this day or later, such as 2025-03-01." placeholder:"DATE"`
+	Until       string   `help:"Only files that were last changed on this day or before." placeholder:"DATE"`
+	Where       []string `help:"Only documents with this front matter or metadata, such as tags=work or year>=2020; repeat it for several." placeholder:"CONDITION" sep:"none"`
+	Around      int      `help:"Also show this many passages before and after each one." placeholder:"N"`
 	MinScore    *float64 `help:"Only passages with at least this score." placeholder:"SCORE"`
 	listFlags   `embed:""`
 	serverFlags `embed:""`
@@ -27,19 +35,37 @@ func (searchCmd) Help() string {
     vectord import ./handbook --collection handbook
     vectord search handbook "how do I get a refund?"
     vectord search handbook "parental leave" --prefix handbook/policies/ --json
+    vectord search notes "budget" --where tags=work --since 2025-03-01 --around 1
 
 Passages are found by their meaning and their words. Each is shown with its score, its document, its line or page, and its
-heading.`
+heading. If you have imported the file on this machine, its path is shown so that it opens from the current directory.`
+}
+
+// Validate checks the flags. kong calls it.
+func (c *searchCmd) Validate() error {
+	if c.Around < 0 || c.Around > api.MaxDocumentPassages {
+		return fmt.Errorf("--around: %d is not from 0 to %d", c.Around, api.MaxDocumentPassages)
+	}
+	_, err := c.filter()
+	return err
 }
 
 // Run prints the passages that fit best.
 func (c *searchCmd) Run(s *session, server *client.Client) error {
-	hits, err := server.Documents().Search(s.Ctx, c.Collection, api.DocumentQuery{Text: strings.Join(c.Question, " "),
-		Limit: c.Limit, Prefix: c.Prefix, MinScore: c.MinScore})
+	filter, err := c.filter()
 	if err != nil {
 		return err
 	}
-	list := c.listing(s, "PASSAGE")
+	found, err := server.Documents().Search(s.Ctx, c.Collection, api.DocumentQuery{Text: strings.Join(c.Question, " "),
+		Limit: c.Limit, Prefix: c.Prefix, Filter: filter, MinScore: c.MinScore})
+	if err != nil {
+		return err
+	}
+	if e := found.Embedding; e != nil {
+		fmt.Fprintf(s.Stderr, "%d of %s are not embedded yet, and are found only by their words\n", e.Waiting,
+			terminal.Counted(e.Embedded+e.Waiting, "passage"))
+	}
+	hits, list := found.Passages, c.listing(s, "PASSAGE")
 	if len(hits) == 0 {
 		if err := list.end("no passages"); err != nil {
 			return err
@@ -47,6 +73,13 @@ func (c *searchCmd) Run(s *session, server *client.Client) error {
 		return c.explainNone(s, server)
 	}
 	for i, hit := range hits {
+		if c.Around > 0 {
+			wider, err := server.Documents().Read(s.Ctx, c.Collection, hit.Around(c.Around))
+			if err != nil {
+				return err
+			}
+			hit.PassagePlace, hit.Text = wider.PassagePlace, wider.Text
+		}
 		if c.JSON {
 			err = list.add(hit)
 		} else {
@@ -81,15 +114,16 @@ func (c *searchCmd) explainNone(s *session, server *client.Client) error {
 	return err
 }
 
+const copiesShownMax = 3
+
 // describeHit returns a line that says where a passage is, and below it the indented passage.
 func describeHit(hit api.DocumentHit) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%.2f  %s", hit.Score, hit.Document)
-	if hit.Page > 0 {
-		fmt.Fprintf(&b, ", page %d", hit.Page)
-	} else if hit.Line > 0 {
-		fmt.Fprintf(&b, ":%d", hit.Line) // terminals and editors open this form
+	hit.Document = shownPath(hit.Document, hit.Metadata)
+	for i, c := range hit.Copies { // they usually come from the same folder
+		hit.Copies[i].Document = shownPath(c.Document, hit.Metadata)
 	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%.2f  %s", hit.Score, hit.Location())
 	if hit.Heading != "" {
 		fmt.Fprintf(&b, "  %s", terminal.Printable(hit.Heading))
 	}
@@ -99,5 +133,23 @@ func describeHit(hit api.DocumentHit) string {
 			fmt.Fprintf(&b, "      %s\n", terminal.Printable(line))
 		}
 	}
+	if len(hit.Copies) > 0 {
+		fmt.Fprintf(&b, "      (%s)\n", hit.AlsoIn(copiesShownMax))
+	}
 	return b.String()
+}
+
+// shownPath returns the path by which a document's file opens from the current directory, or else
+// the document's name.
+func shownPath(name string, metadata json.RawMessage) string {
+	file := importer.LocalFile(name, metadata)
+	if file == "" {
+		return name
+	}
+	here, _ := os.Getwd() // after an error, no relative path is found
+	relative, _ := filepath.Rel(here, file)
+	if len(relative) < len(file) && importer.SameFile(relative, file) { // after a link, ".." may lead elsewhere
+		file = relative
+	}
+	return terminal.Printable(file)
 }

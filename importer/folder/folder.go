@@ -3,23 +3,28 @@ package folder
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/git-pkgs/gitignore"
 
 	"github.com/vectord/vectord/importer/convert"
 )
 
 // File is a file or folder that List has met.
 type File struct {
-	Path  string // for opening it
-	Name  string // of its document, with slashes
-	Bytes int64
-	Skip  Reason // why it is no document; "" if it is one
-	Err   error  // why it could not be examined
+	Path     string // for opening it
+	Name     string // of its document, with slashes
+	Bytes    int64
+	Modified time.Time
+	Skip     Reason // why it is no document; "" if it is one
+	Err      error  // why it could not be examined
 }
 
 // Reason says why a file or folder is no document.
@@ -29,6 +34,8 @@ type Reason string
 const (
 	Hidden    Reason = "hidden"
 	Ignored   Reason = "ignored"
+	Excluded  Reason = "excluded"
+	Site      Reason = "that support a website"
 	Binary    Reason = "binary"
 	Unknown   Reason = "in other formats"
 	Data      Reason = "with data"
@@ -50,14 +57,43 @@ var endings = map[Reason][]string{
 // toolFolders are ignored even if no .gitignore names them.
 var toolFolders = []string{"node_modules", "__pycache__", "site-packages"}
 
+// Selection chooses the files to read. Its zero value is the default.
+type Selection struct {
+	// All also selects hidden and ignored files and those that support a website, but never .git.
+	All      bool
+	excluded *gitignore.Matcher
+}
+
+// Exclude leaves out files by patterns as in a .gitignore at the top of the listed folder.
+func (s *Selection) Exclude(patterns []string) error {
+	s.excluded = gitignore.New("")
+	for _, pattern := range patterns {
+		if strings.TrimSpace(pattern) == "" || strings.Contains(pattern, "\n") {
+			return fmt.Errorf("%q is no pattern", pattern)
+		}
+		line := strings.TrimPrefix(pattern, ".") // ./drafts means /drafts
+		if !strings.HasPrefix(line, "/") {
+			line = strings.ReplaceAll(pattern, "#", "[#]") // otherwise it may begin a comment
+		}
+		s.excluded.AddPatterns([]byte(line), "")
+		if bad := s.excluded.Errors(); len(bad) > 0 {
+			return fmt.Errorf("%q is no pattern: %s", pattern, bad[0].Message)
+		}
+	}
+	return nil
+}
+
+func (s Selection) excludes(below string, isFolder bool) bool {
+	return s.excluded != nil && s.excluded.MatchPath(below, isFolder)
+}
+
 // List returns the files below root in a fixed order. Their names begin with prefix and a slash. A
-// folder appears only if it is skipped or cannot be read. With all, List also looks at hidden and
-// ignored files, but never into .git. It follows no links except root, because a link can lead to
-// files that the user did not mean to share.
-func List(root, prefix string, all bool) []File {
-	w, dir := walker{all: all}, File{Path: root, Name: prefix}
+// folder appears only if it is skipped or cannot be read. List follows no links except root,
+// because a link can lead to files that the user did not mean to share.
+func (s Selection) List(root, prefix string) []File {
+	w, dir := walker{Selection: s, prefix: prefix + "/"}, File{Path: root, Name: prefix}
 	var rules ignoreRules
-	if !all {
+	if !s.All {
 		if rules, dir.Err = rulesIn(root); rules.ignoreFolder() {
 			dir.Skip = Ignored
 		}
@@ -66,11 +102,14 @@ func List(root, prefix string, all bool) []File {
 	return w.files
 }
 
-// Single is like Examine, but also skips a file that Git ignores, unless all is set. A user who
-// writes docs/* has not chosen each file.
-func Single(file, name string, all bool) File {
+// Single is like Examine, but also skips a file that is excluded or ignored. A user who writes
+// docs/* has not chosen each file.
+func (s Selection) Single(file, name string) File {
 	f := Examine(file, name)
-	if all || f.Skip != "" || f.Err != nil {
+	if f.Err == nil && s.excludes(filepath.Base(file), false) {
+		f.Skip = Excluded
+	}
+	if s.All || f.Skip != "" || f.Err != nil {
 		return f
 	}
 	var rules ignoreRules
@@ -84,8 +123,9 @@ func Single(file, name string, all bool) File {
 }
 
 type walker struct {
-	all   bool
-	files []File
+	Selection
+	prefix string
+	files  []File
 }
 
 // walk adds the files below dir, or dir itself if it is skipped or has an error.
@@ -98,17 +138,20 @@ func (w *walker) walk(dir File, rules ignoreRules) {
 		w.files = append(w.files, dir)
 		return
 	}
+	first := len(w.files)
 	for _, entry := range entries {
 		name := entry.Name()
 		f := File{Path: filepath.Join(dir.Path, name), Name: path.Join(dir.Name, name)}
 		switch {
-		case name == ".git" || !w.all && strings.HasPrefix(name, "."):
+		case name == ".git" || !w.All && strings.HasPrefix(name, "."):
 			f.Skip = Hidden
-		case !w.all && (slices.Contains(toolFolders, name) || rules.ignore(name, entry.IsDir())):
+		case !w.All && (slices.Contains(toolFolders, name) || rules.ignore(name, entry.IsDir())):
 			f.Skip = Ignored
+		case w.excludes(strings.TrimPrefix(f.Name, w.prefix), entry.IsDir()):
+			f.Skip = Excluded
 		case entry.IsDir():
 			inner := rules
-			if !w.all {
+			if !w.All {
 				inner, f.Err = rules.enter(name)
 			}
 			w.walk(f, inner)
@@ -120,6 +163,39 @@ func (w *walker) walk(dir File, rules ignoreRules) {
 		}
 		w.files = append(w.files, f)
 	}
+	has := func(name string) bool {
+		return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
+	}
+	if !w.All && has("index.html") && !has("package.json") {
+		skipSiteSupport(dir, w.files[first:])
+	}
+}
+
+// A website has at least sitePagesMin pages, and at most siteScriptsMax scripts and styles for
+// each. Otherwise the folder is more likely a program with a user interface.
+const sitePagesMin, siteScriptsMax = 3, 3
+
+// skipSiteSupport skips the scripts and styles among the files of a folder that is a website, and
+// the copies of its pages that Sphinx keeps.
+func skipSiteSupport(dir File, files []File) {
+	var pages int
+	var scripts, copies []*File
+	for i := range files {
+		switch f, extension := &files[i], strings.ToLower(path.Ext(files[i].Name)); {
+		case f.Skip != "" || f.Err != nil:
+		case strings.HasPrefix(f.Name, dir.Name+"/_sources/"):
+			copies = append(copies, f)
+		case extension == ".html":
+			pages++
+		case extension == ".js" || extension == ".css":
+			scripts = append(scripts, f)
+		}
+	}
+	if pages >= sitePagesMin && len(scripts) <= siteScriptsMax*pages {
+		for _, f := range append(scripts, copies...) {
+			f.Skip = Site
+		}
+	}
 }
 
 // Examine decides by its name and its first bytes whether a file is a document.
@@ -130,7 +206,7 @@ func Examine(file, name string) File {
 		f.Err = err
 		return f
 	}
-	f.Bytes, f.Skip = info.Size(), reasonInName(file)
+	f.Bytes, f.Modified, f.Skip = info.Size(), info.ModTime(), reasonInName(file)
 	switch {
 	case f.Skip != "":
 	case !info.Mode().IsRegular():

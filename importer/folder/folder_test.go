@@ -35,7 +35,7 @@ func TestList(t *testing.T) {
 	f := func(all bool, want string) {
 		t.Helper()
 		var got []string
-		for _, file := range List(root, "p", all) {
+		for _, file := range (Selection{All: all}).List(root, "p") {
 			if file.Err != nil {
 				t.Error(file.Err)
 			}
@@ -53,10 +53,53 @@ func TestList(t *testing.T) {
 		"p/sub/c.log, p/tls.key with keys, p/u.docx, p/v.rtf in other formats, p/yarn.lock generated, p/~$u.docx generated")
 }
 
+// selected returns the names of the documents in a folder.
+func selected(s Selection, root string) string {
+	var names []string
+	for _, f := range s.List(root, "p") {
+		if f.Skip == "" {
+			names = append(names, strings.TrimPrefix(f.Name, "p/"))
+		}
+	}
+	return strings.Join(names, " ")
+}
+
+func TestExclude(t *testing.T) {
+	root := write(t, "#1.md", "x", "a.md", "x", "drafts/b.md", "x", "sub/a.md", "x", "sub/drafts/c.txt", "x")
+	f := func(want string, patterns ...string) {
+		t.Helper()
+		s := Selection{All: true}
+		if err := s.Exclude(patterns); (err != nil) != (want == "error") || err == nil && selected(s, root) != want {
+			t.Errorf("%q: got %s and %v, want %s", patterns, selected(s, root), err, want)
+		}
+	}
+	f("#1.md a.md sub/a.md", "drafts/")
+	f("#1.md a.md sub/a.md sub/drafts/c.txt", "./drafts")
+	f("a.md sub/drafts/c.txt", "*.md", "!/a.md")
+	f("a.md drafts/b.md", "#*", "sub/**")
+	f("error", " ")
+	f("error", "[[:nothing:]]")
+}
+
+func TestWebsite(t *testing.T) {
+	files := []string{"site/_sources/a.txt", "x", "site/_static/a.js", "x", "site/a.html", "x", "site/b/c.html", "x", "site/index.html", "x",
+		"src/a.js", "x"}
+	f := func(s Selection, want string, more ...string) {
+		t.Helper()
+		if got := selected(s, write(t, append(more, files...)...)); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+	const others = "site/a.html site/b/c.html site/index.html src/a.js"
+	f(Selection{}, others)
+	f(Selection{All: true}, "site/_sources/a.txt site/_static/a.js "+others)
+	f(Selection{}, "site/_sources/a.txt site/_static/a.js "+others, "site/package.json", "{}")
+}
+
 func TestIgnore(t *testing.T) {
 	f := func(lines, file string, want bool) {
 		t.Helper()
-		files := List(write(t, ".gitignore", lines, file, "x"), "p", false)
+		files := (Selection{}).List(write(t, ".gitignore", lines, file, "x"), "p")
 		if got := slices.ContainsFunc(files, func(f File) bool { return f.Skip == Ignored }); got != want {
 			t.Errorf("%q ignores %s: %t, want %t", lines, file, got, want)
 		}
@@ -85,7 +128,7 @@ func TestTextsAndPDFs(t *testing.T) {
 	defer r.Close()
 	f := func(name, content, want string) {
 		t.Helper()
-		file := List(write(t, name, content), "p", false)[0]
+		file := (Selection{}).List(write(t, name, content), "p")[0]
 		c, err := r.Read(t.Context(), file)
 		got := c.Text + strings.Join(c.Pages, "|")
 		if err != nil {

@@ -29,7 +29,7 @@ func useHome(t *testing.T, home string) {
 func documentsIn(t *testing.T, dir string) string {
 	t.Helper()
 	var names []string
-	for _, f := range List(dir, "", false) {
+	for _, f := range (Selection{}).List(dir, "") {
 		if f.Err != nil {
 			t.Error(f.Err)
 		} else if f.Skip == "" {
@@ -56,7 +56,7 @@ func TestSourcesOfRules(t *testing.T) {
 		}
 		for _, name := range []string{"a", "b", "sub/c"} {
 			file, kept := filepath.Join(dir, name), slices.Contains(strings.Fields(want), name)
-			if got := Single(file, name, false); got.Err != nil || (got.Skip == "") != kept {
+			if got := (Selection{}).Single(file, name); got.Err != nil || (got.Skip == "") != kept {
 				t.Errorf("Single: %+v, want only %q", got, want)
 			}
 			if noGit != nil {
@@ -143,7 +143,7 @@ func TestRulesInUnusualPlaces(t *testing.T) {
 			t.Errorf("%s has the documents %q, want b", dir, got)
 		}
 	}
-	if f := Single(filepath.Join(home, "file"), "file", false); f.Skip != Ignored {
+	if f := (Selection{}).Single(filepath.Join(home, "file"), "file"); f.Skip != Ignored {
 		t.Errorf("a link to an ignored file: %+v", f)
 	}
 
@@ -158,7 +158,7 @@ func TestRulesInUnusualPlaces(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(home, ".gitconfig"), []byte("[include]\npath = .gitconfig"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if files := List(".", "p", false); len(files) != 1 || files[0].Err == nil || Single("b", "b", false).Err == nil {
+	if files := (Selection{}).List(".", "p"); len(files) != 1 || files[0].Err == nil || (Selection{}).Single("b", "b").Err == nil {
 		t.Errorf("with settings that include themselves: %+v", files)
 	}
 }

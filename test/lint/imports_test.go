@@ -36,7 +36,7 @@ var owners = map[string][]string{
 	"github.com/cockroachdb/pebble": {"storage", "replication/raftgroup", "replication/logstore",
 		"replication/pbft/ledger", "internal/durable"},
 	"github.com/fasthttp":              {"server"},
-	"github.com/goccy/go-yaml":         {"cmd/vectord"},
+	"github.com/goccy/go-yaml":         {"cmd/vectord", "importer"},
 	"github.com/golang-jwt/jwt":        {"internal/auth/token"},
 	"github.com/google/jsonschema-go":  {"server/mcp"},
 	"github.com/grafana":               nil, // tests only

@@ -1,0 +1,58 @@
+package importer
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goccy/go-yaml"
+	"github.com/goccy/go-yaml/lexer"
+	"github.com/goccy/go-yaml/token"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/models/passages"
+)
+
+// ModifiedKey is the key of a document's metadata with the time at which its file last changed.
+const ModifiedKey = "file_modified"
+
+// frontMatterBytesMax bounds the front matter that becomes metadata, which each passage copies.
+const frontMatterBytesMax = 8 << 10
+
+// setMetadata gives the document of a file its metadata: its source, its time and its front matter.
+// If it returns an error, only the front matter is missing.
+func setMetadata(d *api.NewDocument, from source, modified time.Time) (err error) {
+	fields := map[string]json.RawMessage{}
+	if passages.FormatOf(d) == api.FormatMarkdown {
+		if err = parseFrontMatter(passages.FrontMatter(d.Text), &fields); err != nil || fields == nil {
+			fields = map[string]json.RawMessage{}
+		}
+	}
+	fields[sourceKey] = fmt.Appendf(nil, "%q", from.id())
+	fields[ModifiedKey] = fmt.Appendf(nil, "%q", modified.UTC().Format(time.RFC3339))
+	d.Metadata, _ = json.Marshal(fields) // all values are valid JSON
+	return err
+}
+
+func parseFrontMatter(text string, fields *map[string]json.RawMessage) error {
+	switch {
+	case text == "":
+		return nil
+	case len(text) > frontMatterBytesMax:
+		return fmt.Errorf("it has more than %d bytes", frontMatterBytesMax)
+	case slices.ContainsFunc(lexer.Tokenize(text), func(t *token.Token) bool { return t.Type == token.AliasType }):
+		return errors.New("it has an alias") // aliases can multiply its size
+	}
+	object, err := yaml.YAMLToJSON([]byte(text))
+	if err != nil {
+		reason, _, _ := strings.Cut(err.Error(), "\n") // the rest quotes the text
+		return errors.New(reason)
+	}
+	if json.Unmarshal(object, fields) != nil || (&api.NewDocument{Name: "-", Metadata: object}).Check() != nil {
+		return errors.New("it is no list of keys and values")
+	}
+	return nil
+}

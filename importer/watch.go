@@ -1,0 +1,104 @@
+package importer
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/folder"
+	"github.com/vectord/vectord/internal/service"
+	"github.com/vectord/vectord/internal/terminal"
+)
+
+// A watcher lists the folders again and again. Notifications of the operating system would miss
+// changes on network drives and in containers, and their number is limited.
+const (
+	watchInterval = time.Second
+	// In a large folder, it pauses watchPauseFactor times as long as a listing takes.
+	watchPauseFactor = 10
+)
+
+// watcher keeps the documents of folders up to date.
+type watcher struct {
+	*Options
+	*session
+	server *client.Client
+	known  map[string]folder.File // by name: the files as they were when they were last read
+}
+
+// watch follows the folders until the session ends. It gets the files that were just imported.
+func (o *Options) watch(s *session, server *client.Client, imported []folder.File) error {
+	w := &watcher{Options: o, session: s, server: server, known: documentsByName(imported)}
+	fmt.Fprintln(s.Stderr, "watching for changes; Ctrl-C ends that")
+	for pause, said := watchInterval, ""; service.Sleep(s.Ctx, pause) == nil; {
+		begin := time.Now()
+		files, prefixes, err := o.listFiles()
+		pause = max(watchInterval, watchPauseFactor*time.Since(begin))
+		if err == nil {
+			err = w.update(files, prefixes)
+		}
+		switch status := client.StatusOf(err); {
+		case err == nil || s.Ctx.Err() != nil:
+			said = ""
+		case status == http.StatusNotFound || status == http.StatusUnauthorized || status == http.StatusForbidden:
+			return err
+		case err.Error() != said: // the server or the drive may come back
+			said = err.Error()
+			fmt.Fprintf(s.Stderr, "%s; trying again\n", terminal.Printable(said))
+		}
+	}
+	return nil
+}
+
+func documentsByName(files []folder.File) map[string]folder.File {
+	named := map[string]folder.File{}
+	for _, f := range files {
+		if f.Skip == "" && f.Err == nil {
+			named[f.Name] = f
+		}
+	}
+	return named
+}
+
+// update stores the files that have changed, and deletes the documents of those that are gone.
+// After an error, the next call does the same work again.
+func (w *watcher) update(files []folder.File, prefixes []string) error {
+	now := documentsByName(files)
+	var changed []folder.File
+	for _, name := range slices.Sorted(maps.Keys(now)) {
+		if f, old := now[name], w.known[name]; f.Bytes != old.Bytes || !f.Modified.Equal(old.Modified) {
+			changed = append(changed, f)
+		}
+	}
+	im := w.newDocumentImport(w.session, w.server)
+	if len(changed) > 0 {
+		if err := im.storeAll(changed); err != nil {
+			return err
+		}
+		maps.Copy(w.known, now)
+		for _, f := range changed {
+			if !slices.Contains(im.failed, f.Path) {
+				fmt.Fprintln(w.Stdout, "stored", terminal.Printable(f.Name))
+			}
+		}
+	}
+	// A folder without any document may be a drive that is not mounted.
+	mounted := slices.DeleteFunc(slices.Clone(prefixes), func(prefix string) bool {
+		return !slices.ContainsFunc(files, func(f folder.File) bool { return f.Skip == "" && strings.HasPrefix(f.Name, prefix) })
+	})
+	present := presentAmong(files)
+	gone := slices.DeleteFunc(slices.Sorted(maps.Keys(w.known)), func(name string) bool {
+		return present(name) || !slices.ContainsFunc(mounted, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	})
+	if err := im.delete(gone); err != nil {
+		return err
+	}
+	for _, name := range gone {
+		delete(w.known, name)
+	}
+	return nil
+}
