@@ -42,6 +42,7 @@ type DocumentFormat string
 const (
 	FormatText     DocumentFormat = "text"
 	FormatMarkdown DocumentFormat = "markdown"
+	FormatRST      DocumentFormat = "rst" // reStructuredText
 	FormatHTML     DocumentFormat = "html"
 	FormatCode     DocumentFormat = "code"
 )
@@ -61,9 +62,9 @@ func (d *NewDocument) Check() error {
 		return err
 	}
 	switch d.Format {
-	case "", FormatText, FormatMarkdown, FormatHTML, FormatCode:
+	case "", FormatText, FormatMarkdown, FormatRST, FormatHTML, FormatCode:
 	default:
-		return Errorf(KindUnprocessable, "format: expected text, markdown, html or code, got %s", Excerpt(d.Format))
+		return Errorf(KindUnprocessable, "format: expected text, markdown, rst, html or code, got %s", Excerpt(d.Format))
 	}
 	switch {
 	case d.Text != "" && len(d.Pages) > 0:

@@ -165,7 +165,7 @@ func slidesFile(shapes string) []byte {
 func TestSlides(t *testing.T) {
 	f := func(shapes, want string) {
 		t.Helper()
-		check(t, "a.pptx", slidesFile(shapes), want)
+		check(t, "a.pptx", slidesFile(shapes), passages.Untitled+want)
 	}
 	shape := func(properties, text string) string {
 		return `<sp><nvSpPr>` + properties + `</nvSpPr><txBody><p><r><t>` + text + `</t></r></p></txBody></sp>`

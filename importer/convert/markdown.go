@@ -30,7 +30,7 @@ func markdownOf(blocks []block) Document {
 		default:
 			for line := range strings.Lines(b.text) {
 				if line = text.OneLine(line); line != "" {
-					lines = append(lines, blockMarkup.ReplaceAllString(line, `\$0`))
+					lines = append(lines, Escape(line))
 				}
 			}
 		}
@@ -44,6 +44,9 @@ func markdownOf(blocks []block) Document {
 // blockMarkup matches the beginning of a line that would make a heading, or hide the later ones.
 // Other markup stays as it is, because it changes no passage and backslashes disturb a reader.
 var blockMarkup = regexp.MustCompile("^(#|```|~~~|<[a-zA-Z/!?]|=+$|-+$)")
+
+// Escape returns a line of plain text in a form that neither makes nor hides a heading in Markdown.
+func Escape(line string) string { return blockMarkup.ReplaceAllString(line, `\$0`) }
 
 // tableLines returns a line for each row with a text.
 func tableLines(rows [][]string) (lines []string) {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/models/passages"
 )
 
 // readSlides reads PresentationML (ECMA-376, part 1, chapter 19). Each slide is a page, and a
@@ -13,7 +14,11 @@ func readSlides(a *archive) Document {
 	main := a.linksOf("").byType["officeDocument"]
 	d, slides := Document{Format: api.FormatMarkdown}, a.linksOf(main)
 	for _, entry := range a.tree(main).at("sldIdLst").find("sldId") {
-		d.Pages = append(d.Pages, markdownOf(a.slide(slides.of(entry))).Text)
+		page := markdownOf(a.slide(slides.of(entry))).Text
+		if page != "" && !strings.HasPrefix(page, "# ") {
+			page = passages.Untitled + page
+		}
+		d.Pages = append(d.Pages, page)
 	}
 	return d
 }

@@ -19,7 +19,7 @@ func visibleText(source string) outline {
 		p = &page{keepNavigation: p.navigation.isOpen()} // without its end tag, it would take the rest
 		p.read(source)
 	}
-	return outline{text: string(p.text), headings: p.headings, marks: p.marks, links: p.links}
+	return outline{text: string(p.text), headings: p.headings, marks: p.marks, links: p.links, tables: p.tables}
 }
 
 // read takes tokens instead of a tree, because only they tell the lines of the source.
@@ -38,6 +38,7 @@ func (p *page) read(source string) {
 			}
 			p.trackRegions(&tag)
 			p.addTag(tag.DataAtom, kind)
+			p.trackTable(tag.DataAtom, kind == html.StartTagToken)
 		}
 		p.line = next
 	}
@@ -50,11 +51,13 @@ type page struct {
 	headings []heading
 	marks    []mark
 	links    []span
+	tables   []table
 
 	line        int    // of the source
 	separator   string // comes before the next visible character
 	hidden, pre int    // how many elements are open that hide their text, and that keep its spaces
 	open        heading
+	table       openTable
 
 	main, navigation, title, link region
 	onlyMain, keepNavigation      bool
@@ -86,12 +89,15 @@ func (r *region) track(tag *html.Token, begins bool) {
 var closedElements = []atom.Atom{atom.Div, atom.Section, atom.Aside, atom.Header, atom.Footer, atom.Ul, atom.Table, atom.Form}
 
 func (p *page) trackRegions(tag *html.Token) {
-	attributes := map[string]string{}
-	for _, a := range tag.Attr {
-		attributes[a.Key] = a.Val
+	attribute := func(key string) (value string, ok bool) {
+		if at := slices.IndexFunc(tag.Attr, func(a html.Attribute) bool { return a.Key == key }); at >= 0 {
+			return tag.Attr[at].Val, true
+		}
+		return "", false
 	}
-	_, isHidden := attributes["hidden"]
-	isMain := !isHidden && (tag.DataAtom == atom.Main || attributes["role"] == "main")
+	_, isHidden := attribute("hidden")
+	role, _ := attribute("role")
+	isMain := !isHidden && (tag.DataAtom == atom.Main || role == "main")
 	if isMain { // the end tag may be missing
 		p.navigation = region{}
 	}
@@ -99,12 +105,40 @@ func (p *page) trackRegions(tag *html.Token) {
 	p.hasHeadline = p.hasHeadline || p.main.isOpen() && tag.DataAtom == atom.H1
 	p.title.track(tag, tag.DataAtom == atom.Title)
 	p.navigation.track(tag, !p.keepNavigation &&
-		(tag.DataAtom == atom.Nav || attributes["role"] == "navigation" && slices.Contains(closedElements, tag.DataAtom)))
+		(tag.DataAtom == atom.Nav || role == "navigation" && slices.Contains(closedElements, tag.DataAtom)))
 	if slices.Contains([]atom.Atom{atom.A, atom.P, atom.Li, atom.Td, atom.Div}, tag.DataAtom) { // also without its end tag
 		p.link = region{}
 	}
-	address := attributes["href"]
+	address, _ := attribute("href")
 	p.link.track(tag, tag.DataAtom == atom.A && address != "" && !strings.HasPrefix(address, "mailto:") && !strings.HasPrefix(address, "tel:"))
+}
+
+// openTable is the innermost table of a page, as far as it was read.
+type openTable struct {
+	table
+	rows, headerCells, dataCells int // the cells are those of the first row
+}
+
+// trackTable adds the tables whose first row is a header to p.tables.
+func (p *page) trackTable(name atom.Atom, begins bool) {
+	switch t := &p.table; {
+	case name == atom.Table:
+		if len(t.header) > len("\n") {
+			t.end = len(p.text)
+			p.tables = append(p.tables, t.table)
+		}
+		*t = openTable{}
+	case !begins:
+	case name == atom.Tr && t.rows < 2:
+		if t.rows == 1 && t.headerCells > t.dataCells {
+			t.header = strings.TrimSpace(string(p.text[t.start:])) + "\n"
+		}
+		t.rows, t.start = t.rows+1, len(p.text)
+	case name == atom.Th && t.rows == 1:
+		t.headerCells++
+	case name == atom.Td && t.rows == 1:
+		t.dataCells++
+	}
 }
 
 // isLeftOut reports whether the present place is hidden, or is not the page's own content.

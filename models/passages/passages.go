@@ -1,5 +1,5 @@
-// Package passages splits plain text, Markdown, HTML and source code into the passages that a model
-// embeds.
+// Package passages splits plain text, Markdown, reStructuredText, HTML and source code into the
+// passages that a model embeds.
 //
 // It works in three steps. Headings divide a text into sections. Anchors divide a long section into
 // pieces, at places that an edit elsewhere does not move. At last text.Split cuts each piece so
@@ -22,6 +22,8 @@ import (
 // Passage is a range of a document's text. For HTML, it is a range of the visible text.
 type Passage struct {
 	Text string
+	// Repeated is the length of the header with which Text begins, if it continues a table.
+	Repeated int
 	// After has the space and punctuation up to the next passage, or an empty line if more was left
 	// out. So the passages of a document add up to its text.
 	After   string
@@ -56,6 +58,8 @@ func FormatOf(d *api.NewDocument) api.DocumentFormat {
 		return api.FormatMarkdown
 	case slices.Contains([]string{"html", "htm", "xhtml"}, extension):
 		return api.FormatHTML
+	case extension == "rst":
+		return api.FormatRST
 	case slices.Contains(codeExtensions, extension):
 		return api.FormatCode
 	}
@@ -70,8 +74,9 @@ type outline struct {
 	text     string
 	headings []heading // in the order of the text
 	// marks, if not nil, say from which lines of the source the text comes.
-	marks []mark
-	links []span // in the order of the text
+	marks  []mark
+	links  []span  // in the order of the text
+	tables []table // in the order of the text
 }
 
 type heading struct {
@@ -92,28 +97,32 @@ type section struct {
 // titleBytesMax bounds one heading in Passage.Heading, which all passages of its section repeat.
 const titleBytesMax = 200
 
-// sections divides the whole text. A heading without a text joins the section that follows it.
-func (o *outline) sections() (all []section) {
-	var above []heading
-	open, body := section{}, 0 // the text of the open section begins at body
+// sections divides the whole text. A heading without a text joins the section that follows it. It
+// gets the headings above the text, from the outermost, and returns those above its end.
+func (o *outline) sections(above []heading) (all []section, _ []heading) {
+	open, body := section{heading: joinTitles(above)}, 0 // the text of the open section begins at body
 	for _, h := range o.headings {
 		if text.HasWord(o.text[body:h.start]) {
 			open.end = h.start
 			all, open.start = append(all, open), h.start
 		}
-		h.title = strings.Join(strings.Fields(h.title), " ")
+		h.title = text.OneLine(h.title)
 		h.title = strings.ToValidUTF8(h.title[:min(len(h.title), titleBytesMax)], "")
 		above = append(slices.DeleteFunc(above, func(a heading) bool { return a.level >= h.level }), h)
-		var titles []string
-		for _, a := range above {
-			if a.title != "" {
-				titles = append(titles, a.title)
-			}
-		}
-		open.heading, body = strings.Join(titles, " > "), h.end
+		open.heading, body = joinTitles(above), h.end
 	}
 	open.end = len(o.text)
-	return append(all, open)
+	return append(all, open), above
+}
+
+func joinTitles(headings []heading) string {
+	var titles []string
+	for _, h := range headings {
+		if h.title != "" {
+			titles = append(titles, h.title)
+		}
+	}
+	return strings.Join(titles, " > ")
 }
 
 // lines returns a function that returns the line of an offset. The offsets must ascend.
@@ -137,43 +146,41 @@ type splitter struct {
 	fits     func(string) bool
 	limit    int
 	passages []Passage
+	above    []heading // at the end of the latest page
 }
 
 // add appends the passages of a page, or of the whole text if page is 0.
-func (s *splitter) add(ctx context.Context, source string, page int) (err error) {
-	o := outline{text: strings.TrimPrefix(source, "\ufeff")}
-	switch s.format {
-	case api.FormatMarkdown:
-		o.headings, err = markdownHeadings(o.text)
-	case api.FormatHTML:
-		o = visibleText(o.text)
-	}
+func (s *splitter) add(ctx context.Context, source string, page int) error {
+	o, err := s.outlineOf(strings.TrimPrefix(source, "\ufeff"), page)
 	if err != nil {
 		return err
 	}
-	lineOf := o.lines()
-	// After the end of ctx everything fits, so that a long piece without anchors ends quickly.
-	fits := func(passage string) bool { return s.fits == nil || ctx.Err() != nil || s.fits(passage) }
-	ended := -1 // the end of the latest passage in o.text
+	var sections []section
+	sections, s.above = o.sections(s.above)
+	lineOf, ended := o.lines(), -1 // ended is the end of the latest passage in o.text
 	endGap := func(at int) {
 		if ended >= 0 {
 			s.passages[len(s.passages)-1].After = gap(o.text[ended:at])
 		}
 	}
-	for _, section := range withoutBase64(o.text, o.sections()) {
+	for _, section := range withoutBase64(o.text, sections) {
 		start := section.start
 		for _, piece := range pieces(o.text[section.start:section.end], s.format == api.FormatCode) {
-			from := 0
-			for _, end := range text.Split(piece, fits) {
-				if skipped, passage := trim(piece[from:end]); text.HasWord(passage) && !o.isNavigation(span{start + from, start + end}) {
-					p := Passage{Text: passage, Heading: section.heading, Page: page}
-					if page == 0 {
-						p.Line = lineOf(start + from + skipped)
-					}
-					endGap(start + from + skipped)
-					s.passages, ended = append(s.passages, p), start+from+skipped+len(passage)
+			for _, part := range s.cut(ctx, &o, span{start, start + len(piece)}) {
+				skipped, passage := trim(o.text[part.start:part.end])
+				if !text.HasWord(passage) || o.isNavigation(part) {
+					continue
 				}
-				from = end
+				at := part.start + skipped
+				p := Passage{Text: passage, Heading: section.heading, Page: page}
+				if header := o.headerAt(at); header != "" && s.holds(header+passage) {
+					p.Text, p.Repeated = header+passage, len(header)
+				}
+				if page == 0 {
+					p.Line = lineOf(at)
+				}
+				endGap(at)
+				s.passages, ended = append(s.passages, p), at+len(passage)
 			}
 			if err := cmp.Or(ctx.Err(), s.checkLimit()); err != nil {
 				return err
@@ -187,6 +194,47 @@ func (s *splitter) add(ctx context.Context, source string, page int) (err error)
 		last.After = strings.TrimRightFunc(last.After, unicode.IsSpace) + emptyLine
 	}
 	return nil
+}
+
+// Untitled begins a page in Markdown that is below none of the headings before it.
+const Untitled = "#\n"
+
+func (s *splitter) outlineOf(source string, page int) (o outline, err error) {
+	o.text = source
+	switch s.format {
+	case api.FormatMarkdown:
+		if rest, ok := strings.CutPrefix(source, Untitled); ok && page > 0 {
+			o.text, s.above = rest, nil
+		}
+		o.headings, err = markdownHeadings(o.text)
+		o.tables = markdownTables(o.text)
+	case api.FormatRST:
+		o.headings = rstHeadings(o.text)
+	case api.FormatHTML:
+		o = visibleText(o.text)
+	}
+	return o, err
+}
+
+// holds reports whether a text may be a passage.
+func (s *splitter) holds(passage string) bool {
+	return len(passage) <= text.PassageBytesMax && (s.fits == nil || s.fits(passage))
+}
+
+// cut divides a piece into ranges that fit the model, and that leave room for the header of a
+// table.
+func (s *splitter) cut(ctx context.Context, o *outline, piece span) (parts []span) {
+	header := o.longestHeaderIn(piece)
+	if header != "" && !s.holds(header+header) { // the rows need half of the room
+		header = ""
+	}
+	// After the end of ctx everything fits, so that a long piece without anchors ends quickly.
+	fits := func(passage string) bool { return ctx.Err() != nil || s.holds(header+passage) }
+	start := piece.start
+	for _, end := range text.Split(o.text[piece.start:piece.end], fits) {
+		parts, start = append(parts, span{start, piece.start + end}), piece.start+end
+	}
+	return parts
 }
 
 const emptyLine = "\n\n"

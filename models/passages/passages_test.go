@@ -69,6 +69,54 @@ func TestSplit(t *testing.T) {
 	f("a.html", "<a href=a>"+strings.Repeat("<p>Open", 5), "1||"+strings.Repeat("Open\n\n", 4)+"Open")
 }
 
+func TestRST(t *testing.T) {
+	source := "=====\n Top\n=====\nIntro\n\nA\n-\na\n\n----\n\nLong title\n~~~~\nb::\n\n  code\n  ----\n\nC\n-\nc\nnot one\n-------\n"
+	var got []string
+	for _, p := range split(t, api.NewDocument{Name: "a.rst", Text: source}, nil) {
+		got = append(got, fmt.Sprint(p.Line, " ", p.Heading))
+	}
+	if want := []string{"1 Top", "6 Top > A", "12 Top > A > Long title", "19 Top > C"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestHeadingsContinueOnPages(t *testing.T) {
+	var got []string
+	for _, p := range split(t, api.NewDocument{Name: "a.md", Pages: []string{"# A\na", "", "b\n## C\nc", "d", Untitled + "e", "f"}}, nil) {
+		got = append(got, p.Heading+"|"+p.Text)
+	}
+	if want := []string{"A|# A\na", "A|b", "A > C|## C\nc", "A > C|d", "|e", "|f"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestTablesKeepTheirHeaders(t *testing.T) {
+	const rows = 300
+	fits := func(s string) bool { return len(strings.Fields(s)) <= 100 }
+	f := func(name, before, row, after, header string) {
+		t.Helper()
+		source, seen := before, 0
+		for i := range rows {
+			source += fmt.Sprintf(row, i)
+		}
+		for _, p := range split(t, api.NewDocument{Name: name, Text: source + after}, fits) {
+			n := strings.Count(p.Text, "bolt")
+			seen += n
+			if !fits(p.Text) || p.Repeated > 0 && p.Text[:p.Repeated] != header || (n > 0 && header != "") != strings.Contains(p.Text, "Price") {
+				t.Errorf("%s: %+v", name, p)
+			}
+		}
+		if seen != rows {
+			t.Errorf("%s: %d rows", name, seen)
+		}
+	}
+	end := "\n\n# End\nText"
+	f("a.md", "Stock\n\n| Item   | Price |\n|:-------|------:|\n", "| bolt %d | 2 |\n", end, "| Item | Price |\n|:---|---:|\n")
+	f("a.md", "Item | Price\r\n--- | ---\r\n", "bolt %d | 2\r\n", end, "Item | Price\r\n--- | ---\r\n")
+	f("a.html", "<table><tr><th>Item<th>Price", "<tr><td>bolt %d<td>2", "</table><h1>End</h1>Text", "Item Price\n")
+	f("a.html", "<table>", "<tr><th>bolt %d<td>2", "</table>", "")
+}
+
 func TestPagesAndFormats(t *testing.T) {
 	got := split(t, api.NewDocument{Name: "a.html", Format: api.FormatText, Pages: []string{"<b>one", "", "\nthree"}}, nil)
 	if want := []Passage{{Text: "<b>one", After: "\n\n", Page: 1}, {Text: "three", After: "\n\n", Page: 3}}; !slices.Equal(got, want) {
@@ -141,6 +189,7 @@ func TestLimits(t *testing.T) {
 func FuzzSplit(f *testing.F) {
 	f.Add("# A\n- b\n  > c\n\nD\n---\n<h1>é</h1>\n\n<pre>\r\n x</pre>")
 	f.Add(strings.Join(sentences(80), "\n"))
+	f.Add("a|b\n-|-\n" + strings.Repeat("c d|e\n", 40))
 	f.Add(strings.Repeat("語", 2_000))
 	f.Add("A" + strings.Repeat("0", base64BytesMin) + "a")
 	longRun := regexp.MustCompile(fmt.Sprintf(`[A-Za-z0-9+/=\n]{%d}`, base64BytesMin))
@@ -149,7 +198,7 @@ func FuzzSplit(f *testing.F) {
 			return
 		}
 		fits := func(s string) bool { return len(strings.Fields(s)) <= 30 }
-		for _, format := range []api.DocumentFormat{api.FormatText, api.FormatMarkdown, api.FormatCode, api.FormatHTML} {
+		for _, format := range []api.DocumentFormat{api.FormatText, api.FormatMarkdown, api.FormatRST, api.FormatCode, api.FormatHTML} {
 			end, keepsAll := 0, format != api.FormatHTML && !longRun.MatchString(source) // Base64 is left out
 			for _, p := range split(t, api.NewDocument{Format: format, Text: source}, fits) {
 				if !fits(p.Text) || len(p.Text) > text.PassageBytesMax || !utf8.ValidString(p.Text+p.Heading) ||
@@ -159,6 +208,7 @@ func FuzzSplit(f *testing.F) {
 				if !keepsAll {
 					continue
 				}
+				p.Text = p.Text[p.Repeated:]
 				gap, _, found := strings.Cut(source[end:], p.Text)
 				if end += len(gap); !found || text.HasWord(gap) || p.Line != 1+strings.Count(source[:end], "\n") {
 					t.Fatalf("%s: %+v after %q", format, p, gap)

@@ -165,8 +165,8 @@ func TestDocuments(t *testing.T) {
 	if got := h.text("read_document", `{"name":"oven.txt"}`); len(got) > 10_000 || !strings.HasSuffix(got, "from=9.") {
 		t.Errorf("got %d bytes: %s", len(got), got)
 	}
-	if code := h.call("read_document", fmt.Sprintf(`{"name":%q}`, api.ProjectPrefix("/blog")+"rules.md"), nil); code == "" {
-		t.Error("a project has read the document of another")
+	if got := h.text("read_document", fmt.Sprintf(`{"name":%q}`, api.ProjectPrefix("/blog")+"rules.md")); !strings.Contains(got, "there is no document") {
+		t.Errorf("a project has read the document of another: %s", got)
 	}
 	testutil.Must(t, n.Engine().UpdateAliases(t.Context(), []api.AliasAction{{Create: &api.Alias{Name: "docs", Collection: "documents"}}}))
 	testutil.Must(t, n.Engine().UpdateCollection(t.Context(), "documents", api.CollectionUpdate{

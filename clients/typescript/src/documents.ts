@@ -1,7 +1,7 @@
 import {batches, batchMax, builtInModelSize, createCollection} from './memories.js';
 import {pathOf, type Transport} from './transport.js';
 
-export type DocumentFormat = 'text' | 'markdown' | 'html' | 'code';
+export type DocumentFormat = 'text' | 'markdown' | 'rst' | 'html' | 'code';
 
 /** What you can say about a document besides its name and text. */
 export interface DocumentOptions {

@@ -81,8 +81,9 @@ type passage struct {
 	Kind string `json:"kind"`
 	api.PassagePlace
 	Text     string          `json:"text"`
-	After    string          `json:"after,omitempty"` // see passages.Passage
-	Hash     string          `json:"hash"`            // of Text
+	After    string          `json:"after,omitempty"`    // see passages.Passage
+	Repeated int             `json:"repeated,omitempty"` // see passages.Passage
+	Hash     string          `json:"hash"`               // of Text
 	Metadata json.RawMessage `json:"metadata,omitempty"`
 }
 

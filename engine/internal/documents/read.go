@@ -51,7 +51,7 @@ func (s Store) readRevision(ctx context.Context, h *head, r api.DocumentRange) (
 			ids = append(ids, passageID(h.Revision, next))
 		}
 		records, err := s.Points.Retrieve(ctx, s.Collection.Name, api.RetrieveRequest{IDs: ids,
-			Select: api.Selection{Payload: true, Include: []string{"text", "after", "heading", "line", "page"}}})
+			Select: api.Selection{Payload: true, Include: []string{"text", "after", "repeated", "heading", "line", "page"}}})
 		if err != nil || len(records) < len(ids) {
 			return t, false, err
 		}
@@ -62,6 +62,8 @@ func (s Store) readRevision(ctx context.Context, h *head, r api.DocumentRange) (
 			}
 			if text.Len() == 0 {
 				t.Heading, t.Line, t.Page = p.Heading, p.Line, p.Page
+			} else if 0 < p.Repeated && p.Repeated <= len(p.Text) {
+				p.Text = p.Text[p.Repeated:]
 			}
 			text.WriteString(p.Text + p.After)
 		}

@@ -147,7 +147,7 @@ func (w *Write) stage(ctx context.Context, batch []missing) error {
 			Heading: p.Heading, Line: p.Line, Page: p.Page}
 		points[i].ID = passageID(h.Revision, place.Position)
 		points[i].Payload, err = json.Marshal(passage{Kind: kindPassage, PassagePlace: place, Text: p.Text, After: p.After,
-			Hash: hashes[i], Metadata: h.Metadata})
+			Repeated: p.Repeated, Hash: hashes[i], Metadata: h.Metadata})
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ class DocumentOptions(TypedDict, total=False):
 
     pages: Sequence[str]
     """The text of each page, instead of one text. Passages then have a page, not a line."""
-    format: Literal["text", "markdown", "html", "code"]
+    format: Literal["text", "markdown", "rst", "html", "code"]
     """How the text is split. By default, the extension of the name decides."""
     metadata: Mapping[str, Any]
     """Your own data."""
