@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/vectord/vectord/api"
 )
 
 // write creates files from pairs of a name and a content, and returns their folder.
@@ -142,12 +144,51 @@ func TestTextsAndPDFs(t *testing.T) {
 	f("little.txt", "\xff\xfeh\x00\xe9\x00", "hé")
 	f("big.txt", "\xfe\xff\x00h\x00\xe9", "hé")
 	f("latin.txt", "caf\xe9", "error: is not in UTF-8; convert it, for example with iconv")
+	f("latin.html", `<meta charset="iso-8859-1">caf`+"\xe9", `<meta charset="iso-8859-1">café`)
 	f("a.ipynb", `{"nbformat": 4, "cells": [{"cell_type": "markdown", "source": "Hi"}]}`, "Hi\n")
 	f("damaged.pdf", "%PDF-1.4 oops", "error: is damaged or no PDF (PDFium's error 3: incorrect format)")
 	f("scan.pdf", pdfOf(""), "error: has no text; if it is a scan, run it through OCR first")
 	f("a.PDF", pdfOf("(First) ' (page) '", "", "(Third) '"), "First\npage||Third")
-	f("hyphen.pdf", pdfOf("(Ask for a re-) ' (fund today) '"), "Ask for a refund today")
+	f("hyphen.pdf", pdfOf("(Ask for a re-) ' (fund today) '"), "Ask for a refund\ntoday")
+	f("spelling.pdf", pdfOf("(A third-party tool, a third-) ' (party service, an anti-) ' (Roman mood) '"),
+		"A third-party tool, a third-party\nservice, an anti-Roman\nmood")
+	const far = " 0 -600 Td "
+	f("footer.pdf", pdfOf("(Take insur-) '"+far+"(Acme) '", "(ance today) '"), "Take insurance\nAcme|today")
+	f("heads.pdf", pdfOf("(Manual) ' T* T* (Take insur-) '"+far+"(Page 7 of 9) '", "(Manual) ' T* T* (ance today) '"+far+"(Page 8 of 9) '",
+		"(Manual) ' T* T* (Manual) '"+far+"(Page 9 of 9) '"), "Take insurance|today|Manual")
+	f("labels.pdf", pdfOf("(Article 1) ' T* T* (a) ' (Sum) '", "(Article 2) ' T* T* (b) ' (Sum) '"), "Article 1\na\nSum|Article 2\nb\nSum")
+	f("contents.pdf", pdfOf("(Contents) ' "+strings.Repeat("(Intro . . . . 1) ' ", 5)), "Contents")
+	f("prices.pdf", pdfOf(strings.Repeat("(Soup .... 4) ' ", 5)), strings.Repeat("Soup .... 4\n", 4)+"Soup .... 4")
 	f("tex.pdf", pdfOf("[(gaps)-333(without)-333(spaces)] TJ"), "gaps without spaces")
+}
+
+// TestBookmarks reads a PDF that LibreOffice has made; see testdata/write.py.
+func TestBookmarks(t *testing.T) {
+	var r Reader
+	defer r.Close()
+	d, err := r.Read(t.Context(), Examine("testdata/libreoffice.pdf", "a.pdf"))
+	const want = "# 1 Kettles\nRead about\nCleaning\nbelow.\n\\# is no heading.\n## 1.1 Cleaning\nUse vinegar.|Rinse twice.|# 2 Ovens\nLet it cool."
+	if got := strings.Join(d.Pages, "|"); err != nil || got != want || d.Format != api.FormatMarkdown {
+		t.Errorf("got %q, want %q: %v", got, want, err)
+	}
+}
+
+func TestHeadingOfBookmark(t *testing.T) {
+	f := func(title string, y float64, want string) {
+		t.Helper()
+		page := pdfPage{bookmarks: []bookmark{{title, 1, y}}}
+		for i, line := range []string{"Setup", "text", "2.1 Set up", "A long", "title"} {
+			page.lines = append(page.lines, pdfLine{text: line, y: float64(700 - 100*i)})
+		}
+		if got := strings.ReplaceAll(documentOf([]pdfPage{page}).Pages[0], "\n", "|"); got != want {
+			t.Errorf("%s at %v: got %s, want %s", title, y, got, want)
+		}
+	}
+	f("Setup", pageTop, "# Setup|text|2.1 Set up|A long|title")
+	f("Setup", 490, "Setup|text|# 2.1 Set up|A long|title") // below the heading
+	f("A long title", 700, "Setup|text|2.1 Set up|# A long title")
+	f("Other", 550, "Setup|text|# Other|2.1 Set up|A long|title")
+	f("Other", pageTop, "# Other|Setup|text|2.1 Set up|A long|title")
 }
 
 // pdfOf returns a PDF whose pages have the given text operators.

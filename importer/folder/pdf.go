@@ -5,27 +5,30 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
 
 	"github.com/klippa-app/go-pdfium"
 	pdfiumerrors "github.com/klippa-app/go-pdfium/errors"
+	"github.com/klippa-app/go-pdfium/references"
 	"github.com/klippa-app/go-pdfium/requests"
 	"github.com/klippa-app/go-pdfium/webassembly"
 	"github.com/tetratelabs/wazero"
 	wasm "github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/experimental"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // pdfMemoryPagesMax limits PDFium's memory to 1 GiB, in WebAssembly's pages of 64 KiB.
 const pdfMemoryPagesMax = 1 << 14
 
-// pdfMarks cleans up PDFium's text. It joins a word that was hyphenated at the end of a line, and
-// leaves one of two marks in place of the hyphen.
-var pdfMarks = strings.NewReplacer("\r\n", "\n", "\x02", "", "\ufffe", "")
-
-// readPDF returns the text of each page. Each file gets a new instance of PDFium, so that a damaged
-// file cannot affect the next one.
-func (r *Reader) readPDF(ctx context.Context, data []byte) ([]string, error) {
+// readPDF returns the lines and bookmarks of each page. Each file gets a new instance of PDFium, so
+// that a damaged file cannot affect the next one.
+func (r *Reader) readPDF(ctx context.Context, data []byte) ([]pdfPage, error) {
 	if err := r.startPDFium(); err != nil {
 		return nil, fmt.Errorf("start PDFium: %w", err)
 	}
@@ -65,7 +68,7 @@ func (r *Reader) startPDFium() (err error) {
 	return err
 }
 
-func pagesOf(instance pdfium.Pdfium, data []byte) ([]string, error) {
+func pagesOf(instance pdfium.Pdfium, data []byte) ([]pdfPage, error) {
 	opened, err := instance.OpenDocument(&requests.OpenDocument{File: &data})
 	if errors.Is(err, pdfiumerrors.ErrPassword) {
 		return nil, errors.New("needs a password")
@@ -77,38 +80,131 @@ func pagesOf(instance pdfium.Pdfium, data []byte) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	pages, hasText := make([]string, count.PageCount), false
+	if count.PageCount > api.MaxDocumentPassages {
+		return nil, fmt.Errorf("has %d pages, at most %d are accepted", count.PageCount, api.MaxDocumentPassages)
+	}
+	pages, hasText := make([]pdfPage, count.PageCount), false
 	for i := range pages {
 		page := requests.Page{ByIndex: &requests.PageByIndex{Document: opened.Document, Index: i}}
-		if pages[i], err = textOf(instance, page); err != nil {
+		if pages[i].lines, err = linesOf(instance, page); err != nil {
 			return nil, fmt.Errorf("page %d: %w", i+1, err)
 		}
-		hasText = hasText || strings.TrimSpace(pages[i]) != ""
+		hasText = hasText || len(pages[i].lines) > 0
 	}
 	if !hasText {
 		return nil, errors.New("has no text; if it is a scan, run it through OCR first")
 	}
+	outline := outlineReader{instance: instance, document: opened.Document, pages: pages, left: bookmarksMax}
+	outline.addChildren(nil, 1)
 	return pages, nil
 }
 
-// textOf fetches the text of a page at once. GetPageText would call PDFium for each character.
-func textOf(instance pdfium.Pdfium, page requests.Page) (string, error) {
+// hyphenMarks are what PDFium leaves in place of a hyphen and the line break after it.
+const hyphenMarks = "\x02\ufffe"
+
+// linesOf fetches the text of a page at once, and asks only where each line begins. GetPageText
+// would call PDFium for each character.
+func linesOf(instance pdfium.Pdfium, page requests.Page) (lines []pdfLine, err error) {
 	loaded, err := instance.FPDFText_LoadPage(&requests.FPDFText_LoadPage{Page: page})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	count, err := instance.FPDFText_CountChars(&requests.FPDFText_CountChars{TextPage: loaded.TextPage})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	var text string
+	var rest string
 	if count.Count > 0 {
 		got, err := instance.FPDFText_GetText(&requests.FPDFText_GetText{TextPage: loaded.TextPage, Count: count.Count})
 		if err != nil {
-			return "", err
+			return nil, err
 		}
-		text = pdfMarks.Replace(got.Text)
+		rest = got.Text
+	}
+	for index := 0; rest != ""; { // index counts the units of UTF-16 before rest
+		end, size := len(rest), 0
+		if at := strings.IndexAny(rest, "\n"+hyphenMarks); at >= 0 {
+			_, size = utf8.DecodeRuneInString(rest[at:])
+			end = at
+		}
+		line := pdfLine{text: strings.TrimSpace(rest[:end]), hyphenated: size > 0 && rest[end] != '\n'}
+		if line.text != "" {
+			line.y, line.height = placeOf(instance, loaded.TextPage, index+units(rest[:strings.Index(rest, line.text)]))
+			lines = append(lines, line)
+		}
+		index, rest = index+units(rest[:end+size]), rest[end+size:]
 	}
 	_, err = instance.FPDFText_ClosePage(&requests.FPDFText_ClosePage{TextPage: loaded.TextPage})
-	return text, err
+	return lines, err
+}
+
+func units(s string) int { return len(utf16.Encode([]rune(s))) }
+
+// placeOf returns the bottom and the height of the line that has a character of a page's text. Both
+// are 0 if PDFium does not know them.
+func placeOf(instance pdfium.Pdfium, page references.FPDF_TEXTPAGE, index int) (y, height float64) {
+	char, err := instance.FPDFText_GetCharIndexFromTextIndex(&requests.FPDFText_GetCharIndexFromTextIndex{TextPage: page, NTextIndex: index})
+	if err != nil {
+		return 0, 0
+	}
+	box, err := instance.FPDFText_GetLooseCharBox(&requests.FPDFText_GetLooseCharBox{TextPage: page, Index: char.CharIndex})
+	if err != nil {
+		return 0, 0
+	}
+	return float64(box.Rect.Bottom), float64(box.Rect.Top - box.Rect.Bottom)
+}
+
+// These limits also end an outline that is damaged.
+const bookmarksMax, pageBookmarksMax, bookmarkLevelMax = 20_000, 100, 6
+
+// outlineReader adds the bookmarks of a document to its pages. It leaves out those that it cannot
+// read, because the text is of use without them.
+type outlineReader struct {
+	instance pdfium.Pdfium
+	document references.FPDF_DOCUMENT
+	pages    []pdfPage
+	left     int // bookmarks to read
+}
+
+// addChildren adds the bookmarks below one; nil: all.
+func (o *outlineReader) addChildren(parent *references.FPDF_BOOKMARK, level int) {
+	first, err := o.instance.FPDFBookmark_GetFirstChild(&requests.FPDFBookmark_GetFirstChild{Document: o.document, Bookmark: parent})
+	if err != nil {
+		return
+	}
+	for at := first.Bookmark; at != nil && o.left > 0; {
+		o.left--
+		o.add(*at, level)
+		if level < bookmarkLevelMax {
+			o.addChildren(at, level+1)
+		}
+		next, err := o.instance.FPDFBookmark_GetNextSibling(&requests.FPDFBookmark_GetNextSibling{Document: o.document, Bookmark: *at})
+		if err != nil {
+			return
+		}
+		at = next.Bookmark
+	}
+}
+
+func (o *outlineReader) add(at references.FPDF_BOOKMARK, level int) {
+	title, err := o.instance.FPDFBookmark_GetTitle(&requests.FPDFBookmark_GetTitle{Bookmark: at})
+	if err != nil || !text.HasWord(title.Title) {
+		return
+	}
+	target, err := o.instance.FPDFBookmark_GetDest(&requests.FPDFBookmark_GetDest{Document: o.document, Bookmark: at})
+	if err != nil || target.Dest == nil {
+		return
+	}
+	page, err := o.instance.FPDFDest_GetDestPageIndex(&requests.FPDFDest_GetDestPageIndex{Document: o.document, Dest: *target.Dest})
+	if err != nil || page.Index < 0 || page.Index >= len(o.pages) {
+		return
+	}
+	b := bookmark{title: text.OneLine(title.Title), level: level, y: pageTop}
+	place, err := o.instance.FPDFDest_GetLocationInPage(&requests.FPDFDest_GetLocationInPage{Dest: *target.Dest})
+	if err == nil && place.Y != nil {
+		b.y = float64(*place.Y)
+	}
+	if of := &o.pages[page.Index]; len(of.bookmarks) < pageBookmarksMax && !slices.Contains(of.bookmarks, b) {
+		of.bookmarks = append(of.bookmarks, b)
+	}
 }

@@ -11,9 +11,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/klippa-app/go-pdfium"
+	"golang.org/x/net/html/charset"
 	"golang.org/x/text/encoding/unicode"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer/convert"
+	"github.com/vectord/vectord/models/passages"
 )
 
 const (
@@ -51,10 +54,20 @@ func (r *Reader) Read(ctx context.Context, f File) (convert.Document, error) {
 	}
 	if isPDF(f.Path) {
 		pages, err := r.readPDF(ctx, data)
-		return convert.Document{Pages: pages}, err
+		if err != nil {
+			return convert.Document{}, err
+		}
+		return documentOf(pages), nil
 	}
 	if isUTF16(data) {
 		if data, err = unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Bytes(data); err != nil {
+			return convert.Document{}, err
+		}
+	}
+	if !utf8.Valid(data) && passages.FormatOf(&api.NewDocument{Name: f.Path}) == api.FormatHTML {
+		// A browser does the same: it takes the declared encoding, or else Windows-1252.
+		declared, _, _ := charset.DetermineEncoding(data, "")
+		if data, err = declared.NewDecoder().Bytes(data); err != nil {
 			return convert.Document{}, err
 		}
 	}

@@ -1,0 +1,292 @@
+package folder
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/importer/convert"
+)
+
+// A PDF says only where its letters are. This file turns them into the text that a reader sees. In
+// doubt it keeps a line, because a superfluous one does less harm than a missing one.
+
+type pdfPage struct {
+	lines     []pdfLine // in the order of reading
+	bookmarks []bookmark
+}
+
+type pdfLine struct {
+	text       string
+	y, height  float64 // in points; y is its bottom, and grows upwards
+	hyphenated bool    // a hyphen follows the text
+	level      int     // of a heading, from 1
+}
+
+type bookmark struct {
+	title string
+	level int
+	y     float64 // pageTop if it names only the page
+}
+
+const pageTop = 1e6
+
+// documentOf returns the text of the pages. It is Markdown if they have bookmarks.
+func documentOf(pages []pdfPage) (d convert.Document) {
+	dropRunningHeads(pages)
+	for i := range pages {
+		pages[i].dropContents(len(pages))
+		for _, b := range pages[i].bookmarks {
+			pages[i].markHeading(b)
+			d.Format = api.FormatMarkdown
+		}
+	}
+	joinWords(pages)
+	for _, page := range pages {
+		var lines []string
+		for _, l := range page.lines {
+			switch {
+			case l.level > 0:
+				lines = append(lines, strings.Repeat("#", l.level)+" "+l.text)
+			case d.Format == api.FormatMarkdown:
+				lines = append(lines, convert.Escape(l.text))
+			default:
+				lines = append(lines, l.text)
+			}
+		}
+		d.Pages = append(d.Pages, strings.Join(lines, "\n"))
+	}
+	return d
+}
+
+const (
+	// Two lines are apart if their distance is more than apartHeights times their height.
+	apartHeights = 2
+	// A margin has at most marginLinesMax lines, at most marginHeightMax times as high as usual.
+	marginLinesMax, marginHeightMax = 3, 1.15
+	// A printed page number differs by at most pageOffsetMax from the page's position.
+	pageOffsetMax = 50
+)
+
+// dropRunningHeads removes the lines in the top and bottom margins that other pages repeat, perhaps
+// with their own page number.
+func dropRunningHeads(pages []pdfPage) {
+	var heights []float64
+	for _, page := range pages {
+		for _, l := range page.lines {
+			heights = append(heights, l.height)
+		}
+	}
+	if len(heights) == 0 {
+		return
+	}
+	slices.Sort(heights)
+	heightMax := marginHeightMax * heights[len(heights)/2]
+	counts, forms := map[string]int{}, make([]map[pdfLine][]string, len(pages))
+	for i, page := range pages {
+		forms[i] = map[pdfLine][]string{}
+		for _, side := range []float64{1, -1} {
+			for _, l := range marginOf(page.lines, side) {
+				if l.height <= heightMax {
+					forms[i][l] = formsOf(l, i, side)
+				}
+				for _, form := range forms[i][l] {
+					counts[form]++
+				}
+			}
+		}
+	}
+	repeated := func(form string) bool { return counts[form] >= min(max(len(pages), 2), 3) }
+	for i := range pages {
+		pages[i].lines = slices.DeleteFunc(pages[i].lines, func(l pdfLine) bool { return slices.ContainsFunc(forms[i][l], repeated) })
+	}
+}
+
+// marginOf returns the few lines that stand apart at the top of a page (side 1) or its bottom (-1).
+func marginOf(lines []pdfLine, side float64) []pdfLine {
+	lines = slices.SortedStableFunc(slices.Values(lines), func(a, b pdfLine) int { return cmp.Compare(side*b.y, side*a.y) })
+	for n := 1; 2*n <= len(lines) && n <= marginLinesMax; n++ {
+		if outer := lines[n-1]; outer.height > 0 && math.Abs(outer.y-lines[n].y) > apartHeights*outer.height {
+			return lines[:n]
+		}
+	}
+	return nil
+}
+
+var (
+	number      = regexp.MustCompile(`\d+`)
+	romanNumber = regexp.MustCompile(`^[ivx]+$`)
+	// label matches a line such as "Article 3". A document may have one of them on each page.
+	label = regexp.MustCompile(`^\pL+ \d+\W?$`)
+)
+
+// formsOf returns the forms in which other pages may repeat a line at its place in a margin: its
+// text, and its text with each number counted from the page.
+func formsOf(l pdfLine, page int, side float64) []string {
+	line, y := l.text, math.Round(l.y)
+	forms := []string{fmt.Sprintln(y, romanNumber.ReplaceAllString(line, "i"))}
+	if side > 0 && label.MatchString(line) && !strings.HasPrefix(strings.ToLower(line), "page") {
+		return forms
+	}
+	for _, at := range number.FindAllStringIndex(line, 4) {
+		if n, err := strconv.Atoi(line[at[0]:at[1]]); err == nil && max(n-page, page-n) <= pageOffsetMax {
+			forms = append(forms, fmt.Sprintln(y, line[:at[0]], "\x00", n-page, line[at[1]:]))
+		}
+	}
+	return forms
+}
+
+// contentsEntry matches the dots and the page number with which a line of a table of contents ends.
+var contentsEntry = regexp.MustCompile(`(?:\. ?){3}\s*(\d+)$`)
+
+const contentsEntriesMin = 5
+
+// dropContents removes the entries of a table of contents. Unlike those of a price list, their
+// numbers ascend and stay within the document.
+func (p *pdfPage) dropContents(pages int) {
+	var numbers []int
+	for _, l := range p.lines {
+		if match := contentsEntry.FindStringSubmatch(l.text); match != nil {
+			n, _ := strconv.Atoi(match[1]) // a huge number becomes the largest int
+			numbers = append(numbers, n)
+		}
+	}
+	if len(numbers) >= contentsEntriesMin && slices.IsSorted(numbers) && numbers[len(numbers)-1] <= pages {
+		p.lines = slices.DeleteFunc(p.lines, func(l pdfLine) bool { return contentsEntry.MatchString(l.text) })
+	}
+}
+
+// numberingBytesMax is how much a heading may have before its bookmark's title, such as "Appendix
+// B".
+const numberingBytesMax = 12
+
+// markHeading makes a heading of the one or two lines that end with a bookmark's title, and are
+// nearest to its position. That position alone is often a line too low or far too high. If no line
+// has the title, the title is inserted.
+func (p *pdfPage) markHeading(b bookmark) {
+	title, best, length, least := lettersOf(b.title), -1, 0, math.Inf(1)
+	for i, l := range p.lines {
+		letters := ""
+		for n := 1; n <= 2 && i+n <= len(p.lines) && p.lines[i+n-1].level == 0; n++ {
+			last := lettersOf(p.lines[i+n-1].text)
+			letters += last
+			fits := strings.HasSuffix(letters, title) && len(letters)-len(title) <= numberingBytesMax && (n == 1 || len(last) < len(title))
+			if distance := math.Abs(l.y - b.y); fits && distance < least {
+				best, length, least = i, n, distance
+			}
+		}
+	}
+	if best < 0 {
+		at := slices.IndexFunc(p.lines, func(l pdfLine) bool { return l.y <= b.y && l.level == 0 })
+		if at < 0 {
+			at = len(p.lines)
+		}
+		p.lines = slices.Insert(p.lines, at, pdfLine{text: b.title, y: b.y, level: b.level})
+		return
+	}
+	heading := pdfLine{text: p.lines[best].text, y: p.lines[best].y, level: b.level}
+	if length == 2 && !p.lines[best].hyphenated {
+		heading.text += " "
+	}
+	if length == 2 {
+		heading.text += p.lines[best+1].text
+	}
+	p.lines = slices.Replace(p.lines, best, best+length, heading)
+}
+
+func isLetter(r rune) bool { return unicode.IsLetter(r) || unicode.IsNumber(r) }
+
+// lettersOf returns the letters and digits of s in lower case.
+func lettersOf(s string) string {
+	return strings.Map(func(r rune) rune {
+		if !isLetter(r) {
+			return -1
+		}
+		return unicode.ToLower(r)
+	}, s)
+}
+
+// joinWords joins the words that are broken at the ends of lines and pages.
+func joinWords(pages []pdfPage) {
+	known := spellingsIn(pages)
+	for i := range pages {
+		lines := pages[i].lines
+		for j := range lines {
+			l := &lines[j]
+			if stem, ok := strings.CutSuffix(l.text, "-"); ok && j == len(lines)-1 && lastWord(stem) != "" {
+				l.text, l.hyphenated = stem, true // PDFium does not mark this one
+			}
+			if !l.hyphenated {
+				continue
+			}
+			var next *pdfLine
+			if j+1 < len(lines) && continues(l, &lines[j+1]) {
+				next = &lines[j+1]
+			} else if i+1 < len(pages) && len(pages[i+1].lines) > 0 && beginsInLowerCase(pages[i+1].lines[0].text) {
+				next = &pages[i+1].lines[0]
+			}
+			if next == nil || next.level > 0 || l.text == "" {
+				l.text += "-"
+				continue
+			}
+			ending, rest, _ := strings.Cut(next.text, " ")
+			l.text, next.text = l.text+known.joint(lastWord(l.text), ending)+ending, rest
+			if rest == "" && next.hyphenated { // the word is broken twice
+				l.text, next.text = "", l.text
+			}
+		}
+		pages[i].lines = slices.DeleteFunc(lines, func(l pdfLine) bool { return l.text == "" })
+	}
+}
+
+// continues reports whether a line has the rest of the word before it. It may begin the next column
+// far above, but it may also be a footer far below.
+func continues(broken, next *pdfLine) bool {
+	heights := float64(apartHeights)
+	if beginsInLowerCase(next.text) {
+		heights++ // the text may be double-spaced
+	}
+	return broken.y-next.y <= heights*broken.height
+}
+
+func beginsInLowerCase(s string) bool {
+	first, _ := utf8.DecodeRuneInString(s)
+	return unicode.IsLower(first)
+}
+
+func inWord(r rune) bool { return isLetter(r) || r == '-' }
+
+func lastWord(s string) string { return s[len(strings.TrimRightFunc(s, inWord)):] }
+
+// spellings counts the words of a document in lower case, with their hyphens.
+type spellings map[string]int
+
+func spellingsIn(pages []pdfPage) spellings {
+	counts := spellings{}
+	for _, page := range pages {
+		for _, l := range page.lines {
+			for word := range strings.FieldsFuncSeq(strings.ToLower(l.text), func(r rune) bool { return !inWord(r) }) {
+				counts[word]++
+			}
+		}
+	}
+	return counts
+}
+
+// joint returns the hyphen between the halves of a broken word, or "" if the word has none.
+func (s spellings) joint(beginning, ending string) string {
+	ending = ending[:len(ending)-len(strings.TrimLeftFunc(ending, inWord))]
+	with, without := s[strings.ToLower(beginning+"-"+ending)], s[strings.ToLower(beginning+ending)]
+	inCapitals := beginning+ending == strings.ToUpper(beginning+ending) && !strings.ContainsFunc(beginning+ending, unicode.IsNumber)
+	if with > without || without == 0 && (strings.Contains(beginning+ending, "-") || !beginsInLowerCase(ending) && !inCapitals) {
+		return "-"
+	}
+	return ""
+}
