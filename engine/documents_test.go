@@ -445,7 +445,7 @@ func TestPassagesKnowTheirPlace(t *testing.T) {
 			}
 		}
 		if hits := b.search(api.DocumentQuery{Text: "perf_counter"}); hits[0].Text != "x = time.perf_counter()" ||
-			hits[1].Text != "lorem" || hits[1].Score < 0.3*hits[0].Score {
+			hits[1].Text != "lorem" || hits[1].Score < 0.2*hits[0].Score {
 			t.Errorf("want the passage and its neighbor, got %+v", hits)
 		}
 	})

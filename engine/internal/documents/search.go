@@ -101,7 +101,12 @@ func rankPassages(ctx context.Context, rank Ranker, q api.MemoryQuery) ([]hit, *
 		hits[i].id, hits[i].score = found[i].ID, found[i].Score
 		hits[i].passage, err = decode[passage](&found[i].Record)
 	}
+	slices.SortFunc(hits, func(a, b hit) int { return cmp.Or(cmp.Compare(b.score, a.score), byPlace(a, b)) })
 	return hits, outcome, err
+}
+
+func byPlace(a, b hit) int {
+	return cmp.Or(cmp.Compare(a.Document, b.Document), cmp.Compare(a.Position, b.Position))
 }
 
 // firstOfEach returns the first hit with each text.
@@ -179,9 +184,7 @@ func (s Store) withCopies(ctx context.Context, f *api.Filter, hits []hit) ([]api
 		}
 	}
 	heads, err := s.revisions(ctx, nil, copies)
-	slices.SortFunc(copies, func(a, b hit) int {
-		return cmp.Or(cmp.Compare(a.Document, b.Document), cmp.Compare(a.Position, b.Position))
-	})
+	slices.SortFunc(copies, byPlace)
 	places := map[string][]api.PassagePlace{}
 	for _, c := range copies {
 		if c.Revision == heads[c.Document].Revision {

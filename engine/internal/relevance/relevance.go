@@ -48,7 +48,7 @@ const (
 	// words, which somebody has chosen to describe the whole text.
 	nameShare = 1.5
 	// passageLent is the share of the distance to a better neighbor that a passage gains.
-	passageLent = 0.4
+	passageLent = 0.3
 	// guessedMeaningMin is about the meaning of a text that answers a question.
 	guessedMeaningMin = 0.5
 )
