@@ -1,7 +1,6 @@
 package relevance
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,17 +59,11 @@ func (b *Bench) measureMemories(ctx context.Context, set string) (row Row, err e
 	if err != nil {
 		return row, err
 	}
-	size := 0
-	for _, m := range b.Engine.TextModels() { // the last one is the model for texts of tasks, too
-		size = cmp.Or(m.Size, size)
-	}
-	if err := b.Engine.CreateCollection(ctx, set, api.DefaultCollectionConfig(size, api.Cosine)); err != nil {
+	drop, err := b.createForTexts(ctx, set)
+	if err != nil {
 		return row, err
 	}
-	defer func() {
-		_, deleted := b.Engine.DeleteCollection(context.WithoutCancel(ctx), set)
-		err = errors.Join(err, deleted)
-	}()
+	defer func() { err = errors.Join(err, drop()) }()
 	var stored []note // by id
 	for i, u := range users {
 		for some := range slices.Chunk(u.memories, memoryBatch) {

@@ -2,15 +2,18 @@
 package relevance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/internal/backend"
 )
@@ -25,6 +28,7 @@ type Bench struct {
 
 	CSV      string // a file with labelled requests, instead of Data
 	Examples int    // how many requests of each agent describe it, unless the file says which
+	Folder   string // if given, CSV has questions about the documents in it
 
 	RunTime time.Duration // mean run time of a task in the sets with load
 }
@@ -37,7 +41,7 @@ type family struct {
 	measure func(b *Bench, ctx context.Context, set string) (Row, error)
 }
 
-var families = []family{memorySets, routingSets}
+var families = []family{memorySets, documentSets, routingSets}
 
 // Report is the result of a Bench.
 type Report struct {
@@ -51,7 +55,8 @@ type Row struct {
 	Measure string  `json:"measure"` // what Percent counts
 	Percent float64 `json:"percent"`
 	Note    string  `json:"note,omitempty"`
-	// Confusions are the most frequent mistakes in routing, the most frequent first.
+	// Confusions are the most frequent mistakes in routing, the most frequent first. For a user's
+	// documents, they are the first questions that were missed.
 	Confusions []Confusion `json:"confusions,omitempty"`
 }
 
@@ -62,6 +67,17 @@ func (b *Bench) Run(ctx context.Context, progress func(step string)) (report Rep
 		return report, errors.New("expected either a folder with data sets or a CSV file")
 	case b.CSV != "" && b.Sets != nil:
 		return report, errors.New("sets are in a folder, not in a CSV file")
+	case b.CSV == "" && b.Folder != "":
+		return report, errors.New("a folder of documents needs a CSV file with questions")
+	case b.Folder != "":
+		s, err := readOwnShelf(ctx, b.Folder, b.CSV)
+		if err != nil {
+			return report, err
+		}
+		progress(fmt.Sprintf("embedding %d documents", len(s.documents)))
+		row, err := b.measureShelf(ctx, s)
+		row.Set = filepath.Base(b.CSV)
+		return Report{[]Row{row}}, err
 	case b.CSV != "":
 		row, err := b.measureCSV(ctx)
 		return Report{[]Row{row}}, err
@@ -108,7 +124,20 @@ func (r *Report) WriteTable(w io.Writer) error {
 	for _, c := range r.Rows[0].Confusions {
 		rows = append(rows, []string{c.Right, c.Chosen, strconv.Itoa(c.Requests), fmt.Sprintf("%.60q", c.Example)})
 	}
-	return bench.Table(w, []string{"right agent", "chosen agent", "requests", "for example"}, rows)
+	return bench.Table(w, []string{"right", "chosen", "requests", "for example"}, rows)
 }
 
 func percent(part, whole int) float64 { return 100 * float64(part) / float64(max(whole, 1)) }
+
+// createForTexts creates a collection for the model of tasks, and returns the function that deletes
+// it.
+func (b *Bench) createForTexts(ctx context.Context, name string) (drop func() error, err error) {
+	size := 0
+	for _, m := range b.Engine.TextModels() {
+		size = cmp.Or(m.Size, size)
+	}
+	return func() error {
+		_, err := b.Engine.DeleteCollection(context.WithoutCancel(ctx), name)
+		return err
+	}, b.Engine.CreateCollection(ctx, name, api.DefaultCollectionConfig(size, api.Cosine))
+}

@@ -14,6 +14,7 @@ type benchRelevanceCmd struct {
 	Data      string         `help:"Folder with the public data sets." placeholder:"DIR" xor:"input" required:""`
 	Sets      []string       `help:"Data sets to measure; default: the usual ones." placeholder:"SET" xor:"sets"`
 	CSV       string         `help:"Your own requests instead, with the columns text and agent." name:"csv" placeholder:"FILE" xor:"input,sets" required:""`
+	Folder    string         `help:"With --csv: your own documents. The columns are then text, document and answer." placeholder:"DIR"`
 	Examples  int            `help:"With --csv: how many requests of each agent describe it." default:"10"`
 	RunTime   time.Duration  `help:"Mean run time of a task in the sets with load." default:"300ms"`
 	DataDir   string         `help:"Directory for the node's temporary data; default: the system's temporary directory." placeholder:"DIR"`
@@ -26,19 +27,25 @@ func (benchRelevanceCmd) Help() string {
 	return `Examples:
 
     vectord bench relevance --csv requests.csv
+    vectord bench relevance --csv questions.csv --folder ./handbook
     vectord bench relevance --data data --sets clinc-10,banking-sentence-learn
 
 The first line of the CSV file names the columns text and agent. The first requests of each agent describe it, and the others
 test it. To choose them yourself, add a column use with the values describe and test. A request without an agent should reach
 nobody. The report lists the agents that are confused most.
 
-The sets for memories are locomo, locomo-facts, locomo-long, beam, beam-context and identifiers.
+With --folder, each row has a question in text, and the path of a file below the folder in document. One of the first three hits
+must be in that file, and contain the words in answer if the row has any. The report lists the first questions that were missed.
+
+The sets for memories are locomo, locomo-facts, locomo-long, beam, beam-context and identifiers. Those for documents are finance,
+codebase, chunking and xquad-LANGUAGE.
 
 The name of a set for routing has two or three parts. The agents: clinc (150), banking (77) or teams (10). Their description:
 sentence, or 5 or 10 examples. The situation: warm (the agents have different run times), load50 (they are busy for half of the
 time), nobody (some requests fit no agent) or learn (they have handed back or completed 20 tasks each).
 
-docs/concepts/routing.md and docs/concepts/memories.md say where to get the data sets, and which figures to expect.`
+docs/concepts/routing.md, docs/concepts/memories.md and docs/guides/documents.md say where to get the data sets, and which
+figures to expect.`
 }
 
 // Run runs the benchmark.
@@ -50,7 +57,7 @@ func (c *benchRelevanceCmd) Run(s *session) error {
 	server := nodes.Local{Below: c.DataDir, Stderr: s.Stderr, Node: node.Config{Embedder: embedder}}
 	return server.Run(func(d *daemon.Daemon) error {
 		n := d.Node()
-		b := relevance.Bench{Engine: n.Engine(), Tasks: n.Tasks(), Data: c.Data, Sets: c.Sets, CSV: c.CSV, Examples: c.Examples,
+		b := relevance.Bench{Engine: n.Engine(), Tasks: n.Tasks(), Data: c.Data, Sets: c.Sets, CSV: c.CSV, Folder: c.Folder, Examples: c.Examples,
 			RunTime: c.RunTime}
 		return printRun(s, c.JSON, b.Run)
 	})
