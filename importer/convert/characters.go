@@ -40,7 +40,8 @@ func writeCharacters(b *strings.Builder, n *node) (enter bool) {
 func powerSign(before, raised string) string {
 	last, _ := utf8.DecodeLastRuneInString(before)
 	first, _ := utf8.DecodeRuneInString(raised)
-	if unicode.IsDigit(last) && (unicode.IsDigit(first) || first == '-' || first == '−') {
+	continued := strings.HasSuffix(strings.TrimRight(before, "-−0123456789"), "^") // an editor has split the exponent
+	if !continued && unicode.IsDigit(last) && (unicode.IsDigit(first) || first == '-' || first == '−') {
 		return "^"
 	}
 	return ""

@@ -143,6 +143,7 @@ func TestWord(t *testing.T) {
 		"2((a+b)/(√(2)))∑_i 1 2; 3")
 	const raised = `<r><rPr><vertAlign val="superscript"/></rPr><t>`
 	f(`<p>[5 ]<r><sym font="Symbol" char="F06D"/></r>[g, 10]`+raised+`6][, 1]`+raised+`st]</p>`, "5 μg, 10^6, 1st")
+	f(`<p>[10]`+raised+`1]`+raised+`2]</p>`, "10^12")
 	f(item("1", "2")+item("1", "1")+item("1", "0"), "(z) x¶4.2 x¶Article V x")
 	f(`<p><pPr><numPr><numId val="1"/></numPr><rPr><vanish/><specVanish/></rPr></pPr>[a]</p>`, "Article IV a")
 	f(`<p><ruby><rt>[kan]</rt><rubyBase>[漢]</rubyBase></ruby></p>`, "漢")
