@@ -176,7 +176,7 @@ func (db *DB) describeCollection(c *catalog.Collection, info *api.CollectionInfo
 	info.Config, info.Created = c.Config, c.Created
 	db.models.Describe(info)
 	describeModelChange(c, info)
-	if c.Switches.Stalled != "" {
+	if c.Switches.Stalled != "" && c.Points() > 0 { // the backfiller does not visit an empty collection
 		info.Status, info.Problem = api.StatusRed, c.Switches.Stalled
 	}
 	db.checker.describe(c, info)

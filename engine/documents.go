@@ -29,11 +29,9 @@ func (co *Coordinator) StoreDocuments(ctx context.Context, name string, all []ap
 		return nil, err
 	}
 	ctx = reqctx.Deciding(ctx)
-	waiting := !w.EmbedNow
-	if waiting && !o.NoWait {
-		if waiting, err = co.awaitVectors(ctx, w, began); err != nil {
-			return nil, err
-		}
+	waiting, err := co.awaitVectors(ctx, w, began, o)
+	if err != nil {
+		return nil, err
 	}
 	results, err := w.Results(ctx, waiting)
 	if err != nil {
@@ -103,22 +101,29 @@ func (co *Coordinator) prepareForDocuments(ctx context.Context, col *catalog.Col
 const vectorPollMin, vectorPollMax = time.Millisecond, 250 * time.Millisecond
 
 // awaitVectors waits until the passages of a write are embedded. It gives up when embedding has
-// stalled, or when two thirds of the time between began and the deadline have passed. It reports
-// whether passages are still waiting.
-func (co *Coordinator) awaitVectors(ctx context.Context, w *documents.Write, began time.Time) (waiting bool, err error) {
+// stalled, or when two thirds of the time between began and the deadline have passed. It returns
+// the filter for the passages that may still be waiting, or nil.
+func (co *Coordinator) awaitVectors(ctx context.Context, w *documents.Write, began time.Time,
+	o api.DocumentOptions) (*api.Filter, error) {
 	deadline, limited := ctx.Deadline()
-	for since, filter := time.Now(), w.Waiting(); ; {
-		if waiting, err = co.HasMatch(ctx, w.Collection.Name, filter); !waiting || err != nil {
+	for since := time.Now(); !w.EmbedNow; {
+		col := cmp.Or(co.catalog.Get(w.Collection.ID), w.Collection) // its model may change
+		waiting := w.Waiting(col.Config.Params.Vectors[""].Model)
+		if o.NoWait {
+			return waiting, nil
+		}
+		if some, err := co.HasMatch(ctx, col.Name, waiting); !some || err != nil {
+			return nil, err
+		}
+		info, err := co.info(ctx, col.Name)
+		if err != nil || info.Status == api.StatusRed || limited && time.Since(began) > deadline.Sub(began)/3*2 {
 			return waiting, err
 		}
-		info, err := co.info(ctx, w.Collection.Name)
-		if err != nil || info.Status == api.StatusRed || limited && time.Since(began) > deadline.Sub(began)/3*2 {
-			return true, err
-		}
 		if service.Sleep(ctx, min(vectorPollMin+time.Since(since)/8, vectorPollMax)) != nil {
-			return true, api.Errorf(api.KindTimeout, "the documents are stored, but the request has ended before they were embedded")
+			return nil, api.Errorf(api.KindTimeout, "the documents are stored, but the request has ended before they were embedded")
 		}
 	}
+	return nil, nil
 }
 
 // noteScripts sets UnknownScript in the results of a write. That is only advice, so a model that

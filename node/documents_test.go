@@ -2,7 +2,9 @@ package node
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/server"
+	"github.com/vectord/vectord/storage/storagetest"
 )
 
 // TestDocumentsOverHTTP uses the Go client.
@@ -27,6 +30,55 @@ func TestDocumentsOverHTTP(t *testing.T) {
 		t.Fatal(err)
 	}
 	useDocuments(t.Context(), t, c.Documents(), c.Documents())
+}
+
+// TestWaitingPassagesSurvive cuts the power while passages wait. After that, the collection changes
+// its model while they still wait, and the new model accepts a text that the old one has refused.
+func TestWaitingPassagesSurvive(t *testing.T) {
+	const passages = 100
+	book, old, stalled := api.NewDocument{Name: "book"}, oldModel, make(chan struct{})
+	for i := range passages {
+		book.Pages = append(book.Pages, fmt.Sprint("page ", i))
+	}
+	old.before = func(ctx context.Context, texts []string) error {
+		if slices.Contains(texts, "odd") {
+			return api.Refuse(api.KindUnprocessable, api.CodeNothingToEmbed, "has nothing to embed")
+		}
+		return stallAt(oldModel, "page 50", make(chan struct{}), nil).before(ctx, texts)
+	}
+	disk := storagetest.NewCrashFS(nil)
+	b := openChangeBench(t, disk, old)
+	must(b.CreateCollection(background, "c", api.DefaultCollectionConfig(old.dim, api.Cosine)))
+	must(testutil.ErrOf(b.StoreDocuments(background, "c", []api.NewDocument{{Name: "odd", Text: "odd"}}, api.DocumentOptions{})))
+	must(testutil.ErrOf(b.StoreDocuments(background, "c", []api.NewDocument{book}, api.DocumentOptions{NoWait: true})))
+	crashed := disk.Crash(0, 1)
+	must(b.node.Close())
+
+	next, resume := seededModel{name: "new", weights: 2, dim: 40}, make(chan struct{})
+	b = openChangeBench(t, crashed, next, stallAt(oldModel, "page 50", stalled, resume))
+	defer b.node.Close()
+	testutil.Receive(t, "the model to continue", stalled)
+	found, err := b.SearchDocuments(background, "c", api.DocumentQuery{Text: "50"})
+	if err != nil || found.Embedding == nil || found.Passages[0].Text != "page 50" {
+		t.Fatalf("%+v: %v", found, err)
+	}
+	must(b.ChangeModel(background, "c", api.ModelChange{Model: "new"}))
+	b.await(changeEnded)
+	close(resume) // these vectors of the old model come too late
+	testutil.Eventually(t, "all passages to be embedded", func() bool { return b.await(changeEnded).Embedding == nil })
+	page, err := b.Scroll(background, "c", api.ScrollRequest{Limit: 2 * passages, Select: api.Selection{Payload: true, Vectors: true},
+		Filter: &api.Filter{MustNot: []api.Condition{{IsEmpty: "text"}}}})
+	if err != nil || len(page.Points) != passages+1 {
+		t.Fatalf("%d passages: %v", len(page.Points), err)
+	}
+	for _, r := range page.Points {
+		var p struct{ Text string }
+		must(json.Unmarshal(r.Payload, &p))
+		if v, _ := r.Vectors.Get(""); !slices.EqualFunc(v.Values, seededVector(p.Text, next.weights, next.dim),
+			func(a, b float32) bool { return max(a-b, b-a) < 1e-5 }) {
+			t.Fatalf("%q has the vector %v", p.Text, v.Values)
+		}
+	}
 }
 
 // TestDistributedDocuments writes on the leader, and reads on another node.

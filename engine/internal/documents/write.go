@@ -25,7 +25,6 @@ type Write struct {
 	// EmbedNow makes Stage embed the passages, for a collection in which nobody would do it later.
 	EmbedNow bool
 
-	model     string
 	documents []*document
 	obsolete  map[api.PointID]bool // the stored passages that belong to none of the new revisions
 }
@@ -49,7 +48,7 @@ type missing struct {
 
 // NewWrite splits checked documents into passages that the model reads completely.
 func (s Store) NewWrite(ctx context.Context, model schema.Embedder, documents []api.NewDocument) (*Write, error) {
-	w := &Write{Store: s, model: model.Name()}
+	w := &Write{Store: s}
 	fits := func(passage string) bool { return !model.Truncates(passage, false) }
 	count, metadataBytes := 0, 0
 	for i := range documents {
@@ -234,23 +233,24 @@ func (d *document) status() api.DocumentStatus {
 	return api.DocumentUpdated
 }
 
-// Waiting selects the passages of the new revisions that wait for a vector.
-func (w *Write) Waiting() *api.Filter {
+// Waiting selects the passages of the new revisions that wait for a vector of a model.
+func (w *Write) Waiting(model string) *api.Filter {
 	revisions := make([]string, len(w.documents))
 	for i, d := range w.documents {
 		revisions[i] = d.head.Revision
 	}
 	f := selected(kindPassage, "")
 	f.Must = append(f.Must, oneOf(RevisionKey, revisions))
-	f.MustNot = []api.Condition{hasVector, memories.Equals(relevance.RefusedKey, w.model)}
+	f.MustNot = []api.Condition{hasVector, memories.Equals(relevance.RefusedKey, model)}
 	return f
 }
 
-// Results returns the results of a committed write. With waiting, it counts the passages that wait.
-func (w *Write) Results(ctx context.Context, waiting bool) (results []api.DocumentResult, err error) {
+// Results returns the results of a committed write. It counts the passages that match waiting; nil:
+// there are none.
+func (w *Write) Results(ctx context.Context, waiting *api.Filter) (results []api.DocumentResult, err error) {
 	counts := map[string]int{}
-	if waiting {
-		err = scan(reqctx.Composing(ctx), w.Store, w.Waiting(), []string{RevisionKey}, func(_ api.PointID, p passage) { counts[p.Revision]++ })
+	if waiting != nil {
+		err = scan(reqctx.Composing(ctx), w.Store, waiting, []string{RevisionKey}, func(_ api.PointID, p passage) { counts[p.Revision]++ })
 	}
 	for _, d := range w.documents {
 		results = append(results, api.DocumentResult{Name: d.head.Document, Status: d.status(), Passages: d.head.Passages,
