@@ -78,6 +78,9 @@ func (o *Options) importDocuments(s *session) error {
 		if im.server, err = o.Client(1); err != nil {
 			return err
 		}
+		if err := im.checkSources(documents, prefixes, o.Prefix != ""); err != nil {
+			return err
+		}
 		return cmp.Or(im.pruneFiles(files, prefixes, true), im.outcome())
 	}
 	if im.server, err = o.Client(transfer.Attempts); err != nil {
@@ -104,6 +107,7 @@ func (o *Options) importDocuments(s *session) error {
 		terminal.Counted(im.total(), "document"), o.Collection, im.stored[api.DocumentCreated], im.stored[api.DocumentUpdated],
 		im.stored[api.DocumentUnchanged], max(im.embedded-im.waiting, 0), terminal.Counted(im.passages, "passage"), time.Since(begin).Seconds())
 	im.advise()
+	im.noteRenamed(prefixes)
 	if o.Watch {
 		return o.watch(s, im.server, files)
 	}
@@ -113,11 +117,11 @@ func (o *Options) importDocuments(s *session) error {
 // listFiles returns all files that the arguments name, and the prefixes of the names in their
 // folders. A name does not depend on the current directory.
 func (o *Options) listFiles() (files []folder.File, prefixes []string, err error) {
-	selection := folder.Selection{All: o.All}
-	if err := selection.Exclude(o.Exclude); err != nil {
-		return nil, nil, fmt.Errorf("--exclude: %w", err)
-	}
 	for _, arg := range o.Files {
+		selection := folder.Selection{All: o.All}
+		if err := selection.Exclude(arg, o.Exclude); err != nil {
+			return nil, nil, fmt.Errorf("--exclude: %w", err)
+		}
 		absolute, err := filepath.Abs(arg)
 		if err != nil {
 			return nil, nil, err
@@ -130,13 +134,12 @@ func (o *Options) listFiles() (files []folder.File, prefixes []string, err error
 			files, prefixes = append(files, selection.List(arg, prefix)...), append(prefixes, prefix+"/")
 			continue
 		}
-		if o.Watch {
-			return nil, nil, fmt.Errorf("%s is no folder, and --watch follows only folders", arg)
-		}
 		f := selection.Single(arg, path.Join(o.Prefix, filepath.Base(absolute)))
 		switch {
 		case errors.Is(f.Err, os.ErrNotExist):
 			return nil, nil, f.Err
+		case o.Watch:
+			return nil, nil, fmt.Errorf("%s is no folder, and --watch follows only folders", arg)
 		case f.Skip == folder.Data:
 			return nil, nil, fmt.Errorf("%s has a table or vectors: import it without documents and their flags", arg)
 		}
@@ -164,7 +167,8 @@ type documentImport struct {
 	collection string
 	dryRun     bool
 	bar        *terminal.Progress
-	remembered source // of the latest file
+	owned      map[string]bool // the ids of the sources that the import has, or takes over
+	remembered source          // of the latest file
 
 	stored             map[api.DocumentStatus]int
 	passages, embedded int
@@ -361,7 +365,8 @@ func (im *documentImport) advise() {
 
 // pruneFiles prunes the documents that no longer have a file.
 func (im *documentImport) pruneFiles(files []folder.File, prefixes []string, remove bool) error {
-	return im.prune(prefixes, "file", remove, presentAmong(files))
+	present := presentAmong(files)
+	return im.prune(prefixes, "file", remove, func(d api.DocumentInfo) bool { return present(d.Name) || !im.mayPrune(d) })
 }
 
 // presentAmong returns a function that reports whether a document has one of the files. A file or
@@ -381,20 +386,17 @@ func presentAmong(files []folder.File) func(name string) bool {
 	}
 }
 
-// prune finds the documents below prefixes whose source, a "file" or a "row", is not present. It
+// prune finds the documents below prefixes whose source, a "file" or a "row", is gone. It
 // deletes them if remove is set, and otherwise mentions them.
-func (im *documentImport) prune(prefixes []string, source string, remove bool, present func(name string) bool) error {
+func (im *documentImport) prune(prefixes []string, source string, remove bool, stays func(api.DocumentInfo) bool) error {
 	var gone []string
 	for _, prefix := range prefixes {
-		stored, err := listDocuments(im.Ctx, im.server, im.collection, prefix)
-		if im.dryRun && client.StatusOf(err) == http.StatusNotFound { // the import would create the collection
-			return nil
-		}
+		stored, err := im.list(prefix)
 		if err != nil {
 			return err
 		}
 		for _, d := range stored {
-			if !present(d.Name) {
+			if !stays(d) {
 				gone = append(gone, d.Name)
 			}
 		}
@@ -411,6 +413,14 @@ func (im *documentImport) prune(prefixes []string, source string, remove bool, p
 		return nil
 	}
 	return im.delete(gone)
+}
+
+func (im *documentImport) list(prefix string) ([]api.DocumentInfo, error) {
+	stored, err := ListDocuments(im.Ctx, im.server, im.collection, prefix)
+	if im.dryRun && client.StatusOf(err) == http.StatusNotFound { // the import would create the collection
+		return nil, nil
+	}
+	return stored, err
 }
 
 func (im *documentImport) delete(gone []string) error {
@@ -448,8 +458,8 @@ func EnsureTextCollection(ctx context.Context, server *client.Client, name strin
 	return err
 }
 
-// listDocuments returns all documents whose names begin with prefix.
-func listDocuments(ctx context.Context, server *client.Client, collection, prefix string) (all []api.DocumentInfo, err error) {
+// ListDocuments returns all documents whose names begin with prefix.
+func ListDocuments(ctx context.Context, server *client.Client, collection, prefix string) (all []api.DocumentInfo, err error) {
 	for list := (api.DocumentList{Prefix: prefix, Limit: api.MaxDocumentList}); ; {
 		page, err := server.Documents().List(ctx, collection, list)
 		if err != nil {

@@ -32,13 +32,14 @@ func TestUnreadableFolderIsNotGone(t *testing.T) {
 	ctx, server := t.Context(), testserver.Client(t, testserver.Start(t, daemon.Config{}).URL())
 	testutil.Must(t, server.Collections().Create(ctx, "c", api.DefaultCollectionConfig(256, api.Cosine)))
 	for _, name := range []string{"book/bikes.txt", "book/lunch.html", "book/shop/rules.md", "book2/bikes.txt"} {
-		_, err := server.Documents().Store(ctx, "c", []api.NewDocument{{Name: name, Text: "Bikes stand in the yard."}}, api.DocumentOptions{})
+		_, err := server.Documents().Store(ctx, "c", []api.NewDocument{{Name: name, Text: "Bikes stand in the yard.",
+			Metadata: []byte(`{"vectord_source":"00"}`)}}, api.DocumentOptions{})
 		testutil.Must(t, err)
 	}
 	im := documentImport{session: &session{Ctx: ctx, Stdout: io.Discard}, server: server, collection: "c"}
 	files := []folder.File{{Name: "book/bikes.txt"}, {Name: "book/shop", Err: errors.New("denied")}}
 	testutil.Must(t, im.pruneFiles(files, []string{"book/"}, true))
-	stored, err := listDocuments(ctx, server, "c", "")
+	stored, err := ListDocuments(ctx, server, "c", "")
 	var names []string
 	for _, d := range stored {
 		names = append(names, d.Name)

@@ -32,10 +32,12 @@ func setMetadata(d *api.NewDocument, from source, modified time.Time) (err error
 		}
 	}
 	fields[sourceKey] = fmt.Appendf(nil, "%q", from.id())
-	fields[ModifiedKey] = fmt.Appendf(nil, "%q", modified.UTC().Format(time.RFC3339))
+	fields[ModifiedKey] = modifiedJSON(modified)
 	d.Metadata, _ = json.Marshal(fields) // all values are valid JSON
 	return err
 }
+
+func modifiedJSON(t time.Time) []byte { return fmt.Appendf(nil, "%q", t.UTC().Format(time.RFC3339)) }
 
 func parseFrontMatter(text string, fields *map[string]json.RawMessage) error {
 	switch {
@@ -49,7 +51,7 @@ func parseFrontMatter(text string, fields *map[string]json.RawMessage) error {
 	object, err := yaml.YAMLToJSON([]byte(text))
 	if err != nil {
 		reason, _, _ := strings.Cut(err.Error(), "\n") // the rest quotes the text
-		return errors.New(reason)
+		return errors.New("it is not valid YAML: " + reason)
 	}
 	if json.Unmarshal(object, fields) != nil || (&api.NewDocument{Name: "-", Metadata: object}).Check() != nil {
 		return errors.New("it is no list of keys and values")

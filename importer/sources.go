@@ -1,11 +1,15 @@
 package importer
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -73,15 +77,21 @@ func (s source) remember() {
 	}
 }
 
+// sourceNamed returns the remembered source with an id.
+func sourceNamed(id string) (s source, ok bool) {
+	cached, err := sourceCacheFile(id)
+	if err != nil {
+		return s, false
+	}
+	content, err := os.ReadFile(cached)
+	return s, err == nil && json.Unmarshal(content, &s) == nil
+}
+
 // LocalFile returns the absolute path of the file that has become a document. It returns "" unless
 // this user has imported that file on this machine, and it still exists.
 func LocalFile(name string, metadata json.RawMessage) string {
-	var s source
-	cached, err := sourceCacheFile(sourceIn(metadata))
-	if err != nil {
-		return ""
-	}
-	if content, err := os.ReadFile(cached); err != nil || json.Unmarshal(content, &s) != nil {
+	s, known := sourceNamed(sourceIn(metadata))
+	if !known {
 		return ""
 	}
 	below, ok := strings.CutPrefix(name, s.Prefix)
@@ -92,76 +102,124 @@ func LocalFile(name string, metadata json.RawMessage) string {
 	return file
 }
 
-// NameOfFile returns the name of the document that a local file has become, or "" if it finds none.
-func NameOfFile(ctx context.Context, server *client.Client, collection, file string) string {
-	if _, err := os.Stat(file); err != nil {
-		return ""
+// NameOfPath returns the name of the document that a local file has become. For a folder, it
+// returns the beginning of its documents' names. If there are no such documents, it returns the
+// path itself.
+func NameOfPath(ctx context.Context, server *client.Client, collection, local string) string {
+	absolute, _ := filepath.Abs(local)
+	if _, err := os.Stat(local); err != nil || absolute == "" {
+		return local
 	}
-	stored, _ := listDocuments(ctx, server, collection, "")
-	for _, d := range stored {
-		if path.Base(d.Name) == filepath.Base(file) && SameFile(LocalFile(d.Name, d.Metadata), file) {
-			return d.Name
+	for _, prefix := range []string{local, ""} { // the path is often the name, and then one page is enough
+		stored, _ := ListDocuments(ctx, server, collection, prefix) // the next request reports the error
+		for _, d := range stored {
+			file, name := LocalFile(d.Name, d.Metadata), d.Name
+			for file != "" && name != "" {
+				if SameFile(file, absolute) {
+					return name
+				}
+				file = filepath.Dir(file)
+				name, _ = path.Split(strings.TrimSuffix(name, "/"))
+			}
 		}
 	}
-	return ""
+	return local
 }
 
 // checkSources keeps files from replacing the documents of another folder with the same name. The
-// same folder may have moved, or be a clone on another machine. Then most of the documents have a
-// file in it, and their former files do not exist here. With chosen, the user has given the prefix.
+// same folder may have moved, or be a clone on another machine. Then most of the documents have an
+// unchanged file in it, and their former files do not exist here. With chosen, the user has given
+// the prefix. checkSources sets im.owned.
 func (im *documentImport) checkSources(files []folder.File, prefixes []string, chosen bool) error {
-	named, below := make(map[string]folder.File, len(files)), slices.Clone(prefixes)
+	named, below, own := make(map[string]folder.File, len(files)), slices.Clone(prefixes), map[string]bool{}
 	for _, f := range files {
 		named[f.Name] = f
+		if s, err := sourceOfFile(f); err == nil {
+			own[s.id()] = true
+		}
 		if !slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(f.Name, p) }) {
 			below = append(below, f.Name)
 		}
 	}
+	im.owned = maps.Clone(own)
 	for _, prefix := range below {
-		stored, err := listDocuments(im.Ctx, im.server, im.collection, prefix)
+		stored, err := im.list(prefix)
 		if err != nil {
 			return err
 		}
-		stored = slices.DeleteFunc(stored, func(d api.DocumentInfo) bool { return !strings.HasSuffix(prefix, "/") && d.Name != prefix })
-		foreign, replaced, other := foreignAmong(stored, named)
-		switch what := terminal.Printable(strings.TrimSuffix(prefix, "/")); {
-		case foreign == 0:
-		case !chosen && other != "":
-			return errOtherSource(im.collection, what, ", such as "+terminal.Printable(other))
-		case !chosen && 2*replaced < foreign:
-			return errOtherSource(im.collection, what, "")
-		case replaced > 0:
-			fmt.Fprintf(im.Stderr, "replacing %s of a %q from another place\n", terminal.Counted(replaced, "document"), what)
+		foreign := slices.DeleteFunc(stored, func(d api.DocumentInfo) bool {
+			id := sourceIn(d.Metadata) // a document without one comes from a program
+			return id == "" || own[id] || !strings.HasSuffix(prefix, "/") && d.Name != prefix
+		})
+		if err := im.takeOver(foreign, named, prefix, chosen); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// foreignAmong counts the stored documents that come from another source than the named files, and
-// those of them that these files would replace. other is a file of them that still exists.
-func foreignAmong(stored []api.DocumentInfo, named map[string]folder.File) (foreign, replaced int, other string) {
-	own := map[string]bool{"": true} // a document without a source comes from a program
-	for _, f := range named {
-		if s, err := sourceOfFile(f); err == nil {
-			own[s.id()] = true
-		}
-	}
-	for _, d := range stored {
-		if own[sourceIn(d.Metadata)] {
-			continue
-		}
+// takeOver decides whether the named files may replace the documents that other sources have stored
+// below a prefix.
+func (im *documentImport) takeOver(foreign []api.DocumentInfo, named map[string]folder.File, prefix string, chosen bool) error {
+	replaced, alike, example := 0, 0, ""
+	for _, d := range foreign {
 		f, taken := named[d.Name]
-		foreign++
 		if taken {
 			replaced++
+			im.owned[sourceIn(d.Metadata)] = true
 		}
-		if other == "" {
-			if other = LocalFile(d.Name, d.Metadata); taken && SameFile(other, f.Path) { // through a link
-				other = ""
-			}
+		if taken && isUnchanged(d, f) {
+			alike++
+		}
+		if file := LocalFile(d.Name, d.Metadata); example == "" && file != "" && !SameFile(file, f.Path) { // through a link
+			example = ", such as " + terminal.Printable(file)
 		}
 	}
-	return foreign, replaced, other
+	what, same := terminal.Printable(strings.TrimSuffix(prefix, "/")), "."
+	if strings.HasSuffix(prefix, "/") {
+		same = what
+	}
+	if !chosen && (example != "" || 2*alike < len(foreign)) {
+		return fmt.Errorf(`collection %q has the documents of a %q from another place%s: --prefix NAME keeps both, `+
+			`and "--prefix %s" replaces them`, im.collection, what, example, same)
+	}
+	if replaced > 0 {
+		fmt.Fprintf(im.Stderr, "replacing %s of a %q from another place\n", terminal.Counted(replaced, "document"), what)
+	}
+	return nil
+}
+
+// isUnchanged reports whether a file probably has the content of a document. A move keeps the time
+// of a file, and a clone its size. The text of a PDF or an office file has another size.
+func isUnchanged(d api.DocumentInfo, f folder.File) bool {
+	return int64(d.Bytes) == f.Bytes || f.IsConverted() && bytes.Contains(d.Metadata, modifiedJSON(f.Modified))
+}
+
+// mayPrune reports whether a document came from the imported folders. It did not if a program has
+// stored it, or if it has a file in another folder.
+func (im *documentImport) mayPrune(d api.DocumentInfo) bool {
+	id := sourceIn(d.Metadata)
+	return im.owned[id] || id != "" && LocalFile(d.Name, d.Metadata) == ""
+}
+
+// noteRenamed mentions the documents of a folder that has probably become one of the imported ones.
+func (im *documentImport) noteRenamed(prefixes []string) {
+	if im.stored[api.DocumentCreated] == 0 || im.stored[api.DocumentCreated] < im.total() || im.embedded == im.passages {
+		return
+	}
+	stored, _ := im.list("") // this is only advice
+	for _, d := range stored {
+		top, _, inFolder := strings.Cut(d.Name, "/")
+		s, known := sourceNamed(sourceIn(d.Metadata))
+		if !inFolder || !known || s.Prefix != "" || slices.Contains(prefixes, top+"/") {
+			continue
+		}
+		if _, err := os.Stat(filepath.Join(s.Dir, top)); errors.Is(err, fs.ErrNotExist) {
+			fmt.Fprintf(im.Stdout, "the collection still has the documents of %[1]s, a folder that is gone; if you have renamed it, run: "+
+				"vectord documents delete %[2]s --prefix %[1]s\n", terminal.Printable(top+"/"), im.collection)
+			return
+		}
+	}
 }
 
 // SameFile reports whether two paths lead to one existing file.
@@ -169,9 +227,4 @@ func SameFile(a, b string) bool {
 	first, _ := os.Stat(a)
 	second, _ := os.Stat(b)
 	return os.SameFile(first, second) // false after an error
-}
-
-func errOtherSource(collection, name, example string) error {
-	return fmt.Errorf("collection %q has the documents of a %q from another place%s: --prefix NAME keeps both, "+
-		"and a --prefix that gives the same names replaces them", collection, name, example)
 }

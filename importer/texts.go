@@ -103,7 +103,7 @@ func (im *tableImport) storeTexts() error {
 	if err := im.pruneRows(documents); err != nil {
 		return err
 	}
-	all, err := listDocuments(im.Ctx, im.server, im.Collection, "")
+	all, err := ListDocuments(im.Ctx, im.server, im.Collection, "")
 	if err != nil {
 		return fmt.Errorf("the rows were stored, but counting the documents failed: %w", err)
 	}
@@ -122,7 +122,7 @@ func (im *tableImport) pruneRows(documents *documentImport) error {
 	for _, file := range im.Files {
 		prefixes = append(prefixes, im.rowPrefix(file))
 	}
-	return documents.prune(prefixes, "row", im.Prune, func(name string) bool { return im.names[name] })
+	return documents.prune(prefixes, "row", im.Prune, func(d api.DocumentInfo) bool { return im.names[d.Name] })
 }
 
 func (im *tableImport) storeRows(documents *documentImport) error {

@@ -76,8 +76,8 @@ func (b *Bench) measureShelf(ctx context.Context, s shelf) (row Row, err error) 
 		}
 		share := q.share(found.Passages)
 		row.Percent += 100 * share / float64(len(s.questions))
-		if share == 0 && q.document != "" && len(found.Passages) > 0 && len(row.Confusions) < missesMax {
-			row.Confusions = append(row.Confusions, Confusion{Right: q.document, Chosen: found.Passages[0].Location(), Requests: 1, Example: q.text})
+		if share == 0 && q.document != "" && len(found.Passages) > 0 && len(row.Misses) < missesMax {
+			row.Misses = append(row.Misses, Miss{q.text, q.document, found.Passages[0].Location()})
 		}
 	}
 	return row, nil

@@ -43,8 +43,8 @@ func TestOwnDocuments(t *testing.T) {
 	b, dir := newBench(t), t.TempDir()
 	b.Folder, b.CSV = filepath.Join(dir, "shop"), filepath.Join(dir, "q.csv")
 	writeFiles(t, dir, map[string]string{"shop/rules/a.md": "We refund within\n30 days.", "shop/b.txt": "Bikes stand in the yard.",
-		"q.csv": "text,document,answer\nrefund?,rules/a.md,Within 30 days\nbikes?,./b.txt,\nbikes?,b.txt,garage\nbikes?,b.txt,shed\n"})
-	if row := run(t, b).Rows[0]; row.Percent != 50 || len(row.Confusions) != 2 || row.Confusions[0].Chosen != "shop/b.txt:1" {
+		"q.csv": "text,document,answer\nrefund?,rules/a.md,Within 30 days\nbikes?,shop/b.txt,\nbikes?,b.txt,garage\nbikes?,b.txt,shed\n"})
+	if row := run(t, b).Rows[0]; row.Percent != 50 || len(row.Misses) != 2 || row.Misses[0].First != "shop/b.txt:1" {
 		t.Errorf("%+v", row)
 	}
 	writeFiles(t, dir, map[string]string{"q.csv": "text,document\nrefund?,a.md\n"})

@@ -55,9 +55,16 @@ type Row struct {
 	Measure string  `json:"measure"` // what Percent counts
 	Percent float64 `json:"percent"`
 	Note    string  `json:"note,omitempty"`
-	// Confusions are the most frequent mistakes in routing, the most frequent first. For a user's
-	// documents, they are the first questions that were missed.
+	// Confusions are the most frequent mistakes in routing, the most frequent first.
 	Confusions []Confusion `json:"confusions,omitempty"`
+	Misses     []Miss      `json:"misses,omitempty"` // the first ones, for a user's own documents
+}
+
+// Miss is a question whose answer no hit has.
+type Miss struct {
+	Question string `json:"question"`
+	Document string `json:"document"`  // that has the answer
+	First    string `json:"first_hit"` // its location
 }
 
 // Run runs the benchmark. progress is called with each step.
@@ -116,15 +123,22 @@ func (r *Report) WriteTable(w io.Writer) error {
 	if err := bench.Table(w, []string{"set", "cases", "measure", "per cent", ""}, rows); err != nil {
 		return err
 	}
-	if len(r.Rows) != 1 || len(r.Rows[0].Confusions) == 0 {
+	if len(r.Rows) != 1 || len(r.Rows[0].Confusions)+len(r.Rows[0].Misses) == 0 {
 		return nil
 	}
-	fmt.Fprint(w, "\nconfused most\n\n")
 	rows = nil
+	for _, m := range r.Rows[0].Misses {
+		rows = append(rows, []string{fmt.Sprintf("%.60q", m.Question), m.Document, m.First})
+	}
+	if rows != nil {
+		fmt.Fprint(w, "\nmissed, also if a hit is in the right document but lacks the answer\n\n")
+		return bench.Table(w, []string{"question", "right document", "first hit"}, rows)
+	}
+	fmt.Fprint(w, "\nconfused most\n\n")
 	for _, c := range r.Rows[0].Confusions {
 		rows = append(rows, []string{c.Right, c.Chosen, strconv.Itoa(c.Requests), fmt.Sprintf("%.60q", c.Example)})
 	}
-	return bench.Table(w, []string{"right", "chosen", "requests", "for example"}, rows)
+	return bench.Table(w, []string{"right agent", "chosen agent", "requests", "for example"}, rows)
 }
 
 func percent(part, whole int) float64 { return 100 * float64(part) / float64(max(whole, 1)) }

@@ -255,6 +255,9 @@ func readOwnShelf(ctx context.Context, dir, questions string) (s shelf, err erro
 	plain := func(s string) string { return strings.ToLower(text.OneLine(s)) }
 	for _, row := range rows {
 		name, answer := path.Join(prefix, filepath.ToSlash(row["document"])), plain(row["answer"])
+		if _, listed := failures[name]; !listed { // it may be the name that search prints
+			name = path.Clean(row["document"])
+		}
 		if err, listed := failures[name]; !listed {
 			return s, fmt.Errorf("%s: %q is not the path of a document below %s", questions, row["document"], dir)
 		} else if err != nil {

@@ -39,7 +39,7 @@ type benchCmd struct {
 	Tasks     benchTasksCmd     `cmd:"" help:"Measure durable tasks in this process, over several protocols."`
 	Messages  benchMessagesCmd  `cmd:"" help:"Measure in-memory tasks in this process, over several protocols."`
 	Route     benchRouteCmd     `cmd:"" help:"Measure in this process how fast and how evenly tasks are assigned to agents."`
-	Relevance benchRelevanceCmd `cmd:"" help:"Measure in this process how often the right agent is chosen, on public data or your own."`
+	Relevance benchRelevanceCmd `cmd:"" help:"Measure in this process how often the right agent, memory or passage is found, on public data or your own."`
 	Footprint benchFootprintCmd `cmd:"" help:"Measure the memory of a server with an index, agents and a full queue."`
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/test/testserver"
@@ -132,8 +133,18 @@ func TestFoldersWithOneName(t *testing.T) {
 	u.load(exitOK, "1 unchanged", "work/notes/todo.md", "--prefix", "notes")
 	testutil.Must(t, os.Rename("work", "job"))
 	u.load(exitError, `a "notes" from another place: --prefix`, "club/notes", "--prune")
+	u.load(exitError, `"--prefix notes" replaces them`, "home/notes", "--prune", "--dry-run")
 	u.load(exitOK, "replacing 1 document.*embedded 0 of 1", "job/notes")
 	u.load(exitOK, "replacing 1 document", "home/notes", "--prefix", "notes")
+
+	// Pruning spares a folder below the prefix, and a renamed folder is pointed out.
+	u.load(exitOK, "1 new", "club/notes", "--prefix", "notes/club")
+	u.load(exitOK, "^1 document in", "home/notes", "--prefix", "notes", "--prune")
+	testutil.Must(t, os.Rename("home/notes", "home/lists"))
+	u.load(exitOK, "run: vectord documents delete c --prefix notes/\n", "home/lists")
+	u.run(exitOK, "^deleted 2 documents\n$", "documents", "delete", "c", "--prefix", "notes")
+	u.run(exitError, "no such documents", "documents", "delete", "c", "--prefix", "list")
+	u.run(exitOK, "^DOCUMENT[^\n]*\nlists/todo.md +1 +9\ntodo.md +1 +9\n$", "documents", "list", "c")
 }
 
 func TestHitsOpenAndAreRead(t *testing.T) {
@@ -144,7 +155,15 @@ func TestHitsOpenAndAreRead(t *testing.T) {
 	u.load(exitOK, "2 new", "deep/notes", "--prefix", "mine")
 	u.run(exitOK, `  deep/notes/[ab].md:\d .*\(also in deep/notes/[ab].md:\d\)\n$`, "search", "c", "kettle", "--limit", "1")
 	t.Chdir("deep/notes")
-	u.run(exitOK, `^\S+  a.md:1  One\n.*first.*kettle.*third\n$`, "search", "c", "kettle", "--limit", "1", "--prefix", "mine/a", "--around", "1")
+	u.run(exitOK, `^\S+  a.md:4  Two\n +# One.*first\n +> # Two\n +> A kettle.\n +# Three\n +third\n$`,
+		"search", "c", "kettle", "--limit", "1", "--prefix", "a.md", "--around", "1")
+	u.run(exitOK, "kettle", "search", "c", "kettle", "--prefix", ".")
+	u.run(exitOK, "^# Three.*fourth\n$", "read", "c", "a.md:11")
+	_, err := testserver.Client(t, u.url).Documents().Store(t.Context(), "c",
+		[]api.NewDocument{{Name: "a.md", Text: "another"}, {Name: "book", Pages: []string{"one", "", "three"}}}, api.DocumentOptions{})
+	testutil.Must(t, err)
+	u.run(exitOK, "^three\n+$", "read", "c", "book", "--page", "3")
+	u.run(exitError, "no text on page 2", "read", "c", "book", "--page", "2")
 	u.run(exitOK, "^"+text+"$", "read", "c", "a.md")
 	u.run(exitOK, "^# Four\nfourth\n$", "read", "c", "mine/a.md", "--from", "4")
 	u.run(exitError, `no document "c.md"`, "read", "c", "c.md")
@@ -155,7 +174,7 @@ func TestHitsOpenAndAreRead(t *testing.T) {
 func TestSearchFilters(t *testing.T) {
 	u := newFolderUser(t)
 	u.write("n/a.md", "---\ntags: [work, urgent]\nyear: 2020\ndue date: 2024-05-01\ndraft: true\n---\nBudget A")
-	u.write("n/b.md", "---\ntags:\n  - home\nyear: '2021'\n---\nBudget B")
+	u.write("n/b.md", "---\ntags:\n  - home\nyear: '2021'\nzip: '0123'\nat: 2025-03-01T23:30\n---\nBudget B")
 	u.write("n/c.md", "---\ntags: [open\n---\nBudget C")
 	u.write("n/old/d.md", "Budget D")
 	testutil.Must(t, os.Chtimes("n/b.md", time.Time{}, time.Date(2001, 2, 3, 23, 0, 0, 0, time.Local)))
@@ -172,7 +191,8 @@ func TestSearchFilters(t *testing.T) {
 	f("A", "--where", "tags=urgent")
 	f("BC", "--where", "tags!=work")
 	f("A", "--where", "year=2020", "--where", "draft=true")
-	f("B", "--where", "year=2021")
+	f("B", "--where", "year==2021", "--where", "zip=0123", "--where", `zip="0123"`, "--where", "at=2025-03-01")
+	u.run(exitOK, "the keys at, draft, ", "search", "c", "budget", "--where", "tag=work")
 	f("A", "--where", "year<2020.5")
 	f("A", "--where", "due date <= 2024-05-01")
 	f("", "--where", "due date>2024-05-01")

@@ -67,10 +67,11 @@ type commands struct {
 	Read   readCmd   `cmd:"" group:"start" help:"Print the text of a document."`
 	MCP    mcpCmd    `cmd:"" group:"start" name:"mcp" help:"Give a coding assistant a memory, by the Model Context Protocol."`
 
-	Tasks    tasksCmd    `cmd:"" group:"work" help:"List, follow, submit, cancel and redrive tasks."`
-	Queues   queuesCmd   `cmd:"" group:"work" help:"List, pause and resume queues."`
-	Agents   agentsCmd   `cmd:"" group:"work" help:"List and drain agents."`
-	Memories memoriesCmd `cmd:"" group:"work" help:"Add, list, find and delete what agents remember."`
+	Tasks     tasksCmd     `cmd:"" group:"work" help:"List, follow, submit, cancel and redrive tasks."`
+	Queues    queuesCmd    `cmd:"" group:"work" help:"List, pause and resume queues."`
+	Agents    agentsCmd    `cmd:"" group:"work" help:"List and drain agents."`
+	Documents documentsCmd `cmd:"" group:"work" help:"List and delete documents."`
+	Memories  memoriesCmd  `cmd:"" group:"work" help:"Add, list, find and delete what agents remember."`
 
 	Collections collectionsCmd `cmd:"" group:"operate" help:"List, show and delete collections."`
 

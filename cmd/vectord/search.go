@@ -3,8 +3,10 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -18,7 +20,7 @@ type searchCmd struct {
 	Collection  string   `arg:"" help:"Collection with the documents."`
 	Question    []string `arg:"" help:"What to look for."`
 	Limit       int      `help:"Maximum number of passages." default:"3"`
-	Prefix      string   `help:"Only documents whose names begin with this." placeholder:"TEXT"`
+	Prefix      string   `help:"Only documents in this folder, or whose names begin with this." placeholder:"TEXT"`
 	Since       string   `help:"Only files that were changed on this day or later, such as 2025-03-01." placeholder:"DATE"`
 	Until       string   `help:"Only files that were last changed on this day or before." placeholder:"DATE"`
 	Where       []string `help:"Only documents with this front matter or metadata, such as tags=work or year>=2020; repeat it for several." placeholder:"CONDITION" sep:"none"`
@@ -56,6 +58,7 @@ func (c *searchCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
+	c.Prefix = importer.NameOfPath(s.Ctx, server, c.Collection, c.Prefix)
 	found, err := server.Documents().Search(s.Ctx, c.Collection, api.DocumentQuery{Text: strings.Join(c.Question, " "),
 		Limit: c.Limit, Prefix: c.Prefix, Filter: filter, MinScore: c.MinScore})
 	if err != nil {
@@ -73,20 +76,24 @@ func (c *searchCmd) Run(s *session, server *client.Client) error {
 		return c.explainNone(s, server)
 	}
 	for i, hit := range hits {
+		var around *api.DocumentText
 		if c.Around > 0 {
 			wider, err := server.Documents().Read(s.Ctx, c.Collection, hit.Around(c.Around))
 			if err != nil {
 				return err
 			}
-			hit.PassagePlace, hit.Text = wider.PassagePlace, wider.Text
+			around = &wider
 		}
 		if c.JSON {
-			err = list.add(hit)
+			err = list.add(struct {
+				api.DocumentHit
+				Around *api.DocumentText `json:"around,omitempty"`
+			}{hit, around})
 		} else {
 			if i > 0 {
 				fmt.Fprintln(s.Stdout)
 			}
-			_, err = fmt.Fprint(s.Stdout, describeHit(hit))
+			_, err = fmt.Fprint(s.Stdout, describeHit(hit, around))
 		}
 		if err != nil {
 			return err
@@ -97,7 +104,7 @@ func (c *searchCmd) Run(s *session, server *client.Client) error {
 
 // explainNone says so if there were no documents to search.
 func (c *searchCmd) explainNone(s *session, server *client.Client) error {
-	page, err := server.Documents().List(s.Ctx, c.Collection, api.DocumentList{Limit: 1})
+	page, err := server.Documents().List(s.Ctx, c.Collection, api.DocumentList{Limit: api.MaxDocuments})
 	if err != nil {
 		return err
 	}
@@ -105,6 +112,14 @@ func (c *searchCmd) explainNone(s *session, server *client.Client) error {
 		fmt.Fprintf(s.Stderr, "collection %q has no documents: vectord import adds them, and vectord memories search finds memories\n",
 			c.Collection)
 		return nil
+	}
+	if len(c.Where) > 0 {
+		keys := map[string]json.RawMessage{}
+		for _, d := range page.Documents {
+			_ = json.Unmarshal(d.Metadata, &keys) // a document may have none
+		}
+		fmt.Fprintf(s.Stderr, "--where compares whole values, and their case matters; documents have the keys %s\n",
+			terminal.Printable(strings.Join(slices.Sorted(maps.Keys(keys)), ", ")))
 	}
 	example := page.Documents[0].Name
 	page, err = server.Documents().List(s.Ctx, c.Collection, api.DocumentList{Prefix: c.Prefix, Limit: 1})
@@ -116,8 +131,9 @@ func (c *searchCmd) explainNone(s *session, server *client.Client) error {
 
 const copiesShownMax = 3
 
-// describeHit returns a line that says where a passage is, and below it the indented passage.
-func describeHit(hit api.DocumentHit) string {
+// describeHit returns a line that says where a passage is, and below it the indented passage. If
+// around is not nil, it shows that text instead, and marks the lines of the passage.
+func describeHit(hit api.DocumentHit, around *api.DocumentText) string {
 	hit.Document = shownPath(hit.Document, hit.Metadata)
 	for i, c := range hit.Copies { // they usually come from the same folder
 		hit.Copies[i].Document = shownPath(c.Document, hit.Metadata)
@@ -128,9 +144,24 @@ func describeHit(hit api.DocumentHit) string {
 		fmt.Fprintf(&b, "  %s", terminal.Printable(hit.Heading))
 	}
 	b.WriteByte('\n')
-	for line := range strings.Lines(hit.Text) {
+	text, start, end := hit.Text, 0, 0
+	if around != nil {
+		text = around.Text
+		for own := hit.Text; own != "" && end == 0; _, own, _ = strings.Cut(own, "\n") { // without a repeated header
+			if at := strings.Index(text, own); at >= 0 {
+				start, end = at, at+len(own)
+			}
+		}
+	}
+	offset := 0
+	for line := range strings.Lines(text) {
+		mark := ' '
+		if offset < end && offset+len(line) > start {
+			mark = '>'
+		}
+		offset += len(line)
 		if line = strings.TrimRightFunc(line, unicode.IsSpace); line != "" {
-			fmt.Fprintf(&b, "      %s\n", terminal.Printable(line))
+			fmt.Fprintf(&b, "    %c %s\n", mark, terminal.Printable(line))
 		}
 	}
 	if len(hit.Copies) > 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -36,6 +37,11 @@ func (c *searchCmd) filter() (*api.Filter, error) {
 	if len(all) == 0 {
 		return nil, nil
 	}
+	return filterOf(all)
+}
+
+// filterOf returns the filter in which all conditions must hold.
+func filterOf(all []object) (*api.Filter, error) {
 	encoded, err := json.Marshal(object{"must": all})
 	if err != nil {
 		return nil, err
@@ -44,7 +50,7 @@ func (c *searchCmd) filter() (*api.Filter, error) {
 }
 
 var (
-	wherePattern = regexp.MustCompile(`^\s*([^=!<>]*[^=!<>\s])\s*(=|!=|<=|>=|<|>)\s*(.*?)\s*$`)
+	wherePattern = regexp.MustCompile(`^\s*([^=!<>]*[^=!<>\s])\s*(==?|!=|<=|>=|<|>)\s*(.*?)\s*$`)
 	plainKey     = regexp.MustCompile(`^[\w.-]+$`)
 	rangeKeys    = map[string]string{"<": "lt", "<=": "lte", ">": "gt", ">=": "gte"}
 )
@@ -60,12 +66,19 @@ func parseWhere(text string) (object, error) {
 		key = `metadata."` + parts[1] + `"`
 	}
 	_, isNumber := api.ParseNumber([]byte(value))
-	if operator == "=" || operator == "!=" { // the file decides whether 2020 is a number or a text
-		forms := []object{{"key": key, "match": object{"value": value}}}
-		if isNumber {
+	isNumber = isNumber && json.Valid([]byte(value)) // 01234 is a text
+	if rangeKeys[operator] == "" {                   // the file decides whether 2020 is a number or a text
+		forms := []object{{"key": key, "match": object{"value": strings.Trim(value, `"'`)}}}
+		day, isTime := timeRange(">=", value, time.UTC)
+		switch {
+		case isNumber:
 			forms = append(forms, object{"key": key, "range": object{"gte": json.Number(value), "lte": json.Number(value)}})
-		} else if value == "true" || value == "false" {
+		case value == "true" || value == "false":
 			forms = append(forms, object{"key": key, "match": object{"value": value == "true"}})
+		case isTime:
+			end, _ := timeRange("<=", value, time.UTC)
+			day["lte"] = end["lte"]
+			forms = append(forms, object{"key": key, "range": day})
 		}
 		if operator == "!=" {
 			return object{"must_not": forms}, nil

@@ -27,6 +27,9 @@ type File struct {
 	Err      error  // why it could not be examined
 }
 
+// IsConverted reports whether the text of the file is extracted from another format.
+func (f File) IsConverted() bool { return isPDF(f.Path) || convert.Supports(f.Path) }
+
 // Reason says why a file or folder is no document.
 type Reason string
 
@@ -64,8 +67,9 @@ type Selection struct {
 	excluded *gitignore.Matcher
 }
 
-// Exclude leaves out files by patterns as in a .gitignore at the top of the listed folder.
-func (s *Selection) Exclude(patterns []string) error {
+// Exclude leaves out files by patterns as in a .gitignore at the top of a folder. A pattern may
+// also begin with the path of that folder, as a shell completes it.
+func (s *Selection) Exclude(root string, patterns []string) error {
 	s.excluded = gitignore.New("")
 	for _, pattern := range patterns {
 		if strings.TrimSpace(pattern) == "" || strings.Contains(pattern, "\n") {
@@ -74,6 +78,9 @@ func (s *Selection) Exclude(patterns []string) error {
 		line := strings.TrimPrefix(pattern, ".") // ./drafts means /drafts
 		if !strings.HasPrefix(line, "/") {
 			line = strings.ReplaceAll(pattern, "#", "[#]") // otherwise it may begin a comment
+		}
+		if below, ok := strings.CutPrefix(strings.TrimPrefix(pattern, "./"), filepath.ToSlash(filepath.Clean(root))+"/"); ok && below != "" {
+			line += "\n/" + below
 		}
 		s.excluded.AddPatterns([]byte(line), "")
 		if bad := s.excluded.Errors(); len(bad) > 0 {
@@ -213,7 +220,7 @@ func Examine(file, name string) File {
 		f.Skip = Special
 	case f.Bytes == 0:
 		f.Skip = Empty
-	case !isPDF(file) && !convert.Supports(file):
+	case !f.IsConverted():
 		var binary bool
 		if binary, f.Err = isBinary(file); binary {
 			f.Skip = Binary
@@ -223,7 +230,9 @@ func Examine(file, name string) File {
 }
 
 func reasonInName(file string) Reason {
-	if strings.HasPrefix(filepath.Base(file), "~$") { // Office's lock on an open file
+	// These are the lock of Office on an open file, and the copies of editors.
+	base := filepath.Base(file)
+	if strings.HasPrefix(base, "~$") || strings.HasSuffix(base, "~") || strings.HasPrefix(base, "#") && strings.HasSuffix(base, "#") {
 		return Generated
 	}
 	name := strings.TrimSuffix(strings.ToLower(file), ".gz")

@@ -71,7 +71,7 @@ func TestExclude(t *testing.T) {
 	f := func(want string, patterns ...string) {
 		t.Helper()
 		s := Selection{All: true}
-		if err := s.Exclude(patterns); (err != nil) != (want == "error") || err == nil && selected(s, root) != want {
+		if err := s.Exclude("./top", patterns); (err != nil) != (want == "error") || err == nil && selected(s, root) != want {
 			t.Errorf("%q: got %s and %v, want %s", patterns, selected(s, root), err, want)
 		}
 	}
@@ -79,6 +79,7 @@ func TestExclude(t *testing.T) {
 	f("#1.md a.md sub/a.md sub/drafts/c.txt", "./drafts")
 	f("a.md sub/drafts/c.txt", "*.md", "!/a.md")
 	f("a.md drafts/b.md", "#*", "sub/**")
+	f("#1.md a.md sub/a.md sub/drafts/c.txt", "top/drafts")
 	f("error", " ")
 	f("error", "[[:nothing:]]")
 }
@@ -158,6 +159,7 @@ func TestTextsAndPDFs(t *testing.T) {
 		"(Manual) ' T* T* (Manual) '"+far+"(Page 9 of 9) '"), "Take insurance|today|Manual")
 	f("labels.pdf", pdfOf("(Article 1) ' T* T* (a) ' (Sum) '", "(Article 2) ' T* T* (b) ' (Sum) '"), "Article 1\na\nSum|Article 2\nb\nSum")
 	f("contents.pdf", pdfOf("(Contents) ' "+strings.Repeat("(Intro . . . . 1) ' ", 5)), "Contents")
+	f("index.pdf", pdfOf("(Index) ' (a ... 2) ' "+strings.Repeat("(b ... 1) ' ", 5), "(c ... 2) ' "+strings.Repeat("(d ... 1) ' ", 5)), "Index|")
 	f("prices.pdf", pdfOf(strings.Repeat("(Soup .... 4) ' ", 5)), strings.Repeat("Soup .... 4\n", 4)+"Soup .... 4")
 	f("tex.pdf", pdfOf("[(gaps)-333(without)-333(spaces)] TJ"), "gaps without spaces")
 }

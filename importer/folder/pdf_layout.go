@@ -41,8 +41,9 @@ const pageTop = 1e6
 // documentOf returns the text of the pages. It is Markdown if they have bookmarks.
 func documentOf(pages []pdfPage) (d convert.Document) {
 	dropRunningHeads(pages)
+	inIndex := false
 	for i := range pages {
-		pages[i].dropContents(len(pages))
+		inIndex = pages[i].dropContents(len(pages), inIndex)
 		for _, b := range pages[i].bookmarks {
 			pages[i].markHeading(b)
 			d.Format = api.FormatMarkdown
@@ -148,19 +149,26 @@ var contentsEntry = regexp.MustCompile(`(?:\. ?){3}\s*(\d+)$`)
 
 const contentsEntriesMin = 5
 
-// dropContents removes the entries of a table of contents. Unlike those of a price list, their
-// numbers ascend and stay within the document.
-func (p *pdfPage) dropContents(pages int) {
+// indexTitle matches the title of an alphabetical index.
+var indexTitle = regexp.MustCompile(`^[\pL ]{0,30}\bIndex$`)
+
+// dropContents removes the entries of a table of contents or an index. Unlike those of a price
+// list, their numbers stay within the document, and ascend unless they are in an index. It gets
+// whether the page before had an index, and returns that for this one.
+func (p *pdfPage) dropContents(pages int, inIndex bool) bool {
 	var numbers []int
 	for _, l := range p.lines {
+		inIndex = inIndex || indexTitle.MatchString(l.text)
 		if match := contentsEntry.FindStringSubmatch(l.text); match != nil {
 			n, _ := strconv.Atoi(match[1]) // a huge number becomes the largest int
 			numbers = append(numbers, n)
 		}
 	}
-	if len(numbers) >= contentsEntriesMin && slices.IsSorted(numbers) && numbers[len(numbers)-1] <= pages {
-		p.lines = slices.DeleteFunc(p.lines, func(l pdfLine) bool { return contentsEntry.MatchString(l.text) })
+	if len(numbers) < contentsEntriesMin || slices.Max(numbers) > pages || !inIndex && !slices.IsSorted(numbers) {
+		return false
 	}
+	p.lines = slices.DeleteFunc(p.lines, func(l pdfLine) bool { return contentsEntry.MatchString(l.text) })
+	return inIndex
 }
 
 // numberingBytesMax is how much a heading may have before its bookmark's title, such as "Appendix

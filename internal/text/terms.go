@@ -80,7 +80,7 @@ func eachStem(word string, first rune, env *snowballstem.Env, yield func(string)
 			continue
 		}
 		if of.language != "" {
-			env.SetCurrent(word)
+			env.SetCurrent(strings.ReplaceAll(word, "ё", "е")) // most writers leave out the dots
 			stemmers[of.language](env)
 			return yield(env.Current())
 		}

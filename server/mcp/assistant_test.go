@@ -158,8 +158,8 @@ func TestDocuments(t *testing.T) {
 	h.says("add_document", fmt.Sprintf(`{"collection":"manuals","name":"oven.txt","text":%q}`, manual), "oven.txt: created")
 	blog := window(t, s, "/blog")
 	blog.says("add_document", `{"collection":"documents","name":"rules.md","text":"No refunds."}`, "rules.md: created")
-	blog.says("search_documents", `{"text":"refunds","prefix":"rules"}`, "[rules.md:1 #1]\nNo refunds.")
-	h.says("search_documents", `{"text":"refunds","limit":1}`, "[rules.md:1 #1] Refunds\n# Refunds\n\nWe refund within 30 days.")
+	blog.says("search_documents", `{"text":"refunds","prefix":"rules"}`, "[rules.md:1 #1 in documents]\nNo refunds.")
+	h.says("search_documents", `{"text":"refunds","limit":1}`, "[rules.md:1 #1 in documents] Refunds\n# Refunds\n\nWe refund within 30 days.")
 	blog.says("read_document", `{"name":"rules.md"}`, "[rules.md:1 #1 to #1 of 1]\nNo refunds.")
 	h.says("read_document", `{"name":"oven.txt","around":5}`, "[oven.txt:7 #3 to #7 of 20]…")
 	if got := h.text("read_document", `{"name":"oven.txt"}`); len(got) > 10_000 || !strings.HasSuffix(got, "from=9.") {

@@ -75,7 +75,7 @@ func (s *Server) searchDocuments(ctx context.Context, in searchDocumentsIn) (pla
 	if len(collections) == 0 || err != nil {
 		return "There are no documents. The user can add a folder with the command vectord import.", err
 	}
-	var hits []api.DocumentHit
+	var hits []passageHit
 	waiting := 0
 	for _, name := range collections {
 		found, err := s.memories.Passages(ctx, name, visitOf(ctx).setup.Project,
@@ -83,12 +83,17 @@ func (s *Server) searchDocuments(ctx context.Context, in searchDocumentsIn) (pla
 		if err != nil {
 			return "", err
 		}
-		hits = append(hits, found.Passages...)
+		for _, hit := range found.Passages {
+			hits = append(hits, passageHit{DocumentHit: hit})
+			if len(collections) > 1 { // read_document may need it
+				hits[len(hits)-1].source = " in " + name
+			}
+		}
 		if found.Embedding != nil {
 			waiting += found.Embedding.Waiting
 		}
 	}
-	slices.SortStableFunc(hits, func(a, b api.DocumentHit) int { return cmp.Compare(b.Score, a.Score) })
+	slices.SortStableFunc(hits, func(a, b passageHit) int { return cmp.Compare(b.Score, a.Score) })
 	answer := describePassages(hits[:min(len(hits), limit)])
 	if waiting > 0 {
 		answer += plain(fmt.Sprintf("\n\nPassages that are not embedded yet, and found only by their words: %d", waiting))
@@ -128,7 +133,7 @@ func (s *Server) readDocument(ctx context.Context, in readDocumentIn) (plain, er
 	}
 	switch {
 	case len(having) == 0:
-		return "", api.Errorf(api.KindNotFound, "there is no document %q: use a name from search_documents", in.Name)
+		return "", api.Errorf(api.KindInvalid, "there is no document %q: use a name from search_documents", in.Name)
 	case len(having) > 1:
 		return "", api.Errorf(api.KindInvalid, "collection: is needed, because these have such a document: %s", strings.Join(having, ", "))
 	case failure != nil:
@@ -168,11 +173,16 @@ func (s *Server) documentCollections(ctx context.Context, named string) (names [
 	return names, nil
 }
 
+type passageHit struct {
+	api.DocumentHit
+	source string // names its collection, if several were searched
+}
+
 // describePassages returns the first hits, each below a line that says where it is.
-func describePassages(hits []api.DocumentHit) plain {
+func describePassages(hits []passageHit) plain {
 	var b strings.Builder
 	for i, hit := range hits {
-		passage := strings.TrimSpace("["+placeOf(hit.PassagePlace)+"] "+shortened(hit.Heading)) + "\n" + strings.TrimSpace(hit.Text) + "\n"
+		passage := strings.TrimSpace("["+placeOf(hit.PassagePlace)+hit.source+"] "+shortened(hit.Heading)) + "\n" + strings.TrimSpace(hit.Text) + "\n"
 		if len(hit.Copies) > 0 {
 			passage += "(" + hit.AlsoIn(copiesShownMax) + ")\n"
 		}

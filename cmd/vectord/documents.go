@@ -1,0 +1,80 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer"
+	"github.com/vectord/vectord/internal/terminal"
+)
+
+// documentsCmd has the commands that manage documents.
+type documentsCmd struct {
+	List   documentsListCmd   `cmd:"" help:"List the documents of a collection."`
+	Delete documentsDeleteCmd `cmd:"" help:"Delete documents, but not their files."`
+}
+
+type documentsListCmd struct {
+	Collection  string `arg:"" help:"Collection with the documents."`
+	Prefix      string `help:"Only documents whose names begin with this." placeholder:"TEXT"`
+	listFlags   `embed:""`
+	serverFlags `embed:""`
+}
+
+// Run prints the documents.
+func (c *documentsListCmd) Run(s *session, server *client.Client) error {
+	all, err := importer.ListDocuments(s.Ctx, server, c.Collection, c.Prefix)
+	list := c.listing(s, "DOCUMENT", "PASSAGES", "BYTES")
+	for i := 0; i < len(all) && err == nil; i++ {
+		err = list.add(all[i], all[i].Name, all[i].Passages, all[i].Bytes)
+	}
+	if err != nil {
+		return err
+	}
+	return list.end("no documents")
+}
+
+type documentsDeleteCmd struct {
+	Collection  string   `arg:"" help:"Collection with the documents."`
+	Names       []string `arg:"" optional:"" help:"Names of the documents."`
+	Prefix      string   `help:"Instead of names: all documents of this folder, as their names begin." placeholder:"FOLDER"`
+	serverFlags `embed:""`
+}
+
+// Validate refuses an unclear selection. kong calls it.
+func (c *documentsDeleteCmd) Validate() error {
+	if (len(c.Names) == 0) == (c.Prefix == "") {
+		return errors.New("expected either names or --prefix")
+	}
+	return nil
+}
+
+// Run deletes the documents.
+func (c *documentsDeleteCmd) Run(s *session, server *client.Client) error {
+	if c.Prefix != "" { // "docs" must not delete "docs2"
+		all, err := importer.ListDocuments(s.Ctx, server, c.Collection, strings.TrimSuffix(c.Prefix, "/")+"/")
+		if err != nil {
+			return err
+		}
+		for _, d := range all {
+			c.Names = append(c.Names, d.Name)
+		}
+	}
+	deleted := 0
+	for names := range slices.Chunk(c.Names, api.MaxDocuments) {
+		n, err := server.Documents().Delete(s.Ctx, c.Collection, names)
+		if err != nil {
+			return err
+		}
+		deleted += n
+	}
+	if deleted == 0 {
+		return errors.New("there are no such documents; vectord documents list shows their names")
+	}
+	_, err := fmt.Fprintln(s.Stdout, "deleted", terminal.Counted(deleted, "document"))
+	return err
+}
