@@ -56,11 +56,6 @@ type backfiller struct {
 	stored    broadcast // sent when new passages may be waiting
 }
 
-// backfillPause returns how long to wait after a round that has achieved nothing.
-func backfillPause(began time.Time) time.Duration {
-	return min(maintenanceInterval+4*time.Since(began), backfillPauseMax)
-}
-
 // ChangeModels continues all changes of models until ctx ends, one collection at a time. Only the
 // leader runs it.
 func (m *backfiller) ChangeModels(ctx context.Context) {
@@ -75,7 +70,7 @@ func (m *backfiller) ChangeModels(ctx context.Context) {
 		}
 		select {
 		case <-changed:
-		case <-time.After(backfillPause(began)):
+		case <-time.After(min(maintenanceInterval+4*time.Since(began), backfillPauseMax)):
 		case <-ctx.Done():
 		}
 	}

@@ -1,110 +1,215 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/documents"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/engine/internal/vectorindex"
 )
 
-// EmbedWaiting embeds the waiting passages of documents until ctx ends. Only the leader runs it. In
-// each round, every shard gets one batch, so that no import holds up other collections.
+// EmbedWaiting embeds the waiting passages of documents until ctx ends. Only the leader runs it.
+// Each model gets a worker, so that an endpoint that hangs holds up no other model.
 func (m *backfiller) EmbedWaiting(ctx context.Context) {
-	paused := map[uint32]time.Time{} // the collections that have failed, and when to try them again
-	for ctx.Err() == nil {
-		stored, progress := m.stored.next(), false
-		maps.DeleteFunc(paused, func(_ uint32, until time.Time) bool { return time.Now().After(until) })
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	for started := map[string]bool{}; ctx.Err() == nil; {
+		stored := m.stored.next()
 		for _, col := range m.catalog.InUse() {
-			if _, ok := paused[col.ID]; ok {
+			if spec := backfilledSpec(col); spec != nil && !started[spec.Model] {
+				started[spec.Model] = true
+				w := &passageWorker{backfiller: m, model: spec.Model, failures: map[*shard.Shard]*failure{}}
+				workers.Go(func() { w.run(ctx) })
+			}
+		}
+		awaitWork(ctx, stored)
+	}
+}
+
+// backfilledSpec returns the spec of the vectors for which passages in this DB may wait, or nil.
+func backfilledSpec(col *catalog.Collection) *vectorindex.Spec {
+	if spec := col.SpecOf(col.Numbers[""]); shard.Backfills(spec) && !moved(col) {
+		return spec
+	}
+	return nil
+}
+
+func awaitWork(ctx context.Context, stored <-chan struct{}) {
+	select {
+	case <-stored:
+	case <-time.After(maintenanceInterval):
+	case <-ctx.Done():
+	}
+}
+
+// passageWorker embeds the waiting passages of the collections with one model.
+type passageWorker struct {
+	*backfiller
+	model    string
+	failures map[*shard.Shard]*failure
+}
+
+// A failure has the passages of a shard whose batch has failed. The model may be down, or fail for
+// only one of the texts. So they are retried apart from new passages, in batches that halve after a
+// failure and double after a success. In the end, only the guilty ones are left.
+type failure struct {
+	ids     []api.PointID // the next to retry come first
+	has     map[api.PointID]bool
+	batch   int
+	err     error // of the latest batch that has failed, unless a retry has succeeded since
+	pause   time.Duration
+	retryAt time.Time
+	newAt   time.Time // before it, new passages wait too
+}
+
+// run gives every shard one batch in each round, so that no import holds up other collections.
+func (w *passageWorker) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		stored, progress, seen := w.stored.next(), false, map[*shard.Shard]bool{}
+		for _, col := range w.catalog.InUse() {
+			spec := backfilledSpec(col)
+			if spec == nil || spec.Model != w.model {
 				continue
 			}
-			began := time.Now()
-			embedded, err := m.embedBatches(ctx, col)
-			progress = progress || embedded
-			if err != nil {
-				paused[col.ID] = time.Now().Add(backfillPause(began))
-			}
-			if ctx.Err() == nil && !errors.Is(err, errOvertaken) {
-				m.reportStall(ctx, col, err)
-			}
-		}
-		if progress {
-			continue
-		}
-		select {
-		case <-stored:
-		case <-time.After(maintenanceInterval):
-		case <-ctx.Done():
-		}
-	}
-}
-
-// embedBatches embeds one batch in each shard of a collection, and reports whether there was any.
-func (m *backfiller) embedBatches(ctx context.Context, col *catalog.Collection) (embedded bool, err error) {
-	spec := col.SpecOf(col.Numbers[""])
-	if !shard.Backfills(spec) || moved(col) {
-		return false, nil
-	}
-	for _, s := range col.Shards {
-		newest, err := s.NewestWaiting(ctx, spec, embeddedPerCommand)
-		if err != nil {
-			return embedded, err
-		}
-		var ids []api.PointID
-		var texts []string
-		for _, id := range newest {
-			row, ok, err := m.store.Point(s.ID, id)
-			if err != nil {
-				return embedded, err
-			}
-			if text := shard.WaitingText(row, spec); ok && text != "" && !shard.Gone(row, m.now()) {
-				ids, texts = append(ids, id), append(texts, text)
-			}
-		}
-		if len(ids) == 0 {
-			continue
-		}
-		e, err := m.models.For(&api.Document{}, spec)
-		if err != nil {
-			return embedded, err
-		}
-		err = embedSome(ctx, e, spec, ids, texts, func(results []shard.Embedded, refusal error) error {
-			if refusal != nil && api.CodeOf(refusal) != api.CodeNothingToEmbed { // an endpoint may refuse all texts
-				if _, err := e.Fingerprint(ctx, true); err != nil {
-					return fmt.Errorf("model %q: %w", e.Name(), err)
+			var problem error
+			for _, s := range col.Shards {
+				progress = w.advance(ctx, col, spec, s) || progress
+				if f := w.failures[s]; f != nil {
+					seen[s], problem = true, cmp.Or(problem, f.err)
 				}
 			}
-			for i := range results {
-				results[i].Waited = true
-			}
-			return m.proposeEmbedded(ctx, col, s, spec, results)
-		})
-		if err != nil {
-			return embedded, err
+			w.reportStall(ctx, col, problem)
 		}
-		embedded = true
+		maps.DeleteFunc(w.failures, func(s *shard.Shard, _ *failure) bool { return !seen[s] })
+		if !progress {
+			awaitWork(ctx, stored)
+		}
 	}
-	return embedded, nil
 }
 
-// reportStall stores why the passages of a collection cannot be embedded, so that all nodes show
-// it. Without an error, it clears that.
-func (m *backfiller) reportStall(ctx context.Context, col *catalog.Collection, err error) {
+// advance embeds a batch of new passages, or else retries failed ones. It reports whether there may
+// be more to do at once.
+func (w *passageWorker) advance(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, s *shard.Shard) bool {
+	f := cmp.Or(w.failures[s], &failure{})
+	if time.Now().Before(f.newAt) {
+		return false
+	}
+	ids, err := s.NewestWaiting(ctx, spec, embeddedPerCommand, f.has)
+	retrying := len(ids) == 0 && err == nil
+	if retrying {
+		if len(f.ids) == 0 {
+			delete(w.failures, s)
+		}
+		if len(f.ids) == 0 || time.Now().Before(f.retryAt) {
+			return false
+		}
+		ids = f.take()
+	}
+	embedded := 0
+	if err == nil {
+		embedded, err = w.embed(ctx, col, spec, s, ids)
+	}
+	switch {
+	case errors.Is(err, errOvertaken):
+		return false
+	case err != nil:
+		w.failures[s] = f
+		f.add(ids, err, retrying)
+		return false
+	case retrying:
+		f.batch, f.pause, f.err = min(2*f.batch, embeddedPerCommand), 0, nil
+	}
+	return retrying || embedded > 0
+}
+
+// take removes and returns the next batch to retry.
+func (f *failure) take() []api.PointID {
+	ids := slices.Clone(f.ids[:min(len(f.ids), f.batch)])
+	f.ids = f.ids[len(ids):]
+	for _, id := range ids {
+		delete(f.has, id)
+	}
+	return ids
+}
+
+// add notes that a batch has failed.
+func (f *failure) add(ids []api.PointID, err error, retried bool) {
+	if f.has == nil {
+		f.has = map[api.PointID]bool{}
+	}
+	for _, id := range ids {
+		f.has[id] = true
+	}
+	f.ids, f.batch, f.err = append(f.ids, ids...), max(len(ids)/2, 1), err
+	if len(ids) > 1 { // a smaller batch may well succeed
+		f.pause = 0
+	}
+	f.pause = min(max(2*f.pause, maintenanceInterval), backfillPauseMax)
+	f.retryAt = time.Now().Add(f.pause)
+	if !retried {
+		f.newAt = time.Now().Add(maintenanceInterval)
+	}
+}
+
+// embed gives passages their vectors, and returns how many of them were still waiting.
+func (w *passageWorker) embed(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, s *shard.Shard,
+	ids []api.PointID) (int, error) {
+	var waiting []api.PointID
+	var texts []string
+	var last []byte // the payload of the last waiting passage
+	for _, id := range ids {
+		row, ok, err := w.store.Point(s.ID, id)
+		if err != nil {
+			return 0, err
+		}
+		if text := shard.WaitingText(row, spec); ok && text != "" && !shard.Gone(row, w.now()) {
+			waiting, texts, last = append(waiting, id), append(texts, text), row.Payload
+		}
+	}
+	if len(waiting) == 0 {
+		return 0, nil
+	}
+	e, err := w.models.For(&api.Document{}, spec)
+	if err != nil {
+		return 0, err
+	}
+	err = embedSome(ctx, e, spec, waiting, texts, func(results []shard.Embedded, refusal error) error {
+		if refusal != nil && api.CodeOf(refusal) != api.CodeNothingToEmbed { // an endpoint may accept it later
+			return fmt.Errorf("model %q: %w", e.Name(), refusal)
+		}
+		for i := range results {
+			results[i].Waited = true
+		}
+		return w.proposeEmbedded(ctx, col, s, spec, results)
+	})
+	if err != nil && len(waiting) == 1 {
+		err = fmt.Errorf("%s: %w", documents.Location(last), err)
+	}
+	return len(waiting), err
+}
+
+// reportStall stores why passages of a collection cannot be embedded, so that all nodes show it.
+// Without an error, it clears that.
+func (w *passageWorker) reportStall(ctx context.Context, col *catalog.Collection, err error) {
 	c := stepModelChange{Collection: col.ID, Step: stepStall}
 	if err != nil {
-		c.Problem = "new passages are found only by their words, because embedding pauses: " + err.Error()
+		c.Problem = "embedding passages has failed, and is retried: " + err.Error()
 	}
-	if c.Problem == col.Switches.Stalled {
+	if c.Problem == col.Switches.Stalled || ctx.Err() != nil {
 		return
 	}
 	if err != nil {
-		m.logger.Warn("the passages of documents cannot be embedded", "collection", col.Name, "error", err)
+		w.logger.Warn("passages of documents cannot be embedded", "collection", col.Name, "error", err)
 	}
-	_ = proposeCatalog(ctx, m.log, commands.KindStepModelChange, c) // the next round repeats it
+	_ = proposeCatalog(ctx, w.log, commands.KindStepModelChange, c) // the next round repeats it
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -134,7 +135,8 @@ func TestPassagesChangeWhileEmbedded(t *testing.T) {
 }
 
 func TestEmbeddingStalls(t *testing.T) {
-	forEachLayout(t, func(t *testing.T, b *documentBench) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newDocumentBench(t, 3, true)
 		b.beforeEmbedding.Store(new(func(context.Context, string) error { return errors.New("out of order") }))
 		results, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("a", "new")}, api.DocumentOptions{})
 		if err != nil || results[0].Waiting != editionPassages {
@@ -155,4 +157,41 @@ func TestOnlyPassagesAreEmbedded(t *testing.T) {
 	testutil.Must(t, testutil.ErrOf(b.engine.Write(t.Context(), "c", api.Upsert(lookalike), api.WriteOptions{})))
 	b.store(edition("a", "old"), api.DocumentCreated, editionPassages, editionPassages)
 	b.waits(0)
+}
+
+// TestOneTextHoldsUpNoOther has an endpoint that fails for one text, or refuses it.
+func TestOneTextHoldsUpNoOther(t *testing.T) {
+	for _, failure := range []error{errors.New("internal error"), api.Errorf(api.KindUnprocessable, "too long")} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newDocumentBench(t, 1, false)
+			b.beforeEmbedding.Store(new(func(_ context.Context, text string) error {
+				if strings.Contains(text, "Part 2\nRefunds bad") {
+					return failure
+				}
+				return nil
+			}))
+			b.add(edition("a", "bad"))
+			b.add(edition("b", "good"))
+			time.Sleep(time.Minute)
+			if info := b.info(); info.Status != api.StatusRed || !strings.Contains(info.Problem, "a:5: ") {
+				t.Errorf("%s: %s", info.Status, info.Problem)
+			}
+			b.waits(1)
+			b.beforeEmbedding.Store(nil)
+			time.Sleep(time.Minute)
+			b.awaitEmbedded()
+		})
+	}
+}
+
+func TestWaitingPassagesCountAsVectors(t *testing.T) {
+	b := newDocumentBench(t, 1, false)
+	b.hold()
+	b.add(edition("a", "old"))
+	testutil.Must(t, b.engine.UpdateCollection(t.Context(), "c", api.CollectionUpdate{
+		StrictMode: []byte(`{"enabled":true,"max_collection_vector_size_bytes":2000}`)}))
+	_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("b", "new")}, api.DocumentOptions{NoWait: true})
+	if api.KindOf(err) != api.KindLimited {
+		t.Error(err)
+	}
 }

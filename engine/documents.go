@@ -100,6 +100,10 @@ func (co *Coordinator) prepareForDocuments(ctx context.Context, col *catalog.Col
 // these bounds.
 const vectorPollMin, vectorPollMax = time.Millisecond, 250 * time.Millisecond
 
+// stalledWaitMax is how long a write waits in a red collection. The failure may concern other
+// texts.
+const stalledWaitMax = 2 * time.Second
+
 // awaitVectors waits until the passages of a write are embedded. It gives up when embedding has
 // stalled, or when two thirds of the time between began and the deadline have passed. It returns
 // the filter for the passages that may still be waiting, or nil.
@@ -116,7 +120,8 @@ func (co *Coordinator) awaitVectors(ctx context.Context, w *documents.Write, beg
 			return nil, err
 		}
 		info, err := co.info(ctx, col.Name)
-		if err != nil || info.Status == api.StatusRed || limited && time.Since(began) > deadline.Sub(began)/3*2 {
+		stalled := info.Status == api.StatusRed && time.Since(since) > stalledWaitMax
+		if err != nil || stalled || limited && time.Since(began) > deadline.Sub(began)/3*2 {
 			return waiting, err
 		}
 		if service.Sleep(ctx, min(vectorPollMin+time.Since(since)/8, vectorPollMax)) != nil {

@@ -63,9 +63,10 @@ func TestWaitingPassagesSurvive(t *testing.T) {
 		t.Fatalf("%+v: %v", found, err)
 	}
 	must(b.ChangeModel(background, "c", api.ModelChange{Model: "new"}))
-	b.await(changeEnded)
-	close(resume) // these vectors of the old model come too late
-	testutil.Eventually(t, "all passages to be embedded", func() bool { return b.await(changeEnded).Embedding == nil })
+	testutil.Eventually(t, "the new model to embed all passages, while the old one hangs", func() bool {
+		return b.await(changeEnded).Embedding == nil
+	})
+	close(resume) // these vectors come too late
 	page, err := b.Scroll(background, "c", api.ScrollRequest{Limit: 2 * passages, Select: api.Selection{Payload: true, Vectors: true},
 		Filter: &api.Filter{MustNot: []api.Condition{{IsEmpty: "text"}}}})
 	if err != nil || len(page.Points) != passages+1 {

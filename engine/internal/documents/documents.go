@@ -87,6 +87,13 @@ type passage struct {
 	Metadata json.RawMessage `json:"metadata,omitempty"`
 }
 
+// Location says where the passage with a payload is.
+func Location(payload []byte) string {
+	var place api.PassagePlace
+	_ = json.Unmarshal(payload, &place) // a client may have changed some of its fields
+	return place.Location()
+}
+
 // hashOf returns 128 bits of a hash that nobody can make collide.
 func hashOf(data []byte) string {
 	hash := sha256.Sum256(data)

@@ -51,7 +51,7 @@ func (s Store) readRevision(ctx context.Context, h *head, r api.DocumentRange) (
 			ids = append(ids, passageID(h.Revision, next))
 		}
 		records, err := s.Points.Retrieve(ctx, s.Collection.Name, api.RetrieveRequest{IDs: ids,
-			Select: api.Selection{Payload: true, Include: []string{"text", "after", "repeated", "heading", "line", "page"}}})
+			Select: api.Selection{Payload: true, Include: []string{"text", "after", "repeated", "position", "heading", "line", "page"}}})
 		if err != nil || len(records) < len(ids) {
 			return t, false, err
 		}
@@ -59,6 +59,9 @@ func (s Store) readRevision(ctx context.Context, h *head, r api.DocumentRange) (
 			p, err := decode[passage](&records[i])
 			if err != nil {
 				return t, false, err
+			}
+			if p.Position == 0 {
+				return t, false, api.Errorf(api.KindConflict, "an earlier vectord has stored document %q: store it again to read it", h.Document)
 			}
 			if text.Len() == 0 {
 				t.Heading, t.Line, t.Page = p.Heading, p.Line, p.Page

@@ -222,6 +222,7 @@ func (s *Shard) Info(ctx context.Context, r *Request) (api.CollectionInfo, error
 				return info, err
 			} else if waiting != nil {
 				info.Status, info.Embedding.Waiting = api.StatusYellow, int(waiting.GetCardinality())
+				info.VectorBytes += 4 * int64(spec.Dim) * int64(info.Embedding.Waiting) // limits must see them coming
 			}
 		}
 		info.Recall[spec.Name] = s.RecallState(spec)

@@ -111,16 +111,16 @@ func (s *Shard) readWaiting(spec *vectorindex.Spec, settled bool) (*roaring.Bitm
 	return w.found.Clone(), nil
 }
 
-// NewestWaiting returns up to n passages that wait for a vector. The newest come first, so that a
-// small write need not wait for a large import.
-func (s *Shard) NewestWaiting(ctx context.Context, spec *vectorindex.Spec, n int) ([]api.PointID, error) {
+// NewestWaiting returns up to n passages that wait for a vector, except the given ones. The newest
+// come first, so that a small write need not wait for a large import.
+func (s *Shard) NewestWaiting(ctx context.Context, spec *vectorindex.Spec, n int, except map[api.PointID]bool) ([]api.PointID, error) {
 	slots, err := s.waitingSlots(ctx, spec, false)
 	if slots == nil {
 		return nil, err
 	}
 	newest := make([]slotPoint, 0, n+1) // the highest version first
 	slots.Iterate(func(slot uint32) bool {
-		if p, ok := s.slots.get(slot); ok && (len(newest) < n || p.version > newest[n-1].version) {
+		if p, ok := s.slots.get(slot); ok && (len(newest) < n || p.version > newest[n-1].version) && !except[p.id] {
 			at, _ := slices.BinarySearchFunc(newest, p, func(a, b slotPoint) int { return cmp.Compare(b.version, a.version) })
 			newest = slices.Insert(newest, at, p)[:min(len(newest)+1, n)]
 		}
@@ -133,8 +133,8 @@ func (s *Shard) NewestWaiting(ctx context.Context, spec *vectorindex.Spec, n int
 	return ids, nil
 }
 
-// storeWaited gives a waiting passage its vector. Without one, it notes that the model has refused
-// the text, so that only another model tries again.
+// storeWaited gives a waiting passage its vector. Without one, it notes that the model knows no
+// word of the text, so that only another model tries again.
 func (w *Writer) storeWaited(spec *vectorindex.Spec, e *Embedded, row storage.PointRow) (refusal, err error) {
 	if text := WaitingText(row, spec); text == "" || xxh3.HashString(text) != e.Text {
 		return nil, nil
