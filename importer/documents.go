@@ -30,7 +30,10 @@ const (
 
 	// Without --wait, import waits for the vectors of up to awaitedPassagesMax passages. The built-in
 	// model needs a few seconds for them.
-	awaitedPassagesMax    = 200
+	awaitedPassagesMax = 200
+	// In a red collection, it waits stalledWaitMax for progress. The failure may concern only one
+	// text.
+	stalledWaitMax        = 5 * time.Second
 	embeddingPollInterval = 100 * time.Millisecond
 
 	// skippedShownMax is how many files import names for each reason to skip them.
@@ -100,7 +103,9 @@ func (o *Options) importDocuments(s *session) error {
 	if err := im.pruneFiles(files, prefixes, o.Prune && len(documents) > 0); err != nil {
 		return err
 	}
-	if err := im.awaitVectors(o.Wait); err != nil {
+	if err := im.awaitVectors(o.Wait); err != nil && o.Watch && s.Ctx.Err() == nil {
+		fmt.Fprintln(s.Stderr, err)
+	} else if err != nil {
 		return err
 	}
 	fmt.Fprintf(s.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged; embedded %d of %s in %.1f s\n",
@@ -167,8 +172,9 @@ type documentImport struct {
 	collection string
 	dryRun     bool
 	bar        *terminal.Progress
-	owned      map[string]bool // the ids of the sources that the import has, or takes over
-	remembered source          // of the latest file
+	owned      map[string]bool  // the ids of the sources that the import has, or takes over
+	before     map[string]stamp // by the names of the stored documents
+	remembered source           // of the latest file
 
 	stored             map[api.DocumentStatus]int
 	passages, embedded int
@@ -234,6 +240,7 @@ func (im *documentImport) storeAll(files []folder.File) error {
 	defer reader.Close() //nolint:errcheck // it has only read
 	defer im.bar.Clear()
 
+	files = movesFirst(files, im.before)
 	left := newWorkLeft(files)
 	for len(files) > 0 {
 		im.bar.Show(left.String())
@@ -328,14 +335,17 @@ func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 // does not wait for many.
 func (im *documentImport) awaitVectors(all bool) error {
 	defer im.bar.Clear()
-	for first, begin := 0, time.Now(); ; {
+	for first, begin, advanced := 0, time.Now(), time.Now(); ; {
 		info, err := im.server.Collections().Info(im.Ctx, im.collection)
 		if err != nil || info.Embedding == nil {
 			im.waiting = 0
 			return err
 		}
-		im.waiting = info.Embedding.Waiting
-		if info.Status == api.StatusRed {
+		if im.waiting != info.Embedding.Waiting {
+			im.waiting, advanced = info.Embedding.Waiting, time.Now()
+		}
+		stalled := time.Since(advanced) > stalledWaitMax || !all && im.waiting > awaitedPassagesMax
+		if info.Status == api.StatusRed && stalled {
 			return fmt.Errorf("the documents are stored, but %s of the collection cannot be embedded now: %s",
 				terminal.Counted(im.waiting, "passage"), info.Problem)
 		}

@@ -2,6 +2,7 @@ package importer
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -47,4 +48,28 @@ func TestUnreadableFolderIsNotGone(t *testing.T) {
 	if got, want := strings.Join(names, " "), "book/bikes.txt book/shop/rules.md book2/bikes.txt"; got != want {
 		t.Errorf("documents: %s (%v), want %s", got, err, want)
 	}
+}
+
+func TestMovesFirst(t *testing.T) {
+	f := func(before, now, want string) { // each letter is a file, and its position the file's name
+		t.Helper()
+		stamps, got := map[string]stamp{}, ""
+		for i, size := range before {
+			stamps[fmt.Sprint(i)] = stampOf(folder.File{Bytes: int64(size)})
+		}
+		var files []folder.File
+		for i, size := range now {
+			files = append(files, folder.File{Name: fmt.Sprint(i), Bytes: int64(size)})
+		}
+		for _, f := range movesFirst(files, stamps) {
+			got += f.Name
+		}
+		if got != want {
+			t.Errorf("from %s to %s: got %s, want %s", before, now, got, want)
+		}
+	}
+	f("abc", "abc", "012")
+	f("abc", "xabc", "3210")
+	f("abc", "bc", "01")
+	f("abc", "cba", "201")
 }

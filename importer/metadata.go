@@ -4,12 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
+	"regexp"
 	"strings"
 	"time"
 
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/lexer"
+	"github.com/goccy/go-yaml/parser"
 	"github.com/goccy/go-yaml/token"
 
 	"github.com/vectord/vectord/api"
@@ -39,19 +40,33 @@ func setMetadata(d *api.NewDocument, from source, modified time.Time) (err error
 
 func modifiedJSON(t time.Time) []byte { return fmt.Appendf(nil, "%q", t.UTC().Format(time.RFC3339)) }
 
+var leadingZero = regexp.MustCompile(`^0\d+$`)
+
 func parseFrontMatter(text string, fields *map[string]json.RawMessage) error {
-	switch {
-	case text == "":
-		return nil
-	case len(text) > frontMatterBytesMax:
+	if len(text) > frontMatterBytesMax {
 		return fmt.Errorf("it has more than %d bytes", frontMatterBytesMax)
-	case slices.ContainsFunc(lexer.Tokenize(text), func(t *token.Token) bool { return t.Type == token.AliasType }):
-		return errors.New("it has an alias") // aliases can multiply its size
 	}
-	object, err := yaml.YAMLToJSON([]byte(text))
+	tokens := lexer.Tokenize(text)
+	for _, t := range tokens {
+		switch {
+		case t.Type == token.AliasType:
+			return errors.New("it has an alias") // aliases can multiply its size
+		case leadingZero.MatchString(t.Value) && t.Type != token.CommentType && t.Indicator == token.NotIndicator:
+			t.Type = token.StringType // the parser would take a postcode for an octal number
+		}
+	}
+	var value any
+	file, err := parser.Parse(tokens, 0)
+	if err == nil && len(file.Docs) > 0 && file.Docs[0].Body != nil {
+		err = yaml.NodeToValue(file.Docs[0].Body, &value)
+	}
 	if err != nil {
 		reason, _, _ := strings.Cut(err.Error(), "\n") // the rest quotes the text
 		return errors.New("it is not valid YAML: " + reason)
+	}
+	object, err := json.Marshal(value)
+	if err != nil || value == nil {
+		return err
 	}
 	if json.Unmarshal(object, fields) != nil || (&api.NewDocument{Name: "-", Metadata: object}).Check() != nil {
 		return errors.New("it is no list of keys and values")

@@ -21,6 +21,7 @@ func TestFrontMatter(t *testing.T) {
 		}
 	}
 	f("a: 2024-05-01\nb: no\nc: [1, x]", `{"a":"2024-05-01","b":"no","c":[1,"x"],`)
+	f("a: 01234\nb: 0189\nc: '012'", `{"a":"01234","b":"0189","c":"012",`)
 	f("# only a comment", `{"file`)
 	f("file_modified: mine", `{"file`)
 	f("a sentence", "no list of keys")

@@ -1,7 +1,6 @@
 package importer
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -129,7 +128,7 @@ func NameOfPath(ctx context.Context, server *client.Client, collection, local st
 // checkSources keeps files from replacing the documents of another folder with the same name. The
 // same folder may have moved, or be a clone on another machine. Then most of the documents have an
 // unchanged file in it, and their former files do not exist here. With chosen, the user has given
-// the prefix. checkSources sets im.owned.
+// the prefix. checkSources sets im.owned and im.before.
 func (im *documentImport) checkSources(files []folder.File, prefixes []string, chosen bool) error {
 	named, below, own := make(map[string]folder.File, len(files)), slices.Clone(prefixes), map[string]bool{}
 	for _, f := range files {
@@ -141,11 +140,14 @@ func (im *documentImport) checkSources(files []folder.File, prefixes []string, c
 			below = append(below, f.Name)
 		}
 	}
-	im.owned = maps.Clone(own)
+	im.owned, im.before = maps.Clone(own), map[string]stamp{}
 	for _, prefix := range below {
 		stored, err := im.list(prefix)
 		if err != nil {
 			return err
+		}
+		for _, d := range stored {
+			im.before[d.Name] = stampIn(d)
 		}
 		foreign := slices.DeleteFunc(stored, func(d api.DocumentInfo) bool {
 			id := sourceIn(d.Metadata) // a document without one comes from a program
@@ -192,7 +194,7 @@ func (im *documentImport) takeOver(foreign []api.DocumentInfo, named map[string]
 // isUnchanged reports whether a file probably has the content of a document. A move keeps the time
 // of a file, and a clone its size. The text of a PDF or an office file has another size.
 func isUnchanged(d api.DocumentInfo, f folder.File) bool {
-	return int64(d.Bytes) == f.Bytes || f.IsConverted() && bytes.Contains(d.Metadata, modifiedJSON(f.Modified))
+	return int64(d.Bytes) == f.Bytes || stampIn(d) == stampOf(f)
 }
 
 // mayPrune reports whether a document came from the imported folders. It did not if a program has
@@ -227,4 +229,55 @@ func SameFile(a, b string) bool {
 	first, _ := os.Stat(a)
 	second, _ := os.Stat(b)
 	return os.SameFile(first, second) // false after an error
+}
+
+// A stamp identifies a file, also after it was renamed.
+type stamp struct {
+	bytes    int64 // 0 if its document has another size
+	modified string
+}
+
+func stampOf(f folder.File) stamp {
+	if f.IsConverted() {
+		f.Bytes = 0
+	}
+	return stamp{f.Bytes, string(modifiedJSON(f.Modified))}
+}
+
+// stampIn returns the stamp that the file of a document had.
+func stampIn(d api.DocumentInfo) stamp {
+	var fields map[string]json.RawMessage
+	_ = json.Unmarshal(d.Metadata, &fields) // a document may have none
+	s := stampOf(folder.File{Path: d.Name, Bytes: int64(d.Bytes)})
+	s.modified = string(fields[ModifiedKey])
+	return s
+}
+
+// movesFirst orders files so that a renamed one comes before the file that has taken its former
+// name. Otherwise its vectors would be gone, for example when chapters get new numbers.
+func movesFirst(files []folder.File, before map[string]stamp) (ordered []folder.File) {
+	having := map[stamp][]folder.File{}
+	for _, f := range files {
+		if s := stampOf(f); s != before[f.Name] {
+			having[s] = append(having[s], f)
+		}
+	}
+	added := map[string]bool{}
+	var add func(folder.File)
+	add = func(f folder.File) {
+		if added[f.Name] {
+			return
+		}
+		added[f.Name] = true
+		moved := having[before[f.Name]]
+		delete(having, before[f.Name])
+		for _, other := range moved {
+			add(other)
+		}
+		ordered = append(ordered, f)
+	}
+	for _, f := range files {
+		add(f)
+	}
+	return ordered
 }

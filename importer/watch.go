@@ -76,6 +76,10 @@ func (w *watcher) update(files []folder.File, prefixes []string) error {
 	}
 	im := w.newDocumentImport(w.session, w.server)
 	if len(changed) > 0 {
+		im.before = make(map[string]stamp, len(changed))
+		for _, f := range changed {
+			im.before[f.Name] = stampOf(w.known[f.Name])
+		}
 		if err := im.storeAll(changed); err != nil {
 			return err
 		}

@@ -14,7 +14,9 @@ import (
 
 	"github.com/git-pkgs/gitignore"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer/convert"
+	"github.com/vectord/vectord/models/passages"
 )
 
 // File is a file or folder that List has met.
@@ -170,16 +172,13 @@ func (w *walker) walk(dir File, rules ignoreRules) {
 		}
 		w.files = append(w.files, f)
 	}
-	has := func(name string) bool {
-		return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
-	}
-	if !w.All && has("index.html") && !has("package.json") {
+	if !w.All && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "index.html" }) {
 		skipSiteSupport(dir, w.files[first:])
 	}
 }
 
-// A website has at least sitePagesMin pages, and at most siteScriptsMax scripts and styles for
-// each. Otherwise the folder is more likely a program with a user interface.
+// A website has at least sitePagesMin pages, at most siteScriptsMax scripts and styles for each,
+// and no other source code. Otherwise the folder is more likely a program with a user interface.
 const sitePagesMin, siteScriptsMax = 3, 3
 
 // skipSiteSupport skips the scripts and styles among the files of a folder that is a website, and
@@ -189,6 +188,8 @@ func skipSiteSupport(dir File, files []File) {
 	var scripts, copies []*File
 	for i := range files {
 		switch f, extension := &files[i], strings.ToLower(path.Ext(files[i].Name)); {
+		case path.Base(f.Name) == "package.json":
+			return
 		case f.Skip != "" || f.Err != nil:
 		case strings.HasPrefix(f.Name, dir.Name+"/_sources/"):
 			copies = append(copies, f)
@@ -196,6 +197,9 @@ func skipSiteSupport(dir File, files []File) {
 			pages++
 		case extension == ".js" || extension == ".css":
 			scripts = append(scripts, f)
+		case extension == ".xml" || strings.HasPrefix(f.Name, dir.Name+"/_"): // a sitemap, or a download
+		case passages.FormatOf(&api.NewDocument{Name: f.Name}) == api.FormatCode:
+			return
 		}
 	}
 	if pages >= sitePagesMin && len(scripts) <= siteScriptsMax*pages {

@@ -96,7 +96,8 @@ func TestWebsite(t *testing.T) {
 	const others = "site/a.html site/b/c.html site/index.html src/a.js"
 	f(Selection{}, others)
 	f(Selection{All: true}, "site/_sources/a.txt site/_static/a.js "+others)
-	f(Selection{}, "site/_sources/a.txt site/_static/a.js "+others, "site/package.json", "{}")
+	f(Selection{}, "site/_sources/a.txt site/_static/a.js "+others, "site/b/package.json", "{}")
+	f(Selection{}, "site/_sources/a.txt site/_static/a.js site/a.go "+others, "site/a.go", "x")
 }
 
 func TestIgnore(t *testing.T) {
@@ -153,11 +154,23 @@ func TestTextsAndPDFs(t *testing.T) {
 	f("hyphen.pdf", pdfOf("(Ask for a re-) ' (fund today) '"), "Ask for a refund\ntoday")
 	f("spelling.pdf", pdfOf("(A third-party tool, a third-) ' (party service, an anti-) ' (Roman mood) '"),
 		"A third-party tool, a third-party\nservice, an anti-Roman\nmood")
-	const far = " 0 -600 Td "
-	f("footer.pdf", pdfOf("(Take insur-) '"+far+"(Acme) '", "(ance today) '"), "Take insurance\nAcme|today")
-	f("heads.pdf", pdfOf("(Manual) ' T* T* (Take insur-) '"+far+"(Page 7 of 9) '", "(Manual) ' T* T* (ance today) '"+far+"(Page 8 of 9) '",
-		"(Manual) ' T* T* (Manual) '"+far+"(Page 9 of 9) '"), "Take insurance|today|Manual")
-	f("labels.pdf", pdfOf("(Article 1) ' T* T* (a) ' (Sum) '", "(Article 2) ' T* T* (b) ' (Sum) '"), "Article 1\na\nSum|Article 2\nb\nSum")
+	f("kept.pdf", pdfOf("(dry run of pre-) ' (and post-war dry-) ' (run at http://a.b/my-) ' (page) '"),
+		"dry run of pre-\nand post-war dry-run\nat http://a.b/my-page")
+	f("footer.pdf", pdfOf("(Take insur-) ' 0 -600 Td (Acme) '", "(ance today) '"), "Take insurance\nAcme|today")
+	// framed returns pages with a head and a foot, in which # is the number of the page.
+	framed := func(head, foot string, texts ...string) string {
+		for i, text := range texts {
+			texts[i] = strings.ReplaceAll("("+head+") ' T* T* ("+text+") ' 0 -600 Td ("+foot+") '", "#", fmt.Sprint(i+7))
+		}
+		return pdfOf(texts...)
+	}
+	f("heads.pdf", framed("Manual", "Page # of 9", "Take insur-", "ance today", "Manual"), "Take insurance|today|Manual")
+	f("account.pdf", framed("# Manual", "IBAN 1234", "a", "b", "c"), "a\nIBAN 1234|b|c")
+	f("letter.pdf", framed("Acme", "Seite # von 2", "a", "b"), "Acme\na|Acme\nb")
+	f("labels.pdf", framed("Article #", "Flat # rent", "a", "b"), "Article 7\na\nFlat 7 rent|Article 8\nb\nFlat 8 rent")
+	form, row := "T* T* T* T* (a) ' T* T* T* (Rejected) '", "(Item) ' "+strings.Repeat("T* T* (bolt) ' ", 8)
+	f("forms.pdf", pdfOf(form, form, form), "a\nRejected|a\nRejected|a\nRejected")
+	f("table.pdf", pdfOf(row, row, row), strings.Repeat("|Item"+strings.Repeat("\nbolt", 8), 3)[1:])
 	f("contents.pdf", pdfOf("(Contents) ' "+strings.Repeat("(Intro . . . . 1) ' ", 5)), "Contents")
 	f("index.pdf", pdfOf("(Index) ' (a ... 2) ' "+strings.Repeat("(b ... 1) ' ", 5), "(c ... 2) ' "+strings.Repeat("(d ... 1) ' ", 5)), "Index|")
 	f("prices.pdf", pdfOf(strings.Repeat("(Soup .... 4) ' ", 5)), strings.Repeat("Soup .... 4\n", 4)+"Soup .... 4")

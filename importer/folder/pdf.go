@@ -89,6 +89,9 @@ func pagesOf(instance pdfium.Pdfium, data []byte) ([]pdfPage, error) {
 		if pages[i].lines, err = linesOf(instance, page); err != nil {
 			return nil, fmt.Errorf("page %d: %w", i+1, err)
 		}
+		if box, err := instance.FPDF_GetPageBoundingBox(&requests.FPDF_GetPageBoundingBox{Page: page}); err == nil {
+			pages[i].bottom, pages[i].top = float64(box.Rect.Bottom), float64(box.Rect.Top)
+		}
 		hasText = hasText || len(pages[i].lines) > 0
 	}
 	if !hasText {

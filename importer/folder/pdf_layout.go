@@ -2,7 +2,6 @@ package folder
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"regexp"
 	"slices"
@@ -19,8 +18,9 @@ import (
 // doubt it keeps a line, because a superfluous one does less harm than a missing one.
 
 type pdfPage struct {
-	lines     []pdfLine // in the order of reading
-	bookmarks []bookmark
+	lines       []pdfLine // in the order of reading
+	bookmarks   []bookmark
+	bottom, top float64 // its edges, see pdfLine.y
 }
 
 type pdfLine struct {
@@ -70,75 +70,119 @@ func documentOf(pages []pdfPage) (d convert.Document) {
 const (
 	// Two lines are apart if their distance is more than apartHeights times their height.
 	apartHeights = 2
-	// A margin has at most marginLinesMax lines, at most marginHeightMax times as high as usual.
-	marginLinesMax, marginHeightMax = 3, 1.15
+	// A margin is within marginShare of the page's edge. It has at most marginLinesMax lines, which
+	// are at most marginHeightMax times as high as usual.
+	marginShare, marginLinesMax, marginHeightMax = 0.15, 3, 1.15
+	// Its distance from the text is also marginGapMin times that between the page's lines.
+	marginGapMin = 1.5
+	// A running head is on so many pages. One with a page number needs only two.
+	headPagesMin = 3
 	// A printed page number differs by at most pageOffsetMax from the page's position.
 	pageOffsetMax = 50
 )
 
+// A head is a form in which pages may repeat a line in their margins.
+type head struct {
+	y        float64
+	text     string
+	numbered bool // text lacks a page number
+	offset   int  // of that number from the page's position
+}
+
 // dropRunningHeads removes the lines in the top and bottom margins that other pages repeat, perhaps
-// with their own page number.
+// with their own page number. An address or an account may be nowhere else. So it keeps the first
+// of the lines that have a number, or that share their margin with others.
 func dropRunningHeads(pages []pdfPage) {
+	heightMax := marginHeightMax * usualHeight(pages)
+	counts, forms, informs := map[head]int{}, make([]map[pdfLine][]head, len(pages)), map[head]bool{}
+	for i := range pages {
+		forms[i] = map[pdfLine][]head{}
+		for _, side := range []float64{1, -1} {
+			margin := slices.DeleteFunc(pages[i].margin(side), func(l pdfLine) bool { return l.height > heightMax })
+			for _, l := range margin {
+				forms[i][l] = formsOf(l, i, side)
+				for _, form := range forms[i][l] {
+					counts[form]++
+				}
+				informs[forms[i][l][0]] = len(margin) > 1 || strings.ContainsFunc(l.text, unicode.IsDigit)
+			}
+		}
+	}
+	for i := range pages {
+		pages[i].lines = slices.DeleteFunc(pages[i].lines, func(l pdfLine) bool {
+			of := forms[i][l]
+			if slices.ContainsFunc(of, func(h head) bool { return h.numbered && counts[h] > 1 }) {
+				return true
+			}
+			if len(of) == 0 || counts[of[0]] < headPagesMin {
+				return false
+			}
+			first := informs[of[0]]
+			informs[of[0]] = false
+			return !first
+		})
+	}
+}
+
+func median(values []float64) float64 {
+	if len(values) == 0 {
+		return 0
+	}
+	slices.Sort(values)
+	return values[(len(values)-1)/2]
+}
+
+func usualHeight(pages []pdfPage) float64 {
 	var heights []float64
 	for _, page := range pages {
 		for _, l := range page.lines {
 			heights = append(heights, l.height)
 		}
 	}
-	if len(heights) == 0 {
-		return
-	}
-	slices.Sort(heights)
-	heightMax := marginHeightMax * heights[len(heights)/2]
-	counts, forms := map[string]int{}, make([]map[pdfLine][]string, len(pages))
-	for i, page := range pages {
-		forms[i] = map[pdfLine][]string{}
-		for _, side := range []float64{1, -1} {
-			for _, l := range marginOf(page.lines, side) {
-				if l.height <= heightMax {
-					forms[i][l] = formsOf(l, i, side)
-				}
-				for _, form := range forms[i][l] {
-					counts[form]++
-				}
-			}
-		}
-	}
-	repeated := func(form string) bool { return counts[form] >= min(max(len(pages), 2), 3) }
-	for i := range pages {
-		pages[i].lines = slices.DeleteFunc(pages[i].lines, func(l pdfLine) bool { return slices.ContainsFunc(forms[i][l], repeated) })
-	}
+	return median(heights)
 }
 
-// marginOf returns the few lines that stand apart at the top of a page (side 1) or its bottom (-1).
-func marginOf(lines []pdfLine, side float64) []pdfLine {
-	lines = slices.SortedStableFunc(slices.Values(lines), func(a, b pdfLine) int { return cmp.Compare(side*b.y, side*a.y) })
-	for n := 1; 2*n <= len(lines) && n <= marginLinesMax; n++ {
-		if outer := lines[n-1]; outer.height > 0 && math.Abs(outer.y-lines[n].y) > apartHeights*outer.height {
-			return lines[:n]
+// margin returns the few lines that stand apart at the top of a page (side 1) or its bottom (-1).
+func (p *pdfPage) margin(side float64) []pdfLine {
+	lines := slices.SortedStableFunc(slices.Values(p.lines), func(a, b pdfLine) int { return cmp.Compare(side*b.y, side*a.y) })
+	var gaps []float64
+	for i := 1; i < len(lines); i++ {
+		gaps = append(gaps, math.Abs(lines[i-1].y-lines[i].y))
+	}
+	usual := 0.0
+	if len(gaps) > 2*marginLinesMax { // the rows of a table are all far apart
+		usual = median(slices.Clone(gaps))
+	}
+	edge := max(side*p.top, side*p.bottom)
+	for i, gap := range gaps[:min(len(gaps), marginLinesMax)] {
+		if l := lines[i]; l.height <= 0 || edge-side*l.y > marginShare*(p.top-p.bottom) {
+			break
+		} else if gap > apartHeights*l.height && gap > marginGapMin*usual {
+			return lines[:i+1]
 		}
 	}
 	return nil
 }
 
 var (
-	number      = regexp.MustCompile(`\d+`)
+	// A page number begins or ends its line, or follows the word "page".
+	pageNumber  = regexp.MustCompile(`^\W*(\d+)|(?i:page) (\d+)|(\d+)(?: \pL+ \d+| ?/ ?\d+)?\W*$`)
 	romanNumber = regexp.MustCompile(`^[ivx]+$`)
 	// label matches a line such as "Article 3". A document may have one of them on each page.
 	label = regexp.MustCompile(`^\pL+ \d+\W?$`)
 )
 
-// formsOf returns the forms in which other pages may repeat a line at its place in a margin: its
-// text, and its text with each number counted from the page.
-func formsOf(l pdfLine, page int, side float64) []string {
-	line, y := l.text, math.Round(l.y)
-	forms := []string{fmt.Sprintln(y, romanNumber.ReplaceAllString(line, "i"))}
-	if side > 0 && label.MatchString(line) && !strings.HasPrefix(strings.ToLower(line), "page") {
+// formsOf returns the forms of a line in a margin. The first one has its whole text.
+func formsOf(l pdfLine, page int, side float64) []head {
+	y := math.Round(l.y)
+	forms := []head{{y: y, text: romanNumber.ReplaceAllString(l.text, "i")}}
+	if side > 0 && label.MatchString(l.text) && !strings.HasPrefix(strings.ToLower(l.text), "page") {
 		return forms
 	}
-	for _, at := range number.FindAllStringIndex(line, 4) {
-		if n, err := strconv.Atoi(line[at[0]:at[1]]); err == nil && max(n-page, page-n) <= pageOffsetMax {
-			forms = append(forms, fmt.Sprintln(y, line[:at[0]], "\x00", n-page, line[at[1]:]))
+	for _, groups := range pageNumber.FindAllStringSubmatchIndex(l.text, -1) {
+		start, end := max(groups[2], groups[4], groups[6]), max(groups[3], groups[5], groups[7]) // of the group that has matched
+		if n, err := strconv.Atoi(l.text[start:end]); err == nil && max(n-page, page-n) <= pageOffsetMax {
+			forms = append(forms, head{y, l.text[:start] + "\x00" + l.text[end:], true, n - page})
 		}
 	}
 	return forms
@@ -245,7 +289,11 @@ func joinWords(pages []pdfPage) {
 				continue
 			}
 			ending, rest, _ := strings.Cut(next.text, " ")
-			l.text, next.text = l.text+known.joint(lastWord(l.text), ending)+ending, rest
+			if ending == "and" || ending == "or" { // as in "pre- and post-war"
+				l.text += "-"
+				continue
+			}
+			l.text, next.text = l.text+known.joint(l.text, ending)+ending, rest
 			if rest == "" && next.hyphenated { // the word is broken twice
 				l.text, next.text = "", l.text
 			}
@@ -288,12 +336,25 @@ func spellingsIn(pages []pdfPage) spellings {
 	return counts
 }
 
-// joint returns the hyphen between the halves of a broken word, or "" if the word has none.
-func (s spellings) joint(beginning, ending string) string {
-	ending = ending[:len(ending)-len(strings.TrimLeftFunc(ending, inWord))]
-	with, without := s[strings.ToLower(beginning+"-"+ending)], s[strings.ToLower(beginning+ending)]
-	inCapitals := beginning+ending == strings.ToUpper(beginning+ending) && !strings.ContainsFunc(beginning+ending, unicode.IsNumber)
-	if with > without || without == 0 && (strings.Contains(beginning+ending, "-") || !beginsInLowerCase(ending) && !inCapitals) {
+// compoundPartMin is the least length of the words that make a compound. "re" and "in" are
+// syllables.
+const compoundPartMin = 3
+
+// joint returns the hyphen between a line and the rest of its last word, or "" if that word has
+// none. The document's own spelling decides. Without one, the hyphen stays in an address, beside
+// another hyphen, before a name or a number, and between two words.
+func (s spellings) joint(line, rest string) string {
+	beginning, ending := lastWord(line), rest[:len(rest)-len(strings.TrimLeftFunc(rest, inWord))]
+	word, hyphenated := beginning+ending, false
+	if with, without := s[strings.ToLower(beginning+"-"+ending)], s[strings.ToLower(word)]; with+without > 0 {
+		hyphenated = with > without
+	} else {
+		isWord := func(half string) bool { return len(half) >= compoundPartMin && s[strings.ToLower(half)] > 1 } // the half counts once
+		inCapitals := word == strings.ToUpper(word) && !strings.ContainsFunc(word, unicode.IsNumber)
+		hyphenated = strings.Contains(line[strings.LastIndexByte(line, ' ')+1:], "://") || strings.Contains(word, "-") ||
+			!beginsInLowerCase(ending) && !inCapitals || isWord(beginning) && isWord(ending) || beginning == "self"
+	}
+	if hyphenated {
 		return "-"
 	}
 	return ""
