@@ -146,14 +146,16 @@ func (im *documentImport) checkSources(files []folder.File, prefixes []string, c
 		if err != nil {
 			return err
 		}
+		established := false // an earlier import has decided, and perhaps left some documents behind
 		for _, d := range stored {
 			im.before[d.Name] = stampIn(d)
+			established = established || own[sourceIn(d.Metadata)] && strings.HasSuffix(prefix, "/")
 		}
 		foreign := slices.DeleteFunc(stored, func(d api.DocumentInfo) bool {
 			id := sourceIn(d.Metadata) // a document without one comes from a program
 			return id == "" || own[id] || !strings.HasSuffix(prefix, "/") && d.Name != prefix
 		})
-		if err := im.takeOver(foreign, named, prefix, chosen); err != nil {
+		if err := im.takeOver(foreign, named, prefix, chosen, established); err != nil {
 			return err
 		}
 	}
@@ -162,7 +164,8 @@ func (im *documentImport) checkSources(files []folder.File, prefixes []string, c
 
 // takeOver decides whether the named files may replace the documents that other sources have stored
 // below a prefix.
-func (im *documentImport) takeOver(foreign []api.DocumentInfo, named map[string]folder.File, prefix string, chosen bool) error {
+func (im *documentImport) takeOver(foreign []api.DocumentInfo, named map[string]folder.File, prefix string,
+	chosen, established bool) error {
 	replaced, alike, example := 0, 0, ""
 	for _, d := range foreign {
 		f, taken := named[d.Name]
@@ -181,7 +184,7 @@ func (im *documentImport) takeOver(foreign []api.DocumentInfo, named map[string]
 	if strings.HasSuffix(prefix, "/") {
 		same = what
 	}
-	if !chosen && (example != "" || 2*alike < len(foreign)) {
+	if !chosen && (!established || replaced > 0) && (example != "" || 2*alike < len(foreign) && !established) {
 		return fmt.Errorf(`collection %q has the documents of a %q from another place%s: --prefix NAME keeps both, `+
 			`and "--prefix %s" replaces them`, im.collection, what, example, same)
 	}

@@ -64,7 +64,7 @@ func documentsByName(files []folder.File) map[string]folder.File {
 	return named
 }
 
-// update stores the files that have changed, and deletes the documents of those that are gone.
+// update stores the files that have changed, and deletes the documents of missing files.
 // After an error, the next call does the same work again.
 func (w *watcher) update(files []folder.File, prefixes []string) error {
 	now := documentsByName(files)

@@ -95,7 +95,8 @@ func count(run int, continues bool) int {
 	return 0
 }
 
-// excerptOf returns a text on one line, within a number of tokens. From a longer text, it takes the
+// excerptOf returns a text within a number of tokens. It is on one line, so that it cannot pass for
+// another line of a context. From a longer text, it takes the
 // sentences in a row that have most of the given words.
 func excerptOf(s string, words []string, tokensMax int) string {
 	if whole := text.OneLine(s); tokensIn(whole) <= tokensMax {

@@ -139,7 +139,7 @@ func TestFoldersWithOneName(t *testing.T) {
 
 	// Pruning spares a folder below the prefix, and a renamed folder is pointed out.
 	u.load(exitOK, "1 new", "club/notes", "--prefix", "notes/club")
-	u.load(exitOK, "^1 document in", "home/notes", "--prefix", "notes", "--prune")
+	u.load(exitOK, "^1 document in", "home/notes", "--prune")
 	testutil.Must(t, os.Rename("home/notes", "home/lists"))
 	u.load(exitOK, "run: vectord documents delete c --prefix notes/\n", "home/lists")
 	u.run(exitOK, "^deleted 2 documents\n$", "documents", "delete", "c", "--prefix", "notes")

@@ -64,7 +64,7 @@ var toolFolders = []string{"node_modules", "__pycache__", "site-packages"}
 
 // Selection chooses the files to read. Its zero value is the default.
 type Selection struct {
-	// All also selects hidden and ignored files and those that support a website, but never .git.
+	// All also selects hidden and ignored files and a website's scripts, but never .git.
 	All      bool
 	excluded *gitignore.Matcher
 }

@@ -160,8 +160,8 @@ func placeOf(instance pdfium.Pdfium, page references.FPDF_TEXTPAGE, index int) (
 // These limits also end an outline that is damaged.
 const bookmarksMax, pageBookmarksMax, bookmarkLevelMax = 20_000, 100, 6
 
-// outlineReader adds the bookmarks of a document to its pages. It leaves out those that it cannot
-// read, because the text is of use without them.
+// outlineReader adds the bookmarks of a document to its pages. It skips unreadable ones, because
+// the text is of use without them.
 type outlineReader struct {
 	instance pdfium.Pdfium
 	document references.FPDF_DOCUMENT

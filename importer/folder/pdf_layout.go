@@ -196,9 +196,9 @@ const contentsEntriesMin = 5
 // indexTitle matches the title of an alphabetical index.
 var indexTitle = regexp.MustCompile(`^[\pL ]{0,30}\bIndex$`)
 
-// dropContents removes the entries of a table of contents or an index. Unlike those of a price
-// list, their numbers stay within the document, and ascend unless they are in an index. It gets
-// whether the page before had an index, and returns that for this one.
+// dropContents removes the entries of a table of contents or an index. Unlike prices, their numbers
+// stay within the document, and ascend unless they are in an index. It gets whether the page before
+// had an index, and returns that for this one.
 func (p *pdfPage) dropContents(pages int, inIndex bool) bool {
 	var numbers []int
 	for _, l := range p.lines {

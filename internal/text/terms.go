@@ -15,7 +15,7 @@ import (
 // may change between versions.
 //
 //   - A word gives its stem, and its script chooses the stemmer. Stop words of English are left out.
-//     Other languages lose little by keeping theirs, because frequent words get low weights.
+//     Other languages keep theirs, which are frequent and so get low weights.
 //   - An identifier also gives its parts: time.perf_counter gives perf_counter, perf and counter.
 //   - In scripts without spaces, each pair of letters is a term, and so is each ideograph.
 func Terms(s string) iter.Seq[string] {
@@ -117,8 +117,8 @@ func isCompound(word string) bool {
 	return (!plain || word[0] == '_') && strings.ContainsFunc(word, unicode.IsLetter)
 }
 
-// numbersMax is how many numbers a name may have and still get parts. Those of a hash would match
-// by chance.
+// numbersMax is how many numbers a name may have and still get parts. The parts of a hash would
+// match by chance.
 const numbersMax = 3
 
 // nameParts cuts a name at underscores, at changes of case, and around numbers.

@@ -44,7 +44,7 @@ const (
 	// A text loses lengthWeight each time it grows by the factor e beyond one passage, and at most
 	// lengthLossMax. Without that bound, a book could never be found.
 	lengthWeight, lengthLossMax = 0.2, 0.2
-	// A word in the name of a passage's document counts nameShare times once more. A name has few
+	// A word in the name of a passage's document also adds nameShare times its weight. A name has few
 	// words, which somebody has chosen to describe the whole text.
 	nameShare = 1.5
 	// passageLent is the share of the distance to a better neighbor that a passage gains.
@@ -233,7 +233,7 @@ func (r *Ranking) add(all []Findings) {
 }
 
 // partsOf returns the relevance of a text without its neighbors. A passage that has no vector
-// competes with those that have one, so its words stand in for its meaning.
+// competes with embedded ones, so its words stand in for its meaning.
 func (r *Ranking) partsOf(e *Evidence) api.MemoryParts {
 	words, meaning := r.weights.of(e.Words), r.question.Scale.meaning(e.Distance)
 	if e.NoVector {

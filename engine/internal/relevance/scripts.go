@@ -42,8 +42,8 @@ var ScriptTexts = map[string][]string{
 	"Thai":       {"รถไฟมาสาย", "ฉันชอบดื่มชา", "สุนัขกำลังนอนหลับ"},
 }
 
-// Reads reports whether the model of a scale reads a script. Its arguments are those of NewScale,
-// for the ScriptTexts of that script.
+// Reads reports whether the model of a scale reads a script. It gets the vectors of the script's
+// ScriptTexts, like NewScale.
 func (s Scale) Reads(asked, stored [][]float32, distance func(a, b []float32) float32) bool {
 	script := measured(asked, stored, distance, s.Squared)
 	return s.Unrelated-script.Unrelated <= unrelatedMeaningMax*(s.Unrelated-s.Same)
