@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/vectord/vectord/api"
 )
@@ -204,6 +205,27 @@ func TestHeadingOfBookmark(t *testing.T) {
 	f("A long title", 700, "Setup|text|2.1 Set up|# A long title")
 	f("Other", 550, "Setup|text|# Other|2.1 Set up|A long|title")
 	f("Other", pageTop, "# Other|Setup|text|2.1 Set up|A long|title")
+}
+
+// FuzzPDFLayout has no PDFium, which is sandboxed. A | ends a page, and a ~ is a hyphen at the end
+// of a line.
+func FuzzPDFLayout(f *testing.F) {
+	f.Add("Head 1\n\n\n2.1 Set up~\nand a~\nb~\nc-|Head 2\n\n\nend . . . 1", "Setup")
+	f.Fuzz(func(t *testing.T, content, title string) {
+		var pages []pdfPage
+		for text := range strings.SplitSeq(strings.ToValidUTF8(content, ""), "|") {
+			page := pdfPage{top: 800, bookmarks: []bookmark{{strings.ToValidUTF8(title, ""), 1, 700}}}
+			for i, line := range strings.Split(text, "\n") {
+				if line, hyphenated := strings.CutSuffix(strings.TrimSpace(line), "~"); line != "" {
+					page.lines = append(page.lines, pdfLine{text: line, y: float64(780 - 14*i), height: 12, hyphenated: hyphenated})
+				}
+			}
+			pages = append(pages, page)
+		}
+		if d := documentOf(pages); len(d.Pages) != len(pages) || !utf8.ValidString(strings.Join(d.Pages, "")) {
+			t.Errorf("%q", d.Pages)
+		}
+	})
 }
 
 // pdfOf returns a PDF whose pages have the given text operators.

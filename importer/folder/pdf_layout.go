@@ -293,7 +293,10 @@ func joinWords(pages []pdfPage) {
 				l.text += "-"
 				continue
 			}
-			l.text, next.text = l.text+known.joint(l.text, ending)+ending, rest
+			if known.hasHyphen(l.text, ending) {
+				l.text += "-"
+			}
+			l.text, next.text = l.text+ending, rest
 			if rest == "" && next.hyphenated { // the word is broken twice
 				l.text, next.text = "", l.text
 			}
@@ -340,22 +343,18 @@ func spellingsIn(pages []pdfPage) spellings {
 // syllables.
 const compoundPartMin = 3
 
-// joint returns the hyphen between a line and the rest of its last word, or "" if that word has
-// none. The document's own spelling decides. Without one, the hyphen stays in an address, beside
-// another hyphen, before a name or a number, and between two words.
-func (s spellings) joint(line, rest string) string {
+// hasHyphen reports whether the last word of a line has a hyphen before its rest. The document's
+// own spelling decides. Without one, the hyphen stays in an address, beside another hyphen, before
+// a name or a number, and between two words.
+func (s spellings) hasHyphen(line, rest string) bool {
 	beginning, ending := lastWord(line), rest[:len(rest)-len(strings.TrimLeftFunc(rest, inWord))]
-	word, hyphenated := beginning+ending, false
+	word := beginning + ending
 	if with, without := s[strings.ToLower(beginning+"-"+ending)], s[strings.ToLower(word)]; with+without > 0 {
-		hyphenated = with > without
-	} else {
-		isWord := func(half string) bool { return len(half) >= compoundPartMin && s[strings.ToLower(half)] > 1 } // the half counts once
-		inCapitals := word == strings.ToUpper(word) && !strings.ContainsFunc(word, unicode.IsNumber)
-		hyphenated = strings.Contains(line[strings.LastIndexByte(line, ' ')+1:], "://") || strings.Contains(word, "-") ||
-			!beginsInLowerCase(ending) && !inCapitals || isWord(beginning) && isWord(ending) || beginning == "self"
+		return with > without
 	}
-	if hyphenated {
-		return "-"
-	}
-	return ""
+	isWord := func(half string) bool { return len(half) >= compoundPartMin && s[strings.ToLower(half)] > 1 } // the half counts once
+	inAddress := strings.Contains(line[strings.LastIndexByte(line, ' ')+1:], "://")
+	inCapitals := word == strings.ToUpper(word) && !strings.ContainsFunc(word, unicode.IsNumber)
+	return inAddress || strings.Contains(word, "-") || !beginsInLowerCase(ending) && !inCapitals ||
+		isWord(beginning) && isWord(ending) || beginning == "self"
 }

@@ -28,8 +28,10 @@ func Terms(s string) iter.Seq[string] {
 		letter := "" // the word before, if it is a letter of a script without spaces
 		for word := range n.words(s) {
 			first, _ := utf8.DecodeRuneInString(word)
-			before, more := letter, true
-			switch letter = ""; {
+			var before string
+			var more bool
+			before, letter = letter, ""
+			switch {
 			case first < unicode.MaxLatin1 || unicode.Is(unicode.Latin, first):
 				more = term(word) && eachPart(word, term)
 			case unicode.In(first, unspaced...):
