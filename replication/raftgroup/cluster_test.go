@@ -616,6 +616,7 @@ type kvImage struct {
 	Values      map[string]string
 	Added       map[string]int // number of times each element was added
 	Hash        uint64         // of all commands, in order
+	LogHash     logentry.LogHash
 }
 
 func (i *kvImage) clone() *kvImage {
@@ -646,6 +647,10 @@ func newKVState(fs vfs.FS, rng *rand.Rand, disk *kvImage) *kvState {
 
 func (s *kvState) LastApplied() (uint64, int64, error) { return uint64(s.live.Index), s.live.Time, nil }
 
+func (s *kvState) LogHash() (uint64, logentry.LogHash, error) {
+	return uint64(s.live.Index), s.live.LogHash, nil
+}
+
 func (s *kvState) Apply(entries []logentry.Entry) ([]logentry.Result, func() error, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -664,7 +669,7 @@ func (s *kvState) Apply(entries []logentry.Entry) ([]logentry.Result, func() err
 		if s.halves && e.Index>>operationBits == uint64(s.live.Index)>>operationBits {
 			s.disk = s.live.clone()
 		}
-		s.live.Index, s.live.Time = int64(e.Index), e.Time
+		s.live.Index, s.live.Time, s.live.LogHash = int64(e.Index), e.Time, e.LogHash
 		results[i] = logentry.Result{Index: e.Index}
 		if c.Op == "refuse" {
 			results[i].Err = api.Errorf(api.KindInvalid, "refused")

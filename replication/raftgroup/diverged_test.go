@@ -55,6 +55,14 @@ func (c *cluster) put(from, to int) {
 // log hashes show the difference.
 func TestOldCopyForksNothing(t *testing.T) {
 	t.Parallel()
+	t.Run("later term", func(t *testing.T) { forkByOldCopy(t, false) })
+	t.Run("same term", func(t *testing.T) { forkByOldCopy(t, true) })
+}
+
+// forkByOldCopy is TestOldCopyForksNothing. With reelect, the lost entries have a term that the
+// copy does not know, and which the next leader usually gets again.
+func forkByOldCopy(t *testing.T, reelect bool) {
+	t.Parallel()
 	c := newCluster(t, 3, Options{})
 	leader := c.leader()
 	old, away := c.followers()[0], c.followers()[1]
@@ -62,6 +70,10 @@ func TestOldCopyForksNothing(t *testing.T) {
 	c.same()
 	restore := copyOf(old)
 	away.shut()
+	if reelect {
+		leader.shut()
+		leader.start()
+	}
 	c.put(10, 40)
 	leader.shut()
 	old.shut()

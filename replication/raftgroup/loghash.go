@@ -79,6 +79,11 @@ func (m *machine) track(l *raft.Log) logentry.LogHash {
 func (m *machine) logHashAt(index uint64) logentry.LogHash {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// Entries without commands change no hash. A node that asks about one has commands there, and
+	// may find nothing else to compare until the next write.
+	if commands := m.index >> operationBits; commands < index && index <= m.last {
+		index = commands
+	}
 	if p := m.recent[index%logHashesKept]; p.index == index {
 		return p.logHash
 	}
