@@ -14,7 +14,7 @@ import (
 // come in the order of the text. Terms are never stored, so unlike the tokens of an Analyzer, they
 // may change between versions.
 //
-//   - A word gives its stem, and its script chooses the stemmer. Stop words of English are left out.
+//   - A word gives its stem, and its script chooses the stemmer. English stop words are left out.
 //     Other languages keep theirs, which are frequent and so get low weights.
 //   - An identifier also gives its parts: time.perf_counter gives perf_counter, perf and counter.
 //   - In scripts without spaces, each pair of letters is a term, and so is each ideograph.
