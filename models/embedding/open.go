@@ -125,13 +125,9 @@ func readUsage(f folder) (u usage, err error) {
 var errCrossEncoder = errors.New("the model is a cross-encoder (reranker) or a classifier, which makes no useful vectors; " +
 	"use a sentence encoder")
 
-// shortTextTokens is the length up to which the rounding errors of a text's tokens do not average
-// out. Without a second pass, a single word can have a cosine below 0.99 with its exact vector.
-const shortTextTokens = 8
-
 // readConfig reads the shape of the encoder. pools says whether modules.json names a pooling.
 func readConfig(f folder, pools bool) (bert.Config, error) {
-	c := bert.Config{Epsilon: 1e-12, PreciseTokens: shortTextTokens}
+	c := bert.Config{Epsilon: 1e-12}
 	if err := f.readJSON("config.json", &c); err != nil {
 		return c, err
 	}
@@ -156,7 +152,6 @@ func readConfig(f folder, pools bool) (bert.Config, error) {
 		c.FirstPosition = padding + 1
 	case kind == "mpnet":
 		c.MPNet, c.FirstPosition = true, 2 // whatever pad_token_id says
-		c.PreciseTokens = c.Positions      // MPNet's rounding errors are large in whole sentences too
 	case kind != "bert":
 		return c, fmt.Errorf("%s: a model of type %q is not supported, expected bert, mpnet or xlm-roberta", s.file, kind)
 	}

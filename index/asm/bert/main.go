@@ -21,6 +21,7 @@ func main() {
 	product(level{"AVX512", false})
 	narrowProduct()
 	quantize()
+	rotate()
 	gelu()
 	softmax()
 	normalize()
@@ -346,8 +347,8 @@ func quantize() {
 	}
 	order := YMM()
 	VMOVDQU(places, order)
-	each("codes", n, 32, func(at Register) {
-		part := make([]VecVirtual, 4)
+	each("codes", n, 16, func(at Register) {
+		part := make([]VecVirtual, 2)
 		for i := range part {
 			part[i] = YMM()
 			VMOVUPS(Mem{Base: x, Index: at, Scale: 1, Disp: 32 * i}, part[i])
@@ -357,12 +358,81 @@ func quantize() {
 			VCVTPS2DQ(part[i], part[i])
 		}
 		VPACKSSDW(part[1], part[0], part[0])
-		VPACKSSDW(part[3], part[2], part[2])
-		VPACKUSWB(part[2], part[0], part[0])
+		VPACKUSWB(part[0], part[0], part[0])
 		VPERMD(part[0], order, part[0])
-		VMOVDQU(part[0], Mem{Base: dst})
-		ADDQ(Imm(32), dst)
+		VMOVDQU(part[0].AsX(), Mem{Base: dst})
+		ADDQ(Imm(16), dst)
 	})
+	VZEROUPPER()
+	RET()
+}
+
+func rotate() {
+	TEXT("rotateAVX2", NOSPLIT, "func(dst *float32, x *float32, factors *float32, n int)")
+	Pragma("noescape")
+	Doc("rotateAVX2 does the same as rotateGo.")
+	dst, x, factors := Load(Param("dst"), GP64()), Load(Param("x"), GP64()), Load(Param("factors"), GP64())
+	n := Load(Param("n"), GP64())
+
+	// The pairs that are 1, 2 and 4 numbers apart share a register. Each number is added to its
+	// partner, with a minus if it is the second of the pair.
+	table, signs := GLOBL("rotateSigns", RODATA|NOPTR), registers(YMM, 1, 3)[0]
+	for i, sign := range signs {
+		for lane := range 8 {
+			DATA((8*i+lane)*float, U32(math.Float32bits(float32(1-2*(lane>>i&1)))))
+		}
+		VMOVUPS(table.Offset(8*i*float), sign)
+	}
+	butterfly := func(low, high VecVirtual, toLow, toHigh Mem) {
+		sum := YMM()
+		VADDPS(high, low, sum)
+		VSUBPS(high, low, low)
+		VMOVUPS(sum, toLow)
+		VMOVUPS(low, toHigh)
+	}
+	each("near", n, 16, func(at Register) {
+		pair := []VecVirtual{YMM(), YMM()}
+		for i, v := range pair {
+			partners := YMM()
+			VMOVUPS(Mem{Base: x, Index: at, Scale: 1, Disp: 32 * i}, v)
+			VMULPS(Mem{Base: factors, Index: at, Scale: 1, Disp: 32 * i}, v, v)
+			VSHUFPS(Imm(0b10110001), v, v, partners)
+			VFMADD213PS(partners, signs[0], v)
+			VSHUFPS(Imm(0b01001110), v, v, partners)
+			VFMADD213PS(partners, signs[1], v)
+			VPERM2F128(Imm(1), v, v, partners)
+			VFMADD213PS(partners, signs[2], v)
+		}
+		here := Mem{Base: dst, Index: at, Scale: 1}
+		butterfly(pair[0], pair[1], here, here.Offset(32))
+	})
+
+	// Each further distance takes a pass through memory, until it is the lowest bit of n.
+	half, second, at, skip := GP64(), GP64(), GP64(), GP64()
+	MOVQ(U32(16), half)
+	Label("pass")
+	TESTQ(half, n)
+	JNZ(LabelRef("done"))
+	LEAQ(Mem{Base: dst, Index: half, Scale: float}, second)
+	XORL(at.As32(), at.As32())
+	Label("far")
+	for i := range 2 {
+		low, high := YMM(), YMM()
+		lows := Mem{Base: dst, Index: at, Scale: float, Disp: 32 * i}
+		highs := Mem{Base: second, Index: at, Scale: float, Disp: 32 * i}
+		VMOVUPS(lows, low)
+		VMOVUPS(highs, high)
+		butterfly(low, high, lows, highs)
+	}
+	ADDQ(Imm(16), at)
+	MOVQ(at, skip)
+	ANDQ(half, skip) // not 0 at the end of a first half
+	ADDQ(skip, at)
+	CMPQ(at, n)
+	JL(LabelRef("far"))
+	ADDQ(half, half)
+	JMP(LabelRef("pass"))
+	Label("done")
 	VZEROUPPER()
 	RET()
 }

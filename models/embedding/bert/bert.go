@@ -30,9 +30,6 @@ type Config struct {
 	// MPNet is true for models of that type. Their attention depends on the distance between tokens,
 	// and their tensors have other names.
 	MPNet bool `json:"-"`
-	// Texts with up to PreciseTokens tokens get a second pass in the two matrices of a layer that
-	// suffer most from rounded inputs. These texts take about half as long again.
-	PreciseTokens int `json:"-"`
 }
 
 // Longest returns the maximum number of tokens of a text.
@@ -106,7 +103,7 @@ func (m *Model) Embed(texts []Text, step func() (goOn bool)) [][]float32 {
 	s.step = step
 	m.begin(s, texts)
 	for i := range m.layers {
-		if !m.layers[i].attend(s, texts, &m.config) || !m.layers[i].transform(s, texts, &m.config) {
+		if !m.layers[i].attend(s, texts, &m.config) || !m.layers[i].transform(s, &m.config) {
 			return nil
 		}
 	}
@@ -135,7 +132,7 @@ func (m *Model) begin(s *space, texts []Text) {
 // attend is the first half of a layer. Like the other parts of a pass, it returns false if s.step
 // has stopped it.
 func (l *layer) attend(s *space, texts []Text, c *Config) bool {
-	if !s.multiply(&l.attention, s.parts, s.x) || !s.refine(&l.attention, s.parts, s.x, texts, c) {
+	if !s.multiply(&l.attention, s.parts, s.x) {
 		return false
 	}
 	start := 0
@@ -155,12 +152,12 @@ func (l *layer) attend(s *space, texts []Text, c *Config) bool {
 }
 
 // transform is the second half of a layer.
-func (l *layer) transform(s *space, texts []Text, c *Config) bool {
+func (l *layer) transform(s *space, c *Config) bool {
 	if !s.multiply(&l.grow, s.inner, s.x) {
 		return false
 	}
 	gelu(s.inner[:s.rows*c.Inner])
-	if !s.multiply(&l.shrink, s.sum, s.inner) || !s.refine(&l.shrink, s.sum, s.inner, texts, c) {
+	if !s.multiply(&l.shrink, s.sum, s.inner) {
 		return false
 	}
 	for row := range s.rows {
@@ -176,22 +173,6 @@ func (s *space) multiply(m *matrix, dst, x []float32) bool {
 			return false
 		}
 		m.multiply(dst[row*m.outputs:], x[row*m.inputs:], min(rowsMax, s.rows-row), &s.codes)
-	}
-	return true
-}
-
-// refine corrects the product of m and x in dst, for the texts that Config.PreciseTokens selects.
-func (s *space) refine(m *matrix, dst, x []float32, texts []Text, c *Config) bool {
-	row := 0
-	for _, text := range texts {
-		end := row + len(text.Tokens)
-		for ; row < end && len(text.Tokens) <= c.PreciseTokens; row += rowsMax {
-			if len(text.Tokens) > rowsMax && !s.step() {
-				return false
-			}
-			m.addRoundingError(dst[row*m.outputs:], x[row*m.inputs:], min(rowsMax, end-row), &s.codes)
-		}
-		row = end
 	}
 	return true
 }

@@ -135,7 +135,7 @@ func cosine(a, b []float32) float64 {
 func TestEmbed(t *testing.T) {
 	eachLevel(t, func(t *testing.T) {
 		pooled, shifted := small, small
-		pooled.First, shifted.FirstPosition, shifted.PreciseTokens = true, 2, 10
+		pooled.First, shifted.FirstPosition = true, 2
 		for _, c := range []Config{small, pooled, shifted} {
 			file := weightsOf(t, c)
 			m, err := Open(c, file)
@@ -163,32 +163,35 @@ func TestEmbed(t *testing.T) {
 	})
 }
 
-func TestSecondPassKeepsSmallInputs(t *testing.T) {
+func TestRotationKeepsSmallInputs(t *testing.T) {
 	eachLevel(t, func(t *testing.T) {
-		const n, rows = 64, 5
-		weights, bias, x := random(n*n), random(n), random(rows*n)
-		for i := range n {
-			weights[i*n] = 0
-		}
-		for row := range rows {
-			x[row*n] = 200 // it has no weight, but it takes up the range of the codes
-		}
-		packed, units := quantizeRows(weights, n, quantizeWeights)
-		m, err := newMatrix(packed, units, slices.Repeat([]float32{2}, n), bias)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, precise := range []bool{false, true} {
-			s := &space{}
-			s.reset(&small, rows)
-			m.multiply(s.sum, x, rows, &s.codes)
-			if precise {
-				m.addRoundingError(s.sum, x, rows, &s.codes)
+		f := func(inputs int, shift, outlier float32) {
+			t.Helper()
+			const rows, outputs = 5, 64
+			weights, bias, x := random(outputs*inputs), random(outputs), random(rows*inputs)
+			for i := range x {
+				x[i] += shift
 			}
-			if got := cosine(s.sum[:rows*n], linear(x, weights, bias)); (got > 0.995) != precise {
-				t.Errorf("precise is %v, and the cosine is %.4f", precise, got)
+			for i := 0; i < len(x); i += inputs {
+				x[i] = outlier
+			}
+			for i := 0; i < len(weights); i += inputs {
+				weights[i] = 0 // the outlier does not count, but it takes up the range of the codes
+			}
+			r := newReader(map[string]tensor{
+				"a.weight": {Type: "F32", Shape: []int{outputs, inputs}, data: bytesOf(weights)},
+				"a.bias":   {Type: "F32", Shape: []int{outputs}, data: bytesOf(bias)},
+			})
+			m, dst := r.matrix(inputs, outputs, nil, "a"), make([]float32, (rows+group)*outputs)
+			m.multiply(dst, x, rows, codesFor(rows, inputs))
+			if got := cosine(dst[:rows*outputs], linear(x, weights, bias)); !(got >= 0.99) { // NaN fails too
+				t.Errorf("with %d inputs, the cosine is %.4f", inputs, got)
 			}
 		}
+		f(64, 0, 100)
+		f(768, 0, 150)
+		f(5*16, 0, 80)
+		f(1024, 3, 0) // no outlier, unless the rotation makes one
 	})
 }
 
@@ -227,7 +230,7 @@ func TestPasses(t *testing.T) {
 func longText(t *testing.T, tokens int) (m *Model, file string, texts []Text) {
 	t.Helper()
 	c := small
-	c.Layers, c.Positions, c.PreciseTokens = 1, tokens, tokens
+	c.Layers, c.Positions = 1, tokens
 	file = weightsOf(t, c)
 	m, err := Open(c, file)
 	if err != nil {
@@ -277,7 +280,7 @@ func TestEachStepCanStop(t *testing.T) {
 	}
 }
 
-// TestPack checks that a packed model gives the same vectors and takes a quarter of the space.
+// TestPack checks that a packed model gives nearly the same vectors and takes a quarter of the space.
 func TestPack(t *testing.T) {
 	file := weightsOf(t, small)
 	var b bytes.Buffer
@@ -295,8 +298,8 @@ func TestPack(t *testing.T) {
 		}
 		vectors[i] = m.Embed([]Text{{Tokens: []uint32{1, 2, 3}}}, goOn)
 	}
-	if !slices.Equal(vectors[0][0], vectors[1][0]) {
-		t.Error("the packed model gives other vectors")
+	if got := cosine(vectors[0][0], vectors[1][0]); !(got >= 0.995) { // NaN fails too
+		t.Errorf("the packed model's vector has a cosine of %.4f to the original's", got)
 	}
 }
 

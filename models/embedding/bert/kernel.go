@@ -6,7 +6,7 @@ import "math"
 
 // This file has the Go versions of the kernels. The assembly versions compute the same results,
 // except for rounding errors in sums. The Go versions run on processors for which there is no
-// assembly version.
+// assembly version. The assembly versions need lengths that are multiples of 16.
 
 // multiplyGo multiplies all rows of x with the weights of the panel, and writes the results to the
 // rows of dst.
@@ -58,6 +58,26 @@ func quantizeGo(dst []byte, x, factors, size []float32) {
 		dst[i] = byte(math.RoundToEven(float64((v*factors[i] - low) * inverse)))
 	}
 }
+
+// rotateGo multiplies the numbers in x with their factors, and writes the Hadamard transform of each
+// block of products to dst, which may be x. The transform multiplies dot products by the size of a
+// block.
+func rotateGo(dst, x, factors []float32) {
+	for i, v := range x {
+		dst[i] = v * factors[i]
+	}
+	for half := 1; half < rotationBlock(len(x)); half *= 2 {
+		for first := 0; first < len(x); first += 2 * half {
+			low, high := dst[first:][:half], dst[first+half:][:half]
+			for i := range low {
+				low[i], high[i] = low[i]+high[i], low[i]-high[i]
+			}
+		}
+	}
+}
+
+// rotationBlock returns the largest power of two that divides n.
+func rotationBlock(n int) int { return n & -n }
 
 // geluFactors are the factors of an odd polynomial that approximates the cumulative normal
 // distribution minus 1/2, between -geluMax and geluMax. GELU's absolute error is at most 0.0003,

@@ -42,6 +42,15 @@ func quantize(dst []byte, x, factors, size []float32) {
 	quantizeAVX2(&dst[:n][0], &x[0], &factors[:n][0], n, &size[:2][0])
 }
 
+func rotate(dst, x, factors []float32) {
+	n := len(x)
+	if simd.Chosen == simd.Go || n%blockInputs != 0 { // weights are rotated before newMatrix checks n
+		rotateGo(dst, x, factors)
+		return
+	}
+	rotateAVX2(&dst[:n][0], &x[0], &factors[:n][0], n)
+}
+
 func gelu(x []float32) {
 	if simd.Chosen == simd.Go {
 		geluGo(x)

@@ -878,23 +878,12 @@ codes:
 	VSUBPS    Y0, Y4, Y4
 	VMULPS    Y3, Y4, Y4
 	VCVTPS2DQ Y4, Y4
-	VMOVUPS   64(CX)(SI*1), Y5
-	VMULPS    64(DX)(SI*1), Y5, Y5
-	VSUBPS    Y0, Y5, Y5
-	VMULPS    Y3, Y5, Y5
-	VCVTPS2DQ Y5, Y5
-	VMOVUPS   96(CX)(SI*1), Y6
-	VMULPS    96(DX)(SI*1), Y6, Y6
-	VSUBPS    Y0, Y6, Y6
-	VMULPS    Y3, Y6, Y6
-	VCVTPS2DQ Y6, Y6
 	VPACKSSDW Y4, Y2, Y2
-	VPACKSSDW Y6, Y5, Y5
-	VPACKUSWB Y5, Y2, Y2
+	VPACKUSWB Y2, Y2, Y2
 	VPERMD    Y2, Y1, Y2
-	VMOVDQU   Y2, (AX)
-	ADDQ      $0x20, AX
-	ADDQ      $0x80, SI
+	VMOVDQU   X2, (AX)
+	ADDQ      $0x10, AX
+	ADDQ      $0x40, SI
 	CMPQ      SI, BX
 	JL        codes
 	VZEROUPPER
@@ -909,6 +898,104 @@ DATA quantizePlaces<>+20(SB)/4, $0x00000006
 DATA quantizePlaces<>+24(SB)/4, $0x00000003
 DATA quantizePlaces<>+28(SB)/4, $0x00000007
 GLOBL quantizePlaces<>(SB), RODATA|NOPTR, $32
+
+// func rotateAVX2(dst *float32, x *float32, factors *float32, n int)
+// Requires: AVX, FMA3
+TEXT ·rotateAVX2(SB), NOSPLIT, $0-32
+	MOVQ    dst+0(FP), AX
+	MOVQ    x+8(FP), CX
+	MOVQ    factors+16(FP), DX
+	MOVQ    n+24(FP), BX
+	VMOVUPS rotateSigns<>+0(SB), Y0
+	VMOVUPS rotateSigns<>+32(SB), Y1
+	VMOVUPS rotateSigns<>+64(SB), Y2
+	XORL    SI, SI
+	MOVQ    BX, DI
+	SHLQ    $0x02, DI
+
+near:
+	VMOVUPS     (CX)(SI*1), Y3
+	VMULPS      (DX)(SI*1), Y3, Y3
+	VSHUFPS     $0xb1, Y3, Y3, Y4
+	VFMADD213PS Y4, Y0, Y3
+	VSHUFPS     $0x4e, Y3, Y3, Y4
+	VFMADD213PS Y4, Y1, Y3
+	VPERM2F128  $0x01, Y3, Y3, Y4
+	VFMADD213PS Y4, Y2, Y3
+	VMOVUPS     32(CX)(SI*1), Y4
+	VMULPS      32(DX)(SI*1), Y4, Y4
+	VSHUFPS     $0xb1, Y4, Y4, Y5
+	VFMADD213PS Y5, Y0, Y4
+	VSHUFPS     $0x4e, Y4, Y4, Y5
+	VFMADD213PS Y5, Y1, Y4
+	VPERM2F128  $0x01, Y4, Y4, Y5
+	VFMADD213PS Y5, Y2, Y4
+	VADDPS      Y4, Y3, Y5
+	VSUBPS      Y4, Y3, Y3
+	VMOVUPS     Y5, (AX)(SI*1)
+	VMOVUPS     Y3, 32(AX)(SI*1)
+	ADDQ        $0x40, SI
+	CMPQ        SI, DI
+	JL          near
+	MOVQ        $0x00000010, CX
+
+pass:
+	TESTQ CX, BX
+	JNZ   done
+	LEAQ  (AX)(CX*4), DX
+	XORL  SI, SI
+
+far:
+	VMOVUPS (AX)(SI*4), Y0
+	VMOVUPS (DX)(SI*4), Y1
+	VADDPS  Y1, Y0, Y2
+	VSUBPS  Y1, Y0, Y0
+	VMOVUPS Y2, (AX)(SI*4)
+	VMOVUPS Y0, (DX)(SI*4)
+	VMOVUPS 32(AX)(SI*4), Y0
+	VMOVUPS 32(DX)(SI*4), Y1
+	VADDPS  Y1, Y0, Y2
+	VSUBPS  Y1, Y0, Y0
+	VMOVUPS Y2, 32(AX)(SI*4)
+	VMOVUPS Y0, 32(DX)(SI*4)
+	ADDQ    $0x10, SI
+	MOVQ    SI, DI
+	ANDQ    CX, DI
+	ADDQ    DI, SI
+	CMPQ    SI, BX
+	JL      far
+	ADDQ    CX, CX
+	JMP     pass
+
+done:
+	VZEROUPPER
+	RET
+
+DATA rotateSigns<>+0(SB)/4, $0x3f800000
+DATA rotateSigns<>+4(SB)/4, $0xbf800000
+DATA rotateSigns<>+8(SB)/4, $0x3f800000
+DATA rotateSigns<>+12(SB)/4, $0xbf800000
+DATA rotateSigns<>+16(SB)/4, $0x3f800000
+DATA rotateSigns<>+20(SB)/4, $0xbf800000
+DATA rotateSigns<>+24(SB)/4, $0x3f800000
+DATA rotateSigns<>+28(SB)/4, $0xbf800000
+DATA rotateSigns<>+32(SB)/4, $0x3f800000
+DATA rotateSigns<>+36(SB)/4, $0x3f800000
+DATA rotateSigns<>+40(SB)/4, $0xbf800000
+DATA rotateSigns<>+44(SB)/4, $0xbf800000
+DATA rotateSigns<>+48(SB)/4, $0x3f800000
+DATA rotateSigns<>+52(SB)/4, $0x3f800000
+DATA rotateSigns<>+56(SB)/4, $0xbf800000
+DATA rotateSigns<>+60(SB)/4, $0xbf800000
+DATA rotateSigns<>+64(SB)/4, $0x3f800000
+DATA rotateSigns<>+68(SB)/4, $0x3f800000
+DATA rotateSigns<>+72(SB)/4, $0x3f800000
+DATA rotateSigns<>+76(SB)/4, $0x3f800000
+DATA rotateSigns<>+80(SB)/4, $0xbf800000
+DATA rotateSigns<>+84(SB)/4, $0xbf800000
+DATA rotateSigns<>+88(SB)/4, $0xbf800000
+DATA rotateSigns<>+92(SB)/4, $0xbf800000
+GLOBL rotateSigns<>(SB), RODATA|NOPTR, $96
 
 // func geluAVX2(x *float32, n int)
 // Requires: AVX, AVX2, FMA3

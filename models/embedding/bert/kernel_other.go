@@ -4,6 +4,8 @@ package bert
 
 func quantize(dst []byte, x, factors, size []float32) { quantizeGo(dst, x, factors, size) }
 
+func rotate(dst, x, factors []float32) { rotateGo(dst, x, factors) }
+
 func gelu(x []float32) { geluGo(x) }
 
 func softmax(x []float32, factor float32) { softmaxGo(x, factor) }

@@ -22,6 +22,11 @@ func productAVX2(dst *float32, stride int, x *byte, inputs int, ranges *float32,
 //go:noescape
 func quantizeAVX2(dst *byte, x *float32, factors *float32, n int, size *float32)
 
+// rotateAVX2 does the same as rotateGo.
+//
+//go:noescape
+func rotateAVX2(dst *float32, x *float32, factors *float32, n int)
+
 // geluAVX2 does the same as geluGo.
 //
 //go:noescape

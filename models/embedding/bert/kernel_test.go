@@ -2,6 +2,7 @@ package bert
 
 import (
 	"math"
+	"math/bits"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -95,7 +96,7 @@ func TestLinearLayer(t *testing.T) {
 			similar(t, dst[:rows*outputs], linear(x, weights, bias), 0.06*math.Sqrt(float64(inputs)))
 		}
 		f(1, 32, 64)
-		f(3, 32, 128)
+		f(3, 48, 128)
 		f(4, 96, 64)
 		f(9, 384, 192)
 	})
@@ -131,7 +132,7 @@ func TestWeightsThatWouldOverflow(t *testing.T) {
 
 func TestSmallKernels(t *testing.T) {
 	eachLevel(t, func(t *testing.T) {
-		for _, n := range []int{32, 96, 384} {
+		for _, n := range []int{16, 48, 96, 384} {
 			x := random(n)
 			for i := range x {
 				x[i] *= 3
@@ -172,6 +173,31 @@ func TestSmallKernels(t *testing.T) {
 			normalizeGo(want, add, factors, shifts, 1e-12)
 			similar(t, got, want, 1e-4)
 		}
+	})
+}
+
+// TestRotation compares with the definition of a Hadamard matrix.
+func TestRotation(t *testing.T) {
+	eachLevel(t, func(t *testing.T) {
+		f := func(n, block int) {
+			t.Helper()
+			x, factors, want := random(n), random(n + 1)[:n], make([]float32, n)
+			for i := range want {
+				for j := range block {
+					sign, from := float32(1-bits.OnesCount(uint(i&j))%2*2), i-i%block+j
+					want[i] += sign * x[from] * factors[from]
+				}
+			}
+			rotate(x, x, factors)
+			similar(t, x, want, 1e-4)
+		}
+		f(7, 1)
+		f(24, 8)
+		f(16, 16)
+		f(48, 16)
+		f(96, 32)
+		f(384, 128)
+		f(512, 512)
 	})
 }
 

@@ -3,8 +3,8 @@ package bert
 import (
 	"fmt"
 	"math"
-
-	"github.com/viterin/vek/vek32"
+	"math/rand/v2"
+	"slices"
 )
 
 // A matrix has the weights of a linear layer as int8, and multiplies them with quantized rows.
@@ -21,7 +21,9 @@ type matrix struct {
 	// then their biases.
 	columns []float32
 	factors []float32 // by which inputs are multiplied before they are quantized
-	bias    []float32
+	// If rotation is not nil, the weights are rotated, and the inputs must first go through rotate
+	// with these factors.
+	rotation []float32
 }
 
 const (
@@ -80,13 +82,34 @@ func eachLane(inputs int, fn func(inputs [8]int)) {
 
 func absolute(x float32) float32 { return float32(math.Abs(float64(x))) }
 
+// rotateWeights rotates the weights of each output in place. It takes the factors of the inputs, and
+// returns the fields rotation and factors of a matrix with the new weights.
+//
+// A single large input takes up the range of a row's codes, and leaves only a few codes for the
+// other inputs. A rotation spreads it over a whole block. If inputs and weights are rotated alike,
+// their products stay the same (Ashkboos et al., QuaRot, NeurIPS 2024).
+func rotateWeights(weights, factors []float32) (rotation, after []float32) {
+	n := len(factors)
+	// Without random signs, the rotation would collect the mean of a block in one large number.
+	signs, random := make([]float32, n), rand.NewPCG(1, 1)
+	rotation = make([]float32, n)
+	for i := range signs {
+		signs[i] = 1 - 2*float32(random.Uint64()%2)
+		rotation[i] = signs[i] * factors[i]
+	}
+	for row := range slices.Chunk(weights, n) {
+		rotate(row, row, signs)
+	}
+	return rotation, slices.Repeat([]float32{1 / float32(rotationBlock(n))}, n)
+}
+
 // newMatrix packs the weights of a linear layer. codes has the weights of all inputs for the first
 // output, then for the second, and so on. For each output, units has the weight that the code 1
 // stands for. For each input, factors has the number by which the input is multiplied.
 func newMatrix(codes string, units, factors, bias []float32) (*matrix, error) {
 	inputs := len(factors)
 	m := &matrix{inputs: inputs, outputs: len(units), width: panelWidth(), weights: make([]int8, len(codes)),
-		columns: make([]float32, 3*len(units)), factors: factors, bias: bias}
+		columns: make([]float32, 3*len(units)), factors: factors}
 	if inputs%blockInputs != 0 || m.outputs%panelColumns != 0 {
 		return nil, fmt.Errorf("a layer has %d inputs and %d outputs; they must be multiples of %d and %d",
 			inputs, m.outputs, blockInputs, panelColumns)
@@ -124,29 +147,8 @@ func newMatrix(codes string, units, factors, bias []float32) (*matrix, error) {
 // multiply computes the outputs for each row of x and writes them to the same row of dst. It may
 // also overwrite up to group-1 rows of dst after these.
 func (m *matrix) multiply(dst, x []float32, rows int, c *codes) {
-	c.set(x, rows, m.factors)
+	c.set(x, rows, m)
 	m.multiplyCodes(dst, c)
-}
-
-// addRoundingError corrects a result of multiply. It multiplies the error of rounding the rows of
-// x, and adds the product to dst. That takes as long as multiply.
-func (m *matrix) addRoundingError(dst, x []float32, rows int, c *codes) {
-	c.set(x, rows, m.factors)
-	grow(&c.lostInputs, c.rows*m.inputs)
-	grow(&c.lostOutputs, (c.rows+group)*m.outputs)
-	for row := range c.rows {
-		at, a, b := row*m.inputs, c.ranges[2*row], c.ranges[2*row+1]
-		for i, factor := range m.factors {
-			c.lostInputs[at+i] = x[at+i] - (a*float32(c.numbers[at+i])+b)/factor
-		}
-	}
-	c.set(c.lostInputs, c.rows, m.factors)
-	m.multiplyCodes(c.lostOutputs, c)
-	for row := range c.rows {
-		lost := c.lostOutputs[row*m.outputs:][:m.outputs]
-		vek32.Sub_Inplace(lost, m.bias) // dst has the bias already
-		vek32.Add_Inplace(dst[row*m.outputs:][:m.outputs], lost)
-	}
 }
 
 // multiplyCodes does the same as multiply for rows that are already quantized.
@@ -170,18 +172,21 @@ type codes struct {
 	rows    int
 	numbers []byte
 	ranges  []float32 // a and b of each row
-
-	lostInputs, lostOutputs []float32 // memory for addRoundingError
+	rotated []float32 // memory for one row
 }
 
-// set quantizes the rows of x for a multiplication with a matrix. factors is the
-// field of that matrix, with one factor for each number in a row. len(factors) must be a multiple
-// of 32.
-func (c *codes) set(x []float32, rows int, factors []float32) {
+// set quantizes the rows of x for a multiplication with m.
+func (c *codes) set(x []float32, rows int, m *matrix) {
 	c.rows = rows
-	n := len(factors)
+	n := m.inputs
+	grow(&c.rotated, n)
 	for row := range rows {
-		quantize(c.numbers[row*n:][:n], x[row*n:][:n], factors, c.ranges[2*row:][:2])
+		inputs := x[row*n:][:n]
+		if m.rotation != nil {
+			rotate(c.rotated, inputs, m.rotation)
+			inputs = c.rotated[:n]
+		}
+		quantize(c.numbers[row*n:][:n], inputs, m.factors, c.ranges[2*row:][:2])
 	}
 }
 

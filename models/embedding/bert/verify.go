@@ -32,6 +32,8 @@ func tryKernels(t *simd.Trial) {
 	simd.Record(t, "range of inputs", tolerance, size...)
 
 	x := t.Floats(n)
+	rotate(x, x, t.Floats(n))
+	simd.Record(t, "rotation", tolerance, x...)
 	normalize(x, t.Floats(n), t.Floats(n), t.Floats(n), 1e-12)
 	simd.Record(t, "layer normalization", tolerance, x...)
 	gelu(x)

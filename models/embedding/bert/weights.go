@@ -21,7 +21,8 @@ func Open(c Config, file string) (*Model, error) {
 	return newReader(tensors).model(c)
 }
 
-// Pack writes an encoder with int8 weights, in a quarter of the space of float32.
+// Pack writes an encoder with int8 weights, in a quarter of the space of float32. Unlike Open, it
+// does not rotate the weights, because the vectors of the built-in model must stay the same.
 //
 // If factors is empty, Pack measures the factors of the layers' inputs (see balance) by running the
 // model, so its result depends on how the processor rounds. Otherwise factors is a safetensors file
@@ -107,7 +108,7 @@ func (r *reader) model(c Config) (*Model, error) {
 		l.shrink = r.matrix(c.Inner, c.Size, inner, at+"output.dense")
 		l.norm = r.norm(at+"output.LayerNorm", c.Size)
 		if converts && r.err == nil {
-			l.transform(s, sample, &c)
+			l.transform(s, &c)
 		}
 		before = l.norm
 	}
@@ -344,7 +345,7 @@ func quantizeRow(codes []int8, row []float32) (unit float32) {
 func (r *reader) matrix(inputs, outputs int, largest []float32, names ...string) matrix {
 	first, all := names[0], outputs*len(names)
 	var codes string
-	var units, factors, bias []float32
+	var units, factors, rotation, bias []float32
 	if r.isPacked(first + ".weight") {
 		codes, units = r.packedRows(first+".weight", all, inputs)
 		factors, bias = r.floats(first+factorsOf, inputs), r.floats(first+".bias", all)
@@ -363,6 +364,9 @@ func (r *reader) matrix(inputs, outputs int, largest []float32, names ...string)
 			for i := range weights {
 				weights[i] /= factors[i%inputs]
 			}
+			if r.packed == nil { // Pack does not rotate
+				rotation, factors = rotateWeights(weights, factors)
+			}
 			codes, units = quantizeRows(weights, inputs, quantizeWeights)
 		}
 	}
@@ -377,6 +381,7 @@ func (r *reader) matrix(inputs, outputs int, largest []float32, names ...string)
 		r.err = fmt.Errorf("layer %q: %w", first, err)
 		return matrix{}
 	}
+	m.rotation = rotation
 	return *m
 }
 
