@@ -101,11 +101,7 @@ func (r *reader) model(c Config) (*Model, error) {
 			l.attend(s, sample, &c)
 		}
 		l.grow = r.matrix(c.Size, c.Inner, s.largest(l.mixedNorm), at+"intermediate.dense")
-		var inner []float32
-		if c.MPNet && converts && r.err == nil {
-			inner = s.largestInner(l, &c)
-		}
-		l.shrink = r.matrix(c.Inner, c.Size, inner, at+"output.dense")
+		l.shrink = r.matrix(c.Inner, c.Size, nil, at+"output.dense")
 		l.norm = r.norm(at+"output.LayerNorm", c.Size)
 		if converts && r.err == nil {
 			l.transform(s, &c)
@@ -138,18 +134,6 @@ func (s *space) largest(before norm) []float32 {
 		for row := range s.rows {
 			largest[i] = max(largest[i], absolute(s.row(s.x, row)[i]))
 		}
-	}
-	return largest
-}
-
-// largestInner returns how large each input of l.shrink gets for the sample in s.x. In MPNet, a few
-// of them are huge.
-func (s *space) largestInner(l *layer, c *Config) []float32 {
-	const ordinary = 2 // other texts give inputs of this size, even where the sample gives 0
-	largest := slices.Repeat([]float32{ordinary}, c.Inner)
-	s.multiply(&l.grow, s.inner, s.x)
-	for i, x := range s.inner[:s.rows*c.Inner] { // GELU hardly changes numbers above ordinary
-		largest[i%c.Inner] = max(largest[i%c.Inner], x)
 	}
 	return largest
 }
