@@ -43,6 +43,7 @@ func TestLongMultilingual(t *testing.T) {
 		t.Fatal(err)
 	}
 	compare(t, e, "testdata/"+e.Name()+".json")
+	checkFingerprint(t, e)
 }
 
 // compare checks the vectors of a model. One of the texts in the file is too long.
