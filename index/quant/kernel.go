@@ -8,7 +8,7 @@ import (
 )
 
 //go:generate go run -C ../asm ./quant -pkg quant -out ../quant/kernel_amd64.s -stubs ../quant/kernel_stubs_amd64.go
-//go:generate go run -C ../asm ./neon
+//go:generate go run -C ../asm ./neon quant
 
 // compare runs the kernel for the Scalar's distance:
 //
