@@ -3,6 +3,7 @@ package bert
 import "math"
 
 //go:generate go run -C ../../../index/asm ./bert -pkg bert -out ../../models/embedding/bert/kernel_amd64.s -stubs ../../models/embedding/bert/kernel_stubs_amd64.go
+//go:generate go run -C ../../../index/asm ./neon bert
 
 // This file has the Go versions of the kernels. The assembly versions compute the same results,
 // except for rounding errors in sums. The Go versions run on processors for which there is no
@@ -12,33 +13,18 @@ import "math"
 // rows of dst.
 func (p *panel) multiplyGo(dst []float32, stride int, x *codes) {
 	width := len(p.columns) / 3
-	p.eachGroup(dst, stride, x, func(s *sums, numbers []byte) {
-		for row := range s {
-			for i, code := range numbers[row*p.inputs:][:p.inputs] {
-				from := p.weights[i/stepInputs*width*stepInputs+i%stepInputs:]
-				for column := range width {
-					s[row][column] += int32(code) * int32(from[column*stepInputs])
-				}
+	scales, totals, biases := p.columns[:width], p.columns[width:][:width], p.columns[2*width:]
+	for row := range x.rows {
+		var sums [panelColumns]int32
+		for i, code := range x.numbers[row*p.inputs:][:p.inputs] {
+			from := p.weights[i/stepInputs*width*stepInputs+i%stepInputs:]
+			for column := range width {
+				sums[column] += int32(code) * int32(from[column*stepInputs])
 			}
 		}
-	})
-}
-
-// sums are the products of a group of rows with one panel.
-type sums [group][panelColumns]int32
-
-// eachGroup computes the products of all groups of rows, and writes the results to dst as float32.
-func (p *panel) eachGroup(dst []float32, stride int, x *codes, product func(*sums, []byte)) {
-	width := len(p.columns) / 3
-	scales, totals, biases := p.columns[:width], p.columns[width:][:width], p.columns[2*width:]
-	for first := 0; first < x.rows; first += group {
-		var s sums
-		product(&s, x.numbers[first*p.inputs:])
-		for i := range min(group, x.rows-first) {
-			size, low, row := x.ranges[2*(first+i)], x.ranges[2*(first+i)+1], dst[(first+i)*stride:][:width]
-			for column := range row {
-				row[column] = biases[column] + low*totals[column] + size*(scales[column]*float32(s[i][column]))
-			}
+		size, low := x.ranges[2*row], x.ranges[2*row+1]
+		for column, sum := range sums[:width] {
+			dst[row*stride+column] = biases[column] + low*totals[column] + size*(scales[column]*float32(sum))
 		}
 	}
 }
