@@ -17,8 +17,8 @@ func main() {
 	for i := range 16 {
 		DATA(2*i, U16(1))
 	}
-	product(level{"VNNI", true})
-	product(level{"AVX512", false})
+	product("VNNI", vnniRound)
+	product("AVX512", avx512Round)
 	narrowProduct()
 	quantize()
 	rotate()
@@ -42,29 +42,20 @@ const (
 // ones is a constant with 16 int16, each of which is 1.
 var ones Mem
 
-// A level is an instruction set with AVX-512.
-type level struct {
-	name string
-	vnni bool
-}
+// A round writes the code that multiplies one block of inputs of four rows with their weights, and
+// adds the products to sums.
+type round func(sums [][]VecVirtual, x [rows]Mem, weights Mem)
 
 const signature = "func(dst *float32, stride int, x *byte, inputs int, ranges *float32, weights *int8, columns *float32, groups int)"
 
 // product writes the kernel that multiplies rows of quantized numbers with one panel of weights.
-func product(l level) {
-	TEXT("product"+l.name, NOSPLIT, signature)
+func product(level string, newRound func(frame) round) {
+	TEXT("product"+level, NOSPLIT, signature)
 	Pragma("noescape")
-	Doc("product" + l.name + " does the same as panel.multiplyGo, for panels of 64 columns and groups of 4 rows.")
+	Doc("product" + level + " does the same as panel.multiplyGo, for panels of 64 columns and groups of 4 rows.")
 	f := parameters()
 	groups := Load(Param("groups"), GP64())
-	ones := ZMM()
-	if !l.vnni {
-		bits := GP32()
-		MOVL(U32(0x00010001), bits)
-		low := ones.AsX()
-		VMOVD(bits, low)
-		VPBROADCASTD(low, ones)
-	}
+	round := newRound(f)
 	Label("group")
 	sums := registers(ZMM, rows, panel*step/wide)
 	for _, row := range sums {
@@ -72,7 +63,7 @@ func product(l level) {
 			VPXORD(sum, sum, sum)
 		}
 	}
-	l.multiply(sums, ones, f)
+	f.multiply(sums, round)
 	f.store(sums, wide)
 	f.next(rows)
 	DECQ(groups)
@@ -101,7 +92,7 @@ func registers(register func() VecVirtual, rows, columns int) [][]VecVirtual {
 }
 
 // multiply adds the products of four rows and all weights of a panel to sums.
-func (l level) multiply(sums [][]VecVirtual, ones VecVirtual, f frame) {
+func (f frame) multiply(sums [][]VecVirtual, r round) {
 	weights, x, third, left := GP64(), GP64(), GP64(), GP64()
 	MOVQ(f.weights, weights)
 	MOVQ(f.x, x)
@@ -109,39 +100,75 @@ func (l level) multiply(sums [][]VecVirtual, ones VecVirtual, f frame) {
 	ADDQ(x, third)
 	MOVQ(f.inputs, left)
 	Label("inputs")
-	for row := range rows {
-		from := []Mem{{Base: x}, {Base: x, Index: f.inputs, Scale: 1}, {Base: x, Index: f.inputs, Scale: 2}, {Base: third}}[row]
-		inputs := make([]VecVirtual, block/step)
-		for i := range inputs {
-			inputs[i] = ZMM()
-			VPBROADCASTD(from.Offset(i*step), inputs[i])
-		}
-		for column, total := range sums[row] {
-			weight := func(i int) Mem {
-				return Mem{Base: weights, Disp: i*panel*step + column*wide}
-			}
-			if l.vnni {
-				for i, x := range inputs {
-					vpdpbusd(weight(i), x, total)
-				}
-				continue
-			}
-			sum := ZMM()
-			VPMADDUBSW(weight(0), inputs[0], sum)
-			for i := 1; i < len(inputs); i++ {
-				more := ZMM()
-				VPMADDUBSW(weight(i), inputs[i], more)
-				VPADDW(more, sum, sum)
-			}
-			VPMADDWD(ones, sum, sum)
-			VPADDD(sum, total, total)
-		}
-	}
+	r(sums, [rows]Mem{{Base: x}, {Base: x, Index: f.inputs, Scale: 1}, {Base: x, Index: f.inputs, Scale: 2}, {Base: third}},
+		Mem{Base: weights})
 	ADDQ(Imm(block), x)
 	ADDQ(Imm(block), third)
 	ADDQ(I32(block*panel), weights)
 	SUBQ(Imm(block), left)
 	JNZ(LabelRef("inputs"))
+}
+
+// vnniRound loads each weight once for all rows, because loads limit the speed of VPDPBUSD.
+//
+// The weights of a large model come from main memory, and only the first group of rows would wait
+// for them. So all groups together prefetch the next panel, a quarter of it each.
+func vnniRound(f frame) round {
+	const ahead = 1024 // bytes of weights
+	next, end := GP64(), GP64()
+	IMUL3Q(Imm(panel), f.inputs, end)
+	LEAQ(Mem{Base: f.weights, Index: end, Scale: 1}, next)
+	ADDQ(next, end)
+	return func(sums [][]VecVirtual, x [rows]Mem, weights Mem) {
+		for i := range block / step {
+			loaded := registers(ZMM, 1, len(sums[0]))[0]
+			for column, w := range loaded {
+				from := weights.Offset(i*panel*step + column*wide)
+				VMOVDQU32(from, w)
+				PREFETCHT0(from.Offset(ahead))
+			}
+			for row, from := range x {
+				inputs := ZMM()
+				VPBROADCASTD(from.Offset(i*step), inputs)
+				for column, total := range sums[row] {
+					vpdpbusd(loaded[column], inputs, total)
+				}
+			}
+			PREFETCHT1(Mem{Base: next, Disp: i * wide})
+		}
+		ADDQ(I32(block/step*wide), next)
+		CMPQ(next, end)
+		CMOVQHI(end, next)
+	}
+}
+
+// avx512Round adds up the products in int16 before it widens them.
+func avx512Round(frame) round {
+	ones, bits := ZMM(), GP32()
+	MOVL(U32(0x00010001), bits)
+	VMOVD(bits, ones.AsX())
+	VPBROADCASTD(ones.AsX(), ones)
+	return func(sums [][]VecVirtual, x [rows]Mem, weights Mem) {
+		for row, from := range x {
+			inputs := make([]VecVirtual, block/step)
+			for i := range inputs {
+				inputs[i] = ZMM()
+				VPBROADCASTD(from.Offset(i*step), inputs[i])
+			}
+			for column, total := range sums[row] {
+				weight := func(i int) Mem { return weights.Offset(i*panel*step + column*wide) }
+				sum := ZMM()
+				VPMADDUBSW(weight(0), inputs[0], sum)
+				for i := 1; i < len(inputs); i++ {
+					more := ZMM()
+					VPMADDUBSW(weight(i), inputs[i], more)
+					VPADDW(more, sum, sum)
+				}
+				VPMADDWD(ones, sum, sum)
+				VPADDD(sum, total, total)
+			}
+		}
+	}
 }
 
 // narrowProduct writes the AVX2 kernel. It multiplies three rows at the same time, and then the
@@ -270,7 +297,7 @@ func (f frame) next(rows int) {
 
 // vpdpbusd adds the products of four signed and four unsigned bytes to every int32 of sum. avo has
 // no function for this instruction.
-func vpdpbusd(signed Mem, unsigned, sum VecVirtual) {
+func vpdpbusd(signed, unsigned, sum VecVirtual) {
 	Instruction(&ir.Instruction{
 		Opcode:   "VPDPBUSD",
 		Operands: []Op{signed, unsigned, sum},
