@@ -191,7 +191,7 @@ func TestRotationKeepsSmallInputs(t *testing.T) {
 		f(64, 0, 100)
 		f(768, 0, 150)
 		f(5*16, 0, 80)
-		f(1024, 3, 0) // no outlier, unless the rotation makes one
+		f(8192, 3, 0) // no outlier, unless the rotation makes one
 	})
 }
 

@@ -102,6 +102,25 @@ func TestLinearLayer(t *testing.T) {
 	})
 }
 
+// TestPanelsAgreeWithGo is stricter than TestLinearLayer, because both sides multiply the same codes.
+func TestPanelsAgreeWithGo(t *testing.T) {
+	eachLevel(t, func(t *testing.T) {
+		for _, inputs := range []int{16, 48, 384} {
+			outputs := panelWidth()
+			m := packed(t, inputs, random(inputs*panelColumns), random(panelColumns))
+			p := panel{inputs: inputs, weights: m.weights[:outputs*inputs], columns: m.columns[:3*outputs]}
+			for rows := 1; rows <= 2*group+1; rows++ {
+				c := codesFor(rows, inputs)
+				c.set(random(rows*inputs), rows, m)
+				got, want := make([]float32, (rows+group)*outputs), make([]float32, rows*outputs)
+				p.multiply(got, outputs, c)
+				p.multiplyGo(want, outputs, c)
+				similar(t, got[:len(want)], want, 1e-4)
+			}
+		}
+	})
+}
+
 // TestLargestSums gives the kernels the largest numbers that they accept. An overflow would change
 // the result completely.
 func TestLargestSums(t *testing.T) {
