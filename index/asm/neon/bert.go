@@ -174,7 +174,7 @@ func rotate(w *writer) {
 	})
 	w.update("near", "dst", v, transform) // the distances 4 and 8
 
-	// Each further distance takes a pass, until it is the lowest bit of n. These registers count bytes.
+	// Each further distance takes a pass, until it is the lowest bit of n. The offsets are in bytes.
 	dst, end, half := w.parameter("dst"), w.parameter("n"), w.general()
 	at, low, high := w.general(), w.general(), w.general()
 	w.op("LSL", "$2", end)

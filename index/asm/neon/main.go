@@ -45,8 +45,8 @@ type assembly struct {
 	offsets map[string]int // of the current function's parameters
 }
 
-// function begins a function. Each parameter must have its own type, and those of 32 bits must come
-// last.
+// function begins a function. Each parameter must have its own type. Parameters of 32 bits must
+// come last.
 func (a *assembly) function(name, doc, parameters string) {
 	size := 0
 	a.offsets = map[string]int{}

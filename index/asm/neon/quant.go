@@ -236,7 +236,7 @@ func (a *assembly) reduce(count int) {
 		a.op("VADDV", firstSum.words(), fmt.Sprintf("V%d", firstSum))
 		return
 	}
-	// VADDP adds neighboring lanes, first those of its second operand and then those of its first.
+	// VADDP adds neighboring lanes. The sums from its second operand come first.
 	for _, pair := range [][2]int{{0, 1}, {2, 3}, {0, 2}} {
 		low, high := sum(pair[0], 0), sum(pair[1], 0)
 		a.op("VADDP", high.words(), low.words(), low.words())

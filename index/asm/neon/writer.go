@@ -5,8 +5,8 @@ import (
 	"math"
 )
 
-// A writer writes one function that works on 16 numbers at a time. It hands out registers, and never
-// takes them back.
+// A writer writes one function that works on 16 numbers at a time. It hands out registers, and
+// never takes them back.
 type writer struct {
 	*assembly
 	generals, vectors int // registers in use

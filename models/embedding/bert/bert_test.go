@@ -280,7 +280,7 @@ func TestEachStepCanStop(t *testing.T) {
 	}
 }
 
-// TestPack checks that a packed model gives nearly the same vectors and takes a quarter of the space.
+// TestPack checks that a packed model gives similar vectors and takes a quarter of the space.
 func TestPack(t *testing.T) {
 	file := weightsOf(t, small)
 	var b bytes.Buffer

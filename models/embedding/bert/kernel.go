@@ -45,9 +45,9 @@ func quantizeGo(dst []byte, x, factors, size []float32) {
 	}
 }
 
-// rotateGo multiplies the numbers in x with their factors, and writes the Hadamard transform of each
-// block of products to dst, which may be x. The transform multiplies dot products by the size of a
-// block.
+// rotateGo multiplies the numbers in x with their factors, and writes the Hadamard transform of
+// each block of products to dst, which may be x. The transform multiplies dot products by the size
+// of a block.
 func rotateGo(dst, x, factors []float32) {
 	for i, v := range x {
 		dst[i] = v * factors[i]

@@ -102,7 +102,7 @@ func TestLinearLayer(t *testing.T) {
 	})
 }
 
-// TestPanelsAgreeWithGo is stricter than TestLinearLayer, because both sides multiply the same codes.
+// TestPanelsAgreeWithGo is stricter than TestLinearLayer, because both sides get the same codes.
 func TestPanelsAgreeWithGo(t *testing.T) {
 	eachLevel(t, func(t *testing.T) {
 		for _, inputs := range []int{16, 48, 384} {

@@ -82,8 +82,8 @@ func eachLane(inputs int, fn func(inputs [8]int)) {
 
 func absolute(x float32) float32 { return float32(math.Abs(float64(x))) }
 
-// rotateWeights rotates the weights of each output in place. It takes the factors of the inputs, and
-// returns the fields rotation and factors of a matrix with the new weights.
+// rotateWeights rotates the weights of each output in place. It takes the factors of the inputs,
+// and returns the fields rotation and factors of a matrix with the new weights.
 //
 // A single large input takes up the range of a row's codes, and leaves only a few codes for the
 // other inputs. A rotation spreads it over a whole block. If inputs and weights are rotated alike,
