@@ -295,7 +295,6 @@ func TestOpenRefuses(t *testing.T) {
 	f(`type "BPE"`, tokenizer("WordPiece", "BPE"))
 	f(`normalizer "NFC"`, tokenizer("BertNormalizer", "NFC"))
 	f(`pre_tokenizer "Whitespace"`, tokenizer("BertPreTokenizer", "Whitespace"))
-	f("single_word", tokenizer("normalized", "single_word"))
 	f("the tokenizer has 9 tokens, config.json says 8", tokenizer(`"id": 7`, `"id": 8`))
 	f("the weights must be in", files{"model.safetensors": ""})
 	f("onnx/model.onnx: not an ONNX file", files{"model.safetensors": "", "onnx/model.onnx": "weights"})

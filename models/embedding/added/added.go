@@ -8,13 +8,14 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 )
 
 // Token is an entry of added_tokens in tokenizer.json.
 type Token struct {
 	Row        uint32 `json:"id"` // in the model's table of token vectors
 	Text       string `json:"content"`
-	Word       bool   `json:"single_word"` // not supported
+	Word       bool   `json:"single_word"` // the token must not touch a letter, a digit or the like
 	Left       bool   `json:"lstrip"`      // the token includes the spaces to its left
 	Right      bool   `json:"rstrip"`      // the token includes the spaces to its right
 	Normalized bool   `json:"normalized"`  // look for it in the normalized text, not in the original
@@ -35,9 +36,8 @@ type index [256][]Token
 func NewSplitter(tokens []Token, normalize func(string) string) (*Splitter, error) {
 	s := &Splitter{normalize: normalize}
 	for _, t := range tokens {
-		if t.Word || t.Text == "" {
-			return nil, fmt.Errorf("the added token %q with id %d is not supported: it must not be empty or a single_word",
-				t.Text, t.Row)
+		if t.Text == "" {
+			return nil, fmt.Errorf("the added token with id %d is empty", t.Row)
 		}
 		s.rows = max(s.rows, int(t.Row)+1)
 		into := &s.original
@@ -96,6 +96,10 @@ func (x *index) eachPart(text string, fn func(part string, at int, token *Token)
 			continue
 		}
 		from, to := at, at+len(tokens[i].Text)
+		if tokens[i].Word && touchesWord(text[:from], text[to:]) {
+			at = to
+			continue
+		}
 		if tokens[i].Left {
 			from = start + len(strings.TrimRightFunc(text[start:at], unicode.IsSpace))
 		}
@@ -111,3 +115,15 @@ func (x *index) eachPart(text string, fn func(part string, at int, token *Token)
 		fn(text[start:], start, nil)
 	}
 }
+
+// touchesWord reports whether the last character of before or the first one of after belongs to a
+// word.
+func touchesWord(before, after string) bool {
+	last, _ := utf8.DecodeLastRuneInString(before)
+	first, _ := utf8.DecodeRuneInString(after)
+	return unicode.In(last, wordCharacters...) || unicode.In(first, wordCharacters...)
+}
+
+// wordCharacters has the characters that \w matches in Unicode's regular expressions (UTS 18).
+var wordCharacters = []*unicode.RangeTable{unicode.L, unicode.Nl, unicode.Other_Alphabetic, unicode.M, unicode.Nd,
+	unicode.Pc, unicode.Join_Control}

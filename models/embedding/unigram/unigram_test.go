@@ -140,7 +140,7 @@ func TestParseRefuses(t *testing.T) {
 	f(`"always"`, `"sometimes"`, `the prepend_scheme "sometimes"`)
 	f(`"TemplateProcessing"`, `"ByteLevel"`, `post_processor "ByteLevel" is not supported`)
 	f(`"ids": [0]`, `"ids": [11]`, "there is no token 11")
-	f(`"lstrip": true`, `"single_word": true`, `the added token "<mask>" with id 9 is not supported`)
+	f(`"<mask>"`, `""`, "the added token with id 9 is empty")
 }
 
 // FuzzAppend checks that all rows exist, and that a part of the tokens is the beginning of all.
