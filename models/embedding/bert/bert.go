@@ -122,8 +122,8 @@ func (m *Model) begin(s *space, texts []Text) {
 		for at, token := range text.Tokens {
 			x := s.row(s.x, row)
 			m.words.read(x, int(token))
-			m.positions.read(s.row(s.sum, row), m.config.FirstPosition+at)
-			m.norm.apply(x, s.row(s.sum, row), m.config.Epsilon)
+			m.positions.read(s.row(s.sum, 0), m.config.FirstPosition+at)
+			m.norm.apply(x, s.row(s.sum, 0), m.config.Epsilon)
 			row++
 		}
 	}
@@ -132,8 +132,10 @@ func (m *Model) begin(s *space, texts []Text) {
 // attend is the first half of a layer. Like the other parts of a pass, it returns false if s.step
 // has stopped it.
 func (l *layer) attend(s *space, texts []Text, c *Config) bool {
-	if !s.multiply(&l.attention, s.parts, s.x) {
-		return false
+	for first, rows := range s.blocks {
+		if !s.multiply(&l.attention, s.parts[first*3*c.Size:], s.x[first*c.Size:], rows) {
+			return false
+		}
 	}
 	start := 0
 	for _, text := range texts {
@@ -142,39 +144,54 @@ func (l *layer) attend(s *space, texts []Text, c *Config) bool {
 		}
 		start += len(text.Tokens)
 	}
-	if !s.multiply(&l.mixed, s.sum, s.mixed) {
-		return false
-	}
-	for row := range s.rows {
-		l.mixedNorm.apply(s.row(s.x, row), s.row(s.sum, row), c.Epsilon)
+	for first, rows := range s.blocks {
+		if !s.multiply(&l.mixed, s.sum, s.mixed[first*c.Size:], rows) {
+			return false
+		}
+		s.addSum(c, &l.mixedNorm, first, rows)
 	}
 	return true
 }
 
 // transform is the second half of a layer.
 func (l *layer) transform(s *space, c *Config) bool {
-	if !s.multiply(&l.grow, s.inner, s.x) {
-		return false
-	}
-	gelu(s.inner[:s.rows*c.Inner])
-	if !s.multiply(&l.shrink, s.sum, s.inner) {
-		return false
-	}
-	for row := range s.rows {
-		l.norm.apply(s.row(s.x, row), s.row(s.sum, row), c.Epsilon)
+	for first, rows := range s.blocks {
+		if !s.multiply(&l.grow, s.inner, s.x[first*c.Size:], rows) {
+			return false
+		}
+		gelu(s.inner[:rows*c.Inner])
+		if !s.multiply(&l.shrink, s.sum, s.inner, rows) {
+			return false
+		}
+		s.addSum(c, &l.norm, first, rows)
 	}
 	return true
 }
 
-// multiply writes the product of m and all rows of x to dst.
-func (s *space) multiply(m *matrix, dst, x []float32) bool {
-	for row := 0; row < s.rows; row += rowsMax {
-		if !s.step() {
-			return false
+// blocks yields the first row and the number of rows of each block. A block has up to rowsMax rows.
+func (s *space) blocks(yield func(first, rows int) bool) {
+	for first := 0; first < s.rows; first += rowsMax {
+		if !yield(first, min(rowsMax, s.rows-first)) {
+			return
 		}
-		m.multiply(dst[row*m.outputs:], x[row*m.inputs:], min(rowsMax, s.rows-row), &s.codes)
 	}
+}
+
+// multiply writes the product of m and a block of x to dst, as one step.
+func (s *space) multiply(m *matrix, dst, x []float32, rows int) bool {
+	if !s.step() {
+		return false
+	}
+	m.multiply(dst, x, rows, &s.codes)
 	return true
+}
+
+// addSum ends a half of a layer for one block. It adds s.sum to the vectors of the tokens, and
+// normalizes them.
+func (s *space) addSum(c *Config, n *norm, first, rows int) {
+	for i := range rows {
+		n.apply(s.row(s.x, first+i), s.row(s.sum, i), c.Epsilon)
+	}
 }
 
 // apply adds the vector called add to x, and then normalizes x.
@@ -206,9 +223,10 @@ type space struct {
 	rows  int // tokens
 	size  int // components of a token's vector
 	x     []float32
-	sum   []float32
 	parts []float32 // queries, keys and values
 	mixed []float32
+	// The next two fields have the rows of only one block.
+	sum   []float32
 	inner []float32
 	// The next three fields are for one head and one text. The keys and values are copied from the
 	// field parts, because the rows there are so far apart that they would evict each other from
@@ -223,11 +241,11 @@ func (s *space) reset(c *Config, rows int) {
 	s.rows, s.size = rows, c.Size
 	room := roundUp(rows, group) + group
 	grow(&s.x, room*c.Size)
-	grow(&s.sum, room*c.Size)
 	grow(&s.mixed, room*c.Size)
 	grow(&s.parts, room*3*c.Size)
-	grow(&s.inner, room*c.Inner)
 	room = min(room, rowsMax+group)
+	grow(&s.sum, room*c.Size)
+	grow(&s.inner, room*c.Inner)
 	grow(&s.codes.numbers, room*max(c.Size, c.Inner))
 	grow(&s.codes.ranges, room*2)
 }
