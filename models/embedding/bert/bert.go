@@ -6,6 +6,7 @@
 package bert
 
 import (
+	"cmp"
 	"math"
 	"sync"
 
@@ -30,6 +31,8 @@ type Config struct {
 	// MPNet is true for models of that type. Their attention depends on the distance between tokens,
 	// and their tensors have other names.
 	MPNet bool `json:"-"`
+	// Modern is nil unless the model is a ModernBERT.
+	Modern *Modern `json:"-"`
 }
 
 // Longest returns the maximum number of tokens of a text.
@@ -56,8 +59,10 @@ type Model struct {
 // A layer first combines the vectors of all tokens of a text (attention), and then transforms the
 // vector of each token separately.
 type layer struct {
-	attention matrix // computes queries, keys and values
-	biases    biases // the same for all layers; nil unless Config.MPNet
+	attention matrix  // computes queries, keys and values
+	biases    biases  // the same for all layers; nil unless Config.MPNet
+	theta     float64 // see turn; 0 unless Config.Modern
+	reach     int     // a token attends to so many tokens on each side; 0: to all
 	mixed     matrix
 	mixedNorm norm
 	grow      matrix
@@ -117,15 +122,21 @@ func (m *Model) begin(s *space, texts []Text) {
 		rows += len(text.Tokens)
 	}
 	s.reset(&m.config, rows)
-	row := 0
+	row, position := 0, s.row(s.sum, 0)
+	clear(position)
 	for _, text := range texts {
 		for at, token := range text.Tokens {
 			x := s.row(s.x, row)
 			m.words.read(x, int(token))
-			m.positions.read(s.row(s.sum, 0), m.config.FirstPosition+at)
-			m.norm.apply(x, s.row(s.sum, 0), m.config.Epsilon)
+			if m.config.Modern == nil {
+				m.positions.read(position, m.config.FirstPosition+at)
+			}
+			m.norm.apply(x, position, m.config.Epsilon)
 			row++
 		}
+	}
+	if m.config.Modern != nil {
+		copy(s.residual, s.x[:rows*s.size])
 	}
 }
 
@@ -139,7 +150,10 @@ func (l *layer) attend(s *space, texts []Text, c *Config) bool {
 	}
 	start := 0
 	for _, text := range texts {
-		if !s.attend(c, l.biases, start, len(text.Tokens)) {
+		if c.Modern != nil {
+			s.turn(c, l.theta, start, len(text.Tokens))
+		}
+		if !s.attend(c, l, start, len(text.Tokens)) {
 			return false
 		}
 		start += len(text.Tokens)
@@ -159,7 +173,11 @@ func (l *layer) transform(s *space, c *Config) bool {
 		if !s.multiply(&l.grow, s.inner, s.x[first*c.Size:], rows) {
 			return false
 		}
-		gelu(s.inner[:rows*c.Inner])
+		if c.Modern != nil {
+			c.Modern.gate(s.inner, rows, c.Inner)
+		} else {
+			gelu(s.inner[:rows*c.Inner])
+		}
 		if !s.multiply(&l.shrink, s.sum, s.inner, rows) {
 			return false
 		}
@@ -190,7 +208,13 @@ func (s *space) multiply(m *matrix, dst, x []float32, rows int) bool {
 // normalizes them.
 func (s *space) addSum(c *Config, n *norm, first, rows int) {
 	for i := range rows {
-		n.apply(s.row(s.x, first+i), s.row(s.sum, i), c.Epsilon)
+		x, sum := s.row(s.x, first+i), s.row(s.sum, i)
+		if c.Modern != nil {
+			residual := s.row(s.residual, first+i)
+			copy(x, residual)
+			vek32.Add_Inplace(residual, sum)
+		}
+		n.apply(x, sum, c.Epsilon)
 	}
 }
 
@@ -225,6 +249,9 @@ type space struct {
 	x     []float32
 	parts []float32 // queries, keys and values
 	mixed []float32
+	// The next two fields are for ModernBERT.
+	residual []float32 // x before its normalization
+	turns    []float32 // the cosines and sines of one position
 	// The next two fields have the rows of only one block.
 	sum   []float32
 	inner []float32
@@ -243,9 +270,14 @@ func (s *space) reset(c *Config, rows int) {
 	grow(&s.x, room*c.Size)
 	grow(&s.mixed, room*c.Size)
 	grow(&s.parts, room*3*c.Size)
+	inner := c.Inner
+	if c.Modern != nil {
+		grow(&s.residual, room*c.Size)
+		inner *= 2 // with the gates
+	}
 	room = min(room, rowsMax+group)
 	grow(&s.sum, room*c.Size)
-	grow(&s.inner, room*c.Inner)
+	grow(&s.inner, room*inner)
 	grow(&s.codes.numbers, room*max(c.Size, c.Inner))
 	grow(&s.codes.ranges, room*2)
 }
@@ -270,9 +302,9 @@ const (
 
 // attend computes the attention between the n tokens of one text, head by head. start is the row of
 // the text's first token.
-func (s *space) attend(c *Config, b biases, start, n int) bool {
+func (s *space) attend(c *Config, l *layer, start, n int) bool {
 	head, stride := c.Size/c.Heads, 3*s.size
-	width := roundUp(n, tileColumns)
+	width, reach := roundUp(n, tileColumns), cmp.Or(l.reach, n)
 	grow(&s.keys, head*width)
 	grow(&s.values, n*head)
 	grow(&s.scores, queriesMax*width)
@@ -289,29 +321,42 @@ func (s *space) attend(c *Config, b biases, start, n int) bool {
 		}
 		for first := 0; first < n; first += queriesMax {
 			rows := min(queriesMax, n-first)
-			if computed += rows * n; computed > stepScores {
+			from, to := max(first-reach, 0)/tileColumns*tileColumns, min(first+rows+reach, n) // the keys of these rows
+			columns := roundUp(to-from, tileColumns)
+			if computed += rows * columns; computed > stepScores {
 				computed = 0
 				if !s.step() {
 					return false
 				}
 			}
-			product{dst: s.scores, dstStride: width, a: queries[first*stride:], aStride: stride, b: s.keys, bStride: width,
-				rows: rows, inputs: head, columns: width}.compute()
+			product{dst: s.scores, dstStride: columns, a: queries[first*stride:], aStride: stride, b: s.keys[from:], bStride: width,
+				rows: rows, inputs: head, columns: columns}.compute()
 			for i := range rows {
-				scores := s.scores[i*width:][:width]
-				if b != nil {
-					vek32.Add_Inplace(scores[:n], b.of(h, first+i, n))
+				scores := s.scores[i*columns:][:columns]
+				if l.biases != nil {
+					vek32.Add_Inplace(scores[:n], l.biases.of(h, first+i, n))
 				}
-				for j := n; j < width; j++ {
-					scores[j] = ignored
-				}
-				softmax(scores, factor)
+				softmaxBetween(scores, max(first+i-reach, 0)-from, min(first+i+reach+1, n)-from, factor)
 			}
-			product{dst: s.mixed[(start+first)*s.size+h*head:], dstStride: s.size, a: s.scores, aStride: width,
-				b: s.values, bStride: head, rows: rows, inputs: n, columns: head}.compute()
+			product{dst: s.mixed[(start+first)*s.size+h*head:], dstStride: s.size, a: s.scores, aStride: columns,
+				b: s.values[from*head:], bStride: head, rows: rows, inputs: to - from, columns: head}.compute()
 		}
 	}
 	return true
+}
+
+// softmaxBetween applies softmax to scores[from:to], and sets the other scores to 0.
+func softmaxBetween(scores []float32, from, to int, factor float32) {
+	for i := range from {
+		scores[i] = ignored
+	}
+	for i := to; i < len(scores); i++ {
+		scores[i] = ignored
+	}
+	softmax(scores, factor)
+	// They may be subnormal now, which slows the products of some processors.
+	clear(scores[:from])
+	clear(scores[to:])
 }
 
 // ignored is a score so low that softmax makes it 0, or almost.

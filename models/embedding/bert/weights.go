@@ -49,16 +49,18 @@ func Pack(w io.Writer, c Config, file, factors string) error {
 
 // reader reads the parts of a model from tensors. After the first error, it returns empty parts.
 type reader struct {
-	tensors map[string]tensor
-	packed  map[string]tensor // for Pack: all parts that were read, as int8 or float32; otherwise nil
-	err     error
+	tensors  map[string]tensor
+	packed   map[string]tensor // for Pack: all parts that were read, as int8 or float32; otherwise nil
+	unbiased bool              // the model has no biases
+	err      error
 }
 
 // newReader returns a reader of tensors. If the encoder was saved or exported as a part of a larger
 // model, all names begin with the same prefix, such as "bert.". newReader removes this prefix.
 func newReader(tensors map[string]tensor) *reader {
 	for name := range tensors {
-		if prefix, found := strings.CutSuffix(name, words); found && prefix != "" {
+		prefix := strings.TrimSuffix(strings.TrimSuffix(name, words), modernWords)
+		if prefix != name && prefix != "" {
 			plain := map[string]tensor{}
 			for name, t := range tensors {
 				plain[strings.TrimPrefix(name, prefix)] = t
@@ -74,6 +76,10 @@ func (r *reader) model(c Config) (*Model, error) {
 		return nil, err
 	}
 	m := &Model{config: c, layers: make([]layer, c.Layers)}
+	if c.Modern != nil {
+		r.modern(m)
+		return m, r.err
+	}
 	m.words, m.positions = r.table(words, c.Tokens, c.Size, false), r.table(positions, c.Positions, c.Size, !c.MPNet)
 	m.norm = r.norm("embeddings.LayerNorm", c.Size)
 	// While a model is converted to int8, a sample runs through the layers that are complete.
@@ -177,6 +183,9 @@ func (c *Config) check() error {
 		return fmt.Errorf("%d heads for %d components, expected a multiple of %d components for each head", c.Heads,
 			c.Size, tileColumns)
 	}
+	if c.Modern != nil {
+		return c.Modern.check()
+	}
 	return nil
 }
 
@@ -206,13 +215,21 @@ func (r *reader) find(name string, shape []int) (t tensor, err error) {
 }
 
 func (r *reader) norm(name string, size int) norm {
-	n := norm{factors: r.floats(name+".weight", size), shifts: r.floats(name+".bias", size)}
+	n := norm{factors: r.floats(name+".weight", size), shifts: r.bias(name, size)}
 	if r.err != nil {
 		return norm{} // never only one of the two
 	}
 	r.keep(name+".weight", n.factors)
 	r.keep(name+".bias", n.shifts)
 	return n
+}
+
+// bias returns the biases of a linear layer or a normalization.
+func (r *reader) bias(name string, size int) []float32 {
+	if r.unbiased {
+		return make([]float32, size)
+	}
+	return r.floats(name+".bias", size)
 }
 
 // keep adds numbers to the packed tensors.
@@ -332,12 +349,12 @@ func (r *reader) matrix(inputs, outputs int, largest []float32, names ...string)
 	var units, factors, rotation, bias []float32
 	if r.isPacked(first + ".weight") {
 		codes, units = r.packedRows(first+".weight", all, inputs)
-		factors, bias = r.floats(first+factorsOf, inputs), r.floats(first+".bias", all)
+		factors, bias = r.floats(first+factorsOf, inputs), r.bias(first, all)
 	} else {
 		var weights []float32
 		for _, name := range names {
 			weights = append(weights, r.floats(name+".weight", outputs, inputs)...)
-			bias = append(bias, r.floats(name+".bias", outputs)...)
+			bias = append(bias, r.bias(name, outputs)...)
 		}
 		if _, fixed := r.tensors[first+factorsOf]; fixed {
 			factors = r.floats(first+factorsOf, inputs)
