@@ -116,7 +116,8 @@ func (e *Encoder) tokenize(ctx context.Context, texts []string) (tokens []bert.T
 			return nil, nil, ctx.Err()
 		}
 		var rows []uint32
-		if rows, cut[i] = e.read(text); len(rows) == len(e.tokens.first) {
+		rows, cut[i] = e.read(text)
+		if len(rows) == len(e.tokens.first) || strings.TrimSpace(text) == "" { // BPE has tokens for white space
 			return nil, nil, nothingToEmbed(i)
 		}
 		tokens[i].Tokens = append(rows, e.tokens.last...)

@@ -85,6 +85,10 @@ func load(name string, f folder) (p Prefixed, err error) {
 	if e.tokens, e.tokensMax, err = readInput(transformer, config); err != nil {
 		return p, err
 	}
+	if config.Modern != nil {
+		rows, _ := e.read(modernSample)
+		config.Modern.Sample = append(rows, e.tokens.last...)
+	}
 	weights, err := readWeights(transformer, config)
 	if err != nil {
 		return p, err
@@ -152,11 +156,15 @@ func readConfig(f folder, pools bool) (bert.Config, error) {
 		c.FirstPosition = padding + 1
 	case kind == "mpnet":
 		c.MPNet, c.FirstPosition = true, 2 // whatever pad_token_id says
-	case kind != "bert":
-		return c, fmt.Errorf("%s: a model of type %q is not supported, expected bert, mpnet or xlm-roberta", s.file, kind)
+	case kind != "bert" && kind != "modernbert":
+		return c, fmt.Errorf("%s: a model of type %q is not supported, expected bert, modernbert, mpnet or xlm-roberta", s.file, kind)
 	}
-	s.require("hidden_act", "gelu")
-	s.require("position_embedding_type", "absolute")
+	if kind != "modernbert" {
+		s.require("hidden_act", "gelu")
+		s.require("position_embedding_type", "absolute")
+	} else if err := readModern(s, &c); err != nil {
+		return c, err
+	}
 	s.require("is_decoder", false)
 	s.require("is_causal", false)
 	if _, err := f.path("adapter_config.json"); err == nil {
@@ -203,6 +211,9 @@ func readInput(f folder, c bert.Config) (t tokenizer, tokensMax int, err error) 
 
 func readWeights(f folder, c bert.Config) (m *bert.Model, err error) {
 	names := []string{"model.safetensors", "onnx/model.onnx", "model.onnx"}
+	if c.Modern != nil {
+		names = names[:1] // in ONNX, only their biases identify the weights
+	}
 	for _, name := range names {
 		open := bert.Open
 		if strings.HasSuffix(name, ".onnx") {
@@ -216,5 +227,5 @@ func readWeights(f folder, c bert.Config) (m *bert.Model, err error) {
 			return m, err
 		}
 	}
-	return nil, fmt.Errorf("the weights must be in one of %s: %w", strings.Join(names, ", "), fs.ErrNotExist)
+	return nil, fmt.Errorf("the weights must be in %s: %w", strings.Join(names, " or "), fs.ErrNotExist)
 }

@@ -2,6 +2,7 @@ package embedding
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -67,14 +68,18 @@ type testTensor struct {
 	values []float32
 }
 
+func randomTensor(random *rand.Rand, mean, spread float32, shape ...int) testTensor {
+	values := make([]float32, shape[0]*append(shape, 1)[1])
+	for i := range values {
+		values[i] = mean + spread*(2*random.Float32()-1)
+	}
+	return testTensor{shape, values}
+}
+
 func tinyWeights(attention, attentionNorm string) tensors {
 	all, random := tensors{}, rand.New(rand.NewPCG(1, 2))
 	add := func(name string, mean, spread float32, shape ...int) {
-		values := make([]float32, shape[0]*append(shape, 1)[1])
-		for i := range values {
-			values[i] = mean + spread*(2*random.Float32()-1)
-		}
-		all[name] = testTensor{shape, values}
+		all[name] = randomTensor(random, mean, spread, shape...)
 	}
 	add("embeddings.word_embeddings.weight", 0, 1, 8, tinySize)
 	add("embeddings.position_embeddings.weight", 0, 0.1, 16, tinySize)
@@ -292,7 +297,7 @@ func TestOpenRefuses(t *testing.T) {
 	f("BertJapaneseTokenizer", files{"tokenizer_config.json": `{"tokenizer_class": "BertJapaneseTokenizer"}`})
 	f("tokenizer.json or vocab.txt", files{"tokenizer.json": ""})
 	f("vocab.txt has no token [UNK]", files{"tokenizer.json": "", "vocab.txt": "[CLS]\n[SEP]\n"})
-	f(`type "BPE"`, tokenizer("WordPiece", "BPE"))
+	f(`type "WordLevel"`, tokenizer("WordPiece", "WordLevel"))
 	f(`normalizer "NFC"`, tokenizer("BertNormalizer", "NFC"))
 	f(`pre_tokenizer "Whitespace"`, tokenizer("BertPreTokenizer", "Whitespace"))
 	f("the tokenizer has 9 tokens, config.json says 8", tokenizer(`"id": 7`, `"id": 8`))
@@ -345,6 +350,8 @@ type libraryCase struct {
 	Limit                           int
 	Texts                           []string
 	Passages, Queries               [][]float32
+	Cosine                          float64             // the lowest that passes; 0: 0.99
+	Tokens                          map[string][]uint32 // of further texts
 }
 
 func (c libraryCase) check(t *testing.T) {
@@ -375,9 +382,15 @@ func (c libraryCase) check(t *testing.T) {
 	for i, want := range slices.Concat(c.Passages, c.Queries) {
 		cosine, ratio := float64(dot(got[i], want))/lengthOf(got[i])/lengthOf(want), lengthOf(got[i])/lengthOf(want)
 		least = min(least, cosine)
-		if !(cosine >= 0.99) || math.Abs(ratio-1) > 0.03 { // NaN fails too
+		if !(cosine >= cmp.Or(c.Cosine, 0.99)) || math.Abs(ratio-1) > 0.03 { // NaN fails too
 			t.Errorf("vector %d has a cosine of %.4f with the library's, and %.3f times its length", i, cosine, ratio)
 		}
 	}
 	t.Logf("the lowest cosine is %.4f", least)
+	e := p.Embedder.(*Encoder)
+	for text, want := range c.Tokens {
+		if got, _ := e.read(text); !slices.Equal(append(got, e.tokens.last...), want) {
+			t.Fatalf("%+q has the tokens %v, want %v", text, got, want)
+		}
+	}
 }

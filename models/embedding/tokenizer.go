@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/models/embedding/added"
+	"github.com/vectord/vectord/models/embedding/bpe"
 	"github.com/vectord/vectord/models/embedding/unigram"
 )
 
@@ -157,9 +158,9 @@ func (c tokenizerConfig) fromVocabulary(vocabulary string) (tokenizer, error) {
 func (c tokenizerConfig) parse(file []byte) (tokenizer, error) {
 	var kind struct {
 		Model struct {
-			Type   string  `json:"type"`
-			Prefix *string `json:"continuing_subword_prefix"`
-			Merges any     `json:"merges"`
+			Type   string           `json:"type"`
+			Prefix *string          `json:"continuing_subword_prefix"`
+			Merges *json.RawMessage `json:"merges"`
 		} `json:"model"`
 	}
 	if err := json.Unmarshal(file, &kind); err != nil {
@@ -168,12 +169,25 @@ func (c tokenizerConfig) parse(file []byte) (tokenizer, error) {
 	switch m := kind.Model; {
 	case m.Type == "WordPiece", m.Type == "" && m.Prefix != nil && m.Merges == nil: // old files name no type
 		return c.parseWordPiece(file)
-	case m.Type != "Unigram":
-		return tokenizer{}, fmt.Errorf("a model of type %q is not supported, expected WordPiece or Unigram", m.Type)
+	case m.Type != "Unigram" && m.Type != "BPE":
+		return tokenizer{}, fmt.Errorf("a model of type %q is not supported, expected WordPiece, Unigram or BPE", m.Type)
 	case c.lowerFirst:
-		return tokenizer{}, errors.New("do_lower_case in sentence_bert_config.json is not supported for the type Unigram")
+		return tokenizer{}, fmt.Errorf("do_lower_case in sentence_bert_config.json is not supported for the type %s", m.Type)
+	case m.Type == "BPE":
+		return c.parseBPE(file)
 	}
 	t, err := unigram.Parse(file)
+	if err != nil {
+		return tokenizer{}, err
+	}
+	return tokenizer{first: t.First, last: t.Last, rows: t.Rows(), appendRows: t.Append}, nil
+}
+
+func (c tokenizerConfig) parseBPE(file []byte) (tokenizer, error) {
+	if c.class != "" && !slices.Contains(genericTokenizers, c.class) {
+		return tokenizer{}, fmt.Errorf("the type BPE is not supported with the tokenizer_class %s", c.class)
+	}
+	t, err := bpe.Parse(file, c.added)
 	if err != nil {
 		return tokenizer{}, err
 	}

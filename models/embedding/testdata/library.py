@@ -4,6 +4,7 @@ TestLongLibrary runs it: library.py FOLDER. It prints one case in each line, as 
 """
 import json
 import pathlib
+import random
 import sys
 
 import torch
@@ -65,6 +66,18 @@ save("dense", SentenceTransformer(modules=[first, pooling, Dense(384, 100), Norm
 save("two-dense", SentenceTransformer(modules=[
     first, pooling, Dense(384, 200, activation_function=torch.nn.GELU()),
     Dense(200, 50, bias=False, activation_function=None)]))
+
+# Joined at random, these parts meet each rule by which byte-level BPE finds words and added tokens.
+PARTS = [" ", "  ", " " * 25, "\n", "\r\n", "\t", "\f", "\x85", "\xa0", "\u3000", "\u200b", "'s", "'LL", "n't", "’s",
+         "the", "HTTPServer", "ǅ", "7", "12345", "½", "/", "...", "_", "e\u0301", "\u0323", "\u212b", "\u1112\u1161",
+         "火车", "。", "ภาษาที่", "हिन्दी", "مَرْحَبًا", "👨\u200d👩", "acgt" * 300, "[MASK]", "<|reserved_200020|>", "<|"]
+random.seed(1)
+HARD = ["".join(random.choices(PARTS, k=8)) for _ in range(3000)]
+for name in "granite-embedding-small-english-r2", "granite-embedding-97m-multilingual-r2":
+    model = SentenceTransformer("ibm-granite/" + name, model_kwargs={"dtype": torch.float32})
+    report(name, model, download="ibm-granite/" + name, cosine=0.998, tokens=dict(zip(HARD, model.tokenizer(HARD).input_ids)))
+model.max_seq_length = 300
+save("modernbert", model)
 
 RERANKER = "cross-encoder/ms-marco-MiniLM-L6-v2"
 CrossEncoder(RERANKER).save(str(folder / "reranker"), create_model_card=False)
