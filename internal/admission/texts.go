@@ -33,7 +33,7 @@ const (
 // TextJob is a call of an encoder. It consists of passes, each of which embeds a few texts.
 type TextJob struct {
 	Speed  *TextSpeed // of the encoder
-	Tokens []int      // for each pass, the number of its tokens
+	Tokens []int      // for each pass, the number of its tokens; those of very long texts count more
 	// Run computes a pass on one core, and calls step every few milliseconds. If the job's context has
 	// ended, it must return false soon.
 	Run func(pass int, step func()) (done bool)

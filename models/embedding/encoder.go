@@ -73,7 +73,7 @@ func (e *Encoder) Embed(ctx context.Context, texts []string) ([][]float32, error
 	for i, pass := range passes {
 		firsts[i+1] = firsts[i] + len(pass)
 		for _, text := range pass {
-			sizes[i] += len(text.Tokens)
+			sizes[i] += model.Work(text)
 		}
 	}
 	vectors := make([][]float32, len(texts))

@@ -90,6 +90,18 @@ func Passes(texts []Text) (passes [][]Text) {
 	return passes
 }
 
+// Work returns how many tokens of short texts take as long as a text. Attention takes quadratic
+// time, which matters only for the long texts that ModernBERT reads.
+func (m *Model) Work(text Text) int {
+	c, n := &m.config, len(text.Tokens)
+	if c.Modern == nil {
+		return n
+	}
+	// The multiply-adds of a token in an average layer. In attention, each takes four times as long.
+	matrices, attention := c.Size*(4*c.Size+3*c.Inner), 2*c.Size*n/c.Modern.GlobalEvery
+	return n + 4*n*attention/matrices
+}
+
 // Embed encodes texts at the same time on one core, so they should be one of the groups of Passes.
 // It returns their vectors, which are not normalized. It needs memory in proportion to the number
 // of tokens.
