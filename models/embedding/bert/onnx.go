@@ -13,6 +13,9 @@ import (
 // reads only the weights from the file. The architecture of the model comes from c.
 func OpenONNX(c Config, file string) (*Model, error) {
 	tensors, err := parseONNX(unsafe.Slice(unsafe.StringData(file), len(file)))
+	if errors.Is(err, errExternalWeights) {
+		return nil, err
+	}
 	if err != nil {
 		return nil, fmt.Errorf("not an ONNX file, or only a part of one: %w", err)
 	}
@@ -22,6 +25,9 @@ func OpenONNX(c Config, file string) (*Model, error) {
 	}
 	return m, nil
 }
+
+var errExternalWeights = errors.New("the weights are in a second file (ONNX's external data), which is not supported; " +
+	"save the model again with sentence-transformers, which writes model.safetensors")
 
 // Numbers of fields in onnx.proto.
 const (
@@ -36,6 +42,7 @@ const (
 	tensorFloats     = 4
 	tensorName       = 8
 	tensorRaw        = 9
+	tensorExternal   = 13
 )
 
 // onnxTypes maps the number types of ONNX to their names in safetensors.
@@ -171,6 +178,8 @@ func parseInitializer(message []byte) (name string, t tensor, err error) {
 			name = string(bytes)
 		case tensorFloats, tensorRaw: // both are little-endian
 			t.data = unsafe.String(unsafe.SliceData(bytes), len(bytes))
+		case tensorExternal:
+			return errExternalWeights
 		}
 		return nil
 	})
@@ -179,7 +188,7 @@ func parseInitializer(message []byte) (name string, t tensor, err error) {
 	}
 	size, err := sizeOf(t.Type, t.Shape, len(t.data))
 	if err == nil && size != len(t.data) {
-		err = fmt.Errorf("%d bytes, expected %d (weights in other files are not supported)", len(t.data), size)
+		err = fmt.Errorf("%d bytes, expected %d", len(t.data), size)
 	}
 	if err != nil {
 		err = fmt.Errorf("tensor %q: %w", name, err)

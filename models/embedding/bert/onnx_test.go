@@ -78,6 +78,13 @@ func TestOpenONNX(t *testing.T) {
 	f(strings.ReplaceAll(exported, "token_type", "other_type"), `there is no tensor "embeddings.token_type_embeddings.weight"`)
 }
 
+func TestONNXWithWeightsInASecondFile(t *testing.T) {
+	const file = "\x3a\x04" + "\x2a\x02" + "\x6a\x00" // a graph, whose initializer has external_data
+	if _, err := OpenONNX(small, file); err == nil || !strings.HasPrefix(err.Error(), "the weights are in a second file") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func FuzzOpenONNX(f *testing.F) {
 	tiny := Config{Tokens: 2, Positions: 2, Size: 16, Layers: 1, Heads: 1, Inner: 16, Epsilon: 1e-12}
 	f.Add([]byte(onnxOf(f, weightsOf(f, tiny))))
