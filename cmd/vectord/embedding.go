@@ -16,24 +16,28 @@ import (
 // embeddingFlags configure a model that embeds texts. The server loads the model from a directory,
 // downloads it, or calls an endpoint that runs it. The built-in models remain available.
 type embeddingFlags struct {
-	URL     string `help:"Endpoint with OpenAI's embeddings API that embeds texts, such as http://127.0.0.1:11434/v1/embeddings." name:"embed-url" setting:"" placeholder:"URL"`
-	Model   string `help:"Directory of a sentence encoder, or its name on Hugging Face to download it, such as sentence-transformers/all-mpnet-base-v2. With --embed-url, the name of the endpoint's model, both for the endpoint and in requests." name:"embed-model" setting:"" placeholder:"MODEL"`
-	Dim     int    `help:"Number of components of the endpoint's vectors." name:"embed-dim" setting:"" placeholder:"N"`
-	Query   string `help:"Words that the model expects before each query, such as 'query: ' (models of the family E5). Files of other models say it themselves." name:"embed-query-prefix" setting:"" placeholder:"TEXT"`
-	Passage string `help:"Words that the model expects before each text that queries look for, such as 'passage: '." name:"embed-passage-prefix" setting:"" placeholder:"TEXT"`
-	Key     string `help:"Key for that endpoint." name:"embed-key" setting:"" placeholder:"KEY"`
-	KeyFile string `help:"File with that key in its first line." name:"embed-key-file" setting:"" placeholder:"FILE"`
+	URL     string  `help:"Endpoint with OpenAI's embeddings API that embeds texts, such as http://127.0.0.1:11434/v1/embeddings." name:"embed-url" setting:"" placeholder:"URL"`
+	Model   string  `help:"Directory of a sentence encoder, or its name on Hugging Face to download it, such as intfloat/e5-small-v2. With --embed-url, the name of the endpoint's model, both for the endpoint and in requests." name:"embed-model" setting:"" placeholder:"MODEL"`
+	Dim     int     `help:"Number of components of the endpoint's vectors." name:"embed-dim" setting:"" placeholder:"N"`
+	Query   *string `help:"Words that the model expects before each query, such as 'query: '. Even if empty, it replaces the prefix that the model's files or name imply." name:"embed-query-prefix" setting:"" placeholder:"TEXT"`
+	Passage *string `help:"Words that the model expects before each text that queries look for, such as 'passage: '." name:"embed-passage-prefix" setting:"" placeholder:"TEXT"`
+	Key     string  `help:"Key for that endpoint." name:"embed-key" setting:"" placeholder:"KEY"`
+	KeyFile string  `help:"File with that key in its first line." name:"embed-key-file" setting:"" placeholder:"FILE"`
 }
 
-// embedder returns the configured model, or the zero value if there is none. Prefixes given by
-// flags take precedence over those in the model's files.
+// embedder returns the configured model, or the zero value if there is none.
 func (f *embeddingFlags) embedder(ctx context.Context, logger *slog.Logger) (embedding.Prefixed, error) {
 	e, err := f.model(ctx, logger)
-	if e.Embedder == nil && err == nil && f.Query+f.Passage != "" {
+	f.setPrefixes(&e)
+	if e.Embedder == nil && err == nil && e.Query+e.Passage != "" {
 		err = errors.New("--embed-query-prefix and --embed-passage-prefix require --embed-model")
 	}
-	e.Query, e.Passage = cmp.Or(f.Query, e.Query), cmp.Or(f.Passage, e.Passage)
 	return e, err
+}
+
+// setPrefixes replaces the model's own prefixes by the flags that are given, even by empty ones.
+func (f *embeddingFlags) setPrefixes(e *embedding.Prefixed) {
+	e.Query, e.Passage = *cmp.Or(f.Query, &e.Query), *cmp.Or(f.Passage, &e.Passage)
 }
 
 func (f *embeddingFlags) model(ctx context.Context, logger *slog.Logger) (e embedding.Prefixed, err error) {

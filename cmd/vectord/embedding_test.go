@@ -8,10 +8,15 @@ import (
 )
 
 func TestEmbeddingPrefixes(t *testing.T) {
-	f := embeddingFlags{URL: "http://127.0.0.1:1/v1/embeddings", Model: "m", Dim: 2, Query: "query: ", Passage: "passage: "}
+	f := embeddingFlags{URL: "http://127.0.0.1:1/v1/embeddings", Model: "m", Dim: 2, Query: new("query: "), Passage: new("passage: ")}
 	e, err := f.embedder(t.Context(), slog.New(slog.DiscardHandler))
-	if err != nil || e.Name() != "m" || e.Query != f.Query || e.Passage != f.Passage {
+	if err != nil || e.Name() != "m" || e.Query != *f.Query || e.Passage != *f.Passage {
 		t.Errorf("got %+v, %v", e, err)
+	}
+	f.Query, f.Passage = new(""), nil
+	f.setPrefixes(&e)
+	if e.Query != "" || e.Passage != "passage: " {
+		t.Errorf("with an empty and a missing flag, the prefixes are %q and %q", e.Query, e.Passage)
 	}
 }
 

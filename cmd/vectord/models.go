@@ -18,13 +18,13 @@ import (
 // oldEmbeddingFlags are embeddingFlags for a second model, which serves collections until they have
 // changed to another one.
 type oldEmbeddingFlags struct {
-	URL     string `help:"Like --embed-url, for the old model." name:"old-embed-url" setting:"" placeholder:"URL"`
-	Model   string `help:"Like --embed-model, for a model that collections use until change-model has replaced it." name:"old-embed-model" setting:"" placeholder:"MODEL"`
-	Dim     int    `help:"Like --embed-dim, for the old model." name:"old-embed-dim" setting:"" placeholder:"N"`
-	Query   string `help:"Like --embed-query-prefix, for the old model." name:"old-embed-query-prefix" setting:"" placeholder:"TEXT"`
-	Passage string `help:"Like --embed-passage-prefix, for the old model." name:"old-embed-passage-prefix" setting:"" placeholder:"TEXT"`
-	Key     string `help:"Like --embed-key, for the old model." name:"old-embed-key" setting:"" placeholder:"KEY"`
-	KeyFile string `help:"Like --embed-key-file, for the old model." name:"old-embed-key-file" setting:"" placeholder:"FILE"`
+	URL     string  `help:"Like --embed-url, for the old model." name:"old-embed-url" setting:"" placeholder:"URL"`
+	Model   string  `help:"Like --embed-model, for a model that collections use until change-model has replaced it." name:"old-embed-model" setting:"" placeholder:"MODEL"`
+	Dim     int     `help:"Like --embed-dim, for the old model." name:"old-embed-dim" setting:"" placeholder:"N"`
+	Query   *string `help:"Like --embed-query-prefix, for the old model." name:"old-embed-query-prefix" setting:"" placeholder:"TEXT"`
+	Passage *string `help:"Like --embed-passage-prefix, for the old model." name:"old-embed-passage-prefix" setting:"" placeholder:"TEXT"`
+	Key     string  `help:"Like --embed-key, for the old model." name:"old-embed-key" setting:"" placeholder:"KEY"`
+	KeyFile string  `help:"Like --embed-key-file, for the old model." name:"old-embed-key-file" setting:"" placeholder:"FILE"`
 }
 
 func (f *oldEmbeddingFlags) embedder(ctx context.Context, logger *slog.Logger) (embedding.Prefixed, error) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -59,6 +60,9 @@ func load(name string, f folder) (p Prefixed, err error) {
 	if err != nil {
 		return p, err
 	}
+	if usage.query+usage.passage == "" && e5Name.MatchString(name) {
+		usage.query, usage.passage = "query: ", "passage: "
+	}
 	modules, err := readModules(f)
 	if err != nil {
 		return p, err
@@ -96,6 +100,10 @@ func load(name string, f folder) (p Prefixed, err error) {
 	e.model = func(context.Context) (*bert.Model, error) { return weights, nil }
 	return Prefixed{Embedder: e, Limit: e, Query: usage.query, Passage: usage.passage, marksPrompt: e.skipsPrompt}, nil
 }
+
+// e5Name matches the E5 models that need prefixes, but do not name them in their files. Names that
+// end in -instruct expect other prompts.
+var e5Name = regexp.MustCompile(`(?i)(^|/)(multilingual-)?e5-(small|base|large)(-v2|-unsupervised)?$`)
 
 // usage has the settings of config_sentence_transformers.json.
 type usage struct {

@@ -200,6 +200,21 @@ func TestOpenFindsThePrompts(t *testing.T) {
 	f(`{"prompts": {"query": "a", "any": "c"}, "default_prompt_name": "any"}`, "a", "")
 }
 
+func TestE5GetsPrefixesByName(t *testing.T) {
+	f := func(name, settings, want string) {
+		t.Helper()
+		p, err := load(name, folder{root: writeTiny(t, files{"config_sentence_transformers.json": settings})})
+		if got := p.Query + "|" + p.Passage; err != nil || got != want {
+			t.Errorf("%s: the prefixes are %q, want %q: %v", name, got, want, err)
+		}
+	}
+	f("intfloat/e5-small-v2", "", "query: |passage: ")
+	f("Multilingual-E5-large", `{"prompts": {"query": "", "document": ""}}`, "query: |passage: ")
+	f("e5-base", `{"prompts": {"query": "a"}}`, "a|")
+	f("intfloat/multilingual-e5-large-instruct", "", "|")
+	f("me/base5-small", "", "|")
+}
+
 func TestPromptIsLeftOutOfTheMean(t *testing.T) {
 	// The text has the tokens [CLS] a b [SEP]. With the pooling cls, a prompt selects one of them.
 	vector := func(mode, prompt, text string) []float32 {
