@@ -18,12 +18,16 @@ const (
 const modernSample = "Which train leaves at 7:45? Please refund my payment. The cat sleeps in the garden while it rains.\n" +
 	"Der Zug fährt heute nicht. 火车七点出发。 Поезд опаздывает. def load(id): return db.get(id)"
 
+// modernTokensMax limits texts even if a model could read more. Attention takes quadratic time: the
+// smallest models need 12 s for so many tokens, and minutes for 32,768. A request has only 30 s.
+const modernTokensMax = 8192
+
 // readModern reads the settings of config.json that only ModernBERT has. Some such files also have
 // hidden_act, layer_norm_eps and position_embedding_type, which mean nothing for this type.
 func readModern(s *settings, c *bert.Config) error {
 	m := &bert.Modern{GlobalEvery: 3, GlobalTheta: 160_000, LocalTheta: 10_000} // the library's defaults
 	window, activation := 128, "gelu"
-	c.Modern, c.Epsilon = m, 1e-5
+	c.Modern, c.Epsilon, c.Positions = m, 1e-5, min(c.Positions, modernTokensMax)
 	s.take("norm_eps", &c.Epsilon)
 	s.take("hidden_activation", &activation)
 	s.take("local_attention", &window)

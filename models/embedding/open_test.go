@@ -168,6 +168,7 @@ func TestOpenFindsTheLimit(t *testing.T) {
 	f(files{"sentence_bert_config.json": `{"max_seq_length": 512}`}, 16)
 	f(files{"tokenizer_config.json": `{"model_max_length": 1000000000000000019884624838656}`}, 16)
 	f(files{"tokenizer_config.json": "", "config.json": tinyConfig(`"model_type": "xlm-roberta", "pad_token_id": 0`)}, 15)
+	f(tinyModern(`"max_position_embeddings": 32768`), 8192)
 }
 
 func TestOpenFindsTheTokens(t *testing.T) {

@@ -75,6 +75,7 @@ random.seed(1)
 HARD = ["".join(random.choices(PARTS, k=8)) for _ in range(3000)]
 for name in "granite-embedding-small-english-r2", "granite-embedding-97m-multilingual-r2":
     model = SentenceTransformer("ibm-granite/" + name, model_kwargs={"dtype": torch.float32})
+    model.max_seq_length = 8192  # the server reads no more
     report(name, model, download="ibm-granite/" + name, cosine=0.998, tokens=dict(zip(HARD, model.tokenizer(HARD).input_ids)))
 model.max_seq_length = 300
 save("modernbert", model)
