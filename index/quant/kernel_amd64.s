@@ -1682,57 +1682,57 @@ TEXT ·projectAVX2(SB), NOSPLIT, $0-36
 	MOVQ         panel+8(FP), AX
 	MOVQ         codes+16(FP), CX
 	MOVQ         steps+24(FP), DX
-	MOVL         $0x00010001, BX
-	VMOVD        BX, X0
-	VPBROADCASTD X0, Y0
 	MOVL         add+32(FP), BX
+	VMOVD        BX, X0
+	MOVL         $0x00010001, BX
 	VMOVD        BX, X1
-	VPBROADCASTD X1, Y2
-	VPBROADCASTD X1, Y3
-	VPBROADCASTD X1, Y4
-	VPBROADCASTD X1, Y5
-	VPBROADCASTD X1, Y6
-	VPBROADCASTD X1, Y7
-	VPBROADCASTD X1, Y8
 	VPBROADCASTD X1, Y1
+	VPBROADCASTD X0, Y2
+	VPBROADCASTD X0, Y3
+	VPBROADCASTD X0, Y4
+	VPBROADCASTD X0, Y5
+	VPBROADCASTD X0, Y6
+	VPBROADCASTD X0, Y7
+	VPBROADCASTD X0, Y8
+	VPBROADCASTD X0, Y0
 
 step:
 	VPBROADCASTD (CX), Y9
 	VMOVDQU      (AX), Y10
 	VPMADDUBSW   Y9, Y10, Y10
-	VPMADDWD     Y0, Y10, Y10
+	VPMADDWD     Y1, Y10, Y10
 	VPADDD       Y10, Y2, Y2
 	VMOVDQU      32(AX), Y10
 	VPMADDUBSW   Y9, Y10, Y10
-	VPMADDWD     Y0, Y10, Y10
+	VPMADDWD     Y1, Y10, Y10
 	VPADDD       Y10, Y3, Y3
 	VMOVDQU      64(AX), Y10
 	VPMADDUBSW   Y9, Y10, Y10
-	VPMADDWD     Y0, Y10, Y10
+	VPMADDWD     Y1, Y10, Y10
 	VPADDD       Y10, Y4, Y4
 	VMOVDQU      96(AX), Y10
 	VPMADDUBSW   Y9, Y10, Y10
-	VPMADDWD     Y0, Y10, Y10
+	VPMADDWD     Y1, Y10, Y10
 	VPADDD       Y10, Y5, Y5
 	VMOVDQU      128(AX), Y10
 	VPMADDUBSW   Y9, Y10, Y10
-	VPMADDWD     Y0, Y10, Y10
+	VPMADDWD     Y1, Y10, Y10
 	VPADDD       Y10, Y6, Y6
 	VMOVDQU      160(AX), Y10
 	VPMADDUBSW   Y9, Y10, Y10
-	VPMADDWD     Y0, Y10, Y10
+	VPMADDWD     Y1, Y10, Y10
 	VPADDD       Y10, Y7, Y7
 	VMOVDQU      192(AX), Y10
 	VPMADDUBSW   Y9, Y10, Y10
-	VPMADDWD     Y0, Y10, Y10
+	VPMADDWD     Y1, Y10, Y10
 	VPADDD       Y10, Y8, Y8
 	VMOVDQU      224(AX), Y10
 	VPMADDUBSW   Y9, Y10, Y10
-	VPMADDWD     Y0, Y10, Y10
-	VPADDD       Y10, Y1, Y1
+	VPMADDWD     Y1, Y10, Y10
+	VPADDD       Y10, Y0, Y0
 	ADDQ         $0x00000100, AX
 	ADDQ         $0x04, CX
-	DECQ         DX
+	SUBQ         $0x01, DX
 	JNZ          step
 	MOVQ         dst+0(FP), AX
 	VMOVDQU      Y2, (AX)
@@ -1742,7 +1742,7 @@ step:
 	VMOVDQU      Y6, 128(AX)
 	VMOVDQU      Y7, 160(AX)
 	VMOVDQU      Y8, 192(AX)
-	VMOVDQU      Y1, 224(AX)
+	VMOVDQU      Y0, 224(AX)
 	VZEROUPPER
 	RET
 
@@ -1752,42 +1752,369 @@ TEXT ·projectAVX512(SB), NOSPLIT, $0-36
 	MOVQ         panel+8(FP), AX
 	MOVQ         codes+16(FP), CX
 	MOVQ         steps+24(FP), DX
+	MOVL         add+32(FP), BX
+	VMOVD        BX, X0
+	MOVL         $0x00010001, BX
+	VMOVD        BX, X1
+	VPBROADCASTD X1, Z1
+	VPBROADCASTD X0, Z2
+	VPBROADCASTD X0, Z3
+	VPBROADCASTD X0, Z4
+	VPBROADCASTD X0, Z0
+
+step:
+	VPBROADCASTD (CX), Z5
+	VMOVDQU32    (AX), Z6
+	VPMADDUBSW   Z5, Z6, Z6
+	VPMADDWD     Z1, Z6, Z6
+	VPADDD       Z6, Z2, Z2
+	VMOVDQU32    64(AX), Z6
+	VPMADDUBSW   Z5, Z6, Z6
+	VPMADDWD     Z1, Z6, Z6
+	VPADDD       Z6, Z3, Z3
+	VMOVDQU32    128(AX), Z6
+	VPMADDUBSW   Z5, Z6, Z6
+	VPMADDWD     Z1, Z6, Z6
+	VPADDD       Z6, Z4, Z4
+	VMOVDQU32    192(AX), Z6
+	VPMADDUBSW   Z5, Z6, Z6
+	VPMADDWD     Z1, Z6, Z6
+	VPADDD       Z6, Z0, Z0
+	ADDQ         $0x00000100, AX
+	ADDQ         $0x04, CX
+	SUBQ         $0x01, DX
+	JNZ          step
+	MOVQ         dst+0(FP), AX
+	VMOVDQU32    Z2, (AX)
+	VMOVDQU32    Z3, 64(AX)
+	VMOVDQU32    Z4, 128(AX)
+	VMOVDQU32    Z0, 192(AX)
+	VZEROUPPER
+	RET
+
+// func blockAVX2(scores *int32, block *byte, operand *byte, steps int, limit int32) uint64
+// Requires: AVX, AVX2
+TEXT ·blockAVX2(SB), NOSPLIT, $0-48
+	MOVQ         block+8(FP), AX
+	MOVQ         operand+16(FP), CX
+	MOVQ         steps+24(FP), DX
+	MOVL         $0x00010001, BX
+	VMOVD        BX, X0
+	VPBROADCASTD X0, Y0
+	VPBROADCASTD (CX)(DX*4), Y1
+	VPBROADCASTD (CX)(DX*4), Y2
+	VPBROADCASTD (CX)(DX*4), Y3
+	VPBROADCASTD (CX)(DX*4), Y4
+	VPBROADCASTD (CX)(DX*4), Y5
+	VPBROADCASTD (CX)(DX*4), Y6
+	VPBROADCASTD (CX)(DX*4), Y7
+	VPBROADCASTD (CX)(DX*4), Y8
+
+step:
+	VPBROADCASTD (CX), Y9
+	VMOVDQU      (AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y1, Y1
+	VMOVDQU      32(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y2, Y2
+	VMOVDQU      64(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y3, Y3
+	VMOVDQU      96(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y4, Y4
+	VMOVDQU      128(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y5, Y5
+	VMOVDQU      160(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y6, Y6
+	VMOVDQU      192(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y7, Y7
+	VMOVDQU      224(AX), Y10
+	VPMADDUBSW   Y9, Y10, Y10
+	VPMADDWD     Y0, Y10, Y10
+	VPADDD       Y10, Y8, Y8
+	ADDQ         $0x00000100, AX
+	ADDQ         $0x04, CX
+	SUBQ         $0x01, DX
+	JNZ          step
+	VBROADCASTSS 4(CX), Y0
+	MOVL         limit+32(FP), CX
+	VMOVD        CX, X9
+	VPBROADCASTD X9, Y9
+	MOVQ         scores+0(FP), CX
+	XORL         DX, DX
+	VCVTDQ2PS    Y1, Y1
+	VMULPS       Y0, Y1, Y1
+	VMULPS       (AX), Y1, Y1
+	VADDPS       256(AX), Y1, Y1
+	VCVTTPS2DQ   Y1, Y1
+	VMOVDQU      Y1, (CX)
+	VPCMPGTD     Y9, Y1, Y1
+	VMOVMSKPS    Y1, BX
+	SHLQ         $0x00, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Y2, Y2
+	VMULPS       Y0, Y2, Y2
+	VMULPS       32(AX), Y2, Y2
+	VADDPS       288(AX), Y2, Y2
+	VCVTTPS2DQ   Y2, Y2
+	VMOVDQU      Y2, 32(CX)
+	VPCMPGTD     Y9, Y2, Y2
+	VMOVMSKPS    Y2, BX
+	SHLQ         $0x08, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Y3, Y3
+	VMULPS       Y0, Y3, Y3
+	VMULPS       64(AX), Y3, Y3
+	VADDPS       320(AX), Y3, Y3
+	VCVTTPS2DQ   Y3, Y3
+	VMOVDQU      Y3, 64(CX)
+	VPCMPGTD     Y9, Y3, Y3
+	VMOVMSKPS    Y3, BX
+	SHLQ         $0x10, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Y4, Y4
+	VMULPS       Y0, Y4, Y4
+	VMULPS       96(AX), Y4, Y4
+	VADDPS       352(AX), Y4, Y4
+	VCVTTPS2DQ   Y4, Y4
+	VMOVDQU      Y4, 96(CX)
+	VPCMPGTD     Y9, Y4, Y4
+	VMOVMSKPS    Y4, BX
+	SHLQ         $0x18, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Y5, Y5
+	VMULPS       Y0, Y5, Y5
+	VMULPS       128(AX), Y5, Y5
+	VADDPS       384(AX), Y5, Y5
+	VCVTTPS2DQ   Y5, Y5
+	VMOVDQU      Y5, 128(CX)
+	VPCMPGTD     Y9, Y5, Y5
+	VMOVMSKPS    Y5, BX
+	SHLQ         $0x20, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Y6, Y6
+	VMULPS       Y0, Y6, Y6
+	VMULPS       160(AX), Y6, Y6
+	VADDPS       416(AX), Y6, Y6
+	VCVTTPS2DQ   Y6, Y6
+	VMOVDQU      Y6, 160(CX)
+	VPCMPGTD     Y9, Y6, Y6
+	VMOVMSKPS    Y6, BX
+	SHLQ         $0x28, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Y7, Y7
+	VMULPS       Y0, Y7, Y7
+	VMULPS       192(AX), Y7, Y7
+	VADDPS       448(AX), Y7, Y7
+	VCVTTPS2DQ   Y7, Y7
+	VMOVDQU      Y7, 192(CX)
+	VPCMPGTD     Y9, Y7, Y7
+	VMOVMSKPS    Y7, BX
+	SHLQ         $0x30, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Y8, Y8
+	VMULPS       Y0, Y8, Y8
+	VMULPS       224(AX), Y8, Y8
+	VADDPS       480(AX), Y8, Y8
+	VCVTTPS2DQ   Y8, Y8
+	VMOVDQU      Y8, 224(CX)
+	VPCMPGTD     Y9, Y8, Y8
+	VMOVMSKPS    Y8, AX
+	SHLQ         $0x38, AX
+	ORQ          AX, DX
+	NOTQ         DX
+	VZEROUPPER
+	MOVQ         DX, ret+40(FP)
+	RET
+
+// func blockAVX512(scores *int32, block *byte, operand *byte, steps int, limit int32) uint64
+// Requires: AVX, AVX512BW, AVX512F
+TEXT ·blockAVX512(SB), NOSPLIT, $0-48
+	MOVQ         block+8(FP), AX
+	MOVQ         operand+16(FP), CX
+	MOVQ         steps+24(FP), DX
 	MOVL         $0x00010001, BX
 	VMOVD        BX, X0
 	VPBROADCASTD X0, Z0
-	MOVL         add+32(FP), BX
-	VMOVD        BX, X1
-	VPBROADCASTD X1, Z2
-	VPBROADCASTD X1, Z3
-	VPBROADCASTD X1, Z4
-	VPBROADCASTD X1, Z1
+	VPBROADCASTD (CX)(DX*4), Z1
+	VPBROADCASTD (CX)(DX*4), Z2
+	VPBROADCASTD (CX)(DX*4), Z3
+	VPBROADCASTD (CX)(DX*4), Z4
 
 step:
 	VPBROADCASTD (CX), Z5
 	VMOVDQU32    (AX), Z6
 	VPMADDUBSW   Z5, Z6, Z6
 	VPMADDWD     Z0, Z6, Z6
-	VPADDD       Z6, Z2, Z2
+	VPADDD       Z6, Z1, Z1
 	VMOVDQU32    64(AX), Z6
 	VPMADDUBSW   Z5, Z6, Z6
 	VPMADDWD     Z0, Z6, Z6
-	VPADDD       Z6, Z3, Z3
+	VPADDD       Z6, Z2, Z2
 	VMOVDQU32    128(AX), Z6
 	VPMADDUBSW   Z5, Z6, Z6
 	VPMADDWD     Z0, Z6, Z6
-	VPADDD       Z6, Z4, Z4
+	VPADDD       Z6, Z3, Z3
 	VMOVDQU32    192(AX), Z6
 	VPMADDUBSW   Z5, Z6, Z6
 	VPMADDWD     Z0, Z6, Z6
-	VPADDD       Z6, Z1, Z1
+	VPADDD       Z6, Z4, Z4
 	ADDQ         $0x00000100, AX
 	ADDQ         $0x04, CX
-	DECQ         DX
+	SUBQ         $0x01, DX
 	JNZ          step
-	MOVQ         dst+0(FP), AX
-	VMOVDQU32    Z2, (AX)
-	VMOVDQU32    Z3, 64(AX)
-	VMOVDQU32    Z4, 128(AX)
-	VMOVDQU32    Z1, 192(AX)
+	VBROADCASTSS 4(CX), Z0
+	MOVL         limit+32(FP), CX
+	VMOVD        CX, X5
+	VPBROADCASTD X5, Z5
+	MOVQ         scores+0(FP), CX
+	XORL         DX, DX
+	VCVTDQ2PS    Z1, Z1
+	VMULPS       Z0, Z1, Z1
+	VMULPS       (AX), Z1, Z1
+	VADDPS       256(AX), Z1, Z1
+	VCVTTPS2DQ   Z1, Z1
+	VMOVDQU32    Z1, (CX)
+	VPCMPGTD     Z5, Z1, K1
+	KMOVW        K1, BX
+	SHLQ         $0x00, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Z2, Z2
+	VMULPS       Z0, Z2, Z2
+	VMULPS       64(AX), Z2, Z2
+	VADDPS       320(AX), Z2, Z2
+	VCVTTPS2DQ   Z2, Z2
+	VMOVDQU32    Z2, 64(CX)
+	VPCMPGTD     Z5, Z2, K1
+	KMOVW        K1, BX
+	SHLQ         $0x10, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Z3, Z3
+	VMULPS       Z0, Z3, Z3
+	VMULPS       128(AX), Z3, Z3
+	VADDPS       384(AX), Z3, Z3
+	VCVTTPS2DQ   Z3, Z3
+	VMOVDQU32    Z3, 128(CX)
+	VPCMPGTD     Z5, Z3, K1
+	KMOVW        K1, BX
+	SHLQ         $0x20, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Z4, Z4
+	VMULPS       Z0, Z4, Z4
+	VMULPS       192(AX), Z4, Z4
+	VADDPS       448(AX), Z4, Z4
+	VCVTTPS2DQ   Z4, Z4
+	VMOVDQU32    Z4, 192(CX)
+	VPCMPGTD     Z5, Z4, K1
+	KMOVW        K1, AX
+	SHLQ         $0x30, AX
+	ORQ          AX, DX
+	NOTQ         DX
 	VZEROUPPER
+	MOVQ         DX, ret+40(FP)
+	RET
+
+// func blockVNNI(scores *int32, block *byte, operand *byte, steps int, limit int32) uint64
+// Requires: AVX, AVX512F, AVX512_VNNI
+TEXT ·blockVNNI(SB), NOSPLIT, $0-48
+	MOVQ         block+8(FP), AX
+	MOVQ         operand+16(FP), CX
+	MOVQ         steps+24(FP), DX
+	VPBROADCASTD (CX)(DX*4), Z0
+	VPBROADCASTD (CX)(DX*4), Z1
+	VPBROADCASTD (CX)(DX*4), Z2
+	VPBROADCASTD (CX)(DX*4), Z3
+	VPXORD       Z4, Z4, Z4
+	VPXORD       Z5, Z5, Z5
+	VPXORD       Z6, Z6, Z6
+	VPXORD       Z7, Z7, Z7
+
+step:
+	VPBROADCASTD (CX), Z8
+	VMOVDQU32    (AX), Z9
+	VPDPBUSD     Z8, Z9, Z0
+	VMOVDQU32    64(AX), Z9
+	VPDPBUSD     Z8, Z9, Z1
+	VMOVDQU32    128(AX), Z9
+	VPDPBUSD     Z8, Z9, Z2
+	VMOVDQU32    192(AX), Z9
+	VPDPBUSD     Z8, Z9, Z3
+	VPBROADCASTD 4(CX), Z8
+	VMOVDQU32    256(AX), Z9
+	VPDPBUSD     Z8, Z9, Z4
+	VMOVDQU32    320(AX), Z9
+	VPDPBUSD     Z8, Z9, Z5
+	VMOVDQU32    384(AX), Z9
+	VPDPBUSD     Z8, Z9, Z6
+	VMOVDQU32    448(AX), Z9
+	VPDPBUSD     Z8, Z9, Z7
+	ADDQ         $0x00000200, AX
+	ADDQ         $0x08, CX
+	SUBQ         $0x02, DX
+	JNZ          step
+	VPADDD       Z4, Z0, Z0
+	VPADDD       Z5, Z1, Z1
+	VPADDD       Z6, Z2, Z2
+	VPADDD       Z7, Z3, Z3
+	VBROADCASTSS 4(CX), Z4
+	MOVL         limit+32(FP), CX
+	VMOVD        CX, X5
+	VPBROADCASTD X5, Z5
+	MOVQ         scores+0(FP), CX
+	XORL         DX, DX
+	VCVTDQ2PS    Z0, Z0
+	VMULPS       Z4, Z0, Z0
+	VMULPS       (AX), Z0, Z0
+	VADDPS       256(AX), Z0, Z0
+	VCVTTPS2DQ   Z0, Z0
+	VMOVDQU32    Z0, (CX)
+	VPCMPGTD     Z5, Z0, K1
+	KMOVW        K1, BX
+	SHLQ         $0x00, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Z1, Z1
+	VMULPS       Z4, Z1, Z1
+	VMULPS       64(AX), Z1, Z1
+	VADDPS       320(AX), Z1, Z1
+	VCVTTPS2DQ   Z1, Z1
+	VMOVDQU32    Z1, 64(CX)
+	VPCMPGTD     Z5, Z1, K1
+	KMOVW        K1, BX
+	SHLQ         $0x10, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Z2, Z2
+	VMULPS       Z4, Z2, Z2
+	VMULPS       128(AX), Z2, Z2
+	VADDPS       384(AX), Z2, Z2
+	VCVTTPS2DQ   Z2, Z2
+	VMOVDQU32    Z2, 128(CX)
+	VPCMPGTD     Z5, Z2, K1
+	KMOVW        K1, BX
+	SHLQ         $0x20, BX
+	ORQ          BX, DX
+	VCVTDQ2PS    Z3, Z3
+	VMULPS       Z4, Z3, Z3
+	VMULPS       192(AX), Z3, Z3
+	VADDPS       448(AX), Z3, Z3
+	VCVTTPS2DQ   Z3, Z3
+	VMOVDQU32    Z3, 192(CX)
+	VPCMPGTD     Z5, Z3, K1
+	KMOVW        K1, AX
+	SHLQ         $0x30, AX
+	ORQ          AX, DX
+	NOTQ         DX
+	VZEROUPPER
+	MOVQ         DX, ret+40(FP)
 	RET

@@ -48,6 +48,8 @@ func TestKernelsStayInside(t *testing.T) {
 					(&Sketcher{size: size}).estimatesAt(l, dst, guarded(2*size+sketchTerms*float32Bytes), rows, slots)
 					squaresAt(l, rows, 0)
 					unbiasAt(l, rows)
+					compareBlockAt(l, (*[BlockRows]int32)(unsafe.Pointer(&guarded(4 * BlockRows)[0])),
+						guarded(2*count*stepBytes+blockTail), guarded(2*count*stepCodes+operandTail), 0)
 				}
 			}
 		}

@@ -80,3 +80,18 @@ func projectAVX2(dst *int32, panel *byte, codes *byte, steps int, add int32)
 //
 //go:noescape
 func projectAVX512(dst *int32, panel *byte, codes *byte, steps int, add int32)
+
+// blockAVX2 does the same as compareBlockPortable. steps must be even and positive.
+//
+//go:noescape
+func blockAVX2(scores *int32, block *byte, operand *byte, steps int, limit int32) uint64
+
+// blockAVX512 does the same as compareBlockPortable. steps must be even and positive.
+//
+//go:noescape
+func blockAVX512(scores *int32, block *byte, operand *byte, steps int, limit int32) uint64
+
+// blockVNNI does the same as compareBlockPortable. steps must be even and positive.
+//
+//go:noescape
+func blockVNNI(scores *int32, block *byte, operand *byte, steps int, limit int32) uint64

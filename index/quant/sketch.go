@@ -199,15 +199,28 @@ func EstimateSketches(dst []int32, operand, sketches []byte, slots []uint32) {
 // the query, the query may have a residual in common with rows of another group. The rows of that
 // group are nearer than their estimates say.
 func (s *Sketcher) Novelty(q *Query, sketches []byte, slots []uint32) float64 {
-	const (
-		usualFactor = 2   // by which the squared residuals of neighbors differ anyway
-		errorFactor = 1.5 // the largest error of an estimate, in squared residuals of the query
-	)
+	const errorFactor = 1.5 // the largest error of an estimate, in squared residuals of the query
+	return float64(errorFactor * q.sketch.weight * max(q.sketch.residual-s.usualAmong(sketches, slots), 0))
+}
+
+// Novel reports whether a query with the row in a slot would have any Novelty.
+func (s *Sketcher) Novel(slot uint32, sketches []byte, slots []uint32) bool {
+	return s.residualOf(sketches, slot) > s.usualAmong(sketches, slots)
+}
+
+// Usual reports whether Prepare would call the row in a slot usual.
+func (s *Sketcher) Usual(slot uint32, sketches []byte) bool {
+	return s.residualOf(sketches, slot) <= s.residualMax
+}
+
+// usualAmong returns the largest squared residual that is usual for a neighbor of the given rows.
+func (s *Sketcher) usualAmong(sketches []byte, slots []uint32) float32 {
+	const usualFactor = 2 // by which the squared residuals of neighbors differ anyway
 	var sum float32
 	for _, slot := range slots {
 		sum += s.residualOf(sketches, slot)
 	}
-	return float64(errorFactor * q.sketch.weight * max(q.sketch.residual-usualFactor*sum/float32(len(slots)), 0))
+	return usualFactor * sum / float32(len(slots))
 }
 
 // residualOf returns the squared length of the residual of a slot's row.

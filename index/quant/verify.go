@@ -13,6 +13,7 @@ func tryKernels(t *simd.Trial) {
 	tryScalar(t, slots, 40)
 	tryScalar(t, slots, 300)
 	trySketches(t, slots)
+	tryBlock(t)
 	tryBinary(t, slots)
 	tryProduct(t, slots)
 }
@@ -62,6 +63,20 @@ func trySketches(t *simd.Trial, slots []uint32) {
 	panel, codes := triedBytes(t, steps*stepBytes, 0, 2*panelBias), triedBytes(t, steps*stepCodes, -codeLimit, codeLimit)
 	projectAt(simd.Chosen, &products, panel, codes, -1000)
 	simd.Record(t, "products with the axes of sketches", 0, products[:]...)
+}
+
+func tryBlock(t *simd.Trial) {
+	var scores [BlockRows]int32
+	block, operand := triedBlock(t.Bytes, t.Floats, 6)
+	near := compareBlockAt(simd.Chosen, &scores, block, operand, 0)
+	simd.Record(t, "scores of a block", 0, append(scores[:], int32(near), int32(near>>32))...)
+}
+
+// triedBlock returns a block and an operand of random numbers.
+func triedBlock(bytes func(n, low, high int) []byte, floats func(n int) []float32, steps int) (block, operand []byte) {
+	block = appendFloats(bytes(steps*stepBytes, 0, codeLimit), floats(2*BlockRows))
+	operand = append(bytes(steps*stepCodes, -codeLimit, codeLimit), 0x12, 0x34, 0, 0)
+	return block, appendFloats(operand, floats(1))
 }
 
 func tryBinary(t *simd.Trial, slots []uint32) {

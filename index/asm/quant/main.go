@@ -23,8 +23,11 @@ func main() {
 	codes()
 	squares()
 	unbias()
-	project("AVX2", 32, YMM, VMOVDQU)
-	project("AVX512", 64, ZMM, func(from, to Op) { VMOVDQU32(from, to) })
+	project(avx2)
+	project(avx512)
+	block(avx2)
+	block(avx512)
+	block(vnni)
 	Generate()
 }
 
@@ -56,41 +59,121 @@ func squares() {
 	RET()
 }
 
-// project writes the kernel that multiplies a query by a panel of axes, for registers of the given
-// number of bytes. Each lane belongs to one axis, so the kernel never adds lanes to each other.
-func project(level string, bytes int, register func() VecVirtual, move func(from, to Op)) {
-	const stepBytes = 256 // four components of each of 64 axes
-	TEXT("project"+level, NOSPLIT, "func(dst *int32, panel *byte, codes *byte, steps int, add int32)")
-	Pragma("noescape")
-	Doc("project"+level+" sets dst[i] = add + sum(u*c) for the 64 axes u of a panel. There are 4*steps",
-		"codes c, at least four.")
-	panel, codes, steps := Load(Param("panel"), GP64()), Load(Param("codes"), GP64()), Load(Param("steps"), GP64())
-	ones, add := rows.Repeated(register, 0x00010001), XMM()
-	VMOVD(Load(Param("add"), GP32()), add)
-	sums := make([]VecVirtual, stepBytes/bytes)
+// width describes the registers and instructions with which a kernel multiplies a panel.
+type width struct {
+	level    string
+	bytes    int // of a register
+	register func() VecVirtual
+	move     func(from, to Op)
+}
+
+var (
+	avx2   = width{"AVX2", 32, YMM, VMOVDQU}
+	avx512 = width{"AVX512", 64, ZMM, func(from, to Op) { VMOVDQU32(from, to) }}
+	vnni   = width{"VNNI", 64, ZMM, avx512.move}
+)
+
+// stepBytes is the size of a step of a panel: four components of each of 64 rows.
+const stepBytes = 256
+
+// multiply writes the loop that multiplies codes by a panel, and leaves both pointers at their ends.
+// It returns the sums, which begin at add. Each lane belongs to one row, so the loop never adds
+// lanes to each other.
+func (w width) multiply(panel, codes, steps Register, add Op) []VecVirtual {
+	ways, ones := 1, VecVirtual(nil)
+	if w.level == vnni.level {
+		ways = 2 // VPDPBUSD takes so long that even and odd steps need sums of their own
+	} else {
+		ones = rows.Repeated(w.register, 0x00010001)
+	}
+	n := stepBytes / w.bytes
+	sums := make([]VecVirtual, ways*n)
 	for i := range sums {
-		sums[i] = register()
-		VPBROADCASTD(add, sums[i])
+		if sums[i] = w.register(); i < n {
+			VPBROADCASTD(add, sums[i])
+		} else {
+			VPXORD(sums[i], sums[i], sums[i])
+		}
 	}
 	Label("step")
-	c := register()
-	VPBROADCASTD(Mem{Base: codes}, c)
-	for i, sum := range sums {
-		x := register()
-		move(Mem{Base: panel, Disp: i * bytes}, x)
-		VPMADDUBSW(c, x, x)
-		VPMADDWD(ones, x, x)
-		VPADDD(x, sum, sum)
+	for way := range ways {
+		c := w.register()
+		VPBROADCASTD(Mem{Base: codes, Disp: 4 * way}, c)
+		for i := way * n; i < (way+1)*n; i++ {
+			x := w.register()
+			w.move(Mem{Base: panel, Disp: i * w.bytes}, x)
+			if ones == nil {
+				rows.VPDPBUSD(c, x, sums[i])
+				continue
+			}
+			VPMADDUBSW(c, x, x)
+			VPMADDWD(ones, x, x)
+			VPADDD(x, sums[i], sums[i])
+		}
 	}
-	ADDQ(U32(stepBytes), panel)
-	ADDQ(Imm(4), codes)
-	DECQ(steps)
+	ADDQ(U32(ways*stepBytes), panel)
+	ADDQ(Imm(uint64(4*ways)), codes)
+	SUBQ(Imm(uint64(ways)), steps)
 	JNZ(LabelRef("step"))
+	for i, odd := range sums[n:] {
+		VPADDD(odd, sums[i], sums[i])
+	}
+	return sums[:n]
+}
+
+// project writes the kernel that multiplies a query by a panel of axes.
+func project(w width) {
+	TEXT("project"+w.level, NOSPLIT, "func(dst *int32, panel *byte, codes *byte, steps int, add int32)")
+	Pragma("noescape")
+	Doc("project"+w.level+" sets dst[i] = add + sum(u*c) for the 64 axes u of a panel. There are 4*steps",
+		"codes c, at least four.")
+	panel, codes, steps := Load(Param("panel"), GP64()), Load(Param("codes"), GP64()), Load(Param("steps"), GP64())
+	add := XMM()
+	VMOVD(Load(Param("add"), GP32()), add)
+	sums := w.multiply(panel, codes, steps, add)
 	dst := Load(Param("dst"), GP64())
 	for i, sum := range sums {
-		move(sum, Mem{Base: dst, Disp: i * bytes})
+		w.move(sum, Mem{Base: dst, Disp: i * w.bytes})
 	}
 	VZEROUPPER()
+	RET()
+}
+
+// block writes the kernel that compares an operand with a block.
+func block(w width) {
+	TEXT("block"+w.level, NOSPLIT, "func(scores *int32, block *byte, operand *byte, steps int, limit int32) uint64")
+	Pragma("noescape")
+	Doc("block" + w.level + " does the same as compareBlockPortable. steps must be even and positive.")
+	block, operand, steps := Load(Param("block"), GP64()), Load(Param("operand"), GP64()), Load(Param("steps"), GP64())
+	sums := w.multiply(block, operand, steps, Mem{Base: operand, Index: steps, Scale: 4})
+	factor, limit, given := w.register(), w.register(), XMM()
+	VBROADCASTSS(Mem{Base: operand, Disp: 4}, factor)
+	VMOVD(Load(Param("limit"), GP32()), given)
+	VPBROADCASTD(given, limit)
+	scores, far := Load(Param("scores"), GP64()), GP64()
+	XORL(far.As32(), far.As32())
+	for i, x := range sums {
+		VCVTDQ2PS(x, x)
+		VMULPS(factor, x, x)
+		VMULPS(Mem{Base: block, Disp: i * w.bytes}, x, x)
+		VADDPS(Mem{Base: block, Disp: stepBytes + i*w.bytes}, x, x)
+		VCVTTPS2DQ(x, x)
+		w.move(x, Mem{Base: scores, Disp: i * w.bytes})
+		bits := GP64()
+		if w.level == avx2.level {
+			VPCMPGTD(limit, x, x)
+			VMOVMSKPS(x, bits.As32())
+		} else {
+			above := K()
+			VPCMPGTD(limit, x, above)
+			KMOVW(above, bits.As32())
+		}
+		SHLQ(Imm(uint64(i*w.bytes/4)), bits)
+		ORQ(bits, far)
+	}
+	NOTQ(far)
+	VZEROUPPER()
+	Store(far, ReturnIndex(0))
 	RET()
 }
 

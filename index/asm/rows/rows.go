@@ -288,13 +288,13 @@ func (l *vnni) step(rows []Mem, query Mem) {
 	for i, row := range rows {
 		u := ZMM()
 		VMOVDQU8(row, u)
-		vpdpbusd(c, u, l.acc[i])
+		VPDPBUSD(c, u, l.acc[i])
 	}
 }
 
-// vpdpbusd adds the products of four signed and four unsigned bytes to every int32 of acc. It does
+// VPDPBUSD adds the products of four signed and four unsigned bytes to every int32 of acc. It does
 // not saturate, unlike VPDPBUSDS. avo has no function for this instruction.
-func vpdpbusd(signed, unsigned, acc VecVirtual) {
+func VPDPBUSD(signed, unsigned, acc VecVirtual) {
 	Instruction(&ir.Instruction{
 		Opcode:   "VPDPBUSD",
 		Operands: []Op{signed, unsigned, acc},
