@@ -206,6 +206,13 @@ func setLinks(row, slots []uint32) {
 	}
 }
 
+// clearLinks empties a row that no other goroutine can reach.
+func clearLinks(row []uint32) {
+	for i := range row {
+		row[i] = none
+	}
+}
+
 // addLink adds a link to a row, unless the row contains it. It reports false if the row is full.
 // The caller holds the node's lock.
 func addLink(row []uint32, slot uint32) bool {

@@ -56,6 +56,19 @@ func BenchmarkInsert(b *testing.B) {
 	}
 }
 
+func BenchmarkInsertBatch(b *testing.B) {
+	for b.Loop() {
+		w := newWorld(b, api.Cosine, benchVectors(), 0, Config{})
+		batch := w.batch(0, benchNodes)
+		batch.Inserted = nil
+		if err := w.graph.InsertBatch(b.Context(), batch); err != nil {
+			b.Fatal(err)
+		}
+		w.graph.Close()
+	}
+	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*benchNodes), "ns/node")
+}
+
 func BenchmarkSearch(b *testing.B) {
 	for _, ef := range []int{50, 100, 200} {
 		b.Run(fmt.Sprintf("ef=%d", ef), func(b *testing.B) {

@@ -180,6 +180,7 @@ func (s *searcher) repairDuplicates(slot uint32, victims index.Bitset) {
 	s.dropDuplicates(heir, victims)
 	a.clearDuplicate(heir)
 	s.graph.duplicates.Add(-1)
+	setLinks(a.links(heir, 0), nil)
 	s.entry = s.graph.entry.Load()
 	s.insert(heir, s.graph.level(heir), false)
 }

@@ -152,7 +152,9 @@ type Graph struct {
 	// arenaSlots is the function arenaSlots, unless a test replaces it.
 	arenaSlots func(least, most uint64, slotBytes int) uint64
 
-	unlinking sync.Mutex   // held by Unlink
+	cells cells // guarded by unlinking
+
+	unlinking sync.Mutex   // held by Unlink and InsertBatch
 	writers   sync.RWMutex // read-held while changing links; write-held to keep all such writers out
 	growing   sync.RWMutex // read-held by Delete; write-held while the arena is replaced
 	entering  sync.Mutex   // held from reading g.entry until it has been changed

@@ -17,6 +17,18 @@ import (
 // Any number of inserts may run at once. Inserting the same vectors into the same slots one after
 // the other always makes the same graph.
 func (g *Graph) Insert(slot uint32, v []float32) error {
+	s := acquire()
+	defer s.release()
+	return g.claim(s, slot, v, func() {
+		s.insert(slot, g.level(slot), true)
+		s.survey(slot)
+		s.complete(slot)
+	})
+}
+
+// claim occupies a slot with a node that has a code but no links. Then it calls next, while s may
+// read and change the graph. It returns the errors of Insert.
+func (g *Graph) claim(s *searcher, slot uint32, v []float32, next func()) error {
 	if len(v) != g.codec.Dim() {
 		return api.Errorf(api.KindInvalid, "hnsw: insert slot %d: vector of dimension %d, expected %d",
 			slot, len(v), g.codec.Dim())
@@ -29,34 +41,36 @@ func (g *Graph) Insert(slot uint32, v []float32) error {
 		return err
 	}
 	defer g.writers.RUnlock()
-	return g.guard(func() error { return g.add(a, slot, v) })
+	return g.guard(func() error {
+		level := g.level(slot)
+		if err := g.takeTower(a, slot, level); err != nil {
+			return err
+		}
+		if !atomic.CompareAndSwapUint32(&a.states[slot], 0, occupied) {
+			return api.Errorf(api.KindExists, "hnsw: insert slot %d: occupied", slot)
+		}
+		g.ranges.noteInsert(a, slot)
+		g.codec.EncodeRow(a.code(slot), v)
+		g.noteLoss(a, slot, v)
+		for l := range level + 1 {
+			clearLinks(a.links(slot, l))
+		}
+		g.raiseHigh(a, slot+1)
+
+		s.begin(g)
+		defer s.end()
+		s.writeSketch(slot)
+		a.sums[slot] = a.sum(slot)
+		next()
+		return nil
+	})
 }
 
-// add claims a slot, writes its code and links its node. The caller has read-locked g.writers.
-func (g *Graph) add(a *arena, slot uint32, v []float32) error {
-	level := g.level(slot)
-	if err := g.takeTower(a, slot, level); err != nil {
-		return err
+// complete ends the insert of a node that has its links.
+func (s *searcher) complete(slot uint32) {
+	if old := atomic.OrUint32(&s.arena.states[slot], linked); old&dead == 0 {
+		s.graph.live.Add(1)
 	}
-	if !atomic.CompareAndSwapUint32(&a.states[slot], 0, occupied) {
-		return api.Errorf(api.KindExists, "hnsw: insert slot %d: occupied", slot)
-	}
-	g.ranges.noteInsert(a, slot)
-	g.codec.EncodeRow(a.code(slot), v)
-	g.noteLoss(a, slot, v)
-	g.raiseHigh(a, slot+1)
-
-	s := acquire()
-	defer s.release()
-	s.begin(g)
-	s.writeSketch(slot)
-	a.sums[slot] = a.sum(slot)
-	s.insert(slot, level, true)
-	s.survey(slot)
-	if old := atomic.OrUint32(&a.states[slot], linked); old&dead == 0 {
-		g.live.Add(1)
-	}
-	return nil
 }
 
 // raiseHigh raises high to at least the given value. It asks for huge pages as soon as the arena
@@ -108,6 +122,7 @@ type linker struct {
 	chosen  [layersMax][]uint64
 	spare   []uint64 // candidates that choose dropped, because they are nearer to a chosen node than to the node itself
 	distant []uint64 // candidates that are spread over the graph
+	scanned bool     // a batch has chosen the node's links on layer 0, see cellscan.go
 }
 
 // insert links a node into the graph. The node's code must be written, and no link may lead to it
@@ -150,11 +165,16 @@ const candidatesPerExpansion = 3
 
 // plan chooses the node's links on layers 0 to level. It reports whether it found any on layer 0.
 func (s *searcher) plan(slot uint32, level int) bool {
-	for l := range level + 1 {
+	lowest, ef := 0, int(s.graph.efConstruction.Load())
+	if s.scanned {
+		lowest, ef = 1, max(ef/upperShare, s.arena.m)
+	}
+	for l := lowest; l <= level; l++ {
 		s.chosen[l] = s.chosen[l][:0]
 	}
-	if s.entry == noEntry {
-		return false
+	highest := min(level, s.top())
+	if highest < lowest {
+		return len(s.chosen[0]) > 0
 	}
 	s.own = s.arena.code(slot)
 	s.graph.codec.QueryFromRow(&s.query, s.own)
@@ -162,16 +182,14 @@ func (s *searcher) plan(slot uint32, level int) bool {
 	if s.graph.deleted.Load() != 0 {
 		see.dead = s.arena.dead
 	}
-	ef := int(s.graph.efConstruction.Load())
 	walked := goal{k: min(s.arena.m, ef), depth: ef, ef: (ef + candidatesPerExpansion - 1) / candidatesPerExpansion}
 	walked.ef = max(walked.ef, walked.k)
-	highest := min(level, s.top())
 	if highest == 0 {
 		walked = s.compareSketches(walked)
 	}
 	nearest := s.descend(highest)
 	s.sampleDistant(slot, &see)
-	for l := highest; l >= 0; l-- {
+	for l := highest; l >= lowest; l-- {
 		s.start(walked, nearest, l)
 		s.walk(l)
 		s.endSketches(walked)
@@ -183,19 +201,24 @@ func (s *searcher) plan(slot uint32, level int) bool {
 		if l == 0 && len(s.candidates.keys) < min(s.arena.m, s.graph.Len()) {
 			s.scanVisible(ef, &see) // the node lies among deleted ones
 		}
-		s.keys = s.keys[:0]
-		for _, k := range s.candidates.keys {
-			if other := keySlot(k); other != slot && !s.arena.isDuplicate(other) {
-				s.keys = append(s.keys, k&^expandedBit)
-			}
-		}
-		if n := len(s.keys); n > 0 {
-			further, _ := slices.BinarySearch(s.distant, s.keys[n-1]+1)
-			s.keys = append(s.keys, s.distant[further:]...)
-		}
-		s.chosen[l] = append(s.chosen[l], s.choose(slot, s.keys, s.arena.m)...)
+		s.chooseLinks(slot, l)
 	}
 	return len(s.chosen[0]) > 0
+}
+
+// chooseLinks chooses a node's links on a layer from the candidate list and from s.distant.
+func (s *searcher) chooseLinks(slot uint32, layer int) {
+	s.keys = s.keys[:0]
+	for _, k := range s.candidates.keys {
+		if other := keySlot(k); other != slot && !s.arena.isDuplicate(other) {
+			s.keys = append(s.keys, k&^expandedBit)
+		}
+	}
+	if n := len(s.keys); n > 0 {
+		further, _ := slices.BinarySearch(s.distant, s.keys[n-1]+1)
+		s.keys = append(s.keys, s.distant[further:]...)
+	}
+	s.chosen[layer] = append(s.chosen[layer][:0], s.choose(slot, s.keys, s.arena.m)...)
 }
 
 // distantMax is how many distant nodes an insert adds to the candidates on each layer. More of them
@@ -216,6 +239,11 @@ func (s *searcher) sampleDistant(slot uint32, see *visibility) {
 			s.slots = append(s.slots, met[i])
 		}
 	}
+	s.rankDistant()
+}
+
+// rankDistant sets s.distant to the nodes in s.slots, the nearest to the query first.
+func (s *searcher) rankDistant() {
 	s.batch = s.slots
 	s.scoreBy(&s.query)
 	s.distant = s.distant[:0]
@@ -257,7 +285,7 @@ func (s *searcher) choose(node uint32, keys []uint64, width int) []uint64 {
 		keys = slices.Delete(keys, most, end)
 	}
 	n := 0
-	s.spare = s.spare[:0]
+	s.spare = slices.Grow(s.spare[:0], len(keys))
 	for n < len(keys) && n < width {
 		pivot := keySlot(keys[n])
 		n++
@@ -266,16 +294,19 @@ func (s *searcher) choose(node uint32, keys []uint64, width int) []uint64 {
 		}
 		s.graph.codec.QueryFromRow(&s.pivot, s.arena.code(pivot))
 		s.scoreKeys(&s.pivot, keys[n:])
-		kept := n
-		for i, k := range keys[n:] {
-			if s.scores[i] >= keyDistance(k) {
-				keys[kept] = k
-				kept++
-			} else if s.scores[i] != self { // another copy of the pivot would lead nowhere new
-				s.spare = append(s.spare, k)
+		// Each key is written to both lists, so that no unpredictable branch decides which one grows.
+		kept, spared := n, len(s.spare)
+		spare := s.spare[:spared+len(s.scores)]
+		for i, d := range s.scores {
+			k := keys[n+i]
+			keys[kept], spare[spared] = k, k
+			dropped := int(uint64(int64(d)-int64(keyDistance(k))) >> 63)
+			kept += 1 - dropped
+			if d != self { // another copy of the pivot would lead nowhere new
+				spared += dropped
 			}
 		}
-		keys = keys[:kept]
+		keys, s.spare = keys[:kept], spare[:spared]
 	}
 	keys = keys[:n]
 	if least := width / leastShare; n < least && len(s.spare) > 0 {
@@ -309,16 +340,36 @@ func shuffleTies(keys []uint64, node uint32) {
 // lower layers.
 func (s *searcher) publish(slot uint32, level int) {
 	for l := range level + 1 {
-		s.kept = s.kept[:0]
-		for _, k := range s.chosen[l] {
-			s.kept = append(s.kept, keySlot(k))
-		}
-		setLinks(s.arena.links(slot, l), s.kept)
+		s.addChosen(slot, l, false)
 	}
 	for l := range level + 1 {
 		s.linkBack(slot, l)
 	}
 	s.graph.codes.add(s.arena, slot)
+}
+
+// addChosen adds the links that the method plan has chosen to a node's row. If not all fit, it
+// chooses among all links, or only among the new ones if keep is true.
+func (s *searcher) addChosen(slot uint32, layer int, keep bool) {
+	a := s.arena
+	a.lock(slot)
+	defer a.unlock(slot)
+	row := a.links(slot, layer)
+	s.links = appendLinks(s.links[:0], row)
+	old := len(s.links)
+	for _, k := range s.chosen[layer] {
+		if link := keySlot(k); !slices.Contains(s.links[:old], link) {
+			s.links = append(s.links, link)
+		}
+	}
+	switch {
+	case len(s.links) <= len(row):
+		setLinks(row[old:len(s.links)], s.links[old:])
+	case keep:
+		s.rewrite(slot, row, old)
+	default:
+		s.rewrite(slot, row, 0)
+	}
 }
 
 // linkBack adds links on a layer from the neighbors that the method plan has chosen for a node back

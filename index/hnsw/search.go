@@ -2,6 +2,7 @@ package hnsw
 
 import (
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -311,11 +312,11 @@ func (s *searcher) scoreBy(q *quant.Query) {
 
 // scoreKeys makes the nodes of the keys the batch, and calls scoreBy.
 func (s *searcher) scoreKeys(q *quant.Query, keys []uint64) {
-	s.slots = s.slots[:0]
-	for _, k := range keys {
-		s.slots = append(s.slots, keySlot(k))
+	slots := slices.Grow(s.slots[:0], len(keys))[:len(keys)]
+	for i, k := range keys {
+		slots[i] = keySlot(k)
 	}
-	s.batch = s.slots
+	s.slots, s.batch = slots, slots
 	s.scoreBy(q)
 }
 

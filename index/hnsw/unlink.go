@@ -58,15 +58,7 @@ func (g *Graph) Unlink(ctx context.Context) (freed int, err error) {
 		return 0, err
 	}
 	var reached flood
-	if err := g.eachChunk(ctx, len(victims), func(s *searcher, slot uint32) {
-		if reached.slots == nil && s.entry != noEntry {
-			reached.spread(s.arena, uint32(s.entry), s.limit)
-		}
-		if s.arena.isLive(slot) && !s.arena.isDuplicate(slot) && !reached.slots.Contains(slot) {
-			s.adopt(slot, reached.slots)
-			reached.spread(s.arena, slot, s.limit)
-		}
-	}); err != nil {
+	if err := g.eachChunk(ctx, len(victims), func(s *searcher, slot uint32) { s.adoptUnreached(slot, &reached) }); err != nil {
 		return 0, err
 	}
 	if err := g.epochs.synchronize(ctx); err != nil {
@@ -289,6 +281,18 @@ func (s *searcher) bridge(node uint32, room int) {
 	}
 }
 
+// adoptUnreached adopts a slot's node if it is live and no walk reaches it. The first call for a
+// flood spreads it from the entry point.
+func (s *searcher) adoptUnreached(slot uint32, reached *flood) {
+	if reached.slots == nil && s.entry != noEntry {
+		reached.spread(s.arena, uint32(s.entry), s.limit)
+	}
+	if s.arena.isLive(slot) && !s.arena.isDuplicate(slot) && !reached.slots.Contains(slot) {
+		s.adopt(slot, reached.slots)
+		reached.spread(s.arena, slot, s.limit)
+	}
+}
+
 // adopt connects a live node that no walk reaches, as if it were inserted again on layer 0. In
 // addition, it forces the nearest neighbor that a walk can reach to link to the node. Forcing the
 // nearest neighbor of all would not suffice: it may be unreachable as well, and then the two would
@@ -298,29 +302,13 @@ func (s *searcher) adopt(slot uint32, reached index.Bitset) {
 	if !a.isLive(slot) || !s.plan(slot, 0) {
 		return
 	}
-	s.addChosen(slot)
+	s.addChosen(slot, 0, true)
 	s.linkBack(slot, 0)
 	parent := uint32(s.entry)
 	if i := slices.IndexFunc(s.chosen[0], func(k uint64) bool { return reached.Contains(keySlot(k)) }); i >= 0 {
 		parent = keySlot(s.chosen[0][i])
 	}
 	s.insist(parent, slot)
-}
-
-// addChosen adds the links that the method plan has chosen to a node's row on layer 0.
-func (s *searcher) addChosen(slot uint32) {
-	a := s.arena
-	a.lock(slot)
-	defer a.unlock(slot)
-	row := a.links(slot, 0)
-	s.links = appendLinks(s.links[:0], row)
-	kept := len(s.links)
-	for _, k := range s.chosen[0] {
-		if link := keySlot(k); !slices.Contains(s.links, link) {
-			s.links = append(s.links, link)
-		}
-	}
-	s.rewrite(slot, row, kept)
 }
 
 // insist makes a node link to slot on layer 0. If the row is full, the link replaces the last one.
@@ -377,6 +365,7 @@ func (g *Graph) free(victims index.Bitset) (int, error) {
 	if a == nil {
 		return 0, errClosed
 	}
+	g.cells.drop(victims)
 	freed := 0
 	for i, w := range victims {
 		for ; w != 0; w &= w - 1 {
