@@ -246,6 +246,8 @@ func (e *Estimate) Due(x *vectorindex.Index, spec *vectorindex.Spec, now time.Ti
 	switch {
 	case state.Indexed < recallVectorsMin || state.Waiting > state.Indexed:
 		return false // searches compare most of the points anyway
+	case x.Unattended(now):
+		return false // the result would be outdated before a search uses it
 	case last.Ended.IsZero():
 		return true
 	case last.Failed:

@@ -21,8 +21,8 @@ const (
 	scannedMax = 512 << 20
 	waitingMin = 2 * unlinkBlockedMax
 
-	// scanWindow is the least time over which the rate of searches is measured.
-	scanWindow = time.Second
+	// rateWindow is the least time over which a rate is measured.
+	rateWindow = time.Second
 
 	// writerWaitMax is how long a writer may be held back.
 	writerWaitMax = 10 * time.Second
@@ -114,21 +114,41 @@ func (x *Index) waitingFor(now time.Time) int {
 	return int(min(max(scannedMax/max(scanned, 1), waitingMin), waitingMax))
 }
 
-// scanRate measures how many searches per second scan the waiting vectors.
-type scanRate struct {
-	count atomic.Int64 // searches in the current interval
+// rate measures how often something happens.
+type rate struct {
+	count atomic.Int64 // in the current interval
+	last  atomic.Int64 // when it last happened, in nanoseconds since the Unix epoch
 
-	mu    sync.Mutex // guards the fields below
-	since time.Time  // begin of the current interval
-	rate  float64    // searches per second in the previous interval
+	mu       sync.Mutex // guards the fields below
+	since    time.Time  // begin of the current interval
+	previous float64    // per second, in the previous interval
 }
 
-func (r *scanRate) perSecond(now time.Time) float64 {
+// add counts n events. After a pause, they begin a new interval, so that the pause does not lower
+// their rate.
+func (r *rate) add(n int) {
+	if n == 0 {
+		return
+	}
+	now := time.Now()
+	if !r.within(now, rateWindow) {
+		r.perSecond(now)
+	}
+	r.count.Add(int64(n))
+	r.last.Store(now.UnixNano())
+}
+
+// within reports whether it last happened less than the given time ago.
+func (r *rate) within(now time.Time, d time.Duration) bool {
+	return time.Duration(now.UnixNano()-r.last.Load()).Abs() < d
+}
+
+func (r *rate) perSecond(now time.Time) float64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if elapsed := now.Sub(r.since); elapsed >= scanWindow {
-		r.rate = float64(r.count.Swap(0)) / elapsed.Seconds()
+	if elapsed := now.Sub(r.since); elapsed >= rateWindow {
+		r.previous = float64(r.count.Swap(0)) / elapsed.Seconds()
 		r.since = now
 	}
-	return max(r.rate, float64(r.count.Load())/scanWindow.Seconds()) // a sudden rise counts at once
+	return max(r.previous, float64(r.count.Load())/rateWindow.Seconds()) // a sudden rise counts at once
 }

@@ -28,13 +28,13 @@ func TestWaitingFor(t *testing.T) {
 	} {
 		b.waitingFor(now)
 		b.scans.count.Store(int64(step.searches))
-		now = now.Add(scanWindow)
+		now = now.Add(rateWindow)
 		if got := b.waitingFor(now); got != step.want {
 			t.Errorf("%d searches per second: %d vectors may wait, want %d", step.searches, got, step.want)
 		}
 	}
 	b.scans.count.Store(100_000)
-	if got := b.waitingFor(now.Add(scanWindow / 10)); got != waitingMin {
+	if got := b.waitingFor(now.Add(rateWindow / 10)); got != waitingMin {
 		t.Errorf("after a sudden flood of searches, %d vectors may wait, want %d", got, waitingMin)
 	}
 }
@@ -77,7 +77,7 @@ func TestHeldBackWriterStartsIndexing(t *testing.T) {
 		if room := b.room(); room >= 0 {
 			t.Fatalf("there is room for %d vectors, want none", room)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), scanWindow/2) // later, the limit rises again
+		ctx, cancel := context.WithTimeout(t.Context(), rateWindow/2) // later, the limit rises again
 		defer cancel()
 		if err := b.AwaitRoom(ctx, time.Now(), 1); err != nil {
 			t.Error(err)
@@ -95,7 +95,7 @@ func TestStoppedIndexHoldsNobodyBack(t *testing.T) {
 		b.scans.count.Store(1e12)
 		b.scans.since = time.Now()
 		b.Stop()
-		ctx, cancel := context.WithTimeout(t.Context(), scanWindow/2) // later, the limit rises again
+		ctx, cancel := context.WithTimeout(t.Context(), rateWindow/2) // later, the limit rises again
 		defer cancel()
 		if err := b.AwaitRoom(ctx, time.Now(), 1); err != nil {
 			t.Error(err)

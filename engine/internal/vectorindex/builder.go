@@ -12,25 +12,18 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index/hnsw"
 	"github.com/vectord/vectord/index/quant"
-	"github.com/vectord/vectord/internal/yield"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
 	loadVectorsMax = 65_536   // most vectors to read into b.buffer at once; if there are more, all go to b.cold
 	loadBytesMax   = 64 << 10 // without a graph, a start leaves more than this in b.cold until it is used
-	moveBatch      = 1024     // vectors moved to the graph at a time
-	arriveBatch    = 32       // vectors removed from b.buffer at a time, because searches wait meanwhile
+	moveBatch      = 1024     // vectors moved to the graph at a time, unless more are faster
 	trainSampleMax = 20_000   // vectors that the quantizer is trained on, at most
 
 	// Scanning a row costs at least one cache line of codes, so vectors with fewer dimensions count
 	// as if they had scanDim dimensions.
 	scanDim = 64
-
-	// An indexing goroutine yields to searches and writes after each 1 + waiting/yieldBacklog
-	// vectors, where waiting is the number of vectors that wait for the graph. So a busy server
-	// indexes slowly at first. It indexes faster when more vectors wait, because every search has
-	// to scan them. But while searches wait for a processor, it yields as often as other work.
-	yieldBacklog = 256
 
 	// One pass over all links unlinks any number of deleted nodes. To keep the cost per delete
 	// constant, a pass waits until 1/unlinkShare of the nodes are deleted. Until then, new vectors
@@ -52,7 +45,7 @@ const (
 	feedEntriesMax = 10_000
 )
 
-// builder does the background work of an Index. It moves vectors into the graph, unlinks deleted
+// builder does the background work of an Index. It moves vectors into the graph (moves.go), unlinks deleted
 // nodes, replaces the graph (rebuild.go), writes checkpoints (checkpoint.go) and pages codes out
 // and in (paging.go). One goroutine does all this: kick starts it, and it ends when nothing is left
 // to do.
@@ -68,6 +61,7 @@ type builder struct {
 	toCopy     []uint32  // the slots that the next graph may still lack
 	unlinkedAt time.Time // time of the last unlinking
 
+	settling     atomic.Int64 // running calls of settle, during which no vectors are gathered
 	rebuilds     atomic.Int64 // how often a new graph has replaced the old one since the start
 	rebuildAfter atomic.Int64 // no rebuild begins before this time; nanoseconds since the Unix epoch
 	trainedSince atomic.Int64 // vectors added since the codes were trained, or since the start
@@ -124,6 +118,8 @@ func (b *builder) kick() {
 }
 
 func (b *builder) settle() {
+	b.settling.Add(1)
+	defer b.settling.Add(-1)
 	b.wait.Wait()
 	for b.busy() {
 		b.unlinkedAt = time.Time{}
@@ -244,7 +240,7 @@ func (b *builder) work() error {
 				return err
 			}
 		}
-		moved, blocked, err := b.moveSome()
+		moved, blocked, err := b.gatherOrMove()
 		if err != nil {
 			return err
 		}
@@ -274,9 +270,21 @@ func (b *builder) work() error {
 	return nil
 }
 
+// gatherOrMove waits a moment if vectors are being gathered and the graph is not being replaced.
+// Otherwise it calls moveSome.
+func (b *builder) gatherOrMove() (moved, blocked int, err error) {
+	if b.next.Load() == nil && b.gathering(b.graph.Load(), time.Now()) {
+		return 0, 0, service.Sleep(b.stop, gatherPoll)
+	}
+	return b.moveSome()
+}
+
 // begin does the background work of an index without a graph: it creates the graph or trims the
 // change feed.
 func (b *builder) begin() error {
+	if b.buildDue() && b.gathering(nil, time.Now()) {
+		return service.Sleep(b.stop, gatherPoll)
+	}
 	if b.buildDue() {
 		return b.create()
 	}
@@ -312,6 +320,12 @@ func (b *builder) create() error {
 	b.shard.Feed.set(b.set.Number, b.shard.Through.Load())
 	b.graph.Store(g)
 	return nil
+}
+
+// move is a vector that leaves a graph.
+type move struct {
+	slot   uint32
+	vector []float32
 }
 
 // dropGraph removes the graph and frees its memory. Its vectors move to b.buffer if all of them fit
@@ -400,167 +414,6 @@ func (b *builder) train(sample [][]float32) (quant.Codec, error) {
 		b.AddRemedy(FinerCodes)
 		return quant.NewFloat32(b.distance, b.dim)
 	}
-}
-
-// moveSome moves up to moveBatch vectors into the graph. It returns how many it has moved, and how
-// many must wait because deleted nodes still occupy their slots.
-func (b *builder) moveSome() (moved, blocked int, err error) {
-	g := b.graph.Load()
-	if g == nil || !b.mayIndex() {
-		return 0, 0, nil
-	}
-	next := b.next.Load() // only this goroutine changes it
-	occupied := func(slot uint32) bool { return g.Occupied(slot) || next != nil && next.Occupied(slot) }
-	var moves []move
-	slots := b.buffer.AppendSlots(nil, moveBatch+b.outlierCount())
-	b.mu.Lock()
-	for _, slot := range slots {
-		if b.outliers[slot] {
-			continue
-		}
-		if occupied(slot) {
-			blocked++
-			continue
-		}
-		// Slots in b.buffer only change while b.mu is held, so v is still the slot's vector when
-		// b.moving[slot] is set.
-		v, ok := b.buffer.Vector(slot, nil)
-		switch {
-		case !ok:
-		case b.isOutlier(g, v):
-			b.outliers[slot] = true
-			moved++
-		default:
-			moves = append(moves, move{slot, v})
-			b.markMoving(slot)
-		}
-	}
-	b.mu.Unlock()
-	if len(moves) == 0 && moved == 0 {
-		cold := b.coldSlots(moveBatch)
-		b.mu.Lock()
-		cold = slices.DeleteFunc(cold, func(slot uint32) bool {
-			if occupied(slot) {
-				blocked++
-				return true
-			}
-			if !b.cold.Contains(slot) {
-				return true
-			}
-			b.markMoving(slot)
-			return false
-		})
-		b.mu.Unlock()
-		// If Apply changes one of the slots from here on, it marks the slot in b.moving. Then
-		// b.arrived discards the vector that is read here.
-		err := b.vectors.Vectors(b.set, cold, func(slot uint32, v []float32) error {
-			moves = append(moves, move{slot, slices.Clone(v)})
-			return nil
-		})
-		if err != nil {
-			return 0, blocked, fmt.Errorf("read vectors: %w", err)
-		}
-		read := len(moves)
-		moves = b.keepOutliers(g, moves)
-		moved = read - len(moves)
-	}
-	var nextFailed atomic.Pointer[error]
-	err = b.insertAll(moves, func(m move) error {
-		if next != nil && nextFailed.Load() == nil {
-			if err := next.Insert(m.slot, m.vector); err != nil {
-				nextFailed.Store(&err)
-			}
-		}
-		if err := g.Insert(m.slot, m.vector); err != nil {
-			return err
-		}
-		return nil
-	}, func(slots []uint32) { b.arrived(g, slots) })
-	if failed := nextFailed.Load(); failed != nil {
-		b.abandon(*failed)
-	}
-	if err != nil {
-		return 0, blocked, err
-	}
-	b.trainedSince.Add(int64(moved + len(moves)))
-	b.shared.Metrics.indexed.Add(float64(len(moves)))
-	return moved + len(moves), blocked, b.stop.Err()
-}
-
-// insertAll calls the function insert for each of the moves until a call fails, and arrived for the
-// slots that were inserted, some at a time. It uses as many goroutines as there are free workers.
-// Afterwards it clears b.moving.
-func (b *builder) insertAll(moves []move, insert func(m move) error, arrived func(slots []uint32)) error {
-	var failed atomic.Pointer[error]
-	var next atomic.Int64
-	burst := 1 + b.Waiting()/yieldBacklog
-	b.shared.Workers.run(b.stop, func() {
-		pace := yield.Pace{Priority: yield.Urgent} // every search scans the vectors that wait
-		inserted := make([]uint32, 0, arriveBatch)
-		defer func() { arrived(inserted) }()
-		for done := 1; failed.Load() == nil && b.stop.Err() == nil; done++ {
-			i := int(next.Add(1)) - 1
-			if i >= len(moves) {
-				return
-			}
-			if err := insert(moves[i]); err != nil {
-				err = fmt.Errorf("insert slot %d: %w", moves[i].slot, err)
-				failed.Store(&err)
-				return
-			}
-			if inserted = append(inserted, moves[i].slot); len(inserted) == arriveBatch {
-				arrived(inserted)
-				inserted = inserted[:0]
-			}
-			// Without this, the goroutine would keep its processor for 10 ms, until the runtime
-			// preempts it. A write needs several goroutines in turn and would wait that long for
-			// each.
-			if done%burst == 0 {
-				pace.Yield()
-			}
-		}
-	})
-	b.clearMoving()
-	if err := failed.Load(); err != nil {
-		return *err
-	}
-	return nil
-}
-
-// move is a vector that is being put into a graph.
-type move struct {
-	slot   uint32
-	vector []float32
-}
-
-// Workers limits how many goroutines build graphs at the same time. Each of them has an element in
-// the channel, whose capacity is the limit.
-type Workers chan struct{}
-
-// run calls fn on as many goroutines as the channel has room for, at least one, and returns when
-// all have returned.
-func (w Workers) run(ctx context.Context, fn func()) {
-	var wg sync.WaitGroup
-	for i := range cap(w) {
-		if i == 0 {
-			select {
-			case w <- struct{}{}:
-			case <-ctx.Done():
-				return
-			}
-		} else {
-			select {
-			case w <- struct{}{}:
-			default:
-				continue
-			}
-		}
-		wg.Go(func() {
-			defer func() { <-w }()
-			fn()
-		})
-	}
-	wg.Wait()
 }
 
 func (b *builder) follow(spec *Spec) {

@@ -217,10 +217,12 @@ func (b *builder) load(live *roaring.Bitmap, files []string) error {
 		b.coldLen.Store(int64(b.cold.GetCardinality()))
 		return nil
 	}
+	defer b.clearMoving()
 	return b.vectors.Vectors(b.set, missing.ToArray(), func(slot uint32, v []float32) error {
 		b.buffer.Add(slot, v)
-		if g != nil && b.isOutlier(g, v) {
-			b.outliers[slot] = true
+		if g != nil {
+			b.markMoving(slot)
+			b.keepOutlier(g, slot, v)
 		}
 		return nil
 	})

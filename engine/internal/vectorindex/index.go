@@ -42,7 +42,6 @@ type Index struct {
 	id      uint32 // unique within the process
 	hot     *HotSet
 	compare func(query, stored []float32) float32
-	scans   scanRate
 	writers writerQueue
 }
 
@@ -133,6 +132,7 @@ func (x *Index) Apply(changes []index.Change) {
 	}
 	x.coldLen.Store(int64(x.cold.GetCardinality()))
 	x.buffer.Apply(buffer)
+	x.arrivals.add(len(changes) - freed)
 	if freed == 0 {
 		return
 	}

@@ -17,7 +17,7 @@ import (
 // The codes of the next graph are trained on a sample of the stored vectors. The graph is then
 // filled from storage, while searches still use the old one.
 //
-// In the meantime, a vector that moves into the old graph is inserted into the next graph first. A
+// In the meantime, a vector that moves into the old graph is copied to the next graph at once. A
 // vector that is removed is deleted from both graphs while mu is held. So when all nodes of the old
 // graph have been copied, the next graph is complete and replaces the old one. A search that was
 // still using the old graph notices this and searches again (see onGraph).
@@ -96,8 +96,8 @@ func (b *builder) tooManyOutliers() bool { return b.outlierCount()*4*b.dim > out
 // outliersMin is the number of vectors that may always stay out of a graph, whatever their length.
 const outliersMin = 100
 
-// rebuildSome does the next step of a rebuild that is due: it begins the rebuild, copies up to
-// moveBatch nodes, or ends it.
+// rebuildSome does the next step of a rebuild that is due: it begins the rebuild, copies some
+// nodes, or ends it.
 func (b *builder) rebuildSome() error {
 	g, next := b.graph.Load(), b.next.Load()
 	switch {
@@ -169,47 +169,38 @@ const (
 	rebuildDrift  = "drift"
 )
 
-// copySome copies up to moveBatch nodes of the graph into the next one. It skips those that the
-// next graph already has, because they were inserted into both.
+// copySome copies some nodes of the graph into the next one. New vectors wait meanwhile, so it takes
+// few if clients search.
 func (b *builder) copySome(g, next *hnsw.Graph) error {
-	batch := b.toCopy[:min(moveBatch, len(b.toCopy))]
-	var slots []uint32
-	b.mu.Lock()
-	for _, slot := range batch {
-		if g.Live(slot) && !next.Occupied(slot) {
-			slots = append(slots, slot)
-			b.markMoving(slot)
-		}
+	size := b.batchSize(next)
+	if least, _ := next.BatchSizes(); b.scans.within(time.Now(), searchedTime) {
+		size = min(size, 2*least)
 	}
-	b.mu.Unlock()
-	// If Apply changes one of the slots from here on, it marks the slot in b.moving, and the vector
-	// read here is deleted again below.
-	var moves []move
-	err := b.vectors.Vectors(b.set, slots, func(slot uint32, v []float32) error {
-		moves = append(moves, move{slot, slices.Clone(v)})
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("read vectors: %w", err)
-	}
-	err = b.insertAll(moves, func(m move) error { return next.Insert(m.slot, m.vector) }, func(slots []uint32) {
+	slots := b.toCopy[:min(size, len(b.toCopy))]
+	b.toCopy = b.toCopy[len(slots):]
+	slices.Sort(slots) // storage reads them faster
+	return b.copyNodes(g, next, slots)
+}
+
+// copyNodes inserts the vectors of the graph's live nodes in the given slots into the next graph,
+// unless that has them already. If this fails, it gives up the rebuild.
+func (b *builder) copyNodes(g, next *hnsw.Graph, slots []uint32) error {
+	err := b.insert(next, slots, func(slots []uint32, use func(uint32, []float32) error) error {
+		var missing []uint32
 		b.mu.Lock()
-		defer b.mu.Unlock()
 		for _, slot := range slots {
-			if !b.moving[slot] {
-				next.Delete(slot)
+			if g.Live(slot) && !next.Occupied(slot) {
+				missing = append(missing, slot)
+				b.markMoving(slot)
 			}
 		}
-	})
-	if err != nil {
+		b.mu.Unlock()
+		return b.vectors.Vectors(b.set, missing, use)
+	}, nil)
+	if err != nil && b.stop.Err() == nil {
 		b.abandon(err)
-		return nil
 	}
-	if err := b.stop.Err(); err != nil {
-		return err
-	}
-	b.toCopy = b.toCopy[len(batch):]
-	return nil
+	return b.stop.Err()
 }
 
 // swap replaces the graph by the next one. It closes the old graph once no search uses it.

@@ -109,10 +109,10 @@ func (x *Index) Candidates(ctx context.Context, dst []index.Neighbor, q Query) (
 // outside appends the candidates that are not in the graph.
 func (x *Index) outside(ctx context.Context, dst []index.Neighbor, q Query) ([]index.Neighbor, error) {
 	if !q.Probe { // measuring limits its own time, so writers need not wait for it
-		x.scans.count.Add(1)
+		x.scans.add(1)
 	}
 	// List x.cold before and after the scan of x.buffer, because a vector may move from one to the
-	// other meanwhile: keepOutliers moves vectors to x.buffer, and a point whose vector changes may
+	// other meanwhile: keepOutlier moves vectors to x.buffer, and a point whose vector changes may
 	// leave x.buffer for x.cold.
 	waiting := x.withCold(nil)
 	if len(q.Vector) == x.dim { // not a multivector, which x.buffer never has

@@ -44,6 +44,8 @@ type tiers struct {
 
 	removals atomic.Uint64 // see Index.Removals
 	unsaved  atomic.Int64  // nodes that entered or left the graph since the last checkpoint
+	scans    rate          // searches of clients, each of which scans the waiting vectors
+	arrivals rate          // vectors that Apply adds
 
 	mu      sync.Mutex     // guards the fields below, and changes of the buffer and the graphs by Apply
 	cold    roaring.Bitmap // slots whose vectors are only in storage
@@ -62,6 +64,7 @@ func (t *tiers) init(r *Resources, shard Shard, spec *Spec) {
 	t.shard, t.set = shard, storage.VectorSet{Shard: shard.ID, Number: spec.Number}
 	t.distance, t.dim, t.bufferBytesMax = spec.Distance, spec.Dim, r.BufferBytesMax
 	t.buffer = index.NewFlat(spec.Distance, spec.Dim)
+	t.outliers = map[uint32]bool{}
 	t.spec.Store(spec)
 	t.vectors = r.Store
 	if spec.keepsLength() {
@@ -122,6 +125,19 @@ func (t *tiers) appendOutside(slots []uint32) []uint32 {
 	return slots
 }
 
+// waitingSlots returns the slots of up to limit vectors that wait for the graph, first those in
+// t.buffer.
+func (t *tiers) waitingSlots(limit int) []uint32 {
+	t.mu.Lock()
+	slots := t.buffer.AppendSlots(nil, limit+len(t.outliers))
+	slots = slices.DeleteFunc(slots, func(slot uint32) bool { return t.outliers[slot] })
+	t.mu.Unlock()
+	slots = slots[:min(limit, len(slots))]
+	slots = append(slots, t.coldSlots(limit-len(slots))...)
+	slices.Sort(slots)
+	return slices.Compact(slots) // Apply may have moved a slot meanwhile
+}
+
 func (t *tiers) coldSlots(limit int) []uint32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -147,59 +163,55 @@ func (t *tiers) clearMoving() {
 	clear(t.moving)
 }
 
-// arrived removes slots from t.buffer and t.cold once their vectors are in the graph. But if Apply
-// changed a slot in the meantime, arrived deletes the outdated copy from the graph.
-func (t *tiers) arrived(g *hnsw.Graph, slots []uint32) {
+// deleteChanged deletes the nodes of those moving slots that Apply has changed. Apply may have come
+// after the vector was read, but before the graph had a node to delete.
+func (t *tiers) deleteChanged(g *hnsw.Graph, slots []uint32) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, slot := range slots {
+		if unchanged, moving := t.moving[slot]; moving && !unchanged {
+			g.Delete(slot)
+		}
+	}
+}
+
+// arrived removes slots from t.buffer and t.cold once their vectors are in the graph, unless Apply
+// has changed them in the meantime.
+func (t *tiers) arrived(slots []uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	buffer := make([]index.Change, 0, len(slots))
 	for _, slot := range slots {
-		if !t.moving[slot] {
-			g.Delete(slot)
-			if next := t.next.Load(); next != nil {
-				next.Delete(slot)
-			}
-			continue
+		if t.moving[slot] {
+			buffer = append(buffer, index.Change{Slot: slot})
+			t.cold.Remove(slot)
 		}
-		buffer = append(buffer, index.Change{Slot: slot})
-		t.cold.Remove(slot)
 	}
 	t.buffer.Apply(buffer)
 	t.coldLen.Store(int64(t.cold.GetCardinality()))
 	t.unsaved.Add(int64(len(buffer)))
 }
 
-// keepOutliers moves vectors that the codes of the graph cannot represent from t.cold to t.buffer,
-// as long as t.buffer has room. It returns the other vectors, which go into the graph.
-func (t *tiers) keepOutliers(g *hnsw.Graph, moves []move) (others []move) {
+// keepOutlier reports whether a moving vector must stay outside the graph, because the codes cannot
+// represent it. It then stays in t.buffer or moves there, and searches compare it exactly. The result
+// is false if too many vectors stay outside already.
+func (t *tiers) keepOutlier(g *hnsw.Graph, slot uint32, v []float32) bool {
+	if g.Codec().Fits(v) {
+		return false
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var outliers []index.Change
-	others = slices.DeleteFunc(moves, func(m move) bool {
-		if !t.moving[m.slot] || !t.fitsBuffer(t.buffer.Len()+len(outliers)) || !t.isOutlier(g, m.vector) {
-			return false
-		}
-		t.outliers[m.slot] = true
-		outliers = append(outliers, index.Change{Slot: m.slot, Vector: m.vector})
-		return true
-	})
-	t.buffer.Apply(outliers) // before the slots leave t.cold, see Outside
-	for _, c := range outliers {
-		t.cold.Remove(c.Slot)
+	cold, most := t.cold.Contains(slot), max(outliersMin, outlierBytesMax/(4*t.dim))+moveBatch
+	if !t.moving[slot] || cold && !t.fitsBuffer(t.buffer.Len()) || len(t.outliers) >= most || t.tolerate(g, v) {
+		return false
 	}
-	t.coldLen.Store(int64(t.cold.GetCardinality()))
-	return others
-}
-
-// isOutlier reports whether a vector must stay in t.buffer, where it is compared exactly, because
-// the codes of the graph cannot represent it. It returns false when too many vectors stay apart
-// already. The caller holds t.mu.
-func (t *tiers) isOutlier(g *hnsw.Graph, v []float32) bool {
-	if t.outliers == nil {
-		t.outliers = map[uint32]bool{}
+	t.outliers[slot] = true
+	if cold {
+		t.buffer.Add(slot, v) // before the slot leaves t.cold, see Index.outside
+		t.cold.Remove(slot)
+		t.coldLen.Add(-1)
 	}
-	most := max(outliersMin, outlierBytesMax/(4*t.dim)) + moveBatch
-	return len(t.outliers) < most && !g.Codec().Fits(v) && !t.tolerate(g, v)
+	return true
 }
 
 // Up to 1/toleratedShare of a graph's vectors may enter it although they only nearly fit its codes.

@@ -1,0 +1,192 @@
+package vectorindex
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vectord/vectord/index/hnsw"
+)
+
+// This file moves waiting vectors into the graph.
+//
+// The graph inserts many vectors at once about twice as fast as it inserts them singly (see
+// hnsw.Graph.InsertBatch). So during a load, the builder gathers vectors: it lets them wait until
+// there are enough, or until the writes pause. Before the first graph, that also gives the codes a
+// full sample, so that they need no second training. Every search scans the waiting vectors, so the
+// builder gathers fewer or none while clients search.
+
+const (
+	// An index is being loaded if it gets loadRateMin vectors per second, without a pause of loadPause.
+	loadRateMin = 500
+	loadPause   = 500 * time.Millisecond
+
+	// The builder gathers for at most about gatherTime, and checks the load every gatherPoll.
+	gatherTime = 30 * time.Second
+	gatherPoll = 20 * time.Millisecond
+
+	// For searchedTime after a search, gathered vectors must fit into memory, and all searches together
+	// may scan gatheredScanMax bytes of them per second.
+	searchedTime    = time.Minute
+	gatheredScanMax = scannedMax / 4
+
+	// An indexing goroutine yields to searches and writes after at least 1 + waiting/yieldBacklog
+	// vectors, where waiting is the number of vectors that wait for the graph. So a busy server
+	// indexes slowly at first. It indexes faster when more vectors wait, because every search has
+	// to scan them.
+	yieldBacklog = 256
+)
+
+// loading reports whether many vectors arrive at present.
+func (t *tiers) loading(now time.Time) bool {
+	return t.arrivals.within(now, loadPause) && t.arrivals.perSecond(now) >= loadRateMin
+}
+
+// Unattended reports whether the index is being loaded, and no client has searched it lately.
+func (t *tiers) Unattended(now time.Time) bool {
+	return t.loading(now) && !t.scans.within(now, searchedTime)
+}
+
+// gathering reports whether the vectors outside the graph should wait for more. g may be nil.
+func (b *builder) gathering(g *hnsw.Graph, now time.Time) bool {
+	if b.settling.Load() > 0 || !b.loading(now) {
+		return false
+	}
+	least, most, bytesMax := 0, trainSampleMax, b.bufferBytesMax
+	if g != nil {
+		least, _ = g.BatchSizes()
+		most, bytesMax = b.batchSize(g), min(bytesMax, BacklogBytesMax)
+	}
+	most = min(most, int(b.arrivals.perSecond(now)*gatherTime.Seconds()))
+	if b.scans.within(now, searchedTime) {
+		bytesMax = min(bytesMax, int64(gatheredScanMax/max(b.scans.perSecond(now), 1)))
+		most = min(most, int(bytesMax)/(4*b.dim))
+	}
+	return most >= least && b.Waiting() < most
+}
+
+// batchSize returns how many vectors to insert into a graph at a time. The builder cannot page out
+// their codes meanwhile, so these must fit into memory.
+func (b *builder) batchSize(g *hnsw.Graph) int {
+	least, most := g.BatchSizes()
+	for most >= least && !b.shared.Budget.HasRoom(g.BatchBytes(most)) {
+		most -= most / 4
+	}
+	if most < least {
+		return moveBatch
+	}
+	return most
+}
+
+// moveSome moves some vectors into the graph. It returns how many no longer wait, and how many must
+// wait because deleted nodes still occupy their slots.
+func (b *builder) moveSome() (moved, blocked int, err error) {
+	g := b.graph.Load()
+	if g == nil || !b.mayIndex() {
+		return 0, 0, nil
+	}
+	size := moveBatch
+	if least, _ := g.BatchSizes(); b.Waiting() >= least {
+		size = b.batchSize(g)
+	}
+	slots := b.waitingSlots(size)
+	blocked = len(slots)
+	next := b.next.Load() // only this goroutine changes it
+	slots = slices.DeleteFunc(slots, func(slot uint32) bool { return g.Occupied(slot) || next != nil && next.Occupied(slot) })
+	blocked -= len(slots)
+
+	var inserted, apart atomic.Int64
+	err = b.insert(g, slots, func(slots []uint32, use func(uint32, []float32) error) error {
+		return b.readWaiting(slots, func(slot uint32, v []float32) error {
+			if b.keepOutlier(g, slot, v) {
+				apart.Add(1)
+				return nil
+			}
+			return use(slot, v)
+		})
+	}, func(slots []uint32) {
+		b.arrived(slots)
+		inserted.Add(int64(len(slots)))
+	})
+	moved = int(inserted.Load() + apart.Load())
+	b.trainedSince.Add(int64(moved))
+	b.shared.Metrics.indexed.Add(float64(inserted.Load()))
+	if err == nil && next != nil {
+		err = b.copyNodes(g, next, slots)
+	}
+	return moved, blocked, err
+}
+
+// readWaiting marks those of the slots as moving that wait for the graph, and calls use with their
+// vectors.
+func (b *builder) readWaiting(slots []uint32, use func(slot uint32, v []float32) error) error {
+	var cold []uint32
+	var v []float32
+	for _, slot := range slots {
+		var buffered bool
+		b.mu.Lock() // so that v is the slot's vector when the slot is marked
+		if v, buffered = b.buffer.Vector(slot, v[:0]); buffered {
+			b.markMoving(slot)
+		} else if b.cold.Contains(slot) {
+			b.markMoving(slot)
+			cold = append(cold, slot)
+		}
+		b.mu.Unlock()
+		if buffered {
+			if err := use(slot, v); err != nil {
+				return err
+			}
+		}
+	}
+	return b.vectors.Vectors(b.set, cold, use)
+}
+
+// insert inserts vectors into a graph, on as many goroutines as there are free workers. See
+// hnsw.Batch for the arguments. read must mark each slot as moving before it reads its vector.
+func (b *builder) insert(g *hnsw.Graph, slots []uint32, read func([]uint32, func(uint32, []float32) error) error,
+	inserted func(slots []uint32)) error {
+	defer b.clearMoving()
+	readCurrent := func(slots []uint32, use func(uint32, []float32) error) error {
+		defer b.deleteChanged(g, slots)
+		return read(slots, use)
+	}
+	err := g.InsertBatch(b.stop, hnsw.Batch{Slots: slots, Read: readCurrent, Inserted: inserted,
+		Run: func(work func()) { b.shared.Workers.run(b.stop, work) }, Burst: 1 + b.Waiting()/yieldBacklog})
+	if err != nil {
+		return fmt.Errorf("insert %d vectors: %w", len(slots), err)
+	}
+	return nil
+}
+
+// Workers limits how many goroutines build graphs at the same time. Each of them has an element in
+// the channel, whose capacity is the limit.
+type Workers chan struct{}
+
+// run calls fn on as many goroutines as the channel has room for, at least one, and returns when
+// all have returned.
+func (w Workers) run(ctx context.Context, fn func()) {
+	var wg sync.WaitGroup
+	for i := range cap(w) {
+		if i == 0 {
+			select {
+			case w <- struct{}{}:
+			case <-ctx.Done():
+				return
+			}
+		} else {
+			select {
+			case w <- struct{}{}:
+			default:
+				continue
+			}
+		}
+		wg.Go(func() {
+			defer func() { <-w }()
+			fn()
+		})
+	}
+	wg.Wait()
+}
