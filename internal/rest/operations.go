@@ -20,7 +20,16 @@ type operationBody interface {
 }
 
 // ReadOperation reads a body with one operation of the given kind.
-func ReadOperation(kind api.OperationKind, body []byte) (op api.Operation, err error) {
+func ReadOperation(kind api.OperationKind, body []byte) (api.Operation, error) {
+	if kind == api.OpUpsert || kind == api.OpUpdateVectors {
+		if op, ok := readLifted(kind, body); ok {
+			return op, nil
+		}
+	}
+	return readOperation(kind, body)
+}
+
+func readOperation(kind api.OperationKind, body []byte) (op api.Operation, err error) {
 	var b operationBody
 	switch kind {
 	case api.OpUpsert:

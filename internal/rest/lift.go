@@ -1,0 +1,117 @@
+package rest
+
+import (
+	"bytes"
+	"strconv"
+	"unsafe"
+
+	"github.com/vectord/vectord/api"
+)
+
+// Most of an upsert is the numbers of its vectors. The JSON decoder would check their syntax before
+// ParseFloats reads them, which takes longer than reading. It cannot skip a value unchecked. So
+// liftVectors takes the vectors out of the body first, and the decoder gets the rest.
+
+const (
+	// liftedBytesMin is the length of the shortest array that is worth lifting.
+	liftedBytesMin = 128
+	// vectorDepthMax is the number of objects and arrays around the most deeply nested vector.
+	vectorDepthMax = 4
+	// inArray stands for an array in a path of keys. No key without escapes looks like it.
+	inArray = `"`
+)
+
+// readLifted reads the body of an upsert or of an update of vectors faster than readOperation. ok is
+// false if the body is unusual or wrong; then only readOperation has the right result or error.
+func readLifted(kind api.OperationKind, body []byte) (op api.Operation, ok bool) {
+	rest, vectors := liftVectors(body)
+	if len(vectors) == 0 {
+		return op, false
+	}
+	op, err := readOperation(kind, rest)
+	if err != nil {
+		return op, false
+	}
+	restored := 0
+	for i := range op.Points {
+		for j := range op.Points[i].Vectors {
+			if v := &op.Points[i].Vectors[j]; v.Kind == api.DenseVector {
+				v.Values = vectors[int(v.Values[0])]
+				restored++
+			}
+		}
+	}
+	return op, restored == len(vectors) // otherwise some were parts of sparse vectors
+}
+
+// liftVectors returns the dense vectors of the points in a body, and a copy of the body in which the
+// i-th of them is [i]. It returns no vectors unless it can lift all. It does not check the syntax of
+// the rest.
+func liftVectors(body []byte) (rest []byte, vectors [][]float32) {
+	var path [vectorDepthMax]string // the key in each of the open objects, or inArray
+	var text []byte                 // the last string
+	depth, copied := 0, 0
+	for i := 0; i < len(body); i++ {
+		switch c := body[i]; c {
+		case '"':
+			text = stringAt(body[i+1:])
+			i += len(text) + 1
+		case ':':
+			if depth < 1 || depth > vectorDepthMax {
+				continue
+			}
+			// Escapes could hide a key that leads to a vector.
+			if bytes.IndexByte(text, '\\') >= 0 && depth < vectorDepthMax {
+				return nil, nil
+			}
+			path[depth-1] = unsafe.String(unsafe.SliceData(text), len(text))
+		case '}', ']':
+			depth--
+		case '{', '[':
+			if c == '{' || depth < 0 || depth > vectorDepthMax || !leadsToVector(path[:depth]) {
+				if depth++; depth >= 1 && depth <= vectorDepthMax {
+					path[depth-1] = inArray // in an object, the first key replaces it
+				}
+				continue
+			}
+			array := body[i : i+1+bytes.IndexByte(body[i:], ']')]
+			if len(array) < liftedBytesMin || len(vectors) == api.MaxExactIndex {
+				return nil, nil
+			}
+			v, err := ParseFloats(array)
+			if err != nil || len(v) == 0 {
+				return nil, nil
+			}
+			rest = strconv.AppendInt(append(rest, body[copied:i+1]...), int64(len(vectors)), 10)
+			vectors = append(vectors, v)
+			i += len(array) - 1
+			copied = i
+		}
+	}
+	return append(rest, body[copied:]...), vectors
+}
+
+// stringAt returns the bytes before the quote that ends a JSON string, or all if there is none.
+func stringAt(b []byte) []byte {
+	for end := 0; ; end++ {
+		n := bytes.IndexByte(b[end:], '"')
+		if n < 0 {
+			return b
+		}
+		end += n
+		if backslashes := end - len(bytes.TrimRight(b[:end], `\`)); backslashes%2 == 0 {
+			return b[:end]
+		}
+	}
+}
+
+// leadsToVector reports whether an array at a path is a vector, or part of a sparse one.
+func leadsToVector(path []string) bool {
+	switch {
+	case len(path) < 3:
+		return false
+	case path[0] == "points":
+		return path[1] == inArray && path[2] == "vector"
+	}
+	return path[0] == "batch" && path[1] == "vectors" && path[len(path)-1] == inArray
+}
