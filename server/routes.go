@@ -80,6 +80,7 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 			wrongKeys: s.metrics.rejected.WithLabelValues(reasonUnauthenticated)},
 		&monitoringAPI{engine: e, tasks: o.Scheduler, cluster: o.Cluster, usage: o.Usage, process: self,
 			metrics: s.metrics, history: s.history, readers: &s.readers},
+		profilesAPI{},
 		&demoAPI{demo: console.Demo{Engine: e, Tasks: o.Scheduler}, cluster: o.Cluster},
 		&clockAPI{clock: o.Clock},
 		&purgeAPI{purger: o.Purger, cluster: o.Cluster},
@@ -187,7 +188,7 @@ func (rt *route) alwaysServed() bool {
 // describe the node itself, or evaluate feature flags.
 func (rt *route) servedBehind() bool {
 	return rt.needs == permissionOpen || rt.alwaysServed() || rt.path == "/metrics" || rt.path == "/telemetry" || rt.path == "/overview" ||
-		strings.HasPrefix(rt.path, "/cluster")
+		strings.HasPrefix(rt.path, "/cluster") || strings.HasPrefix(rt.path, profilesPath)
 }
 
 // refusable reports whether the response may still be refused after the handler has run. That is

@@ -73,6 +73,10 @@ var operations = map[string]operation{
 	"GET /issues":        {tag: tagService, summary: "Always an empty list; problems are in the log", result: "Issues"},
 	"DELETE /issues":     {tag: tagService, summary: "Clear the issues; has no effect", result: "True"},
 
+	"GET /debug/pprof/profile":   {tag: tagService, own: true, summary: "CPU profile of this node, for pprof", params: "profile_seconds", bare: fileContentType},
+	"GET /debug/pprof/heap":      {tag: tagService, own: true, summary: "Heap profile of this node, for pprof", bare: fileContentType},
+	"GET /debug/pprof/goroutine": {tag: tagService, own: true, summary: "Stacks of this node's goroutines, for pprof", bare: fileContentType},
+
 	"GET /purge":  {tag: tagService, own: true, summary: "State of the latest purge", result: "Purge"},
 	"POST /purge": {tag: tagService, own: true, summary: "Erase deleted data from the files and events of all nodes", params: "wait timeout", result: "Purge"},
 
