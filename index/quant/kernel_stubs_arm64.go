@@ -16,3 +16,8 @@ func euclidNEON(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *
 //
 //go:noescape
 func manhattanNEON(dst *int32, n int, query *byte, rows *byte, rowSize int, slots *uint32)
+
+// blockNEON does the same as compareBlockPortable. steps must be even and positive.
+//
+//go:noescape
+func blockNEON(scores *int32, near *uint64, block *byte, operand *byte, steps int, limit int32)

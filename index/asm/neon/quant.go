@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// This file writes the kernels of package quant: one function for each distance. They need so few
-// registers that each has a fixed purpose, listed below.
+// This file writes the kernels of package quant. Those for the distances need so few registers
+// that each has a fixed purpose, listed below.
 
 // block is the number of bytes of a row that one step compares. Row sizes are multiples of it.
 const block = 64
@@ -77,12 +77,65 @@ func quantKernels(a *assembly) {
 		a.function(d.name+"NEON", "sets "+d.doc+" for the n rows at slots.", params)
 		a.kernel(d)
 	}
+	compareBlock(&writer{assembly: a})
+}
+
+// compareBlock needs no unsigned multiplication, because the components of a block are below 128.
+func compareBlock(w *writer) {
+	w.function("blockNEON", "does the same as compareBlockPortable. steps must be even and positive.",
+		"scores *int32, near *uint64, block *byte, operand *byte, steps int, limit int32")
+	block, operand, steps, tail := w.parameter("block"), w.parameter("operand"), w.parameter("steps"), w.general()
+	sums, codes, x, y := [4]quartet{w.quartet(), w.quartet(), w.quartet(), w.quartet()}, w.single(), w.quartet(), w.quartet()
+	w.op("ADD", steps+"<<2", operand, tail)
+	add := w.broadcast("(" + tail + ")")
+	for _, sum := range sums {
+		w.move(add, sum)
+	}
+	w.label("steps")
+	w.op("VLD1.P", "8("+operand+")", fmt.Sprintf("[V%d.B8]", codes[0]))
+	for lane := range uint32(2) {
+		for _, sum := range sums {
+			w.load(block, x)
+			w.each(sdotLane(lane), codes, x, sum)
+		}
+	}
+	w.op("SUBS", "$2", steps)
+	w.op("BNE", "steps")
+
+	factor, limit, bits := w.broadcast("4("+tail+")"), w.broadcast(w.address("limit")), w.single()[0]
+	w.op("MOVD", "$0x8040201008040201", temporary)
+	w.op("VDUP", temporary, fmt.Sprintf("V%d.D2", bits))
+	scores, offsets := w.parameter("scores"), w.general()
+	w.op("ADD", "$256", block, offsets)
+	for _, sum := range sums {
+		w.load(block, x)
+		w.load(offsets, y)
+		w.each(scvtf, sum, sum)
+		w.each(fmul, factor, sum, sum)
+		w.each(fmul, x, sum, sum)
+		w.each(fadd, y, sum, sum)
+		w.each(fcvtzs, sum, sum)
+		w.op("VST1.P", sum, "64("+scores+")")
+		w.each(cmge, sum, limit, sum)
+		for _, pair := range [][2]int{{0, 1}, {2, 3}, {0, 2}} { // leaves a byte for each row
+			w.op("VUZP1", sum[pair[1]].bytes(), sum[pair[0]].bytes(), sum[pair[0]].bytes())
+		}
+		w.op("VAND", bits.bytes(), sum[0].bytes(), sum[0].bytes())
+	}
+	for _, pair := range [][2]int{{0, 1}, {2, 3}, {0, 2}, {0, 0}} { // leaves a bit for each row
+		w.op("VADDP", sums[pair[1]][0].bytes(), sums[pair[0]][0].bytes(), sums[pair[0]][0].bytes())
+	}
+	w.op("FMOVD", fmt.Sprintf("F%d", sums[0][0]), "("+w.parameter("near")+")")
+	w.op("RET")
 }
 
 var (
 	sdot = encoding{"SDOT", 0x4e809400} // adds the products of four pairs of signed bytes to each int32 of the destination
 	udot = encoding{"UDOT", 0x6e809400} // the same for unsigned bytes
 	uabd = encoding{"UABD", 0x6e207400} // the absolute differences of unsigned bytes
+
+	fcvtzs = encoding{"FCVTZS", 0x4ea1b800} // truncates float32 to int32
+	cmge   = encoding{"CMGE", 0x4ea03c00}   // all bits of an int32 tell whether the second source is at least the first
 )
 
 // kernel writes the body of the function for one distance. One loop compares four rows at a time,
