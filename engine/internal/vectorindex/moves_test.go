@@ -1,0 +1,153 @@
+package vectorindex
+
+import (
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/index/hnsw"
+	"github.com/vectord/vectord/storage"
+)
+
+// batchedNodes is the size of a graph that takes batches.
+const batchedNodes = 6000
+
+// newBatchedBench returns an index with such a graph. The test does the background work.
+func newBatchedBench(t *testing.T, vector func(uint32) []float32) (*bench, *hnsw.Graph) {
+	t.Helper()
+	b := newBench(t, len(vector(0)), api.Euclid)
+	config := api.DefaultCollectionConfig(b.dim, api.Euclid)
+	config.Optimizer.IndexingThreshold, config.HNSW.EfConstruct = 1, 32
+	b.Follow(b.specOf(config))
+	b.put(upTo(0, batchedNodes), vector)
+	b.Settle()
+	g := b.graph.Load()
+	if least, most := g.BatchSizes(); least > most {
+		t.Skip("this machine has no kernel for batches")
+	}
+	return b, g
+}
+
+// set makes a rate say that something last happened at the given time, and so often per second.
+func (r *rate) set(last, now time.Time, perSecond float64) {
+	r.last.Store(last.UnixNano())
+	r.count.Store(0)
+	r.since, r.previous = now, perSecond
+}
+
+// limited is a Budget with room for some bytes.
+type limited struct {
+	unlimited
+	room int64
+}
+
+func (l limited) HasRoom(bytes int64) bool { return bytes <= l.room }
+
+func TestGathering(t *testing.T) {
+	const dim, waiting = 24, 100
+	vector := near(rand.New(rand.NewPCG(1, 0)), dim, 0)
+	b, g := newBatchedBench(t, vector)
+	b.bufferBytesMax = 1 << 30
+	b.put(upTo(batchedNodes, batchedNodes+waiting), vector)
+	now := time.Now()
+	f := func(name string, writes float64, pause time.Duration, searches float64, want bool) {
+		t.Helper()
+		b.arrivals.set(now.Add(-pause), now, writes)
+		if b.scans.set(now, now, searches); searches == 0 {
+			b.scans.set(now.Add(-searchedTime), now, 0)
+		}
+		if got := b.builder.gathering(g, now); got != want {
+			t.Errorf("%s: gathering is %v", name, got)
+		}
+		if got := b.Unattended(now); got != (searches == 0 && writes >= loadRateMin && pause < loadPause) {
+			t.Errorf("%s: Unattended is %v", name, got)
+		}
+	}
+	f("a load", 5000, 0, 0, true)
+	f("a trickle", loadRateMin-1, 0, 0, false)
+	f("the end of a load", 5000, loadPause, 0, false)
+	f("a few searches", 5000, 0, 10, true)
+	f("many searches", 5000, 0, 2000, false)
+	_, most := g.BatchSizes()
+	b.put(upTo(batchedNodes+waiting, batchedNodes+uint32(most)), vector)
+	f("a full batch", 5000, 0, 0, false)
+	if !b.builder.gathering(nil, now) {
+		t.Error("the first codes would be trained on few vectors")
+	}
+}
+
+func TestFirstWritesCountAsLoad(t *testing.T) {
+	b := newBench(t, 2, api.Euclid)
+	b.put(upTo(0, loadRateMin), near(rand.New(rand.NewPCG(1, 0)), 2, 0))
+	if !b.loading(time.Unix(0, b.arrivals.last.Load())) {
+		t.Error("the index is not being loaded")
+	}
+}
+
+func TestBatchesFitIntoMemory(t *testing.T) {
+	b, g := newBatchedBench(t, near(rand.New(rand.NewPCG(1, 0)), 24, 0))
+	_, most := g.BatchSizes()
+	f := func(room, least, most int) {
+		t.Helper()
+		b.builder.shared.Budget = limited{room: g.BatchBytes(room)}
+		if got := b.builder.batchSize(g); got < least || got > most {
+			t.Errorf("with room for %d vectors, a batch has %d", room, got)
+		}
+	}
+	f(most, most, most)
+	f(most-1, most/2, most-1)
+}
+
+// changingSource calls change after it has read the vector of a slot, before it passes it on.
+type changingSource struct {
+	source
+	change func(slot uint32)
+}
+
+func (s changingSource) Vectors(set storage.VectorSet, slots []uint32, fn func(uint32, []float32) error) error {
+	return s.source.Vectors(set, slots, func(slot uint32, v []float32) error {
+		s.change(slot)
+		return fn(slot, v)
+	})
+}
+
+// TestSlotsChangeDuringBatches gives slots to other vectors while their old ones move into a graph,
+// and into the graph that replaces it. No graph may keep an old vector, or lack a new one.
+func TestSlotsChangeDuringBatches(t *testing.T) {
+	const dim, all = 24, 2 * batchedNodes
+	vector := near(rand.New(rand.NewPCG(1, 0)), dim, 0)
+	b, _ := newBatchedBench(t, vector)
+	var mu sync.Mutex
+	var changed map[uint32]bool
+	b.tiers.vectors = changingSource{b.tiers.vectors, func(slot uint32) {
+		mu.Lock()
+		defer mu.Unlock()
+		// The second slot has been read a moment ago, and its node has no links yet.
+		if slots := []uint32{slot, slot - 1}; slot%50 == 1 && !changed[slot] {
+			changed[slot] = true
+			b.free(slots)
+			b.put(slots, vector)
+		}
+	}}
+	f := func(what string) {
+		t.Helper()
+		changed = map[uint32]bool{}
+		b.Settle()
+		if b.Indexed() != all || len(changed) == 0 {
+			t.Fatalf("%s: %d of %d vectors are indexed, after %d changes", what, b.Indexed(), all, len(changed))
+		}
+		for slot := range changed {
+			for _, slot := range []uint32{slot, slot - 1} {
+				if found := b.Estimate(nil, b.vectors[slot], []uint32{slot}); len(found) > 0 && found[0].Distance > 0.1 {
+					t.Fatalf("%s: the graph has another vector in slot %d: %v", what, slot, found)
+				}
+			}
+		}
+	}
+	b.put(upTo(batchedNodes, all), vector)
+	f("a load")
+	b.AddRemedy(MoreLinks)
+	f("a rebuild")
+}
