@@ -827,7 +827,7 @@ func TestRecallOfADroppedCollection(t *testing.T) {
 		b.db.recall.Step(b.now)
 	}
 	estimate := &b.vectors().Recall
-	if b.db.recall.Progress().Compared == 0 {
+	if !b.db.recall.Progress().Running {
 		t.Fatal("no measurement is under way")
 	}
 	if _, err := b.engine.DeleteCollection(context.Background(), "c"); err != nil {

@@ -41,8 +41,8 @@ type Batch struct {
 // about half the time of Insert, because it finds the neighbors of most nodes by scanning cells
 // instead of walking the graph (see cells.go). Searches of the resulting graph are as good.
 //
-// It returns the first error of Read, the context's error, or an error that Insert would return. The
-// nodes that were not passed to Inserted are then absent or deleted.
+// It returns the first error of Read, the context's error, or an error that Insert would return.
+// The nodes that were not passed to Inserted are then absent or deleted.
 //
 // Searches, inserts and deletes can run at the same time. Unlink, checkpoints, paging and other
 // batches wait. With one goroutine, the same batches always make the same graph.
@@ -163,8 +163,8 @@ func (b *inserter) claimAll(slots []uint32) ([]uint32, error) {
 	return slices.Concat(claimed...), err
 }
 
-// linkAll links the claimed nodes. Copies of other nodes come last and get ordinary inserts, because
-// they may become duplicates, to which no link may lead.
+// linkAll links the claimed nodes. Copies of other nodes come last and get ordinary inserts,
+// because they may become duplicates, to which no link may lead.
 func (b *inserter) linkAll(claimed []uint32) error {
 	var distinct, copies []uint32
 	err := b.once(func(w *worker) {

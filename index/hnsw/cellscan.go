@@ -225,8 +225,8 @@ func (w *worker) probe(n, from, to int) {
 	}
 }
 
-// appendProbes appends the cells that are nearest to an operand, until they have the given number of
-// members.
+// appendProbes appends the cells that are nearest to an operand, until they have the given number
+// of members.
 func (w *worker) appendProbes(probes []uint32, operand []byte, rows int) []uint32 {
 	c := &w.graph.cells
 	n := 1 + rows*len(c.members)/c.nodes

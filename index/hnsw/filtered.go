@@ -414,11 +414,17 @@ func (s *searcher) scanFlush() {
 	s.slots = s.slots[:0]
 }
 
-// scoreLive scores the live nodes among s.slots.
+// scoreLive calls keepLive, and scores the batch.
+func (s *searcher) scoreLive() {
+	s.keepLive()
+	s.score()
+}
+
+// keepLive makes the live nodes in s.slots the batch, and verifies their codes.
 //
 // The loop has no branch on whether a slot is live. It always writes the slot and adds 0 or 1 to n.
 // So the processor can load the state of the next slot before it has the state of this one.
-func (s *searcher) scoreLive() {
+func (s *searcher) keepLive() {
 	n := 0
 	for _, slot := range s.slots {
 		if slot < s.limit {
@@ -427,7 +433,6 @@ func (s *searcher) scoreLive() {
 		}
 	}
 	s.batch = s.slots[:n]
-	s.score()
 	if s.arena.paged.Load() {
 		for _, slot := range s.batch {
 			s.verifyCode(slot)

@@ -60,6 +60,31 @@ func TestWithin(t *testing.T) {
 	}
 }
 
+// TestSieve checks that a sieve keeps the near nodes of each query, the slots without a live node, and
+// only few others.
+func TestSieve(t *testing.T) {
+	const n, queries, k = 1000, 8, 5
+	for _, d := range []api.Distance{api.Cosine, api.Dot, api.Euclid, api.Manhattan} {
+		w := newWorld(t, d, clustered(23, n+queries, 24), n, Config{M: 8, EfConstruction: 40})
+		w.delete(t, 7)
+		sieve, want := w.graph.NewSieve(), []uint32{7, n, n + 99}
+		for _, q := range w.vectors[n:] {
+			nearest := w.flat.Search(nil, q, k, nil, nil)
+			sieve.Add(q, nearest[k-1].Distance)
+			for _, near := range nearest {
+				want = append(want, near.Slot)
+			}
+		}
+		got := sieve.Keep(append(numbers(n), n, n+99))
+		if len(got) > 5*len(want) || slices.ContainsFunc(want, func(slot uint32) bool { return !slices.Contains(got, slot) }) {
+			t.Errorf("%s: kept %v, want %v", d, got, want)
+		}
+		if w.graph.Close(); len(sieve.Keep(numbers(n))) != n {
+			t.Errorf("%s: a closed graph rules out nodes", d)
+		}
+	}
+}
+
 // BenchmarkWithin scans 44,000 codes of 384 components, of which only few are near enough.
 func BenchmarkWithin(b *testing.B) {
 	const dim, n = 384, 44_000

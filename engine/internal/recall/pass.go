@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/index/hnsw"
 	"github.com/vectord/vectord/internal/yield"
 )
 
@@ -40,8 +41,9 @@ const (
 	outOfReach = 0.001
 )
 
-// pass is one measurement of a shard. First it finds the nearest points of each query, by
-// comparing all vectors at full precision. It does this in small steps and without a snapshot. Then
+// pass is one measurement of a shard. First it finds the nearest points of each query exactly: it
+// compares the results of a walk at full precision, and then all vectors that their codes do not
+// prove to be further away. It does this in small steps and without a snapshot. Then
 // it runs the queries with one ef after the other. In the end it checks whether searches for more
 // hits find as large a share of them.
 //
@@ -71,8 +73,11 @@ type pass struct {
 	// only check whether a search finds the point to which their vector belongs.
 	ranked   int
 	distance func(a, b []float32) float32
-	next     uint32   // slot at which the scan continues
-	slots    []uint32 // slots of the current step; kept to reuse its memory
+	walked   int          // queries whose walks are done
+	compared index.Bitset // slots that these walks have found
+	sieve    *hnsw.Sieve  // nil: the scan reads all vectors
+	next     uint32       // slot at which the scan continues
+	slots    []uint32     // slots of the current step; kept to reuse its memory
 	scanned  bool
 
 	// The points that wait for compareBlock, and their vectors.
@@ -217,11 +222,7 @@ func (m *Measurer) newPass(of Subject, now time.Time) (*pass, error) {
 		return p, err
 	}
 	for i := range p.queries[:p.ranked] {
-		k := recallK
-		if i%manyShare == 0 {
-			k = recallMany
-		}
-		p.queries[i].top.Reset(k)
+		p.queries[i].top.Reset(nearestWanted(i))
 	}
 	return p, nil
 }
@@ -319,6 +320,9 @@ func (p *pass) overtaken(at time.Time) bool {
 
 // step does one step of the pass and reports whether the pass is complete.
 func (p *pass) step() (done bool, err error) {
+	if p.walked < p.ranked {
+		return false, p.walk()
+	}
 	if !p.scanned {
 		return false, p.scan()
 	}
@@ -366,18 +370,77 @@ func (p *pass) ruledOut() bool {
 // efInForce returns the ef that an earlier measurement or the collection has set, or 0.
 func (p *pass) efInForce() int { return cmp.Or(p.config.EfSearch, p.Index.Ef()) }
 
+// walk compares the queries with the vectors that a walk finds for the next one. After the last
+// walk, it makes the sieve.
+func (p *pass) walk() error {
+	q, k := &p.queries[p.walked], 1+nearestWanted(p.walked) // a query's own point does not count
+	found, _, err := p.Index.Candidates(p.measurer.Stop, nil,
+		vectorindex.Query{Vector: q.vector, Wanted: k, K: k, Asked: true, Ef: max(k, api.UncalibratedEf), Indexed: true, Probe: true})
+	if err != nil {
+		return err
+	}
+	p.slots = p.slots[:0]
+	for _, n := range found {
+		if !p.compared.Contains(n.Slot) {
+			p.compared, p.slots = p.compared.Set(n.Slot), append(p.slots, n.Slot)
+		}
+	}
+	if err := p.compare(p.slots); err != nil {
+		return err
+	}
+	if p.walked++; p.walked == p.ranked {
+		p.sieve = p.newSieve()
+	}
+	return nil
+}
+
+// nearestWanted returns how many nearest points of the i-th query are determined.
+func nearestWanted(i int) int {
+	if i%manyShare == 0 {
+		return recallMany
+	}
+	return recallK
+}
+
+// newSieve returns a sieve that keeps the vectors that may be nearer to a query than those found so
+// far, or nil.
+func (p *pass) newSieve() *hnsw.Sieve {
+	sieve := p.Index.NewSieve()
+	for i := 0; i < p.ranked && sieve != nil; i++ {
+		worst := p.queries[i].top.Worst().Distance
+		if !(math.Abs(float64(worst)) < math.MaxFloat32) {
+			return nil
+		}
+		sieve.Add(p.queries[i].vector, worst)
+	}
+	return sieve
+}
+
 // scan compares the queries with the next vectors.
 func (p *pass) scan() error {
 	rows := max(recallRowsMin, recallChunkWork/(p.ranked*p.Spec.Dim))
 	limit := p.Shard.SlotsEnd()
 	p.slots = p.slots[:0]
 	for end := min(limit, p.next+recallSlotsMax); p.next < end && len(p.slots) < rows; p.next++ {
-		if _, ok := p.Shard.Point(p.next); ok {
+		if _, ok := p.Shard.Point(p.next); ok && !p.compared.Contains(p.next) {
 			p.slots = append(p.slots, p.next)
 		}
 	}
+	if p.sieve != nil {
+		p.slots = p.sieve.Keep(p.slots)
+	}
+	err := p.compare(p.slots)
+	if err == nil && p.next >= limit {
+		p.scanned = true
+		p.rank()
+	}
+	return err
+}
+
+// compare compares the queries with the full vectors in the given slots.
+func (p *pass) compare(slots []uint32) error {
 	var pace yield.Pace
-	err := p.Index.Stored(p.slots, func(slot uint32, v []float32) error {
+	err := p.Index.Stored(slots, func(slot uint32, v []float32) error {
 		pace.Next()
 		point, ok := p.Shard.Point(slot)
 		if !ok {
@@ -390,10 +453,6 @@ func (p *pass) scan() error {
 		return nil
 	})
 	p.compareBlock()
-	if err == nil && p.next >= limit {
-		p.scanned = true
-		p.rank()
-	}
 	return err
 }
 

@@ -45,10 +45,10 @@ const (
 	feedEntriesMax = 10_000
 )
 
-// builder does the background work of an Index. It moves vectors into the graph (moves.go), unlinks deleted
-// nodes, replaces the graph (rebuild.go), writes checkpoints (checkpoint.go) and pages codes out
-// and in (paging.go). One goroutine does all this: kick starts it, and it ends when nothing is left
-// to do.
+// builder does the background work of an Index. It moves vectors into the graph (moves.go), unlinks
+// deleted nodes, replaces the graph (rebuild.go), writes checkpoints (checkpoint.go) and pages
+// codes out and in (paging.go). One goroutine does all this: kick starts it, and it ends when
+// nothing is left to do.
 type builder struct {
 	*tiers
 	*tuning

@@ -20,7 +20,8 @@ import (
 // builder gathers fewer or none while clients search.
 
 const (
-	// An index is being loaded if it gets loadRateMin vectors per second, without a pause of loadPause.
+	// An index is being loaded if it gets loadRateMin vectors per second, without a pause of
+	// loadPause.
 	loadRateMin = 500
 	loadPause   = 500 * time.Millisecond
 
@@ -28,8 +29,8 @@ const (
 	gatherTime = 30 * time.Second
 	gatherPoll = 20 * time.Millisecond
 
-	// For searchedTime after a search, gathered vectors must fit into memory, and all searches together
-	// may scan gatheredScanMax bytes of them per second.
+	// For searchedTime after a search, gathered vectors must fit into memory, and all searches
+	// together may scan gatheredScanMax bytes of them per second.
 	searchedTime    = time.Minute
 	gatheredScanMax = scannedMax / 4
 

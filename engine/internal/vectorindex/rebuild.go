@@ -169,8 +169,8 @@ const (
 	rebuildDrift  = "drift"
 )
 
-// copySome copies some nodes of the graph into the next one. New vectors wait meanwhile, so it takes
-// few if clients search.
+// copySome copies some nodes of the graph into the next one. New vectors wait meanwhile, so it
+// takes few if clients search.
 func (b *builder) copySome(g, next *hnsw.Graph) error {
 	size := b.batchSize(next)
 	if least, _ := next.BatchSizes(); b.scans.within(time.Now(), searchedTime) {

@@ -233,6 +233,14 @@ func (x *Index) Within(ctx context.Context, q *Query, distance float32) (near []
 	return near, proven
 }
 
+// NewSieve returns a sieve for the vectors in the graph, or nil if their codes prove nothing.
+func (x *Index) NewSieve() *hnsw.Sieve {
+	if g := x.graph.Load(); g != nil {
+		return g.NewSieve()
+	}
+	return nil
+}
+
 // HasFineCodes reports whether there is a graph whose codes give nearly exact distances.
 func (x *Index) HasFineCodes() bool {
 	name := x.Codec()

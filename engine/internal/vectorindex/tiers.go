@@ -193,8 +193,8 @@ func (t *tiers) arrived(slots []uint32) {
 }
 
 // keepOutlier reports whether a moving vector must stay outside the graph, because the codes cannot
-// represent it. It then stays in t.buffer or moves there, and searches compare it exactly. The result
-// is false if too many vectors stay outside already.
+// represent it. It then stays in t.buffer or moves there, and searches compare it exactly. The
+// result is false if too many vectors stay outside already.
 func (t *tiers) keepOutlier(g *hnsw.Graph, slot uint32, v []float32) bool {
 	if g.Codec().Fits(v) {
 		return false

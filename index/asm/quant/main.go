@@ -76,9 +76,9 @@ var (
 // stepBytes is the size of a step of a panel: four components of each of 64 rows.
 const stepBytes = 256
 
-// multiply writes the loop that multiplies codes by a panel, and leaves both pointers at their ends.
-// It returns the sums, which begin at add. Each lane belongs to one row, so the loop never adds
-// lanes to each other.
+// multiply writes the loop that multiplies codes by a panel, and leaves both pointers at their
+// ends. It returns the sums, which begin at add. Each lane belongs to one row, so the loop never
+// adds lanes to each other.
 func (w width) multiply(panel, codes, steps Register, add Op) []VecVirtual {
 	ways, ones := 1, VecVirtual(nil)
 	if w.level == vnni.level {
