@@ -4,12 +4,16 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/google/pprof/profile"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth/token"
@@ -190,6 +194,26 @@ func TestSlowSearches(t *testing.T) {
 	f("look", "?limit=2", "a9 b5 ")
 	f(opening(t, "a", token.Read), "", "a9 a3 ")
 	h.refused(422, "GET", "/searches/slow?limit=201", "", "Validation error in query parameters: [limit: value 201 invalid, must be from 1 to 200]")
+}
+
+func TestProfiles(t *testing.T) {
+	h := start(t, oracle.New(), everyKey)
+	for _, name := range []string{"heap", "goroutine", "profile?seconds=1"} {
+		h.key = "look"
+		if code, _, _ := h.send("GET", profilesPath+name, nil); code != 403 {
+			t.Errorf("%s: a reader gets the status %d", name, code)
+		}
+		h.key = "secret"
+		_, response, _ := h.send("GET", profilesPath+name, nil)
+		if p, err := profile.ParseData([]byte(response)); err != nil || len(p.SampleType) == 0 {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	h.refused(422, "GET", profilesPath+"profile?seconds=30", "", "Validation error in query parameters: [seconds: value 30 invalid, must be from 1 to 29]")
+	if pprof.StartCPUProfile(io.Discard) == nil { // otherwise the test itself is being profiled
+		defer pprof.StopCPUProfile()
+	}
+	h.refused(409, "GET", profilesPath+"profile", "", "Wrong input: another CPU profile is being taken")
 }
 
 // TestHistory checks that the server measures while it serves.
