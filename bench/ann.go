@@ -167,8 +167,24 @@ func (a *ANN) build(ctx context.Context) (*hnsw.Graph, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = Each(ctx, a.Threads, n, func(row int) error { return graph.Insert(uint32(row), a.Base.At(row)) })
-	if err != nil {
+	batch := hnsw.Batch{Slots: make([]uint32, n), Burst: n}
+	for row := range batch.Slots {
+		batch.Slots[row] = uint32(row)
+	}
+	batch.Read = func(slots []uint32, use func(uint32, []float32) error) (err error) {
+		for i := 0; i < len(slots) && err == nil; i++ {
+			err = use(slots[i], a.Base.At(int(slots[i])))
+		}
+		return err
+	}
+	batch.Run = func(work func()) {
+		var wg sync.WaitGroup
+		for range a.Threads {
+			wg.Go(work)
+		}
+		wg.Wait()
+	}
+	if err := graph.InsertBatch(ctx, batch); err != nil {
 		graph.Close()
 		return nil, err
 	}

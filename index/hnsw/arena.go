@@ -14,7 +14,7 @@ import (
 // none marks the end of a row of links that is not full.
 const none = math.MaxUint32
 
-// The bits of a slot's state; zero means that the slot is free. Only Insert, Delete, Unlink and
+// The bits of a slot's state; zero means that the slot is free. Only inserts, Delete, Unlink and
 // Load change the bits other than locked.
 const (
 	locked    = 1 << iota // a writer is changing the node's links

@@ -15,7 +15,8 @@
 // Publication. Insert writes a node's code while no reader can reach the slot. Then it writes the
 // node's own links on all layers, and last the links of other nodes to it. It writes each link with
 // an atomic store. So a reader that loads a slot atomically, from a row of links or from the entry
-// point, also sees the slot's code and links.
+// point, also sees the slot's code and links. InsertBatch empties the rows of all new nodes first,
+// and then adds links in any order.
 //
 // Links are words. Writers change a row of links under the node's lock, by atomic stores of single
 // words. The lock keeps out other writers, but not readers. A reader may see a mixture of old and
@@ -27,7 +28,7 @@
 // the nodes that it takes out. It frees their slots only when all readers that began before the
 // links were removed have ended. No new link to such a node can appear meanwhile, for two reasons:
 // Insert never links to a node that it sees deleted, and before Unlink removes links, it waits for
-// the inserts that began before it listed the deleted nodes.
+// the inserts that began before it listed the deleted nodes. No batch runs during Unlink.
 //
 // One pointer. All data is in one arena. It either has room for all slots from the start, or is
 // replaced as a whole when it is full, while no writer runs (see arenaSlots). A reader loads the

@@ -60,8 +60,8 @@ func TestWithin(t *testing.T) {
 	}
 }
 
-// TestSieve checks that a sieve keeps the near nodes of each query, the slots without a live node, and
-// only few others.
+// TestSieve checks that a sieve keeps the near nodes of each query, the slots without a live node,
+// and only few others.
 func TestSieve(t *testing.T) {
 	const n, queries, k = 1000, 8, 5
 	for _, d := range []api.Distance{api.Cosine, api.Dot, api.Euclid, api.Manhattan} {

@@ -21,8 +21,8 @@ const (
 	inArray = `"`
 )
 
-// readLifted reads the body of an upsert or of an update of vectors faster than readOperation. ok is
-// false if the body is unusual or wrong; then only readOperation has the right result or error.
+// readLifted reads the body of an upsert or of an update of vectors faster than readOperation. ok
+// is false if the body is unusual or wrong; then only readOperation has the right result or error.
 func readLifted(kind api.OperationKind, body []byte) (op api.Operation, ok bool) {
 	rest, vectors := liftVectors(body)
 	if len(vectors) == 0 {
@@ -44,9 +44,9 @@ func readLifted(kind api.OperationKind, body []byte) (op api.Operation, ok bool)
 	return op, restored == len(vectors) // otherwise some were parts of sparse vectors
 }
 
-// liftVectors returns the dense vectors of the points in a body, and a copy of the body in which the
-// i-th of them is [i]. It returns no vectors unless it can lift all. It does not check the syntax of
-// the rest.
+// liftVectors returns the dense vectors of the points in a body, and a copy of the body in which
+// the i-th of them is [i]. It returns no vectors unless it can lift all. It does not check the
+// syntax of the rest.
 func liftVectors(body []byte) (rest []byte, vectors [][]float32) {
 	var path [vectorDepthMax]string // the key in each of the open objects, or inArray
 	var text []byte                 // the last string
