@@ -24,13 +24,14 @@ type Batch struct {
 
 	store *Store
 	batch *pebble.Batch // nil once committed or closed
+	slots pebble.Batch  // changes of slot rows that batch does not have yet; see slotrows.go
 	err   error         // the first error of a setter
 	size  Size
 
 	changes map[string]*regionChange // by prefix; see garbage.go
 	last    *regionChange            // the latest one in use
 	streams map[stream]int           // bytes written; see load.go
-	value   []byte                   // reused to encode vectors
+	value   []byte                   // reused to encode rows
 }
 
 // Size says how much a batch has read and written. It counts keys and values, so it does not depend
@@ -62,13 +63,17 @@ type Savepoint struct {
 	err    error
 }
 
-// Savepoint returns the present state of the batch. It costs nothing.
-func (b *Batch) Savepoint() Savepoint { return Savepoint{b.batch.Len(), b.batch.Count(), b.err} }
+// Savepoint returns the present state of the batch. It costs next to nothing.
+func (b *Batch) Savepoint() Savepoint {
+	batch := b.whole()
+	return Savepoint{batch.Len(), batch.Count(), b.err}
+}
 
 // Rollback discards the writes since a savepoint, and their errors. It copies all earlier writes,
 // because Pebble cannot remove any. No scan of the batch may be running.
 func (b *Batch) Rollback(to Savepoint) {
 	b.err = to.err
+	b.slots.Reset()
 	if b.batch.Count() <= to.count {
 		return
 	}
@@ -76,7 +81,6 @@ func (b *Batch) Rollback(to Savepoint) {
 	batchrepr.SetCount(repr, to.count)
 	var kept pebble.Batch
 	b.batch = b.store.db.NewIndexedBatch()
-	b.r = b.batch
 	b.fail(errors.Join(kept.SetRepr(repr), b.batch.Apply(&kept, nil), old.Close()))
 }
 
@@ -86,7 +90,7 @@ func (s *Store) NewBatch() *Batch {
 	s.awaitMerges()
 	batch := s.db.NewIndexedBatch() // it only allocates, so the store may be closed
 	b := &Batch{store: s, batch: batch}
-	b.Reader = Reader{r: batch, users: s.users, counted: &b.size}
+	b.Reader = Reader{r: batchReader{b}, users: s.users, counted: &b.size}
 	return b
 }
 
@@ -158,6 +162,7 @@ func (b *Batch) take() (*pebble.Batch, error) {
 	if b.batch == nil {
 		return nil, errors.New("commit: the batch was committed or closed before")
 	}
+	batch := b.whole()
 	err := b.err
 	if err == nil {
 		err = b.store.failure()
@@ -168,7 +173,6 @@ func (b *Batch) take() (*pebble.Batch, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("commit: %w", err), b.Close())
 	}
-	batch := b.batch
 	b.batch = nil
 	b.store.garbage.add(b.changes, batch.Len())
 	b.store.noteCommit(b.streams, batch.Len())
@@ -178,7 +182,8 @@ func (b *Batch) take() (*pebble.Batch, error) {
 // PutPoint writes the row of a point.
 func (b *Batch) PutPoint(shard uint32, id api.PointID, row PointRow) {
 	b.countStream(stream{set: VectorSet{Shard: shard}, points: true}, len(row.Payload))
-	b.set(pointKey(shard, id), encodePoint(row))
+	b.value = encodePoint(b.value, row)
+	b.set(pointKey(shard, id), b.value)
 }
 
 // DeletePoint removes the row of a point.
@@ -186,7 +191,8 @@ func (b *Batch) DeletePoint(shard uint32, id api.PointID) { b.delete(pointKey(sh
 
 // PutSlot writes the row of a slot.
 func (b *Batch) PutSlot(shard, slot uint32, row SlotRow) {
-	b.set(slotKey(shard, slot), encodeSlot(row))
+	b.value = encodeSlot(b.value, row)
+	b.set(slotKey(shard, slot), b.value)
 }
 
 // DeleteSlot frees a slot.
@@ -373,7 +379,7 @@ func (b *Batch) rowKey(key []byte) bool {
 func (b *Batch) set(key, value []byte) {
 	if b.room(len(key) + len(value)) {
 		b.count(key, 0, len(key)+len(value))
-		b.fail(b.batch.Set(key, value, nil))
+		b.fail(b.target(key).Set(key, value, nil))
 		if len(value) > largeRowBytes {
 			b.store.load.largeRow.Store(int64(len(value)))
 		}
@@ -383,13 +389,13 @@ func (b *Batch) set(key, value []byte) {
 func (b *Batch) delete(key []byte) {
 	if b.room(len(key)) {
 		b.count(key, len(key)+rowOverhead, 0)
-		b.fail(b.batch.Delete(key, nil))
+		b.fail(b.target(key).Delete(key, nil))
 	}
 }
 
 func (b *Batch) deleteRange(start, end []byte) {
 	if b.room(len(start) + len(end)) {
-		b.fail(b.batch.DeleteRange(start, end, nil))
+		b.fail(b.whole().DeleteRange(start, end, nil))
 	}
 }
 
@@ -403,7 +409,7 @@ func (b *Batch) room(bytes int) bool {
 		return false
 	case b.batch == nil:
 		b.fail(errors.New("the batch was committed or closed before"))
-	case b.batch.Len()+bytes > BatchBytesMax:
+	case b.batch.Len()+b.slots.Len()+bytes > BatchBytesMax:
 		b.fail(fmt.Errorf("batch of more than %d bytes", BatchBytesMax))
 	}
 	return b.err == nil

@@ -22,8 +22,11 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // begin returns an empty value with room for a body of the given size.
-func begin(bodySize int) []byte {
-	return append(make([]byte, 0, bodySize+valueOverhead), valueVersion)
+func begin(bodySize int) []byte { return beginIn(nil, bodySize) }
+
+// beginIn does the same as begin, and reuses the memory of dst.
+func beginIn(dst []byte, bodySize int) []byte {
+	return append(slices.Grow(dst[:0], bodySize+valueOverhead), valueVersion)
 }
 
 // seal appends the checksum to a value that was started with begin.
@@ -62,8 +65,8 @@ type PointRow struct {
 
 const pointHeaderSize = 4
 
-func encodePoint(row PointRow) []byte {
-	value := begin(pointHeaderSize + binary.MaxVarintLen64 + 3*len(row.Vectors) + 1 + len(row.Payload))
+func encodePoint(dst []byte, row PointRow) []byte {
+	value := beginIn(dst, pointHeaderSize+binary.MaxVarintLen64+3*len(row.Vectors)+1+len(row.Payload))
 	value = binary.LittleEndian.AppendUint32(value, row.Slot)
 	value = appendHoldings(value, row.Expires, row.Vectors)
 	return seal(append(value, row.Payload...))
@@ -151,8 +154,8 @@ type SlotRow struct {
 
 const slotHeaderSize = 8
 
-func encodeSlot(row SlotRow) []byte {
-	value := begin(slotHeaderSize + binary.MaxVarintLen64 + 3*len(row.Vectors) + 1 + 17)
+func encodeSlot(dst []byte, row SlotRow) []byte {
+	value := beginIn(dst, slotHeaderSize+binary.MaxVarintLen64+3*len(row.Vectors)+1+17)
 	value = binary.LittleEndian.AppendUint64(value, row.Version)
 	value = appendHoldings(value, row.Expires, row.Vectors)
 	return seal(row.ID.AppendBinary(value))
@@ -187,7 +190,7 @@ func memoryOf(v []float32) []byte {
 
 // encodeVector returns the value of a vector. It reuses the memory of dst.
 func encodeVector(dst []byte, v []float32) []byte {
-	value := append(slices.Grow(dst[:0], 4*len(v)+valueOverhead), valueVersion)
+	value := beginIn(dst, 4*len(v))
 	if littleEndian {
 		return seal(append(value, memoryOf(v)...))
 	}

@@ -50,14 +50,14 @@ func TestFormatOfValues(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	f(encodePoint(PointRow{Slot: 0x01020304, Vectors: []uint16{0}, Payload: []byte("{}")}),
+	f(encodePoint(nil, PointRow{Slot: 0x01020304, Vectors: []uint16{0}, Payload: []byte("{}")}),
 		"01"+"04030201"+"00"+"01"+"00"+"7b7d"+"ddf16917")
-	f(encodePoint(PointRow{Expires: 300, Vectors: []uint16{1, 128}}),
+	f(encodePoint(nil, PointRow{Expires: 300, Vectors: []uint16{1, 128}}),
 		"01"+"00000000"+"ac02"+"02"+"01"+"8001"+"57d80315")
-	f(encodePoint(PointRow{}), "01"+"00000000"+"00"+"00"+"a5463dd3")
-	f(encodeSlot(SlotRow{ID: number, Version: 0x0a, Vectors: []uint16{0}}),
+	f(encodePoint(nil, PointRow{}), "01"+"00000000"+"00"+"00"+"a5463dd3")
+	f(encodeSlot(nil, SlotRow{ID: number, Version: 0x0a, Vectors: []uint16{0}}),
 		"01"+"0a00000000000000"+"00"+"01"+"00"+"010102030405060708"+"9db5cabb")
-	f(encodeSlot(SlotRow{ID: uuid, Version: 0x0a, Expires: 1}),
+	f(encodeSlot(nil, SlotRow{ID: uuid, Version: 0x0a, Expires: 1}),
 		"01"+"0a00000000000000"+"01"+"00"+"02a00000000000000000000000000000af"+"a2785a74")
 	f(encodeSparse([]uint32{7, 8}, []float32{1, -2}), "01"+"07000000"+"08000000"+"0000803f"+"000000c0"+"9c2489f8")
 	f(encodeVector(nil, []float32{1, -2}), "01"+"0000803f"+"000000c0"+"a8fec569")
@@ -108,11 +108,11 @@ func TestPrefixEnd(t *testing.T) {
 var decoders = map[string]func(value []byte) (again []byte, err error){
 	"point": func(value []byte) ([]byte, error) {
 		row, err := decodePoint(value)
-		return encodePoint(row), err
+		return encodePoint(nil, row), err
 	},
 	"slot": func(value []byte) ([]byte, error) {
 		row, err := decodeSlot(value)
-		return encodeSlot(row), err
+		return encodeSlot(nil, row), err
 	},
 	"vector": func(value []byte) ([]byte, error) {
 		v, err := decodeVector(nil, value)
@@ -140,8 +140,8 @@ var decoders = map[string]func(value []byte) (again []byte, err error){
 
 // samples has a valid value for each decoder.
 var samples = map[string][]byte{
-	"point":              encodePoint(PointRow{Slot: 7, Payload: []byte(`{"a":1}`)}),
-	"slot":               encodeSlot(SlotRow{ID: uuid, Version: 9}),
+	"point":              encodePoint(nil, PointRow{Slot: 7, Payload: []byte(`{"a":1}`)}),
+	"slot":               encodeSlot(nil, SlotRow{ID: uuid, Version: 9}),
 	"vector":             encodeVector(nil, []float32{1, 2, float32(math.NaN())}),
 	"change":             encodeChange([]uint32{1, 2, 3}),
 	"applied":            encodeApplied(Applied{Index: 1, Time: 2}),

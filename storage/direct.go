@@ -127,8 +127,8 @@ func (d *directReader) get(key []byte, decode func(value []byte) error) (done bo
 
 // isDirectKey reports whether the key belongs to a point or a vector.
 func isDirectKey(key []byte) bool {
-	const subAt = 1 + 4 // after the kind and the shard
-	return len(key) > subAt && key[0] == kindShard && (key[subAt] == subPoint || key[subAt] == subVector)
+	sub := subOf(key)
+	return sub == subPoint || sub == subVector
 }
 
 func (d *directReader) mark(key []byte) *atomic.Uint64 {

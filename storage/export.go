@@ -118,7 +118,7 @@ func (x *editedShard) pointValue(id api.PointID, value []byte) ([]byte, error) {
 	if err != nil || !keep {
 		return nil, err
 	}
-	return encodePoint(edited), nil
+	return encodePoint(nil, edited), nil
 }
 
 // slotValue returns the value to export for a slot or one of its vectors, or nil.
@@ -140,7 +140,7 @@ func (x *editedShard) slotValue(k *parsedKey, value []byte) ([]byte, error) {
 		return nil, err
 	case k.sub == subSlot:
 		slot.Expires, slot.Vectors = row.Expires, row.Vectors
-		return encodeSlot(slot), nil
+		return encodeSlot(nil, slot), nil
 	case slices.Contains(row.Vectors, k.number):
 		return value, nil
 	}
@@ -277,7 +277,7 @@ func (i *Import) Add(shard uint32, key, value []byte) error {
 		}
 		if row.Version > i.versionMax {
 			row.Version = i.versionMax
-			value = encodeSlot(row)
+			value = encodeSlot(nil, row)
 		}
 	}
 	if i.written >= importTableBytes {

@@ -116,7 +116,7 @@ func (b *Batch) countValue(key []byte) {
 		return
 	}
 	defer b.users.leave()
-	if value, done, err := b.batch.Get(key); err == nil { // after an error, the count is only too low
+	if value, done, err := b.r.Get(key); err == nil { // after an error, the count is only too low
 		b.count(key, len(value), 0)
 		b.fail(done.Close())
 	}

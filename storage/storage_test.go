@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"os"
@@ -792,6 +793,55 @@ func TestMetrics(t *testing.T) {
 	defer closeStore(t, onDisk)
 	if m := onDisk.Metrics(); m.DiskFreeBytes == 0 || m.DiskCapacityBytes < m.DiskFreeBytes {
 		t.Errorf("%d of %d bytes are free on the disk", m.DiskFreeBytes, m.DiskCapacityBytes)
+	}
+}
+
+// TestBatchSeesItsSlots compares a batch with a map, because it holds the rows of slots back.
+func TestBatchSeesItsSlots(t *testing.T) {
+	const shard, slots = 1, 6
+	s := open(t, storage.Options{FS: vfs.NewMem()})
+	defer closeStore(t, s)
+	rng, want := rand.New(rand.NewPCG(1, 0)), map[uint32]uint64{}
+	check := func(r storage.Reader) {
+		t.Helper()
+		got := map[uint32]uint64{}
+		err := r.ScanSlots(shard, func(slot uint32, row storage.SlotRow) error {
+			got[slot] = row.Version
+			return nil
+		})
+		if err != nil || !maps.Equal(got, want) {
+			t.Fatalf("got %v, %v, want %v", got, err, want)
+		}
+	}
+	for range 200 {
+		commit(t, s, func(b *storage.Batch) {
+			point, saved := b.Savepoint(), maps.Clone(want)
+			for range 12 {
+				switch slot := rng.Uint32N(slots); rng.IntN(10) {
+				case 0:
+					b.DeleteSlot(shard, slot)
+					delete(want, slot)
+				case 1:
+					b.DropShard(shard)
+					clear(want)
+				case 2:
+					point, saved = b.Savepoint(), maps.Clone(want)
+				case 3:
+					b.Rollback(point)
+					want = maps.Clone(saved)
+				case 4:
+					check(b.Reader)
+				case 5:
+					if row, _, err := b.Slot(shard, slot); err != nil || row.Version != want[slot] {
+						t.Fatalf("slot %d: got %v, %v, want %d", slot, row, err, want[slot])
+					}
+				default:
+					want[slot] = 1 + rng.Uint64N(1000)
+					b.PutSlot(shard, slot, storage.SlotRow{ID: api.NumberID(1), Version: want[slot]})
+				}
+			}
+		})
+		check(s.Reader)
 	}
 }
 

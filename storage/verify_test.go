@@ -56,7 +56,7 @@ func TestVerifyFinds(t *testing.T) {
 	}
 	flip := func(key []byte) func(b *Batch) {
 		return func(b *Batch) {
-			value, closer, err := b.batch.Get(key)
+			value, closer, err := b.r.Get(key)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -181,13 +181,13 @@ func (w *Writer) points(op *api.Operation) (refusal, err error) {
 			}
 		}
 	}
-	lookUp := w.point
+	lookUp, steps := w.point, 2*len(op.Points) // a new slot, and perhaps an old one
 	if allNew, err := w.batch.AllNew(w.changes.shard.ID, op.Points); err != nil {
 		return nil, err
 	} else if allNew {
-		lookUp = w.newPoint
+		lookUp, steps = w.newPoint, len(op.Points)
 	}
-	w.changes.steps = slices.Grow(w.changes.steps, 2*len(op.Points)) // a new slot, and perhaps an old one
+	w.changes.steps = slices.Grow(w.changes.steps, steps)
 	for i := range op.Points {
 		if i > 0 && w.exceeds(w.begun, w.Limit) {
 			return &Cut{Done: i, Fits: i}, nil
