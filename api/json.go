@@ -22,14 +22,10 @@ func listLength(b []byte) int {
 // outermost brackets.
 func scanJSON(b []byte) (deepest, commas int) {
 	depth := 0
-	inString := false
 	for i := 0; i < len(b); i++ {
 		switch c := b[i]; {
-		case inString && c == '\\':
-			i++
 		case c == '"':
-			inString = !inString
-		case inString:
+			i += 1 + len(JSONString(b[i+1:]))
 		case c == '{' || c == '[':
 			depth++
 			deepest = max(deepest, depth)
@@ -40,4 +36,19 @@ func scanJSON(b []byte) (deepest, commas int) {
 		}
 	}
 	return deepest, commas
+}
+
+// JSONString returns the content of a JSON string with its escapes. b begins after the first quote.
+// If the string does not end, the result is b.
+func JSONString(b []byte) []byte {
+	for end := 0; ; end++ {
+		n := bytes.IndexByte(b[end:], '"')
+		if n < 0 {
+			return b
+		}
+		end += n
+		if backslashes := end - len(bytes.TrimRight(b[:end], `\`)); backslashes%2 == 0 {
+			return b[:end]
+		}
+	}
 }

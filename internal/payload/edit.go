@@ -1,9 +1,10 @@
 package payload
 
 import (
-	"encoding/json"
 	"strconv"
 
+	jsonv2 "github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 	"github.com/valyala/fastjson"
 
 	"github.com/vectord/vectord/api"
@@ -27,6 +28,9 @@ func Check(what string, object []byte) error {
 	return CheckStored(what, object)
 }
 
+// lenientJSON accepts what encoding/json accepts.
+var lenientJSON = jsonv2.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+
 // CheckStored does the same as Check without the limits on size and depth. The payload of a stored
 // point can exceed them, because development builds did not check merged payloads.
 func CheckStored(what string, object []byte) error {
@@ -34,7 +38,7 @@ func CheckStored(what string, object []byte) error {
 		return nil
 	}
 	// Parse also accepts some invalid JSON, but clients could not read it.
-	if !json.Valid(object) {
+	if !jsontext.Value(object).IsValid(lenientJSON) {
 		return api.Errorf(api.KindInvalid, "%s: not valid JSON", what)
 	}
 	d, err := Parse(object)

@@ -54,7 +54,7 @@ func liftVectors(body []byte) (rest []byte, vectors [][]float32) {
 	for i := 0; i < len(body); i++ {
 		switch c := body[i]; c {
 		case '"':
-			text = stringAt(body[i+1:])
+			text = api.JSONString(body[i+1:])
 			i += len(text) + 1
 		case ':':
 			if depth < 1 || depth > vectorDepthMax {
@@ -89,20 +89,6 @@ func liftVectors(body []byte) (rest []byte, vectors [][]float32) {
 		}
 	}
 	return append(rest, body[copied:]...), vectors
-}
-
-// stringAt returns the bytes before the quote that ends a JSON string, or all if there is none.
-func stringAt(b []byte) []byte {
-	for end := 0; ; end++ {
-		n := bytes.IndexByte(b[end:], '"')
-		if n < 0 {
-			return b
-		}
-		end += n
-		if backslashes := end - len(bytes.TrimRight(b[:end], `\`)); backslashes%2 == 0 {
-			return b[:end]
-		}
-	}
 }
 
 // leadsToVector reports whether an array at a path is a vector, or part of a sparse one.
