@@ -22,7 +22,7 @@ const (
 	sampleRows = 200
 
 	// A scan may miss missedPerEf/EfConstruction of a node's M nearest nodes, which is a tenth by
-	// default. It continues until it misses half as many, but only up to cheapRows.
+	// default. It continues until it misses a third as many, but only up to cheapRows.
 	missedPerEf = 20
 	cheapRows   = 25
 )
@@ -30,7 +30,7 @@ const (
 const (
 	// scanBytes is the memory for the nodes that a worker scans for at once. They share the work of
 	// packing blocks, so there are at least scanNodesMin of them.
-	scanBytes    = 8 << 20
+	scanBytes    = 16 << 20
 	scanNodesMin = 256
 
 	// A node looks at one more group of cells for every probesPerGroup cells that it probes.
@@ -119,7 +119,7 @@ func (b *inserter) planScan(nodes []uint32) (rows int, err error) {
 	}
 	slices.Sort(needed)
 	missing := func(perEf int) int { return needed[max(len(needed)-1-len(needed)*perEf/ef, 0)] }
-	rows = max(missing(missedPerEf), min(missing(missedPerEf/2), cheapRows*ef), 3*cellNodesMax)
+	rows = max(missing(missedPerEf), min(missing(missedPerEf/3), cheapRows*ef), 3*cellNodesMax)
 	if rows > longest/2 || failed > len(sample)/2 {
 		return 0, nil
 	}
@@ -287,8 +287,11 @@ func (w *worker) endScan(i int, slot uint32) bool {
 // linkScanned inserts the i-th node of scanCells. Other nodes of the batch may link to it already.
 func (w *worker) linkScanned(i int, slot uint32) {
 	if w.scanned = w.endScan(i, slot); w.scanned {
-		keys := w.candidates.keys
-		w.learnGrowth(keys[:min(len(keys), int(w.graph.efConstruction.Load())/candidatesPerExpansion)])
+		// Near nodes follow each other here. If all counted, the mean would only describe the last
+		// region.
+		if keys := w.candidates.keys; slot%(togetherMax/growthNodesMax*2) == 0 {
+			w.learnGrowth(keys[:min(len(keys), int(w.graph.efConstruction.Load())/candidatesPerExpansion)])
+		}
 		w.sampleCells(slot, w.probes[i])
 		w.chooseLinks(slot, 0)
 	}
