@@ -183,7 +183,8 @@ func newDB(store *storage.Store, o Options) *DB {
 		RefusedForMemory: m.refusedForMemory, RefusedForDisk: m.refusedForDisk})
 	db.resources = &shard.Resources{Store: store, Metrics: m.searches, Indexing: &vectorindex.Resources{
 		Store: store, HotSet: db.hot, Budget: db.budget, BufferBytesMax: db.budget.BufferBytesMax(),
-		Workers: make(vectorindex.Workers, o.IndexWorkers), Log: o.Logger, Metrics: db.process.indexes, Stop: db.stop}}
+		Workers: make(vectorindex.Workers, o.IndexWorkers), Log: o.Logger, Metrics: db.process.indexes, Stop: db.stop,
+		Loaded: make(chan struct{}, 1)}}
 	db.log = &proposer{version: &db.version, budget: db.budget}
 	db.fields = &fieldBuilder{catalog: db.catalog, log: db.log, logger: o.Logger, closing: db.stop.Done()}
 
@@ -194,7 +195,7 @@ func newDB(store *storage.Store, o Options) *DB {
 		Background:    func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
 	db.memories = memories.New(db.reader, m.memories, db.pending.of)
 	db.recall = &recall.Measurer{Next: db.vectorsToMeasure, Searching: db.reader.Searching, Stop: db.stop,
-		Log: o.Logger, Measurements: m.recallMeasurements, Seconds: m.recallSeconds}
+		Wake: db.resources.Indexing.Loaded, Log: o.Logger, Measurements: m.recallMeasurements, Seconds: m.recallSeconds}
 
 	db.checker = &modelChecker{catalog: db.catalog, models: db.models, reader: db.reader, logger: o.Logger}
 	db.expirer = &expirer{catalog: db.catalog, log: db.log, logger: o.Logger, expiredBy: o.ExpiredBy, removed: m.expired}

@@ -48,7 +48,8 @@ func shardPrefix(shard uint32, sub byte) []byte {
 	return append(key, sub)
 }
 
-// subOf returns the byte that follows the shard in a key, or 0 if the key does not belong to a shard.
+// subOf returns the byte that follows the shard in a key, or 0 if the key does not belong to a
+// shard.
 func subOf(key []byte) byte {
 	const subAt = 1 + 4 // after the kind and the shard
 	if len(key) <= subAt || key[0] != kindShard {

@@ -8,9 +8,9 @@ import (
 )
 
 // Pebble inserts a key into its skip lists in constant time if the key follows the one before.
-// Otherwise it searches the list. The slots of new points ascend, and often their ids do too. But if
-// their rows alternated, no key would follow the one before. So a Batch holds its slot rows back in
-// Batch.slots, and appends them together as soon as their absence could be noticed.
+// Otherwise it searches the list. The slots of new points ascend, and often their ids do too. But
+// if their rows alternated, no key would follow the one before. So a Batch holds its slot rows back
+// in Batch.slots, and appends them together as soon as their absence could be noticed.
 
 func isSlotKey(key []byte) bool { return subOf(key) == subSlot }
 

@@ -22,6 +22,7 @@ type Measurer struct {
 	// Searching is the number of running searches. Measurements pause for them.
 	Searching    *atomic.Int64
 	Stop         context.Context // ends Run
+	Wake         <-chan struct{} // a value ends a rest, because a subject may have become due
 	Log          *slog.Logger
 	Measurements prometheus.Counter // successful ones
 	Seconds      prometheus.Counter // spent measuring
@@ -98,6 +99,8 @@ func (m *Measurer) Run() {
 		timer.Reset(d)
 		select {
 		case <-timer.C:
+			return true
+		case <-m.Wake:
 			return true
 		case <-m.Stop.Done():
 			return false

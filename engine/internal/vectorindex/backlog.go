@@ -126,21 +126,17 @@ type rate struct {
 
 // add counts n events. After a pause, they begin a new interval, so that the pause does not lower
 // their rate.
-func (r *rate) add(n int) {
-	if n == 0 {
-		return
-	}
-	now := time.Now()
-	if !r.within(now, rateWindow) {
+func (r *rate) add(n int, now time.Time) {
+	if r.idle(now) >= rateWindow {
 		r.perSecond(now)
 	}
 	r.count.Add(int64(n))
 	r.last.Store(now.UnixNano())
 }
 
-// within reports whether it last happened less than the given time ago.
-func (r *rate) within(now time.Time, d time.Duration) bool {
-	return time.Duration(now.UnixNano()-r.last.Load()).Abs() < d
+// idle returns the time since the last event. If the clock was set back, it is long.
+func (r *rate) idle(now time.Time) time.Duration {
+	return time.Duration(now.UnixNano() - r.last.Load()).Abs()
 }
 
 func (r *rate) perSecond(now time.Time) float64 {

@@ -57,7 +57,8 @@ type builder struct {
 	codes  *codeStore
 	paging paging
 
-	// Only the goroutine uses these two fields.
+	// Only the goroutine uses these three fields.
+	gathered   bool      // vectors have waited for more during this run
 	toCopy     []uint32  // the slots that the next graph may still lack
 	unlinkedAt time.Time // time of the last unlinking
 
@@ -110,6 +111,13 @@ func (b *builder) kick() {
 			b.failed.Store(&err)
 			b.shared.Log.Error("background indexing stopped, searches scan the vectors outside the graph",
 				"of", b.set, "error", err)
+		}
+		if b.gathered {
+			b.gathered = false
+			select {
+			case b.shared.Loaded <- struct{}{}:
+			default:
+			}
 		}
 		b.runMu.Lock()
 		defer b.runMu.Unlock()
@@ -274,16 +282,22 @@ func (b *builder) work() error {
 // Otherwise it calls moveSome.
 func (b *builder) gatherOrMove() (moved, blocked int, err error) {
 	if b.next.Load() == nil && b.gathering(b.graph.Load(), time.Now()) {
-		return 0, 0, service.Sleep(b.stop, gatherPoll)
+		return 0, 0, b.gather()
 	}
 	return b.moveSome()
+}
+
+// gather waits a moment for more vectors.
+func (b *builder) gather() error {
+	b.gathered = true
+	return service.Sleep(b.stop, gatherPoll)
 }
 
 // begin does the background work of an index without a graph: it creates the graph or trims the
 // change feed.
 func (b *builder) begin() error {
 	if b.buildDue() && b.gathering(nil, time.Now()) {
-		return service.Sleep(b.stop, gatherPoll)
+		return b.gather()
 	}
 	if b.buildDue() {
 		return b.create()
@@ -411,6 +425,7 @@ func (b *builder) train(sample [][]float32) (quant.Codec, error) {
 			return codec, err
 		}
 		b.shared.Log.Warn("int8 codes would lose neighbors of these vectors, so their graph uses float32", "of", b.set)
+		b.remedies.And(^uint32(MoreLinks)) // the codes explain why walks have missed neighbors
 		b.AddRemedy(FinerCodes)
 		return quant.NewFloat32(b.distance, b.dim)
 	}

@@ -22,6 +22,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/RoaringBitmap/roaring/v2"
 
@@ -54,6 +55,8 @@ type Resources struct {
 	Log     *slog.Logger
 	Metrics *Metrics
 	Stop    context.Context // ends all background work
+	// Loaded gets a value, if it has room, when the work on a load has ended. It may be nil.
+	Loaded chan struct{}
 	// BufferBytesMax bounds the vectors that an index keeps in memory until they are in the graph.
 	BufferBytesMax int64
 
@@ -132,7 +135,7 @@ func (x *Index) Apply(changes []index.Change) {
 	}
 	x.coldLen.Store(int64(x.cold.GetCardinality()))
 	x.buffer.Apply(buffer)
-	x.arrivals.add(len(changes) - freed)
+	x.noteArrivals(len(changes)-freed, time.Now())
 	if freed == 0 {
 		return
 	}

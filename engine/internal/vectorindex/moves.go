@@ -20,10 +20,12 @@ import (
 // builder gathers fewer or none while clients search.
 
 const (
-	// An index is being loaded if it gets loadRateMin vectors per second, without a pause of
-	// loadPause.
+	// An index is being loaded if it gets loadRateMin vectors per second. The load has ended after a
+	// pause of pauseFactor times the longest recent gap between its writes, within the given limits.
 	loadRateMin = 500
-	loadPause   = 500 * time.Millisecond
+	pauseFactor = 3
+	pauseMin    = 250 * time.Millisecond
+	pauseMax    = 5 * time.Second
 
 	// The builder gathers for at most about gatherTime, and checks the load every gatherPoll.
 	gatherTime = 30 * time.Second
@@ -41,15 +43,30 @@ const (
 	yieldBacklog = 256
 )
 
+// noteArrivals counts the new vectors of a write. The caller holds t.mu.
+func (t *tiers) noteArrivals(n int, now time.Time) {
+	if n == 0 {
+		return
+	}
+	longest := time.Duration(0)
+	if gap := t.arrivals.idle(now); gap < pauseMax {
+		longest = max(gap, time.Duration(t.writeGap.Load())*7/8)
+	}
+	t.writeGap.Store(int64(longest))
+	t.arrivals.add(n, now)
+}
+
 // loading reports whether many vectors arrive at present.
 func (t *tiers) loading(now time.Time) bool {
-	return t.arrivals.within(now, loadPause) && t.arrivals.perSecond(now) >= loadRateMin
+	pause := min(max(pauseFactor*time.Duration(t.writeGap.Load()), pauseMin), pauseMax)
+	return t.arrivals.idle(now) < pause && t.arrivals.perSecond(now) >= loadRateMin
 }
 
 // Unattended reports whether the index is being loaded, and no client has searched it lately.
-func (t *tiers) Unattended(now time.Time) bool {
-	return t.loading(now) && !t.scans.within(now, searchedTime)
-}
+func (t *tiers) Unattended(now time.Time) bool { return t.loading(now) && !t.searched(now) }
+
+// searched reports whether a client has searched lately.
+func (t *tiers) searched(now time.Time) bool { return t.scans.idle(now) < searchedTime }
 
 // gathering reports whether the vectors outside the graph should wait for more. g may be nil.
 func (b *builder) gathering(g *hnsw.Graph, now time.Time) bool {
@@ -62,7 +79,7 @@ func (b *builder) gathering(g *hnsw.Graph, now time.Time) bool {
 		most, bytesMax = b.batchSize(g), min(bytesMax, BacklogBytesMax)
 	}
 	most = min(most, int(b.arrivals.perSecond(now)*gatherTime.Seconds()))
-	if b.scans.within(now, searchedTime) {
+	if b.searched(now) {
 		bytesMax = min(bytesMax, int64(gatheredScanMax/max(b.scans.perSecond(now), 1)))
 		most = min(most, int(bytesMax)/(4*b.dim))
 	}

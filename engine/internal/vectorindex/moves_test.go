@@ -54,6 +54,7 @@ func TestGathering(t *testing.T) {
 	now := time.Now()
 	f := func(name string, writes float64, pause time.Duration, searches float64, want bool) {
 		t.Helper()
+		b.writeGap.Store(0)
 		b.arrivals.set(now.Add(-pause), now, writes)
 		if b.scans.set(now, now, searches); searches == 0 {
 			b.scans.set(now.Add(-searchedTime), now, 0)
@@ -61,13 +62,13 @@ func TestGathering(t *testing.T) {
 		if got := b.builder.gathering(g, now); got != want {
 			t.Errorf("%s: gathering is %v", name, got)
 		}
-		if got := b.Unattended(now); got != (searches == 0 && writes >= loadRateMin && pause < loadPause) {
+		if got := b.Unattended(now); got != (searches == 0 && writes >= loadRateMin && pause < pauseMin) {
 			t.Errorf("%s: Unattended is %v", name, got)
 		}
 	}
 	f("a load", 5000, 0, 0, true)
 	f("a trickle", loadRateMin-1, 0, 0, false)
-	f("the end of a load", 5000, loadPause, 0, false)
+	f("the end of a load", 5000, pauseMin, 0, false)
 	f("a few searches", 5000, 0, 10, true)
 	f("many searches", 5000, 0, 2000, false)
 	_, most := g.BatchSizes()
@@ -78,12 +79,28 @@ func TestGathering(t *testing.T) {
 	}
 }
 
-func TestFirstWritesCountAsLoad(t *testing.T) {
-	b := newBench(t, 2, api.Euclid)
-	b.put(upTo(0, loadRateMin), near(rand.New(rand.NewPCG(1, 0)), 2, 0))
-	if !b.loading(time.Unix(0, b.arrivals.last.Load())) {
-		t.Error("the index is not being loaded")
+func TestLoading(t *testing.T) {
+	f := func(writes, vectors int, gap, pause time.Duration, want bool) {
+		t.Helper()
+		var of tiers
+		now := time.Unix(1e9, 0)
+		for range writes {
+			now = now.Add(gap)
+			of.noteArrivals(vectors, now)
+			of.loading(now)
+		}
+		if got := of.loading(now.Add(pause)); got != want {
+			t.Errorf("%v after %d writes of %d vectors, %v apart: loading is %v", pause, writes, vectors, gap, got)
+		}
 	}
+	const ms = time.Millisecond
+	f(1, 1000, 0, 0, true)
+	f(1, 1000, 0, pauseMin, false)
+	f(100, 100, 50*ms, 200*ms, true)
+	f(100, 100, 50*ms, pauseMin, false)
+	f(100, 10, 50*ms, 0, false)
+	f(5, 5000, 2*time.Second, 3*time.Second, true) // a client that is slow to encode its large requests
+	f(5, 5000, 2*time.Second, pauseMax, false)
 }
 
 func TestBatchesFitIntoMemory(t *testing.T) {
@@ -150,4 +167,27 @@ func TestSlotsChangeDuringBatches(t *testing.T) {
 	f("a load")
 	b.AddRemedy(MoreLinks)
 	f("a rebuild")
+}
+
+// TestFinerCodesReplaceMoreLinks adds near copies that int8 codes cannot tell apart. A measurement
+// asks for more links then, but the new graph needs only finer codes.
+func TestFinerCodesReplaceMoreLinks(t *testing.T) {
+	const dim, first, all = 64, 300, 1500
+	rng := rand.New(rand.NewPCG(1, 0))
+	b := newBench(t, dim, api.Euclid)
+	b.put(upTo(0, first), near(rng, dim, 0))
+	b.Settle()
+	b.put(upTo(first, all), func(slot uint32) []float32 {
+		v := near(rng, dim, 0)(slot)
+		for i := range v {
+			v[i] = b.vectors[slot%5][i]/2 + v[i]/1000
+		}
+		return v
+	})
+	b.Settle()
+	b.AddRemedy(MoreLinks)
+	b.Settle()
+	if got := b.Remedies(); got != FinerCodes || !b.Configured() {
+		t.Errorf("the remedies are %v", got.Names())
+	}
 }

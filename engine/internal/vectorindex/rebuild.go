@@ -173,7 +173,7 @@ const (
 // takes few if clients search.
 func (b *builder) copySome(g, next *hnsw.Graph) error {
 	size := b.batchSize(next)
-	if least, _ := next.BatchSizes(); b.scans.within(time.Now(), searchedTime) {
+	if least, _ := next.BatchSizes(); b.searched(time.Now()) {
 		size = min(size, 2*least)
 	}
 	slots := b.toCopy[:min(size, len(b.toCopy))]

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/RoaringBitmap/roaring/v2"
 
@@ -109,7 +110,7 @@ func (x *Index) Candidates(ctx context.Context, dst []index.Neighbor, q Query) (
 // outside appends the candidates that are not in the graph.
 func (x *Index) outside(ctx context.Context, dst []index.Neighbor, q Query) ([]index.Neighbor, error) {
 	if !q.Probe { // measuring limits its own time, so writers need not wait for it
-		x.scans.add(1)
+		x.scans.add(1, time.Now())
 	}
 	// List x.cold before and after the scan of x.buffer, because a vector may move from one to the
 	// other meanwhile: keepOutlier moves vectors to x.buffer, and a point whose vector changes may

@@ -46,6 +46,7 @@ type tiers struct {
 	unsaved  atomic.Int64  // nodes that entered or left the graph since the last checkpoint
 	scans    rate          // searches of clients, each of which scans the waiting vectors
 	arrivals rate          // vectors that Apply adds
+	writeGap atomic.Int64  // the longest recent time between two such writes, in nanoseconds
 
 	mu      sync.Mutex     // guards the fields below, and changes of the buffer and the graphs by Apply
 	cold    roaring.Bitmap // slots whose vectors are only in storage
