@@ -1,6 +1,7 @@
 package server
 
 import (
+	"compress/gzip"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,8 +13,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/google/pprof/profile"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth/token"
@@ -205,8 +204,10 @@ func TestProfiles(t *testing.T) {
 		}
 		h.key = "secret"
 		_, response, _ := h.send("GET", profilesPath+name, nil)
-		if p, err := profile.ParseData([]byte(response)); err != nil || len(p.SampleType) == 0 {
-			t.Errorf("%s: %v", name, err)
+		unzipped, err := gzip.NewReader(strings.NewReader(response))
+		testutil.Must(t, err)
+		if profile, err := io.ReadAll(unzipped); err != nil || !strings.Contains(string(profile), "count") {
+			t.Errorf("%s: got %q, %v", name, profile, err)
 		}
 	}
 	h.refused(422, "GET", profilesPath+"profile?seconds=30", "", "Validation error in query parameters: [seconds: value 30 invalid, must be from 1 to 29]")

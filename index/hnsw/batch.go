@@ -202,7 +202,8 @@ func (b *inserter) linkAll(claimed []uint32) error {
 	return b.once(func(w *worker) {
 		var reached flood
 		for _, slot := range distinct {
-			if w.step(); b.ctx.Err() == nil {
+			w.step()
+			if b.ctx.Err() == nil {
 				w.adoptUnreached(slot, &reached)
 			}
 		}
@@ -216,7 +217,8 @@ func (w *worker) separateCopies(slots []uint32) (distinct, copies []uint32) {
 	for _, slot := range slots {
 		w.step()
 		hash := xxh3.Hash(w.arena.code(slot))
-		if w.findCopies(w.arena.code(slot)); len(w.slots) > 0 || seen[hash] {
+		w.findCopies(w.arena.code(slot))
+		if len(w.slots) > 0 || seen[hash] {
 			copies = append(copies, slot)
 		} else {
 			seen[hash], distinct = true, append(distinct, slot)

@@ -336,10 +336,12 @@ func TestSortAndSelectKeys(t *testing.T) {
 			keys[i] = key(rng.Int32N(20)-10, uint32(slot))
 		}
 		want, k := slices.Sorted(slices.Values(keys)), rng.IntN(n)
-		if selectKey(keys, k); keys[k] != want[k] || slices.Max(keys[:k+1]) != want[k] {
+		selectKey(keys, k)
+		if keys[k] != want[k] || slices.Max(keys[:k+1]) != want[k] {
 			t.Fatalf("key %d of %x is not in its place", k, keys)
 		}
-		if sortKeys(keys); !slices.Equal(keys, want) {
+		sortKeys(keys)
+		if !slices.Equal(keys, want) {
 			t.Fatalf("%x is not sorted", keys)
 		}
 	}

@@ -152,7 +152,8 @@ func numbers(n int) []uint32 {
 // partition. It gives up if the context ends.
 func (w *worker) split(into *partition, rows []byte, ids []uint32, most int) {
 	codec := w.graph.codec.(*quant.Scalar)
-	if w.step(); w.of.ctx.Err() != nil {
+	w.step()
+	if w.of.ctx.Err() != nil {
 		return
 	}
 	if len(ids) <= most {
@@ -233,7 +234,7 @@ func (b *inserter) packCentroids() {
 	}
 }
 
-// nearestCells returns the keys of the n cells that are nearest to an operand, among those of its
+// nearestCells returns the keys of the n cells that are nearest to an operand, within its
 // nearest groups. They are in any order, and valid until the next call.
 func (w *worker) nearestCells(operand []byte, n, groups int) []uint64 {
 	b, size := w.of, w.of.blocks.BlockSize()

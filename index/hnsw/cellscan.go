@@ -46,6 +46,9 @@ const (
 	// distantPerScan distant nodes are added to the candidates, see sampleDistant.
 	distantPerScan = 8
 
+	// Every growthStride-th slot counts in growth, so that its samples span a whole batch.
+	growthStride = 2 * togetherMax / growthNodesMax
+
 	// The walks of a scanned node on the upper layers use 1/upperShare of EfConstruction.
 	upperShare = 4
 )
@@ -289,7 +292,8 @@ func (w *worker) linkScanned(i int, slot uint32) {
 	if w.scanned = w.endScan(i, slot); w.scanned {
 		// Near nodes follow each other here. If all counted, the mean would only describe the last
 		// region.
-		if keys := w.candidates.keys; slot%(togetherMax/growthNodesMax*2) == 0 {
+		if slot%growthStride == 0 {
+			keys := w.candidates.keys
 			w.learnGrowth(keys[:min(len(keys), int(w.graph.efConstruction.Load())/candidatesPerExpansion)])
 		}
 		w.sampleCells(slot, w.probes[i])

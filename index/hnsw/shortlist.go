@@ -29,7 +29,8 @@ func (l *shortlist) compare(w *worker, block, operand []byte, ids []uint32) {
 		i := bits.TrailingZeros64(near) % quant.BlockRows
 		keys = append(keys, key(w.blockScores[i], ids[i]))
 	}
-	if l.keys = keys; len(keys) >= 2*l.wanted {
+	l.keys = keys
+	if len(keys) >= 2*l.wanted {
 		l.best()
 	}
 }

@@ -79,7 +79,8 @@ func TestSieve(t *testing.T) {
 		if len(got) > 5*len(want) || slices.ContainsFunc(want, func(slot uint32) bool { return !slices.Contains(got, slot) }) {
 			t.Errorf("%s: kept %v, want %v", d, got, want)
 		}
-		if w.graph.Close(); len(sieve.Keep(numbers(n))) != n {
+		w.graph.Close()
+		if len(sieve.Keep(numbers(n))) != n {
 			t.Errorf("%s: a closed graph rules out nodes", d)
 		}
 	}

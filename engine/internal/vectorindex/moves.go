@@ -138,8 +138,8 @@ func (b *builder) moveSome() (moved, blocked int, err error) {
 	return moved, blocked, err
 }
 
-// readWaiting marks those of the slots as moving that wait for the graph, and calls use with their
-// vectors.
+// readWaiting calls use with the vector of each given slot that waits for the graph. It marks the
+// slot as moving first.
 func (b *builder) readWaiting(slots []uint32, use func(slot uint32, v []float32) error) error {
 	var cold []uint32
 	var v []float32

@@ -56,7 +56,8 @@ func TestGathering(t *testing.T) {
 		t.Helper()
 		b.writeGap.Store(0)
 		b.arrivals.set(now.Add(-pause), now, writes)
-		if b.scans.set(now, now, searches); searches == 0 {
+		b.scans.set(now, now, searches)
+		if searches == 0 {
 			b.scans.set(now.Add(-searchedTime), now, 0)
 		}
 		if got := b.builder.gathering(g, now); got != want {
@@ -142,7 +143,8 @@ func TestSlotsChangeDuringBatches(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		// The second slot has been read a moment ago, and its node has no links yet.
-		if slots := []uint32{slot, slot - 1}; slot%50 == 1 && !changed[slot] {
+		if slot%50 == 1 && !changed[slot] {
+			slots := []uint32{slot, slot - 1}
 			changed[slot] = true
 			b.free(slots)
 			b.put(slots, vector)

@@ -173,7 +173,8 @@ const (
 // takes few if clients search.
 func (b *builder) copySome(g, next *hnsw.Graph) error {
 	size := b.batchSize(next)
-	if least, _ := next.BatchSizes(); b.searched(time.Now()) {
+	if b.searched(time.Now()) {
+		least, _ := next.BatchSizes()
 		size = min(size, 2*least)
 	}
 	slots := b.toCopy[:min(size, len(b.toCopy))]
