@@ -49,7 +49,7 @@ func readLifted(kind api.OperationKind, body []byte) (op api.Operation, ok bool)
 // syntax of the rest.
 func liftVectors(body []byte) (rest []byte, vectors [][]float32) {
 	var path [vectorDepthMax]string // the key in each of the open objects, or inArray
-	var text []byte                 // the last string
+	var text []byte                 // the last string, until a colon has read it
 	depth, copied := 0, 0
 	for i := 0; i < len(body); i++ {
 		switch c := body[i]; c {
@@ -64,7 +64,7 @@ func liftVectors(body []byte) (rest []byte, vectors [][]float32) {
 			if bytes.IndexByte(text, '\\') >= 0 && depth < vectorDepthMax {
 				return nil, nil
 			}
-			path[depth-1] = unsafe.String(unsafe.SliceData(text), len(text))
+			path[depth-1], text = unsafe.String(unsafe.SliceData(text), len(text)), nil
 		case '}', ']':
 			depth--
 		case '{', '[':

@@ -59,3 +59,11 @@ func FuzzLiftedVectors(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, body string) { checkLifted(t, body) })
 }
+
+// TestLiftingReadsKeysOnce has so many colons that reading the key for each would take hours.
+func TestLiftingReadsKeysOnce(t *testing.T) {
+	const n = 16 << 20
+	if _, vectors := liftVectors([]byte(`{"` + strings.Repeat("a", n) + `"` + strings.Repeat(":", n))); vectors != nil {
+		t.Errorf("got %v", vectors)
+	}
+}
