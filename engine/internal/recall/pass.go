@@ -405,6 +405,9 @@ func nearestWanted(i int) int {
 // newSieve returns a sieve that keeps the vectors that may be nearer to a query than those found so
 // far, or nil.
 func (p *pass) newSieve() *hnsw.Sieve {
+	if p.Spec.Distance == api.Dot && p.asked > 0 {
+		return nil // a stored vector that resembles a query need not be near it
+	}
 	sieve := p.Index.NewSieve()
 	for i := 0; i < p.ranked && sieve != nil; i++ {
 		worst := p.queries[i].top.Worst().Distance

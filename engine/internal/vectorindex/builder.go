@@ -12,7 +12,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index/hnsw"
 	"github.com/vectord/vectord/index/quant"
-	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -20,6 +19,7 @@ const (
 	loadBytesMax   = 64 << 10 // without a graph, a start leaves more than this in b.cold until it is used
 	moveBatch      = 1024     // vectors moved to the graph at a time, unless more are faster
 	trainSampleMax = 20_000   // vectors that the quantizer is trained on, at most
+	trainSampleMin = 2500     // the same if memory is short
 
 	// Scanning a row costs at least one cache line of codes, so vectors with fewer dimensions count
 	// as if they had scanDim dimensions.
@@ -57,10 +57,11 @@ type builder struct {
 	codes  *codeStore
 	paging paging
 
-	// Only the goroutine uses these three fields.
-	gathered   bool      // vectors have waited for more during this run
-	toCopy     []uint32  // the slots that the next graph may still lack
-	unlinkedAt time.Time // time of the last unlinking
+	// Only the goroutine uses these four fields.
+	gatherBegan time.Time // when the waiting vectors began to wait for more; zero: they do not
+	gathered    bool      // vectors have waited for more during this run
+	toCopy      []uint32  // the slots that the next graph may still lack
+	unlinkedAt  time.Time // time of the last unlinking
 
 	settling     atomic.Int64 // running calls of settle, during which no vectors are gathered
 	rebuilds     atomic.Int64 // how often a new graph has replaced the old one since the start
@@ -113,7 +114,7 @@ func (b *builder) kick() {
 				"of", b.set, "error", err)
 		}
 		if b.gathered {
-			b.gathered = false
+			b.gatherBegan, b.gathered = time.Time{}, false
 			select {
 			case b.shared.Loaded <- struct{}{}:
 			default:
@@ -278,21 +279,6 @@ func (b *builder) work() error {
 	return nil
 }
 
-// gatherOrMove waits a moment if vectors are being gathered and the graph is not being replaced.
-// Otherwise it calls moveSome.
-func (b *builder) gatherOrMove() (moved, blocked int, err error) {
-	if b.next.Load() == nil && b.gathering(b.graph.Load(), time.Now()) {
-		return 0, 0, b.gather()
-	}
-	return b.moveSome()
-}
-
-// gather waits a moment for more vectors.
-func (b *builder) gather() error {
-	b.gathered = true
-	return service.Sleep(b.stop, gatherPoll)
-}
-
 // begin does the background work of an index without a graph: it creates the graph or trims the
 // change feed.
 func (b *builder) begin() error {
@@ -317,7 +303,8 @@ func (b *builder) begin() error {
 func (b *builder) create() error {
 	slots := b.appendOutside(nil)
 	waiting := len(slots)
-	sample, err := b.stored(b.thinned(slots))
+	sample, release, err := b.sample(slots)
+	defer release()
 	if err != nil {
 		return err
 	}
@@ -375,26 +362,28 @@ func (b *builder) dropGraph() error {
 	return nil
 }
 
-// thinned returns at most trainSampleMax of the slots, evenly spread.
-func (b *builder) thinned(slots []uint32) []uint32 {
-	step := max(1, (len(slots)+trainSampleMax-1)/trainSampleMax)
+// sample reads up to trainSampleMax vectors of the slots, evenly spread, or fewer if memory is
+// short. It overwrites slots. The caller calls release after the training, also if there is an
+// error.
+func (b *builder) sample(slots []uint32) (vectors [][]float32, release func(), err error) {
+	most, bytes := trainSampleMax, int64(2*4*b.dim) // of a vector, with what training makes of it
+	for most > trainSampleMin && !b.shared.hasRoom(int64(min(most, len(slots)))*bytes) {
+		most /= 2
+	}
+	step := max(1, (len(slots)+most-1)/most)
 	few := slots[:0]
 	for i := 0; i < len(slots); i += step {
 		few = append(few, slots[i])
 	}
-	return few
-}
-
-// stored reads the vectors of the slots from storage. It skips slots without a vector.
-func (b *builder) stored(slots []uint32) (vectors [][]float32, err error) {
-	err = b.vectors.Vectors(b.set, slots, func(_ uint32, v []float32) error {
+	release = b.shared.reserve(int64(len(few)) * bytes)
+	err = b.vectors.Vectors(b.set, few, func(_ uint32, v []float32) error {
 		vectors = append(vectors, slices.Clone(v))
 		return b.stop.Err()
 	})
 	if err != nil {
-		return nil, fmt.Errorf("read a sample of vectors: %w", err)
+		return nil, release, fmt.Errorf("read a sample of vectors: %w", err)
 	}
-	return vectors, nil
+	return vectors, release, nil
 }
 
 // newGraph returns an empty graph with the configured codec, trained on the sample.

@@ -221,7 +221,7 @@ func (b *builder) load(live *roaring.Bitmap, files []string) error {
 	return b.vectors.Vectors(b.set, missing.ToArray(), func(slot uint32, v []float32) error {
 		b.buffer.Add(slot, v)
 		if g != nil {
-			b.markMoving(slot)
+			b.markMoving(slot) // so that outliers do not count as waiting, as if they had tried to move
 			b.keepOutlier(g, slot, v)
 		}
 		return nil

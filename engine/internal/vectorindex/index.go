@@ -60,7 +60,18 @@ type Resources struct {
 	// BufferBytesMax bounds the vectors that an index keeps in memory until they are in the graph.
 	BufferBytesMax int64
 
-	newest atomic.Uint32 // id of the newest index
+	newest   atomic.Uint32 // id of the newest index
+	reserved atomic.Int64  // bytes that batches and trainings are about to use
+}
+
+// hasRoom reports whether the Budget has room for some bytes besides the reserved ones. The shards
+// of a collection often need memory at the same moment.
+func (r *Resources) hasRoom(bytes int64) bool { return r.Budget.HasRoom(r.reserved.Load() + bytes) }
+
+// reserve makes hasRoom count some bytes until the caller calls the result.
+func (r *Resources) reserve(bytes int64) (release func()) {
+	r.reserved.Add(bytes)
+	return func() { r.reserved.Add(-bytes) }
 }
 
 // Budget limits the memory and the disk space of graphs.
@@ -118,7 +129,8 @@ func (x *Index) Apply(changes []index.Change) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	buffer := make([]index.Change, 0, len(changes))
-	freed := 0
+	freed, now := 0, time.Now()
+	unattended := x.Unattended(now)
 	for _, c := range changes {
 		if _, ok := x.moving[c.Slot]; ok {
 			x.moving[c.Slot] = false
@@ -127,7 +139,7 @@ func (x *Index) Apply(changes []index.Change) {
 		case c.Vector == nil:
 			buffer = append(buffer, c)
 			freed++
-		case x.waitsInBuffer(x.buffer.Len() + len(buffer)):
+		case x.waitsInBuffer(x.buffer.Len()+len(buffer), unattended):
 			buffer = append(buffer, index.Change{Slot: c.Slot, Vector: x.spec.Load().Compared(c.Vector)})
 		default:
 			x.cold.Add(c.Slot)
@@ -135,7 +147,7 @@ func (x *Index) Apply(changes []index.Change) {
 	}
 	x.coldLen.Store(int64(x.cold.GetCardinality()))
 	x.buffer.Apply(buffer)
-	x.noteArrivals(len(changes)-freed, time.Now())
+	x.noteArrivals(len(changes)-freed, now)
 	if freed == 0 {
 		return
 	}

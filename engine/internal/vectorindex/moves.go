@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/index/hnsw"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // This file moves waiting vectors into the graph.
@@ -27,7 +28,7 @@ const (
 	pauseMin    = 250 * time.Millisecond
 	pauseMax    = 5 * time.Second
 
-	// The builder gathers for at most about gatherTime, and checks the load every gatherPoll.
+	// The builder gathers for at most gatherTime, and checks the load every gatherPoll.
 	gatherTime = 30 * time.Second
 	gatherPoll = 20 * time.Millisecond
 
@@ -37,9 +38,9 @@ const (
 	gatheredScanMax = scannedMax / 4
 
 	// An indexing goroutine yields to searches and writes after at least 1 + waiting/yieldBacklog
-	// vectors, where waiting is the number of vectors that wait for the graph. So a busy server
-	// indexes slowly at first. It indexes faster when more vectors wait, because every search has
-	// to scan them.
+	// steps (see hnsw.Batch), where waiting is the number of vectors that wait for the graph. So a
+	// busy server indexes slowly at first. It indexes faster when more vectors wait, because every
+	// search has to scan them.
 	yieldBacklog = 256
 )
 
@@ -70,27 +71,50 @@ func (t *tiers) searched(now time.Time) bool { return t.scans.idle(now) < search
 
 // gathering reports whether the vectors outside the graph should wait for more. g may be nil.
 func (b *builder) gathering(g *hnsw.Graph, now time.Time) bool {
-	if b.settling.Load() > 0 || !b.loading(now) {
+	// The time must have a limit, because overwriting the same points lets no more vectors wait.
+	if b.settling.Load() > 0 || !b.loading(now) || !b.gatherBegan.IsZero() && now.Sub(b.gatherBegan) >= gatherTime {
 		return false
 	}
-	least, most, bytesMax := 0, trainSampleMax, b.bufferBytesMax
+	least, most, bytesMax := trainSampleMax, trainSampleMax, b.bufferBytesMax
 	if g != nil {
 		least, _ = g.BatchSizes()
 		most, bytesMax = b.batchSize(g), min(bytesMax, BacklogBytesMax)
 	}
 	most = min(most, int(b.arrivals.perSecond(now)*gatherTime.Seconds()))
+	waiting := b.Waiting()
 	if b.searched(now) {
 		bytesMax = min(bytesMax, int64(gatheredScanMax/max(b.scans.perSecond(now), 1)))
 		most = min(most, int(bytesMax)/(4*b.dim))
+		if !b.shared.hasRoom(int64(most-waiting) * int64(4*b.dim)) {
+			return false
+		}
 	}
-	return most >= least && b.Waiting() < most
+	return most >= least && waiting < most
+}
+
+// gather waits a moment for more vectors.
+func (b *builder) gather() error {
+	if b.gatherBegan.IsZero() {
+		b.gatherBegan, b.gathered = time.Now(), true
+	}
+	return service.Sleep(b.stop, gatherPoll)
+}
+
+// gatherOrMove waits a moment if vectors are being gathered and the graph is not being replaced.
+// Otherwise it calls moveSome.
+func (b *builder) gatherOrMove() (moved, blocked int, err error) {
+	if b.next.Load() == nil && b.gathering(b.graph.Load(), time.Now()) {
+		return 0, 0, b.gather()
+	}
+	b.gatherBegan = time.Time{}
+	return b.moveSome()
 }
 
 // batchSize returns how many vectors to insert into a graph at a time. The builder cannot page out
-// their codes meanwhile, so these must fit into memory.
+// their codes meanwhile, so these must fit into memory, twice if the graph is being replaced.
 func (b *builder) batchSize(g *hnsw.Graph) int {
 	least, most := g.BatchSizes()
-	for most >= least && !b.shared.Budget.HasRoom(g.BatchBytes(most)) {
+	for graphs := int64(len(b.graphs())); most >= least && !b.shared.hasRoom(graphs*g.BatchBytes(most)); {
 		most -= most / 4
 	}
 	if most < least {
@@ -132,8 +156,12 @@ func (b *builder) moveSome() (moved, blocked int, err error) {
 	moved = int(inserted.Load() + apart.Load())
 	b.trainedSince.Add(int64(moved))
 	b.shared.Metrics.indexed.Add(float64(inserted.Load()))
-	if err == nil && next != nil {
+	switch {
+	case next == nil:
+	case err == nil:
 		err = b.copyNodes(g, next, slots)
+	case b.stop.Err() == nil:
+		b.abandon(err) // the next graph would lack the vectors that have moved
 	}
 	return moved, blocked, err
 }
@@ -167,6 +195,7 @@ func (b *builder) readWaiting(slots []uint32, use func(slot uint32, v []float32)
 func (b *builder) insert(g *hnsw.Graph, slots []uint32, read func([]uint32, func(uint32, []float32) error) error,
 	inserted func(slots []uint32)) error {
 	defer b.clearMoving()
+	defer b.shared.reserve(g.BatchBytes(len(slots)))()
 	readCurrent := func(slots []uint32, use func(uint32, []float32) error) error {
 		defer b.deleteChanged(g, slots)
 		return read(slots, use)

@@ -1,13 +1,16 @@
 package vectorindex
 
 import (
+	"io"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index/hnsw"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -78,6 +81,10 @@ func TestGathering(t *testing.T) {
 	if !b.builder.gathering(nil, now) {
 		t.Error("the first codes would be trained on few vectors")
 	}
+	b.builder.gatherBegan = now.Add(-gatherTime)
+	if b.builder.gathering(nil, now) {
+		t.Error("gathering does not end")
+	}
 }
 
 func TestLoading(t *testing.T) {
@@ -104,7 +111,7 @@ func TestLoading(t *testing.T) {
 	f(5, 5000, 2*time.Second, pauseMax, false)
 }
 
-func TestBatchesFitIntoMemory(t *testing.T) {
+func TestBatchesAndSamplesFitIntoMemory(t *testing.T) {
 	b, g := newBatchedBench(t, near(rand.New(rand.NewPCG(1, 0)), 24, 0))
 	_, most := g.BatchSizes()
 	f := func(room, least, most int) {
@@ -116,30 +123,43 @@ func TestBatchesFitIntoMemory(t *testing.T) {
 	}
 	f(most, most, most)
 	f(most-1, most/2, most-1)
+	defer b.builder.shared.reserve(1)() // for another index
+	f(most, most/2, most-1)
+
+	b.builder.shared.Budget = limited{}
+	sample, release, err := b.builder.sample(upTo(0, batchedNodes))
+	release()
+	if err != nil || len(sample) > trainSampleMin {
+		t.Errorf("without room, a sample has %d vectors; %v", len(sample), err)
+	}
 }
 
 // changingSource calls change after it has read the vector of a slot, before it passes it on.
 type changingSource struct {
 	source
-	change func(slot uint32)
+	change func(slot uint32) error
 }
 
 func (s changingSource) Vectors(set storage.VectorSet, slots []uint32, fn func(uint32, []float32) error) error {
 	return s.source.Vectors(set, slots, func(slot uint32, v []float32) error {
-		s.change(slot)
+		if err := s.change(slot); err != nil {
+			return err
+		}
 		return fn(slot, v)
 	})
 }
 
 // TestSlotsChangeDuringBatches gives slots to other vectors while their old ones move into a graph,
-// and into the graph that replaces it. No graph may keep an old vector, or lack a new one.
+// and into the graph that replaces it, and adds further vectors. No graph may keep an old vector,
+// or lack a new one.
 func TestSlotsChangeDuringBatches(t *testing.T) {
 	const dim, all = 24, 2 * batchedNodes
 	vector := near(rand.New(rand.NewPCG(1, 0)), dim, 0)
 	b, _ := newBatchedBench(t, vector)
 	var mu sync.Mutex
 	var changed map[uint32]bool
-	b.tiers.vectors = changingSource{b.tiers.vectors, func(slot uint32) {
+	fresh := uint32(all)
+	b.tiers.vectors = changingSource{b.tiers.vectors, func(slot uint32) error {
 		mu.Lock()
 		defer mu.Unlock()
 		// The second slot has been read a moment ago, and its node has no links yet.
@@ -148,14 +168,17 @@ func TestSlotsChangeDuringBatches(t *testing.T) {
 			changed[slot] = true
 			b.free(slots)
 			b.put(slots, vector)
+			b.put([]uint32{fresh}, vector)
+			fresh += 50 // so that it does not change
 		}
+		return nil
 	}}
 	f := func(what string) {
 		t.Helper()
 		changed = map[uint32]bool{}
 		b.Settle()
-		if b.Indexed() != all || len(changed) == 0 {
-			t.Fatalf("%s: %d of %d vectors are indexed, after %d changes", what, b.Indexed(), all, len(changed))
+		if b.Indexed() != len(b.vectors) || len(changed) == 0 {
+			t.Fatalf("%s: %d of %d vectors are indexed, after %d changes", what, b.Indexed(), len(b.vectors), len(changed))
 		}
 		for slot := range changed {
 			for _, slot := range []uint32{slot, slot - 1} {
@@ -169,6 +192,41 @@ func TestSlotsChangeDuringBatches(t *testing.T) {
 	f("a load")
 	b.AddRemedy(MoreLinks)
 	f("a rebuild")
+}
+
+func TestFailedMoveDuringRebuildLosesNothing(t *testing.T) {
+	const first, all = 2000, 2900
+	vector := near(rand.New(rand.NewPCG(1, 0)), 24, 0)
+	b := newBench(t, 24, api.Euclid)
+	b.put(upTo(0, first), vector)
+	b.Settle()
+	b.AddRemedy(MoreLinks)
+	testutil.Must(t, b.builder.rebuildSome())
+	b.put(upTo(first, all), vector)
+	var failed atomic.Bool
+	b.tiers.vectors = changingSource{b.tiers.vectors, func(slot uint32) error {
+		if slot == all-100 && !failed.Swap(true) {
+			return io.ErrUnexpectedEOF
+		}
+		return nil
+	}}
+	b.Kick()
+	b.builder.wait.Wait()
+	b.builder.rebuildAfter.Store(0)
+	b.Settle()
+	if b.Indexed() != all || !b.Configured() || !failed.Load() {
+		t.Errorf("%d of %d vectors are indexed", b.Indexed(), all)
+	}
+}
+
+func TestUnattendedLoadWaitsInStorage(t *testing.T) {
+	const dim = 1024
+	b := newBench(t, dim, api.Euclid)
+	b.bufferBytesMax = 1 << 30
+	n := unattendedBytesMax / (4 * dim)
+	if !b.waitsInBuffer(n, false) || !b.waitsInBuffer(n-1, true) || b.waitsInBuffer(n, true) {
+		t.Error("vectors wait in the wrong place")
+	}
 }
 
 // TestFinerCodesReplaceMoreLinks adds near copies that int8 codes cannot tell apart. A measurement

@@ -133,7 +133,8 @@ func (b *builder) beginRebuild(g *hnsw.Graph) error {
 		b.AddRemedy(FinerCodes)
 	}
 	slots := g.AppendLive(nil)
-	sample, err := b.stored(b.thinned(b.appendOutside(slices.Clone(slots))))
+	sample, release, err := b.sample(b.appendOutside(slices.Clone(slots)))
+	defer release()
 	if err != nil {
 		return err
 	}

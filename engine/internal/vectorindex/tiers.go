@@ -83,13 +83,20 @@ func (t *tiers) fitsBuffer(n int) bool {
 // only wait during a bulk load, for which reading them from storage again costs little.
 const BacklogBytesMax = 32 << 20
 
+// unattendedBytesMax is the same for a load that nobody searches.
+const unattendedBytesMax = 4 << 20
+
 // waitsInBuffer reports whether a new vector goes to t.buffer, which has n vectors, or else to
 // t.cold. The builder empties t.buffer first. So while many vectors are in t.cold, new ones follow
 // them there. Then they enter the graph in the order of their slots, and each code file is written
 // once.
-func (t *tiers) waitsInBuffer(n int) bool {
-	behind := n*4*t.dim >= BacklogBytesMax || t.coldLen.Load() > waitingMin
-	return t.fitsBuffer(n) && (!behind || t.graph.Load() == nil || t.spec.Load().thresholdKiB == 0)
+//
+// During a load that nobody searches, only few vectors wait in memory, even before the first graph.
+func (t *tiers) waitsInBuffer(n int, unattended bool) bool {
+	bytes, threshold := n*4*t.dim, t.spec.Load().thresholdKiB<<10
+	behind := bytes >= BacklogBytesMax || t.coldLen.Load() > waitingMin || unattended && bytes >= unattendedBytesMax
+	indexed := threshold > 0 && (t.graph.Load() != nil || unattended && bytes >= threshold)
+	return t.fitsBuffer(n) && !(behind && indexed)
 }
 
 // Waiting returns how many vectors wait to be moved into the graph.
