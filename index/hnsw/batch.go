@@ -25,7 +25,8 @@ type Batch struct {
 	Read func(slots []uint32, use func(slot uint32, v []float32) error) error
 
 	// Inserted receives the slots whose nodes searches find from now on, a few at a time. It must
-	// not keep the slice, and may call no other method of the graph than Delete. It may be nil.
+	// not keep the slice, and may call no other method of the graph than Delete, because the caller
+	// holds its locks. It may be nil.
 	Inserted func(slots []uint32)
 
 	// Run calls work on any number of goroutines, and returns when all calls have returned. It may

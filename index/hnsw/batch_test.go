@@ -177,6 +177,54 @@ func TestScansFitTheData(t *testing.T) {
 	f("short walks", noise, 8, 0, 0)
 }
 
+// TestScansNoticeMisleadingSketches adds a topic whose vectors differ only in components that the
+// sketches do not cover.
+func TestScansNoticeMisleadingSketches(t *testing.T) {
+	oneGoroutine(t)
+	const old, n, sample = batchedMin + togetherMin, batchedMin + 2*togetherMin, 100
+	vectors := slices.Concat(topic(1, old, nil, 1, 0, 12), topic(2, n-old, nil, 1, 100, 112))
+	g := batchedWorld(t, api.Euclid, vectors, n, Config{EfConstruction: 60}).graph
+	if g.sketcher == nil {
+		t.Skip("this machine has no kernel for sketches")
+	}
+	// f scans for some nodes, as a part of a batch with the given nodes.
+	f := func(nodes, batch []uint32, wantSketches, wantTrusted bool) {
+		t.Helper()
+		b, trusted := &inserter{graph: g, ctx: t.Context()}, 0
+		testutil.Must(t, b.once(func(w *worker) {
+			w.chooseRows(batch)
+			b.packCentroids()
+			w.scanCells(nodes, n)
+			for i, slot := range nodes {
+				if w.endScan(i, slot) {
+					trusted++
+				}
+			}
+		}))
+		if b.sketches != wantSketches || wantTrusted && trusted < sample*3/4 || !wantTrusted && trusted > sample/4 {
+			t.Errorf("from slot %d: sketches is %v, and %d scans are trusted", nodes[0], b.sketches, trusted)
+		}
+	}
+	all := numbers(n)
+	f(all[:sample], all[:old], true, true)
+	f(all[n-sample:], all[:old], true, false)
+	f(all[n-sample:], all[old:], false, true)
+}
+
+func TestCopiesInBatchesBecomeDuplicates(t *testing.T) {
+	oneGoroutine(t)
+	const n, copies = batchedMin + togetherMin, 100
+	vectors := clustered(1, n, 16)
+	for i := range copies { // of an old node, and of one in the same batch
+		vectors[n-1-2*i], vectors[n-2-2*i] = vectors[0], vectors[batchedMin]
+	}
+	g := batchedWorld(t, api.Euclid, vectors, n, Config{EfConstruction: 40}).graph
+	verify(t, g)
+	if got, want := g.duplicates.Load(), int64(2*(1+copies-nodesPerCode)); got != want {
+		t.Errorf("%d nodes are duplicates, want %d", got, want)
+	}
+}
+
 // TestBatchHistory applies random batches, some of which fail, between deletes, unlinking, single
 // inserts and reloads.
 func TestBatchHistory(t *testing.T) {

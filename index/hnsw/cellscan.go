@@ -178,14 +178,14 @@ func (b *inserter) scanAll(nodes []uint32, rows int) error {
 	size := min(max(len(ordered)/(2*runtime.GOMAXPROCS(0)), scanNodesMin), b.graph.scanNodes())
 	return b.each(len(ordered), size, func(w *worker, from, to int) {
 		w.scanCells(ordered[from:to], rows)
-		for i, slot := range ordered[from:to] {
-			w.linkScanned(i, slot)
-			w.report(slot)
+		for i := 0; from+i < to && b.ctx.Err() == nil; i++ {
+			w.linkScanned(i, ordered[from+i])
+			w.report(ordered[from+i])
 		}
 	})
 }
 
-// scanCells fills a shortlist for each of the nodes.
+// scanCells fills a shortlist for each of the nodes. It gives up if the context ends.
 func (w *worker) scanCells(nodes []uint32, rows int) {
 	more := max(len(nodes)-len(w.shortlists), 0)
 	w.shortlists, w.probes = append(w.shortlists, make([]shortlist, more)...), append(w.probes, make([][]uint32, more)...)
@@ -210,7 +210,8 @@ func (w *worker) probe(n, from, to int) {
 	}
 	size := w.of.blocks.OperandSize()
 	for cell, probers := range w.probers {
-		if len(probers) == 0 {
+		w.probers[cell] = probers[:0]
+		if len(probers) == 0 || w.of.ctx.Err() != nil {
 			continue
 		}
 		for some := range slices.Chunk(w.graph.cells.members[cell], quant.BlockRows) {
@@ -220,7 +221,6 @@ func (w *worker) probe(n, from, to int) {
 				w.shortlists[i].compare(w, w.block, w.operands[int(i)*size:], some)
 			}
 		}
-		w.probers[cell] = probers[:0]
 	}
 	for i := range n {
 		w.step()

@@ -125,9 +125,9 @@ type linker struct {
 	scanned bool     // a batch has chosen the node's links on layer 0, see cellscan.go
 }
 
-// insert links a node into the graph. The node's code must be written, and no link may lead to it
-// yet. If mayStand is true and the graph has enough nodes with the same code, the node becomes a
-// duplicate instead.
+// insert links a claimed node into the graph. If mayStand is true and the graph has enough nodes
+// with the same code, the node becomes a duplicate instead. No link may lead to it yet in that
+// case.
 func (s *searcher) insert(slot uint32, level int, mayStand bool) {
 	g := s.graph
 	if mayStand && s.makeDuplicate(slot, level) {
