@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/vectord/vectord/api"
 )
 
 func TestEmbeddingPrefixes(t *testing.T) {
@@ -37,4 +39,11 @@ func TestEmbeddingModelIsADirectoryOrAName(t *testing.T) {
 	f("models/mine", `load the model in "models/mine": config.json`)
 	f("models/other", "HF_HUB_OFFLINE")
 	f("./models/other", "needs a directory")
+}
+
+func TestWithOwner(t *testing.T) {
+	models := []api.TextModel{{Name: "Qdrant/bm25"}, {Name: "intfloat/e5-small-v2", Size: 384}}
+	if got := withOwner(models, "e5-small-v2") + withOwner(models, "bm25"); got != models[1].Name {
+		t.Errorf("got %q", got)
+	}
 }

@@ -152,6 +152,8 @@ func TestImport(test *testing.T) {
 	}
 
 	refused("--first-id 115 adds the rows", two)
+	t.file("two.fvecs"+progressSuffix, "{}")
+	refused("add --resume", two)
 	ok("18 points in collection \"c\"; 5 written", two, "--first-id", "113")
 	ok("5 rows replaced a point", two, "--first-id", "113")
 	refused("has 15 lines, but the data set has 10 rows", one, "--lines", lines, "--batch", "1", "--first-id", "0")

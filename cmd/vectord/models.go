@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"path"
 	"slices"
 	"time"
 
@@ -95,8 +96,21 @@ func (c *changeModelCmd) explain(s *session, server *client.Client, refusal erro
 	if err != nil || api.HasModel(models, c.Model) {
 		return refusal
 	}
+	if name := withOwner(models, c.Model); name != "" {
+		return fmt.Errorf("%w; did you mean %s?", refusal, name)
+	}
 	return fmt.Errorf("%w; to load it, restart the server with --embed-model %s, and with --old-embed-model for the "+
 		"present model unless that is built in", refusal, c.Model)
+}
+
+// withOwner returns the full name of the dense model that has a name after its owner's, or "".
+func withOwner(models []api.TextModel, name string) string {
+	for _, m := range models {
+		if m.Size > 0 && path.Base(m.Name) == name {
+			return m.Name
+		}
+	}
+	return ""
 }
 
 // printModels prints the model of each vector name.
