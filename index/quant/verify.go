@@ -13,9 +13,9 @@ func tryKernels(t *simd.Trial) {
 	tryScalar(t, slots, 40)
 	tryScalar(t, slots, 300)
 	trySketches(t, slots)
-	tryBlock(t)
 	tryBinary(t, slots)
 	tryProduct(t, slots)
+	tryBlock(t)
 }
 
 var triedDistances = []api.Distance{api.Dot, api.Euclid, api.Manhattan}
