@@ -141,7 +141,10 @@ func (t *tiers) waitingSlots(limit int) []uint32 {
 	slots = slices.DeleteFunc(slots, func(slot uint32) bool { return t.outliers[slot] })
 	t.mu.Unlock()
 	slots = slots[:min(limit, len(slots))]
-	slots = append(slots, t.coldSlots(limit-len(slots))...)
+	// A full buffer is emptied first, because outliers from t.cold need room in it.
+	if len(slots) == 0 || t.fitsBuffer(t.buffer.Len()) {
+		slots = append(slots, t.coldSlots(limit-len(slots))...)
+	}
 	slices.Sort(slots)
 	return slices.Compact(slots) // Apply may have moved a slot meanwhile
 }
