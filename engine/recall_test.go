@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -280,7 +281,7 @@ func TestYellowUntilMeasured(t *testing.T) {
 		}
 	}
 	b.upsert(0, 1200, b.easy)
-	f("while a small graph is scanned", api.StatusGreen)
+	f("before the first measurement", api.StatusYellow)
 	b.measure(0)
 	b.upsert(1200, 600, b.easy)
 	f("after a little growth", api.StatusGreen)
@@ -302,9 +303,11 @@ func TestYellowUntilMeasured(t *testing.T) {
 	b.restart()
 	b.settle()
 	f("after a start", api.StatusGreen)
-	if b.db.recall.Step(b.now) {
-		b.upsert(2400, 2400, b.easy)
-	}
+	b.upsert(0, 1200, b.easy)
+	f("after half of the points were replaced since the start", api.StatusYellow)
+	b.measure(0)
+	b.restart()
+	b.upsert(2400, 2400, b.easy)
 	f("after the graph has doubled since the start", api.StatusYellow)
 }
 
@@ -870,24 +873,33 @@ func TestStaleEfAfterAStart(t *testing.T) {
 	}
 }
 
-// TestRecallAfterAStart checks that the tuned ef survives a restart, and that a damaged file does
-// no harm.
+// TestRecallAfterAStart checks that a measurement survives a restart and is only repeated for the
+// usual reasons, and that a damaged file does no harm.
 func TestRecallAfterAStart(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
 	b.upsert(0, 1200, b.hard)
 	b.measure(0)
-	ef := b.ef()
-	b.restart()
-	if b.ef() != ef || b.collection().RecallState(b.collection().Specs[0]).Ratio != nil {
-		t.Errorf("after a restart %+v, before it was ef %d", b.collection().RecallState(b.collection().Specs[0]), ef)
+	state := func() api.RecallState { return b.collection().RecallState(b.collection().Specs[0]) }
+	before := state()
+	f := func(what string, change func(), want int) {
+		t.Helper()
+		b.restart()
+		b.measure(0)
+		change()
+		if n := b.measure(0); n != want {
+			t.Errorf("%d measurements after a restart and %s, want %d", n, what, want)
+		}
 	}
-	b.db.recall.Step(b.now)
-	if b.db.recall.Progress().Urgent {
-		t.Error("the measurement after the restart is urgent, and competes with the first searches")
+	f("a few points", func() { b.upsert(1200, 10, b.hard) }, 0)
+	if after := state(); !reflect.DeepEqual(after, before) || after.Ratio == nil {
+		t.Errorf("after a restart %+v, before it %+v", after, before)
 	}
-	if n := b.measure(0); n != 1 || b.collection().RecallState(b.collection().Specs[0]).Ratio == nil {
-		t.Errorf("%d measurements after the restart", n)
+	f("many searches", func() { b.ask(recallQueriesMin, 0, b.hard) }, 1)
+	f("replaced points", func() { b.upsert(0, 300, b.hard) }, 1)
+	f("a lower target", func() { b.update(api.CollectionUpdate{HNSW: []byte(`{"recall_target":0.8}`)}) }, 1)
+	if b.ef() >= before.Ef {
+		t.Errorf("ef %d for the lower target, %d before", b.ef(), before.Ef)
 	}
 	err := b.store.WriteFile("shard-1-0.recall", func(w io.Writer) error {
 		_, err := io.WriteString(w, "damaged")

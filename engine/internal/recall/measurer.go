@@ -201,14 +201,12 @@ func (m *Measurer) makesWay(now time.Time) bool {
 func (m *Measurer) end(p *pass, now time.Time, err error) {
 	last := &p.Estimate.Last
 	last.Ended, last.took, last.Failed, last.dropped = now, now.Sub(p.began), err != nil, false
-	covered := cmp.Or(p.Estimate.covered.Load(), new(State))
-	switch {
+	switch { // the status may only turn green when searches use the result
 	case err != nil: // clients must not wait for a measurement that may never succeed
-		covered = new(stateOf(p.Index))
+		defer p.Estimate.covered.Store(new(stateOf(p.Index)))
 	case p.state.settled():
-		covered = new(p.state)
+		defer p.Estimate.covered.Store(new(p.state))
 	}
-	defer p.Estimate.covered.Store(covered) // when searches use the result
 	if err != nil {
 		m.Log.Warn("could not measure the recall of searches, they keep their settings", "collection", p.Collection,
 			"of", p.Index.VectorSet(), "error", err)
@@ -234,7 +232,8 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 		p.remedy()
 	}
 	if last.settled && p.remedies == x.Remedies() && x.Configured() {
-		defer x.SetMeasured(p.state.Indexed) // when the ef is saved
+		// SetEf would clear it.
+		defer x.SetMeasured(vectorindex.Measurement{Nodes: p.state.Indexed, Queries: t.n(), Recall: t.recall()})
 	}
 	if p.config.EfSearch > 0 || before == ef && p.growth == x.Growth() {
 		return

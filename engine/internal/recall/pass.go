@@ -208,10 +208,6 @@ func (m *Measurer) newPass(of Subject, now time.Time) (*pass, error) {
 	p := &pass{Subject: of, measurer: m, config: of.Spec.HNSW, began: now, state: stateOf(of.Index),
 		through: of.Shard.Through(), distance: of.Spec.Compare(), remedies: of.Index.Remedies(),
 		tallies: map[int]*tally{}, many: map[trial]*tally{}}
-	afterStart := measuredBeforeStart(of.Index) && of.Estimate.covered.CompareAndSwap(nil, new(p.state))
-	if afterStart && !p.state.outgrew(&State{Indexed: of.Index.Measured()}) { // then this pass is a routine
-		last.State, last.remedies, last.settled = p.state, p.remedies, p.state.settled()
-	}
 	p.retarget = last.retargeted(&p.config)
 	p.outdated = last.outdated(&p.state)
 	for _, v := range of.Estimate.queries.take(queriesNeeded(of.Spec.Dim)) {

@@ -10,6 +10,7 @@
 package recall
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -104,7 +105,7 @@ type Estimate struct {
 
 	measured atomic.Pointer[measurement] // the last one; nil if there is none
 	// covered is the state of the index when it was last measured with few vectors waiting. It is
-	// nil after a start, and an empty state if all measurements since then found many waiting.
+	// nil if that has not happened since the start.
 	covered atomic.Pointer[State]
 	queries querySample
 	blurred atomic.Int64 // calls of NoteBlurred since the last measurement
@@ -119,7 +120,7 @@ type measurement struct {
 
 // Last describes the last measurement, to decide when the next one is due.
 type Last struct {
-	Ended   time.Time // zero before the first measurement
+	Ended   time.Time // zero before the first measurement since the start
 	Failed  bool
 	took    time.Duration
 	dropped bool // since then, a measurement was dropped at the end of a load
@@ -149,6 +150,13 @@ func stateOf(x *vectorindex.Index) State {
 	return s
 }
 
+// savedState returns the state in which the measurement in the index's file was made, counted as
+// if the index had started then. It is empty if there is no such measurement.
+func savedState(x *vectorindex.Index) *State {
+	nodes := x.Measured().Nodes
+	return &State{Changes: int64(nodes), Points: int64(nodes), Indexed: nodes}
+}
+
 // added returns how many vectors were added so far, even if they were removed again.
 func (s *State) added() int64 { return (s.Changes + s.Points) / 2 }
 
@@ -176,11 +184,13 @@ func (e *Estimate) RecallState(x *vectorindex.Index, config *api.HNSWConfig) api
 		CodesOnDisk: x.Status().CodesOnDisk}
 	if m := e.measured.Load(); m != nil && m.ef == r.Ef {
 		r.Ratio, r.Queries = &m.ratio, m.queries
+	} else if saved := x.Measured(); m == nil && saved.Queries > 0 {
+		r.Ratio, r.Queries = &saved.Recall, saved.Queries
 	}
 	return r
 }
 
-// Unknown reports whether searches walk a graph whose recall is not known: it was never measured,
+// Unknown reports whether the recall of a graph is not known: it was never measured,
 // or it was built again since then, or as many vectors were added as half of it has now. Unknown is
 // false while many vectors wait for the graph, which may be for good if indexing is off. Any
 // goroutine may call it.
@@ -193,21 +203,12 @@ func (e *Estimate) Unknown(x *vectorindex.Index, config *api.HNSWConfig) bool {
 // when it had at most half of its size.
 func (e *Estimate) changed(x *vectorindex.Index, config *api.HNSWConfig) (grown, renewed bool) {
 	state := stateOf(x)
-	if config.EfSearch > 0 || state.Indexed < recallVectorsMin || !state.settled() || x.Scans(0, config) {
+	if config.EfSearch > 0 || state.Indexed < recallVectorsMin || !state.settled() || x.Remedies()&vectorindex.ScanCodes != 0 {
 		return false, false
 	}
-	covered := e.covered.Load()
-	if covered == nil {
-		return !measuredBeforeStart(x), false
-	}
+	covered := cmp.Or(e.covered.Load(), savedState(x))
 	return state.Indexed >= 2*covered.Indexed,
 		2*(state.added()-covered.added()) >= state.Points || state.rebuilds != covered.rebuilds && x.Configured()
-}
-
-// measuredBeforeStart reports whether an index has a saved ef, and has not doubled since then as
-// far as its file says.
-func measuredBeforeStart(x *vectorindex.Index) bool {
-	return x.Ef() > 0 && (x.Measured() == 0 || x.Indexed() < 2*x.Measured())
 }
 
 // Merge merges the states of the shards of a collection.
@@ -235,9 +236,13 @@ func Merge(shards []api.RecallState) (r api.RecallState) {
 	return r
 }
 
-// Due reports whether it is time to measure the recall of an index.
+// Due reports whether it is time to measure the recall of an index. Only the measuring goroutine
+// calls it.
 func (e *Estimate) Due(x *vectorindex.Index, spec *vectorindex.Spec, now time.Time) bool {
 	state, last := stateOf(x), &e.Last
+	if last.Count == 0 && x.Measured().Queries > 0 { // a start is no reason to measure again
+		last.Count, last.State, last.config, last.remedies, last.settled = 1, *savedState(x), spec.HNSW, x.Remedies(), true
+	}
 	rest := recallRestMin
 	if !last.moved {
 		rest = max(rest, recallRest*last.took)
@@ -248,10 +253,10 @@ func (e *Estimate) Due(x *vectorindex.Index, spec *vectorindex.Spec, now time.Ti
 		return false // searches compare most of the points anyway
 	case x.Unattended(now):
 		return false // the result would be outdated before a search uses it
-	case last.Ended.IsZero():
-		return true
 	case last.Failed:
 		return rested
+	case last.Count == 0:
+		return true
 	case last.remedies != x.Remedies():
 		return x.Configured()
 	case last.State.rebuilds != state.rebuilds && x.Configured(): // the new graph may miss more or less

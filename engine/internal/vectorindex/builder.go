@@ -424,12 +424,12 @@ func (b *builder) follow(spec *Spec) {
 	old := b.spec.Swap(spec)
 	if old.quantization != spec.quantization || old.HNSW.M != spec.HNSW.M {
 		b.remedies.Store(0) // they were for the old graph settings
-		b.measured.Store(0)
+		b.measured.Store(nil)
 		b.saveTuning()
 		b.rebuildAfter.Store(0)
 	}
 	if old.HNSW != spec.HNSW {
-		b.SetMeasured(0)
+		b.SetMeasured(Measurement{})
 	}
 	if g := b.graph.Load(); g != nil {
 		_, ef := b.linksWanted()

@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"math"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -26,11 +25,11 @@ type tuning struct {
 	store files
 	log   *slog.Logger
 
-	ef       atomic.Int32  // number of candidates; 0: not measured yet
-	growth   atomic.Uint32 // see Growth; 0: not measured yet
-	remedies atomic.Uint32 // see Remedies
-	measured atomic.Uint32 // see Measured
-	saving   sync.Mutex    // held while the file is written
+	ef       atomic.Int32                // number of candidates; 0: not measured yet
+	growth   atomic.Uint32               // see Growth; 0: not measured yet
+	remedies atomic.Uint32               // see Remedies
+	measured atomic.Pointer[Measurement] // see Measured; nil: there is none
+	saving   sync.Mutex                  // held while the file is written
 }
 
 // EfMin and EfMax limit the number of candidates that a measurement may choose.
@@ -46,16 +45,25 @@ func (t *tuning) Ef() int { return int(t.ef.Load()) }
 func (t *tuning) SetEf(ef int, g Growth) {
 	t.ef.Store(int32(ef))
 	t.growth.Store(uint32(g))
+	t.measured.Store(nil)
 	t.saveTuning()
 }
 
-// Measured returns the size of the graph at which Ef was last found to be right, perhaps before the
-// last start. It returns 0 if a remedy or the settings have changed since then.
-func (t *tuning) Measured() int { return int(t.measured.Load()) }
+// Measurement is the recall of searches with the present settings.
+type Measurement struct {
+	Nodes   int // in the graph at the time
+	Queries int // that were measured
+	Recall  float64
+}
+
+// Measured returns the last measurement of points at rest, perhaps from before the last start. It
+// returns the zero value if the ef, the remedies or the collection's settings have changed since.
+func (t *tuning) Measured() Measurement { return *cmp.Or(t.measured.Load(), new(Measurement)) }
 
 // SetMeasured sets the result of Measured.
-func (t *tuning) SetMeasured(nodes int) {
-	if t.measured.Swap(uint32(nodes)) != uint32(nodes) {
+func (t *tuning) SetMeasured(m Measurement) {
+	if m != t.Measured() {
+		t.measured.Store(&m)
 		t.saveTuning()
 	}
 }
@@ -133,7 +141,7 @@ func (t *tuning) has(one Remedies) bool { return t.Remedies()&one != 0 }
 // AddRemedy applies a remedy from now on. Some remedies only take effect with the next graph.
 func (t *tuning) AddRemedy(one Remedies) {
 	t.remedies.Or(uint32(one))
-	t.measured.Store(0)
+	t.measured.Store(nil)
 	t.saveTuning()
 }
 
@@ -147,17 +155,18 @@ const (
 
 // Format of the file with a tuning:
 //
-//	"vdrecal" · format u8 = 4 · shard u32 · number of the vector name u16 · ef u16 ·
-//	growth u16 · remedies u32 · measured nodes u32 · CRC32C of the 26 bytes before u32
+//	"vdrecal" · format u8 = 5 · shard u32 · number of the vector name u16 · ef u16 · growth u16 ·
+//	remedies u32 · measured nodes u32 · queries u32 · recall f64 · CRC32C of the bytes before u32
 //
-// Format 3 lacks the measured nodes.
+// Format 3 ends after the remedies, and format 4 after the nodes. Both have the checksum.
 const (
-	tuningMagic     = "vdrecal\x04"
-	tuningFileSize  = len(tuningMagic) + 4 + 2 + 2 + 2 + 4 + 4 + 4
-	tuningMagic3    = "vdrecal\x03"
-	tuningFileSize3 = tuningFileSize - 4
-	tuningSuffix    = ".recall"
+	tuningMagic    = "vdrecal\x05"
+	tuningFileSize = len(tuningMagic) + 4 + 2 + 2 + 2 + 4 + 4 + 4 + 8 + 4
+	tuningSuffix   = ".recall"
 )
+
+// tuningFileSizes has the size of a file for each header.
+var tuningFileSizes = map[string]int{"vdrecal\x03": 26, "vdrecal\x04": 30, tuningMagic: tuningFileSize}
 
 // savedTuning is the content of that file.
 type savedTuning struct {
@@ -165,7 +174,7 @@ type savedTuning struct {
 	ef       int
 	growth   Growth
 	remedies Remedies
-	measured uint32
+	measured Measurement
 }
 
 func tuningName(set storage.VectorSet) string { return derivedName(set, tuningSuffix) }
@@ -177,13 +186,14 @@ func (s savedTuning) encode() []byte {
 	b = binary.LittleEndian.AppendUint16(b, uint16(s.ef))
 	b = binary.LittleEndian.AppendUint16(b, uint16(s.growth))
 	b = binary.LittleEndian.AppendUint32(b, uint32(s.remedies))
-	b = binary.LittleEndian.AppendUint32(b, s.measured)
+	b = binary.LittleEndian.AppendUint32(b, uint32(s.measured.Nodes))
+	b = binary.LittleEndian.AppendUint32(b, uint32(s.measured.Queries))
+	b = binary.LittleEndian.AppendUint64(b, math.Float64bits(s.measured.Recall))
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 func decodeTuning(b []byte, set storage.VectorSet) (s savedTuning, err error) {
-	is := func(magic string, size int) bool { return len(b) == size && strings.HasPrefix(string(b), magic) }
-	if !is(tuningMagic, tuningFileSize) && !is(tuningMagic3, tuningFileSize3) {
+	if len(b) < len(tuningMagic) || len(b) != tuningFileSizes[string(b[:len(tuningMagic)])] {
 		return s, errors.New("the size or the header is not one of this format")
 	}
 	body, fields := b[:len(b)-4], b[len(tuningMagic):]
@@ -192,7 +202,8 @@ func decodeTuning(b []byte, set storage.VectorSet) (s savedTuning, err error) {
 	s.growth = Growth(binary.LittleEndian.Uint16(fields[8:]))
 	s.remedies = Remedies(binary.LittleEndian.Uint32(fields[10:]))
 	if len(b) == tuningFileSize {
-		s.measured = binary.LittleEndian.Uint32(fields[14:])
+		s.measured = Measurement{int(binary.LittleEndian.Uint32(fields[14:])), int(binary.LittleEndian.Uint32(fields[18:])),
+			math.Float64frombits(binary.LittleEndian.Uint64(fields[22:]))}
 	}
 	switch {
 	case crc32.Checksum(body, castagnoli) != binary.LittleEndian.Uint32(b[len(body):]):
@@ -205,6 +216,8 @@ func decodeTuning(b []byte, set storage.VectorSet) (s savedTuning, err error) {
 		err = fmt.Errorf("growth %d is not from %d to %d", s.growth, GrowthMin, GrowthMax)
 	case s.remedies >= remediesEnd:
 		err = fmt.Errorf("remedies %#x are unknown", uint32(s.remedies))
+	case !(s.measured.Recall >= 0 && s.measured.Recall <= 1):
+		err = fmt.Errorf("recall %v is not from 0 to 1", s.measured.Recall)
 	}
 	return s, err
 }
@@ -214,7 +227,7 @@ func (t *tuning) saveTuning() {
 	t.saving.Lock()
 	defer t.saving.Unlock()
 	err := t.store.WriteFile(tuningName(t.of), func(w io.Writer) error {
-		_, err := w.Write(savedTuning{t.of, t.Ef(), Growth(t.growth.Load()), t.Remedies(), t.measured.Load()}.encode())
+		_, err := w.Write(savedTuning{t.of, t.Ef(), Growth(t.growth.Load()), t.Remedies(), t.Measured()}.encode())
 		return err
 	})
 	if err != nil {
@@ -242,7 +255,7 @@ func (t *tuning) loadTuning() (err error) {
 		t.growth.Store(uint32(s.growth))
 		t.ef.Store(int32(s.ef))
 		t.remedies.Store(uint32(s.remedies))
-		t.measured.Store(s.measured)
+		t.measured.Store(&s.measured)
 	}
 	return err
 }

@@ -27,6 +27,7 @@ func TestTuningAfterAStart(t *testing.T) {
 		savedTuning{of: storage.VectorSet{Shard: 2}, ef: 64}.encode(),
 		savedTuning{of: storage.VectorSet{Shard: 1, Number: 1}, ef: 64}.encode(),
 		savedTuning{of: set, ef: EfMax + 1}.encode(), savedTuning{of: set, ef: 64, remedies: remediesEnd}.encode(),
+		savedTuning{of: set, ef: 64, measured: Measurement{Recall: 2}}.encode(),
 		savedTuning{of: set, ef: 64, growth: GrowthMax + 1}.encode(), append(savedTuning{of: set, ef: 64}.encode(), 0)} {
 		err := b.store.WriteFile(tuningName(set), func(w io.Writer) error {
 			_, err := w.Write(damage)
@@ -43,18 +44,20 @@ func TestTuningAfterAStart(t *testing.T) {
 	}
 }
 
-func TestTuningOfFormat3(t *testing.T) {
-	b := []byte("vdrecal\x03\x01\x00\x00\x00\x02\x00\x40\x00\x46\x00\x02\x00\x00\x00")
-	b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
-	want := savedTuning{of: storage.VectorSet{Shard: 1, Number: 2}, ef: 64, growth: GrowthMin, remedies: MoreLinks}
-	if got, err := decodeTuning(b, want.of); got != want || err != nil {
-		t.Errorf("got %+v, %v; want %+v", got, err, want)
+func TestTuningOfOlderFormats(t *testing.T) {
+	const fields = "\x01\x00\x00\x00\x02\x00\x40\x00\x46\x00\x02\x00\x00\x00"
+	for _, body := range []string{"vdrecal\x03" + fields, "vdrecal\x04" + fields + "\xe8\x03\x00\x00"} {
+		b := binary.LittleEndian.AppendUint32([]byte(body), crc32.Checksum([]byte(body), castagnoli))
+		want := savedTuning{of: storage.VectorSet{Shard: 1, Number: 2}, ef: 64, growth: GrowthMin, remedies: MoreLinks}
+		if got, err := decodeTuning(b, want.of); got != want || err != nil {
+			t.Errorf("%q: got %+v, %v; want %+v", b, got, err, want)
+		}
 	}
 }
 
 func FuzzDecodeTuning(f *testing.F) {
 	set := storage.VectorSet{Shard: 1, Number: 2}
-	f.Add(savedTuning{set, 64, GrowthMax, MoreLinks, 1000}.encode())
+	f.Add(savedTuning{set, 64, GrowthMax, MoreLinks, Measurement{1000, 300, 0.96}}.encode())
 	f.Add([]byte(tuningMagic))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if s, err := decodeTuning(b, set); err == nil && len(b) == tuningFileSize && !bytes.Equal(s.encode(), b) {
