@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/vectord/vectord/importer/internal/transfer"
 )
@@ -39,6 +40,18 @@ const (
 // openState returns the state of a new import or, with --resume, the saved state of the interrupted
 // one.
 func (o *Options) openState() (*importState, error) {
+	state, err := o.newState()
+	if err != nil || !o.Resume {
+		return state, err
+	}
+	if err := state.resume(); err != nil {
+		return nil, fmt.Errorf("--resume: %w", err)
+	}
+	return state, nil
+}
+
+// newState returns the state of an import that has not begun.
+func (o *Options) newState() (*importState, error) {
 	state := &importState{path: o.Files[0] + transfer.ProgressSuffix, Version: importStateVersion, URL: o.URL,
 		Collection: o.Collection, Columns: fmt.Sprintf("%+v", o.columns())}
 	paths := o.Files
@@ -55,27 +68,29 @@ func (o *Options) openState() (*importState, error) {
 		}
 		state.Files = append(state.Files, importFile{path, info.Size(), info.ModTime().UnixNano()})
 	}
-	if !o.Resume {
-		return state, nil
-	}
-	f, err := os.Open(state.path)
+	return state, nil
+}
+
+// resume takes the progress from the file, if that belongs to the same import.
+func (s *importState) resume() error {
+	f, err := os.Open(s.path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("--resume: no import of %s was interrupted (there is no %s)", o.Files[0], state.path)
+		return fmt.Errorf("no import of %s was interrupted (there is no %s)", strings.TrimSuffix(s.path, transfer.ProgressSuffix), s.path)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer f.Close()
 	var kept importState
 	if err := json.NewDecoder(io.LimitReader(f, importStateBytesMax)).Decode(&kept); err != nil {
-		return nil, fmt.Errorf("--resume: %s is damaged, remove it and start over: %w", state.path, err)
+		return fmt.Errorf("%s is damaged, remove it and start over: %w", s.path, err)
 	}
-	state.Points, kept.path = kept.Points, state.path
-	if !reflect.DeepEqual(&kept, state) {
-		return nil, fmt.Errorf("--resume: %s belongs to an import of other files, with other flags, or into collection %q of %s; "+
-			"repeat that one, or start over without --resume", state.path, kept.Collection, kept.URL)
+	s.Points, kept.path = kept.Points, s.path
+	if !reflect.DeepEqual(&kept, s) {
+		return fmt.Errorf("%s belongs to an import of other files, with other flags, or into collection %q of %s; "+
+			"repeat that one, or start over without --resume", s.path, kept.Collection, kept.URL)
 	}
-	return state, nil
+	return nil
 }
 
 func (s *importState) save() error { return transfer.SaveJSON(s.path, s) }

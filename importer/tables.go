@@ -220,7 +220,7 @@ func (im *tableImport) checkNumbers(t *target) error {
 	if err != nil || !found {
 		return err
 	}
-	if _, err := os.Stat(im.Files[0] + transfer.ProgressSuffix); err == nil {
+	if state, err := im.newState(); err == nil && state.resume() == nil {
 		return fmt.Errorf("an import of %s was interrupted: add --resume to continue it, or --first-id 0 to start over", im.Files[0])
 	}
 	return fmt.Errorf("the rows have no ids, and collection %q has points with numbers up to %d: "+

@@ -153,7 +153,7 @@ func TestImport(test *testing.T) {
 
 	refused("--first-id 115 adds the rows", two)
 	t.file("two.fvecs"+progressSuffix, "{}")
-	refused("add --resume", two)
+	refused("--first-id 115 adds the rows", two) // the progress is that of another import
 	ok("18 points in collection \"c\"; 5 written", two, "--first-id", "113")
 	ok("5 rows replaced a point", two, "--first-id", "113")
 	refused("has 15 lines, but the data set has 10 rows", one, "--lines", lines, "--batch", "1", "--first-id", "0")
@@ -194,6 +194,9 @@ func TestImport(test *testing.T) {
 	args := []string{late, "--first-id", "200", "--batch", "1", "--concurrency", "1"}
 	t.expect(exitError, "add --skip-bad-rows FILE --resume", append([]string{"import", "--collection", "c"}, args...)...)
 	ok("30 points in collection", append(args, "--skip-bad-rows", bad, "--resume")...)
+	for _, advice := range []string{"add --skip-bad-rows", "was interrupted: add --resume"} {
+		t.expect(exitError, advice, "import", late, "--collection", "late", "--create", "--batch", "1", "--concurrency", "1")
+	}
 }
 
 func TestImportOfTexts(test *testing.T) {
