@@ -7,9 +7,10 @@ import (
 	"strings"
 
 	. "github.com/mmcloughlin/avo/build"
-	"github.com/mmcloughlin/avo/ir"
 	. "github.com/mmcloughlin/avo/operand"
 	. "github.com/mmcloughlin/avo/reg"
+
+	asmrows "github.com/vectord/vectord/index/asm/rows"
 )
 
 func main() {
@@ -131,7 +132,7 @@ func vnniRound(f frame) round {
 				inputs := ZMM()
 				VPBROADCASTD(from.Offset(i*step), inputs)
 				for column, total := range sums[row] {
-					vpdpbusd(loaded[column], inputs, total)
+					asmrows.VPDPBUSD(loaded[column], inputs, total)
 				}
 			}
 			PREFETCHT1(Mem{Base: next, Disp: i * wide})
@@ -295,18 +296,6 @@ func (f frame) next(rows int) {
 	ADDQ(Imm(uint64(rows*2*float)), f.ranges)
 }
 
-// vpdpbusd adds the products of four signed and four unsigned bytes to every int32 of sum. avo has
-// no function for this instruction.
-func vpdpbusd(signed, unsigned, sum VecVirtual) {
-	Instruction(&ir.Instruction{
-		Opcode:   "VPDPBUSD",
-		Operands: []Op{signed, unsigned, sum},
-		Inputs:   []Op{signed, unsigned, sum},
-		Outputs:  []Op{sum},
-		ISA:      []string{"AVX512_VNNI"},
-	})
-}
-
 // The other kernels use AVX2 on all machines. They take a small part of the time.
 
 // all generates a register that has x in all lanes.
@@ -346,9 +335,9 @@ func each(label string, n Register, width int, body func(at Register)) {
 }
 
 func quantize() {
-	TEXT("quantizeAVX2", NOSPLIT, "func(dst *byte, x *float32, factors *float32, n int, size *float32)")
+	TEXT("quantizeSIMD", NOSPLIT, "func(dst *byte, x *float32, factors *float32, n int, size *float32)")
 	Pragma("noescape")
-	Doc("quantizeAVX2 does the same as quantizeGo.")
+	Doc("quantizeSIMD does the same as quantizeGo.")
 	dst, x, factors := Load(Param("dst"), GP64()), Load(Param("x"), GP64()), Load(Param("factors"), GP64())
 	n, size := Load(Param("n"), GP64()), Load(Param("size"), GP64())
 	low, high := all(math.Inf(1)), all(math.Inf(-1))
@@ -395,9 +384,9 @@ func quantize() {
 }
 
 func rotate() {
-	TEXT("rotateAVX2", NOSPLIT, "func(dst *float32, x *float32, factors *float32, n int)")
+	TEXT("rotateSIMD", NOSPLIT, "func(dst *float32, x *float32, factors *float32, n int)")
 	Pragma("noescape")
-	Doc("rotateAVX2 does the same as rotateGo.")
+	Doc("rotateSIMD does the same as rotateGo.")
 	dst, x, factors := Load(Param("dst"), GP64()), Load(Param("x"), GP64()), Load(Param("factors"), GP64())
 	n := Load(Param("n"), GP64())
 
@@ -465,9 +454,9 @@ func rotate() {
 }
 
 func gelu() {
-	TEXT("geluAVX2", NOSPLIT, "func(x *float32, n int)")
+	TEXT("geluSIMD", NOSPLIT, "func(x *float32, n int)")
 	Pragma("noescape")
-	Doc("geluAVX2 does the same as geluGo.")
+	Doc("geluSIMD does the same as geluGo.")
 	x, n := Load(Param("x"), GP64()), Load(Param("n"), GP64())
 	high, low, half := all(4), all(-4), all(0.5)
 	var factors []VecVirtual
@@ -494,9 +483,9 @@ func gelu() {
 }
 
 func softmax() {
-	TEXT("softmaxAVX2", NOSPLIT, "func(x *float32, n int, factor float32)")
+	TEXT("softmaxSIMD", NOSPLIT, "func(x *float32, n int, factor float32)")
 	Pragma("noescape")
-	Doc("softmaxAVX2 does the same as softmaxGo.")
+	Doc("softmaxSIMD does the same as softmaxGo.")
 	x, n := Load(Param("x"), GP64()), Load(Param("n"), GP64())
 	highest := all(math.Inf(-1))
 	each("max", n, 8, func(at Register) { VMAXPS(Mem{Base: x, Index: at, Scale: 1}, highest, highest) })
@@ -539,9 +528,9 @@ func softmax() {
 }
 
 func normalize() {
-	TEXT("normalizeAVX2", NOSPLIT, "func(x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32)")
+	TEXT("normalizeSIMD", NOSPLIT, "func(x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32)")
 	Pragma("noescape")
-	Doc("normalizeAVX2 does the same as normalizeGo. inverse is 1/n.")
+	Doc("normalizeSIMD does the same as normalizeGo. inverse is 1/n.")
 	x, add, factors := Load(Param("x"), GP64()), Load(Param("add"), GP64()), Load(Param("factors"), GP64())
 	shifts, n := Load(Param("shifts"), GP64()), Load(Param("n"), GP64())
 	inverse, epsilon := YMM(), YMM()
@@ -584,9 +573,9 @@ func normalize() {
 }
 
 func multiply() {
-	TEXT("multiplyAVX2", NOSPLIT, "func(dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int)")
+	TEXT("multiplySIMD", NOSPLIT, "func(dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int)")
 	Pragma("noescape")
-	Doc("multiplyAVX2 computes a tile of product.computeGo. The strides are in bytes.")
+	Doc("multiplySIMD computes a tile of product.computeGo. The strides are in bytes.")
 	dst, dstStride, a, aStride := Load(Param("dst"), GP64()), Load(Param("dstStride"), GP64()), Load(Param("a"), GP64()), Load(Param("aStride"), GP64())
 	b, bStride, n := Load(Param("b"), GP64()), Load(Param("bStride"), GP64()), Load(Param("n"), GP64())
 	third := GP64()

@@ -78,7 +78,7 @@ func product(w *writer) {
 }
 
 func multiply(w *writer) {
-	w.function("multiplyNEON", "computes a tile of product.computeGo. The strides are in bytes.",
+	w.function("multiplySIMD", "computes a tile of product.computeGo. The strides are in bytes.",
 		"dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int")
 	sums, rows := w.tile(w.parameter("a"), w.parameter("aStride"))
 	b, bStride, left := w.parameter("b"), w.parameter("bStride"), w.parameter("n")
@@ -112,7 +112,7 @@ func (w *writer) tile(first, stride string) (sums [4]quartet, rows [4]string) {
 }
 
 func quantize(w *writer) {
-	w.function("quantizeNEON", "does the same as quantizeGo.", "dst *byte, x *float32, factors *float32, n int, size *float32")
+	w.function("quantizeSIMD", "does the same as quantizeGo.", "dst *byte, x *float32, factors *float32, n int, size *float32")
 	v, f, low, high := w.quartet(), w.quartet(), w.quartet(), w.quartet()
 	eachProduct := func(label string, body func()) {
 		x, factors := w.parameter("x"), w.parameter("factors")
@@ -150,7 +150,7 @@ func quantize(w *writer) {
 }
 
 func rotate(w *writer) {
-	w.function("rotateNEON", "does the same as rotateGo.", "dst *float32, x *float32, factors *float32, n int")
+	w.function("rotateSIMD", "does the same as rotateGo.", "dst *float32, x *float32, factors *float32, n int")
 	v, other, sums := w.quartet(), w.quartet(), w.quartet()
 	// transform combines the four registers of v, lane by lane.
 	transform := func() {
@@ -203,7 +203,7 @@ func rotate(w *writer) {
 }
 
 func gelu(w *writer) {
-	w.function("geluNEON", "does the same as geluGo.", "x *float32, n int")
+	w.function("geluSIMD", "does the same as geluGo.", "x *float32, n int")
 	high, low, half := w.constant(4), w.constant(-4), w.constant(0.5)
 	polynomial := w.polynomial(0.398032201, -0.0647337377, 0.00883268636, -0.000824663568, 4.8919246e-05,
 		-1.64188975e-06, 2.35462994e-08)
@@ -219,7 +219,7 @@ func gelu(w *writer) {
 }
 
 func softmax(w *writer) {
-	w.function("softmaxNEON", "does the same as softmaxGo.", "x *float32, n int, factor float32")
+	w.function("softmaxSIMD", "does the same as softmaxGo.", "x *float32, n int, factor float32")
 	v, highest, x := w.quartet(), w.quartet(), w.parameter("x")
 	w.op("VLD1", "("+x+")", highest)
 	w.loop("max", "n", func() {
@@ -248,7 +248,7 @@ func softmax(w *writer) {
 }
 
 func normalize(w *writer) {
-	w.function("normalizeNEON", "does the same as normalizeGo. inverse is 1/n.",
+	w.function("normalizeSIMD", "does the same as normalizeGo. inverse is 1/n.",
 		"x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32")
 	v, other, mean, squares := w.quartet(), w.quartet(), w.zeros(), w.zeros()
 	add, inverse := w.parameter("add"), w.float("inverse")

@@ -855,9 +855,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func quantizeAVX2(dst *byte, x *float32, factors *float32, n int, size *float32)
+// func quantizeSIMD(dst *byte, x *float32, factors *float32, n int, size *float32)
 // Requires: AVX, AVX2
-TEXT ·quantizeAVX2(SB), NOSPLIT, $0-40
+TEXT ·quantizeSIMD(SB), NOSPLIT, $0-40
 	MOVQ         dst+0(FP), AX
 	MOVQ         x+8(FP), CX
 	MOVQ         factors+16(FP), DX
@@ -941,9 +941,9 @@ DATA quantizePlaces<>+24(SB)/4, $0x00000003
 DATA quantizePlaces<>+28(SB)/4, $0x00000007
 GLOBL quantizePlaces<>(SB), RODATA|NOPTR, $32
 
-// func rotateAVX2(dst *float32, x *float32, factors *float32, n int)
+// func rotateSIMD(dst *float32, x *float32, factors *float32, n int)
 // Requires: AVX, FMA3
-TEXT ·rotateAVX2(SB), NOSPLIT, $0-32
+TEXT ·rotateSIMD(SB), NOSPLIT, $0-32
 	MOVQ    dst+0(FP), AX
 	MOVQ    x+8(FP), CX
 	MOVQ    factors+16(FP), DX
@@ -1039,9 +1039,9 @@ DATA rotateSigns<>+88(SB)/4, $0xbf800000
 DATA rotateSigns<>+92(SB)/4, $0xbf800000
 GLOBL rotateSigns<>(SB), RODATA|NOPTR, $96
 
-// func geluAVX2(x *float32, n int)
+// func geluSIMD(x *float32, n int)
 // Requires: AVX, AVX2, FMA3
-TEXT ·geluAVX2(SB), NOSPLIT, $0-16
+TEXT ·geluSIMD(SB), NOSPLIT, $0-16
 	MOVQ         x+0(FP), AX
 	MOVQ         n+8(FP), CX
 	MOVL         $0x40800000, DX
@@ -1098,9 +1098,9 @@ numbers:
 	VZEROUPPER
 	RET
 
-// func softmaxAVX2(x *float32, n int, factor float32)
+// func softmaxSIMD(x *float32, n int, factor float32)
 // Requires: AVX, AVX2, FMA3
-TEXT ·softmaxAVX2(SB), NOSPLIT, $0-20
+TEXT ·softmaxSIMD(SB), NOSPLIT, $0-20
 	MOVQ         x+0(FP), AX
 	MOVQ         n+8(FP), CX
 	MOVL         $0xff800000, DX
@@ -1189,9 +1189,9 @@ shares:
 	VZEROUPPER
 	RET
 
-// func normalizeAVX2(x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32)
+// func normalizeSIMD(x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32)
 // Requires: AVX, AVX2, FMA3
-TEXT ·normalizeAVX2(SB), NOSPLIT, $0-48
+TEXT ·normalizeSIMD(SB), NOSPLIT, $0-48
 	MOVQ         x+0(FP), AX
 	MOVQ         add+8(FP), CX
 	MOVQ         factors+16(FP), DX
@@ -1263,9 +1263,9 @@ results:
 	VZEROUPPER
 	RET
 
-// func multiplyAVX2(dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int)
+// func multiplySIMD(dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int)
 // Requires: AVX, FMA3
-TEXT ·multiplyAVX2(SB), NOSPLIT, $0-56
+TEXT ·multiplySIMD(SB), NOSPLIT, $0-56
 	MOVQ   dst+0(FP), AX
 	MOVQ   dstStride+8(FP), CX
 	MOVQ   a+16(FP), DX

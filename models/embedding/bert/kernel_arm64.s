@@ -212,9 +212,9 @@ inputs:
 	BNE group
 	RET
 
-// func multiplyNEON(dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int)
+// func multiplySIMD(dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int)
 // Requires: NEON, asimddp
-TEXT ·multiplyNEON(SB), NOSPLIT, $0-56
+TEXT ·multiplySIMD(SB), NOSPLIT, $0-56
 	MOVD a+16(FP), R0
 	MOVD aStride+24(FP), R1
 	VMOVI $0, V0.B16
@@ -273,9 +273,9 @@ inputs:
 	VST1.P [V12.S4, V13.S4, V14.S4, V15.S4], (R9)(R10)
 	RET
 
-// func quantizeNEON(dst *byte, x *float32, factors *float32, n int, size *float32)
+// func quantizeSIMD(dst *byte, x *float32, factors *float32, n int, size *float32)
 // Requires: NEON, asimddp
-TEXT ·quantizeNEON(SB), NOSPLIT, $0-40
+TEXT ·quantizeSIMD(SB), NOSPLIT, $0-40
 	MOVW $0x7f800000, R15
 	VDUP R15, V16.S4
 	VMOV V16.B16, V8.B16
@@ -361,9 +361,9 @@ codes:
 	BNE codes
 	RET
 
-// func rotateNEON(dst *float32, x *float32, factors *float32, n int)
+// func rotateSIMD(dst *float32, x *float32, factors *float32, n int)
 // Requires: NEON, asimddp
-TEXT ·rotateNEON(SB), NOSPLIT, $0-32
+TEXT ·rotateSIMD(SB), NOSPLIT, $0-32
 	MOVD x+8(FP), R0
 	MOVD factors+16(FP), R1
 	MOVD dst+0(FP), R2
@@ -439,9 +439,9 @@ far:
 done:
 	RET
 
-// func geluNEON(x *float32, n int)
+// func geluSIMD(x *float32, n int)
 // Requires: NEON, asimddp
-TEXT ·geluNEON(SB), NOSPLIT, $0-16
+TEXT ·geluSIMD(SB), NOSPLIT, $0-16
 	MOVW $0x40800000, R15
 	VDUP R15, V0.S4
 	MOVW $0xc0800000, R15
@@ -544,9 +544,9 @@ numbers:
 	BNE numbers
 	RET
 
-// func softmaxNEON(x *float32, n int, factor float32)
+// func softmaxSIMD(x *float32, n int, factor float32)
 // Requires: NEON, asimddp
-TEXT ·softmaxNEON(SB), NOSPLIT, $0-20
+TEXT ·softmaxSIMD(SB), NOSPLIT, $0-20
 	MOVD x+0(FP), R0
 	VLD1 (R0), [V4.S4, V5.S4, V6.S4, V7.S4]
 	MOVD n+8(FP), R1
@@ -680,9 +680,9 @@ shares:
 	BNE shares
 	RET
 
-// func normalizeNEON(x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32)
+// func normalizeSIMD(x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32)
 // Requires: NEON, asimddp
-TEXT ·normalizeNEON(SB), NOSPLIT, $0-48
+TEXT ·normalizeSIMD(SB), NOSPLIT, $0-48
 	VMOVI $0, V8.B16
 	VMOVI $0, V9.B16
 	VMOVI $0, V10.B16

@@ -17,32 +17,32 @@ func productAVX512(dst *float32, stride int, x *byte, inputs int, ranges *float3
 //go:noescape
 func productAVX2(dst *float32, stride int, x *byte, inputs int, ranges *float32, weights *int8, columns *float32, rows int)
 
-// quantizeAVX2 does the same as quantizeGo.
+// quantizeSIMD does the same as quantizeGo.
 //
 //go:noescape
-func quantizeAVX2(dst *byte, x *float32, factors *float32, n int, size *float32)
+func quantizeSIMD(dst *byte, x *float32, factors *float32, n int, size *float32)
 
-// rotateAVX2 does the same as rotateGo.
+// rotateSIMD does the same as rotateGo.
 //
 //go:noescape
-func rotateAVX2(dst *float32, x *float32, factors *float32, n int)
+func rotateSIMD(dst *float32, x *float32, factors *float32, n int)
 
-// geluAVX2 does the same as geluGo.
+// geluSIMD does the same as geluGo.
 //
 //go:noescape
-func geluAVX2(x *float32, n int)
+func geluSIMD(x *float32, n int)
 
-// softmaxAVX2 does the same as softmaxGo.
+// softmaxSIMD does the same as softmaxGo.
 //
 //go:noescape
-func softmaxAVX2(x *float32, n int, factor float32)
+func softmaxSIMD(x *float32, n int, factor float32)
 
-// normalizeAVX2 does the same as normalizeGo. inverse is 1/n.
+// normalizeSIMD does the same as normalizeGo. inverse is 1/n.
 //
 //go:noescape
-func normalizeAVX2(x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32)
+func normalizeSIMD(x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32)
 
-// multiplyAVX2 computes a tile of product.computeGo. The strides are in bytes.
+// multiplySIMD computes a tile of product.computeGo. The strides are in bytes.
 //
 //go:noescape
-func multiplyAVX2(dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int)
+func multiplySIMD(dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int)

@@ -7,32 +7,32 @@ package bert
 //go:noescape
 func productNEON(dst *float32, stride int, x *byte, inputs int, ranges *float32, weights *int8, columns *float32, groups int)
 
-// multiplyNEON computes a tile of product.computeGo. The strides are in bytes.
+// multiplySIMD computes a tile of product.computeGo. The strides are in bytes.
 //
 //go:noescape
-func multiplyNEON(dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int)
+func multiplySIMD(dst *float32, dstStride int, a *float32, aStride int, b *float32, bStride int, n int)
 
-// quantizeNEON does the same as quantizeGo.
+// quantizeSIMD does the same as quantizeGo.
 //
 //go:noescape
-func quantizeNEON(dst *byte, x *float32, factors *float32, n int, size *float32)
+func quantizeSIMD(dst *byte, x *float32, factors *float32, n int, size *float32)
 
-// rotateNEON does the same as rotateGo.
+// rotateSIMD does the same as rotateGo.
 //
 //go:noescape
-func rotateNEON(dst *float32, x *float32, factors *float32, n int)
+func rotateSIMD(dst *float32, x *float32, factors *float32, n int)
 
-// geluNEON does the same as geluGo.
+// geluSIMD does the same as geluGo.
 //
 //go:noescape
-func geluNEON(x *float32, n int)
+func geluSIMD(x *float32, n int)
 
-// softmaxNEON does the same as softmaxGo.
+// softmaxSIMD does the same as softmaxGo.
 //
 //go:noescape
-func softmaxNEON(x *float32, n int, factor float32)
+func softmaxSIMD(x *float32, n int, factor float32)
 
-// normalizeNEON does the same as normalizeGo. inverse is 1/n.
+// normalizeSIMD does the same as normalizeGo. inverse is 1/n.
 //
 //go:noescape
-func normalizeNEON(x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32)
+func normalizeSIMD(x *float32, add *float32, factors *float32, shifts *float32, n int, inverse float32, epsilon float32)
