@@ -177,13 +177,7 @@ func (a *ANN) build(ctx context.Context) (*hnsw.Graph, error) {
 		}
 		return err
 	}
-	batch.Run = func(work func()) {
-		var wg sync.WaitGroup
-		for range a.Threads {
-			wg.Go(work)
-		}
-		wg.Wait()
-	}
+	batch.Run = hnsw.Goroutines(a.Threads)
 	if err := graph.InsertBatch(ctx, batch); err != nil {
 		graph.Close()
 		return nil, err

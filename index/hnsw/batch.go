@@ -38,6 +38,17 @@ type Batch struct {
 	Burst int
 }
 
+// Goroutines returns a function for Batch.Run that uses n goroutines, at least one.
+func Goroutines(n int) func(work func()) {
+	return func(work func()) {
+		var wg sync.WaitGroup
+		for range max(n, 1) {
+			wg.Go(work)
+		}
+		wg.Wait()
+	}
+}
+
 // InsertBatch adds a node for each vector of a batch. If there are many (see BatchSizes), it takes
 // about half the time of Insert, because it finds the neighbors of most nodes by scanning cells
 // instead of walking the graph (see cells.go). Searches of the resulting graph are as good.
@@ -263,7 +274,7 @@ func (b *inserter) share(n, size int, f func(w *worker, from, to int) error) err
 	var failed atomic.Pointer[error]
 	run := b.Run
 	if run == nil {
-		run = runOnAllProcessors
+		run = Goroutines(runtime.GOMAXPROCS(0))
 	}
 	run(func() {
 		w := &worker{of: b, searcher: acquire(), pace: yield.Pace{Priority: yield.Urgent}}
@@ -283,14 +294,6 @@ func (b *inserter) share(n, size int, f func(w *worker, from, to int) error) err
 		return *err
 	}
 	return b.ctx.Err()
-}
-
-func runOnAllProcessors(work func()) {
-	var wg sync.WaitGroup
-	for range runtime.GOMAXPROCS(0) {
-		wg.Go(work)
-	}
-	wg.Wait()
 }
 
 // each does the same as share, with workers that may read and change the graph.

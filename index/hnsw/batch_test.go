@@ -316,7 +316,7 @@ func TestBatchesWithOtherCalls(t *testing.T) {
 	g := w.graph
 	g.arenaSlots = func(least, _ uint64, _ int) uint64 { return least + togetherMin/2 }
 	b := w.batch(0, batched)
-	b.Run = func(work func()) { runOnAllProcessors(func() { runOnAllProcessors(work) }) }
+	b.Run = Goroutines(4)
 	var done atomic.Bool
 	var wg sync.WaitGroup
 	meanwhile := func(f func(i int)) {

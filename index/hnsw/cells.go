@@ -96,6 +96,9 @@ func (b *inserter) house(claimed []uint32) error {
 			kept.add(&c.partition, i, members)
 		}
 	}
+	if len(kept.members) == len(c.members) {
+		return nil
+	}
 	c.partition = kept
 	return b.splitCrowded(crowded)
 }

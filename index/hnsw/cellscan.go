@@ -289,7 +289,8 @@ func (w *worker) endScan(i int, slot uint32) bool {
 
 // linkScanned inserts the i-th node of scanCells. Other nodes of the batch may link to it already.
 func (w *worker) linkScanned(i int, slot uint32) {
-	if w.scanned = w.endScan(i, slot); w.scanned {
+	lowest, level, surveyed := 0, w.graph.level(slot), false
+	if w.endScan(i, slot) {
 		// Near nodes follow each other here. If all counted, the mean would only describe the last
 		// region.
 		if slot%growthStride == 0 {
@@ -298,11 +299,10 @@ func (w *worker) linkScanned(i int, slot uint32) {
 		}
 		w.sampleCells(slot, w.probes[i])
 		w.chooseLinks(slot, 0)
+		lowest, surveyed = 1, level == 0 && w.nearSurveyed()
 	}
-	surveyed := w.scanned && w.graph.level(slot) == 0 && w.nearSurveyed()
 	w.entry = w.graph.entry.Load()
-	w.insert(slot, w.graph.level(slot), false)
-	w.scanned = false
+	w.linkFrom(slot, lowest, level)
 	if !surveyed {
 		w.survey(slot)
 	}
@@ -334,5 +334,5 @@ func (w *worker) sampleCells(slot uint32, probed []uint32) {
 			w.slots = append(w.slots, other)
 		}
 	}
-	w.rankDistant()
+	w.distant = w.ranked(w.distant, &w.query)
 }

@@ -414,7 +414,7 @@ func TestUnlinkWaits(t *testing.T) {
 		g.high.Store(n + 1)
 		insert := acquire()
 		insert.begin(g)
-		insert.plan(n, 0)
+		insert.plan(n, 0, 0)
 		if !slices.ContainsFunc(insert.chosen[0], func(k uint64) bool { return keySlot(k) == victim }) {
 			t.Fatalf("copy of the victim does not link to it: %x", insert.chosen[0])
 		}

@@ -122,18 +122,22 @@ type linker struct {
 	chosen  [layersMax][]uint64
 	spare   []uint64 // candidates that choose dropped, because they are nearer to a chosen node than to the node itself
 	distant []uint64 // candidates that are spread over the graph
-	scanned bool     // a batch has chosen the node's links on layer 0, see cellscan.go
 }
 
 // insert links a claimed node into the graph. If mayStand is true and the graph has enough nodes
 // with the same code, the node becomes a duplicate instead. No link may lead to it yet in that
 // case.
 func (s *searcher) insert(slot uint32, level int, mayStand bool) {
-	g := s.graph
-	if mayStand && s.makeDuplicate(slot, level) {
-		return
+	if !mayStand || !s.makeDuplicate(slot, level) {
+		s.linkFrom(slot, 0, level)
 	}
-	if level <= s.top() && s.plan(slot, level) {
+}
+
+// linkFrom chooses a node's links from the lowest layer upwards, and publishes the node. s.chosen
+// has its links on the layers below.
+func (s *searcher) linkFrom(slot uint32, lowest, level int) {
+	g := s.graph
+	if level <= s.top() && s.plan(slot, lowest, level) {
 		s.publish(slot, level)
 		return
 	}
@@ -144,7 +148,7 @@ func (s *searcher) insert(slot uint32, level int, mayStand bool) {
 	defer g.entering.Unlock()
 	s.entry = g.entry.Load()
 	s.limit = min(g.high.Load(), s.arena.slots)
-	found := s.plan(slot, level)
+	found := s.plan(slot, lowest, level)
 	s.publish(slot, level)
 	if !found || level > s.top() {
 		g.entry.Store(uint64(level)<<32 | uint64(slot))
@@ -163,11 +167,12 @@ func (s *searcher) top() int {
 // is enough, because it finds the nearest candidates first, and these decide the links.
 const candidatesPerExpansion = 3
 
-// plan chooses the node's links on layers 0 to level. It reports whether it found any on layer 0.
-func (s *searcher) plan(slot uint32, level int) bool {
-	lowest, ef := 0, int(s.graph.efConstruction.Load())
-	if s.scanned {
-		lowest, ef = 1, max(ef/upperShare, s.arena.m)
+// plan chooses the node's links on the layers from lowest to level. It reports whether the node has
+// any on layer 0.
+func (s *searcher) plan(slot uint32, lowest, level int) bool {
+	ef := int(s.graph.efConstruction.Load())
+	if lowest > 0 {
+		ef = max(ef/upperShare, s.arena.m)
 	}
 	for l := lowest; l <= level; l++ {
 		s.chosen[l] = s.chosen[l][:0]
@@ -239,18 +244,19 @@ func (s *searcher) sampleDistant(slot uint32, see *visibility) {
 			s.slots = append(s.slots, met[i])
 		}
 	}
-	s.rankDistant()
+	s.distant = s.ranked(s.distant, &s.query)
 }
 
-// rankDistant sets s.distant to the nodes in s.slots, the nearest to the query first.
-func (s *searcher) rankDistant() {
+// ranked returns the keys of the nodes in s.slots, the nearest to q first. It overwrites keys.
+func (s *searcher) ranked(keys []uint64, q *quant.Query) []uint64 {
 	s.batch = s.slots
-	s.scoreBy(&s.query)
-	s.distant = s.distant[:0]
+	s.scoreBy(q)
+	keys = keys[:0]
 	for i, d := range s.scores {
-		s.distant = append(s.distant, key(d, s.batch[i]))
+		keys = append(keys, key(d, s.batch[i]))
 	}
-	slices.Sort(s.distant)
+	slices.Sort(keys)
+	return keys
 }
 
 // The method choose uses at most 1/copiesShare of a node's row for links to copies of the node's
@@ -402,14 +408,8 @@ func (s *searcher) link(node uint32, layer int, slot uint32) {
 
 // rank sets s.keys to the nodes in s.slots, the nearest to the given node first.
 func (s *searcher) rank(node uint32) {
-	s.batch = s.slots
 	s.graph.codec.QueryFromRow(&s.pivot, s.arena.code(node))
-	s.scoreBy(&s.pivot)
-	s.keys = s.keys[:0]
-	for i, d := range s.scores {
-		s.keys = append(s.keys, key(d, s.batch[i]))
-	}
-	slices.Sort(s.keys)
+	s.keys = s.ranked(s.keys, &s.pivot)
 }
 
 // rewrite chooses the links of a node's row from s.links. It drops links to deleted nodes. The

@@ -263,7 +263,7 @@ func (s *searcher) end() {
 		s.cell.exit()
 	}
 	s.graph, s.cell, s.arena, s.see, s.fetch, s.own, s.avoid = nil, nil, nil, visibility{}, fetcher{}, nil, nil
-	s.certain, s.doubtShare, s.scanned = 0, 0, false
+	s.certain, s.doubtShare = 0, 0
 }
 
 // descend walks greedily from the entry point down to the given layer. It returns the key of the

@@ -299,7 +299,7 @@ func (s *searcher) adoptUnreached(slot uint32, reached *flood) {
 // only link to each other.
 func (s *searcher) adopt(slot uint32, reached index.Bitset) {
 	a := s.arena
-	if !a.isLive(slot) || !s.plan(slot, 0) {
+	if !a.isLive(slot) || !s.plan(slot, 0, 0) {
 		return
 	}
 	s.addChosen(slot, 0, true)
