@@ -88,6 +88,9 @@ func liftVectors(body []byte) (rest []byte, vectors [][]float32) {
 			copied = i
 		}
 	}
+	if len(vectors) == 0 {
+		return nil, nil
+	}
 	return append(rest, body[copied:]...), vectors
 }
 
