@@ -183,7 +183,7 @@ func TestNearlyEqualPointsAreFound(t *testing.T) {
 	}
 }
 
-// TestBlurredCodesBeforeMeasurement checks that a small graph, which is green before its first
+// TestBlurredCodesBeforeMeasurement checks that a small graph, before its first
 // measurement, finds the nearest points although its codes were trained on quite different ones.
 func TestBlurredCodesBeforeMeasurement(t *testing.T) {
 	t.Parallel()

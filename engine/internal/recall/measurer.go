@@ -218,9 +218,7 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 	if p.Estimate.blurred.Swap(0) >= blurredMax {
 		p.apply(vectorindex.FinerCodes, "many searches had to be exact because the codes are too coarse")
 	}
-	x := p.Index
-	before := x.Ef()
-	ef := p.choose(before)
+	x, before, ef := p.Index, p.efBefore, p.choose()
 	if in := cmp.Or(before, api.UncalibratedEf); p.config.EfSearch == 0 && !last.settled && ef < in {
 		last.moved = true // the points were not at rest, so the result is no reason to lower ef
 		return

@@ -63,6 +63,7 @@ type pass struct {
 	resting  bool      // it has not changed for restTime, and only few vectors wait for the graph
 	through  uint64    // log index at the beginning
 	remedies vectorindex.Remedies
+	efBefore int  // that an earlier measurement has chosen, or 0
 	retarget bool // the target has changed since the last pass
 	outdated bool // the points have changed since the last pass
 
@@ -207,7 +208,7 @@ func (m *Measurer) newPass(of Subject, now time.Time) (*pass, error) {
 	last := &of.Estimate.Last
 	p := &pass{Subject: of, measurer: m, config: of.Spec.HNSW, began: now, state: stateOf(of.Index),
 		through: of.Shard.Through(), distance: of.Spec.Compare(), remedies: of.Index.Remedies(),
-		tallies: map[int]*tally{}, many: map[trial]*tally{}}
+		efBefore: of.Index.Ef(), tallies: map[int]*tally{}, many: map[trial]*tally{}}
 	p.retarget = last.retargeted(&p.config)
 	p.outdated = last.outdated(&p.state)
 	for _, v := range of.Estimate.queries.take(queriesNeeded(of.Spec.Dim)) {
@@ -364,7 +365,7 @@ func (p *pass) ruledOut() bool {
 }
 
 // efInForce returns the ef that an earlier measurement or the collection has set, or 0.
-func (p *pass) efInForce() int { return cmp.Or(p.config.EfSearch, p.Index.Ef()) }
+func (p *pass) efInForce() int { return cmp.Or(p.config.EfSearch, p.efBefore) }
 
 // walk compares the queries with the vectors that a walk finds for the next one. After the last
 // walk, it makes the sieve.
@@ -590,14 +591,19 @@ func (p *pass) misses(n truePoint, hits []api.Hit) float64 {
 
 // efToMeasure returns the ef that must be measured next, or 0 if no further measurement is needed.
 func (p *pass) efToMeasure() int {
-	if inForce := p.efInForce(); inForce != 0 && p.tallies[inForce] == nil {
-		return inForce
-	}
-	if p.config.EfSearch > 0 {
+	if fixed := p.config.EfSearch; fixed > 0 {
+		if p.tallies[fixed] == nil {
+			return fixed
+		}
 		return 0
 	}
-	if _, missing := p.needed(); missing != 0 {
+	needed, missing := p.needed()
+	if missing != 0 {
 		return missing
+	}
+	// Before a remedy, the ef in force is often the largest, whose searches are very slow.
+	if p.tallies[p.efBefore] == nil && !p.replacedBy(needed) {
+		return p.efBefore
 	}
 	if !p.reachable() && p.tallies[EfOfScan] == nil {
 		return EfOfScan
@@ -683,31 +689,33 @@ func (p *pass) smallest(enough func(*tally) bool) (ef, missing int) {
 	return efLadder[low], 0
 }
 
-// choose returns the ef for future searches, after a complete pass. It gets the current ef, or 0 if
-// none was chosen yet.
+// choose returns the ef for future searches, after a complete pass.
 //
 // A new target takes effect at once. Otherwise ef is raised if the measured recall is below the
 // target, or if it is close to the target and the points have changed. ef is lowered only if it is
 // far too high and the points have not changed. After a change, the sampled queries may be older
 // than the points.
-func (p *pass) choose(before int) int {
+func (p *pass) choose() int {
 	if p.config.EfSearch > 0 {
 		return p.config.EfSearch
 	}
 	needed, _ := p.needed()
-	if before == 0 || p.retarget {
+	if p.replacedBy(needed) {
 		return needed
 	}
 	least := p.config.RecallTarget
 	if p.outdated {
 		least += marginOf(least)
 	}
-	switch t := p.tallies[before]; {
-	case needed > before && (t.recall() < least || !t.findsSelves(p.config.RecallTarget)),
-		needed*efTooMuch <= before*efEnough && !p.outdated:
+	if t := p.tallies[p.efBefore]; needed > p.efBefore && (t.recall() < least || !t.findsSelves(p.config.RecallTarget)) {
 		return needed
 	}
-	return before
+	return p.efBefore
+}
+
+// replacedBy reports whether the needed ef replaces p.efBefore, whatever the recall of that is.
+func (p *pass) replacedBy(needed int) bool {
+	return p.efBefore == 0 || p.retarget || needed*efTooMuch <= p.efBefore*efEnough && !p.outdated
 }
 
 // neededGrowth returns the least growth of ef with which searches for more hits reach the target.
@@ -719,7 +727,7 @@ func (p *pass) neededGrowth() (g vectorindex.Growth, missing trial) {
 		return p.Index.Growth(), trial{}
 	}
 	g = vectorindex.GrowthMin
-	ef := p.choose(p.Index.Ef())
+	ef := p.choose()
 	for _, hits := range manyHits {
 		least := p.config.RecallTarget - manySlack
 		for at := vectorindex.GrowthMin; ; at += vectorindex.GrowthStep {

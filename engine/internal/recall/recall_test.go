@@ -88,7 +88,7 @@ func TestSmallestEf(t *testing.T) {
 func TestChoose(t *testing.T) {
 	f := func(what string, before int, recall float64, needed int, change func(p *pass), want int) {
 		t.Helper()
-		p := pass{config: api.HNSWConfig{RecallTarget: 0.95}, tallies: map[int]*tally{}}
+		p := pass{config: api.HNSWConfig{RecallTarget: 0.95}, efBefore: before, tallies: map[int]*tally{}}
 		for _, ef := range efLadder {
 			mean := 0.5
 			if ef >= needed {
@@ -100,7 +100,7 @@ func TestChoose(t *testing.T) {
 		if change != nil {
 			change(&p)
 		}
-		if got := p.choose(before); got != want {
+		if got := p.choose(); got != want {
 			t.Errorf("%s: ef %d, want %d", what, got, want)
 		}
 	}
@@ -117,6 +117,23 @@ func TestChoose(t *testing.T) {
 	f("far too much, other points", 102, 0.99, 64, outdated, 102)
 	f("somewhat too much for another target", 102, 0.99, 72, retarget, 72)
 	f("fixed", 102, 0.5, 128, func(p *pass) { p.config.EfSearch = 33 }, 33)
+}
+
+// TestEfInForceIsMeasuredIfItMayStay uses data for which the least ef is enough.
+func TestEfInForceIsMeasuredIfItMayStay(t *testing.T) {
+	f := func(before int, outdated, want bool) {
+		t.Helper()
+		p := pass{config: api.HNSWConfig{RecallTarget: 0.95}, efBefore: before, outdated: outdated, tallies: map[int]*tally{}}
+		for ef := p.efToMeasure(); ef != 0; ef = p.efToMeasure() {
+			p.tallies[ef] = tallyOf(0.99)
+		}
+		if got := p.tallies[before] != nil; got != want || p.tallies[p.choose()] == nil {
+			t.Errorf("ef %d, outdated %v: measured is %v, and ef %d is chosen", before, outdated, got, p.choose())
+		}
+	}
+	f(vectorindex.EfMax, false, false)
+	f(vectorindex.EfMax, true, true)
+	f(20, false, true)
 }
 
 // TestTally checks that small samples, or samples with a high variance, must exceed the target by
