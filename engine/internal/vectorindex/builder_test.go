@@ -67,6 +67,30 @@ func TestCodesSuitAllWaitingVectors(t *testing.T) {
 	}
 }
 
+// TestGrowthRetrains lets a graph grow to trainGrowth times its sample, without gathering.
+func TestGrowthRetrains(t *testing.T) {
+	const dim = 24
+	f := func(sample, far uint32, want bool) {
+		t.Helper()
+		rng := rand.New(rand.NewPCG(1, 0))
+		b := newBench(t, dim, api.Euclid)
+		config := api.DefaultCollectionConfig(dim, api.Euclid)
+		config.Optimizer.IndexingThreshold, config.HNSW.M, config.HNSW.EfConstruct = 1, 4, 16
+		b.Follow(b.specOf(config))
+		b.put(upTo(0, sample), near(rng, dim, 0))
+		b.Settle()
+		b.put(upTo(sample, sample+far), near(rng, dim, 10))
+		b.put(upTo(sample+far, trainGrowth*sample+2*far+100), near(rng, dim, 0))
+		b.Settle()
+		if got := b.builder.outgrown(b.graph.Load()) || b.Rebuilds() > 0; got != want {
+			t.Errorf("a sample of %d and %d distant vectors: retraining is %v", sample, far, got)
+		}
+	}
+	f(trainSampleMin, 0, false)
+	f(trainSampleMin, 200, true)
+	f(trainSampleMin/10, 0, true)
+}
+
 // TestColdOutliersStayOutOfTheGraph restarts an index whose checkpoint lacks so many vectors that
 // they wait in storage. Those that the codes cannot represent must stay out of the graph.
 func TestColdOutliersStayOutOfTheGraph(t *testing.T) {

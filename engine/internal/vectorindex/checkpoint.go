@@ -217,12 +217,10 @@ func (b *builder) load(live *roaring.Bitmap, files []string) error {
 		b.coldLen.Store(int64(b.cold.GetCardinality()))
 		return nil
 	}
-	defer b.clearMoving()
 	return b.vectors.Vectors(b.set, missing.ToArray(), func(slot uint32, v []float32) error {
 		b.buffer.Add(slot, v)
 		if g != nil {
-			b.markMoving(slot) // so that outliers do not count as waiting, as if they had tried to move
-			b.keepOutlier(g, slot, v)
+			b.keepOutlier(g, slot, v) // so that outliers do not count as waiting
 		}
 		return nil
 	})

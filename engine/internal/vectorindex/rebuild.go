@@ -39,7 +39,7 @@ const (
 	driftGrowth = 4
 
 	// If the codes were trained on few vectors, they are trained again when the graph has
-	// trainGrowth times as many vectors.
+	// trainGrowth times as many vectors, unless these have confirmed them.
 	trainGrowth = 10
 
 	// After a rebuild has failed or found too little memory, the next one begins no earlier than
@@ -83,11 +83,20 @@ func (b *builder) outgrown(g *hnsw.Graph) bool {
 	if g.Codec().Name() == api.CodecFloat32 {
 		return false
 	}
-	if on := max(int(b.trainedOn.Load()), outliersMin); on < trainSampleMax && g.Len() >= trainGrowth*on {
+	if on := max(int(b.trainedOn.Load()), outliersMin); on < trainSampleMax && g.Len() >= trainGrowth*on && !b.confirmed(g) {
 		return true
 	}
 	outliers := b.outlierCount()
 	return outliers > outliersMin && (outliers*driftGrowth > g.Len() || b.tooManyOutliers())
+}
+
+// confirmed reports whether int8 codes had a sample of trainSampleMin, and nearly all later vectors
+// fit them. A larger sample would then give about the same codes. Other codecs cannot tell.
+func (b *builder) confirmed(g *hnsw.Graph) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return g.Codec().Name() == api.CodecInt8 && b.trainedOn.Load() >= trainSampleMin &&
+		len(b.outliers)+b.tolerated <= g.Len()/toleratedShare
 }
 
 // tooManyOutliers reports whether comparing the vectors that do not fit the codes takes too long.

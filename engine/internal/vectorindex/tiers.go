@@ -141,10 +141,7 @@ func (t *tiers) waitingSlots(limit int) []uint32 {
 	slots = slices.DeleteFunc(slots, func(slot uint32) bool { return t.outliers[slot] })
 	t.mu.Unlock()
 	slots = slots[:min(limit, len(slots))]
-	// A full buffer is emptied first, because outliers from t.cold need room in it.
-	if len(slots) == 0 || t.fitsBuffer(t.buffer.Len()) {
-		slots = append(slots, t.coldSlots(limit-len(slots))...)
-	}
+	slots = append(slots, t.coldSlots(limit-len(slots))...)
 	slices.Sort(slots)
 	return slices.Compact(slots) // Apply may have moved a slot meanwhile
 }
@@ -167,6 +164,13 @@ func (t *tiers) markMoving(slot uint32) {
 	t.moving[slot] = true
 }
 
+// changedWhileMoving reports whether Apply has changed a slot since markMoving. The caller holds
+// t.mu.
+func (t *tiers) changedWhileMoving(slot uint32) bool {
+	unchanged, moving := t.moving[slot]
+	return moving && !unchanged
+}
+
 // clearMoving ends all moves.
 func (t *tiers) clearMoving() {
 	t.mu.Lock()
@@ -180,7 +184,7 @@ func (t *tiers) deleteChanged(g *hnsw.Graph, slots []uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, slot := range slots {
-		if unchanged, moving := t.moving[slot]; moving && !unchanged {
+		if t.changedWhileMoving(slot) {
 			g.Delete(slot)
 		}
 	}
@@ -203,21 +207,21 @@ func (t *tiers) arrived(slots []uint32) {
 	t.unsaved.Add(int64(len(buffer)))
 }
 
-// keepOutlier reports whether a moving vector must stay outside the graph, because the codes cannot
-// represent it. It then stays in t.buffer or moves there, and searches compare it exactly. The
-// result is false if too many vectors stay outside already.
+// keepOutlier reports whether a waiting vector must stay outside the graph, because the codes cannot
+// represent it. It then stays in t.buffer or moves there, even if that is full, and searches compare
+// it exactly. The result is false if too many vectors stay outside already.
 func (t *tiers) keepOutlier(g *hnsw.Graph, slot uint32, v []float32) bool {
 	if g.Codec().Fits(v) {
 		return false
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	cold, most := t.cold.Contains(slot), max(outliersMin, outlierBytesMax/(4*t.dim))+moveBatch
-	if !t.moving[slot] || cold && !t.fitsBuffer(t.buffer.Len()) || len(t.outliers) >= most || t.tolerate(g, v) {
+	most := max(outliersMin, outlierBytesMax/(4*t.dim)) + moveBatch
+	if t.changedWhileMoving(slot) || len(t.outliers) >= most || t.tolerate(g, v) {
 		return false
 	}
 	t.outliers[slot] = true
-	if cold {
+	if t.cold.Contains(slot) {
 		t.buffer.Add(slot, v) // before the slot leaves t.cold, see Index.outside
 		t.cold.Remove(slot)
 		t.coldLen.Add(-1)
