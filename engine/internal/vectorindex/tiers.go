@@ -207,9 +207,9 @@ func (t *tiers) arrived(slots []uint32) {
 	t.unsaved.Add(int64(len(buffer)))
 }
 
-// keepOutlier reports whether a waiting vector must stay outside the graph, because the codes cannot
-// represent it. It then stays in t.buffer or moves there, even if that is full, and searches compare
-// it exactly. The result is false if too many vectors stay outside already.
+// keepOutlier reports whether a waiting vector must stay outside the graph, because the codes
+// cannot represent it. It then stays in t.buffer or moves there, even if that is full, and searches
+// compare it exactly. The result is false if too many vectors stay outside already.
 func (t *tiers) keepOutlier(g *hnsw.Graph, slot uint32, v []float32) bool {
 	if g.Codec().Fits(v) {
 		return false
