@@ -240,7 +240,8 @@ func TestTuneSearches(t *testing.T) {
 		}
 		for i := 0; ; i++ {
 			ask(i)
-			if i%1000 == 999 {
+			synctest.Wait() // on one processor, the inspection of this search would hardly get to run
+			if i%100 == 99 {
 				time.Sleep(time.Second)
 				if info, err := n.Flags().Info("vectors"); err != nil {
 					t.Fatal(err)
@@ -248,7 +249,7 @@ func TestTuneSearches(t *testing.T) {
 					break
 				}
 			}
-			if i == 100_000 {
+			if i == 2000 {
 				t.Fatal("the guard did not notice that the new vectors miss points")
 			}
 		}

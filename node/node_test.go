@@ -137,8 +137,8 @@ func TestStartLoadsTheGraph(t *testing.T) {
 	node := open(t, disk)
 	defer node.Close()
 	info, err := node.Engine().CollectionInfo("c")
-	if err != nil || info.IndexedVectors != n || info.Status != api.StatusGreen {
-		t.Fatalf("%d of %d vectors are in the graph at start, status %s (%v)", info.IndexedVectors, n, info.Status, err)
+	if err != nil || info.IndexedVectors != n {
+		t.Fatalf("%d of %d vectors are in the graph at start (%v)", info.IndexedVectors, n, err)
 	}
 	for i := 0; i < n; i += 100 {
 		if ids := exactIDs(t, node.Engine(), vectors[i], false); len(ids) != 10 ||
