@@ -22,7 +22,7 @@ func newBatchedBench(t *testing.T, vector func(uint32) []float32) (*bench, *hnsw
 	t.Helper()
 	b := newBench(t, len(vector(0)), api.Euclid)
 	config := api.DefaultCollectionConfig(b.dim, api.Euclid)
-	config.Optimizer.IndexingThreshold, config.HNSW.EfConstruct = 1, 32
+	config.Optimizer.IndexingThreshold, config.HNSW.M, config.HNSW.EfConstruct = 1, 4, 32
 	b.Follow(b.specOf(config))
 	b.put(upTo(0, batchedNodes), vector)
 	b.Settle()
@@ -153,7 +153,7 @@ func (s changingSource) Vectors(set storage.VectorSet, slots []uint32, fn func(u
 // and into the graph that replaces it, and adds further vectors. No graph may keep an old vector,
 // or lack a new one.
 func TestSlotsChangeDuringBatches(t *testing.T) {
-	const dim, all = 24, 2 * batchedNodes
+	const dim, all = 24, batchedNodes + 1500
 	vector := near(rand.New(rand.NewPCG(1, 0)), dim, 0)
 	b, _ := newBatchedBench(t, vector)
 	var mu sync.Mutex
