@@ -312,6 +312,9 @@ func (im *tableImport) storePoints() error {
 		fmt.Fprintf(im.Stdout, "%s replaced a point with the same id, or had expired\n", terminal.Counted(missing, "row"))
 	}
 	im.reportRows()
+	if info.Status == api.StatusYellow {
+		fmt.Fprintf(im.Stderr, "the server is still indexing; searches are fast once \"vectord collections show %s\" says green\n", im.Collection)
+	}
 	return nil
 }
 

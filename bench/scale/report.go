@@ -139,7 +139,13 @@ func (r *Run) last() []Step {
 
 const legend = `The tables show the largest size, and scale.json has all sizes. "CPU" is the server's processor time,
 and "read" and "written" are its bytes from and to the disk. Searches are given per search, and
-other steps as a whole. "Memory" is resident memory without mapped files.
+other steps as a whole. A load includes those of the smaller sizes. "Memory" is resident memory
+without mapped files. Rows that name a limit come after a restart with that limit, and "settling" is
+the background work until the server is idle.
+
+Searches want ten hits unless they say otherwise. Their filters match one tenant, a fifth of the
+points, or nearly all by a field without an index; the last kind runs only a few times. Before a
+"cold" search the page cache is emptied, but the server's own caches only by the restart.
 
 `
 

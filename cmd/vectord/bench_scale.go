@@ -52,7 +52,7 @@ func (c *benchScaleCmd) Run(s *session) error {
 	if err := cmp.Or(settings.Validate(), c.check()); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(c.Out, 0o755); err != nil {
+	if err := errors.Join(os.MkdirAll(c.Out, 0o755), os.MkdirAll(cmp.Or(c.DataDir, "."), 0o755)); err != nil {
 		return err
 	}
 	programs := c.Server

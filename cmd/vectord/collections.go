@@ -18,7 +18,7 @@ import (
 // collectionsCmd has the commands for collections.
 type collectionsCmd struct {
 	List   collectionsListCmd   `cmd:"" help:"List the collections."`
-	Show   collectionsShowCmd   `cmd:"" help:"Show the size, vectors and indexes of a collection."`
+	Show   collectionsShowCmd   `cmd:"" help:"Show the size, vectors, recall and indexes of a collection."`
 	Delete collectionsDeleteCmd `cmd:"" help:"Delete a collection with all its points, documents and memories."`
 }
 
@@ -30,25 +30,28 @@ type collectionSummary struct {
 	Points  int                  `json:"points"`
 	Shards  int                  `json:"shards"`
 	Vectors string               `json:"vectors"`
+	Recall  string               `json:"recall,omitempty"`
 	Indexes string               `json:"indexes,omitempty"`
 }
 
 func summarizeCollection(name string, info *api.CollectionInfo) collectionSummary {
 	params := &info.Config.Params
-	var vectors []string
+	var vectors, recalls []string
 	for _, name := range slices.Sorted(maps.Keys(params.Vectors)) {
-		v := params.Vectors[name]
-		text := strings.TrimSpace(fmt.Sprintf("%d %v %s", v.Size, v.Distance, info.Models[name].Name))
+		v, label := params.Vectors[name], ""
 		if name != "" {
-			text = name + ": " + text
+			label = name + ": "
 		}
-		vectors = append(vectors, text)
+		vectors = append(vectors, strings.TrimSpace(fmt.Sprintf("%s%d %v %s", label, v.Size, v.Distance, info.Models[name].Name)))
+		if r := info.Recall[name]; r.Ratio != nil {
+			recalls = append(recalls, fmt.Sprintf("%s%.3f with ef %d", label, *r.Ratio, r.Ef))
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(params.SparseVectors)) {
 		vectors = append(vectors, name+": sparse")
 	}
 	return collectionSummary{Name: name, Status: info.Status, Problem: info.Problem, Points: info.Points,
-		Shards: params.ShardNumber, Vectors: strings.Join(vectors, ", "),
+		Shards: params.ShardNumber, Vectors: strings.Join(vectors, ", "), Recall: strings.Join(recalls, ", "),
 		Indexes: strings.Join(slices.Sorted(maps.Keys(info.Fields)), ", ")}
 }
 
