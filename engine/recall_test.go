@@ -307,8 +307,30 @@ func TestYellowUntilMeasured(t *testing.T) {
 	f("after half of the points were replaced since the start", api.StatusYellow)
 	b.measure(0)
 	b.restart()
+	b.update(api.CollectionUpdate{HNSW: []byte(`{"ef_construct":128}`)})
+	f("after a start and a setting for future inserts", api.StatusGreen)
 	b.upsert(2400, 2400, b.easy)
 	f("after the graph has doubled since the start", api.StatusYellow)
+
+	across := func(what string, before, after func()) {
+		t.Helper()
+		b.measure(0)
+		before()
+		b.restart()
+		after()
+		b.settle()
+		f(what, api.StatusYellow)
+		b.measure(0)
+		f(what+", and measured", api.StatusGreen)
+	}
+	nothing := func() {}
+	across("replaced before a start", func() { b.upsert(0, 2400, b.easy) }, nothing)
+	across("replaced around a start", func() { b.upsert(0, 1200, b.easy) }, func() { b.upsert(1200, 1200, b.easy) })
+	across("emptied before a start", func() { b.delete(0, 4800) }, func() { b.upsert(0, 1200, b.easy) })
+	across("without its checkpoint", func() {
+		b.restart()
+		testutil.Must(t, b.store.RemoveFile("shard-1-0.graph"))
+	}, nothing)
 }
 
 // TestGreenWithoutIndexing checks that the status does not wait for vectors that stay outside the

@@ -231,7 +231,8 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 	}
 	if last.settled && p.remedies == x.Remedies() && x.Configured() {
 		// SetEf would clear it.
-		defer x.SetMeasured(vectorindex.Measurement{Nodes: p.state.Indexed, Queries: t.n(), Recall: t.recall()})
+		defer x.SetMeasured(vectorindex.Measurement{Through: p.through, Vectors: int(p.state.Points),
+			Queries: t.n(), Recall: t.recall()})
 	}
 	if p.config.EfSearch > 0 || before == ef && p.growth == x.Growth() {
 		return

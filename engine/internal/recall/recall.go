@@ -105,7 +105,7 @@ type Estimate struct {
 
 	measured atomic.Pointer[measurement] // the last one; nil if there is none
 	// covered is the state of the index when it was last measured with few vectors waiting. It is
-	// nil if that has not happened since the start.
+	// nil if that has never happened.
 	covered atomic.Pointer[State]
 	queries querySample
 	blurred atomic.Int64 // calls of NoteBlurred since the last measurement
@@ -150,13 +150,6 @@ func stateOf(x *vectorindex.Index) State {
 	return s
 }
 
-// savedState returns the state in which the measurement in the index's file was made, counted as
-// if the index had started then. It is empty if there is no such measurement.
-func savedState(x *vectorindex.Index) *State {
-	nodes := x.Measured().Nodes
-	return &State{Changes: int64(nodes), Points: int64(nodes), Indexed: nodes}
-}
-
 // added returns how many vectors were added so far, even if they were removed again.
 func (s *State) added() int64 { return (s.Changes + s.Points) / 2 }
 
@@ -167,6 +160,22 @@ func (s *State) outgrew(earlier *State) bool {
 
 // settled reports whether only few vectors wait for the graph.
 func (s *State) settled() bool { return s.Waiting*settledWaitShare <= s.Indexed }
+
+// Restore makes the measurement that an index has saved the last one, so that a start is no reason
+// to measure again. The caller has just loaded the index, and no other goroutine uses e yet. kept
+// returns how many of the index's vectors were written up to a log index.
+func (e *Estimate) Restore(x *vectorindex.Index, config *api.HNSWConfig, kept func(through uint64) int) {
+	saved := x.Measured()
+	if saved.Queries == 0 || x.Codec() == "" { // without its checkpoint, the index builds another graph
+		return
+	}
+	// The index counts removals from its start, so the earlier ones count backwards.
+	removed := max(saved.Vectors-kept(saved.Through), 0)
+	state := State{Changes: int64(saved.Vectors - 2*removed), Points: int64(saved.Vectors), Indexed: saved.Vectors}
+	e.Last = Last{Count: 1, State: state, config: *config, remedies: x.Remedies(), settled: true}
+	e.covered.Store(&state)
+	e.measured.Store(&measurement{ef: x.EfFor(config, recallK), ratio: saved.Recall, queries: saved.Queries})
+}
 
 // Offer adds the query of a client to the sample, or ignores it. total counts the bytes of all
 // samples.
@@ -184,8 +193,6 @@ func (e *Estimate) RecallState(x *vectorindex.Index, config *api.HNSWConfig) api
 		CodesOnDisk: x.Status().CodesOnDisk}
 	if m := e.measured.Load(); m != nil && m.ef == r.Ef {
 		r.Ratio, r.Queries = &m.ratio, m.queries
-	} else if saved := x.Measured(); m == nil && saved.Queries > 0 {
-		r.Ratio, r.Queries = &saved.Recall, saved.Queries
 	}
 	return r
 }
@@ -206,7 +213,7 @@ func (e *Estimate) changed(x *vectorindex.Index, config *api.HNSWConfig) (grown,
 	if config.EfSearch > 0 || state.Indexed < recallVectorsMin || !state.settled() || x.Remedies()&vectorindex.ScanCodes != 0 {
 		return false, false
 	}
-	covered := cmp.Or(e.covered.Load(), savedState(x))
+	covered := cmp.Or(e.covered.Load(), new(State))
 	return state.Indexed >= 2*covered.Indexed,
 		2*(state.added()-covered.added()) >= state.Points || state.rebuilds != covered.rebuilds && x.Configured()
 }
@@ -236,13 +243,9 @@ func Merge(shards []api.RecallState) (r api.RecallState) {
 	return r
 }
 
-// Due reports whether it is time to measure the recall of an index. Only the measuring goroutine
-// calls it.
+// Due reports whether it is time to measure the recall of an index.
 func (e *Estimate) Due(x *vectorindex.Index, spec *vectorindex.Spec, now time.Time) bool {
 	state, last := stateOf(x), &e.Last
-	if last.Count == 0 && x.Measured().Queries > 0 { // a start is no reason to measure again
-		last.Count, last.State, last.config, last.remedies, last.settled = 1, *savedState(x), spec.HNSW, x.Remedies(), true
-	}
 	rest := recallRestMin
 	if !last.moved {
 		rest = max(rest, recallRest*last.took)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/RoaringBitmap/roaring/v2"
+
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/recall"
 	"github.com/vectord/vectord/engine/internal/schema"
@@ -54,6 +56,23 @@ func (m *measuredShard) Search(ctx context.Context, spec *vectorindex.Spec, quer
 		return nil, false, nil
 	}
 	return hits, true, err
+}
+
+// restoreRecall takes over the measurement from before the start. live has the slots with a vector
+// of the spec.
+func (s *Shard) restoreRecall(spec *vectorindex.Spec, live *roaring.Bitmap) {
+	v := s.VectorsOf(spec.Number)
+	if v == nil || v.Dense == nil {
+		return
+	}
+	v.Recall.Restore(v.Dense, &spec.HNSW, func(through uint64) (kept int) {
+		for slot := range roaring.Values(live) {
+			if p, _ := s.slots.get(slot); p.version <= through {
+				kept++
+			}
+		}
+		return kept
+	})
 }
 
 // RecallState returns the last measured recall of a vector name.

@@ -136,6 +136,9 @@ func (s *Shard) Load(c *schema.Schema, files []string) error {
 			return err
 		}
 	}
+	for _, spec := range c.Specs {
+		s.restoreRecall(spec, live[spec.Number])
+	}
 	return nil
 }
 

@@ -316,6 +316,7 @@ func (b *builder) create() error {
 		return err
 	}
 	b.trainedOn.Store(int64(waiting))
+	b.SetMeasured(Measurement{}) // of an earlier graph
 	// From here on, the feed must keep all changes, because the next start needs the changes that
 	// the first checkpoint does not contain.
 	b.shard.Feed.set(b.set.Number, b.shard.Through.Load())

@@ -51,13 +51,15 @@ func (t *tuning) SetEf(ef int, g Growth) {
 
 // Measurement is the recall of searches with the present settings.
 type Measurement struct {
-	Nodes   int // in the graph at the time
-	Queries int // that were measured
+	Through uint64 // log index up to which the points reflected all changes
+	Vectors int    // in the index at the time
+	Queries int    // that were measured; 0: there is no measurement
 	Recall  float64
 }
 
 // Measured returns the last measurement of points at rest, perhaps from before the last start. It
-// returns the zero value if the ef, the remedies or the collection's settings have changed since.
+// returns the zero value if the ef, the remedies, the collection's settings or the codes have
+// changed since.
 func (t *tuning) Measured() Measurement { return *cmp.Or(t.measured.Load(), new(Measurement)) }
 
 // SetMeasured sets the result of Measured.
@@ -156,12 +158,13 @@ const (
 // Format of the file with a tuning:
 //
 //	"vdrecal" · format u8 = 5 · shard u32 · number of the vector name u16 · ef u16 · growth u16 ·
-//	remedies u32 · measured nodes u32 · queries u32 · recall f64 · CRC32C of the bytes before u32
+//	remedies u32 · a Measurement: vectors u32 · queries u32 · recall f64 · through u64 ·
+//	CRC32C of the bytes before u32
 //
-// Format 3 ends after the remedies, and format 4 after the nodes. Both have the checksum.
+// Format 3 ends after the remedies, and format 4 after the vectors. Both have the checksum.
 const (
 	tuningMagic    = "vdrecal\x05"
-	tuningFileSize = len(tuningMagic) + 4 + 2 + 2 + 2 + 4 + 4 + 4 + 8 + 4
+	tuningFileSize = len(tuningMagic) + 4 + 2 + 2 + 2 + 4 + 4 + 4 + 8 + 8 + 4
 	tuningSuffix   = ".recall"
 )
 
@@ -186,9 +189,10 @@ func (s savedTuning) encode() []byte {
 	b = binary.LittleEndian.AppendUint16(b, uint16(s.ef))
 	b = binary.LittleEndian.AppendUint16(b, uint16(s.growth))
 	b = binary.LittleEndian.AppendUint32(b, uint32(s.remedies))
-	b = binary.LittleEndian.AppendUint32(b, uint32(s.measured.Nodes))
+	b = binary.LittleEndian.AppendUint32(b, uint32(s.measured.Vectors))
 	b = binary.LittleEndian.AppendUint32(b, uint32(s.measured.Queries))
 	b = binary.LittleEndian.AppendUint64(b, math.Float64bits(s.measured.Recall))
+	b = binary.LittleEndian.AppendUint64(b, s.measured.Through)
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
@@ -202,8 +206,10 @@ func decodeTuning(b []byte, set storage.VectorSet) (s savedTuning, err error) {
 	s.growth = Growth(binary.LittleEndian.Uint16(fields[8:]))
 	s.remedies = Remedies(binary.LittleEndian.Uint32(fields[10:]))
 	if len(b) == tuningFileSize {
-		s.measured = Measurement{int(binary.LittleEndian.Uint32(fields[14:])), int(binary.LittleEndian.Uint32(fields[18:])),
-			math.Float64frombits(binary.LittleEndian.Uint64(fields[22:]))}
+		s.measured.Vectors = int(binary.LittleEndian.Uint32(fields[14:]))
+		s.measured.Queries = int(binary.LittleEndian.Uint32(fields[18:]))
+		s.measured.Recall = math.Float64frombits(binary.LittleEndian.Uint64(fields[22:]))
+		s.measured.Through = binary.LittleEndian.Uint64(fields[30:])
 	}
 	switch {
 	case crc32.Checksum(body, castagnoli) != binary.LittleEndian.Uint32(b[len(body):]):

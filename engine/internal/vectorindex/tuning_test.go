@@ -57,7 +57,7 @@ func TestTuningOfOlderFormats(t *testing.T) {
 
 func FuzzDecodeTuning(f *testing.F) {
 	set := storage.VectorSet{Shard: 1, Number: 2}
-	f.Add(savedTuning{set, 64, GrowthMax, MoreLinks, Measurement{1000, 300, 0.96}}.encode())
+	f.Add(savedTuning{set, 64, GrowthMax, MoreLinks, Measurement{7, 1000, 300, 0.96}}.encode())
 	f.Add([]byte(tuningMagic))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if s, err := decodeTuning(b, set); err == nil && len(b) == tuningFileSize && !bytes.Equal(s.encode(), b) {
