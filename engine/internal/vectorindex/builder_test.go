@@ -9,6 +9,8 @@ import (
 
 	"github.com/RoaringBitmap/roaring/v2"
 
+	"github.com/viterin/vek/vek32"
+
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 )
@@ -70,7 +72,7 @@ func TestCodesSuitAllWaitingVectors(t *testing.T) {
 // TestGrowthRetrains lets a graph grow to trainGrowth times its sample, without gathering.
 func TestGrowthRetrains(t *testing.T) {
 	const dim = 24
-	f := func(sample, far uint32, want bool) {
+	f := func(sample, far uint32, spread float32, want bool) {
 		t.Helper()
 		rng := rand.New(rand.NewPCG(1, 0))
 		b := newBench(t, dim, api.Euclid)
@@ -80,15 +82,18 @@ func TestGrowthRetrains(t *testing.T) {
 		b.put(upTo(0, sample), near(rng, dim, 0))
 		b.Settle()
 		b.put(upTo(sample, sample+far), near(rng, dim, 10))
-		b.put(upTo(sample+far, trainGrowth*sample+2*far+100), near(rng, dim, 0))
+		b.put(upTo(sample+far, trainGrowth*sample+2*far+100), func(slot uint32) []float32 {
+			return vek32.MulNumber(near(rng, dim, 0)(slot), spread)
+		})
 		b.Settle()
-		if got := b.builder.outgrown(b.graph.Load()) || b.Rebuilds() > 0; got != want {
-			t.Errorf("a sample of %d and %d distant vectors: retraining is %v", sample, far, got)
+		if got := b.Rebuilds() > 0; got != want || b.builder.hasWork() {
+			t.Errorf("a sample of %d, %d distant vectors, spread %v: retraining is %v", sample, far, spread, got)
 		}
 	}
-	f(trainSampleMin, 0, false)
-	f(trainSampleMin, 200, true)
-	f(trainSampleMin/10, 0, true)
+	f(trainSampleMin, 0, 1, false)
+	f(trainSampleMin, 200, 1, true)
+	f(trainSampleMin, 0, 0.01, true)
+	f(trainSampleMin/10, 0, 1, true)
 }
 
 // TestColdOutliersStayOutOfTheGraph restarts an index whose checkpoint lacks so many vectors that

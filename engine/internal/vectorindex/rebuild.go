@@ -39,7 +39,7 @@ const (
 	driftGrowth = 4
 
 	// If the codes were trained on few vectors, they are trained again when the graph has
-	// trainGrowth times as many vectors, unless these have confirmed them.
+	// trainGrowth times as many vectors, unless these confirm them.
 	trainGrowth = 10
 
 	// After a rebuild has failed or found too little memory, the next one begins no earlier than
@@ -83,20 +83,27 @@ func (b *builder) outgrown(g *hnsw.Graph) bool {
 	if g.Codec().Name() == api.CodecFloat32 {
 		return false
 	}
-	if on := max(int(b.trainedOn.Load()), outliersMin); on < trainSampleMax && g.Len() >= trainGrowth*on && !b.confirmed(g) {
+	if on := max(int(b.trainedOn.Load()), outliersMin); on < trainSampleMax && g.Len() >= trainGrowth*on {
 		return true
 	}
+	return b.drifted(g)
+}
+
+// drifted reports whether too many vectors do not fit the codes of the graph.
+func (b *builder) drifted(g *hnsw.Graph) bool {
 	outliers := b.outlierCount()
 	return outliers > outliersMin && (outliers*driftGrowth > g.Len() || b.tooManyOutliers())
 }
 
-// confirmed reports whether int8 codes had a sample of trainSampleMin, and nearly all later vectors
-// fit them. A larger sample would then give about the same codes. Other codecs cannot tell.
-func (b *builder) confirmed(g *hnsw.Graph) bool {
+// confirms reports whether new codes for a sample would be no better than those of the graph. That
+// is so if these are int8 codes, were trained on enough vectors, fit nearly all later ones, and are
+// fine enough for the sample. Other codecs cannot tell.
+func (b *builder) confirms(g *hnsw.Graph, sample [][]float32) bool {
 	b.mu.Lock()
-	defer b.mu.Unlock()
-	return g.Codec().Name() == api.CodecInt8 && b.trainedOn.Load() >= trainSampleMin &&
-		len(b.outliers)+b.tolerated <= g.Len()/toleratedShare
+	unfit := len(b.outliers) + b.tolerated
+	b.mu.Unlock()
+	codec, ok := g.Codec().(*quant.Scalar)
+	return ok && b.trainedOn.Load() >= trainSampleMin && unfit <= g.Len()/toleratedShare && codec.Suits(sample)
 }
 
 // tooManyOutliers reports whether comparing the vectors that do not fit the codes takes too long.
@@ -149,6 +156,10 @@ func (b *builder) beginRebuild(g *hnsw.Graph) error {
 	}
 	if len(sample) == 0 {
 		b.abandon(fmt.Errorf("no vectors to train codes on"))
+		return nil
+	}
+	if reason == rebuildDrift && !b.drifted(g) && b.confirms(g, sample) {
+		b.trainedOn.Store(int64(len(slots)))
 		return nil
 	}
 	next, err := b.newGraph(sample)
@@ -223,6 +234,7 @@ func (b *builder) swap(g, next *hnsw.Graph) {
 	b.tolerated = 0
 	b.mu.Unlock()
 	b.rebuilds.Add(1)
+	b.SetMeasured(Measurement{})
 	b.trainedSince.Store(0)
 	b.trainedOn.Store(int64(next.Len()))
 	b.toCopy = nil
