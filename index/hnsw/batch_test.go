@@ -132,6 +132,34 @@ func TestLongBatchesOfZoo(t *testing.T) {
 	}
 }
 
+// TestBatchesFindNodesOutsideTheirCells takes some nodes out of their cells, and then inserts a
+// close neighbor of each. Only links lead to these nodes.
+func TestBatchesFindNodesOutsideTheirCells(t *testing.T) {
+	oneGoroutine(t)
+	needBlocks(t)
+	const old, n, hidden = batchedMin + togetherMin, batchedMin + 2*togetherMin, 100
+	vectors := clustered(1, n, 30)
+	for i := range hidden {
+		for j, x := range vectors[i] {
+			vectors[old+i][j] = 0.9*x + 0.1*vectors[old+i][j]
+		}
+	}
+	w := batchedWorld(t, api.Euclid, vectors, old, Config{})
+	for i, members := range w.graph.cells.members {
+		w.graph.cells.members[i] = slices.DeleteFunc(members, func(slot uint32) bool { return slot < hidden })
+	}
+	testutil.Must(t, w.graph.InsertBatch(t.Context(), w.batch(old, n)))
+	linked := 0
+	for i := range uint32(hidden) {
+		if slices.Contains(w.graph.arena.Load().links(old+i, 0), i) {
+			linked++
+		}
+	}
+	if linked < hidden*9/10 {
+		t.Errorf("only %d of %d new nodes link to their nearest neighbor", linked, hidden)
+	}
+}
+
 // TestBatchesLinkNewTopics inserts topics that are far from all older nodes, each within one batch.
 // Their nodes find all candidates among themselves.
 func TestBatchesLinkNewTopics(t *testing.T) {

@@ -43,6 +43,9 @@ const (
 	// Sketches suit a batch if less than 1/unusualShare of its nodes are unusual.
 	unusualShare = 4
 
+	// A scan is followed by the links of its expandedPerScan nearest candidates, see expandNearest.
+	expandedPerScan = 6
+
 	// distantPerScan distant nodes are added to the candidates, see sampleDistant.
 	distantPerScan = 8
 
@@ -291,6 +294,7 @@ func (w *worker) endScan(i int, slot uint32) bool {
 func (w *worker) linkScanned(i int, slot uint32) {
 	lowest, level, surveyed := 0, w.graph.level(slot), false
 	if w.endScan(i, slot) {
+		w.expandNearest(slot)
 		// Near nodes follow each other here. If all counted, the mean would only describe the last
 		// region.
 		if slot%growthStride == 0 {
@@ -307,6 +311,34 @@ func (w *worker) linkScanned(i int, slot uint32) {
 		w.survey(slot)
 	}
 	w.complete(slot)
+}
+
+// expandNearest adds the near links of a node's best candidates to the candidate list.
+//
+// A few nodes are in a cell that their later neighbors do not probe. If scans were all, hardly any
+// of these neighbors would link to such a node, and walks would not find it. But once one of them
+// does, the others meet it here.
+func (w *worker) expandNearest(slot uint32) {
+	w.visited.reset(w.limit)
+	w.visited.add(slot)
+	for _, k := range w.candidates.keys {
+		w.visited.add(keySlot(k))
+	}
+	nearest := w.candidates.keys[:min(expandedPerScan, len(w.candidates.keys))]
+	for _, k := range nearest {
+		prefetchLinks(w.arena.links(keySlot(k), 0))
+	}
+	w.slots = w.slots[:0]
+	for _, k := range nearest {
+		w.slots = appendLinks(w.slots, w.arena.links(keySlot(k), 0))
+	}
+	w.batch = slices.DeleteFunc(w.slots, func(link uint32) bool {
+		return link >= w.limit || !w.visited.add(link) || w.arena.isDead(link)
+	})
+	w.scoreBy(&w.query)
+	for i, d := range w.scores {
+		w.candidates.insert(key(d, w.batch[i]))
+	}
 }
 
 // nearSurveyed reports whether the query is nearer to a complete node than landmarks are to each
