@@ -157,10 +157,11 @@ func (t *tally) hasRecall(target float64) bool {
 }
 
 // findsSelves reports whether hardly any points are lost: at most one in a thousand at the usual
-// target, and up to one in a hundred in a very large graph.
+// target, and up to one in a hundred in a very large graph. Long vectors have a smaller
+// sample, of which as many may be lost. Otherwise one or two unlucky points would decide the ef.
 func (t *tally) findsSelves(target float64) bool {
 	slack := min(max(float64(t.nodes)/lostNodes, 1), lostSlackMax)
-	return float64(t.lost) <= slack*float64(t.selves)*(1-target)/lostShare
+	return float64(t.lost) <= slack*float64(max(t.selves, min(t.nodes, selfSample)))*(1-target)/lostShare
 }
 
 // A point is lost if a search for its own vector does not find it. The share of lost points may be

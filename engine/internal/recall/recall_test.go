@@ -247,4 +247,7 @@ func TestLargeGraphsMayLoseMore(t *testing.T) {
 	f(1_000_000, 3, false)
 	f(10_000_000, 20, true)
 	f(100_000_000, 21, false)
+	if !(&tally{nodes: 100_000, selves: 682, lost: 2}).findsSelves(0.95) {
+		t.Error("two points decide the ef of long vectors, whose sample is small")
+	}
 }
