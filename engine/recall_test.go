@@ -327,6 +327,19 @@ func TestYellowUntilMeasured(t *testing.T) {
 	across("replaced before a start", func() { b.upsert(0, 2400, b.easy) }, nothing)
 	across("replaced around a start", func() { b.upsert(0, 1200, b.easy) }, func() { b.upsert(1200, 1200, b.easy) })
 	across("emptied before a start", func() { b.delete(0, 4800) }, func() { b.upsert(0, 1200, b.easy) })
+	across("with a new target during a measurement", func() {
+		b.ask(recallQueriesMin, 0, b.easy)
+		b.db.recall.Step(b.now.Add(time.Hour))
+		b.update(api.CollectionUpdate{HNSW: []byte(`{"recall_target":0.99}`)})
+		for b.db.recall.Progress().Running {
+			b.db.recall.Step(b.now)
+		}
+	}, nothing)
+	across("dropped and built again", nothing, func() {
+		b.update(api.CollectionUpdate{HNSW: []byte(`{"m":0}`)})
+		b.settle()
+		b.update(api.CollectionUpdate{HNSW: []byte(`{"m":4}`)})
+	})
 	across("without its checkpoint", func() {
 		b.restart()
 		testutil.Must(t, b.store.RemoveFile("shard-1-0.graph"))

@@ -229,7 +229,7 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 	if p.config.EfSearch == 0 && !p.reachable() {
 		p.remedy()
 	}
-	if last.settled && p.remedies == x.Remedies() && x.Configured() {
+	if last.settled && p.remedies == x.Remedies() && p.config == x.Spec().HNSW && x.Configured() {
 		// SetEf would clear it.
 		defer x.SetMeasured(vectorindex.Measurement{Through: p.through, Vectors: int(p.state.Points),
 			Queries: t.n(), Recall: t.recall()})

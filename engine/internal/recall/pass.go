@@ -50,7 +50,7 @@ const (
 // Points may change in the meantime. Points that were written after the beginning are not expected
 // among the hits, and neither are points that were deleted.
 //
-// The recall that counts is that of the whole collection. So a point that one shard misses counts
+// Only the whole collection's recall counts. So a point that one shard misses counts
 // only as much as it is likely to be among the nearest points of all shards (see shares).
 type pass struct {
 	Subject

@@ -197,10 +197,10 @@ func (e *Estimate) RecallState(x *vectorindex.Index, config *api.HNSWConfig) api
 	return r
 }
 
-// Unknown reports whether the recall of a graph is not known: it was never measured,
-// or it was built again since then, or as many vectors were added as half of it has now. Unknown is
-// false while many vectors wait for the graph, which may be for good if indexing is off. Any
-// goroutine may call it.
+// Unknown reports whether the recall of a graph is not known: it was never measured, or it was
+// built again since then, or as many vectors were added as half of it has now. Unknown is false
+// while many vectors wait for the graph, which may be for good if indexing is off. Any goroutine
+// may call it.
 func (e *Estimate) Unknown(x *vectorindex.Index, config *api.HNSWConfig) bool {
 	grown, renewed := e.changed(x, config)
 	return grown || renewed

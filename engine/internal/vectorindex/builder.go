@@ -64,7 +64,7 @@ type builder struct {
 	unlinkedAt  time.Time // time of the last unlinking
 
 	settling     atomic.Int64 // running calls of settle, during which no vectors are gathered
-	rebuilds     atomic.Int64 // how often a new graph has replaced the old one since the start
+	rebuilds     atomic.Int64 // how often a graph was replaced or dropped since the start
 	rebuildAfter atomic.Int64 // no rebuild begins before this time; nanoseconds since the Unix epoch
 	trainedSince atomic.Int64 // vectors added since the codes were trained, or since the start
 	trainedOn    atomic.Int64 // how many vectors there were when the codes were trained, or at the start
@@ -348,13 +348,13 @@ func (b *builder) dropGraph() error {
 	b.takeBack(g, moves)
 	g.Close()
 	b.unsaved.Store(0)
+	b.rebuilds.Add(1) // so that no measurement of this graph counts for the next one
 	// A start without the file reads the vectors from storage, so the feed is not needed any more.
 	if err := b.removeCheckpoint(); err != nil {
 		return err
 	}
 	b.shard.Feed.drop(b.set.Number)
 	if err := g.Err(); err != nil {
-		b.rebuilds.Add(1) // so that no measurement of recall counts the damaged graph's misses
 		b.shared.Metrics.rebuilds.Inc()
 		b.shared.Log.Warn("the graph is built again, searches scan meanwhile", "of", b.set, "error", err)
 		return nil

@@ -201,11 +201,14 @@ func (x *Index) MemoryBytes() (buffer, graphs int64) {
 // have missed the point.
 func (x *Index) Removals() uint64 { return x.removals.Load() }
 
-// Rebuilds returns how often a new graph has replaced the old one since the start.
+// Rebuilds returns how often a graph was replaced or dropped since the start.
 func (x *Index) Rebuilds() int64 { return x.builder.rebuilds.Load() }
 
 // Follow applies changed settings.
 func (x *Index) Follow(spec *Spec) { x.builder.follow(spec) }
+
+// Spec returns the settings that the index follows now. The caller must not change them.
+func (x *Index) Spec() *Spec { return x.spec.Load() }
 
 // Status returns the present state of the work on the index.
 func (x *Index) Status() Status { return x.builder.status() }

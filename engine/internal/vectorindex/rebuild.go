@@ -95,9 +95,9 @@ func (b *builder) drifted(g *hnsw.Graph) bool {
 	return outliers > outliersMin && (outliers*driftGrowth > g.Len() || b.tooManyOutliers())
 }
 
-// confirms reports whether new codes for a sample would be no better than those of the graph. That
-// is so if these are int8 codes, were trained on enough vectors, fit nearly all later ones, and are
-// fine enough for the sample. Other codecs cannot tell.
+// confirms reports whether the graph can keep its codes although a larger sample exists. They must
+// be int8 codes that were trained on enough vectors, fit nearly all later ones, and are fine enough
+// for the sample. Other codecs cannot tell.
 func (b *builder) confirms(g *hnsw.Graph, sample [][]float32) bool {
 	b.mu.Lock()
 	unfit := len(b.outliers) + b.tolerated
