@@ -861,7 +861,7 @@ func TestBudget(t *testing.T) {
 		f.store(api.Memory{Text: fmt.Sprint(filler, "The code of locker ", i, " is secret. ", filler), Scope: ada},
 			api.Memory{Text: fmt.Sprint("Rule ", i, ": 请用中文回答 and be brief."), Scope: ada, Pinned: true})
 	}
-	for _, tokens := range []int{100, 333, 2000} {
+	for _, tokens := range []int{100, 101, 102, 333, 2000} { // the length of the weekday differs by a token or two
 		got := f.recall(api.RecallQuery{Text: "What is the code of locker 17?", Scope: ada, Tokens: tokens})
 		if got.Tokens > tokens || got.Tokens < tokens/2 || !strings.Contains(got.Text, "locker 17 is secret") {
 			t.Errorf("%d of %d tokens: %s", got.Tokens, tokens, got.Text)

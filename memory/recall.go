@@ -67,9 +67,19 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	slices.SortStableFunc(pinned, func(a, b candidate) int { return cmp.Compare(rankOf(hits, a.memory), rankOf(hits, b.memory)) })
 	c := newComposer(&q, now.In(zone), f.outdated)
 	c.addAll(pinned, q.Tokens/2) // they must leave room for the answer
-	c.addAll(hits, q.Tokens)
+	c.addAll(answerFirst(hits), q.Tokens)
 	c.addAll(pinned, q.Tokens)
 	return c.recalled(), nil
+}
+
+// answerFirst returns the hits with the best one in front that is not pinned. Pinned hits could
+// otherwise take the room that they must leave for it.
+func answerFirst(hits []candidate) []candidate {
+	i := slices.IndexFunc(hits, func(c candidate) bool { return c.memory == nil || !c.memory.Pinned })
+	if i < 0 {
+		return hits
+	}
+	return slices.Concat(hits[i:i+1], hits[:i], hits[i+1:])
 }
 
 // candidate is a memory or a document's passage that may become a line of a context.
