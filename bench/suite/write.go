@@ -96,7 +96,7 @@ func (r *Report) head() string {
 	if r.Processor != "" {
 		text += " (" + r.Processor + ")"
 	}
-	return text + fmt.Sprintf(", medians of %d, in %.0f min", r.Rounds, math.Ceil(r.Seconds/60))
+	return text + fmt.Sprintf(",\nmedians of %d, in %.0f min", r.Rounds, math.Ceil(r.Seconds/60))
 }
 
 // WriteMarkdown writes the report as Markdown: a table of the results with what limits each part.
