@@ -930,7 +930,13 @@ func TestRecallAfterAStart(t *testing.T) {
 	if after := state(); !reflect.DeepEqual(after, before) || after.Ratio == nil {
 		t.Errorf("after a restart %+v, before it %+v", after, before)
 	}
-	f("many searches", func() { b.ask(recallQueriesMin, 0, b.hard) }, 1)
+	f("many searches", func() {
+		b.ask(recallQueriesMin, 0, b.hard)
+		b.db.recall.Step(b.now)
+		if b.db.recall.Progress().Urgent {
+			t.Error("the measurement after the restart is urgent, and competes with the first searches")
+		}
+	}, 1)
 	f("replaced points", func() { b.upsert(0, 300, b.hard) }, 1)
 	f("a lower target", func() { b.update(api.CollectionUpdate{HNSW: []byte(`{"recall_target":0.8}`)}) }, 1)
 	if b.ef() >= before.Ef {

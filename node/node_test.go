@@ -129,6 +129,21 @@ func counter(t *testing.T, r *prometheus.Registry, name string) float64 {
 	return 0
 }
 
+// TestGreenAtStart checks that a collection that was green is green right after a start.
+func TestGreenAtStart(t *testing.T) {
+	disk, _ := indexed(t, seedOf(t), 1200)
+	node := open(t, disk)
+	waitGreen(t, node.Engine())
+	if err := node.Close(); err != nil {
+		t.Fatal(err)
+	}
+	node = open(t, disk)
+	defer node.Close()
+	if info, err := node.Engine().CollectionInfo("c"); err != nil || info.Status != api.StatusGreen {
+		t.Errorf("status %s at start (%v)", info.Status, err)
+	}
+}
+
 // TestStartLoadsTheGraph checks that the graph is complete right after a start, because it is
 // loaded from its checkpoint.
 func TestStartLoadsTheGraph(t *testing.T) {
