@@ -330,11 +330,9 @@ func (w *worker) expandNearest(slot uint32) {
 	}
 	w.slots = w.slots[:0]
 	for _, k := range nearest {
-		w.slots = appendLinks(w.slots, w.arena.links(keySlot(k), 0))
+		w.slots = append(w.slots, w.visited.addLinks(w.arena.links(keySlot(k), 0), w.limit, fetcher{})...)
 	}
-	w.batch = slices.DeleteFunc(w.slots, func(link uint32) bool {
-		return link >= w.limit || !w.visited.add(link) || w.arena.isDead(link)
-	})
+	w.batch = slices.DeleteFunc(w.slots, w.arena.isDead)
 	w.scoreBy(&w.query)
 	for i, d := range w.scores {
 		w.candidates.insert(key(d, w.batch[i]))
