@@ -244,7 +244,7 @@ func TestRecallIsHeld(t *testing.T) {
 		t.Errorf("ef %d before anything was measured", b.ef())
 	}
 	const low = 32
-	b.vectors().Dense.SetEf(low, vectorindex.GrowthMin)
+	b.vectors().Dense.SetEf(low, vectorindex.GrowthMin, vectorindex.Measurement{})
 	if recall := b.ask(100, 0, b.hard); recall > 0.93 {
 		t.Fatalf("recall %v with ef %d: the test needs harder data", recall, b.ef())
 	}
@@ -352,7 +352,7 @@ func TestGreenWithoutIndexing(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
 	b.upsert(0, 1200, b.easy)
-	b.vectors().Dense.SetEf(vectorindex.EfMin, vectorindex.GrowthMin)
+	b.vectors().Dense.SetEf(vectorindex.EfMin, vectorindex.GrowthMin, vectorindex.Measurement{})
 	b.measure(0)
 	b.upsert(1200, 1200, b.easy)
 	b.update(api.CollectionUpdate{Optimizer: []byte(`{"indexing_threshold": 0}`)})
@@ -418,7 +418,7 @@ func TestRecallOfManyHits(t *testing.T) {
 	t.Parallel()
 	b := newRecallBench(t)
 	b.upsert(0, 6000, b.hard)
-	b.vectors().Dense.SetEf(74, vectorindex.GrowthMin)
+	b.vectors().Dense.SetEf(74, vectorindex.GrowthMin, vectorindex.Measurement{})
 	if few, many := b.ask(200, 0, b.hard), b.askFor(3*recallK, 200, 0, b.hard); many < few-0.01 {
 		t.Errorf("recall %.4f of %d hits, but %.4f of %d", few, recallK, many, 3*recallK)
 	}
@@ -476,7 +476,7 @@ func TestRecallOfBlends(t *testing.T) {
 		return v
 	})
 	const low = vectorindex.EfMin // enough for searches near a single vector
-	b.vectors().Dense.SetEf(low, vectorindex.GrowthMin)
+	b.vectors().Dense.SetEf(low, vectorindex.GrowthMin, vectorindex.Measurement{})
 	recall := func(co *Coordinator, ef int) float64 {
 		const queries = 200
 		found := 0

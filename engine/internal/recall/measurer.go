@@ -229,16 +229,18 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 	if p.config.EfSearch == 0 && !p.reachable() {
 		p.remedy()
 	}
+	var saved vectorindex.Measurement
 	if last.settled && p.remedies == x.Remedies() && p.config == x.Spec().HNSW && x.Configured() {
-		// SetEf would clear it.
-		defer x.SetMeasured(vectorindex.Measurement{Through: p.through, Vectors: int(p.state.Points),
-			Queries: t.n(), Recall: t.recall()})
+		saved = vectorindex.Measurement{Through: p.through, Vectors: int(p.state.Points), Queries: t.n(), Recall: t.recall()}
 	}
 	if p.config.EfSearch > 0 || before == ef && p.growth == x.Growth() {
+		if saved.Queries > 0 {
+			x.SetMeasured(saved)
+		}
 		return
 	}
 	m.Log.Info("changed the number of candidates that searches use",
 		"collection", p.Collection, "of", x.VectorSet(),
 		"ef", ef, "before", before, "recall", t.recall(), "target", p.config.RecallTarget, "growth", p.growth)
-	x.SetEf(ef, p.growth)
+	x.SetEf(ef, p.growth, saved)
 }

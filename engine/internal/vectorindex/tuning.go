@@ -41,11 +41,12 @@ const (
 // Ef returns the measured number of candidates, or 0 before the first measurement.
 func (t *tuning) Ef() int { return int(t.ef.Load()) }
 
-// SetEf sets the measured number of candidates, and how it grows with the number of hits.
-func (t *tuning) SetEf(ef int, g Growth) {
+// SetEf sets the measured number of candidates, and how it grows with the number of hits. m is the
+// new result of Measured.
+func (t *tuning) SetEf(ef int, g Growth, m Measurement) {
 	t.ef.Store(int32(ef))
 	t.growth.Store(uint32(g))
-	t.measured.Store(nil)
+	t.measured.Store(&m)
 	t.saveTuning()
 }
 

@@ -16,7 +16,7 @@ import (
 func TestTuningAfterAStart(t *testing.T) {
 	b := newBench(t, 2, api.Euclid)
 	ef := func() int { return b.EfFor(&b.spec.HNSW, MeasuredHits) }
-	b.SetEf(64, GrowthMin+GrowthStep)
+	b.SetEf(64, GrowthMin+GrowthStep, Measurement{})
 	b.Close()
 	b.open()
 	if ef() != 64 || b.Growth() != GrowthMin+GrowthStep {
