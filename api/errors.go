@@ -109,6 +109,12 @@ const CodeWritePending Code = "write_pending"
 // CodeDocumentChanged means that a document no longer has the revision that a request names.
 const CodeDocumentChanged Code = "document_changed"
 
+// These codes mean that a collection has no place for a tenant.
+const (
+	CodeNoTenantField Code = "no_tenant_field" // it has neither shard keys nor an index with is_tenant
+	CodeNoTenantKey   Code = "no_tenant_key"   // it has shard keys, but none for this tenant
+)
+
 // CodeNothingToEmbed means that a model makes no vector of a text, because it knows none of its
 // words.
 const CodeNothingToEmbed Code = "nothing_to_embed"

@@ -125,3 +125,8 @@ func checkLength(what string, n int) error {
 	}
 	return nil
 }
+
+// FieldIs returns a new filter that matches if a field has a text as its value.
+func FieldIs(key, text string) *Filter {
+	return &Filter{Must: []Condition{{Field: &FieldCondition{Key: key, Match: &Match{Value: &Scalar{Kind: ScalarString, String: text}}}}}}
+}

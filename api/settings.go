@@ -65,7 +65,6 @@ var hints = map[string]string{
 	"index.memory":              `"pinned"`,
 	"index.datatype":            `"float32"`,
 
-	"field.is_tenant":       "false",
 	"field.is_principal":    "false",
 	"field.lookup":          "true",
 	"field.range":           "true",
@@ -167,7 +166,7 @@ func (c *CollectionConfig) workingHints() map[string]bool {
 		}
 	}
 	if strict := c.StrictMode; strict != nil && strict.Enabled != nil && *strict.Enabled {
-		for _, param := range []string{"is_tenant", "lookup", "range", "prefix", "phrase_matching"} {
+		for _, param := range []string{"lookup", "range", "prefix", "phrase_matching"} {
 			working["field."+param] = true // they decide which filters strict mode accepts
 		}
 	}

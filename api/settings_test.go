@@ -41,8 +41,8 @@ func TestWithoutEffect(t *testing.T) {
 	f(`{"metadata":{"wal_config":{"wal_capacity_mb":1}}}`, ``, "")
 	f(`{"hnsw_config":{"payload_m":8}}`, ``, "hnsw_config.payload_m")
 	f(`{"hnsw_config":{"payload_m":8,"m":0}}`, ``, "")
-	f(`{}`, `{"is_tenant":true,"on_disk":true}`, "payload_schema.f.params.is_tenant payload_schema.f.params.on_disk")
-	f(`{"strict_mode_config":{"enabled":true}}`, `{"is_tenant":true,"on_disk":true}`, "payload_schema.f.params.on_disk")
+	f(`{}`, `{"is_tenant":true,"prefix":false,"on_disk":true}`, "payload_schema.f.params.on_disk payload_schema.f.params.prefix")
+	f(`{"strict_mode_config":{"enabled":true}}`, `{"prefix":false,"on_disk":true}`, "payload_schema.f.params.on_disk")
 }
 
 func TestCheckChoices(t *testing.T) {

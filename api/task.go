@@ -30,6 +30,7 @@ const (
 	MaxErrorBytes        = 4 << 10 // of the message of a task's error
 	MaxTracebackBytes    = 16 << 10
 	MaxPriority          = 9
+	DefaultPriority      = 4  // of tasks that do not set one
 	MaxAgentVectors      = 16 // that an agent registers, including its texts
 	MaxAgentFunctions    = 256
 	MaxFunctionTexts     = 512 // of all functions of an agent
@@ -663,7 +664,7 @@ func (e *Effects) Check() error {
 	}
 	points := 0
 	for _, name := range slices.Sorted(maps.Keys(e.Points)) {
-		if err := CheckCollectionName(name); err != nil {
+		if err := CheckCollectionOrPart(name); err != nil {
 			return Errorf(KindOf(err), "points: %v", err)
 		}
 		if points += len(e.Points[name]); points > MaxBatchPoints {
@@ -837,4 +838,6 @@ type TaskEvent struct {
 	AgentID  string          `json:"agent_id,omitempty"`
 	Progress json.RawMessage `json:"progress,omitempty"`
 	Error    *TaskError      `json:"error,omitempty"`
+
+	FairnessKey string `json:"-"` // of the task; clients do not get it
 }

@@ -154,3 +154,42 @@ func mergeObject(v, from *fastjson.Value) {
 		object.Set(string(key), value)
 	})
 }
+
+// Require returns a checked payload that has only one text at the path, perhaps in an array. If it
+// has no value there, Require adds the text. ok is false if it has another value, or one that
+// stands in the way. A payload with a repeated key is an error, because readers disagree on which
+// of the values counts.
+func (p Path) Require(object []byte, text string) (result []byte, ok bool, err error) {
+	if len(p) == 0 || p.HasIndex() || p.repeats() {
+		return nil, false, api.Errorf(api.KindInvalid, "no value can be written at %s, because it leads into an array", p)
+	}
+	if len(object) > 0 && !jsontext.Value(object).IsValid(jsontext.AllowInvalidUTF8(true)) {
+		return nil, false, api.Errorf(api.KindInvalid, "payload: an object has a key twice")
+	}
+	d, err := Parse(object)
+	if err != nil {
+		return nil, false, err
+	}
+	defer d.Close()
+	for v, rest := d.Root, p; v != (Value{}) && !v.IsNull(); v, rest = v.child(rest[0]), rest[1:] {
+		if len(rest) == 0 {
+			matches := func(v Value) bool {
+				has, _ := v.Text()
+				return string(has) == text
+			}
+			other := func(v Value) bool { return !matches(v) }
+			return object, matches(v) || v.IsArray() && v.anyOfArray(matches) && !v.anyOfArray(other), nil
+		}
+		if !v.isObject() {
+			return nil, false, nil
+		}
+	}
+	given, err := jsonv2.Marshal(map[string]string{p[len(p)-1].key: text})
+	if err != nil {
+		return nil, false, err
+	}
+	if result, ok, err = SetKeys(object, given, p[:len(p)-1], api.MaxPayloadBytes); err == nil && !ok {
+		err = api.Errorf(api.KindTooLarge, "payload: too large with %s, at most %d bytes are accepted", p, api.MaxPayloadBytes)
+	}
+	return result, ok, err
+}

@@ -228,3 +228,16 @@ func Composing(ctx context.Context) context.Context {
 
 // Composed reports whether ctx comes from Composing.
 func Composed(ctx context.Context) bool { return ctx.Value(composedKey{}) != nil }
+
+type unrestrictedKey struct{}
+
+// Unrestricting returns the context for the requests of an operator who moves data, as in an export
+// or an import. Strict mode does not apply to their points and payload indexes, and a tenant's new
+// points may have any id that is not taken. A client tells its server, which needs the permission
+// to manage the whole server.
+func Unrestricting(ctx context.Context) context.Context {
+	return context.WithValue(ctx, unrestrictedKey{}, true)
+}
+
+// Unrestricted reports whether ctx comes from Unrestricting.
+func Unrestricted(ctx context.Context) bool { return ctx.Value(unrestrictedKey{}) != nil }

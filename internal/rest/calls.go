@@ -197,7 +197,7 @@ func (b *Complete) call() (c api.TaskCall, err error) {
 	c = api.TaskCall{Kind: api.CallComplete, LeaseID: b.LeaseID, Result: b.Result,
 		Effects: api.Effects{Points: b.Points, Tasks: b.Tasks}}
 	if m := b.Memories; m != nil {
-		if err := api.CheckCollectionName(m.Collection); err != nil {
+		if err := api.CheckCollectionOrPart(m.Collection); err != nil {
 			return c, api.Errorf(api.KindOf(err), "memories.collection: %v", err)
 		}
 		c.Effects.Memories = &api.MemoryEffects{Collection: m.Collection}

@@ -56,3 +56,7 @@ func (s Session) Later(next Session) Session {
 	}
 	return Session{s.Log, max(s.Index, next.Index)}
 }
+
+// UnrestrictedHeader has the value "true" in a request whose context comes from
+// reqctx.Unrestricting.
+const UnrestrictedHeader = "Vectord-Unrestricted"

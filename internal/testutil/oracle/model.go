@@ -140,7 +140,7 @@ func (m *Model) CreateCollection(_ context.Context, name string, config api.Coll
 func (m *Model) UpdateCollection(_ context.Context, name string, u api.CollectionUpdate) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	c, ok := m.collections[name]
+	c, ok := m.collections[cmp.Or(m.aliases[name], name)]
 	if !ok {
 		return noCollection(name)
 	}
