@@ -11,7 +11,7 @@ import (
 // event records a change of a task.
 func (x *tx) event(t *task, what string) {
 	event := api.TaskEvent{ID: x.index<<ordinalBits + 1, Type: what, Time: api.Timestamp(x.now), TaskID: t.id, Queue: t.queue.name,
-		Status: t.Status, Attempt: t.Attempt}
+		Status: t.Status, Attempt: t.Attempt, FairnessKey: t.new.FairnessKey}
 	switch what {
 	case "submitted":
 		event.Status = api.TaskQueued // the task has no status yet; its next event says which one it gets

@@ -415,7 +415,7 @@ func (x *tx) submitOne(q *queue, c *commands.Submission, followUp bool) (api.Sub
 	}
 	if victim != nil {
 		if err := x.end(victim, api.TaskFailed, &api.TaskError{Code: api.ErrorEvicted,
-			Message: "made room for task " + c.ID.String()}); err != nil {
+			Message: "made room for a task with a higher priority"}); err != nil {
 			return api.Submitted{}, err
 		}
 		if open, failed, _, err = x.dependencies(q, &c.New); err != nil { // the evicted task may be a dependency of the new one

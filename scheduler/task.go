@@ -73,7 +73,7 @@ func (t *task) priority() int {
 	if t.new.Priority != nil {
 		return *t.new.Priority
 	}
-	return commands.DefaultPriority
+	return api.DefaultPriority
 }
 
 // selectedBy reports whether c selects the task. It ignores the filter of c.

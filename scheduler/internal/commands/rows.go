@@ -68,13 +68,10 @@ type Header struct {
 	Work     *Work // nil: all zero
 }
 
-// DefaultPriority is the priority of tasks that do not set one.
-const DefaultPriority = 4
-
 // AppendBody appends the encoded body of a task.
 func AppendBody(dst []byte, n *api.NewTask) []byte {
 	dst = append(dst, RowVersion)
-	priority, flags := byte(DefaultPriority), byte(0)
+	priority, flags := byte(api.DefaultPriority), byte(0)
 	if n.Priority != nil {
 		priority, flags = byte(*n.Priority), flags|1
 	}
