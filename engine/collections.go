@@ -52,6 +52,7 @@ func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.
 	if err != nil {
 		return err
 	}
+	name = col.Name
 	if u.ReplicationFactor != nil {
 		if err := co.spreadByUpdate(ctx, col, u); err != nil {
 			return err
@@ -70,8 +71,8 @@ func (co *Coordinator) UpdateCollection(ctx context.Context, name string, u api.
 // may not choose. Apply checks the rest.
 func (co *Coordinator) checkUpdate(name string, u api.CollectionUpdate) (*catalog.Collection, error) {
 	col, err := co.catalog.Resolve(name)
-	if err != nil || col.Name != name { // updates take no alias
-		return nil, catalog.NoCollection(name)
+	if err != nil {
+		return nil, err
 	}
 	config, err := api.UpdateConfig(col.Config, u)
 	if err != nil {
@@ -117,8 +118,10 @@ func (co *Coordinator) Collections() []string {
 	return slices.Clone(co.catalog.Names())
 }
 
-// CollectionExists reports whether a collection or an alias has the name.
+// CollectionExists reports whether a collection or an alias has the name. For a tenant's part, it
+// reports whether the collection exists.
 func (co *Coordinator) CollectionExists(name string) bool {
+	name, _, _ = api.SplitTenant(name)
 	_, err := co.catalog.Resolve(name)
 	return err == nil
 }
@@ -166,6 +169,9 @@ func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInf
 		}
 		if info.Embedding != nil && info.Embedding.Waiting == 0 {
 			info.Embedding = nil
+		}
+		if err == nil && c.Tenant != "" {
+			return co.tenantInfo(ctx, c, &info)
 		}
 		return info, err
 	})

@@ -45,6 +45,7 @@ type Coordinator struct {
 	memories *memories.Memories
 	*snapshotter
 	documentLocks documents.Locks
+	sizes         sizeBounds
 
 	slow      monitor.SlowLog
 	latencies struct{ searches, writes monitor.Latencies }
@@ -92,6 +93,7 @@ func (co *Coordinator) searched(began time.Time, err error, describe func() api.
 }
 
 func (co *Coordinator) describe(name string, kind api.SearchKind, q *api.Query, hits int) api.SlowSearch {
+	name, _, _ = api.SplitTenant(name)
 	s := monitor.DescribeSearch(co.catalog.ResolveAlias(name), kind, q)
 	s.Hits = hits
 	return s

@@ -61,7 +61,7 @@ func (co *Coordinator) storeDocuments(ctx context.Context, name string, all []ap
 	if w.EmbedNow, err = co.prepareForDocuments(ctx, s.Collection); err != nil {
 		return nil, err
 	}
-	w.Collection = cmp.Or(co.catalog.Get(s.Collection.ID), s.Collection) // with the new indexes
+	w.Collection = co.catalog.Refreshed(s.Collection) // with the new indexes
 	return w, co.changeDocuments(ctx, s, w.Names, func(ctx context.Context) ([]api.Operation, error) {
 		if err := w.Stage(withModelsOf(ctx, s.Collection)); err != nil {
 			return nil, err
@@ -76,7 +76,7 @@ func (co *Coordinator) prepareForDocuments(ctx context.Context, col *catalog.Col
 	anyText := api.Vectors{{Vector: api.Vector{Kind: api.TextVector, Text: &api.Document{}}}}
 	recorded, err := co.recordModels(ctx, col, api.Upsert(api.Point{Vectors: anyText}))
 	if err == nil && recorded != col {
-		err = co.fanout.settleShards(ctx, recorded)
+		err = co.fanout.settleShards(ctx, recorded.Whole())
 	}
 	if err != nil {
 		return false, err
@@ -111,15 +111,15 @@ func (co *Coordinator) awaitVectors(ctx context.Context, w *documents.Write, beg
 	o api.DocumentOptions) (*api.Filter, error) {
 	deadline, limited := ctx.Deadline()
 	for since := time.Now(); !w.EmbedNow; {
-		col := cmp.Or(co.catalog.Get(w.Collection.ID), w.Collection) // its model may change
+		col := co.catalog.Refreshed(w.Collection) // its model may change
 		waiting := w.Waiting(col.Config.Params.Vectors[""].Model)
 		if o.NoWait {
 			return waiting, nil
 		}
-		if some, err := co.HasMatch(ctx, col.Name, waiting); !some || err != nil {
+		if some, err := co.HasMatch(ctx, col.FullName(), waiting); !some || err != nil {
 			return nil, err
 		}
-		info, err := co.info(ctx, col.Name)
+		info, err := co.info(ctx, col.FullName())
 		stalled := info.Status == api.StatusRed && time.Since(since) > stalledWaitMax
 		if err != nil || stalled || limited && time.Since(began) > deadline.Sub(began)/3*2 {
 			return waiting, err
@@ -172,7 +172,7 @@ func (co *Coordinator) DeleteDocuments(ctx context.Context, name string, names [
 // changeDocuments locks documents, and commits the operations that prepare returns.
 func (co *Coordinator) changeDocuments(ctx context.Context, s documents.Store, names []string,
 	prepare func(context.Context) ([]api.Operation, error)) error {
-	release, err := co.documentLocks.Lock(ctx, s.Collection.ID, names)
+	release, err := co.documentLocks.Lock(ctx, s.Collection, names)
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (co *Coordinator) SearchDocuments(ctx context.Context, name string, q api.D
 	}
 	found, err = s.Search(ctx, func(ctx context.Context, q api.MemoryQuery) (hits []backend.MemoryHit, o *memories.Outcome, err error) {
 		err = co.fanout.retry(ctx, func() (err error) {
-			hits, o, err = co.memories.SearchTexts(ctx, s.Collection.Name, q)
+			hits, o, err = co.memories.SearchTexts(ctx, s.Collection.FullName(), q)
 			return err
 		})
 		return hits, o, err
@@ -237,7 +237,7 @@ func (co *Coordinator) ListDocuments(ctx context.Context, name string, l api.Doc
 
 // documentsOf resolves an alias once, so that all steps of a request use the same collection.
 func (co *Coordinator) documentsOf(name string) (documents.Store, error) {
-	col, err := co.resolveUnkeyed(name, "documents")
+	col, err := co.viewOfOneKey(name, "documents")
 	return documents.Store{Points: co, Collection: col}, err
 }
 

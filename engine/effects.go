@@ -77,7 +77,7 @@ func (p *preparation) addMemories(ctx context.Context, m *api.MemoryEffects) err
 			"memories: dedup and supersedes are not supported for the task of a team, because they are decided "+
 				"in the log of the collection: write the memories before completing the task")
 	}
-	col, err := p.coordinator.catalog.Resolve(m.Collection)
+	col, err := p.coordinator.catalog.View(m.Collection)
 	if err != nil {
 		return err
 	}
@@ -94,6 +94,9 @@ func (p *preparation) addMemories(ctx context.Context, m *api.MemoryEffects) err
 func (p *preparation) add(col *catalog.Collection, ops []api.Operation, inOrder bool) (err error) {
 	if col.Sealed() {
 		return catalog.ErrStale()
+	}
+	if ops, err = col.Bind(ops); err != nil {
+		return err
 	}
 	if p.otherLog || col.Distributed { // the other log cannot refuse these points
 		for _, op := range ops {
@@ -136,7 +139,7 @@ func (p *preparation) fillOutbox() (err error) {
 func (co *Coordinator) prepareWrite(ctx context.Context, name string,
 	points []api.Point) (*catalog.Collection, []api.Operation, error) {
 	ops := []api.Operation{{Kind: api.OpUpsert, Points: points}}
-	col, err := co.resolveUnkeyed(name, "the points of a completion")
+	col, err := co.viewOfOneKey(name, "the points of a completion")
 	if err != nil {
 		return nil, nil, err
 	}
@@ -236,7 +239,8 @@ func (a *Applier) skipped(p locatedWrite, refusal error) {
 }
 
 // locatedWrite is a write command with the collection and the shard that it changes. Both are nil
-// if the collection was deleted, or the write was passed on. The shard is also nil if it has moved.
+// if the collection or the shard key was deleted, or the write was passed on. The shard is also nil
+// if it has moved.
 type locatedWrite struct {
 	*commands.Write
 	collection *catalog.Collection
@@ -247,7 +251,7 @@ type locatedWrite struct {
 func (w locatedWrite) moved() bool { return w.collection != nil && moved(w.collection) }
 
 // located decodes write commands, each preceded by its length. It also reports whether the
-// collection of any of them was deleted.
+// collection or the shard key of any of them was deleted.
 func (a *Applier) located(b []byte) (parts []locatedWrite, gone bool, err error) {
 	for r := (binary.Reader{Rest: b}); len(r.Rest) > 0; {
 		kind, body, err := commands.Split(r.Bytes())
@@ -267,6 +271,8 @@ func (a *Applier) located(b []byte) (parts []locatedWrite, gone bool, err error)
 			gone = true
 		case w.Shard == passedOn:
 			p.collection = nil
+		case p.collection.Around(w.Shard) == nil:
+			p.collection, gone = nil, true
 		case !p.moved():
 			if p.shard = p.collection.Shard(w.Shard); p.shard == nil {
 				return nil, false, fmt.Errorf("shard %d is not one of collection %q", w.Shard, p.collection.Name)

@@ -32,8 +32,16 @@ type fanout struct {
 	reader  *query.Reader    // of all shards, wherever they are
 }
 
-// writeTo begins a write.
+// writeTo begins a write to a collection or a view.
 func (f *fanout) writeTo(c *catalog.Collection, r writeRequest) collectionWrite {
+	r.key = c.OwnKey(r.key)
+	if c.Shared() {
+		return &tenantWrite{collectionWrite: f.writeToShards(c, r), fanout: f, view: c}
+	}
+	return f.writeToShards(c, r)
+}
+
+func (f *fanout) writeToShards(c *catalog.Collection, r writeRequest) collectionWrite {
 	if c.Distributed {
 		return &distributedWrite{fanout: f, collection: c, writeRequest: r}
 	}

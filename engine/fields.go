@@ -58,7 +58,7 @@ func (co *Coordinator) CreateFieldIndex(ctx context.Context, name, fieldName str
 	if err != nil {
 		return api.UpdateResult{}, err
 	}
-	if err := cmp.Or(checkField(fieldName, schema), col.Strict().NewIndex(fieldName)); err != nil {
+	if err := cmp.Or(checkField(fieldName, schema), col.For(ctx).Strict().NewIndex(fieldName)); err != nil {
 		return api.UpdateResult{}, err
 	}
 	c := createField{Collection: col.Name, Name: fieldName, Schema: schema}

@@ -67,7 +67,7 @@ func (co *Coordinator) changeMemories(ctx context.Context, name string, ids []ap
 	change func(context.Context, *catalog.Collection, memories.Writer, []api.PointID) (int, error)) (int, error) {
 	return attempt(ctx, co, name, func(col *catalog.Collection) (int, error) {
 		ids, err := distinctIDs(ids)
-		if err := cmp.Or(col.Unkeyed("memories"), err); err != nil {
+		if err := cmp.Or(col.NeedsOneKey("memories"), err); err != nil {
 			return 0, err
 		}
 		if err := co.checkLimits(ctx, col, []api.Operation{{Kind: api.OpSetPayload}}, nil); err != nil {
@@ -91,7 +91,7 @@ func distinctIDs(ids []api.PointID) ([]api.PointID, error) {
 // ForgetMemories deletes the selected memories and returns how many there were.
 func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.MemorySelector) (int, error) {
 	return attempt(ctx, co, name, func(col *catalog.Collection) (int, error) {
-		if err := col.Unkeyed("memories"); err != nil {
+		if err := col.NeedsOneKey("memories"); err != nil {
 			return 0, err
 		}
 		op, err := co.memories.Forgetting(ctx, col, s)

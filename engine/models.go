@@ -65,11 +65,11 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 // shareModel returns the collection after proposeModel has changed one of its specs. The shards of
 // a distributed collection embed its texts, so it tells them how.
 func (co *Coordinator) shareModel(ctx context.Context, col *catalog.Collection, before *vectorindex.Spec) (*catalog.Collection, error) {
-	if now := co.catalog.Get(col.ID); now != nil && len(now.Switches.Names) == len(col.Switches.Names) {
+	if now := co.catalog.Refreshed(col); len(now.Switches.Names) == len(col.Switches.Names) {
 		col = now
 	}
 	if now := col.SpecOf(before.Number); now != nil && (now.Model != before.Model || now.Fingerprint.IsNormalized()) {
-		return col, co.fanout.settleShards(ctx, col)
+		return col, co.fanout.settleShards(ctx, col.Whole())
 	}
 	return col, nil
 }
@@ -128,7 +128,7 @@ func proposeModel(ctx context.Context, log Log, r *query.Reader, col *catalog.Co
 // mayHaveMemories reports whether a collection has the payload index that every write of memories
 // creates, or limits that prevent it.
 func mayHaveMemories(col *catalog.Collection) bool {
-	return !col.Keyed() && (col.Fields.ByName(memories.CreatedPath) != nil || col.Strict().Mode() != nil)
+	return col.Fields.ByName(memories.CreatedPath) != nil || col.Strict().Mode() != nil
 }
 
 // recordOldModels records the models of memories that an older program has stored, so that the long

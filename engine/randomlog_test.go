@@ -241,7 +241,7 @@ var generators = []generator{
 		l.addCatalog(commands.KindSpread, spreadCollection{c.Name, l.placement(l.rng.IntN(3))})
 	}},
 	{2, hasPlacement, func(l *randomLog, c *catalog.Collection) {
-		l.addCatalog(commands.KindReshard, reshardCollection{c.Name, l.placement(l.rng.IntN(4))})
+		l.addCatalog(commands.KindReshard, reshardCollection{c.Name, l.placement(l.rng.IntN(4)), l.rng.IntN(3)})
 	}},
 	{6, func(c *catalog.Collection) bool { return c.Resharding != nil }, func(l *randomLog, c *catalog.Collection) {
 		l.addCatalog(commands.KindStepReshard, stepResharding{c.Name, c.Resharding.ID(), c.Resharding.Step,

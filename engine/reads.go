@@ -25,6 +25,7 @@ func (co *Coordinator) SearchGroups(ctx context.Context, name string, of api.Gro
 	co.searched(began, err, func() api.SlowSearch {
 		return co.describe(name, api.SearchedGroups, &of.Query, len(groups))
 	})
+	hideVisits(name, of.Query)
 	return groups, err
 }
 
@@ -79,6 +80,7 @@ func (co *Coordinator) Search(ctx context.Context, name string, q api.Query) ([]
 	co.searched(began, err, func() api.SlowSearch {
 		return co.describe(name, api.SearchedPoints, &q, len(hits))
 	})
+	hideVisits(name, q)
 	return hits, err
 }
 
@@ -101,5 +103,6 @@ func (co *Coordinator) SearchBatch(ctx context.Context, name string, queries []a
 		s.Queries = len(queries)
 		return s
 	})
+	hideVisits(name, queries...)
 	return results, err
 }

@@ -38,7 +38,8 @@ type Resharding = catalog.Resharding
 // reshardCollection is the command that begins to change the number of shards.
 type reshardCollection struct {
 	Collection string     `json:"collection"`
-	Nodes      [][]uint64 `json:"nodes"` // the nodes of each new shard
+	Nodes      [][]uint64 `json:"nodes"`            // the nodes of each new shard
+	Factor     int        `json:"factor,omitempty"` // see catalog.Resharding
 }
 
 // stepResharding is the command for the next step of a resharding.
@@ -70,21 +71,30 @@ func (co *Coordinator) Reshard(ctx context.Context, name string, shards int) err
 	if err := checkShardNumber(shards); err != nil {
 		return err
 	}
+	return co.reshard(ctx, col, shards, col.Config.Params.ReplicationFactor)
+}
+
+// reshard begins to copy a collection to so many new shards, with so many copies each.
+func (co *Coordinator) reshard(ctx context.Context, col *catalog.Collection, shards, copies int) error {
+	c := reshardCollection{Collection: col.Name}
+	if copies != col.Config.Params.ReplicationFactor {
+		c.Factor = copies
+	}
 	switch {
 	case !col.Distributed:
 		return api.Errorf(api.KindUnsupported,
 			"reshard: every node keeps all of `%s`: give a replication_factor to spread it over the nodes", col.Name)
-	case len(col.Placement) == shards && col.Resharding == nil:
+	case len(col.Placement) == shards && c.Factor == 0 && col.Resharding == nil:
 		return api.Errorf(api.KindInvalid, "reshard.shard_number: the collection has %d shards already", shards)
 	case slices.ContainsFunc(col.Placement, func(p api.ShardPlacement) bool { return p.Wanted > 0 }):
 		return api.Errorf(api.KindConflict,
 			"some shards of the collection lack copies after a restore or the removal of a node: try again when they have them")
 	}
-	nodes, err := co.fanout.shards.Place(col.Name, shards, col.Config.Params.ReplicationFactor)
-	if err != nil {
+	var err error
+	if c.Nodes, err = co.fanout.shards.Place(col.Name, shards, copies); err != nil {
 		return err
 	}
-	return proposeCatalog(ctx, co.db, commands.KindReshard, reshardCollection{Collection: col.Name, Nodes: nodes})
+	return proposeCatalog(ctx, co.db, commands.KindReshard, c)
 }
 
 func checkShardNumber(shards int) error {
@@ -135,11 +145,12 @@ func (a *Applier) reshard(c reshardCollection) (refusal, err error) {
 	if col == nil || !col.Distributed || col.Keyed() {
 		return catalog.NoCollection(c.Collection), nil
 	}
-	return a.beginResharding(col, c.Nodes, 0)
+	return a.beginResharding(col, c.Nodes, catalog.Resharding{Factor: c.Factor})
 }
 
-// beginResharding adds new shards on the given nodes to a collection. copies is Resharding.Copies.
-func (a *Applier) beginResharding(col *catalog.Collection, placement [][]uint64, copies int) (refusal, err error) {
+// beginResharding adds new shards on the given nodes to a collection. r has the new replication
+// factor, if there is one.
+func (a *Applier) beginResharding(col *catalog.Collection, placement [][]uint64, r catalog.Resharding) (refusal, err error) {
 	cat := a.db.catalog
 	switch {
 	case len(placement) == 0:
@@ -155,7 +166,7 @@ func (a *Applier) beginResharding(col *catalog.Collection, placement [][]uint64,
 		return refusal, nil
 	}
 	changed := *col
-	changed.Resharding = &catalog.Resharding{Step: 1, Copies: copies}
+	changed.Resharding, r.Step = &r, 1
 	for _, nodes := range placement {
 		changed.Resharding.Shards = append(changed.Resharding.Shards,
 			api.ShardPlacement{Shard: cat.Next.Shard, Version: 1, Nodes: nodes})
@@ -196,8 +207,9 @@ func (a *Applier) stepResharding(c stepResharding) (refusal, err error) {
 	case ReplaceShards:
 		before := catalog.Layout{Shards: col.IDs(), Until: a.entry.Time,
 			Whole: len(col.Placement) == 1 && len(col.Earlier) == 0}
+		config.Params.ReplicationFactor = col.NextFactor()
 		if col.Spreading() {
-			before.Ordinary, config.Params.ReplicationFactor = true, next.Copies
+			before.Ordinary = true
 			a.dropGroups(col)
 			a.retired = append(a.retired, col)
 		}

@@ -28,10 +28,16 @@ import (
 // It spreads an ordinary collection. The function meanwhile runs while the points are being copied.
 func (c *cluster) reshard(shards int, meanwhile func()) {
 	c.t.Helper()
+	c.reshardWith(shards, 1, meanwhile)
+}
+
+// reshardWith is reshard with a replication factor.
+func (c *cluster) reshardWith(shards, copies int, meanwhile func()) {
+	c.t.Helper()
 	co := c.base.engine
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if err := co.Spread(ctx, "c", shards, 1); err != nil {
+	if err := co.Spread(ctx, "c", shards, copies); err != nil {
 		c.t.Fatal(err)
 	}
 	p := c.follow()
@@ -694,4 +700,30 @@ func TestLargeChanges(t *testing.T) {
 		}
 		last = next
 	}
+}
+
+func TestReplicationFactorChanges(t *testing.T) {
+	t.Parallel()
+	c, co := threeShards(t)
+	update := func(copies int) error {
+		return co.UpdateCollection(t.Context(), "c", api.CollectionUpdate{ReplicationFactor: &copies})
+	}
+	f := func(copies int) {
+		t.Helper()
+		col := c.base.collection()
+		n, err := co.Count(t.Context(), "c", api.CountRequest{})
+		if n != 30 || err != nil || col.Resharding != nil || col.Config.Params.ReplicationFactor != copies || len(col.Placement[2].Nodes) != copies {
+			t.Fatalf("%d points (%v) in %+v, want %d copies", n, err, col.Meta(), copies)
+		}
+	}
+	c.reshardWith(3, 2, func() {})
+	f(2)
+	c.base.must(update(3))
+	c.base.must(update(3)) // a client may repeat it
+	if err := update(2); api.KindOf(err) != api.KindConflict {
+		t.Errorf("another factor during the change: %v", err)
+	}
+	c.base.must(co.AbortResharding(t.Context(), "c"))
+	c.base.must(update(2))
+	f(2)
 }

@@ -50,10 +50,11 @@ func retry[T any](ctx context.Context, f *fanout, fn func() (T, error)) (result 
 	return result, err
 }
 
-// attempt is retry for a function that gets the present state of a collection.
+// attempt is retry for a function that gets the present state of a collection, or of a tenant's
+// view.
 func attempt[T any](ctx context.Context, co *Coordinator, name string, fn func(*catalog.Collection) (T, error)) (T, error) {
 	return retry(ctx, co.fanout, func() (none T, _ error) {
-		col, err := co.catalog.Resolve(name)
+		col, err := co.catalog.View(name)
 		if err != nil {
 			return none, err
 		}

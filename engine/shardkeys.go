@@ -184,6 +184,9 @@ func byShardKey(col *catalog.Collection, ops []api.Operation) (view *catalog.Col
 	var keys []api.ShardKey
 	for i := range ops {
 		selector := ops[i].ShardKeys
+		if selector == nil && col.Keyed() && col.Tenant != "" {
+			selector = &api.ShardSelector{Keys: []api.ShardKey{col.Keys[0].Value}}
+		}
 		if selector == nil {
 			if col.Keyed() {
 				return nil, nil, api.Errorf(api.KindInvalid, "Shard key not specified: every write to `%s` needs a shard_key", col.Name)

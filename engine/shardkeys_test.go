@@ -382,7 +382,7 @@ func TestShardKeysRefuse(t *testing.T) {
 	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: unknown, ReplicationFactor: 2}), api.KindUnsupported, "replication_factor")
 	f(co.CreateShardKey(ctx, "plain", api.NewShardKey{Key: unknown}), api.KindInvalid, "Auto sharding method")
 	f(co.DeleteShardKey(ctx, "c", unknown), api.KindInvalid, "does not exist")
-	f(testutil.ErrOf(co.StoreMemories(ctx, "c", []api.Memory{aMemory(1, "u", 1, 2)}, nil, api.WriteOptions{})), api.KindUnsupported, "memories")
+	f(testutil.ErrOf(co.StoreMemories(ctx, "c", []api.Memory{aMemory(1, "u", 1, 2)}, nil, api.WriteOptions{})), api.KindInvalid, "`c:acme`")
 	f(testutil.ErrOf(co.Matrix(ctx, "c", api.Matrix{Sample: 100, Limit: 1})), api.KindInvalid, "several shard keys")
 	b.must(co.UpdateCollection(ctx, "c", api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"write_rate_limit":10}`)}))
 	f(write(ctx, "c", in(upsertFirst(4, `{}`), tenantKeys...)), api.KindLimited, "limit")

@@ -30,8 +30,8 @@ type spreadCollection struct {
 }
 
 // Spread begins to turn an ordinary collection into a distributed one with so many shards, and so
-// many copies of each. Reads and writes continue. If the collection is distributed with this number
-// of copies already, Spread does the same as Reshard.
+// many copies of each. Reads and writes continue. If the collection is distributed already,
+// Spread is like Reshard, and also changes the number of copies.
 func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies int) error {
 	col, err := co.resolveUnkeyed(name, "a change of replication_factor")
 	if err != nil {
@@ -45,17 +45,12 @@ func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies i
 	if err := config.Validate(); err != nil {
 		return err
 	}
-	switch present := col.Config.Params.ReplicationFactor; {
+	switch {
 	case co.fanout.shards == nil:
 		return api.Errorf(api.KindUnsupported,
 			"replication_factor: this server is not in a cluster, there is no other node to spread `%s` to", col.Name)
-	case col.Distributed && copies == present:
-		return co.Reshard(ctx, name, shards)
 	case col.Distributed:
-		return api.Errorf(api.KindUnsupported,
-			"replication_factor: `%s` is distributed with a factor of %d, which cannot change: "+
-				"add or drop copies of single shards by replicate_shard and drop_replica",
-			col.Name, present)
+		return co.reshard(ctx, col, shards, copies)
 	}
 	nodes, err := co.fanout.shards.Place(col.Name, shards, copies)
 	if err != nil {
@@ -64,7 +59,7 @@ func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies i
 	return proposeCatalog(ctx, co.db, commands.KindSpread, spreadCollection{Collection: col.Name, Nodes: nodes})
 }
 
-// spreadByUpdate begins to spread a collection whose update has a replication factor. It keeps the
+// spreadByUpdate calls Spread for a collection whose update has a replication factor. It keeps the
 // number of shards. It does nothing if the collection has this factor or is getting it, so clients
 // may repeat the update.
 func (co *Coordinator) spreadByUpdate(ctx context.Context, col *catalog.Collection, u api.CollectionUpdate) error {
@@ -75,7 +70,7 @@ func (co *Coordinator) spreadByUpdate(ctx context.Context, col *catalog.Collecti
 	params, copies := &col.Config.Params, *u.ReplicationFactor
 	everywhere := co.fanout.shards != nil && !col.Distributed
 	switch {
-	case col.Spreading() && copies == col.Resharding.Copies, !everywhere && copies == params.ReplicationFactor:
+	case copies == col.NextFactor() && (!everywhere || col.Spreading()):
 		return nil
 	case everywhere && copies == 1:
 		// The info of such a collection shows 1, so a client may only be sending its settings back.
@@ -97,7 +92,7 @@ func (a *Applier) spread(c spreadCollection) (refusal, err error) {
 	case len(c.Nodes) == 0 || len(c.Nodes[0]) == 0:
 		return api.Errorf(api.KindUnprocessable, "reshard: a collection needs at least one shard with a copy"), nil
 	default:
-		return a.beginResharding(col, c.Nodes, len(c.Nodes[0]))
+		return a.beginResharding(col, c.Nodes, catalog.Resharding{Copies: len(c.Nodes[0])})
 	}
 }
 

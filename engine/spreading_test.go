@@ -575,12 +575,6 @@ func TestUpdateSpreads(t *testing.T) {
 			t.Fatalf("%d new shards, want 4", len(col.Resharding.Shards))
 		}
 	}
-	if err := co.UpdateAliases(t.Context(), []api.AliasAction{{Create: &api.Alias{Name: "a", Collection: "c"}}}); err != nil {
-		t.Fatal(err)
-	}
-	if err := co.UpdateCollection(t.Context(), "a", api.CollectionUpdate{ReplicationFactor: new(2)}); err == nil {
-		t.Fatal("an update took an alias")
-	}
 	f(0, `{"ef_construct":77}`, api.KindUnprocessable, false)
 	f(1, `{"ef_construct":77}`, api.KindUnsupported, false)
 	f(2, `{"ef_construct":-1}`, api.KindUnprocessable, false)

@@ -13,7 +13,7 @@ import (
 // checkStrictWrite checks the operations of a write against the collection's strict limits, if it
 // has any.
 func (co *Coordinator) checkStrictWrite(ctx context.Context, c *catalog.Collection, ops []api.Operation) error {
-	limits := c.Strict()
+	limits := c.For(ctx).Strict()
 	if limits.Mode() == nil {
 		return nil
 	}
@@ -56,20 +56,31 @@ func (co *Coordinator) checkGrowth(ctx context.Context, c *catalog.Collection, o
 	if err := co.checkMemory(c); err != nil || cmp.Or(points, vectors, m.MaxPayloadSizeBytes) == nil {
 		return err
 	}
-	var info api.CollectionInfo
-	if err := co.reader.Of(c.Whole()).AddInfo(ctx, &info); err != nil {
+	below := func(size int64, limit *int64) bool { return limit == nil || size < *limit }
+	fits := func(s collectionSize) bool {
+		return below(s.points, points) && below(s.vectorBytes, vectors) && below(s.payloadBytes, m.MaxPayloadSizeBytes)
+	}
+	size, err := co.sizes.before(c, ops, fits, func() (collectionSize, error) {
+		var info api.CollectionInfo
+		err := co.reader.Of(c.Whole()).AddInfo(ctx, &info)
+		return collectionSize{int64(info.Points), info.VectorBytes, info.PayloadBytes}, err
+	})
+	if err != nil {
 		return err
 	}
 	reached := func(size int64, limit *int64, what, setting string) error {
-		if limit == nil || size < *limit {
+		if below(size, limit) {
 			return nil
+		}
+		if c.Tenant != "" { // the size includes the data of others
+			return api.Errorf(api.KindLimited, "Max %s limit reached! The collection's %s forbids more", what, setting)
 		}
 		return api.Errorf(api.KindLimited, "Max %s limit of %d reached! The collection has %d, and its %s forbids more",
 			what, *limit, size, setting)
 	}
-	return cmp.Or(reached(info.VectorBytes, vectors, "vector storage size", "max_collection_vector_size_bytes"),
-		reached(info.PayloadBytes, m.MaxPayloadSizeBytes, "payload storage size", "max_collection_payload_size_bytes"),
-		reached(int64(info.Points), points, "points count", "max_points_count"))
+	return cmp.Or(reached(size.vectorBytes, vectors, "vector storage size", "max_collection_vector_size_bytes"),
+		reached(size.payloadBytes, m.MaxPayloadSizeBytes, "payload storage size", "max_collection_payload_size_bytes"),
+		reached(size.points, points, "points count", "max_points_count"))
 }
 
 // checkMemory returns an error if this process uses too much memory for the collection to grow.

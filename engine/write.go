@@ -62,7 +62,7 @@ func (co *Coordinator) write(ctx context.Context, col *catalog.Collection, ops [
 	return runWrite(ctx, w, co.reader.Models, col, ops, o, refusal)
 }
 
-// checkWrite has all checks of a client's write that need no stored points. Their order matters,
+// checkWrite has all checks of a client's write that Apply does not make. Their order matters,
 // because the client gets the first error. It returns the collection as recordModels leaves it.
 func (co *Coordinator) checkWrite(ctx context.Context, col *catalog.Collection, ops []api.Operation,
 	parts []keyedPart) (*catalog.Collection, error) {
@@ -73,6 +73,9 @@ func (co *Coordinator) checkWrite(ctx context.Context, col *catalog.Collection, 
 		return nil, err
 	}
 	if err := co.db.admitWrite(ctx, col, ops); err != nil {
+		return nil, err
+	}
+	if err := co.fanout.checkIDs(ctx, col, ops); err != nil {
 		return nil, err
 	}
 	return co.recordModels(ctx, col, ops)

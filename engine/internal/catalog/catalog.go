@@ -108,8 +108,11 @@ func (c *Catalog) lookup(name string) *Collection {
 }
 
 // ResolveAlias returns the name of the collection that an alias points to. It returns any other
-// name unchanged.
+// name unchanged. A tenant's part of an alias becomes its part of the collection.
 func (c *Catalog) ResolveAlias(name string) string {
+	if collection, tenant, ok := api.SplitTenant(name); ok {
+		return api.OfTenant(c.ResolveAlias(collection), tenant)
+	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if target, ok := c.Aliases[name]; ok {

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/vectord/vectord/api"
@@ -8,6 +9,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/recall"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // Prepare converts the vectors in checked operations to the form in which the collection stores
@@ -25,7 +27,18 @@ func (c *Collection) Prepare(ops []api.Operation) {
 }
 
 // Strict returns the limits of the collection.
-func (c *Collection) Strict() Limits { return limitsOf(&c.Config, c.Fields) }
+func (c *Collection) Strict() Limits { return limitsOf(&c.Config, c.Fields, c.Tenant != "") }
+
+// For returns the collection or view as a request sees it: without strict mode if the request is
+// unrestricted.
+func (c *Collection) For(ctx context.Context) *Collection {
+	if c.Config.StrictMode == nil || !reqctx.Unrestricted(ctx) {
+		return c
+	}
+	free := *c
+	free.Config.StrictMode = nil
+	return &free
+}
 
 // RecallState returns the recall of the local shards for one vector name.
 func (c *Collection) RecallState(spec *vectorindex.Spec) api.RecallState {
@@ -113,6 +126,7 @@ type Collection struct {
 	Switches ModelSwitches
 
 	whole *Collection // nil unless this is a view, see keys.go
+	tenancy
 }
 
 // ModelSwitches records how the models of a collection have changed.

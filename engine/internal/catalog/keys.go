@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 
@@ -41,7 +42,8 @@ func (c *Collection) Unkeyed(what string) error {
 		return nil
 	}
 	return api.Errorf(api.KindUnsupported,
-		"%s: needs a collection without shard keys, but `%s` has the sharding_method custom", what, c.Name)
+		"%s: needs a collection without shard keys, because each key of `%s` keeps the shards that it was created with: "+
+			"create a collection with the new settings, and import an export into it", what, c.Name)
 }
 
 // NeedsKeyed returns an error unless the collection is for shard keys.
@@ -67,17 +69,18 @@ func (m *ShardMap) KeyIndex(key api.ShardKey) int {
 }
 
 // Select returns the view of the selected keys. If c is a view, it selects from the whole
-// collection. If s is nil, it returns c.
+// collection, unless it is a tenant's. If s is nil, it returns c.
 func (c *Collection) Select(s *api.ShardSelector) (*Collection, error) {
 	if s == nil {
 		return c, nil
 	}
-	if c = c.Whole(); !c.Keyed() {
-		return nil, c.NeedsKeyed()
-	}
-	if err := s.Check(); err != nil {
+	if err := cmp.Or(c.NeedsKeyed(), s.Check()); err != nil {
 		return nil, err
 	}
+	if c.Tenant != "" {
+		return c.selectOwn(s)
+	}
+	c = c.Whole()
 	positions := make([]int, len(s.Keys))
 	for i, key := range s.Keys {
 		if positions[i] = c.KeyIndex(key); positions[i] >= 0 {
@@ -169,7 +172,7 @@ func (c *Catalog) Current(col *Collection) *Collection {
 	switch {
 	case now == nil:
 		return nil
-	case col.whole != nil:
+	case col.whole != nil && col.Keyed():
 		return now.Around(col.Placement[0].Shard)
 	}
 	return now

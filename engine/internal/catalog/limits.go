@@ -19,14 +19,16 @@ type Limits struct {
 	mode   *api.StrictMode // nil: off
 	config *api.CollectionConfig
 	fields payloadindex.Specs
+
+	ofTenant bool // requests use a tenant's view, so their filters need not name the tenant
 }
 
 // limitsOf returns the limits of a collection with these payload indexes.
-func limitsOf(config *api.CollectionConfig, indexes payloadindex.Specs) Limits {
+func limitsOf(config *api.CollectionConfig, indexes payloadindex.Specs, ofTenant bool) Limits {
 	if config.StrictMode == nil || !enabled(config.StrictMode.Enabled) {
 		return Limits{}
 	}
-	return Limits{config.StrictMode, config, indexes}
+	return Limits{config.StrictMode, config, indexes, ofTenant}
 }
 
 func enabled(setting *bool) bool  { return setting != nil && *setting }
@@ -85,7 +87,7 @@ func (l Limits) Query(q *api.Query) error {
 	if l.mode == nil {
 		return nil
 	}
-	return cmp.Or(l.checkTenant(q.Filter), l.checkQuery(q, false))
+	return cmp.Or(l.checkTenant(q.Filter), l.checkQuery(q, l.ofTenant))
 }
 
 // checkQuery checks one query of a tree. ofTenant says that the filter of a query above it tests a

@@ -70,7 +70,7 @@ func (l Limits) checkExpression(e *api.Expression) (err error) {
 
 // checkTenant returns an error if reads must name their tenants and the filter does not.
 func (l Limits) checkTenant(f *api.Filter) error {
-	if !enabled(l.mode.RequireTenantFilter) || f != nil && slices.ContainsFunc(f.Must, l.namesTenants) {
+	if !enabled(l.mode.RequireTenantFilter) || l.ofTenant || f != nil && slices.ContainsFunc(f.Must, l.namesTenants) {
 		return nil
 	}
 	var keys []string

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -19,6 +20,14 @@ type Resharding struct {
 	// Copies is the replication factor that an ordinary collection gets with the new shards. It is 0
 	// if the collection is distributed already.
 	Copies int `json:"copies,omitempty"`
+	// Factor is the same for a collection that is distributed already. It is 0 if the factor stays.
+	Factor int `json:"factor,omitempty"`
+}
+
+// NextFactor returns the replication factor that the collection has after its running change.
+func (c *Collection) NextFactor() int {
+	r := cmp.Or(c.Resharding, &Resharding{})
+	return cmp.Or(r.Copies, r.Factor, c.Config.Params.ReplicationFactor)
 }
 
 // ID identifies the change. It is the number of the first new shard, which no other change gets.
@@ -52,12 +61,13 @@ func successors(layouts []Layout, present []uint32, shard uint32) []uint32 {
 
 // Receivers returns the distributed shards that get a write which was made when the
 // collection had the given shard. That is the shard's own layout, or the next one if the collection
-// was not spread yet. The result stays the same when further shards replace these.
+// was not spread yet. The result stays the same when further shards replace these. With shard keys,
+// it has the shards of the shard's key, which must exist.
 func (c *Collection) Receivers(shard uint32) *ShardMap {
 	i := slices.IndexFunc(c.Earlier, func(l Layout) bool { return slices.Contains(l.Shards, shard) })
 	switch {
 	case i < 0:
-		return &c.ShardMap
+		return &c.Around(shard).ShardMap
 	case c.Earlier[i].Ordinary:
 		return DistributedMap(successors(c.Earlier, c.IDs(), shard))
 	}

@@ -15,6 +15,10 @@
 //
 // Invariant: while a head exists, all passages of its revision exist. This needs one writer for
 // each document at a time, so the leader does all writes and locks their names.
+//
+// Tenants may use the same names, so their ids and revisions also depend on the tenant. A request
+// without a tenant does not see their documents. A tenant does see a document that was stored
+// without one, if its points are in the tenant's view. Storing that name makes it the tenant's.
 package documents
 
 import (
@@ -26,6 +30,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -73,6 +78,8 @@ type head struct {
 	Passages int                `json:"passages"`
 	Updated  api.Datetime       `json:"updated_at"`
 	Metadata json.RawMessage    `json:"metadata,omitempty"`
+
+	ids []api.PointID // the stored heads of the document, see headIDs
 }
 
 // passage is the payload of a passage. Its JSON is a storage format. The default vector of the
@@ -100,10 +107,36 @@ func hashOf(data []byte) string {
 	return hex.EncodeToString(hash[:16])
 }
 
-func headID(name string) api.PointID { return hashedID("document " + name) }
+// headIDs returns the ids that the head of a document may have. Writes use the first one, and it
+// counts if both exist.
+func (s Store) headIDs(name string) []api.PointID {
+	id := hashedID("document " + name)
+	return slices.Compact([]api.PointID{id.ForTenant(s.Collection.Tenant), id})
+}
 
-func passageID(revision string, position int) api.PointID {
-	return hashedID(fmt.Sprintf("passage %s %d", revision, position-1))
+// tenantMark begins the revisions of tenants. The others have only hexadecimal digits.
+const tenantMark = "t"
+
+// revisionOf returns the revision of a document with this content.
+func (s Store) revisionOf(content []byte) string {
+	if s.Collection.Tenant == "" {
+		return hashOf(content)
+	}
+	return tenantMark + hashOf(append(content, s.Collection.Tenant...))
+}
+
+// owns reports whether a passage belongs to a document that the request can see.
+func (s Store) owns(p *passage) bool {
+	// Without a revision, it is the point of a client.
+	return p.Revision != "" && (s.Collection.Tenant != "" || !strings.HasPrefix(p.Revision, tenantMark))
+}
+
+func (s Store) passageID(revision string, position int) api.PointID {
+	id := hashedID(fmt.Sprintf("passage %s %d", revision, position-1))
+	if strings.HasPrefix(revision, tenantMark) {
+		return id.ForTenant(s.Collection.Tenant)
+	}
+	return id
 }
 
 // hashedID returns a UUID of version 8.
@@ -127,14 +160,18 @@ func (s Store) heads(ctx context.Context, names []string, keys ...string) (map[s
 	if len(names) == 0 {
 		return found, nil
 	}
-	ids := make([]api.PointID, len(names))
-	for i, name := range names {
-		ids[i] = headID(name)
+	var ids []api.PointID
+	for _, name := range names {
+		ids = append(ids, s.headIDs(name)...)
 	}
-	records, err := s.Points.Retrieve(ctx, s.Collection.Name, api.RetrieveRequest{IDs: ids, Select: api.Selection{Payload: true, Include: keys}})
+	records, err := s.Points.Retrieve(ctx, s.Collection.FullName(), api.RetrieveRequest{IDs: ids, Select: api.Selection{Payload: true, Include: keys}})
 	for i := 0; i < len(records) && err == nil; i++ {
 		var h head
 		h, err = decode[head](&records[i])
+		if first, ok := found[h.Document]; ok {
+			h = first
+		}
+		h.ids = append(h.ids, records[i].ID)
 		found[h.Document] = h
 	}
 	return found, err
@@ -145,10 +182,10 @@ const pageSize = 1_000
 
 // scan calls fn for the points that match a filter, with some keys of their payloads.
 func scan[T head | passage](ctx context.Context, s Store, f *api.Filter, keys []string, fn func(api.PointID, T)) error {
-	ctx = reqctx.WithoutResponseBudget(ctx) // only one page is in memory
-	r := api.ScrollRequest{Limit: s.within(pageSize), Filter: f, Select: api.Selection{Payload: true, Include: keys}}
+	ctx = reqctx.Composing(reqctx.WithoutResponseBudget(ctx)) // only one page is in memory
+	r := api.ScrollRequest{Limit: pageSize, Filter: f, Select: api.Selection{Payload: true, Include: keys}}
 	for {
-		page, err := s.Points.Scroll(ctx, s.Collection.Name, r)
+		page, err := s.Points.Scroll(ctx, s.Collection.FullName(), r)
 		if err != nil {
 			return err
 		}
@@ -173,7 +210,7 @@ func (s Store) eachWithHash(ctx context.Context, f *api.Filter, hashes []string,
 	hashes = slices.Compact(slices.Sorted(slices.Values(hashes)))
 	for r := (api.ScrollRequest{Limit: batchMax, Select: parts}); len(hashes) > 0; {
 		r.Filter = schema.Both(f, &api.Filter{Must: []api.Condition{oneOf(HashKey, hashes)}})
-		page, err := s.Points.Scroll(ctx, s.Collection.Name, r)
+		page, err := s.Points.Scroll(ctx, s.Collection.FullName(), r)
 		if err != nil {
 			return err
 		}
@@ -195,14 +232,6 @@ func (s Store) eachWithHash(ctx context.Context, f *api.Filter, hashes []string,
 
 // indexesHashes reports whether eachWithHash is cheap without a narrow filter.
 func (s Store) indexesHashes() bool { return s.Collection.Fields.ByName(HashKey) != nil }
-
-// within returns the limit of a read, lowered to the maximum of the collection's strict mode.
-func (s Store) within(limit int) int {
-	if m := s.Collection.Strict().Mode(); m != nil && m.MaxQueryLimit != nil {
-		return min(limit, *m.MaxQueryLimit)
-	}
-	return limit
-}
 
 // selected returns a filter for the heads or the passages of the documents with a prefix.
 func selected(kind, prefix string) *api.Filter {
@@ -235,10 +264,11 @@ func (s Store) List(ctx context.Context, l api.DocumentList) (page api.DocumentP
 	var names []string
 	keepFirst := func() {
 		slices.Sort(names)
+		names = slices.Compact(names)
 		names = names[:min(len(names), limit+1)] // one more shows that there is another page
 	}
 	err = scan(ctx, s, selected(kindHead, l.Prefix), []string{NameKey}, func(id api.PointID, h head) {
-		if h.Document > l.After && id == headID(h.Document) {
+		if h.Document > l.After && slices.Contains(s.headIDs(h.Document), id) {
 			if names = append(names, h.Document); len(names) > 2*limit {
 				keepFirst()
 			}
@@ -269,11 +299,11 @@ func (s Store) Delete(ctx context.Context, names []string) (ops []api.Operation,
 		return nil, 0, err
 	}
 	ops = []api.Operation{{Kind: api.OpDelete}, {Kind: api.OpDelete}}
-	for name := range heads {
-		ops[0].IDs = append(ops[0].IDs, headID(name))
+	for _, h := range heads {
+		ops[0].IDs = append(ops[0].IDs, h.ids...)
 	}
 	err = scan(ctx, s, passagesOf(names), []string{RevisionKey}, func(id api.PointID, p passage) {
-		if p.Revision != "" { // otherwise it is the point of a client
+		if s.owns(&p) {
 			ops[1].IDs = append(ops[1].IDs, id)
 		}
 	})
@@ -287,6 +317,6 @@ func (s Store) Commit(ctx context.Context, ops []api.Operation) error {
 	if len(ops) == 0 {
 		return nil
 	}
-	_, err := s.Points.Write(ctx, s.Collection.Name, ops, api.WriteOptions{})
+	_, err := s.Points.Write(ctx, s.Collection.FullName(), ops, api.WriteOptions{})
 	return err
 }

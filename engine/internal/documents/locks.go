@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 )
 
 // Locks lets one request at a time write a document. A request holds its locks while the model
@@ -15,15 +16,15 @@ type Locks struct {
 }
 
 type lockKey struct {
-	collection uint32
-	name       string
+	collection   uint32
+	tenant, name string
 }
 
 // Lock waits until all names are free, and locks them together. The caller calls release once.
-func (l *Locks) Lock(ctx context.Context, collection uint32, names []string) (release func(), err error) {
+func (l *Locks) Lock(ctx context.Context, col *catalog.Collection, names []string) (release func(), err error) {
 	keys := make([]lockKey, len(names))
 	for i, name := range names {
-		keys[i] = lockKey{collection, name}
+		keys[i] = lockKey{col.ID, col.Tenant, name}
 	}
 	own := make(chan struct{})
 	for other := l.take(keys, own); other != nil; other = l.take(keys, own) {

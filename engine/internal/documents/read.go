@@ -48,9 +48,9 @@ func (s Store) readRevision(ctx context.Context, h *head, r api.DocumentRange) (
 	for next := from; next <= t.To; {
 		var ids []api.PointID
 		for ; next <= t.To && len(ids) < pageSize; next++ {
-			ids = append(ids, passageID(h.Revision, next))
+			ids = append(ids, s.passageID(h.Revision, next))
 		}
-		records, err := s.Points.Retrieve(ctx, s.Collection.Name, api.RetrieveRequest{IDs: ids,
+		records, err := s.Points.Retrieve(ctx, s.Collection.FullName(), api.RetrieveRequest{IDs: ids,
 			Select: api.Selection{Payload: true, Include: []string{"text", "after", "repeated", "position", "heading", "line", "page"}}})
 		if err != nil || len(records) < len(ids) {
 			return t, false, err

@@ -40,12 +40,15 @@ func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (fo
 	before := map[string]head{} // a document that does not exist has the zero head
 	var copied []hit            // the next round leaves out their copies
 	for i, refills := 0, 0; i < roundsMax; i++ {
-		current := schema.Both(currentPassages(q.Prefix, before), q.Filter)
+		current := schema.Both(s.currentPassages(q.Prefix, before), q.Filter)
 		round.Filter = schema.Both(current, withoutCopies(copied))
 		hits, outcome, err := rankPassages(ctx, rank, round)
 		if err != nil {
 			return found, err
 		}
+		full := len(hits) == round.Limit
+		// A tenant can write any payload, but not the id of a passage that is not its own.
+		hits = slices.DeleteFunc(hits, func(h hit) bool { return h.id != s.passageID(h.Revision, h.Position) })
 		after, err := s.revisions(ctx, before, hits)
 		if err != nil {
 			return found, err
@@ -53,7 +56,7 @@ func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (fo
 		outdated := func(h hit) bool { return h.Revision != after[h.Document].Revision }
 		distinct := firstOfEach(hits)
 		best := distinct[:min(len(distinct), limit)]
-		if len(best) < limit && len(hits) == round.Limit && refills < refillsMax {
+		if len(best) < limit && full && refills < refillsMax {
 			copied, refills = firstOfEach(append(copied, distinct...)), refills+1
 			round.Limit = min(2*round.Limit, api.MaxMemories)
 		} else if !outcome.Lost.Load() && unchanged(best, before, after) {
@@ -138,9 +141,12 @@ func copiesOf(hits []hit) (hashes []string, others *api.Filter) {
 }
 
 // currentPassages selects the passages with a prefix, without other revisions of known documents.
-func currentPassages(prefix string, known map[string]head) *api.Filter {
+func (s Store) currentPassages(prefix string, known map[string]head) *api.Filter {
 	f := selected(kindPassage, prefix)
 	f.MustNot = []api.Condition{{IsEmpty: RevisionKey}} // the point of a client may have the same kind
+	if s.Collection.Tenant == "" && s.Collection.HasTenantField() {
+		f.MustNot = append(f.MustNot, memories.OnField(RevisionKey, api.FieldCondition{Match: &api.Match{Prefix: new(tenantMark)}}))
+	}
 	if len(known) == 0 {
 		return f
 	}

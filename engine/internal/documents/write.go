@@ -68,7 +68,7 @@ func (s Store) NewWrite(ctx context.Context, model schema.Embedder, documents []
 		if err != nil {
 			return nil, err
 		}
-		h.Revision = hashOf(content)
+		h.Revision = s.revisionOf(content)
 		w.Names, w.documents = append(w.Names, d.Name), append(w.documents, &document{head: h, passages: split})
 	}
 	return w, nil
@@ -109,7 +109,7 @@ func (w *Write) compare(ctx context.Context) (left []missing, err error) {
 	}
 	w.obsolete = map[api.PointID]bool{}
 	err = scan(ctx, w.Store, passagesOf(w.Names), []string{RevisionKey}, func(id api.PointID, p passage) {
-		if p.Revision != "" { // otherwise it is the point of a client
+		if w.owns(&p) {
 			w.obsolete[id] = true
 		}
 	})
@@ -119,7 +119,7 @@ func (w *Write) compare(ctx context.Context) (left []missing, err error) {
 		}
 		d.complete = true
 		for i := range d.passages {
-			if id := passageID(d.head.Revision, i+1); w.obsolete[id] {
+			if id := w.passageID(d.head.Revision, i+1); w.obsolete[id] {
 				delete(w.obsolete, id)
 			} else {
 				left, d.complete = append(left, missing{d, i}), false
@@ -144,7 +144,7 @@ func (w *Write) stage(ctx context.Context, batch []missing) error {
 		h, p := &m.of.head, &m.of.passages[m.index]
 		place := api.PassagePlace{Document: h.Document, Revision: h.Revision, Position: m.index + 1,
 			Heading: p.Heading, Line: p.Line, Page: p.Page}
-		points[i].ID = passageID(h.Revision, place.Position)
+		points[i].ID = w.passageID(h.Revision, place.Position)
 		points[i].Payload, err = json.Marshal(passage{Kind: kindPassage, PassagePlace: place, Text: p.Text, After: p.After,
 			Repeated: p.Repeated, Hash: hashes[i], Metadata: h.Metadata})
 		if err != nil {
@@ -189,7 +189,7 @@ func (w *Write) upsert(ctx context.Context, points []api.Point) error {
 	for i := range op.Points {
 		op.Points[i].Vectors = slices.Clone(op.Points[i].Vectors) // Write replaces texts by vectors
 	}
-	_, err := w.Points.Write(ctx, w.Collection.Name, []api.Operation{op}, api.WriteOptions{})
+	_, err := w.Points.Write(ctx, w.Collection.FullName(), []api.Operation{op}, api.WriteOptions{})
 	switch {
 	case api.CodeOf(err) != api.CodeNothingToEmbed:
 		return err
@@ -205,7 +205,12 @@ func (w *Write) upsert(ctx context.Context, points []api.Point) error {
 // Finish returns the operations that make the staged revisions current.
 func (w *Write) Finish(now api.Datetime) (ops []api.Operation, err error) {
 	var heads []api.Point
+	var replaced []api.PointID // heads that were stored without the tenant
 	for _, d := range w.documents {
+		id := w.headIDs(d.head.Document)[0]
+		if d.before != nil {
+			replaced = append(replaced, slices.DeleteFunc(d.before.ids, func(other api.PointID) bool { return other == id })...)
+		}
 		if d.status() == api.DocumentUnchanged {
 			continue
 		}
@@ -215,12 +220,12 @@ func (w *Write) Finish(now api.Datetime) (ops []api.Operation, err error) {
 		if err != nil {
 			return nil, err
 		}
-		heads = append(heads, api.Point{ID: headID(h.Document), Payload: object})
+		heads = append(heads, api.Point{ID: id, Payload: object})
 	}
 	for some := range slices.Chunk(heads, w.batchLimit()) {
 		ops = append(ops, api.Operation{Kind: api.OpUpsert, Points: some})
 	}
-	return append(ops, api.Operation{Kind: api.OpDelete, IDs: slices.Collect(maps.Keys(w.obsolete))}), nil
+	return slices.Concat(ops, api.Delete(replaced...), api.Delete(slices.Collect(maps.Keys(w.obsolete))...)), nil
 }
 
 func (d *document) status() api.DocumentStatus {
@@ -239,8 +244,14 @@ func (w *Write) Waiting(model string) *api.Filter {
 	for i, d := range w.documents {
 		revisions[i] = d.head.Revision
 	}
-	f := selected(kindPassage, "")
+	f := Waiting(model)
 	f.Must = append(f.Must, oneOf(RevisionKey, revisions))
+	return f
+}
+
+// Waiting selects the passages that wait for a vector of a model.
+func Waiting(model string) *api.Filter {
+	f := selected(kindPassage, "")
 	f.MustNot = []api.Condition{hasVector, memories.Equals(relevance.RefusedKey, model)}
 	return f
 }
@@ -250,7 +261,7 @@ func (w *Write) Waiting(model string) *api.Filter {
 func (w *Write) Results(ctx context.Context, waiting *api.Filter) (results []api.DocumentResult, err error) {
 	counts := map[string]int{}
 	if waiting != nil {
-		err = scan(reqctx.Composing(ctx), w.Store, waiting, []string{RevisionKey}, func(_ api.PointID, p passage) { counts[p.Revision]++ })
+		err = scan(ctx, w.Store, waiting, []string{RevisionKey}, func(_ api.PointID, p passage) { counts[p.Revision]++ })
 	}
 	for _, d := range w.documents {
 		results = append(results, api.DocumentResult{Name: d.head.Document, Status: d.status(), Passages: d.head.Passages,

@@ -166,7 +166,7 @@ func (m *Memories) Forgetting(ctx context.Context, col *catalog.Collection, s ap
 		return op, err
 	}
 	if s.History {
-		if s.IDs, err = m.withHistory(ctx, col.Name, s.IDs); err != nil {
+		if s.IDs, err = m.withHistory(ctx, col.FullName(), s.IDs); err != nil {
 			return op, err
 		}
 	}

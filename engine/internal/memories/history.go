@@ -9,6 +9,9 @@ import (
 
 // History implements Coordinator.MemoryHistory.
 func (m *Memories) History(ctx context.Context, name string, id api.PointID) ([]api.Record, error) {
+	if err := m.checkCollection(name); err != nil {
+		return nil, err
+	}
 	newer, err := m.follow(ctx, name, id, successor, predecessor)
 	if err != nil || len(newer) == 0 {
 		return nil, err

@@ -32,6 +32,9 @@ func (m *Memories) List(ctx context.Context, name string, l api.MemoryList) (pag
 	if err := l.Check(); err != nil {
 		return page, err
 	}
+	if err := m.checkCollection(name); err != nil {
+		return page, err
+	}
 	after, err := parsePosition(l.After)
 	if err != nil {
 		return page, err
@@ -80,7 +83,7 @@ type listing struct {
 // indexed reports whether there is an index to list memories by. It returns an error if the
 // collection has memories but no such index.
 func (l *listing) indexed(ctx context.Context) (bool, error) {
-	col, err := l.reader.Catalog.Resolve(l.collection)
+	col, err := l.reader.Catalog.View(l.collection)
 	if err != nil {
 		return false, err
 	}
@@ -103,7 +106,7 @@ func (l *listing) few(ctx context.Context, after *position) (done bool, err erro
 	read := func(filter *api.Filter, selection api.Selection) (api.ScrollPage, error) {
 		return l.reader.Scroll(reqctx.Composing(ctx), l.collection, api.ScrollRequest{Filter: filter, Limit: sortedMax, Select: selection})
 	}
-	col, err := l.reader.Catalog.Resolve(l.collection)
+	col, err := l.reader.Catalog.View(l.collection)
 	if err != nil {
 		return false, err
 	}

@@ -50,7 +50,7 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(col.Unkeyed("memories"), q.Check()); err != nil {
+	if err := cmp.Or(col.NeedsOneKey("memories"), q.Check()); err != nil {
 		return nil, err
 	}
 	if q.Weights == (api.MemoryWeights{}) {
@@ -99,6 +99,15 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
 		return m.searchText(ctx, r, v.Text)
 	}
 	return r.allShards(ctx)
+}
+
+// checkCollection returns an error unless a collection or a view can have memories.
+func (m *Memories) checkCollection(name string) error {
+	col, err := m.reader.Catalog.View(name)
+	if err != nil {
+		return err
+	}
+	return col.NeedsOneKey("memories")
 }
 
 // weighted reports whether more than the relevance counts.

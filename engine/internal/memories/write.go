@@ -24,6 +24,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/relevance"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/internal/payload"
@@ -57,6 +58,7 @@ type Write struct {
 	dedup       *api.MemoryDedup // with its defaults set
 	keyed       bool             // the request has an idempotency key
 	prepared    bool             // it is part of a completion
+	among       *api.Filter      // in the DB of a shard: see query.DuplicatesRequest
 	Fingerprint uint64           // hash of the request, if it has a key
 
 	// Set by lock and decide:
@@ -102,7 +104,7 @@ type storedMemory struct {
 // points to SetPoints.
 func (m *Memories) NewWrite(col *catalog.Collection, all []api.Memory, dedup *api.MemoryDedup,
 	key string) (w *Write, upsert api.Operation, err error) {
-	if err := col.Unkeyed("memories"); err != nil {
+	if err := col.NeedsOneKey("memories"); err != nil {
 		return nil, upsert, err
 	}
 	if len(all) == 0 || len(all) > api.MaxMemories {
@@ -177,7 +179,7 @@ func (m *Memories) pointOf(col *catalog.Collection, of *api.Memory, i int, key s
 	if of.ID == nil {
 		id := newMemoryID(m.reader.Now())
 		if key != "" {
-			id = repeatableMemoryID(col.ID, key, i, of)
+			id = repeatableMemoryID(col.ID, key, i, of).ForTenant(col.Tenant)
 		}
 		of.ID = &id
 	}
@@ -659,7 +661,7 @@ func (w *Write) compare(ctx context.Context) (err error) {
 
 // compareRemote lets each shard of a distributed collection find its duplicates.
 func (w *Write) compareRemote(ctx context.Context) error {
-	r := query.DuplicatesRequest{Action: w.dedup.Action, Threshold: w.dedup.Threshold, Now: w.now}
+	r := query.DuplicatesRequest{Action: w.dedup.Action, Threshold: w.dedup.Threshold, Now: w.now, Among: w.Collection.Own()}
 	for i := range w.items {
 		item, m := &w.items[i], &w.items[i].memory
 		r.Memories = append(r.Memories, query.NewMemory{ID: item.point.ID, Scope: m.Scope, Text: m.Text,
@@ -691,7 +693,7 @@ func (m *Memories) Duplicates(ctx context.Context, name string, r query.Duplicat
 	if err != nil {
 		return nil, err
 	}
-	w := &Write{of: m, Collection: col, dedup: &api.MemoryDedup{Action: r.Action, Threshold: r.Threshold}, now: r.Now}
+	w := &Write{of: m, Collection: col, dedup: &api.MemoryDedup{Action: r.Action, Threshold: r.Threshold}, now: r.Now, among: r.Among}
 	for _, n := range r.Memories {
 		near, err := m.reader.NewSearch(ctx, col, &api.Query{Nearest: &api.Example{Vector: n.Vector}, Using: n.Using,
 			Limit: 1, Shard: &api.ShardQuery{}})
@@ -727,7 +729,7 @@ func (w *Write) compareLocal(ctx context.Context) error {
 	}
 	pending := w.of.pending(w.Collection.ID)
 	for g, items := range groups {
-		filter, err := w.Collection.CompileFilter(currentMemories(g.scope, w.now))
+		filter, err := w.Collection.CompileFilter(schema.Both(currentMemories(g.scope, w.now), w.among))
 		if err != nil {
 			return err
 		}
@@ -794,6 +796,9 @@ func (w *Write) operations() ([]api.Operation, error) {
 		if err := payload.Check("payload of memory "+item.point.ID.String(), item.point.Payload); err != nil {
 			return nil, err
 		}
+		if err := w.checkStamp(item); err != nil {
+			return nil, err
+		}
 		upsert.Points = append(upsert.Points, item.point)
 	}
 	var ops []api.Operation
@@ -815,6 +820,19 @@ func (w *Write) operations() ([]api.Operation, error) {
 		ops = append(ops, marks...)
 	}
 	return ops, nil
+}
+
+// checkStamp refuses a memory whose scope would change because the tenant field is a part of it.
+// A search in the given scope would not find it.
+func (w *Write) checkStamp(item *memoryItem) error {
+	if !w.Collection.Shared() {
+		return nil
+	}
+	stamped, err := w.Collection.Stamp(item.point.Payload)
+	if err == nil && memoryOf(stamped).Scope != item.memory.Scope {
+		err = api.Errorf(api.KindInvalid, "scope: a part of it is the tenant field of `%s`, so give %q there", w.Collection.Name, w.Collection.Tenant)
+	}
+	return err
 }
 
 // marks returns the operations that update a stored memory.

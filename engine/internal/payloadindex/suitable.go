@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/payload"
 )
 
 // Option is a parameter of a payload index that declares what the index is for. Every index serves
@@ -39,6 +40,21 @@ func optionsOf(schema api.FieldSchema) (options []Option) {
 
 // Has reports whether the index has an option. Every index has the empty one.
 func (s *Spec) Has(o Option) bool { return o == "" || slices.Contains(s.options, o) }
+
+// Path returns the parsed path of the index.
+func (s *Spec) Path() payload.Path { return s.path }
+
+// TenantPath returns the path of the first index with the option Tenant, or nil.
+func (x *Indexes) TenantPath() payload.Path {
+	x.RLock()
+	defer x.RUnlock()
+	for _, index := range x.indexes {
+		if index.spec.Has(Tenant) {
+			return index.spec.path
+		}
+	}
+	return nil
+}
 
 // Need describes the payload indexes that can serve a request.
 type Need struct {

@@ -152,8 +152,8 @@ func (rd *Reader) lookedUp(col *catalog.Collection, q *api.Query) (*catalog.Coll
 // resolveLookup returns a collection in which a query looks up points. Its error differs from the
 // one for the query's own collection, so that programs can tell them apart.
 func (rd *Reader) resolveLookup(name string) (*catalog.Collection, error) {
-	col, err := rd.Catalog.Resolve(name)
-	if api.KindOf(err) == api.KindNotFound {
+	col, err := rd.Catalog.View(name)
+	if api.KindOf(err) == api.KindNotFound && api.CodeOf(err) != api.CodeNoTenantKey {
 		return nil, api.Errorf(api.KindNotFound, "Collection %s not found", name)
 	}
 	return col, err

@@ -62,7 +62,7 @@ func (rd *Reader) searchGroups(ctx context.Context, col *catalog.Collection, of 
 		if _, err := other.CompileSelection(of.WithPoint.Select); err != nil {
 			return nil, err
 		}
-		if other.Keyed() { // a tenant's groups get the points of the same tenant
+		if other.Keyed() && other.Tenant == "" { // a tenant's groups get the points of the same tenant
 			of.WithPoint.ShardKeys = cmp.Or(of.WithPoint.ShardKeys, of.ShardKeys)
 		}
 	}

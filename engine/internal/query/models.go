@@ -183,6 +183,7 @@ type examined struct {
 // firstPoints returns the points to examine, and how many placeholders it has skipped.
 func (rd *Reader) firstPoints(ctx context.Context, col *catalog.Collection,
 	spec *vectorindex.Spec) (points []examined, placeholders int, err error) {
+	col = col.Whole() // the finding holds for all views
 	of := rd.Of(col)
 	r := of.Request(nil)
 	r.Selection.Selection = api.Selection{Vectors: true, VectorNames: []string{spec.Name}}

@@ -151,7 +151,7 @@ func (rd *Reader) Count(ctx context.Context, name string, r api.CountRequest) (i
 // HasMatch reports whether any point matches. The server calls it for its own checks, so the limits
 // that the collection sets for its clients do not apply.
 func (rd *Reader) HasMatch(ctx context.Context, name string, f *api.Filter) (bool, error) {
-	col, err := rd.Catalog.Resolve(name)
+	col, err := rd.Catalog.View(name)
 	if err != nil {
 		return false, err
 	}
@@ -178,13 +178,14 @@ func (rd *Reader) CountIn(ctx context.Context, col *catalog.Collection, f *api.F
 // collection's limits. cost is the number of tokens that the request takes from the rate limit.
 // If keys is not nil, the result is their view.
 func (rd *Reader) Readable(ctx context.Context, name string, keys *api.ShardSelector, cost int) (*catalog.Collection, error) {
-	col, err := rd.Catalog.Resolve(name)
+	col, err := rd.Catalog.View(name)
 	if err != nil {
 		return nil, err
 	}
 	if col, err = col.Select(keys); err != nil {
 		return nil, err
 	}
+	col = col.For(ctx)
 	if err := col.Strict().Timeout(ctx); err != nil {
 		return nil, err
 	}

@@ -315,8 +315,10 @@ func (s remoteShard) Memories(ctx context.Context, q *api.MemoryQuery,
 	if spec.IDF {
 		return nil, ErrNotAll // a shard does not know how rare a component is in all shards
 	}
+	asked := *q
+	asked.Filter = schema.Both(q.Filter, s.collection.Own())
 	err = s.ask(ctx, func(shard ShardClient) error {
-		hits, err = shard.SearchMemories(ctx, s.collection.Name, *q)
+		hits, err = shard.SearchMemories(ctx, s.collection.Name, asked)
 		return err
 	})
 	return hits, err
@@ -363,6 +365,7 @@ type DuplicatesRequest struct {
 	Threshold float64
 	Now       int64 // milliseconds since the Unix epoch
 	Memories  []NewMemory
+	Among     *api.Filter // nil: all stored memories may be duplicates
 }
 
 // NewMemory has the parts of a new memory that dedup compares.

@@ -67,8 +67,12 @@ type Shards struct {
 // Of returns the shards of a collection.
 func (rd *Reader) Of(c *catalog.Collection) Shards { return Shards{rd, c} }
 
-// Request returns a request that reads whole points which pass the filter.
+// Request returns a request that reads whole points which pass the filter. A nil filter stands for
+// all points of the collection or the view.
 func (s Shards) Request(filter *schema.Filter) *shard.Request {
+	if filter == nil {
+		filter = s.Collection.All()
+	}
 	return &shard.Request{Schema: &s.Collection.Schema, Filter: filter, Now: s.reader.Now()}
 }
 

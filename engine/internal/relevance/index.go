@@ -48,7 +48,8 @@ type slotTurn struct {
 }
 
 // Read makes the entry for the point in a slot. That takes long, so it does not lock out searches.
-func (x *Index) Read(slot uint32, id api.PointID, object []byte) (e Entry) {
+// tenant is the path of the collection's tenant field, or nil.
+func (x *Index) Read(slot uint32, id api.PointID, object []byte, tenant payload.Path) (e Entry) {
 	parsed, err := payload.Parse(object)
 	if err != nil {
 		return e
@@ -66,7 +67,13 @@ func (x *Index) Read(slot uint32, id api.PointID, object []byte) (e Entry) {
 	kind, _ := root.Get("kind").Text()
 	if session, _ := root.Get("scope", "session_id").Text(); len(session) > 0 || string(kind) == string(api.MemoryMessage) {
 		user, _ := root.Get("scope", "user_id").Text()
-		e.turn.Session = xxh3.HashSeed(session, xxh3.Hash(user)) | 1
+		owner := xxh3.Hash(user)
+		tenant.Each(root, func(v payload.Value, _ bool) {
+			if name, ok := v.Text(); ok {
+				owner = xxh3.HashSeed(name, owner)
+			}
+		})
+		e.turn.Session = xxh3.HashSeed(session, owner) | 1
 	}
 	// Clients count their numbers up, and slots ascend as long as few points were deleted.
 	e.turn.Order = uint64(slot)

@@ -15,7 +15,7 @@ import (
 
 func put(x *Index, slot uint32, payload map[string]any) {
 	object, _ := json.Marshal(payload)
-	x.Set(slot, x.Read(slot, api.NumberID(uint64(slot)), object))
+	x.Set(slot, x.Read(slot, api.NumberID(uint64(slot)), object, nil))
 }
 
 func probeOf(x *Index, question string, scope ...uint32) *Probe {
@@ -117,7 +117,7 @@ func FuzzPassages(f *testing.F) {
 	f.Add([]byte(strings.Replace(string(valid), "[4,10]", "[40,10]", 1)))
 	f.Fuzz(func(t *testing.T, passages []byte) {
 		var x Index
-		x.Set(0, x.Read(0, api.NumberID(0), fmt.Appendf(nil, `{"kind":"semantic","text":%q,"_passages":%s}`, text, passages)))
+		x.Set(0, x.Read(0, api.NumberID(0), fmt.Appendf(nil, `{"kind":"semantic","text":%q,"_passages":%s}`, text, passages), nil))
 		p := probeOf(&x, "blue", 0)
 		p.Candidates()
 		if e := p.Evidence(0, 0); e.Start < 0 || e.Start > e.End || e.End > len(text) {

@@ -113,7 +113,7 @@ func (s *Shard) indexStep(slots []uint32, settled bool) (rest []uint32, err erro
 		s.applying.RLock() // so that no slot changes between the read and the end of its mark
 		defer s.applying.RUnlock()
 	}
-	t := s.texts()
+	t, tenant := s.texts(), s.Fields.TenantPath()
 	t.indexing.Lock()
 	defer t.indexing.Unlock()
 	for read, bytes := 0, 0; len(slots) > 0 && read < stepSlotsMax && bytes < stepBytesMax; read, slots = read+1, slots[1:] {
@@ -126,7 +126,7 @@ func (s *Shard) indexStep(slots []uint32, settled bool) (rest []uint32, err erro
 			return nil, err
 		}
 		p, _ := s.slots.get(slot)
-		t.index.Set(slot, t.index.Read(slot, p.id, object))
+		t.index.Set(slot, t.index.Read(slot, p.id, object, tenant))
 		t.indexed(slot)
 		bytes += len(object)
 	}
