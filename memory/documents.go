@@ -11,6 +11,7 @@ import (
 
 // DocumentName returns the name under which a project stores a document. "" is no project.
 func (m *Manager) DocumentName(collection, project, name string) string {
+	collection, _, _ = api.SplitTenant(collection)
 	if m.ResolveAlias(collection) != m.ResolveAlias(api.DefaultDocumentCollection) || project == "" {
 		return name
 	}

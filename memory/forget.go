@@ -126,7 +126,7 @@ func (m *Manager) leaveTombstones(ctx context.Context, collection string, messag
 		all = append(all, originOf(&messages[i]).Deleted...)
 	}
 	for i, message := range said(messages) {
-		asFirst, _ := messageIDs(newest.Scope, []api.Message{message}) // a window may begin with it
+		asFirst, _ := messageIDs(collection, newest.Scope, []api.Message{message}) // a window may begin with it
 		all = append(all, ids[i], asFirst[0])
 	}
 	payload, _ := json.Marshal(origin{Deleted: all[max(0, len(all)-tombstonesMax):]}) // ids have a JSON form
@@ -198,7 +198,13 @@ func (m *Manager) forgetTasks(ctx context.Context, collection string, s *api.Mem
 	if _, err := m.o.Tasks.Queue(api.LearningQueue); err != nil {
 		return nil // there has never been a language model
 	}
-	filter := &api.Filter{Must: []api.Condition{equals("payload.collection", collection)}}
+	const collectionPath = "payload.collection"
+	where := equals(collectionPath, collection)
+	if _, _, ofTenant := api.SplitTenant(collection); !ofTenant { // the memories of all tenants go
+		parts := &api.FieldCondition{Key: collectionPath, Match: &api.Match{Prefix: new(api.OfTenant(collection, ""))}}
+		where = api.Condition{Filter: &api.Filter{Should: []api.Condition{where, {Field: parts}}}}
+	}
+	filter := &api.Filter{Must: []api.Condition{where}}
 	for _, key := range s.Scope.Keys() {
 		if path := "payload." + key.Path; key.Value != "" || path == userPath && !s.AllUsers {
 			filter.Must = append(filter.Must, exactly(path, key.Value))

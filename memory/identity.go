@@ -54,21 +54,21 @@ func (m *Manager) nextID(ctx context.Context, r *request, i int, taken map[api.P
 	}
 	pair, ids := pairOf(r.Scope, before, &r.Messages[i]), make([]api.PointID, countsProbed)
 	for count := range ids {
-		ids[count] = hashID(pair, count)
+		ids[count] = idIn(r.collection, pair, count)
 	}
 	found, err := m.lookUp(ctx, r.collection, slices.Clone(ids))
 	if at := slices.IndexFunc(ids, func(id api.PointID) bool { return found[id] == nil && !taken[id] }); at >= 0 {
 		return ids[at], err
 	}
-	return hashID(pair, r.tail[0].ID, int64(r.Created), i), err
+	return idIn(r.collection, pair, r.tail[0].ID, int64(r.Created), i), err
 }
 
 // messageIDs returns the ids that messages have without their own times, and with them.
-func messageIDs(scope api.MemoryScope, messages []api.Message) (pairs, ids []api.PointID) {
+func messageIDs(collection string, scope api.MemoryScope, messages []api.Message) (pairs, ids []api.PointID) {
 	counts := map[api.PointID]int{}
 	counted := func(key api.PointID) api.PointID {
 		counts[key]++
-		return hashID(key, counts[key]-1)
+		return idIn(collection, key, counts[key]-1)
 	}
 	before := &api.Message{}
 	for i := range messages {
@@ -90,6 +90,12 @@ func pairOf(scope api.MemoryScope, before, m *api.Message) api.PointID {
 func (r *request) digest(m *api.Message) string { return hashID(r.Scope, textOf(m)).String()[:8] }
 
 func textOf(m *api.Message) [3]string { return [3]string{m.Role, m.Name, strings.TrimSpace(m.Content)} }
+
+// idIn returns the id of a message in a collection. It differs from tenant to tenant.
+func idIn(collection string, parts ...any) api.PointID {
+	_, tenant, _ := api.SplitTenant(collection)
+	return hashID(parts...).ForTenant(tenant)
+}
 
 // hashID is cryptographic, so that nobody can take an id of another scope.
 func hashID(parts ...any) api.PointID {

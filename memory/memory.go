@@ -83,14 +83,31 @@ func New(e Engine, o Options) *Manager {
 // in all other calls.
 func named(collection string) (string, error) {
 	collection = cmp.Or(collection, api.DefaultMemoryCollection)
-	if err := api.CheckCollectionName(collection); err != nil {
+	if err := api.CheckCollectionOrPart(collection); err != nil {
 		return "", api.Errorf(api.KindNotFound, "%v", err)
 	}
 	return collection, nil
 }
 
-// EnsureCollection creates a missing collection for the server's default model.
+// EnsureCollection creates a missing collection for the server's default model. If the name is that
+// of a tenant's part, it also gives an empty collection a tenant field.
 func (m *Manager) EnsureCollection(ctx context.Context, name string) error {
+	collection, _, ofTenant := api.SplitTenant(name)
+	if err := m.ensureExists(ctx, collection); err != nil || !ofTenant {
+		return err
+	}
+	if _, err := m.ReachableInfo(name); api.CodeOf(err) != api.CodeNoTenantField {
+		return nil // the write reports other errors
+	}
+	// With points, the operator must say which field tells whose they are.
+	if info, err := m.CollectionInfo(collection); err != nil || info.Points > 0 {
+		return err
+	}
+	_, err := m.CreateFieldIndex(ctx, collection, api.DefaultTenantField, api.TenantFieldSchema(), true)
+	return err
+}
+
+func (m *Manager) ensureExists(ctx context.Context, name string) error {
 	if m.CollectionExists(m.ResolveAlias(name)) {
 		return nil
 	}
@@ -116,7 +133,8 @@ func (m *Manager) StoreMemories(ctx context.Context, collection string, memories
 	needsOwnCollection := func(one api.Memory) bool {
 		return one.Vector != nil || one.Model != "" || one.Using != "" || one.Check() != nil
 	}
-	if api.KindOf(err) != api.KindNotFound || collection != api.DefaultMemoryCollection || slices.ContainsFunc(memories, needsOwnCollection) {
+	missing := api.KindOf(err) == api.KindNotFound || api.CodeOf(err) == api.CodeNoTenantField
+	if whole, _, _ := api.SplitTenant(collection); !missing || whole != api.DefaultMemoryCollection || slices.ContainsFunc(memories, needsOwnCollection) {
 		return results, err
 	}
 	if err := m.EnsureCollection(ctx, collection); err != nil {

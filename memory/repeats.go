@@ -110,7 +110,7 @@ func (m *Manager) newMessages(ctx context.Context, collection string, c *api.Con
 
 // compare looks up the messages of a conversation.
 func (m *Manager) compare(ctx context.Context, collection string, c *api.Conversation) (r *request, err error) {
-	pairs, ids := messageIDs(c.Scope, c.Messages)
+	pairs, ids := messageIDs(collection, c.Scope, c.Messages)
 	found, err := m.lookUp(ctx, collection, slices.Concat(pairs, ids))
 	if err != nil {
 		return nil, err
@@ -235,7 +235,7 @@ func (r *request) cameAlone(i int) bool {
 		if !r.has(i, &m) || originOf(&m).After != "" || r.Created-m.Created > repeatWithin || slices.ContainsFunc(r.stored, isClaimed) {
 			return false
 		}
-		_, timed := messageIDs(r.Scope, said([]api.Memory{m})) // two own times are two messages
+		_, timed := messageIDs(r.collection, r.Scope, said([]api.Memory{m})) // two own times are two messages
 		return r.Messages[i].Created == 0 || timed[0] != *m.ID && r.Messages[i].Created <= m.Created+stampedWithin
 	})
 }
