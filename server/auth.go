@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/wire"
 )
 
 // guard decides who may send a request. It reads only the header and the path.
@@ -34,10 +35,15 @@ func (g *guard) admit(r *request) (err error) {
 	if r.caller, err = g.authorizer.Authenticate(credential(header)); err != nil {
 		return err
 	}
-	if r.collection, r.team, err = r.params.collectionAndTeam(); err != nil {
+	if r.collection, r.team, err = r.params.collectionAndTeam(r.route.scope); err != nil {
 		return err
 	}
 	r.caller.In(r.team)
+	if r.unrestricted = string(header.Peek(wire.UnrestrictedHeader)) == "true"; r.unrestricted {
+		if _, err := g.authorizer.Authorize(&r.caller, permissionManage, scopeServer, ""); err != nil {
+			return err
+		}
+	}
 	// The permission for a single collection depends on the aliases, so in a cluster it is checked
 	// when this node has the latest ones.
 	if g.inCluster && r.collection != "" && !r.caller.MayEverywhere(r.route.needs) {

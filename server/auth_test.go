@@ -46,8 +46,8 @@ func TestEveryRouteDeclares(t *testing.T) {
 		f(rt.needs >= permissionOpen && rt.needs <= permissionManage, "declares no permission")
 		f(rt.scope >= scopeServer && rt.scope <= scopeListed, "declares no scope")
 		named := strings.Contains(rt.path, "{name}")
-		f(named == (rt.scope == scopeCollection || rt.scope == scopeMemories),
-			"{name} and scopeCollection or scopeMemories belong together")
+		f(named == rt.scope.OfCollection(),
+			"{name} and the scope of a collection belong together")
 		f(rt.ofTasks() == slices.ContainsFunc(taskRoutes, func(o route) bool { return o.method == rt.method && o.path == rt.path }),
 			"routes that exist for each team are open to tokens for a team")
 		f(rt.scope != scopeListed || rt.needs == permissionRead, "lists are for reading")
@@ -128,7 +128,7 @@ func TestPermissions(t *testing.T) {
 					want = 403
 				}
 			case c.everywhere >= rt.needs:
-			case (rt.scope == scopeCollection || rt.scope == scopeMemories) && c.onC >= rt.needs:
+			case rt.scope.OfCollection() && c.onC >= rt.needs:
 			case rt.scope == scopeListed, rt.scope == scopeChecked:
 			default:
 				want = 403
@@ -196,6 +196,19 @@ func (h *harness) alias(name, collection string) {
 	h.ok("POST", "/collections/aliases", fmt.Sprintf(`{"actions":[{"create_alias":{"alias_name":%q,"collection_name":%q}}]}`, name, collection), "true")
 }
 
+func TestOnlyManagersAreUnrestricted(t *testing.T) {
+	h := tenants(t)
+	f := func(key string, want int) {
+		t.Helper()
+		if status, response, _ := h.send("GET", "/collections/a", nil, "api-key", key, "Vectord-Unrestricted", "true"); status != want {
+			t.Errorf("%d %s, want %d", status, response, want)
+		}
+	}
+	f(opening(t, "a", token.Write), 403)
+	f(everyKey.ReadOnlyAPIKey, 403)
+	f(everyKey.APIKey, 200)
+}
+
 func TestTokenOfOneCollection(t *testing.T) {
 	h := tenants(t)
 	h.key = opening(t, "a", token.WritePoints)
@@ -255,8 +268,7 @@ func TestTokenAndLookups(t *testing.T) {
 	h.ok("POST", of+"/recommend", `{"positive":[1],"limit":1,"lookup_from":{"collection":"x"}}`, "[]")
 }
 
-// TestAliasesAndTokens checks that changing an alias changes what requests refer to, but not which
-// collections a token permits.
+// TestAliasesAndTokens checks that a token follows an alias only if it names that alias.
 func TestAliasesAndTokens(t *testing.T) {
 	h := tenants(t)
 	ofA, ofX := opening(t, "a", token.Read), opening(t, "x", token.Read)
@@ -268,13 +280,15 @@ func TestAliasesAndTokens(t *testing.T) {
 	}
 	read(ofA, "a", 200)
 	read(ofA, "x", 200)
-	read(ofX, "x", 403)
-	read(ofX, "a", 403)
+	read(ofX, "x", 200)
+	read(ofX, "a", 200)
+	read(ofX, "b", 403)
 	h.alias("x", "b")
 	read(ofA, "a", 200)
 	read(ofA, "x", 403)
-	read(ofX, "x", 403)
-	read(ofX, "b", 403)
+	read(ofX, "x", 200)
+	read(ofX, "a", 403)
+	h.ok("PATCH", "/collections/x", `{"hnsw_config":{"m":20}}`, "true")
 	h.ok("POST", "/collections/aliases", `{"actions":[{"delete_alias":{"alias_name":"x"}}]}`, "true")
 	h.ok("PUT", "/collections/x", `{"vectors":{"size":1,"distance":"Dot"}}`, "true")
 	read(ofX, "x", 404) // x is now the collection that the token names

@@ -17,8 +17,8 @@ func (a *collectionsAPI) routes() []route {
 	return []route{
 		{"GET", "/models", permissionRead, scopeListed, a.listTextModels},
 		{"GET", "/collections", permissionRead, scopeListed, a.listCollections},
-		{"GET", "/collections/{name}", permissionRead, scopeCollection, a.getCollection},
-		{"GET", "/collections/{name}/exists", permissionRead, scopeCollection, a.collectionExists},
+		{"GET", "/collections/{name}", permissionRead, scopeTenant, a.getCollection},
+		{"GET", "/collections/{name}/exists", permissionRead, scopeTenant, a.collectionExists},
 		{"PUT", "/collections/{name}", permissionManage, scopeCollection, takes(rest.ReadCollection, a.createCollection)},
 		{"PATCH", "/collections/{name}", permissionManage, scopeCollection, takes(rest.ReadCollectionUpdate, a.updateCollection)},
 		{"DELETE", "/collections/{name}", permissionManage, scopeCollection, a.deleteCollection},
@@ -41,7 +41,7 @@ func (a *collectionsAPI) listCollections(r *request) error {
 	r.out = append(r.out, `{"collections":[`...)
 	listed := 0
 	for _, name := range a.engine.Collections() {
-		if !r.caller.May(permissionRead, name) {
+		if !r.caller.Sees(name) {
 			continue
 		}
 		if listed++; listed > 1 {
@@ -87,7 +87,7 @@ func (a *collectionsAPI) deleteCollection(r *request) error {
 
 func (a *collectionsAPI) listAliases(r *request) error {
 	aliases := slices.DeleteFunc(a.engine.Aliases(),
-		func(alias api.Alias) bool { return !r.caller.May(permissionRead, alias.Collection) })
+		func(alias api.Alias) bool { return !r.caller.Sees(alias.Collection) })
 	return r.json(rest.Aliases{Aliases: aliases})
 }
 

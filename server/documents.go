@@ -17,11 +17,11 @@ type documentsAPI struct {
 
 func (a *documentsAPI) routes() []route {
 	return []route{
-		{"PUT", "/collections/{name}/documents", permissionWrite, scopeCollection, byLeader(a.cluster, takes(rest.ReadOwn[rest.Documents], a.storeDocuments))},
-		{"POST", "/collections/{name}/documents/search", permissionRead, scopeCollection, takes(rest.ReadOwn[api.DocumentQuery], a.searchDocuments)},
-		{"POST", "/collections/{name}/documents/read", permissionRead, scopeCollection, takes(rest.ReadOwn[api.DocumentRange], a.readDocument)},
-		{"POST", "/collections/{name}/documents/list", permissionRead, scopeCollection, takes(rest.ReadOwn[api.DocumentList], a.listDocuments)},
-		{"POST", "/collections/{name}/documents/delete", permissionWrite, scopeCollection, byLeader(a.cluster, takes(rest.ReadOwn[rest.DocumentNames], a.deleteDocuments))},
+		{"PUT", "/collections/{name}/documents", permissionWrite, scopeTenant, byLeader(a.cluster, takes(rest.ReadOwn[rest.Documents], a.storeDocuments))},
+		{"POST", "/collections/{name}/documents/search", permissionRead, scopeTenant, takes(rest.ReadOwn[api.DocumentQuery], a.searchDocuments)},
+		{"POST", "/collections/{name}/documents/read", permissionRead, scopeTenant, takes(rest.ReadOwn[api.DocumentRange], a.readDocument)},
+		{"POST", "/collections/{name}/documents/list", permissionRead, scopeTenant, takes(rest.ReadOwn[api.DocumentList], a.listDocuments)},
+		{"POST", "/collections/{name}/documents/delete", permissionWrite, scopeTenant, byLeader(a.cluster, takes(rest.ReadOwn[rest.DocumentNames], a.deleteDocuments))},
 	}
 }
 

@@ -63,6 +63,8 @@ func statusOf(err error) (status int, text string) {
 		return fasthttp.StatusUnprocessableEntity, rest.PrefixValidation + place + ": [" + text + "]"
 	case api.KindUnsupported, api.KindLimited:
 		return fasthttp.StatusBadRequest, rest.PrefixBadRequest + text
+	case api.KindDenied:
+		return fasthttp.StatusForbidden, rest.PrefixForbidden + text
 	case api.KindNotFound:
 		return fasthttp.StatusNotFound, rest.PrefixNotFound + text
 	case api.KindExists, api.KindConflict:

@@ -81,7 +81,7 @@ func (a *memoriesAPI) recall(r *request, q api.RecallQuery) (err error) {
 		return err
 	}
 	if q.Documents != "" {
-		if q.Documents, err = a.authorizer.Authorize(&r.caller, permissionRead, scopeCollection, q.Documents); err != nil {
+		if q.Documents, err = a.authorizer.Authorize(&r.caller, permissionRead, scopeTenant, q.Documents); err != nil {
 			return err
 		}
 	}

@@ -32,9 +32,9 @@ type params struct {
 
 // collectionAndTeam decodes the names in the path, which are empty if it has none. Neither may
 // contain a slash.
-func (p *params) collectionAndTeam() (collection, team string, err error) {
+func (p *params) collectionAndTeam(s scope) (collection, team string, err error) {
 	if p.http.UserValue("name") != nil {
-		collection, err = p.pathName("name", "collection_name", api.CheckCollectionName)
+		collection, err = p.pathName("name", "collection_name", s.CheckName)
 	}
 	if p.hasTeam() && err == nil {
 		team, err = p.name("team", api.CheckName)

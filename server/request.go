@@ -30,10 +30,11 @@ type request struct {
 	unwatch func()          // stops the check that endWithClient has started; nil if there is none
 
 	// The guard sets these fields, unless the route is open.
-	caller     auth.Caller
-	permitted  bool   // the caller has the permission that the route needs
-	collection string // {name} in the path; can be an alias only if the caller has the same permission for all collections
-	team       string // {team} in the path
+	caller       auth.Caller
+	permitted    bool   // the caller has the permission that the route needs
+	collection   string // {name} in the path; can be an alias only if the caller has the same permission for all collections
+	team         string // {team} in the path
+	unrestricted bool   // see reqctx.Unrestricting
 
 	// The type schedulers sets these fields on task routes.
 	scheduler     Scheduler // of the cluster or of the team, within the caller's permissions
@@ -63,6 +64,9 @@ func (r *request) begin(timeout time.Duration, inLedger bool) {
 	}
 	if r.params.missingAllowed {
 		ctx, r.missing = reqctx.AllowMissingShards(ctx)
+	}
+	if r.unrestricted {
+		ctx = reqctx.Unrestricting(ctx)
 	}
 	if inLedger {
 		ctx, r.entries = reqctx.CollectEntries(ctx)

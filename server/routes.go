@@ -33,6 +33,7 @@ const (
 
 	scopeServer     = auth.ScopeServer
 	scopeCollection = auth.ScopeCollection
+	scopeTenant     = auth.ScopeTenant
 	scopeTeam       = auth.ScopeTeam
 	scopeQueues     = auth.ScopeQueues
 	scopeMemories   = auth.ScopeMemories
@@ -52,7 +53,8 @@ type handler func(r *request) error
 //
 // Some tokens are limited to a team, a queue or some memories. They open only rows with scopeTeam,
 // scopeQueues, scopeMemories or scopeChecked. In these rows, package auth limits request.scheduler
-// and the result of memoriesAPI.of to what the token permits.
+// and the result of memoriesAPI.of to what the token permits. The token of a tenant opens no row
+// with scopeCollection, and request.collection then names the tenant's part.
 type route struct {
 	method string
 	path   string
@@ -170,7 +172,7 @@ var (
 
 // readsPoints reports whether a route only reads from a collection.
 func (rt *route) readsPoints() bool {
-	return rt.needs == permissionRead && (rt.scope == scopeCollection || rt.scope == scopeMemories)
+	return rt.needs == permissionRead && rt.scope.OfCollection()
 }
 
 // ofTasks reports whether the route uses a scheduler. Such a route exists twice: for the cluster's

@@ -50,7 +50,7 @@ func (a *pointsAPI) search(r *request, q *rest.Query) ([]api.Hit, error) {
 // examples.
 func (a *pointsAPI) authorizeLookups(r *request, q *api.Query) (err error) {
 	if q.Lookup != nil {
-		if q.Lookup.Collection, err = a.authorizer.Authorize(&r.caller, permissionRead, scopeCollection, q.Lookup.Collection); err != nil {
+		if q.Lookup.Collection, err = a.authorizer.Authorize(&r.caller, permissionRead, scopeTenant, q.Lookup.Collection); err != nil {
 			return err
 		}
 	}
@@ -94,7 +94,7 @@ func (a *pointsAPI) groups(r *request, g rest.Groups) (err error) {
 		return err
 	}
 	if w := g.WithPoint; w != nil {
-		if w.Collection, err = a.authorizer.Authorize(&r.caller, permissionRead, scopeCollection, w.Collection); err != nil {
+		if w.Collection, err = a.authorizer.Authorize(&r.caller, permissionRead, scopeTenant, w.Collection); err != nil {
 			return err
 		}
 	}

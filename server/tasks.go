@@ -178,7 +178,7 @@ func (a *tasksAPI) taskCall(read func(api.TaskID, []byte) (api.TaskCall, error))
 func (a *tasksAPI) authorizePoints(r *request, e *api.Effects) error {
 	points := make(map[string][]api.Point, len(e.Points))
 	for name, list := range e.Points {
-		own, err := a.authorizer.Authorize(&r.caller, permissionWrite, scopeCollection, name)
+		own, err := a.authorizer.Authorize(&r.caller, permissionWrite, scopeTenant, name)
 		if err != nil {
 			return err
 		}

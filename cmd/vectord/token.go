@@ -19,6 +19,7 @@ type tokenCmd struct {
 	Teams       []string      `help:"Permission for everything that one team has: r or rw; repeatable." name:"team" sep:"none" placeholder:"NAME=ACCESS"`
 	Memories    []string      `help:"Permission for the memories of --scope in one collection: r or rw; repeatable." name:"memories" sep:"none" placeholder:"COLLECTION=ACCESS"`
 	Scope       []string      `help:"With --memories: whose memories, by user_id, agent_id, session_id or run_id; repeatable." sep:"none" placeholder:"PART=VALUE"`
+	Tenant      *string       `help:"Limit the collections, memories and queues to the data of this tenant." placeholder:"NAME"`
 	Exp         time.Duration `help:"How long the token is valid; 0 means forever." default:"24h" placeholder:"TIME"`
 	Subject     string        `help:"User of the token; shown in the server's log." placeholder:"NAME"`
 	ValueExists string        `help:"The token is valid only while this collection has a point with the values of --match." placeholder:"NAME"`
@@ -32,6 +33,7 @@ func (tokenCmd) Help() string {
     vectord token --api-key-file key --access r --exp 720h
     vectord token --api-key-file key --collection papers=r --collection notes=prw --subject alice
     vectord token --api-key-file key --queue mail=work --memories notes=rw --scope user_id=ada
+    vectord token --api-key-file key --tenant acme --collection notes=prw --queue mail=submit
     vectord token --api-key-file key --access m --exp 0 --value-exists users --match name=alice
 
 Prints the token. Clients send it instead of a key, as api-key or as a bearer token. The server must run with --jwt-rbac and
@@ -77,6 +79,12 @@ func (c *tokenCmd) claims() (*token.Claims, error) {
 		return nil, fmt.Errorf("--exp: %v is in the past", c.Exp)
 	case (c.ValueExists == "") != (len(c.Match) == 0):
 		return nil, errors.New("--value-exists and --match must be given together")
+	}
+	if c.Tenant != nil { // an empty one must not open the data of all
+		if err := api.CheckTenant(*c.Tenant); err != nil {
+			return nil, fmt.Errorf("--%w", err)
+		}
+		claims.Tenant = *c.Tenant
 	}
 	var err error
 	if c.Access != "" {

@@ -3,7 +3,9 @@ package auth
 
 import (
 	"cmp"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth/token"
@@ -44,7 +46,11 @@ type Scope uint8
 // The scopes.
 const (
 	ScopeServer     Scope = iota + 1 // the whole server: access to single collections is not enough
-	ScopeCollection                  // the collection that the request is for
+	ScopeCollection                  // the whole collection that the request is for
+
+	// ScopeTenant is like ScopeCollection, but a tenant's part of the collection is enough, too. The
+	// operation must use the name that Authorize returns, which then names that part.
+	ScopeTenant
 
 	// ScopeTeam is for everything that a team has: tasks, queues, agents and states. Permission for
 	// the team of the request is enough. A request that is not for a team needs permission for the
@@ -54,7 +60,7 @@ const (
 	// must use the scheduler that Caller.Tasks returns. This scheduler refuses access to all other
 	// queues, or leaves them out of its responses.
 	ScopeQueues
-	// ScopeMemories is like ScopeCollection, but a token for the memories of one scope is enough,
+	// ScopeMemories is like ScopeTenant, but a token for the memories of one scope is enough,
 	// too. The operation must use what Caller.Memories returns.
 	ScopeMemories
 
@@ -68,27 +74,80 @@ const (
 	ScopeListed
 )
 
+// OfCollection reports whether operations with this scope are for a collection.
+func (s Scope) OfCollection() bool {
+	return s == ScopeCollection || s == ScopeTenant || s == ScopeMemories
+}
+
+// CheckName returns an error unless operations with this scope accept the name of a collection.
+func (s Scope) CheckName(collection string) error {
+	if s == ScopeCollection {
+		return api.CheckCollectionName(collection)
+	}
+	return api.CheckCollectionOrPart(collection)
+}
+
 // Caller is the sender of a request, with the permissions of the credential that it sent. The zero
 // value has no permissions.
 //
 // A token can be limited to parts of the server: collections, the memories of one scope, teams or
 // queues. Operations do not check these limits. Each operation only declares a Scope. A token for
 // one kind of part may call an operation only if the operation's Scope mentions that kind or is
-// ScopeChecked.
+// ScopeChecked. A tenant's token is further limited to the tenant's share of each part.
 type Caller struct {
 	credential string // kind of credential, for texts and the log; never the credential itself
 	subject    string // from a token that names one
 	principal  quota.Principal
 	valid      *validity // nil unless the credential is a token
 	everywhere Permission
-	only       []token.Collection // permissions for single collections
-	memories   []token.Memories   // permissions for parts of collections
-	allTeams   []token.Team       // permissions for teams
-	allQueues  []token.Queue      // permissions for single queues of any team
+	tenant     string        // "": the token is not limited to a tenant
+	listed     func() listed // nil unless the credential is a token
+	allTeams   []token.Team  // permissions for teams
+	allQueues  []token.Queue // permissions for single queues of any team
 
 	// The method In sets these fields:
 	team   Permission    // for everything that the team of the request has
 	queues []token.Queue // the elements of allQueues that belong to the team of the request
+}
+
+// listed has the permissions of a token for single collections, and for the memories of a scope.
+type listed struct {
+	collections []token.Collection
+	memories    []token.Memories
+}
+
+// resolved returns a function that replaces aliases by their collections. It does so once, because
+// all checks of a request must agree, and not before its first call, because a node of a cluster
+// must first catch up.
+func (l listed) resolved(e Engine) func() listed {
+	return sync.OnceValue(func() listed {
+		for i := range l.collections {
+			l.collections[i].Name = e.ResolveAlias(l.collections[i].Name)
+		}
+		for i := range l.memories {
+			l.memories[i].Collection = e.ResolveAlias(l.memories[i].Collection)
+		}
+		return l
+	})
+}
+
+// listedFor returns the token's list and the collection of a name. The list is empty if the token
+// is a tenant's, and the name is not that of its part.
+func (c *Caller) listedFor(name string) (_ listed, collection string) {
+	collection, tenant, _ := api.SplitTenant(name)
+	if c.listed == nil || c.tenant != "" && c.tenant != tenant {
+		return listed{}, collection
+	}
+	return c.listed(), collection
+}
+
+// Within returns the name of the caller's part of a collection: the tenant's part if its token has
+// a tenant, and otherwise the name itself. It does not change a name that has a tenant.
+func (c *Caller) Within(name string) string {
+	if _, _, named := api.SplitTenant(name); named || c.tenant == "" {
+		return name
+	}
+	return api.OfTenant(name, c.tenant)
 }
 
 // In sets the team that a request is for. An empty name means that the request is for no team. This
@@ -137,19 +196,20 @@ func (c *Caller) Author() string {
 	return strings.ToValidUTF8(c.subject[:min(len(c.subject), api.MaxMemoryScopeBytes)], "")
 }
 
-// May reports whether the caller has permission p for a collection. collection must
-// be the collection's own name, not an alias.
-func (c *Caller) May(p Permission, collection string) bool {
+// May reports whether the caller has permission p for a whole collection, or for the tenant's part
+// that the name stands for. The name must not be an alias.
+func (c *Caller) May(p Permission, name string) bool {
 	if c.everywhere >= p {
 		return true
 	}
-	for i := range c.only {
-		if c.only[i].Name == collection {
-			return permissionOf[c.only[i].Access] >= p
-		}
-	}
-	return false
+	l, collection := c.listedFor(name)
+	return slices.ContainsFunc(l.collections, func(one token.Collection) bool {
+		return one.Name == collection && permissionOf[one.Access] >= p
+	})
 }
+
+// Sees reports whether a list of collections shows the caller this one.
+func (c *Caller) Sees(collection string) bool { return c.May(Read, c.Within(collection)) }
 
 // MayEverywhere reports whether the caller has permission p for the whole server.
 func (c *Caller) MayEverywhere(p Permission) bool { return c.everywhere >= p }

@@ -124,8 +124,9 @@ func (a *Authorizer) readToken(text string, principal quota.Principal) (Caller, 
 		return Caller{}, err
 	}
 	c := Caller{credential: credentialToken, subject: claims.Subject, principal: principal, everywhere: permissionOf[claims.Access],
-		only: claims.Collections, memories: claims.Memories, allTeams: claims.Teams, allQueues: claims.Queues, valid: valid}
-	if len(c.only) == 0 && len(c.memories)+len(c.allTeams)+len(c.allQueues) > 0 {
+		tenant: claims.Tenant, listed: listed{claims.Collections, claims.Memories}.resolved(a.engine),
+		allTeams: claims.Teams, allQueues: claims.Queues, valid: valid}
+	if len(claims.Collections) == 0 && len(claims.Memories)+len(c.allTeams)+len(c.allQueues) > 0 {
 		c.everywhere = 0 // the token permits only the parts that it lists, and no operation with ScopeListed
 	}
 	return c, nil
@@ -151,8 +152,8 @@ func (a *Authorizer) parse(text string, keyOf func(signer string) string) (*toke
 // Authorize returns an error if the caller does not have the permission that an operation needs.
 // Otherwise it returns the name of the collection that the operation must use. If the caller may
 // use only single collections, Authorize replaces an alias by the collection's own name, because
-// somebody could change the alias before the operation uses it. collection matters
-// only with ScopeCollection and ScopeMemories.
+// somebody could change the alias before the operation uses it. For a tenant's token, the name is
+// that of the tenant's part. collection matters only if s.OfCollection is true.
 func (a *Authorizer) Authorize(c *Caller, needed Permission, s Scope, collection string) (name string, err error) {
 	who, what := "key", needed.String()
 	if c.credential == credentialToken {
@@ -169,13 +170,18 @@ func (a *Authorizer) Authorize(c *Caller, needed Permission, s Scope, collection
 		s == ScopeQueues && len(c.queues) > 0,
 		s == ScopeChecked && c.credential != "":
 		return collection, nil
-	case s == ScopeCollection, s == ScopeMemories:
-		name = a.engine.ResolveAlias(collection)
+	case s == ScopeCollection && c.tenant != "":
+		return "", &Denial{Forbidden, "the token of a tenant does not permit this, because it concerns all tenants of the collection"}
+	case s.OfCollection():
+		name = c.Within(a.engine.ResolveAlias(collection))
 		if c.May(needed, name) || s == ScopeMemories && c.memoriesOf(name).may(needed) {
 			return name, nil
 		}
 		if c.everywhere < Read { // otherwise the permission is missing for all collections
 			what += fmt.Sprintf(" collection `%s`", collection)
+		}
+		if s == ScopeTenant && c.memoriesOf(name) != nil {
+			what += ", because points and documents have no scope: a token with a tenant can separate them"
 		}
 	}
 	return "", &Denial{Forbidden, fmt.Sprintf("the %s does not permit to %s", who, what)}

@@ -18,11 +18,15 @@ func (a *Authorizer) Describe(credential string) (Access, error) {
 		return Access{}, err
 	}
 	d := Access{KeyRequired: len(a.keys) > 0, Accepted: true, Credential: c.credential, Subject: c.subject,
-		Permission: named(c.everywhere)}
-	for _, one := range c.only {
+		Tenant: c.tenant, Permission: named(c.everywhere)}
+	var l listed
+	if c.listed != nil {
+		l = c.listed()
+	}
+	for _, one := range l.collections {
 		d.Collections = append(d.Collections, CollectionAccess{Name: one.Name, Permission: named(permissionOf[one.Access])})
 	}
-	for _, one := range c.memories {
+	for _, one := range l.memories {
 		d.Memories = append(d.Memories,
 			MemoriesAccess{Collection: one.Collection, Scope: one.Scope, Permission: named(permissionOf[one.Access])})
 	}
@@ -53,6 +57,7 @@ type Access struct {
 	Reason      string `json:"reason,omitempty"`  // why it was not accepted
 	Credential  string `json:"credential"`        // none, api-key, alt-api-key, read-only-api-key or token
 	Subject     string `json:"subject,omitempty"` // whom the token is for
+	Tenant      string `json:"tenant,omitempty"`  // to whose data the token is limited
 
 	// Permission is for the whole server. If it is "none", the lists say what is permitted.
 	Permission  string             `json:"permission"`

@@ -24,7 +24,7 @@ type MemoryStore interface {
 // the caller may use only the memories of one scope, all other memories seem not to exist. In this
 // case, collection must be the name that Authorize returned, not an alias.
 func (c *Caller) Memories(all MemoryStore, collection string) backend.Memories {
-	if c.May(Read, collection) { // a token never lists both a collection and its memories
+	if c.May(Read, collection) {
 		return all
 	}
 	return &ownMemories{all: all, collection: collection, own: c.memoriesOf(collection), author: c.Author()}
@@ -33,13 +33,15 @@ func (c *Caller) Memories(all MemoryStore, collection string) backend.Memories {
 // part is the permission of a token for the memories of a collection. nil permits nothing.
 type part token.Memories
 
-func (c *Caller) memoriesOf(collection string) *part {
-	for i := range c.memories {
-		if c.memories[i].Collection == collection {
-			return (*part)(&c.memories[i])
-		}
+// memoriesOf returns nil if the token also lists the whole collection, as it may under an alias.
+// Otherwise one element could permit a write, and the other one widen it to all memories.
+func (c *Caller) memoriesOf(name string) *part {
+	l, collection := c.listedFor(name)
+	i := slices.IndexFunc(l.memories, func(m token.Memories) bool { return m.Collection == collection })
+	if i < 0 || c.May(Read, name) {
+		return nil
 	}
-	return nil
+	return (*part)(&l.memories[i])
 }
 
 // may reports whether the token permits to read or write the memories. It returns false for all
@@ -91,8 +93,9 @@ func (c *Caller) MemoryScope(collection string, scope api.MemoryScope) (api.Memo
 
 // MayCreate reports whether a write of the caller may create its missing collection. Writers may
 // create only the default ones, so that an old token does not bring a deleted collection back.
-func (c *Caller) MayCreate(collection string) bool {
-	return c.May(Manage, collection) || collection == api.DefaultMemoryCollection || collection == api.DefaultDocumentCollection
+func (c *Caller) MayCreate(name string) bool {
+	collection, _, _ := api.SplitTenant(name)
+	return c.May(Manage, name) || collection == api.DefaultMemoryCollection || collection == api.DefaultDocumentCollection
 }
 
 // NewMemories checks memories that the caller wants to write to a collection, and completes their

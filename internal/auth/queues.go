@@ -18,12 +18,12 @@ import (
 // Tasks returns access to a scheduler, limited to what the caller may use. all is the
 // scheduler of the request's team (see the method In), or the cluster's scheduler if the request is
 // for no team. If the caller may use only single queues, the tasks and agents of all other queues
-// seem not to exist.
+// seem not to exist. So do all agents, and the runs of others, if the caller is a tenant.
 func (c *Caller) Tasks(all backend.Scheduler) backend.Scheduler {
 	if c.everywhere >= Read || c.team >= Read { // a token never lists both a team and its queues
 		return all
 	}
-	return &ownQueues{all, c.queues}
+	return &ownQueues{all, c.queues, c.tenant}
 }
 
 // CheckSubmit returns an error unless the caller may submit tasks to a queue. This
@@ -41,6 +41,7 @@ func (c *Caller) CheckSubmit(queue string) error {
 type ownQueues struct {
 	all    backend.Scheduler
 	queues []token.Queue
+	tenant string // see tenants.go; "": the caller may use all tasks of the queues
 }
 
 var _ backend.Scheduler = (*ownQueues)(nil)
@@ -76,7 +77,7 @@ func (o *ownQueues) within(ctx context.Context, needed token.QueueAccess) contex
 // even permit to read the queue, the task seems not to exist.
 func (o *ownQueues) task(needed token.QueueAccess, id api.TaskID) (api.Task, error) {
 	t, err := o.all.Task(id)
-	if api.CodeOf(err) == api.CodeTaskNotFound || err == nil && !o.may(token.QueueRead, t.Queue) {
+	if api.CodeOf(err) == api.CodeTaskNotFound || err == nil && !o.shows(t.Queue, t.FairnessKey) {
 		return api.Task{}, api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "there is no task %s", id)
 	}
 	if err == nil {
@@ -87,7 +88,7 @@ func (o *ownQueues) task(needed token.QueueAccess, id api.TaskID) (api.Task, err
 
 // mayAll reports whether the token permits the needed access to all queues of an agent.
 func (o *ownQueues) mayAll(needed token.QueueAccess, a *api.AgentConfig) bool {
-	return !slices.ContainsFunc(a.Queues, func(queue string) bool { return !o.may(needed, queue) })
+	return o.tenant == "" && !slices.ContainsFunc(a.Queues, func(queue string) bool { return !o.may(needed, queue) })
 }
 
 // agent returns an agent if the token permits the needed access to all of its queues. Otherwise the
@@ -127,7 +128,15 @@ func (o *ownQueues) Submit(ctx context.Context, queue string, tasks []api.NewTas
 	if err := o.checkNew(queue, tasks); err != nil {
 		return nil, err
 	}
-	return o.all.Submit(ctx, queue, tasks)
+	tasks, err := o.stamped(queue, tasks)
+	if err != nil {
+		return nil, err
+	}
+	results, err := o.all.Submit(ctx, queue, tasks)
+	if o.tenant != "" {
+		return hideOthers(queue, results, err)
+	}
+	return results, err
 }
 
 func (o *ownQueues) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
@@ -268,7 +277,7 @@ func (o *ownQueues) Stream(ctx context.Context, id api.TaskID, after uint64, fn 
 }
 
 func (o *ownQueues) RunStream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
-	if _, err := o.task(token.QueueRead, id); err != nil {
+	if err := o.checkRun(id); err != nil {
 		return err
 	}
 	return o.all.RunStream(o.within(ctx, token.QueueRead), id, after, fn)
@@ -282,7 +291,7 @@ func (o *ownQueues) Logs(ctx context.Context, id api.TaskID) (api.Logs, error) {
 }
 
 func (o *ownQueues) Run(ctx context.Context, id api.TaskID, wait time.Duration) (api.Run, error) {
-	if _, err := o.task(token.QueueRead, id); err != nil {
+	if err := o.checkRun(id); err != nil {
 		return api.Run{}, err
 	}
 	return o.all.Run(o.within(ctx, token.QueueRead), id, wait)
@@ -312,6 +321,7 @@ func (o *ownQueues) CancelRun(ctx context.Context, id api.TaskID) (api.Run, erro
 // each calls f for the queue that a request selects. If the request selects no queue, f is called
 // for each existing queue that the token lists.
 func (o *ownQueues) each(s api.TaskScroll, f func(api.TaskScroll) error) error {
+	s.Filter = o.narrowed(s.Filter)
 	if s.Queue != "" {
 		if err := o.check(token.QueueRead, s.Queue); err != nil {
 			return err
@@ -383,15 +393,23 @@ func (o *ownQueues) Redrive(ctx context.Context, queue string, ids []api.TaskID)
 	if err := o.check(token.QueueSubmit, queue); err != nil {
 		return 0, err
 	}
-	return o.all.Redrive(o.within(ctx, token.QueueSubmit), queue, ids)
+	ctx = o.within(ctx, token.QueueSubmit)
+	if o.tenant != "" {
+		return o.redriveOwn(ctx, queue, ids)
+	}
+	return o.all.Redrive(ctx, queue, ids)
 }
 
 func (o *ownQueues) ChangeTasks(ctx context.Context, c api.TaskChange) (int, *api.TaskID, error) {
 	if c.Select.Queue == "" {
 		return 0, nil, forbidden("change tasks of all queues, name one in select.queue")
 	}
-	if err := o.check(token.QueueSubmit, c.Select.Queue); err != nil {
+	if err := cmp.Or(o.check(token.QueueSubmit, c.Select.Queue), o.checkPriority(c.Priority)); err != nil {
 		return 0, nil, err
+	}
+	c.Select.Filter = o.narrowed(c.Select.Filter)
+	if c.WithRun && o.tenant != "" {
+		c.Select.Filter.Must = append(c.Select.Filter.Must, api.Condition{IsEmpty: "run_id"}) // see checkRun
 	}
 	return o.all.ChangeTasks(o.within(ctx, token.QueueSubmit), c)
 }
@@ -410,7 +428,7 @@ func (o *ownQueues) Events(ctx context.Context, queue string, task api.TaskID, a
 		}
 	}
 	return o.all.Events(ctx, queue, task, after, func(e api.TaskEvent) error {
-		if !o.may(token.QueueRead, e.Queue) {
+		if !o.shows(e.Queue, e.FairnessKey) {
 			return nil
 		}
 		return fn(e)
@@ -421,11 +439,19 @@ func (o *ownQueues) Queue(name string) (api.QueueInfo, error) {
 	if err := o.check(token.QueueRead, name); err != nil {
 		return api.QueueInfo{}, err
 	}
-	return o.all.Queue(name)
+	q, err := o.all.Queue(name)
+	if err != nil {
+		return q, err
+	}
+	return o.share(q)
 }
 
 func (o *ownQueues) Queues() []api.QueueInfo {
-	return slices.DeleteFunc(o.all.Queues(), func(q api.QueueInfo) bool { return !o.may(token.QueueRead, q.Name) })
+	queues := slices.DeleteFunc(o.all.Queues(), func(q api.QueueInfo) bool { return !o.may(token.QueueRead, q.Name) })
+	for i := range queues {
+		queues[i], _ = o.share(queues[i]) // Queue reports the error
+	}
+	return queues
 }
 
 // registering contains the registrations in progress by callers with tokens for single queues. It
@@ -440,6 +466,9 @@ type registration struct {
 // RegisterAgent refuses the id of an existing agent that also serves queues outside the token,
 // because the new registration would replace the registration of that agent.
 func (o *ownQueues) RegisterAgent(ctx context.Context, id string, config api.AgentConfig) error {
+	if o.tenant != "" {
+		return forbidden("register agents")
+	}
 	for _, queue := range config.Queues {
 		if err := o.check(token.QueueWork, queue); err != nil {
 			return err

@@ -51,11 +51,11 @@ func callOf(ctx context.Context) *call { return ctx.Value(callKey{}).(*call) }
 
 // authorize checks the caller's permission for a collection that the message names in addition to
 // c.collection. It returns the name to use from then on (see auth.Authorizer.Authorize).
-func (c *call) authorize(collection string, needed auth.Permission) (name string, err error) {
-	if err := api.CheckCollectionName(collection); err != nil {
+func (c *call) authorize(collection string, needed auth.Permission, s auth.Scope) (name string, err error) {
+	if err := s.CheckName(collection); err != nil {
 		return "", err
 	}
-	return c.server.authorizer.Authorize(&c.caller, needed, auth.ScopeCollection, collection)
+	return c.server.authorizer.Authorize(&c.caller, needed, s, collection)
 }
 
 // handlerOf returns the gRPC handler of a method. It processes a call from admission to the
@@ -134,7 +134,7 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 			}
 			defer s.writeShares.Return(principal, 1)
 		}
-		if m.rule.scope != auth.ScopeCollection {
+		if !m.rule.scope.OfCollection() {
 			if _, err := s.authorizer.Authorize(&c.caller, m.rule.needs, m.rule.scope, ""); err != nil {
 				return err
 			}
@@ -209,13 +209,13 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 	if err := c.keepUp(m, message, ctx); err != nil {
 		return err
 	}
-	if named, ok := message.(interface{ GetCollectionName() string }); ok && m.rule.scope == auth.ScopeCollection {
-		name, err := c.authorize(named.GetCollectionName(), m.rule.needs)
+	if named, ok := message.(interface{ GetCollectionName() string }); ok && m.rule.scope.OfCollection() {
+		name, err := c.authorize(named.GetCollectionName(), m.rule.needs, m.rule.scope)
 		if err != nil {
 			return err
 		}
 		c.collection = name
-	} else if m.rule.scope == auth.ScopeCollection {
+	} else if m.rule.scope.OfCollection() {
 		return fmt.Errorf("%s is for a collection, and its message names none", m.label)
 	}
 	c.admitted = message

@@ -82,7 +82,7 @@ func (c *call) lookupOf(m *qdrant.LookupLocation) (*api.Lookup, error) {
 	if err != nil {
 		return nil, err
 	}
-	name, err := c.authorize(m.GetCollectionName(), auth.Read)
+	name, err := c.authorize(m.GetCollectionName(), auth.Read, auth.ScopeTenant)
 	if err != nil {
 		return nil, fmt.Errorf("lookup_from: %w", err)
 	}
@@ -472,7 +472,7 @@ func (c *call) groupsOf(q api.Query, m groupFields, size int) (*api.Groups, erro
 	}
 	out := &api.Groups{Query: q, By: m.GetGroupBy(), Size: size}
 	if lookup := m.GetWithLookup(); lookup != nil {
-		name, err := c.authorize(lookup.GetCollection(), auth.Read)
+		name, err := c.authorize(lookup.GetCollection(), auth.Read, auth.ScopeTenant)
 		if err != nil {
 			return nil, fmt.Errorf("with_lookup: %w", err)
 		}

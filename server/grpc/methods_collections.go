@@ -8,7 +8,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/apilevel"
-	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -40,7 +39,7 @@ func (c collections) List(ctx context.Context, _ *qdrant.ListCollectionsRequest)
 	caller := &callOf(ctx).caller
 	out := &qdrant.ListCollectionsResponse{}
 	for _, name := range c.s.engine.Collections() {
-		if caller.May(auth.Read, name) {
+		if caller.Sees(name) {
 			out.Collections = append(out.Collections, &qdrant.CollectionDescription{Name: name})
 		}
 	}
@@ -117,7 +116,7 @@ func (c collections) UpdateAliases(ctx context.Context, m *qdrant.ChangeAliases)
 func (c collections) ListAliases(ctx context.Context, _ *qdrant.ListAliasesRequest) (*qdrant.ListAliasesResponse, error) {
 	caller := &callOf(ctx).caller
 	readable := slices.DeleteFunc(c.s.engine.Aliases(),
-		func(a api.Alias) bool { return !caller.May(auth.Read, a.Collection) })
+		func(a api.Alias) bool { return !caller.Sees(a.Collection) })
 	return &qdrant.ListAliasesResponse{Aliases: aliasDescriptions(readable)}, nil
 }
 

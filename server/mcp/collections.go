@@ -25,9 +25,9 @@ func (s *Server) addCollectionTools() {
 	addTool(s, toolSpec{name: "create_collection", needs: auth.Manage, scope: auth.ScopeCollection, effect: additiveIdempotent,
 		required: []string{"collection", "size"}, description: "Create a collection of points with one dense vector each."},
 		s.createCollection)
-	addTool(s, toolSpec{name: "upsert_points", needs: auth.Write, scope: auth.ScopeCollection, effect: mutatingIdempotent, required: []string{"collection", "points"},
+	addTool(s, toolSpec{name: "upsert_points", needs: auth.Write, scope: auth.ScopeTenant, effect: mutatingIdempotent, required: []string{"collection", "points"},
 		description: "Store points with a vector and a payload. A point replaces the one with the same id."}, s.upsertPoints)
-	addTool(s, toolSpec{name: "search_points", needs: auth.Read, scope: auth.ScopeCollection, effect: readOnly,
+	addTool(s, toolSpec{name: "search_points", needs: auth.Read, scope: auth.ScopeTenant, effect: readOnly,
 		required: []string{"collection"}, description: "Find the points nearest to a vector or a text."}, s.searchPoints)
 }
 
@@ -63,15 +63,15 @@ func (s *Server) listCollections(ctx context.Context, in listCollectionsIn) (out
 	out.Collections = []collectionOut{}
 	caller := &visitOf(ctx).caller
 	for _, name := range s.engine.Collections() {
-		if name <= in.After || !caller.May(auth.Read, name) {
+		if name <= in.After || !caller.Sees(name) {
 			continue
 		}
 		if len(out.Collections) == limit {
 			out.More = true
 			break
 		}
-		c, err := s.describeCollection(name)
-		if api.KindOf(err) == api.KindNotFound && err != nil { // deleted meanwhile
+		c, err := s.describeCollection(caller.Within(name))
+		if api.KindOf(err) == api.KindNotFound || api.CodeOf(err) == api.CodeNoTenantField { // deleted meanwhile, or not for this tenant
 			continue
 		}
 		if err != nil {
@@ -87,6 +87,7 @@ func (s *Server) describeCollection(name string) (collectionOut, error) {
 	if err != nil {
 		return collectionOut{}, err
 	}
+	name, _, _ = api.SplitTenant(name)
 	out := collectionOut{Name: name, Points: info.Points, Status: string(info.Status), Vectors: []vectorOut{}}
 	for _, vector := range slices.Sorted(maps.Keys(info.Config.Params.Vectors)) {
 		p := info.Config.Params.Vectors[vector]

@@ -156,8 +156,9 @@ func (s *Server) documentCollections(ctx context.Context, named string) (names [
 		named, err = s.authorizeCollection(ctx, named, auth.Read)
 		return []string{named}, err
 	}
+	caller := &visitOf(ctx).caller
 	for _, name := range s.engine.Collections() {
-		if !visitOf(ctx).caller.May(auth.Read, name) {
+		if name = caller.Within(name); !caller.May(auth.Read, name) {
 			continue
 		}
 		// Storing a document creates this index. A collection without info has just been deleted.

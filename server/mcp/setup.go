@@ -63,7 +63,7 @@ func (s *Setup) Check() error {
 		}
 	}
 	_, err := api.ParseTimeZone(s.TimeZone)
-	return cmp.Or(err, api.CheckCollectionName(cmp.Or(s.Collection, api.DefaultMemoryCollection)),
+	return cmp.Or(err, api.CheckCollectionOrPart(cmp.Or(s.Collection, api.DefaultMemoryCollection)),
 		api.CheckText("user", s.User, api.MaxMemoryScopeBytes), api.CheckText("project", s.Project, api.MaxMemoryScopeBytes))
 }
 

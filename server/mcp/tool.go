@@ -216,7 +216,7 @@ func withoutNoise(text json.RawMessage, schema *jsonschema.Schema) json.RawMessa
 // authorize checks the permission that the tool declares, and replaces an alias in the arguments by
 // the name to use.
 func (s *Server) authorize(ctx context.Context, spec *toolSpec, in any) error {
-	if spec.scope != auth.ScopeCollection && spec.scope != auth.ScopeMemories {
+	if !spec.scope.OfCollection() {
 		_, err := s.authorizer.Authorize(&visitOf(ctx).caller, spec.needs, spec.scope, "")
 		return err
 	}
@@ -226,15 +226,15 @@ func (s *Server) authorize(ctx context.Context, spec *toolSpec, in any) error {
 	return err
 }
 
-// authorizeCollection checks a permission for a collection and returns the name to use (see
-// auth.Authorizer.Authorize).
+// authorizeCollection checks a permission for the points of a collection and returns the name to
+// use (see auth.Authorizer.Authorize).
 func (s *Server) authorizeCollection(ctx context.Context, name string, needs auth.Permission) (string, error) {
-	return s.authorizeIn(ctx, auth.ScopeCollection, name, needs)
+	return s.authorizeIn(ctx, auth.ScopeTenant, name, needs)
 }
 
 // authorizeIn is like authorizeCollection. It accepts any scope that is about a collection.
 func (s *Server) authorizeIn(ctx context.Context, in auth.Scope, name string, needs auth.Permission) (string, error) {
-	if err := api.CheckCollectionName(name); err != nil {
+	if err := in.CheckName(name); err != nil {
 		return "", err
 	}
 	return s.authorizer.Authorize(&visitOf(ctx).caller, needs, in, name)

@@ -172,7 +172,7 @@ func (c *conn) search(ctx context.Context, f *frame) (wire.Marshaler, error) {
 // admitCollection waits until this node has the latest writes of its cluster, and then checks the
 // client's permission for a collection. It returns the name to use.
 func (c *conn) admitCollection(ctx context.Context, needed auth.Permission, collection string) (name string, err error) {
-	if err := api.CheckCollectionName(collection); err != nil {
+	if err := api.CheckCollectionOrPart(collection); err != nil {
 		return "", err
 	}
 	if current := c.server.options.Current; current != nil {
@@ -180,5 +180,5 @@ func (c *conn) admitCollection(ctx context.Context, needed auth.Permission, coll
 			return "", err
 		}
 	}
-	return c.authorize(needed, auth.ScopeCollection, collection)
+	return c.authorize(needed, auth.ScopeTenant, collection)
 }

@@ -57,7 +57,7 @@ type Team struct {
 // scope has additional parts. For example, access to the memories of a user includes the memories
 // that one agent has of this user.
 type Memories struct {
-	Collection string // no alias
+	Collection string // or an alias, which the token follows
 	Scope      api.MemoryScope
 	Access     Access // Read or Write
 }
@@ -86,7 +86,7 @@ func (n *name) UnmarshalJSON(b []byte) error {
 		return err
 	}
 	if text == nil || *text == "" {
-		return api.Errorf(api.KindInvalid, "access: a name is empty")
+		return api.Errorf(api.KindInvalid, "a name is empty")
 	}
 	*n = name(*text)
 	return nil

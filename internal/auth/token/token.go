@@ -3,10 +3,12 @@
 package token
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	jsonv2 "github.com/go-json-experiment/json"
@@ -64,11 +66,12 @@ type Claims struct {
 	Memories    []Memories   // these memories,
 	Teams       []Team       // these teams
 	Queues      []Queue      // and these queues
+	Tenant      string       // if not empty, it gives access only to this tenant's part of them
 	Exists      *Exists      // if not nil, the token is valid only while a matching point exists
 }
 
-// Collection is a collection that a token gives access to. Name must not be an alias, because an
-// alias may be moved to another collection while the token is in use.
+// Collection is a collection that a token gives access to. If Name is an alias, the token follows
+// it.
 type Collection struct {
 	Name   string
 	Access Access // Read, WritePoints or Write
@@ -127,10 +130,24 @@ func (c *Claims) check() error {
 		return api.Errorf(api.KindInvalid,
 			"access: %v is for single collections; for the whole server, expected r or m", c.Access)
 	}
-	if err := c.checkElements(); err != nil {
-		return err
+	return cmp.Or(c.checkElements(), c.checkTenant(), c.Exists.check())
+}
+
+// checkTenant refuses a tenant together with permissions that would show the data of others.
+func (c *Claims) checkTenant() error {
+	works := func(q Queue) bool { return q.Access&QueueWork == QueueWork }
+	switch {
+	case c.Tenant == "":
+		return nil
+	case c.Access != None:
+		return api.Errorf(api.KindInvalid, "tenant: access must list the collections and queues that the tenant may use")
+	case len(c.Teams) > 0:
+		return api.Errorf(api.KindInvalid, "tenant: the states and agents of a team belong to no tenant, so list its queues instead")
+	case slices.ContainsFunc(c.Queues, works):
+		return api.Errorf(api.KindInvalid, "tenant: a worker gets the tasks of all tenants of its queue, so expected r or submit: "+
+			"a tenant with workers of its own needs a queue of its own, and a token for that")
 	}
-	return c.Exists.check()
+	return api.CheckTenant(c.Tenant)
 }
 
 func (e *Exists) check() error {
@@ -162,6 +179,9 @@ func Sign(key string, c *Claims) (string, error) {
 	}
 	if c.Subject != "" {
 		wire["subject"] = c.Subject
+	}
+	if c.Tenant != "" {
+		wire["tenant"] = c.Tenant
 	}
 	if !c.Expires.IsZero() {
 		wire["exp"] = c.Expires.Unix()
@@ -257,6 +277,7 @@ func decode(text []byte, now time.Time) (*Claims, error) {
 		Access  json.RawMessage `json:"access"`
 		Exists  json.RawMessage `json:"value_exists"`
 		Subject string          `json:"subject"`
+		Tenant  name            `json:"tenant"`
 
 		// Registered claims that say nothing about access.
 		Issuer    json.RawMessage `json:"iss"`
@@ -286,7 +307,7 @@ func decode(text []byte, now time.Time) (*Claims, error) {
 	case err != nil:
 		return nil, api.Errorf(api.KindInvalid, "the token is not valid yet")
 	}
-	c := &Claims{Subject: wire.Subject, Access: Manage}
+	c := &Claims{Subject: wire.Subject, Tenant: string(wire.Tenant), Access: Manage}
 	if exp != nil {
 		c.Expires = exp.Time
 	}

@@ -51,6 +51,7 @@ func TestRoundTrip(t *testing.T) {
 	f(Claims{Access: Manage}, `{"access":"m"}`)
 	f(Claims{Access: Read, Subject: "me", Expires: time.Unix(4e9, 0)}, `{"access":"r","exp":4000000000,"subject":"me"}`)
 	f(Claims{}, `{"access":[]}`)
+	f(Claims{Tenant: "acme", Collections: []Collection{{"a", Read}}}, `{"access":[{"access":"r","collection":"a"}],"tenant":"acme"}`)
 	f(Claims{Collections: []Collection{{"a", Read}, {"b", WritePoints}, {"c é", Write}}},
 		`{"access":[{"access":"r","collection":"a"},{"access":"prw","collection":"b"},{"access":"rw","collection":"c é"}]}`)
 	f(Claims{Memories: []Memories{{"notes", api.MemoryScope{UserID: "ada"}, Write}}, Teams: []Team{{"red", Read}},
@@ -98,6 +99,13 @@ func TestParseRefuses(t *testing.T) {
 	f(`{"access":[{"collection":"a","access":"r","payload":{"must":[]}}]}`, "payload filters are not offered")
 	f(`{"access":[{"collection":"a","access":"r","payloads":1}]}`, "unknown object member")
 	// A restriction from a variable that was not set must not make the token open more.
+	f(`{"access":[],"tenant":""}`, "a name is empty")
+	f(`{"access":[],"tenant":null}`, "a name is empty")
+	f(`{"access":[],"tenant":"a/b"}`, "contains a slash")
+	f(`{"tenant":"a"}`, "access must list the collections")
+	f(`{"access":"r","tenant":"a"}`, "access must list the collections")
+	f(`{"access":[{"team":"a","access":"r"}],"tenant":"a"}`, "belong to no tenant")
+	f(`{"access":[{"queue":"a","access":"work"}],"tenant":"a"}`, "gets the tasks of all tenants")
 	f(`{"access":[{"collection":"a","memories":null,"access":"r"}]}`, "which selects nobody")
 	f(`{"access":[{"collection":"a","memories":{},"access":"r"}]}`, "which selects nobody")
 	f(`{"access":[{"collection":"a","memories":{"user_id":""},"access":"r"}]}`, "which selects nobody")

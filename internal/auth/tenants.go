@@ -1,0 +1,141 @@
+package auth
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth/token"
+)
+
+// This file limits ownQueues to one tenant. A task belongs to the tenant that its fairness key
+// names, and a whole run to the tenant of its first task. Each method here changes nothing for a
+// token without a tenant.
+
+// shows reports whether the token may read a task with this queue and fairness key.
+func (o *ownQueues) shows(queue, fairnessKey string) bool {
+	return o.may(token.QueueRead, queue) && (o.tenant == "" || fairnessKey == o.tenant)
+}
+
+// checkRun returns an error unless the token may read the run of a task. A tenant's task may be
+// one of many children in somebody else's run.
+func (o *ownQueues) checkRun(id api.TaskID) error {
+	t, err := o.task(token.QueueRead, id)
+	if err != nil || o.tenant == "" || t.RunID == (api.TaskID{}) {
+		return err
+	}
+	first, err := o.all.Task(t.RunID)
+	if api.CodeOf(err) == api.CodeTaskNotFound || err == nil && first.FairnessKey != o.tenant {
+		return forbidden("read a run that another one has begun")
+	}
+	return err
+}
+
+// stamped returns new tasks as the tenant's. Their idempotency keys begin with its name, so that
+// tenants can choose the same keys.
+func (o *ownQueues) stamped(queue string, tasks []api.NewTask) ([]api.NewTask, error) {
+	if o.tenant == "" {
+		return tasks, nil
+	}
+	tasks = slices.Clone(tasks)
+	for i := range tasks {
+		t := &tasks[i]
+		if t.FairnessKey = cmp.Or(t.FairnessKey, o.tenant); t.FairnessKey != o.tenant || t.FairnessWeight != 0 {
+			return nil, forbidden("choose fairness_key or fairness_weight, leave them out")
+		}
+		if err := cmp.Or(o.checkPriority(t.Priority), o.checkVector(cmp.Or(t.OtherQueue, queue), t.Vector)); err != nil {
+			return nil, err
+		}
+		if t.IdempotencyKey != "" {
+			t.IdempotencyKey = o.tenant + "/" + t.IdempotencyKey // no tenant has a slash
+		}
+	}
+	return tasks, nil
+}
+
+// checkPriority keeps a tenant from overtaking or evicting the tasks of others.
+func (o *ownQueues) checkPriority(priority *int) error {
+	if o.tenant != "" && priority != nil && *priority > api.DefaultPriority {
+		return forbidden("choose a priority above the default")
+	}
+	return nil
+}
+
+// checkVector keeps a tenant from setting the size of a queue's vectors for all others.
+func (o *ownQueues) checkVector(queue string, vector []float32) error {
+	if len(vector) == 0 {
+		return nil
+	}
+	if q, _ := o.all.Queue(queue); q.Config.Routing.VectorSize == 0 { // the queue may not exist yet
+		return forbidden("give a vector to a queue without routing.vector_size")
+	}
+	return nil
+}
+
+// hideOthers removes the numbers that count the tasks of all tenants.
+func hideOthers(queue string, results []api.Submitted, err error) ([]api.Submitted, error) {
+	for i := range results {
+		r := &results[i]
+		r.Position, r.Err = 0, withoutCount(queue, r.Err)
+	}
+	return results, withoutCount(queue, err)
+}
+
+func withoutCount(queue string, err error) error {
+	e, ok := errors.AsType[*api.Error](err)
+	if !ok || e.Code != api.CodeQueueFull {
+		return err
+	}
+	return &api.Error{Kind: e.Kind, Code: e.Code, RetryAfter: e.RetryAfter, Text: fmt.Sprintf("queue %q is full", queue)}
+}
+
+// narrowed returns a filter of tasks that matches only the tenant's.
+func (o *ownQueues) narrowed(f *api.Filter) *api.Filter {
+	if o.tenant == "" {
+		return f
+	}
+	own := api.TenantTasks(o.tenant)
+	if !f.Empty() {
+		own.Must = append(own.Must, api.Condition{Filter: f})
+	}
+	return own
+}
+
+// redriveOwn is Redrive for a tenant. It skips the tasks of others, like ids that have no task.
+func (o *ownQueues) redriveOwn(ctx context.Context, queue string, ids []api.TaskID) (redriven int, err error) {
+	if ids != nil {
+		return o.all.Redrive(ctx, queue, slices.DeleteFunc(slices.Clone(ids), func(id api.TaskID) bool {
+			_, err := o.task(token.QueueRead, id)
+			return api.CodeOf(err) == api.CodeTaskNotFound
+		}))
+	}
+	c := api.TaskChange{Action: api.RedriveTasks, Select: api.TaskScroll{Queue: queue, Status: []api.TaskStatus{api.TaskFailed}, Filter: o.narrowed(nil)}}
+	for {
+		n, next, err := o.all.ChangeTasks(ctx, c)
+		redriven += n
+		if err != nil || next == nil {
+			return redriven, err
+		}
+		c.Select.After = *next
+	}
+}
+
+// share returns the info of a queue with the numbers of the tenant's own tasks. After an error, it
+// has no numbers. A queue with many tasks needs fairness_key in its index_fields.
+func (o *ownQueues) share(q api.QueueInfo) (own api.QueueInfo, err error) {
+	if o.tenant == "" {
+		return q, nil
+	}
+	own = api.QueueInfo{Name: q.Name, Config: q.Config, Agents: q.Agents}
+	counts := map[api.TaskStatus]int{}
+	for status := range q.Counts {
+		if counts[status], err = o.CountTasks(api.TaskScroll{Queue: q.Name, Status: []api.TaskStatus{status}}); err != nil {
+			return own, err
+		}
+	}
+	own.Counts = counts
+	return own, nil
+}
