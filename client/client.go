@@ -29,6 +29,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/wire"
@@ -168,7 +169,7 @@ func checkName(subject, escaped string) (api.Code, error) {
 	name, _ := url.PathUnescape(escaped) // "" if it is malformed
 	switch {
 	case subject == "/collections":
-		return "", api.CheckCollectionName(name)
+		return "", api.CheckCollectionOrPart(name)
 	case subject == "/queues":
 		return api.CodeQueueNotFound, api.CheckName("queue", name)
 	case subject == "/agents":
@@ -377,6 +378,16 @@ func (c *Client) whileAlive(ctx context.Context, with *node, exchange func(conte
 	return err
 }
 
+// Team returns a client for the tasks, queues, agents and states of a team. It shares the
+// connections of c. Its methods for anything else fail.
+func (c *Client) Team(name string) *Client {
+	team := &Client{apiKey: c.apiKey, attempts: c.attempts, http: c.http, asking: c.asking}
+	for _, server := range c.servers.list {
+		team.servers.list = append(team.servers.list, &node{base: server.base + "/teams/" + url.PathEscape(name)})
+	}
+	return team
+}
+
 // open sends r to one server. If the request succeeds, the caller must read and close the
 // response's body.
 func (c *Client) open(ctx context.Context, to *node, r request) (*http.Response, error) {
@@ -398,6 +409,9 @@ func (c *Client) open(ctx context.Context, to *node, r request) (*http.Response,
 	}
 	if r.key != "" {
 		req.Header.Set("Idempotency-Key", r.key)
+	}
+	if reqctx.Unrestricted(ctx) {
+		req.Header.Set(wire.UnrestrictedHeader, "true")
 	}
 	if known := c.session.Load(); known != nil {
 		req.Header.Set(sessionHeader, known.String())

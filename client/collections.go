@@ -38,7 +38,7 @@ func (c collections) Update(ctx context.Context, name string, u api.CollectionUp
 }
 
 // impossible reports whether no collection can have a name. A server refuses to look for it.
-func impossible(name string) bool { return api.CheckCollectionName(name) != nil }
+func impossible(name string) bool { return api.CheckCollectionOrPart(name) != nil }
 
 func (c collections) Delete(ctx context.Context, name string) (bool, error) {
 	if impossible(name) {

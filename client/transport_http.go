@@ -100,9 +100,7 @@ func (t *httpTransport) open(ctx context.Context, c *TCP, address string, off er
 	}
 	t.tasks.Client = t.api
 	if c.options.Team != "" {
-		if t.tasks.Client, err = New(base+"/teams/"+url.PathEscape(c.options.Team), o); err != nil {
-			return err
-		}
+		t.tasks.Client = t.api.Team(c.options.Team)
 	}
 	return t.probe(ctx)
 }

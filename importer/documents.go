@@ -56,7 +56,7 @@ func isFolder(file string) bool {
 // importDocuments stores files and folders as documents. It continues after a file that it cannot
 // import, and returns an error at the end.
 func (o *Options) importDocuments(s *session) error {
-	if err := api.CheckCollectionName(o.Collection); err != nil {
+	if err := api.CheckCollectionOrPart(o.Collection); err != nil {
 		return err
 	}
 	files, prefixes, err := o.listFiles()
@@ -445,8 +445,10 @@ func (im *documentImport) delete(gone []string) error {
 	return nil
 }
 
-// EnsureTextCollection creates a collection for texts, unless it exists.
+// EnsureTextCollection creates a collection for texts, unless it exists. For a tenant's part, the
+// new collection gets a tenant field.
 func EnsureTextCollection(ctx context.Context, server *client.Client, name string, notes io.Writer) error {
+	name, _, ofTenant := api.SplitTenant(name)
 	if _, err := server.Collections().Info(ctx, name); client.StatusOf(err) != http.StatusNotFound {
 		return err
 	}
@@ -459,6 +461,9 @@ func EnsureTextCollection(ctx context.Context, server *client.Client, name strin
 		return fmt.Errorf("create collection %q: the server has no model for texts; start it with --embed-model", name)
 	}
 	err = server.Collections().Create(ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
+	if err == nil && ofTenant {
+		_, err = server.Collections().CreateFieldIndex(ctx, name, api.DefaultTenantField, api.TenantFieldSchema(), true)
+	}
 	if client.StatusOf(err) == http.StatusConflict { // another client was faster
 		return nil
 	}

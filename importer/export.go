@@ -16,6 +16,7 @@ import (
 	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/durable"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
@@ -38,11 +39,12 @@ const (
 type Export struct {
 	File       string
 	Collection string
+	Filter     *api.Filter // nil: all points
 	Force      bool
 	Client     func(attempts int) (*client.Client, error) // as in Options
 }
 
-// Run writes all points of the collection to the file.
+// Run writes the points of the collection to the file.
 func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 	s := &session{Ctx: ctx, Stdout: stdout, Stderr: stderr}
 	extension := strings.ToLower(filepath.Ext(e.File))
@@ -56,6 +58,11 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
+	access := accessOf(s.Ctx, server)
+	s.Ctx = access.unrestricted(s.Ctx)
+	if _, _, ofTenant := api.SplitTenant(e.Collection); !ofTenant && access.Tenant != "" {
+		e.Collection = api.OfTenant(e.Collection, access.Tenant)
+	}
 	info, err := afterPendingWrites(s.Ctx, s.Stderr, func() (api.CollectionInfo, error) {
 		return server.Collections().Info(s.Ctx, e.Collection)
 	})
@@ -66,14 +73,19 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	beyondInt64, err := firstIDFrom(s.Ctx, server, e.Collection, math.MaxInt64+1)
+	beyondInt64, err := firstIDFrom(s.Ctx, server, e.Collection, e.Filter, math.MaxInt64+1)
 	if err != nil {
 		return err
 	}
 	layout := &table.Layout{TextIDs: beyondInt64 != nil,
-		Settings: table.Settings{Config: info.Config, Models: models, Indexes: map[string]api.FieldSchema{}}}
-	for field, index := range info.Fields {
-		layout.Indexes[field] = index.FieldSchema
+		Settings: table.Settings{Config: info.Config, Models: models, Indexes: indexesOf(&info)}}
+	if layout.Keys, err = e.keysOf(s.Ctx, server, &info); err != nil {
+		return err
+	}
+	if e.Filter != nil {
+		if info.Points, err = server.Points().Count(s.Ctx, e.Collection, api.CountRequest{Filter: e.Filter}); err != nil {
+			return err
+		}
 	}
 	begin, points := time.Now(), 0
 	err = durable.ReplaceFile(durable.OS, e.File, e.File+partialSuffix, func(out durable.File) (err error) {
@@ -83,7 +95,7 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 				return err
 			}
 		}
-		if points, err = e.copyPoints(s, server, &info, w); err != nil {
+		if points, err = e.copyPoints(s, server, &info, layout.Keys, w); err != nil {
 			return err
 		}
 		if err := e.checkSameModels(s, server, models); err != nil {
@@ -99,9 +111,6 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 	}
 	fmt.Fprintf(s.Stdout, "%s of collection %q written to %s in %.1f s\n", terminal.Counted(points, "point"), e.Collection, e.File,
 		time.Since(begin).Seconds())
-	if info.Config.Params.ShardingMethod != "" {
-		fmt.Fprintln(s.Stderr, "warning: the file lacks the shard keys of the points, and may have an id several times; a snapshot keeps them")
-	}
 	if points != info.Points {
 		fmt.Fprintf(s.Stderr, "warning: the collection had %d points when the export began; it has changed meanwhile\n", info.Points)
 	}
@@ -142,32 +151,82 @@ func (e *Export) checkSameModels(s *session, server *client.Client, before map[s
 	return err
 }
 
-// copyPoints writes the points in the order of their ids, and returns their number.
-func (e *Export) copyPoints(s *session, server *client.Client, info *api.CollectionInfo, w table.Writer) (int, error) {
+// keysOf returns the shard keys to export. With a filter, it leaves out those without a match,
+// because their names are none of the reader's business.
+func (e *Export) keysOf(ctx context.Context, server *client.Client, info *api.CollectionInfo) ([]table.Key, error) {
+	params := &info.Config.Params
+	if params.ShardingMethod != api.ShardingCustom {
+		return nil, nil
+	}
+	if _, tenant, ok := api.SplitTenant(e.Collection); ok {
+		key := api.ShardKey{Name: tenant}
+		first, err := server.Points().Scroll(ctx, e.Collection, api.ScrollRequest{Limit: 1}) // a tenant cannot list keys
+		for _, p := range first.Points {
+			if p.ShardKey != nil && slices.Contains(api.TenantKeys(tenant), *p.ShardKey) {
+				key = *p.ShardKey
+			}
+		}
+		return []table.Key{{Key: key, Shards: params.ShardNumber}}, err
+	}
+	keys, err := transfer.ShardKeys(ctx, server, e.Collection)
+	if err != nil || e.Filter == nil {
+		return keys, err
+	}
+	var matching []table.Key
+	for _, k := range keys {
+		n, err := server.Points().Count(ctx, e.Collection, api.CountRequest{Filter: e.Filter, ShardKeys: onlyKey(k.Key)})
+		if err != nil {
+			return nil, err
+		}
+		if n > 0 {
+			matching = append(matching, k)
+		}
+	}
+	return matching, nil
+}
+
+func onlyKey(key api.ShardKey) *api.ShardSelector {
+	return &api.ShardSelector{Keys: []api.ShardKey{key}}
+}
+
+// copyPoints writes the points key by key and in the order of their ids, and returns their number.
+func (e *Export) copyPoints(s *session, server *client.Client, info *api.CollectionInfo, keys []table.Key, w table.Writer) (int, error) {
 	bar := terminal.NewProgress(s.Stderr)
 	defer bar.Clear()
 	pageMax := exportPageMax
-	if strict := info.Config.StrictMode; strict != nil && strict.MaxQueryLimit != nil {
+	if strict := info.Config.StrictMode; strict != nil && strict.MaxQueryLimit != nil && !reqctx.Unrestricted(s.Ctx) {
 		pageMax = min(pageMax, max(1, *strict.MaxQueryLimit))
 	}
-	scroll := api.ScrollRequest{Limit: min(exportPageFirst, pageMax), Select: api.Selection{Vectors: true, Payload: true}}
-	for points := 0; ; {
+	scroll := api.ScrollRequest{Filter: e.Filter, Limit: min(exportPageFirst, pageMax), Select: api.Selection{Vectors: true, Payload: true}}
+	keyed, points := info.Config.Params.ShardingMethod == api.ShardingCustom, 0
+	for !keyed || len(keys) > 0 {
+		if keyed {
+			scroll.ShardKeys = onlyKey(keys[0].Key)
+		}
 		page, err := server.Points().Scroll(s.Ctx, e.Collection, scroll)
 		if err != nil {
 			return points, err
 		}
 		bytes := 1
 		for i := range page.Points {
+			if keyed {
+				page.Points[i].ShardKey = &keys[0].Key // a tenant's points may be in the shared key
+			}
 			if err := w.Write(&page.Points[i]); err != nil {
 				return points, err
 			}
 			bytes += page.Points[i].Bytes()
 		}
 		points += len(page.Points)
-		if page.Next == nil {
-			return points, nil
-		}
-		scroll.Offset, scroll.Limit = page.Next, min(max(1, len(page.Points)*exportPageBytes/bytes), pageMax)
 		bar.Show(fmt.Sprintf("%s %d points", terminal.Bar(float64(points)/float64(max(info.Points, 1))), points))
+		switch scroll.Offset = page.Next; {
+		case page.Next != nil:
+			scroll.Limit = min(max(1, len(page.Points)*exportPageBytes/bytes), pageMax)
+		case !keyed:
+			return points, nil
+		default:
+			keys, scroll.Limit = keys[1:], min(exportPageFirst, pageMax)
+		}
 	}
+	return points, nil
 }

@@ -9,9 +9,11 @@ package importer
 import (
 	"context"
 	"io"
+	"net/http"
 
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/table"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // Options describe an import. vectord import --help explains the flags of the same names.
@@ -34,6 +36,7 @@ type Options struct {
 	Resume             bool
 	SkipBadRows        string
 	IgnoreModel        bool
+	restores           bool // all rows are of one tenant, and there is no --resume
 
 	// These are for documents.
 	Prefix      string
@@ -64,4 +67,21 @@ func (o *Options) columns() table.Options {
 		columns.FirstID = *o.FirstID
 	}
 	return columns
+}
+
+// access is what the server says about the client's key.
+type access struct{ Permission, Tenant string }
+
+func accessOf(ctx context.Context, server *client.Client) (a access) {
+	_ = server.Do(ctx, http.MethodGet, "/access", nil, &a) // the next request reports the error
+	return a
+}
+
+// unrestricted returns a context in which strict mode does not apply, if the key may manage the
+// server. Otherwise it returns ctx.
+func (a access) unrestricted(ctx context.Context) context.Context {
+	if a.Permission != "manage" {
+		return ctx
+	}
+	return reqctx.Unrestricting(ctx)
 }

@@ -44,6 +44,9 @@ type Load struct {
 	Concurrency int    // simultaneous requests, from 1 to LoadConcurrencyMax
 	Skip        uint64 // number of points at the start of the data set that were already written
 
+	// ShardKey, if not nil, returns the shard key of the point that was read last; nil: none.
+	ShardKey func() *api.ShardKey
+
 	// Patience is how long a batch is sent again while the server refuses it for lack of memory,
 	// disk or time, or lets it time out. This is in addition to the retries of Client.
 	Patience time.Duration
@@ -89,7 +92,7 @@ func (l *Load) Run(ctx context.Context, r table.Reader) (LoadReport, error) {
 		workers.Go(func() {
 			for b := range batches {
 				sent := time.Now()
-				if err := l.write(ctx, b.points, &refused); err != nil {
+				if err := l.write(ctx, b, &refused); err != nil {
 					cancel(fmt.Errorf("points %d to %d of the data set: %w", b.end-uint64(len(b.points)), b.end-1, err))
 					continue // read stops, and requests that were still to be sent fail because ctx has ended
 				}
@@ -112,9 +115,9 @@ func (l *Load) Run(ctx context.Context, r table.Reader) (LoadReport, error) {
 }
 
 // write writes one batch, and counts the refusals.
-func (l *Load) write(ctx context.Context, points []api.Point, refused *atomic.Int64) error {
+func (l *Load) write(ctx context.Context, b batch, refused *atomic.Int64) error {
 	for end := time.Now().Add(l.Patience); ; refused.Add(1) {
-		_, err := l.Client.Load(ctx, l.Collection, points, api.WriteOptions{})
+		err := l.send(ctx, b)
 		switch client.StatusOf(err) {
 		case http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusInsufficientStorage,
 			http.StatusRequestTimeout:
@@ -126,8 +129,19 @@ func (l *Load) write(ctx context.Context, points []api.Point, refused *atomic.In
 	}
 }
 
+func (l *Load) send(ctx context.Context, b batch) (err error) {
+	if b.key == nil {
+		_, err = l.Client.Load(ctx, l.Collection, b.points, api.WriteOptions{})
+		return err
+	}
+	op := api.Operation{Kind: api.OpUpsert, Points: b.points, ShardKeys: onlyKey(*b.key)}
+	_, err = l.Client.Points().Write(ctx, l.Collection, []api.Operation{op}, api.WriteOptions{})
+	return err
+}
+
 // batch contains consecutive points of the data set. The field end is the row after the last one.
 type batch struct {
+	key     *api.ShardKey // of all points; nil: none
 	number  int
 	end     uint64
 	points  []api.Point
@@ -182,7 +196,11 @@ func (l *Load) read(ctx context.Context, r table.Reader, out chan<- batch, state
 				pointBytes += len(v.Text.Text)
 			}
 		}
-		if len(b.points) > 0 && (len(b.points) == l.Batch || size+pointBytes > batchBytesMax) {
+		var key *api.ShardKey
+		if l.ShardKey != nil {
+			key = l.ShardKey()
+		}
+		if len(b.points) > 0 && (len(b.points) == l.Batch || size+pointBytes > batchBytesMax || key != nil && *key != *b.key) {
 			if err := send(); err != nil {
 				return err
 			}
@@ -194,7 +212,7 @@ func (l *Load) read(ctx context.Context, r table.Reader, out chan<- batch, state
 		for i := range own.Vectors {
 			own.Vectors[i].Vector = own.Vectors[i].Clone()
 		}
-		b.points = append(b.points, own)
+		b.points, b.key = append(b.points, own), key
 	}
 	switch {
 	case row == 0:

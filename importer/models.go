@@ -15,7 +15,7 @@ func (im *tableImport) checkModels(t *target) error {
 	if exported == nil || len(exported.Models) == 0 || im.IgnoreModel {
 		return err
 	}
-	models, err := im.server.CollectionModels(im.Ctx, im.Collection)
+	models, err := im.server.CollectionModels(im.Ctx, im.wholeCollection()) // the tenant may have no key yet
 	if err != nil {
 		return err
 	}

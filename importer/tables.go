@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -45,12 +46,14 @@ type target struct {
 	table.Settings
 	exists bool
 	points int
+	// missingKeys are the shard keys to create, after the collection unless that exists.
+	missingKeys []table.Key
 }
 
 // importTable checks all that it can before the first write: the flags, the mapping of the columns,
 // the collection and the ids.
 func (o *Options) importTable(s *session) (err error) {
-	if err := api.CheckCollectionName(o.Collection); err != nil {
+	if err := api.CheckCollectionOrPart(o.Collection); err != nil {
 		return err
 	}
 	im := &tableImport{Options: o, session: s}
@@ -144,13 +147,29 @@ func (im *tableImport) checkFlags() error {
 
 // findTarget returns the collection, or the settings with which --create creates it.
 func (im *tableImport) findTarget() (*target, error) {
+	t, err := im.findCollection()
+	if err != nil {
+		return nil, err
+	}
+	im.table.Params = &t.Config.Params
+	return t, im.planKeys(t)
+}
+
+func (im *tableImport) findCollection() (*target, error) {
 	info, err := im.server.Collections().Info(im.Ctx, im.Collection)
+	if api.CodeOf(err) == api.CodeNoTenantKey && im.Create {
+		info, err = im.server.Collections().Info(im.Ctx, im.wholeCollection())
+		info.Points = 0
+	}
 	reached := true
 	switch {
 	case err == nil:
 		t := &target{Settings: table.Settings{Config: info.Config}, exists: true, points: info.Points}
 		if err := im.checkDistance(t); err != nil {
 			return nil, err
+		}
+		if im.Create {
+			t.Indexes = im.missingIndexes(&info)
 		}
 		return t, im.checkModels(t)
 	case client.StatusOf(err) == 0 && im.DryRun && im.Ctx.Err() == nil:
@@ -185,6 +204,17 @@ func (im *tableImport) findTarget() (*target, error) {
 	}
 	config, err := im.table.Config(distance)
 	return &target{Settings: table.Settings{Config: config}}, err
+}
+
+// missingIndexes returns the payload indexes of an export that an existing collection lacks.
+// Memories and documents need theirs. The collection keeps its own way to tell tenants apart.
+func (im *tableImport) missingIndexes(info *api.CollectionInfo) map[string]api.FieldSchema {
+	exported, _ := im.table.Settings() // planKeys reports the error
+	missing := maps.Clone(cmp.Or(exported, &table.Settings{}).Indexes)
+	for _, field := range slices.Concat(tenantFields(missing), slices.Collect(maps.Keys(info.Fields))) {
+		delete(missing, field)
+	}
+	return missing
 }
 
 func (im *tableImport) distance() (api.Distance, error) {
@@ -231,7 +261,7 @@ func (im *tableImport) checkNumbers(t *target) error {
 func lastNumber(ctx context.Context, server *client.Client, collection string) (last uint64, found bool, err error) {
 	for low, high := uint64(0), uint64(math.MaxUint64); low <= high; {
 		middle := low + (high-low)/2
-		id, err := firstIDFrom(ctx, server, collection, middle)
+		id, err := firstIDFrom(ctx, server, collection, nil, middle)
 		switch {
 		case err != nil:
 			return 0, false, err
@@ -250,21 +280,75 @@ func lastNumber(ctx context.Context, server *client.Client, collection string) (
 }
 
 // firstIDFrom returns the first id from a number on, or nil. UUIDs come after all numbers.
-func firstIDFrom(ctx context.Context, server *client.Client, collection string, number uint64) (*api.PointID, error) {
-	page, err := server.Points().Scroll(ctx, collection, api.ScrollRequest{Offset: new(api.NumberID(number)), Limit: 1})
+func firstIDFrom(ctx context.Context, server *client.Client, collection string, f *api.Filter, number uint64) (*api.PointID, error) {
+	page, err := server.Points().Scroll(ctx, collection, api.ScrollRequest{Filter: f, Offset: new(api.NumberID(number)), Limit: 1})
 	if err != nil || len(page.Points) == 0 {
 		return nil, err
 	}
 	return &page.Points[0].ID, nil
 }
 
-func (im *tableImport) create(t *target) error {
-	if err := im.server.Collections().Create(im.Ctx, im.Collection, t.Config); err != nil {
+// wholeCollection returns the name of the collection without a tenant.
+func (im *tableImport) wholeCollection() string {
+	name, _, _ := api.SplitTenant(im.Collection)
+	return name
+}
+
+// planKeys decides what becomes of the rows' shard keys, and which keys the collection lacks.
+func (im *tableImport) planKeys(t *target) error {
+	exported, err := im.table.Settings()
+	if err != nil {
 		return err
 	}
+	keys := cmp.Or(exported, &table.Settings{}).Keys
+	_, tenant, ofTenant := api.SplitTenant(im.Collection)
+	keyed := t.Config.Params.ShardingMethod == api.ShardingCustom
+	switch {
+	case (ofTenant || !keyed) && len(keys) > 1 && !im.restores && !slices.Contains(im.Columns.Ignore, "shard_key"):
+		return fmt.Errorf("the export has %d shard keys, whose equal ids would replace each other in %q: "+
+			"name a new collection and add --create; --ignore shard_key imports anyway", len(keys), im.Collection)
+	case !keyed:
+		return nil
+	case ofTenant:
+		if _, err := im.server.Collections().Info(im.Ctx, im.Collection); client.StatusOf(err) == http.StatusNotFound {
+			t.missingKeys = []table.Key{{Key: api.ShardKey{Name: tenant}}}
+			if i := slices.IndexFunc(keys, func(k table.Key) bool { return slices.Contains(api.TenantKeys(tenant), k.Key) }); i >= 0 {
+				t.missingKeys[0] = keys[i]
+			}
+		}
+		return nil
+	case !im.table.ReadKeys(exported) && !im.table.Empty():
+		return fmt.Errorf("collection %q has shard keys, and the rows have no column shard_key: name one, as in --collection %s",
+			im.Collection, api.OfTenant(im.Collection, "acme"))
+	}
+	var existing []api.ShardKey
+	if t.exists {
+		existing, err = im.server.Collections().ShardKeys(im.Ctx, im.Collection)
+	}
+	t.missingKeys = slices.DeleteFunc(keys, func(k table.Key) bool { return slices.Contains(existing, k.Key) })
+	return err
+}
+
+// create creates what the target lacks.
+func (im *tableImport) create(t *target) error {
+	collections, name := im.server.Collections(), im.wholeCollection()
+	if !t.exists {
+		if name != im.Collection && t.Config.Params.ShardingMethod == "" && len(tenantFields(t.Indexes)) == 0 {
+			t.Indexes = maps.Collect(maps.All(t.Indexes)) // it may be nil
+			t.Indexes[api.DefaultTenantField] = api.TenantFieldSchema()
+		}
+		if err := collections.Create(im.Ctx, name, t.Config); err != nil {
+			return err
+		}
+	}
 	for _, field := range slices.Sorted(maps.Keys(t.Indexes)) {
-		if _, err := im.server.Collections().CreateFieldIndex(im.Ctx, im.Collection, field, t.Indexes[field], true); err != nil {
+		if _, err := collections.CreateFieldIndex(im.Ctx, name, field, t.Indexes[field], true); err != nil {
 			return fmt.Errorf("payload index on %q: %w", field, err)
+		}
+	}
+	for _, k := range t.missingKeys {
+		if err := collections.CreateShardKey(im.Ctx, name, api.NewShardKey{Key: k.Key, Shards: k.Shards}); err != nil {
+			return fmt.Errorf("shard key %s: %w", k.Key, err)
 		}
 	}
 	return nil
@@ -282,19 +366,21 @@ func (im *tableImport) storePoints() error {
 	if err := im.checkNumbers(t); err != nil {
 		return err
 	}
-	if !t.exists {
-		if state.Points > 0 {
-			return fmt.Errorf("--resume: collection %q is gone; start over without --resume", im.Collection)
-		}
-		if err := im.create(t); err != nil {
-			return err
-		}
+	if !t.exists && state.Points > 0 {
+		return fmt.Errorf("--resume: collection %q is gone; start over without --resume", im.Collection)
+	}
+	if exported, _ := im.table.Settings(); exported != nil && im.Create { // findTarget has reported the error
+		im.Ctx = accessOf(im.Ctx, im.server).unrestricted(im.Ctx) // the points were within the limits when they were written
+	} else {
+		im.Batch = min(im.Batch, batchLimit(t.Config.StrictMode))
+	}
+	if err := im.create(t); err != nil {
+		return err
 	}
 	if im.table.Empty() {
 		fmt.Fprintf(im.Stdout, "%s in collection %q; the export has none\n", terminal.Counted(t.points, "point"), im.Collection)
 		return nil
 	}
-	im.table.Params = &t.Config.Params
 	im.describeVectors()
 	skipped := state.Points
 	report, err := im.load(t, state)
@@ -316,6 +402,15 @@ func (im *tableImport) storePoints() error {
 		fmt.Fprintf(im.Stderr, "the server is still indexing; searches are fast once \"vectord collections show %s\" says green\n", im.Collection)
 	}
 	return nil
+}
+
+// batchLimit returns how many points a strict mode accepts in one write.
+func batchLimit(m *api.StrictMode) int {
+	unlimited := new(api.MaxBatchPoints)
+	if m == nil || m.Enabled == nil || !*m.Enabled {
+		return *unlimited
+	}
+	return max(min(*cmp.Or(m.UpsertMaxBatchSize, unlimited), *cmp.Or(m.WriteRateLimit, unlimited)), 1)
 }
 
 // describeVectors says which columns become vectors, because any list of numbers may pass for one.
@@ -351,11 +446,12 @@ func (im *tableImport) load(t *target, state *importState) (LoadReport, error) {
 			bar.Show(fmt.Sprintf("%s %d points, %.0f/s",
 				terminal.Bar(im.table.Share()), n, float64(n-skipped)/time.Since(begin).Seconds()))
 		}}
-	rows := &watchedReader{Reader: im.table}
+	rows := &watchedReader{table: im.table}
+	load.ShardKey = func() *api.ShardKey { return rows.key }
 	report, err := load.Run(im.Ctx, rows)
 	bar.Clear()
-	if err == nil {
-		return report, state.remove()
+	if err == nil || im.restores {
+		return report, errors.Join(err, state.remove())
 	}
 	if rows.points == 0 && rows.err == nil && im.table.Counts.Bad > 0 {
 		return report, fmt.Errorf("all rows are bad; %s says why", im.SkipBadRows)
@@ -367,22 +463,23 @@ func (im *tableImport) load(t *target, state *importState) (LoadReport, error) {
 	return report, explainStop(err, state, rows.err)
 }
 
-// watchedReader remembers why a reader has failed.
+// watchedReader remembers the shard key of a table's last row, and why the table has failed.
 type watchedReader struct {
-	table.Reader
+	table  *table.Table
+	key    *api.ShardKey
 	points int
 	err    error
 }
 
 // Next implements table.Reader.
 func (r *watchedReader) Next() (api.Point, error) {
-	p, err := r.Reader.Next()
+	row, err := r.table.NextRow()
 	if err == nil {
-		r.points++
+		r.points, r.key = r.points+1, row.ShardKey
 	} else if !errors.Is(err, io.EOF) {
 		r.err = err
 	}
-	return p, err
+	return row.Point, err
 }
 
 // explainStop saves the progress of an import that has failed. It advises --resume only if that can
@@ -440,7 +537,6 @@ func (im *tableImport) dryRun() error {
 		if err := im.checkNumbers(t); err != nil {
 			return err
 		}
-		im.table.Params = &t.Config.Params
 		im.describe(t)
 	} else if err := im.checkSources(); im.unreachable(err) {
 		fmt.Fprintf(im.Stderr, "the rows are not compared with the collection: %v\n", err)

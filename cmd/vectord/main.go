@@ -74,6 +74,7 @@ type commands struct {
 	Memories  memoriesCmd  `cmd:"" group:"work" help:"Add, list, find and delete what agents remember."`
 
 	Collections collectionsCmd `cmd:"" group:"operate" help:"List, show and delete collections."`
+	Tenant      tenantCmd      `cmd:"" group:"operate" help:"Export, restore and erase all data of one tenant."`
 
 	Backup      backupCmd      `cmd:"" group:"operate" help:"Back up the whole state of a running server to a file or an S3 bucket."`
 	Restore     restoreCmd     `cmd:"" group:"operate" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`

@@ -329,31 +329,17 @@ func (m *migration) checkModels(ctx context.Context, name string, source *source
 }
 
 // createShardKeys gives the target the shard keys of the source, and returns them in a fixed order.
-// It reads them from the list of shards, which older versions of Qdrant have too.
 func (m *migration) createShardKeys(ctx context.Context, name string) (keys []*api.ShardKey, err error) {
-	type shard struct {
-		ID  int          `json:"shard_id"`
-		Key api.ShardKey `json:"shard_key"`
-	}
-	var cluster struct {
-		Local  []shard `json:"local_shards"`
-		Remote []shard `json:"remote_shards"`
-	}
-	if err := m.source.Do(ctx, http.MethodGet, collectionPath(name, "/cluster"), nil, &cluster); err != nil {
+	wanted, err := transfer.ShardKeys(ctx, m.source, name)
+	if err != nil {
 		return nil, err
 	}
-	shards := slices.Concat(cluster.Local, cluster.Remote)
-	slices.SortFunc(shards, func(a, b shard) int { return a.ID - b.ID })
-	widths := map[api.ShardKey]int{}
-	for _, s := range slices.Compact(shards) {
-		if widths[s.Key]++; widths[s.Key] == 1 {
-			keys = append(keys, &s.Key)
-		}
-	}
 	existing, err := m.target.Collections().ShardKeys(ctx, name)
-	for i := 0; i < len(keys) && err == nil; i++ {
-		if key := *keys[i]; !slices.Contains(existing, key) {
-			err = m.target.Collections().CreateShardKey(ctx, name, api.NewShardKey{Key: key, Shards: min(widths[key], api.MaxShards)})
+	for i := 0; i < len(wanted) && err == nil; i++ {
+		k := &wanted[i]
+		keys = append(keys, &k.Key)
+		if !slices.Contains(existing, k.Key) {
+			err = m.target.Collections().CreateShardKey(ctx, name, api.NewShardKey{Key: k.Key, Shards: min(k.Shards, api.MaxShards)})
 		}
 	}
 	return keys, err

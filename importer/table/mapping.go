@@ -25,10 +25,11 @@ const (
 	namedVectorPrefix = "vector_"
 	payloadColumn     = "payload"
 	expiresColumn     = "expires_at"
+	keyColumn         = "shard_key"
 )
 
 // responseColumns come with a point in the API's responses, but are no part of it.
-var responseColumns = []string{"version", "score", "order_value", "shard_key"}
+var responseColumns = []string{"version", "score", "order_value", keyColumn}
 
 // objectColumns hold a whole payload, or a part of it. Milvus keeps its dynamic fields in $meta.
 var objectColumns = []string{payloadColumn, "$meta"}
@@ -101,6 +102,8 @@ type mapping struct {
 	strings []string // columns of CSV with texts, in which 123 is a text too
 	ignored []string
 	points  bool // the rows are points of the API: expires_at counts, and responseColumns may not
+	// keyed says that each row needs a shard key, and keysAsJSON that it is a text with JSON.
+	keyed, keysAsJSON bool
 
 	decoder jsontext.Decoder
 	fields  []cell // these three keep their memory from row to row
@@ -254,8 +257,10 @@ func namesOf(columns []*column) string {
 
 // dropsResponse reports whether responseColumns are left out of a row that has a payload.
 func (m *mapping) dropsResponse(name string) bool {
-	return m.points && slices.Contains(responseColumns, name) && slices.Contains(m.objects, payloadColumn)
+	return m.points && slices.Contains(responseColumns, name) && !m.isKey(name) && slices.Contains(m.objects, payloadColumn)
 }
+
+func (m *mapping) isKey(name string) bool { return m.keyed && name == keyColumn }
 
 // role describes what becomes of a column.
 func (m *mapping) role(col *column) string {
@@ -274,6 +279,8 @@ func (m *mapping) role(col *column) string {
 		return "id"
 	case m.points && col.name == expiresColumn:
 		return "time at which the point expires"
+	case m.isKey(col.name):
+		return "shard key"
 	case m.dropsResponse(col.name):
 		return "left out: part of a response, not of the point"
 	case slices.Contains(m.objects, col.name):
@@ -285,9 +292,10 @@ func (m *mapping) role(col *column) string {
 // Row is a row of a table after the mapping. It is valid until the next row is read.
 type Row struct {
 	api.Point
-	Text string // only in a table of texts
-	Key  string // only in a table of texts: the id as the file has it, or the number of the row in the file
-	File string
+	ShardKey *api.ShardKey // only after Table.ReadKeys
+	Text     string        // only in a table of texts
+	Key      string        // only in a table of texts: the id as the file has it, or the number of the row in the file
+	File     string
 }
 
 // apply maps the cells of a row. After an error, it returns the column at fault, if there is one.
@@ -315,6 +323,8 @@ func (m *mapping) apply(cells []cell, params *api.CollectionParams) (r Row, colu
 			keep, err = m.readID(&r, c)
 		case c.name == expiresColumn && m.points:
 			r.Expires, err = expiryOf(c)
+		case m.isKey(c.name):
+			r.ShardKey, err = m.keyOf(c)
 		default:
 			keep = true
 		}
@@ -328,6 +338,8 @@ func (m *mapping) apply(cells []cell, params *api.CollectionParams) (r Row, colu
 	switch {
 	case m.id != "" && !hasID:
 		return r, m.id, errNoID
+	case m.keyed && r.ShardKey == nil:
+		return r, keyColumn, errors.New("there is no shard key")
 	case m.text != "" && strings.TrimSpace(r.Text) == "":
 		return r, m.text, errors.New("there is no text")
 	}
@@ -347,6 +359,18 @@ func textOf(c *cell) (string, error) {
 		return "", err
 	}
 	return string(text), nil
+}
+
+func (m *mapping) keyOf(c *cell) (*api.ShardKey, error) {
+	value, err := c.appendJSON(nil)
+	if err != nil || c.isNull() {
+		return nil, err
+	}
+	if text, ok := c.text(); ok && m.keysAsJSON {
+		value = text
+	}
+	key := new(api.ShardKey)
+	return key, key.UnmarshalJSON(value)
 }
 
 func expiryOf(c *cell) (int64, error) {

@@ -245,6 +245,15 @@ func (t *Table) Close() {
 // tables without rows.
 func (t *Table) Empty() bool { return len(t.mapping.columns) == 0 }
 
+// ReadKeys makes the column shard_key the shard key of each row. It reports false, and changes
+// nothing, if there is no such column. exported may be nil.
+func (t *Table) ReadKeys(exported *Settings) bool {
+	m := t.mapping
+	m.keyed = m.column(keyColumn) != nil
+	m.keysAsJSON = exported != nil && exported.keysAsJSON()
+	return m.keyed
+}
+
 // VectorColumns yields each column with vectors, and the name of these vectors.
 func (t *Table) VectorColumns() iter.Seq2[string, string] {
 	return func(yield func(column, name string) bool) {

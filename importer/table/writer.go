@@ -38,6 +38,34 @@ type Settings struct {
 	Config  api.CollectionConfig           `json:"config"`
 	Indexes map[string]api.FieldSchema     `json:"payload_indexes,omitempty"`
 	Models  map[string]api.CollectionModel `json:"models,omitempty"`
+	Keys    []Key                          `json:"shard_keys,omitempty"` // with any, the rows have the column shard_key
+}
+
+// Key is a shard key of an export.
+type Key struct {
+	Key    api.ShardKey `json:"key"`
+	Shards int          `json:"shards"`
+}
+
+// keysAsJSON reports whether the column shard_key has the keys as JSON, because not all of them are
+// names. Otherwise 1 and "1" would look the same.
+func (s *Settings) keysAsJSON() bool {
+	return slices.ContainsFunc(s.Keys, func(k Key) bool { return k.Key.Name == "" })
+}
+
+// keyText returns the function that turns a key into the text of its column, or nil if there is no
+// such column.
+func (s *Settings) keyText() func(*api.ShardKey) string {
+	switch {
+	case len(s.Keys) == 0:
+		return nil
+	case s.keysAsJSON():
+		return func(key *api.ShardKey) string {
+			text, _ := key.MarshalJSON() // a text or a number
+			return string(text)
+		}
+	}
+	return func(key *api.ShardKey) string { return key.Name }
 }
 
 // Settings returns the settings that were exported with the first file, or nil.
@@ -58,9 +86,9 @@ func (t *Table) Settings() (*Settings, error) {
 	return &s, nil
 }
 
-// Writer writes points as the rows of a table: id, a column for each vector, payload and
-// expires_at. Each column has one type in all rows, because pyarrow and polars refuse a file
-// otherwise. Payloads have no common type, so they are JSON texts.
+// Writer writes points as the rows of a table: id, a column for each vector, payload, expires_at
+// and perhaps shard_key. Each column has one type in all rows, because pyarrow and polars refuse a
+// file otherwise. Payloads have no common type, so they are JSON texts.
 type Writer interface {
 	Write(r *api.Record) error
 	// Close writes the rest. It does not close the underlying writer.
@@ -116,13 +144,14 @@ type jsonlWriter struct {
 	out     *bufio.Writer
 	layout  *Layout
 	vectors []vectorLayout
+	keyText func(*api.ShardKey) string
 	line    []byte
 }
 
 // NewJSONLWriter returns a Writer of JSON lines. The caller stores the settings, see
 // SettingsSuffix.
 func NewJSONLWriter(out io.Writer, l *Layout) Writer {
-	return &jsonlWriter{out: bufio.NewWriterSize(out, bufferBytes), layout: l, vectors: l.vectors()}
+	return &jsonlWriter{out: bufio.NewWriterSize(out, bufferBytes), layout: l, vectors: l.vectors(), keyText: l.keyText()}
 }
 
 // Write implements Writer.
@@ -150,6 +179,9 @@ func (w *jsonlWriter) Write(r *api.Record) error {
 		line = rest.AppendString(line, api.Timestamp(r.Expires).String())
 	} else {
 		line = append(line, null...)
+	}
+	if w.keyText != nil {
+		line = rest.AppendString(appendKey(line, keyColumn), w.keyText(r.ShardKey))
 	}
 	w.line = append(line, '}', '\n')
 	_, err := w.out.Write(w.line)
@@ -203,6 +235,7 @@ type parquetWriter struct {
 	out     *parquet.GenericWriter[any]
 	layout  *Layout
 	vectors []vectorLayout
+	keyText func(*api.ShardKey) string
 	row     parquet.Row
 	leaf    int // index of the leaf that add writes
 	bytes   int // in the current row group
@@ -223,7 +256,7 @@ func (g orderedGroup) Fields() []parquet.Field {
 
 // NewParquetWriter returns a Writer of Parquet. The file contains the settings.
 func NewParquetWriter(out io.Writer, l *Layout) (Writer, error) {
-	w := &parquetWriter{layout: l, vectors: l.vectors()}
+	w := &parquetWriter{layout: l, vectors: l.vectors(), keyText: l.keyText()}
 	group := parquet.Group{}
 	var fields []arrow.Field
 	add := func(name string, node parquet.Node, t arrow.DataType) {
@@ -250,6 +283,9 @@ func NewParquetWriter(out io.Writer, l *Layout) (Writer, error) {
 	}
 	add(payloadColumn, parquet.String(), arrow.BinaryTypes.String)
 	add(expiresColumn, parquet.Optional(parquet.Timestamp(parquet.Millisecond)), arrow.FixedWidthTypes.Timestamp_ms)
+	if w.keyText != nil {
+		add(keyColumn, parquet.Encoded(parquet.String(), &parquet.RLEDictionary), arrow.BinaryTypes.String)
+	}
 
 	schema := arrow.NewSchema(fields, nil)
 	var stream bytes.Buffer
@@ -292,6 +328,9 @@ func (w *parquetWriter) Write(r *api.Record) error {
 		w.addLeaf(parquet.Int64Value(r.Expires), 1)
 	} else {
 		w.addLeaf(parquet.NullValue(), 0)
+	}
+	if w.keyText != nil {
+		w.addLeaf(parquet.ByteArrayValue([]byte(w.keyText(r.ShardKey))), 0)
 	}
 	if _, err := w.out.WriteRows([]parquet.Row{w.row}); err != nil {
 		return err

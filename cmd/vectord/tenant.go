@@ -1,0 +1,66 @@
+package main
+
+import (
+	"errors"
+
+	"github.com/vectord/vectord/importer"
+)
+
+type tenantCmd struct {
+	Export  tenantExportCmd  `cmd:"" help:"Write a tenant's points, memories, documents and tasks to a folder."`
+	Restore tenantRestoreCmd `cmd:"" help:"Load a tenant's points, memories and documents from such a folder."`
+	Erase   tenantEraseCmd   `cmd:"" help:"Delete all data of a tenant, and purge them from the files of all nodes."`
+}
+
+// Help is shown by tenant --help.
+func (tenantCmd) Help() string {
+	return `A tenant has the shard keys with its name, the points with its name in their tenant field, and the tasks with its name as
+their fairness key: see docs/guides/tenants.md. These commands need the API key.
+
+    vectord tenant export acme ./acme
+    vectord tenant restore acme ./acme --url http://other:6333
+    vectord tenant erase acme --yes`
+}
+
+type tenantFlags struct {
+	Name        string `arg:"" help:"The tenant." placeholder:"TENANT"`
+	serverFlags `embed:""`
+}
+
+func (f *tenantFlags) tenant() *importer.Tenant {
+	return &importer.Tenant{Name: f.Name, Client: f.Client}
+}
+
+type tenantExportCmd struct {
+	tenantFlags `embed:""`
+	Folder      string `arg:"" help:"A new or empty folder." placeholder:"FOLDER"`
+}
+
+// Run exports the tenant.
+func (c *tenantExportCmd) Run(s *session) error {
+	return c.tenant().Export(s.Ctx, c.Folder, s.Stdout, s.Stderr)
+}
+
+type tenantRestoreCmd struct {
+	tenantFlags `embed:""`
+	Folder      string `arg:"" help:"The folder of an export." placeholder:"FOLDER"`
+	Replace     bool   `help:"First delete the points that the tenant has in the exported collections."`
+}
+
+// Run restores the tenant.
+func (c *tenantRestoreCmd) Run(s *session) error {
+	return c.tenant().Restore(s.Ctx, c.Folder, c.Replace, s.Stdout, s.Stderr)
+}
+
+type tenantEraseCmd struct {
+	tenantFlags `embed:""`
+	Yes         bool `help:"Confirm that the data are to go for good."`
+}
+
+// Run erases the tenant.
+func (c *tenantEraseCmd) Run(s *session) error {
+	if !c.Yes {
+		return errors.New("this cannot be undone: add --yes, and run vectord tenant export first if anybody may need the data")
+	}
+	return c.tenant().Erase(s.Ctx, s.Stdout, s.Stderr)
+}

@@ -1,0 +1,228 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+const tenantIndex = `{"field_name":"org","field_schema":{"type":"keyword","is_tenant":true}}`
+
+func (t *importTest) call(method, path, body string) string {
+	t.Helper()
+	return ask(t.T, method, t.url+path, body)
+}
+
+func TestExportKeepsShardKeysAndStrictMode(test *testing.T) {
+	t := newImportTest(test)
+	const strict = `{"enabled":true,"max_query_limit":2,"upsert_max_batchsize":1,"read_rate_limit":1,"write_rate_limit":1,` +
+		`"max_points_count":1,"max_payload_index_count":0,"require_tenant_filter":true}`
+	f := func(name string, keys ...string) {
+		t.Helper()
+		path := "/collections/" + name
+		t.call("PUT", path, `{"vectors":{"size":2,"distance":"Dot"},"sharding_method":"custom"}`)
+		t.call("PUT", path+"/index?wait=true", tenantIndex)
+		t.call("PUT", path+"/shards", `{"shard_key":"empty","shards_number":3}`)
+		for i, key := range keys {
+			t.call("PUT", path+"/shards", `{"shard_key":`+key+`}`)
+			t.call("PUT", path+"/points", fmt.Sprintf(`{"shard_key":%s,"batch":{"ids":[1,2,3],"vectors":[[%d,1],[0,2],[0,3]]}}`, key, i))
+		}
+		describe := func(name string) string {
+			t.call("PATCH", "/collections/"+name, `{"strict_mode_config":{"enabled":false}}`)
+			return t.points(name) + t.call("GET", "/collections/"+name+"/cluster", "")
+		}
+		want := describe(name)
+		t.call("PATCH", path, `{"strict_mode_config":`+strict+`}`)
+		for _, copied := range []string{name + ".parquet", name + ".jsonl"} {
+			file := filepath.Join(t.dir, copied)
+			t.expect(exitOK, fmt.Sprint(3*len(keys), " points"), "export", file, "--collection", name)
+			t.expect(exitOK, "", "import", file, "--collection", copied, "--create")
+			if info := t.call("GET", "/collections/"+copied, ""); !strings.Contains(info, `"enabled":true`) {
+				t.Errorf("%s has lost its strict mode: %s", copied, info)
+			}
+			if got := describe(copied); got != want {
+				t.Errorf("%s: imported\n%s, want\n%s", copied, got, want)
+			}
+			t.expect(exitError, "would replace each other", "import", file, "--collection", "plain")
+		}
+	}
+	t.call("PUT", "/collections/plain", `{"vectors":{"size":2,"distance":"Dot"},"strict_mode_config":{"enabled":true,"upsert_max_batchsize":1}}`)
+	f("names", `"1"`, `"\"1\""`, `"[1, 2]"`)
+	f("mixed", `"1"`, `1`, `18446744073709551615`)
+
+	rows := t.file("rows.jsonl", `{"id":8,"vector":[1,2]}`+"\n"+`{"id":9,"vector":[1,2]}`)
+	t.expect(exitOK, "2 written", "import", rows, "--collection", "plain")
+	t.expect(exitError, "name one, as in", "import", rows, "--collection", "mixed.jsonl")
+	t.expect(exitOK, "2 written", "import", rows, "--collection", "mixed.jsonl:empty")
+	t.expect(exitError, "--create creates it", "import", rows, "--collection", "mixed.jsonl:new")
+}
+
+// tenantService has the tenants acme and globex in all kinds of collections, and in a queue.
+func tenantService(test *testing.T) *importTest {
+	t := newImportTest(test)
+	const config = `{"vectors":{"size":256,"distance":"Cosine"}`
+	t.call("PUT", "/collections/field", config+`}`)
+	t.call("PUT", "/collections/unrelated", config+`}`)
+	for name, keys := range map[string][]string{"keys": {"acme", "globex"}, "tiers": {"default", "globex"}} {
+		t.call("PUT", "/collections/"+name, config+`,"sharding_method":"custom"}`)
+		for _, key := range keys {
+			t.call("PUT", "/collections/"+name+"/shards", `{"shard_key":"`+key+`"}`)
+		}
+	}
+	t.call("PUT", "/collections/field/index?wait=true", tenantIndex)
+	t.call("PUT", "/collections/tiers/index?wait=true", tenantIndex)
+	for i, tenant := range []string{"acme", "globex"} {
+		for _, name := range tenantCollections {
+			path := "/collections/" + name + ":" + tenant
+			t.call("PUT", path+"/memories", `{"memories":[{"text":"the secret of `+tenant+`"}]}`)
+			t.call("POST", path+"/memories", `{"messages":[{"role":"user","content":"Hello"}]}`)
+			t.call("PUT", path+"/documents", `{"documents":[{"name":"plan","text":"The plan of `+tenant+`"}]}`)
+		}
+		t.call("PUT", "/collections/field/points", fmt.Sprintf(`{"points":[{"id":%d,"vector":{},"payload":{"org":%q}}]}`, i, tenant))
+		task := `{"payload":"the secret of ` + tenant + `","fairness_key":"` + tenant + `"}`
+		t.call("POST", "/queues/q/tasks", `{"tasks":[`+task+`]}`)
+		t.call("PUT", "/schedules/of-"+tenant, `{"queue":"q","cron":"0 0 1 1 *","start":"2100-01-01T00:00:00Z","task":`+task+`}`)
+	}
+	return t
+}
+
+var (
+	tenantCollections = []string{"field", "keys", "tiers"}
+	placeOfPoint      = regexp.MustCompile(`,"(shard_key|org)":"\w+"|"vector":\[.*?\]`) // a vector is normalized again
+)
+
+// contentOf returns what a tenant sees.
+func (t *importTest) contentOf(tenant string) (all string) {
+	t.Helper()
+	for _, name := range tenantCollections {
+		path := "/collections/" + name + ":" + tenant
+		all += placeOfPoint.ReplaceAllString(t.points(name+":"+tenant), "") + t.call("POST", path+"/documents/read", `{"name":"plan"}`) +
+			t.call("POST", path+"/memories", `{"messages":[{"role":"user","content":"Hello"}]}`) // which is not stored again
+	}
+	return all
+}
+
+func TestTenantMoves(test *testing.T) {
+	t, target := tenantService(test), newImportTest(test)
+	dir, want := filepath.Join(t.dir, "acme"), t.contentOf("acme")
+	t.expect(exitOK, "1 task written", "tenant", "export", "acme", dir)
+	t.expect(exitError, "not empty", "tenant", "export", "acme", dir)
+	t.expect(exitOK, "has no data", "tenant", "export", "nobody", t.TempDir())
+	if found := filesWith(t.T, dir, "globex") + filesWith(t.T, dir, "unrelated"); found != "" {
+		t.Errorf("the export shows the data of others in %s", found)
+	}
+	// The target tells tenants apart in the other way, or lacks the collection.
+	target.call("PUT", "/collections/field", `{"vectors":{"size":256,"distance":"Cosine"},"sharding_method":"custom"}`)
+	target.call("PUT", "/collections/keys", `{"vectors":{"size":256,"distance":"Cosine"}}`)
+	target.expect(exitError, "cannot tell tenants apart", "tenant", "restore", "acme", dir)
+	target.call("PUT", "/collections/keys/index?wait=true", tenantIndex)
+	target.expect(exitError, "must keep this name", "tenant", "restore", "globex", dir)
+	target.expect(exitOK, "", "tenant", "restore", "acme", dir)
+	if got := target.contentOf("acme"); got != want {
+		t.Errorf("restored\n%s\nwant\n%s", got, want)
+	}
+
+	others := t.contentOf("globex")
+	t.call("PUT", "/collections/field:acme/memories", `{"memories":[{"text":"a mistake"}]}`)
+	t.expect(exitError, "--replace", "tenant", "restore", "acme", dir)
+	t.expect(exitOK, "", "tenant", "restore", "acme", dir, "--replace")
+	testutil.Must(test, os.WriteFile(filepath.Join(dir, "tiers.parquet"), []byte("cut"), 0o600))
+	t.expect(exitError, "tiers", "tenant", "restore", "acme", dir, "--replace")
+	if got := t.contentOf("acme") + t.contentOf("globex"); got != want+others {
+		t.Errorf("replaced\n%s\nwant\n%s", got, want+others)
+	}
+}
+
+// filesWith returns the names of the files in a folder that contain a text.
+func filesWith(t *testing.T, dir, text string) (names string) {
+	entries, err := os.ReadDir(dir)
+	testutil.Must(t, err)
+	for _, e := range entries {
+		content, err := os.ReadFile(filepath.Join(dir, e.Name()))
+		testutil.Must(t, err)
+		if strings.Contains(string(content), text) {
+			names += e.Name() + " "
+		}
+	}
+	return names
+}
+
+func TestTenantErase(test *testing.T) {
+	t := tenantService(test)
+	// finish completes a new task of a tenant, which submits further ones.
+	finish := func(tenant, followers string) {
+		t.call("PUT", "/agents/w", `{"queues":["first"]}`)
+		t.call("POST", "/queues/first/tasks", `{"tasks":[{"fairness_key":"`+tenant+`"}]}`)
+		var leased struct{ Tasks []api.Task }
+		testutil.Must(test, json.Unmarshal([]byte(t.call("POST", "/tasks/lease", `{"agent_id":"w"}`)), &leased))
+		task := &leased.Tasks[0]
+		t.call("POST", "/tasks/"+task.ID.String()+"/complete", `{"lease_id":"`+task.LeaseID.String()+`","tasks":{"q":[`+followers+`]}}`)
+	}
+	finish("acme", `{"fairness_key":"provider"}`)
+	finish("nightly", `{"fairness_key":"acme"},{"fairness_key":"globex"}`)
+	others := t.contentOf("globex")
+	t.expect(exitError, "add --yes", "tenant", "erase", "acme")
+	t.expect(exitOK, "4 tasks deleted", "tenant", "erase", "acme", "--yes")
+	t.expect(exitOK, "0 tasks deleted", "tenant", "erase", "acme", "--yes")
+	left := t.call("POST", "/tasks/scroll", `{}`) + t.call("GET", "/schedules", "") + t.call("GET", "/collections/keys/shards", "")
+	for _, name := range tenantCollections {
+		left += t.points(name)
+	}
+	if strings.Contains(left, "acme") || strings.Contains(left, "provider") || strings.Count(left, `"status":"queued"`) != 2 ||
+		!strings.Contains(left, "nightly") || !strings.Contains(left, "of-globex") || t.contentOf("globex") != others {
+		t.Errorf("after the erasure, the server has %s", left)
+	}
+	t.expect(exitOK, "is completed", "purge", "--status")
+}
+
+func TestTenantKeepsItsKey(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/collections/c", `{"vectors":{"size":1,"distance":"Dot"},"sharding_method":"custom"}`)
+	t.call("PUT", "/collections/c/shards", `{"shard_key":7,"shards_number":4}`)
+	t.call("PUT", "/collections/c:7/points", `{"points":[{"id":1,"vector":[1]}]}`)
+	t.expect(exitOK, "1 point", "tenant", "export", "7", t.dir)
+	t.expect(exitOK, "shard key 7", "tenant", "erase", "7", "--yes")
+	t.expect(exitOK, "1 point", "tenant", "restore", "7", t.dir)
+	if shards := t.call("GET", "/collections/c/cluster", ""); strings.Count(shards, `"shard_key":7`) != 4 {
+		t.Errorf("the restored shards are %s", shards)
+	}
+	t.call("PUT", "/collections/c/shards", `{"shard_key":"7"}`)
+	t.expect(exitError, "stand for the tenant", "tenant", "erase", "7", "--yes")
+}
+
+func TestTenantGetsAKeyOfItsOwn(test *testing.T) {
+	t := newImportTest(test)
+	write := func(key, point string) {
+		t.call("PUT", "/collections/c/points", `{"shard_key":"`+key+`","points":[{"vector":[1],`+point+`}]}`)
+	}
+	t.call("PUT", "/collections/c", `{"vectors":{"size":1,"distance":"Dot"},"sharding_method":"custom"}`)
+	t.call("PUT", "/collections/c/index?wait=true", tenantIndex)
+	t.call("PUT", "/collections/c/shards", `{"shard_key":"default"}`)
+	t.call("PUT", "/collections/c/shards", `{"shard_key":"acme"}`)
+	write("default", `"id":1,"payload":{"org":["acme","globex"]}`)
+	t.expect(exitError, "shares 1 point", "tenant", "erase", "acme", "--yes")
+	write("default", `"id":1,"payload":{"org":["acme"]}`)
+	write("default", `"id":2,"payload":{"org":"acme","is":"old"}`)
+	write("acme", `"id":2`)
+	t.expect(exitError, "1 point without the tenant", "tenant", "export", "acme", t.dir)
+	write("acme", `"id":2,"payload":{"org":"acme"}`)
+	t.expect(exitOK, "3 points", "tenant", "export", "acme", t.dir)
+	t.expect(exitOK, "2 points in", "tenant", "restore", "acme", t.dir, "--replace")
+	if got := t.points("c"); strings.Count(got, `"shard_key":"acme"`) != 2 || strings.Contains(got, "default") || strings.Contains(got, "old") {
+		t.Errorf("the points are %s", got)
+	}
+
+	t.call("POST", "/collections/c/shards/delete", `{"shard_key":"acme"}`)
+	write("default", `"id":2,"payload":{"org":"globex"}`)
+	t.expect(exitError, "have some of its ids", "tenant", "restore", "acme", t.dir)
+	if got := t.points("c:acme"); got != "" {
+		t.Errorf("a refused restore has written %s", got)
+	}
+}

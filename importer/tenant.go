@@ -1,0 +1,407 @@
+package importer
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/internal/transfer"
+	"github.com/vectord/vectord/importer/table"
+	"github.com/vectord/vectord/internal/durable"
+	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/terminal"
+)
+
+// Tenant exports, restores and erases the data of one tenant, in all collections and teams. Its key
+// must have the permission to manage the server.
+type Tenant struct {
+	Name   string
+	Client func(attempts int) (*client.Client, error) // as in Options
+}
+
+// The folder of an export has these files, and one with the suffix for each collection.
+const (
+	manifestFile     = "tenant.json"
+	tasksFile        = "tasks.jsonl"
+	collectionSuffix = ".parquet"
+)
+
+// manifest is written last, so it marks a complete export.
+type manifest struct {
+	Tenant      string   `json:"tenant"`
+	Collections []string `json:"collections"`
+	Tasks       int      `json:"tasks"`
+}
+
+// tenantSession is a running command of a Tenant.
+type tenantSession struct {
+	*Tenant
+	*session
+	server *client.Client
+}
+
+func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSession, error) {
+	if err := api.CheckTenant(t.Name); err != nil {
+		return nil, err
+	}
+	server, err := t.Client(transfer.Attempts)
+	// With a lesser key, all requests then fail. Otherwise they would silently miss some data.
+	return &tenantSession{t, &session{Ctx: reqctx.Unrestricting(ctx), Stdout: stdout, Stderr: stderr}, server}, err
+}
+
+// tenantPart says where a collection may have points of the tenant.
+type tenantPart struct {
+	collection string
+	field      string         // the tenant field; empty: there is none
+	filter     *api.Filter    // on that field
+	keys       []api.ShardKey // all of the collection
+	own        *api.ShardKey  // nil: the tenant has no key of its own
+}
+
+// parts returns the collections that can tell the tenant's points apart.
+func (s *tenantSession) parts() (parts []tenantPart, err error) {
+	names, err := s.server.Collections().List(s.Ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		p, err := s.partOf(name)
+		if err != nil && client.StatusOf(err) != http.StatusNotFound { // it may just have been deleted
+			return nil, fmt.Errorf("collection %q: %w", name, err)
+		}
+		if err == nil && (p.filter != nil || p.own != nil) {
+			parts = append(parts, p)
+		}
+	}
+	return parts, nil
+}
+
+func (s *tenantSession) partOf(collection string) (p tenantPart, err error) {
+	info, err := s.server.Collections().Info(s.Ctx, collection)
+	if err != nil {
+		return p, err
+	}
+	p.collection = collection
+	switch fields := tenantFields(indexesOf(&info)); len(fields) {
+	case 0:
+	case 1:
+		p.field, p.filter = fields[0], api.FieldIs(fields[0], s.Name)
+	default:
+		return p, fmt.Errorf("it cannot tell tenants apart, because each of %q has an index with is_tenant: keep it on one of them", fields)
+	}
+	if p.keys, err = s.server.Collections().ShardKeys(s.Ctx, collection); err != nil {
+		return p, err
+	}
+	for _, key := range api.TenantKeys(s.Name) {
+		if !slices.Contains(p.keys, key) || p.filter != nil && key.Name == api.SharedShardKey {
+			continue
+		}
+		if p.own != nil {
+			return p, fmt.Errorf("both of the shard keys %s and %s stand for the tenant: delete one of them", p.own, key)
+		}
+		p.own = &key
+	}
+	return p, s.checkOwner(p)
+}
+
+// checkOwner returns an error if it is not clear whose some points are. An export would miss them,
+// or an erasure would take them from others.
+func (s *tenantSession) checkOwner(p tenantPart) error {
+	if p.filter == nil {
+		return nil
+	}
+	several := api.Condition{Field: &api.FieldCondition{Key: p.field, ValuesCount: &api.CountRange{GT: new(api.Count(1))}}}
+	n, err := s.server.Points().Count(s.Ctx, p.collection, api.CountRequest{Filter: &api.Filter{Must: append([]api.Condition{several}, p.filter.Must...)}})
+	if n > 0 {
+		return fmt.Errorf("the tenant shares %s with others: give each point one value in %q", terminal.Counted(n, "point"), p.field)
+	}
+	if err != nil || p.own == nil {
+		return err
+	}
+	n, err = s.server.Points().Count(s.Ctx, p.collection, api.CountRequest{Filter: &api.Filter{MustNot: p.filter.Must}, ShardKeys: onlyKey(*p.own)})
+	if n > 0 {
+		return fmt.Errorf("shard key %s has %s without the tenant in %q: set it there, or remove is_tenant from that index if it names no tenants",
+			p.own, terminal.Counted(n, "point"), p.field)
+	}
+	return err
+}
+
+// count returns the number of the tenant's points in all keys.
+func (s *tenantSession) count(p tenantPart) (int, error) {
+	r := api.CountRequest{Filter: p.filter}
+	if p.filter == nil && p.own == nil {
+		return 0, nil
+	} else if p.filter == nil {
+		r.ShardKeys = onlyKey(*p.own)
+	}
+	return s.server.Points().Count(s.Ctx, p.collection, r)
+}
+
+func indexesOf(info *api.CollectionInfo) map[string]api.FieldSchema {
+	indexes := map[string]api.FieldSchema{}
+	for field, index := range info.Fields {
+		indexes[field] = index.FieldSchema
+	}
+	return indexes
+}
+
+// tenantFields returns the fields whose indexes have is_tenant, sorted.
+func tenantFields(indexes map[string]api.FieldSchema) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(indexes)), func(field string) bool {
+		var params struct {
+			IsTenant bool `json:"is_tenant"`
+		}
+		return json.Unmarshal(indexes[field].Params, &params) != nil || !params.IsTenant
+	})
+}
+
+// Export writes the tenant's points and tasks to a new folder.
+func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Writer) error {
+	s, err := t.begin(ctx, stdout, stderr)
+	if err != nil {
+		return err
+	}
+	parts, err := s.parts()
+	if err != nil {
+		return err
+	}
+	if entries, _ := os.ReadDir(dir); len(entries) > 0 { // MkdirAll reports other errors
+		return fmt.Errorf("%s is not empty; choose another folder", dir)
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	m := manifest{Tenant: t.Name, Collections: []string{}}
+	for _, p := range parts {
+		e := Export{File: filepath.Join(dir, p.collection+collectionSuffix), Collection: p.collection, Filter: p.filter, Client: t.Client}
+		if p.filter == nil {
+			e.Collection = api.OfTenant(p.collection, t.Name)
+		}
+		n, err := s.count(p)
+		if err == nil && n > 0 { // the settings of other collections are none of the tenant's business
+			m.Collections, err = append(m.Collections, p.collection), e.Run(s.Ctx, stdout, stderr)
+		}
+		if err != nil {
+			return fmt.Errorf("collection %q: %w", p.collection, err)
+		}
+	}
+	path := filepath.Join(dir, tasksFile)
+	err = durable.ReplaceFile(durable.OS, path, path+partialSuffix, func(f durable.File) (err error) {
+		out := bufio.NewWriter(f)
+		m.Tasks, err = s.exportTasks(out)
+		return errors.Join(err, out.Flush())
+	})
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(m.Tasks, "task"), path)
+	if len(m.Collections) == 0 && m.Tasks == 0 {
+		fmt.Fprintf(stderr, "warning: the server has no data of tenant %q\n", t.Name)
+	}
+	return transfer.SaveJSON(filepath.Join(dir, manifestFile), &m)
+}
+
+// schedulers returns a client for the tasks of each team, by its name. "" stands for the tasks
+// outside of teams.
+func (s *tenantSession) schedulers() (map[string]*client.Client, error) {
+	var all rest.Teams
+	if err := s.server.Do(s.Ctx, http.MethodGet, "/teams", nil, &all); err != nil && api.KindOf(err) != api.KindUnsupported {
+		return nil, err
+	}
+	clients := map[string]*client.Client{"": s.server}
+	for _, team := range all.Teams {
+		clients[team.Name] = s.server.Team(team.Name)
+	}
+	return clients, nil
+}
+
+// eachTask calls fn for the tasks that match a filter, the newest first.
+func (s *tenantSession) eachTask(tasks api.Tasks, f *api.Filter, fn func(*api.Task) error) error {
+	for scroll := (api.TaskScroll{Filter: f}); ; {
+		page, next, err := tasks.Scroll(s.Ctx, scroll)
+		for i := 0; i < len(page) && err == nil; i++ {
+			if err = fn(&page[i]); api.CodeOf(err) == api.CodeTaskNotFound { // it has just expired
+				err = nil
+			}
+		}
+		if err != nil || next == nil {
+			return err
+		}
+		scroll.After = *next
+	}
+}
+
+// exportedTask is a line of tasksFile.
+type exportedTask struct {
+	Team  string     `json:"team,omitempty"`
+	Task  api.Task   `json:"task"`
+	Steps []api.Step `json:"steps,omitempty"`
+	Logs  api.Logs   `json:"logs"`
+}
+
+func (s *tenantSession) exportTasks(out io.Writer) (count int, err error) {
+	schedulers, err := s.schedulers()
+	for _, team := range slices.Sorted(maps.Keys(schedulers)) {
+		tasks := schedulers[team].Tasks()
+		err := s.eachTask(tasks, api.TenantTasks(s.Name), func(t *api.Task) error {
+			line, err := readTask(s.Ctx, tasks, t.ID)
+			if err != nil {
+				return err
+			}
+			line.Team, count = team, count+1
+			return json.NewEncoder(out).Encode(&line)
+		})
+		if err != nil {
+			return count, err
+		}
+	}
+	return count, err
+}
+
+func readTask(ctx context.Context, tasks api.Tasks, id api.TaskID) (t exportedTask, err error) {
+	if t.Task, err = tasks.Get(ctx, id); err != nil {
+		return t, err
+	}
+	for list := (api.StepList{}); ; {
+		steps, next, err := tasks.Steps(ctx, id, list)
+		if err != nil {
+			return t, err
+		}
+		t.Steps, list.After = append(t.Steps, steps...), next
+		if next == 0 {
+			break
+		}
+	}
+	t.Logs, err = tasks.Logs(ctx, id)
+	return t, err
+}
+
+// Restore imports the collections of an export as the tenant's parts, and creates the collections
+// and shard keys that are missing. It refuses parts with points, unless replace is true.
+func (t *Tenant) Restore(ctx context.Context, dir string, replace bool, stdout, stderr io.Writer) error {
+	s, err := t.begin(ctx, stdout, stderr)
+	if err != nil {
+		return err
+	}
+	m, err := readManifest(dir, t.Name)
+	if err != nil {
+		return err
+	}
+	parts := make([]tenantPart, len(m.Collections))
+	for i, name := range m.Collections {
+		if parts[i], err = s.checkRestore(dir, name, replace); err != nil {
+			return fmt.Errorf("collection %q: %w", name, err)
+		}
+	}
+	for i, name := range m.Collections {
+		if err := s.deletePoints(parts[i]); err != nil {
+			return fmt.Errorf("collection %q: %w", name, err)
+		}
+		if err := s.importOf(dir, name).importTable(&session{Ctx: s.Ctx, Stdout: stdout, Stderr: io.Discard}); err != nil {
+			return fmt.Errorf("collection %q: %w; to try again, add --replace", name, err)
+		}
+	}
+	if m.Tasks > 0 {
+		fmt.Fprintf(stderr, "note: %s stay in %s; a server cannot take them over\n", terminal.Counted(m.Tasks, "task"), tasksFile)
+	}
+	return nil
+}
+
+// restoreBatch is the number of points in a request of a restore.
+const restoreBatch = 256
+
+// importOf returns the import that restores a collection. It writes in the order of the file, so a
+// point in a tenant's own key replaces its older version from the shared key.
+func (s *tenantSession) importOf(dir, collection string) *Options {
+	return &Options{Files: []string{filepath.Join(dir, collection+collectionSuffix)}, Collection: api.OfTenant(collection, s.Name),
+		Client: s.Client, Create: true, Batch: restoreBatch, Concurrency: 1, restores: true}
+}
+
+func readManifest(dir, tenant string) (m manifest, err error) {
+	text, err := os.ReadFile(filepath.Join(dir, manifestFile))
+	if err == nil {
+		err = json.Unmarshal(text, &m)
+	}
+	if err != nil {
+		return m, fmt.Errorf("%s is no complete export of a tenant: %w", dir, err)
+	}
+	if m.Tenant != tenant { // the ids of its documents and messages depend on its name
+		return m, fmt.Errorf("%s has the data of tenant %q, who must keep this name", dir, m.Tenant)
+	}
+	for _, name := range m.Collections {
+		if err := api.CheckCollectionName(name); err != nil {
+			return m, fmt.Errorf("%s: %w", manifestFile, err)
+		}
+	}
+	return m, nil
+}
+
+// checkRestore reads a whole file and compares it with its collection, so that nothing is deleted
+// for a file that does not fit. It returns the part that the file replaces.
+func (s *tenantSession) checkRestore(dir, collection string, replace bool) (tenantPart, error) {
+	p, err := s.partOf(collection)
+	if err != nil && client.StatusOf(err) != http.StatusNotFound {
+		return p, err
+	}
+	n, err := s.count(p)
+	if err != nil {
+		return p, err
+	}
+	if n > 0 && !replace {
+		return p, fmt.Errorf("the tenant has %s there; --replace deletes them first", terminal.Counted(n, "point"))
+	}
+	o := s.importOf(dir, collection)
+	o.DryRun = true
+	if err := o.importTable(&session{Ctx: s.Ctx, Stdout: io.Discard, Stderr: s.Stderr}); err != nil {
+		return p, err
+	}
+	return p, s.checkIDsFree(p, o.Files)
+}
+
+// checkIDsFree returns an error if another tenant has an id of the files where ids are shared.
+func (s *tenantSession) checkIDsFree(p tenantPart, files []string) error {
+	shared := api.ShardKey{Name: api.SharedShardKey}
+	if p.filter == nil || p.own != nil || len(p.keys) > 0 && !slices.Contains(p.keys, shared) {
+		return nil
+	}
+	t, err := table.Open(files, table.Options{})
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	var ids []api.PointID
+	r := api.CountRequest{Filter: &api.Filter{Must: []api.Condition{{HasID: &ids}}, MustNot: p.filter.Must}}
+	if len(p.keys) > 0 {
+		r.ShardKeys = onlyKey(shared)
+	}
+	for ended := false; !ended; {
+		row, err := t.NextRow()
+		ended = errors.Is(err, io.EOF)
+		if err == nil {
+			ids = append(ids, row.Point.ID)
+		} else if !ended {
+			return err
+		}
+		if !ended && len(ids) < restoreBatch {
+			continue
+		}
+		if n, err := s.server.Points().Count(s.Ctx, p.collection, r); err != nil {
+			return err
+		} else if n > 0 {
+			return errors.New("other tenants have some of its ids: it needs a collection with a shard key of its own")
+		}
+		ids = ids[:0]
+	}
+	return nil
+}

@@ -1,0 +1,168 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
+	"github.com/vectord/vectord/internal/terminal"
+)
+
+const (
+	// endWaitMax is how long Erase waits for the workers to end the tenant's cancelled tasks.
+	endWaitMax        = time.Minute
+	erasePollInterval = 200 * time.Millisecond
+)
+
+// Erase deletes the tenant's schedules, tasks, points and shard keys, and then purges. They go in
+// this order, because each may create the next. After an error, the same call continues.
+func (t *Tenant) Erase(ctx context.Context, stdout, stderr io.Writer) error {
+	s, err := t.begin(ctx, stdout, stderr)
+	if err != nil {
+		return err
+	}
+	parts, err := s.parts()
+	if err != nil {
+		return err
+	}
+	if err := s.eraseSchedules(); err != nil {
+		return err
+	}
+	if err := s.eraseAllTasks(parts); err != nil {
+		return err
+	}
+	for _, p := range parts {
+		if err := s.erasePart(p); err != nil {
+			return fmt.Errorf("collection %q: %w", p.collection, err)
+		}
+	}
+	if err := s.server.Purge(s.Ctx); err != nil {
+		return fmt.Errorf("the data are deleted, but still in the files: %w", err)
+	}
+	fmt.Fprintf(stdout, "all nodes have erased tenant %q; older backups and snapshots still have its data\n", t.Name)
+	return nil
+}
+
+func (s *tenantSession) eraseSchedules() error {
+	schedules, err := s.server.Schedules(s.Ctx)
+	for i := 0; i < len(schedules) && err == nil; i++ {
+		if one := &schedules[i]; one.Schedule.Task.FairnessKey == s.Name {
+			if _, err = s.server.DeleteSchedule(s.Ctx, one.Name, &one.Version); err == nil {
+				fmt.Fprintf(s.Stdout, "schedule %q deleted\n", one.Name)
+			}
+		}
+	}
+	return err
+}
+
+// eraseAllTasks deletes the tenant's tasks in all teams, and those that find facts in its
+// conversations.
+func (s *tenantSession) eraseAllTasks(parts []tenantPart) error {
+	schedulers, err := s.schedulers()
+	if err != nil {
+		return err
+	}
+	own := &api.Filter{Should: api.TenantTasks(s.Name).Must}
+	for _, p := range parts {
+		learning := slices.Concat(api.FieldIs("queue", api.LearningQueue).Must,
+			api.FieldIs("payload.collection", api.OfTenant(p.collection, s.Name)).Must)
+		own.Should = append(own.Should, api.Condition{Filter: &api.Filter{Must: learning}})
+	}
+	total := 0
+	for _, team := range slices.Sorted(maps.Keys(schedulers)) {
+		for end := time.Now().Add(endWaitMax); ; {
+			deleted, left, err := s.eraseTasks(schedulers[team].Tasks(), own)
+			total += deleted
+			if err != nil {
+				return err
+			} else if left == 0 {
+				break
+			}
+			if time.Now().After(end) || service.Sleep(s.Ctx, erasePollInterval) != nil {
+				return fmt.Errorf("the tenant still has %s; they are cancelled, but they or their parents have not ended: try again later",
+					terminal.Counted(left, "task"))
+			}
+		}
+	}
+	fmt.Fprintf(s.Stdout, "%s deleted\n", terminal.Counted(total, "task"))
+	return nil
+}
+
+// eraseTasks cancels the matching tasks, and deletes those that have ended. A run goes as a whole
+// if its first task matches. Other runs may have the tasks of many tenants.
+func (s *tenantSession) eraseTasks(tasks api.Tasks, own *api.Filter) (deleted, left int, err error) {
+	change := func(action api.TaskAction, f *api.Filter, withRun bool) (int, error) {
+		return tasks.Change(s.Ctx, api.TaskChange{Select: api.TaskScroll{Filter: f}, AllQueues: true, Action: action, WithRun: withRun})
+	}
+	if _, err := change(api.CancelTasks, own, false); err != nil {
+		return 0, 0, err
+	}
+	first := &api.Filter{Must: []api.Condition{{Filter: own}, {IsEmpty: "run_id"}}}
+	deleted, err = change(api.DeleteTasks, first, true)
+	switch {
+	case api.KindOf(err) == api.KindConflict: // a run has an unfinished task, perhaps with another fairness key
+		err = s.eachTask(tasks, first, func(t *api.Task) error {
+			_, err := tasks.CancelRun(s.Ctx, t.ID)
+			return err
+		})
+	case err == nil:
+		var children int
+		children, err = change(api.DeleteTasks, &api.Filter{Must: first.Must[:1], MustNot: first.Must[1:]}, false)
+		deleted += children
+	}
+	if err != nil {
+		return deleted, 0, err
+	}
+	err = s.eachTask(tasks, own, func(*api.Task) error { // a count is refused among many tasks
+		left++
+		return nil
+	})
+	return deleted, left, err
+}
+
+// erasePart deletes the tenant's shard key, and its points in all other keys.
+func (s *tenantSession) erasePart(p tenantPart) error {
+	if p.own != nil {
+		if err := s.server.Collections().DeleteShardKey(s.Ctx, p.collection, *p.own); err != nil {
+			return err
+		}
+		fmt.Fprintf(s.Stdout, "shard key %s of collection %q deleted\n", p.own, p.collection)
+		p.keys, p.own = slices.DeleteFunc(p.keys, func(k api.ShardKey) bool { return k == *p.own }), nil
+	}
+	return s.deletePoints(p)
+}
+
+// deletePoints deletes the tenant's points in all keys.
+func (s *tenantSession) deletePoints(p tenantPart) error {
+	n, err := s.count(p)
+	if err != nil || n == 0 {
+		return err
+	}
+	everything := &api.Filter{MustNot: []api.Condition{{HasID: &[]api.PointID{}}}}
+	ops := api.DeleteMatching(cmp.Or(p.filter, everything))
+	if p.filter == nil {
+		ops[0].ShardKeys = onlyKey(*p.own)
+	} else if len(p.keys) > 0 {
+		ops[0].ShardKeys = &api.ShardSelector{Keys: p.keys}
+	}
+	if err := s.awaitWrite(p.collection, ops); err != nil {
+		return err
+	}
+	fmt.Fprintf(s.Stdout, "%s of collection %q deleted\n", terminal.Counted(n, "point"), p.collection)
+	return nil
+}
+
+// awaitWrite makes a write by filter, and waits for its end even if that outlasts the request.
+func (s *tenantSession) awaitWrite(collection string, ops []api.Operation) error {
+	_, err := s.server.Points().Write(s.Ctx, collection, ops, api.WriteOptions{})
+	if api.CodeOf(err) == api.CodeWritePending {
+		_, err = afterPendingWrites(s.Ctx, s.Stderr, func() (api.CollectionInfo, error) { return s.server.Collections().Info(s.Ctx, collection) })
+	}
+	return err
+}
