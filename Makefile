@@ -239,6 +239,10 @@ vuln: ## Does the code call anything with a known vulnerability? Needs a connect
 commands: ## Write docs/reference/commands.md from the help of vectord
 	$(GO) test -count=1 -run TestCommandReferenceIsCurrent ./cmd/vectord -update
 
+.PHONY: combinations
+combinations: ## Write docs/reference/combinations.md from the test of all pairs of features
+	$(GO) test -count=1 -run TestPairsAreDocumented ./test/crash -update
+
 .PHONY: qdrant-fields
 qdrant-fields: ## Write docs/reference/qdrant-fields.md from what the server does with each field of qdrant-client
 	UPDATE_DOCS=1 TEST_LONG=1 tools/test-clients python test/clients/python/test_fields.py

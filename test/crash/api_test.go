@@ -20,6 +20,7 @@ const (
 // httpAPI sends requests to one server process. It is safe for concurrent use.
 type httpAPI struct {
 	url    string
+	key    string // the server's API key, if it has one
 	client http.Client
 }
 
@@ -71,6 +72,9 @@ func (a *httpAPI) callUnder(ctx context.Context, key, method, path string, body,
 		return err
 	}
 	request.Header.Set("Content-Type", "application/json")
+	if a.key != "" {
+		request.Header.Set("Api-Key", a.key)
+	}
 	if key != "" {
 		request.Header.Set("Idempotency-Key", key)
 	}

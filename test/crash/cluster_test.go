@@ -49,6 +49,7 @@ type cluster struct {
 	random  *rand.Rand
 	members []*member
 	logs    string // folder with the nodes' output
+	apiKey  string // if not empty, the nodes need it, and accept tokens
 	// placement has the number of shards and copies of the collection. nil means that every node
 	// keeps all of it.
 	placement object
@@ -103,6 +104,7 @@ func (c *cluster) add(m *member) {
 	// Runs after the cleanup that ends the process, because that is registered later.
 	c.t.Cleanup(func() { m.log.Close() })
 	m.api = newAPI("http://" + m.http)
+	m.api.key = c.apiKey
 	c.t.Cleanup(m.api.client.CloseIdleConnections)
 	c.members = append(c.members, m)
 }
@@ -132,6 +134,9 @@ func (m *member) launch(join bool) {
 	args = append(args, m.security...)
 	if m.security == nil {
 		args = append(args, "--cluster-secret", clusterSecret)
+	}
+	if key := m.cluster.apiKey; key != "" {
+		args = append(args, "--api-key", key, "--jwt-rbac")
 	}
 	if join {
 		var others []string

@@ -261,6 +261,9 @@ func (m *manual) try(args ...any) (output string, err error) {
 	if len(m.members) > 0 {
 		cmd.Env = append(cmd.Env, "VECTORD_URL=http://"+m.members[0].http)
 	}
+	if m.apiKey != "" {
+		cmd.Env = append(cmd.Env, "VECTORD_API_KEY="+m.apiKey)
+	}
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

@@ -58,10 +58,10 @@ var owners = map[string][]string{
 	"go.etcd.io/bbolt":                 {"replication"},
 	"go.etcd.io/raft":                  {"replication"},
 	"github.com/open-feature":          nil, // tests only
-	"github.com/qdrant/go-client":      {"server/grpc"},
+	"github.com/qdrant/go-client":      {"server/grpc", "test/system"},
 	"go.opentelemetry.io/otel":         {"cmd/vectord", "daemon", "node", "internal/tracing", "server"},
-	"google.golang.org/grpc":           {"server/grpc"},
-	"google.golang.org/protobuf":       {"cmd/vectord", "models/embedding/bert", "server/grpc"},
+	"google.golang.org/grpc":           {"server/grpc", "test/system"},
+	"google.golang.org/protobuf":       {"cmd/vectord", "models/embedding/bert", "server/grpc", "test/system"},
 	"go.uber.org/goleak":               nil, // tests only
 	"pgregory.net/rapid":               nil, // tests only
 	"github.com/rogpeppe/go-internal":  nil, // tests only
