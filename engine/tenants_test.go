@@ -441,11 +441,12 @@ func TestCompletionsWriteForTenants(t *testing.T) {
 		if tenant == "gone" {
 			testutil.Must(t, co.DeleteShardKey(ctx, "c", api.ShardKey{Name: tenant}))
 		}
-		testutil.Eventually(t, "the delivery for "+tenant, func() bool { // a shard refuses it while it lags behind the catalog
-			got, err := co.Deliver(ctx, w.Outbox[0].To, logentry.Delivery{From: 1, After: last, Messages: w.Outbox})
-			return err == nil && got.Last == w.Outbox[0].ID
-		})
+		testutil.Must(t, co.fanout.settleOnce(ctx, "c")) // as a node does in the background
+		got, err := co.Deliver(ctx, w.Outbox[0].To, logentry.Delivery{From: 1, After: last, Messages: w.Outbox})
 		last = w.Outbox[0].ID
+		if err != nil || got.Last != last {
+			t.Fatalf("%s: %+v, %v", tenant, got, err)
+		}
 	}
 	for name, want := range map[string]int{"c:a": 6, "c": 6} {
 		if n, err := co.Count(ctx, name, api.CountRequest{}); n != want || err != nil {

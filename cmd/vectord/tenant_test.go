@@ -44,8 +44,10 @@ func TestExportKeepsShardKeysAndStrictMode(test *testing.T) {
 			file := filepath.Join(t.dir, copied)
 			t.expect(exitOK, fmt.Sprint(3*len(keys), " points"), "export", file, "--collection", name)
 			t.expect(exitOK, "", "import", file, "--collection", copied, "--create")
-			if info := t.call("GET", "/collections/"+copied, ""); !strings.Contains(info, `"enabled":true`) {
-				t.Errorf("%s has lost its strict mode: %s", copied, info)
+			for _, name := range []string{name, copied} {
+				if info := t.call("GET", "/collections/"+name, ""); !strings.Contains(info, `"enabled":true`) {
+					t.Errorf("%s has lost its strict mode: %s", name, info)
+				}
 			}
 			if got := describe(copied); got != want {
 				t.Errorf("%s: imported\n%s, want\n%s", copied, got, want)
@@ -155,6 +157,7 @@ func filesWith(t *testing.T, dir, text string) (names string) {
 }
 
 func TestTenantErase(test *testing.T) {
+	test.Parallel() // the purge waits for the readers of a deleted key
 	t := tenantService(test)
 	// finish completes a new task of a tenant, which submits further ones.
 	finish := func(tenant, followers string) {
@@ -183,6 +186,7 @@ func TestTenantErase(test *testing.T) {
 }
 
 func TestTenantKeepsItsKey(test *testing.T) {
+	test.Parallel() // the purge waits for the readers of a deleted key
 	t := newImportTest(test)
 	t.call("PUT", "/collections/c", `{"vectors":{"size":1,"distance":"Dot"},"sharding_method":"custom"}`)
 	t.call("PUT", "/collections/c/shards", `{"shard_key":7,"shards_number":4}`)

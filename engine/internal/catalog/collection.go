@@ -27,7 +27,12 @@ func (c *Collection) Prepare(ops []api.Operation) {
 }
 
 // Strict returns the limits of the collection.
-func (c *Collection) Strict() Limits { return limitsOf(&c.Config, c.Fields, c.Tenant != "") }
+func (c *Collection) Strict() Limits {
+	if c.unrestricted {
+		return Limits{}
+	}
+	return limitsOf(&c.Config, c.Fields, c.Tenant != "")
+}
 
 // For returns the collection or view as a request sees it: without strict mode if the request is
 // unrestricted.
@@ -36,7 +41,7 @@ func (c *Collection) For(ctx context.Context) *Collection {
 		return c
 	}
 	free := *c
-	free.Config.StrictMode = nil
+	free.unrestricted = true
 	return &free
 }
 
@@ -125,7 +130,8 @@ type Collection struct {
 	// Switches has the state of changes of the model that is not part of the configuration.
 	Switches ModelSwitches
 
-	whole *Collection // nil unless this is a view, see keys.go
+	whole        *Collection // nil unless this is a view, see keys.go
+	unrestricted bool        // see For
 	tenancy
 }
 

@@ -143,6 +143,11 @@ func (c *Collection) NeedsOneKey(what string) error {
 		what, c.Name, api.OfTenant(c.Name, "acme"))
 }
 
+// OwnsKey reports whether a tenant's view has a shard key that is not the shared one.
+func (c *Collection) OwnsKey() bool {
+	return c.Keyed() && c.Keys[0].Value != api.ShardKey{Name: api.SharedShardKey}
+}
+
 // Own returns the filter for the tenant's points in a shared view, and otherwise nil.
 func (t *tenancy) Own() *api.Filter { return t.own }
 
