@@ -71,7 +71,7 @@ func TestEveryMethodDeclares(t *testing.T) {
 		f(r.needs >= auth.Open && r.needs <= auth.Manage, "declares no permission")
 		f(r.scope >= auth.ScopeServer && r.scope <= auth.ScopeListed, "declares no scope")
 		named := m.Input().Fields().ByName("collection_name") != nil
-		f(named == (r.scope == auth.ScopeCollection), "a collection's name and ScopeCollection belong together")
+		f(named == r.scope.OfCollection(), "a collection's name and the scope of a collection belong together")
 		f(r.scope != auth.ScopeListed || r.needs == auth.Read, "lists are for reading")
 		f(r.needs != auth.Open || name == "qdrant.Qdrant/HealthCheck", "is open")
 		for _, changes := range []string{"Create", "Update", "Delete", "Upsert", "Set", "Overwrite", "Clear"} {
@@ -199,7 +199,7 @@ func TestPermissions(t *testing.T) {
 			case c.everywhere == closed:
 				want = codes.PermissionDenied
 			case c.everywhere >= r.needs:
-			case r.scope == auth.ScopeCollection && c.onC >= r.needs:
+			case r.scope.OfCollection() && c.onC >= r.needs:
 			case r.scope == auth.ScopeListed:
 			default:
 				want = codes.PermissionDenied

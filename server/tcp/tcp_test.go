@@ -929,28 +929,6 @@ func TestTokensOfParts(t *testing.T) {
 	f("search", err)
 }
 
-func TestTenants(t *testing.T) {
-	keys := auth.Keys{APIKey: "secret", JWTRBAC: true}
-	address, _ := start(t, newFake(), tcpserver.Options{Keys: keys})
-	ctx, e := t.Context(), engineOf(t)
-	testutil.Must(t, e.CreateCollection(ctx, "shared", api.DefaultCollectionConfig(1, api.Dot)))
-	defer func() { testutil.Must(t, testutil.ErrOf(e.DeleteCollection(ctx, "shared"))) }() // other tests use the same engine
-	testutil.Must(t, testutil.ErrOf(e.CreateFieldIndex(ctx, "shared", "org", api.TenantFieldSchema(), true)))
-	for _, tenant := range []string{"acme", "globex"} {
-		text, err := token.Sign(keys.APIKey, &token.Claims{Tenant: tenant, Collections: []token.Collection{{Name: "shared", Access: token.Write}}})
-		testutil.Must(t, err)
-		c, id := dial(t, address, client.TCPOptions{APIKey: text}), api.NumberID(1).ForTenant(tenant)
-		testutil.Must(t, testutil.ErrOf(c.Upsert(ctx, "shared", []api.Point{{ID: id, Vectors: api.Unnamed([]float32{1})}})))
-		q := api.Query{Nearest: api.Near([]float32{1}), Limit: 5}
-		if hits, err := c.Search(ctx, "shared", q); err != nil || len(hits) != 1 || hits[0].ID != id {
-			t.Errorf("%s finds %v, %v", tenant, hits, err)
-		}
-		if _, err := c.Search(ctx, "shared:other", q); client.StatusOf(err) != 403 {
-			t.Errorf("%s searches the part of another tenant: %v", tenant, err)
-		}
-	}
-}
-
 // TestCurrent checks that searches and upserts wait for the latest writes of the cluster.
 func TestCurrent(t *testing.T) {
 	behind := api.Errorf(api.KindTimeout, "behind")

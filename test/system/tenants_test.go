@@ -136,6 +136,26 @@ func TestTenantRequestsAreComplete(t *testing.T) {
 	}
 }
 
+func TestTenantsOverTCP(t *testing.T) {
+	t.Parallel()
+	s, ctx := newTenantServer(t), t.Context()
+	v := slices.Repeat([]float32{1}, tenantDim)
+	for i, tenant := range tenantNames {
+		c, err := client.DialTCP(ctx, s.tcp, client.TCPOptions{APIKey: s.tokens[i]})
+		testutil.Must(t, err)
+		t.Cleanup(func() { _ = c.Close() })
+		id, q := api.NumberID(1).ForTenant(tenant), api.Query{Nearest: api.Near(v), Limit: 5}
+		testutil.Must(t, testutil.ErrOf(c.Upsert(ctx, "shared", []api.Point{{ID: id, Vectors: api.Unnamed(v)}})))
+		// Only the first tenant has other points.
+		if hits, err := c.Search(ctx, "shared", q); err != nil || len(hits) == 0 || hits[0].ID != id || i > 0 && len(hits) > 1 {
+			t.Errorf("%s finds %v, %v", tenant, hits, err)
+		}
+		if _, err := c.Search(ctx, api.OfTenant("shared", tenantNames[1-i]), q); client.StatusOf(err) != http.StatusForbidden {
+			t.Errorf("%s searches the part of the other tenant: %v", tenant, err)
+		}
+	}
+}
+
 // tenantRequest is a line of testdata/tenants.txt. kind is TOOL, GRPC or a method of HTTP.
 type tenantRequest struct {
 	fails              bool
@@ -159,7 +179,7 @@ func tenantRequests(t *testing.T) (all []tenantRequest) {
 // collections, and a queue.
 type tenantServer struct {
 	t        *testing.T
-	url      string
+	url, tcp string
 	grpc     *grpc.ClientConn
 	operator *client.Client
 	tokens   [2]string
@@ -172,7 +192,7 @@ type tenantServer struct {
 
 func newTenantServer(t *testing.T) *tenantServer {
 	d := testserver.Start(t, daemon.Config{ServerOptions: daemon.ServerOptions{APIKey: operatorKey, JWTRBAC: true}})
-	s, ctx := &tenantServer{t: t, url: d.URL()}, t.Context()
+	s, ctx := &tenantServer{t: t, url: d.URL(), tcp: d.Address("tcp")}, t.Context()
 	var err error
 	s.operator, err = client.New(s.url, client.Options{APIKey: operatorKey})
 	testutil.Must(t, err)

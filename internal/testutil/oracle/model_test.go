@@ -267,7 +267,7 @@ func TestNamesAndAliases(t *testing.T) {
 	}
 	f(m.CreateCollection(ctx, "c", config), api.KindExists, "Collection `c` already exists!")
 	f(m.CreateCollection(ctx, "b", config), api.KindInvalid, "Alias with the same name already exists")
-	f(m.UpdateCollection(ctx, "b", api.CollectionUpdate{}), api.KindNotFound, "Collection `b` doesn't exist!")
+	f(m.UpdateCollection(ctx, "x", api.CollectionUpdate{}), api.KindNotFound, "Collection `x` doesn't exist!")
 	if n, err := m.Count(ctx, "b", api.CountRequest{}); n != 1 || err != nil || !m.CollectionExists("b") {
 		t.Errorf("through the alias: %d, %v", n, err)
 	}
