@@ -25,8 +25,8 @@ type QueueConfig struct {
 	// variant, if that is a text. The subject is the id of the task's run, and the attribute "type" is
 	// the task's type. A tag that no active agent has is ignored. "": none.
 	TagFlag string `json:"tag_flag,omitempty"`
-	// IndexFields are paths such as payload.user or metadata.run. Filters that match one value of
-	// such a field do not examine other tasks.
+	// IndexFields are paths such as payload.user, metadata.run or fairness_key. Filters that match one
+	// value of such a field do not examine other tasks.
 	IndexFields []string `json:"index_fields,omitempty"`
 }
 
@@ -99,8 +99,8 @@ func (c *QueueConfig) Check() error {
 		return err
 	}
 	for i, field := range c.IndexFields {
-		if !strings.HasPrefix(field, "payload.") && !strings.HasPrefix(field, "metadata.") {
-			return Errorf(KindUnprocessable, "index_fields[%d]: %q must begin with payload. or metadata.", i, field)
+		if field != FairnessKeyField && !strings.HasPrefix(field, "payload.") && !strings.HasPrefix(field, "metadata.") {
+			return Errorf(KindUnprocessable, "index_fields[%d]: %q must be fairness_key, or begin with payload. or metadata.", i, field)
 		}
 	}
 	return checkChoice("durability", c.Durability, Replicated, InMemory)

@@ -62,8 +62,11 @@ func TenantKeys(tenant string) []ShardKey {
 	return []ShardKey{{Name: tenant}}
 }
 
+// FairnessKeyField is the path of a task's tenant, for filters and QueueConfig.IndexFields.
+const FairnessKeyField = "fairness_key"
+
 // TenantTasks returns a new filter for the tasks of a tenant.
-func TenantTasks(tenant string) *Filter { return FieldIs("fairness_key", tenant) }
+func TenantTasks(tenant string) *Filter { return FieldIs(FairnessKeyField, tenant) }
 
 // signedBytes is the part of a tenant's UUID that comes from the original id. The other four bytes
 // are a hash of this part and the tenant.

@@ -51,7 +51,7 @@ func TestTenantsSeeNothingOfEachOther(t *testing.T) {
 	seed := rand.Uint64()
 	t.Log("seed", seed)
 	random, requests := rand.New(rand.NewPCG(seed, 0)), tenantRequests(t)
-	together, alone := newTenantServer(t), newTenantServer(t)
+	together, alone := newTenantServer(t, true), newTenantServer(t, false)
 	missing := slices.DeleteFunc(slices.Clone(requests), func(r tenantRequest) bool { return r.fails })
 	for round := 0; round < 1500 || len(missing) > 0; round++ {
 		if round == 30_000 {
@@ -88,7 +88,7 @@ func TestTenantsSeeNothingOfEachOther(t *testing.T) {
 // TestTenantRequestsAreComplete checks that all other routes, tools and methods refuse a tenant.
 func TestTenantRequestsAreComplete(t *testing.T) {
 	t.Parallel()
-	s, requests := newTenantServer(t), tenantRequests(t)
+	s, requests := newTenantServer(t, false), tenantRequests(t)
 	f := func(kind, pattern, target, body, refusal string) {
 		t.Helper()
 		matches := regexp.MustCompile("^" + pattern + `(\?.*)?$`).MatchString
@@ -138,7 +138,7 @@ func TestTenantRequestsAreComplete(t *testing.T) {
 
 func TestTenantsOverTCP(t *testing.T) {
 	t.Parallel()
-	s, ctx := newTenantServer(t), t.Context()
+	s, ctx := newTenantServer(t, false), t.Context()
 	v := slices.Repeat([]float32{1}, tenantDim)
 	for i, tenant := range tenantNames {
 		c, err := client.DialTCP(ctx, s.tcp, client.TCPOptions{APIKey: s.tokens[i]})
@@ -190,7 +190,8 @@ type tenantServer struct {
 	memories, tasks [2][]string
 }
 
-func newTenantServer(t *testing.T) *tenantServer {
+// newTenantServer starts a server. indexed says whether its queue has an index of the tenants.
+func newTenantServer(t *testing.T, indexed bool) *tenantServer {
 	d := testserver.Start(t, daemon.Config{ServerOptions: daemon.ServerOptions{APIKey: operatorKey, JWTRBAC: true}})
 	s, ctx := &tenantServer{t: t, url: d.URL(), tcp: d.Address("tcp")}, t.Context()
 	var err error
@@ -199,6 +200,9 @@ func newTenantServer(t *testing.T) *tenantServer {
 	s.grpc, err = grpc.NewClient(d.Address("grpc"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	testutil.Must(t, err)
 	t.Cleanup(func() { _ = s.grpc.Close() })
+	if indexed {
+		s.must("PUT", "/queues/"+tenantQueue, `{"index_fields": ["fairness_key"]}`)
+	}
 	collections := s.operator.Collections()
 	claims := token.Claims{Queues: []token.Queue{{Name: tenantQueue, Access: token.QueueSubmit}}}
 	for _, name := range []string{"shared", "keyed", api.DefaultMemoryCollection, api.DefaultDocumentCollection} {
@@ -413,6 +417,7 @@ func (s *tenantServer) call(key, target, body string) (response string, ok bool)
 // the time since an agent has asked.
 var timely = regexp.MustCompile(`\d{4}-\d\d-\d\d([T ][\d:.]+Z?)?|(?m:^id: \d+)|"(green|yellow|Green|Yellow)\\?"|` +
 	`,?\\?"waiting_reason\\?":\\?"no suitable agent[a-z ]*\\?"|` +
+	`,"index_fields":\["fairness_key"\]|` +
 	`"(time|version|operation_id|lease_id|recency|id|\w+_ms|write|next_after)\\?": *(\d[\d.e-]*|\\?"(\w{1,26}|\d+/[\w-]+)\\?")`)
 
 func timeless(response string) string {

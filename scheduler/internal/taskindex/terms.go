@@ -63,6 +63,10 @@ func FieldTerms(fields []string, n *api.NewTask) (terms []Term) {
 		if slices.Contains(fields[:i], field) {
 			continue // Counts would count the task twice
 		}
+		if field == api.FairnessKeyField && n.FairnessKey != "" {
+			terms = append(terms, termOf(field, kindText, n.FairnessKey))
+			continue
+		}
 		path, _ := payload.ParsePath(field) // CheckFields has accepted it
 		var own []Term
 		path.Each(d.Root, func(v payload.Value, _ bool) {
