@@ -58,8 +58,12 @@ def test_guide(page: Path, tmp_path: Path) -> None:
         return  # the page has nothing to run
     workers: list[subprocess.Popen[bytes]] = []
     printed = ""
+    program = tmp_path / ".bin" / "vectord"
+    program.parent.mkdir()
+    program.symlink_to(os.environ.get("CHECKED_VECTORD") or os.environ["VECTORD_BINARY"])
     with vectord.local() as server, vectord.Client(server.url) as client:
-        environment = {**os.environ, "VECTORD_URL": server.url}
+        path = f"{program.parent}{os.pathsep}{os.environ['PATH']}"
+        environment = {**os.environ, "VECTORD_URL": server.url, "PATH": path}
         try:
             for language, note, text in blocks:
                 if "skip" in note:

@@ -19,6 +19,8 @@ import (
 	"sync"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
+
+	"github.com/vectord/vectord/internal/wire"
 )
 
 // Description is a parsed OpenAPI description. It is immutable and safe for concurrent use.
@@ -282,7 +284,8 @@ func (d *Description) check(x *Exchange) error {
 		}
 		return nil
 	}
-	if x.Status/100 == 2 && len(x.Request) > 0 && op.body != nil {
+	// The Go client sends points as MessagePack, which the description does not cover.
+	if x.Status/100 == 2 && len(x.Request) > 0 && op.body != nil && x.RequestType != wire.UpsertType {
 		kind := x.RequestType
 		if _, form := op.body["multipart/form-data"]; !form {
 			kind = "application/json" // servers treat every body as JSON, because curl declares JSON as a form by default
