@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A tenant is a customer or a user whose data are apart from those of all others. It has only a
+// A tenant is a customer or a user whose data are kept apart from all other data. It has only a
 // name, and needs no creation:
 //
 //   - In a collection with shard keys, it has the key of that name.
@@ -36,7 +36,7 @@ func SplitTenant(name string) (collection, tenant string, ok bool) {
 	return strings.Cut(name, tenantSeparator)
 }
 
-// CheckTenant returns an error unless name is valid for a tenant. The rules are those of CheckName.
+// CheckTenant returns an error unless name is valid for a tenant. CheckName has the rules.
 func CheckTenant(name string) error { return CheckName("tenant", name) }
 
 // CheckCollectionOrPart is like CheckCollectionName, but also accepts a result of OfTenant.

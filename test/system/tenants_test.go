@@ -384,7 +384,7 @@ func (s *tenantServer) open(key, method, path, body string) *http.Response {
 	return answer
 }
 
-// events returns the events up to that of a task which it submits, because the stream never ends.
+// events submits a task, and returns all events before it, because the stream never ends.
 func (s *tenantServer) events(key string) (all string, ok bool) {
 	submitted, _ := s.send(key, "POST", "/queues/"+tenantQueue+"/tasks", `{"tasks": [{"agent_id": "nobody"}]}`)
 	last, answer := madeID.FindString(submitted), s.open(key, "GET", "/events", "")
