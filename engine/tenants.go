@@ -32,7 +32,9 @@ func (f *fanout) checkIDs(ctx context.Context, view *catalog.Collection, ops []a
 	if !view.Shared() {
 		return nil
 	}
-	free := func(id api.PointID) bool { return id.FreeFor(view.Tenant) || view.OwnsKey() || reqctx.Unrestricted(ctx) }
+	free := func(id api.PointID) bool {
+		return id.FreeFor(view.Tenant) || view.OwnsKey() || reqctx.Unrestricted(ctx)
+	}
 	var wanted []api.PointID // most new points have free ids, and need no lookup
 	for i := range ops {
 		wanted = append(wanted, commands.MustExist(&ops[i])...)
