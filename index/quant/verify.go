@@ -1,6 +1,8 @@
 package quant
 
 import (
+	"math"
+
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/simd"
 )
@@ -13,9 +15,9 @@ func tryKernels(t *simd.Trial) {
 	tryScalar(t, slots, 40)
 	tryScalar(t, slots, 300)
 	trySketches(t, slots)
+	tryBlock(t)
 	tryBinary(t, slots)
 	tryProduct(t, slots)
-	tryBlock(t)
 }
 
 var triedDistances = []api.Distance{api.Dot, api.Euclid, api.Manhattan}
@@ -105,6 +107,8 @@ func tryProduct(t *simd.Trial, slots []uint32) {
 		var table [productCentroids]float32
 		tabulate(d, &table, vector[:4], centroids)
 		simd.Record(t, "distances of centroids", 0, table[:]...)
-		simd.Record(t, "nearest centroid", 0, leastOf(&table))
+		nearest := leastOf(&table)
+		table[nearest] = math.MaxFloat32 // a single byte could be right by chance
+		simd.Record(t, "nearest centroids", 0, nearest, leastOf(&table))
 	}
 }
