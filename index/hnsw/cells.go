@@ -81,8 +81,12 @@ func (b *inserter) house(claimed []uint32) error {
 	if err != nil {
 		return err
 	}
-	if len(c.members) == 0 {
-		return b.splitCrowded([][]uint32{nodes})
+	if len(c.members) == 0 { // as after a load from a checkpoint: all workers split the first parts
+		var parts [][]uint32
+		if err := b.once(func(w *worker) { parts = w.divide(w.arena.codes, nodes, cellNodesMax) }); err != nil {
+			return err
+		}
+		return b.splitCrowded(parts)
 	}
 	if err := b.assign(nodes); err != nil {
 		return err
@@ -168,6 +172,13 @@ func (w *worker) split(into *partition, rows []byte, ids []uint32, most int) {
 		}
 		return
 	}
+	for _, part := range w.divide(rows, ids, most) {
+		w.split(into, rows, part, most)
+	}
+}
+
+// divide is one step of split: it divides more than the given number of rows by one run of k-means.
+func (w *worker) divide(rows []byte, ids []uint32, most int) [][]uint32 {
 	ways := min(2*len(ids)/most, splitWays)
 	sample, parts := pick(ids, ways*splitSample), [][]uint32(nil)
 	for _, seed := range pick(sample, ways) {
@@ -179,11 +190,9 @@ func (w *worker) split(into *partition, rows []byte, ids []uint32, most int) {
 	parts = w.reassign(rows, parts, ids)
 	// Rows that are nearly equal may all prefer one centroid. Halving them bounds the recursion.
 	if slices.ContainsFunc(parts, func(part []uint32) bool { return len(part) > len(ids)-len(ids)/splitWays }) {
-		parts = [][]uint32{ids[:len(ids)/2], ids[len(ids)/2:]}
+		return [][]uint32{ids[:len(ids)/2], ids[len(ids)/2:]}
 	}
-	for _, part := range parts {
-		w.split(into, rows, part, most)
-	}
+	return parts
 }
 
 // pick returns up to n of the ids, one from each n-th of them. There must be at least one.
