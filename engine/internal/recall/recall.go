@@ -197,24 +197,24 @@ func (e *Estimate) RecallState(x *vectorindex.Index, config *api.HNSWConfig) api
 	return r
 }
 
-// Unknown reports whether the recall of a graph is not known: it was never measured, or it was
-// built again since then, or as many vectors were added as half of it has now. Unknown is false
-// while many vectors wait for the graph, which may be for good if indexing is off. Any goroutine
-// may call it.
+// Unknown reports whether the recall of a graph is not known: it was never measured, or since then
+// it was built again, has grown by 1/renewedShare, or half of its vectors were replaced. Unknown is
+// false while many vectors wait for the graph, which may be for good if indexing is off. Any
+// goroutine may call it.
 func (e *Estimate) Unknown(x *vectorindex.Index, config *api.HNSWConfig) bool {
 	grown, renewed := e.changed(x, config)
 	return grown || renewed
 }
 
-// changed returns the reasons for Unknown. grown means that the graph was never measured, or only
-// when it had at most half of its size.
+// changed returns the reasons for Unknown. grown means that the graph was never measured, or has
+// outgrown its measurement.
 func (e *Estimate) changed(x *vectorindex.Index, config *api.HNSWConfig) (grown, renewed bool) {
 	state := stateOf(x)
 	if config.EfSearch > 0 || state.Indexed < recallVectorsMin || !state.settled() || x.Remedies()&vectorindex.ScanCodes != 0 {
 		return false, false
 	}
 	covered := cmp.Or(e.covered.Load(), new(State))
-	return state.Indexed >= 2*covered.Indexed,
+	return state.outgrew(covered),
 		2*(state.added()-covered.added()) >= state.Points || state.rebuilds != covered.rebuilds && x.Configured()
 }
 
