@@ -868,3 +868,16 @@ func TestBudget(t *testing.T) {
 		}
 	}
 }
+
+func TestPinnedAnswerKeepsItsPlace(t *testing.T) {
+	f := start(t, nil)
+	f.store(api.Memory{Text: "Ada is allergic to peanuts and shellfish, so she must never be served satay, pad thai, shrimp, crab or " +
+		"any food cooked in peanut oil, and she always carries an epinephrine injector in her bag.", Scope: ada, Pinned: true},
+		api.Memory{Text: "Ada likes Italian food, and often eats with her brother at the small restaurant near the harbour, " +
+			"where they usually order pizza and a salad.", Scope: ada})
+	for tokens := 90; tokens <= 130; tokens += 10 {
+		if got := f.recall(api.RecallQuery{Text: "What food is Ada allergic to?", Scope: ada, Tokens: tokens}); !strings.Contains(got.Text, "peanuts") {
+			t.Errorf("with %d tokens: %s", tokens, got.Text)
+		}
+	}
+}

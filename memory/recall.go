@@ -72,14 +72,14 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	return c.recalled(), nil
 }
 
-// answerFirst returns the hits with the best one in front that is not pinned. Pinned hits could
+// answerFirst moves the best hit that is not pinned up to the second place. Pinned hits could
 // otherwise take the room that they must leave for it.
 func answerFirst(hits []candidate) []candidate {
 	i := slices.IndexFunc(hits, func(c candidate) bool { return c.memory == nil || !c.memory.Pinned })
-	if i < 0 {
+	if i <= 1 {
 		return hits
 	}
-	return slices.Concat(hits[i:i+1], hits[:i], hits[i+1:])
+	return slices.Concat(hits[:1], hits[i:i+1], hits[1:i], hits[i+1:])
 }
 
 // candidate is a memory or a document's passage that may become a line of a context.
