@@ -50,11 +50,11 @@ func (s *Subject) Before(other *Subject) bool {
 	return s.Estimate.Last.Ended.Before(other.Estimate.Last.Ended)
 }
 
-// awaited reports whether the recall is unknown because the graph is new or has grown. Replaced
-// vectors do not count, because a busy collection could then keep all others from being measured.
+// awaited reports whether the recall is unknown for another reason than replaced vectors. These do
+// not count, because a busy collection could then keep all others from being measured.
 func (s *Subject) awaited() bool {
-	grown, _ := s.Estimate.changed(s.Index, &s.Spec.HNSW)
-	return grown
+	awaited, _ := s.Estimate.changed(s.Index, &s.Spec.HNSW)
+	return awaited
 }
 
 // Shard has the points of a Subject. They may change during a measurement.
@@ -203,9 +203,9 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 	last.Ended, last.took, last.Failed, last.dropped = now, now.Sub(p.began), err != nil, false
 	switch { // the status may only turn green when searches use the result
 	case err != nil: // clients must not wait for a measurement that may never succeed
-		defer p.Estimate.covered.Store(new(stateOf(p.Index)))
+		defer p.Estimate.covered.Store(&coverage{stateOf(p.Index), p.config})
 	case p.state.settled():
-		defer p.Estimate.covered.Store(new(p.state))
+		defer p.Estimate.covered.Store(&coverage{p.state, p.config})
 	}
 	if err != nil {
 		m.Log.Warn("could not measure the recall of searches, they keep their settings", "collection", p.Collection,

@@ -269,11 +269,11 @@ func (p *pass) urgent() bool { return p.pressing() && (p.resting || p.quiet()) }
 
 // pressing reports whether searches may miss too much until the pass ends. That is so if the points
 // were never measured at rest, or if since the last measurement they have changed a lot, a remedy
-// was added (see pass.remedy), or another graph has replaced theirs.
+// was added (see pass.remedy), the target has changed, or another graph has replaced theirs.
 func (p *pass) pressing() bool {
 	last := &p.Estimate.Last
 	return !last.settled || last.remedies != p.remedies || last.State.rebuilds != p.state.rebuilds ||
-		p.outdated || last.outdated(&p.seen)
+		p.retarget || p.outdated || last.outdated(&p.seen)
 }
 
 // movingShare decides whether the points were at rest during a measurement: at most 1/movingShare

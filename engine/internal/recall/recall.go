@@ -104,11 +104,16 @@ type Estimate struct {
 	Last Last // only the measuring goroutine uses it
 
 	measured atomic.Pointer[measurement] // the last one; nil if there is none
-	// covered is the state of the index when it was last measured with few vectors waiting. It is
-	// nil if that has never happened.
-	covered atomic.Pointer[State]
+	// covered describes the last measurement with few vectors waiting. It is nil if there was none.
+	covered atomic.Pointer[coverage]
 	queries querySample
 	blurred atomic.Int64 // calls of NoteBlurred since the last measurement
+}
+
+// coverage is the state and the settings for which a measurement holds.
+type coverage struct {
+	State
+	config api.HNSWConfig
 }
 
 // measurement is the recall that was measured at an ef.
@@ -173,7 +178,7 @@ func (e *Estimate) Restore(x *vectorindex.Index, config *api.HNSWConfig, kept fu
 	removed := max(saved.Vectors-kept(saved.Through), 0)
 	state := State{Changes: int64(saved.Vectors - 2*removed), Points: int64(saved.Vectors), Indexed: saved.Vectors}
 	e.Last = Last{Count: 1, State: state, config: *config, remedies: x.Remedies(), settled: true}
-	e.covered.Store(&state)
+	e.covered.Store(&coverage{state, *config})
 	e.measured.Store(&measurement{ef: x.EfFor(config, recallK), ratio: saved.Recall, queries: saved.Queries})
 }
 
@@ -198,23 +203,23 @@ func (e *Estimate) RecallState(x *vectorindex.Index, config *api.HNSWConfig) api
 }
 
 // Unknown reports whether the recall of a graph is not known: it was never measured, or since then
-// it was built again, has grown by 1/renewedShare, or half of its vectors were replaced. Unknown is
-// false while many vectors wait for the graph, which may be for good if indexing is off. Any
-// goroutine may call it.
+// it was built again, has grown by 1/renewedShare, has got another target, or half of its vectors
+// were replaced. Unknown is false while many vectors wait for the graph, which may be for good if
+// indexing is off. Any goroutine may call it.
 func (e *Estimate) Unknown(x *vectorindex.Index, config *api.HNSWConfig) bool {
-	grown, renewed := e.changed(x, config)
-	return grown || renewed
+	awaited, renewed := e.changed(x, config)
+	return awaited || renewed
 }
 
-// changed returns the reasons for Unknown. grown means that the graph was never measured, or has
-// outgrown its measurement.
-func (e *Estimate) changed(x *vectorindex.Index, config *api.HNSWConfig) (grown, renewed bool) {
+// changed returns the reasons for Unknown. awaited means that the graph was never measured, has
+// outgrown its measurement, or has another target.
+func (e *Estimate) changed(x *vectorindex.Index, config *api.HNSWConfig) (awaited, renewed bool) {
 	state := stateOf(x)
 	if config.EfSearch > 0 || state.Indexed < recallVectorsMin || !state.settled() || x.Remedies()&vectorindex.ScanCodes != 0 {
 		return false, false
 	}
-	covered := cmp.Or(e.covered.Load(), new(State))
-	return state.outgrew(covered),
+	covered := cmp.Or(e.covered.Load(), new(coverage))
+	return state.outgrew(&covered.State) || retargeted(&covered.config, config),
 		2*(state.added()-covered.added()) >= state.Points || state.rebuilds != covered.rebuilds && x.Configured()
 }
 
@@ -274,10 +279,12 @@ func (e *Estimate) Due(x *vectorindex.Index, spec *vectorindex.Spec, now time.Ti
 	return rested && e.queries.fresh.Load() >= uint64(queriesNeeded(spec.Dim))
 }
 
-// retargeted reports whether the recall target or the fixed ef of the collection has changed since
-// the last measurement.
-func (l *Last) retargeted(now *api.HNSWConfig) bool {
-	return l.Count > 0 && (now.RecallTarget != l.config.RecallTarget || now.EfSearch != l.config.EfSearch)
+// retargeted reports whether the target has changed since the last measurement.
+func (l *Last) retargeted(now *api.HNSWConfig) bool { return l.Count > 0 && retargeted(&l.config, now) }
+
+// retargeted reports whether two settings differ in the recall target or the fixed ef.
+func retargeted(before, now *api.HNSWConfig) bool {
+	return now.RecallTarget != before.RecallTarget || now.EfSearch != before.EfSearch
 }
 
 // outdated reports whether the points have changed a lot since the last measurement. That is so if
