@@ -243,7 +243,7 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		if col := a.db.catalog.Get(soleNumber); col != nil && col.Unreadable() {
+		if col := a.db.catalog.Get(soleNumber); col != nil && col.Sealed() && !col.Spreading() {
 			return nil, catalog.ErrStale(), nil
 		}
 		value, err = a.deliver(e, d)

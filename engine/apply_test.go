@@ -32,11 +32,12 @@ var quiet = slog.New(slog.NewTextHandler(io.Discard, nil))
 
 // replica is an engine to which a test applies entries.
 type replica struct {
-	t      testing.TB
-	disk   *storagetest.CrashFS
-	store  *storage.Store
-	db     *DB
-	engine *Coordinator
+	t       testing.TB
+	disk    *storagetest.CrashFS
+	store   *storage.Store
+	db      *DB
+	engine  *Coordinator
+	ofShard bool // see Catalog.OfShard
 	// commandBytes replaces api.MaxCommandBytes unless it is 0.
 	commandBytes  int
 	newestVersion uint32 // 0: the usual one
@@ -87,6 +88,7 @@ func (r *replica) open() {
 	if r.db, err = Open(r.store, Options{Logger: quiet, Process: process, Untrusted: r.untrusted}); err != nil {
 		r.t.Fatal(err)
 	}
+	r.db.catalog.OfShard = r.ofShard
 	if r.engine, err = NewCoordinator(r.db, CoordinatorOptions{}); err != nil {
 		r.t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"reflect"
 	"strings"
 
 	"github.com/vectord/vectord/api"
@@ -52,7 +53,10 @@ func writeArchive(ctx context.Context, r *query.Reader, w io.Writer, only string
 		if err != nil {
 			return err
 		}
-		return visitShard(ctx, client, v)
+		if err = visitShard(ctx, client, v); errors.Is(err, errOtherVectors) {
+			return catalog.ErrStale()
+		}
+		return err
 	}}.write(ctx, w, only)
 }
 
@@ -188,7 +192,7 @@ func exportRows(ctx context.Context, state storage.Reader, m *catalog.Meta, pend
 // are built again after a recovery, because each shard's DB numbers them differently.
 func (r archiver) writeDistributed(ctx context.Context, a *snapshot.Writer, m catalog.Meta) error {
 	placement := m.Placement
-	m.Placement, m.Resharding, m.Earlier = nil, nil, nil
+	m.Placement, m.Resharding, m.Earlier, m.Switches.Sealed = nil, nil, nil, false
 	m.Revision, m.Shards = 0, make([]catalog.ShardMeta, len(placement))
 	for i := range m.Fields {
 		m.Fields[i].Ready = false
@@ -208,12 +212,15 @@ func (r archiver) writeDistributed(ctx context.Context, a *snapshot.Writer, m ca
 	return nil
 }
 
+var errOtherVectors = api.Errorf(api.KindConflict, "the names or models of its vectors have changed during the copy")
+
 // distributedRows returns a visitor that writes the rows of a distributed shard as shard i of a
 // collection.
 func distributedRows(a *snapshot.Writer, m catalog.Meta, i int) snapshot.Visitor {
 	return visitor(func(of catalog.Meta) error {
-		if !maps.Equal(of.Numbers, m.Numbers) {
-			return api.Errorf(api.KindConflict, "the names of its vectors have changed since the snapshot was begun")
+		sameNext := func(a, b api.VectorParams) bool { return reflect.DeepEqual(a.Next, b.Next) }
+		if !maps.Equal(of.Numbers, m.Numbers) || !maps.EqualFunc(of.Config.Params.Vectors, m.Config.Params.Vectors, sameNext) {
+			return errOtherVectors
 		}
 		return nil
 	}, func(_ int, key, value []byte) error {

@@ -92,7 +92,10 @@ type changePass struct {
 func (m *backfiller) advance(ctx context.Context, id uint32) bool {
 	// Apply changes the catalog before it commits the points, so read the catalog first.
 	col := m.catalog.Get(id)
-	if _, err := m.log.Barrier(ctx); err != nil || col == nil || !col.ChangingModel() {
+	if col == nil || col.Distributed || !col.ChangingModel() {
+		return false
+	}
+	if _, err := m.log.Barrier(ctx); err != nil {
 		return false
 	}
 	p := &changePass{backfiller: m, col: col, reported: col.Switches.ModelTrouble}
@@ -155,6 +158,9 @@ func (p *changePass) embedVectors(ctx context.Context) error {
 	}
 	if err := p.report(ctx, catalog.ModelTrouble{}); err != nil {
 		return err
+	}
+	if p.catalog.OfShard {
+		return p.declareReady(ctx)
 	}
 	if err := p.step(ctx, stepModelChange{Step: stepSwitch}); err != nil {
 		return err

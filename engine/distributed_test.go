@@ -51,7 +51,7 @@ func (c *cluster) bench() *fieldBench { return c.startDB(false) }
 // startDB starts a main DB or the DB of a shard.
 func (c *cluster) startDB(ofShard bool) *fieldBench {
 	b := &fieldBench{replica: newLimitedReplica(c.t, c.commandBytes)}
-	b.db.catalog.OfShard, b.db.reader.RecordsModels = ofShard, !ofShard
+	b.ofShard, b.db.catalog.OfShard, b.db.reader.RecordsModels = ofShard, ofShard, !ofShard
 	// The log of the tests begins at time 0, and idempotency records of replaced shards are only read
 	// for a day.
 	b.db.now = func() int64 { return 0 }
@@ -117,6 +117,9 @@ func (deadShard) CreateFieldIndex(context.Context, string, string, api.FieldSche
 }
 func (deadShard) CollectionInfo(string) (api.CollectionInfo, error) {
 	return api.CollectionInfo{}, errDead
+}
+func (deadShard) ModelSwitches(context.Context, string) (ModelSwitches, error) {
+	return ModelSwitches{}, errDead
 }
 func (deadShard) Write(context.Context, string, []api.Operation, api.WriteOptions) ([]api.UpdateResult, error) {
 	return nil, errDead

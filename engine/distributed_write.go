@@ -179,12 +179,15 @@ func (w *distributedWrite) noted() []api.Operation {
 // them.
 func (w *distributedWrite) send(ctx context.Context, shardIndex int, ops []api.Operation,
 	key string) (results []api.UpdateResult, err error) {
+	if hasDense(ops, w.collection.Switches.Names[w.switches:]) {
+		return nil, errModelChanged
+	}
 	shard, err := w.fanout.reader.ShardClient(w.collection.Placement[shardIndex])
 	if err != nil {
 		return nil, err
 	}
 	err = w.whenThereIsRoom(ctx, ops, func() (err error) {
-		results, err = shard.Write(ctx, w.collection.Name, cloned(ops), api.WriteOptions{IdempotencyKey: key, NoWait: true})
+		results, err = shard.Write(ctx, w.collection.NameForShards(), cloned(ops), api.WriteOptions{IdempotencyKey: key, NoWait: true})
 		return err
 	})
 	w.expect(shardIndex, results)
@@ -197,7 +200,8 @@ func (w *distributedWrite) sendPrepared(ctx context.Context, shardIndex int, p P
 	if err != nil {
 		return 0, err
 	}
-	deleted, err = shard.WritePrepared(ctx, w.collection.Name, p)
+	p.Switches = w.switches
+	deleted, err = shard.WritePrepared(ctx, w.collection.NameForShards(), p)
 	return deleted, w.named(shardIndex, err)
 }
 

@@ -119,7 +119,7 @@ func (p *preparation) add(col *catalog.Collection, ops []api.Operation, inOrder 
 	if inOrder {
 		return p.others.addInOrder(col, ops)
 	}
-	return p.others.addDistributed(&col.ShardMap, col.Revision, ops)
+	return p.others.addDistributed(&col.ShardMap, col.Revision, len(col.Switches.Names), ops)
 }
 
 // fillOutbox turns the writes for other logs into outbox messages (see outbox.go).
@@ -254,14 +254,7 @@ func (w locatedWrite) moved() bool { return w.collection != nil && moved(w.colle
 // collection or the shard key of any of them was deleted.
 func (a *Applier) located(b []byte) (parts []locatedWrite, gone bool, err error) {
 	for r := (binary.Reader{Rest: b}); len(r.Rest) > 0; {
-		kind, body, err := commands.Split(r.Bytes())
-		decode := commands.DecodeWrite
-		if kind == commands.KindSwitchedWrite {
-			decode = commands.DecodeSwitchedWrite
-		} else if err != nil || kind != commands.KindWrite {
-			return nil, false, fmt.Errorf("command of kind %d among writes: %w", kind, err)
-		}
-		w, err := decode(body)
+		w, err := decodeEffect(r.Bytes())
 		if err != nil {
 			return nil, false, err
 		}
@@ -281,6 +274,20 @@ func (a *Applier) located(b []byte) (parts []locatedWrite, gone bool, err error)
 		parts = append(parts, p)
 	}
 	return parts, gone, nil
+}
+
+// decodeEffect decodes a write command of a completed task.
+func decodeEffect(command []byte) (*commands.Write, error) {
+	switch kind, body, err := commands.Split(command); {
+	case err != nil:
+		return nil, err
+	case kind == commands.KindWrite:
+		return commands.DecodeWrite(body)
+	case kind == commands.KindSwitchedWrite:
+		return commands.DecodeSwitchedWrite(body)
+	default:
+		return nil, fmt.Errorf("command of kind %d among writes", kind)
+	}
 }
 
 // writeSome applies checked writes that cannot be refused, as far as they fit in the command. It

@@ -30,6 +30,9 @@ import (
 //     one model, so this comes last. Searches ignore passages of another model. Memories of older
 //     programs, which have no passages, get only this step (see recordModel.Passages).
 //
+// A distributed collection takes the same steps in the DB of each shard, but all of them switch
+// together (see modelchange_shards.go).
+//
 // Invariant: a hidden vector is never older than the text and the old vector of its point. A write
 // that changes one of them brings a new hidden vector, or Apply deletes the present one. So the
 // points themselves show the remaining work, and a new leader needs no other record.
@@ -49,6 +52,7 @@ type (
 		Number     uint16 `json:"number"`
 		Step       string `json:"step"`
 		StaleAt    uint64 `json:"stale_at,omitempty"` // stepFinish: as of the beginning of the leader's pass
+		Revision   uint64 `json:"revision,omitempty"` // that the collection must have; 0: any
 
 		catalog.ModelTrouble // stepReport
 	}
@@ -69,6 +73,11 @@ const (
 	stepSwitch = "switch"
 	stepFinish = "finish"
 	stepStall  = "stall" // sets ModelSwitches.Stalled to the problem, and needs no running change
+
+	// Only distributed collections have these steps.
+	stepReady = "ready" // in the DB of a shard, in place of stepSwitch
+	stepSeal  = "seal"
+	stepOpen  = "open"
 )
 
 // errOvertaken is the refusal for a command of a change whose state is another one now.
@@ -96,6 +105,9 @@ func (co *Coordinator) ChangeModel(ctx context.Context, name string, c api.Model
 	if err := canChangeModel(col, c.Using); err != nil {
 		return err
 	}
+	if col.Distributed && co.fanout.shards == nil {
+		return api.Errorf(api.KindUnsupported, "`%s` is distributed, and this server is not in a cluster", col.Name)
+	}
 	e, err := co.reader.Models.Named(c.Model)
 	if err != nil {
 		return err
@@ -115,12 +127,12 @@ func canChangeModel(col *catalog.Collection, name string) error {
 	switch _, err := denseSpec(col, name); {
 	case err != nil:
 		return err
-	case col.Resharding != nil && !col.Distributed:
-		return api.Errorf(api.KindUnsupported, "a change of the model needs a collection that all nodes keep, and `%s` is being spread", col.Name)
+	case col.Resharding != nil:
+		return api.Errorf(api.KindConflict, "`%s` is being copied to new shards: wait, or abort that change", col.Name)
 	case col.NextNumber >= math.MaxUint16-1:
 		return api.Errorf(api.KindInvalid, "the collection has had %d vector names, the maximum", col.NextNumber)
 	}
-	return col.Undivided("a change of the model")
+	return nil
 }
 
 // denseSpec returns the spec of a vector name, or an error if its vectors cannot have a model.
@@ -224,15 +236,19 @@ func (a *Applier) stepModelChange(c stepModelChange) (refusal, err error) {
 		a.db.catalog.Put(&changed)
 		return nil, a.putCollection(&changed)
 	}
-	if !col.ChangingModel() || c.Number != hiddenNumber(col) {
+	if !col.ChangingModel() || c.Number != hiddenNumber(col) || c.Revision != 0 && c.Revision != col.Revision {
 		return errOvertaken, nil
 	}
 	changed.Switches.ModelTrouble = c.ModelTrouble
 	switch {
 	case c.Step == stepCancel && col.Change != nil:
 		return nil, a.cancelModelChange(&changed)
-	case c.Step == stepSwitch && col.Change != nil:
-		return a.switchModel(&changed)
+	case c.Step == stepSwitch && a.canSwitch(col) && col.Distributed == col.Switches.Sealed:
+		return nil, a.switchModel(&changed)
+	case c.Step == stepReady && a.canSwitch(col):
+		changed.Switches.Ready = col.Revision
+	case (c.Step == stepSeal || c.Step == stepOpen) && col.Change != nil && col.Distributed:
+		changed.Switches.Sealed = c.Step == stepSeal
 	case c.Step == stepFinish && c.StaleAt == col.Switches.StaleAt:
 		changed.Switches.StaleAt = 0
 	case c.Step != stepReport:
@@ -253,7 +269,7 @@ func hiddenNumber(col *catalog.Collection) uint16 {
 func (a *Applier) cancelModelChange(changed *catalog.Collection) error {
 	c := changed.Change
 	v := changed.Config.Params.Vectors[c.From.Name]
-	v.Next = nil
+	v.Next, changed.Switches.Sealed = nil, false
 	if err := a.setVectorParams(changed, c.From.Name, v); err != nil {
 		return err
 	}
@@ -264,14 +280,16 @@ func (a *Applier) cancelModelChange(changed *catalog.Collection) error {
 	return nil
 }
 
-// switchModel lets the hidden vectors replace the old ones. Pending writes must have ended, because
-// they know vectors by their numbers.
-func (a *Applier) switchModel(changed *catalog.Collection) (refusal, err error) {
+// canSwitch reports whether all points in this DB have their hidden vectors. Pending writes must
+// have ended too, because they know vectors by their numbers.
+func (a *Applier) canSwitch(col *catalog.Collection) bool {
+	return col.Change != nil && len(pendingOf(a.db.pending.applied, col.ID)) == 0 &&
+		!slices.ContainsFunc(col.Shards, func(s *shard.Shard) bool { return !a.changes.AllEmbedded(s, col.Change) })
+}
+
+// switchModel lets the hidden vectors replace the old ones.
+func (a *Applier) switchModel(changed *catalog.Collection) error {
 	c := changed.Change
-	if len(pendingOf(a.db.pending.applied, changed.ID)) > 0 ||
-		slices.ContainsFunc(changed.Shards, func(s *shard.Shard) bool { return !a.changes.AllEmbedded(s, c) }) {
-		return errOvertaken, nil
-	}
 	v := changed.Config.Params.Vectors[c.From.Name]
 	v.Size, v.Model, v.TokensMax, v.Fingerprint, v.Next = c.To.Dim, c.To.Model, c.To.TokensMax, c.To.Fingerprint, nil
 	v.Label = fmt.Sprintf("%s@%016x", v.Model, xxh3.Hash(v.Fingerprint))
@@ -282,9 +300,9 @@ func (a *Applier) switchModel(changed *catalog.Collection) (refusal, err error) 
 		changed.NextNumber++ // cached filters notice new numbers by this counter
 	}
 	changed.Switches.Names = append(slices.Clip(changed.Switches.Names), c.From.Name)
-	changed.Switches.StaleAt = a.entry.Index
+	changed.Switches.StaleAt, changed.Switches.Sealed = a.entry.Index, false
 	if err := a.reshape(changed, config, numbers); err != nil {
-		return nil, err
+		return err
 	}
 	a.db.catalog.Put(changed)
 	for _, s := range changed.Shards {
@@ -292,18 +310,19 @@ func (a *Applier) switchModel(changed *catalog.Collection) (refusal, err error) 
 		a.release = append(a.release, s.ReplaceName(c.From.Number))
 	}
 	a.changed = append(a.changed, changed)
-	return nil, nil
+	return nil
 }
 
 // storeEmbedded applies a storeEmbedded command, and returns how many of its points have fitted.
 func (a *Applier) storeEmbedded(c storeEmbedded) (done any, refusal, err error) {
 	col := a.db.catalog.Get(c.Collection)
-	if col == nil || moved(col) || col.Around(c.Shard) == nil {
+	if col == nil || col.Distributed || col.Around(c.Shard) == nil {
 		return nil, errOvertaken, nil
 	}
-	// Vectors from a former leader may arrive after the switch.
+	// Vectors from a former leader may arrive after the switch. A sealed shard still needs its last
+	// hidden vectors.
 	spec := col.SpecOf(c.Number)
-	if spec == nil || slices.ContainsFunc(c.Points, func(e shard.Embedded) bool {
+	if spec == nil || col.Sealed() && !spec.Hidden || slices.ContainsFunc(c.Points, func(e shard.Embedded) bool {
 		return !e.Waited && (!col.ChangingModel() || (e.Vector != nil) != spec.Hidden)
 	}) {
 		return nil, errOvertaken, nil

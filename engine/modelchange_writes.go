@@ -128,6 +128,14 @@ func onlyTexts(ops []api.Operation) (has bool) {
 	return has
 }
 
+// hasDense reports whether operations have a dense vector with one of the given names.
+func hasDense(ops []api.Operation, names []string) bool {
+	has := func(p api.Point) bool {
+		return slices.ContainsFunc(p.Vectors, func(v api.NamedVector) bool { return v.Kind == api.DenseVector && slices.Contains(names, v.Name) })
+	}
+	return len(names) > 0 && slices.ContainsFunc(ops, func(op api.Operation) bool { return slices.ContainsFunc(op.Points, has) })
+}
+
 type switchesKey struct{}
 
 // withModelsOf makes the writes of a context fail if the collection switches a model from now on.

@@ -84,13 +84,14 @@ type outboxWrites struct {
 }
 
 // addDistributed splits operations by the shards of a map. It adds each part as a command for the
-// DB of its shard, which must have reached the given revision of the collection.
-func (e elsewhere) addDistributed(to *catalog.ShardMap, revision uint64, ops []api.Operation) error {
+// DB of its shard, which must have reached the given revision of the collection. switches is as in
+// commands.Write.
+func (e elsewhere) addDistributed(to *catalog.ShardMap, revision uint64, switches int, ops []api.Operation) error {
 	for shardIndex, parts := range to.Divided(ops) {
 		if len(parts) == 0 {
 			continue
 		}
-		w := commands.Write{Collection: soleNumber, Shard: soleNumber, Operations: parts}
+		w := commands.Write{Collection: soleNumber, Shard: soleNumber, Operations: parts, Switches: switches}
 		command, err := w.Append(nil)
 		if err != nil {
 			return err
@@ -111,7 +112,8 @@ func (e elsewhere) addInOrder(col *catalog.Collection, ops []api.Operation) erro
 	if len(ops) == 0 {
 		return nil
 	}
-	command, err := (&commands.Write{Collection: col.ID, Shard: col.Placement[0].Shard, Operations: ops}).Append(nil)
+	w := commands.Write{Collection: col.ID, Shard: col.Placement[0].Shard, Operations: ops, Switches: len(col.Switches.Names)}
+	command, err := w.Append(nil)
 	e[memoryLog(col)] = &outboxWrites{commands: binary.AppendBytes(nil, command)}
 	return err
 }
@@ -257,11 +259,7 @@ func redivided(messages []logentry.OutboxMessage, of *catalog.ShardMap) ([][]log
 			writes[p] = binary.AppendUvarint(nil, revision)
 		}
 		for r.Err == nil && len(r.Rest) > 0 {
-			_, body, err := commands.Split(r.Bytes())
-			if err != nil {
-				return nil, err
-			}
-			w, err := commands.DecodeWrite(body)
+			w, err := decodeEffect(r.Bytes())
 			if err != nil {
 				return nil, err
 			}
@@ -269,7 +267,7 @@ func redivided(messages []logentry.OutboxMessage, of *catalog.ShardMap) ([][]log
 				if len(ops) == 0 {
 					continue
 				}
-				command, err := (&commands.Write{Collection: soleNumber, Shard: soleNumber, Operations: ops}).Append(nil)
+				command, err := (&commands.Write{Collection: soleNumber, Shard: soleNumber, Operations: ops, Switches: w.Switches}).Append(nil)
 				if err != nil {
 					return nil, err
 				}

@@ -114,7 +114,7 @@ func passings(log uint64, id logentry.MessageID, r received) (all []passing, err
 			continue
 		}
 		for i, ops := range commands.UpsertsFirst(left) {
-			if err := steps[i].addDistributed(w.collection.Receivers(w.Shard), w.collection.Revision, ops); err != nil {
+			if err := steps[i].addDistributed(w.collection.Receivers(w.Shard), w.collection.Revision, w.Switches, ops); err != nil {
 				return nil, err
 			}
 		}

@@ -211,7 +211,7 @@ func TestOutboxMessagesArePrepared(t *testing.T) {
 		others := elsewhere{}
 		ahead := *col
 		ahead.Revision++
-		if err := others.addDistributed(&ahead.ShardMap, ahead.Revision, []api.Operation{pointsTo(30)}); err != nil {
+		if err := others.addDistributed(&ahead.ShardMap, ahead.Revision, 0, []api.Operation{pointsTo(30)}); err != nil {
 			t.Fatal(err)
 		}
 		messages, err := others.messages()

@@ -32,6 +32,9 @@ type definition struct {
 	Fields     []createField        `json:"fields,omitempty"`
 	// Resharding is set for the present shards while their number changes.
 	Resharding *catalog.Resharding `json:"resharding,omitempty"`
+	// Switches and Sealed are the fields Names and Sealed of catalog.ModelSwitches.
+	Switches []string `json:"switches,omitempty"`
+	Sealed   bool     `json:"sealed,omitempty"`
 }
 
 // placeShard is the command that assigns a shard to other nodes.
@@ -46,7 +49,7 @@ type placeShard struct {
 // r is nil for shards that stay, and for new ones.
 func definitionOf(c *catalog.Collection, r *catalog.Resharding, version uint32) ([]byte, error) {
 	d := definition{Name: catalog.FinalName(c.Name), Version: version, Revision: c.Revision, Config: c.Config, Numbers: c.Numbers,
-		NextNumber: c.NextNumber}
+		NextNumber: c.NextNumber, Switches: c.Switches.Names, Sealed: c.Switches.Sealed}
 	d.Config.Params.ShardNumber, d.Config.Params.ShardingMethod = 1, ""
 	d.Config.StrictMode = nil // the limits are checked before requests go to the shards
 	d.Config.Metadata = nil   // a shard would write it again for each payload index
@@ -71,6 +74,8 @@ type DistributedCollection struct {
 	// definition for the new shards.
 	Resharding    *catalog.Resharding
 	NewDefinition []byte
+	// Models changes whenever a change of a model begins, switches or is canceled.
+	Models [2]int
 
 	shardMap *catalog.ShardMap
 }
@@ -86,7 +91,8 @@ func (db *DB) DistributedCollections() ([]DistributedCollection, <-chan struct{}
 	cols := db.catalog.AllDistributed()
 	distributed := make([]DistributedCollection, len(cols))
 	for i, c := range cols {
-		p := DistributedCollection{Name: c.Name, Shards: c.Placement, Resharding: c.Resharding, shardMap: &c.ShardMap}
+		p := DistributedCollection{Name: c.Name, Shards: c.Placement, Resharding: c.Resharding,
+			Models: [2]int{len(c.Switches.Names), int(hiddenNumber(c))}, shardMap: &c.ShardMap}
 		if !c.Distributed {
 			p.Local = c.IDs()
 		}
@@ -236,7 +242,9 @@ func (a *Applier) follow(d definition) (refusal, err error) {
 		}
 	} else if col.Revision >= d.Revision {
 		return nil, nil
-	} else if refusal, err = a.followNames(col, shape); refusal != nil || err != nil {
+	} else if err := a.endModelChange(col, shape); err != nil {
+		return nil, err
+	} else if refusal, err = a.followNames(cat.Collections[d.Name], shape); refusal != nil || err != nil {
 		return refusal, err
 	}
 	for _, f := range cat.Collections[d.Name].Fields {
@@ -257,6 +265,11 @@ func (a *Applier) follow(d definition) (refusal, err error) {
 		a.dropJournals(&changed) // nobody copies the recorded changes any more
 	}
 	changed.Resharding = d.Resharding
+	changed.Switches.Names, changed.Switches.Sealed = d.Switches, d.Sealed
+	if col != nil && changed.Change != nil && hiddenNumber(&changed) != hiddenNumber(col) {
+		changed.Switches.ModelTrouble = catalog.ModelTrouble{}
+		changed.Shards[0].AddName(changed.Change.To)
+	}
 	for name, v := range d.Config.Params.Vectors {
 		if col != nil && v.Label != col.Config.Params.Vectors[name].Label { // see recordModel.Passages
 			a.markPassages(&changed)
@@ -283,7 +296,7 @@ func (a *Applier) followNames(col *catalog.Collection, shape *schema.Shape) (ref
 	}
 	for _, spec := range shape.Specs {
 		now := a.db.catalog.Collections[col.Name]
-		if _, ok := now.Numbers[spec.Name]; ok {
+		if _, ok := now.Numbers[spec.Name]; ok || spec.Hidden {
 			continue
 		}
 		numbered := *now
@@ -291,6 +304,7 @@ func (a *Applier) followNames(col *catalog.Collection, shape *schema.Shape) (ref
 		a.db.catalog.Put(&numbered)
 		c := createVectorName{Collection: col.Name, Name: spec.Name}
 		if dense, ok := shape.Config.Params.Vectors[spec.Name]; ok {
+			dense.Next = nil // follow adds the hidden vectors
 			c.Vectors.Dense = &dense
 		} else {
 			sparse := shape.Config.Params.SparseVectors[spec.Name]

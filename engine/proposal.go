@@ -324,7 +324,7 @@ func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) 
 
 // command returns the command for operations on a shard.
 func (p *proposal) command(s *shard.Shard, ops []api.Operation, last bool) commands.Write {
-	w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops, Switches: len(p.collection.Switches.Names)}
+	w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops, Switches: p.switches}
 	if last {
 		w.RecordKey, w.Fingerprint, w.Result = p.recordKey, p.fingerprint, p.result
 	}
@@ -352,7 +352,7 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []api.Operation
 		if several && begun && p.successors == nil && catalog.IsStale(err) {
 			// The new shards would get all operations again, and the first could undo later ones.
 			err = api.Refuse(api.KindClosed, api.CodeShardUnavailable,
-				"the number of shards has changed after only some of the operations were applied")
+				"the model or the number of shards has changed after only some of the operations were applied")
 		}
 		o = sent{index: index, deleted: o.deleted + result.deleted, err: err, begun: begun, rest: ops}
 		if result.cut {

@@ -223,13 +223,13 @@ var generators = []generator{
 		l.addCatalog(commands.KindRecordModel, recordModel{Collection: c.ID, Number: c.Numbers[""], Model: "m",
 			Fingerprint: api.ModelFingerprint{1, 2}, Passages: l.rng.IntN(2) == 0})
 	}},
-	{1, hasShards, func(l *randomLog, c *catalog.Collection) {
+	{1, nil, func(l *randomLog, c *catalog.Collection) {
 		l.addCatalog(commands.KindBeginModelChange, beginModelChange{c.ID, "", api.NextModel{Size: 3, Model: oneOf(l, "m", "n"), TextField: "text"}})
 	}},
 	{6, func(c *catalog.Collection) bool { return hasShards(c) && c.ChangingModel() }, (*randomLog).embedded},
 	{4, (*catalog.Collection).ChangingModel, func(l *randomLog, c *catalog.Collection) {
 		step := stepModelChange{Collection: c.ID, Number: hiddenNumber(c), StaleAt: c.Switches.StaleAt,
-			Step: oneOf(l, stepSwitch, stepSwitch, stepSwitch, stepFinish, stepReport, stepCancel)}
+			Step: oneOf(l, stepSwitch, stepSwitch, stepSwitch, stepFinish, stepReport, stepCancel, stepReady, stepSeal, stepOpen)}
 		if step.Step == stepReport {
 			step.Problem = "the model fails"
 		}

@@ -301,6 +301,10 @@ func TestYellowUntilMeasured(t *testing.T) {
 	f("after the graph was built again", api.StatusYellow)
 	b.measure(0)
 	f("after the new graph was measured", api.StatusGreen)
+	b.update(api.CollectionUpdate{HNSW: []byte(`{"recall_target":0.97}`)})
+	f("after a new target", api.StatusYellow)
+	b.measure(0)
+	f("after its ef was found", api.StatusGreen)
 	b.restart()
 	b.settle()
 	f("after a start", api.StatusGreen)
@@ -459,6 +463,7 @@ func TestRecallOfHubs(t *testing.T) {
 func TestRecallOfBlends(t *testing.T) {
 	t.Parallel()
 	b, whole := emptyRecallBench(t, api.Euclid), newCluster(t)
+	b.db.catalog.OfShard = true
 	whole.shards[1] = &fieldBench{replica: b.replica}
 	config := recallConfig(api.Euclid, 1)
 	config.Params.Distributed = true

@@ -27,7 +27,10 @@ func (db *DB) proposalTo(name string) (*proposal, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &proposal{db: db, collection: col}, col.Undivided("write")
+	if col.Sealed() { // before any text is embedded
+		return nil, catalog.ErrStale()
+	}
+	return &proposal{db: db, collection: col, writeRequest: writeRequest{switches: len(col.Switches.Names)}}, col.Undivided("write")
 }
 
 // Write is like Coordinator.Write.
@@ -59,7 +62,7 @@ func (db *DB) WritePrepared(ctx context.Context, name string, w PreparedWrite) (
 	if err != nil {
 		return 0, err
 	}
-	p.key, p.fingerprint = w.Key, w.Fingerprint
+	p.writeRequest = writeRequest{key: w.Key, fingerprint: w.Fingerprint, switches: w.Switches}
 	if _, done, err := p.RecordedResult(ctx); done || err != nil {
 		return 0, err
 	}
@@ -117,6 +120,18 @@ func (db *DB) CollectionInfo(name string) (api.CollectionInfo, error) {
 	db.describeCollection(col, &info)
 	err = db.reader.Of(col).AddInfo(context.Background(), &info)
 	return info, err
+}
+
+// ModelSwitches is the result of the method ModelSwitches.
+type ModelSwitches = catalog.ModelSwitches
+
+// ModelSwitches returns how far the collection is in a change of the model.
+func (db *DB) ModelSwitches(_ context.Context, name string) (ModelSwitches, error) {
+	col, err := db.catalog.Resolve(name)
+	if err != nil {
+		return ModelSwitches{}, err
+	}
+	return col.Switches, nil
 }
 
 // Retrieve is like Coordinator.Retrieve.

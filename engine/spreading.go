@@ -183,7 +183,7 @@ func (p *proposal) resume(ctx context.Context, r remainder, last bool) error {
 
 // resume implements successors.
 func (f *fanout) resume(ctx context.Context, col *catalog.Collection, r remainder) (deleted int, err error) {
-	w := &distributedWrite{fanout: f, collection: col}
+	w := &distributedWrite{fanout: f, collection: col, writeRequest: writeRequest{switches: len(col.Switches.Names)}}
 	if err := w.retry(ctx, func() error { return nil }); err != nil { // finds the new shards
 		return 0, err
 	}

@@ -167,6 +167,7 @@ func (co *Coordinator) prepareUpsert(ctx context.Context, col *catalog.Collectio
 type writeRequest struct {
 	key         string // idempotency key; may be empty
 	fingerprint uint64 // hash of the request, if it has a key
+	switches    int    // see commands.Write
 	// waitsForRoom makes a write by filter wait while too many such writes are pending. Otherwise it
 	// is refused.
 	waitsForRoom bool

@@ -71,9 +71,12 @@ func filledDisk(t *testing.T, shards, points int) *storagetest.CrashFS {
 	return disk
 }
 
-func (b *changeBench) fill(shards, points int) {
+func (b *changeBench) fill(shards, points int) { b.fillCopies(shards, 0, points) }
+
+// fillCopies makes the collection a distributed one, unless copies is 0.
+func (b *changeBench) fillCopies(shards, copies, points int) {
 	config := api.DefaultCollectionConfig(0, api.Cosine)
-	config.Params.ShardNumber = shards
+	config.Params.ShardNumber, config.Params.Distributed, config.Params.ReplicationFactor = shards, copies > 0, max(copies, 1)
 	config.Params.Vectors = api.VectorsParams{"v": {Size: oldModel.dim, Distance: api.Cosine}, "own": {Size: 1, Distance: api.Dot}}
 	must(b.CreateCollection(background, "c", config))
 	op := api.Operation{Kind: api.OpUpsert}
@@ -336,29 +339,87 @@ func TestModelChangeOfMemories(t *testing.T) {
 	}
 }
 
+// changeCluster starts three nodes with the old model and the next one.
+func changeCluster(t *testing.T, next seededModel) (nodes []*clusterNode) {
+	var join []string
+	for range 3 {
+		c := describeNode(t, join...)
+		c.configure = func(c *Config) { c.Embedder.Embedder, c.OldEmbedder.Embedder = next, oldModel }
+		nodes = append(nodes, c.run())
+		join = []string{nodes[0].address()}
+	}
+	for _, c := range nodes {
+		votes(t, c, len(nodes))
+	}
+	return nodes
+}
+
+func changeBenchAt(t *testing.T, c *clusterNode) *changeBench {
+	must(c.get().Membership().Synced(t.Context()))
+	return &changeBench{t, c.get(), c.get().Engine()}
+}
+
+// The models have the same size, so that only the results show if a request mixes them up.
+func TestModelChangeOfDistributedCollection(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		const points = 100
+		next := seededModel{name: "new", weights: 2, dim: oldModel.dim}
+		stalled, resume := make(chan struct{}), make(chan struct{})
+		nodes := changeCluster(t, stallAt(next, "first 70", stalled, resume))
+		leader := leaderOf(t, nodes)
+		b := changeBenchAt(t, nodes[(slices.Index(nodes, leader)+1)%len(nodes)])
+		b.fillCopies(3, 3, 0)
+		must(b.ChangeModel(background, "c", api.ModelChange{Model: "old", Using: "v"})) // the new one is the default
+		b.await(changeEnded)
+		for id := range points {
+			must(b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{textPoint(id, fmt.Sprint("first ", id))}}))
+		}
+		must(b.ChangeModel(background, "c", changeToNew))
+		testutil.Receive(t, "the model to stall", stalled)
+		leader.shut()
+		b.await(func(p *api.ModelChangeProgress) bool { return p != nil && p.Points == points })
+		must(testutil.ErrOf(b.StoreMemories(background, "c", []api.Memory{{Text: "before", Using: "v"}}, nil, api.WriteOptions{})))
+
+		// Each writer finds what it has just stored, also while the shards switch.
+		var stop atomic.Bool
+		var writers sync.WaitGroup
+		for w := range 2 {
+			writers.Go(func() {
+				for i := 0; !stop.Load(); i++ {
+					time.Sleep(5 * time.Millisecond) // virtual time passes only while all goroutines wait
+					text := fmt.Sprint("later ", w, i)
+					_, err := b.StoreMemories(background, "c", []api.Memory{{Text: text, Using: "v"}}, &api.MemoryDedup{}, api.WriteOptions{})
+					if hits, failed := b.nearest(text); err != nil || failed != nil || len(hits) != 1 || hits[0].Score < 0.999 {
+						t.Errorf("%q: stored with %v, and found %+v, %v", text, err, hits, failed)
+						return
+					}
+				}
+			})
+		}
+		close(resume)
+		b.await(changeEnded)
+		stop.Store(true)
+		writers.Wait()
+
+		leader.start()
+		must(b.node.cluster.Spread(background, "c", 2, 3))
+		testutil.Eventually(t, "the new shards", func() bool { return len(b.await(changeEnded).Placement) == 2 })
+		for _, c := range nodes {
+			b := changeBenchAt(t, c)
+			for id := range points {
+				b.expect(id, fmt.Sprint("first ", id), next)
+			}
+		}
+	})
+}
+
 func TestModelChangeSurvivesItsLeader(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		next := seededModel{name: "new", weights: 2, dim: 40}
 		stalled, resume := make(chan struct{}), make(chan struct{})
-		stalling := stallAt(next, "first 70", stalled, resume)
-		var nodes []*clusterNode
-		var join []string
-		for range 3 {
-			c := describeNode(t, join...)
-			c.configure = func(c *Config) { c.Embedder.Embedder, c.OldEmbedder.Embedder = stalling, oldModel }
-			nodes = append(nodes, c.run())
-			join = []string{nodes[0].address()}
-		}
-		for _, c := range nodes {
-			votes(t, c, len(nodes))
-		}
-		at := func(c *clusterNode) *changeBench {
-			must(c.get().Membership().Synced(t.Context()))
-			return &changeBench{t, c.get(), c.get().Engine()}
-		}
+		nodes := changeCluster(t, stallAt(next, "first 70", stalled, resume))
 		leader := leaderOf(t, nodes)
-		others := slices.DeleteFunc(slices.Clone(nodes), func(c *clusterNode) bool { return c == leader })
-		b := at(others[0])
+		b := changeBenchAt(t, nodes[(slices.Index(nodes, leader)+1)%len(nodes)])
 		b.fill(2, 100)
 		must(b.ChangeModel(background, "c", changeToNew))
 		testutil.Receive(t, "the model to stall", stalled)
@@ -367,7 +428,7 @@ func TestModelChangeSurvivesItsLeader(t *testing.T) {
 		b.await(changeEnded)
 		leader.start()
 		for _, c := range nodes {
-			b := at(c)
+			b := changeBenchAt(t, c)
 			b.await(changeEnded)
 			for id := range 100 {
 				b.expect(id, fmt.Sprint("first ", id), next)
@@ -377,16 +438,13 @@ func TestModelChangeSurvivesItsLeader(t *testing.T) {
 		config := api.DefaultCollectionConfig(oldModel.dim, api.Cosine)
 		config.Params.Distributed = true
 		must(b.CreateCollection(background, "d", config))
-		if err := b.ChangeModel(background, "d", api.ModelChange{Model: "new"}); api.KindOf(err) != api.KindUnsupported {
-			t.Errorf("a distributed collection: %v", err)
-		}
 		_, err := b.Write(background, "d", []api.Operation{{Kind: api.OpUpsert,
 			Points: []api.Point{{ID: api.NumberID(1), Vectors: api.Vectors{{Vector: document("tea", "")}}}}}}, api.WriteOptions{})
 		must(err)
 		leader.shut()
 		leader.configure = func(c *Config) { c.Embedder.Embedder = seededModel{name: "old", weights: 3, dim: oldModel.dim} }
 		leader.start()
-		_, err = at(leader).Search(background, "d", api.Query{Nearest: &api.Example{Vector: document("tea", "")}, Limit: 1})
+		_, err = changeBenchAt(t, leader).Search(background, "d", api.Query{Nearest: &api.Example{Vector: document("tea", "")}, Limit: 1})
 		if api.CodeOf(err) != api.CodeModelMismatch {
 			t.Errorf("a node with other weights: %v", err)
 		}

@@ -147,8 +147,6 @@ var pairEvents = []pairEvent{
 // refusedPairs are the pairs that do not work. kinds matches the names of rows, and the error must
 // contain message.
 var refusedPairs = []struct{ event, kinds, message, advice string }{
-	{"new model", "distributed", "needs a collection that all nodes keep",
-		"The model of a distributed collection cannot change. Store the texts again in a new collection, and move an alias to it."},
 	{"spreading", "shard key", "keeps the shards that it was created with",
 		"A shard key keeps its shards. Create a collection with the new settings, and import an export into it."},
 	{"tenant's export", "tasks", "a server cannot take them over",

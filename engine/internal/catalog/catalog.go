@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -83,9 +84,13 @@ func New() *Catalog {
 		changing: map[uint32]*Collection{}, staged: map[uint32]string{}, teams: map[string]api.ShardPlacement{}, Next: Counters{Collection: 1, Shard: 1}}
 }
 
-// Resolve returns the collection with this name or alias. It returns ErrStale in the DB of a
-// shard that is being replaced.
+// Resolve returns the collection with this name or alias. The DB of a shard also accepts a result
+// of NameForShards, and returns ErrStale while the shard is being replaced.
 func (c *Catalog) Resolve(name string) (*Collection, error) {
+	var switches string
+	if c.OfShard {
+		name, switches, _ = strings.Cut(name, switchesMark)
+	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	switch found := c.lookup(name); {
@@ -93,7 +98,7 @@ func (c *Catalog) Resolve(name string) (*Collection, error) {
 		return nil, api.Refuse(api.KindNotFound, codeNoCollectionYet, "%v", NoCollection(name))
 	case found == nil:
 		return nil, NoCollection(name)
-	case found.Unreadable():
+	case found.Unreadable(), switches != "" && switches != strconv.Itoa(len(found.Switches.Names)):
 		return nil, ErrStale()
 	default:
 		return found, nil

@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"fmt"
+	"strconv"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
@@ -74,12 +75,14 @@ func (c *Collection) Spreading() bool { return c.Resharding != nil && c.Reshardi
 func (c *Collection) Tracked() bool { return !c.Distributed && c.Resharding != nil }
 
 // Sealed reports whether this DB has shards of the collection that are being replaced at this
-// moment. The DB then refuses writes with ErrStale.
-func (c *Collection) Sealed() bool { return c.Tracked() && c.Resharding.Sealed }
+// moment, or are about to switch their model. The DB then refuses writes with ErrStale.
+func (c *Collection) Sealed() bool {
+	return c.Tracked() && c.Resharding.Sealed || !c.Distributed && c.Switches.Sealed
+}
 
 // Unreadable reports whether the DB refuses reads of the collection too. The DB of a distributed
 // shard must do so, because it does not learn when the new shards take over. The main DB does.
-func (c *Collection) Unreadable() bool { return c.Sealed() && !c.Spreading() }
+func (c *Collection) Unreadable() bool { return c.Tracked() && c.Resharding.Sealed && !c.Spreading() }
 
 // ErrStale returns the error for a request whose collection has changed under it, for example
 // because other shards replace its shards. The request may begin again: either it has had no
@@ -145,7 +148,22 @@ type ModelSwitches struct {
 	ModelTrouble
 	// Stalled says why the leader cannot embed the waiting passages of documents; "": it can.
 	Stalled string `json:"stalled,omitempty"`
+
+	// Sealed says that the shards of a distributed collection refuse writes, so that all of them can
+	// switch.
+	Sealed bool `json:"sealed,omitempty"`
+	// Ready is, in the DB of such a shard, the last Revision at which it could have switched.
+	Ready uint64 `json:"ready,omitempty"`
 }
+
+// NameForShards returns the name by which a request addresses a distributed collection in the DBs
+// of its shards. They refuse it with ErrStale unless they have switched models as often as c. So no
+// request meets the vectors of another model than it was made for.
+func (c *Collection) NameForShards() string {
+	return c.Name + switchesMark + strconv.Itoa(len(c.Switches.Names))
+}
+
+const switchesMark = "/switches-"
 
 // ModelTrouble says why a change of the model cannot go on.
 type ModelTrouble struct {

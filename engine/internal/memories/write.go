@@ -670,7 +670,7 @@ func (w *Write) compareRemote(ctx context.Context) error {
 	shards := w.of.reader.Of(w.Collection)
 	found, err := query.Ask(shards, func(shardIndex int, _ query.Shard) (found [][]duplicate, err error) {
 		err = shards.AskDistributed(ctx, shardIndex, func(db query.ShardClient) (err error) {
-			found, err = db.Duplicates(ctx, w.Collection.Name, r)
+			found, err = db.Duplicates(ctx, w.Collection.NameForShards(), r)
 			return err
 		})
 		return found, err

@@ -95,10 +95,10 @@ func (s remoteShard) Lookup(ctx context.Context, r *shard.Request, _ storage.Rea
 		switch filter := r.Filter.Source(); {
 		case len(ids) == 0:
 		case filter.Empty():
-			found, err = shard.Retrieve(ctx, s.collection.Name, ids, needed)
+			found, err = shard.Retrieve(ctx, s.collection.NameForShards(), ids, needed)
 		default:
 			var page api.ScrollPage
-			page, err = shard.Scroll(ctx, s.collection.Name,
+			page, err = shard.Scroll(ctx, s.collection.NameForShards(),
 				api.ScrollRequest{Filter: schema.Both(schema.WithIDs(ids), filter), Limit: len(ids), Select: needed})
 			found = page.Points
 		}
@@ -125,7 +125,7 @@ func (s remoteShard) Scroll(ctx context.Context, r *shard.Request, p api.ScrollR
 	p.Filter, p.Select, p.Limit = r.Filter.Source(), r.Selection.Selection, min(p.Limit, api.MaxLimit)
 	p.ShardKeys = nil // the DB of a shard knows no keys
 	err = s.ask(ctx, func(shard ShardClient) error {
-		page, err = shard.Scroll(ctx, s.collection.Name, p)
+		page, err = shard.Scroll(ctx, s.collection.NameForShards(), p)
 		return err
 	})
 	return page, err
@@ -138,7 +138,7 @@ func (s remoteShard) ScrollOrdered(ctx context.Context, r *shard.Request, o *sch
 
 func (s remoteShard) Count(ctx context.Context, r *shard.Request) (n int, err error) {
 	err = s.ask(ctx, func(shard ShardClient) error {
-		n, err = shard.Count(ctx, s.collection.Name, r.Filter.Source())
+		n, err = shard.Count(ctx, s.collection.NameForShards(), r.Filter.Source())
 		return err
 	})
 	return n, err
@@ -147,7 +147,7 @@ func (s remoteShard) Count(ctx context.Context, r *shard.Request) (n int, err er
 func (s remoteShard) Facet(ctx context.Context, r *shard.Request, d *payloadindex.Spec,
 	most int) (counts []api.FacetHit, err error) {
 	err = s.ask(ctx, func(shard ShardClient) error {
-		hits, err := shard.Facet(ctx, s.collection.Name,
+		hits, err := shard.Facet(ctx, s.collection.NameForShards(),
 			api.Facet{Key: d.Name, Filter: r.Filter.Source(), Limit: most})
 		counts = hits
 		return err
@@ -158,7 +158,7 @@ func (s remoteShard) Facet(ctx context.Context, r *shard.Request, d *payloadinde
 func (s remoteShard) Slice(ctx context.Context, r *shard.Request, part api.Slice) (ids []api.PointID, err error) {
 	filter := schema.Both(&api.Filter{Must: []api.Condition{{Slice: &part}}}, r.Filter.Source())
 	err = s.ask(ctx, func(shard ShardClient) error {
-		page, err := shard.Scroll(ctx, s.collection.Name, api.ScrollRequest{Filter: filter, Limit: api.MaxLimit})
+		page, err := shard.Scroll(ctx, s.collection.NameForShards(), api.ScrollRequest{Filter: filter, Limit: api.MaxLimit})
 		for i := range page.Points {
 			ids = append(ids, page.Points[i].ID)
 		}
@@ -170,7 +170,7 @@ func (s remoteShard) Slice(ctx context.Context, r *shard.Request, part api.Slice
 func (s remoteShard) Sample(ctx context.Context, r *shard.Request, n int) (shard.Sample, error) {
 	var sample shard.Sample
 	err := s.ask(ctx, func(shard ShardClient) error {
-		hits, err := shard.Search(ctx, s.collection.Name,
+		hits, err := shard.Search(ctx, s.collection.NameForShards(),
 			api.Query{Sample: true, Filter: r.Filter.Source(), Limit: min(n, api.MaxLimit)})
 		for i := range hits {
 			sample.IDs = append(sample.IDs, hits[i].ID)
@@ -178,7 +178,7 @@ func (s remoteShard) Sample(ctx context.Context, r *shard.Request, n int) (shard
 		if sample.Seen = len(hits); err != nil || sample.Seen < n {
 			return err // the sample has all matching points
 		}
-		count, err := shard.Count(ctx, s.collection.Name, r.Filter.Source())
+		count, err := shard.Count(ctx, s.collection.NameForShards(), r.Filter.Source())
 		sample.Seen = max(sample.Seen, count)
 		return err
 	})
@@ -199,7 +199,7 @@ func (s *Search) searchDistributed(ctx context.Context) ([][]api.Hit, error) {
 				explanations[shardIndex] = api.Explanation{}
 				q.Explain = &explanations[shardIndex]
 			}
-			found[shardIndex], err = db.Search(ctx, col.Name, q)
+			found[shardIndex], err = db.Search(ctx, col.NameForShards(), q)
 			return err
 		})
 	}
@@ -231,7 +231,7 @@ func (s remoteShard) SearchBatch(ctx context.Context, searches []*shard.Search) 
 		return found, nil
 	}
 	return found, s.ask(ctx, func(shard ShardClient) error {
-		results, err := shard.SearchBatch(ctx, s.collection.Name, queries)
+		results, err := shard.SearchBatch(ctx, s.collection.NameForShards(), queries)
 		for i, hits := range results {
 			found[positions[i]] = hits
 			searches[positions[i]].Explain.Add(explanations[positions[i]])
@@ -318,7 +318,7 @@ func (s remoteShard) Memories(ctx context.Context, q *api.MemoryQuery,
 	asked := *q
 	asked.Filter = schema.Both(q.Filter, s.collection.Own())
 	err = s.ask(ctx, func(shard ShardClient) error {
-		hits, err = shard.SearchMemories(ctx, s.collection.Name, asked)
+		hits, err = shard.SearchMemories(ctx, s.collection.NameForShards(), asked)
 		return err
 	})
 	return hits, err
@@ -334,7 +334,7 @@ type EvidenceRequest struct {
 
 func (s remoteShard) Evidence(ctx context.Context, q *shard.Search, r relevance.Round) (found relevance.Findings, err error) {
 	err = s.ask(ctx, func(shard ShardClient) error {
-		found, err = shard.Evidence(ctx, s.collection.Name, EvidenceRequest{r, q.Vector, q.Spec.Name, q.Filter.Source()})
+		found, err = shard.Evidence(ctx, s.collection.NameForShards(), EvidenceRequest{r, q.Vector, q.Spec.Name, q.Filter.Source()})
 		return err
 	})
 	return found, err
@@ -388,6 +388,7 @@ type Duplicate struct {
 // vectors are as the collection stores them.
 type PreparedWrite struct {
 	Operations []api.Operation
+	Switches   int // see commands.Write
 	// Key is an idempotency key, or empty. The shard records Fingerprint and Result with it.
 	Key         string
 	Fingerprint uint64
@@ -403,6 +404,8 @@ type ShardClient interface {
 	CreateFieldIndex(ctx context.Context, collection, field string, schema api.FieldSchema,
 		wait bool) (api.UpdateResult, error)
 	CollectionInfo(name string) (api.CollectionInfo, error)
+	// ModelSwitches returns how far the shard is in a change of the model.
+	ModelSwitches(ctx context.Context, collection string) (catalog.ModelSwitches, error)
 	Write(ctx context.Context, collection string, ops []api.Operation,
 		o api.WriteOptions) ([]api.UpdateResult, error)
 	// WritePrepared applies prepared operations, and returns how many points they have deleted.

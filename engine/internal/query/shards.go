@@ -315,6 +315,9 @@ func (s Shards) AddInfo(ctx context.Context, info *api.CollectionInfo) error {
 			info.Embedding.Embedded += e.Embedded
 			info.Embedding.Waiting += e.Waiting
 		}
+		if p := info.ModelChange; p != nil && s.Collection.Distributed {
+			addProgress(p, of)
+		}
 		for _, w := range of.PendingWrites { // only the DB of a shard reports them here
 			w.Shard = &i
 			info.PendingWrites = append(info.PendingWrites, w)
@@ -360,6 +363,19 @@ func indexBytes(infos []api.CollectionInfo, name string) (sum int64, ok bool) {
 		sum += bytes
 	}
 	return sum, true
+}
+
+// addProgress adds the progress of a distributed shard to that of its collection. The shard may not
+// have begun the change yet, or may have ended it.
+func addProgress(sum *api.ModelChangeProgress, shard *api.CollectionInfo) {
+	switch p := shard.ModelChange; {
+	case p != nil && p.Model == sum.Model:
+		sum.Points, sum.Embedded = sum.Points+p.Points, sum.Embedded+p.Embedded
+	case sum.Switched:
+		sum.Points, sum.Embedded = sum.Points+shard.Points, sum.Embedded+shard.Points
+	default:
+		sum.Points += shard.Points
+	}
 }
 
 // worse reports whether status a is more important to report than b: problems first, then waiting

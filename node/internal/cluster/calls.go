@@ -176,6 +176,9 @@ var (
 	deleteMatching = declare(23, mutating, func(ctx context.Context, s engine.ShardClient, c askCall[*api.Filter]) (int, error) {
 		return s.DeleteMatching(ctx, c.Collection, c.Ask)
 	})
+	modelSwitches = declare(24, readOnly, func(ctx context.Context, s engine.ShardClient, collection string) (engine.ModelSwitches, error) {
+		return s.ModelSwitches(ctx, collection)
+	})
 )
 
 var codec = json.JoinOptions(

@@ -233,6 +233,11 @@ func (sc shardClient) CollectionInfo(name string) (api.CollectionInfo, error) {
 	return ask(ctx, sc, collectionInfo, name)
 }
 
+// ModelSwitches implements engine.ShardClient.
+func (sc shardClient) ModelSwitches(ctx context.Context, collection string) (engine.ModelSwitches, error) {
+	return ask(ctx, sc, modelSwitches, collection)
+}
+
 // Write implements engine.ShardClient.
 func (sc shardClient) Write(ctx context.Context, collection string, ops []api.Operation,
 	o api.WriteOptions) ([]api.UpdateResult, error) {

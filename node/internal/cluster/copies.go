@@ -77,13 +77,14 @@ const (
 // when the last one has it. So the last shard of each collection is copied before the others.
 //
 // The cluster's DB says which shards a collection has, so the copies of the shards must fit the
-// copy of that DB. If the number of shards has changed in between, the method makes all copies
-// again.
+// copy of that DB. If the number of shards or a model has changed in between, the method makes all
+// copies again.
 func (m *Manager) Copies(ctx context.Context,
 	base func() (raftgroup.Part, error)) (parts []raftgroup.Part, lacking []string, err error) {
 	for begun := time.Now(); ; m.sleep(reshardInterval) {
 		before, ready := m.divisions()
 		if ready {
+			m.followEverywhere(ctx)
 			parts, lacking, err = m.copyAll(ctx, base)
 			after, still := m.divisions()
 			// This node may learn later than the shards that others replace them.
@@ -96,15 +97,28 @@ func (m *Manager) Copies(ctx context.Context,
 		}
 		if ctx.Err() != nil || m.stop.Err() != nil || time.Since(begun) > copyTimeout {
 			return nil, nil, api.Refuse(api.KindClosed, api.CodeShardUnavailable,
-				"the number of shards of a collection is changing at this moment: try again")
+				"the model or the number of shards of a collection is changing at this moment: try again")
 		}
 	}
 }
 
-// division identifies the shards of a collection, and the step of the change of their number.
+// followEverywhere sends all shards the definitions of their collections, because a single
+// collection can be recovered from a backup only if its shards have the same vector names.
+func (m *Manager) followEverywhere(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, sealedMax)
+	defer cancel()
+	collections, _, _ := m.catalog.DistributedCollections() // readCatalog logs errors
+	for _, c := range collections {
+		m.followAll(ctx, c.Shards, c.Definition)
+	}
+}
+
+// division identifies the shards of a collection, the step of the change of their number, and the
+// models of their vectors.
 type division struct {
 	first, last, step uint32
 	shards            int // changes with the shard keys
+	models            [2]int
 }
 
 // divisions returns the present division of each distributed collection. It returns false while
@@ -113,7 +127,7 @@ func (m *Manager) divisions() (of map[string]division, ready bool) {
 	of = map[string]division{}
 	collections, _, err := m.catalog.DistributedCollections()
 	for _, c := range collections {
-		var d division // first stays 0 until an ordinary collection is spread
+		d := division{models: c.Models} // first stays 0 until an ordinary collection is spread
 		if len(c.Shards) > 0 {
 			d.first, d.last, d.shards = c.Shards[0].Shard, c.Shards[len(c.Shards)-1].Shard, len(c.Shards)
 		}

@@ -230,7 +230,7 @@ func (m *Manager) Start(main *replica.Replica) (err error) {
 	}
 	m.work.Go(m.watch)
 	m.work.Go(m.catchUp)
-	m.work.Go(func() { main.WhileLeading(m.stop, m.heal, m.reshard) })
+	m.work.Go(func() { main.WhileLeading(m.stop, m.heal, m.reshard, m.coordinator.SwitchModels) })
 	return nil
 }
 
