@@ -127,6 +127,11 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		value, refusal, err = decoded(body, x.send)
 	case commands.CommandRerun:
 		value, refusal, err = decoded(body, x.rerun)
+	case commands.CommandRestore:
+		var tasks []api.ExportedTask
+		if tasks, err = commands.DecodeRestore(body); err == nil {
+			value, refusal, err = x.restore(tasks)
+		}
 	case commands.CommandRedrive:
 		value, refusal, err = decoded(body, x.redrive)
 	case commands.CommandChangeTasks:

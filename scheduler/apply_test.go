@@ -110,6 +110,9 @@ func TestEveryCommandIsReplayed(t *testing.T) {
 	step(s.Cancel(background, leased[0].ID))
 	step(s.CancelRun(background, leased[2].ID))
 	call(3, api.TaskCall{Kind: api.CallComplete})
+	moved := h.export(leased[0].ID)
+	moved[0].Task.ID[15]++
+	step(s.RestoreTasks(background, moved))
 	step(s.SubmitWithMemories(background, "other", api.NewTask{}, api.MemoryEffects{}))
 	step(h.completeWith(api.Effects{Points: map[string][]api.Point{"c": nil}}))
 	step(s.propose(background, commands.EncodeJSON(commands.CommandDelivered, commands.Delivered{To: 7, Through: math.MaxUint64})))

@@ -173,10 +173,17 @@ func (v *streamView) send(ctx context.Context, after uint64, fn func(api.StreamE
 // Logs implements api.Runs.
 func (s *Scheduler) Logs(_ context.Context, id api.TaskID) (api.Logs, error) {
 	j, err := s.recorded(id)
-	logs := api.Logs{Lines: []api.LogLine{}, Truncated: j.Log.Dropped > 0}
-	for n := j.Log.Dropped + 1; n <= j.Log.Last && err == nil; n++ {
+	if err != nil {
+		return api.Logs{}, err
+	}
+	return j.logs()
+}
+
+func (r *recorded) logs() (logs api.Logs, err error) {
+	logs = api.Logs{Lines: []api.LogLine{}, Truncated: r.Log.Dropped > 0}
+	for n := r.Log.Dropped + 1; n <= r.Log.Last && err == nil; n++ {
 		var it *journal.Item
-		if it, err = j.Line(n); it != nil {
+		if it, err = r.Line(n); it != nil {
 			logs.Lines = append(logs.Lines,
 				api.LogLine{Time: api.Timestamp(it.Time), Attempt: it.Attempt, Level: it.Level, Step: it.Step, Log: string(it.Data)})
 		}

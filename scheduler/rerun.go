@@ -21,6 +21,7 @@ import (
 // out handled ones, and stops at children in queues that the caller may not use.
 func (s *Scheduler) redriveChildren(ctx context.Context, id api.TaskID) error {
 	var failed []api.Task
+	seen := map[api.TaskID]bool{id: true} // restored tasks may form a cycle
 	for next := []api.TaskID{id}; len(next) > 0; next = next[1:] {
 		t, j, err := s.summary(next[0])
 		if err != nil {
@@ -35,8 +36,8 @@ func (s *Scheduler) redriveChildren(ctx context.Context, id api.TaskID) error {
 			if err != nil {
 				return err
 			}
-			if retriable(step) && step.Kind == api.StepTask {
-				next = append(next, step.TaskID)
+			if retriable(step) && step.Kind == api.StepTask && !seen[step.TaskID] {
+				next, seen[step.TaskID] = append(next, step.TaskID), true
 			}
 		}
 	}

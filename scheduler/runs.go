@@ -151,7 +151,7 @@ func (s *Scheduler) readRun(ctx context.Context, id api.TaskID) (api.Run, error)
 			child, err = j.Child(n)
 			next = append(next, child)
 		}
-		if err == nil && t.Status != 0 && only.Has(t.Queue) {
+		if err == nil && t.Status != 0 && only.Has(t.Queue) && cmp.Or(t.RunID, t.ID) == id { // a restored task may name any child
 			err = addToRun(ctx, &run, &t, j.ParentStep != 0)
 		}
 		if err != nil {

@@ -120,7 +120,8 @@ func (r *runReader) send(ctx context.Context) error {
 
 // forgotten reports whether a rerun has forgotten the step that called a task or an ancestor.
 func (s *Scheduler) forgotten(child recorded) (bool, error) {
-	for child.ParentStep != 0 {
+	for seen := map[api.TaskID]bool{}; child.ParentStep != 0 && !seen[child.Task]; { // restored tasks may form a cycle
+		seen[child.Task] = true
 		parent, err := s.recorded(child.Parent)
 		if api.CodeOf(err) == api.CodeTaskNotFound {
 			break

@@ -200,6 +200,15 @@ func (f *fakeScheduler) ScrollTasks(_ context.Context, s api.TaskScroll) (tasks 
 
 func (f *fakeScheduler) CountTasks(api.TaskScroll) (int, error) { return len(f.tasks), nil }
 
+func (f *fakeScheduler) ExportTask(_ context.Context, id api.TaskID) (api.ExportedTask, error) {
+	task, err := f.Task(id)
+	return api.ExportedTask{Task: task}, err
+}
+
+func (f *fakeScheduler) RestoreTasks(_ context.Context, tasks []api.ExportedTask) (api.RestoredTasks, error) {
+	return api.RestoredTasks{Restored: len(tasks)}, api.CheckExportedTasks(tasks)
+}
+
 func (f *fakeScheduler) Decisions(api.TaskID) ([]api.Decision, error) {
 	return []api.Decision{{AgentID: "a", Policy: api.Nearest, TookUS: 3, Threshold: 0.5, Attempt: 1}}, nil
 }

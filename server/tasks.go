@@ -46,6 +46,8 @@ func (a *tasksAPI) routes() []route {
 		{"POST", "/tasks/count", permissionRead, scopeQueues, scheduled(takes(optional(rest.ReadTaskScroll), a.countTasks))},
 		{"POST", "/tasks/change", permissionMaintain, scopeQueues, scheduled(takes(rest.ReadTaskChange, a.changeTasks))},
 		{"POST", "/tasks/results", permissionRead, scopeQueues, scheduled(takes(rest.ReadOwn[rest.AwaitTasks], a.getTaskResults))},
+		{"POST", "/tasks/restore", permissionManage, scopeTeam, scheduled(takes(rest.ReadOwn[rest.ExportedTasks], a.restoreTasks))},
+		{"GET", "/tasks/{task}/export", permissionManage, scopeTeam, scheduled(ofTask(a.exportTask))},
 		{"GET", "/tasks/{task}", permissionRead, scopeQueues, scheduled(ofTask(a.getTask))},
 		{"POST", "/tasks/{task}/heartbeat", permissionWrite, scopeQueues, scheduled(ofTask(a.taskCall(rest.ReadCall[rest.Heartbeat])))},
 		{"POST", "/tasks/{task}/complete", permissionWrite, scopeQueues, scheduled(ofTask(a.taskCall(rest.ReadCall[rest.Complete])))},
@@ -259,6 +261,14 @@ func (a *tasksAPI) send(r *request, id api.TaskID, b rest.TaskMessage) error {
 func (a *tasksAPI) rerun(r *request, id api.TaskID, b api.Rerun) error {
 	task, err := a.of(r).Rerun(r.ctx, id, b)
 	return replyTask(r, task, err, false)
+}
+
+func (a *tasksAPI) exportTask(r *request, id api.TaskID) error {
+	return r.reply(a.of(r).ExportTask(r.ctx, id))
+}
+
+func (a *tasksAPI) restoreTasks(r *request, b rest.ExportedTasks) error {
+	return r.reply(a.of(r).RestoreTasks(r.ctx, b.Tasks))
 }
 
 func (a *tasksAPI) cancelTask(r *request, id api.TaskID) error {

@@ -377,6 +377,9 @@ func (o *ownQueues) ScrollTasks(ctx context.Context, s api.TaskScroll) (tasks []
 		}
 		return nil
 	})
+	if next = o.cursor(next); next != nil {
+		tasks = slices.DeleteFunc(tasks, func(t api.Task) bool { return newest(t.ID, *next) > 0 })
+	}
 	return tasks, next, err
 }
 
@@ -411,7 +414,8 @@ func (o *ownQueues) ChangeTasks(ctx context.Context, c api.TaskChange) (int, *ap
 	if c.WithRun && o.tenant != "" {
 		c.Select.Filter.Must = append(c.Select.Filter.Must, api.Condition{IsEmpty: "run_id"}) // see checkRun
 	}
-	return o.all.ChangeTasks(o.within(ctx, token.QueueSubmit), c)
+	changed, next, err := o.all.ChangeTasks(o.within(ctx, token.QueueSubmit), c)
+	return changed, o.cursor(next), err
 }
 
 // Events leaves out the events of other queues. So the numbers of the remaining events have gaps.
@@ -530,6 +534,14 @@ func (o *ownQueues) PutQueue(context.Context, string, api.QueueConfig) error {
 
 func (o *ownQueues) DeleteQueue(context.Context, string, bool) error {
 	return forbidden("delete queues")
+}
+
+func (o *ownQueues) ExportTask(context.Context, api.TaskID) (api.ExportedTask, error) {
+	return api.ExportedTask{}, forbidden("export tasks")
+}
+
+func (o *ownQueues) RestoreTasks(context.Context, []api.ExportedTask) (api.RestoredTasks, error) {
+	return api.RestoredTasks{}, forbidden("restore tasks")
 }
 
 func (o *ownQueues) Decisions(api.TaskID) ([]api.Decision, error) {

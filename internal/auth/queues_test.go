@@ -1,10 +1,12 @@
 package auth
 
 import (
+	"context"
 	"testing"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // TestSubmitToOtherQueue names a forbidden queue in a task for a permitted queue.
@@ -13,6 +15,34 @@ func TestSubmitToOtherQueue(t *testing.T) {
 	for queue, permitted := range map[string]bool{"": true, "b": true, "c": false} {
 		if err := o.checkNew("a", []api.NewTask{{OtherQueue: queue}}); (err == nil) != permitted {
 			t.Errorf("queue %q: %v", queue, err)
+		}
+	}
+}
+
+// stoppingScheduler ends each listing at its only task.
+type stoppingScheduler struct {
+	backend.Scheduler
+	task api.Task
+}
+
+func (s *stoppingScheduler) Task(api.TaskID) (api.Task, error) { return s.task, nil }
+
+func (s *stoppingScheduler) ScrollTasks(context.Context, api.TaskScroll) ([]api.Task, *api.TaskID, error) {
+	return nil, &s.task.ID, nil
+}
+
+func (s *stoppingScheduler) ChangeTasks(context.Context, api.TaskChange) (int, *api.TaskID, error) {
+	return 0, &s.task.ID, nil
+}
+
+func TestCursorIsNoTaskOfOthers(t *testing.T) {
+	all := &stoppingScheduler{task: api.Task{ID: api.TaskID{0: 1, 15: 1}, Queue: "q", NewTask: api.NewTask{FairnessKey: "acme"}}}
+	for _, tenant := range []string{"acme", "globex"} {
+		o := &ownQueues{all, []token.Queue{{Name: "q", Access: token.QueueAll}}, tenant}
+		_, listed, _ := o.ScrollTasks(t.Context(), api.TaskScroll{Queue: "q"})
+		_, changed, _ := o.ChangeTasks(t.Context(), api.TaskChange{Select: api.TaskScroll{Queue: "q"}})
+		if *listed != *changed || (*listed == all.task.ID) != (tenant == "acme") || listed.String() < all.task.ID.String() {
+			t.Errorf("%s gets the cursors %s and %s", tenant, listed, changed)
 		}
 	}
 }

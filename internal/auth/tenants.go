@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -138,4 +139,18 @@ func (o *ownQueues) share(q api.QueueInfo) (own api.QueueInfo, err error) {
 	}
 	own.Counts = counts
 	return own, nil
+}
+
+// cursor returns the cursor for a listing that has stopped at a task, which may be that of another
+// tenant. Such a cursor loses the random half of its id, and then lies just before the task.
+func (o *ownQueues) cursor(last *api.TaskID) *api.TaskID {
+	if last == nil || o.tenant == "" {
+		return last
+	}
+	if t, err := o.all.Task(*last); err == nil && t.FairnessKey == o.tenant {
+		return last
+	}
+	blurred := *last
+	copy(blurred[len(blurred)/2:], bytes.Repeat([]byte{0xff}, len(blurred)))
+	return &blurred
 }

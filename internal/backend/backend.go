@@ -155,6 +155,11 @@ type Tasks interface {
 	// ChangeTasks stops if there are too many tasks for one call. The result next is then the task
 	// after which the next call must continue.
 	ChangeTasks(ctx context.Context, c api.TaskChange) (changed int, next *api.TaskID, err error)
+	ExportTask(ctx context.Context, id api.TaskID) (api.ExportedTask, error)
+	// RestoreTasks adds tasks with their own ids to durable queues that exist: all of them or none.
+	// It skips the ids that are taken, so it may be repeated. The unfinished tasks of a run must come
+	// in one call, and no task before those on which it depends.
+	RestoreTasks(ctx context.Context, tasks []api.ExportedTask) (api.RestoredTasks, error)
 	// Events does not check that the queue or the task exists, and continues after the task's end.
 	Events(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error
 }

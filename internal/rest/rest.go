@@ -70,7 +70,7 @@ var (
 	ownBodies = jsonv2.JoinOptions(jsonv2.RejectUnknownMembers(true), jsonv2.WithUnmarshalers(ownForms))
 
 	ownForms = jsonv2.JoinUnmarshalers(
-		read((*newTaskJSON).task), read((*Heartbeat).call),
+		read((*newTaskJSON).task), read((*taskJSON).task), read((*Heartbeat).call),
 		readAs(func(v *api.Timestamp) unmarshaler { return (*timeJSON)(v) }),
 		readAs(func(v *api.Datetime) unmarshaler { return (*momentJSON)(v) }),
 		readAs(func(v *json.RawMessage) unmarshaler { return (*rawJSON)(v) }),

@@ -210,6 +210,11 @@ type Tasks struct {
 	Tasks []api.Task `json:"tasks"`
 }
 
+// ExportedTasks is the body of POST /tasks/restore.
+type ExportedTasks struct {
+	Tasks []api.ExportedTask `json:"tasks"`
+}
+
 // TaskPage is a page of tasks in a response.
 type TaskPage struct {
 	NextAfter *api.TaskID `json:"next_after"` // nil on the last page

@@ -4,6 +4,7 @@
 package commands
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -54,6 +55,7 @@ const (
 	CommandSend           Kind = 29
 	CommandRerun          Kind = 30
 	CommandSubmitWriting  Kind = 31
+	CommandRestore        Kind = 32
 )
 
 // Version returns the version that has introduced the kind, see package logversion.
@@ -489,11 +491,13 @@ type (
 
 // EncodeJSON returns a command whose body is JSON.
 func EncodeJSON(kind Kind, body any) []byte {
-	b, err := json.Marshal(body)
-	if err != nil {
+	command := bytes.NewBuffer([]byte{byte(kind)})
+	encoder := json.NewEncoder(command)
+	encoder.SetEscapeHTML(false) // the values of clients keep their size
+	if err := encoder.Encode(body); err != nil {
 		panic(fmt.Sprintf("scheduler: command of kind %d: %v", kind, err)) // cannot happen: all bodies are our own types
 	}
-	return append([]byte{byte(kind)}, b...)
+	return bytes.TrimSuffix(command.Bytes(), []byte("\n"))
 }
 
 // DecodeJSON decodes the body of a command that EncodeJSON has returned.

@@ -17,7 +17,8 @@ const smallCommandBytes = 64 << 10
 func Grows(command []byte) bool {
 	r := &binary.Reader{Rest: command[1:]}
 	switch Kind(command[0]) {
-	case CommandSubmit, CommandSubmitAll, CommandSubmitGraph, CommandSubmitWriting, CommandRedrive, CommandSend, CommandRerun:
+	case CommandSubmit, CommandSubmitAll, CommandSubmitGraph, CommandSubmitWriting, CommandRedrive, CommandSend, CommandRerun,
+		CommandRestore:
 		return true
 	case CommandChangeTasks:
 		c, err := DecodeJSON[ChangeTasks](r.Rest)

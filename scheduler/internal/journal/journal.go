@@ -36,6 +36,7 @@ const (
 // Rows is a store, a batch or a Memory.
 type Rows interface {
 	Row(table byte, key []byte) (row []byte, ok bool, err error)
+	ScanRows(table byte, from []byte, fn func(key, row []byte) (more bool, err error)) error
 }
 
 // Batch is Rows that can be changed.

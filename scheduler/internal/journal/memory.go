@@ -3,6 +3,7 @@ package journal
 import (
 	"bytes"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -23,6 +24,21 @@ func (m *Memory) Row(_ byte, key []byte) (row []byte, ok bool, err error) {
 	defer m.mu.Unlock()
 	row, ok = m.rows[string(key)]
 	return bytes.Clone(row), ok, nil
+}
+
+// ScanRows implements Rows. fn must not use m.
+func (m *Memory) ScanRows(_ byte, from []byte, fn func(key, row []byte) (more bool, err error)) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, key := range slices.Sorted(maps.Keys(m.rows)) {
+		if key < string(from) {
+			continue
+		}
+		if more, err := fn([]byte(key), m.rows[key]); !more || err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Bytes returns about how much memory the rows take. A nil Memory is empty.

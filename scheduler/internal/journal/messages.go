@@ -1,6 +1,8 @@
 package journal
 
 import (
+	"bytes"
+	"cmp"
 	bigendian "encoding/binary"
 
 	"github.com/vectord/vectord/api"
@@ -51,6 +53,35 @@ func (w Writer) Send(work *commands.Work, m *api.TaskMessage) error {
 	return nil
 }
 
+// UnreadMessages returns the messages that no step has received, by topic. It calls reserve with
+// the size of each.
+func (r Reader) UnreadMessages(reserve func(bytes int) error) (messages []api.TaskMessage, err error) {
+	var names []string
+	prefix := r.named(kindTopic, "")
+	err = r.Rows.ScanRows(commands.TableJournal, prefix, func(key, _ []byte) (more bool, _ error) {
+		name, more := bytes.CutPrefix(key, prefix)
+		if more {
+			names = append(names, string(name))
+		}
+		return more, nil
+	})
+	for i := 0; i < len(names) && err == nil; i++ {
+		var t topic
+		t, err = r.topic(names[i])
+		for n := t.received + 1; n <= t.sent && err == nil; n++ {
+			m := api.TaskMessage{Topic: names[i]}
+			m.By, m.Message, err = r.message(m.Topic, n)
+			messages, err = append(messages, m), cmp.Or(err, reserve(len(m.Message)))
+		}
+	}
+	return messages, err
+}
+
+func (r Reader) message(topic string, number int) (by string, message []byte, err error) {
+	_, err = r.read(r.messageKey(topic, number), func(in *binary.Reader) { by, message = in.String(), in.Bytes() })
+	return by, message, err
+}
+
 // Receive takes the next message of a step's topic, and notes it in the step. The caller then ends
 // the step with the message. ok is false if there is none.
 func (w Writer) Receive(work *commands.Work, s *Step) (message []byte, ok bool, err error) {
@@ -62,7 +93,7 @@ func (w Writer) Receive(work *commands.Work, s *Step) (message []byte, ok bool, 
 	w.putTopic(s.Topic, t)
 	work.Unread--
 	s.Message = t.received
-	_, err = w.read(w.messageKey(s.Topic, s.Message), func(in *binary.Reader) { s.AnsweredBy, message = in.String(), in.Bytes() })
+	s.AnsweredBy, message, err = w.message(s.Topic, s.Message)
 	return message, true, err
 }
 

@@ -196,6 +196,8 @@ var operations = map[string]operation{
 	"POST /tasks/count":             {tag: tagTasks, summary: "Number of tasks", body: "TaskScroll", result: "Counted"},
 	"POST /tasks/change":            {tag: tagTasks, summary: "Cancel, redrive, update or delete all selected tasks", params: settingParams, body: "TaskChange", result: "ChangedTasks"},
 	"POST /tasks/results":           {tag: tagTasks, summary: "Results of several tasks; can wait for them", body: "AwaitTasks", result: "TaskResults"},
+	"POST /tasks/restore":           {tag: tagTasks, summary: "Add exported tasks, which go on where they were", params: settingParams, body: "ExportedTasks", result: "RestoredTasks"},
+	"GET /tasks/{task}/export":      {tag: tagTasks, summary: "A task with all that another server needs to continue it", result: "ExportedTask"},
 	"GET /tasks/{task}":             {tag: tagTasks, summary: "One task", params: "with_vector", result: "Task"},
 	"POST /tasks/{task}/heartbeat":  {tag: tagTasks, summary: "Extend a lease", params: settingParams, body: "Heartbeat", result: "CallResult"},
 	"POST /tasks/{task}/complete":   {tag: tagTasks, summary: "Complete a task", params: settingParams, body: "Complete", result: "CallResult"},
