@@ -19,7 +19,6 @@ import (
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/durable"
 	"github.com/vectord/vectord/internal/reqctx"
-	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/internal/terminal"
 )
 
@@ -39,9 +38,10 @@ const (
 
 // manifest is written last, so it marks a complete export.
 type manifest struct {
-	Tenant      string   `json:"tenant"`
-	Collections []string `json:"collections"`
-	Tasks       int      `json:"tasks"`
+	Tenant      string          `json:"tenant"`
+	Collections []string        `json:"collections"`
+	Tasks       int             `json:"tasks"`
+	Queues      []exportedQueue `json:"queues,omitempty"`
 }
 
 // tenantSession is a running command of a Tenant.
@@ -197,10 +197,9 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 		}
 	}
 	path := filepath.Join(dir, tasksFile)
-	err = durable.ReplaceFile(durable.OS, path, path+partialSuffix, func(f durable.File) (err error) {
+	err = durable.ReplaceFile(durable.OS, path, path+partialSuffix, func(f durable.File) error {
 		out := bufio.NewWriter(f)
-		m.Tasks, err = s.exportTasks(out)
-		return errors.Join(err, out.Flush())
+		return errors.Join(s.exportTasks(out, &m), out.Flush())
 	})
 	if err != nil {
 		return err
@@ -212,83 +211,9 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 	return transfer.SaveJSON(filepath.Join(dir, manifestFile), &m)
 }
 
-// schedulers returns a client for the tasks of each team, by its name. "" stands for the tasks
-// outside of teams.
-func (s *tenantSession) schedulers() (map[string]*client.Client, error) {
-	var all rest.Teams
-	if err := s.server.Do(s.Ctx, http.MethodGet, "/teams", nil, &all); err != nil && api.KindOf(err) != api.KindUnsupported {
-		return nil, err
-	}
-	clients := map[string]*client.Client{"": s.server}
-	for _, team := range all.Teams {
-		clients[team.Name] = s.server.Team(team.Name)
-	}
-	return clients, nil
-}
-
-// eachTask calls fn for the tasks that match a filter, the newest first.
-func (s *tenantSession) eachTask(tasks api.Tasks, f *api.Filter, fn func(*api.Task) error) error {
-	for scroll := (api.TaskScroll{Filter: f}); ; {
-		page, next, err := tasks.Scroll(s.Ctx, scroll)
-		for i := 0; i < len(page) && err == nil; i++ {
-			if err = fn(&page[i]); api.CodeOf(err) == api.CodeTaskNotFound { // it has just expired
-				err = nil
-			}
-		}
-		if err != nil || next == nil {
-			return err
-		}
-		scroll.After = *next
-	}
-}
-
-// exportedTask is a line of tasksFile.
-type exportedTask struct {
-	Team  string     `json:"team,omitempty"`
-	Task  api.Task   `json:"task"`
-	Steps []api.Step `json:"steps,omitempty"`
-	Logs  api.Logs   `json:"logs"`
-}
-
-func (s *tenantSession) exportTasks(out io.Writer) (count int, err error) {
-	schedulers, err := s.schedulers()
-	for _, team := range slices.Sorted(maps.Keys(schedulers)) {
-		tasks := schedulers[team].Tasks()
-		err := s.eachTask(tasks, api.TenantTasks(s.Name), func(t *api.Task) error {
-			line, err := readTask(s.Ctx, tasks, t.ID)
-			if err != nil {
-				return err
-			}
-			line.Team, count = team, count+1
-			return json.NewEncoder(out).Encode(&line)
-		})
-		if err != nil {
-			return count, err
-		}
-	}
-	return count, err
-}
-
-func readTask(ctx context.Context, tasks api.Tasks, id api.TaskID) (t exportedTask, err error) {
-	if t.Task, err = tasks.Get(ctx, id); err != nil {
-		return t, err
-	}
-	for list := (api.StepList{}); ; {
-		steps, next, err := tasks.Steps(ctx, id, list)
-		if err != nil {
-			return t, err
-		}
-		t.Steps, list.After = append(t.Steps, steps...), next
-		if next == 0 {
-			break
-		}
-	}
-	t.Logs, err = tasks.Logs(ctx, id)
-	return t, err
-}
-
-// Restore imports the collections of an export as the tenant's parts, and creates the collections
-// and shard keys that are missing. It refuses parts with points, unless replace is true.
+// Restore imports the collections of an export as the tenant's parts, and then its tasks. It creates
+// the collections, shard keys and queues that are missing. It refuses parts with points, unless
+// replace is true. It never changes a task that the server has.
 func (t *Tenant) Restore(ctx context.Context, dir string, replace bool, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
@@ -304,16 +229,36 @@ func (t *Tenant) Restore(ctx context.Context, dir string, replace bool, stdout, 
 			return fmt.Errorf("collection %q: %w", name, err)
 		}
 	}
-	for i, name := range m.Collections {
-		if err := s.deletePoints(parts[i]); err != nil {
-			return fmt.Errorf("collection %q: %w", name, err)
-		}
-		if err := s.importOf(dir, name).importTable(&session{Ctx: s.Ctx, Stdout: stdout, Stderr: io.Discard}); err != nil {
-			return fmt.Errorf("collection %q: %w; to try again, add --replace", name, err)
-		}
+	file, err := os.Open(filepath.Join(dir, tasksFile))
+	if err != nil {
+		return err
 	}
-	if m.Tasks > 0 {
-		fmt.Fprintf(stderr, "note: %s stay in %s; a server cannot take them over\n", terminal.Counted(m.Tasks, "task"), tasksFile)
+	defer file.Close()
+	tasks, err := s.checkTasks(file, &m)
+	if err != nil {
+		return err
+	}
+	for i := 0; i < len(parts) && err == nil; i++ {
+		err = s.restorePart(dir, m.Collections[i], parts[i], replace)
+	}
+	if err == nil && m.Tasks > 0 { // last, because their agents may need the points
+		err = tasks.run()
+	}
+	if err != nil {
+		return fmt.Errorf("%w; to try again, add --replace", err)
+	}
+	return nil
+}
+
+func (s *tenantSession) restorePart(dir, collection string, p tenantPart, replace bool) (err error) {
+	if replace {
+		err = s.deletePoints(p)
+	}
+	if err == nil {
+		err = s.importOf(dir, collection).importTable(&session{Ctx: s.Ctx, Stdout: s.Stdout, Stderr: io.Discard})
+	}
+	if err != nil {
+		return fmt.Errorf("collection %q: %w", collection, err)
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 
 type tenantCmd struct {
 	Export  tenantExportCmd  `cmd:"" help:"Write a tenant's points, memories, documents and tasks to a folder."`
-	Restore tenantRestoreCmd `cmd:"" help:"Load a tenant's points, memories and documents from such a folder."`
+	Restore tenantRestoreCmd `cmd:"" help:"Load a tenant's points, memories, documents and tasks from such a folder."`
 	Erase   tenantEraseCmd   `cmd:"" help:"Delete all data of a tenant, and purge them from the files of all nodes."`
 }
 

@@ -126,7 +126,7 @@ func TestTenantMoves(test *testing.T) {
 	target.expect(exitError, "cannot tell tenants apart", "tenant", "restore", "acme", dir)
 	target.call("PUT", "/collections/keys/index?wait=true", tenantIndex)
 	target.expect(exitError, "must keep this name", "tenant", "restore", "globex", dir)
-	target.expect(exitOK, "", "tenant", "restore", "acme", dir)
+	target.expect(exitOK, "1 task restored", "tenant", "restore", "acme", dir)
 	if got := target.contentOf("acme"); got != want {
 		t.Errorf("restored\n%s\nwant\n%s", got, want)
 	}
@@ -140,6 +140,51 @@ func TestTenantMoves(test *testing.T) {
 	if got := t.contentOf("acme") + t.contentOf("globex"); got != want+others {
 		t.Errorf("replaced\n%s\nwant\n%s", got, want+others)
 	}
+}
+
+func TestTenantMovesInTheMiddleOfRuns(test *testing.T) {
+	t, target := newImportTest(test), newImportTest(test)
+	lease := func(t *importTest, queue string) (path, lease string) {
+		t.Helper()
+		t.call("PUT", "/agents/w", `{"queues":["`+queue+`"],"capacity":9}`)
+		var leased struct{ Tasks []api.Task }
+		testutil.Must(test, json.Unmarshal([]byte(t.call("POST", "/tasks/lease", `{"agent_id":"w"}`)), &leased))
+		return "/tasks/" + leased.Tasks[0].ID.String(), `{"lease_id":"` + leased.Tasks[0].LeaseID.String() + `"`
+	}
+	t.call("PUT", "/queues/q", `{"max_attempts":7}`)
+	t.call("PUT", "/queues/quick", `{"durability":"memory"}`)
+	t.call("POST", "/queues/quick/tasks", `{"fairness_key":"acme"}`)
+	t.call("POST", "/queues/q/tasks", `{"tasks":[{"ref":"a","text":"plan a trip","fairness_key":"acme","agent_id":"w"},`+
+		`{"depends_on":["a"],"on_dependency_failure":"run","fairness_key":"acme"}]}`)
+	large := `{"fairness_key":"acme","payload":"` + strings.Repeat("<", 400_000) + `"}` // so there are several requests
+	t.call("POST", "/queues/large/tasks", `{"tasks":[`+strings.Repeat(large+",", 5)+large+`]}`)
+	parent, held := lease(t, "q")
+	t.call("POST", parent+"/heartbeat", held+`,"steps":[{"name":"paid","result":null},{"name":"call","task":{"queue":"tools","fairness_key":"provider"}}]}`)
+	t.call("POST", parent+"/release", held+`,"wait_for":["call"]}`)
+
+	dir := filepath.Join(t.dir, "acme")
+	t.expect(exitOK, "10 tasks written", "tenant", "export", "acme", dir)
+	target.expect(exitOK, "1 task not restored: their queue was only in memory", "tenant", "restore", "acme", dir)
+	target.expect(exitOK, "9 tasks not restored: the server has them", "tenant", "restore", "acme", dir)
+	for _, list := range []string{`{"queue":"large"}`, `{"queue":"q","limit":1}`} {
+		updated := regexp.MustCompile(`"(updated_at|waiting_reason)":"[^"]*"`)
+		got, want := target.call("POST", "/tasks/scroll", list), t.call("POST", "/tasks/scroll", list)
+		if updated.ReplaceAllString(got, "") != updated.ReplaceAllString(want, "") {
+			t.Errorf("restored %.999s, want %.999s", got, want)
+		}
+	}
+	_, held = lease(target, "q")
+	target.call("POST", parent+"/release", held+`,"wait_for":["call"]}`)
+	child, held := lease(target, "tools")
+	target.call("POST", child+"/complete", held+`,"result":"booked"}`)
+	got := target.call("GET", parent, "") + target.call("GET", parent+"/steps", "") + target.call("GET", "/queues/q", "")
+	for _, want := range []string{`"status":"queued"`, `"pinned_agent_id":"w"`, `"name":"paid"`, `"result":"booked"`, `"max_attempts":7`} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%s is missing in %s", want, got)
+		}
+	}
+	testutil.Must(test, os.Truncate(filepath.Join(dir, "tasks.jsonl"), 1000))
+	target.expect(exitError, "tasks.jsonl, line", "tenant", "restore", "acme", dir)
 }
 
 // filesWith returns the names of the files in a folder that contain a text.
