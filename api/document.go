@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -32,7 +33,8 @@ type NewDocument struct {
 	Pages  []string       `json:"pages,omitempty"`  // instead of Text; hits then name a page, not a line
 	Format DocumentFormat `json:"format,omitempty"` // "": the extension of Name decides
 	// Metadata is a JSON object. Hits return it, and filters find it under the key "metadata".
-	Metadata json.RawMessage `json:"metadata,omitempty"`
+	Metadata  json.RawMessage `json:"metadata,omitempty"`
+	ExpiresAt Timestamp       `json:"expires_at,omitzero"` // 0: never
 }
 
 // DocumentFormat says how a text is split into passages.
@@ -84,7 +86,7 @@ func (d *NewDocument) Check() error {
 			return Errorf(KindUnprocessable, "pages[%d]: is not UTF-8", i)
 		}
 	}
-	return checkMetadata(d.Metadata)
+	return cmp.Or(checkTimestamps("expires_at", d.ExpiresAt), checkMetadata(d.Metadata))
 }
 
 // CheckDocuments returns an error unless one write can store the documents.
@@ -314,10 +316,11 @@ type DocumentPage struct {
 
 // DocumentInfo describes a stored document.
 type DocumentInfo struct {
-	Name     string          `json:"name"`
-	Format   DocumentFormat  `json:"format"`
-	Bytes    int             `json:"bytes"` // of its text or pages
-	Passages int             `json:"passages"`
-	Updated  Datetime        `json:"updated_at"`
-	Metadata json.RawMessage `json:"metadata,omitempty"`
+	Name      string          `json:"name"`
+	Format    DocumentFormat  `json:"format"`
+	Bytes     int             `json:"bytes"` // of its text or pages
+	Passages  int             `json:"passages"`
+	Updated   Datetime        `json:"updated_at"`
+	ExpiresAt Timestamp       `json:"expires_at,omitzero"`
+	Metadata  json.RawMessage `json:"metadata,omitempty"`
 }

@@ -246,7 +246,8 @@ func (co *Coordinator) documentModel(col *catalog.Collection) (schema.Embedder, 
 	spec, err := col.Spec("")
 	if err != nil || spec.Kind != api.DenseVector {
 		return nil, api.Errorf(api.KindInvalid,
-			"collection `%s` cannot have documents, because it has no dense vector without a name", col.Name)
+			"collection `%s` cannot have documents, because it has no dense vector without a name: passages are embedded "+
+				"in the background, where no request says which vector they need; give the documents a collection of their own", col.Name)
 	}
 	return co.reader.Models.For(&api.Document{}, spec)
 }

@@ -61,7 +61,8 @@ var contents = []dataKind{
 	{name: "documents", texts: true,
 		writes: []string{`PUT /collections/$P/documents {"documents": [{"name": "kettle.md", "text": "Descale the kettle monthly."}]}`},
 		reads: []string{`POST /collections/$P/documents/list {"limit": 5}`, `POST /collections/$P/documents/read {"name": "kettle.md"}`,
-			`POST /collections/$P/documents/search {"text": "How do I descale it?", "limit": 5}`}},
+			`POST /collections/$P/documents/search {"text": "How do I descale it?", "limit": 5}`},
+		expiring: `PUT /collections/$P/documents {"documents": [{"name": "offer.md", "text": "We descale it for free.", "expires_at": $SOON}]}`},
 }
 
 // layouts are the ways in which a collection can keep its contents.

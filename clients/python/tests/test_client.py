@@ -359,7 +359,9 @@ def test_documents(client: vectord.Client) -> None:
     assert documents.add("refunds.md", text, metadata={"team": "shop"}).status == "created"
     again = documents.add("refunds.md", text, metadata={"team": "shop"})
     assert (again.status, again.passages, again.embedded) == ("unchanged", 1, 0)
-    documents.add("office.pdf", pages=["Bicycles stand in the yard.", "The canteen serves soup."])
+    until = datetime.datetime(2100, 1, 1)  # a local time
+    documents.add("office.pdf", pages=["Bicycles stand in the yard.", "The canteen serves soup."], expires_at=until)
+    assert [d.expires_at for d in documents.list()] == [until.astimezone(), None]
     with pytest.raises(TypeError, match="neither text nor pages"):
         documents.add("refunds.md")
 

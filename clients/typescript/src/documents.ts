@@ -9,6 +9,8 @@ export interface DocumentOptions {
     format?: DocumentFormat;
     /** Your own data. */
     metadata?: Record<string, unknown>;
+    /** The document expires at this time. By default, it never does. */
+    expiresAt?: Date;
 }
 
 export interface DocumentWriteOptions {
@@ -40,6 +42,7 @@ export interface DocumentInfo {
     bytes: number;
     passages: number;
     updatedAt: Date;
+    expiresAt?: Date;
     metadata?: Record<string, unknown>;
 }
 

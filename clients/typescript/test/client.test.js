@@ -178,7 +178,8 @@ test('documents are stored, searched, listed and deleted', needsModel, async () 
     const refunds = ['refunds.md', '# Refunds\n\nReturn the parcel within 30 days, and we pay you back.', {metadata: {my_team: 'shop'}}];
     assert.equal((await documents.add(...refunds)).status, 'created');
     assert.deepEqual(await documents.add(...refunds), {name: 'refunds.md', status: 'unchanged', passages: 1, embedded: 0});
-    await documents.add('office.pdf', ['Bicycles stand in the yard.', 'The canteen serves soup.']);
+    await documents.add('office.pdf', ['Bicycles stand in the yard.', 'The canteen serves soup.'], {expiresAt: new Date('2100-01-01')});
+    assert.deepEqual((await documents.list().next()).value.expiresAt, new Date('2100-01-01'));
     await assert.rejects(documents.add('refunds.md', undefined), /neither text nor pages/);
 
     const [hit] = await documents.search('how do I get my money?');

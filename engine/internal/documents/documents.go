@@ -78,6 +78,8 @@ type head struct {
 	Passages int                `json:"passages"`
 	Updated  api.Datetime       `json:"updated_at"`
 	Metadata json.RawMessage    `json:"metadata,omitempty"`
+	// Expires is also the expiry of the head and the passages. So another time is another revision.
+	Expires api.Timestamp `json:"expires_at,omitzero"`
 
 	ids []api.PointID // the stored heads of the document, see headIDs
 }
@@ -286,7 +288,7 @@ func (s Store) List(ctx context.Context, l api.DocumentList) (page api.DocumentP
 	for _, name := range slices.Sorted(maps.Keys(heads)) {
 		h := heads[name]
 		page.Documents = append(page.Documents, api.DocumentInfo{Name: name, Format: h.Format, Bytes: h.Bytes,
-			Passages: h.Passages, Updated: h.Updated, Metadata: h.Metadata})
+			Passages: h.Passages, Updated: h.Updated, ExpiresAt: h.Expires, Metadata: h.Metadata})
 	}
 	return page, err
 }

@@ -63,7 +63,7 @@ func (s Store) NewWrite(ctx context.Context, model schema.Embedder, documents []
 				"and all copies of a request may have at most %d bytes", d.Name, api.MaxCopiedMetadataBytes)
 		}
 		h := head{Kind: kindHead, Document: d.Name, Format: passages.FormatOf(d), Bytes: d.Bytes(),
-			Passages: len(split), Metadata: d.Metadata}
+			Passages: len(split), Metadata: d.Metadata, Expires: d.ExpiresAt}
 		content, err := json.Marshal([]any{h, split})
 		if err != nil {
 			return nil, err
@@ -144,7 +144,7 @@ func (w *Write) stage(ctx context.Context, batch []missing) error {
 		h, p := &m.of.head, &m.of.passages[m.index]
 		place := api.PassagePlace{Document: h.Document, Revision: h.Revision, Position: m.index + 1,
 			Heading: p.Heading, Line: p.Line, Page: p.Page}
-		points[i].ID = w.passageID(h.Revision, place.Position)
+		points[i].ID, points[i].Expires = w.passageID(h.Revision, place.Position), int64(h.Expires)
 		points[i].Payload, err = json.Marshal(passage{Kind: kindPassage, PassagePlace: place, Text: p.Text, After: p.After,
 			Repeated: p.Repeated, Hash: hashes[i], Metadata: h.Metadata})
 		if err != nil {
@@ -194,7 +194,7 @@ func (w *Write) upsert(ctx context.Context, points []api.Point) error {
 	case api.CodeOf(err) != api.CodeNothingToEmbed:
 		return err
 	case len(points) == 1:
-		return w.upsert(ctx, []api.Point{{ID: points[0].ID, Payload: points[0].Payload}})
+		return w.upsert(ctx, []api.Point{{ID: points[0].ID, Payload: points[0].Payload, Expires: points[0].Expires}})
 	}
 	if err := w.upsert(ctx, points[:len(points)/2]); err != nil {
 		return err
@@ -220,7 +220,7 @@ func (w *Write) Finish(now api.Datetime) (ops []api.Operation, err error) {
 		if err != nil {
 			return nil, err
 		}
-		heads = append(heads, api.Point{ID: id, Payload: object})
+		heads = append(heads, api.Point{ID: id, Payload: object, Expires: int64(h.Expires)})
 	}
 	for some := range slices.Chunk(heads, w.batchLimit()) {
 		ops = append(ops, api.Operation{Kind: api.OpUpsert, Points: some})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal, Required, TypedDict
 
@@ -15,6 +16,8 @@ class DocumentOptions(TypedDict, total=False):
     """How the text is split. By default, the extension of the name decides."""
     metadata: Mapping[str, Any]
     """Your own data."""
+    expires_at: datetime.datetime
+    """The document expires at this time. By default, it never does."""
 
 
 class NewDocument(DocumentOptions, total=False):

@@ -301,6 +301,7 @@ class Document(msgspec.Struct, kw_only=True, frozen=True):
     """The size of its text or pages in UTF-8."""
     passages: int
     updated_at: datetime.datetime
+    expires_at: datetime.datetime | None = None
     metadata: Mapping[str, Any] | None = None
 
 

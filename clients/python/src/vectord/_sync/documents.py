@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import datetime
 from collections.abc import Iterator, Iterable, Mapping
 from typing import Any, Unpack
 
@@ -10,6 +11,7 @@ import msgspec
 
 from .. import _requests, models
 from .._documents import DocumentOptions, NewDocument
+from .._json import time_text
 from .._memories import BATCH_MAX, batches
 from .memories import BUILT_IN_MODEL_SIZE, create_collection
 from .transport import Transport
@@ -72,6 +74,8 @@ class Documents:
         for body in bodies:
             if body.get("text") is None and body.get("pages") is None:  # never empty a document by mistake
                 raise TypeError(f"document {body.get('name')!r} has neither text nor pages")
+            if isinstance(expires_at := body.get("expires_at"), datetime.datetime):
+                body["expires_at"] = time_text(expires_at)
         stored: Stored = []
         for batch in batches(bodies):
             query = {"wait": "true" if wait else "false"}
