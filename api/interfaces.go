@@ -177,8 +177,8 @@ type Snapshots interface {
 	// Recover creates or replaces a collection with the content of a snapshot or a backup. It returns
 	// when the new points are in use, which may take long.
 	Recover(ctx context.Context, collection string, source SnapshotSource) error
-	// Upload is like Recover for a file of the caller. checksum is as in SnapshotSource.
-	Upload(ctx context.Context, collection string, file io.Reader, checksum string) error
+	// Upload is like Recover for a file of the caller.
+	Upload(ctx context.Context, collection string, file io.Reader, o RecoverOptions) error
 }
 
 // Queues manages the queues of tasks. A task or an agent that names a new queue creates it.

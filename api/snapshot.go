@@ -26,8 +26,26 @@ type Backup struct {
 // SnapshotSource says from where to read a snapshot.
 type SnapshotSource struct {
 	Location string // file: URL in the server's snapshot directory, or http: or https: URL that the operator allows
-	Checksum string // as in Snapshot; empty: not checked
 	APIKey   string // sent when Location is fetched; empty: none
+	RecoverOptions
+}
+
+// RecoverOptions say how to use a snapshot or a backup.
+type RecoverOptions struct {
+	Checksum string // as in Snapshot; empty: not checked
+	// From is the name of the collection in the file. Empty: the only one of a collection's snapshot,
+	// and otherwise the name under which it is recovered.
+	From string
+}
+
+// Check returns an error unless the options are valid. The error names the field and the value.
+func (o *RecoverOptions) Check() error {
+	if o.From != "" {
+		if err := CheckCollectionName(o.From); err != nil {
+			return Errorf(KindOf(err), "from: %v", err)
+		}
+	}
+	return CheckSnapshotChecksum(o.Checksum)
 }
 
 // MaxSnapshotBytes is the largest snapshot that the server accepts.

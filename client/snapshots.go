@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"mime/multipart"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/arguments"
@@ -59,14 +61,13 @@ func (c snapshots) Recover(ctx context.Context, collection string, source api.Sn
 	return c.changeOnce(ctx, http.MethodPut, snapshotsPath(collection, "/recover"), rest.SnapshotSourceOf(source), nil)
 }
 
-func (c snapshots) Upload(ctx context.Context, collection string, file io.Reader, checksum string) error {
-	if err := errors.Join(api.CheckCollectionName(collection), api.CheckSnapshotChecksum(checksum)); err != nil {
+func (c snapshots) Upload(ctx context.Context, collection string, file io.Reader, o api.RecoverOptions) error {
+	if err := errors.Join(api.CheckCollectionName(collection), o.Check()); err != nil {
 		return err
 	}
-	path := snapshotsPath(collection, "/upload")
-	if checksum != "" {
-		path += "?checksum=" + checksum
-	}
+	query := url.Values{"checksum": {o.Checksum}, "from": {o.From}}
+	maps.DeleteFunc(query, func(_ string, v []string) bool { return v[0] == "" })
+	path := strings.TrimSuffix(snapshotsPath(collection, "/upload?"+query.Encode()), "?")
 	var frame bytes.Buffer // the form without the file's content
 	form := multipart.NewWriter(&frame)
 	if _, err := form.CreateFormFile("snapshot", "snapshot"); err != nil {

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -27,9 +28,9 @@ type Backups interface {
 }
 
 // recoverAny recovers a collection from a snapshot or a backup.
-func (s *snapshotter) recoverAny(ctx context.Context, name string, file io.ReadSeeker, size int64, checksum string) error {
+func (s *snapshotter) recoverAny(ctx context.Context, name string, file io.ReadSeeker, size int64, o api.RecoverOptions) error {
 	if s.backups == nil {
-		return s.recoverFile(ctx, name, file, size, checksum)
+		return s.recoverFile(ctx, name, file, size, o)
 	}
 	isBackup, err := s.backups.Is(file)
 	if err == nil {
@@ -39,14 +40,14 @@ func (s *snapshotter) recoverAny(ctx context.Context, name string, file io.ReadS
 	case err != nil:
 		return err
 	case isBackup:
-		return s.recoverBackup(ctx, s.catalog.ResolveAlias(name), file, size, checksum)
+		return s.recoverBackup(ctx, s.catalog.ResolveAlias(name), file, size, o)
 	}
-	return s.recoverFile(ctx, name, file, size, checksum)
+	return s.recoverFile(ctx, name, file, size, o)
 }
 
 // recoverBackup turns one collection of a backup into a snapshot, and recovers that.
 func (s *snapshotter) recoverBackup(ctx context.Context, name string, backup io.Reader, size int64,
-	checksum string) (err error) {
+	o api.RecoverOptions) (err error) {
 	if err := s.db.admitRecovery(name); err != nil {
 		return err
 	}
@@ -56,7 +57,7 @@ func (s *snapshotter) recoverBackup(ctx context.Context, name string, backup io.
 	}
 	defer func() { err = errors.Join(err, remove()) }()
 	files := filepath.Join(dir, "files")
-	err = snapshot.Checked(ctx, backup, checksum, func(r io.Reader) error { return s.backups.Unpack(r, files) })
+	err = snapshot.Checked(ctx, backup, o.Checksum, func(r io.Reader) error { return s.backups.Unpack(r, files) })
 	if err != nil {
 		return damagedBackup(err)
 	}
@@ -68,10 +69,10 @@ func (s *snapshotter) recoverBackup(ctx context.Context, name string, backup io.
 	err = s.readScratch(files, func(state storage.Reader) error {
 		return archiver{state, func(ctx context.Context, p api.ShardPlacement, v snapshot.Visitor) error {
 			return s.visitBackedUp(ctx, s.backups.ShardDir(files, p.Shard), v)
-		}}.write(ctx, archive, name)
+		}}.write(ctx, archive, cmp.Or(o.From, name))
 	})
 	if api.KindOf(err) == api.KindNotFound {
-		return api.Errorf(api.KindNotFound, "the backup has no collection `%s`", name)
+		return api.Errorf(api.KindNotFound, "the backup has no collection `%s`", cmp.Or(o.From, name))
 	}
 	if err != nil {
 		return damagedBackup(err)
@@ -82,7 +83,7 @@ func (s *snapshotter) recoverBackup(ctx context.Context, name string, backup io.
 	if err := os.RemoveAll(files); err != nil {
 		return err
 	}
-	return s.recoverFile(ctx, name, archive, size, "")
+	return s.recoverFile(ctx, name, archive, size, api.RecoverOptions{})
 }
 
 // damagedBackup returns the error for a backup that could not be read.

@@ -1179,7 +1179,7 @@ func TestForgetOutlivesItsCaller(t *testing.T) {
 // TestNotOfferedForDistributed checks that a single server cannot replace a distributed collection.
 func TestNotOfferedForDistributed(t *testing.T) {
 	_, co := threeShards(t)
-	if err := co.recoverFile(t.Context(), "c", nil, 0, ""); api.KindOf(err) != api.KindUnsupported ||
+	if err := co.recoverFile(t.Context(), "c", nil, 0, api.RecoverOptions{}); api.KindOf(err) != api.KindUnsupported ||
 		!strings.Contains(err.Error(), "needs a collection that all nodes keep") {
 		t.Error(err)
 	}

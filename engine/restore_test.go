@@ -141,9 +141,9 @@ func TestRestoresFinishPendingWrites(t *testing.T) {
 			t.Fatalf("%+v, seed %d: no write is pending: %v", l, seed, err)
 		}
 		archive := b.archive()
-		b.must(restored.engine.recoverFile(ctx, "other", bytes.NewReader(archive), int64(len(archive)), ""))
+		b.must(restored.engine.recoverFile(ctx, "other", bytes.NewReader(archive), int64(len(archive)), api.RecoverOptions{}))
 		restored.engine.dir, restored.engine.backups = snapshot.Dir(t.TempDir()), liveBackups{c}
-		b.must(restored.engine.recoverAny(ctx, "c", strings.NewReader(""), 0, ""))
+		b.must(restored.engine.recoverAny(ctx, "c", strings.NewReader(""), 0, api.RecoverOptions{}))
 
 		c.lead(true)
 		b.must(b.engine.AwaitWrites(ctx, "c", 0))

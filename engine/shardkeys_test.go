@@ -300,7 +300,7 @@ func TestLifeOfShardKeys(t *testing.T) {
 	var snapshot bytes.Buffer
 	b.must(writeArchive(ctx, b.db.reader, &snapshot, "c"))
 	b.must(testutil.ErrOf(b.engine.DeleteCollection(ctx, "c")))
-	b.must(b.engine.recoverFile(ctx, "c", bytes.NewReader(snapshot.Bytes()), int64(snapshot.Len()), ""))
+	b.must(b.engine.recoverFile(ctx, "c", bytes.NewReader(snapshot.Bytes()), int64(snapshot.Len()), api.RecoverOptions{}))
 	b.restart()
 	b.sizes(`{}`, `7:60 "7":50 "a":8`)
 }

@@ -122,12 +122,10 @@ func (s *snapshotter) DeleteSnapshot(name, snapshot string) error {
 }
 
 // RecoverSnapshot replaces the collection called name by one from a snapshot or a backup, or
-// creates it. If the file contains all collections of a node, RecoverSnapshot takes the one with
-// the same name. If it contains a single collection, that collection may have any name. Searches
-// find the old points until all new ones are ready. If the file is damaged or does not match the
-// checksum, nothing changes.
+// creates it. Searches find the old points until all new ones are ready. If the file is damaged or
+// does not match the checksum, nothing changes.
 func (s *snapshotter) RecoverSnapshot(ctx context.Context, name string, source api.SnapshotSource) error {
-	if err := errors.Join(api.CheckCollectionName(name), api.CheckSnapshotChecksum(source.Checksum)); err != nil {
+	if err := errors.Join(api.CheckCollectionName(name), source.Check()); err != nil {
 		return err
 	}
 	location, err := url.Parse(source.Location)
@@ -145,7 +143,7 @@ func (s *snapshotter) RecoverSnapshot(ctx context.Context, name string, source a
 		if err != nil {
 			return err
 		}
-		return errors.Join(s.recoverAny(ctx, name, file, size, source.Checksum), file.Close())
+		return errors.Join(s.recoverAny(ctx, name, file, size, source.RecoverOptions), file.Close())
 	case "http", "https":
 		if s.fetch == nil {
 			return api.Errorf(api.KindUnsupported,
@@ -155,7 +153,7 @@ func (s *snapshotter) RecoverSnapshot(ctx context.Context, name string, source a
 		if err != nil {
 			return err
 		}
-		recoverIt, err := s.ReceiveSnapshot(ctx, name, body, source.Checksum)
+		recoverIt, err := s.ReceiveSnapshot(ctx, name, body, source.RecoverOptions)
 		closeErr := body.Close() // it was read to the end or is not needed
 		if err != nil {
 			return errors.Join(err, closeErr)
@@ -170,8 +168,8 @@ func (s *snapshotter) RecoverSnapshot(ctx context.Context, name string, source a
 // that recovers the collection from this copy, like RecoverSnapshot, and then removes the copy. The
 // caller must call this function exactly once.
 func (s *snapshotter) ReceiveSnapshot(ctx context.Context, name string, content io.Reader,
-	checksum string) (recoverIt func(context.Context) error, err error) {
-	if err := errors.Join(api.CheckCollectionName(name), api.CheckSnapshotChecksum(checksum)); err != nil {
+	o api.RecoverOptions) (recoverIt func(context.Context) error, err error) {
+	if err := errors.Join(api.CheckCollectionName(name), o.Check()); err != nil {
 		return nil, err
 	}
 	ctx, end, err := s.gate.enter(ctx)
@@ -194,7 +192,7 @@ func (s *snapshotter) ReceiveSnapshot(ctx context.Context, name string, content 
 		if err != nil {
 			return err
 		}
-		return errors.Join(s.recoverAny(ctx, name, file, size, checksum), file.Close())
+		return errors.Join(s.recoverAny(ctx, name, file, size, o), file.Close())
 	}, nil
 }
 
@@ -219,7 +217,7 @@ func (s *snapshotter) RestoreNode(ctx context.Context, path string) (err error) 
 	if err != nil {
 		return fmt.Errorf("open snapshot: %w", err)
 	}
-	return s.recoverFile(ctx, "", file, info.Size(), "")
+	return s.recoverFile(ctx, "", file, info.Size(), api.RecoverOptions{})
 }
 
 // DamagedSnapshots reads all snapshots of collections in a folder, and describes the damage of

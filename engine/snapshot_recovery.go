@@ -23,7 +23,7 @@ import (
 // checkedSnapshot is an archive that was read completely, with the collections to recover from it.
 type checkedSnapshot struct {
 	name     string // of the collection to replace; empty: restore the whole node
-	original string // name of the wanted collection in the snapshot
+	original string // name of the wanted collection in the snapshot; empty: not known yet
 	file     io.ReadSeeker
 	head     snapshot.Head
 
@@ -34,14 +34,14 @@ type checkedSnapshot struct {
 
 // recoverFile recovers an archive of size bytes.
 func (s *snapshotter) recoverFile(ctx context.Context, name string, file io.ReadSeeker, size int64,
-	checksum string) (err error) {
+	o api.RecoverOptions) (err error) {
 	begin := time.Now()
 	name = s.catalog.ResolveAlias(name)
 	if err := s.db.admitRecovery(name); err != nil {
 		return err
 	}
-	c := &checkedSnapshot{name: name, file: file}
-	if err := c.check(ctx, checksum); err != nil {
+	c := &checkedSnapshot{name: name, original: o.From, file: file}
+	if err := c.check(ctx, o.Checksum); err != nil {
 		return err
 	}
 	write := s.db.recoverAlone
@@ -57,10 +57,10 @@ func (s *snapshotter) recoverFile(ctx context.Context, name string, file io.Read
 	return nil
 }
 
-// wants reports whether to recover a collection of the archive. If the archive contains a single
-// collection, that is the wanted one, whatever its name is.
+// wants reports whether to recover a collection of the archive. Unless one is named, the only
+// collection of an archive is the wanted one.
 func (c *checkedSnapshot) wants(m catalog.Meta) bool {
-	return c.name == "" || m.Name == c.name || !c.head.Node
+	return c.name == "" || m.Name == cmp.Or(c.original, c.name) || c.original == "" && !c.head.Node
 }
 
 // check reads the whole archive, compares its checksum, and notes the wanted collections.
@@ -101,7 +101,7 @@ func (c *checkedSnapshot) check(ctx context.Context, checksum string) error {
 		return snapshot.Damaged("it has collection `%s` twice", c.name)
 	}
 	if c.name != "" && len(c.wanted) == 0 {
-		return api.Errorf(api.KindNotFound, "the snapshot, of a node, has no collection `%s`", c.name)
+		return api.Errorf(api.KindNotFound, "the snapshot has no collection `%s`", cmp.Or(c.original, c.name))
 	}
 	return nil
 }

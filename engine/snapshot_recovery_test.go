@@ -56,7 +56,7 @@ func TestForeignArchives(t *testing.T) {
 	good := func(b *storage.Batch, shard uint32) { snapshottest.PutPoint(b, shard, 0, 1, `{"a":1}`, 1, 2) }
 	bring := func(head snapshot.Head, meta any, rows ...snapshottest.Row) error {
 		content := bytes.NewReader(archiveOf(t, head, meta, rows))
-		return r.engine.recoverFile(context.Background(), "c", content, content.Size(), "")
+		return r.engine.recoverFile(context.Background(), "c", content, content.Size(), api.RecoverOptions{})
 	}
 	f := func(what, want string, head snapshot.Head, meta any, rows ...snapshottest.Row) {
 		t.Helper()
@@ -256,7 +256,7 @@ func (r *replica) archive() []byte {
 // recover replaces the collection "c" by a snapshot.
 func (r *replica) recover(archive []byte) {
 	r.t.Helper()
-	if err := r.engine.recoverFile(context.Background(), "c", bytes.NewReader(archive), int64(len(archive)), ""); err != nil {
+	if err := r.engine.recoverFile(context.Background(), "c", bytes.NewReader(archive), int64(len(archive)), api.RecoverOptions{}); err != nil {
 		r.t.Fatal(err)
 	}
 }

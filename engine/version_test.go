@@ -116,7 +116,7 @@ func TestOlderDataAreRefused(t *testing.T) {
 
 	r = newReplica(t)
 	defer r.close()
-	err := r.engine.recoverFile(t.Context(), "c", bytes.NewReader(archive), int64(len(archive)), "")
+	err := r.engine.recoverFile(t.Context(), "c", bytes.NewReader(archive), int64(len(archive)), api.RecoverOptions{})
 	if api.KindOf(err) != api.KindUnsupported || !strings.Contains(err.Error(), "too old") {
 		t.Errorf("a snapshot without a version: %v", err)
 	}

@@ -2,7 +2,9 @@ package importer
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -184,13 +186,10 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 	}
 	m := manifest{Tenant: t.Name, Collections: []string{}}
 	for _, p := range parts {
-		e := Export{File: filepath.Join(dir, p.collection+collectionSuffix), Collection: p.collection, Filter: p.filter, Client: t.Client}
-		if p.filter == nil {
-			e.Collection = api.OfTenant(p.collection, t.Name)
-		}
 		n, err := s.count(p)
 		if err == nil && n > 0 { // the settings of other collections are none of the tenant's business
-			m.Collections, err = append(m.Collections, p.collection), e.Run(s.Ctx, stdout, stderr)
+			m.Collections = append(m.Collections, p.collection)
+			err = s.exportOf(p, dir, p.collection).Run(s.Ctx, stdout, stderr)
 		}
 		if err != nil {
 			return fmt.Errorf("collection %q: %w", p.collection, err)
@@ -209,6 +208,57 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 		fmt.Fprintf(stderr, "warning: the server has no data of tenant %q\n", t.Name)
 	}
 	return transfer.SaveJSON(filepath.Join(dir, manifestFile), &m)
+}
+
+// exportOf returns the export of a part into the file for a collection.
+func (s *tenantSession) exportOf(p tenantPart, dir, collection string) *Export {
+	e := &Export{File: filepath.Join(dir, collection+collectionSuffix), Collection: p.collection, Filter: p.filter, Client: s.Client}
+	if p.filter == nil {
+		e.Collection = api.OfTenant(p.collection, s.Name)
+	}
+	return e
+}
+
+// ReplacePart replaces the tenant's points in a collection by those of an earlier copy. load must
+// create that copy of the whole collection under the given name. ReplacePart deletes it again.
+func (t *Tenant) ReplacePart(ctx context.Context, collection string, load func(as string) error, stdout, stderr io.Writer) (err error) {
+	s, err := t.begin(ctx, stdout, stderr)
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "vectord-restore-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if err := s.exportFromCopy(dir, collection, load); err != nil {
+		return err
+	}
+	p, err := s.checkRestore(dir, collection, true)
+	if err != nil {
+		return err
+	}
+	return s.restorePart(dir, collection, p, true)
+}
+
+func (s *tenantSession) exportFromCopy(dir, collection string, load func(as string) error) (err error) {
+	// If the command is killed, the next one replaces and deletes the copy that it has left.
+	name := fmt.Sprintf("restoring-%.8x", sha256.Sum256([]byte(api.OfTenant(collection, s.Name))))
+	defer func() {
+		_, deleteErr := s.server.Collections().Delete(context.WithoutCancel(s.Ctx), name)
+		err = errors.Join(err, deleteErr)
+	}()
+	if err := load(name); err != nil {
+		return err
+	}
+	p, err := s.partOf(name)
+	if err != nil {
+		return err
+	}
+	if n, err := s.count(p); n == 0 { // a misspelt name must not look like a success
+		return cmp.Or(err, fmt.Errorf("the file has no points of tenant %q", s.Name))
+	}
+	return s.exportOf(p, dir, collection).Run(s.Ctx, io.Discard, s.Stderr)
 }
 
 // Restore imports the collections of an export as the tenant's parts, and then its tasks. It creates

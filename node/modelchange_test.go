@@ -296,7 +296,7 @@ func TestModelChangeIsCanceled(t *testing.T) {
 	content, _, err := b.OpenSnapshot("c", snapshot.Name)
 	must(err)
 	defer content.Close()
-	recoverIt, err := b.ReceiveSnapshot(background, "c", content, "")
+	recoverIt, err := b.ReceiveSnapshot(background, "c", content, api.RecoverOptions{})
 	must(err)
 	must(recoverIt(background))
 	b.await(changeEnded)

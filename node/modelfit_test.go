@@ -305,7 +305,7 @@ func TestOldMemoriesGetPassages(t *testing.T) {
 	file, err := os.Open("testdata/old-memories.snapshot")
 	must(err)
 	defer file.Close()
-	recoverIt, err := b.ReceiveSnapshot(background, "c", file, "")
+	recoverIt, err := b.ReceiveSnapshot(background, "c", file, api.RecoverOptions{})
 	must(err)
 	must(recoverIt(background))
 	testutil.Eventually(t, "the long memory has passages", func() bool { return b.hasPassages(1) })

@@ -141,7 +141,7 @@ func TestRecoveryCutShort(t *testing.T) {
 		}
 		interrupt := func(by func(cancel func())) {
 			t.Helper()
-			recoverIt, err := db.ReceiveSnapshot(t.Context(), "c", bytes.NewReader(snapshot), "")
+			recoverIt, err := db.ReceiveSnapshot(t.Context(), "c", bytes.NewReader(snapshot), api.RecoverOptions{})
 			testutil.Must(t, err)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()

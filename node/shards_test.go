@@ -389,7 +389,7 @@ func recoverAlone(t *testing.T, db *engine.Coordinator, want int) {
 		t.Fatal(err)
 	}
 	defer alone.Close()
-	recoverIt, err := alone.Engine().ReceiveSnapshot(t.Context(), "c", file, s.Checksum)
+	recoverIt, err := alone.Engine().ReceiveSnapshot(t.Context(), "c", file, api.RecoverOptions{Checksum: s.Checksum})
 	if err == nil {
 		err = recoverIt(t.Context())
 	}

@@ -150,7 +150,7 @@ func contentOf(t *testing.T, db *engine.Coordinator, collection string, s api.Sn
 
 // upload recovers a collection from the bytes of a snapshot.
 func upload(db *engine.Coordinator, name string, content []byte, checksum string) error {
-	recoverIt, err := db.ReceiveSnapshot(background, name, bytes.NewReader(content), checksum)
+	recoverIt, err := db.ReceiveSnapshot(background, name, bytes.NewReader(content), api.RecoverOptions{Checksum: checksum})
 	if err != nil {
 		return err
 	}
@@ -259,7 +259,7 @@ func TestRecoverReplaces(t *testing.T) {
 	writeOne(t, db, "c", api.Operation{Kind: api.OpUpsert,
 		Points: []api.Point{{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1, 2, 3})}}})
 	location := "file://" + filepath.Join(dir, "c", s.Name)
-	if err := db.RecoverSnapshot(background, "alias", api.SnapshotSource{Location: location, Checksum: strings.ToUpper(s.Checksum)}); err != nil {
+	if err := db.RecoverSnapshot(background, "alias", api.SnapshotSource{Location: location, RecoverOptions: api.RecoverOptions{Checksum: strings.ToUpper(s.Checksum)}}); err != nil {
 		t.Fatal(err)
 	}
 	fresh := openWith(t, storagetest.NewCrashFS(nil), t.TempDir())
@@ -759,7 +759,7 @@ func TestSnapshotsEndWithTheNode(t *testing.T) {
 				close(entered)
 			}
 			return len(p), nil // endless data
-		}), "")
+		}), api.RecoverOptions{})
 		received <- err
 	}()
 	<-entered
@@ -795,7 +795,7 @@ func TestSnapshotsAreBounded(t *testing.T) {
 				entered <- struct{}{}
 				<-leave
 				return 0, io.ErrUnexpectedEOF
-			}), "")
+			}), api.RecoverOptions{})
 			if err == nil {
 				t.Error("what cannot be read was received")
 			}

@@ -203,8 +203,8 @@ func (a *snapshotsAPI) recoverSnapshot(r *request, source api.SnapshotSource) er
 // "snapshot".
 func (a *snapshotsAPI) uploadSnapshot(r *request) error {
 	args := r.http.QueryArgs()
-	checksum := string(args.Peek("checksum"))
-	if err := errors.Join(rest.CheckPriority(string(args.Peek("priority"))), api.CheckSnapshotChecksum(checksum)); err != nil {
+	o := api.RecoverOptions{Checksum: string(args.Peek("checksum")), From: string(args.Peek("from"))}
+	if err := errors.Join(rest.CheckPriority(string(args.Peek("priority"))), o.Check()); err != nil {
 		return rest.InQuery(err)
 	}
 	part, rest, err := snapshotPart(r)
@@ -214,7 +214,7 @@ func (a *snapshotsAPI) uploadSnapshot(r *request) error {
 	collection := r.collection
 	ctx, cancel := context.WithTimeout(context.Background(), snapshotTimeout)
 	defer cancel()
-	recoverIt, err := a.engine.ReceiveSnapshot(ctx, collection, part, checksum)
+	recoverIt, err := a.engine.ReceiveSnapshot(ctx, collection, part, o)
 	if err != nil {
 		return err
 	}

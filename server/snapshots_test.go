@@ -207,7 +207,7 @@ type receiver struct {
 	recovered chan error
 }
 
-func (r receiver) ReceiveSnapshot(_ context.Context, _ string, content io.Reader, _ string) (func(context.Context) error, error) {
+func (r receiver) ReceiveSnapshot(_ context.Context, _ string, content io.Reader, _ api.RecoverOptions) (func(context.Context) error, error) {
 	if err := r.receive(content); err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -11,13 +12,15 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/importer"
 	"github.com/vectord/vectord/node"
 )
 
 type restoreCmd struct {
 	Snapshot    string `arg:"" help:"Backup or snapshot: a file, or s3://BUCKET/KEY."`
 	DataDir     string `help:"Directory to restore into, created if missing; it must not contain collections." default:"./data" setting:""`
-	Collection  string `help:"Restore only this collection, into the running server or cluster at --url." placeholder:"NAME"`
+	Collection  string `help:"Restore only this collection, or a tenant's part of it as NAME:TENANT, into the running server or cluster at --url." placeholder:"NAME"`
+	As          string `help:"Give the restored collection this name, and leave the present one as it is." placeholder:"NAME"`
 	serverFlags `embed:""`
 	Storage     storageFlags `embed:"" prefix:"s3-"`
 }
@@ -32,10 +35,13 @@ Also restores a node's snapshot from POST /snapshots, with all collections and a
 collections. This is atomic: a damaged snapshot changes nothing.
 
 With --collection, replaces or creates one collection in a running server or cluster, from a backup or any snapshot. Clients
-see the old points until all new ones are there, and a failure changes nothing.
+see the old points until all new ones are there, and a failure changes nothing. A tenant's part is deleted and then imported
+instead: stop its writers first, and repeat the command if it fails.
 
     vectord restore monday.vdsnap --data-dir /var/lib/vectord
-    vectord restore monday.vdsnap --collection notes --url http://127.0.0.1:6333`
+    vectord restore monday.vdsnap --collection notes --url http://127.0.0.1:6333
+    vectord restore monday.vdsnap --collection notes --as notes-of-monday
+    vectord restore monday.vdsnap --collection notes:acme`
 }
 
 // Run restores a backup or a snapshot.
@@ -46,6 +52,8 @@ func (c *restoreCmd) Run(s *session, line *kong.Context) error {
 	switch {
 	case !given("collection") && given("url"):
 		return errors.New("--url requires --collection: a running server restores one collection at a time")
+	case !given("collection") && c.As != "":
+		return errors.New("--as requires --collection")
 	case !given("collection"):
 		return c.restoreAll(s)
 	case given("data-dir"):
@@ -54,15 +62,30 @@ func (c *restoreCmd) Run(s *session, line *kong.Context) error {
 	if err := c.restoreCollection(s); err != nil {
 		return fmt.Errorf("restore collection %q from %s: %w", c.Collection, c.Snapshot, err)
 	}
-	_, err := fmt.Fprintf(s.Stdout, "restored collection %s from %s\n", c.Collection, c.Snapshot)
+	_, err := fmt.Fprintf(s.Stdout, "restored collection %s from %s\n", cmp.Or(c.As, c.Collection), c.Snapshot)
 	return err
 }
 
-// restoreCollection sends the file to a running server.
+// restoreCollection restores a collection, or a tenant's part of it, into a running server.
 func (c *restoreCmd) restoreCollection(s *session) error {
-	if err := api.CheckCollectionName(c.Collection); err != nil {
+	if err := api.CheckCollectionOrPart(c.Collection); err != nil {
 		return err
 	}
+	name, tenant, _ := api.SplitTenant(c.Collection)
+	switch {
+	case tenant != "" && c.As != "":
+		return errors.New("--as restores a whole collection: leave out the tenant")
+	case tenant != "":
+		t := importer.Tenant{Name: tenant, Client: c.Client}
+		return t.ReplacePart(s.Ctx, name, func(as string) error { return c.upload(s, name, as) }, s.Stdout, s.Stderr)
+	case c.As != "":
+		return c.upload(s, name, c.As)
+	}
+	return c.upload(s, "", name)
+}
+
+// upload sends the file to a running server. from is as in api.RecoverOptions.
+func (c *restoreCmd) upload(s *session, from, as string) error {
 	server, err := c.Client(1)
 	if err != nil {
 		return err
@@ -78,10 +101,10 @@ func (c *restoreCmd) restoreCollection(s *session) error {
 		return err
 	}
 	defer file.Close()
-	if err := server.Snapshots().Upload(s.Ctx, c.Collection, file, ""); err != nil {
+	if err := server.Snapshots().Upload(s.Ctx, as, file, api.RecoverOptions{From: from}); err != nil {
 		return err
 	}
-	if info, err := server.Collections().Info(s.Ctx, c.Collection); err == nil && info.Problem != "" { // such as a missing model
+	if info, err := server.Collections().Info(s.Ctx, as); err == nil && info.Problem != "" { // such as a missing model
 		fmt.Fprintf(s.Stderr, "note: the collection is %s: %s\n", info.Status, info.Problem)
 	}
 	return nil

@@ -1,13 +1,17 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node"
 )
 
@@ -85,4 +89,17 @@ func TestRestoreCollection(t *testing.T) {
 	f(exitError, "the backup has no collection `d`", "restore", file, "--collection", "d")
 	f(exitOK, "restored collection c", "restore", file, "--collection", "c")
 	call("GET", nil)
+	f(exitError, "--as requires --collection", "restore", file, "--as", "d")
+	snapshot, err := server.Snapshots().Create(t.Context(), "")
+	testutil.Must(t, err)
+	var content bytes.Buffer
+	testutil.Must(t, server.Snapshots().Download(t.Context(), "", snapshot.Name, &content))
+	testutil.Must(t, os.WriteFile(file+".snapshot", content.Bytes(), 0o600))
+	for _, file := range []string{file, file + ".snapshot"} {
+		f(exitError, "has no collection `e`", "restore", file, "--collection", "e", "--as", "c")
+		f(exitOK, "restored collection d", "restore", file, "--collection", "c", "--as", "d")
+	}
+	if names, err := server.Collections().List(t.Context()); !slices.Equal(names, []string{"c", "d"}) {
+		t.Errorf("the server has %q: %v", names, err)
+	}
 }

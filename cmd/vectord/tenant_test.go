@@ -187,6 +187,25 @@ func TestTenantMovesInTheMiddleOfRuns(test *testing.T) {
 	target.expect(exitError, "tasks.jsonl, line", "tenant", "restore", "acme", dir)
 }
 
+func TestTenantFromBackup(test *testing.T) {
+	t := tenantService(test)
+	file, want, collections := filepath.Join(t.dir, "backup"), t.contentOf("acme"), t.call("GET", "/collections", "")
+	t.expect(exitOK, "wrote", "backup", file)
+	for _, name := range tenantCollections {
+		t.call("PUT", "/collections/"+name+":acme/memories", `{"memories":[{"text":"a mistake"}]}`)
+		t.call("PUT", "/collections/"+name+":globex/memories", `{"memories":[{"text":"the news"}]}`)
+	}
+	want += t.contentOf("globex")
+	t.expect(exitError, "no points of tenant", "restore", file, "--collection", "field:amce")
+	t.expect(exitError, "leave out the tenant", "restore", file, "--collection", "field:acme", "--as", "other")
+	for _, name := range tenantCollections {
+		t.expect(exitOK, "restored collection", "restore", file, "--collection", name+":acme")
+	}
+	if got := t.contentOf("acme") + t.contentOf("globex") + t.call("GET", "/collections", ""); got != want+collections {
+		t.Errorf("restored\n%s\nwant\n%s", got, want+collections)
+	}
+}
+
 // filesWith returns the names of the files in a folder that contain a text.
 func filesWith(t *testing.T, dir, text string) (names string) {
 	entries, err := os.ReadDir(dir)

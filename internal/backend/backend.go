@@ -114,7 +114,7 @@ type Snapshots interface {
 	// ReceiveSnapshot reads content to its end. The caller calls recoverIt once to recover the
 	// snapshot.
 	ReceiveSnapshot(ctx context.Context, collection string, content io.Reader,
-		checksum string) (recoverIt func(context.Context) error, err error)
+		o api.RecoverOptions) (recoverIt func(context.Context) error, err error)
 }
 
 // Scheduler manages queues, tasks, agents and states.

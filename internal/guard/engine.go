@@ -281,9 +281,9 @@ func (x snapshots) Recover(ctx context.Context, collection string, source api.Sn
 	}, &source)
 }
 
-func (x snapshots) Upload(ctx context.Context, collection string, file io.Reader, checksum string) error {
+func (x snapshots) Upload(ctx context.Context, collection string, file io.Reader, o api.RecoverOptions) error {
 	return x.g.Do(ctx, func(ctx context.Context) error {
-		recoverIt, err := x.next.ReceiveSnapshot(ctx, collection, file, checksum)
+		recoverIt, err := x.next.ReceiveSnapshot(ctx, collection, file, o)
 		if err != nil {
 			return err
 		}

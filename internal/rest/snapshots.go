@@ -39,11 +39,12 @@ type sourceJSON struct {
 	Priority string  `json:"priority,omitzero"`
 	Checksum string  `json:"checksum,omitzero"`
 	APIKey   string  `json:"api_key,omitzero"`
+	From     string  `json:"from,omitzero"`
 }
 
 // SnapshotSourceOf returns the body that ReadSnapshotSource reads.
 func SnapshotSourceOf(s api.SnapshotSource) any {
-	return sourceJSON{Location: &s.Location, Checksum: s.Checksum, APIKey: s.APIKey}
+	return sourceJSON{Location: &s.Location, Checksum: s.Checksum, APIKey: s.APIKey, From: s.From}
 }
 
 // ReadSnapshotSource reads the body of PUT /collections/{name}/snapshots/recover.
@@ -55,11 +56,11 @@ func ReadSnapshotSource(body []byte) (source api.SnapshotSource, err error) {
 	if b.Location == nil {
 		return source, missing("location")
 	}
-	source = api.SnapshotSource{Location: *b.Location, Checksum: b.Checksum, APIKey: b.APIKey}
+	source = api.SnapshotSource{Location: *b.Location, APIKey: b.APIKey, RecoverOptions: api.RecoverOptions{Checksum: b.Checksum, From: b.From}}
 	if err := CheckPriority(b.Priority); err != nil {
 		return source, InBody(err)
 	}
-	if err := api.CheckSnapshotChecksum(source.Checksum); err != nil {
+	if err := source.Check(); err != nil {
 		return source, InBody(err)
 	}
 	return source, nil

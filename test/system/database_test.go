@@ -520,8 +520,8 @@ func (t *transcript) snapshots(dataDir string) {
 	var file, backup bytes.Buffer
 	err = s.Download(ctx, "m", made.Name, &file)
 	t.ok("Snapshots.Download", of(int64(file.Len()) == made.Size, err), "true")
-	t.fails("Snapshots.Upload", of(s.Upload(ctx, "copy", bytes.NewReader(file.Bytes()[:100]), "")), api.KindInvalid)
-	t.ok("Snapshots.Upload", of(s.Upload(ctx, "copy", &file, made.Checksum)))
+	t.fails("Snapshots.Upload", of(s.Upload(ctx, "copy", bytes.NewReader(file.Bytes()[:100]), api.RecoverOptions{})), api.KindInvalid)
+	t.ok("Snapshots.Upload", of(s.Upload(ctx, "copy", &file, api.RecoverOptions{Checksum: made.Checksum})))
 	paths, err := filepath.Glob(filepath.Join(dataDir, "snapshots", "*", made.Name))
 	if err != nil || len(paths) != 1 {
 		t.Fatalf("the snapshot is in %q: %v", paths, err)
@@ -532,6 +532,6 @@ func (t *transcript) snapshots(dataDir string) {
 
 	t.ok("Backup", of(t.Backup(ctx, &backup)))
 	t.ok("Collections.Delete", of(t.Collections().Delete(ctx, "again")))
-	t.ok("Snapshots.Upload", of(s.Upload(ctx, "again", &backup, "")))
+	t.ok("Snapshots.Upload", of(s.Upload(ctx, "again", &backup, api.RecoverOptions{})))
 	t.ok("Documents.List", of(t.Documents().List(ctx, "again", api.DocumentList{})), "b.txt")
 }

@@ -2,6 +2,7 @@ package oracle
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -115,11 +116,11 @@ func (m *Model) RecoverSnapshot(_ context.Context, name string, source api.Snaps
 	if i < 0 {
 		return m.noSnapshot(source.Location)
 	}
-	return m.recover(name, m.snapshots[i], source.Checksum)
+	return m.recover(name, m.snapshots[i], source.RecoverOptions)
 }
 
 // ReceiveSnapshot reads a file that OpenSnapshot has returned.
-func (m *Model) ReceiveSnapshot(_ context.Context, name string, content io.Reader, checksum string) (func(context.Context) error, error) {
+func (m *Model) ReceiveSnapshot(_ context.Context, name string, content io.Reader, o api.RecoverOptions) (func(context.Context) error, error) {
 	b, err := io.ReadAll(content)
 	if err != nil {
 		return nil, err
@@ -131,22 +132,19 @@ func (m *Model) ReceiveSnapshot(_ context.Context, name string, content io.Reade
 		if i < 0 {
 			return api.Errorf(api.KindInvalid, "the snapshot is damaged or is none")
 		}
-		return m.recover(name, m.snapshots[i], checksum)
+		return m.recover(name, m.snapshots[i], o)
 	}, nil
 }
 
-func (m *Model) recover(name string, s snapshot, checksum string) error {
-	if checksum != "" && !strings.EqualFold(checksum, s.Checksum) {
-		return api.Errorf(api.KindInvalid, "the snapshot's checksum is %s, expected %s", s.Checksum, checksum)
+func (m *Model) recover(name string, s snapshot, o api.RecoverOptions) error {
+	if o.Checksum != "" && !strings.EqualFold(o.Checksum, s.Checksum) {
+		return api.Errorf(api.KindInvalid, "the snapshot's checksum is %s, expected %s", s.Checksum, o.Checksum)
 	}
 	name = m.owner(name)
-	from := name
-	if s.owner != "" {
-		from = s.owner
-	}
+	from := cmp.Or(o.From, s.owner, name)
 	c, ok := s.collections[from]
 	if !ok {
-		return api.Errorf(api.KindNotFound, "the snapshot, of a node, has no collection `%s`", name)
+		return api.Errorf(api.KindNotFound, "the snapshot has no collection `%s`", from)
 	}
 	m.collections[name] = &collection{config: c.config, points: maps.Clone(c.points)}
 	return nil

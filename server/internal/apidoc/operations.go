@@ -170,7 +170,7 @@ var operations = map[string]operation{
 	"GET /collections/{name}/snapshots/{snapshot}":    {tag: tagSnapshots, summary: "Download a snapshot", bare: fileContentType},
 	"DELETE /collections/{name}/snapshots/{snapshot}": {tag: tagSnapshots, summary: "Delete a snapshot", params: "wait", result: "True"},
 	"PUT /collections/{name}/snapshots/recover":       {tag: tagSnapshots, summary: "Replace the collection with a snapshot", params: "wait", body: "RecoverSnapshot", result: "True"},
-	"POST /collections/{name}/snapshots/upload":       {tag: tagSnapshots, summary: "Replace the collection with the uploaded snapshot", params: "wait checksum priority", body: "UploadSnapshot", result: "True"},
+	"POST /collections/{name}/snapshots/upload":       {tag: tagSnapshots, summary: "Replace the collection with the uploaded snapshot", params: "wait checksum priority from_collection", body: "UploadSnapshot", result: "True"},
 	"GET /queues":            {tag: tagQueues, summary: "All queues, sorted by name", result: "Queues"},
 	"GET /queues/{queue}":    {tag: tagQueues, summary: "Settings and state of a queue", result: "Queue"},
 	"PUT /queues/{queue}":    {tag: tagQueues, summary: "Create or reconfigure a queue; absent settings get their defaults", params: settingParams, body: "QueueConfig", result: "True"},
