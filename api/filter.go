@@ -127,6 +127,9 @@ func checkLength(what string, n int) error {
 }
 
 // FieldIs returns a new filter that matches if a field has a text as its value.
-func FieldIs(key, text string) *Filter {
-	return &Filter{Must: []Condition{{Field: &FieldCondition{Key: key, Match: &Match{Value: &Scalar{Kind: ScalarString, String: text}}}}}}
+func FieldIs(key, text string) *Filter { return &Filter{Must: []Condition{Equals(key, text)}} }
+
+// Equals returns the condition that a field has a text as its value.
+func Equals(key, text string) Condition {
+	return Condition{Field: &FieldCondition{Key: key, Match: &Match{Value: &Scalar{Kind: ScalarString, String: text}}}}
 }

@@ -344,9 +344,9 @@ func (w *twins) filter() *api.Filter {
 	name := []string{"", "multi", "sparse"}[w.rng.IntN(3)]
 	switch w.rng.IntN(6) {
 	case 0:
-		return &api.Filter{MustNot: []api.Condition{memories.Equals("k", string(rune('a'+w.rng.IntN(5))))}}
+		return &api.Filter{MustNot: []api.Condition{api.Equals("k", string(rune('a'+w.rng.IntN(5))))}}
 	case 1:
-		return &api.Filter{Should: []api.Condition{memories.Equals("r", string(rune('a'+w.rng.IntN(5)))),
+		return &api.Filter{Should: []api.Condition{api.Equals("r", string(rune('a'+w.rng.IntN(5)))),
 			memories.OnField("n", api.FieldCondition{Range: &api.Range{GTE: new(api.IntNumber(5))}})}}
 	case 2:
 		return &api.Filter{Must: []api.Condition{{HasVector: &name}}}

@@ -165,7 +165,7 @@ func TestDocuments(t *testing.T) {
 		const inShop = `help/shop.md|Dogs|5|0|{"team":"sales"}`
 		best(api.DocumentQuery{Prefix: "b"}, "book||0|2|")
 		best(api.DocumentQuery{Prefix: "help/"}, inShop)
-		best(api.DocumentQuery{Filter: &api.Filter{Must: []api.Condition{memories.Equals("metadata.team", "sales")}}}, inShop)
+		best(api.DocumentQuery{Filter: &api.Filter{Must: []api.Condition{api.Equals("metadata.team", "sales")}}}, inShop)
 		best(api.DocumentQuery{MinScore: new(2.0)}, "")
 
 		lists := func(l api.DocumentList, want string) {
@@ -380,7 +380,7 @@ func TestStoringRepairsDocument(t *testing.T) {
 	b := newDocumentBench(t, 1, false)
 	b.store(edition("a", "old"), api.DocumentCreated, editionPassages, editionPassages)
 	_, err := b.engine.Write(t.Context(), "c", []api.Operation{{Kind: api.OpDelete,
-		Filter: &api.Filter{Must: []api.Condition{memories.Equals("heading", "Part 2")}}}}, api.WriteOptions{})
+		Filter: &api.Filter{Must: []api.Condition{api.Equals("heading", "Part 2")}}}}, api.WriteOptions{})
 	testutil.Must(b.t, err)
 	b.store(edition("a", "old"), api.DocumentUpdated, editionPassages, 1)
 	b.finds("old")
@@ -440,7 +440,7 @@ func TestPassagesKnowTheirPlace(t *testing.T) {
 		b.first("phone of Emil Novak", "people/Emil Novak.md")
 		for question, want := range map[string]string{"cleaning kettle": "one.md", "cleaning oven": "two.md"} {
 			if hits := b.search(api.DocumentQuery{Text: question, Filter: &api.Filter{MustNot: []api.Condition{
-				memories.Equals("heading", "Kettle"), memories.Equals("heading", "Oven")}}}); hits[0].Document != want {
+				api.Equals("heading", "Kettle"), api.Equals("heading", "Oven")}}}); hits[0].Document != want {
 				t.Errorf("%s: %+v", question, hits)
 			}
 		}
@@ -494,7 +494,7 @@ func TestReadDocument(t *testing.T) {
 		b.add(edition("a", "new"))
 		f(hit.Around(1), "has changed")
 		testutil.Must(t, testutil.ErrOf(b.engine.Write(t.Context(), "c", []api.Operation{{Kind: api.OpDelete,
-			Filter: &api.Filter{Must: []api.Condition{memories.Equals("heading", "Part 2")}}}}, api.WriteOptions{})))
+			Filter: &api.Filter{Must: []api.Condition{api.Equals("heading", "Part 2")}}}}, api.WriteOptions{})))
 		f(api.DocumentRange{Name: "a"}, "store it again")
 	})
 }

@@ -34,7 +34,7 @@ type fanout struct {
 
 // writeTo begins a write to a collection or a view.
 func (f *fanout) writeTo(c *catalog.Collection, r writeRequest) collectionWrite {
-	r.key, r.switches = c.OwnKey(r.key), len(c.Switches.Names)
+	r.key, r.switches = c.IdempotencyKey(r.key), len(c.Switches.Names)
 	if c.Shared() {
 		return &tenantWrite{collectionWrite: f.writeToShards(c, r), fanout: f, view: c}
 	}

@@ -199,7 +199,7 @@ func (m *Manager) forgetTasks(ctx context.Context, collection string, s *api.Mem
 		return nil // there has never been a language model
 	}
 	const collectionPath = "payload.collection"
-	where := equals(collectionPath, collection)
+	where := api.Equals(collectionPath, collection)
 	if _, _, ofTenant := api.SplitTenant(collection); !ofTenant { // the memories of all tenants go
 		parts := &api.FieldCondition{Key: collectionPath, Match: &api.Match{Prefix: new(api.OfTenant(collection, ""))}}
 		where = api.Condition{Filter: &api.Filter{Should: []api.Condition{where, {Field: parts}}}}

@@ -153,16 +153,12 @@ func (m *Manager) Learning() bool {
 	return n > 0
 }
 
-func equals(key, value string) api.Condition {
-	return api.Condition{Field: &api.FieldCondition{Key: key, Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarString, String: value}}}}
-}
-
 // exactly returns the condition that a key has a value, or none if the value is empty.
 func exactly(key, value string) api.Condition {
 	if value == "" {
 		return api.Condition{IsEmpty: key}
 	}
-	return equals(key, value)
+	return api.Equals(key, value)
 }
 
 // noOther returns the condition that a key has a value or none.
@@ -189,7 +185,7 @@ func namesAny(key string, ids []api.PointID) api.Condition {
 	return api.Condition{Filter: either}
 }
 
-var isMessage = equals("kind", string(api.MemoryMessage))
+var isMessage = api.Equals("kind", string(api.MemoryMessage))
 
 // strictModeOf returns the limits that are in effect for a collection.
 func strictModeOf(info *api.CollectionInfo) *api.StrictMode {

@@ -162,9 +162,9 @@ func (c *Collection) CompileFilter(f *api.Filter) (*schema.Filter, error) {
 	return c.Schema.CompileFilter(schema.Both(f, c.own))
 }
 
-// OwnKey returns the form in which a request's idempotency key is stored, so that tenants can
-// choose the same keys.
-func (t *tenancy) OwnKey(key string) string {
+// IdempotencyKey returns the form in which a request's idempotency key is stored, so that tenants
+// can choose the same keys.
+func (t *tenancy) IdempotencyKey(key string) string {
 	if t.Tenant == "" || key == "" {
 		return key
 	}

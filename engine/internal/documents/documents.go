@@ -237,7 +237,7 @@ func (s Store) indexesHashes() bool { return s.Collection.Fields.ByName(HashKey)
 
 // selected returns a filter for the heads or the passages of the documents with a prefix.
 func selected(kind, prefix string) *api.Filter {
-	f := &api.Filter{Must: []api.Condition{memories.Equals(KindKey, kind)}}
+	f := &api.Filter{Must: []api.Condition{api.Equals(KindKey, kind)}}
 	if prefix != "" {
 		f.Must = append(f.Must, memories.OnField(NameKey, api.FieldCondition{Match: &api.Match{Prefix: &prefix}}))
 	}

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -252,7 +251,7 @@ func (w *Write) Waiting(model string) *api.Filter {
 // Waiting selects the passages that wait for a vector of a model.
 func Waiting(model string) *api.Filter {
 	f := selected(kindPassage, "")
-	f.MustNot = []api.Condition{hasVector, memories.Equals(relevance.RefusedKey, model)}
+	f.MustNot = []api.Condition{hasVector, api.Equals(relevance.RefusedKey, model)}
 	return f
 }
 

@@ -402,7 +402,7 @@ func (m *Memories) filterOf(ctx context.Context, name string, q *api.MemoryQuery
 
 var (
 	notSuperseded = api.Condition{IsEmpty: "superseded_by"}
-	isMessage     = Equals("kind", string(api.MemoryMessage))
+	isMessage     = api.Equals("kind", string(api.MemoryMessage))
 )
 
 // validNow returns the conditions that select the valid memories among the given ones. A memory
@@ -445,11 +445,11 @@ func presentUntil(now int64) api.Datetime {
 func SelectedMemories(scope api.MemoryScope, kind api.MemoryKind, allUsers bool) *api.Filter {
 	f := AnyMemory()
 	if kind != "" {
-		f = &api.Filter{Must: []api.Condition{Equals("kind", string(kind))}}
+		f = &api.Filter{Must: []api.Condition{api.Equals("kind", string(kind))}}
 	}
 	for _, key := range scope.Keys() {
 		if key.Value != "" {
-			f.Must = append(f.Must, Equals(key.Path, key.Value))
+			f.Must = append(f.Must, api.Equals(key.Path, key.Value))
 		}
 	}
 	if scope.UserID == "" && !allUsers {
@@ -480,11 +480,6 @@ func OnField(key string, c api.FieldCondition) api.Condition {
 
 func stringScalar(s string) api.Scalar {
 	return api.Scalar{Kind: api.ScalarString, String: s}
-}
-
-// Equals returns a condition that a payload field has this value.
-func Equals(key, value string) api.Condition {
-	return OnField(key, api.FieldCondition{Match: &api.Match{Value: new(stringScalar(value))}})
 }
 
 // validSince holds for memories whose period of validity has begun at a time, or has no beginning.

@@ -365,7 +365,7 @@ func indexBytes(infos []api.CollectionInfo, name string) (sum int64, ok bool) {
 	return sum, true
 }
 
-// addProgress adds the progress of a distributed shard to that of its collection. The shard may not
+// addProgress adds the progress of a distributed shard to its collection's. The shard may not
 // have begun the change yet, or may have ended it.
 func addProgress(sum *api.ModelChangeProgress, shard *api.CollectionInfo) {
 	switch p := shard.ModelChange; {
