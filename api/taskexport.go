@@ -135,8 +135,8 @@ func (s *Step) checkExported() error {
 
 func checkAttempt(number int) error { return CheckRange("attempt", number, 0, MaxAttemptNumber) }
 
-// checkFailure checks a stored error, which may be nil. The server's own messages may be longer
-// than those of agents.
+// checkFailure checks a stored error, which may be nil. The server's own messages may exceed
+// the limit for agents.
 func checkFailure(e *TaskError) error {
 	if e == nil {
 		return nil

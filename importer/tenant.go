@@ -219,7 +219,7 @@ func (s *tenantSession) exportOf(p tenantPart, dir, collection string) *Export {
 	return e
 }
 
-// ReplacePart replaces the tenant's points in a collection by those of an earlier copy. load must
+// ReplacePart resets the tenant's points in a collection to an earlier copy. load must
 // create that copy of the whole collection under the given name. ReplacePart deletes it again.
 func (t *Tenant) ReplacePart(ctx context.Context, collection string, load func(as string) error, stdout, stderr io.Writer) (err error) {
 	s, err := t.begin(ctx, stdout, stderr)
@@ -261,8 +261,8 @@ func (s *tenantSession) exportFromCopy(dir, collection string, load func(as stri
 	return s.exportOf(p, dir, collection).Run(s.Ctx, io.Discard, s.Stderr)
 }
 
-// Restore imports the collections of an export as the tenant's parts, and then its tasks. It creates
-// the collections, shard keys and queues that are missing. It refuses parts with points, unless
+// Restore imports the collections of an export as the tenant's parts, and then its tasks. It
+// creates the missing collections, shard keys and queues. It refuses parts with points, unless
 // replace is true. It never changes a task that the server has.
 func (t *Tenant) Restore(ctx context.Context, dir string, replace bool, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)

@@ -3,6 +3,7 @@ package importer
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
@@ -31,10 +33,7 @@ func (t *Tenant) Erase(ctx context.Context, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err := s.eraseSchedules(); err != nil {
-		return err
-	}
-	if err := s.eraseAllTasks(parts); err != nil {
+	if err := s.eraseAllTasks(); err != nil {
 		return err
 	}
 	for _, p := range parts {
@@ -49,11 +48,11 @@ func (t *Tenant) Erase(ctx context.Context, stdout, stderr io.Writer) error {
 	return nil
 }
 
-func (s *tenantSession) eraseSchedules() error {
-	schedules, err := s.server.Schedules(s.Ctx)
+func (s *tenantSession) eraseSchedules(server *client.Client) error {
+	schedules, err := server.Schedules(s.Ctx)
 	for i := 0; i < len(schedules) && err == nil; i++ {
 		if one := &schedules[i]; one.Schedule.Task.FairnessKey == s.Name {
-			if _, err = s.server.DeleteSchedule(s.Ctx, one.Name, &one.Version); err == nil {
+			if _, err = server.DeleteSchedule(s.Ctx, one.Name, &one.Version); err == nil {
 				fmt.Fprintf(s.Stdout, "schedule %q deleted\n", one.Name)
 			}
 		}
@@ -61,21 +60,22 @@ func (s *tenantSession) eraseSchedules() error {
 	return err
 }
 
-// eraseAllTasks deletes the tenant's tasks in all teams, and those that find facts in its
-// conversations.
-func (s *tenantSession) eraseAllTasks(parts []tenantPart) error {
+// eraseAllTasks deletes the tenant's schedules and tasks in all teams, and the tasks that find
+// facts in its conversations.
+func (s *tenantSession) eraseAllTasks() error {
 	schedulers, err := s.schedulers()
 	if err != nil {
 		return err
 	}
-	own := &api.Filter{Should: api.TenantTasks(s.Name).Must}
-	for _, p := range parts {
-		learning := slices.Concat(api.FieldIs("queue", api.LearningQueue).Must,
-			api.FieldIs("payload.collection", api.OfTenant(p.collection, s.Name)).Must)
-		own.Should = append(own.Should, api.Condition{Filter: &api.Filter{Must: learning}})
+	own, err := s.ownTasks()
+	if err != nil {
+		return err
 	}
 	total := 0
 	for _, team := range slices.Sorted(maps.Keys(schedulers)) {
+		if err := s.eraseSchedules(schedulers[team]); err != nil {
+			return err
+		}
 		for end := time.Now().Add(endWaitMax); ; {
 			deleted, left, err := s.eraseTasks(schedulers[team].Tasks(), own)
 			total += deleted
@@ -94,7 +94,24 @@ func (s *tenantSession) eraseAllTasks(parts []tenantPart) error {
 	return nil
 }
 
-// eraseTasks cancels the matching tasks, and deletes those that have ended. A run goes as a whole
+// ownTasks returns the filter for the tenant's tasks, and for the tasks that learn from its
+// conversations. These may name a collection that no longer exists.
+func (s *tenantSession) ownTasks() (*api.Filter, error) {
+	own, learning := &api.Filter{Should: api.TenantTasks(s.Name).Must}, api.FieldIs("queue", api.LearningQueue)
+	seen := map[string]bool{}
+	return own, s.eachTask(s.server.Tasks(), learning, func(t *api.Task) error {
+		var job struct{ Collection string }
+		_ = json.Unmarshal(t.Payload, &job) // a client may have submitted anything
+		if _, tenant, _ := api.SplitTenant(job.Collection); tenant == s.Name && !seen[job.Collection] {
+			seen[job.Collection] = true
+			both := slices.Concat(learning.Must, api.FieldIs("payload.collection", job.Collection).Must)
+			own.Should = append(own.Should, api.Condition{Filter: &api.Filter{Must: both}})
+		}
+		return nil
+	})
+}
+
+// eraseTasks cancels the matching tasks, and deletes the ended ones. A run goes as a whole
 // if its first task matches. Other runs may have the tasks of many tenants.
 func (s *tenantSession) eraseTasks(tasks api.Tasks, own *api.Filter) (deleted, left int, err error) {
 	change := func(action api.TaskAction, f *api.Filter, withRun bool) (int, error) {

@@ -106,7 +106,8 @@ func (s *tenantSession) eachExportedTask(server *client.Client, fn func(*api.Exp
 	})
 	for seen := map[api.TaskID]bool{}; len(stack) > 0 && err == nil; {
 		id := stack[len(stack)-1]
-		if stack = stack[:len(stack)-1]; seen[id] {
+		stack = stack[:len(stack)-1]
+		if seen[id] {
 			continue
 		}
 		seen[id] = true
@@ -153,7 +154,7 @@ type taskRestore struct {
 	left       int             // tasks that are not restored, because their queues keep nothing
 }
 
-// checkTasks reads all tasks of an export, and compares their queues with those of the server.
+// checkTasks reads all tasks of an export, and looks for their queues on the server.
 func (s *tenantSession) checkTasks(file *os.File, m *manifest) (*taskRestore, error) {
 	r := &taskRestore{tenantSession: s, file: file}
 	durable, err := r.checkQueues(m.Queues)
@@ -200,7 +201,7 @@ func sortPlan(plan []plannedTask) {
 	slices.SortFunc(plan, func(a, b plannedTask) int { return a.compare(&b) })
 }
 
-// checkQueues finds the missing queues. It returns the teams and names of those that are durable.
+// checkQueues finds the missing queues. It returns the team and the name of each durable queue.
 func (r *taskRestore) checkQueues(queues []exportedQueue) (durable map[[2]string]bool, err error) {
 	if r.schedulers, err = r.tenantSession.schedulers(); err != nil {
 		return nil, err

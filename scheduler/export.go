@@ -10,7 +10,7 @@ import (
 )
 
 // ExportTask implements backend.Tasks. It reads a durable task from a snapshot, so that its status,
-// its steps and its children are those of one moment.
+// its steps and its children show the same moment.
 func (s *Scheduler) ExportTask(ctx context.Context, id api.TaskID) (e api.ExportedTask, err error) {
 	s.state.Lock()
 	rows := s.state.store.NewSnapshot()

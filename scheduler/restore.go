@@ -17,7 +17,7 @@ import (
 //
 // The waits of a task are not restored. It is queued, its agent replays its steps, and it waits
 // again. So a restore builds only states that the other commands also reach, whatever a file says.
-// Tasks that end here cause events, but those that had ended before do not.
+// A task that had already ended causes no event.
 
 // RestoreTasks implements backend.Tasks.
 func (s *Scheduler) RestoreTasks(ctx context.Context, tasks []api.ExportedTask) (api.RestoredTasks, error) {
@@ -255,8 +255,8 @@ func (x *tx) askAgain(t *task, questions []*journal.Step) {
 	x.event(t, t.Status.String())
 }
 
-// restoreBlocked lets a task wait for its dependencies. It fails if one of them is not here, because
-// nobody knows how that one has ended.
+// restoreBlocked lets a task wait for its dependencies. It fails if one of them is not here,
+// because nobody knows how that one has ended.
 func (x *tx) restoreBlocked(t *task) error {
 	open, failed, refusal, err := x.dependencies(t.queue, &t.new)
 	if refusal != nil { // its text differs between replicas

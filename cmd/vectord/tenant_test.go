@@ -234,9 +234,10 @@ func TestTenantErase(test *testing.T) {
 	}
 	finish("acme", `{"fairness_key":"provider"}`)
 	finish("nightly", `{"fairness_key":"acme"},{"fairness_key":"globex"}`)
+	t.call("POST", "/queues/"+api.LearningQueue+"/tasks", `{"payload":{"collection":"deleted:acme"}}`)
 	others := t.contentOf("globex")
 	t.expect(exitError, "add --yes", "tenant", "erase", "acme")
-	t.expect(exitOK, "4 tasks deleted", "tenant", "erase", "acme", "--yes")
+	t.expect(exitOK, "5 tasks deleted", "tenant", "erase", "acme", "--yes")
 	t.expect(exitOK, "0 tasks deleted", "tenant", "erase", "acme", "--yes")
 	left := t.call("POST", "/tasks/scroll", `{}`) + t.call("GET", "/schedules", "") + t.call("GET", "/collections/keys/shards", "")
 	for _, name := range tenantCollections {

@@ -141,8 +141,8 @@ func (o *ownQueues) share(q api.QueueInfo) (own api.QueueInfo, err error) {
 	return own, nil
 }
 
-// cursor returns the cursor for a listing that has stopped at a task, which may be that of another
-// tenant. Such a cursor loses the random half of its id, and then lies just before the task.
+// cursor returns the cursor for a listing that has stopped at a task. If another tenant owns the
+// task, the cursor loses the random half of its id, and then lies just before the task.
 func (o *ownQueues) cursor(last *api.TaskID) *api.TaskID {
 	if last == nil || o.tenant == "" {
 		return last
