@@ -11,7 +11,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/node/internal/cluster"
-	"github.com/vectord/vectord/scheduler"
+	"github.com/vectord/vectord/node/internal/replica"
 )
 
 // Cluster makes a node a member of a cluster.
@@ -31,7 +31,7 @@ const (
 // openCluster opens everything that a member of a cluster needs, except the main replica. It
 // returns nil for a node on its own. db and tasks are the options for the replicas of shards and
 // teams.
-func openCluster(c *Config, db engine.Options, tasks scheduler.Options,
+func openCluster(c *Config, db engine.Options, tasks replica.TaskOptions,
 	metrics prometheus.Registerer) (*cluster.Member, error) {
 	if c.Cluster != nil {
 		return cluster.Open(*c.Cluster, cluster.Options{DataDir: c.DataDir, CopyDir: filepath.Join(c.DataDir, backupDir),

@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/replication/transport"
@@ -212,10 +213,12 @@ func ledTasks(t testing.TB, team string, nodes ...*Node) (tasks server.Scheduler
 			}
 			teams, _ := n.Teams()
 			of, err := teams.Get(t.Context(), team)
+			var led *backend.Team
 			if err == nil {
-				tasks, done, err = teams.Tasks(t.Context(), of)
+				led, done, _ = teams.Led(t.Context(), of)
 			}
-			if err == nil && tasks != nil {
+			if led != nil {
+				tasks = led.Tasks
 				return true
 			}
 		}

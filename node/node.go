@@ -94,18 +94,15 @@ var newestVersion uint32 = logversion.Newest
 
 // Node is a running node.
 type Node struct {
-	dir       string           // data directory; empty: not in files of the operating system
-	replica   *replica.Replica // of everything but distributed shards and teams
-	pools     *pool.Supervisor // nil: the node may not start programs
-	process   *engine.Process
-	gate      *admission.Gate
-	flags     *flags.Manager
-	memories  *memory.Manager
-	schedules *cron.Manager // nil for a member of a ledger, like the next two fields
-	webhooks  *webhook.Manager
-	purger    *Purger
-	// endChecks stops the goroutines that advance rollouts, submit scheduled tasks and send the
-	// messages of webhooks; nil: they have not started.
+	dir      string           // data directory; empty: not in files of the operating system
+	replica  *replica.Replica // of everything but distributed shards and teams
+	pools    *pool.Supervisor // nil: the node may not start programs
+	process  *engine.Process
+	gate     *admission.Gate
+	flags    *flags.Manager
+	memories *memory.Manager
+	purger   *Purger // nil for a member of a ledger
+	// endChecks stops the goroutines of startChecks; nil: they have not started.
 	endChecks func()
 	// cluster holds the parts that only members of a cluster have; nil: the node is on its own.
 	cluster *cluster.Member
@@ -150,8 +147,15 @@ func (n *Node) open(c *Config) (err error) {
 	n.process.NewestVersion = cmp.Or(c.newestVersion, newestVersion)
 	set := flags.NewSet(c.Logger, c.Metrics)
 	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
-	tasks := scheduler.Options{Embedder: routingModels(models), Flags: tagFlags{set}, Logger: c.Logger,
-		MemoryLimit: c.MemoryLimit}
+	tasks := replica.TaskOptions{Options: scheduler.Options{Embedder: routingModels(models), Flags: tagFlags{set}, Logger: c.Logger,
+		MemoryLimit: c.MemoryLimit}}
+	if len(c.WebhookURLs) > 0 {
+		urls, err := parseAllowed("webhook", c.WebhookURLs)
+		if err != nil {
+			return err
+		}
+		tasks.AllowedURLs = urls.allow
+	}
 	member, err := openLedger(c)
 	if err != nil {
 		return err
@@ -190,7 +194,7 @@ func (n *Node) open(c *Config) (err error) {
 
 // openReplica opens the node's main replica. db and tasks hold the options that all
 // replicas share. If member is not nil, the replica is a member of a ledger and has no tasks.
-func (n *Node) openReplica(c *Config, db engine.Options, tasks scheduler.Options, set *flags.Set,
+func (n *Node) openReplica(c *Config, db engine.Options, tasks replica.TaskOptions, set *flags.Set,
 	member *ledger.Options, metrics prometheus.Registerer) (err error) {
 	db.SetHeapLimit = c.SetHeapLimit
 	coordinator := &engine.CoordinatorOptions{SnapshotDir: c.SnapshotDir, Backups: backups{}}
@@ -209,19 +213,11 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks scheduler.Options
 		return err
 	}
 	tasks.Metrics = replica.WithLabel(metrics, scheduler.TeamLabel, "")
-	n.schedules = cron.NewManager(c.Logger)
-	hooks := webhook.Options{Logger: c.Logger, Metrics: metrics}
-	if len(c.WebhookURLs) > 0 {
-		urls, err := parseAllowed("webhook", c.WebhookURLs)
-		if err != nil {
-			return err
-		}
-		hooks.Allowed = urls.allow
-	}
-	hooks.Doubtful = func() bool { return n.replica.Clock.Doubtful() }
-	n.webhooks = webhook.NewManager(hooks)
 	n.purger = newPurger(n, c.Logger)
-	tasks.Observer = taskObserver{set, n.schedules, n.webhooks, n.purger}
+	tasks.Follow = func(key string, version uint64, value []byte) {
+		set.Follow(key, version, value)
+		n.purger.follow(key)
+	}
 	o.Tasks = &tasks
 	if n.cluster != nil {
 		coordinator.Shards, o.Group, o.Clock = n.cluster.Shards(), n.cluster.Membership(), n.cluster.Clock()
@@ -231,8 +227,6 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks scheduler.Options
 		return err
 	}
 	n.flags = flags.NewManager(set, n.replica.Tasks)
-	n.schedules.Start(n.replica.Tasks, n.replica.Tasks, n.replica.Clock)
-	n.webhooks.Start(n.replica.Tasks, n.replica.Tasks)
 	return nil
 }
 
@@ -250,8 +244,8 @@ func (n *Node) openMemories(c *Config) error {
 // Memories returns the memories of the engine, together with their conversations.
 func (n *Node) Memories() *memory.Manager { return n.memories }
 
-// startChecks starts the goroutines that advance rollouts, submit scheduled tasks, find facts and
-// send the messages of webhooks. They work only while this node leads. It also starts the purger.
+// startChecks starts the goroutines that advance rollouts and find facts. They work only while this
+// node leads. It also starts the purger.
 func (n *Node) startChecks() {
 	o := flags.RunOptions{Leading: func() bool { return true }}
 	if n.cluster != nil {
@@ -260,8 +254,8 @@ func (n *Node) startChecks() {
 	checks := service.NewGroup(context.Background())
 	checks.Go(func(ctx context.Context) { n.flags.Run(ctx, o) })
 	if tasks := n.replica.Tasks; tasks != nil {
-		checks.Go(n.schedules.WatchZones, n.purger.work,
-			func(ctx context.Context) { tasks.WhileLeading(ctx, n.schedules.Run, n.webhooks.Run, n.memories.Learn) },
+		checks.Go(n.purger.work,
+			func(ctx context.Context) { tasks.WhileLeading(ctx, n.memories.Learn) },
 			func(ctx context.Context) { n.purger.watch(ctx, o.Leading) })
 	}
 	n.endChecks = checks.Stop
@@ -281,10 +275,10 @@ func (n *Node) Tasks() *scheduler.Scheduler { return n.replica.Tasks }
 func (n *Node) Flags() *flags.Manager { return n.flags }
 
 // Schedules returns the schedules, which submit tasks again and again.
-func (n *Node) Schedules() *cron.Manager { return n.schedules }
+func (n *Node) Schedules() *cron.Manager { return n.replica.Schedules }
 
 // Webhooks returns the webhooks of queues.
-func (n *Node) Webhooks() *webhook.Manager { return n.webhooks }
+func (n *Node) Webhooks() *webhook.Manager { return n.replica.Webhooks }
 
 // Close finishes accepted writes, saves what makes the next start fast, and releases the data
 // directory. Requests that still run may fail with an error of KindClosed.

@@ -377,11 +377,11 @@ func purgeCluster(t *testing.T, logs logstore.Kind) {
 		withTeam := func(use func(*scheduler.Scheduler) error) {
 			testutil.Eventually(t, "the team has a leader", func() bool {
 				return slices.ContainsFunc(running(nodes), func(n *Node) bool {
-					tasks, done, _ := n.cluster.Shards().Tasks(t.Context(), teams.All()[0])
-					if tasks != nil {
+					led, done, _ := n.cluster.Shards().Led(t.Context(), teams.All()[0])
+					if led != nil {
 						defer done()
 					}
-					return tasks != nil && use(tasks) == nil
+					return led != nil && use(led.Tasks) == nil
 				})
 			})
 		}

@@ -48,14 +48,14 @@ func (t Teams) Get(ctx context.Context, name string) (api.Team, error) {
 	return t.n.replica.DB.Team(name)
 }
 
-// Tasks returns the scheduler of a team, or nil if this node does not lead the team. The caller may
-// use the scheduler until it calls the function done.
-func (t Teams) Tasks(ctx context.Context, team api.Team) (tasks backend.Scheduler, done func(), err error) {
-	led, done, err := t.n.cluster.Shards().Tasks(ctx, team)
-	if led == nil {
-		return nil, nil, err // not an interface that holds a nil pointer
+// Led returns the services of a team, or nil if this node does not lead the team. The caller may
+// use them until it calls the function done.
+func (t Teams) Led(ctx context.Context, team api.Team) (led *backend.Team, done func(), err error) {
+	r, done, err := t.n.cluster.Shards().Led(ctx, team)
+	if r == nil {
+		return nil, nil, err
 	}
-	return led, done, nil
+	return &backend.Team{Tasks: r.Tasks, Schedules: r.Schedules, Webhooks: r.Webhooks}, done, nil
 }
 
 // Forward sends a request to the leader of a team and returns the response. Request and response
@@ -92,20 +92,20 @@ func ask[T any](ctx context.Context, t ledTeam, fn func(*scheduler.Scheduler) (T
 		return response, err
 	}
 	shards := t.teams.n.cluster.Shards()
-	tasks, done, err := shards.Tasks(ctx, team)
-	if tasks == nil && err == nil {
+	led, done, err := shards.Led(ctx, team)
+	if led == nil && err == nil {
 		shards.AwaitElection(ctx, team)
-		tasks, done, err = shards.Tasks(ctx, team)
+		led, done, err = shards.Led(ctx, team)
 	}
 	if err != nil {
 		return response, err
 	}
-	if tasks == nil {
+	if led == nil {
 		return response, api.Refuse(api.KindClosed, api.CodeNotLeader, "this node does not lead team %q",
 			t.name)
 	}
 	defer done()
-	return fn(tasks)
+	return fn(led.Tasks)
 }
 
 // Submit implements backend.TaskBroker.

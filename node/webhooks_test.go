@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -60,6 +61,7 @@ func (r *hookReceiver) answer(w http.ResponseWriter, request *http.Request) {
 		Type string
 		Data struct {
 			TaskID api.TaskID `json:"task_id"`
+			Team   string
 		}
 	}
 	verifier, err := standardwebhooks.NewWebhook(webhookSecret)
@@ -74,7 +76,7 @@ func (r *hookReceiver) answer(w http.ResponseWriter, request *http.Request) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.events[event.Data.TaskID] = event.Type
+	r.events[event.Data.TaskID] = strings.TrimSpace(event.Type + " " + event.Data.Team)
 }
 
 // set changes the mode.
@@ -194,24 +196,29 @@ func TestWebhooksSurviveRestarts(t *testing.T) {
 	}
 }
 
-// TestWebhooksAfterLeaderChange stops the leader of a cluster while the receiver fails. The next
-// leader delivers the messages.
-func TestWebhooksAfterLeaderChange(t *testing.T) {
-	t.Parallel()
-	receiver := newHookReceiver(t)
-	var nodes []*clusterNode
+// cluster starts three nodes that may send messages to r.
+func (r *hookReceiver) cluster() (nodes []*clusterNode) {
 	for range 3 {
 		var join []string
 		if len(nodes) > 0 {
 			join = []string{nodes[0].address()}
 		}
-		c := describeNode(t, join...)
-		c.hooks = []string{receiver.URL}
+		c := describeNode(r.t, join...)
+		c.hooks = []string{r.URL}
 		nodes = append(nodes, c.run())
 	}
 	for _, c := range nodes {
-		votes(t, c, len(nodes))
+		votes(r.t, c, len(nodes))
 	}
+	return nodes
+}
+
+// TestWebhooksAfterLeaderChange stops the leader of a cluster while the receiver fails. The next
+// leader delivers the messages.
+func TestWebhooksAfterLeaderChange(t *testing.T) {
+	t.Parallel()
+	receiver := newHookReceiver(t)
+	nodes := receiver.cluster()
 	ctx, cancel := context.WithTimeout(t.Context(), testutil.Timeout)
 	defer cancel()
 	leader := leaderOf(t, nodes)
@@ -239,4 +246,33 @@ func TestWebhooksAfterLeaderChange(t *testing.T) {
 	for _, s := range submitted {
 		receiver.awaitEvent(s.TaskID, "task.cancelled")
 	}
+}
+
+// TestScheduleAndWebhookOfTeam stops the leader of a team. The next one submits the tasks of the
+// schedule, and reports their ends.
+func TestScheduleAndWebhookOfTeam(t *testing.T) {
+	t.Parallel()
+	receiver := newHookReceiver(t)
+	c := &teamCluster{nodes: receiver.cluster()}
+	for _, node := range c.nodes {
+		c.urls = append(c.urls, serveHTTP(t, node.get()))
+	}
+	lost := c.leader(t, c.nodes[0], c.create(t, "red", 3))
+	other := c.nodes[(slices.Index(c.nodes, lost)+1)%len(c.nodes)]
+	team := c.by(t, other, "red")
+	testutil.Must(t, team.Queues().Put(t.Context(), "q", api.DefaultQueueConfig()))
+	testutil.Must(t, testutil.ErrOf(team.PutWebhook(t.Context(), "q", api.Webhook{URL: receiver.URL, Secrets: []string{webhookSecret}})))
+	testutil.Must(t, testutil.ErrOf(team.PutSchedule(t.Context(), "s", api.Schedule{Queue: "q", EverySeconds: 1}, nil)))
+	if _, err := other.get().Webhooks().Info("q"); err == nil || len(other.get().Schedules().Infos()) > 0 {
+		t.Error("the cluster has the webhook or the schedule of the team")
+	}
+	lost.shut()
+	since := api.Timestamp(time.Now().UnixMilli())
+	var tasks []api.Task
+	testutil.Eventually(t, "a task from the next leader", func() bool {
+		tasks, _, _ = team.Tasks().Scroll(t.Context(), api.TaskScroll{Limit: 1})
+		return len(tasks) > 0 && tasks[0].CreatedAt > since
+	})
+	testutil.Must(t, testutil.ErrOf(team.Tasks().Cancel(t.Context(), tasks[0].ID)))
+	receiver.awaitEvent(tasks[0].ID, "task.cancelled red")
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -219,7 +220,14 @@ func retryAfterMillis(err error) int64 {
 	return int64(math.Ceil(float64(retryAfterOf(err)) / float64(time.Millisecond)))
 }
 
+// poolOfTeam matches the paths that the pools of a team would have.
+var poolOfTeam = regexp.MustCompile(`^/teams/[^/]+/pools(/|$)`)
+
 func notFound(r *request) error {
+	if poolOfTeam.Match(r.http.Path()) {
+		return api.Errorf(api.KindUnsupported, "a team has no pools, because a pool belongs to one node, and a team moves between nodes: "+
+			"start its workers with a process manager, and give them the URL of the team")
+	}
 	return &refusal{status: fasthttp.StatusNotFound,
 		text: fmt.Sprintf("Not found: no route %s %s", api.Excerpt(r.http.Method()), api.Excerpt(r.http.URI().PathOriginal()))}
 }

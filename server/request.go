@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/wire"
 )
@@ -37,8 +38,9 @@ type request struct {
 	unrestricted bool   // see reqctx.Unrestricting
 
 	// The type schedulers sets these fields on task routes.
-	scheduler     Scheduler // of the cluster or of the team, within the caller's permissions
-	schedulerDone func()    // releases the scheduler; nil if not needed
+	scheduler     Scheduler     // of the cluster or of the team, within the caller's permissions
+	led           *backend.Team // nil: the request is for no team
+	schedulerDone func()        // releases the scheduler; nil if not needed
 }
 
 // newRequest returns a request that has reserved nothing yet. The caller must call its release.

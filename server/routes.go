@@ -105,8 +105,8 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 		&agentsAPI{schedulers: tasks},
 		&routingAPI{schedulers: tasks},
 		&statesAPI{schedulers: tasks},
-		&schedulesAPI{schedules: o.Schedules, cluster: o.Cluster},
-		&webhooksAPI{webhooks: o.Webhooks, cluster: o.Cluster},
+		&schedulesAPI{schedules: o.Schedules, schedulers: tasks},
+		&webhooksAPI{webhooks: o.Webhooks, schedulers: tasks},
 		&poolsAPI{pools: o.Pools},
 		&mcpAPI{handler: o.MCP, schedulers: tasks, cluster: o.Cluster},
 	} {

@@ -92,8 +92,8 @@ func TestEachGroupWorksAlone(t *testing.T) {
 	f(&demoAPI{}, "POST", "/demo", "", "the demo needs tasks")
 	f(&purgeAPI{}, "GET", "/purge", "", "cannot purge")
 	f(&teamsAPI{}, "GET", "/teams", "", "teams need a cluster")
-	f(&schedulesAPI{}, "GET", "/schedules", "", "schedules are not offered")
-	f(&webhooksAPI{}, "GET", "/queues/q/webhook", "", "webhooks are not offered")
+	f(&schedulesAPI{schedulers: tasks}, "GET", "/schedules", "", "schedules are not offered")
+	f(&webhooksAPI{schedulers: tasks}, "GET", "/queues/q/webhook", "", "webhooks are not offered")
 	f(&poolsAPI{}, "GET", "/pools", "", "pools are not offered")
 	f(&mcpAPI{}, "POST", mcpPath, "{}", "no route POST /mcp")
 }

@@ -49,6 +49,9 @@ const rerouteWithin = 2 * time.Second
 // events of the cluster's own tasks, because every node has these events.
 func (s *schedulers) streamed(h handler) handler { return s.choose(h, h, s.passEvents) }
 
+// read is like scheduled, but any node reads what the cluster itself has.
+func (s *schedulers) read(h handler) handler { return s.choose(h, h, s.passRequest) }
+
 // choose returns a handler that calls ofTeam or passOn (see byTeam) if the path names a team, and
 // own otherwise.
 func (s *schedulers) choose(own, ofTeam handler, passOn func(*request, api.Team) error) handler {
@@ -75,12 +78,13 @@ func (s *schedulers) byTeam(r *request, h handler, passOn func(*request, api.Tea
 	if err != nil {
 		return err
 	}
-	if r.scheduler, r.schedulerDone, err = s.teams.Tasks(r.ctx, t); err != nil {
+	if r.led, r.schedulerDone, err = s.teams.Led(r.ctx, t); err != nil {
 		return err
 	}
-	if r.scheduler == nil {
+	if r.led == nil {
 		return passOn(r, t)
 	}
+	r.scheduler = r.led.Tasks
 	defer func() {
 		if r.schedulerDone != nil {
 			r.schedulerDone()

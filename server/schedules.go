@@ -1,35 +1,32 @@
 package server
 
 import (
-	"context"
-
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
 
-// Schedules submits tasks again and again. Its methods may be called concurrently.
-type Schedules interface {
-	// Put creates or replaces a schedule if it has the given version. nil matches any version, and 0
-	// only a schedule that does not exist.
-	Put(ctx context.Context, name string, s api.Schedule, ifVersion *uint64) (api.ScheduleInfo, error)
-	Delete(ctx context.Context, name string, ifVersion *uint64) (existed bool, err error)
-	Info(name string) (api.ScheduleInfo, error)
-	Infos() []api.ScheduleInfo // sorted by name
-}
-
 // schedulesAPI serves the routes for recurring tasks.
 type schedulesAPI struct {
-	schedules Schedules // nil: the routes refuse
-	cluster   Forwarder // nil: standalone
+	schedules  backend.Schedules // nil: the routes refuse
+	schedulers *schedulers
 }
 
 func (a *schedulesAPI) routes() []route {
 	return []route{
-		{"GET", "/schedules", permissionRead, scopeServer, a.offered(a.listSchedules)},
-		{"GET", "/schedules/{schedule}", permissionRead, scopeServer, a.offered(ofSchedule(a.getSchedule))},
-		{"PUT", "/schedules/{schedule}", permissionMaintain, scopeServer, byLeader(a.cluster, a.offered(ofSchedule(alsoTakes(rest.ReadOwn[api.Schedule], a.putSchedule))))},
-		{"DELETE", "/schedules/{schedule}", permissionMaintain, scopeServer, byLeader(a.cluster, a.offered(ofSchedule(a.deleteSchedule)))},
+		{"GET", "/schedules", permissionRead, scopeTeam, a.offered(a.schedulers.read(a.listSchedules))},
+		{"GET", "/schedules/{schedule}", permissionRead, scopeTeam, a.offered(a.schedulers.read(ofSchedule(a.getSchedule)))},
+		{"PUT", "/schedules/{schedule}", permissionMaintain, scopeTeam, a.offered(a.schedulers.scheduled(ofSchedule(alsoTakes(rest.ReadOwn[api.Schedule], a.putSchedule))))},
+		{"DELETE", "/schedules/{schedule}", permissionMaintain, scopeTeam, a.offered(a.schedulers.scheduled(ofSchedule(a.deleteSchedule)))},
 	}
+}
+
+// of returns the schedules of the request's team, or else the cluster's.
+func (a *schedulesAPI) of(r *request) backend.Schedules {
+	if r.led != nil {
+		return r.led.Schedules
+	}
+	return a.schedules
 }
 
 // offered returns h if the server has schedules, and otherwise a handler that refuses.
@@ -38,11 +35,11 @@ func (a *schedulesAPI) offered(h handler) handler {
 }
 
 func (a *schedulesAPI) listSchedules(r *request) error {
-	return r.json(rest.Schedules{Schedules: a.schedules.Infos()})
+	return r.json(rest.Schedules{Schedules: a.of(r).Infos()})
 }
 
 func (a *schedulesAPI) getSchedule(r *request, name string) error {
-	info, err := a.schedules.Info(name)
+	info, err := a.of(r).Info(name)
 	return r.versioned(info.Version, info, err)
 }
 
@@ -51,7 +48,7 @@ func (a *schedulesAPI) putSchedule(r *request, name string, schedule api.Schedul
 	if err != nil {
 		return err
 	}
-	info, err := a.schedules.Put(r.ctx, name, schedule, version)
+	info, err := a.of(r).Put(r.ctx, name, schedule, version)
 	return r.versioned(info.Version, info, err)
 }
 
@@ -60,5 +57,5 @@ func (a *schedulesAPI) deleteSchedule(r *request, name string) error {
 	if err != nil {
 		return err
 	}
-	return r.reply(a.schedules.Delete(r.ctx, name, version))
+	return r.reply(a.of(r).Delete(r.ctx, name, version))
 }

@@ -110,15 +110,15 @@ type Options struct {
 	Version string // of this build; empty means api.Version
 	Commit  string // shown if not empty
 
-	Tracer    trace.Tracer    // traces requests; nil: none
-	Gate      *admission.Gate // admits large bodies to decoding; nil means no gate
-	MCP       MCPHandler      // answers POST /mcp; nil means no such route
-	Scheduler Scheduler       // nil: no routes for queues, tasks, agents and states
-	Pools     Pools           // local agents; nil: no routes for them
-	Flags     Flags           // feature flags; nil: no routes for them
-	Schedules Schedules       // nil: no routes for them
-	Webhooks  Webhooks        // of queues; nil: no routes for them
-	Memories  *memory.Manager // of the server's engine; nil: one that finds no facts
+	Tracer    trace.Tracer      // traces requests; nil: none
+	Gate      *admission.Gate   // admits large bodies to decoding; nil means no gate
+	MCP       MCPHandler        // answers POST /mcp; nil means no such route
+	Scheduler Scheduler         // nil: no routes for queues, tasks, agents and states
+	Pools     Pools             // local agents; nil: no routes for them
+	Flags     Flags             // feature flags; nil: no routes for them
+	Schedules backend.Schedules // nil: no routes for them
+	Webhooks  backend.Webhooks  // of queues; nil: no routes for them
+	Memories  *memory.Manager   // of the server's engine; nil: one that finds no facts
 	// Purger erases deleted data; nil: the server refuses purges.
 	Purger Purger
 	// Backup returns the current state of the whole server; nil means no such route.

@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/rest"
 )
@@ -24,9 +25,9 @@ type Teams interface {
 	Move(ctx context.Context, t api.Team) error
 	All() []api.Team // sorted by name
 	Get(ctx context.Context, name string) (api.Team, error)
-	// Tasks returns the team's scheduler, or nil if another node leads the team. The caller may use
-	// the scheduler until it calls done.
-	Tasks(ctx context.Context, t api.Team) (tasks Scheduler, done func(), err error)
+	// Led returns the team's services, or nil if another node leads the team. The caller may use
+	// them until it calls done.
+	Led(ctx context.Context, t api.Team) (led *backend.Team, done func(), err error)
 	// Forward sends a request to the team's leader and returns its response, both in HTTP/1.1 form.
 	// It waits until there is a leader.
 	Forward(ctx context.Context, t api.Team, request []byte) ([]byte, error)

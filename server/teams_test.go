@@ -14,6 +14,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 )
 
@@ -62,12 +63,12 @@ func (f *fakeTeams) Get(_ context.Context, name string) (api.Team, error) {
 	return t, nil
 }
 
-func (f *fakeTeams) Tasks(context.Context, api.Team) (Scheduler, func(), error) {
+func (f *fakeTeams) Led(context.Context, api.Team) (*backend.Team, func(), error) {
 	if f.tasks == nil {
 		return nil, nil, nil
 	}
 	f.held.Add(1)
-	return f.tasks, func() { f.held.Add(-1) }, nil
+	return &backend.Team{Tasks: f.tasks}, func() { f.held.Add(-1) }, nil
 }
 
 func (f *fakeTeams) Forward(ctx context.Context, _ api.Team, request []byte) ([]byte, error) {
@@ -188,7 +189,8 @@ func TestMCPOfTeam(t *testing.T) {
 var taskRoutes = func() (all []route) {
 	s := new(schedulers)
 	for _, g := range []group{&queuesAPI{schedulers: s}, &tasksAPI{schedulers: s}, &eventsAPI{schedulers: s},
-		&agentsAPI{schedulers: s}, &routingAPI{schedulers: s}, &statesAPI{schedulers: s}, &mcpAPI{schedulers: s}} {
+		&agentsAPI{schedulers: s}, &routingAPI{schedulers: s}, &statesAPI{schedulers: s}, &mcpAPI{schedulers: s},
+		&schedulesAPI{schedulers: s}, &webhooksAPI{schedulers: s}} {
 		all = append(all, g.routes()...)
 	}
 	return all

@@ -1,32 +1,31 @@
 package server
 
 import (
-	"context"
-
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
 
-// Webhooks sends messages about ended tasks. Its methods may be called concurrently.
-type Webhooks interface {
-	// Put creates or replaces the webhook of a queue.
-	Put(ctx context.Context, queue string, w api.Webhook) (api.WebhookInfo, error)
-	Delete(ctx context.Context, queue string) (existed bool, err error)
-	Info(queue string) (api.WebhookInfo, error)
-}
-
 // webhooksAPI serves the routes for the webhooks of queues.
 type webhooksAPI struct {
-	webhooks Webhooks  // nil: the routes refuse
-	cluster  Forwarder // nil: standalone
+	webhooks   backend.Webhooks // nil: the routes refuse
+	schedulers *schedulers
 }
 
 func (a *webhooksAPI) routes() []route {
 	return []route{
-		{"GET", "/queues/{queue}/webhook", permissionRead, scopeServer, byLeader(a.cluster, a.offered(ofQueue(a.getWebhook)))},
-		{"PUT", "/queues/{queue}/webhook", permissionMaintain, scopeServer, byLeader(a.cluster, a.offered(ofQueue(alsoTakes(rest.ReadOwn[api.Webhook], a.putWebhook))))},
-		{"DELETE", "/queues/{queue}/webhook", permissionMaintain, scopeServer, byLeader(a.cluster, a.offered(ofQueue(a.deleteWebhook)))},
+		{"GET", "/queues/{queue}/webhook", permissionRead, scopeTeam, a.offered(a.schedulers.scheduled(ofQueue(a.getWebhook)))},
+		{"PUT", "/queues/{queue}/webhook", permissionMaintain, scopeTeam, a.offered(a.schedulers.scheduled(ofQueue(alsoTakes(rest.ReadOwn[api.Webhook], a.putWebhook))))},
+		{"DELETE", "/queues/{queue}/webhook", permissionMaintain, scopeTeam, a.offered(a.schedulers.scheduled(ofQueue(a.deleteWebhook)))},
 	}
+}
+
+// of returns the webhooks of the request's team, or else the cluster's.
+func (a *webhooksAPI) of(r *request) backend.Webhooks {
+	if r.led != nil {
+		return r.led.Webhooks
+	}
+	return a.webhooks
 }
 
 // offered returns h if the server has webhooks, and otherwise a handler that refuses.
@@ -35,13 +34,13 @@ func (a *webhooksAPI) offered(h handler) handler {
 }
 
 func (a *webhooksAPI) getWebhook(r *request, queue string) error {
-	return r.reply(a.webhooks.Info(queue))
+	return r.reply(a.of(r).Info(queue))
 }
 
 func (a *webhooksAPI) putWebhook(r *request, queue string, webhook api.Webhook) error {
-	return r.reply(a.webhooks.Put(r.ctx, queue, webhook))
+	return r.reply(a.of(r).Put(r.ctx, queue, webhook))
 }
 
 func (a *webhooksAPI) deleteWebhook(r *request, queue string) error {
-	return r.reply(a.webhooks.Delete(r.ctx, queue))
+	return r.reply(a.of(r).Delete(r.ctx, queue))
 }

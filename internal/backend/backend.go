@@ -126,6 +126,31 @@ type Scheduler interface {
 	States
 }
 
+// Team has the services of a team, on the node that leads it.
+type Team struct {
+	Tasks     Scheduler
+	Schedules Schedules
+	Webhooks  Webhooks
+}
+
+// Schedules submits tasks again and again. Its methods may be called concurrently.
+type Schedules interface {
+	// Put creates or replaces a schedule if it has the given version. nil matches any version, and 0
+	// only a schedule that does not exist.
+	Put(ctx context.Context, name string, s api.Schedule, ifVersion *uint64) (api.ScheduleInfo, error)
+	Delete(ctx context.Context, name string, ifVersion *uint64) (existed bool, err error)
+	Info(name string) (api.ScheduleInfo, error)
+	Infos() []api.ScheduleInfo // sorted by name
+}
+
+// Webhooks sends messages about ended tasks. Its methods may be called concurrently.
+type Webhooks interface {
+	// Put creates or replaces the webhook of a queue.
+	Put(ctx context.Context, queue string, w api.Webhook) (api.WebhookInfo, error)
+	Delete(ctx context.Context, queue string) (existed bool, err error)
+	Info(queue string) (api.WebhookInfo, error)
+}
+
 // Queues manages the queues of tasks.
 type Queues interface {
 	PutQueue(ctx context.Context, name string, config api.QueueConfig) error

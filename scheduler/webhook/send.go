@@ -39,6 +39,7 @@ type event struct {
 // ended says which task has ended and how. Its fields are named like the fields of a task.
 type ended struct {
 	TaskID         api.TaskID      `json:"task_id"`
+	Team           string          `json:"team,omitempty"`
 	Queue          string          `json:"queue"`
 	Status         api.TaskStatus  `json:"status"`
 	Type           string          `json:"type,omitempty"`
@@ -54,8 +55,8 @@ type ended struct {
 }
 
 // eventOf returns the message about a task of a queue. The queue may not exist any more.
-func eventOf(t *api.Task, queue string) event {
-	e := event{Type: "task." + t.Status.String(), Timestamp: t.UpdatedAt, Data: ended{TaskID: t.ID, Queue: queue,
+func eventOf(t *api.Task, team, queue string) event {
+	e := event{Type: "task." + t.Status.String(), Timestamp: t.UpdatedAt, Data: ended{TaskID: t.ID, Team: team, Queue: queue,
 		Status: t.Status, Type: t.Type, Tags: t.Tags, IdempotencyKey: t.IdempotencyKey, Metadata: t.Metadata,
 		CreatedAt: t.CreatedAt, Attempt: t.Attempt, AgentID: t.Agent, Result: t.Result}}
 	if len(t.Result) > resultBytes {
@@ -83,7 +84,7 @@ func (w *worker) attempt(ctx context.Context, m *message) error {
 	if err := w.manager.check(h.Webhook.URL); err != nil { // the operator may have changed the setting
 		return err
 	}
-	body, err := json.Marshal(eventOf(&t, w.queue))
+	body, err := json.Marshal(eventOf(&t, w.manager.o.Team, w.queue))
 	if err != nil {
 		return err
 	}

@@ -53,6 +53,7 @@ type Tasks interface {
 
 // Options configure a Manager.
 type Options struct {
+	Team string // whose queues these are; empty: those of the whole cluster
 	// Doubtful reports whether the time has just jumped. No message is given up then. nil: never.
 	Doubtful func() bool
 	// Allowed reports whether the operator allows messages to a URL. nil means that no URL is

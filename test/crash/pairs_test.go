@@ -90,6 +90,10 @@ var otherKinds = []dataKind{
 	{name: "schedules",
 		writes: []string{`PUT /schedules/new-year {"queue": "later", "cron": "0 0 1 1 *", "start": "2100-01-01T00:00:00Z", "task": {"payload": "kettle"}}`},
 		reads:  []string{`GET /schedules/new-year`}},
+	{name: "schedules of a team",
+		writes: []string{`PUT /teams/blue {}`,
+			`PUT /teams/blue/schedules/new-year {"queue": "later", "cron": "0 0 1 1 *", "start": "2100-01-01T00:00:00Z", "task": {"payload": "kettle"}}`},
+		reads: []string{`GET /teams/blue/schedules`}},
 	{name: "states", writes: []string{`PUT /states/kettle "full"`}, reads: []string{`POST /states/read {"keys": ["kettle", "cup"]}`},
 		expiring: `PUT /states/cup?ttl_seconds=1 "empty"`},
 	{name: "flags", writes: []string{`PUT /flags/heat {"variants": {"kettle": 1}, "default_variant": "kettle"}`}, reads: []string{`GET /flags/heat`}},
@@ -152,6 +156,36 @@ var refusedPairs = []struct{ event, kinds, message, advice string }{
 		"A shard key keeps its shards. Create a collection with the new settings, and import an export into it."},
 }
 
+// refusedKinds are the kinds of data that cannot exist. The last of their requests fails with an
+// error that contains message.
+var refusedKinds = []struct {
+	requests        []string
+	message, advice string
+}{
+	{[]string{`PUT /collections/named {"vectors": {"a": {"size": 256, "distance": "Cosine"}}}`,
+		`PUT /collections/named/documents {"documents": [{"name": "a", "text": "kettle"}]}`}, "no request says which vector",
+		"Documents need a vector without a name, because they are embedded in the background. Give them a collection of their own."},
+	{[]string{`PUT /teams/green {}`, `PUT /teams/green/pools/p {}`}, "a team moves between nodes",
+		"A team has no pools, because a pool belongs to one node. Start its workers with a process manager."},
+	{[]string{`PUT /teams/green {}`, `POST /teams/green/tasks/0199a5e4-7c00-7a10-8f21-3b5d6c7e8f90/complete {"lease_id": "0000000000000001", ` +
+		`"memories": {"collection": "named", "memories": [{"text": "kettle"}], "dedup": {"mode": "skip"}}}`}, "in the log of the collection",
+		"A team's completion cannot have memories with `dedup` or `supersedes`. Write those before the completion."},
+}
+
+func TestRefusedKinds(t *testing.T) {
+	p := newPairs(newManual(t))
+	for _, r := range refusedKinds {
+		var err error
+		for _, request := range r.requests {
+			p.must(err)
+			_, err = p.send(&pairData{dataKind: &dataKind{}}, request)
+		}
+		if err == nil || !strings.Contains(err.Error(), r.message) {
+			t.Errorf("got %v, want %q", err, r.message)
+		}
+	}
+}
+
 // refusalOf returns the index of a pair in refusedPairs, or -1.
 func refusalOf(k *dataKind, e *pairEvent) int {
 	for i, r := range refusedPairs {
@@ -194,10 +228,15 @@ type pairData struct {
 	answers                  string // before the event
 }
 
-func tryPairs(m *manual, e *pairEvent, kinds []dataKind) {
+func newPairs(m *manual) *pairs {
 	p := &pairs{manual: m}
 	p.apiKey = clusterSecret + clusterSecret
 	p.grow(3)
+	return p
+}
+
+func tryPairs(m *manual, e *pairEvent, kinds []dataKind) {
+	p := newPairs(m)
 	all := make([]pairData, len(kinds))
 	for i := range all {
 		d := &all[i]
@@ -441,6 +480,10 @@ func TestPairsAreDocumented(t *testing.T) {
 	page += "\n"
 	for i, r := range refusedPairs {
 		page += fmt.Sprintf("%d. %s\n", i+1, strings.Replace(r.advice, ". ", ".\n   ", 1))
+	}
+	page += "\nThese kinds of data cannot exist:\n\n"
+	for _, r := range refusedKinds {
+		page += fmt.Sprintf("- %s\n", strings.Replace(r.advice, ". ", ".\n  ", 1))
 	}
 	if *update {
 		testutil.Must(t, os.WriteFile(path, []byte(page), 0o644))

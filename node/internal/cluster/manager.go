@@ -58,7 +58,6 @@ import (
 	"github.com/vectord/vectord/replication/logstore"
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
-	"github.com/vectord/vectord/scheduler"
 )
 
 // DefaultReplaceAfter is long enough to restart a node with new software.
@@ -74,7 +73,7 @@ type managerOptions struct {
 	Logs      *logstore.Store
 	Clock     *clock.Node
 	Engine    engine.Options        // for the DBs of all replicas
-	Tasks     scheduler.Options     // for the schedulers of teams; the Manager adds the options that differ between teams
+	Tasks     replica.TaskOptions   // for the schedulers of teams; the Manager adds the options that differ between teams
 	Metrics   prometheus.Registerer // nil: none
 	Tracer    trace.Tracer          // continues the traces of calls from other nodes; nil: none
 	// The function ServeRequest answers requests about a team's tasks that other nodes have

@@ -24,7 +24,6 @@ import (
 	"github.com/vectord/vectord/replication/logstore"
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
-	"github.com/vectord/vectord/scheduler"
 )
 
 // Member is a node's part in its cluster. It joins the cluster, changes the list of members while
@@ -149,9 +148,9 @@ const (
 // Options are what a Member needs from its node.
 type Options struct {
 	DataDir string
-	CopyDir string            // as in managerOptions
-	Engine  engine.Options    // for the replicas of shards and teams
-	Tasks   scheduler.Options // for the replicas of teams
+	CopyDir string              // as in managerOptions
+	Engine  engine.Options      // for the replicas of shards and teams
+	Tasks   replica.TaskOptions // for the replicas of teams
 	// Recover makes this node the only member of its cluster, and the only node of its shards.
 	Recover      bool
 	MachineClock func() time.Time      // nil: time.Now

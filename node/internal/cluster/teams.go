@@ -26,9 +26,9 @@ import (
 const eventsGroup = math.MaxUint32 - 2
 
 // tasks returns the options of the scheduler that keeps a team's tasks.
-func (m *Manager) tasks(shard uint32, team string) *scheduler.Options {
+func (m *Manager) tasks(shard uint32, team string) *replica.TaskOptions {
 	o := m.o.Tasks
-	o.Points, o.Logger = points{m, shard}, m.o.Logger.With("team", team)
+	o.Team, o.Points, o.Logger = team, points{m, shard}, m.o.Logger.With("team", team)
 	o.Metrics = replica.WithLabel(m.o.Metrics, scheduler.TeamLabel, team)
 	return &o
 }
@@ -60,18 +60,14 @@ func (p points) Overlapping(ctx context.Context, to uint32) ([]uint32, error) {
 	return p.manager.coordinator.Overlapping(ctx, to)
 }
 
-// Tasks returns the scheduler of a team, or nil if this node does not lead the team. The scheduler
+// Led returns the replica of a team, or nil if this node does not lead the team. The replica
 // stays open until the caller calls the function done.
-func (m *Manager) Tasks(ctx context.Context, t api.Team) (tasks *scheduler.Scheduler, done func(), err error) {
+func (m *Manager) Led(ctx context.Context, t api.Team) (r *replica.Replica, done func(), err error) {
 	fresh := leading
 	if reqctx.Linearizable(ctx) {
 		fresh = confirmed
 	}
-	r, done, err := m.hold(ctx, t.Shard, fresh)
-	if r == nil {
-		return nil, nil, err
-	}
-	return r.Tasks, done, nil
+	return m.hold(ctx, t.Shard, fresh)
 }
 
 // electionWait is how long AwaitElection waits at most. It is short, because a node that is cut off

@@ -10,7 +10,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
-	"github.com/vectord/vectord/scheduler"
 )
 
 // workplace is a replica with the collection "c", the queue "q" and an agent for it.
@@ -23,7 +22,7 @@ func newWorkplace(t *testing.T) *workplace {
 	r, err := Open(Options{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler),
 		Fatal:  func(err error) { t.Errorf("the log has stopped: %v", err) },
 		Engine: engine.Options{Process: engine.NewProcess(0, nil)}, Coordinator: &engine.CoordinatorOptions{},
-		Tasks: &scheduler.Options{}})
+		Tasks: &TaskOptions{}})
 	w := &workplace{r, t}
 	w.must(err)
 	t.Cleanup(func() {

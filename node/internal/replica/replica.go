@@ -33,6 +33,8 @@ import (
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
 	"github.com/vectord/vectord/scheduler"
+	"github.com/vectord/vectord/scheduler/cron"
+	"github.com/vectord/vectord/scheduler/webhook"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -51,10 +53,7 @@ type Options struct {
 	Engine engine.Options
 	// Coordinator is set for the node's main replica, and nil for those of shards and teams.
 	Coordinator *engine.CoordinatorOptions
-	// Tasks configures the scheduler; nil: the replica keeps no tasks. The function Open sets Now,
-	// Jump and Replicated. If Tasks.Points is nil, completed tasks write to the collections of this
-	// replica.
-	Tasks *scheduler.Options
+	Tasks       *TaskOptions // nil: the replica keeps no tasks
 	// Group makes the replica a member of a replication group; nil: no other node has the log.
 	Group *Group
 	// Ledger makes the replica a member of a ledger, whose members may lie; nil: the replica is in
@@ -83,7 +82,9 @@ type Replica struct {
 	Store       *storage.Store
 	DB          *engine.DB
 	Coordinator *engine.Coordinator  // nil, except in the node's main replica
-	Tasks       *scheduler.Scheduler // nil: the replica keeps no tasks
+	Tasks       *scheduler.Scheduler // nil: the replica keeps no tasks, and the next two are nil too
+	Schedules   *cron.Manager
+	Webhooks    *webhook.Manager
 	Log         replication.Log
 	Clock       *clock.Log // of Log, unless that is a ledger
 	// Group is the same as Log if the replica is a member of a group, otherwise nil. Ledger is
@@ -100,9 +101,9 @@ type Replica struct {
 	logger *slog.Logger
 	node   *clock.Node
 	leader service.Leader  // runs the services of WhileLeading
-	stop   context.Context // ends keepTime, reclaim and Purge
+	stop   context.Context // ends work and Purge
 	cancel context.CancelFunc
-	work   sync.WaitGroup // counts keepTime and reclaim
+	work   sync.WaitGroup // counts keepTime, reclaim, schedules and webhooks
 	purged atomic.Int64   // see Purged
 }
 
@@ -174,25 +175,11 @@ func (r *Replica) open(o *Options) (err error) {
 		}
 	}
 	if r.Tasks != nil {
-		r.Tasks.Start(tasksLog{r})
+		r.startTasks()
 	}
 	r.work.Go(r.reclaim)
 	close(r.started) // even if the next call fails: Close waits for calls of the method lead, which wait for this channel
 	return r.export(metrics, o.LogMetrics)
-}
-
-func (r *Replica) openTasks(o *Options) (err error) {
-	tasks, metrics := *o.Tasks, prometheus.NewRegistry()
-	tasks.Metrics, tasks.Replicated = metrics, o.Group != nil
-	_, state := r.Clock.State()
-	tasks.Now, tasks.Jump = r.Clock.Now, state.Jump
-	if tasks.Points == nil {
-		tasks.Points = ownPoints{r}
-	}
-	if r.Tasks, err = scheduler.Open(r.Store, tasks); err != nil {
-		return fmt.Errorf("open data directory %q: %w", o.Dir, err)
-	}
-	return r.export(metrics, o.Tasks.Metrics)
 }
 
 // openLog opens a log that no other node has.

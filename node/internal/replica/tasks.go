@@ -1,0 +1,70 @@
+package replica
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler"
+	"github.com/vectord/vectord/scheduler/cron"
+	"github.com/vectord/vectord/scheduler/webhook"
+)
+
+// TaskOptions configure a scheduler, with its schedules and its webhooks.
+type TaskOptions struct {
+	// The function Open sets Now, Jump, Replicated and Observer. If Points is nil, completed tasks
+	// write to the collections of this replica.
+	scheduler.Options
+	Team        string              // empty: the tasks are those of the whole cluster
+	AllowedURLs func(*url.URL) bool // see webhook.Options
+	// Follow is called like scheduler.Observer.ReservedChanged; nil: nothing else follows.
+	Follow func(key string, version uint64, value []byte)
+}
+
+func (r *Replica) openTasks(o *Options) (err error) {
+	tasks, metrics := o.Tasks.Options, prometheus.NewRegistry()
+	tasks.Metrics, tasks.Replicated = metrics, o.Group != nil
+	_, state := r.Clock.State()
+	tasks.Now, tasks.Jump = r.Clock.Now, state.Jump
+	if tasks.Points == nil {
+		tasks.Points = ownPoints{r}
+	}
+	tasks.Logger = cmp.Or(tasks.Logger, o.Logger)
+	r.Schedules = cron.NewManager(tasks.Logger)
+	r.Webhooks = webhook.NewManager(webhook.Options{Team: o.Tasks.Team, Allowed: o.Tasks.AllowedURLs, Doubtful: r.Clock.Doubtful,
+		Logger: tasks.Logger, Metrics: metrics})
+	tasks.Observer = taskObserver{r, o.Tasks.Follow}
+	if r.Tasks, err = scheduler.Open(r.Store, tasks); err != nil {
+		return fmt.Errorf("open data directory %q: %w", o.Dir, err)
+	}
+	r.Schedules.Start(r.Tasks, r.Tasks, r.Clock)
+	r.Webhooks.Start(r.Tasks, r.Tasks)
+	return r.export(metrics, o.Tasks.Metrics)
+}
+
+func (r *Replica) startTasks() {
+	r.Tasks.Start(tasksLog{r})
+	r.work.Go(func() { r.Schedules.WatchZones(r.stop) })
+	r.work.Go(func() { r.Tasks.WhileLeading(r.stop, r.Schedules.Run, r.Webhooks.Run) })
+}
+
+// taskObserver passes the changes of a scheduler to its schedules and its webhooks.
+type taskObserver struct {
+	*Replica
+	follow func(key string, version uint64, value []byte) // nil: none
+}
+
+// TaskEnded implements scheduler.Observer.
+func (o taskObserver) TaskEnded(queue string, task api.EndedTask) { o.Webhooks.Ended(queue, task) }
+
+// ReservedChanged implements scheduler.Observer.
+func (o taskObserver) ReservedChanged(key string, version uint64, value []byte) {
+	o.Schedules.Follow(key, version, value)
+	o.Webhooks.Follow(key, version, value)
+	if o.follow != nil {
+		o.follow(key, version, value)
+	}
+}
