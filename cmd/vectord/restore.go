@@ -50,10 +50,10 @@ func (c *restoreCmd) Run(s *session, line *kong.Context) error {
 		return slices.ContainsFunc(line.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == flag && !p.Resolved })
 	}
 	switch {
-	case !given("collection") && given("url"):
-		return errors.New("--url requires --collection: a running server restores one collection at a time")
 	case !given("collection") && c.As != "":
 		return errors.New("--as requires --collection")
+	case !given("collection") && given("url"):
+		return errors.New("--url requires --collection: a running server restores one collection at a time")
 	case !given("collection"):
 		return c.restoreAll(s)
 	case given("data-dir"):

@@ -168,7 +168,7 @@ var refusedKinds = []struct {
 	{[]string{`PUT /teams/green {}`, `PUT /teams/green/pools/p {}`}, "a team moves between nodes",
 		"A team has no pools, because a pool belongs to one node. Start its workers with a process manager."},
 	{[]string{`PUT /teams/green {}`, `POST /teams/green/tasks/0199a5e4-7c00-7a10-8f21-3b5d6c7e8f90/complete {"lease_id": "0000000000000001", ` +
-		`"memories": {"collection": "named", "memories": [{"text": "kettle"}], "dedup": {"mode": "skip"}}}`}, "in the log of the collection",
+		`"memories": {"collection": "named", "memories": [{"text": "kettle"}], "dedup": {"action": "skip"}}}`}, "in the log of the collection",
 		"A team's completion cannot have memories with `dedup` or `supersedes`. Write those before the completion."},
 }
 
