@@ -86,7 +86,7 @@ func (d *NewDocument) Check() error {
 			return Errorf(KindUnprocessable, "pages[%d]: is not UTF-8", i)
 		}
 	}
-	return cmp.Or(checkTimestamps("expires_at", d.ExpiresAt), checkMetadata(d.Metadata))
+	return cmp.Or(checkOptionalTime("expires_at", d.ExpiresAt), checkMetadata(d.Metadata))
 }
 
 // CheckDocuments returns an error unless one write can store the documents.

@@ -491,6 +491,7 @@ const (
 	ErrorTooManyQuestions = "too_many_questions"
 	ErrorDelayed          = "delayed"    // of a delay for which the agent has given no reason
 	ErrorCancelled        = "cancelled"  // of a step whose child was cancelled
+	ErrorAbandoned        = "abandoned"  // see AbandonTasks
 	ErrorChildLost        = "child_lost" // of a step whose child a repair of the store has removed
 	ErrorNotUndone        = "not_undone" // a stopped task has not had its whole last run
 	ErrorStepTimeout      = "timeout"    // of a step that got no answer or message in time

@@ -13,6 +13,7 @@ type TaskAction string
 // The actions.
 const (
 	CancelTasks  TaskAction = "cancel"  // as Scheduler.Cancel does with one task
+	AbandonTasks TaskAction = "abandon" // like cancel, but they end at once, and undo nothing
 	RedriveTasks TaskAction = "redrive" // gives failed tasks of one queue new attempts
 	UpdateTasks  TaskAction = "update"  // edits or reschedules tasks that wait
 	DeleteTasks  TaskAction = "delete"  // deletes ended tasks before they expire
@@ -21,6 +22,7 @@ const (
 // actionStatuses are the statuses of the tasks for which an action makes sense.
 var actionStatuses = map[TaskAction][]TaskStatus{
 	CancelTasks:  {TaskScheduled, TaskBlocked, TaskQueued, TaskRunning, TaskInputRequired},
+	AbandonTasks: {TaskScheduled, TaskBlocked, TaskQueued, TaskRunning, TaskInputRequired},
 	RedriveTasks: {TaskFailed},
 	UpdateTasks:  {TaskScheduled, TaskBlocked, TaskQueued, TaskInputRequired},
 	DeleteTasks:  {TaskCompleted, TaskFailed, TaskCancelled},
@@ -53,7 +55,7 @@ func (c *TaskChange) Check() error {
 	possible := slices.Clone(actionStatuses[c.Action])
 	switch s, err := &c.Select, c.Select.Check(); {
 	case possible == nil:
-		return Errorf(KindUnprocessable, "action: %.80q is unknown, expected cancel, redrive, update or delete", c.Action)
+		return Errorf(KindUnprocessable, "action: %.80q is unknown, expected cancel, abandon, redrive, update or delete", c.Action)
 	case err != nil:
 		return Errorf(KindOf(err), "select.%v", err)
 	case s.Limit != 0:

@@ -25,16 +25,21 @@ type ExportedTask struct {
 	Stop   string `json:"stop,omitempty"`
 	Undone bool   `json:"undone,omitzero"`
 
-	Steps    []Step        `json:"steps,omitempty"`    // with inputs and results; forgotten ones leave gaps
-	Messages []TaskMessage `json:"messages,omitempty"` // that no step has received
-	Logs     Logs          `json:"logs,omitzero"`
+	// Fingerprint tells a repeated submission with the task's idempotency key from another task.
+	Fingerprint uint64 `json:"fingerprint,omitzero,string"`
+
+	Steps       []Step        `json:"steps,omitempty"`        // with inputs and results; forgotten ones leave gaps
+	Messages    []TaskMessage `json:"messages,omitempty"`     // that no step has received
+	MessageKeys []string      `json:"message_keys,omitempty"` // the idempotency keys of all its messages
+	ErasedSteps []int         `json:"erased_steps,omitempty"` // numbers of the steps whose children were deleted, with their outcomes
+	Logs        Logs          `json:"logs,omitzero"`
 }
 
 // RestoredTasks is the result of a restore.
 type RestoredTasks struct {
 	Restored int `json:"restored"`
 	Existing int `json:"existing"` // the server had tasks with their ids, which stay as they are
-	Expired  int `json:"expired"`  // they ended longer ago than their queues keep results
+	Expired  int `json:"expired"`  // restored ones that are only kept while unfinished tasks need them
 }
 
 // CheckExportedTasks returns an error unless the tasks can be restored together. The error names
@@ -62,7 +67,8 @@ func (e *ExportedTask) check() error {
 		return Errorf(KindOf(err), "task.%v", err)
 	}
 	if err := cmp.Or(CheckRange("parent_step", e.ParentStep, 0, MaxSteps), checkChoice("stop", e.Stop, "", ErrorCancelled, ErrorDeadline),
-		CheckRange("number of messages", len(e.Messages), 0, MaxSteps)); err != nil {
+		CheckRange("number of messages", len(e.Messages), 0, MaxSteps),
+		CheckRange("number of message_keys", len(e.MessageKeys), 0, MaxSteps), CheckRange("number of erased_steps", len(e.ErasedSteps), 0, MaxSteps)); err != nil {
 		return err
 	}
 	last, names := 0, map[string]bool{}
@@ -82,9 +88,14 @@ func (e *ExportedTask) check() error {
 			return Errorf(KindOf(err), "messages[%d].%v", i, err)
 		}
 	}
+	for _, key := range e.MessageKeys {
+		if err := CheckText("message_keys", key, MaxTaskKeyBytes); err != nil {
+			return err
+		}
+	}
 	for i, line := range e.Logs.Lines {
 		output := Output{Log: line.Log, Level: line.Level, Step: line.Step}
-		if err := cmp.Or(output.Check(), checkAttempt(line.Attempt), checkTimestamps("time", line.Time)); err != nil {
+		if err := cmp.Or(output.Check(), checkAttempt(line.Attempt), checkTime("time", line.Time)); err != nil {
 			return Errorf(KindOf(err), "logs.logs[%d].%v", i, err)
 		}
 	}
@@ -106,7 +117,7 @@ func (t *Task) checkExported() error {
 	submitted.RunAt = 0 // it may be the end of a backoff, which can come after the deadline
 	err := cmp.Or(submitted.Check(), CheckName("queue", t.Queue), CheckText("agent_id", t.Agent, MaxNameBytes),
 		CheckText("function", t.Function, MaxNameBytes), CheckText("version", t.Version, MaxNameBytes),
-		checkTimestamps("created_at, updated_at or run_at", t.CreatedAt, t.UpdatedAt, t.RunAt),
+		checkTime("created_at", t.CreatedAt), checkTime("updated_at", t.UpdatedAt), checkOptionalTime("run_at", t.RunAt),
 		checkAttempt(t.Attempt), checkFailure(t.Error),
 		CheckRange("steps", t.Steps, 0, MaxSteps), CheckRange("steps_epoch", t.StepsEpoch, 0, MaxAttemptNumber*MaxAttempts),
 		CheckRange("number of attempts", len(t.Attempts), 0, MaxAttemptsShown),
@@ -116,7 +127,8 @@ func (t *Task) checkExported() error {
 	for i := 0; i < len(t.Attempts) && err == nil; i++ {
 		a := &t.Attempts[i]
 		err = cmp.Or(CheckRange("attempts.attempt", a.Number, 1, t.Attempt), CheckText("attempts.agent_id", a.AgentID, MaxNameBytes),
-			CheckLabel("attempts.outcome", string(a.Outcome)), checkTimestamps("attempts", a.StartedAt, a.EndedAt), checkFailure(a.Error))
+			CheckLabel("attempts.outcome", string(a.Outcome)), checkTime("attempts.started_at", a.StartedAt),
+			checkOptionalTime("attempts.ended_at", a.EndedAt), checkFailure(a.Error))
 	}
 	return err
 }
@@ -125,7 +137,8 @@ func (s *Step) checkExported() error {
 	return cmp.Or(CheckLabel("name", s.Name),
 		checkChoice("kind", s.Kind, StepFunction, StepSleep, StepTask, StepQuestion, StepMessage, StepRace),
 		checkChoice("status", s.Status, StepRunning, StepWaiting, StepCompleted, StepFailed, StepCancelled),
-		checkAttempt(s.Attempt), checkFailure(s.Error), checkTimestamps("started_at, ended_at or until", s.StartedAt, s.EndedAt, s.Until),
+		checkAttempt(s.Attempt), checkFailure(s.Error), checkTime("started_at", s.StartedAt),
+		checkOptionalTime("ended_at", s.EndedAt), checkOptionalTime("until", s.Until),
 		CheckRange("failures", s.Failures, 0, MaxAttemptNumber), CheckRange("handled_by", s.HandledBy, 0, MaxSteps),
 		checkValue("input", s.Input, MaxStepInputBytes), checkValue("question", s.Question, MaxTaskBytes),
 		checkValue("result", s.Result, MaxResultBytes), CheckText("type", s.Type, MaxStepTypeBytes),
@@ -144,8 +157,15 @@ func checkFailure(e *TaskError) error {
 	return cmp.Or(CheckLabel("error.code", e.Code), checkSize("error", fmt.Append(nil, *e), 2*(MaxErrorBytes+MaxTracebackBytes)))
 }
 
-func checkTimestamps(field string, times ...Timestamp) error {
-	return cmp.Or(CheckRange(field, int64(slices.Min(times)), 0, int64(MaxTimestamp)), CheckRange(field, int64(slices.Max(times)), 0, int64(MaxTimestamp)))
+func checkTime(field string, t Timestamp) error {
+	if t == 0 {
+		return Errorf(KindUnprocessable, "%s: is missing", field)
+	}
+	return checkOptionalTime(field, t)
+}
+
+func checkOptionalTime(field string, t Timestamp) error {
+	return CheckRange(field, int64(t), 0, int64(MaxTimestamp))
 }
 
 // checkValue checks JSON that may be absent.

@@ -61,10 +61,14 @@ func (x *tx) stopAll(tasks []*task, code string, wholeRun bool) (again any, err 
 }
 
 // stop stops a task for the reason api.ErrorCancelled or api.ErrorDeadline. It ignores nil, and
-// tasks that have ended or are being stopped.
+// tasks that have ended or are being stopped. With api.ErrorAbandoned, the task ends in any case.
 func (x *tx) stop(t *task, code string) error {
 	switch {
-	case t == nil || t.Status.Terminal() || t.Worked().Stop != "" || t.CancelBy != 0 && code == api.ErrorCancelled:
+	case t == nil || t.Status.Terminal():
+		return nil
+	case code == api.ErrorAbandoned:
+		return x.end(t, api.TaskCancelled, &api.TaskError{Code: code, Message: "the task was ended without undoing its work"})
+	case t.Worked().Stop != "" || t.CancelBy != 0 && code == api.ErrorCancelled:
 		return nil
 	case t.CancelBy != 0 && t.mayUndo(): // it was cancelled, and has now passed its deadline
 		t.NeedWork().Stop = api.ErrorCancelled

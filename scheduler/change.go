@@ -114,7 +114,7 @@ func (x *tx) changeTasks(c commands.ChangeTasks) (value any, refusal, err error)
 		if x.exhausted() {
 			return changes{changed, idsOf(tasks[:i+1])}, nil, nil
 		}
-		if !slices.Contains(c.Status, t.Status) || t.stopCode() != "" {
+		if !slices.Contains(c.Status, t.Status) || t.stopCode() != "" && c.Action != api.AbandonTasks {
 			continue
 		}
 		if again, err := x.changeTask(&c, t); again != nil || err != nil {
@@ -130,6 +130,8 @@ func (x *tx) changeTask(c *commands.ChangeTasks, t *task) (again any, err error)
 	switch c.Action {
 	case api.CancelTasks:
 		return x.stopAll(x.s.withCalled(t, c.Only), api.ErrorCancelled, false)
+	case api.AbandonTasks:
+		return x.stopAll(x.s.withCalled(t, c.Only), api.ErrorAbandoned, false)
 	case api.UpdateTasks:
 		return nil, x.update(t, c)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
 // ExportTask implements backend.Tasks. It reads a durable task from a snapshot, so that its status,
@@ -28,15 +29,29 @@ func (s *Scheduler) ExportTask(ctx context.Context, id api.TaskID) (e api.Export
 		j.Rows = rows.Reader
 	}
 	e = api.ExportedTask{Task: t.withAttempts(), Position: t.Seq, ParentStep: j.ParentStep, Stop: t.stopCode(), Undone: j.Undone}
+	e.Fingerprint, err = s.state.fingerprint(t)
 	s.state.Unlock()
 
 	if e.Task.Text != "" { // the other server may have another model
 		e.Task.Vector = nil
 	}
-	if err := reqctx.ReserveResponse(ctx, reqctx.TaskBytes(&e.Task)); err != nil {
+	if err := cmp.Or(err, reqctx.ReserveResponse(ctx, reqctx.TaskBytes(&e.Task))); err != nil {
 		return e, err
 	}
 	return e, j.export(ctx, &e, s.Now())
+}
+
+// fingerprint returns the fingerprint of a task's submission, or 0 if the task holds no idempotency
+// key. It cannot be computed from the task, whose vector and time have changed since.
+func (s *state) fingerprint(t *task) (uint64, error) {
+	if t.new.IdempotencyKey == "" {
+		return 0, nil
+	}
+	earlier, ok, err := (&tx{s: s}).lookUp(t.queue, commands.HashKey(t.new.IdempotencyKey))
+	if !ok || earlier.ID != t.id {
+		return 0, err
+	}
+	return earlier.Fingerprint, nil
 }
 
 // export adds the content of the journal to e.
@@ -50,7 +65,11 @@ func (r *recorded) export(ctx context.Context, e *api.ExportedTask, now api.Time
 	}
 	for n := 1; n <= r.Steps; n++ {
 		step, err := r.Step(n)
-		if exists(step) && !step.Erased {
+		switch {
+		case !exists(step):
+		case step.Erased:
+			e.Steps, e.ErasedSteps = append(e.Steps, step.Step), append(e.ErasedSteps, n)
+		default:
 			_, err = r.fill(ctx, step, true, now)
 			e.Steps = append(e.Steps, step.Step)
 		}
@@ -58,7 +77,10 @@ func (r *recorded) export(ctx context.Context, e *api.ExportedTask, now api.Time
 			return err
 		}
 	}
-	if r.Unread > 0 {
+	if r.Messages > 0 {
+		if e.MessageKeys, err = r.MessageKeys(); err != nil {
+			return err
+		}
 		e.Messages, err = r.UnreadMessages(func(bytes int) error { return reqctx.ReserveResponse(ctx, bytes) })
 	}
 	if err == nil && r.Log.Last > 0 {

@@ -19,6 +19,10 @@ import (
 // again. So a restore builds only states that the other commands also reach, whatever a file says.
 // A task that had already ended causes no event.
 
+// restoreHoldMillis is how long the sweeper deletes no task after a restore. The next request may
+// bring the unfinished tasks that need an expired one.
+const restoreHoldMillis = 60_000
+
 // RestoreTasks implements backend.Tasks.
 func (s *Scheduler) RestoreTasks(ctx context.Context, tasks []api.ExportedTask) (api.RestoredTasks, error) {
 	if err := api.CheckExportedTasks(tasks); err != nil {
@@ -90,6 +94,7 @@ func (x *tx) restore(tasks []api.ExportedTask) (value any, refusal, err error) {
 	if refusal != nil || err != nil {
 		return nil, refusal, err
 	}
+	x.s.restoredAt = x.now
 	var ended []*task
 	for _, e := range fresh {
 		t, err := x.rebuild(e)
@@ -105,7 +110,7 @@ func (x *tx) restore(tasks []api.ExportedTask) (value any, refusal, err error) {
 		}
 	}
 	expired := len(slices.DeleteFunc(ended, func(t *task) bool { return !x.s.expired(t, x.now) }))
-	return api.RestoredTasks{Restored: len(fresh) - expired, Existing: len(tasks) - len(fresh), Expired: expired}, nil, nil
+	return api.RestoredTasks{Restored: len(fresh), Existing: len(tasks) - len(fresh), Expired: expired}, nil, nil
 }
 
 // checkRestore returns the tasks whose ids are free.
@@ -156,25 +161,24 @@ func (x *tx) rebuild(e *api.ExportedTask) (*task, error) {
 	}
 	t.Work = &commands.Work{Parent: p.ParentID, Run: p.RunID, ParentStep: e.ParentStep, Function: p.Function, Version: p.Version,
 		Epoch: p.StepsEpoch + min(p.Steps, 1), Undone: e.Undone}
+	if p.Status == api.TaskScheduled && p.Steps > 0 { // its time may be only one of the things that it waits for
+		t.new.RunAt = 0
+	}
 	body := commands.AppendBody(nil, &t.new)
 	t.size = len(body)
 	x.batch.PutRow(commands.TableBody, t.id[:], body)
-	return t, cmp.Or(x.sizeQueue(t.queue, len(p.Vector)), x.restoreKey(t), x.journal(t).Restore(t.Work, e))
+	return t, cmp.Or(x.sizeQueue(t.queue, len(p.Vector)), x.restoreKey(t, e.Fingerprint), x.journal(t).Restore(t.Work, e))
 }
 
 // restoreKey remembers the idempotency key of a task, unless another task has it.
-func (x *tx) restoreKey(t *task) error {
-	if t.new.IdempotencyKey == "" {
+func (x *tx) restoreKey(t *task, fingerprint uint64) error {
+	if t.new.IdempotencyKey == "" || fingerprint == 0 {
 		return nil
 	}
 	key := commands.HashKey(t.new.IdempotencyKey)
 	_, taken, err := x.lookUp(t.queue, key)
 	if !taken && err == nil {
-		submitted := t.new
-		if submitted.Text != "" {
-			submitted.Vector = nil
-		}
-		e := commands.SubmittedEarlier{ID: t.id, Fingerprint: commands.Fingerprint(submitted), Time: t.Created}
+		e := commands.SubmittedEarlier{ID: t.id, Fingerprint: fingerprint, Time: t.Created}
 		x.batch.PutRow(commands.TableKey, commands.SubmissionKey(t.queue.id, key), commands.AppendSubmitted(nil, e))
 	}
 	return err
@@ -202,16 +206,26 @@ func (x *tx) restoreUnfinished(t *task, e *api.ExportedTask) error {
 	if err != nil {
 		return err
 	}
+	open, failed, missing, err := x.dependencies(t.queue, &t.new)
 	switch status := e.Task.Status; {
+	case err != nil:
+		return err
 	case e.Stop != "":
 		x.set(t, api.TaskQueued)
 		return x.stopped(t, e.Stop)
+	case missing != nil: // it would run without that outcome; the text of missing differs between replicas
+		x.set(t, api.TaskBlocked)
+		return x.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorDependencyFailed,
+			Message: "a task on which this one depends was not restored"})
 	case status == api.TaskInputRequired && len(questions) > 0 && others == 0:
 		x.askAgain(t, questions)
-	case status == api.TaskBlocked && len(questions)+others == 0:
-		return x.restoreBlocked(t)
-	default:
+	case status != api.TaskBlocked || len(questions)+others > 0:
 		x.unblock(t)
+	case failed != nil:
+		x.set(t, api.TaskBlocked)
+		return x.end(t, api.TaskFailed, failed)
+	default:
+		x.begin(t, open)
 	}
 	return nil
 }
@@ -253,22 +267,4 @@ func (x *tx) askAgain(t *task, questions []*journal.Step) {
 	t.Work.Wait, t.RunAt = state, runAt
 	x.save(t)
 	x.event(t, t.Status.String())
-}
-
-// restoreBlocked lets a task wait for its dependencies. It fails if one of them is not here,
-// because nobody knows how that one has ended.
-func (x *tx) restoreBlocked(t *task) error {
-	open, failed, refusal, err := x.dependencies(t.queue, &t.new)
-	if refusal != nil { // its text differs between replicas
-		failed = &api.TaskError{Code: api.ErrorDependencyFailed, Message: "a task on which this one depends was not restored"}
-	}
-	switch {
-	case err != nil:
-		return err
-	case failed != nil:
-		x.set(t, api.TaskBlocked)
-		return x.end(t, api.TaskFailed, failed)
-	}
-	x.begin(t, open)
-	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // withTwoServers runs a test with two servers that have the queue q and the agent a.
@@ -46,8 +47,10 @@ func (h *harness) take(from *harness, ids ...api.TaskID) api.RestoredTasks {
 
 func TestRestoredRunGoesOn(t *testing.T) {
 	withTwoServers(t, func(from, to *harness) {
-		first := from.start(api.NewTask{Payload: []byte(`"<p>"`), IdempotencyKey: "k"})
-		from.send(first.ID, `"read"`)
+		submission := api.NewTask{Payload: []byte(`"<p>"`), IdempotencyKey: "k", Vector: []float32{1, 2}}
+		mail := api.TaskMessage{Message: []byte(`"read"`), IdempotencyKey: "m"}
+		first := from.start(submission)
+		from.must(testutil.ErrOf(from.s.Send(background, first.ID, mail)))
 		from.send(first.ID, `"unread"`)
 		children := from.record(first, returned("paid", `"<b>"`), receiving("mail"), child("done"), child("open"))
 		from.must(from.write(first, 0, api.Output{Log: "hello"}))
@@ -65,8 +68,11 @@ func TestRestoredRunGoesOn(t *testing.T) {
 		if out := to.take(from, first.ID, children[1]); out != (api.RestoredTasks{Existing: 2}) {
 			t.Fatalf("a second restore: got %+v", out)
 		}
-		if again := to.submit("q", api.NewTask{Payload: []byte(`"<p>"`), IdempotencyKey: "k"}); again.TaskID != first.ID {
+		if again := to.submit("q", submission); again.TaskID != first.ID {
 			t.Fatalf("a repeated submission: got %+v", again)
+		}
+		if task, err := to.s.Send(background, first.ID, mail); err != nil || task.UnreadMessages != 1 {
+			t.Fatalf("a repeated message: got %+v, %v", task, err)
 		}
 		to.reopen()
 		to.wantSteps(first.ID, `paid completed "<b>", mail completed "read", done completed 1, open waiting`)
@@ -131,7 +137,7 @@ func TestRestoredTasksExpire(t *testing.T) {
 		from.complete(old)
 		from.pass(11_000)
 		from.returns(recent, "1")
-		if out := to.take(from, old.ID, recent.ID); out != (api.RestoredTasks{Restored: 1, Expired: 1}) {
+		if out := to.take(from, old.ID, recent.ID); out != (api.RestoredTasks{Restored: 2, Expired: 1}) {
 			t.Fatalf("got %+v", out)
 		}
 		if got, want := to.task(recent.ID), from.task(recent.ID); !reflect.DeepEqual(got, want) {
@@ -142,6 +148,59 @@ func TestRestoredTasksExpire(t *testing.T) {
 				t.Fatalf("counted %d tasks, want %d: %v", n, want, err)
 			}
 			to.pass(11_000)
+		}
+	})
+}
+
+func TestRestoredTaskFindsItsDependency(t *testing.T) {
+	withTwoServers(t, func(from, to *harness) {
+		to.queue("q", func(c *api.QueueConfig) { c.ResultTTLSeconds = 1 })
+		old, foreign := from.start(api.NewTask{}), from.start(api.NewTask{})
+		from.returns(old, "7")
+		from.returns(foreign, "8")
+		next, orphan := from.accepted("q", api.NewTask{DependsOn: []api.TaskID{old.ID}}), from.accepted("q", api.NewTask{DependsOn: []api.TaskID{foreign.ID}})
+		from.pass(5000)
+		to.take(from, old.ID)
+		to.pass(restoreHoldMillis / 2)
+		to.must(to.sweeper.sweepTasks(background))
+		to.take(from, next, orphan)
+		to.wantStatus(orphan, api.TaskFailed)
+		task := to.next()
+		if len(task.Parents) != 1 || string(task.Parents[0].Result) != "7" {
+			t.Fatalf("got %+v", task)
+		}
+		to.complete(task)
+		to.pass(restoreHoldMillis)
+		to.must(to.sweeper.sweepTasks(background))
+		if left, err := to.s.unswept(to.now); left || err != nil {
+			t.Fatalf("the sweep has left expired tasks: %v", err)
+		}
+	})
+}
+
+func TestRestoredRaceEndsWithItsChild(t *testing.T) {
+	withTwoServers(t, func(from, to *harness) {
+		first := from.start(api.NewTask{})
+		children := from.record(first, child("c"), api.NewStep{Name: "late", SleepMS: 3_600_000}, api.NewStep{Name: "r", Race: []string{"c", "late"}})
+		from.waitFor(first, "r")
+		to.take(from, first.ID, children[0])
+		to.waitFor(to.next(), "r")
+		to.returns(to.next(), "1")
+		to.wantStatus(first.ID, api.TaskQueued)
+	})
+}
+
+func TestRestoredTaskDoesNotCallDeletedChildAgain(t *testing.T) {
+	withTwoServers(t, func(from, to *harness) {
+		first := from.start(api.NewTask{})
+		from.record(first, child("pay"))
+		from.complete(from.next())
+		from.failWith(first, "x", true)
+		from.wantDeleted(background, "pay", false, 1)
+		to.take(from, first.ID)
+		to.must(testutil.ErrOf(to.s.Redrive(background, "q", nil)))
+		if _, _, err := to.s.Steps(background, first.ID, api.StepList{}); api.CodeOf(err) != api.CodeStepConflict {
+			t.Fatalf("got %v", err)
 		}
 	})
 }
@@ -176,9 +235,9 @@ func TestRestoredCycleEnds(t *testing.T) {
 	withTwoServers(t, func(_, h *harness) {
 		calling := func(id, other api.TaskID) api.ExportedTask {
 			return api.ExportedTask{ParentStep: 1, Children: []api.TaskID{other},
-				Task: api.Task{ID: id, Queue: "q", Status: api.TaskFailed, Error: &api.TaskError{Code: "x"}, UpdatedAt: api.Timestamp(h.now),
+				Task: api.Task{ID: id, Queue: "q", Status: api.TaskFailed, Error: &api.TaskError{Code: "x"}, CreatedAt: 1, UpdatedAt: api.Timestamp(h.now),
 					ParentID: other, RunID: other, Steps: 1},
-				Steps: []api.Step{{Number: 1, Name: "call", Kind: api.StepTask, Status: api.StepFailed, TaskID: other, Queue: "q"}}}
+				Steps: []api.Step{{Number: 1, Name: "call", StartedAt: 1, Kind: api.StepTask, Status: api.StepFailed, TaskID: other, Queue: "q"}}}
 		}
 		a, b := api.TaskID{1}, api.TaskID{2}
 		_, err := h.s.RestoreTasks(background, []api.ExportedTask{calling(a, b), calling(b, a)})
@@ -222,7 +281,7 @@ func randomExport(r *rand.Rand, id api.TaskID, all []api.TaskID, now int64) api.
 		}
 	}
 	e := api.ExportedTask{Task: api.Task{ID: id, Queue: "q", Status: api.TaskStatus(1 + r.IntN(int(api.TaskCancelled))), Steps: r.IntN(4),
-		Attempt: r.IntN(3), UpdatedAt: api.Timestamp(now), Error: &api.TaskError{Code: "x"}},
+		Attempt: r.IntN(3), CreatedAt: 1, UpdatedAt: api.Timestamp(now), Error: &api.TaskError{Code: "x"}},
 		Children: all[:r.IntN(3)], Stop: oneOf(r, "", "", "", api.ErrorCancelled, api.ErrorDeadline), Undone: r.IntN(8) == 0}
 	if r.IntN(2) == 0 {
 		e.Task.ParentID, e.Task.RunID, e.ParentStep = other(), other(), r.IntN(3)
@@ -231,7 +290,7 @@ func randomExport(r *rand.Rand, id api.TaskID, all []api.TaskID, now int64) api.
 		e.Task.DependsOn = []api.TaskID{other()}
 	}
 	for n := 1 + r.IntN(2); n <= e.Task.Steps; n++ {
-		e.Steps = append(e.Steps, api.Step{Number: n, Name: fmt.Sprint(n), TaskID: oneOf(r, all...), Queue: "q", Topic: api.DefaultTopic,
+		e.Steps = append(e.Steps, api.Step{Number: n, Name: fmt.Sprint(n), StartedAt: 1, TaskID: oneOf(r, all...), Queue: "q", Topic: api.DefaultTopic,
 			Kind:   oneOf(r, api.StepFunction, api.StepSleep, api.StepTask, api.StepTask, api.StepQuestion, api.StepMessage, api.StepRace),
 			Status: oneOf(r, api.StepRunning, api.StepWaiting, api.StepCompleted, api.StepFailed, api.StepCancelled),
 			Until:  api.Timestamp(oneOf(r, 0, now+1000)), Race: []string{fmt.Sprint(r.IntN(4))}})
@@ -271,4 +330,23 @@ func (h *harness) useRandomly(r *rand.Rand, id api.TaskID) {
 	if err != nil && api.KindOf(err) == api.KindInternal {
 		h.t.Fatalf("%v", err)
 	}
+}
+
+func TestAbandonedTasksUndoNothing(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		waiting, stopping := h.start(api.NewTask{Type: "order"}), h.start(api.NewTask{Type: "order"})
+		h.record(stopping, returned("charge", "1"))
+		h.must(testutil.ErrOf(h.s.Cancel(background, stopping.ID)))
+		h.record(waiting, returned("charge", "1"), child("ship"))
+		h.waitFor(waiting, "ship")
+		running := h.next()
+		h.record(running, returned("pack", "1"))
+		_, _, err := h.s.ChangeTasks(background, api.TaskChange{Select: api.TaskScroll{Type: "order"}, Action: api.AbandonTasks})
+		h.must(err)
+		for _, id := range []api.TaskID{waiting.ID, stopping.ID, running.ID} {
+			if task := h.task(id); task.Status != api.TaskCancelled || task.Error.Code != api.ErrorAbandoned {
+				t.Errorf("got %+v", task)
+			}
+		}
+	})
 }

@@ -43,6 +43,7 @@ type state struct {
 	volatile   volatile
 	events     *eventLog
 	lastTime   int64 // time of the last log entry
+	restoredAt int64 // time of the last restore since the start; see restoreHoldMillis
 
 	// Memory is ahead of the rows until a commit.
 	commits  uint64               // calls of committed

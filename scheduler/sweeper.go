@@ -86,6 +86,9 @@ func (s *sweeper) sweepTasks(ctx context.Context) error {
 	s.state.Lock()
 	f, _ := s.state.search(&api.TaskScroll{}, s.now()) // cannot fail without a queue
 	lists := f.lists()
+	if since := f.now - s.state.restoredAt; s.state.restoredAt != 0 && since >= 0 && since < restoreHoldMillis {
+		lists = nil
+	}
 	for _, t := range s.state.volatile.done {
 		if s.state.expired(t, f.now) {
 			s.state.volatile.forget(t)

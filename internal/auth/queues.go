@@ -407,6 +407,9 @@ func (o *ownQueues) ChangeTasks(ctx context.Context, c api.TaskChange) (int, *ap
 	if c.Select.Queue == "" {
 		return 0, nil, forbidden("change tasks of all queues, name one in select.queue")
 	}
+	if c.Action == api.AbandonTasks {
+		return 0, nil, forbidden("keep tasks from undoing their work")
+	}
 	if err := cmp.Or(o.check(token.QueueSubmit, c.Select.Queue), o.checkPriority(c.Priority)); err != nil {
 		return 0, nil, err
 	}

@@ -44,6 +44,7 @@ type ended struct {
 	Status         api.TaskStatus  `json:"status"`
 	Type           string          `json:"type,omitempty"`
 	Tags           []string        `json:"tags,omitempty"`
+	FairnessKey    string          `json:"fairness_key,omitempty"`
 	IdempotencyKey string          `json:"idempotency_key,omitempty"`
 	Metadata       json.RawMessage `json:"metadata,omitempty"`
 	CreatedAt      api.Timestamp   `json:"created_at"`
@@ -58,7 +59,7 @@ type ended struct {
 func eventOf(t *api.Task, team, queue string) event {
 	e := event{Type: "task." + t.Status.String(), Timestamp: t.UpdatedAt, Data: ended{TaskID: t.ID, Team: team, Queue: queue,
 		Status: t.Status, Type: t.Type, Tags: t.Tags, IdempotencyKey: t.IdempotencyKey, Metadata: t.Metadata,
-		CreatedAt: t.CreatedAt, Attempt: t.Attempt, AgentID: t.Agent, Result: t.Result}}
+		FairnessKey: t.FairnessKey, CreatedAt: t.CreatedAt, Attempt: t.Attempt, AgentID: t.Agent, Result: t.Result}}
 	if len(t.Result) > resultBytes {
 		e.Data.Result, e.Data.ResultOmitted = nil, true
 	}

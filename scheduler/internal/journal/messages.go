@@ -53,11 +53,12 @@ func (w Writer) Send(work *commands.Work, m *api.TaskMessage) error {
 	return nil
 }
 
-// UnreadMessages returns the messages that no step has received, by topic. It calls reserve with
-// the size of each.
-func (r Reader) UnreadMessages(reserve func(bytes int) error) (messages []api.TaskMessage, err error) {
-	var names []string
-	prefix := r.named(kindTopic, "")
+// MessageKeys returns the idempotency keys of all messages.
+func (r Reader) MessageKeys() ([]string, error) { return r.names(kindKey) }
+
+// names returns the names of the rows of a kind.
+func (r Reader) names(kind byte) (names []string, err error) {
+	prefix := r.named(kind, "")
 	err = r.Rows.ScanRows(commands.TableJournal, prefix, func(key, _ []byte) (more bool, _ error) {
 		name, more := bytes.CutPrefix(key, prefix)
 		if more {
@@ -65,6 +66,13 @@ func (r Reader) UnreadMessages(reserve func(bytes int) error) (messages []api.Ta
 		}
 		return more, nil
 	})
+	return names, err
+}
+
+// UnreadMessages returns the messages that no step has received, by topic. It calls reserve with
+// the size of each.
+func (r Reader) UnreadMessages(reserve func(bytes int) error) (messages []api.TaskMessage, err error) {
+	names, err := r.names(kindTopic)
 	for i := 0; i < len(names) && err == nil; i++ {
 		var t topic
 		t, err = r.topic(names[i])

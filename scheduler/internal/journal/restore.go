@@ -2,6 +2,7 @@ package journal
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/commands"
@@ -17,7 +18,7 @@ func (w Writer) Restore(work *commands.Work, e *api.ExportedTask) error {
 		w.AddChild(work, child)
 	}
 	for i := range e.Steps {
-		if err := w.restoreStep(work, &Step{Step: e.Steps[i]}); err != nil {
+		if err := w.restoreStep(work, &Step{Step: e.Steps[i], Erased: slices.Contains(e.ErasedSteps, e.Steps[i].Number)}); err != nil {
 			return err
 		}
 	}
@@ -27,6 +28,9 @@ func (w Writer) Restore(work *commands.Work, e *api.ExportedTask) error {
 		if err := w.Send(work, &m); err != nil {
 			return err
 		}
+	}
+	for _, key := range e.MessageKeys {
+		w.put(w.named(kindKey, key), nil)
 	}
 	if e.Logs.Truncated {
 		work.Log.Dropped, work.Log.Last = 1, 1

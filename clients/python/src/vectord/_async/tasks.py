@@ -233,7 +233,7 @@ class AsyncTasks:
 
     async def change(
         self,
-        action: Literal["cancel", "redrive", "update", "delete"],
+        action: Literal["cancel", "abandon", "redrive", "update", "delete"],
         *,
         priority: int | Literal["low", "normal", "high"] | None = None,
         run_at: datetime.datetime | None = None,
