@@ -503,6 +503,9 @@ func explainStop(err error, state *importState, readErr error) error {
 
 // reportRows mentions all that did not arrive as the user may expect.
 func (im *tableImport) reportRows() {
+	if im.restores { // it writes the points as they were
+		return
+	}
 	counts := im.table.Counts
 	if counts.WithoutVector > 0 {
 		fmt.Fprintf(im.Stdout, "%s without a vector: filters find such points, searches by vector do not\n",

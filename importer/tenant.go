@@ -40,10 +40,11 @@ const (
 
 // manifest is written last, so it marks a complete export.
 type manifest struct {
-	Tenant      string          `json:"tenant"`
-	Collections []string        `json:"collections"`
-	Tasks       int             `json:"tasks"`
-	Queues      []exportedQueue `json:"queues,omitempty"`
+	Tenant      string             `json:"tenant"`
+	Collections []string           `json:"collections"`
+	Tasks       int                `json:"tasks"`
+	Queues      []exportedQueue    `json:"queues,omitempty"`
+	Schedules   []exportedSchedule `json:"schedules,omitempty"`
 }
 
 // tenantSession is a running command of a Tenant.
@@ -51,6 +52,7 @@ type tenantSession struct {
 	*Tenant
 	*session
 	server *client.Client
+	found  bool // it has deleted something
 }
 
 func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSession, error) {
@@ -59,7 +61,7 @@ func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSe
 	}
 	server, err := t.Client(transfer.Attempts)
 	// With a lesser key, all requests then fail. Otherwise they would silently miss some data.
-	return &tenantSession{t, &session{Ctx: reqctx.Unrestricting(ctx), Stdout: stdout, Stderr: stderr}, server}, err
+	return &tenantSession{Tenant: t, session: &session{Ctx: reqctx.Unrestricting(ctx), Stdout: stdout, Stderr: stderr}, server: server}, err
 }
 
 // tenantPart says where a collection may have points of the tenant.
@@ -204,7 +206,10 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 		return err
 	}
 	fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(m.Tasks, "task"), path)
-	if len(m.Collections) == 0 && m.Tasks == 0 {
+	if len(m.Schedules) > 0 {
+		fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(len(m.Schedules), "schedule"), filepath.Join(dir, manifestFile))
+	}
+	if len(m.Collections)+m.Tasks+len(m.Schedules) == 0 {
 		fmt.Fprintf(stderr, "warning: the server has no data of tenant %q\n", t.Name)
 	}
 	return transfer.SaveJSON(filepath.Join(dir, manifestFile), &m)
@@ -248,7 +253,9 @@ func (s *tenantSession) exportFromCopy(dir, collection string, load func(as stri
 		_, deleteErr := s.server.Collections().Delete(context.WithoutCancel(s.Ctx), name)
 		err = errors.Join(err, deleteErr)
 	}()
-	if err := load(name); err != nil {
+	if err := load(name); err != nil && s.Ctx.Err() != nil {
+		return fmt.Errorf("%w; the tenant's points are as before, but the server may still finish the copy %q: delete that", err, name)
+	} else if err != nil {
 		return err
 	}
 	p, err := s.partOf(name)
@@ -261,10 +268,16 @@ func (s *tenantSession) exportFromCopy(dir, collection string, load func(as stri
 	return s.exportOf(p, dir, collection).Run(s.Ctx, io.Discard, s.Stderr)
 }
 
+// RestoreOptions say what Restore does with the points of an export.
+type RestoreOptions struct {
+	Replace   bool // first delete the tenant's points; otherwise it must have none
+	TasksOnly bool // leave them out
+}
+
 // Restore imports the collections of an export as the tenant's parts, and then its tasks. It
-// creates the missing collections, shard keys and queues. It refuses parts with points, unless
-// replace is true. It never changes a task that the server has.
-func (t *Tenant) Restore(ctx context.Context, dir string, replace bool, stdout, stderr io.Writer) error {
+// creates the missing collections, shard keys and queues. It never changes a task that the server
+// has.
+func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
 		return err
@@ -273,9 +286,12 @@ func (t *Tenant) Restore(ctx context.Context, dir string, replace bool, stdout, 
 	if err != nil {
 		return err
 	}
+	if o.TasksOnly {
+		m.Collections = nil
+	}
 	parts := make([]tenantPart, len(m.Collections))
 	for i, name := range m.Collections {
-		if parts[i], err = s.checkRestore(dir, name, replace); err != nil {
+		if parts[i], err = s.checkRestore(dir, name, o.Replace); err != nil {
 			return fmt.Errorf("collection %q: %w", name, err)
 		}
 	}
@@ -288,14 +304,16 @@ func (t *Tenant) Restore(ctx context.Context, dir string, replace bool, stdout, 
 	if err != nil {
 		return err
 	}
-	for i := 0; i < len(parts) && err == nil; i++ {
-		err = s.restorePart(dir, m.Collections[i], parts[i], replace)
+	for i, name := range m.Collections {
+		if err := s.restorePart(dir, name, parts[i], o.Replace); err != nil {
+			return fmt.Errorf("%w; to try again, add --replace", err)
+		}
 	}
-	if err == nil && m.Tasks > 0 { // last, because their agents may need the points
-		err = tasks.run()
+	if m.Tasks+len(m.Schedules) == 0 {
+		return nil
 	}
-	if err != nil {
-		return fmt.Errorf("%w; to try again, add --replace", err)
+	if err := tasks.run(); err != nil { // last, because their agents may need the points
+		return fmt.Errorf("%w; to try again, use --tasks-only", err)
 	}
 	return nil
 }

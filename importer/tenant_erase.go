@@ -24,7 +24,10 @@ const (
 
 // Erase deletes the tenant's schedules, tasks, points and shard keys, and then purges. They go in
 // this order, because each may create the next. After an error, the same call continues.
-func (t *Tenant) Erase(ctx context.Context, stdout, stderr io.Writer) error {
+//
+// Unfinished tasks are cancelled, so they undo their work. If moved is true, they go on at another
+// server, and undo nothing.
+func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
 		return err
@@ -33,7 +36,7 @@ func (t *Tenant) Erase(ctx context.Context, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err := s.eraseAllTasks(); err != nil {
+	if err := s.eraseAllTasks(moved); err != nil {
 		return err
 	}
 	for _, p := range parts {
@@ -44,17 +47,25 @@ func (t *Tenant) Erase(ctx context.Context, stdout, stderr io.Writer) error {
 	if err := s.server.Purge(s.Ctx); err != nil {
 		return fmt.Errorf("the data are deleted, but still in the files: %w", err)
 	}
+	if !s.found {
+		fmt.Fprintf(stdout, "the server has no data of tenant %q: either they were erased before, or the name is wrong\n", t.Name)
+		return nil
+	}
 	fmt.Fprintf(stdout, "all nodes have erased tenant %q; older backups and snapshots still have its data\n", t.Name)
 	return nil
 }
 
+func (s *tenantSession) deleted(what string) {
+	s.found = true
+	fmt.Fprintln(s.Stdout, what, "deleted")
+}
+
 func (s *tenantSession) eraseSchedules(server *client.Client) error {
-	schedules, err := server.Schedules(s.Ctx)
+	schedules, err := s.ownSchedules(server)
 	for i := 0; i < len(schedules) && err == nil; i++ {
-		if one := &schedules[i]; one.Schedule.Task.FairnessKey == s.Name {
-			if _, err = server.DeleteSchedule(s.Ctx, one.Name, &one.Version); err == nil {
-				fmt.Fprintf(s.Stdout, "schedule %q deleted\n", one.Name)
-			}
+		one := &schedules[i]
+		if _, err = server.DeleteSchedule(s.Ctx, one.Name, &one.Version); err == nil {
+			s.deleted(fmt.Sprintf("schedule %q", one.Name))
 		}
 	}
 	return err
@@ -62,7 +73,7 @@ func (s *tenantSession) eraseSchedules(server *client.Client) error {
 
 // eraseAllTasks deletes the tenant's schedules and tasks in all teams, and the tasks that find
 // facts in its conversations.
-func (s *tenantSession) eraseAllTasks() error {
+func (s *tenantSession) eraseAllTasks(moved bool) error {
 	schedulers, err := s.schedulers()
 	if err != nil {
 		return err
@@ -76,21 +87,27 @@ func (s *tenantSession) eraseAllTasks() error {
 		if err := s.eraseSchedules(schedulers[team]); err != nil {
 			return err
 		}
-		for end := time.Now().Add(endWaitMax); ; {
-			deleted, left, err := s.eraseTasks(schedulers[team].Tasks(), own)
+		for end, first := time.Now().Add(endWaitMax), true; ; first = false {
+			deleted, left, err := s.eraseTasks(schedulers[team].Tasks(), own, moved)
 			total += deleted
 			if err != nil {
 				return err
-			} else if left == 0 {
+			} else if len(left) == 0 {
 				break
 			}
+			waiting := fmt.Sprintf("%s, such as %s", terminal.Counted(len(left), "cancelled task"), left[0])
+			if first {
+				fmt.Fprintf(s.Stderr, "waiting for the end of %s\n", waiting)
+			}
 			if time.Now().After(end) || service.Sleep(s.Ctx, erasePollInterval) != nil {
-				return fmt.Errorf("the tenant still has %s; they are cancelled, but they or their parents have not ended: try again later",
-					terminal.Counted(left, "task"))
+				return fmt.Errorf("the tenant still has its points, and %s: start their workers so that they can undo their work, "+
+					"or add --moved to skip that", waiting)
 			}
 		}
 	}
-	fmt.Fprintf(s.Stdout, "%s deleted\n", terminal.Counted(total, "task"))
+	if total > 0 {
+		s.deleted(terminal.Counted(total, "task"))
+	}
 	return nil
 }
 
@@ -113,19 +130,29 @@ func (s *tenantSession) ownTasks() (*api.Filter, error) {
 
 // eraseTasks cancels the matching tasks, and deletes the ended ones. A run goes as a whole
 // if its first task matches. Other runs may have the tasks of many tenants.
-func (s *tenantSession) eraseTasks(tasks api.Tasks, own *api.Filter) (deleted, left int, err error) {
+func (s *tenantSession) eraseTasks(tasks api.Tasks, own *api.Filter, moved bool) (deleted int, left []api.TaskID, err error) {
 	change := func(action api.TaskAction, f *api.Filter, withRun bool) (int, error) {
 		return tasks.Change(s.Ctx, api.TaskChange{Select: api.TaskScroll{Filter: f}, AllQueues: true, Action: action, WithRun: withRun})
 	}
-	if _, err := change(api.CancelTasks, own, false); err != nil {
-		return 0, 0, err
+	stop := api.CancelTasks
+	if moved {
+		stop = api.AbandonTasks
 	}
 	first := &api.Filter{Must: []api.Condition{{Filter: own}, {IsEmpty: "run_id"}}}
+	for _, f := range []*api.Filter{first, own} { // a parent must not react to the end of its child
+		if _, err := change(stop, f, false); err != nil {
+			return 0, nil, err
+		}
+	}
 	deleted, err = change(api.DeleteTasks, first, true)
 	switch {
 	case api.KindOf(err) == api.KindConflict: // a run has an unfinished task, perhaps with another fairness key
-		err = s.eachTask(tasks, first, func(t *api.Task) error {
-			_, err := tasks.CancelRun(s.Ctx, t.ID)
+		err = s.eachTask(tasks, first, func(t *api.Task) (err error) {
+			if !moved {
+				_, err = tasks.CancelRun(s.Ctx, t.ID)
+			} else if run, _ := tasks.Run(s.Ctx, t.ID, 0); run.Unfinished > 0 { // the next round repeats a failed read
+				_, err = change(stop, api.FieldIs("run_id", t.ID.String()), false)
+			}
 			return err
 		})
 	case err == nil:
@@ -134,10 +161,10 @@ func (s *tenantSession) eraseTasks(tasks api.Tasks, own *api.Filter) (deleted, l
 		deleted += children
 	}
 	if err != nil {
-		return deleted, 0, err
+		return deleted, nil, err
 	}
-	err = s.eachTask(tasks, own, func(*api.Task) error { // a count is refused among many tasks
-		left++
+	err = s.eachTask(tasks, own, func(t *api.Task) error { // a count is refused among many tasks
+		left = append(left, t.ID)
 		return nil
 	})
 	return deleted, left, err
@@ -149,7 +176,7 @@ func (s *tenantSession) erasePart(p tenantPart) error {
 		if err := s.server.Collections().DeleteShardKey(s.Ctx, p.collection, *p.own); err != nil {
 			return err
 		}
-		fmt.Fprintf(s.Stdout, "shard key %s of collection %q deleted\n", p.own, p.collection)
+		s.deleted(fmt.Sprintf("shard key %s of collection %q", p.own, p.collection))
 		p.keys, p.own = slices.DeleteFunc(p.keys, func(k api.ShardKey) bool { return k == *p.own }), nil
 	}
 	return s.deletePoints(p)
@@ -171,7 +198,7 @@ func (s *tenantSession) deletePoints(p tenantPart) error {
 	if err := s.awaitWrite(p.collection, ops); err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stdout, "%s of collection %q deleted\n", terminal.Counted(n, "point"), p.collection)
+	s.deleted(fmt.Sprintf("%s of collection %q", terminal.Counted(n, "point"), p.collection))
 	return nil
 }
 

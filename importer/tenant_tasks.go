@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -63,20 +64,53 @@ type exportedQueue struct {
 	Config api.QueueConfig `json:"config"`
 }
 
-// exportTasks writes the tenant's tasks, and adds their number and their queues to m.
+// exportedSchedule is a schedule whose tasks are the tenant's.
+type exportedSchedule struct {
+	Team     string          `json:"team,omitempty"`
+	Name     string          `json:"name"`
+	Schedule json.RawMessage `json:"schedule"` // as in a request
+}
+
+// ownSchedules returns the schedules whose tasks are the tenant's.
+func (s *tenantSession) ownSchedules(server *client.Client) ([]api.ScheduleInfo, error) {
+	all, err := server.Schedules(s.Ctx)
+	return slices.DeleteFunc(all, func(one api.ScheduleInfo) bool { return one.Schedule.Task.FairnessKey != s.Name }), err
+}
+
+// bodyMax is the largest request that a server accepts.
+const bodyMax = 32 << 20
+
+// exportTasks writes the tenant's tasks, and adds their number, queues and schedules to m.
 func (s *tenantSession) exportTasks(out io.Writer, m *manifest) error {
 	schedulers, err := s.schedulers()
 	if err != nil {
 		return err
 	}
 	for _, team := range slices.Sorted(maps.Keys(schedulers)) {
-		used := map[string]bool{}
-		err := s.eachExportedTask(schedulers[team], func(e *api.ExportedTask) error {
+		used, sizes := map[string]bool{}, map[api.TaskID]int{}
+		schedules, err := s.ownSchedules(schedulers[team])
+		for i := 0; i < len(schedules) && err == nil; i++ {
+			e := exportedSchedule{Team: team, Name: schedules[i].Name}
+			e.Schedule, err = rest.Marshal(&schedules[i].Schedule)
+			m.Schedules, used[schedules[i].Schedule.Queue] = append(m.Schedules, e), true
+		}
+		if err != nil {
+			return err
+		}
+		err = s.eachExportedTask(schedulers[team], func(e *api.ExportedTask) error {
 			m.Tasks, used[e.Task.Queue] = m.Tasks+1, true
-			line, err := rest.Marshal(&taskLine{team, *e})
-			if err == nil {
-				_, err = out.Write(append(line, '\n'))
+			line := taskLine{team, *e}
+			text, err := rest.Marshal(&line)
+			if err != nil {
+				return err
 			}
+			group := line.planned(0, 0).group
+			if sizes[group] <= bodyMax && sizes[group]+len(text) > bodyMax {
+				fmt.Fprintf(s.Stderr, "warning: task or run %s has more than %d MiB: it is too large to be restored\n",
+					group, bodyMax>>20)
+			}
+			sizes[group] += len(text)
+			_, err = out.Write(append(text, '\n'))
 			return err
 		})
 		if err != nil {
@@ -99,24 +133,27 @@ func (s *tenantSession) exportTasks(out io.Writer, m *manifest) error {
 // those have. It reads a parent first. So if work goes on meanwhile, a child is never behind what
 // its parent knows of it.
 func (s *tenantSession) eachExportedTask(server *client.Client, fn func(*api.ExportedTask) error) error {
-	var stack []api.TaskID
+	type wanted struct{ id, parent api.TaskID } // parent is zero for the tenant's own tasks
+	var stack []wanted
 	err := s.eachTask(server.Tasks(), api.TenantTasks(s.Name), func(t *api.Task) error {
-		stack = append(stack, t.ID)
+		stack = append(stack, wanted{id: t.ID})
 		return nil
 	})
 	for seen := map[api.TaskID]bool{}; len(stack) > 0 && err == nil; {
-		id := stack[len(stack)-1]
+		next := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
-		if seen[id] {
+		if seen[next.id] {
 			continue
 		}
-		seen[id] = true
 		var e api.ExportedTask
-		switch err = server.Do(s.Ctx, http.MethodGet, "/tasks/"+id.String()+"/export", nil, &e); {
+		switch err = server.Do(s.Ctx, http.MethodGet, "/tasks/"+next.id.String()+"/export", nil, &e); {
 		case api.CodeOf(err) == api.CodeTaskNotFound: // it has expired
 			err = nil
-		case err == nil:
-			stack, err = append(stack, e.Children...), fn(&e)
+		case err == nil && cmp.Or(next.parent, e.Task.ParentID) == e.Task.ParentID: // a restored task may name any child
+			for _, child := range e.Children {
+				stack = append(stack, wanted{child, next.id})
+			}
+			seen[next.id], err = true, fn(&e)
 		}
 	}
 	return err
@@ -149,14 +186,18 @@ type taskRestore struct {
 	*tenantSession
 	file       *os.File
 	schedulers map[string]*client.Client
+	schedules  []exportedSchedule
 	missing    []exportedQueue // on the server
 	plan       []plannedTask   // in the order of the requests
-	left       int             // tasks that are not restored, because their queues keep nothing
+	done       api.RestoredTasks
+	refused    map[api.TaskID]bool // tasks that are not restored, and their runs
+	refusals   []error
+	left       int // tasks that are not restored, because their queues keep nothing
 }
 
 // checkTasks reads all tasks of an export, and looks for their queues on the server.
 func (s *tenantSession) checkTasks(file *os.File, m *manifest) (*taskRestore, error) {
-	r := &taskRestore{tenantSession: s, file: file}
+	r := &taskRestore{tenantSession: s, file: file, schedules: m.Schedules, refused: map[api.TaskID]bool{}}
 	durable, err := r.checkQueues(m.Queues)
 	if err != nil {
 		return nil, err
@@ -208,24 +249,51 @@ func (r *taskRestore) checkQueues(queues []exportedQueue) (durable map[[2]string
 	}
 	durable = map[[2]string]bool{}
 	for _, q := range queues {
-		if q.Config.Durability == api.InMemory {
-			continue
-		}
-		server := r.schedulers[q.Team]
-		if server == nil {
-			return nil, fmt.Errorf("the tenant has tasks in team %q: create it first", q.Team)
+		server, err := r.team(q.Team)
+		if err != nil {
+			return nil, err
 		}
 		switch info, err := server.Queues().Get(r.Ctx, q.Name); {
 		case api.CodeOf(err) == api.CodeQueueNotFound:
 			r.missing = append(r.missing, q)
 		case err != nil:
 			return nil, err
-		case info.Config.Durability == api.InMemory:
+		case info.Config.Durability == api.InMemory && q.Config.Durability != api.InMemory:
 			return nil, fmt.Errorf("queue %q is only in memory here, but the tenant's tasks in it are durable", q.Name)
 		}
-		durable[[2]string{q.Team, q.Name}] = true
+		durable[[2]string{q.Team, q.Name}] = q.Config.Durability != api.InMemory
 	}
 	return durable, nil
+}
+
+func (r *taskRestore) team(name string) (*client.Client, error) {
+	if server := r.schedulers[name]; server != nil {
+		return server, nil
+	}
+	return nil, fmt.Errorf("the tenant has tasks in team %q, which needs a cluster: create it first, with PUT /teams/%[1]s", name)
+}
+
+// restoreSchedules creates the schedules whose names are free.
+func (r *taskRestore) restoreSchedules() error {
+	for _, e := range r.schedules {
+		server, err := r.team(e.Team)
+		var schedule api.Schedule
+		if err == nil {
+			schedule, err = rest.ReadOwn[api.Schedule](e.Schedule)
+		}
+		if err == nil {
+			_, err = server.PutSchedule(r.Ctx, e.Name, schedule, new(uint64(0)))
+		}
+		switch {
+		case api.CodeOf(err) == api.CodeVersionConflict:
+			fmt.Fprintf(r.Stderr, "note: schedule %q not restored: the server has one with this name\n", e.Name)
+		case err != nil:
+			return fmt.Errorf("schedule %q: %w", e.Name, err)
+		default:
+			fmt.Fprintf(r.Stdout, "schedule %q restored\n", e.Name)
+		}
+	}
+	return nil
 }
 
 func (l *taskLine) planned(at, length int64) plannedTask {
@@ -242,38 +310,115 @@ func (l *taskLine) planned(at, length int64) plannedTask {
 	return p
 }
 
-// run creates the missing queues and restores the tasks. It goes on after a group that is too
-// large, so that one run does not hold up all others.
+// run creates the missing queues and restores the tasks and schedules. It goes on after a refusal,
+// so that one run does not hold up all others.
 func (r *taskRestore) run() error {
 	for _, q := range r.missing {
 		if err := r.schedulers[q.Team].Queues().Put(r.Ctx, q.Name, q.Config); err != nil {
 			return fmt.Errorf("queue %q: %w", q.Name, err)
 		}
 	}
-	var total api.RestoredTasks
-	var tooLarge error
 	for plan := r.plan; len(plan) > 0; {
-		some := plan[:requestLength(plan)]
-		plan = plan[len(some):]
-		done, err := r.send(some)
-		if client.StatusOf(err) == http.StatusRequestEntityTooLarge {
-			tooLarge = errors.Join(tooLarge, fmt.Errorf("task or run %s is not restored: %w", some[0].group, err))
-		} else if err != nil {
+		n := requestLength(plan)
+		if err := r.restore(plan[:n]); err != nil {
 			return err
 		}
-		total.Restored, total.Existing, total.Expired = total.Restored+done.Restored, total.Existing+done.Existing, total.Expired+done.Expired
+		plan = plan[n:]
 	}
-	fmt.Fprintf(r.Stdout, "%s restored\n", terminal.Counted(total.Restored, "task"))
-	r.note(total.Existing, "the server has them already")
-	r.note(total.Expired, "they ended longer ago than their queue's result_ttl_seconds")
-	r.note(r.left, "their queue was only in memory, or was deleted")
-	return tooLarge
+	fmt.Fprintf(r.Stdout, "%s restored\n", terminal.Counted(r.done.Restored, "task"))
+	r.note(r.done.Expired, "older than result_ttl_seconds, and only kept while unfinished tasks need them")
+	r.note(r.done.Existing, "not restored: the server has them already")
+	r.note(r.left, "not restored: their queue was only in memory, or was deleted")
+	if err := r.restoreSchedules(); err != nil {
+		return err
+	}
+	if missing := len(r.plan) - r.done.Restored - r.done.Existing; missing > 0 {
+		return fmt.Errorf("%s not restored, because the server refuses them or tasks that they need: %w",
+			terminal.Counted(missing, "task"), errors.Join(r.refusals[:min(len(r.refusals), refusalsShown)]...))
+	}
+	return nil
 }
 
-func (r *taskRestore) note(tasks int, reason string) {
+const refusalsShown = 5
+
+func (r *taskRestore) note(tasks int, what string) {
 	if tasks > 0 {
-		fmt.Fprintf(r.Stderr, "note: %s not restored: %s\n", terminal.Counted(tasks, "task"), reason)
+		fmt.Fprintf(r.Stderr, "note: %s %s\n", terminal.Counted(tasks, "task"), what)
 	}
+}
+
+// restore sends whole groups in one request. If the server refuses it, restore sends each group
+// alone.
+func (r *taskRestore) restore(some []plannedTask) error {
+	tasks, err := r.read(some)
+	if len(tasks) == 0 || err != nil {
+		return err
+	}
+	switch err := r.send(some[0].team, tasks); {
+	case !slices.Contains(refusalKinds, api.KindOf(err)):
+		return err
+	case groupLength(some) == len(some):
+		r.refusals = append(r.refusals, fmt.Errorf("task or run %s: %w", some[0].group, err))
+		for i := range tasks {
+			r.refuse(&tasks[i].Task)
+		}
+		return nil
+	}
+	for len(some) > 0 && err == nil {
+		n := groupLength(some)
+		err, some = r.restore(some[:n]), some[n:]
+	}
+	return err
+}
+
+// refusalKinds are the kinds of errors that the content of a task can cause.
+var refusalKinds = []api.Kind{api.KindInvalid, api.KindUnprocessable, api.KindNotFound, api.KindConflict, api.KindTooLarge}
+
+func (r *taskRestore) refuse(t *api.Task) {
+	r.refused[t.ID], r.refused[cmp.Or(t.RunID, t.ID)] = true, true
+}
+
+// read returns planned tasks. It leaves out unfinished ones that need a refused task, because they
+// would fail without it.
+func (r *taskRestore) read(some []plannedTask) (tasks []api.ExportedTask, err error) {
+	for _, p := range some {
+		text := make([]byte, p.length)
+		var line taskLine
+		if _, err := r.file.ReadAt(text, p.at); err != nil {
+			return nil, err
+		}
+		if err := rest.Unmarshal(text, &line); err != nil {
+			return nil, err
+		}
+		t := &line.Task
+		needed := append([]api.TaskID{cmp.Or(t.RunID, t.ID)}, t.DependsOn...)
+		if !t.Status.Terminal() && slices.ContainsFunc(needed, func(id api.TaskID) bool { return r.refused[id] }) {
+			r.refuse(t)
+		} else {
+			tasks = append(tasks, line.ExportedTask)
+		}
+	}
+	return tasks, nil
+}
+
+func (r *taskRestore) send(team string, tasks []api.ExportedTask) error {
+	var done api.RestoredTasks
+	body, err := rest.Marshal(&rest.ExportedTasks{Tasks: tasks})
+	if err == nil {
+		err = r.schedulers[team].Do(r.Ctx, http.MethodPost, "/tasks/restore", body, &done)
+	}
+	r.done.Restored += done.Restored
+	r.done.Existing += done.Existing
+	r.done.Expired += done.Expired
+	return err
+}
+
+// groupLength returns the number of tasks in the first group.
+func groupLength(plan []plannedTask) (n int) {
+	for n < len(plan) && plan[n].compare(&plan[0]) == 0 {
+		n++
+	}
+	return n
 }
 
 // restoreBytes is the size of a request with tasks, unless one group is larger.
@@ -293,24 +438,4 @@ func requestLength(plan []plannedTask) int {
 		}
 	}
 	return len(plan)
-}
-
-func (r *taskRestore) send(some []plannedTask) (done api.RestoredTasks, err error) {
-	var request rest.ExportedTasks
-	for _, p := range some {
-		text := make([]byte, p.length)
-		var line taskLine
-		if _, err := r.file.ReadAt(text, p.at); err != nil {
-			return done, err
-		}
-		if err := rest.Unmarshal(text, &line); err != nil {
-			return done, err
-		}
-		request.Tasks = append(request.Tasks, line.ExportedTask)
-	}
-	body, err := rest.Marshal(&request)
-	if err == nil {
-		err = r.schedulers[some[0].team].Do(r.Ctx, http.MethodPost, "/tasks/restore", body, &done)
-	}
-	return done, err
 }

@@ -20,7 +20,7 @@ type restoreCmd struct {
 	Snapshot    string `arg:"" help:"Backup or snapshot: a file, or s3://BUCKET/KEY."`
 	DataDir     string `help:"Directory to restore into, created if missing; it must not contain collections." default:"./data" setting:""`
 	Collection  string `help:"Restore only this collection, or a tenant's part of it as NAME:TENANT, into the running server or cluster at --url." placeholder:"NAME"`
-	As          string `help:"Give the restored collection this name, and leave the present one as it is." placeholder:"NAME"`
+	As          string `help:"Give the restored collection this new name, and leave the present one as it is." placeholder:"NAME"`
 	serverFlags `embed:""`
 	Storage     storageFlags `embed:"" prefix:"s3-"`
 }
@@ -79,9 +79,24 @@ func (c *restoreCmd) restoreCollection(s *session) error {
 		t := importer.Tenant{Name: tenant, Client: c.Client}
 		return t.ReplacePart(s.Ctx, name, func(as string) error { return c.upload(s, name, as) }, s.Stdout, s.Stderr)
 	case c.As != "":
-		return c.upload(s, name, c.As)
+		return c.restoreAs(s)
 	}
 	return c.upload(s, "", name)
+}
+
+// restoreAs refuses a name that is taken. It might be an alias of the collection itself.
+func (c *restoreCmd) restoreAs(s *session) error {
+	server, err := c.Client(1)
+	if err != nil {
+		return err
+	}
+	switch _, err := server.Collections().Info(s.Ctx, c.As); {
+	case err == nil:
+		return fmt.Errorf("--as: there is a collection or an alias %q: choose another name, or delete it first", c.As)
+	case api.KindOf(err) != api.KindNotFound:
+		return err
+	}
+	return c.upload(s, c.Collection, c.As)
 }
 
 // upload sends the file to a running server. from is as in api.RecoverOptions.

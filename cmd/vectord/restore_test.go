@@ -95,11 +95,12 @@ func TestRestoreCollection(t *testing.T) {
 	var content bytes.Buffer
 	testutil.Must(t, server.Snapshots().Download(t.Context(), "", snapshot.Name, &content))
 	testutil.Must(t, os.WriteFile(file+".snapshot", content.Bytes(), 0o600))
-	for _, file := range []string{file, file + ".snapshot"} {
-		f(exitError, "has no collection `e`", "restore", file, "--collection", "e", "--as", "c")
-		f(exitOK, "restored collection d", "restore", file, "--collection", "c", "--as", "d")
+	for as, file := range map[string]string{"d": file, "e": file + ".snapshot"} {
+		f(exitError, "has no collection `x`", "restore", file, "--collection", "x", "--as", as)
+		f(exitOK, "restored collection "+as, "restore", file, "--collection", "c", "--as", as)
+		f(exitError, "choose another name", "restore", file, "--collection", "c", "--as", as)
 	}
-	if names, err := server.Collections().List(t.Context()); !slices.Equal(names, []string{"c", "d"}) {
+	if names, err := server.Collections().List(t.Context()); !slices.Equal(names, []string{"c", "d", "e"}) {
 		t.Errorf("the server has %q: %v", names, err)
 	}
 }

@@ -18,8 +18,8 @@ func (tenantCmd) Help() string {
 their fairness key: see docs/guides/tenants.md. These commands need the API key.
 
     vectord tenant export acme ./acme
-    vectord tenant restore acme ./acme --url http://other:6333
-    vectord tenant erase acme --yes`
+    vectord tenant erase acme --yes --moved
+    vectord tenant restore acme ./acme --url http://other:6333`
 }
 
 type tenantFlags struct {
@@ -44,17 +44,19 @@ func (c *tenantExportCmd) Run(s *session) error {
 type tenantRestoreCmd struct {
 	tenantFlags `embed:""`
 	Folder      string `arg:"" help:"The folder of an export." placeholder:"FOLDER"`
-	Replace     bool   `help:"First delete the points that the tenant has in the exported collections."`
+	Replace     bool   `help:"First delete the points that the tenant has in the exported collections." xor:"points"`
+	TasksOnly   bool   `help:"Restore no points, for example to try the refused tasks again." xor:"points"`
 }
 
 // Run restores the tenant.
 func (c *tenantRestoreCmd) Run(s *session) error {
-	return c.tenant().Restore(s.Ctx, c.Folder, c.Replace, s.Stdout, s.Stderr)
+	return c.tenant().Restore(s.Ctx, c.Folder, importer.RestoreOptions{Replace: c.Replace, TasksOnly: c.TasksOnly}, s.Stdout, s.Stderr)
 }
 
 type tenantEraseCmd struct {
 	tenantFlags `embed:""`
 	Yes         bool `help:"Confirm that the data are to go for good."`
+	Moved       bool `help:"The tenant's unfinished tasks go on at another server, so they must not undo their work here."`
 }
 
 // Run erases the tenant.
@@ -62,5 +64,5 @@ func (c *tenantEraseCmd) Run(s *session) error {
 	if !c.Yes {
 		return errors.New("this cannot be undone: add --yes, and run vectord tenant export first if anybody may need the data")
 	}
-	return c.tenant().Erase(s.Ctx, s.Stdout, s.Stderr)
+	return c.tenant().Erase(s.Ctx, c.Moved, s.Stdout, s.Stderr)
 }

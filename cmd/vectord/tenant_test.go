@@ -127,6 +127,9 @@ func TestTenantMoves(test *testing.T) {
 	target.call("PUT", "/collections/keys/index?wait=true", tenantIndex)
 	target.expect(exitError, "must keep this name", "tenant", "restore", "globex", dir)
 	target.expect(exitOK, "1 task restored", "tenant", "restore", "acme", dir)
+	if got := target.call("GET", "/schedules", ""); !strings.Contains(got, "secret of acme") || strings.Contains(got, "globex") {
+		t.Errorf("restored the schedules %s", got)
+	}
 	if got := target.contentOf("acme"); got != want {
 		t.Errorf("restored\n%s\nwant\n%s", got, want)
 	}
@@ -183,8 +186,28 @@ func TestTenantMovesInTheMiddleOfRuns(test *testing.T) {
 			t.Errorf("%s is missing in %s", want, got)
 		}
 	}
+	t.expect(exitOK, "10 tasks deleted", "tenant", "erase", "acme", "--yes", "--moved") // no worker undoes anything
 	testutil.Must(test, os.Truncate(filepath.Join(dir, "tasks.jsonl"), 1000))
 	target.expect(exitError, "tasks.jsonl, line", "tenant", "restore", "acme", dir)
+}
+
+func TestRefusedTaskHoldsUpOnlyItsDependents(test *testing.T) {
+	t, target := newImportTest(test), newImportTest(test)
+	t.call("PUT", "/states/plan", `"shared"`)
+	t.call("POST", "/queues/q/tasks", `{"tasks":[{"ref":"a","state_refs":["plan"],"fairness_key":"acme"},`+
+		`{"depends_on":["a"],"fairness_key":"acme"},{"fairness_key":"acme"},{"type":"secret","fairness_key":"globex"}]}`)
+	var foreign struct{ Tasks []api.Task }
+	testutil.Must(test, json.Unmarshal([]byte(t.call("POST", "/tasks/scroll", `{"type":"secret"}`)), &foreign))
+	t.call("POST", "/tasks/restore", `{"tasks":[{"task":{"task_id":"0199a5e3-1000-7000-8000-000000000001","queue":"q","status":"queued",`+
+		`"created_at":1,"updated_at":1,"fairness_key":"acme"},"children":["`+foreign.Tasks[0].ID.String()+`"]}]}`)
+	dir := filepath.Join(t.dir, "acme")
+	t.expect(exitOK, "4 tasks written", "tenant", "export", "acme", dir)
+	target.expect(exitError, "2 tasks not restored, because", "tenant", "restore", "acme", dir)
+	target.call("PUT", "/states/plan", `"shared"`)
+	target.expect(exitOK, "2 tasks restored", "tenant", "restore", "acme", dir, "--tasks-only")
+	if got := target.call("POST", "/tasks/count", `{"status":["queued","blocked"]}`); got != `{"count":4}` {
+		t.Errorf("got %s", got)
+	}
 }
 
 func TestTenantFromBackup(test *testing.T) {
@@ -238,7 +261,7 @@ func TestTenantErase(test *testing.T) {
 	others := t.contentOf("globex")
 	t.expect(exitError, "add --yes", "tenant", "erase", "acme")
 	t.expect(exitOK, "5 tasks deleted", "tenant", "erase", "acme", "--yes")
-	t.expect(exitOK, "0 tasks deleted", "tenant", "erase", "acme", "--yes")
+	t.expect(exitOK, "has no data of tenant", "tenant", "erase", "acme", "--yes")
 	left := t.call("POST", "/tasks/scroll", `{}`) + t.call("GET", "/schedules", "") + t.call("GET", "/collections/keys/shards", "")
 	for _, name := range tenantCollections {
 		left += t.points(name)
