@@ -378,8 +378,8 @@ func (r *taskRestore) refuse(t *api.Task) {
 	r.refused[t.ID], r.refused[cmp.Or(t.RunID, t.ID)] = true, true
 }
 
-// read returns planned tasks. It leaves out unfinished ones that need a refused task, because they
-// would fail without it.
+// read returns planned tasks. It leaves out an unfinished task that needs a refused one, because
+// it would fail without it.
 func (r *taskRestore) read(some []plannedTask) (tasks []api.ExportedTask, err error) {
 	for _, p := range some {
 		text := make([]byte, p.length)
