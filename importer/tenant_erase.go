@@ -78,17 +78,13 @@ func (s *tenantSession) eraseAllTasks(moved bool) error {
 	if err != nil {
 		return err
 	}
-	own, err := s.ownTasks()
-	if err != nil {
-		return err
-	}
 	total := 0
 	for _, team := range slices.Sorted(maps.Keys(schedulers)) {
 		if err := s.eraseSchedules(schedulers[team]); err != nil {
 			return err
 		}
 		for end, first := time.Now().Add(endWaitMax), true; ; first = false {
-			deleted, left, err := s.eraseTasks(schedulers[team].Tasks(), own, moved)
+			deleted, left, err := s.eraseTasks(schedulers[team].Tasks(), moved)
 			total += deleted
 			if err != nil {
 				return err
@@ -113,10 +109,10 @@ func (s *tenantSession) eraseAllTasks(moved bool) error {
 
 // ownTasks returns the filter for the tenant's tasks, and for the tasks that learn from its
 // conversations. These may name a collection that no longer exists.
-func (s *tenantSession) ownTasks() (*api.Filter, error) {
+func (s *tenantSession) ownTasks(tasks api.Tasks) (*api.Filter, error) {
 	own, learning := &api.Filter{Should: api.TenantTasks(s.Name).Must}, api.FieldIs("queue", api.LearningQueue)
 	seen := map[string]bool{}
-	return own, s.eachTask(s.server.Tasks(), learning, func(t *api.Task) error {
+	return own, s.eachTask(tasks, learning, func(t *api.Task) error {
 		var job struct{ Collection string }
 		_ = json.Unmarshal(t.Payload, &job) // a client may have submitted anything
 		if _, tenant, _ := api.SplitTenant(job.Collection); tenant == s.Name && !seen[job.Collection] {
@@ -128,9 +124,13 @@ func (s *tenantSession) ownTasks() (*api.Filter, error) {
 	})
 }
 
-// eraseTasks cancels the matching tasks, and deletes the ended ones. A run goes as a whole
-// if its first task matches. Other runs may have the tasks of many tenants.
-func (s *tenantSession) eraseTasks(tasks api.Tasks, own *api.Filter, moved bool) (deleted int, left []api.TaskID, err error) {
+// eraseTasks cancels the tenant's tasks, and deletes the ended ones. A run goes as a whole
+// if its first task is the tenant's. Other runs may have the tasks of many tenants.
+func (s *tenantSession) eraseTasks(tasks api.Tasks, moved bool) (deleted int, left []api.TaskID, err error) {
+	own, err := s.ownTasks(tasks)
+	if err != nil {
+		return 0, nil, err
+	}
 	change := func(action api.TaskAction, f *api.Filter, withRun bool) (int, error) {
 		return tasks.Change(s.Ctx, api.TaskChange{Select: api.TaskScroll{Filter: f}, AllQueues: true, Action: action, WithRun: withRun})
 	}
