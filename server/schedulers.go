@@ -49,9 +49,6 @@ const rerouteWithin = 2 * time.Second
 // events of the cluster's own tasks, because every node has these events.
 func (s *schedulers) streamed(h handler) handler { return s.choose(h, h, s.passEvents) }
 
-// read is like scheduled, but any node reads what the cluster itself has.
-func (s *schedulers) read(h handler) handler { return s.choose(h, h, s.passRequest) }
-
 // choose returns a handler that calls ofTeam or passOn (see byTeam) if the path names a team, and
 // own otherwise.
 func (s *schedulers) choose(own, ofTeam handler, passOn func(*request, api.Team) error) handler {

@@ -14,8 +14,8 @@ type schedulesAPI struct {
 
 func (a *schedulesAPI) routes() []route {
 	return []route{
-		{"GET", "/schedules", permissionRead, scopeTeam, a.offered(a.schedulers.read(a.listSchedules))},
-		{"GET", "/schedules/{schedule}", permissionRead, scopeTeam, a.offered(a.schedulers.read(ofSchedule(a.getSchedule)))},
+		{"GET", "/schedules", permissionRead, scopeTeam, a.offered(a.schedulers.scheduled(a.listSchedules))},
+		{"GET", "/schedules/{schedule}", permissionRead, scopeTeam, a.offered(a.schedulers.scheduled(ofSchedule(a.getSchedule)))},
 		{"PUT", "/schedules/{schedule}", permissionMaintain, scopeTeam, a.offered(a.schedulers.scheduled(ofSchedule(alsoTakes(rest.ReadOwn[api.Schedule], a.putSchedule))))},
 		{"DELETE", "/schedules/{schedule}", permissionMaintain, scopeTeam, a.offered(a.schedulers.scheduled(ofSchedule(a.deleteSchedule)))},
 	}
