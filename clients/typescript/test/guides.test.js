@@ -6,7 +6,7 @@ import {execFile, spawn} from 'node:child_process';
 import {once} from 'node:events';
 import {mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
-import {basename, join} from 'node:path';
+import {basename, delimiter, join} from 'node:path';
 import {after, test} from 'node:test';
 import {promisify} from 'node:util';
 import {Client, local} from '../dist/index.js';
@@ -23,6 +23,8 @@ after(() => rmSync(folder, {recursive: true, force: true}));
 
 mkdirSync(join(folder, 'node_modules'));
 symlinkSync(client, join(folder, 'node_modules/vectord'));
+mkdirSync(join(folder, '.bin'));
+symlinkSync(process.env.CHECKED_VECTORD ?? process.env.VECTORD_BINARY, join(folder, '.bin/vectord'));
 writeFileSync(join(folder, 'package.json'), '{"type": "module"}');
 
 /**
@@ -55,7 +57,8 @@ for (const page of pages) {
     test(`${quick.includes(page) ? '' : 'long: '}the examples of ${page} print what it says`, needsModel, async (t) => {
         const server = await local();
         atEnd(t, () => server.stop());
-        const options = {cwd: folder, env: {...process.env, VECTORD_URL: server.url, NODE_NO_WARNINGS: '1'}};
+        const PATH = join(folder, '.bin') + delimiter + process.env.PATH;
+        const options = {cwd: folder, env: {...process.env, PATH, VECTORD_URL: server.url, NODE_NO_WARNINGS: '1'}};
         const {agents} = new Client(server.url);
         let printed = '';
         for (const {language, text, file} of blocksOf(page)) {
