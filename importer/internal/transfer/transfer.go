@@ -4,7 +4,6 @@ package transfer
 import (
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -41,7 +40,9 @@ func SaveJSON(path string, v any) error {
 
 // RemoveFile removes a file, if it exists.
 func RemoveFile(path string) error {
-	if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
+	err := os.Remove(path)
+	// The error does not tell: a read-only file system also refuses to remove an absent file.
+	if _, statErr := os.Lstat(path); statErr == nil {
 		return err
 	}
 	return nil
