@@ -33,8 +33,8 @@ const (
 	awaitedPassagesMax = 200
 	// In a red collection, it waits stalledWaitMax for progress. The failure may concern only one
 	// text.
-	stalledWaitMax        = 5 * time.Second
-	embeddingPollInterval = 100 * time.Millisecond
+	stalledWaitMax   = 5 * time.Second
+	waitPollInterval = 100 * time.Millisecond
 
 	// skippedShownMax is how many files import names for each reason to skip them.
 	skippedShownMax = 3
@@ -354,7 +354,7 @@ func (im *documentImport) awaitVectors(all bool) error {
 		}
 		first = max(first, im.waiting)
 		im.bar.Show(progressLine(begin, 1-float64(im.waiting)/float64(first), terminal.Counted(im.waiting, "passage")+" to embed"))
-		if service.Sleep(im.Ctx, embeddingPollInterval) != nil {
+		if service.Sleep(im.Ctx, waitPollInterval) != nil {
 			return fmt.Errorf("the documents are stored, and the server goes on embedding them: %w", im.Ctx.Err())
 		}
 	}

@@ -36,13 +36,14 @@ type Options struct {
 	Resume             bool
 	SkipBadRows        string
 	IgnoreModel        bool
+	Wait               bool // until vectors are indexed, or passages are embedded
 	restores           bool // all rows are of one tenant, and there is no --resume
 
 	// These are for documents.
-	Prefix      string
-	Prune, All  bool
-	Exclude     []string
-	Wait, Watch bool
+	Prefix     string
+	Prune, All bool
+	Exclude    []string
+	Watch      bool
 }
 
 // Run imports files. It writes its results to stdout, and its progress and notes to stderr. After

@@ -23,6 +23,7 @@ import (
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/importer/table"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
 
@@ -102,9 +103,6 @@ func (im *tableImport) checkFlags() error {
 		}
 		if im.Prune {
 			return errors.New("--prune needs a folder, or a table of texts; this table has vectors")
-		}
-		if im.Wait {
-			return errors.New("--wait is for documents, but this table has vectors")
 		}
 		if im.Prefix != "" {
 			return errors.New("--prefix names documents, but this table has vectors")
@@ -387,7 +385,8 @@ func (im *tableImport) storePoints() error {
 	if err != nil {
 		return err
 	}
-	info, err := im.server.Collections().Info(im.Ctx, im.Collection)
+	readInfo := func() (api.CollectionInfo, error) { return im.server.Collections().Info(im.Ctx, im.Collection) }
+	info, err := readInfo()
 	if err != nil {
 		return fmt.Errorf("all points were written, but counting them failed: %w", err)
 	}
@@ -398,10 +397,39 @@ func (im *tableImport) storePoints() error {
 		fmt.Fprintf(im.Stdout, "%s replaced a point with the same id, or had expired\n", terminal.Counted(missing, "row"))
 	}
 	im.reportRows()
-	if info.Status == api.StatusYellow {
+	if im.Wait {
+		if err := awaitGreen(im.Ctx, im.Stderr, readInfo); err != nil {
+			return fmt.Errorf("all points were written, but not all may be indexed: %w", err)
+		}
+	} else if info.Status == api.StatusYellow {
 		fmt.Fprintf(im.Stderr, "the server is still indexing; searches are fast once \"vectord collections show %s\" says green\n", im.Collection)
 	}
 	return nil
+}
+
+// blockedWaitMax is how long awaitGreen bears the statuses grey and red. The server may free memory
+// or retry in that time, but it may also need an operator.
+const blockedWaitMax = time.Minute
+
+// awaitGreen reads the info of a collection until its status is green.
+func awaitGreen(ctx context.Context, stderr io.Writer, read func() (api.CollectionInfo, error)) error {
+	bar := terminal.NewProgress(stderr)
+	defer bar.Clear()
+	for working := time.Now(); ; {
+		info, err := read()
+		switch {
+		case err != nil || info.Status == api.StatusGreen:
+			return err
+		case info.Status == api.StatusYellow:
+			working = time.Now()
+		case time.Since(working) >= blockedWaitMax:
+			return fmt.Errorf("the collection stays %s: %s", info.Status, cmp.Or(info.Problem, "the server needs a higher --memory-limit"))
+		}
+		bar.Show(fmt.Sprintf("%s indexed; the collection is still %s", terminal.Counted(info.IndexedVectors, "vector"), info.Status))
+		if service.Sleep(ctx, waitPollInterval) != nil {
+			return ctx.Err()
+		}
+	}
 }
 
 // batchLimit returns how many points a strict mode accepts in one write.
@@ -442,6 +470,10 @@ func (im *tableImport) load(t *target, state *importState) (LoadReport, error) {
 			state.Points = n
 			if now := time.Now(); now.Sub(saved) >= transfer.SaveInterval && saveErr == nil {
 				saved, saveErr = now, state.save()
+				if saveErr != nil {
+					bar.Clear()
+					fmt.Fprintf(im.Stderr, "warning: the progress cannot be saved for --resume: %v\n", saveErr)
+				}
 			}
 			bar.Show(fmt.Sprintf("%s %d points, %.0f/s",
 				terminal.Bar(im.table.Share()), n, float64(n-skipped)/time.Since(begin).Seconds()))

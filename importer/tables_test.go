@@ -1,7 +1,12 @@
 package importer
 
 import (
+	"fmt"
+	"io"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/vectord/vectord/api"
 )
@@ -19,4 +24,27 @@ func TestParseDistance(t *testing.T) {
 	f("manhattan", api.Manhattan)
 	f("", 0)
 	f("l2", 0)
+}
+
+func TestAwaitGreen(t *testing.T) {
+	// Each status lasts for two thirds of blockedWaitMax.
+	f := func(want string, statuses ...api.CollectionStatus) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) {
+			begin := time.Now()
+			err := awaitGreen(t.Context(), io.Discard, func() (info api.CollectionInfo, _ error) {
+				info.Status = statuses[time.Since(begin)/(blockedWaitMax*2/3)]
+				if info.Status == api.StatusRed {
+					info.Problem = "the disk is full"
+				}
+				return info, nil
+			})
+			if !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%v: got %v, want %s", statuses, err, want)
+			}
+		})
+	}
+	f("<nil>", "yellow", "yellow", "grey", "yellow", "red", "green")
+	f("--memory-limit", "yellow", "grey", "grey", "green")
+	f("the disk is full", "grey", "red", "green")
 }

@@ -108,7 +108,7 @@ type documentFlags struct {
 	All     bool     `help:"Documents: also read hidden files, those that Git ignores, and a website's scripts and styles."`
 	Exclude []string `help:"Documents: skip the files that match this pattern, as in a .gitignore; repeat it for several." placeholder:"PATTERN" sep:"none"`
 	Watch   bool     `help:"Documents: go on until Ctrl-C, store files when they change, and delete the documents of those that disappear."`
-	Wait    bool     `help:"Documents: wait until all passages are embedded. Searches find them by their words before that."`
+	Wait    bool     `help:"Wait until all passages of documents are embedded, or until vectors are indexed and the collection is green."`
 }
 
 // flagsForDocuments are all flags of import that fit documents.

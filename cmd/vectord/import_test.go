@@ -124,6 +124,13 @@ func (t *importTest) points(collection string) (lines string) {
 	return lines
 }
 
+func TestImportWaitsForTheIndex(test *testing.T) {
+	t := newImportTest(test)
+	ask(test, "PUT", t.url+"/collections/c", `{"vectors":{"size":2,"distance":"Euclid"},"optimizers_config":{"indexing_threshold":1}}`)
+	t.expect(exitOK, "1200 written", "import", writeRows(test, filepath.Join(t.dir, "rows.fvecs"), 1200), "--collection", "c", "--wait")
+	t.expect(exitOK, " with ef ", "collections", "show", "c")
+}
+
 func TestImport(test *testing.T) {
 	t := newImportTest(test)
 	ok := func(want string, args ...string) {
