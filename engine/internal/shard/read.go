@@ -225,10 +225,10 @@ func (s *Shard) Info(ctx context.Context, r *Request) (api.CollectionInfo, error
 				info.VectorBytes += 4 * int64(spec.Dim) * int64(info.Embedding.Waiting) // limits must see them coming
 			}
 		}
-		info.Recall[spec.Name] = s.RecallState(spec)
 		if v := s.VectorsOf(spec.Number); v != nil && v.Recall.Unknown(v.Dense, &spec.HNSW) {
 			info.Status = api.StatusYellow
 		}
+		info.Recall[spec.Name] = s.RecallState(spec) // after the status, so that green has no older recall
 	}
 	for _, v := range *s.vectors.Load() {
 		info.VectorBytes += v.bytes(r.Schema)
