@@ -7,7 +7,10 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"strings"
 	"time"
+
+	"github.com/alecthomas/kong"
 
 	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/models/embedding/hub"
@@ -23,6 +26,23 @@ type embeddingFlags struct {
 	Passage *string `help:"Words that the model expects before each text that queries look for, such as 'passage: '." name:"embed-passage-prefix" setting:"" placeholder:"TEXT"`
 	Key     string  `help:"Key for that endpoint." name:"embed-key" setting:"" placeholder:"KEY"`
 	KeyFile string  `help:"File with that key in its first line." name:"embed-key-file" setting:"" placeholder:"FILE"`
+}
+
+// checkModelsGivenOnce refuses a repeated model. The last flag would win, but its user expects the
+// server to load both.
+func checkModelsGivenOnce(line *kong.Context) error {
+	given := map[string]bool{}
+	for _, p := range line.Path {
+		if p.Flag == nil || !strings.HasSuffix(p.Flag.Name, "embed-model") {
+			continue
+		}
+		if given[p.Flag.Name] {
+			return fmt.Errorf("--%s is given twice: a server loads one model with --embed-model, "+
+				"and a second with --old-embed-model", p.Flag.Name)
+		}
+		given[p.Flag.Name] = true
+	}
+	return nil
 }
 
 // embedder returns the configured model, or the zero value if there is none.

@@ -66,6 +66,7 @@ func TestUsage(t *testing.T) {
 	f(exitUsage, "unexpected argument srve, did you mean \"serve\"?", "srve")
 	f(exitUsage, "unknown flag --data-dri, did you mean \"--data-dir\"?", "serve", "--data-dri=x")
 	f(exitUsage, "missing flags: --collection", "import", "a.npy")
+	f(exitUsage, "--embed-model is given twice", "serve", "--embed-model=./a", "--embed-model=./b")
 	f(exitUsage, "--log-format must be one of", "serve", "--log-format=xml")
 	f(exitUsage, `"2 parsecs" is not a size`, "serve", "--memory-limit=2 parsecs")
 	f(exitError, "no such file", "bench", "ann", "--base", "absent.npy", "--query", "absent.npy")

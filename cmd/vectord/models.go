@@ -141,7 +141,7 @@ func (c *changeModelCmd) follow(s *session, server *client.Client) error {
 		}
 		line := fmt.Sprintf("%d%% of the points are embedded", 100*p.Embedded/max(p.Points, 1))
 		if p.Switched {
-			line = "switched, and embedding the passages of long memories"
+			line = "switched to the new model; finishing"
 		}
 		if info.Problem != "" {
 			line += "; " + info.Problem

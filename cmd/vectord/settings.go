@@ -29,6 +29,9 @@ const (
 
 // BeforeResolve loads the settings. kong calls it before it sets absent flags to their defaults.
 func (c *commands) BeforeResolve(ctx *kong.Context) error {
+	if err := checkModelsGivenOnce(ctx); err != nil {
+		return err
+	}
 	path, command := "", strings.Fields(ctx.Command() + " none")[0]
 	environ := slices.DeleteFunc(slices.Clone(c.environ), func(entry string) bool {
 		if command == "mcp" { // see its help

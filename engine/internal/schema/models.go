@@ -185,8 +185,8 @@ func (m Models) named(d *api.Document, spec *vectorindex.Spec) (Embedder, error)
 			spec.Dim, m.names())
 	case at < 0 && d.Model == "":
 		return nil, api.Errorf(api.KindUnsupported,
-			"text: model %q embeds the texts of this collection, and the server was started without it; its models are %s",
-			name, m.names())
+			"text: model %q embeds the texts of this collection, and the server was started without it: "+
+				"load it with --embed-model or --old-embed-model, or run vectord change-model with one of %s", name, m.names())
 	case at < 0:
 		return nil, m.unknown(name)
 	case m[at].Dim() != spec.Dim:
