@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"reflect"
@@ -853,6 +854,53 @@ func TestRecallOfMovingPoints(t *testing.T) {
 	if m := b.collection().RecallState(b.collection().Specs[0]); m.Ratio == nil || *m.Ratio != 1 || m.Queries < 200 {
 		t.Errorf("searches that find everything were measured as %+v", m)
 	}
+}
+
+// TestGreenAfterDisturbedMeasurement changes a collection while its new target is being measured.
+// Whenever the status is green afterwards, searches must reach the target.
+func TestGreenAfterDisturbedMeasurement(t *testing.T) {
+	t.Parallel()
+	const points = 1500
+	target := func(b *recallBench, recall float64) {
+		b.update(api.CollectionUpdate{HNSW: fmt.Appendf(nil, `{"recall_target":%v}`, recall)})
+	}
+	f := func(name string, before, measured float64, want api.CollectionStatus, disturb func(*recallBench)) {
+		t.Run(name, func(t *testing.T) {
+			b := newRecallBench(t)
+			expect := func(want api.CollectionStatus) {
+				t.Helper()
+				if info, err := b.engine.CollectionInfo("c"); err != nil || info.Status != want {
+					t.Fatalf("status %s, want %s: %v", info.Status, want, err)
+				}
+			}
+			target(b, before)
+			b.upsert(0, points, b.hard)
+			b.measure(0)
+			target(b, measured)
+			b.db.recall.Step(b.now)
+			disturb(b)
+			for b.db.recall.Progress().Running {
+				b.db.recall.Step(b.now)
+			}
+			expect(want)
+			if want != api.StatusGreen {
+				b.measure(time.Hour)
+				expect(api.StatusGreen)
+			}
+			b.held(0.97, b.hard)
+		})
+	}
+	f("payloads", 0.5, 0.97, api.StatusGreen, func(b *recallBench) {
+		b.write(api.Operation{Kind: api.OpSetPayload, IDs: slices.Collect(maps.Keys(b.points)), Payload: []byte(`{"a":1}`)})
+	})
+	f("vectors", 0.5, 0.97, api.StatusYellow, func(b *recallBench) {
+		for p := b.db.recall.Progress(); p.Running && p.Queries == 0; p = b.db.recall.Progress() {
+			b.db.recall.Step(b.now)
+		}
+		b.delete(0, points)
+		b.upsert(points, points, b.hard)
+	})
+	f("withdrawn target", 0.97, 0.5, api.StatusGreen, func(b *recallBench) { target(b, 0.97) })
 }
 
 // TestRecallOfADroppedCollection checks that dropping a collection stops its measurement and frees

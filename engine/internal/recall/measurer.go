@@ -3,6 +3,7 @@ package recall
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -201,16 +202,21 @@ func (m *Measurer) makesWay(now time.Time) bool {
 func (m *Measurer) end(p *pass, now time.Time, err error) {
 	last := &p.Estimate.Last
 	last.Ended, last.took, last.Failed, last.dropped = now, now.Sub(p.began), err != nil, false
-	switch { // the status may only turn green when searches use the result
-	case err != nil: // clients must not wait for a measurement that may never succeed
-		defer p.Estimate.covered.Store(&coverage{stateOf(p.Index), p.config})
-	case p.state.settled():
-		defer p.Estimate.covered.Store(&coverage{p.state, p.config})
-	}
 	if err != nil {
 		m.Log.Warn("could not measure the recall of searches, they keep their settings", "collection", p.Collection,
 			"of", p.Index.VectorSet(), "error", err)
+		// If writes have disturbed the pass, the status waits for the next one. Other failures may never
+		// end, so the status must not wait.
+		if errors.Is(err, errDisturbed) && p.Shard.Through() != p.through {
+			last.moved = true // shortens the rest
+		} else {
+			p.Estimate.measured.Store(nil)
+			p.Estimate.covered.Store(&coverage{stateOf(p.Index), p.config})
+		}
 		return
+	}
+	if p.state.settled() { // the status may only turn green when searches use the result
+		defer p.Estimate.covered.Store(&coverage{p.state, p.config})
 	}
 	last.Count++
 	last.State, last.config, last.remedies, last.settled = p.state, p.config, p.remedies, p.quiet()

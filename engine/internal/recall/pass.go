@@ -47,8 +47,8 @@ const (
 // it runs the queries with one ef after the other. In the end it checks whether searches for more
 // hits find as large a share of them.
 //
-// Points may change in the meantime. Points that were written after the beginning are not expected
-// among the hits, and neither are points that were deleted.
+// Points may change in the meantime. A point is not expected among the hits if it was deleted or
+// got another vector after its comparison.
 //
 // Only the whole collection's recall counts. So a point that one shard misses counts
 // only as much as it is likely to be among the nearest points of all shards (see shares).
@@ -294,16 +294,17 @@ func (p *pass) quiet() bool {
 // restTime is how long the points must stay the same until a load counts as ended.
 const restTime = time.Second
 
-// overtaken reports whether the pass should be dropped, because the next one would be due at once
-// and more useful. That is so if another graph has replaced the measured one, or if the pass began
-// during a load that has ended since.
+// overtaken reports whether the pass should be dropped, because its result would be outdated. That
+// is so if the target has changed, if another graph has replaced the measured one, or if the pass
+// began during a load that has ended since.
 func (p *pass) overtaken(at time.Time) bool {
 	now := stateOf(p.Index)
 	if now != p.seen {
 		p.seen, p.seenAt = now, at
 	}
 	p.resting = now.settled() && at.Sub(p.seenAt) >= restTime
-	if now.rebuilds != p.state.rebuilds || !p.state.settled() && now.settled() {
+	if retargeted(&p.config, &p.Index.Spec().HNSW) || now.rebuilds != p.state.rebuilds ||
+		!p.state.settled() && now.settled() {
 		return true
 	}
 	// If loads come in bursts, every pass could be dropped. So drop a second one in a row only if the
@@ -315,6 +316,8 @@ func (p *pass) overtaken(at time.Time) bool {
 	last.dropped = true
 	return true
 }
+
+var errDisturbed = errors.New("points change too fast")
 
 // step does one step of the pass and reports whether the pass is complete.
 func (p *pass) step() (done bool, err error) {
@@ -345,7 +348,7 @@ func (p *pass) step() (done bool, err error) {
 		return false, nil
 	}
 	if ranked := (p.ranked + step - 1) / step; p.current.n() < (ranked+1)/2 {
-		return false, fmt.Errorf("points change too fast: %d of %d queries could be measured", p.current.n(), ranked)
+		return false, fmt.Errorf("%w: %d of %d queries could be measured", errDisturbed, p.current.n(), ranked)
 	}
 	complete := p.current
 	if p.hits > recallK {
@@ -431,11 +434,11 @@ func (p *pass) scan() error {
 		p.slots = p.sieve.Keep(p.slots)
 	}
 	err := p.compare(p.slots)
-	if err == nil && p.next >= limit {
-		p.scanned = true
-		p.rank()
+	if err != nil || p.next < limit {
+		return err
 	}
-	return err
+	p.scanned = true
+	return p.rank()
 }
 
 // compare compares the queries with the full vectors in the given slots.
@@ -481,20 +484,40 @@ func (p *pass) compareBlock() {
 }
 
 // rank stores the nearest points of each query.
-func (p *pass) rank() {
+func (p *pass) rank() error {
 	d := p.Spec.Distance
 	var sorted []index.Neighbor
+	var pace yield.Pace
 	for i := range p.queries[:p.ranked] {
+		pace.Next()
 		q := &p.queries[i]
 		sorted = q.top.AppendSorted(sorted[:0])
 		for _, n := range sorted {
-			// If a slot was written after the pass began, its vector is possibly not the one that
-			// was compared.
-			if point, ok := p.Shard.Point(n.Slot); ok && point.Version <= p.through {
+			point, ok, err := p.comparedPoint(q, n)
+			if err != nil {
+				return err
+			}
+			if ok {
 				q.nearest = append(q.nearest, truePoint{n.Slot, point.ID, api.Finite(float64(index.Score(d, n.Distance)))})
 			}
 		}
 	}
+	return nil
+}
+
+// comparedPoint returns the point of a neighbor, if its slot still has the vector that was
+// compared. A newer version does not tell, because a new payload makes one too.
+func (p *pass) comparedPoint(q *passQuery, n index.Neighbor) (point Point, ok bool, err error) {
+	point, ok = p.Shard.Point(n.Slot)
+	if !ok || point.Version <= p.through {
+		return point, ok, nil
+	}
+	same := false
+	err = p.Index.Stored([]uint32{n.Slot}, func(_ uint32, v []float32) error {
+		same = p.distance(q.vector, v) == n.Distance
+		return nil
+	})
+	return point, same, err
 }
 
 // search runs one query as for a client, and counts what it finds.

@@ -129,13 +129,13 @@ type Last struct {
 	Failed  bool
 	took    time.Duration
 	dropped bool // since then, a measurement was dropped at the end of a load
+	moved   bool // the measurement found changed points or chose another ef
 	// The following fields describe the last successful measurement.
 	Count    uint64 // measurements so far
 	State    State
 	config   api.HNSWConfig
 	remedies vectorindex.Remedies
 	settled  bool // the points were at rest during the measurement, see pass.quiet
-	moved    bool // the measurement found changed points or chose another ef
 }
 
 // State counts the vectors of an index.
