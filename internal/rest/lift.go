@@ -15,42 +15,47 @@ import (
 const (
 	// liftedBytesMin is the length of the shortest array that is worth lifting.
 	liftedBytesMin = 128
-	// vectorDepthMax is the number of objects and arrays around the most deeply nested vector.
+	// vectorDepthMax is the number of objects and arrays around the most deeply nested vector of an
+	// operation. In a batch of operations, there are batchDepth more.
 	vectorDepthMax = 4
+	batchDepth     = 3
 	// inArray stands for an array in a path of keys. No key without escapes looks like it.
 	inArray = `"`
 )
 
-// readLifted reads the body of an upsert or of an update of vectors faster than readOperation. ok
-// is false if the body is unusual or wrong; then only readOperation has the right result or error.
-func readLifted(kind api.OperationKind, body []byte) (op api.Operation, ok bool) {
-	rest, vectors := liftVectors(body)
+// readLifted returns the same operations as read, but faster. outer is the number of objects and
+// arrays around the body of an operation: 0 or batchDepth. ok is false if the body is unusual or
+// wrong; then only read has the right result or error.
+func readLifted(body []byte, outer int, read func([]byte) ([]api.Operation, error)) (ops []api.Operation, ok bool) {
+	rest, vectors := liftVectors(body, outer)
 	if len(vectors) == 0 {
-		return op, false
+		return nil, false
 	}
-	op, err := readOperation(kind, rest)
+	ops, err := read(rest)
 	if err != nil {
-		return op, false
+		return nil, false
 	}
 	restored := 0
-	for i := range op.Points {
-		for j := range op.Points[i].Vectors {
-			if v := &op.Points[i].Vectors[j]; v.Kind == api.DenseVector {
-				v.Values = vectors[int(v.Values[0])]
-				restored++
+	for i := range ops {
+		for _, p := range ops[i].Points {
+			for j := range p.Vectors {
+				if v := &p.Vectors[j]; v.Kind == api.DenseVector {
+					v.Values = vectors[int(v.Values[0])]
+					restored++
+				}
 			}
 		}
 	}
-	return op, restored == len(vectors) // otherwise some were parts of sparse vectors
+	return ops, restored == len(vectors) // otherwise some arrays were something else
 }
 
 // liftVectors returns the dense vectors of the points in a body, and a copy of the body in which
 // the i-th of them is [i]. It returns no vectors unless it can lift all. It does not check the
 // syntax of the rest.
-func liftVectors(body []byte) (rest []byte, vectors [][]float32) {
+func liftVectors(body []byte, outer int) (rest []byte, vectors [][]float32) {
 	var path [vectorDepthMax]string // the key in each of the open objects, or inArray
 	var text []byte                 // the last string, until a colon has read it
-	depth, copied := 0, 0
+	depth, copied := -outer, 0
 	for i := 0; i < len(body); i++ {
 		switch c := body[i]; c {
 		case '"':

@@ -35,27 +35,54 @@ var liftedBodies = map[string]bool{
 	`{"points":[{"id":1,"vector":[01,` + strings.Repeat(" ", 200) + `2]}]}`: false,
 }
 
-// checkLifted reports whether a body's vectors are lifted. The result must then be the usual one.
+// checkLifted reports whether a body's vectors are lifted, read as an upsert or as a batch of
+// operations. The result must then be the usual one.
 func checkLifted(t *testing.T, body string) bool {
 	t.Helper()
-	got, lifted := readLifted(api.OpUpsert, []byte(withVectors(body)))
-	if want, err := readOperation(api.OpUpsert, []byte(withVectors(body))); lifted && (err != nil || !reflect.DeepEqual(got, want)) {
-		t.Errorf("%s: got %+v, want %+v, %v", body, got, want, err)
+	f := func(outer int, read func([]byte) ([]api.Operation, error)) bool {
+		got, lifted := readLifted([]byte(withVectors(body)), outer, read)
+		if want, err := read([]byte(withVectors(body))); lifted && (err != nil || !reflect.DeepEqual(got, want)) {
+			t.Errorf("%s: got %+v, want %+v, %v", body, got, want, err)
+		}
+		return lifted
 	}
-	return lifted
+	return f(0, readerOf(api.OpUpsert)) || f(batchDepth, readOperations)
+}
+
+// inBatch puts an upsert among other operations.
+func inBatch(upsert string) string {
+	return `{"operations":[{"set_payload":{"points":[1],"payload":{"points":[{"vector":W}]}}},{"upsert":` + upsert +
+		`},{"update_vectors":{"points":[{"id":1,"vector":{"a":W}}]}}]}`
 }
 
 func TestLiftedVectors(t *testing.T) {
 	for body, want := range liftedBodies {
-		if got := checkLifted(t, body); got != want {
-			t.Errorf("%s: lifted is %v", body, got)
+		if alone, batched := checkLifted(t, body), checkLifted(t, inBatch(body)); alone != want || batched != want {
+			t.Errorf("%s: lifted is %v, and %v in a batch", body, alone, batched)
 		}
 	}
+}
+
+func BenchmarkReadOperations(b *testing.B) {
+	point := `{"id":1,"vector":[` + strings.Repeat("-0.012345678,", 767) + `1]}`
+	body := []byte(withVectors(inBatch(`{"points":[` + strings.Repeat(point+",", 63) + point + `]}`)))
+	f := func(name string, read func([]byte) ([]api.Operation, error)) {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if _, err := read(body); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+	f("lifted", ReadOperations)
+	f("decoded", readOperations)
 }
 
 func FuzzLiftedVectors(f *testing.F) {
 	for body := range liftedBodies {
 		f.Add(body)
+		f.Add(inBatch(body))
 	}
 	f.Fuzz(func(t *testing.T, body string) { checkLifted(t, body) })
 }
@@ -63,7 +90,7 @@ func FuzzLiftedVectors(f *testing.F) {
 // TestLiftingReadsKeysOnce has so many colons that reading the key for each would take hours.
 func TestLiftingReadsKeysOnce(t *testing.T) {
 	const n = 16 << 20
-	if _, vectors := liftVectors([]byte(`{"` + strings.Repeat("a", n) + `"` + strings.Repeat(":", n))); vectors != nil {
+	if _, vectors := liftVectors([]byte(`{"`+strings.Repeat("a", n)+`"`+strings.Repeat(":", n)), 0); vectors != nil {
 		t.Errorf("got %v", vectors)
 	}
 }

@@ -22,11 +22,19 @@ type operationBody interface {
 // ReadOperation reads a body with one operation of the given kind.
 func ReadOperation(kind api.OperationKind, body []byte) (api.Operation, error) {
 	if kind == api.OpUpsert || kind == api.OpUpdateVectors {
-		if op, ok := readLifted(kind, body); ok {
-			return op, nil
+		if ops, ok := readLifted(body, 0, readerOf(kind)); ok {
+			return ops[0], nil
 		}
 	}
 	return readOperation(kind, body)
+}
+
+// readerOf returns readOperation in the form of readOperations.
+func readerOf(kind api.OperationKind) func([]byte) ([]api.Operation, error) {
+	return func(body []byte) ([]api.Operation, error) {
+		op, err := readOperation(kind, body)
+		return []api.Operation{op}, err
+	}
 }
 
 func readOperation(kind api.OperationKind, body []byte) (op api.Operation, err error) {
@@ -68,6 +76,13 @@ type operationJSON struct {
 
 // ReadOperations reads the body of POST points/batch.
 func ReadOperations(body []byte) ([]api.Operation, error) {
+	if ops, ok := readLifted(body, batchDepth, readOperations); ok {
+		return ops, nil
+	}
+	return readOperations(body)
+}
+
+func readOperations(body []byte) ([]api.Operation, error) {
 	var b struct {
 		Operations *list[operationJSON] `json:"operations"`
 	}
