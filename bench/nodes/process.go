@@ -23,6 +23,7 @@ type Process struct {
 	Dir string // its data directory
 
 	stderr  io.Writer
+	environ []string
 	program string
 	args    []string
 	running *exec.Cmd // nil: not running
@@ -30,8 +31,9 @@ type Process struct {
 
 // NewProcess prepares a server with the given flags. program is the path of vectord; empty means
 // the running program. The server keeps its data in a new folder in below; empty means the system's
-// temporary directory. The caller must close the result.
-func NewProcess(stderr io.Writer, program, below string, flags ...string) (*Process, error) {
+// temporary directory. environ is its environment, as in exec.Cmd. The caller must close the
+// result.
+func NewProcess(stderr io.Writer, environ []string, program, below string, flags ...string) (*Process, error) {
 	var err error
 	if program == "" {
 		if program, err = os.Executable(); err != nil {
@@ -46,7 +48,7 @@ func NewProcess(stderr io.Writer, program, below string, flags ...string) (*Proc
 	if err != nil {
 		return nil, err
 	}
-	return &Process{stderr: stderr, program: program, Dir: dir, URL: "http://" + address,
+	return &Process{stderr: stderr, environ: environ, program: program, Dir: dir, URL: "http://" + address,
 		args: append([]string{"serve", "--data-dir", dir, "--http", address, "--grpc=", "--tcp=", "--log-level", "error"}, flags...)}, nil
 }
 
@@ -67,7 +69,7 @@ func (p *Process) StartWithin(memoryLimit int64) (process int, err error) {
 
 func (p *Process) start(flags ...string) error {
 	running := exec.Command(p.program, slices.Concat(p.args, flags)...)
-	running.Stderr = p.stderr
+	running.Env, running.Stderr = p.environ, p.stderr
 	if err := running.Start(); err != nil {
 		return err
 	}

@@ -144,8 +144,9 @@ without mapped files. Rows that name a limit come after a restart with that limi
 the background work until the server is idle.
 
 Searches want ten hits unless they say otherwise. Their filters match one tenant, a fifth of the
-points, or nearly all by a field without an index; the last kind runs only a few times. Before a
-"cold" search the page cache is emptied, but the server's own caches only by the restart.
+points, or nearly all by a field without an index; the last kind runs too rarely for a true p99.
+"Without rescoring", they rank by the codes alone. Before a "cold" search the page cache is emptied,
+but the server's own caches only by the restart; a search that has read nothing was still warm.
 
 `
 

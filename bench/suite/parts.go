@@ -25,6 +25,7 @@ import (
 type Settings struct {
 	Duration time.Duration // of a measurement
 	DataDir  string        // for temporary data; empty: the system's temporary directory
+	Environ  []string      // of the servers in other processes, as in exec.Cmd
 	Stderr   io.Writer     // gets the warnings of servers
 }
 
@@ -102,7 +103,7 @@ func (s *Settings) tasks(ctx context.Context, show shower) (Result, error) {
 }
 
 func (s *Settings) kills(ctx context.Context, show shower) (result Result, err error) {
-	server, err := nodes.NewProcess(s.Stderr, "", s.DataDir)
+	server, err := nodes.NewProcess(s.Stderr, s.Environ, "", s.DataDir)
 	if err != nil {
 		return result, err
 	}
@@ -305,7 +306,7 @@ func (s *Settings) search(ctx context.Context, show shower) (result Result, err 
 func (s *Settings) memory(ctx context.Context, show shower) (result Result, err error) {
 	b := bench.Footprint{Points: 100_000, Dim: 384, Agents: 60, Queued: 11_000, Rate: 500, Searches: 100,
 		Duration: 5 * s.Duration}
-	server, err := nodes.NewProcess(s.Stderr, "", s.DataDir, "--memory-limit", footprintLimit)
+	server, err := nodes.NewProcess(s.Stderr, s.Environ, "", s.DataDir, "--memory-limit", footprintLimit)
 	if err != nil {
 		return result, err
 	}

@@ -132,7 +132,7 @@ func (c *benchAllCmd) chosen(s *session) ([]suite.Part, error) {
 			return nil, fmt.Errorf("--parts: %q is unknown, expected some of %s", name, strings.Join(c.names(), ", "))
 		}
 	}
-	all := suite.Parts(suite.Settings{Duration: c.Duration, DataDir: c.DataDir, Stderr: s.Stderr})
+	all := suite.Parts(suite.Settings{Duration: c.Duration, DataDir: c.DataDir, Environ: environWithoutSettings(), Stderr: s.Stderr})
 	return slices.DeleteFunc(all, func(p suite.Part) bool {
 		return len(c.Parts) > 0 && !slices.Contains(c.Parts, p.Name)
 	}), nil

@@ -35,6 +35,7 @@ func (benchScaleCmd) Help() string {
 	return `Examples:
 
     vectord bench scale
+    vectord bench scale --points 20000 --trickle 0s
     vectord bench scale --server ./vectord-old,./vectord --points 100000,200000
     vectord bench scale --points 100000,1000000,10000000 --memory-limit 3GiB
 
@@ -73,6 +74,10 @@ func (c *benchScaleCmd) Run(s *session) error {
 			}
 		}
 	}
+	if !slices.ContainsFunc(report.Runs, func(r *scale.Run) bool { return len(r.Steps) > 0 }) {
+		return cmp.Or(errors.Join(failed...), s.Ctx.Err()) // an earlier report stays
+	}
+	fmt.Fprintf(s.Stderr, "the report and its plots are in %s\n", c.Out)
 	return errors.Join(append(failed, c.write(report), report.WriteMarkdown(s.Stdout))...)
 }
 
@@ -102,7 +107,7 @@ func (c *benchScaleCmd) smallerLimit(than int64) (smaller int64) {
 // measure runs the benchmark with a new server, and adds its steps to run, which is part of report.
 func (c *benchScaleCmd) measure(s *session, settings scale.Settings, program string, report *scale.Report, run *scale.Run) (err error) {
 	stderr := &sharedWriter{w: s.Stderr}
-	server, err := nodes.NewProcess(stderr, program, c.DataDir)
+	server, err := nodes.NewProcess(stderr, environWithoutSettings(), program, c.DataDir)
 	if err != nil {
 		return err
 	}

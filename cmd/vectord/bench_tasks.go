@@ -179,7 +179,7 @@ func (c *benchFootprintCmd) Run(s *session) error {
 		if c.URL != "" {
 			return nodes.Footprint(ctx, &b, progress)
 		}
-		server, err := nodes.NewProcess(s.Stderr, c.Server, c.DataDir, "--memory-limit", c.MemoryLimit.String())
+		server, err := nodes.NewProcess(s.Stderr, environWithoutSettings(), c.Server, c.DataDir, "--memory-limit", c.MemoryLimit.String())
 		if err != nil {
 			return report, err
 		}

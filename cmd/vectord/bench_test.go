@@ -122,11 +122,17 @@ func TestBenchScale(t *testing.T) {
 		t.Skip("the benchmark needs Linux")
 	}
 	t.Setenv(runAsProgram, "1") // for the servers that the benchmark starts
+	t.Setenv("VECTORD_API_KEY", "of-another-server")
 	out, data := t.TempDir(), t.TempDir()
 	code, stdout, stderr := invoke(t, nil, "bench", "scale", "--points", "300,1001", "--dim", "16", "--searches", "20",
 		"--trickle", "200ms", "--memory-limit", "0,1GiB", "--out", out, "--data-dir", data)
 	if code != exitOK || !strings.Contains(stdout, "| start within 1 GiB |") || !strings.Contains(stderr, "300 points, one tenant") {
 		t.Fatalf("exit code %d\n%s%s", code, stdout, stderr)
+	}
+	// A run without results leaves the report alone.
+	code, stdout, _ = invoke(t, nil, "bench", "scale", "--dim", "16", "--collection", `{"shard_number":0}`, "--memory-limit", "0", "--out", out)
+	if code != exitError || stdout != "" {
+		t.Errorf("with a refused collection: exit code %d\n%s", code, stdout)
 	}
 	text, err := os.ReadFile(filepath.Join(out, "scale.json"))
 	var report scale.Report

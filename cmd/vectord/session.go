@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/vectord/vectord/client"
@@ -63,7 +62,7 @@ func reach(url string) (string, *http.Client, error) {
 	}
 	dir, err := local.Find(path)
 	// The server's settings must not depend on which client starts it.
-	return local.URL, dir.Client(slices.DeleteFunc(os.Environ(), isSetting)), err
+	return local.URL, dir.Client(environWithoutSettings()), err
 }
 
 // ProvideClient returns the client that kong passes to a command's method Run.

@@ -70,6 +70,10 @@ func isSetting(entry string) bool {
 	return strings.HasPrefix(name, config.EnvPrefix) && name != simd.Env && name != minilm.DirVariable
 }
 
+// environWithoutSettings returns the environment for a server that a command starts for itself. The
+// user's settings are meant for another server, and could make this one join its cluster.
+func environWithoutSettings() []string { return slices.DeleteFunc(os.Environ(), isSetting) }
+
 // givenFlag returns the text of a flag on the command line, or "".
 func givenFlag(ctx *kong.Context, name string) (text string) {
 	for _, p := range ctx.Path {
