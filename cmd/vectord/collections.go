@@ -24,14 +24,15 @@ type collectionsCmd struct {
 
 // collectionSummary is a collection as the commands print it.
 type collectionSummary struct {
-	Name    string               `json:"name"`
-	Status  api.CollectionStatus `json:"status"`
-	Problem string               `json:"problem,omitempty"`
-	Points  int                  `json:"points"`
-	Shards  int                  `json:"shards"`
-	Vectors string               `json:"vectors"`
-	Recall  string               `json:"recall,omitempty"`
-	Indexes string               `json:"indexes,omitempty"`
+	Name     string               `json:"name"`
+	Status   api.CollectionStatus `json:"status"`
+	Problem  string               `json:"problem,omitempty"`
+	Progress string               `json:"progress,omitempty"`
+	Points   int                  `json:"points"`
+	Shards   int                  `json:"shards"`
+	Vectors  string               `json:"vectors"`
+	Recall   string               `json:"recall,omitempty"`
+	Indexes  string               `json:"indexes,omitempty"`
 }
 
 func summarizeCollection(name string, info *api.CollectionInfo) collectionSummary {
@@ -50,9 +51,22 @@ func summarizeCollection(name string, info *api.CollectionInfo) collectionSummar
 	for _, name := range slices.Sorted(maps.Keys(params.SparseVectors)) {
 		vectors = append(vectors, name+": sparse")
 	}
-	return collectionSummary{Name: name, Status: info.Status, Problem: info.Problem, Points: info.Points,
+	return collectionSummary{Name: name, Status: info.Status, Problem: info.Problem, Progress: collectionProgress(info), Points: info.Points,
 		Shards: params.ShardNumber, Vectors: strings.Join(vectors, ", "), Recall: strings.Join(recalls, ", "),
 		Indexes: strings.Join(slices.Sorted(maps.Keys(info.Fields)), ", ")}
+}
+
+// collectionProgress says how far the work of a yellow or grey collection has come.
+func collectionProgress(info *api.CollectionInfo) string {
+	switch {
+	case info.Status != api.StatusYellow && info.Status != api.StatusGrey:
+		return ""
+	case info.ModelChange != nil:
+		return fmt.Sprintf("%d of %d points embedded by %s", info.ModelChange.Embedded, info.ModelChange.Points, info.ModelChange.Model)
+	case info.Embedding != nil && info.Embedding.Waiting > 0:
+		return terminal.Counted(info.Embedding.Waiting, "passage") + " to embed"
+	}
+	return terminal.Counted(info.IndexedVectors, "vector") + " indexed; the recall is measured last, and may be outdated until then"
 }
 
 type collectionsListCmd struct {

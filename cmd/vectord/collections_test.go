@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -15,4 +16,18 @@ func TestSummaryHasTheMeasuredRecalls(t *testing.T) {
 	if got, want := summarizeCollection("c", &info).Recall, "0.962 with ef 36, title: 1.000 with ef 16"; got != want {
 		t.Errorf("recall %q, want %q", got, want)
 	}
+}
+
+func TestSummaryHasTheProgress(t *testing.T) {
+	f := func(want string, info api.CollectionInfo) {
+		t.Helper()
+		if got, _, _ := strings.Cut(summarizeCollection("c", &info).Progress, ";"); got != want {
+			t.Errorf("progress %q, want %q", got, want)
+		}
+	}
+	f("", api.CollectionInfo{Status: api.StatusGreen, IndexedVectors: 7})
+	f("7 vectors indexed", api.CollectionInfo{Status: api.StatusGrey, IndexedVectors: 7, Embedding: &api.EmbeddingProgress{}})
+	f("2 passages to embed", api.CollectionInfo{Status: api.StatusYellow, Embedding: &api.EmbeddingProgress{Waiting: 2}})
+	f("1 of 3 points embedded by m",
+		api.CollectionInfo{Status: api.StatusYellow, ModelChange: &api.ModelChangeProgress{Model: "m", Points: 3, Embedded: 1}})
 }
