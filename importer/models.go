@@ -46,3 +46,19 @@ func (im *tableImport) noteAbsentModels(t *target) error {
 	}
 	return nil
 }
+
+// noteAssumedModels mentions the models that the server has chosen for a new collection, by the
+// size of its vectors alone.
+func (im *tableImport) noteAssumedModels(t *target, chosen map[string]api.CollectionModel) {
+	for _, name := range slices.Sorted(maps.Keys(chosen)) {
+		if t.exists || t.Config.Params.Vectors[name].Model != "" {
+			continue
+		}
+		command := fmt.Sprintf("vectord change-model %s MODEL --keep-vectors", im.wholeCollection())
+		if name != "" {
+			command += " --using " + name
+		}
+		fmt.Fprintf(im.Stderr, "note: searches by text will use %q, which has the size of the vectors. "+
+			"If another model has made them, run %s\n", chosen[name].Name, command)
+	}
+}

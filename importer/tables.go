@@ -397,6 +397,7 @@ func (im *tableImport) storePoints() error {
 		fmt.Fprintf(im.Stdout, "%s replaced a point with the same id, or had expired\n", terminal.Counted(missing, "row"))
 	}
 	im.reportRows()
+	im.noteAssumedModels(t, info.Models)
 	if im.Wait {
 		if err := awaitGreen(im.Ctx, im.Stderr, readInfo); err != nil {
 			return fmt.Errorf("all points were written, but not all may be indexed: %w", err)

@@ -131,6 +131,12 @@ func TestImportWaitsForTheIndex(test *testing.T) {
 	t.expect(exitOK, " with ef ", "collections", "show", "c")
 }
 
+func TestImportNamesTheAssumedModel(test *testing.T) {
+	t := newImportTest(test)
+	rows := t.file("rows.fvecs", string(table.AppendFVec(nil, make([]float32, 256))))
+	t.expect(exitOK, `searches by text will use "vectord/minilm-static-256"`, "import", rows, "--collection", "c", "--create")
+}
+
 func TestImport(test *testing.T) {
 	t := newImportTest(test)
 	ok := func(want string, args ...string) {
