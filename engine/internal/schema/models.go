@@ -137,7 +137,7 @@ func (m Models) Named(name string) (Embedder, error) {
 }
 
 func (m Models) unknown(name string) error {
-	return api.Errorf(api.KindUnsupported, "model %q makes no dense vectors here, expected one of %s", name, m.names())
+	return api.Errorf(api.KindUnsupported, "the server has no model %q for dense vectors, expected one of %s", name, m.names())
 }
 
 func (m Models) index(name string) int {
