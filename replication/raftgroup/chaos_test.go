@@ -181,8 +181,9 @@ func (h *history) check(t *testing.T, final *kvImage) {
 	t.Logf("%d operations on keys, %d of %d additions acknowledged", len(h.ops), acknowledged, len(h.added))
 }
 
-// chaos injects a random fault and returns its description.
-func (c *cluster) chaos(rng *rand.Rand) string {
+// chaos injects a random fault and returns its description. removals counts the removals of members
+// that are still running.
+func (c *cluster) chaos(rng *rand.Rand, removals *sync.WaitGroup) string {
 	n := c.nodes[rng.IntN(len(c.nodes))]
 	up := 0
 	for _, n := range c.nodes {
@@ -230,7 +231,7 @@ func (c *cluster) chaos(rng *rand.Rand) string {
 		time.AfterFunc(d, end)
 		return fmt.Sprint("stall ", n.id, " ", d)
 	case 14:
-		go c.member(n, false)
+		removals.Go(func() { _ = c.member(n, false) })
 		return "remove " + n.id
 	case 15:
 		for _, n := range c.nodes {
@@ -298,7 +299,7 @@ func testChaos(t *testing.T, faults int) {
 				rng := c.random()
 				h := &history{start: time.Now(), added: map[string]error{}}
 				ctx, stop := context.WithCancel(t.Context())
-				var clients sync.WaitGroup
+				var clients, removals sync.WaitGroup
 				for id := range 8 {
 					rng := c.random()
 					clients.Go(func() { h.client(ctx, c, id, rng) })
@@ -306,7 +307,7 @@ func testChaos(t *testing.T, faults int) {
 				var did []string
 				kinds := map[string]int{}
 				for range faults {
-					fault := c.chaos(rng)
+					fault := c.chaos(rng, &removals)
 					kind, _, _ := strings.Cut(fault, " ")
 					did, kinds[kind] = append(did, fault), kinds[kind]+1
 					time.Sleep(time.Duration(rng.IntN(400)) * time.Millisecond)
@@ -317,6 +318,7 @@ func testChaos(t *testing.T, faults int) {
 						n.start()
 					}
 				}
+				removals.Wait() // a late one would undo the next step
 				c.eventually("all are members", func() bool {
 					members, err := c.leader().get().Members()
 					for _, n := range c.nodes {
