@@ -137,8 +137,10 @@ func TestMigration(t *testing.T) {
 	args := []string{"import", "--from-qdrant", g.url, "--url", to, "--api-key", "secret", "--batch", "100"}
 
 	stuck := func() bool { return g.pages.Load() >= g.closed.Load() }
-	// Number of all pages, and two that are in the middle of a collection.
-	const pages, killedAt, interruptedAt = 1 + 2*points/100 + points/60, 9, 40
+	// Number of all pages, and two that are in the middle of a collection. A slow import has saved its
+	// progress before it is killed, so the next one may read only the other pages.
+	const pages, killedAt = 1 + 2*points/100 + points/60, 9
+	const interruptedAt = pages - killedAt
 	g.closed.Store(killedAt)
 	p := start(t, args...)
 	p.until("a page that does not come", stuck)
