@@ -42,7 +42,7 @@ func SaveJSON(path string, v any) error {
 func RemoveFile(path string) error {
 	err := os.Remove(path)
 	// The error does not tell: a read-only file system also refuses to remove an absent file.
-	if _, statErr := os.Lstat(path); statErr == nil {
+	if _, statErr := os.Lstat(path); statErr == nil || os.IsPermission(statErr) {
 		return err
 	}
 	return nil
