@@ -7,10 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"strings"
 	"time"
-
-	"github.com/alecthomas/kong"
 
 	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/models/embedding/hub"
@@ -20,29 +17,12 @@ import (
 // downloads it, or calls an endpoint that runs it. The built-in models remain available.
 type embeddingFlags struct {
 	URL     string  `help:"Endpoint with OpenAI's embeddings API that embeds texts, such as http://127.0.0.1:11434/v1/embeddings." name:"embed-url" setting:"" placeholder:"URL"`
-	Model   string  `help:"Directory of a sentence encoder, or its name on Hugging Face to download it, such as intfloat/e5-small-v2. With --embed-url, the name of the endpoint's model, both for the endpoint and in requests." name:"embed-model" setting:"" placeholder:"MODEL"`
+	Model   string  `help:"Directory of a sentence encoder, or its name on Hugging Face to download it, such as intfloat/e5-small-v2. With --embed-url, the name of the endpoint's model, both for the endpoint and in requests." name:"embed-model" once:"load a second model with --old-embed-model" setting:"" placeholder:"MODEL"`
 	Dim     int     `help:"Number of components of the endpoint's vectors." name:"embed-dim" setting:"" placeholder:"N"`
 	Query   *string `help:"Words that the model expects before each query, such as 'query: '. Even if empty, it replaces the prefix that the model's files or name imply." name:"embed-query-prefix" setting:"" placeholder:"TEXT"`
 	Passage *string `help:"Words that the model expects before each text that queries look for, such as 'passage: '." name:"embed-passage-prefix" setting:"" placeholder:"TEXT"`
 	Key     string  `help:"Key for that endpoint." name:"embed-key" setting:"" placeholder:"KEY"`
 	KeyFile string  `help:"File with that key in its first line." name:"embed-key-file" setting:"" placeholder:"FILE"`
-}
-
-// checkModelsGivenOnce refuses a repeated model. The last flag would win, but its user expects the
-// server to load both.
-func checkModelsGivenOnce(line *kong.Context) error {
-	given := map[string]bool{}
-	for _, p := range line.Path {
-		if p.Flag == nil || !strings.HasSuffix(p.Flag.Name, "embed-model") {
-			continue
-		}
-		if given[p.Flag.Name] {
-			return fmt.Errorf("--%s is given twice: a server loads one model with --embed-model, "+
-				"and a second with --old-embed-model", p.Flag.Name)
-		}
-		given[p.Flag.Name] = true
-	}
-	return nil
 }
 
 // embedder returns the configured model, or the zero value if there is none.

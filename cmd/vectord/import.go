@@ -33,13 +33,15 @@ type importCmd struct {
 	columnFlags   `embed:""`
 	documentFlags `embed:""`
 
+	Wait bool `help:"Wait until all passages of documents are embedded, or until vectors are indexed and the collection is green."`
+
 	given []string // the names of the flags on the command line
 }
 
 // columnFlags say how the columns of a table become points. See table.Options.
 type columnFlags struct {
 	Vector     []string `help:"Column with a vector; repeat it for several. TYPE reads bytes: float32, float16, bfloat16, bits or pgvector." placeholder:"COLUMN[=NAME][:TYPE]" sep:"none" xor:"content"`
-	Text       string   `help:"Column with a text that the server embeds, instead of a vector." placeholder:"COLUMN" xor:"content"`
+	Text       string   `help:"Column with a text that the server embeds, instead of a vector." placeholder:"COLUMN" xor:"content" once:"to embed several columns, join them in the table first"`
 	Ignore     []string `help:"Columns to leave out." placeholder:"COLUMN"`
 	IDField    string   `help:"Column with the ids; default: id, if there is one." name:"id-field" placeholder:"COLUMN" xor:"ids"`
 	NumberRows bool     `help:"Number the rows, and keep their ids in the payload." xor:"ids"`
@@ -77,7 +79,7 @@ HOST_PORT.vectord-import. --url and --api-key belong to the target, a vectord se
 
 // Validate refuses flags that cannot be combined. kong calls it.
 func (c *importCmd) Validate() error {
-	fromFiles := len(c.Files) > 0 || c.Create || c.Distance != "" || c.DryRun || c.SkipBadRows != "" || c.IgnoreModel ||
+	fromFiles := len(c.Files) > 0 || c.Create || c.Distance != "" || c.DryRun || c.SkipBadRows != "" || c.IgnoreModel || c.Wait ||
 		!reflect.DeepEqual(c.documentFlags, documentFlags{}) || !reflect.DeepEqual(c.columnFlags, columnFlags{LinesField: c.LinesField})
 	switch {
 	case c.FromQdrant != "" && fromFiles:
@@ -108,7 +110,6 @@ type documentFlags struct {
 	All     bool     `help:"Documents: also read hidden files, those that Git ignores, and a website's scripts and styles."`
 	Exclude []string `help:"Documents: skip the files that match this pattern, as in a .gitignore; repeat it for several." placeholder:"PATTERN" sep:"none"`
 	Watch   bool     `help:"Documents: go on until Ctrl-C, store files when they change, and delete the documents of those that disappear."`
-	Wait    bool     `help:"Wait until all passages of documents are embedded, or until vectors are indexed and the collection is green."`
 }
 
 // flagsForDocuments are all flags of import that fit documents.
@@ -125,9 +126,6 @@ func (c *importCmd) AfterApply(line *kong.Context) error {
 		name := step.Flag.Name
 		if documents && !slices.Contains(flagsForDocuments, name) {
 			return fmt.Errorf("--%s does not fit folders and documents, nor the flags for them", name)
-		}
-		if name == "text" && slices.Contains(c.given, name) {
-			return errors.New("--text takes one column: to embed several, join them in the table first")
 		}
 		c.given = append(c.given, name)
 	}

@@ -234,7 +234,7 @@ func TestImportOfTexts(test *testing.T) {
 		t.expect(code, want, append([]string{"import", faq, "--collection", "faq"}, args...)...)
 	}
 	again(exitError, "--batch does not apply", "--batch", "256")
-	again(exitUsage, "--text takes one column", "--text", "id", "--text", "text")
+	again(exitUsage, "--text is given twice", "--text", "id", "--text", "text")
 	again(exitOK, "nothing was written\nwould delete faq.csv#7\n", "--prune", "--dry-run")
 	again(exitOK, "1 row replaced an earlier row with the same id\n"+
 		"kept 1 document of deleted or skipped rows, such as faq.csv#7; --prune deletes them\n2 documents in")

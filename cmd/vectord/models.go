@@ -20,7 +20,7 @@ import (
 // changed to another one.
 type oldEmbeddingFlags struct {
 	URL     string  `help:"Like --embed-url, for the old model." name:"old-embed-url" setting:"" placeholder:"URL"`
-	Model   string  `help:"Like --embed-model, for a model that collections use until change-model has replaced it." name:"old-embed-model" setting:"" placeholder:"MODEL"`
+	Model   string  `help:"Like --embed-model, for a model that collections use until change-model has replaced it." name:"old-embed-model" once:"a server loads one old model" setting:"" placeholder:"MODEL"`
 	Dim     int     `help:"Like --embed-dim, for the old model." name:"old-embed-dim" setting:"" placeholder:"N"`
 	Query   *string `help:"Like --embed-query-prefix, for the old model." name:"old-embed-query-prefix" setting:"" placeholder:"TEXT"`
 	Passage *string `help:"Like --embed-passage-prefix, for the old model." name:"old-embed-passage-prefix" setting:"" placeholder:"TEXT"`

@@ -21,6 +21,9 @@ const (
 	// settingTag marks the flags that can also come from the environment and the configuration
 	// file.
 	settingTag = "setting"
+	// onceTag marks the flags that must not be repeated, because their users would expect all values
+	// to count. It has the advice for these users.
+	onceTag = "once"
 
 	// configVariable names the configuration file if --config is not given. The file itself cannot
 	// name another one.
@@ -29,7 +32,7 @@ const (
 
 // BeforeResolve loads the settings. kong calls it before it sets absent flags to their defaults.
 func (c *commands) BeforeResolve(ctx *kong.Context) error {
-	if err := checkModelsGivenOnce(ctx); err != nil {
+	if err := checkGivenOnce(ctx); err != nil {
 		return err
 	}
 	path, command := "", strings.Fields(ctx.Command() + " none")[0]
@@ -141,4 +144,16 @@ func (b byteSize) String() string {
 		return fmt.Sprintf("%.1f MiB", float64(b)/(1<<20))
 	}
 	return fmt.Sprintf("%d B", int64(b))
+}
+
+// checkGivenOnce refuses a repeated flag with onceTag.
+func checkGivenOnce(line *kong.Context) error {
+	given := map[*kong.Flag]bool{}
+	for _, p := range line.Path {
+		if p.Flag != nil && given[p.Flag] && p.Flag.Tag.Has(onceTag) {
+			return fmt.Errorf("--%s is given twice: %s", p.Flag.Name, p.Flag.Tag.Get(onceTag))
+		}
+		given[p.Flag] = true
+	}
+	return nil
 }
