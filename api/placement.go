@@ -44,6 +44,17 @@ type Team struct {
 	ShardPlacement
 }
 
+// Reshard asks for new shards that replace the present ones of a collection.
+type Reshard struct {
+	// Shards is their number, for each shard key if there are any; 0: it stays.
+	Shards int `json:"shard_number,omitempty"`
+	// Copies is their replication factor; 0: it stays. A collection that every node keeps needs one.
+	Copies int `json:"replication_factor,omitempty"`
+	// Key limits the change to one shard key of a distributed collection. If it is nil, the numbers
+	// also become the defaults for new keys, and a key with a factor of its own keeps that.
+	Key *ShardKey `json:"shard_key,omitempty"`
+}
+
 // ReshardingProgress says how far a collection is in changing its number of shards.
 type ReshardingProgress struct {
 	Shards int // number of new shards

@@ -391,17 +391,27 @@ func (a *Applier) addCollection(col *catalog.Collection, nodes [][]uint64) error
 // addShards appends n new shards to a collection. nodes is as for addCollection. The caller must
 // store the counters of the catalog.
 func (a *Applier) addShards(col *catalog.Collection, n int, nodes [][]uint64) {
-	next := &a.db.catalog.Next
-	col.Shards, col.Placement = slices.Clip(col.Shards), slices.Clip(col.Placement)
-	for i := range n {
-		id := next.Shard
-		next.Shard++
-		if col.Distributed {
-			col.Placement = append(col.Placement, api.ShardPlacement{Shard: id, Version: 1, Nodes: nodes[i]})
-			continue
-		}
-		col.Shards = append(col.Shards, shard.New(a.db.resources, id, id, &col.Schema, a.entry.Index))
+	if col.Distributed {
+		col.Placement = slices.Concat(col.Placement, a.newPlacements(nodes[:n]))
+		return
 	}
+	next := &a.db.catalog.Next
+	col.Shards = slices.Clip(col.Shards)
+	for range n {
+		col.Shards = append(col.Shards, shard.New(a.db.resources, next.Shard, next.Shard, &col.Schema, a.entry.Index))
+		next.Shard++
+	}
+}
+
+// newPlacements gives ids to distributed shards with these nodes. The caller must store the
+// counters of the catalog.
+func (a *Applier) newPlacements(nodes [][]uint64) (shards []api.ShardPlacement) {
+	next := &a.db.catalog.Next
+	for _, of := range nodes {
+		shards = append(shards, api.ShardPlacement{Shard: next.Shard, Version: 1, Nodes: of})
+		next.Shard++
+	}
+	return shards
 }
 
 // putCollection writes the catalog entry of a new or changed collection.

@@ -194,6 +194,9 @@ func (r archiver) writeDistributed(ctx context.Context, a *snapshot.Writer, m ca
 	placement := m.Placement
 	m.Placement, m.Resharding, m.Earlier, m.Switches.Sealed = nil, nil, nil, false
 	m.Revision, m.Shards = 0, make([]catalog.ShardMeta, len(placement))
+	for i := range m.Keys {
+		m.Keys[i].Earlier = nil
+	}
 	for i := range m.Fields {
 		m.Fields[i].Ready = false
 	}

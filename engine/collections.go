@@ -164,7 +164,7 @@ func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInf
 			info.Status, info.Problem = co.fanout.shards.Condition(c.Placement)
 		}
 		co.db.describeCollection(c, &info)
-		if err = co.reader.Of(c).AddInfo(ctx, &info); err == nil && c.Resharding != nil {
+		if err = co.reader.Of(c).AddInfo(ctx, &info); err == nil && c.Resharding != nil && c.Tenant == "" {
 			info.Resharding, err = co.reshardingProgress(c)
 		}
 		if info.Embedding != nil && info.Embedding.Waiting == 0 {

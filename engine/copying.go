@@ -39,7 +39,7 @@ const copyPollInterval = 5 * time.Millisecond
 // that these shards will replace it, or was meant to be replaced by others before, it has not
 // recorded all changes. Then CopyTo does nothing. It reports its progress from time to time.
 func (db *DB) CopyTo(ctx context.Context, number, first uint32, to []CopyTarget, report func(CopyStatus)) error {
-	col := db.copiedTo(first)
+	col, _ := db.copiedTo(number, first)
 	if col == nil {
 		return nil
 	}
@@ -57,10 +57,10 @@ func (db *DB) CopyTo(ctx context.Context, number, first uint32, to []CopyTarget,
 	}
 	sealed := uint32(0) // the last step for which all accepted writes were awaited
 	for ctx.Err() == nil {
-		if col = db.copiedTo(first); col == nil {
+		col, now := db.copiedTo(number, first)
+		if col == nil {
 			return nil
 		}
-		now := col.Resharding
 		if now.Sealed && sealed != now.Step {
 			if err := barrier(); err != nil {
 				return err
@@ -87,15 +87,20 @@ func (db *DB) CopyTo(ctx context.Context, number, first uint32, to []CopyTarget,
 	return ctx.Err()
 }
 
-// copiedTo returns the collection whose shards in this DB will be replaced by new shards, or nil.
-// first is the number of the first new shard.
-func (db *DB) copiedTo(first uint32) *catalog.Collection {
+// copiedTo returns the collection or the key's view that has a shard in this DB, and the change
+// that will replace the shard. It returns nil unless first is the number of the first new shard.
+func (db *DB) copiedTo(shard, first uint32) (*catalog.Collection, *catalog.Resharding) {
 	for _, col := range append(db.catalog.AllDistributed(), db.catalog.Get(soleNumber)) {
-		if col != nil && col.Tracked() && col.Resharding.ID() == first {
-			return col
+		if col == nil || !col.Tracked() {
+			continue
+		}
+		if view := col.Around(shard); view != nil {
+			if r := view.OwnResharding(); r.ID() == first {
+				return view, r
+			}
 		}
 	}
-	return nil
+	return nil, nil
 }
 
 // Replaced reports whether other shards are replacing the shard in this DB, which refuses all

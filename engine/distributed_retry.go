@@ -207,9 +207,9 @@ func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (la
 		layout int
 		recordID
 	}
-	present := w.collection.Width()
+	earlier, present := w.collection.EarlierLayouts(), w.collection.Width()
 	keys, of := make([][][16]byte, present), make([][]wanted, present)
-	for i, l := range w.collection.Earlier {
+	for i, l := range earlier {
 		if l.Until < w.fanout.reader.Now()-commands.RecordLifetime.Milliseconds() {
 			continue
 		}
@@ -220,7 +220,7 @@ func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (la
 			collection = w.collection.ID
 		}
 		want := func(key string, operation, shardIndex int) {
-			moved, now := reshard.Locate(w.collection.Earlier[i:], shardIndex, commands.RecordKey(collection, key), present)
+			moved, now := reshard.Locate(earlier[i:], shardIndex, commands.RecordKey(collection, key), present)
 			keys[now], of[now] = append(keys[now], moved), append(of[now], wanted{n, recordID{operation, shardIndex}})
 		}
 		if l.Ordinary {

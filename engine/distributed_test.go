@@ -693,7 +693,7 @@ func TestPlaceAlone(t *testing.T) {
 	if err != nil || len(distributed) != 1 || !reflect.DeepEqual(distributed[0].Shards, want) {
 		t.Fatalf("%+v, want shards %+v: %v", distributed, want, err)
 	}
-	if err := shard.Follow(ctx, distributed[0].Definition); err != nil {
+	if err := shard.Follow(ctx, distributed[0].Definition(want[0].Shard)); err != nil {
 		t.Fatal(err)
 	}
 	if numbers := shard.catalog.Collections["c"].Numbers; !maps.Equal(numbers, before.Numbers) {
@@ -1024,7 +1024,7 @@ func TestDefinitionReachesShards(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, p := range distributed[0].Shards {
-		if err := c.Shard(p).Follow(ctx, distributed[0].Definition); err != nil {
+		if err := c.Shard(p).Follow(ctx, distributed[0].Definition(p.Shard)); err != nil {
 			t.Fatal(err)
 		}
 	}

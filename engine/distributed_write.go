@@ -128,7 +128,7 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 
 // sole reports whether the collection has always had a single shard.
 func (w *distributedWrite) sole() bool {
-	return w.collection.Width() == 1 && w.collection.Earlier == nil
+	return w.collection.Width() == 1 && w.collection.EarlierLayouts() == nil
 }
 
 // partKey returns the key under which shards record their parts of the operation i of a request.
@@ -237,7 +237,7 @@ func cloned(ops []api.Operation) []api.Operation {
 // portion of the points and returns the function to call.
 func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 	prepare func(of reshard.Portion) func(shardIndex int) error) error {
-	var layout uint32 // number of the first shard when prepare was called last
+	var layout []uint32 // the ids of the shards when prepare was called last
 	var call func(shardIndex int) error
 	var waiting []int // indexes of the shards that have not accepted their call yet
 	total := 0
@@ -245,15 +245,15 @@ func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 		if w.collection.Width() == 0 { // it has no shard key
 			return nil
 		}
-		if placement := w.collection.Placement; layout != placement[0].Shard {
+		if shards := w.collection.IDs(); !slices.Equal(shards, layout) {
 			// If all shards have refused their calls, all points are left. A filter for the indexes
 			// of all shards would then change the fingerprint of the operation, and a repetition of
 			// the request would look like another one (see left).
 			if len(waiting) < total {
 				of = of.And(total, waiting)
 			}
-			layout, total, waiting = placement[0].Shard, len(placement), nil
-			for shardIndex := range placement {
+			layout, total, waiting = shards, len(shards), nil
+			for shardIndex := range shards {
 				waiting = append(waiting, shardIndex)
 			}
 			call = prepare(of)

@@ -86,14 +86,14 @@ func (f *fanout) settleShards(ctx context.Context, col *catalog.Collection) erro
 	if !col.Distributed {
 		return nil
 	}
-	d, err := definitionOf(col, col.Resharding, f.db.Version())
+	d, err := describeDistributed(col, f.db.Version())
 	if err != nil {
 		return err
 	}
 	errs, _ := query.Ask(f.reader.Of(col), func(i int, _ query.Shard) (error, error) {
 		shard, err := f.reader.ShardClient(col.Placement[i])
 		if err == nil {
-			err = shard.Follow(ctx, d)
+			err = shard.Follow(ctx, d.Definition(col.Placement[i].Shard))
 		}
 		if err != nil {
 			err = fmt.Errorf("the cluster has applied the change, but shard %d of the collection has not yet: %w", i, err)

@@ -162,7 +162,7 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 			return nil, refusal, err
 		}
 	}
-	return nil, nil, a.putFields(&changed)
+	return nil, nil, a.putChanged(&changed)
 }
 
 // fillAll adds all points to a new index at once, while other writes wait. It is for logs with
@@ -188,8 +188,9 @@ func (a *Applier) dropPostings(col *catalog.Collection, d *payloadindex.Spec) {
 	}
 }
 
-// putFields updates the catalog after the payload indexes of a collection have changed.
-func (a *Applier) putFields(changed *catalog.Collection) error {
+// putChanged updates the catalog after the payload indexes or the shards of a collection have
+// changed.
+func (a *Applier) putChanged(changed *catalog.Collection) error {
 	if err := a.putCollection(changed); err != nil {
 		return err
 	}
@@ -218,7 +219,7 @@ func (a *Applier) deleteField(c deleteField) (value any, refusal, err error) {
 	if len(changed.Fields) == len(col.Fields) {
 		return nil, nil, nil
 	}
-	return nil, nil, a.putFields(&changed)
+	return nil, nil, a.putChanged(&changed)
 }
 
 // fillField adds points to an index. If the index or the shard was dropped, there is nothing to do.
@@ -263,7 +264,7 @@ func (a *Applier) replaceField(col *catalog.Collection, def *payloadindex.Spec) 
 	changed := *col
 	changed.Fields = slices.Clone(col.Fields)
 	changed.Fields[slices.Index(col.Fields, col.Fields.ByNumber(def.Number))] = def
-	return a.putFields(&changed)
+	return a.putChanged(&changed)
 }
 
 // followFields creates and drops the same payload indexes in memory that the batch creates and

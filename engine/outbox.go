@@ -181,27 +181,40 @@ func (co *Coordinator) Overlapping(ctx context.Context, to uint32) ([]uint32, er
 // overlapping is Overlapping by this node's catalog. It returns nil if no collection has the log.
 func (co *Coordinator) overlapping(to uint32) []uint32 {
 	for _, col := range co.catalog.AllDistributed() {
-		if spreading := !col.Distributed; spreading || !hasLog(col, to) {
-			continue
+		switch view := col.Around(to); {
+		case !col.Distributed: // it is being spread
+		case to == memoryLog(col):
+			return otherRoutes(to, col.EachKey()...)
+		case view != nil && hasLog(view, to):
+			return otherRoutes(to, view)
 		}
-		// The logs of each route divide all points of the collection among themselves.
-		routes := [][]uint32{col.IDs(), {memoryLog(col)}}
-		for _, l := range col.Earlier {
+	}
+	return nil
+}
+
+// otherRoutes returns the logs that lead to the points of some results of EachKey, or once did,
+// except those of the given log's route. The logs of a route divide the points among themselves.
+func otherRoutes(log uint32, views ...*catalog.Collection) []uint32 {
+	var routes [][]uint32
+	for _, view := range views {
+		routes = append(routes, view.IDs(), []uint32{memoryLog(view)})
+		for _, l := range view.EarlierLayouts() {
 			if l.Ordinary {
 				l.Shards = []uint32{logentry.ClusterLog}
 			}
 			routes = append(routes, l.Shards)
 		}
-		return slices.Concat(slices.DeleteFunc(routes, func(logs []uint32) bool { return slices.Contains(logs, to) })...)
 	}
-	return nil
+	logs := slices.Concat(slices.DeleteFunc(routes, func(logs []uint32) bool { return slices.Contains(logs, log) })...)
+	slices.Sort(logs)
+	return slices.Compact(logs)
 }
 
-// hasLog reports whether a log leads to the points of a distributed collection, or once did. It
-// runs for every collection, so it builds no routes.
-func hasLog(col *catalog.Collection, log uint32) bool {
-	return col.Index(log) >= 0 || log == memoryLog(col) ||
-		slices.ContainsFunc(col.Earlier, func(l catalog.Layout) bool { return !l.Ordinary && slices.Contains(l.Shards, log) })
+// hasLog reports whether one result of EachKey has a distributed shard with this log, or once had.
+// It runs for every collection, so it builds no routes.
+func hasLog(view *catalog.Collection, log uint32) bool {
+	return view.Index(log) >= 0 ||
+		slices.ContainsFunc(view.EarlierLayouts(), func(l catalog.Layout) bool { return !l.Ordinary && slices.Contains(l.Shards, log) })
 }
 
 // forward delivers messages to the shards that have replaced the one for which they are meant.

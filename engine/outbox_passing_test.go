@@ -84,7 +84,13 @@ func TestPassedOnOnceAfterRestore(t *testing.T) {
 // must wait for all earlier ones, but not for the other shards of its own layout.
 func TestOverlappingLogs(t *testing.T) {
 	t.Parallel()
-	c, co := unspread(t, 1, 0)
+	c, _ := unspread(t, 1, 0)
+	overlappingLogs(t, c, "c")
+	overlappingLogs(t, unspreadKeys(t, 0), "c:b")
+}
+
+func overlappingLogs(t *testing.T, c *cluster, name string) {
+	co := c.base.engine
 	var earlier []uint32
 	f := func(messages ...logentry.OutboxMessage) {
 		t.Helper()
@@ -100,7 +106,7 @@ func TestOverlappingLogs(t *testing.T) {
 		}
 	}
 	points := func() []logentry.OutboxMessage {
-		w, err := co.PrepareWrites(t.Context(), effectsOn("c", `{}`, 1, 2, 3, 4, 5, 6), true)
+		w, err := co.PrepareWrites(t.Context(), effectsOn(name, `{}`, 1, 2, 3, 4, 5, 6), true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -110,6 +116,6 @@ func TestOverlappingLogs(t *testing.T) {
 	c.reshard(2, func() {})
 	f(points()...)
 	c.reshard(3, func() {})
-	f(c.dedupMessage(t, "c"))
+	f(c.dedupMessage(t, name))
 	f(points()...)
 }

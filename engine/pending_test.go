@@ -209,7 +209,7 @@ func TestPendingWriteWhileResharding(t *testing.T) {
 		// Copy to shards of no importance, to see what the copier reports.
 		ctx, cancel := context.WithCancel(t.Context())
 		other, steps := c.bench().db, 0
-		c.base.must(other.Follow(ctx, p.NewDefinition))
+		c.base.must(other.Follow(ctx, p.Definition(p.Resharding.ID())))
 		_ = slow.CopyTo(ctx, from.Shard, p.Resharding.ID(), []reshard.Target{other}, func(s reshard.CopyStatus) {
 			if s.Near {
 				t.Error("the copies are nearly complete although a write is pending")

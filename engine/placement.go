@@ -63,21 +63,67 @@ func definitionOf(c *catalog.Collection, r *catalog.Resharding, version uint32) 
 // DistributedCollection is a collection whose shards are each kept by some of the cluster's nodes.
 type DistributedCollection struct {
 	Name   string
-	Shards []api.ShardPlacement // in the order of their indexes
-	// Local has the ids of the shards in the main DB while an ordinary collection is spread. Shards
-	// is empty then.
+	Shards []api.ShardPlacement // in the order of their indexes; empty while the collection is spread
+	// Local has the ids of the shards in the main DB while an ordinary collection is spread.
 	Local []uint32
-	// Definition is the collection's definition. The DBs of its shards must follow it
-	// (DB.Follow). A later definition of the same collection replaces it.
-	Definition []byte
-	// Resharding is nil, except while the number of shards changes. NewDefinition is then the
-	// definition for the new shards.
-	Resharding    *catalog.Resharding
-	NewDefinition []byte
+	// Resharding is nil, except while new shards get copies.
+	Resharding *catalog.Resharding
 	// Models changes whenever a change of a model begins, switches or is canceled.
 	Models [2]int
 
-	shardMap *catalog.ShardMap
+	shardMap   *catalog.ShardMap
+	definition []byte                 // for shards that stay, and for new ones
+	replaced   map[uint32]replacement // by the ids of the other shards
+}
+
+// replacement is the part of a resharding for one shard key, or all of it without keys.
+type replacement struct {
+	by         *catalog.Resharding
+	definition []byte // for the present shards, if they are distributed
+}
+
+// describeDistributed describes a collection or a view. version is the active one of the log.
+func describeDistributed(c *catalog.Collection, version uint32) (d DistributedCollection, err error) {
+	d = DistributedCollection{Name: c.Name, Shards: c.Placement, Resharding: c.Resharding,
+		Models: [2]int{len(c.Switches.Names), int(hiddenNumber(c))}, shardMap: &c.ShardMap}
+	if d.definition, err = definitionOf(c, nil, version); err != nil || c.Resharding == nil {
+		return d, err
+	}
+	d.replaced = map[uint32]replacement{}
+	for _, view := range c.EachKey() {
+		r := replacement{by: view.OwnResharding()}
+		if r.by == nil {
+			continue
+		}
+		if c.Spreading() {
+			d.Local = append(d.Local, view.IDs()...)
+		} else if r.definition, err = definitionOf(c, r.by, version); err != nil {
+			return d, err
+		}
+		for _, shard := range view.IDs() {
+			d.replaced[shard] = r
+		}
+	}
+	return d, nil
+}
+
+// Definition returns the definition that the DB of a present or new shard must follow (DB.Follow).
+// A later definition of the same collection replaces it.
+func (c *DistributedCollection) Definition(shard uint32) []byte {
+	if r, ok := c.replaced[shard]; ok {
+		return r.definition
+	}
+	return c.definition
+}
+
+// ReplacedBy returns the part of the resharding that replaces a present shard, or nil.
+func (c *DistributedCollection) ReplacedBy(shard uint32) *catalog.Resharding {
+	return c.replaced[shard].by
+}
+
+// Replaced returns the shards in c.Shards that the resharding replaces.
+func (c *DistributedCollection) Replaced() []api.ShardPlacement {
+	return slices.DeleteFunc(slices.Clone(c.Shards), func(p api.ShardPlacement) bool { return c.ReplacedBy(p.Shard) == nil })
 }
 
 // Siblings returns how many shards share their points with the shard at an index, including itself.
@@ -91,15 +137,7 @@ func (db *DB) DistributedCollections() ([]DistributedCollection, <-chan struct{}
 	cols := db.catalog.AllDistributed()
 	distributed := make([]DistributedCollection, len(cols))
 	for i, c := range cols {
-		p := DistributedCollection{Name: c.Name, Shards: c.Placement, Resharding: c.Resharding,
-			Models: [2]int{len(c.Switches.Names), int(hiddenNumber(c))}, shardMap: &c.ShardMap}
-		if !c.Distributed {
-			p.Local = c.IDs()
-		}
-		var err error
-		if p.Definition, err = definitionOf(c, c.Resharding, db.Version()); err == nil && c.Resharding != nil {
-			p.NewDefinition, err = definitionOf(c, nil, db.Version())
-		}
+		p, err := describeDistributed(c, db.Version())
 		if err != nil {
 			return nil, changed, fmt.Errorf("definition of collection %q: %w", c.Name, err)
 		}

@@ -209,7 +209,7 @@ var generators = []generator{
 	// Shard keys.
 	{3, (*catalog.Collection).Keyed, func(l *randomLog, c *catalog.Collection) {
 		k := createShardKey{Collection: c.ID, Key: oneOf(l, tenantKeys...), Shards: 1 + l.rng.IntN(2)}
-		if c.Distributed {
+		if (c.Distributed || c.Spreading()) && l.rng.IntN(8) > 0 {
 			k.Nodes = l.placement(k.Shards)
 		}
 		l.addCatalog(commands.KindCreateShardKey, k)
@@ -238,10 +238,10 @@ var generators = []generator{
 
 	// Clusters.
 	{1, nil, func(l *randomLog, c *catalog.Collection) {
-		l.addCatalog(commands.KindSpread, spreadCollection{c.Name, l.placement(l.rng.IntN(3))})
+		l.addCatalog(commands.KindSpread, l.resharding(c, 1+l.rng.IntN(2)))
 	}},
 	{2, hasPlacement, func(l *randomLog, c *catalog.Collection) {
-		l.addCatalog(commands.KindReshard, reshardCollection{c.Name, l.placement(l.rng.IntN(4)), l.rng.IntN(3)})
+		l.addCatalog(commands.KindReshard, l.resharding(c, l.rng.IntN(3)))
 	}},
 	{6, func(c *catalog.Collection) bool { return c.Resharding != nil }, func(l *randomLog, c *catalog.Collection) {
 		l.addCatalog(commands.KindStepReshard, stepResharding{c.Name, c.Resharding.ID(), c.Resharding.Step,
@@ -498,4 +498,15 @@ func (l *randomLog) ofShard(n int) {
 			l.generate(generators[rng.IntN(pointGenerators)])
 		}
 	}
+}
+
+// resharding returns a command that gives a collection, or one of its keys, other shards.
+func (l *randomLog) resharding(c *catalog.Collection, factor int) reshardCollection {
+	r := api.Reshard{Shards: l.rng.IntN(4), Copies: factor}
+	if c.Keyed() && l.rng.IntN(3) == 0 {
+		r.Key = new(oneOf(l, tenantKeys...))
+	}
+	command, copies := planResharding(c, r)
+	command.Nodes = l.placement(len(copies))
+	return command
 }

@@ -1,7 +1,9 @@
 package engine
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -26,20 +28,17 @@ import (
 // again, and step 3 begins anew later. Package node/internal/cluster decides when to take the
 // steps. An ordinary collection is spread over the cluster in the same steps (see spreading.go).
 
-const (
-	// earlierMax is the number of earlier layouts that a collection remembers. All replicas must
-	// forget the same ones, so changing this number needs a new kind of command.
-	earlierMax = 64
-)
-
 // Resharding describes a running change of the number of a collection's shards.
 type Resharding = catalog.Resharding
 
-// reshardCollection is the command that begins to change the number of shards.
+// reshardCollection is the command that begins a resharding, or the spreading of a collection.
 type reshardCollection struct {
 	Collection string     `json:"collection"`
-	Nodes      [][]uint64 `json:"nodes"`            // the nodes of each new shard
-	Factor     int        `json:"factor,omitempty"` // see catalog.Resharding
+	Nodes      [][]uint64 `json:"nodes"` // the nodes of each new shard
+	// The other fields are those of catalog.Resharding.
+	Factor      int           `json:"factor,omitempty"`
+	Keys        []catalog.Key `json:"shard_keys,omitempty"`
+	ShardNumber int           `json:"shard_number,omitempty"`
 }
 
 // stepResharding is the command for the next step of a resharding.
@@ -61,51 +60,113 @@ const (
 	AbortCopies   ReshardingAction = "abort"   // the new shards are removed
 )
 
-// Reshard begins to change the number of shards of a distributed collection. Reads and writes
-// continue.
-func (co *Coordinator) Reshard(ctx context.Context, name string, shards int) error {
-	col, err := co.resolveUnkeyed(name, "reshard")
-	if err != nil {
-		return err
-	}
-	if err := checkShardNumber(shards); err != nil {
-		return err
-	}
-	return co.reshard(ctx, col, shards, col.Config.Params.ReplicationFactor)
+// Reshard begins to copy a collection to new shards, which then replace the present ones. An
+// ordinary collection becomes a distributed one. Reads and writes continue.
+func (co *Coordinator) Reshard(ctx context.Context, name string, r api.Reshard) error {
+	return co.fanout.retry(ctx, func() error {
+		col, err := co.catalog.Resolve(name)
+		if err != nil {
+			return err
+		}
+		if err := co.fanout.checkReshard(col, r); err != nil {
+			return err
+		}
+		c, copies := planResharding(col, r)
+		if len(copies) == 0 && c.Factor == 0 && c.ShardNumber == 0 {
+			return api.Errorf(api.KindInvalid, "reshard: `%s` has so many shards and copies already", col.Name)
+		}
+		if c.Nodes, err = co.fanout.place(col, c.Keys, copies); err != nil {
+			return err
+		}
+		if col.Distributed {
+			return proposeCatalog(ctx, co.db, commands.KindReshard, c)
+		}
+		return proposeCatalog(ctx, co.db, commands.KindSpread, c)
+	})
 }
 
-// reshard begins to copy a collection to so many new shards, with so many copies each.
-func (co *Coordinator) reshard(ctx context.Context, col *catalog.Collection, shards, copies int) error {
-	c := reshardCollection{Collection: col.Name}
-	if copies != col.Config.Params.ReplicationFactor {
-		c.Factor = copies
+// checkReshard returns an error if a collection cannot get the shards that a request asks for.
+func (f *fanout) checkReshard(col *catalog.Collection, r api.Reshard) error {
+	config := col.Config
+	p := &config.Params
+	p.ShardNumber, p.ReplicationFactor = cmp.Or(r.Shards, p.ShardNumber), cmp.Or(r.Copies, p.ReplicationFactor)
+	if err := config.Validate(); err != nil {
+		return err
 	}
 	switch {
-	case !col.Distributed:
+	case f.shards == nil:
+		return api.Errorf(api.KindUnsupported,
+			"replication_factor: this server is not in a cluster, there is no other node to spread `%s` to", col.Name)
+	case r.Key != nil && col.KeyIndex(*r.Key) < 0:
+		return cmp.Or(col.NeedsKeyed(), catalog.NoKey(*r.Key))
+	case !col.Distributed && r.Key != nil:
+		return api.Errorf(api.KindUnsupported,
+			"reshard.shard_key: every node keeps all of `%s`: spread all its keys first, with a replication_factor", col.Name)
+	case !col.Distributed && r.Copies == 0:
 		return api.Errorf(api.KindUnsupported,
 			"reshard: every node keeps all of `%s`: give a replication_factor to spread it over the nodes", col.Name)
-	case len(col.Placement) == shards && c.Factor == 0 && col.Resharding == nil:
-		return api.Errorf(api.KindInvalid, "reshard.shard_number: the collection has %d shards already", shards)
 	case slices.ContainsFunc(col.Placement, func(p api.ShardPlacement) bool { return p.Wanted > 0 }):
 		return api.Errorf(api.KindConflict,
 			"some shards of the collection lack copies after a restore or the removal of a node: try again when they have them")
 	}
-	var err error
-	if c.Nodes, err = co.fanout.shards.Place(col.Name, shards, copies); err != nil {
-		return err
-	}
-	return proposeCatalog(ctx, co.db, commands.KindReshard, c)
+	return refuseSecondChange(col)
 }
 
-func checkShardNumber(shards int) error {
-	if shards < 1 || shards > api.MaxShards {
-		return api.Errorf(api.KindUnprocessable, "reshard.shard_number: value %d invalid, must be from 1 to %d",
-			shards, api.MaxShards)
+// planResharding returns the command for a checked request, without its nodes, and the number of
+// copies of each new shard. Keys that have the wanted shards already stay as they are.
+func planResharding(col *catalog.Collection, r api.Reshard) (c reshardCollection, copies []int) {
+	c.Collection = col.Name
+	p := &col.Config.Params
+	if r.Key == nil && (r.Copies != p.ReplicationFactor || !col.Distributed) {
+		c.Factor = r.Copies
 	}
-	return nil
+	if r.Key == nil && r.Shards != p.ShardNumber {
+		c.ShardNumber = r.Shards
+	}
+	factor := cmp.Or(c.Factor, p.ReplicationFactor)
+	if !col.Keyed() && (c.Factor != 0 || c.ShardNumber != 0) {
+		return c, slices.Repeat([]int{factor}, cmp.Or(r.Shards, col.Width()))
+	}
+	for _, k := range col.Keys {
+		next := catalog.Key{Value: k.Value, Copies: k.Copies}
+		if r.Key != nil {
+			if *r.Key != k.Value {
+				continue
+			}
+			next.Copies = cmp.Or(r.Copies, k.Copies)
+		}
+		shards, each := cmp.Or(r.Shards, k.Width()), cmp.Or(next.Copies, factor)
+		if !col.Distributed || shards != k.Width() || each != col.Placement[k.First].Copies() {
+			c.Keys, copies = catalog.AppendKey(c.Keys, next, shards), append(copies, slices.Repeat([]int{each}, shards)...)
+		}
+	}
+	return c, copies
 }
 
-// AbortResharding ends a change that Reshard or Spread has begun. The present shards stay.
+// place chooses the nodes for new shards with so many copies each. It places the shards of all
+// keys together, so that the nodes get equal shares.
+func (f *fanout) place(col *catalog.Collection, keys []catalog.Key, copies []int) (_ [][]uint64, err error) {
+	name := col.Name
+	if len(keys) > 0 { // otherwise, keys that change one at a time would all get the same nodes
+		name += "/" + keys[0].Value.String()
+	}
+	shards, placed := map[int]int{}, map[int][][]uint64{} // by the number of copies
+	for _, n := range copies {
+		shards[n]++
+	}
+	nodes := make([][]uint64, len(copies))
+	for i, n := range copies {
+		if placed[n] == nil {
+			if placed[n], err = f.shards.Place(name, shards[n], n); err != nil {
+				return nil, err
+			}
+		}
+		nodes[i], placed[n] = placed[n][0], placed[n][1:]
+	}
+	return nodes, nil
+}
+
+// AbortResharding ends a change that Reshard has begun. The present shards stay.
 func (co *Coordinator) AbortResharding(ctx context.Context, name string) error {
 	return proposeCatalog(ctx, co.db, commands.KindStepReshard, stepResharding{Collection: co.catalog.ResolveAlias(name), Action: AbortCopies})
 }
@@ -142,44 +203,77 @@ func (co *Coordinator) reshardingProgress(c *catalog.Collection) (*api.Reshardin
 // reshard applies a reshardCollection command.
 func (a *Applier) reshard(c reshardCollection) (refusal, err error) {
 	col := a.db.catalog.Collections[c.Collection]
-	if col == nil || !col.Distributed || col.Keyed() {
+	if col == nil || !col.Distributed {
 		return catalog.NoCollection(c.Collection), nil
 	}
-	return a.beginResharding(col, c.Nodes, catalog.Resharding{Factor: c.Factor})
+	return a.beginResharding(col, c, catalog.Resharding{Factor: c.Factor})
 }
 
-// beginResharding adds new shards on the given nodes to a collection. r has the new replication
+// beginResharding adds the new shards of a command to a collection. r has the new replication
 // factor, if there is one.
-func (a *Applier) beginResharding(col *catalog.Collection, placement [][]uint64, r catalog.Resharding) (refusal, err error) {
-	cat := a.db.catalog
+func (a *Applier) beginResharding(col *catalog.Collection, c reshardCollection, r catalog.Resharding) (refusal, err error) {
+	if refusal := cmp.Or(c.fits(col), refuseSecondChange(col), a.refuseLeaving(nil, c.Nodes...)); refusal != nil {
+		return refusal, nil
+	}
+	r.Step, r.Keys, r.ShardNumber = 1, c.Keys, c.ShardNumber
+	changed := *col
+	changed.Resharding = &r
+	if refusal := checkKeyedShards(&changed, 0); refusal != nil {
+		return refusal, nil
+	}
+	r.Shards = a.newPlacements(c.Nodes)
+	return nil, errors.Join(a.putMeta(catalog.MetaCounters, a.db.catalog.Next), a.putResharding(&changed))
+}
+
+// fits returns an error unless the command was made for the shard keys that a collection has now.
+func (c *reshardCollection) fits(col *catalog.Collection) error {
+	deleted := func(k catalog.Key) bool { return col.KeyIndex(k.Value) < 0 }
 	switch {
-	case len(placement) == 0:
-		return api.Errorf(api.KindUnprocessable, "reshard: a collection needs at least one shard"), nil
+	case !col.Keyed() && len(c.Nodes) == 0:
+		return api.Errorf(api.KindUnprocessable, "reshard: a collection needs at least one shard")
+	case slices.ContainsFunc(c.Keys, deleted),
+		!col.Distributed && len(c.Keys) < len(col.Keys),
+		col.Keyed() && len(c.Keys) == 0 && len(c.Nodes) > 0:
+		return catalog.ErrStale()
+	}
+	return nil
+}
+
+// refuseSecondChange returns an error while the shards or the model of a collection change.
+func refuseSecondChange(col *catalog.Collection) error {
+	switch {
 	case col.ChangingModel():
-		return errChangingModel(col), nil
+		return errChangingModel(col)
 	case col.Resharding != nil:
 		return api.Errorf(api.KindConflict,
 			"`%s` is being copied to new shards (%d) already: wait, or abort this change", col.Name,
-			len(col.Resharding.Shards)), nil
+			len(col.Resharding.Shards))
 	}
-	if refusal := a.refuseLeaving(nil, placement...); refusal != nil {
-		return refusal, nil
+	return nil
+}
+
+// putResharding stores a collection whose resharding has got other new shards. If there are none,
+// no key has anything to copy, and the change ends at once.
+func (a *Applier) putResharding(col *catalog.Collection) error {
+	if len(col.Resharding.Shards) == 0 {
+		return a.replaceShards(col)
 	}
-	changed := *col
-	changed.Resharding, r.Step = &r, 1
-	for _, nodes := range placement {
-		changed.Resharding.Shards = append(changed.Resharding.Shards,
-			api.ShardPlacement{Shard: cat.Next.Shard, Version: 1, Nodes: nodes})
-		cat.Next.Shard++
+	return a.putChanged(col)
+}
+
+// replaceShards lets the new shards of a collection take over.
+func (a *Applier) replaceShards(col *catalog.Collection) error {
+	if col.Spreading() {
+		a.dropGroups(col)
+		a.retired = append(a.retired, col)
 	}
-	if err := a.putMeta(catalog.MetaCounters, cat.Next); err != nil {
-		return nil, err
+	changed, config := col.Resharded(a.entry.Time), col.Config
+	config.Params.ShardNumber, config.Params.ReplicationFactor = col.NextShardNumber(), col.NextFactor()
+	if err := a.reshape(changed, config, col.Numbers); err != nil {
+		return err
 	}
-	if err := a.putCollection(&changed); err != nil {
-		return nil, err
-	}
-	cat.Put(&changed)
-	return nil, nil
+	a.db.catalog.Put(changed)
+	return nil
 }
 
 // stepResharding applies a stepResharding command.
@@ -198,32 +292,17 @@ func (a *Applier) stepResharding(c stepResharding) (refusal, err error) {
 	next.Step++
 	next.Sealed = c.Action == SealShards
 	changed.Resharding = &next
-	config := col.Config
 	switch c.Action {
 	case SealShards, OpenShards:
 	case AbortCopies:
 		a.dropJournals(col)
 		changed.Resharding = nil
 	case ReplaceShards:
-		before := catalog.Layout{Shards: col.IDs(), Until: a.entry.Time,
-			Whole: len(col.Placement) == 1 && len(col.Earlier) == 0}
-		config.Params.ReplicationFactor = col.NextFactor()
-		if col.Spreading() {
-			before.Ordinary = true
-			a.dropGroups(col)
-			a.retired = append(a.retired, col)
-		}
-		changed.Earlier = append(slices.Clone(col.Earlier[max(0, len(col.Earlier)+1-earlierMax):]), before)
-		changed.ShardMap, changed.Resharding = catalog.ShardMap{Distributed: true, Placement: next.Shards}, nil
-		config.Params.ShardNumber = len(next.Shards)
+		return nil, a.replaceShards(col)
 	default:
 		return nil, fmt.Errorf("unknown step %q of a resharding: a newer vectord wrote it", c.Action)
 	}
-	if err := a.reshape(&changed, config, col.Numbers); err != nil {
-		return nil, err
-	}
-	a.db.catalog.Put(&changed)
-	return nil, nil
+	return nil, a.putChanged(&changed)
 }
 
 // changeable returns an error if the definition of a collection cannot change because its number of

@@ -28,67 +28,68 @@ import (
 // It spreads an ordinary collection. The function meanwhile runs while the points are being copied.
 func (c *cluster) reshard(shards int, meanwhile func()) {
 	c.t.Helper()
-	c.reshardWith(shards, 1, meanwhile)
+	c.reshardWith(api.Reshard{Shards: shards, Copies: 1}, meanwhile)
 }
 
-// reshardWith is reshard with a replication factor.
-func (c *cluster) reshardWith(shards, copies int, meanwhile func()) {
+// reshardWith is reshard for any request. meanwhile may create and delete shard keys.
+func (c *cluster) reshardWith(r api.Reshard, meanwhile func()) {
 	c.t.Helper()
-	co := c.base.engine
+	var copying sync.WaitGroup
+	defer copying.Wait()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if err := co.Spread(ctx, "c", shards, copies); err != nil {
-		c.t.Fatal(err)
-	}
-	p := c.follow()
-	sources := map[uint32]*DB{}
-	for _, from := range p.Shards {
-		sources[from.Shard] = c.Shard(from).(*DB)
-	}
-	for _, from := range p.Local {
-		sources[from] = c.base.db
-	}
-	var targets []reshard.Target
-	for _, to := range p.Resharding.Shards {
-		targets = append(targets, c.Shard(to))
-	}
-	copied := make([]atomic.Pointer[reshard.CopyStatus], len(sources))
-	var copying sync.WaitGroup
-	for i, from := range slices.Sorted(maps.Keys(sources)) {
-		shard := sources[from]
-		copying.Go(func() {
-			// Two copiers compete, as if the lead had just changed.
-			var other sync.WaitGroup
-			for range 2 {
-				other.Go(func() {
-					for ctx.Err() == nil {
-						err := shard.CopyTo(ctx, from, p.Resharding.Shards[0].Shard, targets, func(s reshard.CopyStatus) { copied[i].Store(&s) })
-						if err != nil && ctx.Err() == nil && api.KindOf(err) != api.KindConflict {
-							c.t.Error(err)
-							return
-						}
-					}
-				})
-			}
-			other.Wait()
-		})
-	}
+	c.base.must(c.base.engine.Reshard(ctx, "c", r))
+	copied := map[uint32]*atomic.Pointer[reshard.CopyStatus]{}
+	// await starts the missing copiers, and waits until a condition holds for all of them.
 	await := func(what string, holds func(*reshard.CopyStatus) bool) {
 		c.t.Helper()
-		for i := range copied {
-			testutil.Eventually(c.t, what, func() bool { s := copied[i].Load(); return s != nil && holds(s) })
+		p, sources := c.follow(), map[uint32]*DB{}
+		for _, from := range p.Replaced() {
+			sources[from.Shard] = c.Shard(from).(*DB)
+		}
+		for _, from := range p.Local {
+			sources[from] = c.base.db
+		}
+		for _, from := range slices.Sorted(maps.Keys(sources)) {
+			if copied[from] == nil {
+				status := new(atomic.Pointer[reshard.CopyStatus])
+				status.Store(&reshard.CopyStatus{})
+				copied[from] = status
+				for range 2 { // two copiers compete, as if the lead had just changed
+					copying.Go(func() { c.copyOut(ctx, sources[from], from, p.ReplacedBy(from), status) })
+				}
+			}
+			testutil.Eventually(c.t, what, func() bool { return holds(copied[from].Load()) })
 		}
 	}
+	await("the copiers start", func(*reshard.CopyStatus) bool { return true })
 	meanwhile()
 	await("nearly all points are copied", func(s *reshard.CopyStatus) bool { return s.Near })
-	c.step(1, SealShards)
-	c.step(2, OpenShards) // as if it had taken too long
+	c.step(0, SealShards)
+	c.step(0, OpenShards) // as if it had taken too long
 	meanwhile()
-	c.step(3, SealShards)
-	await("all is copied", func(s *reshard.CopyStatus) bool { return s.Complete && s.Step == 4 })
-	c.step(4, ReplaceShards)
-	cancel()
-	copying.Wait()
+	c.step(0, SealShards)
+	sealed := c.base.collection().Resharding.Step
+	await("all is copied", func(s *reshard.CopyStatus) bool { return s.Complete && s.Step == sealed })
+	c.step(sealed, ReplaceShards)
+}
+
+// copyOut copies a shard until ctx ends, or the change does.
+func (c *cluster) copyOut(ctx context.Context, db *DB, from uint32, by *Resharding, status *atomic.Pointer[reshard.CopyStatus]) {
+	var targets []reshard.Target
+	for _, to := range by.Shards {
+		targets = append(targets, c.Shard(to))
+	}
+	for {
+		err := db.CopyTo(ctx, from, by.ID(), targets, func(s reshard.CopyStatus) { status.Store(&s) })
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		if api.KindOf(err) != api.KindConflict {
+			c.t.Error(err)
+			return
+		}
+	}
 }
 
 // step takes a step of the running change of the number of shards, and tells all shards.
@@ -121,13 +122,8 @@ func (c *cluster) follow() DistributedCollection {
 	if p.Resharding == nil {
 		p.Resharding = &catalog.Resharding{}
 	}
-	for definition, shards := range map[string][]api.ShardPlacement{
-		string(p.Definition): p.Shards, string(p.NewDefinition): p.Resharding.Shards} {
-		for _, shard := range shards {
-			if err := c.Shard(shard).Follow(context.Background(), []byte(definition)); err != nil {
-				c.t.Fatal(err)
-			}
-		}
+	for _, shard := range slices.Concat(p.Shards, p.Resharding.Shards) {
+		c.base.must(c.Shard(shard).Follow(context.Background(), p.Definition(shard.Shard)))
 	}
 	return p
 }
@@ -273,7 +269,7 @@ func TestChangesWhileResharding(t *testing.T) {
 
 	// While the new shards take over, changes wait for them.
 	c.base.index("old", api.FieldSchema{Type: api.FieldInteger}, true)
-	if err := co.Reshard(t.Context(), "c", 4); err != nil {
+	if err := co.Reshard(t.Context(), "c", api.Reshard{Shards: 4}); err != nil {
 		t.Fatal(err)
 	}
 	if err := co.main().StepResharding(t.Context(), "c", c.at(1), SealShards); err != nil {
@@ -382,10 +378,10 @@ func TestReshardedIdempotency(t *testing.T) {
 func TestDeliveredAfterResharding(t *testing.T) {
 	t.Parallel()
 	c, _ := threeShards(t)
-	deliveredAfterResharding(t, c, rand.Uint64())
+	deliveredAfterResharding(t, c, "c", rand.Uint64())
 }
 
-func deliveredAfterResharding(t *testing.T, c *cluster, seed uint64) {
+func deliveredAfterResharding(t *testing.T, c *cluster, name string, seed uint64) {
 	t.Log("seed", seed)
 	rng, co := rand.New(rand.NewPCG(seed, 0)), c.base.engine
 	type queue struct { // the outbox messages of one log for one shard
@@ -406,11 +402,11 @@ func deliveredAfterResharding(t *testing.T, c *cluster, seed uint64) {
 		switch rng.IntN(5) {
 		case 0: // a client writes
 			id := rng.Uint64N(8)
-			c.base.write(api.Operation{Kind: api.OpUpsert, Points: effectsOn("c", payload, id).Points["c"]})
+			c.base.must(testutil.ErrOf(co.Write(t.Context(), name, api.Upsert(effectsOn(name, payload, id).Points[name]...), api.WriteOptions{})))
 			want[id] = payload
 		case 1, 2: // a task is completed
 			ids := []uint64{rng.Uint64N(8), 8 + rng.Uint64N(8)}
-			w, err := co.PrepareWrites(t.Context(), effectsOn("c", payload, ids...), true)
+			w, err := co.PrepareWrites(t.Context(), effectsOn(name, payload, ids...), true)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -455,7 +451,7 @@ func deliveredAfterResharding(t *testing.T, c *cluster, seed uint64) {
 			}
 		}
 		for id, payload := range want {
-			if got := payloadOf(t, co, "c", id); got != payload {
+			if got := payloadOf(t, co, name, id); got != payload {
 				t.Fatalf("step %d: point %d has %s, want %s", i, id, got, payload)
 			}
 		}
@@ -578,7 +574,7 @@ func batchOfThree() []api.Operation {
 func TestBatchForSealedShard(t *testing.T) {
 	for _, key := range []string{"", "key"} {
 		c, co, shard := oneShard(t)
-		if err := co.Reshard(t.Context(), "c", 2); err != nil {
+		if err := co.Reshard(t.Context(), "c", api.Reshard{Shards: 2}); err != nil {
 			t.Fatal(err)
 		}
 		c.follow()
@@ -599,7 +595,7 @@ func TestBatchForSealedShard(t *testing.T) {
 func TestRepeatedAfterRefusal(t *testing.T) {
 	c, co := threeShards(t)
 	c.reshard(1, func() {})
-	if err := co.Reshard(t.Context(), "c", 2); err != nil {
+	if err := co.Reshard(t.Context(), "c", api.Reshard{Shards: 2}); err != nil {
 		t.Fatal(err)
 	}
 	lost := c.follow().Resharding.Shards[0].Shard
@@ -624,7 +620,7 @@ func TestRepeatedAfterRefusal(t *testing.T) {
 // TestMapOfSealedShards checks that a map waits for the shards that replace the present ones.
 func TestMapOfSealedShards(t *testing.T) {
 	c, co := threeShards(t)
-	if err := co.Reshard(t.Context(), "c", 2); err != nil {
+	if err := co.Reshard(t.Context(), "c", api.Reshard{Shards: 2}); err != nil {
 		t.Fatal(err)
 	}
 	c.step(1, SealShards)
@@ -653,7 +649,7 @@ func (t countingTarget) Take(ctx context.Context, p logentry.MigrationBatch) (lo
 // shards get no points from it, and the copy must go on where it was anyway.
 func TestCopyContinues(t *testing.T) {
 	c, co := threeShards(t)
-	if err := co.Reshard(t.Context(), "c", 6); err != nil {
+	if err := co.Reshard(t.Context(), "c", api.Reshard{Shards: 6}); err != nil {
 		t.Fatal(err)
 	}
 	p := c.follow()
@@ -681,7 +677,7 @@ func TestCopyContinues(t *testing.T) {
 // limited size.
 func TestLargeChanges(t *testing.T) {
 	c, co, shard := oneShard(t)
-	if err := co.Reshard(t.Context(), "c", 2); err != nil {
+	if err := co.Reshard(t.Context(), "c", api.Reshard{Shards: 2}); err != nil {
 		t.Fatal(err)
 	}
 	c.follow()
@@ -716,7 +712,7 @@ func TestReplicationFactorChanges(t *testing.T) {
 			t.Fatalf("%d points (%v) in %+v, want %d copies", n, err, col.Meta(), copies)
 		}
 	}
-	c.reshardWith(3, 2, func() {})
+	c.reshardWith(api.Reshard{Shards: 3, Copies: 2}, func() {})
 	f(2)
 	c.base.must(update(3))
 	c.base.must(update(3)) // a client may repeat it

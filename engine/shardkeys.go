@@ -22,7 +22,7 @@ type createShardKey struct {
 	Key        api.ShardKey `json:"key"`
 	Shards     int          `json:"shards"`
 	Copies     int          `json:"copies,omitempty"` // as in catalog.Key
-	Nodes      [][]uint64   `json:"nodes,omitempty"`  // of each shard, if the collection is distributed
+	Nodes      [][]uint64   `json:"nodes,omitempty"`  // of each shard, if the collection is distributed or being spread
 }
 
 // deleteShardKey is the command that deletes a key with its points.
@@ -48,14 +48,16 @@ func (co *Coordinator) ShardKeys(name string) ([]api.ShardKey, error) {
 
 // CreateShardKey adds a key with empty shards to a collection.
 func (co *Coordinator) CreateShardKey(ctx context.Context, name string, k api.NewShardKey) error {
-	col, err := co.catalog.Resolve(name)
-	if err != nil {
-		return err
-	}
-	if err := cmp.Or(col.NeedsKeyed(), checkNewKey(col, k)); err != nil {
-		return err
-	}
-	added, err := co.fanout.proposeKey(ctx, col, k)
+	added, err := retry(ctx, co.fanout, func() (*catalog.Collection, error) {
+		col, err := co.catalog.Resolve(name)
+		if err != nil {
+			return nil, err
+		}
+		if err := cmp.Or(col.NeedsKeyed(), checkNewKey(col, k)); err != nil {
+			return nil, err
+		}
+		return co.fanout.proposeKey(ctx, col, k)
+	})
 	if err != nil {
 		return err
 	}
@@ -78,9 +80,9 @@ func checkNewKey(col *catalog.Collection, k api.NewShardKey) error {
 	if err := config.Validate(); err != nil {
 		return err
 	}
-	if !col.Distributed && p.ReplicationFactor != col.Config.Params.ReplicationFactor {
+	if !col.Distributed && !col.Spreading() && p.ReplicationFactor != col.Config.Params.ReplicationFactor {
 		return api.Errorf(api.KindUnsupported, "replication_factor: every node keeps all of `%s`: "+
-			"a shard key can have its own factor only in a cluster, if its collection was created with one", col.Name)
+			"a shard key can have its own factor only in a distributed collection", col.Name)
 	}
 	return nil
 }
@@ -88,15 +90,14 @@ func checkNewKey(col *catalog.Collection, k api.NewShardKey) error {
 // proposeKey creates a key and returns its view. For a distributed collection, it chooses the nodes
 // first.
 func (f *fanout) proposeKey(ctx context.Context, col *catalog.Collection, k api.NewShardKey) (*catalog.Collection, error) {
-	p := &col.Config.Params
-	c := createShardKey{Collection: col.ID, Key: k.Key, Shards: cmp.Or(k.Shards, p.ShardNumber)}
-	if col.Distributed {
+	c := createShardKey{Collection: col.ID, Key: k.Key, Shards: cmp.Or(k.Shards, col.NextShardNumber())}
+	if col.Distributed || col.Spreading() {
 		if f.shards == nil { // the data come from the backup of a cluster
 			return nil, api.Errorf(api.KindUnsupported, "`%s` is distributed, and this server is not in a cluster", col.Name)
 		}
 		var err error
 		c.Copies = k.ReplicationFactor
-		if c.Nodes, err = f.shards.Place(col.Name+"/"+k.Key.String(), c.Shards, cmp.Or(c.Copies, p.ReplicationFactor)); err != nil {
+		if c.Nodes, err = f.shards.Place(col.Name+"/"+k.Key.String(), c.Shards, cmp.Or(c.Copies, col.NextFactor())); err != nil {
 			return nil, err
 		}
 	}
@@ -118,7 +119,9 @@ func (co *Coordinator) DeleteShardKey(ctx context.Context, name string, key api.
 	if err := col.NeedsKeyed(); err != nil {
 		return err
 	}
-	return proposeCatalog(ctx, co.db, commands.KindDeleteShardKey, deleteShardKey{col.ID, key})
+	return co.fanout.retry(ctx, func() error {
+		return proposeCatalog(ctx, co.db, commands.KindDeleteShardKey, deleteShardKey{col.ID, key})
+	})
 }
 
 // createShardKey applies a createShardKey command.
@@ -127,30 +130,52 @@ func (a *Applier) createShardKey(c createShardKey) (refusal, err error) {
 	if col == nil {
 		return errCollectionGone, nil
 	}
-	limit := api.MaxKeyedShards
-	if col.Distributed {
-		limit = api.MaxDistributedKeyedShards
-	}
 	switch {
 	case col.KeyIndex(c.Key) >= 0:
 		refusal = api.Errorf(api.KindInvalid, "Sharding key %s already exists for collection %s", c.Key, col.Name)
-	case col.Width()+c.Shards > limit:
-		refusal = api.Errorf(api.KindInvalid, "the shard keys of `%s` would have %d shards, at most %d are accepted: "+
-			"let small tenants share a key, and tell them apart by a filter", col.Name, col.Width()+c.Shards, limit)
+	case c.Nodes == nil && (col.Distributed || col.Spreading()): // it was ordinary for the request
+		refusal = catalog.ErrStale()
 	default:
-		refusal = a.refuseLeaving(nil, c.Nodes...)
+		refusal = cmp.Or(changeable(col, false), checkKeyedShards(col, c.Shards), a.refuseLeaving(nil, c.Nodes...))
 	}
 	if refusal != nil {
 		return refusal, nil
 	}
 	changed := *col
 	a.addShards(&changed, c.Shards, c.Nodes)
-	changed.Keys = append(slices.Clip(col.Keys), catalog.Key{Value: c.Key, First: col.Width(), End: changed.Width(), Copies: c.Copies})
+	key := catalog.Key{Value: c.Key, Copies: c.Copies}
+	changed.Keys = catalog.AppendKey(col.Keys, key, c.Shards)
+	if r := col.Resharding; col.Spreading() {
+		changed.Resharding = r.WithMap(catalog.ShardMap{Placement: slices.Concat(r.Shards, a.newPlacements(c.Nodes)),
+			Keys: catalog.AppendKey(r.Keys, key, c.Shards)})
+	}
 	for _, s := range changed.Shards[len(col.Shards):] {
 		s.Fields.Follow(changed.Fields)
 		s.Fields.Release()
 	}
-	return nil, errors.Join(a.putFields(&changed), a.putMeta(catalog.MetaCounters, a.db.catalog.Next))
+	return nil, errors.Join(a.putChanged(&changed), a.putMeta(catalog.MetaCounters, a.db.catalog.Next))
+}
+
+// checkKeyedShards returns an error if the keys of a collection have too many shards with so many
+// more, whether its running resharding ends or is aborted.
+func checkKeyedShards(col *catalog.Collection, more int) error {
+	const advice = "let small tenants share a key, and tell them apart by a tenant field"
+	present, distributed := col.Width()+more, 0
+	if col.Distributed {
+		distributed = present
+	}
+	if col.Resharding != nil {
+		distributed = max(distributed, col.NextWidth()+more)
+	}
+	switch {
+	case distributed > api.MaxDistributedKeyedShards:
+		return api.Errorf(api.KindInvalid, "the shard keys of `%s` would have %d distributed shards, at most %d are accepted, "+
+			"because each is a Raft group with a database: %s", col.Name, distributed, api.MaxDistributedKeyedShards, advice)
+	case present > api.MaxKeyedShards:
+		return api.Errorf(api.KindInvalid, "the shard keys of `%s` would have %d shards, at most %d are accepted: %s",
+			col.Name, present, api.MaxKeyedShards, advice)
+	}
+	return nil
 }
 
 // deleteShardKey applies a deleteShardKey command. The rows stay for retiredFor, because running
@@ -164,10 +189,19 @@ func (a *Applier) deleteShardKey(c deleteShardKey) (refusal, err error) {
 	if position < 0 {
 		return api.Errorf(api.KindInvalid, "Sharding key %s does not exist for collection %s", api.Excerpt(c.Key.String()), col.Name), nil
 	}
+	if refusal := changeable(col, false); refusal != nil {
+		return refusal, nil
+	}
 	deleted := col.View(position)
 	a.dropGroups(deleted)
 	a.retired = append(a.retired, deleted)
-	return nil, a.putFields(col.WithoutKey(position))
+	rest := *col
+	rest.ShardMap = col.WithoutKey(c.Key)
+	if deleted.OwnResharding() == nil {
+		return nil, a.putChanged(&rest)
+	}
+	rest.Resharding = col.Resharding.WithMap(col.Resharding.Map().WithoutKey(c.Key))
+	return nil, a.putResharding(&rest)
 }
 
 // keyedPart is a part of a write to a collection with shard keys: consecutive operations for one
@@ -264,8 +298,18 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 		if r.key != "" && i > 0 { // a shard may get several parts
 			r.key = "part " + partKey(i, r.key)
 		}
-		a := acceptedPart{write: co.fanout.writeTo(view, r)}
-		if a.results, err = acceptWrite(sending, a.write, co.reader.Models, view, own, o, refused); err != nil {
+		var a acceptedPart
+		accept := func(view *catalog.Collection) (err error) {
+			a.write = co.fanout.writeTo(view, r)
+			a.results, err = acceptWrite(sending, a.write, co.reader.Models, view, own, o, refused)
+			return err
+		}
+		if i == 0 || catalog.IsStale(refused) {
+			err = accept(view)
+		} else { // if the whole request began again, the earlier keys would apply their parts twice
+			err = co.fanout.retryInKey(sending, view, accept)
+		}
+		if err != nil {
 			return nil, err
 		}
 		accepted, running = append(accepted, a), append(running, a)
@@ -308,7 +352,7 @@ func (co *Coordinator) checkExistenceInKeys(ctx context.Context, col *catalog.Co
 		if err != nil {
 			return err
 		}
-		err = co.fanout.retry(ctx, func() error { return checkExistence(ctx, co.reader.Of(view), op) })
+		err = co.fanout.retryInKey(ctx, view, func(view *catalog.Collection) error { return checkExistence(ctx, co.reader.Of(view), op) })
 		if err != nil {
 			return fmt.Errorf("%w (shard key %s)", err, parts[i].key)
 		}
@@ -316,11 +360,20 @@ func (co *Coordinator) checkExistenceInKeys(ctx context.Context, col *catalog.Co
 	return nil
 }
 
-// resolveUnkeyed returns a collection for a feature that cannot use shard keys.
-func (co *Coordinator) resolveUnkeyed(name, feature string) (*catalog.Collection, error) {
-	col, err := co.catalog.Resolve(name)
-	if err != nil {
-		return nil, err
-	}
-	return col, col.Unkeyed(feature)
+// retryInKey is retry for a step of a checked write. fn gets the present state of one key's view.
+func (f *fanout) retryInKey(ctx context.Context, view *catalog.Collection, fn func(*catalog.Collection) error) error {
+	return f.retry(ctx, func() error {
+		now := f.catalog.Current(view)
+		if now == nil {
+			return errShardKeyGone
+		}
+		if len(now.Switches.Names) == len(view.Switches.Names) {
+			return fn(now)
+		}
+		// Only the old view makes the shards refuse vectors of the former model.
+		if err := fn(view); !catalog.IsStale(err) {
+			return err
+		}
+		return errModelChanged
+	})
 }

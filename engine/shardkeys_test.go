@@ -21,11 +21,14 @@ func only(keys ...api.ShardKey) *api.ShardSelector { return &api.ShardSelector{K
 
 // tenants compares a collection with shard keys to one without. Each point of the latter has the
 // position of its key in the last byte of its id, so both sort their points in the same way.
-type tenants struct{ *twins }
+type tenants struct {
+	*twins
+	cluster *cluster
+}
 
 func newTenants(t *testing.T, seed uint64, distributed bool) tenants {
 	c := newCluster(t)
-	w := tenants{&twins{t: t, rng: rand.New(rand.NewPCG(seed, 1)), seed: seed, distributed: c.base.engine, ordinary: c.bench().engine}}
+	w := tenants{&twins{t: t, rng: rand.New(rand.NewPCG(seed, 1)), seed: seed, distributed: c.base.engine, ordinary: c.bench().engine}, c}
 	w.distance = []api.Distance{api.Cosine, api.Euclid, api.Dot}[w.rng.IntN(3)]
 	scored, err := api.ParseFieldSchema([]byte(`{"type":"text","scoring":{"type":"bm25"}}`))
 	c.base.must(err)
@@ -386,6 +389,6 @@ func TestShardKeysRefuse(t *testing.T) {
 	f(testutil.ErrOf(co.Matrix(ctx, "c", api.Matrix{Sample: 100, Limit: 1})), api.KindInvalid, "several shard keys")
 	b.must(co.UpdateCollection(ctx, "c", api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"write_rate_limit":10}`)}))
 	f(write(ctx, "c", in(upsertFirst(4, `{}`), tenantKeys...)), api.KindLimited, "limit")
-	f(co.Reshard(ctx, "c", 2), api.KindUnsupported, "without shard keys")
+	f(co.Reshard(ctx, "c", api.Reshard{Shards: 2}), api.KindUnsupported, "not in a cluster")
 	b.sizes(keyIs("n", 1), `"a":50 7:50 "7":49`)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -115,7 +116,8 @@ func checkRecovered(m catalog.Meta) error {
 	if _, err := schema.NewShapes().Of(m.Config, m.Numbers); err != nil {
 		return damagedCollection(m.Name, err)
 	}
-	if m.Placement != nil || m.Resharding != nil {
+	resharded := func(k catalog.Key) bool { return k.Earlier != nil }
+	if m.Placement != nil || m.Resharding != nil || slices.ContainsFunc(m.Keys, resharded) {
 		return snapshot.Damaged("collection `%s` has its shards elsewhere", m.Name)
 	}
 	if err := m.CheckKeys(); err != nil {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
-	"github.com/vectord/vectord/engine/internal/commands"
 )
 
 // Spreading turns an ordinary collection into a distributed one. It is a resharding (see
@@ -22,44 +21,9 @@ import (
 //   - A completion whose points were prepared for the old shards is refused, and the scheduler
 //     prepares it again. The outbox messages of teams cannot be refused, so they are passed on (see
 //     passOn).
+//   - All shard keys take part, so a key that is created meanwhile gets both kinds of shards.
 
-// spreadCollection is the command that begins to spread an ordinary collection.
-type spreadCollection struct {
-	Collection string     `json:"collection"`
-	Nodes      [][]uint64 `json:"nodes"` // the nodes of each new shard
-}
-
-// Spread begins to turn an ordinary collection into a distributed one with so many shards, and so
-// many copies of each. Reads and writes continue. If the collection is distributed already,
-// Spread is like Reshard, and also changes the number of copies.
-func (co *Coordinator) Spread(ctx context.Context, name string, shards, copies int) error {
-	col, err := co.resolveUnkeyed(name, "a change of replication_factor")
-	if err != nil {
-		return err
-	}
-	config := col.Config
-	config.Params.ShardNumber, config.Params.ReplicationFactor = shards, copies
-	if err := checkShardNumber(shards); err != nil {
-		return err
-	}
-	if err := config.Validate(); err != nil {
-		return err
-	}
-	switch {
-	case co.fanout.shards == nil:
-		return api.Errorf(api.KindUnsupported,
-			"replication_factor: this server is not in a cluster, there is no other node to spread `%s` to", col.Name)
-	case col.Distributed:
-		return co.reshard(ctx, col, shards, copies)
-	}
-	nodes, err := co.fanout.shards.Place(col.Name, shards, copies)
-	if err != nil {
-		return err
-	}
-	return proposeCatalog(ctx, co.db, commands.KindSpread, spreadCollection{Collection: col.Name, Nodes: nodes})
-}
-
-// spreadByUpdate calls Spread for a collection whose update has a replication factor. It keeps the
+// spreadByUpdate calls Reshard for a collection whose update has a replication factor. It keeps the
 // number of shards. It does nothing if the collection has this factor or is getting it, so clients
 // may repeat the update.
 func (co *Coordinator) spreadByUpdate(ctx context.Context, col *catalog.Collection, u api.CollectionUpdate) error {
@@ -67,9 +31,11 @@ func (co *Coordinator) spreadByUpdate(ctx context.Context, col *catalog.Collecti
 	if _, err := updatedConfig(col, u); err != nil {
 		return err
 	}
-	params, copies := &col.Config.Params, *u.ReplicationFactor
+	copies := *u.ReplicationFactor
 	everywhere := co.fanout.shards != nil && !col.Distributed
 	switch {
+	case copies < 1:
+		return api.Errorf(api.KindUnprocessable, "replication_factor: value %d invalid, must be 1 or larger", copies)
 	case copies == col.NextFactor() && (!everywhere || col.Spreading()):
 		return nil
 	case everywhere && copies == 1:
@@ -77,22 +43,23 @@ func (co *Coordinator) spreadByUpdate(ctx context.Context, col *catalog.Collecti
 		return api.Errorf(api.KindUnsupported, "replication_factor: every node keeps all of `%s`, and with 1 "+
 			"a lost node would lose points: leave the field out, or ask for single copies by reshard", col.Name)
 	}
-	return co.Spread(ctx, col.Name, params.ShardNumber, copies)
+	return co.Reshard(ctx, col.Name, api.Reshard{Copies: copies})
 }
 
-// spread applies a spreadCollection command.
-func (a *Applier) spread(c spreadCollection) (refusal, err error) {
+// spread applies a reshardCollection command for an ordinary collection.
+func (a *Applier) spread(c reshardCollection) (refusal, err error) {
+	if c.Factor == 0 && len(c.Nodes) > 0 {
+		c.Factor = len(c.Nodes[0])
+	}
 	switch col := a.db.catalog.Collections[c.Collection]; {
 	case col == nil || catalog.IsStaged(col.Name):
 		return catalog.NoCollection(c.Collection), nil
 	case col.Distributed:
 		return api.Errorf(api.KindConflict, "`%s` is distributed already", col.Name), nil
-	case col.Keyed(): // it has replaced the collection that the request has seen
-		return col.Unkeyed("reshard"), nil
-	case len(c.Nodes) == 0 || len(c.Nodes[0]) == 0:
+	case c.Factor == 0:
 		return api.Errorf(api.KindUnprocessable, "reshard: a collection needs at least one shard with a copy"), nil
 	default:
-		return a.beginResharding(col, c.Nodes, catalog.Resharding{Copies: len(c.Nodes[0])})
+		return a.beginResharding(col, c, catalog.Resharding{Copies: c.Factor})
 	}
 }
 

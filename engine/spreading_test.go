@@ -211,7 +211,7 @@ func TestPendingWriteOfFormerLeader(t *testing.T) {
 func TestDeliveredAfterSpreading(t *testing.T) {
 	t.Parallel()
 	c, _ := unspread(t, 2, 0)
-	deliveredAfterResharding(t, c, 1)
+	deliveredAfterResharding(t, c, "c", 1)
 }
 
 // TestPassedOnOnce interrupts the delivery of a large message twice: before the collection is
@@ -277,14 +277,14 @@ func TestWhileSpreading(t *testing.T) {
 			t.Errorf("got %v, want a refusal of kind %v", err, kind)
 		}
 	}
-	refused(co.Reshard(t.Context(), "c", 3), api.KindUnsupported)
-	refused(co.Spread(t.Context(), "c", 3, 0), api.KindUnprocessable)
-	if err := co.Spread(t.Context(), "c", 3, 2); err != nil {
+	refused(co.Reshard(t.Context(), "c", api.Reshard{Shards: 3}), api.KindUnsupported)
+	refused(co.Reshard(t.Context(), "c", api.Reshard{Shards: 65, Copies: 1}), api.KindUnprocessable)
+	if err := co.Reshard(t.Context(), "c", api.Reshard{Shards: 3, Copies: 2}); err != nil {
 		t.Fatal(err)
 	}
 	c.follow()
 	c.step(1, SealShards)
-	refused(co.Spread(t.Context(), "c", 4, 2), api.KindConflict)
+	refused(co.Reshard(t.Context(), "c", api.Reshard{Shards: 4, Copies: 2}), api.KindConflict)
 	refused(testutil.ErrOf(co.DeleteVectorName(t.Context(), "c", "")), api.KindConflict)
 	a := c.base.db.Begin()
 	if refusal, err := a.Write(prepared.Own); api.CodeOf(refusal) != api.CodeShardReplaced || err != nil || a.Close() != nil {

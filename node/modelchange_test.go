@@ -402,7 +402,7 @@ func TestModelChangeOfDistributedCollection(t *testing.T) {
 		writers.Wait()
 
 		leader.start()
-		must(b.node.cluster.Spread(background, "c", 2, 3))
+		must(b.node.cluster.Reshard(background, "c", api.Reshard{Shards: 2, Copies: 3}))
 		testutil.Eventually(t, "the new shards", func() bool { return len(b.await(changeEnded).Placement) == 2 })
 		for _, c := range nodes {
 			b := changeBenchAt(t, c)

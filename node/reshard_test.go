@@ -73,7 +73,7 @@ func testReshard(t *testing.T, rng *rand.Rand) {
 		if next == shards || db == nil {
 			continue
 		}
-		if err := db.Reshard(t.Context(), "c", next); err != nil && api.KindOf(err) != api.KindConflict {
+		if err := db.Reshard(t.Context(), "c", api.Reshard{Shards: next}); err != nil && api.KindOf(err) != api.KindConflict {
 			pause(time.Second) // a node is down
 			continue
 		}
@@ -147,7 +147,7 @@ func reshardAfterAbort(t *testing.T, rounds int) {
 			}
 		}
 		begin := func(more int) {
-			if err := db.Reshard(t.Context(), "c", 1+(len(placementOf(t, nodes[0]))+more-1)%5); err != nil {
+			if err := db.Reshard(t.Context(), "c", api.Reshard{Shards: 1 + (len(placementOf(t, nodes[0]))+more-1)%5}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -193,7 +193,7 @@ func copiesWhileResharding(t *testing.T, config api.CollectionConfig) {
 		}
 		var all []*copied
 		db := nodes[0].get().Engine()
-		if err := db.Spread(t.Context(), "c", 3, 3); err != nil {
+		if err := db.Reshard(t.Context(), "c", api.Reshard{Shards: 3, Copies: 3}); err != nil {
 			t.Fatal(err)
 		}
 		for step, done := uint32(0), false; !done; {
@@ -263,7 +263,7 @@ func copiesWhileResharding(t *testing.T, config api.CollectionConfig) {
 }
 
 func anyEngine(nodes []*clusterNode, rng *rand.Rand) interface {
-	Reshard(context.Context, string, int) error
+	Reshard(context.Context, string, api.Reshard) error
 	AbortResharding(context.Context, string) error
 } {
 	if n := nodes[rng.IntN(len(nodes))].get(); n != nil {
@@ -293,6 +293,7 @@ type reshardWriter struct {
 	t      *testing.T
 	nodes  []*clusterNode
 	number int
+	part   string // follows the names of collections: empty, or a colon and a shard key
 	rng    *rand.Rand
 	writes int
 	points map[uint64]string // payload by id
@@ -391,7 +392,7 @@ func (w *reshardWriter) write() {
 func (w *reshardWriter) send(i int) {
 	key, op := fmt.Sprint(w.number, " ", i), w.done[i]
 	w.try("write "+key, func(ctx context.Context, n *Node) error {
-		_, err := n.Engine().Write(ctx, "c", []api.Operation{op}, api.WriteOptions{IdempotencyKey: key})
+		_, err := n.Engine().Write(ctx, "c"+w.part, []api.Operation{op}, api.WriteOptions{IdempotencyKey: key})
 		return err
 	})
 }
@@ -403,7 +404,7 @@ func (w *reshardWriter) check() {
 	for {
 		var page api.ScrollPage
 		w.try("scroll", func(ctx context.Context, n *Node) (err error) {
-			page, err = n.Engine().Scroll(reqctx.WithLinearizable(ctx), "c", scroll)
+			page, err = n.Engine().Scroll(reqctx.WithLinearizable(ctx), "c"+w.part, scroll)
 			return err
 		})
 		for _, p := range page.Points {
@@ -421,7 +422,7 @@ func (w *reshardWriter) check() {
 		w.t.Errorf("after write %d of client %d: %v\nwant %v", w.writes, w.number, found, w.points)
 	}
 	w.try("count", func(ctx context.Context, n *Node) error {
-		count, err := n.Engine().Count(reqctx.WithLinearizable(ctx), "c", api.CountRequest{Filter: w.own()})
+		count, err := n.Engine().Count(reqctx.WithLinearizable(ctx), "c"+w.part, api.CountRequest{Filter: w.own()})
 		if err == nil && count != len(w.points) {
 			w.t.Errorf("after write %d of client %d: %d points, want %d", w.writes, w.number, count, len(w.points))
 		}

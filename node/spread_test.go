@@ -14,24 +14,40 @@ import (
 
 // TestSpread spreads two ordinary collections while clients write points and memories, tasks are
 // completed, and nodes are killed and restarted.
-func TestSpread(t *testing.T) { seeded(t, 1, testSpread) }
+func TestSpread(t *testing.T) { seeded(t, 1, spreading()) }
 
-// TestLongSpread is TestSpread with more random histories.
+// TestSpreadKeys is TestSpread for clients with shard keys. One key then gets further shards.
+func TestSpreadKeys(t *testing.T) { seeded(t, 1, spreading("a", "b")) }
+
+// TestLongSpread runs both tests with more random histories.
 func TestLongSpread(t *testing.T) {
 	testutil.Long(t)
-	seeded(t, chaosRuns(t), testSpread)
+	seeded(t, chaosRuns(t), func(t *testing.T, rng *rand.Rand) { testSpread(t, rng, []string{"a", "b"}[:2*rng.IntN(2)]) })
 }
 
-func testSpread(t *testing.T, rng *rand.Rand) {
+func spreading(keys ...string) func(*testing.T, *rand.Rand) {
+	return func(t *testing.T, rng *rand.Rand) { testSpread(t, rng, keys) }
+}
+
+func testSpread(t *testing.T, rng *rand.Rand, keys []string) {
 	nodes := fragileCluster(t, rng)
 	client := func(number int) *reshardWriter {
-		return &reshardWriter{t: t, nodes: nodes, number: number, rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), points: map[uint64]string{}}
+		w := &reshardWriter{t: t, nodes: nodes, number: number, rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), points: map[uint64]string{}}
+		if len(keys) > 0 {
+			w.part = ":" + keys[number%len(keys)]
+		}
+		return w
 	}
 	for i, name := range []string{"m", "c"} {
 		config := api.DefaultCollectionConfig(2, api.Dot)
 		config.Params.ShardNumber = 1 + i*rng.IntN(3)
-		if err := nodes[0].get().Engine().CreateCollection(t.Context(), name, config); err != nil {
-			t.Fatal(err)
+		if len(keys) > 0 {
+			config.Params.ShardingMethod = api.ShardingCustom
+		}
+		db := nodes[0].get().Engine()
+		testutil.Must(t, db.CreateCollection(t.Context(), name, config))
+		for _, key := range keys {
+			testutil.Must(t, db.CreateShardKey(t.Context(), name, api.NewShardKey{Key: api.ShardKey{Name: key}}))
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -44,19 +60,25 @@ func testSpread(t *testing.T, rng *rand.Rand) {
 	}
 	pause := func(most time.Duration) { time.Sleep(time.Duration(rng.Int64N(int64(most)))) }
 	pause(time.Second)
-	for _, name := range []string{"c", "m"} {
-		shards, mayAbort := 1+rng.IntN(3), rng.IntN(2) == 0
+	names, changes := []string{"c", "m"}, []api.Reshard{{Shards: 1 + rng.IntN(3), Copies: 3}, {Shards: 1 + rng.IntN(3), Copies: 3}}
+	if len(keys) > 0 {
+		changes[0].Shards, changes[1].Shards = 1, 1
+		names = append(names, names[rng.IntN(2)])
+		changes = append(changes, api.Reshard{Shards: 2, Key: &api.ShardKey{Name: keys[rng.IntN(len(keys))]}})
+	}
+	for i, name := range names {
+		change, mayAbort := changes[i], rng.IntN(2) == 0
 		// step does what the operator must do next, and returns the state of the change.
 		step := func() (sealed, spread bool) {
 			operator.try("spread "+name, func(ctx context.Context, n *Node) error {
 				collections, _, err := n.replica.DB.DistributedCollections()
 				for _, c := range collections {
-					if c.Name == name {
+					if c.Name == name && (change.Key == nil || c.Resharding != nil || len(c.Shards) > len(keys)) {
 						sealed, spread = c.Resharding != nil && c.Resharding.Sealed, c.Resharding == nil
 						return err
 					}
 				}
-				if err = n.Engine().Spread(ctx, name, shards, 3); api.KindOf(err) == api.KindConflict {
+				if err = n.Engine().Reshard(ctx, name, change); api.KindOf(err) == api.KindConflict {
 					return nil // an attempt whose outcome was unknown has begun it
 				}
 				return err
@@ -127,7 +149,7 @@ func (k *memoryKeeper) run(ctx context.Context) {
 		k.refreshes, k.versions = k.refreshes+1, k.versions+2
 		for _, action := range []api.DedupAction{api.DedupRefresh, api.DedupSupersede} {
 			k.byLeader("store", func(ctx context.Context, n *Node) error {
-				_, err := n.Engine().StoreMemories(ctx, "m", []api.Memory{k.memory(string(action))}, &api.MemoryDedup{Action: action},
+				_, err := n.Engine().StoreMemories(ctx, "m"+k.part, []api.Memory{k.memory(string(action))}, &api.MemoryDedup{Action: action},
 					api.WriteOptions{IdempotencyKey: fmt.Sprint(name, action, k.refreshes)})
 				return err
 			})
@@ -149,7 +171,7 @@ func (k *memoryKeeper) complete(name string) {
 	})
 	k.byLeader("complete", func(ctx context.Context, n *Node) error {
 		out, err := n.Tasks().Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: held[0].ID, LeaseID: held[0].LeaseID,
-			Effects: api.Effects{Memories: &api.MemoryEffects{Collection: "m", Memories: []api.Memory{k.memory(string(api.DedupSupersede))},
+			Effects: api.Effects{Memories: &api.MemoryEffects{Collection: "m" + k.part, Memories: []api.Memory{k.memory(string(api.DedupSupersede))},
 				Dedup: &api.MemoryDedup{Action: api.DedupSupersede}}}}})
 		if err != nil {
 			return err
@@ -163,15 +185,15 @@ func (k *memoryKeeper) check() {
 	k.byLeader("check", func(ctx context.Context, n *Node) error {
 		// This write changes nothing, but waits for the completions.
 		m := k.memory(string(api.DedupSupersede))
-		latest, err := n.Engine().StoreMemories(ctx, "m", []api.Memory{m}, &api.MemoryDedup{}, api.WriteOptions{})
+		latest, err := n.Engine().StoreMemories(ctx, "m"+k.part, []api.Memory{m}, &api.MemoryDedup{}, api.WriteOptions{})
 		if err != nil {
 			return err
 		}
-		history, err := n.Engine().MemoryHistory(ctx, "m", latest[0].ID)
+		history, err := n.Engine().MemoryHistory(ctx, "m"+k.part, latest[0].ID)
 		if err != nil {
 			return err
 		}
-		versions, err := n.Engine().SearchMemories(ctx, "m", api.MemoryQuery{Vector: m.Vector, Scope: m.Scope, Limit: api.MaxMemories,
+		versions, err := n.Engine().SearchMemories(ctx, "m"+k.part, api.MemoryQuery{Vector: m.Vector, Scope: m.Scope, Limit: api.MaxMemories,
 			IncludeSuperseded: new(true)})
 		if err != nil {
 			return err
@@ -180,7 +202,7 @@ func (k *memoryKeeper) check() {
 			k.t.Errorf("client %d has %d versions, %d of them in the history, want %d", k.number, len(versions), len(history), want)
 		}
 		m = k.memory(string(api.DedupRefresh))
-		hits, err := n.Engine().SearchMemories(ctx, "m", api.MemoryQuery{Vector: m.Vector, Scope: m.Scope, Limit: 10, Select: api.Selection{Payload: true}})
+		hits, err := n.Engine().SearchMemories(ctx, "m"+k.part, api.MemoryQuery{Vector: m.Vector, Scope: m.Scope, Limit: 10, Select: api.Selection{Payload: true}})
 		if err == nil && len(hits) > 0 {
 			m, err = api.ParseMemory(hits[0].Payload)
 		}

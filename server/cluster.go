@@ -43,10 +43,8 @@ type ClusterAdmin interface {
 	// RecoverShard makes a shard or a team that has lost its majority continue with its best copy.
 	// Unless acceptLoss is set, it fails if that copy may lack acknowledged writes.
 	RecoverShard(ctx context.Context, p api.ShardPlacement, acceptLoss bool) error
-	// Reshard begins to change the number of shards of a distributed collection.
-	Reshard(ctx context.Context, collection string, shards int) error
-	// Spread begins to turn an ordinary collection into a distributed one.
-	Spread(ctx context.Context, collection string, shards, copies int) error
+	// Reshard begins to copy a collection to new, distributed shards.
+	Reshard(ctx context.Context, collection string, r api.Reshard) error
 	// AbortResharding ends such a change. The number of shards then stays as it is.
 	AbortResharding(ctx context.Context, collection string) error
 }
@@ -145,10 +143,8 @@ func (a *clusterAPI) updateCollectionCluster(r *request) error {
 	}
 	name := a.engine.ResolveAlias(r.collection)
 	switch {
-	case change.Reshard != nil && change.Reshard.Copies != nil:
-		return r.done(a.cluster.Spread(r.ctx, name, *change.Reshard.Shards, *change.Reshard.Copies))
 	case change.Reshard != nil:
-		return r.done(a.cluster.Reshard(r.ctx, name, *change.Reshard.Shards))
+		return r.done(a.cluster.Reshard(r.ctx, name, *change.Reshard))
 	case change.Abort != nil:
 		return r.done(a.cluster.AbortResharding(r.ctx, name))
 	case placement == nil:

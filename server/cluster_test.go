@@ -98,13 +98,8 @@ func (c *fakeCluster) RecoverShard(_ context.Context, p api.ShardPlacement, acce
 	return c.refusal
 }
 
-func (c *fakeCluster) Reshard(_ context.Context, collection string, shards int) error {
-	c.calls = append(c.calls, fmt.Sprintf("%s to %d shards", collection, shards))
-	return c.refusal
-}
-
-func (c *fakeCluster) Spread(_ context.Context, collection string, shards, copies int) error {
-	c.calls = append(c.calls, fmt.Sprintf("%s to %d shards with %d copies", collection, shards, copies))
+func (c *fakeCluster) Reshard(_ context.Context, collection string, r api.Reshard) error {
+	c.calls = append(c.calls, fmt.Sprintf("%s to %d shards with %d copies, key %v", collection, r.Shards, r.Copies, r.Key))
 	return c.refusal
 }
 
@@ -259,8 +254,8 @@ func TestDistributedCollection(t *testing.T) {
 		"Wrong input: move_shard: the number of a peer is missing")
 	h.refused(400, "POST", "/collections/c/cluster", `{"start_resharding": {}}`,
 		"Bad request: start_resharding: expected one of move_shard, replicate_shard, drop_replica, recover_shard, reshard, abort_resharding, create_sharding_key and drop_sharding_key: this server offers no other operation")
-	f(`{"reshard": {"shard_number": 6}}`, "c to 6 shards")
-	f(`{"reshard": {"shard_number": 6, "replication_factor": 2}}`, "c to 6 shards with 2 copies")
+	f(`{"reshard": {"shard_number": 6}}`, "c to 6 shards with 0 copies, key <nil>")
+	f(`{"reshard": {"shard_key": 7, "replication_factor": 2}}`, "c to 0 shards with 2 copies, key 7")
 	f(`{"abort_resharding": {}}`, "c keeps its shards")
 	h.refused(400, "POST", "/collections/c/cluster", `{"reshard": {}}`,
 		"Format error in JSON body: missing field `reshard.shard_number`")

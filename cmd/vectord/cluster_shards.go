@@ -9,6 +9,7 @@ import (
 	"slices"
 	"text/tabwriter"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 )
 
@@ -27,9 +28,10 @@ type collectionShards struct {
 }
 
 type shardCopy struct {
-	Shard int    `json:"shard_id"`
-	Peer  uint64 `json:"peer_id"`
-	State string `json:"state"`
+	Shard int           `json:"shard_id"`
+	Peer  uint64        `json:"peer_id"`
+	State string        `json:"state"`
+	Key   *api.ShardKey `json:"shard_key"`
 }
 
 type clusterShardsCmd struct {
@@ -56,10 +58,17 @@ func (c *clusterShardsCmd) Run(s *session, server *client.Client) error {
 	}
 	slices.SortStableFunc(copies, func(a, b shardCopy) int { return a.Shard - b.Shard })
 	t := tabwriter.NewWriter(s.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "SHARD\tNODE\tSTATE")
-	for _, l := range copies {
-		fmt.Fprintf(t, "%d\t%d\t%s\n", l.Shard, l.Peer, l.State)
+	fmt.Fprint(t, "SHARD\tNODE\tSTATE")
+	if len(copies) > 0 && copies[0].Key != nil {
+		fmt.Fprint(t, "\tKEY")
 	}
+	for _, l := range copies {
+		fmt.Fprintf(t, "\n%d\t%d\t%s", l.Shard, l.Peer, l.State)
+		if l.Key != nil {
+			fmt.Fprintf(t, "\t%s", l.Key)
+		}
+	}
+	fmt.Fprintln(t)
 	if err := t.Flush(); err != nil || of.Resharding == nil {
 		return err
 	}
@@ -119,8 +128,9 @@ func (c *clusterMoveShardCmd) Run(s *session, server *client.Client) error {
 
 type clusterReshardCmd struct {
 	Collection        string `arg:"" help:"Name of the collection."`
-	Shards            int    `arg:"" optional:"" help:"The new number of shards."`
-	ReplicationFactor int    `help:"Spread a collection that all servers keep, with so many copies of each shard." placeholder:"N"`
+	Shards            int    `arg:"" optional:"" help:"The new number of shards, for each shard key if there are any; default: it stays."`
+	ReplicationFactor int    `help:"The new number of copies of each shard." placeholder:"N"`
+	ShardKey          string `help:"Change only this shard key of a distributed collection." placeholder:"KEY"`
 	Abort             bool   `help:"End a running change. The collection keeps its present shards."`
 	onceFlags         `embed:""`
 }
@@ -133,19 +143,40 @@ the points are copied to new shards. Until that is done, the collection needs tw
 
 // Run starts the change, or ends it.
 func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
-	if (c.Shards != 0) == c.Abort || c.Abort && c.ReplicationFactor != 0 {
-		return errors.New("give either the new number of shards or --abort")
+	if numbers := c.Shards != 0 || c.ReplicationFactor != 0; numbers == c.Abort || c.Abort && c.ShardKey != "" {
+		return errors.New("give the new number of shards or --replication-factor, or only --abort")
 	}
-	body, said := fmt.Sprintf(`{"reshard":{"shard_number":%d}}`, c.Shards), "the cluster has begun to copy the points: cluster shards shows the progress"
-	if c.ReplicationFactor != 0 {
-		body = fmt.Sprintf(`{"reshard":{"shard_number":%d,"replication_factor":%d}}`, c.Shards, c.ReplicationFactor)
-	}
-	if c.Abort {
-		body, said = `{"abort_resharding":{}}`, "the collection keeps its present shards"
-	}
-	if err := server.Do(s.Ctx, http.MethodPost, shardsPath(c.Collection), []byte(body), nil); err != nil {
+	key, err := c.key(s, server)
+	if err != nil {
 		return err
 	}
-	_, err := fmt.Fprintln(s.Stdout, said)
+	body, err := json.Marshal(map[string]api.Reshard{"reshard": {Shards: c.Shards, Copies: c.ReplicationFactor, Key: key}})
+	if err != nil {
+		return err
+	}
+	said := "the cluster has begun to copy the points: cluster shards shows the progress"
+	if c.Abort {
+		body, said = []byte(`{"abort_resharding":{}}`), "the collection keeps its present shards"
+	}
+	if err := server.Do(s.Ctx, http.MethodPost, shardsPath(c.Collection), body, nil); err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(s.Stdout, said)
 	return err
+}
+
+// key returns the key that --shard-key means, or nil. Digits may be a name or a number.
+func (c *clusterReshardCmd) key(s *session, server *client.Client) (*api.ShardKey, error) {
+	if c.ShardKey == "" {
+		return nil, nil
+	}
+	meant := api.TenantKeys(c.ShardKey)
+	if len(meant) == 1 {
+		return &meant[0], nil
+	}
+	keys, err := server.Collections().ShardKeys(s.Ctx, c.Collection)
+	if slices.Contains(keys, meant[0]) {
+		return &meant[0], nil
+	}
+	return &meant[1], err
 }

@@ -176,7 +176,9 @@ func TestClusterShards(t *testing.T) {
 	reshard(path+`{"reshard":{"shard_number":6}}`, "6")
 	reshard(path+`{"abort_resharding":{}}`, "--abort")
 	reshard(path+`{"reshard":{"shard_number":6,"replication_factor":2}}`, "6", "--replication-factor=2")
+	reshard(path+`{"reshard":{"replication_factor":2,"shard_key":"acme"}}`, "--shard-key=acme", "--replication-factor=2")
 	reshard("")
+	reshard("", "--shard-key=acme", "--abort")
 	reshard("", "6", "--abort")
 }
 

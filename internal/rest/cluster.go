@@ -205,7 +205,7 @@ type ShardMove struct {
 type ShardsChange struct {
 	Move      ShardMove
 	Recover   *ShardRecovery
-	Reshard   *Reshard
+	Reshard   *api.Reshard
 	Abort     *struct{} // ends a change of the number of shards
 	CreateKey *api.NewShardKey
 	DeleteKey *api.ShardKey
@@ -222,10 +222,22 @@ type ShardRecovery struct {
 	Shard *uint32 `json:"shard_id"`
 }
 
-// Reshard changes the number of shards. With Copies, it spreads an ordinary collection.
-type Reshard struct {
-	Shards *int `json:"shard_number"`
-	Copies *int `json:"replication_factor"`
+// reshardJSON is an api.Reshard in which 0 differs from an absent number.
+type reshardJSON struct {
+	Shards *uint64       `json:"shard_number"`
+	Copies *uint64       `json:"replication_factor"`
+	Key    *api.ShardKey `json:"shard_key"`
+}
+
+func (b *reshardJSON) reshard() (r api.Reshard, err error) {
+	if b.Shards == nil && b.Copies == nil {
+		return r, missing("reshard.shard_number")
+	}
+	r.Key = b.Key
+	if r.Shards, err = limitOf(b.Shards, 0, "reshard.shard_number"); err == nil {
+		r.Copies, err = limitOf(b.Copies, 0, "reshard.replication_factor")
+	}
+	return r, err
 }
 
 // ReadShardsChange reads the body of POST /collections/{name}/cluster.
@@ -235,7 +247,7 @@ func ReadShardsChange(body []byte) (c ShardsChange, err error) {
 		Replicate *ShardMove       `json:"replicate_shard"`
 		Drop      *ShardMove       `json:"drop_replica"`
 		Recover   *ShardRecovery   `json:"recover_shard"`
-		Reshard   *Reshard         `json:"reshard"`
+		Reshard   *reshardJSON     `json:"reshard"`
 		Abort     *struct{}        `json:"abort_resharding"`
 		CreateKey *newShardKeyJSON `json:"create_sharding_key"`
 		DeleteKey *shardKeyJSON    `json:"drop_sharding_key"`
@@ -270,10 +282,9 @@ func ReadShardsChange(body []byte) (c ShardsChange, err error) {
 		}
 		return c, nil
 	case b.Reshard != nil:
-		if c.Reshard = b.Reshard; c.Reshard.Shards == nil {
-			return c, missing("reshard.shard_number")
-		}
-		return c, nil
+		r, err := b.Reshard.reshard()
+		c.Reshard = &r
+		return c, err
 	case b.CreateKey != nil:
 		key, err := b.CreateKey.newKey()
 		c.CreateKey = &key

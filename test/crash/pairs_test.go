@@ -21,7 +21,7 @@ import (
 )
 
 // This file crosses each kind of data with each thing that can happen to it. Afterwards, the data
-// must give the same answers. Otherwise, the pair must be in refusedPairs.
+// must give the same answers. The kinds of data that cannot exist are in refusedKinds.
 
 var update = flag.Bool("update", false, "write docs/reference/combinations.md instead of checking it")
 
@@ -149,13 +149,6 @@ var pairEvents = []pairEvent{
 	{"tenant's token", func(k *dataKind) bool { return k.tenant }, nil, (*pairs).useToken},
 }
 
-// refusedPairs are the pairs that do not work. kinds matches the names of rows, and the error must
-// contain message.
-var refusedPairs = []struct{ event, kinds, message, advice string }{
-	{"spreading", "shard key", "keeps the shards that it was created with",
-		"A shard key keeps its shards. Create a collection with the new settings, and import an export into it."},
-}
-
 // refusedKinds are the kinds of data that cannot exist. The last of their requests fails with an
 // error that contains message.
 var refusedKinds = []struct {
@@ -184,16 +177,6 @@ func TestRefusedKinds(t *testing.T) {
 			t.Errorf("got %v, want %q", err, r.message)
 		}
 	}
-}
-
-// refusalOf returns the index of a pair in refusedPairs, or -1.
-func refusalOf(k *dataKind, e *pairEvent) int {
-	for i, r := range refusedPairs {
-		if r.event == e.name && strings.Contains(k.name, r.kinds) {
-			return i
-		}
-	}
-	return -1
 }
 
 func (e *pairEvent) fits(k *dataKind) bool { return e.concerns == nil || e.concerns(k) }
@@ -264,12 +247,6 @@ func tryPairs(m *manual, e *pairEvent, kinds []dataKind) {
 func (p *pairs) tryPair(e *pairEvent, d *pairData) (err error) {
 	if e.toOne != nil {
 		err = e.toOne(p, d)
-	}
-	if i := refusalOf(d.dataKind, e); i >= 0 {
-		if err == nil || !strings.Contains(err.Error(), refusedPairs[i].message) {
-			return fmt.Errorf("refusedPairs expects %q, but the error is: %w", refusedPairs[i].message, err)
-		}
-		return nil
 	}
 	if err != nil {
 		return err
@@ -467,20 +444,12 @@ func TestPairsAreDocumented(t *testing.T) {
 	for _, k := range dataKinds() {
 		page += "| " + k.name + " |"
 		for _, e := range pairEvents {
-			switch i := refusalOf(&k, &e); {
-			case !e.fits(&k):
-				page += " |"
-			case i >= 0:
-				page += fmt.Sprintf(" no (%d) |", i+1)
-			default:
-				page += " ✓ |"
+			if e.fits(&k) {
+				page += " ✓"
 			}
+			page += " |"
 		}
 		page += "\n"
-	}
-	page += "\n"
-	for i, r := range refusedPairs {
-		page += fmt.Sprintf("%d. %s\n", i+1, strings.Replace(r.advice, ". ", ".\n   ", 1))
 	}
 	page += "\nThese kinds of data cannot exist:\n\n"
 	for _, r := range refusedKinds {

@@ -389,8 +389,11 @@ func (c *Catalog) SuccessorsOf(shard uint32) []uint32 {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for _, col := range c.distributed {
-		if next := successors(col.Earlier, col.IDs(), shard); next != nil {
-			return next
+		if col = col.Around(shard); col == nil {
+			continue
+		}
+		if i := layoutOf(col.EarlierLayouts(), shard); i >= 0 {
+			return col.shardsAfter(i)
 		}
 	}
 	return nil

@@ -126,6 +126,7 @@ type Collection struct {
 	// then also set in the DBs of the shards that will be replaced.
 	Resharding *Resharding
 	// Earlier lists the last divisions of a distributed collection into shards, the oldest first.
+	// Shard keys have their own lists, so read it by EarlierLayouts.
 	Earlier []Layout
 	// Revision increases with each change of a collection that is distributed or being spread. In the
 	// DB of a shard, it is the revision that this DB applied last (see Follow).

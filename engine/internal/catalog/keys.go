@@ -24,6 +24,8 @@ type Key struct {
 	First  int `json:"first"`
 	End    int `json:"end"`
 	Copies int `json:"copies,omitempty"` // its replication factor; 0: that of the collection
+	// Earlier is like Collection.Earlier, because each key can be resharded by itself.
+	Earlier []Layout `json:"earlier,omitempty"`
 }
 
 // Width returns the number of the key's shards.
@@ -34,17 +36,6 @@ func (k *Key) ShardIndex(id api.PointID) int { return k.First + int(id.Hash()%ui
 
 // Keyed reports whether the collection was created for shard keys. It may have none yet.
 func (c *Collection) Keyed() bool { return c.Config.Params.ShardingMethod == api.ShardingCustom }
-
-// Unkeyed returns an error if the collection is for shard keys. The argument is the name of a
-// feature that such collections do not support.
-func (c *Collection) Unkeyed(what string) error {
-	if !c.Keyed() {
-		return nil
-	}
-	return api.Errorf(api.KindUnsupported,
-		"%s: needs a collection without shard keys, because each key of `%s` keeps the shards that it was created with: "+
-			"create a collection with the new settings, and import an export into it", what, c.Name)
-}
 
 // NeedsKeyed returns an error unless the collection is for shard keys.
 func (c *Collection) NeedsKeyed() error {
@@ -125,17 +116,37 @@ func (m *ShardMap) ofKeys(positions []int) ShardMap {
 	return part
 }
 
-// WithoutKey returns the collection that remains when the key at a position is deleted.
-func (c *Collection) WithoutKey(position int) *Collection {
+// EachKey returns the view of each key. A collection that is not for shard keys stands for itself.
+func (c *Collection) EachKey() []*Collection {
+	if !c.Keyed() {
+		return []*Collection{c}
+	}
+	views := make([]*Collection, len(c.Keys))
+	for i := range views {
+		views[i] = c.View(i)
+	}
+	return views
+}
+
+// WithoutKey returns the map that remains when a key is deleted.
+func (m *ShardMap) WithoutKey(key api.ShardKey) ShardMap {
 	var others []int
-	for i := range c.Keys {
-		if i != position {
+	for i := range m.Keys {
+		if m.Keys[i].Value != key {
 			others = append(others, i)
 		}
 	}
-	rest := *c
-	rest.ShardMap = c.ofKeys(others)
-	return &rest
+	return m.ofKeys(others)
+}
+
+// AppendKey returns a copy of keys with one more, which has the next so many shards.
+func AppendKey(keys []Key, k Key, shards int) []Key {
+	k.First = 0
+	if len(keys) > 0 {
+		k.First = keys[len(keys)-1].End
+	}
+	k.End = k.First + shards
+	return append(slices.Clip(keys), k)
 }
 
 // KeyAt returns the position of the key that has the shard at an index.
@@ -152,20 +163,22 @@ func (m *ShardMap) Siblings(shardIndex int) int {
 	return m.Keys[m.KeyAt(shardIndex)].Width()
 }
 
-// Around returns the view of the key that has the shard with this id, or nil if that key was
+// Around returns the view of the key that has or had the shard with this id, or nil if that key was
 // deleted. It returns a collection without shard keys unchanged.
 func (c *Collection) Around(shard uint32) *Collection {
 	if !c.Keyed() {
 		return c
 	}
-	i := c.Index(shard)
-	if i < 0 {
-		return nil
+	if i := c.Index(shard); i >= 0 {
+		return c.View(c.KeyAt(i))
 	}
-	return c.View(c.KeyAt(i))
+	if position := slices.IndexFunc(c.Keys, func(k Key) bool { return layoutOf(k.Earlier, shard) >= 0 }); position >= 0 {
+		return c.View(position)
+	}
+	return nil
 }
 
-// Current returns the present state of a distributed collection or of the view of one of its keys.
+// Current returns the present state of a collection or of the view of one of its keys.
 // It returns nil if the collection or the key was deleted.
 func (c *Catalog) Current(col *Collection) *Collection {
 	now := c.Get(col.ID)
@@ -173,7 +186,7 @@ func (c *Catalog) Current(col *Collection) *Collection {
 	case now == nil:
 		return nil
 	case col.whole != nil && col.Keyed():
-		return now.Around(col.Placement[0].Shard)
+		return now.Around(col.IDs()[0])
 	}
 	return now
 }

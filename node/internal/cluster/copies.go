@@ -109,16 +109,17 @@ func (m *Manager) followEverywhere(ctx context.Context) {
 	defer cancel()
 	collections, _, _ := m.catalog.DistributedCollections() // readCatalog logs errors
 	for _, c := range collections {
-		m.followAll(ctx, c.Shards, c.Definition)
+		m.followAll(ctx, &c, c.Shards)
 	}
 }
 
 // division identifies the shards of a collection, the step of the change of their number, and the
 // models of their vectors.
 type division struct {
-	first, last, step uint32
-	shards            int // changes with the shard keys
-	models            [2]int
+	newest uint32 // the highest id of its shards; 0 until an ordinary collection is spread
+	step   uint32 // of the running resharding
+	shards int    // changes with the shard keys
+	models [2]int
 }
 
 // divisions returns the present division of each distributed collection. It returns false while
@@ -127,9 +128,9 @@ func (m *Manager) divisions() (of map[string]division, ready bool) {
 	of = map[string]division{}
 	collections, _, err := m.catalog.DistributedCollections()
 	for _, c := range collections {
-		d := division{models: c.Models} // first stays 0 until an ordinary collection is spread
-		if len(c.Shards) > 0 {
-			d.first, d.last, d.shards = c.Shards[0].Shard, c.Shards[len(c.Shards)-1].Shard, len(c.Shards)
+		d := division{shards: len(c.Shards), models: c.Models}
+		for _, p := range c.Shards {
+			d.newest = max(d.newest, p.Shard)
 		}
 		if c.Resharding != nil {
 			d.step = c.Resharding.Step

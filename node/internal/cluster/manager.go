@@ -317,13 +317,13 @@ func (m *Manager) placements() (now map[uint32]catalogEntry, changed <-chan stru
 	now = map[uint32]catalogEntry{}
 	for _, c := range collections {
 		for i, p := range c.Shards {
-			now[p.Shard] = catalogEntry{ShardPlacement: p, number: i, collection: c.Name, definition: c.Definition, shards: c.Siblings(i),
-				resharding: c.Resharding}
+			now[p.Shard] = catalogEntry{ShardPlacement: p, number: i, collection: c.Name, definition: c.Definition(p.Shard),
+				shards: c.Siblings(i), resharding: c.ReplacedBy(p.Shard)}
 		}
 		if c.Resharding != nil {
 			for i, p := range c.Resharding.Shards {
-				now[p.Shard] = catalogEntry{ShardPlacement: p, number: i, collection: c.Name, definition: c.NewDefinition,
-					shards: len(c.Resharding.Shards), hidden: true}
+				now[p.Shard] = catalogEntry{ShardPlacement: p, number: i, collection: c.Name, definition: c.Definition(p.Shard),
+					shards: c.Resharding.Map().Siblings(i), hidden: true}
 			}
 		}
 	}

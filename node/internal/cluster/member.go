@@ -316,14 +316,9 @@ func (m *Member) RecoverShard(ctx context.Context, p api.ShardPlacement, acceptL
 	return m.shards.Recover(ctx, p.Shard, acceptLoss)
 }
 
-// Reshard begins to change the number of shards of a distributed collection.
-func (m *Member) Reshard(ctx context.Context, collection string, shards int) error {
-	return m.coordinator.Reshard(ctx, collection, shards)
-}
-
-// Spread begins to turn an ordinary collection into a distributed one.
-func (m *Member) Spread(ctx context.Context, collection string, shards, copies int) error {
-	return m.coordinator.Spread(ctx, collection, shards, copies)
+// Reshard begins to copy a collection to new, distributed shards.
+func (m *Member) Reshard(ctx context.Context, collection string, r api.Reshard) error {
+	return m.coordinator.Reshard(ctx, collection, r)
 }
 
 // AbortResharding ends a change of the number of shards, which then stays as it is.

@@ -103,8 +103,8 @@ func (m *Manager) copyLocal(c *engine.DistributedCollection) {
 			m.local[shard] = &copier{}
 		}
 		m.copyOut(m.stop, &m.work, m.local[shard], copySource{m.catalog, m.cluster, shard, func() *engine.Resharding {
-			if now, _ := m.resharding(c.Name); now != nil && slices.Contains(now.Local, shard) { // readCatalog logs errors
-				return now.Resharding
+			if now, _ := m.resharding(c.Name); now != nil { // readCatalog logs errors
+				return now.ReplacedBy(shard)
 			}
 			return nil
 		}})
@@ -171,8 +171,8 @@ func (m *Manager) advance(term context.Context, c *engine.DistributedCollection)
 	ctx, cancel := context.WithTimeout(term, sealedMax)
 	defer cancel()
 	// Every node does this by itself when it learns of the change, but here it is faster.
-	m.followAll(ctx, c.Shards, c.Definition)
-	m.followAll(ctx, c.Resharding.Shards, c.NewDefinition)
+	m.followAll(ctx, c, c.Replaced())
+	m.followAll(ctx, c, c.Resharding.Shards)
 	complete := func(status engine.CopyStatus) bool { return status.Complete && status.Step == c.Resharding.Step }
 	for !m.copiesAre(term, c, complete) {
 		if term.Err() != nil { // the next leader goes on with the sealed shards
@@ -186,7 +186,7 @@ func (m *Manager) advance(term context.Context, c *engine.DistributedCollection)
 	if err := m.catalog.StepResharding(term, c.Name, c.Resharding, engine.ReplaceShards); err != nil {
 		return false, err
 	}
-	m.o.Logger.Info("the number of shards has changed", "collection", c.Name, "before", len(c.Shards)+len(c.Local),
+	m.o.Logger.Info("the number of shards has changed", "collection", c.Name, "before", len(c.Replaced())+len(c.Local),
 		"now", len(c.Resharding.Shards), "requests_waited", time.Since(begun).String())
 	return false, nil
 }
@@ -202,12 +202,13 @@ func (m *Manager) resharding(name string) (*engine.DistributedCollection, error)
 	return nil, err
 }
 
-// followAll sends a definition to several shards. Shards that do not answer get it later.
-func (m *Manager) followAll(ctx context.Context, shards []api.ShardPlacement, definition []byte) {
+// followAll sends some shards of a collection their definitions. Shards that do not answer get them
+// later.
+func (m *Manager) followAll(ctx context.Context, c *engine.DistributedCollection, shards []api.ShardPlacement) {
 	var sent sync.WaitGroup
 	for _, p := range shards {
 		sent.Go(func() {
-			if err := (shardClient{m, p}).Follow(ctx, definition); err != nil {
+			if err := (shardClient{m, p}).Follow(ctx, c.Definition(p.Shard)); err != nil {
 				m.logger(p.Shard).Debug("a shard does not follow its collection yet", "err", err)
 			}
 		})
@@ -215,22 +216,25 @@ func (m *Manager) followAll(ctx context.Context, shards []api.ShardPlacement, de
 	sent.Wait()
 }
 
-// copiesAre reports whether a condition holds for the copies of all present shards of a collection.
+// copiesAre reports whether a condition holds for the copies of all shards that are replaced.
 func (m *Manager) copiesAre(ctx context.Context, c *engine.DistributedCollection, holds func(engine.CopyStatus) bool) bool {
 	// The status of an earlier change would replace the shards by new ones that are still empty.
-	counts := func(status engine.CopyStatus) bool { return status.Change == c.Resharding.ID() && holds(status) }
-	if slices.ContainsFunc(c.Local, func(shard uint32) bool { return m.local[shard] == nil || !counts(m.local[shard].progress()) }) {
+	counts := func(shard uint32, status engine.CopyStatus) bool {
+		return status.Change == c.ReplacedBy(shard).ID() && holds(status)
+	}
+	if slices.ContainsFunc(c.Local, func(shard uint32) bool { return m.local[shard] == nil || !counts(shard, m.local[shard].progress()) }) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderLookupTimeout)
 	defer cancel()
-	hold := make([]bool, len(c.Shards))
+	shards := c.Replaced()
+	hold := make([]bool, len(shards))
 	var asked sync.WaitGroup
-	for i, p := range c.Shards {
+	for i, p := range shards {
 		asked.Go(func() {
 			reply, err := shardClient{m, p}.fromLeader(ctx, call{shard: p.Shard, method: copiesNumber}.append(nil))
 			var status engine.CopyStatus
-			hold[i] = err == nil && decode(reply, &status) == nil && counts(status)
+			hold[i] = err == nil && decode(reply, &status) == nil && counts(p.Shard, status)
 		})
 	}
 	asked.Wait()
