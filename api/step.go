@@ -235,13 +235,14 @@ type Step struct {
 	// can raise errors in the order in which the function has first seen them.
 	HandledBy int `json:"handled_by,omitzero"`
 
-	TaskID     TaskID          `json:"task_id,omitzero"` // StepTask
-	Queue      string          `json:"queue,omitempty"`  // StepTask: of the child
-	Question   json.RawMessage `json:"question,omitempty"`
-	Choices    []string        `json:"choices,omitempty"`
-	AnsweredBy string          `json:"answered_by,omitempty"` // StepQuestion; StepMessage: its sender
-	Topic      string          `json:"topic,omitempty"`
-	Race       []string        `json:"race,omitempty"`
+	TaskID      TaskID          `json:"task_id,omitzero"`       // StepTask
+	Queue       string          `json:"queue,omitempty"`        // StepTask: of the child
+	FairnessKey string          `json:"fairness_key,omitempty"` // StepTask: of the child, if it is not the parent's
+	Question    json.RawMessage `json:"question,omitempty"`
+	Choices     []string        `json:"choices,omitempty"`
+	AnsweredBy  string          `json:"answered_by,omitempty"` // StepQuestion; StepMessage: its sender
+	Topic       string          `json:"topic,omitempty"`
+	Race        []string        `json:"race,omitempty"`
 }
 
 // StepList selects a page of steps.

@@ -80,8 +80,8 @@ func (s *Scheduler) visitInMemory(runs map[api.TaskID]bool, only commands.Queues
 	s.state.Lock()
 	defer s.state.Unlock()
 	for run := range runs {
-		if open := s.state.unfinished(run, only); len(open) > 0 {
-			return api.Errorf(api.KindConflict, "with_run: task %s is %s: cancel its run, or wait for its end", open[0].id, open[0].Status)
+		if len(s.state.unfinished(run, only)) > 0 {
+			return api.Errorf(api.KindConflict, "with_run: run %s has unfinished tasks: cancel it, or wait for its end", run)
 		}
 	}
 	for _, tasks := range [...]map[api.TaskID]*task{s.state.ending, s.state.volatile.done} {

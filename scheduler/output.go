@@ -80,9 +80,9 @@ func (s *state) streamChange(id api.TaskID) chan struct{} {
 // streamView is the part of a stream that a reader may see now.
 type streamView struct {
 	recorded
-	queue   string
-	end     api.StreamEvent
-	changed chan struct{} // closed when there is more; nil: the task has ended
+	queue, fairnessKey string
+	end                api.StreamEvent
+	changed            chan struct{} // closed when there is more; nil: the task has ended
 }
 
 func (s *Scheduler) viewStream(id api.TaskID) (v streamView, err error) {
@@ -92,7 +92,7 @@ func (s *Scheduler) viewStream(id api.TaskID) (v streamView, err error) {
 	if t == nil {
 		return v, cmp.Or(err, errNoTask(id))
 	}
-	v.recorded, v.queue = s.state.recorded(t), t.queue.name
+	v.recorded, v.queue, v.fairnessKey = s.state.recorded(t), t.queue.name, t.new.FairnessKey
 	v.end = api.StreamEvent{ID: v.Stream.Last, Type: api.StreamEnd, Attempt: t.Attempt, Time: api.Timestamp(t.Updated), Status: t.Status}
 	if s.state.present(id) != nil {
 		v.Stream.Last, v.changed = t.shown, s.state.streamChange(id)

@@ -18,10 +18,18 @@ import (
 // durability.
 //
 // A run may span queues that the caller may not use. Its tasks in those queues are then neither
-// shown, counted, awaited nor changed.
+// shown, counted, awaited nor changed. A tenant does not see the tasks with another fairness key
+// either, but it may stop and delete them, because they work for its run.
 
 // queuesOf returns the queues that a call may use.
 func queuesOf(ctx context.Context) commands.Queues { return reqctx.Queues(ctx) }
+
+// shows reports whether a call may show a task with this queue and fairness key.
+func shows(ctx context.Context, queue, fairnessKey string) bool {
+	return queuesOf(ctx).Has(queue) && reqctx.ShowsTenant(ctx, fairnessKey)
+}
+
+func (t *task) shownTo(ctx context.Context) bool { return shows(ctx, t.queue.name, t.new.FairnessKey) }
 
 // run returns the id of the first task of the task's run.
 func (t *task) run() api.TaskID {
@@ -107,7 +115,7 @@ func (s *Scheduler) Run(ctx context.Context, id api.TaskID, wait time.Duration) 
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for waiting.Err() == nil && s.stop.Err() == nil {
-		ids := s.unannounced(run, queuesOf(ctx))
+		ids := s.unannounced(ctx, run)
 		if len(ids) == 0 {
 			break
 		}
@@ -117,12 +125,12 @@ func (s *Scheduler) Run(ctx context.Context, id api.TaskID, wait time.Duration) 
 }
 
 // unannounced returns the tasks of a run that have not ended, or whose end is not durable yet.
-func (s *Scheduler) unannounced(run api.TaskID, only commands.Queues) []api.TaskID {
+func (s *Scheduler) unannounced(ctx context.Context, run api.TaskID) []api.TaskID {
 	s.state.Lock()
 	defer s.state.Unlock()
-	ids := idsOf(s.state.unfinished(run, only))
+	ids := idsOf(slices.DeleteFunc(s.state.unfinished(run, nil), func(t *task) bool { return !t.shownTo(ctx) }))
 	for id, t := range s.state.ending {
-		if t.run() == run && s.state.tasks[id] == nil && only.Has(t.queue.name) {
+		if t.run() == run && s.state.tasks[id] == nil && t.shownTo(ctx) {
 			ids = append(ids, id)
 		}
 	}
@@ -132,9 +140,8 @@ func (s *Scheduler) unannounced(run api.TaskID, only commands.Queues) []api.Task
 // readRun visits the tasks of a run, from the first task to its children. It takes the lock for one
 // task at a time.
 func (s *Scheduler) readRun(ctx context.Context, id api.TaskID) (api.Run, error) {
-	only := queuesOf(ctx)
 	// If there are none, no task is added during the visit. Their parents may have expired.
-	unfinished := s.unannounced(id, only)
+	unfinished := s.unannounced(ctx, id)
 	run := api.Run{ID: id, Status: api.TaskCompleted, Unfinished: len(unfinished), Tasks: []api.Task{}}
 	seen := map[api.TaskID]bool{}
 	for next := []api.TaskID{id}; len(next)+len(unfinished) > 0 && len(seen) < pageLooks; next = next[1:] {
@@ -151,7 +158,7 @@ func (s *Scheduler) readRun(ctx context.Context, id api.TaskID) (api.Run, error)
 			child, err = j.Child(n)
 			next = append(next, child)
 		}
-		if err == nil && t.Status != 0 && only.Has(t.Queue) && cmp.Or(t.RunID, t.ID) == id { // a restored task may name any child
+		if err == nil && t.Status != 0 && shows(ctx, t.Queue, t.FairnessKey) && cmp.Or(t.RunID, t.ID) == id { // a restored task may name any child
 			err = addToRun(ctx, &run, &t, j.ParentStep != 0)
 		}
 		if err != nil {

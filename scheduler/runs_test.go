@@ -1,7 +1,9 @@
 package scheduler
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -54,6 +56,42 @@ func TestStepsOfOtherQueues(t *testing.T) {
 		h.must(err)
 		if api.CodeOf(out[0].Err) != api.CodeStepConflict {
 			t.Fatalf("calling the hidden child again: %+v", out)
+		}
+	})
+}
+
+// TestRunHidesOtherTenants reads a run whose worker has given one child to another tenant.
+func TestRunHidesOtherTenants(t *testing.T) {
+	withTwoQueues(t, func(t *testing.T, h *harness, onlyQ context.Context) {
+		of := func(tenant string) api.NewStep {
+			return api.NewStep{Name: tenant, Task: &api.NewTask{FairnessKey: tenant}}
+		}
+		root, acme := h.start(api.NewTask{FairnessKey: "acme"}), reqctx.WithTenant(onlyQ, "acme")
+		h.record(root, of("acme"), of("globex"))
+		h.complete(root)
+		for range 2 {
+			child := h.next()
+			h.must(h.under(child, api.TaskCall{Kind: api.CallHeartbeat, Output: []api.Output{{Chunk: []byte(`"from ` + child.FairnessKey + `"`)}}}).Err)
+			if child.FairnessKey == "acme" {
+				h.complete(child)
+			}
+		}
+		run, err := h.s.Run(acme, root.ID, 0)
+		if err != nil || len(run.Tasks) != 2 || run.Unfinished != 0 {
+			t.Fatalf("the run is %+v, %v", run, err)
+		}
+		steps, _, err := h.s.Steps(acme, root.ID, api.StepList{})
+		h.must(err)
+		seen := []any{run, steps}
+		h.must(h.s.RunStream(acme, root.ID, 0, func(e api.StreamEvent) error {
+			seen = append(seen, e)
+			return nil
+		}))
+		if text, _ := json.Marshal(seen); len(steps) != 1 || bytes.Contains(text, []byte("globex")) || !bytes.Contains(text, []byte("from acme")) {
+			t.Errorf("the tenant sees %s", text)
+		}
+		if steps, _, err := h.s.Steps(onlyQ, root.ID, api.StepList{}); len(steps) != 2 || steps[1].FairnessKey != "globex" {
+			t.Errorf("a worker sees %+v, %v", steps, err)
 		}
 	})
 }

@@ -50,10 +50,10 @@ type runReader struct {
 // nextChange returns a channel that is closed when there may be more to read, or nil if the run has
 // ended.
 func (r *runReader) nextChange(ctx context.Context) chan struct{} {
-	state, only := r.s.state, queuesOf(ctx)
+	state := r.s.state
 	state.Lock()
 	defer state.Unlock()
-	open := func(t *task) bool { return t != nil && t.run() == r.run && only.Has(t.queue.name) }
+	open := func(t *task) bool { return t != nil && t.run() == r.run && t.shownTo(ctx) }
 	if open(state.tasks[r.run]) {
 		return state.streamChange(r.run)
 	}
@@ -141,7 +141,7 @@ func (s *Scheduler) forgotten(child recorded) (bool, error) {
 func (r *runReader) sendItem(ctx context.Context, v *streamView, n, number uint64) (err error) {
 	var it *journal.Item
 	if v.Rows != nil {
-		if !queuesOf(ctx).Has(v.queue) {
+		if !shows(ctx, v.queue, v.fairnessKey) {
 			return nil
 		}
 		if it, err = v.Chunk(number); err != nil {

@@ -95,7 +95,8 @@ func (s *Scheduler) Steps(ctx context.Context, id api.TaskID, l api.StepList) (s
 		if err != nil {
 			return nil, 0, err
 		}
-		if step == nil || step.Void || hidden(step, only) || step.Erased && (j.ended || l.WithoutResults) {
+		if step == nil || step.Void || hidden(step, only) || step.Erased && (j.ended || l.WithoutResults) ||
+			step.FairnessKey != "" && !reqctx.ShowsTenant(ctx, step.FairnessKey) {
 			continue
 		}
 		size, err := j.fill(ctx, step, !l.WithoutResults, now)
@@ -340,6 +341,9 @@ func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, step *journal.
 	x.progressed(t)
 	if kind == api.StepTask {
 		step.TaskID, step.Queue = child.Tasks[0].ID, child.Queue
+		if key := child.Tasks[0].New.FairnessKey; key != t.new.FairnessKey {
+			step.FairnessKey = key
+		}
 	}
 	j.Put(step)
 	switch kind {

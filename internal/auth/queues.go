@@ -61,8 +61,8 @@ func (o *ownQueues) check(needed token.QueueAccess, queue string) error {
 	return forbidden(fmt.Sprintf("%s queue `%s`", what, queue))
 }
 
-// within limits a call to the queues for which the token permits the needed access. The caller has
-// checked that there is such a queue.
+// within limits a call to the token's tenant, and to the queues for which it permits the needed
+// access. The caller has checked that there is such a queue.
 func (o *ownQueues) within(ctx context.Context, needed token.QueueAccess) context.Context {
 	var names []string
 	for _, q := range o.queues {
@@ -70,7 +70,7 @@ func (o *ownQueues) within(ctx context.Context, needed token.QueueAccess) contex
 			names = append(names, q.Name)
 		}
 	}
-	return reqctx.WithQueues(ctx, names)
+	return reqctx.WithTenant(reqctx.WithQueues(ctx, names), o.tenant)
 }
 
 // task returns a task if the token permits the needed access to its queue. If the token does not

@@ -13,8 +13,8 @@ import (
 )
 
 // This file limits ownQueues to one tenant. A task belongs to the tenant that its fairness key
-// names, and a whole run to the tenant of its first task. Each method here changes nothing for a
-// token without a tenant.
+// names, and the tenant of a run's first task may stop or delete the run. Each method here changes
+// nothing for a token without a tenant.
 
 // shows reports whether the token may read a task with this queue and fairness key.
 func (o *ownQueues) shows(queue, fairnessKey string) bool {

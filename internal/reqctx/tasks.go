@@ -22,6 +22,20 @@ func Queues(ctx context.Context) []string {
 	return names
 }
 
+type tenantKey struct{}
+
+// WithTenant returns a context for a call that may show only the tasks with one fairness key; "":
+// all. As with WithQueues, the caller checks the task that the call names.
+func WithTenant(ctx context.Context, tenant string) context.Context {
+	return context.WithValue(ctx, tenantKey{}, tenant)
+}
+
+// ShowsTenant reports whether a call may show the tasks with a fairness key.
+func ShowsTenant(ctx context.Context, fairnessKey string) bool {
+	tenant, _ := ctx.Value(tenantKey{}).(string)
+	return tenant == "" || tenant == fairnessKey
+}
+
 // TaskResults returns the tasks with the ids, without the fields of their submissions. It leaves
 // out the remaining tasks when the results have reached ResultsBytes.
 func TaskResults(ctx context.Context, ids []api.TaskID, task func(api.TaskID) (api.Task, error)) ([]api.Task, error) {
@@ -136,7 +150,7 @@ func TaskBytes(t *api.Task) int {
 // StepBytes returns the approximate memory that a step takes without its result.
 func StepBytes(s *api.Step) int {
 	const fixedBytes = 256
-	return fixedBytes + len(s.Name) + len(s.Type) + api.MaxNameBytes*(len(s.Choices)+len(s.Race)) + errorBytes(s.Error)
+	return fixedBytes + len(s.Name) + len(s.Type) + len(s.FairnessKey) + api.MaxNameBytes*(len(s.Choices)+len(s.Race)) + errorBytes(s.Error)
 }
 
 // errorBytes returns the size of an error's texts, or 0 for nil.

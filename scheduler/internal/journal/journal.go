@@ -119,6 +119,9 @@ func (r Reader) Step(number int) (*Step, error) {
 		switch s.Kind {
 		case api.StepTask:
 			s.TaskID, s.Queue = in.Bytes16(), in.String()
+			if len(in.Rest) > 0 {
+				s.FairnessKey = in.String()
+			}
 		case api.StepQuestion, api.StepMessage:
 			s.AnsweredBy, s.Topic, s.Choices = in.String(), in.String(), in.Strings()
 		case api.StepRace:
@@ -179,6 +182,9 @@ func (w Writer) Put(s *Step) {
 	switch s.Kind {
 	case api.StepTask:
 		row = binary.AppendBytes(append(row, s.TaskID[:]...), s.Queue)
+		if s.FairnessKey != "" {
+			row = binary.AppendBytes(row, s.FairnessKey)
+		}
 	case api.StepQuestion, api.StepMessage:
 		row = binary.AppendStrings(binary.AppendBytes(binary.AppendBytes(row, s.AnsweredBy), s.Topic), s.Choices)
 	case api.StepRace:
