@@ -4,10 +4,12 @@
 - If a program begins with the name of a file, it is a worker, and runs until the end of the page.
 - The text or JSON after a block is what it prints. `…` stands for anything.
 - A block marked with `skip` is not run.
+- Before a block marked with `cluster`, the server becomes the first node of a cluster.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
@@ -17,6 +19,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from cluster import Cluster
 from conftest import ROOT, eventually, needs_model
 
 import vectord
@@ -52,7 +55,7 @@ def check(expected: Any, actual: Any) -> None:
     "page", [pytest.param(page, id=page.stem, marks=[] if page.stem in QUICK else [pytest.mark.long]) for page in PAGES]
 )
 @needs_model
-def test_guide(page: Path, tmp_path: Path) -> None:
+def test_guide(page: Path, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     blocks: list[tuple[str, str, str]] = BLOCK.findall(page.read_text())
     if all("skip" in note for _, note, _ in blocks):
         return  # the page has nothing to run
@@ -61,19 +64,31 @@ def test_guide(page: Path, tmp_path: Path) -> None:
     program = tmp_path / ".bin" / "vectord"
     program.parent.mkdir()
     program.symlink_to(os.environ.get("CHECKED_VECTORD") or os.environ["VECTORD_BINARY"])
-    with vectord.local() as server, vectord.Client(server.url) as client:
+    data = tmp_path_factory.mktemp("data")
+    cluster: Cluster | None = None
+    with contextlib.ExitStack() as running:
+        server = running.enter_context(vectord.local(data / "node-0"))
+        client = running.enter_context(vectord.Client(server.url))
         path = f"{program.parent}{os.pathsep}{os.environ['PATH']}"
         environment = {**os.environ, "VECTORD_URL": server.url, "PATH": path}
         try:
             for language, note, text in blocks:
                 if "skip" in note:
                     continue
+                if "cluster" in note:
+                    server.stop()
+                    cluster = running.enter_context(contextlib.closing(Cluster(data)))
+                    environment["VECTORD_URL"] = cluster.urls[1]
+                    (tmp_path / ".variables").unlink()  # they have the old URL
+                elif cluster:
+                    eventually("the new shards", lambda nodes=cluster: not nodes.resharding())
                 if language == "text":
                     assert re.fullmatch(re.escape(text).replace("…", ".*"), printed, re.DOTALL), printed
                 elif language == "json":
                     check(json.loads(text), {**json.loads(printed), "time": 0.001})
                 elif language == "sh":
-                    script = SHELL.format(text.replace("localhost:6333", server.url.removeprefix("http://")))
+                    address = environment["VECTORD_URL"].removeprefix("http://")
+                    script = SHELL.format(text.replace("localhost:6333", address))
                     run = subprocess.run(
                         ["bash", "-c", script], cwd=tmp_path, env=environment, stdout=subprocess.PIPE, check=True
                     )
