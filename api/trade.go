@@ -48,6 +48,7 @@ const MaxTradeAgentsShown = 10
 type RoutingExample struct {
 	TaskID      TaskID        `json:"task_id"`
 	Text        string        `json:"text,omitempty"` // empty: the task had only a vector
+	FairnessKey string        `json:"fairness_key,omitempty"`
 	Source      ExampleSource `json:"source"`
 	TradeID     TradeID       `json:"trade_id,omitzero"`     // where it belongs; 0: not known yet
 	Description string        `json:"description,omitempty"` // see Trade
@@ -68,11 +69,13 @@ const (
 
 // ExampleSelector selects examples of a queue. The zero value selects all.
 type ExampleSelector struct {
-	TaskID  TaskID  `json:"task_id,omitzero"`  // zero: any
-	TradeID TradeID `json:"trade_id,omitzero"` // 0: any
+	TaskID      TaskID  `json:"task_id,omitzero"`       // zero: any
+	TradeID     TradeID `json:"trade_id,omitzero"`      // 0: any
+	FairnessKey string  `json:"fairness_key,omitempty"` // "": any
 }
 
 // Selects reports whether s selects an example.
 func (s ExampleSelector) Selects(e *RoutingExample) bool {
-	return (s.TaskID == TaskID{} || s.TaskID == e.TaskID) && (s.TradeID == 0 || s.TradeID == e.TradeID)
+	return (s.TaskID == TaskID{} || s.TaskID == e.TaskID) && (s.TradeID == 0 || s.TradeID == e.TradeID) &&
+		(s.FairnessKey == "" || s.FairnessKey == e.FairnessKey)
 }

@@ -71,6 +71,25 @@ func (s *tenantSession) eraseSchedules(server *client.Client) error {
 	return err
 }
 
+// eraseExamples removes the texts that queues have kept of the tenant's expired tasks.
+func (s *tenantSession) eraseExamples(server *client.Client) error {
+	queues, err := server.Queues().List(s.Ctx)
+	if err != nil {
+		return err
+	}
+	for i := range queues {
+		name := queues[i].Name
+		n, err := server.Router().ForgetExamples(s.Ctx, name, api.ExampleSelector{FairnessKey: s.Name})
+		if err != nil && api.CodeOf(err) != api.CodeQueueNotFound {
+			return fmt.Errorf("queue %q: %w", name, err)
+		}
+		if n > 0 {
+			s.deleted(fmt.Sprintf("%s of queue %q", terminal.Counted(n, "routing example"), name))
+		}
+	}
+	return nil
+}
+
 // eraseAllTasks deletes the tenant's schedules and tasks in all teams, and the tasks that find
 // facts in its conversations.
 func (s *tenantSession) eraseAllTasks(moved bool) error {
@@ -99,6 +118,9 @@ func (s *tenantSession) eraseAllTasks(moved bool) error {
 				return fmt.Errorf("the tenant still has its points, and %s: start their workers so that they can undo their work, "+
 					"or add --moved to skip that", waiting)
 			}
+		}
+		if err := s.eraseExamples(schedulers[team]); err != nil {
+			return err
 		}
 	}
 	if total > 0 {

@@ -145,7 +145,7 @@ func (x *tx) learn(t *task, right *agent, source api.ExampleSource) error {
 	}
 	text := t.new.Text[:min(len(t.new.Text), api.MaxExampleTextBytes)]
 	e := &affinity.Learned{Vector: t.new.Vector, RoutingExample: api.RoutingExample{TaskID: t.id, Source: source,
-		Text: strings.Clone(strings.ToValidUTF8(text, "")), LearnedAt: api.Timestamp(x.now)}}
+		Text: strings.Clone(strings.ToValidUTF8(text, "")), FairnessKey: strings.Clone(t.new.FairnessKey), LearnedAt: api.Timestamp(x.now)}}
 	if right != nil {
 		e.TradeID, e.Description, e.AgentID = right.descriptionFor(t).Trade, right.descriptionFor(t).Summary, right.id
 	}

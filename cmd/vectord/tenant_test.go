@@ -273,6 +273,24 @@ func TestTenantErase(test *testing.T) {
 	t.expect(exitOK, "is completed", "purge", "--status")
 }
 
+// TestTenantEraseForgetsExamples erases the text of a task that has expired.
+func TestTenantEraseForgetsExamples(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/queues/q", `{"result_ttl_seconds":1}`)
+	t.call("PUT", "/agents/w", `{"queues":["q"],"texts":["invoices"]}`)
+	for _, tenant := range []string{"acme", "globex"} {
+		submitted := t.call("POST", "/queues/q/tasks", `{"text":"the secret of `+tenant+`","fairness_key":"`+tenant+`"}`)
+		path := "/tasks/" + regexp.MustCompile(`[0-9a-f-]{36}`).FindString(submitted)
+		t.call("POST", path+"/reassign", `{"agent_id":"w"}`)
+		t.call("POST", path+"/cancel", "")
+	}
+	testutil.Eventually(test, "the tasks expire", func() bool { return !strings.Contains(t.call("POST", "/tasks/scroll", `{}`), "acme") })
+	t.expect(exitOK, `1 routing example of queue "q" deleted`, "tenant", "erase", "acme", "--yes")
+	if left := t.call("GET", "/queues/q/examples", ""); strings.Contains(left, "acme") || !strings.Contains(left, "secret of globex") {
+		t.Errorf("the examples are %s", left)
+	}
+}
+
 func TestTenantKeepsItsKey(test *testing.T) {
 	test.Parallel() // the purge waits for the readers of a deleted key
 	t := newImportTest(test)

@@ -176,7 +176,7 @@ func Results(ids []api.TaskID) error {
 // ForgetExamples returns an error if the selector is empty.
 func ForgetExamples(s api.ExampleSelector) error {
 	if s == (api.ExampleSelector{}) {
-		return invalid("either TaskID or TradeID must be given; ForgetAllExamples removes all examples")
+		return invalid("TaskID, TradeID or FairnessKey must be given; ForgetAllExamples removes all examples")
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ type ForgetExamples struct {
 // was not set cannot remove all of them.
 func (b *ForgetExamples) Check() error {
 	if b.All == (b.ExampleSelector != api.ExampleSelector{}) {
-		return InBody(api.Errorf(api.KindInvalid, "either task_id or trade_id must be given, or all must be true"))
+		return InBody(api.Errorf(api.KindInvalid, "either task_id, trade_id or fairness_key must be given, or all must be true"))
 	}
 	return nil
 }

@@ -53,8 +53,11 @@ export class Queues {
         return (await this.transport.call<{examples: RoutingExample[]}>('GET', path, {query: {trade_id: tradeId}})).examples;
     }
 
-    /** Removes the learned example of a task, those of a trade, or all. Returns their number. */
-    async forgetExamples(name: string, which: {taskId: string} | {tradeId: string} | {all: true}): Promise<number> {
+    /** Removes the learned example of a task, those of a trade or a tenant, or all. Returns their number. */
+    async forgetExamples(
+        name: string,
+        which: {taskId: string} | {tradeId: string} | {fairnessKey: string} | {all: true},
+    ): Promise<number> {
         const path = `${pathOf('queues', name)}/examples/forget`;
         return (await this.transport.call<{forgotten: number}>('POST', path, {body: which, repeatable: false})).forgotten;
     }

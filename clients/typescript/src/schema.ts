@@ -267,6 +267,7 @@ export type RoutingExample = {
     taskId: string;
     /** At most the first 1,024 bytes. Absent if the task had only a vector. */
     text?: string;
+    fairnessKey?: string;
     source: "completed" | "handed_back" | "reassigned";
     /** Stands for the agents with the same description, whatever their names. */
     tradeId?: string;
@@ -365,6 +366,8 @@ export type Step = {
     taskId?: string;
     /** The queue of the child. */
     queue?: string;
+    /** The fairness key of the child, if it is not the parent's. */
+    fairnessKey?: string;
     until?: Date;
     choices?: string[];
     /** Who has answered the question, or sent the message. */

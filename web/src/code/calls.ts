@@ -141,7 +141,7 @@ const routes: [route: string, fields: string, translate: Translate][] = [
     ['PATCH /queues/*', 'paused', ({paused}, queue) => paused === undefined ? undefined : silent(ours(paused ? 'queues.pause' : 'queues.resume', [queue]))],
     ['PATCH /queues/*', 'lease_seconds max_attempts max_depth result_ttl_seconds routing', (settings, queue) => silent(ours('queues.change', [queue], settings))],
     ['DELETE /queues/*?force=true', '', (_, queue) => silent(ours('queues.delete', [queue], {force: true}))],
-    ['POST /queues/*/examples/forget', 'task_id trade_id all', (which, queue) => ours('queues.forget_examples', [queue], which)],
+    ['POST /queues/*/examples/forget', 'task_id trade_id fairness_key all', (which, queue) => ours('queues.forget_examples', [queue], which)],
 
     ['GET /agents', '', () => ours('agents.list')],
     ['POST /agents/*/drain', '', (_, id) => silent(ours('agents.drain', [id]))],

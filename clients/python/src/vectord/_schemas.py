@@ -106,6 +106,7 @@ class RoutingExample:
     At most the first 1,024 bytes. Absent if the task had only a vector.
     """
 
+    fairness_key: str | None = None
     trade_id: str | None = None
     """
     Stands for the agents with the same description, whatever their names.

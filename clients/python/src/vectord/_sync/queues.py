@@ -78,10 +78,16 @@ class Queues:
         return (self._transport.call("GET", path, _Examples, query=query)).examples
 
     def forget_examples(
-        self, name: str, *, task_id: str | None = None, trade_id: str | None = None, all: bool = False
+        self,
+        name: str,
+        *,
+        task_id: str | None = None,
+        trade_id: str | None = None,
+        fairness_key: str | None = None,
+        all: bool = False,
     ) -> int:
-        """Removes the learned example of a task, those of a trade, or all. Returns their number."""
-        fields: dict[str, Any] = {"task_id": task_id, "trade_id": trade_id, "all": all}
+        """Removes the learned example of a task, those of a trade or a tenant, or all. Returns their number."""
+        fields: dict[str, Any] = {"task_id": task_id, "trade_id": trade_id, "fairness_key": fairness_key, "all": all}
         body = {field: value for field, value in fields.items() if value is not None}
         path = _requests.path("queues", name, "examples", "forget")
         return (self._transport.call("POST", path, _Forgotten, body, repeatable=False)).forgotten
