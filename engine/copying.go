@@ -30,8 +30,9 @@ type (
 	CopyTarget = reshard.Target
 )
 
-// copyPollInterval is how long a copier waits for further changes.
-const copyPollInterval = 5 * time.Millisecond
+// A copier that has caught up looks for further changes after a hundredth of the time since then,
+// and within these bounds. Hundreds of small shard keys may wait for a large one.
+const copyPollMin, copyPollMax = 5 * time.Millisecond, 100 * time.Millisecond
 
 // CopyTo copies the points of the shard with the given number in the cluster, which this DB has, to
 // the shards that will replace it. It also copies all changes until that has happened or was
@@ -56,7 +57,7 @@ func (db *DB) CopyTo(ctx context.Context, number, first uint32, to []CopyTarget,
 		return err
 	}
 	sealed := uint32(0) // the last step for which all accepted writes were awaited
-	for ctx.Err() == nil {
+	for behind := time.Now(); ctx.Err() == nil; {
 		col, now := db.copiedTo(number, first)
 		if col == nil {
 			return nil
@@ -80,8 +81,10 @@ func (db *DB) CopyTo(ctx context.Context, number, first uint32, to []CopyTarget,
 			return err
 		}
 		report(CopyStatus{Change: first, Step: now.Step, Near: near && !busy, Complete: complete})
-		if near && (complete || !now.Sealed) {
-			_ = service.Sleep(ctx, copyPollInterval)
+		if !near {
+			behind = time.Now()
+		} else if complete || !now.Sealed {
+			_ = service.Sleep(ctx, min(copyPollMin+time.Since(behind)/100, copyPollMax))
 		}
 	}
 	return ctx.Err()

@@ -27,6 +27,9 @@ const (
 	// sealedMax is how long the present shards may refuse requests. If the copies are not complete by
 	// then, for example because a node has failed, the shards are opened again.
 	sealedMax = 2 * time.Second
+	// sealedPerCopy extends sealedMax for the hundreds of shards that shard keys may have. Each copy of
+	// a new shard must commit twice meanwhile, so a busy cluster would never finish.
+	sealedPerCopy = 15 * time.Millisecond
 	// sealedInterval is the time between two looks at the copies while the shards refuse requests.
 	sealedInterval = 2 * time.Millisecond
 	// resealBackoff is how long the shards stay open before they are sealed again.
@@ -168,7 +171,7 @@ func (m *Manager) advance(term context.Context, c *engine.DistributedCollection)
 		}
 	}
 	begun := time.Now()
-	ctx, cancel := context.WithTimeout(term, sealedMax)
+	ctx, cancel := context.WithTimeout(term, sealTimeout(c.Resharding))
 	defer cancel()
 	// Every node does this by itself when it learns of the change, but here it is faster.
 	m.followAll(ctx, c, c.Replaced())
@@ -189,6 +192,15 @@ func (m *Manager) advance(term context.Context, c *engine.DistributedCollection)
 	m.o.Logger.Info("the number of shards has changed", "collection", c.Name, "before", len(c.Replaced())+len(c.Local),
 		"now", len(c.Resharding.Shards), "requests_waited", time.Since(begun).String())
 	return false, nil
+}
+
+// sealTimeout returns how long the present shards may refuse requests for a change.
+func sealTimeout(r *engine.Resharding) time.Duration {
+	copies := 0
+	for _, p := range r.Shards {
+		copies += len(p.Nodes)
+	}
+	return min(max(sealedMax, time.Duration(copies)*sealedPerCopy), 5*sealedMax)
 }
 
 // resharding returns a collection whose number of shards changes, or nil if it does not.
