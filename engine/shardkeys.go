@@ -145,7 +145,8 @@ func (a *Applier) createShardKey(c createShardKey) (refusal, err error) {
 	a.addShards(&changed, c.Shards, c.Nodes)
 	key := catalog.Key{Value: c.Key, Copies: c.Copies}
 	changed.Keys = catalog.AppendKey(col.Keys, key, c.Shards)
-	if r := col.Resharding; col.Spreading() {
+	if col.Spreading() {
+		r := col.Resharding
 		changed.Resharding = r.WithMap(catalog.ShardMap{Placement: slices.Concat(r.Shards, a.newPlacements(c.Nodes)),
 			Keys: catalog.AppendKey(r.Keys, key, c.Shards)})
 	}

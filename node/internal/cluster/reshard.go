@@ -27,8 +27,8 @@ const (
 	// sealedMax is how long the present shards may refuse requests. If the copies are not complete by
 	// then, for example because a node has failed, the shards are opened again.
 	sealedMax = 2 * time.Second
-	// sealedPerCopy extends sealedMax for the hundreds of shards that shard keys may have. Each copy of
-	// a new shard must commit twice meanwhile, so a busy cluster would never finish.
+	// sealedPerCopy extends sealedMax for the hundreds of shards that shard keys may have. Each copy
+	// of a new shard must commit twice meanwhile, so a busy cluster would never finish.
 	sealedPerCopy = 15 * time.Millisecond
 	// sealedInterval is the time between two looks at the copies while the shards refuse requests.
 	sealedInterval = 2 * time.Millisecond
