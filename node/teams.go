@@ -123,6 +123,12 @@ func (t ledTeam) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutc
 	return ask(ctx, t, func(s *scheduler.Scheduler) ([]api.CallOutcome, error) { return s.Call(ctx, calls) })
 }
 
+// Use implements backend.TaskBroker.
+func (t ledTeam) Use(ctx context.Context, fn func(backend.Scheduler) error) error {
+	_, err := ask(ctx, t, func(s *scheduler.Scheduler) (struct{}, error) { return struct{}{}, fn(s) })
+	return err
+}
+
 // EndLeases implements backend.TaskBroker.
 func (t ledTeam) EndLeases(ctx context.Context, agentID, reason string) error {
 	_, err := ask(ctx, t,

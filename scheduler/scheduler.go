@@ -34,6 +34,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/service"
@@ -253,3 +254,6 @@ func Grows(command []byte) bool { return commands.Grows(command) }
 
 // VersionOf returns the version that a command needs, see package logversion.
 func VersionOf(command []byte) byte { return commands.Kind(command[0]).Version() }
+
+// Use implements backend.TaskBroker.
+func (s *Scheduler) Use(_ context.Context, fn func(backend.Scheduler) error) error { return fn(s) }

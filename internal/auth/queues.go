@@ -35,6 +35,37 @@ func (c *Caller) CheckSubmit(queue string) error {
 	return nil
 }
 
+// SubmitEach submits tasks within the caller's permissions. Unlike the Submit of Tasks, it refuses
+// each task by itself, because a connection joins the tasks of several requests.
+func (c *Caller) SubmitEach(ctx context.Context, to backend.TaskBroker, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+	own, limited := c.Tasks(nil).(*ownQueues)
+	if !limited {
+		return to.Submit(ctx, queue, tasks)
+	}
+	if err := own.check(token.QueueSubmit, queue); err != nil {
+		return nil, err
+	}
+	results := make([]api.Submitted, len(tasks))
+	return results, to.Use(ctx, func(all backend.Scheduler) error {
+		own.all = all
+		var permitted []api.NewTask
+		var positions []int
+		for i := range tasks {
+			if _, results[i].Err = own.admit(queue, tasks[i:i+1]); results[i].Err == nil {
+				permitted, positions = append(permitted, tasks[i]), append(positions, i)
+			}
+		}
+		if len(permitted) == 0 {
+			return nil
+		}
+		submitted, err := own.Submit(ctx, queue, permitted)
+		for i := range submitted {
+			results[positions[i]] = submitted[i]
+		}
+		return err
+	})
+}
+
 // ownQueues gives access to the queues that a token permits, to their tasks, and to the agents that
 // serve only these queues. It embeds no interface, so each new method of backend.Scheduler must be
 // written here, with its own check.
@@ -124,11 +155,16 @@ func (o *ownQueues) checkNew(queue string, tasks []api.NewTask) error {
 	return nil
 }
 
-func (o *ownQueues) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+// admit checks new tasks, and returns them as they are submitted.
+func (o *ownQueues) admit(queue string, tasks []api.NewTask) ([]api.NewTask, error) {
 	if err := o.checkNew(queue, tasks); err != nil {
 		return nil, err
 	}
-	tasks, err := o.stamped(queue, tasks)
+	return o.stamped(queue, tasks)
+}
+
+func (o *ownQueues) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+	tasks, err := o.admit(queue, tasks)
 	if err != nil {
 		return nil, err
 	}

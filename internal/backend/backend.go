@@ -203,6 +203,8 @@ type TaskBroker interface {
 	// EndLeases ends the leases of an agent that is gone, so that other agents get its tasks. The
 	// ended attempts get reason as their error code.
 	EndLeases(ctx context.Context, agentID string, reason string) error
+	// Use calls fn with the whole scheduler, which stays open until fn returns.
+	Use(ctx context.Context, fn func(Scheduler) error) error
 }
 
 // Agents manages the agents that receive tasks.

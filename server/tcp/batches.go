@@ -22,15 +22,17 @@ type batch[T, R any] struct {
 
 // batches says how to process one kind of frame with several items.
 type batches[T, R any] struct {
+	scope auth.Scope
 	read  func(f *frame) (*batch[T, R], error)
 	hand  func(ctx context.Context, c *conn, queue string, items []T) ([]R, error)
 	reply func(responses []R) wire.Marshaler
 }
 
 var submitting = &batches[api.NewTask, wire.Submitted]{
-	read: readSubmit,
+	scope: auth.ScopeQueues,
+	read:  readSubmit,
 	hand: func(ctx context.Context, c *conn, queue string, tasks []api.NewTask) ([]wire.Submitted, error) {
-		results, err := c.tasks.Submit(ctx, queue, tasks)
+		results, err := c.caller.SubmitEach(ctx, c.tasks, queue, tasks)
 		if err != nil {
 			return nil, err
 		}
@@ -45,7 +47,8 @@ var submitting = &batches[api.NewTask, wire.Submitted]{
 }
 
 var calling = &batches[api.TaskCall, wire.Outcome]{
-	read: readCalls,
+	scope: auth.ScopeServer, // nothing here checks the collections that completions write
+	read:  readCalls,
 	hand: func(ctx context.Context, c *conn, _ string, calls []api.TaskCall) ([]wire.Outcome, error) {
 		outcomes, err := c.tasks.Call(ctx, calls)
 		if err != nil {
@@ -155,7 +158,7 @@ func takeBatch[T, R any](c *conn, l lane, kind *batches[T, R]) (b *batch[T, R], 
 
 // readBatch decodes a frame. If the frame is invalid, it answers with an error and returns nil.
 func readBatch[T, R any](c *conn, f *frame, kind *batches[T, R]) *batch[T, R] {
-	if _, err := c.authorize(auth.Write, auth.ScopeServer, ""); err != nil {
+	if _, err := c.authorize(auth.Write, kind.scope, ""); err != nil {
 		c.finish(f, nil, err)
 		return nil
 	}

@@ -44,6 +44,7 @@ type conn struct {
 
 	greeted    bool               // the first frame was accepted; until then, helloTimeout is the only deadline
 	credential string             // from the client's first frame
+	team       string             // from hello; "": none
 	caller     auth.Caller        // of the credential
 	principal  quota.Principal    // of the credential; quota.Owner for the first frame, which is small
 	tasks      backend.TaskBroker // scheduler of the team that the first frame names, or of the cluster if it names none
@@ -275,11 +276,12 @@ func (c *conn) admit(hello *wire.Hello) error {
 			return err
 		}
 	}
-	c.credential, c.caller, c.tasks = hello.APIKey, caller, c.server.scheduler
+	caller.In(hello.Team)
+	c.credential, c.team, c.caller, c.tasks = hello.APIKey, hello.Team, caller, c.server.scheduler
 	if hello.Team == "" {
 		return nil
 	}
-	if _, err := c.authorize(auth.Read, auth.ScopeServer, ""); err != nil {
+	if _, err := c.authorize(auth.Read, auth.ScopeQueues, ""); err != nil {
 		return err // do not reveal which teams exist
 	}
 	if c.server.options.Team == nil {
@@ -486,6 +488,7 @@ func (c *conn) authorize(needed auth.Permission, s auth.Scope, collection string
 	if err != nil {
 		return "", err
 	}
+	caller.In(c.team)
 	return c.server.authorizer.Authorize(&caller, needed, s, collection)
 }
 

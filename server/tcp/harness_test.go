@@ -204,3 +204,6 @@ func dial(t testing.TB, address string, o client.TCPOptions) *client.TCP {
 	t.Cleanup(func() { c.Close() })
 	return c
 }
+
+// Use does nothing: only tokens for single queues need it, which have their tests in test/system.
+func (*fake) Use(context.Context, func(backend.Scheduler) error) error { return nil }

@@ -897,7 +897,8 @@ func FuzzConnection(f *testing.F) {
 	})
 }
 
-// TestTokensOfParts checks that tokens for a queue, a team and memories open nothing here.
+// TestTokensOfParts checks that tokens for a queue, a team and memories open nothing here
+// except submissions to that queue and team.
 func TestTokensOfParts(t *testing.T) {
 	keys := auth.Keys{APIKey: "secret", JWTRBAC: true}
 	address, _ := start(t, newFake(), tcpserver.Options{Keys: keys})
@@ -907,7 +908,7 @@ func TestTokensOfParts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := client.DialTCP(t.Context(), address, client.TCPOptions{APIKey: text, Team: "t"}); client.StatusOf(err) != 403 {
+	if _, err := client.DialTCP(t.Context(), address, client.TCPOptions{APIKey: text, Team: "other"}); client.StatusOf(err) != 403 {
 		t.Errorf("hello for a team: %v", err)
 	}
 	c := dial(t, address, client.TCPOptions{APIKey: text})
@@ -917,7 +918,7 @@ func TestTokensOfParts(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	submitted, err := c.Submit(t.Context(), "q", api.NewTask{})
+	submitted, err := c.Submit(t.Context(), "other", api.NewTask{})
 	f("submit", cmp.Or(err, submitted[0].Err))
 	_, err = c.Lease(t.Context(), api.LeaseRequest{Queue: "q", AgentID: "a"})
 	f("lease", err)

@@ -153,6 +153,13 @@ func TestTenantsOverTCP(t *testing.T) {
 		if _, err := c.Search(ctx, api.OfTenant("shared", tenantNames[1-i]), q); client.StatusOf(err) != http.StatusForbidden {
 			t.Errorf("%s searches the part of the other tenant: %v", tenant, err)
 		}
+		out, err := c.Submit(ctx, tenantQueue, api.NewTask{IdempotencyKey: "same"}, api.NewTask{FairnessKey: tenantNames[1-i]})
+		if err != nil || out[0].Err != nil || out[0].Position != 0 || client.StatusOf(out[1].Err) != http.StatusForbidden {
+			t.Fatalf("%s submits a task of its own and one of the other tenant: %+v, %v", tenant, out, err)
+		}
+		if task, err := s.operator.Tasks().Get(ctx, out[0].TaskID); task.FairnessKey != tenant {
+			t.Errorf("the task of %s is %+v, %v", tenant, task, err)
+		}
 	}
 }
 
