@@ -33,6 +33,7 @@ export interface Leased {
     readonly parents?: {task_id: string; result?: unknown; result_omitted?: boolean}[];
     readonly parent_id?: string;
     readonly run_id?: string;
+    readonly fairness_key?: string;
     readonly steps?: number;
     readonly steps_epoch?: number;
     readonly limited_steps?: readonly string[];
@@ -401,6 +402,9 @@ export class Attempt {
     }
     get parentId() {
         return this.leased.parent_id;
+    }
+    get fairnessKey() {
+        return this.leased.fairness_key ?? '';
     }
     get runId() {
         return this.leased.run_id ?? this.id;

@@ -31,6 +31,8 @@ export interface RunningTask<T = AnyTasks> {
     readonly parentId: string | undefined;
     /** The id of the first task of the run. */
     readonly runId: string;
+    /** The tenant of the task, or ''. Unlike the payload, a tenant's token cannot forge it. */
+    readonly fairnessKey: string;
     readonly metadata: Readonly<Record<string, unknown>>;
     /** The tasks on which this one depends, with their results. */
     readonly parents: readonly Parent[];

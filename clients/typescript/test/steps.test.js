@@ -283,9 +283,9 @@ test('waiting holds no place, and uses no attempt', async (t) => {
             const children = await Promise.all([1, 2].map((n) => task.spawn(`double ${n}`, 'double', n)));
             return [await task.gather(children), await task.call('last', 'double', 5), await task.gather([])];
         },
-        double: (n, task) => [n * 2, task.parentId, task.runId],
-    }, {task: {maxAttempts: 1}});
-    assert.deepEqual(await client.tasks.result(id), [[[2, id, id], [4, id, id]], [10, id, id], []]);
+        double: (n, task) => [n * 2, task.parentId, task.runId, task.fairnessKey],
+    }, {task: {maxAttempts: 1, fairnessKey: 'acme'}});
+    assert.deepEqual(await client.tasks.result(id), [[[2, id, id, 'acme'], [4, id, id, 'acme']], [10, id, id, 'acme'], []]);
     const {status, tasks} = await client.runs.wait(id);
     assert.deepEqual([status, tasks.map(({parentId}) => parentId)], ['completed', [undefined, id, id, id]]);
 });

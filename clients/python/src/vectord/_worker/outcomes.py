@@ -40,6 +40,7 @@ class Leased(msgspec.Struct):
     parents: list[models.Parent] | None = None
     parent_id: str | None = None
     run_id: str | None = None
+    fairness_key: str = ""
     steps: int = 0
     steps_epoch: int = 0
     undoing: bool = False

@@ -137,6 +137,11 @@ class BaseTask:
         return self._leased.lease_id
 
     @property
+    def fairness_key(self) -> str:
+        """The tenant of the task, or "". Unlike the payload, a tenant's token cannot forge it."""
+        return self._leased.fairness_key
+
+    @property
     def metadata(self) -> Mapping[str, Any]:
         """The metadata with which the task was submitted."""
         return self._leased.metadata or {}
