@@ -90,7 +90,7 @@ func (f *fanout) checkReshard(col *catalog.Collection, r api.Reshard) error {
 	config := col.Config
 	p := &config.Params
 	p.ShardNumber, p.ReplicationFactor = cmp.Or(r.Shards, p.ShardNumber), cmp.Or(r.Copies, p.ReplicationFactor)
-	if err := config.Validate(); err != nil {
+	if err := cmp.Or(config.Validate(), refuseSecondChange(col)); err != nil {
 		return err
 	}
 	switch {
@@ -109,7 +109,7 @@ func (f *fanout) checkReshard(col *catalog.Collection, r api.Reshard) error {
 		return api.Errorf(api.KindConflict,
 			"some shards of the collection lack copies after a restore or the removal of a node: try again when they have them")
 	}
-	return refuseSecondChange(col)
+	return nil
 }
 
 // planResharding returns the command for a checked request, without its nodes, and the number of

@@ -106,6 +106,11 @@ func TestKeysComeAndGoWhileResharding(t *testing.T) {
 	c.step(0, OpenShards)
 	b.must(b.engine.DeleteShardKey(ctx, "c", keyC))
 	c.hasShards(`2×3 "b":2×3 "a":2×3`)
+
+	b.must(b.engine.Reshard(ctx, "c", api.Reshard{Copies: 1}))
+	b.must(b.engine.CreateShardKey(ctx, "c", api.NewShardKey{Key: keyC}))
+	b.must(b.engine.AbortResharding(ctx, "c"))
+	c.hasShards(`2×3 "b":2×3 "a":2×3 "c":2×3`)
 }
 
 // TestKeyedWriteInterruptedBySpreading lets the new shards take over before each command of a

@@ -97,7 +97,11 @@ func (f *fanout) proposeKey(ctx context.Context, col *catalog.Collection, k api.
 		}
 		var err error
 		c.Copies = k.ReplicationFactor
-		if c.Nodes, err = f.shards.Place(col.Name+"/"+k.Key.String(), c.Shards, cmp.Or(c.Copies, col.NextFactor())); err != nil {
+		factor := col.NextFactor()
+		if col.Distributed { // the key keeps its shards, also if a running change is aborted
+			factor = max(factor, col.Config.Params.ReplicationFactor)
+		}
+		if c.Nodes, err = f.shards.Place(col.Name+"/"+k.Key.String(), c.Shards, cmp.Or(c.Copies, factor)); err != nil {
 			return nil, err
 		}
 	}

@@ -47,7 +47,7 @@ func openCluster(c *Config, db engine.Options, tasks replica.TaskOptions,
 	}
 	if _, err := os.Stat(filepath.Join(c.DataDir, shardsDir)); err == nil {
 		return nil, api.Errorf(api.KindConflict,
-			"data directory %q has collections with a replication_factor, which need a cluster: start it with --cluster-listen",
+			"data directory %q has teams or collections with a replication_factor, which need a cluster: start it with --cluster-listen",
 			c.DataDir)
 	}
 	return nil, nil

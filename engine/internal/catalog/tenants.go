@@ -91,7 +91,8 @@ func (c *Collection) ofTenant(tenant string) (*Collection, error) {
 			return &view, nil
 		}
 	}
-	return nil, api.Refuse(api.KindNotFound, api.CodeNoTenantKey, "Shard key %q not found: create it in `%s` for this tenant", tenant, c.Name)
+	return nil, api.Refuse(api.KindNotFound, api.CodeNoTenantKey, "Shard key %q not found: create it in `%s` for this tenant; "+
+		"with a tenant field, tenants may also share the key %q", tenant, c.Name, api.SharedShardKey)
 }
 
 // HasTenantField reports whether a payload index has is_tenant.
