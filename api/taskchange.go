@@ -17,6 +17,9 @@ const (
 	RedriveTasks TaskAction = "redrive" // gives failed tasks of one queue new attempts
 	UpdateTasks  TaskAction = "update"  // edits or reschedules tasks that wait
 	DeleteTasks  TaskAction = "delete"  // deletes ended tasks before they expire
+	// EraseResults removes from the steps of ended tasks the outcomes of the children that they gave
+	// to another tenant. If an unfinished task has one, the error has KindConflict.
+	EraseResults TaskAction = "erase_results"
 )
 
 // actionStatuses are the statuses of the tasks for which an action makes sense.
@@ -26,6 +29,7 @@ var actionStatuses = map[TaskAction][]TaskStatus{
 	RedriveTasks: {TaskFailed},
 	UpdateTasks:  {TaskScheduled, TaskBlocked, TaskQueued, TaskInputRequired},
 	DeleteTasks:  {TaskCompleted, TaskFailed, TaskCancelled},
+	EraseResults: {TaskScheduled, TaskBlocked, TaskQueued, TaskRunning, TaskInputRequired, TaskCompleted, TaskFailed, TaskCancelled},
 }
 
 // TaskChange changes all tasks that Select selects. If Select has no status, it selects the tasks
@@ -36,6 +40,8 @@ type TaskChange struct {
 	// WithRun makes DeleteTasks also delete all other tasks of the selected tasks' runs. If one of
 	// these has not ended, nothing is deleted and the error has KindConflict.
 	WithRun bool `json:"with_run,omitzero"`
+	// ResultsOf is the fairness key of that tenant for EraseResults.
+	ResultsOf string `json:"results_of,omitempty"`
 	// UpdateTasks replaces these fields of NewTask. A zero field stays as it is.
 	Priority       *int            `json:"priority,omitzero"`
 	RunAt          Timestamp       `json:"run_at,omitzero"`
@@ -55,7 +61,7 @@ func (c *TaskChange) Check() error {
 	possible := slices.Clone(actionStatuses[c.Action])
 	switch s, err := &c.Select, c.Select.Check(); {
 	case possible == nil:
-		return Errorf(KindUnprocessable, "action: %.80q is unknown, expected cancel, abandon, redrive, update or delete", c.Action)
+		return Errorf(KindUnprocessable, "action: %.80q is unknown, expected cancel, abandon, redrive, update, delete or erase_results", c.Action)
 	case err != nil:
 		return Errorf(KindOf(err), "select.%v", err)
 	case s.Limit != 0:
@@ -68,6 +74,8 @@ func (c *TaskChange) Check() error {
 		return Errorf(KindUnprocessable, "select.tags: is empty, which selects all; leave this out")
 	case c.WithRun && c.Action != DeleteTasks:
 		return Errorf(KindUnprocessable, "with_run: is only possible with the action delete")
+	case (c.ResultsOf != "") != (c.Action == EraseResults) || len(c.ResultsOf) > MaxNameBytes:
+		return Errorf(KindUnprocessable, "results_of: the action erase_results needs a fairness key here, and the other actions none")
 	case c.Action == RedriveTasks && s.Queue == "":
 		return Errorf(KindUnprocessable, "select.queue: is needed to redrive tasks")
 	case s.Status == nil:

@@ -143,7 +143,7 @@ func (s *Step) checkExported() error {
 		checkValue("input", s.Input, MaxStepInputBytes), checkValue("question", s.Question, MaxTaskBytes),
 		checkValue("result", s.Result, MaxResultBytes), CheckText("type", s.Type, MaxStepTypeBytes),
 		CheckText("queue", s.Queue, MaxNameBytes), CheckText("topic", s.Topic, MaxNameBytes), CheckText("answered_by", s.AnsweredBy, MaxSenderBytes),
-		checkLabels("choices", s.Choices, MaxChoices), checkLabels("race", s.Race, MaxRaceSteps))
+		CheckText("fairness_key", s.FairnessKey, MaxNameBytes), checkLabels("choices", s.Choices, MaxChoices), checkLabels("race", s.Race, MaxRaceSteps))
 }
 
 func checkAttempt(number int) error { return CheckRange("attempt", number, 0, MaxAttemptNumber) }

@@ -32,14 +32,22 @@ func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed 
 		return 0, nil, err
 	}
 	var ids []api.TaskID
+	steps := 0 // that withResultsOf will read
 	runs := map[api.TaskID]bool{}
 	next, err = s.scroll(&c.Select, countLooks, func(t *task) bool {
-		ids = append(ids, t.id)
+		if c.Action != api.EraseResults {
+			ids = append(ids, t.id)
+		} else if w := t.Worked(); w.Children > 0 {
+			ids, steps = append(ids, t.id), steps+w.Steps
+		}
 		if c.WithRun && (t.run() != t.id || t.Worked().Children > 0) {
 			runs[t.run()] = true
 		}
-		return len(ids) < changesMax
+		return len(ids)+steps < changesMax
 	})
+	if err == nil && c.Action == api.EraseResults {
+		ids, err = s.withResultsOf(c.ResultsOf, ids)
+	}
 	if err == nil && len(runs) > 0 {
 		// The selected tasks come last, so that a request that is cut short can be repeated.
 		changed, err = s.deleteOthers(ctx, runs, ids)
@@ -96,16 +104,20 @@ func (x *tx) changeTasks(c commands.ChangeTasks) (value any, refusal, err error)
 		if x.exhausted() {
 			return changes{changed, c.IDs[i:]}, nil, nil
 		}
-		if c.Action == api.DeleteTasks {
-			deleted, err := x.deleteEnded(id, c.Status)
-			if err != nil {
-				return nil, nil, err
-			}
-			if deleted {
-				changed++
-			}
-		} else if t := x.s.tasks[id]; t != nil && t.queue.durable() == (x.batch != nil) {
+		done := false
+		switch t := x.s.tasks[id]; {
+		case c.Action == api.DeleteTasks:
+			done, err = x.deleteEnded(id, c.Status)
+		case c.Action == api.EraseResults:
+			done, err = x.eraseResults(id, c.ResultsOf)
+		case t != nil && t.queue.durable() == (x.batch != nil):
 			tasks = append(tasks, t)
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		if done {
+			changed++
 		}
 	}
 	sortTasks(tasks)

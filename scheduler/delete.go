@@ -6,6 +6,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/journal"
 )
 
 // This file deletes tasks at a client's request. Unlike a task that expires, such a task takes the
@@ -154,4 +155,58 @@ func (x *tx) eraseParentStep(child *task) (needed bool, err error) {
 	}
 	j.Erase(step)
 	return false, nil
+}
+
+// withResultsOf returns the tasks whose steps have outcomes of a tenant's children. These outlive
+// the children, so deleting the tenant's tasks does not find them all.
+func (s *Scheduler) withResultsOf(tenant string, ids []api.TaskID) (parents []api.TaskID, _ error) {
+	for _, id := range ids {
+		j, err := s.recorded(id)
+		if api.CodeOf(err) == api.CodeTaskNotFound { // it has just expired
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		switch steps, err := resultsOf(tenant, j.Reader, j.Steps); {
+		case err != nil:
+			return nil, err
+		case len(steps) > 0 && !j.ended:
+			return nil, api.Errorf(api.KindConflict,
+				"task %s still needs the outcome of its child with the fairness key %q: cancel it, or wait for its end", id, tenant)
+		case len(steps) > 0:
+			parents = append(parents, id)
+		}
+	}
+	return parents, nil
+}
+
+// eraseResults erases the outcomes of a tenant's children from the steps of an ended task.
+func (x *tx) eraseResults(id api.TaskID, tenant string) (erased bool, err error) {
+	t := x.s.volatile.done[id]
+	if x.batch != nil {
+		t, err = x.withHeader(id)
+	}
+	if t == nil || !t.Status.Terminal() {
+		return false, err
+	}
+	j := x.journal(t)
+	steps, err := resultsOf(tenant, j.Reader, t.Worked().Steps)
+	for _, step := range steps {
+		j.Erase(step)
+	}
+	return len(steps) > 0, err
+}
+
+// resultsOf returns the steps, among so many, that have the outcome of a tenant's child.
+func resultsOf(tenant string, j journal.Reader, count int) (steps []*journal.Step, _ error) {
+	for n := 1; n <= count; n++ {
+		step, err := j.Step(n)
+		if err != nil {
+			return nil, err
+		}
+		if step != nil && step.FairnessKey == tenant && step.Status != api.StepWaiting && !step.Erased {
+			steps = append(steps, step)
+		}
+	}
+	return steps, nil
 }

@@ -443,6 +443,9 @@ func (o *ownQueues) ChangeTasks(ctx context.Context, c api.TaskChange) (int, *ap
 	if c.Select.Queue == "" {
 		return 0, nil, forbidden("change tasks of all queues, name one in select.queue")
 	}
+	if c.Action == api.EraseResults {
+		return 0, nil, forbidden("erase the results of children")
+	}
 	if c.Action == api.AbandonTasks {
 		return 0, nil, forbidden("keep tasks from undoing their work")
 	}

@@ -17,7 +17,7 @@ type Edits struct {
 
 // ChangeOf returns the command for a change, without ids.
 func ChangeOf(c *api.TaskChange) ChangeTasks {
-	return ChangeTasks{Action: c.Action, Status: c.Select.Status, Priority: c.Priority, RunAt: int64(c.RunAt),
+	return ChangeTasks{Action: c.Action, Status: c.Select.Status, Priority: c.Priority, RunAt: int64(c.RunAt), ResultsOf: c.ResultsOf,
 		Edits: Edits{int64(c.Deadline), c.TimeoutSeconds, c.MaxAttempts, string(c.Payload), string(c.Metadata)}}
 }
 

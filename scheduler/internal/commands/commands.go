@@ -437,12 +437,13 @@ type (
 	}
 	// ChangeTasks cancels, updates or deletes the tasks in IDs that have one of the statuses.
 	ChangeTasks struct {
-		Action   api.TaskAction   `json:"action"`
-		IDs      []api.TaskID     `json:"ids"`
-		Status   []api.TaskStatus `json:"status"`
-		Priority *int             `json:"priority,omitempty"`
-		RunAt    int64            `json:"run_at,omitempty"`
-		Only     Queues           `json:"only,omitempty"` // the queues in which it may cancel children
+		Action    api.TaskAction   `json:"action"`
+		IDs       []api.TaskID     `json:"ids"`
+		Status    []api.TaskStatus `json:"status"`
+		Priority  *int             `json:"priority,omitempty"`
+		RunAt     int64            `json:"run_at,omitempty"`
+		Only      Queues           `json:"only,omitempty"` // the queues in which it may cancel children
+		ResultsOf string           `json:"results_of,omitempty"`
 		Edits
 	}
 	// GiveInput answers the question of a task.
