@@ -449,7 +449,7 @@ func (im *documentImport) delete(gone []string) error {
 // new collection gets a tenant field.
 func EnsureTextCollection(ctx context.Context, server *client.Client, name string, notes io.Writer) error {
 	name, _, ofTenant := api.SplitTenant(name)
-	if _, err := server.Collections().Info(ctx, name); client.StatusOf(err) != http.StatusNotFound {
+	if _, err := server.Collections().Info(ctx, name); client.StatusOf(err) != http.StatusNotFound || api.CodeOf(err) == api.CodeNoTenantKey {
 		return err
 	}
 	models, err := server.Collections().TextModels(ctx)

@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -42,6 +43,8 @@ type Export struct {
 	Filter     *api.Filter // nil: all points
 	Force      bool
 	Client     func(attempts int) (*client.Client, error) // as in Options
+
+	ownKey *api.ShardKey // of the exported tenant; the file has it even without points
 }
 
 // Run writes the points of the collection to the file.
@@ -159,7 +162,7 @@ func (e *Export) keysOf(ctx context.Context, server *client.Client, info *api.Co
 		return nil, nil
 	}
 	if _, tenant, ok := api.SplitTenant(e.Collection); ok {
-		key := api.ShardKey{Name: tenant}
+		key := *cmp.Or(e.ownKey, &api.ShardKey{Name: tenant})
 		first, err := server.Points().Scroll(ctx, e.Collection, api.ScrollRequest{Limit: 1}) // a tenant cannot list keys
 		for _, p := range first.Points {
 			if p.ShardKey != nil && slices.Contains(api.TenantKeys(tenant), *p.ShardKey) {
@@ -178,7 +181,7 @@ func (e *Export) keysOf(ctx context.Context, server *client.Client, info *api.Co
 		if err != nil {
 			return nil, err
 		}
-		if n > 0 {
+		if n > 0 || e.ownKey != nil && *e.ownKey == k.Key {
 			matching = append(matching, k)
 		}
 	}

@@ -21,7 +21,7 @@ func (im *tableImport) checkModels(t *target) error {
 	}
 	if err := transfer.CompareModels(im.Stderr, im.Collection, t.Config.Params.Vectors, models, exported.Models); err != nil {
 		if im.restores {
-			return fmt.Errorf("%w: load the points into a collection with their model, and change that model first", err)
+			return fmt.Errorf("%w: %w", err, errNeedsTextField)
 		}
 		return fmt.Errorf("%w: name a new collection and add --create; --ignore-model imports anyway", err)
 	}

@@ -308,13 +308,8 @@ func (im *tableImport) planKeys(t *target) error {
 	case !keyed:
 		return nil
 	case ofTenant:
-		if _, err := im.server.Collections().Info(im.Ctx, im.Collection); client.StatusOf(err) == http.StatusNotFound {
-			t.missingKeys = []table.Key{{Key: api.ShardKey{Name: tenant}}}
-			if i := slices.IndexFunc(keys, func(k table.Key) bool { return slices.Contains(api.TenantKeys(tenant), k.Key) }); i >= 0 {
-				t.missingKeys[0] = keys[i]
-			}
-		}
-		return nil
+		t.missingKeys, err = im.missingKeyOf(tenant, t, keys)
+		return err
 	case !im.table.ReadKeys(exported) && !im.table.Empty():
 		return fmt.Errorf("collection %q has shard keys, and the rows have no column shard_key: name one, as in --collection %s",
 			im.Collection, api.OfTenant(im.Collection, "acme"))
@@ -325,6 +320,34 @@ func (im *tableImport) planKeys(t *target) error {
 	}
 	t.missingKeys = slices.DeleteFunc(keys, func(k table.Key) bool { return slices.Contains(existing, k.Key) })
 	return err
+}
+
+// missingKeyOf returns the shard key to create for a tenant, if any. A restore gives the tenant the
+// key that it had in the export, even if it could use the shared one.
+func (im *tableImport) missingKeyOf(tenant string, t *target, exported []table.Key) ([]table.Key, error) {
+	_, err := im.server.Collections().Info(im.Ctx, im.Collection)
+	homeless := client.StatusOf(err) == http.StatusNotFound
+	shared := slices.IndexFunc(exported, func(k table.Key) bool { return k.Key.Name == api.SharedShardKey })
+	switch own := ownKey(exported, tenant); {
+	case own >= 0 && homeless:
+		return exported[own : own+1], nil
+	case own >= 0 && im.restores:
+		existing, err := im.server.Collections().ShardKeys(im.Ctx, im.wholeCollection())
+		if slices.ContainsFunc(api.TenantKeys(tenant), func(k api.ShardKey) bool { return slices.Contains(existing, k) }) {
+			return nil, nil
+		}
+		return exported[own : own+1], err
+	case shared >= 0 && !t.exists && len(tenantFields(t.Indexes)) > 0:
+		return exported[shared : shared+1], nil
+	case homeless:
+		return []table.Key{{Key: api.ShardKey{Name: tenant}}}, nil
+	}
+	return nil, nil
+}
+
+// ownKey returns the position of a tenant's own key, or -1.
+func ownKey(keys []table.Key, tenant string) int {
+	return slices.IndexFunc(keys, func(k table.Key) bool { return slices.Contains(api.TenantKeys(tenant), k.Key) })
 }
 
 // create creates what the target lacks.

@@ -2,9 +2,7 @@ package importer
 
 import (
 	"bufio"
-	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
@@ -29,6 +28,9 @@ import (
 type Tenant struct {
 	Name   string
 	Client func(attempts int) (*client.Client, error) // as in Options
+	// TextField is the payload key whose texts a restore embeds again if their collection has another
+	// model than the file. If it is empty, such a file is refused.
+	TextField string
 }
 
 // The folder of an export has these files, and one with the suffix for each collection.
@@ -51,8 +53,10 @@ type manifest struct {
 type tenantSession struct {
 	*Tenant
 	*session
-	server *client.Client
-	found  bool // it has deleted something
+	server  *client.Client
+	found   bool     // it has deleted something
+	kept    error    // why an erasure must leave something
+	folders []string // temporary ones, see removeFolders
 }
 
 func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSession, error) {
@@ -73,12 +77,14 @@ type tenantPart struct {
 	own        *api.ShardKey  // nil: the tenant has no key of its own
 }
 
-// parts returns the collections that can tell the tenant's points apart.
+// parts returns the collections that can tell the tenant's points apart. It names those that cannot
+// on Stderr, because the operator may believe that they have tenants.
 func (s *tenantSession) parts() (parts []tenantPart, err error) {
 	names, err := s.server.Collections().List(s.Ctx)
 	if err != nil {
 		return nil, err
 	}
+	var skipped []string
 	for _, name := range names {
 		p, err := s.partOf(name)
 		if err != nil && client.StatusOf(err) != http.StatusNotFound { // it may just have been deleted
@@ -86,7 +92,13 @@ func (s *tenantSession) parts() (parts []tenantPart, err error) {
 		}
 		if err == nil && (p.filter != nil || p.own != nil) {
 			parts = append(parts, p)
+		} else if err == nil {
+			skipped = append(skipped, name)
 		}
+	}
+	if len(skipped) > 0 {
+		fmt.Fprintf(s.Stderr, "skipping %s without a tenant field or a shard key of the tenant: %.500s\n",
+			terminal.Counted(len(skipped), "collection"), terminal.Printable(strings.Join(skipped, ", ")))
 	}
 	return parts, nil
 }
@@ -188,8 +200,11 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 	}
 	m := manifest{Tenant: t.Name, Collections: []string{}}
 	for _, p := range parts {
+		if scratchName.MatchString(p.collection) {
+			continue
+		}
 		n, err := s.count(p)
-		if err == nil && n > 0 { // the settings of other collections are none of the tenant's business
+		if err == nil && (n > 0 || p.own != nil) { // the settings of other collections are none of the tenant's business
 			m.Collections = append(m.Collections, p.collection)
 			err = s.exportOf(p, dir, p.collection).Run(s.Ctx, stdout, stderr)
 		}
@@ -217,67 +232,25 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 
 // exportOf returns the export of a part into the file for a collection.
 func (s *tenantSession) exportOf(p tenantPart, dir, collection string) *Export {
-	e := &Export{File: filepath.Join(dir, collection+collectionSuffix), Collection: p.collection, Filter: p.filter, Client: s.Client}
+	e := &Export{File: filepath.Join(dir, collection+collectionSuffix), Collection: p.collection, Filter: p.filter, Client: s.Client, ownKey: p.own}
 	if p.filter == nil {
 		e.Collection = api.OfTenant(p.collection, s.Name)
 	}
 	return e
 }
 
-// ReplacePart resets the tenant's points in a collection to an earlier copy. load must
-// create that copy of the whole collection under the given name. ReplacePart deletes it again.
-func (t *Tenant) ReplacePart(ctx context.Context, collection string, load func(as string) error, stdout, stderr io.Writer) (err error) {
-	s, err := t.begin(ctx, stdout, stderr)
-	if err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp("", "vectord-restore-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if err := s.exportFromCopy(dir, collection, load); err != nil {
-		return err
-	}
-	p, err := s.checkRestore(dir, collection, true)
-	if err != nil {
-		return err
-	}
-	return s.restorePart(dir, collection, p, true)
-}
-
-func (s *tenantSession) exportFromCopy(dir, collection string, load func(as string) error) (err error) {
-	// If the command is killed, the next one replaces and deletes the copy that it has left.
-	name := fmt.Sprintf("restoring-%.8x", sha256.Sum256([]byte(api.OfTenant(collection, s.Name))))
-	defer func() {
-		_, deleteErr := s.server.Collections().Delete(context.WithoutCancel(s.Ctx), name)
-		err = errors.Join(err, deleteErr)
-	}()
-	if err := load(name); err != nil && s.Ctx.Err() != nil {
-		return fmt.Errorf("%w; the tenant's points are as before, but the server may still finish the copy %q: delete that", err, name)
-	} else if err != nil {
-		return err
-	}
-	p, err := s.partOf(name)
-	if err != nil {
-		return err
-	}
-	if n, err := s.count(p); n == 0 { // a misspelt name must not look like a success
-		return cmp.Or(err, fmt.Errorf("the file has no points of tenant %q", s.Name))
-	}
-	return s.exportOf(p, dir, collection).Run(s.Ctx, io.Discard, s.Stderr)
-}
-
 // RestoreOptions say what Restore does with the points of an export.
 type RestoreOptions struct {
 	Replace   bool // first delete the tenant's points; otherwise it must have none
 	TasksOnly bool // leave them out
+	// Collections limits the restore to the points of these collections; empty: it covers everything.
+	Collections []string
 }
 
 // Restore imports the collections of an export as the tenant's parts, and then its tasks. It
 // creates the missing collections, shard keys and queues. It never changes a task that the server
 // has.
-func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdout, stderr io.Writer) error {
+func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdout, stderr io.Writer) (err error) {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
 		return err
@@ -286,14 +259,25 @@ func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdo
 	if err != nil {
 		return err
 	}
-	if o.TasksOnly {
-		m.Collections = nil
+	defer func() { err = errors.Join(err, s.removeFolders()) }()
+	for _, name := range o.Collections {
+		if !slices.Contains(m.Collections, name) {
+			return fmt.Errorf("the export has no collection %q, only %q", name, m.Collections)
+		}
 	}
-	parts := make([]tenantPart, len(m.Collections))
-	for i, name := range m.Collections {
-		if parts[i], err = s.checkRestore(dir, name, o.Replace); err != nil {
+	var parts []restoredPart
+	for _, name := range m.Collections {
+		if o.TasksOnly || len(o.Collections) > 0 && !slices.Contains(o.Collections, name) {
+			continue
+		}
+		p, err := s.prepareRestore(dir, name, o.Replace)
+		if err != nil {
 			return fmt.Errorf("collection %q: %w", name, err)
 		}
+		parts = append(parts, p)
+	}
+	if len(o.Collections) > 0 {
+		return s.restoreParts(o.Replace, parts...)
 	}
 	file, err := os.Open(filepath.Join(dir, tasksFile))
 	if err != nil {
@@ -304,10 +288,8 @@ func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdo
 	if err != nil {
 		return err
 	}
-	for i, name := range m.Collections {
-		if err := s.restorePart(dir, name, parts[i], o.Replace); err != nil {
-			return fmt.Errorf("%w; to try again, add --replace", err)
-		}
+	if err := s.restoreParts(o.Replace, parts...); err != nil {
+		return err
 	}
 	if m.Tasks+len(m.Schedules) == 0 {
 		return nil
@@ -318,15 +300,24 @@ func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdo
 	return nil
 }
 
-func (s *tenantSession) restorePart(dir, collection string, p tenantPart, replace bool) (err error) {
-	if replace {
-		err = s.deletePoints(p)
-	}
-	if err == nil {
-		err = s.importOf(dir, collection).importTable(&session{Ctx: s.Ctx, Stdout: s.Stdout, Stderr: io.Discard})
-	}
-	if err != nil {
-		return fmt.Errorf("collection %q: %w", collection, err)
+// restoredPart is a checked import, and the part that it replaces.
+type restoredPart struct {
+	tenantPart
+	from *Options
+}
+
+func (s *tenantSession) restoreParts(replace bool, parts ...restoredPart) (err error) {
+	advice := "add --replace"
+	for _, p := range parts {
+		if replace {
+			advice, err = "repeat the command", s.deletePoints(p.tenantPart)
+		}
+		if err == nil {
+			err = p.from.importTable(&session{Ctx: s.Ctx, Stdout: s.Stdout, Stderr: io.Discard})
+		}
+		if err != nil {
+			return fmt.Errorf("collection %q: %w; to try again, %s", p.from.Collection, err, advice)
+		}
 	}
 	return nil
 }
@@ -342,6 +333,9 @@ func (s *tenantSession) importOf(dir, collection string) *Options {
 }
 
 func readManifest(dir, tenant string) (m manifest, err error) {
+	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
+		return m, fmt.Errorf("%s is no folder; for a backup or a snapshot, use vectord restore --collection %s", dir, api.OfTenant("NAME", tenant))
+	}
 	text, err := os.ReadFile(filepath.Join(dir, manifestFile))
 	if err == nil {
 		err = json.Unmarshal(text, &m)
@@ -360,26 +354,34 @@ func readManifest(dir, tenant string) (m manifest, err error) {
 	return m, nil
 }
 
-// checkRestore reads a whole file and compares it with its collection, so that nothing is deleted
-// for a file that does not fit. It returns the part that the file replaces.
-func (s *tenantSession) checkRestore(dir, collection string, replace bool) (tenantPart, error) {
-	p, err := s.partOf(collection)
-	if err != nil && client.StatusOf(err) != http.StatusNotFound {
+// prepareRestore reads a whole file and compares it with its collection, so that nothing is deleted
+// for a file that does not fit.
+func (s *tenantSession) prepareRestore(dir, collection string, replace bool) (p restoredPart, err error) {
+	if p.tenantPart, err = s.partOf(collection); err != nil && client.StatusOf(err) != http.StatusNotFound {
 		return p, err
 	}
-	n, err := s.count(p)
+	n, err := s.count(p.tenantPart)
 	if err != nil {
 		return p, err
 	}
 	if n > 0 && !replace {
 		return p, fmt.Errorf("the tenant has %s there; --replace deletes them first", terminal.Counted(n, "point"))
 	}
-	o := s.importOf(dir, collection)
-	o.DryRun = true
-	if err := o.importTable(&session{Ctx: s.Ctx, Stdout: io.Discard, Stderr: s.Stderr}); err != nil {
+	try := func(dir string) error {
+		p.from = s.importOf(dir, collection)
+		dry := *p.from
+		dry.DryRun = true
+		return dry.importTable(&session{Ctx: s.Ctx, Stdout: io.Discard, Stderr: s.Stderr})
+	}
+	if err = try(dir); errors.Is(err, errNeedsTextField) && s.TextField != "" {
+		if dir, err = s.withPresentModels(dir, collection); err == nil {
+			err = try(dir)
+		}
+	}
+	if err != nil {
 		return p, err
 	}
-	return p, s.checkIDsFree(p, o.Files)
+	return p, s.checkIDsFree(p.tenantPart, p.from.Files)
 }
 
 // checkIDsFree returns an error if another tenant has an id of the files where ids are shared.
@@ -393,6 +395,9 @@ func (s *tenantSession) checkIDsFree(p tenantPart, files []string) error {
 		return err
 	}
 	defer t.Close()
+	if exported, _ := t.Settings(); exported != nil && len(p.keys) > 0 && ownKey(exported.Keys, s.Name) >= 0 {
+		return nil // the tenant gets its key back
+	}
 	var ids []api.PointID
 	r := api.CountRequest{Filter: &api.Filter{Must: []api.Condition{{HasID: &ids}}, MustNot: p.filter.Must}}
 	if len(p.keys) > 0 {

@@ -44,8 +44,12 @@ func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer
 			return fmt.Errorf("collection %q: %w", p.collection, err)
 		}
 	}
+	fmt.Fprintln(stderr, "purging; after the deletion of a shard key or a spreading, that takes at least 45 s")
 	if err := s.server.Purge(s.Ctx); err != nil {
 		return fmt.Errorf("the data are deleted, but still in the files: %w", err)
+	}
+	if s.kept != nil {
+		return fmt.Errorf("all else is erased, but %w; then repeat the command", s.kept)
 	}
 	if !s.found {
 		fmt.Fprintf(stdout, "the server has no data of tenant %q: either they were erased before, or the name is wrong\n", t.Name)
@@ -102,22 +106,17 @@ func (s *tenantSession) eraseAllTasks(moved bool) error {
 		if err := s.eraseSchedules(schedulers[team]); err != nil {
 			return err
 		}
-		for end, first := time.Now().Add(endWaitMax), true; ; first = false {
-			deleted, left, err := s.eraseTasks(schedulers[team].Tasks(), moved)
-			total += deleted
-			if err != nil {
-				return err
-			} else if len(left) == 0 {
-				break
-			}
-			waiting := fmt.Sprintf("%s, such as %s", terminal.Counted(len(left), "cancelled task"), left[0])
-			if first {
-				fmt.Fprintf(s.Stderr, "waiting for the end of %s\n", waiting)
-			}
-			if time.Now().After(end) || service.Sleep(s.Ctx, erasePollInterval) != nil {
-				return fmt.Errorf("the tenant still has its points, and %s: start their workers so that they can undo their work, "+
-					"or add --moved to skip that", waiting)
-			}
+		deleted, err := s.eraseUntilGone(schedulers[team].Tasks(), moved)
+		if err != nil {
+			return err
+		}
+		total += deleted
+		n, err := s.eraseResults(schedulers[team].Tasks(), api.TaskCompleted, api.TaskFailed, api.TaskCancelled)
+		if err != nil {
+			return err
+		}
+		if n > 0 {
+			s.deleted("results in " + terminal.Counted(n, "task") + " of others")
 		}
 		if err := s.eraseExamples(schedulers[team]); err != nil {
 			return err
@@ -127,6 +126,47 @@ func (s *tenantSession) eraseAllTasks(moved bool) error {
 		s.deleted(terminal.Counted(total, "task"))
 	}
 	return nil
+}
+
+// eraseUntilGone repeats eraseTasks until no task is left, except ended children that the
+// unfinished runs of others need. It does not wait for those, and sets s.kept instead.
+func (s *tenantSession) eraseUntilGone(tasks api.Tasks, moved bool) (total int, _ error) {
+	for end, first := time.Now().Add(endWaitMax), true; ; first = false {
+		deleted, left, err := s.eraseTasks(tasks, moved)
+		total += deleted
+		if err != nil {
+			return total, err
+		}
+		if left.count == left.endedChildren {
+			_, err := s.eraseResults(tasks, api.TaskScheduled, api.TaskBlocked, api.TaskQueued, api.TaskRunning, api.TaskInputRequired)
+			if api.KindOf(err) == api.KindConflict {
+				s.kept = err
+				return total, nil
+			}
+			if err != nil || left.count == 0 {
+				return total, err
+			}
+		}
+		waiting := fmt.Sprintf("%s, such as %s", terminal.Counted(left.count, "cancelled task"), left.example)
+		if first {
+			fmt.Fprintf(s.Stderr, "waiting for the end of %s\n", waiting)
+		}
+		if time.Now().After(end) || service.Sleep(s.Ctx, erasePollInterval) != nil {
+			return total, fmt.Errorf("the tenant still has its points, and %s: start their workers so that they can undo their work, "+
+				"or add --moved to skip that", waiting)
+		}
+	}
+}
+
+// eraseResults erases what the tasks of others with some statuses have got from the tenant's tasks.
+func (s *tenantSession) eraseResults(tasks api.Tasks, statuses ...api.TaskStatus) (int, error) {
+	return tasks.Change(s.Ctx, api.TaskChange{Select: api.TaskScroll{Status: statuses}, AllQueues: true, Action: api.EraseResults, ResultsOf: s.Name})
+}
+
+// leftTasks describes the tasks that eraseTasks could not delete yet.
+type leftTasks struct {
+	count, endedChildren int
+	example              api.TaskID
 }
 
 // ownTasks returns the filter for the tenant's tasks, and for the tasks that learn from its
@@ -148,10 +188,10 @@ func (s *tenantSession) ownTasks(tasks api.Tasks) (*api.Filter, error) {
 
 // eraseTasks cancels the tenant's tasks, and deletes the ended ones. A run goes as a whole
 // if its first task is the tenant's. Other runs may have the tasks of many tenants.
-func (s *tenantSession) eraseTasks(tasks api.Tasks, moved bool) (deleted int, left []api.TaskID, err error) {
+func (s *tenantSession) eraseTasks(tasks api.Tasks, moved bool) (deleted int, left leftTasks, err error) {
 	own, err := s.ownTasks(tasks)
 	if err != nil {
-		return 0, nil, err
+		return 0, left, err
 	}
 	change := func(action api.TaskAction, f *api.Filter, withRun bool) (int, error) {
 		return tasks.Change(s.Ctx, api.TaskChange{Select: api.TaskScroll{Filter: f}, AllQueues: true, Action: action, WithRun: withRun})
@@ -163,7 +203,7 @@ func (s *tenantSession) eraseTasks(tasks api.Tasks, moved bool) (deleted int, le
 	first := &api.Filter{Must: []api.Condition{{Filter: own}, {IsEmpty: "run_id"}}}
 	for _, f := range []*api.Filter{first, own} { // a parent must not react to the end of its child
 		if _, err := change(stop, f, false); err != nil {
-			return 0, nil, err
+			return 0, left, err
 		}
 	}
 	deleted, err = change(api.DeleteTasks, first, true)
@@ -183,10 +223,13 @@ func (s *tenantSession) eraseTasks(tasks api.Tasks, moved bool) (deleted int, le
 		deleted += children
 	}
 	if err != nil {
-		return deleted, nil, err
+		return deleted, left, err
 	}
 	err = s.eachTask(tasks, own, func(t *api.Task) error { // a count is refused among many tasks
-		left = append(left, t.ID)
+		left.count, left.example = left.count+1, t.ID
+		if t.Status.Terminal() && t.ParentID != (api.TaskID{}) {
+			left.endedChildren++
+		}
 		return nil
 	})
 	return deleted, left, err

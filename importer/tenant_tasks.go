@@ -86,6 +86,7 @@ func (s *tenantSession) exportTasks(out io.Writer, m *manifest) error {
 	if err != nil {
 		return err
 	}
+	others := map[string]bool{}
 	for _, team := range slices.Sorted(maps.Keys(schedulers)) {
 		used, sizes := map[string]bool{}, map[api.TaskID]int{}
 		schedules, err := s.ownSchedules(schedulers[team])
@@ -99,6 +100,7 @@ func (s *tenantSession) exportTasks(out io.Writer, m *manifest) error {
 		}
 		err = s.eachExportedTask(schedulers[team], func(e *api.ExportedTask) error {
 			m.Tasks, used[e.Task.Queue] = m.Tasks+1, true
+			s.warnOfOthers(e, others)
 			line := taskLine{team, *e}
 			text, err := rest.Marshal(&line)
 			if err != nil {
@@ -127,6 +129,22 @@ func (s *tenantSession) exportTasks(out io.Writer, m *manifest) error {
 		}
 	}
 	return nil
+}
+
+// warnOfOthers warns once for each other fairness key in the tenant's runs. These need such
+// children to go on, and only the operator knows whether their key is a tenant's.
+func (s *tenantSession) warnOfOthers(e *api.ExportedTask, warned map[string]bool) {
+	keys := []string{e.Task.FairnessKey}
+	for i := range e.Steps {
+		keys = append(keys, e.Steps[i].FairnessKey)
+	}
+	for _, key := range keys {
+		if key != "" && key != s.Name && !warned[key] {
+			warned[key] = true
+			fmt.Fprintf(s.Stderr, "warning: the tenant's runs have children with the fairness key %q: "+
+				"if that is another tenant, do not hand out %s\n", key, tasksFile)
+		}
+	}
 }
 
 // eachExportedTask calls fn for the tenant's tasks and for their children, whatever fairness keys
@@ -316,6 +334,9 @@ func (r *taskRestore) run() error {
 	for _, q := range r.missing {
 		if err := r.schedulers[q.Team].Queues().Put(r.Ctx, q.Name, q.Config); err != nil {
 			return fmt.Errorf("queue %q: %w", q.Name, err)
+		}
+		if q.Config.Paused {
+			fmt.Fprintf(r.Stderr, "queue %q is paused, as in the export: vectord queues resume lets its tasks run\n", q.Name)
 		}
 	}
 	for plan := r.plan; len(plan) > 0; {

@@ -146,6 +146,9 @@ func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
 	if numbers := c.Shards != 0 || c.ReplicationFactor != 0; numbers == c.Abort || c.Abort && c.ShardKey != "" {
 		return errors.New("give the new number of shards or --replication-factor, or only --abort")
 	}
+	if whole, tenant, ok := api.SplitTenant(c.Collection); ok {
+		return fmt.Errorf("name the collection %s; --shard-key %s changes only that key", whole, tenant)
+	}
 	key, err := c.key(s, server)
 	if err != nil {
 		return err

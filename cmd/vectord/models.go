@@ -67,7 +67,9 @@ const changePollInterval = 500 * time.Millisecond
 
 // Run begins or cancels the change.
 func (c *changeModelCmd) Run(s *session, server *client.Client) error {
-	switch {
+	switch whole, _, ofTenant := api.SplitTenant(c.Collection); {
+	case ofTenant:
+		return fmt.Errorf("all tenants share the model, so name the collection %s", whole)
 	case c.Cancel && c.Model != "":
 		return errors.New("--cancel takes no model")
 	case c.KeepVectors && c.Model == "":

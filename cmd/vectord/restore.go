@@ -21,6 +21,7 @@ type restoreCmd struct {
 	DataDir     string `help:"Directory to restore into, created if missing; it must not contain collections." default:"./data" setting:""`
 	Collection  string `help:"Restore only this collection, or a tenant's part of it as NAME:TENANT, into the running server or cluster at --url." placeholder:"NAME"`
 	As          string `help:"Give the restored collection this new name, and leave the present one as it is." placeholder:"NAME"`
+	TextField   string `help:"For a tenant whose collection has another model now: embed the texts in this payload key again." placeholder:"KEY"`
 	serverFlags `embed:""`
 	Storage     storageFlags `embed:"" prefix:"s3-"`
 }
@@ -49,7 +50,9 @@ func (c *restoreCmd) Run(s *session, line *kong.Context) error {
 	given := func(flag string) bool { // on the command line, not as a setting for all commands
 		return slices.ContainsFunc(line.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == flag && !p.Resolved })
 	}
-	switch {
+	switch _, _, ofTenant := api.SplitTenant(c.Collection); {
+	case !ofTenant && c.TextField != "":
+		return errors.New("--text-field requires --collection NAME:TENANT: a whole collection comes back with its own model")
 	case !given("collection") && c.As != "":
 		return errors.New("--as requires --collection")
 	case !given("collection") && given("url"):
@@ -76,7 +79,7 @@ func (c *restoreCmd) restoreCollection(s *session) error {
 	case tenant != "" && c.As != "":
 		return errors.New("--as restores a whole collection: leave out the tenant")
 	case tenant != "":
-		t := importer.Tenant{Name: tenant, Client: c.Client}
+		t := importer.Tenant{Name: tenant, Client: c.Client, TextField: c.TextField}
 		return t.ReplacePart(s.Ctx, name, func(as string) error { return c.upload(s, name, as) }, s.Stdout, s.Stderr)
 	case c.As != "":
 		return c.restoreAs(s)

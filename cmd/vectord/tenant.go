@@ -43,14 +43,19 @@ func (c *tenantExportCmd) Run(s *session) error {
 
 type tenantRestoreCmd struct {
 	tenantFlags `embed:""`
-	Folder      string `arg:"" help:"The folder of an export." placeholder:"FOLDER"`
-	Replace     bool   `help:"First delete the points that the tenant has in the exported collections." xor:"points"`
-	TasksOnly   bool   `help:"Restore no points, for example to try the refused tasks again." xor:"points"`
+	Folder      string   `arg:"" help:"The folder of an export." placeholder:"FOLDER"`
+	Replace     bool     `help:"First delete the points that the tenant has in the exported collections." xor:"points"`
+	TasksOnly   bool     `help:"Restore no points, for example to try the refused tasks again." xor:"points,collection,texts"`
+	Collection  []string `help:"Restore only the points of this collection, and no tasks; repeatable." placeholder:"NAME" sep:"none" xor:"collection"`
+	TextField   string   `help:"If a collection has another model now, embed the texts in this payload key again. For memories and documents, it is text." placeholder:"KEY" xor:"texts"`
 }
 
 // Run restores the tenant.
 func (c *tenantRestoreCmd) Run(s *session) error {
-	return c.tenant().Restore(s.Ctx, c.Folder, importer.RestoreOptions{Replace: c.Replace, TasksOnly: c.TasksOnly}, s.Stdout, s.Stderr)
+	t := c.tenant()
+	t.TextField = c.TextField
+	o := importer.RestoreOptions{Replace: c.Replace, TasksOnly: c.TasksOnly, Collections: c.Collection}
+	return t.Restore(s.Ctx, c.Folder, o, s.Stdout, s.Stderr)
 }
 
 type tenantEraseCmd struct {

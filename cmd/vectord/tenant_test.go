@@ -273,6 +273,41 @@ func TestTenantErase(test *testing.T) {
 	t.expect(exitOK, "is completed", "purge", "--status")
 }
 
+// TestTenantInTheRunOfAnother erases a tenant whose results are in the steps of a nightly run. One
+// of its two tasks has expired.
+func TestTenantInTheRunOfAnother(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/collections/memories:acme/memories", `{"memories":[{"text":"the secret of acme"}]}`)
+	t.call("PUT", "/queues/brief", `{"result_ttl_seconds":1}`)
+	t.call("PUT", "/agents/w", `{"queues":["q","brief"],"capacity":4}`)
+	t.call("POST", "/queues/q/tasks", `{"fairness_key":"nightly"}`)
+	lease := func() api.Task {
+		var leased struct{ Tasks []api.Task }
+		testutil.Must(test, json.Unmarshal([]byte(t.call("POST", "/tasks/lease", `{"agent_id":"w"}`)), &leased))
+		return leased.Tasks[0]
+	}
+	report := func(task api.Task, call, fields string) {
+		t.call("POST", "/tasks/"+task.ID.String()+"/"+call, `{"lease_id":"`+task.LeaseID.String()+`",`+fields+`}`)
+	}
+	parent := lease()
+	for i, child := range []string{`"acme","queue":"brief"`, `"acme"`, `"globex"`} {
+		report(parent, "heartbeat", fmt.Sprintf(`"steps":[{"name":"%d","task":{"fairness_key":%s}}]`, i, child))
+		task := lease()
+		report(task, "complete", `"result":"the secret of `+task.FairnessKey+`"`)
+	}
+	testutil.Eventually(test, "a child expires", func() bool { return !strings.Contains(t.call("POST", "/tasks/scroll", `{}`), "brief") })
+	t.expect(exitOK, `children with the fairness key "globex"`, "tenant", "export", "nightly", t.dir)
+	t.expect(exitError, "all else is erased", "tenant", "erase", "acme", "--yes")
+	if left := t.points("memories"); left != "" {
+		t.Errorf("the points wait for the run: %s", left)
+	}
+	report(parent, "complete", `"result":1`)
+	t.expect(exitOK, "results in 1 task of others deleted", "tenant", "erase", "acme", "--yes")
+	if left := t.call("GET", "/tasks/"+parent.ID.String()+"/steps", ""); strings.Contains(left, "acme") || !strings.Contains(left, "secret of globex") {
+		t.Errorf("the steps are %s", left)
+	}
+}
+
 // TestTenantEraseForgetsExamples erases the text of a task that has expired.
 func TestTenantEraseForgetsExamples(test *testing.T) {
 	t := newImportTest(test)
@@ -297,10 +332,12 @@ func TestTenantKeepsItsKey(test *testing.T) {
 	t.call("PUT", "/collections/c", `{"vectors":{"size":1,"distance":"Dot"},"sharding_method":"custom"}`)
 	t.call("PUT", "/collections/c/shards", `{"shard_key":7,"shards_number":4}`)
 	t.call("PUT", "/collections/c:7/points", `{"points":[{"id":1,"vector":[1]}]}`)
+	t.call("PUT", "/collections/empty", `{"vectors":{"size":1,"distance":"Dot"},"sharding_method":"custom"}`)
+	t.call("PUT", "/collections/empty/shards", `{"shard_key":7}`)
 	t.expect(exitOK, "1 point", "tenant", "export", "7", t.dir)
 	t.expect(exitOK, "shard key 7", "tenant", "erase", "7", "--yes")
 	t.expect(exitOK, "1 point", "tenant", "restore", "7", t.dir)
-	if shards := t.call("GET", "/collections/c/cluster", ""); strings.Count(shards, `"shard_key":7`) != 4 {
+	if shards := t.call("GET", "/collections/c/cluster", "") + t.call("GET", "/collections/empty/cluster", ""); strings.Count(shards, `"shard_key":7`) != 5 {
 		t.Errorf("the restored shards are %s", shards)
 	}
 	t.call("PUT", "/collections/c/shards", `{"shard_key":"7"}`)
@@ -331,8 +368,49 @@ func TestTenantGetsAKeyOfItsOwn(test *testing.T) {
 
 	t.call("POST", "/collections/c/shards/delete", `{"shard_key":"acme"}`)
 	write("default", `"id":2,"payload":{"org":"globex"}`)
-	t.expect(exitError, "have some of its ids", "tenant", "restore", "acme", t.dir)
-	if got := t.points("c:acme"); got != "" {
-		t.Errorf("a refused restore has written %s", got)
+	t.expect(exitOK, "2 points in", "tenant", "restore", "acme", t.dir)
+	if got := t.points("c"); strings.Count(got, `"shard_key":"acme"`) != 2 || !strings.Contains(got, "globex") {
+		t.Errorf("the tenant has not got its key back: %s", got)
+	}
+
+	small := test.TempDir()
+	t.expect(exitOK, "1 point", "tenant", "export", "globex", small)
+	write("default", `"id":2,"payload":{"org":"initech"}`)
+	t.expect(exitError, "have some of its ids", "tenant", "restore", "globex", small)
+	t.call("DELETE", "/collections/c", "")
+	t.expect(exitOK, "1 point", "tenant", "restore", "globex", small)
+	if got := t.points("c"); !strings.Contains(got, `"shard_key":"default"`) {
+		t.Errorf("a small tenant is restored as %s", got)
+	}
+}
+
+// TestTenantComesBackAfterANewModel restores an export and a backup that have the former model.
+func TestTenantComesBackAfterANewModel(test *testing.T) {
+	t := tenantService(test)
+	const model = "sentence-transformers/all-MiniLM-L6-v2"
+	if !strings.Contains(t.call("GET", "/models", ""), model) {
+		t.Skip("this build has no second model")
+	}
+	dir, backup, collections := filepath.Join(t.dir, "acme"), filepath.Join(t.dir, "backup"), t.call("GET", "/collections", "")
+	t.expect(exitOK, "of the tenant: unrelated", "tenant", "export", "acme", dir)
+	t.expect(exitOK, "wrote", "backup", backup)
+	for _, name := range tenantCollections {
+		t.expect(exitOK, "", "change-model", name, model)
+	}
+	want := t.contentOf("acme") + t.contentOf("globex")
+	for _, name := range tenantCollections {
+		t.call("PUT", "/collections/"+name+":acme/memories", `{"memories":[{"text":"a mistake"}]}`)
+	}
+	restore := []string{"tenant", "restore", "acme", dir, "--replace", "--collection", "field", "--collection", "tiers"}
+	t.expect(exitError, "add --text-field", restore...)
+	t.expect(exitError, `"title" is no text`, append(restore, "--text-field", "title")...)
+	t.expect(exitError, `no collection "other"`, append(restore, "--collection", "other")...)
+	t.expect(exitOK, "embedding", append(restore, "--text-field", "text")...)
+	if !strings.Contains(t.points("keys:acme"), "a mistake") {
+		t.Error("a collection was restored that was not named")
+	}
+	t.expect(exitOK, "embedding", "restore", backup, "--collection", "keys:acme", "--text-field", "text")
+	if got := t.contentOf("acme") + t.contentOf("globex") + t.call("GET", "/collections", ""); got != want+collections {
+		t.Errorf("restored\n%s\nwant\n%s", got, want+collections)
 	}
 }

@@ -20,7 +20,7 @@ type tokenCmd struct {
 	Memories    []string      `help:"Permission for the memories of --scope in one collection: r or rw; repeatable." name:"memories" sep:"none" placeholder:"COLLECTION=ACCESS"`
 	Scope       []string      `help:"With --memories: whose memories, by user_id, agent_id, session_id or run_id; repeatable." sep:"none" placeholder:"PART=VALUE"`
 	Tenant      *string       `help:"Limit the collections, memories and queues to the data of this tenant." placeholder:"NAME"`
-	Exp         time.Duration `help:"How long the token is valid; 0 means forever." default:"24h" placeholder:"TIME"`
+	Exp         time.Duration `help:"How long the token is valid (default: 24h); 0 means forever." default:"24h" placeholder:"TIME"`
 	Subject     string        `help:"User of the token; shown in the server's log." placeholder:"NAME"`
 	ValueExists string        `help:"The token is valid only while this collection has a point with the values of --match." placeholder:"NAME"`
 	Match       []string      `help:"With --value-exists: a payload path and its value, a string, an integer, true or false; repeatable." sep:"none" placeholder:"PATH=VALUE"`

@@ -31,6 +31,7 @@ type dataKind struct {
 	name   string
 	config string // of the collection; empty: the data are in none
 	tenant bool   // the data belong to the tenant acme
+	closed bool   // the token of a tenant cannot read them
 	texts  bool   // the server makes the vectors
 	writes []string
 	reads  []string // each answer must have the word "kettle"
@@ -87,12 +88,12 @@ var otherKinds = []dataKind{
 	{name: "tasks of a team", tenant: true,
 		writes: []string{`PUT /teams/red {}`, `POST /teams/red/queues/jobs/tasks {"tasks": [{"payload": "kettle", "fairness_key": "acme"}]}`},
 		reads:  []string{`POST /teams/red/tasks/scroll {"queue": "jobs"}`}},
-	{name: "schedules",
-		writes: []string{`PUT /schedules/new-year {"queue": "later", "cron": "0 0 1 1 *", "start": "2100-01-01T00:00:00Z", "task": {"payload": "kettle"}}`},
+	{name: "schedules", tenant: true, closed: true,
+		writes: []string{`PUT /schedules/new-year {"queue": "later", "cron": "0 0 1 1 *", "start": "2100-01-01T00:00:00Z", "task": {"payload": "kettle", "fairness_key": "acme"}}`},
 		reads:  []string{`GET /schedules/new-year`}},
-	{name: "schedules of a team",
+	{name: "schedules of a team", tenant: true, closed: true,
 		writes: []string{`PUT /teams/blue {}`,
-			`PUT /teams/blue/schedules/new-year {"queue": "later", "cron": "0 0 1 1 *", "start": "2100-01-01T00:00:00Z", "task": {"payload": "kettle"}}`},
+			`PUT /teams/blue/schedules/new-year {"queue": "later", "cron": "0 0 1 1 *", "start": "2100-01-01T00:00:00Z", "task": {"payload": "kettle", "fairness_key": "acme"}}`},
 		reads: []string{`GET /teams/blue/schedules`}},
 	{name: "states", writes: []string{`PUT /states/kettle "full"`}, reads: []string{`POST /states/read {"keys": ["kettle", "cup"]}`},
 		expiring: `PUT /states/cup?ttl_seconds=1 "empty"`},
@@ -146,7 +147,7 @@ var pairEvents = []pairEvent{
 	{"purge", nil, func(p *pairs) { p.insist("purge") }, nil},
 	{"expiry", func(k *dataKind) bool { return k.expiring != "" }, nil, (*pairs).addExpiring},
 	{"strict mode", inCollection, nil, (*pairs).restrict},
-	{"tenant's token", func(k *dataKind) bool { return k.tenant }, nil, (*pairs).useToken},
+	{"tenant's token", func(k *dataKind) bool { return k.tenant && !k.closed }, nil, (*pairs).useToken},
 }
 
 // refusedKinds are the kinds of data that cannot exist. The last of their requests fails with an

@@ -1,0 +1,138 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/importer/internal/transfer"
+	"github.com/vectord/vectord/internal/service"
+	"github.com/vectord/vectord/internal/terminal"
+)
+
+// Only the server can read a backup or embed texts. So a restore may first load the points into a
+// scratch collection, and export the tenant's from there. The tenant sees nothing of that.
+
+// scratchName matches the names of scratch collections.
+var scratchName = regexp.MustCompile(`^restoring-[0-9a-f]{16}$`)
+
+var errNeedsTextField = errors.New("add --text-field text to embed its texts again, or name their other payload key there")
+
+// ReplacePart resets the tenant's points in a collection to an earlier copy. load must
+// create that copy of the whole collection under the given name. ReplacePart deletes it again.
+func (t *Tenant) ReplacePart(ctx context.Context, collection string, load func(as string) error, stdout, stderr io.Writer) (err error) {
+	s, err := t.begin(ctx, stdout, stderr)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.removeFolders()) }()
+	dir, err := s.exportFromScratch(collection, load)
+	if err != nil {
+		return err
+	}
+	p, err := s.prepareRestore(dir, collection, true)
+	if err != nil {
+		return err
+	}
+	return s.restoreParts(true, p)
+}
+
+// exportFromScratch lets load create a scratch collection. It returns a temporary folder that has
+// the tenant's points from there, as the export of the given collection.
+func (s *tenantSession) exportFromScratch(collection string, load func(as string) error) (dir string, err error) {
+	// If the command is killed, the next one deletes the copy that it has left.
+	name := fmt.Sprintf("restoring-%.8x", sha256.Sum256([]byte(api.OfTenant(collection, s.Name))))
+	remove := func() error {
+		_, err := s.server.Collections().Delete(context.WithoutCancel(s.Ctx), name)
+		return err
+	}
+	if err := remove(); err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, remove()) }()
+	if err := load(name); err != nil && s.Ctx.Err() != nil {
+		return "", fmt.Errorf("%w; the tenant's points are as before, but the server may still finish the copy %q: delete that", err, name)
+	} else if err != nil {
+		return "", err
+	}
+	p, err := s.partOf(name)
+	if err != nil {
+		return "", err
+	}
+	if n, err := s.count(p); n == 0 { // a misspelt name must not look like a success
+		return "", cmp.Or(err, fmt.Errorf("the file has no points of tenant %q", s.Name))
+	}
+	if dir, err = os.MkdirTemp("", "vectord-restore-"); err != nil {
+		return "", err
+	}
+	s.folders = append(s.folders, dir)
+	return dir, s.exportOf(p, dir, collection).Run(s.Ctx, io.Discard, s.Stderr)
+}
+
+func (s *tenantSession) removeFolders() (err error) {
+	for _, dir := range s.folders {
+		err = errors.Join(err, os.RemoveAll(dir))
+	}
+	return err
+}
+
+// withPresentModels returns a folder with a copy of a collection's export, whose texts the present
+// models of the collection have embedded.
+func (s *tenantSession) withPresentModels(dir, collection string) (string, error) {
+	present, err := s.server.CollectionModels(s.Ctx, collection)
+	if err != nil {
+		return "", err
+	}
+	return s.exportFromScratch(collection, func(scratch string) error {
+		load := s.importOf(dir, collection)
+		load.Collection = api.OfTenant(scratch, s.Name)
+		if err := load.importTable(&session{Ctx: s.Ctx, Stdout: io.Discard, Stderr: io.Discard}); err != nil {
+			return err
+		}
+		info, err := s.server.Collections().Info(s.Ctx, scratch)
+		if err != nil {
+			return err
+		}
+		former, err := s.server.CollectionModels(s.Ctx, scratch)
+		for _, name := range slices.Sorted(maps.Keys(former)) {
+			one := map[string]api.CollectionModel{name: former[name]}
+			if err != nil || transfer.CompareModels(io.Discard, collection, info.Config.Params.Vectors, present, one) == nil {
+				continue
+			}
+			fmt.Fprintf(s.Stderr, "embedding the texts of collection %q with %s\n", collection, present[name].Name)
+			err = s.changeModel(scratch, api.ModelChange{Model: present[name].Name, Using: name, TextField: s.TextField})
+		}
+		return err
+	})
+}
+
+// changeModel changes a model of a scratch collection, and waits for the end.
+func (s *tenantSession) changeModel(scratch string, c api.ModelChange) error {
+	if err := s.server.Collections().ChangeModel(s.Ctx, scratch, c); err != nil {
+		return err
+	}
+	bar := terminal.NewProgress(s.Stderr)
+	defer bar.Clear()
+	for service.Sleep(s.Ctx, waitPollInterval) == nil {
+		info, err := s.server.Collections().Info(s.Ctx, scratch)
+		switch p := info.ModelChange; {
+		case err != nil || p == nil:
+			return err
+		case p.WithoutText > 0:
+			return fmt.Errorf("the payload key %q is no text in %s", c.TextField, terminal.Counted(p.WithoutText, "point"))
+		case info.Problem != "":
+			return fmt.Errorf("the texts cannot be embedded: %s", info.Problem)
+		default:
+			bar.Show(fmt.Sprintf("%d of %d points embedded", p.Embedded, p.Points))
+		}
+	}
+	return s.Ctx.Err()
+}
