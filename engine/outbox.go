@@ -193,7 +193,7 @@ func (co *Coordinator) overlapping(to uint32) []uint32 {
 }
 
 // otherRoutes returns the logs that lead to the points of some results of EachKey, or once did,
-// except those of the given log's route. The logs of a route divide the points among themselves.
+// without the route that has the given log. The logs of a route divide the points among themselves.
 func otherRoutes(log uint32, views ...*catalog.Collection) []uint32 {
 	var routes [][]uint32
 	for _, view := range views {

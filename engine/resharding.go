@@ -35,7 +35,7 @@ type Resharding = catalog.Resharding
 type reshardCollection struct {
 	Collection string     `json:"collection"`
 	Nodes      [][]uint64 `json:"nodes"` // the nodes of each new shard
-	// The other fields are those of catalog.Resharding.
+	// catalog.Resharding explains the other fields.
 	Factor      int           `json:"factor,omitempty"`
 	Keys        []catalog.Key `json:"shard_keys,omitempty"`
 	ShardNumber int           `json:"shard_number,omitempty"`

@@ -77,8 +77,8 @@ type tenantPart struct {
 	own        *api.ShardKey  // nil: the tenant has no key of its own
 }
 
-// parts returns the collections that can tell the tenant's points apart. It names those that cannot
-// on Stderr, because the operator may believe that they have tenants.
+// parts returns the collections that can tell the tenant's points apart. It names the others on
+// Stderr, because the operator may believe that they have tenants.
 func (s *tenantSession) parts() (parts []tenantPart, err error) {
 	names, err := s.server.Collections().List(s.Ctx)
 	if err != nil {
