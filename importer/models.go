@@ -1,12 +1,17 @@
 package importer
 
 import (
+	"bytes"
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer/internal/transfer"
+	"github.com/vectord/vectord/internal/payload"
 )
 
 // checkModels refuses an export if its vectors and the existing collection have different models.
@@ -25,7 +30,40 @@ func (im *tableImport) checkModels(t *target) error {
 		}
 		return fmt.Errorf("%w: name a new collection and add --create; --ignore-model imports anyway", err)
 	}
+	t.labels = passageLabels{}
+	for name, m := range exported.Models {
+		if from, to := cmp.Or(m.Label, m.Name), cmp.Or(models[name].Label, models[name].Name, m.Name); from != to {
+			t.labels[from] = to
+		}
+	}
 	return nil
+}
+
+// passageLabels maps the labels of an export's models to the labels that the target has for the
+// same models. They differ if only one side has ever changed its model, and searches would then
+// ignore the passages of long memories.
+type passageLabels map[string]string
+
+var passagesPath, _ = payload.ParsePath("_passages")
+
+// replace returns a payload whose passages have the target's label.
+func (l passageLabels) replace(object []byte) ([]byte, error) {
+	var memory struct {
+		Passages struct {
+			Model string `json:"model"`
+		} `json:"_passages"`
+	}
+	if len(l) > 0 && bytes.Contains(object, []byte("_passages")) {
+		_ = json.Unmarshal(object, &memory) // other points may have anything there
+	}
+	if memory.Passages.Model = l[memory.Passages.Model]; memory.Passages.Model == "" {
+		return object, nil
+	}
+	label, err := json.Marshal(memory.Passages)
+	if err == nil {
+		object, _, err = payload.SetKeys(object, label, passagesPath, math.MaxInt)
+	}
+	return object, err
 }
 
 // noteAbsentModels mentions the models of a new collection that the server has not loaded.

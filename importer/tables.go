@@ -47,6 +47,7 @@ type target struct {
 	table.Settings
 	exists bool
 	points int
+	labels passageLabels
 	// missingKeys are the shard keys to create, after the collection unless that exists.
 	missingKeys []table.Key
 }
@@ -502,7 +503,7 @@ func (im *tableImport) load(t *target, state *importState) (LoadReport, error) {
 			bar.Show(fmt.Sprintf("%s %d points, %.0f/s",
 				terminal.Bar(im.table.Share()), n, float64(n-skipped)/time.Since(begin).Seconds()))
 		}}
-	rows := &watchedReader{table: im.table}
+	rows := &watchedReader{table: im.table, labels: t.labels}
 	load.ShardKey = func() *api.ShardKey { return rows.key }
 	report, err := load.Run(im.Ctx, rows)
 	bar.Clear()
@@ -522,6 +523,7 @@ func (im *tableImport) load(t *target, state *importState) (LoadReport, error) {
 // watchedReader remembers the shard key of a table's last row, and why the table has failed.
 type watchedReader struct {
 	table  *table.Table
+	labels passageLabels
 	key    *api.ShardKey
 	points int
 	err    error
@@ -532,6 +534,7 @@ func (r *watchedReader) Next() (api.Point, error) {
 	row, err := r.table.NextRow()
 	if err == nil {
 		r.points, r.key = r.points+1, row.ShardKey
+		row.Point.Payload, err = r.labels.replace(row.Point.Payload)
 	} else if !errors.Is(err, io.EOF) {
 		r.err = err
 	}

@@ -414,3 +414,23 @@ func TestTenantComesBackAfterANewModel(test *testing.T) {
 		t.Errorf("restored\n%s\nwant\n%s", got, want+collections)
 	}
 }
+
+// TestImportKeepsPassages moves a long memory between collections with the same model, of
+// which only one has got it by a change.
+func TestImportKeepsPassages(test *testing.T) {
+	t := newImportTest(test)
+	for name, size := range map[string]int{"changed": 2, "born": 256} {
+		t.call("PUT", "/collections/"+name, fmt.Sprintf(`{"vectors":{"size":%d,"distance":"Cosine"}}`, size))
+	}
+	t.expect(exitOK, "", "change-model", "changed", "vectord/minilm-static-256")
+	for _, name := range []string{"changed", "born"} {
+		t.call("PUT", "/collections/"+name+"/memories", `{"memories":[{"text":"`+strings.Repeat("The kettle was "+name+" today. ", 200)+`"}]}`)
+		t.expect(exitOK, "1 point", "export", filepath.Join(t.dir, name+".parquet"), "--collection", name)
+	}
+	for from, to := range map[string]string{"changed": "born", "born": "changed"} {
+		t.expect(exitOK, "2 points", "import", filepath.Join(t.dir, from+".parquet"), "--collection", to)
+		if labels := regexp.MustCompile(`"model":"[^"]*"`).FindAllString(t.points(to), -1); len(labels) != 2 || labels[0] != labels[1] {
+			t.Errorf("the passages in %s have the labels %q", to, labels)
+		}
+	}
+}
