@@ -67,7 +67,7 @@ func (s *tenantSession) exportFromScratch(collection string, load func(as string
 	if err != nil {
 		return "", err
 	}
-	if n, err := s.count(p); n == 0 { // a misspelt name must not look like a success
+	if n, err := s.count(p); err != nil || n == 0 && p.own == nil { // a misspelt name must not look like a success
 		return "", cmp.Or(err, fmt.Errorf("the file has no points of tenant %q", s.Name))
 	}
 	if dir, err = os.MkdirTemp("", "vectord-restore-"); err != nil {

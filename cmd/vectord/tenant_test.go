@@ -391,6 +391,9 @@ func TestTenantComesBackAfterANewModel(test *testing.T) {
 	if !strings.Contains(t.call("GET", "/models", ""), model) {
 		t.Skip("this build has no second model")
 	}
+	t.call("PUT", "/collections/keys/shards", `{"shard_key":"idle"}`)
+	idle := test.TempDir()
+	t.expect(exitOK, "0 points", "tenant", "export", "idle", idle)
 	dir, backup, collections := filepath.Join(t.dir, "acme"), filepath.Join(t.dir, "backup"), t.call("GET", "/collections", "")
 	t.expect(exitOK, "of the tenant: unrelated", "tenant", "export", "acme", dir)
 	t.expect(exitOK, "wrote", "backup", backup)
@@ -401,6 +404,7 @@ func TestTenantComesBackAfterANewModel(test *testing.T) {
 	for _, name := range tenantCollections {
 		t.call("PUT", "/collections/"+name+":acme/memories", `{"memories":[{"text":"a mistake"}]}`)
 	}
+	t.expect(exitOK, "the export has none", "tenant", "restore", "idle", idle, "--text-field", "text")
 	restore := []string{"tenant", "restore", "acme", dir, "--replace", "--collection", "field", "--collection", "tiers"}
 	t.expect(exitError, "add --text-field", restore...)
 	t.expect(exitError, `"title" is no text`, append(restore, "--text-field", "title")...)
