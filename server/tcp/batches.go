@@ -2,6 +2,7 @@ package tcpserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/vectord/vectord/api"
@@ -38,6 +39,9 @@ var submitting = &batches[api.NewTask, wire.Submitted]{
 		}
 		responses := make([]wire.Submitted, len(results))
 		for i := range results {
+			if denied, ok := errors.AsType[*auth.Denial](results[i].Err); ok {
+				results[i].Err = api.Errorf(api.KindDenied, "%s", denied.Text)
+			}
 			c.server.logInternal(wire.FrameSubmitBatch, results[i].Err)
 			responses[i] = wire.SubmittedOf(&results[i])
 		}
