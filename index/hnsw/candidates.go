@@ -31,7 +31,7 @@ func keyDistance(k uint64) int32 { return int32(uint32(k>>32) ^ 1<<31) }
 // A sorted array is faster than a pair of heaps here. Late in a walk few keys are still inserted,
 // the array is in the cache, and the kernels move eight keys at once.
 type candidateList struct {
-	memory   []uint64 // candidatesFront zeros, the keys, and room for candidatesBack keys beyond capacity
+	memory   []uint64 // candidatesFront zeros, then room for collectedMax keys and candidatesBack more
 	keys     []uint64
 	capacity int
 	next     int    // all keys before this position are expanded
@@ -47,11 +47,11 @@ const (
 
 // reset empties the candidate list and sets its capacity, which must be at least 1.
 func (c *candidateList) reset(capacity int) {
-	if need := candidatesFront + capacity + candidatesBack; need > len(c.memory) {
+	c.capacity, c.next, c.bound = capacity, 0, math.MaxUint64
+	if need := candidatesFront + c.collectedMax() + candidatesBack; need > len(c.memory) {
 		c.memory = make([]uint64, need)
 	}
 	c.keys = c.memory[candidatesFront:candidatesFront]
-	c.capacity, c.next, c.bound = capacity, 0, math.MaxUint64
 }
 
 // insert adds a key if it is less than bound. The key's slot must not be in the candidate list yet.
@@ -86,10 +86,13 @@ func (c *candidateList) collect(k uint64) {
 		return
 	}
 	c.keys = append(c.keys, k)
-	if len(c.keys) >= max(2*c.capacity, collectMin) {
+	if len(c.keys) >= c.collectedMax() {
 		c.settle()
 	}
 }
+
+// collectedMax returns the number of keys at which collect sorts them.
+func (c *candidateList) collectedMax() int { return max(2*c.capacity, collectMin) }
 
 // collectMin is the minimum number of keys that collect sorts at a time.
 const collectMin = 128

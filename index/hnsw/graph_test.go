@@ -3,6 +3,7 @@ package hnsw
 import (
 	"math"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -326,7 +327,6 @@ func TestSearchAllocs(t *testing.T) {
 	w.delete(t, 7)
 	filter := filterOf(n, func(slot uint32) bool { return slot%4 != 0 })
 	few := filterOf(n, func(slot uint32) bool { return slot%20 == 0 })
-	slots := w.graph.AppendLive(nil)
 	var dst []index.Neighbor
 	f := func(name string, search func(q []float32) []index.Neighbor) {
 		t.Helper()
@@ -335,6 +335,9 @@ func TestSearchAllocs(t *testing.T) {
 			dst = search(w.vectors[i%n])
 			i += 61
 		}
+		// Two collections empty the pools, so no case gains from the memory of the one before.
+		runtime.GC()
+		runtime.GC()
 		for range 50 {
 			run()
 		}
@@ -354,7 +357,7 @@ func TestSearchAllocs(t *testing.T) {
 	f("few", func(q []float32) []index.Neighbor {
 		return w.graph.Search(dst[:0], q, Params{K: 10, Ef: 64, Filter: few})
 	})
-	f("scan", func(q []float32) []index.Neighbor { return w.graph.Scan(dst[:0], q, 10, slots) })
+	f("scan", func(q []float32) []index.Neighbor { return w.graph.Search(dst[:0], q, Params{K: 10, Scan: true}) })
 }
 
 // TestPlausible checks that Plausible drops only nodes beyond the K nearest, the farthest first,
