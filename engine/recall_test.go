@@ -352,6 +352,43 @@ func TestYellowUntilMeasured(t *testing.T) {
 	}, nothing)
 }
 
+// unreadableShard fails all searches of a measurement.
+type unreadableShard struct{ recall.Shard }
+
+func (unreadableShard) Search(context.Context, *vectorindex.Spec, []float32, *uint32, int, int) ([]api.Hit, bool, error) {
+	return nil, false, io.ErrUnexpectedEOF
+}
+
+func TestRedAfterFailedMeasurement(t *testing.T) {
+	t.Parallel()
+	b := newRecallBench(t)
+	f := func(want api.CollectionStatus, problem string) {
+		t.Helper()
+		if info, err := b.engine.CollectionInfo("c"); err != nil || info.Status != want || info.Problem != problem {
+			t.Fatalf("the status is %s with the problem %q, want %s; %v", info.Status, info.Problem, want, err)
+		}
+	}
+	fail := func() {
+		t.Helper()
+		b.upsert(0, 1200, b.easy)
+		b.db.recall.Next = func(now time.Time) (recall.Subject, bool) {
+			subject, ok := b.db.vectorsToMeasure(now)
+			subject.Shard = unreadableShard{subject.Shard}
+			return subject, ok
+		}
+		for b.db.recall.Step(b.now) {
+		}
+		b.db.recall.Next = b.db.vectorsToMeasure
+		f(api.StatusRed, "measure the recall: unexpected EOF")
+	}
+	fail()
+	b.measure(recallRestMin)
+	f(api.StatusGreen, "")
+	fail()
+	b.delete(0, 600) // so few points are never measured
+	f(api.StatusGreen, "")
+}
+
 // TestGreenWithoutIndexing checks that the status does not wait for vectors that stay outside the
 // graph.
 func TestGreenWithoutIndexing(t *testing.T) {

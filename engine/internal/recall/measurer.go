@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -203,18 +204,10 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 	last := &p.Estimate.Last
 	last.Ended, last.took, last.Failed, last.dropped = now, now.Sub(p.began), err != nil, false
 	if err != nil {
-		m.Log.Warn("could not measure the recall of searches, they keep their settings", "collection", p.Collection,
-			"of", p.Index.VectorSet(), "error", err)
-		// If writes have disturbed the pass, the status waits for the next one. Other failures may never
-		// end, so the status must not wait.
-		if errors.Is(err, errDisturbed) && p.Shard.Through() != p.through {
-			last.moved = true // shortens the rest
-		} else {
-			p.Estimate.measured.Store(nil)
-			p.Estimate.covered.Store(&coverage{stateOf(p.Index), p.config})
-		}
+		m.fail(p, err)
 		return
 	}
+	defer p.Estimate.failure.Store(nil)
 	if p.state.settled() { // the status may only turn green when searches use the result
 		defer p.Estimate.covered.Store(&coverage{p.state, p.config})
 	}
@@ -249,4 +242,23 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 		"collection", p.Collection, "of", x.VectorSet(),
 		"ef", ef, "before", before, "recall", t.recall(), "target", p.config.RecallTarget, "growth", p.growth)
 	x.SetEf(ef, p.growth, saved)
+}
+
+// fail evaluates a measurement that has no result.
+func (m *Measurer) fail(p *pass, err error) {
+	m.Log.Warn("could not measure the recall of searches, they keep their settings", "collection", p.Collection,
+		"of", p.Index.VectorSet(), "error", err)
+	e := p.Estimate
+	switch {
+	case !errors.Is(err, errFewQueries):
+		e.Last.moved = true // shortens the rest
+		e.failure.Store(new(fmt.Errorf("measure the recall: %w", err)))
+		return
+	case p.Shard.Through() != p.through: // writes have disturbed the pass, so the status waits for the next one
+		e.Last.moved = true
+	default: // hardly any point has a vector of this name, so the status would wait forever
+		e.measured.Store(nil)
+		e.covered.Store(&coverage{stateOf(p.Index), p.config})
+	}
+	e.failure.Store(nil)
 }

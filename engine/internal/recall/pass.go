@@ -254,7 +254,7 @@ func (p *pass) ownQueries(seed uint64) error {
 		return nil
 	})
 	if err == nil && len(p.queries) == p.asked {
-		err = errors.New("no points to sample")
+		err = errFewQueries
 	}
 	own := p.queries[p.asked:]
 	// Shuffle, because the vectors were read in the order of their slots.
@@ -317,7 +317,8 @@ func (p *pass) overtaken(at time.Time) bool {
 	return true
 }
 
-var errDisturbed = errors.New("points change too fast")
+// errFewQueries means that the points change too fast, or that a sample of them has no vectors.
+var errFewQueries = errors.New("too few queries could be measured")
 
 // step does one step of the pass and reports whether the pass is complete.
 func (p *pass) step() (done bool, err error) {
@@ -348,7 +349,7 @@ func (p *pass) step() (done bool, err error) {
 		return false, nil
 	}
 	if ranked := (p.ranked + step - 1) / step; p.current.n() < (ranked+1)/2 {
-		return false, fmt.Errorf("%w: %d of %d queries could be measured", errDisturbed, p.current.n(), ranked)
+		return false, fmt.Errorf("%w: %d of %d", errFewQueries, p.current.n(), ranked)
 	}
 	complete := p.current
 	if p.hits > recallK {

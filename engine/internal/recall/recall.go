@@ -106,6 +106,7 @@ type Estimate struct {
 	measured atomic.Pointer[measurement] // the last one; nil if there is none
 	// covered describes the last measurement with few vectors waiting. It is nil if there was none.
 	covered atomic.Pointer[coverage]
+	failure atomic.Pointer[error] // see Err
 	queries querySample
 	blurred atomic.Int64 // calls of NoteBlurred since the last measurement
 }
@@ -166,6 +167,10 @@ func (s *State) outgrew(earlier *State) bool {
 // settled reports whether only few vectors wait for the graph.
 func (s *State) settled() bool { return s.Waiting*settledWaitShare <= s.Indexed }
 
+// measurable reports whether a measurement is of use. Otherwise searches compare most of the points
+// anyway.
+func (s *State) measurable() bool { return s.Indexed >= recallVectorsMin && s.Waiting <= s.Indexed }
+
 // Restore makes the measurement that an index has saved the last one, so that a start is no reason
 // to measure again. The caller has just loaded the index, and no other goroutine uses e yet. kept
 // returns how many of the index's vectors were written up to a log index.
@@ -200,6 +205,15 @@ func (e *Estimate) RecallState(x *vectorindex.Index, config *api.HNSWConfig) api
 		r.Ratio, r.Queries = &m.ratio, m.queries
 	}
 	return r
+}
+
+// Err returns the error of the last measurement, if it could not read or search the points and will
+// be retried. Any goroutine may call it.
+func (e *Estimate) Err(x *vectorindex.Index) error {
+	if err := e.failure.Load(); err != nil && new(stateOf(x)).measurable() {
+		return *err
+	}
+	return nil
 }
 
 // Unknown reports whether the recall of a graph is not known: it was never measured, or since then
@@ -257,8 +271,8 @@ func (e *Estimate) Due(x *vectorindex.Index, spec *vectorindex.Spec, now time.Ti
 	}
 	rested := now.Sub(last.Ended) >= rest
 	switch {
-	case state.Indexed < recallVectorsMin || state.Waiting > state.Indexed:
-		return false // searches compare most of the points anyway
+	case !state.measurable():
+		return false
 	case x.Unattended(now):
 		return false // the result would be outdated before a search uses it
 	case last.Failed:

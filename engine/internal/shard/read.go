@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -238,9 +239,9 @@ func (s *Shard) Info(ctx context.Context, r *Request) (api.CollectionInfo, error
 		}
 		info.IndexedVectors += v.Dense.Indexed()
 		work := v.Dense.Status()
-		switch {
-		case work.Err != nil:
-			info.Status, info.Problem = api.StatusRed, work.Err.Error()
+		switch err := cmp.Or(work.Err, v.Recall.Err(v.Dense)); {
+		case err != nil:
+			info.Status, info.Problem = api.StatusRed, err.Error()
 		case !work.Busy || info.Status == api.StatusRed:
 		case s.Indexing.Budget.IndexingPaused():
 			info.Status = api.StatusGrey
