@@ -225,8 +225,9 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 					}
 					_, err := r.Client.Tasks().CallOne(over,
 						api.TaskCall{Kind: api.CallComplete, ID: held[j].ID, LeaseID: held[j].LeaseID, Result: []byte(`"done"`)})
-					fail(err)
-					r.tasks.Add(1)
+					if fail(err); err == nil {
+						r.tasks.Add(1)
+					}
 				}
 			}
 		})
@@ -256,11 +257,15 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 		}
 		return err
 	})
-	for end := begin.Add(r.Duration); time.Now().Before(end) && over.Err() == nil; {
+	idle := func() bool { return r.tasks.Load() == 0 || r.finds.Load() == 0 }
+	for end, done := begin.Add(r.Duration), false; !done && over.Err() == nil; {
 		SleepUntil(over, earliest(end, time.Now().Add(time.Second)))
 		now, err := r.resident("VmRSS")
 		fail(err)
 		report.Highest, report.End = max(report.Highest, now), now
+		if done = !time.Now().Before(end); done && idle() && time.Since(begin) < tasksDrain {
+			end, done = time.Now().Add(time.Second), false // on a slow machine, even one task may take longer
+		}
 	}
 	report.Seconds = time.Since(begin).Seconds()
 	stop()
@@ -269,8 +274,8 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 	if failed := r.failed.Load(); failed != nil {
 		return *failed
 	}
-	if report.Tasks == 0 {
-		return errors.New("no task was completed")
+	if idle() && ctx.Err() == nil {
+		return errors.New("no task or no search was completed")
 	}
 	return ctx.Err()
 }

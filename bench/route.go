@@ -105,8 +105,8 @@ func (r *Route) validate() error {
 }
 
 // Run runs the benchmark. progress is called with each step.
-func (r *Route) Run(ctx context.Context, progress func(step string)) (RouteReport, error) {
-	report := RouteReport{Dim: r.Dim, Samples: r.Samples, Agents: r.Agents, Load: r.Load, RunTime: r.RunTime}
+func (r *Route) Run(ctx context.Context, progress func(step string)) (report RouteReport, err error) {
+	report = RouteReport{Dim: r.Dim, Samples: r.Samples, Agents: r.Agents, Load: r.Load, RunTime: r.RunTime}
 	if err := r.validate(); err != nil {
 		return report, err
 	}
@@ -118,10 +118,15 @@ func (r *Route) Run(ctx context.Context, progress func(step string)) (RouteRepor
 		report.Rows = append(report.Rows, rows...)
 	}
 	for _, policy := range r.Policies {
-		progress(fmt.Sprintf("balance of %s for %v", policy, r.Duration))
-		row, err := r.balance(ctx, policy)
-		if err != nil {
-			return report, fmt.Errorf("%s: %w", policy, err)
+		var row BalanceRow
+		for d := r.Duration; row.Jain == 0; d *= 2 { // on a slow machine, no task may run in time
+			if d > max(r.Duration, tasksDrain) {
+				return report, fmt.Errorf("%s: no task ran within %v", policy, d/2)
+			}
+			progress(fmt.Sprintf("balance of %s for %v", policy, d))
+			if row, err = r.balance(ctx, policy, d); err != nil {
+				return report, fmt.Errorf("%s: %w", policy, err)
+			}
 		}
 		report.Balances = append(report.Balances, row)
 	}
@@ -357,7 +362,7 @@ type worker struct {
 // balance simulates agents with different capacities and speeds. The tasks have no vectors and
 // arrive at random times. On average, the tasks need the share Load of the speed of all agents
 // together. The first and the last tenth of the time are not counted.
-func (r *Route) balance(ctx context.Context, policy api.RoutingPolicy) (row BalanceRow, err error) {
+func (r *Route) balance(ctx context.Context, policy api.RoutingPolicy, d time.Duration) (row BalanceRow, err error) {
 	queue := fmt.Sprintf("bench-balance-%d", tasksQueues.Add(1))
 	config := api.DefaultQueueConfig()
 	config.Durability, config.MaxDepth, config.Routing.Policy = api.InMemory, api.MaxQueueTasks, policy
@@ -379,7 +384,7 @@ func (r *Route) balance(ctx context.Context, policy api.RoutingPolicy) (row Bala
 		defer func() { err = errors.Join(err, r.Node.RemoveAgent(context.WithoutCancel(ctx), w.id)) }()
 	}
 	begin := time.Now()
-	from, to, end := begin.Add(r.Duration/10), begin.Add(r.Duration*9/10), begin.Add(r.Duration)
+	from, to, end := begin.Add(d/10), begin.Add(d*9/10), begin.Add(d)
 	over, stop := context.WithCancel(ctx)
 	defer stop()
 	var all sync.WaitGroup

@@ -276,7 +276,7 @@ func (l loop) run(ctx context.Context, r *requests) (outcome, error) {
 				if l.rate > 0 {
 					start = begin.Add(time.Duration(float64(n) / l.rate * float64(time.Second)))
 				}
-				if !start.Before(end) {
+				if n > 0 && !start.Before(end) { // at least one request
 					return
 				}
 				if !SleepUntil(ctx, start) {

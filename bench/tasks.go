@@ -354,7 +354,7 @@ func (r *tasksRun) submitByClock(ctx context.Context, end time.Time, rate float6
 	var mu sync.Mutex
 	took := newHistogram()
 	i := 0
-	for at := time.Now(); at.Before(end) && r.failed.Load() == nil; at = at.Add(every) {
+	for at := r.begin; at.Before(end) && r.failed.Load() == nil; at = at.Add(every) {
 		if !SleepUntil(ctx, at) {
 			break
 		}

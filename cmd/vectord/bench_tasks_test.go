@@ -13,11 +13,14 @@ import (
 	"github.com/vectord/vectord/test/testserver"
 )
 
+// tooShort is a duration in which no task ends, like any duration on a machine that is busy enough.
+const tooShort = "1us"
+
 // TestBenchTasks briefly sends tasks through each of the APIs.
 func TestBenchTasks(t *testing.T) {
 	for _, of := range []struct{ command, durability, protocols string }{{"tasks", "replicated", "process,tcp,http"}, {"messages", "memory", "tcp"}} {
 		code, stdout, stderr := invoke(t, nil, "bench", of.command, "--data-dir", t.TempDir(), "--protocols", of.protocols, "--batch", "5", "--producers", "2",
-			"--agents", "2", "--under-way", "50", "--duration", "300ms", "--rounds", "1", "--json")
+			"--agents", "2", "--under-way", "50", "--duration", tooShort, "--rounds", "1", "--json")
 		var report bench.TasksReport
 		if err := json.Unmarshal([]byte(stdout), &report); err != nil || code != exitOK {
 			t.Fatalf("exit code %d, %s%s (%v)", code, stdout, stderr, err)
@@ -48,7 +51,7 @@ func TestBenchTasks(t *testing.T) {
 // TestBenchRoute assigns some tasks to a few agents.
 func TestBenchRoute(t *testing.T) {
 	code, stdout, stderr := invoke(t, nil, "bench", "route", "--data-dir", t.TempDir(), "--cases", "4:20", "--dim", "8", "--samples", "5", "--agents", "5",
-		"--run-time", "5ms", "--duration", "300ms", "--json")
+		"--run-time", "5ms", "--duration", tooShort, "--json")
 	var report bench.RouteReport
 	if err := json.Unmarshal([]byte(stdout), &report); err != nil || code != exitOK {
 		t.Fatalf("exit code %d, %s%s (%v)", code, stdout, stderr, err)
@@ -79,7 +82,7 @@ func TestBenchFootprint(t *testing.T) {
 	}
 	d := testserver.Start(t, daemon.Config{Node: node.Config{MemoryLimit: 1 << 30}})
 	code, stdout, stderr := invoke(t, nil, "bench", "footprint", "--url", d.URL(), "--process", strconv.Itoa(os.Getpid()), "--points", "50",
-		"--dim", "4", "--agents", "2", "--queued", "10", "--rate", "100", "--duration", "300ms", "--json")
+		"--dim", "4", "--agents", "2", "--queued", "10", "--rate", "100", "--duration", tooShort, "--json")
 	var report bench.FootprintReport
 	if err := json.Unmarshal([]byte(stdout), &report); err != nil || code != exitOK {
 		t.Fatalf("exit code %d, %s%s (%v)", code, stdout, stderr, err)
