@@ -90,7 +90,7 @@ def test_guide(page: Path, tmp_path: Path, tmp_path_factory: pytest.TempPathFact
                     address = environment["VECTORD_URL"].removeprefix("http://")
                     script = SHELL.format(text.replace("localhost:6333", address))
                     run = subprocess.run(
-                        ["bash", "-c", script], cwd=tmp_path, env=environment, stdout=subprocess.PIPE, check=True
+                        ["bash", "-ec", script], cwd=tmp_path, env=environment, stdout=subprocess.PIPE, check=True
                     )
                     printed = run.stdout.decode()
                 elif language == "python" and text.startswith("# "):

@@ -54,6 +54,8 @@ function check(expected, actual) {
 }
 
 for (const page of pages) {
+    // Only the tests of the Python client start a cluster, and they run the shell's blocks too.
+    if (readFileSync(join(guides, page), 'utf8').includes('```sh cluster')) continue;
     test(`${quick.includes(page) ? '' : 'long: '}the examples of ${page} print what it says`, needsModel, async (t) => {
         const server = await local();
         atEnd(t, () => server.stop());
