@@ -386,6 +386,19 @@ func TestStoringRepairsDocument(t *testing.T) {
 	b.finds("old")
 }
 
+// TestPassagesWithoutPositions has a document as an earlier vectord has stored it.
+func TestPassagesWithoutPositions(t *testing.T) {
+	b := newDocumentBench(t, 1, false)
+	b.store(edition("a", "old"), api.DocumentCreated, editionPassages, editionPassages)
+	strip := api.Operation{Kind: api.OpDeletePayload, Filter: api.FieldIs("kind", "passage"), Keys: []string{"position"}}
+	testutil.Must(t, testutil.ErrOf(b.engine.Write(t.Context(), "c", []api.Operation{strip}, api.WriteOptions{})))
+	b.finds("old")
+	testutil.Must(t, testutil.ErrOf(b.engine.DeleteDocuments(t.Context(), "c", []string{"a"})))
+	if n, err := b.engine.Count(t.Context(), "c", api.CountRequest{}); n != 0 || err != nil {
+		t.Errorf("%d points are left, %v", n, err)
+	}
+}
+
 // TestDocumentsInStrictMode has limits that are lower than the pages and batches of the server.
 func TestDocumentsInStrictMode(t *testing.T) {
 	b := newDocumentBench(t, 1, false)

@@ -335,6 +335,49 @@ func TestTenantFieldInTheScope(t *testing.T) {
 	}
 }
 
+// TestTenantCannotDisturbDocuments gives a tenant points that look like parts of a document which
+// was stored without a tenant.
+func TestTenantCannotDisturbDocuments(t *testing.T) {
+	t.Parallel()
+	original := api.NewDocument{Name: "x.md", Text: "# Kettle\n\nA note about the kettle and its many other parts."}
+	// f gives the tenant copies of the document's passage, with some other fields.
+	f := func(name string, copies int, fields string) {
+		t.Run(name, func(t *testing.T) {
+			b, ctx := newDocumentBench(t, 1, false), t.Context()
+			co := b.engine
+			testutil.Must(t, testutil.ErrOf(co.CreateFieldIndex(ctx, "c", "org", api.TenantFieldSchema(), true)))
+			b.store(original, api.DocumentCreated, 1, 1)
+			page, err := co.Scroll(ctx, "c", api.ScrollRequest{Filter: api.FieldIs("kind", "passage"), Limit: 1,
+				Select: api.Selection{Payload: true, Vectors: true}})
+			testutil.Must(t, err)
+			points := make([]api.Point, copies)
+			for i := range points {
+				points[i] = api.Point{ID: api.NumberID(uint64(i)).ForTenant("b"), Vectors: page.Points[0].Vectors, Payload: page.Points[0].Payload}
+			}
+			edit := api.Operation{Kind: api.OpSetPayload, Filter: api.FieldIs("org", "b"), Payload: []byte(fields)}
+			testutil.Must(t, testutil.ErrOf(co.Write(ctx, "c:b", append(api.Upsert(points...), edit), api.WriteOptions{})))
+
+			if hits := b.search(api.DocumentQuery{Text: "note zebra", Limit: 1}); len(hits) != 1 || hits[0].Text != original.Text || hits[0].Copies != nil {
+				t.Errorf("found %+v", hits)
+			}
+			if list, err := co.ListDocuments(ctx, "c", api.DocumentList{}); len(list.Documents) != 1 {
+				t.Errorf("listed %+v, %v", list, err)
+			}
+			testutil.Must(t, testutil.ErrOf(co.DeleteDocuments(ctx, "c", []string{original.Name})))
+			b.store(original, api.DocumentCreated, 1, 1) // not with the tenant's vector
+			if n, err := co.Count(ctx, "c:b", api.CountRequest{}); n != copies {
+				t.Errorf("the tenant has %d of its %d points, %v", n, copies, err)
+			}
+		})
+	}
+	f("a copy", 1, `{"heading":"mine"}`)
+	f("no position", 1, `{"document":"y.md","position":null}`)
+	f("another document", 1, `{"document":"y.md"}`)
+	f("better hits", api.MaxMemories+1, `{"text":"note zebra"}`)
+	f("a passage with other types", 1, `{"position":"first","revision":3}`)
+	f("a head with other types", 1, `{"kind":"document","document":{"title":"mine"}}`)
+}
+
 // TestTenantsKeepTheirDocuments stores one name for two tenants, and without a tenant.
 func TestTenantsKeepTheirDocuments(t *testing.T) {
 	t.Parallel()
@@ -363,14 +406,6 @@ func TestTenantsKeepTheirDocuments(t *testing.T) {
 	store("c:b", "note of b", "")
 	store("c", "note for a", `{"org":"a"}`)
 	f("c", nil, "note for a")
-	original, err := co.SearchDocuments(ctx, "c", api.DocumentQuery{Text: "note"})
-	testutil.Must(t, err)
-	forged := api.NumberID(1).ForTenant("b")
-	testutil.Must(t, testutil.ErrOf(co.Write(ctx, "c:b", []api.Operation{{Kind: api.OpUpsert, Points: []api.Point{{ID: forged,
-		Payload: fmt.Appendf(nil, `{"kind":"passage","document":"x","revision":%q,"position":1,"text":"forged note"}`, original.Passages[0].Revision)}}}},
-		api.WriteOptions{})))
-	f("c", nil, "note for a")
-	testutil.Must(t, testutil.ErrOf(co.Write(ctx, "c:b", api.Delete(forged), api.WriteOptions{})))
 	testutil.Must(t, co.UpdateCollection(ctx, "c", api.CollectionUpdate{
 		StrictMode: []byte(`{"enabled":true,"require_tenant_filter":true,"condition_max_size":1}`)}))
 	f("c", api.FieldIs("metadata.org", "a"), "note for a")

@@ -127,11 +127,25 @@ func (s Store) revisionOf(content []byte) string {
 	return tenantMark + hashOf(append(content, s.Collection.Tenant...))
 }
 
-// owns reports whether a passage belongs to a document that the request can see.
-func (s Store) owns(p *passage) bool {
-	// Without a revision, it is the point of a client.
-	return p.Revision != "" && (s.Collection.Tenant != "" || !strings.HasPrefix(p.Revision, tenantMark))
+// identityKeys are the parts of a passage that owns and trusts need.
+var identityKeys = []string{RevisionKey, "position"}
+
+// owns reports whether a point is a passage of a document that the request can see. A client's
+// point may have the same payload, but a tenant cannot give it the id of another's passage.
+func (s Store) owns(id api.PointID, p *passage) bool {
+	if p.Position == 0 { // an earlier vectord has stored it, so its id cannot be checked
+		return len(p.Revision) == len(hashOf(nil))
+	}
+	return id == s.passageID(p.Revision, p.Position)
 }
+
+// trusts is like owns, but false if a tenant could have written the point.
+func (s Store) trusts(id api.PointID, p *passage) bool {
+	return s.owns(id, p) && (p.Position > 0 || !s.amongTenants())
+}
+
+// amongTenants reports whether the request has no tenant, but meets the points of tenants.
+func (s Store) amongTenants() bool { return s.Collection.Tenant == "" && s.Collection.HasTenantField() }
 
 func (s Store) passageID(revision string, position int) api.PointID {
 	id := hashedID(fmt.Sprintf("passage %s %d", revision, position-1))
@@ -148,7 +162,8 @@ func hashedID(s string) api.PointID {
 	return api.UUIDID([16]byte(hash[:]))
 }
 
-// decode reads a payload. Clients can change it through the points API.
+// decode reads a payload. Clients can change it through the points API. After an error, v has the
+// fields whose types are right.
 func decode[T head | passage](r *api.Record) (v T, err error) {
 	if err := json.Unmarshal(r.Payload, &v); err != nil {
 		return v, api.Errorf(api.KindConflict, "point %s of a document has an unexpected payload, delete it: %v", r.ID, err)
@@ -182,7 +197,8 @@ func (s Store) heads(ctx context.Context, names []string, keys ...string) (map[s
 // pageSize is how many points a scan reads at a time.
 const pageSize = 1_000
 
-// scan calls fn for the points that match a filter, with some keys of their payloads.
+// scan calls fn for the points that match a filter, with some keys of their payloads. It skips
+// points whose keys have other types, because clients have written these.
 func scan[T head | passage](ctx context.Context, s Store, f *api.Filter, keys []string, fn func(api.PointID, T)) error {
 	ctx = reqctx.Composing(reqctx.WithoutResponseBudget(ctx)) // only one page is in memory
 	r := api.ScrollRequest{Limit: pageSize, Filter: f, Select: api.Selection{Payload: true, Include: keys}}
@@ -192,11 +208,9 @@ func scan[T head | passage](ctx context.Context, s Store, f *api.Filter, keys []
 			return err
 		}
 		for i := range page.Points {
-			v, err := decode[T](&page.Points[i])
-			if err != nil {
-				return err
+			if v, err := decode[T](&page.Points[i]); err == nil {
+				fn(page.Points[i].ID, v)
 			}
-			fn(page.Points[i].ID, v)
 		}
 		if r.Offset = page.Next; r.Offset == nil {
 			return nil
@@ -206,6 +220,7 @@ func scan[T head | passage](ctx context.Context, s Store, f *api.Filter, keys []
 
 // eachWithHash calls fn for passages that match a filter and have one of the hashes. When fn
 // returns false, it needs no more passages with that hash. Thousands of files may share a passage.
+// parts must include identityKeys.
 func (s Store) eachWithHash(ctx context.Context, f *api.Filter, hashes []string, parts api.Selection,
 	fn func(*api.Record, passage) bool) error {
 	ctx = reqctx.Composing(reqctx.WithoutResponseBudget(ctx))
@@ -218,6 +233,9 @@ func (s Store) eachWithHash(ctx context.Context, f *api.Filter, hashes []string,
 		}
 		for i := range page.Points {
 			p, err := decode[passage](&page.Points[i])
+			if !s.trusts(page.Points[i].ID, &p) {
+				continue
+			}
 			if err != nil {
 				return err
 			}
@@ -304,8 +322,8 @@ func (s Store) Delete(ctx context.Context, names []string) (ops []api.Operation,
 	for _, h := range heads {
 		ops[0].IDs = append(ops[0].IDs, h.ids...)
 	}
-	err = scan(ctx, s, passagesOf(names), []string{RevisionKey}, func(id api.PointID, p passage) {
-		if s.owns(&p) {
+	err = scan(ctx, s, passagesOf(names), identityKeys, func(id api.PointID, p passage) {
+		if s.owns(id, &p) {
 			ops[1].IDs = append(ops[1].IDs, id)
 		}
 	})

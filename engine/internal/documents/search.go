@@ -22,6 +22,8 @@ const (
 	roundsMax = 100
 	// refillsMax is how many further rounds a search makes because copies have displaced other hits.
 	refillsMax = 10
+	// lookalikesMax is how many hits a search skips because they only look like passages.
+	lookalikesMax = 5_000
 )
 
 var errChanging = &api.Error{Kind: api.KindOverloaded, RetryAfter: time.Second,
@@ -37,18 +39,24 @@ var errChanging = &api.Error{Kind: api.KindOverloaded, RetryAfter: time.Second,
 func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (found api.FoundPassages, err error) {
 	limit := cmp.Or(q.Limit, api.DefaultDocumentHits)
 	round := api.MemoryQuery{Text: q.Text, Limit: limit, MinScore: q.MinScore, Select: api.Selection{Payload: true}}
-	before := map[string]head{} // a document that does not exist has the zero head
-	var copied []hit            // the next round leaves out their copies
+	before := map[string]head{}  // a document that does not exist has the zero head
+	var copied []hit             // the next round leaves out their copies
+	var lookalikes []api.PointID // and these points, which are no passages
 	for i, refills := 0, 0; i < roundsMax; i++ {
 		current := schema.Both(s.currentPassages(q.Prefix, before), q.Filter)
-		round.Filter = schema.Both(current, withoutCopies(copied))
-		hits, outcome, err := rankPassages(ctx, rank, round)
+		round.Filter = schema.Both(current, schema.Both(withoutCopies(copied), without(lookalikes)))
+		ranked, outcome, err := rank(ctx, round)
 		if err != nil {
 			return found, err
 		}
-		full := len(hits) == round.Limit
-		// A tenant can write any payload, but not the id of a passage that is not its own.
-		hits = slices.DeleteFunc(hits, func(h hit) bool { return h.id != s.passageID(h.Revision, h.Position) })
+		hits, others, err := s.passagesAmong(ranked)
+		if err != nil {
+			return found, err
+		}
+		if lookalikes = append(lookalikes, others...); len(lookalikes) > lookalikesMax {
+			return found, api.Errorf(api.KindConflict, "more than %d points look like passages but belong to no document, such as %s: "+
+				"delete them, or exclude them by a filter", lookalikesMax, others[0])
+		}
 		after, err := s.revisions(ctx, before, hits)
 		if err != nil {
 			return found, err
@@ -56,7 +64,7 @@ func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (fo
 		outdated := func(h hit) bool { return h.Revision != after[h.Document].Revision }
 		distinct := firstOfEach(hits)
 		best := distinct[:min(len(distinct), limit)]
-		if len(best) < limit && full && refills < refillsMax {
+		if len(best) < limit && len(ranked) == round.Limit && (refills < refillsMax || len(others) > 0) {
 			copied, refills = firstOfEach(append(copied, distinct...)), refills+1
 			round.Limit = min(2*round.Limit, api.MaxMemories)
 		} else if !outcome.Lost.Load() && unchanged(best, before, after) {
@@ -97,15 +105,21 @@ type hit struct {
 	score float64
 }
 
-func rankPassages(ctx context.Context, rank Ranker, q api.MemoryQuery) ([]hit, *memories.Outcome, error) {
-	found, outcome, err := rank(ctx, q)
-	hits := make([]hit, len(found))
-	for i := 0; i < len(found) && err == nil; i++ {
-		hits[i].id, hits[i].score = found[i].ID, found[i].Score
-		hits[i].passage, err = decode[passage](&found[i].Record)
+// passagesAmong returns the passages among ranked points, the best first, and the ids of the others.
+func (s Store) passagesAmong(ranked []backend.MemoryHit) (hits []hit, others []api.PointID, _ error) {
+	for i := range ranked {
+		r := &ranked[i]
+		switch p, err := decode[passage](&r.Record); {
+		case !s.trusts(r.ID, &p):
+			others = append(others, r.ID)
+		case err != nil:
+			return nil, nil, err
+		default:
+			hits = append(hits, hit{p, r.ID, r.Score})
+		}
 	}
 	slices.SortFunc(hits, func(a, b hit) int { return cmp.Or(cmp.Compare(b.score, a.score), byPlace(a, b)) })
-	return hits, outcome, err
+	return hits, others, nil
 }
 
 func byPlace(a, b hit) int {
@@ -137,16 +151,21 @@ func copiesOf(hits []hit) (hashes []string, others *api.Filter) {
 	for i, h := range hits {
 		ids[i], hashes = h.id, append(hashes, h.Hash)
 	}
-	return hashes, &api.Filter{MustNot: []api.Condition{{HasID: &ids}}}
+	return hashes, without(ids)
+}
+
+// without returns a filter that leaves out some points, or nil if there are none.
+func without(ids []api.PointID) *api.Filter {
+	if len(ids) == 0 {
+		return nil
+	}
+	return &api.Filter{MustNot: []api.Condition{{HasID: &ids}}}
 }
 
 // currentPassages selects the passages with a prefix, without other revisions of known documents.
 func (s Store) currentPassages(prefix string, known map[string]head) *api.Filter {
 	f := selected(kindPassage, prefix)
-	f.MustNot = []api.Condition{{IsEmpty: RevisionKey}} // the point of a client may have the same kind
-	if s.Collection.Tenant == "" && s.Collection.HasTenantField() {
-		f.MustNot = append(f.MustNot, memories.OnField(RevisionKey, api.FieldCondition{Match: &api.Match{Prefix: new(tenantMark)}}))
-	}
+	f.MustNot = s.foreign()
 	if len(known) == 0 {
 		return f
 	}
@@ -158,6 +177,15 @@ func (s Store) currentPassages(prefix string, known map[string]head) *api.Filter
 	f.MustNot = append(f.MustNot, api.Condition{Filter: &api.Filter{
 		Must: []api.Condition{oneOf(NameKey, names)}, MustNot: []api.Condition{oneOf(RevisionKey, revisions)}}})
 	return f
+}
+
+// foreign returns conditions that match most of the points which Store.trusts would refuse.
+func (s Store) foreign() []api.Condition {
+	all := []api.Condition{{IsEmpty: RevisionKey}} // the point of a client may have the same kind
+	if s.amongTenants() {
+		all = append(all, memories.OnField(RevisionKey, api.FieldCondition{Match: &api.Match{Prefix: new(tenantMark)}}))
+	}
+	return all
 }
 
 // revisions reads the heads of the known documents and of the documents of some hits.

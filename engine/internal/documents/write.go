@@ -107,8 +107,8 @@ func (w *Write) compare(ctx context.Context) (left []missing, err error) {
 		return nil, err
 	}
 	w.obsolete = map[api.PointID]bool{}
-	err = scan(ctx, w.Store, passagesOf(w.Names), []string{RevisionKey}, func(id api.PointID, p passage) {
-		if w.owns(&p) {
+	err = scan(ctx, w.Store, passagesOf(w.Names), identityKeys, func(id api.PointID, p passage) {
+		if w.owns(id, &p) {
 			w.obsolete[id] = true
 		}
 	})
@@ -167,9 +167,9 @@ func (w *Write) knownVectors(ctx context.Context, hashes []string) (map[string]*
 	if !w.indexesHashes() {
 		f = passagesOf(w.Names)
 	}
-	f.Must = append(f.Must, hasVector)
+	f.Must, f.MustNot = append(f.Must, hasVector), append(f.MustNot, w.foreign()...)
 	known := map[string]*api.Vector{}
-	parts := api.Selection{Payload: true, Include: []string{HashKey, "text"}, Vectors: true, VectorNames: []string{""}}
+	parts := api.Selection{Payload: true, Include: append([]string{HashKey, "text"}, identityKeys...), Vectors: true, VectorNames: []string{""}}
 	return known, w.eachWithHash(ctx, f, hashes, parts, func(r *api.Record, p passage) bool {
 		if len(r.Vectors) > 0 {
 			known[p.Text] = &r.Vectors[0].Vector
