@@ -285,7 +285,8 @@ func (c *modelChecker) describe(col *catalog.Collection, info *api.CollectionInf
 			continue
 		}
 		<-c.first.Done()
-		if err := c.models.Problem(spec); err != nil {
+		// The missing old model must not hide why a change to another one stands still.
+		if err := c.models.Problem(spec); err != nil && col.Switches.Problem == "" {
 			info.Status, info.Problem = api.StatusRed, err.Error()
 		}
 	}

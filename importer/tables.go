@@ -432,8 +432,8 @@ func (im *tableImport) storePoints() error {
 	return nil
 }
 
-// blockedWaitMax is how long awaitGreen bears the statuses grey and red. The server may free memory
-// or retry in that time, but it may also need an operator.
+// blockedWaitMax is how long a wait bears the statuses grey and red. The server may free memory or
+// retry in that time, but it may also need an operator.
 const blockedWaitMax = time.Minute
 
 // awaitGreen reads the info of a collection until its status is green.

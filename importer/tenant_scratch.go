@@ -11,6 +11,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer/internal/transfer"
@@ -119,20 +120,27 @@ func (s *tenantSession) changeModel(scratch string, c api.ModelChange) error {
 	if err := s.server.Collections().ChangeModel(s.Ctx, scratch, c); err != nil {
 		return err
 	}
-	bar := terminal.NewProgress(s.Stderr)
+	return awaitModel(s.Ctx, s.Stderr, c.TextField, func() (api.CollectionInfo, error) { return s.server.Collections().Info(s.Ctx, scratch) })
+}
+
+// awaitModel reads the info of a collection until its change of the model has ended. A problem
+// counts only if the change stands still, because a missing old model is one too.
+func awaitModel(ctx context.Context, stderr io.Writer, textField string, read func() (api.CollectionInfo, error)) error {
+	bar := terminal.NewProgress(stderr)
 	defer bar.Clear()
-	for service.Sleep(s.Ctx, waitPollInterval) == nil {
-		info, err := s.server.Collections().Info(s.Ctx, scratch)
+	for embedded, working := 0, time.Now(); service.Sleep(ctx, waitPollInterval) == nil; {
+		info, err := read()
 		switch p := info.ModelChange; {
 		case err != nil || p == nil:
 			return err
 		case p.WithoutText > 0:
-			return fmt.Errorf("the payload key %q is no text in %s", c.TextField, terminal.Counted(p.WithoutText, "point"))
-		case info.Problem != "":
-			return fmt.Errorf("the texts cannot be embedded: %s", info.Problem)
-		default:
+			return fmt.Errorf("the payload key %q is no text in %s", textField, terminal.Counted(p.WithoutText, "point"))
+		case info.Problem == "" || p.Embedded != embedded:
+			embedded, working = p.Embedded, time.Now()
 			bar.Show(fmt.Sprintf("%d of %d points embedded", p.Embedded, p.Points))
+		case time.Since(working) >= blockedWaitMax:
+			return fmt.Errorf("the texts cannot be embedded: %s", info.Problem)
 		}
 	}
-	return s.Ctx.Err()
+	return ctx.Err()
 }

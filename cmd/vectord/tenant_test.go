@@ -384,6 +384,31 @@ func TestTenantGetsAKeyOfItsOwn(test *testing.T) {
 	}
 }
 
+// TestTenantChangesItsKey follows "A key of its own" in docs/reference/tenants.md.
+func TestTenantChangesItsKey(test *testing.T) {
+	t := tenantService(test)
+	want := t.contentOf("acme") + t.contentOf("globex")
+	f := func(key, former string) {
+		t.Helper()
+		if got := t.points("tiers"); !strings.Contains(got, `"shard_key":"`+key) || strings.Contains(got, `"shard_key":"`+former) {
+			t.Errorf("the points are not in key %s: %s", key, got)
+		}
+		if got := t.contentOf("acme") + t.contentOf("globex"); got != want {
+			t.Errorf("in key %s, the tenants have\n%s\nwant\n%s", key, got, want)
+		}
+	}
+	t.expect(exitOK, "", "tenant", "export", "acme", t.dir)
+	t.call("PUT", "/collections/tiers/shards", `{"shard_key":"acme"}`)
+	t.expect(exitOK, "", "tenant", "restore", "acme", t.dir, "--replace", "--collection", "tiers")
+	f("acme", "default")
+
+	dir := test.TempDir()
+	t.expect(exitOK, "", "tenant", "export", "acme", dir)
+	t.call("POST", "/collections/tiers/shards/delete", `{"shard_key":"acme"}`)
+	t.expect(exitOK, "", "import", filepath.Join(dir, "tiers.parquet"), "--collection", "tiers:acme", "--create")
+	f("default", "acme")
+}
+
 // TestTenantComesBackAfterANewModel restores an export and a backup that have the former model.
 func TestTenantComesBackAfterANewModel(test *testing.T) {
 	t := tenantService(test)
@@ -417,6 +442,23 @@ func TestTenantComesBackAfterANewModel(test *testing.T) {
 	if got := t.contentOf("acme") + t.contentOf("globex") + t.call("GET", "/collections", ""); got != want+collections {
 		t.Errorf("restored\n%s\nwant\n%s", got, want+collections)
 	}
+}
+
+// TestTenantComesWithoutItsModel restores an export on a server that lacks the export's model.
+func TestTenantComesWithoutItsModel(test *testing.T) {
+	server := start(test, "serve", "--data-dir", test.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "",
+		"--embed-url", constantEndpoint(test, 1, 2).URL, "--embed-model", "mine", "--embed-dim", "2")
+	t, target := &importTest{test, server.url(), test.TempDir()}, newImportTest(test)
+	t.call("PUT", "/collections/memories:acme/memories", `{"memories":[{"text":"the secret of acme"}]}`)
+	t.expect(exitOK, "1 point", "tenant", "export", "acme", t.dir)
+	target.call("PUT", "/collections/memories:globex/memories", `{"memories":[{"text":"the secret of globex"}]}`)
+	target.expect(exitOK, "embedding", "tenant", "restore", "acme", t.dir, "--text-field", "text")
+	if got := target.call("POST", "/collections/memories:acme/memories/search", `{"text":"secret"}`); !strings.Contains(got, "of acme") {
+		t.Errorf("found %s", got)
+	}
+
+	target.expect(exitOK, "1 point", "import", filepath.Join(t.dir, "memories.parquet"), "--collection", "copy", "--create")
+	target.expect(exitError, `"title"`, "change-model", "copy", "vectord/minilm-static-256", "--text-field", "title")
 }
 
 // TestImportKeepsPassages moves a long memory between collections with the same model, of
