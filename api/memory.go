@@ -498,3 +498,6 @@ func (s *MemorySelector) Check() error {
 	}
 	return s.Scope.checkSelection(s.AllUsers)
 }
+
+// PassagesKey is the payload key in which the server keeps the passages of a long memory.
+const PassagesKey = "_passages"

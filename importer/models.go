@@ -44,18 +44,19 @@ func (im *tableImport) checkModels(t *target) error {
 // ignore the passages of long memories.
 type passageLabels map[string]string
 
-var passagesPath, _ = payload.ParsePath("_passages")
+var passagesPath, _ = payload.ParsePath(api.PassagesKey)
 
 // replace returns a payload whose passages have the target's label.
 func (l passageLabels) replace(object []byte) ([]byte, error) {
+	if len(l) == 0 || !bytes.Contains(object, []byte(api.PassagesKey)) {
+		return object, nil
+	}
 	var memory struct {
 		Passages struct {
 			Model string `json:"model"`
 		} `json:"_passages"`
 	}
-	if len(l) > 0 && bytes.Contains(object, []byte("_passages")) {
-		_ = json.Unmarshal(object, &memory) // other points may have anything there
-	}
+	_ = json.Unmarshal(object, &memory) // other points may have anything there
 	if memory.Passages.Model = l[memory.Passages.Model]; memory.Passages.Model == "" {
 		return object, nil
 	}

@@ -17,7 +17,7 @@ import (
 // withPassages is the payload of a memory.
 type withPassages struct {
 	*api.Memory
-	Passages *relevance.Passages `json:"_passages,omitempty"` // see relevance.PassagesKey
+	Passages *relevance.Passages `json:"_passages,omitempty"` // see api.PassagesKey
 }
 
 // EmbedPassages makes the vectors of the passages of long texts. It skips memories whose vector
@@ -72,7 +72,7 @@ func OutdatedText(object []byte, spec *vectorindex.Spec) (_ string, hasPassages 
 	defer parsed.Close()
 	s, _ := parsed.Root.Get("text").Text()
 	_, isMemory := parsed.Root.Get("kind").Text()
-	model, hasPassages := parsed.Root.Get(relevance.PassagesKey, "model").Text()
+	model, hasPassages := parsed.Root.Get(api.PassagesKey, "model").Text()
 	if !isMemory || hasPassages && string(model) == spec.PassageModel(spec.Model) {
 		return "", false
 	}
@@ -118,12 +118,12 @@ func embedPassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spe
 	return relevance.NewPassages(spec.PassageModel(e.Name()), s, ends, made, spec.Dim), nil
 }
 
-var passagesPath, _ = payload.ParsePaths([]string{relevance.PassagesKey})
+var passagesPath, _ = payload.ParsePaths([]string{api.PassagesKey})
 
 // hidePassages removes the vectors of passages from a payload, because they are of no use to
 // clients.
 func hidePassages(r *api.Record) {
-	if bytes.Contains(r.Payload, []byte(relevance.PassagesKey)) {
+	if bytes.Contains(r.Payload, []byte(api.PassagesKey)) {
 		if object, err := payload.DeleteKeys(r.Payload, passagesPath); err == nil {
 			r.Payload = object
 		}

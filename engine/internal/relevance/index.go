@@ -80,7 +80,7 @@ func (x *Index) Read(slot uint32, id api.PointID, object []byte, tenant payload.
 	if !id.IsUUID() {
 		e.turn.Order = id.Number()
 	}
-	model, embedded := root.Get(PassagesKey, "model").Text()
+	model, embedded := root.Get(api.PassagesKey, "model").Text()
 	e.hash = xxh3.HashSeed(s, xxh3.Hash(model))
 	if old := x.entry(slot); old.hash == e.hash && old.turn.Created == e.turn.Created { // most changes only count a use
 		e.words, e.long, e.mentions = old.words, old.long, old.mentions

@@ -10,9 +10,6 @@ import (
 	"github.com/vectord/vectord/internal/text"
 )
 
-// PassagesKey is the key of Passages in the payload of a long text.
-const PassagesKey = "_passages"
-
 // Passages are the vectors of the first passages of a long text. Their JSON form is a storage
 // format. They are in the payload, so they are replicated, moved and deleted with their text.
 type Passages struct {

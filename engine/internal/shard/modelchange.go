@@ -7,7 +7,6 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/binary"
@@ -33,7 +32,7 @@ type Embedded struct {
 
 var (
 	memoryTextPath, _ = payload.ParsePath("text")
-	passagesPaths, _  = payload.ParsePaths([]string{relevance.PassagesKey})
+	passagesPaths, _  = payload.ParsePaths([]string{api.PassagesKey})
 )
 
 // StoreEmbedded stores the results of the model of a spec. It skips points that were deleted or
@@ -93,7 +92,7 @@ func (w *Writer) storePassages(e *Embedded, row storage.PointRow) error {
 		return err
 	}
 	if len(e.Passages) > 0 {
-		given := slices.Concat([]byte(`{"`+relevance.PassagesKey+`":`), e.Passages, []byte("}"))
+		given := slices.Concat([]byte(`{"`+api.PassagesKey+`":`), e.Passages, []byte("}"))
 		if with, fits, err := payload.SetKeys(object, given, nil, api.MaxPayloadBytes); err != nil {
 			return err
 		} else if fits {
