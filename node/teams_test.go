@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/server"
 )
@@ -286,6 +287,29 @@ func TestTeamOverTCP(t *testing.T) {
 	}
 	if task, err := a.Tasks().Get(t.Context(), held[0].ID); err != nil || task.Status != api.TaskCompleted {
 		t.Errorf("the task is %s, %v", task.Status, err)
+	}
+}
+
+func TestTenantSubmitsToTeamOverTCP(t *testing.T) {
+	t.Parallel()
+	c := newTeamCluster(t, 1)
+	leader := c.leader(t, c.nodes[0], c.create(t, "a", 1))
+	_, s := NewServers(leader.get(), testSecret, 0)
+	key, err := token.Sign(testSecret, &token.Claims{Tenant: "acme",
+		Queues: []token.Queue{{Team: "a", Name: "q", Access: token.QueueSubmit}, {Name: "outside", Access: token.QueueSubmit}}})
+	testutil.Must(t, err)
+	byTCP, err := client.DialTCP(t.Context(), listen(t, s), client.TCPOptions{Team: "a", APIKey: key})
+	testutil.Must(t, err)
+	defer byTCP.Close()
+	if out, err := byTCP.Submit(t.Context(), "outside", api.NewTask{}); err != nil || client.StatusOf(out[0].Err) != http.StatusForbidden {
+		t.Errorf("a queue that is only permitted outside of the team: %+v, %v", out, err)
+	}
+	out, err := byTCP.Submit(t.Context(), "q", api.NewTask{FairnessKey: "globex"}, api.NewTask{IdempotencyKey: "k"})
+	if err != nil || client.StatusOf(out[0].Err) != http.StatusForbidden {
+		t.Fatalf("%+v, %v", out, err)
+	}
+	if task, err := c.by(t, leader, "a").Tasks().Get(t.Context(), out[1].TaskID); task.FairnessKey != "acme" || task.IdempotencyKey != "acme/k" {
+		t.Errorf("the team has %+v, %v", task, err)
 	}
 }
 

@@ -51,14 +51,15 @@ func (c *Caller) SubmitEach(ctx context.Context, to backend.TaskBroker, queue st
 		var permitted []api.NewTask
 		var positions []int
 		for i := range tasks {
-			if _, results[i].Err = own.admit(queue, tasks[i:i+1]); results[i].Err == nil {
-				permitted, positions = append(permitted, tasks[i]), append(positions, i)
+			var admitted []api.NewTask
+			if admitted, results[i].Err = own.admit(queue, tasks[i:i+1]); results[i].Err == nil {
+				permitted, positions = append(permitted, admitted...), append(positions, i)
 			}
 		}
 		if len(permitted) == 0 {
 			return nil
 		}
-		submitted, err := own.Submit(ctx, queue, permitted)
+		submitted, err := own.submitAdmitted(ctx, queue, permitted)
 		for i := range submitted {
 			results[positions[i]] = submitted[i]
 		}
@@ -168,6 +169,10 @@ func (o *ownQueues) Submit(ctx context.Context, queue string, tasks []api.NewTas
 	if err != nil {
 		return nil, err
 	}
+	return o.submitAdmitted(ctx, queue, tasks)
+}
+
+func (o *ownQueues) submitAdmitted(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	results, err := o.all.Submit(ctx, queue, tasks)
 	if o.tenant != "" {
 		return hideOthers(queue, results, err)
