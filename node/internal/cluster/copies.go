@@ -105,7 +105,7 @@ func (m *Manager) Copies(ctx context.Context,
 // followEverywhere sends all shards the definitions of their collections, because a single
 // collection can be recovered from a backup only if its shards have the same vector names.
 func (m *Manager) followEverywhere(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, sealedMax)
+	ctx, cancel := context.WithTimeout(ctx, sealedMin)
 	defer cancel()
 	collections, _, _ := m.catalog.DistributedCollections() // readCatalog logs errors
 	for _, c := range collections {

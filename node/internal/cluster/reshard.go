@@ -24,12 +24,11 @@ import (
 const (
 	// reshardInterval is the time between two looks at the copies.
 	reshardInterval = 100 * time.Millisecond
-	// sealedMax is how long the present shards may refuse requests. If the copies are not complete by
-	// then, for example because a node has failed, the shards are opened again.
-	sealedMax = 2 * time.Second
-	// sealedPerCopy extends sealedMax for the hundreds of shards that shard keys may have. Each copy
-	// of a new shard must commit twice meanwhile, so a busy cluster would never finish.
-	sealedPerCopy = 15 * time.Millisecond
+	// The present shards may refuse requests for sealedPerCopy for each copy of a new shard, within
+	// these bounds. Each copy must commit twice meanwhile, and shard keys may have hundreds. If the
+	// copies are not complete by then, for example because a node has failed, the shards open again.
+	sealedPerCopy        = 15 * time.Millisecond
+	sealedMin, sealedMax = 2 * time.Second, 10 * time.Second
 	// sealedInterval is the time between two looks at the copies while the shards refuse requests.
 	sealedInterval = 2 * time.Millisecond
 	// resealBackoff is how long the shards stay open before they are sealed again.
@@ -200,7 +199,7 @@ func sealTimeout(r *engine.Resharding) time.Duration {
 	for _, p := range r.Shards {
 		copies += len(p.Nodes)
 	}
-	return min(max(sealedMax, time.Duration(copies)*sealedPerCopy), 5*sealedMax)
+	return min(max(sealedMin, time.Duration(copies)*sealedPerCopy), sealedMax)
 }
 
 // resharding returns a collection whose number of shards changes, or nil if it does not.
