@@ -240,7 +240,6 @@ func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 	var layout []uint32 // the ids of the shards when prepare was called last
 	var call func(shardIndex int) error
 	var waiting []int // indexes of the shards that have not accepted their call yet
-	total := 0
 	return w.retry(ctx, func() error {
 		if w.collection.Width() == 0 { // it has no shard key
 			return nil
@@ -249,16 +248,16 @@ func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 			// If all shards have refused their calls, all points are left. A filter for the indexes
 			// of all shards would then change the fingerprint of the operation, and a repetition of
 			// the request would look like another one (see left).
-			if len(waiting) < total {
-				of = of.And(total, waiting)
+			if len(waiting) < len(layout) {
+				of = of.And(len(layout), waiting)
 			}
-			layout, total, waiting = shards, len(shards), nil
+			layout, waiting = shards, nil
 			for shardIndex := range shards {
 				waiting = append(waiting, shardIndex)
 			}
 			call = prepare(of)
 		}
-		refused := make([]bool, total)
+		refused := make([]bool, len(layout))
 		_, err := query.Ask(w.fanout.reader.Of(w.collection), func(shardIndex int, _ query.Shard) (struct{}, error) {
 			if !slices.Contains(waiting, shardIndex) {
 				return struct{}{}, nil

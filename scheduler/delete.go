@@ -105,10 +105,7 @@ func (s *state) among(only commands.Queues, number uint32) bool {
 // deleteEnded deletes a task if it has one of the statuses, which are all terminal. It keeps a
 // child whose parent still needs its outcome.
 func (x *tx) deleteEnded(id api.TaskID, statuses []api.TaskStatus) (deleted bool, err error) {
-	t := x.s.volatile.done[id]
-	if x.batch != nil {
-		t, err = x.withHeader(id)
-	}
+	t, err := x.maybeEnded(id)
 	if t == nil || !slices.Contains(statuses, t.Status) {
 		return false, err
 	}
@@ -124,6 +121,15 @@ func (x *tx) deleteEnded(id api.TaskID, statuses []api.TaskStatus) (deleted bool
 		x.batch.DeleteRow(commands.TableExample, commands.ExampleKey(t.queue.id, id))
 	}
 	return true, x.deleteTask(id, t.queue.id, &t.Header)
+}
+
+// maybeEnded returns a task of the command's durability, or nil. It finds all that have ended, but
+// the caller must check the status.
+func (x *tx) maybeEnded(id api.TaskID) (*task, error) {
+	if x.batch == nil {
+		return x.s.volatile.done[id], nil
+	}
+	return x.withHeader(id)
 }
 
 // withHeader returns a durable task that has only its id, its queue and its header, or nil if there
@@ -182,10 +188,7 @@ func (s *Scheduler) withResultsOf(tenant string, ids []api.TaskID) (parents []ap
 
 // eraseResults erases the outcomes of a tenant's children from the steps of an ended task.
 func (x *tx) eraseResults(id api.TaskID, tenant string) (erased bool, err error) {
-	t := x.s.volatile.done[id]
-	if x.batch != nil {
-		t, err = x.withHeader(id)
-	}
+	t, err := x.maybeEnded(id)
 	if t == nil || !t.Status.Terminal() {
 		return false, err
 	}
