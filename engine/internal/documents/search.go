@@ -105,7 +105,7 @@ type hit struct {
 	score float64
 }
 
-// passagesAmong returns the passages among ranked points, the best first, and the ids of the others.
+// passagesAmong returns the passages among ranked points, best first, and the ids of the others.
 func (s Store) passagesAmong(ranked []backend.MemoryHit) (hits []hit, others []api.PointID, _ error) {
 	for i := range ranked {
 		r := &ranked[i]

@@ -26,7 +26,7 @@ const (
 	reshardInterval = 100 * time.Millisecond
 	// The present shards may refuse requests for sealedPerCopy for each copy of a new shard, within
 	// these bounds. Each copy must commit twice meanwhile, and shard keys may have hundreds. If the
-	// copies are not complete by then, for example because a node has failed, the shards open again.
+	// copies are not complete in time, for example because a node has failed, the shards open again.
 	sealedPerCopy        = 15 * time.Millisecond
 	sealedMin, sealedMax = 2 * time.Second, 10 * time.Second
 	// sealedInterval is the time between two looks at the copies while the shards refuse requests.
