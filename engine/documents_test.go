@@ -393,6 +393,7 @@ func TestPassagesWithoutPositions(t *testing.T) {
 	strip := api.Operation{Kind: api.OpDeletePayload, Filter: api.FieldIs("kind", "passage"), Keys: []string{"position"}}
 	testutil.Must(t, testutil.ErrOf(b.engine.Write(t.Context(), "c", []api.Operation{strip}, api.WriteOptions{})))
 	b.finds("old")
+	testutil.Must(t, testutil.ErrOf(b.engine.CreateFieldIndex(t.Context(), "c", "org", api.TenantFieldSchema(), true)))
 	testutil.Must(t, testutil.ErrOf(b.engine.DeleteDocuments(t.Context(), "c", []string{"a"})))
 	if n, err := b.engine.Count(t.Context(), "c", api.CountRequest{}); n != 0 || err != nil {
 		t.Errorf("%d points are left, %v", n, err)

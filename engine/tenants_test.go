@@ -372,6 +372,7 @@ func TestTenantCannotDisturbDocuments(t *testing.T) {
 	}
 	f("a copy", 1, `{"heading":"mine"}`)
 	f("no position", 1, `{"document":"y.md","position":null}`)
+	f("no position in the same document", 1, `{"position":null}`)
 	f("another document", 1, `{"document":"y.md"}`)
 	f("better hits", api.MaxMemories+1, `{"text":"note zebra"}`)
 	f("a passage with other types", 1, `{"position":"first","revision":3}`)

@@ -127,21 +127,16 @@ func (s Store) revisionOf(content []byte) string {
 	return tenantMark + hashOf(append(content, s.Collection.Tenant...))
 }
 
-// identityKeys are the parts of a passage that owns and trusts need.
+// identityKeys are the parts of a passage that owns needs.
 var identityKeys = []string{RevisionKey, "position"}
 
 // owns reports whether a point is a passage of a document that the request can see. A client's
 // point may have the same payload, but a tenant cannot give it the id of another's passage.
 func (s Store) owns(id api.PointID, p *passage) bool {
 	if p.Position == 0 { // an earlier vectord has stored it, so its id cannot be checked
-		return len(p.Revision) == len(hashOf(nil))
+		return len(p.Revision) == len(hashOf(nil)) && !s.amongTenants()
 	}
 	return id == s.passageID(p.Revision, p.Position)
-}
-
-// trusts is like owns, but false if a tenant could have written the point.
-func (s Store) trusts(id api.PointID, p *passage) bool {
-	return s.owns(id, p) && (p.Position > 0 || !s.amongTenants())
 }
 
 // amongTenants reports whether the request has no tenant, but meets the points of tenants.
@@ -233,7 +228,7 @@ func (s Store) eachWithHash(ctx context.Context, f *api.Filter, hashes []string,
 		}
 		for i := range page.Points {
 			p, err := decode[passage](&page.Points[i])
-			if !s.trusts(page.Points[i].ID, &p) {
+			if !s.owns(page.Points[i].ID, &p) {
 				continue
 			}
 			if err != nil {
@@ -314,20 +309,38 @@ func (s Store) List(ctx context.Context, l api.DocumentList) (page api.DocumentP
 // Delete returns the operations that delete documents, and how many of them exist. The caller locks
 // the names, and passes the operations to Commit.
 func (s Store) Delete(ctx context.Context, names []string) (ops []api.Operation, existing int, err error) {
-	heads, err := s.heads(ctx, names, NameKey)
+	heads, passages, err := s.stored(ctx, names)
 	if err != nil {
 		return nil, 0, err
 	}
-	ops = []api.Operation{{Kind: api.OpDelete}, {Kind: api.OpDelete}}
+	var ids []api.PointID
 	for _, h := range heads {
-		ops[0].IDs = append(ops[0].IDs, h.ids...)
+		ids = append(ids, h.ids...)
 	}
+	return append(api.Delete(ids...), api.Delete(slices.Collect(maps.Keys(passages))...)...), len(heads), nil
+}
+
+// stored returns the heads of some documents, and the ids of the passages of all their revisions.
+func (s Store) stored(ctx context.Context, names []string) (heads map[string]head, passages map[api.PointID]bool, err error) {
+	if heads, err = s.heads(ctx, names, NameKey, RevisionKey, "passages"); err != nil {
+		return nil, nil, err
+	}
+	passages, doubtful := map[api.PointID]bool{}, map[api.PointID]bool{}
 	err = scan(ctx, s, passagesOf(names), identityKeys, func(id api.PointID, p passage) {
 		if s.owns(id, &p) {
-			ops[1].IDs = append(ops[1].IDs, id)
+			passages[id] = true
+		} else if p.Position == 0 {
+			doubtful[id] = true
 		}
 	})
-	return ops, len(heads), err
+	for _, h := range heads { // they tell the ids of passages without positions
+		for i := 0; len(doubtful) > 0 && i < min(h.Passages, api.MaxDocumentPassages); i++ {
+			if id := s.passageID(h.Revision, i+1); doubtful[id] {
+				passages[id] = true
+			}
+		}
+	}
+	return heads, passages, err
 }
 
 // Commit applies the operations of Delete or Write.Finish, which first change heads and then delete

@@ -110,7 +110,7 @@ func (s Store) passagesAmong(ranked []backend.MemoryHit) (hits []hit, others []a
 	for i := range ranked {
 		r := &ranked[i]
 		switch p, err := decode[passage](&r.Record); {
-		case !s.trusts(r.ID, &p):
+		case !s.owns(r.ID, &p):
 			others = append(others, r.ID)
 		case err != nil:
 			return nil, nil, err
@@ -179,7 +179,7 @@ func (s Store) currentPassages(prefix string, known map[string]head) *api.Filter
 	return f
 }
 
-// foreign returns conditions that match most of the points which Store.trusts would refuse.
+// foreign returns conditions that match most of the points which Store.owns would refuse.
 func (s Store) foreign() []api.Condition {
 	all := []api.Condition{{IsEmpty: RevisionKey}} // the point of a client may have the same kind
 	if s.amongTenants() {

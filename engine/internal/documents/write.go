@@ -102,16 +102,10 @@ func (w *Write) batchLimit() int {
 // compare reads what the collection has of the documents, and returns the passages that are
 // missing.
 func (w *Write) compare(ctx context.Context) (left []missing, err error) {
-	heads, err := w.heads(ctx, w.Names, NameKey, RevisionKey)
-	if err != nil {
+	var heads map[string]head
+	if heads, w.obsolete, err = w.stored(ctx, w.Names); err != nil {
 		return nil, err
 	}
-	w.obsolete = map[api.PointID]bool{}
-	err = scan(ctx, w.Store, passagesOf(w.Names), identityKeys, func(id api.PointID, p passage) {
-		if w.owns(id, &p) {
-			w.obsolete[id] = true
-		}
-	})
 	for _, d := range w.documents {
 		if h, ok := heads[d.head.Document]; ok {
 			d.before = &h
@@ -125,7 +119,7 @@ func (w *Write) compare(ctx context.Context) (left []missing, err error) {
 			}
 		}
 	}
-	return left, err
+	return left, nil
 }
 
 // stage stores some passages, with the vectors that the collection has for their texts.
@@ -260,7 +254,11 @@ func Waiting(model string) *api.Filter {
 func (w *Write) Results(ctx context.Context, waiting *api.Filter) (results []api.DocumentResult, err error) {
 	counts := map[string]int{}
 	if waiting != nil {
-		err = scan(ctx, w.Store, waiting, []string{RevisionKey}, func(_ api.PointID, p passage) { counts[p.Revision]++ })
+		err = scan(ctx, w.Store, waiting, identityKeys, func(id api.PointID, p passage) {
+			if w.owns(id, &p) {
+				counts[p.Revision]++
+			}
+		})
 	}
 	for _, d := range w.documents {
 		results = append(results, api.DocumentResult{Name: d.head.Document, Status: d.status(), Passages: d.head.Passages,
