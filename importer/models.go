@@ -26,7 +26,7 @@ func (im *tableImport) checkModels(t *target) error {
 	}
 	if err := transfer.CompareModels(im.Stderr, im.Collection, t.Config.Params.Vectors, models, exported.Models); err != nil {
 		if im.restores {
-			return fmt.Errorf("%w: %w", err, errNeedsTextField)
+			return err
 		}
 		return fmt.Errorf("%w: name a new collection and add --create; --ignore-model imports anyway", err)
 	}

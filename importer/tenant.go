@@ -28,9 +28,10 @@ import (
 type Tenant struct {
 	Name   string
 	Client func(attempts int) (*client.Client, error) // as in Options
-	// TextField is the payload key whose texts a restore embeds again if their collection has another
-	// model than the file. If it is empty, such a file is refused.
-	TextField string
+	// TextFields has, by the names of vectors, the payload keys whose texts a restore embeds again if
+	// the collection has another model than the file. Without its key, such a file is refused. The
+	// name "" also stands for a collection's only vector.
+	TextFields map[string]string
 }
 
 // The folder of an export has these files, and one with the suffix for each collection.
@@ -367,18 +368,13 @@ func (s *tenantSession) prepareRestore(dir, collection string, replace bool) (p 
 	if n > 0 && !replace {
 		return p, fmt.Errorf("the tenant has %s there; --replace deletes them first", terminal.Counted(n, "point"))
 	}
-	try := func(dir string) error {
-		p.from = s.importOf(dir, collection)
-		dry := *p.from
-		dry.DryRun = true
-		return dry.importTable(&session{Ctx: s.Ctx, Stdout: io.Discard, Stderr: s.Stderr})
+	if dir, err = s.withPresentModels(dir, collection); err != nil {
+		return p, err
 	}
-	if err = try(dir); errors.Is(err, errNeedsTextField) && s.TextField != "" {
-		if dir, err = s.withPresentModels(dir, collection); err == nil {
-			err = try(dir)
-		}
-	}
-	if err != nil {
+	p.from = s.importOf(dir, collection)
+	dry := *p.from
+	dry.DryRun = true
+	if err := dry.importTable(&session{Ctx: s.Ctx, Stdout: io.Discard, Stderr: s.Stderr}); err != nil {
 		return p, err
 	}
 	return p, s.checkIDsFree(p.tenantPart, p.from.Files)

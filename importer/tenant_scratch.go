@@ -8,13 +8,16 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/http"
 	"os"
 	"regexp"
 	"slices"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/internal/transfer"
+	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
@@ -25,8 +28,6 @@ import (
 // scratchName matches the names of scratch collections.
 var scratchName = regexp.MustCompile(`^restoring-[0-9a-f]{16}$`)
 
-var errNeedsTextField = errors.New("add --text-field text to embed its texts again, or name their other payload key there")
-
 // ReplacePart resets the tenant's points in a collection to an earlier copy. load must
 // create that copy of the whole collection under the given name. ReplacePart deletes it again.
 func (t *Tenant) ReplacePart(ctx context.Context, collection string, load func(as string) error, stdout, stderr io.Writer) (err error) {
@@ -35,7 +36,12 @@ func (t *Tenant) ReplacePart(ctx context.Context, collection string, load func(a
 		return err
 	}
 	defer func() { err = errors.Join(err, s.removeFolders()) }()
-	dir, err := s.exportFromScratch(collection, load)
+	dir, err := s.exportFromScratch(collection, func(scratch string) error {
+		if err := load(scratch); err != nil {
+			return err
+		}
+		return s.checkPresent(scratch)
+	})
 	if err != nil {
 		return err
 	}
@@ -44,6 +50,19 @@ func (t *Tenant) ReplacePart(ctx context.Context, collection string, load func(a
 		return err
 	}
 	return s.restoreParts(true, p)
+}
+
+// checkPresent returns an error if a restored copy does not know the tenant. A misspelt name must
+// not look like a success.
+func (s *tenantSession) checkPresent(scratch string) error {
+	p, err := s.partOf(scratch)
+	if err != nil {
+		return err
+	}
+	if n, err := s.count(p); err != nil || n > 0 || p.own != nil {
+		return err
+	}
+	return fmt.Errorf("the file has no points of tenant %q", s.Name)
 }
 
 // exportFromScratch lets load create a scratch collection. It returns a temporary folder that has
@@ -68,9 +87,6 @@ func (s *tenantSession) exportFromScratch(collection string, load func(as string
 	if err != nil {
 		return "", err
 	}
-	if n, err := s.count(p); err != nil || n == 0 && p.own == nil { // a misspelt name must not look like a success
-		return "", cmp.Or(err, fmt.Errorf("the file has no points of tenant %q", s.Name))
-	}
 	if dir, err = os.MkdirTemp("", "vectord-restore-"); err != nil {
 		return "", err
 	}
@@ -85,34 +101,68 @@ func (s *tenantSession) removeFolders() (err error) {
 	return err
 }
 
-// withPresentModels returns a folder with a copy of a collection's export, whose texts the present
-// models of the collection have embedded.
+// withPresentModels returns a folder with a collection's export whose vectors come from the present
+// models of the collection. That is dir, or a temporary copy.
 func (s *tenantSession) withPresentModels(dir, collection string) (string, error) {
-	present, err := s.server.CollectionModels(s.Ctx, collection)
-	if err != nil {
-		return "", err
+	load := s.importOf(dir, collection)
+	changes, err := s.modelChanges(load.Files, collection)
+	if err != nil || len(changes) == 0 {
+		return dir, err
 	}
 	return s.exportFromScratch(collection, func(scratch string) error {
-		load := s.importOf(dir, collection)
 		load.Collection = api.OfTenant(scratch, s.Name)
 		if err := load.importTable(&session{Ctx: s.Ctx, Stdout: io.Discard, Stderr: io.Discard}); err != nil {
 			return err
 		}
-		info, err := s.server.Collections().Info(s.Ctx, scratch)
-		if err != nil {
-			return err
-		}
-		former, err := s.server.CollectionModels(s.Ctx, scratch)
-		for _, name := range slices.Sorted(maps.Keys(former)) {
-			one := map[string]api.CollectionModel{name: former[name]}
-			if err != nil || transfer.CompareModels(io.Discard, collection, info.Config.Params.Vectors, present, one) == nil {
-				continue
+		for _, c := range changes {
+			fmt.Fprintf(s.Stderr, "embedding the payload key %q of collection %q with %s\n", c.TextField, collection, c.Model)
+			if err := s.changeModel(scratch, c); err != nil {
+				return err
 			}
-			fmt.Fprintf(s.Stderr, "embedding the texts of collection %q with %s\n", collection, present[name].Name)
-			err = s.changeModel(scratch, api.ModelChange{Model: present[name].Name, Using: name, TextField: s.TextField})
 		}
-		return err
+		return nil
 	})
+}
+
+// modelChanges returns the changes that give an export the models of its collection, if any.
+func (s *tenantSession) modelChanges(files []string, collection string) (changes []api.ModelChange, _ error) {
+	present, err := s.server.CollectionModels(s.Ctx, collection)
+	if err != nil && client.StatusOf(err) != http.StatusNotFound {
+		return nil, err
+	}
+	t, err := table.Open(files, table.Options{})
+	if err != nil {
+		return nil, err
+	}
+	defer t.Close()
+	exported, err := t.Settings()
+	if exported == nil {
+		return nil, err
+	}
+	vectors := exported.Config.Params.Vectors
+	for _, name := range slices.Sorted(maps.Keys(vectors)) {
+		plain := name == "" || len(vectors) == 1
+		field, now := s.TextFields[name], present[name]
+		if plain {
+			field = cmp.Or(field, s.TextFields[""])
+		}
+		var differs error
+		if former, ok := exported.Models[name]; ok {
+			differs = transfer.CompareModels(io.Discard, collection, vectors, present, map[string]api.CollectionModel{name: former})
+		} else if changed := now.Label != "" && now.Label != now.Name; changed || now.Name != "" && field != "" {
+			differs = fmt.Errorf("a client has made the vectors of the source, but collection %q has the model %q", collection, now.Name)
+		}
+		switch {
+		case differs == nil:
+		case field != "":
+			changes = append(changes, api.ModelChange{Model: now.Name, Using: name, TextField: field})
+		case plain:
+			return nil, fmt.Errorf("%w: add --text-field text to embed its texts again, or name their other payload key there", differs)
+		default:
+			return nil, fmt.Errorf("%w: add --text-field %s=KEY to embed the texts in that payload key again", differs, name)
+		}
+	}
+	return changes, nil
 }
 
 // changeModel changes a model of a scratch collection, and waits for the end.

@@ -17,11 +17,11 @@ import (
 )
 
 type restoreCmd struct {
-	Snapshot    string `arg:"" help:"Backup or snapshot: a file, or s3://BUCKET/KEY."`
-	DataDir     string `help:"Directory to restore into, created if missing; it must not contain collections." default:"./data" setting:""`
-	Collection  string `help:"Restore only this collection, or a tenant's part of it as NAME:TENANT, into the running server or cluster at --url." placeholder:"NAME"`
-	As          string `help:"Give the restored collection this new name, and leave the present one as it is." placeholder:"NAME"`
-	TextField   string `help:"For a tenant whose collection has another model now: embed the texts in this payload key again." placeholder:"KEY"`
+	Snapshot    string     `arg:"" help:"Backup or snapshot: a file, or s3://BUCKET/KEY."`
+	DataDir     string     `help:"Directory to restore into, created if missing; it must not contain collections." default:"./data" setting:""`
+	Collection  string     `help:"Restore only this collection, or a tenant's part of it as NAME:TENANT, into the running server or cluster at --url." placeholder:"NAME"`
+	As          string     `help:"Give the restored collection this new name, and leave the present one as it is." placeholder:"NAME"`
+	TextField   textFields `help:"For a tenant whose collection has another model now: embed the texts in this payload key again. Repeatable for named vectors." placeholder:"[VECTOR=]KEY"`
 	serverFlags `embed:""`
 	Storage     storageFlags `embed:"" prefix:"s3-"`
 }
@@ -51,7 +51,7 @@ func (c *restoreCmd) Run(s *session, line *kong.Context) error {
 		return slices.ContainsFunc(line.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == flag && !p.Resolved })
 	}
 	switch _, _, ofTenant := api.SplitTenant(c.Collection); {
-	case !ofTenant && c.TextField != "":
+	case !ofTenant && len(c.TextField) > 0:
 		return errors.New("--text-field requires --collection NAME:TENANT: a whole collection comes back with its own model")
 	case !given("collection") && c.As != "":
 		return errors.New("--as requires --collection")
@@ -79,7 +79,7 @@ func (c *restoreCmd) restoreCollection(s *session) error {
 	case tenant != "" && c.As != "":
 		return errors.New("--as restores a whole collection: leave out the tenant")
 	case tenant != "":
-		t := importer.Tenant{Name: tenant, Client: c.Client, TextField: c.TextField}
+		t := importer.Tenant{Name: tenant, Client: c.Client, TextFields: c.TextField}
 		return t.ReplacePart(s.Ctx, name, func(as string) error { return c.upload(s, name, as) }, s.Stdout, s.Stderr)
 	case c.As != "":
 		return c.restoreAs(s)
@@ -121,6 +121,9 @@ func (c *restoreCmd) upload(s *session, from, as string) error {
 	defer file.Close()
 	if err := server.Snapshots().Upload(s.Ctx, as, file, api.RecoverOptions{From: from}); err != nil {
 		return err
+	}
+	if _, _, ofTenant := api.SplitTenant(c.Collection); ofTenant {
+		return nil // the problems of a scratch collection are not the tenant's
 	}
 	if info, err := server.Collections().Info(s.Ctx, as); err == nil && info.Problem != "" { // such as a missing model
 		fmt.Fprintf(s.Stderr, "note: the collection is %s: %s\n", info.Status, info.Problem)

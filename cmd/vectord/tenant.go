@@ -2,6 +2,10 @@ package main
 
 import (
 	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/alecthomas/kong"
 
 	"github.com/vectord/vectord/importer"
 )
@@ -43,17 +47,40 @@ func (c *tenantExportCmd) Run(s *session) error {
 
 type tenantRestoreCmd struct {
 	tenantFlags `embed:""`
-	Folder      string   `arg:"" help:"The folder of an export." placeholder:"FOLDER"`
-	Replace     bool     `help:"First delete the points that the tenant has in the exported collections." xor:"points"`
-	TasksOnly   bool     `help:"Restore no points, for example to try the refused tasks again." xor:"points,collection,texts"`
-	Collection  []string `help:"Restore only the points of this collection, and no tasks; repeatable." placeholder:"NAME" sep:"none" xor:"collection"`
-	TextField   string   `help:"If a collection has another model now, embed the texts in this payload key again. For memories and documents, it is text." placeholder:"KEY" xor:"texts"`
+	Folder      string     `arg:"" help:"The folder of an export." placeholder:"FOLDER"`
+	Replace     bool       `help:"First delete the points that the tenant has in the exported collections." xor:"points"`
+	TasksOnly   bool       `help:"Restore no points, for example to try the refused tasks again." xor:"points,collection,texts"`
+	Collection  []string   `help:"Restore only the points of this collection, and no tasks; repeatable." placeholder:"NAME" sep:"none" xor:"collection"`
+	TextField   textFields `help:"If a collection has another model now, embed the texts in this payload key again. For memories and documents, it is text. Repeatable for named vectors." placeholder:"[VECTOR=]KEY" xor:"texts"`
+}
+
+// textFields has payload keys by the names of vectors.
+type textFields map[string]string
+
+// Decode adds the value of one flag.
+func (f *textFields) Decode(ctx *kong.DecodeContext) error {
+	var value string
+	if err := ctx.Scan.PopValueInto("payload key", &value); err != nil {
+		return err
+	}
+	vector, key, named := strings.Cut(value, "=")
+	if !named {
+		vector, key = "", value
+	}
+	if key == "" || (*f)[vector] != "" {
+		return fmt.Errorf("%q: give one payload key for each vector", value)
+	}
+	if *f == nil {
+		*f = textFields{}
+	}
+	(*f)[vector] = key
+	return nil
 }
 
 // Run restores the tenant.
 func (c *tenantRestoreCmd) Run(s *session) error {
 	t := c.tenant()
-	t.TextField = c.TextField
+	t.TextFields = c.TextField
 	o := importer.RestoreOptions{Replace: c.Replace, TasksOnly: c.TasksOnly, Collections: c.Collection}
 	return t.Restore(s.Ctx, c.Folder, o, s.Stdout, s.Stderr)
 }

@@ -461,6 +461,38 @@ func TestTenantComesWithoutItsModel(test *testing.T) {
 	target.expect(exitError, `"title"`, "change-model", "copy", "vectord/minilm-static-256", "--text-field", "title")
 }
 
+// TestTenantComesBackWithAClientsVectors restores an export that knows no model. Each of its
+// vectors has its own text.
+func TestTenantComesBackWithAClientsVectors(test *testing.T) {
+	t := newImportTest(test)
+	const vector = `{"size":2,"distance":"Cosine"}`
+	t.call("PUT", "/collections/c", `{"vectors":{"title":`+vector+`,"body":`+vector+`}}`)
+	t.call("PUT", "/collections/c/index?wait=true", `{"field_name":"org","field_schema":{"type":"keyword","is_tenant":true}}`)
+	t.call("PUT", "/collections/c/points?wait=true",
+		`{"points":[{"id":"7b0f0c1e-5a3d-4c58-9a6e-2f4d8b1c3e70","vector":{"title":[1,0],"body":[0,1]},"payload":{"org":"acme","heading":"cat","text":"kettle"}}]}`)
+	t.expect(exitOK, "1 point", "tenant", "export", "acme", t.dir)
+	t.expect(exitOK, "", "change-model", "c", "vectord/minilm-static-256", "--using", "title", "--text-field", "heading")
+	t.expect(exitOK, "", "change-model", "c", "vectord/minilm-static-256", "--using", "body")
+	restore := func(code int, want string, fields ...string) {
+		t.Helper()
+		args := []string{"tenant", "restore", "acme", t.dir, "--replace"}
+		for _, field := range fields {
+			args = append(args, "--text-field", field)
+		}
+		t.expect(code, want, args...)
+	}
+	restore(exitError, "--text-field body=KEY")
+	restore(exitError, "--text-field title=KEY", "text", "body=text")
+	restore(exitUsage, "one payload key for each vector", "body=text", "body=heading")
+	restore(exitOK, "embedding", "body=text", "title=heading")
+	for using, text := range map[string]string{"title": "cat", "body": "kettle"} {
+		query := fmt.Sprintf(`{"query":{"text":%q,"model":"vectord/minilm-static-256"},"using":%q,"score_threshold":0.99}`, text, using)
+		if got := t.call("POST", "/collections/c:acme/points/query", query); !strings.Contains(got, `"score"`) {
+			t.Errorf("the vector %q is not that of %q: %s", using, text, got)
+		}
+	}
+}
+
 // TestImportKeepsPassages moves a long memory between collections with the same model, of
 // which only one has got it by a change.
 func TestImportKeepsPassages(test *testing.T) {
