@@ -225,7 +225,8 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 					}
 					_, err := r.Client.Tasks().CallOne(over,
 						api.TaskCall{Kind: api.CallComplete, ID: held[j].ID, LeaseID: held[j].LeaseID, Result: []byte(`"done"`)})
-					if fail(err); err == nil {
+					fail(err)
+					if err == nil {
 						r.tasks.Add(1)
 					}
 				}
