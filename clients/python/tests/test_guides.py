@@ -55,7 +55,9 @@ def check(expected: Any, actual: Any) -> None:
     "page", [pytest.param(page, id=page.stem, marks=[] if page.stem in QUICK else [pytest.mark.long]) for page in PAGES]
 )
 @needs_model
-def test_guide(page: Path, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_guide(
+    page: Path, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
+) -> None:
     blocks: list[tuple[str, str, str]] = BLOCK.findall(page.read_text())
     if all("skip" in note for _, note, _ in blocks):
         return  # the page has nothing to run
@@ -77,6 +79,7 @@ def test_guide(page: Path, tmp_path: Path, tmp_path_factory: pytest.TempPathFact
                     continue
                 if "cluster" in note:
                     server.stop()
+                    request.getfixturevalue("killable")
                     cluster = running.enter_context(contextlib.closing(Cluster(data)))
                     environment["VECTORD_URL"] = cluster.urls[1]
                     (tmp_path / ".variables").unlink()  # they have the old URL
