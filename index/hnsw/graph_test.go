@@ -358,6 +358,8 @@ func TestSearchAllocs(t *testing.T) {
 		return w.graph.Search(dst[:0], q, Params{K: 10, Ef: 64, Filter: few})
 	})
 	f("scan", func(q []float32) []index.Neighbor { return w.graph.Search(dst[:0], q, Params{K: 10, Scan: true}) })
+	slots := w.graph.AppendLive(nil)
+	f("slots", func(q []float32) []index.Neighbor { return w.graph.Scan(dst[:0], q, 10, slots) })
 }
 
 // TestPlausible checks that Plausible drops only nodes beyond the K nearest, the farthest first,
