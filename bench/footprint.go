@@ -259,14 +259,18 @@ func (r *footprintRun) load(ctx context.Context, report *FootprintReport) error 
 		return err
 	})
 	idle := func() bool { return r.tasks.Load() == 0 || r.finds.Load() == 0 }
-	for end, done := begin.Add(r.Duration), false; !done && over.Err() == nil; {
-		SleepUntil(over, earliest(end, time.Now().Add(time.Second)))
+	sampleAt := func(at time.Time) {
+		SleepUntil(over, at)
 		now, err := r.resident("VmRSS")
 		fail(err)
 		report.Highest, report.End = max(report.Highest, now), now
-		if done = !time.Now().Before(end); done && idle() && time.Since(begin) < tasksDrain {
-			end, done = time.Now().Add(time.Second), false // on a slow machine, even one task may take longer
-		}
+	}
+	for end := begin.Add(r.Duration); time.Now().Before(end) && over.Err() == nil; {
+		sampleAt(earliest(end, time.Now().Add(time.Second)))
+	}
+	// On a slow machine, even one task may take longer than that.
+	for (idle() || report.End == 0) && time.Since(begin) < tasksDrain && over.Err() == nil {
+		sampleAt(time.Now().Add(time.Second))
 	}
 	report.Seconds = time.Since(begin).Seconds()
 	stop()
