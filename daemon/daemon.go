@@ -46,6 +46,8 @@ type Config struct {
 	Listening func(protocol, url string)
 
 	open func(c *Config, httpPort int) (*opened, error) // for tests; nil: openNode
+
+	former map[string]string // by protocol, where Run has listened before a restart
 }
 
 // Run serves until ctx ends or a listener fails. If another node sends a new state, Run opens the
@@ -70,6 +72,10 @@ func Run(ctx context.Context, c Config, hung func()) error {
 		again, err = d.wait(ctx, c.Unneeded)
 		if err = errors.Join(err, d.Close()); err != nil {
 			return err
+		}
+		c.former = map[string]string{}
+		for _, l := range d.listeners {
+			c.former[l.protocol] = l.Addr().String()
 		}
 	}
 	return nil
@@ -119,6 +125,10 @@ func Start(c Config) (_ *Daemon, err error) {
 	// Listen first, so that an address in use is reported before the data directory is opened and
 	// locked.
 	for _, address := range c.Addresses() {
+		// Clients know the port that the system has chosen for port 0. Keep it, unless it is taken now.
+		if former, ok := c.former[address.Protocol]; ok && d.listen(Address{address.Protocol, former}) == nil {
+			continue
+		}
 		if err := d.listen(address); err != nil {
 			return nil, err
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -87,4 +88,25 @@ func TestShutdown(t *testing.T) {
 			t.Errorf("a listener that breaks: %v, closed %t", err, i.closed)
 		}
 	})
+}
+
+func TestRestartKeepsThePort(t *testing.T) {
+	const restarts = 5 // another process may take the port during one of them
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var ports []int
+	c := Config{HTTP: "127.0.0.1:0", Node: node.Config{Logger: slog.New(slog.DiscardHandler)}}
+	c.open = func(_ *Config, port int) (*opened, error) {
+		i, reopen := &idle{stop: make(chan struct{})}, make(chan struct{})
+		if ports = append(ports, port); len(ports) > restarts {
+			cancel()
+		} else {
+			close(reopen)
+		}
+		return &opened{Closer: i, reopen: reopen, servers: map[string]protocolServer{"http": i}}, nil
+	}
+	err := Run(ctx, c, func() {})
+	if ports = slices.Compact(ports); err != nil || len(ports) > 2 {
+		t.Errorf("the daemon has listened on the ports %v: %v", ports, err)
+	}
 }
