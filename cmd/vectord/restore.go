@@ -81,25 +81,33 @@ func (c *restoreCmd) restoreCollection(s *session) error {
 	case tenant != "":
 		t := importer.Tenant{Name: tenant, Client: c.Client, TextFields: c.TextField}
 		return t.ReplacePart(s.Ctx, name, func(as string) error { return c.upload(s, name, as) }, s.Stdout, s.Stderr)
-	case c.As != "":
-		return c.restoreAs(s)
 	}
-	return c.upload(s, "", name)
+	return c.restoreWhole(s)
 }
 
-// restoreAs refuses a name that is taken. It might be an alias of the collection itself.
-func (c *restoreCmd) restoreAs(s *session) error {
+// restoreWhole restores a collection with all its tenants.
+func (c *restoreCmd) restoreWhole(s *session) error {
 	server, err := c.Client(1)
 	if err != nil {
 		return err
 	}
-	switch _, err := server.Collections().Info(s.Ctx, c.As); {
-	case err == nil:
-		return fmt.Errorf("--as: there is a collection or an alias %q: choose another name, or delete it first", c.As)
-	case api.KindOf(err) != api.KindNotFound:
+	from, as := "", c.Collection
+	if c.As != "" {
+		from, as = c.Collection, c.As
+		switch _, err := server.Collections().Info(s.Ctx, as); {
+		case err == nil: // it might be an alias of the collection itself
+			return fmt.Errorf("--as: there is a collection or an alias %q: choose another name, or delete it first", as)
+		case api.KindOf(err) != api.KindNotFound:
+			return err
+		}
+	}
+	if err := c.upload(s, from, as); err != nil {
 		return err
 	}
-	return c.upload(s, c.Collection, c.As)
+	if info, err := server.Collections().Info(s.Ctx, as); err == nil && info.Problem != "" { // such as a missing model
+		fmt.Fprintf(s.Stderr, "note: the collection is %s: %s\n", info.Status, info.Problem)
+	}
+	return nil
 }
 
 // upload sends the file to a running server. from is as in api.RecoverOptions.
@@ -119,16 +127,7 @@ func (c *restoreCmd) upload(s *session, from, as string) error {
 		return err
 	}
 	defer file.Close()
-	if err := server.Snapshots().Upload(s.Ctx, as, file, api.RecoverOptions{From: from}); err != nil {
-		return err
-	}
-	if _, _, ofTenant := api.SplitTenant(c.Collection); ofTenant {
-		return nil // the problems of a scratch collection are not the tenant's
-	}
-	if info, err := server.Collections().Info(s.Ctx, as); err == nil && info.Problem != "" { // such as a missing model
-		fmt.Fprintf(s.Stderr, "note: the collection is %s: %s\n", info.Status, info.Problem)
-	}
-	return nil
+	return server.Snapshots().Upload(s.Ctx, as, file, api.RecoverOptions{From: from})
 }
 
 // restoreAll restores a backup or the snapshot of a node into the data directory.
