@@ -1,70 +1,36 @@
 package importer
 
 import (
-	"bytes"
-	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer/internal/transfer"
-	"github.com/vectord/vectord/internal/payload"
 )
 
 // checkModels refuses an export if its vectors and the existing collection have different models.
 func (im *tableImport) checkModels(t *target) error {
 	exported, err := im.table.Settings()
-	if exported == nil || len(exported.Models) == 0 || im.IgnoreModel {
+	if exported == nil || im.IgnoreModel {
 		return err
 	}
 	models, err := im.server.CollectionModels(im.Ctx, im.wholeCollection()) // the tenant may have no key yet
 	if err != nil {
 		return err
 	}
-	if err := transfer.CompareModels(im.Stderr, im.Collection, t.Config.Params.Vectors, models, exported.Models); err != nil {
+	source := map[string]api.CollectionModel{}
+	for name := range exported.Config.Params.Vectors {
+		source[name] = exported.Models[name]
+	}
+	if err := transfer.CompareModels(im.Stderr, im.Collection, t.Config.Params.Vectors, models, source); err != nil {
 		if im.restores {
 			return err
 		}
 		return fmt.Errorf("%w: name a new collection and add --create; --ignore-model imports anyway", err)
 	}
-	t.labels = passageLabels{}
-	for name, m := range exported.Models {
-		if from, to := cmp.Or(m.Label, m.Name), cmp.Or(models[name].Label, models[name].Name, m.Name); from != to {
-			t.labels[from] = to
-		}
-	}
+	t.labels = transfer.NewPassageLabels(models, exported.Models)
 	return nil
-}
-
-// passageLabels maps the labels of an export's models to the labels that the target has for the
-// same models. They differ if only one side has ever changed its model, and searches would then
-// ignore the passages of long memories.
-type passageLabels map[string]string
-
-var passagesPath, _ = payload.ParsePath(api.PassagesKey)
-
-// replace returns a payload whose passages have the target's label.
-func (l passageLabels) replace(object []byte) ([]byte, error) {
-	if len(l) == 0 || !bytes.Contains(object, []byte(api.PassagesKey)) {
-		return object, nil
-	}
-	var memory struct {
-		Passages struct {
-			Model string `json:"model"`
-		} `json:"_passages"`
-	}
-	_ = json.Unmarshal(object, &memory) // other points may have anything there
-	if memory.Passages.Model = l[memory.Passages.Model]; memory.Passages.Model == "" {
-		return object, nil
-	}
-	label, err := json.Marshal(memory.Passages)
-	if err == nil {
-		object, _, err = payload.SetKeys(object, label, passagesPath, math.MaxInt)
-	}
-	return object, err
 }
 
 // noteAbsentModels mentions the models of a new collection that the server has not loaded.

@@ -47,7 +47,7 @@ type target struct {
 	table.Settings
 	exists bool
 	points int
-	labels passageLabels
+	labels transfer.PassageLabels
 	// missingKeys are the shard keys to create, after the collection unless that exists.
 	missingKeys []table.Key
 }
@@ -523,7 +523,7 @@ func (im *tableImport) load(t *target, state *importState) (LoadReport, error) {
 // watchedReader remembers the shard key of a table's last row, and why the table has failed.
 type watchedReader struct {
 	table  *table.Table
-	labels passageLabels
+	labels transfer.PassageLabels
 	key    *api.ShardKey
 	points int
 	err    error
@@ -534,7 +534,7 @@ func (r *watchedReader) Next() (api.Point, error) {
 	row, err := r.table.NextRow()
 	if err == nil {
 		r.points, r.key = r.points+1, row.ShardKey
-		row.Point.Payload, err = r.labels.replace(row.Point.Payload)
+		row.Point.Payload, err = r.labels.Replace(row.Point.Payload)
 	} else if !errors.Is(err, io.EOF) {
 		r.err = err
 	}

@@ -58,6 +58,7 @@ type tenantSession struct {
 	found   bool     // it has deleted something
 	kept    error    // why an erasure must leave something
 	folders []string // temporary ones, see removeFolders
+	vectors []string // the names of the dense vectors that a restore has met
 }
 
 func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSession, error) {
@@ -308,6 +309,9 @@ type restoredPart struct {
 }
 
 func (s *tenantSession) restoreParts(replace bool, parts ...restoredPart) (err error) {
+	if err := s.checkTextFields(); err != nil {
+		return err
+	}
 	advice := "add --replace"
 	for _, p := range parts {
 		if replace {

@@ -141,21 +141,17 @@ func (s *tenantSession) modelChanges(files []string, collection string) (changes
 	}
 	vectors := exported.Config.Params.Vectors
 	for _, name := range slices.Sorted(maps.Keys(vectors)) {
+		s.vectors = append(s.vectors, name)
 		plain := name == "" || len(vectors) == 1
 		field, now := s.TextFields[name], present[name]
 		if plain {
 			field = cmp.Or(field, s.TextFields[""])
 		}
-		var differs error
-		if former, ok := exported.Models[name]; ok {
-			differs = transfer.CompareModels(io.Discard, collection, vectors, present, map[string]api.CollectionModel{name: former})
-		} else if changed := now.Label != "" && now.Label != now.Name; changed || now.Name != "" && field != "" {
-			differs = fmt.Errorf("a client has made the vectors of the source, but collection %q has the model %q", collection, now.Name)
-		}
-		switch {
-		case differs == nil:
-		case field != "":
+		former, known := exported.Models[name]
+		switch differs := transfer.CompareModels(io.Discard, collection, vectors, present, map[string]api.CollectionModel{name: former}); {
+		case field != "" && (differs != nil || !known && now.Name != ""):
 			changes = append(changes, api.ModelChange{Model: now.Name, Using: name, TextField: field})
+		case differs == nil:
 		case plain:
 			return nil, fmt.Errorf("%w: add --text-field text to embed its texts again, or name their other payload key there", differs)
 		default:
@@ -163,6 +159,16 @@ func (s *tenantSession) modelChanges(files []string, collection string) (changes
 		}
 	}
 	return changes, nil
+}
+
+// checkTextFields returns an error if a text field is for a vector that no prepared export has.
+func (s *tenantSession) checkTextFields() error {
+	for _, name := range slices.Sorted(maps.Keys(s.TextFields)) {
+		if name != "" && !slices.Contains(s.vectors, name) {
+			return fmt.Errorf("--text-field: no restored collection has a dense vector %q", name)
+		}
+	}
+	return nil
 }
 
 // changeModel changes a model of a scratch collection, and waits for the end.

@@ -484,12 +484,30 @@ func TestTenantComesBackWithAClientsVectors(test *testing.T) {
 	restore(exitError, "--text-field body=KEY")
 	restore(exitError, "--text-field title=KEY", "text", "body=text")
 	restore(exitUsage, "one payload key for each vector", "body=text", "body=heading")
+	restore(exitError, `a dense vector "tilte"`, "body=text", "title=heading", "tilte=text")
+	t.expect(exitError, "a client has made the vectors", "import", filepath.Join(t.dir, "c.parquet"), "--collection", "c")
 	restore(exitOK, "embedding", "body=text", "title=heading")
 	for using, text := range map[string]string{"title": "cat", "body": "kettle"} {
 		query := fmt.Sprintf(`{"query":{"text":%q,"model":"vectord/minilm-static-256"},"using":%q,"score_threshold":0.99}`, text, using)
 		if got := t.call("POST", "/collections/c:acme/points/query", query); !strings.Contains(got, `"score"`) {
 			t.Errorf("the vector %q is not that of %q: %s", using, text, got)
 		}
+	}
+}
+
+// TestOperatorSettlesTheModel lets a tenant's own vector arrive before the first text.
+func TestOperatorSettlesTheModel(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/collections/c", `{"vectors":{"size":256,"distance":"Cosine"},"sharding_method":"custom"}`)
+	t.expect(exitOK, "", "change-model", "c", "vectord/minilm-static-256", "--keep-vectors")
+	for _, tenant := range []string{"acme", "globex"} {
+		t.call("PUT", "/collections/c/shards", `{"shard_key":"`+tenant+`"}`)
+	}
+	t.call("PUT", "/collections/c:acme/points?wait=true",
+		`{"points":[{"id":1,"vector":[`+strings.Repeat("1,", 255)+`1],"payload":{"text":"cat"}}]}`)
+	t.call("PUT", "/collections/c:globex/memories", `{"memories":[{"text":"Ada has a kettle."}]}`)
+	if got := t.call("POST", "/collections/c:globex/memories/search", `{"text":"kettle"}`); !strings.Contains(got, "Ada") {
+		t.Errorf("found %s", got)
 	}
 }
 
@@ -510,5 +528,13 @@ func TestImportKeepsPassages(test *testing.T) {
 		if labels := regexp.MustCompile(`"model":"[^"]*"`).FindAllString(t.points(to), -1); len(labels) != 2 || labels[0] != labels[1] {
 			t.Errorf("the passages in %s have the labels %q", to, labels)
 		}
+	}
+
+	target := newImportTest(test)
+	test.Chdir(target.dir) // for the progress file
+	target.call("PUT", "/collections/changed", `{"vectors":{"size":256,"distance":"Cosine"}}`)
+	target.expect(exitOK, "2 of them compared", "import", "--from-qdrant", t.url, "--collection", "changed")
+	if n := strings.Count(target.points("changed"), `"model":"vectord/minilm-static-256"`); n != 2 {
+		t.Errorf("%d of the copied memories have the target's label", n)
 	}
 }

@@ -53,6 +53,7 @@ type migration struct {
 	state          *migrationState
 	stdout, stderr io.Writer
 	bar            *terminal.Progress
+	labels         transfer.PassageLabels // of the collection that is being copied
 }
 
 // Options describe a copy. vectord import --help explains the flags of the same names.
@@ -308,8 +309,10 @@ func (m *migration) create(ctx context.Context, name string, source *sourceColle
 }
 
 // checkModels returns an error if the target embeds texts with another model than the source. That
-// happens if the collection existed, or the source has changed its model before a --resume.
+// happens if the collection existed, or the source has changed its model before a --resume. It sets
+// m.labels.
 func (m *migration) checkModels(ctx context.Context, name string, source *sourceCollection) error {
+	m.labels = nil
 	if len(source.models) == 0 {
 		return nil
 	}
@@ -325,6 +328,7 @@ func (m *migration) checkModels(ctx context.Context, name string, source *source
 	if err := transfer.CompareModels(m.stderr, name, info.Config.Params.Vectors, models, source.models); err != nil {
 		return fmt.Errorf("%w: delete it in the target, and start over", err)
 	}
+	m.labels = transfer.NewPassageLabels(models, source.models)
 	return nil
 }
 
@@ -550,7 +554,12 @@ func (m *migration) read(ctx context.Context, name string, key *api.ShardKey, li
 }
 
 // write writes the points in pieces that fit into a request.
-func (m *migration) write(ctx context.Context, name string, key *api.ShardKey, points []sourcePoint) error {
+func (m *migration) write(ctx context.Context, name string, key *api.ShardKey, points []sourcePoint) (err error) {
+	for i := range points {
+		if points[i].Payload, err = m.labels.Replace(points[i].Payload); err != nil {
+			return fmt.Errorf("point %s: %w", points[i].name(), err)
+		}
+	}
 	for len(points) > 0 {
 		n, size := 0, 0
 		for n < len(points) && (n == 0 || size+points[n].size() <= migrationPageBytes) {
@@ -632,7 +641,10 @@ func (m *migration) compare(ctx context.Context, name string, limit int, progres
 			if !ok {
 				return 0, transfer.Differs("point %s is missing in the target", id)
 			}
-			if err := samePoint(&got, &want); err != nil {
+			if want.Payload, err = m.labels.Replace(want.Payload); err == nil {
+				err = samePoint(&got, &want)
+			}
+			if err != nil {
 				return 0, fmt.Errorf("point %s: %w", id, err)
 			}
 			compared++
