@@ -207,9 +207,11 @@ func newTenantServer(t *testing.T, indexed bool) *tenantServer {
 	s.grpc, err = grpc.NewClient(d.Address("grpc"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	testutil.Must(t, err)
 	t.Cleanup(func() { _ = s.grpc.Close() })
+	settings := `"routing": {"collect_ms": 3600000}` // after that time, tasks give another reason to wait
 	if indexed {
-		s.must("PUT", "/queues/"+tenantQueue, `{"index_fields": ["fairness_key"]}`)
+		settings += `, "index_fields": ["fairness_key"]`
 	}
+	s.must("PUT", "/queues/"+tenantQueue, "{"+settings+"}")
 	collections := s.operator.Collections()
 	claims := token.Claims{Queues: []token.Queue{{Name: tenantQueue, Access: token.QueueSubmit}}}
 	for _, name := range []string{"shared", "keyed", api.DefaultMemoryCollection, api.DefaultDocumentCollection} {
@@ -421,9 +423,9 @@ func (s *tenantServer) call(key, target, body string) (response string, ok bool)
 
 // timely matches what differs between two servers anyway: times, and the numbers of log entries.
 // Colors say whether the server is busy in the background, and a task's reason to wait changes with
-// the time since an agent has asked, and when the queue's collect_ms have passed.
+// the time since an agent has asked.
 var timely = regexp.MustCompile(`\d{4}-\d\d-\d\d([T ][\d:.]+Z?)?|(?m:^id: \d+)|"(green|yellow|Green|Yellow)\\?"|` +
-	`,?\\?"waiting_reason\\?":\\?"(no suitable agent|it is for agent (nobody|for-zoe),)[a-z ]*\\?"|` +
+	`,?\\?"waiting_reason\\?":\\?"no suitable agent[a-z ]*\\?"|` +
 	`,"index_fields":\["fairness_key"\]|` +
 	`"(time|version|operation_id|lease_id|recency|id|\w+_ms|write|next_after)\\?": *(\d[\d.e-]*|\\?"(\w{1,26}|\d+/[\w-]+)\\?")`)
 
