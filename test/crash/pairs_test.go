@@ -33,6 +33,7 @@ type dataKind struct {
 	tenant bool   // the data belong to the tenant acme
 	closed bool   // the token of a tenant cannot read them
 	texts  bool   // the server makes the vectors
+	using  string // the name of these vectors
 	writes []string
 	reads  []string // each answer must have the word "kettle"
 	// expiring writes more data, which expire at $SOON. Empty: none can.
@@ -82,6 +83,14 @@ var otherKinds = []dataKind{
 			`PUT /collections/$P/points?wait=true {"points": [{"id": 1, "vector": {"a": [1, 2], "b": [3], "s": {"indices": [7], "values": [1]}}, "payload": {"is": "kettle"}}]}`},
 		reads:    []string{`POST /collections/$P/points/query {"query": {"indices": [7], "values": [1]}, "using": "s", "limit": 5, "with_payload": true, "with_vector": true}`},
 		expiring: `PUT /collections/$P/points?wait=true {"points": [{"id": 2, "vector": {"s": {"indices": [7], "values": [2]}}, "expires_at": $SOON}]}`},
+	{name: "named vectors of a tenant's texts", tenant: true, texts: true, using: "body",
+		config: `"vectors": {"body": {"size": 256, "distance": "Cosine"}, "a": {"size": 2, "distance": "Dot"}}, "sparse_vectors": {"s": {}}`,
+		writes: []string{tenantIndex, `PUT /collections/$P/points?wait=true {"points": [{"id": "5c56c793-69f3-4fbf-87e6-c4bf54c28c26", ` +
+			`"vector": {"body": {"text": "kettle", ` + quickText + `}, "a": [1, 2], "s": {"indices": [7], "values": [1]}}, "payload": {"text": "kettle"}}]}`},
+		reads: []string{`POST /collections/$P/points/query {"query": {"text": "boiling water", "model": "$MODEL"}, "using": "body", ` +
+			`"limit": 5, "with_payload": true, "with_vector": ["a", "s"]}`},
+		expiring: `PUT /collections/$P/points?wait=true {"points": [{"id": "6c56c793-69f3-4fbf-87e6-c4bf54c28c26", ` +
+			`"vector": {"body": {"text": "Old", ` + quickText + `}}, "expires_at": $SOON}]}`},
 	{name: "tasks", tenant: true,
 		writes: []string{`PUT /queues/jobs {"result_ttl_seconds": 1}`,
 			`POST /queues/jobs/tasks {"tasks": [{"payload": "kettle", "fairness_key": "acme"}]}`},
@@ -167,7 +176,7 @@ var refusedKinds = []struct {
 		"A team has no pools, because a pool belongs to one node. Start its workers with a process manager."},
 	{[]string{`PUT /teams/green {}`, `POST /teams/green/tasks/0199a5e4-7c00-7a10-8f21-3b5d6c7e8f90/complete {"lease_id": "0000000000000001", ` +
 		`"memories": {"collection": "named", "memories": [{"text": "kettle"}], "dedup": {"action": "skip"}}}`}, "in the log of the collection",
-		"A team's completion cannot have memories with `dedup` or `supersedes`. Write those before the completion."},
+		"A team's completion has no `dedup` or `supersedes`, because the collection's log decides them. Write such memories before the completion."},
 }
 
 func TestRefusedKinds(t *testing.T) {
@@ -365,7 +374,7 @@ func (p *pairs) changeModel(d *pairData) error {
 	if models, _ := p.send(d, "GET /models"); !strings.Contains(models, d.model) {
 		p.t.Skip("this build has no second model")
 	}
-	return p.command("change-model", d.collection, d.model)
+	return p.command("change-model", d.collection, d.model, "--using="+d.using)
 }
 
 // spread also changes the shards and copies of a collection that is distributed already.
