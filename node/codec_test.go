@@ -254,7 +254,8 @@ func TestProductCodes(t *testing.T) {
 // TestStopWhileCodesChange stops the node during a rebuild of the graph. After the next start, the
 // old graph must work and the rebuild must begin again.
 func TestStopWhileCodesChange(t *testing.T) {
-	disk, vectors := indexed(t, seedOf(t), 1000)
+	const n = 900 // too few for a measurement of the recall, which takes a minute with the race detector
+	disk, vectors := indexed(t, seedOf(t), n)
 	node := open(t, disk)
 	if err := node.Engine().UpdateCollection(background, "c", api.CollectionUpdate{Quantization: json.RawMessage(api.QuantizationDisabled)}); err != nil {
 		t.Fatal(err)
@@ -264,7 +265,7 @@ func TestStopWhileCodesChange(t *testing.T) {
 	}
 	node = open(t, disk)
 	defer node.Close()
-	if info, err := node.Engine().CollectionInfo("c"); err != nil || info.IndexedVectors != 1000 {
+	if info, err := node.Engine().CollectionInfo("c"); err != nil || info.IndexedVectors != n {
 		t.Errorf("after a restart: %+v (%v)", info, err)
 	}
 	waitGreen(t, node.Engine())
