@@ -189,12 +189,13 @@ const longTests = "^TestLong"
 
 // sequentialTests matches tests that the part "race" skips. The race detector would make them ten
 // times as slow, and find little. They mostly compute in a single goroutine, or test servers in
-// other processes. Two of them measure allocations, which the detector makes larger.
+// other processes. Two of them measure allocations, which the detector makes larger. With the
+// detector, Pebble records a stack for each read from a table, so measuring a recall takes minutes.
 const sequentialTests = "^(TestRecall|TestGroupsAreFull|TestDerivedFiles|TestStartLoadsTheGraph|TestPowerCuts|" +
 	"TestTasksSurvivePowerCuts|TestFilteredRecall|TestEqualSets|TestSampleIsFair|TestProductCodes|" +
 	"TestANN|TestLargeLimits|TestPlot|TestChurn|TestProductRanking|TestBenchFiles|TestZoo|TestTextsAndPDFs$|" +
 	"TestStaleEfAfterAStart$|TestYellowUntilMeasured$|TestPagingChangesNoGraph$|TestTokensOpenNothingElse$|" +
-	"TestFailedCheckpointGivesItsSpaceBack$|TestAPIPage$|" +
+	"TestFailedCheckpointGivesItsSpaceBack$|TestAPIPage$|TestGreenAtStart$|TestSearchSwitches$|" +
 	"TestProgramOfAnotherModule$|TestDirectReads$|TestJSONCoversTheHeap|TestDecodedBytesCoverTheHeap|" +
 	"TestSchedules$|TestMistakes$|TestSilentReplica$|TestAlerts$|TestRules$|TestAgainstServers$|" +
 	"TestCluster$|TestKill$|TestTerminate$|TestSecondProcess$|TestTasksSurviveChaos$|TestLeasesAreLinearizable$)"
