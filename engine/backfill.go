@@ -275,6 +275,7 @@ func (p *changePass) noText(id api.PointID, refusal error) {
 // proposeEmbedded stores results of the model of a spec.
 func (m *backfiller) proposeEmbedded(ctx context.Context, col *catalog.Collection, s *shard.Shard, spec *vectorindex.Spec,
 	results []shard.Embedded) error {
+	col = col.Around(s.ID) // the backlogs of other shard keys do not matter
 	for len(results) > 0 {
 		if err := m.admit(ctx, col, []api.Operation{{Kind: api.OpUpsert, Points: make([]api.Point, len(results))}}); err != nil {
 			return err

@@ -83,6 +83,9 @@ func (w *passageWorker) run(ctx context.Context) {
 			}
 			var problem error
 			for _, s := range col.Shards {
+				if s.Drained(spec) && w.failures[s] == nil {
+					continue
+				}
 				progress = w.advance(ctx, col, spec, s) || progress
 				if f := w.failures[s]; f != nil {
 					seen[s], problem = true, cmp.Or(problem, f.err)

@@ -111,10 +111,19 @@ func (s *Shard) readWaiting(spec *vectorindex.Spec, settled bool) (*roaring.Bitm
 	return w.found.Clone(), nil
 }
 
+// Drained reports whether no passage waited at the last call of NewestWaiting, and the shard has
+// not changed since. It is cheap enough to ask thousands of shards after each write. Only one
+// goroutine may call these two methods for a spec.
+func (s *Shard) Drained(spec *vectorindex.Spec) bool { return s.drained.Load() == spec }
+
 // NewestWaiting returns up to n passages that wait for a vector, except the given ones. The newest
 // come first, so that a small write need not wait for a large import.
 func (s *Shard) NewestWaiting(ctx context.Context, spec *vectorindex.Spec, n int, except map[api.PointID]bool) ([]api.PointID, error) {
+	s.drained.Store(spec) // first, so that a concurrent batch clears it
 	slots, err := s.waitingSlots(ctx, spec, false)
+	if slots != nil || err != nil {
+		s.drained.Store(nil)
+	}
 	if slots == nil {
 		return nil, err
 	}

@@ -695,6 +695,7 @@ func (c *shardChanges) finish() {
 	c.shard.payload.Add(c.payload)
 	c.shard.filters.Changed(c.through, c.touched)
 	c.shard.through.Store(c.through)
+	c.shard.drained.Store(nil)
 	f.Unlock()
 	c.shard.moving.Store(false)
 	c.shard.applying.Unlock()
