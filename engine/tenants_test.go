@@ -216,7 +216,8 @@ func TestTenantsRefuse(t *testing.T) {
 	f(write("c:b", tenantPoint(two, ``)), api.KindDenied, "random UUID")
 	f(write("c:b", tenantPoint(one.ForTenant("a"), ``)), api.KindDenied, "random UUID")
 	f(write("c:b", slices.Concat(tenantPoint(randomUUID(2), ``), tenantPoint(randomUUID(1), ``))), api.KindConflict, "is taken")
-	for _, payload := range []string{`{"org":{"name":"b"}}`, `{"org":{"name":["a","b"]}}`, `{"org":[{"name":"b"}]}`, `{"org":7}`} {
+	for _, payload := range []string{`{"org":{"name":"b"}}`, `{"org":{"name":["a","b"]}}`, `{"org":[{"name":"b"}]}`, `{"org":7}`,
+		`{"org":{"name":["a","a"]}}`, `{"org":{"name":[]}}`} {
 		f(write("c:a", tenantPoint(one, payload)), api.KindDenied, "tenant field")
 	}
 	f(write("c:a", tenantPoint(one, `{"org":{"name":"a"},"org":{"name":"b"}}`)), api.KindInvalid, "twice")
@@ -227,6 +228,7 @@ func TestTenantsRefuse(t *testing.T) {
 		{Kind: api.OpSetPayload, Key: "org.name", Payload: []byte(`{"x":1}`)},
 		{Kind: api.OpOverwritePayload, Payload: []byte(`{"org":{"name":"b"}}`)},
 		{Kind: api.OpDeletePayload, Keys: []string{"org"}},
+		{Kind: api.OpDeletePayload, Keys: []string{"org.name[]"}},
 	} {
 		op.IDs = []api.PointID{one}
 		f(write("c:a", []api.Operation{op}), api.KindDenied, "tenant field")

@@ -177,8 +177,12 @@ func (p Path) Require(object []byte, text string) (result []byte, ok bool, err e
 				has, _ := v.Text()
 				return string(has) == text
 			}
-			other := func(v Value) bool { return !matches(v) }
-			return object, matches(v) || v.IsArray() && v.anyOfArray(matches) && !v.anyOfArray(other), nil
+			elements := 0
+			other := func(v Value) bool {
+				elements++
+				return !matches(v)
+			}
+			return object, matches(v) || v.IsArray() && !v.anyOfArray(other) && elements == 1, nil
 		}
 		if !v.isObject() {
 			return nil, false, nil

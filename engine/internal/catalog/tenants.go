@@ -233,6 +233,10 @@ func (t *tenancy) checkEdit(op *api.Operation) error {
 	}
 	if op.Kind == api.OpDeletePayload {
 		paths, _ := payload.ParsePaths(op.Keys)
+		field := t.field.Path()
+		if slices.ContainsFunc(paths, func(p payload.Path) bool { return slices.Equal(p[:min(len(p), len(field))], field) }) {
+			return t.errField() // a point may have the tenant in an array, which such a path can empty
+		}
 		edited, err = payload.DeleteKeys(edited, paths)
 	} else {
 		at, _ := payload.ParsePath(op.Key) // "" has no segments
