@@ -31,6 +31,11 @@ type CollectionModel struct {
 	Label       string `json:"label,omitempty"`
 }
 
+// Brief returns the model without the fields that only a copy of the collection needs.
+func (m CollectionModel) Brief() CollectionModel {
+	return CollectionModel{Name: m.Name, TokensMax: m.TokensMax}
+}
+
 // Models returns the models that a configuration names, by the names of its dense vectors, or nil
 // if it names none.
 func (c *CollectionConfig) Models() (models map[string]CollectionModel) {

@@ -63,7 +63,7 @@ func (a *collectionsAPI) getCollection(r *request) error {
 	info, err := a.engine.CollectionInfo(r.collection)
 	for name, m := range info.Models {
 		if !withFingerprints {
-			info.Models[name] = api.CollectionModel{Name: m.Name, TokensMax: m.TokensMax}
+			info.Models[name] = m.Brief()
 		}
 	}
 	return r.reply(info, err)

@@ -182,6 +182,26 @@ func TestDocuments(t *testing.T) {
 	}
 }
 
+func TestDocumentsBesideShardKeys(t *testing.T) {
+	s, n := realServer(t, "documents")
+	info, err := n.Engine().CollectionInfo("documents")
+	testutil.Must(t, err)
+	info.Config.Params.ShardingMethod = api.ShardingCustom
+	testutil.Must(t, n.Engine().CreateCollection(t.Context(), "manuals", info.Config))
+	testutil.Must(t, n.Engine().CreateShardKey(t.Context(), "manuals", api.NewShardKey{Key: api.ShardKey{Name: "acme"}}))
+	h := window(t, s, "/shop")
+	h.says("add_document", `{"name":"a","text":"No refunds."}`, "a: created")
+	h.says("add_document", `{"collection":"manuals:acme","name":"a","text":"All refunds."}`, "a: created")
+	h.says("search_documents", `{"text":"refunds"}`, "[a:1 #1]\nNo refunds.")
+	h.says("read_document", `{"name":"a"}`, "[a:1 #1 to #1 of 1]\nNo refunds.")
+	h.says("search_documents", `{"text":"refunds","collection":"manuals:acme"}`, "[a:1 #1]\nAll refunds.")
+	var list json.RawMessage
+	remote(t, serve(t, n.Engine(), s, server.Options{})+"?tools=all", "", sessionless, nil).ok("list_collections", `{}`, &list)
+	if got := string(list); !strings.Contains(got, embedding.StaticModel) || strings.Contains(got, "fingerprint") {
+		t.Errorf("an assistant reads %s", got)
+	}
+}
+
 func TestTokensOfAssistants(t *testing.T) {
 	const key = "0123456789abcdef0123456789abcdef"
 	s, n := realServer(t, "memories", "documents")

@@ -91,7 +91,7 @@ func (s *Server) describeCollection(name string) (collectionOut, error) {
 	out := collectionOut{Name: name, Points: info.Points, Status: string(info.Status), Vectors: []vectorOut{}}
 	for _, vector := range slices.Sorted(maps.Keys(info.Config.Params.Vectors)) {
 		p := info.Config.Params.Vectors[vector]
-		out.Vectors = append(out.Vectors, vectorOut{vector, p.Size, p.Distance, info.Models[vector]})
+		out.Vectors = append(out.Vectors, vectorOut{vector, p.Size, p.Distance, info.Models[vector].Brief()})
 	}
 	return out, nil
 }

@@ -166,6 +166,9 @@ func (s *Server) documentCollections(ctx context.Context, named string) (names [
 		if _, ok := info.Fields["revision"]; !ok {
 			continue
 		}
+		if _, _, ofTenant := api.SplitTenant(name); !ofTenant && info.Config.Params.ShardingMethod == api.ShardingCustom {
+			continue // all its documents belong to tenants
+		}
 		if names = append(names, name); len(names) > searchedCollectionsMax {
 			return nil, api.Errorf(api.KindInvalid, "collection: is needed, because more than %d have documents: %s, …",
 				searchedCollectionsMax, strings.Join(names, ", "))
