@@ -220,6 +220,14 @@ func (c *Client) call(ctx context.Context, r request, result any) error {
 	return decodeResult(body, result)
 }
 
+type onRetryKey struct{}
+
+// OnRetry returns a context whose requests call report with the error of each attempt that they are
+// about to repeat. It runs in the goroutine of the request.
+func OnRetry(ctx context.Context, report func(error)) context.Context {
+	return context.WithValue(ctx, onRetryKey{}, report)
+}
+
 // exchange sends r until it succeeds or fails for good, and returns the response.
 func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, error) {
 	if err := r.checkPath(); err != nil {
@@ -248,6 +256,9 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 		delay := c.servers.next(at, attempt, err) // switch servers even after the last attempt, for other requests
 		if attempt == c.attempts || r.once && perhaps {
 			return failed(err)
+		}
+		if report, ok := ctx.Value(onRetryKey{}).(func(error)); ok {
+			report(fmt.Errorf("%s %s: %w", r.method, r.path, err))
 		}
 		if waitErr := service.Sleep(ctx, delay); waitErr != nil {
 			ended := api.Refuse(api.KindTimeout, api.CodeOf(err), "no time for another attempt")
