@@ -2,6 +2,7 @@ package api
 
 import (
 	"crypto/sha256"
+	"encoding/json"
 	"strconv"
 	"strings"
 )
@@ -51,6 +52,14 @@ func CheckCollectionOrPart(name string) error {
 // TenantFieldSchema returns the payload index that makes its field the tenant field.
 func TenantFieldSchema() FieldSchema {
 	return FieldSchema{Type: FieldKeyword, Params: []byte(`{"type":"keyword","is_tenant":true}`)}
+}
+
+// IsTenant reports whether a payload index makes its field a tenant field.
+func (s FieldSchema) IsTenant() bool {
+	var params struct {
+		IsTenant bool `json:"is_tenant"`
+	}
+	return json.Unmarshal(s.Params, &params) == nil && params.IsTenant
 }
 
 // TenantKeys returns the shard keys that stand for a tenant: its name, and then its number if the

@@ -19,18 +19,12 @@ func (im *tableImport) checkModels(t *target) error {
 	if err != nil {
 		return err
 	}
-	source := map[string]api.CollectionModel{}
-	for name := range exported.Config.Params.Vectors {
-		source[name] = exported.Models[name]
-	}
-	if err := transfer.CompareModels(im.Stderr, im.Collection, t.Config.Params.Vectors, models, source); err != nil {
-		if im.restores {
-			return err
-		}
+	vectors := maps.Clone(t.Config.Params.Vectors) // the target's distance decides whether lengths matter
+	maps.DeleteFunc(vectors, func(name string, _ api.VectorParams) bool { return exported.Config.Params.Vectors[name].Size == 0 })
+	if t.labels, err = transfer.CompareModels(im.Stderr, im.Collection, vectors, models, exported.Models); err != nil && !im.restores {
 		return fmt.Errorf("%w: name a new collection and add --create; --ignore-model imports anyway", err)
 	}
-	t.labels = transfer.NewPassageLabels(models, exported.Models)
-	return nil
+	return err
 }
 
 // noteAbsentModels mentions the models of a new collection that the server has not loaded.

@@ -45,9 +45,10 @@ type tableImport struct {
 // target is the collection of an import, before anything is written.
 type target struct {
 	table.Settings
-	exists bool
-	points int
-	labels transfer.PassageLabels
+	exists  bool
+	points  int
+	labels  transfer.PassageLabels
+	present map[string]api.FieldSchema // the payload indexes that it has already
 	// missingKeys are the shard keys to create, after the collection unless that exists.
 	missingKeys []table.Key
 }
@@ -163,7 +164,7 @@ func (im *tableImport) findCollection() (*target, error) {
 	reached := true
 	switch {
 	case err == nil:
-		t := &target{Settings: table.Settings{Config: info.Config}, exists: true, points: info.Points}
+		t := &target{Settings: table.Settings{Config: info.Config}, exists: true, points: info.Points, present: indexesOf(&info)}
 		if err := im.checkDistance(t); err != nil {
 			return nil, err
 		}
@@ -338,7 +339,7 @@ func (im *tableImport) missingKeyOf(tenant string, t *target, exported []table.K
 			return nil, nil
 		}
 		return exported[own : own+1], err
-	case shared >= 0 && !t.exists && len(tenantFields(t.Indexes)) > 0:
+	case shared >= 0 && homeless && len(tenantFields(t.Indexes))+len(tenantFields(t.present)) > 0:
 		return exported[shared : shared+1], nil
 	case homeless:
 		return []table.Key{{Key: api.ShardKey{Name: tenant}}}, nil

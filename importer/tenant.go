@@ -55,10 +55,10 @@ type tenantSession struct {
 	*Tenant
 	*session
 	server  *client.Client
-	found   bool     // it has deleted something
-	kept    error    // why an erasure must leave something
-	folders []string // temporary ones, see removeFolders
-	vectors []string // the names of the dense vectors that a restore has met
+	found   bool                // it has deleted something
+	kept    error               // why an erasure must leave something
+	warned  map[api.TaskID]bool // see reviewStopped
+	folders []string            // temporary ones, see removeFolders
 }
 
 func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSession, error) {
@@ -66,8 +66,10 @@ func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSe
 		return nil, err
 	}
 	server, err := t.Client(transfer.Attempts)
-	// With a lesser key, all requests then fail. Otherwise they would silently miss some data.
-	return &tenantSession{Tenant: t, session: &session{Ctx: reqctx.Unrestricting(ctx), Stdout: stdout, Stderr: stderr}, server: server}, err
+	ctx = reqctx.Unrestricting(ctx) // with a lesser key, requests then fail instead of missing some data
+	ctx = client.OnRetry(ctx, func(err error) { fmt.Fprintf(stderr, "retrying %s\n", terminal.Printable(err.Error())) })
+	return &tenantSession{Tenant: t, session: &session{Ctx: ctx, Stdout: stdout, Stderr: stderr}, server: server,
+		warned: map[api.TaskID]bool{}}, err
 }
 
 // tenantPart says where a collection may have points of the tenant.
@@ -79,9 +81,9 @@ type tenantPart struct {
 	own        *api.ShardKey  // nil: the tenant has no key of its own
 }
 
-// parts returns the collections that can tell the tenant's points apart. It names the others on
-// Stderr, because the operator may believe that they have tenants.
-func (s *tenantSession) parts() (parts []tenantPart, err error) {
+// parts returns the collections that can tell the tenant's points apart. It names the others in
+// notes, because the operator may believe that they have tenants.
+func (s *tenantSession) parts(notes io.Writer) (parts []tenantPart, err error) {
 	names, err := s.server.Collections().List(s.Ctx)
 	if err != nil {
 		return nil, err
@@ -99,7 +101,7 @@ func (s *tenantSession) parts() (parts []tenantPart, err error) {
 		}
 	}
 	if len(skipped) > 0 {
-		fmt.Fprintf(s.Stderr, "skipping %s without a tenant field or a shard key of the tenant: %.500s\n",
+		fmt.Fprintf(notes, "skipping %s without a tenant field or a shard key of the tenant: %.500s\n",
 			terminal.Counted(len(skipped), "collection"), terminal.Printable(strings.Join(skipped, ", ")))
 	}
 	return parts, nil
@@ -176,12 +178,7 @@ func indexesOf(info *api.CollectionInfo) map[string]api.FieldSchema {
 
 // tenantFields returns the fields whose indexes have is_tenant, sorted.
 func tenantFields(indexes map[string]api.FieldSchema) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(indexes)), func(field string) bool {
-		var params struct {
-			IsTenant bool `json:"is_tenant"`
-		}
-		return json.Unmarshal(indexes[field].Params, &params) != nil || !params.IsTenant
-	})
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(indexes)), func(field string) bool { return !indexes[field].IsTenant() })
 }
 
 // Export writes the tenant's points and tasks to a new folder.
@@ -190,7 +187,7 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 	if err != nil {
 		return err
 	}
-	parts, err := s.parts()
+	parts, err := s.parts(stderr)
 	if err != nil {
 		return err
 	}
@@ -267,11 +264,14 @@ func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdo
 			return fmt.Errorf("the export has no collection %q, only %q", name, m.Collections)
 		}
 	}
+	collections := slices.DeleteFunc(slices.Clone(m.Collections), func(name string) bool {
+		return o.TasksOnly || len(o.Collections) > 0 && !slices.Contains(o.Collections, name)
+	})
+	if err := s.checkTextFields(dir, collections...); err != nil {
+		return err
+	}
 	var parts []restoredPart
-	for _, name := range m.Collections {
-		if o.TasksOnly || len(o.Collections) > 0 && !slices.Contains(o.Collections, name) {
-			continue
-		}
+	for _, name := range collections {
 		p, err := s.prepareRestore(dir, name, o.Replace)
 		if err != nil {
 			return fmt.Errorf("collection %q: %w", name, err)
@@ -309,9 +309,6 @@ type restoredPart struct {
 }
 
 func (s *tenantSession) restoreParts(replace bool, parts ...restoredPart) (err error) {
-	if err := s.checkTextFields(); err != nil {
-		return err
-	}
 	advice := "add --replace"
 	for _, p := range parts {
 		if replace {

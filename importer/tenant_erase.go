@@ -32,11 +32,14 @@ func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer
 	if err != nil {
 		return err
 	}
-	parts, err := s.parts()
-	if err != nil {
+	if _, err := s.parts(io.Discard); err != nil { // refuse unclear owners before anything changes
 		return err
 	}
 	if err := s.eraseAllTasks(moved); err != nil {
+		return err
+	}
+	parts, err := s.parts(stderr) // the tasks may have created collections and shard keys until now
+	if err != nil {
 		return err
 	}
 	for _, p := range parts {
@@ -44,7 +47,7 @@ func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer
 			return fmt.Errorf("collection %q: %w", p.collection, err)
 		}
 	}
-	fmt.Fprintln(stderr, "purging; after the deletion of a shard key or a spreading, that takes at least 45 s")
+	fmt.Fprintln(stderr, "purging; after the deletion of a shard key or a spreading, that may take a minute")
 	if err := s.server.Purge(s.Ctx); err != nil {
 		return fmt.Errorf("the data are deleted, but still in the files: %w", err)
 	}
@@ -149,7 +152,7 @@ func (s *tenantSession) eraseUntilGone(tasks api.Tasks, moved bool) (total int, 
 		}
 		waiting := fmt.Sprintf("%s, such as %s", terminal.Counted(left.count, "cancelled task"), left.example)
 		if first {
-			fmt.Fprintf(s.Stderr, "waiting for the end of %s\n", waiting)
+			fmt.Fprintf(s.Stderr, "waiting for the end of %s; only a running worker can undo their work\n", waiting)
 		}
 		if time.Now().After(end) || service.Sleep(s.Ctx, erasePollInterval) != nil {
 			return total, fmt.Errorf("the tenant still has its points, and %s: start their workers so that they can undo their work, "+
@@ -206,6 +209,9 @@ func (s *tenantSession) eraseTasks(tasks api.Tasks, moved bool) (deleted int, le
 			return 0, left, err
 		}
 	}
+	if left, err = s.reviewStopped(tasks, own); err != nil || left.count > 0 {
+		return 0, left, err
+	}
 	deleted, err = change(api.DeleteTasks, first, true)
 	switch {
 	case api.KindOf(err) == api.KindConflict: // a run has an unfinished task, perhaps with another fairness key
@@ -233,6 +239,23 @@ func (s *tenantSession) eraseTasks(tasks api.Tasks, moved bool) (deleted int, le
 		return nil
 	})
 	return deleted, left, err
+}
+
+// reviewStopped returns the tenant's tasks that have not ended yet. It warns once of each that has
+// ended without undoing its work, because nothing will show that after the erasure.
+func (s *tenantSession) reviewStopped(tasks api.Tasks, own *api.Filter) (left leftTasks, err error) {
+	stopped := &api.Filter{Must: []api.Condition{{Filter: own}}, MustNot: api.FieldIs("status", api.TaskCompleted.String()).Must}
+	err = s.eachTask(tasks, stopped, func(t *api.Task) error {
+		switch {
+		case !t.Status.Terminal():
+			left.count, left.example = left.count+1, t.ID
+		case t.Error != nil && t.Error.Code == api.ErrorNotUndone && !s.warned[t.ID]:
+			s.warned[t.ID] = true
+			fmt.Fprintf(s.Stderr, "warning: task %s of queue %q: %s\n", t.ID, t.Queue, terminal.Printable(t.Error.Message))
+		}
+		return nil
+	})
+	return left, err
 }
 
 // erasePart deletes the tenant's shard key, and its points in all other keys.

@@ -45,6 +45,9 @@ func (t *Tenant) ReplacePart(ctx context.Context, collection string, load func(a
 	if err != nil {
 		return err
 	}
+	if err := s.checkTextFields(dir, collection); err != nil {
+		return err
+	}
 	p, err := s.prepareRestore(dir, collection, true)
 	if err != nil {
 		return err
@@ -130,25 +133,19 @@ func (s *tenantSession) modelChanges(files []string, collection string) (changes
 	if err != nil && client.StatusOf(err) != http.StatusNotFound {
 		return nil, err
 	}
-	t, err := table.Open(files, table.Options{})
-	if err != nil {
-		return nil, err
-	}
-	defer t.Close()
-	exported, err := t.Settings()
+	exported, err := settingsOf(files)
 	if exported == nil {
 		return nil, err
 	}
 	vectors := exported.Config.Params.Vectors
 	for _, name := range slices.Sorted(maps.Keys(vectors)) {
-		s.vectors = append(s.vectors, name)
 		plain := name == "" || len(vectors) == 1
 		field, now := s.TextFields[name], present[name]
 		if plain {
 			field = cmp.Or(field, s.TextFields[""])
 		}
-		former, known := exported.Models[name]
-		switch differs := transfer.CompareModels(io.Discard, collection, vectors, present, map[string]api.CollectionModel{name: former}); {
+		_, known := exported.Models[name]
+		switch _, differs := transfer.CompareModels(io.Discard, collection, api.VectorsParams{name: vectors[name]}, present, exported.Models); {
 		case field != "" && (differs != nil || !known && now.Name != ""):
 			changes = append(changes, api.ModelChange{Model: now.Name, Using: name, TextField: field})
 		case differs == nil:
@@ -161,10 +158,30 @@ func (s *tenantSession) modelChanges(files []string, collection string) (changes
 	return changes, nil
 }
 
-// checkTextFields returns an error if a text field is for a vector that no prepared export has.
-func (s *tenantSession) checkTextFields() error {
+// settingsOf returns the settings of an export, or nil if the files are none.
+func settingsOf(files []string) (*table.Settings, error) {
+	t, err := table.Open(files, table.Options{})
+	if err != nil {
+		return nil, err
+	}
+	defer t.Close()
+	return t.Settings()
+}
+
+// checkTextFields returns an error if a text field is for a vector that none of the exported
+// collections has.
+func (s *tenantSession) checkTextFields(dir string, collections ...string) error {
+	vectors := api.VectorsParams{}
+	for _, name := range collections {
+		exported, err := settingsOf(s.importOf(dir, name).Files)
+		if err != nil {
+			return fmt.Errorf("collection %q: %w", name, err)
+		} else if exported != nil {
+			maps.Copy(vectors, exported.Config.Params.Vectors)
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(s.TextFields)) {
-		if name != "" && !slices.Contains(s.vectors, name) {
+		if _, ok := vectors[name]; !ok && name != "" {
 			return fmt.Errorf("--text-field: no restored collection has a dense vector %q", name)
 		}
 	}

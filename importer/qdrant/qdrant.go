@@ -197,6 +197,9 @@ func (m *migration) collection(ctx context.Context, name string) error {
 	if err := m.source.Do(ctx, http.MethodGet, collectionPath(name, ""), nil, &source); err != nil {
 		return err
 	}
+	if err := source.decodeVectors(); err != nil {
+		return err
+	}
 	if source.ofVectord() {
 		var err error
 		if source.models, err = m.source.CollectionModels(ctx, name); err != nil {
@@ -312,23 +315,14 @@ func (m *migration) create(ctx context.Context, name string, source *sourceColle
 // happens if the collection existed, or the source has changed its model before a --resume. It sets
 // m.labels.
 func (m *migration) checkModels(ctx context.Context, name string, source *sourceCollection) error {
-	m.labels = nil
-	if len(source.models) == 0 {
-		return nil
-	}
-	info, err := m.target.Collections().Info(ctx, name)
-	if err != nil {
-		return err
-	}
 	models, err := m.target.CollectionModels(ctx, name)
 	if err != nil {
 		return err
 	}
 	m.bar.Clear()
-	if err := transfer.CompareModels(m.stderr, name, info.Config.Params.Vectors, models, source.models); err != nil {
+	if m.labels, err = transfer.CompareModels(m.stderr, name, source.Config.vectors, models, source.models); err != nil {
 		return fmt.Errorf("%w: delete it in the target, and start over", err)
 	}
-	m.labels = transfer.NewPassageLabels(models, source.models)
 	return nil
 }
 
@@ -352,9 +346,6 @@ func (m *migration) createShardKeys(ctx context.Context, name string) (keys []*a
 // createLike creates a collection with the source's settings. If the target refuses them, it uses
 // the default settings.
 func (m *migration) createLike(ctx context.Context, name string, source *sourceCollection) error {
-	if err := source.decodeVectors(); err != nil {
-		return err
-	}
 	err := m.send(ctx, http.MethodPut, collectionPath(name, ""), settingsOf(source), nil)
 	if err == nil || !ofCollection(err) {
 		return err

@@ -16,32 +16,39 @@ import (
 	"github.com/vectord/vectord/internal/payload"
 )
 
-// CompareModels returns an error if the target of a copy has other models than the source.
-// It prints a note if only the names can be compared. In source, the zero model stands for vectors
-// that a client has made. They fit unless the target has changed its model.
-func CompareModels(notes io.Writer, collection string, vectors api.VectorsParams, target, source map[string]api.CollectionModel) error {
-	for _, name := range slices.Sorted(maps.Keys(source)) {
+// CompareModels returns an error if the target of a copy has other models than the source for the
+// source's vectors, and otherwise the labels that differ. It prints a note if only the names can be
+// compared. Vectors without a model in source are a client's. They fit unless the target has
+// changed its model.
+func CompareModels(notes io.Writer, collection string, vectors api.VectorsParams,
+	target, source map[string]api.CollectionModel) (PassageLabels, error) {
+	labels := PassageLabels{}
+	for _, name := range slices.Sorted(maps.Keys(vectors)) {
 		want := source[name]
-		switch have, ok := target[name]; {
+		have, ok := target[name]
+		switch {
 		case !ok || want.Name == "" && cmp.Or(have.Label, have.Name) == have.Name:
 		case want.Name == "":
-			return Differs("a client has made the vectors of the source, but collection %q has the model %q", collection, have.Name)
+			return nil, Differs("a client has made the vectors of the source, but collection %q has the model %q", collection, have.Name)
 		case !sameModel(have, want, vectors[name].Distance):
 			other := fmt.Sprintf("%q", have.Name)
 			if strings.EqualFold(have.Name, want.Name) {
 				other = "other weights, prefixes or lengths under that name"
 			}
-			return Differs("the source has the model %q, but collection %q has %s, so searches by text would go wrong",
+			return nil, Differs("the source has the model %q, but collection %q has %s, so searches by text would go wrong",
 				want.Name, collection, other)
 		case have.Fingerprint != "" && want.Fingerprint == "":
-			return Differs("the source knows the model %q only by its name, so its vectors may have other weights or lengths "+
+			return nil, Differs("the source knows the model %q only by its name, so its vectors may have other weights or lengths "+
 				"than the texts of collection %q", want.Name, collection)
 		case have.Fingerprint == "" && want.Fingerprint != "":
 			fmt.Fprintf(notes, "note: collection %q knows the model %q only by its name, so other weights may go unnoticed. "+
 				"A collection that the import creates also gets the fingerprint\n", collection, have.Name)
 		}
+		if from, to := cmp.Or(want.Label, want.Name), cmp.Or(have.Label, have.Name, want.Name); from != "" && from != to {
+			labels[from] = to
+		}
 	}
-	return nil
+	return labels, nil
 }
 
 // sameModel compares the fingerprints if both models have one, and otherwise the names.
@@ -58,17 +65,6 @@ func sameModel(a, b api.CollectionModel, distance api.Distance) bool {
 // same models. They differ if only one side has ever changed its model, and searches would then
 // ignore the passages of long memories.
 type PassageLabels map[string]string
-
-// NewPassageLabels returns the labels that differ between models which CompareModels accepts.
-func NewPassageLabels(target, source map[string]api.CollectionModel) PassageLabels {
-	labels := PassageLabels{}
-	for name, m := range source {
-		if from, to := cmp.Or(m.Label, m.Name), cmp.Or(target[name].Label, target[name].Name, m.Name); from != to {
-			labels[from] = to
-		}
-	}
-	return labels
-}
 
 var passagesPath, _ = payload.ParsePath(api.PassagesKey)
 
