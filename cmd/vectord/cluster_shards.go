@@ -11,12 +11,15 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/service"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // collectionShards is a server's response about the replicas of a collection's shards.
 type collectionShards struct {
-	Peer  uint64 `json:"peer_id"`
-	Local []struct {
+	Peer   uint64 `json:"peer_id"`
+	Shards int    `json:"shard_count"`
+	Local  []struct {
 		shardCopy
 		Points int `json:"points_count"`
 	} `json:"local_shards"`
@@ -131,6 +134,7 @@ type clusterReshardCmd struct {
 	Shards            int    `arg:"" optional:"" help:"The new number of shards, for each shard key if there are any; default: it stays."`
 	ReplicationFactor int    `help:"The new number of copies of each shard." placeholder:"N"`
 	ShardKey          string `help:"Change only this shard key of a distributed collection." placeholder:"KEY"`
+	Wait              bool   `help:"Return only when the change has ended."`
 	Abort             bool   `help:"End a running change. The collection keeps its present shards."`
 	onceFlags         `embed:""`
 }
@@ -143,7 +147,7 @@ the points are copied to new shards. Until that is done, the collection needs tw
 
 // Run starts the change, or ends it.
 func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
-	if numbers := c.Shards != 0 || c.ReplicationFactor != 0; numbers == c.Abort || c.Abort && c.ShardKey != "" {
+	if numbers := c.Shards != 0 || c.ReplicationFactor != 0; numbers == c.Abort || c.Abort && (c.ShardKey != "" || c.Wait) {
 		return errors.New("give the new number of shards or --replication-factor, or only --abort")
 	}
 	if whole, tenant, ok := api.SplitTenant(c.Collection); ok {
@@ -164,8 +168,35 @@ func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
 	if err := server.Do(s.Ctx, http.MethodPost, shardsPath(c.Collection), body, nil); err != nil {
 		return err
 	}
+	if c.Wait {
+		return c.follow(s)
+	}
 	_, err = fmt.Fprintln(s.Stdout, said)
 	return err
+}
+
+// follow shows the progress until the change has ended, which an abort does too.
+func (c *clusterReshardCmd) follow(s *session) error {
+	server, err := c.serverFlags.ProvideClient() // reads may be retried
+	if err != nil {
+		return err
+	}
+	bar := terminal.NewProgress(s.Stderr)
+	defer bar.Clear()
+	for service.Sleep(s.Ctx, changePollInterval) == nil {
+		var of collectionShards
+		if err := server.Do(s.Ctx, http.MethodGet, shardsPath(c.Collection), nil, &of); err != nil {
+			return fmt.Errorf("the change has begun, but its progress is unknown: %w", err)
+		}
+		if of.Resharding == nil {
+			bar.Clear()
+			_, err := fmt.Fprintf(s.Stdout, "%s has %s, with %s in all\n", c.Collection,
+				terminal.Counted(of.Shards, "shard"), terminal.Counted(len(of.Local)+len(of.Remote), "replica"))
+			return err
+		}
+		bar.Show(terminal.Counted(of.Resharding.Points, "point") + " copied")
+	}
+	return s.Ctx.Err()
 }
 
 // key returns the key that --shard-key means, or nil. Digits may be a name or a number.

@@ -180,6 +180,7 @@ func TestClusterShards(t *testing.T) {
 	reshard("")
 	reshard("", "--shard-key=acme", "--abort")
 	reshard("", "6", "--abort")
+	reshard("", "--wait", "--abort")
 }
 
 // TestClusterRecoverRequests checks the requests that recover a shard and a team.

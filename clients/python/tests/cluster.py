@@ -42,11 +42,6 @@ class Cluster:
         states = {number: self._get(number, "/cluster") for number in numbers}
         return [number for number, state in states.items() if state and state["raft_info"]["role"] == "Leader"]
 
-    def resharding(self) -> bool:
-        """Reports whether any collection is being copied to new shards."""
-        names = [one["name"] for one in self._get(0, "/collections")["collections"]]
-        return any("resharding" in self._get(0, f"/collections/{name}/cluster") for name in names)
-
     def kill_leader(self) -> None:
         """Kills the leader, and starts it again when another node leads."""
         eventually("a healthy cluster", self._healthy)

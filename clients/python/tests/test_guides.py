@@ -67,7 +67,6 @@ def test_guide(
     program.parent.mkdir()
     program.symlink_to(os.environ.get("CHECKED_VECTORD") or os.environ["VECTORD_BINARY"])
     data = tmp_path_factory.mktemp("data")
-    cluster: Cluster | None = None
     with contextlib.ExitStack() as running:
         server = running.enter_context(vectord.local(data / "node-0"))
         client = running.enter_context(vectord.Client(server.url))
@@ -83,8 +82,6 @@ def test_guide(
                     cluster = running.enter_context(contextlib.closing(Cluster(data)))
                     environment["VECTORD_URL"] = cluster.urls[1]
                     (tmp_path / ".variables").unlink()  # they have the old URL
-                elif cluster:
-                    eventually("the new shards", lambda nodes=cluster: not nodes.resharding())
                 if language == "text":
                     assert re.fullmatch(re.escape(text).replace("…", ".*"), printed, re.DOTALL), printed
                 elif language == "json":
