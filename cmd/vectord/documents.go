@@ -35,7 +35,25 @@ func (c *documentsListCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
+	if len(all) == 0 {
+		noteTenants(s, server, c.Collection)
+	}
 	return list.end("no documents")
+}
+
+// noteTenants says how to reach the documents of tenants if a name means a whole collection with a
+// tenant field.
+func noteTenants(s *session, server *client.Client, collection string) {
+	if _, _, ofTenant := api.SplitTenant(collection); ofTenant {
+		return
+	}
+	info, _ := server.Collections().Info(s.Ctx, collection) // without it, there is just no note
+	for _, index := range info.Fields {
+		if index.IsTenant() {
+			fmt.Fprintf(s.Stderr, "note: for the documents of a tenant, name %s or use its token\n", api.OfTenant(collection, "TENANT"))
+			return
+		}
+	}
 }
 
 type documentsDeleteCmd struct {

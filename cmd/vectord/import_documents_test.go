@@ -111,7 +111,7 @@ func TestImportDocuments(t *testing.T) {
 	testutil.Must(t, err)
 
 	f(exitOK, "\n[0-9a-f-]+\n$", "memories", "add", "notes", "likes trains", "--user", "ada", "--pinned")
-	f(exitOK, "has no documents.*memories search", "search", "notes", "trains")
+	f(exitOK, "found no documents.*memories search", "search", "notes", "trains")
 	f(exitOK, "likes trains.*ada +pinned", "memories", "list", "notes", "--user", "ada")
 	f(exitOK, "\nc +[a-z]+ +9 +384 Cosine .*\nnotes +[a-z]+ +1 ", "collections", "list")
 	f(exitOK, "points +9\n.*indexes +document", "collections", "show", "c")

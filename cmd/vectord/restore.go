@@ -12,6 +12,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer"
 	"github.com/vectord/vectord/node"
 )
@@ -74,23 +75,23 @@ func (c *restoreCmd) restoreCollection(s *session) error {
 	if err := api.CheckCollectionOrPart(c.Collection); err != nil {
 		return err
 	}
+	server, err := c.Client(1)
+	if err != nil {
+		return err
+	}
 	name, tenant, _ := api.SplitTenant(c.Collection)
 	switch {
 	case tenant != "" && c.As != "":
 		return errors.New("--as restores a whole collection: leave out the tenant")
 	case tenant != "":
 		t := importer.Tenant{Name: tenant, Client: c.Client, TextFields: c.TextField}
-		return t.ReplacePart(s.Ctx, name, func(as string) error { return c.upload(s, name, as) }, s.Stdout, s.Stderr)
+		return t.ReplacePart(s.Ctx, name, func(as string) error { return c.upload(s, server, name, as) }, s.Stdout, s.Stderr)
 	}
-	return c.restoreWhole(s)
+	return c.restoreWhole(s, server)
 }
 
 // restoreWhole restores a collection with all its tenants.
-func (c *restoreCmd) restoreWhole(s *session) error {
-	server, err := c.Client(1)
-	if err != nil {
-		return err
-	}
+func (c *restoreCmd) restoreWhole(s *session, server *client.Client) error {
 	from, as := "", c.Collection
 	if c.As != "" {
 		from, as = c.Collection, c.As
@@ -101,7 +102,7 @@ func (c *restoreCmd) restoreWhole(s *session) error {
 			return err
 		}
 	}
-	if err := c.upload(s, from, as); err != nil {
+	if err := c.upload(s, server, from, as); err != nil {
 		return err
 	}
 	if info, err := server.Collections().Info(s.Ctx, as); err == nil && info.Problem != "" { // such as a missing model
@@ -111,11 +112,7 @@ func (c *restoreCmd) restoreWhole(s *session) error {
 }
 
 // upload sends the file to a running server. from is as in api.RecoverOptions.
-func (c *restoreCmd) upload(s *session, from, as string) error {
-	server, err := c.Client(1)
-	if err != nil {
-		return err
-	}
+func (c *restoreCmd) upload(s *session, server *client.Client, from, as string) error {
 	var file io.ReadCloser
 	bucket, key, remote, err := parseS3(c.Snapshot)
 	if err == nil && remote {
@@ -127,7 +124,16 @@ func (c *restoreCmd) upload(s *session, from, as string) error {
 		return err
 	}
 	defer file.Close()
-	return server.Snapshots().Upload(s.Ctx, as, file, api.RecoverOptions{From: from})
+	err = server.Snapshots().Upload(s.Ctx, as, file, api.RecoverOptions{From: from})
+	if api.KindOf(err) == api.KindNotFound {
+		aliases, _ := server.Collections().Aliases(s.Ctx) // without them, there is just no advice
+		for _, a := range aliases {
+			if a.Name == cmp.Or(from, as) {
+				return fmt.Errorf("%w; that is an alias, now of %q: name the collection", err, a.Collection)
+			}
+		}
+	}
+	return err
 }
 
 // restoreAll restores a backup or the snapshot of a node into the data directory.

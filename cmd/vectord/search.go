@@ -109,8 +109,9 @@ func (c *searchCmd) explainNone(s *session, server *client.Client) error {
 		return err
 	}
 	if len(page.Documents) == 0 {
-		fmt.Fprintf(s.Stderr, "collection %q has no documents: vectord import adds them, and vectord memories search finds memories\n",
+		fmt.Fprintf(s.Stderr, "found no documents in collection %q: vectord import adds them, and vectord memories search finds memories\n",
 			c.Collection)
+		noteTenants(s, server, c.Collection)
 		return nil
 	}
 	if len(c.Where) > 0 {

@@ -3,10 +3,15 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -220,6 +225,8 @@ func TestTenantFromBackup(test *testing.T) {
 	}
 	want += t.contentOf("globex")
 	t.expect(exitError, "no points of tenant", "restore", file, "--collection", "field:amce")
+	t.call("POST", "/collections/aliases", `{"actions":[{"create_alias":{"collection_name":"field","alias_name":"live"}}]}`)
+	t.expect(exitError, `an alias, now of "field"`, "restore", file, "--collection", "live:acme")
 	t.expect(exitError, "leave out the tenant", "restore", file, "--collection", "field:acme", "--as", "other")
 	for _, name := range tenantCollections {
 		t.expect(exitOK, "restored collection", "restore", file, "--collection", name+":acme")
@@ -305,6 +312,71 @@ func TestTenantInTheRunOfAnother(test *testing.T) {
 	t.expect(exitOK, "results in 1 task of others deleted", "tenant", "erase", "acme", "--yes")
 	if left := t.call("GET", "/tasks/"+parent.ID.String()+"/steps", ""); strings.Contains(left, "acme") || !strings.Contains(left, "secret of globex") {
 		t.Errorf("the steps are %s", left)
+	}
+}
+
+// through returns a test whose requests pass a proxy. It answers 503 unless admit returns true.
+func (t *importTest) through(admit func(*http.Request) bool) *importTest {
+	target, err := url.Parse(t.url)
+	testutil.Must(t.T, err)
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if admit(r) {
+			proxy.ServeHTTP(w, r)
+		} else {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
+	t.Cleanup(front.Close)
+	return &importTest{t.T, front.URL, t.dir}
+}
+
+// TestTenantEraseFindsLateCollections creates a collection while the tasks end, as a worker may.
+func TestTenantEraseFindsLateCollections(test *testing.T) {
+	t := newImportTest(test)
+	var written atomic.Bool
+	t.through(func(r *http.Request) bool {
+		if strings.HasPrefix(r.URL.Path, "/tasks/") && !written.Swap(true) {
+			t.call("PUT", "/collections/memories:acme/memories", `{"memories":[{"text":"the last words of acme"}]}`)
+		}
+		return true
+	}).expect(exitOK, `1 point of collection "memories" deleted`, "tenant", "erase", "acme", "--yes")
+}
+
+func TestTenantEraseShowsRetries(test *testing.T) {
+	var failed atomic.Bool
+	t := newImportTest(test).through(func(*http.Request) bool { return failed.Swap(true) })
+	t.expect(exitOK, "retrying GET /collections", "tenant", "erase", "acme", "--yes")
+}
+
+func TestTenantEraseWithoutAWorker(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/queues/q", `{"cancel_grace_seconds":1}`)
+	t.call("PUT", "/agents/w", `{"queues":["q"]}`)
+	t.call("POST", "/queues/q/tasks", `{"fairness_key":"acme"}`)
+	var leased struct{ Tasks []api.Task }
+	testutil.Must(test, json.Unmarshal([]byte(t.call("POST", "/tasks/lease", `{"agent_id":"w"}`)), &leased))
+	path, held := "/tasks/"+leased.Tasks[0].ID.String(), `{"lease_id":"`+leased.Tasks[0].LeaseID.String()+`"`
+	t.call("POST", path+"/heartbeat", held+`,"steps":[{"name":"paid","result":null}]}`)
+	t.call("POST", path+"/release", held+`}`)
+	t.call("DELETE", "/agents/w", "")
+	t.expect(exitOK, "its work may not be undone", "tenant", "erase", "acme", "--yes")
+}
+
+// TestSmallTenantsKeepTheSharedKey restores them after a large tenant has created the collection.
+func TestSmallTenantsKeepTheSharedKey(test *testing.T) {
+	t, target := newImportTest(test), newImportTest(test)
+	t.call("PUT", "/collections/c", `{"vectors":{"size":256,"distance":"Cosine"},"sharding_method":"custom"}`)
+	t.call("PUT", "/collections/c/index?wait=true", tenantIndex)
+	t.call("PUT", "/collections/c/shards", `{"shard_key":"large"}`)
+	t.call("PUT", "/collections/c/shards", `{"shard_key":"default"}`)
+	for _, tenant := range []string{"large", "acme", "globex"} {
+		t.call("PUT", "/collections/c:"+tenant+"/memories", `{"memories":[{"text":"Ada has a kettle."}]}`)
+		t.expect(exitOK, "1 point", "tenant", "export", tenant, filepath.Join(t.dir, tenant))
+		target.expect(exitOK, "1 point", "tenant", "restore", tenant, filepath.Join(t.dir, tenant))
+	}
+	if got, want := target.call("GET", "/collections/c/shards", ""), t.call("GET", "/collections/c/shards", ""); got != want {
+		t.Errorf("the keys are %s, want %s", got, want)
 	}
 }
 
@@ -484,7 +556,7 @@ func TestTenantComesBackWithAClientsVectors(test *testing.T) {
 	restore(exitError, "--text-field body=KEY")
 	restore(exitError, "--text-field title=KEY", "text", "body=text")
 	restore(exitUsage, "one payload key for each vector", "body=text", "body=heading")
-	restore(exitError, `a dense vector "tilte"`, "body=text", "title=heading", "tilte=text")
+	restore(exitError, `a dense vector "tilte"`, "body=text", "tilte=heading")
 	t.expect(exitError, "a client has made the vectors", "import", filepath.Join(t.dir, "c.parquet"), "--collection", "c")
 	restore(exitOK, "embedding", "body=text", "title=heading")
 	for using, text := range map[string]string{"title": "cat", "body": "kettle"} {
@@ -493,6 +565,20 @@ func TestTenantComesBackWithAClientsVectors(test *testing.T) {
 			t.Errorf("the vector %q is not that of %q: %s", using, text, got)
 		}
 	}
+}
+
+// TestCopyOfAClientsVectors copies vectors without a model into a collection that has changed to a
+// model of their size.
+func TestCopyOfAClientsVectors(test *testing.T) {
+	server := start(test, "serve", "--data-dir", test.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "",
+		"--embed-url", constantEndpoint(test, 1, 2).URL, "--embed-model", "mine", "--embed-dim", "2")
+	source, target := newImportTest(test), &importTest{test, server.url(), test.TempDir()}
+	test.Chdir(target.dir) // for the progress file
+	source.call("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Cosine"}}`)
+	source.call("PUT", "/collections/c/points?wait=true", `{"points":[{"id":1,"vector":[1,0]}]}`)
+	target.call("PUT", "/collections/c", `{"vectors":{"size":3,"distance":"Cosine"}}`)
+	target.expect(exitOK, "", "change-model", "c", "mine")
+	target.expect(exitError, "a client has made the vectors", "import", "--from-qdrant", source.url)
 }
 
 // TestOperatorSettlesTheModel lets a tenant's own vector arrive before the first text.
@@ -537,4 +623,13 @@ func TestImportKeepsPassages(test *testing.T) {
 	if n := strings.Count(target.points("changed"), `"model":"vectord/minilm-static-256"`); n != 2 {
 		t.Errorf("%d of the copied memories have the target's label", n)
 	}
+}
+
+func TestDocumentsNeedTheirTenant(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/collections/wiki", `{"vectors":{"size":256,"distance":"Cosine"}}`)
+	t.call("PUT", "/collections/wiki/index?wait=true", tenantIndex)
+	t.call("PUT", "/collections/wiki:acme/documents", `{"documents":[{"name":"a","text":"Descale the kettle."}]}`)
+	t.expect(exitOK, "wiki:TENANT", "search", "wiki", "kettle")
+	t.expect(exitOK, "wiki:TENANT", "documents", "list", "wiki")
 }

@@ -118,6 +118,9 @@ func (c *tokenCmd) addParts(claims *token.Claims) error {
 		if err != nil {
 			return err
 		}
+		if whole, tenant, ok := api.SplitTenant(name); ok {
+			return fmt.Errorf("--collection %s: name the collection %s, and add --tenant %s", pair, whole, tenant)
+		}
 		claims.Collections = append(claims.Collections, token.Collection{Name: name, Access: access})
 	}
 	for _, pair := range c.Queues {
