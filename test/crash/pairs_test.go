@@ -21,7 +21,7 @@ import (
 )
 
 // This file crosses each kind of data with each thing that can happen to it. Afterwards, the data
-// must give the same answers. The kinds of data that cannot exist are in refusedKinds.
+// must give the same answers. The pairs that do not work are in refusedKinds.
 
 var update = flag.Bool("update", false, "write docs/reference/combinations.md instead of checking it")
 
@@ -72,6 +72,7 @@ var layouts = []dataKind{
 	{config: dense},
 	{name: " of a tenant field", config: dense, tenant: true, writes: []string{tenantIndex}},
 	{name: " of a shard key", config: dense + keyed, tenant: true, writes: []string{`PUT /collections/$C/shards {"shard_key": "acme"}`}},
+	{name: " of a shared key", config: dense + keyed, tenant: true, writes: []string{tenantIndex, `PUT /collections/$C/shards {"shard_key": "default"}`}},
 	{name: ", distributed", config: dense + distributed},
 	{name: " of a tenant field, distributed", config: dense + distributed, tenant: true, writes: []string{tenantIndex}},
 	{name: " of a shard key, distributed", config: dense + distributed + keyed, tenant: true, writes: []string{`PUT /collections/$C/shards {"shard_key": "acme"}`}},
@@ -163,8 +164,8 @@ var pairEvents = []pairEvent{
 	{"tenant's token", func(k *dataKind) bool { return k.tenant && !k.closed }, nil, (*pairs).useToken},
 }
 
-// refusedKinds are the kinds of data that cannot exist. The last of their requests fails with an
-// error that contains message.
+// refusedKinds are the pairs that do not work. The last of their requests fails with an error that
+// contains message. One that begins with "token" is the command that makes the token for the next.
 var refusedKinds = []struct {
 	requests        []string
 	message, advice string
@@ -177,15 +178,24 @@ var refusedKinds = []struct {
 	{[]string{`PUT /teams/green {}`, `POST /teams/green/tasks/0199a5e4-7c00-7a10-8f21-3b5d6c7e8f90/complete {"lease_id": "0000000000000001", ` +
 		`"memories": {"collection": "named", "memories": [{"text": "kettle"}], "dedup": {"action": "skip"}}}`}, "in the log of the collection",
 		"A team's completion has no `dedup` or `supersedes`, because the collection's log decides them. Write such memories before the completion."},
+	{[]string{`token --memories named=rw --scope user_id=ada`, `POST /collections/named/documents/list {}`}, "documents have no scope",
+		"A token for the memories of a user opens no documents, because these have no scope. Make the user a tenant."},
+	{[]string{`token --tenant acme --queue jobs=submit`, `PUT /schedules/s {"queue": "jobs", "cron": "0 0 1 1 *"}`}, "does not permit",
+		"A tenant's token opens no schedules, because a schedule would outlive the token. Create them with a key, and give their tasks the tenant's `fairness_key`."},
 }
 
 func TestRefusedKinds(t *testing.T) {
 	p := newPairs(newManual(t))
 	for _, r := range refusedKinds {
 		var err error
+		d := &pairData{dataKind: &dataKind{}}
 		for _, request := range r.requests {
 			p.must(err)
-			_, err = p.send(&pairData{dataKind: &dataKind{}}, request)
+			if flags, ok := strings.CutPrefix(request, "token "); ok {
+				err = p.sign(d, flags)
+			} else {
+				_, err = p.send(d, request)
+			}
 		}
 		if err == nil || !strings.Contains(err.Error(), r.message) {
 			t.Errorf("got %v, want %q", err, r.message)
@@ -379,13 +389,12 @@ func (p *pairs) changeModel(d *pairData) error {
 
 // spread also changes the shards and copies of a collection that is distributed already.
 func (p *pairs) spread(d *pairData) error {
-	if err := p.command("cluster", "reshard", d.collection, 3, "--replication-factor", 1); err != nil {
+	if err := p.command("cluster", "reshard", d.collection, 3, "--replication-factor", 1, "--wait"); err != nil {
 		return err
 	}
-	testutil.Eventually(p.t, "the new shards of "+d.collection, func() bool {
-		info, _ := p.send(d, "GET /collections/$C")
-		return strings.Contains(info, `"shard_number":3`)
-	})
+	if info, err := p.send(d, "GET /collections/$C"); !strings.Contains(info, `"shard_number":3`) {
+		p.t.Errorf("%s lacks its new shards: %s (%v)", d.collection, info, err)
+	}
 	return nil
 }
 
@@ -414,8 +423,17 @@ func (p *pairs) restrict(d *pairData) error {
 		`"require_tenant_filter": %t}}`, d.tenant)))
 }
 
-func (p *pairs) useToken(d *pairData) (err error) {
-	d.token, err = p.try("token", "--tenant", "acme", "--collection", d.collection+"=r", "--queue", "jobs=r", "--queue", "red/jobs=r")
+func (p *pairs) useToken(d *pairData) error {
+	return p.sign(d, "--tenant acme --queue jobs=r --queue red/jobs=r --collection "+d.collection+"=r")
+}
+
+// sign continues with the token that vectord token makes for some flags.
+func (p *pairs) sign(d *pairData, flags string) (err error) {
+	args := []any{"token"}
+	for word := range strings.FieldsSeq(flags) {
+		args = append(args, word)
+	}
+	d.token, err = p.try(args...)
 	d.token = strings.TrimSpace(d.token)
 	return err
 }
@@ -449,8 +467,8 @@ func TestPairsAreDocumented(t *testing.T) {
 	const path = "../../docs/reference/combinations.md"
 	page := "# Features that combine\n\n" +
 		"This page is for engineers who plan what will happen to their data. A test checks each ✓ on a\n" +
-		"cluster: the data give the same answers afterwards. In an empty cell, the two do not meet.\n" +
-		"`make combinations` writes this page from that test.\n\n| |"
+		"cluster: the data give the same answers afterwards. In an empty cell, the two do not meet, or are\n" +
+		"refused. `make combinations` writes this page from that test.\n\n| |"
 	for _, e := range pairEvents {
 		page += " " + e.name + " |"
 	}
@@ -465,7 +483,7 @@ func TestPairsAreDocumented(t *testing.T) {
 		}
 		page += "\n"
 	}
-	page += "\nThese kinds of data cannot exist:\n\n"
+	page += "\nThese pairs are refused:\n\n"
 	for _, r := range refusedKinds {
 		page += fmt.Sprintf("- %s\n", strings.Replace(r.advice, ". ", ".\n  ", 1))
 	}
