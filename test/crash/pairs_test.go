@@ -165,7 +165,7 @@ var pairEvents = []pairEvent{
 }
 
 // refusedKinds are the pairs that do not work. The last of their requests fails with an error that
-// contains message. One that begins with "token" is the command that makes the token for the next.
+// contains message. The command "token" among them makes the token for the next request.
 var refusedKinds = []struct {
 	requests        []string
 	message, advice string
