@@ -33,6 +33,9 @@ func TestFilter(t *testing.T) {
 		if got != want {
 			t.Errorf("filter %s on %s is %v, want %v", filter, payload, got, want)
 		}
+		if modelMatches(t, parsed, api.NumberID(7), payload) != want {
+			t.Errorf("filter %s on %s is %v in the model", filter, payload, !want)
+		}
 	}
 	one := func(condition, payload string, want bool) {
 		t.Helper()
@@ -97,6 +100,7 @@ func TestFilter(t *testing.T) {
 	one(`{"key":"a","match":{"phrase":"sat cat"}}`, `{"a":"a cat sat"}`, false)
 	one(`{"key":"a","match":{"text_any":"dog  at"}}`, `{"a":"a cat sat"}`, false)
 	one(`{"key":"a","match":{"text_any":"dog Cat"}}`, `{"a":"a cat sat"}`, true)
+	one(`{"key":"a","match":{"text_any":"cat"}}`, `{"a":[["a cat"]]}`, false)
 	one(`{"key":"a","match":{"text_any":" "}}`, `{"a":"a cat sat"}`, false)
 	one(`{"key":"a","match":{"prefix":"a c"}}`, `{"a":["x","a cat"]}`, true)
 	one(`{"key":"a","match":{"prefix":"cat"}}`, `{"a":"a cat"}`, false)
@@ -364,31 +368,36 @@ func TestFilterModel(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx := context.Background()
-		m := oracle.New()
-		if err := m.CreateCollection(ctx, "c", api.DefaultCollectionConfig(1, api.Dot)); err != nil {
-			t.Fatal(err)
-		}
 		for range 5 {
-			payload := random(t).Object(3)
-			id := api.NumberID(1)
-			op := api.Operation{Kind: api.OpUpsert,
-				Points: []api.Point{{ID: id, Vectors: api.Unnamed([]float32{1}), Payload: []byte(payload)}}}
-			if _, err := m.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{}); err != nil {
-				t.Fatal(err)
-			}
-			want, err := m.Count(ctx, "c", api.CountRequest{Filter: filter})
-			if err != nil {
-				t.Fatal(err)
-			}
+			id, payload := api.NumberID(1), random(t).Object(3)
+			want := modelMatches(t, filter, id, payload)
 			view := View{ID: id, Payload: []byte(payload), Vectors: []uint16{0}}
 			for _, m := range []*Filter{compiled, negated} {
-				if got, err := m.Matches(view); err != nil || got != (want == 1) {
-					t.Fatalf("%s on %s is %v (%v), the model counts %d", text, payload, got, err, want)
+				if got, err := m.Matches(view); err != nil || got != want {
+					t.Fatalf("%s on %s is %v (%v), and %v in the model", text, payload, got, err, want)
 				}
 			}
 		}
 	})
+}
+
+// modelMatches reports whether a filter matches a point in the model.
+func modelMatches(t rapid.TB, filter *api.Filter, id api.PointID, payload string) bool {
+	t.Helper()
+	ctx, m := context.Background(), oracle.New()
+	if err := m.CreateCollection(ctx, "c", api.DefaultCollectionConfig(1, api.Dot)); err != nil {
+		t.Fatal(err)
+	}
+	op := api.Operation{Kind: api.OpUpsert,
+		Points: []api.Point{{ID: id, Vectors: api.Unnamed([]float32{1}), Payload: []byte(payload)}}}
+	if _, err := m.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	n, err := m.Count(ctx, "c", api.CountRequest{Filter: filter})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n == 1
 }
 
 // TestFilterSpellings checks that different filters with the same meaning give the same result.

@@ -190,7 +190,7 @@ func matchesValue(m *api.Match, v any, index api.FieldType) bool {
 	case m.Substring != nil:
 		return isText && strings.Contains(text, *m.Substring)
 	case ofText(m):
-		return matchesText(m, []any{v}, defaultWords())
+		return isText && matchesText(m, []any{text}, defaultWords())
 	}
 	return false
 }
