@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -39,6 +40,8 @@ const (
 	tenantDim   = 256 // of the quick built-in model
 )
 
+var tenantSeed = flag.Uint64("seed", 0, "the seed of TestTenantsSeeNothingOfEachOther; 0: a random one")
+
 // The names have other letters than ids do.
 var tenantNames = [2]string{"zoe", "rob"}
 
@@ -48,7 +51,7 @@ var tenantNames = [2]string{"zoe", "rob"}
 // event.
 func TestTenantsSeeNothingOfEachOther(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	seed := cmp.Or(*tenantSeed, rand.Uint64())
 	t.Log("seed", seed)
 	random, requests := rand.New(rand.NewPCG(seed, 0)), tenantRequests(t)
 	together, alone := newTenantServer(t, true), newTenantServer(t, false)
@@ -320,8 +323,12 @@ func (s *tenantServer) choose(who int, name string, random *rand.Rand) string {
 	case "$ENDED":
 		id := recent(s.tasks[owner])
 		for { // a task with steps must undo them first
-			if got, ok := s.send(s.tokens[who], "POST", "/tasks/"+id+"/cancel", ""); !ok || strings.Contains(got, `"cancelled"`) || !s.work(who, random) {
+			got, ok := s.send(s.tokens[who], "POST", "/tasks/"+id+"/cancel", "")
+			if !ok || strings.Contains(got, `"status":"cancelled"`) {
 				return id
+			}
+			if !s.work(who, random) {
+				s.t.Fatalf("a cancelled task has not ended, and its agent does not get it: %s", got)
 			}
 		}
 	case "$VECTOR":
