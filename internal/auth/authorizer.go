@@ -172,6 +172,9 @@ func (a *Authorizer) Authorize(c *Caller, needed Permission, s Scope, collection
 		return collection, nil
 	case s == ScopeCollection && c.tenant != "":
 		return "", &Denial{Forbidden, "the token of a tenant does not permit this, because it concerns all tenants of the collection"}
+	case s == ScopeTeam && c.tenant != "":
+		return "", &Denial{Forbidden, "the token of a tenant does not permit this, because all tenants of a team " +
+			"share its schedules, states, routing and settings"}
 	case s.OfCollection():
 		name = c.Within(a.engine.ResolveAlias(collection))
 		if c.May(needed, name) || s == ScopeMemories && c.memoriesOf(name).may(needed) {

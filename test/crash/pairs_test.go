@@ -180,8 +180,8 @@ var refusedKinds = []struct {
 		"A team's completion has no `dedup` or `supersedes`, because the collection's log decides them. Write such memories before the completion."},
 	{[]string{`token --memories named=rw --scope user_id=ada`, `POST /collections/named/documents/list {}`}, "documents have no scope",
 		"A token for the memories of a user opens no documents, because these have no scope. Make the user a tenant."},
-	{[]string{`token --tenant acme --queue jobs=submit`, `PUT /schedules/s {"queue": "jobs", "cron": "0 0 1 1 *"}`}, "does not permit",
-		"A tenant's token opens no schedules, because a schedule would outlive the token. Create them with a key, and give their tasks the tenant's `fairness_key`."},
+	{[]string{`token --tenant acme --queue jobs=submit`, `PUT /schedules/s {"queue": "jobs", "cron": "0 0 1 1 *"}`}, "share its schedules",
+		"A tenant's token opens no schedules, because all tenants of a team share them. Create them with a key, and give their tasks the tenant's `fairness_key`."},
 }
 
 func TestRefusedKinds(t *testing.T) {
