@@ -114,12 +114,9 @@ func (c *tokenCmd) claims() (*token.Claims, error) {
 // addParts adds to claims which collections, queues, teams and memories the token gives access to.
 func (c *tokenCmd) addParts(claims *token.Claims) error {
 	for _, pair := range c.Collections {
-		name, access, err := permitted("collection", pair, token.ParseAccess)
+		name, access, err := permittedCollection("collection", pair)
 		if err != nil {
 			return err
-		}
-		if whole, tenant, ok := api.SplitTenant(name); ok {
-			return fmt.Errorf("--collection %s: name the collection %s, and add --tenant %s", pair, whole, tenant)
 		}
 		claims.Collections = append(claims.Collections, token.Collection{Name: name, Access: access})
 	}
@@ -148,7 +145,7 @@ func (c *tokenCmd) addParts(claims *token.Claims) error {
 		return err
 	}
 	for _, pair := range c.Memories {
-		name, access, err := permitted("memories", pair, token.ParseAccess)
+		name, access, err := permittedCollection("memories", pair)
 		if err != nil {
 			return err
 		}
@@ -167,6 +164,15 @@ func permitted[A any](flag, pair string, parse func(string) (A, error)) (name st
 		return "", access, fmt.Errorf("--%s %s: %w", flag, pair, err)
 	}
 	return pair[:at], access, nil
+}
+
+// permittedCollection is like permitted, and refuses the name of a tenant's part.
+func permittedCollection(flag, pair string) (string, token.Access, error) {
+	name, access, err := permitted(flag, pair, token.ParseAccess)
+	if whole, tenant, ok := api.SplitTenant(name); ok {
+		err = fmt.Errorf("--%s %s: name the collection %s, and add --tenant %s", flag, pair, whole, tenant)
+	}
+	return name, access, err
 }
 
 func (c *tokenCmd) memoryScope() (scope api.MemoryScope, err error) {

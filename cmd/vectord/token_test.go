@@ -66,6 +66,7 @@ func TestTokenRefuses(t *testing.T) {
 	f(exitError, `--collection a=x: access "x" is unknown`, "--api-key", "k", "--collection", "a=x")
 	f(exitError, "m is not for single collections", "--api-key", "k", "--collection", "a=m")
 	f(exitError, "add --tenant b", "--api-key", "k", "--collection", "a:b=r")
+	f(exitError, "add --tenant b", "--api-key", "k", "--memories", "a:b=r", "--scope", "user_id=ada")
 	f(exitError, "forbidden character", "--api-key", "k", "--collection", "a/b=r")
 	f(exitError, "expected r, submit, work or rw", "--api-key", "k", "--queue", "a=m")
 	f(exitError, "the name of the team is empty", "--api-key", "k", "--queue", "/a=r")
