@@ -49,7 +49,7 @@ type Export struct {
 
 // Run writes the points of the collection to the file.
 func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
-	s := &session{Ctx: ctx, Stdout: stdout, Stderr: stderr}
+	s := newSession(ctx, stdout, stderr)
 	extension := strings.ToLower(filepath.Ext(e.File))
 	if extension != ".parquet" && extension != ".jsonl" && extension != ".ndjson" {
 		return fmt.Errorf("%s: expected a name that ends in .parquet or .jsonl", e.File)

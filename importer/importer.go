@@ -12,6 +12,7 @@ import (
 	"net/http"
 
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/reqctx"
 )
@@ -46,10 +47,11 @@ type Options struct {
 	Watch      bool
 }
 
-// Run imports files. It writes its results to stdout, and its progress and notes to stderr. After
-// an error, some points or documents may be stored. The error then says how to continue.
+// Run imports files. It writes its results to stdout, and its progress and notes to stderr, which
+// must be safe for concurrent use. After an error, some points or documents may be stored. The
+// error then says how to continue.
 func Run(ctx context.Context, o *Options, stdout, stderr io.Writer) error {
-	s := &session{Ctx: ctx, Stdout: stdout, Stderr: stderr}
+	s := newSession(ctx, stdout, stderr)
 	if o.ReadsDocuments() {
 		return o.importDocuments(s)
 	}
@@ -60,6 +62,10 @@ func Run(ctx context.Context, o *Options, stdout, stderr io.Writer) error {
 type session struct {
 	Ctx            context.Context
 	Stdout, Stderr io.Writer
+}
+
+func newSession(ctx context.Context, stdout, stderr io.Writer) *session {
+	return &session{Ctx: transfer.ShowRetries(ctx, stderr), Stdout: stdout, Stderr: stderr}
 }
 
 func (o *Options) columns() table.Options {

@@ -19,9 +19,9 @@ func (im *tableImport) checkModels(t *target) error {
 	if err != nil {
 		return err
 	}
-	vectors := maps.Clone(t.Config.Params.Vectors) // the target's distance decides whether lengths matter
-	maps.DeleteFunc(vectors, func(name string, _ api.VectorParams) bool { return exported.Config.Params.Vectors[name].Size == 0 })
-	if t.labels, err = transfer.CompareModels(im.Stderr, im.Collection, vectors, models, exported.Models); err != nil && !im.restores {
+	copied := slices.Sorted(maps.Keys(exported.Config.Params.Vectors))
+	t.labels, err = transfer.CompareModels(im.Stderr, im.Collection, copied, t.Config.Params.Vectors, models, exported.Models)
+	if err != nil && !im.restores {
 		return fmt.Errorf("%w: name a new collection and add --create; --ignore-model imports anyway", err)
 	}
 	return err

@@ -169,7 +169,7 @@ func (im *tableImport) findCollection() (*target, error) {
 			return nil, err
 		}
 		if im.Create {
-			t.Indexes = im.missingIndexes(&info)
+			t.Indexes = im.missingIndexes(t)
 		}
 		return t, im.checkModels(t)
 	case client.StatusOf(err) == 0 && im.DryRun && im.Ctx.Err() == nil:
@@ -208,10 +208,10 @@ func (im *tableImport) findCollection() (*target, error) {
 
 // missingIndexes returns the payload indexes of an export that an existing collection lacks.
 // Memories and documents need theirs. The collection keeps its own way to tell tenants apart.
-func (im *tableImport) missingIndexes(info *api.CollectionInfo) map[string]api.FieldSchema {
+func (im *tableImport) missingIndexes(t *target) map[string]api.FieldSchema {
 	exported, _ := im.table.Settings() // planKeys reports the error
 	missing := maps.Clone(cmp.Or(exported, &table.Settings{}).Indexes)
-	for _, field := range slices.Concat(tenantFields(missing), slices.Collect(maps.Keys(info.Fields))) {
+	for _, field := range slices.Concat(tenantFields(missing), slices.Collect(maps.Keys(t.present))) {
 		delete(missing, field)
 	}
 	return missing

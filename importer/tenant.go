@@ -67,8 +67,7 @@ func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSe
 	}
 	server, err := t.Client(transfer.Attempts)
 	ctx = reqctx.Unrestricting(ctx) // with a lesser key, requests then fail instead of missing some data
-	ctx = client.OnRetry(ctx, func(err error) { fmt.Fprintf(stderr, "retrying %s\n", terminal.Printable(err.Error())) })
-	return &tenantSession{Tenant: t, session: &session{Ctx: ctx, Stdout: stdout, Stderr: stderr}, server: server,
+	return &tenantSession{Tenant: t, session: newSession(ctx, stdout, stderr), server: server,
 		warned: map[api.TaskID]bool{}}, err
 }
 

@@ -27,25 +27,33 @@ type gate struct {
 }
 
 func newGate(t *testing.T, target string) *gate {
+	g := &gate{}
+	g.url = startProxy(t, target, func(_ http.ResponseWriter, r *http.Request) bool {
+		if strings.HasSuffix(r.URL.Path, "/scroll") {
+			if n, closed := g.pages.Add(1), g.closed.Load(); closed > 0 && n >= closed {
+				<-t.Context().Done()
+				return false
+			}
+		}
+		return true
+	})
+	return g
+}
+
+// startProxy returns the URL of a proxy. It forwards the requests for which admit returns true.
+func startProxy(t *testing.T, target string, admit func(http.ResponseWriter, *http.Request) bool) string {
 	u, err := url.Parse(target)
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, proxy, release := &gate{}, httputil.NewSingleHostReverseProxy(u), make(chan struct{})
-	proxy.ErrorLog = nil
+	proxy := httputil.NewSingleHostReverseProxy(u)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, "/scroll") {
-			if n, closed := g.pages.Add(1), g.closed.Load(); closed > 0 && n >= closed {
-				<-release
-				return
-			}
+		if admit(w, r) {
+			proxy.ServeHTTP(w, r)
 		}
-		proxy.ServeHTTP(w, r)
 	}))
 	t.Cleanup(server.Close)
-	t.Cleanup(func() { close(release) })
-	g.url = server.URL
-	return g
+	return server.URL
 }
 
 // ask makes a request that must succeed, and returns its result.
@@ -239,21 +247,15 @@ func TestMigrationRefuses(t *testing.T) {
 	f(`or --from-qdrant`, exitUsage)
 
 	// A target that loses or changes data must be detected.
-	behind, err := url.Parse(to)
-	if err != nil {
-		t.Fatal(err)
-	}
 	var from1, to1 string
-	proxy := httputil.NewSingleHostReverseProxy(behind)
-	liar := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	liar := startProxy(t, to, func(_ http.ResponseWriter, r *http.Request) bool {
 		if strings.HasSuffix(r.URL.Path, "/points") && r.Method == "PUT" {
 			body, _ := io.ReadAll(r.Body)
 			changed := strings.Replace(string(body), from1, to1, 1)
 			r.Body, r.ContentLength = io.NopCloser(strings.NewReader(changed)), int64(len(changed))
 		}
-		proxy.ServeHTTP(w, r)
-	}))
-	t.Cleanup(liar.Close)
+		return true
+	})
 	for _, c := range []struct{ from, to, want string }{
 		{`"id":2`, `"id":1`, "the target has 1 points, the source 2"},
 		{`"id":2`, `"id":3`, "is missing in the target"},
@@ -267,7 +269,7 @@ func TestMigrationRefuses(t *testing.T) {
 			t.Fatal(left, err)
 		}
 		ask(t, "DELETE", to+"/collections/c", "")
-		f(c.want, exitError, "--from-qdrant", from, "--url", liar.URL)
+		f(c.want, exitError, "--from-qdrant", from, "--url", liar)
 	}
 	if err := os.Remove(strings.Replace(strings.TrimPrefix(from, "http://"), ":", "_", 1) + progressSuffix); err != nil {
 		t.Fatal(err)
@@ -291,8 +293,9 @@ func TestMigrationKeepsTheModel(t *testing.T) {
 	}
 	from, to := serve(1, 2), serve(2, -1)
 	const text = `{"points":[{"id":1,"vector":{"text":"tea"}}]}`
-	fill := func(url string) {
-		ask(t, "PUT", url+"/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`)
+	fill := func(url, distance string) {
+		ask(t, "DELETE", url+"/collections/c", "")
+		ask(t, "PUT", url+"/collections/c", `{"vectors":{"size":2,"distance":"`+distance+`"}}`)
 		ask(t, "PUT", url+"/collections/c/points", text)
 	}
 	f := func(wantCode int, want string, args ...string) {
@@ -302,30 +305,30 @@ func TestMigrationKeepsTheModel(t *testing.T) {
 			t.Errorf("%q: exit code %d, output lacks %q: %s%s", args, code, want, stdout, stderr)
 		}
 	}
-	fill(from)
+	fill(from, "Cosine")
 	f(exitOK, "1 points copied", "import", "--from-qdrant", from)
 	f(exitError, "computes other vectors", "search", "c", "tea")
 
-	ask(t, "DELETE", to+"/collections/c", "")
-	fill(to)
-	ask(t, "POST", to+"/collections/c/points/delete", `{"points":[1]}`)
-	f(exitError, "other weights", "import", "--from-qdrant", from)
+	intoEmpty := func(distance string, wantCode int, want string) {
+		t.Helper()
+		t.Chdir(t.TempDir())
+		fill(to, distance)
+		ask(t, "POST", to+"/collections/c/points/delete", `{"points":[1]}`)
+		f(wantCode, want, "import", "--from-qdrant", from)
+	}
+	intoEmpty("Cosine", exitError, "other weights")
+	to = serve(2, 4) // only the length differs
+	intoEmpty("Cosine", exitOK, "1 points copied")
+	intoEmpty("Dot", exitError, "other weights")
 
 	// An export must not go on after a switch of the model.
-	behind, err := url.Parse(from)
-	if err != nil {
-		t.Fatal(err)
-	}
-	proxy := httputil.NewSingleHostReverseProxy(behind)
 	ask(t, "POST", from+"/collections/c/points/payload", `{"points":[1],"payload":{"text":"tea"}}`)
-	switching := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	to = startProxy(t, from, func(_ http.ResponseWriter, r *http.Request) bool {
 		if strings.HasSuffix(r.URL.Path, "/scroll") {
 			invoke(t, nil, "change-model", "c", "mine", "--url", from)
 		}
-		proxy.ServeHTTP(w, r)
-	}))
-	defer switching.Close()
-	to = switching.URL
+		return true
+	})
 	f(exitError, "has changed its model", "export", "c.jsonl", "--collection", "c")
 }
 
@@ -401,7 +404,8 @@ func TestMigrationCopiesAll(t *testing.T) {
 			`"vectors":{"size":2,"distance":"Dot"}`},
 		"index": {`{"size":2,"distance":"Dot"}`, `null`,
 			`{"t":{"data_type":"text","params":{"type":"text","new":true},"points":1}}`, `"t":{"data_type":"text"`},
-		"big": {`{"size":100000,"distance":"Dot"}`, `null`, `{}`, ""},
+		"made": {`{"size":2,"distance":"Hamming"}`, `null`, `{}`, `"distance":"Manhattan"`},
+		"big":  {`{"size":100000,"distance":"Dot"}`, `null`, `{}`, ""},
 	}
 	qdrant := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		result := `{"aliases":[]}`
@@ -427,12 +431,13 @@ func TestMigrationCopiesAll(t *testing.T) {
 	}))
 	t.Cleanup(qdrant.Close)
 	to := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "", "--memory-limit", "256MiB").url()
+	ask(t, "PUT", to+"/collections/made", `{"vectors":{"size":2,"distance":"Manhattan"}}`)
 	code, stdout, stderr := invoke(t, nil, "import", "--from-qdrant", qdrant.URL, "--url", to)
-	if code != exitError || !strings.Contains(stderr, "1 of 4 collections were not copied: big") {
+	if code != exitError || !strings.Contains(stderr, "1 of 5 collections were not copied: big") {
 		t.Errorf("exit code %d: %s%s", code, stdout, stderr)
 	}
 	for name, c := range collections {
-		if warned := strings.Contains(stderr, fmt.Sprintf("collection %q: ", name)); warned != (name != "turbo") {
+		if warned := strings.Contains(stderr, fmt.Sprintf("collection %q: ", name)); warned != (name != "turbo" && name != "made") {
 			t.Errorf("%s: wrong warnings: %s", name, stderr)
 		}
 		if c.want == "" {

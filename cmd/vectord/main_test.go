@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -31,9 +32,21 @@ const runAsProgram = "TEST_RUN_AS_VECTORD"
 // invoke runs a command line in this process.
 func invoke(t *testing.T, environ []string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
-	var out, errs bytes.Buffer
+	var out, errs sharedOutput
 	code = run(&session{Ctx: t.Context(), Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errs}, args, environ)
-	return code, out.String(), errs.String()
+	return code, out.text.String(), errs.text.String()
+}
+
+// sharedOutput accepts concurrent writes, like os.Stderr.
+type sharedOutput struct {
+	mu   sync.Mutex // guards text
+	text strings.Builder
+}
+
+func (o *sharedOutput) Write(b []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.Write(b)
 }
 
 func TestUsage(t *testing.T) {

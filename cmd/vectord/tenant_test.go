@@ -4,9 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -150,15 +147,18 @@ func TestTenantMoves(test *testing.T) {
 	}
 }
 
+// lease gives a task to the agent w. It returns the path of the task, and the start of a request
+// body with the lease.
+func (t *importTest) lease(queue string) (path, held string) {
+	t.Helper()
+	t.call("PUT", "/agents/w", `{"queues":["`+queue+`"],"capacity":9}`)
+	var leased struct{ Tasks []api.Task }
+	testutil.Must(t.T, json.Unmarshal([]byte(t.call("POST", "/tasks/lease", `{"agent_id":"w"}`)), &leased))
+	return "/tasks/" + leased.Tasks[0].ID.String(), `{"lease_id":"` + leased.Tasks[0].LeaseID.String() + `"`
+}
+
 func TestTenantMovesInTheMiddleOfRuns(test *testing.T) {
 	t, target := newImportTest(test), newImportTest(test)
-	lease := func(t *importTest, queue string) (path, lease string) {
-		t.Helper()
-		t.call("PUT", "/agents/w", `{"queues":["`+queue+`"],"capacity":9}`)
-		var leased struct{ Tasks []api.Task }
-		testutil.Must(test, json.Unmarshal([]byte(t.call("POST", "/tasks/lease", `{"agent_id":"w"}`)), &leased))
-		return "/tasks/" + leased.Tasks[0].ID.String(), `{"lease_id":"` + leased.Tasks[0].LeaseID.String() + `"`
-	}
 	t.call("PUT", "/queues/q", `{"max_attempts":7}`)
 	t.call("PUT", "/queues/quick", `{"durability":"memory"}`)
 	t.call("POST", "/queues/quick/tasks", `{"fairness_key":"acme"}`)
@@ -166,7 +166,7 @@ func TestTenantMovesInTheMiddleOfRuns(test *testing.T) {
 		`{"depends_on":["a"],"on_dependency_failure":"run","fairness_key":"acme"}]}`)
 	large := `{"fairness_key":"acme","payload":"` + strings.Repeat("<", 400_000) + `"}` // so there are several requests
 	t.call("POST", "/queues/large/tasks", `{"tasks":[`+strings.Repeat(large+",", 5)+large+`]}`)
-	parent, held := lease(t, "q")
+	parent, held := t.lease("q")
 	t.call("POST", parent+"/heartbeat", held+`,"steps":[{"name":"paid","result":null},{"name":"call","task":{"queue":"tools","fairness_key":"provider"}}]}`)
 	t.call("POST", parent+"/release", held+`,"wait_for":["call"]}`)
 
@@ -181,9 +181,9 @@ func TestTenantMovesInTheMiddleOfRuns(test *testing.T) {
 			t.Errorf("restored %.999s, want %.999s", got, want)
 		}
 	}
-	_, held = lease(target, "q")
+	_, held = target.lease("q")
 	target.call("POST", parent+"/release", held+`,"wait_for":["call"]}`)
-	child, held := lease(target, "tools")
+	child, held := target.lease("tools")
 	target.call("POST", child+"/complete", held+`,"result":"booked"}`)
 	got := target.call("GET", parent, "") + target.call("GET", parent+"/steps", "") + target.call("GET", "/queues/q", "")
 	for _, want := range []string{`"status":"queued"`, `"pinned_agent_id":"w"`, `"name":"paid"`, `"result":"booked"`, `"max_attempts":7`} {
@@ -315,27 +315,16 @@ func TestTenantInTheRunOfAnother(test *testing.T) {
 	}
 }
 
-// through returns a test whose requests pass a proxy. It answers 503 unless admit returns true.
-func (t *importTest) through(admit func(*http.Request) bool) *importTest {
-	target, err := url.Parse(t.url)
-	testutil.Must(t.T, err)
-	proxy := httputil.NewSingleHostReverseProxy(target)
-	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if admit(r) {
-			proxy.ServeHTTP(w, r)
-		} else {
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}
-	}))
-	t.Cleanup(front.Close)
-	return &importTest{t.T, front.URL, t.dir}
+// through returns a test whose requests pass startProxy.
+func (t *importTest) through(admit func(http.ResponseWriter, *http.Request) bool) *importTest {
+	return &importTest{t.T, startProxy(t.T, t.url, admit), t.dir}
 }
 
 // TestTenantEraseFindsLateCollections creates a collection while the tasks end, as a worker may.
 func TestTenantEraseFindsLateCollections(test *testing.T) {
 	t := newImportTest(test)
 	var written atomic.Bool
-	t.through(func(r *http.Request) bool {
+	t.through(func(_ http.ResponseWriter, r *http.Request) bool {
 		if strings.HasPrefix(r.URL.Path, "/tasks/") && !written.Swap(true) {
 			t.call("PUT", "/collections/memories:acme/memories", `{"memories":[{"text":"the last words of acme"}]}`)
 		}
@@ -343,20 +332,33 @@ func TestTenantEraseFindsLateCollections(test *testing.T) {
 	}).expect(exitOK, `1 point of collection "memories" deleted`, "tenant", "erase", "acme", "--yes")
 }
 
-func TestTenantEraseShowsRetries(test *testing.T) {
-	var failed atomic.Bool
-	t := newImportTest(test).through(func(*http.Request) bool { return failed.Swap(true) })
-	t.expect(exitOK, "retrying GET /collections", "tenant", "erase", "acme", "--yes")
+func TestTransfersShowRetries(test *testing.T) {
+	test.Chdir(test.TempDir())
+	t := newImportTest(test)
+	t.call("PUT", "/collections/c", `{"vectors":{"size":1,"distance":"Dot"}}`)
+	t.call("PUT", "/collections/c/points", `{"points":[{"id":1,"vector":[1]}]}`)
+	f := func(target *importTest, args ...string) {
+		t.Helper()
+		var failed atomic.Bool
+		target.through(func(w http.ResponseWriter, _ *http.Request) bool {
+			if failed.Swap(true) {
+				return true
+			}
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return false
+		}).expect(exitOK, "retrying GET /", args...)
+	}
+	f(t, "export", "c.jsonl", "--collection", "c")
+	f(t, "import", "c.jsonl", "--collection", "c")
+	f(newImportTest(test), "import", "--from-qdrant", t.url)
+	f(t, "tenant", "erase", "acme", "--yes")
 }
 
 func TestTenantEraseWithoutAWorker(test *testing.T) {
 	t := newImportTest(test)
 	t.call("PUT", "/queues/q", `{"cancel_grace_seconds":1}`)
-	t.call("PUT", "/agents/w", `{"queues":["q"]}`)
 	t.call("POST", "/queues/q/tasks", `{"fairness_key":"acme"}`)
-	var leased struct{ Tasks []api.Task }
-	testutil.Must(test, json.Unmarshal([]byte(t.call("POST", "/tasks/lease", `{"agent_id":"w"}`)), &leased))
-	path, held := "/tasks/"+leased.Tasks[0].ID.String(), `{"lease_id":"`+leased.Tasks[0].LeaseID.String()+`"`
+	path, held := t.lease("q")
 	t.call("POST", path+"/heartbeat", held+`,"steps":[{"name":"paid","result":null}]}`)
 	t.call("POST", path+"/release", held+`}`)
 	t.call("DELETE", "/agents/w", "")

@@ -85,7 +85,7 @@ func Copy(ctx context.Context, o Options, stdout, stderr io.Writer) error {
 	}
 	m := &migration{source: source, target: target, page: o.Batch, state: state, stdout: stdout, stderr: stderr,
 		bar: terminal.NewProgress(stderr)}
-	if err := m.run(ctx, o.Collection); err != nil {
+	if err := m.run(transfer.ShowRetries(ctx, stderr), o.Collection); err != nil {
 		m.bar.Clear()
 		if saveErr := state.save(); saveErr != nil {
 			return fmt.Errorf("%w (the progress could not be saved: %w)", err, saveErr)
@@ -195,9 +195,6 @@ func (m *migration) collection(ctx context.Context, name string) error {
 	}
 	var source sourceCollection
 	if err := m.source.Do(ctx, http.MethodGet, collectionPath(name, ""), nil, &source); err != nil {
-		return err
-	}
-	if err := source.decodeVectors(); err != nil {
 		return err
 	}
 	if source.ofVectord() {
@@ -319,8 +316,13 @@ func (m *migration) checkModels(ctx context.Context, name string, source *source
 	if err != nil {
 		return err
 	}
+	info, err := m.target.Collections().Info(ctx, name)
+	if err != nil {
+		return err
+	}
 	m.bar.Clear()
-	if m.labels, err = transfer.CompareModels(m.stderr, name, source.Config.vectors, models, source.models); err != nil {
+	m.labels, err = transfer.CompareModels(m.stderr, name, source.vectorNames(), info.Config.Params.Vectors, models, source.models)
+	if err != nil {
 		return fmt.Errorf("%w: delete it in the target, and start over", err)
 	}
 	return nil
@@ -346,6 +348,9 @@ func (m *migration) createShardKeys(ctx context.Context, name string) (keys []*a
 // createLike creates a collection with the source's settings. If the target refuses them, it uses
 // the default settings.
 func (m *migration) createLike(ctx context.Context, name string, source *sourceCollection) error {
+	if err := source.decodeVectors(); err != nil {
+		return err
+	}
 	err := m.send(ctx, http.MethodPut, collectionPath(name, ""), settingsOf(source), nil)
 	if err == nil || !ofCollection(err) {
 		return err
@@ -358,6 +363,15 @@ func (m *migration) createLike(ctx context.Context, name string, source *sourceC
 	return m.send(ctx, http.MethodPut, collectionPath(name, ""),
 		map[string]any{"vectors": vectors, "sparse_vectors": source.Config.Params["sparse_vectors"],
 			"sharding_method": source.Config.Params["sharding_method"], "models": source.models}, nil)
+}
+
+// vectorNames returns the names of the dense vectors, even if their settings cannot be decoded.
+func (c *sourceCollection) vectorNames() []string {
+	var named map[string]struct{}
+	if vectors := c.Config.Params["vectors"]; given(vectors) && json.Unmarshal(vectors, &named) != nil {
+		return []string{""} // its size is a number, and no object
+	}
+	return slices.Sorted(maps.Keys(named))
 }
 
 // decodeVectors decodes the settings of the dense vectors.

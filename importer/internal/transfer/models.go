@@ -7,9 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"math"
-	"slices"
 	"strings"
 
 	"github.com/vectord/vectord/api"
@@ -17,13 +15,14 @@ import (
 )
 
 // CompareModels returns an error if the target of a copy has other models than the source for the
-// source's vectors, and otherwise the labels that differ. It prints a note if only the names can be
-// compared. Vectors without a model in source are a client's. They fit unless the target has
-// changed its model.
-func CompareModels(notes io.Writer, collection string, vectors api.VectorsParams,
+// copied vectors, and otherwise the labels that differ. vectors are the target's, because its
+// distance decides whether lengths matter. It prints a note if only the names can be compared.
+// Vectors without a model in source are a client's. They fit unless the target has changed its
+// model.
+func CompareModels(notes io.Writer, collection string, copied []string, vectors api.VectorsParams,
 	target, source map[string]api.CollectionModel) (PassageLabels, error) {
 	labels := PassageLabels{}
-	for _, name := range slices.Sorted(maps.Keys(vectors)) {
+	for _, name := range copied {
 		want := source[name]
 		have, ok := target[name]
 		switch {

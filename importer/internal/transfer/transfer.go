@@ -17,10 +17,6 @@ const (
 
 	// ProgressSuffix ends the name of the file with the progress.
 	ProgressSuffix = ".vectord-import"
-
-	// Attempts lets an import survive a restart of the server: the backoffs between the attempts add
-	// up to ten seconds.
-	Attempts = 12
 )
 
 // SaveJSON writes v as JSON and replaces the file atomically.
