@@ -183,6 +183,30 @@ func TestClusterShards(t *testing.T) {
 	reshard("", "--wait", "--abort")
 }
 
+// TestReshardWaits lets a collection with one shard on two nodes end its change in different ways.
+func TestReshardWaits(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`)
+	const before = `{"shard_count":1,"local_shards":[{"shard_key":"a"}],"remote_shards":[{"shard_key":"a"}]}`
+	f := func(code int, want, after string) {
+		t.Helper()
+		responses := make(chan string, 4)
+		for _, result := range []string{before, "true", `{"resharding":{}}`, after} {
+			responses <- result
+		}
+		close(responses)
+		t.through(func(w http.ResponseWriter, r *http.Request) bool {
+			if !strings.HasSuffix(r.URL.Path, "/cluster") {
+				return true
+			}
+			fmt.Fprintf(w, `{"status":"ok","result":%s}`, <-responses)
+			return false
+		}).expect(code, want, "cluster", "reshard", "c", "--shard-key=a", "--replication-factor=1", "--wait")
+	}
+	f(exitOK, "1 shard, with 1 replica", `{"shard_count":1,"remote_shards":[{"shard_key":"a"}]}`)
+	f(exitError, "was aborted", before)
+}
+
 // TestClusterRecoverRequests checks the requests that recover a shard and a team.
 func TestClusterRecoverRequests(t *testing.T) {
 	n := &stubNode{self: 1, members: healthtest.ThreePeers()}
