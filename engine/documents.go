@@ -119,10 +119,13 @@ func (co *Coordinator) awaitVectors(ctx context.Context, w *documents.Write, beg
 		if some, err := co.HasMatch(ctx, col.FullName(), waiting); !some || err != nil {
 			return nil, err
 		}
-		info, err := co.info(ctx, col.FullName())
-		stalled := info.Status == api.StatusRed && time.Since(since) > stalledWaitMax
-		if err != nil || stalled || limited && time.Since(began) > deadline.Sub(began)/3*2 {
-			return waiting, err
+		if limited && time.Since(began) > deadline.Sub(began)/3*2 {
+			return waiting, nil
+		}
+		if time.Since(since) > stalledWaitMax {
+			if info, err := co.info(ctx, col.FullName()); err != nil || info.Status == api.StatusRed {
+				return waiting, err
+			}
 		}
 		if service.Sleep(ctx, min(vectorPollMin+time.Since(since)/8, vectorPollMax)) != nil {
 			return nil, api.Errorf(api.KindTimeout, "the documents are stored, but the request has ended before they were embedded")
