@@ -8,7 +8,11 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -28,7 +32,8 @@ func (m *backfiller) EmbedWaiting(ctx context.Context) {
 		for _, col := range m.catalog.InUse() {
 			if spec := backfilledSpec(col); spec != nil && !started[spec.Model] {
 				started[spec.Model] = true
-				w := &passageWorker{backfiller: m, model: spec.Model, failures: map[*shard.Shard]*failure{}}
+				w := &passageWorker{backfiller: m, model: spec.Model, failures: map[*shard.Shard]*failure{},
+					permits: semaphore.NewWeighted(embeddedPerCommand)}
 				workers.Go(func() { w.run(ctx) })
 			}
 		}
@@ -56,8 +61,14 @@ func awaitWork(ctx context.Context, stored <-chan struct{}) {
 type passageWorker struct {
 	*backfiller
 	model    string
-	failures map[*shard.Shard]*failure
+	failures map[*shard.Shard]*failure // only the goroutine of run uses the map
+	// permits has one permit for each passage of a full batch. So the small batches of many shard keys
+	// overlap and share an fsync, while an import loads the model with only one batch at a time.
+	permits *semaphore.Weighted
 }
+
+// passageShardsMax is the number of shards that a passageWorker serves at once.
+const passageShardsMax = 8
 
 // A failure has the passages of a shard whose batch has failed. The model may be down, or fail for
 // only one of the texts. So they are retried apart from new passages, in batches that halve after a
@@ -81,12 +92,15 @@ func (w *passageWorker) run(ctx context.Context) {
 			if spec == nil || spec.Model != w.model {
 				continue
 			}
-			var problem error
+			var due []*shard.Shard
 			for _, s := range col.Shards {
-				if s.Drained(spec) && w.failures[s] == nil {
-					continue
+				if !s.Drained(spec) || w.failures[s] != nil {
+					due = append(due, s)
 				}
-				progress = w.advance(ctx, col, spec, s) || progress
+			}
+			progress = w.advanceAll(ctx, col, spec, due) || progress
+			var problem error
+			for _, s := range due {
 				if f := w.failures[s]; f != nil {
 					seen[s], problem = true, cmp.Or(problem, f.err)
 				}
@@ -100,10 +114,33 @@ func (w *passageWorker) run(ctx context.Context) {
 	}
 }
 
-// advance embeds a batch of new passages, or else retries failed ones. It reports whether there may
-// be more to do at once.
-func (w *passageWorker) advance(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, s *shard.Shard) bool {
-	f := cmp.Or(w.failures[s], &failure{})
+// advanceAll calls advance for several shards at once, and keeps their failures.
+func (w *passageWorker) advanceAll(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, shards []*shard.Shard) bool {
+	var progress atomic.Bool
+	var group errgroup.Group
+	group.SetLimit(passageShardsMax)
+	for _, s := range shards {
+		f := cmp.Or(w.failures[s], &failure{})
+		w.failures[s] = f
+		group.Go(func() error {
+			if w.advance(ctx, col, spec, s, f) {
+				progress.Store(true)
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // the failures have the errors
+	for _, s := range shards {
+		if f := w.failures[s]; len(f.ids) == 0 && f.err == nil {
+			delete(w.failures, s)
+		}
+	}
+	return progress.Load()
+}
+
+// advance embeds a batch of new passages, or else retries failed ones, and updates f. It reports
+// whether there may be more to do at once.
+func (w *passageWorker) advance(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, s *shard.Shard, f *failure) bool {
 	if time.Now().Before(f.newAt) {
 		return false
 	}
@@ -111,7 +148,7 @@ func (w *passageWorker) advance(ctx context.Context, col *catalog.Collection, sp
 	retrying := len(ids) == 0 && err == nil
 	if retrying {
 		if len(f.ids) == 0 {
-			delete(w.failures, s)
+			f.err = nil
 		}
 		if len(f.ids) == 0 || time.Now().Before(f.retryAt) {
 			return false
@@ -126,7 +163,6 @@ func (w *passageWorker) advance(ctx context.Context, col *catalog.Collection, sp
 	case errors.Is(err, errOvertaken):
 		return false
 	case err != nil:
-		w.failures[s] = f
 		f.add(ids, err, retrying)
 		return false
 	case retrying:
@@ -167,6 +203,10 @@ func (f *failure) add(ids []api.PointID, err error, retried bool) {
 // embed gives passages their vectors, and returns how many of them were still waiting.
 func (w *passageWorker) embed(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, s *shard.Shard,
 	ids []api.PointID) (int, error) {
+	if err := w.permits.Acquire(ctx, int64(len(ids))); err != nil {
+		return 0, err
+	}
+	defer w.permits.Release(int64(len(ids)))
 	var waiting []api.PointID
 	var texts []string
 	var last []byte // the payload of the last waiting passage

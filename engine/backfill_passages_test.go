@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -157,6 +158,46 @@ func TestOnlyPassagesAreEmbedded(t *testing.T) {
 	testutil.Must(t, testutil.ErrOf(b.engine.Write(t.Context(), "c", api.Upsert(lookalike), api.WriteOptions{})))
 	b.store(edition("a", "old"), api.DocumentCreated, editionPassages, editionPassages)
 	b.waits(0)
+}
+
+// TestSmallBatchesOverlap lets passages wait in many shard keys, and counts the concurrent calls of
+// the model in the next round.
+func TestSmallBatchesOverlap(t *testing.T) {
+	f := func(passagesPerKey int, want int64) {
+		synctest.Test(t, func(t *testing.T) {
+			b, keys := newDocumentBench(t, 1, false), strings.Fields("a b c d e f g h i j")
+			_, release := b.hold()
+			b.add(api.NewDocument{Name: "first", Text: "# Busy\nRefunds keep the worker busy"})
+			synctest.Wait()
+
+			config := api.DefaultCollectionConfig(toyDim, api.Cosine)
+			config.Params.ShardingMethod = api.ShardingCustom
+			testutil.Must(t, b.engine.CreateCollection(t.Context(), "keyed", config))
+			var notes []api.NewDocument
+			for i := range passagesPerKey {
+				notes = append(notes, api.NewDocument{Name: fmt.Sprint(i), Text: "# Note\nRefunds take a week"})
+			}
+			for _, key := range keys {
+				testutil.Must(t, b.engine.CreateShardKey(t.Context(), "keyed", api.NewShardKey{Key: api.ShardKey{Name: key}}))
+				_, err := b.engine.StoreDocuments(t.Context(), api.OfTenant("keyed", key), notes, api.DocumentOptions{NoWait: true})
+				testutil.Must(t, err)
+			}
+			var calls atomic.Int64
+			b.beforeEmbedding.Store(new(func(ctx context.Context, _ string) error {
+				calls.Add(1)
+				<-ctx.Done()
+				return ctx.Err()
+			}))
+			release()
+			time.Sleep(time.Minute)
+			if got := calls.Load(); got != want {
+				t.Errorf("%d calls at once for batches of %d passages, want %d", got, passagesPerKey, want)
+			}
+		})
+	}
+	f(1, passageShardsMax)
+	f(embeddedPerCommand/2, 2)
+	f(embeddedPerCommand+1, 1)
 }
 
 // TestOneTextHoldsUpNoOther has an endpoint that fails for one text, or refuses it.
