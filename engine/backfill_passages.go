@@ -18,6 +18,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/documents"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 )
@@ -33,7 +34,7 @@ func (m *backfiller) EmbedWaiting(ctx context.Context) {
 			if spec := backfilledSpec(col); spec != nil && !started[spec.Model] {
 				started[spec.Model] = true
 				w := &passageWorker{backfiller: m, model: spec.Model, failures: map[*shard.Shard]*failure{},
-					permits: semaphore.NewWeighted(embeddedPerCommand)}
+					permit: semaphore.NewWeighted(1)}
 				workers.Go(func() { w.run(ctx) })
 			}
 		}
@@ -62,13 +63,26 @@ type passageWorker struct {
 	*backfiller
 	model    string
 	failures map[*shard.Shard]*failure // only the goroutine of run uses the map
-	// permits has one permit for each passage of a full batch. So the small batches of many shard keys
-	// overlap and share an fsync, while an import loads the model with only one batch at a time.
-	permits *semaphore.Weighted
+	permit   *semaphore.Weighted       // to call the model
 }
 
-// passageShardsMax is the number of shards that a passageWorker serves at once.
+// passageShardsMax is the number of shards that a passageWorker serves at once. So the commits of
+// many shard keys share an fsync, and the model does not wait for them.
 const passageShardsMax = 8
+
+// serialEmbedder makes one call at a time, because some endpoints refuse concurrent requests.
+type serialEmbedder struct {
+	schema.Embedder
+	permit *semaphore.Weighted
+}
+
+func (e serialEmbedder) Embed(ctx context.Context, texts []string) ([][]float32, error) {
+	if err := e.permit.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer e.permit.Release(1)
+	return e.Embedder.Embed(ctx, texts)
+}
 
 // A failure has the passages of a shard whose batch has failed. The model may be down, or fail for
 // only one of the texts. So they are retried apart from new passages, in batches that halve after a
@@ -203,10 +217,6 @@ func (f *failure) add(ids []api.PointID, err error, retried bool) {
 // embed gives passages their vectors, and returns how many of them were still waiting.
 func (w *passageWorker) embed(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, s *shard.Shard,
 	ids []api.PointID) (int, error) {
-	if err := w.permits.Acquire(ctx, int64(len(ids))); err != nil {
-		return 0, err
-	}
-	defer w.permits.Release(int64(len(ids)))
 	var waiting []api.PointID
 	var texts []string
 	var last []byte // the payload of the last waiting passage
@@ -226,7 +236,7 @@ func (w *passageWorker) embed(ctx context.Context, col *catalog.Collection, spec
 	if err != nil {
 		return 0, err
 	}
-	err = embedSome(ctx, e, spec, waiting, texts, func(results []shard.Embedded, refusal error) error {
+	err = embedSome(ctx, serialEmbedder{e, w.permit}, spec, waiting, texts, func(results []shard.Embedded, refusal error) error {
 		if refusal != nil && api.CodeOf(refusal) != api.CodeNothingToEmbed { // an endpoint may accept it later
 			return fmt.Errorf("model %q: %w", e.Name(), refusal)
 		}

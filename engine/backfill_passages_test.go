@@ -160,44 +160,29 @@ func TestOnlyPassagesAreEmbedded(t *testing.T) {
 	b.waits(0)
 }
 
-// TestSmallBatchesOverlap lets passages wait in many shard keys, and counts the concurrent calls of
-// the model in the next round.
-func TestSmallBatchesOverlap(t *testing.T) {
-	f := func(passagesPerKey int, want int64) {
-		synctest.Test(t, func(t *testing.T) {
-			b, keys := newDocumentBench(t, 1, false), strings.Fields("a b c d e f g h i j")
-			_, release := b.hold()
-			b.add(api.NewDocument{Name: "first", Text: "# Busy\nRefunds keep the worker busy"})
-			synctest.Wait()
-
-			config := api.DefaultCollectionConfig(toyDim, api.Cosine)
-			config.Params.ShardingMethod = api.ShardingCustom
-			testutil.Must(t, b.engine.CreateCollection(t.Context(), "keyed", config))
-			var notes []api.NewDocument
-			for i := range passagesPerKey {
-				notes = append(notes, api.NewDocument{Name: fmt.Sprint(i), Text: "# Note\nRefunds take a week"})
+// TestShardsTakeTurnsAtTheModel has more shards with passages than the worker serves at once.
+func TestShardsTakeTurnsAtTheModel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newDocumentBench(t, 2*passageShardsMax, false)
+		var calls atomic.Int64
+		b.beforeEmbedding.Store(new(func(context.Context, string) error {
+			defer calls.Add(-1)
+			if n := calls.Add(1); n > 1 {
+				t.Errorf("%d calls at once", n)
 			}
-			for _, key := range keys {
-				testutil.Must(t, b.engine.CreateShardKey(t.Context(), "keyed", api.NewShardKey{Key: api.ShardKey{Name: key}}))
-				_, err := b.engine.StoreDocuments(t.Context(), api.OfTenant("keyed", key), notes, api.DocumentOptions{NoWait: true})
-				testutil.Must(t, err)
-			}
-			var calls atomic.Int64
-			b.beforeEmbedding.Store(new(func(ctx context.Context, _ string) error {
-				calls.Add(1)
-				<-ctx.Done()
-				return ctx.Err()
-			}))
-			release()
-			time.Sleep(time.Minute)
-			if got := calls.Load(); got != want {
-				t.Errorf("%d calls at once for batches of %d passages, want %d", got, passagesPerKey, want)
-			}
-		})
-	}
-	f(1, passageShardsMax)
-	f(embeddedPerCommand/2, 2)
-	f(embeddedPerCommand+1, 1)
+			time.Sleep(time.Second)
+			return nil
+		}))
+		const documents = 10
+		for i := range documents {
+			b.add(edition(fmt.Sprint(i), "soon"))
+		}
+		time.Sleep(documents*editionPassages*time.Second + time.Minute)
+		b.waits(0)
+		if got := b.embedded.Load(); got != documents*editionPassages {
+			t.Errorf("%d of %d passages were embedded", got, documents*editionPassages)
+		}
+	})
 }
 
 // TestOneTextHoldsUpNoOther has an endpoint that fails for one text, or refuses it.

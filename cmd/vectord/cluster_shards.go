@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"reflect"
 	"slices"
 	"text/tabwriter"
 
@@ -135,7 +134,7 @@ type clusterReshardCmd struct {
 	Shards            int    `arg:"" optional:"" help:"The new number of shards, for each shard key if there are any; default: it stays."`
 	ReplicationFactor int    `help:"The new number of copies of each shard." placeholder:"N"`
 	ShardKey          string `help:"Change only this shard key of a distributed collection." placeholder:"KEY"`
-	Wait              bool   `help:"Return only when the change has ended, and fail if it is aborted."`
+	Wait              bool   `help:"Return only when the change has ended."`
 	Abort             bool   `help:"End a running change. The collection keeps its present shards."`
 	onceFlags         `embed:""`
 }
@@ -166,74 +165,38 @@ func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
 	if c.Abort {
 		body, said = []byte(`{"abort_resharding":{}}`), "the collection keeps its present shards"
 	}
-	begin := func() error { return server.Do(s.Ctx, http.MethodPost, shardsPath(c.Collection), body, nil) }
-	if c.Wait {
-		return c.follow(s, begin)
-	}
-	if err := begin(); err != nil {
+	if err := server.Do(s.Ctx, http.MethodPost, shardsPath(c.Collection), body, nil); err != nil {
 		return err
+	}
+	if c.Wait {
+		return c.follow(s)
 	}
 	_, err = fmt.Fprintln(s.Stdout, said)
 	return err
 }
 
-// follow begins the change, and shows its progress until it has ended.
-func (c *clusterReshardCmd) follow(s *session, begin func() error) error {
+// follow shows the progress until the change has ended, which an abort does too.
+func (c *clusterReshardCmd) follow(s *session) error {
 	server, err := c.serverFlags.ProvideClient() // reads may be retried
 	if err != nil {
-		return err
-	}
-	_, before, err := c.layout(s, server)
-	if err != nil {
-		return err
-	}
-	if err := begin(); err != nil {
 		return err
 	}
 	bar := terminal.NewProgress(s.Stderr)
 	defer bar.Clear()
 	for service.Sleep(s.Ctx, changePollInterval) == nil {
-		of, now, err := c.layout(s, server)
-		if err != nil {
+		var of collectionShards
+		if err := server.Do(s.Ctx, http.MethodGet, shardsPath(c.Collection), nil, &of); err != nil {
 			return fmt.Errorf("the change has begun, but its progress is unknown: %w", err)
 		}
-		if of.Resharding != nil {
-			bar.Show(terminal.Counted(of.Resharding.Points, "point") + " copied")
-			continue
+		if of.Resharding == nil {
+			bar.Clear()
+			_, err := fmt.Fprintf(s.Stdout, "%s has %s, with %s in all\n", c.Collection,
+				terminal.Counted(of.Shards, "shard"), terminal.Counted(len(of.Local)+len(of.Remote), "replica"))
+			return err
 		}
-		// The server refuses a change that changes nothing. But on a single node, a collection looks the
-		// same after it was spread.
-		if reflect.DeepEqual(now, before) && (len(of.Remote) > 0 || c.ReplicationFactor != 1) {
-			return fmt.Errorf("the change was aborted, and %s keeps its shards", c.Collection)
-		}
-		bar.Clear()
-		_, err = fmt.Fprintf(s.Stdout, "%s has %s, with %s in all\n", c.Collection,
-			terminal.Counted(of.Shards, "shard"), terminal.Counted(len(of.Local)+len(of.Remote), "replica"))
-		return err
+		bar.Show(terminal.Counted(of.Resharding.Points, "point") + " copied")
 	}
 	return s.Ctx.Err()
-}
-
-// shardLayout has the numbers that a resharding can change.
-type shardLayout struct {
-	shardNumber, factor int // of the collection's settings
-	shards              int
-	replicas            map[string]int // by shard key
-}
-
-func (c *clusterReshardCmd) layout(s *session, server *client.Client) (of collectionShards, l shardLayout, err error) {
-	if err := server.Do(s.Ctx, http.MethodGet, shardsPath(c.Collection), nil, &of); err != nil || of.Resharding != nil {
-		return of, l, err
-	}
-	info, err := server.Collections().Info(s.Ctx, c.Collection)
-	l = shardLayout{info.Config.Params.ShardNumber, info.Config.Params.ReplicationFactor, of.Shards, map[string]int{}}
-	for _, replica := range of.Local {
-		l.replicas[fmt.Sprint(replica.Key)]++
-	}
-	for _, replica := range of.Remote {
-		l.replicas[fmt.Sprint(replica.Key)]++
-	}
-	return of, l, err
 }
 
 // key returns the key that --shard-key means, or nil. Digits may be a name or a number.
