@@ -234,7 +234,7 @@ func TestDistributedCollection(t *testing.T) {
 	h := start(t, placedEngine{oracle.New()}, Options{Cluster: c})
 	h.ok("GET", "/collections/c/cluster", "", `{"peer_id":1,"shard_count":2,"local_shards":[{"shard_id":0,"points_count":10,"state":"Active"}],`+
 		`"remote_shards":[{"shard_id":0,"peer_id":2,"state":"Recovery"},{"shard_id":1,"peer_id":2,"state":"Recovery"},{"shard_id":1,"peer_id":3,"state":"Dead"}],`+
-		`"shard_transfers":[{"shard_id":0,"from":1,"to":2,"sync":false}]}`)
+		`"shard_transfers":[{"shard_id":0,"from":1,"to":2,"sync":false}],"distributed":true}`)
 	f := func(body, want string) {
 		t.Helper()
 		c.calls = nil

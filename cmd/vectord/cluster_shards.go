@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -23,11 +25,23 @@ type collectionShards struct {
 		shardCopy
 		Points int `json:"points_count"`
 	} `json:"local_shards"`
-	Remote     []shardCopy `json:"remote_shards"`
-	Resharding *struct {
+	Remote      []shardCopy `json:"remote_shards"`
+	Distributed bool        `json:"distributed"`
+	Resharding  *struct {
 		Shards int `json:"shard_number"`
 		Points int `json:"points_count"`
 	} `json:"resharding"`
+}
+
+// copies returns the replicas on all nodes, ordered by shard.
+func (of *collectionShards) copies() []shardCopy {
+	copies := slices.Clone(of.Remote)
+	for _, l := range of.Local {
+		l.Peer = of.Peer
+		copies = append(copies, l.shardCopy)
+	}
+	slices.SortStableFunc(copies, func(a, b shardCopy) int { return a.Shard - b.Shard })
+	return copies
 }
 
 type shardCopy struct {
@@ -54,12 +68,7 @@ func (c *clusterShardsCmd) Run(s *session, server *client.Client) error {
 	if err := server.Do(s.Ctx, http.MethodGet, shardsPath(c.Collection), nil, &of); err != nil {
 		return err
 	}
-	copies := of.Remote
-	for _, l := range of.Local {
-		l.Peer = of.Peer
-		copies = append(copies, l.shardCopy)
-	}
-	slices.SortStableFunc(copies, func(a, b shardCopy) int { return a.Shard - b.Shard })
+	copies := of.copies()
 	t := tabwriter.NewWriter(s.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprint(t, "SHARD\tNODE\tSTATE")
 	if len(copies) > 0 && copies[0].Key != nil {
@@ -134,7 +143,7 @@ type clusterReshardCmd struct {
 	Shards            int    `arg:"" optional:"" help:"The new number of shards, for each shard key if there are any; default: it stays."`
 	ReplicationFactor int    `help:"The new number of copies of each shard." placeholder:"N"`
 	ShardKey          string `help:"Change only this shard key of a distributed collection." placeholder:"KEY"`
-	Wait              bool   `help:"Return only when the change has ended."`
+	Wait              bool   `help:"Return only when the change has ended, and fail if it is aborted."`
 	Abort             bool   `help:"End a running change. The collection keeps its present shards."`
 	onceFlags         `embed:""`
 }
@@ -169,14 +178,14 @@ func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
 		return err
 	}
 	if c.Wait {
-		return c.follow(s)
+		return c.follow(s, key)
 	}
 	_, err = fmt.Fprintln(s.Stdout, said)
 	return err
 }
 
-// follow shows the progress until the change has ended, which an abort does too.
-func (c *clusterReshardCmd) follow(s *session) error {
+// follow shows the progress until the change has ended.
+func (c *clusterReshardCmd) follow(s *session, key *api.ShardKey) error {
 	server, err := c.serverFlags.ProvideClient() // reads may be retried
 	if err != nil {
 		return err
@@ -190,6 +199,9 @@ func (c *clusterReshardCmd) follow(s *session) error {
 		}
 		if of.Resharding == nil {
 			bar.Clear()
+			if err := c.checkResult(s, server, &of, key); err != nil {
+				return err
+			}
 			_, err := fmt.Fprintf(s.Stdout, "%s has %s, with %s in all\n", c.Collection,
 				terminal.Counted(of.Shards, "shard"), terminal.Counted(len(of.Local)+len(of.Remote), "replica"))
 			return err
@@ -197,6 +209,35 @@ func (c *clusterReshardCmd) follow(s *session) error {
 		bar.Show(terminal.Counted(of.Resharding.Points, "point") + " copied")
 	}
 	return s.Ctx.Err()
+}
+
+// checkResult returns an error unless the collection, or its key, has the wanted shards. key may be
+// nil.
+func (c *clusterReshardCmd) checkResult(s *session, server *client.Client, of *collectionShards, key *api.ShardKey) error {
+	info, err := server.Collections().Info(s.Ctx, c.Collection)
+	if err != nil {
+		return fmt.Errorf("the change has ended, but its result is unknown: %w", err)
+	}
+	replicas, widths := map[int]int{}, map[string]int{} // by shard; shards by key
+	for _, r := range of.copies() {
+		if key == nil || r.Key != nil && *r.Key == *key {
+			if replicas[r.Shard]++; replicas[r.Shard] == 1 {
+				widths[fmt.Sprint(r.Key)]++
+			}
+		}
+	}
+	factor := info.Config.Params.ReplicationFactor
+	if key != nil && len(replicas) > 0 {
+		factor = slices.Min(slices.Collect(maps.Values(replicas))) // a shard that moves has one more
+	}
+	done := (of.Distributed || of.Shards == 0) && cmp.Or(c.ReplicationFactor, factor) == factor
+	for _, shards := range widths {
+		done = done && cmp.Or(c.Shards, shards) == shards
+	}
+	if !done {
+		return fmt.Errorf("%s lacks the wanted shards, so the change was aborted or replaced: see cluster shards", c.Collection)
+	}
+	return nil
 }
 
 // key returns the key that --shard-key means, or nil. Digits may be a name or a number.

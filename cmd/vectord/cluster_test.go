@@ -183,15 +183,14 @@ func TestClusterShards(t *testing.T) {
 	reshard("", "--wait", "--abort")
 }
 
-// TestReshardWaits lets a collection with one shard on two nodes end its change in different ways.
+// TestReshardWaits lets a change end with the wanted shards, and with others.
 func TestReshardWaits(test *testing.T) {
 	t := newImportTest(test)
 	t.call("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`)
-	const before = `{"shard_count":1,"local_shards":[{"shard_key":"a"}],"remote_shards":[{"shard_key":"a"}]}`
-	f := func(code int, want, after string) {
+	f := func(code int, want, after string, args ...string) {
 		t.Helper()
-		responses := make(chan string, 4)
-		for _, result := range []string{before, "true", `{"resharding":{}}`, after} {
+		responses := make(chan string, 3)
+		for _, result := range []string{"true", `{"resharding":{}}`, after} {
 			responses <- result
 		}
 		close(responses)
@@ -201,10 +200,18 @@ func TestReshardWaits(test *testing.T) {
 			}
 			fmt.Fprintf(w, `{"status":"ok","result":%s}`, <-responses)
 			return false
-		}).expect(code, want, "cluster", "reshard", "c", "--shard-key=a", "--replication-factor=1", "--wait")
+		}).expect(code, want, append([]string{"cluster", "reshard", "c", "--wait"}, args...)...)
 	}
-	f(exitOK, "1 shard, with 1 replica", `{"shard_count":1,"remote_shards":[{"shard_key":"a"}]}`)
-	f(exitError, "was aborted", before)
+	const one = `{"distributed":true,"shard_count":1,"local_shards":[{}]}`
+	f(exitOK, "1 shard, with 1 replica", one, "1", "--replication-factor=1")
+	f(exitError, "was aborted", one, "3", "--replication-factor=1")
+	f(exitError, "was aborted", one, "--replication-factor=2")
+	f(exitError, "was aborted", `{"shard_count":1,"local_shards":[{}]}`, "--replication-factor=1")
+	const keys = `{"distributed":true,"shard_count":3,"local_shards":[{"shard_key":"a"}],
+		"remote_shards":[{"shard_key":"a"},{"shard_id":1,"shard_key":"b"},{"shard_id":2,"shard_key":"b"}]}`
+	f(exitOK, "3 shards", keys, "1", "--shard-key=a", "--replication-factor=2")
+	f(exitError, "was aborted", keys, "--shard-key=b", "--replication-factor=2")
+	f(exitError, "was aborted", keys, "1")
 }
 
 // TestClusterRecoverRequests checks the requests that recover a shard and a team.

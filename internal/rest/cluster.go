@@ -64,6 +64,8 @@ type CollectionCluster struct {
 	Local     []localShard    `json:"local_shards"`
 	Remote    []remoteShard   `json:"remote_shards"`
 	Transfers []shardTransfer `json:"shard_transfers"`
+	// Distributed is false if every node keeps all shards.
+	Distributed bool `json:"distributed,omitempty"`
 	// Resharding is set while the number of shards changes.
 	Resharding *Resharding `json:"resharding,omitempty"`
 
@@ -111,7 +113,7 @@ type Nodes interface {
 // standalone server.
 func CollectionClusterOf(ctx context.Context, info *api.CollectionInfo, nodes Nodes) (a *CollectionCluster, err error) {
 	a = &CollectionCluster{Peer: AlonePeerID, Shards: len(info.ShardPoints), Local: []localShard{}, Remote: []remoteShard{},
-		Transfers: []shardTransfer{}, keys: info.ShardKeys}
+		Transfers: []shardTransfer{}, Distributed: info.Placement != nil, keys: info.ShardKeys}
 	h := &health.Cluster{}
 	switch {
 	case nodes != nil:
