@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -152,7 +153,22 @@ func (im *tableImport) findTarget() (*target, error) {
 		return nil, err
 	}
 	im.table.Params = &t.Config.Params
+	if _, tenant, ok := api.SplitTenant(im.Collection); ok && !im.restores { // a restore has checked the name
+		im.table.Check = func(r table.Row) error { return refuseForeignDocument(r.Point, tenant) }
+	}
 	return t, im.planKeys(t)
+}
+
+// tenantRevision matches the revision in the payloads of a tenant's document.
+var tenantRevision = regexp.MustCompile(`"revision": ?"t[0-9a-f]{32}"`)
+
+// refuseForeignDocument returns an error for the points of another tenant's document. Their ids
+// derive from that tenant's name, so searches would ignore them.
+func refuseForeignDocument(p api.Point, tenant string) error {
+	if p.ID.IsUUID() && !p.ID.FreeFor(tenant) && tenantRevision.Match(p.Payload) {
+		return fmt.Errorf("it belongs to a document of another tenant, so %q would never find it: import the original files instead", tenant)
+	}
+	return nil
 }
 
 func (im *tableImport) findCollection() (*target, error) {
