@@ -310,6 +310,7 @@ type tasksSubmitCmd struct {
 	Priority int           `help:"From 0 to 9; the highest goes first." default:"-1" placeholder:"N"`
 	Delay    time.Duration `help:"Wait this long before an agent gets the task." placeholder:"TIME"`
 	Key      string        `help:"Idempotency key: a second submission with the same key returns the first task." placeholder:"KEY"`
+	Tenant   string        `help:"Tenant who owns the task; this is its fairness key." placeholder:"NAME"`
 	Wait     bool          `help:"Wait until the tasks have ended, and print their results."`
 
 	serverFlags `embed:""`
@@ -332,7 +333,11 @@ const payloadBytesMax = 2 << 20
 
 // Run submits the tasks.
 func (c *tasksSubmitCmd) Run(s *session, server *client.Client) error {
-	task := api.NewTask{Text: c.Text, Type: c.Type, Tags: c.Tag, IdempotencyKey: c.Key}
+	task := api.NewTask{Text: c.Text, Type: c.Type, Tags: c.Tag, IdempotencyKey: c.Key, FairnessKey: c.Tenant}
+	if queue, tenant, ok := api.SplitTenant(c.Queue); ok && c.Tenant == "" {
+		fmt.Fprintf(s.Stderr, "note: %q is a queue of its own; for a tenant's task, name the queue %s and add --tenant %s\n",
+			c.Queue, queue, tenant)
+	}
 	if c.Priority != -1 {
 		task.Priority = &c.Priority
 	}

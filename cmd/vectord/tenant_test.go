@@ -635,3 +635,23 @@ func TestDocumentsNeedTheirTenant(test *testing.T) {
 	t.expect(exitOK, "wiki:TENANT", "search", "wiki", "kettle")
 	t.expect(exitOK, "wiki:TENANT", "documents", "list", "wiki")
 }
+
+func TestSubmitForATenant(test *testing.T) {
+	t := newImportTest(test)
+	t.expect(exitOK, "add --tenant acme", "tasks", "submit", "reports:acme", "1")
+	t.expect(exitOK, "", "tasks", "submit", "reports", "2", "--tenant", "acme")
+	t.expect(exitOK, "1 task", "tenant", "export", "acme", t.dir)
+}
+
+func TestDocumentsKeepTheirTenant(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/collections/c", `{"vectors":{"size":256,"distance":"Cosine"},"sharding_method":"custom"}`)
+	t.call("PUT", "/collections/c/shards", `{"shard_key":"acme"}`)
+	t.call("PUT", "/collections/c:acme/documents", `{"documents":[{"name":"kettle","text":"Boil the water."}]}`)
+	for _, name := range []string{"c.parquet", "c.jsonl"} {
+		file := filepath.Join(t.dir, name)
+		t.expect(exitOK, "2 points", "export", file, "--collection", "c:acme")
+		t.expect(exitOK, "2 written", "import", file, "--collection", "copy:acme", "--create")
+		t.expect(exitError, "document of another tenant", "import", file, "--collection", "c:globex", "--create")
+	}
+}
