@@ -292,7 +292,7 @@ func TestLargeResponsesInPieces(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	took := regexp.MustCompile(`"time":[0-9.]+}$`)
+	took := regexp.MustCompile(`"time":[0-9.]+}\n$`)
 	whole, split := start(t, m, Options{}), start(t, &reservingModel{m},
 		Options{Memory: quota.NewMemory(responseFactor*wholeBytes + pageReserve)})
 	for _, request := range [][2]string{

@@ -136,7 +136,7 @@ func (s *Server) writeError(r *request, err error) {
 			response.Header.Del(fasthttp.HeaderAllow) // set by the router; unauthenticated clients should not learn which routes exist
 			response.SetStatusCode(refused.status)
 			response.Header.SetContentType(textContentType)
-			response.SetBodyString(refused.text)
+			response.SetBodyString(refused.text + r.plainLineEnd())
 			return
 		}
 		writeErrorText(response, r.out, refused.status, rest.Refusal{Error: refused.text}, r.start)
@@ -173,7 +173,7 @@ func writeErrorText(response *fasthttp.Response, buffer []byte, status int, e re
 		out = strconv.AppendInt(out, e.RetryAfterMS, 10)
 	}
 	out = append(out, `},"time":`...)
-	out = append(strconv.AppendFloat(out, time.Since(start).Seconds(), 'f', 9, 64), '}')
+	out = append(strconv.AppendFloat(out, time.Since(start).Seconds(), 'f', 9, 64), "}\n"...)
 	response.SetStatusCode(status)
 	response.Header.SetContentType(jsonContentType)
 	response.SwapBody(out)

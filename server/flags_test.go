@@ -58,7 +58,7 @@ func TestFlagRoutes(t *testing.T) {
 func (h *harness) evaluate(path, body string, wantStatus int, want string, header ...string) http.Header {
 	h.t.Helper()
 	status, response, got := h.send("POST", path, strings.NewReader(body), header...)
-	response, _, _ = strings.Cut(response, `,"eventStreams"`)
+	response, _, _ = strings.Cut(strings.TrimSuffix(response, "\n"), `,"eventStreams"`)
 	if status != wantStatus || response != want {
 		h.t.Errorf("POST %s %s: %d %s\nwant %d %s", path, body, status, response, wantStatus, want)
 	}

@@ -121,7 +121,7 @@ func TestDescription(t *testing.T) {
 		}
 	}
 	h := start(t, oracle.New(), Options{APIKey: "secret"})
-	if status, response, got := h.send("GET", "/openapi.json", nil); status != 200 || response != string(describeAPI(routes)) ||
+	if status, response, got := h.send("GET", "/openapi.json", nil); status != 200 || response != string(describeAPI(routes))+"\n" ||
 		got.Get("Content-Type") != "application/json" {
 		t.Errorf("GET /openapi.json: %d, %d bytes as %s", status, len(response), got.Get("Content-Type"))
 	}

@@ -60,7 +60,7 @@ func largePoints(t *testing.T, textBytes int) *oracle.Model {
 // sent in pieces.
 func TestPagesInPieces(t *testing.T) {
 	h := start(t, shortPages{Model: largePoints(t, 4<<10)}, Options{})
-	took := regexp.MustCompile(`"time":[0-9.]+}$`)
+	took := regexp.MustCompile(`"time":[0-9.]+}\n$`)
 	ids := "0"
 	for i := range 99 {
 		ids += fmt.Sprintf(",%d", 99-i)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"fmt"
 	"strconv"
 	"time"
@@ -73,6 +74,15 @@ func (w *responseWriter) text(contentType string) {
 	w.http.Response.Header.SetContentType(contentType)
 }
 
+// plainLineEnd returns the end of a short response in plain text. Programs may compare these texts
+// with Qdrant's, so only curl gets the newline that every response in JSON has.
+func (w *responseWriter) plainLineEnd() string {
+	if bytes.HasPrefix(w.http.UserAgent(), []byte("curl/")) {
+		return "\n"
+	}
+	return ""
+}
+
 const (
 	jsonContentType = "application/json"
 	textContentType = "text/plain; charset=utf-8"
@@ -96,7 +106,7 @@ func (w *responseWriter) closeEnvelope(dst []byte) []byte {
 		dst = appendEntries(dst, w.entries())
 	}
 	dst = append(dst, `,"status":"ok","time":`...)
-	return append(strconv.AppendFloat(dst, time.Since(w.start).Seconds(), 'f', 9, 64), '}')
+	return append(strconv.AppendFloat(dst, time.Since(w.start).Seconds(), 'f', 9, 64), "}\n"...)
 }
 
 // appendEntries appends the part of an envelope that lists the entries of a request, if it has any.

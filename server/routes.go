@@ -75,7 +75,7 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 	o, l, authorizer := &s.options, s.limiter, s.guard.authorizer
 	self := process{id: rand.Text(), version: o.Version, commit: o.Commit, jwtRBAC: o.JWTRBAC, started: time.Now()}
 	tasks := &schedulers{own: o.Scheduler, teams: o.Teams, cluster: o.Cluster, streams: l.streams}
-	description := sync.OnceValue(func() *constantResponse { return newConstantResponse(describeAPI(all)) })
+	description := sync.OnceValue(func() *constantResponse { return newConstantResponse(append(describeAPI(all), '\n')) })
 	for _, g := range []group{
 		&serviceAPI{engine: e, cluster: o.Cluster, ledger: o.Ledger, pools: o.Pools, process: self,
 			authorizer: authorizer, description: description,

@@ -163,10 +163,20 @@ func withPoints(t *testing.T, o Options) *harness {
 	return h
 }
 
+func TestResponsesToCurlEndWithANewline(t *testing.T) {
+	h := start(t, oracle.New(), Options{})
+	for _, path := range []string{"/", "/healthz", "/readyz", "/openapi.json", "/metrics", "/collections", "/collections/absent", "/absent"} {
+		_, response, _ := h.send("GET", path, nil, "User-Agent", "curl/8.5.0")
+		if !strings.HasSuffix(response, "\n") || strings.HasSuffix(response, "\n\n") {
+			t.Errorf("GET %s ends with %q", path, response[max(0, len(response)-20):])
+		}
+	}
+}
+
 func TestRoutesOfCollections(t *testing.T) {
 	h := start(t, oracle.New(), Options{Commit: "abc"})
 	status, response, _ := h.send("GET", "/", nil)
-	if want := `{"title":"vectord","version":"1.21.0","vectord":"` + api.Version + `","commit":"abc"}`; status != 200 || response != want {
+	if want := `{"title":"vectord","version":"1.21.0","vectord":"` + api.Version + `","commit":"abc"}` + "\n"; status != 200 || response != want {
 		t.Errorf("GET /: %d %s, want %s", status, response, want)
 	}
 	for path, want := range map[string]string{"/healthz": "healthz check passed", "/livez": "healthz check passed", "/readyz": "all shards are ready"} {

@@ -239,7 +239,7 @@ func TestSnapshotsWithoutWaiting(t *testing.T) {
 	f := func(method, path string, body io.Reader, header ...string) {
 		t.Helper()
 		status, response, got := h.send(method, path+"?wait=false", body, header...)
-		if status != 202 || response != `{"status":"accepted","time":0.0}` ||
+		if status != 202 || response != `{"status":"accepted","time":0.0}`+"\n" ||
 			got.Get("Content-Type") != "application/json" {
 			t.Errorf("%s %s: %d %s", method, path, status, response)
 		}
