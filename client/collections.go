@@ -179,10 +179,9 @@ func (c collections) DeleteShardKey(ctx context.Context, collection string, key 
 	return c.call(ctx, writeOnce(http.MethodPost, collectionPath(collection, "/shards/delete"), body), nil)
 }
 
-// CollectionModels returns the models of a collection with their fingerprints, for
-// api.CollectionConfig.SetModels.
-func (c *Client) CollectionModels(ctx context.Context, name string) (map[string]api.CollectionModel, error) {
-	var info api.CollectionInfo
-	err := c.get(ctx, collectionPath(name, "?with_fingerprints=true"), &info)
-	return info.Models, err
+// CollectionWithFingerprints is like Collections().Info, but the models have their fingerprints,
+// for api.CollectionConfig.SetModels.
+func (c *Client) CollectionWithFingerprints(ctx context.Context, name string) (info api.CollectionInfo, err error) {
+	err = c.get(ctx, collectionPath(name, "?with_fingerprints=true"), &info)
+	return info, err
 }

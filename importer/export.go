@@ -61,18 +61,17 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	access := accessOf(s.Ctx, server)
+	access, err := accessOf(s.Ctx, server)
+	if err != nil {
+		return err
+	}
 	s.Ctx = access.unrestricted(s.Ctx)
 	if _, _, ofTenant := api.SplitTenant(e.Collection); !ofTenant && access.Tenant != "" {
 		e.Collection = api.OfTenant(e.Collection, access.Tenant)
 	}
 	info, err := afterPendingWrites(s.Ctx, s.Stderr, func() (api.CollectionInfo, error) {
-		return server.Collections().Info(s.Ctx, e.Collection)
+		return server.CollectionWithFingerprints(s.Ctx, e.Collection)
 	})
-	if err != nil {
-		return err
-	}
-	models, err := server.CollectionModels(s.Ctx, e.Collection)
 	if err != nil {
 		return err
 	}
@@ -81,7 +80,7 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	}
 	layout := &table.Layout{TextIDs: beyondInt64 != nil,
-		Settings: table.Settings{Config: info.Config, Models: models, Indexes: indexesOf(&info)}}
+		Settings: table.Settings{Config: info.Config, Models: info.Models, Indexes: indexesOf(&info)}}
 	if layout.Keys, err = e.keysOf(s.Ctx, server, &info); err != nil {
 		return err
 	}
@@ -101,7 +100,7 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 		if points, err = e.copyPoints(s, server, &info, layout.Keys, w); err != nil {
 			return err
 		}
-		if err := e.checkSameModels(s, server, models); err != nil {
+		if err := e.checkSameModels(s, server, info.Models); err != nil {
 			return err
 		}
 		if err := w.Close(); err != nil || extension == ".parquet" {
@@ -145,8 +144,8 @@ func afterPendingWrites(ctx context.Context, stderr io.Writer, read func() (api.
 
 // checkSameModels returns an error if the collection has switched a model since the export began.
 func (e *Export) checkSameModels(s *session, server *client.Client, before map[string]api.CollectionModel) error {
-	now, err := server.CollectionModels(s.Ctx, e.Collection)
-	for name, m := range now {
+	now, err := server.CollectionWithFingerprints(s.Ctx, e.Collection)
+	for name, m := range now.Models {
 		if m.Label != before[name].Label {
 			return fmt.Errorf("collection %q has changed its model, so the file would mix two models: export it again", e.Collection)
 		}

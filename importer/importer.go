@@ -79,9 +79,12 @@ func (o *Options) columns() table.Options {
 // access is what the server says about the client's key.
 type access struct{ Permission, Tenant string }
 
-func accessOf(ctx context.Context, server *client.Client) (a access) {
-	_ = server.Do(ctx, http.MethodGet, "/access", nil, &a) // the next request reports the error
-	return a
+// accessOf fails only if no server answers. Qdrant does not have this route.
+func accessOf(ctx context.Context, server *client.Client) (a access, err error) {
+	if err = server.Do(ctx, http.MethodGet, "/access", nil, &a); client.StatusOf(err) != 0 {
+		return a, nil
+	}
+	return a, err
 }
 
 // unrestricted returns a context in which strict mode does not apply, if the key may manage the

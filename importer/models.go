@@ -15,12 +15,12 @@ func (im *tableImport) checkModels(t *target) error {
 	if exported == nil || im.IgnoreModel {
 		return err
 	}
-	models, err := im.server.CollectionModels(im.Ctx, im.wholeCollection()) // the tenant may have no key yet
+	present, err := im.server.CollectionWithFingerprints(im.Ctx, im.wholeCollection()) // the tenant may have no key yet
 	if err != nil {
 		return err
 	}
 	copied := slices.Sorted(maps.Keys(exported.Config.Params.Vectors))
-	t.labels, err = transfer.CompareModels(im.Stderr, im.Collection, copied, t.Config.Params.Vectors, models, exported.Models)
+	t.labels, err = transfer.CompareModels(im.Stderr, im.Collection, copied, t.Config.Params.Vectors, present.Models, exported.Models)
 	if err != nil && !im.restores {
 		return fmt.Errorf("%w: name a new collection and add --create; --ignore-model imports anyway", err)
 	}

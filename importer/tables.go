@@ -37,6 +37,7 @@ type tableImport struct {
 	*session
 	server *client.Client
 	table  *table.Table
+	access access // set by findTarget
 
 	// Only a table of texts has these two.
 	sources map[string]string // by path, see sourceOf
@@ -153,7 +154,11 @@ func (im *tableImport) findTarget() (*target, error) {
 		return nil, err
 	}
 	im.table.Params = &t.Config.Params
-	if _, tenant, ok := api.SplitTenant(im.Collection); ok && !im.restores { // a restore has checked the name
+	if im.access, err = accessOf(im.Ctx, im.server); err != nil && !im.DryRun { // a dry run needs no server
+		return nil, err
+	}
+	_, tenant, _ := api.SplitTenant(im.Collection)
+	if tenant = cmp.Or(tenant, im.access.Tenant); tenant != "" && !im.restores { // a restore has checked the name
 		im.table.Check = func(r table.Row) error { return refuseForeignDocument(r.Point, tenant) }
 	}
 	return t, im.planKeys(t)
@@ -409,7 +414,7 @@ func (im *tableImport) storePoints() error {
 		return fmt.Errorf("--resume: collection %q is gone; start over without --resume", im.Collection)
 	}
 	if exported, _ := im.table.Settings(); exported != nil && im.Create { // findTarget has reported the error
-		im.Ctx = accessOf(im.Ctx, im.server).unrestricted(im.Ctx) // the points were within the limits when they were written
+		im.Ctx = im.access.unrestricted(im.Ctx) // the points were within the limits when they were written
 	} else {
 		im.Batch = min(im.Batch, batchLimit(t.Config.StrictMode))
 	}

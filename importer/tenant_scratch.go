@@ -129,14 +129,10 @@ func (s *tenantSession) withPresentModels(dir, collection string) (string, error
 
 // modelChanges returns the changes that give an export the models of its collection, if any.
 func (s *tenantSession) modelChanges(files []string, collection string) (changes []api.ModelChange, _ error) {
-	info, err := s.server.Collections().Info(s.Ctx, collection)
+	info, err := s.server.CollectionWithFingerprints(s.Ctx, collection)
 	if client.StatusOf(err) == http.StatusNotFound {
 		return nil, nil
 	} else if err != nil {
-		return nil, err
-	}
-	present, err := s.server.CollectionModels(s.Ctx, collection)
-	if err != nil {
 		return nil, err
 	}
 	exported, err := settingsOf(files)
@@ -146,12 +142,12 @@ func (s *tenantSession) modelChanges(files []string, collection string) (changes
 	vectors := exported.Config.Params.Vectors
 	for _, name := range slices.Sorted(maps.Keys(vectors)) {
 		plain := name == "" || len(vectors) == 1
-		field, now := s.TextFields[name], present[name]
+		field, now := s.TextFields[name], info.Models[name]
 		if plain {
 			field = cmp.Or(field, s.TextFields[""])
 		}
 		_, known := exported.Models[name]
-		switch _, differs := transfer.CompareModels(io.Discard, collection, []string{name}, info.Config.Params.Vectors, present, exported.Models); {
+		switch _, differs := transfer.CompareModels(io.Discard, collection, []string{name}, info.Config.Params.Vectors, info.Models, exported.Models); {
 		case field != "" && (differs != nil || !known && now.Name != ""):
 			changes = append(changes, api.ModelChange{Model: now.Name, Using: name, TextField: field})
 		case differs == nil:

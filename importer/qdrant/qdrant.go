@@ -198,10 +198,11 @@ func (m *migration) collection(ctx context.Context, name string) error {
 		return err
 	}
 	if source.ofVectord() {
-		var err error
-		if source.models, err = m.source.CollectionModels(ctx, name); err != nil {
+		info, err := m.source.CollectionWithFingerprints(ctx, name)
+		if err != nil {
 			return err
 		}
+		source.models = info.Models
 	}
 	if err := m.create(ctx, name, &source, progress); err != nil {
 		return err
@@ -312,16 +313,12 @@ func (m *migration) create(ctx context.Context, name string, source *sourceColle
 // happens if the collection existed, or the source has changed its model before a --resume. It sets
 // m.labels.
 func (m *migration) checkModels(ctx context.Context, name string, source *sourceCollection) error {
-	models, err := m.target.CollectionModels(ctx, name)
-	if err != nil {
-		return err
-	}
-	info, err := m.target.Collections().Info(ctx, name)
+	info, err := m.target.CollectionWithFingerprints(ctx, name)
 	if err != nil {
 		return err
 	}
 	m.bar.Clear()
-	m.labels, err = transfer.CompareModels(m.stderr, name, source.vectorNames(), info.Config.Params.Vectors, models, source.models)
+	m.labels, err = transfer.CompareModels(m.stderr, name, source.vectorNames(), info.Config.Params.Vectors, info.Models, source.models)
 	if err != nil {
 		return fmt.Errorf("%w: delete it in the target, and start over", err)
 	}
