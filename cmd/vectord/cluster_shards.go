@@ -44,6 +44,14 @@ func (of *collectionShards) copies() []shardCopy {
 	return copies
 }
 
+// settled reports whether the list has every shard, and no replica is catching up. While a shard is
+// being replaced or moved, it has too few or too many replicas.
+func (of *collectionShards) settled() bool {
+	copies := of.copies()
+	return !slices.ContainsFunc(copies, func(c shardCopy) bool { return c.State == "Recovery" }) &&
+		len(slices.CompactFunc(copies, func(a, b shardCopy) bool { return a.Shard == b.Shard })) >= of.Shards
+}
+
 type shardCopy struct {
 	Shard int           `json:"shard_id"`
 	Peer  uint64        `json:"peer_id"`
@@ -197,16 +205,21 @@ func (c *clusterReshardCmd) follow(s *session, key *api.ShardKey) error {
 		if err := server.Do(s.Ctx, http.MethodGet, shardsPath(c.Collection), nil, &of); err != nil {
 			return fmt.Errorf("the change has begun, but its progress is unknown: %w", err)
 		}
-		if of.Resharding == nil {
-			bar.Clear()
-			if err := c.checkResult(s, server, &of, key); err != nil {
-				return err
-			}
-			_, err := fmt.Fprintf(s.Stdout, "%s has %s, with %s in all\n", c.Collection,
-				terminal.Counted(of.Shards, "shard"), terminal.Counted(len(of.Local)+len(of.Remote), "replica"))
-			return err
+		if of.Resharding != nil {
+			bar.Show(terminal.Counted(of.Resharding.Points, "point") + " copied")
+			continue
 		}
-		bar.Show(terminal.Counted(of.Resharding.Points, "point") + " copied")
+		err := c.checkResult(s, server, &of, key)
+		if err != nil && !of.settled() {
+			bar.Show("waiting for shards that move")
+			continue
+		}
+		bar.Clear()
+		if err == nil {
+			_, err = fmt.Fprintf(s.Stdout, "%s has %s, with %s in all\n", c.Collection,
+				terminal.Counted(of.Shards, "shard"), terminal.Counted(len(of.Local)+len(of.Remote), "replica"))
+		}
+		return err
 	}
 	return s.Ctx.Err()
 }

@@ -189,8 +189,9 @@ func TestReshardWaits(test *testing.T) {
 	t.call("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`)
 	f := func(code int, want, after string, args ...string) {
 		t.Helper()
-		responses := make(chan string, 3)
-		for _, result := range []string{"true", `{"resharding":{}}`, after} {
+		results := append([]string{"true", `{"resharding":{}}`}, strings.Split(after, " then ")...)
+		responses := make(chan string, len(results))
+		for _, result := range results {
 			responses <- result
 		}
 		close(responses)
@@ -212,6 +213,10 @@ func TestReshardWaits(test *testing.T) {
 	f(exitOK, "3 shards", keys, "1", "--shard-key=a", "--replication-factor=2")
 	f(exitError, "was aborted", keys, "--shard-key=b", "--replication-factor=2")
 	f(exitError, "was aborted", keys, "1")
+	incomplete := strings.Replace(keys, `,{"shard_id":2,"shard_key":"b"}`, "", 1)
+	f(exitOK, "4 replicas", incomplete+" then "+keys, "2", "--shard-key=b")
+	moving := strings.Replace(keys, `"remote_shards":[`, `"remote_shards":[{"shard_key":"a","state":"Recovery"},`, 1)
+	f(exitOK, "4 replicas", moving+" then "+keys, "--shard-key=a", "--replication-factor=2")
 }
 
 // TestClusterRecoverRequests checks the requests that recover a shard and a team.
