@@ -62,6 +62,47 @@ func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer
 	return nil
 }
 
+// Describe prints how many points, tasks and schedules the tenant has, and changes nothing.
+func (t *Tenant) Describe(ctx context.Context, stdout, stderr io.Writer) error {
+	s, err := t.begin(ctx, stdout, stderr)
+	if err != nil {
+		return err
+	}
+	parts, err := s.parts(stderr)
+	if err != nil {
+		return err
+	}
+	var points, tasks, schedules int
+	for _, p := range parts {
+		n, err := s.count(p)
+		if err != nil {
+			return fmt.Errorf("collection %q: %w", p.collection, err)
+		}
+		points += n
+		if n > 0 {
+			fmt.Fprintf(stdout, "collection %q: %s\n", p.collection, terminal.Counted(n, "point"))
+		}
+	}
+	schedulers, err := s.schedulers()
+	if err != nil {
+		return err
+	}
+	for _, server := range schedulers {
+		n, err := server.Tasks().Count(s.Ctx, api.TaskScroll{Filter: api.TenantTasks(s.Name)})
+		if err != nil {
+			return err
+		}
+		own, err := s.ownSchedules(server)
+		if err != nil {
+			return err
+		}
+		tasks, schedules = tasks+n, schedules+len(own)
+	}
+	_, err = fmt.Fprintf(stdout, "tenant %q has %s, %s and %s\n", t.Name, terminal.Counted(points, "point"),
+		terminal.Counted(tasks, "task"), terminal.Counted(schedules, "schedule"))
+	return err
+}
+
 func (s *tenantSession) deleted(what string) {
 	s.found = true
 	fmt.Fprintln(s.Stdout, what, "deleted")

@@ -87,14 +87,17 @@ func (c *tenantRestoreCmd) Run(s *session) error {
 
 type tenantEraseCmd struct {
 	tenantFlags `embed:""`
-	Yes         bool `help:"Confirm that the data are to go for good."`
+	Yes         bool `help:"Confirm that the data are to go for good. Without it, they are only counted."`
 	Moved       bool `help:"The tenant's unfinished tasks go on at another server, so they must not undo their work here."`
 }
 
 // Run erases the tenant.
 func (c *tenantEraseCmd) Run(s *session) error {
 	if !c.Yes {
-		return errors.New("this cannot be undone: add --yes, and run vectord tenant export first if anybody may need the data")
+		if err := c.tenant().Describe(s.Ctx, s.Stdout, s.Stderr); err != nil {
+			return err
+		}
+		return errors.New("nothing was erased, because this cannot be undone: add --yes, and run vectord tenant export first if anybody may need the data")
 	}
 	return c.tenant().Erase(s.Ctx, c.Moved, s.Stdout, s.Stderr)
 }
