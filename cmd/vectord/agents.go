@@ -74,7 +74,7 @@ func (c *queuesShowCmd) Run(s *session, server *client.Client) error {
 	}
 	versions := queue.Versions
 	queue.Versions = nil
-	if err := fieldsOf(s, queue); err != nil || len(versions) == 0 {
+	if err := fieldsOf(s, queue, "config"); err != nil || len(versions) == 0 {
 		return err
 	}
 	fmt.Fprintln(s.Stdout)

@@ -31,3 +31,22 @@ func TestSummaryHasTheProgress(t *testing.T) {
 	f("1 of 3 points embedded by m",
 		api.CollectionInfo{Status: api.StatusYellow, ModelChange: &api.ModelChangeProgress{Model: "m", Points: 3, Embedded: 1}})
 }
+
+func TestCreateCollections(test *testing.T) {
+	t := newImportTest(test)
+	f := func(code int, want, args string) {
+		t.Helper()
+		t.expect(code, want, strings.Fields("collections "+args)...)
+	}
+	f(exitOK, "384 components, Cosine", "create notes")
+	f(exitError, "vectord: Wrong input: Collection `notes` already exists! (HTTP 409)", "create notes")
+	f(exitOK, "3 components, Dot", "create own --size 3 --distance dot --shards 2")
+	f(exitOK, "shards   2\nvectors  3 Dot", "show own")
+	f(exitError, "size", "create bad --dim 0")
+	f(exitError, "--distance", "create bad --distance near")
+	f(exitUsage, "at least 1", "create bad --shards 0")
+	f(exitUsage, "at least 1", "create bad --replication-factor 0")
+	f(exitError, "name it bad, and add --tenants", "create bad:acme")
+	f(exitError, "doesn't exist! (HTTP 404)", "show bad")
+	f(exitError, "vectord tenant erase acme", "delete own:acme --yes")
+}

@@ -1,5 +1,5 @@
-// Command vectord is a vector database. It serves collections of points over HTTP, imports data,
-// and measures the speed and recall of searches. vectord --help describes the commands.
+// Command vectord is a database for AI agents, with their memories, documents, tasks and vectors.
+// It is both the server and its command line. vectord help describes the commands.
 package main
 
 import (
@@ -7,13 +7,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"os/signal"
 	"runtime"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/alecthomas/kong"
@@ -32,23 +30,23 @@ const (
 	exitInterrupted = 130 // the code that shells report after SIGINT
 )
 
-const description = `A vector database in one binary, with durable points, approximate search and an HTTP API for Qdrant's clients.
+const description = `Agents that remember and survive a crash, with one binary and no account.
 
-    vectord serve                        # start a server on 127.0.0.1:6333 with its data in ./data
-    vectord demo                         # load 5,000 English words and find the nearest to "king"
+    vectord serve      # on 127.0.0.1:6333, with its data in ./data
+    vectord memories add memories "Ada is vegan" --user ada
+    vectord memories search memories "what does she eat?" --user ada
     vectord import ./handbook --collection handbook
     vectord search handbook "how do I get a refund?"
-    vectord import vectors.npy --collection mine --create
-
-Every flag of serve can also be set by an environment variable (VECTORD_DATA_DIR for --data-dir) or by a line in the YAML
-file given as --config (data-dir: ./data). Flags override variables, and variables override the file. Unknown names are
-errors.`
+    vectord tasks list`
 
 // groups are the headings of the help. They appear in the order of their commands.
 var groups = []kong.Group{
 	{Key: "start", Title: "Start here:"},
-	{Key: "work", Title: "Tasks, agents and memories:"},
-	{Key: "operate", Title: "Operate servers:"},
+	{Key: "memories", Title: "Memories:"},
+	{Key: "documents", Title: "Documents:"},
+	{Key: "tasks", Title: "Tasks:"},
+	{Key: "vectors", Title: "Vectors:"},
+	{Key: "operate", Title: "Operations:"},
 	{Key: "repair", Title: "Check and repair:"},
 	{Key: "other", Title: "Other commands:"},
 }
@@ -59,30 +57,33 @@ type commands struct {
 	Config       string           `help:"YAML file with settings; also $$VECTORD_CONFIG." placeholder:"FILE"`
 	PrintVersion kong.VersionFlag `name:"version" help:"Print the version."`
 
-	Serve  serveCmd  `cmd:"" group:"start" help:"Start a server."`
-	Demo   demoCmd   `cmd:"" group:"start" help:"Load a sample of word vectors and find nearest words."`
-	Import importCmd `cmd:"" group:"start" help:"Load documents, tables or vectors from files into a collection."`
-	Export exportCmd `cmd:"" group:"start" help:"Write a collection to a Parquet or JSON lines file."`
-	Search searchCmd `cmd:"" group:"start" help:"Find the passages of documents that answer a question."`
-	Read   readCmd   `cmd:"" group:"start" help:"Print the text of a document."`
-	MCP    mcpCmd    `cmd:"" group:"start" name:"mcp" help:"Give a coding assistant a memory, by the Model Context Protocol."`
+	Serve serveCmd `cmd:"" group:"start" help:"Start a server."`
 
-	Tasks     tasksCmd     `cmd:"" group:"work" help:"List, follow, submit, cancel and redrive tasks."`
-	Queues    queuesCmd    `cmd:"" group:"work" help:"List, pause and resume queues."`
-	Agents    agentsCmd    `cmd:"" group:"work" help:"List and drain agents."`
-	Documents documentsCmd `cmd:"" group:"work" help:"List and delete documents."`
-	Memories  memoriesCmd  `cmd:"" group:"work" help:"Add, list, find and delete what agents remember."`
+	Memories memoriesCmd `cmd:"" group:"memories" help:"Add, list, find and delete what agents remember."`
+	MCP      mcpCmd      `cmd:"" group:"memories" name:"mcp" help:"Give a coding assistant a memory, by the Model Context Protocol."`
 
-	Collections collectionsCmd `cmd:"" group:"operate" help:"List, show and delete collections."`
-	Tenant      tenantCmd      `cmd:"" group:"operate" help:"Export, restore and erase all data of one tenant."`
+	Import    importCmd    `cmd:"" group:"documents" help:"Load documents, tables or vectors from files into a collection."`
+	Search    searchCmd    `cmd:"" group:"documents" help:"Find the passages of documents that answer a question."`
+	Read      readCmd      `cmd:"" group:"documents" help:"Print the text of a document."`
+	Documents documentsCmd `cmd:"" group:"documents" help:"List and delete documents."`
 
-	Backup      backupCmd      `cmd:"" group:"operate" help:"Back up the whole state of a running server to a file or an S3 bucket."`
-	Restore     restoreCmd     `cmd:"" group:"operate" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`
-	Token       tokenCmd       `cmd:"" group:"operate" help:"Create a token with fewer permissions than the API key."`
-	Cluster     clusterCmd     `cmd:"" group:"operate" help:"Manage the servers of a cluster."`
-	ChangeModel changeModelCmd `cmd:"" group:"operate" help:"Embed the texts of a collection again with another model."`
-	Cert        certCmd        `cmd:"" group:"operate" help:"Create certificates for the servers of a cluster."`
-	Plan        planCmd        `cmd:"" group:"operate" help:"Compute the memory, disk and servers that points need."`
+	Tasks     tasksCmd     `cmd:"" group:"tasks" help:"List, follow, submit, cancel and redrive tasks."`
+	Schedules schedulesCmd `cmd:"" group:"tasks" help:"Submit a task at fixed times."`
+	Queues    queuesCmd    `cmd:"" group:"tasks" help:"List, pause and resume queues."`
+	Agents    agentsCmd    `cmd:"" group:"tasks" help:"List and drain agents."`
+
+	Collections collectionsCmd `cmd:"" group:"vectors" help:"Create, list, show and delete collections."`
+	Export      exportCmd      `cmd:"" group:"vectors" help:"Write a collection to a Parquet or JSON lines file."`
+	ChangeModel changeModelCmd `cmd:"" group:"vectors" help:"Embed the texts of a collection again with another model."`
+	Demo        demoCmd        `cmd:"" group:"vectors" help:"Load a sample of word vectors and find nearest words."`
+
+	Backup  backupCmd  `cmd:"" group:"operate" help:"Back up the whole state of a running server to a file or an S3 bucket."`
+	Restore restoreCmd `cmd:"" group:"operate" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`
+	Token   tokenCmd   `cmd:"" group:"operate" help:"Create a token with fewer permissions than the API key."`
+	Tenant  tenantCmd  `cmd:"" group:"operate" help:"Export, restore and erase all data of one tenant."`
+	Cluster clusterCmd `cmd:"" group:"operate" help:"Manage the servers of a cluster."`
+	Cert    certCmd    `cmd:"" group:"operate" help:"Create certificates for the servers of a cluster."`
+	Plan    planCmd    `cmd:"" group:"operate" help:"Compute the memory, disk and servers that points need."`
 
 	Check  checkCmd  `cmd:"" group:"repair" help:"Verify a data directory that no server has open."`
 	Clock  clockCmd  `cmd:"" group:"repair" help:"Repair or confirm the time of a server or cluster."`
@@ -126,12 +127,12 @@ func execute(s *session, args, environ []string) int {
 	if exited >= 0 {
 		return exited
 	}
-	command, err := parser.Parse(args)
+	command, err := parser.Parse(withHelpFlag(parser.Model.Node, args))
 	if exited >= 0 {
 		return exited
 	}
 	if err != nil {
-		fmt.Fprintf(s.Stderr, "vectord: %v\nRun \"vectord --help\" for usage.\n", err)
+		fmt.Fprintln(s.Stderr, "vectord:", describeUsageError(err))
 		return exitUsage
 	}
 	if err = command.Run(s); err == nil {
@@ -141,10 +142,7 @@ func execute(s *session, args, environ []string) int {
 	if interrupted && err.Error() == context.Canceled.Error() { // there is nothing else to say
 		err = errors.New("interrupted")
 	}
-	fmt.Fprintf(s.Stderr, "vectord: %v\n", err)
-	if serverIsAbsent(command, err) {
-		fmt.Fprintln(s.Stderr, `No server listens there. Start one with "vectord serve", or name another with --url. Coding assistants have their data at --url local.`)
-	}
+	fmt.Fprintln(s.Stderr, "vectord:", describeError(command, err))
 	if interrupted {
 		return exitInterrupted
 	}
@@ -152,18 +150,6 @@ func execute(s *session, args, environ []string) int {
 		return exitTaskFailed
 	}
 	return exitError
-}
-
-// serverIsAbsent reports whether the address in --url has refused the connection. Some commands
-// also connect to other addresses.
-func serverIsAbsent(command *kong.Context, err error) bool {
-	for _, flag := range command.Flags() {
-		if flag.Name == "url" && errors.Is(err, syscall.ECONNREFUSED) {
-			server, parseErr := url.Parse(flag.Target.String())
-			return parseErr == nil && strings.Contains(err.Error(), server.Host)
-		}
-	}
-	return false
 }
 
 // newParser returns a parser that fills in c, and calls exit instead of ending the process.

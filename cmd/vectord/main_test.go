@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -32,21 +31,9 @@ const runAsProgram = "TEST_RUN_AS_VECTORD"
 // invoke runs a command line in this process.
 func invoke(t *testing.T, environ []string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
-	var out, errs sharedOutput
-	code = run(&session{Ctx: t.Context(), Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errs}, args, environ)
-	return code, out.text.String(), errs.text.String()
-}
-
-// sharedOutput accepts concurrent writes, like os.Stderr.
-type sharedOutput struct {
-	mu   sync.Mutex // guards text
-	text strings.Builder
-}
-
-func (o *sharedOutput) Write(b []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.Write(b)
+	var out, errs strings.Builder
+	code = run(&session{Ctx: t.Context(), Stdin: strings.NewReader(""), Stdout: &sharedWriter{w: &out}, Stderr: &sharedWriter{w: &errs}}, args, environ)
+	return code, out.String(), errs.String()
 }
 
 func TestUsage(t *testing.T) {
@@ -58,14 +45,28 @@ func TestUsage(t *testing.T) {
 				wantCode, want, stdout, stderr)
 		}
 	}
-	f(exitOK, "vectord demo", "--help")
+	f(exitOK, "Agents that remember")
+	f(exitOK, "Agents that remember", "help")
+	f(exitOK, "Usage: vectord tasks submit", "help", "tasks", "submit")
+	f(exitOK, "Usage: vectord tasks submit", "tasks", "help", "submit")
+	f(exitUsage, "unexpected argument nope", "help", "nope")
+	f(exitUsage, "expected \"<question> ...\"\nRun \"vectord search --help\"", "search", "help")
+	f(exitUsage, "--port, did you mean --http, as in --http 127.0.0.1:6333?", "serve", "--port", "80")
+	f(exitUsage, "--host, did you mean --http,", "serve", "--host=0.0.0.0")
+	f(exitUsage, "--port, did you mean --url,", "tasks", "list", "--port=80")
+	f(exitUsage, "unknown flag --sort\n", "serve", "--sort")
+	f(exitUsage, "did you mean --tls-cert or --tls-key?", "serve", "--tls")
+	f(exitUsage, "did you mean --version?", "-v")
+	f(exitUsage, "--limit: 0 is not positive", "search", "c", "x", "--limit=0")
+	f(exitError, "--delay: -1s is negative", "tasks", "submit", "q", "--delay=-1s")
+	f(exitError, "tenant", "tasks", "submit", "q", "--tenant=")
 	f(exitOK, "--memory-limit", "serve", "--help")
 	f(exitOK, "vectord serve --config vectord.yaml", "serve", "--help")
 	f(exitOK, "--resume", "import", "--help")
 	f(exitOK, "--cluster-join", "serve", "--help")
 	f(exitOK, "vectord cluster doctor http://10.0.0.1:6333", "cluster", "doctor", "--help")
 	f(exitOK, "--cluster-ca ca.pem", "cert", "ca", "--help")
-	f(exitUsage, "expected one of", "cluster")
+	f(exitOK, "Usage: vectord cluster <command>", "cluster")
 	f(exitUsage, "<name>", "cert", "node")
 	f(exitError, "no such file", "cert", "node", "n", "--ca", "absent.pem")
 	f(exitOK, "--ef=10,20,40,80,160,320", "bench", "ann", "--help")
@@ -75,9 +76,8 @@ func TestUsage(t *testing.T) {
 	f(exitOK, "vectord 0.1.0", "--version")
 	f(exitOK, "Start here:\n  serve ", "--help")
 	f(exitOK, "redrive", "tasks", "--help")
-	f(exitUsage, "expected one of")
 	f(exitUsage, "unexpected argument srve, did you mean \"serve\"?", "srve")
-	f(exitUsage, "unknown flag --data-dri, did you mean \"--data-dir\"?", "serve", "--data-dri=x")
+	f(exitUsage, "unknown flag --data-dri, did you mean --data-dir?", "serve", "--data-dri=x")
 	f(exitUsage, "missing flags: --collection", "import", "a.npy")
 	f(exitUsage, "--embed-model is given twice", "serve", "--embed-model=./a", "--embed-model=./b")
 	f(exitUsage, "--log-format must be one of", "serve", "--log-format=xml")

@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 
@@ -22,15 +24,22 @@ type memoriesCmd struct {
 	Forget memoriesForgetCmd `cmd:"" help:"Delete memories."`
 }
 
+// Help is shown by memories --help.
+func (memoriesCmd) Help() string {
+	return `Clients and coding assistants keep their memories in the collection "memories", unless they name another.
+
+    vectord memories add memories "Ada is vegan" --user ada
+    vectord memories search memories "what does she eat?" --user ada
+    vectord memories list --all`
+}
+
 // scopeFlags select the memories of a user, an agent, a session or a run.
 type scopeFlags struct {
-	Collection string   `arg:"" help:"Collection with the memories."`
-	User       selector `help:"Only memories of this user." placeholder:"ID"`
-	Agent      selector `help:"Only memories of this agent." placeholder:"ID"`
-	Session    selector `help:"Only memories of this session." placeholder:"ID"`
-	RunID      selector `help:"Only memories of this run." placeholder:"ID" name:"run"`
-	Limit      int      `help:"Maximum number of memories." default:"20"`
-	listFlags  `embed:""`
+	User      selector `help:"Only memories of this user." placeholder:"ID"`
+	Agent     selector `help:"Only memories of this agent." placeholder:"ID"`
+	Session   selector `help:"Only memories of this session." placeholder:"ID"`
+	RunID     selector `help:"Only memories of this run." placeholder:"ID" name:"run"`
+	listFlags `embed:""`
 }
 
 func (f *scopeFlags) scope() api.MemoryScope {
@@ -54,7 +63,7 @@ func (l *listing) addMemory(m *api.Memory, score *float64) error {
 	}
 	cells := []any{*m.ID, m.Text, age(api.Timestamp(m.Created / 1000)), m.Scope.UserID, m.Scope.AgentID, state}
 	if score != nil {
-		cells = slices.Insert(cells, 1, any(fmt.Sprintf("%.2f", *score)))
+		cells = slices.Insert(cells, 1, any(twoDecimals(*score)))
 	}
 	return l.add(memoryLine{*m.ID, score, m.Payload}, cells...)
 }
@@ -91,6 +100,8 @@ func (c *memoriesAddCmd) Run(s *session, server *client.Client) error {
 }
 
 type memoriesListCmd struct {
+	Collection  string `arg:"" help:"Collection with the memories; default: memories." default:"memories"`
+	Limit       int    `help:"Maximum number of memories; 0 means all." default:"20"`
 	scopeFlags  `embed:""`
 	All         bool `help:"List replaced memories and the messages of conversations too."`
 	serverFlags `embed:""`
@@ -98,8 +109,11 @@ type memoriesListCmd struct {
 
 // Run prints the memories.
 func (c *memoriesListCmd) Run(s *session, server *client.Client) error {
+	if c.Limit < 0 {
+		return fmt.Errorf("--limit: %d is negative", c.Limit)
+	}
 	list, after := c.listing(s, "MEMORY", "TEXT", "AGE", "USER", "AGENT", "STATE"), ""
-	for left := c.Limit; left > 0; {
+	for left := cmp.Or(c.Limit, math.MaxInt); left > 0; {
 		page, err := server.Memories().List(s.Ctx, c.Collection, api.MemoryList{Scope: c.scope(), AllUsers: c.User == "", IncludeSuperseded: &c.All,
 			IncludeMessages: c.All, Limit: min(left, api.MaxMemories), After: after})
 		if err != nil {
@@ -115,10 +129,22 @@ func (c *memoriesListCmd) Run(s *session, server *client.Client) error {
 		}
 		left -= len(page.Memories)
 	}
-	return list.end("no memories")
+	none := "no memories"
+	if !c.All {
+		none += "; --all lists the messages of conversations too"
+	}
+	if err := list.end(none); err != nil {
+		return err
+	}
+	if after != "" && !c.JSON {
+		fmt.Fprintln(s.Stderr, "there may be more; --limit 0 lists all")
+	}
+	return nil
 }
 
 type memoriesSearchCmd struct {
+	Collection  string `arg:"" help:"Collection with the memories."`
+	Limit       int    `help:"Maximum number of memories." default:"20"`
 	scopeFlags  `embed:""`
 	Text        string `arg:"" help:"What to look for."`
 	serverFlags `embed:""`
@@ -126,6 +152,9 @@ type memoriesSearchCmd struct {
 
 // Run prints the nearest memories.
 func (c *memoriesSearchCmd) Run(s *session, server *client.Client) error {
+	if c.Limit < 1 {
+		return fmt.Errorf("--limit: %d is not positive", c.Limit)
+	}
 	hits, err := server.Memories().Search(s.Ctx, c.Collection, api.MemoryQuery{Text: c.Text, Scope: c.scope(), AllUsers: c.User == "", Limit: c.Limit})
 	if err != nil {
 		return err
@@ -155,6 +184,9 @@ func (c *memoriesShowCmd) Run(s *session, server *client.Client) error {
 	records, err := server.Memories().History(s.Ctx, c.Collection, id)
 	if err != nil {
 		return err
+	}
+	if len(records) == 0 {
+		return fmt.Errorf("collection %q has no memory %s", c.Collection, id)
 	}
 	for i, r := range records {
 		line := memoryLine{ID: *r.ID, Payload: r.Payload}

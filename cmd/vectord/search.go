@@ -45,6 +45,9 @@ heading. If you have imported the file on this machine, its path is shown so tha
 
 // Validate checks the flags. kong calls it.
 func (c *searchCmd) Validate() error {
+	if c.Limit < 1 {
+		return fmt.Errorf("--limit: %d is not positive", c.Limit)
+	}
 	if c.Around < 0 || c.Around > api.MaxDocumentPassages {
 		return fmt.Errorf("--around: %d is not from 0 to %d", c.Around, api.MaxDocumentPassages)
 	}
@@ -140,7 +143,7 @@ func describeHit(hit api.DocumentHit, around *api.DocumentText) string {
 		hit.Copies[i].Document = shownPath(c.Document, hit.Metadata)
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%.2f  %s", hit.Score, hit.Location())
+	fmt.Fprintf(&b, "%s  %s", twoDecimals(hit.Score), hit.Location())
 	if hit.Heading != "" {
 		fmt.Fprintf(&b, "  %s", terminal.Printable(hit.Heading))
 	}

@@ -40,9 +40,9 @@ const (
 )
 
 type serveCmd struct {
-	DataDir            string            `help:"Directory of the data, created if missing." default:"./data" setting:""`
-	HTTP               string            `help:"Address to listen on." default:"127.0.0.1:6333" name:"http" setting:""`
-	GRPC               string            `help:"Address to listen on for gRPC; empty for no gRPC." default:"127.0.0.1:6334" name:"grpc" setting:""`
+	DataDir            string            `help:"Directory of the data, created if missing." default:"./data" setting:"" synonyms:"dir path db storage"`
+	HTTP               string            `help:"Address to listen on." default:"127.0.0.1:6333" name:"http" setting:"" synonyms:"p port http-port host listen bind addr address url"`
+	GRPC               string            `help:"Address to listen on for gRPC; empty for no gRPC." default:"127.0.0.1:6334" name:"grpc" setting:"" synonyms:"grpc-port"`
 	TCP                string            `help:"Address to listen on for vectord's own protocol; empty for none." default:"127.0.0.1:6335" name:"tcp" setting:""`
 	APIKey             string            `help:"Key that every request must carry." name:"api-key" setting:"" placeholder:"KEY"`
 	APIKeyFile         string            `help:"File with that key in its first line." name:"api-key-file" setting:"" placeholder:"FILE"`
@@ -85,6 +85,9 @@ func (serveCmd) Help() string {
     vectord serve --http 0.0.0.0:6333 --grpc 0.0.0.0:6334 --api-key-file /run/secrets/key --tls-cert cert.pem --tls-key key.pem
     VECTORD_API_KEY=secret vectord serve --http :6333 --grpc= --memory-limit 4GiB --log-format json
     vectord serve --config vectord.yaml
+
+Every flag can also be set by an environment variable (VECTORD_DATA_DIR for --data-dir) or by a line in the YAML file given as
+--config (data-dir: ./data). Flags override variables, and variables override the file. Unknown names are errors.
 
 SIGTERM or SIGINT stops the server: it answers the accepted requests and exits within 10 seconds. A second signal stops it
 at once. In both cases acknowledged writes are safe.`
@@ -341,7 +344,7 @@ func (c *serveCmd) checkExposure(o *daemon.Config) error {
 	for _, a := range o.Addresses() {
 		addr, err := net.ResolveTCPAddr("tcp", a.HostPort)
 		if err != nil {
-			return fmt.Errorf("--%s: %w", a.Protocol, err)
+			return fmt.Errorf("--%s takes a host and a port, such as 127.0.0.1:8080: %w", a.Protocol, err)
 		}
 		if !addr.IP.IsLoopback() {
 			return fmt.Errorf("--%s %s is reachable from other machines, and there is no key: give --api-key, or --insecure to allow this", a.Protocol, a.HostPort)

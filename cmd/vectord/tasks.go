@@ -191,7 +191,7 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 			if a.AgentID == d.AgentID {
 				why = "got the task"
 			}
-			if err := list.add(nil, d.Attempt, a.AgentID, fmt.Sprintf("%.2f", a.Similarity), fmt.Sprintf("%.2f", a.Load.Score), why); err != nil {
+			if err := list.add(nil, d.Attempt, a.AgentID, twoDecimals(a.Similarity), twoDecimals(a.Load.Score), why); err != nil {
 				return err
 			}
 		}
@@ -301,17 +301,44 @@ func endOf(t *api.Task) error {
 	return &taskFailedError{text}
 }
 
+// taskFlags describe a new task.
+type taskFlags struct {
+	Queue    string   `arg:"" help:"Queue of the tasks."`
+	Text     string   `help:"What the task is about; finds the agent that fits best." placeholder:"TEXT"`
+	Type     string   `help:"Type of the task." placeholder:"NAME"`
+	Tag      []string `help:"Tag that the agent must have; repeatable." sep:"none"`
+	Priority *int     `help:"From 0 to 9; the highest goes first." placeholder:"N"`
+	Tenant   *string  `help:"Tenant who owns the task; this is its fairness key." placeholder:"NAME"`
+}
+
+// task returns the task without its payload.
+func (f *taskFlags) task(s *session) (api.NewTask, error) {
+	task := api.NewTask{Text: f.Text, Type: f.Type, Tags: f.Tag, Priority: f.Priority}
+	if f.Tenant != nil {
+		task.FairnessKey = *f.Tenant
+		return task, api.CheckTenant(*f.Tenant)
+	}
+	if queue, tenant, ok := api.SplitTenant(f.Queue); ok {
+		fmt.Fprintf(s.Stderr, "note: %q is a queue of its own; for a tenant's task, name the queue %s and add --tenant %s\n",
+			f.Queue, queue, tenant)
+	}
+	return task, nil
+}
+
+// parsePayload checks the payload of a task on the command line. It may be empty.
+func parsePayload(argument string) (json.RawMessage, error) {
+	if argument != "" && !json.Valid([]byte(argument)) {
+		return nil, fmt.Errorf("the payload %.80q is not JSON; a text needs quotes: '\"…\"'", argument)
+	}
+	return json.RawMessage(argument), nil
+}
+
 type tasksSubmitCmd struct {
-	Queue    string        `arg:"" help:"Queue of the tasks."`
-	Payload  string        `arg:"" optional:"" help:"JSON for the agent; - reads a payload from each line of the standard input."`
-	Text     string        `help:"What the task is about; finds the agent that fits best." placeholder:"TEXT"`
-	Type     string        `help:"Type of the task." placeholder:"NAME"`
-	Tag      []string      `help:"Tag that the agent must have; repeatable." sep:"none"`
-	Priority int           `help:"From 0 to 9; the highest goes first." default:"-1" placeholder:"N"`
-	Delay    time.Duration `help:"Wait this long before an agent gets the task." placeholder:"TIME"`
-	Key      string        `help:"Idempotency key: a second submission with the same key returns the first task." placeholder:"KEY"`
-	Tenant   string        `help:"Tenant who owns the task; this is its fairness key." placeholder:"NAME"`
-	Wait     bool          `help:"Wait until the tasks have ended, and print their results."`
+	taskFlags `embed:""`
+	Payload   string        `arg:"" optional:"" help:"JSON for the agent; - reads a payload from each line of the standard input."`
+	Delay     time.Duration `help:"Wait this long before an agent gets the task." placeholder:"TIME"`
+	Key       string        `help:"Idempotency key: a second submission with the same key returns the first task." placeholder:"KEY"`
+	Wait      bool          `help:"Wait until the tasks have ended, and print their results."`
 
 	serverFlags `embed:""`
 }
@@ -333,22 +360,21 @@ const payloadBytesMax = 2 << 20
 
 // Run submits the tasks.
 func (c *tasksSubmitCmd) Run(s *session, server *client.Client) error {
-	task := api.NewTask{Text: c.Text, Type: c.Type, Tags: c.Tag, IdempotencyKey: c.Key, FairnessKey: c.Tenant}
-	if queue, tenant, ok := api.SplitTenant(c.Queue); ok && c.Tenant == "" {
-		fmt.Fprintf(s.Stderr, "note: %q is a queue of its own; for a tenant's task, name the queue %s and add --tenant %s\n",
-			c.Queue, queue, tenant)
+	task, err := c.task(s)
+	if err != nil {
+		return err
 	}
-	if c.Priority != -1 {
-		task.Priority = &c.Priority
+	task.IdempotencyKey = c.Key
+	if c.Delay < 0 {
+		return fmt.Errorf("--delay: %v is negative", c.Delay)
 	}
 	if c.Delay > 0 {
 		task.RunAt = api.Timestamp(time.Now().Add(c.Delay).UnixMilli())
 	}
 	if c.Payload != "-" {
-		if c.Payload != "" && !json.Valid([]byte(c.Payload)) {
-			return fmt.Errorf("the payload %.80q is not JSON; a text needs quotes: '\"…\"'", c.Payload)
+		if task.Payload, err = parsePayload(c.Payload); err != nil {
+			return err
 		}
-		task.Payload = json.RawMessage(c.Payload)
 		return c.submit(s, server, []api.NewTask{task})
 	}
 	if c.Key != "" {

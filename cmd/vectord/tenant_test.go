@@ -337,7 +337,7 @@ func TestTransfersShowRetries(test *testing.T) {
 	t := newImportTest(test)
 	t.call("PUT", "/collections/c", `{"vectors":{"size":1,"distance":"Dot"}}`)
 	t.call("PUT", "/collections/c/points", `{"points":[{"id":1,"vector":[1]}]}`)
-	f := func(target *importTest, args ...string) {
+	f := func(target *importTest, path string, args ...string) {
 		t.Helper()
 		var failed atomic.Bool
 		target.through(func(w http.ResponseWriter, _ *http.Request) bool {
@@ -346,12 +346,12 @@ func TestTransfersShowRetries(test *testing.T) {
 			}
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return false
-		}).expect(exitOK, "retrying GET /", args...)
+		}).expect(exitOK, "retrying GET "+path, args...)
 	}
-	f(t, "export", "c.jsonl", "--collection", "c")
-	f(t, "import", "c.jsonl", "--collection", "c")
-	f(newImportTest(test), "import", "--from-qdrant", t.url)
-	f(t, "tenant", "erase", "acme", "--yes")
+	f(t, "/access", "export", "c.jsonl", "--collection", "c")
+	f(t, "/collections/c", "import", "c.jsonl", "--collection", "c")
+	f(newImportTest(test), "/collections", "import", "--from-qdrant", t.url)
+	f(t, "/collections", "tenant", "erase", "acme", "--yes")
 }
 
 func TestTenantEraseWithoutAWorker(test *testing.T) {
@@ -643,6 +643,20 @@ func TestSubmitForATenant(test *testing.T) {
 	t.expect(exitOK, "1 task", "tenant", "export", "acme", t.dir)
 }
 
+func TestEraseWithoutYesOnlyCounts(test *testing.T) {
+	t := newImportTest(test)
+	t.expect(exitOK, "created", "collections", "create", "c", "--dim=256", "--tenants")
+	for _, tenant := range []string{"acme", "globex"} {
+		t.expect(exitOK, "", "memories", "add", "c:"+tenant, "tea")
+		t.expect(exitOK, "", "tasks", "submit", "q", "--tenant", tenant)
+		t.expect(exitOK, "", "schedules", "set", tenant, "q", "--every=1h", "--tenant", tenant)
+	}
+	for range 2 {
+		t.expect(exitError, "\"c\": 1 point\ntenant \"acme\" has 1 point, 1 task and 1 schedule", "tenant", "erase", "acme")
+	}
+	t.expect(exitError, "has 0 points, 0 tasks and 0 schedules", "tenant", "erase", "acne")
+}
+
 func TestDocumentsKeepTheirTenant(test *testing.T) {
 	t := newImportTest(test)
 	t.call("PUT", "/collections/c", `{"vectors":{"size":256,"distance":"Cosine"},"sharding_method":"custom"}`)
@@ -653,5 +667,11 @@ func TestDocumentsKeepTheirTenant(test *testing.T) {
 		t.expect(exitOK, "2 points", "export", file, "--collection", "c:acme")
 		t.expect(exitOK, "2 written", "import", file, "--collection", "copy:acme", "--create")
 		t.expect(exitError, "document of another tenant", "import", file, "--collection", "c:globex", "--create")
+		t.through(func(w http.ResponseWriter, r *http.Request) bool { // as with the token of globex
+			if r.URL.Path == "/access" {
+				fmt.Fprint(w, `{"result":{"tenant":"globex"}}`)
+			}
+			return r.URL.Path != "/access"
+		}).expect(exitError, "document of another tenant", "import", file, "--collection", "c")
 	}
 }

@@ -1,0 +1,30 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+func TestColumnsStayAligned(t *testing.T) {
+	var out strings.Builder
+	list := listFlags{}.listing(&session{Stdout: &out}, "NAME", "SCORE", "NOTE")
+	testutil.Must(t, list.add(nil, "a", "", ""))
+	testutil.Must(t, list.add(nil, "b", twoDecimals(-0.001), "bell\a"))
+	testutil.Must(t, list.end(""))
+	if want := "NAME  SCORE  NOTE\na\nb     0.00   bell\uFFFD\n"; out.String() != want {
+		t.Errorf("got\n%swant\n%s", &out, want)
+	}
+}
+
+func TestMemoryListsSayWhatTheyLeaveOut(test *testing.T) {
+	t := newImportTest(test)
+	t.expect(exitOK, "", "collections", "create", "memories", "--dim=256")
+	t.expect(exitOK, "--all lists the messages", "memories", "list")
+	t.expect(exitOK, "", "memories", "add", "memories", "tea")
+	t.expect(exitOK, "", "memories", "add", "memories", "coffee")
+	t.expect(exitOK, "--limit 0 lists all", "memories", "list", "--limit=1")
+	t.expect(exitOK, "tea", "memories", "list", "--limit=0")
+	t.expect(exitError, "has no memory 7", "memories", "show", "memories", "7")
+}

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/suggest"
+)
+
+// synonymsTag lists the names that other programs have for a flag. They are errors that name the
+// flag.
+const synonymsTag = "synonyms"
+
+// withHelpFlag adds --help to the other ways to ask for help: "help COMMAND", and the name of the
+// program or of a group of commands, alone or before "help".
+func withHelpFlag(root *kong.Node, args []string) []string {
+	node := root
+	for i, arg := range args {
+		if arg == "help" && len(node.Children) > 0 {
+			return slices.Concat(args[:i], args[i+1:], []string{"--help"})
+		}
+		at := slices.IndexFunc(node.Children, func(child *kong.Node) bool { return child.Name == arg })
+		if at < 0 {
+			return args
+		}
+		node = node.Children[at]
+	}
+	if len(node.Children) == 0 || node.DefaultCmd != nil {
+		return args
+	}
+	return append(slices.Clone(args), "--help")
+}
+
+// describeUsageError returns an error of the parser, and a line that names the command's help.
+func describeUsageError(err error) string {
+	text, command := err.Error(), "vectord"
+	if parsed, ok := errors.AsType[*kong.ParseError](err); ok && parsed.Context != nil {
+		if selected := parsed.Context.Selected(); selected != nil {
+			command = selected.FullPath()
+		}
+		if rest, ok := strings.CutPrefix(text, "unknown flag "); ok { // kong does not export this error
+			flag, _, _ := strings.Cut(rest, ",")
+			text = "unknown flag " + flag + suggestFlag(strings.TrimLeft(flag, "-"), parsed.Context.Flags())
+		}
+	}
+	return fmt.Sprintf("%s\nRun \"%s --help\" for usage.", text, command)
+}
+
+// suggestFlag returns the end of the error for an unknown flag. kong's own suggestion allows two
+// wrong letters in a name of any length, so it offers --cors for --port.
+func suggestFlag(unknown string, flags []*kong.Flag) string {
+	var longer, similar []string
+	for _, flag := range flags {
+		switch {
+		case flag.Hidden || unknown == "":
+		case slices.Contains(strings.Fields(flag.Tag.Get(synonymsTag)), unknown):
+			return fmt.Sprintf(", did you mean --%s, as in --%[1]s %s?", flag.Name, flag.Default)
+		case strings.HasPrefix(flag.Name, unknown):
+			longer = append(longer, "--"+flag.Name)
+		case flag.Name[0] == unknown[0]: // a typo is rarely in the first letter
+			similar = append(similar, "--"+flag.Name)
+		}
+	}
+	if len(longer) > 0 {
+		return fmt.Sprintf(", did you mean %s?", strings.Join(longer, " or "))
+	}
+	return suggest.Nearest("--"+unknown, similar)
+}
+
+// requestPrefix matches the method and path with which the errors of package client begin.
+var requestPrefix = regexp.MustCompile(`^[A-Z]+ /\S*: `)
+
+// describeError returns the error of a command, and for common mistakes a line with the remedy.
+func describeError(command *kong.Context, err error) string {
+	if serverIsAbsent(command, err) {
+		return err.Error() + "\nNo server listens there. Start one with \"vectord serve\", or name another with --url. " +
+			"Coding assistants have their data at --url local."
+	}
+	refused, ok := errors.AsType[*client.Error](err)
+	if !ok || refused.Status/100 != 4 || refused.Text == "" || requestPrefix.ReplaceAllString(err.Error(), "") != refused.Error() {
+		return err.Error()
+	}
+	// The command has added nothing, and the method and path mean nothing to its user.
+	text := fmt.Sprintf("%s (HTTP %d)", refused.Text, refused.Status)
+	if refused.Status == http.StatusUnauthorized {
+		text += "\nGive a valid key or token with --api-key-file, or in $VECTORD_API_KEY."
+	}
+	return text
+}
+
+// serverIsAbsent reports whether the address in --url has refused the connection. Some commands
+// also connect to other addresses.
+func serverIsAbsent(command *kong.Context, err error) bool {
+	for _, flag := range command.Flags() {
+		if flag.Name == "url" && errors.Is(err, syscall.ECONNREFUSED) {
+			server, parseErr := url.Parse(flag.Target.String())
+			return parseErr == nil && strings.Contains(err.Error(), server.Host)
+		}
+	}
+	return false
+}
