@@ -797,6 +797,22 @@ func TestSmallTalk(t *testing.T) {
 	}
 }
 
+func TestQuestionsWithoutATopic(t *testing.T) {
+	f := start(t, nil)
+	f.store(api.Memory{Text: "Allergic to peanuts.", Scope: ada, Created: day("2026-01-01")})
+	f.remember(api.Conversation{Scope: api.MemoryScope{UserID: "bob"}, Messages: chat("I collect stamps.")})
+	f.remember(api.Conversation{Scope: ada, Messages: chat("I live in Lisbon.", "Good to know!", "I moved to Berlin.",
+		strings.Repeat("It has many parks and lakes. ", 30), "Do you remember me?")})
+	for question, overview := range map[string]bool{"What do you know about me?": true, "what did we talk about last time": true,
+		"What do you know about parks?": false, "I know.": false, "What?": false} {
+		got := f.recall(api.RecallQuery{Text: question, Scope: ada, Tokens: 100}).Text
+		has := func(part string) bool { return strings.Contains(got, part) }
+		if overview != (has("peanuts") && has("Lisbon") && has("Berlin")) || has("stamps") || overview && (has("Good to") || has("remember me")) {
+			t.Errorf("%q recalls:\n%s", question, got)
+		}
+	}
+}
+
 func TestWhoseMemories(t *testing.T) {
 	f := start(t, nil)
 	for text, scope := range map[string]api.MemoryScope{"ada": ada, "ada+shop": {UserID: "ada", AgentID: "shop"}, "ada+bank": {UserID: "ada", AgentID: "bank"},

@@ -27,7 +27,7 @@ func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collecti
 		return nil, api.Errorf(api.KindUnprocessable, "%s has no words", api.Excerpt(quote))
 	}
 	q := api.RecallQuery{Text: quote, Scope: owner, OwnOnly: true}
-	_, hits, err := m.candidates(ctx, allowed, collection, &q, hitsMax)
+	_, hits, err := m.candidates(ctx, allowed, collection, &q, hitsMax, false)
 	if err != nil {
 		return nil, err
 	}

@@ -31,7 +31,11 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	}
 	q.Tokens = cmp.Or(q.Tokens, api.DefaultRecallTokens)
 	limit := min(max(q.Tokens/tokensPerHit, hitsMin), hitsMax)
-	pinned, hits, err := m.candidates(ctx, allowed, collection, &q, limit)
+	overview := q.MinScore == nil && asksForOverview(q.Text)
+	if overview {
+		q.Text, limit = "", hitsMax
+	}
+	pinned, hits, err := m.candidates(ctx, allowed, collection, &q, limit, overview)
 	if err != nil {
 		return api.Recalled{}, err
 	}
@@ -95,8 +99,9 @@ type candidate struct {
 func (c *candidate) isMessage() bool { return c.memory != nil && c.memory.Kind == api.MemoryMessage }
 
 // candidates returns the pinned memories, and those that fit the question or else are the newest.
+// Only an overview has the newest messages too.
 func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, collection string, q *api.RecallQuery,
-	limit int) (pinned, hits []candidate, err error) {
+	limit int, overview bool) (pinned, hits []candidate, err error) {
 	if !m.CollectionExists(m.ResolveAlias(collection)) {
 		return nil, nil, nil
 	}
@@ -111,7 +116,7 @@ func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, coll
 	scope, allUsers, visible := visibleTo(q)
 	list := func(more ...api.Condition) (found []candidate, err error) {
 		page, err := allowed.ListMemories(ctx, collection, api.MemoryList{Scope: scope, AllUsers: allUsers, AsOf: q.AsOf, Limit: limit,
-			IncludeMessages: len(more) > 0, Filter: &api.Filter{Must: append(more, visible)}, Select: api.Selection{Payload: true}})
+			IncludeMessages: len(more) > 0 || overview, Filter: &api.Filter{Must: append(more, visible)}, Select: api.Selection{Payload: true}})
 		for _, memory := range backend.DecodeMemories(page.Memories) {
 			found = append(found, candidate{text: memory.Text, memory: &memory})
 		}
@@ -123,7 +128,7 @@ func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, coll
 	}
 	if !text.HasWord(q.Text) {
 		hits, err = list()
-		return pinned, hits, err
+		return pinned, overviewOf(hits), err
 	}
 	found, err := allowed.SearchMemories(ctx, collection, api.MemoryQuery{Text: q.Text, Scope: scope, AllUsers: allUsers, AsOf: q.AsOf,
 		TimeZone: q.TimeZone, Limit: limit, Filter: &api.Filter{Must: []api.Condition{visible}}, Select: api.Selection{Payload: true}})
