@@ -156,6 +156,9 @@ func TestDocuments(t *testing.T) {
 		manual += fmt.Sprintf("Step %d\n%s\n\n", step, strings.Repeat("Heat the oven before you bake. ", 36))
 	}
 	h.says("add_document", fmt.Sprintf(`{"collection":"manuals","name":"oven.txt","text":%q}`, manual), "oven.txt: created")
+	if got := h.text("search_documents", `{"text":"oven","collection":"manual"}`); !strings.Contains(got, "leave it out") {
+		t.Errorf("a wrong collection gets: %s", got)
+	}
 	blog := window(t, s, "/blog")
 	blog.says("add_document", `{"collection":"documents","name":"rules.md","text":"No refunds."}`, "rules.md: created")
 	blog.says("search_documents", `{"text":"refunds","prefix":"rules"}`, "[rules.md:1 #1 in documents]\nNo refunds.")

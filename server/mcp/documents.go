@@ -102,7 +102,7 @@ func (s *Server) searchDocuments(ctx context.Context, in searchDocumentsIn) (pla
 }
 
 type readDocumentIn struct {
-	Name       string `json:"name"`
+	Name       string `json:"name" jsonschema:"from search_documents"`
 	Collection string `json:"collection,omitempty" jsonschema:"default: all"`
 	Around     int    `json:"around,omitempty" jsonschema:"a passage's # number"`
 	From       int    `json:"from,omitempty" jsonschema:"a # number; default 1"`
@@ -154,6 +154,9 @@ func placeOf(p api.PassagePlace) string { return fmt.Sprintf("%s #%d", p.Locatio
 func (s *Server) documentCollections(ctx context.Context, named string) (names []string, err error) {
 	if named != "" {
 		named, err = s.authorizeCollection(ctx, named, auth.Read)
+		if whole, _, _ := api.SplitTenant(named); err == nil && !s.engine.CollectionExists(s.engine.ResolveAlias(whole)) {
+			err = api.Errorf(api.KindInvalid, "collection: %q does not exist; leave it out to use all", whole)
+		}
 		return []string{named}, err
 	}
 	caller := &visitOf(ctx).caller

@@ -213,7 +213,15 @@ func TestTools(t *testing.T) {
 				if tool.Annotations == nil || !tool.Annotations.ReadOnlyHint && tool.Annotations.DestructiveHint == nil || tool.Description == "" {
 					t.Errorf("%s lacks annotations or a description", name)
 				}
-				for argument, schema := range tool.InputSchema.(map[string]any)["properties"].(map[string]any) {
+				input := tool.InputSchema.(map[string]any)
+				properties := input["properties"].(map[string]any)
+				required, _ := input["required"].([]any)
+				for _, argument := range required {
+					if properties[argument.(string)] == nil {
+						t.Errorf("%s requires %s, but does not show it", name, argument)
+					}
+				}
+				for argument, schema := range properties {
 					schema := schema.(map[string]any)
 					if items, _ := schema["items"].(map[string]any); schema["type"] == "array" && items["type"] == nil {
 						t.Errorf("hosts take the items of %s in %s for strings", argument, name)

@@ -76,8 +76,9 @@ func (s *Setup) lists(set string) bool {
 // instructions has a line for each set of tools. Codex shows only the first 250 characters of the
 // first line.
 var instructions = [...]struct{ set, line string }{
-	{ToolsMemory, "Long-term memory. Call recall before you start a task, and when the user refers to earlier work. " +
-		"Call remember when you learn a lasting fact: a preference, a decision, a convention or a fix. Never store secrets."},
+	{ToolsMemory, "Long-term memory. Call recall before a task, and when the user refers to earlier work. " +
+		"Call remember for a lasting fact: a preference, decision, convention or fix. Never store secrets. " +
+		"search_documents finds the user's notes and manuals."},
 	{ToolsTasks, "To have work done, call submit_task; it goes to the agent that can do it best. " +
 		"To work as an agent, call register_agent once, then lease_tasks in a loop. " +
 		"While you work on a long task, call heartbeat_task before lease_expires_at. " +
