@@ -243,6 +243,8 @@ def test_memories(client: vectord.Client) -> None:
     assert not notes.search("football") and notes.forget_all(kind="semantic") == 0, "these are not the memories of all users"
     with pytest.raises(ValueError, match="user_id is None"):
         notes.search("x", user_id=None)  # type: ignore[arg-type]
+    with pytest.raises(TypeError, match="user_id is a number"):
+        notes.search("x", user_id=7)  # type: ignore[arg-type]
 
 
 def test_events(client: vectord.Client, queue: str) -> None:

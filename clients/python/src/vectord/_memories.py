@@ -88,6 +88,8 @@ def memory_body(memory: Mapping[str, Any]) -> dict[str, Any]:
     for name, value in scope.items():
         if not value:  # never use the memories of all users because a variable was not set
             raise ValueError(f"{name} is {value!r}: give whom the memories belong to, or leave it out")
+        if isinstance(value, int):
+            raise TypeError(f"{name} is a number, but ids are strings: pass str({value})")
     if scope:
         body["scope"] = scope
     for name in TIMES:
