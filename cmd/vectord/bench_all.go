@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -61,7 +62,7 @@ func (c *benchAllCmd) Run(s *session) error {
 		return err
 	}
 	bar := terminal.NewProgress(s.Stderr)
-	report, err := suite.Run(s.Ctx, api.Version, parts, c.Rounds, bar.Show)
+	report, err := suite.Run(s.Ctx, fmt.Sprintf("%s (commit %.8s)", api.Version, cmp.Or(commit(), "unknown")), parts, c.Rounds, bar.Show)
 	bar.Clear()
 	if err != nil {
 		return err
