@@ -156,7 +156,7 @@ type tasksShowCmd struct {
 	serverFlags `embed:""`
 }
 
-// Run prints the task, its traceback, steps and log, and the decisions that chose its agents.
+// Run prints the task, its traceback, attempts, steps and log, and why its agents were chosen.
 func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 	task, err := server.Tasks().Get(s.Ctx, c.Task)
 	if err != nil {
@@ -166,14 +166,14 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 		return c.listing(s).add(task)
 	}
 	brief := task
-	brief.Error = task.Error.Brief()
+	brief.Error, brief.Attempts = task.Error.Brief(), nil
 	if err := fieldsOf(s, brief); err != nil {
 		return err
 	}
 	if brief.Error != task.Error {
 		fmt.Fprintf(s.Stdout, "\nTraceback:\n%s\n", terminal.Printable(task.Error.Traceback))
 	}
-	if err := cmp.Or(c.showSteps(s, server, &task), c.showLog(s, server)); err != nil {
+	if err := cmp.Or(c.showAttempts(s, task.Attempts), c.showSteps(s, server, &task), c.showLog(s, server)); err != nil {
 		return err
 	}
 	decisions, err := server.Tasks().Decisions(s.Ctx, c.Task)
@@ -194,6 +194,24 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 			if err := list.add(nil, d.Attempt, a.AgentID, twoDecimals(a.Similarity), twoDecimals(a.Load.Score), why); err != nil {
 				return err
 			}
+		}
+	}
+	return list.end("")
+}
+
+func (c *tasksShowCmd) showAttempts(s *session, attempts []api.Attempt) error {
+	if len(attempts) == 0 {
+		return nil
+	}
+	fmt.Fprintln(s.Stdout, "\nAttempts:")
+	list := c.listing(s, "ATTEMPT", "AGENT", "AGE", "OUTCOME", "ERROR")
+	for _, a := range attempts {
+		failure := ""
+		if a.Error != nil {
+			failure = a.Error.Code + ": " + a.Error.Message
+		}
+		if err := list.add(nil, a.Number, a.AgentID, age(a.StartedAt), a.Outcome, failure); err != nil {
+			return err
 		}
 	}
 	return list.end("")

@@ -129,3 +129,11 @@ func TestCompletion(t *testing.T) {
 		t.Errorf("completed to %q: %v", out, err)
 	}
 }
+
+func TestShowListsAttempts(test *testing.T) {
+	t := newImportTest(test)
+	t.call("POST", "/queues/q/tasks", `{}`)
+	path, held := t.lease("q")
+	t.call("POST", path+"/fail", held+`,"error":{"code":"no_paper","message":"the tray is empty"}}`)
+	t.expect(exitOK, "failed   no_paper: the tray is empty", "tasks", "show", strings.TrimPrefix(path, "/tasks/"))
+}
