@@ -4,6 +4,7 @@
 - If a program begins with the name of a file, it is a worker, and runs until the end of the page.
 - The text or JSON after a block is what it prints. `…` stands for anything.
 - A block marked with `skip` is not run.
+- A program marked with `twice` is killed in its first run, and runs again.
 - Before a block marked with `cluster`, the server becomes the first node of a cluster.
 """
 
@@ -13,6 +14,7 @@ import contextlib
 import json
 import os
 import re
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -98,10 +100,13 @@ def test_guide(
                     workers.append(subprocess.Popen([sys.executable, "-c", text], cwd=tmp_path, env=environment))
                     eventually("the worker", lambda agents=agents: len(client.agents.list()) > agents)
                 elif language == "python":
-                    run = subprocess.run(
-                        [sys.executable, "-c", text], cwd=tmp_path, env=environment, stdout=subprocess.PIPE, check=True
-                    )
-                    printed = run.stdout.decode()
+                    printed = ""
+                    for status in (-signal.SIGKILL, 0) if "twice" in note else (0,):
+                        run = subprocess.run(
+                            [sys.executable, "-c", text], cwd=tmp_path, env=environment, stdout=subprocess.PIPE
+                        )
+                        assert run.returncode == status
+                        printed += run.stdout.decode()
         finally:
             for worker in workers:
                 worker.terminate()
