@@ -3,14 +3,18 @@ package raftgroup
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/replication/logstore"
 )
 
 // copyOf copies what the node has on its disk now. The returned function restores the copy; the
@@ -326,4 +330,34 @@ func TestAloneBySnapshot(t *testing.T) {
 			t.Errorf("%d of 20 acknowledged values are left", len(values))
 		}
 	})
+}
+
+// TestAppliedEntriesAreNotReplaced tests the log's guard alone. In a cluster, the comparison of log
+// hashes would repair the state a little later, and so hide a missing guard.
+func TestAppliedEntriesAreNotReplaced(t *testing.T) {
+	const entries, applied = 9, 5
+	f := func(first, last, wantDiverged uint64) {
+		t.Helper()
+		store, err := logstore.Open(logstore.Pebble, t.TempDir(), logstore.Options{Logger: slog.New(slog.DiscardHandler)})
+		testutil.Must(t, err)
+		defer store.Close()
+		logs, err := store.Group(0)
+		testutil.Must(t, err)
+		var reported uint64
+		w := &watchedLogs{LogStore: logs, applied: func() uint64 { return applied << operationBits },
+			diverged: func(first uint64) { reported = first }}
+		for index := range uint64(entries) {
+			testutil.Must(t, logs.StoreLog(&raft.Log{Index: index + 1}))
+		}
+		refused := errors.Is(w.DeleteRange(first, last), errDiverged)
+		stored, err := w.GetUint64(keyDiverged)
+		testutil.Must(t, err)
+		kept := logs.GetLog(first, &raft.Log{}) == nil
+		if want := wantDiverged != 0; refused != want || kept != want || reported != wantDiverged || stored != wantDiverged {
+			t.Errorf("deleting %d to %d: refused %v, kept %v, reported %d, stored %d", first, last, refused, kept, reported, stored)
+		}
+	}
+	f(1, applied, 0) // after a snapshot
+	f(applied+1, entries, 0)
+	f(applied, entries, applied)
 }
