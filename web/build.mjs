@@ -99,9 +99,12 @@ async function licenses(inputs) {
     const texts = [];
     for (const name of [...packages].sort()) {
         const folder = join(here, 'node_modules', name);
-        const {version, license} = JSON.parse(await readFile(join(folder, 'package.json'), 'utf8'));
+        const {version} = JSON.parse(await readFile(join(folder, 'package.json'), 'utf8'));
         const file = (await readdir(folder)).find((other) => /^licen[cs]e/i.test(other));
-        const text = file ? await readFile(join(folder, file), 'utf8') : `License: ${license}`;
+        if (!file) {
+            throw new Error(`${name} has no license file`);
+        }
+        const text = await readFile(join(folder, file), 'utf8');
         texts.push(`${name} ${version}\n\n${text.trim()}\n`);
     }
     return `The console of vectord contains code of these packages.\n\n${texts.join(`\n${'-'.repeat(80)}\n\n`)}`;
