@@ -5,9 +5,9 @@ dist: bin/release
 
 before:
   hooks:
-    - sh -c 'tools/web && test -f web/dist/index.html' # without npm, tools/web builds nothing
+    - tools/web
     - tools/model
-    - sh -c 'mkdir -p .cache && tools/notices > .cache/THIRD_PARTY_NOTICES'
+    - tools/notices # also fails if tools/web found no npm
 
 builds:
   - main: ./cmd/vectord
@@ -24,8 +24,6 @@ archives:
       - LICENSE
       - README.md
       - CHANGELOG.md
-      - src: models/embedding/minilm/NOTICE
-        strip_parent: true
       - src: .cache/THIRD_PARTY_NOTICES
         strip_parent: true
 
