@@ -31,10 +31,13 @@ def test_readme_installs_the_client(tmp_path: Path) -> None:
     assert printed == f"{tmp_path / 'vectord' / '__init__.py'} 0\n"
 
 
-def build_wheel(binary: str | Path, folder: Path) -> subprocess.CompletedProcess[str]:
+def build_wheel(binary: str | Path, folder: Path, notices: str = "") -> subprocess.CompletedProcess[str]:
     """Does the last step of tools/wheel."""
     command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(folder)]
     environment = {**os.environ, "VECTORD_WHEEL_BINARY": str(binary), "VECTORD_WHEEL_PLATFORM": "linux_x86_64"}
+    if notices:
+        (folder / "notices").write_text(notices)
+        environment["VECTORD_WHEEL_NOTICES"] = str(folder / "notices")
     return subprocess.run(command, cwd=ROOT / "clients/python", env=environment, capture_output=True, text=True)
 
 
@@ -44,11 +47,24 @@ def test_wheel_without_the_console_is_refused(tmp_path: Path) -> None:
     assert built.returncode != 0 and "has no web console" in built.stderr
 
 
+def test_wheel_needs_and_contains_the_licenses(tmp_path: Path) -> None:
+    (tmp_path / "vectord").write_bytes(b"a program with dist/index.html")
+    built = build_wheel(tmp_path / "vectord", tmp_path)
+    assert built.returncode != 0 and "needs its licenses" in built.stderr
+
+    built = build_wheel(tmp_path / "vectord", tmp_path, notices="by others")
+    assert built.returncode == 0, built.stderr
+    [wheel] = tmp_path.glob("*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        found = {Path(name).name: archive.read(name) for name in archive.namelist() if ".dist-info/licenses/" in name}
+    assert found == {"LICENSE": (ROOT / "LICENSE").read_bytes(), "THIRD_PARTY_NOTICES": b"by others"}
+
+
 @pytest.mark.skipif(not (ROOT / "web/dist/index.html").exists(), reason="needs the console, which make web builds")
 @pytest.mark.usefixtures("killable")
 @pytest.mark.long
 def test_wheel_contains_the_console(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    built = build_wheel(os.environ["VECTORD_BINARY"], tmp_path)
+    built = build_wheel(os.environ["VECTORD_BINARY"], tmp_path, notices="by others")
     assert built.returncode == 0, built.stderr
     [wheel] = tmp_path.glob("*.whl")
     with zipfile.ZipFile(wheel) as archive:
