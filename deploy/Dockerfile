@@ -12,6 +12,7 @@ COPY web ./
 RUN node build.mjs
 
 FROM golang:1.26-alpine AS build
+RUN apk add --no-cache bash python3
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
@@ -21,11 +22,13 @@ COPY --from=web /src/web/dist web/dist
 ARG HF_ENDPOINT VECTORD_MINILM_DIR
 ENV CGO_ENABLED=0
 RUN weights=$(go run ./models/embedding/minilm/fetch) && cp "$weights" models/embedding/minilm/model.safetensors
+RUN tools/notices
 RUN go build -tags minilm -trimpath -buildvcs=false -ldflags="-s -w" -o /out/vectord ./cmd/vectord && mkdir /out/data
 
 FROM alpine:3.22
 RUN adduser -D -H -u 65532 vectord
 COPY --from=build /out/vectord /usr/local/bin/vectord
+COPY --from=build /src/LICENSE /src/.cache/THIRD_PARTY_NOTICES /usr/share/licenses/vectord/
 COPY deploy/start-node /usr/local/bin/start-node
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532
