@@ -59,7 +59,7 @@ func (o *Options) importDocuments(s *session) error {
 	if err := api.CheckCollectionOrPart(o.Collection); err != nil {
 		return err
 	}
-	files, prefixes, err := o.listFiles()
+	files, prefixes, err := o.listFiles(s.Ctx)
 	if err != nil {
 		return err
 	}
@@ -95,6 +95,7 @@ func (o *Options) importDocuments(s *session) error {
 	if err := im.checkSources(documents, prefixes, o.Prefix != ""); err != nil {
 		return err
 	}
+	o.rememberFolders()
 	begin := time.Now()
 	if err := im.storeAll(documents); err != nil {
 		return fmt.Errorf("%w (after %s; run the same command to continue)", err, terminal.Counted(im.total(), "document"))
@@ -121,7 +122,8 @@ func (o *Options) importDocuments(s *session) error {
 
 // listFiles returns all files that the arguments name, and the prefixes of the names in their
 // folders. A name does not depend on the current directory.
-func (o *Options) listFiles() (files []folder.File, prefixes []string, err error) {
+func (o *Options) listFiles(ctx context.Context) (files []folder.File, prefixes []string, err error) {
+	known := o.folders()
 	for _, arg := range o.Files {
 		selection := folder.Selection{All: o.All}
 		if err := selection.Exclude(arg, o.Exclude); err != nil {
@@ -132,7 +134,7 @@ func (o *Options) listFiles() (files []folder.File, prefixes []string, err error
 			return nil, nil, err
 		}
 		if isFolder(arg) {
-			prefix := path.Clean(cmp.Or(o.Prefix, filepath.Base(absolute)))
+			prefix := o.prefixOf(absolute)
 			if prefix == "." || prefix == "/" {
 				return nil, nil, fmt.Errorf("%s: give --prefix a name for its documents", arg)
 			}
@@ -148,21 +150,35 @@ func (o *Options) listFiles() (files []folder.File, prefixes []string, err error
 		case f.Skip == folder.Data:
 			return nil, nil, fmt.Errorf("%s has a table or vectors: import it without documents and their flags", arg)
 		}
+		if o.Prefix == "" {
+			if f.Name, err = o.nameInFolder(ctx, absolute, known); err != nil {
+				return nil, nil, err
+			}
+		}
 		files = append(files, f)
 	}
 	if o.Prune && len(prefixes) == 0 {
 		return nil, nil, errors.New("--prune needs a folder, or a table of texts")
 	}
-	paths := map[string]string{}
-	for _, f := range files {
-		if other, taken := paths[f.Name]; taken && f.Skip == "" {
-			return nil, nil, fmt.Errorf("%s and %s would both be named %q: import them separately, each with its own --prefix",
-				other, f.Path, f.Name)
-		}
-		paths[f.Name] = f.Path
-	}
 	slices.Sort(prefixes)
-	return files, slices.Compact(prefixes), nil
+	files, err = distinct(files)
+	return files, slices.Compact(prefixes), err
+}
+
+// distinct drops the repetitions of a file. It returns an error if two files have one name.
+func distinct(files []folder.File) (kept []folder.File, _ error) {
+	named := map[string]folder.File{}
+	for _, f := range files {
+		other, taken := named[f.Name]
+		switch {
+		case taken && f.Skip == "" && !SameFile(other.Path, f.Path):
+			return nil, fmt.Errorf("%s and %s would both be named %q: import them separately, each with its own --prefix",
+				other.Path, f.Path, f.Name)
+		case !taken || f.Skip != "" || other.Skip != "":
+			named[f.Name], kept = f, append(kept, f)
+		}
+	}
+	return kept, nil
 }
 
 // documentImport is a running import of documents.
@@ -280,7 +296,7 @@ func (im *documentImport) describe(d *api.NewDocument, f folder.File) error {
 		return err
 	}
 	if from != im.remembered {
-		from.remember()
+		from.remember(from.id())
 		im.remembered = from
 	}
 	if err := setMetadata(d, from, f.Modified); err != nil {

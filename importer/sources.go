@@ -67,9 +67,10 @@ func sourceCacheFile(id string) (string, error) {
 	return filepath.Join(cache, "vectord", "sources", id), err
 }
 
-// remember lets LocalFile find the files of the source. If that fails, hits only show their names.
-func (s source) remember() {
-	file, err := sourceCacheFile(s.id())
+// remember lets sourceNamed find the source. If that fails, hits only show their names, and single
+// files are named without their folder.
+func (s source) remember(id string) {
+	file, err := sourceCacheFile(id)
 	content, _ := json.Marshal(s) // it has only strings
 	if err == nil && os.MkdirAll(filepath.Dir(file), 0o700) == nil {
 		_ = os.WriteFile(file, content, 0o600)

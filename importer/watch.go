@@ -36,7 +36,7 @@ func (o *Options) watch(s *session, server *client.Client, imported []folder.Fil
 	fmt.Fprintln(s.Stderr, "watching for changes; Ctrl-C ends that")
 	for pause, said := watchInterval, ""; service.Sleep(s.Ctx, pause) == nil; {
 		begin := time.Now()
-		files, prefixes, err := o.listFiles()
+		files, prefixes, err := o.listFiles(s.Ctx)
 		pause = max(watchInterval, watchPauseFactor*time.Since(begin))
 		if err == nil {
 			err = w.update(files, prefixes)
