@@ -31,6 +31,9 @@ func (m *Manager) ForgetMemories(ctx context.Context, collection string, s api.M
 			return 0, err
 		}
 	}
+	if m.isMissingDefault(collection) {
+		return 0, nil
+	}
 	if err := m.forgetting.Acquire(ctx, 1); err != nil {
 		return 0, err
 	}

@@ -143,6 +143,29 @@ func (m *Manager) StoreMemories(ctx context.Context, collection string, memories
 	return m.Engine.StoreMemories(ctx, collection, memories, dedup, o)
 }
 
+// SearchMemories implements backend.Memories.
+func (m *Manager) SearchMemories(ctx context.Context, collection string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
+	if m.isMissingDefault(collection) {
+		return nil, q.Check()
+	}
+	return m.Engine.SearchMemories(ctx, collection, q)
+}
+
+// ListMemories implements backend.Memories.
+func (m *Manager) ListMemories(ctx context.Context, collection string, l api.MemoryList) (backend.MemoryPage, error) {
+	if m.isMissingDefault(collection) {
+		return backend.MemoryPage{}, l.Check()
+	}
+	return m.Engine.ListMemories(ctx, collection, l)
+}
+
+// isMissingDefault reports whether a name means the default collection, or a tenant's part of it,
+// before a write has created it. It then counts as empty. Any other name may be misspelled.
+func (m *Manager) isMissingDefault(name string) bool {
+	whole, _, _ := api.SplitTenant(name)
+	return whole == api.DefaultMemoryCollection && !m.CollectionExists(m.ResolveAlias(whole)) && api.CheckCollectionOrPart(name) == nil
+}
+
 // Learning reports whether this server has facts to find.
 func (m *Manager) Learning() bool {
 	if m.o.Finder == nil {
