@@ -442,19 +442,30 @@ func ReadRedrive(body []byte) (r Redrive, err error) {
 	return r, err
 }
 
-// keepOnNull makes a null field keep its current value, as if it were absent.
-var keepOnNull = jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {
-	if d.PeekKind() == 'n' {
+// nullsOf returns the option for decoding into c. A null removes an optional setting. Any other
+// setting keeps its value, as if it were absent.
+func nullsOf(c *api.QueueConfig) jsonv2.Options {
+	rate, keyRate := &c.RateLimit, &c.Fairness.RateLimitPerKey
+	return jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(func(d *jsontext.Decoder, field any) error {
+		if d.PeekKind() != 'n' {
+			return errors.ErrUnsupported
+		}
+		switch field {
+		case rate, &rate.PerSecond, &rate.Steps, keyRate, &keyRate.PerSecond, &keyRate.Steps,
+			&c.Fairness, &c.Fairness.MaxInFlightPerKey, &c.Fairness.MaxRunsPerKey, &c.TagFlag, &c.IndexFields:
+			return errors.ErrUnsupported // the decoder stores the zero value
+		case &c.MaxInFlight:
+			c.MaxInFlight = api.MaxQueueTasks
+		}
 		return d.SkipValue()
-	}
-	return errors.ErrUnsupported
-}))
+	}))
+}
 
 // ReadQueueConfig overwrites the fields of c that the body contains. A body that resumes a queue
 // also lifts a max_in_flight of 0, unless it sets that too.
 func ReadQueueConfig(c api.QueueConfig, body []byte) (api.QueueConfig, error) {
 	c.IndexFields = slices.Clone(c.IndexFields) // the decoder reuses the memory
-	if err := decode(body, &c, jsonv2.RejectUnknownMembers(true), keepOnNull); err != nil {
+	if err := decode(body, &c, jsonv2.RejectUnknownMembers(true), nullsOf(&c)); err != nil {
 		return c, err
 	}
 	type rate struct {

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 
@@ -157,6 +158,31 @@ func TestEmptyRestrictions(t *testing.T) {
 	f("capacity")(ReadAgent([]byte(`{"queues":["q"],"capacity":0}`)))
 	f("max_tasks")(ReadLease([]byte(`{"agent_id":"a","max_tasks":0}`)))
 	f("select.tags")(ReadTaskChange([]byte(`{"select":{"queue":"q","tags":[]},"action":"cancel"}`)))
+}
+
+func TestNullRemovesOptionalSettings(t *testing.T) {
+	f := func(before, patch, after string) {
+		t.Helper()
+		read := func(c api.QueueConfig, body string) api.QueueConfig {
+			t.Helper()
+			c, err := ReadQueueConfig(c, []byte(body))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c
+		}
+		if got := read(read(api.DefaultQueueConfig(), before), patch); !reflect.DeepEqual(got, read(api.DefaultQueueConfig(), after)) {
+			t.Errorf("%s, then %s: %+v", before, patch, got)
+		}
+	}
+	const rate = `{"per_second":1,"burst":2,"steps":"a"}`
+	const fair = `{"fairness":{"max_in_flight_per_key":1,"max_runs_per_key":2,"rate_limit_per_key":` + rate + `}}`
+	f(`{"rate_limit":`+rate+`,"max_in_flight":3}`, `{"rate_limit":null}`, `{"max_in_flight":3}`)
+	f(`{"rate_limit":`+rate+`}`, `{"rate_limit":{"per_second":null,"burst":null,"steps":null}}`, `{"rate_limit":{"burst":2}}`)
+	f(fair, `{"fairness":null}`, `{}`)
+	f(fair, `{"fairness":{"max_in_flight_per_key":null,"rate_limit_per_key":null}}`, `{"fairness":{"max_runs_per_key":2}}`)
+	f(`{"max_in_flight":3,"tag_flag":"a","index_fields":["payload.a"]}`, `{"max_in_flight":null,"tag_flag":null,"index_fields":null}`, `{}`)
+	f(`{"max_depth":7,"paused":true}`, `{"max_depth":null,"paused":null,"backoff":null}`, `{"max_depth":7,"paused":true}`)
 }
 
 // TestResumeWithoutLeases resumes a queue that was stopped by its max_in_flight.
