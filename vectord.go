@@ -175,8 +175,8 @@ func (db *DB) Points() api.Points { return db.guard.Points(db.node.Engine()) }
 // Memories stores conversations and memories, and finds them again.
 func (db *DB) Memories() api.Memories { return db.guard.Memories(conversations{db.node.Memories()}) }
 
-// Documents stores long texts and searches their passages. Create their collection first.
-func (db *DB) Documents() api.Documents { return db.guard.Documents(db.node.Engine()) }
+// Documents stores long texts and searches their passages. Storing creates a missing collection.
+func (db *DB) Documents() api.Documents { return db.guard.Documents(db.node.Memories()) }
 
 // Snapshots manages snapshots of collections. Their files are in the folder "snapshots" of the data
 // directory.

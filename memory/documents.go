@@ -9,6 +9,21 @@ import (
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
+// StoreDocuments implements backend.Documents. It creates a missing collection, as Remember does. A
+// caller who may not create it must use the Engine instead.
+func (m *Manager) StoreDocuments(ctx context.Context, collection string, all []api.NewDocument,
+	o api.DocumentOptions) ([]api.DocumentResult, error) {
+	if api.CheckCollectionOrPart(collection) == nil { // the engine reports an invalid name
+		if err := api.CheckDocuments(all); err != nil {
+			return nil, err
+		}
+		if err := m.EnsureCollection(ctx, m.ResolveAlias(collection)); err != nil {
+			return nil, err
+		}
+	}
+	return m.Engine.StoreDocuments(ctx, collection, all, o)
+}
+
 // DocumentName returns the name under which a project stores a document. "" is no project.
 func (m *Manager) DocumentName(collection, project, name string) string {
 	collection, _, _ = api.SplitTenant(collection)

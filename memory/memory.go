@@ -28,10 +28,9 @@ import (
 type Engine interface {
 	backend.Collections
 	backend.Memories
+	backend.Documents
 	Retrieve(ctx context.Context, collection string, r api.RetrieveRequest) ([]api.Record, error)
 	Write(ctx context.Context, collection string, ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error)
-	SearchDocuments(ctx context.Context, collection string, q api.DocumentQuery) (api.FoundPassages, error)
-	ReadDocument(ctx context.Context, collection string, r api.DocumentRange) (api.DocumentText, error)
 }
 
 // Tasks is the scheduler whose completions write to the Engine.

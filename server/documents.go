@@ -11,7 +11,8 @@ import (
 // documentsAPI serves the routes for documents.
 type documentsAPI struct {
 	documents backend.Documents
-	cluster   Forwarder // nil: standalone
+	creating  backend.Documents // also creates a missing collection
+	cluster   Forwarder         // nil: standalone
 	log       *slog.Logger
 }
 
@@ -27,7 +28,11 @@ func (a *documentsAPI) routes() []route {
 
 func (a *documentsAPI) storeDocuments(r *request, body rest.Documents) error {
 	o := api.DocumentOptions{NoWait: string(r.http.QueryArgs().Peek("wait")) == "false"}
-	results, err := a.documents.StoreDocuments(r.ctx, r.collection, body.Documents, o)
+	to := a.documents
+	if r.caller.MayCreate(r.collection) {
+		to = a.creating
+	}
+	results, err := to.StoreDocuments(r.ctx, r.collection, body.Documents, o)
 	return r.reply(map[string]any{"documents": results}, err)
 }
 

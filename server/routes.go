@@ -76,6 +76,7 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 	self := process{id: rand.Text(), version: o.Version, commit: o.Commit, jwtRBAC: o.JWTRBAC, started: time.Now()}
 	tasks := &schedulers{own: o.Scheduler, teams: o.Teams, cluster: o.Cluster, streams: l.streams}
 	description := sync.OnceValue(func() *constantResponse { return newConstantResponse(append(describeAPI(all), '\n')) })
+	memories := cmp.Or(o.Memories, memory.New(e, memory.Options{}))
 	for _, g := range []group{
 		&serviceAPI{engine: e, cluster: o.Cluster, ledger: o.Ledger, pools: o.Pools, process: self,
 			authorizer: authorizer, description: description,
@@ -92,8 +93,8 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 
 		&collectionsAPI{engine: e},
 		&pointsAPI{engine: e, flags: o.Flags, authorizer: authorizer, log: s.log},
-		&memoriesAPI{all: cmp.Or(o.Memories, memory.New(e, memory.Options{})), cluster: o.Cluster, authorizer: authorizer, log: s.log},
-		&documentsAPI{documents: e, cluster: o.Cluster, log: s.log},
+		&memoriesAPI{all: memories, cluster: o.Cluster, authorizer: authorizer, log: s.log},
+		&documentsAPI{documents: e, creating: memories, cluster: o.Cluster, log: s.log},
 		&snapshotsAPI{engine: e, backup: o.Backup, downloads: l.downloads, log: s.log},
 
 		&flagsAPI{flags: o.Flags, cluster: o.Cluster},
