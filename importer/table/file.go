@@ -22,7 +22,7 @@ var errEmpty = errors.New("the data set is empty")
 var formats = map[string]func(*file, *Options) (source, error){
 	".parquet": func(f *file, _ *Options) (source, error) { return f.openParquet() },
 	".arrow":   openArrow, ".arrows": openArrow, ".feather": openArrow, ".ipc": openArrow,
-	".jsonl": openJSONL, ".ndjson": openJSONL, ".json": openJSONL,
+	".jsonl": openJSONL, ".ndjson": openJSONL, ".json": openJSON,
 	".csv":   func(f *file, _ *Options) (source, error) { return openCSV(f.r) },
 	".tsv":   func(f *file, _ *Options) (source, error) { return openCSV(f.r) },
 	".fvecs": func(f *file, _ *Options) (source, error) { return newFVecsSource(f.r), nil },

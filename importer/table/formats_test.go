@@ -378,6 +378,11 @@ func FuzzJSONL(f *testing.F) {
 	fuzzReader(f, "a.jsonl")
 }
 
+func FuzzJSONArray(f *testing.F) {
+	f.Add([]byte(`[{"id":1,"vector":[1,2.5],"payload":{"a":1}}, {"id":2,"vector":[3,4]}]`))
+	fuzzReader(f, "a.json")
+}
+
 func FuzzCSV(f *testing.F) {
 	f.Add([]byte("id,v,note\n1,\"[1, 2]\",a\nb,\"[[1 2]\n [3 4]]\",\n"))
 	f.Add([]byte("vector;payload\n{1:2}/3;{}\n"))

@@ -58,6 +58,28 @@ func expectRows(t *testing.T, name string, content []byte, o Options, want ...st
 	}
 }
 
+func TestJSONArray(t *testing.T) {
+	f := func(content string, want ...string) {
+		t.Helper()
+		expectRows(t, "a.json", []byte(content), Options{}, want...)
+	}
+	const row = `{"id":1,"vector":[1,2]}`
+	f(row+"\n"+row, row, row)
+	f("["+row+","+row+"]", row, row)
+	f(byteOrderMark+"\n[\n {\"v\": [\n1,\n2\n], \"a\": {\n\"b\": 1.0}}\n]\n", `{"id":0,"vector":[1,2],"payload":{"a":{"b":1.0}}}`)
+	f(`[7,{"a":1,"a":2},`+row+"]", "bad: row 0, : expected a JSON object", "bad: row 1", row)
+	f("[]", "the data set is empty")
+	f("["+row, "unexpected EOF")
+	f("["+row+",", "unexpected EOF")
+	f("["+row+",]", "invalid character")
+	f("["+row+"][]", "more JSON follows")
+
+	// The limit holds for a row, and not for the file.
+	gap := strings.Repeat(" ", LineBytesMax*2/3)
+	f("["+gap+row+","+gap+row+"]", row, row)
+	f("["+gap+gap+row+"]", "row 0: longer than the limit")
+}
+
 func TestMapping(t *testing.T) {
 	f := func(lines string, o Options, want ...string) {
 		t.Helper()
