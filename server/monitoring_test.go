@@ -197,7 +197,7 @@ func TestSlowSearches(t *testing.T) {
 
 func TestProfiles(t *testing.T) {
 	h := start(t, oracle.New(), everyKey)
-	for _, name := range []string{"heap", "goroutine", "profile?seconds=1"} {
+	for _, name := range []string{"heap", "heap?gc=1", "goroutine", "profile?seconds=1"} {
 		h.key = "look"
 		if code, _, _ := h.send("GET", profilesPath+name, nil); code != 403 {
 			t.Errorf("%s: a reader gets the status %d", name, code)
@@ -210,11 +210,16 @@ func TestProfiles(t *testing.T) {
 			t.Errorf("%s: got %q, %v", name, profile, err)
 		}
 	}
-	h.refused(422, "GET", profilesPath+"profile?seconds=30", "", "Validation error in query parameters: [seconds: value 30 invalid, must be from 1 to 29]")
+	for name, want := range map[string]string{"heap?debug=1": "heap profile:", "goroutine?debug=2": "[running]:"} {
+		if _, text, _ := h.send("GET", profilesPath+name, nil); !strings.Contains(text, want) {
+			t.Errorf("%s: got %.200q", name, text)
+		}
+	}
+	h.refused(422, "GET", profilesPath+"profile?seconds=301", "", "Validation error in query parameters: [seconds: value 301 invalid, must be from 1 to 300]")
 	if pprof.StartCPUProfile(io.Discard) == nil { // otherwise the test itself is being profiled
 		defer pprof.StopCPUProfile()
 	}
-	h.refused(409, "GET", profilesPath+"profile", "", "Wrong input: another CPU profile is being taken")
+	h.refused(409, "GET", profilesPath+"profile?seconds=30", "", "Wrong input: another CPU profile is being taken")
 }
 
 // TestHistory checks that the server measures while it serves.

@@ -2,6 +2,8 @@ package server
 
 import (
 	"bytes"
+	"cmp"
+	"runtime"
 	"runtime/pprof"
 	"time"
 
@@ -9,12 +11,15 @@ import (
 )
 
 // profilesAPI serves profiles of this process in the format of pprof, at the paths that Go programs
-// usually have. A profile contains stacks and counts, but no stored data.
+// usually have. A profile contains stacks and counts, but no stored data. Only debug=2 adds the
+// arguments of calls, as machine words.
 type profilesAPI struct{}
 
 const (
 	profilesPath          = "/debug/pprof/"
 	defaultProfileSeconds = 10
+	maxProfileSeconds     = 300
+	profileType           = "application/octet-stream"
 )
 
 func (a profilesAPI) routes() []route {
@@ -28,38 +33,47 @@ func (a profilesAPI) routes() []route {
 // getCPUProfile samples for some seconds. If the client leaves or the server shuts down, it ends
 // early and returns what it has.
 func (profilesAPI) getCPUProfile(r *request) error {
-	deadline, _ := r.ctx.Deadline()
-	most := max(int64((deadline.Sub(r.start)-time.Second)/time.Second), 1)
-	seconds, err := r.params.integer("seconds", 1, most, min(defaultProfileSeconds, most))
+	seconds, err := r.params.integer("seconds", 1, maxProfileSeconds, defaultProfileSeconds)
 	if err != nil {
 		return err
 	}
+	sampling, done, err := r.waitFor(time.Duration(seconds) * time.Second)
+	if err != nil {
+		return err
+	}
+	defer done()
 	var profile bytes.Buffer
 	if pprof.StartCPUProfile(&profile) != nil {
 		return api.Errorf(api.KindConflict, "another CPU profile is being taken")
 	}
-	r.endWithClient()
-	select {
-	case <-time.After(time.Duration(seconds) * time.Second):
-	case <-r.ctx.Done():
-	case <-r.serving.Done():
-	}
+	<-sampling.Done()
 	pprof.StopCPUProfile()
-	return sendProfile(r, profile.Bytes())
+	r.text(profileType)
+	r.out = append(r.out, profile.Bytes()...)
+	return nil
 }
 
+// getProfile takes the parameters debug and gc of net/http/pprof.
 func (profilesAPI) getProfile(name string) handler {
 	return func(r *request) error {
-		var profile bytes.Buffer
-		if err := pprof.Lookup(name).WriteTo(&profile, 0); err != nil {
+		debug, debugErr := r.params.integer("debug", 0, 2, 0)
+		gc, gcErr := r.params.integer("gc", 0, 1, 0)
+		if err := cmp.Or(debugErr, gcErr); err != nil {
 			return err
 		}
-		return sendProfile(r, profile.Bytes())
+		if gc > 0 {
+			runtime.GC()
+		}
+		var profile bytes.Buffer
+		if err := pprof.Lookup(name).WriteTo(&profile, int(debug)); err != nil {
+			return err
+		}
+		if debug > 0 {
+			r.text("text/plain; charset=utf-8")
+		} else {
+			r.text(profileType)
+		}
+		r.out = append(r.out, profile.Bytes()...)
+		return nil
 	}
-}
-
-func sendProfile(r *request, profile []byte) error {
-	r.text("application/octet-stream")
-	r.out = append(r.out, profile...)
-	return nil
 }

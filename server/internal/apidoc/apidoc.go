@@ -162,6 +162,9 @@ func (o *operation) responses(rt *Route) map[string]any {
 				"status":         map[string]any{"const": "ok"}, "time": map[string]any{"type": "number", "description": "Seconds."}},
 		})
 	}
+	if strings.Contains(o.params, "profile_debug") {
+		success[plainContentType] = map[string]any{"schema": text}
+	}
 	refused, failed := content(jsonContentType, component("schemas", "Error")),
 		content(jsonContentType, component("schemas", "Error"))
 	if rt.Needs != auth.Open { // a wrong key is answered with plain text

@@ -74,8 +74,8 @@ var operations = map[string]operation{
 	"DELETE /issues":     {tag: tagService, summary: "Clear the issues; has no effect", result: "True"},
 
 	"GET /debug/pprof/profile":   {tag: tagService, own: true, summary: "CPU profile of this node, for pprof", params: "profile_seconds", bare: fileContentType},
-	"GET /debug/pprof/heap":      {tag: tagService, own: true, summary: "Heap profile of this node, for pprof", bare: fileContentType},
-	"GET /debug/pprof/goroutine": {tag: tagService, own: true, summary: "Stacks of this node's goroutines, for pprof", bare: fileContentType},
+	"GET /debug/pprof/heap":      {tag: tagService, own: true, summary: "Heap profile of this node, for pprof", params: "profile_debug profile_gc", bare: fileContentType},
+	"GET /debug/pprof/goroutine": {tag: tagService, own: true, summary: "Stacks of this node's goroutines, for pprof", params: "profile_debug", bare: fileContentType},
 
 	"GET /purge":  {tag: tagService, own: true, summary: "State of the latest purge", result: "Purge"},
 	"POST /purge": {tag: tagService, own: true, summary: "Erase deleted data from the files and events of all nodes", params: "wait timeout", result: "Purge"},
