@@ -61,20 +61,24 @@ const (
 )
 
 // Reshard begins to copy a collection to new shards, which then replace the present ones. An
-// ordinary collection becomes a distributed one. Reads and writes continue.
+// ordinary collection becomes a distributed one. Reads and writes continue. Reshard does nothing if
+// the collection has the wanted shards or is getting them, so clients may repeat it.
 func (co *Coordinator) Reshard(ctx context.Context, name string, r api.Reshard) error {
 	return co.fanout.retry(ctx, func() error {
 		col, err := co.catalog.Resolve(name)
 		if err != nil {
 			return err
 		}
+		config := col.Config
+		p := &config.Params
+		p.ShardNumber, p.ReplicationFactor = cmp.Or(r.Shards, p.ShardNumber), cmp.Or(r.Copies, p.ReplicationFactor)
+		if err := config.Validate(); err != nil || willHaveShards(col, r) {
+			return err
+		}
 		if err := co.fanout.checkReshard(col, r); err != nil {
 			return err
 		}
 		c, copies := planResharding(col, r)
-		if len(copies) == 0 && c.Factor == 0 && c.ShardNumber == 0 {
-			return api.Errorf(api.KindInvalid, "reshard: `%s` has so many shards and copies already", col.Name)
-		}
 		if c.Nodes, err = co.fanout.place(col, c.Keys, copies); err != nil {
 			return err
 		}
@@ -85,12 +89,24 @@ func (co *Coordinator) Reshard(ctx context.Context, name string, r api.Reshard) 
 	})
 }
 
+// willHaveShards reports whether a collection has the shards that a request asks for, once a
+// running change has ended. The numbers of the request must be valid.
+func willHaveShards(col *catalog.Collection, r api.Reshard) bool {
+	next := col
+	if col.Resharding != nil {
+		next = col.Resharded(0)
+		next.Config.Params.ShardNumber, next.Config.Params.ReplicationFactor = col.NextShardNumber(), col.NextFactor()
+	}
+	if !next.Distributed || r.Key != nil && next.KeyIndex(*r.Key) < 0 {
+		return false
+	}
+	c, copies := planResharding(next, r)
+	return len(copies) == 0 && c.Factor == 0 && c.ShardNumber == 0
+}
+
 // checkReshard returns an error if a collection cannot get the shards that a request asks for.
 func (f *fanout) checkReshard(col *catalog.Collection, r api.Reshard) error {
-	config := col.Config
-	p := &config.Params
-	p.ShardNumber, p.ReplicationFactor = cmp.Or(r.Shards, p.ShardNumber), cmp.Or(r.Copies, p.ReplicationFactor)
-	if err := cmp.Or(config.Validate(), refuseSecondChange(col)); err != nil {
+	if err := refuseSecondChange(col); err != nil {
 		return err
 	}
 	switch {

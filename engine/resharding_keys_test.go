@@ -191,3 +191,28 @@ func TestReshardingOfKeysRefuses(t *testing.T) {
 	b.restart()
 	c.hasShards("1×2")
 }
+
+// TestRepeatedReshard asks for the same shards while they are copied, and afterwards.
+func TestRepeatedReshard(t *testing.T) {
+	t.Parallel()
+	f := func(c *cluster, r, other api.Reshard) {
+		t.Helper()
+		b := c.base
+		c.reshardWith(r, func() {
+			b.must(b.engine.Reshard(t.Context(), "c", r))
+			if err := b.engine.Reshard(t.Context(), "c", other); api.KindOf(err) != api.KindConflict {
+				t.Errorf("%+v during %+v: %v", other, r, err)
+			}
+		})
+		b.must(b.engine.Reshard(t.Context(), "c", r))
+		if b.collection().Resharding != nil {
+			t.Errorf("%+v copies the points again", r)
+		}
+	}
+	plain, _ := unspread(t, 1, 0)
+	f(plain, api.Reshard{Shards: 2, Copies: 1}, api.Reshard{Shards: 2, Copies: 2})
+	f(plain, api.Reshard{Shards: 3}, api.Reshard{Shards: 2}) // the present shards will not stay
+	keyed := unspreadKeys(t, 0)
+	f(keyed, api.Reshard{Copies: 2}, api.Reshard{Copies: 2, Key: &keyC})
+	f(keyed, api.Reshard{Shards: 3, Copies: 1, Key: &keyA}, api.Reshard{Shards: 3, Key: &keyB})
+}

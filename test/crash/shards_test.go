@@ -105,7 +105,7 @@ func TestLongClusterFault54Resharded(t *testing.T) {
 		l.rest(restWrites)
 		began, shards := time.Now(), 3+round%2
 		l.pick(c.random).insist(http.MethodPost, path, object{"reshard": object{"shard_number": shards}},
-			nil, http.StatusBadRequest, http.StatusConflict)
+			nil, http.StatusConflict)
 		killed := c.members[c.random.IntN(clusterNodes)]
 		killed.kill()
 		l.rest(restWrites)
