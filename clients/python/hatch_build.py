@@ -31,8 +31,10 @@ class Build(BuildHookInterface):
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         licenses = f"vectord-{self.metadata.version}.dist-info/licenses"
-        build_data["force_include"]["../../LICENSE"] = f"{licenses}/LICENSE"
-        if binary := os.environ.get("VECTORD_WHEEL_BINARY"):
+        binary = os.environ.get("VECTORD_WHEEL_BINARY")
+        if binary or Path(self.root, "../../cmd/vectord").exists():  # users may copy this folder out of the clone
+            build_data["force_include"]["../../LICENSE"] = f"{licenses}/LICENSE"
+        if binary:
             if CONSOLE not in Path(binary).read_bytes():
                 raise RuntimeError(f"{binary} has no web console: install npm, run make web, and build it again")
             if not (notices := os.environ.get("VECTORD_WHEEL_NOTICES")):
