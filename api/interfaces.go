@@ -148,7 +148,7 @@ type Memories interface {
 	ForgetAll(ctx context.Context, collection string, s MemorySelector) (int, error)
 }
 
-// Documents stores long texts and searches their passages. Create their collection first.
+// Documents stores long texts and searches their passages. Storing creates a missing collection.
 type Documents interface {
 	// Store creates or replaces documents, and returns one result for each. It splits them into
 	// passages, of which the server embeds the new ones in the background.

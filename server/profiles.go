@@ -69,7 +69,7 @@ func (profilesAPI) getProfile(name string) handler {
 			return err
 		}
 		if debug > 0 {
-			r.text("text/plain; charset=utf-8")
+			r.text(textContentType)
 		} else {
 			r.text(profileType)
 		}

@@ -178,7 +178,7 @@ func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	said := "the cluster has begun to copy the points: cluster shards shows the progress"
+	said := "accepted: if points must be copied, cluster shards shows the progress"
 	if c.Abort {
 		body, said = []byte(`{"abort_resharding":{}}`), "the collection keeps its present shards"
 	}
