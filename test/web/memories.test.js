@@ -89,7 +89,7 @@ test('the timeline has pages beyond 1,000 memories', async (t) => {
     for (let first = 0; first < all.length; first += 100) {
         first && (await page.getByText('Older', {exact: true}).press('Enter'));
         await page.getByText(`note ${first}`, {exact: true}).waitFor();
-        seen.push(...await page.locator('.said').allTextContents());
+        seen.push(...await page.locator('.text').allTextContents());
     }
     assert.deepEqual(seen, all.map(({text}) => text));
     assert.equal(await button(page, 'Older').count(), 0);

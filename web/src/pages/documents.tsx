@@ -4,7 +4,7 @@ import {Answer, When} from '../parts/answer';
 import {Ask, Dialog, Field, say} from '../parts/ask';
 import {AsCode} from '../parts/code';
 import {CollectionTitle} from '../parts/collection';
-import {Text} from '../parts/text';
+import {Folded} from '../parts/text';
 import {place, setQuery} from '../router';
 import type {DocumentInfo, DocumentPassage, PassagePlace} from '../types';
 import {bytes, count, counted, score} from '../words';
@@ -64,7 +64,7 @@ function Hit({passage, words}: {passage: DocumentPassage; words: string}) {
         <li>
             <article aria-label={source}>
                 <p class="quiet source"><b>{score(total)}</b> {source}{heading && `: ${heading}`}</p>
-                <Text text={text} words={words} />
+                <Folded text={text} words={words} document={passage.document} />
                 {copies && <p class="quiet source">Also in {copies.map(sourceOf).join('; ')}</p>}
             </article>
         </li>

@@ -4,7 +4,7 @@ import {Answer} from '../parts/answer';
 import {AsCode} from '../parts/code';
 import {CollectionTitle, useCollection} from '../parts/collection';
 import {colors, Scatter, type Layout} from '../parts/scatter';
-import {Text} from '../parts/text';
+import {Folded} from '../parts/text';
 import {Fields, readable} from '../parts/value';
 import {link, place, setQuery} from '../router';
 import type {Id, Point} from '../types';
@@ -114,11 +114,11 @@ function Chosen({name, id}: {name: string; id: Id}) {
     return (
         <Answer call={point}>
             {([found]) => {
-                const {title, text, rest} = readable(found?.payload);
+                const {title, text, document, rest} = readable(found?.payload);
                 return found ? (
                     <>
                         <h2>{title ?? idText(id)}</h2>
-                        {text && <div class="cut"><Text text={text} /></div>}
+                        {text && <Folded text={text} document={document} />}
                         <Fields payload={rest} />
                         <p><a href={`${link('collections', name)}?like=${encodeURIComponent(JSON.stringify(id))}`}>Search near it</a></p>
                     </>

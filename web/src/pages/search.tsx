@@ -5,7 +5,7 @@ import {Act, Ask, Field, Form, say} from '../parts/ask';
 import {AsCode, Choice, Code} from '../parts/code';
 import {CollectionTitle, useCollection, type Vector} from '../parts/collection';
 import {Facets, type Condition} from '../parts/facets';
-import {Text} from '../parts/text';
+import {Folded} from '../parts/text';
 import {Fields, readable, Value} from '../parts/value';
 import {place, setQuery} from '../router';
 import {save} from '../save';
@@ -226,7 +226,7 @@ function Hit({name, point, words, choose, like, changed}: {
     like: (id: Id) => void;
     changed: () => void;
 }) {
-    const {title, text, rest} = readable(point.payload);
+    const {title, text, document, rest} = readable(point.payload);
     const [open, setOpen] = useState(false);
     const [editing, setEditing] = useState(false);
     const mayWrite = may('write', name);
@@ -238,7 +238,7 @@ function Hit({name, point, words, choose, like, changed}: {
                     <h2>{title ?? <small>{id}</small>}</h2>
                     {point.score !== undefined && <b title="Score">{Number(plain(point.score)).toFixed(3)}</b>}
                 </header>
-                {text && <div class="cut"><Text text={text} words={words} /></div>}
+                {text && <Folded text={text} words={words} document={document} />}
                 <Fields payload={rest} choose={choose} />
                 <div class="row">
                     <button type="button" class="plain" onClick={() => like(point.id)}>Like this one</button>

@@ -5,7 +5,7 @@ import {Ask, say} from '../parts/ask';
 import {Bars} from '../parts/bars';
 import {AsCode} from '../parts/code';
 import {useCollection} from '../parts/collection';
-import {Text} from '../parts/text';
+import {Folded} from '../parts/text';
 import {Title} from '../parts/title';
 import {link} from '../router';
 import type {Decision, Demo, Memory, Overview, Point} from '../types';
@@ -133,7 +133,7 @@ function Questions({demo}: {demo: Demo}) {
                                 {points.map(({id, payload, score}) => (
                                     <li key={id}>
                                         <h3>{String(payload?.title ?? '')}</h3>
-                                        <div class="cut"><Text text={String(payload?.text ?? '')} words={question} /></div>
+                                        <Folded text={String(payload?.text ?? '')} words={question} />
                                         <p class="quiet">{String(payload?.file ?? '')}, similarity {score?.toFixed(2)}</p>
                                     </li>
                                 ))}

@@ -9,7 +9,7 @@ import {Questions} from '../parts/questions';
 import {RunTree, runSummary, TaskBadge} from '../parts/run';
 import {isOpen, Now, Rerun, useSteps} from '../parts/steps';
 import {Title} from '../parts/title';
-import {Text} from '../parts/text';
+import {Folded} from '../parts/text';
 import {Reassign} from '../parts/trades';
 import {Value} from '../parts/value';
 import {link, place, taskLink} from '../router';
@@ -73,7 +73,7 @@ export default function TaskPage({names: [id = '']}: {names: string[]}) {
                     <Outcome task={value} />
                     <section>
                         <h2>The task itself</h2>
-                        {value.text && <Text text={value.text} />}
+                        {value.text && <Folded text={value.text} />}
                         {value.payload !== undefined && <Value label="Payload" value={value.payload} />}
                         <details><summary>All fields</summary><Value label="The whole task" value={value as unknown as Json} /></details>
                     </section>

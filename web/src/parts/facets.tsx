@@ -2,6 +2,7 @@ import {useCall, useChange} from '../api';
 import type {Collection, Json} from '../types';
 import {count, plain} from '../words';
 import {Trouble} from './answer';
+import {bookkeeping} from './value';
 
 /** A condition that somebody has chosen by clicking a value. */
 export type Condition = [key: string, value: Json];
@@ -20,7 +21,8 @@ const valuesShown = 8;
 
 /** The most frequent values of the fields that have an index, as buttons. */
 export function Facets({schema, ...options}: Options & {schema: Collection['payload_schema']}) {
-    const fields = Object.keys(schema).filter((key) => types.includes(schema[key]!.data_type) && schema[key]!.points > 0).slice(0, fieldsShown);
+    const omitted = schema.document && schema.revision && schema.hash ? bookkeeping : [];
+    const fields = Object.keys(schema).filter((key) => !omitted.includes(key) && types.includes(schema[key]!.data_type) && schema[key]!.points > 0).slice(0, fieldsShown);
     return fields.length ? (
         <details class="facets" open={innerWidth > 900}>
             <summary>Values</summary>

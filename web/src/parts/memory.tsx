@@ -6,7 +6,7 @@ import type {Id, Memory, Scope} from '../types';
 import {counted, idText, score} from '../words';
 import {Answer, When} from './answer';
 import {Act, Ask, Field} from './ask';
-import {Text} from './text';
+import {beginning, Folded, Text} from './text';
 
 /** The kinds of memories that people can write. Messages come only from conversations. */
 export const kinds = {semantic: 'fact', episodic: 'event', procedural: 'how to do it'};
@@ -109,23 +109,6 @@ export function Owner({scope = {}, except = {}}: {scope?: Scope; except?: Scope}
             {Object.entries(scope).filter(([part, value]) => except[part as keyof Scope] !== value).map(([part, value]) => (
                 <span key={part}>, {part.replace('_id', '')} <button type="button" class="value" onClick={() => setQuery({[part]: value})}>{value}</button></span>
             ))}
-        </>
-    );
-}
-
-/** Returns at most 6 lines and 400 characters of a text. */
-function beginning(text: string) {
-    const start = text.match(/^[^]{0,400}/u)![0].split('\n').slice(0, 6).join('\n');
-    return text.slice(start.length).trim() ? `${start.replace(/ \S{0,20}$/, '')} …` : text;
-}
-
-function Folded({text, words}: {text: string; words?: string}) {
-    const [open, setOpen] = useState(false);
-    const short = beginning(text);
-    return (
-        <>
-            <div class="said"><Text text={open ? text : short} words={words} /></div>
-            {short !== text && <button type="button" class="value" aria-expanded={open} onClick={() => setOpen(!open)}>{open ? 'Show less' : 'Show all'}</button>}
         </>
     );
 }

@@ -1,23 +1,77 @@
 import type {ComponentChildren} from 'preact';
+import {useState} from 'preact/hooks';
 
-/**
- * Shows a text as people wrote it, with the signs of Markdown that most texts have: code, bold, links,
- * lists and tables. It makes elements and never HTML, so a text cannot bring scripts or pictures. The words of a
- * query are marked.
- */
-export function Text({text, words = ''}: {text: string; words?: string}) {
-    const marked = wordsOf(words);
+type Options = {
+    text: string;
+    words?: string; // of a query, to mark
+    document?: string; // the name of the document, if the text is a part of one
+};
+
+/** Shows the beginning of a long text, and a button for the rest. */
+export function Folded(options: Options) {
+    const [open, setOpen] = useState(false);
+    const text = options.document && !sourceFile.test(options.document) ? withOpeningFence(options.text) : options.text;
+    const short = beginning(text);
     return (
         <>
-            {text.split(/^(```[^\n]*\n[\s\S]*?(?:^```\s*$|$(?![\s\S])))/m).map((part, i) =>
-                part.startsWith('```') ? (
-                    <pre key={i} tabIndex={0} aria-label="Code">{part.replace(/^```[^\n]*\n/, '').replace(/\n?```\s*$/, '')}</pre>
-                ) : (
-                    part.split(/\n{2,}/).filter((block) => block.trim()).map((block, j) => <Block key={`${i}.${j}`} text={block.trim()} marked={marked} />)
-                ),
-            )}
+            <Text {...options} text={open ? text : short} />
+            {short !== text && <button type="button" class="value" aria-expanded={open} onClick={() => setOpen(!open)}>{open ? 'Show less' : 'Show all'}</button>}
         </>
     );
+}
+
+const hiddenLettersMin = 80; // fewer are not worth a click
+
+/** Returns about 10 lines and 400 characters of a text. It ends with a line, or else with a word. */
+export function beginning(text: string) {
+    const start = text.match(/^[^]{0,400}/u)![0].split('\n').slice(0, 10).join('\n');
+    return text.length - start.length < hiddenLettersMin ? text : `${start.replace(/(\n).{0,100}$|( )\S{0,20}$/, '$1$2')}…`;
+}
+
+// The same extensions as in models/passages.
+const sourceFile = /\.(bash|c|cc|cjs|clj|cpp|cs|css|dart|erl|exs?|go|h|hpp|hs|java|jl|json|jsx?|kt|lua|m|mjs|php|pl|proto|ps1|py|r|rb|rs|scala|scss|sh|sql|svelte|swift|tf|toml|tsx?|vue|xml|ya?ml|zig)$/i;
+
+/**
+ * Shows source code as code, and other texts with the signs of Markdown that most have: code, bold,
+ * links, headings, lists and tables. It makes elements and never HTML, so a text cannot bring
+ * scripts or pictures.
+ */
+export function Text({text, words = '', document}: Options) {
+    const marked = wordsOf(words);
+    const parts = sourceFile.test(document ?? '') ? ['', text] : splitAtFences(document ? withOpeningFence(text) : text);
+    return (
+        <div class="text">
+            {parts.map((part, i) => i % 2
+                ? <pre key={i} tabIndex={0} aria-label="Code">{mark(part.trimEnd(), marked)}</pre>
+                : part.split(/\n{2,}|^(#{1,6} .*)/m).filter((block) => block?.trim()).map((block, j) => <Block key={`${i}.${j}`} text={block.trim()} marked={marked} />))}
+        </div>
+    );
+}
+
+const fenceLine = /^( *)(`{3,}|~~~(?!~))([^`]*)$/; // more tildes underline a title in reStructuredText
+
+/** Returns prose and code by turns, prose first. The last block of code need not be closed. */
+function splitAtFences(text: string) {
+    const parts = [''];
+    let open: {indent: string; fence: string} | undefined;
+    for (const line of text.split(/\r?\n/)) {
+        const [, indent = '', fence, language = ''] = fenceLine.exec(line) ?? [];
+        if (fence && (!open || (fence.startsWith(open.fence) && !language.trim()))) {
+            open = open ? undefined : {indent, fence};
+            parts.push('');
+        } else {
+            parts[parts.length - 1] += `${open && line.startsWith(open.indent) ? line.slice(open.indent.length) : line}\n`;
+        }
+    }
+    return parts;
+}
+
+/** Repairs a passage that begins inside a block of code: no code follows its first fence. */
+function withOpeningFence(text: string) {
+    const lines = text.split(/\r?\n/);
+    const first = lines.findIndex((line) => fenceLine.test(line));
+    const closes = first > 0 && /^ *`+$/.test(lines[first]!) && /^ *(```|$)/.test(lines[first + 1] ?? '');
+    return closes ? `${lines[first]}\n${text}` : text;
 }
 
 function Block({text, marked}: {text: string; marked: RegExp | null}) {
@@ -36,7 +90,10 @@ function Block({text, marked}: {text: string; marked: RegExp | null}) {
     if (/^[-*] /.test(text)) {
         return <ul class="points">{text.split(/\n(?=\s*[-*] )/).map((item, i) => <li key={i}>{inline(item.replace(/^\s*[-*] /, ''), marked)}</li>)}</ul>;
     }
-    return <p>{inline(text.replace(/^#+ /, ''), marked)}</p>;
+    if (/^\d+\. /.test(text)) {
+        return <ol class="points" start={parseInt(text)}>{text.split(/\n(?=\d+\. )/).map((item, i) => <li key={i}>{inline(item.replace(/^\d+\. /, ''), marked)}</li>)}</ol>;
+    }
+    return <p>{/^#+ /.test(text) ? <strong>{inline(text.replace(/^#+ /, ''), marked)}</strong> : inline(text, marked)}</p>;
 }
 
 const signs = /(`[^`\n]+`|\*\*[^*\n]+\*\*|\[[^\]]+\]\([^)\s]+\))/;

@@ -23,7 +23,10 @@ const titles = ['title', 'name', 'heading', 'subject'];
 const texts = ['text', 'content', 'page_content', 'body', 'document', 'chunk', 'description', 'summary', 'message', 'answer'];
 const longLetters = 80; // from which a text is worth a paragraph
 
-/** Divides a payload into its title, its text and the rest. */
+/** The fields that only the server needs in the points of documents. */
+export const bookkeeping = ['revision', 'hash', 'after', 'repeated'];
+
+/** Divides a payload into its title, its text and the rest, and names the document of a passage. */
 export function readable(payload: Payload = {}) {
     const find = (names: string[]) => names.find((name) => typeof payload[name] === 'string' && payload[name] !== '');
     const longest = Object.keys(payload)
@@ -31,8 +34,10 @@ export function readable(payload: Payload = {}) {
         .sort((a, b) => (payload[b] as string).length - (payload[a] as string).length)[0];
     const title = find(titles);
     const text = find(texts) ?? longest;
-    const rest = Object.fromEntries(Object.entries(payload).filter(([name]) => name !== title && name !== text)) as Payload;
-    return {title: title && (payload[title] as string), text: text && (payload[text] as string), rest};
+    const document = payload.kind === 'passage' && payload.revision ? String(payload.document) : undefined;
+    const omitted = [title, text, ...(document ? bookkeeping : [])];
+    const rest = Object.fromEntries(Object.entries(payload).filter(([name]) => !omitted.includes(name))) as Payload;
+    return {title: title && (payload[title] as string), text: text && (payload[text] as string), document, rest};
 }
 
 /** The fields of a payload. choose makes a button of each value by which people can filter. */
