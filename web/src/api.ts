@@ -99,6 +99,12 @@ export function mayTasks(needed: Permission, queue?: string) {
         (ofQueue !== undefined && granted[ofQueue].includes(needed));
 }
 
+/** True if the key opens any collection. */
+export const seesCollections = computed(() => may('read') || !!access.value?.collections.length);
+
+/** True if the key opens any memories. */
+export const seesMemories = computed(() => seesCollections.value || !!access.value?.memories.length);
+
 /** True if the key opens any tasks. */
 export const seesTasks = computed(() => may('read') || !!access.value?.queues.length || !!access.value?.teams.length);
 

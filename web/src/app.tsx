@@ -1,9 +1,10 @@
-import {render, type ComponentType} from 'preact';
+import {render, type ComponentChildren, type ComponentType} from 'preact';
 import {useEffect, useState} from 'preact/hooks';
-import {access, accessProblem, key, may, mayRemember, overview, readAccess, seesTasks, server, setKey, useCall} from './api';
+import {access, accessProblem, key, may, mayRemember, overview, readAccess, seesCollections, seesMemories, seesTasks, server, setKey, useCall} from './api';
 import Home from './pages/home';
 import {Trouble} from './parts/answer';
 import {Field, Notice} from './parts/ask';
+import {collectionsWith, mainContent, type Content} from './parts/collection';
 import {Title} from './parts/title';
 import {link, place, taskLink} from './router';
 import type {Overview} from './types';
@@ -45,6 +46,10 @@ function skip(event: Event) {
 /** True if the key permits the requests of a page. */
 function opens([first = '', name = '']: string[]) {
     switch (first) {
+        case 'memories':
+            return seesMemories.value;
+        case 'documents':
+            return seesCollections.value;
         case 'collections':
             return !name || may('read', name) || mayRemember('read', name);
         case 'tasks':
@@ -63,13 +68,12 @@ function opens([first = '', name = '']: string[]) {
 }
 
 function Page({path}: {path: string[]}) {
-    const isHome = path.length === 0 || (path.length === 1 && path[0] === 'collections');
     const [loaded, setLoaded] = useState<Awaited<ReturnType<typeof others>>>();
     const [failed, setFailed] = useState(false);
     useEffect(() => {
         others().then(setLoaded, () => setFailed(true)); // for Home too, so that the next page is there at once
     }, []);
-    if (isHome) {
+    if (path.length === 0) {
         return <Home />;
     }
     if (!opens(path)) {
@@ -98,7 +102,24 @@ function Page({path}: {path: string[]}) {
     return <Found names={path.filter((_, i) => pattern.split('/')[i] === '*')} />;
 }
 
-const collectionsShown = 12; // beside each page; Home has all
+/** An entry of the menu, and the entries below it. */
+function Item({to, label, children}: {to: string; label: string; children?: ComponentChildren}) {
+    const here = taskLink(...place.value.path);
+    const inside = here.startsWith(`${to}/`) && to !== '#/collections';
+    return <li><a href={to} aria-current={here === to ? 'page' : inside ? 'true' : undefined}>{label}</a>{children && <ul>{children}</ul>}</li>;
+}
+
+const collectionsShown = 4; // below an entry of the menu; its page has all
+
+/** An entry of the menu with its first collections. */
+function Group({to, label, collections, tab}: {to: string; label: string; collections: {name: string}[]; tab?: Content}) {
+    return (
+        <Item to={to} label={label}>
+            {collections.slice(0, collectionsShown).map(({name}) => <Item key={name} to={link('collections', name, ...(tab ? [tab] : []))} label={name} />)}
+            {collections.length > collectionsShown && <li><a href={to}>more …</a></li>}
+        </Item>
+    );
+}
 
 /** The navigation. On a phone, a button opens it. */
 function Frame() {
@@ -125,12 +146,8 @@ function Frame() {
         return () => removeEventListener('keydown', press);
     }, []);
     useEffect(() => setOpen(false), [place.value.path]);
-    const here = location.hash.split('?')[0] || '#/';
-    const Item = ({to, children}: {to: string; children: string}) => (
-        <li><a href={to} aria-current={here === to ? 'page' : here.startsWith(`${to}/`) && to !== '#/' ? 'true' : undefined}>{children}</a></li>
-    );
     const all = access.value!;
-    const collections = state.value?.collections ?? [];
+    const ofPoints = state.value?.collections.filter((one) => mainContent(one) === 'points') ?? [];
     return (
         <header class="frame">
             <div class="brand">
@@ -143,25 +160,25 @@ function Frame() {
             <nav aria-label="Pages" class={open ? 'open' : ''}>
                 <button type="button" class="find" onClick={find}>Go to … <kbd>Ctrl K</kbd></button>
                 <ul>
-                    <Item to="#/">Home</Item>
-                    {seesTasks.value && <Item to={taskLink('tasks')}>Tasks</Item>}
-                    {seesTasks.value && <Item to={taskLink('runs')}>Runs</Item>}
-                    {seesTasks.value && <Item to={taskLink('agents')}>Agents</Item>}
-                    {may('read') && <Item to="#/schedules">Schedules</Item>}
-                    {may('read') && <Item to="#/flags">Flags</Item>}
-                    {may('read') && <Item to="#/metrics">Metrics</Item>}
-                    {may('read') && <Item to="#/cluster">Cluster</Item>}
-                    <Item to="#/console">Requests</Item>
+                    <Item to="#/" label="Home" />
+                    {seesMemories.value && <Group to="#/memories" label="Memories" collections={collectionsWith('memories')} tab="memories" />}
+                    {seesCollections.value && <Group to="#/documents" label="Documents" collections={collectionsWith('documents')} tab="documents" />}
+                    {seesTasks.value && (
+                        <Item to={taskLink('tasks')} label="Tasks">
+                            <Item to={taskLink('runs')} label="Runs" />
+                            <Item to={taskLink('agents')} label="Agents" />
+                            {may('read') && <Item to="#/schedules" label="Schedules" />}
+                        </Item>
+                    )}
+                    {seesCollections.value && <Group to="#/collections" label="Vectors" collections={ofPoints} />}
                 </ul>
-                {collections.length > 0 && (
-                    <>
-                        <h2>Collections</h2>
-                        <ul>
-                            {collections.slice(0, collectionsShown).map(({name}) => <Item key={name} to={link('collections', name)}>{name}</Item>)}
-                            {collections.length > collectionsShown && <li><a href="#/">all {state.value!.collections_total}</a></li>}
-                        </ul>
-                    </>
-                )}
+                <h2>Operations</h2>
+                <ul>
+                    {may('read') && <Item to="#/metrics" label="Metrics" />}
+                    {may('read') && <Item to="#/cluster" label="Cluster" />}
+                    {may('read') && <Item to="#/flags" label="Flags" />}
+                    <Item to="#/console" label="Requests" />
+                </ul>
                 <footer>
                     {all.permission === 'read' && <p class="badge">read only</p>}
                     {all.subject && <p>{all.subject}</p>}

@@ -5,6 +5,7 @@ import * as agents from './pages/agents';
 import * as cluster from './pages/cluster';
 import * as documents from './pages/documents';
 import * as flags from './pages/flags';
+import {Vectors} from './pages/home';
 import * as map from './pages/map';
 import * as memories from './pages/memories';
 import * as metrics from './pages/metrics';
@@ -21,7 +22,11 @@ export {Goto} from './parts/goto';
 /** The pages by their paths. A star stands for a name, which the page gets. */
 export const pages: Record<string, {default: ComponentType<{names: string[]}>}> = {
     'start': start,
-    'collections/*': search,
+    'memories': {default: memories.All},
+    'documents': {default: documents.All},
+    'collections': {default: Vectors},
+    'collections/*': {default: search.Open},
+    'collections/*/points': search,
     'collections/*/documents': documents,
     'collections/*/memories': memories,
     'collections/*/visualize': map,

@@ -32,6 +32,9 @@ export type CollectionSummary = {
     status: string;
     problem?: string;
     points: number;
+    memories: number;
+    documents: number;
+    passages: number;
     bytes: number;
     placed: boolean;
     recall: number | null;

@@ -1,19 +1,39 @@
 import {useState} from 'preact/hooks';
-import {call, may, useCall, type Call, type Request} from '../api';
+import {call, may, overview, server, useCall, type Call, type Request} from '../api';
 import {Answer, When} from '../parts/answer';
 import {Ask, Dialog, Field, say} from '../parts/ask';
 import {AsCode} from '../parts/code';
 import {CollectionTitle} from '../parts/collection';
 import {Folded} from '../parts/text';
+import {Title} from '../parts/title';
 import {place, setQuery} from '../router';
 import type {DocumentInfo, DocumentPassage, PassagePlace} from '../types';
 import {bytes, count, counted, score} from '../words';
+import {Holders, NewCollection} from './home';
 
 const pageSize = 100;
 const textBytesMax = 8 << 20; // the server's limit for a document
 
 type Page = {documents: DocumentInfo[]; next_after: string | null};
 type Found = {passages: DocumentPassage[]; embedding?: {waiting: number}};
+
+/** The collections with documents, and how to import a folder. */
+export function All() {
+    return (
+        <>
+            <Title text="Documents">{may('manage') && <NewCollection tab="documents" />}</Title>
+            <p class="lead">vectord splits your files into passages, and finds them by their meaning and their words.</p>
+            <section><Answer call={overview.value}>{() => <Holders content="documents" />}</Answer></section>
+            {may('manage') && (
+                <section>
+                    <h2>Import a folder</h2>
+                    <pre tabIndex={0} aria-label="The command">vectord import ./handbook --collection handbook --url {server.href.replace(/\/$/, '')}</pre>
+                    <p>Or create a new collection here, and upload files to it.</p>
+                </section>
+            )}
+        </>
+    );
+}
 
 /** The documents of a collection, and the passages that answer a question. */
 export default function Documents({names: [name = '']}: {names: string[]}) {

@@ -1,7 +1,8 @@
 import {useMemo, useState} from 'preact/hooks';
-import {access, may, mayRemember, overview, useCall} from '../api';
+import {access, may, overview, seesCollections, seesMemories, seesTasks, useCall} from '../api';
 import {Answer, When} from '../parts/answer';
 import {Ask, Field} from '../parts/ask';
+import {collectionsWith, mainContent, type Content} from '../parts/collection';
 import {Spark} from '../parts/spark';
 import {Title} from '../parts/title';
 import {link, pageOf, taskLink} from '../router';
@@ -30,6 +31,7 @@ export default function Home() {
 
 function State({state}: {state: Overview}) {
     const {node, cluster, warnings, collections, queues} = state;
+    const ofPoints = collections.filter((one) => mainContent(one) === 'points');
     return (
         <>
             <section aria-label="State">
@@ -40,24 +42,59 @@ function State({state}: {state: Overview}) {
                         {warnings.map(({level, text, path}) => <li key={text} class={level}><a href={pageOf(path)}>{text}</a></li>)}
                     </ul>
                 )}
-                {node && (
+            </section>
+            {seesMemories.value && <section><h2>Memories</h2><Holders content="memories" /></section>}
+            {seesCollections.value && <section><h2>Documents</h2><Holders content="documents" /></section>}
+            {seesTasks.value && <section><h2>Tasks</h2><Queues queues={queues} total={state.queues_total} /></section>}
+            {seesCollections.value && (
+                <section>
+                    <h2>Vectors</h2>
+                    {ofPoints.length || !collections.length ? <Collections collections={ofPoints} state={state} /> : <p class="quiet">There is no other collection.</p>}
+                </section>
+            )}
+            {node && (
+                <section>
+                    <h2>Operations</h2>
                     <p class="quiet">
                         Version {node.version}, started <When time={node.started_at} />. It uses {bytes(node.memory_bytes)} of at most{' '}
                         {bytes(node.memory_limit_bytes)} of memory, and {bytes(node.disk_free_bytes)} of the disk are free.
                         {cluster && <> <a href="#/cluster">{cluster.alive} of {counted(cluster.nodes, 'node')}</a> answer.</>}
                     </p>
-                )}
-            </section>
-            {may('read') && <Charts />}
-            {collections.length > 0 && <Collections collections={collections} total={state.collections_total} />}
-            {!collections.length && (
-                <section>
-                    <h2>Collections</h2>
-                    <p>{may('read') ? 'There is no collection yet.' : 'Your key opens no collection that exists.'}</p>
+                    <Charts />
                 </section>
             )}
-            {queues.length > 0 && <Queues queues={queues} total={state.queues_total} />}
         </>
+    );
+}
+
+/** All collections, whatever their points are. */
+export function Vectors() {
+    return (
+        <>
+            <Title text="Vectors">{may('manage') && <NewCollection />}</Title>
+            <Answer call={overview.value}>{(state) => <Collections collections={state.collections} state={state} />}</Answer>
+        </>
+    );
+}
+
+/** The collections that hold memories, or documents. */
+export function Holders({content}: {content: 'memories' | 'documents'}) {
+    const collections = collectionsWith(content);
+    return collections.length === 0 ? <p class="quiet">There are no {content} yet.</p> : (
+        <table class="holders">
+            <thead>
+                <tr><th scope="col">Collection</th><th scope="col" class="number">{content === 'memories' ? 'Memories' : 'Documents'}</th><th scope="col">Status</th></tr>
+            </thead>
+            <tbody>
+                {collections.map(({name, [content]: held, status, problem}) => (
+                    <tr key={name}>
+                        <th scope="row"><a href={link('collections', name, content)}>{name}</a></th>
+                        <td class="number">{held ? count(held) : '–'}</td>
+                        <td>{status ? <Status status={status} problem={problem} /> : '–'}</td>
+                    </tr>
+                ))}
+            </tbody>
+        </table>
     );
 }
 
@@ -71,46 +108,48 @@ function Charts() {
         <section class="charts" aria-label="The last ten minutes">
             <Spark label="Searches per second" values={series('searches')} format={(n) => count(Math.round(n))} />
             <Spark label="Slowest 1 % of searches" values={series('search_p99_ms')} format={duration} />
+            <Spark label="Writes per second" values={series('writes')} format={(n) => count(Math.round(n))} />
             <Spark label="Waiting tasks" values={series('tasks_waiting')} format={(n) => count(Math.round(n))} />
-            <Spark label="Memory" values={series('memory_bytes')} format={bytes} />
+            <Spark label="RAM" values={series('memory_bytes')} format={bytes} />
         </section>
     );
 }
 
-function Collections({collections, total}: {collections: CollectionSummary[]; total: number}) {
-    return (
-        <section>
-            <h2>Collections</h2>
+function Collections({collections, state}: {collections: CollectionSummary[]; state: Overview}) {
+    const [listed, total] = [state.collections.length, state.collections_total];
+    return collections.length === 0 ? <p class="quiet">{may('read') ? 'There is no collection yet.' : 'Your key opens no collection that exists.'}</p> : (
+        <>
             <table>
                 <thead>
-                    <tr><th scope="col">Name</th><th scope="col" class="number">Points</th><th scope="col" class="number wide">Size</th><th scope="col" class="number wide">Recall</th><th scope="col">Status</th></tr>
+                    <tr><th scope="col">Collection</th><th scope="col" class="number">Points</th><th scope="col" class="number wide">Size</th><th scope="col" class="number wide">Recall</th><th scope="col">Status</th></tr>
                 </thead>
                 <tbody>
                     {collections.map(({name, points, bytes: size, recall, recall_target: target, status, problem}) => (
                         <tr key={name}>
-                            <th scope="row"><a href={may('read', name) || !mayRemember('read', name) ? link('collections', name) : link('collections', name, 'memories')}>{name}</a></th>
+                            <th scope="row"><a href={link('collections', name)}>{name}</a></th>
                             <td class="number">{count(points)}</td>
                             <td class="number wide">{bytes(size)}</td>
                             <td class="number wide">{recall === null ? <span class="quiet">not measured</span> : <>{share(recall)}{target !== null && recall < target && <span class="badge bad">below {share(target)}</span>}</>}</td>
-                            <td><span class={`badge ${status}`} title={problem}>{statuses[status] ?? status}</span></td>
+                            <td><Status status={status} problem={problem} /></td>
                         </tr>
                     ))}
                 </tbody>
             </table>
-            {total > collections.length && <p class="quiet">These are the first {count(collections.length)} of {count(total)}. Ctrl+K opens any of them by its name.</p>}
-        </section>
+            {total > listed && <p class="quiet">The console lists only the first {count(listed)} of {count(total)} collections.</p>}
+        </>
     );
 }
 
 const statuses: Record<string, string> = {green: 'ready', yellow: 'working', grey: 'short of memory', red: 'failed', unknown: 'no answer'};
 
+const Status = ({status, problem}: {status: string; problem?: string}) => <span class={`badge ${status}`} title={problem}>{statuses[status] ?? status}</span>;
+
 function Queues({queues, total}: {queues: QueueSummary[]; total: number}) {
-    return (
-        <section>
-            <h2>Queues</h2>
+    return queues.length === 0 ? <p class="quiet">There are no tasks yet.</p> : (
+        <>
             <table>
                 <thead>
-                    <tr><th scope="col">Name</th><th scope="col" class="number">Waiting</th><th scope="col" class="number">Running</th><th scope="col" class="number">Failed</th><th scope="col" class="number wide">Agents</th><th scope="col" class="wide">Oldest</th></tr>
+                    <tr><th scope="col">Queue</th><th scope="col" class="number">Waiting</th><th scope="col" class="number">Running</th><th scope="col" class="number">Failed</th><th scope="col" class="number wide">Agents</th><th scope="col" class="wide">Oldest</th></tr>
                 </thead>
                 <tbody>
                     {queues.map(({name, counts, oldest_ms: oldest, agents, paused}) => (
@@ -126,11 +165,11 @@ function Queues({queues, total}: {queues: QueueSummary[]; total: number}) {
                 </tbody>
             </table>
             {total > queues.length && <p class="quiet">These are the first {count(queues.length)} of {count(total)}.</p>}
-        </section>
+        </>
     );
 }
 
-function NewCollection() {
+export function NewCollection({tab = 'points'}: {tab?: Content}) {
     const [name, setName] = useState('');
     const [kind, setKind] = useState('');
     const [size, setSize] = useState('768');
@@ -144,7 +183,7 @@ function NewCollection() {
             title="New collection"
             send="Create"
             said={`The collection ${name} is ready.`}
-            done={() => (location.hash = link('collections', name))}
+            done={() => (location.hash = link('collections', name, tab))}
             request={() => name ? {
                 method: 'PUT',
                 path: `/collections/${encodeURIComponent(name)}`,

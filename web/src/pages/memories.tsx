@@ -2,21 +2,47 @@ import {useState} from 'preact/hooks';
 import {access, may, mayRemember, mayTasks, overview, useCall, useChange, type Request} from '../api';
 import {Answer} from '../parts/answer';
 import {Ask, Field} from '../parts/ask';
-import {AsCode, Choice} from '../parts/code';
+import {AsCode, Choice, Code} from '../parts/code';
 import {CollectionTitle, useCollection} from '../parts/collection';
 import {Facets} from '../parts/facets';
 import {Entry, kinds, useMemories, versionsOf, type Source} from '../parts/memory';
 import {Timeline} from '../parts/timeline';
+import {Title} from '../parts/title';
 import {unfinished} from '../parts/versions';
 import {link, place, setQuery} from '../router';
 import type {Json, Memory, Scope} from '../types';
 import {count, counted, idText, plain} from '../words';
+import {Holders} from './home';
 
 const scopes = ['user_id', 'agent_id', 'session_id', 'run_id'] as const;
 const views = ['all', 'facts', 'messages', 'context'] as const;
 const timeZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 const steps = 200; // of the slider for the past
+
+/** The collections with memories, and how to store the first one. */
+export function All() {
+    const name = 'memories'; // the server creates this collection
+    const path = `/collections/${name}/memories`;
+    const changed = () => {
+        overview.value.again();
+        location.hash = link('collections', name, 'memories');
+    };
+    return (
+        <>
+            <Title text="Memories">{may('manage') && <Remember source={{name, path, changes: 0, changed}} scope={{}} />}</Title>
+            <p class="lead">Agents store conversations and facts here, and recall those that fit a question.</p>
+            <section><Answer call={overview.value}>{() => <Holders content="memories" />}</Answer></section>
+            {may('manage') && (
+                <section>
+                    <h2>Remember from a program</h2>
+                    <p>The first memory creates the collection <code>{name}</code>.</p>
+                    <Code request={{method: 'PUT', path, body: {text: 'Ada is vegan.', scope: {user_id: 'ada'}}}} />
+                </section>
+            )}
+        </>
+    );
+}
 
 /** What users have said, what agents have learned from it, and what a question recalls. */
 export default function Memories({names: [name = '']}: {names: string[]}) {
@@ -97,7 +123,7 @@ export default function Memories({names: [name = '']}: {names: string[]}) {
                     <Facets
                         name={name}
                         changes={changes}
-                        schema={Object.fromEntries(Object.entries(info.value.payload_schema).filter(([key]) => key.startsWith('scope.')))}
+                        schema={Object.fromEntries(scopes.flatMap((part) => Object.entries(info.value!.payload_schema).filter(([key]) => key === `scope.${part}`)))}
                         filter={scope.user_id ? {must: [{key: 'scope.user_id', match: {value: scope.user_id}}]} : undefined}
                         conditions={chosen.map((part) => [`scope.${part}`, scope[part]!])}
                         choose={(key, value) => {

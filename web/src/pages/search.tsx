@@ -1,13 +1,13 @@
 import {useEffect, useMemo, useRef, useState} from 'preact/hooks';
-import {call, lastHits, may, parse, useCall, type Problem, type Request} from '../api';
+import {call, lastHits, may, overview, parse, useCall, type Problem, type Request} from '../api';
 import {Answer} from '../parts/answer';
 import {Act, Ask, Field, Form, say} from '../parts/ask';
 import {AsCode, Choice, Code} from '../parts/code';
-import {CollectionTitle, useCollection, type Vector} from '../parts/collection';
+import {CollectionTitle, mainContent, useCollection, type Vector} from '../parts/collection';
 import {Facets, type Condition} from '../parts/facets';
 import {Folded} from '../parts/text';
 import {Fields, readable, Value} from '../parts/value';
-import {place, setQuery} from '../router';
+import {link, place, setQuery} from '../router';
 import {save} from '../save';
 import type {Collection, Explain, Id, Json, Point} from '../types';
 import {count, counted, duration, explained, idText, newId, objectIn, plain, pretty} from '../words';
@@ -20,12 +20,26 @@ type Way = (typeof ways)[number];
 const pageSize = 20;
 const candidates = 100; // of each way, if both are combined
 
+/** Opens a collection on the tab for most of its points. An address with a query searches points. */
+export function Open({names: [name = '']}: {names: string[]}) {
+    const {value, error} = overview.value;
+    const known = !!(value ?? error);
+    const tab = useMemo(() => { // only once, so that the tab stays while the collection changes
+        const summary = value?.collections.find((one) => one.name === name);
+        return !may('read', name) ? 'memories' : summary && !place.value.query.size ? mainContent(summary) : 'points';
+    }, [known]);
+    useEffect(() => {
+        tab !== 'points' && location.replace(link('collections', name, tab));
+    }, [tab]);
+    return known && tab === 'points' ? <Search names={[name]} /> : <p class="loading">Loading …</p>;
+}
+
 export default function Search({names: [name = '']}: {names: string[]}) {
     const {info, vectors} = useCollection(name);
     const mayWrite = may('write', name);
     return (
         <>
-            <CollectionTitle name={name} page="">
+            <CollectionTitle name={name} page="points">
                 {vectors && mayWrite && <Write name={name} vectors={vectors} done={info.again} />}
                 <Export name={name} />
             </CollectionTitle>

@@ -1,16 +1,31 @@
 import type {ComponentChildren} from 'preact';
-import {may, mayRemember, useCall} from '../api';
+import {access, may, mayRemember, overview, useCall} from '../api';
 import {link} from '../router';
-import type {Collection, Model, VectorConfig} from '../types';
+import type {Collection, CollectionSummary, Model, VectorConfig} from '../types';
 import {Title} from './title';
 
+export type Content = 'memories' | 'documents' | 'points';
+
+/** Returns what most points of a collection are. */
+export function mainContent({points, memories, documents, passages}: CollectionSummary): Content {
+    const most = Math.max(memories, documents + passages);
+    return most > points - memories - documents - passages ? (most === memories ? 'memories' : 'documents') : 'points';
+}
+
+/** Returns the collections that have memories or documents. A token for memories knows only names. */
+export function collectionsWith(content: 'memories' | 'documents'): (Partial<CollectionSummary> & {name: string})[] {
+    const granted = new Set(content === 'memories' ? access.value?.memories.map(({collection}) => collection) : []);
+    const listed = overview.value.value?.collections.filter((one) => one[content] > 0) ?? [];
+    return [...listed, ...[...granted].filter((name) => !listed.some((one) => one.name === name)).map((name) => ({name}))];
+}
+
 /** The heading and the tabs of the pages about a collection. */
-export function CollectionTitle({name, page, children}: {name: string; page: '' | 'documents' | 'memories' | 'visualize' | 'settings'; children?: ComponentChildren}) {
+export function CollectionTitle({name, page, children}: {name: string; page: Content | 'visualize' | 'settings'; children?: ComponentChildren}) {
     const tabs = [
-        ['', 'Search', may('read', name)],
-        ['visualize', 'Map', may('read', name)],
-        ['documents', 'Documents', may('read', name)],
         ['memories', 'Memories', mayRemember('read', name)],
+        ['documents', 'Documents', may('read', name)],
+        ['points', 'Points', may('read', name)],
+        ['visualize', 'Map', may('read', name)],
         ['settings', 'Settings', may('read', name)],
     ] as const;
     return (
@@ -18,7 +33,7 @@ export function CollectionTitle({name, page, children}: {name: string; page: '' 
             <Title text={name}>{children}</Title>
             <nav class="tabs" aria-label="Collection">
                 {tabs.map(([path, label, visible]) => visible && (
-                    <a key={path} href={path ? link('collections', name, path) : link('collections', name)} aria-current={path === page ? 'page' : undefined}>{label}</a>
+                    <a key={path} href={link('collections', name, path)} aria-current={path === page ? 'page' : undefined}>{label}</a>
                 ))}
             </nav>
         </>

@@ -1,5 +1,5 @@
 import {useState} from 'preact/hooks';
-import {key, may, ofTeam, overview, seesTasks, setKey, useCall} from '../api';
+import {key, may, ofTeam, overview, seesCollections, seesMemories, seesTasks, setKey, useCall} from '../api';
 import {link, taskLink} from '../router';
 import type {Agent, FlagInfo, ScheduleInfo} from '../types';
 import {Dialog} from './ask';
@@ -22,16 +22,18 @@ export function Goto({close}: {close: () => void}) {
     const {collections = [], queues = []} = overview.value.value ?? {};
     const items: Item[] = [
         {name: 'Home', kind: 'page', to: '#/'},
+        ...(seesMemories.value ? [{name: 'Memories', kind: 'page', to: '#/memories'}] : []),
+        ...(seesCollections.value ? [{name: 'Documents', kind: 'page', to: '#/documents'}] : []),
         ...(seesTasks.value ? [{name: 'Tasks', kind: 'page', to: taskLink('tasks')}, {name: 'Runs', kind: 'page', to: taskLink('runs')}, {name: 'Agents', kind: 'page', to: taskLink('agents')}, {name: 'Submit a task', kind: 'action', to: `${taskLink('tasks')}?submit=yes`}] : []),
-        ...(may('read') ? [{name: 'Schedules', kind: 'page', to: '#/schedules'}, {name: 'Flags', kind: 'page', to: '#/flags'}] : []),
-        ...(may('read') ? [{name: 'Metrics', kind: 'page', to: '#/metrics'}, {name: 'Cluster', kind: 'page', to: '#/cluster'}, {name: 'The first minute', kind: 'page', to: '#/start'}] : []),
+        ...(may('read') ? [{name: 'Schedules', kind: 'page', to: '#/schedules'}] : []),
+        ...(seesCollections.value ? [{name: 'Vectors', kind: 'page', to: '#/collections'}] : []),
+        ...(may('read') ? [{name: 'Metrics', kind: 'page', to: '#/metrics'}, {name: 'Cluster', kind: 'page', to: '#/cluster'}, {name: 'Flags', kind: 'page', to: '#/flags'}, {name: 'The first minute', kind: 'page', to: '#/start'}] : []),
         {name: 'Requests', kind: 'page', to: '#/console'},
         ...collections.flatMap(({name}) => [
             {name, kind: 'collection', to: link('collections', name)},
-            {name: `${name}: map`, kind: 'collection', to: link('collections', name, 'visualize')},
-            {name: `${name}: documents`, kind: 'collection', to: link('collections', name, 'documents')},
-            {name: `${name}: memories`, kind: 'collection', to: link('collections', name, 'memories')},
-            {name: `${name}: settings`, kind: 'collection', to: link('collections', name, 'settings')},
+            ...['memories', 'documents', 'points', 'map', 'settings'].map((tab) => (
+                {name: `${name}: ${tab}`, kind: 'collection', to: link('collections', name, tab === 'map' ? 'visualize' : tab)}
+            )),
         ]),
         ...queues.map(({name}) => ({name, kind: 'queue', to: taskLink('queues', name)})),
         ...(agents.value?.agents.map(({agent_id: name}) => ({name, kind: 'agent', to: `${taskLink('agents')}?agent=${encodeURIComponent(name)}`})) ?? []),
