@@ -70,7 +70,7 @@ export type Overview = {
 
 export type DocumentInfo = {name: string; bytes: number; passages: number; updated_at: string};
 
-export type PassagePlace = {document: string; heading?: string; line?: number; page?: number};
+export type PassagePlace = {document: string; position: number; heading?: string; line?: number; page?: number};
 
 export type DocumentPassage = PassagePlace & {text: string; score: number; copies?: PassagePlace[]};
 

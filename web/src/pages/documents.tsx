@@ -4,9 +4,9 @@ import {Answer, When} from '../parts/answer';
 import {Ask, Dialog, Field, say} from '../parts/ask';
 import {AsCode} from '../parts/code';
 import {CollectionTitle} from '../parts/collection';
-import {Folded} from '../parts/text';
+import {Folded, Text} from '../parts/text';
 import {Title} from '../parts/title';
-import {place, setQuery} from '../router';
+import {link, place, setQuery} from '../router';
 import type {DocumentInfo, DocumentPassage, PassagePlace} from '../types';
 import {bytes, count, counted, score} from '../words';
 import {Holders, NewCollection} from './home';
@@ -43,6 +43,7 @@ export default function Documents({names: [name = '']}: {names: string[]}) {
     const search: Request | null = text.trim() ? {method: 'POST', path: `${path}/search`, body: {text}} : null;
     const found = useCall<Found>(search);
     const page = useCall<Page>(search ? null : {method: 'POST', path: `${path}/list`, body: {after: after || undefined, limit: pageSize}});
+    const reading = query.get('read');
     const [uploading, setUploading] = useState(false);
     const mayWrite = may('write', name);
     return (
@@ -54,11 +55,11 @@ export default function Documents({names: [name = '']}: {names: string[]}) {
             <div class="search">
                 <section class="asking" aria-label="Search">
                     <div class="row">
-                        <input type="search" aria-label="Ask the documents" placeholder="Ask the documents" value={text} onInput={(event) => setQuery({text: event.currentTarget.value})} />
+                        <input type="search" aria-label="Ask the documents" placeholder="Ask the documents" value={text} onInput={(event) => setQuery({text: event.currentTarget.value, read: '', from: ''})} />
                     </div>
                 </section>
                 <section class="found" aria-label={search ? 'Passages' : 'Documents'}>
-                    {search ? (
+                    {reading ? <Reader key={query.toString()} path={path} name={reading} from={Number(query.get('from')) || 1} /> : search ? (
                         <Answer call={found}>
                             {({passages, embedding}) => passages.length === 0 ? <p class="empty">No passage is like this.</p> : (
                                 <>
@@ -75,6 +76,27 @@ export default function Documents({names: [name = '']}: {names: string[]}) {
     );
 }
 
+const passagesShown = 50; // of a document at a time
+
+const readerLink = (name: string, from = 1) => `${link(...place.value.path)}?${new URLSearchParams({read: name, from: String(from)})}`;
+
+/** The text of a document, beginning with one of its passages. */
+function Reader({path, name, from}: {path: string; name: string; from: number}) {
+    const part = useCall<{text: string; to: number; passages: number}>({method: 'POST', path: `${path}/read`, body: {name, from, to: from + passagesShown - 1}});
+    return (
+        <Answer call={part}>
+            {({text, to, passages}) => (
+                <article aria-label={name}>
+                    <h2 class="source">{name}</h2>
+                    {from > 1 && <p class="row"><a href={readerLink(name)}>Read from the beginning</a></p>}
+                    <Text text={text} document={name} />
+                    {to < passages && <p class="row"><a href={readerLink(name, to + 1)}>Read on</a></p>}
+                </article>
+            )}
+        </Answer>
+    );
+}
+
 const sourceOf = ({document, line, page}: PassagePlace) => `${document}${page ? `, page ${page}` : line ? `, line ${line}` : ''}`;
 
 function Hit({passage, words}: {passage: DocumentPassage; words: string}) {
@@ -83,7 +105,7 @@ function Hit({passage, words}: {passage: DocumentPassage; words: string}) {
     return (
         <li>
             <article aria-label={source}>
-                <p class="quiet source"><b>{score(total)}</b> {source}{heading && `: ${heading}`}</p>
+                <p class="quiet source"><b>{score(total)}</b> <a href={readerLink(passage.document, passage.position)}>{source}</a>{heading && `: ${heading}`}</p>
                 <Folded text={text} words={words} document={passage.document} />
                 {copies && <p class="quiet source">Also in {copies.map(sourceOf).join('; ')}</p>}
             </article>
@@ -104,7 +126,7 @@ function List({page, path, isFirst, mayWrite}: {page: Call<Page>; path: string; 
                             <tbody>
                                 {documents.map(({name, passages, bytes: size, updated_at: changed}) => (
                                     <tr key={name}>
-                                        <th scope="row" class="source">{name}</th>
+                                        <th scope="row" class="source"><a href={readerLink(name)}>{name}</a></th>
                                         <td class="number">{count(passages)}</td>
                                         <td class="number wide">{bytes(size)}</td>
                                         <td class="wide"><When time={changed} /></td>
