@@ -29,7 +29,7 @@ both('keys', async (t, device) => {
         await go(page, path);
         await page.getByRole('heading', {level: 1}).waitFor();
         await page.waitForFunction(() => !document.querySelector('.loading'));
-        const forbidden = page.getByRole('button', {name: /^(Submit a task|Add a point|Edit|Delete|Drain|Pause|Redrive|Remember something|Take a snapshot|New collection|Change|Load the manual|New schedule|Run now|New flag|Disable|Give to all|Upload documents)$/});
+        const forbidden = page.getByRole('button', {name: /^(Submit a task|Add a point|Edit|Delete|Drain|Pause|Redrive|Remember something|Take a snapshot|New collection|Change|Load the demo|New schedule|Run now|New flag|Disable|Give to all|Upload documents)$/});
         assert.equal(await forbidden.count(), 0, `a button at ${path} that a key for reading may not use`);
     }
     await check();

@@ -308,7 +308,7 @@ test('the code for an empty server runs', options, async (t) => {
         }
         await page.keyboard.press('Escape');
     };
-    await page.getByRole('button', {name: 'Load the manual'}).click();
+    await page.getByRole('button', {name: 'Load the demo'}).click();
     await page.getByLabel('Your question').fill('How do I make a backup?');
     await runAll(1, /backup/);
     await page.getByRole('button', {name: 'put this letter into French'}).click();

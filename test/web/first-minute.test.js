@@ -1,4 +1,4 @@
-// What a newcomer does: load the manual, ask it, route a task, and remove all of it again.
+// What a newcomer does: load the demo, recall, ask the manual, route a task, and remove it all.
 
 import assert from 'node:assert/strict';
 import {both, call, open, serve} from './browser.js';
@@ -14,8 +14,12 @@ both('the first minute', async (t, device) => {
         clicks++;
         return locator.click();
     };
-    await click(page.getByRole('button', {name: 'Load the manual'}));
-    await click(page.locator('.tour .chip').first());
+    await click(page.getByRole('button', {name: 'Load the demo'}));
+    await click(page.getByRole('button', {name: 'Remember this'}));
+    await page.getByRole('blockquote').getByText('I am vegan').waitFor();
+    await click(page.getByRole('button', {name: 'How should I travel'}));
+    await page.getByRole('blockquote').getByText('I prefer trains').waitFor();
+    await click(page.getByRole('listitem').filter({hasText: 'Ask the manual'}).locator('.chip').first());
     await page.locator('.passages li').nth(2).waitFor();
     await check();
     await click(page.getByRole('button', {name: 'put this letter into French'}));
@@ -32,7 +36,7 @@ both('the first minute', async (t, device) => {
     await page.goBack();
     await page.getByRole('button', {name: 'Remove the demo'}).click();
     await page.getByRole('dialog').getByRole('button', {name: 'Remove'}).click();
-    await page.getByRole('button', {name: 'Load the manual'}).waitFor();
+    await page.getByRole('button', {name: 'Load the demo'}).waitFor();
     assert.deepEqual(await call(server, 'GET', '/collections'), {collections: []});
     assert.deepEqual(await call(server, 'GET', '/queues'), {queues: []});
     assert.deepEqual(await call(server, 'GET', '/agents'), {agents: []});
@@ -52,8 +56,8 @@ both('long: the first minute with the keyboard alone', async (t, device) => {
         }
         assert.fail(`Tab does not reach ${name}`);
     };
-    await page.getByRole('button', {name: 'Load the manual'}).waitFor();
-    await reach('Load the manual');
+    await page.getByRole('button', {name: 'Load the demo'}).waitFor();
+    await reach('Load the demo');
     await page.keyboard.press('Enter');
     await page.locator('.tour .chip').first().waitFor();
     await reach('Your question');

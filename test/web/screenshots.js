@@ -12,8 +12,11 @@ test('pictures for the docs', async (t) => {
     const server = await serve(t);
     const {page} = await open(t, pageOf(server), screen);
     const shoot = (name, part = page) => part.screenshot({path: join(folder, `console-${name}.png`), animations: 'disabled'});
-    await page.getByRole('button', {name: 'Load the manual'}).click();
-    await page.locator('.tour .chip').first().click();
+    await page.getByRole('button', {name: 'Load the demo'}).click();
+    await page.getByRole('button', {name: 'Remember this'}).click();
+    await page.getByRole('button', {name: 'Close the message'}).click();
+    await page.getByRole('blockquote').waitFor();
+    await page.getByRole('listitem').filter({hasText: 'Ask the manual'}).locator('.chip').first().click();
     await page.locator('.passages li').nth(2).waitFor();
     await page.getByRole('button', {name: 'put this letter into French'}).click();
     await page.locator('.bars .chosen').waitFor();

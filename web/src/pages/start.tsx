@@ -1,7 +1,7 @@
 import {useState} from 'preact/hooks';
 import {call, may, overview, Problem, useCall, type Request} from '../api';
 import {Answer, Trouble} from '../parts/answer';
-import {Ask, say} from '../parts/ask';
+import {Act, Ask, say} from '../parts/ask';
 import {Bars} from '../parts/bars';
 import {AsCode} from '../parts/code';
 import {useCollection} from '../parts/collection';
@@ -38,7 +38,7 @@ export default function Start() {
     );
 }
 
-/** Three steps: load the manual, ask it, and route a task. */
+/** Four steps: load the demo, recall a memory, ask the manual, and route a task. */
 export function Tour({state}: {state: Overview}) {
     const [demo, setDemo] = useState<Demo | null>(() => JSON.parse(sessionStorage.getItem(stored) ?? 'null'));
     const [running, setRunning] = useState(false);
@@ -61,25 +61,30 @@ export function Tour({state}: {state: Overview}) {
     };
     return (
         <section class="tour" aria-label="The first minute">
-            <p class="lead">vectord finds texts by their meaning, and finds the right agent for each task. Try both now: it takes a minute.</p>
+            <p class="lead">vectord keeps the memories, documents and tasks of your agents. Try it now: it takes a minute.</p>
             <ol>
                 <li class={ready ? 'done' : ''}>
-                    <h2>Load the manual</h2>
-                    <p>vectord brings its own manual. Each paragraph becomes a point in a collection.</p>
+                    <h2>Load the demo</h2>
+                    <p>vectord brings its own manual and three agents. You can remove them afterwards.</p>
                     {ready ? (
                         <p class="well">{count(demo.points)} paragraphs are in the collection <a href={link('collections', demo.collection)}>{demo.collection}</a>.</p>
                     ) : may('manage') ? (
                         <div class="row">
-                            <button type="button" class="main" disabled={running} onClick={begin}>{running ? `Loading … ${manual ? counted(manual.points, 'paragraph') : ''}` : exists ? 'Go on with the manual' : 'Load the manual'}</button>
+                            <button type="button" class="main" disabled={running} onClick={begin}>{running ? `Loading … ${manual ? counted(manual.points, 'paragraph') : ''}` : exists ? 'Go on with the demo' : 'Load the demo'}</button>
                             <AsCode request={load} />
                         </div>
                     ) : (
-                        <p class="warning">Your key may only read. To load the manual, you need a key that may manage the server.</p>
+                        <p class="warning">Your key may only read. To load the demo, you need a key that may manage the server.</p>
                     )}
                     {error && <Trouble error={error} />}
                 </li>
                 <li class={ready ? '' : 'later'}>
-                    <h2>Ask it</h2>
+                    <h2>Remember a user</h2>
+                    <p>An agent stores what Ada has said. Later it recalls the part that fits her question.</p>
+                    {ready && <Recall demo={demo} />}
+                </li>
+                <li class={ready ? '' : 'later'}>
+                    <h2>Ask the manual</h2>
                     <p>Use your own words. The server turns the question into a vector, and finds the nearest paragraphs.</p>
                     {ready && <Questions demo={demo} />}
                 </li>
@@ -112,13 +117,42 @@ export function Tour({state}: {state: Overview}) {
     );
 }
 
+const said = ['I am vegan, and I love Thai food.', 'I prefer trains to flights.', 'My daughter plays the cello.'];
+const asked = ['Where shall we eat?', 'How should I travel to Oslo?'];
+
+function Recall({demo}: {demo: Demo}) {
+    const [question, setQuestion] = useState<string>(); // undefined until the memories are stored
+    const path = `/collections/${demo.collection}/memories`;
+    const remember = {method: 'PUT', path, body: {memories: said.map((text) => ({text, scope: {user_id: 'ada'}})), dedup: {action: 'skip'}}};
+    const request = {method: 'POST', path: `${path}/search`, body: {text: question, scope: {user_id: 'ada'}, limit: 1}};
+    const answer = useCall<{memories: Memory[]}>(question?.trim() ? request : null);
+    return (
+        <>
+            <p class="quiet">{said.map((text) => `“${text}”`).join(' ')}</p>
+            {question === undefined ? (
+                <div class="row"><Act look="main" request={remember} said="It is remembered." done={() => setQuestion(asked[0])}>Remember this</Act></div>
+            ) : (
+                <>
+                    <div class="row">{asked.map((one) => <button key={one} type="button" class="chip" onClick={() => setQuestion(one)}>{one}</button>)}</div>
+                    <input type="search" aria-label="Ada's question" placeholder="Or type a question" value={question} onInput={(event) => setQuestion(event.currentTarget.value)} />
+                    {question.trim() && <Answer call={answer}>{({memories}) => <blockquote>{memories[0]?.payload.text ?? 'No memory fits.'}</blockquote>}</Answer>}
+                    <div class="row">
+                        <a href={`${link('collections', demo.collection, 'memories')}?user_id=ada`}>All memories of Ada</a>
+                        <AsCode request={request} />
+                    </div>
+                </>
+            )}
+        </>
+    );
+}
+
 function Questions({demo}: {demo: Demo}) {
     const [question, setQuestion] = useState('');
     const {vectors} = useCollection(demo.collection);
     const request = {
         method: 'POST',
         path: `/collections/${demo.collection}/points/query`,
-        body: {query: {text: question, model: vectors?.[0]?.model}, limit: 3, with_payload: true},
+        body: {query: {text: question, model: vectors?.[0]?.model}, filter: {must_not: [{is_empty: {key: 'file'}}]}, limit: 3, with_payload: true},
     };
     const answer = useCall<{points: Point[]}>(question.trim() ? request : null);
     return (
