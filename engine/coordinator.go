@@ -92,6 +92,13 @@ func (co *Coordinator) searched(began time.Time, err error, describe func() api.
 	})
 }
 
+// wrote records how long a write took, unless it has failed.
+func (co *Coordinator) wrote(began time.Time, err error) {
+	if err == nil {
+		co.latencies.writes.Note(time.Since(began))
+	}
+}
+
 func (co *Coordinator) describe(name string, kind api.SearchKind, q *api.Query, hits int) api.SlowSearch {
 	name, _, _ = api.SplitTenant(name)
 	s := monitor.DescribeSearch(co.catalog.ResolveAlias(name), kind, q)

@@ -64,7 +64,8 @@ func (co *Coordinator) PinMemories(ctx context.Context, name string, ids []api.P
 }
 
 func (co *Coordinator) changeMemories(ctx context.Context, name string, ids []api.PointID,
-	change func(context.Context, *catalog.Collection, memories.Writer, []api.PointID) (int, error)) (int, error) {
+	change func(context.Context, *catalog.Collection, memories.Writer, []api.PointID) (int, error)) (_ int, err error) {
+	defer func(began time.Time) { co.wrote(began, err) }(time.Now())
 	return attempt(ctx, co, name, func(col *catalog.Collection) (int, error) {
 		ids, err := distinctIDs(ids)
 		if err := cmp.Or(col.NeedsOneKey("memories"), err); err != nil {
@@ -89,7 +90,8 @@ func distinctIDs(ids []api.PointID) ([]api.PointID, error) {
 }
 
 // ForgetMemories deletes the selected memories and returns how many there were.
-func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.MemorySelector) (int, error) {
+func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.MemorySelector) (_ int, err error) {
+	defer func(began time.Time) { co.wrote(began, err) }(time.Now())
 	return attempt(ctx, co, name, func(col *catalog.Collection) (int, error) {
 		if err := col.NeedsOneKey("memories"); err != nil {
 			return 0, err
@@ -117,7 +119,8 @@ func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.Me
 // If the collection has one shard, everything is one command unless it is too large. Otherwise no
 // memory is marked as superseded before its successor is durable.
 func (co *Coordinator) StoreMemories(ctx context.Context, name string, all []api.Memory,
-	dedup *api.MemoryDedup, o api.WriteOptions) ([]api.MemoryResult, error) {
+	dedup *api.MemoryDedup, o api.WriteOptions) (_ []api.MemoryResult, err error) {
+	defer func(began time.Time) { co.wrote(began, err) }(time.Now())
 	return attempt(ctx, co, name, func(col *catalog.Collection) ([]api.MemoryResult, error) {
 		w, upsert, err := co.memories.NewWrite(col, all, dedup, o.IdempotencyKey)
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestMap checks which points a map has, and that they are in groups.
@@ -118,4 +119,24 @@ func TestSlowSearches(t *testing.T) {
 	if values[0] != 1 {
 		t.Errorf("%v writes were measured", values[0])
 	}
+}
+
+func TestMemoriesAndDocumentsCountAsWrites(t *testing.T) {
+	co, ctx := newDocumentBench(t, 1, false).engine, t.Context()
+	f := func(want float64, err error) {
+		t.Helper()
+		values := make([]float64, 3)
+		co.Measures()[1].Read(values)
+		if values[0] != want {
+			t.Fatalf("%v writes were measured, want %v; the last returned %v", values[0], want, err)
+		}
+	}
+	one := []api.Memory{aMemory(1, "u", slices.Repeat([]float32{1}, toyDim)...)}
+	ids := []api.PointID{api.NumberID(1)}
+	f(0, testutil.ErrOf(co.StoreMemories(ctx, "absent", one, nil, api.WriteOptions{})))
+	f(1, testutil.ErrOf(co.StoreMemories(ctx, "c", one, nil, api.WriteOptions{})))
+	f(2, testutil.ErrOf(co.PinMemories(ctx, "c", ids, true)))
+	f(3, testutil.ErrOf(co.ForgetMemories(ctx, "c", api.MemorySelector{IDs: ids})))
+	// One write stores the passages, and another makes them visible.
+	f(5, testutil.ErrOf(co.StoreDocuments(ctx, "c", []api.NewDocument{{Name: "a", Text: "a"}}, api.DocumentOptions{NoWait: true})))
 }

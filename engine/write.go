@@ -38,9 +38,7 @@ func (co *Coordinator) Write(ctx context.Context, name string, ops []api.Operati
 		results, err := co.write(ctx, col, cloned(ops), o, hash) // it replaces the texts by vectors
 		return results, withNewModel(err)
 	})
-	if err == nil {
-		co.latencies.writes.Note(time.Since(began))
-	}
+	co.wrote(began, err)
 	return results, err
 }
 
