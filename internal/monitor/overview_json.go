@@ -48,6 +48,28 @@ type Collection struct {
 	Recall       *float64  `json:"recall"`
 	RecallTarget *float64  `json:"recall_target"`
 	Vectors      []Vectors `json:"vectors"`
+	Contents
+}
+
+// Contents estimates how many points of a collection are memories, documents and their passages.
+type Contents struct {
+	Memories  int `json:"memories"`
+	Documents int `json:"documents"`
+	Passages  int `json:"passages"`
+}
+
+// contentsOf reads the sizes of the payload indexes that writes of memories and documents create.
+// Counting the points would be too slow for an overview.
+func contentsOf(fields map[string]api.FieldInfo) (c Contents) {
+	kinds := fields["kind"].Points
+	ofDocuments := min(kinds, fields["document"].Points, fields["revision"].Points)
+	if c.Passages = min(ofDocuments, fields["hash"].Points); c.Passages > 0 {
+		c.Documents = ofDocuments - c.Passages
+	}
+	if _, ok := fields["superseded_by"]; ok {
+		c.Memories = min(fields["created_at"].Points, kinds-c.Documents-c.Passages)
+	}
+	return c
 }
 
 // StatusUnknown is the status of a collection whose shards do not answer in time.
@@ -66,7 +88,7 @@ type Vectors struct {
 // text.
 func collectionOf(name string, info *api.CollectionInfo, models []api.TextModel) Collection {
 	c := Collection{Name: name, Status: info.Status, Problem: info.Problem, Points: info.Points,
-		Bytes: info.VectorBytes + info.PayloadBytes, Distributed: info.Placement != nil}
+		Bytes: info.VectorBytes + info.PayloadBytes, Distributed: info.Placement != nil, Contents: contentsOf(info.Fields)}
 	for _, vectors := range slices.Sorted(maps.Keys(info.Config.Params.Vectors)) {
 		p := info.Config.Params.Vectors[vectors]
 		v := Vectors{Name: vectors, Kind: "dense", Size: p.Size, Distance: p.Distance.String()}

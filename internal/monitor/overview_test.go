@@ -134,3 +134,22 @@ func TestWarnings(t *testing.T) {
 	f(usage(Usage{DiskFreeBytes: 2e9, DiskCapacityBytes: 50e9}), LevelWarning, "/telemetry", "The disk of this node has 2.0 GB left.")
 	f(usage(Usage{Refusal: fmt.Errorf("the disk is full")}), LevelError, "/telemetry", "This node refuses writes: the disk is full.")
 }
+
+func TestContents(t *testing.T) {
+	type sizes map[string]int
+	f := func(indexes sizes, want Contents) {
+		t.Helper()
+		info := api.CollectionInfo{Fields: map[string]api.FieldInfo{}}
+		for path, n := range indexes {
+			info.Fields[path] = api.FieldInfo{Points: n}
+		}
+		if got := collectionOf("c", &info, nil).Contents; got != want {
+			t.Errorf("%v: %+v, want %+v", indexes, got, want)
+		}
+	}
+	f(nil, Contents{})
+	f(sizes{"kind": 9, "created_at": 9, "document": 9, "revision": 9}, Contents{}) // a user's own fields
+	f(sizes{"kind": 9, "created_at": 3, "superseded_by": 0}, Contents{Memories: 3})
+	f(sizes{"kind": 9, "document": 9, "revision": 9, "hash": 7}, Contents{Documents: 2, Passages: 7})
+	f(sizes{"kind": 10, "created_at": 50, "superseded_by": 0, "document": 9, "revision": 9, "hash": 7}, Contents{1, 2, 7})
+}
