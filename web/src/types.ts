@@ -18,6 +18,7 @@ export type Access = {
     reason?: string;
     credential: string;
     subject?: string;
+    tenant?: string;
     permission: Permission;
     collections: {name: string; permission: Permission}[];
     memories: {collection: string; scope: Scope; permission: Permission}[];

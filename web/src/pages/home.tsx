@@ -117,6 +117,9 @@ function Charts() {
 
 function Collections({collections, state}: {collections: CollectionSummary[]; state: Overview}) {
     const [listed, total] = [state.collections.length, state.collections_total];
+    if (access.value?.tenant) { // the overview lists no collections for a tenant
+        return <ul>{access.value.collections.map(({name}) => <li key={name}><a href={link('collections', name)}>{name}</a></li>)}</ul>;
+    }
     return collections.length === 0 ? <p class="quiet">{may('read') ? 'There is no collection yet.' : 'Your key opens no collection that exists.'}</p> : (
         <>
             <table>

@@ -12,9 +12,16 @@ export function mainContent({points, memories, documents, passages}: CollectionS
     return most > points - memories - documents - passages ? (most === memories ? 'memories' : 'documents') : 'points';
 }
 
-/** Returns the collections that have memories or documents. A token for memories knows only names. */
+/**
+ * Returns the collections that have memories or documents. The overview says nothing to a token for
+ * memories or for a tenant, so such a token gets all names that it opens.
+ */
 export function collectionsWith(content: 'memories' | 'documents'): (Partial<CollectionSummary> & {name: string})[] {
-    const granted = new Set(content === 'memories' ? access.value?.memories.map(({collection}) => collection) : []);
+    const {tenant, collections = [], memories = []} = access.value ?? {};
+    const granted = new Set([
+        ...(tenant ? collections.map(({name}) => name) : []),
+        ...(content === 'memories' ? memories.map(({collection}) => collection) : []),
+    ]);
     const listed = overview.value.value?.collections.filter((one) => one[content] > 0) ?? [];
     return [...listed, ...[...granted].filter((name) => !listed.some((one) => one.name === name)).map((name) => ({name}))];
 }
