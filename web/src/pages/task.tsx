@@ -284,7 +284,7 @@ function Remembered({collection, task}: {collection: string; task: string}) {
     return found.value?.memories.length ? (
         <>
             <h3>Memories in <a href={`${link('collections', collection, 'memories')}?task=${task}`}>{collection}</a></h3>
-            {found.value.memories.map(({id, payload}) => <blockquote key={plain(id)}>{payload.text}</blockquote>)}
+            {found.value.memories.map(({id, payload}) => <blockquote key={plain(id)}><Folded text={payload.text} /></blockquote>)}
         </>
     ) : null;
 }

@@ -34,6 +34,13 @@ export function Chart({label, times, lines, format}: {label: string; times: numb
 
 const clock = new Intl.DateTimeFormat('en', {hour: '2-digit', minute: '2-digit', hourCycle: 'h23'});
 
+/** Returns the places of the values between two gaps, which no line shows. */
+function isolated({data}: uPlot, series: number) {
+    const values = [...data[series]!];
+    const has = (i: number) => typeof values[i] === 'number';
+    return [...values.keys()].filter((i) => has(i) && !has(i - 1) && !has(i + 1));
+}
+
 function options(element: HTMLElement, lines: Line[], format: (n: number) => string): uPlot.Options {
     const [quiet, grid] = [colorOf(element, '--quiet'), colorOf(element, '--line')];
     const axis = {stroke: quiet, grid: {stroke: grid, width: 1}, ticks: {stroke: grid, width: 1}};
@@ -41,12 +48,13 @@ function options(element: HTMLElement, lines: Line[], format: (n: number) => str
         width: element.clientWidth,
         height,
         cursor: {sync: {key: 'metrics'}, drag: {x: false}},
-        axes: [{...axis, values: (_, ticks) => ticks.map((time) => clock.format(time * 1000))}, {...axis, size: 74, values: (_, ticks) => ticks.map(format)}],
+        axes: [{...axis, values: (_, ticks) => ticks.map((time) => (time % 60 ? '' : clock.format(time * 1000)))}, {...axis, size: 74, values: (_, ticks) => ticks.map(format)}],
         scales: {y: {range: (_, __, max) => [0, max > 0 ? max * 1.1 : 1]}},
         series: [
             {value: '{HH}:{mm}:{ss}'},
             ...lines.map(({label}, i) => ({
                 label, stroke: colorOf(element, `--group-${i}`), width: 1.75, spanGaps: false,
+                points: {filter: isolated},
                 value: (_: uPlot, n: number | null) => (n === null ? '–' : format(n)),
             })),
         ],

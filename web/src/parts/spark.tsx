@@ -10,7 +10,7 @@ export function Spark({label, values, format}: {label: string; values: (number |
         if (value === null) {
             pen = 'M';
         } else {
-            lines.push(`${pen}${(i * step).toFixed(1)} ${(58 - (value / top) * 54).toFixed(1)}`);
+            lines.push(`${pen}${(i * step).toFixed(1)} ${(58 - (value / top) * 54).toFixed(1)}${pen === 'M' ? 'h2' : ''}`); // a single value becomes a dot
             pen = 'L';
         }
     });

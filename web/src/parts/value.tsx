@@ -11,7 +11,7 @@ export function Value({value, label}: {value: Json; label: string}) {
     const text = useMemo(() => pretty(value), [value]);
     return (
         <>
-            <pre tabIndex={0} aria-label={label}>{text.slice(0, lettersMax)}</pre>
+            <pre class="wrapped" tabIndex={0} aria-label={label}>{text.slice(0, lettersMax)}</pre>
             {text.length > lettersMax && <p class="quiet">These are the first {count(lettersMax)} of {count(text.length)} characters.</p>}
         </>
     );
