@@ -9,7 +9,7 @@ import {needsModel, startAgain, startServer} from '../clients/server.js';
 import {both, call, devices, fill, go, open, pageOf, serve, stopAfterPages} from './browser.js';
 
 const key = 'a key that is long enough for tokens';
-const all = ['', 'start', 'collections/notes', 'collections/notes/documents', 'collections/notes/memories', 'collections/notes/visualize', 'collections/notes/settings', 'tasks', 'runs', 'queues/desk', 'agents', 'schedules', 'schedules/report', 'flags', 'flags/ranking', 'metrics', 'console', 'cluster'];
+const all = ['', 'start', 'memories', 'documents', 'collections', 'collections/notes', 'collections/notes/documents', 'collections/notes/memories', 'collections/notes/visualize', 'collections/notes/settings', 'tasks', 'runs', 'queues/desk', 'agents', 'schedules', 'schedules/report', 'flags', 'flags/ranking', 'metrics', 'console', 'cluster'];
 
 both('keys', async (t, device) => {
     const server = await serve(t, '--api-key', key, '--read-only-api-key', 'only reading', '--jwt-rbac');
@@ -107,10 +107,10 @@ test('a server that stops and comes back', needsModel, async (t) => {
     const server = await startServer();
     await fill(server);
     const {page} = await open(t, pageOf(server), devices.desk, {allow: /ERR_|Failed to load resource/});
-    await page.getByRole('row', {name: /notes/}).waitFor();
+    await page.getByRole('row', {name: /notes/}).first().waitFor();
     await server.stop({keep: true});
     await page.getByText('The data below are from').first().waitFor();
-    await page.getByRole('row', {name: /notes/}).waitFor(); // the old data are still there
+    await page.getByRole('row', {name: /notes/}).first().waitFor(); // the old data are still there
     const again = await startAgain(server.directory, new URL(server.url).host);
     stopAfterPages(t, again);
     await page.getByText('The data below are from').first().waitFor({state: 'hidden'});

@@ -34,6 +34,7 @@ both('long: no violation of accessibility', async (t, device) => {
     const {found, check} = await checker(page);
     const pages = {
         '': 'Searches per second', 'start': 'Load the demo', 'collections/notes?text=food': 'How was this found?', 'collections/notes/memories?text=trains': 'importance',
+        'memories': 'Remember from a program', 'documents': 'Import a folder', 'collections': 'Points',
         'collections/notes/documents': 'There are no documents here',
         'collections/notes/visualize?color=city': 'Near points', 'collections/notes/settings': 'Searches', 'tasks': 'translate this', 'queues/desk': 'translate this',
         [`tasks/${failed}?routing`]: 'gets the task', [`tasks/${waiting}`]: 'Why does it wait?', 'agents': 'Who would get a task?', 'metrics': 'The slowest searches',

@@ -309,9 +309,11 @@ test('the code for an empty server runs', options, async (t) => {
         await page.keyboard.press('Escape');
     };
     await page.getByRole('button', {name: 'Load the demo'}).click();
+    await page.getByRole('button', {name: 'Remember this'}).click();
+    await runAll(1, /vegan/);
     await page.getByLabel('Your question').fill('How do I make a backup?');
-    await runAll(1, /backup/);
+    await runAll(2, /backup/);
     await page.getByRole('button', {name: 'put this letter into French'}).click();
-    await runAll(2, /[0-9a-f-]{36}/);
+    await runAll(3, /[0-9a-f-]{36}/);
     await checkTypes();
 });

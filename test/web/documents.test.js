@@ -1,7 +1,7 @@
 // Uploading, searching and deleting documents.
 
 import assert from 'node:assert/strict';
-import {both, call, open, pageOf, serve} from './browser.js';
+import {both, call, go, open, pageOf, serve} from './browser.js';
 
 const file = (name, content) => ({name, mimeType: 'application/octet-stream', buffer: Buffer.from(content)});
 
@@ -9,7 +9,7 @@ both('documents', async (t, device) => {
     const server = await serve(t);
     await call(server, 'PUT', '/collections/handbook', {vectors: {size: 384, distance: 'Cosine'}});
     const {page, check} = await open(t, pageOf(server, 'collections/handbook'), device);
-    await page.getByRole('link', {name: 'Documents'}).click();
+    await page.getByRole('main').getByRole('link', {name: 'Documents'}).click();
     await page.getByText('There are no documents here.').waitFor();
 
     await page.getByRole('button', {name: 'Upload documents'}).click();
@@ -39,4 +39,43 @@ both('documents', async (t, device) => {
     await page.getByRole('dialog').getByRole('button', {name: 'Delete'}).click();
     await row.waitFor({state: 'detached'});
     assert.equal((await call(server, 'POST', '/collections/handbook/documents/list', {})).documents.length, 1);
+});
+
+both('code and long texts', async (t, device) => {
+    const server = await serve(t);
+    const source = `def refund(**a, **b):\n${'    pay()\n'.repeat(25)}    return "<img src=x>${' wide'.repeat(40)}"`;
+    const texts = {
+        'shop.py': source,
+        'list.md': '1. Run:\n   ```html\n   <img src=x>\n     <b>\n   ```\n2. Wait.',
+        'nested.md': '````md\n```\nx\n```\n````\nOr:\n~~~\ny\n~~~',
+        'rest.md': 'end()\n```\n\nThis passage begins inside code.',
+        'book.md': Array.from({length: 51}, (_, i) => `# Part\nPage ${i + 1}.`).join('\n'),
+    };
+    await call(server, 'PUT', '/collections/c', {vectors: {size: 256, distance: 'Cosine'}});
+    await call(server, 'PUT', '/collections/c/documents', {documents: Object.entries(texts).map(([name, text]) => ({name, text}))});
+    await call(server, 'PUT', '/collections/c/memories', {text: `Do this:\n\`\`\`py\n${source}\n\`\`\``});
+    const {page, check} = await open(t, pageOf(server), device);
+    for (const [path, name] of [['documents?text=refund', 'shop.py'], ['memories', 'Do this'], ['points?filter=[["document","shop.py"]]', 'Point']]) {
+        await go(page, `collections/c/${path}`);
+        const hit = page.getByRole('article', {name}).filter({hasText: 'def refund'});
+        assert.doesNotMatch(await hit.textContent(), /return|hash/);
+        await hit.getByRole('button', {name: 'Show all'}).click();
+        assert.equal(await hit.locator('pre').textContent(), source);
+        await check();
+    }
+
+    const f = async (name, ...code) => {
+        await go(page, 'collections/c/documents');
+        await page.getByRole('link', {name}).click();
+        await page.getByRole('article', {name}).waitFor();
+        assert.deepEqual(await page.locator('pre').allTextContents(), code);
+    };
+    await f('shop.py', source);
+    await f('list.md', '<img src=x>\n  <b>');
+    await f('nested.md', '```\nx\n```', 'y');
+    await f('rest.md', 'end()');
+    await f('book.md');
+    await page.getByRole('link', {name: 'Read on'}).click();
+    await page.getByText('Page 51.').waitFor();
+    assert.equal(await page.getByText('Page 50.').count(), 0);
 });
