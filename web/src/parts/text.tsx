@@ -25,7 +25,8 @@ const hiddenLettersMin = 80; // fewer are not worth a click
 /** Returns about 10 lines and 400 characters of a text. It ends with a line, or else with a word. */
 export function beginning(text: string) {
     const start = text.match(/^[^]{0,400}/u)![0].split('\n').slice(0, 10).join('\n');
-    return text.length - start.length < hiddenLettersMin ? text : `${start.replace(/(\n).{0,100}$|( )\S{0,20}$/, '$1$2')}…`;
+    const whole = start.replace(/(\n).{0,100}$|( )\S{0,20}$/, '$1$2').replace(/\n+ *```\w+\n$/, '\n'); // no empty block of code
+    return text.length - start.length < hiddenLettersMin ? text : `${whole}…`;
 }
 
 // The same extensions as in models/passages.
