@@ -137,7 +137,7 @@ test-web: ## Test the web console in a browser, on a large and a small screen
 	TEST_LONG=1 TEST_SERVER=$(CURDIR)/$(BIN) tools/test-clients web
 
 .PHONY: screenshots
-screenshots: ## Create the pictures of the web console in README.md and docs
+screenshots: ## Create the pictures of the web console in the docs
 	tools/test-clients web test/web/screenshots.js
 
 .PHONY: chaos

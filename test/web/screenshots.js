@@ -25,6 +25,7 @@ test('pictures for the docs', async (t) => {
     await page.getByRole('link', {name: 'Why this agent?'}).click();
     await page.locator('.bars .chosen').waitFor();
     await page.setViewportSize({...screen.viewport, height: 940});
+    await page.locator('.frame a[href$="manual/memories"]').waitFor();
     await shoot('task');
     const {root} = await failedResearch(server);
     await page.goto(pageOf(server, `tasks/${root}`));
