@@ -1,10 +1,10 @@
-"""Compares sparse and multivector searches with Qdrant's engine (PyPI: qdrant-edge-py).
+"""Compares dense, sparse and multivector searches with Qdrant's engine (PyPI: qdrant-edge-py).
 
-    python bench/peers/edge.py bin/vectord
+    make build data-words && python bench/peers/edge.py bin/vectord
 
-Both get the same generated points and queries, and must return the same hits. The times are
-processor time per query. Qdrant's engine runs in this process, and vectord's time includes HTTP
-and JSON. Needs Linux.
+Both get the same points and queries. They must return the same hits, or for dense vectors reach
+the same recall. The times are processor time per query. Qdrant's engine runs in this process, and
+vectord's time includes HTTP and JSON. Needs Linux.
 """
 
 import contextlib
@@ -23,6 +23,7 @@ import qdrant_edge as edge
 
 ROUNDS = 3
 HITS = 10
+RECALL = 0.95
 rng = np.random.default_rng(1)
 
 
@@ -61,7 +62,7 @@ class Server:
         self.process.wait()
 
 
-def compare(title, server, collection, shard, queries):
+def compare(title, server, collection, shard, queries, exact=True):
     """Runs each query, a pair of a JSON body and a QueryRequest, in both engines."""
     path = f"/collections/{collection}/points/query"
     ours, theirs = [], []
@@ -72,11 +73,55 @@ def compare(title, server, collection, shard, queries):
         before = time.process_time()
         their_hits = [shard.query(request) for _, request in queries]
         theirs.append(time.process_time() - before)
-    if not np.allclose([[h["score"] for h in hits] for hits in our_hits],
-                       [[h.score for h in hits] for hits in their_hits], rtol=1e-4):
+    if exact and not np.allclose([[h["score"] for h in hits] for hits in our_hits],
+                                 [[h.score for h in hits] for hits in their_hits], rtol=1e-4):
         sys.exit(f"{title}: the engines return different scores")
     a, b = (1000 * statistics.median(seconds) / len(queries) for seconds in (ours, theirs))
     print(f"| {title} | {a:.2f} ms | {b:.2f} ms | {a / b:.2f} |", flush=True)
+
+
+def dense(server, folder, points=100_000):
+    """Word vectors. Each engine gets the smallest ef that reaches RECALL, and otherwise its defaults.
+
+    vectord quantizes by default, so Qdrant's engine is measured both with and without int8.
+    """
+    def read(name):
+        rows = np.fromfile(f".cache/words/{name}.fvecs", "<f4").reshape(-1, 101)[:points, 1:]
+        return rows / np.linalg.norm(rows, axis=1, keepdims=True)
+
+    base, queries = read("base"), read("query").astype(float).round(6).tolist()
+    nearest = [set(np.argsort(base @ np.float32(query))[-HITS:]) for query in queries]
+    batches = [list(enumerate(base[first:first + 1000].tolist(), first)) for first in range(0, points, 1000)]
+
+    def tuned(request, search):
+        for ef in (round(HITS * 1.1**step) for step in range(60)):
+            requests = [request(query, ef) for query in queries]
+            recall = statistics.mean(len(true & search(one)) for one, true in zip(requests, nearest)) / HITS
+            if recall >= RECALL:
+                print(f"recall {recall:.3f} at ef {ef}", file=sys.stderr)
+                return requests
+        sys.exit(f"no ef reaches a recall of {RECALL}")
+
+    server.call("PUT", "/collections/words", {"vectors": {"size": 100, "distance": "Cosine"}})
+    for batch in batches:
+        server.call("PUT", "/collections/words/points", {"points": [{"id": i, "vector": v} for i, v in batch]})
+    while server.call("GET", "/collections/words")["status"] != "green":
+        time.sleep(0.5)
+    ours = tuned(lambda query, ef: {"query": query, "limit": HITS, "params": {"hnsw_ef": ef}},
+                 lambda body: {hit["id"] for hit in server.call("POST", "/collections/words/points/query", body)["points"]})
+
+    rescoring = edge.QuantizationSearchParams(rescore=True, oversampling=2)
+    for name, quantization in ("float32", None), ("int8", edge.ScalarQuantizationConfig(edge.ScalarType.Int8, always_ram=True)):
+        shard = edge.EdgeShard.create(tempfile.mkdtemp(dir=folder), edge.EdgeConfig(
+            vectors=edge.EdgeVectorParams(100, edge.Distance.Cosine), quantization_config=quantization))
+        for batch in batches:
+            shard.update(edge.UpdateOperation.upsert_points([edge.Point(i, v, {}) for i, v in batch]))
+        shard.optimize()
+        assert shard.info().indexed_vectors_count == points
+        theirs = tuned(lambda query, ef: edge.QueryRequest(HITS, query=edge.Query.Nearest(query),
+                                                           params=edge.SearchParams(ef, quantization=rescoring)),
+                       lambda request: {hit.id for hit in shard.query(request)})
+        compare(f"{points:,} word vectors, Qdrant's in {name}", server, "words", shard, list(zip(ours, theirs)), exact=False)
 
 
 def sparse(server, folder, points=100_000):
@@ -128,7 +173,7 @@ def multivectors(server, folder, points=400, reranked=100):
 def main(program):
     print("| | vectord | Qdrant's engine | Ratio |\n|---|---|---|---|")
     with tempfile.TemporaryDirectory() as folder, contextlib.closing(Server(program, f"{folder}/vectord")) as server:
-        for measure in sparse, multivectors:
+        for measure in dense, sparse, multivectors:
             os.mkdir(f"{folder}/{measure.__name__}")
             measure(server, f"{folder}/{measure.__name__}")
 
