@@ -15,7 +15,8 @@ SHELL := bash
 GO    ?= go
 # Everything is built in one way, so that targets, folders and branches share what the compiler has cached.
 export CGO_ENABLED ?= 0
-export GOFLAGS += -trimpath
+# Only a debugger needs debug symbols, and Delve builds its own program. Stack traces and profiles work without them.
+export GOFLAGS += -trimpath -gcflags=all=-dwarf=false
 CACHE := $(CURDIR)/.cache
 BIN   := bin/vectord
 
@@ -137,8 +138,12 @@ test-web: ## Test the web console in a browser, on a large and a small screen
 	TEST_LONG=1 TEST_SERVER=$(CURDIR)/$(BIN) tools/test-clients web
 
 .PHONY: screenshots
-screenshots: ## Create the pictures of the web console in the docs
+screenshots: ## Create the pictures of the web console in docs
 	tools/test-clients web test/web/screenshots.js
+
+.PHONY: recording
+recording: build ## Record examples/dinner.py for README.md; needs vhs, ttyd, ffmpeg and Chromium
+	@tools/recording
 
 .PHONY: chaos
 chaos: chaos-amnesia chaos-operator chaos-shards chaos-check ## Kill servers and CHAOSAGENTS agents at random while they work on CHAOSTASKS tasks, and make CLUSTERROUNDS faults of each kind at a cluster, and count what was lost
