@@ -81,7 +81,7 @@ def compare(title, server, collection, shard, queries, exact=True):
 
 
 def dense(server, folder, points=100_000):
-    """Word vectors. Each engine gets the smallest ef that reaches RECALL, and otherwise its defaults.
+    """Word vectors. Both graphs have m 16 and ef_construct 200, and the smallest ef that reaches RECALL.
 
     vectord quantizes by default, so Qdrant's engine is measured both with and without int8.
     """
@@ -113,7 +113,8 @@ def dense(server, folder, points=100_000):
     rescoring = edge.QuantizationSearchParams(rescore=True, oversampling=2)
     for name, quantization in ("float32", None), ("int8", edge.ScalarQuantizationConfig(edge.ScalarType.Int8, always_ram=True)):
         shard = edge.EdgeShard.create(tempfile.mkdtemp(dir=folder), edge.EdgeConfig(
-            vectors=edge.EdgeVectorParams(100, edge.Distance.Cosine), quantization_config=quantization))
+            vectors=edge.EdgeVectorParams(100, edge.Distance.Cosine), quantization_config=quantization,
+            hnsw_config=edge.HnswIndexConfig(m=16, ef_construct=200, full_scan_threshold=10_000)))
         for batch in batches:
             shard.update(edge.UpdateOperation.upsert_points([edge.Point(i, v, {}) for i, v in batch]))
         shard.optimize()

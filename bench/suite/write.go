@@ -92,7 +92,7 @@ func number(x float64) string {
 }
 
 func (r *Report) head() string {
-	text := fmt.Sprintf("vectord %s on %s, %s", r.Version, r.Time.Format("2 January 2006"), r.Platform)
+	text := fmt.Sprintf("vectord %s on %s,\n%s", r.Version, r.Time.Format("2 January 2006"), r.Platform)
 	if r.Processor != "" {
 		text += " (" + r.Processor + ")"
 	}
