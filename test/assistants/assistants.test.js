@@ -9,7 +9,7 @@ import {createInterface} from 'node:readline';
 import {test} from 'node:test';
 import {promisify} from 'node:util';
 
-import {needsModel} from '../clients/server.js';
+import {needsModel, startServer} from '../clients/server.js';
 import {startModel} from './model.js';
 
 const binary = process.env.SERVER_BINARY ?? join(import.meta.dirname, '../../bin/vectord');
@@ -127,4 +127,18 @@ test('long: all assistants work at once, and share what they learn', needsModel,
     await Promise.all(names.map((host) => session(desk, host, 'shop', 'Go on.', {tool: 'remember', args: {text: `${host} was here.`}, reply: 'Done.'})));
     const [, recalled] = await session(desk, 'codex', 'shop/src', 'Go on.', {tool: 'recall', args: {}, reply: 'Done.'});
     names.forEach((host) => has(recalled, `${host} was here.`));
+});
+
+test('long: the line in README.md gives Codex an imported folder', needsModel, async (t) => {
+    const readme = readFileSync(join(import.meta.dirname, '../../README.md'), 'utf8');
+    const [, command, expected] = readme.match(/^\$ (codex .*)\n(.*\n)/m);
+    const [desk, server] = [await newDesk(t), await startServer()];
+    t.after(() => server.stop());
+    writeFileSync(desk.path('shop/refunds.md'), 'We refund within 30 days.');
+    execFileSync(binary, ['import', desk.project, '--collection', 'handbook', '--wait', '--url', server.url], {env: desk.env, stdio: 'pipe'});
+
+    const here = command.replace('codex', codex).replace('$PWD/bin/vectord', binary).replace('http://127.0.0.1:6333', server.url);
+    assert.equal(execFileSync('sh', ['-c', here], {env: desk.env, encoding: 'utf8'}), expected);
+    const [, found] = await session(desk, 'codex', 'shop', 'Search the handbook.', {tool: 'search_documents', args: {text: 'money back'}, reply: 'Done.'});
+    has(found, 'We refund within 30 days.');
 });
