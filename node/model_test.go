@@ -799,7 +799,7 @@ func severalExamples(q *api.Query) bool {
 
 // query draws a query for a collection.
 func (m *modelMachine) query(t *rapid.T, name string) api.Query {
-	d := queryDraw{T: t, params: m.params(name)}
+	d := queryDraw{T: t, params: m.params(name), paramsOf: m.params}
 	d.pick, _ = m.node.Engine().CollectionInfo(name) // zero if the collection does not exist
 	q := d.query(2)
 	q.Offset, q.Select = rapid.IntRange(0, 3).Draw(t, "offset"), selection(t)
@@ -810,8 +810,9 @@ func (m *modelMachine) query(t *rapid.T, name string) api.Query {
 // queryDraw draws the parts of one query.
 type queryDraw struct {
 	*rapid.T
-	params api.CollectionParams
-	pick   api.CollectionInfo
+	params   api.CollectionParams
+	paramsOf func(collection string) api.CollectionParams
+	pick     api.CollectionInfo
 }
 
 // query draws a query, with prefetches nested up to the given depth.
@@ -881,7 +882,7 @@ func (d *queryDraw) form(q *api.Query, form string) {
 	case "recommend":
 		q.Recommend = &api.Recommend{Positive: d.examples(q, 3), Negative: d.examples(q, 2)[rapid.IntRange(0, 1).Draw(t, "from"):],
 			Strategy: rapid.SampledFrom([]api.RecommendStrategy{api.BestScore, api.AverageVector, api.SumScores}).Draw(t, "strategy")}
-		if q.Recommend.Strategy == api.BestScore && !d.exact(q.Using) {
+		if q.Recommend.Strategy == api.BestScore && !d.exact(q) {
 			q.Recommend.Strategy = api.SumScores
 		}
 	case "context":
@@ -889,12 +890,12 @@ func (d *queryDraw) form(q *api.Query, form string) {
 		q.Context = &pairs
 	case "mmr":
 		q.Nearest = &api.Example{Vector: vector(t, &d.params, q.Using)}
-		if d.exact(q.Using) {
+		if d.exact(q) {
 			q.MMR = &api.MMR{Diversity: rapid.SampledFrom([]float32{0.5, 0.25, 0, 1}).Draw(t, "diversity"),
 				Candidates: rapid.IntRange(0, 20).Draw(t, "candidates")}
 		}
 	case "discover":
-		if d.exact(q.Using) {
+		if d.exact(q) {
 			q.Discover = &api.Discover{Target: d.example(q), Context: d.pairs(q)}
 		}
 	case "feedback":
@@ -932,7 +933,7 @@ func (d *queryDraw) prefetch(depth int) api.Query {
 	}
 	inexact := q.Context != nil || q.Text != nil || q.Recommend != nil && q.Recommend.Strategy == api.AverageVector ||
 		q.Fusion != nil && q.Fusion.Method == api.DistributionScore
-	if inexact || q.Compares() && !d.exact(q.Using) {
+	if inexact || q.Compares() && !d.exact(&q) {
 		q.Limit = 50
 	}
 	return q
@@ -946,9 +947,19 @@ func (d *queryDraw) name() string {
 	return ""
 }
 
-// exact reports whether the node and the model compute identical scores for a vector name.
-func (d *queryDraw) exact(name string) bool {
-	return name != "idf" && d.params.Vectors[name].Distance != api.Cosine
+// exact reports whether the node and the model compute identical scores for a query. That needs
+// whole numbers, so neither the points nor the examples may be normalized.
+func (d *queryDraw) exact(q *api.Query) bool {
+	if l := q.Lookup; l != nil {
+		name := q.Using
+		if l.Vector != nil {
+			name = *l.Vector
+		}
+		if d.paramsOf(l.Collection).Vectors[name].Distance == api.Cosine {
+			return false
+		}
+	}
+	return q.Using != "idf" && d.params.Vectors[q.Using].Distance != api.Cosine
 }
 
 func (d *queryDraw) example(q *api.Query) api.Example {

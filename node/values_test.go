@@ -55,7 +55,7 @@ func (m *modelMachine) order(t *rapid.T) {
 		api.FieldDatetime, api.FieldKeyword))
 	if rapid.Bool().Draw(t, "query") {
 		params := m.params(name)
-		d := queryDraw{T: t, params: params}
+		d := queryDraw{T: t, params: params, paramsOf: m.params}
 		q := d.query(1)
 		q = api.Query{OrderBy: by, Filter: q.Filter, Limit: q.Limit, Prefetch: q.Prefetch, Select: selection(t),
 			Offset: rapid.IntRange(0, 2).Draw(t, "offset")}
@@ -84,7 +84,7 @@ func (m *modelMachine) order(t *rapid.T) {
 func (m *modelMachine) groups(t *rapid.T) {
 	name := targets.Draw(t, "name")
 	params := m.params(name)
-	d := queryDraw{T: t, params: params}
+	d := queryDraw{T: t, params: params, paramsOf: m.params}
 	d.pick, _ = m.node.Engine().CollectionInfo(name) // zero if the collection does not exist
 	g := api.Groups{Query: d.query(1), By: rapid.SampledFrom([]string{"n", "color", "deep.list[].v", "items[].color", "none"}).Draw(t, "by"),
 		Size: rapid.IntRange(1, 4).Draw(t, "size")}
@@ -155,7 +155,7 @@ func (m *modelMachine) sameGroups(t *rapid.T, name string, g api.Groups) {
 func (m *modelMachine) matrix(t *rapid.T) {
 	name := targets.Draw(t, "name")
 	params := m.params(name)
-	d := queryDraw{T: t, params: params}
+	d := queryDraw{T: t, params: params, paramsOf: m.params}
 	x := api.Matrix{Sample: rapid.IntRange(1, 12).Draw(t, "sample"), Limit: rapid.IntRange(1, 5).Draw(t, "limit"),
 		Filter: filters.Draw(t, "filter"), Using: d.name()}
 	rows, err := m.node.Engine().Matrix(background, name, x)
