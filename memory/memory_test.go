@@ -804,12 +804,22 @@ func TestQuestionsWithoutATopic(t *testing.T) {
 	f.remember(api.Conversation{Scope: ada, Messages: chat("I live in Lisbon.", "Good to know!", "I moved to Berlin.",
 		strings.Repeat("It has many parks and lakes. ", 30), "Do you remember me?")})
 	for question, overview := range map[string]bool{"What do you know about me?": true, "what did we talk about last time": true,
-		"What do you know about parks?": false, "I know.": false, "What?": false} {
+		"What do you know about parks?": false, "I know.": false, "What?": false,
+		"Who am I?": true, "Hi! What've we talked about in our previous conversations?": true, "What did I tell you?": true,
+		"What time was the talk?": false, "What do you know about the recall?": false, "What do you know about CAN?": false} {
 		got := f.recall(api.RecallQuery{Text: question, Scope: ada, Tokens: 100}).Text
 		has := func(part string) bool { return strings.Contains(got, part) }
 		if overview != (has("peanuts") && has("Lisbon") && has("Berlin")) || has("stamps") || overview && (has("Good to") || has("remember me")) {
 			t.Errorf("%q recalls:\n%s", question, got)
 		}
+	}
+	var long []string
+	for i := range 240 {
+		long = append(long, fmt.Sprint("Rename function ", i))
+	}
+	f.remember(api.Conversation{Scope: ada, Messages: chat(long...)})
+	if got := f.recall(api.RecallQuery{Text: "Who am I?", Scope: ada}).Text; !strings.Contains(got, "peanuts") || !strings.Contains(got, "238") {
+		t.Errorf("after a long chat:\n%s", got)
 	}
 }
 

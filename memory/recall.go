@@ -116,7 +116,7 @@ func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, coll
 	scope, allUsers, visible := visibleTo(q)
 	list := func(more ...api.Condition) (found []candidate, err error) {
 		page, err := allowed.ListMemories(ctx, collection, api.MemoryList{Scope: scope, AllUsers: allUsers, AsOf: q.AsOf, Limit: limit,
-			IncludeMessages: len(more) > 0 || overview, Filter: &api.Filter{Must: append(more, visible)}, Select: api.Selection{Payload: true}})
+			IncludeMessages: len(more) > 0, Filter: &api.Filter{Must: append(more, visible)}, Select: api.Selection{Payload: true}})
 		for _, memory := range backend.DecodeMemories(page.Memories) {
 			found = append(found, candidate{text: memory.Text, memory: &memory})
 		}
@@ -128,7 +128,11 @@ func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, coll
 	}
 	if !text.HasWord(q.Text) {
 		hits, err = list()
-		return pinned, overviewOf(hits), err
+		if err != nil || !overview {
+			return pinned, hits, err
+		}
+		messages, err := list(isMessage)
+		return pinned, overviewOf(hits, messages), err
 	}
 	found, err := allowed.SearchMemories(ctx, collection, api.MemoryQuery{Text: q.Text, Scope: scope, AllUsers: allUsers, AsOf: q.AsOf,
 		TimeZone: q.TimeZone, Limit: limit, Filter: &api.Filter{Must: []api.Condition{visible}}, Select: api.Selection{Payload: true}})
