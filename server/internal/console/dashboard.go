@@ -92,7 +92,7 @@ func (h *Handler) serve(ctx *fasthttp.RequestCtx, name string) {
 	}
 	if err != nil {
 		response.SetStatusCode(fasthttp.StatusNotFound)
-		response.SetBodyString("not found")
+		response.SetBodyString("not found\n")
 		return
 	}
 	response.Header.SetContentType(types[name[max(strings.LastIndexByte(name, '.'), 0):]])

@@ -46,10 +46,10 @@ func TestServe(t *testing.T) {
 	f("GET", "/dashboard/", 200, "<title>console</title>", html, forgotten)
 	f("GET", "/dashboard/assets/app-1.js", 200, "console.log(1)", script, kept)
 	f("GET", "/dashboard/assets/app-1.js", 200, "console.log(1)", script, kept) // now from memory
-	f("GET", "/dashboard/assets/app-2.js", 404, "not found", textType, forgotten)
-	f("GET", "/dashboard/assets", 404, "not found", textType, forgotten)
-	f("GET", "/dashboard/../go.mod", 404, "not found", textType, forgotten)
-	f("GET", "/dashboard/%2e%2e/go.mod", 404, "not found", textType, forgotten)
+	f("GET", "/dashboard/assets/app-2.js", 404, "not found\n", textType, forgotten)
+	f("GET", "/dashboard/assets", 404, "not found\n", textType, forgotten)
+	f("GET", "/dashboard/../go.mod", 404, "not found\n", textType, forgotten)
+	f("GET", "/dashboard/%2e%2e/go.mod", 404, "not found\n", textType, forgotten)
 	f("POST", "/dashboard/", 405, "", textType, forgotten)
 	f("GET", "/dashboard", 307, "", textType, forgotten)
 	if to := string(request("GET", "/dashboard").Header.Peek("Location")); to != "dashboard/" {
