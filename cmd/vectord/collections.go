@@ -111,6 +111,11 @@ func (c *collectionsCreateCmd) Run(s *session, server *client.Client) error {
 	if whole, _, ofTenant := api.SplitTenant(c.Collection); ofTenant {
 		return fmt.Errorf("tenants share a collection, so name it %s, and add --tenants", whole)
 	}
+	if c.ReplicationFactor != nil && *c.ReplicationFactor > 1 { // a standalone server accepts any factor, as Qdrant does
+		if err := server.Do(s.Ctx, http.MethodGet, "/cluster/peers", nil, nil); err != nil {
+			return fmt.Errorf("--replication-factor needs a cluster: %w", err)
+		}
+	}
 	config, err := c.config(s, server)
 	if err != nil {
 		return err

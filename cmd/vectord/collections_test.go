@@ -46,6 +46,7 @@ func TestCreateCollections(test *testing.T) {
 	f(exitError, "--distance", "create bad --distance near")
 	f(exitUsage, "at least 1", "create bad --shards 0")
 	f(exitUsage, "at least 1", "create bad --replication-factor 0")
+	f(exitError, "needs a cluster", "create bad --replication-factor 3")
 	f(exitError, "name it bad, and add --tenants", "create bad:acme")
 	f(exitError, "doesn't exist! (HTTP 404)", "show bad")
 	f(exitError, "vectord tenant erase acme", "delete own:acme --yes")

@@ -45,7 +45,7 @@ These commands read no VECTORD_ variables except the API key, because some hosts
 
 // assistantFlags say where the memories of an assistant are.
 type assistantFlags struct {
-	URL        string `help:"Address of a running server, instead of a data directory." placeholder:"URL" name:"url" setting:""`
+	URL        string `help:"Address of a running server, instead of a data directory." placeholder:"URL" name:"url" setting:"" synonyms:"port host server"`
 	APIKey     string `help:"The server's API key." placeholder:"KEY" name:"api-key" setting:""`
 	APIKeyFile string `help:"File with the key in its first line." placeholder:"FILE" name:"api-key-file" setting:""`
 	DataDir    string `help:"Directory of the data, created if missing; default: ~/.vectord." placeholder:"DIR" setting:""`

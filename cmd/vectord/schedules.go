@@ -36,6 +36,7 @@ type schedulesSetCmd struct {
 	TimeZone      string        `help:"Time zone, such as Europe/Berlin; default: UTC." placeholder:"NAME"`
 	Missed        string        `help:"Runs to make up after an outage: last, all or none." enum:"last,all,none" default:"last"`
 	SkipIfRunning bool          `help:"Skip a run while the last task is unfinished."`
+	Paused        bool          `help:"Submit nothing until it is resumed. Without this flag, a paused schedule runs again."`
 }
 
 // Help is shown by schedules set --help.
@@ -67,7 +68,7 @@ func (c *schedulesSetCmd) Run(s *session, server *client.Client) error {
 		return err
 	}
 	return c.put(s, server, api.Schedule{Queue: c.Queue, Task: task, Cron: c.Cron, EverySeconds: int(c.Every / time.Second),
-		TimeZone: c.TimeZone, Missed: api.MissedRuns(c.Missed), SkipIfRunning: c.SkipIfRunning}, nil)
+		TimeZone: c.TimeZone, Missed: api.MissedRuns(c.Missed), SkipIfRunning: c.SkipIfRunning, Paused: c.Paused}, nil)
 }
 
 // put stores the schedule, and prints its next run.

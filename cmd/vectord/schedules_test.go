@@ -20,6 +20,7 @@ func TestSchedules(test *testing.T) {
 	f(exitOK, "next run in ", "set", "sales report", "q", `{"n":1}`, "--cron=0 9 * * MON", "--time-zone=Europe/Berlin", "--type=sales")
 	f(exitOK, "sales report  q      0 9 * * MON Europe/Berlin  in ", "list")
 	f(exitOK, `  {"payload":{"n":1},"type":"sales"}`, "show", "sales report")
+	f(exitOK, "paused", "set", "sales report", "q", "--every=1h", "--paused")
 	f(exitOK, "deleted", "delete", "sales report")
 	f(exitError, "no schedule", "delete", "sales report")
 	f(exitError, "no schedule", "pause", "sales report")

@@ -338,15 +338,12 @@ func (c *serveCmd) checkExposure(o *daemon.Config) error {
 	if o.AltAPIKey != "" && o.AltAPIKey == o.APIKey {
 		return errors.New("--api-key and --alt-api-key are the same")
 	}
-	if o.APIKey != "" || c.Insecure {
-		return nil
-	}
 	for _, a := range o.Addresses() {
 		addr, err := net.ResolveTCPAddr("tcp", a.HostPort)
 		if err != nil {
 			return fmt.Errorf("--%s takes a host and a port, such as 127.0.0.1:8080: %w", a.Protocol, err)
 		}
-		if !addr.IP.IsLoopback() {
+		if !addr.IP.IsLoopback() && o.APIKey == "" && !c.Insecure {
 			return fmt.Errorf("--%s %s is reachable from other machines, and there is no key: give --api-key, or --insecure to allow this", a.Protocol, a.HostPort)
 		}
 	}

@@ -23,7 +23,7 @@ type session struct {
 // serverFlags has the flags that say which server a command uses.
 type serverFlags struct {
 	URL        string `help:"Address of the server; local for the data of vectord mcp." default:"http://127.0.0.1:6333" name:"url" setting:"" synonyms:"p port host server addr address http"`
-	APIKey     string `help:"The server's API key." placeholder:"KEY" name:"api-key" setting:""`
+	APIKey     string `help:"The server's API key." placeholder:"KEY" name:"api-key" setting:"" synonyms:"token key"`
 	APIKeyFile string `help:"File with the key in its first line." placeholder:"FILE" name:"api-key-file" setting:""`
 }
 

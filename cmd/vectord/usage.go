@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -24,9 +25,9 @@ const synonymsTag = "synonyms"
 // program or of a group of commands, alone or before "help".
 func withHelpFlag(root *kong.Node, args []string) []string {
 	node := root
-	for i, arg := range args {
+	for _, arg := range args {
 		if arg == "help" && len(node.Children) > 0 {
-			return slices.Concat(args[:i], args[i+1:], []string{"--help"})
+			return append(slices.DeleteFunc(slices.Clone(args), func(other string) bool { return other == arg }), "--help")
 		}
 		at := slices.IndexFunc(node.Children, func(child *kong.Node) bool { return child.Name == arg })
 		if at < 0 {
@@ -58,20 +59,20 @@ func describeUsageError(err error) string {
 // suggestFlag returns the end of the error for an unknown flag. kong's own suggestion allows two
 // wrong letters in a name of any length, so it offers --cors for --port.
 func suggestFlag(unknown string, flags []*kong.Flag) string {
-	var longer, similar []string
+	var extended, similar []string
 	for _, flag := range flags {
 		switch {
 		case flag.Hidden || unknown == "":
 		case slices.Contains(strings.Fields(flag.Tag.Get(synonymsTag)), unknown):
-			return fmt.Sprintf(", did you mean --%s, as in --%[1]s %s?", flag.Name, flag.Default)
-		case strings.HasPrefix(flag.Name, unknown):
-			longer = append(longer, "--"+flag.Name)
-		case flag.Name[0] == unknown[0]: // a typo is rarely in the first letter
+			return fmt.Sprintf(", did you mean --%s, as in --%[1]s %s?", flag.Name, cmp.Or(flag.Default, flag.PlaceHolder))
+		case strings.HasPrefix(flag.Name, unknown) || strings.HasPrefix(unknown, flag.Name):
+			extended = append(extended, "--"+flag.Name)
+		case len(unknown) > 2 && strings.HasPrefix(flag.Name, unknown[:2]): // a typo is rarely at the start
 			similar = append(similar, "--"+flag.Name)
 		}
 	}
-	if len(longer) > 0 {
-		return fmt.Sprintf(", did you mean %s?", strings.Join(longer, " or "))
+	if len(extended) > 0 {
+		return fmt.Sprintf(", did you mean %s?", strings.Join(extended, " or "))
 	}
 	return suggest.Nearest("--"+unknown, similar)
 }
