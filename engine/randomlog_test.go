@@ -506,7 +506,7 @@ func (l *randomLog) resharding(c *catalog.Collection, factor int) reshardCollect
 	if c.Keyed() && l.rng.IntN(3) == 0 {
 		r.Key = new(oneOf(l, tenantKeys...))
 	}
-	command, copies := planResharding(c, r)
+	command, copies := planResharding(c, &c.Config.Params, r)
 	command.Nodes = l.placement(len(copies))
 	return command
 }

@@ -78,7 +78,7 @@ func (co *Coordinator) Reshard(ctx context.Context, name string, r api.Reshard) 
 		if err := co.fanout.checkReshard(col, r); err != nil {
 			return err
 		}
-		c, copies := planResharding(col, r)
+		c, copies := planResharding(col, &col.Config.Params, r)
 		if c.Nodes, err = co.fanout.place(col, c.Keys, copies); err != nil {
 			return err
 		}
@@ -92,15 +92,15 @@ func (co *Coordinator) Reshard(ctx context.Context, name string, r api.Reshard) 
 // willHaveShards reports whether a collection has the shards that a request asks for, once a
 // running change has ended. The numbers of the request must be valid.
 func willHaveShards(col *catalog.Collection, r api.Reshard) bool {
-	next := col
+	next, params := col, col.Config.Params // a copy, because next shares its settings with the catalog
 	if col.Resharding != nil {
 		next = col.Resharded(0)
-		next.Config.Params.ShardNumber, next.Config.Params.ReplicationFactor = col.NextShardNumber(), col.NextFactor()
+		params.ShardNumber, params.ReplicationFactor = col.NextShardNumber(), col.NextFactor()
 	}
 	if !next.Distributed || r.Key != nil && next.KeyIndex(*r.Key) < 0 {
 		return false
 	}
-	c, copies := planResharding(next, r)
+	c, copies := planResharding(next, &params, r)
 	return len(copies) == 0 && c.Factor == 0 && c.ShardNumber == 0
 }
 
@@ -130,9 +130,8 @@ func (f *fanout) checkReshard(col *catalog.Collection, r api.Reshard) error {
 
 // planResharding returns the command for a checked request, without its nodes, and the number of
 // copies of each new shard. Keys that have the wanted shards already stay as they are.
-func planResharding(col *catalog.Collection, r api.Reshard) (c reshardCollection, copies []int) {
+func planResharding(col *catalog.Collection, p *api.CollectionParams, r api.Reshard) (c reshardCollection, copies []int) {
 	c.Collection = col.Name
-	p := &col.Config.Params
 	if r.Key == nil && (r.Copies != p.ReplicationFactor || !col.Distributed) {
 		c.Factor = r.Copies
 	}

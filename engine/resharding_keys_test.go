@@ -174,7 +174,7 @@ func TestReshardingOfKeysRefuses(t *testing.T) {
 	f(co.Reshard(ctx, "c", api.Reshard{Copies: 1, Key: &keyA}), "spread all its keys first")
 	f(co.Reshard(ctx, "c", api.Reshard{Copies: 1, Key: &keyC}), `Shard key "c" not found`)
 	ordinary := b.collection()
-	early, _ := planResharding(ordinary, api.Reshard{Copies: 1})
+	early, _ := planResharding(ordinary, &ordinary.Config.Params, api.Reshard{Copies: 1})
 	for i := range uint64(3) {
 		b.must(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: api.ShardKey{Number: i}}))
 	}
