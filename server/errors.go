@@ -136,7 +136,7 @@ func (s *Server) writeError(r *request, err error) {
 			response.Header.Del(fasthttp.HeaderAllow) // set by the router; unauthenticated clients should not learn which routes exist
 			response.SetStatusCode(refused.status)
 			response.Header.SetContentType(textContentType)
-			response.SetBodyString(refused.text + r.plainLineEnd())
+			response.SetBody(r.endLine([]byte(refused.text)))
 			return
 		}
 		writeErrorText(response, r.out, refused.status, rest.Refusal{Error: refused.text}, r.start)

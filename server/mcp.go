@@ -139,9 +139,6 @@ func (a *mcpAPI) serveMCP(r *request) error {
 	}
 
 	r.bare, r.out = true, w.body
-	if len(r.out) > 0 && w.header.Get(fasthttp.HeaderContentType) == jsonContentType {
-		r.out = append(bytes.TrimSuffix(r.out, []byte("\n")), '\n')
-	}
 	response := &r.http.Response
 	response.SetStatusCode(w.status)
 	for name, values := range w.header {

@@ -85,9 +85,7 @@ const (
 func refuseEvaluation(r *request, status int, f evaluationFailure) error {
 	r.http.SetStatusCode(status)
 	r.text(jsonContentType)
-	err := r.json(f)
-	r.out = append(r.out, '\n')
-	return err
+	return r.json(f)
 }
 
 // readAttributes returns the attributes of the subject in the body. They may be absent.
@@ -126,7 +124,7 @@ func (a *evaluationAPI) evaluateFlag(r *request) error {
 		return refuseContext(r, name, err)
 	}
 	r.text(jsonContentType)
-	r.out = append(appendEvaluation(r.out, &result), '\n')
+	r.out = appendEvaluation(r.out, &result)
 	return nil
 }
 
@@ -177,7 +175,7 @@ func (a *evaluationAPI) evaluateFlags(r *request) error {
 	}
 	r.out = append(r.out, `,"eventStreams":[{"type":"sse","endpoint":{"requestUri":`...)
 	r.out = rest.AppendString(r.out, target) // part of the tag, because a new token needs a new address
-	r.out = append(r.out, "}}]}\n"...)
+	r.out = append(r.out, "}}]}"...)
 	tag := fmt.Sprintf(`"%x"`, xxh3.Hash128(r.out).Bytes())
 	r.http.Response.Header.Set(fasthttp.HeaderETag, tag)
 	if current && bytes.Contains(has, []byte(tag)) { // the header may contain several tags, and weak ones

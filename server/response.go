@@ -22,6 +22,7 @@ type responseWriter struct {
 
 	out      []byte // the response so far
 	bare     bool   // the response is sent without the envelope
+	verbatim bool   // the response is a stored value, so it gets no final newline
 	streamed bool   // the handler has passed the response to fasthttp itself
 
 	missing func() []int    // returns the shards that did not respond; nil: all must respond
@@ -74,13 +75,16 @@ func (w *responseWriter) text(contentType string) {
 	w.http.Response.Header.SetContentType(contentType)
 }
 
-// plainLineEnd returns the end of a short response in plain text. Programs may compare these texts
-// with Qdrant's, so only curl gets the newline that every response in JSON has.
-func (w *responseWriter) plainLineEnd() string {
-	if bytes.HasPrefix(w.http.UserAgent(), []byte("curl/")) {
-		return "\n"
+// endLine appends a newline to a body in JSON or plain text that lacks one. Programs may compare
+// the plain texts with Qdrant's, so those get it only for curl.
+func (w *responseWriter) endLine(body []byte) []byte {
+	contentType := w.http.Response.Header.ContentType()
+	wanted := string(contentType) == jsonContentType ||
+		string(contentType) == textContentType && bytes.HasPrefix(w.http.UserAgent(), []byte("curl/"))
+	if wanted && len(body) > 0 && body[len(body)-1] != '\n' {
+		return append(body, '\n')
 	}
-	return ""
+	return body
 }
 
 const (
@@ -139,6 +143,9 @@ func (w *responseWriter) finish() {
 	}
 	w.setSession()
 	body := w.out
+	if w.bare && !w.verbatim {
+		body = w.endLine(body)
+	}
 	if len(body) >= compressFrom {
 		response.Header.Set(fasthttp.HeaderVary, fasthttp.HeaderAcceptEncoding)
 		encoding := acceptedCoding(&w.http.Request.Header)

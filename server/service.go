@@ -59,7 +59,7 @@ func (a *serviceAPI) getRoot(r *request) error {
 		r.out = append(r.out, `,"commit":`...)
 		r.out = rest.AppendString(r.out, a.process.commit)
 	}
-	r.out = append(r.out, "}\n"...)
+	r.out = append(r.out, '}')
 	return nil
 }
 
@@ -80,7 +80,7 @@ func (a *serviceAPI) getDescription(r *request) error {
 
 func (a *serviceAPI) getHealth(r *request) error {
 	r.text(textContentType)
-	r.out = append(r.out, "healthz check passed"+r.plainLineEnd()...)
+	r.out = append(r.out, "healthz check passed"...)
 	return nil
 }
 
@@ -104,14 +104,13 @@ func (a *serviceAPI) probe(r *request, needsLeader bool) error {
 	}
 	if err != nil {
 		r.http.SetStatusCode(fasthttp.StatusServiceUnavailable)
-		r.out = append(r.out, "not ready: "+err.Error()+a.difference()+r.plainLineEnd()...)
+		r.out = append(r.out, "not ready: "+err.Error()+a.difference()...)
 		return nil
 	}
 	r.out = append(r.out, "all shards are ready"+a.warming()+a.difference()...)
 	if l := a.ledger; l != nil && l.Writable() != nil { // it stays ready, because it can answer reads
 		r.out = append(r.out, "; writes wait, because too few members of the ledger answer"...)
 	}
-	r.out = append(r.out, r.plainLineEnd()...)
 	return nil
 }
 

@@ -79,7 +79,7 @@ func (a *snapshotsAPI) long(r *request, what string, work func(ctx context.Conte
 	}()
 	r.text(jsonContentType)
 	r.http.SetStatusCode(fasthttp.StatusAccepted)
-	r.out = append(r.out, `{"status":"accepted","time":0.0}`+"\n"...)
+	r.out = append(r.out, `{"status":"accepted","time":0.0}`...)
 	return nil
 }
 

@@ -100,6 +100,7 @@ func (a *statesAPI) getState(r *request, key string) error {
 		contentType = api.DefaultContentType
 	}
 	r.text(contentType)
+	r.verbatim = true
 	r.setETag(state.Version)
 	header := &r.http.Response.Header
 	header.Set(fasthttp.HeaderLastModified, string(fasthttp.AppendHTTPDate(nil, state.UpdatedAt.Time())))

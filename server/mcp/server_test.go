@@ -715,6 +715,9 @@ func TestNoParams(t *testing.T) {
 				}
 				body, err := io.ReadAll(resp.Body)
 				resp.Body.Close()
+				if resp.Header.Get("Content-Type") == "application/json" && !strings.HasSuffix(string(body), "}\n") {
+					t.Errorf("%s: %q lacks the final newline", method, body)
+				}
 				if err != nil || resp.StatusCode >= 500 || strings.Contains(string(body), "the server's log") {
 					t.Errorf("%s%s in %s: %d %s, %v", method, params, revision, resp.StatusCode, body, err)
 				}
