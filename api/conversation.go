@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 )
 
@@ -136,4 +137,6 @@ type RecalledMemory struct {
 	Role    string      `json:"role,omitempty"`
 	Speaker string      `json:"speaker,omitempty"`
 	Sources []PointID   `json:"sources,omitempty"`
+
+	Metadata json.RawMessage `json:"metadata,omitempty"`
 }

@@ -37,6 +37,7 @@ type composer struct {
 	outdated      map[api.PointID]bool // see follower
 
 	head     string
+	headings [len(headings)]string
 	tokens   int // of head, and of all sections with lines
 	sections [len(headings)][]line
 	have     map[string]bool // the normalized text of each line
@@ -53,8 +54,16 @@ func newComposer(q *api.RecallQuery, now time.Time, outdated map[api.PointID]boo
 	words := wordsOf(clip(q.Text, searchedBytesMax))
 	slices.Sort(words)
 	return &composer{zone: now.Location(), words: slices.Compact(words), excerptTokens: max(q.Tokens/excerptsMin, excerptTokensMin),
-		outdated: outdated, head: head, tokens: tokensIn(head), have: map[string]bool{},
+		outdated: outdated, head: head, headings: headings, tokens: tokensIn(head), have: map[string]bool{},
 		out: api.Recalled{Memories: []api.RecalledMemory{}}}
+}
+
+// noteSession changes the heading of the messages if some hits belong to the asking session. They
+// get no section of their own, because all messages must stay in the order of time.
+func (c *composer) noteSession(session string, hits []candidate) {
+	if session != "" && slices.ContainsFunc(hits, func(h candidate) bool { return h.isMessage() && h.memory.Scope.SessionID == session }) {
+		c.headings[sectionMessages] = "From this and earlier conversations:\n"
+	}
 }
 
 // addAll adds each candidate that is no repeat, if the context then has at most so many tokens.
@@ -71,7 +80,7 @@ func (c *composer) addAll(candidates []candidate, tokensMax int) {
 		section, label, created := c.place(one)
 		fixed := tokensIn(label + "\n")
 		if len(c.sections[section]) == 0 {
-			fixed += tokensIn(headings[section])
+			fixed += tokensIn(c.headings[section])
 		}
 		tokens := c.excerptTokens
 		if one.memory != nil && one.memory.Pinned { // a rule should not lose its exception
@@ -135,7 +144,7 @@ func (c *composer) record(one *candidate, excerpt string) {
 	}
 	m := one.memory
 	c.out.Memories = append(c.out.Memories, api.RecalledMemory{ID: *m.ID, Text: excerpt, Score: one.score, Kind: m.Kind, Scope: m.Scope,
-		Created: m.Created, Pinned: m.Pinned, Role: m.Role, Speaker: m.Speaker, Sources: m.Sources})
+		Created: m.Created, Pinned: m.Pinned, Role: m.Role, Speaker: m.Speaker, Sources: m.Sources, Metadata: m.Metadata})
 }
 
 // recalled returns the context. Its lines are in the order of time, so that a reader sees which of
@@ -148,7 +157,7 @@ func (c *composer) recalled() api.Recalled {
 	b.WriteString(c.head)
 	for i, lines := range c.sections {
 		if len(lines) > 0 {
-			b.WriteString(headings[i])
+			b.WriteString(c.headings[i])
 		}
 		slices.SortStableFunc(lines, func(a, b line) int { return a.created.Compare(b.created) })
 		for _, l := range lines {

@@ -907,3 +907,22 @@ func TestPinnedAnswerKeepsItsPlace(t *testing.T) {
 		}
 	}
 }
+
+func TestContextNamesTheAskingSession(t *testing.T) {
+	f := start(t, nil)
+	f.remember(api.Conversation{Scope: api.MemoryScope{UserID: "ada", SessionID: "a"}, Messages: chat("I love green tea.")})
+	for session, want := range map[string]string{"a": "From this and earlier", "b": "From earlier", "": "From earlier"} {
+		got := f.recall(api.RecallQuery{Text: "tea", Scope: api.MemoryScope{UserID: "ada", SessionID: session}})
+		if !strings.Contains(got.Text, want) {
+			t.Errorf("session %q gets %q", session, got.Text)
+		}
+	}
+}
+
+func TestHitsOfContextHaveMetadata(t *testing.T) {
+	f := start(t, nil)
+	f.store(api.Memory{Text: "Ada loves green tea.", Scope: ada, Metadata: []byte(`{"ticket":7}`)})
+	if got := f.recall(api.RecallQuery{Text: "tea", Scope: ada}).Memories; len(got) != 1 || string(got[0].Metadata) != `{"ticket":7}` {
+		t.Errorf("got %+v", got)
+	}
+}

@@ -70,6 +70,7 @@ func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collecti
 	hits = newestOfEach(hits)
 	slices.SortStableFunc(pinned, func(a, b candidate) int { return cmp.Compare(rankOf(hits, a.memory), rankOf(hits, b.memory)) })
 	c := newComposer(&q, now.In(zone), f.outdated)
+	c.noteSession(q.Scope.SessionID, hits)
 	c.addAll(pinned, q.Tokens/2) // they must leave room for the answer
 	c.addAll(answerFirst(hits), q.Tokens)
 	c.addAll(pinned, q.Tokens)
