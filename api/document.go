@@ -145,6 +145,8 @@ type DocumentOptions struct {
 	// NoWait makes the write return as soon as the documents are durable and found by their words.
 	// Otherwise it also waits for their vectors, until two thirds of its time have passed.
 	NoWait bool
+	// NoCreate makes the write fail with KindNotFound if the collection does not exist.
+	NoCreate bool
 }
 
 // DocumentResult is the result of storing one document.

@@ -2,8 +2,8 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"net/http"
-	"strconv"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/arguments"
@@ -25,8 +25,8 @@ func (c documents) Store(ctx context.Context, collection string, documents []api
 	var result struct {
 		Documents []api.DocumentResult `json:"documents"`
 	}
-	err := c.change(ctx, http.MethodPut, collectionPath(collection, "/documents?wait="+strconv.FormatBool(!o.NoWait)),
-		rest.Documents{Documents: documents}, &result)
+	path := collectionPath(collection, fmt.Sprintf("/documents?wait=%t&create=%t", !o.NoWait, !o.NoCreate))
+	err := c.change(ctx, http.MethodPut, path, rest.Documents{Documents: documents}, &result)
 	return result.Documents, err
 }
 

@@ -9,17 +9,18 @@ import (
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// StoreDocuments implements backend.Documents. It creates a missing collection, as Remember does. A
-// caller who may not create it must use the Engine instead.
+// StoreDocuments implements backend.Documents. It creates a missing collection, as Remember does.
 func (m *Manager) StoreDocuments(ctx context.Context, collection string, all []api.NewDocument,
 	o api.DocumentOptions) ([]api.DocumentResult, error) {
-	if api.CheckCollectionOrPart(collection) == nil { // the engine reports an invalid name
-		if err := api.CheckDocuments(all); err != nil {
-			return nil, err
-		}
-		if err := m.EnsureCollection(ctx, m.ResolveAlias(collection)); err != nil {
-			return nil, err
-		}
+	results, err := m.Engine.StoreDocuments(ctx, collection, all, o)
+	if o.NoCreate || !lacksCollection(err) || api.CheckCollectionOrPart(collection) != nil {
+		return results, err
+	}
+	if err := api.CheckDocuments(all); err != nil { // a refused write must create nothing
+		return nil, err
+	}
+	if err := m.EnsureCollection(ctx, m.ResolveAlias(collection)); err != nil {
+		return nil, err
 	}
 	return m.Engine.StoreDocuments(ctx, collection, all, o)
 }

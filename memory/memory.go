@@ -106,6 +106,11 @@ func (m *Manager) EnsureCollection(ctx context.Context, name string) error {
 	return err
 }
 
+// lacksCollection reports whether a failed write may succeed after EnsureCollection.
+func lacksCollection(err error) bool {
+	return api.KindOf(err) == api.KindNotFound || api.CodeOf(err) == api.CodeNoTenantField
+}
+
 func (m *Manager) ensureExists(ctx context.Context, name string) error {
 	if m.CollectionExists(m.ResolveAlias(name)) {
 		return nil
@@ -132,8 +137,8 @@ func (m *Manager) StoreMemories(ctx context.Context, collection string, memories
 	needsOwnCollection := func(one api.Memory) bool {
 		return one.Vector != nil || one.Model != "" || one.Using != "" || one.Check() != nil
 	}
-	missing := api.KindOf(err) == api.KindNotFound || api.CodeOf(err) == api.CodeNoTenantField
-	if whole, _, _ := api.SplitTenant(collection); !missing || whole != api.DefaultMemoryCollection || slices.ContainsFunc(memories, needsOwnCollection) {
+	whole, _, _ := api.SplitTenant(collection)
+	if !lacksCollection(err) || whole != api.DefaultMemoryCollection || slices.ContainsFunc(memories, needsOwnCollection) {
 		return results, err
 	}
 	if err := m.EnsureCollection(ctx, collection); err != nil {

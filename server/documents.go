@@ -11,8 +11,7 @@ import (
 // documentsAPI serves the routes for documents.
 type documentsAPI struct {
 	documents backend.Documents
-	creating  backend.Documents // also creates a missing collection
-	cluster   Forwarder         // nil: standalone
+	cluster   Forwarder // nil: standalone
 	log       *slog.Logger
 }
 
@@ -27,12 +26,13 @@ func (a *documentsAPI) routes() []route {
 }
 
 func (a *documentsAPI) storeDocuments(r *request, body rest.Documents) error {
-	o := api.DocumentOptions{NoWait: string(r.http.QueryArgs().Peek("wait")) == "false"}
-	to := a.documents
-	if r.caller.MayCreate(r.collection) {
-		to = a.creating
+	create, err := r.params.boolean("create")
+	if err != nil {
+		return err
 	}
-	results, err := to.StoreDocuments(r.ctx, r.collection, body.Documents, o)
+	args := r.http.QueryArgs()
+	results, err := a.documents.StoreDocuments(r.ctx, r.collection, body.Documents, api.DocumentOptions{
+		NoWait: string(args.Peek("wait")) == "false", NoCreate: args.Has("create") && !create || !r.caller.MayCreate(r.collection)})
 	return r.reply(map[string]any{"documents": results}, err)
 }
 

@@ -116,7 +116,10 @@ func (s *Server) remember(ctx context.Context, in rememberIn) (plain, error) {
 			m.Kind = api.MemorySemantic
 		}
 	}
-	if err := cmp.Or(m.Check(), s.ensureCollection(ctx, o.collection)); err != nil {
+	if err := m.Check(); err != nil { // a refused memory must create nothing
+		return "", err
+	}
+	if err := s.ensureCollection(ctx, o.collection); err != nil {
 		return "", err
 	}
 	results, err := o.memories.StoreMemories(ctx, o.collection, []api.Memory{m}, &api.MemoryDedup{}, api.WriteOptions{})

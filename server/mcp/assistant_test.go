@@ -180,6 +180,9 @@ func TestDocuments(t *testing.T) {
 		t.Errorf("the hook gets %+v, %v", got, err)
 	}
 	h.says("search_documents", `{"text":"refunds","prefix":"none"}`, "No passage fits.")
+	if got := h.text("search_documents", `{"text":"Who painted that sunrise?"}`); !strings.Contains(got, "fit only weakly") {
+		t.Errorf("an unrelated question gets: %s", got)
+	}
 	if got := h.text("search_documents", `{"text":"oven","limit":20}`); len(got) > 10_000 || !strings.HasPrefix(got, "[oven.txt") || !strings.Contains(got, "did not fit") {
 		t.Errorf("got %d bytes: %s", len(got), got)
 	}
@@ -233,4 +236,14 @@ func TestTokensOfAssistants(t *testing.T) {
 	bob.says("search_documents", `{"text":"plans"}`, "There are no documents.…")
 	bob.says("search_documents", `{"text":"plans","collection":"documents"}`, forbidden)
 	reader.says("recall", `{}`, "Ada is vegan.")
+}
+
+func TestRefusedWritesCreateNoCollection(t *testing.T) {
+	s, n := realServer(t, "other")
+	h := window(t, s, "/shop")
+	said := h.text("remember", `{"text":"`+strings.Repeat("x", api.MaxDocumentBytes+1)+`"}`) +
+		h.text("add_document", `{"name":"a","text":"tea","metadata":1}`)
+	if got := n.Engine().Collections(); len(got) != 1 {
+		t.Errorf("there are the collections %q after: %s", got, said)
+	}
 }

@@ -17,6 +17,8 @@ const (
 	defaultPassages, maxPassages = 4, 20
 	passagesBytesMax             = 8_000 // see recallTokensMax
 	copiesShownMax               = 3
+	// With the built-in model, most questions about another topic find no passage with this score.
+	fittingScoreMin = 0.4
 	// A search that names no collection covers at most searchedCollectionsMax.
 	searchedCollectionsMax = 20
 )
@@ -47,10 +49,8 @@ func (s *Server) addDocument(ctx context.Context, in addDocumentIn) (plain, erro
 	if project := visitOf(ctx).setup.Project; project != NoProject {
 		document.Name = s.memories.DocumentName(collection, project, in.Name)
 	}
-	if err := s.ensureCollection(ctx, collection); err != nil {
-		return "", err
-	}
-	results, err := s.engine.StoreDocuments(ctx, collection, []api.NewDocument{document}, api.DocumentOptions{})
+	o := api.DocumentOptions{NoCreate: !visitOf(ctx).caller.MayCreate(collection)}
+	results, err := s.memories.StoreDocuments(ctx, collection, []api.NewDocument{document}, o)
 	if err != nil {
 		return "", err
 	}
@@ -95,6 +95,9 @@ func (s *Server) searchDocuments(ctx context.Context, in searchDocumentsIn) (pla
 	}
 	slices.SortStableFunc(hits, func(a, b passageHit) int { return cmp.Compare(b.Score, a.Score) })
 	answer := describePassages(hits[:min(len(hits), limit)])
+	if len(hits) > 0 && hits[0].Score < fittingScoreMin {
+		answer += "\n\nThese passages fit only weakly. The documents may use other words, or lack the answer."
+	}
 	if waiting > 0 {
 		answer += plain(fmt.Sprintf("\n\nPassages that are not embedded yet, and found only by their words: %d", waiting))
 	}

@@ -393,11 +393,11 @@ func inputSchema[In any](spec *toolSpec) *jsonschema.Schema {
 }
 
 // listedSchema returns the short schema for the list of tools. It has the type and the description
-// of each argument that has a description, but not the members of objects.
+// of each argument that is required or has a description, but not the members of objects.
 func listedSchema(full *jsonschema.Schema) *jsonschema.Schema {
 	listed := &jsonschema.Schema{Type: "object", Properties: map[string]*jsonschema.Schema{}, Required: full.Required}
 	for name, p := range full.Properties {
-		if p.Description == "" {
+		if p.Description == "" && !slices.Contains(full.Required, name) {
 			continue
 		}
 		short := &jsonschema.Schema{Type: p.Type, Types: p.Types, Enum: p.Enum, Description: p.Description}
