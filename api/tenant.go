@@ -26,6 +26,9 @@ const (
 	// SharedShardKey holds the tenants that have no key of their own, in a collection that has both
 	// shard keys and a tenant field.
 	SharedShardKey = "default"
+	// TenantRevisionPrefix begins the revisions of tenants' documents. Other revisions have only
+	// hexadecimal digits.
+	TenantRevisionPrefix = "t"
 )
 
 // OfTenant returns the name of a tenant's part of a collection or an alias, such as "notes:acme".

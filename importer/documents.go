@@ -18,7 +18,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/folder"
-	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
@@ -78,7 +77,7 @@ func (o *Options) importDocuments(s *session) error {
 		if !o.Prune {
 			return im.outcome()
 		}
-		if im.server, err = o.Client(1); err != nil {
+		if im.server, err = o.connect(); err != nil {
 			return err
 		}
 		if err := im.checkSources(documents, prefixes, o.Prefix != ""); err != nil {
@@ -86,7 +85,7 @@ func (o *Options) importDocuments(s *session) error {
 		}
 		return cmp.Or(im.pruneFiles(files, prefixes, true), im.outcome())
 	}
-	if im.server, err = o.Client(transfer.Attempts); err != nil {
+	if im.server, err = o.connect(); err != nil {
 		return err
 	}
 	if err := EnsureTextCollection(s.Ctx, im.server, o.Collection, s.Stderr); err != nil {
@@ -109,11 +108,10 @@ func (o *Options) importDocuments(s *session) error {
 	} else if err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged; embedded %d of %s in %.1f s\n",
-		terminal.Counted(im.total(), "document"), o.Collection, im.stored[api.DocumentCreated], im.stored[api.DocumentUpdated],
-		im.stored[api.DocumentUnchanged], max(im.embedded-im.waiting, 0), terminal.Counted(im.passages, "passage"), time.Since(begin).Seconds())
+	im.summarize(time.Since(begin))
 	im.advise()
 	im.noteRenamed(prefixes)
+	im.noteSingles(documents)
 	if o.Watch {
 		return o.watch(s, im.server, files)
 	}
@@ -151,7 +149,7 @@ func (o *Options) listFiles(ctx context.Context) (files []folder.File, prefixes 
 			return nil, nil, fmt.Errorf("%s has a table or vectors: import it without documents and their flags", arg)
 		}
 		if o.Prefix == "" {
-			if f.Name, err = o.nameInFolder(ctx, absolute, known); err != nil {
+			if err := o.placeInFolder(ctx, &f, absolute, known); err != nil {
 				return nil, nil, err
 			}
 		}
@@ -323,7 +321,8 @@ func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 	if len(batch) == 0 {
 		return nil
 	}
-	results, err := im.server.Documents().Store(im.Ctx, im.collection, batch, api.DocumentOptions{NoWait: true})
+	// A collection that was deleted meanwhile must not come back with only the remaining files.
+	results, err := im.server.Documents().Store(im.Ctx, im.collection, batch, api.DocumentOptions{NoWait: true, NoCreate: true})
 	refused := api.KindOf(err) == api.KindTooLarge || api.KindOf(err) == api.KindUnprocessable
 	switch {
 	case refused && len(batch) == 1:
@@ -374,6 +373,16 @@ func (im *documentImport) awaitVectors(all bool) error {
 			return fmt.Errorf("the documents are stored, and the server goes on embedding them: %w", im.Ctx.Err())
 		}
 	}
+}
+
+func (im *documentImport) summarize(took time.Duration) {
+	fmt.Fprintf(im.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged; embedded %d of %s in %.1f s",
+		terminal.Counted(im.total(), "document"), im.collection, im.stored[api.DocumentCreated], im.stored[api.DocumentUpdated],
+		im.stored[api.DocumentUnchanged], max(im.embedded-im.waiting, 0), terminal.Counted(im.passages, "passage"), took.Seconds())
+	if reused := im.passages - im.embedded; reused > 0 && im.waiting == 0 {
+		fmt.Fprintf(im.Stdout, ", because %d had a vector already", reused)
+	}
+	fmt.Fprintln(im.Stdout)
 }
 
 // advise says what keeps searches from being as good as they can be.

@@ -68,6 +68,14 @@ func newSession(ctx context.Context, stdout, stderr io.Writer) *session {
 	return &session{Ctx: transfer.ShowRetries(ctx, stderr), Stdout: stdout, Stderr: stderr}
 }
 
+// connect returns a client. A dry run needs no server, so it does not wait for one.
+func (o *Options) connect() (*client.Client, error) {
+	if o.DryRun {
+		return o.Client(1)
+	}
+	return o.Client(transfer.Attempts)
+}
+
 func (o *Options) columns() table.Options {
 	columns := o.Columns
 	if o.FirstID != nil {
@@ -79,9 +87,9 @@ func (o *Options) columns() table.Options {
 // access is what the server says about the client's key.
 type access struct{ Permission, Tenant string }
 
-// accessOf fails only if no server answers. Qdrant does not have this route.
+// accessOf returns no access for a server without this route, such as Qdrant.
 func accessOf(ctx context.Context, server *client.Client) (a access, err error) {
-	if err = server.Do(ctx, http.MethodGet, "/access", nil, &a); client.StatusOf(err) != 0 {
+	if err = server.Do(ctx, http.MethodGet, "/access", nil, &a); client.StatusOf(err) == http.StatusNotFound {
 		return a, nil
 	}
 	return a, err

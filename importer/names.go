@@ -3,16 +3,17 @@ package importer
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/folder"
-	"github.com/vectord/vectord/importer/internal/transfer"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // prefixOf returns the beginning of the names in a folder, without a final slash. dir is absolute.
@@ -20,68 +21,109 @@ func (o *Options) prefixOf(dir string) string {
 	return path.Clean(cmp.Or(o.Prefix, filepath.Base(dir)))
 }
 
-// folders returns the prefix of each folder among the arguments, by its absolute path.
-func (o *Options) folders() map[string]string {
-	prefixes := map[string]string{}
+// withoutLinks returns the real path of a file, or the given one if it has none.
+func withoutLinks(file string) string {
+	resolved, _ := filepath.EvalSymlinks(file)
+	return cmp.Or(resolved, file)
+}
+
+// folders returns the folders among the arguments, by their real paths.
+func (o *Options) folders() map[string]source {
+	all := map[string]source{}
 	for _, arg := range o.Files {
 		if dir, err := filepath.Abs(arg); err == nil && isFolder(arg) { // listFiles reports the error
-			prefixes[dir] = o.prefixOf(dir)
+			all[withoutLinks(dir)] = source{dir, o.prefixOf(dir) + "/"}
 		}
 	}
-	return prefixes
+	return all
 }
 
 // rememberFolders notes the imported folders in the user's cache. The sources of their documents
 // are not enough, because a single file with a --prefix has the same source as its whole folder.
+// A folder has a note for each prefix. Notes name no collection, because that may have aliases.
 func (o *Options) rememberFolders() {
-	for dir, prefix := range o.folders() {
-		source{dir, prefix + "/"}.remember(o.folderID(dir))
+	for dir, s := range o.folders() {
+		s.remember(hashOfPath(dir), s.id())
 	}
 }
 
-func (o *Options) folderID(dir string) string { return hashOfPath(o.Collection + "\x00" + dir) }
-
-// nameInFolder returns the name that the nearest imported folder gives a file, or else the file's
-// own name. file is absolute. known caches the results of importedAs.
-func (o *Options) nameInFolder(ctx context.Context, file string, known map[string]string) (_ string, err error) {
-	for dir, below := file, ""; dir != filepath.Dir(dir); {
-		dir, below = filepath.Dir(dir), path.Join(filepath.Base(dir), below)
-		if _, ok := known[dir]; !ok {
-			if known[dir], err = o.importedAs(ctx, dir); err != nil {
-				return "", err
+// placeInFolder gives a single file the name and the source that it has in the nearest imported
+// folder, if there is one. known caches the results of importedAs.
+func (o *Options) placeInFolder(ctx context.Context, f *folder.File, absolute string, known map[string]source) (err error) {
+	for _, file := range []string{absolute, withoutLinks(absolute)} {
+		for dir, below := file, ""; dir != filepath.Dir(dir); {
+			dir, below = filepath.Dir(dir), path.Join(filepath.Base(dir), below)
+			resolved := withoutLinks(dir)
+			if _, ok := known[resolved]; !ok {
+				if known[resolved], err = o.importedAs(ctx, resolved); err != nil {
+					return err
+				}
+			}
+			if s := known[resolved]; s.Prefix != "" {
+				f.Name = s.Prefix + below
+				if there := filepath.Join(s.Dir, below); there != absolute { // one of them has a link
+					f.Path = there
+				}
+				return nil
 			}
 		}
-		if known[dir] != "" {
-			return path.Join(known[dir], below), nil
-		}
 	}
-	return filepath.Base(file), nil
+	return nil
 }
 
-// importedAs returns the prefix under which the collection has documents of a folder, or "".
-func (o *Options) importedAs(ctx context.Context, dir string) (string, error) {
-	noted, ok := sourceNamed(o.folderID(dir))
-	if !ok {
-		return "", nil
-	}
-	prefix, attempts := strings.TrimSuffix(noted.Prefix, "/"), transfer.Attempts
-	if o.DryRun {
-		attempts = 1
-	}
-	server, err := o.Client(attempts)
-	if err != nil {
-		return "", err
-	}
-	stored, err := ListDocuments(ctx, server, o.Collection, noted.Prefix)
-	if err != nil && client.StatusOf(err) != http.StatusNotFound {
-		if o.DryRun { // which needs no server
-			return prefix, nil
+// importedAs returns the note of a folder whose documents the collection has, or else a zero
+// source. dir is a real path.
+func (o *Options) importedAs(ctx context.Context, dir string) (source, error) {
+	cached, _ := sourceCacheFile(hashOfPath(dir))
+	notes, _ := os.ReadDir(cached) // most folders have none
+	for _, note := range notes {
+		s, ok := sourceNamed(hashOfPath(dir), note.Name())
+		if !ok || !SameFile(s.Dir, dir) {
+			continue
 		}
-		return "", err
+		has, err := o.hasDocumentsOf(ctx, s)
+		if err != nil && !o.DryRun {
+			return source{}, err
+		}
+		if has || err != nil { // a dry run needs no server
+			return s, nil
+		}
 	}
-	from, err := sourceOfFile(folder.File{Path: filepath.Join(dir, "any"), Name: noted.Prefix + "any"})
-	if !slices.ContainsFunc(stored, func(d api.DocumentInfo) bool { return sourceIn(d.Metadata) == from.id() }) {
-		return "", err
+	return source{}, nil
+}
+
+func (o *Options) hasDocumentsOf(ctx context.Context, s source) (bool, error) {
+	server, err := o.connect()
+	if err != nil {
+		return false, err
 	}
-	return prefix, err
+	stored, err := ListDocuments(ctx, server, o.Collection, s.Prefix)
+	if err != nil && client.StatusOf(err) != http.StatusNotFound {
+		return false, err
+	}
+	from, err := sourceOfFile(folder.File{Path: filepath.Join(s.Dir, "any"), Name: s.Prefix + "any"})
+	return slices.ContainsFunc(stored, func(d api.DocumentInfo) bool { return sourceIn(d.Metadata) == from.id() }), err
+}
+
+// noteSingles mentions the files that were imported alone before their folder. No later import
+// updates their first documents.
+func (im *documentImport) noteSingles(files []folder.File) {
+	added := map[string][]folder.File{} // by their names without a folder
+	for _, f := range files {
+		if _, old := im.before[f.Name]; !old && path.Base(f.Name) != f.Name && !slices.Contains(im.failed, f.Path) {
+			added[path.Base(f.Name)] = append(added[path.Base(f.Name)], f)
+		}
+	}
+	if len(added) == 0 {
+		return
+	}
+	stored, _ := im.list("") // this is only advice
+	for _, d := range stored {
+		for _, f := range added[d.Name] {
+			if SameFile(f.Path, LocalFile(d.Name, d.Metadata)) {
+				fmt.Fprintf(im.Stdout, "an earlier import has stored %s without its folder; to drop that copy, run: vectord documents delete %s %s\n",
+					terminal.Printable(f.Name), im.collection, terminal.ShellWord(terminal.Printable(d.Name)))
+			}
+		}
+	}
 }

@@ -59,18 +59,19 @@ func sourceOfFile(f folder.File) (source, error) {
 
 func (s source) id() string { return hashOfPath(s.Dir + "\x00" + s.Prefix) }
 
-func sourceCacheFile(id string) (string, error) {
-	if _, err := hex.DecodeString(id); err != nil { // any writer of the collection may have chosen it
+// sourceCacheFile returns the path for an id. All ids before the last one are directories.
+func sourceCacheFile(ids ...string) (string, error) {
+	if _, err := hex.DecodeString(strings.Join(ids, "")); err != nil { // any writer of the collection may have chosen them
 		return "", err
 	}
 	cache, err := os.UserCacheDir()
-	return filepath.Join(cache, "vectord", "sources", id), err
+	return filepath.Join(cache, "vectord", "sources", filepath.Join(ids...)), err
 }
 
 // remember lets sourceNamed find the source. If that fails, hits only show their names, and single
 // files are named without their folder.
-func (s source) remember(id string) {
-	file, err := sourceCacheFile(id)
+func (s source) remember(ids ...string) {
+	file, err := sourceCacheFile(ids...)
 	content, _ := json.Marshal(s) // it has only strings
 	if err == nil && os.MkdirAll(filepath.Dir(file), 0o700) == nil {
 		_ = os.WriteFile(file, content, 0o600)
@@ -78,8 +79,8 @@ func (s source) remember(id string) {
 }
 
 // sourceNamed returns the remembered source with an id.
-func sourceNamed(id string) (s source, ok bool) {
-	cached, err := sourceCacheFile(id)
+func sourceNamed(ids ...string) (s source, ok bool) {
+	cached, err := sourceCacheFile(ids...)
 	if err != nil {
 		return s, false
 	}
@@ -222,7 +223,7 @@ func (im *documentImport) noteRenamed(prefixes []string) {
 		}
 		if _, err := os.Stat(filepath.Join(s.Dir, top)); errors.Is(err, fs.ErrNotExist) {
 			fmt.Fprintf(im.Stdout, "the collection still has the documents of %[1]s, a folder that is gone; if you have renamed it, run: "+
-				"vectord documents delete %[2]s --prefix %[1]s\n", terminal.Printable(top+"/"), im.collection)
+				"vectord documents delete %[2]s --prefix %[1]s\n", terminal.ShellWord(terminal.Printable(top+"/")), im.collection)
 			return
 		}
 	}

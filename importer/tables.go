@@ -62,11 +62,7 @@ func (o *Options) importTable(s *session) (err error) {
 		return err
 	}
 	im := &tableImport{Options: o, session: s}
-	attempts := transfer.Attempts
-	if o.DryRun {
-		attempts = 1
-	}
-	if im.server, err = o.Client(attempts); err != nil {
+	if im.server, err = o.connect(); err != nil {
 		return err
 	}
 	if im.table, err = table.Open(o.Files, o.columns()); err != nil {
@@ -165,7 +161,7 @@ func (im *tableImport) findTarget() (*target, error) {
 }
 
 // tenantRevision matches the revision in the payloads of a tenant's document.
-var tenantRevision = regexp.MustCompile(`"revision": ?"t[0-9a-f]{32}"`)
+var tenantRevision = regexp.MustCompile(`"revision": ?"` + api.TenantRevisionPrefix + `[0-9a-f]{32}"`)
 
 // refuseForeignDocument returns an error for the points of another tenant's document. Their ids
 // derive from that tenant's name, so searches would ignore them.

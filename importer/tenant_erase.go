@@ -88,7 +88,11 @@ func (t *Tenant) Describe(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	}
 	for _, server := range schedulers {
-		n, err := server.Tasks().Count(s.Ctx, api.TaskScroll{Filter: api.TenantTasks(s.Name)})
+		filter, err := s.ownTasks(server.Tasks())
+		if err != nil {
+			return err
+		}
+		n, err := server.Tasks().Count(s.Ctx, api.TaskScroll{Filter: filter})
 		if err != nil {
 			return err
 		}

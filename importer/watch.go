@@ -76,10 +76,6 @@ func (w *watcher) update(files []folder.File, prefixes []string) error {
 	}
 	im := w.newDocumentImport(w.session, w.server)
 	if len(changed) > 0 {
-		// Storing would bring a deleted collection back, with only these files.
-		if _, err := im.list(changed[0].Name); err != nil {
-			return err
-		}
 		im.before = make(map[string]stamp, len(changed))
 		for _, f := range changed {
 			im.before[f.Name] = stampOf(w.known[f.Name])

@@ -1,6 +1,11 @@
 package main
 
-import "testing"
+import (
+	"os"
+	"testing"
+
+	"github.com/vectord/vectord/internal/testutil"
+)
 
 func TestFileOfImportedFolder(t *testing.T) {
 	u := newFolderUser(t)
@@ -27,4 +32,23 @@ func TestFileOfImportedFolder(t *testing.T) {
 	named("h/a.md", "a.md")
 	u.run(exitOK, "deleted", "collections", "delete", "c", "--yes")
 	named("h/new/c.md", "c.md")
+}
+
+func TestFileHasOneDocument(t *testing.T) {
+	u := newFolderUser(t)
+	u.write("h/sub/my notes.md", "Text.")
+	u.load(exitOK, "1 new", "h/sub/my notes.md")
+	u.load(exitOK, "because 1 had a vector already\n.*run: vectord documents delete c 'my notes.md'\n", "h")
+	u.run(exitOK, "deleted", "documents", "delete", "c", "my notes.md")
+
+	u.load(exitOK, "1 new", "h", "--collection", "other", "--prefix", "elsewhere")
+	ask(t, "POST", u.url+"/collections/aliases", `{"actions":[{"create_alias":{"collection_name":"c","alias_name":"alias"}}]}`)
+	for link, target := range map[string]string{"top": "h", "inner": "h/sub", "file.md": "h/sub/my notes.md"} {
+		testutil.Must(t, os.Symlink(target, link))
+	}
+	for _, path := range []string{"h/sub/my notes.md", "top/sub/my notes.md", "inner/my notes.md", "file.md"} {
+		u.write("h/sub/my notes.md", "Read at "+path)
+		u.load(exitOK, "^1 document in .*1 changed", path, "--collection", "alias")
+		u.load(exitOK, "^1 document in .*1 changed", path, "--collection", "other")
+	}
 }

@@ -267,6 +267,7 @@ func TestTenantErase(test *testing.T) {
 	t.call("POST", "/queues/"+api.LearningQueue+"/tasks", `{"payload":{"collection":"deleted:acme"}}`)
 	others := t.contentOf("globex")
 	t.expect(exitError, "add --yes", "tenant", "erase", "acme")
+	t.expect(exitError, "4 tasks and", "tenant", "erase", "acme") // the fifth only belongs to one of its runs
 	t.expect(exitOK, "5 tasks deleted", "tenant", "erase", "acme", "--yes")
 	t.expect(exitOK, "has no data of tenant", "tenant", "erase", "acme", "--yes")
 	left := t.call("POST", "/tasks/scroll", `{}`) + t.call("GET", "/schedules", "") + t.call("GET", "/collections/keys/shards", "")
@@ -330,6 +331,33 @@ func TestTenantEraseFindsLateCollections(test *testing.T) {
 		}
 		return true
 	}).expect(exitOK, `1 point of collection "memories" deleted`, "tenant", "erase", "acme", "--yes")
+}
+
+// TestImportNeedsItsAccess checks that an import never skips the checks for a tenant's token.
+func TestImportNeedsItsAccess(test *testing.T) {
+	t := newImportTest(test)
+	f := func(status, code int, want string) {
+		t.Helper()
+		t.through(func(w http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path == "/access" {
+				w.WriteHeader(status)
+			}
+			return r.URL.Path != "/access"
+		}).expect(code, want, "import", t.file("a.csv", "v\n[1 2]"), "--collection", "c", "--create")
+	}
+	f(http.StatusBadRequest, exitError, "/access")
+	f(http.StatusNotFound, exitOK, "1 written")
+}
+
+func TestImportLeavesADeletedCollectionDeleted(test *testing.T) {
+	test.Setenv("XDG_CACHE_HOME", test.TempDir())
+	t := newImportTest(test)
+	t.through(func(_ http.ResponseWriter, r *http.Request) bool {
+		if strings.HasSuffix(r.URL.Path, "/documents") {
+			t.call("DELETE", "/collections/c", "")
+		}
+		return true
+	}).expect(exitError, "doesn't exist", "import", t.file("a.txt", "Hello."), "--collection", "c")
 }
 
 func TestTransfersShowRetries(test *testing.T) {

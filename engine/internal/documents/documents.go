@@ -116,15 +116,12 @@ func (s Store) headIDs(name string) []api.PointID {
 	return slices.Compact([]api.PointID{id.ForTenant(s.Collection.Tenant), id})
 }
 
-// tenantMark begins the revisions of tenants. The others have only hexadecimal digits.
-const tenantMark = "t"
-
 // revisionOf returns the revision of a document with this content.
 func (s Store) revisionOf(content []byte) string {
 	if s.Collection.Tenant == "" {
 		return hashOf(content)
 	}
-	return tenantMark + hashOf(append(content, s.Collection.Tenant...))
+	return api.TenantRevisionPrefix + hashOf(append(content, s.Collection.Tenant...))
 }
 
 // identityKeys are the parts of a passage that owns needs.
@@ -144,7 +141,7 @@ func (s Store) amongTenants() bool { return s.Collection.Tenant == "" && s.Colle
 
 func (s Store) passageID(revision string, position int) api.PointID {
 	id := hashedID(fmt.Sprintf("passage %s %d", revision, position-1))
-	if strings.HasPrefix(revision, tenantMark) {
+	if strings.HasPrefix(revision, api.TenantRevisionPrefix) {
 		return id.ForTenant(s.Collection.Tenant)
 	}
 	return id

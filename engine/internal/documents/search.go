@@ -183,7 +183,7 @@ func (s Store) currentPassages(prefix string, known map[string]head) *api.Filter
 func (s Store) foreign() []api.Condition {
 	all := []api.Condition{{IsEmpty: RevisionKey}} // the point of a client may have the same kind
 	if s.amongTenants() {
-		all = append(all, memories.OnField(RevisionKey, api.FieldCondition{Match: &api.Match{Prefix: new(tenantMark)}}))
+		all = append(all, memories.OnField(RevisionKey, api.FieldCondition{Match: &api.Match{Prefix: new(api.TenantRevisionPrefix)}}))
 	}
 	return all
 }
