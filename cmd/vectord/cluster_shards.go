@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"text/tabwriter"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
@@ -192,6 +193,9 @@ func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
 	return err
 }
 
+// settleWaitMax is how long --wait lets moving shards hide the result of a change. Tests shorten it.
+var settleWaitMax = 10 * time.Minute
+
 // follow shows the progress until the change has ended.
 func (c *clusterReshardCmd) follow(s *session, key *api.ShardKey) error {
 	server, err := c.serverFlags.ProvideClient() // reads may be retried
@@ -200,17 +204,21 @@ func (c *clusterReshardCmd) follow(s *session, key *api.ShardKey) error {
 	}
 	bar := terminal.NewProgress(s.Stderr)
 	defer bar.Clear()
-	for service.Sleep(s.Ctx, changePollInterval) == nil {
+	for copied := time.Now(); service.Sleep(s.Ctx, changePollInterval) == nil; {
 		var of collectionShards
 		if err := server.Do(s.Ctx, http.MethodGet, shardsPath(c.Collection), nil, &of); err != nil {
 			return fmt.Errorf("the change has begun, but its progress is unknown: %w", err)
 		}
 		if of.Resharding != nil {
 			bar.Show(terminal.Counted(of.Resharding.Points, "point") + " copied")
+			copied = time.Now()
 			continue
 		}
 		err := c.checkResult(s, server, &of, key)
 		if err != nil && !of.settled() {
+			if time.Since(copied) >= settleWaitMax {
+				return fmt.Errorf("some shards still move after %s, so this may change: %w", settleWaitMax, err)
+			}
 			bar.Show("waiting for shards that move")
 			continue
 		}

@@ -217,6 +217,10 @@ func TestReshardWaits(test *testing.T) {
 	f(exitOK, "4 replicas", incomplete+" then "+keys, "2", "--shard-key=b")
 	moving := strings.Replace(keys, `"remote_shards":[`, `"remote_shards":[{"shard_key":"a","state":"Recovery"},`, 1)
 	f(exitOK, "4 replicas", moving+" then "+keys, "--shard-key=a", "--replication-factor=2")
+	before := settleWaitMax
+	defer func() { settleWaitMax = before }()
+	settleWaitMax = 0
+	f(exitError, "still move after", moving, "--shard-key=a", "--replication-factor=2")
 }
 
 // TestClusterRecoverRequests checks the requests that recover a shard and a team.
