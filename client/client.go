@@ -114,6 +114,8 @@ func New(baseURL string, o Options) (*Client, error) {
 func parseBase(address string) (string, error) {
 	u, err := url.Parse(address)
 	switch {
+	case address != "" && !strings.Contains(address, "/"):
+		return "", fmt.Errorf("server URL %q: it needs a scheme, as in http://%[1]s", address)
 	case err != nil:
 		return "", fmt.Errorf("server URL: %w", err)
 	case u.Scheme != "http" && u.Scheme != "https" || u.Host == "":

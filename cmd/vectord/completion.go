@@ -2,6 +2,11 @@ package main
 
 import (
 	"fmt"
+	"maps"
+
+	"github.com/alecthomas/kong"
+	"github.com/posener/complete"
+	"github.com/willabides/kongplete"
 )
 
 type completionCmd struct {
@@ -17,8 +22,7 @@ func (completionCmd) Help() string {
     vectord completion fish > ~/.config/fish/completions/vectord.fish`
 }
 
-// completions tell each shell to run vectord with the command line in COMP_LINE. The function run
-// answers such calls.
+// completions tell each shell to run vectord with the command line in COMP_LINE.
 var completions = map[string]string{
 	"bash": "complete -o default -C vectord vectord\n",
 	"zsh":  "autoload -Uz compinit bashcompinit && compinit && bashcompinit\ncomplete -o default -C vectord vectord\n",
@@ -29,4 +33,13 @@ var completions = map[string]string{
 func (c *completionCmd) Run(s *session) error {
 	_, err := fmt.Fprint(s.Stdout, completions[c.Shell])
 	return err
+}
+
+// completeLine answers a shell that has set COMP_LINE, and reports whether there is one.
+func completeLine(parser *kong.Kong) bool {
+	all, _ := kongplete.Command(parser) // it fails only for a tag "predictor"
+	all.Sub["help"] = complete.Command{Sub: maps.Clone(all.Sub)}
+	completer := complete.New(parser.Model.Name, all)
+	completer.Out = parser.Stdout
+	return completer.Complete()
 }

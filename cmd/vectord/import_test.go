@@ -292,6 +292,7 @@ func TestImportKeepsTheModel(test *testing.T) {
 	f("gone", "lacking", exitOK, "")
 	t.expect(exitOK, `uses the model "new"`, "change-model", "lacking", "new", "--keep-vectors")
 
+	t.expect(exitError, "has this model already", "change-model", "lacking", "new") // and a point lacks its text
 	t.expect(exitError, "restart the server with --embed-model gone", "change-model", "c", "gone")
 	t.expect(exitOK, "", "import", t.file("b.csv", "v\n[1 2 3]"), "--collection", "own", "--create")
 	t.expect(exitError, "--text-field KEY", "change-model", "own", "new")

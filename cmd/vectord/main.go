@@ -15,7 +15,6 @@ import (
 	"syscall"
 
 	"github.com/alecthomas/kong"
-	"github.com/willabides/kongplete"
 
 	"github.com/vectord/vectord/api"
 )
@@ -123,9 +122,8 @@ func run(s *session, args, environ []string) int {
 func execute(s *session, args, environ []string) int {
 	exited := -1 // set after the parser has printed the help or the version
 	parser := newParser(&commands{environ: environ}, s, func(code int) { exited = code })
-	kongplete.Complete(parser) // answers a shell that completes a command line
-	if exited >= 0 {
-		return exited
+	if completeLine(parser) {
+		return exitOK
 	}
 	command, err := parser.Parse(withHelpFlag(parser.Model.Node, args))
 	if exited >= 0 {

@@ -64,7 +64,9 @@ func (f *assistantFlags) connect() (url string, c *http.Client, key string, err 
 		return "", nil, "", err
 	}
 	url, c, err = reach(cmp.Or(f.URL, localURL+":"+f.DataDir))
-	return url, cmp.Or(c, http.DefaultClient), key, err
+	c = cmp.Or(c, http.DefaultClient)
+	_, invalid := client.New(url, client.Options{HTTPClient: c})
+	return url, c, key, cmp.Or(err, invalid)
 }
 
 // setup returns whose memories a host uses that works in a folder.

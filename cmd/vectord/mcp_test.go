@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"testing"
 
@@ -78,6 +79,14 @@ func TestConfigOfHosts(t *testing.T) {
 	f("--tokens", "codex", "--tokens", "9000")
 	f("--api-key-file", "gemini", "--url", "http://db:6333", "--api-key", "secret")
 	f("expected memory, collections, tasks or all", "opencode", "--tools", "task")
+	f("needs a scheme", "codex", "--url", "127.0.0.1:6333")
+
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	f("opencode.json:", "opencode")
+	testutil.Must(t, os.MkdirAll(home+"/.config/opencode", 0o700))
+	testutil.Must(t, os.WriteFile(home+"/.config/opencode/opencode.jsonc", nil, 0o600))
+	f("opencode.jsonc:", "opencode")
 }
 
 func TestForgettingAProject(t *testing.T) {

@@ -85,8 +85,12 @@ func (c *changeModelCmd) Run(s *session, server *client.Client) error {
 		fmt.Fprintln(s.Stdout, "cancelled the change")
 	case c.Model != "":
 		change := api.ModelChange{Model: c.Model, Using: c.Using, TextField: c.TextField, KeepVectors: c.KeepVectors}
+		before, _ := server.Collections().Info(s.Ctx, c.Collection) // the change reports the error
 		if err := server.Collections().ChangeModel(s.Ctx, c.Collection, change); err != nil {
 			return c.explain(s, server, err)
+		}
+		if before.Models[c.Using].Name == c.Model && !c.KeepVectors {
+			fmt.Fprintf(s.Stderr, "%s has this model already, and embeds its texts again; --cancel ends that\n", c.Collection)
 		}
 	}
 	return c.follow(s, server)

@@ -123,10 +123,12 @@ func TestCompletion(t *testing.T) {
 	if code != exitOK || !strings.Contains(script, "complete ") {
 		t.Fatalf("exit code %d: %s", code, script)
 	}
-	cmd := exec.Command(os.Args[0])
-	cmd.Env = []string{runAsProgram + "=1", "COMP_LINE=vectord tasks red"}
-	if out, err := cmd.Output(); err != nil || !bytes.Equal(bytes.TrimSpace(out), []byte("redrive")) {
-		t.Errorf("completed to %q: %v", out, err)
+	for line, want := range map[string]string{"tasks red": "redrive", "he": "help", "help tasks red": "redrive"} {
+		cmd := exec.Command(os.Args[0])
+		cmd.Env = []string{runAsProgram + "=1", "COMP_LINE=vectord " + line}
+		if out, err := cmd.Output(); err != nil || string(bytes.TrimSpace(out)) != want {
+			t.Errorf("completed %q to %q: %v", line, out, err)
+		}
 	}
 }
 

@@ -21,6 +21,8 @@ func (tenantCmd) Help() string {
 	return `A tenant has the shard keys with its name, the points with its name in their tenant field, and the tasks with its name as
 their fairness key: see docs/guides/tenants.md. These commands need the API key.
 
+The server keeps no list of tenants, because they need no creation. erase without --yes counts the data of one.
+
     vectord tenant export acme ./acme
     vectord tenant erase acme --yes --moved
     vectord tenant restore acme ./acme --url http://other:6333`

@@ -41,9 +41,12 @@ func withHelpFlag(root *kong.Node, args []string) []string {
 	return append(slices.Clone(args), "--help")
 }
 
+// missingValue matches kong's error for a flag that comes last, or just before another flag.
+var missingValue = regexp.MustCompile(`^(--\S+): .*\((<EOL>|long flag)\).*`)
+
 // describeUsageError returns an error of the parser, and a line that names the command's help.
 func describeUsageError(err error) string {
-	text, command := err.Error(), "vectord"
+	text, command := missingValue.ReplaceAllString(err.Error(), "$1 needs a value"), "vectord"
 	if parsed, ok := errors.AsType[*kong.ParseError](err); ok && parsed.Context != nil {
 		if selected := parsed.Context.Selected(); selected != nil {
 			command = selected.FullPath()

@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"regexp"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // Commands are the command lines that a host runs. Each begins with an absolute path, because hosts
@@ -43,7 +46,7 @@ func PrintConfig(w io.Writer, host string, c Commands) error {
 			"hooks": c.hooks("BeforeAgent", "AfterAgent")}))
 		b.WriteString("# This works only in folders that you trust. With \"trust\", Gemini CLI does not ask before forget.\n")
 	case "opencode":
-		file("~/.config/opencode/opencode.json", indented(object{"mcp": object{"vectord": object{"type": "local", "command": c.Server}}}))
+		file("~/"+openCodeConfig(), indented(object{"mcp": object{"vectord": object{"type": "local", "command": c.Server}}}))
 		file("~/.config/opencode/plugins/vectord.js", strings.Replace(openCodePlugin, "HOOK", compact(c.Hook), 1))
 	case "claude":
 		file("~/.claude.json", indented(object{"mcpServers": object{"vectord": object{"type": "stdio", "command": program, "args": args}}}))
@@ -56,13 +59,22 @@ func PrintConfig(w io.Writer, host string, c Commands) error {
 	return err
 }
 
+// openCodeConfig returns the path of OpenCode's settings below the home folder. The file with
+// comments overrides the other one.
+func openCodeConfig() string {
+	const plain, withComments = ".config/opencode/opencode.json", ".config/opencode/opencode.jsonc"
+	home, _ := os.UserHomeDir()
+	if _, err := os.Stat(filepath.Join(home, withComments)); err == nil {
+		return withComments
+	}
+	return plain
+}
+
 // hooks returns the setting "hooks" for a host with the given names of events.
 func (c *Commands) hooks(atPrompt, atReply string) map[string]any {
 	words := slices.Clone(c.Hook)
 	for i, word := range words {
-		if !plainWord.MatchString(word) {
-			words[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
+		words[i] = terminal.ShellWord(word)
 	}
 	// Gemini CLI drops the prompt if the shell does not find the program.
 	hook := json.RawMessage(`[{"hooks":[{"type":"command","command":` + compact(strings.Join(words, " ")+" || true") + `}]}]`)
@@ -72,9 +84,6 @@ func (c *Commands) hooks(atPrompt, atReply string) map[string]any {
 	}
 	return hooks
 }
-
-// plainWord matches what a shell needs no quotes for.
-var plainWord = regexp.MustCompile(`^[\w./=:@-]+$`)
 
 func compact(v any) string {
 	text, _ := json.Marshal(v) // strings, lists and maps cannot fail
