@@ -76,18 +76,19 @@ func (co *Coordinator) Ready() error { return co.db.ready() }
 // Close cancels the running operations on snapshots, and waits for them. The DB stays open.
 func (co *Coordinator) Close() { co.snapshotter.close() }
 
-// searched records how long a search took. If it is one of the slowest, it calls
+// searched counts a search and records how long it took. If it is one of the slowest, it calls
 // describe. Searches that fail are not recorded, unless they ran out of time.
-func (co *Coordinator) searched(began time.Time, err error, describe func() api.SlowSearch) {
+func (co *Coordinator) searched(kind api.SearchKind, began time.Time, err error, describe func() api.SlowSearch) {
 	late := err != nil && api.KindOf(err) == api.KindTimeout
 	if err != nil && !late {
 		return
 	}
 	ended := time.Now()
+	co.process.metrics.searches.WithLabelValues(string(kind)).Inc()
 	co.latencies.searches.Note(ended.Sub(began))
 	co.slow.Note(began, ended, func() api.SlowSearch {
 		s := describe()
-		s.TimedOut = late
+		s.Kind, s.TimedOut = kind, late
 		return s
 	})
 }
@@ -99,9 +100,9 @@ func (co *Coordinator) wrote(began time.Time, err error) {
 	}
 }
 
-func (co *Coordinator) describe(name string, kind api.SearchKind, q *api.Query, hits int) api.SlowSearch {
+func (co *Coordinator) describe(name string, q *api.Query, hits int) api.SlowSearch {
 	name, _, _ = api.SplitTenant(name)
-	s := monitor.DescribeSearch(co.catalog.ResolveAlias(name), kind, q)
+	s := monitor.DescribeSearch(co.catalog.ResolveAlias(name), q)
 	s.Hits = hits
 	return s
 }

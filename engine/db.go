@@ -181,14 +181,14 @@ func newDB(store *storage.Store, o Options) *DB {
 	db.budget = newBudget(budgetOptions{Limit: db.process.memoryLimit, Memory: db.process.memoryBytes, Hot: db.hot,
 		SetHeapLimit: o.SetHeapLimit, Malloc: db.process.mallocBytes, Disk: store.DiskAvailable,
 		RefusedForMemory: m.refusedForMemory, RefusedForDisk: m.refusedForDisk})
-	db.resources = &shard.Resources{Store: store, Metrics: m.searches, Indexing: &vectorindex.Resources{
+	db.resources = &shard.Resources{Store: store, Metrics: m.shards, Indexing: &vectorindex.Resources{
 		Store: store, HotSet: db.hot, Budget: db.budget, BufferBytesMax: db.budget.BufferBytesMax(),
 		Workers: make(vectorindex.Workers, o.IndexWorkers), Log: o.Logger, Metrics: db.process.indexes, Stop: db.stop,
 		Loaded: make(chan struct{}, 1)}}
 	db.log = &proposer{version: &db.version, budget: db.budget}
 	db.fields = &fieldBuilder{catalog: db.catalog, log: db.log, logger: o.Logger, closing: db.stop.Done()}
 
-	db.reader = &query.Reader{Store: store, Catalog: db.catalog, Gate: o.Gate, Models: db.models, Metrics: m.searches,
+	db.reader = &query.Reader{Store: store, Catalog: db.catalog, Gate: o.Gate, Models: db.models, Metrics: m.shards,
 		Now: now, AwaitField: db.fields.await, Flags: o.Flags, Searching: new(atomic.Int64),
 		Findings:      query.NewFindings(),
 		RecordsModels: o.ShardNumber == nil && !o.Untrusted, // a shard gets fingerprints from the main DB

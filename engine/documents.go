@@ -211,8 +211,8 @@ func (co *Coordinator) SearchDocuments(ctx context.Context, name string, q api.D
 		})
 		return hits, o, err
 	}, q)
-	co.searched(began, err, func() api.SlowSearch {
-		return co.describe(name, api.SearchedDocuments, &api.Query{Filter: q.Filter, Limit: q.Limit}, len(found.Passages))
+	co.searched(api.SearchedDocuments, began, err, func() api.SlowSearch {
+		return co.describe(name, &api.Query{Filter: q.Filter, Limit: q.Limit}, len(found.Passages))
 	})
 	return found, err
 }

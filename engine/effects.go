@@ -27,7 +27,10 @@ import (
 // texts. If otherLog is true, the task is in another log than the main DB.
 // That is so for all tasks of teams.
 func (co *Coordinator) PrepareWrites(ctx context.Context, e *api.Effects, otherLog bool) (logentry.EffectWrites, error) {
-	return retry(ctx, co.fanout, func() (logentry.EffectWrites, error) { return co.prepareWrites(ctx, e, otherLog) })
+	began := time.Now()
+	w, err := retry(ctx, co.fanout, func() (logentry.EffectWrites, error) { return co.prepareWrites(ctx, e, otherLog) })
+	w.OnCommit = func() { co.wrote(began, nil) }
+	return w, err
 }
 
 func (co *Coordinator) prepareWrites(ctx context.Context, e *api.Effects, otherLog bool) (logentry.EffectWrites, error) {

@@ -24,8 +24,8 @@ import (
 func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	began := time.Now()
 	hits, err := retry(ctx, co.fanout, func() ([]backend.MemoryHit, error) { return co.memories.Search(ctx, name, q) })
-	co.searched(began, err, func() api.SlowSearch {
-		return co.describe(name, api.SearchedMemories, &api.Query{Filter: q.Filter, Limit: q.Limit, Using: q.Using}, len(hits))
+	co.searched(api.SearchedMemories, began, err, func() api.SlowSearch {
+		return co.describe(name, &api.Query{Filter: q.Filter, Limit: q.Limit, Using: q.Using}, len(hits))
 	})
 	if err == nil && q.Touch && len(hits) > 0 {
 		ids := make([]api.PointID, len(hits))

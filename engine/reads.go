@@ -22,8 +22,8 @@ func (co *Coordinator) Facet(ctx context.Context, name string, f api.Facet) ([]a
 func (co *Coordinator) SearchGroups(ctx context.Context, name string, of api.Groups) ([]api.Group, error) {
 	began := time.Now()
 	groups, err := retry(ctx, co.fanout, func() ([]api.Group, error) { return co.reader.SearchGroups(ctx, name, of) })
-	co.searched(began, err, func() api.SlowSearch {
-		return co.describe(name, api.SearchedGroups, &of.Query, len(groups))
+	co.searched(api.SearchedGroups, began, err, func() api.SlowSearch {
+		return co.describe(name, &of.Query, len(groups))
 	})
 	hideVisits(name, of.Query)
 	return groups, err
@@ -77,8 +77,8 @@ func (co *Coordinator) Search(ctx context.Context, name string, q api.Query) ([]
 		q.Explain = new(api.Explanation) // for the list of slow searches
 	}
 	hits, err := retry(ctx, co.fanout, func() ([]api.Hit, error) { return co.reader.Search(ctx, name, q) })
-	co.searched(began, err, func() api.SlowSearch {
-		return co.describe(name, api.SearchedPoints, &q, len(hits))
+	co.searched(api.SearchedPoints, began, err, func() api.SlowSearch {
+		return co.describe(name, &q, len(hits))
 	})
 	hideVisits(name, q)
 	return hits, err
@@ -94,12 +94,12 @@ func (co *Coordinator) SearchBatch(ctx context.Context, name string, queries []a
 	if len(queries) == 0 {
 		return results, err
 	}
-	co.searched(began, err, func() api.SlowSearch {
+	co.searched(api.SearchedBatch, began, err, func() api.SlowSearch {
 		hits := 0
 		for i := range results {
 			hits += len(results[i])
 		}
-		s := co.describe(name, api.SearchedBatch, &queries[0], hits)
+		s := co.describe(name, &queries[0], hits)
 		s.Queries = len(queries)
 		return s
 	})

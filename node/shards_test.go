@@ -525,7 +525,7 @@ func searchesBy(t *testing.T, n *clusterNode) (sum float64) {
 		t.Fatal(err)
 	}
 	for _, f := range families {
-		if f.GetName() == "vectord_searches_total" {
+		if f.GetName() == "vectord_search_plans_total" {
 			for _, m := range f.GetMetric() {
 				sum += m.GetCounter().GetValue()
 			}

@@ -93,8 +93,7 @@ func (s *Scheduler) callOnce(ctx context.Context, calls []api.TaskCall) ([]api.C
 			return nil, err
 		}
 		for i, at := range volatileIndexes {
-			out[at] = results[i]
-			commands.AsRequested(volatile[i].Submits, out[at].Tasks)
+			out[at] = finishCall(&volatile[i], results[i])
 		}
 	}
 	if len(durable) > 0 {
@@ -104,8 +103,7 @@ func (s *Scheduler) callOnce(ctx context.Context, calls []api.TaskCall) ([]api.C
 			return nil, err
 		}
 		for i, at := range indexes {
-			out[at] = results[i]
-			commands.AsRequested(durable[i].Submits, out[at].Tasks)
+			out[at] = finishCall(&durable[i], results[i])
 		}
 	}
 	preparedCalls.Put(volatile)
@@ -125,12 +123,17 @@ func (s *Scheduler) callAlone(ctx context.Context, c commands.Call) (api.CallOut
 	if err != nil {
 		return api.CallOutcome{}, err
 	}
-	result := value.([]api.CallOutcome)[0]
+	return finishCall(&c, value.([]api.CallOutcome)[0]), nil
+}
+
+// finishCall counts the writes of an applied call, and returns its outcome for the client.
+func finishCall(c *commands.Call, result api.CallOutcome) api.CallOutcome {
 	commands.AsRequested(c.Submits, result.Tasks)
 	if result.Err == nil && !result.Repeated {
 		result.Memories = c.Writes.Memories
+		c.Writes.Committed()
 	}
-	return result, nil
+	return result
 }
 
 // prepareCall converts the effects of a completion to the form in which they are applied. If the

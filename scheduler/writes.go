@@ -35,6 +35,9 @@ func (s *Scheduler) SubmitWithMemories(ctx context.Context, queue string, task a
 	if _, err = s.proposeHolding(ctx, c.Encode(), c.Writes.Release); api.CodeOf(err) == api.CodeShardReplaced { // see Call
 		return s.SubmitWithMemories(ctx, queue, task, m)
 	}
+	if err == nil {
+		c.Writes.Committed()
+	}
 	return submit.Tasks[0].ID, err
 }
 

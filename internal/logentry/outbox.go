@@ -42,4 +42,13 @@ type EffectWrites struct {
 	// Release, if not nil, must be called once the outcome is known. Until then, no other request can
 	// store memories of the same scopes.
 	Release func()
+	// OnCommit, if not nil, counts the writes for monitoring.
+	OnCommit func()
+}
+
+// Committed calls OnCommit. The proposer calls it unless the command was refused or a repetition.
+func (w *EffectWrites) Committed() {
+	if w.OnCommit != nil {
+		w.OnCommit()
+	}
 }

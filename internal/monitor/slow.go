@@ -115,8 +115,8 @@ func (l *SlowLog) Slowest(now time.Time) []api.SlowSearch {
 }
 
 // DescribeSearch describes a query, without its duration and its hits.
-func DescribeSearch(collection string, kind api.SearchKind, q *api.Query) api.SlowSearch {
-	s := api.SlowSearch{Collection: collection, Kind: kind, Limit: q.Limit, Using: q.Using, Prefetches: len(q.Prefetch),
+func DescribeSearch(collection string, q *api.Query) api.SlowSearch {
+	s := api.SlowSearch{Collection: collection, Limit: q.Limit, Using: q.Using, Prefetches: len(q.Prefetch),
 		Fields: FilterFields(q)}
 	if q.Explain != nil {
 		s.Explanation = *q.Explain

@@ -105,7 +105,7 @@ func TestSlowLogNamesFilterFields(t *testing.T) {
 		"must_not": [{"should": [{"is_empty": {"key": "tags"}}, {"key": "city", "match": {"value": "secret"}}]}, {"has_id": [77]}],
 		"min_should": {"conditions": [{"key": "deep", "match": {"value": "secret"}}], "min_count": 1}}`),
 		Prefetch: []api.Query{{Filter: parse(`{"must": {"key": "other", "match": {"value": "secret"}}}`)}}}
-	got := DescribeSearch("c", api.SearchedPoints, &q)
+	got := DescribeSearch("c", &q)
 	if want := []string{"city", "deep", "gone", "items[].price", "items[].size", "other", "tags"}; !slices.Equal(got.Fields, want) {
 		t.Errorf("fields %q, want %q", got.Fields, want)
 	}

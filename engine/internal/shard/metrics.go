@@ -23,8 +23,8 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		exact: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_searches_exact_total",
 			Help: "Searches whose answer was exact, because their plan compared all matching vectors."}),
 	}
-	searches := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_searches_total",
-		Help: "Searches by the plan that ran: exact, list, sparse, examples, fresh, walk, filtered, scan or none."},
+	searches := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_search_plans_total",
+		Help: "Searches of vectors in a shard, by plan: exact, list, sparse, examples, fresh, walk, filtered, scan or none."},
 		[]string{"plan"})
 	for p := range m.plans {
 		m.plans[p] = searches.WithLabelValues(searchPlan(p).String())
