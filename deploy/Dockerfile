@@ -9,6 +9,7 @@ WORKDIR /src/web
 COPY web/package.json web/package-lock.json web/.npmrc ./
 RUN npm ci --ignore-scripts
 COPY web ./
+COPY models/passages/code_extensions.txt /src/models/passages/
 RUN node build.mjs
 
 FROM golang:1.26-alpine AS build

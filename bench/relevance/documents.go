@@ -118,8 +118,11 @@ func (e evidence) shareIn(hits []api.DocumentHit, texts map[string]string, budge
 			at += strings.IndexByte(text[at:], '\n') + 1
 		}
 		parts := []string{hit.Text}
-		if !strings.Contains(text[at:], hit.Text) { // it repeats the header of a table
+		if !strings.Contains(text[at:], hit.Text) { // it repeats the header of a table, or a fence
 			parts = slices.Collect(strings.Lines(hit.Text))
+			if fence := parts[0]; strings.Contains(fence, "```") || strings.Contains(fence, "~~~") {
+				parts, budget = parts[1:], budget-len(fence) // a search for it would find a later one
+			}
 		}
 		for _, part := range parts {
 			skipped := strings.Index(text[at:], part)

@@ -19,7 +19,7 @@ func visibleText(source string) outline {
 		p = &page{keepNavigation: p.navigation.isOpen()} // without its end tag, it would take the rest
 		p.read(source)
 	}
-	return outline{text: string(p.text), headings: p.headings, marks: p.marks, links: p.links, tables: p.tables}
+	return outline{text: string(p.text), headings: p.headings, marks: p.marks, links: p.links, blocks: p.tables}
 }
 
 // read takes tokens instead of a tree, because only they tell the lines of the source.
@@ -51,7 +51,7 @@ type page struct {
 	headings []heading
 	marks    []mark
 	links    []span
-	tables   []table
+	tables   []block
 
 	line        int    // of the source
 	separator   string // comes before the next visible character
@@ -115,7 +115,7 @@ func (p *page) trackRegions(tag *html.Token) {
 
 // openTable is the innermost table of a page, as far as it was read.
 type openTable struct {
-	table
+	block
 	rows, headerCells, dataCells int // the cells are those of the first row
 }
 
@@ -125,7 +125,7 @@ func (p *page) trackTable(name atom.Atom, begins bool) {
 	case name == atom.Table:
 		if len(t.header) > len("\n") {
 			t.end = len(p.text)
-			p.tables = append(p.tables, t.table)
+			p.tables = append(p.tables, t.block)
 		}
 		*t = openTable{}
 	case !begins:

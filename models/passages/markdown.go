@@ -29,24 +29,56 @@ func FrontMatter(s string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(frontMatter.FindString(s)), "---"), "---")
 }
 
-// markdownHeadings returns the headings that are not inside a list or a quote.
-func markdownHeadings(s string) (headings []heading, err error) {
+// markdownOutline finds the blocks, and the headings that are not inside a list or a quote.
+func markdownOutline(s string) (o outline, err error) {
 	if lines := strings.Count(s, "\n"); lines > markdownLinesMax {
-		return nil, api.Errorf(api.KindTooLarge, "text: %d lines of Markdown, at most %d are accepted", lines, markdownLinesMax)
+		return o, api.Errorf(api.KindTooLarge, "text: %d lines of Markdown, at most %d are accepted", lines, markdownLinesMax)
 	}
 	skipped := len(frontMatter.FindString(s))
-	source := []byte(s[skipped:])
-	for n := newBlockParser().Parse(text.NewReader(source)).FirstChild(); n != nil; n = n.NextSibling() {
+	root := newBlockParser().Parse(text.NewReader([]byte(s[skipped:])))
+	o.text = s
+	for n := root.FirstChild(); n != nil; n = n.NextSibling() {
 		h, ok := n.(*ast.Heading)
 		if !ok || h.Lines().Len() == 0 {
 			continue
 		}
-		from, to := skipped+h.Lines().At(0).Start, skipped+h.Lines().At(h.Lines().Len()-1).Stop
-		headings = append(headings, heading{start: strings.LastIndexByte(s[:from], '\n') + 1, end: to,
+		from, to := textOf(h, skipped)
+		o.headings = append(o.headings, heading{start: lineStart(s, from), end: to,
 			level: h.Level, title: s[from:to]})
 	}
-	return headings, nil
+	prose := 0 // where the latest code has ended
+	for _, code := range appendFenced(nil, root, s, skipped) {
+		o.blocks = append(o.blocks, markdownTables(s, span{prose, code.start})...)
+		o.blocks, prose = append(o.blocks, code), code.end
+	}
+	o.blocks = append(o.blocks, markdownTables(s, span{prose, len(s)})...)
+	return o, nil
 }
+
+// closingFence matches the line after fenced code, unless its list or quote has ended first.
+var closingFence = regexp.MustCompile(`\A[ \t>]*(` + "```|~~~)")
+
+// appendFenced appends the fenced code below a node of s[skipped:].
+func appendFenced(blocks []block, parent ast.Node, s string, skipped int) []block {
+	for n := parent.FirstChild(); n != nil; n = n.NextSibling() {
+		if n.Kind() != ast.KindFencedCodeBlock || n.Lines().Len() == 0 {
+			blocks = appendFenced(blocks, n, s, skipped)
+			continue
+		}
+		from, to := textOf(n, skipped)
+		from = lineStart(s, from)
+		to += len(closingFence.FindString(s[to:]))
+		blocks = append(blocks, block{span{from, to}, s[lineStart(s, max(from-1, 0)):from]})
+	}
+	return blocks
+}
+
+// textOf returns the range of a node's lines. The parser has not seen the skipped bytes.
+func textOf(n ast.Node, skipped int) (from, to int) {
+	return skipped + n.Lines().At(0).Start, skipped + n.Lines().At(n.Lines().Len()-1).Stop
+}
+
+func lineStart(s string, offset int) int { return strings.LastIndexByte(s[:offset], '\n') + 1 }
 
 // newBlockParser returns a parser for one text. It does not look at the markup within lines.
 func newBlockParser() parser.Parser {

@@ -9,6 +9,7 @@ package passages
 import (
 	"cmp"
 	"context"
+	_ "embed" // for code_extensions.txt
 	"path"
 	"slices"
 	"sort"
@@ -22,7 +23,8 @@ import (
 // Passage is a range of a document's text. For HTML, it is a range of the visible text.
 type Passage struct {
 	Text string
-	// Repeated is the length of the header with which Text begins, if it continues a table.
+	// Repeated is the length of the header with which Text begins, if it continues a table or a
+	// block of code.
 	Repeated int
 	// After has the space and punctuation up to the next passage, or an empty line if more was left
 	// out. So the passages of a document add up to its text.
@@ -66,8 +68,12 @@ func FormatOf(d *api.NewDocument) api.DocumentFormat {
 	return api.FormatText
 }
 
-var codeExtensions = strings.Fields(`bash c cc cjs clj cpp cs css dart erl ex exs go h hpp hs java jl js json jsx kt
-	lua m mjs php pl proto ps1 py r rb rs scala scss sh sql svelte swift tf toml ts tsx vue xml yaml yml zig`)
+// The console reads the same file, to show such documents as code.
+//
+//go:embed code_extensions.txt
+var codeExtensionsFile string
+
+var codeExtensions = strings.Fields(codeExtensionsFile)
 
 // outline is a text with its headings.
 type outline struct {
@@ -76,7 +82,7 @@ type outline struct {
 	// marks, if not nil, say from which lines of the source the text comes.
 	marks  []mark
 	links  []span  // in the order of the text
-	tables []table // in the order of the text
+	blocks []block // in the order of the text; they do not overlap
 }
 
 type heading struct {
@@ -206,8 +212,7 @@ func (s *splitter) outlineOf(source string, page int) (o outline, err error) {
 		if rest, ok := strings.CutPrefix(source, Untitled); ok && page > 0 {
 			o.text, s.above = rest, nil
 		}
-		o.headings, err = markdownHeadings(o.text)
-		o.tables = markdownTables(o.text)
+		o, err = markdownOutline(o.text)
 	case api.FormatRST:
 		o.headings = rstHeadings(o.text)
 	case api.FormatHTML:
@@ -222,7 +227,7 @@ func (s *splitter) holds(passage string) bool {
 }
 
 // cut divides a piece into ranges that fit the model, and that leave room for the header of a
-// table.
+// block.
 func (s *splitter) cut(ctx context.Context, o *outline, piece span) (parts []span) {
 	header := o.longestHeaderIn(piece)
 	if header != "" && !s.holds(header+header) { // the rows need half of the room

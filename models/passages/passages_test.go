@@ -90,7 +90,7 @@ func TestHeadingsContinueOnPages(t *testing.T) {
 	}
 }
 
-func TestTablesKeepTheirHeaders(t *testing.T) {
+func TestTablesAndCodeKeepTheirHeaders(t *testing.T) {
 	const rows = 300
 	fits := func(s string) bool { return len(strings.Fields(s)) <= 100 }
 	f := func(name, before, row, after, header string) {
@@ -113,6 +113,10 @@ func TestTablesKeepTheirHeaders(t *testing.T) {
 	end := "\n\n# End\nText"
 	f("a.md", "Stock\n\n| Item   | Price |\n|:-------|------:|\n", "| bolt %d | 2 |\n", end, "| Item | Price |\n|:---|---:|\n")
 	f("a.md", "Item | Price\r\n--- | ---\r\n", "bolt %d | 2\r\n", end, "Item | Price\r\n--- | ---\r\n")
+	f("a.md", "---\na: b\n---\nRun:\n```Price\n", "# bolt %d\n\n", "```"+end, "```Price\n")
+	f("a.md", "1. Run:\r\n   ~~~Price\r\n", "   bolt %d\r\n", end, "   ~~~Price\r\n")
+	f("a.md", "````Price\n```\na | b\n--|--\n", "bolt %d | 2\n", "", "````Price\n")
+	f("a.md", "- ```\n  a\n  ```\n\n", "bolt %d\n", end, "")
 	f("a.html", "<table><tr><th>Item<th>Price", "<tr><td>bolt %d<td>2", "</table><h1>End</h1>Text", "Item Price\n")
 	f("a.html", "<table>", "<tr><th>bolt %d<td>2", "</table>", "")
 }
@@ -190,6 +194,7 @@ func FuzzSplit(f *testing.F) {
 	f.Add("# A\n- b\n  > c\n\nD\n---\n<h1>é</h1>\n\n<pre>\r\n x</pre>")
 	f.Add(strings.Join(sentences(80), "\n"))
 	f.Add("a|b\n-|-\n" + strings.Repeat("c d|e\n", 40))
+	f.Add("- ```go\n" + strings.Repeat("\tc d\n", 40) + "```\n> ~~~\n> e")
 	f.Add(strings.Repeat("語", 2_000))
 	f.Add("A" + strings.Repeat("0", base64BytesMin) + "a")
 	longRun := regexp.MustCompile(fmt.Sprintf(`[A-Za-z0-9+/=\n]{%d}`, base64BytesMin))

@@ -44,11 +44,12 @@ both('documents', async (t, device) => {
 both('code and long texts', async (t, device) => {
     const server = await serve(t);
     const source = `def refund(**a, **b):\n${'    pay()\n'.repeat(25)}    return "<img src=x>${' wide'.repeat(40)}"`;
+    const script = Array.from({length: 200}, (_, i) => `# step ${i}\necho ${i === 100 ? 'zebra' : i}`).join('\n');
     const texts = {
         'shop.py': source,
         'list.md': '1. Run:\n   ```html\n   <img src=x>\n     <b>\n   ```\n2. Wait.',
         'nested.md': '````md\n```\nx\n```\n````\nOr:\n~~~\ny\n~~~',
-        'rest.md': 'end()\n```\n\nThis passage begins inside code.',
+        'long.md': `Run:\n~~~sh\n${script}\n~~~\nDone.`,
         'book.md': Array.from({length: 51}, (_, i) => `# Part\nPage ${i + 1}.`).join('\n'),
     };
     await call(server, 'PUT', '/collections/c', {vectors: {size: 256, distance: 'Cosine'}});
@@ -64,6 +65,11 @@ both('code and long texts', async (t, device) => {
         await check();
     }
 
+    await go(page, 'collections/c/documents?text=zebra'); // far from both fences
+    const inside = page.getByRole('article', {name: 'long.md'}).first();
+    await inside.getByRole('button', {name: 'Show all'}).click();
+    assert.match((await inside.locator('pre').allTextContents()).join(), /echo zebra/);
+
     const f = async (name, ...code) => {
         await go(page, 'collections/c/documents');
         await page.getByRole('link', {name}).click();
@@ -73,7 +79,7 @@ both('code and long texts', async (t, device) => {
     await f('shop.py', source);
     await f('list.md', '<img src=x>\n  <b>');
     await f('nested.md', '```\nx\n```', 'y');
-    await f('rest.md', 'end()');
+    await f('long.md', script);
     await f('book.md');
     await page.getByRole('link', {name: 'Read on'}).click();
     await page.getByText('Page 51.').waitFor();

@@ -1,5 +1,6 @@
 import type {ComponentChildren} from 'preact';
 import {useState} from 'preact/hooks';
+import codeExtensions from '../../../models/passages/code_extensions.txt';
 
 type Options = {
     text: string;
@@ -10,7 +11,7 @@ type Options = {
 /** Shows the beginning of a long text, and a button for the rest. */
 export function Folded(options: Options) {
     const [open, setOpen] = useState(false);
-    const text = options.document && !sourceFile.test(options.document) ? withOpeningFence(options.text) : options.text;
+    const {text} = options;
     const short = beginning(text);
     return (
         <>
@@ -29,8 +30,7 @@ export function beginning(text: string) {
     return text.length - start.length < hiddenLettersMin ? text : `${whole}…`;
 }
 
-// The same extensions as in models/passages.
-const sourceFile = /\.(bash|c|cc|cjs|clj|cpp|cs|css|dart|erl|exs?|go|h|hpp|hs|java|jl|json|jsx?|kt|lua|m|mjs|php|pl|proto|ps1|py|r|rb|rs|scala|scss|sh|sql|svelte|swift|tf|toml|tsx?|vue|xml|ya?ml|zig)$/i;
+const sourceFile = new RegExp(`\\.(${codeExtensions.trim().replace(/\s+/g, '|')})$`, 'i');
 
 /**
  * Shows source code as code, and other texts with the signs of Markdown that most have: code, bold,
@@ -39,11 +39,11 @@ const sourceFile = /\.(bash|c|cc|cjs|clj|cpp|cs|css|dart|erl|exs?|go|h|hpp|hs|ja
  */
 export function Text({text, words = '', document}: Options) {
     const marked = wordsOf(words);
-    const parts = sourceFile.test(document ?? '') ? ['', text] : splitAtFences(document ? withOpeningFence(text) : text);
+    const parts = sourceFile.test(document ?? '') ? ['', text] : splitAtFences(text);
     return (
         <div class="text">
             {parts.map((part, i) => i % 2
-                ? <pre key={i} tabIndex={0} aria-label="Code">{mark(part.trimEnd(), marked)}</pre>
+                ? part.trim() && <pre key={i} tabIndex={0} aria-label="Code">{mark(part.trimEnd(), marked)}</pre>
                 : part.split(/\n{2,}|^(#{1,6} .*)/m).filter((block) => block?.trim()).map((block, j) => <Block key={`${i}.${j}`} text={block.trim()} marked={marked} />))}
         </div>
     );
@@ -65,14 +65,6 @@ function splitAtFences(text: string) {
         }
     }
     return parts;
-}
-
-/** Repairs a passage that begins inside a block of code: no code follows its first fence. */
-function withOpeningFence(text: string) {
-    const lines = text.split(/\r?\n/);
-    const first = lines.findIndex((line) => fenceLine.test(line));
-    const closes = first > 0 && /^ *`+$/.test(lines[first]!) && /^ *(```|$)/.test(lines[first + 1] ?? '');
-    return closes ? `${lines[first]}\n${text}` : text;
 }
 
 function Block({text, marked}: {text: string; marked: RegExp | null}) {
