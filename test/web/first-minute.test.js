@@ -34,6 +34,9 @@ both('the first minute', async (t, device) => {
     await page.getByText('The translator did this: put this letter into French').waitFor();
     await check();
     await page.goBack();
+    await page.locator('.tour').getByRole('link', {name: 'manual', exact: true}).click();
+    await page.getByRole('row', {name: 'docs/guides/console.md'}).waitFor();
+    await page.goBack();
     await page.getByRole('button', {name: 'Remove the demo'}).click();
     await page.getByRole('dialog').getByRole('button', {name: 'Remove'}).click();
     await page.getByRole('button', {name: 'Load the demo'}).waitFor();

@@ -2,7 +2,7 @@
 
 import {join} from 'node:path';
 import {test} from 'node:test';
-import {devices, open, pageOf, serve} from './browser.js';
+import {call, devices, open, pageOf, serve} from './browser.js';
 import {failedResearch} from './research.js';
 
 const folder = join(import.meta.dirname, '../../docs/images');
@@ -16,6 +16,9 @@ test('pictures for the docs', async (t) => {
     await page.getByRole('button', {name: 'Remember this'}).click();
     await page.getByRole('button', {name: 'Close the message'}).click();
     await page.getByRole('blockquote').waitFor();
+    while ((await call(server, 'GET', '/collections/manual')).embedding) {
+        await page.waitForResponse(/overview/); // which the console keeps asking for
+    }
     await page.getByRole('listitem').filter({hasText: 'Ask the manual'}).locator('.chip').first().click();
     await page.locator('.passages li').nth(2).waitFor();
     await page.getByRole('button', {name: 'put this letter into French'}).click();
@@ -36,7 +39,7 @@ test('pictures for the docs', async (t) => {
     await page.goto(`${pageOf(server, 'collections/manual')}?text=how+do+I+back+up+the+server`);
     await page.locator('.hits > li').nth(2).waitFor();
     await shoot('search');
-    await page.goto(pageOf(server, 'collections/manual/visualize?color=file'));
+    await page.goto(pageOf(server, 'collections/manual/visualize?color=document'));
     await page.locator('.legend li').first().waitFor();
     await shoot('map');
 });

@@ -75,6 +75,8 @@ export type PassagePlace = {document: string; position: number; heading?: string
 
 export type DocumentPassage = PassagePlace & {text: string; score: number; copies?: PassagePlace[]};
 
+export type FoundPassages = {passages: DocumentPassage[]; embedding?: {waiting: number}};
+
 export type Model = {name: string; kind: 'dense' | 'sparse'; size?: number; default: boolean};
 
 export type VectorConfig = {
@@ -366,7 +368,7 @@ export type Memory = {
 
 export type Demo = {
     collection: string;
-    points: number;
+    passages: number;
     queue: string;
     agents: {agent_id: string; text: string}[];
     questions: string[];

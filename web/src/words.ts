@@ -154,3 +154,7 @@ export function newId() {
     bytes[8] = (bytes[8]! & 0x3f) | 0x80;
     return [...bytes].map((byte) => byte.toString(16).padStart(2, '0')).join('').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
 }
+
+/** Returns the text of a passage without its first line, if that only repeats its heading. */
+export const belowHeading = (text: string, heading = '') =>
+    text.replace(/^#+ (.+)[\r\n]+/, (line, title: string) => (heading.includes(title) ? '' : line));

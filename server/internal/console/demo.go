@@ -4,12 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"slices"
-	"strconv"
-
-	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/docs"
 	"github.com/vectord/vectord/internal/backend"
 )
 
@@ -17,9 +16,6 @@ import (
 const (
 	Collection = "manual"
 	Queue      = "demo"
-
-	// wordVectors is the name of the sparse vectors in Collection.
-	wordVectors = "bm25"
 )
 
 // madeBy marks the collection and the agents of the demo, so that a later call can tell them from
@@ -30,13 +26,12 @@ const (
 	madeBy    = "vectord's demo"
 )
 
-// fileKey is the payload path of a passage's file.
-const fileKey = "file"
+// folder begins the names of the manual's documents.
+const folder = "docs/"
 
 // metadata is the metadata of the collection.
 type metadata struct {
-	MadeBy  string `json:"made_by"`
-	Content string `json:"content"` // hash of all passages; "": they are not complete
+	MadeBy string `json:"made_by"`
 }
 
 // agents are the agents of the demo. Their texts say what they do in the words of the tasks.
@@ -67,7 +62,7 @@ var questions = []struct{ text, title string }{
 // Content is the response to POST /demo: what the demo has created, and what to try with it.
 type Content struct {
 	Collection string   `json:"collection"`
-	Points     int      `json:"points"`
+	Passages   int      `json:"passages"`
 	Queue      string   `json:"queue"`
 	Agents     []Agent  `json:"agents"`
 	Questions  []string `json:"questions"` // that the collection answers
@@ -90,7 +85,7 @@ type Task struct {
 type Demo struct {
 	Engine interface {
 		backend.Collections
-		backend.Points
+		backend.Documents
 	}
 	Tasks backend.Scheduler
 }
@@ -103,14 +98,19 @@ func (d Demo) Load(ctx context.Context) (Content, error) {
 	if err != nil {
 		return Content{}, err
 	}
-	points, err := d.loadManual(ctx, own.collection)
+	if !own.collection {
+		if err := d.createCollection(ctx); err != nil {
+			return Content{}, err
+		}
+	}
+	passages, err := d.loadManual(ctx)
 	if err != nil {
 		return Content{}, err
 	}
 	if err := d.loadAgents(ctx); err != nil {
 		return Content{}, err
 	}
-	c := Content{Collection: Collection, Points: points, Queue: Queue, Agents: agents, Tasks: tasks}
+	c := Content{Collection: Collection, Passages: passages, Queue: Queue, Agents: agents, Tasks: tasks}
 	for _, q := range questions {
 		c.Questions = append(c.Questions, q.text)
 	}
@@ -119,7 +119,7 @@ func (d Demo) Load(ctx context.Context) (Content, error) {
 
 // existing says which parts of the demo exist.
 type existing struct {
-	collection *metadata // nil: none
+	collection bool
 	queue      bool
 	agents     []string
 }
@@ -134,8 +134,9 @@ func (d Demo) look() (own existing, err error) {
 	info, err := d.Engine.CollectionInfo(Collection)
 	switch {
 	case err == nil:
-		own.collection = &metadata{}
-		if json.Unmarshal(info.Config.Metadata, own.collection) != nil || own.collection.MadeBy != madeBy ||
+		var m metadata
+		own.collection = true
+		if json.Unmarshal(info.Config.Metadata, &m) != nil || m.MadeBy != madeBy ||
 			d.Engine.ResolveAlias(Collection) != Collection {
 			return own, taken("collection", Collection)
 		}
@@ -158,69 +159,53 @@ func (d Demo) look() (own existing, err error) {
 	if api.CodeOf(err) == api.CodeQueueNotFound {
 		return own, nil
 	}
-	if err == nil && own.collection == nil && own.agents == nil {
+	if err == nil && !own.collection && own.agents == nil {
 		return own, taken("queue", Queue)
 	}
 	own.queue = true
 	return own, err
 }
 
-// batch is how many points one write has. A write is refused as a whole if the request ends, so
-// smaller ones lose less.
-const batch = 64
-
-// loadManual writes a point for each passage, unless all of them are there. own is
-// the metadata of the collection, or nil if it does not exist. The result is the number of
-// passages.
-func (d Demo) loadManual(ctx context.Context, own *metadata) (int, error) {
-	all, err := passages()
+// loadManual stores the pages of the manual, and returns the number of their passages. It does not
+// wait for the vectors, which take up to a minute: words alone answer the suggested questions.
+func (d Demo) loadManual(ctx context.Context) (passages int, err error) {
+	files, err := fs.Glob(docs.Pages, "*/*.md")
 	if err != nil {
 		return 0, err
 	}
-	points, hash := make([]api.Point, len(all)), xxh3.New()
-	ids := make([]api.PointID, len(all))
-	for i := range all {
-		payload, err := json.Marshal(all[i])
+	pages := make([]api.NewDocument, len(files))
+	for i, file := range files {
+		text, err := docs.Pages.ReadFile(file)
 		if err != nil {
 			return 0, err
 		}
-		_, _ = hash.Write(payload) // never fails
-		ids[i] = api.NumberID(uint64(i + 1))
-		points[i] = api.Point{ID: ids[i], Payload: payload, Vectors: api.Vectors{
-			{Vector: textVector(all[i].prose())}, {Name: wordVectors, Vector: textVector(all[i].Title + "\n" + all[i].Text)}}}
+		pages[i] = api.NewDocument{Name: folder + file, Text: string(text)}
 	}
-	content := strconv.FormatUint(hash.Sum64(), 16)
-	stored := api.Filter{MustNot: []api.Condition{{IsEmpty: fileKey}}} // without the memories of agents
-	if own == nil {
-		if err := d.createCollection(ctx); err != nil {
-			return 0, err
-		}
-	} else if n, err := d.Engine.Count(ctx, Collection, api.CountRequest{Filter: &stored}); err != nil || own.Content == content && n == len(all) {
-		return len(all), err
-	}
-	for some := range slices.Chunk(points, batch) {
-		if err := d.write(ctx, api.Operation{Kind: api.OpUpsert, Points: some}); err != nil {
-			return 0, err
-		}
-	}
-	stored.MustNot = append(stored.MustNot, api.Condition{HasID: &ids}) // of an earlier version of the manual
-	if err := d.write(ctx, api.Operation{Kind: api.OpDelete, Filter: &stored}); err != nil {
-		return 0, err
-	}
-	complete, err := json.Marshal(metadata{madeBy, content})
+	results, err := d.Engine.StoreDocuments(ctx, Collection, pages, api.DocumentOptions{NoWait: true})
 	if err != nil {
 		return 0, err
 	}
-	return len(all), d.Engine.UpdateCollection(ctx, Collection, api.CollectionUpdate{Metadata: complete})
+	for _, r := range results {
+		passages += r.Passages
+	}
+	return passages, d.deleteOtherPages(ctx, pages)
 }
 
-func textVector(text string) api.Vector {
-	return api.Vector{Kind: api.TextVector, Text: &api.Document{Text: text}}
-}
-
-func (d Demo) write(ctx context.Context, o api.Operation) error {
-	_, err := d.Engine.Write(ctx, Collection, []api.Operation{o}, api.WriteOptions{})
-	return err
+// deleteOtherPages deletes the pages that only an earlier version of the manual had.
+func (d Demo) deleteOtherPages(ctx context.Context, pages []api.NewDocument) error {
+	stored, err := d.Engine.ListDocuments(ctx, Collection, api.DocumentList{Prefix: folder, Limit: api.MaxDocumentList})
+	if err != nil {
+		return err
+	}
+	for _, old := range stored.Documents {
+		if slices.ContainsFunc(pages, func(p api.NewDocument) bool { return p.Name == old.Name }) {
+			continue
+		}
+		if _, err := d.Engine.DeleteDocuments(ctx, Collection, []string{old.Name}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // vectorSize is the number of components of the vectors. The built-in sentence encoder makes such
@@ -229,17 +214,11 @@ const vectorSize = 384
 
 func (d Demo) createCollection(ctx context.Context) error {
 	config := api.DefaultCollectionConfig(vectorSize, api.Cosine)
-	config.Params.SparseVectors = map[string]api.SparseParams{wordVectors: {Modifier: api.ModifierIDF}}
 	var err error
 	if config.Metadata, err = json.Marshal(metadata{MadeBy: madeBy}); err != nil {
 		return err
 	}
-	if err := d.Engine.CreateCollection(ctx, Collection, config); err != nil {
-		return err
-	}
-	// The index lets the console offer the files as filters.
-	_, err = d.Engine.CreateFieldIndex(ctx, Collection, fileKey, api.FieldSchema{Type: api.FieldKeyword}, true)
-	return err
+	return d.Engine.CreateCollection(ctx, Collection, config)
 }
 
 // loadAgents registers the agents. This also creates the queue. Nobody sends heartbeats for them,
@@ -277,12 +256,12 @@ func (d Demo) Remove(ctx context.Context) (existed bool, err error) {
 		}
 	}
 	// The collection comes last, because its mark also tells whose the queue is.
-	if own.collection != nil {
+	if own.collection {
 		if _, err := d.Engine.DeleteCollection(ctx, Collection); err != nil {
 			return false, err
 		}
 	}
-	return own.collection != nil || own.queue || own.agents != nil, nil
+	return own.collection || own.queue || own.agents != nil, nil
 }
 
 // removeTasks ends and deletes all tasks of the queue. If only the queue were deleted, its tasks

@@ -2,7 +2,7 @@ package console_test
 
 import (
 	"context"
-	"encoding/json"
+	"io/fs"
 	"log/slog"
 	"slices"
 	"strings"
@@ -10,14 +10,15 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/docs"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server/internal/console"
 )
 
-// open returns the demo of an empty node.
-func open(t *testing.T) console.Demo {
+// open returns the demo of an empty node, and the node.
+func open(t *testing.T) (console.Demo, *node.Node) {
 	t.Helper()
 	n, err := node.Open(node.Config{DataDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -28,14 +29,14 @@ func open(t *testing.T) console.Demo {
 			t.Error(err)
 		}
 	})
-	return console.Demo{Engine: n.Engine(), Tasks: n.Tasks()}
+	return console.Demo{Engine: n.Engine(), Tasks: n.Tasks()}, n
 }
 
 // TestLongDemo loads the demo, tries everything that it suggests, and removes it.
 func TestLongDemo(t *testing.T) {
 	testutil.Long(t)
 	minilmtest.Need(t)
-	d := open(t)
+	d, server := open(t)
 	ctx := t.Context()
 	must := func(err error) {
 		t.Helper()
@@ -43,29 +44,23 @@ func TestLongDemo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	write := func(o api.Operation) error {
-		_, err := d.Engine.Write(ctx, console.Collection, []api.Operation{o}, api.WriteOptions{})
-		return err
-	}
 	began := time.Now()
 	content, err := d.Load(ctx)
 	must(err)
-	t.Logf("loaded %d passages in %v", content.Points, time.Since(began))
+	t.Logf("loaded %d passages in %v", content.Passages, time.Since(began))
 
-	for i, question := range content.Questions {
-		hits, err := d.Engine.Search(ctx, console.Collection, api.Query{Limit: 3, Select: api.Selection{Payload: true},
-			Nearest: &api.Example{Vector: api.Vector{Kind: api.TextVector, Text: &api.Document{Text: question}}}})
-		must(err)
-		var titles []string
-		for _, hit := range hits {
-			var p console.Passage
-			must(json.Unmarshal(hit.Payload, &p))
-			titles = append(titles, p.Title)
-		}
-		if !slices.Contains(titles, console.Answers[i]) {
-			t.Errorf("%s: found %q, want %q", question, titles, console.Answers[i])
+	ask := func() {
+		t.Helper()
+		for i, question := range content.Questions {
+			found, err := d.Engine.SearchDocuments(ctx, console.Collection, api.DocumentQuery{Text: question, Limit: 3})
+			must(err)
+			answers := func(h api.DocumentHit) bool { return strings.Contains(h.Heading, console.Answers[i]) }
+			if !slices.ContainsFunc(found.Passages, answers) {
+				t.Errorf("%s: found %+v, want %q", question, found, console.Answers[i])
+			}
 		}
 	}
+	ask() // by words
 
 	for _, task := range content.Tasks {
 		decision, err := d.Tasks.Route(ctx, api.RouteRequest{Queue: console.Queue, Text: task.Text})
@@ -91,20 +86,30 @@ func TestLongDemo(t *testing.T) {
 	}
 
 	// A second call repairs the demo and keeps the memory.
-	ids := []api.PointID{api.NumberID(1), api.NumberID(2)}
-	must(write(api.Operation{Kind: api.OpDelete, IDs: ids}))
-	stale, err := json.Marshal(console.Passage{File: "docs/OLD.md", Text: "from an earlier version"})
+	points, err := server.Engine().Count(ctx, console.Collection, api.CountRequest{})
 	must(err)
-	must(write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{{ID: api.NumberID(1_000_000), Payload: stale}}}))
+	must(testutil.ErrOf(d.Engine.DeleteDocuments(ctx, console.Collection, []string{"docs/guides/console.md"})))
+	stale := []api.NewDocument{{Name: "docs/OLD.md", Text: "from an earlier version"}}
+	must(testutil.ErrOf(d.Engine.StoreDocuments(ctx, console.Collection, stale, api.DocumentOptions{NoWait: true})))
 	must(d.Tasks.RemoveAgent(ctx, "cook"))
 	_, err = d.Load(ctx)
 	must(err)
-	if n, err := d.Engine.Count(ctx, console.Collection, api.CountRequest{}); n != content.Points+1 || err != nil {
-		t.Errorf("%d points after the repair (%v), want %d and a memory", n, err, content.Points)
+	if n, err := server.Engine().Count(ctx, console.Collection, api.CountRequest{}); n != points || err != nil {
+		t.Errorf("%d points after the repair (%v), want %d", n, err, points)
 	}
 	if _, err := d.Tasks.Agent("cook"); err != nil {
 		t.Error(err)
 	}
+
+	files, err := fs.Glob(docs.Pages, "*/*.md")
+	must(err)
+	for _, file := range files { // storing a page again waits for its vectors
+		text, err := docs.Pages.ReadFile(file)
+		must(err)
+		page := []api.NewDocument{{Name: "docs/" + file, Text: string(text)}}
+		must(testutil.ErrOf(d.Engine.StoreDocuments(ctx, console.Collection, page, api.DocumentOptions{})))
+	}
+	ask() // also by meaning
 
 	if existed, err := d.Remove(ctx); !existed || err != nil {
 		t.Errorf("removed %v, %v", existed, err)
@@ -124,7 +129,7 @@ func TestLongDemo(t *testing.T) {
 func TestForeign(t *testing.T) {
 	f := func(name string, create func(context.Context, console.Demo) error) {
 		t.Run(name, func(t *testing.T) {
-			d := open(t)
+			d, _ := open(t)
 			if err := create(t.Context(), d); err != nil {
 				t.Fatal(err)
 			}

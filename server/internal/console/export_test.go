@@ -1,9 +1,6 @@
 package console
 
-// Passage is the payload of a point.
-type Passage = passage
-
-// Responses are the titles of the sections that answer the questions of a Content.
+// Answers are the titles of the sections that answer the questions of a Content.
 var Answers = func() (titles []string) {
 	for _, q := range questions {
 		titles = append(titles, q.title)

@@ -6,8 +6,9 @@ import {AsCode} from '../parts/code';
 import {CollectionTitle} from '../parts/collection';
 import {Folded, Text} from '../parts/text';
 import {Title} from '../parts/title';
+import {Waiting} from '../parts/waiting';
 import {link, place, setQuery} from '../router';
-import type {DocumentInfo, DocumentPassage, PassagePlace} from '../types';
+import type {DocumentInfo, DocumentPassage, FoundPassages, PassagePlace} from '../types';
 import {bytes, count, counted, score} from '../words';
 import {Holders, NewCollection} from './home';
 
@@ -15,7 +16,6 @@ const pageSize = 100;
 const textBytesMax = 8 << 20; // the server's limit for a document
 
 type Page = {documents: DocumentInfo[]; next_after: string | null};
-type Found = {passages: DocumentPassage[]; embedding?: {waiting: number}};
 
 /** The collections with documents, and how to import a folder. */
 export function All() {
@@ -41,7 +41,7 @@ export default function Documents({names: [name = '']}: {names: string[]}) {
     const {query} = place.value;
     const [text, after] = [query.get('text') ?? '', query.get('after') ?? ''];
     const search: Request | null = text.trim() ? {method: 'POST', path: `${path}/search`, body: {text}} : null;
-    const found = useCall<Found>(search);
+    const found = useCall<FoundPassages>(search);
     const page = useCall<Page>(search ? null : {method: 'POST', path: `${path}/list`, body: {after: after || undefined, limit: pageSize}});
     const reading = query.get('read');
     const [uploading, setUploading] = useState(false);
@@ -63,7 +63,7 @@ export default function Documents({names: [name = '']}: {names: string[]}) {
                         <Answer call={found}>
                             {({passages, embedding}) => passages.length === 0 ? <p class="empty">No passage is like this.</p> : (
                                 <>
-                                    {embedding && <p class="quiet">Not embedded yet, and found only by their words: {counted(embedding.waiting, 'passage')}.</p>}
+                                    <Waiting embedding={embedding} />
                                     <ol class="hits">{passages.map((passage, i) => <Hit key={i} passage={passage} words={text} />)}</ol>
                                     <div class="row"><AsCode request={search} /></div>
                                 </>

@@ -4,29 +4,15 @@ import {Answer, Trouble} from '../parts/answer';
 import {Act, Ask, say} from '../parts/ask';
 import {Bars} from '../parts/bars';
 import {AsCode} from '../parts/code';
-import {useCollection} from '../parts/collection';
 import {Folded} from '../parts/text';
 import {Title} from '../parts/title';
+import {Waiting} from '../parts/waiting';
 import {link} from '../router';
-import type {Decision, Demo, Memory, Overview, Point} from '../types';
-import {count, counted} from '../words';
+import type {Decision, Demo, FoundPassages, Memory, Overview} from '../types';
+import {belowHeading, count, score} from '../words';
 
 const load: Request = {method: 'POST', path: '/demo'};
 const stored = 'demo'; // the answer to load, while this tab is open
-const loadsMax = 20; // each continues where the one before ran out of time
-
-/** Loads the manual, however slow the server is. */
-async function loadManual(): Promise<Demo> {
-    for (let i = 1; ; i++) {
-        try {
-            return await call<Demo>(load);
-        } catch (problem) {
-            if ((problem as Problem).status !== 408 || i === loadsMax) {
-                throw problem;
-            }
-        }
-    }
-}
 
 /** The tour of the first minute, on a page of its own for servers that have other data. */
 export default function Start() {
@@ -50,7 +36,7 @@ export function Tour({state}: {state: Overview}) {
         setRunning(true);
         setError(undefined);
         try {
-            const answer = await loadManual();
+            const answer = await call<Demo>(load);
             sessionStorage.setItem(stored, JSON.stringify(answer));
             setDemo(answer);
             overview.value.again();
@@ -67,10 +53,10 @@ export function Tour({state}: {state: Overview}) {
                     <h2>Load the demo</h2>
                     <p>vectord brings its own manual and three agents. You can remove them afterwards.</p>
                     {ready ? (
-                        <p class="well">{count(demo.points)} paragraphs are in the collection <a href={link('collections', demo.collection)}>{demo.collection}</a>.</p>
+                        <p class="well">{count(demo.passages)} passages are in the collection <a href={link('collections', demo.collection)}>{demo.collection}</a>.</p>
                     ) : may('manage') ? (
                         <div class="row">
-                            <button type="button" class="main" disabled={running} onClick={begin}>{running ? `Loading … ${manual ? counted(manual.points, 'paragraph') : ''}` : exists ? 'Go on with the demo' : 'Load the demo'}</button>
+                            <button type="button" class="main" disabled={running} onClick={begin}>{running ? 'Loading …' : exists ? 'Go on with the demo' : 'Load the demo'}</button>
                             <AsCode request={load} />
                         </div>
                     ) : (
@@ -85,7 +71,7 @@ export function Tour({state}: {state: Overview}) {
                 </li>
                 <li class={ready ? '' : 'later'}>
                     <h2>Ask the manual</h2>
-                    <p>Use your own words. The server turns the question into a vector, and finds the nearest paragraphs.</p>
+                    <p>Use your own words. The server finds passages by their meaning and their words.</p>
                     {ready && <Questions demo={demo} />}
                 </li>
                 <li class={ready ? '' : 'later'}>
@@ -148,32 +134,28 @@ function Recall({demo}: {demo: Demo}) {
 
 function Questions({demo}: {demo: Demo}) {
     const [question, setQuestion] = useState('');
-    const {vectors} = useCollection(demo.collection);
-    const request = {
-        method: 'POST',
-        path: `/collections/${demo.collection}/points/query`,
-        body: {query: {text: question, model: vectors?.[0]?.model}, filter: {must_not: [{is_empty: {key: 'file'}}]}, limit: 3, with_payload: true},
-    };
-    const answer = useCall<{points: Point[]}>(question.trim() ? request : null);
+    const request = {method: 'POST', path: `/collections/${demo.collection}/documents/search`, body: {text: question, limit: 3}};
+    const answer = useCall<FoundPassages>(question.trim() ? request : null);
     return (
         <>
             <div class="row">{demo.questions.slice(0, 4).map((one) => <button key={one} type="button" class="chip" onClick={() => setQuestion(one)}>{one}</button>)}</div>
             <input type="search" aria-label="Your question" placeholder="Or type a question" value={question} onInput={(event) => setQuestion(event.currentTarget.value)} />
             {question.trim() && (
                 <Answer call={answer}>
-                    {({points}) => (
+                    {({passages, embedding}) => (
                         <>
+                            <Waiting embedding={embedding} />
                             <ol class="passages">
-                                {points.map(({id, payload, score}) => (
-                                    <li key={id}>
-                                        <h3>{String(payload?.title ?? '')}</h3>
-                                        <Folded text={String(payload?.text ?? '')} words={question} />
-                                        <p class="quiet">{String(payload?.file ?? '')}, similarity {score?.toFixed(2)}</p>
+                                {passages.map((hit) => (
+                                    <li key={`${hit.document} ${hit.position}`}>
+                                        <h3>{hit.heading ?? hit.document}</h3>
+                                        <Folded text={belowHeading(hit.text, hit.heading)} words={question} />
+                                        <p class="quiet">{hit.document}, score {score(hit.score)}</p>
                                     </li>
                                 ))}
                             </ol>
                             <div class="row">
-                                <a href={`${link('collections', demo.collection)}?${new URLSearchParams({text: question})}`}>Search on</a>
+                                <a href={`${link('collections', demo.collection, 'documents')}?${new URLSearchParams({text: question})}`}>Search on</a>
                                 <AsCode request={request} />
                             </div>
                         </>

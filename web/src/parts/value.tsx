@@ -1,7 +1,7 @@
 import type {ComponentChildren} from 'preact';
 import {useMemo} from 'preact/hooks';
 import type {Json, Payload} from '../types';
-import {count, isExact, plain, pretty} from '../words';
+import {belowHeading, count, isExact, plain, pretty} from '../words';
 import {Out} from './text';
 
 const lettersMax = 200_000; // a result may have 16 MiB, which a browser lays out only slowly
@@ -37,7 +37,8 @@ export function readable(payload: Payload = {}) {
     const document = payload.kind === 'passage' && payload.revision ? String(payload.document) : undefined;
     const omitted = [title, text, ...(document ? bookkeeping : [])];
     const rest = Object.fromEntries(Object.entries(payload).filter(([name]) => !omitted.includes(name))) as Payload;
-    return {title: title && (payload[title] as string), text: text && (payload[text] as string), document, rest};
+    const body = text && (payload[text] as string);
+    return {title: title && (payload[title] as string), text: body && document ? belowHeading(body, String(payload.heading ?? '')) : body, document, rest};
 }
 
 /** The fields of a payload. choose makes a button of each value by which people can filter. */
