@@ -1,8 +1,8 @@
 """An agent that remembers earlier conversations.
 
     pip install './clients/python[adk]' && make run
-    GOOGLE_API_KEY=… python agent.py ada "My cat is called Tom."
-    GOOGLE_API_KEY=… python agent.py ada "What is the name of my cat?"
+    GOOGLE_API_KEY=… python examples/google-adk/agent.py ada "My cat is called Tom."
+    GOOGLE_API_KEY=… python examples/google-adk/agent.py ada "What is the name of my cat?"
 
 The first word names the user. MODEL is the model.
 """

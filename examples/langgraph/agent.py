@@ -1,8 +1,8 @@
 """An agent that goes on where it stopped, and remembers what you tell it in all conversations.
 
     pip install './clients/python[langgraph]' langchain langchain-openai && make run
-    python agent.py ada monday "My cat is called Tom. Remember that."
-    python agent.py ada tuesday "What is the name of my cat?"
+    python examples/langgraph/agent.py ada monday "My cat is called Tom. Remember that."
+    python examples/langgraph/agent.py ada tuesday "What is the name of my cat?"
 
 The first word names the user and the second one the conversation. MODEL is the model, such as
 anthropic:claude-sonnet-4-5.
