@@ -533,7 +533,7 @@ type Task struct {
 	RunID           TaskID          `json:"run_id,omitzero"`    // the first task of its run; zero: this is the first task
 	Steps           int             `json:"steps,omitzero"`     // number of stored steps
 	Parents         []Parent        `json:"parents,omitempty"`  // the tasks on which it depends; only when it is leased
-	Attempts        []Attempt       `json:"attempts,omitempty"` // the oldest first; not when the task is leased
+	Attempts        []Attempt       `json:"attempts,omitempty"` // the oldest first; in a lease, only one that it resumes
 
 	// StepsEpoch changes when steps that have ended are changed or forgotten; see StepList.Known. In
 	// leases, it also changes after a restart and with the leader.

@@ -96,6 +96,58 @@ func TestAttempts(t *testing.T) {
 	}
 }
 
+// TestResumedAttempts checks after which ends of an attempt the next lease lists it.
+func TestResumedAttempts(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("q", func(c *api.QueueConfig) { c.Backoff = api.Backoff{Factor: 1} })
+	h.agent("a", 1, "q")
+	id := h.accepted("q", api.NewTask{})
+	held := h.lease("a", 1)[0]
+	f := func(call api.TaskCall, want int) {
+		t.Helper()
+		call.ID, call.LeaseID = id, held.LeaseID
+		h.must(h.call(call).Err)
+		h.pass(1000)
+		if held = h.lease("a", 1)[0]; len(held.Attempts) != want {
+			t.Errorf("the lease lists %+v, want %d attempts", held.Attempts, want)
+		}
+	}
+	f(api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: api.ErrorWorkerCrashed}}, 1)
+	f(api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: "no"}}, 0)
+	f(api.TaskCall{Kind: api.CallRelease}, 0)
+	h.must(h.call(api.TaskCall{Kind: api.CallHeartbeat, ID: id, LeaseID: held.LeaseID, Steps: []api.NewStep{{Name: "s"}}}).Err)
+	f(api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: "no"}}, 1)
+	f(api.TaskCall{Kind: api.CallRelease}, 1)
+	f(api.TaskCall{Kind: api.CallRelease, DelayMS: 1}, 0)
+}
+
+// TestRemedy checks the message of the error that uses up a task's attempts.
+func TestRemedy(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("q", func(c *api.QueueConfig) { c.Backoff = api.Backoff{Factor: 1} })
+	h.agent("a", 1, "q")
+	f := func(attempts int, code, message, added string) {
+		t.Helper()
+		id := h.accepted("q", api.NewTask{MaxAttempts: attempts})
+		for range attempts {
+			h.pass(1000)
+			h.must(h.call(api.TaskCall{Kind: api.CallFail, ID: id, LeaseID: h.lease("a", 1)[0].LeaseID,
+				Error: api.TaskError{Code: code, Message: message}}).Err)
+		}
+		if got := strings.ReplaceAll(h.task(id).Error.Message, id.String(), "ID"); got != message+added {
+			t.Errorf("got %q, want %q", got, message+added)
+		}
+	}
+	const remedy = " Retry with `vectord tasks redrive ID`. To allow more attempts, raise max_attempts of the task or its queue"
+	f(5, api.ErrorWorkerCrashed, "killed", "; gave up after 5 failed attempts in a row."+remedy)
+	f(1, api.ErrorTimeout, "slow", "; gave up after 1 failed attempt."+remedy)
+	f(1, "process_died", "signal 9", "; gave up after 1 failed attempt."+remedy)
+	f(1, api.ErrorWorkerCrashed, strings.Repeat("x", api.MaxErrorBytes), "")
+	f(2, "ValueError", "no such city", "")
+}
+
 // TestManyAttempts checks that only the latest attempts are kept.
 func TestManyAttempts(t *testing.T) {
 	h := newHarness(t)

@@ -130,11 +130,26 @@ func (x *tx) grant(leased []api.Task, g *commands.Grant) []api.Task {
 			(t.new.AgentID == "" || t.new.AgentID == a.id) { // it may have been reassigned
 			x.lease(t, a, l)
 			leased = leased[:len(leased)+1]
-			t.public(&leased[len(leased)-1])
-			leased[len(leased)-1].LimitedSteps = t.queue.limitedSteps()
+			p := &leased[len(leased)-1]
+			t.public(p)
+			p.LimitedSteps, p.Attempts = t.queue.limitedSteps(), t.resumed()
 		}
 	}
 	return leased
+}
+
+// resumed returns the previous attempt if it has crashed, or has failed or lost a task with steps.
+// Agents cannot learn this from the task's error, which outlasts later waits.
+func (t *task) resumed() []api.Attempt {
+	if len(t.Earlier) == 0 || t.undoing() {
+		return nil
+	}
+	a := t.Earlier[len(t.Earlier)-1]
+	brokeOff := a.Outcome == api.AttemptFailed || a.Outcome == api.AttemptReleased || a.Outcome == api.AttemptReassigned
+	if brokeOff && (t.Worked().Steps > 0 || a.Error != nil && crashed(a.Error)) {
+		return []api.Attempt{a}
+	}
+	return nil
 }
 
 // heldBy returns how many leases count against an agent's capacity. Commands of the log count only

@@ -158,8 +158,11 @@ func (x *tx) fail(t *task, failure api.TaskError, final bool, backoff int64) err
 	if t.CancelBy != 0 && crashed(&failure) && t.mayUndo() {
 		return x.stopped(t, t.stopCode())
 	}
-	if final || t.Series >= t.limit() || t.CancelBy != 0 {
+	if final || t.CancelBy != 0 {
 		return x.end(t, api.TaskFailed, &failure)
+	}
+	if t.Series >= t.limit() {
+		return x.end(t, api.TaskFailed, t.withRemedy(failure))
 	}
 	if a := x.s.agents[t.Agent]; a != nil {
 		a.meter.count(api.TaskFailed, x.now-t.Started)
@@ -174,6 +177,28 @@ func (x *tx) fail(t *task, failure api.TaskError, final bool, backoff int64) err
 	x.event(t, "attempt_failed")
 	x.schedule(t, x.now+backoff)
 	return nil
+}
+
+// errorProcessDied is the code with which a worker reports that the process of one function has
+// died. Other tasks were not in danger, so this crash makes no suspects.
+const errorProcessDied = "process_died"
+
+// withRemedy adds the number of attempts and a remedy to a crash or a timeout that has used up the
+// last one. A function's own errors stay as they are, because programs may compare their messages.
+func (t *task) withRemedy(e api.TaskError) *api.TaskError {
+	if !crashed(&e) && e.Code != api.ErrorTimeout && e.Code != errorProcessDied {
+		return &e
+	}
+	attempts := "1 failed attempt"
+	if t.Series != 1 {
+		attempts = fmt.Sprintf("%d failed attempts in a row", t.Series)
+	}
+	message := fmt.Sprintf("%s; gave up after %s. Retry with `vectord tasks redrive %s`. "+
+		"To allow more attempts, raise max_attempts of the task or its queue", cmp.Or(e.Message, e.Code), attempts, t.id)
+	if len(message) <= api.MaxErrorBytes {
+		e.Message = message
+	}
+	return &e
 }
 
 // attemptEnded adds the current attempt to the earlier ones. It is only called if the task does not

@@ -461,7 +461,7 @@ export type Task = {
     error?: TaskError;
     /** What came of the tasks in depends_on that are still kept. Only when the task is leased. */
     parents?: Parent[];
-    /** The latest attempts, in their order. Absent if there was none, and when the task is leased. */
+    /** The latest attempts, in their order. A lease has only the attempt that it resumes, if any. */
     attempts?: {
         attempt: number;
         agentId: string;

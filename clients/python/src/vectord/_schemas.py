@@ -661,7 +661,7 @@ class Task:
 
     attempts: list[Attempt] | None = None
     """
-    The latest attempts, in their order. Absent if there was none, and when the task is leased.
+    The latest attempts, in their order. A lease has only the attempt that it resumes, if any.
     """
 
 
