@@ -123,6 +123,7 @@ func (t *task) run() api.TaskCall {
 	if err := t.load(); err != nil {
 		return callFor(t.interruptedStep(err))
 	}
+	t.logResumption(name)
 	var result json.RawMessage
 	err := protect(func() (err error) {
 		result, err = fn(reqctx.InFunction(context.WithValue(t.ctx, scopeKey{}, scope{task: t})), t.info.Payload)
@@ -176,6 +177,20 @@ func (t *task) load() error {
 	defer t.mu.Unlock()
 	t.replay(steps.byName)
 	return nil
+}
+
+// logResumption tells operators if the task goes on after a failed or interrupted attempt.
+func (t *task) logResumption(function string) {
+	if len(t.info.Attempts) == 0 {
+		return
+	}
+	done := 0
+	for _, step := range t.known.byName {
+		if step.Status.Ended() {
+			done++
+		}
+	}
+	t.log(slog.LevelWarn, "resuming a task", "function", function, "attempt", t.info.Attempt, "steps_done", done)
 }
 
 // finish waits until running steps and all output are stored, and returns the outcome of the task.

@@ -41,6 +41,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -201,7 +202,8 @@ func (w *Worker) Run(ctx context.Context) error {
 		}
 		return fmt.Errorf("register worker %q: %w", w.options.Name, err)
 	}
-	w.log(slog.LevelInfo, "the worker has started", "queues", w.options.Queues)
+	w.log(slog.LevelInfo, "the worker has started", "queues", w.options.Queues,
+		"functions", slices.Sorted(maps.Keys(w.functions)), "version", w.options.Version)
 	err := w.takeTasks(taking, life, &running)
 	if taking.Err() == nil {
 		stop(err)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,6 +44,7 @@ var commands = map[string]func(*scene){
 	"progress":   (*scene).showProgress,
 	"error":      (*scene).checkError,
 	"logs":       (*scene).showLogs,
+	"printed":    (*scene).showPrinted,
 	"answer":     (*scene).answer,
 	"read":       (*scene).readStream,
 	"run":        (*scene).showRun,
@@ -294,6 +296,16 @@ func (s *scene) showLogs() {
 		if strings.Contains(line.Log, s.arg("with")) {
 			s.say("attempt %d, step %q, %s: %s", line.Attempt, line.Step, line.Level, line.Log)
 		}
+	}
+}
+
+// showPrinted prints the groups of each match of a regular expression, the input, in the workers'
+// own log.
+func (s *scene) showPrinted() {
+	log, err := os.ReadFile(s.path("workers.log"))
+	testutil.Must(s.t, err)
+	for _, match := range regexp.MustCompile(s.d.Input).FindAllStringSubmatch(string(log), -1) {
+		s.say("%s", strings.Join(match[1:], " "))
 	}
 }
 

@@ -1,4 +1,4 @@
-import type {KnownSteps, StepCache} from './cache.js';
+import {hasEnded, type KnownSteps, type StepCache} from './cache.js';
 import {currentScope, type StepScope, within} from './context.js';
 import {type Duration, sleep} from './duration.js';
 import {TaskCancelled, VectordError} from './errors.js';
@@ -34,6 +34,8 @@ export interface Leased {
     readonly parent_id?: string;
     readonly run_id?: string;
     readonly fairness_key?: string;
+    /** The failed or interrupted attempt that this one resumes, if any. */
+    readonly attempts?: readonly unknown[];
     readonly steps?: number;
     readonly steps_epoch?: number;
     readonly limited_steps?: readonly string[];
@@ -163,6 +165,10 @@ export class Attempt {
         // The guard learns whose code runs when a callback begins, so this one begins with `await`.
         if (this.leased.parents || this.timeoutAt < Infinity) await this.fetchParents();
         if (this.leased.steps) await this.fetchSteps();
+        if (this.leased.attempts?.length) {
+            const done = [...(this.known?.byName.values() ?? [])].filter(hasEnded).length;
+            this.host.warn(`resuming ${this.title}: attempt ${this.leased.attempt}, ${done} ${done === 1 ? 'step' : 'steps'} already done`);
+        }
         let input = this.leased.payload;
         if (found.parse) {
             try {

@@ -103,7 +103,8 @@ export class Engine {
         const timer = setInterval(() => void this.lookAfter(), tickMs);
         try {
             await this.takeBack(stop);
-            log.info(`${name} (version ${version ?? 'unknown'}) does ${[...functions.keys()].join(', ')} for ${queues.join(', ')} at ${this.transport.url}`);
+            const work = `queues: ${queues.join(', ')}; functions: ${[...functions.keys()].join(', ')}`;
+            log.info(`worker ${name} has started (${work}; server: ${this.transport.url}; version: ${version ?? 'unknown'})`);
             await this.takeTasks(stop).catch((error: Error) => (this.fault ??= error));
             await this.shutDown(force);
             if (this.fault) throw this.fault;

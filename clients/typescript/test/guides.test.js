@@ -108,7 +108,7 @@ test('long: the first guide works in an empty folder, with its own commands', ne
         writeFileSync(join(cwd, file), text);
         if (file === 'worker.ts') {
             worker = startGroup(t, ['npx', 'tsx', file], options);
-            await eventually(() => worker.printed.includes(' does ') || assert.doesNotMatch(worker.printed, /error/i));
+            await eventually(() => worker.printed.includes(' has started ') || assert.doesNotMatch(worker.printed, /error/i));
         } else {
             printed.push((await run('npx', ['tsx', file], options)).stdout);
         }

@@ -103,7 +103,7 @@ describe('a worker as a program', {concurrency: true}, () => {
         startWorker(t, new Worker('threads', {url: server.url, log: quiet}).task('a', () => {}));
         const thread = new Thread(unruly, {argv: [server.url, 'threads'], stderr: true});
         atEnd(t, () => thread.terminate());
-        assert.match(String(await once(thread.stderr, 'data')), /-js2 \(version \w+\) does/);
+        assert.match(String(await once(thread.stderr, 'data')), /-js2 has started/);
     });
 });
 

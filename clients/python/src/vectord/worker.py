@@ -193,9 +193,8 @@ class Worker:
             started(engine)
 
             def tell() -> None:
-                queues = ", ".join(self._queues)
-                does = ", ".join(functions)
-                logger.info("%s does %s for %s at %s, in version %s", name.text, does, queues, transport.url, code)
+                work = f"queues: {', '.join(self._queues)}; functions: {', '.join(functions)}"
+                logger.info("worker %s has started (%s; server: %s; version: %s)", name.text, work, transport.url, code)
                 ready()
 
             with logs.collecting():

@@ -190,6 +190,10 @@ class Call:
         if self._function is None:  # another worker may have it, so the task is tried again
             wanted, known = self.leased.function or self.leased.type, ", ".join(sorted(self._functions.by_name))
             raise errors.Retry(f"this worker has no function {wanted!r}, only {known}", code="unknown_type")
+        if self.leased.attempts:
+            done = self._journal.known.ended if self._journal.known else 0
+            steps = "1 step" if done == 1 else f"{done} steps"
+            logger.warning("resuming %s: attempt %d, %s already done", self._title(), self.leased.attempt, steps)
         self._task = self._function.task_class(self._journal, self._functions.report)
         _scope.current.set(_scope.Scope(self._journal, self._task, None))
         try:
@@ -254,10 +258,13 @@ class Call:
         outcome = outcomes.raised(leased, error)
         if outcome.call == "fail":
             expected = isinstance(error, (errors.Fail, errors.Retry))
-            name = leased.function or leased.type or leased.queue
             message = outcomes.describe(error).message
-            logger.warning("task %s (%s) failed: %s", leased.task_id, name, message, exc_info=not expected and error)
+            logger.warning("%s failed: %s", self._title(), message, exc_info=not expected and error)
         return outcome
+
+    def _title(self) -> str:
+        leased = self.leased
+        return f"task {leased.task_id} ({leased.function or leased.type or leased.queue})"
 
 
 def new_loop() -> asyncio.AbstractEventLoop:

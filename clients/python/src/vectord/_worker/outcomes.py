@@ -41,6 +41,8 @@ class Leased(msgspec.Struct):
     parent_id: str | None = None
     run_id: str | None = None
     fairness_key: str = ""
+    attempts: tuple[object, ...] = ()
+    """The failed or interrupted attempt that this one resumes, if any."""
     steps: int = 0
     steps_epoch: int = 0
     undoing: bool = False
