@@ -21,6 +21,7 @@ import (
 type tasksCmd struct {
 	List    tasksListCmd    `cmd:"" help:"List tasks, the newest first."`
 	Show    tasksShowCmd    `cmd:"" help:"Show a task, and why its agent got it."`
+	Get     tasksShowCmd    `cmd:"" help:"The same as show." hidden:""`
 	Follow  tasksFollowCmd  `cmd:"" help:"Print what happens to a task, or to the tasks of a queue."`
 	Submit  tasksSubmitCmd  `cmd:"" help:"Submit tasks."`
 	Cancel  tasksCancelCmd  `cmd:"" help:"Cancel tasks."`
@@ -233,7 +234,11 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 			if step.Error != nil {
 				failure = step.Error.Code
 			}
-			err = list.add(nil, step.Name, step.Kind, step.Status, step.Attempt, child, failure)
+			status := string(step.Status)
+			if task.Status.Terminal() && !step.Status.Ended() { // the server keeps it open for a redrive
+				status = "unfinished"
+			}
+			err = list.add(nil, step.Name, step.Kind, status, step.Attempt, child, failure)
 		}
 		if err != nil {
 			return err

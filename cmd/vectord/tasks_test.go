@@ -60,13 +60,15 @@ func TestOperators(t *testing.T) {
 	f(exitOK, "capacity +2\n.*Its tasks:.*"+one, "agents", "show", "ann")
 	f(exitOK, "desk +1 +1 +0", "queues", "list")
 	_, err = c.Tasks().CallOne(ctx, api.TaskCall{Kind: api.CallHeartbeat, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID,
-		Steps: []api.NewStep{{Name: "write"}}, Output: []api.Output{{Log: "looking for stamps"}}})
+		Steps: []api.NewStep{{Name: "write"}, {Name: "stamp", StepTry: api.StepTry{Running: true}}}, Output: []api.Output{{Log: "looking for stamps"}}})
 	must(err)
+	f(exitOK, "stamp +function +running", "tasks", "get", one)
 	_, err = c.Tasks().CallOne(ctx, api.TaskCall{Kind: api.CallFail, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Final: true,
 		Error: api.TaskError{Code: "no_stamps", Message: "none left", Traceback: "in send\nin main"}})
 	must(err)
 	f(exitOK, `status +failed\n.*payload +{"user":7,"to":"ada"}.*in send\nin main\n.*write +function +completed.*info +looking`,
 		"tasks", "show", one)
+	f(exitOK, "stamp +function +unfinished", "tasks", "show", one)
 	f(exitTaskFailed, "failed", "tasks", "follow", one)
 	f(exitOK, one+" +failed.*no_stamps: none left", "tasks", "list", "--status", "failed,cancelled")
 	f(exitOK, "^redriven 1\n$", "tasks", "redrive", one)
