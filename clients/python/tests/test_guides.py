@@ -61,8 +61,8 @@ def test_guide(
     page: Path, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
 ) -> None:
     blocks: list[tuple[str, str, str]] = BLOCK.findall(page.read_text())
-    if all("skip" in note for _, note, _ in blocks):
-        return  # the page has nothing to run
+    if not any(language in ("python", "sh") and "skip" not in note for language, note, _ in blocks):
+        return  # the page has nothing to run here
     workers: list[subprocess.Popen[bytes]] = []
     printed = ""
     program = tmp_path / ".bin" / "vectord"

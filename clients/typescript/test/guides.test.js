@@ -23,6 +23,7 @@ after(() => rmSync(folder, {recursive: true, force: true}));
 
 mkdirSync(join(folder, 'node_modules'));
 symlinkSync(client, join(folder, 'node_modules/vectord'));
+for (const name of ['ai', 'zod']) symlinkSync(join(client, 'node_modules', name), join(folder, 'node_modules', name));
 mkdirSync(join(folder, '.bin'));
 symlinkSync(process.env.CHECKED_VECTORD ?? process.env.VECTORD_BINARY, join(folder, '.bin/vectord'));
 writeFileSync(join(folder, 'package.json'), '{"type": "module"}');
@@ -36,7 +37,7 @@ function blocksOf(page) {
     for (const [, language, note, text] of readFileSync(join(guides, page), 'utf8').matchAll(/^```(\w+)(.*?)\n(.*?)^```$/gms)) {
         if (note.includes('skip')) continue;
         if (!['text', 'json'].includes(language)) program = language;
-        if (['ts', 'sh'].includes(program)) blocks.push({language, text, file: join(folder, `${basename(page)}-${blocks.length}.ts`)});
+        if (['ts', 'sh'].includes(program)) blocks.push({language, note, text, file: join(folder, `${basename(page)}-${blocks.length}.ts`)});
     }
     return blocks;
 }
@@ -63,7 +64,7 @@ for (const page of pages) {
         const options = {cwd: folder, env: {...process.env, PATH, VECTORD_URL: server.url, NODE_NO_WARNINGS: '1'}};
         const {agents} = new Client(server.url);
         let printed = '';
-        for (const {language, text, file} of blocksOf(page)) {
+        for (const {language, note, text, file} of blocksOf(page)) {
             if (language === 'text') {
                 assert.match(printed, new RegExp(`^${text.replace(/[$()*+.?[\\\]^{|}]/g, '\\$&').replaceAll('…', '.*')}$`, 's'));
             } else if (language === 'json') {
@@ -85,7 +86,13 @@ for (const page of pages) {
                 await eventually(async () => (await agents.list()).length !== known);
             } else {
                 writeFileSync(file, text);
-                printed = (await run(process.execPath, [file], options)).stdout;
+                printed = '';
+                if (note.includes('twice')) {
+                    const killed = await run(process.execPath, [file], options).catch((error) => error);
+                    assert.equal(killed.signal, 'SIGKILL', killed.stderr);
+                    printed = killed.stdout;
+                }
+                printed += (await run(process.execPath, [file], options)).stdout;
             }
         }
     });
@@ -123,7 +130,7 @@ test('the types of the examples fit', async () => {
     const files = [...pages, '../../clients/typescript/README.md'].flatMap(blocksOf).filter(({language}) => language === 'ts');
     for (const {file, text} of files) writeFileSync(file, text);
     const types = ['--typeRoots', join(client, 'node_modules/@types'), '--types', 'node'];
-    const options = [...types, '--noEmit', '--strict', '--noUncheckedIndexedAccess', '--target', 'es2022', '--module', 'nodenext'];
+    const options = [...types, '--noEmit', '--strict', '--skipLibCheck', '--noUncheckedIndexedAccess', '--target', 'es2022', '--module', 'nodenext'];
     const {stdout} = await run(process.execPath, [join(client, 'node_modules/typescript/bin/tsc'), ...options, ...files.map(({file}) => file)]).catch((error) => assert.fail(`${error.message}${error.stdout}`));
     assert.equal(stdout, '');
 });
