@@ -71,6 +71,9 @@ export function generate<Options, Tools extends ai.ToolSet, Runtime extends Cont
     options: RunOptions<NoInfer<Tools>> = {},
 ): Promise<ai.GenerateTextResult<Tools, Runtime, Output>> {
     return new Promise((resolve, reject) => {
+        if (!((agent as object) instanceof ai.ToolLoopAgent) && agent.constructor.name === ai.ToolLoopAgent.name) {
+            throw notDurable('the agent comes from a second copy of the package ai (see npm ls ai): if vectord is a link to a folder, install the result of npm pack instead');
+        }
         if (!(agent instanceof ai.ToolLoopAgent) || agent.generate !== ai.ToolLoopAgent.prototype.generate) {
             throw notDurable('only the loop of a ToolLoopAgent can be replayed');
         }

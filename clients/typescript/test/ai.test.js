@@ -354,6 +354,8 @@ test('the task fails if a replay could not reproduce the run', async (t) => {
     await f((task) => generate(task, new ai.ToolLoopAgent({model, timeout: 1000}), {prompt: 'Hi'}), /^timeout/);
     await f((task) => generate(task, agent, {prompt: 'Hi', abortSignal: new AbortController().signal}), /^abortSignal/);
     await f((task) => generate(task, {generate() {}}, {prompt: 'Hi'}), /ToolLoopAgent/);
+    const second = await import(`${import.meta.resolve('ai')}?again`);
+    await f((task) => generate(task, new second.ToolLoopAgent({model}), {prompt: 'Hi'}), /second copy/);
     await f((task) => generateText(task, {...loop, model, tools: {inner: tool(() => generate(task, agent, {prompt: 'Hi'}))}}), /inside the step/);
     await f((task) => generateText(task, {...loop, model: modelOf({type: 'tool-approval-request'})}), /provider/);
 });

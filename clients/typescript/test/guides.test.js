@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import {execFile, spawn} from 'node:child_process';
 import {once} from 'node:events';
-import {mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
+import {existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {basename, delimiter, join} from 'node:path';
 import {after, test} from 'node:test';
@@ -108,6 +108,7 @@ test('long: the first guide works in an empty folder, with its own commands', ne
     const [, setup] = page.match(/^```sh skip\n(.*?)^```$/ms);
     // The test must not need a registry, so it installs our own copy of tsx.
     await run('bash', ['-ec', setup.replace('/path/to/clone', '"$CLONE"').replace(/ tsx$/m, ' "$CLONE/clients/typescript/node_modules/tsx"')], options);
+    assert.ok(!existsSync(join(cwd, 'node_modules/vectord/node_modules')), "the client must not see the clone's copy of ai");
     const {agents} = new Client(server.url);
     const printed = [];
     let worker;
