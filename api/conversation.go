@@ -138,5 +138,6 @@ type RecalledMemory struct {
 	Speaker string      `json:"speaker,omitempty"`
 	Sources []PointID   `json:"sources,omitempty"`
 
-	Metadata json.RawMessage `json:"metadata,omitempty"`
+	Importance *float64        `json:"importance,omitempty"`
+	Metadata   json.RawMessage `json:"metadata,omitempty"`
 }

@@ -144,7 +144,7 @@ func (c *composer) record(one *candidate, excerpt string) {
 	}
 	m := one.memory
 	c.out.Memories = append(c.out.Memories, api.RecalledMemory{ID: *m.ID, Text: excerpt, Score: one.score, Kind: m.Kind, Scope: m.Scope,
-		Created: m.Created, Pinned: m.Pinned, Role: m.Role, Speaker: m.Speaker, Sources: m.Sources, Metadata: m.Metadata})
+		Created: m.Created, Pinned: m.Pinned, Role: m.Role, Speaker: m.Speaker, Sources: m.Sources, Importance: m.Importance, Metadata: m.Metadata})
 }
 
 // recalled returns the context. Its lines are in the order of time, so that a reader sees which of

@@ -921,8 +921,9 @@ func TestContextNamesTheAskingSession(t *testing.T) {
 
 func TestHitsOfContextHaveMetadata(t *testing.T) {
 	f := start(t, nil)
-	f.store(api.Memory{Text: "Ada loves green tea.", Scope: ada, Metadata: []byte(`{"ticket":7}`)})
-	if got := f.recall(api.RecallQuery{Text: "tea", Scope: ada}).Memories; len(got) != 1 || string(got[0].Metadata) != `{"ticket":7}` {
+	f.store(api.Memory{Text: "Ada loves green tea.", Scope: ada, Importance: new(0.9), Metadata: []byte(`{"ticket":7}`)})
+	got := f.recall(api.RecallQuery{Text: "tea", Scope: ada}).Memories
+	if len(got) != 1 || *got[0].Importance != 0.9 || string(got[0].Metadata) != `{"ticket":7}` {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -51,6 +51,38 @@ func Read(items []json.RawMessage, timeZone string) (messages []api.Message, err
 	return messages, nil
 }
 
+// Question returns the user's last words in a text, the parts of one message, or a history. It
+// returns "" if there are none, for example in a picture.
+func Question(raw json.RawMessage) (string, error) {
+	var content any
+	if err := json.Unmarshal(raw, &content); err != nil {
+		return "", api.Errorf(api.KindInvalid, "%v", err)
+	}
+	items, _ := content.([]any)
+	texts, known := textsOf(content)
+	if slices.ContainsFunc(items, hasSpeaker) {
+		texts, known = nil, true
+		for i := len(items) - 1; i >= 0 && known && texts == nil; i-- {
+			var m api.Message
+			if m, known = read(items[i], time.UTC); m.Role == api.RoleUser && m.Content != "" {
+				texts = []string{m.Content}
+			}
+		}
+	}
+	if !known {
+		return "", api.Errorf(api.KindUnprocessable, "expected a string, the parts of a message, or a list of messages")
+	}
+	return strings.Join(texts, "\n"), nil
+}
+
+// hasSpeaker tells a message from a part of one. A string may be either.
+func hasSpeaker(item any) bool {
+	m, _ := read(item, time.UTC)
+	fields, _ := item.(object)
+	_, isText := item.(string)
+	return !isText && (m.Role != "" || hasAny(fields, "role"))
+}
+
 // thinking matches the reasoning with which open models begin a reply.
 var thinking = regexp.MustCompile(`(?s)^\s*<think>.*?</think>`)
 

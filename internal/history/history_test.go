@@ -24,6 +24,16 @@ func TestFrameworks(t *testing.T) {
 	for name, h := range all {
 		messages, err := Read(h.Messages, "")
 		var said [][2]string
+		last := ""
+		for _, m := range messages {
+			if m.Role == api.RoleUser {
+				last = m.Content
+			}
+		}
+		whole, _ := json.Marshal(h.Messages)
+		if question, err := Question(whole); question != last || err != nil {
+			t.Errorf("%s: the question is %q, want %q: %v", name, question, last, err)
+		}
 		for _, m := range messages {
 			for text := range strings.SplitSeq(m.Content, "\n") {
 				said = append(said, [2]string{m.Role, text})
@@ -97,4 +107,26 @@ func FuzzRead(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestQuestion(t *testing.T) {
+	f := func(raw, want string) {
+		t.Helper()
+		got, err := Question([]byte(raw))
+		if err != nil {
+			got = "refused"
+		}
+		if got != want {
+			t.Errorf("%s: got %q, want %q", raw, got, want)
+		}
+	}
+	f(`"a"`, "a")
+	f(`null`, "")
+	f(`[]`, "")
+	f(`["a",{"type":"image_url","image_url":{}},{"type":"text","text":"b"}]`, "a\nb")
+	f(`[{"type":"image_url","image_url":{}}]`, "")
+	f(`[{"role":"system","content":"a"}]`, "")
+	f(`[["human","a"],["human","b"],["ai","c"]]`, "b")
+	f(`[["human","a"],{"role":"user","contnet":"b"}]`, "refused")
+	f(`7`, "refused")
 }

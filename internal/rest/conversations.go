@@ -43,7 +43,7 @@ func MarshalConversation(c *api.Conversation) ([]byte, error) {
 }
 
 type recallQueryJSON struct {
-	Text      string            `json:"text,omitempty"`
+	Text      question          `json:"text,omitempty"`
 	Scope     api.ScopeSelector `json:"scope,omitzero"`
 	OwnOnly   bool              `json:"own_only,omitempty"`
 	Filter    *filterJSON       `json:"filter,omitempty"`
@@ -54,13 +54,22 @@ type recallQueryJSON struct {
 	TimeZone  string            `json:"time_zone,omitempty"`
 }
 
+// question is a text that may come in any form of history.Question.
+type question string
+
+func (q *question) UnmarshalJSON(raw []byte) error {
+	text, err := history.Question(raw)
+	*q = question(text)
+	return err
+}
+
 // ReadRecallQuery reads the body of POST memories/recall.
 func ReadRecallQuery(body []byte) (q api.RecallQuery, err error) {
 	var b recallQueryJSON
 	if err := decodeOwn(body, &b); err != nil {
 		return q, err
 	}
-	q = api.RecallQuery{Text: b.Text, Scope: b.Scope.Scope(), OwnOnly: b.OwnOnly, Filter: b.Filter.filter(),
+	q = api.RecallQuery{Text: string(b.Text), Scope: b.Scope.Scope(), OwnOnly: b.OwnOnly, Filter: b.Filter.filter(),
 		Documents: b.Documents, MinScore: b.MinScore, Tokens: *cmp.Or(b.Tokens, new(api.DefaultRecallTokens))}
 	q.AsOf, q.TimeZone = b.AsOf.in(b.TimeZone)
 	return q, api.CheckRange("tokens", q.Tokens, api.MinRecallTokens, api.MaxRecallTokens) // 0 is no default here
@@ -68,6 +77,6 @@ func ReadRecallQuery(body []byte) (q api.RecallQuery, err error) {
 
 // MarshalRecallQuery is the reverse of ReadRecallQuery.
 func MarshalRecallQuery(q *api.RecallQuery) ([]byte, error) {
-	return Marshal(&recallQueryJSON{q.Text, api.SelectScope(q.Scope), q.OwnOnly, filterOf(q.Filter), q.Documents, new(cmp.Or(q.Tokens, api.DefaultRecallTokens)),
+	return Marshal(&recallQueryJSON{question(q.Text), api.SelectScope(q.Scope), q.OwnOnly, filterOf(q.Filter), q.Documents, new(cmp.Or(q.Tokens, api.DefaultRecallTokens)),
 		q.MinScore, zonedTime{Datetime: q.AsOf}, q.TimeZone})
 }

@@ -42,6 +42,8 @@ def test_objects_of_frameworks(client: vectord.Client, framework: str) -> None:
     assert (len(memory.remember(history).messages), memory.remember(history).messages) == (2, [])
     said, reply = reversed(list(client.memories("memories").list(user_id=framework, kind="message")))
     assert (said.role, said.text, reply.role) == ("user", SAID, "assistant")
+    memory.remember(f"Once more: {SAID}")
+    assert memory.recall(history) == memory.recall([{"type": "text", "text": SAID}]) == memory.recall(SAID) != ""
 
 
 def test_context(client: vectord.Client, queue: str) -> None:

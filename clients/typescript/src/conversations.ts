@@ -45,8 +45,6 @@ export interface RecallOptions {
     filter?: MemorySelection['filter'];
 }
 
-type RecalledMemory = Omit<Memory, 'importance'>;
-
 /** A text for a prompt, with what it was made of. In a template or a sum, it is its text. */
 export class Context {
     constructor(
@@ -55,7 +53,7 @@ export class Context {
         /** An estimate, which is a little too high for English. */
         readonly tokens: number,
         /** Their texts are as in the context, so some are only excerpts. */
-        readonly memories: RecalledMemory[],
+        readonly memories: Memory[],
         readonly documents: DocumentPassage[],
     ) {}
 
@@ -86,21 +84,20 @@ export class ScopedMemory {
      * the server has a language model, it then finds facts in them.
      */
     remember(messages: readonly unknown[] | object | string, {wait = 0, ...options}: RememberOptions = {}): Promise<Remembered> {
-        const withoutBytes = (_: string, value: unknown) => (ArrayBuffer.isView(value) || typeof value === 'bigint' ? null : value);
-        const history: unknown = JSON.parse(JSON.stringify([messages].flat(), withoutBytes));
         const waitMs = toMilliseconds(wait);
-        const body = {...this.body(options), messages: history, instructions: this.instructions, waitMs};
+        const body = {...this.body(options), messages: historyOf(messages), instructions: this.instructions, waitMs};
         return this.transport.call('POST', pathOf('collections', this.collection, 'memories'), {body, waitMs});
     }
 
     /**
      * Returns a text for a prompt. It has the pinned memories, and the facts and messages that fit
      * the question: the user's from all sessions, the agent's, and those of nobody. Without a
-     * question, it has the newest facts.
+     * question, it has the newest facts. `question` is a text, a message or its parts, or a
+     * history, of which the user's last message counts.
      */
-    async recall(question = '', options: RecallOptions = {}): Promise<Context> {
-        type Found = {text: string; tokens: number; memories: (RecalledMemory & {scope: Owner})[]; documents?: DocumentPassage[]};
-        const body = {...this.body(options), text: question};
+    async recall(question: readonly unknown[] | object | string = '', options: RecallOptions = {}): Promise<Context> {
+        type Found = {text: string; tokens: number; memories: (Memory & {scope: Owner})[]; documents?: DocumentPassage[]};
+        const body = {...this.body(options), text: historyOf(question)};
         const found = await this.transport.call<Found>('POST', pathOf('collections', this.collection, 'memories', 'recall'), {body});
         return new Context(found.text, found.tokens, found.memories.map(({scope, ...memory}) => ({...memory, ...scope})), found.documents ?? []);
     }
@@ -122,4 +119,10 @@ export class ScopedMemory {
     private body(options: object): Record<string, unknown> {
         return {...memoryBody({...this.owner, ...options}), timeZone: this.timeZone ?? localZone()};
     }
+}
+
+/** Returns a history, a message or a text as a list that JSON can hold. */
+function historyOf(messages: unknown): unknown {
+    const withoutBytes = (_: string, value: unknown) => (ArrayBuffer.isView(value) || typeof value === 'bigint' ? null : value);
+    return JSON.parse(JSON.stringify([messages].flat(), withoutBytes));
 }

@@ -127,6 +127,7 @@ test('a conversation comes back as a context', needsModel, async () => {
     assert.equal((await memory.remember(history, options)).messages.length, 1);
     assert.deepEqual((await memory.remember(history, options)).messages, []);
     const context = await memory.recall('What do I eat?');
+    assert.equal((await memory.recall({role: 'user', parts: [{type: 'text', text: 'What do I eat?'}]})).text, context.text);
     assert.match(`${context}`, /Call her Countess\.\n.*\n- \(2026-03-01\) user: I am vegan\.\n$/);
     assert.deepEqual(context.memories.map(({sessionId}) => sessionId), [undefined, 'monday']);
     assert.equal((await memory.recall('What do I eat?', {filter: {must_not: [{key: 'kind', match: {value: 'message'}}]}})).memories.length, 1);

@@ -249,7 +249,7 @@ class AsyncScopedMemory:
 
     async def recall(
         self,
-        question: str = "",
+        question: object = "",
         *,
         tokens: int | None = None,
         documents: str | None = None,
@@ -263,9 +263,12 @@ class AsyncScopedMemory:
         It has the pinned memories, and the facts and messages that fit the question: the user's
         from all sessions, the agent's, and unless `own_only` is set, those of nobody. `documents`
         names a collection whose passages count too. Without a question, it has the newest facts.
+
+        `question` is a text, a message or its parts, or a history, of which the user's last
+        message counts.
         """
         body = self._body({}, tokens=tokens, documents=documents, min_score=min_score, as_of=as_of, filter=filter)
-        body |= {"text": question, "own_only": own_only}
+        body |= {"text": history_of(question), "own_only": own_only}
         found = await self._transport.call("POST", self._path + "/recall", _Recalled, body)
         context = models.Context(found.text)
         context.tokens, context.documents = found.tokens, found.documents
