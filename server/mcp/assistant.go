@@ -169,7 +169,13 @@ func (s *Server) recall(ctx context.Context, in recallIn) (plain, error) {
 	}
 	r, err := s.memories.Recall(ctx, o.memories, o.collection,
 		api.RecallQuery{Text: in.Text, Scope: o.scope, Tokens: tokens, TimeZone: visitOf(ctx).setup.TimeZone})
-	return plain(cmp.Or(r.Text, "Nothing is known about this.")), err
+	if r.Text != "" || err != nil {
+		return plain(r.Text), err
+	}
+	if some, tooMany := s.documentCollections(ctx, ""); len(some) > 0 || tooMany != nil {
+		return "Nothing is known about this from memories. Try search_documents.", nil
+	}
+	return "Nothing is known about this.", nil
 }
 
 type forgetIn struct {

@@ -180,7 +180,8 @@ func TestDocuments(t *testing.T) {
 		t.Errorf("the hook gets %+v, %v", got, err)
 	}
 	h.says("search_documents", `{"text":"refunds","prefix":"none"}`, "No passage fits.")
-	if got := h.text("search_documents", `{"text":"Who painted that sunrise?"}`); !strings.Contains(got, "fit only weakly") {
+	h.says("recall", `{"text":"refunds"}`, "Nothing is known about this from memories. Try search_documents.")
+	if got := h.text("search_documents", `{"text":"Who painted that sunrise?"}`); !strings.Contains(got, "have low scores") {
 		t.Errorf("an unrelated question gets: %s", got)
 	}
 	if got := h.text("search_documents", `{"text":"oven","limit":20}`); len(got) > 10_000 || !strings.HasPrefix(got, "[oven.txt") || !strings.Contains(got, "did not fit") {
@@ -246,4 +247,13 @@ func TestRefusedWritesCreateNoCollection(t *testing.T) {
 	if got := n.Engine().Collections(); len(got) != 1 {
 		t.Errorf("there are the collections %q after: %s", got, said)
 	}
+}
+
+func TestDemoIsSearchedOnlyByName(t *testing.T) {
+	s, n := realServer(t, "manual")
+	testutil.Must(t, n.Engine().UpdateCollection(t.Context(), "manual", api.CollectionUpdate{Metadata: []byte(`{"made_by":"vectord's demo"}`)}))
+	h := window(t, s, "/shop")
+	h.says("add_document", `{"collection":"manual","name":"a","text":"tea"}`, "a: created")
+	h.says("search_documents", `{"text":"tea"}`, "There are no documents.…")
+	h.says("search_documents", `{"text":"tea","collection":"manual"}`, "[a:1…")
 }

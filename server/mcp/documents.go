@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/server/internal/console"
 )
 
 const (
@@ -73,7 +74,8 @@ func (s *Server) searchDocuments(ctx context.Context, in searchDocumentsIn) (pla
 	}
 	collections, err := s.documentCollections(ctx, in.Collection)
 	if len(collections) == 0 || err != nil {
-		return "There are no documents. The user can add a folder with the command vectord import.", err
+		return "There are no documents. The user can add a folder with the command vectord import. " +
+			"It needs the same --url as vectord mcp, or --url local if that has none.", err
 	}
 	var hits []passageHit
 	waiting := 0
@@ -96,7 +98,7 @@ func (s *Server) searchDocuments(ctx context.Context, in searchDocumentsIn) (pla
 	slices.SortStableFunc(hits, func(a, b passageHit) int { return cmp.Compare(b.Score, a.Score) })
 	answer := describePassages(hits[:min(len(hits), limit)])
 	if len(hits) > 0 && hits[0].Score < fittingScoreMin {
-		answer += "\n\nThese passages fit only weakly. The documents may use other words, or lack the answer."
+		answer += "\n\nThese passages have low scores. If they lack the answer, try other words."
 	}
 	if waiting > 0 {
 		answer += plain(fmt.Sprintf("\n\nPassages that are not embedded yet, and found only by their words: %d", waiting))
@@ -153,7 +155,7 @@ func (s *Server) readDocument(ctx context.Context, in readDocumentIn) (plain, er
 func placeOf(p api.PassagePlace) string { return fmt.Sprintf("%s #%d", p.Location(), p.Position) }
 
 // documentCollections returns the named collection, or else all with documents that the caller may
-// read.
+// read. It skips the demo, whose many pages would crowd out the user's own.
 func (s *Server) documentCollections(ctx context.Context, named string) (names []string, err error) {
 	if named != "" {
 		named, err = s.authorizeCollection(ctx, named, auth.Read)
@@ -169,7 +171,7 @@ func (s *Server) documentCollections(ctx context.Context, named string) (names [
 		}
 		// Storing a document creates this index. A collection without info has just been deleted.
 		info, _ := s.engine.ReachableInfo(name)
-		if _, ok := info.Fields["revision"]; !ok {
+		if _, ok := info.Fields["revision"]; !ok || console.IsDemo(&info) {
 			continue
 		}
 		if _, _, ofTenant := api.SplitTenant(name); !ofTenant && info.Config.Params.ShardingMethod == api.ShardingCustom {

@@ -78,7 +78,7 @@ func (s *Setup) lists(set string) bool {
 var instructions = [...]struct{ set, line string }{
 	{ToolsMemory, "Long-term memory. Call recall before a task, and when the user refers to earlier work. " +
 		"Call remember for a lasting fact: a preference, decision, convention or fix. Never store secrets. " +
-		"search_documents finds the user's notes and manuals."},
+		"search_documents finds the user's notes, manuals and code."},
 	{ToolsTasks, "To have work done, call submit_task; it goes to the agent that can do it best. " +
 		"To work as an agent, call register_agent once, then lease_tasks in a loop. " +
 		"While you work on a long task, call heartbeat_task before lease_expires_at. " +

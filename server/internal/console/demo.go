@@ -34,6 +34,12 @@ type metadata struct {
 	MadeBy string `json:"made_by"`
 }
 
+// IsDemo reports whether the demo has created a collection.
+func IsDemo(info *api.CollectionInfo) bool {
+	var m metadata
+	return json.Unmarshal(info.Config.Metadata, &m) == nil && m.MadeBy == madeBy
+}
+
 // agents are the agents of the demo. Their texts say what they do in the words of the tasks.
 var agents = []Agent{
 	{ID: "mechanic", Text: "repair cars, motorcycles and bicycles, change tires, brakes and oil"},
@@ -134,10 +140,8 @@ func (d Demo) look() (own existing, err error) {
 	info, err := d.Engine.CollectionInfo(Collection)
 	switch {
 	case err == nil:
-		var m metadata
 		own.collection = true
-		if json.Unmarshal(info.Config.Metadata, &m) != nil || m.MadeBy != madeBy ||
-			d.Engine.ResolveAlias(Collection) != Collection {
+		if !IsDemo(&info) || d.Engine.ResolveAlias(Collection) != Collection {
 			return own, taken("collection", Collection)
 		}
 	case api.KindOf(err) != api.KindNotFound:
