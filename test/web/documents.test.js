@@ -49,6 +49,7 @@ both('code and long texts', async (t, device) => {
         'shop.py': source,
         'list.md': '1. Run:\n   ```html\n   <img src=x>\n     <b>\n   ```\n2. Wait.',
         'nested.md': '````md\n```\nx\n```\n````\nOr:\n~~~\ny\n~~~',
+        'marks.md': '- ```py\n  a\n  ```\n\nOr:\n\n> ~~~~\n> b\n> ~~~~\n\nDone.',
         'long.md': `Run:\n~~~sh\n${script}\n~~~\nDone.`,
         'book.md': Array.from({length: 51}, (_, i) => `# Part\nPage ${i + 1}.`).join('\n'),
     };
@@ -79,6 +80,7 @@ both('code and long texts', async (t, device) => {
     await f('shop.py', source);
     await f('list.md', '<img src=x>\n  <b>');
     await f('nested.md', '```\nx\n```', 'y');
+    await f('marks.md', 'a', 'b');
     await f('long.md', script);
     await f('book.md');
     await page.getByRole('link', {name: 'Read on'}).click();

@@ -39,7 +39,7 @@ const sourceFile = new RegExp(`\\.(${codeExtensions.trim().replace(/\s+/g, '|')}
  */
 export function Text({text, words = '', document}: Options) {
     const marked = wordsOf(words);
-    const parts = sourceFile.test(document ?? '') ? ['', text] : splitAtFences(text);
+    const parts = sourceFile.test(document ?? '') ? ['', text] : splitAtFences(text, /\.(mdx?|markdown)$/i.test(document ?? ''));
     return (
         <div class="text">
             {parts.map((part, i) => i % 2
@@ -49,19 +49,22 @@ export function Text({text, words = '', document}: Options) {
     );
 }
 
-const fenceLine = /^( *)(`{3,}|~~~(?!~))([^`]*)$/; // more tildes underline a title in reStructuredText
+// A fence may follow the marks of lists and quotes.
+const fenceLine = /^((?:[ >]|[-*+] |\d+[.)] )*)(`{3,}|~{3,}(?!~))([^`]*)$/;
 
 /** Returns prose and code by turns, prose first. The last block of code need not be closed. */
-function splitAtFences(text: string) {
+function splitAtFences(text: string, isMarkdown: boolean) {
     const parts = [''];
     let open: {indent: string; fence: string} | undefined;
-    for (const line of text.split(/\r?\n/)) {
-        const [, indent = '', fence, language = ''] = fenceLine.exec(line) ?? [];
-        if (fence && (!open || (fence.startsWith(open.fence) && !language.trim()))) {
-            open = open ? undefined : {indent, fence};
+    for (const whole of text.split(/\r?\n/)) {
+        const line = open && whole.startsWith(open.indent) ? whole.slice(open.indent.length) : whole;
+        const [, marks = '', fence = '', language = ''] = fenceLine.exec(line) ?? [];
+        const opens = fence && (isMarkdown || !fence.startsWith('~~~~')); // elsewhere, these underline a title
+        if (open ? fence.startsWith(open.fence) && !(marks + language).trim() : opens) {
+            open = open ? undefined : {indent: marks.replace(/[^>]/g, ' '), fence};
             parts.push('');
         } else {
-            parts[parts.length - 1] += `${open && line.startsWith(open.indent) ? line.slice(open.indent.length) : line}\n`;
+            parts[parts.length - 1] += `${line}\n`;
         }
     }
     return parts;
