@@ -28,11 +28,12 @@ func withoutLinks(file string) string {
 }
 
 // folders returns the folders among the arguments, by their real paths.
-func (o *Options) folders() map[string]source {
-	all := map[string]source{}
+func (o *Options) folders() map[string][]source {
+	all := map[string][]source{}
 	for _, arg := range o.Files {
 		if dir, err := filepath.Abs(arg); err == nil && isFolder(arg) { // listFiles reports the error
-			all[withoutLinks(dir)] = source{dir, o.prefixOf(dir) + "/"}
+			resolved, s := withoutLinks(dir), source{dir, o.prefixOf(dir) + "/"}
+			all[resolved] = append(all[resolved], s)
 		}
 	}
 	return all
@@ -42,38 +43,56 @@ func (o *Options) folders() map[string]source {
 // are not enough, because a single file with a --prefix has the same source as its whole folder.
 // A folder has a note for each prefix. Notes name no collection, because that may have aliases.
 func (o *Options) rememberFolders() {
-	for dir, s := range o.folders() {
-		s.remember(hashOfPath(dir), s.id())
+	for dir, sources := range o.folders() {
+		for _, s := range sources {
+			s.remember(hashOfPath(dir), s.id())
+		}
 	}
 }
 
 // placeInFolder gives a single file the name and the source that it has in the nearest imported
 // folder, if there is one. known caches the results of importedAs.
-func (o *Options) placeInFolder(ctx context.Context, f *folder.File, absolute string, known map[string]source) (err error) {
-	for _, file := range []string{absolute, withoutLinks(absolute)} {
-		for dir, below := file, ""; dir != filepath.Dir(dir); {
-			dir, below = filepath.Dir(dir), path.Join(filepath.Base(dir), below)
+func (o *Options) placeInFolder(ctx context.Context, f *folder.File, absolute string, known map[string][]source) (err error) {
+	// A link to the file itself keeps its own name, because that decides the format.
+	for _, dir := range []string{filepath.Dir(absolute), withoutLinks(filepath.Dir(absolute))} {
+		for below := filepath.Base(absolute); dir != filepath.Dir(dir); {
 			resolved := withoutLinks(dir)
 			if _, ok := known[resolved]; !ok {
 				if known[resolved], err = o.importedAs(ctx, resolved); err != nil {
 					return err
 				}
 			}
-			if s := known[resolved]; s.Prefix != "" {
-				f.Name = s.Prefix + below
+			if len(known[resolved]) > 0 {
+				s, err := onlyName(known[resolved], dir, below)
 				if there := filepath.Join(s.Dir, below); there != absolute { // one of them has a link
 					f.Path = there
 				}
-				return nil
+				f.Name = s.Prefix + below
+				return err
 			}
+			dir, below = filepath.Dir(dir), path.Join(filepath.Base(dir), below)
 		}
 	}
 	return nil
 }
 
-// importedAs returns the note of a folder whose documents the collection has, or else a zero
-// source. dir is a real path.
-func (o *Options) importedAs(ctx context.Context, dir string) (source, error) {
+// onlyName chooses among the imports of a folder, and prefers those by the same path. It returns an
+// error if they give the file below dir several names.
+func onlyName(imports []source, dir, below string) (source, error) {
+	if same := slices.DeleteFunc(slices.Clone(imports), func(s source) bool { return s.Dir != dir }); len(same) > 0 {
+		imports = same
+	}
+	for _, s := range imports {
+		if s.Prefix != imports[0].Prefix {
+			return source{}, fmt.Errorf("the collection has the folder of %s twice: choose --prefix %q or --prefix %q",
+				terminal.Printable(below), path.Dir(imports[0].Prefix+below), path.Dir(s.Prefix+below))
+		}
+	}
+	return imports[0], nil
+}
+
+// importedAs returns the notes of a folder whose documents the collection has. dir is a real path.
+func (o *Options) importedAs(ctx context.Context, dir string) (imports []source, _ error) {
 	cached, _ := sourceCacheFile(hashOfPath(dir))
 	notes, _ := os.ReadDir(cached) // most folders have none
 	for _, note := range notes {
@@ -81,15 +100,16 @@ func (o *Options) importedAs(ctx context.Context, dir string) (source, error) {
 		if !ok || !SameFile(s.Dir, dir) {
 			continue
 		}
-		has, err := o.hasDocumentsOf(ctx, s)
-		if err != nil && !o.DryRun {
-			return source{}, err
-		}
-		if has || err != nil { // a dry run needs no server
-			return s, nil
+		switch has, err := o.hasDocumentsOf(ctx, s); {
+		case err != nil && o.DryRun: // which needs no server
+			return []source{s}, nil
+		case err != nil:
+			return nil, err
+		case has:
+			imports = append(imports, s)
 		}
 	}
-	return source{}, nil
+	return imports, nil
 }
 
 func (o *Options) hasDocumentsOf(ctx context.Context, s source) (bool, error) {
@@ -121,8 +141,8 @@ func (im *documentImport) noteSingles(files []folder.File) {
 	for _, d := range stored {
 		for _, f := range added[d.Name] {
 			if SameFile(f.Path, LocalFile(d.Name, d.Metadata)) {
-				fmt.Fprintf(im.Stdout, "an earlier import has stored %s without its folder; to drop that copy, run: vectord documents delete %s %s\n",
-					terminal.Printable(f.Name), im.collection, terminal.ShellWord(terminal.Printable(d.Name)))
+				fmt.Fprintf(im.Stdout, "an earlier import has stored %s without its folder; to drop that copy, run: vectord documents delete -- %s %s\n",
+					terminal.Printable(f.Name), terminal.ShellWord(im.collection), terminal.ShellWord(terminal.Printable(d.Name)))
 			}
 		}
 	}

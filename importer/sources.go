@@ -223,7 +223,7 @@ func (im *documentImport) noteRenamed(prefixes []string) {
 		}
 		if _, err := os.Stat(filepath.Join(s.Dir, top)); errors.Is(err, fs.ErrNotExist) {
 			fmt.Fprintf(im.Stdout, "the collection still has the documents of %[1]s, a folder that is gone; if you have renamed it, run: "+
-				"vectord documents delete %[2]s --prefix %[1]s\n", terminal.ShellWord(terminal.Printable(top+"/")), im.collection)
+				"vectord documents delete %[2]s --prefix %[1]s\n", terminal.ShellWord(terminal.Printable(top+"/")), terminal.ShellWord(im.collection))
 			return
 		}
 	}

@@ -193,7 +193,7 @@ func (c *clusterReshardCmd) Run(s *session, server *client.Client) error {
 	return err
 }
 
-// settleWaitMax is how long --wait lets moving shards hide the result of a change. Tests shorten it.
+// settleWaitMax is how long --wait lets moving shards hide the result. Tests shorten it.
 var settleWaitMax = 10 * time.Minute
 
 // follow shows the progress until the change has ended.

@@ -21,6 +21,9 @@ func TestFileOfImportedFolder(t *testing.T) {
 	named("h/a.md", "p/a.md", "--prefix", "p")
 	named("h/a.md", "a.md", "--collection", "other")
 	named("beside.md", "beside.md")
+	u.write("h/config.json", `{"port": 80}`)
+	u.load(exitError, "--all reads", "h/config.json")
+	u.load(exitOK, "1 new", "h/config.json", "--all")
 
 	u.load(exitOK, "1 new", "h/new", "--prefix", "mine")
 	named("h/new/c.md", "mine/c.md")
@@ -38,17 +41,24 @@ func TestFileHasOneDocument(t *testing.T) {
 	u := newFolderUser(t)
 	u.write("h/sub/my notes.md", "Text.")
 	u.load(exitOK, "1 new", "h/sub/my notes.md")
-	u.load(exitOK, "because 1 had a vector already\n.*run: vectord documents delete c 'my notes.md'\n", "h")
-	u.run(exitOK, "deleted", "documents", "delete", "c", "my notes.md")
+	u.load(exitOK, "because 1 had a vector already\n.*run: vectord documents delete -- c 'my notes.md'\n", "h")
+	u.run(exitOK, "deleted", "documents", "delete", "--", "c", "my notes.md")
 
 	u.load(exitOK, "1 new", "h", "--collection", "other", "--prefix", "elsewhere")
 	ask(t, "POST", u.url+"/collections/aliases", `{"actions":[{"create_alias":{"collection_name":"c","alias_name":"alias"}}]}`)
-	for link, target := range map[string]string{"top": "h", "inner": "h/sub", "file.md": "h/sub/my notes.md"} {
+	for link, target := range map[string]string{"top": "h", "inner": "h/sub", "page.html": "h/sub/my notes.md"} {
 		testutil.Must(t, os.Symlink(target, link))
 	}
-	for _, path := range []string{"h/sub/my notes.md", "top/sub/my notes.md", "inner/my notes.md", "file.md"} {
+	for _, path := range []string{"h/sub/my notes.md", "top/sub/my notes.md", "inner/my notes.md"} {
 		u.write("h/sub/my notes.md", "Read at "+path)
 		u.load(exitOK, "^1 document in .*1 changed", path, "--collection", "alias")
 		u.load(exitOK, "^1 document in .*1 changed", path, "--collection", "other")
 	}
+	u.load(exitOK, "^page.html\n$", "page.html", "--dry-run")
+
+	u.load(exitOK, "1 new", "top")
+	u.load(exitOK, "^top/sub/my notes.md\n$", "top/sub/my notes.md", "--dry-run")
+	u.load(exitOK, "1 new", "h", "--prefix", "v2")
+	u.load(exitError, `twice: .*--prefix "v2/sub"`, "h/sub/my notes.md")
+	u.load(exitOK, "^1 document .*1 unchanged", "h/sub/my notes.md", "--prefix", "v2/sub")
 }

@@ -114,7 +114,11 @@ func (s Selection) List(root, prefix string) []File {
 // Single is like Examine, but also skips a file that is excluded or ignored. A user who writes
 // docs/* has not chosen each file.
 func (s Selection) Single(file, name string) File {
-	f := Examine(file, name)
+	reason := reasonInName(file)
+	if s.All && strings.EqualFold(filepath.Ext(file), ".json") { // it may hold settings instead of data
+		reason = ""
+	}
+	f := examine(file, name, reason)
 	if f.Err == nil && s.excludes(filepath.Base(file), false) {
 		f.Skip = Excluded
 	}
@@ -210,14 +214,16 @@ func skipSiteSupport(dir File, files []File) {
 }
 
 // Examine decides by its name and its first bytes whether a file is a document.
-func Examine(file, name string) File {
+func Examine(file, name string) File { return examine(file, name, reasonInName(file)) }
+
+func examine(file, name string, skip Reason) File {
 	f := File{Path: file, Name: name}
 	info, err := os.Stat(file)
 	if err != nil {
 		f.Err = err
 		return f
 	}
-	f.Bytes, f.Modified, f.Skip = info.Size(), info.ModTime(), reasonInName(file)
+	f.Bytes, f.Modified, f.Skip = info.Size(), info.ModTime(), skip
 	switch {
 	case f.Skip != "":
 	case !info.Mode().IsRegular():

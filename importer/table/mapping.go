@@ -226,7 +226,7 @@ func (m *mapping) chooseText() error {
 		return nil
 	}
 	return fmt.Errorf("none of the columns %s holds lists of numbers: name the vector with --vector COLUMN, "+
-		"or a text to embed with --text COLUMN", namesOf(m.columns))
+		"or a text to embed with --text COLUMN; --all reads a whole .json file as a document", namesOf(m.columns))
 }
 
 func (m *mapping) column(name string) *column {
