@@ -102,7 +102,7 @@ def generate(schemas: dict[str, Any], target: Path, about: str, *options: str) -
 
 def write_sync() -> None:
     names = {f"Async{name}": name for name in ("Client", "Transport", "Checkpoints", "Items", "Runs", "Documents")}
-    names["AsyncScopedMemory"] = "ScopedMemory"
+    names |= {"AsyncScopedMemory": "ScopedMemory", "AsyncPools": "Pools"}
     names |= {
         f"Async{name}": name for name in ("Tasks", "Queues", "Agents", "States", "Schedules", "Flags", "Memories")
     }

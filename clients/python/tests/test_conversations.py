@@ -2,6 +2,8 @@
 
 import asyncio
 import datetime
+import gc
+import weakref
 from typing import Any
 
 import anthropic
@@ -57,3 +59,19 @@ def test_context(client: vectord.Client, queue: str) -> None:
     with pytest.raises(vectord.InvalidRequest, match=r"messages\[1\]"):
         memory.remember([SAID, object()])
     assert memory.forget() == 1
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # an ended loop cannot close its connections
+def test_one_client_in_many_loops(server: vectord.Server) -> None:
+    """FastAPI's TestClient and Flask's async views run each request in a new event loop."""
+    memory = vectord.AsyncClient(server.url).memory(user_id="loops")
+    loops: weakref.WeakSet[asyncio.AbstractEventLoop] = weakref.WeakSet()
+
+    async def request() -> None:
+        loops.add(asyncio.get_running_loop())
+        await memory.recall("tea")
+
+    for _ in range(3):
+        asyncio.run(request())
+    gc.collect()
+    assert len(loops) == 1

@@ -1,26 +1,35 @@
-"""Keeps one asynchronous client for each event loop, because connections belong to their loop."""
+"""Gives each event loop its own connections, because a connection belongs to its loop."""
 
 from __future__ import annotations
 
 import asyncio
-import weakref
-from collections.abc import Callable
-from typing import Generic, TypeVar
 
-T = TypeVar("T")
+import httpx
+
+from ._forks import PerProcess, without_connections
 
 
-class PerLoop(Generic[T]):
-    """Makes an object when an event loop needs it first."""
+class Pools:
+    """Has a client for each process."""
 
-    def __init__(self, make: Callable[[], T]) -> None:
-        self._make = make
-        self._made: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, T] = weakref.WeakKeyDictionary()
+    def __init__(self, http: httpx.Client) -> None:
+        self.here = PerProcess(lambda: without_connections(http), http).here
 
-    def here(self) -> T:
-        """Returns the object of the running loop."""
-        loop = asyncio.get_running_loop()
-        made = self._made.get(loop)
-        if made is None:
-            made = self._made[loop] = self._make()
-        return made
+
+class AsyncPools:
+    """Has a copy of a client for each event loop of each process. Threads may share it."""
+
+    def __init__(self, http: httpx.AsyncClient) -> None:
+        self._http = http
+        self._copies = PerProcess(dict[asyncio.AbstractEventLoop, httpx.AsyncClient])
+
+    def here(self) -> httpx.AsyncClient:
+        """Returns the client of the running loop."""
+        loop, copies = asyncio.get_running_loop(), self._copies.here()
+        if loop not in copies:
+            # Weak keys would never go, because connections refer to their loop.
+            for other in copies.copy():
+                if other.is_closed():
+                    copies.pop(other, None)
+            copies[loop] = without_connections(self._http)
+        return copies[loop]

@@ -87,7 +87,7 @@ def memory_body(memory: Mapping[str, Any]) -> dict[str, Any]:
     scope = {name: memory[name] for name in SCOPE if name in memory}
     for name, value in scope.items():
         if not value:  # never use the memories of all users because a variable was not set
-            raise ValueError(f"{name} is {value!r}: give whom the memories belong to, or leave it out")
+            raise ValueError(f"{name} is {value!r}: pass an id, or leave the argument out")
         if isinstance(value, int):
             raise TypeError(f"{name} is a number, but ids are strings: pass str({value})")
     if scope:

@@ -19,7 +19,6 @@ from google.genai import types
 
 from ._async.client import AsyncClient
 from ._async.memories import BUILT_IN_MODEL_SIZE
-from ._loops import PerLoop
 from ._memories import BATCH_MAX, NewMemory
 
 __all__ = ["VectordMemoryService"]
@@ -53,7 +52,7 @@ class VectordMemoryService(BaseMemoryService):
         self._size = size
         self._limit = limit
         self._min_score = min_score
-        self._clients = PerLoop(lambda: AsyncClient(url, api_key))
+        self._client = AsyncClient(url, api_key)
         self._created = False
 
     async def add_session_to_memory(self, session: Session) -> None:
@@ -95,7 +94,7 @@ class VectordMemoryService(BaseMemoryService):
         known = await self._known(app_name, user_id, [str(memory.get("id")) for memory in memories])
         await self._add(app_name, user_id, [memory for memory in memories if memory.get("id") not in known])
         if undone:
-            await self._clients.here().memories(self._collection).forget(*undone, user_id=user_id, agent_id=app_name)
+            await self._client.memories(self._collection).forget(*undone, user_id=user_id, agent_id=app_name)
 
     async def add_memory(
         self,
@@ -129,13 +128,12 @@ class VectordMemoryService(BaseMemoryService):
         Returns false if the caller should store the memory as usual.
         """
         await self._create()
-        client = self._clients.here()
-        memories = client.memories(self._collection)
+        memories = self._client.memories(self._collection)
         memory_id, text = str(memory.get("id")), memory.get("text", "")
         history = await memories.history(memory_id)
         if not history or (len(history) == 1 and history[0].text == text):
             return False
-        if history[0].text != text and not await client.states.get_many([self._deleted(memory_id)]):
+        if history[0].text != text and not await self._client.states.get_many([self._deleted(memory_id)]):
             options: dict[str, Any] = {name: value for name, value in memory.items() if name not in ("id", "text")}
             await memories.correct(history[0].id, text, **options)
         return True
@@ -146,7 +144,7 @@ class VectordMemoryService(BaseMemoryService):
         Writing these memories again would bring back facts that were corrected in the meantime.
         """
         await self._create()
-        memories = self._clients.here().memories(self._collection)
+        memories = self._client.memories(self._collection)
         known: set[str] = set()
         for start in range(0, len(ids), BATCH_MAX):
             same = {"must": [{"has_id": ids[start : start + BATCH_MAX]}]}
@@ -156,19 +154,18 @@ class VectordMemoryService(BaseMemoryService):
 
     async def _add(self, app_name: str, user_id: str, memories: Sequence[NewMemory]) -> None:
         """Stores memories, except those that were deleted before."""
-        client = self._clients.here()
         keys = [self._deleted(str(memory.get("id"))) for memory in memories]
-        deleted = await client.states.get_many(keys)
+        deleted = await self._client.states.get_many(keys)
         wanted = [memory for memory, key in zip(memories, keys, strict=True) if key not in deleted]
         for memory in wanted:
             memory["user_id"], memory["agent_id"] = user_id, app_name
         await self._create()
         if wanted:
-            await client.memories(self._collection).add_many(wanted)
+            await self._client.memories(self._collection).add_many(wanted)
 
     async def _create(self) -> None:
         if not self._created:
-            await self._clients.here().memories(self._collection).create(self._size)
+            await self._client.memories(self._collection).create(self._size)
             self._created = True
 
     def _deleted(self, memory_id: str) -> str:
@@ -178,10 +175,8 @@ class VectordMemoryService(BaseMemoryService):
         if not query.strip():
             return SearchMemoryResponse()
         await self._create()
-        found = (
-            await self._clients.here()
-            .memories(self._collection)
-            .search(query, limit=self._limit, min_score=self._min_score, user_id=user_id, agent_id=app_name)
+        found = await self._client.memories(self._collection).search(
+            query, limit=self._limit, min_score=self._min_score, user_id=user_id, agent_id=app_name
         )
         entries = [
             MemoryEntry(
@@ -202,11 +197,10 @@ class VectordMemoryService(BaseMemoryService):
         if not memory_id:
             return
         await self._create()
-        client = self._clients.here()
-        memories = client.memories(self._collection)
+        memories = self._client.memories(self._collection)
         history = await memories.history(memory_id)
         if history and await memories.forget(memory_id, user_id=user_id, agent_id=app_name):
-            await client.states.set(self._deleted(str(history[-1].id)), "")  # the id under which it was added
+            await self._client.states.set(self._deleted(str(history[-1].id)), "")  # the id under which it was added
 
 
 def _id(app_name: str, user_id: str, event_id: str) -> str:

@@ -32,7 +32,6 @@ from ._async.transport import AsyncTransport
 from ._checkpoints import Recent
 from ._graphs import run
 from ._items import Index
-from ._loops import PerLoop
 from ._requests import RETRY_SECONDS
 from ._sync.checkpoints import Checkpoints
 from ._sync.client import Client
@@ -64,7 +63,7 @@ class VectordSaver(BaseCheckpointSaver[Any]):
         super().__init__(serde=serde)
         recent = Recent()
         self._threads = Checkpoints(Client(url, api_key).states, recent, prefix)
-        self._loops = PerLoop(lambda: AsyncCheckpoints(AsyncClient(url, api_key).states, recent, prefix))
+        self._async = AsyncCheckpoints(AsyncClient(url, api_key).states, recent, prefix)
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         return self._threads.get(self.serde, config)
@@ -115,7 +114,7 @@ class VectordSaver(BaseCheckpointSaver[Any]):
         return self._threads.history(self.serde, config, channels)
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        return await self._loops.here().get(self.serde, config)
+        return await self._async.get(self.serde, config)
 
     async def alist(
         self,
@@ -125,7 +124,7 @@ class VectordSaver(BaseCheckpointSaver[Any]):
         before: RunnableConfig | None = None,
         limit: int | None = None,
     ) -> AsyncIterator[CheckpointTuple]:
-        async for found in self._loops.here().find(self.serde, config, filter, before, limit):
+        async for found in self._async.find(self.serde, config, filter, before, limit):
             yield found
 
     async def aput(
@@ -135,33 +134,33 @@ class VectordSaver(BaseCheckpointSaver[Any]):
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
-        return await self._loops.here().put(self.serde, config, checkpoint, metadata, new_versions)
+        return await self._async.put(self.serde, config, checkpoint, metadata, new_versions)
 
     async def aput_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
     ) -> None:
-        await self._loops.here().put_writes(self.serde, config, writes, task_id, task_path)
+        await self._async.put_writes(self.serde, config, writes, task_id, task_path)
 
     async def adelete_thread(self, thread_id: str) -> None:
-        await self._loops.here().delete(thread_id)
+        await self._async.delete(thread_id)
 
     async def adelete_for_runs(self, run_ids: Sequence[str]) -> None:
-        await self._loops.here().delete_runs(self.serde, run_ids)
+        await self._async.delete_runs(self.serde, run_ids)
 
     async def acopy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
-        await self._loops.here().copy(source_thread_id, target_thread_id)
+        await self._async.copy(source_thread_id, target_thread_id)
 
     async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
         for thread in thread_ids:
             if _deletes(strategy):
-                await self._loops.here().delete(thread)
+                await self._async.delete(thread)
             else:
-                await self._loops.here().prune(self.serde, thread)
+                await self._async.prune(self.serde, thread)
 
     async def aget_delta_channel_history(
         self, *, config: RunnableConfig, channels: Sequence[str]
     ) -> Mapping[str, DeltaChannelHistory]:
-        return await self._loops.here().history(self.serde, config, channels)
+        return await self._async.history(self.serde, config, channels)
 
     def get_next_version(self, current: Any, channel: None) -> Any:
         """Counts versions. Threads that come from other checkpointers may have them as texts."""
@@ -206,13 +205,13 @@ class VectordStore(BaseStore):
         self.index_config = index
         chosen = _index(index or {}, size, fields)
         self._threads = Items(Transport(url, api_key, RETRY_SECONDS, None), collection, chosen)
-        self._loops = PerLoop(lambda: AsyncItems(AsyncTransport(url, api_key, RETRY_SECONDS, None), collection, chosen))
+        self._async = AsyncItems(AsyncTransport(url, api_key, RETRY_SECONDS, None), collection, chosen)
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:
         return self._threads.batch(ops)
 
     async def abatch(self, ops: Iterable[Op]) -> list[Result]:
-        return await self._loops.here().batch(ops)
+        return await self._async.batch(ops)
 
 
 def _index(config: IndexConfig, size: int | None, fields: Sequence[str] | None) -> Index:

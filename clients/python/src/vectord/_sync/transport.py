@@ -12,6 +12,7 @@ import httpx
 from .. import _json, _requests, errors
 from .._alive import LIFE_SIGN_SECONDS, while_alive
 from .._forks import PerProcess, without_connections
+from .._loops import Pools
 
 T = TypeVar("T")
 
@@ -31,9 +32,9 @@ class Transport:
             self._http = self._asking = PerProcess(lambda: without_connections(http), http)
             return
         limits = httpx.Limits(max_connections=256, keepalive_expiry=20)
-        self._http = PerProcess(lambda: httpx.Client(limits=limits))
+        self._http = Pools(httpx.Client(limits=limits))
         # It has its own connections, because all those of _http may be in use.
-        self._asking = PerProcess(httpx.Client) if len(self._servers) > 1 else self._http
+        self._asking = Pools(httpx.Client()) if len(self._servers) > 1 else self._http
 
     @property
     def url(self) -> str:
