@@ -136,6 +136,10 @@ class Deployment:
         if self.old == "refuses":
             eventually("parking", lambda: tasks.get(task.id).parked)
             assert "has gone on without that call" in str(tasks.get(task.id).error)
+        elif self.new == "refuses":
+            eventually("parking", lambda: tasks.get(task.id).parked)
+            assert "now refuses this call" in str(tasks.get(task.id).error)
+            before += [step for step in task.steps() if "guardrail" in step]
         else:
             task.result()
         assert (len(paid()), task.steps()) == (self.old == "pays", before)
@@ -146,6 +150,7 @@ DEPLOYMENTS = [
     pytest.param(Deployment("asks", "pays"), id="denial", marks=pytest.mark.long),
     pytest.param(Deployment("pays", "asks"), id="payment", marks=pytest.mark.long),
     pytest.param(Deployment("refuses", "pays"), id="refusal", marks=pytest.mark.long),
+    pytest.param(Deployment("pays", "refuses"), id="late refusal", marks=pytest.mark.long),
 ]
 
 

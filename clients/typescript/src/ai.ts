@@ -92,6 +92,8 @@ class Run {
     private readonly places = new Map<string, string>();
     /** After a rerun, a call with other input at the same place must get another idempotency key. */
     private readonly digests = new Map<string, string>();
+    /** The names that the steps of the model's calls would have, until their tools run. */
+    private readonly unreached = new Set<string>();
 
     constructor(
         private readonly task: Task,
@@ -130,20 +132,35 @@ class Run {
 
     private model(given: ai.LanguageModel, retries: number | undefined): Model {
         const wrapGenerate: ai.LanguageModelMiddleware['wrapGenerate'] = async ({model, params}) => {
+            await this.parkAfterLostCall();
             const call = async ({signal}: StepContext) => this.collect((await model.doStream({...params, abortSignal: signal})).stream);
             const response = revive(await this.step(`${this.name}/model ${++this.turn}`, call, {retries, ...this.options.model}));
             if (response.content.some(({type}) => type === 'tool-approval-request')) {
                 throw notDurable('a tool that the provider runs cannot ask for approval: use a tool with execute');
             }
             const calls = response.content.filter((part) => part.type === 'tool-call');
-            for (const [i, {toolCallId, input}] of calls.entries()) {
+            for (const [i, {toolCallId, toolName, input}] of calls.entries()) {
                 this.places.set(toolCallId, `${this.turn}.${i + 1}`);
                 this.digests.set(toolCallId, (await digest(canonicalInput(input))).slice(0, 6));
+                this.unreached.add(this.nameOf('tool', {toolCallId, toolName}));
             }
             return response;
         };
         const model = typeof given === 'string' ? (globalThis.AI_SDK_DEFAULT_PROVIDER ?? ai.gateway).languageModel(given) : given;
         return ai.wrapLanguageModel({model, middleware: {wrapGenerate}});
+    }
+
+    /**
+     * Parks the task if the replay has skipped a stored call. The model would read that it has
+     * failed, and might make it again.
+     */
+    private async parkAfterLostCall(): Promise<void> {
+        try {
+            const lost = [...this.unreached].find((name) => this.task.hasStep(name));
+            if (lost) this.task.park(`the step ${lost} has called a tool that is gone, or that now refuses this call`);
+        } catch (error) {
+            await this.halt(error);
+        }
     }
 
     /** Sends the text of a response to the task's stream, and returns the whole response. */
@@ -191,8 +208,9 @@ class Run {
         const execute: ai.ToolExecuteFunction<unknown, unknown, unknown> = async (input, call) => {
             const run = ({signal}: {signal: AbortSignal}) => lastOf(tool.execute!(input as never, {...call, abortSignal: signal} as never));
             try {
-                if (options === false) return await run(this.task);
                 const name = this.nameOf('tool', {...call, toolName});
+                this.unreached.delete(name);
+                if (options === false) return await run(this.task);
                 if (!this.task.hasStep(name) && this.task.hasStep(`${this.name}/model ${this.turn + 1}`)) {
                     this.task.park(`the step ${name} would call a tool now, although the agent has gone on without that call`);
                 }

@@ -191,6 +191,19 @@ for (const [what, before, after, outcome] of [
     });
 }
 
+test('a run is parked if a tool that it has called is gone', async (t) => {
+    const {model} = await startModel(t, calls('pay'), says('Done.'));
+    let name = 'pay';
+    const id = await start(t, async (task) => {
+        await generateText(task, {...loop, model, tools: {[name]: tool(() => 'paid')}});
+        await task.receive('next');
+    });
+    await eventually(async () => (await client.tasks.get(id)).status === 'blocked');
+    name = 'charge';
+    await client.tasks.send(id, 'thanks');
+    await eventually(async () => (await client.tasks.get(id)).parked);
+});
+
 test('after a rerun, only the same call has the same idempotency key', async (t) => {
     const pays = (json) => (response) => {
         send(response, {tool_calls: [{index: 0, id: `call-${json.length}`, function: {name: 'pay', arguments: json}}]}, 'tool_calls');

@@ -45,6 +45,12 @@ def late_call(step: str) -> str:
     return f"the step {step!r} would call a tool now, although the agent has gone on without that call"
 
 
+def lost_call(step: str) -> str:
+    """Returns the reason to park a task whose replay has skipped a stored call. The model would
+    read that the call has failed, and might make it again."""
+    return f"the step {step!r} has called a tool that is gone, or that now refuses this call"
+
+
 def unsupported(message: str) -> Fail:
     """Returns the error for something that a replay could not reproduce."""
     return Fail(message, code="not_durable")

@@ -27,7 +27,7 @@ from agents.tool_context import ToolContext
 from openai.types.responses import ResponseCompletedEvent
 
 from . import AsyncRunningTask, Fail, StepPolicy
-from ._adapters import CHOICES, arguments_digest, fitted, late_call, parsed, unsupported
+from ._adapters import CHOICES, arguments_digest, fitted, late_call, lost_call, parsed, unsupported
 
 __all__ = ["as_tool", "run"]
 
@@ -127,6 +127,7 @@ class _Steps:
         self._agents: list[tuple[Agent[Any], Agent[Any]]] = []  # originals and their copies
         self._calls: dict[str, _Call] = {}  # by their IDs, which may be long, or repeat
         self._asked: set[_Call] = set()
+        self._reached: set[_Call] = set()
         self._nested: dict[str, _Steps] = {}  # the runs of agents as tools, which go on after an approval
 
     def options(self, options: Any) -> Any:
@@ -182,6 +183,7 @@ class _Steps:
 
     async def _may_begin(self, call: _Call) -> bool:
         """Holds a call to what the task has stored, whatever the code says now."""
+        self._reached.add(call)
         if self._has_begun(call):
             return True
         if call not in self._asked and self._has(call.approval) and not await self._ask(call):
@@ -214,7 +216,7 @@ class _Steps:
             async def call() -> Any:
                 return await self._forward(model.stream_response(*args, **kwargs), settings)
 
-            event = await self._step(self._next("model"), call)
+            event = await self._step(self._next_turn(), call)
             self._place(event.response.output)
             yield event
 
@@ -225,7 +227,7 @@ class _Steps:
                 response = await model.get_response(*args, **kwargs)
                 return {name: getattr(response, name) for name in ("output", "usage", "response_id", "end_turn")}
 
-            response = ModelResponse(**await self._step(self._next("model"), call))
+            response = ModelResponse(**await self._step(self._next_turn(), call))
             self._place(response.output)
             return response
 
@@ -342,6 +344,13 @@ class _Steps:
         for name in ("get_items", "add_items", "pop_item", "clear_session"):
             setattr(durable, name, as_step(getattr(session, name)))
         return durable
+
+    def _next_turn(self) -> str:
+        """Names the model's next step, unless the replay has skipped a stored call."""
+        for call in self._calls.values():
+            if call not in self._reached and self._has_begun(call):
+                self._task.park(lost_call(self._full(call.step)))
+        return self._next("model")
 
     def _next(self, kind: str) -> str:
         self._counts[kind] += 1

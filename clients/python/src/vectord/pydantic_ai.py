@@ -63,7 +63,7 @@ from pydantic_ai.models import Model
 from pydantic_ai.tools import AgentDepsT
 
 from . import AsyncRunningTask, Fail, RunningTask, StepPolicy, Stopped, Suspended, current_task
-from ._adapters import CHOICES, arguments_digest, fitted, late_call
+from ._adapters import CHOICES, arguments_digest, fitted, late_call, lost_call
 
 __all__ = ["VectordDurability"]
 
@@ -214,7 +214,9 @@ class _Backend(JournalCallableOperationBackend[StepPolicy]):
                 if _is_stored(f"turn {ctx.run_step + 1} model"):
                     _task().park(late_call(_step_name(name)))
         elif ctx is not None:
-            name = "model" if isinstance(operation_id, ModelRequestId) else name
+            if isinstance(operation_id, ModelRequestId):
+                name = "model"
+                _park_after_lost_call(ctx)
             name = f"turn {ctx.run_step} {name} {ctx.tool_call_id or ''}".rstrip()
         return await _step(_step_name(name), body, config)
 
@@ -276,12 +278,26 @@ def _run_key(ctx: RunContext[Any]) -> str:
 def _labels(ctx: RunContext[Any], tool: str, call_id: str) -> tuple[str, str]:
     """Returns the labels of a tool call's approval and of its step. They leave out the call's ID if
     they can, because the model gives the same call another one after a rerun."""
-    response = next((one for one in reversed(ctx.messages) if isinstance(one, ModelResponse)), None)
-    for n, call in enumerate(response.tool_calls if response else (), 1):
+    for n, call in enumerate(_last_calls(ctx), 1):
         if call.tool_call_id == call_id:
-            turn = f"turn {ctx.run_step}.{n}"
-            return f"{turn} approve {tool}", f"{turn} {tool} {arguments_digest(call.args)}"
+            return f"turn {ctx.run_step}.{n} approve {tool}", _call_label(ctx.run_step, n, tool, call)
     return f"turn {ctx.run_step} approve {tool} {call_id}", f"turn {ctx.run_step} {tool} {call_id}".rstrip()
+
+
+def _call_label(turn: int, position: int, tool: str, call: ToolCallPart) -> str:
+    return f"turn {turn}.{position} {tool} {arguments_digest(call.args)}"
+
+
+def _last_calls(ctx: RunContext[Any]) -> list[ToolCallPart]:
+    return next((one.tool_calls for one in reversed(ctx.messages) if isinstance(one, ModelResponse)), [])
+
+
+def _park_after_lost_call(ctx: RunContext[Any]) -> None:
+    """Parks the task if the replay has skipped a stored call of the previous turn."""
+    for n, call in enumerate(_last_calls(ctx), 1):
+        step = f"{_run_name.get()}: {_call_label(ctx.run_step - 1, n, call.tool_name, call)}"
+        if _unique(step, use=False) == step and _task().has_step(fitted(step)):
+            _task().park(lost_call(step))
 
 
 def _is_stored(label: str) -> bool:
