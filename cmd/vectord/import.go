@@ -107,7 +107,7 @@ documents, and of those that --prune would delete.`
 type documentFlags struct {
 	Prefix  string   `help:"Documents: begin their names with this instead of the folder's name, or before the name of a file or table of texts." placeholder:"NAME"`
 	Prune   bool     `help:"Documents: delete those of the folder or table of texts whose files or rows are gone or are now skipped."`
-	All     bool     `help:"Documents: also read hidden files, those that Git ignores, a website's scripts and styles, and named JSON files."`
+	All     bool     `help:"Documents: also read hidden files, those that Git ignores, a website's scripts and styles, and .json files."`
 	Exclude []string `help:"Documents: skip the files that match this pattern, as in a .gitignore; repeat it for several." placeholder:"PATTERN" sep:"none"`
 	Watch   bool     `help:"Documents: go on until Ctrl-C, store files when they change, and delete the documents of those that disappear."`
 }

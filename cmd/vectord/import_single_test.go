@@ -24,6 +24,8 @@ func TestFileOfImportedFolder(t *testing.T) {
 	u.write("h/config.json", `{"port": 80}`)
 	u.load(exitError, "--all reads", "h/config.json")
 	u.load(exitOK, "1 new", "h/config.json", "--all")
+	u.write("h/package-lock.json", "{}")
+	u.load(exitOK, "h/config.json\nh/new/b.md\n$", "h", "--all", "--prune", "--dry-run")
 
 	u.load(exitOK, "1 new", "h/new", "--prefix", "mine")
 	named("h/new/c.md", "mine/c.md")

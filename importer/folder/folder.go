@@ -64,7 +64,7 @@ var toolFolders = []string{"node_modules", "__pycache__", "site-packages"}
 
 // Selection chooses the files to read. Its zero value is the default.
 type Selection struct {
-	// All also selects hidden and ignored files and a website's scripts, but never .git.
+	// All also selects hidden and ignored files, JSON and a website's scripts, but never .git.
 	All      bool
 	excluded *gitignore.Matcher
 }
@@ -114,11 +114,7 @@ func (s Selection) List(root, prefix string) []File {
 // Single is like Examine, but also skips a file that is excluded or ignored. A user who writes
 // docs/* has not chosen each file.
 func (s Selection) Single(file, name string) File {
-	reason := reasonInName(file)
-	if s.All && strings.EqualFold(filepath.Ext(file), ".json") { // it may hold settings instead of data
-		reason = ""
-	}
-	f := examine(file, name, reason)
+	f := s.examine(file, name)
 	if f.Err == nil && s.excludes(filepath.Base(file), false) {
 		f.Skip = Excluded
 	}
@@ -172,7 +168,7 @@ func (w *walker) walk(dir File, rules ignoreRules) {
 		case !entry.Type().IsRegular():
 			f.Skip = Special
 		default:
-			f = Examine(f.Path, f.Name)
+			f = w.examine(f.Path, f.Name)
 		}
 		w.files = append(w.files, f)
 	}
@@ -214,16 +210,19 @@ func skipSiteSupport(dir File, files []File) {
 }
 
 // Examine decides by its name and its first bytes whether a file is a document.
-func Examine(file, name string) File { return examine(file, name, reasonInName(file)) }
+func Examine(file, name string) File { return Selection{}.examine(file, name) }
 
-func examine(file, name string, skip Reason) File {
+func (s Selection) examine(file, name string) File {
 	f := File{Path: file, Name: name}
 	info, err := os.Stat(file)
 	if err != nil {
 		f.Err = err
 		return f
 	}
-	f.Bytes, f.Modified, f.Skip = info.Size(), info.ModTime(), skip
+	f.Bytes, f.Modified, f.Skip = info.Size(), info.ModTime(), reasonInName(file)
+	if s.All && f.Skip == Data && strings.EqualFold(filepath.Ext(file), ".json") && !strings.HasSuffix(file, "-lock.json") {
+		f.Skip = "" // it may hold settings
+	}
 	switch {
 	case f.Skip != "":
 	case !info.Mode().IsRegular():
