@@ -464,7 +464,7 @@ func (x *tx) submitted(q *queue, c *commands.Submission) (*api.Submitted, error)
 	}
 	if !commands.SameTask(earlier.Fingerprint, c.Fingerprint) {
 		return &api.Submitted{Err: api.Refuse(api.KindUnprocessable, api.CodeKeyReused,
-			"idempotency key %.80q was used for another task before", c.New.IdempotencyKey)}, nil
+			"idempotency key %.80q was used for another task before: a changed task needs a new key", c.New.IdempotencyKey)}, nil
 	}
 	out := api.Submitted{TaskID: earlier.ID, Admission: api.AdmissionOK, Deduplicated: true, Durable: q.durable()}
 	if t := x.s.tasks[earlier.ID]; t != nil {

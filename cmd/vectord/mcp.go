@@ -180,7 +180,29 @@ func (c *mcpConfigCmd) Run(s *session) error {
 	if c.Tools != "" {
 		commands.Server = append(commands.Server, "--tools", c.Tools)
 	}
+	defer c.noteData(s)
 	return assistant.PrintConfig(s.Stdout, c.Host, commands)
+}
+
+// noteData says if the hook may not find its documents, because hosts hide the errors of hooks. It
+// does not ask a local directory, since that would start a server.
+func (c *mcpConfigCmd) noteData(s *session) {
+	if c.Documents == "" {
+		return
+	}
+	if _, isLocal := localPath(c.URL); isLocal || c.URL == "" {
+		fmt.Fprintf(s.Stderr, "The hook looks for %q in the assistants' own data. If you have imported it into a server, add its --url.\n", c.Documents)
+		return
+	}
+	ctx, cancel := context.WithTimeout(s.Ctx, cmp.Or(c.Timeout, hookTimeout))
+	defer cancel()
+	server, err := (&serverFlags{URL: c.URL, APIKeyFile: c.APIKeyFile}).Client(1)
+	if err == nil {
+		_, err = server.Documents().List(ctx, c.Documents, api.DocumentList{Limit: 1})
+	}
+	if err != nil {
+		fmt.Fprintf(s.Stderr, "The hook cannot read %q now: %v\n", c.Documents, err)
+	}
 }
 
 type mcpForgetCmd struct {

@@ -79,6 +79,8 @@ func TestConfigOfHosts(t *testing.T) {
 	f("--tokens", "codex", "--tokens", "9000")
 	f("--api-key-file", "gemini", "--url", "http://db:6333", "--api-key", "secret")
 	f("expected memory, collections, tasks or all", "opencode", "--tools", "task")
+	f("add its --url", "codex", "--documents", "typo")
+	f(`cannot read "typo"`, "codex", "--documents", "typo", "--url", newImportTest(t).url)
 	f("needs a scheme", "codex", "--url", "127.0.0.1:6333")
 
 	home := t.TempDir()

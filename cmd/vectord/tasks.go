@@ -26,6 +26,7 @@ type tasksCmd struct {
 	Submit  tasksSubmitCmd  `cmd:"" help:"Submit tasks."`
 	Cancel  tasksCancelCmd  `cmd:"" help:"Cancel tasks."`
 	Redrive tasksRedriveCmd `cmd:"" help:"Queue failed tasks again, by their ids or those of one --queue."`
+	Retry   tasksRedriveCmd `cmd:"" help:"The same as redrive." hidden:""`
 	Delete  tasksDeleteCmd  `cmd:"" help:"Delete tasks that have ended."`
 	Answer  tasksAnswerCmd  `cmd:"" help:"Answer the question of a task that waits for input."`
 	Send    tasksSendCmd    `cmd:"" help:"Send a message to a task."`
