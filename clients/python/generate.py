@@ -1,7 +1,7 @@
 """Writes the generated files of this package: run it after a change of _async or of the API's
 schemas.
 
-    pip install datamodel-code-generator unasync && python clients/python/generate.py
+    pip install datamodel-code-generator ruff unasync && python clients/python/generate.py
 
 `_schemas.py` has the server's answers, `settings.py` the options of requests, and `_sync` is
 `_async` without async and await. `make check-generated` runs this if both tools are installed.

@@ -289,7 +289,8 @@ def _call_label(turn: int, position: int, tool: str, call: ToolCallPart) -> str:
 
 
 def _last_calls(ctx: RunContext[Any]) -> list[ToolCallPart]:
-    return next((one.tool_calls for one in reversed(ctx.messages) if isinstance(one, ModelResponse)), [])
+    response = next((one for one in reversed(ctx.messages) if isinstance(one, ModelResponse)), None)
+    return response.tool_calls if response else []
 
 
 def _park_after_lost_call(ctx: RunContext[Any]) -> None:
