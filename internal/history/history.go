@@ -68,11 +68,20 @@ func Question(raw json.RawMessage) (string, error) {
 				texts = []string{m.Content}
 			}
 		}
+	} else if len(texts) == 0 && len(items) > 0 {
+		known = known && slices.ContainsFunc(items, isPart)
 	}
 	if !known {
 		return "", api.Errorf(api.KindUnprocessable, "expected a string, the parts of a message, or a list of messages")
 	}
 	return strings.Join(texts, "\n"), nil
+}
+
+// isPart reports whether an item looks like a part of a message. Gemini's parts have no type.
+func isPart(item any) bool {
+	fields, _ := item.(object)
+	_, isText := item.(string)
+	return isText || hasAny(fields, "type", "kind", "part_kind", "text", "inline_data", "inlineData", "file_data", "fileData")
 }
 
 // hasSpeaker tells a message from a part of one. A string may be either.

@@ -129,4 +129,12 @@ func TestQuestion(t *testing.T) {
 	f(`[["human","a"],["human","b"],["ai","c"]]`, "b")
 	f(`[["human","a"],{"role":"user","contnet":"b"}]`, "refused")
 	f(`7`, "refused")
+
+	// The clients wrap any value in a list, and send null for an object that JSON cannot hold.
+	f(`[7]`, "refused")
+	f(`[null]`, "refused")
+	f(`[{"query":"a"}]`, "refused")
+	f(`["a",null]`, "a")
+	f(`[""]`, "")
+	f(`[{"inlineData":{}}]`, "")
 }

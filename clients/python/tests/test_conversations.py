@@ -48,6 +48,14 @@ def test_objects_of_frameworks(client: vectord.Client, framework: str) -> None:
     assert memory.recall(history) == memory.recall([{"type": "text", "text": SAID}]) == memory.recall(SAID) != ""
 
 
+def test_question_of_unknown_form(client: vectord.Client) -> None:
+    memory = client.memory(user_id="nobody")
+    assert memory.recall(None) == memory.recall()
+    for question in 7, {"query": SAID}, object():
+        with pytest.raises(vectord.Error, match="expected a string"):
+            memory.recall(question)
+
+
 def test_context(client: vectord.Client, queue: str) -> None:
     memory = client.memory("diary", user_id="ada", time_zone="America/New_York")
     assert (memory.recall("What do I eat?"), memory.forget()) == ("", 0)

@@ -268,7 +268,7 @@ class AsyncScopedMemory:
         message counts.
         """
         body = self._body({}, tokens=tokens, documents=documents, min_score=min_score, as_of=as_of, filter=filter)
-        body |= {"text": history_of(question), "own_only": own_only}
+        body |= {"text": history_of("" if question is None else question), "own_only": own_only}
         found = await self._transport.call("POST", self._path + "/recall", _Recalled, body)
         context = models.Context(found.text)
         context.tokens, context.documents = found.tokens, found.documents
