@@ -110,8 +110,7 @@ func (o *Options) importDocuments(s *session) error {
 	}
 	im.summarize(time.Since(begin))
 	im.advise()
-	im.noteRenamed(prefixes)
-	im.noteSingles(documents)
+	im.noteLeftovers(prefixes, documents)
 	if o.Watch {
 		return o.watch(s, im.server, files)
 	}

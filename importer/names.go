@@ -21,18 +21,12 @@ func (o *Options) prefixOf(dir string) string {
 	return path.Clean(cmp.Or(o.Prefix, filepath.Base(dir)))
 }
 
-// withoutLinks returns the real path of a file, or the given one if it has none.
-func withoutLinks(file string) string {
-	resolved, _ := filepath.EvalSymlinks(file)
-	return cmp.Or(resolved, file)
-}
-
 // folders returns the folders among the arguments, by their real paths.
 func (o *Options) folders() map[string][]source {
 	all := map[string][]source{}
 	for _, arg := range o.Files {
 		if dir, err := filepath.Abs(arg); err == nil && isFolder(arg) { // listFiles reports the error
-			resolved, s := withoutLinks(dir), source{dir, o.prefixOf(dir) + "/"}
+			resolved, s := folder.WithoutLinks(dir), source{dir, o.prefixOf(dir) + "/"}
 			all[resolved] = append(all[resolved], s)
 		}
 	}
@@ -54,9 +48,10 @@ func (o *Options) rememberFolders() {
 // folder, if there is one. known caches the results of importedAs.
 func (o *Options) placeInFolder(ctx context.Context, f *folder.File, absolute string, known map[string][]source) (err error) {
 	// A link to the file itself keeps its own name, because that decides the format.
-	for _, dir := range []string{filepath.Dir(absolute), withoutLinks(filepath.Dir(absolute))} {
+	parent := filepath.Dir(absolute)
+	for _, dir := range slices.Compact([]string{parent, folder.WithoutLinks(parent)}) {
 		for below := filepath.Base(absolute); dir != filepath.Dir(dir); {
-			resolved := withoutLinks(dir)
+			resolved := folder.WithoutLinks(dir)
 			if _, ok := known[resolved]; !ok {
 				if known[resolved], err = o.importedAs(ctx, resolved); err != nil {
 					return err
@@ -127,7 +122,7 @@ func (o *Options) hasDocumentsOf(ctx context.Context, s source) (bool, error) {
 
 // noteSingles mentions the files that were imported alone before their folder. No later import
 // updates their first documents.
-func (im *documentImport) noteSingles(files []folder.File) {
+func (im *documentImport) noteSingles(files []folder.File, stored func() []api.DocumentInfo) {
 	added := map[string][]folder.File{} // by their names without a folder
 	for _, f := range files {
 		if _, old := im.before[f.Name]; !old && path.Base(f.Name) != f.Name && !slices.Contains(im.failed, f.Path) {
@@ -137,8 +132,7 @@ func (im *documentImport) noteSingles(files []folder.File) {
 	if len(added) == 0 {
 		return
 	}
-	stored, _ := im.list("") // this is only advice
-	for _, d := range stored {
+	for _, d := range stored() {
 		for _, f := range added[d.Name] {
 			if SameFile(f.Path, LocalFile(d.Name, d.Metadata)) {
 				fmt.Fprintf(im.Stdout, "an earlier import has stored %s without its folder; to drop that copy, run: vectord documents delete -- %s %s\n",

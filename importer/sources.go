@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
@@ -209,13 +210,22 @@ func (im *documentImport) mayPrune(d api.DocumentInfo) bool {
 	return im.owned[id] || id != "" && LocalFile(d.Name, d.Metadata) == ""
 }
 
+// noteLeftovers mentions copies of the imported files that the collection has under other names.
+func (im *documentImport) noteLeftovers(prefixes []string, files []folder.File) {
+	stored := sync.OnceValue(func() []api.DocumentInfo {
+		all, _ := im.list("") // this is only advice
+		return all
+	})
+	im.noteRenamed(prefixes, stored)
+	im.noteSingles(files, stored)
+}
+
 // noteRenamed mentions the documents of a folder that has probably become one of the imported ones.
-func (im *documentImport) noteRenamed(prefixes []string) {
+func (im *documentImport) noteRenamed(prefixes []string, stored func() []api.DocumentInfo) {
 	if im.stored[api.DocumentCreated] == 0 || im.stored[api.DocumentCreated] < im.total() || im.embedded == im.passages {
 		return
 	}
-	stored, _ := im.list("") // this is only advice
-	for _, d := range stored {
+	for _, d := range stored() {
 		top, _, inFolder := strings.Cut(d.Name, "/")
 		s, known := sourceNamed(sourceIn(d.Metadata))
 		if !inFolder || !known || s.Prefix != "" || slices.Contains(prefixes, top+"/") {

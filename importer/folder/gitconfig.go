@@ -141,9 +141,9 @@ func (c *gitConfig) holds(condition, dir string) bool {
 	case kind != "gitdir" && kind != "gitdir/i":
 		return false
 	case strings.HasPrefix(pattern, "~/"):
-		pattern = withoutLinks(c.home) + pattern[1:]
+		pattern = WithoutLinks(c.home) + pattern[1:]
 	case strings.HasPrefix(pattern, "./"):
-		pattern = withoutLinks(dir) + pattern[1:]
+		pattern = WithoutLinks(dir) + pattern[1:]
 	case !strings.HasPrefix(pattern, "/"):
 		pattern = "**/" + pattern
 	}
@@ -184,11 +184,6 @@ func (c *gitConfig) expandHome(file string) string {
 		}
 	}
 	return file
-}
-
-func withoutLinks(dir string) string {
-	resolved, _ := realPath(dir) // "" if dir does not exist
-	return cmp.Or(resolved, dir)
 }
 
 func isTrue(value string) bool {

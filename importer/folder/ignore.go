@@ -40,6 +40,15 @@ func rulesIn(dir string) (ignoreRules, error) {
 	return rules, err
 }
 
+// WithoutLinks returns the absolute path of a file without symbolic links, or the given path if the
+// file cannot be reached.
+func WithoutLinks(file string) string {
+	if resolved, err := realPath(file); err == nil {
+		return resolved
+	}
+	return file
+}
+
 func realPath(file string) (string, error) {
 	if !filepath.IsAbs(file) {
 		// filepath.Abs would cancel a ".." against a link in the name of the current directory.
