@@ -15,7 +15,6 @@ import (
 type queuesCmd struct {
 	List   queuesListCmd   `cmd:"" help:"List queues with their tasks and agents."`
 	Show   queuesShowCmd   `cmd:"" help:"Show the configuration of a queue."`
-	Get    queuesShowCmd   `cmd:"" help:"The same as show." hidden:""`
 	Pause  queuesPauseCmd  `cmd:"" help:"Give no more tasks of a queue to agents."`
 	Resume queuesResumeCmd `cmd:"" help:"Give tasks of a paused queue to agents again."`
 }
@@ -120,7 +119,6 @@ func (c *queuesResumeCmd) Run(s *session, server *client.Client) error {
 type agentsCmd struct {
 	List   agentsListCmd   `cmd:"" help:"List agents with their load."`
 	Show   agentsShowCmd   `cmd:"" help:"Show an agent and the tasks that it holds."`
-	Get    agentsShowCmd   `cmd:"" help:"The same as show." hidden:""`
 	Drain  agentsDrainCmd  `cmd:"" help:"Give an agent no more tasks; it completes those that it has."`
 	Resume agentsResumeCmd `cmd:"" help:"Give tasks to a drained agent again."`
 }

@@ -22,7 +22,6 @@ type collectionsCmd struct {
 	Create collectionsCreateCmd `cmd:"" help:"Create a collection, for texts or for your own vectors."`
 	List   collectionsListCmd   `cmd:"" help:"List the collections."`
 	Show   collectionsShowCmd   `cmd:"" help:"Show the size, vectors, recall and indexes of a collection."`
-	Get    collectionsShowCmd   `cmd:"" help:"The same as show." hidden:""`
 	Delete collectionsDeleteCmd `cmd:"" help:"Delete a collection with all its points, documents and memories."`
 }
 

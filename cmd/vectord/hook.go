@@ -108,16 +108,12 @@ func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
 		return err
 	}
 	setup, invalid := c.setup(cmp.Or(event.Folder, "."))
-	url, httpClient, key, err := c.connect()
-	if err := cmp.Or(invalid, err); err != nil {
-		return err
-	}
-	options := client.Options{APIKey: key, HTTPClient: httpClient, Attempts: 1}
+	attempts := 1
 	if c.Store {
-		options.Attempts = client.DefaultAttempts
+		attempts = client.DefaultAttempts
 	}
-	server, err := client.New(url, options)
-	if err != nil {
+	server, err := c.client(attempts)
+	if err := cmp.Or(invalid, err); err != nil {
 		return err
 	}
 	call := func(scope api.MemoryScope) error {
@@ -136,7 +132,7 @@ func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
 			return err
 		}
 	} else if c.Remember && isNew {
-		await := c.startStoring(&event, key)
+		await := c.startStoring(&event)
 		defer func() { err = errors.Join(err, await()) }()
 	}
 	callAsOwner := func() error {
@@ -155,7 +151,7 @@ func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
 
 // startStoring lets another process store the message of an event, so that it is not lost if the
 // hook's time runs out or its host kills it. await returns that process's error.
-func (c *mcpHookCmd) startStoring(event *assistant.Event, key string) (await func() error) {
+func (c *mcpHookCmd) startStoring(event *assistant.Event) (await func() error) {
 	in, errIn := nameless()
 	out, errOut := nameless()
 	flags, err := c.args()
@@ -163,7 +159,7 @@ func (c *mcpHookCmd) startStoring(event *assistant.Event, key string) (await fun
 	if err = cmp.Or(err, errIn, errOut, json.NewEncoder(io.NewOffsetWriter(in, 0)).Encode(event)); err == nil {
 		environ := os.Environ()
 		if c.APIKeyFile == "" {
-			environ = append(environ, "VECTORD_API_KEY="+key) // arguments are public
+			environ = append(environ, "VECTORD_API_KEY="+c.APIKey) // arguments are public
 		}
 		ended, err = local.Detach(&exec.Cmd{Args: append([]string{"mcp", "hook", "--store"}, flags...), Env: environ, Stdin: in, Stderr: out})
 	}

@@ -125,7 +125,7 @@ func execute(s *session, args, environ []string) int {
 	if completeLine(parser) {
 		return exitOK
 	}
-	command, err := parser.Parse(withHelpFlag(parser.Model.Node, args))
+	command, err := parser.Parse(normalize(parser.Model.Node, args))
 	if exited >= 0 {
 		return exited
 	}

@@ -54,8 +54,8 @@ type assistantFlags struct {
 	Collection string `help:"Collection of the memories; default: memories." placeholder:"NAME"`
 }
 
-// connect returns the URL of the server, a client that reaches it, and its key.
-func (f *assistantFlags) connect() (url string, c *http.Client, key string, err error) {
+// endpoint returns the URL of the server, an HTTP client that reaches it, and its key.
+func (f *assistantFlags) endpoint() (url string, c *http.Client, key string, err error) {
 	key, err = readSecret("api-key", f.APIKey, f.APIKeyFile)
 	if f.URL != "" && f.DataDir != "" {
 		err = errors.New("--url and --data-dir cannot be given together")
@@ -64,9 +64,16 @@ func (f *assistantFlags) connect() (url string, c *http.Client, key string, err 
 		return "", nil, "", err
 	}
 	url, c, err = reach(cmp.Or(f.URL, localURL+":"+f.DataDir))
-	c = cmp.Or(c, http.DefaultClient)
-	_, invalid := client.New(url, client.Options{HTTPClient: c})
-	return url, c, key, cmp.Or(err, invalid)
+	return url, cmp.Or(c, http.DefaultClient), key, err
+}
+
+// client checks the flags, and returns a client of the server. It sends no request.
+func (f *assistantFlags) client(attempts int) (*client.Client, error) {
+	url, httpClient, key, err := f.endpoint()
+	if err != nil {
+		return nil, err
+	}
+	return client.New(url, client.Options{APIKey: key, HTTPClient: httpClient, Attempts: attempts})
 }
 
 // setup returns whose memories a host uses that works in a folder.
@@ -136,7 +143,9 @@ func (c *mcpServeCmd) Run(s *session) error {
 	b := &mcpserver.Bridge{Logger: slog.New(slog.NewTextHandler(s.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))}
 	var errs [2]error
 	b.Setup, errs[0] = c.setup(".")
-	b.URL, b.Client, b.Key, errs[1] = c.connect()
+	if b.URL, b.Client, b.Key, errs[1] = c.endpoint(); errs[1] == nil {
+		_, errs[1] = client.New(b.URL, client.Options{HTTPClient: b.Client}) // checks the URL
+	}
 	b.Setup.Tools, b.Broken = c.Tools, errors.Join(errs[:]...)
 	if b.Setup.Project == mcpserver.NoProject && c.Project == "" {
 		b.ProjectOf = projectOf
@@ -168,7 +177,7 @@ func (c *mcpConfigCmd) Run(s *session) error {
 	if c.APIKey != "" && c.URL != "" {
 		return errors.New("hosts do not pass the API key to hooks and servers: put it into a file, and give --api-key-file")
 	}
-	_, _, _, unreachable := c.connect()
+	server, unreachable := c.client(1)
 	_, invalid := c.setup(".")
 	flags, err := c.args()
 	program, missing := os.Executable()
@@ -180,13 +189,13 @@ func (c *mcpConfigCmd) Run(s *session) error {
 	if c.Tools != "" {
 		commands.Server = append(commands.Server, "--tools", c.Tools)
 	}
-	defer c.noteData(s)
+	defer c.noteData(s, server)
 	return assistant.PrintConfig(s.Stdout, c.Host, commands)
 }
 
 // noteData says if the hook may not find its documents, because hosts hide the errors of hooks. It
 // does not ask a local directory, since that would start a server.
-func (c *mcpConfigCmd) noteData(s *session) {
+func (c *mcpConfigCmd) noteData(s *session, server *client.Client) {
 	if c.Documents == "" {
 		return
 	}
@@ -196,11 +205,7 @@ func (c *mcpConfigCmd) noteData(s *session) {
 	}
 	ctx, cancel := context.WithTimeout(s.Ctx, cmp.Or(c.Timeout, hookTimeout))
 	defer cancel()
-	server, err := (&serverFlags{URL: c.URL, APIKeyFile: c.APIKeyFile}).Client(1)
-	if err == nil {
-		_, err = server.Documents().List(ctx, c.Documents, api.DocumentList{Limit: 1})
-	}
-	if err != nil {
+	if _, err := server.Documents().List(ctx, c.Documents, api.DocumentList{Limit: 1}); err != nil {
 		fmt.Fprintf(s.Stderr, "The hook cannot read %q now: %v\n", c.Documents, err)
 	}
 }
@@ -214,7 +219,7 @@ type mcpForgetCmd struct {
 // stay.
 func (c *mcpForgetCmd) Run(s *session) error {
 	setup, invalid := c.setup(".")
-	url, httpClient, key, err := c.connect()
+	server, err := c.client(client.DefaultAttempts)
 	switch err := cmp.Or(invalid, err); {
 	case err != nil:
 		return err
@@ -222,10 +227,6 @@ func (c *mcpForgetCmd) Run(s *session) error {
 		return errors.New("this folder is no project: name one with --project")
 	case !c.Yes:
 		return fmt.Errorf("add --yes to delete the memories and the documents of %s for good", setup.Project)
-	}
-	server, err := client.New(url, client.Options{APIKey: key, HTTPClient: httpClient})
-	if err != nil {
-		return err
 	}
 	memories, err := server.Memories().ForgetAll(s.Ctx, cmp.Or(c.Collection, api.DefaultMemoryCollection),
 		api.MemorySelector{Scope: api.MemoryScope{UserID: setup.User, AgentID: setup.Project}, IncludePinned: true})

@@ -21,7 +21,6 @@ type memoriesCmd struct {
 	List   memoriesListCmd   `cmd:"" help:"List memories, the newest first."`
 	Search memoriesSearchCmd `cmd:"" help:"Find memories by their meaning."`
 	Show   memoriesShowCmd   `cmd:"" help:"Show a memory and all memories that it has replaced."`
-	Get    memoriesShowCmd   `cmd:"" help:"The same as show." hidden:""`
 	Forget memoriesForgetCmd `cmd:"" help:"Delete memories."`
 }
 

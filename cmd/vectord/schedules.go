@@ -16,7 +16,6 @@ type schedulesCmd struct {
 	Set    schedulesSetCmd    `cmd:"" help:"Create or replace a schedule."`
 	List   schedulesListCmd   `cmd:"" help:"List schedules with their next and last runs."`
 	Show   schedulesShowCmd   `cmd:"" help:"Show a schedule and its task."`
-	Get    schedulesShowCmd   `cmd:"" help:"The same as show." hidden:""`
 	Pause  schedulesPauseCmd  `cmd:"" help:"Submit no more tasks of a schedule."`
 	Resume schedulesResumeCmd `cmd:"" help:"Submit the tasks of a paused schedule again."`
 	Delete schedulesDeleteCmd `cmd:"" help:"Delete a schedule, but not its tasks."`

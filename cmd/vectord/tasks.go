@@ -21,12 +21,10 @@ import (
 type tasksCmd struct {
 	List    tasksListCmd    `cmd:"" help:"List tasks, the newest first."`
 	Show    tasksShowCmd    `cmd:"" help:"Show a task, and why its agent got it."`
-	Get     tasksShowCmd    `cmd:"" help:"The same as show." hidden:""`
 	Follow  tasksFollowCmd  `cmd:"" help:"Print what happens to a task, or to the tasks of a queue."`
 	Submit  tasksSubmitCmd  `cmd:"" help:"Submit tasks."`
 	Cancel  tasksCancelCmd  `cmd:"" help:"Cancel tasks."`
 	Redrive tasksRedriveCmd `cmd:"" help:"Queue failed tasks again, by their ids or those of one --queue."`
-	Retry   tasksRedriveCmd `cmd:"" help:"The same as redrive." hidden:""`
 	Delete  tasksDeleteCmd  `cmd:"" help:"Delete tasks that have ended."`
 	Answer  tasksAnswerCmd  `cmd:"" help:"Answer the question of a task that waits for input."`
 	Send    tasksSendCmd    `cmd:"" help:"Send a message to a task."`

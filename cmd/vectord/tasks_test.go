@@ -84,7 +84,7 @@ func TestOperators(t *testing.T) {
 	f(exitOK, "^"+one+" queued\n$", "tasks", "send", one, "hurry up", "--topic", "user")
 	f(exitError, "has no step", "tasks", "rerun", one, "absent")
 	f(exitOK, "^"+one+" queued\n$", "tasks", "rerun", one, "question of attempt 2")
-	f(exitError, "is queued, only failed tasks", "tasks", "redrive", one)
+	f(exitError, "is queued, only failed tasks", "tasks", "retry", one)
 	f(exitOK, "^cancelled 1\n$", "tasks", "cancel", "--queue", "desk", "--type", "count")
 	f(exitError, "cannot be deleted until", "tasks", "delete", one)
 	f(exitError, "give either", "tasks", "cancel")

@@ -21,24 +21,27 @@ import (
 // flag.
 const synonymsTag = "synonyms"
 
-// withHelpFlag adds --help to the other ways to ask for help: "help COMMAND", and the name of the
-// program or of a group of commands, alone or before "help".
-func withHelpFlag(root *kong.Node, args []string) []string {
-	node := root
-	for _, arg := range args {
-		if arg == "help" && len(node.Children) > 0 {
-			return append(slices.DeleteFunc(slices.Clone(args), func(other string) bool { return other == arg }), "--help")
-		}
-		at := slices.IndexFunc(node.Children, func(child *kong.Node) bool { return child.Name == arg })
-		if at < 0 {
-			return args
-		}
-		node = node.Children[at]
-	}
-	if len(node.Children) == 0 || node.DefaultCmd != nil {
+// commandSynonyms has the words of other programs for our commands. Unlike kong's aliases, they do
+// not crowd the help.
+var commandSynonyms = map[string]string{"get": "show", "retry": "redrive"}
+
+// normalize replaces synonyms of commands, and adds --help to the other ways to ask for help: "help
+// COMMAND", and the name of the program or of a group of commands, alone or before "help".
+func normalize(node *kong.Node, args []string) []string {
+	switch {
+	case len(node.Children) == 0 || len(args) == 0 && node.DefaultCmd != nil:
 		return args
+	case len(args) == 0:
+		return []string{"--help"}
+	case args[0] == "help":
+		return normalize(node, slices.Concat(args[1:], []string{"--help"}))
 	}
-	return append(slices.Clone(args), "--help")
+	for _, child := range node.Children {
+		if child.Name == args[0] || child.Name == commandSynonyms[args[0]] {
+			return append([]string{child.Name}, normalize(child, args[1:])...)
+		}
+	}
+	return args
 }
 
 // missingValue matches kong's error for a flag that comes last, or just before another flag.
