@@ -84,7 +84,7 @@ func (co *Coordinator) searched(kind api.SearchKind, began time.Time, err error,
 		return
 	}
 	ended := time.Now()
-	co.process.metrics.searches.WithLabelValues(string(kind)).Inc()
+	co.process.metrics.searches[kind].Inc()
 	co.latencies.searches.Note(ended.Sub(began))
 	co.slow.Note(began, ended, func() api.SlowSearch {
 		s := describe()

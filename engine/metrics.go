@@ -16,7 +16,7 @@ import (
 
 // metrics are the engine's own counters. All DBs of a process share them.
 type metrics struct {
-	searches *prometheus.CounterVec
+	searches map[api.SearchKind]prometheus.Counter
 	shards   *shard.Metrics
 	applied  *prometheus.CounterVec
 	expired  prometheus.Counter
@@ -33,10 +33,8 @@ type metrics struct {
 // newMetrics creates the metrics. registry may be nil; then they are not registered.
 func newMetrics(p *Process, registry prometheus.Registerer) *metrics {
 	m := &metrics{
-		searches: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_searches_total",
-			Help: "Searches that were answered or ran out of time, by kind: query, batch, groups, memories or documents."},
-			[]string{"kind"}),
-		shards: shard.NewMetrics(registry),
+		searches: map[api.SearchKind]prometheus.Counter{},
+		shards:   shard.NewMetrics(registry),
 		applied: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_applied_commands_total",
 			Help: "Commands applied, by outcome: ok, refused or repeated (an idempotency key seen before)."},
 			[]string{"outcome"}),
@@ -48,9 +46,12 @@ func newMetrics(p *Process, registry prometheus.Registerer) *metrics {
 		recallSeconds: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_recall_work_seconds_total",
 			Help: "Time spent measuring recall, without pauses; usually at most a tenth of one core."}),
 	}
+	searches := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_searches_total",
+		Help: "Searches that were answered or ran out of time, by kind: query, batch, groups, memories or documents."},
+		[]string{"kind"})
 	for _, kind := range []api.SearchKind{api.SearchedPoints, api.SearchedBatch, api.SearchedGroups,
 		api.SearchedMemories, api.SearchedDocuments} {
-		m.searches.WithLabelValues(string(kind)) // a series must begin at 0, or its rate misses the first searches
+		m.searches[kind] = searches.WithLabelValues(string(kind))
 	}
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "vectord_writes_refused_total",
 		Help: "Writes refused because too little disk or memory was left."}, []string{"reason"})
@@ -58,7 +59,7 @@ func newMetrics(p *Process, registry prometheus.Registerer) *metrics {
 	if registry == nil {
 		return m
 	}
-	registry.MustRegister(m.searches, m.applied, m.expired, refused, m.recallMeasurements, m.recallSeconds, recallCollector{p})
+	registry.MustRegister(searches, m.applied, m.expired, refused, m.recallMeasurements, m.recallSeconds, recallCollector{p})
 	gauge := func(name, help string, value func() float64) {
 		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
 	}
