@@ -136,14 +136,14 @@ func TestRemedy(t *testing.T) {
 			h.must(h.call(api.TaskCall{Kind: api.CallFail, ID: id, LeaseID: h.lease("a", 1)[0].LeaseID,
 				Error: api.TaskError{Code: code, Message: message}}).Err)
 		}
-		if got := strings.ReplaceAll(h.task(id).Error.Message, id.String(), "ID"); got != message+added {
+		if got := h.task(id).Error.Message; got != message+added {
 			t.Errorf("got %q, want %q", got, message+added)
 		}
 	}
-	const remedy = " Retry with `vectord tasks redrive ID`. To allow more attempts, raise max_attempts of the task or its queue"
-	f(5, api.ErrorWorkerCrashed, "killed", "; gave up after 5 failed attempts in a row."+remedy)
-	f(1, api.ErrorTimeout, "slow", "; gave up after 1 failed attempt."+remedy)
-	f(1, "process_died", "signal 9", "; gave up after 1 failed attempt."+remedy)
+	const remedy = ", the limit of max_attempts. Redrive the task to continue it"
+	f(5, api.ErrorWorkerCrashed, "killed", "; gave up after 5 failed attempts in a row"+remedy)
+	f(1, api.ErrorTimeout, "slow", "; gave up after 1 failed attempt"+remedy)
+	f(1, "process_died", "signal 9", "; gave up after 1 failed attempt"+remedy)
 	f(1, api.ErrorWorkerCrashed, strings.Repeat("x", api.MaxErrorBytes), "")
 	f(2, "ValueError", "no such city", "")
 }

@@ -193,8 +193,8 @@ func (t *task) withRemedy(e api.TaskError) *api.TaskError {
 	if t.Series != 1 {
 		attempts = fmt.Sprintf("%d failed attempts in a row", t.Series)
 	}
-	message := fmt.Sprintf("%s; gave up after %s. Retry with `vectord tasks redrive %s`. "+
-		"To allow more attempts, raise max_attempts of the task or its queue", cmp.Or(e.Message, e.Code), attempts, t.id)
+	message := fmt.Sprintf("%s; gave up after %s, the limit of max_attempts. Redrive the task to continue it",
+		cmp.Or(e.Message, e.Code), attempts)
 	if len(message) <= api.MaxErrorBytes {
 		e.Message = message
 	}
