@@ -52,7 +52,7 @@ def test_question_of_unknown_form(client: vectord.Client) -> None:
     memory = client.memory(user_id="nobody")
     assert memory.recall(None) == memory.recall()
     for question in 7, {"query": SAID}, object():
-        with pytest.raises(vectord.Error, match="expected a string"):
+        with pytest.raises(vectord.InvalidRequest, match="expected a string"):
             memory.recall(question)
 
 

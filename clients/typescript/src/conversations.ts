@@ -97,7 +97,7 @@ export class ScopedMemory {
      */
     async recall(question: readonly unknown[] | object | string = '', options: RecallOptions = {}): Promise<Context> {
         type Found = {text: string; tokens: number; memories: (Memory & {scope: Owner})[]; documents?: DocumentPassage[]};
-        const body = {...this.body(options), text: historyOf(question)};
+        const body = {...this.body(options), text: historyOf(question ?? '')};
         const found = await this.transport.call<Found>('POST', pathOf('collections', this.collection, 'memories', 'recall'), {body});
         return new Context(found.text, found.tokens, found.memories.map(({scope, ...memory}) => ({...memory, ...scope})), found.documents ?? []);
     }
