@@ -182,6 +182,7 @@ func distinct(files []folder.File) (kept []folder.File, _ error) {
 type documentImport struct {
 	*session
 	server     *client.Client
+	url        string
 	collection string
 	dryRun     bool
 	bar        *terminal.Progress
@@ -197,8 +198,8 @@ type documentImport struct {
 }
 
 func (o *Options) newDocumentImport(s *session, server *client.Client) *documentImport {
-	return &documentImport{session: s, server: server, collection: o.Collection, dryRun: o.DryRun, bar: terminal.NewProgress(s.Stderr),
-		stored: map[api.DocumentStatus]int{}, unknownScripts: map[string]int{}}
+	return &documentImport{session: s, server: server, url: o.URL, collection: o.Collection, dryRun: o.DryRun,
+		bar: terminal.NewProgress(s.Stderr), stored: map[api.DocumentStatus]int{}, unknownScripts: map[string]int{}}
 }
 
 func (im *documentImport) total() int {

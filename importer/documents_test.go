@@ -73,3 +73,15 @@ func TestMovesFirst(t *testing.T) {
 	f("abc", "bc", "01")
 	f("abc", "cba", "201")
 }
+
+func TestCommandLine(t *testing.T) {
+	f := func(server, name, want string) {
+		t.Helper()
+		if got := commandLine(server, "read", "c", name); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+	f("local:my data", "a b", "vectord read --url 'local:my data' c 'a b'")
+	f("local", "-a", "vectord read --url local -- c -a")
+	f("http://ada:secret@db", "a", "vectord read --url http://ada:xxxxx@db c a")
+}

@@ -10,18 +10,22 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"net/url"
+	"slices"
+	"strings"
 
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // Options describe an import. vectord import --help explains the flags of the same names.
 type Options struct {
 	Files      []string
 	Collection string
-	URL        string // of the server; only the saved progress has it
+	URL        string // of the server, for the saved progress and for advice
 	// Client returns a client of the server. attempts is as in client.Options.
 	Client func(attempts int) (*client.Client, error)
 	DryRun bool
@@ -56,6 +60,22 @@ func Run(ctx context.Context, o *Options, stdout, stderr io.Writer) error {
 		return o.importDocuments(s)
 	}
 	return o.importTable(s)
+}
+
+// commandLine returns a command for the user to paste into a shell. It names the import's server,
+// because the default one may have a collection of the same name. words are not quoted.
+func commandLine(server, words string, args ...string) string {
+	if parsed, err := url.Parse(server); err == nil && parsed.User != nil {
+		server = parsed.Redacted()
+	}
+	line := "vectord " + words + " --url " + terminal.ShellWord(server)
+	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
+		line += " --"
+	}
+	for _, arg := range args {
+		line += " " + terminal.ShellWord(terminal.Printable(arg))
+	}
+	return line
 }
 
 // session is the environment of one import or export.

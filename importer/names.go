@@ -135,8 +135,8 @@ func (im *documentImport) noteSingles(files []folder.File, stored func() []api.D
 	for _, d := range stored() {
 		for _, f := range added[d.Name] {
 			if SameFile(f.Path, LocalFile(d.Name, d.Metadata)) {
-				fmt.Fprintf(im.Stdout, "an earlier import has stored %s without its folder; to drop that copy, run: vectord documents delete -- %s %s\n",
-					terminal.Printable(f.Name), terminal.ShellWord(im.collection), terminal.ShellWord(terminal.Printable(d.Name)))
+				fmt.Fprintf(im.Stdout, "an earlier import has stored %s without its folder; to drop that copy, run: %s\n",
+					terminal.Printable(f.Name), commandLine(im.url, "documents delete", im.collection, d.Name))
 			}
 		}
 	}

@@ -232,8 +232,9 @@ func (im *documentImport) noteRenamed(prefixes []string, stored func() []api.Doc
 			continue
 		}
 		if _, err := os.Stat(filepath.Join(s.Dir, top)); errors.Is(err, fs.ErrNotExist) {
-			fmt.Fprintf(im.Stdout, "the collection still has the documents of %[1]s, a folder that is gone; if you have renamed it, run: "+
-				"vectord documents delete %[2]s --prefix %[1]s\n", terminal.ShellWord(terminal.Printable(top+"/")), terminal.ShellWord(im.collection))
+			prefix := terminal.ShellWord(terminal.Printable(top + "/"))
+			fmt.Fprintf(im.Stdout, "the collection still has the documents of %s, a folder that is gone; if you have renamed it, run: %s\n",
+				prefix, commandLine(im.url, "documents delete --prefix="+prefix, im.collection))
 			return
 		}
 	}

@@ -445,7 +445,8 @@ func (im *tableImport) storePoints() error {
 			return fmt.Errorf("all points were written, but not all may be indexed: %w", err)
 		}
 	} else if info.Status == api.StatusYellow {
-		fmt.Fprintf(im.Stderr, "the server is still indexing; searches are fast once \"vectord collections show %s\" says green\n", im.Collection)
+		fmt.Fprintf(im.Stderr, "the server is still indexing; searches are fast once \"%s\" says green\n",
+			commandLine(im.URL, "collections show", im.Collection))
 	}
 	return nil
 }

@@ -142,7 +142,7 @@ func TestFoldersWithOneName(t *testing.T) {
 	u.load(exitOK, "1 new", "club/notes", "--prefix", "notes/club")
 	u.load(exitOK, "^1 document in", "home/notes", "--prune")
 	testutil.Must(t, os.Rename("home/notes", "home/lists"))
-	u.load(exitOK, "run: vectord documents delete c --prefix notes/\n", "home/lists")
+	u.load(exitOK, "run: vectord documents delete --prefix=notes/ --url "+u.url+" c\n", "home/lists")
 	u.run(exitOK, "^deleted 2 documents\n$", "documents", "delete", "c", "--prefix", "notes")
 	u.run(exitError, "no such documents", "documents", "delete", "c", "--prefix", "list")
 	u.run(exitOK, "^DOCUMENT[^\n]*\nlists/todo.md +1 +9\ntodo.md +1 +9\n$", "documents", "list", "c")

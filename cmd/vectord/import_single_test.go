@@ -43,8 +43,8 @@ func TestFileHasOneDocument(t *testing.T) {
 	u := newFolderUser(t)
 	u.write("h/sub/my notes.md", "Text.")
 	u.load(exitOK, "1 new", "h/sub/my notes.md")
-	u.load(exitOK, "because 1 had a vector already\n.*run: vectord documents delete -- c 'my notes.md'\n", "h")
-	u.run(exitOK, "deleted", "documents", "delete", "--", "c", "my notes.md")
+	u.load(exitOK, "because 1 had a vector already\n.*run: vectord documents delete --url "+u.url+" c 'my notes.md'\n", "h")
+	u.run(exitOK, "deleted", "documents", "delete", "c", "my notes.md")
 
 	u.load(exitOK, "1 new", "h", "--collection", "other", "--prefix", "elsewhere")
 	ask(t, "POST", u.url+"/collections/aliases", `{"actions":[{"create_alias":{"collection_name":"c","alias_name":"alias"}}]}`)
