@@ -34,7 +34,11 @@ func normalize(node *kong.Node, args []string) []string {
 	case len(args) == 0:
 		return []string{"--help"}
 	case args[0] == "help":
-		return normalize(node, slices.Concat(args[1:], []string{"--help"}))
+		return append([]string{"--help"}, normalize(node, args[1:])...) // after "--", it would be no flag
+	case args[0] == "--config" && len(args) > 1:
+		return slices.Concat(args[:2], normalize(node, args[2:]))
+	case strings.HasPrefix(args[0], "--config="):
+		return slices.Concat(args[:1], normalize(node, args[1:]))
 	}
 	for _, child := range node.Children {
 		if child.Name == args[0] || child.Name == commandSynonyms[args[0]] {
