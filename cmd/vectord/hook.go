@@ -157,7 +157,7 @@ func (c *mcpHookCmd) startStoring(event *assistant.Event) (await func() error) {
 	flags, err := c.args()
 	var ended <-chan struct{}
 	if err = cmp.Or(err, errIn, errOut, json.NewEncoder(io.NewOffsetWriter(in, 0)).Encode(event)); err == nil {
-		environ := os.Environ()
+		environ := environWithoutSettings() // a flag may have overridden them
 		if c.APIKeyFile == "" {
 			environ = append(environ, "VECTORD_API_KEY="+c.APIKey) // arguments are public
 		}

@@ -73,8 +73,8 @@ func isSetting(entry string) bool {
 	return strings.HasPrefix(name, config.EnvPrefix) && name != simd.Env && name != minilm.DirVariable
 }
 
-// environWithoutSettings returns the environment for a server that a command starts for itself. The
-// user's settings are meant for another server, and could make this one join its cluster.
+// environWithoutSettings returns the environment for a process that a command starts for itself.
+// The user's settings are not meant for it. They could make a server join another's cluster.
 func environWithoutSettings() []string { return slices.DeleteFunc(os.Environ(), isSetting) }
 
 // givenFlag returns the text of a flag on the command line, or "".

@@ -211,6 +211,14 @@ func TestHookAndFolder(t *testing.T) {
 		t.Errorf("the hook says %s", got)
 	}
 
+	// A flag overrides a variable for the process that stores, too.
+	keyed := d.command("mcp", "hook", "--remember", "--timeout", "1m", "--api-key", "new")
+	keyed.Env = append(keyed.Env, "VECTORD_API_KEY_FILE=old")
+	keyed.Stdin = strings.NewReader(`{"session_id":"monday","hook_event_name":"Stop","last_assistant_message":"Done."}`)
+	if out, err := keyed.CombinedOutput(); err != nil || len(out) > 0 {
+		t.Errorf("the hook says %s, %v", out, err)
+	}
+
 	// The prompt goes on while the server hangs, and is stored afterwards.
 	owner := d.owner()
 	testutil.Must(t, syscall.Kill(owner, syscall.SIGSTOP))
