@@ -427,6 +427,16 @@ def test_deployment(start: Start, model: ModelServer, deployment: Deployment) ->
 
 
 @pytest.mark.long
+def test_renamed_tool_parks(start: Start, model: ModelServer) -> None:
+    async def answer(task: AsyncRunningTask, code: Code) -> str:
+        tool = pay if code == "pays" else dataclasses.replace(pay, name="bill")
+        return (await run(task, shopper(tools=[tool]), "Buy tea")).final_output
+
+    model.script = in_turns(Reply(calls=calls("pay", "tea")))
+    Deployment("pays", "refuses").check(start, answer, ledger.lines)
+
+
+@pytest.mark.long
 def test_cancellation(start: Start, model: ModelServer) -> None:
     @function_tool
     async def wait() -> None:

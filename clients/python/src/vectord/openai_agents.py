@@ -128,6 +128,7 @@ class _Steps:
         self._calls: dict[str, _Call] = {}  # by their IDs, which may be long, or repeat
         self._asked: set[_Call] = set()
         self._reached: set[_Call] = set()
+        self._tool_names: set[str] = set()
         self._nested: dict[str, _Steps] = {}  # the runs of agents as tools, which go on after an approval
 
     def options(self, options: Any) -> Any:
@@ -254,13 +255,17 @@ class _Steps:
         turn = self._counts["model"]
         calls = [item for item in output if item.type in ("function_call", "mcp_approval_request")]
         for n, item in enumerate(calls, 1):
-            self._calls[getattr(item, "call_id", item.id)] = _Call(turn, f"{turn}.{n}", item.name, item.arguments)
+            call = _Call(turn, f"{turn}.{n}", item.name, item.arguments)
+            self._calls[getattr(item, "call_id", item.id)] = call
+            if call.tool not in self._tool_names and self._has_begun(call):  # the SDK would blame the model
+                self._task.park(lost_call(self._full(call.step)))
 
     def _tool(self, tool: Tool) -> Tool:
         if isinstance(tool, _HOSTED_TOOLS):
             return tool
         if not isinstance(tool, FunctionTool):
             raise unsupported(f"a {type(tool).__name__} cannot be a step: use a function tool")
+        self._tool_names.add(tool.name)
 
         async def call(context: ToolContext[Any], arguments: str) -> Any:
             before = repr(context.context)
