@@ -429,7 +429,7 @@ def test_deployment(start: Start, model: ModelServer, deployment: Deployment) ->
 @pytest.mark.long
 def test_renamed_tool_parks(start: Start, model: ModelServer) -> None:
     async def answer(task: AsyncRunningTask, code: Code) -> str:
-        tool = pay if code == "pays" else dataclasses.replace(pay, name="bill")
+        tool = dataclasses.replace(pay, needs_approval=False, name="pay" if code == "pays" else "bill")
         return (await run(task, shopper(tools=[tool]), "Buy tea")).final_output
 
     model.script = in_turns(Reply(calls=calls("pay", "tea")))
