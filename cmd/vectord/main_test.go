@@ -52,6 +52,8 @@ func TestUsage(t *testing.T) {
 	f(exitOK, "Usage: vectord documents delete", "help", "documents", "delete", "--", "c", "a.md")
 	f(exitOK, "Usage: vectord tasks show", "--config", "/dev/null", "help", "tasks", "get")
 	f(exitOK, "Usage: vectord tasks show", "--config=/dev/null", "tasks", "get", "--help")
+	f(exitUsage, `expected one of "serve"`, "--config", "/dev/null")
+	f(exitUsage, `expected one of "serve"`, "--config=/dev/null")
 	f(exitUsage, "unexpected argument nope", "help", "nope")
 	f(exitUsage, "expected \"<question> ...\"\nRun \"vectord search --help\"", "search", "help")
 	f(exitUsage, "--port, did you mean --http, as in --http 127.0.0.1:6333?", "serve", "--port", "80")

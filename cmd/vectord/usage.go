@@ -35,9 +35,9 @@ func normalize(node *kong.Node, args []string) []string {
 		return []string{"--help"}
 	case args[0] == "help":
 		return append([]string{"--help"}, normalize(node, args[1:])...) // after "--", it would be no flag
-	case args[0] == "--config" && len(args) > 1:
+	case args[0] == "--config" && len(args) > 2: // without a command, it is an error
 		return slices.Concat(args[:2], normalize(node, args[2:]))
-	case strings.HasPrefix(args[0], "--config="):
+	case strings.HasPrefix(args[0], "--config=") && len(args) > 1:
 		return slices.Concat(args[:1], normalize(node, args[1:]))
 	}
 	for _, child := range node.Children {
