@@ -428,11 +428,14 @@ def test_deployment(start: Start, model: ModelServer, deployment: Deployment) ->
 
 @pytest.mark.long
 def test_renamed_tool_parks(start: Start, model: ModelServer) -> None:
+    """The agent before the handoff still has a tool of the old name."""
+
     async def answer(task: AsyncRunningTask, code: Code) -> str:
         tool = dataclasses.replace(pay, needs_approval=False, name="pay" if code == "pays" else "bill")
-        return (await run(task, shopper(tools=[tool]), "Buy tea")).final_output
+        desk = shopper(tools=[pay], handoffs=[Agent[Any]("cashier", model=llm(), tools=[tool])])
+        return (await run(task, desk, "Buy tea")).final_output
 
-    model.script = in_turns(Reply(calls=calls("pay", "tea")))
+    model.script = in_turns(Reply(calls=[Call("transfer_to_cashier")]), Reply(calls=calls("pay", "tea")))
     Deployment("pays", "refuses").check(start, answer, ledger.lines)
 
 

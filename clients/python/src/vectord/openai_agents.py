@@ -128,7 +128,7 @@ class _Steps:
         self._calls: dict[str, _Call] = {}  # by their IDs, which may be long, or repeat
         self._asked: set[_Call] = set()
         self._reached: set[_Call] = set()
-        self._tool_names: set[str] = set()
+        self._tool_names: set[str] = set()  # of the agent whose turn it is
         self._nested: dict[str, _Steps] = {}  # the runs of agents as tools, which go on after an approval
 
     def options(self, options: Any) -> Any:
@@ -151,7 +151,9 @@ class _Steps:
                 return durable
 
         async def get_all_tools(run_context: RunContextWrapper[Any]) -> list[Tool]:  # with those of MCP servers
-            return [self._tool(tool) for tool in await type(agent).get_all_tools(durable, run_context)]
+            tools = [self._tool(tool) for tool in await type(agent).get_all_tools(durable, run_context)]
+            self._tool_names = {tool.name for tool in tools}
+            return tools
 
         durable = copy.copy(agent)
         self._agents.append((agent, durable))
@@ -265,7 +267,6 @@ class _Steps:
             return tool
         if not isinstance(tool, FunctionTool):
             raise unsupported(f"a {type(tool).__name__} cannot be a step: use a function tool")
-        self._tool_names.add(tool.name)
 
         async def call(context: ToolContext[Any], arguments: str) -> Any:
             before = repr(context.context)
