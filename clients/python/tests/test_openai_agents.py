@@ -427,12 +427,16 @@ def test_deployment(start: Start, model: ModelServer, deployment: Deployment) ->
 
 
 @pytest.mark.long
-def test_renamed_tool_parks(start: Start, model: ModelServer) -> None:
-    """The agent before the handoff still has a tool of the old name."""
+@pytest.mark.parametrize("renamed", ["pay", "cashier"], ids=["tool", "handoff"])
+def test_rename_parks(start: Start, model: ModelServer, renamed: str) -> None:
+    """The agent before the handoff keeps a tool of the old name."""
 
     async def answer(task: AsyncRunningTask, code: Code) -> str:
-        tool = dataclasses.replace(pay, needs_approval=False, name="pay" if code == "pays" else "bill")
-        desk = shopper(tools=[pay], handoffs=[Agent[Any]("cashier", model=llm(), tools=[tool])])
+        def name(old: str) -> str:
+            return "other" if old == renamed and code != "pays" else old
+
+        tool = dataclasses.replace(pay, needs_approval=False, name=name("pay"))
+        desk = shopper(tools=[pay], handoffs=[Agent[Any](name("cashier"), model=llm(), tools=[tool])])
         return (await run(task, desk, "Buy tea")).final_output
 
     model.script = in_turns(Reply(calls=[Call("transfer_to_cashier")]), Reply(calls=calls("pay", "tea")))

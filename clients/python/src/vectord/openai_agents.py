@@ -72,6 +72,9 @@ async def run(
         try:
             async for _ in result.stream_events():
                 pass
+        except agents.ModelBehaviorError as e:
+            steps.park_if_accepted_before(e)
+            raise
         except agents.UserError as e:
             if isinstance(e.__cause__, Fail):  # from a tool
                 raise e.__cause__ from None
@@ -128,7 +131,6 @@ class _Steps:
         self._calls: dict[str, _Call] = {}  # by their IDs, which may be long, or repeat
         self._asked: set[_Call] = set()
         self._reached: set[_Call] = set()
-        self._tool_names: set[str] = set()  # of the agent whose turn it is
         self._nested: dict[str, _Steps] = {}  # the runs of agents as tools, which go on after an approval
 
     def options(self, options: Any) -> Any:
@@ -151,9 +153,7 @@ class _Steps:
                 return durable
 
         async def get_all_tools(run_context: RunContextWrapper[Any]) -> list[Tool]:  # with those of MCP servers
-            tools = [self._tool(tool) for tool in await type(agent).get_all_tools(durable, run_context)]
-            self._tool_names = {tool.name for tool in tools}
-            return tools
+            return [self._tool(tool) for tool in await type(agent).get_all_tools(durable, run_context)]
 
         durable = copy.copy(agent)
         self._agents.append((agent, durable))
@@ -173,6 +173,15 @@ class _Steps:
         steps = self._run_of(item.agent) or self
         call = steps._calls[str(item.call_id)]
         return (steps._has_begun(call) and not steps._has(call.approval)) or await steps._ask(call)
+
+    def park_if_accepted_before(self, error: agents.ModelBehaviorError) -> None:
+        """Parks the task if an earlier attempt has acted on the response that the SDK now rejects.
+        The SDK blames the model, but the code has lost a tool or a handoff."""
+        turn = self._counts["model"]
+        for call in self._calls.values():
+            accepted = self._has_begun(call) or self._has(call.approval) or self._has(f"model {turn + 1}")
+            if call.turn == turn and call not in self._reached and call not in self._asked and accepted:
+                self._task.park(lost_call(self._full(f"model {turn}")) + f": {error}")
 
     def _run_of(self, agent: Agent[Any]) -> _Steps | None:
         if any(durable is agent for _, durable in self._agents):
@@ -257,10 +266,7 @@ class _Steps:
         turn = self._counts["model"]
         calls = [item for item in output if item.type in ("function_call", "mcp_approval_request")]
         for n, item in enumerate(calls, 1):
-            call = _Call(turn, f"{turn}.{n}", item.name, item.arguments)
-            self._calls[getattr(item, "call_id", item.id)] = call
-            if call.tool not in self._tool_names and self._has_begun(call):  # the SDK would blame the model
-                self._task.park(lost_call(self._full(call.step)))
+            self._calls[getattr(item, "call_id", item.id)] = _Call(turn, f"{turn}.{n}", item.name, item.arguments)
 
     def _tool(self, tool: Tool) -> Tool:
         if isinstance(tool, _HOSTED_TOOLS):
@@ -302,6 +308,8 @@ class _Steps:
             for cause in (error, error.__cause__):
                 if isinstance(cause, Fail):
                     raise cause
+            if isinstance(error, agents.ModelBehaviorError):
+                steps.park_if_accepted_before(error)
             if explain is None:
                 raise error
             return explain(context, error)
