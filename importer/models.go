@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer/internal/transfer"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // checkModels refuses an export if its vectors and the existing collection have different models.
@@ -53,11 +54,11 @@ func (im *tableImport) noteAssumedModels(t *target, chosen map[string]api.Collec
 		if t.exists || t.Config.Params.Vectors[name].Model != "" {
 			continue
 		}
-		command := fmt.Sprintf("vectord change-model %s MODEL --keep-vectors", im.wholeCollection())
+		command := "change-model --keep-vectors"
 		if name != "" {
-			command += " --using " + name
+			command += " --using " + terminal.ShellWord(terminal.Printable(name))
 		}
 		fmt.Fprintf(im.Stderr, "note: searches by text will use %q, which has the size of the vectors. "+
-			"If another model has made them, run %s\n", chosen[name].Name, command)
+			"If another model has made them, run %s\n", chosen[name].Name, commandLine(im.URL, command, im.wholeCollection(), "MODEL"))
 	}
 }

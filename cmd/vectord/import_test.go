@@ -135,6 +135,7 @@ func TestImportNamesTheAssumedModel(test *testing.T) {
 	t := newImportTest(test)
 	rows := t.file("rows.fvecs", string(table.AppendFVec(nil, make([]float32, 256))))
 	t.expect(exitOK, `searches by text will use "vectord/minilm-static-256"`, "import", rows, "--collection", "c", "--create")
+	t.expect(exitOK, "change-model --keep-vectors --url http://", "import", rows, "--collection", "d", "--create")
 }
 
 func TestImport(test *testing.T) {
