@@ -50,6 +50,7 @@ func TestUsage(t *testing.T) {
 	f(exitOK, "Usage: vectord tasks submit", "help", "tasks", "submit")
 	f(exitOK, "Usage: vectord tasks submit", "tasks", "help", "submit")
 	f(exitOK, "Usage: vectord documents delete", "help", "documents", "delete", "--", "c", "a.md")
+	f(exitOK, "Usage: vectord tasks show", "--help", "tasks", "get")
 	f(exitOK, "Usage: vectord tasks show", "--config", "/dev/null", "help", "tasks", "get")
 	f(exitOK, "Usage: vectord tasks show", "--config=/dev/null", "tasks", "get", "--help")
 	f(exitUsage, `expected one of "serve"`, "--config", "/dev/null")

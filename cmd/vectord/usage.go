@@ -33,7 +33,7 @@ func normalize(node *kong.Node, args []string) []string {
 		return args
 	case len(args) == 0:
 		return []string{"--help"}
-	case args[0] == "help":
+	case slices.Contains([]string{"help", "--help", "-h"}, args[0]):
 		return append([]string{"--help"}, normalize(node, args[1:])...) // after "--", it would be no flag
 	case args[0] == "--config" && len(args) > 2: // without a command, it is an error
 		return slices.Concat(args[:2], normalize(node, args[2:]))
