@@ -37,7 +37,10 @@ func (w *watchedLogs) DeleteRange(first, last uint64) error {
 	}
 	// After a snapshot, Raft removes entries at the beginning of the log. If the leader has
 	// different entries, Raft removes the conflicting entries at the end.
-	if last >= end && w.applied()>>operationBits >= first {
+	if last < end {
+		return w.catchUps.dropPrefix(w.LogStore, first, last)
+	}
+	if w.applied()>>operationBits >= first {
 		if err := w.SetUint64(keyDiverged, first); err != nil {
 			w.failed(fmt.Errorf("write to it: %w", err))
 			return err

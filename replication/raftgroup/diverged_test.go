@@ -344,7 +344,7 @@ func TestAppliedEntriesAreNotReplaced(t *testing.T) {
 		logs, err := store.Group(0)
 		testutil.Must(t, err)
 		var reported uint64
-		w := &watchedLogs{LogStore: logs, applied: func() uint64 { return applied << operationBits },
+		w := &watchedLogs{catchUps: newCatchUps(0), LogStore: logs, applied: func() uint64 { return applied << operationBits },
 			diverged: func(first uint64) { reported = first }}
 		for index := range uint64(entries) {
 			testutil.Must(t, logs.StoreLog(&raft.Log{Index: index + 1}))

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -928,6 +929,123 @@ func TestSnapshotInstallsDuringWrites(t *testing.T) {
 				n.kv().set(func(i *kvImage) { clear(i.Added) })
 			}
 		}
+	})
+}
+
+// transferLogBytes is the SnapshotLogBytes of newTransfer.
+const transferLogBytes = 2_000
+
+// transfer is a cluster in which a follower is receiving a snapshot of 20 times transferLogBytes.
+type transfer struct {
+	*cluster
+	follower *testNode
+	sent     atomic.Int32 // snapshots
+	deliver  func()       // lets the snapshots arrive
+}
+
+func newTransfer(t *testing.T) *transfer {
+	c := &transfer{cluster: newCluster(t, 3, Options{TrailingLogs: 1, SnapshotLogBytes: transferLogBytes})}
+	c.leader().must(kvCommand{Op: "put", Key: "large", New: strings.Repeat(".", 20*transferLogBytes)})
+	time.Sleep(2 * watchInterval)
+	c.follower = c.lagging()
+	time.Sleep(2 * watchInterval)
+	gate, opener := io.Pipe()
+	c.deliver = func() { _ = opener.Close() }
+	t.Cleanup(c.deliver)
+	c.net.set(func(net *network) {
+		net.stream = func(_ string, r io.Reader) io.Reader {
+			c.sent.Add(1)
+			return io.MultiReader(gate, r)
+		}
+	})
+	c.follower.start()
+	c.eventually("a transfer", func() bool { return c.sent.Load() > 0 })
+	return c
+}
+
+// write adds some times transferLogBytes to the log, and returns the largest size that the log had.
+func (c *transfer) write(times int) (largest uint64) {
+	leader := c.leader()
+	for range times {
+		leader.must(kvCommand{Op: "put", Key: "k", New: strings.Repeat(".", transferLogBytes)})
+		time.Sleep(2 * watchInterval)
+		largest = max(largest, leader.logs.Bytes())
+	}
+	return largest
+}
+
+// TestOneSnapshotIsEnough: clients write much while a follower receives a snapshot, and it is slow
+// to start again from it. If it needed another snapshot then, that could go on forever.
+func TestOneSnapshotIsEnough(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newTransfer(t)
+		c.write(5)
+		c.follower.mu.Lock() // keeps Reopen waiting
+		c.deliver()
+		time.Sleep(10 * testHeartbeat)
+		c.follower.mu.Unlock()
+		c.same()
+		if sent := c.sent.Load(); sent != 1 {
+			t.Errorf("the leader has sent %d snapshots", sent)
+		}
+		if size := c.write(3); size > 3*transferLogBytes {
+			t.Errorf("the leader still keeps %d bytes of its log", size)
+		}
+	})
+}
+
+func TestStuckFollowerHoldsLimitedLog(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newTransfer(t)
+		if size := c.write(60); size > 30*transferLogBytes {
+			t.Errorf("the leader has kept %d bytes of its log", size)
+		}
+		c.deliver()
+		c.same()
+	})
+}
+
+func TestReceiverMovesDuringTransfer(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newTransfer(t)
+		n, id := c.follower, c.follower.id
+		n.crash()
+		c.deliver()
+		time.Sleep(10 * testHeartbeat)
+		n.id, n.o.Address = "moved", "moved"
+		n.start()
+		if err := c.change(func(g *Group) error { return g.Add(id, "moved") }); err != nil {
+			t.Fatal(err)
+		}
+		c.same()
+	})
+}
+
+// TestFailingReceiverStarvesNoOther: all transfers to one follower fail, so the leader keeps
+// replacing its snapshot. Another follower, whose transfers are slow, must still catch up.
+func TestFailingReceiverStarvesNoOther(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newCluster(t, 5, Options{TrailingLogs: 1})
+		leader, slow, failing := c.leader(), c.followers()[0], c.followers()[1]
+		slow.crash()
+		failing.crash()
+		c.advance(10)
+		c.net.set(func(net *network) {
+			net.stream = func(to string, r io.Reader) io.Reader {
+				if to == failing.id {
+					return iotest.ErrReader(errCut)
+				}
+				time.Sleep(30 * time.Second)
+				return r
+			}
+		})
+		slow.start()
+		failing.start()
+		c.eventually("the slow follower keeps up", func() bool {
+			written := leader.must(kvCommand{Op: "put", Key: "k", New: "v"})
+			time.Sleep(testHeartbeat)
+			return uint64(slow.kv().image().Index) >= written.Index
+		})
 	})
 }
 

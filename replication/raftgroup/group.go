@@ -270,7 +270,8 @@ func Open(state State, o Options) (*Group, error) {
 	}
 	g.differed.Store(differed)
 	g.logs = &watchedLogs{LogStore: o.Logs, failed: g.fail, snapshots: g.snapshots, applied: g.Index,
-		reached: func() uint64 { _, last, _ := g.machine.positions(); return last }, diverged: g.diverge}
+		catchUps: newCatchUps(o.SnapshotLogBytes),
+		reached:  func() uint64 { _, last, _ := g.machine.positions(); return last }, diverged: g.diverge}
 	// The state may be ahead of the snapshot. Raft then passes the entries after the snapshot to
 	// the machine again, and reads wait for these entries. By the time that Raft passes them, the
 	// group has found out whether the state matches the log.
@@ -289,8 +290,8 @@ func Open(state State, o Options) (*Group, error) {
 	g.metrics = newMetrics(o.Registerer, g)
 	g.snapshots.has = g.hasSnapshot
 	outgoing := &retryTransport{Transport: o.Transport, follows: g.follows, pollInterval: o.Heartbeat / 10, closing: g.closing,
-		doubted: &g.snapshots.doubted}
-	incoming := &receiver{Transport: outgoing, calls: make(chan raft.RPC), mayAsk: g.mayAsk}
+		catchUps: g.logs.catchUps, doubted: &g.snapshots.doubted}
+	incoming := &receiver{Transport: outgoing, calls: make(chan raft.RPC), catchUps: g.logs.catchUps, mayAsk: g.mayAsk}
 	if err := g.openRaft(&logCache{LogStore: g.logs}, incoming); err != nil {
 		return nil, fmt.Errorf("open replicated log: %w", err)
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -23,7 +24,7 @@ type machine struct {
 	time    int64 // of the last logentry.Entry
 	term    uint64
 	logHash logentry.LogHash // up to the last logentry.Entry
-	asked   bool             // Reopen was called for a snapshot
+	asked   atomic.Bool      // Reopen was called for a snapshot
 
 	mu      sync.Mutex
 	index   uint64                  // of the last logentry.Entry in the state
@@ -50,7 +51,7 @@ func (m *machine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0
 // ApplyBatch implements raft.BatchingFSM. It passes all entries to the state at once. The returned
 // values are empty, because proposals.resolve delivers the results.
 func (m *machine) ApplyBatch(logs []*raft.Log) []any {
-	if m.g.failure() == nil && !m.asked && !m.g.diverged.Load() {
+	if m.g.failure() == nil && !m.asked.Load() && !m.g.diverged.Load() {
 		if err := m.apply(logs); err != nil {
 			m.g.fail(err)
 		}
@@ -176,7 +177,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	if err := m.g.failure(); err != nil {
 		return nil, err
 	}
-	if m.asked || m.g.diverged.Load() {
+	if m.asked.Load() || m.g.diverged.Load() {
 		return nil, errReopen // the state lacks entries that Raft has passed to it, or has entries that are in no log
 	}
 	if m.repeats() {
@@ -247,8 +248,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 		m.advance(index, newest.Index)
 		return nil
 	}
-	if !m.asked {
-		m.asked = true
+	if !m.asked.Swap(true) {
 		m.g.o.Logger.Info("got a snapshot: this node starts again from it", "applied", applied, "index", newest.Index)
 		go m.g.o.Reopen()
 	}

@@ -28,8 +28,9 @@ type Transport interface {
 // after the snapshot again.
 type receiver struct {
 	Transport
-	calls  chan raft.RPC
-	mayAsk func(id raft.ServerID, target raft.ServerAddress, own []byte, term, lastTerm, lastIndex uint64) bool
+	calls    chan raft.RPC
+	catchUps *catchUps
+	mayAsk   func(id raft.ServerID, target raft.ServerAddress, own []byte, term, lastTerm, lastIndex uint64) bool
 }
 
 // Consumer implements raft.Transport.
@@ -43,7 +44,7 @@ func (r *receiver) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAdd
 	}
 	p := &pipeline{AppendPipeline: inner, answered: make(chan raft.AppendFuture, unreadMax),
 		closed: make(chan struct{})}
-	go p.read()
+	go p.read(func(accepted *raft.AppendEntriesRequest) { r.catchUps.advance(id, accepted) })
 	return p, nil
 }
 
@@ -64,10 +65,13 @@ type pipeline struct {
 // sends each further message only with a probability of one half.
 const unreadMax = 256
 
-func (p *pipeline) read() {
+func (p *pipeline) read(accepted func(*raft.AppendEntriesRequest)) {
 	for {
 		select {
 		case f := <-p.AppendPipeline.Consumer():
+			if f.Response().Success {
+				accepted(f.Request())
+			}
 			select {
 			case p.answered <- f:
 			case <-p.closed:
@@ -126,7 +130,7 @@ func (g *Group) receive(r *receiver) {
 		case <-g.closing:
 			return
 		case rpc := <-r.Transport.Consumer():
-			if g.interceptSnapshot(rpc) || g.interceptVote(r, rpc) {
+			if g.interceptSnapshot(rpc) || g.interceptProbe(rpc) || g.interceptVote(r, rpc) {
 				continue
 			}
 			select {
@@ -198,6 +202,17 @@ func (g *Group) interceptSnapshot(rpc raft.RPC) bool {
 		}
 		rpc.Respond(&raft.InstallSnapshotResponse{Term: g.raft.CurrentTerm(), Success: true}, nil)
 	})
+	return true
+}
+
+// interceptProbe makes a leader ask again later, if it asks about the log while this node waits to
+// start from a snapshot. Raft does not know that snapshot yet, so it would deny having it.
+func (g *Group) interceptProbe(rpc raft.RPC) bool {
+	r, ok := rpc.Command.(*raft.AppendEntriesRequest)
+	if !ok || len(r.Entries) > 0 || r.PrevLogEntry == 0 || !g.machine.asked.Load() {
+		return false
+	}
+	rpc.Respond(nil, errReopen)
 	return true
 }
 

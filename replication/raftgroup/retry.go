@@ -16,19 +16,27 @@ import (
 // backoff doubles each time, up to ten seconds. So without the delay, a restarted node would get
 // nothing for about as long as it was away. Heartbeats continue meanwhile, at least twice a second.
 //
-// It also notices when the leader's snapshot may be damaged.
+// It also learns whether a follower has installed a snapshot, and notices when the snapshot may be
+// damaged.
 type retryTransport struct {
 	Transport
 	follows      func(id raft.ServerID, term uint64) bool // whether this node leads in the term and id is a member
 	pollInterval time.Duration                            // time between two calls of the function follows
 	closing      <-chan struct{}
-	heard        sync.Map // raft.ServerID of a follower -> time.Time of its last response to a heartbeat
+	heard        sync.Map // raft.ServerID of a follower -> its last contact
+	catchUps     *catchUps
 
 	// doubted is set when a follower needs the same snapshot again, because it may have found it
 	// damaged. Each follower counts alone. Otherwise two slow followers would make the leader replace
 	// the snapshot after each attempt, and neither would catch up.
 	doubted *atomic.Bool
 	sent    sync.Map // raft.ServerID of a follower -> index of the last snapshot that was sent to it
+}
+
+// contact says when and where a follower has answered a heartbeat.
+type contact struct {
+	time    time.Time
+	address raft.ServerAddress
 }
 
 // AppendEntries implements raft.Transport.
@@ -40,39 +48,61 @@ func (t *retryTransport) AppendEntries(id raft.ServerID, target raft.ServerAddre
 	case err != nil && !isHeartbeat:
 		t.wait(id, args.Term)
 	case err == nil && isHeartbeat:
-		t.heard.Store(id, time.Now())
+		t.heard.Store(id, contact{time.Now(), target})
+	case err == nil && resp.Success:
+		t.catchUps.advance(id, args)
 	}
 	return err
 }
 
-// InstallSnapshot implements raft.Transport.
+// InstallSnapshot implements raft.Transport. A follower answers even a good snapshot with an error,
+// because it has to open its group again. Raft would then send all data a second time. So after an
+// error, an AppendEntries without entries asks whether the follower has the snapshot's last entry.
 func (t *retryTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest,
 	resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	t.catchUps.begin(id, args)
 	if before, _ := t.sent.Swap(id, args.LastLogIndex); before == args.LastLogIndex {
 		t.doubted.Store(true)
 	}
 	err := t.Transport.InstallSnapshot(id, target, args, resp, data)
-	if err != nil {
-		t.wait(id, args.Term)
+	for err != nil && t.wait(id, args.Term) {
+		probe := raft.AppendEntriesRequest{RPCHeader: args.RPCHeader, Term: args.Term,
+			PrevLogEntry: args.LastLogIndex, PrevLogTerm: args.LastLogTerm}
+		var answer raft.AppendEntriesResponse
+		if t.Transport.AppendEntries(id, t.lastContact(id).address, &probe, &answer) != nil {
+			continue // it has not opened its group yet
+		}
+		if !answer.Success {
+			break
+		}
+		*resp = raft.InstallSnapshotResponse{RPCHeader: answer.RPCHeader, Term: answer.Term, Success: true}
+		return nil
 	}
 	return err
 }
 
 // wait blocks until a follower answers a heartbeat, or until it no longer follows this node.
-func (t *retryTransport) wait(id raft.ServerID, term uint64) {
+func (t *retryTransport) wait(id raft.ServerID, term uint64) (answered bool) {
 	begun := time.Now()
 	poll := time.NewTicker(t.pollInterval)
 	defer poll.Stop()
 	for t.follows(id, term) {
-		if at, ok := t.heard.Load(id); ok && at.(time.Time).After(begun) {
-			return
+		if t.lastContact(id).time.After(begun) {
+			return true
 		}
 		select {
 		case <-poll.C:
 		case <-t.closing:
-			return
+			return false
 		}
 	}
+	return false
+}
+
+func (t *retryTransport) lastContact(id raft.ServerID) contact {
+	value, _ := t.heard.Load(id)
+	last, _ := value.(contact) // zero if there was none
+	return last
 }
 
 // follows reports whether this node leads in a term and id is a member.

@@ -65,7 +65,7 @@ func (installing) InstallSnapshot(raft.ServerID, raft.ServerAddress, *raft.Insta
 }
 
 func TestSnapshotIsDoubtedIfOneFollowerNeedsItTwice(t *testing.T) {
-	p := &retryTransport{Transport: installing{}, doubted: new(atomic.Bool)}
+	p := &retryTransport{Transport: installing{}, catchUps: newCatchUps(0), doubted: new(atomic.Bool)}
 	f := func(follower raft.ServerID, index uint64, want bool) {
 		t.Helper()
 		err := p.InstallSnapshot(follower, "", &raft.InstallSnapshotRequest{LastLogIndex: index}, nil, nil)

@@ -112,6 +112,7 @@ type watchedLogs struct {
 	busy      atomic.Int64 // how long this write has lasted, as counted by look, in nanoseconds
 	failed    func(error)
 	snapshots *snapshotStore
+	catchUps  *catchUps
 	applied   func() uint64      // returns the index of the last logentry.Entry in the state
 	reached   func() uint64      // returns Raft's index of the last entry that was applied or restored
 	diverged  func(first uint64) // called when a leader replaces applied entries, from first on
