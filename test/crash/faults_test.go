@@ -253,12 +253,20 @@ func (p *probe) readAround(m *member, goOn func()) {
 // TestLongClusterNodeWiped writes CLUSTER_FILL MiB and then deletes the data of one node.
 func TestLongClusterNodeWiped(t *testing.T) {
 	testutil.Long(t)
-	l := newCluster(t).load()
-	l.fill(int(number(t, "CLUSTER_FILL", 0)))
-	for range clusterRounds(t, 1) {
-		l.wipe()
+	t.Parallel()
+	// An empty node has to apply what clients wrote during all earlier rounds. So each round takes
+	// about a tenth longer than the one before, and a single cluster would reach any timeout.
+	const roundsPerCluster = 5
+	for left := clusterRounds(t, 1); left > 0; left -= roundsPerCluster {
+		t.Run("cluster", func(t *testing.T) {
+			l := newCluster(t).load()
+			l.fill(int(number(t, "CLUSTER_FILL", 0)))
+			for range min(left, roundsPerCluster) {
+				l.wipe()
+			}
+			l.finish()
+		})
 	}
-	l.finish()
 }
 
 const (
