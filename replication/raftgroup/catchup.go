@@ -55,8 +55,8 @@ func (c *catchUps) advance(id raft.ServerID, accepted *raft.AppendEntriesRequest
 	}
 }
 
-// dropPrefix removes the entries from first to last at the beginning of a log, but stops at the
-// first one that a follower needs, unless the log is too large for that.
+// dropPrefix removes the entries from first to last at the beginning of a log. It keeps the
+// entries that a follower needs, unless they exceed its bytesMax.
 func (c *catchUps) dropPrefix(logs LogStore, first, last uint64) error {
 	c.mu.Lock()
 	maps.DeleteFunc(c.followers, func(_ raft.ServerID, f catchUp) bool { return f.from < first })
