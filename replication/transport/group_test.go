@@ -358,3 +358,16 @@ func TestAnotherNodeAtTheAddress(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestNodeDoesNotDialItselfForAnother(t *testing.T) {
+	var dialler faulty
+	node := echoes(listen(t, Options{Security: files(t), Node: "2", Dial: dialler.dial}))
+	node.Start()
+	_, err := node.Call(t.Context(), At("1", node.Addr().String()), methodEcho, nil)
+	if !errors.Is(err, ErrUnreachable) || api.KindOf(err) != api.KindConflict || dialler.count() != 0 {
+		t.Errorf("a call for node 1 made %d connections: %v", dialler.count(), err)
+	}
+	if _, err := node.Call(t.Context(), At("2", node.Addr().String()), methodEcho, nil); err != nil {
+		t.Errorf("a call for the node itself: %v", err)
+	}
+}

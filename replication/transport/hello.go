@@ -166,11 +166,17 @@ func (h hello) check(cluster, node string, log uint32) error {
 		return api.Errorf(api.KindUnsupported, "connections of kind %d are not served here", h.kind)
 	case h.from == "":
 		return api.Errorf(api.KindInvalid, "the hello does not say who dials")
-	case h.to != "" && node != "" && h.to != node:
-		return api.Errorf(api.KindConflict, "this is node %s, not node %s", node, h.to)
 	case h.log != 0 && log != 0 && h.log != log:
 		return api.Errorf(api.KindConflict,
 			"this node belongs to another cluster, which is also called %q", cluster)
+	}
+	return h.checkNode(node)
+}
+
+// checkNode returns an error if the dialler wants another node.
+func (h hello) checkNode(node string) error {
+	if h.to != "" && node != "" && h.to != node {
+		return api.Errorf(api.KindConflict, "this is node %s, not node %s", node, h.to)
 	}
 	return nil
 }

@@ -520,6 +520,13 @@ func (t *Transport) dial(ctx context.Context, address string, h hello) (net.Conn
 
 // dialAt connects to an address, sends the hello message, and reads the response.
 func (t *Transport) dialAt(ctx context.Context, address string, h hello) (net.Conn, error) {
+	// A node that catches up sees old lists of members, in which another node may have its address.
+	// It should not warn about its own connections.
+	if address == string(t.advertise) {
+		if err := h.checkNode(t.o.Node); err != nil {
+			return nil, err
+		}
+	}
 	raw, err := t.o.Dial(ctx, address)
 	if err != nil {
 		return nil, err
