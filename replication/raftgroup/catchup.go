@@ -47,12 +47,19 @@ func (c *catchUps) advance(id raft.ServerID, accepted *raft.AppendEntriesRequest
 	defer c.mu.Unlock()
 	last := accepted.PrevLogEntry + uint64(len(accepted.Entries))
 	switch f, ok := c.followers[id]; {
-	case !ok || last < f.from: // heartbeats name no entry
+	case !ok || last < f.from: // no catch-up, or an answer from before it
 	case last >= accepted.LeaderCommitIndex:
 		delete(c.followers, id)
 	default:
 		c.followers[id] = catchUp{from: last, bytesMax: f.bytesMax}
 	}
+}
+
+// retain ends the catch-ups of the nodes that are no longer followers.
+func (c *catchUps) retain(isFollower func(raft.ServerID) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.followers, func(id raft.ServerID, _ catchUp) bool { return !isFollower(id) })
 }
 
 // dropPrefix removes the entries from first to last at the beginning of a log. It keeps the

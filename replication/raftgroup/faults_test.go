@@ -1005,6 +1005,27 @@ func TestStuckFollowerHoldsLimitedLog(t *testing.T) {
 	})
 }
 
+func TestFormerFollowerHoldsNoLog(t *testing.T) {
+	f := func(name string, end func(c *transfer, leader *Group) error) {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				c := newTransfer(t)
+				sender := c.leader()
+				c.write(5)
+				if err := end(c, sender.get()); err != nil {
+					t.Fatal(err)
+				}
+				c.write(3)
+				if size := sender.logs.Bytes(); size > 3*transferLogBytes {
+					t.Errorf("the sender still keeps %d bytes of its log", size)
+				}
+			})
+		})
+	}
+	f("removed", func(c *transfer, g *Group) error { return g.Remove(context.Background(), c.follower.id) })
+	f("another leader", func(_ *transfer, g *Group) error { return g.raft.LeadershipTransfer().Error() })
+}
+
 func TestReceiverMovesDuringTransfer(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newTransfer(t)
@@ -1049,9 +1070,8 @@ func TestFailingReceiverStarvesNoOther(t *testing.T) {
 	})
 }
 
-// TestTwoSlowReceiversCatchUp: two nodes take long to start again from a snapshot, so that Raft
-// sends to each only every ten seconds. If the leader has a new snapshot each time, they never
-// catch up.
+// TestTwoSlowReceiversCatchUp: two nodes take long to start again from a snapshot, while clients
+// write. Both must catch up and get a vote.
 func TestTwoSlowReceiversCatchUp(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, Options{TrailingLogs: 1})

@@ -107,7 +107,12 @@ func (t *retryTransport) lastContact(id raft.ServerID) contact {
 
 // follows reports whether this node leads in a term and id is a member.
 func (g *Group) follows(id raft.ServerID, term uint64) bool {
-	if g.leader.leading() != term {
+	return g.leader.leading() == term && g.isFollower(id)
+}
+
+// isFollower reports whether this node leads and id is a member. It does not wait for Raft.
+func (g *Group) isFollower(id raft.ServerID) bool {
+	if g.raft.State() != raft.Leader {
 		return false
 	}
 	servers, err := g.servers()

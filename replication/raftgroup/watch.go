@@ -41,6 +41,7 @@ func (g *Group) watch() {
 		}
 		g.checkDisk(&handing)
 		g.promote(keptUp)
+		g.logs.catchUps.retain(g.isFollower)
 		bytes := g.o.Logs.Bytes()
 		after = min(after, bytes)
 		renew, doubted := false, g.snapshots.doubted.Load()

@@ -254,8 +254,8 @@ func (p *probe) readAround(m *member, goOn func()) {
 func TestLongClusterNodeWiped(t *testing.T) {
 	testutil.Long(t)
 	t.Parallel()
-	// An empty node has to apply what clients wrote during all earlier rounds. So each round takes
-	// about a tenth longer than the one before, and a single cluster would reach any timeout.
+	// An empty node has to apply what clients wrote since the leader's last snapshot. So each round
+	// takes about a tenth longer than the one before, and the 25th on one cluster takes minutes.
 	const roundsPerCluster = 5
 	for left := clusterRounds(t, 1); left > 0; left -= roundsPerCluster {
 		t.Run("cluster", func(t *testing.T) {
