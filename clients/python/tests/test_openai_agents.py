@@ -444,6 +444,27 @@ def test_rename_parks(start: Start, model: ModelServer, renamed: str) -> None:
 
 
 @pytest.mark.long
+def test_rename_right_after_a_handoff(start: Start, model: ModelServer) -> None:
+    """The attempt ends before the second agent has asked its model."""
+    name = "cashier"
+
+    async def main(_: None, task: AsyncRunningTask) -> None:
+        async def instructions(_context: object, _agent: object) -> str:
+            return str(await task.receive("instructions"))
+
+        await run(task, shopper(handoffs=[Agent[Any](name, model=llm(), instructions=instructions)]), "Buy tea")
+
+    model.script = in_turns(Reply(calls=[Call("transfer_to_cashier")]))
+    task = start(main)
+    tasks = task.client.tasks
+    eventually("a wait", lambda: tasks.get(task.id).status == "blocked")
+    name = "other"
+    tasks.send(task.id, "Be brief")
+    eventually("parking", lambda: tasks.get(task.id).parked)
+    assert "now refuses this call" in str(tasks.get(task.id).error)
+
+
+@pytest.mark.long
 def test_cancellation(start: Start, model: ModelServer) -> None:
     @function_tool
     async def wait() -> None:

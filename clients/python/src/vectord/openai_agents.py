@@ -160,7 +160,7 @@ class _Steps:
         durable.get_all_tools = get_all_tools
         if isinstance(agent.model, Model):
             durable.model = self._model(agent.model)
-        durable.handoffs = [self.agent(to) if isinstance(to, Agent) else self._handoff(to) for to in agent.handoffs]
+        durable.handoffs = [self._handoff(agents.handoff(to) if isinstance(to, Agent) else to) for to in agent.handoffs]
         durable.input_guardrails = self._guardrails(agent.input_guardrails)
         durable.output_guardrails = self._guardrails(agent.output_guardrails)
         return durable
@@ -178,8 +178,9 @@ class _Steps:
         """Parks the task if an earlier attempt has acted on the response that the SDK now rejects.
         The SDK blames the model, but the code has lost a tool or a handoff."""
         turn = self._counts["model"]
+        went_on = self._has(f"handoff {turn}") or self._has(f"model {turn + 1}")
         for call in self._calls.values():
-            accepted = self._has_begun(call) or self._has(call.approval) or self._has(f"model {turn + 1}")
+            accepted = went_on or self._has_begun(call) or self._has(call.approval)
             if call.turn == turn and call not in self._reached and call not in self._asked and accepted:
                 self._task.park(lost_call(self._full(f"model {turn}")) + f": {error}")
 
@@ -215,6 +216,7 @@ class _Steps:
 
     def _handoff(self, handoff: Handoff[Any, Any]) -> Handoff[Any, Any]:
         async def invoke(context: RunContextWrapper[Any], arguments: str) -> Agent[Any]:
+            await self._step(f"handoff {self._counts['model']}", lambda: handoff.agent_name)
             return self.agent(await handoff.on_invoke_handoff(context, arguments))
 
         durable = copy.copy(handoff)
