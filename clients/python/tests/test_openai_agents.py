@@ -465,6 +465,21 @@ def test_rename_right_after_a_handoff(start: Start, model: ModelServer) -> None:
 
 
 @pytest.mark.long
+def test_wrong_arguments_of_a_handoff_do_not_park(start: Start, model: ModelServer) -> None:
+    def note(_context: object, _amount: int) -> None: ...
+
+    async def main(_: None, task: AsyncRunningTask) -> None:
+        link = agents.handoff(Agent[Any]("cashier", model=llm()), on_handoff=note, input_type=int)
+        with pytest.raises(agents.ModelBehaviorError):
+            await run(task, shopper(handoffs=[link]), "Buy tea")
+
+    model.script = in_turns(Reply(calls=[Call("transfer_to_cashier")]))
+    task = start(main)
+    task.result()
+    assert task.steps() == ["shop/model 1"]
+
+
+@pytest.mark.long
 def test_cancellation(start: Start, model: ModelServer) -> None:
     @function_tool
     async def wait() -> None:

@@ -216,8 +216,9 @@ class _Steps:
 
     def _handoff(self, handoff: Handoff[Any, Any]) -> Handoff[Any, Any]:
         async def invoke(context: RunContextWrapper[Any], arguments: str) -> Agent[Any]:
-            await self._step(f"handoff {self._counts['model']}", lambda: handoff.agent_name)
-            return self.agent(await handoff.on_invoke_handoff(context, arguments))
+            to = await handoff.on_invoke_handoff(context, arguments)  # first, because it may reject the arguments
+            await self._step(f"handoff {self._counts['model']}", lambda: to.name)
+            return self.agent(to)
 
         durable = copy.copy(handoff)
         durable.on_invoke_handoff = invoke
