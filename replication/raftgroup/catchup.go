@@ -55,11 +55,14 @@ func (c *catchUps) advance(id raft.ServerID, accepted *raft.AppendEntriesRequest
 	}
 }
 
-// retain ends the catch-ups of the nodes that are no longer followers.
-func (c *catchUps) retain(isFollower func(raft.ServerID) bool) {
+// prune ends the catch-ups of nodes that are no longer followers, and reports whether there were
+// any.
+func (c *catchUps) prune(isFollower func(raft.ServerID) bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	before := len(c.followers)
 	maps.DeleteFunc(c.followers, func(id raft.ServerID, _ catchUp) bool { return !isFollower(id) })
+	return len(c.followers) < before
 }
 
 // dropPrefix removes the entries from first to last at the beginning of a log. It keeps the

@@ -1015,7 +1015,7 @@ func TestFormerFollowerHoldsNoLog(t *testing.T) {
 				if err := end(c, sender.get()); err != nil {
 					t.Fatal(err)
 				}
-				c.write(3)
+				time.Sleep(10 * watchInterval)
 				if size := sender.logs.Bytes(); size > 3*transferLogBytes {
 					t.Errorf("the sender still keeps %d bytes of its log", size)
 				}

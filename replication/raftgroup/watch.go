@@ -41,7 +41,9 @@ func (g *Group) watch() {
 		}
 		g.checkDisk(&handing)
 		g.promote(keptUp)
-		g.logs.catchUps.retain(g.isFollower)
+		if g.logs.catchUps.prune(g.isFollower) {
+			after = 0 // the entries that were kept now count towards the next snapshot
+		}
 		bytes := g.o.Logs.Bytes()
 		after = min(after, bytes)
 		renew, doubted := false, g.snapshots.doubted.Load()
