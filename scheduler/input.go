@@ -167,6 +167,9 @@ func (w *wait) question(a *api.Answer) (step *journal.Step, refusal, err error) 
 		switch {
 		case t.Status == api.TaskBlocked && t.Worked().Wait.Children > 0:
 			return nil, api.Errorf(api.KindConflict, "task %s waits for its children: answer the task of its run that has asked", t.id), nil
+		case t.Status != api.TaskInputRequired && len(asking) > 0: // a repeated answer must not reach the next question
+			return nil, api.Errorf(api.KindConflict, "task %s is %s: to answer one of its open questions now, give that question's name",
+				t.id, t.Status), nil
 		case t.Status != api.TaskInputRequired:
 			return nil, api.Errorf(api.KindConflict, "task %s is %s and waits for no input", t.id, t.Status), nil
 		case a.Attempt != 0 && a.Attempt != t.Attempt:

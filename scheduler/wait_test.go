@@ -48,6 +48,9 @@ func TestQuestions(t *testing.T) {
 		f("to", `2`, api.KindConflict)
 
 		task = h.next()
+		if err := h.answerTo(task.ID, "", `"no"`); err == nil || !strings.Contains(err.Error(), "question's name") {
+			t.Fatalf("an answer without a name while the function runs: %v", err)
+		}
 		h.must(h.answerTo(task.ID, "pay", `"no"`)) // while the function runs, and does not see it
 		h.waitFor(task, "pay", "late")
 		h.waitFor(h.next(), "late")
