@@ -23,6 +23,7 @@ type series struct {
 	// tolerance is the growth during the whole measurement that is accepted, as a share of the median.
 	tolerance float64
 	lasts     bool // a restart does not reset it, so all lives of the server count as one
+	hasHotSet bool // the metric includes the hot set, which the series leaves out
 	lives     [][]sample
 }
 
@@ -36,8 +37,10 @@ const mega = 1 << 20
 func watched() []*series {
 	return []*series{
 		// The live heap is what the last garbage collection has left.
-		{name: "live heap, MiB", metric: "go_gc_heap_live_bytes", unit: mega, tolerance: 0.05},
-		{name: "resident memory, MiB", metric: "process_resident_memory_bytes", unit: mega, tolerance: 0.05},
+		{name: "live heap without the hot set, MiB", metric: "go_gc_heap_live_bytes",
+			unit: mega, tolerance: 0.05, hasHotSet: true},
+		{name: "resident memory without the hot set, MiB", metric: "process_resident_memory_bytes",
+			unit: mega, tolerance: 0.05, hasHotSet: true},
 		{name: "descriptors", metric: "process_open_fds", unit: 1, tolerance: 0.05},
 		{name: "goroutines", metric: "go_goroutines", unit: 1, tolerance: 0.05},
 		{name: "disk, MiB", unit: mega, tolerance: 0.05, lasts: true},
@@ -156,6 +159,10 @@ func (w *watcher) read(ctx context.Context) ([]float64, error) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 		metrics[name] = value
 	}
+	hotSet, err := hotSetBytes(metrics)
+	if err != nil {
+		return nil, fmt.Errorf("hot set: %w", err)
+	}
 	values := make([]float64, len(w.series))
 	for i, s := range w.series {
 		if s.metric == "" {
@@ -166,8 +173,18 @@ func (w *watcher) read(ctx context.Context) ([]float64, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", s.name, err)
 		}
+		if s.hasHotSet {
+			values[i] -= hotSet
+		}
 	}
 	return values, nil
+}
+
+// hotSetBytes returns the size of the hot set, but at most its capacity, because more is a leak.
+func hotSetBytes(metrics map[string]string) (float64, error) {
+	size, sizeErr := strconv.ParseFloat(metrics[`vectord_memory_bytes{owner="hot_set"}`], 64)
+	capacity, capacityErr := strconv.ParseFloat(metrics["vectord_hot_set_capacity_bytes"], 64)
+	return min(size, capacity), errors.Join(sizeErr, capacityErr)
 }
 
 // last returns the latest values as a text.
