@@ -173,12 +173,16 @@ func (p *process) open() (err error) {
 			return
 		}
 		logger.Error("the node ends", "err", err.Error())
+		if p.station != nil {
+			p.station.cut() // a real process gets no more messages
+		}
 		select {
 		case p.again <- err:
 		default:
 		}
-		// Within Open, let Open close what it has opened.
-		if !bytes.Contains(debug.Stack(), []byte("node.Open(")) {
+		// Let Open of a node or replica close what it has opened. Otherwise its folder stays locked.
+		if stack := debug.Stack(); !bytes.Contains(stack, []byte("node.Open(")) &&
+			!bytes.Contains(stack, []byte("replica.Open(")) {
 			runtime.Goexit() // ends this goroutine, like the end of the process would
 		}
 	}}
@@ -217,16 +221,20 @@ func (p *process) supervise() {
 		} else {
 			pause = time.After(restartBackoff)
 		}
-		stopped := false
+		stopped, failed := false, false
 		select {
 		case <-p.stop:
 			stopped = true
 		case <-reopen:
 		case <-pause:
 		case <-p.again:
+			failed = true
 		}
 		p.mu.Lock()
 		p.close()
+		if failed && p.station != nil {
+			p.station.mend()
+		}
 		var err error
 		if !stopped {
 			err = p.open()

@@ -105,10 +105,11 @@ func newMemoryNetwork(rng *rand.Rand) *memoryNetwork {
 
 // A station is the network connection of one process. It can be cut when the process is killed.
 type station struct {
-	net   *memoryNetwork
-	mu    sync.Mutex // guards the fields below
-	gone  bool       // killed or cut
-	conns []*memoryConn
+	net    *memoryNetwork
+	mu     sync.Mutex // guards the fields below
+	gone   bool       // killed or cut
+	killed bool
+	conns  []*memoryConn
 }
 
 // station returns a station for a new process.
@@ -147,11 +148,14 @@ func (s *station) cut() {
 func (s *station) mend() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.gone = false
+	s.gone = s.killed
 }
 
 // kill closes all connections and listeners of the process, and prevents new connections.
 func (s *station) kill() {
+	s.mu.Lock()
+	s.killed = true
+	s.mu.Unlock()
 	s.cut()
 	s.net.mu.Lock()
 	for _, l := range s.net.listeners {
