@@ -2,6 +2,8 @@ package node
 
 import (
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -115,6 +117,32 @@ func TestRemovedMemberStaysAway(t *testing.T) {
 		removed.shut()
 		removed.start()
 		votes(t, nodes[0], 3)
+	})
+}
+
+// TestMemberRemovedAtOnceStaysAway removes a node right after it has got its lost log back. So its
+// log lists it as a member only for a moment.
+func TestMemberRemovedAtOnceStaysAway(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := newTestCluster(t, 3)
+		removed := nodes[2]
+		id := removed.get().Membership().Self()
+		removed.shut()
+		leader := leaderOf(t, nodes[:2]).get()
+		must(os.RemoveAll(filepath.Join(removed.dir, raftDir)))
+		removed.start()
+		testutil.Eventually(t, "it has its log", func() bool {
+			members, err := removed.get().cluster.Group().Members()
+			return err == nil && len(members) == 3
+		})
+		must(leader.replica.DB.MarkLeaving(t.Context(), id, nil))
+		_, err := leader.cluster.Health(t.Context()) // otherwise the removal waits for the next survey
+		must(err)
+		time.Sleep(time.Minute) // in virtual time
+		if members, err := leader.cluster.Group().Members(); err != nil || len(members) != 2 {
+			t.Errorf("the members are %v: %v", members, err)
+		}
+		refused(t, removed.get().Membership().CaughtUp(), api.KindClosed, "was removed")
 	})
 }
 

@@ -88,12 +88,12 @@ func (r recovered) Checkpoint(dir string) error {
 	return r.Replica.Checkpoint(dir)
 }
 
-// join sends this node's address to the cluster whenever the list of members lacks it. The cluster
-// may also have removed the node while the node was away. The node's own log then still lists it,
-// but it finds no leader. So join also sends the address if there is no leader.
+// join sends this node's address to the cluster whenever the list of members has another address
+// for it, or it has no leader. A node has no leader if it is new, or if the cluster has removed it
+// while it was away.
 //
-// If the node's log says that it was removed, somebody wanted that, and the node returns only after
-// a restart.
+// If the leader or the node's log says that it was removed, somebody wanted that, and the node
+// returns only after a restart.
 func (m *Member) join() {
 	body, err := json.Marshal(JoinRequest{ID: m.raftID, Address: m.transport.Addr().String(),
 		Commands: m.process.NewestVersion})
@@ -107,10 +107,10 @@ func (m *Member) join() {
 		leader, _ := m.group.Leader()
 		switch was = was || member; {
 		case removed:
-		case was && known && !member:
+		case m.removed.Load() || was && known && !member:
 			m.logger.Warn("this node was removed from its cluster, and refuses requests: stop it")
 			removed = true
-		case !current || leader == "":
+		case member && !current || leader == "":
 			m.askToJoin(body, member, time.Since(begun) > joinWarnAfter, said)
 		}
 		_ = service.Sleep(m.stop, joinBackoff)
@@ -288,15 +288,15 @@ func (m *Member) settle() {
 // CaughtUp returns nil once this node has caught up with the others since its start, or has waited
 // for a leader in vain. A node without a vote never counts as caught up.
 func (m *Member) CaughtUp() error {
-	if m.settled.Load() && m.group.Votes() {
+	if m.settled.Load() && m.group.Votes() && !m.removed.Load() {
 		return nil
 	}
 	text := "this node has not caught up with the cluster yet"
 	switch known, member, _ := m.listed(); {
+	case m.removed.Load() || known && !member:
+		text = "this node was removed from its cluster"
 	case !known:
 		text = "this node has not joined a cluster yet"
-	case !member:
-		text = "this node was removed from its cluster"
 	}
 	return api.Refuse(api.KindClosed, api.CodeNotLeader, "%s", text)
 }

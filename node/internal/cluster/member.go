@@ -48,6 +48,7 @@ type Member struct {
 	shards      *Manager         // of distributed collections and teams
 	overdue     atomic.Int64     // number of members that have been absent for too long; set by removeAbsent
 	settled     atomic.Bool      // set by settle
+	removed     atomic.Bool      // set by handleRemoved
 	carrier     *gossip.Carrier
 	gossip      *gossip.Gossip
 	server      atomic.Pointer[ForwardServer] // answers requests that other nodes forward
@@ -143,6 +144,7 @@ const (
 	methodClock
 	methodSetTime
 	methodPurge
+	methodRemoved
 )
 
 // Options are what a Member needs from its node.
@@ -241,6 +243,7 @@ func (m *Member) Start(r *replica.Replica, f *flags.Manager, metrics prometheus.
 	}
 	m.transport.Handle(methodJoin, handled(m.Admit))
 	m.transport.Handle(methodRemove, handled(m.remove))
+	m.transport.Handle(methodRemoved, m.handleRemoved)
 	m.transport.Handle(methodTransfer, handled(m.transferTo))
 	m.transport.Handle(methodInfo, m.handleInfo)
 	m.transport.Handle(methodFlags, func(ctx context.Context, _ string, body []byte) ([]byte, error) {
