@@ -156,7 +156,7 @@ type tasksShowCmd struct {
 	serverFlags `embed:""`
 }
 
-// Run prints the task, its traceback, attempts, steps and log, and why its agents were chosen.
+// Run prints the task, its traceback, attempts, steps, answers and log, and why its agents were chosen.
 func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 	task, err := server.Tasks().Get(s.Ctx, c.Task)
 	if err != nil {
@@ -169,6 +169,9 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 	brief.Error, brief.Attempts = task.Error.Brief(), nil
 	if err := fieldsOf(s, brief); err != nil {
 		return err
+	}
+	if isParked(&task) {
+		fmt.Fprintf(s.Stdout, "\nThe task is %s.\n", parkedAdvice)
 	}
 	if brief.Error != task.Error {
 		fmt.Fprintf(s.Stdout, "\nTraceback:\n%s\n", terminal.Printable(task.Error.Traceback))
@@ -199,6 +202,11 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 	return list.end("")
 }
 
+const parkedAdvice = "parked: start a worker of another version, or let the same one try again with vectord tasks rerun"
+
+// isParked reports whether the task is parked now. A task that has ended may still have the mark.
+func isParked(t *api.Task) bool { return t.Parked && t.Status == api.TaskQueued }
+
 func (c *tasksShowCmd) showAttempts(s *session, attempts []api.Attempt) error {
 	if len(attempts) == 0 {
 		return nil
@@ -223,6 +231,7 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 	}
 	fmt.Fprintln(s.Stdout, "\nSteps:")
 	list := c.listing(s, "STEP", "KIND", "STATUS", "ATTEMPT", "CHILD", "ERROR")
+	var answered []int
 	for page := (api.StepList{WithoutResults: true}); ; {
 		steps, next, err := server.Tasks().Steps(s.Ctx, task.ID, page)
 		for i := 0; i < len(steps) && err == nil; i++ {
@@ -232,6 +241,9 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 			}
 			if step.Error != nil {
 				failure = step.Error.Code
+			}
+			if step.Kind == api.StepQuestion && step.Status == api.StepCompleted {
+				answered = append(answered, step.Number)
 			}
 			status := string(step.Status)
 			if task.Status.Terminal() && !step.Status.Ended() { // the server keeps it open for a redrive
@@ -244,9 +256,33 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 		}
 		page.After = next
 		if next == 0 {
-			return list.end("")
+			return cmp.Or(list.end(""), c.showAnswers(s, server, answered))
 		}
 	}
+}
+
+// showAnswers prints the questions with the given step numbers. It reads each of them on its own,
+// because the results of the other steps may be large.
+func (c *tasksShowCmd) showAnswers(s *session, server *client.Client, numbers []int) error {
+	if len(numbers) == 0 {
+		return nil
+	}
+	fmt.Fprintln(s.Stdout, "\nAnswers:")
+	list := c.listing(s, "STEP", "QUESTION", "ANSWER", "BY")
+	for _, n := range numbers {
+		only := api.StepList{After: n - 1}
+		if n < api.MaxSteps {
+			only.Known = []api.StepRange{{From: n + 1, To: api.MaxSteps}}
+		}
+		steps, _, err := server.Tasks().Steps(s.Ctx, c.Task, only)
+		if err == nil && len(steps) > 0 { // a rerun may have removed the step
+			err = list.add(nil, steps[0].Name, string(steps[0].Question), string(steps[0].Result), steps[0].AnsweredBy)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return list.end("")
 }
 
 func (c *tasksShowCmd) showLog(s *session, server *client.Client) error {
@@ -533,6 +569,8 @@ func (c *tasksRedriveCmd) Run(s *session, server *client.Client) error {
 		redriven, err := server.Tasks().Redrive(s.Ctx, task.Queue, []api.TaskID{id})
 		switch {
 		case err != nil || redriven > 0:
+		case isParked(&task):
+			err = fmt.Errorf("task %s is %s", id, parkedAdvice)
 		case task.Status != api.TaskFailed:
 			err = fmt.Errorf("task %s is %s, only failed tasks can be redriven", id, task.Status)
 		case task.ParentID != (api.TaskID{}):
