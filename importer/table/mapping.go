@@ -225,9 +225,10 @@ func (m *mapping) chooseText() error {
 		m.text = texts[0].name
 		return nil
 	}
-	return fmt.Errorf("none of the columns %s holds lists of numbers: name the vector with --vector COLUMN, "+
-		"or a text to embed with --text COLUMN; --all reads a whole .json file as a document", namesOf(m.columns))
+	return fmt.Errorf("none of the columns %s holds lists of numbers: %w", namesOf(m.columns), errNoVector)
 }
+
+var errNoVector = errors.New("name the vector with --vector COLUMN, or a text to embed with --text COLUMN")
 
 func (m *mapping) column(name string) *column {
 	if i := slices.IndexFunc(m.columns, func(col *column) bool { return col.name == name }); i >= 0 {
