@@ -156,7 +156,7 @@ type tasksShowCmd struct {
 	serverFlags `embed:""`
 }
 
-// Run prints the task, its traceback, attempts, steps, answers and log, and why its agents were chosen.
+// Run prints the task, its traceback, attempts, steps, answers and log, and why its agents got it.
 func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 	task, err := server.Tasks().Get(s.Ctx, c.Task)
 	if err != nil {

@@ -131,7 +131,7 @@ func TestMapping(t *testing.T) {
 	f(`{"q":"Why?","n":[1,2]}`, Options{Text: "q"}, `0 "Why?" {"n":[1,2]}`)
 }
 
-// TestHintAtDocuments: --all reads only a .json file as a document, so no other file gets that hint.
+// TestHintAtDocuments: only a .json file gets the hint that --all reads it as a document.
 func TestHintAtDocuments(t *testing.T) {
 	f := func(name, content string, want bool) {
 		t.Helper()
