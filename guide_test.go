@@ -34,7 +34,8 @@ func readFile(t *testing.T, name string) string {
 	return string(content)
 }
 
-// TestProgramOfAnotherModule builds and runs the first program of the guide, without a network.
+// TestProgramOfAnotherModule builds and runs the first program of the guide. It may download
+// go.mod files: a workspace reads those of all dependencies, even if vectord's build needs none.
 func TestProgramOfAnotherModule(t *testing.T) {
 	root, err := os.Getwd()
 	if err != nil {
@@ -57,7 +58,7 @@ func TestProgramOfAnotherModule(t *testing.T) {
 		t.Helper()
 		command := exec.CommandContext(t.Context(), name, args...)
 		command.Dir = dir
-		command.Env = append(command.Environ(), "GOPROXY=off", "GOWORK="+filepath.Join(dir, "go.work"))
+		command.Env = append(command.Environ(), "GOWORK="+filepath.Join(dir, "go.work"))
 		output, err := command.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", command, err, output)
