@@ -35,7 +35,7 @@ func readFile(t *testing.T, name string) string {
 }
 
 // TestProgramOfAnotherModule builds and runs the first program of the guide. It may download
-// go.mod files: a workspace reads those of all dependencies, even if vectord's build needs none.
+// go.mod files, because a workspace reads the go.mod of every dependency, even of an unused one.
 func TestProgramOfAnotherModule(t *testing.T) {
 	root, err := os.Getwd()
 	if err != nil {
