@@ -22,6 +22,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/folder"
 	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/service"
@@ -66,6 +67,9 @@ func (o *Options) importTable(s *session) (err error) {
 		return err
 	}
 	if im.table, err = table.Open(o.Files, o.columns()); err != nil {
+		if errors.Is(err, table.ErrNoVector) && folder.MayHoldSettings(o.Files[0]) {
+			return fmt.Errorf("%w; --all reads the whole file as a document", err)
+		}
 		return err
 	}
 	defer im.table.Close()

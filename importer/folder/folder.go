@@ -209,6 +209,11 @@ func skipSiteSupport(dir File, files []File) {
 	}
 }
 
+// MayHoldSettings reports whether a file of data is a document for Selection.All.
+func MayHoldSettings(file string) bool {
+	return strings.EqualFold(filepath.Ext(file), ".json") && !strings.HasSuffix(file, "-lock.json")
+}
+
 // Examine decides by its name and its first bytes whether a file is a document.
 func Examine(file, name string) File { return Selection{}.examine(file, name) }
 
@@ -220,8 +225,8 @@ func (s Selection) examine(file, name string) File {
 		return f
 	}
 	f.Bytes, f.Modified, f.Skip = info.Size(), info.ModTime(), reasonInName(file)
-	if s.All && f.Skip == Data && strings.EqualFold(filepath.Ext(file), ".json") && !strings.HasSuffix(file, "-lock.json") {
-		f.Skip = "" // it may hold settings
+	if s.All && f.Skip == Data && MayHoldSettings(file) {
+		f.Skip = ""
 	}
 	switch {
 	case f.Skip != "":

@@ -225,10 +225,11 @@ func (m *mapping) chooseText() error {
 		m.text = texts[0].name
 		return nil
 	}
-	return fmt.Errorf("none of the columns %s holds lists of numbers: %w", namesOf(m.columns), errNoVector)
+	return fmt.Errorf("none of the columns %s holds lists of numbers: %w", namesOf(m.columns), ErrNoVector)
 }
 
-var errNoVector = errors.New("name the vector with --vector COLUMN, or a text to embed with --text COLUMN")
+// ErrNoVector means that Open found no column with vectors, and no single one with texts.
+var ErrNoVector = errors.New("name the vector with --vector COLUMN, or a text to embed with --text COLUMN")
 
 func (m *mapping) column(name string) *column {
 	if i := slices.IndexFunc(m.columns, func(col *column) bool { return col.name == name }); i >= 0 {

@@ -9,7 +9,6 @@ import (
 	"io"
 	"iter"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -136,9 +135,6 @@ func Open(paths []string, o Options) (*Table, error) {
 	}
 	var err error
 	if t.mapping, err = newMapping(s.columns, &o); err != nil {
-		if errors.Is(err, errNoVector) && strings.EqualFold(filepath.Ext(paths[0]), ".json") {
-			err = fmt.Errorf("%w; --all reads the whole file as a document", err)
-		}
 		return nil, fmt.Errorf("%s: %w", paths[0], err)
 	}
 	if o.Lines != "" {

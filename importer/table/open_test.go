@@ -131,20 +131,6 @@ func TestMapping(t *testing.T) {
 	f(`{"q":"Why?","n":[1,2]}`, Options{Text: "q"}, `0 "Why?" {"n":[1,2]}`)
 }
 
-// TestHintAtDocuments: only a .json file gets the hint that --all reads it as a document.
-func TestHintAtDocuments(t *testing.T) {
-	f := func(name, content string, want bool) {
-		t.Helper()
-		got := describe(t, name, []byte(content), Options{})
-		if !strings.Contains(got, "--text COLUMN") || strings.Contains(got, "--all") != want {
-			t.Errorf("%s: %s", name, got)
-		}
-	}
-	f("a.json", `[{"q":"Why?","a":"So."}]`, true)
-	f("a.jsonl", `{"q":"Why?","a":"So."}`, false)
-	f("a.csv", "q,a\nWhy?,So.", false)
-}
-
 func TestCSV(t *testing.T) {
 	f := func(text string, want ...string) {
 		t.Helper()
