@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node/internal/cluster"
 	"github.com/vectord/vectord/replication/raftgroup"
@@ -78,16 +79,16 @@ func TestAbsentMembersAreRemoved(t *testing.T) {
 	})
 }
 
-// TestIsolatedMemberReturns removes a member that runs without a network. When the network is back,
-// the node must notice that it was removed. Otherwise it would answer with old data forever.
+// TestIsolatedMemberReturns lets the cluster remove a member that runs without a network. When the
+// network is back, the node must notice that. Otherwise it would answer with old data forever.
 func TestIsolatedMemberReturns(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := newTestCluster(t, 4)
 		isolated := nodes[3]
 		isolated.now.station.cut()
-		id := isolated.get().Membership().Self()
-		testutil.Eventually(t, "it is removed", func() bool {
-			return leaderOf(t, nodes[:3]).get().Membership().RemovePeer(t.Context(), id, false) == nil
+		id := strconv.FormatUint(isolated.get().Membership().Self(), 10)
+		testutil.Eventually(t, "it is removed like an absent member", func() bool {
+			return leaderOf(t, nodes[:3]).get().cluster.Group().Remove(t.Context(), id) == nil
 		})
 		create(t, nodes[0].get().Engine(), "c", 2)
 		time.Sleep(time.Minute) // in virtual time; until then, the leader tries to tell the node that it was removed
@@ -96,6 +97,30 @@ func TestIsolatedMemberReturns(t *testing.T) {
 		testutil.Eventually(t, "it has the new data", func() bool {
 			return isolated.get().Membership().CaughtUp() == nil && slices.Contains(isolated.get().Engine().Collections(), "c")
 		})
+	})
+}
+
+// TestIsolatedMemberStaysAway: an operator removes a member that has no leader, and so asks to join
+// all the time. It must not get in. If an earlier request lets it in after all, it must work.
+func TestIsolatedMemberStaysAway(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := newTestCluster(t, 4)
+		isolated := nodes[3]
+		isolated.now.station.cut()
+		m := isolated.get().Membership()
+		testutil.Eventually(t, "it is removed", func() bool {
+			return leaderOf(t, nodes[:3]).get().Membership().RemovePeer(t.Context(), m.Self(), false) == nil
+		})
+		time.Sleep(time.Minute) // in virtual time; now it will not get the entry that removes it
+		isolated.now.station.mend()
+		time.Sleep(time.Minute) // in virtual time
+		votes(t, nodes[0], 3)
+		refused(t, m.CaughtUp(), api.KindClosed, "was removed")
+
+		must(nodes[0].get().cluster.Admit(t.Context(), cluster.JoinRequest{ID: strconv.FormatUint(m.Self(), 10),
+			Address: isolated.address(), Commands: logversion.Newest}))
+		votes(t, nodes[0], 4)
+		testutil.Eventually(t, "it answers again", func() bool { return m.CaughtUp() == nil })
 	})
 }
 

@@ -27,7 +27,7 @@ func (clusterRemoveCmd) Help() string {
 has succeeded. If you interrupt the command, the cluster continues; run it again to see the progress.
 
 It fails without a change if a copy cannot move, or if the remaining nodes would have no live majority. A removed node that is
-started again with --cluster-join becomes a member again.`
+started again with its data directory becomes a member again.`
 }
 
 // Run removes the node from the cluster.

@@ -43,6 +43,10 @@ func (g *Group) Leader() (id, address string) {
 	return string(i), string(a)
 }
 
+// HadLeader reports whether this node has followed a leader since its start, has voted for one, or
+// has ended a term as one.
+func (g *Group) HadLeader() bool { return !g.raft.LastContact().IsZero() }
+
 // Members returns the members according to this node's log.
 func (g *Group) Members() ([]Member, error) {
 	servers, err := g.servers()

@@ -89,42 +89,45 @@ func (r recovered) Checkpoint(dir string) error {
 }
 
 // join sends this node's address to the cluster whenever the list of members has another address
-// for it, or it has no leader. A node has no leader if it is new, or if the cluster has removed it
-// while it was away.
+// for it, or it has no leader. A node has no leader if it is new, or if the cluster has removed it.
+// Its own log may not tell, because Raft does not wait until it has the entry that removes it.
 //
-// If the leader or the node's log says that it was removed, somebody wanted that, and the node
-// returns only after a restart.
+// If an operator has removed the node, the leader refuses. Then the node returns only after a
+// restart, or if a leader treats it as a member after all.
 func (m *Member) join() {
-	body, err := json.Marshal(JoinRequest{ID: m.raftID, Address: m.transport.Addr().String(),
-		Commands: m.process.NewestVersion})
-	if err != nil {
-		panic(err) // impossible for strings and numbers
-	}
-	begun, was, removed := time.Now(), false, false
+	begun := time.Now()
 	said := map[string]string{} // address -> last error logged, so that a lasting error is not logged again
 	for m.stop.Err() == nil {
-		known, member, current := m.listed()
-		leader, _ := m.group.Leader()
-		switch was = was || member; {
-		case removed:
-		case m.removed.Load() || was && known && !member:
-			m.logger.Warn("this node was removed from its cluster, and refuses requests: stop it")
-			removed = true
-		case member && !current || leader == "":
-			m.askToJoin(body, member, time.Since(begun) > joinWarnAfter, said)
+		_, member, current := m.listed()
+		switch leader, _ := m.group.Leader(); {
+		case leader != "" && (current || !member):
+			m.removed.Store(false)
+		case !m.removed.Load():
+			m.askToJoin(member, time.Since(begun) > joinWarnAfter, said)
 		}
 		_ = service.Sleep(m.stop, joinBackoff)
 	}
 }
 
-// askToJoin sends body to the servers that may know the leader, until one accepts it. It logs why
-// others did not. Shortly after a start it is normal that there is no leader yet.
-func (m *Member) askToJoin(body []byte, member, late bool, said map[string]string) {
+// askToJoin asks the servers that may know the leader, until one accepts the node or says that it
+// was removed. It logs why others did not. Shortly after a start it is normal that there is no
+// leader yet.
+func (m *Member) askToJoin(member, late bool, said map[string]string) {
 	for _, address := range m.seeds() {
+		body, err := json.Marshal(JoinRequest{ID: m.raftID, Address: m.transport.Addr().String(),
+			Commands: m.process.NewestVersion, HadLeader: m.group.HadLeader()})
+		if err != nil {
+			panic(err) // impossible for these types
+		}
 		ctx, cancel := context.WithTimeout(m.stop, callTimeout)
-		_, err := m.transport.Call(ctx, address, methodJoin, body)
+		_, err = m.transport.Call(ctx, address, methodJoin, body)
 		cancel()
 		if err == nil || m.stop.Err() != nil {
+			return
+		}
+		if api.CodeOf(err) == codeRemoved {
+			m.removed.Store(true)
+			m.logger.Warn("this node was removed from its cluster, and refuses requests: stop it")
 			return
 		}
 		refused := api.KindOf(err) == api.KindConflict || // for example by a node of another cluster
@@ -180,7 +183,13 @@ type JoinRequest struct {
 	Address   string `json:"address"`
 	Commands  uint32 `json:"commands"` // highest version of commands that the node supports
 	Forwarded bool   `json:"forwarded"`
+	// HadLeader is true if the node has had a leader since its start. If it is no member any more,
+	// it has not been restarted since its removal.
+	HadLeader bool `json:"had_leader"`
 }
+
+// codeRemoved refuses the JoinRequest of a node that an operator has removed. Clients never see it.
+const codeRemoved api.Code = "removed"
 
 // Admit lets a node join the cluster, if it can apply the log's commands.
 func (m *Member) Admit(ctx context.Context, r JoinRequest) error {
@@ -202,7 +211,7 @@ func (m *Member) Admit(ctx context.Context, r JoinRequest) error {
 }
 
 // add makes a node a member, or stores its new address. It refuses if another node runs at this
-// address, or if a copy of this node runs elsewhere.
+// address, if a copy of this node runs elsewhere, or if the node has run since its removal.
 func (m *Member) add(ctx context.Context, r JoinRequest) error {
 	select {
 	case m.adding <- struct{}{}: // otherwise add could replace an address that a member has just sent
@@ -218,6 +227,12 @@ func (m *Member) add(ctx context.Context, r JoinRequest) error {
 		return err
 	}
 	known := slices.ContainsFunc(members, func(peer raftgroup.Member) bool { return peer.ID == r.ID })
+	id, _ := strconv.ParseUint(r.ID, 10, 64)
+	_, marked := m.db.Leaving()[id]
+	removed := marked && !known
+	if removed && r.HadLeader {
+		return api.Refuse(api.KindConflict, codeRemoved, "node %d was removed, and joins again only after a restart", id)
+	}
 	for _, peer := range members {
 		if (peer.ID == r.ID) == (peer.Address == r.Address) {
 			continue
@@ -240,8 +255,7 @@ func (m *Member) add(ctx context.Context, r JoinRequest) error {
 			}
 		}
 	}
-	id, _ := strconv.ParseUint(r.ID, 10, 64)
-	if _, left := m.db.Leaving()[id]; left && !known { // otherwise it would be removed again
+	if removed { // otherwise it would be removed again
 		if err := m.db.UnmarkLeaving(ctx, id); err != nil {
 			return err
 		}

@@ -48,7 +48,7 @@ type Member struct {
 	shards      *Manager         // of distributed collections and teams
 	overdue     atomic.Int64     // number of members that have been absent for too long; set by removeAbsent
 	settled     atomic.Bool      // set by settle
-	removed     atomic.Bool      // set by handleRemoved
+	removed     atomic.Bool      // set by join
 	carrier     *gossip.Carrier
 	gossip      *gossip.Gossip
 	server      atomic.Pointer[ForwardServer] // answers requests that other nodes forward
@@ -134,7 +134,7 @@ const (
 // Methods of calls between nodes, besides the calls of replication groups.
 const (
 	methodJoin byte = iota + 32
-	methodRemove
+	_               // unused; the numbers of the others must not change
 	methodTransfer
 	methodInfo
 	methodHTTP
@@ -144,7 +144,6 @@ const (
 	methodClock
 	methodSetTime
 	methodPurge
-	methodRemoved
 )
 
 // Options are what a Member needs from its node.
@@ -242,8 +241,6 @@ func (m *Member) Start(r *replica.Replica, f *flags.Manager, metrics prometheus.
 		})
 	}
 	m.transport.Handle(methodJoin, handled(m.Admit))
-	m.transport.Handle(methodRemove, handled(m.remove))
-	m.transport.Handle(methodRemoved, m.handleRemoved)
 	m.transport.Handle(methodTransfer, handled(m.transferTo))
 	m.transport.Handle(methodInfo, m.handleInfo)
 	m.transport.Handle(methodFlags, func(ctx context.Context, _ string, body []byte) ([]byte, error) {

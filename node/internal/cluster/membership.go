@@ -84,15 +84,15 @@ func (m *Member) mustLead() error {
 
 // TransferLeadership makes a node the leader. If id is 0, it chooses any node that can lead.
 func (m *Member) TransferLeadership(ctx context.Context, id uint64) error {
-	r := memberRequest{}
+	r := transferRequest{}
 	if id != 0 {
 		r.ID = strconv.FormatUint(id, 10)
 	}
 	return m.transferTo(ctx, r)
 }
 
-// memberRequest is the body of methodRemove and methodTransfer.
-type memberRequest struct {
+// transferRequest is the body of methodTransfer.
+type transferRequest struct {
 	ID        string `json:"id"`
 	Forwarded bool   `json:"forwarded"`
 }
@@ -108,24 +108,16 @@ func handled[T any](do func(context.Context, T) error) transport.Handler {
 	}
 }
 
-func (m *Member) remove(ctx context.Context, r memberRequest) error {
-	return m.asLeader(ctx, methodRemove, r, func() error { return m.group.Remove(ctx, r.ID) })
-}
-
-func (m *Member) transferTo(ctx context.Context, r memberRequest) error {
-	return m.asLeader(ctx, methodTransfer, r, func() error { return m.group.Transfer(r.ID) })
-}
-
-// asLeader makes a change if this node leads. Otherwise it passes the request to the leader, unless
-// another node has already done so.
-func (m *Member) asLeader(ctx context.Context, method byte, r memberRequest, change func() error) error {
+// transferTo hands leadership over if this node leads. Otherwise it passes the request to the
+// leader, unless another node has already done so.
+func (m *Member) transferTo(ctx context.Context, r transferRequest) error {
 	err := m.mustLead()
 	if err == nil {
-		err = change()
+		err = m.group.Transfer(r.ID)
 	}
 	if api.CodeOf(err) == api.CodeNotLeader && !r.Forwarded {
 		r.Forwarded = true
-		err = m.callLeader(ctx, method, r)
+		err = m.callLeader(ctx, methodTransfer, r)
 	}
 	return err
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/service"
-	"github.com/vectord/vectord/replication/transport"
 )
 
 // A node leaves in three steps. RemovePeer checks that its copies can move, and marks it in the
@@ -196,28 +195,8 @@ func (m *Member) removeUnused(id uint64, leaving bool) error {
 	if err := m.group.Remove(ctx, strconv.FormatUint(id, 10)); err != nil {
 		return err
 	}
-	if n := h.Node(id); leaving && n != nil && n.State.Answers() {
-		m.tellRemoved(ctx, n)
-	}
 	_, _ = m.shards.Health(ctx) // lets AwaitRemoval return at once; otherwise the next survey does
 	return nil
-}
-
-// tellRemoved tells a node that it was removed, so that it does not join again. Raft tries only
-// once to send it the entry that says so, and does not wait until that entry has arrived.
-func (m *Member) tellRemoved(ctx context.Context, n *health.Node) {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	if _, err := m.transport.Call(ctx, transport.At(id(n.ID), n.Address), methodRemoved, nil); err != nil {
-		m.logger.Warn("a removed node was not reached, and may join again unless it is stopped",
-			"member", n.ID, "err", err)
-	}
-}
-
-// handleRemoved answers the call of tellRemoved.
-func (m *Member) handleRemoved(context.Context, string, []byte) ([]byte, error) {
-	m.removed.Store(true)
-	return nil, nil
 }
 
 // keeps returns a group that must drop its copy on a node before the node goes, or nil. An accepted
