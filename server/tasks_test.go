@@ -315,7 +315,7 @@ func TestCalls(t *testing.T) {
 	r(400, taskA+"/release", `{"lease_id":5}`, "Format error in JSON body: lease_id: expected a string, got a number")
 	r(400, taskA+"/fail", l+`}`, "Format error in JSON body: missing field `error`")
 	r(422, taskA+"/fail", l+`,"error":{}}`, "Validation error in JSON body: [error.code: is empty]")
-	r(400, taskA+"/input", l+`}`, "Format error in JSON body: exactly one of request, with lease_id, and response must be given")
+	r(400, taskA+"/input", l+`}`, "Format error in JSON body: exactly one of request, with lease_id, and response must be given, and not null")
 	r(400, taskA+"/complete", l+`,"memories":[{}]}`,
 		"Format error in JSON body: memories: expected an object, got an array")
 	r(422, taskA+"/complete", l+`,"memories":{"memories":[{"text":"a"}]}}`,

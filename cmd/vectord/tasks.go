@@ -261,14 +261,9 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 	}
 }
 
-// showAnswers prints the questions with the given step numbers. It reads each of them on its own,
-// because the results of the other steps may be large.
+// showAnswers prints the questions with the given step numbers and their answers, in full. It reads
+// each of them on its own, because the results of the other steps may be large.
 func (c *tasksShowCmd) showAnswers(s *session, server *client.Client, numbers []int) error {
-	if len(numbers) == 0 {
-		return nil
-	}
-	fmt.Fprintln(s.Stdout, "\nAnswers:")
-	list := c.listing(s, "STEP", "QUESTION", "ANSWER", "BY")
 	for _, n := range numbers {
 		only := api.StepList{After: n - 1}
 		if n < api.MaxSteps {
@@ -276,13 +271,18 @@ func (c *tasksShowCmd) showAnswers(s *session, server *client.Client, numbers []
 		}
 		steps, _, err := server.Tasks().Steps(s.Ctx, c.Task, only)
 		if err == nil && len(steps) > 0 { // a rerun may have removed the step
-			err = list.add(nil, steps[0].Name, string(steps[0].Question), string(steps[0].Result), steps[0].AnsweredBy)
+			fmt.Fprintf(s.Stdout, "\nAnswer to %q:\n", steps[0].Name)
+			err = fieldsOf(s, struct {
+				Question json.RawMessage `json:"question"`
+				Answer   json.RawMessage `json:"answer"`
+				By       string          `json:"by"`
+			}{steps[0].Question, steps[0].Result, steps[0].AnsweredBy})
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return list.end("")
+	return nil
 }
 
 func (c *tasksShowCmd) showLog(s *session, server *client.Client) error {

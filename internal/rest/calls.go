@@ -295,7 +295,8 @@ func CheckCalls(calls []api.TaskCall) error {
 // Check returns an error unless there is either a question or a response.
 func (b *Input) Check() error {
 	if (b.Request == nil) == (b.Response == nil) {
-		return InBody(api.Errorf(api.KindInvalid, "exactly one of request, with lease_id, and response must be given"))
+		return InBody(api.Errorf(api.KindInvalid,
+			"exactly one of request, with lease_id, and response must be given, and not null"))
 	}
 	if (b.Attempt != 0 || b.Name+b.By != "") && b.Response == nil {
 		return InBody(api.Errorf(api.KindInvalid, "attempt: belongs to a response, not to a request, and so do name and by"))
