@@ -53,7 +53,7 @@ func (r *run) prepare(ctx context.Context) error {
 	for i := range herds {
 		h := &herd{run: r, number: i, random: r.random("herd", i), clock: 1}
 		r.herds = append(r.herds, h)
-		go func() { filled <- h.fill(ctx, r.scaled(points, 1_000)/herds) }()
+		go func() { filled <- h.fill(ctx, r.points()/herds) }()
 	}
 	err := r.fillWaiting(ctx)
 	for range herds {

@@ -128,6 +128,7 @@ func (h *herd) change(ctx context.Context) error {
 		return err
 	}
 	copy(before, after)
+	h.changed.Add(int64(len(after)))
 	h.dead = h.dead[max(0, len(h.dead)-graveSize):]
 	return h.check(ctx)
 }

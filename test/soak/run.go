@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,6 +72,9 @@ func (o *options) window() time.Duration { return max(o.length/windows, windowMi
 // scaled returns a part of the load, and at least the given minimum.
 func (o *options) scaled(of float64, least int) int { return max(int(of*o.load), least) }
 
+// points returns the number of points in the collection.
+func (o *options) points() int { return o.scaled(points, 1_000) }
+
 // run is the state of a soak.
 type run struct {
 	options
@@ -83,6 +87,11 @@ type run struct {
 	over chan struct{} // closed when the load ends
 	jobs []*job
 	all  sync.WaitGroup // of all jobs
+
+	changed atomic.Int64 // number of changes of single points
+	// turnover is how long it took until there were as many changes as points; 0: there are fewer.
+	// Until then the disk grows, because Pebble's levels fill with old versions of the points.
+	turnover time.Duration
 }
 
 // job is a part of the load that is repeated.
@@ -178,7 +187,7 @@ func soak(ctx context.Context, o options, progress io.Writer) (report fmt.String
 		return nil, err
 	}
 	defer func() { r.server.stop(syscall.SIGKILL) }()
-	fmt.Fprintf(progress, "%s: writing %d points and %d tasks\n", o.program, o.scaled(points, 1_000), o.scaled(waiting, 100))
+	fmt.Fprintf(progress, "%s: writing %d points and %d tasks\n", o.program, o.points(), o.scaled(waiting, 100))
 	if err := r.prepare(ctx); err != nil {
 		return nil, err
 	}
@@ -218,6 +227,9 @@ func (r *run) work(ctx context.Context, w *watcher, progress io.Writer) {
 			if err := w.measure(ctx); err != nil {
 				r.fail(fmt.Errorf("measure the server: %w", err))
 				return
+			}
+			if r.turnover == 0 && r.changed.Load() >= int64(r.points()) {
+				r.turnover = time.Since(begin)
 			}
 			if i%samplesPerWindow == 0 {
 				fmt.Fprintf(progress, "%v: %s\n", time.Since(begin).Round(time.Second), w.last())
@@ -287,11 +299,11 @@ type result struct {
 	series []*series
 }
 
-// judge says whether a series grows. A third of its time is the warm-up.
+// judge says whether a series grows. At least a third of its time is the warm-up.
 func (r *result) judge(s *series) verdict {
 	warmUp := max(r.life()/3, warmUpMin)
 	if s.lasts {
-		warmUp = r.length / 3
+		warmUp = max(r.length/3, cmp.Or(r.turnover, r.length))
 	}
 	return s.judge(warmUp, r.window())
 }
@@ -311,7 +323,7 @@ func (r *result) err() error {
 func (r *result) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\n%v at load %g: %d points, %d agents that died %d times, %d restarts of the server.\n\n", r.length,
-		r.load, r.scaled(points, 1_000), r.scaled(agents, 2), r.tasks.deaths.Load(), r.restarts())
+		r.load, r.points(), r.scaled(agents, 2), r.tasks.deaths.Load(), r.restarts())
 	fmt.Fprint(&b, "| | Median | Growth per hour | At least | |\n|---|---|---|---|---|\n")
 	for _, s := range r.series {
 		v := r.judge(s)
@@ -323,6 +335,10 @@ func (r *result) String() string {
 		default:
 			fmt.Fprintf(&b, "| %s | %.4g | %.2f | %.2f | flat |\n", s.name, v.median/s.unit, v.perHour/s.unit, v.atLeast/s.unit)
 		}
+	}
+	if r.turnover == 0 {
+		fmt.Fprintf(&b, "\nThe disk counts only after %d changes of points, and there were %d. Run longer, or with less load.\n",
+			r.points(), r.changed.Load())
 	}
 	fmt.Fprint(&b, "\n| Job | Steps | Per second |\n|---|---|---|\n")
 	for _, j := range r.jobs {
