@@ -24,7 +24,7 @@ const (
 	flags         = 5
 	briefPoints   = 100
 
-	snapshotsPerLife = 3
+	snapshots = 12 // in the whole run
 )
 
 // prepare creates everything that the load needs.
@@ -81,7 +81,7 @@ func (r *run) begin(ctx context.Context) {
 	r.every(ctx, "states", 10*r.load, (&board{run: r, random: r.random("state", 0), known: map[string]uint64{}}).step)
 	r.every(ctx, "schedules", 1, (&timetable{run: r}).step)
 	r.every(ctx, "flags", 1, (&switches{run: r}).step)
-	r.every(ctx, "snapshots", snapshotsPerLife/r.life().Seconds(), r.snapshot)
+	r.every(ctx, "snapshots", snapshots/r.length.Seconds(), r.snapshot)
 	r.every(ctx, "collections replaced", 0.1, r.brief)
 }
 

@@ -34,15 +34,19 @@ const (
 )
 
 const (
-	restartsMax = 3
-	lifeMin     = 15 * time.Minute // average time between two restarts, unless the whole run is shorter
+	// All restarts are in the first of restartParts parts of a run, and growth counts only in its
+	// second half. In an hour, that leaves 20 minutes between them. A busy server needs 15 until its
+	// hot set is full and it has touched all pages of its heap.
+	restartsMax  = 3
+	restartParts = 6
+	lifeMin      = 3 * time.Minute // average time between two restarts
 	// attempts is how often a request is sent at most. It is enough for any restart.
 	attempts = 1_000
 	// The growth is measured in this number of windows, or in fewer if they would be too short.
 	windows   = 60
 	windowMin = 10 * time.Second
-	// warmUpMin is the least time after a start in which growth does not count, because caches fill.
-	warmUpMin = 3 * time.Minute
+	// growthMax is the growth after the warm-up that is accepted, as a share of the median.
+	growthMax = 0.05
 	// samplesPerWindow must be large enough for a window to have a sample soon after a collection.
 	samplesPerWindow = 12
 	// catchUpMax is how far a job may fall behind its rate without leaving out steps.
@@ -62,10 +66,7 @@ type options struct {
 func (o *options) logFile() string { return filepath.Join(o.dir, "server.log") }
 
 // restarts returns how often the server is restarted during the load.
-func (o *options) restarts() int { return int(min(max(o.length/lifeMin, 1), restartsMax)) }
-
-// life returns the average time between two restarts.
-func (o *options) life() time.Duration { return o.length / time.Duration(o.restarts()+1) }
+func (o *options) restarts() int { return int(min(max(o.length/restartParts/lifeMin, 1), restartsMax)) }
 
 func (o *options) window() time.Duration { return max(o.length/windows, windowMin) }
 
@@ -208,10 +209,11 @@ func (r *run) work(ctx context.Context, w *watcher, progress io.Writer) {
 	w.up()
 	var restarting, measuring sync.WaitGroup
 	begin := time.Now()
+	life := r.length / restartParts / time.Duration(r.restarts())
 	random := r.random("restarts", 0)
 	restarting.Go(func() {
 		for i := range r.restarts() {
-			if !r.wait(ctx, begin.Add(time.Duration((float64(i)+0.5+random.Float64())*float64(r.life())))) {
+			if !r.wait(ctx, begin.Add(time.Duration((float64(i)+random.Float64())*float64(life)))) {
 				return
 			}
 			w.down()
@@ -224,7 +226,7 @@ func (r *run) work(ctx context.Context, w *watcher, progress io.Writer) {
 	})
 	measuring.Go(func() {
 		for i := 1; r.wait(ctx, begin.Add(time.Duration(i)*r.window()/samplesPerWindow)); i++ {
-			if err := w.measure(ctx); err != nil {
+			if err := w.measure(ctx, time.Since(begin)); err != nil {
 				r.fail(fmt.Errorf("measure the server: %w", err))
 				return
 			}
@@ -299,13 +301,13 @@ type result struct {
 	series []*series
 }
 
-// judge says whether a series grows. At least a third of its time is the warm-up.
+// judge says whether a series grows after the warm-up.
 func (r *result) judge(s *series) verdict {
-	warmUp := max(r.life()/3, warmUpMin)
-	if s.lasts {
-		warmUp = max(r.length/3, cmp.Or(r.turnover, r.length))
+	warmUp := r.length / 2
+	if s.needsTurnover {
+		warmUp = max(warmUp, cmp.Or(r.turnover, r.length))
 	}
-	return s.judge(warmUp, r.window())
+	return s.judge(warmUp, r.window(), growthMax)
 }
 
 // err returns an error if something grows.

@@ -14,7 +14,7 @@ func TestDiskCountsAfterTurnover(t *testing.T) {
 			samples = append(samples, sample{at, 500 + 300*min(at, growsFor).Hours()})
 		}
 		r := result{run: &run{options: options{length: time.Hour}, turnover: turnover}}
-		v := r.judge(&series{tolerance: 0.05, lasts: true, lives: [][]sample{samples}})
+		v := r.judge(&series{needsTurnover: true, samples: samples})
 		if v.known != wantKnown || v.grows != wantGrows {
 			t.Errorf("%s: %+v", what, v)
 		}

@@ -15,16 +15,14 @@ import (
 	"time"
 )
 
-// series is something that must not grow, with its values in each life of the server.
+// series is something that must not grow, with its values.
 type series struct {
-	name   string
-	metric string  // of the server; "": the size of the data directory
-	unit   float64 // the report divides values by it
-	// tolerance is the growth during the whole measurement that is accepted, as a share of the median.
-	tolerance float64
-	lasts     bool // a restart does not reset it, so all lives of the server count as one
-	hasHotSet bool // the metric includes the hot set, which the series leaves out
-	lives     [][]sample
+	name          string
+	metric        string  // of the server; "": the size of the data directory
+	unit          float64 // the report divides values by it
+	needsTurnover bool    // it grows until the points have turned over, see run.turnover
+	hasHotSet     bool    // the metric includes the hot set, which the series leaves out
+	samples       []sample
 }
 
 // judgedMin is the least time for which a series is judged. Files of a small load wait for minutes
@@ -37,13 +35,12 @@ const mega = 1 << 20
 func watched() []*series {
 	return []*series{
 		// The live heap is what the last garbage collection has left.
-		{name: "live heap without the hot set, MiB", metric: "go_gc_heap_live_bytes",
-			unit: mega, tolerance: 0.05, hasHotSet: true},
-		{name: "resident memory without the hot set, MiB", metric: "process_resident_memory_bytes",
-			unit: mega, tolerance: 0.05, hasHotSet: true},
-		{name: "descriptors", metric: "process_open_fds", unit: 1, tolerance: 0.05},
-		{name: "goroutines", metric: "go_goroutines", unit: 1, tolerance: 0.05},
-		{name: "disk, MiB", unit: mega, tolerance: 0.05, lasts: true},
+		{name: "live heap without the hot set, MiB", metric: "go_gc_heap_live_bytes", unit: mega, hasHotSet: true},
+		{name: "resident memory without the hot set, MiB", metric: "process_resident_memory_bytes", unit: mega,
+			hasHotSet: true},
+		{name: "descriptors", metric: "process_open_fds", unit: 1},
+		{name: "goroutines", metric: "go_goroutines", unit: 1},
+		{name: "disk, MiB", unit: mega, needsTurnover: true},
 	}
 }
 
@@ -55,26 +52,22 @@ type verdict struct {
 	grows            bool
 }
 
-// judge looks at the lowest value of each window. It ignores the warm-up after each start.
-func (s *series) judge(warmUp, window time.Duration) (v verdict) {
-	var lives [][]sample
-	var values []float64
-	var measured time.Duration
-	for _, life := range s.lives {
-		life = valleys(life, warmUp, window)
-		if len(life) < 2 {
-			continue
-		}
-		lives = append(lives, life)
-		measured += life[len(life)-1].at - life[0].at
-		for _, sample := range life {
-			values = append(values, sample.value)
-		}
+// judge looks at the lowest value of each window after the warm-up. The tolerance is the growth
+// during that time that is accepted, as a share of the median.
+func (s *series) judge(warmUp, window time.Duration, tolerance float64) (v verdict) {
+	lowest := valleys(s.samples, warmUp, window)
+	if len(lowest) == 0 {
+		return v
 	}
+	var values []float64
+	for _, sample := range lowest {
+		values = append(values, sample.value)
+	}
+	measured := lowest[len(lowest)-1].at - lowest[0].at
 	v.median = median(values)
-	v.perHour, v.atLeast, v.known = growth(lives)
+	v.perHour, v.atLeast, v.known = growth(lowest)
 	v.known = v.known && measured >= judgedMin
-	v.grows = v.known && v.atLeast*measured.Hours() > s.tolerance*v.median
+	v.grows = v.known && v.atLeast*measured.Hours() > tolerance*v.median
 	return v
 }
 
@@ -85,7 +78,6 @@ type watcher struct {
 
 	mu      sync.Mutex // guards the fields below
 	series  []*series
-	first   time.Time // when the first life began
 	started time.Time // when the present life began; zero while the server is down
 }
 
@@ -94,14 +86,6 @@ func (w *watcher) up() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.started = time.Now()
-	if w.first.IsZero() {
-		w.first = w.started
-	}
-	for _, s := range w.series {
-		if len(s.lives) == 0 || !s.lasts {
-			s.lives = append(s.lives, nil)
-		}
-	}
 }
 
 // down ends the life of the server.
@@ -111,8 +95,8 @@ func (w *watcher) down() {
 	w.started = time.Time{}
 }
 
-// measure adds a sample to each series, unless the server is down.
-func (w *watcher) measure(ctx context.Context) error {
+// measure adds a sample with the given time to each series, unless the server is down.
+func (w *watcher) measure(ctx context.Context, at time.Duration) error {
 	w.mu.Lock()
 	started := w.started
 	w.mu.Unlock()
@@ -129,12 +113,7 @@ func (w *watcher) measure(ctx context.Context) error {
 		return err
 	}
 	for i, s := range w.series {
-		since := started
-		if s.lasts {
-			since = w.first
-		}
-		life := &s.lives[len(s.lives)-1]
-		*life = append(*life, sample{time.Since(since), values[i]})
+		s.samples = append(s.samples, sample{at, values[i]})
 	}
 	return nil
 }
@@ -193,8 +172,8 @@ func (w *watcher) last() string {
 	defer w.mu.Unlock()
 	var parts []string
 	for _, s := range w.series {
-		if life := s.lives[len(s.lives)-1]; len(life) > 0 {
-			parts = append(parts, fmt.Sprintf("%s %.0f", s.name, life[len(life)-1].value/s.unit))
+		if n := len(s.samples); n > 0 {
+			parts = append(parts, fmt.Sprintf("%s %.0f", s.name, s.samples[n-1].value/s.unit))
 		}
 	}
 	return strings.Join(parts, "; ")

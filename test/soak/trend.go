@@ -12,9 +12,9 @@ import (
 //
 // The growth is the median of the slopes between all pairs of these values (Sen, "Estimates of the
 // regression coefficient based on Kendall's tau", 1968). Some odd values or a single step do not
-// change it. Pairs are only formed within one life of the server, because a restart frees all
-// memory (Hirsch, Slack and Smith, "Techniques of trend analysis for monthly water quality data",
-// 1982, compare only equal months in the same way).
+// change it. Pairs are only formed within each half of the series, because otherwise half of them
+// would span a step in the middle (Hirsch, Slack and Smith, "Techniques of trend analysis for
+// monthly water quality data", 1982, compare only equal months in the same way).
 
 // certainty is the number of standard deviations between the estimated growth and its lower limit.
 // If nothing grows, the limit is above 0 in one of 700 series.
@@ -22,7 +22,7 @@ const certainty = 3
 
 // sample is a measured value.
 type sample struct {
-	at    time.Duration // since the server was started
+	at    time.Duration // since the load began
 	value float64
 }
 
@@ -44,18 +44,18 @@ func valleys(samples []sample, from, window time.Duration) (lowest []sample) {
 	return lowest
 }
 
-// growth estimates how much a value grows per hour, and the lower limit of this estimate. The
-// parameter has the samples of each life of the server. ok is false if there are too few samples.
-func growth(lives [][]sample) (perHour, atLeast float64, ok bool) {
+// growth estimates how much a value grows per hour, and the lower limit of this estimate. ok is
+// false if there are too few samples.
+func growth(samples []sample) (perHour, atLeast float64, ok bool) {
 	var slopes []float64
 	variance := 0.0 // of Kendall's S, which is how many slopes more are positive than negative
-	for _, life := range lives {
-		for i, early := range life {
-			for _, late := range life[i+1:] {
+	for _, half := range [][]sample{samples[:len(samples)/2], samples[len(samples)/2:]} {
+		for i, early := range half {
+			for _, late := range half[i+1:] {
 				slopes = append(slopes, (late.value-early.value)/(late.at-early.at).Hours())
 			}
 		}
-		n := float64(len(life))
+		n := float64(len(half))
 		variance += n * (n - 1) * (2*n + 5) / 18
 	}
 	lower := int(math.Floor((float64(len(slopes)) - certainty*math.Sqrt(variance)) / 2))

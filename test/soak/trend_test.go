@@ -12,7 +12,6 @@ import (
 func TestGrowth(t *testing.T) {
 	const (
 		runs  = 100
-		life  = 15 * time.Minute
 		every = 5 * time.Second
 		level = 1000.0
 	)
@@ -21,16 +20,11 @@ func TestGrowth(t *testing.T) {
 		alarms := 0
 		for seed := range uint64(runs) {
 			random := rand.New(rand.NewPCG(seed, 1))
-			var lives [][]sample
-			for i := range 4 {
-				var samples []sample
-				for at := time.Duration(0); at < life; at += every {
-					samples = append(samples, sample{at, value(random, (time.Duration(i)*life + at).Hours())})
-				}
-				lives = append(lives, samples)
+			var s series
+			for at := time.Duration(0); at < time.Hour; at += every {
+				s.samples = append(s.samples, sample{at, value(random, at.Hours())})
 			}
-			s := series{tolerance: 0.02, lives: lives}
-			if v := s.judge(life/3, time.Minute); v.grows {
+			if v := s.judge(time.Hour/2, time.Minute, 0.02); v.grows {
 				alarms++
 			}
 		}
@@ -48,14 +42,16 @@ func TestGrowth(t *testing.T) {
 	f("short teeth", false, func(r *rand.Rand, hours float64) float64 { return level + noise(r) + saw(hours, 107) })
 	f("long teeth", false, func(r *rand.Rand, hours float64) float64 { return level + noise(r) + saw(hours, 17) })
 	f("peaks", false, func(r *rand.Rand, _ float64) float64 { return level + level*r.ExpFloat64() })
-	f("a step", false, func(r *rand.Rand, hours float64) float64 {
-		if hours > 0.42 {
-			return 1.3*level + noise(r)
-		}
-		return level + noise(r)
-	})
+	for _, when := range []float64{0.625, 0.75} { // in the middle of a half, and of the whole
+		f("a step", false, func(r *rand.Rand, hours float64) float64 {
+			if hours > when {
+				return 1.3*level + noise(r)
+			}
+			return level + noise(r)
+		})
+	}
 	f("warm-up", false, func(r *rand.Rand, hours float64) float64 {
-		return level*(1-math.Exp(-math.Mod(hours, life.Hours())*60)) + noise(r)
+		return level*(1-math.Exp(-hours*10)) + noise(r)
 	})
 	f("shrinking", false, func(r *rand.Rand, hours float64) float64 { return level - 0.2*level*hours + noise(r) })
 
@@ -68,7 +64,7 @@ func TestGrowth(t *testing.T) {
 
 func TestGrowthNeedsSamples(t *testing.T) {
 	few := []sample{{1, 1}, {2, 2}, {3, 3}}
-	if _, _, ok := growth([][]sample{few}); ok {
+	if _, _, ok := growth(few); ok {
 		t.Error("three samples prove nothing")
 	}
 	if _, _, ok := growth(nil); ok {
