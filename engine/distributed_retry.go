@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"encoding/binary"
-	"sync"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -207,21 +206,16 @@ func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (la
 		layout int
 		recordID
 	}
-	earlier, present := w.collection.EarlierLayouts(), w.collection.Width()
-	keys, of := make([][][16]byte, present), make([][]wanted, present)
-	for i, l := range earlier {
-		if l.Until < w.fanout.reader.Now()-commands.RecordLifetime.Milliseconds() {
+	var of []wanted
+	var moved []movedRecord
+	for i, l := range w.collection.EarlierLayouts() {
+		if w.expired(l) {
 			continue
 		}
 		n := len(layouts)
 		layouts = append(layouts, earlierRecords{l, map[recordID]logentry.IdempotencyRecord{}})
-		collection := uint32(soleNumber)
-		if l.Ordinary {
-			collection = w.collection.ID
-		}
 		want := func(key string, operation, shardIndex int) {
-			moved, now := reshard.Locate(earlier[i:], shardIndex, commands.RecordKey(collection, key), present)
-			keys[now], of[now] = append(keys[now], moved), append(of[now], wanted{n, recordID{operation, shardIndex}})
+			of, moved = append(of, wanted{n, recordID{operation, shardIndex}}), append(moved, w.locate(i, shardIndex, key))
 		}
 		if l.Ordinary {
 			for shardIndex := range l.Shards {
@@ -239,11 +233,81 @@ func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (la
 			}
 		}
 	}
-	if len(layouts) == 0 {
+	records, err := w.movedRecords(ctx, moved)
+	for i, r := range records {
+		if r.Time != 0 {
+			layouts[of[i].layout].found[of[i].recordID] = r
+		}
+	}
+	return layouts, err
+}
+
+// leftPrepared returns the points for which no replaced shard has applied its part of prepared
+// operations. keyOf returns the idempotency key of a part. That key depends on the points of the
+// part, and these on what the layout before has left. So it reads one layout after the other.
+func (w *distributedWrite) leftPrepared(ctx context.Context, ops []api.Operation,
+	keyOf func(part []api.Operation) string) (left reshard.Portion, err error) {
+	for i, l := range w.collection.EarlierLayouts() {
+		if w.expired(l) {
+			continue
+		}
+		var asked, missing []int // indexes of shards
+		var moved []movedRecord
+		for shardIndex, part := range catalog.DistributedMap(l.Shards).Divided(within(left, ops)) {
+			if len(part) > 0 {
+				asked, moved = append(asked, shardIndex), append(moved, w.locate(i, shardIndex, keyOf(part)))
+			}
+		}
+		records, err := w.movedRecords(ctx, moved)
+		if err != nil {
+			return nil, err
+		}
+		for j, r := range records {
+			if r.Time == 0 {
+				missing = append(missing, asked[j])
+			} else if _, err := commands.Outcome(r.Fingerprint, r.Result, w.fingerprint); err != nil {
+				return nil, err
+			}
+		}
+		left = left.And(len(l.Shards), missing)
+	}
+	return left, nil
+}
+
+// expired reports whether all idempotency records of an earlier layout have expired.
+func (w *distributedWrite) expired(l catalog.Layout) bool {
+	return l.Until < w.fanout.reader.Now()-commands.RecordLifetime.Milliseconds()
+}
+
+// movedRecord says where the present shards have an idempotency record of a replaced one.
+type movedRecord struct {
+	key        [16]byte
+	shardIndex int
+}
+
+// locate returns where the record is now that a shard of an earlier layout would have stored under
+// a key. The first two parameters are the indexes of the layout and of the shard.
+func (w *distributedWrite) locate(layout, shardIndex int, key string) (r movedRecord) {
+	since, collection := w.collection.EarlierLayouts()[layout:], uint32(soleNumber)
+	if since[0].Ordinary {
+		collection = w.collection.ID
+	}
+	r.key, r.shardIndex = reshard.Locate(since, shardIndex, commands.RecordKey(collection, key), w.collection.Width())
+	return r
+}
+
+// movedRecords reads idempotency records from all present shards at the same time. The result has
+// the order of wanted, and the zero value for a record that does not exist.
+func (w *distributedWrite) movedRecords(ctx context.Context, wanted []movedRecord) ([]logentry.IdempotencyRecord, error) {
+	if len(wanted) == 0 {
 		return nil, nil
 	}
-	var mu sync.Mutex // guards the maps in layouts
-	_, err = query.Ask(w.fanout.reader.Of(w.collection), func(shardIndex int, _ query.Shard) (struct{}, error) {
+	keys, places := make([][][16]byte, w.collection.Width()), make([][]int, w.collection.Width())
+	for i, r := range wanted {
+		keys[r.shardIndex], places[r.shardIndex] = append(keys[r.shardIndex], r.key), append(places[r.shardIndex], i)
+	}
+	found := make([]logentry.IdempotencyRecord, len(wanted))
+	_, err := query.Ask(w.fanout.reader.Of(w.collection), func(shardIndex int, _ query.Shard) (struct{}, error) {
 		if len(keys[shardIndex]) == 0 {
 			return struct{}{}, nil
 		}
@@ -252,14 +316,10 @@ func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (la
 			return struct{}{}, err
 		}
 		records, err := shard.IdempotencyRecords(ctx, w.collection.Name, keys[shardIndex])
-		mu.Lock()
-		defer mu.Unlock()
 		for i, r := range records {
-			if r.Time != 0 {
-				layouts[of[shardIndex][i].layout].found[of[shardIndex][i].recordID] = r
-			}
+			found[places[shardIndex][i]] = r
 		}
 		return struct{}{}, err
 	})
-	return layouts, err
+	return found, err
 }

@@ -236,7 +236,7 @@ func cloned(ops []api.Operation) []api.Operation {
 // that are left. Before the first call, and again for new shards, the function prepare gets the
 // portion of the points and returns the function to call.
 func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
-	prepare func(of reshard.Portion) func(shardIndex int) error) error {
+	prepare func(of reshard.Portion) (call func(shardIndex int) error, err error)) error {
 	var layout []uint32 // the ids of the shards when prepare was called last
 	var call func(shardIndex int) error
 	var waiting []int // indexes of the shards that have not accepted their call yet
@@ -248,14 +248,18 @@ func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 			// If all shards have refused their calls, all points are left. A filter for the indexes
 			// of all shards would then change the fingerprint of the operation, and a repetition of
 			// the request would look like another one (see left).
+			left := of
 			if len(waiting) < len(layout) {
-				of = of.And(len(layout), waiting)
+				left = of.And(len(layout), waiting)
 			}
-			layout, waiting = shards, nil
+			next, err := prepare(left)
+			if err != nil {
+				return err
+			}
+			of, call, layout, waiting = left, next, shards, nil
 			for shardIndex := range shards {
 				waiting = append(waiting, shardIndex)
 			}
-			call = prepare(of)
 		}
 		refused := make([]bool, len(layout))
 		_, err := query.Ask(w.fanout.reader.Of(w.collection), func(shardIndex int, _ query.Shard) (struct{}, error) {
@@ -282,7 +286,7 @@ func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 func (w *distributedWrite) apply(ctx context.Context, op *api.Operation, key string,
 	of reshard.Portion) (result api.UpdateResult, err error) {
 	var mu sync.Mutex // guards result
-	return result, w.each(ctx, of, func(of reshard.Portion) func(int) error {
+	return result, w.each(ctx, of, func(of reshard.Portion) (func(int) error, error) {
 		parts := partsOf(&w.collection.ShardMap, op, of)
 		return func(shardIndex int) error {
 			if parts[shardIndex] == nil {
@@ -295,7 +299,7 @@ func (w *distributedWrite) apply(ctx context.Context, op *api.Operation, key str
 				result.OperationID = max(result.OperationID, r.OperationID)
 			}
 			return err
-		}
+		}, nil
 	})
 }
 
@@ -305,10 +309,14 @@ func (w *distributedWrite) apply(ctx context.Context, op *api.Operation, key str
 func (w *distributedWrite) applyPrepared(ctx context.Context, ops []api.Operation,
 	keyOf func(part []api.Operation) string) (int, error) {
 	var deleted atomic.Int64
-	err := w.each(ctx, nil, func(of reshard.Portion) func(int) error {
-		left := slices.Clone(ops)
-		for i := range left {
-			left[i].IDs, left[i].Points = of.IDs(left[i].IDs), of.Points(left[i].Points)
+	err := w.each(ctx, nil, func(of reshard.Portion) (func(int) error, error) {
+		left := within(of, ops)
+		if keyOf != nil { // an earlier attempt may have reached shards that were replaced since
+			unapplied, err := w.leftPrepared(ctx, ops, keyOf)
+			if err != nil {
+				return nil, err
+			}
+			left = within(unapplied, left)
 		}
 		parts := w.collection.Divided(left)
 		return func(shardIndex int) error {
@@ -322,9 +330,18 @@ func (w *distributedWrite) applyPrepared(ctx context.Context, ops []api.Operatio
 			n, err := w.sendPrepared(ctx, shardIndex, p)
 			deleted.Add(int64(n))
 			return err
-		}
+		}, nil
 	})
 	return int(deleted.Load()), err
+}
+
+// within returns operations that name their points, reduced to the points of a portion.
+func within(of reshard.Portion, ops []api.Operation) []api.Operation {
+	ops = slices.Clone(ops)
+	for i := range ops {
+		ops[i].IDs, ops[i].Points = of.IDs(ops[i].IDs), of.Points(ops[i].Points)
+	}
+	return ops
 }
 
 // partsOf returns the part of an operation for each shard of a map, as far as it concerns the
@@ -346,12 +363,8 @@ func partsOf(m *catalog.ShardMap, op *api.Operation, of reshard.Portion) [][]api
 
 // Commit implements memories.Writer.
 func (w *distributedWrite) Commit(ctx context.Context, c memories.Changes) (deleted int, err error) {
-	var keyOf func([]api.Operation) string
-	if w.key != "" {
-		keyOf = func(part []api.Operation) string { return fmt.Sprintf("%x %s", c.Identify(part), w.key) }
-	}
 	for _, step := range c.Steps {
-		n, err := w.applyPrepared(ctx, step, keyOf)
+		n, err := w.applyPrepared(ctx, step, c.PartKeys(w.key))
 		deleted += n
 		if err != nil {
 			return deleted, err
@@ -392,7 +405,7 @@ func (w *distributedWrite) AwaitField(ctx context.Context, field string, schema 
 func (w *distributedWrite) sum(ctx context.Context,
 	prepare func(reshard.Portion) func(shardIndex int, shard ShardClient) (int, error)) (int, error) {
 	var sum atomic.Int64
-	err := w.each(ctx, nil, func(of reshard.Portion) func(int) error {
+	err := w.each(ctx, nil, func(of reshard.Portion) (func(int) error, error) {
 		call := prepare(of)
 		return func(shardIndex int) error {
 			return w.fanout.reader.Of(w.collection).AskDistributed(reqctx.RequireShards(ctx), shardIndex, func(shard ShardClient) error {
@@ -400,7 +413,7 @@ func (w *distributedWrite) sum(ctx context.Context,
 				sum.Add(int64(n))
 				return err
 			})
-		}
+		}, nil
 	})
 	return int(sum.Load()), err
 }

@@ -51,6 +51,8 @@ type proposal struct {
 	// These shards record the idempotency key. Each of them gets the last command of the write,
 	// even if the command changes nothing there.
 	noting []*shard.Shard
+	// partKey, if not nil, returns the key under which a shard records its part of an earlier step.
+	partKey func(part []api.Operation) string
 	// result, if not nil, is recorded with the key. If the request is a repetition, repeatedResult
 	// is the result that the first attempt recorded.
 	result, repeatedResult []byte
@@ -337,7 +339,7 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []api.Operation
 	usual := cmp.Or(p.itemsMax, api.MaxBatchPoints)
 	itemsMax := usual
 	checked := len(p.collection.Shards) > 1 // the points of ops[0] are known to exist
-	for several, begun := len(ops) > 1, false; ; {
+	for part, several, begun := ops, len(ops) > 1, false; ; {
 		head, tail := commands.Divide(ops, commands.Fitting(ops, itemsMax, p.db.process.CommandBytes))
 		if divided := len(head)+len(tail) > len(ops); divided && !checked {
 			if o.err, checked = checkExistence(ctx, p.db.reader.Of(p.collection), &ops[0]), true; o.err != nil {
@@ -348,6 +350,9 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []api.Operation
 			return o
 		}
 		w := p.command(s, head, last && len(tail) == 0)
+		if p.partKey != nil && !last && len(tail) == 0 {
+			w.RecordKey, w.Fingerprint = commands.RecordKey(p.collection.ID, p.partKey(part)), p.fingerprint
+		}
 		index, result, err := p.write(ctx, s, w.Append)
 		if several && begun && p.successors == nil && catalog.IsStale(err) {
 			// The new shards would get all operations again, and the first could undo later ones.
@@ -476,6 +481,8 @@ func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int,
 	steps := append(slices.Clip(c.Steps), nil) // the last one only records the key
 	if len(p.collection.Shards) == 1 {
 		steps = [][]api.Operation{slices.Concat(c.Steps...)}
+	} else {
+		p.partKey = c.PartKeys(p.key)
 	}
 	for i, step := range steps {
 		last := i == len(steps)-1

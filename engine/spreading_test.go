@@ -470,6 +470,76 @@ func TestDistributedMemoriesCutShort(t *testing.T) {
 	}
 }
 
+// TestMemoriesCutShortAndResharded interrupts writes that refresh memories after each of their
+// calls to a shard, and replaces the shards between their attempts. Each use must count once.
+func TestMemoriesCutShortAndResharded(t *testing.T) {
+	t.Parallel()
+	c, co := threeShards(t)
+	const rounds = 5
+	store := func(round int, dedup *api.MemoryDedup, key string) error {
+		_, err := co.StoreMemories(t.Context(), "c", sixUsers(round), dedup, api.WriteOptions{IdempotencyKey: fmt.Sprint(round, key)})
+		return err
+	}
+	for round := range rounds {
+		testutil.Must(t, store(round, nil, "old"))
+	}
+	for _, shards := range []int{4, 2} {
+		for round := range rounds {
+			var left atomic.Int64
+			left.Store(int64(round))
+			useShards(co, failingShards{c, &left})
+			if err := store(round, refreshes, "new"); (err != nil) != (left.Load() < 0) {
+				t.Fatalf("round %d: %v", round, err)
+			}
+		}
+		useShards(co, c)
+		c.reshard(shards, func() {})
+	}
+	for round := range rounds {
+		testutil.Must(t, store(round, refreshes, "new"))
+		for _, m := range sixUsers(round) {
+			if now := currentOf(t, co, m); len(now) != 1 || now[0].Uses != 1 {
+				t.Errorf("%s has %+v", m.Scope.UserID, now)
+			}
+		}
+	}
+}
+
+// TestOrdinaryMemoriesCutShort refuses each command of a write that refreshes memories in several
+// shards. Each use must count once, even if the collection is spread before the repetition.
+func TestOrdinaryMemoriesCutShort(t *testing.T) {
+	t.Parallel()
+	for _, spread := range []bool{false, true} {
+		c, co := unspread(t, 3, 0)
+		const rounds = 4
+		store := func(round int, dedup *api.MemoryDedup, key string) error {
+			_, err := co.StoreMemories(t.Context(), "c", sixUsers(round), dedup, api.WriteOptions{IdempotencyKey: fmt.Sprint(round, key)})
+			return err
+		}
+		log := c.base.db.log.Log
+		for round := range rounds {
+			testutil.Must(t, store(round, nil, "old"))
+			refused := false
+			hook(c.base.db, round, func() error { refused = true; return errDead })
+			if err := store(round, refreshes, "new"); (err != nil) != refused {
+				t.Fatalf("round %d: %v", round, err)
+			}
+			c.base.db.log.Log = log
+		}
+		if spread {
+			c.reshard(2, func() {})
+		}
+		for round := range rounds {
+			testutil.Must(t, store(round, refreshes, "new"))
+			for _, m := range sixUsers(round) {
+				if now := currentOf(t, co, m); len(now) != 1 || now[0].Uses != 1 {
+					t.Errorf("spread: %t, %s has %+v", spread, m.Scope.UserID, now)
+				}
+			}
+		}
+	}
+}
+
 // TestSameMemoryWhileSpreading stores one memory from many goroutines while its collection is
 // spread. Only one copy may remain, and it must count each use.
 func TestSameMemoryWhileSpreading(t *testing.T) {

@@ -34,9 +34,18 @@ type Changes struct {
 	Steps [][]api.Operation
 	// Result is recorded with the idempotency key, after all steps.
 	Result []byte
-	// Identify returns a hash of a shard's part of a step. A distributed shard skips a part with the
-	// same hash if the request is repeated. It is needed only with an idempotency key.
+	// Identify returns a hash of a shard's part of a step. A shard skips a part with the same hash
+	// if the request is repeated. It is needed only with an idempotency key.
 	Identify func(part []api.Operation) [16]byte
+}
+
+// PartKeys returns a function that gives each part of a step its own idempotency key, or nil if the
+// request has no key.
+func (c Changes) PartKeys(key string) func(part []api.Operation) string {
+	if key == "" {
+		return nil
+	}
+	return func(part []api.Operation) string { return fmt.Sprintf("%x %s", c.Identify(part), key) }
 }
 
 // Store decides the outcomes of the memories, writes them, and sets w.Results. Their points must be
