@@ -213,3 +213,24 @@ func TestShardsSkipStepsOfChanges(t *testing.T) {
 		}
 	})
 }
+
+// TestMemoriesRepeatedAfterSwitch: the model that the server chooses is no part of a request.
+func TestMemoriesRepeatedAfterSwitch(t *testing.T) {
+	withSwitchBench(t, func(b *switchBench) {
+		store := func(model string) ([]api.MemoryResult, error) {
+			return b.co.StoreMemories(b.t.Context(), "c", []api.Memory{{Text: "tea", Model: model}}, nil,
+				api.WriteOptions{IdempotencyKey: "key"})
+		}
+		first, err := store("")
+		testutil.Must(b.t, err)
+		b.seal()
+		b.co.fanout.switchSealed(b.t.Context(), b.col().ID)
+		b.finish()
+		if again, err := store(""); err != nil || again[0].ID != first[0].ID {
+			b.t.Errorf("first %+v, then %+v: %v", first, again, err)
+		}
+		if _, err := store("mirror"); api.KindOf(err) != api.KindUnprocessable {
+			b.t.Errorf("a request that names a model: %v", err)
+		}
+	})
+}

@@ -238,8 +238,16 @@ func (w *Write) inherit(ctx context.Context) error {
 	return nil
 }
 
-// requested returns the hash of the request.
+// requested returns the hash of the request. It leaves out the models that the server has chosen,
+// because they may change before the request is repeated.
 func (w *Write) requested(points []api.Point) (uint64, error) {
+	points = slices.Clone(points)
+	for i := range w.items {
+		if m := &w.items[i].memory; m.Vector == nil {
+			text := api.Vector{Kind: api.TextVector, Text: &api.Document{Text: m.Text, Model: m.Model}}
+			points[i].Vectors = api.Vectors{{Name: m.Using, Vector: text}}
+		}
+	}
 	b, err := commands.AppendOperations(nil, []api.Operation{{Kind: api.OpUpsert, Points: points}})
 	if err != nil {
 		return 0, err
