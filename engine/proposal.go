@@ -316,7 +316,7 @@ func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) 
 	if recorded := applied && last && p.key != ""; recorded && !cut {
 		p.begun = false // the idempotency records tell a repetition what is left
 	} else {
-		p.begun = p.begun || applied || cut
+		p.begun = p.begun || cut || applied && p.partKey == nil // a part with a key is not applied again
 	}
 	if err == nil && p.interrupted(replaced) {
 		return index, p.resume(ctx, remainder{ops: rest, prepared: true}, last)

@@ -540,6 +540,38 @@ func TestOrdinaryMemoriesCutShort(t *testing.T) {
 	}
 }
 
+// TestMemoriesCutShortWhileSpreading lets new shards take over before each command of a write that
+// refreshes memories, and interrupts it after each of its calls to them.
+func TestMemoriesCutShortWhileSpreading(t *testing.T) {
+	t.Parallel()
+	for before := range 4 {
+		for calls := range int64(3) {
+			c, co := unspread(t, 3, 0)
+			store := func(dedup *api.MemoryDedup, key string) error {
+				return testutil.ErrOf(co.StoreMemories(t.Context(), "c", sixUsers(0), dedup, api.WriteOptions{IdempotencyKey: key}))
+			}
+			testutil.Must(t, store(nil, "old"))
+			var left atomic.Int64
+			left.Store(calls)
+			hook(c.base.db, before, func() error {
+				c.reshard(2, func() {})
+				useShards(co, failingShards{c, &left})
+				return nil
+			})
+			if err := store(refreshes, "new"); (err != nil) != (left.Load() < 0) {
+				t.Fatal(err)
+			}
+			useShards(co, c)
+			testutil.Must(t, store(refreshes, "new"))
+			for _, m := range sixUsers(0) {
+				if now := currentOf(t, co, m); len(now) != 1 || now[0].Uses != 1 {
+					t.Errorf("after %d commands and %d calls, %s has %+v", before, calls, m.Scope.UserID, now)
+				}
+			}
+		}
+	}
+}
+
 // TestSameMemoryWhileSpreading stores one memory from many goroutines while its collection is
 // spread. Only one copy may remain, and it must count each use.
 func TestSameMemoryWhileSpreading(t *testing.T) {
