@@ -59,8 +59,21 @@ func (l *hookedLog) Propose(ctx context.Context, group uint32, command []byte) (
 }
 
 // hook makes a DB call a function after so many commands that write points.
-func hook(db *DB, before int, fn func() error) {
-	db.log.Log = &hookedLog{Log: db.log.Log, before: before, hook: fn}
+func hook(db *DB, before int, fn func() error) *hookedLog {
+	l := &hookedLog{Log: db.log.Log, before: before, hook: fn}
+	db.log.Log = l
+	return l
+}
+
+// never is the number of commands before a hook that is not called.
+const never = -1
+
+// set replaces the hook. Unlike the function hook, it is safe while the DB proposes commands in the
+// background, as it does after a write of memories.
+func (l *hookedLog) set(before int, fn func() error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.before, l.hook = before, fn
 }
 
 // numbersIn returns the ids of all points of "c".
@@ -516,15 +529,15 @@ func TestOrdinaryMemoriesCutShort(t *testing.T) {
 			_, err := co.StoreMemories(t.Context(), "c", sixUsers(round), dedup, api.WriteOptions{IdempotencyKey: fmt.Sprint(round, key)})
 			return err
 		}
-		log := c.base.db.log.Log
+		log := hook(c.base.db, never, nil)
 		for round := range rounds {
 			testutil.Must(t, store(round, nil, "old"))
 			refused := false
-			hook(c.base.db, round, func() error { refused = true; return errDead })
+			log.set(round, func() error { refused = true; return errDead })
 			if err := store(round, refreshes, "new"); (err != nil) != refused {
 				t.Fatalf("round %d: %v", round, err)
 			}
-			c.base.db.log.Log = log
+			log.set(never, nil)
 		}
 		if spread {
 			c.reshard(2, func() {})
@@ -550,10 +563,11 @@ func TestMemoriesCutShortWhileSpreading(t *testing.T) {
 			store := func(dedup *api.MemoryDedup, key string) error {
 				return testutil.ErrOf(co.StoreMemories(t.Context(), "c", sixUsers(0), dedup, api.WriteOptions{IdempotencyKey: key}))
 			}
+			log := hook(c.base.db, never, nil)
 			testutil.Must(t, store(nil, "old"))
 			var left atomic.Int64
 			left.Store(calls)
-			hook(c.base.db, before, func() error {
+			log.set(before, func() error {
 				c.reshard(2, func() {})
 				useShards(co, failingShards{c, &left})
 				return nil
