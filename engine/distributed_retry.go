@@ -248,7 +248,7 @@ func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (la
 func (w *distributedWrite) leftPrepared(ctx context.Context, ops []api.Operation,
 	keyOf func(part []api.Operation) string) (left reshard.Portion, err error) {
 	for i, l := range w.collection.EarlierLayouts() {
-		if w.expired(l) {
+		if w.expired(l) || l.Ordinary && len(l.Shards) == 1 { // such a shard records no parts
 			continue
 		}
 		var asked, missing []int // indexes of shards
