@@ -483,25 +483,39 @@ func TestDistributedMemoriesCutShort(t *testing.T) {
 	}
 }
 
+// storeSix stores the memories of sixUsers. Calls with the same arguments have the same idempotency
+// key.
+func storeSix(t *testing.T, co *Coordinator, round int, dedup *api.MemoryDedup) error {
+	o := api.WriteOptions{IdempotencyKey: fmt.Sprint(round, dedup != nil)}
+	return testutil.ErrOf(co.StoreMemories(t.Context(), "c", sixUsers(round), dedup, o))
+}
+
+// repeatRefresh repeats the refresh of a round's memories, and checks that each has one use.
+func repeatRefresh(t *testing.T, co *Coordinator, round int, what string) {
+	t.Helper()
+	testutil.Must(t, storeSix(t, co, round, refreshes))
+	for _, m := range sixUsers(round) {
+		if now := currentOf(t, co, m); len(now) != 1 || now[0].Uses != 1 {
+			t.Errorf("%s: %s has %+v", what, m.Scope.UserID, now)
+		}
+	}
+}
+
 // TestMemoriesCutShortAndResharded interrupts writes that refresh memories after each of their
 // calls to a shard, and replaces the shards between their attempts. Each use must count once.
 func TestMemoriesCutShortAndResharded(t *testing.T) {
 	t.Parallel()
 	c, co := threeShards(t)
 	const rounds = 5
-	store := func(round int, dedup *api.MemoryDedup, key string) error {
-		_, err := co.StoreMemories(t.Context(), "c", sixUsers(round), dedup, api.WriteOptions{IdempotencyKey: fmt.Sprint(round, key)})
-		return err
-	}
 	for round := range rounds {
-		testutil.Must(t, store(round, nil, "old"))
+		testutil.Must(t, storeSix(t, co, round, nil))
 	}
 	for _, shards := range []int{4, 2} {
 		for round := range rounds {
 			var left atomic.Int64
 			left.Store(int64(round))
 			useShards(co, failingShards{c, &left})
-			if err := store(round, refreshes, "new"); (err != nil) != (left.Load() < 0) {
+			if err := storeSix(t, co, round, refreshes); (err != nil) != (left.Load() < 0) {
 				t.Fatalf("round %d: %v", round, err)
 			}
 		}
@@ -509,12 +523,7 @@ func TestMemoriesCutShortAndResharded(t *testing.T) {
 		c.reshard(shards, func() {})
 	}
 	for round := range rounds {
-		testutil.Must(t, store(round, refreshes, "new"))
-		for _, m := range sixUsers(round) {
-			if now := currentOf(t, co, m); len(now) != 1 || now[0].Uses != 1 {
-				t.Errorf("%s has %+v", m.Scope.UserID, now)
-			}
-		}
+		repeatRefresh(t, co, round, "resharded twice")
 	}
 }
 
@@ -525,16 +534,12 @@ func TestOrdinaryMemoriesCutShort(t *testing.T) {
 	for _, spread := range []bool{false, true} {
 		c, co := unspread(t, 3, 0)
 		const rounds = 4
-		store := func(round int, dedup *api.MemoryDedup, key string) error {
-			_, err := co.StoreMemories(t.Context(), "c", sixUsers(round), dedup, api.WriteOptions{IdempotencyKey: fmt.Sprint(round, key)})
-			return err
-		}
 		log := hook(c.base.db, never, nil)
 		for round := range rounds {
-			testutil.Must(t, store(round, nil, "old"))
+			testutil.Must(t, storeSix(t, co, round, nil))
 			refused := false
 			log.set(round, func() error { refused = true; return errDead })
-			if err := store(round, refreshes, "new"); (err != nil) != refused {
+			if err := storeSix(t, co, round, refreshes); (err != nil) != refused {
 				t.Fatalf("round %d: %v", round, err)
 			}
 			log.set(never, nil)
@@ -543,12 +548,7 @@ func TestOrdinaryMemoriesCutShort(t *testing.T) {
 			c.reshard(2, func() {})
 		}
 		for round := range rounds {
-			testutil.Must(t, store(round, refreshes, "new"))
-			for _, m := range sixUsers(round) {
-				if now := currentOf(t, co, m); len(now) != 1 || now[0].Uses != 1 {
-					t.Errorf("spread: %t, %s has %+v", spread, m.Scope.UserID, now)
-				}
-			}
+			repeatRefresh(t, co, round, fmt.Sprint("spread: ", spread))
 		}
 	}
 }
@@ -560,11 +560,8 @@ func TestMemoriesCutShortWhileSpreading(t *testing.T) {
 	for before := range 4 {
 		for calls := range int64(3) {
 			c, co := unspread(t, 3, 0)
-			store := func(dedup *api.MemoryDedup, key string) error {
-				return testutil.ErrOf(co.StoreMemories(t.Context(), "c", sixUsers(0), dedup, api.WriteOptions{IdempotencyKey: key}))
-			}
 			log := hook(c.base.db, never, nil)
-			testutil.Must(t, store(nil, "old"))
+			testutil.Must(t, storeSix(t, co, 0, nil))
 			var left atomic.Int64
 			left.Store(calls)
 			log.set(before, func() error {
@@ -572,16 +569,11 @@ func TestMemoriesCutShortWhileSpreading(t *testing.T) {
 				useShards(co, failingShards{c, &left})
 				return nil
 			})
-			if err := store(refreshes, "new"); (err != nil) != (left.Load() < 0) {
+			if err := storeSix(t, co, 0, refreshes); (err != nil) != (left.Load() < 0) {
 				t.Fatal(err)
 			}
 			useShards(co, c)
-			testutil.Must(t, store(refreshes, "new"))
-			for _, m := range sixUsers(0) {
-				if now := currentOf(t, co, m); len(now) != 1 || now[0].Uses != 1 {
-					t.Errorf("after %d commands and %d calls, %s has %+v", before, calls, m.Scope.UserID, now)
-				}
-			}
+			repeatRefresh(t, co, 0, fmt.Sprintf("after %d commands and %d calls", before, calls))
 		}
 	}
 }
