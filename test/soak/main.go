@@ -1,6 +1,7 @@
 // Command soak runs a mixed load on a vectord server for an hour or a day. Meanwhile it kills
 // agents and the server at random. It fails if an acknowledged change is lost, if a task is lost
-// or completed twice, or if the server's memory, descriptors, goroutines or disk keep growing.
+// or completed twice, or if the server's memory, descriptors, goroutines or disk keep growing. It
+// also fails if the run is too short to tell.
 //
 //	go run ./test/soak -for 1h -load 2
 //

@@ -310,13 +310,22 @@ func (r *result) judge(s *series) verdict {
 	return s.judge(warmUp, r.window(), growthMax)
 }
 
-// err returns an error if something grows.
+// errTooShort means that a run has found no fault, but could not judge all series.
+var errTooShort = errors.New("nothing was lost, but the run was too short to rule out a leak")
+
+// err returns an error if a series grows, and otherwise errTooShort if one could not be judged.
 func (r *result) err() error {
 	var errs []error
+	known := true
 	for _, s := range r.series {
-		if v := r.judge(s); v.grows {
+		v := r.judge(s)
+		if v.grows {
 			errs = append(errs, fmt.Errorf("%s: grows by %.2f per hour, and at least by %.2f", s.name, v.perHour/s.unit, v.atLeast/s.unit))
 		}
+		known = known && v.known
+	}
+	if len(errs) == 0 && !known {
+		return errTooShort
 	}
 	return errors.Join(errs...)
 }

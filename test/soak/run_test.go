@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"testing"
 	"time"
 )
@@ -14,9 +15,10 @@ func TestDiskCountsAfterTurnover(t *testing.T) {
 			samples = append(samples, sample{at, 500 + 300*min(at, growsFor).Hours()})
 		}
 		r := result{run: &run{options: options{length: time.Hour}, turnover: turnover}}
-		v := r.judge(&series{needsTurnover: true, samples: samples})
-		if v.known != wantKnown || v.grows != wantGrows {
-			t.Errorf("%s: %+v", what, v)
+		r.series = []*series{{needsTurnover: true, samples: samples}}
+		err := r.err()
+		if known := !errors.Is(err, errTooShort); known != wantKnown || (known && err != nil) != wantGrows {
+			t.Errorf("%s: %v", what, err)
 		}
 	}
 	f("levels that fill soon", 15*time.Minute, 10*time.Minute, true, false)

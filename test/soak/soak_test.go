@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -21,7 +22,7 @@ func TestLongSoak(t *testing.T) {
 	testutil.Must(t, err)
 	o := options{program: program, dir: filepath.Join(t.TempDir(), "soak"), length: 20 * time.Second, load: 0.2, seed: 1}
 	report, err := soak(t.Context(), o, t.Output())
-	if err != nil {
+	if !errors.Is(err, errTooShort) {
 		log, _ := os.ReadFile(o.logFile()) // it may be missing
 		t.Fatalf("%v\n%s", err, log[max(0, len(log)-10_000):])
 	}
