@@ -84,11 +84,20 @@ func TestAbsentMembersAreRemoved(t *testing.T) {
 func TestIsolatedMemberReturns(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		nodes := newTestCluster(t, 4)
+		for _, c := range nodes {
+			c.shut()
+			c.cluster.RemoveAfter = 10 * time.Second
+		}
+		for _, c := range nodes {
+			c.start()
+		}
+		votes(t, nodes[0], 4)
 		isolated := nodes[3]
+		testutil.Eventually(t, "it has a leader", func() bool { return isolated.get().cluster.Group().HadLeader() })
 		isolated.now.station.cut()
-		id := strconv.FormatUint(isolated.get().Membership().Self(), 10)
-		testutil.Eventually(t, "it is removed like an absent member", func() bool {
-			return leaderOf(t, nodes[:3]).get().cluster.Group().Remove(t.Context(), id) == nil
+		testutil.Eventually(t, "it is removed", func() bool {
+			members, err := leaderOf(t, nodes[:3]).get().cluster.Group().Members()
+			return err == nil && len(members) == 3
 		})
 		create(t, nodes[0].get().Engine(), "c", 2)
 		time.Sleep(time.Minute) // in virtual time; until then, the leader tries to tell the node that it was removed
