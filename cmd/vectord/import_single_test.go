@@ -26,8 +26,10 @@ func TestFileOfImportedFolder(t *testing.T) {
 	u.load(exitOK, "1 new", "h/config.json", "--all")
 	u.write("h/package-lock.json", `{"version": 3}`)
 	u.load(exitError, "--text COLUMN\n$", "h/package-lock.json") // --all would not help
-	u.write("ports.csv", "port,tries\n80,3")
-	u.load(exitError, "--text COLUMN\n$", "ports.csv")
+	for file, rows := range map[string]string{"ports.csv": "port,tries\n80,3", "ports.jsonl": `{"port": 80}`} {
+		u.write(file, rows)
+		u.load(exitError, "--text COLUMN\n$", file)
+	}
 	u.load(exitOK, "h/config.json\nh/new/b.md\n$", "h", "--all", "--prune", "--dry-run")
 
 	u.load(exitOK, "1 new", "h/new", "--prefix", "mine")
