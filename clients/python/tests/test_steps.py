@@ -270,6 +270,7 @@ def test_errors_explain_themselves(client: vectord.Client, queue: str) -> None:
     with worker, pytest.raises(vectord.TaskFailed) as failure:
         client.tasks.result(task)
     assert failure.value.step == "negate" and "in double" in (failure.value.traceback or "")
+    failure.match(f"vectord tasks redrive {task}$")
     with pytest.raises(vectord.TaskEnded):
         client.tasks.answer(task, "late")
 

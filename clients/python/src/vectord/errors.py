@@ -79,6 +79,8 @@ class TaskFailed(VectordError):
         """The step that has failed."""
         self.traceback = traceback
         """The traceback in the worker, as text."""
+        if task_id:
+            self.add_note(f"The task has stored this error. To try it again: vectord tasks redrive {task_id}")
 
 
 class TaskCancelled(VectordError):
