@@ -44,8 +44,13 @@ func TestUsage(t *testing.T) {
 			t.Errorf("vectord %q: exit code %d, want %d; output lacks %q:\n%s%s", args, code,
 				wantCode, want, stdout, stderr)
 		}
+		if n := strings.Count(stdout, "Usage: "); n > 1 {
+			t.Errorf("vectord %q prints its help %d times", args, n)
+		}
 	}
 	f(exitOK, "Agents that remember")
+	f(exitOK, "Usage: vectord memories <command>", "memories", "--help")
+	f(exitOK, "Usage: vectord memories <command>", "help", "memories")
 	f(exitOK, "Agents that remember", "help")
 	f(exitOK, "Usage: vectord tasks submit", "help", "tasks", "submit")
 	f(exitOK, "Usage: vectord tasks submit", "tasks", "help", "submit")

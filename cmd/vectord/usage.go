@@ -33,8 +33,10 @@ func normalize(node *kong.Node, args []string) []string {
 		return args
 	case len(args) == 0:
 		return []string{"--help"}
-	case slices.Contains([]string{"help", "--help", "-h"}, args[0]):
-		return append([]string{"--help"}, normalize(node, args[1:])...) // after "--", it would be no flag
+	case args[0] == "help" || isHelpFlag(args[0]):
+		// kong prints the help once for each flag. After "--", it would be no flag.
+		rest := slices.DeleteFunc(slices.Clone(normalize(node, args[1:])), isHelpFlag)
+		return append([]string{"--help"}, rest...)
 	case args[0] == "--config" && len(args) > 2: // without a command, it is an error
 		return slices.Concat(args[:2], normalize(node, args[2:]))
 	case strings.HasPrefix(args[0], "--config=") && len(args) > 1:
@@ -47,6 +49,8 @@ func normalize(node *kong.Node, args []string) []string {
 	}
 	return args
 }
+
+func isHelpFlag(arg string) bool { return arg == "--help" || arg == "-h" }
 
 // missingValue matches kong's error for a flag that comes last, or just before another flag.
 var missingValue = regexp.MustCompile(`^(--\S+): .*\((<EOL>|long flag)\).*`)
