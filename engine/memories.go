@@ -161,6 +161,9 @@ func (co *Coordinator) prepareMemories(ctx context.Context, col *catalog.Collect
 // embedMemories checks that the collection can take the memories now, and embeds their texts. It
 // changes no memories.
 func (co *Coordinator) embedMemories(ctx context.Context, w *memories.Write, upsert api.Operation) error {
+	if err := w.ChooseModels(upsert.Points); err != nil {
+		return err
+	}
 	col := w.Collection
 	ctx, ops := admission.KeepPlace(ctx), []api.Operation{upsert}
 	if err := co.prepareUpsert(ctx, col, ops); err != nil {

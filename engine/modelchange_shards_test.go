@@ -214,23 +214,31 @@ func TestShardsSkipStepsOfChanges(t *testing.T) {
 	})
 }
 
-// TestMemoriesRepeatedAfterSwitch: the model that the server chooses is no part of a request.
+// TestMemoriesRepeatedAfterSwitch: the model that the server chooses is no part of a request. A
+// request that names its model gets the first result even if the server no longer has that model.
 func TestMemoriesRepeatedAfterSwitch(t *testing.T) {
 	withSwitchBench(t, func(b *switchBench) {
-		store := func(model string) ([]api.MemoryResult, error) {
+		store := func(model, key string) ([]api.MemoryResult, error) {
 			return b.co.StoreMemories(b.t.Context(), "c", []api.Memory{{Text: "tea", Model: model}}, nil,
-				api.WriteOptions{IdempotencyKey: "key"})
+				api.WriteOptions{IdempotencyKey: key})
 		}
-		first, err := store("")
+		first, err := store("", "key")
 		testutil.Must(b.t, err)
+		old := toyModel{}.Name()
+		testutil.Must(b.t, testutil.ErrOf(store(old, "named")))
 		b.seal()
 		b.co.fanout.switchSealed(b.t.Context(), b.col().ID)
 		b.finish()
-		if again, err := store(""); err != nil || again[0].ID != first[0].ID {
+		if again, err := store("", "key"); err != nil || again[0].ID != first[0].ID {
 			b.t.Errorf("first %+v, then %+v: %v", first, again, err)
 		}
-		if _, err := store("mirror"); api.KindOf(err) != api.KindUnprocessable {
+		if _, err := store("mirror", "key"); api.KindOf(err) != api.KindUnprocessable {
 			b.t.Errorf("a request that names a model: %v", err)
+		}
+		b.co.reader.Models = b.co.reader.Models[:1]
+		testutil.Must(b.t, testutil.ErrOf(store(old, "named")))
+		if _, err := store(old, "new"); api.KindOf(err) != api.KindUnsupported {
+			b.t.Errorf("a new request for a model that is gone: %v", err)
 		}
 	})
 }

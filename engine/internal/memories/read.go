@@ -459,15 +459,21 @@ func SelectedMemories(scope api.MemoryScope, kind api.MemoryKind, allUsers bool)
 }
 
 // currentMemories selects the memories of exactly this scope that are valid now or later. It leaves
-// out messages, because a fact is no duplicate of the words in which somebody has said it.
-func currentMemories(scope api.MemoryScope, now int64) *api.Filter {
+// out messages, because a fact is no duplicate of the words in which somebody has said it. The
+// memories with the ids in also count as current.
+func currentMemories(scope api.MemoryScope, now int64, also []api.PointID) *api.Filter {
 	f := SelectedMemories(scope, "", true)
 	for _, key := range scope.Keys() {
 		if key.Value == "" {
 			f.Must = append(f.Must, api.Condition{IsEmpty: key.Path})
 		}
 	}
-	f.Must = append(f.Must, notSuperseded, validAfter(api.Datetime(now*1000)))
+	current := []api.Condition{notSuperseded, validAfter(api.Datetime(now * 1000))}
+	if len(also) == 0 {
+		f.Must = append(f.Must, current...)
+	} else {
+		f.Should = []api.Condition{{Filter: &api.Filter{Must: current}}, {HasID: &also}}
+	}
 	f.MustNot = append(f.MustNot, isMessage)
 	return f
 }

@@ -66,6 +66,8 @@ type Write struct {
 	items   []memoryItem
 	stored  map[api.PointID]*storedMemory // stored memories that the write may change
 	Results []api.MemoryResult
+
+	corrected []api.PointID // set by compare, see query.DuplicatesRequest
 }
 
 // memoryItem is one memory of a write.
@@ -100,8 +102,8 @@ type storedMemory struct {
 }
 
 // NewWrite checks memories and returns the operation that would write all of them. The points of
-// this operation may contain texts instead of vectors. The caller embeds these texts and passes the
-// points to SetPoints.
+// this operation may contain texts instead of vectors. The caller passes the points to
+// ChooseModels, embeds their texts, and passes them to SetPoints.
 func (m *Memories) NewWrite(col *catalog.Collection, all []api.Memory, dedup *api.MemoryDedup,
 	key string) (w *Write, upsert api.Operation, err error) {
 	if err := col.NeedsOneKey("memories"); err != nil {
@@ -137,6 +139,27 @@ func (m *Memories) NewWrite(col *catalog.Collection, all []api.Memory, dedup *ap
 	return w, upsert, err
 }
 
+// ChooseModels sets the model of each text in the points of NewWrite. NewWrite does not, because a
+// repeated request must get its first result even if the models have changed.
+func (w *Write) ChooseModels(points []api.Point) error {
+	for i := range w.items {
+		m := &w.items[i].memory
+		if m.Vector != nil {
+			continue
+		}
+		spec, err := w.Collection.Spec(m.Using)
+		if err != nil {
+			return err
+		}
+		v, err := w.of.reader.Models.Vector(spec, m.Text, m.Model)
+		if err != nil {
+			return fmt.Errorf("%w (memories[%d])", err, i)
+		}
+		points[i].Vectors[0].Vector = *v
+	}
+	return nil
+}
+
 // SetPoints sets the points of the memories. Their vectors must have the form that the collection
 // stores.
 func (w *Write) SetPoints(points []api.Point) {
@@ -163,16 +186,10 @@ func (m *Memories) pointOf(col *catalog.Collection, of *api.Memory, i int, key s
 	if err := of.Check(); err != nil {
 		return p, err
 	}
-	spec, err := col.Spec(of.Using)
-	if err != nil {
+	if _, err := col.Spec(of.Using); err != nil {
 		return p, err
 	}
-	v := of.Vector
-	if v == nil {
-		if v, err = m.reader.Models.Vector(spec, of.Text, of.Model); err != nil {
-			return p, err
-		}
-	}
+	v := cmp.Or(of.Vector, &api.Vector{Kind: api.TextVector, Text: &api.Document{Text: of.Text, Model: of.Model}})
 	if of.Supersedes == nil { // otherwise the method inherit sets the defaults
 		setDefaults(of)
 	}
@@ -238,16 +255,8 @@ func (w *Write) inherit(ctx context.Context) error {
 	return nil
 }
 
-// requested returns the hash of the request. It leaves out the models that the server has chosen,
-// because they may change before the request is repeated.
+// requested returns the hash of the request.
 func (w *Write) requested(points []api.Point) (uint64, error) {
-	points = slices.Clone(points)
-	for i := range w.items {
-		if m := &w.items[i].memory; m.Vector == nil {
-			text := api.Vector{Kind: api.TextVector, Text: &api.Document{Text: m.Text, Model: m.Model}}
-			points[i].Vectors = api.Vectors{{Name: m.Using, Vector: text}}
-		}
-	}
 	b, err := commands.AppendOperations(nil, []api.Operation{{Kind: api.OpUpsert, Points: points}})
 	if err != nil {
 		return 0, err
@@ -435,7 +444,7 @@ func (w *Write) deduplicate(ctx context.Context, i int) (api.MemoryResult, error
 	}
 	if !found {
 		item.written = true
-		return api.MemoryResult{ID: item.point.ID, Outcome: api.MemoryCreated}, nil
+		return item.unpaired(), nil
 	}
 	r := api.MemoryResult{ID: item.point.ID, Similarity: new(float32(d.Similarity))}
 	switch w.dedup.Action {
@@ -465,6 +474,21 @@ func (w *Write) deduplicate(ctx context.Context, i int) (api.MemoryResult, error
 		}
 	}
 	return r, err
+}
+
+// unpaired returns the result of a new memory that has no duplicate now. If it is stored under an
+// id that the idempotency key has determined, an earlier attempt has written it. That attempt may
+// have found a duplicate, and superseded it.
+func (item *memoryItem) unpaired() api.MemoryResult {
+	r := api.MemoryResult{ID: item.point.ID, Outcome: api.MemoryCreated}
+	switch before := item.before; {
+	case before == nil || item.chosen:
+	case before.Supersedes != nil:
+		r.Outcome, r.Superseded = api.MemorySuperseded, before.Supersedes
+	case before.LinkedTo != nil:
+		r.Outcome, r.LinkedTo = api.MemoryLinked, before.LinkedTo
+	}
+	return r
 }
 
 // correct determines the outcome of a new memory for which the client has set the field Supersedes.
@@ -654,6 +678,9 @@ func (w *Write) similar(similarity float64) bool {
 
 // compare finds the stored duplicates of each new memory.
 func (w *Write) compare(ctx context.Context) (err error) {
+	if w.corrected, err = w.correctedBefore(ctx); err != nil {
+		return err
+	}
 	for i := range w.items {
 		item := &w.items[i]
 		if item.near, err = w.of.reader.NewSearch(ctx, w.Collection, &api.Query{
@@ -667,9 +694,30 @@ func (w *Write) compare(ctx context.Context) (err error) {
 	return w.compareLocal(ctx)
 }
 
+// correctedBefore returns the memories that an earlier attempt of the write has corrected. That
+// attempt may have skipped a new memory as a duplicate of one of them. If this attempt did not, the
+// corrected text would be current again. The actions that compare by similarity skip nothing.
+func (w *Write) correctedBefore(ctx context.Context) (ids []api.PointID, err error) {
+	for i := range w.items {
+		item := &w.items[i]
+		if item.before == nil || item.memory.Supersedes == nil || w.dedup.Action.BySimilarity() {
+			continue
+		}
+		old, err := w.storedMemory(ctx, *item.memory.Supersedes)
+		if err != nil {
+			return nil, err
+		}
+		if old != nil && refersTo(old.SupersededBy, item.point.ID) {
+			ids = append(ids, *item.memory.Supersedes)
+		}
+	}
+	return ids, nil
+}
+
 // compareRemote lets each shard of a distributed collection find its duplicates.
 func (w *Write) compareRemote(ctx context.Context) error {
-	r := query.DuplicatesRequest{Action: w.dedup.Action, Threshold: w.dedup.Threshold, Now: w.now, Among: w.Collection.Own()}
+	r := query.DuplicatesRequest{Action: w.dedup.Action, Threshold: w.dedup.Threshold, Now: w.now,
+		Among: w.Collection.Own(), Corrected: w.corrected}
 	for i := range w.items {
 		item, m := &w.items[i], &w.items[i].memory
 		r.Memories = append(r.Memories, query.NewMemory{ID: item.point.ID, Scope: m.Scope, Text: m.Text,
@@ -701,7 +749,8 @@ func (m *Memories) Duplicates(ctx context.Context, name string, r query.Duplicat
 	if err != nil {
 		return nil, err
 	}
-	w := &Write{of: m, Collection: col, dedup: &api.MemoryDedup{Action: r.Action, Threshold: r.Threshold}, now: r.Now, among: r.Among}
+	w := &Write{of: m, Collection: col, dedup: &api.MemoryDedup{Action: r.Action, Threshold: r.Threshold}, now: r.Now,
+		among: r.Among, corrected: r.Corrected}
 	for _, n := range r.Memories {
 		near, err := m.reader.NewSearch(ctx, col, &api.Query{Nearest: &api.Example{Vector: n.Vector}, Using: n.Using,
 			Limit: 1, Shard: &api.ShardQuery{}})
@@ -737,7 +786,7 @@ func (w *Write) compareLocal(ctx context.Context) error {
 	}
 	pending := w.of.pending(w.Collection.ID)
 	for g, items := range groups {
-		filter, err := w.Collection.CompileFilter(schema.Both(currentMemories(g.scope, w.now), w.among))
+		filter, err := w.Collection.CompileFilter(schema.Both(currentMemories(g.scope, w.now, w.corrected), w.among))
 		if err != nil {
 			return err
 		}
@@ -754,6 +803,9 @@ func (w *Write) compareLocal(ctx context.Context) error {
 				}
 				if stored == nil {
 					stored = new(statementOf(row.Payload))
+					if slices.Contains(w.corrected, id) {
+						stored.ValidTo = 0 // the correction has set it
+					}
 				}
 				if w.alike(item, similarity, stored) {
 					item.add(duplicate{ID: id, Similarity: similarity}, len(items))

@@ -1,0 +1,147 @@
+package engine
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+// keyedWrite is a write of memories of one user, whose name is also the idempotency key.
+type keyedWrite struct {
+	user     string
+	old, new []api.Memory // old are stored before the write
+	dedup    *api.MemoryDedup
+}
+
+func (w *keyedWrite) memory(text string) api.Memory {
+	return api.Memory{Text: text, Vector: new(api.Dense([]float32{1})), Scope: api.MemoryScope{UserID: w.user}}
+}
+
+// randomWrite returns a write that repeats, restates and corrects the three memories of a user.
+func randomWrite(rng *rand.Rand, user uint64) *keyedWrite {
+	w := &keyedWrite{user: fmt.Sprint(user), dedup: []*api.MemoryDedup{nil, skip, refreshes, supersede, link}[rng.IntN(5)]}
+	draw := func() api.Memory {
+		m := w.memory([]string{"tea", "tea too", "rain"}[rng.IntN(3)])
+		if m.Pinned = rng.IntN(6) == 0; !m.Pinned {
+			m.TTL = 1e9 * rng.Int64N(3)
+		}
+		return m
+	}
+	for i := range uint64(3) {
+		w.old = append(w.old, draw())
+		w.old[i].ID = new(api.NumberID(3*user + i))
+	}
+	for range 1 + rng.IntN(5) {
+		w.new = append(w.new, draw())
+	}
+	if rng.IntN(2) == 0 && w.dedup != supersede { // which might have superseded that memory already
+		w.new[rng.IntN(len(w.new))].Supersedes = w.old[rng.IntN(3)].ID
+	}
+	return w
+}
+
+func (w *keyedWrite) prepare(t *testing.T, co *Coordinator) {
+	t.Helper()
+	testutil.Must(t, testutil.ErrOf(co.StoreMemories(t.Context(), "c", w.old, nil, api.WriteOptions{})))
+}
+
+func (w *keyedWrite) send(t *testing.T, co *Coordinator) ([]api.MemoryResult, error) {
+	return co.StoreMemories(t.Context(), "c", w.new, w.dedup, api.WriteOptions{IdempotencyKey: w.user})
+}
+
+// complete sends the write, and describes its results and all memories of its user.
+func (w *keyedWrite) complete(t *testing.T, co *Coordinator) string {
+	t.Helper()
+	results, err := w.send(t, co)
+	testutil.Must(t, err)
+	var lines []string
+	for _, r := range results {
+		lines = append(lines, fmt.Sprintln(r.ID, r.Outcome, r.Superseded, r.LinkedTo))
+	}
+	page, err := co.Scroll(t.Context(), "c", api.ScrollRequest{Limit: 100, Select: api.Selection{Payload: true},
+		Filter: &api.Filter{Must: []api.Condition{api.Equals("scope.user_id", w.user)}}})
+	testutil.Must(t, err)
+	for _, p := range page.Points {
+		m, err := api.ParseMemory(p.Payload)
+		testutil.Must(t, err)
+		lines = append(lines, fmt.Sprintln(p.ID, m.Text, m.Uses, m.Pinned, p.Expires != 0, m.Supersedes, m.SupersededBy, m.LinkedTo))
+	}
+	return strings.Join(lines, "")
+}
+
+// TestRepeatedMemoriesLikeSingleAttempt interrupts random writes before a spread, after it, and
+// after a reshard. In the end, they must have the effects and results of a single attempt.
+func TestRepeatedMemoriesLikeSingleAttempt(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(4) {
+		rng := rand.New(rand.NewPCG(seed, 1))
+		_, calm := unspread(t, 1, 0)
+		c, co := unspread(t, 1+int(seed%4), 0)
+		log := hook(c.base.db, never, nil)
+		var writes []*keyedWrite
+		for user := range uint64(30) {
+			w := randomWrite(rng, user)
+			w.prepare(t, calm)
+			w.prepare(t, co)
+			writes = append(writes, w)
+		}
+		for round := range 2 {
+			for _, w := range writes {
+				var left atomic.Int64
+				left.Store(rng.Int64N(6))
+				log.set(int(left.Load()), func() error { return errDead })
+				useShards(co, failingShards{c, &left})
+				if _, err := w.send(t, co); err != nil && api.KindOf(err) != api.KindOf(errDead) {
+					t.Errorf("seed %d, user %s: %v", seed, w.user, err)
+				}
+			}
+			log.set(never, nil)
+			useShards(co, c)
+			c.reshard(1+(int(seed)+round)%4, func() {})
+		}
+		for _, w := range writes {
+			if got, want := w.complete(t, co), w.complete(t, calm); got != want {
+				t.Errorf("seed %d, user %s, dedup %v:\n%swant\n%s", seed, w.user, w.dedup, got, want)
+			}
+		}
+	}
+}
+
+// TestWriteSeesItsOwnMarks refuses each command of a write, or lets new shards take over before it.
+// The next attempt sees the memories that the first one has superseded.
+func TestWriteSeesItsOwnMarks(t *testing.T) {
+	t.Parallel()
+	for _, dedup := range []*api.MemoryDedup{skip, supersede} {
+		w := &keyedWrite{user: "ada", dedup: dedup}
+		w.old, w.new = []api.Memory{w.memory("Paris")}, []api.Memory{w.memory("Paris")}
+		w.old[0].ID = new(api.NumberID(1))
+		if dedup == skip {
+			w.new = append(w.new, w.memory("Berlin"))
+			w.new[1].Supersedes, w.new[1].ValidFrom = w.old[0].ID, 1 // the time is 0, which means "not set"
+		}
+		_, calm := unspread(t, 1, 0)
+		w.prepare(t, calm)
+		want := w.complete(t, calm)
+		for before := range 4 {
+			for _, spread := range []bool{false, true} {
+				c, co := unspread(t, 3, 0)
+				log := hook(c.base.db, never, nil)
+				w.prepare(t, co)
+				if spread {
+					log.set(before, func() error { c.reshard(2, func() {}); return nil })
+				} else {
+					log.set(before, func() error { return errDead })
+					_, _ = w.send(t, co) // it may have fewer commands, and succeed
+				}
+				if got := w.complete(t, co); got != want {
+					t.Errorf("%s after %d commands, spread: %t:\n%swant\n%s", dedup.Action, before, spread, got, want)
+				}
+			}
+		}
+	}
+}
