@@ -145,3 +145,33 @@ func TestWriteSeesItsOwnMarks(t *testing.T) {
 		}
 	}
 }
+
+// TestSupersededMemoryIsNoDuplicate: a correction that is stored already does not always mean that
+// the write has found the corrected memory as a duplicate before.
+func TestSupersededMemoryIsNoDuplicate(t *testing.T) {
+	t.Parallel()
+	f := func(what string, correction *api.PointID, validTo api.Datetime) {
+		t.Helper()
+		c, co := unspread(t, 3, 0)
+		log := hook(c.base.db, never, nil)
+		w := &keyedWrite{user: "ada", dedup: refreshes}
+		paris, berlin := w.memory("Paris"), w.memory("Berlin")
+		ended, current := paris, paris
+		ended.ID, ended.ValidTo, current.ID = new(api.NumberID(1)), validTo, new(api.NumberID(2))
+		berlin.ID, berlin.Supersedes, berlin.ValidFrom = correction, ended.ID, 1
+		w.old, w.new = []api.Memory{ended, current}, []api.Memory{paris, berlin}
+		w.prepare(t, co)
+		if correction != nil {
+			w.old = w.new[1:]
+			w.prepare(t, co)
+		}
+		for before := range 5 {
+			log.set(before, func() error { return errDead })
+			if results, err := w.send(t, co); err == nil && results[0].ID != *current.ID {
+				t.Errorf("%s: %+v", what, results[0])
+			}
+		}
+	}
+	f("another request has stored the correction", new(api.NumberID(3)), 0)
+	f("the memory had ended before", nil, -1)
+}

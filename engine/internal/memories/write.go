@@ -476,13 +476,16 @@ func (w *Write) deduplicate(ctx context.Context, i int) (api.MemoryResult, error
 	return r, err
 }
 
-// unpaired returns the result of a new memory that has no duplicate now. If it is stored under an
-// id that the idempotency key has determined, an earlier attempt has written it. That attempt may
-// have found a duplicate, and superseded it.
+// repeated reports whether an earlier attempt of the write has stored the memory. It cannot tell
+// that for an id of the client's choice, which any request may have stored.
+func (item *memoryItem) repeated() bool { return item.before != nil && !item.chosen }
+
+// unpaired returns the result of a new memory that has no duplicate now. An earlier attempt may
+// have found one, and superseded it.
 func (item *memoryItem) unpaired() api.MemoryResult {
 	r := api.MemoryResult{ID: item.point.ID, Outcome: api.MemoryCreated}
 	switch before := item.before; {
-	case before == nil || item.chosen:
+	case !item.repeated():
 	case before.Supersedes != nil:
 		r.Outcome, r.Superseded = api.MemorySuperseded, before.Supersedes
 	case before.LinkedTo != nil:
@@ -700,14 +703,15 @@ func (w *Write) compare(ctx context.Context) (err error) {
 func (w *Write) correctedBefore(ctx context.Context) (ids []api.PointID, err error) {
 	for i := range w.items {
 		item := &w.items[i]
-		if item.before == nil || item.memory.Supersedes == nil || w.dedup.Action.BySimilarity() {
+		if !item.repeated() || item.memory.Supersedes == nil || w.dedup.Action.BySimilarity() {
 			continue
 		}
 		old, err := w.storedMemory(ctx, *item.memory.Supersedes)
 		if err != nil {
 			return nil, err
 		}
-		if old != nil && refersTo(old.SupersededBy, item.point.ID) {
+		// If it ends before its successor begins, the correction has not ended it.
+		if old != nil && refersTo(old.SupersededBy, item.point.ID) && old.ValidTo == item.before.ValidFrom {
 			ids = append(ids, *item.memory.Supersedes)
 		}
 	}
