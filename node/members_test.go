@@ -92,6 +92,9 @@ func TestIsolatedMemberReturns(t *testing.T) {
 			c.start()
 		}
 		votes(t, nodes[0], 4)
+		if leaderOf(t, nodes) == nodes[3] { // any node can win the election after the restart
+			slices.Reverse(nodes)
+		}
 		isolated := nodes[3]
 		testutil.Eventually(t, "it has a leader", func() bool { return isolated.get().cluster.Group().HadLeader() })
 		isolated.now.station.cut()
