@@ -141,7 +141,7 @@ export default function Tasks({names: [queue], runs}: {names: string[]; runs?: b
                                         {!!task.steps && <small>{counted(task.steps, 'step')}</small>}
                                         {failedAttempts(task) > (task.status === 'failed' ? 1 : 0) && <small>{counted(failedAttempts(task), 'failed attempt')}</small>}
                                     </td>
-                                    {queue === undefined && <td class="wide">{task.queue ? <a href={taskLink('queues', task.queue)}>{task.queue}</a> : 'deleted'}</td>}
+                                    {queue === undefined && <td class="wide queue">{task.queue ? <a href={taskLink('queues', task.queue)}>{task.queue}</a> : 'deleted'}</td>}
                                     <td class="wide">{(runs ? task.version : task.agent_id) ?? '–'}</td>
                                     <td class="wide"><When time={task.created_at} /></td>
                                 </tr>
