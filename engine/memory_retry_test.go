@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/testutil"
@@ -22,6 +23,9 @@ func (w *keyedWrite) memory(text string) api.Memory {
 	return api.Memory{Text: text, Vector: new(api.Dense([]float32{1})), Scope: api.MemoryScope{UserID: w.user}}
 }
 
+// validDay is a day in the periods of validity. The clock of these tests stays at 0.
+const validDay = api.Datetime(24 * time.Hour / time.Microsecond)
+
 // randomWrite returns a write that repeats, restates and corrects the three memories of a user.
 func randomWrite(rng *rand.Rand, user uint64) *keyedWrite {
 	w := &keyedWrite{user: fmt.Sprint(user), dedup: []*api.MemoryDedup{nil, skip, refreshes, supersede, link}[rng.IntN(5)]}
@@ -30,6 +34,7 @@ func randomWrite(rng *rand.Rand, user uint64) *keyedWrite {
 		if m.Pinned = rng.IntN(6) == 0; !m.Pinned {
 			m.TTL = 1e9 * rng.Int64N(3)
 		}
+		m.ValidTo = []api.Datetime{0, 0, validDay, 3 * validDay}[rng.IntN(4)]
 		return m
 	}
 	for i := range uint64(3) {
@@ -40,7 +45,8 @@ func randomWrite(rng *rand.Rand, user uint64) *keyedWrite {
 		w.new = append(w.new, draw())
 	}
 	if rng.IntN(2) == 0 && w.dedup != supersede { // which might have superseded that memory already
-		w.new[rng.IntN(len(w.new))].Supersedes = w.old[rng.IntN(3)].ID
+		m := &w.new[rng.IntN(len(w.new))]
+		m.Supersedes, m.ValidFrom, m.ValidTo = w.old[rng.IntN(3)].ID, []api.Datetime{0, 1, 2 * validDay}[rng.IntN(3)], 0
 	}
 	return w
 }
@@ -69,7 +75,8 @@ func (w *keyedWrite) complete(t *testing.T, co *Coordinator) string {
 	for _, p := range page.Points {
 		m, err := api.ParseMemory(p.Payload)
 		testutil.Must(t, err)
-		lines = append(lines, fmt.Sprintln(p.ID, m.Text, m.Uses, m.Pinned, p.Expires != 0, m.Supersedes, m.SupersededBy, m.LinkedTo))
+		lines = append(lines, fmt.Sprintln(p.ID, m.Text, m.Uses, m.Pinned, p.Expires != 0, m.ValidTo,
+			m.Supersedes, m.SupersededBy, m.LinkedTo))
 	}
 	return strings.Join(lines, "")
 }
@@ -116,18 +123,17 @@ func TestRepeatedMemoriesLikeSingleAttempt(t *testing.T) {
 // The next attempt sees the memories that the first one has superseded.
 func TestWriteSeesItsOwnMarks(t *testing.T) {
 	t.Parallel()
-	for _, dedup := range []*api.MemoryDedup{skip, supersede} {
+	f := func(what string, dedup *api.MemoryDedup, change func(w *keyedWrite)) {
+		t.Helper()
 		w := &keyedWrite{user: "ada", dedup: dedup}
-		w.old, w.new = []api.Memory{w.memory("Paris")}, []api.Memory{w.memory("Paris")}
+		w.old, w.new = []api.Memory{w.memory("Paris")}, []api.Memory{w.memory("Paris"), w.memory("Berlin")}
 		w.old[0].ID = new(api.NumberID(1))
-		if dedup == skip {
-			w.new = append(w.new, w.memory("Berlin"))
-			w.new[1].Supersedes, w.new[1].ValidFrom = w.old[0].ID, 1 // the time is 0, which means "not set"
-		}
+		w.new[1].Supersedes, w.new[1].ValidFrom = w.old[0].ID, 1 // the time is 0, which means "not set"
+		change(w)
 		_, calm := unspread(t, 1, 0)
 		w.prepare(t, calm)
 		want := w.complete(t, calm)
-		for before := range 4 {
+		for before := range 5 {
 			for _, spread := range []bool{false, true} {
 				c, co := unspread(t, 3, 0)
 				log := hook(c.base.db, never, nil)
@@ -139,11 +145,33 @@ func TestWriteSeesItsOwnMarks(t *testing.T) {
 					_, _ = w.send(t, co) // it may have fewer commands, and succeed
 				}
 				if got := w.complete(t, co); got != want {
-					t.Errorf("%s after %d commands, spread: %t:\n%swant\n%s", dedup.Action, before, spread, got, want)
+					t.Errorf("%s after %d commands, spread: %t:\n%swant\n%s", what, before, spread, got, want)
 				}
 			}
 		}
 	}
+	f("a restatement", supersede, func(w *keyedWrite) { w.new = w.new[:1] })
+	f("a correction", skip, func(*keyedWrite) {})
+	f("the corrected memory ends before its successor begins", skip, func(w *keyedWrite) {
+		w.old[0].ValidTo, w.new[0].ValidTo, w.new[1].ValidFrom = 2*validDay, validDay, 3*validDay
+	})
+	f("only another memory lasts long enough", skip, func(w *keyedWrite) {
+		other := w.memory("Paris")
+		other.ID, other.TTL = new(api.NumberID(2)), 1e9
+		w.old = append(w.old, other)
+		w.old[0].ValidTo, w.new[0].Pinned = validDay, true
+	})
+	f("the write corrects two memories with the text", skip, func(w *keyedWrite) {
+		other, rome := w.memory("Paris"), w.memory("Rome")
+		other.ID = new(api.NumberID(2))
+		rome.Supersedes, rome.ValidFrom = other.ID, 1
+		w.old, w.new = append(w.old, other), append(w.new, rome)
+		w.old[0].ValidTo = validDay
+	})
+	f("only an earlier memory of the write lasts long enough", refreshes, func(w *keyedWrite) {
+		w.old[0].ValidTo = validDay
+		w.new = append([]api.Memory{w.memory("Paris")}, w.new...)
+	})
 }
 
 // TestSupersededMemoryIsNoDuplicate: a correction that is stored already does not always mean that
@@ -174,4 +202,77 @@ func TestSupersededMemoryIsNoDuplicate(t *testing.T) {
 	}
 	f("another request has stored the correction", new(api.NumberID(3)), 0)
 	f("the memory had ended before", nil, -1)
+}
+
+// TestRepeatedWriteKeepsTextWhoseDuplicateIsGone: the corrected memory does not last long enough to
+// take the place of the one that the first attempt has chosen.
+func TestRepeatedWriteKeepsTextWhoseDuplicateIsGone(t *testing.T) {
+	t.Parallel()
+	for _, end := range []api.Datetime{-validDay, validDay} {
+		for before := range 4 {
+			c, co := unspread(t, 3, 0)
+			log := hook(c.base.db, never, nil)
+			w := &keyedWrite{user: "ada", dedup: skip}
+			paris, berlin := w.memory("Paris"), w.memory("Berlin")
+			corrected, gone := paris, paris
+			corrected.ID, corrected.ValidTo, gone.ID, gone.TTL = new(api.NumberID(1)), end, new(api.NumberID(2)), 1e9
+			berlin.Supersedes, berlin.ValidFrom = corrected.ID, 1
+			w.old, w.new = []api.Memory{corrected, gone}, []api.Memory{paris, berlin}
+			w.prepare(t, co)
+			log.set(before, func() error { return errDead })
+			if _, err := w.send(t, co); err == nil {
+				continue
+			}
+			testutil.Must(t, testutil.ErrOf(co.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: []api.PointID{*gone.ID}})))
+			if results, err := w.send(t, co); err != nil || results[0].Outcome != api.MemoryCreated {
+				t.Errorf("end %s, after %d commands: %+v, %v", end, before, results, err)
+			}
+			history, err := co.MemoryHistory(t.Context(), "c", *corrected.ID)
+			testutil.Must(t, err)
+			if old := string(history[1].Payload); strings.Contains(old, `"_`) {
+				t.Errorf("a client sees an internal key: %s", old)
+			}
+		}
+	}
+}
+
+// TestRepeatedWriteIgnoresMemoryThatWasNotCurrent: the first attempt has not chosen the corrected
+// memory, and its payload has changed before that attempt or after it.
+func TestRepeatedWriteIgnoresMemoryThatWasNotCurrent(t *testing.T) {
+	t.Parallel()
+	for _, planned := range []bool{true, false} {
+		for before := range 4 {
+			c, co := unspread(t, 3, 0)
+			log := hook(c.base.db, never, nil)
+			w := &keyedWrite{user: "ada", dedup: skip}
+			paris, berlin := w.memory("Paris"), w.memory("Berlin")
+			corrected, other := paris, paris
+			corrected.ID, corrected.ValidTo, other.ID, other.TTL = new(api.NumberID(1)), -validDay, new(api.NumberID(2)), 1e9
+			if planned {
+				corrected.ValidTo = 3 * validDay
+			}
+			paris.Pinned, paris.ValidTo = true, validDay
+			berlin.Supersedes, berlin.ValidFrom = corrected.ID, 4*validDay
+			w.old, w.new = []api.Memory{corrected, other}, []api.Memory{paris, berlin}
+			w.prepare(t, co)
+			if planned { // an earlier correction that was then deleted
+				rome := w.memory("Rome")
+				rome.Supersedes, rome.ValidFrom = corrected.ID, 2*validDay
+				results, err := (&keyedWrite{user: "plan", dedup: skip, new: []api.Memory{rome}}).send(t, co)
+				testutil.Must(t, err)
+				testutil.Must(t, testutil.ErrOf(co.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: []api.PointID{results[0].ID}})))
+			}
+			log.set(before, func() error { return errDead })
+			if _, err := w.send(t, co); err == nil {
+				continue
+			}
+			if !planned { // the client stores it again
+				w.old = w.old[:1]
+				w.prepare(t, co)
+			}
+			if results, err := w.send(t, co); err != nil || results[0].ID != *other.ID {
+				t.Errorf("planned: %t, after %d commands: %+v, %v", planned, before, results, err)
+			}
+		}
+	}
 }

@@ -66,7 +66,7 @@ func (m *Memories) follow(ctx context.Context, name string, first api.PointID,
 		if len(records) > 0 && !refersTo(back(&of), records[len(records)-1].ID) {
 			break
 		}
-		hidePassages(&found[0])
+		hideInternal(&found[0])
 		records = append(records, found[0])
 		id = next(&of)
 	}

@@ -65,7 +65,7 @@ func (m *Memories) List(ctx context.Context, name string, l api.MemoryList) (pag
 	}
 	for i := range page.Memories {
 		page.Memories[i].Order = nil
-		hidePassages(&page.Memories[i])
+		hideInternal(&page.Memories[i])
 	}
 	return page, nil
 }

@@ -1,7 +1,6 @@
 package memories
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 
@@ -116,16 +115,4 @@ func embedPassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spe
 		return nil, err
 	}
 	return relevance.NewPassages(spec.PassageModel(e.Name()), s, ends, made, spec.Dim), nil
-}
-
-var passagesPath, _ = payload.ParsePaths([]string{api.PassagesKey})
-
-// hidePassages removes the vectors of passages from a payload, because they are of no use to
-// clients.
-func hidePassages(r *api.Record) {
-	if bytes.Contains(r.Payload, []byte(api.PassagesKey)) {
-		if object, err := payload.DeleteKeys(r.Payload, passagesPath); err == nil {
-			r.Payload = object
-		}
-	}
 }

@@ -1,6 +1,7 @@
 package memories
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -310,14 +311,14 @@ func (r *memoryRanking) hit(m *rankedMemory, record api.Record) (h backend.Memor
 		h.Parts = r.completeParts(m.parts, record.Payload)
 	}
 	if m.end > 0 {
-		if s := statementOf(record.Payload).Text; m.end <= len(s) { // the text may just have changed
+		if s := statementOf(record.Payload, false).Text; m.end <= len(s) { // the text may just have changed
 			h.Passage = &api.Passage{Start: m.start, End: m.end, Text: strings.ToValidUTF8(s[m.start:m.end], "")}
 		}
 	}
 	h.Payload = nil
 	if r.selection.Payload {
 		h.Payload, err = r.selection.Paths.Of(record.Payload)
-		hidePassages(&h.Record)
+		hideInternal(&h.Record)
 	}
 	return h, err
 }
@@ -352,8 +353,9 @@ func memoryOf(object []byte) (m api.Memory) {
 	return m
 }
 
-// statementOf reads the text of a stored memory and its period of validity.
-func statementOf(object []byte) (m api.Memory) {
+// statementOf reads the text of a stored memory and its period of validity. With unmarked, the
+// end is the one that it had before Write.marks.
+func statementOf(object []byte, unmarked bool) (m api.Memory) {
 	parsed, err := payload.Parse(object)
 	if err != nil {
 		return m
@@ -362,8 +364,27 @@ func statementOf(object []byte) (m api.Memory) {
 	text, _ := parsed.Root.Get("text").Text()
 	m.Text = string(text)
 	m.ValidFrom, _ = parsed.Root.Get("valid_from").Time()
-	m.ValidTo, _ = parsed.Root.Get("valid_to").Time()
+	end := "valid_to"
+	if unmarked {
+		end = originalEndKey
+	}
+	m.ValidTo, _ = parsed.Root.Get(end).Time()
 	return m
+}
+
+// originalEndKey is the payload key in which Write.marks keeps the end that it overwrites. Only a
+// repetition of the write needs it, see Write.correctedBefore.
+const originalEndKey = "_original_valid_to"
+
+var internalPaths, _ = payload.ParsePaths([]string{api.PassagesKey, originalEndKey})
+
+// hideInternal removes the keys from a payload that are of no use to clients.
+func hideInternal(r *api.Record) {
+	if bytes.Contains(r.Payload, []byte(api.PassagesKey)) || bytes.Contains(r.Payload, []byte(originalEndKey)) {
+		if object, err := payload.DeleteKeys(r.Payload, internalPaths); err == nil {
+			r.Payload = object
+		}
+	}
 }
 
 // The next functions return filters that select only memories, no other points.

@@ -99,6 +99,7 @@ type storedMemory struct {
 	successor        *api.PointID
 	refreshed        bool
 	pinned           bool // by this write
+	keptEnd          bool // see originalEndKey
 }
 
 // NewWrite checks memories and returns the operation that would write all of them. The points of
@@ -660,6 +661,7 @@ func (w *Write) load(ctx context.Context, ids ...api.PointID) error {
 		if of, err := api.ParseMemory(p.Payload); err == nil {
 			s.Kind, s.Metadata, s.Supersedes, s.SupersededBy = of.Kind, of.Metadata, of.Supersedes, of.SupersededBy
 			s.Role, s.Speaker = of.Role, of.Speaker
+			s.keptEnd = of.SupersededBy != nil && statementOf(p.Payload, true).ValidTo != 0
 		}
 		w.stored[p.ID] = s
 		return err
@@ -674,6 +676,9 @@ func (w *Write) alike(item *memoryItem, similarity float64, other *api.Memory) b
 	}
 	return api.SameText(item.memory.Text, other.Text) && other.Covers(&item.memory, w.now)
 }
+
+// skips reports whether a stored memory may take the place of a new one.
+func (w *Write) skips() bool { return w.dedup != nil && !w.dedup.Action.BySimilarity() }
 
 func (w *Write) similar(similarity float64) bool {
 	return similarity >= w.dedup.Threshold-similarGranted
@@ -699,19 +704,19 @@ func (w *Write) compare(ctx context.Context) (err error) {
 
 // correctedBefore returns the memories that an earlier attempt of the write has corrected. That
 // attempt may have skipped a new memory as a duplicate of one of them. If this attempt did not, the
-// corrected text would be current again. The actions that compare by similarity skip nothing.
+// corrected text would be current again. So they are compared as they were before their marks.
 func (w *Write) correctedBefore(ctx context.Context) (ids []api.PointID, err error) {
 	for i := range w.items {
 		item := &w.items[i]
-		if !item.repeated() || item.memory.Supersedes == nil || w.dedup.Action.BySimilarity() {
+		if !item.repeated() || item.memory.Supersedes == nil || !w.skips() {
 			continue
 		}
 		old, err := w.storedMemory(ctx, *item.memory.Supersedes)
 		if err != nil {
 			return nil, err
 		}
-		// If it ends before its successor begins, the correction has not ended it.
-		if old != nil && refersTo(old.SupersededBy, item.point.ID) && old.ValidTo == item.before.ValidFrom {
+		// One that has kept no end had none, if it ends where its successor begins.
+		if old != nil && refersTo(old.SupersededBy, item.point.ID) && (old.keptEnd || old.ValidTo == item.before.ValidFrom) {
 			ids = append(ids, *item.memory.Supersedes)
 		}
 	}
@@ -806,9 +811,9 @@ func (w *Write) compareLocal(ctx context.Context) error {
 					continue
 				}
 				if stored == nil {
-					stored = new(statementOf(row.Payload))
-					if slices.Contains(w.corrected, id) {
-						stored.ValidTo = 0 // the correction has set it
+					stored = new(statementOf(row.Payload, slices.Contains(w.corrected, id)))
+					if !stored.Current(w.now) { // it had ended before its correction
+						return true
 					}
 				}
 				if w.alike(item, similarity, stored) {
@@ -907,6 +912,7 @@ func (w *Write) marks(id api.PointID, s *storedMemory) (ops []api.Operation, err
 		Pinned       bool          `json:"pinned,omitempty"`
 		SupersededBy *api.PointID  `json:"superseded_by,omitempty"`
 		ValidTo      *api.Datetime `json:"valid_to,omitempty"`
+		OriginalEnd  api.Datetime  `json:"_original_valid_to,omitzero"` // see originalEndKey
 	}{Pinned: s.pinned, SupersededBy: s.successor}
 	if s.refreshed {
 		set.memoryUse, set.Importance = &memoryUse{s.Uses, s.LastUsed}, s.Importance
@@ -917,6 +923,13 @@ func (w *Write) marks(id api.PointID, s *storedMemory) (ops []api.Operation, err
 			until = min(until, s.ValidTo)
 		}
 		set.ValidTo = &until
+		switch {
+		case !w.keyed || !w.skips():
+		case s.SupersededBy == nil:
+			set.OriginalEnd = s.ValidTo
+		case *s.SupersededBy != *s.successor:
+			set.OriginalEnd = -1 // any time in the past: an earlier correction has hidden it from dedup
+		}
 	}
 	op := api.Operation{Kind: api.OpSetPayload, IDs: []api.PointID{id}, Filter: AnyMemory()}
 	if op.Payload, err = json.Marshal(set); err != nil {
