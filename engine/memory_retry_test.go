@@ -205,7 +205,7 @@ func TestSupersededMemoryIsNoDuplicate(t *testing.T) {
 }
 
 // TestRepeatedWriteKeepsTextWhoseDuplicateIsGone: the corrected memory does not last long enough to
-// take the place of the one that the first attempt has chosen.
+// replace the duplicate of the first attempt.
 func TestRepeatedWriteKeepsTextWhoseDuplicateIsGone(t *testing.T) {
 	t.Parallel()
 	for _, end := range []api.Datetime{-validDay, validDay} {

@@ -353,8 +353,8 @@ func memoryOf(object []byte) (m api.Memory) {
 	return m
 }
 
-// statementOf reads the text of a stored memory and its period of validity. With unmarked, the
-// end is the one that it had before Write.marks.
+// statementOf reads the text of a stored memory and its period of validity. With unmarked, it
+// takes the end from originalEndKey.
 func statementOf(object []byte, unmarked bool) (m api.Memory) {
 	parsed, err := payload.Parse(object)
 	if err != nil {

@@ -715,7 +715,7 @@ func (w *Write) correctedBefore(ctx context.Context) (ids []api.PointID, err err
 		if err != nil {
 			return nil, err
 		}
-		// One that has kept no end had none, if it ends where its successor begins.
+		// If no end was kept and the memory ends where its successor begins, it had no end before.
 		if old != nil && refersTo(old.SupersededBy, item.point.ID) && (old.keptEnd || old.ValidTo == item.before.ValidFrom) {
 			ids = append(ids, *item.memory.Supersedes)
 		}
