@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/flags/flagstest"
+	"github.com/vectord/vectord/flags/flagstest"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/internal/wire"
 	"github.com/vectord/vectord/server"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/flags"
+	"github.com/vectord/vectord/flags"
 	"github.com/vectord/vectord/internal/testutil"
 )
 

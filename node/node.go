@@ -20,9 +20,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/flags"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/clock"
-	"github.com/vectord/vectord/internal/flags"
 	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/simd"

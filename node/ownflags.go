@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/flags"
 	"github.com/vectord/vectord/internal/durable"
-	"github.com/vectord/vectord/internal/flags"
 )
 
 // flagFile keeps the flags of a ledger's member in a file. Each party switches the optimizations of

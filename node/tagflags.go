@@ -1,7 +1,7 @@
 package node
 
 import (
-	"github.com/vectord/vectord/internal/flags"
+	"github.com/vectord/vectord/flags"
 	"github.com/vectord/vectord/scheduler"
 )
 

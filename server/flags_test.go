@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/flags/flagstest"
+	"github.com/vectord/vectord/flags/flagstest"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 )

@@ -10,8 +10,8 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/flags/flagstest"
 	"github.com/vectord/vectord/internal/auth"
-	"github.com/vectord/vectord/internal/flags/flagstest"
 	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/memory"
 )

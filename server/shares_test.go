@@ -15,8 +15,8 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/flags/flagstest"
 	"github.com/vectord/vectord/internal/auth/token"
-	"github.com/vectord/vectord/internal/flags/flagstest"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/internal/testutil/oracle"

@@ -17,8 +17,8 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/flags"
 	"github.com/vectord/vectord/internal/clock"
-	"github.com/vectord/vectord/internal/flags"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/gossip"
 	"github.com/vectord/vectord/replication/logstore"

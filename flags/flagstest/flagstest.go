@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/flags"
+	"github.com/vectord/vectord/flags"
 )
 
 // Store implements flags.Store in memory. Tests set its time.

@@ -13,8 +13,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/flags"
-	"github.com/vectord/vectord/internal/flags/flagstest"
+	"github.com/vectord/vectord/flags"
+	"github.com/vectord/vectord/flags/flagstest"
 )
 
 // running runs f in virtual time, which the store follows, with a manager that leads.

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/flags"
-	"github.com/vectord/vectord/internal/flags/flagstest"
+	"github.com/vectord/vectord/flags"
+	"github.com/vectord/vectord/flags/flagstest"
 )
 
 // flagOf returns the flag that a JSON text describes.
