@@ -11,9 +11,9 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/flags/flagstest"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/internal/wire"
 	"github.com/vectord/vectord/server"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // withFlags returns a client of a server with feature flags.

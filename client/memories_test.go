@@ -8,8 +8,8 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/server"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // told is an engine that records the arguments of calls about memories.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/server"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // asked is an engine that records the query and finds nothing.

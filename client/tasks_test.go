@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/server"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // said has the arguments of a call to the scheduler.

@@ -20,7 +20,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/logentry"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // memoryBench is an engine with a collection for memories, whose vectors have two components.

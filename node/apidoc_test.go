@@ -17,9 +17,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/internal/testutil/apicheck"
 	"github.com/vectord/vectord/models/embedding/minilm/minilmtest"
 	"github.com/vectord/vectord/server"
+	"github.com/vectord/vectord/test/apicheck"
 )
 
 // referenceDir has the pages with the examples, which mention documentedDataDir.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/storage/storagetest"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // check tests a property with a number of random histories, or with the number in -rapid.checks.

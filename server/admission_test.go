@@ -19,7 +19,7 @@ import (
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // busyModel is a model whose searches pass a gate that admits one at a time. They run until the

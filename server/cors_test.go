@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 func TestPagesOfOtherSites(t *testing.T) {

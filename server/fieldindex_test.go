@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // buildsSlowly is an engine whose payload indexes are never ready before the request ends.

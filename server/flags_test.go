@@ -13,7 +13,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/flags/flagstest"
 	"github.com/vectord/vectord/internal/quota"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 func startWithFlags(t *testing.T, o Options) *harness {

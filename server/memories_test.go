@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/internal/auth/token"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 const memoriesOfC = "/collections/c/memories"

@@ -18,7 +18,7 @@ import (
 	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/internal/monitor"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 func TestAccess(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/vectord/vectord/internal/testutil/apicheck"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/apicheck"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // descriptions returns the server's own OpenAPI description and, if available, Qdrant's.

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/server/internal/apidoc"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // TestUnknownParameters checks that a misspelled parameter is an error on vectord's own routes, and

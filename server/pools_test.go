@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // fakePools records the sizes that a pool is given.

@@ -12,8 +12,8 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/flags/flagstest"
 	"github.com/vectord/vectord/internal/auth"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/memory"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // callAlone passes one request to a group of handlers, without a Server. It returns the result, or

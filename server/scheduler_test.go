@@ -11,7 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // fakeScheduler keeps queues, agents and states in maps. Tests define what it does with tasks.

@@ -17,9 +17,9 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/apicheck"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/internal/wire"
+	"github.com/vectord/vectord/test/apicheck"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 var _ Engine = (*oracle.Model)(nil)

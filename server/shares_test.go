@@ -19,7 +19,7 @@ import (
 	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // beginBody sends a request with only the beginning of a body of the given size.

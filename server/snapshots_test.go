@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // form returns a multipart body and its content type. parts has alternating names and contents.

@@ -15,7 +15,7 @@ import (
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/internal/backend"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // fakeTeams has teams on the nodes 1 to copies. All teams share the same tasks, or another server

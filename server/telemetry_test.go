@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 func TestTelemetry(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/internal/wire"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // TestUpsertMessage checks that points are accepted as an upsert message of the TCP protocol.

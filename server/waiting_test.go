@@ -12,7 +12,7 @@ import (
 
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 func (c *fakeCluster) LogID() uint32 { return c.logID }

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/vectord/vectord/internal/quota"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 func copies[T any](n int, element T) []T { return slices.Repeat([]T{element}, n) }

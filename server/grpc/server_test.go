@@ -33,7 +33,7 @@ import (
 	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // methodsOf calls f for every method of the four services, as found in their descriptors.

@@ -20,7 +20,7 @@ import (
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // TestIdleConnectionsLockNobodyOut opens more idle connections than the server accepts. New clients

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	grpcserver "github.com/vectord/vectord/server/grpc"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 func TestGoClientDoesNotWarn(t *testing.T) {

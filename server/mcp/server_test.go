@@ -23,9 +23,9 @@ import (
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/server"
 	mcpserver "github.com/vectord/vectord/server/mcp"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 var _ mcpserver.Scheduler = (*memoryScheduler)(nil)

@@ -13,9 +13,9 @@ import (
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/internal/wire"
 	tcpserver "github.com/vectord/vectord/server/tcp"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 const hitBytes = 8 << 20 // more than the buffers of a socket hold

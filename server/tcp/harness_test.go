@@ -14,8 +14,8 @@ import (
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	tcpserver "github.com/vectord/vectord/server/tcp"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // fake is a scheduler that keeps tasks in the order of their submission and records the calls.

@@ -25,9 +25,9 @@ import (
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/testutil"
-	"github.com/vectord/vectord/internal/testutil/oracle"
 	"github.com/vectord/vectord/internal/wire"
 	tcpserver "github.com/vectord/vectord/server/tcp"
+	"github.com/vectord/vectord/test/oracle"
 )
 
 // TestOrder checks that the tasks of one producer arrive in order and in batches.

@@ -22,7 +22,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/vectord/vectord/internal/testutil/apicheck"
+	"github.com/vectord/vectord/test/apicheck"
 )
 
 const (

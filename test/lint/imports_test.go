@@ -48,7 +48,7 @@ var owners = map[string][]string{
 	"github.com/minio/minio-go":        {"cmd/vectord"},
 	"github.com/modelcontextprotocol":  {"server/mcp", "test/mcp"},
 	"github.com/parquet-go":            {"importer/table"},
-	"github.com/santhosh-tekuri":       {"internal/testutil/apicheck"},
+	"github.com/santhosh-tekuri":       {"test/apicheck"},
 	"github.com/standard-webhooks":     {"node", "scheduler/webhook"},
 	"github.com/tinylib/msgp":          {"internal/wire"},
 	"github.com/valyala/fasthttp":      {"server"},
@@ -98,7 +98,7 @@ func TestViolationsAreReported(t *testing.T) {
 	f(build.Package{ImportPath: "index/hnsw", Imports: imports(module+"/api", module+"/index/quant")}, "")
 	f(build.Package{ImportPath: "index", Imports: imports(module + "/storage")}, "a layer above")
 	f(build.Package{ImportPath: "client", XTestImports: imports(module + "/server")}, "")
-	f(build.Package{ImportPath: "server", Imports: imports(module + "/internal/testutil/oracle")}, "only tests may")
+	f(build.Package{ImportPath: "server", Imports: imports(module + "/internal/testutil")}, "only tests may")
 	f(build.Package{ImportPath: "storage", Imports: imports("github.com/cockroachdb/pebble/v2/vfs")}, "")
 	f(build.Package{ImportPath: "engine", TestImports: imports("github.com/cockroachdb/pebble/v2/vfs")}, "only storage, ")
 	f(build.Package{ImportPath: "client", Imports: imports("github.com/valyala/fasthttp")}, "only server may")
