@@ -183,19 +183,19 @@ func (db *DB) Documents() api.Documents { return db.guard.Documents(db.node.Memo
 func (db *DB) Snapshots() api.Snapshots { return db.guard.Snapshots(db.node.Engine()) }
 
 // Queues manages the queues of tasks. A task or an agent that names a new queue creates it.
-func (db *DB) Queues() api.Queues { return db.guard.Queues(db.node.Tasks()) }
+func (db *DB) Queues() api.Queues { return db.guard.Queues(db.node.Scheduler().Queues()) }
 
 // Tasks submits, leases, completes and reads tasks.
-func (db *DB) Tasks() api.Tasks { return db.guard.Tasks(db.node.Tasks()) }
+func (db *DB) Tasks() api.Tasks { return db.guard.Tasks(db.node.Scheduler().Tasks()) }
 
 // Agents manages the agents that lease tasks.
-func (db *DB) Agents() api.Agents { return db.guard.Agents(db.node.Tasks()) }
+func (db *DB) Agents() api.Agents { return db.guard.Agents(db.node.Scheduler().Agents()) }
 
 // Router shows and corrects which agents get which tasks.
-func (db *DB) Router() api.Router { return db.guard.Router(db.node.Tasks()) }
+func (db *DB) Router() api.Router { return db.guard.Router(db.node.Scheduler().Router()) }
 
 // States keeps the values that agents share.
-func (db *DB) States() api.States { return db.guard.States(db.node.Tasks()) }
+func (db *DB) States() api.States { return db.guard.States(db.node.Scheduler().States()) }
 
 // Backup implements api.Database.
 func (db *DB) Backup(ctx context.Context, w io.Writer) error {

@@ -78,9 +78,6 @@ func (q *MemoryQuery) SetDefaults() { q.Limit, q.Select.Payload = cmp.Or(q.Limit
 // SetDefaults chooses DefaultLimit, and selects the payload, which has the fields of a Memory.
 func (l *MemoryList) SetDefaults() { l.Limit, l.Select.Payload = cmp.Or(l.Limit, DefaultLimit), true }
 
-// SetDefaults chooses DefaultLimit.
-func (r *RouteRequest) SetDefaults() { r.Limit = cmp.Or(r.Limit, DefaultLimit) }
-
 // SetDefaults chooses DefaultStateLimit.
 func (l *StateList) SetDefaults() { l.Limit = cmp.Or(l.Limit, DefaultStateLimit) }
 

@@ -18,15 +18,16 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // Route measures how long it takes to choose an agent for a task, and how evenly the tasks are
 // distributed among the agents.
 type Route struct {
-	Node    TaskNode
-	Cases   []RouteCase
-	Dim     int // dimension of the vectors of tasks and agents
-	Samples int // tasks per case
+	Scheduler backend.Scheduler
+	Cases     []RouteCase
+	Dim       int // dimension of the vectors of tasks and agents
+	Samples   int // tasks per case
 
 	Policies []api.RoutingPolicy // policies whose balance is measured
 	Agents   int                 // number of agents for the balance
@@ -167,15 +168,15 @@ func (r *Route) assign(ctx context.Context, c RouteCase, progress func(string)) 
 	config.Durability, config.MaxDepth, config.LeaseSeconds = api.InMemory, api.MaxQueueTasks,
 		api.MaxLeaseSeconds
 	config.Routing.MinSimilarity = 0.75 // so that no agent gets a task that does not fit it
-	if err := r.Node.PutQueue(ctx, a.queue, config); err != nil {
+	if err := r.Scheduler.Queues().Put(ctx, a.queue, config); err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, r.Node.DeleteQueue(context.WithoutCancel(ctx), a.queue, true)) }()
+	defer func() { err = errors.Join(err, r.Scheduler.Queues().Delete(context.WithoutCancel(ctx), a.queue, true)) }()
 	progress(fmt.Sprintf("registering %d agents", c.Agents))
 	defer func() {
 		ctx := context.WithoutCancel(ctx)
 		err = errors.Join(err, Each(ctx, routeClients, c.Agents,
-			func(i int) error { return r.Node.RemoveAgent(ctx, a.agent(i)) }))
+			func(i int) error { return r.Scheduler.Agents().Remove(ctx, a.agent(i)) }))
 	}()
 	a.vectors = make([][]float32, c.Agents)
 	for i := range a.vectors {
@@ -185,7 +186,7 @@ func (r *Route) assign(ctx context.Context, c RouteCase, progress func(string)) 
 		}
 	}
 	err = Each(ctx, routeClients, c.Agents, func(i int) error {
-		return r.Node.RegisterAgent(ctx, a.agent(i),
+		return r.Scheduler.Agents().Register(ctx, a.agent(i),
 			api.AgentConfig{Queues: []string{a.queue}, Vectors: a.vectors[i : i+1],
 				LeaseTTLSeconds: api.MaxLeaseSeconds})
 	})
@@ -196,7 +197,7 @@ func (r *Route) assign(ctx context.Context, c RouteCase, progress func(string)) 
 	if err := a.fill(ctx, func() int { return 0 }, c.Queued+1); err != nil {
 		return nil, err
 	}
-	held, err := r.Node.Lease(ctx, api.LeaseRequest{Queue: a.queue, AgentID: a.agent(0), WaitMS: routePollMS})
+	held, err := r.Scheduler.Tasks().Lease(ctx, api.LeaseRequest{Queue: a.queue, AgentID: a.agent(0), WaitMS: routePollMS})
 	if err != nil || len(held) != 1 {
 		return nil, fmt.Errorf("the first agent got %d tasks, expected 1: %w", len(held), err)
 	}
@@ -219,7 +220,7 @@ func (r *Route) assign(ctx context.Context, c RouteCase, progress func(string)) 
 
 // renew deletes all tasks in the queue.
 func (a *assignment) renew(ctx context.Context, config api.QueueConfig) error {
-	return errors.Join(a.Node.DeleteQueue(ctx, a.queue, true), a.Node.PutQueue(ctx, a.queue, config))
+	return errors.Join(a.Scheduler.Queues().Delete(ctx, a.queue, true), a.Scheduler.Queues().Put(ctx, a.queue, config))
 }
 
 // fill submits n tasks. Each fits the agent that the function agent returns.
@@ -230,7 +231,7 @@ func (a *assignment) fill(ctx context.Context, agent func() int, n int) error {
 			tasks[i] = a.near(agent())
 		}
 		n -= len(tasks)
-		if err := submitted(a.Node.Submit(ctx, a.queue, tasks)); err != nil {
+		if err := submitted(a.Scheduler.Tasks().Submit(ctx, a.queue, tasks)); err != nil {
 			return err
 		}
 	}
@@ -272,10 +273,11 @@ func (a *assignment) tasksCome(ctx context.Context) (row RouteRow, err error) {
 	for i := 1; i < a.RouteCase.Agents; i++ {
 		agents.Go(func() {
 			for over.Err() == nil {
-				held, err := a.Node.Lease(over, api.LeaseRequest{Queue: a.queue, AgentID: a.agent(i), WaitMS: routePollMS})
+				held, err := a.Scheduler.Tasks().Lease(over, api.LeaseRequest{Queue: a.queue, AgentID: a.agent(i), WaitMS: routePollMS})
 				at := time.Now()
+				err = backend.IgnoreInterruption(over, err)
 				if err == nil && len(held) == 1 {
-					err = complete(ctx, a.Node, &held[0])
+					err = complete(ctx, a.Scheduler.Tasks(), &held[0])
 				}
 				if err != nil || len(held) > 0 {
 					select {
@@ -295,7 +297,7 @@ func (a *assignment) tasksCome(ctx context.Context) (row RouteRow, err error) {
 			return row, ctx.Err()
 		}
 		begin := time.Now()
-		if err := submitted(a.Node.Submit(ctx, a.queue, tasks)); err != nil {
+		if err := submitted(a.Scheduler.Tasks().Submit(ctx, a.queue, tasks)); err != nil {
 			return row, err
 		}
 		select {
@@ -326,7 +328,7 @@ func (a *assignment) agentsCome(ctx context.Context) (row RouteRow, err error) {
 		}
 		agent := a.agent(a.rng.IntN(a.RouteCase.Agents))
 		begin := time.Now()
-		held, err := a.Node.Lease(ctx, api.LeaseRequest{Queue: a.queue, AgentID: agent})
+		held, err := a.Scheduler.Tasks().Lease(ctx, api.LeaseRequest{Queue: a.queue, AgentID: agent})
 		d := time.Since(begin)
 		if err != nil {
 			return row, err
@@ -337,7 +339,7 @@ func (a *assignment) agentsCome(ctx context.Context) (row RouteRow, err error) {
 		if len(held) == 0 { // no task fits this agent
 			continue
 		}
-		if err := complete(ctx, a.Node, &held[0]); err != nil {
+		if err := complete(ctx, a.Scheduler.Tasks(), &held[0]); err != nil {
 			return row, err
 		}
 		if err := a.fill(ctx, func() int { return a.rng.IntN(a.RouteCase.Agents) }, 1); err != nil {
@@ -366,10 +368,10 @@ func (r *Route) balance(ctx context.Context, policy api.RoutingPolicy, d time.Du
 	queue := fmt.Sprintf("bench-balance-%d", tasksQueues.Add(1))
 	config := api.DefaultQueueConfig()
 	config.Durability, config.MaxDepth, config.Routing.Policy = api.InMemory, api.MaxQueueTasks, policy
-	if err := r.Node.PutQueue(ctx, queue, config); err != nil {
+	if err := r.Scheduler.Queues().Put(ctx, queue, config); err != nil {
 		return row, err
 	}
-	defer func() { err = errors.Join(err, r.Node.DeleteQueue(context.WithoutCancel(ctx), queue, true)) }()
+	defer func() { err = errors.Join(err, r.Scheduler.Queues().Delete(context.WithoutCancel(ctx), queue, true)) }()
 	rng := rand.New(rand.NewPCG(r.Seed, 8)) // the same agents for all policies
 	workers, power := make([]*worker, r.Agents), 0.0
 	for i := range workers {
@@ -377,11 +379,11 @@ func (r *Route) balance(ctx context.Context, policy api.RoutingPolicy, d time.Du
 			speed: 1 + rng.Float64()*(balanceSpeedMax-1)}
 		workers[i] = w
 		power += float64(w.capacity) * w.speed
-		if err := r.Node.RegisterAgent(ctx, w.id,
+		if err := r.Scheduler.Agents().Register(ctx, w.id,
 			api.AgentConfig{Queues: []string{queue}, Capacity: w.capacity}); err != nil {
 			return row, err
 		}
-		defer func() { err = errors.Join(err, r.Node.RemoveAgent(context.WithoutCancel(ctx), w.id)) }()
+		defer func() { err = errors.Join(err, r.Scheduler.Agents().Remove(context.WithoutCancel(ctx), w.id)) }()
 	}
 	begin := time.Now()
 	from, to, end := begin.Add(d/10), begin.Add(d*9/10), begin.Add(d)
@@ -416,9 +418,9 @@ func (r *Route) balance(ctx context.Context, policy api.RoutingPolicy, d time.Du
 					}
 					continue
 				}
-				held, err := r.Node.Lease(over,
+				held, err := r.Scheduler.Tasks().Lease(over,
 					api.LeaseRequest{Queue: queue, AgentID: w.id, MaxTasks: free, WaitMS: tasksWaitMillis})
-				if err != nil {
+				if err := backend.IgnoreInterruption(over, err); err != nil {
 					fail(err)
 					return
 				}
@@ -441,7 +443,7 @@ func (r *Route) balance(ctx context.Context, policy api.RoutingPolicy, d time.Du
 						if a, b := latest(at, from), earliest(done, to); b.After(a) {
 							w.busy.Add(int64(b.Sub(a)))
 						}
-						if err := complete(ctx, r.Node, &held[i]); err != nil && over.Err() == nil {
+						if err := complete(ctx, r.Scheduler.Tasks(), &held[i]); err != nil && over.Err() == nil {
 							fail(err)
 						}
 						count.Add(1)
@@ -459,7 +461,7 @@ func (r *Route) balance(ctx context.Context, policy api.RoutingPolicy, d time.Du
 		}
 		payload := `"` + strconv.FormatInt(int64(math.Exp(mu2+balanceSigma*rng.NormFloat64())), 10) + " " +
 			strconv.FormatInt(int64(time.Since(begin)), 10) + `"`
-		if err := submitted(r.Node.Submit(ctx, queue, []api.NewTask{{Payload: []byte(payload)}})); err != nil {
+		if err := submitted(r.Scheduler.Tasks().Submit(ctx, queue, []api.NewTask{{Payload: []byte(payload)}})); err != nil {
 			fail(err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // TaskClient is a connection to the tasks of a node: inside the process, over TCP or over HTTP.
@@ -22,15 +23,6 @@ type TaskClient interface {
 	Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error)
 	Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error)
 	Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error)
-}
-
-// TaskNode is a node on which the benchmarks create queues and agents.
-type TaskNode interface {
-	TaskClient
-	PutQueue(ctx context.Context, name string, config api.QueueConfig) error
-	DeleteQueue(ctx context.Context, name string, force bool) error
-	RegisterAgent(ctx context.Context, id string, config api.AgentConfig) error
-	RemoveAgent(ctx context.Context, id string) error
 }
 
 // Protocol is a way to reach a node, with its name in reports.
@@ -75,7 +67,7 @@ func (d httpClient) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallO
 // Tasks measures how many tasks per second a node can handle with each protocol. Each task is
 // submitted, leased and completed. It can also measure the latencies at half of that rate.
 type Tasks struct {
-	Node       TaskNode
+	Scheduler  backend.Scheduler
 	Protocols  []Protocol
 	Durability api.Durability
 	Batch      int // tasks per request, and tasks that an agent leases at once
@@ -253,17 +245,17 @@ func (t *Tasks) measure(ctx context.Context, protocol Protocol, rate float64) (r
 	r.room.free, r.room.more.L = t.UnderWay, &r.room.mu
 	config := api.DefaultQueueConfig()
 	config.Durability, config.MaxDepth = t.Durability, api.MaxQueueTasks
-	if err := t.Node.PutQueue(ctx, r.queue, config); err != nil {
+	if err := t.Scheduler.Queues().Put(ctx, r.queue, config); err != nil {
 		return row, err
 	}
-	defer func() { err = errors.Join(err, t.Node.DeleteQueue(ctx, r.queue, true)) }()
+	defer func() { err = errors.Join(err, t.Scheduler.Queues().Delete(ctx, r.queue, true)) }()
 	for i := range t.Agents {
 		id := r.agent(i)
-		if err := t.Node.RegisterAgent(ctx, id,
+		if err := t.Scheduler.Agents().Register(ctx, id,
 			api.AgentConfig{Queues: []string{r.queue}, Capacity: api.MaxAgentCapacity}); err != nil {
 			return row, err
 		}
-		defer func() { err = errors.Join(err, t.Node.RemoveAgent(context.WithoutCancel(ctx), id)) }()
+		defer func() { err = errors.Join(err, t.Scheduler.Agents().Remove(context.WithoutCancel(ctx), id)) }()
 	}
 	for range t.Producers + t.Agents {
 		connected, closer, err := protocol.Dial(ctx)
@@ -422,7 +414,7 @@ func (r *tasksRun) work(over, ctx context.Context, c TaskClient, agent string) {
 	for over.Err() == nil && r.failed.Load() == nil {
 		held, err := c.Lease(ctx,
 			api.LeaseRequest{Queue: r.queue, AgentID: agent, MaxTasks: r.Batch, WaitMS: tasksWaitMillis})
-		if err != nil {
+		if err := backend.IgnoreInterruption(ctx, err); err != nil {
 			r.fail(fmt.Errorf("lease: %w", err))
 			return
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/server"
 	"github.com/vectord/vectord/test/oracle"
 )
@@ -23,8 +24,6 @@ type said []any
 // mouthpiece is a scheduler that records the last call and returns the responses that the test has
 // set.
 type mouthpiece struct {
-	server.Scheduler // nil; TestCorrections in node covers the other methods
-
 	asked     said
 	queue     api.QueueInfo
 	responses []api.Submitted
@@ -34,56 +33,109 @@ type mouthpiece struct {
 	agent     api.Agent
 	news      api.AgentNews
 	state     api.State
+	changed   bool
 	n         int
 	err       error
 }
 
-func (m *mouthpiece) PutQueue(_ context.Context, name string, config api.QueueConfig) error {
+// These types are the parts of a mouthpiece. Their embedded interfaces are nil: TestSameCalls in
+// test/system covers the other methods.
+type (
+	spokenQueues struct {
+		backend.Queues
+		*mouthpiece
+	}
+	spokenTasks struct {
+		backend.Tasks
+		*mouthpiece
+	}
+	spokenAgents struct {
+		api.Agents
+		*mouthpiece
+	}
+	spokenRouter struct {
+		api.Router
+		*mouthpiece
+	}
+	spokenStates struct {
+		backend.States
+		*mouthpiece
+	}
+)
+
+func (m *mouthpiece) Queues() backend.Queues { return spokenQueues{mouthpiece: m} }
+func (m *mouthpiece) Tasks() backend.Tasks   { return spokenTasks{mouthpiece: m} }
+func (m *mouthpiece) Agents() api.Agents     { return spokenAgents{mouthpiece: m} }
+func (m *mouthpiece) Router() api.Router     { return spokenRouter{mouthpiece: m} }
+func (m *mouthpiece) States() backend.States { return spokenStates{mouthpiece: m} }
+
+// Patch records the configuration that the patch gives to m.queue.
+func (m spokenQueues) Patch(_ context.Context, name string, p api.QueuePatch) error {
+	config, err := p.Apply(&m.queue.Config)
 	m.asked = said{name, config}
-	return m.err
+	return err
 }
-func (m *mouthpiece) Queue(name string) (api.QueueInfo, error) {
+
+func (m spokenQueues) Get(_ context.Context, name string) (api.QueueInfo, error) {
 	m.asked = said{name}
 	return m.queue, m.err
 }
-func (m *mouthpiece) Queues() []api.QueueInfo { return []api.QueueInfo{m.queue} }
-func (m *mouthpiece) DeleteQueue(_ context.Context, name string, force bool) error {
+
+func (m spokenQueues) List(context.Context) ([]api.QueueInfo, error) {
+	return []api.QueueInfo{m.queue}, m.err
+}
+
+func (m spokenQueues) Delete(_ context.Context, name string, force bool) error {
 	m.asked = said{name, force}
 	return m.err
 }
-func (m *mouthpiece) Submit(_ context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+
+func (m spokenTasks) Submit(_ context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	m.asked = said{queue, tasks}
 	return m.responses, m.err
 }
-func (m *mouthpiece) Lease(_ context.Context, r api.LeaseRequest) ([]api.Task, error) {
+
+func (m spokenTasks) Lease(_ context.Context, r api.LeaseRequest) ([]api.Task, error) {
 	m.asked = said{r}
 	return m.tasks, m.err
 }
-func (m *mouthpiece) Call(_ context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
+
+func (m spokenTasks) Call(_ context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	m.asked = said{calls}
 	return m.outcomes, m.err
 }
-func (m *mouthpiece) Cancel(_ context.Context, id api.TaskID) (api.Task, error) {
+
+func (m spokenTasks) CallOne(_ context.Context, call api.TaskCall) (api.CallOutcome, error) {
+	m.asked = said{call}
+	return m.outcomes[0], m.err
+}
+
+func (m spokenTasks) Cancel(_ context.Context, id api.TaskID) (api.Task, error) {
 	m.asked = said{id}
 	return m.tasks[0], m.err
 }
-func (m *mouthpiece) GiveInput(_ context.Context, id api.TaskID, a api.Answer) (api.Task, error) {
+
+func (m spokenTasks) GiveInput(_ context.Context, id api.TaskID, a api.Answer) (api.Task, error) {
 	m.asked = said{id, a}
 	return m.tasks[0], m.err
 }
-func (m *mouthpiece) Task(id api.TaskID) (api.Task, error) {
+
+func (m spokenTasks) Get(_ context.Context, id api.TaskID) (api.Task, error) {
 	m.asked = said{id}
 	return m.tasks[0], m.err
 }
-func (m *mouthpiece) TaskResult(_ context.Context, id api.TaskID) (api.Task, error) {
+
+func (m spokenTasks) Result(_ context.Context, id api.TaskID, _ time.Duration) (api.Task, error) {
 	m.asked = said{id}
 	return m.tasks[0], m.err
 }
-func (m *mouthpiece) TaskResults(_ context.Context, ids []api.TaskID, one bool) ([]api.Task, error) {
-	m.asked = said{ids, one}
+
+func (m spokenTasks) ResultsPage(_ context.Context, ids []api.TaskID, first bool, _ time.Duration) ([]api.Task, error) {
+	m.asked = said{ids, first}
 	return m.tasks, m.err
 }
-func (m *mouthpiece) ScrollTasks(_ context.Context, s api.TaskScroll) ([]api.Task, *api.TaskID, error) {
+
+func (m spokenTasks) Scroll(_ context.Context, s api.TaskScroll) ([]api.Task, *api.TaskID, error) {
 	if reflect.DeepEqual(s, api.HeldBy(s.Agent)) { // part of a registration
 		return nil, nil, nil
 	}
@@ -91,72 +143,107 @@ func (m *mouthpiece) ScrollTasks(_ context.Context, s api.TaskScroll) ([]api.Tas
 	m.asked = said{s}
 	return m.tasks, &m.tasks[0].ID, m.err
 }
-func (m *mouthpiece) CountTasks(s api.TaskScroll) (int, error) {
+
+func (m spokenTasks) Count(_ context.Context, s api.TaskScroll) (int, error) {
 	m.asked = said{s}
 	return m.n, m.err
 }
-func (m *mouthpiece) Decisions(id api.TaskID) ([]api.Decision, error) {
+
+func (m spokenTasks) Decisions(_ context.Context, id api.TaskID) ([]api.Decision, error) {
 	m.asked = said{id}
 	return []api.Decision{m.decision}, m.err
 }
-func (m *mouthpiece) Redrive(_ context.Context, queue string, ids []api.TaskID) (int, error) {
+
+func (m spokenTasks) Redrive(_ context.Context, queue string, ids []api.TaskID) (int, error) {
 	m.asked = said{queue, ids}
 	return m.n, m.err
 }
-func (m *mouthpiece) ChangeTasks(_ context.Context, c api.TaskChange) (int, *api.TaskID, error) {
+
+func (m spokenTasks) RedriveAll(_ context.Context, queue string) (int, error) {
+	m.asked = said{queue}
+	return m.n, m.err
+}
+
+// ChangePage answers with two pages.
+func (m spokenTasks) ChangePage(_ context.Context, c api.TaskChange) (int, *api.TaskID, error) {
 	m.asked = said{c}
 	if c.Select.After == (api.TaskID{}) {
 		return m.n, &api.TaskID{7}, m.err
 	}
 	return 1, nil, m.err
 }
-func (m *mouthpiece) Events(context.Context, string, api.TaskID, uint64, func(api.TaskEvent) error) error {
-	return errors.New("the client has no events")
-}
-func (m *mouthpiece) RegisterAgent(_ context.Context, id string, config api.AgentConfig) error {
+
+func (m spokenAgents) Register(_ context.Context, id string, config api.AgentConfig) error {
 	m.asked = said{id, config}
 	return m.err
 }
-func (m *mouthpiece) Agent(id string) (api.Agent, error) {
+
+func (m spokenAgents) Get(_ context.Context, id string) (api.Agent, error) {
 	m.asked = said{id}
 	return m.agent, m.err
 }
-func (m *mouthpiece) Agents() []api.Agent { return []api.Agent{m.agent} }
-func (m *mouthpiece) RemoveAgent(_ context.Context, id string) error {
+
+func (m spokenAgents) List(context.Context) ([]api.Agent, error) {
+	return []api.Agent{m.agent}, m.err
+}
+
+func (m spokenAgents) Remove(_ context.Context, id string) error {
 	m.asked = said{id}
 	return m.err
 }
-func (m *mouthpiece) HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNews, error) {
+
+func (m spokenAgents) Heartbeat(_ context.Context, id string, h api.AgentHeartbeat) (api.AgentNews, error) {
 	m.asked = said{id, h}
 	return m.news, m.err
 }
-func (m *mouthpiece) DrainAgent(_ context.Context, id string, drain bool) error {
+
+func (m spokenAgents) Drain(_ context.Context, id string, drain bool) error {
 	m.asked = said{id, drain}
 	return m.err
 }
-func (m *mouthpiece) Route(_ context.Context, r api.RouteRequest) (api.Decision, error) {
+
+func (m spokenRouter) Route(_ context.Context, r api.RouteRequest) (api.Decision, error) {
 	m.asked = said{r}
 	return m.decision, m.err
 }
-func (m *mouthpiece) PutState(_ context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
+
+func (m spokenStates) Put(_ context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
 	m.asked = said{key, string(value), w}
 	return m.state, m.err
 }
-func (m *mouthpiece) State(_ context.Context, key string, since uint64) (api.State, error) {
+
+func (m spokenStates) Wait(_ context.Context, key string, since uint64, _ time.Duration) (api.State, bool, error) {
 	m.asked = said{key, since}
+	return m.state, m.changed, m.err
+}
+
+// Get records nothing, because the server calls it only after Wait.
+func (m spokenStates) Get(context.Context, string) (api.State, error) {
 	return m.state, m.err
 }
-func (m *mouthpiece) DeleteState(_ context.Context, key string, ifVersion *uint64) (bool, error) {
+
+func (m spokenStates) Delete(_ context.Context, key string, ifVersion *uint64) (bool, error) {
 	m.asked = said{key, ifVersion}
 	return true, m.err
 }
-func (m *mouthpiece) WriteStates(_ context.Context, changes []api.StateChange) ([]api.State, error) {
+
+func (m spokenStates) Write(_ context.Context, changes []api.StateChange) ([]api.State, error) {
 	m.asked = said{changes}
 	return []api.State{m.state}, m.err
 }
-func (m *mouthpiece) States(l api.StateList) ([]api.State, error) {
+
+func (m spokenStates) List(_ context.Context, l api.StateList) ([]api.State, error) {
 	m.asked = said{l}
 	return []api.State{m.state}, m.err
+}
+
+// ReadPage answers with one state on each page.
+func (m spokenStates) ReadPage(_ context.Context, keys []string) (states []api.State, nextAfter *string, err error) {
+	m.asked = said{keys}
+	if len(keys) > 1 {
+		nextAfter = &keys[0]
+	}
+	return []api.State{m.state}, nextAfter, m.err
 }
 
 // TestTasks makes every call through a server. The scheduler must get the same arguments, and the
@@ -264,7 +351,7 @@ func TestTasks(t *testing.T) {
 	n, err = c.Tasks().Redrive(ctx, "q", []api.TaskID{id})
 	f("redrive", n, err, 5, "q", []api.TaskID{id})
 	n, err = c.Tasks().RedriveAll(ctx, "q")
-	f("redrive all", n, err, 5, "q", []api.TaskID(nil))
+	f("redrive all", n, err, 5, "q")
 	n, err = c.Tasks().Redrive(ctx, "q", []api.TaskID{})
 	f("redrive none", n, err, 5, "q", []api.TaskID{})
 	// A value that was not set must not select everything.
@@ -290,7 +377,7 @@ func TestTasks(t *testing.T) {
 		m.outcomes = []api.CallOutcome{{Status: api.TaskRunning, LeaseExpiresAt: 4,
 			CancelRequested: call.Kind == api.CallHeartbeat, Tasks: []api.TaskID{other}}}
 		outcome, err := c.Tasks().CallOne(ctx, call)
-		f("call", outcome, err, m.outcomes[0], []api.TaskCall{call})
+		f("call", outcome, err, m.outcomes[0], call)
 	}
 	calls := []api.TaskCall{{Kind: api.CallHeartbeat, ID: id, LeaseID: 1},
 		{Kind: api.CallHeartbeat, ID: other, LeaseID: 2}}
@@ -349,10 +436,12 @@ func TestTasks(t *testing.T) {
 		w.SetDefaults()
 		f("put state", state, err, m.state, "a/b", "v", w)
 	}
+	m.changed = true
 	state, changed, err := c.States().Wait(ctx, "a/b", 4, time.Millisecond)
 	f("state", state, err, api.State{Key: "a/b", Value: []byte("v"), ContentType: "text/plain", Version: 5,
 		UpdatedAt: 2000}, "a/b", uint64(4))
 	f("changed", changed, nil, true)
+	m.changed = false
 	state, changed, err = c.States().Wait(ctx, "a/b", 5, 0)
 	f("same state", state, err, api.State{Key: "a/b", Version: 5}, "a/b", uint64(5))
 	f("unchanged", changed, nil, false)
@@ -368,9 +457,8 @@ func TestTasks(t *testing.T) {
 	states, err = c.States().Write(ctx, changes)
 	changes[2].SetDefaults()
 	f("write states", states, err, []api.State{wantState}, changes)
-	m.state.Value = make([]byte, 32<<20) // so that a response has only one of them
 	states, err = c.States().Read(ctx, []string{"a", "b"})
-	f("read states", states, err, []api.State{m.state, m.state}, "b", uint64(0))
+	f("read states", states, err, []api.State{m.state, m.state}, []string{"b"})
 
 	m.err = api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "no such task")
 	if _, err := c.Tasks().Get(ctx, id); StatusOf(err) != 404 || api.CodeOf(err) != api.CodeTaskNotFound {

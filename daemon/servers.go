@@ -60,7 +60,7 @@ func NewServers(n *node.Node, o ServerOptions, e Environment) Servers {
 		overGRPC.Current, overTCP.Current = membership.Current, membership.Current
 		membership.SetServer(httpServer)
 	}
-	return Servers{httpServer, grpcserver.New(n.Engine(), overGRPC), tcpserver.New(n.Tasks(), n.Engine(), overTCP)}
+	return Servers{httpServer, grpcserver.New(n.Engine(), overGRPC), tcpserver.New(n.Scheduler(), n.Engine(), overTCP)}
 }
 
 // HTTPOptions returns the options with which NewServers makes the HTTP server.
@@ -73,7 +73,7 @@ func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
 	if l := n.Ledger(); l != nil {
 		h.Ledger = l
 	} else {
-		h.Scheduler, h.Schedules, h.Webhooks, h.Purger = n.Tasks(), n.Schedules(), n.Webhooks(), n.Purger()
+		h.Scheduler, h.Schedules, h.Webhooks, h.Purger = n.Scheduler(), n.Schedules(), n.Webhooks(), n.Purger()
 	}
 	if membership := n.Membership(); membership != nil {
 		teams, _ := n.Teams()
@@ -84,7 +84,7 @@ func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
 
 func newMCP(n *node.Node, logger *slog.Logger) *mcpserver.Server {
 	o := mcpserver.Options{Memories: n.Memories(), Logger: logger}
-	if tasks := n.Tasks(); tasks != nil { // a member of a ledger has none
+	if tasks := n.Scheduler(); tasks != nil { // a member of a ledger has none
 		o.Scheduler = tasks
 	}
 	return mcpserver.New(n.Engine(), o)

@@ -195,10 +195,10 @@ func (m *Manager) forgetCorrected(ctx context.Context, collection string, stored
 }
 
 func (m *Manager) forgetTasks(ctx context.Context, collection string, s *api.MemorySelector) error {
-	if m.o.Tasks == nil {
+	if m.o.Scheduler == nil {
 		return nil
 	}
-	if _, err := m.o.Tasks.Queue(api.LearningQueue); err != nil {
+	if _, err := m.o.Scheduler.Queues().Get(ctx, api.LearningQueue); err != nil {
 		return nil // there has never been a language model
 	}
 	const collectionPath = "payload.collection"
@@ -213,32 +213,27 @@ func (m *Manager) forgetTasks(ctx context.Context, collection string, s *api.Mem
 			filter.Must = append(filter.Must, exactly(path, key.Value))
 		}
 	}
+
+	tasks := m.o.Scheduler.Tasks()
 	selected := api.TaskScroll{Queue: api.LearningQueue, Filter: filter}
-	if err := m.changeTasks(ctx, selected, api.CancelTasks); err != nil {
+	if _, err := tasks.Change(ctx, api.TaskChange{Select: selected, Action: api.CancelTasks}); err != nil {
 		return err
 	}
+
 	running := selected
 	running.Status = []api.TaskStatus{api.TaskRunning}
-	tasks, _, err := m.o.Tasks.ScrollTasks(ctx, running)
-	for i := range tasks {
-		if tasks[i].CancelRequested {
-			m.running.interrupt(ctx, tasks[i].ID)
+	stopping, _, err := tasks.Scroll(ctx, running)
+	if err != nil {
+		return err
+	}
+	for i := range stopping {
+		if stopping[i].CancelRequested {
+			m.running.interrupt(ctx, stopping[i].ID)
 		}
 	}
-	return cmp.Or(err, m.changeTasks(ctx, selected, api.DeleteTasks))
-}
 
-func (m *Manager) changeTasks(ctx context.Context, selected api.TaskScroll, action api.TaskAction) error {
-	for {
-		_, next, err := m.o.Tasks.ChangeTasks(ctx, api.TaskChange{Select: selected, Action: action})
-		if err != nil || next == nil {
-			return err
-		}
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		selected.After = *next
-	}
+	_, err = tasks.Change(ctx, api.TaskChange{Select: selected, Action: api.DeleteTasks})
+	return err
 }
 
 // running has the attempts on which this process works. The zero value is empty.

@@ -52,17 +52,17 @@ func (j *job) key() string {
 
 // ensureQueue creates the queue, and restores its order if somebody has replaced its settings.
 func (m *Manager) ensureQueue(ctx context.Context) error {
-	queue, err := m.o.Tasks.Queue(api.LearningQueue)
-	config := queue.Config
-	switch {
-	case err != nil:
-		config = api.DefaultQueueConfig()
-		config.MaxAttempts, config.MaxDepth, config.IndexFields = attemptsMax, waitingMax, []string{userPath}
-	case config.Fairness.MaxRunsPerKey == 1:
+	queues := m.o.Scheduler.Queues()
+	if q, err := queues.Get(ctx, api.LearningQueue); err == nil && q.Config.Fairness.MaxRunsPerKey == 1 {
 		return nil
 	}
-	config.Fairness.MaxRunsPerKey = 1
-	return m.o.Tasks.PutQueue(ctx, api.LearningQueue, config)
+
+	initial := api.DefaultQueueConfig()
+	initial.MaxAttempts = attemptsMax
+	initial.MaxDepth = waitingMax
+	initial.IndexFields = []string{userPath}
+	oneRunPerUser := []byte(`{"fairness": {"max_runs_per_key": 1}}`)
+	return queues.Patch(ctx, api.LearningQueue, api.QueuePatch{Initial: &initial, Settings: oneRunPerUser})
 }
 
 // Learn works on tasks until ctx ends. Without a Finder, it returns at once.
@@ -83,21 +83,23 @@ func (m *Manager) Learn(ctx context.Context) {
 
 // serve registers the agent, and works until the scheduler refuses a lease.
 func (m *Manager) serve(ctx context.Context) error {
-	tasks := m.o.Tasks
 	if err := m.ensureQueue(ctx); err != nil {
 		return err
 	}
-	if err := tasks.RegisterAgent(ctx, learnerID, api.AgentConfig{Queues: []string{api.LearningQueue}, Capacity: learnersMax}); err != nil {
+	learner := api.AgentConfig{Queues: []string{api.LearningQueue}, Capacity: learnersMax}
+	if err := m.o.Scheduler.Agents().Register(ctx, learnerID, learner); err != nil {
 		return err
 	}
-	if err := tasks.EndLeases(ctx, learnerID, api.ErrorAgentDied); err != nil { // of an earlier leader
+	if err := m.o.Scheduler.EndLeases(ctx, learnerID, api.ErrorAgentDied); err != nil { // of an earlier leader
 		return err
 	}
+
+	poll := api.LeaseRequest{AgentID: learnerID, MaxTasks: learnersMax, WaitMS: pollMillis, LeaseSeconds: leaseSeconds}
 	var working sync.WaitGroup
 	defer working.Wait()
 	for {
 		// A poll waits while the agent is at its capacity.
-		leased, err := tasks.Lease(ctx, api.LeaseRequest{AgentID: learnerID, MaxTasks: learnersMax, WaitMS: pollMillis, LeaseSeconds: leaseSeconds})
+		leased, err := m.o.Scheduler.Tasks().Lease(ctx, poll)
 		if err != nil || ctx.Err() != nil {
 			return err
 		}
@@ -164,7 +166,7 @@ func (m *Manager) keepingLease(ctx context.Context, task *api.Task, f func(conte
 }
 
 func (m *Manager) call(ctx context.Context, c api.TaskCall) (api.CallOutcome, error) {
-	out, err := m.o.Tasks.Call(ctx, []api.TaskCall{c})
+	out, err := m.o.Scheduler.Tasks().Call(ctx, []api.TaskCall{c})
 	if err != nil {
 		return api.CallOutcome{}, err
 	}
@@ -177,7 +179,7 @@ func (m *Manager) learn(ctx context.Context, task *api.Task) error {
 	if err := json.Unmarshal(task.Payload, &j); err != nil {
 		return api.Errorf(api.KindInvalid, "the payload is no part of a conversation: %v", err)
 	}
-	if !m.o.Tasks.AwaitWrites(ctx, task.ID) {
+	if !m.o.Scheduler.AwaitWrites(ctx, task.ID) {
 		return api.Errorf(api.KindOverloaded, "the messages have not reached all shards of %q yet", j.Collection)
 	}
 	messages, err := m.messagesOf(ctx, &j)

@@ -33,8 +33,8 @@ type Engine interface {
 	Write(ctx context.Context, collection string, ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error)
 }
 
-// Tasks is the scheduler whose completions write to the Engine.
-type Tasks interface {
+// Scheduler is the scheduler whose completions write to the Engine.
+type Scheduler interface {
 	backend.Scheduler
 	EndLeases(ctx context.Context, agentID, reason string) error
 	SubmitWithMemories(ctx context.Context, queue string, task api.NewTask, m api.MemoryEffects) (api.TaskID, error)
@@ -48,10 +48,10 @@ type Finder interface {
 
 // Options configure a Manager.
 type Options struct {
-	Tasks  Tasks            // nil: there are none, and Finder must be nil
-	Finder Finder           // nil: conversations are only stored
-	Now    func() time.Time // nil: time.Now
-	Logger *slog.Logger     // nil: slog.Default()
+	Scheduler Scheduler        // nil: there are none, and Finder must be nil
+	Finder    Finder           // nil: conversations are only stored
+	Now       func() time.Time // nil: time.Now
+	Logger    *slog.Logger     // nil: slog.Default()
 }
 
 // Manager is an Engine that also knows conversations. Its methods are safe for concurrent use. In a
@@ -175,7 +175,7 @@ func (m *Manager) Learning() bool {
 	if m.o.Finder == nil {
 		return false
 	}
-	n, _ := m.o.Tasks.CountTasks(api.TaskScroll{Queue: api.LearningQueue, // without the queue, there are none
+	n, _ := m.o.Scheduler.Tasks().Count(context.Background(), api.TaskScroll{Queue: api.LearningQueue, // without the queue, there are none
 		Status: []api.TaskStatus{api.TaskScheduled, api.TaskQueued, api.TaskRunning}})
 	return n > 0
 }

@@ -640,7 +640,7 @@ func TestForgettingEndsPendingWork(t *testing.T) {
 			}
 			_, err := f.ForgetMemories(t.Context(), "c", selector)
 			testutil.Must(t, err)
-			if n, err := f.node.Tasks().CountTasks(api.TaskScroll{Queue: api.LearningQueue}); !byID && (n != 0 || err != nil) {
+			if n, err := f.node.Scheduler().Tasks().Count(t.Context(), api.TaskScroll{Queue: api.LearningQueue}); !byID && (n != 0 || err != nil) {
 				t.Errorf("%d tasks are left, %v", n, err)
 			}
 			close(goOn)
@@ -680,14 +680,14 @@ func TestPowerCuts(t *testing.T) {
 		}
 		f.remember(c)
 		if i == 0 {
-			queue, err := f.node.Tasks().Queue(api.LearningQueue)
+			queue, err := f.node.Scheduler().Queues().Get(t.Context(), api.LearningQueue)
 			queue.Config.Backoff = api.Backoff{InitialMS: 1, Factor: 1, MaxMS: 1}
-			testutil.Must(t, cmp.Or(err, f.node.Tasks().PutQueue(t.Context(), api.LearningQueue, queue.Config)))
+			testutil.Must(t, cmp.Or(err, f.node.Scheduler().Queues().Put(t.Context(), api.LearningQueue, queue.Config)))
 		}
 	}
 	defer f.node.Close()
 	testutil.Eventually(t, "the tasks", func() bool {
-		n, _ := f.node.Tasks().CountTasks(api.TaskScroll{Queue: api.LearningQueue, Status: []api.TaskStatus{api.TaskCompleted}})
+		n, _ := f.node.Scheduler().Tasks().Count(t.Context(), api.TaskScroll{Queue: api.LearningQueue, Status: []api.TaskStatus{api.TaskCompleted}})
 		return n >= conversations
 	})
 	facts, lastCall := f.list(""), map[string]int{}

@@ -132,12 +132,12 @@ func (m *Manager) storeWithTask(ctx context.Context, j job, messages []api.Memor
 	if err := cmp.Or(err, m.ensureQueue(ctx)); err != nil {
 		return err
 	}
-	id, err := m.o.Tasks.SubmitWithMemories(ctx, api.LearningQueue, api.NewTask{Type: "learn", Payload: payload, FairnessKey: j.key()},
+	id, err := m.o.Scheduler.SubmitWithMemories(ctx, api.LearningQueue, api.NewTask{Type: "learn", Payload: payload, FairnessKey: j.key()},
 		api.MemoryEffects{Collection: j.Collection, Memories: messages})
 	if err != nil {
 		return err
 	}
-	m.o.Tasks.AwaitWrites(ctx, id) // they are durable in any case
+	m.o.Scheduler.AwaitWrites(ctx, id) // they are durable in any case
 	r.Tasks, r.Learning = append(r.Tasks, id), api.TaskQueued
 	return nil
 }
@@ -152,12 +152,12 @@ func (m *Manager) AwaitFacts(ctx context.Context, r *api.Remembered, waitMillis 
 	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
 	for _, id := range r.Tasks {
-		task, err := m.o.Tasks.TaskResult(ctx, id)
+		task, err := m.o.Scheduler.Tasks().Result(ctx, id, time.Until(end))
 		switch {
 		case api.CodeOf(err) == api.CodeTaskNotFound, err == nil && task.Status > api.TaskCompleted:
 			r.Learning = api.TaskFailed
 			return
-		case err != nil || task.Status != api.TaskCompleted || !m.o.Tasks.AwaitWrites(ctx, id):
+		case err != nil || task.Status != api.TaskCompleted || !m.o.Scheduler.AwaitWrites(ctx, id):
 			return
 		}
 	}

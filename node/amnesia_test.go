@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node/internal/cluster"
 	"github.com/vectord/vectord/node/internal/replica"
@@ -242,11 +243,18 @@ func pointIn(collection string) request {
 
 // taskOfTeam is a request that submits a task to the team. It fails unless the node leads the team.
 func taskOfTeam(ctx context.Context, n *Node, i uint64) error {
-	out, err := ledTeam{Teams{n}, "team"}.Submit(ctx, "q", []api.NewTask{{Payload: numberedPayload(i)}})
-	if err != nil {
-		return err
-	}
-	return out[0].Err
+	return submitThrough(ctx, ledTeam{Teams{n}, "team"}, api.NewTask{Payload: numberedPayload(i)})
+}
+
+// submitThrough submits a task to the queue "q", as the TCP server does.
+func submitThrough(ctx context.Context, broker backend.TaskBroker, task api.NewTask) error {
+	return broker.Use(ctx, func(s backend.Scheduler) error {
+		out, err := s.Tasks().SubmitEach(ctx, "q", []api.NewTask{task})
+		if err != nil {
+			return err
+		}
+		return out[0].Err
+	})
 }
 
 // write sends requests to random nodes until ctx ends. The tally counts the acknowledged ones under

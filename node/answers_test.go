@@ -30,7 +30,7 @@ func TestPagesOfManyQueues(t *testing.T) {
 	task := api.NewTask{Payload: []byte(`"` + strings.Repeat("x", size) + `"`)}
 	for i := range queues {
 		claims.Queues = append(claims.Queues, token.Queue{Name: fmt.Sprint("q", i), Access: token.QueueAll})
-		if _, err := n.Tasks().Submit(background, fmt.Sprint("q", i), []api.NewTask{task}); err != nil {
+		if _, err := n.Scheduler().Tasks().Submit(background, fmt.Sprint("q", i), []api.NewTask{task}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -42,7 +42,7 @@ func TestPagesOfManyQueues(t *testing.T) {
 	listed := 0
 	for c := (api.TaskScroll{MaxBytes: 2 * size}); ; {
 		reserved := 0
-		tasks, next, err := caller.Tasks(n.Tasks()).ScrollTasks(counting(&reserved), c)
+		tasks, next, err := caller.Scheduler(n.Scheduler()).Tasks().Scroll(counting(&reserved), c)
 		if err != nil || len(tasks) > 2 || reserved < len(tasks)*size || reserved > 4*size {
 			t.Fatalf("%d tasks reserved %d bytes, %v", len(tasks), reserved, err)
 		}

@@ -80,7 +80,7 @@ func (s *specimen) build(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	change := func(n *Node, first uint64) {
 		upsert(t, n.Engine(), first, clusteredOf(rng, 20, formatDim))
-		_, err := n.Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: fmt.Append(nil, first)}})
+		_, err := n.Scheduler().Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: fmt.Append(nil, first)}})
 		testutil.Must(t, err)
 		for i := first; s.member && i < first+10; i++ {
 			testutil.Must(t, pointIn("placed")(t.Context(), n, i))

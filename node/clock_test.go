@@ -94,7 +94,7 @@ func wantVisible(t *testing.T, db *engine.Coordinator, collection string, want i
 func submitTo(t *testing.T, s *scheduler.Scheduler, queue string, task api.NewTask) api.TaskID {
 	t.Helper()
 	task.Payload = []byte("1")
-	submitted, err := s.Submit(t.Context(), queue, []api.NewTask{task})
+	submitted, err := s.Tasks().Submit(t.Context(), queue, []api.NewTask{task})
 	if err != nil || submitted[0].Err != nil {
 		t.Fatal(submitted, err)
 	}
@@ -103,7 +103,7 @@ func submitTo(t *testing.T, s *scheduler.Scheduler, queue string, task api.NewTa
 
 func wantStatus(t *testing.T, s *scheduler.Scheduler, what string, id api.TaskID, want api.TaskStatus) {
 	t.Helper()
-	if task, err := s.Task(id); task.Status != want || err != nil {
+	if task, err := s.Tasks().Get(background, id); task.Status != want || err != nil {
 		t.Errorf("%s is %v, want %v: %v", what, task.Status, want, err)
 	}
 }
@@ -112,10 +112,10 @@ func wantStatus(t *testing.T, s *scheduler.Scheduler, what string, id api.TaskID
 func leaseNew(t *testing.T, s *scheduler.Scheduler, queue string, seconds int) api.TaskID {
 	t.Helper()
 	id := submitTo(t, s, queue, api.NewTask{})
-	if err := s.RegisterAgent(t.Context(), queue, api.AgentConfig{Queues: []string{queue}}); err != nil {
+	if err := s.Agents().Register(t.Context(), queue, api.AgentConfig{Queues: []string{queue}}); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := s.Lease(t.Context(), api.LeaseRequest{AgentID: queue, LeaseSeconds: seconds}); len(got) != 1 {
+	if got, err := s.Tasks().Lease(t.Context(), api.LeaseRequest{AgentID: queue, LeaseSeconds: seconds}); len(got) != 1 {
 		t.Fatal(got, err)
 	}
 	return id
@@ -158,9 +158,9 @@ func wantTicking(t *testing.T, n *Node, name string, d time.Duration) {
 type perishable struct{ later, urgent, running, ended api.TaskID }
 
 func (s *timed) putPerishable() (p perishable) {
-	t, tasks := s.t, s.Tasks()
+	t, tasks := s.t, s.Scheduler()
 	putExpiring(t, s.Engine(), "c", api.DefaultCollectionConfig(2, api.Dot))
-	_, err := tasks.PutState(t.Context(), "state", []byte("1"), api.StateWrite{TTLSeconds: 86_400})
+	_, err := tasks.States().Put(t.Context(), "state", []byte("1"), api.StateWrite{TTLSeconds: 86_400})
 	s.must(err)
 	putTicker(t, s.Node, "s")
 	p.later = submitTo(t, tasks, "q", api.NewTask{RunAt: fromNow(oneDay)})
@@ -187,13 +187,13 @@ func TestClockComesBack(t *testing.T) {
 				time.Sleep(2 * time.Second)
 
 				wantVisible(t, s.Engine(), "c", 10)
-				_, err := s.Tasks().State(t.Context(), "state", 0)
+				_, err := s.Scheduler().States().Get(t.Context(), "state")
 				s.must(err)
-				wantStatus(t, s.Tasks(), "the task for tomorrow", p.later, api.TaskScheduled)
-				wantStatus(t, s.Tasks(), "the task with a deadline", p.urgent, api.TaskQueued)
-				wantStatus(t, s.Tasks(), "the running task", p.running, api.TaskRunning)
-				wantStatus(t, s.Tasks(), "the ended task", p.ended, api.TaskFailed)
-				wantWorking(t, s.Tasks(), 0)
+				wantStatus(t, s.Scheduler(), "the task for tomorrow", p.later, api.TaskScheduled)
+				wantStatus(t, s.Scheduler(), "the task with a deadline", p.urgent, api.TaskQueued)
+				wantStatus(t, s.Scheduler(), "the running task", p.running, api.TaskRunning)
+				wantStatus(t, s.Scheduler(), "the ended task", p.ended, api.TaskFailed)
+				wantWorking(t, s.Scheduler(), 0)
 				wantTicking(t, s.Node, "s", 0)
 			})
 		})
@@ -232,15 +232,15 @@ func TestRealPause(t *testing.T) {
 				p := s.putPerishable()
 				s.restart(pause)
 				wantVisible(t, s.Engine(), "c", 0)
-				wantWorking(t, s.Tasks(), pause)
+				wantWorking(t, s.Scheduler(), pause)
 				wantTicking(t, s.Node, "s", pause)
 				s.restart(pause) // the hold is stored
-				wantStatus(t, s.Tasks(), "the task that is due", p.later, api.TaskQueued)
-				wantStatus(t, s.Tasks(), "the late task", p.urgent, api.TaskScheduled)
+				wantStatus(t, s.Scheduler(), "the task that is due", p.later, api.TaskQueued)
+				wantStatus(t, s.Scheduler(), "the late task", p.urgent, api.TaskScheduled)
 
 				endHold(s)
 				time.Sleep(12 * time.Second)
-				wantStatus(t, s.Tasks(), "the late task", p.urgent, api.TaskFailed)
+				wantStatus(t, s.Scheduler(), "the late task", p.urgent, api.TaskFailed)
 				s.restart(0) // shows what is gone for good
 				wantVisible(t, s.Engine(), "c", 0)
 			})
@@ -264,10 +264,10 @@ func TestRepairTime(t *testing.T) {
 		_, err := s.ConfirmTime(t.Context())
 		s.must(err)
 		putTicker(t, s.Node, "s")
-		delayed := submitTo(t, s.Tasks(), "q", api.NewTask{DelayMS: 20_000})
-		early := submitTo(t, s.Tasks(), "q", api.NewTask{RunAt: fromNow(oneDay)})
-		running := leaseNew(t, s.Tasks(), "work", 15)
-		_, err = s.Tasks().PutState(t.Context(), "state", []byte("1"), api.StateWrite{TTLSeconds: 20})
+		delayed := submitTo(t, s.Scheduler(), "q", api.NewTask{DelayMS: 20_000})
+		early := submitTo(t, s.Scheduler(), "q", api.NewTask{RunAt: fromNow(oneDay)})
+		running := leaseNew(t, s.Scheduler(), "work", 15)
+		_, err = s.Scheduler().States().Put(t.Context(), "state", []byte("1"), api.StateWrite{TTLSeconds: 20})
 		s.must(err)
 		time.Sleep(3 * time.Second)
 		s.restart(0)
@@ -277,15 +277,15 @@ func TestRepairTime(t *testing.T) {
 			}
 		}
 		s.restart(0) // the repair is stored
-		wantWorking(t, s.Tasks(), 0)
+		wantWorking(t, s.Scheduler(), 0)
 		wantTicking(t, s.Node, "s", 0)
-		wantStatus(t, s.Tasks(), "the delayed task", delayed, api.TaskScheduled)
-		wantStatus(t, s.Tasks(), "the running task", running, api.TaskRunning)
+		wantStatus(t, s.Scheduler(), "the delayed task", delayed, api.TaskScheduled)
+		wantStatus(t, s.Scheduler(), "the running task", running, api.TaskRunning)
 		time.Sleep(15 * time.Second)
-		wantStatus(t, s.Tasks(), "the delayed task", delayed, api.TaskQueued)
-		wantStatus(t, s.Tasks(), "the task for tomorrow", early, api.TaskScheduled)
-		wantStatus(t, s.Tasks(), "the task whose lease is over", running, api.TaskQueued)
-		if _, err := s.Tasks().State(t.Context(), "state", 0); api.KindOf(err) != api.KindNotFound {
+		wantStatus(t, s.Scheduler(), "the delayed task", delayed, api.TaskQueued)
+		wantStatus(t, s.Scheduler(), "the task for tomorrow", early, api.TaskScheduled)
+		wantStatus(t, s.Scheduler(), "the task whose lease is over", running, api.TaskQueued)
+		if _, err := s.Scheduler().States().Get(t.Context(), "state"); api.KindOf(err) != api.KindNotFound {
 			t.Errorf("the state has not expired: %v", err)
 		}
 	})
@@ -355,7 +355,7 @@ func TestOneWrongClock(t *testing.T) {
 				m := wrong.get().Membership()
 				return m.Leading() || m.TransferLeadership(t.Context(), m.Self()) == nil && m.Leading()
 			})
-			wantWorking(t, wrong.get().Tasks(), 0)
+			wantWorking(t, wrong.get().Scheduler(), 0)
 			wantTicking(t, wrong.get(), "s", 0)
 			wantRightTime(t, nodes)
 			wantVisible(t, wrong.get().Engine(), "all", 10)
@@ -399,7 +399,7 @@ func TestLongRepairTimeOfCluster(t *testing.T) {
 			return err == nil
 		})
 		leader := leaderOf(t, nodes).get()
-		wantWorking(t, leader.Tasks(), 0)
+		wantWorking(t, leader.Scheduler(), 0)
 		wantTicking(t, leader, "s", 0)
 		wantRightTime(t, nodes)
 	})

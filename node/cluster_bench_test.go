@@ -233,7 +233,7 @@ func BenchmarkTeams(b *testing.B) {
 		for teams := range len(led) + 1 {
 			of := led[:teams]
 			if teams == 0 {
-				of = []server.Scheduler{leaderOf(b, nodes).get().Tasks()}
+				of = []server.Scheduler{leaderOf(b, nodes).get().Scheduler()}
 			}
 			b.Run(fmt.Sprintf("workers=%d/teams=%d", workers, teams), func(b *testing.B) {
 				var left atomic.Int64
@@ -261,18 +261,18 @@ func BenchmarkTeams(b *testing.B) {
 
 // workAlone submits, leases and completes tasks in its own queue until the counter left reaches 0.
 func workAlone(ctx context.Context, tasks server.Scheduler, name string, left *atomic.Int64) error {
-	if err := tasks.RegisterAgent(ctx, name, api.AgentConfig{Queues: []string{name}}); err != nil {
+	if err := tasks.Agents().Register(ctx, name, api.AgentConfig{Queues: []string{name}}); err != nil {
 		return err
 	}
 	for left.Add(-1) >= 0 {
-		if _, err := tasks.Submit(ctx, name, []api.NewTask{{Payload: []byte(`{"n":1}`)}}); err != nil {
+		if _, err := tasks.Tasks().Submit(ctx, name, []api.NewTask{{Payload: []byte(`{"n":1}`)}}); err != nil {
 			return err
 		}
-		held, err := tasks.Lease(ctx, api.LeaseRequest{AgentID: name, WaitMS: 10_000})
+		held, err := tasks.Tasks().Lease(ctx, api.LeaseRequest{AgentID: name, WaitMS: 10_000})
 		if err != nil || len(held) != 1 {
 			return fmt.Errorf("leased %d tasks: %w", len(held), err)
 		}
-		outcomes, err := tasks.Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: held[0].ID,
+		outcomes, err := tasks.Tasks().Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: held[0].ID,
 			LeaseID: held[0].LeaseID}})
 		if err == nil {
 			err = outcomes[0].Err

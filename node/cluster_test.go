@@ -508,7 +508,7 @@ func TestGrowFromOneServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		upsert(t, alone.Engine(), 1, vectors)
-		if _, err := alone.Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: []byte(`1`)}}); err != nil {
+		if _, err := alone.Scheduler().Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: []byte(`1`)}}); err != nil {
 			t.Fatal(err)
 		}
 		if err := alone.Close(); err != nil {
@@ -520,7 +520,7 @@ func TestGrowFromOneServer(t *testing.T) {
 		upsert(t, nodes[1].get().Engine(), 1000, vectors)
 		hasAll(t, nodes, 2*len(vectors))
 		for i, c := range nodes {
-			if q, err := c.get().Tasks().Queue("q"); err != nil || q.Counts[api.TaskQueued] != 1 {
+			if q, err := c.get().Scheduler().Queues().Get(background, "q"); err != nil || q.Counts[api.TaskQueued] != 1 {
 				t.Errorf("node %d: %+v: %v", i, q, err)
 			}
 		}

@@ -33,7 +33,7 @@ func TestCorrections(t *testing.T) {
 	id := out[0].TaskID
 	held := func(agent string) api.TaskCall {
 		t.Helper()
-		tasks, err := n.Tasks().Lease(ctx, api.LeaseRequest{AgentID: agent, WaitMS: api.MaxLeaseWaitMillis})
+		tasks, err := n.Scheduler().Tasks().Lease(ctx, api.LeaseRequest{AgentID: agent, WaitMS: api.MaxLeaseWaitMillis})
 		must(err)
 		if len(tasks) == 0 {
 			t.Fatalf("agent %s gets no task", agent)

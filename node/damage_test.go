@@ -303,7 +303,7 @@ func TestTasksLeaveRoomOnDisk(t *testing.T) {
 	disk.SetAvailable(1 << 30)
 	node := open(t, disk)
 	defer node.Close()
-	ctx, s := t.Context(), node.Tasks()
+	ctx, s := t.Context(), node.Scheduler()
 	f := func(what string, refused bool, err error) {
 		t.Helper()
 		if refused != (api.KindOf(err) == api.KindNoSpace) || !refused && err != nil {
@@ -311,19 +311,19 @@ func TestTasksLeaveRoomOnDisk(t *testing.T) {
 		}
 	}
 	submit := func() error {
-		out, err := s.Submit(ctx, "q", []api.NewTask{{}})
+		out, err := s.Tasks().Submit(ctx, "q", []api.NewTask{{}})
 		if err != nil {
 			return err
 		}
 		return out[0].Err
 	}
 	state := func(c api.StateChange) error {
-		_, err := s.WriteStates(ctx, []api.StateChange{c})
+		_, err := s.States().Write(ctx, []api.StateChange{c})
 		return err
 	}
 	f("a task", false, submit())
 	f("a state", false, state(api.StateChange{Key: "a", Value: []byte("1")}))
-	f("an agent", false, s.RegisterAgent(ctx, "ann", api.AgentConfig{Queues: []string{"q"}}))
+	f("an agent", false, s.Agents().Register(ctx, "ann", api.AgentConfig{Queues: []string{"q"}}))
 	testutil.Eventually(t, "the disk is measured", func() bool {
 		disk.SetAvailable(10 << 20)
 		return node.replica.DB.AdmitDisk() != nil
@@ -331,9 +331,9 @@ func TestTasksLeaveRoomOnDisk(t *testing.T) {
 
 	f("another task", true, submit())
 	f("another state", true, state(api.StateChange{Key: "b", Value: []byte("1")}))
-	_, err := s.PutState(ctx, "b", []byte("1"), api.StateWrite{})
+	_, err := s.States().Put(ctx, "b", []byte("1"), api.StateWrite{})
 	f("a single state", true, err)
-	_, _, err = s.ChangeTasks(ctx, api.TaskChange{Action: api.UpdateTasks, Select: api.TaskScroll{Queue: "q"}, MaxAttempts: 9})
+	_, _, err = s.Tasks().ChangePage(ctx, api.TaskChange{Action: api.UpdateTasks, Select: api.TaskScroll{Queue: "q"}, MaxAttempts: 9})
 	f("an update of tasks", true, err)
 	f("a collection", true, node.Engine().CreateCollection(ctx, "c", api.DefaultCollectionConfig(2, api.Dot)))
 
@@ -341,13 +341,13 @@ func TestTasksLeaveRoomOnDisk(t *testing.T) {
 	_, err = node.Flags().Put(ctx, "f", api.Flag{DefaultVariant: "on",
 		Variants: map[string]json.RawMessage{"on": []byte("true")}}, "", nil)
 	f("a flag", false, err)
-	leased, err := s.Lease(ctx, api.LeaseRequest{AgentID: "ann"})
+	leased, err := s.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "ann"})
 	f("a lease", false, err)
 	if len(leased) != 1 {
 		t.Fatalf("leased %v", leased)
 	}
 	complete := func(result string) error {
-		out, err := s.Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: leased[0].ID,
+		out, err := s.Tasks().Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: leased[0].ID,
 			LeaseID: leased[0].LeaseID, Result: []byte(strconv.Quote(result))}})
 		if err != nil {
 			return err

@@ -182,7 +182,7 @@ func TestModelsStay(t *testing.T) {
 		t.Fatal(err)
 	}
 	agent := api.AgentConfig{Queues: []string{"old"}, Vectors: table}
-	if err := n.Tasks().RegisterAgent(t.Context(), "ann", agent); err != nil {
+	if err := n.Scheduler().Agents().Register(t.Context(), "ann", agent); err != nil {
 		t.Fatal(err)
 	}
 	if err := n.Close(); err != nil {
@@ -203,7 +203,7 @@ func TestModelsStay(t *testing.T) {
 	if err != nil || info.Config.Params.Vectors[""].Model != "" {
 		t.Errorf("clients see the model, which some of them refuse: %+v, %v", info, err)
 	}
-	d, err := n.Tasks().Route(t.Context(), api.RouteRequest{Queue: "old", Text: "fix a program"})
+	d, err := n.Scheduler().Router().Route(t.Context(), api.RouteRequest{Queue: "old", Text: "fix a program"})
 	if err != nil || d.AgentID != "ann" {
 		t.Errorf("routed to %q, %v", d.AgentID, err)
 	}
@@ -256,17 +256,17 @@ func TestPrefixes(t *testing.T) {
 	f("P point", err)
 	_, err = n.Engine().Search(t.Context(), "c", api.Query{Nearest: &api.Example{Vector: document("search", "")}, Limit: 1})
 	f("Q search", err)
-	testutil.Must(t, n.Tasks().RegisterAgent(t.Context(), "first", api.AgentConfig{Queues: []string{"other"}, Texts: []string{"first"}}))
+	testutil.Must(t, n.Scheduler().Agents().Register(t.Context(), "first", api.AgentConfig{Queues: []string{"other"}, Texts: []string{"first"}}))
 	// The scheduler also measures the model, and compares the agent's texts with some vague requests.
 	if !slices.Contains(l.texts, "Q Can you help me?") {
 		t.Errorf("got %q, want a vague request as a query", l.texts)
 	}
 	l.texts = nil
-	err = n.Tasks().RegisterAgent(t.Context(), "ann", api.AgentConfig{Queues: []string{"q"}, Texts: []string{"agent"}})
+	err = n.Scheduler().Agents().Register(t.Context(), "ann", api.AgentConfig{Queues: []string{"q"}, Texts: []string{"agent"}})
 	f("P agent", err)
-	_, err = n.Tasks().Route(t.Context(), api.RouteRequest{Queue: "q", Text: "request"})
+	_, err = n.Scheduler().Router().Route(t.Context(), api.RouteRequest{Queue: "q", Text: "request"})
 	f("Q request", err)
-	_, err = n.Tasks().Submit(t.Context(), "q", []api.NewTask{{Text: "task"}})
+	_, err = n.Scheduler().Tasks().Submit(t.Context(), "q", []api.NewTask{{Text: "task"}})
 	f("Q task", err)
 }
 

@@ -64,10 +64,10 @@ func TestFlagsSurviveRestarts(t *testing.T) {
 	if history, err := n.Flags().History("gone"); err != nil || len(history) != 2 {
 		t.Errorf("history of the deleted flag: %+v, %v", history, err)
 	}
-	if states, err := n.Tasks().States(api.StateList{Limit: 10}); err != nil || len(states) != 0 {
+	if states, err := n.Scheduler().States().List(background, api.StateList{Limit: 10}); err != nil || len(states) != 0 {
 		t.Errorf("clients see the flags as states: %+v, %v", states, err)
 	}
-	if _, err := n.Tasks().State(t.Context(), "\x00flag/kept", 0); api.KindOf(err) != api.KindUnprocessable {
+	if _, err := n.Scheduler().States().Get(t.Context(), "\x00flag/kept"); api.KindOf(err) != api.KindUnprocessable {
 		t.Errorf("clients can read the state of a flag: %v", err)
 	}
 }
@@ -154,9 +154,9 @@ func TestGuardOfAllNodes(t *testing.T) {
 func TestAgentRollout(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		n := leaderOf(t, newTestCluster(t, 3)).get()
-		s := n.Tasks()
+		s := n.Scheduler()
 		for _, version := range []string{"v1", "v2"} {
-			err := s.RegisterAgent(t.Context(), version, api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{version}, Capacity: 100})
+			err := s.Agents().Register(t.Context(), version, api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{version}, Capacity: 100})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -166,18 +166,18 @@ func TestAgentRollout(t *testing.T) {
 			"guards": [{"metric": "task_failures", "max": 0, "min_outcomes": 20, "baseline": "old", "return_to": "old"}]}`)
 		config := api.DefaultQueueConfig()
 		config.TagFlag, config.MaxAttempts = "version", 1_000
-		if err := s.PutQueue(t.Context(), "q", config); err != nil {
+		if err := s.Queues().Put(t.Context(), "q", config); err != nil {
 			t.Fatal(err)
 		}
 		const tasks = 300
-		if _, err := s.Submit(t.Context(), "q", make([]api.NewTask, tasks)); err != nil {
+		if _, err := s.Tasks().Submit(t.Context(), "q", make([]api.NewTask, tasks)); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(3 * time.Second)
 		done := map[string]int{}
 		testutil.Eventually(t, "all tasks are done", func() bool {
 			for _, version := range []string{"v1", "v2"} {
-				leased, err := s.Lease(t.Context(), api.LeaseRequest{AgentID: version, MaxTasks: 10})
+				leased, err := s.Tasks().Lease(t.Context(), api.LeaseRequest{AgentID: version, MaxTasks: 10})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -186,7 +186,7 @@ func TestAgentRollout(t *testing.T) {
 					if version == "v2" {
 						call.Kind, call.Error = api.CallFail, api.TaskError{Code: "broken"}
 					}
-					if _, err := s.Call(t.Context(), []api.TaskCall{call}); err != nil {
+					if _, err := s.Tasks().Call(t.Context(), []api.TaskCall{call}); err != nil {
 						t.Fatal(err)
 					}
 					done[version]++

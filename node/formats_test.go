@@ -160,7 +160,7 @@ func openFormat(t *testing.T, dir string, member bool, metrics *prometheus.Regis
 // fillFormat writes data of every persistent kind.
 func fillFormat(t *testing.T, n *Node) {
 	t.Helper()
-	db, tasks := n.Engine(), n.Tasks()
+	db, tasks := n.Engine(), n.Scheduler()
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -186,19 +186,19 @@ func fillFormat(t *testing.T, n *Node) {
 		{Kind: api.OpDelete, IDs: []api.PointID{api.NumberID(7)}}}, api.WriteOptions{})
 	must(err)
 	must(db.UpdateAliases(background, []api.AliasAction{{Create: &api.Alias{Name: "alias", Collection: "c"}}}))
-	must(tasks.RegisterAgent(background, "a", api.AgentConfig{Queues: []string{"other"}, Capacity: 3}))
+	must(tasks.Agents().Register(background, "a", api.AgentConfig{Queues: []string{"other"}, Capacity: 3}))
 	for i := range 3 {
-		_, err := tasks.Submit(background, "q",
+		_, err := tasks.Tasks().Submit(background, "q",
 			[]api.NewTask{{Payload: fmt.Appendf(nil, `{"n":%d}`, i), Tags: []string{"t"}}})
 		must(err)
-		_, err = tasks.PutState(background, fmt.Sprint("s/", i), fmt.Append(nil, "value ", i), api.StateWrite{})
+		_, err = tasks.States().Put(background, fmt.Sprint("s/", i), fmt.Append(nil, "value ", i), api.StateWrite{})
 		must(err)
 	}
 	if teams, ok := n.Teams(); ok {
 		must(teams.Create(background, "team", 1))
 		tasks, done := ledTasks(t, "team", n)
 		defer done()
-		_, err := tasks.Submit(background, "q", []api.NewTask{{Payload: []byte(`"of the team"`)}})
+		_, err := tasks.Tasks().Submit(background, "q", []api.NewTask{{Payload: []byte(`"of the team"`)}})
 		must(err)
 	}
 }
@@ -218,7 +218,7 @@ func ledTasks(t testing.TB, team string, nodes ...*Node) (tasks server.Scheduler
 				led, done, _ = teams.Led(t.Context(), of)
 			}
 			if led != nil {
-				tasks = led.Tasks
+				tasks = led.Scheduler
 				return true
 			}
 		}
@@ -233,7 +233,7 @@ func ledTasks(t testing.TB, team string, nodes ...*Node) (tasks server.Scheduler
 // only compares those that the earlier version answered.
 func askFormat(t *testing.T, n *Node) map[string]string {
 	t.Helper()
-	db, tasks := n.Engine(), n.Tasks()
+	db, tasks := n.Engine(), n.Scheduler()
 	answers := map[string]string{}
 	add := func(question string, err error, format string, args ...any) {
 		t.Helper()
@@ -266,20 +266,20 @@ func askFormat(t *testing.T, n *Node) map[string]string {
 		add("exact search", nil, "%d: %v", i, exactIDs(t, db, v, true))
 		add("search", nil, "%d: %v", i, exactIDs(t, db, v, false))
 	}
-	listed, _, err := tasks.ScrollTasks(t.Context(), api.TaskScroll{Queue: "q"})
+	listed, _, err := tasks.Tasks().Scroll(t.Context(), api.TaskScroll{Queue: "q"})
 	for _, task := range slices.Backward(listed) { // earlier versions list the oldest first
 		add("tasks", err, "%s %s %s %v", task.ID, task.Status, task.Payload, task.Tags)
 	}
-	states, err := tasks.States(api.StateList{Prefix: "s/", Limit: 10})
+	states, err := tasks.States().List(background, api.StateList{Prefix: "s/", Limit: 10})
 	for _, s := range states {
 		add("states", err, "%s %d %s", s.Key, s.Version, s.Value)
 	}
-	agent, err := tasks.Agent("a")
+	agent, err := tasks.Agents().Get(background, "a")
 	add("agent", err, "%v %d", agent.Queues, agent.Capacity)
 	if len(n.replica.DB.Teams()) > 0 {
 		tasks, done := ledTasks(t, "team", n)
 		defer done()
-		listed, _, err := tasks.ScrollTasks(t.Context(), api.TaskScroll{Queue: "q"})
+		listed, _, err := tasks.Tasks().Scroll(t.Context(), api.TaskScroll{Queue: "q"})
 		for _, task := range listed {
 			add("tasks of a team", err, "%s %s %s", task.ID, task.Status, task.Payload)
 		}

@@ -100,7 +100,7 @@ func TestDeliveryOutlivesLeaders(t *testing.T) {
 	tasks, done := ledTasks(t, name, others[0].get(), others[1].get())
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
-	out, err := tasks.Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
+	out, err := tasks.Tasks().Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
 		Effects: api.Effects{Points: map[string][]api.Point{"c": pointsOf(0, 20, `{"by":"task"}`)}}}})
 	done()
 	if err != nil || out[0].Err != nil || !out[0].PointsPending {
@@ -190,7 +190,7 @@ func TestBackupUnderCompletions(t *testing.T) {
 	after := restored(t, backup)
 	tasks, done := ledTasks(t, "a", after.get())
 	defer done()
-	completed, err := tasks.CountTasks(api.TaskScroll{Status: []api.TaskStatus{api.TaskCompleted}})
+	completed, err := tasks.Tasks().Count(background, api.TaskScroll{Status: []api.TaskStatus{api.TaskCompleted}})
 	if err != nil || completed < 10 {
 		t.Fatalf("%d tasks are completed: %v", completed, err)
 	}

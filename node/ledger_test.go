@@ -300,7 +300,7 @@ func TestLedgerDirectories(t *testing.T) {
 	refuse(p.config(0), "has data that the other members lack")
 
 	p.start(1)
-	if tasks := p.nodes[1].Tasks(); tasks != nil {
+	if tasks := p.nodes[1].Scheduler(); tasks != nil {
 		t.Error("a ledger has tasks")
 	}
 	p.stop(1)

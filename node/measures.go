@@ -28,7 +28,7 @@ func (n *Node) Measures() []monitor.SeriesGroup {
 			values[0], values[1], values[2] = float64(n.process.Points()), float64(u.MemoryBytes), float64(u.DiskFreeBytes)
 			values[3] = processorSeconds() / float64(runtime.NumCPU())
 		}})
-	if tasks := n.replica.Tasks; tasks != nil {
+	if tasks := n.replica.Scheduler; tasks != nil {
 		groups = append(groups, monitor.SeriesGroup{
 			Series: []monitor.Series{
 				{Name: "tasks_submitted", Unit: monitor.PerSecond, Total: true, About: "Tasks that were submitted."},

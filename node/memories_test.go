@@ -116,7 +116,7 @@ func TestLongTextsAreReported(t *testing.T) {
 		t.Errorf("points: %+v, %v", r, err)
 	}
 	for _, ref := range []string{"", "a"} {
-		tasks, err := n.Tasks().Submit(background, "q", []api.NewTask{{Text: "tea", Ref: ref}, {Text: "coffee"}})
+		tasks, err := n.Scheduler().Tasks().Submit(background, "q", []api.NewTask{{Text: "tea", Ref: ref}, {Text: "coffee"}})
 		if err != nil || tasks[0].Truncated || !tasks[1].Truncated {
 			t.Errorf("tasks: %+v, %v", tasks, err)
 		}

@@ -106,7 +106,7 @@ func TestEachSearchCountsOnce(t *testing.T) {
 func TestEffectsCountAsWrites(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		node, ctx := nodeForTexts(t), t.Context()
-		tasks := node.get().replica.Tasks
+		tasks := node.get().replica.Scheduler
 		f := func(want float64, err error) {
 			t.Helper()
 			if got := consoleTotal(node, "writes"); got != want || err != nil {
@@ -116,17 +116,17 @@ func TestEffectsCountAsWrites(t *testing.T) {
 		memories := func() *api.MemoryEffects {
 			return &api.MemoryEffects{Collection: "c", Memories: []api.Memory{{Text: "tea"}}}
 		}
-		f(0, tasks.RegisterAgent(ctx, "a", api.AgentConfig{Queues: []string{"q"}}))
+		f(0, tasks.Agents().Register(ctx, "a", api.AgentConfig{Queues: []string{"q"}}))
 		f(1, testutil.ErrOf(tasks.SubmitWithMemories(ctx, "q", api.NewTask{}, *memories())))
-		f(1, testutil.ErrOf(tasks.Submit(ctx, "q", make([]api.NewTask, 2))))
+		f(1, testutil.ErrOf(tasks.Tasks().Submit(ctx, "q", make([]api.NewTask, 2))))
 		complete := func(before, after float64, e api.Effects) {
 			t.Helper()
-			held, err := tasks.Lease(ctx, api.LeaseRequest{AgentID: "a", MaxTasks: 1, WaitMS: api.MaxLeaseWaitMillis})
+			held, err := tasks.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "a", MaxTasks: 1, WaitMS: api.MaxLeaseWaitMillis})
 			f(before, err)
 			call := api.TaskCall{Kind: api.CallComplete, ID: held[0].ID, LeaseID: held[0].LeaseID + 1, Effects: e}
-			f(before, testutil.ErrOf(tasks.Call(ctx, []api.TaskCall{call}))) // refused
+			f(before, testutil.ErrOf(tasks.Tasks().Call(ctx, []api.TaskCall{call}))) // refused
 			call.LeaseID--
-			f(after, testutil.ErrOf(tasks.Call(ctx, []api.TaskCall{call, call}))) // repeated
+			f(after, testutil.ErrOf(tasks.Tasks().Call(ctx, []api.TaskCall{call, call}))) // repeated
 		}
 		complete(1, 1, api.Effects{})
 		complete(1, 2, api.Effects{Memories: memories()})

@@ -186,7 +186,7 @@ func (n *Node) open(c *Config) (err error) {
 		}
 	}
 	n.startChecks()
-	if n.replica.Tasks == nil {
+	if n.replica.Scheduler == nil {
 		return nil
 	}
 	return n.startPools(c, metrics)
@@ -226,14 +226,14 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks replica.TaskOptio
 	if n.replica, err = replica.Open(o); err != nil {
 		return err
 	}
-	n.flags = flags.NewManager(set, n.replica.Tasks)
+	n.flags = flags.NewManager(set, n.replica.Scheduler)
 	return nil
 }
 
 func (n *Node) openMemories(c *Config) error {
 	o := memory.Options{Finder: c.Finder, Now: n.Now, Logger: c.Logger}
-	if n.replica.Tasks != nil {
-		o.Tasks = n.replica.Tasks
+	if n.replica.Scheduler != nil {
+		o.Scheduler = n.replica.Scheduler
 	} else if c.Finder != nil {
 		return errors.New("a member of a ledger has no tasks, so it cannot use a language model")
 	}
@@ -253,7 +253,7 @@ func (n *Node) startChecks() {
 	}
 	checks := service.NewGroup(context.Background())
 	checks.Go(func(ctx context.Context) { n.flags.Run(ctx, o) })
-	if tasks := n.replica.Tasks; tasks != nil {
+	if tasks := n.replica.Scheduler; tasks != nil {
 		checks.Go(n.purger.work,
 			func(ctx context.Context) { tasks.WhileLeading(ctx, n.memories.Learn) },
 			func(ctx context.Context) { n.purger.watch(ctx, o.Leading) })
@@ -269,7 +269,7 @@ func (n *Node) Gate() *admission.Gate { return n.gate }
 
 // Tasks returns the scheduler, which keeps tasks, queues, agents and states. The scheduler is nil
 // for a member of a ledger, like the results of Schedules and Webhooks.
-func (n *Node) Tasks() *scheduler.Scheduler { return n.replica.Tasks }
+func (n *Node) Scheduler() *scheduler.Scheduler { return n.replica.Scheduler }
 
 // Flags returns the feature flags. A member of a ledger has only its server's own ones.
 func (n *Node) Flags() *flags.Manager { return n.flags }
@@ -288,8 +288,8 @@ func (n *Node) Close() error {
 		n.endChecks()
 	}
 	var errs []error
-	if n.replica != nil && n.replica.Tasks != nil {
-		n.replica.Tasks.Interrupt() // requests of other nodes may wait for tasks
+	if n.replica != nil && n.replica.Scheduler != nil {
+		n.replica.Scheduler.Interrupt() // requests of other nodes may wait for tasks
 	}
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Close(n.replica))

@@ -20,7 +20,9 @@ func (n *Node) startPools(c *Config, metrics prometheus.Registerer) (err error) 
 	if len(c.Pools) == 0 && len(c.AllowExec) == 0 {
 		return nil
 	}
-	n.pools, err = pool.New(pool.Options{Tasks: n.replica.Tasks, AllowExec: c.AllowExec, Pools: c.Pools,
+	s := n.replica.Scheduler
+	n.pools, err = pool.New(pool.Options{Agents: s.Agents(), Tasks: s.Tasks(), EndLeases: s.EndLeases,
+		AllowExec: c.AllowExec, Pools: c.Pools,
 		Dir: filepath.Join(c.DataDir, "pools"), ToolText: true,
 		Logger: c.Logger, Metrics: metrics})
 	return err

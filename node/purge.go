@@ -90,7 +90,7 @@ func wake(c chan struct{}) {
 func (p *Purger) StartPurge(ctx context.Context) (api.Purge, error) {
 	err := p.synced(ctx)
 	if err == nil {
-		err = flags.Purge(ctx, p.n.replica.Tasks)
+		err = flags.Purge(ctx, p.n.replica.Scheduler)
 	}
 	if err != nil {
 		return api.Purge{}, err
@@ -135,7 +135,7 @@ func (p *Purger) status(r purgeRecord) api.Purge {
 // record returns the record as this node has it, and the version of its state. Both are zero if
 // nobody has requested a purge.
 func (p *Purger) record() (r purgeRecord, version uint64, err error) {
-	st, err := p.n.replica.Tasks.Reserved(purgeKey)
+	st, err := p.n.replica.Scheduler.Reserved(purgeKey)
 	if api.CodeOf(err) == api.CodeStateNotFound {
 		return r, 0, nil
 	}
@@ -155,7 +155,7 @@ func (p *Purger) update(ctx context.Context, change func(*purgeRecord)) (purgeRe
 		change(&r)
 		value, err := json.Marshal(r)
 		if err == nil {
-			_, err = p.n.replica.Tasks.PutReserved(ctx, purgeKey, value, api.StateWrite{IfVersion: &version})
+			_, err = p.n.replica.Scheduler.PutReserved(ctx, purgeKey, value, api.StateWrite{IfVersion: &version})
 		}
 		if api.CodeOf(err) != api.CodeVersionConflict {
 			return r, err

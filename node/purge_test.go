@@ -96,33 +96,33 @@ func personalTasks(t *testing.T, s *scheduler.Scheduler) {
 	ctx, text := t.Context(), []byte(`"`+erasedText+`"`)
 	brief := api.DefaultQueueConfig()
 	brief.ResultTTLSeconds = 1
-	testutil.Must(t, s.PutQueue(ctx, "expires", brief))
+	testutil.Must(t, s.Queues().Put(ctx, "expires", brief))
 	for _, queue := range []string{"expires", "emptied", "deleted"} {
-		testutil.Must(t, s.RegisterAgent(ctx, queue, api.AgentConfig{Queues: []string{queue}}))
-		_, err := s.Submit(ctx, queue, []api.NewTask{{Payload: text, IdempotencyKey: erasedText}})
+		testutil.Must(t, s.Agents().Register(ctx, queue, api.AgentConfig{Queues: []string{queue}}))
+		_, err := s.Tasks().Submit(ctx, queue, []api.NewTask{{Payload: text, IdempotencyKey: erasedText}})
 		testutil.Must(t, err)
-		tasks, err := s.Lease(ctx, api.LeaseRequest{Queue: queue, AgentID: queue, WaitMS: 1000})
+		tasks, err := s.Tasks().Lease(ctx, api.LeaseRequest{Queue: queue, AgentID: queue, WaitMS: 1000})
 		if err != nil || len(tasks) != 1 {
 			t.Fatalf("leased %v: %v", tasks, err)
 		}
 		for _, kind := range []api.TaskCallKind{api.CallHeartbeat, api.CallComplete} {
-			outcomes, err := s.Call(ctx, []api.TaskCall{{Kind: kind, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Progress: text, Result: text}})
+			outcomes, err := s.Tasks().Call(ctx, []api.TaskCall{{Kind: kind, ID: tasks[0].ID, LeaseID: tasks[0].LeaseID, Progress: text, Result: text}})
 			testutil.Must(t, err)
 			testutil.Must(t, outcomes[0].Err)
 		}
 	}
-	_, err := s.PutState(ctx, erasedText, text, api.StateWrite{})
+	_, err := s.States().Put(ctx, erasedText, text, api.StateWrite{})
 	testutil.Must(t, err)
-	_, err = s.PutState(ctx, "expires", text, api.StateWrite{TTLSeconds: 1})
+	_, err = s.States().Put(ctx, "expires", text, api.StateWrite{TTLSeconds: 1})
 	testutil.Must(t, err)
 }
 
 func deletePersonalTasks(t *testing.T, s *scheduler.Scheduler) {
 	t.Helper()
-	_, _, err := s.ChangeTasks(t.Context(), api.TaskChange{Action: api.DeleteTasks, Select: api.TaskScroll{Queue: "emptied"}})
+	_, _, err := s.Tasks().ChangePage(t.Context(), api.TaskChange{Action: api.DeleteTasks, Select: api.TaskScroll{Queue: "emptied"}})
 	testutil.Must(t, err)
-	testutil.Must(t, s.DeleteQueue(t.Context(), "deleted", false))
-	_, err = s.DeleteState(t.Context(), erasedText, nil)
+	testutil.Must(t, s.Queues().Delete(t.Context(), "deleted", false))
+	_, err = s.States().Delete(t.Context(), erasedText, nil)
 	testutil.Must(t, err)
 }
 
@@ -133,24 +133,24 @@ func personalRuns(t *testing.T, s *scheduler.Scheduler) {
 	ctx, text := t.Context(), []byte(`"`+erasedText+`"`)
 	failure := api.TaskError{Code: "x", Message: erasedText, Traceback: erasedText}
 	for _, queue := range []string{"parents", "children", "orphans", "dropped"} {
-		testutil.Must(t, s.RegisterAgent(ctx, queue, api.AgentConfig{Queues: []string{queue}, Capacity: 9, Texts: []string{"letters"}}))
+		testutil.Must(t, s.Agents().Register(ctx, queue, api.AgentConfig{Queues: []string{queue}, Capacity: 9, Texts: []string{"letters"}}))
 	}
 	do := func(queue string, calls ...api.TaskCall) {
 		t.Helper()
-		tasks, err := s.Lease(ctx, api.LeaseRequest{AgentID: queue, WaitMS: 1000})
+		tasks, err := s.Tasks().Lease(ctx, api.LeaseRequest{AgentID: queue, WaitMS: 1000})
 		if err != nil || len(tasks) != 1 {
 			t.Fatalf("leased %v: %v", tasks, err)
 		}
 		for _, c := range calls {
 			c.ID, c.LeaseID = tasks[0].ID, tasks[0].LeaseID
-			outcomes, err := s.Call(ctx, []api.TaskCall{c})
+			outcomes, err := s.Tasks().Call(ctx, []api.TaskCall{c})
 			testutil.Must(t, err)
 			testutil.Must(t, outcomes[0].Err)
 		}
 	}
 	begin := func(parent api.NewTask, childQueue string, work api.TaskCall) {
 		t.Helper()
-		_, err := s.Submit(ctx, "parents", []api.NewTask{parent})
+		_, err := s.Tasks().Submit(ctx, "parents", []api.NewTask{parent})
 		testutil.Must(t, err)
 		child := &api.NewTask{OtherQueue: childQueue, Payload: text, Metadata: fmt.Appendf(nil, `{"a":%s}`, text)}
 		do("parents", work, api.TaskCall{Kind: api.CallHeartbeat, Steps: []api.NewStep{{Name: "a", Task: child}, {Name: "b", Task: child}}},
@@ -167,9 +167,9 @@ func personalRuns(t *testing.T, s *scheduler.Scheduler) {
 		do(queue, work, api.TaskCall{Kind: api.CallFail, Error: failure, Final: true})
 		do(queue, api.TaskCall{Kind: api.CallComplete, Result: text,
 			Effects: api.Effects{Tasks: map[string][]api.NewTask{queue: {{Text: erasedText}}}}})
-		followUps, _, err := s.ScrollTasks(ctx, api.TaskScroll{Queue: queue, Status: []api.TaskStatus{api.TaskQueued}})
+		followUps, _, err := s.Tasks().Scroll(ctx, api.TaskScroll{Queue: queue, Status: []api.TaskStatus{api.TaskQueued}})
 		testutil.Must(t, err)
-		_, err = s.Reassign(ctx, followUps[0].ID, queue) // the queue learns an example
+		_, err = s.Router().Reassign(ctx, followUps[0].ID, queue) // the queue learns an example
 		testutil.Must(t, err)
 		do(queue, api.TaskCall{Kind: api.CallComplete})
 	}
@@ -178,15 +178,15 @@ func personalRuns(t *testing.T, s *scheduler.Scheduler) {
 func deletePersonalRuns(t *testing.T, s *scheduler.Scheduler) {
 	t.Helper()
 	for _, c := range []api.TaskChange{{Select: api.TaskScroll{Type: "personal"}, WithRun: true}, {Select: api.TaskScroll{Queue: "orphans"}}} {
-		before, _ := s.Examples(cmp.Or(c.Select.Queue, "children"), api.ExampleSelector{})
+		before, _ := s.Router().Examples(background, cmp.Or(c.Select.Queue, "children"), 0)
 		c.Action = api.DeleteTasks
-		_, _, err := s.ChangeTasks(t.Context(), c)
+		_, _, err := s.Tasks().ChangePage(t.Context(), c)
 		testutil.Must(t, err)
-		if after, _ := s.Examples(cmp.Or(c.Select.Queue, "children"), api.ExampleSelector{}); len(before) != 1 || len(after) != 0 {
+		if after, _ := s.Router().Examples(background, cmp.Or(c.Select.Queue, "children"), 0); len(before) != 1 || len(after) != 0 {
 			t.Errorf("the examples %+v have become %+v", before, after)
 		}
 	}
-	testutil.Must(t, s.DeleteQueue(t.Context(), "dropped", false))
+	testutil.Must(t, s.Queues().Delete(t.Context(), "dropped", false))
 }
 
 // deletedFlags puts erasedText into two flags and their outcomes. It then replaces the flag "kept",
@@ -207,7 +207,7 @@ func deletedFlags(t *testing.T, n *Node) {
 // nextEventID returns a channel with the id of the next event.
 func nextEventID(t *testing.T, s *scheduler.Scheduler) <-chan uint64 {
 	id := make(chan uint64, 1)
-	go s.Events(t.Context(), "", api.TaskID{}, 0, func(e api.TaskEvent) error {
+	go s.Tasks().Events(t.Context(), api.EventSource{}, func(e api.TaskEvent) error {
 		id <- e.ID
 		return io.EOF
 	})
@@ -219,7 +219,7 @@ func nextEventID(t *testing.T, s *scheduler.Scheduler) <-chan uint64 {
 func hasPersonalEvent(t *testing.T, s *scheduler.Scheduler, after uint64) (found bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
-	testutil.Must(t, s.Events(ctx, "", api.TaskID{}, after, func(e api.TaskEvent) error {
+	testutil.Must(t, s.Tasks().Events(ctx, api.EventSource{After: after}, func(e api.TaskEvent) error {
 		found = found || bytes.Contains(e.Progress, []byte(erasedText))
 		return nil
 	}))
@@ -292,9 +292,9 @@ func TestPurge(t *testing.T) {
 		personalPoints(t, n.Engine(), "c", 0)
 		personalPoints(t, n.Engine(), "dropped", 0)
 		time.Sleep(61 * time.Second) // for the checkpoints of graphs
-		next := nextEventID(t, n.Tasks())
-		personalTasks(t, n.Tasks())
-		personalRuns(t, n.Tasks())
+		next := nextEventID(t, n.Scheduler())
+		personalTasks(t, n.Scheduler())
+		personalRuns(t, n.Scheduler())
 		first := <-next
 		testutil.Must(t, n.replica.Store.Compact(t.Context()))
 		time.Sleep(time.Second) // until tasks and states have expired
@@ -303,13 +303,13 @@ func TestPurge(t *testing.T) {
 		deletePersonalPoints(t, n.Engine(), "c")
 		_, err = n.Engine().DeleteCollection(t.Context(), "dropped")
 		testutil.Must(t, err)
-		deletePersonalTasks(t, n.Tasks())
-		deletePersonalRuns(t, n.Tasks())
+		deletePersonalTasks(t, n.Scheduler())
+		deletePersonalRuns(t, n.Scheduler())
 		deletedFlags(t, n)
 		findsIn(t, dir, erasedText, "pebble/*.sst", "pebble/*.log")
 		findsIn(t, dir, erasedVector(), "pebble/*.sst", "index/*.graph")
 		findsIn(t, backupDirOf(t, n), erasedText, "pebble/*.sst")
-		if !hasPersonalEvent(t, n.Tasks(), first) || len(n.Engine().SlowSearches()) == 0 {
+		if !hasPersonalEvent(t, n.Scheduler(), first) || len(n.Engine().SlowSearches()) == 0 {
 			t.Error("the events or the slow searches lack what the purge must erase")
 		}
 
@@ -318,7 +318,7 @@ func TestPurge(t *testing.T) {
 		awaitPurge(t, func() *Node { return n }, api.PurgeCompleted)
 		isErased(t, dir)
 		isErased(t, backupDirOf(t, n))
-		if hasPersonalEvent(t, n.Tasks(), first) || len(n.Engine().SlowSearches()) > 0 {
+		if hasPersonalEvent(t, n.Scheduler(), first) || len(n.Engine().SlowSearches()) > 0 {
 			t.Error("events or slow searches are not erased")
 		}
 		if h, err := n.Flags().History("kept"); len(h) != 2 || h[0].Flag == nil || h[1].By != "ann" || flagValue(t, n, "kept", "x") != "1" {
@@ -381,12 +381,12 @@ func purgeCluster(t *testing.T, logs logstore.Kind) {
 					if led != nil {
 						defer done()
 					}
-					return led != nil && use(led.Tasks) == nil
+					return led != nil && use(led.Scheduler) == nil
 				})
 			})
 		}
 		withTeam(func(s *scheduler.Scheduler) error {
-			_, err := s.PutState(t.Context(), erasedText, []byte(erasedText), api.StateWrite{})
+			_, err := s.States().Put(t.Context(), erasedText, []byte(erasedText), api.StateWrite{})
 			return err
 		})
 		time.Sleep(time.Second) // until all nodes have applied everything
@@ -406,7 +406,7 @@ func purgeCluster(t *testing.T, logs logstore.Kind) {
 		_, err := db.DeleteCollection(t.Context(), "dropped")
 		testutil.Must(t, err)
 		withTeam(func(s *scheduler.Scheduler) error {
-			_, err := s.DeleteState(t.Context(), erasedText, nil)
+			_, err := s.States().Delete(t.Context(), erasedText, nil)
 			return err
 		})
 		_, err = leader().Purger().StartPurge(t.Context())

@@ -16,6 +16,7 @@ import (
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/scheduler"
@@ -43,11 +44,11 @@ func TestRevokedWaiter(t *testing.T) {
 		ended := make(chan error, 1)
 		defer caller.Watch(func(err error) { ended <- err })()
 
-		s.must(s.Tasks().RegisterAgent(t.Context(), "w", api.AgentConfig{Queues: []string{"q"}}))
+		s.must(s.Scheduler().Agents().Register(t.Context(), "w", api.AgentConfig{Queues: []string{"q"}}))
 		leased := make(chan error, 1)
 		go func() {
 			ctx := reqctx.WithRecheck(t.Context(), caller.Recheck)
-			_, err := s.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "w", WaitMS: 30_000})
+			_, err := s.Scheduler().Tasks().Lease(ctx, api.LeaseRequest{AgentID: "w", WaitMS: 30_000})
 			leased <- err
 		}()
 		time.Sleep(11 * time.Second)
@@ -55,11 +56,11 @@ func TestRevokedWaiter(t *testing.T) {
 			t.Fatal("the token has ended too early: ", <-ended)
 		}
 		write(api.Operation{Kind: api.OpDelete, IDs: []api.PointID{api.NumberID(1)}})
-		id := submitTo(t, s.Tasks(), "q", api.NewTask{})
+		id := submitTo(t, s.Scheduler(), "q", api.NewTask{})
 		if denial := (*auth.Denial)(nil); !errors.As(<-leased, &denial) {
 			t.Error("the lease was not refused")
 		}
-		if got, err := s.Tasks().Lease(t.Context(), api.LeaseRequest{AgentID: "w"}); len(got) != 1 || got[0].ID != id || got[0].Attempt != 1 {
+		if got, err := s.Scheduler().Tasks().Lease(t.Context(), api.LeaseRequest{AgentID: "w"}); len(got) != 1 || got[0].ID != id || got[0].Attempt != 1 {
 			t.Errorf("the next lease gets %v, %v", got, err)
 		}
 		time.Sleep(5 * time.Second)
@@ -85,14 +86,27 @@ func (s endlessWaits) wait(ctx context.Context) {
 	}
 }
 
-func (s endlessWaits) Lease(ctx context.Context, _ api.LeaseRequest) ([]api.Task, error) {
-	s.wait(ctx)
-	return nil, nil
+func (s endlessWaits) Tasks() backend.Tasks   { return endlessLeases{s.Scheduler.Tasks(), s.wait} }
+func (s endlessWaits) States() backend.States { return endlessStates{s.Scheduler.States(), s.wait} }
+
+type endlessLeases struct {
+	backend.Tasks
+	wait func(context.Context)
 }
 
-func (s endlessWaits) State(ctx context.Context, _ string, _ uint64) (api.State, error) {
+func (s endlessLeases) Lease(ctx context.Context, _ api.LeaseRequest) ([]api.Task, error) {
 	s.wait(ctx)
-	return api.State{Value: []byte("secret"), Version: 9}, nil
+	return nil, ctx.Err()
+}
+
+type endlessStates struct {
+	backend.States
+	wait func(context.Context)
+}
+
+func (s endlessStates) Wait(ctx context.Context, _ string, _ uint64, _ time.Duration) (api.State, bool, error) {
+	s.wait(ctx)
+	return api.State{Value: []byte("secret"), Version: 9}, true, nil
 }
 
 // TestTokenEndsStreamsAndWaits lets a token expire while it is in use on every protocol that can
@@ -105,7 +119,7 @@ func TestTokenEndsStreamsAndWaits(t *testing.T) {
 	now := func() time.Time { // stands still just before the end, so that the watches look often
 		return expires.Add(token.Leeway - 20*time.Millisecond + time.Duration(over.ahead.Load()))
 	}
-	tasks := endlessWaits{n.Tasks(), t, make(chan struct{}, 10)}
+	tasks := endlessWaits{n.Scheduler(), t, make(chan struct{}, 10)}
 	o.APIKey, o.AltAPIKey, o.JWTRBAC, o.Now, o.Scheduler = "another key", signingKey, true, now, tasks
 	o.MCP = mcpserver.New(n.Engine(), mcpserver.Options{Scheduler: tasks}).HandleHTTP
 	s := server.New(n.Engine(), o)

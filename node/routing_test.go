@@ -85,14 +85,14 @@ func routeTexts(t testing.TB, model embedding.Prefixed, name, examples string) (
 		case strings.HasPrefix(line, "team "):
 			queue = strings.TrimPrefix(line, "team ")
 		case isAgent:
-			err := n.Tasks().RegisterAgent(t.Context(), queue+" "+name,
+			err := n.Scheduler().Agents().Register(t.Context(), queue+" "+name,
 				api.AgentConfig{Queues: []string{queue}, Texts: append([]string{text}, more[queue+" "+name]...)})
 			if err != nil {
 				t.Fatal(err)
 			}
 		default:
 			requests++
-			got, err := n.Tasks().Route(t.Context(), api.RouteRequest{Queue: queue, Text: text})
+			got, err := n.Scheduler().Router().Route(t.Context(), api.RouteRequest{Queue: queue, Text: text})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -133,12 +133,12 @@ func TestUnfitRequestsAreRejected(t *testing.T) {
 	defer n.Close()
 	config := api.DefaultQueueConfig()
 	config.Routing.Fallback = "reject"
-	if err := n.Tasks().PutQueue(t.Context(), "desk", config); err != nil {
+	if err := n.Scheduler().Queues().Put(t.Context(), "desk", config); err != nil {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{"billing": "Answers questions about invoices, payments and refunds",
 		"travel": "Books flights, hotels and trains", "hardware": "Repairs laptops, printers and network problems"} {
-		if err := n.Tasks().RegisterAgent(t.Context(), name, api.AgentConfig{Queues: []string{"desk"}, Texts: []string{text}}); err != nil {
+		if err := n.Scheduler().Agents().Register(t.Context(), name, api.AgentConfig{Queues: []string{"desk"}, Texts: []string{text}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -146,7 +146,7 @@ func TestUnfitRequestsAreRejected(t *testing.T) {
 		t.Helper()
 		var rejected []string
 		for _, text := range texts {
-			out, err := n.Tasks().Submit(t.Context(), "desk", []api.NewTask{{Text: text}})
+			out, err := n.Scheduler().Tasks().Submit(t.Context(), "desk", []api.NewTask{{Text: text}})
 			testutil.Must(t, err)
 			if api.CodeOf(out[0].Err) == api.CodeNoEligibleAgent {
 				rejected = append(rejected, text)

@@ -231,7 +231,7 @@ func TestShardOfLostNode(t *testing.T) {
 		testutil.Eventually(t, "the team has its tasks", func() bool {
 			tasks, done := ledTasks(t, team.Name, running(nodes)...)
 			defer done()
-			_, err := tasks.Submit(t.Context(), "q", make([]api.NewTask, 5))
+			_, err := tasks.Tasks().Submit(t.Context(), "q", make([]api.NewTask, 5))
 			if api.CodeOf(err) == api.CodeNotLeader { // the first leader hands over to the preferred one
 				return false
 			}
@@ -253,7 +253,7 @@ func TestShardOfLostNode(t *testing.T) {
 			return err == nil && replaced(team.ShardPlacement, now.ShardPlacement)
 		})
 		tasks, done := ledTasks(t, team.Name, running(nodes)...)
-		if q, err := tasks.Queue("q"); err != nil || q.Counts[api.TaskQueued] != 5 {
+		if q, err := tasks.Queues().Get(background, "q"); err != nil || q.Counts[api.TaskQueued] != 5 {
 			t.Errorf("queue of the team: %+v, %v", q, err)
 		}
 		done()

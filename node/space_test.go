@@ -156,13 +156,13 @@ func TestLongDeletesFreeSpace(t *testing.T) {
 	f("queue", 0, func(t *testing.T, n *Node) {
 		rng := rand.New(rand.NewPCG(1, 2))
 		for range bulkyPoints {
-			_, err := n.Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: bulkyText(rng)}})
+			_, err := n.Scheduler().Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: bulkyText(rng)}})
 			testutil.Must(t, err)
 		}
-		testutil.Must(t, n.Tasks().DeleteQueue(t.Context(), "q", true))
+		testutil.Must(t, n.Scheduler().Queues().Delete(t.Context(), "q", true))
 	})
 	f("state", 0, func(t *testing.T, n *Node) {
-		_, err := n.Tasks().PutState(t.Context(), "s", make([]byte, bulkyTotal/2), api.StateWrite{TTLSeconds: 1})
+		_, err := n.Scheduler().States().Put(t.Context(), "s", make([]byte, bulkyTotal/2), api.StateWrite{TTLSeconds: 1})
 		testutil.Must(t, err)
 	})
 }

@@ -143,7 +143,7 @@ func (k *memoryKeeper) byLeader(what string, fn func(ctx context.Context, n *Nod
 func (k *memoryKeeper) run(ctx context.Context) {
 	name := fmt.Sprint("keeper", k.number)
 	k.byLeader("register", func(ctx context.Context, n *Node) error {
-		return n.Tasks().RegisterAgent(ctx, name, api.AgentConfig{Queues: []string{name}, Capacity: 100})
+		return n.Scheduler().Agents().Register(ctx, name, api.AgentConfig{Queues: []string{name}, Capacity: 100})
 	})
 	for ctx.Err() == nil && !k.t.Failed() {
 		k.refreshes, k.versions = k.refreshes+1, k.versions+2
@@ -163,14 +163,14 @@ func (k *memoryKeeper) complete(name string) {
 	var held []api.Task
 	k.byLeader("lease", func(ctx context.Context, n *Node) (err error) {
 		for len(held) == 0 && err == nil {
-			if _, err = n.Tasks().Submit(ctx, name, []api.NewTask{{}}); err == nil {
-				held, err = n.Tasks().Lease(ctx, api.LeaseRequest{AgentID: name, MaxTasks: 1, WaitMS: 1000, LeaseSeconds: 3600})
+			if _, err = n.Scheduler().Tasks().Submit(ctx, name, []api.NewTask{{}}); err == nil {
+				held, err = n.Scheduler().Tasks().Lease(ctx, api.LeaseRequest{AgentID: name, MaxTasks: 1, WaitMS: 1000, LeaseSeconds: 3600})
 			}
 		}
 		return err
 	})
 	k.byLeader("complete", func(ctx context.Context, n *Node) error {
-		out, err := n.Tasks().Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: held[0].ID, LeaseID: held[0].LeaseID,
+		out, err := n.Scheduler().Tasks().Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: held[0].ID, LeaseID: held[0].LeaseID,
 			Effects: api.Effects{Memories: &api.MemoryEffects{Collection: "m" + k.part, Memories: []api.Memory{k.memory(string(api.DedupSupersede))},
 				Dedup: &api.MemoryDedup{Action: api.DedupSupersede}}}}})
 		if err != nil {

@@ -71,7 +71,7 @@ func TestBatchingSwitch(t *testing.T) {
 			var writing sync.WaitGroup
 			for range writes {
 				writing.Go(func() {
-					if _, err := n.Tasks().PutState(t.Context(), "key", []byte("value"), api.StateWrite{}); err != nil {
+					if _, err := n.Scheduler().States().Put(t.Context(), "key", []byte("value"), api.StateWrite{}); err != nil {
 						t.Error(err)
 					}
 				})
@@ -210,7 +210,7 @@ func binaryClient(t testing.TB, n *Node, metrics *prometheus.Registry) (*client.
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.DialTCP(t.Context(), listen(t, tcpserver.New(n.Tasks(), n.Engine(), tcpserver.Options{Flags: n.Flags(),
+	c, err := client.DialTCP(t.Context(), listen(t, tcpserver.New(n.Scheduler(), n.Engine(), tcpserver.Options{Flags: n.Flags(),
 		HTTPPort: int(netip.MustParseAddrPort(web).Port()), ReconnectGrace: time.Millisecond, Logger: quiet, Metrics: metrics})),
 		client.TCPOptions{})
 	if err != nil {
@@ -326,7 +326,7 @@ func BenchmarkSwitches(b *testing.B) {
 			b.SetParallelism(writers / runtime.GOMAXPROCS(0))
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
-					if _, err := n.Tasks().PutState(b.Context(), "key", []byte("value"), api.StateWrite{}); err != nil {
+					if _, err := n.Scheduler().States().Put(b.Context(), "key", []byte("value"), api.StateWrite{}); err != nil {
 						b.Error(err)
 					}
 				}

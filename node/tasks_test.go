@@ -68,21 +68,21 @@ func tasksSurvivePowerCuts(t *testing.T, rounds int) {
 			t.Fatal(err)
 		}
 	}
-	must(n.Tasks().RegisterAgent(background, "a", api.AgentConfig{Queues: []string{"q"}, Capacity: 100}))
+	must(n.Scheduler().Agents().Register(background, "a", api.AgentConfig{Queues: []string{"q"}, Capacity: 100}))
 	var held []api.Task
 	for i := range rounds {
-		s := n.Tasks()
+		s := n.Scheduler()
 		tasks := make([]api.NewTask, 1+random.IntN(4))
 		for j := range tasks {
 			tasks[j] = api.NewTask{Payload: fmt.Appendf(nil, "%d", i), IdempotencyKey: fmt.Sprint(i, " ", j)}
 		}
-		out, err := s.Submit(background, "q", tasks)
+		out, err := s.Tasks().Submit(background, "q", tasks)
 		must(err)
 		for _, o := range out {
 			must(o.Err)
 			answered(taskAnswer{id: o.TaskID, status: api.TaskQueued})
 		}
-		leased, err := s.Lease(background, api.LeaseRequest{AgentID: "a", MaxTasks: 2})
+		leased, err := s.Tasks().Lease(background, api.LeaseRequest{AgentID: "a", MaxTasks: 2})
 		must(err)
 		for _, task := range leased {
 			answered(taskAnswer{id: task.ID, status: api.TaskRunning, lease: task.LeaseID})
@@ -91,7 +91,7 @@ func tasksSurvivePowerCuts(t *testing.T, rounds int) {
 		for len(held) > 0 && random.IntN(3) > 0 {
 			task := held[0]
 			held = held[1:]
-			done, err := s.Call(background, []api.TaskCall{{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID, Result: json.RawMessage(`"` + task.LeaseID.String() + `"`),
+			done, err := s.Tasks().Call(background, []api.TaskCall{{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID, Result: json.RawMessage(`"` + task.LeaseID.String() + `"`),
 				Effects: api.Effects{Tasks: map[string][]api.NewTask{"after": {{}, {}}}}}})
 			must(err)
 			must(done[0].Err)
@@ -110,7 +110,7 @@ func tasksSurvivePowerCuts(t *testing.T, rounds int) {
 		n := open(t, c.disk)
 		last := api.LeaseID(0)
 		for _, a := range answers[:c.acked] {
-			task, err := n.Tasks().Task(a.id)
+			task, err := n.Scheduler().Tasks().Get(background, a.id)
 			if err != nil || task.Status < a.status && task.Status != api.TaskRunning {
 				t.Errorf("%s: task %s was acknowledged as %s: %+v, %v", name, a.id, a.status, task, err)
 				continue
@@ -124,28 +124,30 @@ func tasksSurvivePowerCuts(t *testing.T, rounds int) {
 				t.Errorf("%s: task %s is held under %s, was leased under %s", name, a.id, task.LeaseID, a.lease)
 			}
 			for _, id := range a.followUps {
-				if _, err := n.Tasks().Task(id); err != nil {
+				if _, err := n.Scheduler().Tasks().Get(background, id); err != nil {
 					t.Errorf("%s: follow-up task %s of %s: %v", name, id, a.id, err)
 				}
 			}
 		}
 		// Completions are atomic, so there must be exactly as many follow-up tasks as the
 		// completions created.
-		completed, err := n.Tasks().CountTasks(api.TaskScroll{Status: []api.TaskStatus{api.TaskCompleted}})
+		completed, err := n.Scheduler().Tasks().Count(background, api.TaskScroll{Status: []api.TaskStatus{api.TaskCompleted}})
 		must(err)
 		followUps := 0
-		if slices.ContainsFunc(n.Tasks().Queues(), func(q api.QueueInfo) bool { return q.Name == "after" }) {
-			followUps, err = n.Tasks().CountTasks(api.TaskScroll{Queue: "after"})
+		queues, err := n.Scheduler().Queues().List(background)
+		testutil.Must(t, err)
+		if slices.ContainsFunc(queues, func(q api.QueueInfo) bool { return q.Name == "after" }) {
+			followUps, err = n.Scheduler().Tasks().Count(background, api.TaskScroll{Queue: "after"})
 			must(err)
 		}
 		if followUps != 2*completed {
 			t.Errorf("%s: %d completed tasks have %d follow-up tasks", name, completed, followUps)
 		}
 		if c.acked > 0 {
-			more, err := n.Tasks().Submit(background, "q", []api.NewTask{{Priority: new(int)}})
+			more, err := n.Scheduler().Tasks().Submit(background, "q", []api.NewTask{{Priority: new(int)}})
 			must(err)
 			must(more[0].Err)
-			leased, err := n.Tasks().Lease(background, api.LeaseRequest{AgentID: "a", MaxTasks: 1})
+			leased, err := n.Scheduler().Tasks().Lease(background, api.LeaseRequest{AgentID: "a", MaxTasks: 1})
 			must(err)
 			if len(leased) != 1 || leased[0].LeaseID <= last {
 				t.Errorf("%s: leased %+v, after %s", name, leased, last)
@@ -170,10 +172,10 @@ func TestTasksConcurrently(t *testing.T) {
 					t.Error(err)
 				}
 			}()
-			s := n.Tasks()
+			s := n.Scheduler()
 			config := api.DefaultQueueConfig()
 			config.Durability, config.Fairness.MaxInFlightPerKey = durability, 20
-			if err := s.PutQueue(background, "q", config); err != nil {
+			if err := s.Queues().Put(background, "q", config); err != nil {
 				t.Fatal(err)
 			}
 			const workers, each, capacity = 8, 100, 5
@@ -187,7 +189,7 @@ func TestTasksConcurrently(t *testing.T) {
 					for i := range each {
 						task := api.NewTask{FairnessKey: fmt.Sprint(w), IdempotencyKey: fmt.Sprint(w, " ", i)}
 						for range 2 { // the second submission repeats the first
-							out, err := s.Submit(background, "q", []api.NewTask{task})
+							out, err := s.Tasks().Submit(background, "q", []api.NewTask{task})
 							if err != nil || out[0].Err != nil {
 								t.Errorf("submit: %+v, %v", out, err)
 								return
@@ -196,7 +198,7 @@ func TestTasksConcurrently(t *testing.T) {
 						if i%25 == 0 { // changes the configuration while others read it
 							changed := config
 							changed.MaxOverflow += i
-							if err := s.PutQueue(background, "q", changed); err != nil {
+							if err := s.Queues().Put(background, "q", changed); err != nil {
 								t.Error(err)
 							}
 						}
@@ -204,12 +206,12 @@ func TestTasksConcurrently(t *testing.T) {
 				})
 				all.Go(func() {
 					id := fmt.Sprint("agent ", w)
-					if err := s.RegisterAgent(background, id, api.AgentConfig{Queues: []string{"q"}, Capacity: capacity}); err != nil {
+					if err := s.Agents().Register(background, id, api.AgentConfig{Queues: []string{"q"}, Capacity: capacity}); err != nil {
 						t.Error(err)
 						return
 					}
 					for round := 0; completed.Load() < workers*each && !t.Failed(); round++ {
-						held, err := s.Lease(background,
+						held, err := s.Tasks().Lease(background,
 							api.LeaseRequest{AgentID: id, MaxTasks: 1 + round%capacity, WaitMS: 20})
 						if err != nil || len(held) > capacity {
 							t.Errorf("leased %d: %v", len(held), err)
@@ -226,7 +228,7 @@ func TestTasksConcurrently(t *testing.T) {
 							if (round+i)%5 == 0 {
 								call.Kind = api.CallRelease
 							}
-							out, err := s.Call(background, []api.TaskCall{call})
+							out, err := s.Tasks().Call(background, []api.TaskCall{call})
 							if err != nil || out[0].Err != nil {
 								t.Errorf("call: %+v, %v", out, err)
 								return
@@ -245,7 +247,7 @@ func TestTasksConcurrently(t *testing.T) {
 				})
 			}
 			all.Wait()
-			info, err := s.Queue("q")
+			info, err := s.Queues().Get(background, "q")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -254,7 +256,9 @@ func TestTasksConcurrently(t *testing.T) {
 					t.Errorf("%d tasks are %s, want %d", count, status, want)
 				}
 			}
-			for _, a := range s.Agents() {
+			agents, err := s.Agents().List(background)
+			testutil.Must(t, err)
+			for _, a := range agents {
 				if a.InFlight != 0 || a.Load.TaskRatio != 0 {
 					t.Errorf("agent %s has %d leases and load %v", a.ID, a.InFlight, a.Load)
 				}

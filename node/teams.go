@@ -55,7 +55,7 @@ func (t Teams) Led(ctx context.Context, team api.Team) (led *backend.Team, done 
 	if r == nil {
 		return nil, nil, err
 	}
-	return &backend.Team{Tasks: r.Tasks, Schedules: r.Schedules, Webhooks: r.Webhooks}, done, nil
+	return &backend.Team{Scheduler: r.Scheduler, Schedules: r.Schedules, Webhooks: r.Webhooks}, done, nil
 }
 
 // Forward sends a request to the leader of a team and returns the response. Request and response
@@ -85,12 +85,23 @@ type ledTeam struct {
 	name  string
 }
 
-// ask calls fn with the team's scheduler, if this node leads the team.
-func ask[T any](ctx context.Context, t ledTeam, fn func(*scheduler.Scheduler) (T, error)) (response T, err error) {
+// Use implements backend.TaskBroker.
+func (t ledTeam) Use(ctx context.Context, fn func(backend.Scheduler) error) error {
+	return t.use(ctx, func(s *scheduler.Scheduler) error { return fn(s) })
+}
+
+// EndLeases implements backend.TaskBroker.
+func (t ledTeam) EndLeases(ctx context.Context, agentID, reason string) error {
+	return t.use(ctx, func(s *scheduler.Scheduler) error { return s.EndLeases(ctx, agentID, reason) })
+}
+
+// use calls fn with the team's scheduler, if this node leads the team.
+func (t ledTeam) use(ctx context.Context, fn func(*scheduler.Scheduler) error) error {
 	team, err := t.teams.Get(ctx, t.name)
 	if err != nil {
-		return response, err
+		return err
 	}
+
 	shards := t.teams.n.cluster.Shards()
 	led, done, err := shards.Led(ctx, team)
 	if led == nil && err == nil {
@@ -98,40 +109,12 @@ func ask[T any](ctx context.Context, t ledTeam, fn func(*scheduler.Scheduler) (T
 		led, done, err = shards.Led(ctx, team)
 	}
 	if err != nil {
-		return response, err
+		return err
 	}
 	if led == nil {
-		return response, api.Refuse(api.KindClosed, api.CodeNotLeader, "this node does not lead team %q",
-			t.name)
+		return api.Refuse(api.KindClosed, api.CodeNotLeader, "this node does not lead team %q", t.name)
 	}
+
 	defer done()
-	return fn(led.Tasks)
-}
-
-// Submit implements backend.TaskBroker.
-func (t ledTeam) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
-	return ask(ctx, t, func(s *scheduler.Scheduler) ([]api.Submitted, error) { return s.Submit(ctx, queue, tasks) })
-}
-
-// Lease implements backend.TaskBroker.
-func (t ledTeam) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
-	return ask(ctx, t, func(s *scheduler.Scheduler) ([]api.Task, error) { return s.Lease(ctx, r) })
-}
-
-// Call implements backend.TaskBroker.
-func (t ledTeam) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
-	return ask(ctx, t, func(s *scheduler.Scheduler) ([]api.CallOutcome, error) { return s.Call(ctx, calls) })
-}
-
-// Use implements backend.TaskBroker.
-func (t ledTeam) Use(ctx context.Context, fn func(backend.Scheduler) error) error {
-	_, err := ask(ctx, t, func(s *scheduler.Scheduler) (struct{}, error) { return struct{}{}, fn(s) })
-	return err
-}
-
-// EndLeases implements backend.TaskBroker.
-func (t ledTeam) EndLeases(ctx context.Context, agentID, reason string) error {
-	_, err := ask(ctx, t,
-		func(s *scheduler.Scheduler) (struct{}, error) { return struct{}{}, s.EndLeases(ctx, agentID, reason) })
-	return err
+	return fn(led.Scheduler)
 }

@@ -397,7 +397,7 @@ func TestTeamsComeAndGo(t *testing.T) {
 	votes(t, c.nodes[0], 3)
 	for name := range placed {
 		tasks, done := ledTasks(t, name, running(c.nodes)...)
-		if q, err := tasks.Queue("q"); err != nil || q.Counts[api.TaskQueued] != 5 {
+		if q, err := tasks.Queues().Get(background, "q"); err != nil || q.Counts[api.TaskQueued] != 5 {
 			t.Errorf("queue of team %s after a restart: %+v, %v", name, q, err)
 		}
 		done()
@@ -410,7 +410,7 @@ func TestTeamsComeAndGo(t *testing.T) {
 		t.Fatal(err)
 	}
 	tasks, done := ledTasks(t, "b", running(c.nodes)...)
-	if queues := tasks.Queues(); len(queues) != 0 {
+	if queues, err := tasks.Queues().List(background); err != nil || len(queues) != 0 {
 		t.Errorf("a team that was deleted and made again has %v", queues)
 	}
 	done()
@@ -510,7 +510,7 @@ func TestNewTeamAcceptsItsFirstTask(t *testing.T) {
 		teams, _ := numbered(t, nodes, c.create(t, "alone", 1).Nodes[0]).get().Teams()
 		broker, err := teams.OverTCP(t.Context(), "alone")
 		testutil.Must(t, err)
-		if _, err := broker.Submit(t.Context(), "q", []api.NewTask{{}}); err != nil {
+		if err := submitThrough(t.Context(), broker, api.NewTask{}); err != nil {
 			t.Errorf("over TCP: %v", err)
 		}
 	})

@@ -1,8 +1,8 @@
 package node
 
 import (
-	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -20,9 +20,9 @@ import (
 // tenant is a user with a token for two queues and for the memories of one scope. Everything that
 // belongs to a tenant contains its name, which has other letters than ids do.
 type tenant struct {
-	name     string
-	tasks    backend.Scheduler
-	memories backend.Memories
+	name      string
+	scheduler backend.Scheduler
+	memories  backend.Memories
 }
 
 func (u *tenant) agent() string { return u.name + "-agent" }
@@ -53,12 +53,12 @@ func testTenantsAreSeparate(t *testing.T) {
 		}
 		caller.In("")
 		u := &w.tenants[i]
-		*u = tenant{name, caller.Tasks(n.Tasks()), caller.Memories(n.Engine(), "notes")}
-		if err := u.tasks.RegisterAgent(background, u.agent(), agentOf(name+"-1", name+"-2")); err != nil {
+		*u = tenant{name, caller.Scheduler(n.Scheduler()), caller.Memories(n.Engine(), "notes")}
+		if err := u.scheduler.Agents().Register(background, u.agent(), agentOf(name+"-1", name+"-2")); err != nil {
 			t.Fatal(err)
 		}
 	}
-	testutil.Must(t, n.Tasks().RegisterAgent(background, "operator", agentOf("zoe-1", "bob-1")))
+	testutil.Must(t, n.Scheduler().Agents().Register(background, "operator", agentOf("zoe-1", "bob-1")))
 	missing := func() (never []string) {
 		for _, what := range []string{"submit", "lease", "call", "cancel", "task", "scroll", "count", "change", "register", "store",
 			"steps", "run", "cancel run", "redrive", "delete run", "search", "list", "history", "pin", "forget"} {
@@ -116,10 +116,10 @@ type tenantWorld struct {
 // would. Each task but the last has a child or a follow-up task. Parents do not wait for their
 // children, because a child's end would then change its parent.
 func (w *tenantWorld) addRun(u, other *tenant) {
-	all := w.n.Tasks()
+	all := w.n.Scheduler()
 	call := func(c api.TaskCall) []api.TaskID {
 		c.LeaseID = w.leases[c.ID]
-		out, err := all.Call(background, []api.TaskCall{c})
+		out, err := all.Tasks().Call(background, []api.TaskCall{c})
 		testutil.Must(w.t, err)
 		testutil.Must(w.t, out[0].Err)
 		return out[0].Tasks
@@ -128,18 +128,18 @@ func (w *tenantWorld) addRun(u, other *tenant) {
 		return api.NewTask{Payload: fmt.Appendf(nil, "%q", u.name), Type: "spanning", AgentID: "operator", Priority: new(api.MaxPriority)}
 	}
 	// Tenants may have redriven tasks of earlier runs, which would be leased first.
-	_, _, err := all.ChangeTasks(background, api.TaskChange{Action: api.UpdateTasks, Priority: new(0),
+	_, _, err := all.Tasks().ChangePage(background, api.TaskChange{Action: api.UpdateTasks, Priority: new(0),
 		Select: api.TaskScroll{Type: "spanning"}})
 	testutil.Must(w.t, err)
-	_, err = all.Submit(background, u.name+"-1", []api.NewTask{newTask(u)})
+	_, err = all.Tasks().Submit(background, u.name+"-1", []api.NewTask{newTask(u)})
 	testutil.Must(w.t, err)
 	w.run = nil
 	for left := 2; left >= 0; left, u, other = left-1, other, u {
 		request := api.LeaseRequest{AgentID: "operator", Queue: u.name + "-1", LeaseSeconds: api.MaxLeaseSeconds}
-		leased, err := all.Lease(background, request)
+		leased, err := all.Tasks().Lease(background, request)
 		// The update has skipped tasks that wait for their last run, and the tenants' own children.
 		for len(leased) == 1 && (leased[0].Undoing || leased[0].Type != "spanning") {
-			leased, err = all.Lease(background, request)
+			leased, err = all.Tasks().Lease(background, request)
 		}
 		if err != nil || len(leased) != 1 {
 			w.t.Fatalf("leased %v: %v", leased, err)
@@ -178,14 +178,14 @@ func (w *tenantWorld) dump(u *tenant) string {
 		fmt.Fprintf(&b, "%s\n", text)
 	}
 	for _, queue := range []string{u.name + "-1", u.name + "-2"} {
-		tasks, _, err := w.n.Tasks().ScrollTasks(background, api.TaskScroll{Queue: queue, Limit: api.MaxTaskBatch})
+		tasks, _, err := w.n.Scheduler().Tasks().Scroll(background, api.TaskScroll{Queue: queue, Limit: api.MaxTaskBatch})
 		for i := range tasks {
 			tasks[i].WaitingReason = "" // depends on the time
 			tasks[i].StepsEpoch = 0     // a child's redrive lets its parent's step wait again
 		}
 		add(tasks, err)
 	}
-	agent, err := w.n.Tasks().Agent(u.agent())
+	agent, err := w.n.Scheduler().Agents().Get(background, u.agent())
 	agent.LastSeen = 0
 	add(agent, err)
 	page, err := w.n.Engine().ListMemories(background, "notes", api.MemoryList{Scope: api.MemoryScope{UserID: u.name},
@@ -239,7 +239,7 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 	case 0, 1, 2:
 		what = "submit"
 		var answers []api.Submitted
-		answers, err = u.tasks.Submit(background, w.anyQueue(), []api.NewTask{w.newTask(u), w.newTask(u)})
+		answers, err = u.scheduler.Tasks().Submit(background, w.anyQueue(), []api.NewTask{w.newTask(u), w.newTask(u)})
 		for _, a := range answers {
 			if a.Err == nil && !a.Deduplicated {
 				w.tasks = append(w.tasks, a.TaskID)
@@ -249,7 +249,7 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 	case 3, 4:
 		what = "lease"
 		var leased []api.Task
-		leased, err = u.tasks.Lease(background, api.LeaseRequest{AgentID: agent, Queue: scroll.Queue, MaxTasks: 2,
+		leased, err = u.scheduler.Tasks().Lease(background, api.LeaseRequest{AgentID: agent, Queue: scroll.Queue, MaxTasks: 2,
 			LeaseSeconds: api.MaxLeaseSeconds})
 		for _, task := range leased {
 			w.leases[task.ID] = task.LeaseID
@@ -266,31 +266,29 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 			call.Steps = []api.NewStep{{Name: pick(w, []string{"child", "second"}), Task: &api.NewTask{OtherQueue: w.anyQueue()}}}
 		}
 		var outcomes []api.CallOutcome
-		if outcomes, err = u.tasks.Call(background, []api.TaskCall{call}); err == nil {
+		if outcomes, err = u.scheduler.Tasks().Call(background, []api.TaskCall{call}); err == nil {
 			err = outcomes[0].Err
 			w.tasks = append(w.tasks, outcomes[0].Tasks...)
 		}
 		got = outcomes
 	case 7, 19:
 		what = "cancel"
-		got, err = u.tasks.Cancel(background, id)
+		got, err = u.scheduler.Tasks().Cancel(background, id)
 	case 8:
 		what = "task"
-		got, err = u.tasks.Task(id)
-		now, cancel := context.WithCancel(background)
-		cancel() // do not wait for the task to end
-		if several, wrong := u.tasks.TaskResults(now, []api.TaskID{id}, true); err == nil && wrong == nil {
+		got, err = u.scheduler.Tasks().Get(background, id)
+		if several, wrong := u.scheduler.Tasks().Results(background, []api.TaskID{id}, true, 0); err == nil && wrong == nil {
 			got = []any{got, several}
 		}
 	case 9:
 		what = "scroll"
-		got, _, err = u.tasks.ScrollTasks(background, scroll)
+		got, _, err = u.scheduler.Tasks().Scroll(background, scroll)
 	case 10:
 		what = "count"
-		got, err = u.tasks.CountTasks(api.TaskScroll{})
+		got, err = u.scheduler.Tasks().Count(background, api.TaskScroll{})
 		all := 0
 		for _, queue := range []string{u.name + "-1", u.name + "-2"} {
-			some, wrong := w.n.Tasks().CountTasks(api.TaskScroll{Queue: queue})
+			some, wrong := w.n.Scheduler().Tasks().Count(background, api.TaskScroll{Queue: queue})
 			if wrong != nil {
 				w.t.Fatal(wrong)
 			}
@@ -301,44 +299,46 @@ func (w *tenantWorld) act(u *tenant) (what, result string, err error) {
 		}
 	case 11:
 		what = "change"
-		got, _, err = u.tasks.ChangeTasks(background, api.TaskChange{Select: scroll,
+		got, _, err = u.scheduler.Tasks().ChangePage(background, api.TaskChange{Select: scroll,
 			Action: pick(w, []api.TaskAction{api.CancelTasks, api.RedriveTasks, api.DeleteTasks})})
 	case 12:
 		what = "register"
-		err = u.tasks.RegisterAgent(background, agent, agentOf(w.anyQueue(), w.anyQueue()))
+		err = u.scheduler.Agents().Register(background, agent, agentOf(w.anyQueue(), w.anyQueue()))
 	case 13:
 		what = "drain"
-		err = u.tasks.DrainAgent(background, agent, w.random.IntN(4) == 0)
-		if _, wrong := u.tasks.HeartbeatAgent(agent, api.AgentHeartbeat{LatencyMS: 1}); (wrong == nil) != (agent == u.agent()) {
+		err = u.scheduler.Agents().Drain(background, agent, w.random.IntN(4) == 0)
+		if _, wrong := u.scheduler.Agents().Heartbeat(background, agent, api.AgentHeartbeat{LatencyMS: 1}); (wrong == nil) != (agent == u.agent()) {
 			w.t.Fatalf("%s: heartbeat of %s: %v", u.name, agent, wrong)
 		}
 	case 14:
 		what = "steps"
-		steps, _, refused := u.tasks.Steps(background, id, api.StepList{})
-		logs, _ := u.tasks.Logs(background, id)
+		steps, _, refused := u.scheduler.Tasks().Steps(background, id, api.StepList{})
+		logs, _ := u.scheduler.Tasks().Logs(background, id)
 		got, err = []any{steps, logs}, refused
 	case 15:
 		what = "run"
 		var run api.Run
-		run, err = u.tasks.Run(background, id, 0)
+		run, err = u.scheduler.Tasks().Run(background, id, 0)
 		got = run
 		if open := slices.DeleteFunc(slices.Clone(run.Tasks), func(t api.Task) bool { return t.Status.Terminal() }); len(open) != run.Unfinished {
 			w.t.Fatalf("%s: the run counts tasks that it does not show: %+v", u.name, run)
 		}
 	case 16:
 		what = "cancel run"
-		got, err = u.tasks.CancelRun(background, id)
+		got, err = u.scheduler.Tasks().CancelRun(background, id)
 	case 17:
 		what = "redrive"
-		got, err = u.tasks.Redrive(background, pick(w, []string{u.name + "-1", w.anyQueue()}), []api.TaskID{id})
+		got, err = u.scheduler.Tasks().Redrive(background, pick(w, []string{u.name + "-1", w.anyQueue()}), []api.TaskID{id})
 	case 18:
 		what = "delete run"
 		hasID := api.FieldCondition{Key: "task_id", Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarString, String: id.String()}}}
-		got, _, err = u.tasks.ChangeTasks(background, api.TaskChange{Action: api.DeleteTasks, WithRun: true,
+		got, _, err = u.scheduler.Tasks().ChangePage(background, api.TaskChange{Action: api.DeleteTasks, WithRun: true,
 			Select: api.TaskScroll{Queue: u.name + "-1", Filter: &api.Filter{Must: []api.Condition{{Field: &hasID}}}}})
 	default:
 		what = "overview"
-		got = []any{u.tasks.Agents(), u.tasks.Queues()}
+		agents, agentsErr := u.scheduler.Agents().List(background)
+		queues, queuesErr := u.scheduler.Queues().List(background)
+		got, err = []any{agents, queues}, errors.Join(agentsErr, queuesErr)
 	}
 	text, wrong := json.Marshal(got)
 	if wrong != nil {

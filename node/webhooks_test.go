@@ -223,7 +223,7 @@ func TestWebhooksAfterLeaderChange(t *testing.T) {
 	defer cancel()
 	leader := leaderOf(t, nodes)
 	at := leader.get()
-	if err := at.Tasks().PutQueue(ctx, "q", api.DefaultQueueConfig()); err != nil {
+	if err := at.Scheduler().Queues().Put(ctx, "q", api.DefaultQueueConfig()); err != nil {
 		t.Fatal(err)
 	}
 	hook := api.Webhook{URL: receiver.URL, Secrets: []string{webhookSecret}}
@@ -231,12 +231,12 @@ func TestWebhooksAfterLeaderChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	receiver.set("fail")
-	submitted, err := at.Tasks().Submit(ctx, "q", make([]api.NewTask, 20))
+	submitted, err := at.Scheduler().Tasks().Submit(ctx, "q", make([]api.NewTask, 20))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range submitted {
-		if _, err := at.Tasks().Cancel(ctx, s.TaskID); err != nil {
+		if _, err := at.Scheduler().Tasks().Cancel(ctx, s.TaskID); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -133,10 +133,14 @@ func (s *state) activeAgents(now int64) map[string]map[string]int {
 	return active
 }
 
-const defaultLeaseTTL = 30 // seconds
+const (
+	defaultLeaseTTL = 30 // seconds
+	// registerAttemptsMax is how often Register embeds the texts of an agent.
+	registerAttemptsMax = 3
+)
 
-// RegisterAgent implements backend.Agents.
-func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config api.AgentConfig) (err error) {
+// Register implements api.Agents.
+func (s agentsAPI) Register(ctx context.Context, id string, config api.AgentConfig) error {
 	if err := api.CheckName("agent_id", id); err != nil {
 		return err
 	}
@@ -146,39 +150,47 @@ func (s *Scheduler) RegisterAgent(ctx context.Context, id string, config api.Age
 	config.Capacity = cmp.Or(config.Capacity, 1)
 	config.LeaseTTLSeconds = cmp.Or(config.LeaseTTLSeconds, defaultLeaseTTL)
 	config.SetDefaults()
-	size := cmp.Or(affinity.SizeOf(config.Vectors), s.sizeIn(config.Queues...))
-	c := commands.PutAgent{ID: id, Queue: api.DefaultQueueConfig()}
-	if len(config.Functions) > 0 {
-		if c.FunctionVectors, err = affinity.FunctionVectors(ctx, &config, size, s.embedFunc()); err != nil {
+
+	// Texts are embedded outside the log, for the size of vectors that the queues have now. If
+	// another call changes that size meanwhile, Apply refuses the vectors, and they are made again.
+	for attempt := 1; ; attempt++ {
+		size := s.sizeIn(config.Queues...)
+		err := s.register(ctx, id, config, cmp.Or(affinity.SizeOf(config.Vectors), size))
+
+		resized := api.CodeOf(err) == api.CodeDimensionMismatch && s.sizeIn(config.Queues...) != size
+		if !resized || attempt == registerAttemptsMax {
 			return err
 		}
 	}
-	if config.Vectors, err = affinity.VectorsOf(ctx, &config, size, s.embedFunc()); err != nil {
+}
+
+// register embeds the texts of an agent as vectors of the given size, and proposes the agent.
+func (s *Scheduler) register(ctx context.Context, id string, config api.AgentConfig, size int) (err error) {
+	c := commands.PutAgent{ID: id, Config: config, Queue: api.DefaultQueueConfig(), Only: queuesOf(ctx)}
+	if len(config.Functions) > 0 {
+		if c.FunctionVectors, err = affinity.FunctionVectors(ctx, &c.Config, size, s.embedFunc()); err != nil {
+			return err
+		}
+	}
+	if c.Config.Vectors, err = affinity.VectorsOf(ctx, &c.Config, size, s.embedFunc()); err != nil {
 		return err
 	}
-	c.Config = config
+
 	_, err = s.propose(ctx, commands.EncodeJSON(commands.CommandPutAgent, c))
 	return err
 }
 
 func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 	s := x.s
-	a := s.agents[c.ID]
-	var missing []string
-	for _, name := range c.Config.Queues {
-		if s.queues[name] == nil && !slices.Contains(missing, name) {
-			missing = append(missing, name)
-		}
-	}
-	if len(s.queues)+len(missing) > api.MaxQueues {
-		return nil, api.Errorf(api.KindInvalid,
-			"there are %d queues, and may be %d", len(s.queues), api.MaxQueues), nil
-	}
 	size := sizeOf(&c.Config, c.FunctionVectors)
-	if refusal := s.checkSize(c.Config.Queues, size); refusal != nil {
+	if refusal := s.checkAgent(&c, size); refusal != nil {
 		return nil, refusal, nil
 	}
-	for _, name := range missing {
+
+	for _, name := range c.Config.Queues {
+		if s.queues[name] != nil {
+			continue
+		}
 		if _, err := x.newQueue(name, c.Queue); err != nil {
 			return nil, nil, err
 		}
@@ -188,10 +200,9 @@ func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 			return nil, nil, err
 		}
 	}
+
+	a := s.agents[c.ID]
 	if a == nil {
-		if len(s.agents) >= api.MaxAgents {
-			return nil, api.Errorf(api.KindInvalid, "there are %d agents, which is the maximum", len(s.agents)), nil
-		}
 		a = s.newAgent(c.ID)
 		saveCounter(x.batch, counterAgents, a.number)
 	}
@@ -200,6 +211,29 @@ func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 	s.configure(a, c.Config, c.FunctionVectors)
 	a.seen(x.now)
 	return nil, nil, x.saveAgent(a)
+}
+
+// checkAgent returns the refusal of a registration whose vectors have the given size, or nil.
+func (s *state) checkAgent(c *commands.PutAgent, size int) error {
+	a := s.agents[c.ID]
+	if a == nil && len(s.agents) >= api.MaxAgents {
+		return api.Errorf(api.KindInvalid, "there are %d agents, which is the maximum", len(s.agents))
+	}
+	if a != nil && !c.Only.HasAll(a.config.Queues) {
+		return api.Errorf(api.KindConflict, "agent %.200q serves queues of others, choose another id", c.ID)
+	}
+
+	missing := map[string]bool{}
+	for _, name := range c.Config.Queues {
+		if s.queues[name] == nil {
+			missing[name] = true
+		}
+	}
+	if len(s.queues)+len(missing) > api.MaxQueues {
+		return api.Errorf(api.KindInvalid, "there are %d queues, and may be %d", len(s.queues), api.MaxQueues)
+	}
+
+	return s.checkSize(c.Config.Queues, size)
 }
 
 // sizeOf returns the number of components of an agent's vectors, or 0 if it has none.
@@ -258,15 +292,17 @@ func (x *tx) saveAgent(a *agent) error {
 	return err
 }
 
-// RemoveAgent implements backend.Agents.
-func (s *Scheduler) RemoveAgent(ctx context.Context, id string) error {
+// Remove implements api.Agents.
+func (s agentsAPI) Remove(ctx context.Context, id string) error {
 	if s.holdsOthers(id, queuesOf(ctx)) {
 		return api.Errorf(api.KindConflict, "agent %.200q still holds tasks of queues that this token may not work on", id)
 	}
 	if err := s.endVolatile(id, "the agent was removed"); err != nil {
 		return err
 	}
-	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandRemoveAgent, commands.AgentCommand{ID: id}))
+
+	c := commands.AgentCommand{ID: id, Only: queuesOf(ctx)}
+	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandRemoveAgent, c))
 	return err
 }
 
@@ -287,7 +323,7 @@ func (s *Scheduler) holdsOthers(id string, only commands.Queues) bool {
 
 func (x *tx) removeAgent(c commands.AgentCommand) (value any, refusal, err error) {
 	a := x.s.agents[c.ID]
-	if a == nil {
+	if a == nil || !c.Only.HasAll(a.config.Queues) {
 		return nil, errNoAgent(c.ID), nil
 	}
 	if again, err := x.endLeasesOf(a, "the agent was removed"); again != nil || err != nil {
@@ -305,15 +341,16 @@ func (s *state) dropAgent(a *agent) {
 	s.listener.agentRemoved(a)
 }
 
-// DrainAgent implements backend.Agents.
-func (s *Scheduler) DrainAgent(ctx context.Context, id string, drain bool) error {
-	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandDrainAgent, commands.AgentCommand{ID: id, Drain: drain}))
+// Drain implements api.Agents.
+func (s agentsAPI) Drain(ctx context.Context, id string, drain bool) error {
+	c := commands.AgentCommand{ID: id, Drain: drain, Only: queuesOf(ctx)}
+	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandDrainAgent, c))
 	return err
 }
 
 func (x *tx) drainAgent(c commands.AgentCommand) (value any, refusal, err error) {
 	a := x.s.agents[c.ID]
-	if a == nil {
+	if a == nil || !c.Only.HasAll(a.config.Queues) {
 		return nil, errNoAgent(c.ID), nil
 	}
 	a.draining.Store(c.Drain)
@@ -322,8 +359,8 @@ func (x *tx) drainAgent(c commands.AgentCommand) (value any, refusal, err error)
 	return nil, nil, x.saveAgent(a)
 }
 
-// HeartbeatAgent implements backend.Agents.
-func (s *Scheduler) HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNews, error) {
+// Heartbeat implements api.Agents.
+func (s agentsAPI) Heartbeat(_ context.Context, id string, h api.AgentHeartbeat) (api.AgentNews, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
 	d, err := s.dispatcher()
@@ -354,8 +391,8 @@ func (s *Scheduler) HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNe
 	return news, nil
 }
 
-// Agent implements backend.Agents.
-func (s *Scheduler) Agent(id string) (api.Agent, error) {
+// Get implements api.Agents.
+func (s agentsAPI) Get(_ context.Context, id string) (api.Agent, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
 	a := s.state.agents[id]
@@ -365,8 +402,8 @@ func (s *Scheduler) Agent(id string) (api.Agent, error) {
 	return s.publicAgent(a), nil
 }
 
-// Agents implements backend.Agents.
-func (s *Scheduler) Agents() []api.Agent {
+// List implements api.Agents.
+func (s agentsAPI) List(context.Context) ([]api.Agent, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
 	list := make([]api.Agent, 0, len(s.state.agents))
@@ -374,7 +411,7 @@ func (s *Scheduler) Agents() []api.Agent {
 		list = append(list, s.publicAgent(a))
 	}
 	slices.SortFunc(list, func(a, b api.Agent) int { return cmp.Compare(a.ID, b.ID) })
-	return list
+	return list, nil
 }
 
 func (s *Scheduler) publicAgent(a *agent) api.Agent {

@@ -69,7 +69,7 @@ func TestAttempts(t *testing.T) {
 			check("")
 			attempt(api.TaskCall{Kind: api.CallRelease}, "1 a 1 running", "1 a 1-2 released")
 			attempt(api.TaskCall{Kind: api.CallRequestInput, Request: json.RawMessage(`"?"`)}, "2 a 3 running", "2 a 3-4 input_required")
-			_, err := h.s.GiveInput(background, id, api.Answer{Response: []byte(`"!"`)})
+			_, err := h.s.Tasks().GiveInput(background, id, api.Answer{Response: []byte(`"!"`)})
 			h.must(err)
 			failure := api.TaskCall{Kind: api.CallFail, Error: api.TaskError{Code: "no", Message: strings.Repeat("é", 500)}}
 			attempt(failure, "3 a 5 running", "3 a 5-6 failed no")
@@ -79,12 +79,12 @@ func TestAttempts(t *testing.T) {
 			attempt(failure, "4 a 7 running", "4 a 7-8 failed no")
 			h.wantStatus(id, api.TaskFailed)
 			h.pass(1000)
-			if n, err := h.s.Redrive(background, "q", nil); n != 1 || err != nil {
+			if n, err := h.s.Tasks().RedriveAll(background, "q"); n != 1 || err != nil {
 				t.Fatalf("redriven %d, %v", n, err)
 			}
 			check("")
 			attempt(failure, "5 a 10 running", "5 a 10-11 failed no")
-			_, err = h.s.Cancel(background, id) // while it waits, so no attempt ends with it
+			_, err = h.s.Tasks().Cancel(background, id) // while it waits, so no attempt ends with it
 			h.must(err)
 			check("")
 			if durability == api.Replicated {
@@ -171,16 +171,16 @@ func TestManyAttempts(t *testing.T) {
 func TestDecisionsHaveTimes(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
-	h.must(h.s.RegisterAgent(background, "a", api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{"x"}}))
+	h.must(h.s.Agents().Register(background, "a", api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{"x"}}))
 	id := h.accepted("q", api.NewTask{Tags: []string{"x"}})
 	h.pass(5)
 	h.lease("a", 1)
-	decisions, err := h.s.Decisions(id)
+	decisions, err := h.s.Tasks().Decisions(background, id)
 	h.must(err)
 	if len(decisions) != 1 || decisions[0].At != epoch+5 {
 		t.Errorf("%+v", decisions)
 	}
-	now, err := h.s.Route(background, api.RouteRequest{Queue: "q", Tags: []string{"x"}})
+	now, err := h.s.Router().Route(background, api.RouteRequest{Queue: "q", Tags: []string{"x"}})
 	h.must(err)
 	if now.At != 0 {
 		t.Errorf("a decision that nobody has made: %+v", now)

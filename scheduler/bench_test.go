@@ -18,7 +18,7 @@ func BenchmarkThrough(b *testing.B) {
 			s := start(b)
 			config := api.DefaultQueueConfig()
 			config.Durability = durability
-			testutil.Must(b, s.PutQueue(background, "q", config))
+			testutil.Must(b, s.Queues().Put(background, "q", config))
 			const agents, batch = 8, 100
 			for i := range agents {
 				register(b, s, string(rune('a'+i)), api.AgentConfig{Capacity: 1000})
@@ -43,7 +43,7 @@ func BenchmarkThrough(b *testing.B) {
 						for range n {
 							underWay <- struct{}{}
 						}
-						out, err := s.Submit(background, "q", tasks[:n])
+						out, err := s.Tasks().Submit(background, "q", tasks[:n])
 						testutil.Must(b, err)
 						for _, o := range out {
 							testutil.Must(b, o.Err)
@@ -65,7 +65,7 @@ func BenchmarkThrough(b *testing.B) {
 							calls[i] = api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
 								Result: json.RawMessage(`1`)}
 						}
-						out, err := s.Call(background, calls)
+						out, err := s.Tasks().Call(background, calls)
 						testutil.Must(b, err)
 						for _, o := range out {
 							testutil.Must(b, o.Err)

@@ -59,7 +59,7 @@ func (c *bulk) callAll(call api.TaskCall) {
 		call.ID, call.LeaseID = t.ID, t.LeaseID
 		calls = append(calls, call)
 	}
-	out, err := c.s.Call(background, calls)
+	out, err := c.s.Tasks().Call(background, calls)
 	c.must(err)
 	for _, o := range out {
 		c.must(o.Err)
@@ -79,14 +79,14 @@ func (c *bulk) failAll() {
 func (c *bulk) changeAll(change api.TaskChange) {
 	c.t.Helper()
 	change.Select.Queue = "q"
-	n, _, err := c.s.ChangeTasks(background, change)
+	n, _, err := c.s.Tasks().ChangePage(background, change)
 	if err != nil || n != bulkSize {
 		c.t.Errorf("%s has changed %d tasks: %v", change.Action, n, err)
 	}
 }
 
 func (c *bulk) cancelFirst() {
-	_, err := c.s.Cancel(background, c.ids[0])
+	_, err := c.s.Tasks().Cancel(background, c.ids[0])
 	c.must(err)
 }
 
@@ -111,7 +111,7 @@ func TestCommandsAreBounded(t *testing.T) {
 				t.Errorf("%d entries with up to %d bytes, want several with at most %d", len(c.log)-entries, c.largest, most)
 			}
 			for _, id := range c.ids[1:] {
-				if got, _ := c.s.Task(id); got.Status != want || want != deleted && len(got.Payload) != bulkBytes {
+				if got, _ := c.s.Tasks().Get(background, id); got.Status != want || want != deleted && len(got.Payload) != bulkBytes {
 					t.Fatalf("task %s is %q with a payload of %d bytes, want %q", id, got.Status, len(got.Payload), want)
 				}
 			}
@@ -136,7 +136,7 @@ func TestCommandsAreBounded(t *testing.T) {
 		c.pass(59_000)
 	}, api.TaskRunning)
 	f("agent dies", nil, run, func(c *bulk) { c.must(c.s.EndLeases(background, "a", "died")) }, api.TaskQueued)
-	f("agent is removed", nil, run, func(c *bulk) { c.must(c.s.RemoveAgent(background, "a")) }, api.TaskQueued)
+	f("agent is removed", nil, run, func(c *bulk) { c.must(c.s.Agents().Remove(background, "a")) }, api.TaskQueued)
 	f("releases", nil, run, func(c *bulk) { c.callAll(api.TaskCall{Kind: api.CallRelease}) }, api.TaskQueued)
 	f("grants", nil, func(c *bulk) {
 		c.run()
@@ -150,8 +150,8 @@ func TestCommandsAreBounded(t *testing.T) {
 		}
 	}, api.TaskRunning)
 	f("queue is deleted", nil, run, func(c *bulk) {
-		c.must(c.s.DeleteQueue(background, "q", true))
-		if _, err := c.s.Queue("q"); err == nil {
+		c.must(c.s.Queues().Delete(background, "q", true))
+		if _, err := c.s.Queues().Get(background, "q"); err == nil {
 			c.t.Errorf("the queue is still there")
 		}
 	}, api.TaskFailed)
@@ -163,7 +163,7 @@ func TestCommandsAreBounded(t *testing.T) {
 	f("redrive a chain, last first", onLast, failAll, func(c *bulk) {
 		ids := slices.Clone(c.ids)
 		slices.Reverse(ids)
-		_, err := c.s.Redrive(background, "q", ids)
+		_, err := c.s.Tasks().Redrive(background, "q", ids)
 		c.must(err)
 	}, api.TaskBlocked)
 	f("delete", nil, completeAll, func(c *bulk) { c.changeAll(api.TaskChange{Action: api.DeleteTasks}) }, deleted)
@@ -185,7 +185,7 @@ func TestCommandsAreBounded(t *testing.T) {
 			q.MaxDepth, q.MaxOverflow, q.DropPolicy = bulkSize, 0, api.EvictLowest
 		})
 	}, func(c *bulk) {
-		out, err := c.s.Submit(background, "q", slices.Repeat([]api.NewTask{{Priority: new(9)}}, bulkSize))
+		out, err := c.s.Tasks().Submit(background, "q", slices.Repeat([]api.NewTask{{Priority: new(9)}}, bulkSize))
 		c.must(err)
 		c.wantStatus(out[bulkSize-1].TaskID, api.TaskQueued)
 	}, api.TaskFailed)
@@ -224,12 +224,12 @@ func TestFanIn(t *testing.T) {
 	tasks := slices.Repeat([]api.NewTask{{DependsOn: c.ids}}, 10)
 	tasks[0].Ref = "first"
 	c.largest = 0
-	if _, err := c.s.Submit(background, "q", tasks); err != nil || c.largest > 2*bulkBytes {
+	if _, err := c.s.Tasks().Submit(background, "q", tasks); err != nil || c.largest > 2*bulkBytes {
 		t.Errorf("the submission has read and written %d bytes: %v", c.largest, err)
 	}
 	c.s.state.bounds.together = 1_000
 	before := c.rows()
-	if _, err := c.s.Submit(background, "q", tasks); api.KindOf(err) != api.KindTooLarge {
+	if _, err := c.s.Tasks().Submit(background, "q", tasks); api.KindOf(err) != api.KindTooLarge {
 		t.Errorf("a submission that reads too much: %v", err)
 	}
 	sameRows(t, c.rows(), before)
@@ -258,11 +258,11 @@ func TestLargestStateKey(t *testing.T) {
 	key := strings.Repeat("k", api.MaxStateKeyBytes)
 	empty := len(h.rows())
 	for _, size := range []int{6 << 20, 3} {
-		_, err := h.s.PutState(background, key, make([]byte, size), api.StateWrite{})
+		_, err := h.s.States().Put(background, key, make([]byte, size), api.StateWrite{})
 		h.must(err)
 	}
 	h.reopen()
-	if got, err := h.s.State(background, key, 0); err != nil || len(got.Value) != 3 || len(h.rows()) != empty+2 {
+	if got, err := h.s.States().Get(background, key); err != nil || len(got.Value) != 3 || len(h.rows()) != empty+2 {
 		t.Errorf("%d bytes in %d rows: %v", len(got.Value), len(h.rows())-empty, err)
 	}
 }

@@ -38,11 +38,11 @@ func TestReadsReserveMemory(t *testing.T) {
 	for range 5 {
 		submit(t, s, "q", api.NewTask{Payload: textOf(size)})
 	}
-	_, _, err := s.ScrollTasks(within(4*size), api.TaskScroll{})
+	_, _, err := s.Tasks().Scroll(within(4*size), api.TaskScroll{})
 	wantOverloaded(t, err)
 	var pages []int
 	for c := (api.TaskScroll{MaxBytes: 2 * size}); ; {
-		tasks, next, err := s.ScrollTasks(within(3*size), c)
+		tasks, next, err := s.Tasks().Scroll(within(3*size), c)
 		testutil.Must(t, err)
 		pages = append(pages, len(tasks))
 		if next == nil {
@@ -54,11 +54,11 @@ func TestReadsReserveMemory(t *testing.T) {
 		t.Errorf("pages of %v tasks", pages)
 	}
 
-	_, err = s.PutState(background, "k", make([]byte, size), api.StateWrite{})
+	_, err = s.States().Put(background, "k", make([]byte, size), api.StateWrite{})
 	testutil.Must(t, err)
-	_, err = s.State(within(size-1), "k", 0)
+	_, err = s.States().Get(within(size-1), "k")
 	wantOverloaded(t, err)
-	_, err = s.State(within(size), "k", 0)
+	_, err = s.States().Get(within(size), "k")
 	testutil.Must(t, err)
 }
 
@@ -68,11 +68,11 @@ func TestResultsReserveMemory(t *testing.T) {
 	id := submit(t, s, "q", api.NewTask{Payload: textOf(api.MaxTaskBytes)}).TaskID
 	complete(t, s, lease(t, s, "a", 1, 0)[0], string(textOf(api.MaxTaskBytes)))
 	ids := slices.Repeat([]api.TaskID{id}, api.MaxTaskBatch)
-	tasks, err := s.TaskResults(within(reqctx.ResultsBytes+api.MaxTaskBytes), ids, false)
+	tasks, err := s.Tasks().ResultsPage(within(reqctx.ResultsBytes+api.MaxTaskBytes), ids, false, 0)
 	if err != nil || len(tasks) != reqctx.ResultsBytes/api.MaxTaskBytes {
 		t.Errorf("%d results, %v", len(tasks), err)
 	}
-	_, err = s.TaskResults(within(api.MaxTaskBytes), ids, false)
+	_, err = s.Tasks().ResultsPage(within(api.MaxTaskBytes), ids, false, 0)
 	wantOverloaded(t, err)
 }
 
@@ -88,9 +88,9 @@ func TestLeaseWithinMemory(t *testing.T) {
 		submit(t, s, "q", api.NewTask{Payload: textOf(size / 2), DependsOn: []api.TaskID{parent}})
 	}
 	request := api.LeaseRequest{AgentID: "a", MaxTasks: 4}
-	_, err := s.Lease(within(size), request)
+	_, err := s.Tasks().Lease(within(size), request)
 	wantOverloaded(t, err)
-	leased, err := s.Lease(within(2*size), request)
+	leased, err := s.Tasks().Lease(within(2*size), request)
 	if err != nil || len(leased) != 1 {
 		t.Fatalf("%d tasks, %v", len(leased), err)
 	}

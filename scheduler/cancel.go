@@ -17,8 +17,8 @@ import (
 // its work. A running task first gets its agent to stop. The agent releases it to ask for that last
 // run, or fails it if there is nothing to undo.
 
-// Cancel implements backend.Tasks.
-func (s *Scheduler) Cancel(ctx context.Context, id api.TaskID) (api.Task, error) {
+// Cancel implements api.Tasks.
+func (s tasksAPI) Cancel(ctx context.Context, id api.TaskID) (api.Task, error) {
 	return s.change(ctx, id, commands.EncodeJSON(commands.CommandCancel, commands.TaskCommand{ID: id, Only: queuesOf(ctx)}))
 }
 

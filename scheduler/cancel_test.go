@@ -16,7 +16,7 @@ func TestCancelledRunning(t *testing.T) {
 		t.Helper()
 		h.accepted("q", api.NewTask{Deadline: api.Timestamp(h.now + 1000)})
 		l := h.lease("a", 1)[0]
-		_, err := h.s.Cancel(background, l.ID)
+		_, err := h.s.Tasks().Cancel(background, l.ID)
 		h.must(err)
 		fail(l)
 		h.wantStatus(l.ID, api.TaskCancelled)

@@ -15,12 +15,28 @@ const (
 	// changeBatch is how many tasks one command changes. Other requests wait while the command is
 	// applied.
 	changeBatch = 250
-	// changesMax is how many tasks one call of ChangeTasks changes.
+	// changesMax is how many tasks one call of ChangePage changes.
 	changesMax = 100_000
 )
 
-// ChangeTasks implements backend.Tasks.
-func (s *Scheduler) ChangeTasks(ctx context.Context, c api.TaskChange) (changed int, next *api.TaskID, err error) {
+// Change implements api.Tasks.
+func (s tasksAPI) Change(ctx context.Context, c api.TaskChange) (total int, err error) {
+	for {
+		changed, next, err := s.ChangePage(ctx, c)
+		total += changed
+		if err != nil || next == nil {
+			return total, err
+		}
+
+		if err := ctx.Err(); err != nil {
+			return total, err
+		}
+		c.Select.After = *next
+	}
+}
+
+// ChangePage implements backend.Tasks.
+func (s tasksAPI) ChangePage(ctx context.Context, c api.TaskChange) (changed int, next *api.TaskID, err error) {
 	if err := c.Check(); err != nil {
 		return 0, nil, err
 	}

@@ -19,7 +19,7 @@ func TestChangePayload(t *testing.T) {
 	h.agent("a", 2, "q")
 	h.accepted("q", api.NewTask{Payload: []byte(`1`)})
 	id := h.accepted("q", api.NewTask{Payload: []byte(`2`)})
-	n, next, err := h.s.ChangeTasks(background, api.TaskChange{Select: api.TaskScroll{Queue: "q"},
+	n, next, err := h.s.Tasks().ChangePage(background, api.TaskChange{Select: api.TaskScroll{Queue: "q"},
 		Action: api.UpdateTasks, Priority: new(7)})
 	if n != 2 || next != nil || err != nil {
 		t.Fatalf("changed %d, then %v, %v", n, next, err)
@@ -44,7 +44,7 @@ func TestEdit(t *testing.T) {
 		f := func(c api.TaskChange) {
 			t.Helper()
 			c.Select.Queue, c.Action = "q", api.UpdateTasks
-			_, _, err := h.s.ChangeTasks(background, c)
+			_, _, err := h.s.Tasks().ChangePage(background, c)
 			h.must(err)
 			for _, id := range ids {
 				if got := h.task(id).NewTask; !bytes.Equal(commands.AppendBody(nil, &got), commands.AppendBody(nil, &want)) {
@@ -77,16 +77,16 @@ func TestChangeInSteps(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	ctx, cancel := context.WithCancel(background)
-	_, err := h.s.Submit(background, "q", make([]api.NewTask, 2*changeBatch+1))
+	_, err := h.s.Tasks().Submit(background, "q", make([]api.NewTask, 2*changeBatch+1))
 	h.must(err)
 	h.s.log = cancelling{h, cancel}
 	c := api.TaskChange{Select: api.TaskScroll{Queue: "q"}, Action: api.CancelTasks}
-	n, next, err := h.s.ChangeTasks(ctx, c)
+	n, next, err := h.s.Tasks().ChangePage(ctx, c)
 	if n != changeBatch || next == nil || err != nil {
 		t.Fatalf("changed %d, then %v, %v", n, next, err)
 	}
 	c.Select.After = *next
-	if n, next, err = h.s.ChangeTasks(background, c); n != changeBatch+1 || next != nil || err != nil {
+	if n, next, err = h.s.Tasks().ChangePage(background, c); n != changeBatch+1 || next != nil || err != nil {
 		t.Errorf("changed %d, then %v, %v", n, next, err)
 	}
 }
@@ -116,13 +116,13 @@ func BenchmarkChange(b *testing.B) {
 			}
 			for b.Loop() {
 				b.StopTimer()
-				_, err := h.s.Submit(background, "q", make([]api.NewTask, changeBatch))
+				_, err := h.s.Tasks().Submit(background, "q", make([]api.NewTask, changeBatch))
 				h.must(err)
 				b.StartTimer()
-				_, _, err = h.s.ChangeTasks(background, c)
+				_, _, err = h.s.Tasks().ChangePage(background, c)
 				h.must(err)
 				b.StopTimer()
-				_, _, err = h.s.ChangeTasks(background, api.TaskChange{Select: c.Select, Action: api.CancelTasks})
+				_, _, err = h.s.Tasks().ChangePage(background, api.TaskChange{Select: c.Select, Action: api.CancelTasks})
 				h.must(err)
 				b.StartTimer()
 			}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
@@ -15,8 +16,13 @@ import (
 
 var preparedCalls commands.Pool[commands.Call]
 
-// Call implements backend.TaskCaller.
-func (s *Scheduler) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
+// CallOne implements api.Tasks.
+func (s tasksAPI) CallOne(ctx context.Context, call api.TaskCall) (api.CallOutcome, error) {
+	return backend.OnlyOutcome(s.Call(ctx, []api.TaskCall{call}))
+}
+
+// Call implements api.Tasks.
+func (s tasksAPI) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	out, err := s.callOnce(ctx, calls)
 	for i := range out {
 		// The points were prepared for a collection that is just being spread. The next preparation
@@ -182,19 +188,19 @@ func (s *Scheduler) prepareEffects(ctx context.Context, c *api.TaskCall) (p comm
 		return p, err
 	}
 	if len(c.Effects.Points) > 0 || c.Effects.Memories != nil { // last, because it may lock memory scopes
-		p.Writes, err = s.o.Points.PrepareWrites(ctx, s.sourced(&c.Effects, c.ID))
+		p.Writes, err = s.o.Points.PrepareWrites(ctx, s.sourced(ctx, &c.Effects, c.ID))
 	}
 	return p, err
 }
 
 // sourced fills in missing fields of the memories in e. A memory without a source gets the task as
 // its source. A memory without an author gets the task's agent as its author.
-func (s *Scheduler) sourced(e *api.Effects, id api.TaskID) *api.Effects {
+func (s *Scheduler) sourced(ctx context.Context, e *api.Effects, id api.TaskID) *api.Effects {
 	if e.Memories == nil {
 		return e
 	}
 	agent := ""
-	if t, err := s.Task(id); err == nil { // otherwise the completion is refused later
+	if t, err := s.Tasks().Get(ctx, id); err == nil { // otherwise the completion is refused later
 		agent = t.Agent
 	}
 	return e.From(id, agent)

@@ -26,7 +26,7 @@ func TestCountsReadNoTasks(t *testing.T) {
 	b.DropRows(commands.TableTerm, commands.QueueKey(h.s.state.queues["q"].id))
 	h.must(b.CommitUnsynced())
 	clear(h.s.state.tasks)
-	if n, err := h.s.CountTasks(api.TaskScroll{Filter: matching(t, "payload.user", `1`)}); n != 9 || err != nil {
+	if n, err := h.s.Tasks().Count(background, api.TaskScroll{Filter: matching(t, "payload.user", `1`)}); n != 9 || err != nil {
 		t.Errorf("counted %d, want 9: %v", n, err)
 	}
 }
@@ -51,12 +51,12 @@ func TestCountsFollowChanges(t *testing.T) {
 			for _, c := range []api.TaskScroll{{Type: "t0"}, {Type: "t1", Status: status}, {Filter: matching(t, "payload.user", `0`)}} {
 				want := 0
 				for _, id := range ids {
-					task, err := h.s.Task(id)
+					task, err := h.s.Tasks().Get(background, id)
 					if err == nil && c.SelectsStatus(task.Status) && (task.Type == c.Type || c.Type == "" && string(task.Payload) == `{"user":0}`) {
 						want++
 					}
 				}
-				if n, err := h.s.CountTasks(c); n != want || err != nil {
+				if n, err := h.s.Tasks().Count(background, c); n != want || err != nil {
 					t.Fatalf("seed %d: %+v: counted %d, want %d: %v", seed, c, n, want, err)
 				}
 			}
@@ -65,7 +65,7 @@ func TestCountsFollowChanges(t *testing.T) {
 			kind, user := fmt.Sprint("t", random.IntN(2)), fmt.Appendf(nil, `{"user":%d}`, random.IntN(2))
 			change := func(c api.TaskChange) {
 				c.Select = api.TaskScroll{Queue: "q", Type: kind}
-				_, _, err := h.s.ChangeTasks(background, c)
+				_, _, err := h.s.Tasks().ChangePage(background, c)
 				h.must(err)
 			}
 			switch random.IntN(16) {
@@ -126,14 +126,14 @@ func BenchmarkCounts(b *testing.B) {
 				tasks[i].Deadline = api.Timestamp(h.now + 1)
 			}
 		}
-		_, err := h.s.Submit(background, queues[round%2], tasks)
+		_, err := h.s.Tasks().Submit(background, queues[round%2], tasks)
 		h.must(err)
 		h.pass(1)
 		h.log = nil
 	}
 	f := func(name string, c api.TaskScroll, want int) {
 		count := func(b *testing.B) {
-			if n, err := h.s.CountTasks(c); n != want || err != nil {
+			if n, err := h.s.Tasks().Count(background, c); n != want || err != nil {
 				b.Fatalf("counted %d, want %d: %v", n, want, err)
 			}
 		}

@@ -261,7 +261,7 @@ func (m *dispatchModel) register(t *rapid.T, id string) {
 		Vectors: [][]float32{direction(t)}, LeaseTTLSeconds: 10}
 	c.Queues = rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"q", "far", "third"}), 1, 2, rapid.ID).Draw(t, "queues")
 	c.Capabilities = rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"t", "u", "v"}), 0, 2, rapid.ID).Draw(t, "capabilities")
-	m.must(m.s.RegisterAgent(background, id, c))
+	m.must(m.s.Agents().Register(background, id, c))
 }
 
 func (m *dispatchModel) configureOne(t *rapid.T) {
@@ -312,7 +312,7 @@ func (m *dispatchModel) callOne(t *rapid.T) {
 
 func (m *dispatchModel) answerOne(*rapid.T) {
 	for _, id := range m.asked {
-		_, _ = m.s.GiveInput(background, id, api.Answer{Response: []byte(`1`)}) // the task may have ended
+		_, _ = m.s.Tasks().GiveInput(background, id, api.Answer{Response: []byte(`1`)}) // the task may have ended
 	}
 	m.asked = nil
 }
@@ -363,7 +363,7 @@ func TestDispatchModel(t *testing.T) {
 			"cancel": func(t *rapid.T) {
 				for _, c := range m.s.state.ordered(func(*task) bool { return true }) {
 					if rapid.IntRange(0, 9).Draw(t, "cancel") == 0 {
-						_, err := m.s.Cancel(background, c.id)
+						_, err := m.s.Tasks().Cancel(background, c.id)
 						m.must(err)
 					}
 				}
@@ -371,17 +371,17 @@ func TestDispatchModel(t *testing.T) {
 			"reassign": func(t *rapid.T) {
 				if tasks := m.s.state.ordered(func(*task) bool { return true }); len(tasks) > 0 {
 					id := tasks[rapid.IntRange(0, len(tasks)-1).Draw(t, "task")].id
-					_, _ = m.s.Reassign(background, id, rapid.SampledFrom(m.agents).Draw(t, "agent")) // it may not suit
+					_, _ = m.s.Router().Reassign(background, id, rapid.SampledFrom(m.agents).Draw(t, "agent")) // it may not suit
 				}
 			},
 			"drain": func(t *rapid.T) {
 				if a := m.anyAgent(t); a != nil {
-					m.must(m.s.DrainAgent(background, a.id, !a.draining.Load()))
+					m.must(m.s.Agents().Drain(background, a.id, !a.draining.Load()))
 				}
 			},
 			"remove": func(t *rapid.T) {
 				if a := m.anyAgent(t); a != nil && rapid.Bool().Draw(t, "really") {
-					m.must(m.s.RemoveAgent(background, a.id))
+					m.must(m.s.Agents().Remove(background, a.id))
 					m.waiting = slices.DeleteFunc(m.waiting, func(p *poll) bool { return p.agent == a })
 				}
 			},

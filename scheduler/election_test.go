@@ -35,7 +35,7 @@ func TestElectionComesFirst(t *testing.T) {
 		l := s.beginLeadership()
 		submitted := make(chan error)
 		go func() {
-			_, err := s.Submit(s.stop, "q", []api.NewTask{{}})
+			_, err := s.Tasks().Submit(s.stop, "q", []api.NewTask{{}})
 			submitted <- err
 		}()
 		synctest.Wait()
@@ -119,13 +119,13 @@ func TestFollowerHasNoDispatcher(t *testing.T) {
 	h.s.endLeadership()
 	h.now += 5_000
 	_, err := h.Propose(background, commands.EncodeJSON(commands.CommandPutQueue,
-		commands.PutQueue{Name: "q", Config: api.DefaultQueueConfig()}))
+		commands.PutQueue{Name: "q", Patch: api.QueuePatch{Initial: new(api.DefaultQueueConfig())}}))
 	h.must(err)
 	h.wantStatus(id, api.TaskQueued)
-	if info, err := h.s.Queue("q"); err != nil || info.Agents != 1 || info.OldestMS != 5_000 {
+	if info, err := h.s.Queues().Get(background, "q"); err != nil || info.Agents != 1 || info.OldestMS != 5_000 {
 		t.Errorf("the queue: %+v, %v", info, err)
 	}
-	if _, err := h.s.Route(background, api.RouteRequest{Queue: "q"}); api.CodeOf(err) != api.CodeNotLeader {
+	if _, err := h.s.Router().Route(background, api.RouteRequest{Queue: "q"}); api.CodeOf(err) != api.CodeNotLeader {
 		t.Errorf("routed: %v", err)
 	}
 }
@@ -165,7 +165,7 @@ func TestElectionDuringTraining(t *testing.T) {
 		return embedWords(ctx, texts, size, queries)
 	})
 	go func() {
-		_, err := h.s.Route(background, api.RouteRequest{Queue: "desk", Text: "a bug"})
+		_, err := h.s.Router().Route(background, api.RouteRequest{Queue: "desk", Text: "a bug"})
 		routed <- err
 	}()
 	<-began

@@ -28,7 +28,7 @@ func TestEndedSince(t *testing.T) {
 	h.agent("a", 100, "q")
 	end := func(queue string) {
 		t.Helper()
-		_, err := h.s.Cancel(background, h.accepted(queue, api.NewTask{}))
+		_, err := h.s.Tasks().Cancel(background, h.accepted(queue, api.NewTask{}))
 		h.must(err)
 	}
 	first := h.accepted("q", api.NewTask{}) // ends last

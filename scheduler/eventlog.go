@@ -112,24 +112,26 @@ func (l *eventLog) since(found []api.TaskEvent, after uint64, queue string, task
 	return found, through
 }
 
-// follow calls fn for the events of one queue or task whose ids are greater than
-// after. It returns when ctx ends or fn returns an error. An empty queue stands for all queues, and
-// a zero task for all tasks. If after is 0, follow begins with the next event.
-// It takes the lock, but does not hold it while it calls fn.
-func (l *eventLog) follow(ctx context.Context, queue string, task api.TaskID, after uint64,
-	fn func(api.TaskEvent) error) error {
-
+// follow calls fn for the events of a source. It returns nil when ctx ends, and otherwise the first
+// error of fn or of caughtUp. It takes the lock, but does not hold it while it calls fn.
+//
+// Unless caughtUp is nil, follow calls it under the lock whenever it has read the latest event. Its
+// error is returned after the events that were read.
+func (l *eventLog) follow(ctx context.Context, source api.EventSource, caughtUp func() error, fn func(api.TaskEvent) error) error {
+	after := source.After
 	l.mu.Lock()
 	if after == 0 {
 		after = l.last
 	}
 	first := after == 0 // there was no event yet, so fn gets all that follow
 	l.mu.Unlock()
+
 	var found []api.TaskEvent
 	for {
 		l.mu.Lock()
 		if first && l.last > 0 {
-			first, after = false, l.dropped
+			first = false
+			after = l.dropped
 		}
 		if after < l.dropped || after > l.last {
 			oldest := l.dropped
@@ -137,20 +139,27 @@ func (l *eventLog) follow(ctx context.Context, queue string, task api.TaskID, af
 			return api.Refuse(api.KindConflict, api.CodeEventsCompacted,
 				"events after %d are no longer kept, only those after %d", after, oldest)
 		}
-		found, after = l.since(found[:0], after, queue, task)
-		var more chan struct{}
+		found, after = l.since(found[:0], after, source.Queue, source.Task)
+
+		var more chan struct{} // nil: there are more events already
+		var end error
 		if after == l.last {
-			if l.more == nil {
-				l.more = make(chan struct{})
+			more = l.nextChange()
+			if caughtUp != nil {
+				end = caughtUp()
 			}
-			more = l.more
 		}
 		l.mu.Unlock()
+
 		for _, event := range found {
 			if err := fn(event); err != nil {
 				return err
 			}
 		}
+		if end != nil {
+			return end
+		}
+
 		if more == nil {
 			continue
 		}
@@ -160,4 +169,12 @@ func (l *eventLog) follow(ctx context.Context, queue string, task api.TaskID, af
 			return nil
 		}
 	}
+}
+
+// nextChange returns the channel that announce closes after the next event. The lock must be held.
+func (l *eventLog) nextChange() chan struct{} {
+	if l.more == nil {
+		l.more = make(chan struct{})
+	}
+	return l.more
 }

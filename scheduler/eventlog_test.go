@@ -28,7 +28,7 @@ func TestFollowersGetTheirEvents(t *testing.T) {
 		ended := make(chan error)
 		var all, later []uint64
 		follow := func(got *[]uint64, after uint64) {
-			ended <- l.follow(ctx, "q", api.TaskID{}, after, func(e api.TaskEvent) error {
+			ended <- l.follow(ctx, api.EventSource{Queue: "q", After: after}, nil, func(e api.TaskEvent) error {
 				*got = append(*got, e.ID)
 				return nil
 			})
@@ -60,7 +60,7 @@ func TestDroppedEventsAreReported(t *testing.T) {
 	f := func(after, first uint64, code api.Code) {
 		t.Helper()
 		var got uint64
-		err := l.follow(t.Context(), "", api.TaskID{}, after, func(e api.TaskEvent) error {
+		err := l.follow(t.Context(), api.EventSource{After: after}, nil, func(e api.TaskEvent) error {
 			got = e.ID
 			return stop
 		})

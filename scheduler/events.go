@@ -1,8 +1,12 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"math"
 	"slices"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -25,14 +29,64 @@ func (x *tx) event(t *task, what string) {
 	x.s.events.add(event)
 }
 
-// Events implements backend.Tasks.
-func (s *Scheduler) Events(ctx context.Context, queue string, task api.TaskID, after uint64,
-	fn func(api.TaskEvent) error) error {
-
-	ctx, cancel := context.WithCancel(ctx)
+// Events implements api.Tasks.
+func (s tasksAPI) Events(ctx context.Context, source api.EventSource, fn func(api.TaskEvent) error) error {
+	following, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.stop, cancel)()
-	return s.state.events.follow(ctx, queue, task, after, fn)
+
+	var err error
+	if source.Task != (api.TaskID{}) {
+		err = s.followTask(following, source.Task, source.After, fn)
+	} else {
+		err = s.followQueue(following, source.Queue, source.After, fn)
+	}
+	if errors.Is(err, errTaskEnded) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+// errTaskEnded stops the events of a task after its last one.
+var errTaskEnded = errors.New("the task has ended")
+
+// followTask passes the events of a task to fn, and returns errTaskEnded after the last one.
+func (s *Scheduler) followTask(ctx context.Context, id api.TaskID, after uint64, fn func(api.TaskEvent) error) error {
+	if _, err := s.recorded(id); err != nil {
+		return err
+	}
+
+	// The task's last event may have come before the call, or on an earlier connection.
+	checkEnd := func() error {
+		if s.state.tasks[id] == nil {
+			return errTaskEnded
+		}
+		return nil
+	}
+	return s.state.events.follow(ctx, api.EventSource{Task: id, After: after}, checkEnd, func(e api.TaskEvent) error {
+		if err := fn(e); err != nil {
+			return err
+		}
+		if e.Status.Terminal() {
+			return errTaskEnded
+		}
+		return nil
+	})
+}
+
+// followQueue passes the events of a queue to fn, or those of all queues if the name is empty.
+func (s *Scheduler) followQueue(ctx context.Context, name string, after uint64, fn func(api.TaskEvent) error) error {
+	s.state.Lock()
+	q := s.state.queues[name]
+	s.state.Unlock()
+	if name != "" && q == nil {
+		return errNoQueue(name)
+	}
+
+	return s.state.events.follow(ctx, api.EventSource{Queue: name, After: after}, nil, fn)
 }
 
 // waiter is a caller that waits for the end of some tasks. The state's lock guards it.
@@ -41,16 +95,65 @@ type waiter struct {
 	done chan struct{} // closed when left becomes 0
 }
 
-// TaskResult implements backend.Tasks.
-func (s *Scheduler) TaskResult(ctx context.Context, id api.TaskID) (api.Task, error) {
-	s.awaitEnd(ctx, []api.TaskID{id}, false)
-	return s.Task(id)
+// Result implements api.Tasks.
+func (s tasksAPI) Result(ctx context.Context, id api.TaskID, wait time.Duration) (api.Task, error) {
+	results, err := s.Results(ctx, []api.TaskID{id}, false, wait)
+	if len(results) == 0 {
+		return api.Task{}, err
+	}
+	return results[0], err
 }
 
-// TaskResults implements backend.Tasks.
-func (s *Scheduler) TaskResults(ctx context.Context, ids []api.TaskID, one bool) ([]api.Task, error) {
-	s.awaitEnd(ctx, ids, one)
-	return reqctx.TaskResults(ctx, ids, s.Task)
+// Results implements api.Tasks.
+func (s tasksAPI) Results(ctx context.Context, ids []api.TaskID, first bool, wait time.Duration) ([]api.Task, error) {
+	return s.awaitResults(ctx, ids, first, wait, math.MaxInt)
+}
+
+// ResultsPage implements backend.Tasks.
+func (s tasksAPI) ResultsPage(ctx context.Context, ids []api.TaskID, first bool, wait time.Duration) ([]api.Task, error) {
+	return s.awaitResults(ctx, ids, first, wait, reqctx.ResultsBytes)
+}
+
+// awaitResults is Results for a list that ends when its results have reached bytesMax.
+func (s *Scheduler) awaitResults(ctx context.Context, ids []api.TaskID, first bool, wait time.Duration, bytesMax int) ([]api.Task, error) {
+	wait, refused := reqctx.Wait(ctx, wait)
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	s.awaitEnd(waiting, ids, first)
+
+	results, err := s.readResults(ctx, ids, bytesMax)
+	if err != nil || reqctx.Ended(results, first) {
+		return results, err
+	}
+	return results, cmp.Or(ctx.Err(), refused)
+}
+
+// readResults returns the tasks with the fields that api.Tasks.Result names. It leaves out the
+// remaining tasks when the results have reached bytesMax.
+func (s *Scheduler) readResults(ctx context.Context, ids []api.TaskID, bytesMax int) ([]api.Task, error) {
+	results := make([]api.Task, 0, len(ids))
+	bytes := 0
+	for _, id := range ids {
+		t, err := s.Tasks().Get(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+
+		result := api.Task{ID: t.ID, Status: t.Status, Attempt: t.Attempt, Progress: t.Progress,
+			InputRequest: t.InputRequest, Result: t.Result, Error: t.Error}
+		if err := reqctx.ReserveResponse(ctx, reqctx.TaskBytes(&result)); err != nil {
+			return nil, err
+		}
+		results = append(results, result)
+
+		// Only results count. So a list that ends early has a task that has ended, and a caller who
+		// waits for any of the tasks makes progress.
+		bytes += len(t.Result)
+		if bytes >= bytesMax {
+			break
+		}
+	}
+	return results, nil
 }
 
 // awaitEnd waits until all of the tasks have ended. If one is set, it waits until one

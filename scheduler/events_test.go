@@ -2,10 +2,12 @@ package scheduler
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // TestTaskResults waits for the first of two tasks, and then for both.
@@ -18,9 +20,9 @@ func TestTaskResults(t *testing.T) {
 	wait := func(ctx context.Context, one bool) chan []api.TaskStatus {
 		statuses := make(chan []api.TaskStatus, 1)
 		go func() {
-			tasks, err := h.s.TaskResults(ctx, ids, one)
-			if err != nil {
-				t.Error(err)
+			tasks, err := h.s.Tasks().Results(ctx, ids, one, testutil.Timeout)
+			if !errors.Is(err, ctx.Err()) {
+				t.Errorf("got the error %v, want %v", err, ctx.Err())
 			}
 			var got []api.TaskStatus
 			for i := range tasks {
@@ -49,7 +51,7 @@ func TestTaskResults(t *testing.T) {
 	if len(h.s.waiters) > 0 {
 		t.Errorf("%d tasks still have waiters", len(h.s.waiters))
 	}
-	if _, err := h.s.TaskResults(background, append(ids, api.TaskID{1}), false); api.CodeOf(err) != api.CodeTaskNotFound {
+	if _, err := h.s.Tasks().Results(background, append(ids, api.TaskID{1}), false, 0); api.CodeOf(err) != api.CodeTaskNotFound {
 		t.Errorf("an unknown task: %v", err)
 	}
 }

@@ -15,17 +15,19 @@ func (h *harness) wantKept(status api.TaskStatus, want int) {
 	h.t.Helper()
 	for _, c := range []api.TaskScroll{{}, {Queue: "q"}, {Type: "t"}, {Queue: "q", After: api.TaskID{0xff}}} {
 		c.Status = []api.TaskStatus{status}
-		n, err := h.s.CountTasks(c)
+		n, err := h.s.Tasks().Count(background, c)
 		h.must(err)
-		tasks, _, err := h.s.ScrollTasks(background, c)
+		tasks, _, err := h.s.Tasks().Scroll(background, c)
 		h.must(err)
 		if n != want || len(tasks) != want {
 			h.t.Errorf("%+v: %d tasks are counted and %d listed, want %d", c, n, len(tasks), want)
 		}
 	}
-	info, err := h.s.Queue("q")
+	info, err := h.s.Queues().Get(background, "q")
 	h.must(err)
-	if all := h.s.Queues()[0].Counts[status]; info.Counts[status] != want || all != want {
+	queues, err := h.s.Queues().List(background)
+	h.must(err)
+	if all := queues[0].Counts[status]; info.Counts[status] != want || all != want {
 		h.t.Errorf("the queue has %d tasks, and %d in the list of queues, want %d", info.Counts[status], all, want)
 	}
 }
@@ -44,10 +46,10 @@ func TestExpiredTasksAreHidden(t *testing.T) {
 		h.wantKept(api.TaskFailed, 2)
 		h.now++
 		h.wantKept(api.TaskFailed, 1)
-		if _, err := h.s.Task(id); api.CodeOf(err) != api.CodeTaskNotFound {
+		if _, err := h.s.Tasks().Get(background, id); api.CodeOf(err) != api.CodeTaskNotFound {
 			t.Errorf("%s: an expired task is read: %v", durability, err)
 		}
-		if n, err := h.s.Redrive(background, "q", []api.TaskID{id}); n != 0 || err != nil {
+		if n, err := h.s.Tasks().Redrive(background, "q", []api.TaskID{id}); n != 0 || err != nil {
 			t.Errorf("%s: %d expired tasks are redriven: %v", durability, n, err)
 		}
 		h.must(h.sweeper.sweepTasks(background))
@@ -93,10 +95,10 @@ func TestSweepLeavesNoRows(t *testing.T) {
 	defer h.close()
 	for _, queue := range []string{"q", "deleted"} {
 		h.queue(queue, func(c *api.QueueConfig) { c.IndexFields = []string{"payload.user"} })
-		_, err := h.s.Cancel(background, h.accepted(queue, api.NewTask{Type: "t", IdempotencyKey: "k", Payload: []byte(`{"user":1}`)}))
+		_, err := h.s.Tasks().Cancel(background, h.accepted(queue, api.NewTask{Type: "t", IdempotencyKey: "k", Payload: []byte(`{"user":1}`)}))
 		h.must(err)
 	}
-	h.must(h.s.DeleteQueue(background, "deleted", false))
+	h.must(h.s.Queues().Delete(background, "deleted", false))
 	h.pass(int64(api.DefaultQueueConfig().ResultTTLSeconds)*1000 + 1)
 	h.must(h.sweeper.sweepTasks(background))
 	h.must(h.sweeper.sweepKeys(background, h.now))
@@ -122,12 +124,12 @@ func TestAgentsExpire(t *testing.T) {
 	h.accepted("q", api.NewTask{})
 	h.now += 60_000
 	long := h.lease("working", 1)[0]
-	_, err := h.s.HeartbeatAgent("alive", api.AgentHeartbeat{})
+	_, err := h.s.Agents().Heartbeat(background, "alive", api.AgentHeartbeat{})
 	h.must(err)
 	want := func(agents int) {
 		t.Helper()
 		h.must(h.sweeper.sweepAgents(background, h.now))
-		if got := h.s.Agents(); len(got) != agents || got[agents-1].ID != "working" {
+		if got, err := h.s.Agents().List(background); err != nil || len(got) != agents || got[agents-1].ID != "working" {
 			t.Fatalf("agents %+v, want %d", got, agents)
 		}
 	}
@@ -152,10 +154,10 @@ func TestPurgeOfRedriven(t *testing.T) {
 	h.must(h.s.EndLeases(background, "a", "died"))
 	h.pass(59_000)
 	late := commands.EncodeJSON(commands.CommandPurge, commands.Purge{Tasks: []api.TaskID{id}})
-	if n, err := h.s.Redrive(background, "q", []api.TaskID{}); n != 0 || err != nil {
+	if n, err := h.s.Tasks().Redrive(background, "q", []api.TaskID{}); n != 0 || err != nil {
 		t.Fatalf("redriven without ids: %d, %v", n, err)
 	}
-	if n, err := h.s.Redrive(background, "q", nil); n != 1 || err != nil {
+	if n, err := h.s.Tasks().RedriveAll(background, "q"); n != 1 || err != nil {
 		t.Fatalf("redriven: %d, %v", n, err)
 	}
 	h.complete(h.lease("a", 1)[0])
@@ -163,10 +165,10 @@ func TestPurgeOfRedriven(t *testing.T) {
 	h.wantStatus(id, api.TaskCompleted)
 	h.pass(60_000)
 	h.command(late)
-	if _, err := h.s.Task(id); api.CodeOf(err) != api.CodeTaskNotFound {
+	if _, err := h.s.Tasks().Get(background, id); api.CodeOf(err) != api.CodeTaskNotFound {
 		t.Errorf("after its time: %v", err)
 	}
-	if n, err := h.s.CountTasks(api.TaskScroll{Queue: "q"}); n != 0 || err != nil {
+	if n, err := h.s.Tasks().Count(background, api.TaskScroll{Queue: "q"}); n != 0 || err != nil {
 		t.Errorf("%d tasks are counted, %v", n, err)
 	}
 }

@@ -15,8 +15,8 @@ import (
 
 // This file tells clients why a task goes to an agent, or why it waits.
 
-// Route implements backend.Router.
-func (s *Scheduler) Route(ctx context.Context, r api.RouteRequest) (api.Decision, error) {
+// Route implements api.Router.
+func (s routerAPI) Route(ctx context.Context, r api.RouteRequest) (api.Decision, error) {
 	if err := r.Check(); err != nil {
 		return api.Decision{}, err
 	}

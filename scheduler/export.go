@@ -10,9 +10,9 @@ import (
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
-// ExportTask implements backend.Tasks. It reads a durable task from a snapshot, so that its status,
+// Export implements backend.Tasks. It reads a durable task from a snapshot, so that its status,
 // its steps and its children show the same moment.
-func (s *Scheduler) ExportTask(ctx context.Context, id api.TaskID) (e api.ExportedTask, err error) {
+func (s tasksAPI) Export(ctx context.Context, id api.TaskID) (e api.ExportedTask, err error) {
 	s.state.Lock()
 	rows := s.state.store.NewSnapshot()
 	defer func() { err = errors.Join(err, rows.Close()) }()

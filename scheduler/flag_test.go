@@ -37,7 +37,7 @@ func TestTagFlag(t *testing.T) {
 	flags := &fakeFlags{flag: &typeFlag{"a": "v1", "b": "v2"}}
 	h.dispatcher.flags = flags
 	register := func(version string) {
-		h.must(h.s.RegisterAgent(background, version, api.AgentConfig{Capacity: 9, Queues: []string{"q"},
+		h.must(h.s.Agents().Register(background, version, api.AgentConfig{Capacity: 9, Queues: []string{"q"},
 			Capabilities: []string{version}, LeaseTTLSeconds: 10}))
 	}
 	register("v1")
@@ -67,7 +67,7 @@ func TestTagFlag(t *testing.T) {
 	f("v1", "c")
 	f("v2", "a", "b", "c")
 	h.now += 11_000
-	_, err := h.s.HeartbeatAgent("v1", api.AgentHeartbeat{})
+	_, err := h.s.Agents().Heartbeat(background, "v1", api.AgentHeartbeat{})
 	h.must(err)
 	f("v1", "a", "b", "c") // v2 is offline
 	register("v2")
@@ -101,7 +101,7 @@ func TestTagFlagWithinVersion(t *testing.T) {
 	flags := &fakeFlags{flag: &typeFlag{"": "old"}}
 	h.dispatcher.flags = flags
 	register := func(name, version string) {
-		h.must(h.s.RegisterAgent(background, name, api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{name}, Version: version}))
+		h.must(h.s.Agents().Register(background, name, api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{name}, Version: version}))
 	}
 	f := func(idle, chosen string) {
 		t.Helper()

@@ -14,7 +14,7 @@ func (h *harness) offer(agent string, topics ...string) {
 		config.Functions = append(config.Functions,
 			api.Function{Name: topic, Examples: []string{"my " + topic, "about the " + topic, topic + " problem"}})
 	}
-	h.must(h.s.RegisterAgent(background, agent, config))
+	h.must(h.s.Agents().Register(background, agent, config))
 }
 
 // TestTextChoosesFunction has two versions of a worker that differ in one of many functions.
@@ -56,7 +56,7 @@ func TestStepsBindFunction(t *testing.T) {
 	if len(h.lease("plain", 1)) > 0 {
 		t.Fatal("an agent without functions got the steps of one")
 	}
-	h.must(h.s.RemoveAgent(background, "plain"))
+	h.must(h.s.Agents().Remove(background, "plain"))
 	if task = h.next(); task.Function != "bug" || task.Steps != 1 {
 		t.Fatalf("the task has changed its function: %+v", task)
 	}

@@ -180,17 +180,17 @@ func (h *harness) queue(name string, edit func(*api.QueueConfig)) {
 	if edit != nil {
 		edit(&c)
 	}
-	h.must(h.s.PutQueue(background, name, c))
+	h.must(h.s.Queues().Put(background, name, c))
 }
 
 func (h *harness) agent(id string, capacity int, queues ...string) {
 	h.t.Helper()
-	h.must(h.s.RegisterAgent(background, id, api.AgentConfig{Capacity: capacity, Queues: queues}))
+	h.must(h.s.Agents().Register(background, id, api.AgentConfig{Capacity: capacity, Queues: queues}))
 }
 
 func (h *harness) submit(queue string, n api.NewTask) api.Submitted {
 	h.t.Helper()
-	out, err := h.s.Submit(background, queue, []api.NewTask{n})
+	out, err := h.s.Tasks().SubmitEach(background, queue, []api.NewTask{n})
 	h.must(err)
 	return out[0]
 }
@@ -205,14 +205,14 @@ func (h *harness) accepted(queue string, n api.NewTask) api.TaskID {
 
 func (h *harness) lease(agent string, n int) []api.Task {
 	h.t.Helper()
-	tasks, err := h.s.Lease(background, api.LeaseRequest{AgentID: agent, MaxTasks: n})
+	tasks, err := h.s.Tasks().Lease(background, api.LeaseRequest{AgentID: agent, MaxTasks: n})
 	h.must(err)
 	return tasks
 }
 
 func (h *harness) call(c api.TaskCall) api.CallOutcome {
 	h.t.Helper()
-	out, err := h.s.Call(background, []api.TaskCall{c})
+	out, err := h.s.Tasks().Call(background, []api.TaskCall{c})
 	h.must(err)
 	return out[0]
 }
@@ -224,7 +224,7 @@ func (h *harness) complete(task api.Task) {
 
 func (h *harness) task(id api.TaskID) api.Task {
 	h.t.Helper()
-	task, err := h.s.Task(id)
+	task, err := h.s.Tasks().Get(background, id)
 	h.must(err)
 	return task
 }

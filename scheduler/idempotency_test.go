@@ -15,7 +15,7 @@ func TestSubmitsItselfAgain(t *testing.T) {
 	h.queue("q", func(c *api.QueueConfig) { c.IdempotencyWindowSeconds = 0 })
 	h.agent("a", 9, "q")
 	put := func() {
-		_, err := h.s.PutState(background, "cursor", []byte("1"), api.StateWrite{})
+		_, err := h.s.States().Put(background, "cursor", []byte("1"), api.StateWrite{})
 		h.must(err)
 	}
 	put()
@@ -23,7 +23,7 @@ func TestSubmitsItselfAgain(t *testing.T) {
 	h.accepted("q", n)
 	h.now += 10
 	l := h.lease("a", 1)[0]
-	_, err := h.s.DeleteState(background, "cursor", nil)
+	_, err := h.s.States().Delete(background, "cursor", nil)
 	h.must(err)
 	c := api.TaskCall{Kind: api.CallComplete, ID: l.ID, LeaseID: l.LeaseID,
 		Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": {n}}}}
@@ -51,7 +51,7 @@ func TestDependsOnItselfAgain(t *testing.T) {
 	h.queue("q", func(c *api.QueueConfig) { c.IdempotencyWindowSeconds = 0 })
 	h.agent("a", 9, "q")
 	n := api.NewTask{IdempotencyKey: "sync", Ref: "again"}
-	_, err := h.s.Submit(background, "q", []api.NewTask{n})
+	_, err := h.s.Tasks().Submit(background, "q", []api.NewTask{n})
 	h.must(err)
 	h.now += 10
 	l := h.lease("a", 1)[0]
@@ -131,7 +131,7 @@ func TestRepeatedSubmissionNeedsNoChecks(t *testing.T) {
 		f := func(obstacle string) {
 			t.Helper()
 			for _, other := range []api.NewTask{{Text: n.Text, IdempotencyKey: "l"}, {Text: "bug again please", IdempotencyKey: "k"}} {
-				if out, err := h.s.Submit(background, "desk", []api.NewTask{other}); err == nil && out[0].Err == nil {
+				if out, err := h.s.Tasks().Submit(background, "desk", []api.NewTask{other}); err == nil && out[0].Err == nil {
 					t.Errorf("%s: another task is accepted", obstacle)
 				}
 			}
@@ -139,7 +139,7 @@ func TestRepeatedSubmissionNeedsNoChecks(t *testing.T) {
 				t.Errorf("%s: the repetition gets %+v", obstacle, out)
 			}
 		}
-		h.must(h.s.RemoveAgent(background, "bug"))
+		h.must(h.s.Agents().Remove(background, "bug"))
 		h.finishTraining()
 		f("no agent suits")
 		h.embedWith(func(context.Context, []string, int, bool) ([][]float32, error) {

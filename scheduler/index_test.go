@@ -26,12 +26,12 @@ func TestIndexes(t *testing.T) {
 	defer h.close()
 	config := api.DefaultQueueConfig()
 	config.MaxDepth, config.MaxAttempts = 10, 1 // the payloads of further tasks are not in memory
-	h.must(h.s.PutQueue(background, "q", config))
+	h.must(h.s.Queues().Put(background, "q", config))
 	var want []api.TaskID
 	submit := func(others int, deadline int64) {
 		tasks := slices.Repeat([]api.NewTask{{Type: "usual", Payload: []byte(`{"user":"bob"}`), Deadline: api.Timestamp(deadline)}}, others+1)
 		tasks[others].Type, tasks[others].Payload = "rare", []byte(`{"user":["ann",7]}`)
-		out, err := h.s.Submit(background, "q", tasks)
+		out, err := h.s.Tasks().Submit(background, "q", tasks)
 		h.must(err)
 		want = slices.Insert(want, 0, out[others].TaskID)
 		h.pass(1)
@@ -56,20 +56,20 @@ func TestIndexes(t *testing.T) {
 		if _, err := h.s.count(&c); indexed && err != nil {
 			t.Errorf("%+v: %v", c, err)
 		}
-		if n, err := h.s.CountTasks(c); n != len(want) || err != nil {
+		if n, err := h.s.Tasks().Count(background, c); n != len(want) || err != nil {
 			t.Errorf("%+v: counted %d, want %d: %v", c, n, len(want), err)
 		}
 	}
 	byType, byUser := api.TaskScroll{Type: "rare"}, api.TaskScroll{Filter: matching(t, "payload.user", `"ann"`)}
 	check(byType, true)
-	h.must(h.s.PutQueue(background, "q", config))
+	h.must(h.s.Queues().Put(background, "q", config))
 	check(byUser, false)
 	submit(50, h.now+1)
 	h.must(h.sweeper.completeIndexes(background))
 	check(byUser, true)
-	_, err := h.s.Redrive(background, "q", want[:1])
+	_, err := h.s.Tasks().Redrive(background, "q", want[:1])
 	h.must(err)
-	_, err = h.s.Cancel(background, want[1])
+	_, err = h.s.Tasks().Cancel(background, want[1])
 	h.must(err)
 	h.reopen()
 	check(byType, true)
@@ -95,7 +95,7 @@ func TestIndexedValues(t *testing.T) {
 		object := fmt.Appendf(nil, `{"a":%s,"b":[{"a":%[1]s}]}`, value)
 		for _, queue := range []string{"indexed", "memory", "plain"} {
 			h.accepted(queue, api.NewTask{Payload: object})
-			_, err := h.s.Cancel(background, h.accepted(queue, api.NewTask{Payload: object, Metadata: object}))
+			_, err := h.s.Tasks().Cancel(background, h.accepted(queue, api.NewTask{Payload: object, Metadata: object}))
 			h.must(err)
 		}
 		for _, field := range fields {
@@ -103,7 +103,7 @@ func TestIndexedValues(t *testing.T) {
 				var got [3]int
 				for i, queue := range []string{"indexed", "memory", "plain"} {
 					var err error
-					got[i], err = h.s.CountTasks(api.TaskScroll{Queue: queue, Filter: matching(t, field, wanted)})
+					got[i], err = h.s.Tasks().Count(background, api.TaskScroll{Queue: queue, Filter: matching(t, field, wanted)})
 					h.must(err)
 				}
 				if got[0] != got[2] || got[1] != got[2] {
@@ -125,7 +125,7 @@ func TestManyTermsAtOnce(t *testing.T) {
 		list = fmt.Appendf(list, ",%d", i)
 	}
 	task := api.NewTask{Payload: append(list, "]}"...), Deadline: api.Timestamp(h.now + 1)}
-	_, err := h.s.Submit(background, "q", slices.Repeat([]api.NewTask{task}, count))
+	_, err := h.s.Tasks().Submit(background, "q", slices.Repeat([]api.NewTask{task}, count))
 	h.must(err)
 	h.pass(1)
 	h.reopen()
@@ -135,7 +135,7 @@ func TestManyTermsAtOnce(t *testing.T) {
 		if _, err := h.s.count(&c); (err == nil) != indexed {
 			t.Errorf("a count by the index: %v", err)
 		}
-		if n, err := h.s.CountTasks(c); n != count || err != nil {
+		if n, err := h.s.Tasks().Count(background, c); n != count || err != nil {
 			t.Errorf("counted %d, want %d: %v", n, count, err)
 		}
 	}
@@ -148,10 +148,10 @@ func TestManyTermsAtOnce(t *testing.T) {
 func wantUsers(t *testing.T, h *harness, user string, want int) {
 	t.Helper()
 	c := api.TaskScroll{Queue: "q", Filter: matching(t, "payload.user", user), Limit: 1000}
-	if tasks, _, err := h.s.ScrollTasks(background, c); len(tasks) != want || err != nil {
+	if tasks, _, err := h.s.Tasks().Scroll(background, c); len(tasks) != want || err != nil {
 		t.Errorf("listed %d tasks of %s, want %d: %v", len(tasks), user, want, err)
 	}
-	if n, err := h.s.CountTasks(c); n != want || err != nil {
+	if n, err := h.s.Tasks().Count(background, c); n != want || err != nil {
 		t.Errorf("counted %d tasks of %s, want %d: %v", n, user, want, err)
 	}
 }
@@ -162,7 +162,7 @@ func submitUsers(h *harness, user string, count int, millis int64) {
 	if millis != 0 {
 		task.Deadline = api.Timestamp(h.now + millis)
 	}
-	_, err := h.s.Submit(background, "q", slices.Repeat([]api.NewTask{task}, count))
+	_, err := h.s.Tasks().Submit(background, "q", slices.Repeat([]api.NewTask{task}, count))
 	h.must(err)
 }
 
@@ -177,7 +177,7 @@ func TestIndexBeforeCommit(t *testing.T) {
 		h.pass(1)
 		config := api.DefaultQueueConfig()
 		indexUser(&config)
-		for _, command := range [][]byte{commands.EncodeJSON(commands.CommandPutQueue, commands.PutQueue{Name: "q", Config: config}),
+		for _, command := range [][]byte{commands.EncodeJSON(commands.CommandPutQueue, commands.PutQueue{Name: "q", Patch: api.QueuePatch{Initial: &config, Replace: true}}),
 			commands.EncodeJSON(commands.CommandIndex, commands.Index{Queue: "q"})} {
 			h.beforeCommit(command, func() { wantUsers(t, h, `1`, count) })
 		}
@@ -249,11 +249,11 @@ func TestListingByQueue(t *testing.T) {
 		h.now++ // ids are ordered by time
 		want = append([]api.TaskID{h.accepted("q", api.NewTask{Deadline: api.Timestamp(h.now + 1_000)})}, want...)
 		for range i * 2 {
-			_, err := h.s.Submit(background, "other", make([]api.NewTask, 1_000))
+			_, err := h.s.Tasks().Submit(background, "other", make([]api.NewTask, 1_000))
 			h.must(err)
 		}
 	}
-	h.must(h.s.DeleteQueue(background, "other", true))
+	h.must(h.s.Queues().Delete(background, "other", true))
 	h.lease("a", 1)
 	h.pass(1_100)
 	h.reopen()
@@ -267,11 +267,11 @@ func TestListingByQueue(t *testing.T) {
 		t.Errorf("dead letters: %v, more behind %v, %v; want %v", got, next, err, want)
 	}
 	for _, queue := range []string{"q", ""} {
-		if n, err := h.s.CountTasks(api.TaskScroll{Queue: queue, Status: []api.TaskStatus{}}); n != 0 || err != nil {
+		if n, err := h.s.Tasks().Count(background, api.TaskScroll{Queue: queue, Status: []api.TaskStatus{}}); n != 0 || err != nil {
 			t.Errorf("%d tasks have none of the statuses, %v", n, err)
 		}
 	}
-	if n, err := h.s.CountTasks(api.TaskScroll{Queue: "q", Status: failed}); n != len(want) || err != nil {
+	if n, err := h.s.Tasks().Count(background, api.TaskScroll{Queue: "q", Status: failed}); n != len(want) || err != nil {
 		t.Errorf("%d dead letters are counted, want %d: %v", n, len(want), err)
 	}
 }

@@ -118,8 +118,8 @@ func (x *tx) forgetAnswers(t *task, j journal.Writer, names []string) error {
 		Message: fmt.Sprintf("the question has changed %d times: compute what it asks about in a step", t.Work.Forgotten)})
 }
 
-// GiveInput implements backend.Tasks.
-func (s *Scheduler) GiveInput(ctx context.Context, id api.TaskID, a api.Answer) (api.Task, error) {
+// GiveInput implements api.Tasks.
+func (s tasksAPI) GiveInput(ctx context.Context, id api.TaskID, a api.Answer) (api.Task, error) {
 	if err := a.Check(); err != nil {
 		return api.Task{}, err
 	}
@@ -209,7 +209,7 @@ func chosen(question *journal.Step, response []byte) ([]byte, error) {
 }
 
 // Send implements api.Runs.
-func (s *Scheduler) Send(ctx context.Context, id api.TaskID, m api.TaskMessage) (api.Task, error) {
+func (s tasksAPI) Send(ctx context.Context, id api.TaskID, m api.TaskMessage) (api.Task, error) {
 	if err := m.Check(); err != nil {
 		return api.Task{}, err
 	}

@@ -12,8 +12,8 @@ import (
 
 // This file has the corrections of routing, and the examples that a queue learns from them.
 
-// Reassign implements backend.Router.
-func (s *Scheduler) Reassign(ctx context.Context, id api.TaskID, agent string) (api.Task, error) {
+// Reassign implements api.Router.
+func (s routerAPI) Reassign(ctx context.Context, id api.TaskID, agent string) (api.Task, error) {
 	if err := api.CheckName("agent_id", agent); err != nil {
 		return api.Task{}, err
 	}
@@ -24,25 +24,32 @@ func (s *Scheduler) Reassign(ctx context.Context, id api.TaskID, agent string) (
 	return t, err
 }
 
-// Examples implements backend.Router.
-func (s *Scheduler) Examples(queue string, c api.ExampleSelector) ([]api.RoutingExample, error) {
+// Examples implements api.Router.
+func (s routerAPI) Examples(_ context.Context, queue string, trade api.TradeID) ([]api.RoutingExample, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
 	q := s.state.queues[queue]
 	if q == nil {
 		return nil, errNoQueue(queue)
 	}
+
+	selector := api.ExampleSelector{TradeID: trade}
 	list := []api.RoutingExample{}
 	for _, e := range slices.Backward(q.examples.All()) {
-		if c.Selects(&e.RoutingExample) {
+		if selector.Selects(&e.RoutingExample) {
 			list = append(list, e.RoutingExample)
 		}
 	}
 	return list, nil
 }
 
-// ForgetExamples implements backend.Router.
-func (s *Scheduler) ForgetExamples(ctx context.Context, queue string, c api.ExampleSelector) (int, error) {
+// ForgetAllExamples implements api.Router.
+func (s routerAPI) ForgetAllExamples(ctx context.Context, queue string) (int, error) {
+	return s.ForgetExamples(ctx, queue, api.ExampleSelector{})
+}
+
+// ForgetExamples implements api.Router.
+func (s routerAPI) ForgetExamples(ctx context.Context, queue string, c api.ExampleSelector) (int, error) {
 	value, err := s.propose(ctx, commands.EncodeJSON(commands.CommandForgetExamples, commands.ForgetExamples{Queue: queue, Select: c}))
 	if err != nil {
 		return 0, err

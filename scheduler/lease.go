@@ -17,8 +17,8 @@ import (
 // returned alone.
 const leaseBytesMax = 16 << 20
 
-// Lease implements backend.TaskCaller.
-func (s *Scheduler) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
+// Lease implements api.Tasks.
+func (s tasksAPI) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
@@ -27,9 +27,13 @@ func (s *Scheduler) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, 
 		return nil, err
 	}
 	p, err := d.poll(ctx, &r)
-	if err != nil || len(p.chosen) == 0 {
+	if err != nil {
 		return nil, err
 	}
+	if len(p.chosen) == 0 {
+		return nil, ctx.Err()
+	}
+
 	if p.waited {
 		if err := reqctx.Recheck(ctx); err != nil {
 			s.putBack(d, p, 0)

@@ -21,7 +21,7 @@ func TestDeletedMeanwhile(t *testing.T) {
 	h.queue("q", nil)
 	c, _, err := h.s.prepare(background, "q", []api.NewTask{{}})
 	h.must(err)
-	h.must(h.s.DeleteQueue(background, "q", false))
+	h.must(h.s.Queues().Delete(background, "q", false))
 	command := c.Append([]byte{byte(commands.CommandSubmit)})
 	if r, _ := h.Propose(background, command); api.CodeOf(r.Err) != api.CodeQueueNotFound {
 		t.Errorf("a task for a queue that was deleted: %v", r.Err)
@@ -89,7 +89,7 @@ func TestMemoryOfDurable(t *testing.T) {
 		t.Errorf("%d timers of durable tasks, %d of others", h.s.state.timers.tasks.Len(), h.s.state.volatile.timers.tasks.Len())
 	}
 	h.reopen()
-	if _, err := h.s.Task(child); api.CodeOf(err) != api.CodeTaskNotFound {
+	if _, err := h.s.Tasks().Get(background, child); api.CodeOf(err) != api.CodeTaskNotFound {
 		t.Errorf("after a restart: %v", err)
 	}
 }
@@ -103,10 +103,10 @@ func TestDeleteMemoryQueue(t *testing.T) {
 	h.agent("a", 1, "m")
 	first, second := h.accepted("m", api.NewTask{}), h.accepted("m", api.NewTask{Deadline: epoch + 1_000_000})
 	h.lease("a", 1)
-	if err := h.s.DeleteQueue(background, "m", false); api.CodeOf(err) != api.CodeQueueNotEmpty {
+	if err := h.s.Queues().Delete(background, "m", false); api.CodeOf(err) != api.CodeQueueNotEmpty {
 		t.Errorf("a queue with tasks: %v", err)
 	}
-	h.must(h.s.DeleteQueue(background, "m", true))
+	h.must(h.s.Queues().Delete(background, "m", true))
 	h.wantStatus(first, api.TaskFailed)
 	h.wantStatus(second, api.TaskFailed)
 	for key := range h.rows() {
@@ -153,7 +153,7 @@ func TestMemoryLeavesNoTrace(t *testing.T) {
 	}
 	config := api.DefaultQueueConfig()
 	config.Durability, config.MaxDepth = api.InMemory, 7
-	h.must(h.s.PutQueue(background, "m", config))
+	h.must(h.s.Queues().Put(background, "m", config))
 	other := h.replay()
 	defer other.close()
 	sameRows(t, h.rows(), other.rows())
@@ -166,7 +166,7 @@ func TestStateOfMemory(t *testing.T) {
 	defer h.close()
 	h.queue("m", inMemory)
 	write := func(key string, w api.StateWrite) error {
-		_, err := h.s.PutState(background, key, []byte("v"), w)
+		_, err := h.s.States().Put(background, key, []byte("v"), w)
 		return err
 	}
 	for _, key := range []string{"written", "purged"} {
@@ -177,7 +177,7 @@ func TestStateOfMemory(t *testing.T) {
 	absent := uint64(0)
 	h.must(write("written", api.StateWrite{IfVersion: &absent}))
 	h.must(h.sweeper.sweepStates(background, h.now))
-	if _, err := h.s.State(background, "purged", 0); api.CodeOf(err) != api.CodeStateNotFound {
+	if _, err := h.s.States().Get(background, "purged"); api.CodeOf(err) != api.CodeStateNotFound {
 		t.Errorf("a state that has expired: %v", err)
 	}
 	other := h.replay()
@@ -225,14 +225,14 @@ func TestEndedInMemory(t *testing.T) {
 			t.Errorf("counts %v, want %v", got, want)
 		}
 		h.task(kept)
-		if _, err := h.s.Task(dropped); api.CodeOf(err) != api.CodeTaskNotFound {
+		if _, err := h.s.Tasks().Get(background, dropped); api.CodeOf(err) != api.CodeTaskNotFound {
 			t.Errorf("a dropped task: %v", err)
 		}
 	}
 	twice := h.accepted("m", api.NewTask{})
 	fail()
 	second := complete(1)
-	_, err := h.s.Redrive(background, "m", nil)
+	_, err := h.s.Tasks().RedriveAll(background, "m")
 	h.must(err)
 	f(counts{api.TaskQueued: 1, api.TaskCompleted: 1}, second, api.TaskID{1})
 	fail()
@@ -250,7 +250,7 @@ func TestDecisionInMemory(t *testing.T) {
 	h.queue("m", inMemory)
 	h.queue("q", nil)
 	for i := range 40 {
-		h.must(h.s.RegisterAgent(background, fmt.Sprint("a", i), api.AgentConfig{Queues: []string{"m", "q"},
+		h.must(h.s.Agents().Register(background, fmt.Sprint("a", i), api.AgentConfig{Queues: []string{"m", "q"},
 			Capacity: 4, Vectors: [][]float32{{1, float32(i / 7)}}}))
 	}
 	for _, busy := range []string{"a7", "a8", "a9"} { // they come behind the others that are as near
@@ -258,7 +258,7 @@ func TestDecisionInMemory(t *testing.T) {
 		h.lease(busy, 1)
 	}
 	route := func(limit int) []api.Candidate {
-		d, err := h.s.Route(background, api.RouteRequest{Queue: "q", Vector: []float32{1, 0}, Limit: limit})
+		d, err := h.s.Router().Route(background, api.RouteRequest{Queue: "q", Vector: []float32{1, 0}, Limit: limit})
 		h.must(err)
 		return d.Candidates
 	}
@@ -273,9 +273,9 @@ func TestDecisionInMemory(t *testing.T) {
 		id := h.accepted(queue, api.NewTask{Vector: []float32{1, 0}})
 		held := h.lease("a0", 1)[0]
 		h.must(h.call(api.TaskCall{Kind: api.CallRelease, ID: id, LeaseID: held.LeaseID}).Err)
-		_, err := h.s.Cancel(background, id)
+		_, err := h.s.Tasks().Cancel(background, id)
 		h.must(err)
-		d, err := h.s.Decisions(id)
+		d, err := h.s.Tasks().Decisions(background, id)
 		if err != nil || len(d) != 1 {
 			t.Fatalf("decisions in queue %s: %v, %v", queue, d, err)
 		}

@@ -411,7 +411,7 @@ func (m *schedulerModel) cancelSome(t *rapid.T) {
 	case c.status != api.TaskCancelled:
 		want = api.CodeTaskTerminal
 	}
-	if _, err := m.s.Cancel(background, c.id); api.CodeOf(err) != want {
+	if _, err := m.s.Tasks().Cancel(background, c.id); api.CodeOf(err) != want {
 		t.Fatalf("cancel task %s: %v, want code %q", c.id, err, want)
 	}
 }
@@ -425,7 +425,7 @@ func (m *schedulerModel) giveSome(t *rapid.T) {
 	if asked {
 		m.set(c, api.TaskQueued)
 	}
-	if _, err := m.s.GiveInput(background, c.id, api.Answer{Response: []byte(`1`)}); (err == nil) != asked {
+	if _, err := m.s.Tasks().GiveInput(background, c.id, api.Answer{Response: []byte(`1`)}); (err == nil) != asked {
 		t.Fatalf("give input to task %s, which asked: %t: %v", c.id, asked, err)
 	}
 }
@@ -447,7 +447,7 @@ func (m *schedulerModel) redriveSome(t *rapid.T) {
 			}
 		}
 	}
-	if n, err := m.s.Redrive(background, "q", []api.TaskID{c.id}); n != want || err != nil {
+	if n, err := m.s.Tasks().Redrive(background, "q", []api.TaskID{c.id}); n != want || err != nil {
 		t.Fatalf("redrive task %s: %d, %v, want %d", c.id, n, err, want)
 	}
 }
@@ -482,7 +482,7 @@ func (m *schedulerModel) restart(t *rapid.T) {
 func (m *schedulerModel) check(t *rapid.T) {
 	var counts [api.TaskCancelled + 1]int
 	for _, c := range m.tasks {
-		got, err := m.s.Task(c.id)
+		got, err := m.s.Tasks().Get(background, c.id)
 		if err != nil {
 			t.Fatalf("task %s: %v", c.id, err)
 		}
@@ -516,7 +516,7 @@ func (m *schedulerModel) check(t *rapid.T) {
 func (h *harness) state() string {
 	s := h.s
 	var b strings.Builder
-	shared, err := s.States(api.StateList{Limit: api.MaxTaskBatch})
+	shared, err := s.States().List(background, api.StateList{Limit: api.MaxTaskBatch})
 	h.must(err)
 	fmt.Fprintln(&b, "numbers", s.state.nextQueue, s.state.nextAgent, "states", shared)
 	names := func(tasks []*task) (ids []string) {

@@ -52,8 +52,8 @@ func newTrades(t *testing.T) *harness {
 	h := newHarness(t)
 	h.embedWith(embedWords)
 	h.queue("desk", nil)
-	h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10, Texts: []string{"bill"}}))
-	h.must(h.s.RegisterAgent(background, "bug", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10,
+	h.must(h.s.Agents().Register(background, "bill", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10, Texts: []string{"bill"}}))
+	h.must(h.s.Agents().Register(background, "bug", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10,
 		Functions: []api.Function{{Name: "fix", Description: "bug"}}}))
 	return h
 }
@@ -68,13 +68,13 @@ func TestModelChanges(t *testing.T) {
 		h.accepted("desk", api.NewTask{Text: "late bill", DelayMS: 5000})
 		h.restartWith(embedOtherwise)
 		if registerAgain {
-			h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10, Texts: []string{"bill"}}))
+			h.must(h.s.Agents().Register(background, "bill", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10, Texts: []string{"bill"}}))
 		}
 		h.accepted("desk", api.NewTask{Text: "new bug"})
 		for range 2 { // the next leader finds the same
 			h.expectTexts("bill")
 			h.expectTexts("bug")
-			if task, err := h.s.Task(waiting); err != nil || !strings.Contains(task.WaitingReason, "embedding the texts again") {
+			if task, err := h.s.Tasks().Get(background, waiting); err != nil || !strings.Contains(task.WaitingReason, "embedding the texts again") {
 				t.Errorf("the task waits because %q: %v", task.WaitingReason, err)
 			}
 			h.restartWith(embedOtherwise)
@@ -123,7 +123,7 @@ func TestNewModelFails(t *testing.T) {
 	stalled := func(want string) {
 		t.Helper()
 		h.refreshAll()
-		if q, err := h.s.Queue("desk"); err != nil || !strings.Contains(q.Stalled, want) {
+		if q, err := h.s.Queues().Get(background, "desk"); err != nil || !strings.Contains(q.Stalled, want) {
 			t.Errorf("the queue is stalled by %q, want %q: %v", q.Stalled, want, err)
 		}
 	}
@@ -133,7 +133,7 @@ func TestNewModelFails(t *testing.T) {
 	stalled("refuses its text")
 	h.expectTexts("bug")
 	h.expectTexts("bill", "old bill", "new bill")
-	_, err := h.s.Reassign(background, refused, "bill")
+	_, err := h.s.Router().Reassign(background, refused, "bill")
 	h.must(err)
 	h.expectTexts("bill", "bill in runes")
 }
@@ -141,7 +141,7 @@ func TestNewModelFails(t *testing.T) {
 func TestExamplesOutliveTheirModel(t *testing.T) {
 	h := newDesk(t, func(c *api.QueueConfig) { c.Routing.MinSimilarity = 0.7 })
 	defer h.close()
-	_, err := h.s.Reassign(background, h.accepted("desk", api.NewTask{Text: "falcon"}), "printer")
+	_, err := h.s.Router().Reassign(background, h.accepted("desk", api.NewTask{Text: "falcon"}), "printer")
 	h.must(err)
 	h.expectTexts("printer", "falcon")
 	h.restartWith(embedOtherwise)
@@ -174,22 +174,22 @@ func TestQueueGetsAnotherSize(t *testing.T) {
 		h.queue("desk", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
 	})
 	f(func(h *harness) {
-		h.must(h.s.DeleteQueue(background, "desk", true))
-		h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10, Texts: []string{"bill"}}))
+		h.must(h.s.Queues().Delete(background, "desk", true))
+		h.must(h.s.Agents().Register(background, "bill", api.AgentConfig{Queues: []string{"desk"}, Capacity: 10, Texts: []string{"bill"}}))
 	})
 	withTwoQueues := func(resolve func(h *harness)) func(*harness) {
 		return func(h *harness) {
 			h.restartWith(embedWords)
-			h.must(h.s.RegisterAgent(background, "bill", api.AgentConfig{Queues: []string{"desk", "other"}, Capacity: 10, Texts: []string{"bill"}}))
+			h.must(h.s.Agents().Register(background, "bill", api.AgentConfig{Queues: []string{"desk", "other"}, Capacity: 10, Texts: []string{"bill"}}))
 			h.restartWith(embedHalves)
 			h.queue("desk", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
 			id := h.accepted("desk", api.NewTask{Text: "first bill"})
 			h.refreshAll()
 			h.expectTexts("bug")
-			if task, err := h.s.Task(id); err != nil || !strings.Contains(task.WaitingReason, "different sizes") {
+			if task, err := h.s.Tasks().Get(background, id); err != nil || !strings.Contains(task.WaitingReason, "different sizes") {
 				t.Errorf("the task waits because %q: %v", task.WaitingReason, err)
 			}
-			if _, err := h.s.Route(background, api.RouteRequest{Queue: "desk", Text: "bill"}); api.KindOf(err) != api.KindConflict {
+			if _, err := h.s.Router().Route(background, api.RouteRequest{Queue: "desk", Text: "bill"}); api.KindOf(err) != api.KindConflict {
 				t.Errorf("a dry run without one of the agents: %v", err)
 			}
 			resolve(h)
@@ -198,14 +198,14 @@ func TestQueueGetsAnotherSize(t *testing.T) {
 		}
 	}
 	f(withTwoQueues(func(h *harness) { h.queue("other", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 }) }))
-	f(withTwoQueues(func(h *harness) { h.must(h.s.DeleteQueue(background, "other", true)) }))
+	f(withTwoQueues(func(h *harness) { h.must(h.s.Queues().Delete(background, "other", true)) }))
 	f(func(h *harness) { // a dead letter keeps its vector of the former size
 		h.restartWith(embedWords)
 		h.accepted("desk", api.NewTask{Text: "old bug"})
 		h.failWith(h.lease("bug", 1)[0], "x", true)
 		h.restartWith(embedHalves)
 		h.queue("desk", func(c *api.QueueConfig) { c.Routing.VectorSize = 64 })
-		_, err := h.s.Redrive(background, "desk", nil)
+		_, err := h.s.Tasks().RedriveAll(background, "desk")
 		h.must(err)
 		h.refreshAll()
 		h.expectTexts("bill")

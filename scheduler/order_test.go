@@ -32,7 +32,7 @@ func TestPollsFollowChanges(t *testing.T) {
 	if tasks, err := h.s.grantAll(background, h.dispatcher, p, 0); err != nil || len(tasks) != 1 {
 		t.Errorf("leased: %+v, %v", tasks, err)
 	}
-	h.must(h.s.RemoveAgent(background, "a"))
+	h.must(h.s.Agents().Remove(background, "a"))
 	for name, q := range h.s.state.queues {
 		if len(q.pollers) > 0 {
 			t.Errorf("queue %s knows %d agents that wait for it", name, len(q.pollers))
@@ -85,7 +85,7 @@ func TestNumbersOfOneCommand(t *testing.T) {
 		calls[i] = api.TaskCall{Kind: api.CallComplete, ID: api.TaskID{1}, LeaseID: 1,
 			Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": make([]api.NewTask, 1_000)}}}
 	}
-	out, err := h.s.Call(background, calls)
+	out, err := h.s.Tasks().Call(background, calls)
 	h.must(err)
 	if api.KindOf(out[65].Err) != api.KindTooLarge || api.KindOf(out[64].Err) != api.KindNotFound {
 		t.Errorf("outcomes: %v, %v", out[64].Err, out[65].Err)
@@ -106,7 +106,7 @@ func TestFairness(t *testing.T) {
 			tasks[i] = api.NewTask{FairnessKey: key, FairnessWeight: weights[key],
 				Payload: fmt.Appendf(nil, "%d", i)}
 		}
-		_, err := h.s.Submit(background, "q", tasks)
+		_, err := h.s.Tasks().Submit(background, "q", tasks)
 		h.must(err)
 	}
 	shares, last := map[string]int{}, map[string]int{"one": -1, "two": -1, "five": -1}
@@ -174,12 +174,12 @@ func TestBehindMany(t *testing.T) {
 			inMemory(c)
 			c.MaxOverflow = 2 * scanMax
 		})
-		h.must(h.s.RegisterAgent(background, "other",
+		h.must(h.s.Agents().Register(background, "other",
 			api.AgentConfig{Queues: []string{"q"}, Vectors: [][]float32{{1, 0}}}))
-		h.must(h.s.RegisterAgent(background, "a", api.AgentConfig{Queues: []string{"q"},
+		h.must(h.s.Agents().Register(background, "a", api.AgentConfig{Queues: []string{"q"},
 			Vectors: [][]float32{{0, 1}}}))
 		for range scanMax/1_000 + 1 {
-			_, err := h.s.Submit(background, "q", slices.Repeat([]api.NewTask{other}, 1_000))
+			_, err := h.s.Tasks().Submit(background, "q", slices.Repeat([]api.NewTask{other}, 1_000))
 			h.must(err)
 		}
 		h.lease("a", 1) // compares the vectors
@@ -203,7 +203,7 @@ func TestPassing(t *testing.T) {
 	defer h.close()
 	h.queue("q", inMemory)
 	for id, v := range map[string][]float32{"a": {0, 1}, "b": {1, 0}} {
-		h.must(h.s.RegisterAgent(background, id, api.AgentConfig{Queues: []string{"q"}, Capacity: 100,
+		h.must(h.s.Agents().Register(background, id, api.AgentConfig{Queues: []string{"q"}, Capacity: 100,
 			Vectors: [][]float32{v}}))
 	}
 	var far []api.TaskID
@@ -241,22 +241,22 @@ func TestListingGoesOn(t *testing.T) {
 		want := h.accepted("q", api.NewTask{Payload: []byte(`{"user":"u"}`)})
 		h.now++ // ids are ordered by time
 		for range pageLooks/filterLooks/1_000 + 1 {
-			_, err := h.s.Submit(background, "q", make([]api.NewTask, 1_000))
+			_, err := h.s.Tasks().Submit(background, "q", make([]api.NewTask, 1_000))
 			h.must(err)
 		}
 		scroll := api.TaskScroll{Queue: "q", Limit: 1, Filter: matching(t, "payload.user", `"u"`)}
-		tasks, next, err := h.s.ScrollTasks(background, scroll)
+		tasks, next, err := h.s.Tasks().Scroll(background, scroll)
 		h.must(err)
 		if len(tasks) != 0 || next == nil {
 			t.Fatalf("%s: the first page has %d tasks and goes on behind %v, want none of them, and more behind it",
 				durability, len(tasks), next)
 		}
 		scroll.After = *next
-		if tasks, _, err = h.s.ScrollTasks(background, scroll); err != nil || len(tasks) != 1 || tasks[0].ID != want {
+		if tasks, _, err = h.s.Tasks().Scroll(background, scroll); err != nil || len(tasks) != 1 || tasks[0].ID != want {
 			t.Errorf("%s: the second page has %+v (%v), want task %s", durability, tasks, err, want)
 		}
 		scroll.After = want
-		if tasks, next, err = h.s.ScrollTasks(background, scroll); err != nil || len(tasks) != 0 || next != nil {
+		if tasks, next, err = h.s.Tasks().Scroll(background, scroll); err != nil || len(tasks) != 0 || next != nil {
 			t.Errorf("%s: behind the last there are %+v and more behind %v (%v)", durability, tasks, next, err)
 		}
 		h.close()

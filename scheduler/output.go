@@ -101,20 +101,25 @@ func (s *Scheduler) viewStream(id api.TaskID) (v streamView, err error) {
 }
 
 // Stream implements api.Runs.
-func (s *Scheduler) Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
+func (s tasksAPI) Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
 	for {
 		v, err := s.viewStream(id)
 		if err != nil {
 			return err
 		}
-		if after, err = v.send(ctx, after, fn); err != nil || ctx.Err() != nil {
+
+		if after, err = v.send(ctx, after, fn); err != nil {
 			return err
 		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
 		if v.changed == nil {
 			return fn(v.end)
 		}
 		if !s.awaitChange(ctx, v.changed) {
-			return nil
+			return ctx.Err()
 		}
 	}
 }
@@ -171,7 +176,7 @@ func (v *streamView) send(ctx context.Context, after uint64, fn func(api.StreamE
 }
 
 // Logs implements api.Runs.
-func (s *Scheduler) Logs(_ context.Context, id api.TaskID) (api.Logs, error) {
+func (s tasksAPI) Logs(_ context.Context, id api.TaskID) (api.Logs, error) {
 	j, err := s.recorded(id)
 	if err != nil {
 		return api.Logs{}, err

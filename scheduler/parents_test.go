@@ -25,7 +25,7 @@ func TestParents(t *testing.T) {
 			tasks[i].Ref, tasks[i].Type = fmt.Sprint(i), fmt.Sprint("kind ", i)
 			last.DependsOnRefs = append(last.DependsOnRefs, tasks[i].Ref)
 		}
-		_, err := h.s.Submit(background, "q", tasks)
+		_, err := h.s.Tasks().Submit(background, "q", tasks)
 		h.must(err)
 		for i, parent := range h.lease("a", 10) {
 			c := api.TaskCall{Kind: api.CallComplete, ID: parent.ID, LeaseID: parent.LeaseID, Result: results[i]}
@@ -103,7 +103,7 @@ func BenchmarkParents(b *testing.B) {
 				tasks[n].DependsOnRefs = append(tasks[n].DependsOnRefs, tasks[i].Ref)
 			}
 			for b.Loop() {
-				_, err := h.s.Submit(background, "q", tasks)
+				_, err := h.s.Tasks().Submit(background, "q", tasks)
 				h.must(err)
 				for _, parent := range h.lease("a", n) {
 					h.complete(parent)
@@ -129,17 +129,17 @@ func TestGraphAcrossQueues(t *testing.T) {
 		first := api.NewTask{Type: "first", Ref: "first"}
 		graph := []api.NewTask{last, middle, first, last}
 		graph[1].OtherQueue = "p"
-		_, err := h.s.Submit(background, "q", graph)
-		if n, _ := h.s.CountTasks(api.TaskScroll{}); n != 0 || api.CodeOf(err) != api.CodeQueueFull || !strings.HasSuffix(err.Error(), "(tasks[3])") {
+		_, err := h.s.Tasks().Submit(background, "q", graph)
+		if n, _ := h.s.Tasks().Count(background, api.TaskScroll{}); n != 0 || api.CodeOf(err) != api.CodeQueueFull || !strings.HasSuffix(err.Error(), "(tasks[3])") {
 			t.Fatalf("%s: %d tasks of a graph that does not fit: %v", durability, n, err)
 		}
 		graph = graph[:3]
 		for i := range graph {
 			graph[i].IdempotencyKey = fmt.Sprint(i)
 		}
-		_, err = h.s.Submit(background, "q", graph[1:])
+		_, err = h.s.Tasks().Submit(background, "q", graph[1:])
 		h.must(err)
-		out, err := h.s.Submit(background, "q", graph) // repeats two of the tasks
+		out, err := h.s.Tasks().Submit(background, "q", graph) // repeats two of the tasks
 		h.must(err)
 		ids := []api.TaskID{out[2].TaskID, out[1].TaskID, out[0].TaskID}
 		for i := range 6 {
@@ -169,10 +169,12 @@ func TestPaused(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
 	h.agent("a", 9, "q")
-	_, err := h.s.Submit(background, "q", make([]api.NewTask, 5))
+	_, err := h.s.Tasks().Submit(background, "q", make([]api.NewTask, 5))
 	h.must(err)
+	h.queue("q", func(c *api.QueueConfig) { c.MaxInFlight = 3 })
+
 	for i, want := range []int{0, 3} {
-		h.queue("q", func(c *api.QueueConfig) { c.MaxInFlight, c.Paused = 3, i == 0 })
+		h.must(h.s.Queues().Pause(background, "q", i == 0))
 		h.reopen()
 		if leased := h.lease("a", 9); len(leased) != want {
 			t.Errorf("%d tasks are leased, want %d", len(leased), want)

@@ -121,7 +121,7 @@ func TestStateReportsChangesToItsListener(t *testing.T) {
 func TestDispatcherBeginsWithTheState(t *testing.T) {
 	m, config := newMachine(t), api.DefaultQueueConfig()
 	config.Fairness.MaxInFlightPerKey = 1
-	m.run(commands.EncodeJSON(commands.CommandPutQueue, commands.PutQueue{Name: "q", Config: config}))
+	m.run(commands.EncodeJSON(commands.CommandPutQueue, commands.PutQueue{Name: "q", Patch: api.QueuePatch{Initial: &config, Replace: true}}))
 	m.grant(m.submit(api.NewTask{FairnessKey: "busy"}))
 	m.submit(api.NewTask{FairnessKey: "busy"})
 	want := m.submit(api.NewTask{FairnessKey: "idle"})

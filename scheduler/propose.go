@@ -101,7 +101,7 @@ func (s *Scheduler) change(ctx context.Context, id api.TaskID, command []byte) (
 	if err != nil {
 		return api.Task{}, err
 	}
-	return s.Task(id)
+	return s.Tasks().Get(ctx, id)
 }
 
 // inMemory applies a change to tasks that are only in memory.

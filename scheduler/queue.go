@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -40,6 +41,8 @@ type queue struct {
 // counts are numbers of tasks by status.
 type counts = [api.TaskCancelled + 1]int
 
+func (q *queue) unfinishedTasks() int { return q.waiting + q.counts[api.TaskRunning] }
+
 func (q *queue) endedTasks() int {
 	return q.counts[api.TaskCompleted] + q.counts[api.TaskFailed] + q.counts[api.TaskCancelled]
 }
@@ -65,53 +68,87 @@ func (q *queue) reference() float64 {
 	return q.runTimes.value
 }
 
-// PutQueue implements backend.Queues.
-func (s *Scheduler) PutQueue(ctx context.Context, name string, config api.QueueConfig) error {
+// Put implements api.Queues.
+func (s queuesAPI) Put(ctx context.Context, name string, config api.QueueConfig) error {
+	return s.Patch(ctx, name, api.QueuePatch{Initial: &config, Replace: true})
+}
+
+// Pause implements api.Queues.
+func (s queuesAPI) Pause(ctx context.Context, name string, paused bool) error {
+	return s.Patch(ctx, name, api.QueuePatch{Settings: fmt.Appendf(nil, `{"paused":%t}`, paused)})
+}
+
+// Patch implements backend.Queues.
+func (s queuesAPI) Patch(ctx context.Context, name string, p api.QueuePatch) error {
 	if err := api.CheckName("queue", name); err != nil {
 		return err
 	}
-	if err := config.Check(); err != nil {
+	if err := p.Check(); err != nil {
 		return err
 	}
-	if len(config.IndexFields) > 0 {
-		if err := taskindex.CheckFields(config.IndexFields); err != nil {
-			return err
-		}
-	}
-	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandPutQueue, commands.PutQueue{Name: name, Config: config}))
+
+	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandPutQueue, commands.PutQueue{Name: name, Patch: p}))
 	return err
 }
 
+// putQueue merges a patch into the configuration that the queue has now, or creates the queue.
 func (x *tx) putQueue(c commands.PutQueue) (value any, refusal, err error) {
 	q := x.s.queues[c.Name]
-	if q == nil {
-		if len(x.s.queues) >= api.MaxQueues {
-			return nil, api.Errorf(api.KindInvalid, "there are %d queues, which is the maximum", len(x.s.queues)), nil
+	var present *api.QueueConfig
+	if q != nil {
+		present = &q.config
+	} else if c.Patch.Initial == nil {
+		return nil, errNoQueue(c.Name), nil
+	}
+
+	config, refusal := c.Patch.Apply(present)
+	if refusal != nil {
+		return nil, refusal, nil
+	}
+	if len(config.IndexFields) > 0 {
+		if refusal := taskindex.CheckFields(config.IndexFields); refusal != nil {
+			return nil, refusal, nil
 		}
-		_, err := x.newQueue(c.Name, c.Config)
-		return nil, nil, err
 	}
-	if q.config.Durability != c.Config.Durability {
-		return nil, api.Errorf(api.KindConflict,
-			"durability: queue %q is %q, which cannot be changed", c.Name, q.config.Durability), nil
+
+	if q != nil {
+		refusal, err = x.configureQueue(q, config)
+		return nil, refusal, err
 	}
-	if size := c.Config.Routing.VectorSize; size != 0 && size != q.size {
-		if q.durable() && q.size != 0 && q.waiting+q.counts[api.TaskRunning] > 0 {
-			return nil, api.Errorf(api.KindConflict,
+	if len(x.s.queues) >= api.MaxQueues {
+		return nil, api.Errorf(api.KindInvalid, "there are %d queues, which is the maximum", len(x.s.queues)), nil
+	}
+	_, err = x.newQueue(c.Name, config)
+	return nil, nil, err
+}
+
+// configureQueue gives an existing queue a valid configuration.
+func (x *tx) configureQueue(q *queue, config api.QueueConfig) (refusal, err error) {
+	if q.config.Durability != config.Durability {
+		return api.Errorf(api.KindConflict,
+			"durability: queue %q is %q, which cannot be changed", q.name, q.config.Durability), nil
+	}
+
+	if size := config.Routing.VectorSize; size != 0 && size != q.size {
+		if q.durable() && q.size != 0 && q.unfinishedTasks() > 0 {
+			return api.Errorf(api.KindConflict,
 				"routing.vector_size: the queue has tasks with vectors of %d components: let them finish, or cancel them", q.size), nil
 		}
 		q.size = size
 	}
-	fields := q.config.IndexFields
-	q.config, q.delayedUntil = c.Config, 0
+
+	sameIndexes := slices.Equal(q.config.IndexFields, config.IndexFields)
+	q.config = config
+	q.delayedUntil = 0
 	x.s.changes++
 	x.s.listener.queueChanged(q)
-	if !slices.Equal(fields, c.Config.IndexFields) {
+
+	if !sameIndexes {
 		if err := x.reindex(q); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
-	return nil, nil, x.saveQueue(q)
+	return nil, x.saveQueue(q)
 }
 
 func (x *tx) newQueue(name string, config api.QueueConfig) (*queue, error) {
@@ -164,12 +201,12 @@ func (s *Scheduler) sizeIn(queues ...string) int {
 	return 0
 }
 
-// DeleteQueue implements backend.Queues.
-func (s *Scheduler) DeleteQueue(ctx context.Context, name string, force bool) error {
+// Delete implements api.Queues.
+func (s queuesAPI) Delete(ctx context.Context, name string, force bool) error {
 	s.state.Lock()
 	live := 0
 	if q := s.state.queues[name]; q != nil {
-		live = q.waiting + q.counts[api.TaskRunning]
+		live = q.unfinishedTasks()
 	}
 	s.state.Unlock()
 	if live > 0 && !force {
@@ -185,9 +222,9 @@ func (x *tx) deleteQueue(c commands.DeleteQueue) (value any, refusal, err error)
 	if q == nil {
 		return nil, errNoQueue(c.Name), nil
 	}
-	live := q.waiting + q.counts[api.TaskRunning]
+	live := q.unfinishedTasks()
 	// Check only durable tasks here, because other replicas do not have the tasks that are kept in
-	// memory alone. DeleteQueue has already checked those.
+	// memory alone. Delete has already checked those.
 	if live > 0 && !c.Force && q.durable() {
 		return nil, errNotEmpty(c.Name, live), nil
 	}
@@ -215,7 +252,11 @@ func (x *tx) beginDeletion(q *queue) error {
 			x.s.timers.set(t)
 		}
 	}
-	if err := cmp.Or(x.cascade(), x.saveQueue(q)); err != nil {
+
+	if err := x.cascade(); err != nil {
+		return err
+	}
+	if err := x.saveQueue(q); err != nil {
 		return err
 	}
 	x.finishDeletion()
@@ -224,7 +265,7 @@ func (x *tx) beginDeletion(q *queue) error {
 
 // finishDeletion removes the queue that is being deleted if all of its tasks have ended.
 func (x *tx) finishDeletion() {
-	if q := x.s.deleting; q != nil && q.waiting+q.counts[api.TaskRunning] == 0 {
+	if q := x.s.deleting; q != nil && q.unfinishedTasks() == 0 {
 		x.s.deleting = nil
 		x.removeQueue(q)
 	}
@@ -245,8 +286,8 @@ func (x *tx) removeQueue(q *queue) {
 	}
 }
 
-// Queue implements backend.Queues.
-func (s *Scheduler) Queue(name string) (api.QueueInfo, error) {
+// Get implements api.Queues.
+func (s queuesAPI) Get(_ context.Context, name string) (api.QueueInfo, error) {
 	byQueue, err := s.count(&api.TaskScroll{Queue: name})
 	s.state.Lock()
 	defer s.state.Unlock()
@@ -256,8 +297,8 @@ func (s *Scheduler) Queue(name string) (api.QueueInfo, error) {
 	return api.QueueInfo{}, cmp.Or(err, errNoQueue(name))
 }
 
-// Queues implements backend.Queues.
-func (s *Scheduler) Queues() []api.QueueInfo {
+// List implements api.Queues.
+func (s queuesAPI) List(context.Context) ([]api.QueueInfo, error) {
 	byQueue, err := s.count(&api.TaskScroll{})
 	if err != nil {
 		s.o.Logger.Warn("cannot leave expired tasks out of the counts of queues", "error", err)
@@ -270,7 +311,7 @@ func (s *Scheduler) Queues() []api.QueueInfo {
 		list = append(list, s.queueInfo(q, byQueue[q], active[q.name]))
 	}
 	slices.SortFunc(list, func(a, b api.QueueInfo) int { return cmp.Compare(a.Name, b.Name) })
-	return list
+	return list, nil
 }
 
 // queueInfo describes a queue that has so many active agents of each version. If kept is nil, the

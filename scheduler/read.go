@@ -17,8 +17,8 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-// Task implements backend.Tasks.
-func (s *Scheduler) Task(id api.TaskID) (api.Task, error) {
+// Get implements api.Tasks.
+func (s tasksAPI) Get(_ context.Context, id api.TaskID) (api.Task, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
 	return s.task(id)
@@ -50,7 +50,7 @@ func (s *Scheduler) shown(t *task) api.Task {
 
 const (
 	// pageLooks and countLooks are how many tasks a listing examines for one page, and how many
-	// CountTasks examines.
+	// Count examines.
 	pageLooks  = 100_000
 	countLooks = 1_000_000
 	// If a filter needs the JSON of a task, the task counts as filterLooks additional examined
@@ -58,8 +58,8 @@ const (
 	filterLooks = 10
 )
 
-// ScrollTasks implements backend.Tasks.
-func (s *Scheduler) ScrollTasks(ctx context.Context, c api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error) {
+// Scroll implements api.Tasks.
+func (s tasksAPI) Scroll(ctx context.Context, c api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error) {
 	if err := c.Check(); err != nil {
 		return nil, nil, err
 	}
@@ -83,8 +83,8 @@ func (s *Scheduler) ScrollTasks(ctx context.Context, c api.TaskScroll) (tasks []
 	return tasks, next, err
 }
 
-// CountTasks implements backend.Tasks.
-func (s *Scheduler) CountTasks(c api.TaskScroll) (n int, err error) {
+// Count implements api.Tasks.
+func (s tasksAPI) Count(_ context.Context, c api.TaskScroll) (n int, err error) {
 	if err := c.Check(); err != nil {
 		return 0, err
 	}
@@ -243,9 +243,9 @@ func (s *Scheduler) EndedSince(ctx context.Context, queue string, since api.Time
 	return taskindex.EndedSince(ctx, s.state.store.Reader, q.id, since, limit, skip)
 }
 
-// Decisions implements backend.Tasks.
-func (s *Scheduler) Decisions(id api.TaskID) ([]api.Decision, error) {
-	t, err := s.Task(id)
+// Decisions implements api.Tasks.
+func (s tasksAPI) Decisions(ctx context.Context, id api.TaskID) ([]api.Decision, error) {
+	t, err := s.Get(ctx, id)
 	if err != nil {
 		return nil, err
 	}

@@ -10,19 +10,24 @@ import (
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
-// Redrive implements backend.Tasks. If ids is nil, it redrives all failed tasks. If ids is
-// an empty list, it redrives none.
-func (s *Scheduler) Redrive(ctx context.Context, queue string, ids []api.TaskID) (n int, err error) {
+// RedriveAll implements api.Tasks.
+func (s tasksAPI) RedriveAll(ctx context.Context, queue string) (int, error) {
 	if api.CheckName("queue", queue) != nil { // above all "", which would select the tasks of all queues
+		return 0, errNoQueue(queue)
+	}
+	return s.redriveSelected(ctx, &api.TaskScroll{Queue: queue, Status: []api.TaskStatus{api.TaskFailed}})
+}
+
+// Redrive implements api.Tasks.
+func (s tasksAPI) Redrive(ctx context.Context, queue string, ids []api.TaskID) (int, error) {
+	if api.CheckName("queue", queue) != nil {
 		return 0, errNoQueue(queue)
 	}
 	if len(ids) > api.MaxTaskBatch {
 		return 0, api.Errorf(api.KindUnprocessable,
 			"task_ids: %d of them, at most %d are accepted", len(ids), api.MaxTaskBatch)
 	}
-	if ids == nil {
-		return s.redriveSelected(ctx, &api.TaskScroll{Queue: queue, Status: []api.TaskStatus{api.TaskFailed}})
-	}
+
 	var tasks []ordinalTask
 	for _, id := range ids {
 		s.state.Lock()
@@ -35,7 +40,7 @@ func (s *Scheduler) Redrive(ctx context.Context, queue string, ids []api.TaskID)
 			return 0, err
 		}
 	}
-	return s.redriveAll(ctx, queue, tasks)
+	return s.redriveTasks(ctx, queue, tasks)
 }
 
 // ordinalTask is a task with its position in the order of submission.
@@ -64,12 +69,12 @@ func (s *Scheduler) redriveSelected(ctx context.Context, c *api.TaskScroll) (int
 	if err != nil {
 		return 0, err
 	}
-	return s.redriveAll(ctx, c.Queue, tasks)
+	return s.redriveTasks(ctx, c.Queue, tasks)
 }
 
-// redriveAll redrives tasks until the queue is full, even if ctx ends. It skips tasks that were
+// redriveTasks redrives tasks until the queue is full, even if ctx ends. It skips tasks that were
 // deleted or redriven since the caller listed them.
-func (s *Scheduler) redriveAll(ctx context.Context, queue string, tasks []ordinalTask) (n int, err error) {
+func (s *Scheduler) redriveTasks(ctx context.Context, queue string, tasks []ordinalTask) (n int, err error) {
 	slices.SortFunc(tasks, func(a, b ordinalTask) int { return cmp.Compare(a.seq, b.seq) }) // dependencies first
 	for some := range slices.Chunk(tasks, api.MaxTaskBatch) {
 		var r redriven

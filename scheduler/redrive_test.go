@@ -44,7 +44,7 @@ func TestRedriveAll(t *testing.T) {
 	h.queue("q", func(c *api.QueueConfig) { c.MaxAttempts = 1 })
 	h.agent("a", tasks, "q")
 	for left := tasks; left > 0; left -= api.MaxTaskBatch {
-		_, err := h.s.Submit(background, "q", make([]api.NewTask, min(left, api.MaxTaskBatch)))
+		_, err := h.s.Tasks().Submit(background, "q", make([]api.NewTask, min(left, api.MaxTaskBatch)))
 		h.must(err)
 		h.lease("a", api.MaxTaskBatch)
 	}
@@ -54,7 +54,7 @@ func TestRedriveAll(t *testing.T) {
 		h.command(commands.EncodeJSON(commands.CommandChangeTasks, commands.ChangeTasks{Action: api.DeleteTasks,
 			IDs: c.IDs[:1], Status: []api.TaskStatus{api.TaskFailed}}))
 	}}
-	if n, err := h.s.Redrive(background, "q", nil); n != tasks-1 || err != nil {
+	if n, err := h.s.Tasks().RedriveAll(background, "q"); n != tasks-1 || err != nil {
 		t.Errorf("redriven %d of %d tasks, %v", n, tasks-1, err)
 	}
 	for range 3 {
@@ -64,7 +64,7 @@ func TestRedriveAll(t *testing.T) {
 	h.queue("q", func(c *api.QueueConfig) { c.MaxDepth, c.MaxOverflow = 10, 0 })
 	// Agents may take tasks before the redrive continues. It must not skip the tasks that did not fit.
 	h.s.log = &aroundRedrive{harness: h, after: func() { h.lease("a", 10) }}
-	if n, err := h.s.Redrive(background, "q", nil); n != 10 || err != nil {
+	if n, err := h.s.Tasks().RedriveAll(background, "q"); n != 10 || err != nil {
 		t.Errorf("redriven %d tasks, %v; the queue has room for 10", n, err)
 	}
 }

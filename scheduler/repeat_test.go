@@ -14,7 +14,7 @@ func (h *harness) ask(agent string) {
 }
 
 func (h *harness) answer(id api.TaskID, attempt int) error {
-	_, err := h.s.GiveInput(background, id, api.Answer{Response: []byte(`"yes"`), Attempt: attempt})
+	_, err := h.s.Tasks().GiveInput(background, id, api.Answer{Response: []byte(`"yes"`), Attempt: attempt})
 	return err
 }
 
@@ -44,7 +44,7 @@ func TestRepeatsAreBounded(t *testing.T) {
 			if got := h.task(id); runs != wantRuns || got.Status != api.TaskFailed || got.Error.Code != wantCode {
 				t.Fatalf("after %d runs the task is %s with %v, want %d runs and %s", runs, got.Status, got.Error, wantRuns, wantCode)
 			}
-			_, err := h.s.Redrive(background, "q", nil)
+			_, err := h.s.Tasks().RedriveAll(background, "q")
 			h.must(err)
 		}
 	}

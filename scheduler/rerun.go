@@ -162,7 +162,7 @@ func (x *tx) reopenParentStep(t *task) error {
 }
 
 // Rerun implements api.Runs.
-func (s *Scheduler) Rerun(ctx context.Context, id api.TaskID, r api.Rerun) (api.Task, error) {
+func (s tasksAPI) Rerun(ctx context.Context, id api.TaskID, r api.Rerun) (api.Task, error) {
 	if err := r.Check(); err != nil {
 		return api.Task{}, err
 	}

@@ -23,15 +23,15 @@ func TestNumbersAreNotReused(t *testing.T) {
 	h.agent("c", 1, "old")
 	task := api.NewTask{IdempotencyKey: "k"}
 	h.accepted("old", task)
-	h.must(h.s.DeleteQueue(background, "old", true))
-	h.must(h.s.RemoveAgent(background, "c"))
+	h.must(h.s.Queues().Delete(background, "old", true))
+	h.must(h.s.Agents().Remove(background, "c"))
 	h.reopen()
 	h.queue("new", nil)
 	h.agent("d", 1, "new")
 	if out := h.submit("new", task); out.Err != nil || out.Deduplicated {
 		t.Errorf("submitted to another queue: %+v", out)
 	}
-	if n, err := h.s.Redrive(background, "new", nil); n != 0 || err != nil {
+	if n, err := h.s.Tasks().RedriveAll(background, "new"); n != 0 || err != nil {
 		t.Errorf("redriven into another queue: %d, %v", n, err)
 	}
 	other := h.replay() // applies the same log without a restart

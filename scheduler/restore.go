@@ -23,8 +23,8 @@ import (
 // bring the unfinished tasks that need an expired one.
 const restoreHoldMillis = 60_000
 
-// RestoreTasks implements backend.Tasks.
-func (s *Scheduler) RestoreTasks(ctx context.Context, tasks []api.ExportedTask) (api.RestoredTasks, error) {
+// Restore implements backend.Tasks.
+func (s tasksAPI) Restore(ctx context.Context, tasks []api.ExportedTask) (api.RestoredTasks, error) {
 	if err := api.CheckExportedTasks(tasks); err != nil {
 		return api.RestoredTasks{}, err
 	}

@@ -29,7 +29,7 @@ func withTwoServers(t *testing.T, test func(from, to *harness)) {
 func (h *harness) export(ids ...api.TaskID) (tasks []api.ExportedTask) {
 	h.t.Helper()
 	for _, id := range ids {
-		e, err := h.s.ExportTask(background, id)
+		e, err := h.s.Tasks().Export(background, id)
 		h.must(err)
 		tasks = append(tasks, e)
 	}
@@ -40,7 +40,7 @@ func (h *harness) export(ids ...api.TaskID) (tasks []api.ExportedTask) {
 func (h *harness) take(from *harness, ids ...api.TaskID) api.RestoredTasks {
 	h.t.Helper()
 	h.pass(max(from.now-h.now, 1))
-	out, err := h.s.RestoreTasks(background, from.export(ids...))
+	out, err := h.s.Tasks().Restore(background, from.export(ids...))
 	h.must(err)
 	return out
 }
@@ -50,7 +50,7 @@ func TestRestoredRunGoesOn(t *testing.T) {
 		submission := api.NewTask{Payload: []byte(`"<p>"`), IdempotencyKey: "k", Vector: []float32{1, 2}}
 		mail := api.TaskMessage{Message: []byte(`"read"`), IdempotencyKey: "m"}
 		first := from.start(submission)
-		from.must(testutil.ErrOf(from.s.Send(background, first.ID, mail)))
+		from.must(testutil.ErrOf(from.s.Tasks().Send(background, first.ID, mail)))
 		from.send(first.ID, `"unread"`)
 		children := from.record(first, returned("paid", `"<b>"`), receiving("mail"), child("done"), child("open"))
 		from.must(from.write(first, 0, api.Output{Log: "hello"}))
@@ -61,7 +61,7 @@ func TestRestoredRunGoesOn(t *testing.T) {
 		from.next()
 
 		to.take(from, children[0])
-		out, err := to.s.RestoreTasks(background, append(from.export(children[1]), parent...))
+		out, err := to.s.Tasks().Restore(background, append(from.export(children[1]), parent...))
 		if err != nil || out != (api.RestoredTasks{Restored: 2}) {
 			t.Fatalf("got %+v, %v", out, err)
 		}
@@ -71,7 +71,7 @@ func TestRestoredRunGoesOn(t *testing.T) {
 		if again := to.submit("q", submission); again.TaskID != first.ID {
 			t.Fatalf("a repeated submission: got %+v", again)
 		}
-		if task, err := to.s.Send(background, first.ID, mail); err != nil || task.UnreadMessages != 1 {
+		if task, err := to.s.Tasks().Send(background, first.ID, mail); err != nil || task.UnreadMessages != 1 {
 			t.Fatalf("a repeated message: got %+v, %v", task, err)
 		}
 		to.reopen()
@@ -83,8 +83,8 @@ func TestRestoredRunGoesOn(t *testing.T) {
 		to.waitFor(resumed, "more")
 		to.complete(to.next())
 		to.wantSteps(first.ID, `paid completed "<b>", mail completed "read", done completed 1, open completed 2, more completed "unread"`)
-		run, err := to.s.Run(background, children[1], 0)
-		logs, _ := to.s.Logs(background, first.ID)
+		run, err := to.s.Tasks().Run(background, children[1], 0)
+		logs, _ := to.s.Tasks().Logs(background, first.ID)
 		if err != nil || run.Status != api.TaskCompleted || len(run.Tasks) != 3 || len(logs.Lines) != 1 {
 			t.Fatalf("got the run %+v, %v, and the logs %+v", run, err, logs)
 		}
@@ -97,7 +97,7 @@ func TestRestoredTasksKeepWaiting(t *testing.T) {
 		from.must(from.under(asked, api.TaskCall{Kind: api.CallRequestInput, Request: []byte(`"may I?"`)}).Err)
 		stopped := from.start(api.NewTask{})
 		from.record(stopped, returned("booked", "1"))
-		_, err := from.s.Cancel(background, stopped.ID)
+		_, err := from.s.Tasks().Cancel(background, stopped.ID)
 		from.must(err)
 		dead := from.start(api.NewTask{})
 		from.failWith(dead, "x", true)
@@ -124,7 +124,7 @@ func TestRestoredTasksKeepWaiting(t *testing.T) {
 		}
 		to.complete(answered)
 		to.wantStatus(blocked, api.TaskQueued)
-		if n, err := to.s.Redrive(background, "q", []api.TaskID{dead.ID}); n != 1 {
+		if n, err := to.s.Tasks().Redrive(background, "q", []api.TaskID{dead.ID}); n != 1 {
 			t.Fatalf("redrove %d tasks: %v", n, err)
 		}
 	})
@@ -144,7 +144,7 @@ func TestRestoredTasksExpire(t *testing.T) {
 			t.Fatalf("got %+v, want %+v", got, want)
 		}
 		for _, want := range []int{1, 0} {
-			if n, err := to.s.CountTasks(api.TaskScroll{Queue: "q", Type: "t"}); n != want || err != nil {
+			if n, err := to.s.Tasks().Count(background, api.TaskScroll{Queue: "q", Type: "t"}); n != want || err != nil {
 				t.Fatalf("counted %d tasks, want %d: %v", n, want, err)
 			}
 			to.pass(11_000)
@@ -198,8 +198,8 @@ func TestRestoredTaskDoesNotCallDeletedChildAgain(t *testing.T) {
 		from.failWith(first, "x", true)
 		from.wantDeleted(background, "pay", false, 1)
 		to.take(from, first.ID)
-		to.must(testutil.ErrOf(to.s.Redrive(background, "q", nil)))
-		if _, _, err := to.s.Steps(background, first.ID, api.StepList{}); api.CodeOf(err) != api.CodeStepConflict {
+		to.must(testutil.ErrOf(to.s.Tasks().RedriveAll(background, "q")))
+		if _, _, err := to.s.Tasks().Steps(background, first.ID, api.StepList{}); api.CodeOf(err) != api.CodeStepConflict {
 			t.Fatalf("got %v", err)
 		}
 	})
@@ -215,7 +215,7 @@ func TestRefusedRestoreChangesNothing(t *testing.T) {
 			t.Helper()
 			tasks := from.export(ids...)
 			edit(&tasks[1].Task)
-			if _, err := to.s.RestoreTasks(background, tasks); api.KindOf(err) != want {
+			if _, err := to.s.Tasks().Restore(background, tasks); api.KindOf(err) != want {
 				t.Errorf("got %v, want an error of the kind %v", err, want)
 			}
 			sameRows(t, to.rows(), before)
@@ -240,12 +240,12 @@ func TestRestoredCycleEnds(t *testing.T) {
 				Steps: []api.Step{{Number: 1, Name: "call", StartedAt: 1, Kind: api.StepTask, Status: api.StepFailed, TaskID: other, Queue: "q"}}}
 		}
 		a, b := api.TaskID{1}, api.TaskID{2}
-		_, err := h.s.RestoreTasks(background, []api.ExportedTask{calling(a, b), calling(b, a)})
+		_, err := h.s.Tasks().Restore(background, []api.ExportedTask{calling(a, b), calling(b, a)})
 		h.must(err)
 		j, _ := h.s.recorded(a)
 		_, err = h.s.forgotten(j)
 		h.must(err)
-		_, err = h.s.Redrive(background, "q", nil)
+		_, err = h.s.Tasks().RedriveAll(background, "q")
 		h.must(err)
 	})
 }
@@ -261,7 +261,7 @@ func TestRestoreOfRandomTasks(t *testing.T) {
 			h.agent("a", 10, "q")
 			ids := []api.TaskID{{1, 1}, {1, 2}, {1, 3}, {1, 4}}
 			for _, i := range r.Perm(len(ids)) {
-				_, err := h.s.RestoreTasks(background, []api.ExportedTask{randomExport(r, ids[i], ids, h.now)})
+				_, err := h.s.Tasks().Restore(background, []api.ExportedTask{randomExport(r, ids[i], ids, h.now)})
 				h.must(err)
 			}
 			for range 30 {
@@ -305,18 +305,18 @@ func (h *harness) useRandomly(r *rand.Rand, id api.TaskID) {
 	var err error
 	switch step := fmt.Sprint(r.IntN(4)); r.IntN(10) {
 	case 0:
-		_, err = h.s.Cancel(background, id)
+		_, err = h.s.Tasks().Cancel(background, id)
 	case 1:
-		_, err = h.s.Redrive(background, "q", nil)
+		_, err = h.s.Tasks().RedriveAll(background, "q")
 	case 2:
-		_, err = h.s.Rerun(background, id, api.Rerun{Step: step, KeepLater: r.IntN(2) == 0})
+		_, err = h.s.Tasks().Rerun(background, id, api.Rerun{Step: step, KeepLater: r.IntN(2) == 0})
 	case 3:
 		err = h.answerTo(id, oneOf(r, "", step), "1")
 	case 4:
-		_, err = h.s.Send(background, id, api.TaskMessage{Message: json.RawMessage("1")})
+		_, err = h.s.Tasks().Send(background, id, api.TaskMessage{Message: json.RawMessage("1")})
 	case 5:
 		j, _ := h.s.recorded(id)
-		if _, err = h.s.Run(background, id, 0); err == nil {
+		if _, err = h.s.Tasks().Run(background, id, 0); err == nil {
 			_, err = h.s.forgotten(j)
 		}
 	case 6:
@@ -336,12 +336,12 @@ func TestAbandonedTasksUndoNothing(t *testing.T) {
 	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
 		waiting, stopping := h.start(api.NewTask{Type: "order"}), h.start(api.NewTask{Type: "order"})
 		h.record(stopping, returned("charge", "1"))
-		h.must(testutil.ErrOf(h.s.Cancel(background, stopping.ID)))
+		h.must(testutil.ErrOf(h.s.Tasks().Cancel(background, stopping.ID)))
 		h.record(waiting, returned("charge", "1"), child("ship"))
 		h.waitFor(waiting, "ship")
 		running := h.next()
 		h.record(running, returned("pack", "1"))
-		_, _, err := h.s.ChangeTasks(background, api.TaskChange{Select: api.TaskScroll{Type: "order"}, Action: api.AbandonTasks})
+		_, _, err := h.s.Tasks().ChangePage(background, api.TaskChange{Select: api.TaskScroll{Type: "order"}, Action: api.AbandonTasks})
 		h.must(err)
 		for _, id := range []api.TaskID{waiting.ID, stopping.ID, running.ID} {
 			if task := h.task(id); task.Status != api.TaskCancelled || task.Error.Code != api.ErrorAbandoned {

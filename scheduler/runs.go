@@ -106,22 +106,35 @@ func (x *tx) submitChild(parent *task, j journal.Writer, c *commands.Submit, ste
 }
 
 // Run implements api.Runs.
-func (s *Scheduler) Run(ctx context.Context, id api.TaskID, wait time.Duration) (api.Run, error) {
+func (s tasksAPI) Run(ctx context.Context, id api.TaskID, wait time.Duration) (api.Run, error) {
 	j, err := s.recorded(id)
 	if err != nil {
 		return api.Run{}, err
 	}
-	run := cmp.Or(j.Run, id)
+	runID := cmp.Or(j.Run, id)
+
+	wait, refused := reqctx.Wait(ctx, wait)
+	s.awaitRun(ctx, runID, wait)
+
+	run, err := s.readRun(ctx, runID)
+	if err != nil || run.Status.Terminal() {
+		return run, err
+	}
+	return run, cmp.Or(ctx.Err(), refused)
+}
+
+// awaitRun waits until all tasks of a run have ended, those that are added meanwhile too.
+func (s *Scheduler) awaitRun(ctx context.Context, run api.TaskID, wait time.Duration) {
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
+
 	for waiting.Err() == nil && s.stop.Err() == nil {
 		ids := s.unannounced(ctx, run)
 		if len(ids) == 0 {
-			break
+			return
 		}
 		s.awaitEnd(waiting, ids, false)
 	}
-	return s.readRun(ctx, run)
 }
 
 // unannounced returns the tasks of a run that have not ended, or whose end is not durable yet.
@@ -202,7 +215,7 @@ func (s *Scheduler) summary(id api.TaskID) (p api.Task, j recorded, err error) {
 }
 
 // CancelRun implements api.Runs.
-func (s *Scheduler) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error) {
+func (s tasksAPI) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error) {
 	if err := s.elected(ctx); err != nil {
 		return api.Run{}, err
 	}

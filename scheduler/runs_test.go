@@ -44,14 +44,14 @@ func TestStepsOfOtherQueues(t *testing.T) {
 		h.waitFor(root, "nap")
 		h.pass(60_001)
 		h.must(h.sweeper.sweepTasks(background))
-		if steps, _, err := h.s.Steps(onlyQ, root.ID, api.StepList{}); err != nil || len(steps) != 1 || steps[0].Name != "nap" {
+		if steps, _, err := h.s.Tasks().Steps(onlyQ, root.ID, api.StepList{}); err != nil || len(steps) != 1 || steps[0].Name != "nap" {
 			t.Fatalf("got %+v, %v", steps, err)
 		}
-		if steps, _, err := h.s.Steps(reqctx.WithQueues(background, []string{"q", "pay"}), root.ID, api.StepList{}); len(steps) != 2 {
+		if steps, _, err := h.s.Tasks().Steps(reqctx.WithQueues(background, []string{"q", "pay"}), root.ID, api.StepList{}); len(steps) != 2 {
 			t.Fatalf("with both queues: got %+v, %v", steps, err)
 		}
 		root = h.next()
-		out, err := h.s.Call(onlyQ, []api.TaskCall{{Kind: api.CallHeartbeat, ID: root.ID, LeaseID: root.LeaseID,
+		out, err := h.s.Tasks().Call(onlyQ, []api.TaskCall{{Kind: api.CallHeartbeat, ID: root.ID, LeaseID: root.LeaseID,
 			Steps: []api.NewStep{childIn("q", "charge")}}})
 		h.must(err)
 		if api.CodeOf(out[0].Err) != api.CodeStepConflict {
@@ -76,21 +76,21 @@ func TestRunHidesOtherTenants(t *testing.T) {
 				h.complete(child)
 			}
 		}
-		run, err := h.s.Run(acme, root.ID, 0)
+		run, err := h.s.Tasks().Run(acme, root.ID, 0)
 		if err != nil || len(run.Tasks) != 2 || run.Unfinished != 0 {
 			t.Fatalf("the run is %+v, %v", run, err)
 		}
-		steps, _, err := h.s.Steps(acme, root.ID, api.StepList{})
+		steps, _, err := h.s.Tasks().Steps(acme, root.ID, api.StepList{})
 		h.must(err)
 		seen := []any{run, steps}
-		h.must(h.s.RunStream(acme, root.ID, 0, func(e api.StreamEvent) error {
+		h.must(h.s.Tasks().RunStream(acme, root.ID, 0, func(e api.StreamEvent) error {
 			seen = append(seen, e)
 			return nil
 		}))
 		if text, _ := json.Marshal(seen); len(steps) != 1 || bytes.Contains(text, []byte("globex")) || !bytes.Contains(text, []byte("from acme")) {
 			t.Errorf("the tenant sees %s", text)
 		}
-		if steps, _, err := h.s.Steps(onlyQ, root.ID, api.StepList{}); len(steps) != 2 || steps[1].FairnessKey != "globex" {
+		if steps, _, err := h.s.Tasks().Steps(onlyQ, root.ID, api.StepList{}); len(steps) != 2 || steps[1].FairnessKey != "globex" {
 			t.Errorf("a worker sees %+v, %v", steps, err)
 		}
 	})
@@ -107,11 +107,11 @@ func TestCancelWithinQueues(t *testing.T) {
 		h.queue("q", func(c *api.QueueConfig) { // no last runs
 			c.CancelGraceSeconds, c.Durability = 0, h.s.state.queues["q"].config.Durability
 		})
-		_, err := h.s.Cancel(onlyQ, root.ID)
+		_, err := h.s.Tasks().Cancel(onlyQ, root.ID)
 		h.must(err)
 		h.wantStatus(charge.ID, api.TaskBlocked)
 		h.wantStatus(receipt, api.TaskQueued)
-		run, err := h.s.CancelRun(onlyQ, root.ID)
+		run, err := h.s.Tasks().CancelRun(onlyQ, root.ID)
 		h.must(err)
 		if run.Status != api.TaskCancelled || len(run.Tasks) != 2 {
 			t.Fatalf("got %+v", run)
@@ -121,7 +121,7 @@ func TestCancelWithinQueues(t *testing.T) {
 
 		h.next()
 		h.agent("a", 10, "q")
-		if err := h.s.RemoveAgent(onlyQ, "a"); api.KindOf(err) != api.KindConflict {
+		if err := h.s.Agents().Remove(onlyQ, "a"); api.KindOf(err) != api.KindConflict {
 			t.Fatalf("removing an agent with a task of another queue: %v", err)
 		}
 	})
@@ -136,7 +136,7 @@ func TestRedriveWithinQueues(t *testing.T) {
 		h.failWith(h.next(), "x", true)
 		h.failWith(h.next(), "x", true)
 		h.failWith(h.next(), api.ErrorChildFailed, true)
-		_, err := h.s.Redrive(onlyQ, "q", []api.TaskID{root.ID})
+		_, err := h.s.Tasks().Redrive(onlyQ, "q", []api.TaskID{root.ID})
 		h.must(err)
 		h.wantStatus(charge, api.TaskFailed)
 		h.wantSteps(root.ID, "charge failed, ship waiting")
@@ -145,7 +145,7 @@ func TestRedriveWithinQueues(t *testing.T) {
 
 // deleteType deletes the tasks of a type, and returns their number.
 func (h *harness) deleteType(ctx context.Context, kind string, withRun bool) (int, error) {
-	n, _, err := h.s.ChangeTasks(ctx, api.TaskChange{Select: api.TaskScroll{Type: kind}, Action: api.DeleteTasks, WithRun: withRun})
+	n, _, err := h.s.Tasks().ChangePage(ctx, api.TaskChange{Select: api.TaskScroll{Type: kind}, Action: api.DeleteTasks, WithRun: withRun})
 	return n, err
 }
 
@@ -192,9 +192,9 @@ func TestDeleteChild(t *testing.T) {
 		h.wantSteps(root.ID, "x completed 1")
 		h.wantDeleted(background, "x", false, 1)
 		h.wantSteps(root.ID, "")
-		_, err := h.s.Redrive(background, "q", nil)
+		_, err := h.s.Tasks().RedriveAll(background, "q")
 		h.must(err)
-		if steps, _, err := h.s.Steps(background, root.ID, api.StepList{}); api.CodeOf(err) != api.CodeStepConflict {
+		if steps, _, err := h.s.Tasks().Steps(background, root.ID, api.StepList{}); api.CodeOf(err) != api.CodeStepConflict {
 			t.Fatalf("a replay without the child's result got %+v, %v", steps, err)
 		}
 	})

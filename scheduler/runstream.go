@@ -9,30 +9,35 @@ import (
 )
 
 // RunStream implements api.Runs.
-func (s *Scheduler) RunStream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
+func (s tasksAPI) RunStream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
 	j, err := s.recorded(id)
 	if err != nil {
 		return err
 	}
-	r := runReader{s: s, run: cmp.Or(j.Run, id), after: after, fn: fn}
+	r := runReader{s: s.Scheduler, run: cmp.Or(j.Run, id), after: after, fn: fn}
 	for {
 		changed := r.nextChange(ctx) // first, so that no item is missed
-		if err := r.send(ctx); err != nil || ctx.Err() != nil {
+		if err := r.send(ctx); err != nil {
 			return err
 		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
 		if changed == nil {
 			break
 		}
 		if !s.awaitChange(ctx, changed) {
-			return nil
+			return ctx.Err()
 		}
 	}
+
 	run, err := s.readRun(ctx, r.run)
 	if err != nil {
 		return err
 	}
 	if !run.Status.Terminal() { // it was redriven just now
-		return s.RunStream(ctx, id, r.after, fn)
+		return s.Tasks().RunStream(ctx, id, r.after, fn)
 	}
 	return fn(api.StreamEvent{ID: r.after, Type: api.StreamEnd, Time: s.Now(), Status: run.Status})
 }

@@ -8,10 +8,12 @@
 //     log has the same rows.
 //   - dispatcher (dispatcher.go) sorts the queued tasks and finds an agent for each. It is built
 //     from the state when this node is elected, and dropped when the leadership ends.
-//   - Scheduler validates requests, proposes commands and reads the state.
+//   - Scheduler validates requests, proposes commands and reads the state. It implements the
+//     interfaces of package api, so a server and a Go program make the same calls.
 //
-// Each operation has a file, such as submit.go or lease.go, with both of its halves: the method of
-// Scheduler that proposes the command, and the method of tx that applies it.
+// Each operation has a file, such as submit.go or lease.go, with both of its halves: the method
+// that proposes the command, and the method of tx that applies it. Whatever depends on the state is
+// decided by the second half.
 //
 // Tasks of a queue whose durability is "memory" are handled by the same code, but without the log
 // and without rows.
@@ -127,11 +129,12 @@ type Options struct {
 // Scheduler validates requests, proposes them to its log as commands, and reads the state. Any
 // goroutine may call its methods, except Apply and Committed, which only the log may call.
 type Scheduler struct {
-	*states.Client
+	states.ReservedClient
 
 	o      Options
 	now    func() int64
 	state  *state
+	shared *states.Client
 	log    Log // set by Start
 	stop   context.Context
 	cancel context.CancelFunc
@@ -179,7 +182,8 @@ func (s *Scheduler) load(store *storage.Store) (err error) {
 	if o.shared, err = states.Open(s.stop, store, s.now, s.o.MemoryLimit); err != nil {
 		return err
 	}
-	s.Client = states.NewClient(o.shared, s.propose)
+	s.shared = states.NewClient(o.shared, s.propose)
+	s.ReservedClient = s.shared.ReservedClient()
 	o.outbox, err = outbox.Open(store, outbox.Options{Stop: s.stop, Logger: s.o.Logger, Ended: o.metrics.delivered,
 		Deliver: func(ctx context.Context, to uint32, d logentry.Delivery) (logentry.Delivered, error) {
 			return s.o.Points.Deliver(ctx, to, d)
@@ -202,6 +206,29 @@ func (s *Scheduler) load(store *storage.Store) (err error) {
 		}
 	})
 }
+
+// These types divide the calls of a Scheduler among the interfaces of package api.
+type (
+	queuesAPI struct{ *Scheduler }
+	tasksAPI  struct{ *Scheduler }
+	agentsAPI struct{ *Scheduler }
+	routerAPI struct{ *Scheduler }
+)
+
+// Queues implements backend.Scheduler.
+func (s *Scheduler) Queues() backend.Queues { return queuesAPI{s} }
+
+// Tasks implements backend.Scheduler.
+func (s *Scheduler) Tasks() backend.Tasks { return tasksAPI{s} }
+
+// Agents implements backend.Scheduler.
+func (s *Scheduler) Agents() api.Agents { return agentsAPI{s} }
+
+// Router implements backend.Scheduler.
+func (s *Scheduler) Router() api.Router { return routerAPI{s} }
+
+// States implements backend.Scheduler.
+func (s *Scheduler) States() backend.States { return s.shared }
 
 // Start begins to serve. log must apply its entries to this Scheduler.
 func (s *Scheduler) Start(log Log) {
@@ -240,6 +267,7 @@ func (s *Scheduler) Committed() (durable func()) {
 	s.state.streamed = nil
 	s.unlockAndWake()
 	s.state.outbox.Committed()
+	s.state.shared.Committed()
 	return func() {
 		s.state.Lock()
 		defer s.state.Unlock()

@@ -27,7 +27,7 @@ func open(t testing.TB, dir string) (*node.Node, *scheduler.Scheduler) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return n, n.Tasks()
+	return n, n.Scheduler()
 }
 
 func start(t testing.TB) *scheduler.Scheduler {
@@ -43,7 +43,7 @@ func start(t testing.TB) *scheduler.Scheduler {
 // submit submits one task and fails the test if it is refused.
 func submit(t testing.TB, s *scheduler.Scheduler, queue string, n api.NewTask) api.Submitted {
 	t.Helper()
-	out, err := s.Submit(background, queue, []api.NewTask{n})
+	out, err := s.Tasks().Submit(background, queue, []api.NewTask{n})
 	testutil.Must(t, err)
 	testutil.Must(t, out[0].Err)
 	return out[0]
@@ -54,19 +54,19 @@ func register(t testing.TB, s *scheduler.Scheduler, id string, c api.AgentConfig
 	if c.Queues == nil {
 		c.Queues = []string{"q"}
 	}
-	testutil.Must(t, s.RegisterAgent(background, id, c))
+	testutil.Must(t, s.Agents().Register(background, id, c))
 }
 
 func lease(t testing.TB, s *scheduler.Scheduler, agent string, n int, wait int64) []api.Task {
 	t.Helper()
-	tasks, err := s.Lease(background, api.LeaseRequest{AgentID: agent, MaxTasks: n, WaitMS: wait})
+	tasks, err := s.Tasks().Lease(background, api.LeaseRequest{AgentID: agent, MaxTasks: n, WaitMS: wait})
 	testutil.Must(t, err)
 	return tasks
 }
 
 func call(t testing.TB, s *scheduler.Scheduler, c api.TaskCall) api.CallOutcome {
 	t.Helper()
-	out, err := s.Call(background, []api.TaskCall{c})
+	out, err := s.Tasks().Call(background, []api.TaskCall{c})
 	testutil.Must(t, err)
 	return out[0]
 }
@@ -100,7 +100,7 @@ func TestLife(t *testing.T) {
 	}
 	waited := make(chan api.Task)
 	go func() {
-		task, err := s.TaskResult(background, first.TaskID)
+		task, err := s.Tasks().Result(background, first.TaskID, testutil.Timeout)
 		if err != nil {
 			t.Error(err)
 		}
@@ -128,7 +128,7 @@ func TestLife(t *testing.T) {
 	// After a restart, acknowledged results are still there, and leases are still valid.
 	n, s = open(t, dir)
 	defer n.Close()
-	if task, err := s.Task(first.TaskID); err != nil || task.Status != api.TaskCompleted ||
+	if task, err := s.Tasks().Get(background, first.TaskID); err != nil || task.Status != api.TaskCompleted ||
 		string(task.Result) != `{"answer":42}` || string(task.Payload) != `{"n":1}` {
 		t.Errorf("after a restart: %+v, %v", task, err)
 	}
@@ -137,11 +137,11 @@ func TestLife(t *testing.T) {
 	if len(again) != 1 || again[0].ID != third.TaskID || again[0].LeaseID <= held[0].LeaseID {
 		t.Fatalf("after a restart: %+v", again)
 	}
-	info, err := s.Queue("q")
+	info, err := s.Queues().Get(background, "q")
 	if err != nil || info.Counts[api.TaskRunning] != 1 || info.Counts[api.TaskQueued] != 0 {
 		t.Errorf("queue: %+v, %v", info, err)
 	}
-	list, _, err := s.ScrollTasks(background, api.TaskScroll{Queue: "q"})
+	list, _, err := s.Tasks().Scroll(background, api.TaskScroll{Queue: "q"})
 	if err != nil || len(list) != 3 {
 		t.Errorf("scrolled: %+v, %v", list, err)
 	}
@@ -153,39 +153,39 @@ func TestStates(t *testing.T) {
 	for i := range value {
 		value[i] = byte(i >> 8)
 	}
-	first, err := s.PutState(background, "k", value, api.StateWrite{ContentType: "x/y"})
+	first, err := s.States().Put(background, "k", value, api.StateWrite{ContentType: "x/y"})
 	testutil.Must(t, err)
 	zero := uint64(0)
-	_, err = s.PutState(background, "k", value, api.StateWrite{IfVersion: &zero})
+	_, err = s.States().Put(background, "k", value, api.StateWrite{IfVersion: &zero})
 	wantCode(t, err, api.CodeVersionConflict)
-	st, err := s.State(background, "k", 0)
+	st, err := s.States().Get(background, "k")
 	if err != nil || string(st.Value) != string(value) || st.ContentType != "x/y" || st.Version != first.Version {
 		t.Fatalf("read: %d bytes, %v", len(st.Value), err)
 	}
 	changed := make(chan api.State)
 	go func() {
-		st, err := s.State(background, "k", first.Version)
+		st, _, err := s.States().Wait(background, "k", first.Version, testutil.Timeout)
 		if err != nil {
 			t.Error(err)
 		}
 		changed <- st
 	}()
-	_, err = s.PutState(background, "k", []byte("new"), api.StateWrite{IfVersion: &first.Version, TTLSeconds: 1})
+	_, err = s.States().Put(background, "k", []byte("new"), api.StateWrite{IfVersion: &first.Version, TTLSeconds: 1})
 	testutil.Must(t, err)
 	if st := <-changed; string(st.Value) != "new" {
 		t.Errorf("watched: %q", st.Value)
 	}
 	submit(t, s, "q", api.NewTask{StateRefs: []string{"k"}})
-	if st, _ := s.State(background, "k", 0); st.Refs != 1 {
+	if st, _ := s.States().Get(background, "k"); st.Refs != 1 {
 		t.Errorf("references: %+v", st)
 	}
-	out, err := s.Submit(background, "q", []api.NewTask{{StateRefs: []string{"absent"}}})
+	out, err := s.Tasks().Submit(background, "q", []api.NewTask{{StateRefs: []string{"absent"}}})
 	testutil.Must(t, err)
 	wantCode(t, out[0].Err, api.CodeStateNotFound)
-	if existed, err := s.DeleteState(background, "k", nil); !existed || err != nil {
+	if existed, err := s.States().Delete(background, "k", nil); !existed || err != nil {
 		t.Errorf("deleted: %t, %v", existed, err)
 	}
-	_, err = s.State(background, "k", 0)
+	_, err = s.States().Get(background, "k")
 	wantCode(t, err, api.CodeStateNotFound)
 }
 
@@ -194,7 +194,7 @@ func TestWriteStates(t *testing.T) {
 	s := start(t)
 	f := func(want string, changes ...api.StateChange) []api.State {
 		t.Helper()
-		written, err := s.WriteStates(background, changes)
+		written, err := s.States().Write(background, changes)
 		if got := api.CodeOf(err); got != "" || err == nil {
 			if string(got) != want {
 				t.Errorf("%v: %v, want %q", changes, err, want)
@@ -205,7 +205,7 @@ func TestWriteStates(t *testing.T) {
 		return written
 	}
 	read := func(key string) string {
-		st, _ := s.State(background, key, 0)
+		st, _ := s.States().Get(background, key)
 		return string(st.Value)
 	}
 	put := func(key, value string, ifVersion ...uint64) api.StateChange {
@@ -258,10 +258,10 @@ func TestEffects(t *testing.T) {
 		if o.Err == nil {
 			t.Fatalf("%s: completed", why)
 		}
-		stands, err := s.Task(task.ID)
+		stands, err := s.Tasks().Get(background, task.ID)
 		points, countErr := n.Engine().Count(background, "c", api.CountRequest{})
 		memories, memoriesErr := n.Engine().Count(background, "m", api.CountRequest{})
-		tasks, tasksErr := s.CountTasks(api.TaskScroll{})
+		tasks, tasksErr := s.Tasks().Count(background, api.TaskScroll{})
 		testutil.Must(t, errors.Join(err, countErr, memoriesErr, tasksErr))
 		if stands.Status != api.TaskRunning || points != 0 || memories != 0 || tasks != 1 {
 			t.Fatalf("%s: %v; the task is %s, there are %d points, %d memories and %d tasks", why, o.Err, stands.Status,
@@ -296,9 +296,9 @@ func TestEffects(t *testing.T) {
 	testutil.Must(t, err)
 	memories, err := n.Engine().Count(background, "m", api.CountRequest{})
 	testutil.Must(t, err)
-	next, err := s.Task(o.Tasks[0])
+	next, err := s.Tasks().Get(background, o.Tasks[0])
 	testutil.Must(t, err)
-	if done, err := s.Task(task.ID); err != nil || len(records) != 1 || memories != 1 || next.Queue != "next" ||
+	if done, err := s.Tasks().Get(background, task.ID); err != nil || len(records) != 1 || memories != 1 || next.Queue != "next" ||
 		done.Status != api.TaskCompleted {
 		t.Errorf("after a restart: %d points, %d memories, %+v, %+v, %v", len(records), memories, next, done, err)
 	}
@@ -310,7 +310,7 @@ func TestLeaseBytes(t *testing.T) {
 	register(t, s, "a", api.AgentConfig{Capacity: 100})
 	payload := json.RawMessage(`"` + strings.Repeat("x", 1<<20-2) + `"`)
 	for range 4 {
-		out, err := s.Submit(background, "q", slices.Repeat([]api.NewTask{{Payload: payload}}, 6))
+		out, err := s.Tasks().Submit(background, "q", slices.Repeat([]api.NewTask{{Payload: payload}}, 6))
 		testutil.Must(t, err)
 		testutil.Must(t, out[5].Err)
 	}
@@ -325,7 +325,7 @@ func TestLeaseBytes(t *testing.T) {
 func TestStateShared(t *testing.T) {
 	s := start(t)
 	const agents, size = 60, 1 << 20
-	_, err := s.PutState(background, "context", bytes.Repeat([]byte("c"), size), api.StateWrite{TTLSeconds: 3600})
+	_, err := s.States().Put(background, "context", bytes.Repeat([]byte("c"), size), api.StateWrite{TTLSeconds: 3600})
 	testutil.Must(t, err)
 	for i := range agents {
 		register(t, s, fmt.Sprint("a", i), api.AgentConfig{})
@@ -338,7 +338,7 @@ func TestStateShared(t *testing.T) {
 	held := make([]api.Task, agents)
 	for i := range agents {
 		held[i] = lease(t, s, fmt.Sprint("a", i), 1, 0)[0]
-		st, err := s.State(background, held[i].StateRefs[0], 0)
+		st, err := s.States().Get(background, held[i].StateRefs[0])
 		testutil.Must(t, err)
 		values[i] = st.Value
 		if st.Refs != agents || len(st.Value) != size || &st.Value[0] != &values[0][0] {
@@ -355,7 +355,7 @@ func TestStateShared(t *testing.T) {
 	for i := range held {
 		complete(t, s, held[i], `1`)
 	}
-	st, err := s.State(background, "context", 0)
+	st, err := s.States().Get(background, "context")
 	testutil.Must(t, err)
 	if st.Refs != 0 {
 		t.Errorf("%d references after the last task", st.Refs)
@@ -376,14 +376,14 @@ func TestResultIsTheEnd(t *testing.T) {
 			complete(t, s, task, `1`)
 		}()
 		for status := api.TaskRunning; !status.Terminal(); {
-			now, err := s.Task(id)
+			now, err := s.Tasks().Get(background, id)
 			testutil.Must(t, err)
-			if result, err := s.TaskResult(background, id); err != nil || !result.Status.Terminal() {
+			if result, err := s.Tasks().Result(background, id, testutil.Timeout); err != nil || !result.Status.Terminal() {
 				t.Fatalf("%s, %v", result.Status, err)
 			}
 			status = now.Status
 		}
-		if now, err := s.Task(id); err != nil || !now.Status.Terminal() {
+		if now, err := s.Tasks().Get(background, id); err != nil || !now.Status.Terminal() {
 			t.Fatalf("%s, %v", now.Status, err)
 		}
 		<-completed

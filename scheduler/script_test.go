@@ -163,7 +163,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 			config = q.config
 		}
 		s.read(settings, &config)
-		return s.s.PutQueue(background, words[0], config)
+		return s.s.Queues().Put(background, words[0], config)
 	case "agent": // AGENT queues=QUEUE SETTING=VALUE...: register an agent, and say which tasks it holds
 		if v, ok := settings["vector"]; ok {
 			delete(settings, "vector")
@@ -171,8 +171,8 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		}
 		var config api.AgentConfig
 		s.read(settings, &config)
-		err := s.s.RegisterAgent(background, words[0], config)
-		held, _, _ := s.s.ScrollTasks(background, api.HeldBy(words[0]))
+		err := s.s.Agents().Register(background, words[0], config)
+		held, _, _ := s.s.Tasks().Scroll(background, api.HeldBy(words[0]))
 		for i := range held {
 			s.say("%s holds %s", words[0], held[i].ID)
 		}
@@ -181,7 +181,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		n := s.task(settings)
 		for _, name := range words[1:] {
 			n.Payload = strconv.AppendQuote(nil, name)
-			out, err := s.s.Submit(background, words[0], []api.NewTask{n})
+			out, err := s.s.Tasks().SubmitEach(background, words[0], []api.NewTask{n})
 			if err = cmp.Or(err, out[0].Err); err != nil {
 				return err
 			}
@@ -195,7 +195,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		}
 	case "route": // QUEUE SETTING=VALUE...: say who would get a task
 		n := s.task(settings)
-		d, err := s.s.Route(background, api.RouteRequest{Queue: words[0], Vector: n.Vector, Tags: n.Tags, AgentID: n.AgentID})
+		d, err := s.s.Router().Route(background, api.RouteRequest{Queue: words[0], Vector: n.Vector, Tags: n.Tags, AgentID: n.AgentID})
 		s.explain(&d)
 		return err
 	case "lease": // AGENT [NUMBER] [queue=QUEUE]: ask for tasks
@@ -204,7 +204,7 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 			r.MaxTasks, _ = strconv.Atoi(words[1])
 		}
 		r.Queue, _ = settings["queue"].(string)
-		tasks, err := s.s.Lease(background, r)
+		tasks, err := s.s.Tasks().Lease(background, r)
 		if err == nil && len(tasks) == 0 {
 			s.say("nothing for %s", words[0])
 		}
@@ -245,14 +245,14 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 	case "handback": // TASK...: say that tasks are not for their agents
 		return s.calls(words, api.TaskCall{Kind: api.CallRelease, NotForMe: true})
 	case "reassign": // TASK AGENT
-		_, err := s.s.Reassign(background, s.tasks[words[0]].id, words[1])
+		_, err := s.s.Router().Reassign(background, s.tasks[words[0]].id, words[1])
 		return err
 	case "who": // QUEUE vector=VECTOR: name the agent that would get a task
-		d, err := s.s.Route(background, api.RouteRequest{Queue: words[0], Vector: s.task(settings).Vector})
+		d, err := s.s.Router().Route(background, api.RouteRequest{Queue: words[0], Vector: s.task(settings).Vector})
 		s.say("it would go to %s", cmp.Or(d.AgentID, "nobody"))
 		return err
 	case "examples": // QUEUE: list what the queue has learned
-		examples, err := s.s.Examples(words[0], api.ExampleSelector{})
+		examples, err := s.s.Router().Examples(background, words[0], 0)
 		var lines []string
 		for _, e := range examples {
 			lines = append(lines, fmt.Sprintf("%s is for %s, %s", s.nameOf(e.TaskID), cmp.Or(e.AgentID, "somebody else"), e.Source))
@@ -261,17 +261,17 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		s.say("learned: %s", cmp.Or(strings.Join(lines, "; "), "nothing"))
 		return err
 	case "forget": // QUEUE TASK: remove an example
-		n, err := s.s.ForgetExamples(background, words[0], api.ExampleSelector{TaskID: s.tasks[words[1]].id})
+		n, err := s.s.Router().ForgetExamples(background, words[0], api.ExampleSelector{TaskID: s.tasks[words[1]].id})
 		s.say("forgotten: %d", n)
 		return err
 	case "trades": // QUEUE: list the trades
-		trades, err := s.s.Trades(background, words[0])
+		trades, err := s.s.Router().Trades(background, words[0])
 		for _, t := range trades {
 			s.say("trade of %s: %d of %d busy, %d waiting", strings.Join(t.AgentIDs, ", "), t.InFlight, t.Capacity, t.Waiting)
 		}
 		return err
 	case "stalled": // QUEUE: say whether a task waits until somebody acts
-		info, err := s.s.Queue(words[0])
+		info, err := s.s.Queues().Get(background, words[0])
 		s.say("stalled: %s", cmp.Or(info.Stalled, "none"))
 		return err
 	case "heartbeat": // TASK...: extend leases
@@ -279,17 +279,23 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 	case "ask": // TASK...: ask for input
 		return s.calls(words, api.TaskCall{Kind: api.CallRequestInput, Request: []byte(`"?"`)})
 	case "answer": // TASK: give the input
-		_, err := s.s.GiveInput(background, s.tasks[words[0]].id, api.Answer{Response: []byte(`"!"`)})
+		_, err := s.s.Tasks().GiveInput(background, s.tasks[words[0]].id, api.Answer{Response: []byte(`"!"`)})
 		return err
 	case "cancel": // TASK
-		_, err := s.s.Cancel(background, s.tasks[words[0]].id)
+		_, err := s.s.Tasks().Cancel(background, s.tasks[words[0]].id)
 		return err
 	case "redrive": // QUEUE [TASK...]: queue dead letters again; all of them if none is named
+		if len(words) == 1 {
+			n, err := s.s.Tasks().RedriveAll(background, words[0])
+			s.say("redriven: %d", n)
+			return err
+		}
+
 		var ids []api.TaskID
 		for _, name := range words[1:] {
 			ids = append(ids, s.tasks[name].id)
 		}
-		n, err := s.s.Redrive(background, words[0], ids)
+		n, err := s.s.Tasks().Redrive(background, words[0], ids)
 		s.say("redriven: %d", n)
 		return err
 	case "change": // ACTION QUEUE [STATUS...] [type=TYPE] [priority=N] [run_at=TIME]: change many tasks
@@ -301,11 +307,11 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		c.Select.Type, _ = settings["type"].(string)
 		delete(settings, "type")
 		s.read(settings, &c)
-		n, _, err := s.s.ChangeTasks(background, c)
+		n, _, err := s.s.Tasks().ChangePage(background, c)
 		s.say("changed: %d", n)
 		return err
 	case "news": // AGENT: send its heartbeat, and say which tasks it should stop
-		news, err := s.s.HeartbeatAgent(words[0], api.AgentHeartbeat{})
+		news, err := s.s.Agents().Heartbeat(background, words[0], api.AgentHeartbeat{})
 		for _, name := range s.names {
 			if slices.Contains(news.CancelRequested, s.tasks[name].id) {
 				s.say("%s should stop %s", words[0], name)
@@ -313,13 +319,13 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		}
 		return err
 	case "drain": // AGENT: give it no more tasks
-		return s.s.DrainAgent(background, words[0], true)
+		return s.s.Agents().Drain(background, words[0], true)
 	case "dies": // AGENT: its process or connection has ended
 		return s.s.EndLeases(background, words[0], "died")
 	case "remove": // AGENT
-		return s.s.RemoveAgent(background, words[0])
+		return s.s.Agents().Remove(background, words[0])
 	case "delete": // QUEUE
-		return s.s.DeleteQueue(background, words[0], true)
+		return s.s.Queues().Delete(background, words[0], true)
 	case "pass": // DURATION: let time pass
 		d, err := time.ParseDuration(words[0])
 		s.passTime(d.Milliseconds())
@@ -334,12 +340,12 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 		s.command([]byte{byte(commands.CommandElected)})
 		s.waiting = nil
 	case "why": // TASK: say why it waits, or why its agent got it
-		task, err := s.s.Task(s.tasks[words[0]].id)
+		task, err := s.s.Tasks().Get(background, s.tasks[words[0]].id)
 		if err != nil || task.WaitingReason != "" {
 			s.say("%s", task.WaitingReason)
 			return err
 		}
-		decisions, err := s.s.Decisions(task.ID)
+		decisions, err := s.s.Tasks().Decisions(background, task.ID)
 		if len(decisions) > 0 {
 			s.explain(&decisions[len(decisions)-1])
 		}
@@ -350,13 +356,13 @@ func (s *script) do(cmd string, words []string, settings map[string]any) error {
 			c.Status = append(c.Status, 0)
 			s.must(c.Status[len(c.Status)-1].UnmarshalText([]byte(word)))
 		}
-		tasks, _, err := s.s.ScrollTasks(background, c)
+		tasks, _, err := s.s.Tasks().Scroll(background, c)
 		for i := range tasks {
 			s.say("%s", tasks[i].ID)
 		}
 		return err
 	case "count": // QUEUE: count tasks by status
-		info, err := s.s.Queue(words[0])
+		info, err := s.s.Queues().Get(background, words[0])
 		for status := api.TaskScheduled; status <= api.TaskCancelled; status++ {
 			if n := info.Counts[status]; n > 0 {
 				s.say("%d %s", n, status)
@@ -393,7 +399,7 @@ func (s *script) graph(queue string, args []datadriven.CmdArg) error {
 			}
 		}
 	}
-	out, err := s.s.Submit(background, queue, tasks)
+	out, err := s.s.Tasks().SubmitEach(background, queue, tasks)
 	for i := range out {
 		s.add(tasks[i].Ref, out[i].TaskID)
 		if out[i].Deduplicated {
@@ -466,7 +472,7 @@ func (s *script) dispatch(when string) {
 	}
 	tasks := make([]api.Task, len(s.names))
 	for i, name := range s.names {
-		tasks[i], _ = s.s.Task(s.tasks[name].id) // stays empty if the task is no longer kept
+		tasks[i], _ = s.s.Tasks().Get(background, s.tasks[name].id) // stays empty if the task is no longer kept
 		tasks[i].Type = name
 	}
 	// In the order in which they were leased.

@@ -70,7 +70,7 @@ func (s *Scheduler) recorded(id api.TaskID) (recorded, error) {
 }
 
 // Steps implements api.Runs.
-func (s *Scheduler) Steps(ctx context.Context, id api.TaskID, l api.StepList) (steps []api.Step, next int, err error) {
+func (s tasksAPI) Steps(ctx context.Context, id api.TaskID, l api.StepList) (steps []api.Step, next int, err error) {
 	if err := l.Check(); err != nil {
 		return nil, 0, err
 	}

@@ -68,7 +68,7 @@ func (h *harness) failWith(task api.Task, code string, final bool) {
 
 func (h *harness) wantSteps(id api.TaskID, want string) {
 	h.t.Helper()
-	steps, _, err := h.s.Steps(background, id, api.StepList{})
+	steps, _, err := h.s.Tasks().Steps(background, id, api.StepList{})
 	h.must(err)
 	var got []string
 	for _, s := range steps {
@@ -137,12 +137,12 @@ func TestWaitingIsFree(t *testing.T) {
 		h.wantStatus(parent.ID, api.TaskScheduled)
 		h.pass(1)
 		h.must(h.under(h.next(), api.TaskCall{Kind: api.CallRequestInput, Step: "ok?", Request: []byte("1")}).Err)
-		_, err := h.s.GiveInput(background, parent.ID, api.Answer{Response: []byte("true")})
+		_, err := h.s.Tasks().GiveInput(background, parent.ID, api.Answer{Response: []byte("true")})
 		h.must(err)
 		h.failWith(h.next(), "x", false) // the first attempt that counts
 		h.complete(h.next())
 		h.wantSteps(parent.ID, "x completed 7, y failed, nap completed, ok? completed true")
-		if run, err := h.s.Run(background, y.ID, 0); run.ID != parent.ID || run.Status != api.TaskCompleted || len(run.Tasks) != 3 || y.ParentID != parent.ID {
+		if run, err := h.s.Tasks().Run(background, y.ID, 0); run.ID != parent.ID || run.Status != api.TaskCompleted || len(run.Tasks) != 3 || y.ParentID != parent.ID {
 			t.Fatalf("got %+v, %v", run, err)
 		}
 	})
@@ -175,7 +175,7 @@ func TestDelay(t *testing.T) {
 			t.Fatal("the delayed queue has leased a task")
 		}
 		h.pass(1)
-		_, err := h.s.Cancel(background, other)
+		_, err := h.s.Tasks().Cancel(background, other)
 		h.must(err)
 		for range 24 {
 			h.must(h.under(h.next(), api.TaskCall{Kind: api.CallRelease, DelayMS: time.Hour.Milliseconds()}).Err)
@@ -190,7 +190,7 @@ func TestDelay(t *testing.T) {
 
 // streamOf returns the events of an ended task's stream as text.
 func (h *harness) streamOf(id api.TaskID, after uint64) (events []string, err error) {
-	err = h.s.Stream(background, id, after, func(e api.StreamEvent) error {
+	err = h.s.Tasks().Stream(background, id, after, func(e api.StreamEvent) error {
 		events = append(events, fmt.Sprintf("%d %s %s%.4s", e.ID, e.Type, e.Step, e.Chunk))
 		return nil
 	})
@@ -222,7 +222,7 @@ func TestStream(t *testing.T) {
 				t.Fatalf("after %d: got %q, %v", after, got, err)
 			}
 		}
-		if logs, err := h.s.Logs(background, task.ID); len(logs.Lines) != 1 || logs.Lines[0].Log != "hello" {
+		if logs, err := h.s.Tasks().Logs(background, task.ID); len(logs.Lines) != 1 || logs.Lines[0].Log != "hello" {
 			t.Fatalf("got %+v, %v", logs, err)
 		}
 	})
@@ -258,7 +258,7 @@ func TestStreamFollows(t *testing.T) {
 		ctx, cancel := context.WithCancel(background)
 		defer cancel()
 		go func() {
-			ended <- h.s.Stream(ctx, task.ID, 0, func(e api.StreamEvent) error { events <- e; return nil })
+			ended <- h.s.Tasks().Stream(ctx, task.ID, 0, func(e api.StreamEvent) error { events <- e; return nil })
 		}()
 		for i := range 3 {
 			h.must(h.write(task, i, api.Output{Chunk: []byte("1")}))
@@ -291,13 +291,13 @@ func TestCancelChildrenAndRuns(t *testing.T) {
 		x, y := h.next(), h.next()
 		grandchild := h.record(x, child("z"))[0]
 		h.waitFor(x, "z")
-		_, err := h.s.Cancel(background, x.ID)
+		_, err := h.s.Tasks().Cancel(background, x.ID)
 		h.must(err)
 		h.wantStatus(grandchild, api.TaskCancelled)
 		h.wantStatus(root.ID, api.TaskRunning)
 		h.endLastRun(x.ID)
 		h.waitFor(root, "x", "y")
-		if run, err := h.s.CancelRun(background, x.ID); run.Status != api.TaskRunning || run.Unfinished != 2 {
+		if run, err := h.s.Tasks().CancelRun(background, x.ID); run.Status != api.TaskRunning || run.Unfinished != 2 {
 			t.Fatalf("got %+v, %v", run, err)
 		}
 		h.endLastRun(root.ID)
@@ -306,7 +306,7 @@ func TestCancelChildrenAndRuns(t *testing.T) {
 		followUp := h.under(y, api.TaskCall{Kind: api.CallComplete, Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": {{}}}}}).Tasks[0]
 		h.wantStatus(late, api.TaskCancelled)
 		h.wantStatus(followUp, api.TaskCancelled)
-		if run, err := h.s.Run(background, root.ID, time.Hour); run.Status != api.TaskCancelled || len(run.Tasks) != 6 {
+		if run, err := h.s.Tasks().Run(background, root.ID, time.Hour); run.Status != api.TaskCancelled || len(run.Tasks) != 6 {
 			t.Fatalf("got %+v, %v", run, err)
 		}
 	})
@@ -320,10 +320,10 @@ func TestRedriveFromFailedChild(t *testing.T) {
 		x := h.next()
 		h.record(x, returned("paid", "2"))
 		h.failWith(x, "x", true)
-		_, err := h.s.Cancel(background, cancelled)
+		_, err := h.s.Tasks().Cancel(background, cancelled)
 		h.must(err)
 		h.failWith(h.next(), api.ErrorChildFailed, true)
-		_, err = h.s.Redrive(background, "q", []api.TaskID{root.ID})
+		_, err = h.s.Tasks().Redrive(background, "q", []api.TaskID{root.ID})
 		h.must(err)
 		h.wantSteps(root.ID, "plan completed 1, x waiting")
 		h.wantSteps(x.ID, "paid completed 2")
@@ -351,7 +351,7 @@ func TestRedriveKeepsDecisions(t *testing.T) {
 	h.failWith(h.next(), "x", true)
 	h.must(h.under(h.next(), api.TaskCall{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: api.ErrorChildFailed, Step: "ship 1"}}).Err)
 	h.queue("q", func(c *api.QueueConfig) { c.MaxDepth, c.MaxOverflow = 1, 0 })
-	_, err := h.s.Redrive(background, "q", []api.TaskID{root.ID})
+	_, err := h.s.Tasks().Redrive(background, "q", []api.TaskID{root.ID})
 	h.must(err)
 	h.wantStatus(card, api.TaskFailed)
 	h.wantStatus(root.ID, api.TaskQueued)
@@ -364,7 +364,7 @@ func TestRedriveDuringSleep(t *testing.T) {
 		h.record(task, api.NewStep{Name: "embargo", SleepMS: 1000})
 		h.waitFor(task, "embargo")
 		h.pass(10)
-		_, err := h.s.Redrive(background, "q", nil)
+		_, err := h.s.Tasks().RedriveAll(background, "q")
 		h.must(err)
 		h.wantSteps(task.ID, "embargo waiting")
 	})
@@ -437,7 +437,7 @@ func TestRandomRuns(t *testing.T) {
 				case 0, 1:
 					h.reopen()
 				case 2:
-					_, err := h.s.CancelRun(background, roots[0])
+					_, err := h.s.Tasks().CancelRun(background, roots[0])
 					h.must(err)
 				}
 			}
@@ -460,7 +460,7 @@ func TestRandomRuns(t *testing.T) {
 
 // recurse does a part of a task that counts the tasks of its tree. It may crash at any point.
 func (h *harness) recurse(task api.Task, r *rand.Rand, paid map[api.TaskID]int) {
-	steps, _, err := h.s.Steps(background, task.ID, api.StepList{})
+	steps, _, err := h.s.Tasks().Steps(background, task.ID, api.StepList{})
 	h.must(err)
 	if task.Undoing && r.IntN(2) == 0 { // otherwise it ignores that
 		h.failWith(task, api.ErrorCancelled, true)

@@ -17,8 +17,24 @@ import (
 
 var submissions commands.Pool[commands.Submission]
 
-// Submit implements backend.TaskCaller.
-func (s *Scheduler) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+// Submit implements api.Tasks.
+func (s tasksAPI) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+	results, err := s.SubmitEach(ctx, queue, tasks)
+	if err != nil {
+		return nil, err
+	}
+
+	// If the queue had room for no task, the submission fails as a whole, so that its sender backs
+	// off.
+	hadRoom := func(r api.Submitted) bool { return api.CodeOf(r.Err) != api.CodeQueueFull }
+	if !slices.ContainsFunc(results, hadRoom) {
+		return nil, results[0].Err
+	}
+	return results, nil
+}
+
+// SubmitEach implements backend.Tasks.
+func (s tasksAPI) SubmitEach(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	if err := api.CheckName("queue", queue); err != nil {
 		return nil, err
 	}

@@ -22,8 +22,8 @@ const (
 	stalledLooks = 32
 )
 
-// Trades implements backend.Router.
-func (s *Scheduler) Trades(ctx context.Context, queue string) ([]api.Trade, error) {
+// Trades implements api.Router.
+func (s routerAPI) Trades(ctx context.Context, queue string) ([]api.Trade, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
 	q := s.state.queues[queue]

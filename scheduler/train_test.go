@@ -62,14 +62,14 @@ func newDesk(t *testing.T, edit func(*api.QueueConfig)) *harness {
 		for i := range 5 {
 			config.Texts = append(config.Texts, fmt.Sprintf("please %s %s%d", topic, topic, i))
 		}
-		h.must(h.s.RegisterAgent(background, topic, config))
+		h.must(h.s.Agents().Register(background, topic, config))
 	}
 	return h
 }
 
 func (h *harness) route(text string) api.Decision {
 	h.t.Helper()
-	d, err := h.s.Route(background, api.RouteRequest{Queue: "desk", Text: text})
+	d, err := h.s.Router().Route(background, api.RouteRequest{Queue: "desk", Text: text})
 	h.must(err)
 	return d
 }
@@ -114,7 +114,7 @@ func TestTasksFlowDuringTraining(t *testing.T) {
 		return embedWords(ctx, texts, size, queries)
 	})
 	go func() {
-		d, _ := h.s.Route(background, api.RouteRequest{Queue: "desk", Text: "a bug"})
+		d, _ := h.s.Router().Route(background, api.RouteRequest{Queue: "desk", Text: "a bug"})
 		routed <- d
 	}()
 	<-began
@@ -159,7 +159,7 @@ func TestLearningAWord(t *testing.T) {
 		if held := h.lease("printer", 1); len(held) > 0 {
 			t.Fatalf("%s: the agent gets %q", durability, held[0].Text)
 		}
-		_, err := h.s.Reassign(background, first, "printer")
+		_, err := h.s.Router().Reassign(background, first, "printer")
 		h.must(err)
 		for _, want := range []api.TaskID{first, second} {
 			held := h.lease("printer", 1)
@@ -170,12 +170,12 @@ func TestLearningAWord(t *testing.T) {
 		}
 		other := h.replay()
 		sameRows(t, other.rows(), h.rows())
-		examples, err := other.s.Examples("desk", api.ExampleSelector{})
+		examples, err := other.s.Router().Examples(background, "desk", 0)
 		if want := durability == api.Replicated; err != nil || (len(examples) == 1) != want {
 			t.Errorf("%s: another replica has the examples %+v, %v", durability, examples, err)
 		}
 		other.close()
-		h.must(h.s.DeleteQueue(background, "desk", false))
+		h.must(h.s.Queues().Delete(background, "desk", false))
 		for key := range h.rows() {
 			if key[0] == commands.TableExample {
 				t.Errorf("%s: an example has outlived its queue", durability)
@@ -189,11 +189,11 @@ func TestLearningAWord(t *testing.T) {
 func TestAlikeAgentsShare(t *testing.T) {
 	h := newDesk(t, nil)
 	defer h.close()
-	bug, err := h.s.Agent("bug")
+	bug, err := h.s.Agents().Get(background, "bug")
 	h.must(err)
 	workers := []string{"bug", "bug2", "bug3"}
 	for _, id := range workers[1:] {
-		h.must(h.s.RegisterAgent(background, id, api.AgentConfig{Queues: bug.Queues, Texts: append(slices.Clone(bug.Texts), "please bug "+id+"x")}))
+		h.must(h.s.Agents().Register(background, id, api.AgentConfig{Queues: bug.Queues, Texts: append(slices.Clone(bug.Texts), "please bug "+id+"x")}))
 	}
 	var got []string
 	for range workers {
@@ -219,7 +219,7 @@ func TestReassignBeforeGrant(t *testing.T) {
 	id := h.accepted("q", api.NewTask{})
 	p, err := h.dispatcher.poll(background, &api.LeaseRequest{AgentID: "a"})
 	h.must(err)
-	_, err = h.s.Reassign(background, id, "b")
+	_, err = h.s.Router().Reassign(background, id, "b")
 	h.must(err)
 	if leased, err := h.s.grantAll(background, h.dispatcher, p, 0); len(leased) > 0 || err != nil || len(h.lease("b", 1)) != 1 {
 		t.Errorf("the first agent got %+v, %v", leased, err)

@@ -63,7 +63,7 @@ func TestRedriveRetriesUnhandledSteps(t *testing.T) {
 		h.record(task, raised("card", 0), raised("mail", 0))
 		h.record(task, handling(returned("transfer", "1"), "card"))
 		h.failWith(task, "x", true)
-		_, err := h.s.Redrive(background, "q", nil)
+		_, err := h.s.Tasks().RedriveAll(background, "q")
 		h.must(err)
 		h.wantSteps(task.ID, "card failed, mail waiting, transfer completed 1")
 		if again := h.next(); again.StepsEpoch == task.StepsEpoch {
@@ -78,9 +78,9 @@ func TestRedriveExplainsHandledError(t *testing.T) {
 		h.record(task, raised("pay", 0))
 		h.record(task, handling(returned("unbook", "1"), "pay"))
 		h.must(h.under(task, api.TaskCall{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: "x", Step: "pay"}}).Err)
-		_, err := h.s.Redrive(background, "q", nil)
+		_, err := h.s.Tasks().RedriveAll(background, "q")
 		h.must(err)
-		logs, err := h.s.Logs(background, task.ID)
+		logs, err := h.s.Tasks().Logs(background, task.ID)
 		if err != nil || len(logs.Lines) != 1 || !strings.Contains(logs.Lines[0].Log, `does not try the steps ["pay"]`) {
 			t.Fatalf("got %+v, %v", logs, err)
 		}
@@ -111,7 +111,7 @@ func TestKnownStepsAreLeftOut(t *testing.T) {
 	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
 		task := h.start(api.NewTask{})
 		h.record(task, returned("a", "1"), returned("b", "2"), returned("c", "3"), returned("d", "4"), returned("e", "5"))
-		steps, _, err := h.s.Steps(background, task.ID, api.StepList{Known: []api.StepRange{{From: 1, To: 2}, {From: 4, To: 4}}})
+		steps, _, err := h.s.Tasks().Steps(background, task.ID, api.StepList{Known: []api.StepRange{{From: 1, To: 2}, {From: 4, To: 4}}})
 		if err != nil || len(steps) != 2 || steps[0].Name != "c" || steps[1].Name != "e" {
 			t.Fatalf("got %+v, %v", steps, err)
 		}
@@ -140,7 +140,7 @@ func TestRedriveSkipsChildrenThatWereGivenUp(t *testing.T) {
 		h.record(parent, handling(returned("transfer", "1"), "card"))
 		h.complete(parent)
 		h.failWith(h.next(), "x", true) // nobody has waited for it
-		_, err := h.s.Redrive(background, "q", nil)
+		_, err := h.s.Tasks().RedriveAll(background, "q")
 		h.must(err)
 		h.wantStatus(children[0], api.TaskFailed)
 		h.wantStatus(children[1], api.TaskQueued)

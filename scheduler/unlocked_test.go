@@ -14,7 +14,7 @@ import (
 // without the lock.
 func TestComparedWithoutLock(t *testing.T) {
 	s := start(t)
-	testutil.Must(t, s.PutQueue(background, "q", api.DefaultQueueConfig()))
+	testutil.Must(t, s.Queues().Put(background, "q", api.DefaultQueueConfig()))
 	const agents, rounds = 300, 15
 	config := func(i int) api.AgentConfig {
 		return api.AgentConfig{Queues: []string{"q"}, Capabilities: []string{"a"}, Capacity: 1000,
@@ -35,18 +35,18 @@ func TestComparedWithoutLock(t *testing.T) {
 	}
 	for worker := range 4 {
 		run(func(i int) error {
-			_, err := s.Lease(background, api.LeaseRequest{AgentID: fmt.Sprint(worker), MaxTasks: 1, WaitMS: 20})
+			_, err := s.Tasks().Lease(background, api.LeaseRequest{AgentID: fmt.Sprint(worker), MaxTasks: 1, WaitMS: 20})
 			return err
 		})
 	}
-	run(func(i int) error { return s.DrainAgent(background, "299", i%2 == 0) })
-	run(func(i int) error { return s.RegisterAgent(background, "298", config(i)) })
+	run(func(i int) error { return s.Agents().Drain(background, "299", i%2 == 0) })
+	run(func(i int) error { return s.Agents().Register(background, "298", config(i)) })
 	run(func(i int) error {
 		tasks := make([]api.NewTask, 100)
 		for j := range tasks {
 			tasks[j] = api.NewTask{Vector: []float32{float32(i), float32(j + 1)}, Tags: []string{"a"}}
 		}
-		_, err := s.Submit(background, "q", tasks)
+		_, err := s.Tasks().Submit(background, "q", tasks)
 		return err
 	})
 	running.Wait()

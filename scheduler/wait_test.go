@@ -17,13 +17,13 @@ func asking(name string, choices ...string) api.NewStep {
 func receiving(name string) api.NewStep { return api.NewStep{Name: name, Topic: api.DefaultTopic} }
 
 func (h *harness) answerTo(id api.TaskID, name, response string) error {
-	_, err := h.s.GiveInput(background, id, api.Answer{Name: name, Response: []byte(response)})
+	_, err := h.s.Tasks().GiveInput(background, id, api.Answer{Name: name, Response: []byte(response)})
 	return err
 }
 
 func (h *harness) send(id api.TaskID, message string) {
 	h.t.Helper()
-	_, err := h.s.Send(background, id, api.TaskMessage{Message: []byte(message), IdempotencyKey: message})
+	_, err := h.s.Tasks().Send(background, id, api.TaskMessage{Message: []byte(message), IdempotencyKey: message})
 	h.must(err)
 }
 
@@ -95,7 +95,7 @@ func TestMessages(t *testing.T) {
 		h.send(task.ID, "2")
 		h.complete(h.next())
 		h.wantSteps(task.ID, "a completed 1, b completed 2")
-		if _, err := h.s.Send(background, task.ID, api.TaskMessage{Message: []byte("3")}); api.CodeOf(err) != api.CodeTaskTerminal {
+		if _, err := h.s.Tasks().Send(background, task.ID, api.TaskMessage{Message: []byte("3")}); api.CodeOf(err) != api.CodeTaskTerminal {
 			t.Fatalf("a message after the end: %v", err)
 		}
 	})
@@ -152,7 +152,7 @@ func TestRerun(t *testing.T) {
 		task := h.start(api.NewTask{})
 		f := func(step string, want api.Kind) {
 			t.Helper()
-			if _, err := h.s.Rerun(background, task.ID, api.Rerun{Step: step}); err == nil || api.KindOf(err) != want {
+			if _, err := h.s.Tasks().Rerun(background, task.ID, api.Rerun{Step: step}); err == nil || api.KindOf(err) != want {
 				t.Fatalf("a rerun from %q: %v", step, err)
 			}
 		}
@@ -165,7 +165,7 @@ func TestRerun(t *testing.T) {
 		h.waitFor(task, "c")
 		f("", api.KindUnprocessable)
 		f("other", api.KindNotFound)
-		_, err := h.s.Rerun(background, task.ID, api.Rerun{Step: "b"})
+		_, err := h.s.Tasks().Rerun(background, task.ID, api.Rerun{Step: "b"})
 		h.must(err)
 		if durable {
 			h.reopen()
@@ -190,7 +190,7 @@ func TestRerunWaitsUntilChildrenHaveUndoneTheirWork(t *testing.T) {
 			h.waitFor(booking, "ok")
 		}
 		for _, step := range []string{"d", "a"} {
-			_, err := h.s.Rerun(background, task.ID, api.Rerun{Step: step})
+			_, err := h.s.Tasks().Rerun(background, task.ID, api.Rerun{Step: step})
 			h.must(err)
 		}
 		for range 2 {
@@ -207,7 +207,7 @@ func TestRerunWaitsUntilChildrenHaveUndoneTheirWork(t *testing.T) {
 func TestParkedTaskWaitsForAnotherVersion(t *testing.T) {
 	withEachDurability(t, func(t *testing.T, h *harness, durable bool) {
 		deploy := func(version string) {
-			h.must(h.s.RegisterAgent(background, "a", api.AgentConfig{Queues: []string{"q"}, Version: version}))
+			h.must(h.s.Agents().Register(background, "a", api.AgentConfig{Queues: []string{"q"}, Version: version}))
 		}
 		deploy("1")
 		task := h.start(api.NewTask{MaxAttempts: 1})
@@ -218,7 +218,7 @@ func TestParkedTaskWaitsForAnotherVersion(t *testing.T) {
 		if durable {
 			h.reopen()
 		}
-		queue, err := h.s.Queue("q")
+		queue, err := h.s.Queues().Get(background, "q")
 		want := []api.QueueVersion{{Version: "1", Tasks: 1, Parked: 1}, {Version: "2", Agents: 1}}
 		if len(h.lease("a", 1)) > 0 || !slices.Equal(queue.Versions, want) {
 			t.Fatalf("the task is not parked: %+v, %v", queue.Versions, err)
@@ -237,7 +237,7 @@ func TestRerunFromRace(t *testing.T) {
 		h.record(task, returned("a", "1"), asking("ask"), api.NewStep{Name: "nap", SleepMS: 1}, api.NewStep{Name: "first", Race: []string{"ask", "nap"}})
 		h.waitFor(task, "first")
 		h.pass(1)
-		_, err := h.s.Rerun(background, task.ID, api.Rerun{Step: "first"})
+		_, err := h.s.Tasks().Rerun(background, task.ID, api.Rerun{Step: "first"})
 		h.must(err)
 		h.wantSteps(task.ID, "a completed 1")
 	})
@@ -249,7 +249,7 @@ func TestRerunKeepsLaterSteps(t *testing.T) {
 		h.record(task, raised("page 1", 0))
 		h.record(task, handling(returned("page 2", "2"), "page 1"))
 		h.failWith(task, "x", true)
-		_, err := h.s.Rerun(background, task.ID, api.Rerun{Step: "page 1", KeepLater: true})
+		_, err := h.s.Tasks().Rerun(background, task.ID, api.Rerun{Step: "page 1", KeepLater: true})
 		h.must(err)
 		h.record(h.next(), returned("page 1", "1"))
 		h.wantSteps(task.ID, "page 1 completed 1, page 2 completed 2")
@@ -264,8 +264,8 @@ func TestLastRunOutlastsRestart(t *testing.T) {
 			task := h.start(api.NewTask{})
 			h.record(task, returned("book", "1"), asking("ok"))
 			h.waitFor(task, "ok")
-			h.must(h.s.RemoveAgent(background, "a"))
-			_, err := h.s.Cancel(background, task.ID)
+			h.must(h.s.Agents().Remove(background, "a"))
+			_, err := h.s.Tasks().Cancel(background, task.ID)
 			h.must(err)
 			return task.ID
 		}
@@ -276,7 +276,7 @@ func TestLastRunOutlastsRestart(t *testing.T) {
 		h.pass(1000)
 		h.record(task, returned("unbook", "1"))
 		h.failWith(task, api.ErrorCancelled, true)
-		if _, err := h.s.Rerun(background, id, api.Rerun{Step: "ok"}); err == nil || api.KindOf(err) != api.KindConflict {
+		if _, err := h.s.Tasks().Rerun(background, id, api.Rerun{Step: "ok"}); err == nil || api.KindOf(err) != api.KindConflict {
 			t.Fatalf("a rerun without the booking: %v", err)
 		}
 
@@ -294,7 +294,7 @@ func TestChildrenFollowDeadline(t *testing.T) {
 		h.record(parent, child("running"), child("queued"))
 		h.waitFor(parent, "running", "queued")
 		running, later := h.next(), api.Timestamp(h.now+2000)
-		_, _, err := h.s.ChangeTasks(background, api.TaskChange{Select: api.TaskScroll{Type: "parent"}, Action: api.UpdateTasks, Deadline: later})
+		_, _, err := h.s.Tasks().ChangePage(background, api.TaskChange{Select: api.TaskScroll{Type: "parent"}, Action: api.UpdateTasks, Deadline: later})
 		h.must(err)
 		if durable {
 			h.reopen()
@@ -314,7 +314,7 @@ func TestDeadlineMovesDuringQuestion(t *testing.T) {
 		question.TimeoutMS = 9000
 		h.record(task, question)
 		h.waitFor(task, "ok")
-		_, _, err := h.s.ChangeTasks(background, api.TaskChange{Action: api.UpdateTasks, Select: api.TaskScroll{Queue: "q"},
+		_, _, err := h.s.Tasks().ChangePage(background, api.TaskChange{Action: api.UpdateTasks, Select: api.TaskScroll{Queue: "q"},
 			Deadline: api.Timestamp(h.now + 5000), RunAt: api.Timestamp(h.now)})
 		h.must(err)
 		h.pass(2000)
@@ -328,7 +328,7 @@ func TestCancellingManyStopsChildren(t *testing.T) {
 		parent := h.start(api.NewTask{Type: "parent"})
 		children := h.record(parent, child("own"), childIn("pay", "other"))
 		h.waitFor(parent, "own", "other")
-		n, _, err := h.s.ChangeTasks(onlyQ, api.TaskChange{Select: api.TaskScroll{Type: "parent"}, Action: api.CancelTasks})
+		n, _, err := h.s.Tasks().ChangePage(onlyQ, api.TaskChange{Select: api.TaskScroll{Type: "parent"}, Action: api.CancelTasks})
 		if n != 1 || err != nil {
 			t.Fatalf("cancelled %d, %v", n, err)
 		}
@@ -344,7 +344,7 @@ func TestRaceStaysOpenWhileUndoing(t *testing.T) {
 		h.record(parent, child("c"), api.NewStep{Name: "first", Race: []string{"c"}})
 		h.waitFor(parent, "first")
 		called := h.next()
-		_, err := h.s.Cancel(background, parent.ID)
+		_, err := h.s.Tasks().Cancel(background, parent.ID)
 		h.must(err)
 		parent = h.next()
 		h.record(parent, raised("unbook", 0))
@@ -362,12 +362,12 @@ func TestRedriveFinishesUndoing(t *testing.T) {
 		task := h.next()
 		h.record(task, returned("book", "1"), asking("ok"))
 		h.waitFor(task, "ok")
-		_, err := h.s.Cancel(background, id)
+		_, err := h.s.Tasks().Cancel(background, id)
 		h.must(err)
 		redrive := func(from api.TaskStatus, want int) {
 			t.Helper()
 			h.wantStatus(id, from)
-			if n, err := h.s.Redrive(background, "q", []api.TaskID{id}); n != want || err != nil {
+			if n, err := h.s.Tasks().Redrive(background, "q", []api.TaskID{id}); n != want || err != nil {
 				t.Fatalf("redriven %d, %v", n, err)
 			}
 		}
@@ -392,7 +392,7 @@ func TestRerunOfOneChild(t *testing.T) {
 		h.record(parent, child("a"), child("b"))
 		h.waitFor(parent, "a", "b")
 		again := api.Rerun{Step: "a", KeepLater: true}
-		if _, err := h.s.Rerun(background, parent.ID, again); err == nil || api.KindOf(err) != api.KindConflict {
+		if _, err := h.s.Tasks().Rerun(background, parent.ID, again); err == nil || api.KindOf(err) != api.KindConflict {
 			t.Fatalf("a rerun of a child that has not ended: %v", err)
 		}
 		says := func(text string) {
@@ -402,14 +402,14 @@ func TestRerunOfOneChild(t *testing.T) {
 		}
 		says("1")
 		says("2")
-		_, err := h.s.Rerun(background, parent.ID, again)
+		_, err := h.s.Tasks().Rerun(background, parent.ID, again)
 		h.must(err)
 		parent = h.next()
 		h.record(parent, child("a"))
 		says("3")
 		h.complete(parent)
 		chunks := ""
-		h.must(h.s.RunStream(background, parent.ID, 0, func(e api.StreamEvent) error {
+		h.must(h.s.Tasks().RunStream(background, parent.ID, 0, func(e api.StreamEvent) error {
 			chunks += string(e.Chunk)
 			return nil
 		}))

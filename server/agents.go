@@ -1,10 +1,7 @@
 package server
 
 import (
-	"context"
-
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 )
@@ -12,11 +9,6 @@ import (
 // agentsAPI serves the routes for agents.
 type agentsAPI struct {
 	schedulers *schedulers
-}
-
-type agentRegistry interface {
-	backend.Agents
-	ScrollTasks(ctx context.Context, s api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error)
 }
 
 func (a *agentsAPI) routes() []route {
@@ -33,14 +25,14 @@ func (a *agentsAPI) routes() []route {
 }
 
 // of returns the part of the request's scheduler that these routes use.
-func (*agentsAPI) of(r *request) agentRegistry { return r.scheduler }
+func (*agentsAPI) of(r *request) api.Agents { return r.scheduler.Agents() }
 
 func (a *agentsAPI) putAgent(r *request, id string, config api.AgentConfig) error {
-	if err := a.of(r).RegisterAgent(r.ctx, id, config); err != nil {
+	if err := a.of(r).Register(r.ctx, id, config); err != nil {
 		return err
 	}
 	// A restarted agent may still hold tasks. It must learn of all of them, however large they are.
-	held, _, err := a.of(r).ScrollTasks(reqctx.WithoutResponseBudget(r.ctx), api.HeldBy(id))
+	held, _, err := r.scheduler.Tasks().Scroll(reqctx.WithoutResponseBudget(r.ctx), api.HeldBy(id))
 	return r.reply(rest.Tasks{Tasks: shown(held, false)}, err)
 }
 
@@ -49,7 +41,7 @@ func (a *agentsAPI) getAgent(r *request, id string) error {
 	if err != nil {
 		return err
 	}
-	agent, err := a.of(r).Agent(id)
+	agent, err := a.of(r).Get(r.ctx, id)
 	if !withVector {
 		agent.Vectors = nil
 	}
@@ -61,7 +53,11 @@ func (a *agentsAPI) listAgents(r *request) error {
 	if err != nil {
 		return err
 	}
-	agents := a.of(r).Agents()
+
+	agents, err := a.of(r).List(r.ctx)
+	if err != nil {
+		return err
+	}
 	for i := range agents {
 		if !withVector {
 			agents[i].Vectors = nil
@@ -71,17 +67,17 @@ func (a *agentsAPI) listAgents(r *request) error {
 }
 
 func (a *agentsAPI) removeAgent(r *request, id string) error {
-	return r.done(a.of(r).RemoveAgent(r.ctx, id))
+	return r.done(a.of(r).Remove(r.ctx, id))
 }
 
 func (a *agentsAPI) drainAgent(r *request, id string) error {
-	return r.done(a.of(r).DrainAgent(r.ctx, id, true))
+	return r.done(a.of(r).Drain(r.ctx, id, true))
 }
 
 func (a *agentsAPI) resumeAgent(r *request, id string) error {
-	return r.done(a.of(r).DrainAgent(r.ctx, id, false))
+	return r.done(a.of(r).Drain(r.ctx, id, false))
 }
 
 func (a *agentsAPI) heartbeatAgent(r *request, id string, h api.AgentHeartbeat) error {
-	return r.reply(a.of(r).HeartbeatAgent(id, h))
+	return r.reply(a.of(r).Heartbeat(r.ctx, id, h))
 }

@@ -16,10 +16,12 @@ func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
 	const size, budget = 300_000, 7 * 300_000
 	h, f := startTasks(t, Options{Memory: quota.NewMemory(budget)})
 	value := strings.Repeat("x", size)
-	f.addTask(api.Task{ID: taskID(t, taskA), Queue: "q", Status: api.TaskQueued,
-		NewTask: api.NewTask{Payload: []byte(`"` + value + `"`)}})
+	f.addAgent()
+	done := f.addTask(api.NewTask{}).String()
+	f.endAttempt(f.leaseTask(), api.TaskCall{Kind: api.CallComplete, Result: []byte(`"` + value + `"`)})
+	queued := f.addTask(api.NewTask{Payload: []byte(`"` + value + `"`)}).String()
 	for _, key := range []string{"a", "b"} {
-		if _, err := f.PutState(t.Context(), key, []byte(value), api.StateWrite{}); err != nil {
+		if _, err := f.States().Put(t.Context(), key, []byte(value), api.StateWrite{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -37,12 +39,11 @@ func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
 	check(size, "POST", "/states/read", `{"keys":["a"]}`, 429, "")
 	check(size-1, "GET", "/states/a", "", 429, "")
 	check(size, "GET", "/states/a", "", 200, value)
-	check(2*size, "GET", "/tasks/"+taskA, "", 429, "")
-	check(3*size, "GET", "/tasks/"+taskA, "", 200, value)
+	check(2*size, "GET", "/tasks/"+queued, "", 429, "")
+	check(3*size, "GET", "/tasks/"+queued, "", 200, value)
+	check(2*size, "GET", "/tasks/"+done+"/result", "", 429, "")
+	check(3*size, "GET", "/tasks/"+done+"/result", "", 200, value)
 	submission := `{"payload":"` + value + `"}`
-	f.submit = func(string, []api.NewTask) ([]api.Submitted, error) {
-		return []api.Submitted{{Status: api.TaskQueued}}, nil
-	}
 	check(2*size, "POST", "/queues/q/tasks", submission, 429, "")
 	check(4*size, "POST", "/queues/q/tasks", submission, 200, "")
 }

@@ -19,7 +19,7 @@ func (a *demoAPI) routes() []route {
 
 // offered returns h if the server has tasks, and otherwise a handler that refuses.
 func (a *demoAPI) offered(h handler) handler {
-	return offeredIf(a.demo.Tasks != nil, "the demo needs tasks, which this server does not offer", h)
+	return offeredIf(a.demo.Scheduler != nil, "the demo needs tasks, which this server does not offer", h)
 }
 
 func (a *demoAPI) loadDemo(r *request) error { return r.reply(a.demo.Load(r.ctx)) }

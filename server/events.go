@@ -16,7 +16,6 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/rest"
 )
@@ -47,15 +46,6 @@ type eventsAPI struct {
 	log        *slog.Logger
 }
 
-// eventSource has the events of tasks. See backend.Tasks and backend.Queues.
-type eventSource interface {
-	Events(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error
-	Stream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error
-	RunStream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error
-	Task(id api.TaskID) (api.Task, error)
-	Queue(name string) (api.QueueInfo, error)
-}
-
 func (a *eventsAPI) routes() []route {
 	streamed := a.schedulers.streamed
 	return []route{
@@ -67,43 +57,33 @@ func (a *eventsAPI) routes() []route {
 }
 
 // of returns the part of the request's scheduler that these routes use.
-func (*eventsAPI) of(r *request) eventSource { return r.scheduler }
+func (*eventsAPI) of(r *request) api.Tasks { return r.scheduler.Tasks() }
 
-// feed is the source of a response with events.
-type feed struct {
-	// follow passes the events with ids larger than after to send, until ctx ends or send fails.
-	follow func(ctx context.Context, after uint64, send func(sentEvent) error) error
-	// exhausted reports whether no more events will come; nil: only follow knows.
-	exhausted func() bool
-}
+// feed is the source of a response with events. It passes the events with ids larger than after to
+// send, until there are no more, ctx ends or send fails.
+type feed func(ctx context.Context, after uint64, send func(sentEvent) error) error
 
 // sentEvent is an event on its way to a client.
 type sentEvent struct {
 	id   uint64
 	kind string
 	data any
-	last bool
 }
 
 // eventsOf returns the events of a queue, of a task, or of all tasks.
-func eventsOf(tasks eventSource, queue string, task api.TaskID) feed {
-	one := task != api.TaskID{}
-	f := feed{follow: func(ctx context.Context, after uint64, send func(sentEvent) error) error {
-		return tasks.Events(ctx, queue, task, after, func(e api.TaskEvent) error {
-			return send(sentEvent{e.ID, e.Type, e, one && e.Status.Terminal()})
+func eventsOf(tasks api.Tasks, queue string, task api.TaskID) feed {
+	return func(ctx context.Context, after uint64, send func(sentEvent) error) error {
+		return tasks.Events(ctx, api.EventSource{Queue: queue, Task: task, After: after}, func(e api.TaskEvent) error {
+			return send(sentEvent{e.ID, e.Type, e})
 		})
-	}}
-	if one { // the client may have received the task's last event on an earlier connection
-		f.exhausted = func() bool {
-			t, err := tasks.Task(task)
-			return err != nil || t.Status.Terminal()
-		}
 	}
-	return f
 }
 
+// The handlers below look up the task or the queue first, so that a missing one gets the status 404
+// even if the scheduler takes longer than refusalWithin.
+
 func (a *eventsAPI) taskEvents(r *request, id api.TaskID) error {
-	if _, err := a.of(r).Task(id); err != nil {
+	if _, err := a.of(r).Get(r.ctx, id); err != nil {
 		return err
 	}
 	return a.streamEvents(r, eventsOf(a.of(r), "", id), 0)
@@ -117,19 +97,24 @@ func (a *eventsAPI) runStream(r *request, id api.TaskID) error {
 	return a.stream(r, id, a.of(r).RunStream)
 }
 
-func (a *eventsAPI) stream(r *request, id api.TaskID, read backend.StreamReader) error {
+// streamReader is Stream or RunStream of api.Runs.
+type streamReader func(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error
+
+func (a *eventsAPI) stream(r *request, id api.TaskID, read streamReader) error {
 	after, err := r.params.integer("after", 0, math.MaxInt64, 0)
 	if err != nil {
 		return err
 	}
-	if _, err := a.of(r).Task(id); err != nil {
+	if _, err := a.of(r).Get(r.ctx, id); err != nil {
 		return err
 	}
-	return a.streamEvents(r, feed{follow: func(ctx context.Context, after uint64, send func(sentEvent) error) error {
+
+	chunks := func(ctx context.Context, after uint64, send func(sentEvent) error) error {
 		return read(ctx, id, after, func(e api.StreamEvent) error {
-			return send(sentEvent{e.ID, string(e.Type), e, e.Type == api.StreamEnd})
+			return send(sentEvent{e.ID, string(e.Type), e})
 		})
-	}}, uint64(after))
+	}
+	return a.streamEvents(r, chunks, uint64(after))
 }
 
 func (a *eventsAPI) events(r *request) error {
@@ -139,7 +124,7 @@ func (a *eventsAPI) events(r *request) error {
 		if err := api.CheckName("queue", queue); err != nil {
 			return rest.InQuery(err)
 		}
-		if _, err := a.of(r).Queue(queue); err != nil {
+		if _, err := r.scheduler.Queues().Get(r.ctx, queue); err != nil {
 			return err
 		}
 	}
@@ -192,8 +177,7 @@ type eventStream struct {
 	timeout time.Duration // of each write
 	http    *fasthttp.RequestCtx
 	release func() // stops counting the stream
-	feed    feed
-	done    func() // releases the scheduler of feed; nil if not needed
+	done    func() // releases the scheduler; nil if not needed
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -211,7 +195,7 @@ type eventStream struct {
 
 func (a *eventsAPI) newEventStream(r *request, f feed, after uint64, release func()) *eventStream {
 	e := &eventStream{log: a.log, timeout: r.timeout, http: r.http, release: release,
-		feed: f, done: r.schedulerDone,
+		done:   r.schedulerDone,
 		events: make(chan sentEvent, eventsAhead), ended: make(chan error, 1), timer: time.NewTimer(keepAlive)}
 	r.schedulerDone = nil // the stream now owns it
 	e.ctx, e.cancel = context.WithCancel(r.serving)
@@ -220,7 +204,7 @@ func (a *eventsAPI) newEventStream(r *request, f feed, after uint64, release fun
 		e.cancel()
 	})
 	e.sending.Go(func() {
-		e.ended <- f.follow(e.ctx, after, func(event sentEvent) error {
+		e.ended <- f(e.ctx, after, func(event sentEvent) error {
 			select {
 			case e.events <- event:
 				return nil
@@ -249,7 +233,6 @@ func (e *eventStream) refused(wait context.Context) error {
 		}
 		e.ended <- err // report it after the events
 	case <-wait.Done():
-		e.over = e.hasEnded()
 	}
 	return nil
 }
@@ -288,11 +271,8 @@ func (e *eventStream) await() {
 		e.end(nil)
 	case <-e.timer.C:
 		e.pending = append(e.pending, ": nothing new\n\n"...)
-		e.over = e.hasEnded()
 	}
 }
-
-func (e *eventStream) hasEnded() bool { return e.feed.exhausted != nil && e.feed.exhausted() }
 
 func (e *eventStream) append(event sentEvent) {
 	data, err := json.Marshal(event.data)
@@ -301,7 +281,6 @@ func (e *eventStream) append(event sentEvent) {
 		return
 	}
 	e.pending = fmt.Appendf(e.pending, "id: %d\nevent: %s\ndata: %s\n\n", event.id, event.kind, data)
-	e.over = e.over || event.last
 }
 
 // end ends the stream after the bytes in e.pending. It reports err to the client unless the stream

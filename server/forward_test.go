@@ -93,7 +93,7 @@ func TestForwardedPoll(t *testing.T) {
 		close(waiting)
 		<-ctx.Done()
 		close(ended)
-		return nil, nil
+		return nil, ctx.Err()
 	}
 	ctx, leave := context.WithCancel(t.Context())
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+h.addr+"/tasks/lease", strings.NewReader(poll))

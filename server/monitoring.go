@@ -13,14 +13,14 @@ import (
 
 // monitoringAPI serves the routes that report the health and the recent activity of the server.
 type monitoringAPI struct {
-	engine  monitoredEngine
-	tasks   Scheduler            // nil: none
-	cluster monitoredCluster     // nil: standalone
-	usage   func() monitor.Usage // nil: unknown
-	process process
-	metrics *metrics
-	history *monitor.History
-	readers *sync.WaitGroup // counts goroutines that may read from engine after their request
+	engine    monitoredEngine
+	scheduler Scheduler            // nil: none
+	cluster   monitoredCluster     // nil: standalone
+	usage     func() monitor.Usage // nil: unknown
+	process   process
+	metrics   *metrics
+	history   *monitor.History
+	readers   *sync.WaitGroup // counts goroutines that may read from engine after their request
 }
 
 type monitoredEngine interface {
@@ -73,8 +73,8 @@ func (a *monitoringAPI) getOverview(r *request) error {
 	}
 	of := monitor.Source{Engine: a.engine, Readers: a.readers,
 		MayRead: func(collection string) bool { return r.caller.May(permissionRead, collection) }}
-	if tasks := a.tasks; tasks != nil {
-		of.Tasks = r.caller.Tasks(tasks)
+	if tasks := a.scheduler; tasks != nil {
+		of.Scheduler = r.caller.Scheduler(tasks)
 	}
 	if r.caller.MayEverywhere(permissionRead) {
 		of.Node = &monitor.Node{ID: rest.AlonePeerID, Version: a.process.version, Commit: a.process.commit,

@@ -77,9 +77,8 @@ func (h *harness) overview() (o monitor.Overview) {
 }
 
 func TestOverview(t *testing.T) {
-	scheduler := newFakeScheduler()
 	o := everyKey
-	o.Scheduler = scheduler
+	o.Scheduler = newScheduler(t)
 	o.Usage = func() monitor.Usage {
 		return monitor.Usage{MemoryBytes: 5, DiskFreeBytes: 50, DiskCapacityBytes: 100}
 	}
@@ -88,8 +87,8 @@ func TestOverview(t *testing.T) {
 	h.ok("PUT", "/collections/a", `{"vectors":{"size":2,"distance":"Dot"},"sparse_vectors":{"words":{}}}`, "true")
 	h.ok("PUT", "/collections/b", `{"vectors":{"rows":{"size":3,"distance":"Cosine","multivector_config":{"comparator":"max_sim"}}}}`, "true")
 	h.ok("PUT", "/collections/a/points?wait=true", `{"points":[{"id":1,"vector":[1,0]}]}`, "")
-	scheduler.queues["mail"] = api.DefaultQueueConfig()
-	scheduler.agents["ann"] = api.Agent{ID: "ann", Status: api.AgentActive}
+	h.ok("PUT", "/queues/mail", "", "true")
+	h.ok("PUT", "/agents/ann", `{"queues":["mail"]}`, "")
 
 	got := h.overview()
 	if got.Node == nil || got.Node.MemoryBytes != 5 || got.Node.Version != api.Version || got.Node.StartedAt == 0 ||

@@ -78,11 +78,11 @@ func TestEachGroupWorksAlone(t *testing.T) {
 	f(&flagsAPI{flags: flags}, "PUT", "/flags/f", `{"variants":{"new":4},"default_variant":"new"}`, `"revision"`)
 	f(&evaluationAPI{flags: flags}, "POST", evaluationPath+"/f", "", `"value":4`)
 
-	scheduler, id := newFakeScheduler(), api.TaskID{1}
-	scheduler.addTask(api.Task{ID: id, Status: api.TaskRunning})
+	scheduler := newScheduler(t)
+	id := scheduler.addTask(api.NewTask{})
 	tasks := &schedulers{own: scheduler}
 	f(&queuesAPI{schedulers: tasks}, "PUT", "/queues/q", "", "true")
-	f(&tasksAPI{schedulers: tasks}, "GET", "/tasks/"+id.String(), "", `"status":"running"`)
+	f(&tasksAPI{schedulers: tasks}, "GET", "/tasks/"+id.String(), "", `"status":"queued"`)
 	f(&eventsAPI{schedulers: tasks}, "GET", "/events?queue=other", "", "other")
 	f(&agentsAPI{schedulers: tasks}, "GET", "/agents", "", `{"agents":`)
 	f(&routingAPI{schedulers: tasks}, "GET", "/tasks/"+id.String()+"/route", "", `{"decisions":`)

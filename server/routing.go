@@ -2,21 +2,12 @@ package server
 
 import (
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
-
-// defaultCandidateLimit is how many agents a routing decision lists by default.
-const defaultCandidateLimit = 10
 
 // routingAPI serves the routes that show and correct which agents get which tasks.
 type routingAPI struct {
 	schedulers *schedulers
-}
-
-type taskRouter interface {
-	backend.Router
-	Decisions(id api.TaskID) ([]api.Decision, error)
 }
 
 func (a *routingAPI) routes() []route {
@@ -32,17 +23,14 @@ func (a *routingAPI) routes() []route {
 }
 
 // of returns the part of the request's scheduler that these routes use.
-func (*routingAPI) of(r *request) taskRouter { return r.scheduler }
+func (*routingAPI) of(r *request) api.Router { return r.scheduler.Router() }
 
 func (a *routingAPI) routeTask(r *request, q api.RouteRequest) error {
-	if q.Limit == 0 {
-		q.Limit = defaultCandidateLimit
-	}
 	return r.reply(a.of(r).Route(r.ctx, q))
 }
 
 func (a *routingAPI) getDecisions(r *request, id api.TaskID) error {
-	decisions, err := a.of(r).Decisions(id)
+	decisions, err := r.scheduler.Tasks().Decisions(r.ctx, id)
 	return r.reply(rest.Decisions{Decisions: decisions}, err)
 }
 
@@ -57,18 +45,23 @@ func (a *routingAPI) listTrades(r *request, queue string) error {
 }
 
 func (a *routingAPI) listExamples(r *request, queue string) error {
-	var which api.ExampleSelector
+	var id api.TradeID
 	trade := r.http.QueryArgs().Peek("trade_id")
 	if r.http.QueryArgs().Has("trade_id") {
-		if which.TradeID.UnmarshalText(trade) != nil || which.TradeID == 0 {
+		if id.UnmarshalText(trade) != nil || id == 0 {
 			return badParameter("trade_id", trade, "the id of a trade")
 		}
 	}
-	examples, err := a.of(r).Examples(queue, which)
+	examples, err := a.of(r).Examples(r.ctx, queue, id)
 	return r.reply(rest.Examples{Examples: examples}, err)
 }
 
 func (a *routingAPI) forgetExamples(r *request, queue string, which rest.ForgetExamples) error {
+	if which.All {
+		n, err := a.of(r).ForgetAllExamples(r.ctx, queue)
+		return r.reply(rest.Forgotten{Forgotten: n}, err)
+	}
+
 	n, err := a.of(r).ForgetExamples(r.ctx, queue, which.ExampleSelector)
 	return r.reply(rest.Forgotten{Forgotten: n}, err)
 }

@@ -53,7 +53,7 @@ func (s *schedulers) streamed(h handler) handler { return s.choose(h, h, s.passE
 // own otherwise.
 func (s *schedulers) choose(own, ofTeam handler, passOn func(*request, api.Team) error) handler {
 	permitted := func(r *request) error {
-		r.scheduler = r.caller.Tasks(r.scheduler)
+		r.scheduler = r.caller.Scheduler(r.scheduler)
 		return ofTeam(r)
 	}
 	return func(r *request) error {
@@ -63,7 +63,7 @@ func (s *schedulers) choose(own, ofTeam handler, passOn func(*request, api.Team)
 		if s.own == nil {
 			return api.Errorf(api.KindUnsupported, "queues, tasks, agents and states are not offered by this server")
 		}
-		r.scheduler = r.caller.Tasks(s.own)
+		r.scheduler = r.caller.Scheduler(s.own)
 		return own(r)
 	}
 }
@@ -81,7 +81,7 @@ func (s *schedulers) byTeam(r *request, h handler, passOn func(*request, api.Tea
 	if r.led == nil {
 		return passOn(r, t)
 	}
-	r.scheduler = r.led.Tasks
+	r.scheduler = r.led.Scheduler
 	defer func() {
 		if r.schedulerDone != nil {
 			r.schedulerDone()

@@ -119,8 +119,8 @@ func TestSharesOfConnections(t *testing.T) {
 
 // TestSharesOfStreams checks that a key or address gets only its share of each kind of stream.
 func TestSharesOfStreams(t *testing.T) {
-	f := newFakeScheduler()
-	f.events = func(ctx context.Context, _ string, _ api.TaskID, _ uint64, send func(api.TaskEvent) error) error {
+	f := newScheduler(t)
+	f.events = func(ctx context.Context, _ api.EventSource, send func(api.TaskEvent) error) error {
 		_ = send(api.TaskEvent{}) // fails only if ctx has ended
 		<-ctx.Done()
 		return ctx.Err()
@@ -168,10 +168,10 @@ func (l *pipeListener) Accept() (net.Conn, error) {
 
 // overPipes runs a test in a synctest bubble. Its function get sends a request on a new connection,
 // and returns when the server can do no more.
-func overPipes(t *testing.T, o func() Options, test func(t *testing.T, s *Server, get func(path string) net.Conn)) {
+func overPipes(t *testing.T, o func(*testing.T) Options, test func(t *testing.T, s *Server, get func(path string) net.Conn)) {
 	_ = new(fasthttp.ResponseHeader).Header() // starts the clock of fasthttp, which never stops, outside the bubble
 	synctest.Test(t, func(t *testing.T) {
-		s, ln := New(oracle.New(), o()), &pipeListener{conns: make(chan net.Conn)}
+		s, ln := New(oracle.New(), o(t)), &pipeListener{conns: make(chan net.Conn)}
 		ln.closed, ln.close = context.WithCancel(t.Context())
 		go s.Serve(ln)
 		var clients []net.Conn
@@ -197,14 +197,9 @@ func overPipes(t *testing.T, o func() Options, test func(t *testing.T, s *Server
 
 // TestStreamsEndWithTheirClients checks that a stream frees its permit before the next keep-alive.
 func TestStreamsEndWithTheirClients(t *testing.T) {
-	overPipes(t, func() Options {
-		f := newFakeScheduler()
-		f.events = func(ctx context.Context, _ string, _ api.TaskID, _ uint64, _ func(api.TaskEvent) error) error {
-			<-ctx.Done()
-			return ctx.Err()
-		}
+	overPipes(t, func(t *testing.T) Options {
 		flags, _ := flagstest.New()
-		return Options{Scheduler: f, Flags: flags}
+		return Options{Scheduler: newScheduler(t), Flags: flags}
 	}, func(t *testing.T, s *Server, get func(string) net.Conn) {
 		for _, path := range []string{"/events", flagEventsPath} {
 			c := get(path)
@@ -223,7 +218,7 @@ func TestStreamsEndWithTheirClients(t *testing.T) {
 // TestUnreadResponsesOfUnauthenticatedClients checks that clients without a key keep neither memory
 // nor their connections while their responses are unread.
 func TestUnreadResponsesOfUnauthenticatedClients(t *testing.T) {
-	overPipes(t, func() Options { return Options{APIKey: "secret", MaxConnections: 8} },
+	overPipes(t, func(*testing.T) Options { return Options{APIKey: "secret", MaxConnections: 8} },
 		func(t *testing.T, s *Server, get func(string) net.Conn) {
 			first := get("/openapi.json")
 			if n := s.options.Memory.Used(); n != 0 {

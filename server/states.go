@@ -2,7 +2,9 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"math"
+	"time"
 
 	"github.com/valyala/fasthttp"
 
@@ -14,7 +16,6 @@ import (
 
 const (
 	statePathPrefix         = "/states/"
-	statesReadBytes         = 32 << 20     // size of values at which a response with several states ends
 	stateContentDisposition = "attachment" // makes browsers save a state instead of running its content
 	maxStateVersion         = math.MaxInt64
 )
@@ -38,7 +39,7 @@ func (a *statesAPI) routes() []route {
 }
 
 // of returns the part of the request's scheduler that these routes use.
-func (*statesAPI) of(r *request) backend.States { return r.scheduler }
+func (*statesAPI) of(r *request) backend.States { return r.scheduler.States() }
 
 func (a *statesAPI) putState(r *request, key string) error {
 	w := api.StateWrite{ContentType: string(r.http.Request.Header.ContentType())}
@@ -60,7 +61,7 @@ func (a *statesAPI) putState(r *request, key string) error {
 	if cap(body) <= keptBufferBytes { // a larger buffer is not reused
 		body = bytes.Clone(body)
 	}
-	state, err := a.of(r).PutState(r.ctx, key, body, w)
+	state, err := a.of(r).Put(r.ctx, key, body, w)
 	return r.versioned(state.Version, state, err)
 }
 
@@ -82,12 +83,8 @@ func (a *statesAPI) getState(r *request, key string) error {
 			return badHeader(fasthttp.HeaderIfNoneMatch, v, "one ETag, a version in quotation marks")
 		}
 	}
-	ctx, done, err := r.waitFor(wait)
-	if err != nil {
-		return err
-	}
-	defer done()
-	state, err := a.of(r).State(reqctx.WithResponseBudget(ctx, r.reserved.takeResponse), key, uint64(since))
+
+	state, err := a.awaitState(r, key, uint64(since), wait)
 	if err != nil {
 		return err
 	}
@@ -95,6 +92,7 @@ func (a *statesAPI) getState(r *request, key string) error {
 	if err := r.reserved.cover(len(state.Value)); err != nil {
 		return err
 	}
+
 	contentType := state.ContentType
 	if contentType == "" {
 		contentType = api.DefaultContentType
@@ -105,6 +103,7 @@ func (a *statesAPI) getState(r *request, key string) error {
 	header := &r.http.Response.Header
 	header.Set(fasthttp.HeaderLastModified, string(fasthttp.AppendHTTPDate(nil, state.UpdatedAt.Time())))
 	header.Set(fasthttp.HeaderContentDisposition, stateContentDisposition)
+
 	if state.Version == has || state.Version <= uint64(since) {
 		r.http.SetStatusCode(fasthttp.StatusNotModified)
 		return nil
@@ -117,43 +116,51 @@ func (a *statesAPI) getState(r *request, key string) error {
 	return nil
 }
 
+// awaitState returns the first state with a later version than since. If none comes in time, it
+// returns the present one, whose headers the response still needs.
+func (a *statesAPI) awaitState(r *request, key string, since uint64, wait time.Duration) (api.State, error) {
+	ctx, done, err := r.waitFor(wait)
+	if err != nil {
+		return api.State{}, err
+	}
+	defer done()
+
+	state, changed, err := a.of(r).Wait(reqctx.WithResponseBudget(ctx, r.reserved.takeResponse), key, since, wait)
+	if err := backend.IgnoreInterruption(ctx, err); err != nil || changed {
+		return state, err
+	}
+
+	// The wait may have outlasted the request's own context.
+	afterWait, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.timeout)
+	defer cancel()
+	return a.of(r).Get(reqctx.WithResponseBudget(afterWait, r.reserved.takeResponse), key)
+}
+
 func (a *statesAPI) deleteState(r *request, key string) error {
 	version, err := r.params.ifMatch()
 	if err != nil {
 		return err
 	}
-	return r.reply(a.of(r).DeleteState(r.ctx, key, version))
+	return r.reply(a.of(r).Delete(r.ctx, key, version))
 }
 
-// readStates answers with several states and their values. It leaves out states that do not exist.
-// The response ends early if there is no memory for the next state.
+// readStates answers with a page of states and their values.
 func (a *statesAPI) readStates(r *request, body rest.StateKeys) error {
-	response := rest.StateValues{States: []rest.StateValue{}}
-	size := 0
-	for i, key := range *body.Keys {
-		state, err := a.of(r).State(r.ctx, key, 0)
-		if api.CodeOf(err) == api.CodeStateNotFound {
-			continue
-		}
-		if api.KindOf(err) == api.KindOverloaded && len(response.States) > 0 {
-			response.NextAfter = &(*body.Keys)[i-1]
-			break
-		}
-		if err != nil {
-			return err
-		}
-		response.States = append(response.States, rest.StateValue{State: state, Value: state.Value})
-		if size += len(state.Value); size >= statesReadBytes && i < len(*body.Keys)-1 {
-			response.NextAfter = &key
-			break
-		}
+	states, nextAfter, err := a.of(r).ReadPage(r.ctx, *body.Keys)
+	if err != nil {
+		return err
 	}
-	return r.json(response)
+
+	page := rest.StateValues{States: make([]rest.StateValue, len(states)), NextAfter: nextAfter}
+	for i, state := range states {
+		page.States[i] = rest.StateValue{State: state, Value: state.Value}
+	}
+	return r.json(page)
 }
 
 // writeStates writes and deletes several states together.
 func (a *statesAPI) writeStates(r *request, body rest.StateWrites) error {
-	written, err := a.of(r).WriteStates(r.ctx, body.Changes())
+	written, err := a.of(r).Write(r.ctx, body.Changes())
 	return r.reply(rest.WrittenStates{States: written}, err)
 }
 
@@ -180,7 +187,7 @@ func (a *statesAPI) listStates(r *request) error {
 	default:
 		return api.Errorf(api.KindInvalid, "order: expected asc or desc, got %q", api.Excerpt(order))
 	}
-	states, err := a.of(r).States(api.StateList{Prefix: prefix, After: after, Limit: int(limit), Descending: descending})
+	states, err := a.of(r).List(r.ctx, api.StateList{Prefix: prefix, After: after, Limit: int(limit), Descending: descending})
 	if err != nil {
 		return err
 	}

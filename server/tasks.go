@@ -2,7 +2,6 @@ package server
 
 import (
 	"cmp"
-	"fmt"
 	"log/slog"
 	"strconv"
 	"time"
@@ -24,11 +23,6 @@ type tasksAPI struct {
 	authorizer *auth.Authorizer
 	memories   auth.MemoryStore
 	log        *slog.Logger
-}
-
-type taskStore interface {
-	backend.Tasks
-	Queue(name string) (api.QueueInfo, error)
 }
 
 func (a *tasksAPI) routes() []route {
@@ -66,11 +60,10 @@ func (a *tasksAPI) routes() []route {
 }
 
 // of returns the part of the request's scheduler that these routes use.
-func (*tasksAPI) of(r *request) taskStore { return r.scheduler }
+func (*tasksAPI) of(r *request) backend.Tasks { return r.scheduler.Tasks() }
 
 // submit submits one task or a list of tasks. If the body is one task and this task is refused, the
-// request fails. In a list, each task has its own response. But if the queue is so full that it
-// accepts none of the tasks, the request fails.
+// request fails. In a list, each task has its own response.
 //
 // A task without its own idempotency key gets the request's key. In a list, this key is extended by
 // the task's index.
@@ -88,22 +81,19 @@ func (a *tasksAPI) submit(r *request, queue string, b rest.Submission) error {
 		b.Tasks[i].IdempotencyKey = cmp.Or(b.Tasks[i].IdempotencyKey, key)
 		b.Tasks[i].TraceParent = cmp.Or(b.Tasks[i].TraceParent, header.TraceParent)
 	}
+
 	results, err := a.of(r).Submit(r.ctx, queue, b.Tasks)
 	if err != nil {
 		return err
 	}
-	if len(results) != len(b.Tasks) {
-		return fmt.Errorf("the scheduler answered %d tasks with %d answers", len(b.Tasks), len(results))
-	}
+
 	if !b.Many {
 		if err := results[0].Err; err != nil {
 			return err
 		}
 		return r.json(results[0])
 	}
-	if err := backend.QueueFull(results); err != nil {
-		return err
-	}
+
 	items := make([]rest.SubmittedTask, len(results))
 	for i := range results {
 		items[i].Submitted = results[i]
@@ -123,6 +113,7 @@ func (a *tasksAPI) lease(r *request) error {
 			return err
 		}
 	}
+
 	l, err := decodeBody(r, rest.ReadLease)
 	if err != nil {
 		return err
@@ -134,13 +125,14 @@ func (a *tasksAPI) lease(r *request) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, done, err := r.waitFor(time.Duration(l.WaitMS)*time.Millisecond + r.timeout)
 	if err != nil {
 		return err
 	}
 	defer done()
 	tasks, err := a.of(r).Lease(ctx, l)
-	return r.reply(rest.Tasks{Tasks: shown(tasks, withVector)}, err)
+	return r.reply(rest.Tasks{Tasks: shown(tasks, withVector)}, backend.IgnoreInterruption(ctx, err))
 }
 
 func (a *tasksAPI) outcomeOf(c *api.TaskCall, o *api.CallOutcome) rest.Outcome {
@@ -148,18 +140,6 @@ func (a *tasksAPI) outcomeOf(c *api.TaskCall, o *api.CallOutcome) rest.Outcome {
 		return rest.Outcome{TaskID: c.ID, Refusal: e}
 	}
 	return rest.OutcomeOf(c, o)
-}
-
-// callScheduler executes the calls and returns one outcome for each.
-func (a *tasksAPI) callScheduler(r *request, calls []api.TaskCall) ([]api.CallOutcome, error) {
-	outcomes, err := a.of(r).Call(r.ctx, calls)
-	if err != nil {
-		return nil, err
-	}
-	if len(outcomes) != len(calls) {
-		return nil, fmt.Errorf("the scheduler answered %d calls with %d outcomes", len(calls), len(outcomes))
-	}
-	return outcomes, nil
 }
 
 // taskCall returns the handler of a route that makes one call about the task in the path.
@@ -203,14 +183,11 @@ func (a *tasksAPI) authorizePoints(r *request, e *api.Effects) error {
 }
 
 func (a *tasksAPI) callOne(r *request, c api.TaskCall) error {
-	outcomes, err := a.callScheduler(r, []api.TaskCall{c})
+	outcome, err := a.of(r).CallOne(r.ctx, c)
 	if err != nil {
 		return err
 	}
-	if err := outcomes[0].Err; err != nil {
-		return err
-	}
-	return r.json(a.outcomeOf(&c, &outcomes[0]))
+	return r.json(rest.OutcomeOf(&c, &outcome))
 }
 
 // completeTasks completes several tasks, each of which has its own response. But it refuses the
@@ -226,7 +203,7 @@ func (a *tasksAPI) completeTasks(r *request, calls []api.TaskCall) error {
 
 // callTasks answers each of the calls.
 func (a *tasksAPI) callTasks(r *request, calls []api.TaskCall) error {
-	outcomes, err := a.callScheduler(r, calls)
+	outcomes, err := a.of(r).Call(r.ctx, calls)
 	if err != nil {
 		return err
 	}
@@ -264,11 +241,11 @@ func (a *tasksAPI) rerun(r *request, id api.TaskID, b api.Rerun) error {
 }
 
 func (a *tasksAPI) exportTask(r *request, id api.TaskID) error {
-	return r.reply(a.of(r).ExportTask(r.ctx, id))
+	return r.reply(a.of(r).Export(r.ctx, id))
 }
 
 func (a *tasksAPI) restoreTasks(r *request, b rest.ExportedTasks) error {
-	return r.reply(a.of(r).RestoreTasks(r.ctx, b.Tasks))
+	return r.reply(a.of(r).Restore(r.ctx, b.Tasks))
 }
 
 func (a *tasksAPI) cancelTask(r *request, id api.TaskID) error {
@@ -296,8 +273,13 @@ func (a *tasksAPI) getTask(r *request, id api.TaskID) error {
 	if err != nil {
 		return err
 	}
-	task, err := a.of(r).Task(id)
-	return replyTask(r, task, cmp.Or(err, coverTask(r, &task)), withVector)
+
+	task, err := a.of(r).Get(r.ctx, id)
+	if err != nil {
+		return err
+	}
+
+	return replyTask(r, task, coverTask(r, &task), withVector)
 }
 
 // coverTask reserves memory for a task and its encoding. Without that, any number of requests could
@@ -314,8 +296,13 @@ func (a *tasksAPI) getTaskResult(r *request, id api.TaskID) error {
 		return err
 	}
 	defer done()
-	task, err := a.of(r).TaskResult(ctx, id)
-	return r.reply(rest.TaskResultOf(&task), cmp.Or(err, coverTask(r, &task)))
+
+	// One task needs less memory than the budget would reserve for an item of a list.
+	task, err := a.of(r).Result(reqctx.WithoutResponseBudget(ctx), id, wait)
+	if err := backend.IgnoreInterruption(ctx, err); err != nil {
+		return err
+	}
+	return r.reply(rest.TaskResultOf(&task), coverTask(r, &task))
 }
 
 func (a *tasksAPI) getSteps(r *request, id api.TaskID) error {
@@ -354,7 +341,9 @@ func (a *tasksAPI) getRun(r *request, id api.TaskID) error {
 		return err
 	}
 	defer done()
-	return r.reply(a.of(r).Run(ctx, id, wait))
+
+	run, err := a.of(r).Run(ctx, id, wait)
+	return r.reply(run, backend.IgnoreInterruption(ctx, err))
 }
 
 func (a *tasksAPI) cancelRun(r *request, id api.TaskID) error {
@@ -363,15 +352,18 @@ func (a *tasksAPI) cancelRun(r *request, id api.TaskID) error {
 
 // getTaskResults waits for several tasks. The response may lack the last ones.
 func (a *tasksAPI) getTaskResults(r *request, awaited rest.AwaitTasks) error {
-	ctx, done, err := r.waitFor(time.Duration(awaited.WaitMS) * time.Millisecond)
+	wait := time.Duration(awaited.WaitMS) * time.Millisecond
+	ctx, done, err := r.waitFor(wait)
 	if err != nil {
 		return err
 	}
 	defer done()
-	tasks, err := a.of(r).TaskResults(ctx, awaited.TaskIDs, awaited.Until == rest.UntilAny)
-	if err != nil {
+
+	tasks, err := a.of(r).ResultsPage(ctx, awaited.TaskIDs, awaited.Until == rest.UntilAny, wait)
+	if err := backend.IgnoreInterruption(ctx, err); err != nil {
 		return err
 	}
+
 	results := make([]rest.TaskResult, len(tasks))
 	for i := range tasks {
 		results[i] = rest.TaskResultOf(&tasks[i])
@@ -386,7 +378,7 @@ func (a *tasksAPI) scrollTasks(r *request, scroll api.TaskScroll) error {
 		return err
 	}
 	scroll.MaxBytes = taskPageBytes
-	tasks, next, err := a.of(r).ScrollTasks(r.ctx, scroll)
+	tasks, next, err := a.of(r).Scroll(r.ctx, scroll)
 	if err != nil {
 		return err
 	}
@@ -394,12 +386,12 @@ func (a *tasksAPI) scrollTasks(r *request, scroll api.TaskScroll) error {
 }
 
 func (a *tasksAPI) countTasks(r *request, scroll api.TaskScroll) error {
-	n, err := a.of(r).CountTasks(scroll)
+	n, err := a.of(r).Count(r.ctx, scroll)
 	return r.reply(map[string]int{"count": n}, err)
 }
 
 func (a *tasksAPI) changeTasks(r *request, c api.TaskChange) error {
-	changed, next, err := a.of(r).ChangeTasks(r.ctx, c)
+	changed, next, err := a.of(r).ChangePage(r.ctx, c)
 	return r.reply(rest.ChangedTasks{Changed: changed, NextAfter: next}, err)
 }
 
@@ -415,13 +407,18 @@ func (a *tasksAPI) listDeadLetters(r *request, queue string) error {
 			return badParameter("after", after, "the id of a task")
 		}
 	}
-	if _, err := a.of(r).Queue(queue); err != nil {
+	if _, err := r.scheduler.Queues().Get(r.ctx, queue); err != nil {
 		return err
 	}
 	return a.scrollTasks(r, scroll)
 }
 
 func (a *tasksAPI) redrive(r *request, queue string, which rest.Redrive) error {
+	if which.TaskIDs == nil {
+		n, err := a.of(r).RedriveAll(r.ctx, queue)
+		return r.reply(map[string]int{"redriven": n}, err)
+	}
+
 	n, err := a.of(r).Redrive(r.ctx, queue, which.TaskIDs)
 	return r.reply(map[string]int{"redriven": n}, err)
 }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -60,62 +60,97 @@ func TestWithoutScheduler(t *testing.T) {
 }
 
 func TestRoutesOfQueues(t *testing.T) {
-	h, f := startTasks(t, Options{})
+	h, s := startTasks(t, Options{})
+	configured := func(how string, want api.QueueConfig) {
+		t.Helper()
+		got, err := s.Queues().Get(t.Context(), "q")
+		if err != nil || !reflect.DeepEqual(got.Config, want) {
+			t.Errorf("%s: got %+v (%v), want %+v", how, got.Config, err, want)
+		}
+	}
+
 	h.refusedAs(404, api.CodeQueueNotFound, "GET", "/queues/q", "")
 	h.refusedAs(404, api.CodeQueueNotFound, "PATCH", "/queues/q", "{}")
 	h.ok("PUT", "/queues/q", "", "true")
-	if !reflect.DeepEqual(f.queues["q"], api.DefaultQueueConfig()) {
-		t.Errorf("the defaults are %+v", f.queues["q"])
-	}
+	configured("the defaults", api.DefaultQueueConfig())
+
 	h.ok("PATCH", "/queues/q", `{"max_depth":7,"backoff":{"factor":3,"jitter":null},"routing":null}`, "true")
 	h.refusedAs(400, api.CodeUnknownField, "PATCH", "/queues/q", `{"max_depth":8,"backoff":{"factors":3}}`)
 	want := api.DefaultQueueConfig()
-	want.MaxDepth, want.Backoff.Factor = 7, 3
-	if !reflect.DeepEqual(f.queues["q"], want) {
-		t.Errorf("after PATCH %+v", f.queues["q"])
-	}
+	want.MaxDepth = 7
+	want.Backoff.Factor = 3
+	configured("after PATCH", want)
+
 	h.ok("PUT", "/queues/q", `{"max_in_flight":1,"routing":{"policy":"weighted"}}`, "true")
 	want = api.DefaultQueueConfig()
-	want.MaxInFlight, want.Routing.Policy = 1, api.Weighted
-	if !reflect.DeepEqual(f.queues["q"], want) {
-		t.Errorf("after PUT %+v", f.queues["q"])
+	want.MaxInFlight = 1
+	want.Routing.Policy = api.Weighted
+	configured("after PUT", want)
+
+	for _, method := range []string{"PUT", "PATCH"} {
+		h.refused(422, method, "/queues/q", `{"lease_seconds":0}`,
+			"Validation error in JSON body: [lease_seconds: value 0 invalid, must be from 1 to 86400]")
+		h.refused(400, method, "/queues/q", `{"max_depth":"7"}`,
+			`Format error in JSON body: max_depth: expected an integer, got a string`)
+		h.refused(409, method, "/queues/q", `{"durability":"memory"}`,
+			`Wrong input: durability: queue "q" is "replicated", which cannot be changed`)
 	}
-	h.refused(422, "PUT", "/queues/q", `{"lease_seconds":0}`,
-		"Validation error in JSON body: [lease_seconds: value 0 invalid, must be from 1 to 86400]")
-	h.refused(400, "PATCH", "/queues/q", `{"max_depth":"7"}`,
-		`Format error in JSON body: max_depth: expected an integer, got a string`)
 	h.refused(422, "PUT", "/queues/a%2Fb", ``, `Validation error in path parameters: [queue: "a/b" contains a slash]`)
+	configured("after the refusals", want)
+
+	s.addTasks(2)
+	s.addAgent()
 	config, err := json.Marshal(want)
-	if err != nil {
-		t.Fatal(err)
-	}
-	h.ok("GET", "/queues/q", "", `{"name":"q","config":`+string(config)+
-		`,"counts":{"queued":2},"agents":1,"oldest_ms":5}`)
-	h.ok("GET", "/queues", "", `{"queues":[{"name":"q","config":`+string(config)+
-		`,"counts":{},"agents":0,"oldest_ms":0}]}`)
+	testutil.Must(t, err)
+	info := `{"name":"q","config":` + string(config) + `,"counts":{"blocked":0,"cancelled":0,"completed":0,` +
+		`"failed":0,"input_required":0,"queued":2,"running":0,"scheduled":0},"agents":1,"oldest_ms":0}`
+	h.ok("GET", "/queues/q", "", info)
+	h.ok("GET", "/queues", "", `{"queues":[`+info+`]}`)
+
 	h.refusedAs(409, api.CodeQueueNotEmpty, "DELETE", "/queues/q", "")
 	h.refused(400, "DELETE", "/queues/q?force=1", "",
 		`Format error in query parameters: force: expected true or false, got "1"`)
 	h.ok("DELETE", "/queues/q?force=true", "", "true")
 	h.ok("GET", "/queues", "", `{"queues":[]}`)
+}
 
-	f.queues["q"] = want
-	f.addTask(api.Task{ID: taskID(t, taskA), Queue: "q", Status: api.TaskFailed})
-	f.addTask(api.Task{ID: taskID(t, taskB), Queue: "q", Status: api.TaskQueued})
-	f.said = nil
-	h.ok("GET", "/queues/q/dead_letters?limit=1", "", `{"next_after":"`+taskA+`","tasks":[{"task_id":"`+taskA+`","queue":"q","status":"failed",`+
-		`"created_at":"1970-01-01T00:00:00.000Z","updated_at":"1970-01-01T00:00:00.000Z","attempt":0,"durable":false}]}`)
-	h.ok("GET", "/queues/q/dead_letters?after="+taskA, "", `{"next_after":null,"tasks":[]}`)
+// shownTask returns the result of GET /tasks/{task}.
+func (h *harness) shownTask(id string) string {
+	h.t.Helper()
+	_, response, _ := h.send("GET", "/tasks/"+id, nil)
+	return result(h.t, response)
+}
+
+func TestDeadLetters(t *testing.T) {
+	h, s := startTasks(t, Options{})
+	s.addAgent()
+	ids := s.addTasks(3)
+	for range ids {
+		s.endAttempt(s.leaseTask(), api.TaskCall{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: "boom"}})
+	}
+	s.addTask(api.NewTask{})
+
+	h.ok("GET", "/queues/q/dead_letters?limit=1", "", `{"next_after":"`+ids[0]+`","tasks":[`+h.shownTask(ids[0])+`]}`)
+	h.ok("GET", "/queues/q/dead_letters?after="+ids[1], "", `{"next_after":null,"tasks":[`+h.shownTask(ids[2])+`]}`)
+	h.ok("GET", "/queues/q/dead_letters?after="+ids[2], "", `{"next_after":null,"tasks":[]}`)
 	h.refusedAs(404, api.CodeQueueNotFound, "GET", "/queues/none/dead_letters", "")
 	h.refused(422, "GET", "/queues/q/dead_letters?limit=0", "",
 		"Validation error in query parameters: [limit: value 0 invalid, must be from 1 to 1000]")
-	h.ok("POST", "/queues/q/dead_letters/redrive", "", `{"redriven":0}`)
-	h.ok("POST", "/queues/q/dead_letters/redrive", `{"task_ids":["`+taskA+`"]}`, `{"redriven":1}`)
-	if got := f.said[len(f.said)-2:]; !reflect.DeepEqual(got, []string{"redrive q []", "redrive q [" + taskA + "]"}) {
-		t.Errorf("the scheduler was asked %v", got)
-	}
-	h.ok("POST", "/tasks/change", `{"select":{"queue":"q","status":"queued","after":"`+taskA+`"},"action":"cancel"}`,
-		`{"changed":3,"next_after":"`+taskA+`"}`)
+
+	const redrive = "/queues/q/dead_letters/redrive"
+	h.refused(422, "POST", redrive, `{"task_ids":null}`,
+		"Validation error in JSON body: [task_ids: is null, which selects nothing; perhaps a variable was not set]")
+	h.ok("POST", redrive, `{"task_ids":[]}`, `{"redriven":0}`)
+	h.ok("POST", redrive, `{"task_ids":["`+ids[1]+`"]}`, `{"redriven":1}`)
+	h.ok("POST", redrive, "", `{"redriven":2}`)
+}
+
+func TestChangeTasks(t *testing.T) {
+	h, s := startTasks(t, Options{})
+	ids := s.addTasks(3)
+	h.ok("POST", "/tasks/change", `{"select":{"queue":"q","status":"queued","after":"`+ids[0]+`"},"action":"cancel"}`,
+		`{"changed":2,"next_after":null}`)
+
 	h.refused(422, "POST", "/tasks/change", `{"select":{"filter":{}},"action":"cancel"}`,
 		"Validation error in JSON body: [select.filter: is empty, which selects all; leave this out]")
 	for _, part := range []string{`"queue":null`, `"queue":""`, `"type":null`, `"agent_id":null`, `"filter":null`, `"filter":{}`, `"tags":null`, `"status":null`} {
@@ -131,11 +166,24 @@ func TestRoutesOfQueues(t *testing.T) {
 		h.refused(422, "POST", path, `{"queue":null}`,
 			"Validation error in JSON body: [queue: is null, which selects nothing; perhaps a variable was not set]")
 	}
-	h.refused(422, "POST", "/queues/q/dead_letters/redrive", `{"task_ids":null}`,
-		"Validation error in JSON body: [task_ids: is null, which selects nothing; perhaps a variable was not set]")
-	if got := f.said[len(f.said)-1]; got != "cancel q [queued]" {
-		t.Errorf("the scheduler was asked to %v", got)
+	h.ok("POST", "/tasks/count", `{"status":"queued"}`, `{"count":1}`)
+}
+
+// TestSubmitToFullQueue checks that a request fails if the queue accepts none of its tasks.
+func TestSubmitToFullQueue(t *testing.T) {
+	h, _ := startTasks(t, Options{})
+	const two = `{"tasks":[{"payload":1},{"payload":2}]}`
+	h.ok("PUT", "/queues/q", `{"max_depth":1,"max_overflow":0}`, "true")
+	h.ok("POST", "/queues/q/tasks", two, "")
+
+	for _, body := range []string{two, `{}`} {
+		header := h.refusedAs(429, api.CodeQueueFull, "POST", "/queues/q/tasks", body)
+		if header.Get("Retry-After") == "" {
+			t.Errorf("%s: the response has no Retry-After", body)
+		}
 	}
+	h.refused(422, "POST", "/queues/q/tasks", `{"tasks":[]}`,
+		"Validation error in JSON body: [tasks: 0 of them, must be from 1 to 1000]")
 }
 
 func TestSubmit(t *testing.T) {
@@ -197,17 +245,14 @@ func TestSubmit(t *testing.T) {
 		!slices.Equal(got[1].DependsOn, []api.TaskID{taskID(t, taskB)}) {
 		t.Errorf("submitted %+v", got)
 	}
-	responses = []api.Submitted{{Err: fullQueue}, {Err: fullQueue}}
-	if header := h.refusedAs(429, api.CodeQueueFull, "POST", "/queues/q/tasks", two); header.Get("Retry-After") != "2" {
+	responses = []api.Submitted{{Err: fullQueue}}
+	if header := h.refusedAs(429, api.CodeQueueFull, "POST", "/queues/q/tasks", `{}`); header.Get("Retry-After") != "2" {
 		t.Errorf("Retry-After %q", header.Get("Retry-After"))
 	}
-	responses = []api.Submitted{{Err: fullQueue}}
-	h.refusedAs(429, api.CodeQueueFull, "POST", "/queues/q/tasks", `{}`)
 	responses = []api.Submitted{{Err: api.Refuse(api.KindUnprocessable, api.CodeKeyReused,
 		"another task has the key")}}
 	h.refusedAs(422, api.CodeKeyReused, "POST", "/queues/q/tasks", `{}`)
-	responses = []api.Submitted{}
-	h.ok("POST", "/queues/q/tasks", `{"tasks":[]}`, `{"tasks":[]}`)
+	responses = []api.Submitted{{Err: errors.New("out of luck")}}
 	h.refused(500, "POST", "/queues/q/tasks", `{}`, "Service internal error: the server's log has the details")
 
 	// Requests refused here must not reach the scheduler.
@@ -338,34 +383,74 @@ func TestCalls(t *testing.T) {
 	}
 }
 
+// tookMicros matches the time that a routing decision took.
+var tookMicros = regexp.MustCompile(`"took_us":\d+`)
+
+// decided is like ok for a response with routing decisions, which all seem to take no time.
+func (h *harness) decided(method, path, body, want string) {
+	h.t.Helper()
+	status, response, _ := h.send(method, path, strings.NewReader(body))
+	got := tookMicros.ReplaceAllString(result(h.t, response), `"took_us":0`)
+	if status != 200 || got != want {
+		h.t.Errorf("%s %s %s: status %d\n got %s\nwant %s", method, path, body, status, got, want)
+	}
+}
+
 func TestRoutesOfTasks(t *testing.T) {
-	h, f := startTasks(t, Options{})
-	four := 4
-	f.addTask(api.Task{ID: taskID(t, taskA), Queue: "q", Status: api.TaskRunning, Agent: "principal", LeaseID: 5, Attempt: 1, Durable: true,
-		NewTask: api.NewTask{AgentID: "pinned", Vector: []float32{1, 0.1}, Priority: &four,
-			Payload: json.RawMessage(`"<&>"`), DependsOn: []api.TaskID{{1}}}})
-	const times = `"created_at":"1970-01-01T00:00:00.000Z","updated_at":"1970-01-01T00:00:00.000Z",`
-	const depends = `"depends_on":["01000000-0000-0000-0000-000000000000"],`
-	response := func(vector, extra string) string {
-		return `{"task_id":"` + taskA + `","queue":"q","status":"running","payload":"<&>",` + vector + `"priority":4,` + depends + times +
-			`"attempt":1,"lease_id":"0000000000000005",` + extra +
-			`"durable":true,"agent_id":"principal","pinned_agent_id":"pinned","on_dependency_failure":"fail"}`
+	h, s := startTasks(t, Options{})
+	s.addAgent()
+	id := s.addTask(api.NewTask{AgentID: "a", Vector: []float32{1, 0}, Priority: new(4), Payload: json.RawMessage(`"<&>"`)})
+	held := s.leaseTask()
+	path := "/tasks/" + id.String()
+	has := func(method, path, body, want string) {
+		t.Helper()
+		status, response, _ := h.send(method, path, strings.NewReader(body))
+		if status != 200 || !strings.Contains(response, want) {
+			t.Errorf("%s %s: %d %s, want %s in it", method, path, status, response, want)
+		}
 	}
-	h.ok("GET", "/tasks/"+taskA, "", response("", ""))
-	h.ok("GET", "/tasks/"+taskA+"?with_vector=true", "", response(`"vector":[1,0.1],`, ""))
-	h.ok("POST", "/tasks/"+taskA+"/cancel", "", response("", `"cancel_requested":true,`))
-	h.ok("POST", "/tasks/"+taskA+"/input", `{"response":{"yes":true}}`, response("", `"input_response":{"yes":true},`))
+
+	const times = `"created_at":` + nowJSON + `,"updated_at":` + nowJSON
+	running := `{"task_id":"` + id.String() + `","queue":"q","status":"running","payload":"<&>","priority":4,` + times +
+		`,"attempt":1,"lease_id":"` + held.LeaseID.String() + `","lease_expires_at":"2027-01-15T08:01:00.000Z","durable":true,` +
+		`"attempts":[{"attempt":1,"agent_id":"a","started_at":` + nowJSON + `,"outcome":"running"}],` +
+		`"agent_id":"a","pinned_agent_id":"a"}`
+	h.ok("GET", path, "", running)
+	h.ok("GET", path+"?with_vector=true", "", strings.Replace(running, `"priority"`, `"vector":[1,0],"priority"`, 1))
 	h.refusedAs(404, api.CodeTaskNotFound, "GET", "/tasks/"+taskB, "")
+	h.decided("GET", path+"/route", "", `{"decisions":[{"agent_id":"a","policy":"nearest_then_least_loaded","took_us":0,`+
+		`"threshold":0.55,"attempt":1,"at":`+nowJSON+`,"candidates":[{"agent_id":"a","similarity":0,`+
+		`"load":{"score":0,"task_ratio":0,"latency_ratio":0,"latency_ms":0},"eligible":true}]}]}`)
+
 	h.ok("POST", "/tasks/count", `{"queue":"q"}`, `{"count":1}`)
-	f.said = nil
-	h.ok("POST", "/tasks/scroll", `{"queue":"q","agent_id":"a","status":["running","queued"],"type":"t","tags":["x"],"after":"`+taskB+`","limit":7}`, `{"next_after":null,"tasks":[]}`)
-	h.ok("POST", "/tasks/scroll", `{"status":"running","limit":1}`,
-		`{"next_after":"`+taskA+`","tasks":[`+response("", "")+`]}`)
-	h.ok("POST", "/tasks/scroll", ``, `{"next_after":null,"tasks":[`+response("", "")+`]}`)
-	if want := fmt.Sprintf("scroll %+v", api.TaskScroll{Queue: "q", Agent: "a", Status: []api.TaskStatus{api.TaskRunning, api.TaskQueued}, Type: "t",
-		Tags: []string{"x"}, After: taskID(t, taskB), Limit: 7, MaxBytes: taskPageBytes}); f.said[0] != want {
-		t.Errorf("%s, want %s", f.said[0], want)
+	h.ok("POST", "/tasks/scroll", `{"status":"running","limit":1}`, `{"next_after":"`+id.String()+`","tasks":[`+running+`]}`)
+	h.ok("POST", "/tasks/scroll", ``, `{"next_after":null,"tasks":[`+running+`]}`)
+
+	s.endAttempt(held, api.TaskCall{Kind: api.CallRequestInput, Request: json.RawMessage(`"sure?"`)})
+	has("POST", path+"/input", `{"response":{"yes":true}}`, `"input_response":{"yes":true},`)
+	s.leaseTask()
+	has("POST", path+"/cancel", "", `"cancel_requested":true,`)
+
+	dependent := s.addTask(api.NewTask{DependsOn: []api.TaskID{id}}).String()
+	h.ok("GET", "/tasks/"+dependent, "", `{"task_id":"`+dependent+`","queue":"q","status":"blocked",`+
+		`"depends_on":["`+id.String()+`"],`+times+`,"attempt":0,"durable":true,"on_dependency_failure":"fail"}`)
+}
+
+func TestSelectionsOfTasks(t *testing.T) {
+	h, s := startTasks(t, Options{})
+	var got api.TaskScroll
+	s.scroll = func(scroll api.TaskScroll) ([]api.Task, *api.TaskID, error) {
+		got = scroll
+		return nil, nil, nil
 	}
+	h.ok("POST", "/tasks/scroll", `{"queue":"q","agent_id":"a","status":["running","queued"],"type":"t","tags":["x"],"after":"`+taskB+`","limit":7}`,
+		`{"next_after":null,"tasks":[]}`)
+	want := api.TaskScroll{Queue: "q", Agent: "a", Status: []api.TaskStatus{api.TaskRunning, api.TaskQueued}, Type: "t",
+		Tags: []string{"x"}, After: taskID(t, taskB), Limit: 7, MaxBytes: taskPageBytes}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+
 	h.refused(400, "POST", "/tasks/scroll", `{"status":["waiting"]}`,
 		`Format error in JSON body: status[0]: "waiting" is not a status, expected one of scheduled, blocked, queued, running, input_required, completed, failed, cancelled`)
 	h.refused(422, "GET", "/events?queue=", "", "Validation error in query parameters: [queue: is empty]")
@@ -379,26 +464,38 @@ func TestRoutesOfTasks(t *testing.T) {
 	}
 	h.refused(422, "POST", "/tasks/scroll", `{"limit":0}`,
 		"Validation error in JSON body: [limit: value 0 invalid, must be 1 or larger]")
-	h.ok("GET", "/tasks/"+taskA+"/route", "",
-		`{"decisions":[{"agent_id":"a","policy":"nearest","took_us":3,"threshold":0.5,"attempt":1,"candidates":[]}]}`)
+}
 
-	h.ok("GET", "/tasks/"+taskA+"/result", "", `{"task_id":"`+taskA+`","status":"running","attempt":1}`)
-	h.ok("POST", "/tasks/results", `{"task_ids":["`+taskA+`"],"until":"any"}`,
-		`{"tasks":[{"task_id":"`+taskA+`","status":"running","attempt":1}]}`)
+func TestResults(t *testing.T) {
+	h, s := startTasks(t, Options{})
+	s.addAgent()
+	id := s.addTask(api.NewTask{Payload: json.RawMessage(`1`)}).String()
+	held := s.leaseTask()
+	path := "/tasks/" + id + "/result"
+
+	running := `{"task_id":"` + id + `","status":"running","attempt":1}`
+	h.ok("GET", path, "", running)
+	h.ok("GET", path+"?wait_ms=1", "", running)
+	h.ok("POST", "/tasks/results", `{"task_ids":["`+id+`"],"until":"any"}`, `{"tasks":[`+running+`]}`)
+	h.ok("POST", "/tasks/results", `{"task_ids":["`+id+`"],"wait_ms":1}`, `{"tasks":[`+running+`]}`)
+
 	h.refused(422, "POST", "/tasks/results", `{}`,
 		"Validation error in JSON body: [task_ids: value 0 invalid, must be from 1 to 1000 tasks]")
-	h.refusedAs(404, api.CodeTaskNotFound, "POST", "/tasks/results", `{"task_ids":["`+strings.Replace(taskA, "0a", "0f", 1)+`"]}`)
-	h.refused(422, "GET", "/tasks/"+taskA+"/result?wait_ms=30001", "",
+	h.refusedAs(404, api.CodeTaskNotFound, "POST", "/tasks/results", `{"task_ids":["`+taskA+`"]}`)
+	h.refusedAs(404, api.CodeTaskNotFound, "GET", "/tasks/"+taskA+"/result", "")
+	h.refused(422, "GET", path+"?wait_ms=30001", "",
 		"Validation error in query parameters: [wait_ms: value 30001 invalid, must be from 0 to 30000]")
+
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		h.ok("GET", "/tasks/"+taskA+"/result?wait_ms=30000", "",
-			`{"task_id":"`+taskA+`","status":"completed","attempt":1,"result":{"n":1}}`)
+		h.ok("GET", path+"?wait_ms=30000", "", `{"task_id":"`+id+`","status":"completed","attempt":1,"result":{"n":1}}`)
 	})
-	f.addTask(api.Task{ID: taskID(t, taskA), Status: api.TaskCompleted, Attempt: 1,
-		Result: json.RawMessage(`{"n":1}`)})
+	s.endAttempt(held, api.TaskCall{Kind: api.CallComplete, Result: json.RawMessage(`{"n":1}`)})
 	wg.Wait()
+}
 
+func TestLeases(t *testing.T) {
+	h, f := startTasks(t, Options{})
 	f.lease = func(_ context.Context, r api.LeaseRequest) ([]api.Task, error) {
 		if r.AgentID == "b" {
 			return nil, nil
@@ -406,7 +503,7 @@ func TestRoutesOfTasks(t *testing.T) {
 		return []api.Task{{ID: taskID(t, taskA), Queue: r.Queue, Status: api.TaskRunning, LeaseID: 1,
 			LeaseExpiresAt: 1}}, nil
 	}
-	const leased = `","status":"running",` + times +
+	const leased = `","status":"running","created_at":"1970-01-01T00:00:00.000Z","updated_at":"1970-01-01T00:00:00.000Z",` +
 		`"attempt":0,"lease_id":"0000000000000001","lease_expires_at":"1970-01-01T00:00:00.001Z","durable":false}]}`
 	h.ok("POST", "/queues/q/tasks/lease", `{"agent_id":"a","queue":"other"}`,
 		`{"tasks":[{"task_id":"`+taskA+`","queue":"q`+leased)
@@ -422,22 +519,21 @@ func TestRoutesOfTasks(t *testing.T) {
 }
 
 func TestRoutesOfAgents(t *testing.T) {
-	h, f := startTasks(t, Options{})
+	h, _ := startTasks(t, Options{})
 	h.ok("PUT", "/agents/a%201", `{"queues":["q"],"vectors":[[1,0]],"capabilities":["gpu"],"capacity":2,"labels":{"zone":"x"}}`, `{"tasks":[]}`)
-	const agent = `{"agent_id":"a 1","queues":["q"],%s"capabilities":["gpu"],"capacity":2,"lease_ttl_seconds":0,"transport":"","labels":{"zone":"x"},` +
-		`"status":"active","in_flight":0,"load":{"score":0,"task_ratio":0,"latency_ratio":0,"latency_ms":0},"completed":0,"failed":0,"last_seen":"1970-01-01T00:00:00.000Z"}`
-	// The fake keeps zero values, while the real scheduler replaces them by defaults.
-	status, response, _ := h.send("GET", "/agents/a%201", nil)
-	if want := fmt.Sprintf(agent, ""); status != 200 || result(t, response) != want {
-		t.Errorf("%d %s, want %s", status, response, want)
-	}
+	const agent = `{"agent_id":"a 1","queues":["q"],%s"capabilities":["gpu"],"capacity":2,"lease_ttl_seconds":30,"transport":"pull","labels":{"zone":"x"},` +
+		`"status":"active","in_flight":0,"load":{"score":0,"task_ratio":0,"latency_ratio":0,"latency_ms":0},"completed":0,"failed":0,"last_seen":` + nowJSON + `}`
+	h.ok("GET", "/agents/a%201", "", fmt.Sprintf(agent, ""))
 	h.ok("GET", "/agents?with_vector=true", "", `{"agents":[`+fmt.Sprintf(agent, `"vectors":[[1,0]],`)+`]}`)
-	h.ok("POST", "/agents/a%201/heartbeat", `{"latency_ms":1.5}`, `{"status":"active","cancel_requested":[]}`)
+
 	h.ok("POST", "/agents/a%201/drain", "", "true")
+	h.ok("POST", "/agents/a%201/heartbeat", "", `{"status":"draining","cancel_requested":[]}`)
 	h.ok("POST", "/agents/a%201/resume", "", "true")
-	if want := []string{fmt.Sprintf("scroll %+v", api.HeldBy("a 1")), "heartbeat a 1 1.5", "drain a 1 true", "drain a 1 false"}; !reflect.DeepEqual(f.said, want) {
-		t.Errorf("the scheduler was asked %v", f.said)
+	h.ok("POST", "/agents/a%201/heartbeat", `{"latency_ms":1.5}`, `{"status":"active","cancel_requested":[]}`)
+	if _, response, _ := h.send("GET", "/agents/a%201", nil); !strings.Contains(response, `"latency_ms":1.5}`) {
+		t.Errorf("the agent lacks the latency of its heartbeat: %s", response)
 	}
+
 	h.refusedAs(404, api.CodeAgentNotFound, "POST", "/agents/none/heartbeat", "")
 	h.refused(422, "POST", "/agents/a/heartbeat", `{"latency_ms":-1}`,
 		"Validation error in JSON body: [latency_ms: value -1 invalid, must be from 0 to 86400000]")
@@ -447,10 +543,30 @@ func TestRoutesOfAgents(t *testing.T) {
 		`Format error in JSON body: vectors[0]: expected a number at index 0, got "x"`)
 	h.ok("DELETE", "/agents/a%201", "", "true")
 	h.ok("GET", "/agents", "", `{"agents":[]}`)
+}
 
-	h.ok("POST", "/route", `{"queue":"q","vector":[1,0]}`, `{"agent_id":"a","policy":"nearest_then_least_loaded","took_us":0,"threshold":0,"candidates":[`+
-		`{"agent_id":"a","similarity":1,"load":{"score":0,"task_ratio":0,"latency_ratio":0,"latency_ms":0},"eligible":true}]}`)
-	h.refusedAs(422, api.CodeNoEligibleAgent, "POST", "/route", `{"queue":"strict"}`)
+// TestRegisterAgain checks that an agent learns which tasks it holds.
+func TestRegisterAgain(t *testing.T) {
+	h, s := startTasks(t, Options{})
+	s.addAgent()
+	id := s.addTask(api.NewTask{})
+	s.leaseTask()
+	s.addTask(api.NewTask{})
+
+	h.ok("PUT", "/agents/a", `{"queues":["q"]}`, `{"tasks":[`+h.shownTask(id.String())+`]}`)
+}
+
+func TestRoute(t *testing.T) {
+	h, _ := startTasks(t, Options{})
+	h.ok("PUT", "/queues/q", "", "true")
+	h.ok("PUT", "/agents/a", `{"queues":["q"],"vectors":[[1,0]]}`, "")
+	h.decided("POST", "/route", `{"queue":"q","vector":[1,0]}`, `{"agent_id":"a","policy":"nearest_then_least_loaded",`+
+		`"took_us":0,"threshold":0.95,"attempt":1,"candidates":[{"agent_id":"a","similarity":1,`+
+		`"load":{"score":0,"task_ratio":0,"latency_ratio":0,"latency_ms":0},"eligible":true}]}`)
+
+	h.ok("PUT", "/queues/strict", `{"routing":{"fallback":"reject"}}`, "true")
+	h.refusedAs(422, api.CodeNoEligibleAgent, "POST", "/queues/strict/tasks", `{"vector":[1,0]}`)
+	h.refusedAs(404, api.CodeQueueNotFound, "POST", "/route", `{"queue":"none"}`)
 	h.refused(422, "POST", "/route", `{"queue":"q","vector":[0]}`,
 		"Validation error in JSON body: [vector: no component differs from 0, so it has no direction]")
 }
@@ -458,13 +574,16 @@ func TestRoutesOfAgents(t *testing.T) {
 func TestStates(t *testing.T) {
 	h, _ := startTasks(t, Options{MaxBodyBytes: 1 << 10})
 	const s = "/states/a%2Fb"
-	put := func(body string, wantStatus int, wantETag string, header ...string) {
+	put := func(body string, wantStatus int, header ...string) (etag string) {
 		t.Helper()
 		status, response, got := h.send("PUT", s, strings.NewReader(body), header...)
-		if status != wantStatus || got.Get("ETag") != wantETag {
-			t.Errorf("PUT %v: %d, ETag %s, %s", header, status, got.Get("ETag"), response)
+		etag = got.Get("ETag")
+		if status != wantStatus || (etag != "") != (status == 200) {
+			t.Errorf("PUT %v: %d, ETag %s, %s", header, status, etag, response)
 		}
+		return etag
 	}
+	version := func(etag string) string { return strings.Trim(etag, `"`) }
 	get := func(path string, wantStatus int, wantBody, wantType string, header ...string) {
 		t.Helper()
 		status, response, got := h.send("GET", path, nil, header...)
@@ -472,69 +591,104 @@ func TestStates(t *testing.T) {
 			t.Errorf("GET %s %v: %d %.100s as %s", path, header, status, response, got.Get("Content-Type"))
 		}
 	}
+
 	h.refusedAs(404, api.CodeStateNotFound, "GET", s, "")
-	put("one", 200, `"1"`, "Content-Type", "text/x-notes", "If-None-Match", "*")
-	put("two", 409, "", "If-None-Match", "*")
+	h.refusedAs(404, api.CodeStateNotFound, "GET", s+"?since=1&wait_ms=1", "")
+	first := put("one", 200, "Content-Type", "text/x-notes", "If-None-Match", "*")
+	put("two", 409, "If-None-Match", "*")
 	get(s, 200, "one", "text/x-notes")
-	put("two", 200, `"2"`, "If-Match", `"1"`, "Content-Type", "")
-	put("three", 409, "", "If-Match", `"1"`)
-	put("three", 400, "", "If-Match", `*`)
-	put("three", 400, "", "If-None-Match", `"1"`)
-	put("three", 400, "", "If-None-Match", `*`, "If-Match", `"1"`)
+	second := put("two", 200, "If-Match", first, "Content-Type", "")
+	put("three", 409, "If-Match", first)
+	put("three", 400, "If-Match", `*`)
+	put("three", 400, "If-None-Match", first)
+	put("three", 400, "If-None-Match", `*`, "If-Match", first)
+
+	sinceSecond := s + "?since=" + version(second)
 	get(s, 200, "two", "application/octet-stream")
-	get(s, 200, "two", "", "If-None-Match", `"1"`)
-	get(s, 304, "", "", "If-None-Match", `"2"`)
-	get(s, 304, "", "", "If-None-Match", `W/"2"`)
-	get(s, 304, "", "", "If-None-Match", `"2"`, "Accept-Encoding", "gzip")
-	get(s+"?since=1", 200, "two", "")
-	get(s+"?since=2", 304, "", "")
-	get(s+"?since=2&wait_ms=1", 304, "", "")
+	get(s, 200, "two", "", "If-None-Match", first)
+	get(s, 304, "", "", "If-None-Match", second)
+	get(s, 304, "", "", "If-None-Match", "W/"+second)
+	get(s, 304, "", "", "If-None-Match", second, "Accept-Encoding", "gzip")
+	get(s+"?since="+version(first), 200, "two", "")
+	get(sinceSecond, 304, "", "")
+	get(sinceSecond+"&wait_ms=1", 304, "", "")
 	h.refused(400, "GET", s+"?since=x", "", `Format error in query parameters: since: expected an integer, got "x"`)
 
+	// The headers describe the present state, even if it is older than the client thinks.
+	for _, path := range []string{s, sinceSecond, s + "?since=999999999999"} {
+		_, _, header := h.send("GET", path, nil)
+		if header.Get("ETag") != second || header.Get("Last-Modified") != "Fri, 15 Jan 2027 08:00:00 GMT" {
+			t.Errorf("GET %s: got the headers %v, want the ETag %s and the time of the write", path, header, second)
+		}
+	}
+
 	var wg sync.WaitGroup
-	wg.Go(func() { get(s+"?since=2&wait_ms=30000", 200, "three", "") })
-	put("three", 200, `"3"`, "Content-Type", "text/plain")
+	wg.Go(func() { get(sinceSecond+"&wait_ms=30000", 200, "three", "") })
+	put("three", 200, "Content-Type", "text/plain")
 	wg.Wait()
 
 	// The limit for states is higher than the one for other bodies.
 	large := strings.Repeat("x", 1<<20)
-	put(large, 200, `"4"`)
+	put(large, 200)
 	get(s, 200, large, "")
 	h.refused(413, "PUT", "/queues/q", large, "Bad request: the body is larger than 1024 bytes")
-	put("", 200, `"5"`)
+	last := put("", 200)
 	get(s, 200, "", "")
 
-	status, response, _ := h.send("PUT", "/states/c?ttl_seconds=60", strings.NewReader("{}"),
+	status, response, header := h.send("PUT", "/states/c?ttl_seconds=60", strings.NewReader("{}"),
 		"Content-Type", "application/json")
-	if want := `{"key":"c","content_type":"application/json","version":6,"updated_at":"1970-01-01T00:00:01.000Z","expires_at":"1970-01-01T00:01:00.000Z","refs":0}`; status != 200 || result(t, response) != want {
+	want := `{"key":"c","content_type":"application/json","version":` + version(header.Get("ETag")) +
+		`,"updated_at":` + nowJSON + `,"expires_at":"2027-01-15T08:01:00.000Z","refs":0}`
+	if status != 200 || result(t, response) != want {
 		t.Errorf("%d %s, want %s", status, response, want)
 	}
 	h.refused(422, "PUT", "/states/c?ttl_seconds=-1", "",
 		"Validation error in query parameters: [ttl_seconds: value -1 invalid, must be from 0 to 315360000]")
 	h.refused(422, "PUT", "/states/"+strings.Repeat("x", api.MaxStateKeyBytes+1), "",
 		"Validation error in path parameters: [key: 4097 bytes, at most 4096 are accepted]")
-	h.ok("GET", "/states?prefix=a%2F", "", `{"next_after":null,"states":[{"key":"a/b","version":5,"updated_at":"1970-01-01T00:00:01.000Z","refs":0}]}`)
-	h.ok("GET", "/states?limit=1", "", `{"next_after":"a/b","states":[{"key":"a/b","version":5,"updated_at":"1970-01-01T00:00:01.000Z","refs":0}]}`)
+
+	listed := `[{"key":"a/b","version":` + version(last) + `,"updated_at":` + nowJSON + `,"refs":0}]`
+	h.ok("GET", "/states?prefix=a%2F", "", `{"next_after":null,"states":`+listed+`}`)
+	h.ok("GET", "/states?limit=1", "", `{"next_after":"a/b","states":`+listed+`}`)
 	h.ok("GET", "/states?after=c", "", `{"next_after":null,"states":[]}`)
-	h.refusedAs(409, api.CodeVersionConflict, "DELETE", s, "", "If-Match", `"4"`)
+	h.refusedAs(409, api.CodeVersionConflict, "DELETE", s, "", "If-Match", second)
 	h.ok("DELETE", s, "", "true")
 	h.ok("DELETE", s, "", "false")
 }
 
 func TestSeveralStates(t *testing.T) {
-	h, _ := startTasks(t, Options{})
-	h.ok("POST", "/states/write", `{"states":[{"key":"a/b","value":"b25l","content_type":"text/plain"},{"key":"c","value":"","if_version":0}]}`,
-		`{"states":[{"key":"a/b","content_type":"text/plain","version":1,"updated_at":"1970-01-01T00:00:01.000Z","refs":0},{"key":"c","version":2,"updated_at":"1970-01-01T00:00:01.000Z","refs":0}]}`)
-	h.ok("POST", "/states/read", `{"keys":["c","absent","a/b"]}`,
-		`{"states":[{"key":"c","version":2,"updated_at":"1970-01-01T00:00:01.000Z","refs":0,"value":""},{"key":"a/b","content_type":"text/plain","version":1,"updated_at":"1970-01-01T00:00:01.000Z","refs":0,"value":"b25l"}],"next_after":null}`)
-	h.refusedAs(409, api.CodeVersionConflict, "POST", "/states/write", `{"states":[{"key":"c","delete":true,"if_version":1}]}`)
-	h.ok("POST", "/states/write", `{"states":[{"key":"c","delete":true,"if_version":2}]}`, `{"states":[]}`)
+	h, s := startTasks(t, Options{})
+	version := func(key string) uint64 {
+		t.Helper()
+		state, err := s.States().Get(t.Context(), key)
+		testutil.Must(t, err)
+		return state.Version
+	}
+	fields := func(key string) string {
+		t.Helper()
+		return fmt.Sprintf(`"version":%d,"updated_at":%s,"refs":0`, version(key), nowJSON)
+	}
+
+	status, response, _ := h.send("POST", "/states/write",
+		strings.NewReader(`{"states":[{"key":"a/b","value":"b25l","content_type":"text/plain"},{"key":"c","value":"","if_version":0}]}`))
+	want := `{"states":[{"key":"a/b","content_type":"text/plain",` + fields("a/b") + `},{"key":"c",` + fields("c") + `}]}`
+	if status != 200 || result(t, response) != want {
+		t.Errorf("%d %s, want %s", status, response, want)
+	}
+	h.ok("POST", "/states/read", `{"keys":["c","absent","a/b"]}`, `{"states":[{"key":"c",`+fields("c")+`,"value":""},`+
+		`{"key":"a/b","content_type":"text/plain",`+fields("a/b")+`,"value":"b25l"}],"next_after":null}`)
+
+	const deletion = `{"states":[{"key":"c","delete":true,"if_version":%d}]}`
+	h.refusedAs(409, api.CodeVersionConflict, "POST", "/states/write", fmt.Sprintf(deletion, version("c")+1))
+	h.ok("POST", "/states/write", fmt.Sprintf(deletion, version("c")), `{"states":[]}`)
 	h.ok("POST", "/states/read", `{"keys":["c"]}`, `{"states":[],"next_after":null}`)
+
 	h.ok("POST", "/states/write", `{"states":[{"key":"t","text":"done"},{"key":"j","text":"[1]","content_type":"application/json"},{"key":"b","value":"done","content_type":"image/png"}]}`, "")
 	h.ok("POST", "/states/read", `{"keys":["t","j","b"]}`, `{"states":[`+
-		`{"key":"t","content_type":"text/plain; charset=utf-8","version":3,"updated_at":"1970-01-01T00:00:01.000Z","refs":0,"value":"ZG9uZQ=="},`+
-		`{"key":"j","content_type":"application/json","version":4,"updated_at":"1970-01-01T00:00:01.000Z","refs":0,"value":"WzFd"},`+
-		`{"key":"b","content_type":"image/png","version":5,"updated_at":"1970-01-01T00:00:01.000Z","refs":0,"value":"done"}],"next_after":null}`)
+		`{"key":"t","content_type":"text/plain; charset=utf-8",`+fields("t")+`,"value":"ZG9uZQ=="},`+
+		`{"key":"j","content_type":"application/json",`+fields("j")+`,"value":"WzFd"},`+
+		`{"key":"b","content_type":"image/png",`+fields("b")+`,"value":"done"}],"next_after":null}`)
+
 	for _, text := range []string{"done", "DATA", "test1234", "hello world"} { // not all are valid Base64
 		body := `{"states":[{"key":"a","value":"` + text + `"}]}`
 		if status, response, _ := h.send("POST", "/states/write", strings.NewReader(body)); status/100 != 4 || !strings.Contains(response, "give plain text as text") {
@@ -548,8 +702,8 @@ func TestSeveralStates(t *testing.T) {
 	}
 	h.refused(422, "POST", "/states/read", `{"keys":[]}`, "Validation error in JSON body: [keys: 0 of them, must be from 1 to 1000]")
 
-	// A response ends when its values are large enough.
-	large := strings.Repeat("x", statesReadBytes/2)
+	// A response ends when its values have 32 MiB.
+	large := strings.Repeat("x", 16<<20)
 	for _, key := range []string{"1", "2", "3"} {
 		if status, response, _ := h.send("PUT", "/states/"+key, strings.NewReader(large)); status != 200 {
 			t.Fatalf("%d %s", status, response)
@@ -566,32 +720,47 @@ func TestSeveralStates(t *testing.T) {
 // even if only one request may be served at a time. Waiting requests and streams must end when the
 // server shuts down.
 func TestWaitingTakesNoPlace(t *testing.T) {
-	h, f := startTasks(t, Options{MaxConcurrentCalls: 1})
-	f.addTask(api.Task{ID: taskID(t, taskA), Status: api.TaskRunning})
-	waiting := make(chan struct{})
-	f.lease = func(ctx context.Context, _ api.LeaseRequest) ([]api.Task, error) {
-		waiting <- struct{}{}
-		<-ctx.Done()
-		return nil, nil
-	}
-	f.events = func(ctx context.Context, _ string, _ api.TaskID, _ uint64, _ func(api.TaskEvent) error) error {
-		waiting <- struct{}{}
-		<-ctx.Done()
-		return ctx.Err()
-	}
+	h, s := startTasks(t, Options{MaxConcurrentCalls: 1})
+	s.addAgent()
+	id := s.addTask(api.NewTask{}).String()
+	s.leaseTask()
+	state, err := s.States().Put(t.Context(), "k", []byte("v"), api.StateWrite{})
+	testutil.Must(t, err)
+
 	var wg sync.WaitGroup
-	for range 3 {
-		wg.Go(func() { h.ok("POST", "/tasks/lease", `{"agent_id":"a","wait_ms":30000}`, `{"tasks":[]}`) })
-		<-waiting
+	polls := int64(0)
+	poll := func(method, path, body string, wantStatus int, wantPart string) {
+		wg.Go(func() {
+			status, response, _ := h.send(method, path, strings.NewReader(body))
+			if status != wantStatus || !strings.Contains(response, wantPart) {
+				t.Errorf("%s %s: got %d %s, want %d with %s", method, path, status, response, wantStatus, wantPart)
+			}
+		})
+		polls++
+		testutil.Eventually(t, path+" to wait", func() bool {
+			return h.srv.limiter.waiting.Load() == polls && h.srv.limiter.calls.Load() == 0
+		})
 	}
-	wg.Go(func() {
-		status, response, _ := h.send("GET", "/tasks/"+taskA+"/events", nil)
-		if status != 200 || response != ": these are the events\n\n" {
-			t.Errorf("%d %q", status, response)
-		}
-	})
-	<-waiting
-	h.ok("GET", "/tasks/"+taskA+"/result", "", "")
+	const running = `"status":"running"`
+	for range 3 {
+		poll("POST", "/tasks/lease", `{"agent_id":"a","wait_ms":30000}`, 200, `{"tasks":[]}`)
+	}
+	poll("GET", "/tasks/"+id+"/result?wait_ms=30000", "", 200, running)
+	poll("GET", "/tasks/"+id+"/run?wait_ms=30000", "", 200, running)
+	poll("POST", "/tasks/results", `{"task_ids":["`+id+`"],"wait_ms":30000}`, 200, running)
+	poll("GET", fmt.Sprintf("/states/k?since=%d&wait_ms=30000", state.Version), "", 304, "")
+
+	for _, path := range []string{"/tasks/" + id + "/events", "/tasks/" + id + "/stream", "/tasks/" + id + "/run/stream", "/events"} {
+		events := h.follow(path, "")
+		wg.Go(func() {
+			if got, err := io.ReadAll(events); err != nil || string(got) != beginOfEvents {
+				t.Errorf("GET %s: got %q (%v), want no events", path, got, err)
+			}
+		})
+	}
+	testutil.Eventually(t, "the streams to give up their places", func() bool { return h.srv.limiter.calls.Load() == 0 })
+	h.ok("GET", "/tasks/"+id+"/result", "", "")
+
 	ctx, cancel := context.WithTimeout(t.Context(), testutil.Timeout)
 	defer cancel()
 	if err := h.srv.Shutdown(ctx); err != nil {
@@ -607,32 +776,34 @@ func TestWaitingTakesNoPlace(t *testing.T) {
 // of a task ends when the task does.
 func TestKeepAlive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFakeScheduler()
-		f.events = func(ctx context.Context, _ string, _ api.TaskID, _ uint64, _ func(api.TaskEvent) error) error {
-			<-ctx.Done()
-			return ctx.Err()
-		}
-		id := api.TaskID{1}
-		f.addTask(api.Task{ID: id, Status: api.TaskRunning})
-		e := new(eventsAPI).newEventStream(&request{scheduler: f, serving: t.Context()}, eventsOf(f, "", id), 0, func() {})
+		s := newScheduler(t)
+		id := s.addTask(api.NewTask{})
+		e := new(eventsAPI).newEventStream(&request{serving: t.Context()}, eventsOf(s.Tasks(), "", id), 0, func() {})
 		defer e.stop()
+
 		begun := time.Now()
-		for i := range 3 {
-			if i == 2 {
-				f.addTask(api.Task{ID: id, Status: api.TaskCompleted})
-			}
+		for i := range 2 {
 			e.await()
-			if took := time.Since(begun); took != time.Duration(i+1)*keepAlive ||
-				string(e.pending) != ": nothing new\n\n" || e.over != (i == 2) {
+			took := time.Since(begun)
+			if took != time.Duration(i+1)*keepAlive || string(e.pending) != ": nothing new\n\n" || e.over {
 				t.Errorf("after %v: %q, over %v", took, e.pending, e.over)
 			}
+		}
+
+		testutil.Must(t, testutil.ErrOf(s.Tasks().Cancel(t.Context(), id)))
+		e.await()
+		if !strings.Contains(string(e.pending), "event: cancelled\n") {
+			t.Errorf("got %q, want the task's last event", e.pending)
+		}
+		e.await()
+		if !e.over || len(e.pending) > 0 {
+			t.Errorf("got %q, want the end of the stream", e.pending)
 		}
 	})
 }
 
 func TestWaitingIsBounded(t *testing.T) {
-	h, f := startTasks(t, Options{})
-	f.addTask(api.Task{ID: taskID(t, taskA), Status: api.TaskRunning})
+	h, _ := startTasks(t, Options{})
 	h.srv.limiter.waiting.Add(maxWaiting)
 	h.refused(429, "POST", "/tasks/lease", `{"agent_id":"a","wait_ms":1}`,
 		"Too many requests: more than 16384 requests wait")
@@ -645,81 +816,105 @@ func TestWaitingIsBounded(t *testing.T) {
 	}
 }
 
-func TestEvents(t *testing.T) {
-	h, f := startTasks(t, Options{})
-	id := taskID(t, taskA)
-	f.addTask(api.Task{ID: id, Queue: "q", Status: api.TaskRunning})
-	f.queues["q"] = api.DefaultQueueConfig()
-	log := []api.TaskEvent{{ID: 5, Type: "started", TaskID: id, Queue: "q", Status: api.TaskRunning, Attempt: 1},
-		{ID: 8, Type: "completed", TaskID: id, Queue: "q", Status: api.TaskCompleted, Attempt: 1}}
-	cancelled := make(chan struct{}, 1)
-	f.events = func(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error {
-		if after == 1 {
-			return api.Refuse(api.KindNotFound, api.CodeEventsCompacted, "the events up to 4 are gone")
-		}
-		for _, event := range log {
-			if event.ID > after && (queue == "" || queue == event.Queue) &&
-				(task == (api.TaskID{}) || task == event.TaskID) {
-				if err := fn(event); err != nil {
-					return err
-				}
-			}
-		}
-		if after == 3 {
-			return errors.New("out of luck")
-		}
-		<-ctx.Done()
-		cancelled <- struct{}{}
-		return ctx.Err()
+// beginOfEvents is the comment with which each stream of events begins.
+const beginOfEvents = ": these are the events\n\n"
+
+// follow requests the events after an id, and returns the body as soon as the server has sent the
+// header. The client leaves when the test ends.
+func (h *harness) follow(path, after string) io.Reader {
+	h.t.Helper()
+	request, err := http.NewRequestWithContext(h.t.Context(), "GET", "http://"+h.addr+path, nil)
+	testutil.Must(h.t, err)
+	request.Header.Set("Last-Event-ID", after)
+
+	response, err := h.http.Do(request)
+	testutil.Must(h.t, err)
+	h.t.Cleanup(func() { response.Body.Close() })
+	if response.StatusCode != 200 {
+		h.t.Fatalf("GET %s: got status %d, want 200", path, response.StatusCode)
 	}
-	const begin = ": these are the events\n\n"
-	const started = "id: 5\nevent: started\ndata: {\"id\":5,\"type\":\"started\",\"time\":\"1970-01-01T00:00:00.000Z\",\"task_id\":\"" + taskA +
-		"\",\"queue\":\"q\",\"status\":\"running\",\"attempt\":1}\n\n"
-	const completed = "id: 8\nevent: completed\ndata: {\"id\":8,\"type\":\"completed\",\"time\":\"1970-01-01T00:00:00.000Z\",\"task_id\":\"" + taskA +
-		"\",\"queue\":\"q\",\"status\":\"completed\",\"attempt\":1}\n\n"
+	return response.Body
+}
+
+// eventID matches the line with the id of an event.
+var eventID = regexp.MustCompile(`(?m)^id: (\d+)$`)
+
+func TestEvents(t *testing.T) {
+	h, s := startTasks(t, Options{})
+	s.addAgent()
+	id := s.addTask(api.NewTask{})
+	path := "/tasks/" + id.String() + "/events"
+
+	// The stream of a task ends with the task.
+	live := h.follow(path, "")
+	s.endAttempt(s.leaseTask(), api.TaskCall{Kind: api.CallComplete})
+	got, err := io.ReadAll(live)
+	testutil.Must(t, err)
+	ids := eventID.FindAllStringSubmatch(string(got), -1)
+	if len(ids) != 2 {
+		t.Fatalf("got %q, want 2 events", got)
+	}
+	event := func(number, kind, status string) string {
+		return "id: " + number + "\nevent: " + kind + "\n" + `data: {"id":` + number + `,"type":"` + kind + `","time":` + nowJSON +
+			`,"task_id":"` + id.String() + `","queue":"q","status":"` + status + `","attempt":1,"agent_id":"a"}` + "\n\n"
+	}
+	leasedID := ids[0][1]
+	completedID := ids[1][1]
+	leased := event(leasedID, "leased", "running")
+	completed := event(completedID, "completed", "completed")
+	if want := beginOfEvents + leased + completed; string(got) != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+
 	whole := func(path, after, want string) {
 		t.Helper()
 		status, response, header := h.send("GET", path, nil, "Last-Event-ID", after)
-		if status != 200 || response != want || header.Get("Content-Type") != "text/event-stream" ||
-			header.Get("Cache-Control") != "no-store" {
+		if status != 200 || response != beginOfEvents+want {
 			t.Errorf("GET %s after %s: %d %q, want %q", path, after, status, response, want)
 		}
+		if header.Get("Content-Type") != "text/event-stream" || header.Get("Cache-Control") != "no-store" {
+			t.Errorf("GET %s after %s: the headers are %v", path, after, header)
+		}
 	}
-	whole("/tasks/"+taskA+"/events", "4", begin+started+completed) // until the task ends
-	whole("/tasks/"+taskA+"/events", "5", begin+completed)         // continues after event 5
-	<-cancelled
-	<-cancelled
-	whole("/events?queue=q", "3", begin+started+completed+
-		"event: error\ndata: {\"error\":\"Service internal error: the server's log has the details\"}\n\n")
-	h.refusedAs(410, api.CodeEventsCompacted, "GET", "/tasks/"+taskA+"/events", "", "Last-Event-ID", "1")
+	whole(path, leasedID, completed)
+	whole(path, completedID, "") // the stream of a finished task ends at once
+	whole(path, "", "")
+
+	h.refusedAs(410, api.CodeEventsCompacted, "GET", path, "", "Last-Event-ID", "1")
 	h.refusedAs(404, api.CodeTaskNotFound, "GET", "/tasks/"+taskB+"/events", "")
 	h.refusedAs(404, api.CodeQueueNotFound, "GET", "/events?queue=none", "")
 	h.refusedAs(400, "", "GET", "/events", "", "Last-Event-ID", "x")
 
-	// A stream goes on until the client leaves. The server notices this when it sends something.
-	ctx, leave := context.WithCancel(t.Context())
-	request, err := http.NewRequestWithContext(ctx, "GET", "http://"+h.addr+"/events", nil)
-	if err != nil {
-		t.Fatal(err)
+	// The stream of all tasks goes on until the client leaves.
+	all := h.follow("/events", leasedID)
+	s.addTask(api.NewTask{})
+	want := beginOfEvents + completed + "id: "
+	if got, err := io.ReadAll(io.LimitReader(all, int64(len(want)))); err != nil || string(got) != want {
+		t.Errorf("got %q (%v), want %q", got, err, want)
 	}
-	resp, err := h.http.Do(request)
-	if err != nil {
-		t.Fatal(err)
-	}
-	lines := bufio.NewReader(resp.Body)
-	for _, want := range strings.SplitAfter(begin+started+completed, "\n") {
-		if got, err := io.ReadAll(io.LimitReader(lines, int64(len(want)))); err != nil || string(got) != want {
-			t.Errorf("%q, %v", got, err)
-		}
-	}
-	leave()
-	resp.Body.Close()
+}
 
-	// The stream of a finished task ends at once.
-	f.addTask(api.Task{ID: id, Status: api.TaskCompleted})
-	log = nil
-	whole("/tasks/"+taskA+"/events", "8", begin)
-	<-cancelled
+// TestErrorAfterEvents checks that a stream reports an error that comes too late for a status.
+func TestErrorAfterEvents(t *testing.T) {
+	h, s := startTasks(t, Options{})
+	s.events = func(_ context.Context, source api.EventSource, fn func(api.TaskEvent) error) error {
+		event := api.TaskEvent{ID: source.After + 1, Type: "started", TaskID: taskID(t, taskA), Queue: source.Queue,
+			Status: api.TaskRunning, Attempt: 1}
+		if err := fn(event); err != nil {
+			return err
+		}
+		return errors.New("out of luck")
+	}
+	h.ok("PUT", "/queues/q", "", "true")
+
+	const want = beginOfEvents + "id: 5\nevent: started\n" +
+		`data: {"id":5,"type":"started","time":"1970-01-01T00:00:00.000Z","task_id":"` + taskA +
+		`","queue":"q","status":"running","attempt":1}` + "\n\nevent: error\n" +
+		`data: {"error":"Service internal error: the server's log has the details"}` + "\n\n"
+	status, got, _ := h.send("GET", "/events?queue=q", nil, "Last-Event-ID", "4")
+	if status != 200 || got != want {
+		t.Errorf("got %d %q, want %q", status, got, want)
+	}
 }
 
 func TestParseETag(t *testing.T) {

@@ -21,10 +21,10 @@ import (
 // fakeTeams has teams on the nodes 1 to copies. All teams share the same tasks, or another server
 // leads them.
 type fakeTeams struct {
-	teams  map[string]api.Team
-	tasks  Scheduler
-	leader *Server      // used if tasks is nil
-	held   atomic.Int32 // number of users of tasks that have not released them
+	teams     map[string]api.Team
+	scheduler Scheduler
+	leader    *Server      // used if scheduler is nil
+	held      atomic.Int32 // number of users of scheduler that have not released it
 }
 
 func (f *fakeTeams) Create(_ context.Context, name string, copies int) error {
@@ -64,11 +64,11 @@ func (f *fakeTeams) Get(_ context.Context, name string) (api.Team, error) {
 }
 
 func (f *fakeTeams) Led(context.Context, api.Team) (*backend.Team, func(), error) {
-	if f.tasks == nil {
+	if f.scheduler == nil {
 		return nil, nil, nil
 	}
 	f.held.Add(1)
-	return &backend.Team{Tasks: f.tasks}, func() { f.held.Add(-1) }, nil
+	return &backend.Team{Scheduler: f.scheduler}, func() { f.held.Add(-1) }, nil
 }
 
 func (f *fakeTeams) Forward(ctx context.Context, _ api.Team, request []byte) ([]byte, error) {
@@ -84,13 +84,13 @@ func (f *fakeTeams) Connect(context.Context, api.Team) (net.Conn, error) {
 // TestTeams checks what a server reports about teams, and that the same requests reach a team's
 // tasks whether the server leads the team or not.
 func TestTeams(t *testing.T) {
-	tasks := newFakeScheduler()
-	tasks.events = func(_ context.Context, _ string, _ api.TaskID, _ uint64, fn func(api.TaskEvent) error) error {
+	tasks := newScheduler(t)
+	tasks.events = func(_ context.Context, _ api.EventSource, fn func(api.TaskEvent) error) error {
 		return fn(api.TaskEvent{ID: 7, Type: "submitted"})
 	}
-	lead := &fakeTeams{teams: map[string]api.Team{}, tasks: tasks}
+	lead := &fakeTeams{teams: map[string]api.Team{}, scheduler: tasks}
 	leader := start(t, oracle.New(), Options{APIKey: "secret", ReadOnlyAPIKey: "reader", Teams: lead,
-		Cluster: newFakeCluster(), Scheduler: newFakeScheduler()})
+		Cluster: newFakeCluster(), Scheduler: newScheduler(t)})
 	leader.key = "secret"
 	leader.ok("PUT", "/teams/a", `{"replication_factor": 2}`, `true`)
 	leader.ok("PUT", "/teams/b", `{"replication_factor": 1}`, `true`)
@@ -113,7 +113,7 @@ func TestTeams(t *testing.T) {
 			t.Errorf("events of a team: %s", response)
 		}
 		h.refused(404, "GET", "/teams/c/queues", "", `Not found: there is no team "c"`)
-		h.refused(404, "GET", "/teams/a/queues/other", "", `Not found: queue "other" does not exist`)
+		h.refused(404, "GET", "/teams/a/queues/other", "", `Not found: there is no queue "other"`)
 		if status, _, _ := h.send("GET", "/teams/a/collections", nil); status != 404 {
 			t.Errorf("collections of a team: %d", status)
 		}
@@ -157,12 +157,12 @@ func TestMCPOfTeam(t *testing.T) {
 	}
 	teams := map[string]api.Team{"a": {Name: "a"}}
 	leader := start(t, oracle.New(), Options{APIKey: "secret", JWTRBAC: true, MCP: tool("cluster's leader"),
-		Teams: &fakeTeams{teams: teams}, Cluster: newFakeCluster(), Scheduler: newFakeScheduler()})
+		Teams: &fakeTeams{teams: teams}, Cluster: newFakeCluster(), Scheduler: newScheduler(t)})
 	c := newFakeCluster()
 	c.leads = false
 	h := start(t, oracle.New(), Options{APIKey: "secret", JWTRBAC: true, MCP: tool("team's leader"),
-		Teams: &fakeTeams{teams: teams, tasks: newFakeScheduler()}, Cluster: followingCluster{c, leader.srv},
-		Scheduler: newFakeScheduler()})
+		Teams: &fakeTeams{teams: teams, scheduler: newScheduler(t)}, Cluster: followingCluster{c, leader.srv},
+		Scheduler: newScheduler(t)})
 	h.key = signed(t, "secret", token.Claims{Teams: []token.Team{{Name: "a", Access: token.Write}}})
 	f := func(team, message, want string) {
 		t.Helper()
@@ -199,10 +199,9 @@ var taskRoutes = func() (all []route) {
 // TestTokensOfTeams sends tokens for a team, and for a queue of a team, to all routes that exist
 // for each team: below that team, below another one, and without a team.
 func TestTokensOfTeams(t *testing.T) {
-	tasks := newFakeScheduler()
-	tasks.lease = func(context.Context, api.LeaseRequest) ([]api.Task, error) { return nil, nil }
-	tasks.events = func(context.Context, string, api.TaskID, uint64, func(api.TaskEvent) error) error { return nil }
-	teams := &fakeTeams{teams: map[string]api.Team{"a": {Name: "a"}, "b": {Name: "b"}}, tasks: tasks}
+	tasks := newScheduler(t)
+	tasks.events = func(context.Context, api.EventSource, func(api.TaskEvent) error) error { return nil }
+	teams := &fakeTeams{teams: map[string]api.Team{"a": {Name: "a"}, "b": {Name: "b"}}, scheduler: tasks}
 	h := start(t, oracle.New(), Options{APIKey: "secret", JWTRBAC: true, Teams: teams, Scheduler: tasks})
 	f := func(of string, c token.Claims, opens func(rt *route) bool) {
 		t.Helper()

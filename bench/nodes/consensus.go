@@ -136,12 +136,12 @@ func (o Operation) prepare(ctx context.Context, leader *node.Node) (writer, erro
 			for i := range tasks {
 				tasks[i].Payload = payloads[i]
 			}
-			out, err := leader.Tasks().Submit(ctx, queue, tasks)
+			out, err := leader.Scheduler().Tasks().Submit(ctx, queue, tasks)
 			for i := range out {
 				err = cmp.Or(err, out[i].Err)
 			}
 			return err
-		}, leader.Tasks().PutQueue(ctx, queue, config)
+		}, leader.Scheduler().Queues().Put(ctx, queue, config)
 	}
 	config := api.DefaultCollectionConfig(1, api.Dot)
 	config.Params.Vectors = nil

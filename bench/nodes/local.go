@@ -41,7 +41,7 @@ func (l Local) Run(fn func(*daemon.Daemon) error) (err error) {
 // process (direct calls), tcp or http.
 func (l Local) Tasks(ctx context.Context, b bench.Tasks, protocols []string, progress func(string)) (report bench.TasksReport, err error) {
 	err = l.Run(func(d *daemon.Daemon) error {
-		b.Node = d.Node().Tasks()
+		b.Scheduler = d.Node().Scheduler()
 		for _, name := range protocols {
 			p, err := protocol(d, name)
 			if err != nil {
@@ -60,7 +60,9 @@ func protocol(d *daemon.Daemon, name string) (bench.Protocol, error) {
 	p := bench.Protocol{Name: name}
 	switch name {
 	case "process":
-		p.Dial = func(context.Context) (bench.TaskClient, io.Closer, error) { return d.Node().Tasks(), nil, nil }
+		p.Dial = func(context.Context) (bench.TaskClient, io.Closer, error) {
+			return d.Node().Scheduler().Tasks(), nil, nil
+		}
 	case "tcp":
 		p.Dial = func(ctx context.Context) (bench.TaskClient, io.Closer, error) {
 			c, err := client.DialTCP(ctx, d.Address(name), client.TCPOptions{Attempts: bench.Attempts})

@@ -20,8 +20,8 @@ import (
 
 // Bench measures public data sets, or a user's own requests.
 type Bench struct {
-	Engine backend.Engine
-	Tasks  backend.Scheduler
+	Engine    backend.Engine
+	Scheduler backend.Scheduler
 
 	Data string   // the folder with the public data sets
 	Sets []string // nil: the usual sets

@@ -85,17 +85,17 @@ func (b *Bench) measureDesk(ctx context.Context, d desk, situation string) (row 
 	if slices.ContainsFunc(d.requests, func(r request) bool { return r.agent == "" }) {
 		config.Routing.Fallback = "reject"
 	}
-	if err := b.Tasks.PutQueue(ctx, queue, config); err != nil {
+	if err := b.Scheduler.Queues().Put(ctx, queue, config); err != nil {
 		return row, err
 	}
 	cleanup := context.WithoutCancel(ctx)
-	defer func() { err = errors.Join(err, b.Tasks.DeleteQueue(cleanup, queue, true)) }()
+	defer func() { err = errors.Join(err, b.Scheduler.Queues().Delete(cleanup, queue, true)) }()
 	for i, agent := range t.agents {
-		if err := b.Tasks.RegisterAgent(ctx, agentID(i), api.AgentConfig{Queues: []string{queue}, Texts: d.texts[agent],
+		if err := b.Scheduler.Agents().Register(ctx, agentID(i), api.AgentConfig{Queues: []string{queue}, Texts: d.texts[agent],
 			LeaseTTLSeconds: api.MaxLeaseSeconds}); err != nil {
 			return row, fmt.Errorf("agent %.80q: %w", agent, err)
 		}
-		defer func() { err = errors.Join(err, b.Tasks.RemoveAgent(cleanup, agentID(i))) }()
+		defer func() { err = errors.Join(err, b.Scheduler.Agents().Remove(cleanup, agentID(i))) }()
 	}
 	load, loaded := strings.CutPrefix(situation, "load")
 	if loaded {
@@ -123,7 +123,7 @@ func (b *Bench) measureDesk(ctx context.Context, d desk, situation string) (row 
 func (t *trial) ask(ctx context.Context) ([]string, error) {
 	chosen := make([]string, len(t.requests))
 	return chosen, bench.Each(ctx, askers, len(chosen), func(i int) error {
-		d, err := t.Tasks.Route(ctx, api.RouteRequest{Queue: queue, Text: t.requests[i].text, Limit: 1})
+		d, err := t.Scheduler.Router().Route(ctx, api.RouteRequest{Queue: queue, Text: t.requests[i].text, Limit: 1})
 		chosen[i] = t.label(d.AgentID)
 		return err
 	})
@@ -161,7 +161,7 @@ func (t *trial) score(chosen []string) Row {
 }
 
 func (t *trial) submit(ctx context.Context, n api.NewTask) (api.TaskID, error) {
-	out, err := t.Tasks.Submit(ctx, queue, []api.NewTask{n})
+	out, err := t.Scheduler.Tasks().Submit(ctx, queue, []api.NewTask{n})
 	if err != nil {
 		return api.TaskID{}, err
 	}
@@ -170,7 +170,7 @@ func (t *trial) submit(ctx context.Context, n api.NewTask) (api.TaskID, error) {
 
 // take lets an agent lease a task that waits for it, and answer with a call.
 func (t *trial) take(ctx context.Context, agent string, c api.TaskCall) error {
-	held, err := t.Tasks.Lease(ctx, api.LeaseRequest{AgentID: agent, WaitMS: api.MaxLeaseWaitMillis})
+	held, err := t.Scheduler.Tasks().Lease(ctx, api.LeaseRequest{AgentID: agent, WaitMS: api.MaxLeaseWaitMillis})
 	if err != nil || len(held) == 0 {
 		return cmp.Or(err, ctx.Err(), fmt.Errorf("agent %.80q did not get its task", t.label(agent)))
 	}
@@ -179,7 +179,7 @@ func (t *trial) take(ctx context.Context, agent string, c api.TaskCall) error {
 
 func (t *trial) end(ctx context.Context, task *api.Task, c api.TaskCall) error {
 	c.ID, c.LeaseID = task.ID, task.LeaseID
-	out, err := t.Tasks.Call(ctx, []api.TaskCall{c})
+	out, err := t.Scheduler.Tasks().Call(ctx, []api.TaskCall{c})
 	if err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ var completion = api.TaskCall{Kind: api.CallComplete}
 func (t *trial) warmUp(ctx context.Context) error {
 	rng := newRandom()
 	for i := range t.agents {
-		if _, err := t.Tasks.HeartbeatAgent(agentID(i), api.AgentHeartbeat{LatencyMS: 2000 + 2000*rng.Float64()}); err != nil {
+		if _, err := t.Scheduler.Agents().Heartbeat(ctx, agentID(i), api.AgentHeartbeat{LatencyMS: 2000 + 2000*rng.Float64()}); err != nil {
 			return err
 		}
 		if _, err := t.submit(ctx, api.NewTask{AgentID: agentID(i)}); err != nil {
@@ -202,12 +202,10 @@ func (t *trial) warmUp(ctx context.Context) error {
 			return err
 		}
 	}
-	info, err := t.Tasks.Queue(queue)
-	if err != nil {
-		return err
-	}
-	info.Config.Routing.LatencyReferenceMS = 3000 // the queue has seen only tasks that took no time
-	return t.Tasks.PutQueue(ctx, queue, info.Config)
+
+	// The queue has seen only tasks that took no time.
+	reference := []byte(`{"routing": {"latency_reference_ms": 3000}}`)
+	return t.Scheduler.Queues().Patch(ctx, queue, api.QueuePatch{Settings: reference})
 }
 
 // learn submits tasks one after the other. An agent completes its own tasks and hands back others.
@@ -219,7 +217,7 @@ func (t *trial) learn(ctx context.Context) error {
 			switch agent, err = t.awaited(ctx); {
 			case err != nil:
 			case agent == "" || tries == handBacksMax:
-				_, err = t.Tasks.Cancel(ctx, id)
+				_, err = t.Scheduler.Tasks().Cancel(ctx, id)
 				done = true
 			default:
 				done, err = t.attend(ctx, agent, lesson)
@@ -234,7 +232,7 @@ func (t *trial) learn(ctx context.Context) error {
 
 // awaited returns the agent for which the queue's only task waits, or "" if it fits nobody.
 func (t *trial) awaited(ctx context.Context) (string, error) {
-	trades, err := t.Tasks.Trades(ctx, queue)
+	trades, err := t.Scheduler.Router().Trades(ctx, queue)
 	if err != nil || trades[0].Waiting == 0 {
 		return "", err
 	}
@@ -244,7 +242,7 @@ func (t *trial) awaited(ctx context.Context) (string, error) {
 // attend lets an agent complete the task of a lesson or hand it back. The agent may get nothing,
 // if the queue has just learned something.
 func (t *trial) attend(ctx context.Context, agent string, lesson request) (completed bool, err error) {
-	held, err := t.Tasks.Lease(ctx, api.LeaseRequest{AgentID: agent})
+	held, err := t.Scheduler.Tasks().Lease(ctx, api.LeaseRequest{AgentID: agent})
 	switch {
 	case err != nil || len(held) == 0:
 		return false, err
@@ -271,7 +269,7 @@ func (t *trial) work(ctx context.Context, busy float64) (chosen []string, wait t
 	for i, agent := range t.agents {
 		workers.Go(func() {
 			for ctx.Err() == nil {
-				held, err := t.Tasks.Lease(ctx, api.LeaseRequest{AgentID: agentID(i), WaitMS: api.MaxLeaseWaitMillis})
+				held, err := t.Scheduler.Tasks().Lease(ctx, api.LeaseRequest{AgentID: agentID(i), WaitMS: api.MaxLeaseWaitMillis})
 				if err == nil && len(held) > 0 {
 					n, _ := strconv.Atoi(string(held[0].Payload)) // written below
 					mu.Lock()

@@ -29,7 +29,7 @@ func newBench(t *testing.T) *Bench {
 			t.Error(err)
 		}
 	})
-	return &Bench{Engine: n.Engine(), Tasks: n.Tasks(), Examples: 10, RunTime: time.Millisecond}
+	return &Bench{Engine: n.Engine(), Scheduler: n.Scheduler(), Examples: 10, RunTime: time.Millisecond}
 }
 
 func run(t *testing.T, b *Bench) Report {

@@ -180,7 +180,7 @@ func (s *Settings) routing(ctx context.Context, show shower) (result Result, err
 		Duration: 2 * s.Duration}
 	var report bench.RouteReport
 	err = s.local().Run(func(d *daemon.Daemon) error {
-		b.Node = d.Node().Tasks()
+		b.Scheduler = d.Node().Scheduler()
 		report, err = b.Run(ctx, show)
 		return err
 	})

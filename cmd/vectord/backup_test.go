@@ -91,7 +91,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if err := n.Engine().CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: []byte(`1`)}}); err != nil {
+	if _, err := n.Scheduler().Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: []byte(`1`)}}); err != nil {
 		t.Fatal(err)
 	}
 	s3 := httptest.NewServer(&fakeS3{objects: map[string][]byte{}, parts: map[string][]byte{}})
@@ -115,7 +115,7 @@ func TestBackupAndRestore(t *testing.T) {
 		if _, err := again.Engine().CollectionInfo("c"); err != nil {
 			t.Error(err)
 		}
-		if q, err := again.Tasks().Queue("q"); err != nil || q.Counts[api.TaskQueued] != 1 {
+		if q, err := again.Scheduler().Queues().Get(t.Context(), "q"); err != nil || q.Counts[api.TaskQueued] != 1 {
 			t.Errorf("queue after a restore: %+v: %v", q, err)
 		}
 		if err := again.Close(); err != nil {

@@ -57,7 +57,7 @@ func (c *benchRelevanceCmd) Run(s *session) error {
 	server := nodes.Local{Below: c.DataDir, Stderr: s.Stderr, Node: node.Config{Embedder: embedder}}
 	return server.Run(func(d *daemon.Daemon) error {
 		n := d.Node()
-		b := relevance.Bench{Engine: n.Engine(), Tasks: n.Tasks(), Data: c.Data, Sets: c.Sets, CSV: c.CSV, Folder: c.Folder, Examples: c.Examples,
+		b := relevance.Bench{Engine: n.Engine(), Scheduler: n.Scheduler(), Data: c.Data, Sets: c.Sets, CSV: c.CSV, Folder: c.Folder, Examples: c.Examples,
 			RunTime: c.RunTime}
 		return printRun(s, c.JSON, b.Run)
 	})

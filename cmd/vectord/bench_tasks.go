@@ -127,7 +127,7 @@ Good figures: a p99 of assignments below 1 ms with up to 10,000 agents, and an i
 // Run runs the benchmark.
 func (c *benchRouteCmd) Run(s *session) error {
 	return nodes.Local{Below: c.DataDir, Stderr: s.Stderr}.Run(func(d *daemon.Daemon) error {
-		b := bench.Route{Node: d.Node().Tasks(), Dim: c.Dim, Samples: c.Samples, Agents: c.Agents, Load: c.Load, RunTime: c.RunTime,
+		b := bench.Route{Scheduler: d.Node().Scheduler(), Dim: c.Dim, Samples: c.Samples, Agents: c.Agents, Load: c.Load, RunTime: c.RunTime,
 			Duration: c.Duration, Seed: c.Seed}
 		for _, text := range c.Cases {
 			var of bench.RouteCase

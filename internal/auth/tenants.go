@@ -12,23 +12,23 @@ import (
 	"github.com/vectord/vectord/internal/auth/token"
 )
 
-// This file limits ownQueues to one tenant. A task belongs to the tenant that its fairness key
+// This file limits ownScheduler to one tenant. A task belongs to the tenant that its fairness key
 // names, and the tenant of a run's first task may stop or delete the run. Each method here changes
 // nothing for a token without a tenant.
 
 // shows reports whether the token may read a task with this queue and fairness key.
-func (o *ownQueues) shows(queue, fairnessKey string) bool {
+func (o *ownScheduler) shows(queue, fairnessKey string) bool {
 	return o.may(token.QueueRead, queue) && (o.tenant == "" || fairnessKey == o.tenant)
 }
 
 // checkRun returns an error unless the token may read the run of a task. A tenant's task may be
 // one of many children in somebody else's run.
-func (o *ownQueues) checkRun(id api.TaskID) error {
-	t, err := o.task(token.QueueRead, id)
+func (o *ownScheduler) checkRun(ctx context.Context, id api.TaskID) error {
+	t, err := o.task(ctx, token.QueueRead, id)
 	if err != nil || o.tenant == "" || t.RunID == (api.TaskID{}) {
 		return err
 	}
-	first, err := o.all.Task(t.RunID)
+	first, err := o.all.Tasks().Get(ctx, t.RunID)
 	if api.CodeOf(err) == api.CodeTaskNotFound || err == nil && first.FairnessKey != o.tenant {
 		return forbidden("read a run that another one has begun")
 	}
@@ -37,7 +37,7 @@ func (o *ownQueues) checkRun(id api.TaskID) error {
 
 // stamped returns new tasks as the tenant's. Their idempotency keys begin with its name, so that
 // tenants can choose the same keys.
-func (o *ownQueues) stamped(queue string, tasks []api.NewTask) ([]api.NewTask, error) {
+func (o *ownScheduler) stamped(ctx context.Context, queue string, tasks []api.NewTask) ([]api.NewTask, error) {
 	if o.tenant == "" {
 		return tasks, nil
 	}
@@ -47,9 +47,13 @@ func (o *ownQueues) stamped(queue string, tasks []api.NewTask) ([]api.NewTask, e
 		if t.FairnessKey = cmp.Or(t.FairnessKey, o.tenant); t.FairnessKey != o.tenant || t.FairnessWeight != 0 {
 			return nil, forbidden("choose fairness_key or fairness_weight, leave them out")
 		}
-		if err := cmp.Or(o.checkPriority(t.Priority), o.checkVector(cmp.Or(t.OtherQueue, queue), t.Vector)); err != nil {
+		if err := o.checkPriority(t.Priority); err != nil {
 			return nil, err
 		}
+		if err := o.checkVector(ctx, cmp.Or(t.OtherQueue, queue), t.Vector); err != nil {
+			return nil, err
+		}
+
 		if t.IdempotencyKey != "" {
 			t.IdempotencyKey = o.tenant + "/" + t.IdempotencyKey // no tenant has a slash
 		}
@@ -58,7 +62,7 @@ func (o *ownQueues) stamped(queue string, tasks []api.NewTask) ([]api.NewTask, e
 }
 
 // checkPriority keeps a tenant from overtaking or evicting the tasks of others.
-func (o *ownQueues) checkPriority(priority *int) error {
+func (o *ownScheduler) checkPriority(priority *int) error {
 	if o.tenant != "" && priority != nil && *priority > api.DefaultPriority {
 		return forbidden("choose a priority above the default")
 	}
@@ -66,18 +70,22 @@ func (o *ownQueues) checkPriority(priority *int) error {
 }
 
 // checkVector keeps a tenant from setting the size of a queue's vectors for all others.
-func (o *ownQueues) checkVector(queue string, vector []float32) error {
+func (o *ownScheduler) checkVector(ctx context.Context, queue string, vector []float32) error {
 	if len(vector) == 0 {
 		return nil
 	}
-	if q, _ := o.all.Queue(queue); q.Config.Routing.VectorSize == 0 { // the queue may not exist yet
+	if q, _ := o.all.Queues().Get(ctx, queue); q.Config.Routing.VectorSize == 0 { // the queue may not exist yet
 		return forbidden("give a vector to a queue without routing.vector_size")
 	}
 	return nil
 }
 
 // hideOthers removes the numbers that count the tasks of all tenants.
-func hideOthers(queue string, results []api.Submitted, err error) ([]api.Submitted, error) {
+func (o *ownScheduler) hideOthers(queue string, results []api.Submitted, err error) ([]api.Submitted, error) {
+	if o.tenant == "" {
+		return results, err
+	}
+
 	for i := range results {
 		r := &results[i]
 		r.Position, r.Err = 0, withoutCount(queue, r.Err)
@@ -94,7 +102,7 @@ func withoutCount(queue string, err error) error {
 }
 
 // narrowed returns a filter of tasks that matches only the tenant's.
-func (o *ownQueues) narrowed(f *api.Filter) *api.Filter {
+func (o *ownScheduler) narrowed(f *api.Filter) *api.Filter {
 	if o.tenant == "" {
 		return f
 	}
@@ -105,35 +113,16 @@ func (o *ownQueues) narrowed(f *api.Filter) *api.Filter {
 	return own
 }
 
-// redriveOwn is Redrive for a tenant. It skips the tasks of others, like ids that have no task.
-func (o *ownQueues) redriveOwn(ctx context.Context, queue string, ids []api.TaskID) (redriven int, err error) {
-	if ids != nil {
-		return o.all.Redrive(ctx, queue, slices.DeleteFunc(slices.Clone(ids), func(id api.TaskID) bool {
-			_, err := o.task(token.QueueRead, id)
-			return api.CodeOf(err) == api.CodeTaskNotFound
-		}))
-	}
-	c := api.TaskChange{Action: api.RedriveTasks, Select: api.TaskScroll{Queue: queue, Status: []api.TaskStatus{api.TaskFailed}, Filter: o.narrowed(nil)}}
-	for {
-		n, next, err := o.all.ChangeTasks(ctx, c)
-		redriven += n
-		if err != nil || next == nil {
-			return redriven, err
-		}
-		c.Select.After = *next
-	}
-}
-
 // share returns the info of a queue with the numbers of the tenant's own tasks. After an error, it
 // has no numbers. A queue with many tasks needs fairness_key in its index_fields.
-func (o *ownQueues) share(q api.QueueInfo) (own api.QueueInfo, err error) {
+func (o *ownScheduler) share(ctx context.Context, q api.QueueInfo) (own api.QueueInfo, err error) {
 	if o.tenant == "" {
 		return q, nil
 	}
 	own = api.QueueInfo{Name: q.Name, Config: q.Config, Agents: q.Agents}
 	counts := map[api.TaskStatus]int{}
 	for status := range q.Counts {
-		if counts[status], err = o.CountTasks(api.TaskScroll{Queue: q.Name, Status: []api.TaskStatus{status}}); err != nil {
+		if counts[status], err = o.Tasks().Count(ctx, api.TaskScroll{Queue: q.Name, Status: []api.TaskStatus{status}}); err != nil {
 			return own, err
 		}
 	}
@@ -143,11 +132,11 @@ func (o *ownQueues) share(q api.QueueInfo) (own api.QueueInfo, err error) {
 
 // cursor returns the cursor for a listing that has stopped at a task. If another tenant owns the
 // task, the cursor loses the random half of its id, and then lies just before the task.
-func (o *ownQueues) cursor(last *api.TaskID) *api.TaskID {
+func (o *ownScheduler) cursor(ctx context.Context, last *api.TaskID) *api.TaskID {
 	if last == nil || o.tenant == "" {
 		return last
 	}
-	if t, err := o.all.Task(*last); err == nil && t.FairnessKey == o.tenant {
+	if t, err := o.all.Tasks().Get(ctx, *last); err == nil && t.FairnessKey == o.tenant {
 		return last
 	}
 	blurred := *last

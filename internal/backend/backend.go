@@ -1,14 +1,16 @@
 // Package backend declares what the servers of all protocols call: the engine and the scheduler of
 // their own process.
 //
-// Each method does what its namesake in package api does, such as Memories.SearchMemories and
-// api.Memories.Search. A comment says where it differs. In general:
+// The scheduler implements the interfaces of package api itself, and scheduler.go adds the few
+// methods that only servers need. Each method of the engine does what its namesake in package api
+// does, such as Memories.SearchMemories and api.Memories.Search. A comment says where it differs.
+// In general:
 //
-//   - The caller has filled in the defaults, and owns no memory of the arguments afterwards.
+//   - The caller has checked the arguments as package arguments does, has filled in the defaults,
+//     and owns no memory of the arguments afterwards.
 //   - Results may share memory with the database, and memories are still records, so a server can
 //     send their payloads without decoding them.
-//   - A method that waits returns the present state when its context ends, and no error.
-//   - A method that only reads the memory of the process takes no context.
+//   - A method of the engine that only reads the memory of the process takes no context.
 //
 // All methods are safe for concurrent use.
 package backend
@@ -16,7 +18,6 @@ package backend
 import (
 	"context"
 	"io"
-	"slices"
 
 	"github.com/vectord/vectord/api"
 )
@@ -117,18 +118,9 @@ type Snapshots interface {
 		o api.RecoverOptions) (recoverIt func(context.Context) error, err error)
 }
 
-// Scheduler manages queues, tasks, agents and states.
-type Scheduler interface {
-	Queues
-	Tasks
-	Agents
-	Router
-	States
-}
-
 // Team has the services of a team, on the node that leads it.
 type Team struct {
-	Tasks     Scheduler
+	Scheduler Scheduler
 	Schedules Schedules
 	Webhooks  Webhooks
 }
@@ -149,100 +141,4 @@ type Webhooks interface {
 	Put(ctx context.Context, queue string, w api.Webhook) (api.WebhookInfo, error)
 	Delete(ctx context.Context, queue string) (existed bool, err error)
 	Info(queue string) (api.WebhookInfo, error)
-}
-
-// Queues manages the queues of tasks.
-type Queues interface {
-	PutQueue(ctx context.Context, name string, config api.QueueConfig) error
-	Queue(name string) (api.QueueInfo, error)
-	Queues() []api.QueueInfo
-	DeleteQueue(ctx context.Context, name string, force bool) error
-}
-
-// StreamReader is Stream or RunStream of api.Runs.
-type StreamReader func(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error
-
-// Tasks submits, leases, changes and reads tasks.
-type Tasks interface {
-	TaskCaller
-	api.Runs
-	Cancel(ctx context.Context, id api.TaskID) (api.Task, error)
-	GiveInput(ctx context.Context, id api.TaskID, a api.Answer) (api.Task, error)
-	Task(id api.TaskID) (api.Task, error)
-	TaskResult(ctx context.Context, id api.TaskID) (api.Task, error)
-	// TaskResults leaves out the last tasks if the results are large.
-	TaskResults(ctx context.Context, ids []api.TaskID, first bool) ([]api.Task, error)
-	ScrollTasks(ctx context.Context, s api.TaskScroll) (tasks []api.Task, next *api.TaskID, err error)
-	CountTasks(s api.TaskScroll) (int, error)
-	Decisions(id api.TaskID) ([]api.Decision, error)
-	// Redrive retries all failed tasks of the queue if ids is nil.
-	Redrive(ctx context.Context, queue string, ids []api.TaskID) (int, error)
-	// ChangeTasks stops if there are too many tasks for one call. The result next is then the task
-	// after which the next call must continue.
-	ChangeTasks(ctx context.Context, c api.TaskChange) (changed int, next *api.TaskID, err error)
-	ExportTask(ctx context.Context, id api.TaskID) (api.ExportedTask, error)
-	// RestoreTasks adds tasks with their own ids to durable queues that exist: all of them or none.
-	// It skips the ids that are taken, so it may be repeated. The unfinished tasks of a run must come
-	// in one call, and no task before those on which it depends.
-	RestoreTasks(ctx context.Context, tasks []api.ExportedTask) (api.RestoredTasks, error)
-	// Events does not check that the queue or the task exists, and continues after the task's end.
-	Events(ctx context.Context, queue string, task api.TaskID, after uint64, fn func(api.TaskEvent) error) error
-}
-
-// TaskCaller has the methods of Tasks that agents and the submitters of tasks call most often.
-type TaskCaller interface {
-	Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error)
-	Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error)
-	Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error)
-}
-
-// TaskBroker serves agents that keep a connection open, so that the server notices when one is
-// gone.
-type TaskBroker interface {
-	TaskCaller
-	// EndLeases ends the leases of an agent that is gone, so that other agents get its tasks. The
-	// ended attempts get reason as their error code.
-	EndLeases(ctx context.Context, agentID string, reason string) error
-	// Use calls fn with the whole scheduler, which stays open until fn returns.
-	Use(ctx context.Context, fn func(Scheduler) error) error
-}
-
-// Agents manages the agents that receive tasks.
-type Agents interface {
-	RegisterAgent(ctx context.Context, id string, config api.AgentConfig) error
-	Agent(id string) (api.Agent, error)
-	Agents() []api.Agent
-	RemoveAgent(ctx context.Context, id string) error
-	HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNews, error)
-	DrainAgent(ctx context.Context, id string, drain bool) error
-}
-
-// Router shows and corrects which agents get which tasks.
-type Router interface {
-	Route(ctx context.Context, r api.RouteRequest) (api.Decision, error)
-	Reassign(ctx context.Context, id api.TaskID, agent string) (api.Task, error)
-	Trades(ctx context.Context, queue string) ([]api.Trade, error)
-	Examples(queue string, s api.ExampleSelector) ([]api.RoutingExample, error)
-	// ForgetExamples removes all examples of the queue if s is zero.
-	ForgetExamples(ctx context.Context, queue string, s api.ExampleSelector) (int, error)
-}
-
-// States keeps the values that agents share.
-type States interface {
-	PutState(ctx context.Context, key string, value []byte, w api.StateWrite) (api.State, error)
-	// State waits until the version of the state is larger than since.
-	State(ctx context.Context, key string, since uint64) (api.State, error)
-	DeleteState(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error)
-	States(l api.StateList) ([]api.State, error)
-	WriteStates(ctx context.Context, changes []api.StateChange) ([]api.State, error)
-}
-
-// QueueFull returns the error of the first task if the queue had room for none, and otherwise nil.
-// Such a submission fails as a whole, so that its sender backs off.
-func QueueFull(results []api.Submitted) error {
-	hadRoom := func(s api.Submitted) bool { return api.CodeOf(s.Err) != api.CodeQueueFull }
-	if len(results) == 0 || slices.ContainsFunc(results, hadRoom) {
-		return nil
-	}
-	return results[0].Err
 }

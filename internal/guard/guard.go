@@ -3,8 +3,8 @@
 // The engine and the scheduler rely on the servers in front of them. A server decodes each request
 // into memory of its own, refuses what its protocol cannot express, fills in defaults, encodes the
 // result, and ends all requests before the database closes. This package does the same for direct
-// calls, together with package arguments. Each wrapper implements one interface of package api by
-// its namesake in package backend, and passes every call through a Guard.
+// calls, together with package arguments. Each wrapper implements one interface of package api. It
+// admits a call, copies its arguments and results, and forwards it. It decides nothing else.
 package guard
 
 import (
@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"io"
 	"sync"
-	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/arguments"
@@ -126,22 +125,6 @@ func read[T any](ctx context.Context, g *Guard, fn func() (T, error), args ...an
 // peek is read for a method that cannot fail.
 func peek[T any](ctx context.Context, g *Guard, fn func() T) (T, error) {
 	return read(ctx, g, func() (T, error) { return fn(), nil })
-}
-
-// await is call for a method that returns its present result when its context ends. That context
-// ends after wait. If the result is not complete and anything else has ended the wait, await
-// returns the reason.
-func await[T any](ctx context.Context, g *Guard, wait time.Duration, fn func(context.Context) (T, error),
-	complete func(T) bool, args ...any) (T, error) {
-	return call(ctx, g, func(ctx context.Context) (T, error) {
-		waiting, cancel := context.WithTimeout(ctx, wait)
-		defer cancel()
-		result, err := fn(waiting)
-		if err == nil && !complete(result) {
-			err = ctx.Err()
-		}
-		return result, err
-	}, args...)
 }
 
 // Copy copies a file that fn opens to w, until ctx ends or the Guard interrupts it.

@@ -29,9 +29,9 @@ const (
 
 // Source is the server that an overview summarizes, as far as the caller may see it.
 type Source struct {
-	Engine  Engine
-	MayRead func(collection string) bool
-	Tasks   backend.Scheduler // shows only the queues that the caller may read; nil: there are no tasks
+	Engine    Engine
+	MayRead   func(collection string) bool
+	Scheduler backend.Scheduler // shows only the queues that the caller may read; nil: there are no tasks
 	// Node is the node that answers. nil: the caller may not read the whole server.
 	Node *Node
 	// Nodes is the cluster, as Node sees it. nil: there is none, or the caller may not see it.
@@ -69,8 +69,8 @@ func Summarize(ctx context.Context, s Source) Overview {
 	for i := range o.Collections {
 		w.addCollection(&o.Collections[i])
 	}
-	if s.Tasks != nil {
-		queues := s.Tasks.Queues()
+	if s.Scheduler != nil {
+		queues, _ := s.Scheduler.Queues().List(ctx) // a scheduler has both lists in memory
 		o.QueuesTotal = len(queues)
 		for i := range queues[:min(len(queues), queuesMax)] {
 			o.Queues = append(o.Queues, queueOf(&queues[i]))
@@ -79,9 +79,10 @@ func Summarize(ctx context.Context, s Source) Overview {
 	}
 	if s.Node != nil {
 		w.addUsage(&s.Node.Usage)
-		if s.Tasks != nil {
+		if s.Scheduler != nil {
 			o.Agents = map[api.AgentStatus]int{api.AgentActive: 0, api.AgentDraining: 0, api.AgentOffline: 0}
-			for _, a := range s.Tasks.Agents() {
+			agents, _ := s.Scheduler.Agents().List(ctx)
+			for _, a := range agents {
 				o.Agents[a.Status]++
 			}
 		}

@@ -36,29 +36,6 @@ func ShowsTenant(ctx context.Context, fairnessKey string) bool {
 	return tenant == "" || tenant == fairnessKey
 }
 
-// TaskResults returns the tasks with the ids, without the fields of their submissions. It leaves
-// out the remaining tasks when the results have reached ResultsBytes.
-func TaskResults(ctx context.Context, ids []api.TaskID, task func(api.TaskID) (api.Task, error)) ([]api.Task, error) {
-	tasks, results := make([]api.Task, 0, len(ids)), 0
-	for _, id := range ids {
-		t, err := task(id)
-		if err != nil {
-			return nil, err
-		}
-		t.NewTask = api.NewTask{}
-		if err := ReserveResponse(ctx, TaskBytes(&t)); err != nil {
-			return nil, err
-		}
-		// Only results count. So a response that ends early has a task that has ended, and a caller
-		// who waits for any of the tasks makes progress.
-		tasks = append(tasks, t)
-		if results += len(t.Result); results >= ResultsBytes {
-			break
-		}
-	}
-	return tasks, nil
-}
-
 // TaskPage collects a page of tasks.
 type TaskPage struct {
 	Tasks []api.Task

@@ -3,7 +3,6 @@ package rest
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -442,56 +441,37 @@ func ReadRedrive(body []byte) (r Redrive, err error) {
 	return r, err
 }
 
-// nullsOf returns the option for decoding into c. A null removes an optional setting. Any other
-// setting keeps its value, as if it were absent.
-func nullsOf(c *api.QueueConfig) jsonv2.Options {
-	rate, keyRate := &c.RateLimit, &c.Fairness.RateLimitPerKey
-	return jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(func(d *jsontext.Decoder, field any) error {
-		if d.PeekKind() != 'n' {
-			return errors.ErrUnsupported
-		}
-		switch field {
-		case rate, &rate.PerSecond, &rate.Steps, keyRate, &keyRate.PerSecond, &keyRate.Steps,
-			&c.Fairness, &c.Fairness.MaxInFlightPerKey, &c.Fairness.MaxRunsPerKey, &c.TagFlag, &c.IndexFields:
-			return errors.ErrUnsupported // the decoder stores the zero value
-		case &c.MaxInFlight:
-			c.MaxInFlight = api.MaxQueueTasks
-		}
-		return d.SkipValue()
-	}))
-}
-
-// ReadQueueConfig overwrites the fields of c that the body contains. A body that resumes a queue
-// also lifts a max_in_flight of 0, unless it sets that too.
-func ReadQueueConfig(c api.QueueConfig, body []byte) (api.QueueConfig, error) {
-	c.IndexFields = slices.Clone(c.IndexFields) // the decoder reuses the memory
-	if err := decode(body, &c, jsonv2.RejectUnknownMembers(true), nullsOf(&c)); err != nil {
-		return c, err
+// ReadQueueSettings checks the form of the body of PUT or PATCH /queues/{queue}, and returns it for
+// api.QueuePatch. Whether the settings are valid together depends on those that the queue has.
+func ReadQueueSettings(body []byte) ([]byte, error) {
+	if err := new(api.QueueConfig).Merge(body); err != nil {
+		return nil, bodyError(err)
 	}
+
+	// These limits are off when they are 0, which a client could mistake for "nothing is allowed".
 	type rate struct {
 		PerSecond *float64 `json:"per_second"`
 	}
 	var given struct {
-		Paused      *bool `json:"paused"`
-		MaxInFlight *int  `json:"max_in_flight"`
-		Rate        rate  `json:"rate_limit"`
-		Fairness    struct {
+		Rate     rate `json:"rate_limit"`
+		Fairness struct {
 			MaxInFlight *int `json:"max_in_flight_per_key"`
 			MaxRuns     *int `json:"max_runs_per_key"`
 			Rate        rate `json:"rate_limit_per_key"`
 		} `json:"fairness"`
 	}
 	if err := decode(body, &given); err != nil {
-		return c, err
-	}
-	if given.Paused != nil && given.MaxInFlight == nil {
-		c.SetPaused(*given.Paused)
+		return nil, err
 	}
 	_, rateErr := notZero("rate_limit.per_second", given.Rate.PerSecond)
 	_, keyErr := notZero("fairness.max_in_flight_per_key", given.Fairness.MaxInFlight)
 	_, keyRateErr := notZero("fairness.rate_limit_per_key.per_second", given.Fairness.Rate.PerSecond)
 	_, runsErr := notZero("fairness.max_runs_per_key", given.Fairness.MaxRuns)
-	return c, cmp.Or(rateErr, keyErr, runsErr, keyRateErr, c.Check())
+	if err := cmp.Or(rateErr, keyErr, runsErr, keyRateErr); err != nil {
+		return nil, err
+	}
+
+	return slices.Clone(body), nil
 }
 
 // These types are lists in responses.

@@ -115,9 +115,20 @@ func FuzzDecodeRedrive(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) { checkDecoder(t, ReadOwn[Redrive], body) })
 }
 
+// patched returns the configuration that a PATCH with the body gives a queue.
+func patched(present api.QueueConfig, body []byte) (api.QueueConfig, error) {
+	settings, err := ReadQueueSettings(body)
+	if err != nil {
+		return api.QueueConfig{}, err
+	}
+
+	patch := api.QueuePatch{Settings: settings}
+	return patch.Apply(&present)
+}
+
 func FuzzDecodeQueueConfig(f *testing.F) {
 	fuzzChecked(f, func(body []byte) (api.QueueConfig, error) {
-		return ReadQueueConfig(api.DefaultQueueConfig(), body)
+		return patched(api.DefaultQueueConfig(), body)
 	},
 		`{"max_depth":7,"drop_policy":"evict_lowest","backoff":{"factor":3,"jitter":null},"routing":{"policy":"weighted","fallback":"agent:a"},
 		"rate_limit":{"per_second":0.5,"burst":2},"fairness":{"rate_limit_per_key":null},"durability":"memory"}`)
@@ -148,9 +159,9 @@ func TestEmptyRestrictions(t *testing.T) {
 		}
 	}
 	c := api.DefaultQueueConfig()
-	f("rate_limit.per_second")(ReadQueueConfig(c, []byte(`{"rate_limit":{"per_second":0}}`)))
-	f("max_in_flight_per_key")(ReadQueueConfig(c, []byte(`{"fairness":{"max_in_flight_per_key":0}}`)))
-	f("rate_limit_per_key.per_second")(ReadQueueConfig(c, []byte(`{"fairness":{"rate_limit_per_key":{"per_second":0}}}`)))
+	f("rate_limit.per_second")(patched(c, []byte(`{"rate_limit":{"per_second":0}}`)))
+	f("max_in_flight_per_key")(patched(c, []byte(`{"fairness":{"max_in_flight_per_key":0}}`)))
+	f("rate_limit_per_key.per_second")(patched(c, []byte(`{"fairness":{"rate_limit_per_key":{"per_second":0}}}`)))
 	f("agent_id")(ReadSubmission([]byte(`{"agent_id":""}`)))
 	f("agent_id")(ReadSubmission([]byte(`{"tasks":[{"agent_id":""}]}`)))
 	f("queue")(ReadSubmission([]byte(`{"tasks":[{"queue":""}]}`)))
@@ -165,7 +176,7 @@ func TestNullRemovesOptionalSettings(t *testing.T) {
 		t.Helper()
 		read := func(c api.QueueConfig, body string) api.QueueConfig {
 			t.Helper()
-			c, err := ReadQueueConfig(c, []byte(body))
+			c, err := patched(c, []byte(body))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -190,7 +201,7 @@ func TestResumeWithoutLeases(t *testing.T) {
 	c := api.DefaultQueueConfig()
 	c.MaxInFlight = 0
 	for body, halted := range map[string]bool{`{"paused":false}`: false, `{"paused":false,"max_in_flight":0}`: true, `{}`: true} {
-		if got, err := ReadQueueConfig(c, []byte(body)); err != nil || got.Halted() != halted {
+		if got, err := patched(c, []byte(body)); err != nil || got.Halted() != halted {
 			t.Errorf("%s: %+v, %v", body, got, err)
 		}
 	}

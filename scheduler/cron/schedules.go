@@ -34,7 +34,7 @@ type Store interface {
 // Tasks submits tasks and finds them. package scheduler implements it.
 type Tasks interface {
 	Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error)
-	Task(id api.TaskID) (api.Task, error)
+	Get(ctx context.Context, id api.TaskID) (api.Task, error)
 }
 
 // Clock tells the time. package clock implements it.
@@ -420,7 +420,7 @@ func (m *Manager) run(ctx context.Context, s *schedule, now time.Time) (document
 	at := s.due(now)
 	run := api.ScheduleRun{At: api.Timestamp(at.UnixMilli())}
 	var err error
-	if run.Skipped, err = m.reasonToSkip(s, at, now); err == nil && run.Skipped == "" {
+	if run.Skipped, err = m.reasonToSkip(ctx, s, at, now); err == nil && run.Skipped == "" {
 		run.TaskID, run.Skipped, err = m.submit(ctx, s, run.At)
 	}
 	return document{Schedule: s.Schedule, After: run.At, Last: &run, Task: cmp.Or(run.TaskID, s.Task),
@@ -456,14 +456,14 @@ func (s *schedule) due(now time.Time) time.Time {
 }
 
 // reasonToSkip returns why a run submits no task, or "" if the run submits one.
-func (m *Manager) reasonToSkip(s *schedule, at, now time.Time) (string, error) {
+func (m *Manager) reasonToSkip(ctx context.Context, s *schedule, at, now time.Time) (string, error) {
 	if s.Schedule.Missed == api.MissedNone && now.Sub(at) > missedAfter {
 		return "missed", nil
 	}
 	if !s.Schedule.SkipIfRunning || s.Task == nil {
 		return "", nil
 	}
-	task, err := m.tasks.Task(*s.Task)
+	task, err := m.tasks.Get(ctx, *s.Task)
 	switch {
 	case api.CodeOf(err) == api.CodeTaskNotFound: // it ended long ago
 		return "", nil

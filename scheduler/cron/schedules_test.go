@@ -135,7 +135,7 @@ func (m *memory) Submit(ctx context.Context, _ string, tasks []api.NewTask) ([]a
 	return []api.Submitted{{TaskID: id}}, nil
 }
 
-func (m *memory) Task(id api.TaskID) (api.Task, error) {
+func (m *memory) Get(_ context.Context, id api.TaskID) (api.Task, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	status := api.TaskCompleted

@@ -128,18 +128,18 @@ func (a *agent) live() {
 	a.logger.Debug("agent ready", "pid", a.process.cmd.Process.Pid)
 
 	a.work()
-	tasks := a.pool.supervisor.options.Tasks
+	options := &a.pool.supervisor.options
 	if !a.stopped.Load() {
 		reason := a.process.fate()
 		_ = a.persist(a.pool.urgent, "end the leases", func(ctx context.Context) error {
-			return tasks.EndLeases(ctx, a.id, "the process ended by "+reason)
+			return options.EndLeases(ctx, a.id, "the process ended by "+reason)
 		})
 		a.pool.died(a, reason, nil, !a.burdened.Load())
 	} else {
 		a.removed()
 	}
 	_ = a.persist(a.pool.urgent, "remove the agent",
-		func(ctx context.Context) error { return tasks.RemoveAgent(ctx, a.id) })
+		func(ctx context.Context) error { return options.Agents.Remove(ctx, a.id) })
 }
 
 // removed counts a process that was told to end.
@@ -218,7 +218,7 @@ func (a *agent) stateless() bool {
 }
 
 func (a *agent) register(ctx context.Context) error {
-	return a.pool.supervisor.options.Tasks.RegisterAgent(ctx, a.id, a.config)
+	return a.pool.supervisor.options.Agents.Register(ctx, a.id, a.config)
 }
 
 // persist calls fn until it succeeds, fails for good, or has failed callAttempts times. Once the
@@ -438,7 +438,7 @@ func (a *agent) beat(stop <-chan struct{}) {
 			return
 		case <-ticker.C:
 		}
-		news, err := a.pool.supervisor.options.Tasks.HeartbeatAgent(a.id, api.AgentHeartbeat{})
+		news, err := a.pool.supervisor.options.Agents.Heartbeat(a.pool.urgent, a.id, api.AgentHeartbeat{})
 		if api.CodeOf(err) == api.CodeAgentNotFound && !a.stopped.Load() {
 			_ = a.persist(a.pool.ctx, "register the agent again", a.register)
 		}

@@ -47,7 +47,7 @@ func helperServer() {
 		panic(err)
 	}
 	m := newMemory()
-	_, err = New(Options{Tasks: m, Dir: os.Args[3], Pools: []Definition{{Name: "p", Command: self, Queues: []string{"q"}, MinSize: 3, MaxSize: 3,
+	_, err = New(Options{Agents: m, Tasks: m, EndLeases: m.EndLeases, Dir: os.Args[3], Pools: []Definition{{Name: "p", Command: self, Queues: []string{"q"}, MinSize: 3, MaxSize: 3,
 		WarmupIntervalMS: 1, StartTimeoutSeconds: MaxSeconds,
 		Env: map[string]string{helperVariable: os.Args[1], markerVariable: os.Args[2]}}}})
 	if err != nil {

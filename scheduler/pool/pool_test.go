@@ -45,7 +45,8 @@ func helper(t testing.TB, mode string, change func(d *Definition)) Definition {
 // open opens a Supervisor and closes it at the end of the test.
 func open(t testing.TB, m *memory, o Options, pools ...Definition) *Supervisor {
 	t.Helper()
-	o.Tasks, o.Pools = m, pools
+	o.Agents, o.Tasks, o.EndLeases = m, m, m.EndLeases
+	o.Pools = pools
 	s, err := New(o)
 	if err != nil {
 		t.Fatal(err)
@@ -577,7 +578,7 @@ func TestRefusals(t *testing.T) {
 	if err := s.Scale("no", 1, 2); api.KindOf(err) != api.KindNotFound {
 		t.Errorf("scale: %v", err)
 	}
-	if _, err := New(Options{Tasks: m, Pools: []Definition{own, own}}); api.KindOf(err) != invalid {
+	if _, err := New(Options{Agents: m, Tasks: m, EndLeases: m.EndLeases, Pools: []Definition{own, own}}); api.KindOf(err) != invalid {
 		t.Errorf("two pools of a name: %v", err)
 	}
 	own.Queues = []string{"r"} // a program that the operator configured may be put again

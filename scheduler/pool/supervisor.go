@@ -21,25 +21,26 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-// Tasks is the scheduler from which agents get their tasks. Its methods must be safe for concurrent
-// use.
+// Agents is the part of api.Agents that pools use.
+type Agents interface {
+	Register(ctx context.Context, id string, config api.AgentConfig) error
+	Remove(ctx context.Context, id string) error
+	Heartbeat(ctx context.Context, id string, h api.AgentHeartbeat) (api.AgentNews, error)
+}
+
+// Tasks is the part of api.Tasks that pools use.
 type Tasks interface {
-	RegisterAgent(ctx context.Context, id string, config api.AgentConfig) error
-	// RemoveAgent ends the agent's leases.
-	RemoveAgent(ctx context.Context, id string) error
-	HeartbeatAgent(id string, h api.AgentHeartbeat) (api.AgentNews, error)
-	// Lease waits for the first task for as long as the request says. If ctx ends before, it returns
-	// no tasks and no error.
 	Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error)
 	Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error)
-	// EndLeases ends all leases of an agent at once. Their attempts fail with api.ErrorAgentDied
-	// and the reason.
-	EndLeases(ctx context.Context, agentID, reason string) error
 }
 
 // Options configure a Supervisor and say which programs it may start.
 type Options struct {
-	Tasks Tasks // must be set
+	Agents Agents // must be set
+	Tasks  Tasks  // must be set
+	// EndLeases ends all leases of an agent at once. Their attempts fail with api.ErrorAgentDied and
+	// the reason. It must be set.
+	EndLeases func(ctx context.Context, agentID, reason string) error
 
 	// AllowExec lists the absolute paths of the programs that Put may start, with any arguments. So
 	// any caller of Put can do everything that these programs can be told to do. Empty: none.

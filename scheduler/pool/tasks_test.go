@@ -99,7 +99,7 @@ func (m *memory) running(t testing.TB, id api.TaskID) {
 	m.await(t, "a task to run", func() bool { return m.tasks[id].Status == api.TaskRunning })
 }
 
-func (m *memory) RegisterAgent(_ context.Context, id string, c api.AgentConfig) error {
+func (m *memory) Register(_ context.Context, id string, c api.AgentConfig) error {
 	if err := cmp.Or(api.CheckName("agent_id", id), c.Check()); err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (m *memory) RegisterAgent(_ context.Context, id string, c api.AgentConfig) 
 	return nil
 }
 
-func (m *memory) RemoveAgent(ctx context.Context, id string) error {
+func (m *memory) Remove(ctx context.Context, id string) error {
 	_ = m.end(id, "removed", false)
 	m.change(func() { delete(m.agents, id) })
 	return nil
@@ -144,7 +144,7 @@ func (m *memory) fail(t *api.Task, why api.TaskError, final bool) {
 	}
 }
 
-func (m *memory) HeartbeatAgent(id string, _ api.AgentHeartbeat) (news api.AgentNews, err error) {
+func (m *memory) Heartbeat(_ context.Context, id string, _ api.AgentHeartbeat) (news api.AgentNews, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, ok := m.agents[id]; !ok {

@@ -75,7 +75,7 @@ func (w *worker) attempt(ctx context.Context, m *message) error {
 	if h == nil {
 		return errGone
 	}
-	t, err := w.manager.tasks.Task(m.ID)
+	t, err := w.manager.scheduler.Tasks().Get(ctx, m.ID)
 	if api.CodeOf(err) == api.CodeTaskNotFound || err == nil && (!t.Status.Terminal() || t.UpdatedAt != m.At) {
 		return errGone
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // Store keeps documents on all nodes. package scheduler implements it.
@@ -40,10 +41,10 @@ type Store interface {
 	Now() api.Timestamp
 }
 
-// Tasks finds tasks and queues. package scheduler implements it.
-type Tasks interface {
-	Task(id api.TaskID) (api.Task, error)
-	Queue(name string) (api.QueueInfo, error)
+// Scheduler finds tasks and queues. Package scheduler implements it.
+type Scheduler interface {
+	Tasks() backend.Tasks
+	Queues() backend.Queues
 	// EndedSince returns up to limit durable tasks of a queue that ended at the given time or
 	// later, the earliest first, and whether there are more. It leaves out tasks for which skip
 	// returns true.
@@ -66,12 +67,12 @@ type Options struct {
 // Manager keeps the webhooks of queues and sends their messages. Any goroutine may call its
 // methods. The methods that change webhooks work only on the leader.
 type Manager struct {
-	o       Options
-	store   Store
-	tasks   Tasks
-	metrics *metrics
-	changed chan struct{}            // makes Run look at the webhooks
-	connect func() http.RoundTripper // returns the connections of a new worker
+	o         Options
+	store     Store
+	scheduler Scheduler
+	metrics   *metrics
+	changed   chan struct{}            // makes Run look at the webhooks
+	connect   func() http.RoundTripper // returns the connections of a new worker
 
 	mu       sync.Mutex // guards the fields below
 	hooks    map[string]*hook
@@ -115,7 +116,7 @@ func NewManager(o Options) *Manager {
 
 // Start gives the Manager the scheduler. It must be called before all other methods except Follow
 // and Ended.
-func (m *Manager) Start(store Store, tasks Tasks) { m.store, m.tasks = store, tasks }
+func (m *Manager) Start(store Store, s Scheduler) { m.store, m.scheduler = store, s }
 
 // Follow applies a change from the log; see states.Follower. It ignores keys that do not belong to
 // webhooks.
@@ -199,7 +200,7 @@ func (m *Manager) Put(ctx context.Context, queue string, w api.Webhook) (api.Web
 	if err := cmp.Or(api.CheckName("queue", queue), w.Check(), m.check(w.URL)); err != nil {
 		return api.WebhookInfo{}, err
 	}
-	info, err := m.tasks.Queue(queue)
+	info, err := m.scheduler.Queues().Get(ctx, queue)
 	if err != nil {
 		return api.WebhookInfo{}, err
 	}

@@ -22,6 +22,7 @@ import (
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 )
 
 // server is a Store and Tasks in memory. Its Manager can be replaced, like after a restart.
@@ -61,7 +62,21 @@ func (s *server) DeleteReserved(_ context.Context, key string, _ *uint64) (bool,
 	return ok, nil
 }
 
-func (s *server) Task(id api.TaskID) (api.Task, error) {
+func (s *server) Tasks() backend.Tasks   { return serverTasks{server: s} }
+func (s *server) Queues() backend.Queues { return serverQueues{server: s} }
+
+type (
+	serverTasks struct {
+		backend.Tasks // nil
+		*server
+	}
+	serverQueues struct {
+		backend.Queues // nil
+		*server
+	}
+)
+
+func (s serverTasks) Get(_ context.Context, id api.TaskID) (api.Task, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t, ok := s.tasks[id]; ok {
@@ -70,7 +85,7 @@ func (s *server) Task(id api.TaskID) (api.Task, error) {
 	return api.Task{}, api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "no task")
 }
 
-func (s *server) Queue(name string) (info api.QueueInfo, err error) {
+func (s serverQueues) Get(_ context.Context, name string) (info api.QueueInfo, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -82,9 +97,9 @@ func (s *server) Queue(name string) (info api.QueueInfo, err error) {
 	return info, err
 }
 
-func (s *server) EndedSince(_ context.Context, queue string, since api.Timestamp, limit int,
+func (s *server) EndedSince(ctx context.Context, queue string, since api.Timestamp, limit int,
 	skip func(api.EndedTask) bool) (found []api.EndedTask, more bool, err error) {
-	if _, err := s.Queue(queue); err != nil {
+	if _, err := s.Queues().Get(ctx, queue); err != nil {
 		return nil, false, err
 	}
 	s.mu.Lock()

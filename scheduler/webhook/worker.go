@@ -137,7 +137,7 @@ func (w *worker) step(ctx context.Context, sends *sync.WaitGroup) (wait time.Dur
 	w.backlog.rewind(begun)
 	added, err := w.backlog.read(func(since api.Timestamp, limit int, skip func(api.EndedTask) bool) (
 		[]api.EndedTask, bool, error) {
-		found, more, err := w.manager.tasks.EndedSince(ctx, w.queue, since, limit,
+		found, more, err := w.manager.scheduler.EndedSince(ctx, w.queue, since, limit,
 			func(t api.EndedTask) bool { return skip(t) || inFuture(t.At, begun) })
 		if api.CodeOf(err) == api.CodeQueueNotFound {
 			return nil, false, nil
@@ -227,7 +227,7 @@ func (w *worker) giveUp() {
 func (w *worker) removeOrphan(ctx context.Context) {
 	h := w.manager.get(w.queue)
 	before := w.orphan
-	w.orphan = w.queueDeleted()
+	w.orphan = w.queueDeleted(ctx)
 	if w.orphan && !before {
 		w.backlog.unsaved() // so that the progress names the tasks, which nobody finds in the store any more
 	}
@@ -239,15 +239,15 @@ func (w *worker) removeOrphan(ctx context.Context) {
 	}
 }
 
-func (w *worker) queueDeleted() bool {
-	_, err := w.manager.tasks.Queue(w.queue)
+func (w *worker) queueDeleted(ctx context.Context) bool {
+	_, err := w.manager.scheduler.Queues().Get(ctx, w.queue)
 	return api.CodeOf(err) == api.CodeQueueNotFound
 }
 
 // save stores the progress if it has changed.
 func (w *worker) save(ctx context.Context) error {
 	most := savedMax
-	if w.queueDeleted() { // the store does not find its tasks any more
+	if w.queueDeleted(ctx) { // the store does not find its tasks any more
 		most = waitingMax
 	}
 	p, changed := w.backlog.progress(most)

@@ -39,15 +39,15 @@ func (s *Server) registerAgent(ctx context.Context, in registerAgentIn) (out reg
 	if err := in.Check(); err != nil {
 		return out, err
 	}
-	tasks := s.tasksOf(ctx)
-	if err := tasks.RegisterAgent(ctx, in.AgentID, in.AgentConfig); err != nil {
+	tasks := s.schedulerOf(ctx)
+	if err := tasks.Agents().Register(ctx, in.AgentID, in.AgentConfig); err != nil {
 		return out, err
 	}
-	if out.Agent, err = tasks.Agent(in.AgentID); err != nil {
+	if out.Agent, err = tasks.Agents().Get(ctx, in.AgentID); err != nil {
 		return out, err
 	}
 	out.Agent.Vectors = nil // of no use to models
-	held, _, err := tasks.ScrollTasks(reqctx.WithoutResponseBudget(ctx), api.HeldBy(in.AgentID))
+	held, _, err := tasks.Tasks().Scroll(reqctx.WithoutResponseBudget(ctx), api.HeldBy(in.AgentID))
 	out.Tasks = outsOf(held)
 	return out, err
 }
@@ -72,8 +72,13 @@ func (s *Server) listAgents(ctx context.Context, in listAgentsIn) (out listAgent
 	if err != nil {
 		return out, err
 	}
+	agents, err := s.schedulerOf(ctx).Agents().List(ctx)
+	if err != nil {
+		return out, err
+	}
+
 	out.Agents = []api.Agent{}
-	for _, a := range s.tasksOf(ctx).Agents() {
+	for _, a := range agents {
 		if a.ID <= in.After {
 			continue
 		}

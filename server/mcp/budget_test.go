@@ -15,11 +15,11 @@ func TestAnswersAreBounded(t *testing.T) {
 	s, m, tasks := newServer(t)
 	h := remote(t, serve(t, m, s, server.Options{Memory: quota.NewMemory(100_000)}), "", sessionless, nil)
 	value := []byte(`"` + strings.Repeat("x", 20_000) + `"`)
-	submitted, err := tasks.Submit(t.Context(), "q", []api.NewTask{{Payload: value}})
+	submitted, err := tasks.Tasks().Submit(t.Context(), "q", []api.NewTask{{Payload: value}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tasks.PutState(t.Context(), "k", value, api.StateWrite{}); err != nil {
+	if _, err := tasks.States().Put(t.Context(), "k", value, api.StateWrite{}); err != nil {
 		t.Fatal(err)
 	}
 	f := func(tool, arguments, want string) {
@@ -32,4 +32,25 @@ func TestAnswersAreBounded(t *testing.T) {
 	f("get_task", `{"task_id":"`+submitted[0].TaskID.String()+`"}`, "overloaded")
 	f("get_state", `{"key":"k"}`, "overloaded")
 	f("list_states", `{}`, "")
+}
+
+// TestSubmissionIsNotRefusedAfterwards checks that a full memory does not hide the id of a task
+// that was submitted.
+func TestSubmissionIsNotRefusedAfterwards(t *testing.T) {
+	s, m, tasks := newServer(t)
+	h := remote(t, serve(t, m, s, server.Options{Memory: quota.NewMemory(100_000)}), "", sessionless, nil)
+	h.ok("register_agent", `{"agent_id":"a","queues":["q"]}`, nil)
+	const submission = `{"queue":"q","idempotency_key":"k","wait":true,"wait_ms":1}`
+	var out struct {
+		TaskID string `json:"task_id"`
+		Status string
+	}
+	h.ok("submit_task", submission, &out)
+	h.ok("lease_tasks", `{"agent_id":"a"}`, nil)
+	do(t, tasks, out.TaskID, api.TaskCall{Kind: api.CallComplete, Result: []byte(`"` + strings.Repeat("x", 20_000) + `"`)})
+
+	h.ok("submit_task", submission, &out)
+	if out.Status != "completed" {
+		t.Errorf("got status %q, want completed", out.Status)
+	}
 }

@@ -75,7 +75,7 @@ func (s *Server) resolveHandle(ctx context.Context, res sdk.Result) (sdk.Result,
 		call.Content, call.StructuredContent, call.IsError = end.Content, end.StructuredContent, end.IsError
 		return call, nil
 	}
-	t, err := s.tasksOf(ctx).Task(h.id)
+	t, err := s.schedulerOf(ctx).Tasks().Get(ctx, h.id)
 	if err != nil {
 		return nil, s.protocolError("tools/call", err)
 	}
@@ -171,7 +171,7 @@ func (s *Server) task(ctx context.Context, method, id string) (api.Task, error) 
 	var t api.Task
 	parsed, err := api.ParseTaskID(id)
 	if err == nil {
-		t, err = s.tasksOf(ctx).Task(parsed)
+		t, err = s.schedulerOf(ctx).Tasks().Get(ctx, parsed)
 	}
 	if err != nil {
 		return t, s.protocolError(method, err)
@@ -203,7 +203,7 @@ func (s *Server) tasksCancel(ctx context.Context, _ *sdk.ServerSession, p *taskP
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.tasksOf(ctx).Cancel(ctx, t.ID); err != nil && api.CodeOf(err) != api.CodeTaskTerminal {
+	if _, err := s.schedulerOf(ctx).Tasks().Cancel(ctx, t.ID); err != nil && api.CodeOf(err) != api.CodeTaskTerminal {
 		return nil, s.protocolError("tasks/cancel", err)
 	}
 	return acknowledge(), nil
@@ -245,7 +245,7 @@ func (s *Server) stateOf(ctx context.Context, t api.Task) *taskState {
 		state.StatusMessage = t.WaitingReason
 	}
 	if t.Status.Terminal() {
-		if q, err := s.tasksOf(ctx).Queue(t.Queue); err == nil {
+		if q, err := s.schedulerOf(ctx).Queues().Get(ctx, t.Queue); err == nil {
 			ttl := int64(t.UpdatedAt-t.CreatedAt) + int64(q.Config.ResultTTLSeconds)*1000
 			state.TTLMs = &ttl
 		}

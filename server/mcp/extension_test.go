@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth/token"
 	"github.com/vectord/vectord/server"
+	mcpserver "github.com/vectord/vectord/server/mcp"
 )
 
 const tasksExtension = "io.modelcontextprotocol/tasks"
@@ -136,6 +137,7 @@ func TestExtension(t *testing.T) {
 
 		id = handle(t, h, queue)
 		h.task("tasks/cancel", taskParams{TaskID: id})
+		call(id, api.TaskCall{Kind: api.CallRelease}) // the agent stops
 		get(id, "cancelled")
 
 		if _, err := sdk.CallCustomMethod[*taskParams, *taskState](t.Context(), h.session, "tasks/get", &taskParams{TaskID: "nobody"}); codeOf(err) != -32602 {
@@ -145,20 +147,21 @@ func TestExtension(t *testing.T) {
 }
 
 // do makes a call as the agent that holds a task.
-func do(t *testing.T, s *memoryScheduler, id string, c api.TaskCall) {
+func do(t *testing.T, s mcpserver.Scheduler, id string, c api.TaskCall) {
 	t.Helper()
 	parsed, err := api.ParseTaskID(id)
 	if err != nil {
 		t.Fatal(err)
 	}
-	task, err := s.Task(parsed)
+	task, err := s.Tasks().Get(t.Context(), parsed)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.ID, c.LeaseID = parsed, task.LeaseID
-	answers, err := s.Call(t.Context(), []api.TaskCall{c})
-	if err != nil || answers[0].Err != nil {
-		t.Fatal(err, answers)
+
+	c.ID = parsed
+	c.LeaseID = task.LeaseID
+	if _, err := s.Tasks().CallOne(t.Context(), c); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -191,7 +194,7 @@ func TestInputs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		task, err := tasks.Task(parsed)
+		task, err := tasks.Tasks().Get(t.Context(), parsed)
 		if err != nil || string(task.InputResponse) != want {
 			t.Errorf("asked %s: the agent gets %s, want %s (%v)", request, task.InputResponse, want, err)
 		}

@@ -123,7 +123,8 @@ func typed(answer json.RawMessage) json.RawMessage {
 }
 
 // inputsKey is the key of the state with the answers so far. Tokens for single queues permit no
-// states, so this state is used with allTasksOf, after a check of the permission for the task.
+// states, so this state is used with wholeSchedulerOf, after a check of the permission for the
+// task.
 func inputsKey(t *api.Task) string { return ofAttempt("mcp/inputs/"+t.ID.String(), t.Attempt) }
 
 // inputsOfTask returns the requests of a task that the caller may read, with the answers so far.
@@ -132,7 +133,7 @@ func (s *Server) inputsOfTask(ctx context.Context, t api.Task) (*inputs, error) 
 	if len(in.requests) == 1 {
 		return in, nil
 	}
-	state, err := s.allTasksOf(ctx).State(ctx, inputsKey(&t), 0)
+	state, err := s.wholeSchedulerOf(ctx).States().Get(ctx, inputsKey(&t))
 	switch {
 	case api.CodeOf(err) == api.CodeStateNotFound:
 		return in, nil
@@ -181,15 +182,15 @@ func (s *Server) giveInputs(ctx context.Context, t api.Task, answers map[string]
 			len(response), api.MaxTaskBytes)
 	}
 	if len(all) < len(in.requests) {
-		_, err := s.allTasksOf(ctx).PutState(ctx, inputsKey(&t), response,
+		_, err := s.wholeSchedulerOf(ctx).States().Put(ctx, inputsKey(&t), response,
 			api.StateWrite{ContentType: jsonType, TTLSeconds: inputsKeptSeconds, IfVersion: &in.version})
 		return err
 	}
-	if _, err := s.tasksOf(ctx).GiveInput(ctx, t.ID, api.Answer{Response: response, Attempt: t.Attempt, By: visitOf(ctx).caller.Sender("")}); err != nil {
+	if _, err := s.schedulerOf(ctx).Tasks().GiveInput(ctx, t.ID, api.Answer{Response: response, Attempt: t.Attempt, By: visitOf(ctx).caller.Sender("")}); err != nil {
 		return err
 	}
 	if in.version != 0 {
-		_, err = s.allTasksOf(ctx).DeleteState(ctx, inputsKey(&t), nil)
+		_, err = s.wholeSchedulerOf(ctx).States().Delete(ctx, inputsKey(&t), nil)
 	}
 	return err
 }

@@ -42,7 +42,7 @@ func (s *Server) addResources(withTasks bool) {
 		if err != nil {
 			return nil, api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "%v", err)
 		}
-		t, err := s.tasksOf(ctx).Task(id)
+		t, err := s.schedulerOf(ctx).Tasks().Get(ctx, id)
 		return outOf(t), err
 	}))
 	s.sdk.AddResource(&sdk.Resource{Name: "agents", URI: agentsURI, MIMEType: jsonType, Description: "The first 100 agents, sorted by id, with their status and load"},

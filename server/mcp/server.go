@@ -57,7 +57,7 @@ type Options struct {
 type Server struct {
 	engine     Engine
 	memories   *memory.Manager
-	tasks      Scheduler        // the default; see tasksOf
+	scheduler  Scheduler        // the default; see schedulerOf
 	authorizer *auth.Authorizer // checks permissions, but not keys
 	sdk        *sdk.Server
 	http       *sdk.StreamableHTTPHandler
@@ -73,7 +73,7 @@ func New(e Engine, o Options) *Server { return newServer(e, o, o.Scheduler != ni
 // newServer can also make a server without an engine and a scheduler, which only describes its
 // tools.
 func newServer(e Engine, o Options, withTasks bool) *Server {
-	s := &Server{engine: e, tasks: o.Scheduler, authorizer: auth.New(auth.Keys{}, e), log: o.Logger, sets: map[string]string{}}
+	s := &Server{engine: e, scheduler: o.Scheduler, authorizer: auth.New(auth.Keys{}, e), log: o.Logger, sets: map[string]string{}}
 	s.memories = cmp.Or(o.Memories, memory.New(e, memory.Options{}))
 	if s.log == nil {
 		s.log = slog.Default()
@@ -154,18 +154,18 @@ func visitOf(ctx context.Context) *visit {
 	return &visit{request: ctx}
 }
 
-// tasksOf returns the scheduler of the request's team, or the server's own scheduler if the request
-// is not for a team. The result permits only what the caller may do.
-func (s *Server) tasksOf(ctx context.Context) Scheduler {
-	return visitOf(ctx).caller.Tasks(s.allTasksOf(ctx))
+// schedulerOf returns the scheduler of the request's team, or the server's own scheduler if the
+// request is not for a team. The result permits only what the caller may do.
+func (s *Server) schedulerOf(ctx context.Context) Scheduler {
+	return visitOf(ctx).caller.Scheduler(s.wholeSchedulerOf(ctx))
 }
 
-// allTasksOf is like tasksOf, but the result also permits what the caller may not do.
-func (s *Server) allTasksOf(ctx context.Context) Scheduler {
+// wholeSchedulerOf is like schedulerOf, but the result also permits what the caller may not do.
+func (s *Server) wholeSchedulerOf(ctx context.Context) Scheduler {
 	if team := visitOf(ctx).team; team != nil {
 		return team
 	}
-	return s.tasks
+	return s.scheduler
 }
 
 // memoriesOf gives access to the memories of a collection, within the caller's permissions.

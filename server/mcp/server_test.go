@@ -22,13 +22,14 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/scheduler"
+	"github.com/vectord/vectord/scheduler/schedulertest"
 	"github.com/vectord/vectord/server"
 	mcpserver "github.com/vectord/vectord/server/mcp"
 	"github.com/vectord/vectord/test/oracle"
 )
-
-var _ mcpserver.Scheduler = (*memoryScheduler)(nil)
 
 const (
 	sessions    = "2025-11-25" // the last protocol revision with sessions
@@ -42,10 +43,23 @@ type harness struct {
 	tools   map[string]*sdk.Tool
 }
 
-func newServer(t *testing.T) (*mcpserver.Server, *oracle.Model, *memoryScheduler) {
+func newServer(t *testing.T) (*mcpserver.Server, *oracle.Model, mcpserver.Scheduler) {
 	t.Helper()
-	m, s := oracle.New(), newScheduler()
+	m := oracle.New()
+	s := schedulertest.Start(t, scheduler.Options{Points: createdMemories{}})
 	return mcpserver.New(m, mcpserver.Options{Scheduler: s, Logger: slog.New(slog.DiscardHandler)}), m, s
+}
+
+// createdMemories reports each memory of a completion as created, and stores nothing.
+type createdMemories struct {
+	scheduler.Points // nil: there are no other logs
+}
+
+func (createdMemories) PrepareWrites(_ context.Context, e *api.Effects) (w logentry.EffectWrites, err error) {
+	for i := range e.Memories.Memories {
+		w.Memories = append(w.Memories, api.MemoryResult{ID: api.NumberID(uint64(i)), Outcome: api.MemoryCreated})
+	}
+	return w, nil
 }
 
 func connect(t *testing.T, transport sdk.Transport, revision string, o *sdk.ClientOptions) *harness {
@@ -455,7 +469,8 @@ func TestLife(t *testing.T) {
 			TaskID       string `json:"task_id"`
 			Deduplicated bool
 		}
-		h.ok("submit_task", `{"queue":`+queue+`,"type":"add","idempotency_key":"k"}`, &again)
+		h.ok("submit_task", `{"queue":`+queue+
+			`,"type":"add","payload":{"n":9007199254740993},"idempotency_key":"k"}`, &again)
 		if again.TaskID != submitted.TaskID || !again.Deduplicated {
 			t.Errorf("submitted again: %+v", again)
 		}
@@ -469,7 +484,7 @@ func TestLife(t *testing.T) {
 		}
 		lease := func() string {
 			t.Helper()
-			h.ok("lease_tasks", `{"agent_id":"a","queue":`+queue+`}`, &leased)
+			h.ok("lease_tasks", `{"agent_id":"a","queue":`+queue+`,"wait_ms":30000}`, &leased)
 			if len(leased.Tasks) != 1 || leased.Tasks[0].AgentID != "a" {
 				t.Fatalf("leased: %+v", leased)
 			}
@@ -479,7 +494,7 @@ func TestLife(t *testing.T) {
 		if string(leased.Tasks[0].Payload) != `{"n":9007199254740993}` {
 			t.Errorf("payload %s", leased.Tasks[0].Payload)
 		}
-		h.ok("fail_task", `{`+first+`,"message":"not today"}`, nil)
+		h.ok("fail_task", `{`+first+`,"message":"not today","retry_after_ms":1}`, nil)
 		if code := h.call("complete_task", `{`+first+`}`, nil); code != "lease_lost" {
 			t.Errorf("completed by a lease that is over: %q", code)
 		}
@@ -574,21 +589,23 @@ func TestLongJob(t *testing.T) {
 		}
 	}
 	h.ok("reassign_task", `{"task_id":"`+task.TaskID+`","agent_id":"a"}`, &reassigned)
-	if got := reassigned.Task; got.Pinned != "a" || len(got.Attempts) != 1 || got.Attempts[0].Outcome != "handed_back" {
+	if got := reassigned.Task; got.Pinned != "a" || len(got.Attempts) != 2 || got.Attempts[1].Outcome != "handed_back" {
 		t.Errorf("handed back and reassigned: %+v", got)
 	}
 	h.ok("ask_question", lease("")+`,"question":"Which colour?"}`, nil)
 	var list struct {
 		Tasks []struct {
-			TaskID  string `json:"task_id"`
-			Request string `json:"input_request"`
+			TaskID    string `json:"task_id"`
+			Request   string `json:"input_request"`
+			Questions []struct{ Name string }
 		}
 	}
 	h.ok("list_tasks", `{"queue":"q","status":["input_required"]}`, &list)
-	if len(list.Tasks) != 1 || list.Tasks[0].Request != "Which colour?" {
-		t.Errorf("tasks with a question: %+v", list)
+	if len(list.Tasks) != 1 || list.Tasks[0].Request != "Which colour?" || len(list.Tasks[0].Questions) != 1 {
+		t.Fatalf("tasks with a question: %+v", list)
 	}
-	h.ok("answer_task", `{"task_id":"`+task.TaskID+`","response":"blue","name":"question of attempt 1"}`, nil)
+	question := list.Tasks[0].Questions[0].Name
+	h.ok("answer_task", `{"task_id":"`+task.TaskID+`","response":"blue","name":"`+question+`"}`, nil)
 	h.ok("complete_task", lease(`"blue"`)+`,"result":true,"tasks":{"q":[{"payload":"clean up"}]},`+
 		`"memories":{"collection":"m","memories":[{"text":"The house is blue.","scope":{"user_id":"u"}}]}}`, &out)
 	if out.Status != "completed" || len(out.Tasks) != 1 || len(out.Memories) != 1 {
@@ -598,7 +615,7 @@ func TestLongJob(t *testing.T) {
 
 // TestStates shares values between agents.
 func TestStates(t *testing.T) {
-	s, _, scheduler := newServer(t)
+	s, _, tasks := newServer(t)
 	h := local(t, s, sessionless, nil)
 	var state struct {
 		Value   json.RawMessage
@@ -624,7 +641,7 @@ func TestStates(t *testing.T) {
 		t.Errorf("state: %s", state.Value)
 	}
 	for value, want := range map[string]string{"a text": `"a text"`, "\xff": ""} {
-		if _, err := scheduler.PutState(t.Context(), "plan/b", []byte(value), api.StateWrite{}); err != nil {
+		if _, err := tasks.States().Put(t.Context(), "plan/b", []byte(value), api.StateWrite{}); err != nil {
 			t.Fatal(err)
 		}
 		state.Value = nil

@@ -47,7 +47,7 @@ func (s *Server) getState(ctx context.Context, in getStateIn) (out getStateOut, 
 		}
 		return reqctx.ReserveResponse(ctx, bytes)
 	})
-	if out.State, err = s.tasksOf(ctx).State(limited, in.Key, 0); err != nil {
+	if out.State, err = s.schedulerOf(ctx).States().Get(limited, in.Key); err != nil {
 		return out, err
 	}
 	value := out.State.Value
@@ -77,7 +77,7 @@ func (s *Server) putState(ctx context.Context, in putStateIn) (api.State, error)
 	if err := w.Check(); err != nil {
 		return api.State{}, err
 	}
-	return s.tasksOf(ctx).PutState(ctx, in.Key, in.Value, w)
+	return s.schedulerOf(ctx).States().Put(ctx, in.Key, in.Value, w)
 }
 
 type listStatesIn struct {
@@ -95,7 +95,7 @@ func (s *Server) listStates(ctx context.Context, in listStatesIn) (out listState
 	if err != nil {
 		return out, err
 	}
-	out.States, err = s.tasksOf(ctx).States(api.StateList{Prefix: in.Prefix, After: in.After, Limit: limit})
+	out.States, err = s.schedulerOf(ctx).States().List(ctx, api.StateList{Prefix: in.Prefix, After: in.After, Limit: limit})
 	return out, err
 }
 
@@ -117,6 +117,6 @@ func (s *Server) deleteState(ctx context.Context, in deleteStateIn) (out deleteS
 	if err := api.CheckStateKey("key", in.Key); err != nil {
 		return out, err
 	}
-	out.Deleted, err = s.tasksOf(ctx).DeleteState(ctx, in.Key, in.IfVersion)
+	out.Deleted, err = s.schedulerOf(ctx).States().Delete(ctx, in.Key, in.IfVersion)
 	return out, err
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // taskArguments describes the fields of api.NewTask that models need most often.
@@ -127,7 +129,7 @@ func (s *Server) submitTask(ctx context.Context, in submitTaskIn) (out submitTas
 	if err := api.CheckName("queue", in.Queue); err != nil {
 		return out, err
 	}
-	responses, err := s.tasksOf(ctx).Submit(ctx, in.Queue, []api.NewTask{task})
+	responses, err := s.schedulerOf(ctx).Tasks().Submit(ctx, in.Queue, []api.NewTask{task})
 	if err != nil {
 		return out, err
 	}
@@ -149,10 +151,15 @@ func (s *Server) waitForTask(ctx context.Context, id api.TaskID, waitMillis int6
 	if err := checkWait(waitMillis); err != nil {
 		return api.Task{}, err
 	}
-	waitMillis = cmp.Or(waitMillis, api.MaxLeaseWaitMillis)
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(waitMillis)*time.Millisecond)
-	defer cancel()
-	return s.tasksOf(ctx).TaskResult(ctx, id)
+	wait := time.Duration(cmp.Or(waitMillis, api.MaxLeaseWaitMillis)) * time.Millisecond
+
+	// A full memory must not refuse the response to a submission that has already happened.
+	tasks := s.schedulerOf(ctx).Tasks()
+	_, err := tasks.Result(reqctx.WithoutResponseBudget(ctx), id, wait)
+	if err := backend.IgnoreInterruption(ctx, err); err != nil {
+		return api.Task{}, err
+	}
+	return tasks.Get(ctx, id) // with the fields that a result lacks
 }
 
 func checkWait(millis int64) error {
@@ -180,9 +187,9 @@ func (s *Server) leaseTasks(ctx context.Context, r api.LeaseRequest) (out leaseT
 	if err := r.Check(); err != nil {
 		return out, err
 	}
-	leased, err := s.tasksOf(ctx).Lease(ctx, r)
+	leased, err := s.schedulerOf(ctx).Tasks().Lease(ctx, r)
 	out.Tasks = outsOf(leased)
-	return out, err
+	return out, backend.IgnoreInterruption(ctx, err)
 }
 
 func outsOf(tasks []api.Task) []*taskOut {
@@ -291,7 +298,7 @@ func (s *Server) call(ctx context.Context, c api.TaskCall) (callOut, error) {
 	if err := c.Check(); err != nil {
 		return callOut{}, err
 	}
-	responses, err := s.tasksOf(ctx).Call(ctx, []api.TaskCall{c})
+	responses, err := s.schedulerOf(ctx).Tasks().Call(ctx, []api.TaskCall{c})
 	if err != nil {
 		return callOut{}, err
 	}
@@ -326,7 +333,7 @@ type reassignTaskIn struct {
 }
 
 func (s *Server) reassignTask(ctx context.Context, in reassignTaskIn) (getTaskOut, error) {
-	t, err := s.tasksOf(ctx).Reassign(ctx, in.TaskID, in.AgentID)
+	t, err := s.schedulerOf(ctx).Router().Reassign(ctx, in.TaskID, in.AgentID)
 	return getTaskOut{outOf(t)}, err
 }
 
@@ -370,7 +377,7 @@ type getTaskOut struct {
 func (s *Server) getTask(ctx context.Context, in getTaskIn) (out getTaskOut, err error) {
 	var t api.Task
 	if in.WaitMS == 0 {
-		t, err = s.tasksOf(ctx).Task(in.TaskID)
+		t, err = s.schedulerOf(ctx).Tasks().Get(ctx, in.TaskID)
 	} else {
 		t, err = s.waitForTask(ctx, in.TaskID, in.WaitMS)
 	}
@@ -390,7 +397,7 @@ func (s *Server) listTasks(ctx context.Context, in api.TaskScroll) (out listTask
 		return out, err
 	}
 	in.MaxBytes = taskPageBytes
-	tasks, next, err := s.tasksOf(ctx).ScrollTasks(ctx, in)
+	tasks, next, err := s.schedulerOf(ctx).Tasks().Scroll(ctx, in)
 	return listTasksOut{outsOf(tasks), next}, err
 }
 
@@ -404,7 +411,7 @@ type answerTaskIn struct {
 // answerTask answers a whole question. Clients that support the tasks extension can answer a
 // question in parts.
 func (s *Server) answerTask(ctx context.Context, in answerTaskIn) (getTaskOut, error) {
-	t, err := s.tasksOf(ctx).GiveInput(ctx, in.TaskID, api.Answer{Response: in.Response, Name: in.Name, Attempt: in.Attempt,
+	t, err := s.schedulerOf(ctx).Tasks().GiveInput(ctx, in.TaskID, api.Answer{Response: in.Response, Name: in.Name, Attempt: in.Attempt,
 		By: visitOf(ctx).caller.Sender("")})
 	return getTaskOut{outOf(t)}, err
 }
@@ -414,7 +421,7 @@ type cancelTaskIn struct {
 }
 
 func (s *Server) cancelTask(ctx context.Context, in cancelTaskIn) (getTaskOut, error) {
-	t, err := s.tasksOf(ctx).Cancel(ctx, in.TaskID)
+	t, err := s.schedulerOf(ctx).Tasks().Cancel(ctx, in.TaskID)
 	return getTaskOut{outOf(t)}, err
 }
 
@@ -432,13 +439,13 @@ func (s *Server) explainRoute(ctx context.Context, in explainRouteIn) (out expla
 	case (in.TaskID == nil) == (in.Queue == ""):
 		return out, api.Errorf(api.KindInvalid, "task_id: exactly one of task_id and queue must be given")
 	case in.TaskID != nil:
-		out.Decisions, err = s.tasksOf(ctx).Decisions(*in.TaskID)
+		out.Decisions, err = s.schedulerOf(ctx).Tasks().Decisions(ctx, *in.TaskID)
 	default:
 		if err := in.Check(); err != nil {
 			return out, err
 		}
 		var d api.Decision
-		d, err = s.tasksOf(ctx).Route(ctx, in.RouteRequest)
+		d, err = s.schedulerOf(ctx).Router().Route(ctx, in.RouteRequest)
 		out.Decisions = []api.Decision{d}
 	}
 	return out, err

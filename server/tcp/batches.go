@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -33,7 +34,9 @@ var submitting = &batches[api.NewTask, wire.Submitted]{
 	scope: auth.ScopeQueues,
 	read:  readSubmit,
 	hand: func(ctx context.Context, c *conn, queue string, tasks []api.NewTask) ([]wire.Submitted, error) {
-		results, err := c.caller.SubmitEach(ctx, c.tasks, queue, tasks)
+		results, err := withTasks(ctx, c, func(t backend.Tasks) ([]api.Submitted, error) {
+			return t.SubmitEach(ctx, queue, tasks)
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -54,7 +57,7 @@ var calling = &batches[api.TaskCall, wire.Outcome]{
 	scope: auth.ScopeServer, // nothing here checks the collections that completions write
 	read:  readCalls,
 	hand: func(ctx context.Context, c *conn, _ string, calls []api.TaskCall) ([]wire.Outcome, error) {
-		outcomes, err := c.tasks.Call(ctx, calls)
+		outcomes, err := c.call(ctx, calls)
 		if err != nil {
 			return nil, err
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/wire"
@@ -56,7 +57,26 @@ func (c *conn) lease(f *frame) (tasks []api.Task, err error) {
 	if err := c.bind(r.AgentID); err != nil {
 		return nil, err
 	}
-	return c.tasks.Lease(reqctx.WithRecheck(c.withBudget(c.ctx, f), c.caller.Recheck), r)
+
+	ctx := reqctx.WithRecheck(c.withBudget(c.ctx, f), c.caller.Recheck)
+	return withTasks(ctx, c, func(t backend.Tasks) ([]api.Task, error) {
+		tasks, err := t.Lease(ctx, r)
+		return tasks, backend.IgnoreInterruption(ctx, err)
+	})
+}
+
+// call passes calls about leased tasks to the scheduler.
+func (c *conn) call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
+	return withTasks(ctx, c, func(t backend.Tasks) ([]api.CallOutcome, error) { return t.Call(ctx, calls) })
+}
+
+// withTasks calls fn with the tasks that the connection's caller may use.
+func withTasks[T any](ctx context.Context, c *conn, fn func(backend.Tasks) (T, error)) (result T, err error) {
+	err = c.tasks.Use(ctx, func(all backend.Scheduler) (err error) {
+		result, err = fn(c.caller.Scheduler(all).Tasks())
+		return err
+	})
+	return result, err
 }
 
 func (c *conn) readLease(f *frame) (r api.LeaseRequest, err error) {
@@ -113,7 +133,7 @@ func (c *conn) release(tasks []api.Task) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), c.server.options.RequestTimeout)
 	defer cancel()
-	if _, err := c.tasks.Call(ctx, calls); err != nil {
+	if _, err := c.call(ctx, calls); err != nil {
 		c.server.log.Warn("give tasks back that could not be handed out", "tasks", len(tasks), "error", err)
 	}
 }

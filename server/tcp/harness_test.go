@@ -18,8 +18,11 @@ import (
 	"github.com/vectord/vectord/test/oracle"
 )
 
-// fake is a scheduler that keeps tasks in the order of their submission and records the calls.
+// fake records what the server passes on, and gives answers that the tests can recognize. Its
+// leases return the tasks in the order of their submission.
 type fake struct {
+	backend.Tasks // nil: the server calls only SubmitEach, Lease and Call
+
 	submit func(queue string, tasks []api.NewTask) ([]api.Submitted, error) // nil: accepts all tasks
 	lease  func() ([]api.Task, error)                                       // nil: returns the waiting tasks
 	counts bool                                                             // only counts tasks
@@ -29,7 +32,7 @@ type fake struct {
 
 	mu      sync.Mutex
 	tasks   []api.Task // waiting tasks
-	batches []int      // number of tasks in each call of Submit
+	batches []int      // number of tasks in each call of SubmitEach
 	calls   []api.TaskCall
 	ended   []string // agents whose leases were ended
 	more    chan struct{}
@@ -37,7 +40,7 @@ type fake struct {
 
 func newFake() *fake { return &fake{more: make(chan struct{}, 1)} }
 
-func (f *fake) Submit(_ context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+func (f *fake) SubmitEach(_ context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	if f.submit != nil {
 		return f.submit(queue, tasks)
 	}
@@ -99,7 +102,7 @@ func (f *fake) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error
 		case <-over:
 			return nil, nil
 		case <-ctx.Done():
-			return nil, nil
+			return nil, ctx.Err()
 		}
 	}
 }
@@ -131,6 +134,18 @@ func (f *fake) Call(_ context.Context, calls []api.TaskCall) ([]api.CallOutcome,
 	}
 	return out, nil
 }
+
+func (f *fake) Use(_ context.Context, fn func(backend.Scheduler) error) error {
+	return fn(onlyTasks{tasks: f})
+}
+
+type onlyTasks struct {
+	backend.Scheduler // nil: only tokens for single queues need more, which test/system covers
+
+	tasks backend.Tasks
+}
+
+func (s onlyTasks) Tasks() backend.Tasks { return s.tasks }
 
 func (f *fake) EndLeases(_ context.Context, agentID, reason string) error {
 	f.mu.Lock()
@@ -204,6 +219,3 @@ func dial(t testing.TB, address string, o client.TCPOptions) *client.TCP {
 	t.Cleanup(func() { c.Close() })
 	return c
 }
-
-// Use does nothing: only tokens for single queues need it, which have their tests in test/system.
-func (*fake) Use(context.Context, func(backend.Scheduler) error) error { return nil }

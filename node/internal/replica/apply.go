@@ -25,8 +25,8 @@ func (r *Replica) Apply(entries []logentry.Entry) (results []logentry.Result, du
 		if results, durable, err = r.commit(entries[len(results):], results); err != nil {
 			return nil, nil, err
 		}
-		if r.Tasks != nil {
-			announcements = append(announcements, r.Tasks.Committed())
+		if r.Scheduler != nil {
+			announcements = append(announcements, r.Scheduler.Committed())
 		}
 		if len(results) == len(entries) {
 			return results, announced(durable, announcements), nil
@@ -74,10 +74,10 @@ func (r *Replica) apply(a *engine.Applier, e logentry.Entry) (value any, refusal
 	switch {
 	case len(e.Command) < 2 || e.Command[1] != tasksKind:
 		return a.Apply()
-	case r.Tasks == nil:
+	case r.Scheduler == nil:
 		return nil, nil, errors.New("got a command for tasks, but this replica keeps none")
 	}
-	return r.Tasks.Apply(a.Batch(), e, e.Command[2:], a.Write)
+	return r.Scheduler.Apply(a.Batch(), e, e.Command[2:], a.Write)
 }
 
 // announced returns a function that waits until a commit is durable and then makes the

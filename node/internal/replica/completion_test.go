@@ -31,7 +31,7 @@ func newWorkplace(t *testing.T) *workplace {
 		}
 	})
 	w.must(r.Coordinator.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Cosine)))
-	w.must(r.Tasks.RegisterAgent(t.Context(), "a", api.AgentConfig{Queues: []string{"q"}, Capacity: 10}))
+	w.must(r.Scheduler.Agents().Register(t.Context(), "a", api.AgentConfig{Queues: []string{"q"}, Capacity: 10}))
 	return w
 }
 
@@ -57,9 +57,9 @@ func (w *workplace) store(m api.Memory) api.PointID {
 // completion leases a new task and returns the call that completes it with memories.
 func (w *workplace) completion(memories ...api.Memory) api.TaskCall {
 	w.t.Helper()
-	_, err := w.Tasks.Submit(w.t.Context(), "q", []api.NewTask{{}})
+	_, err := w.Scheduler.Tasks().Submit(w.t.Context(), "q", []api.NewTask{{}})
 	w.must(err)
-	leased, err := w.Tasks.Lease(w.t.Context(), api.LeaseRequest{AgentID: "a", MaxTasks: 1})
+	leased, err := w.Scheduler.Tasks().Lease(w.t.Context(), api.LeaseRequest{AgentID: "a", MaxTasks: 1})
 	w.must(err)
 	return api.TaskCall{Kind: api.CallComplete, ID: leased[0].ID, LeaseID: leased[0].LeaseID,
 		Result: json.RawMessage(`1`), Effects: api.Effects{Memories: &api.MemoryEffects{Collection: "c", Memories: memories}}}
@@ -67,7 +67,7 @@ func (w *workplace) completion(memories ...api.Memory) api.TaskCall {
 
 func (w *workplace) call(c api.TaskCall) api.CallOutcome {
 	w.t.Helper()
-	out, err := w.Tasks.Call(w.t.Context(), []api.TaskCall{c})
+	out, err := w.Scheduler.Tasks().Call(w.t.Context(), []api.TaskCall{c})
 	w.must(err)
 	return out[0]
 }
@@ -117,7 +117,7 @@ func TestRepeatedCompletion(t *testing.T) {
 			var calls sync.WaitGroup
 			for i := range answers {
 				calls.Go(func() {
-					out, err := w.Tasks.Call(t.Context(), []api.TaskCall{c})
+					out, err := w.Scheduler.Tasks().Call(t.Context(), []api.TaskCall{c})
 					if err != nil {
 						t.Error(err)
 						return

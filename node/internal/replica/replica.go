@@ -82,7 +82,7 @@ type Replica struct {
 	Store       *storage.Store
 	DB          *engine.DB
 	Coordinator *engine.Coordinator  // nil, except in the node's main replica
-	Tasks       *scheduler.Scheduler // nil: the replica keeps no tasks, and the next two are nil too
+	Scheduler   *scheduler.Scheduler // nil: the replica keeps no tasks, and the next two are nil too
 	Schedules   *cron.Manager
 	Webhooks    *webhook.Manager
 	Log         replication.Log
@@ -146,8 +146,8 @@ func (r *Replica) open(o *Options) (err error) {
 	}
 	if o.Coordinator != nil {
 		coordinator := *o.Coordinator
-		if r.Tasks != nil {
-			coordinator.AwaitDelivered = r.Tasks.AwaitDelivered
+		if r.Scheduler != nil {
+			coordinator.AwaitDelivered = r.Scheduler.AwaitDelivered
 		}
 		if r.Coordinator, err = engine.NewCoordinator(r.DB, coordinator); err != nil {
 			return fmt.Errorf("open data directory %q: %w", o.Dir, err)
@@ -174,7 +174,7 @@ func (r *Replica) open(o *Options) (err error) {
 			r.leader.Begin(r.stop)
 		}
 	}
-	if r.Tasks != nil {
+	if r.Scheduler != nil {
 		r.startTasks()
 	}
 	r.work.Go(r.reclaim)
@@ -273,7 +273,7 @@ func (r *Replica) openGroup(o *Options, metrics prometheus.Registerer) error {
 
 // queueBytes returns how many bytes of commands the log may queue; 0 means the default.
 func (r *Replica) queueBytes() int {
-	if r.Tasks != nil {
+	if r.Scheduler != nil {
 		return scheduler.LogQueueBytes
 	}
 	return 0
@@ -290,8 +290,8 @@ func (r *Replica) lead(leading bool) {
 		r.Clock.Lead(false)
 	}
 	r.DB.Lead(leading)
-	if r.Tasks != nil {
-		r.Tasks.Lead(leading)
+	if r.Scheduler != nil {
+		r.Scheduler.Lead(leading)
 	}
 	if leading {
 		r.leader.Begin(r.stop)
@@ -358,8 +358,8 @@ func (r *Replica) Copy(parent, prefix string) (p raftgroup.Part, err error) {
 func (r *Replica) Stop() error {
 	r.cancel()
 	r.work.Wait()
-	if r.Tasks != nil {
-		r.Tasks.Interrupt()
+	if r.Scheduler != nil {
+		r.Scheduler.Interrupt()
 	}
 	var errs []error
 	if r.Log != nil {
@@ -378,8 +378,8 @@ func (r *Replica) Close() error {
 	for _, end := range r.endMetrics {
 		end()
 	}
-	if r.Tasks != nil {
-		errs = append(errs, r.Tasks.Close())
+	if r.Scheduler != nil {
+		errs = append(errs, r.Scheduler.Close())
 	}
 	if r.Coordinator != nil {
 		r.Coordinator.Close()

@@ -58,8 +58,8 @@ func (r *Replica) Purge(ctx context.Context, request api.Timestamp) error {
 	if err == nil && r.Coordinator != nil {
 		r.Coordinator.ForgetSlowSearches()
 	}
-	if err == nil && r.Tasks != nil {
-		err = r.Tasks.Purge(ctx)
+	if err == nil && r.Scheduler != nil {
+		err = r.Scheduler.Purge(ctx)
 	}
 	if err == nil {
 		err = r.Store.Purge(ctx, r.release())

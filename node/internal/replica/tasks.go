@@ -37,18 +37,18 @@ func (r *Replica) openTasks(o *Options) (err error) {
 	r.Webhooks = webhook.NewManager(webhook.Options{Team: o.Tasks.Team, Allowed: o.Tasks.AllowedURLs, Doubtful: r.Clock.Doubtful,
 		Logger: tasks.Logger, Metrics: metrics})
 	tasks.Observer = taskObserver{r, o.Tasks.Follow}
-	if r.Tasks, err = scheduler.Open(r.Store, tasks); err != nil {
+	if r.Scheduler, err = scheduler.Open(r.Store, tasks); err != nil {
 		return fmt.Errorf("open data directory %q: %w", o.Dir, err)
 	}
-	r.Schedules.Start(r.Tasks, r.Tasks, r.Clock)
-	r.Webhooks.Start(r.Tasks, r.Tasks)
+	r.Schedules.Start(r.Scheduler, r.Scheduler.Tasks(), r.Clock)
+	r.Webhooks.Start(r.Scheduler, r.Scheduler)
 	return r.export(metrics, o.Tasks.Metrics)
 }
 
 func (r *Replica) startTasks() {
-	r.Tasks.Start(tasksLog{r})
+	r.Scheduler.Start(tasksLog{r})
 	r.work.Go(func() { r.Schedules.WatchZones(r.stop) })
-	r.work.Go(func() { r.Tasks.WhileLeading(r.stop, r.Schedules.Run, r.Webhooks.Run) })
+	r.work.Go(func() { r.Scheduler.WhileLeading(r.stop, r.Schedules.Run, r.Webhooks.Run) })
 }
 
 // taskObserver passes the changes of a scheduler to its schedules and its webhooks.

@@ -84,8 +84,8 @@ func (r *Replica) jump(a *engine.Applier, e logentry.Entry, from int64) error {
 	r.logger.Warn("the time has jumped, by a pause or a wrong clock: nothing that has expired is deleted for a while. "+
 		"If the clock is wrong, correct it. If it is right, vectord clock confirm ends the wait",
 		"from", api.Timestamp(from), "to", api.Timestamp(e.Time), "until", api.Timestamp(state.Jump.Until))
-	if r.Tasks != nil { // first, so that the scheduler never reads the new time without the hold
-		r.Tasks.Jump(a.Batch(), e, state.Jump)
+	if r.Scheduler != nil { // first, so that the scheduler never reads the new time without the hold
+		r.Scheduler.Jump(a.Batch(), e, state.Jump)
 	}
 	return r.saveTime(a, e, state)
 }
@@ -122,7 +122,7 @@ func (r *Replica) setTime(a *engine.Applier, e logentry.Entry, body []byte) (cha
 		if state.Rewound == 0 {
 			return false, nil
 		}
-		if more, err := r.Tasks.Mend(a.Batch(), e, state.Rewound); more || err != nil {
+		if more, err := r.Scheduler.Mend(a.Batch(), e, state.Rewound); more || err != nil {
 			return false, err
 		}
 		state.Rewound = 0
@@ -130,8 +130,8 @@ func (r *Replica) setTime(a *engine.Applier, e logentry.Entry, body []byte) (cha
 	case timeConfirm:
 		held := state.Jump.Holds(e.Time)
 		state.Jump = clock.Jump{}
-		if r.Tasks != nil {
-			r.Tasks.Confirm()
+		if r.Scheduler != nil {
+			r.Scheduler.Confirm()
 		}
 		return held, r.saveTime(a, e, state)
 	}
@@ -144,12 +144,12 @@ func (r *Replica) rewind(a *engine.Applier, e logentry.Entry, from int64) error 
 	_, state := r.Clock.State()
 	state.Offset -= from - e.Time
 	state.Jump = state.Jump.Back(e.Time)
-	if r.Tasks != nil {
+	if r.Scheduler != nil {
 		state.Rewound += from - e.Time
 	}
 	err := r.saveTime(a, e, state) // first, so that the scheduler does not read the old time again
-	if r.Tasks != nil {
-		r.Tasks.Rewind(a.Batch(), e, from, state.Jump)
+	if r.Scheduler != nil {
+		r.Scheduler.Rewind(a.Batch(), e, from, state.Jump)
 	}
 	return err
 }

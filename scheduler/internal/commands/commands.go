@@ -406,8 +406,8 @@ func ReadWriteStates(r *binary.Reader) []StateChange {
 type (
 	// PutQueue creates or changes a queue.
 	PutQueue struct {
-		Name   string          `json:"name"`
-		Config api.QueueConfig `json:"config"`
+		Name  string         `json:"name"`
+		Patch api.QueuePatch `json:"patch"`
 	}
 	// DeleteQueue removes a queue. Without Force, it does not remove a queue with tasks that have
 	// not ended.
@@ -420,13 +420,15 @@ type (
 		ID              string          `json:"id"`
 		Config          api.AgentConfig `json:"config"`
 		FunctionVectors FunctionVectors `json:"function_vectors,omitempty"`
-		Queue           api.QueueConfig `json:"queue"` // configuration of the queues that do not exist yet
+		Queue           api.QueueConfig `json:"queue"`          // configuration of the queues that do not exist yet
+		Only            Queues          `json:"only,omitempty"` // an agent that also serves other queues is not replaced
 	}
 	// AgentCommand removes an agent, drains it or ends its leases, depending on its kind.
 	AgentCommand struct {
 		ID     string `json:"id"`
 		Drain  bool   `json:"drain,omitempty"`
 		Reason string `json:"reason,omitempty"`
+		Only   Queues `json:"only,omitempty"` // an agent that also serves other queues seems not to exist
 	}
 	// Redrive queues failed tasks again.
 	Redrive struct {

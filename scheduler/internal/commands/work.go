@@ -57,6 +57,11 @@ type Queues []string
 // Has reports whether the caller may use the tasks of a queue.
 func (q Queues) Has(name string) bool { return len(q) == 0 || slices.Contains(q, name) }
 
+// HasAll reports whether the caller may use all of the queues.
+func (q Queues) HasAll(names []string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool { return !q.Has(name) })
+}
+
 // Tail describes a list of which only the newest items are kept: those after Dropped, up to Last.
 // The first item has the number 1.
 type Tail struct {

@@ -2,13 +2,17 @@ package states
 
 import (
 	"context"
+	"math"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
-// Client reads states, and changes them through the log. Package scheduler offers its methods to
-// the servers.
+// pageBytes is the size of the values at which ReadPage stops.
+const pageBytes = 32 << 20
+
+// Client implements backend.States. It reads states, and changes them through the log.
 type Client struct {
 	states  *States
 	propose func(ctx context.Context, command []byte) (value any, err error)
@@ -20,15 +24,15 @@ func NewClient(x *States, propose func(context.Context, []byte) (any, error)) *C
 	return &Client{x, propose}
 }
 
-// PutState implements backend.States.
-func (c *Client) PutState(ctx context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
+// Put implements api.States.
+func (c *Client) Put(ctx context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
 	if err := api.CheckStateKey("key", key); err != nil {
 		return api.State{}, err
 	}
-	return c.putState(ctx, key, value, w)
+	return c.put(ctx, key, value, w)
 }
 
-func (c *Client) putState(ctx context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
+func (c *Client) put(ctx context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
 	if len(value) > api.MaxStateBytes {
 		return api.State{}, api.Errorf(api.KindTooLarge,
 			"value: %d bytes, at most %d are accepted", len(value), api.MaxStateBytes)
@@ -46,8 +50,8 @@ func (c *Client) putState(ctx context.Context, key string, value []byte, w api.S
 	return st, nil
 }
 
-// WriteStates implements backend.States.
-func (c *Client) WriteStates(ctx context.Context, changes []api.StateChange) ([]api.State, error) {
+// Write implements api.States.
+func (c *Client) Write(ctx context.Context, changes []api.StateChange) ([]api.State, error) {
 	if err := api.CheckStateChanges(changes); err != nil {
 		return nil, err
 	}
@@ -62,44 +66,94 @@ func (c *Client) WriteStates(ctx context.Context, changes []api.StateChange) ([]
 	return written, err
 }
 
-// State implements backend.States.
-func (c *Client) State(ctx context.Context, key string, since uint64) (api.State, error) {
+// Get implements api.States.
+func (c *Client) Get(ctx context.Context, key string) (api.State, error) {
 	if err := api.CheckStateKey("key", key); err != nil {
 		return api.State{}, err
 	}
-	return c.states.Get(ctx, key, since)
+	return c.states.Get(ctx, key)
 }
 
-// DeleteState implements backend.States.
-func (c *Client) DeleteState(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error) {
+// Wait implements api.States.
+func (c *Client) Wait(ctx context.Context, key string, since uint64, wait time.Duration) (_ api.State, changed bool, err error) {
+	if err := api.CheckStateKey("key", key); err != nil {
+		return api.State{}, false, err
+	}
+
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	version := c.states.awaitChange(waiting, key, since)
+	if version == 0 {
+		return api.State{}, false, errNoState(key)
+	}
+	if version <= since {
+		return api.State{Key: key, Version: since}, false, ctx.Err()
+	}
+
+	st, err := c.states.Get(ctx, key)
+	if err != nil {
+		return api.State{}, false, err
+	}
+	wholeSeconds := st.UpdatedAt / 1000 * 1000
+	return api.State{Key: key, Version: st.Version, Value: st.Value, ContentType: st.ContentType, UpdatedAt: wholeSeconds}, true, nil
+}
+
+// Read implements api.States.
+func (c *Client) Read(ctx context.Context, keys []string) ([]api.State, error) {
+	if err := checkKeys(keys); err != nil {
+		return nil, err
+	}
+
+	found, _, err := c.states.read(ctx, keys, math.MaxInt)
+	if err != nil {
+		return nil, err
+	}
+	return found, nil
+}
+
+// ReadPage implements backend.States.
+func (c *Client) ReadPage(ctx context.Context, keys []string) (found []api.State, nextAfter *string, err error) {
+	if err := checkKeys(keys); err != nil {
+		return nil, nil, err
+	}
+
+	found, done, err := c.states.read(ctx, keys, pageBytes)
+	outOfMemory := api.KindOf(err) == api.KindOverloaded && len(found) > 0
+	if err != nil && !outOfMemory {
+		return nil, nil, err
+	}
+
+	if done < len(keys) {
+		nextAfter = &keys[done-1]
+	}
+	return found, nextAfter, nil
+}
+
+// checkKeys refuses invalid keys, and so those of reserved states.
+func checkKeys(keys []string) error {
+	for _, key := range keys {
+		if err := api.CheckStateKey("key", key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Delete implements api.States.
+func (c *Client) Delete(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error) {
 	if err := api.CheckStateKey("key", key); err != nil {
 		return false, err
 	}
-	return c.DeleteReserved(ctx, key, ifVersion)
+	return c.delete(ctx, key, ifVersion)
 }
 
-// DeleteReserved does the same as DeleteState for a reserved state; see Follower.
-func (c *Client) DeleteReserved(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error) {
+func (c *Client) delete(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error) {
 	v, err := c.propose(ctx, commands.EncodeJSON(commands.CommandDeleteState, commands.DeleteState{Key: key, IfVersion: ifVersion}))
 	existed, _ = v.(bool)
 	return existed, err
 }
 
-// States implements backend.States.
-func (c *Client) States(l api.StateList) ([]api.State, error) {
+// List implements api.States.
+func (c *Client) List(_ context.Context, l api.StateList) ([]api.State, error) {
 	return c.states.List(l)
 }
-
-// PutReserved does the same as PutState for a reserved state; see Follower.
-func (c *Client) PutReserved(ctx context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
-	return c.putState(ctx, key, value, w)
-}
-
-// Reserved returns a reserved state as this node has it, or an error with CodeStateNotFound.
-func (c *Client) Reserved(key string) (api.State, error) {
-	return c.states.Get(context.Background(), key, 0)
-}
-
-// ReservedKeys returns the keys of the reserved states that begin with a prefix. Some of these
-// states may have expired.
-func (c *Client) ReservedKeys(prefix string) []string { return c.states.keys(prefix) }

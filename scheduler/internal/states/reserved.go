@@ -17,6 +17,31 @@ const (
 	afterReserved  = "\x01" // follows all reserved keys
 )
 
+// ReservedClient reads and changes reserved states.
+type ReservedClient struct{ client *Client }
+
+// ReservedClient returns the client for the reserved states.
+func (c *Client) ReservedClient() ReservedClient { return ReservedClient{c} }
+
+// PutReserved does the same as Client.Put for a reserved state.
+func (r ReservedClient) PutReserved(ctx context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
+	return r.client.put(ctx, key, value, w)
+}
+
+// DeleteReserved does the same as Client.Delete for a reserved state.
+func (r ReservedClient) DeleteReserved(ctx context.Context, key string, ifVersion *uint64) (existed bool, err error) {
+	return r.client.delete(ctx, key, ifVersion)
+}
+
+// Reserved returns a reserved state as this node has it, or an error with CodeStateNotFound.
+func (r ReservedClient) Reserved(key string) (api.State, error) {
+	return r.client.states.Get(context.Background(), key)
+}
+
+// ReservedKeys returns the keys of the reserved states that begin with a prefix. Some of these
+// states may have expired.
+func (r ReservedClient) ReservedKeys(prefix string) []string { return r.client.states.keys(prefix) }
+
 // Follower is called once for each reserved state when States.Follow starts, and then for each
 // change of a reserved state. value is nil if the state was removed. The function
 // must not keep the value, and must not call a method of States. It must return soon, because the
@@ -28,7 +53,7 @@ type Follower func(key string, version uint64, value []byte)
 func (x *States) Follow(f Follower) error {
 	keys := x.keys(reservedPrefix)
 	for _, key := range keys {
-		st, err := x.Get(context.Background(), key, 0)
+		st, err := x.Get(context.Background(), key)
 		if api.CodeOf(err) == api.CodeStateNotFound { // it has expired, but is not removed yet
 			continue
 		}

@@ -4,7 +4,6 @@ package states
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -12,8 +11,6 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/binary"
-	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/storage"
 )
@@ -45,6 +42,9 @@ type States struct {
 	cached int                   // bytes of values in memory
 	more   chan struct{}         // closed when a state has changed; nil: nobody waits
 	follow Follower              // nil: nobody follows the reserved states
+	// uncommitted is not nil while byKey has changes that the rows do not show yet. Committed closes
+	// it.
+	uncommitted chan struct{}
 }
 
 // references counts the tasks that refer to a key.
@@ -183,10 +183,24 @@ func (x *States) keep(st *state, value []byte) {
 	}
 }
 
+// changed notes that a command has changed a state.
 func (x *States) changed() {
+	if x.uncommitted == nil {
+		x.uncommitted = make(chan struct{})
+	}
 	if x.more != nil {
 		close(x.more)
 		x.more = nil
+	}
+}
+
+// Committed must be called when readers can see the rows of all commands that were applied.
+func (x *States) Committed() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.uncommitted != nil {
+		close(x.uncommitted)
+		x.uncommitted = nil
 	}
 }
 
@@ -347,74 +361,6 @@ func (x *States) public(st *state) api.State {
 	p := st.State
 	p.Refs = x.refs[st.Key].all()
 	return p
-}
-
-// Get returns a state. If since is not 0, it waits until the state has a later
-// version than that.
-func (x *States) Get(ctx context.Context, key string, since uint64) (api.State, error) {
-	for {
-		x.mu.Lock()
-		st := x.get(key, x.now())
-		if since == 0 || st != nil && st.Version > since || ctx.Err() != nil || x.stop.Err() != nil {
-			if st == nil {
-				x.mu.Unlock()
-				return api.State{}, api.Refuse(api.KindNotFound, api.CodeStateNotFound, "there is no state %q", key)
-			}
-			p, size, chunks := x.public(st), st.size, st.chunks
-			x.mu.Unlock()
-			if err := reqctx.ReserveResponse(ctx, size); err != nil {
-				return api.State{}, err
-			}
-			if p.Value != nil || size == 0 {
-				return p, nil
-			}
-			return x.value(p, size, chunks)
-		}
-		if x.more == nil {
-			x.more = make(chan struct{})
-		}
-		more := x.more
-		x.mu.Unlock()
-		select {
-		case <-more:
-		case <-ctx.Done():
-		case <-x.stop.Done():
-		}
-	}
-}
-
-// value reads a value from its rows and keeps it in memory.
-func (x *States) value(p api.State, size, chunks int) (api.State, error) {
-	view := x.store.NewSnapshot()
-	defer view.Close()
-	row, ok, err := view.Row(commands.TableState, []byte(p.Key))
-	r := binary.Reader{Rest: row}
-	r.Byte()
-	if err == nil && (!ok || r.Uvarint() != p.Version) {
-		return x.Get(context.Background(), p.Key, 0) // it was changed in the meantime
-	}
-	value := make([]byte, 0, size)
-	for i := 0; i < chunks && err == nil; i++ {
-		var chunk []byte
-		if chunk, ok, err = view.Row(commands.TableValue, commands.ChunkKey(p.Key, i)); err == nil && !ok {
-			err = fmt.Errorf("piece %d of %s is not there", i, commands.DescribeState(p.Key))
-		}
-		value = append(value, chunk...)
-	}
-	if err != nil {
-		return api.State{}, err
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	st, ok := x.byKey.Get(p.Key)
-	switch {
-	case ok && st.Version == p.Version && st.Value != nil: // another call was faster
-		value = st.Value
-	case ok && st.Version == p.Version:
-		x.keep(st, value)
-	}
-	p.Value = value
-	return p, nil
 }
 
 // List returns states without their values. It returns the states whose keys begin with prefix and

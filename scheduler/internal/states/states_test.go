@@ -37,7 +37,7 @@ func TestChunks(t *testing.T) {
 		if x, err = Open(t.Context(), store, now, 0); err != nil {
 			t.Fatal(err)
 		}
-		if st, err := x.Get(t.Context(), "k", 0); err != nil || !bytes.Equal(st.Value, value) || st.Version != version {
+		if st, err := x.Get(t.Context(), "k"); err != nil || !bytes.Equal(st.Value, value) || st.Version != version {
 			t.Errorf("version %d has %d bytes, want %d (%v)", st.Version, len(st.Value), size, err)
 		}
 		rows := 0

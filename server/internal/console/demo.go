@@ -93,14 +93,14 @@ type Demo struct {
 		backend.Collections
 		backend.Documents
 	}
-	Tasks backend.Scheduler
+	Scheduler backend.Scheduler
 }
 
 // Load loads the manual and registers the agents. If the demo exists already, Load adds what is
 // missing. It returns an error and changes nothing if there is a collection, a queue or an agent
 // with one of the names that the demo has not made.
 func (d Demo) Load(ctx context.Context) (Content, error) {
-	own, err := d.look()
+	own, err := d.look(ctx)
 	if err != nil {
 		return Content{}, err
 	}
@@ -132,7 +132,7 @@ type existing struct {
 
 // look returns the parts of the demo that exist. It returns an error if one of them is not the
 // demo's own.
-func (d Demo) look() (own existing, err error) {
+func (d Demo) look(ctx context.Context) (own existing, err error) {
 	taken := func(what, name string) error {
 		return api.Errorf(api.KindConflict,
 			"there is a %s %q that the demo has not made: rename or delete it first", what, name)
@@ -148,7 +148,7 @@ func (d Demo) look() (own existing, err error) {
 		return own, err
 	}
 	for i := range agents {
-		a, err := d.Tasks.Agent(agents[i].ID)
+		a, err := d.Scheduler.Agents().Get(ctx, agents[i].ID)
 		switch {
 		case api.CodeOf(err) == api.CodeAgentNotFound:
 			continue
@@ -159,7 +159,7 @@ func (d Demo) look() (own existing, err error) {
 		}
 		own.agents = append(own.agents, a.ID)
 	}
-	_, err = d.Tasks.Queue(Queue)
+	_, err = d.Scheduler.Queues().Get(ctx, Queue)
 	if api.CodeOf(err) == api.CodeQueueNotFound {
 		return own, nil
 	}
@@ -229,7 +229,7 @@ func (d Demo) createCollection(ctx context.Context) error {
 // so they stay active for as long as possible.
 func (d Demo) loadAgents(ctx context.Context) error {
 	for _, a := range agents {
-		err := d.Tasks.RegisterAgent(ctx, a.ID, api.AgentConfig{Queues: []string{Queue}, Texts: []string{a.Text},
+		err := d.Scheduler.Agents().Register(ctx, a.ID, api.AgentConfig{Queues: []string{Queue}, Texts: []string{a.Text},
 			LeaseTTLSeconds: api.MaxLeaseSeconds, Labels: map[string]string{madeByKey: madeBy}})
 		if err != nil {
 			return fmt.Errorf("agent %s: %w", a.ID, err)
@@ -242,7 +242,7 @@ func (d Demo) loadAgents(ctx context.Context) error {
 // collection. It reports whether anything was there. It returns an error and changes nothing if
 // Load would do so, too.
 func (d Demo) Remove(ctx context.Context) (existed bool, err error) {
-	own, err := d.look()
+	own, err := d.look(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -250,12 +250,12 @@ func (d Demo) Remove(ctx context.Context) (existed bool, err error) {
 		if err := d.removeTasks(ctx); err != nil {
 			return false, err
 		}
-		if err := d.Tasks.DeleteQueue(ctx, Queue, true); err != nil {
+		if err := d.Scheduler.Queues().Delete(ctx, Queue, true); err != nil {
 			return false, err
 		}
 	}
 	for _, id := range own.agents {
-		if err := d.Tasks.RemoveAgent(ctx, id); err != nil {
+		if err := d.Scheduler.Agents().Remove(ctx, id); err != nil {
 			return false, err
 		}
 	}
@@ -271,7 +271,7 @@ func (d Demo) Remove(ctx context.Context) (existed bool, err error) {
 // removeTasks ends and deletes all tasks of the queue. If only the queue were deleted, its tasks
 // would still be listed for a day.
 func (d Demo) removeTasks(ctx context.Context) error {
-	held, _, err := d.Tasks.ScrollTasks(ctx, api.TaskScroll{Queue: Queue, Status: []api.TaskStatus{api.TaskRunning},
+	held, _, err := d.Scheduler.Tasks().Scroll(ctx, api.TaskScroll{Queue: Queue, Status: []api.TaskStatus{api.TaskRunning},
 		Limit: api.MaxTaskBatch})
 	if err != nil {
 		return err
@@ -282,16 +282,14 @@ func (d Demo) removeTasks(ctx context.Context) error {
 			Error: api.TaskError{Code: api.ErrorQueueDeleted}}
 	}
 	if len(calls) > 0 {
-		if _, err := d.Tasks.Call(ctx, calls); err != nil {
+		if _, err := d.Scheduler.Tasks().Call(ctx, calls); err != nil {
 			return err
 		}
 	}
 	for _, action := range []api.TaskAction{api.CancelTasks, api.DeleteTasks} {
-		for next := new(api.TaskID); next != nil; {
-			change := api.TaskChange{Action: action, Select: api.TaskScroll{Queue: Queue, After: *next}}
-			if _, next, err = d.Tasks.ChangeTasks(ctx, change); err != nil {
-				return err
-			}
+		change := api.TaskChange{Action: action, Select: api.TaskScroll{Queue: Queue}}
+		if _, err := d.Scheduler.Tasks().Change(ctx, change); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -29,7 +29,34 @@ func open(t *testing.T) (console.Demo, *node.Node) {
 			t.Error(err)
 		}
 	})
-	return console.Demo{Engine: n.Engine(), Tasks: n.Tasks()}, n
+	return console.Demo{Engine: n.Engine(), Scheduler: n.Scheduler()}, n
+}
+
+// contents names the collections, queues, agents and tasks of the demo's node.
+func contents(t *testing.T, d console.Demo) (names []string) {
+	t.Helper()
+	for _, name := range d.Engine.Collections() {
+		names = append(names, "collection "+name)
+	}
+
+	queues, err := d.Scheduler.Queues().List(t.Context())
+	testutil.Must(t, err)
+	for _, q := range queues {
+		names = append(names, "queue "+q.Name)
+	}
+
+	agents, err := d.Scheduler.Agents().List(t.Context())
+	testutil.Must(t, err)
+	for _, a := range agents {
+		names = append(names, "agent "+a.ID)
+	}
+
+	tasks, _, err := d.Scheduler.Tasks().Scroll(t.Context(), api.TaskScroll{})
+	testutil.Must(t, err)
+	for _, task := range tasks {
+		names = append(names, "task "+task.ID.String())
+	}
+	return names
 }
 
 // TestLongDemo loads the demo, tries everything that it suggests, and removes it.
@@ -63,25 +90,25 @@ func TestLongDemo(t *testing.T) {
 	ask() // by words
 
 	for _, task := range content.Tasks {
-		decision, err := d.Tasks.Route(ctx, api.RouteRequest{Queue: console.Queue, Text: task.Text})
+		decision, err := d.Scheduler.Router().Route(ctx, api.RouteRequest{Queue: console.Queue, Text: task.Text})
 		must(err)
 		if decision.AgentID != task.AgentID {
 			t.Errorf("%q is for %q, want %q", task.Text, decision.AgentID, task.AgentID)
 		}
 	}
 	// Play an agent that remembers something, and leave other tasks in several states.
-	_, err = d.Tasks.Submit(ctx, console.Queue, []api.NewTask{{Text: content.Tasks[0].Text}, {Text: content.Tasks[0].Text}, {Text: content.Tasks[1].Text}})
+	_, err = d.Scheduler.Tasks().Submit(ctx, console.Queue, []api.NewTask{{Text: content.Tasks[0].Text}, {Text: content.Tasks[0].Text}, {Text: content.Tasks[1].Text}})
 	must(err)
-	held, err := d.Tasks.Lease(ctx, api.LeaseRequest{AgentID: content.Tasks[0].AgentID, MaxTasks: 1, WaitMS: api.MaxLeaseWaitMillis})
+	held, err := d.Scheduler.Tasks().Lease(ctx, api.LeaseRequest{AgentID: content.Tasks[0].AgentID, MaxTasks: 1, WaitMS: api.MaxLeaseWaitMillis})
 	must(err)
 	if len(held) != 1 {
 		t.Fatalf("leased %d tasks", len(held))
 	}
-	outcomes, err := d.Tasks.Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: held[0].ID, LeaseID: held[0].LeaseID,
+	outcomes, err := d.Scheduler.Tasks().Call(ctx, []api.TaskCall{{Kind: api.CallComplete, ID: held[0].ID, LeaseID: held[0].LeaseID,
 		Effects: api.Effects{Memories: &api.MemoryEffects{Collection: console.Collection, Memories: []api.Memory{{Text: "The letter is in French."}}}}}})
 	must(err)
 	must(outcomes[0].Err)
-	if _, err = d.Tasks.Lease(ctx, api.LeaseRequest{AgentID: content.Tasks[1].AgentID, WaitMS: api.MaxLeaseWaitMillis}); err != nil {
+	if _, err = d.Scheduler.Tasks().Lease(ctx, api.LeaseRequest{AgentID: content.Tasks[1].AgentID, WaitMS: api.MaxLeaseWaitMillis}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -91,13 +118,13 @@ func TestLongDemo(t *testing.T) {
 	must(testutil.ErrOf(d.Engine.DeleteDocuments(ctx, console.Collection, []string{"docs/guides/console.md"})))
 	stale := []api.NewDocument{{Name: "docs/OLD.md", Text: "from an earlier version"}}
 	must(testutil.ErrOf(d.Engine.StoreDocuments(ctx, console.Collection, stale, api.DocumentOptions{NoWait: true})))
-	must(d.Tasks.RemoveAgent(ctx, "cook"))
+	must(d.Scheduler.Agents().Remove(ctx, "cook"))
 	_, err = d.Load(ctx)
 	must(err)
 	if n, err := server.Engine().Count(ctx, console.Collection, api.CountRequest{}); n != points || err != nil {
 		t.Errorf("%d points after the repair (%v), want %d", n, err, points)
 	}
-	if _, err := d.Tasks.Agent("cook"); err != nil {
+	if _, err := d.Scheduler.Agents().Get(ctx, "cook"); err != nil {
 		t.Error(err)
 	}
 
@@ -114,10 +141,8 @@ func TestLongDemo(t *testing.T) {
 	if existed, err := d.Remove(ctx); !existed || err != nil {
 		t.Errorf("removed %v, %v", existed, err)
 	}
-	left, _, err := d.Tasks.ScrollTasks(t.Context(), api.TaskScroll{})
-	must(err)
-	if n := len(d.Engine.Collections()) + len(d.Tasks.Queues()) + len(d.Tasks.Agents()) + len(left); n != 0 {
-		t.Errorf("left: %v, %v, %v, %v", d.Engine.Collections(), d.Tasks.Queues(), d.Tasks.Agents(), left)
+	if left := contents(t, d); len(left) > 0 {
+		t.Errorf("left: %v", left)
 	}
 	if existed, err := d.Remove(ctx); existed || err != nil {
 		t.Errorf("removed again: %v, %v", existed, err)
@@ -133,7 +158,8 @@ func TestForeign(t *testing.T) {
 			if err := create(t.Context(), d); err != nil {
 				t.Fatal(err)
 			}
-			collections, queues, agents := d.Engine.Collections(), d.Tasks.Queues(), d.Tasks.Agents()
+			before := contents(t, d)
+
 			_, err := d.Load(t.Context())
 			if api.KindOf(err) != api.KindConflict || !strings.Contains(err.Error(), name) {
 				t.Errorf("loaded: %v", err)
@@ -141,8 +167,8 @@ func TestForeign(t *testing.T) {
 			if existed, err := d.Remove(t.Context()); api.KindOf(err) != api.KindConflict || existed {
 				t.Errorf("removed: %v, %v", existed, err)
 			}
-			if !slices.Equal(d.Engine.Collections(), collections) || len(d.Tasks.Queues()) != len(queues) || len(d.Tasks.Agents()) != len(agents) {
-				t.Errorf("there are now %v, %v and %v", d.Engine.Collections(), d.Tasks.Queues(), d.Tasks.Agents())
+			if after := contents(t, d); !slices.Equal(after, before) {
+				t.Errorf("there are now %v, want %v", after, before)
 			}
 		})
 	}
@@ -151,10 +177,10 @@ func TestForeign(t *testing.T) {
 		return d.Engine.CreateCollection(ctx, console.Collection, config)
 	})
 	f(console.Queue, func(ctx context.Context, d console.Demo) error {
-		return d.Tasks.PutQueue(ctx, console.Queue, api.DefaultQueueConfig())
+		return d.Scheduler.Queues().Put(ctx, console.Queue, api.DefaultQueueConfig())
 	})
 	f("cook", func(ctx context.Context, d console.Demo) error {
-		return d.Tasks.RegisterAgent(ctx, "cook", api.AgentConfig{Queues: []string{"kitchen"}})
+		return d.Scheduler.Agents().Register(ctx, "cook", api.AgentConfig{Queues: []string{"kitchen"}})
 	})
 	f("collection", func(ctx context.Context, d console.Demo) error { // an alias with the collection's name
 		if err := d.Engine.CreateCollection(ctx, "own", config); err != nil {
