@@ -20,6 +20,7 @@ func (x *tx) journal(t *task) journal.Writer {
 	if t.queue.durable() {
 		return journal.NewWriter(t.id, x.batch)
 	}
+
 	if t.rows == nil {
 		t.rows = new(journal.Memory)
 	}
@@ -32,10 +33,12 @@ func (x *tx) relativeJournal(t *task, id api.TaskID) (j journal.Writer, ok bool)
 	if t.queue.durable() {
 		return journal.NewWriter(id, x.batch), true
 	}
-	if other := cmp.Or(x.s.tasks[id], x.s.volatile.done[id]); other != nil {
-		return x.journal(other), true
+
+	other := cmp.Or(x.s.tasks[id], x.s.volatile.done[id])
+	if other == nil {
+		return journal.Writer{}, false
 	}
-	return j, false
+	return x.journal(other), true
 }
 
 // recorded is a copy of what is needed to read the journal of a task without the lock. Its counts
@@ -58,13 +61,18 @@ func (s *state) recorded(t *task) recorded {
 	return r
 }
 
-// recorded takes the state's lock.
+// recorded returns the journal of a task, or an error if there is no such task. It takes the
+// state's lock.
 func (s *Scheduler) recorded(id api.TaskID) (recorded, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
+
 	t, err := s.state.find(id, s.now())
+	if err != nil {
+		return recorded{}, err
+	}
 	if t == nil {
-		return recorded{}, cmp.Or(err, errNoTask(id))
+		return recorded{}, errNoTask(id)
 	}
 	return s.state.recorded(t), nil
 }
@@ -78,9 +86,12 @@ func (s tasksAPI) Steps(ctx context.Context, id api.TaskID, l api.StepList) (ste
 	if err != nil {
 		return nil, 0, err
 	}
+
+	now := s.Now()
+	known := l.Known // the ranges that do not end before n
 	steps = []api.Step{}
-	only, known, now := queuesOf(ctx), l.Known, s.Now()
-	for n, page := l.After+1, 0; n <= j.Steps; n++ {
+	pageBytes := 0
+	for n := l.After + 1; n <= j.Steps; n++ {
 		for len(known) > 0 && known[0].To < n {
 			known = known[1:]
 		}
@@ -88,62 +99,111 @@ func (s tasksAPI) Steps(ctx context.Context, id api.TaskID, l api.StepList) (ste
 			n = known[0].To
 			continue
 		}
-		if page >= reqctx.ResultsBytes {
+
+		if pageBytes >= reqctx.ResultsBytes {
 			return steps, n - 1, nil
 		}
+
 		step, err := j.Step(n)
 		if err != nil {
 			return nil, 0, err
 		}
-		if step == nil || step.Void || hidden(step, only) || step.Erased && (j.ended || l.WithoutResults) ||
-			step.FairnessKey != "" && !reqctx.ShowsTenant(ctx, step.FairnessKey) {
+		if !j.lists(ctx, step, l) {
 			continue
 		}
+
 		size, err := j.fill(ctx, step, !l.WithoutResults, now)
 		if err != nil {
 			return nil, 0, err
 		}
-		steps, page = append(steps, step.Step), page+size
+		steps = append(steps, step.Step)
+		pageBytes += size
 	}
 	return steps, 0, nil
 }
 
+// lists reports whether a step belongs in the caller's list of steps.
+func (r *recorded) lists(ctx context.Context, step *journal.Step, l api.StepList) bool {
+	if !exists(step) || hidden(step, queuesOf(ctx)) {
+		return false
+	}
+
+	// An agent that would replay an erased step must get the error of fill instead.
+	mayReplay := !r.ended && !l.WithoutResults
+	if step.Erased && !mayReplay {
+		return false
+	}
+
+	return step.FairnessKey == "" || reqctx.ShowsTenant(ctx, step.FairnessKey)
+}
+
 // fill makes a step what readers see. It reserves memory for the step, and returns its size.
-func (r *recorded) fill(ctx context.Context, step *journal.Step, whole bool, now api.Timestamp) (size int, err error) {
+func (r *recorded) fill(ctx context.Context, step *journal.Step, withResult bool, now api.Timestamp) (size int, err error) {
 	if step.Erased { // the task was redriven, and its agent must not go on without the outcome
 		return 0, api.Refuse(api.KindConflict, api.CodeStepConflict,
 			"the child of step %q was deleted, so task %s cannot continue: rerun it from that step", step.Name, r.Task)
 	}
+
 	if step.Status == api.StepRunning && step.Attempt != r.running { // the try was interrupted
 		step.Status = api.StepWaiting
 	}
 	if step.Kind == api.StepFunction && step.Until <= now { // its backoff is over
 		step.Until = 0
 	}
+
+	shortQuestion := step.Kind == api.StepQuestion && step.InputBytes <= api.MaxStepInputBytes
+	withInput := withResult || shortQuestion
+
 	size = reqctx.StepBytes(&step.Step)
-	withInput := whole || step.Kind == api.StepQuestion && step.InputBytes <= api.MaxStepInputBytes
 	if withInput {
 		size += step.InputBytes
 	}
-	if whole {
+	if withResult {
 		size += step.ResultBytes
 	}
 	if err := reqctx.ReserveResponse(ctx, size); err != nil {
 		return 0, err
 	}
-	switch {
-	case withInput && step.Kind == api.StepQuestion:
-		step.Question, err = r.Input(step)
-	case withInput:
-		step.Input, err = r.Input(step)
-	}
-	if whole && err == nil {
-		var kept bool
-		if step.Result, kept, err = r.Result(step); !kept { // null would be a wrong result
-			err = cmp.Or(err, api.Errorf(api.KindConflict, "the result of step %q of task %s is gone", step.Name, r.Task))
+
+	if withInput {
+		if err := r.loadInput(step); err != nil {
+			return 0, err
 		}
 	}
-	return size, err
+	if withResult {
+		if err := r.loadResult(step); err != nil {
+			return 0, err
+		}
+	}
+	return size, nil
+}
+
+// loadInput reads the input of a step. The input of a question is the question itself.
+func (r *recorded) loadInput(step *journal.Step) error {
+	input, err := r.Input(step)
+	if err != nil {
+		return err
+	}
+
+	if step.Kind == api.StepQuestion {
+		step.Question = input
+	} else {
+		step.Input = input
+	}
+	return nil
+}
+
+func (r *recorded) loadResult(step *journal.Step) error {
+	result, kept, err := r.Result(step)
+	if err != nil {
+		return err
+	}
+	if !kept { // null would be a wrong result
+		return api.Errorf(api.KindConflict, "the result of step %q of task %s is gone", step.Name, r.Task)
+	}
+
+	step.Result = result
+	return nil
 }
 
 // hidden reports whether a step belongs to a child in another queue than the given ones. Readers do
@@ -159,48 +219,62 @@ func (s *Scheduler) checkHidden(id api.TaskID, names []string, only commands.Que
 		return nil
 	}
 	j, err := s.recorded(id)
-	for i := 0; i < len(names) && err == nil; i++ {
-		var step *journal.Step
-		if step, err = j.Named(names[i]); exists(step) && hidden(step, only) {
-			err = api.Refuse(api.KindConflict, api.CodeStepConflict,
+	if err != nil {
+		return err
+	}
+
+	for _, name := range names {
+		step, err := j.Named(name)
+		if err != nil {
+			return err
+		}
+		if exists(step) && hidden(step, only) {
+			return api.Refuse(api.KindConflict, api.CodeStepConflict,
 				"step %q has a child in a queue that this token may not read", step.Name)
 		}
 	}
-	return err
+	return nil
 }
 
 // prepareChildren returns a Submit for each child among the steps of a heartbeat, in their order.
 func (s *Scheduler) prepareChildren(ctx context.Context, c *api.TaskCall) (commands.Graph, error) {
 	var tasks []api.NewTask
-	var names []string
+	var names []string // of their steps
 	for i := range c.Steps {
 		if step := &c.Steps[i]; step.Task != nil {
-			tasks, names = append(tasks, *step.Task), append(names, step.Name)
+			tasks = append(tasks, *step.Task)
+			names = append(names, step.Name)
 		}
 	}
 	if len(tasks) == 0 {
 		return nil, nil
 	}
-	queue := ""
+
 	s.state.Lock()
-	if t := s.state.tasks[c.ID]; t != nil {
-		queue = t.queue.name
-	}
-	s.state.Unlock()
-	if queue == "" {
+	parent := s.state.tasks[c.ID]
+	if parent == nil {
+		s.state.Unlock()
 		return nil, errLeaseLost(c.ID)
 	}
+	queue := parent.queue.name
+	s.state.Unlock()
+
 	if err := s.checkHidden(c.ID, names, queuesOf(ctx)); err != nil {
 		return nil, err
 	}
 	g, err := s.prepareGraph(ctx, queue, tasks, func(i int) string { return fmt.Sprintf("step %q", names[i]) })
+	if err != nil {
+		return nil, err
+	}
+
+	// The graph groups the children by their queues, but each step submits its own child.
 	children := make(commands.Graph, len(tasks))
-	for _, of := range g {
-		for i, at := range of.Indexes {
-			children[at] = commands.Submit{Queue: of.Queue, Config: of.Config, Tasks: of.Tasks[i : i+1]}
+	for _, group := range g {
+		for i, at := range group.Indexes {
+			children[at] = commands.Submit{Queue: group.Queue, Config: group.Config, Tasks: group.Tasks[i : i+1]}
 		}
 	}
-	return children, err
+	return children, nil
 }
 
 // record stores the output and the steps of a heartbeat: all of them, or none. The caller saves the
@@ -211,54 +285,71 @@ func (x *tx) record(t *task, c *commands.Call) (out api.CallOutcome, err error) 
 	if refusal != nil || err != nil {
 		return api.CallOutcome{Err: refusal}, err
 	}
+
 	if err := x.addOutput(t, j, c); err != nil {
 		return out, err
 	}
+
 	for i := range c.Steps {
 		n := &c.Steps[i]
 		var child *commands.Submit
 		if n.Task != nil {
-			child = &c.Submits[len(out.Tasks)]
+			child = &c.Submits[len(out.Tasks)] // both have one item for each child
 		}
-		step := stored[n.Name]
-		if step, err = x.storeStep(t, j, n, step, child); err != nil {
+
+		step, err := x.storeStep(t, j, n, stored[n.Name], child)
+		if err != nil {
 			return out, err
 		}
 		stored[n.Name] = step
+
 		if child != nil {
 			out.Tasks = append(out.Tasks, step.TaskID)
 		}
-		delete(out.RetryInMS, n.Name)
-		if step.Kind == api.StepFunction && step.Status == api.StepWaiting {
-			if out.RetryInMS == nil {
-				out.RetryInMS = map[string]int64{}
-			}
-			out.RetryInMS[n.Name] = max(int64(step.Until)-x.now, 1)
-		}
+		x.noteRetry(&out, n.Name, step)
 	}
+
 	return out, markHandled(j, c.Steps, stored)
+}
+
+// noteRetry tells the agent when it may try a function step again. A heartbeat can carry several
+// tries of one step, and the last one counts.
+func (x *tx) noteRetry(out *api.CallOutcome, name string, step *journal.Step) {
+	if step.Kind != api.StepFunction || step.Status != api.StepWaiting {
+		delete(out.RetryInMS, name)
+		return
+	}
+
+	if out.RetryInMS == nil {
+		out.RetryInMS = map[string]int64{}
+	}
+	out.RetryInMS[name] = max(int64(step.Until)-x.now, 1)
 }
 
 // exists reports whether a step that was read by its name still has this name.
 func exists(step *journal.Step) bool { return step != nil && !step.Void }
 
-// checkRecord returns the existing steps with the names of the steps of a heartbeat.
+// checkRecord checks a heartbeat before anything is stored. The result has an entry for each name
+// among its steps: the existing step, or nil.
 func (x *tx) checkRecord(t *task, j journal.Writer, c *commands.Call) (stored map[string]*journal.Step, refusal, err error) {
-	w := t.Worked()
+	w := t.Worked() // a copy, which counts what the task would have afterwards
 	if c.OutputOffset > w.Sent && len(c.Output) > 0 {
 		return nil, api.Errorf(api.KindConflict,
 			"output_offset: is %d, but only %d items have arrived under this lease", c.OutputOffset, w.Sent), nil
 	}
-	var fresh commands.Call
-	children := c.Submits
+
 	stored = make(map[string]*journal.Step, len(c.Steps))
+	children := c.Submits // of the steps that the loop has not reached
+	var newChildren commands.Call
 	for i := range c.Steps {
 		n := &c.Steps[i]
-		step, running := stored[n.Name]
-		if running && n.Kind() != api.StepFunction {
+
+		// Only a function step comes twice in a heartbeat: when it begins, and when it ends.
+		step, repeated := stored[n.Name]
+		if repeated && n.Kind() != api.StepFunction {
 			return nil, errOtherKind(n.Name, api.StepFunction, n.Kind()), nil
 		}
-		if !running {
+		if !repeated {
 			if step, err = j.Named(n.Name); err != nil {
 				return nil, nil, err
 			}
@@ -269,23 +360,29 @@ func (x *tx) checkRecord(t *task, j journal.Writer, c *commands.Call) (stored ma
 			}
 			stored[n.Name] = step
 		}
-		if refusal := cmp.Or(checkKind(step, n.Kind()), t.checkResult(n.Result)); refusal != nil {
+
+		if refusal := checkKind(step, n.Kind()); refusal != nil {
 			return nil, refusal, nil
 		}
+		if refusal := t.checkResult(n.Result); refusal != nil {
+			return nil, refusal, nil
+		}
+
 		if step == nil || !step.Status.Ended() {
 			w.StepBytes += len(n.Result)
 		}
 		if n.Task != nil {
 			if step == nil {
-				fresh.Submits = append(fresh.Submits, children[0])
+				newChildren.Submits = append(newChildren.Submits, children[0])
 			}
 			children = children[1:]
 		}
 	}
+
 	if refusal := t.checkSteps(w.Steps, w.StepBytes); refusal != nil {
 		return nil, refusal, nil
 	}
-	refusal, err = x.checkSubmits(&fresh)
+	refusal, err = x.checkSubmits(&newChildren)
 	return stored, refusal, err
 }
 
@@ -308,6 +405,7 @@ func (t *task) checkSteps(steps, bytes int) error {
 	if !t.queue.durable() {
 		bytesMax = api.MaxResultBytes
 	}
+
 	if steps <= api.MaxSteps && bytes <= bytesMax {
 		return nil
 	}
@@ -328,48 +426,71 @@ func (t *task) checkResult(result []byte) error {
 // storeStep stores a step that checkRecord has accepted, and returns it. step is the existing step
 // with its name, or nil.
 func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, step *journal.Step, child *commands.Submit) (*journal.Step, error) {
-	kind, isNew := n.Kind(), step == nil
+	isNew := step == nil
 	if isNew {
 		step = x.newStep(t, j, n)
 	}
-	switch {
-	case kind == api.StepFunction:
+
+	kind := n.Kind()
+	if kind == api.StepFunction {
 		return step, x.storeTry(t, j, n, step)
-	case !isNew:
+	}
+
+	// Any other step begins a wait, and only its first arrival counts.
+	if !isNew {
 		return step, nil
 	}
 	x.progressed(t)
-	if kind == api.StepTask {
-		step.TaskID, step.Queue = child.Tasks[0].ID, child.Queue
+
+	switch kind {
+	case api.StepTask:
+		step.TaskID = child.Tasks[0].ID
+		step.Queue = child.Queue
 		if key := child.Tasks[0].New.FairnessKey; key != t.new.FairnessKey {
 			step.FairnessKey = key
 		}
-	}
-	j.Put(step)
-	switch kind {
-	case api.StepTask:
+		j.Put(step)
 		return step, x.submitChild(t, j, child, step.Number)
 	case api.StepQuestion:
+		j.Put(step)
 		return step, x.showQuestion(t, j, step)
+	default:
+		j.Put(step)
+		return step, nil
 	}
-	return step, nil
 }
 
 // newStep returns a step that waits from now on. The caller writes it.
 func (x *tx) newStep(t *task, j journal.Writer, n *api.NewStep) *journal.Step {
-	step := &journal.Step{Step: api.Step{Name: n.Name, Kind: n.Kind(), Status: api.StepWaiting, Attempt: t.Attempt,
-		StartedAt: api.Timestamp(max(min(t.Started, x.now), x.now-n.DurationMS)),
-		Type:      n.Type, Topic: n.Topic, Choices: n.Choices, Race: n.Race}}
+	// The agent reports how long the step has taken, but it cannot have begun before its attempt.
+	earliest := min(t.Started, x.now)
+	started := max(earliest, x.now-n.DurationMS)
+
+	step := &journal.Step{Step: api.Step{
+		Name:      n.Name,
+		Kind:      n.Kind(),
+		Status:    api.StepWaiting,
+		Attempt:   t.Attempt,
+		StartedAt: api.Timestamp(started),
+		Type:      n.Type,
+		Topic:     n.Topic,
+		Choices:   n.Choices,
+		Race:      n.Race,
+	}}
 	if millis := n.SleepMS + n.TimeoutMS; millis > 0 {
 		step.Until = api.Timestamp(x.now + millis)
 	}
+
 	input := n.Input
 	if step.Kind == api.StepQuestion {
 		input = n.Question
 	}
 	w := t.NeedWork()
 	j.Add(w, step, input)
-	w.Undoable = w.Undoable || step.Kind == api.StepFunction || step.Kind == api.StepTask
+
+	if step.Kind == api.StepFunction || step.Kind == api.StepTask {
+		w.Undoable = true
+	}
 	x.keepVersion(t)
 	return step
 }
@@ -383,6 +504,7 @@ func markHandled(j journal.Writer, steps []api.NewStep, stored map[string]*journ
 				continue
 			}
 			marked[name] = true
+
 			step, err := j.Named(name)
 			if err != nil {
 				return err
@@ -400,12 +522,20 @@ func markHandled(j journal.Writer, steps []api.NewStep, stored map[string]*journ
 // failures, delays and releases were then no loop, so it gets all of its attempts again.
 func (x *tx) progressed(t *task) {
 	w := t.Work
-	if a := x.s.agents[t.Agent]; a != nil && (w.Crashes > 0 || t.Series > 1) {
+	wasSuspect := w.Crashes > 0 || t.Series > 1
+	if a := x.s.agents[t.Agent]; a != nil && wasSuspect {
 		x.s.listener.agentFreed(a) // it may now take another suspect
 	}
-	t.Series, t.Releases, t.failedBy = 1, len(t.Declined), nil
-	w.Crashes, w.DelayedSince, w.Misfits = 0, 0, nil
+
+	t.Series = 1
+	t.Releases = len(t.Declined)
+	t.failedBy = nil
+	w.Crashes = 0
+	w.DelayedSince = 0
+	w.Misfits = nil
+
 	if t.undoing() {
-		w.UndoBy, t.Failure = x.now+api.MaxUndoMillis, nil
+		w.UndoBy = x.now + api.MaxUndoMillis
+		t.Failure = nil
 	}
 }
