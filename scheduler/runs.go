@@ -46,6 +46,7 @@ func (s *state) joinRun(t *task, change int32) {
 		return
 	}
 	s.needOne(run, t, change)
+
 	if change < 0 {
 		delete(s.runs[run], t)
 		if len(s.runs[run]) == 0 {
@@ -53,6 +54,7 @@ func (s *state) joinRun(t *task, change int32) {
 		}
 		return
 	}
+
 	if s.runs[run] == nil {
 		s.runs[run] = map[*task]struct{}{}
 	}
@@ -65,6 +67,7 @@ func (s *state) unfinished(run api.TaskID, only commands.Queues) []*task {
 	if first := s.tasks[run]; first != nil {
 		tasks = append(tasks, first)
 	}
+
 	tasks = slices.DeleteFunc(tasks, func(t *task) bool { return !only.Has(t.queue.name) })
 	sortTasks(tasks)
 	return tasks
@@ -83,26 +86,37 @@ func adoptChild(parent *task, j journal.Writer, child *commands.Submission, step
 	}
 	j.AddChild(w, child.ID)
 	child.Work = &commands.Work{Parent: parent.id, Run: parent.run(), ParentStep: step}
-	from, n := &parent.new, &child.New
+
+	n := &child.New
 	if n.FairnessKey == "" {
-		n.FairnessKey, n.FairnessWeight = from.FairnessKey, cmp.Or(n.FairnessWeight, from.FairnessWeight)
+		n.FairnessKey = parent.new.FairnessKey
+		n.FairnessWeight = cmp.Or(n.FairnessWeight, parent.new.FairnessWeight)
 	}
-	n.Priority, n.TraceParent = cmp.Or(n.Priority, from.Priority), cmp.Or(n.TraceParent, from.TraceParent)
-	if step != 0 { // a chain of follow-up tasks must reach a new version some day
-		n.Deadline, child.Work.Version = cmp.Or(n.Deadline, from.Deadline), w.Version
+	n.Priority = cmp.Or(n.Priority, parent.new.Priority)
+	n.TraceParent = cmp.Or(n.TraceParent, parent.new.TraceParent)
+
+	if called := step != 0; called {
+		n.Deadline = cmp.Or(n.Deadline, parent.new.Deadline)
+		child.Work.Version = w.Version // but a chain of follow-up tasks must reach a new version some day
 	}
+
 	if child.Body != nil {
 		child.Body = commands.AppendBody(nil, n)
 	}
 }
 
-// submitChild submits the one task of c for a step.
+// submitChild submits the one task of c for a step. If the parent is stopping, so does the child.
 func (x *tx) submitChild(parent *task, j journal.Writer, c *commands.Submit, step int) error {
-	adoptChild(parent, j, &c.Tasks[0], step)
-	if _, _, err := x.submitChecked(c); err != nil || parent.stopCode() == "" {
+	child := &c.Tasks[0]
+	adoptChild(parent, j, child, step)
+	if _, _, err := x.submitChecked(c); err != nil {
 		return err
 	}
-	return x.stop(x.s.tasks[c.Tasks[0].ID], parent.stopCode())
+
+	if code := parent.stopCode(); code != "" {
+		return x.stop(x.s.tasks[child.ID], code)
+	}
+	return nil
 }
 
 // Run implements api.Runs.
@@ -141,9 +155,16 @@ func (s *Scheduler) awaitRun(ctx context.Context, run api.TaskID, wait time.Dura
 func (s *Scheduler) unannounced(ctx context.Context, run api.TaskID) []api.TaskID {
 	s.state.Lock()
 	defer s.state.Unlock()
-	ids := idsOf(slices.DeleteFunc(s.state.unfinished(run, nil), func(t *task) bool { return !t.shownTo(ctx) }))
+
+	var ids []api.TaskID
+	for _, t := range s.state.unfinished(run, nil) {
+		if t.shownTo(ctx) {
+			ids = append(ids, t.id)
+		}
+	}
 	for id, t := range s.state.ending {
-		if t.run() == run && s.state.tasks[id] == nil && t.shownTo(ctx) {
+		redriven := s.state.tasks[id] != nil // then it is among the unfinished tasks
+		if t.run() == run && !redriven && t.shownTo(ctx) {
 			ids = append(ids, id)
 		}
 	}
@@ -153,44 +174,69 @@ func (s *Scheduler) unannounced(ctx context.Context, run api.TaskID) []api.TaskI
 // readRun visits the tasks of a run, from the first task to its children. It takes the lock for one
 // task at a time.
 func (s *Scheduler) readRun(ctx context.Context, id api.TaskID) (api.Run, error) {
-	// If there are none, no task is added during the visit. Their parents may have expired.
+	// If no task is unfinished, none is added during the visit.
 	unfinished := s.unannounced(ctx, id)
 	run := api.Run{ID: id, Status: api.TaskCompleted, Unfinished: len(unfinished), Tasks: []api.Task{}}
+
+	// No child leads to an unfinished task whose parent has expired, so these begin a second visit.
 	seen := map[api.TaskID]bool{}
-	for next := []api.TaskID{id}; len(next)+len(unfinished) > 0 && len(seen) < pageLooks; next = next[1:] {
-		if len(next) == 0 {
-			next, unfinished = unfinished, nil
-		}
-		if seen[next[0]] {
-			continue
-		}
-		seen[next[0]] = true
-		t, j, err := s.summary(next[0])
-		for n := 1; n <= j.Children && err == nil; n++ {
-			var child api.TaskID
-			child, err = j.Child(n)
-			next = append(next, child)
-		}
-		if err == nil && t.Status != 0 && shows(ctx, t.Queue, t.FairnessKey) && cmp.Or(t.RunID, t.ID) == id { // a restored task may name any child
-			err = addToRun(ctx, &run, &t, j.ParentStep != 0)
-		}
-		if err != nil {
-			return api.Run{}, err
+	for _, pending := range [][]api.TaskID{{id}, unfinished} {
+		for len(pending) > 0 && len(seen) < pageLooks {
+			next := pending[0]
+			pending = pending[1:]
+			if seen[next] {
+				continue
+			}
+			seen[next] = true
+
+			children, err := s.visit(ctx, &run, next)
+			if err != nil {
+				return api.Run{}, err
+			}
+			pending = append(pending, children...)
 		}
 	}
+
 	if run.Unfinished > 0 {
 		run.Status = api.TaskRunning
 	}
 	return run, nil
 }
 
+// visit adds a task to a run if the caller may see it, and returns the task's children.
+func (s *Scheduler) visit(ctx context.Context, run *api.Run, id api.TaskID) (children []api.TaskID, err error) {
+	t, j, err := s.summary(id)
+	if err != nil {
+		return nil, err
+	}
+
+	for n := 1; n <= j.Children; n++ {
+		child, err := j.Child(n)
+		if err != nil {
+			return nil, err
+		}
+		children = append(children, child)
+	}
+
+	kept := t.Status != 0
+	inRun := cmp.Or(t.RunID, t.ID) == run.ID // a restored task may name any child
+	if !kept || !inRun || !shows(ctx, t.Queue, t.FairnessKey) {
+		return children, nil
+	}
+	return children, addToRun(ctx, run, &t, j.ParentStep != 0)
+}
+
+// addToRun lists a task in a run, and updates the run's status. The failure of a called task does
+// not count, because its parent may have handled it.
 func addToRun(ctx context.Context, run *api.Run, t *api.Task, called bool) error {
 	switch {
 	case !t.Status.Terminal(): // it may have been redriven just now
 		run.Unfinished = max(run.Unfinished, 1)
-	case !called && run.Status != api.TaskFailed && t.Status != api.TaskCompleted:
+	case called || t.Status == api.TaskCompleted:
+	case run.Status != api.TaskFailed: // a failure outweighs a cancellation
 		run.Status = t.Status
 	}
+
 	if len(run.Tasks) == api.MaxRunTasks {
 		run.Truncated = true
 		return nil
@@ -200,17 +246,23 @@ func addToRun(ctx context.Context, run *api.Run, t *api.Task, called bool) error
 }
 
 // summary returns a task without its large fields. It has no status if it is no longer kept.
-func (s *Scheduler) summary(id api.TaskID) (p api.Task, j recorded, err error) {
+func (s *Scheduler) summary(id api.TaskID) (api.Task, recorded, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
+
 	t, err := s.state.find(id, s.now())
 	if t == nil {
-		return p, j, err
+		return api.Task{}, recorded{}, err
 	}
-	p = s.shown(t)
+
+	p := s.shown(t)
+	p.Payload, p.Metadata, p.Result, p.Vector = nil, nil, nil, nil
+	p.Error = p.Error.Brief()
+
 	// These share memory with the task's rows, which may be large.
-	p.Progress, p.InputRequest, p.InputResponse = slices.Clone(p.Progress), slices.Clone(p.InputRequest), slices.Clone(p.InputResponse)
-	p.Payload, p.Metadata, p.Result, p.Vector, p.Error = nil, nil, nil, nil, p.Error.Brief()
+	p.Progress = slices.Clone(p.Progress)
+	p.InputRequest = slices.Clone(p.InputRequest)
+	p.InputResponse = slices.Clone(p.InputResponse)
 	return p, s.state.recorded(t), nil
 }
 
@@ -223,6 +275,7 @@ func (s tasksAPI) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error)
 	if err != nil {
 		return api.Run{}, err
 	}
+
 	run := cmp.Or(j.Run, id)
 	c := commands.TaskCommand{ID: run, Only: queuesOf(ctx)}
 	if _, err := s.change(ctx, id, commands.EncodeJSON(commands.CommandCancelRun, c)); err != nil {
@@ -246,10 +299,12 @@ func (s *state) withCalled(t *task, only commands.Queues) []*task {
 	if t.Worked().Children == 0 {
 		return tasks
 	}
+
 	callers := map[api.TaskID]bool{t.id: true}
 	for _, other := range s.unfinished(t.run(), only) {
 		if w := other.Worked(); w.ParentStep != 0 && callers[w.Parent] {
-			tasks, callers[other.id] = append(tasks, other), true
+			tasks = append(tasks, other)
+			callers[other.id] = true
 		}
 	}
 	return tasks
