@@ -47,7 +47,7 @@ func (s *state) fingerprint(t *task) (uint64, error) {
 	if t.new.IdempotencyKey == "" {
 		return 0, nil
 	}
-	earlier, ok, err := (&tx{s: s}).lookUp(t.queue, commands.HashKey(t.new.IdempotencyKey))
+	earlier, ok, err := (&tx{s: s}).lookUpKey(t.queue, commands.HashKey(t.new.IdempotencyKey))
 	if !ok || earlier.ID != t.id {
 		return 0, err
 	}

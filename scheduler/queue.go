@@ -49,6 +49,9 @@ func (q *queue) endedTasks() int {
 
 func (q *queue) durable() bool { return q.config.Durability != api.InMemory }
 
+// capacity returns how many waiting tasks the queue takes before it refuses or evicts one.
+func (q *queue) capacity() int { return q.config.MaxDepth + q.config.MaxOverflow }
+
 // depth returns how many waiting tasks count against the queue's limit for a new task. Delayed
 // tasks have their own count, so that they never take up the room of tasks that are due.
 func (q *queue) depth(delayed bool) int {

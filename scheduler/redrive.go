@@ -161,7 +161,7 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			break
 		}
 		ofRun := c.Children || t.Worked().Children > 0 // a run goes on as a whole
-		if full = !ofRun && q.depth(false) >= q.config.MaxDepth+q.config.MaxOverflow; full {
+		if full = !ofRun && q.depth(false) >= q.capacity(); full {
 			break
 		}
 		if doomed, err := x.doomed(t); err != nil {

@@ -176,7 +176,7 @@ func (x *tx) restoreKey(t *task, fingerprint uint64) error {
 		return nil
 	}
 	key := commands.HashKey(t.new.IdempotencyKey)
-	_, taken, err := x.lookUp(t.queue, key)
+	_, taken, err := x.lookUpKey(t.queue, key)
 	if !taken && err == nil {
 		e := commands.SubmittedEarlier{ID: t.id, Fingerprint: fingerprint, Time: t.Created}
 		x.batch.PutRow(commands.TableKey, commands.SubmissionKey(t.queue.id, key), commands.AppendSubmitted(nil, e))

@@ -45,37 +45,40 @@ func (s tasksAPI) SubmitEach(ctx context.Context, queue string, tasks []api.NewT
 	if _, err := s.lead(); err != nil {
 		return nil, err
 	}
-	out, err := s.submitNew(ctx, queue, tasks)
+
+	results, err := s.submitNew(ctx, queue, tasks)
 	if err != nil {
 		if first := s.firstResults(ctx, queue, tasks); first != nil {
 			return first, nil
 		}
 	}
-	return out, err
+	return results, err
 }
 
 // firstResults returns the results for a request that only repeats earlier submissions, and
 // otherwise nil. Such a request needs no model and no disk space, so it succeeds without them.
 func (s *Scheduler) firstResults(ctx context.Context, queue string, tasks []api.NewTask) []api.Submitted {
-	var out []api.Submitted
+	var results []api.Submitted
 	for _, n := range tasks {
 		if n.IdempotencyKey == "" || n.Check() != nil {
 			return nil
 		}
 		c := commands.Submission{Key: commands.HashKey(n.IdempotencyKey), Fingerprint: commands.Fingerprint(n), New: n}
+
 		s.state.Lock()
 		first, ok := s.state.repeats(cmp.Or(n.OtherQueue, queue), &c, s.now())
 		s.state.Unlock()
 		if !ok {
 			return nil
 		}
-		out = append(out, first)
+		results = append(results, first)
 	}
+
 	// The earlier submissions may not be durable yet. They are once a later command is.
 	if _, err := s.propose(ctx, []byte{byte(commands.CommandTick)}); err != nil {
 		return nil
 	}
-	return s.noteTruncated(queue, tasks, out)
+	return s.noteTruncated(queue, tasks, results)
 }
 
 // repeats reports whether a task was accepted before under its idempotency key, and returns the
@@ -85,48 +88,60 @@ func (s *state) repeats(queue string, c *commands.Submission, now int64) (first 
 	if q == nil || c.New.IdempotencyKey == "" {
 		return first, false
 	}
-	earlier, err := (&tx{s: s, now: now}).submitted(q, c)
+
+	reader := &tx{s: s, now: now}
+	earlier, err := reader.earlierResult(q, c)
 	if err != nil || earlier == nil {
 		return first, false
 	}
 	return *earlier, earlier.Err == nil
 }
 
-// submitNew is Submit for a checked request.
+// submitNew is SubmitEach for a checked request.
 func (s *Scheduler) submitNew(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	if commands.Related(tasks) {
 		return s.submitRelated(ctx, queue, tasks)
 	}
-	if out := s.refuseAll(queue, tasks); out != nil {
-		return out, nil
+	if refusals := s.refuseIfFull(queue, tasks); refusals != nil {
+		return refusals, nil
 	}
+
 	c, refused, err := s.prepare(ctx, queue, tasks)
 	if err != nil {
 		return nil, err
 	}
 	defer submissions.Put(c.Tasks)
-	var taken []api.Submitted
+
+	var results []api.Submitted
 	if len(c.Tasks) > 0 {
-		if taken, err = s.submit(ctx, commands.CommandSubmit, commands.Graph{*c}); err != nil {
+		if results, err = s.submit(ctx, commands.CommandSubmit, commands.Graph{*c}); err != nil {
 			return nil, err
 		}
 	}
+
+	// The command has left out the invalid tasks.
 	for i, err := range refused {
 		if err != nil {
-			taken = slices.Insert(taken, i, api.Submitted{Err: err})
+			results = slices.Insert(results, i, api.Submitted{Err: err})
 		}
 	}
-	return s.noteTruncated(queue, tasks, taken), nil
+	return s.noteTruncated(queue, tasks, results), nil
 }
 
 // noteTruncated sets Truncated in the results for accepted tasks, and returns the results.
-func (s *Scheduler) noteTruncated(queue string, tasks []api.NewTask, out []api.Submitted) []api.Submitted {
-	for i := range out {
-		if t := &tasks[i]; t.Text != "" && out[i].Err == nil && s.o.Embedder != nil {
-			out[i].Truncated = s.o.Embedder.Truncates(t.Text, s.sizeIn(cmp.Or(t.OtherQueue, queue)))
+func (s *Scheduler) noteTruncated(queue string, tasks []api.NewTask, results []api.Submitted) []api.Submitted {
+	if s.o.Embedder == nil {
+		return results
+	}
+
+	for i := range results {
+		t := &tasks[i]
+		if t.Text != "" && results[i].Err == nil {
+			size := s.sizeIn(cmp.Or(t.OtherQueue, queue))
+			results[i].Truncated = s.o.Embedder.Truncates(t.Text, size)
 		}
 	}
-	return out
+	return results
 }
 
 // submitRelated submits tasks that refer to each other: all of them or none.
@@ -135,16 +150,23 @@ func (s *Scheduler) submitRelated(ctx context.Context, queue string, tasks []api
 	if err != nil {
 		return nil, err
 	}
+
 	kind := commands.CommandSubmitAll
 	if len(g) > 1 {
 		kind = commands.CommandSubmitGraph
 	}
-	out, err := s.submit(ctx, kind, g)
-	commands.AsRequested(g, out)
-	if i := slices.IndexFunc(out, func(o api.Submitted) bool { return o.Err != nil }); i >= 0 {
-		return nil, fmt.Errorf("%w (%s)", out[i].Err, api.TaskPath(i))
+	results, err := s.submit(ctx, kind, g)
+	if err != nil {
+		return nil, err
 	}
-	return s.noteTruncated(queue, tasks, out), err
+
+	commands.AsRequested(g, results)
+	for i := range results {
+		if refusal := results[i].Err; refusal != nil {
+			return nil, fmt.Errorf("%w (%s)", refusal, api.TaskPath(i))
+		}
+	}
+	return s.noteTruncated(queue, tasks, results), nil
 }
 
 // prepareGraph is like prepare, for tasks that are accepted together or not at all.
@@ -154,78 +176,103 @@ func (s *Scheduler) prepareGraph(ctx context.Context, queue string, tasks []api.
 	if err != nil {
 		return nil, err
 	}
-	queues, indexes, sorted := make([]string, len(tasks)), map[string][]int{}, map[string][]api.NewTask{}
+
+	// Group the tasks by their queues, with parents first.
+	queueOf := make([]string, len(tasks))
+	groups := map[string][]api.NewTask{}
+	indexes := map[string][]int{} // of each group's tasks in the request
 	for _, i := range order {
 		name := cmp.Or(tasks[i].OtherQueue, queue)
-		queues[i], indexes[name], sorted[name] = name, append(indexes[name], i), append(sorted[name], tasks[i])
+		queueOf[i] = name
+		groups[name] = append(groups[name], tasks[i])
+		indexes[name] = append(indexes[name], i)
 	}
-	byQueue := map[string]*commands.Submit{}
-	for _, name := range slices.Sorted(maps.Keys(sorted)) {
-		var refused []error
-		if byQueue[name], refused, err = s.prepare(ctx, name, sorted[name]); err != nil {
+
+	prepared := map[string]*commands.Submit{}
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		c, refused, err := s.prepare(ctx, name, groups[name])
+		if err != nil {
 			return nil, err
 		}
-		if i := slices.IndexFunc(refused, func(err error) bool { return err != nil }); i >= 0 {
-			return nil, fmt.Errorf("%w (%s)", refused[i], describe(indexes[name][i]))
+		for i, refusal := range refused {
+			if refusal != nil {
+				return nil, fmt.Errorf("%w (%s)", refusal, describe(indexes[name][i]))
+			}
 		}
+		prepared[name] = c
 	}
-	g := commands.Link(order, queues, byQueue)
+
+	g := commands.Link(order, queueOf, prepared)
 	if slices.ContainsFunc(g, func(c commands.Submit) bool { return c.InMemory != g[0].InMemory }) {
 		return nil, api.Errorf(api.KindInvalid, "tasks: their queues differ in durability")
 	}
 	return g, nil
 }
 
-// refuseAll is called before any work is done for the tasks. It returns a refusal for each task if
-// the queue is certainly full. Otherwise it returns nil, and Apply decides.
-func (s *Scheduler) refuseAll(queue string, tasks []api.NewTask) []api.Submitted {
+// refuseIfFull is called before any work is done for the tasks. It returns a refusal for each task
+// if the queue is certainly full. Otherwise it returns nil, and Apply decides.
+func (s *Scheduler) refuseIfFull(queue string, tasks []api.NewTask) []api.Submitted {
 	s.state.Lock()
-	q := s.state.queues[queue]
-	most := 0
-	if q != nil {
-		most = q.config.MaxDepth + q.config.MaxOverflow
+	capacity, full := 0, false
+	if q := s.state.queues[queue]; q != nil {
+		capacity = q.capacity()
+		full = q.config.DropPolicy == api.RejectNew && q.depth(false) >= capacity
 	}
-	full := q != nil && q.config.DropPolicy == api.RejectNew && q.depth(false) >= most
 	s.state.Unlock()
-	if !full || slices.ContainsFunc(tasks, func(n api.NewTask) bool {
-		return n.IdempotencyKey != "" || n.RunAt != 0 || n.DelayMS != 0
-	}) {
+
+	// A repeated task needs no room, and delayed tasks have their own.
+	mayFit := func(n api.NewTask) bool { return n.IdempotencyKey != "" || n.RunAt != 0 || n.DelayMS != 0 }
+	if !full || slices.ContainsFunc(tasks, mayFit) {
 		return nil
 	}
-	err := errQueueFull(queue, most)
-	out := make([]api.Submitted, len(tasks))
-	for i := range out {
-		out[i].Err = err
-	}
-	return out
+	return slices.Repeat([]api.Submitted{{Err: errQueueFull(queue, capacity)}}, len(tasks))
 }
 
 // submit applies a command that submits tasks.
-func (s *Scheduler) submit(ctx context.Context, kind commands.Kind, g commands.Graph) (_ []api.Submitted, err error) {
-	var value any
-	switch {
-	case g[0].InMemory:
-		blank := blankTasks(len(g[0].Tasks))
-		s.inMemory(func(x *tx) {
-			x.blank = blank
-			var refusal error
-			if kind == commands.CommandSubmit {
-				value, refusal, err = x.submit(&g[0])
-			} else {
-				value, refusal, err = x.submitAll(g)
-			}
-			err = cmp.Or(err, refusal)
-		})
-	case kind == commands.CommandSubmit:
-		return proposeEach(ctx, s, g[0].Tasks, func(tasks []commands.Submission) []byte {
-			return (&commands.Submit{Queue: g[0].Queue, Config: g[0].Config, Tasks: tasks}).Append([]byte{byte(kind)})
-		}, func(err error) api.Submitted { return api.Submitted{Err: err} })
-	case kind == commands.CommandSubmitGraph:
-		value, err = s.propose(ctx, g.Append([]byte{byte(kind)}))
-	default:
-		value, err = s.propose(ctx, g[0].Append([]byte{byte(kind)}))
+func (s *Scheduler) submit(ctx context.Context, kind commands.Kind, g commands.Graph) ([]api.Submitted, error) {
+	first := &g[0]
+	if first.InMemory {
+		return s.submitInMemory(kind, g)
 	}
+
+	// Unrelated tasks may take several commands.
+	if kind == commands.CommandSubmit {
+		encode := func(tasks []commands.Submission) []byte {
+			c := commands.Submit{Queue: first.Queue, Config: first.Config, Tasks: tasks}
+			return c.Append([]byte{byte(kind)})
+		}
+		failed := func(err error) api.Submitted { return api.Submitted{Err: err} }
+		return proposeEach(ctx, s, first.Tasks, encode, failed)
+	}
+
+	command := []byte{byte(kind)}
+	if kind == commands.CommandSubmitGraph {
+		command = g.Append(command)
+	} else {
+		command = first.Append(command)
+	}
+	value, err := s.propose(ctx, command)
 	if err != nil {
+		return nil, err
+	}
+	return value.([]api.Submitted), nil
+}
+
+// submitInMemory is submit for queues that keep their tasks without the log.
+func (s *Scheduler) submitInMemory(kind commands.Kind, g commands.Graph) ([]api.Submitted, error) {
+	blank := blankTasks(len(g[0].Tasks))
+
+	var value any
+	var refusal, err error
+	s.inMemory(func(x *tx) {
+		x.blank = blank
+		if kind == commands.CommandSubmit {
+			value, refusal, err = x.submit(&g[0])
+		} else {
+			value, refusal, err = x.submitAll(g)
+		}
+	})
+	if err := cmp.Or(err, refusal); err != nil {
 		return nil, err
 	}
 	return value.([]api.Submitted), nil
@@ -239,29 +286,18 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []api.NewTa
 	now := s.now()
 	var texts []string
 	for i := range tasks {
-		n := tasks[i]
-		refused[i] = n.Check()
-		if refused[i] == nil && n.Text != "" && s.o.Embedder == nil {
-			refused[i] = api.Errorf(api.KindInvalid, "text: there is no model that makes a vector of it")
-		}
+		refused[i] = s.checkNew(&tasks[i])
 		if refused[i] != nil {
 			continue
 		}
-		t := commands.Submission{}
-		if n.IdempotencyKey != "" {
-			t.Key = commands.HashKey(n.IdempotencyKey)
-			t.Fingerprint = commands.Fingerprint(n)
+
+		c.Tasks = append(c.Tasks, newSubmission(&tasks[i], now))
+		if text := tasks[i].Text; text != "" {
+			texts = append(texts, text)
 		}
-		if n.DelayMS > 0 {
-			n.RunAt, n.DelayMS = api.Timestamp(now+n.DelayMS), 0
-		}
-		if n.Text != "" {
-			texts = append(texts, n.Text)
-		}
-		t.New = n
-		c.Tasks = append(c.Tasks, t)
 	}
-	var vectors [][]float32
+
+	var vectors [][]float32 // one for each text
 	if len(texts) > 0 {
 		var err error
 		if vectors, err = s.embed(ctx, texts, s.sizeIn(queue), true); err != nil {
@@ -269,21 +305,50 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []api.NewTa
 		}
 		now = s.now() // the time in an id tells which model has made the vector
 	}
+
 	ids := commands.NewTaskIDs(now, len(c.Tasks))
 	for i := range c.Tasks {
 		t := &c.Tasks[i]
 		t.ID = ids[i]
 		if t.New.Text != "" {
-			t.New.Vector, vectors = vectors[0], vectors[1:]
+			t.New.Vector = vectors[0]
+			vectors = vectors[1:]
 		}
 		if len(t.New.Vector) > 0 {
 			t.New.Vector, _ = affinity.Normalize(t.New.Vector) // cannot fail: Check has refused a vector of length 0
 		}
 	}
+
 	if err := s.prepareQueue(ctx, c, refused); err != nil {
 		return nil, nil, err
 	}
 	return c, refused, nil
+}
+
+// checkNew refuses a task that no queue of this scheduler could take.
+func (s *Scheduler) checkNew(n *api.NewTask) error {
+	if err := n.Check(); err != nil {
+		return err
+	}
+	if n.Text != "" && s.o.Embedder == nil {
+		return api.Errorf(api.KindInvalid, "text: there is no model that makes a vector of it")
+	}
+	return nil
+}
+
+// newSubmission returns the submission of a valid task, still without its id and its vector.
+func newSubmission(n *api.NewTask, now int64) commands.Submission {
+	c := commands.Submission{New: *n}
+	if n.IdempotencyKey != "" {
+		c.Key = commands.HashKey(n.IdempotencyKey)
+		c.Fingerprint = commands.Fingerprint(*n)
+	}
+
+	if n.DelayMS > 0 {
+		c.New.RunAt = api.Timestamp(now + n.DelayMS)
+		c.New.DelayMS = 0
+	}
+	return c
 }
 
 // prepareQueue sets c.InMemory. It adds the default configuration if the queue does not exist yet.
@@ -291,6 +356,7 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []api.NewTa
 func (s *Scheduler) prepareQueue(ctx context.Context, c *commands.Submit, refused []error) (err error) {
 	s.state.Lock()
 	defer s.state.Unlock()
+
 	q := s.state.queues[c.Queue]
 	if q == nil {
 		if len(s.state.queues) >= api.MaxQueues {
@@ -299,6 +365,7 @@ func (s *Scheduler) prepareQueue(ctx context.Context, c *commands.Submit, refuse
 		c.Config, err = json.Marshal(api.DefaultQueueConfig())
 		return err
 	}
+
 	c.InMemory = !q.durable()
 	d, err := s.dispatcher()
 	if err != nil {
@@ -314,6 +381,7 @@ func (x *tx) submit(c *commands.Submit) (value any, refusal, err error) {
 	if refusal != nil || err != nil {
 		return nil, refusal, err
 	}
+
 	out := make([]api.Submitted, len(c.Tasks))
 	for i := range c.Tasks {
 		if i > 0 && x.exhausted() {
@@ -329,33 +397,40 @@ func (x *tx) submit(c *commands.Submit) (value any, refusal, err error) {
 // submitAll adds all of the tasks to their queues, or none if one of them is refused. In that case,
 // only the refused task has a result. Tasks can depend on earlier tasks of the same command.
 func (x *tx) submitAll(g commands.Graph) (value any, refusal, err error) {
-	var out []api.Submitted
-	earlier, refused := newChecked(), false
+	total := 0
+	for i := range g {
+		total += len(g[i].Tasks)
+	}
+	results := make([]api.Submitted, total)
+
+	earlier := newChecked()
+	first := 0 // the index in results of the first task of g[i]
 	for i := range g {
 		config, refusal, err := x.configFor(&g[i])
 		if refusal != nil || err != nil {
 			return nil, refusal, err
 		}
-		results := make([]api.Submitted, len(g[i].Tasks))
-		if !refused {
-			at, refusal, err := x.checkTasks(&g[i], config, false, earlier)
-			if err != nil {
-				return nil, nil, err
-			}
-			if refused = refusal != nil; refused {
-				results[at].Err = refusal
-			}
+
+		at, refusal, err := x.checkTasks(&g[i], config, false, earlier)
+		if err != nil {
+			return nil, nil, err
 		}
-		out = append(out, results...)
+		if refusal != nil {
+			results[first+at].Err = refusal
+			return results, nil, nil
+		}
+		first += len(g[i].Tasks)
 	}
-	for i, at := 0, 0; i < len(g) && !refused; i++ {
-		results, refusal, err := x.submitChecked(&g[i])
+
+	results = results[:0]
+	for i := range g {
+		submitted, refusal, err := x.submitChecked(&g[i])
 		if refusal != nil || err != nil {
 			return nil, refusal, err
 		}
-		at += copy(out[at:], results)
+		results = append(results, submitted...)
 	}
-	return out, nil, nil
+	return results, nil, nil
 }
 
 // submitChecked adds tasks that checkTasks has accepted. If a task is refused nevertheless, which
@@ -366,6 +441,7 @@ func (x *tx) submitChecked(c *commands.Submit) (out []api.Submitted, refusal, er
 	if refusal != nil || err != nil {
 		return nil, refusal, err
 	}
+
 	out = make([]api.Submitted, len(c.Tasks))
 	for i := range c.Tasks {
 		if out[i], err = x.submitOne(q, &c.Tasks[i], true); err != nil {
@@ -385,6 +461,7 @@ func (x *tx) queueFor(c *commands.Submit) (q *queue, refusal, err error) {
 	if refusal != nil || err != nil {
 		return nil, refusal, err
 	}
+
 	if q := x.s.queues[c.Queue]; q != nil {
 		return q, nil, nil
 	}
@@ -403,6 +480,7 @@ func (x *tx) configFor(c *commands.Submit) (config api.QueueConfig, refusal, err
 	} else if err := json.Unmarshal(c.Config, &config); err != nil {
 		return config, nil, err
 	}
+
 	if durable := config.Durability != api.InMemory; durable != (x.batch != nil) {
 		return config, api.Errorf(api.KindConflict,
 			"the durability of queue %q has changed to %q meanwhile", c.Queue, config.Durability), nil
@@ -413,88 +491,115 @@ func (x *tx) configFor(c *commands.Submit) (config api.QueueConfig, refusal, err
 // submitOne adds one task, or returns the refusal in Submitted.Err. A follow-up task is accepted
 // even if the queue is full.
 func (x *tx) submitOne(q *queue, c *commands.Submission, followUp bool) (api.Submitted, error) {
-	if earlier, err := x.submitted(q, c); err != nil {
+	earlier, err := x.earlierResult(q, c)
+	if err != nil {
 		return api.Submitted{}, err
-	} else if earlier != nil {
+	}
+	if earlier != nil {
 		return *earlier, nil
 	}
+
+	// Check everything before anything changes.
 	victim, refusal := x.admit(q, c, 0, followUp)
 	if refusal != nil {
 		return api.Submitted{Err: refusal}, nil
 	}
-	open, failed, refusal, err := x.dependencies(q, &c.New)
+	open, failure, refusal, err := x.dependencies(q, &c.New)
 	if refusal != nil || err != nil {
 		return api.Submitted{Err: refusal}, err
 	}
 	if refusal := x.s.shared.Check(c.New.StateRefs, x.now); refusal != nil {
 		return api.Submitted{Err: refusal}, nil
 	}
+
 	if victim != nil {
-		if err := x.end(victim, api.TaskFailed, &api.TaskError{Code: api.ErrorEvicted,
-			Message: "made room for a task with a higher priority"}); err != nil {
+		evicted := &api.TaskError{Code: api.ErrorEvicted, Message: "made room for a task with a higher priority"}
+		if err := x.end(victim, api.TaskFailed, evicted); err != nil {
 			return api.Submitted{}, err
 		}
-		if open, failed, _, err = x.dependencies(q, &c.New); err != nil { // the evicted task may be a dependency of the new one
+		// The evicted task may be a dependency of the new one.
+		if open, failure, _, err = x.dependencies(q, &c.New); err != nil {
 			return api.Submitted{}, err
 		}
 	}
+
 	if err := x.sizeQueue(q, len(c.New.Vector)); err != nil {
 		return api.Submitted{}, err
 	}
+	t := x.addTask(q, c)
+	if failure == nil {
+		x.begin(t, open)
+	} else {
+		x.set(t, api.TaskBlocked)
+		if err := x.end(t, api.TaskFailed, failure); err != nil {
+			return api.Submitted{}, err
+		}
+	}
+
+	result := api.Submitted{TaskID: t.id, Status: t.Status, Admission: api.AdmissionOK, Position: q.waiting,
+		Durable: q.durable()}
+	if q.depth(t.Status == api.TaskScheduled) > q.config.MaxDepth {
+		result.Admission = api.AdmissionBackpressure
+		result.RetryAfterMS = retryAfterMillis
+	}
+	return result, nil
+}
+
+// addTask stores an accepted submission as a task that has no status yet.
+func (x *tx) addTask(q *queue, c *commands.Submission) *task {
 	t := x.newTask()
-	t.id, t.queue, t.size = c.ID, q, max(len(c.Body), len(c.New.Payload)) // tasks in memory have no Body
-	t.Seq, t.Created = x.number(), x.now
-	t.new, t.Work = c.New, c.Work
+	t.id = c.ID
+	t.queue = q
+	t.size = max(len(c.Body), len(c.New.Payload)) // tasks in memory have no Body
+	t.Seq = x.number()
+	t.Created = x.now
+	t.new = c.New
+	t.Work = c.Work
+
 	x.s.tasks[t.id] = t
 	x.s.refer(t)
-	x.remember(q, c)
+	x.storeKey(q, c)
 	if x.batch != nil {
 		x.batch.PutRow(commands.TableBody, t.id[:], c.Body)
 		x.s.spillSoon(t)
 	}
+
 	x.s.metrics.accepted()
 	x.event(t, "submitted")
-	if failed != nil {
-		x.set(t, api.TaskBlocked)
-		err = x.end(t, api.TaskFailed, failed)
-	} else {
-		x.begin(t, open)
-	}
-	out := api.Submitted{TaskID: t.id, Status: t.Status, Admission: api.AdmissionOK, Position: q.waiting,
-		Durable: q.durable()}
-	if q.depth(t.Status == api.TaskScheduled) > q.config.MaxDepth {
-		out.Admission, out.RetryAfterMS = api.AdmissionBackpressure, retryAfterMillis
-	}
-	return out, err
+	return t
 }
 
-// submitted returns the result for a task whose idempotency key was used before. It returns nil for
-// a new key.
-func (x *tx) submitted(q *queue, c *commands.Submission) (*api.Submitted, error) {
-	if c.Key == ([16]byte{}) {
+// earlierResult returns the result for a task whose idempotency key was used before. It returns nil
+// for a new key.
+func (x *tx) earlierResult(q *queue, c *commands.Submission) (*api.Submitted, error) {
+	if !c.HasKey() {
 		return nil, nil
 	}
-	earlier, ok, err := x.lookUp(q, c.Key)
+	earlier, ok, err := x.lookUpKey(q, c.Key)
 	if err != nil || !ok {
 		return nil, err
 	}
+
 	if !commands.SameTask(earlier.Fingerprint, c.Fingerprint) {
 		return &api.Submitted{Err: api.Refuse(api.KindUnprocessable, api.CodeKeyReused,
 			"idempotency key %.80q was used for another task before: a changed task needs a new key", c.New.IdempotencyKey)}, nil
 	}
-	out := api.Submitted{TaskID: earlier.ID, Admission: api.AdmissionOK, Deduplicated: true, Durable: q.durable()}
+
+	result := api.Submitted{TaskID: earlier.ID, Admission: api.AdmissionOK, Deduplicated: true, Durable: q.durable()}
 	if t := x.s.tasks[earlier.ID]; t != nil {
-		out.Status = t.Status
-		return &out, nil
+		result.Status = t.Status
+		return &result, nil
 	}
-	out.Status, err = x.outcome(earlier.ID)
-	return &out, err
+	result.Status, err = x.outcome(earlier.ID)
+	return &result, err
 }
 
-func (x *tx) remember(q *queue, c *commands.Submission) {
-	if c.Key == ([16]byte{}) {
+// storeKey records the idempotency key of a submission, if it has one.
+func (x *tx) storeKey(q *queue, c *commands.Submission) {
+	if !c.HasKey() {
 		return
 	}
+
 	e := commands.SubmittedEarlier{ID: c.ID, Fingerprint: c.Fingerprint, Time: x.now}
 	if x.batch == nil {
 		x.s.volatile.keys[volatileKey{q, c.Key}] = e
@@ -503,25 +608,32 @@ func (x *tx) remember(q *queue, c *commands.Submission) {
 	x.batch.PutRow(commands.TableKey, commands.SubmissionKey(q.id, c.Key), commands.AppendSubmitted(nil, e))
 }
 
-// lookUp returns the earlier submission with the same key, if that submission is within the queue's
-// idempotency window or its task is not terminal yet.
-func (x *tx) lookUp(q *queue, key [16]byte) (e commands.SubmittedEarlier, ok bool, err error) {
+// lookUpKey returns the earlier submission with the same key, if that submission is within the
+// queue's idempotency window or its task is not terminal yet.
+func (x *tx) lookUpKey(q *queue, key [16]byte) (e commands.SubmittedEarlier, ok bool, err error) {
+	e, ok, err = x.readKey(q, key)
+	if err != nil || !ok {
+		return e, false, err
+	}
+
+	inWindow := x.now-e.Time <= int64(q.config.IdempotencyWindowSeconds)*1000
+	unfinished := x.s.tasks[e.ID] != nil && e.ID != x.ending
+	return e, inWindow || unfinished, nil
+}
+
+// readKey returns what storeKey has recorded, however old it is.
+func (x *tx) readKey(q *queue, key [16]byte) (e commands.SubmittedEarlier, ok bool, err error) {
 	if !q.durable() {
 		e, ok = x.s.volatile.keys[volatileKey{q, key}]
-	} else {
-		row, found, err := x.rows().Row(commands.TableKey, commands.SubmissionKey(q.id, key))
-		if err != nil || !found {
-			return e, false, err
-		}
-		if e, err = commands.DecodeSubmitted(row); err != nil {
-			return e, false, err
-		}
-		ok = true
+		return e, ok, nil
 	}
-	if ok && x.now-e.Time > int64(q.config.IdempotencyWindowSeconds)*1000 && (x.s.tasks[e.ID] == nil || e.ID == x.ending) {
-		ok = false
+
+	row, ok, err := x.rows().Row(commands.TableKey, commands.SubmissionKey(q.id, key))
+	if err != nil || !ok {
+		return e, false, err
 	}
-	return e, ok, nil
+	e, err = commands.DecodeSubmitted(row)
+	return e, err == nil, err
 }
 
 // delayed reports whether a new task will first wait for its run_at.
@@ -535,11 +647,13 @@ func (x *tx) admit(q *queue, c *commands.Submission, pending int, followUp bool)
 		return nil, api.Refuse(api.KindInvalid, api.CodeDimensionMismatch,
 			"vector of %d components, those of queue %q have %d", n, q.name, q.size)
 	}
+
 	delayed := x.delayed(&c.New)
 	waiting := q.depth(delayed) + pending
-	if waiting < q.config.MaxDepth+q.config.MaxOverflow || followUp {
+	if waiting < q.capacity() || followUp {
 		return nil, nil
 	}
+
 	if q.config.DropPolicy == api.EvictLowest && pending == 0 && !delayed {
 		newcomer := task{new: c.New}
 		for p := range newcomer.priority() {
@@ -553,7 +667,7 @@ func (x *tx) admit(q *queue, c *commands.Submission, pending int, followUp bool)
 
 // dependencies returns the tasks that a new task must wait for. If one of them has already failed
 // in a way that makes the new task fail at once, the second result is the new task's error.
-func (x *tx) dependencies(q *queue, n *api.NewTask) (open []api.TaskID, failed *api.TaskError, refusal, err error) {
+func (x *tx) dependencies(q *queue, n *api.NewTask) (open []api.TaskID, failure *api.TaskError, refusal, err error) {
 	for _, parent := range n.DependsOn {
 		if p := x.s.tasks[parent]; p != nil {
 			if q.durable() && !p.queue.durable() {
@@ -562,6 +676,7 @@ func (x *tx) dependencies(q *queue, n *api.NewTask) (open []api.TaskID, failed *
 			open = append(open, parent)
 			continue
 		}
+
 		status, err := x.outcome(parent)
 		if err != nil {
 			return nil, nil, nil, err
@@ -570,11 +685,13 @@ func (x *tx) dependencies(q *queue, n *api.NewTask) (open []api.TaskID, failed *
 			return nil, nil, api.Refuse(api.KindNotFound, api.CodeTaskNotFound,
 				"depends_on: there is no task %s", parent), nil
 		}
-		if status != api.TaskCompleted && !n.RunOnDependencyFailure && failed == nil {
-			failed = dependencyFailed(parent, status)
+
+		failsTask := status != api.TaskCompleted && !n.RunOnDependencyFailure
+		if failsTask && failure == nil {
+			failure = dependencyFailed(parent, status)
 		}
 	}
-	return open, failed, nil, nil
+	return open, failure, nil, nil
 }
 
 // checked is what checkTasks knows about the earlier tasks of a command.
@@ -583,75 +700,51 @@ type checked struct {
 	queues map[string]*checkedQueue
 }
 
+// checkedQueue is what checkTasks knows about the earlier tasks for one queue.
 type checkedQueue struct {
-	size int // of their vectors
-	keys map[[16]byte]*commands.Submission
-	room map[bool]int // how many of them will be delayed, and how many not
+	size    int // of their vectors
+	keys    map[[16]byte]*commands.Submission
+	pending map[bool]int // how many of them will be delayed, and how many not
 }
 
 func newChecked() checked {
 	return checked{map[api.TaskID]api.TaskID{}, map[string]*checkedQueue{}}
 }
 
+func (c checked) queue(name string) *checkedQueue {
+	if c.queues[name] == nil {
+		c.queues[name] = &checkedQueue{keys: map[[16]byte]*commands.Submission{}, pending: map[bool]int{}}
+	}
+	return c.queues[name]
+}
+
 // checkTasks checks tasks that will be submitted together, before any of them takes effect. The
-// result at is the index of the refused task. A task of the command may repeat an earlier
-// submission. Later tasks that depend on it then depend on the task of that submission instead.
+// result at is the index of the refused task.
 func (x *tx) checkTasks(c *commands.Submit, config api.QueueConfig, followUps bool, before checked) (at int, refusal, err error) {
 	q := x.s.queues[c.Queue]
 	if q == nil {
 		q = &queue{name: c.Queue, config: config}
 	}
-	own := cmp.Or(before.queues[c.Queue], &checkedQueue{keys: map[[16]byte]*commands.Submission{}, room: map[bool]int{}})
-	before.queues[c.Queue] = own
-	keys, ids, room := own.keys, before.ids, own.room
+
 	for at := range c.Tasks {
 		if x.exceeds(x.s.bounds.together) {
 			return at, api.Errorf(api.KindTooLarge, "tasks: looking up their dependencies reads more than %d bytes: "+
 				"submit fewer tasks together", x.s.bounds.together), nil
 		}
 		t := &c.Tasks[at]
-		first := keys[t.Key]
-		if first != nil && !commands.SameTask(first.Fingerprint, t.Fingerprint) {
-			return at, api.Refuse(api.KindUnprocessable, api.CodeKeyReused,
-				"tasks: idempotency key %.80q is used for two tasks", t.New.IdempotencyKey), nil
+
+		repeated, refusal, err := x.checkKey(q, t, before)
+		if refusal != nil || err != nil {
+			return at, refusal, err
 		}
-		if t.Key != ([16]byte{}) {
-			keys[t.Key] = t
-		}
-		if earlier, err := x.submitted(q, t); err != nil {
-			return at, nil, err
-		} else if earlier != nil {
-			if earlier.Err != nil {
-				return at, earlier.Err, nil
-			}
-			ids[t.ID] = earlier.TaskID
+		if repeated {
 			continue
 		}
-		ids[t.ID] = t.ID
-		if first != nil {
-			ids[t.ID] = ids[first.ID]
-		}
-		if n := len(t.New.Vector); n > 0 {
-			if own.size != 0 && n != own.size {
-				return at, api.Refuse(api.KindInvalid, api.CodeDimensionMismatch,
-					"tasks: vectors of %d and of %d components for queue %q", own.size, n, q.name), nil
-			}
-			own.size = n
-		}
-		pending := at
-		if !followUps {
-			delayed := x.delayed(&t.New)
-			pending = room[delayed]
-			room[delayed]++
-		}
-		victim, refusal := x.admit(q, t, pending, followUps)
-		if victim != nil && !followUps {
-			refusal = errQueueFull(q.name, q.waiting)
-		}
-		if refusal != nil {
+
+		if refusal := x.checkRoom(q, t, followUps, before.queue(q.name)); refusal != nil {
 			return at, refusal, nil
 		}
-		if _, _, refusal, err := x.dependencies(q, t.Outside(ids)); refusal != nil || err != nil {
+		if _, _, refusal, err := x.dependencies(q, t.Outside(before.ids)); refusal != nil || err != nil {
 			return at, refusal, err
 		}
 		if refusal := x.s.shared.Check(t.New.StateRefs, x.now); refusal != nil {
@@ -659,4 +752,58 @@ func (x *tx) checkTasks(c *commands.Submit, config api.QueueConfig, followUps bo
 		}
 	}
 	return 0, nil, nil
+}
+
+// checkKey checks the idempotency key of a task, and notes the id that the task will have. repeated
+// is true if an earlier command has submitted the task. Later tasks that depend on it then depend
+// on the task of that command instead.
+func (x *tx) checkKey(q *queue, t *commands.Submission, before checked) (repeated bool, refusal, err error) {
+	keys := before.queue(q.name).keys
+	twin := keys[t.Key] // an earlier task of this command with the same key
+	if twin != nil && !commands.SameTask(twin.Fingerprint, t.Fingerprint) {
+		return false, api.Refuse(api.KindUnprocessable, api.CodeKeyReused,
+			"tasks: idempotency key %.80q is used for two tasks", t.New.IdempotencyKey), nil
+	}
+	if t.HasKey() {
+		keys[t.Key] = t
+	}
+
+	earlier, err := x.earlierResult(q, t)
+	switch {
+	case err != nil:
+		return false, nil, err
+	case earlier != nil && earlier.Err != nil:
+		return false, earlier.Err, nil
+	case earlier != nil:
+		before.ids[t.ID] = earlier.TaskID
+	case twin != nil:
+		before.ids[t.ID] = before.ids[twin.ID]
+	default:
+		before.ids[t.ID] = t.ID
+	}
+	return earlier != nil, nil, nil
+}
+
+// checkRoom refuses a task unless its queue can take it after the earlier tasks of the command.
+func (x *tx) checkRoom(q *queue, t *commands.Submission, followUp bool, before *checkedQueue) (refusal error) {
+	if n := len(t.New.Vector); n > 0 {
+		if before.size != 0 && n != before.size {
+			return api.Refuse(api.KindInvalid, api.CodeDimensionMismatch,
+				"tasks: vectors of %d and of %d components for queue %q", before.size, n, q.name)
+		}
+		before.size = n
+	}
+
+	pending := 0
+	if !followUp { // which needs no room
+		delayed := x.delayed(&t.New)
+		pending = before.pending[delayed]
+		before.pending[delayed]++
+	}
+
+	victim, refusal := x.admit(q, t, pending, followUp)
+	if victim != nil { // tasks that come together evict none
+		return errQueueFull(q.name, q.waiting)
+	}
+	return refusal
 }

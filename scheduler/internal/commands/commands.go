@@ -77,6 +77,9 @@ type Submission struct {
 	Work        *Work // of a child; not part of the encoded command
 }
 
+// HasKey reports whether the task has an idempotency key.
+func (s *Submission) HasKey() bool { return s.Key != [16]byte{} }
+
 // Submit is a batch of tasks for one queue. If the queue does not exist, it is created with the
 // configuration in Config, which is JSON.
 type Submit struct {
