@@ -23,6 +23,10 @@ const helperVariable = "POOL_TEST_HELPER"
 // test can find them.
 const markerVariable = "POOL_TEST"
 
+// markerOf returns the value of markerVariable for a test. Another run of the same test, or the
+// processes that an aborted one has left, have another.
+func markerOf(t testing.TB) string { return fmt.Sprint(t.Name(), " ", os.Getpid()) }
+
 // hang blocks a helper that the test will kill.
 func hang() { time.Sleep(time.Hour) }
 

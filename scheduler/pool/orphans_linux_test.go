@@ -121,7 +121,7 @@ func testChaos(t *testing.T, kills int) {
 	testutil.Eventually(t, "descriptors to be as before", func() bool { return descriptors(t) == before })
 	// Each process has two children.
 	testutil.Eventually(t, "four processes and their children",
-		func() bool { marked, _ := processes(t, t.Name()); return len(marked) == 3*4 })
+		func() bool { marked, _ := processes(t, markerOf(t)); return len(marked) == 3*4 })
 	if records, _ := filepath.Glob(dir + "/*"); len(records) != 4 {
 		t.Errorf("records %q of four processes", records)
 	}
@@ -130,7 +130,7 @@ func testChaos(t *testing.T, kills int) {
 	}
 	shut(t, s)
 	testutil.Eventually(t, "no process to be left", func() bool {
-		marked, zombies := processes(t, t.Name())
+		marked, zombies := processes(t, markerOf(t))
 		return len(marked)+len(zombies) == 0
 	})
 	if records, _ := filepath.Glob(dir + "/*"); len(records) != 0 {
@@ -147,7 +147,7 @@ func killedServer(t *testing.T, mode string) (dir string) {
 		t.Fatal(err)
 	}
 	dir = t.TempDir()
-	cmd := exec.Command(self, mode, t.Name(), dir)
+	cmd := exec.Command(self, mode, markerOf(t), dir)
 	cmd.Env = append(os.Environ(), helperVariable+"=server")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -160,7 +160,7 @@ func killedServer(t *testing.T, mode string) (dir string) {
 	if err != nil || line != "ready\n" {
 		t.Fatalf("the server said %q, %v", line, err)
 	}
-	if marked, _ := processes(t, t.Name()); len(marked) < 3 {
+	if marked, _ := processes(t, markerOf(t)); len(marked) < 3 {
 		t.Fatalf("%d workers", len(marked))
 	}
 	cmd.Process.Kill()
@@ -173,7 +173,7 @@ func TestServerKilled(t *testing.T) {
 	t.Parallel()
 	killedServer(t, "stubborn")
 	testutil.Eventually(t, "no worker to be left",
-		func() bool { marked, _ := processes(t, t.Name()); return len(marked) == 0 })
+		func() bool { marked, _ := processes(t, markerOf(t)); return len(marked) == 0 })
 }
 
 // TestLeftovers: if the workers of a killed server had started processes, the next start of the
@@ -182,7 +182,7 @@ func TestLeftovers(t *testing.T) {
 	t.Parallel()
 	dir := killedServer(t, "fork")
 	testutil.Eventually(t, "the children to be left alone",
-		func() bool { marked, _ := processes(t, t.Name()); return len(marked) == 6 })
+		func() bool { marked, _ := processes(t, markerOf(t)); return len(marked) == 6 })
 
 	// Add a record for a process id that now belongs to another process: this test. It must not be
 	// killed.
@@ -192,7 +192,7 @@ func TestLeftovers(t *testing.T) {
 	}
 	open(t, newMemory(), Options{Dir: dir})
 	testutil.Eventually(t, "no child to be left",
-		func() bool { marked, _ := processes(t, t.Name()); return len(marked) == 0 })
+		func() bool { marked, _ := processes(t, markerOf(t)); return len(marked) == 0 })
 	if records, _ := filepath.Glob(dir + "/*"); len(records) != 0 {
 		t.Errorf("records %q are left", records)
 	}

@@ -30,7 +30,7 @@ func helper(t testing.TB, mode string, change func(d *Definition)) Definition {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := Definition{Name: "p", Command: self, Env: map[string]string{helperVariable: mode, markerVariable: t.Name()}, Queues: []string{"q"},
+	d := Definition{Name: "p", Command: self, Env: map[string]string{helperVariable: mode, markerVariable: markerOf(t)}, Queues: []string{"q"},
 		MinSize: 1, MaxSize: 1, WarmupIntervalMS: 1, StartTimeoutSeconds: MaxSeconds, StopGraceSeconds: MaxSeconds,
 		Restart: Restart{WindowSeconds: MaxSeconds, Backoff: api.Backoff{InitialMS: 1, Factor: 1, MaxMS: 1}}}
 	if strings.HasPrefix(mode, "mcp") {
@@ -110,11 +110,11 @@ func TestEnvironment(t *testing.T) {
 	s := open(t, m, Options{}, helper(t, "worker", nil))
 	var env []string
 	json.Unmarshal(m.result(t, m.submit(`{"do":"env"}`)).Result, &env)
-	if !slices.Contains(env, "VECTORD_AGENT=p:1") || !slices.Contains(env, "POOL_TEST="+t.Name()) ||
+	if !slices.Contains(env, "VECTORD_AGENT=p:1") || !slices.Contains(env, "POOL_TEST="+markerOf(t)) ||
 		strings.Contains(strings.Join(env, " "), "secret") {
 		t.Errorf("environment %q", env)
 	}
-	if shown := fmt.Sprint(s.Pools()[0].Definition.Env); strings.Contains(shown, t.Name()) {
+	if shown := fmt.Sprint(s.Pools()[0].Definition.Env); strings.Contains(shown, markerOf(t)) {
 		t.Errorf("the status shows %s", shown)
 	}
 }
