@@ -26,42 +26,37 @@ const (
 	resolveTimeMax = 500 * time.Millisecond
 )
 
-// testedPerCommand returns how many points one command may compare with a filter of so many tests.
-func testedPerCommand(tests int) int {
-	return min(max(api.MaxUpdateTests/max(tests, 1), 1), selectedPerCommand)
-}
-
-// mostTests returns the number of tests in the largest filter of some operations.
-func mostTests(ops []api.Operation) (tests int) {
-	for i := range ops {
-		if f := ops[i].Filter; f != nil {
-			tests = max(tests, payload.SizeOf(f).Tests)
-		}
-	}
-	return tests
-}
-
-// proposal sends the operations of one Write to the log.
+// proposal sends the operations of one Write to the log. The work narrows in four steps:
+// proposeInOrder groups the operations, propose divides a group among the shards, send cuts a
+// shard's part into commands, and write proposes one command.
+//
+// The parameter last always says that the operations are the last ones of the request. Their
+// commands record its idempotency key.
 type proposal struct {
 	db         *DB
 	successors successors // nil: the collection cannot be spread
 	collection *catalog.Collection
 	writeRequest
-	recordKey [16]byte // hash of the key; zero if there is none
-	// These shards record the idempotency key. Each of them gets the last command of the write,
-	// even if the command changes nothing there.
-	noting []*shard.Shard
+
+	recordKey [16]byte // hash of the idempotency key; zero if there is none
+	// recorders are the shards that record the idempotency key. Each of them gets the last command
+	// of the write, even if the command changes nothing there.
+	recorders []*shard.Shard
 	// partKey, if not nil, returns the key under which a shard records its part of an earlier step.
 	partKey func(part []api.Operation) string
-	// result, if not nil, is recorded with the key. If the request is a repetition, repeatedResult
-	// is the result that the first attempt recorded.
-	result, repeatedResult []byte
-	repeatedIndex          uint64 // of the last entry of the first attempt; 0: unknown
-	deleted                int    // number of deleted points so far
-	itemsMax               int    // points of one operation in a command; 0: api.MaxBatchPoints
+	// result, if not nil, is recorded with the key.
+	result []byte
+
+	// If the request is a repetition, these fields describe its first attempt.
+	repeatedResult []byte // the result that it recorded
+	repeatedIndex  uint64 // of its last entry; 0: unknown
+
+	deleted  int // number of deleted points so far
+	itemsMax int // points of one operation in a command; 0: api.MaxBatchPoints
 	// begun says that commands were applied which a repetition of the request would apply again.
+	begun bool
 	// continued says that distributed shards get the rest of the request, see resume.
-	begun, continued bool
+	continued bool
 }
 
 // beginWrite implements mainDB.
@@ -74,22 +69,419 @@ func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 	if p.key != "" {
 		// The filters are resolved below. A repeated request must not resolve them again, because
 		// other points may match now than at the first attempt.
-		if results, done, err := p.Recorded(ctx, ops); done || err != nil {
+		results, done, err := p.Recorded(ctx, ops)
+		if done || err != nil {
 			return results, err
 		}
+
+		// If the collection is spread meanwhile, its new shards must get the original vectors.
 		if p.successors != nil {
-			ops = cloned(ops) // if the collection is spread meanwhile, its shards must get the originals
+			ops = cloned(ops)
 		}
 	}
+
 	if err := prepareVectors(ctx, p.db.reader, p.collection, ops); err != nil {
 		return nil, err
 	}
-	if !commands.Filtered(ops) || p.db.untrusted {
-		return p.inOrder(ctx, ctx, ops)
+
+	mayBePending := commands.Filtered(ops) && !p.db.untrusted
+	if !mayBePending {
+		return p.proposeInOrder(ctx, ctx, ops)
 	}
+
 	sending, cancel := reqctx.Linger(ctx)
 	defer cancel()
-	return p.inOrder(sending, ctx, ops)
+	return p.proposeInOrder(sending, ctx, ops)
+}
+
+// proposeInOrder proposes consecutive operations as one command where possible.
+//
+// Operations follow a pending write at once, so that a crash leaves none of them out. An
+// operation waits for the write only if its points must exist, and only until waitCtx ends.
+func (p *proposal) proposeInOrder(ctx, waitCtx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
+	results := make([]api.UpdateResult, 0, len(ops))
+	var pending []uint64 // the ids of the pending writes that no operation has waited for
+
+	for len(ops) > 0 {
+		group := p.nextGroup(ops)
+		ops = ops[len(group):]
+		last := len(ops) == 0
+
+		if len(pending) > 0 && slices.ContainsFunc(group, needsPoints) {
+			for _, id := range pending {
+				err := p.await(waitCtx, id)
+				if err != nil && api.CodeOf(err) != api.CodeWritePending {
+					return nil, err
+				}
+			}
+			pending = nil
+		}
+
+		result, err := p.proposeGroup(ctx, group, last)
+		if err != nil {
+			return nil, err
+		}
+
+		if result.Pending {
+			pending = append(pending, result.OperationID)
+		}
+		for range group {
+			results = append(results, result)
+		}
+	}
+	return results, nil
+}
+
+// nextGroup returns the first operation, with the following ones that can share its command.
+func (p *proposal) nextGroup(ops []api.Operation) []api.Operation {
+	// With several shards, each operation needs a proposal of its own. Otherwise one shard could
+	// apply an operation although another shard has refused an earlier one.
+	if len(p.collection.Shards) > 1 {
+		return ops[:1]
+	}
+
+	separate := slices.IndexFunc(ops, commands.Separate)
+	if separate < 0 {
+		return ops
+	}
+	return ops[:max(separate, 1)]
+}
+
+// needsPoints reports whether an operation is refused if one of its points is missing.
+func needsPoints(op api.Operation) bool { return len(commands.MustExist(&op)) > 0 }
+
+// proposeGroup proposes operations that can share a command. If the collection was spread after the
+// request had begun, it sends them to the distributed shards.
+func (p *proposal) proposeGroup(ctx context.Context, ops []api.Operation, last bool) (api.UpdateResult, error) {
+	if !p.continued {
+		result, err := p.proposeHere(ctx, ops, last)
+
+		// For operations without a filter, propose has already resumed the request.
+		mustResume := p.interrupted(err) && ops[0].Filter != nil
+		if !mustResume {
+			return result, err
+		}
+	}
+	return api.UpdateResult{}, p.resume(ctx, remainder{ops: ops}, last)
+}
+
+// proposeHere is proposeGroup for a request that has not gone to distributed shards yet.
+func (p *proposal) proposeHere(ctx context.Context, ops []api.Operation, last bool) (r api.UpdateResult, err error) {
+	if ops[0].Filter != nil {
+		err = p.whenThereIsRoom(ctx, ops, func() (err error) {
+			r, err = p.proposeFiltered(ctx, ops[0], last)
+			return err
+		})
+		return r, err
+	}
+
+	// No shard may apply its part if another one lacks a point.
+	if len(p.collection.Shards) > 1 {
+		if err := checkExistence(ctx, p.db.reader.Of(p.collection), &ops[0]); err != nil {
+			return r, err
+		}
+	}
+
+	r.OperationID, err = p.propose(ctx, ops, last)
+	return r, err
+}
+
+// propose sends all shards their parts of the operations concurrently. It returns the highest index
+// of their commands.
+func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) (index uint64, err error) {
+	if p.continued {
+		return 0, p.resume(ctx, remainder{ops: ops, prepared: true}, last)
+	}
+
+	outcomes := make(chan shardOutcome, len(p.collection.Shards))
+	started := p.startSending(ctx, ops, last, outcomes)
+
+	var (
+		replaced error           // of a shard that was replaced before it had applied all of its part
+		rest     []api.Operation // the operations that such shards have left
+		cutShort bool            // such a shard has applied some of its part
+		finished bool            // another shard has ended its part, perhaps with an error
+	)
+	for range started {
+		outcome := <-outcomes
+		index = max(index, outcome.index)
+		p.deleted += outcome.deleted
+
+		if catalog.IsStale(outcome.err) {
+			replaced = outcome.err
+			rest = append(rest, outcome.rest...)
+			cutShort = cutShort || outcome.begun
+			continue
+		}
+		finished = true
+		if err == nil {
+			err = outcome.err
+		}
+	}
+
+	switch {
+	case cutShort:
+		p.begun = true
+	case finished && last && p.key != "":
+		p.begun = false // the idempotency records tell a repetition what is left
+	case finished && p.partKey == nil: // a repetition would skip a part that has a key
+		p.begun = true
+	}
+
+	if err != nil {
+		return index, err
+	}
+	if p.interrupted(replaced) {
+		return index, p.resume(ctx, remainder{ops: rest, prepared: true}, last)
+	}
+	return index, replaced
+}
+
+// startSending calls send for each shard that needs a command, and returns the number of these
+// shards. outcomes must have room for the outcomes of all shards.
+func (p *proposal) startSending(ctx context.Context, ops []api.Operation, last bool,
+	outcomes chan<- shardOutcome) (started int) {
+	parts := p.collection.Divided(ops)
+	if p.db.untrusted && len(slices.Concat(parts...)) == 0 {
+		parts[0] = ops // in a ledger, even operations without points get an entry, and so a proof
+	}
+
+	for i, s := range p.collection.Shards {
+		recordsKey := last && slices.Contains(p.recorders, s)
+		if len(parts[i]) == 0 && !recordsKey {
+			continue
+		}
+
+		started++
+		if len(p.collection.Shards) == 1 {
+			outcomes <- p.send(ctx, s, parts[i], last)
+		} else {
+			go func() { outcomes <- p.send(ctx, s, parts[i], last) }()
+		}
+	}
+	return started
+}
+
+// shardOutcome is the outcome of the commands for one shard.
+type shardOutcome struct {
+	index   uint64 // of the last command
+	deleted int
+	err     error
+	begun   bool            // commands before the last one were applied
+	rest    []api.Operation // the operations that were left before the last command
+}
+
+// send proposes one shard's part, in as many commands as it needs. Only Apply knows how large the
+// stored points are. So it may cut a command short, and send continues from there.
+func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operation, last bool) (outcome shardOutcome) {
+	usualItemsMax := cmp.Or(p.itemsMax, api.MaxBatchPoints)
+	itemsMax := usualItemsMax
+	rest := part
+	begun := false                          // an earlier command has applied something
+	checked := len(p.collection.Shards) > 1 // the points of rest[0] are known to exist
+
+	for {
+		items := commands.Fitting(rest, itemsMax, p.db.process.CommandBytes)
+		head, tail := commands.Divide(rest, items)
+
+		// A missing point must refuse the whole operation, even if that needs several commands.
+		dividesOperation := len(head)+len(tail) > len(rest)
+		if dividesOperation && !checked {
+			outcome.err = checkExistence(ctx, p.db.reader.Of(p.collection), &rest[0])
+			if outcome.err != nil {
+				return outcome
+			}
+			checked = true
+		}
+
+		outcome.err = p.db.budget.awaitSpareDisk(ctx, head...)
+		if outcome.err != nil {
+			return outcome
+		}
+
+		endsPart := len(tail) == 0
+		command := p.command(s, head, last && endsPart)
+		if endsPart && !last && p.partKey != nil {
+			command.RecordKey = commands.RecordKey(p.collection.ID, p.partKey(part))
+			command.Fingerprint = p.fingerprint
+		}
+		index, result, err := p.write(ctx, s, command.Append)
+
+		// Without successors, the new shards would get all operations again, and the first ones
+		// could undo later ones.
+		unsafeToRepeat := begun && len(part) > 1 && p.successors == nil
+		if unsafeToRepeat && catalog.IsStale(err) {
+			err = api.Refuse(api.KindClosed, api.CodeShardUnavailable,
+				"the model or the number of shards has changed after only some of the operations were applied")
+		}
+
+		deleted := outcome.deleted + result.deleted
+		outcome = shardOutcome{index: index, deleted: deleted, err: err, begun: begun, rest: rest}
+		if result.cut {
+			_, tail = commands.Divide(rest, result.done)
+		}
+		if err != nil || len(tail) == 0 {
+			return outcome
+		}
+
+		if !result.cut || result.done > 0 {
+			begun = true
+		}
+
+		// After a cut, commands begin with the size that fits, and double. Each new operation
+		// begins with the usual size.
+		itemsMax = min(2*itemsMax, usualItemsMax)
+		if len(tail) < len(rest) {
+			itemsMax = usualItemsMax
+			checked = false
+		}
+		if result.fits != 0 {
+			itemsMax = result.fits
+		}
+		rest = tail
+	}
+}
+
+// command returns the command for operations on a shard.
+func (p *proposal) command(s *shard.Shard, ops []api.Operation, last bool) commands.Write {
+	w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops, Switches: p.switches}
+	if last {
+		w.RecordKey = p.recordKey
+		w.Fingerprint = p.fingerprint
+		w.Result = p.result
+	}
+	return w
+}
+
+// write proposes one command. For a repeated command, it returns the index of the first one.
+func (p *proposal) write(ctx context.Context, s *shard.Shard,
+	encode func([]byte) ([]byte, error)) (index uint64, result written, err error) {
+	command, err := encode(nil)
+	if err != nil {
+		return 0, result, err
+	}
+
+	err = p.whileOrdinary(ctx, func() error {
+		applied, err := p.db.log.Propose(ctx, s.Group, command)
+		result, _ = applied.Value.(written)
+		index = cmp.Or(result.first, applied.Index)
+		if err != nil {
+			return err
+		}
+		return applied.Err
+	})
+	return index, result, err
+}
+
+// proposeFiltered proposes an operation with a filter. The result may be pending.
+func (p *proposal) proposeFiltered(ctx context.Context, op api.Operation, last bool) (api.UpdateResult, error) {
+	filter, err := p.collection.CompileFilter(op.Filter)
+	if err != nil {
+		return api.UpdateResult{}, err
+	}
+	if p.db.untrusted {
+		index, err := p.proposeMatching(ctx, op, filter, last)
+		return api.UpdateResult{OperationID: index}, err
+	}
+
+	ids, resolved, err := p.resolve(ctx, &op, filter)
+	if err != nil {
+		return api.UpdateResult{}, err
+	}
+	matchesNothing := resolved && len(ids) == 0
+	recordsKey := last && p.key != ""
+	if matchesNothing && !recordsKey {
+		return api.UpdateResult{}, nil
+	}
+
+	op.IDs = ids
+	s := p.collection.Shards[0]
+	command := commands.FilteredWrite{Write: p.command(s, []api.Operation{op}, last), Resolved: resolved}
+	index, result, err := p.write(ctx, s, command.Append)
+	p.deleted += result.deleted
+	if err == nil {
+		p.begun = true
+	}
+
+	if result.repeated { // the first attempt may still be pending
+		return api.UpdateResult{OperationID: result.first, Pending: true}, err
+	}
+	return api.UpdateResult{OperationID: index, Pending: result.pending}, err
+}
+
+// resolve returns the ids of the points that match the filter of an operation. ok is false if they
+// probably do not fit in one command, cannot be found quickly, or must wait for room.
+func (p *proposal) resolve(ctx context.Context, op *api.Operation,
+	filter *schema.Filter) (ids []api.PointID, ok bool, err error) {
+	if p.db.replicated { // this node must have the points of all earlier writes
+		if _, err := p.db.log.Barrier(ctx); err != nil {
+			return nil, false, err
+		}
+	}
+	if p.spread() {
+		return nil, false, catalog.ErrStale()
+	}
+
+	matchesMayChange := slices.ContainsFunc(p.db.pending.of(p.collection.ID), changesMatches)
+	if matchesMayChange {
+		return nil, false, nil
+	}
+	if p.db.budget.noRoom(p.collection, op.Kind) != nil {
+		return nil, false, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeMax)
+	defer cancel()
+	bytesMax := p.db.process.CommandBytes / 2
+	ids, storedBytes, err := p.db.reader.MatchingIDs(ctx, p.collection, op.Kind, filter, selectedPerCommand, bytesMax)
+	if err != nil {
+		if kind := api.KindOf(err); kind == api.KindTimeout || kind == api.KindOverloaded {
+			return nil, false, nil
+		}
+		return nil, false, err
+	}
+
+	addedBytes := len(ids) * len(op.Payload)
+	if len(ids) > selectedPerCommand || storedBytes+addedBytes > bytesMax {
+		return nil, false, nil
+	}
+	return ids, true, nil
+}
+
+// proposeMatching is proposeFiltered for a ledger, which has no leader that could be trusted with a
+// pending write. It proposes the operation for the ids of the matching points. The commands also
+// contain the filter, and Apply skips points that do not match it any more.
+func (p *proposal) proposeMatching(ctx context.Context, op api.Operation, filter *schema.Filter,
+	last bool) (index uint64, err error) {
+	ids, storedBytes, err := p.db.reader.MatchingIDs(ctx, p.collection, op.Kind, filter, math.MaxInt, math.MaxInt)
+	if err != nil {
+		return 0, err
+	}
+
+	bytesPerPoint := 1 + len(op.Payload) + storedBytes/max(len(ids), 1)
+	fitting := max(p.db.process.CommandBytes/bytesPerPoint, 1)
+	tested := testedPerCommand(payload.SizeOf(op.Filter).Tests)
+	p.itemsMax = min(fitting, tested)
+	defer func() { p.itemsMax = 0 }()
+
+	op.IDs = ids
+	return p.propose(ctx, []api.Operation{op}, last)
+}
+
+// testedPerCommand returns how many points one command may compare with a filter of so many tests.
+func testedPerCommand(tests int) int {
+	points := api.MaxUpdateTests / max(tests, 1)
+	return min(max(points, 1), selectedPerCommand)
+}
+
+// mostTests returns the number of tests in the largest filter of some operations.
+func mostTests(ops []api.Operation) (tests int) {
+	for i := range ops {
+		if f := ops[i].Filter; f != nil {
+			tests = max(tests, payload.SizeOf(f).Tests)
+		}
+	}
+	return tests
 }
 
 // Recorded implements collectionWrite.
@@ -97,9 +489,11 @@ func (p *proposal) Recorded(ctx context.Context, ops []api.Operation) (results [
 	if p.key == "" {
 		return nil, false, nil
 	}
-	if done, err = p.repeated(ctx, p.targets(ops)); !done || err != nil {
+	done, err = p.repeated(ctx, p.targets(ops))
+	if !done || err != nil {
 		return nil, done, err
 	}
+
 	results = firstResults(ops, p.repeatedIndex)
 	for i := range ops { // the first attempt may still be pending
 		results[i].Pending = !p.db.untrusted && ops[i].Filter != nil
@@ -107,20 +501,84 @@ func (p *proposal) Recorded(ctx context.Context, ops []api.Operation) (results [
 	return results, true, nil
 }
 
+// repeated sets the shards that record the idempotency key, and reports whether all of them have
+// done so already. It returns an error if any shard has recorded the key for another request, which
+// may have changed other shards than this one does.
+func (p *proposal) repeated(ctx context.Context, recorders []*shard.Shard) (done bool, err error) {
+	p.recordKey = commands.RecordKey(p.collection.ID, p.key)
+	p.recorders = recorders
+
+	var records []storage.IdempotencyRecord // of the recorders
+	for _, s := range p.collection.Shards {
+		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.recordKey)
+		switch {
+		case err != nil:
+			return false, err
+		case ok && record.Fingerprint != p.fingerprint:
+			return true, commands.ErrKeyReused
+		case ok && slices.Contains(recorders, s):
+			records = append(records, record)
+		}
+	}
+	if len(records) < len(recorders) {
+		if p.spread() {
+			return false, catalog.ErrStale() // only the new shards have the records
+		}
+		return false, nil
+	}
+
+	var entries []uint64 // the indexes of the first attempt's commands
+	for _, record := range records {
+		p.repeatedResult, err = commands.Outcome(record.Fingerprint, record.Result, p.fingerprint)
+		if err != nil {
+			return true, err
+		}
+		if index, _ := commands.CutIndex(record.Result); index != 0 {
+			entries = append(entries, index)
+			p.repeatedIndex = max(p.repeatedIndex, index)
+		}
+	}
+	reqctx.NoteEntries(ctx, entries...)
+	return true, nil
+}
+
+// targets returns the shards that the operations change. If an operation has a filter, that means
+// all shards.
+func (p *proposal) targets(ops []api.Operation) []*shard.Shard {
+	if len(p.collection.Shards) == 1 || commands.Filtered(ops) {
+		return p.collection.Shards
+	}
+
+	var targets []*shard.Shard
+	for i, part := range p.collection.Divided(ops) {
+		if len(part) > 0 {
+			targets = append(targets, p.collection.Shards[i])
+		}
+	}
+	if targets == nil { // some shard must record the key
+		return p.collection.Shards[:1]
+	}
+	return targets
+}
+
 // Finish implements collectionWrite.
 func (p *proposal) Finish(ctx context.Context, results []api.UpdateResult, wait bool) error {
 	if !wait {
 		return nil
 	}
+
 	for i := range results {
-		if r := &results[i]; r.Pending {
-			err := p.await(ctx, r.OperationID)
-			r.Pending = api.CodeOf(err) == api.CodeWritePending
-			if err != nil {
-				return err
-			}
+		result := &results[i]
+		if !result.Pending {
+			continue
+		}
+		err := p.await(ctx, result.OperationID)
+		result.Pending = api.CodeOf(err) == api.CodeWritePending
+		if err != nil {
+			return err
 		}
 	}
+
 	if !p.db.untrusted { // in a ledger, each id names the entry that proves its operation
 		p.shareLastID(results)
 	}
@@ -144,320 +602,6 @@ func (p *proposal) Await(ctx context.Context, id uint64) error {
 func (p *proposal) await(ctx context.Context, id uint64) error {
 	_, err := p.db.awaitPending(ctx, p.collection.ID, id)
 	return err
-}
-
-// repeated chooses the shards that record the idempotency key, and reports whether all of them have
-// done so already. It returns an error if any shard has recorded the key for another request, which
-// may have changed other shards than this one does.
-func (p *proposal) repeated(ctx context.Context, noting []*shard.Shard) (done bool, err error) {
-	p.recordKey, p.noting = commands.RecordKey(p.collection.ID, p.key), noting
-	var records []storage.IdempotencyRecord // of the noting shards
-	for _, s := range p.collection.Shards {
-		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.recordKey)
-		switch {
-		case err != nil:
-			return false, err
-		case ok && record.Fingerprint != p.fingerprint:
-			return true, commands.ErrKeyReused
-		case ok && slices.Contains(noting, s):
-			records = append(records, record)
-		}
-	}
-	if len(records) < len(noting) {
-		if p.spread() {
-			return false, catalog.ErrStale() // only the new shards have the records
-		}
-		return false, nil
-	}
-	var entries []uint64
-	for _, record := range records {
-		if p.repeatedResult, err = commands.Outcome(record.Fingerprint, record.Result, p.fingerprint); err != nil {
-			return true, err
-		}
-		if index, _ := commands.CutIndex(record.Result); index != 0 {
-			entries, p.repeatedIndex = append(entries, index), max(p.repeatedIndex, index)
-		}
-	}
-	reqctx.NoteEntries(ctx, entries...)
-	return true, nil
-}
-
-// targets returns the shards that the operations change. If an operation has a filter, that means
-// all shards.
-func (p *proposal) targets(ops []api.Operation) []*shard.Shard {
-	if len(p.collection.Shards) == 1 || commands.Filtered(ops) {
-		return p.collection.Shards
-	}
-	var targets []*shard.Shard
-	for i, parts := range p.collection.Divided(ops) {
-		if len(parts) > 0 {
-			targets = append(targets, p.collection.Shards[i])
-		}
-	}
-	if targets == nil { // some shard must record the key
-		return p.collection.Shards[:1]
-	}
-	return targets
-}
-
-// inOrder proposes consecutive operations as one command where possible (see commands.Separate).
-// If the collection has several shards, each operation needs a proposal of its own. Otherwise one
-// shard could apply an operation although another shard has refused an earlier one.
-//
-// Operations follow a pending write at once, so that a crash leaves none of them out. An
-// operation waits for the write only if its points must exist, and only until waitCtx ends.
-func (p *proposal) inOrder(ctx, waitCtx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
-	results := make([]api.UpdateResult, 0, len(ops))
-	var pending []uint64
-	for len(ops) > 0 {
-		n := slices.IndexFunc(ops, commands.Separate)
-		if n < 0 {
-			n = len(ops)
-		}
-		if n == 0 || len(p.collection.Shards) > 1 {
-			n = 1
-		}
-		for len(pending) > 0 && slices.ContainsFunc(ops[:n], needsPoints) {
-			if err := p.await(waitCtx, pending[0]); err != nil && api.CodeOf(err) != api.CodeWritePending {
-				return nil, err
-			}
-			pending = pending[1:]
-		}
-		r, err := p.proposeNext(ctx, ops[:n], n == len(ops))
-		if err != nil {
-			return nil, err
-		}
-		if r.Pending {
-			pending = append(pending, r.OperationID)
-		}
-		for range n {
-			results = append(results, r)
-		}
-		ops = ops[n:]
-	}
-	return results, nil
-}
-
-// needsPoints reports whether an operation is refused if one of its points is missing.
-func needsPoints(op api.Operation) bool { return len(commands.MustExist(&op)) > 0 }
-
-// proposeNext proposes operations that can share a command.
-func (p *proposal) proposeNext(ctx context.Context, ops []api.Operation, last bool) (r api.UpdateResult, err error) {
-	if !p.continued {
-		if r, err = p.proposeHere(ctx, ops, last); !p.interrupted(err) || ops[0].Filter == nil {
-			return r, err
-		}
-	}
-	return api.UpdateResult{}, p.resume(ctx, remainder{ops: ops}, last)
-}
-
-// proposeHere is proposeNext for a request that has not gone to distributed shards yet.
-func (p *proposal) proposeHere(ctx context.Context, ops []api.Operation, last bool) (r api.UpdateResult, err error) {
-	if ops[0].Filter != nil {
-		err = p.whenThereIsRoom(ctx, ops, func() (err error) {
-			r, err = p.proposeFiltered(ctx, ops[0], last)
-			return err
-		})
-		return r, err
-	}
-	if len(p.collection.Shards) > 1 {
-		if err := checkExistence(ctx, p.db.reader.Of(p.collection), &ops[0]); err != nil {
-			return r, err
-		}
-	}
-	r.OperationID, err = p.propose(ctx, ops, last)
-	return r, err
-}
-
-// sent is the outcome of the commands for one shard.
-type sent struct {
-	index   uint64 // of the last command
-	deleted int
-	err     error
-	begun   bool            // commands before the last one were applied
-	rest    []api.Operation // the operations that were left before the last command
-}
-
-// propose sends all shards their parts of the operations concurrently. With the last operations of
-// a request, the shards also record its idempotency key.
-func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) (index uint64, err error) {
-	if p.continued {
-		return 0, p.resume(ctx, remainder{ops: ops, prepared: true}, last)
-	}
-	outcomes := make(chan sent, len(p.collection.Shards))
-	shards := 0
-	parts := p.collection.Divided(ops)
-	if p.db.untrusted && len(slices.Concat(parts...)) == 0 {
-		parts[0] = ops // in a ledger, even operations without points get an entry, and so a proof
-	}
-	for i, s := range p.collection.Shards {
-		if len(parts[i]) == 0 && !(last && slices.Contains(p.noting, s)) {
-			continue
-		}
-		shards++
-		if len(p.collection.Shards) == 1 {
-			outcomes <- p.send(ctx, s, parts[i], last)
-		} else {
-			go func() { outcomes <- p.send(ctx, s, parts[i], last) }()
-		}
-	}
-	var rest []api.Operation
-	var replaced error
-	applied, cut := false, false // a shard has applied all of its part; one has applied only some
-	for range shards {
-		o := <-outcomes
-		index, p.deleted = max(index, o.index), p.deleted+o.deleted
-		if catalog.IsStale(o.err) {
-			replaced, rest, cut = o.err, append(rest, o.rest...), cut || o.begun
-		} else {
-			err, applied = cmp.Or(err, o.err), true
-		}
-	}
-	if recorded := applied && last && p.key != ""; recorded && !cut {
-		p.begun = false // the idempotency records tell a repetition what is left
-	} else {
-		p.begun = p.begun || cut || applied && p.partKey == nil // a part with a key is not applied again
-	}
-	if err == nil && p.interrupted(replaced) {
-		return index, p.resume(ctx, remainder{ops: rest, prepared: true}, last)
-	}
-	return index, cmp.Or(err, replaced)
-}
-
-// command returns the command for operations on a shard.
-func (p *proposal) command(s *shard.Shard, ops []api.Operation, last bool) commands.Write {
-	w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops, Switches: p.switches}
-	if last {
-		w.RecordKey, w.Fingerprint, w.Result = p.recordKey, p.fingerprint, p.result
-	}
-	return w
-}
-
-// send proposes operations for one shard, in as many commands as they need. Only Apply knows how
-// large the stored points are. So it may cut a command short, and send continues from there.
-func (p *proposal) send(ctx context.Context, s *shard.Shard, ops []api.Operation, last bool) (o sent) {
-	usual := cmp.Or(p.itemsMax, api.MaxBatchPoints)
-	itemsMax := usual
-	checked := len(p.collection.Shards) > 1 // the points of ops[0] are known to exist
-	for part, several, begun := ops, len(ops) > 1, false; ; {
-		head, tail := commands.Divide(ops, commands.Fitting(ops, itemsMax, p.db.process.CommandBytes))
-		if divided := len(head)+len(tail) > len(ops); divided && !checked {
-			if o.err, checked = checkExistence(ctx, p.db.reader.Of(p.collection), &ops[0]), true; o.err != nil {
-				return o
-			}
-		}
-		if o.err = p.db.budget.awaitSpareDisk(ctx, head...); o.err != nil {
-			return o
-		}
-		w := p.command(s, head, last && len(tail) == 0)
-		if p.partKey != nil && !last && len(tail) == 0 {
-			w.RecordKey, w.Fingerprint = commands.RecordKey(p.collection.ID, p.partKey(part)), p.fingerprint
-		}
-		index, result, err := p.write(ctx, s, w.Append)
-		if several && begun && p.successors == nil && catalog.IsStale(err) {
-			// The new shards would get all operations again, and the first could undo later ones.
-			err = api.Refuse(api.KindClosed, api.CodeShardUnavailable,
-				"the model or the number of shards has changed after only some of the operations were applied")
-		}
-		o = sent{index: index, deleted: o.deleted + result.deleted, err: err, begun: begun, rest: ops}
-		if result.cut {
-			_, tail = commands.Divide(ops, result.done)
-		}
-		if err != nil || len(tail) == 0 {
-			return o
-		}
-		begun = begun || !result.cut || result.done > 0
-		itemsMax = min(2*itemsMax, usual)
-		if len(tail) < len(ops) {
-			itemsMax, checked = usual, false
-		}
-		itemsMax, ops = cmp.Or(result.fits, itemsMax), tail
-	}
-}
-
-// write proposes one command.
-func (p *proposal) write(ctx context.Context, s *shard.Shard,
-	encode func([]byte) ([]byte, error)) (index uint64, result written, err error) {
-	command, err := encode(nil)
-	if err != nil {
-		return 0, result, err
-	}
-	err = p.whileOrdinary(ctx, func() error {
-		r, err := p.db.log.Propose(ctx, s.Group, command)
-		result, _ = r.Value.(written)
-		index = cmp.Or(result.first, r.Index)
-		return cmp.Or(err, r.Err)
-	})
-	return index, result, err
-}
-
-// proposeFiltered proposes an operation with a filter. The result may be pending.
-func (p *proposal) proposeFiltered(ctx context.Context, op api.Operation, last bool) (r api.UpdateResult, err error) {
-	m, err := p.collection.CompileFilter(op.Filter)
-	if err != nil {
-		return r, err
-	}
-	if p.db.untrusted {
-		r.OperationID, err = p.proposeMatching(ctx, op, m, last)
-		return r, err
-	}
-	var w commands.FilteredWrite
-	if op.IDs, w.Resolved, err = p.resolve(ctx, &op, m); err != nil {
-		return r, err
-	}
-	if w.Resolved && len(op.IDs) == 0 && (!last || p.key == "") {
-		return r, nil
-	}
-	s := p.collection.Shards[0]
-	w.Write = p.command(s, []api.Operation{op}, last)
-	index, result, err := p.write(ctx, s, w.Append)
-	p.deleted, p.begun = p.deleted+result.deleted, p.begun || err == nil
-	if result.repeated {
-		return api.UpdateResult{OperationID: result.first, Pending: true}, err // the first attempt may still be pending
-	}
-	return api.UpdateResult{OperationID: index, Pending: result.pending}, err
-}
-
-// resolve returns the ids of the points that match the filter of an operation. ok is false if they
-// probably do not fit in one command, cannot be found quickly, or must wait for room.
-func (p *proposal) resolve(ctx context.Context, op *api.Operation,
-	m *schema.Filter) (ids []api.PointID, ok bool, err error) {
-	if p.db.replicated { // this node must have the points of all earlier writes
-		if _, err := p.db.log.Barrier(ctx); err != nil {
-			return nil, false, err
-		}
-	}
-	if p.spread() {
-		return nil, false, catalog.ErrStale()
-	}
-	if slices.ContainsFunc(p.db.pending.of(p.collection.ID), changesMatches) || p.db.budget.noRoom(p.collection, op.Kind) != nil {
-		return nil, false, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, resolveTimeMax)
-	defer cancel()
-	bytesMax := p.db.process.CommandBytes / 2
-	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, op.Kind, m, selectedPerCommand, bytesMax)
-	if kind := api.KindOf(err); err != nil && kind != api.KindTimeout && kind != api.KindOverloaded {
-		return nil, false, err
-	}
-	if err != nil || len(ids) > selectedPerCommand || bytes+len(ids)*len(op.Payload) > bytesMax {
-		return nil, false, nil
-	}
-	return ids, true, nil
-}
-
-// proposeMatching is proposeFiltered for a ledger, which has no leader that could be trusted with a
-// pending write. It proposes the operation for the ids of the matching points. The commands also
-// contain the filter, and Apply skips points that do not match it any more.
-func (p *proposal) proposeMatching(ctx context.Context, op api.Operation, m *schema.Filter, last bool) (index uint64, err error) {
-	ids, bytes, err := p.db.reader.MatchingIDs(ctx, p.collection, op.Kind, m, math.MaxInt, math.MaxInt)
-	if err != nil {
-		return 0, err
-	}
-	each := 1 + len(op.Payload) + bytes/max(len(ids), 1)
-	op.IDs, p.itemsMax = ids, min(max(p.db.process.CommandBytes/each, 1), testedPerCommand(payload.SizeOf(op.Filter).Tests))
-	defer func() { p.itemsMax = 0 }()
-	return p.propose(ctx, []api.Operation{op}, last)
 }
 
 // AwaitField implements collectionWrite.
