@@ -19,7 +19,8 @@ import (
 
 // Recorded implements collectionWrite.
 func (w *distributedWrite) Recorded(ctx context.Context, ops []api.Operation) (results []api.UpdateResult, done bool, err error) {
-	if _, done, err = w.progress(reqctx.Deciding(ctx), ops); !done || err != nil {
+	_, done, err = w.progress(reqctx.Deciding(ctx), ops)
+	if !done || err != nil {
 		return nil, done, err
 	}
 	return firstResults(ops, w.operationID), true, nil
@@ -38,142 +39,230 @@ func (w *distributedWrite) progress(ctx context.Context, ops []api.Operation) (l
 	if w.key == "" {
 		return make([]reshard.Portion, len(ops)), false, nil
 	}
-	var record logentry.IdempotencyRecord
-	var layouts []earlierRecords
+
+	var record logentry.IdempotencyRecord // of the whole request, in the present shards
+	var earlier []layoutRecords
 	err = w.retry(ctx, func() (err error) {
-		if record, done, err = w.record(ctx, homeShard(w.key, w.collection.Width()), w.key); !done && err == nil {
-			layouts, err = w.earlier(ctx, ops)
+		home := homeShard(w.key, w.collection.Width())
+		record, done, err = w.readRecord(ctx, home, w.key)
+		if done || err != nil {
+			return err
 		}
+		earlier, err = w.readEarlierRecords(ctx, ops)
 		return err
 	})
 	if err != nil {
 		return nil, false, err
 	}
 	if !done {
-		return w.left(layouts, ops)
+		return w.progressInLayouts(earlier, ops)
 	}
+
 	if commands.Filtered(ops) { // the first attempt may still be pending
 		w.expectAll()
 	}
-	return nil, true, w.wholeOutcome(record, ops, w.sole())
+	return nil, true, w.adoptRequestOutcome(record, ops, w.sole())
 }
 
-// record returns the idempotency record that one of the present shards has stored under a key.
-func (w *distributedWrite) record(ctx context.Context, shardIndex int, key string) (r logentry.IdempotencyRecord, ok bool, err error) {
-	shard, err := w.fanout.reader.ShardClient(w.collection.Placement[shardIndex])
-	if err != nil {
-		return r, false, err
-	}
-	records, err := shard.IdempotencyRecords(ctx, w.collection.Name, [][16]byte{commands.RecordKey(soleNumber, key)})
-	if err != nil {
-		return r, false, w.named(shardIndex, err)
-	}
-	return records[0], records[0].Time != 0, nil
-}
-
-// checkExistence checks that the points exist which an operation has yet to change. Shards record
-// their parts of the operation under key. If one has done so, an earlier attempt has passed this
-// check, and a later operation of that attempt may have deleted the points.
-func (w *distributedWrite) checkExistence(ctx context.Context, op api.Operation, key string, left reshard.Portion) error {
-	op.IDs, op.Points = left.IDs(op.IDs), left.Points(op.Points)
-	missing := checkExistence(ctx, w.fanout.reader.Of(w.collection), &op)
-	if key == "" || api.KindOf(missing) != api.KindNotFound {
-		return missing
-	}
-	for shardIndex, part := range partsOf(&w.collection.ShardMap, &op, nil) {
-		if part == nil {
-			continue
-		}
-		if _, ok, err := w.record(reqctx.Deciding(ctx), shardIndex, key); ok || err != nil {
-			return err
-		}
-	}
-	return missing
-}
-
-// earlierRecords are the idempotency records of a request in the shards of one earlier layout.
-type earlierRecords struct {
+// layoutRecords are the idempotency records of a request in the shards of one earlier layout.
+type layoutRecords struct {
 	catalog.Layout
 	found map[recordID]logentry.IdempotencyRecord
 }
 
-// recordID says which idempotency record is meant.
+// recordID identifies one of the idempotency records that a request has left in a layout.
 type recordID struct {
-	operation  int // position in the request; -1: the idempotency record of the whole request
+	operation  int // position in the request, or wholeRequest
 	shardIndex int // of the shard that stored it
 }
 
-// left does the work of progress for the records of earlier layouts.
-func (w *distributedWrite) left(layouts []earlierRecords, ops []api.Operation) (left []reshard.Portion, done bool, err error) {
+// wholeRequest takes the place of an operation in the id of the record of a whole request.
+const wholeRequest = -1
+
+// progressInLayouts does the work of progress for the records of earlier layouts.
+func (w *distributedWrite) progressInLayouts(layouts []layoutRecords,
+	ops []api.Operation) (left []reshard.Portion, done bool, err error) {
 	left = make([]reshard.Portion, len(ops))
-	for _, l := range layouts {
-		if l.Ordinary {
-			if done, err := w.leftByOrdinary(l, ops, left); done || err != nil {
+	for _, layout := range layouts {
+		if layout.Ordinary {
+			done, err := w.narrowByOrdinary(layout, ops, left)
+			if done || err != nil {
 				return nil, done, err
 			}
 			continue
 		}
-		if record, ok := l.found[recordID{-1, homeShard(w.key, len(l.Shards))}]; ok {
-			return nil, true, w.wholeOutcome(record, ops, l.Whole)
+
+		home := homeShard(w.key, len(layout.Shards))
+		if record, ok := layout.found[recordID{wholeRequest, home}]; ok {
+			return nil, true, w.adoptRequestOutcome(record, ops, layout.Whole)
 		}
-		of := catalog.DistributedMap(l.Shards)
-		for i := range ops {
-			if left[i].None() {
-				continue
-			}
-			var missing []int
-			for shardIndex, part := range partsOf(of, &ops[i], left[i]) {
-				if record, ok := l.found[recordID{i, shardIndex}]; !ok {
-					missing = append(missing, shardIndex)
-				} else if err := w.outcome(record, part); err != nil {
-					return nil, false, err
-				}
-			}
-			if len(missing) < len(l.Shards) {
-				left[i] = left[i].And(len(l.Shards), missing)
-			}
+		if err := w.narrowByDistributed(layout, ops, left); err != nil {
+			return nil, false, err
 		}
 	}
 	return left, false, nil
 }
 
-// leftByOrdinary does the work of left for the shards that a collection had before it was spread.
-// Each of them has recorded the whole request, when it applied its part of the last operation.
-func (w *distributedWrite) leftByOrdinary(l earlierRecords, ops []api.Operation, left []reshard.Portion) (done bool, err error) {
-	for shardIndex := range l.Shards {
-		if record, ok := l.found[recordID{-1, shardIndex}]; ok {
-			if w.result, err = commands.Outcome(record.Fingerprint, record.Result, w.fingerprint); err != nil {
-				return false, err
+// narrowByDistributed removes from left the points whose parts the shards of a distributed layout
+// have applied. Each of these shards has recorded its part of each operation.
+func (w *distributedWrite) narrowByDistributed(layout layoutRecords, ops []api.Operation, left []reshard.Portion) error {
+	shardMap := catalog.DistributedMap(layout.Shards)
+	for i := range ops {
+		if left[i].None() {
+			continue
+		}
+
+		var missing []int // indexes of the shards without a record
+		for shardIndex, part := range partsOf(shardMap, &ops[i], left[i]) {
+			record, ok := layout.found[recordID{i, shardIndex}]
+			if !ok {
+				missing = append(missing, shardIndex)
+				continue
 			}
-			index, _ := commands.CutIndex(record.Result)
-			w.operationID = max(w.operationID, index)
+			if err := w.adoptOutcome(record, part); err != nil {
+				return err
+			}
+		}
+
+		if len(missing) < len(layout.Shards) {
+			left[i] = left[i].And(len(layout.Shards), missing)
 		}
 	}
-	if len(l.found) == 0 || len(ops) == 0 {
-		return len(l.found) > 0, nil
+	return nil
+}
+
+// narrowByOrdinary is narrowByDistributed for the shards that a collection had before it was
+// spread. Each of them has recorded the whole request, when it applied its part of the last
+// operation. It reports whether they have completed the request.
+func (w *distributedWrite) narrowByOrdinary(layout layoutRecords, ops []api.Operation,
+	left []reshard.Portion) (done bool, err error) {
+	for shardIndex := range layout.Shards {
+		record, ok := layout.found[recordID{wholeRequest, shardIndex}]
+		if !ok {
+			continue
+		}
+		w.result, err = commands.Outcome(record.Fingerprint, record.Result, w.fingerprint)
+		if err != nil {
+			return false, err
+		}
+		index, _ := commands.CutIndex(record.Result)
+		w.operationID = max(w.operationID, index)
 	}
-	last, of := len(ops)-1, catalog.DistributedMap(l.Shards)
-	var missing []int
-	for shardIndex, part := range partsOf(of, &ops[last], nil) {
-		if _, ok := l.found[recordID{-1, shardIndex}]; !ok && part != nil {
+
+	if len(layout.found) == 0 {
+		return false, nil
+	}
+	if len(ops) == 0 { // a write of memories, which only one shard records
+		return true, nil
+	}
+
+	// A shard has reached the last operation, so the operations before it are complete.
+	last := len(ops) - 1
+	for i := range last {
+		left[i] = left[i].And(len(layout.Shards), nil)
+	}
+
+	var missing []int // indexes of the shards that have not applied their part
+	shardMap := catalog.DistributedMap(layout.Shards)
+	for shardIndex, part := range partsOf(shardMap, &ops[last], nil) {
+		_, recorded := layout.found[recordID{wholeRequest, shardIndex}]
+		if part != nil && !recorded {
 			missing = append(missing, shardIndex)
 		}
 	}
-	for i := range last {
-		left[i] = left[i].And(len(l.Shards), nil)
-	}
-	left[last] = left[last].And(len(l.Shards), missing)
+	left[last] = left[last].And(len(layout.Shards), missing)
 	return len(missing) == 0, nil
 }
 
-// wholeOutcome is outcome for the idempotency record of the whole request. It also sets
+// leftPrepared returns the points for which no replaced shard has applied its part of prepared
+// operations. keyOf returns the idempotency key of a part. That key depends on the points of the
+// part, and these on what the layout before has left. So it reads one layout after the other.
+func (w *distributedWrite) leftPrepared(ctx context.Context, ops []api.Operation,
+	keyOf func(part []api.Operation) string) (left reshard.Portion, err error) {
+	for layoutIndex, layout := range w.collection.EarlierLayouts() {
+		recordsNoParts := layout.Ordinary && len(layout.Shards) == 1
+		if w.expired(layout) || recordsNoParts {
+			continue
+		}
+
+		var asked []int // indexes of the shards that had a part
+		var locations []recordLocation
+		parts := catalog.DistributedMap(layout.Shards).Divided(within(left, ops))
+		for shardIndex, part := range parts {
+			if len(part) > 0 {
+				asked = append(asked, shardIndex)
+				locations = append(locations, w.locate(layoutIndex, shardIndex, keyOf(part)))
+			}
+		}
+		records, err := w.readRecords(ctx, locations)
+		if err != nil {
+			return nil, err
+		}
+
+		var missing []int // indexes of the shards without a record
+		for i, record := range records {
+			if record.Time == 0 {
+				missing = append(missing, asked[i])
+				continue
+			}
+			if _, err := commands.Outcome(record.Fingerprint, record.Result, w.fingerprint); err != nil {
+				return nil, err
+			}
+		}
+		left = left.And(len(layout.Shards), missing)
+	}
+	return left, nil
+}
+
+// checkExistence checks that the points exist which an operation has yet to change. Shards record
+// their parts of the operation under key.
+func (w *distributedWrite) checkExistence(ctx context.Context, op api.Operation, key string, left reshard.Portion) error {
+	op.IDs = left.IDs(op.IDs)
+	op.Points = left.Points(op.Points)
+	refusal := checkExistence(ctx, w.fanout.reader.Of(w.collection), &op)
+	if key == "" || api.KindOf(refusal) != api.KindNotFound {
+		return refusal
+	}
+
+	// If a shard has recorded its part, an earlier attempt has passed this check. A later operation
+	// of that attempt may have deleted the points.
+	for shardIndex, part := range partsOf(&w.collection.ShardMap, &op, nil) {
+		if part == nil {
+			continue
+		}
+		_, recorded, err := w.readRecord(reqctx.Deciding(ctx), shardIndex, key)
+		if err != nil {
+			return err
+		}
+		if recorded {
+			return nil
+		}
+	}
+	return refusal
+}
+
+// adoptOutcome sets w.result to the result that a shard has recorded for some operations. It
+// returns the recorded error, or an error if the record is for other operations.
+func (w *distributedWrite) adoptOutcome(record logentry.IdempotencyRecord, ops []api.Operation) error {
+	fingerprint, err := commands.Fingerprint(ops)
+	if err != nil {
+		return err
+	}
+	w.result, err = commands.Outcome(record.Fingerprint, record.Result, fingerprint)
+	return err
+}
+
+// adoptRequestOutcome is adoptOutcome for the record of the whole request. It also sets
 // w.operationID. sole says that the record comes from a shard that was always the only one.
-func (w *distributedWrite) wholeOutcome(r logentry.IdempotencyRecord, ops []api.Operation, sole bool) error {
-	w.operationID, _ = commands.CutIndex(r.Result)
-	err := w.outcome(r, w.noted())
-	if err != nil && sole {
-		err = w.outcome(r, ops) // that shard may have recorded the operations themselves
-	} else if id, ok := decodeOperationID(w.result); ok && ops != nil {
+func (w *distributedWrite) adoptRequestOutcome(record logentry.IdempotencyRecord, ops []api.Operation, sole bool) error {
+	w.operationID, _ = commands.CutIndex(record.Result)
+
+	err := w.adoptOutcome(record, w.noted())
+	if err != nil && sole { // that shard may have recorded the operations themselves
+		return w.adoptOutcome(record, ops)
+	}
+
+	if id, ok := decodeOperationID(w.result); ok && ops != nil {
 		w.operationID = id
 	}
 	return err
@@ -189,124 +278,128 @@ func decodeOperationID(result []byte) (id uint64, ok bool) {
 	return id, err == nil && n == len(result)
 }
 
-// outcome returns the error that a shard has recorded, or an error if the idempotency record is for
-// other operations. It sets w.result to the recorded result.
-func (w *distributedWrite) outcome(r logentry.IdempotencyRecord, ops []api.Operation) error {
-	hash, err := commands.Fingerprint(ops)
-	if err == nil {
-		w.result, err = commands.Outcome(r.Fingerprint, r.Result, hash)
+// readEarlierRecords reads the idempotency records that the request has left in earlier layouts. It
+// skips the layouts whose records have expired.
+func (w *distributedWrite) readEarlierRecords(ctx context.Context, ops []api.Operation) ([]layoutRecords, error) {
+	// A destination says where the record at the same position of locations belongs.
+	type destination struct {
+		layout int // position in layouts
+		id     recordID
 	}
-	return err
+	var (
+		layouts      []layoutRecords
+		locations    []recordLocation
+		destinations []destination
+	)
+	for layoutIndex, layout := range w.collection.EarlierLayouts() {
+		if w.expired(layout) {
+			continue
+		}
+		for _, id := range w.possibleRecords(layout, ops) {
+			key := w.key
+			if id.operation != wholeRequest {
+				key = partKey(id.operation, w.key)
+			}
+			locations = append(locations, w.locate(layoutIndex, id.shardIndex, key))
+			destinations = append(destinations, destination{len(layouts), id})
+		}
+		layouts = append(layouts, layoutRecords{layout, map[recordID]logentry.IdempotencyRecord{}})
+	}
+
+	records, err := w.readRecords(ctx, locations)
+	if err != nil {
+		return nil, err
+	}
+
+	for i, record := range records {
+		if record.Time != 0 {
+			to := destinations[i]
+			layouts[to.layout].found[to.id] = record
+		}
+	}
+	return layouts, nil
 }
 
-// earlier reads the idempotency records of the request in the layouts whose idempotency records
-// have not expired.
-func (w *distributedWrite) earlier(ctx context.Context, ops []api.Operation) (layouts []earlierRecords, err error) {
-	type wanted struct {
-		layout int
-		recordID
+// possibleRecords returns the ids of all records that the request may have left in a layout.
+func (w *distributedWrite) possibleRecords(layout catalog.Layout, ops []api.Operation) (ids []recordID) {
+	if layout.Ordinary {
+		for shardIndex := range layout.Shards {
+			ids = append(ids, recordID{wholeRequest, shardIndex})
+		}
+		return ids
 	}
-	var of []wanted
-	var moved []movedRecord
-	for i, l := range w.collection.EarlierLayouts() {
-		if w.expired(l) {
-			continue
-		}
-		n := len(layouts)
-		layouts = append(layouts, earlierRecords{l, map[recordID]logentry.IdempotencyRecord{}})
-		want := func(key string, operation, shardIndex int) {
-			of, moved = append(of, wanted{n, recordID{operation, shardIndex}}), append(moved, w.locate(i, shardIndex, key))
-		}
-		if l.Ordinary {
-			for shardIndex := range l.Shards {
-				want(w.key, -1, shardIndex)
-			}
-			continue
-		}
-		want(w.key, -1, homeShard(w.key, len(l.Shards)))
-		division := catalog.DistributedMap(l.Shards)
-		for operation := range ops {
-			for shardIndex, part := range partsOf(division, &ops[operation], nil) {
-				if part != nil {
-					want(partKey(operation, w.key), operation, shardIndex)
-				}
-			}
-		}
-	}
-	records, err := w.movedRecords(ctx, moved)
-	for i, r := range records {
-		if r.Time != 0 {
-			layouts[of[i].layout].found[of[i].recordID] = r
-		}
-	}
-	return layouts, err
-}
 
-// leftPrepared returns the points for which no replaced shard has applied its part of prepared
-// operations. keyOf returns the idempotency key of a part. That key depends on the points of the
-// part, and these on what the layout before has left. So it reads one layout after the other.
-func (w *distributedWrite) leftPrepared(ctx context.Context, ops []api.Operation,
-	keyOf func(part []api.Operation) string) (left reshard.Portion, err error) {
-	for i, l := range w.collection.EarlierLayouts() {
-		if w.expired(l) || l.Ordinary && len(l.Shards) == 1 { // such a shard records no parts
-			continue
-		}
-		var asked, missing []int // indexes of shards
-		var moved []movedRecord
-		for shardIndex, part := range catalog.DistributedMap(l.Shards).Divided(within(left, ops)) {
-			if len(part) > 0 {
-				asked, moved = append(asked, shardIndex), append(moved, w.locate(i, shardIndex, keyOf(part)))
+	home := homeShard(w.key, len(layout.Shards))
+	ids = append(ids, recordID{wholeRequest, home})
+
+	shardMap := catalog.DistributedMap(layout.Shards)
+	for operation := range ops {
+		for shardIndex, part := range partsOf(shardMap, &ops[operation], nil) {
+			if part != nil {
+				ids = append(ids, recordID{operation, shardIndex})
 			}
 		}
-		records, err := w.movedRecords(ctx, moved)
-		if err != nil {
-			return nil, err
-		}
-		for j, r := range records {
-			if r.Time == 0 {
-				missing = append(missing, asked[j])
-			} else if _, err := commands.Outcome(r.Fingerprint, r.Result, w.fingerprint); err != nil {
-				return nil, err
-			}
-		}
-		left = left.And(len(l.Shards), missing)
 	}
-	return left, nil
+	return ids
 }
 
 // expired reports whether all idempotency records of an earlier layout have expired.
-func (w *distributedWrite) expired(l catalog.Layout) bool {
-	return l.Until < w.fanout.reader.Now()-commands.RecordLifetime.Milliseconds()
+func (w *distributedWrite) expired(layout catalog.Layout) bool {
+	return layout.Until < w.fanout.reader.Now()-commands.RecordLifetime.Milliseconds()
 }
 
-// movedRecord says where the present shards have an idempotency record of a replaced one.
-type movedRecord struct {
+// recordLocation says where the present shards keep an idempotency record of a replaced shard.
+type recordLocation struct {
 	key        [16]byte
 	shardIndex int
 }
 
-// locate returns where the record is now that a shard of an earlier layout would have stored under
-// a key. The first two parameters are the indexes of the layout and of the shard.
-func (w *distributedWrite) locate(layout, shardIndex int, key string) (r movedRecord) {
-	since, collection := w.collection.EarlierLayouts()[layout:], uint32(soleNumber)
-	if since[0].Ordinary {
-		collection = w.collection.ID
+// locate returns the present location of the record that a shard of an earlier layout would have
+// stored under a key.
+func (w *distributedWrite) locate(layoutIndex, shardIndex int, key string) (at recordLocation) {
+	layouts := w.collection.EarlierLayouts()[layoutIndex:]
+	collectionID := uint32(soleNumber)
+	if layouts[0].Ordinary {
+		collectionID = w.collection.ID
 	}
-	r.key, r.shardIndex = reshard.Locate(since, shardIndex, commands.RecordKey(collection, key), w.collection.Width())
-	return r
+
+	recordKey := commands.RecordKey(collectionID, key)
+	at.key, at.shardIndex = reshard.Locate(layouts, shardIndex, recordKey, w.collection.Width())
+	return at
 }
 
-// movedRecords reads idempotency records from all present shards at the same time. The result has
-// the order of wanted, and the zero value for a record that does not exist.
-func (w *distributedWrite) movedRecords(ctx context.Context, wanted []movedRecord) ([]logentry.IdempotencyRecord, error) {
-	if len(wanted) == 0 {
+// readRecord returns the idempotency record that one of the present shards has stored under a key.
+func (w *distributedWrite) readRecord(ctx context.Context, shardIndex int,
+	key string) (record logentry.IdempotencyRecord, ok bool, err error) {
+	shard, err := w.fanout.reader.ShardClient(w.collection.Placement[shardIndex])
+	if err != nil {
+		return record, false, err
+	}
+
+	recordKey := commands.RecordKey(soleNumber, key)
+	records, err := shard.IdempotencyRecords(ctx, w.collection.Name, [][16]byte{recordKey})
+	if err != nil {
+		return record, false, w.named(shardIndex, err)
+	}
+	return records[0], records[0].Time != 0, nil
+}
+
+// readRecords reads idempotency records from all present shards at the same time. The result has
+// the order of locations, and the zero value for a record that does not exist.
+func (w *distributedWrite) readRecords(ctx context.Context, locations []recordLocation) ([]logentry.IdempotencyRecord, error) {
+	if len(locations) == 0 {
 		return nil, nil
 	}
-	keys, places := make([][][16]byte, w.collection.Width()), make([][]int, w.collection.Width())
-	for i, r := range wanted {
-		keys[r.shardIndex], places[r.shardIndex] = append(keys[r.shardIndex], r.key), append(places[r.shardIndex], i)
+
+	// For each shard: the keys to ask for, and their positions in locations.
+	keys := make([][][16]byte, w.collection.Width())
+	positions := make([][]int, w.collection.Width())
+	for i, at := range locations {
+		keys[at.shardIndex] = append(keys[at.shardIndex], at.key)
+		positions[at.shardIndex] = append(positions[at.shardIndex], i)
 	}
-	found := make([]logentry.IdempotencyRecord, len(wanted))
+
+	found := make([]logentry.IdempotencyRecord, len(locations))
 	_, err := query.Ask(w.fanout.reader.Of(w.collection), func(shardIndex int, _ query.Shard) (struct{}, error) {
 		if len(keys[shardIndex]) == 0 {
 			return struct{}{}, nil
@@ -315,9 +408,10 @@ func (w *distributedWrite) movedRecords(ctx context.Context, wanted []movedRecor
 		if err != nil {
 			return struct{}{}, err
 		}
+
 		records, err := shard.IdempotencyRecords(ctx, w.collection.Name, keys[shardIndex])
-		for i, r := range records {
-			found[places[shardIndex][i]] = r
+		for i, record := range records {
+			found[positions[shardIndex][i]] = record
 		}
 		return struct{}{}, err
 	})

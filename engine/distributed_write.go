@@ -247,7 +247,7 @@ func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 		if shards := w.collection.IDs(); !slices.Equal(shards, layout) {
 			// If all shards have refused their calls, all points are left. A filter for the indexes
 			// of all shards would then change the fingerprint of the operation, and a repetition of
-			// the request would look like another one (see left).
+			// the request would look like another one (see narrowByDistributed).
 			left := of
 			if len(waiting) < len(layout) {
 				left = of.And(len(layout), waiting)
