@@ -69,39 +69,53 @@ func (co *Coordinator) Reshard(ctx context.Context, name string, r api.Reshard) 
 		if err != nil {
 			return err
 		}
-		config := col.Config
-		p := &config.Params
-		p.ShardNumber, p.ReplicationFactor = cmp.Or(r.Shards, p.ShardNumber), cmp.Or(r.Copies, p.ReplicationFactor)
-		if err := config.Validate(); err != nil || willHaveShards(col, r) {
+
+		wanted := col.Config
+		wanted.Params.ShardNumber = cmp.Or(r.Shards, wanted.Params.ShardNumber)
+		wanted.Params.ReplicationFactor = cmp.Or(r.Copies, wanted.Params.ReplicationFactor)
+		if err := wanted.Validate(); err != nil {
 			return err
+		}
+		if willHaveShards(col, r) {
+			return nil
 		}
 		if err := co.fanout.checkReshard(col, r); err != nil {
 			return err
 		}
-		c, copies := planResharding(col, &col.Config.Params, r)
-		if c.Nodes, err = co.fanout.place(col, c.Keys, copies); err != nil {
+
+		command, copies := planResharding(col, &col.Config.Params, r)
+		command.Nodes, err = co.fanout.place(col, command.Keys, copies)
+		if err != nil {
 			return err
 		}
+
 		if col.Distributed {
-			return proposeCatalog(ctx, co.db, commands.KindReshard, c)
+			return proposeCatalog(ctx, co.db, commands.KindReshard, command)
 		}
-		return proposeCatalog(ctx, co.db, commands.KindSpread, c)
+		return proposeCatalog(ctx, co.db, commands.KindSpread, command)
 	})
 }
 
 // willHaveShards reports whether a collection has the shards that a request asks for, once a
 // running change has ended. The numbers of the request must be valid.
 func willHaveShards(col *catalog.Collection, r api.Reshard) bool {
-	next, params := col, col.Config.Params // a copy, because next shares its settings with the catalog
+	next := col
+	params := col.Config.Params // a copy, because next shares its settings with the catalog
 	if col.Resharding != nil {
 		next = col.Resharded(0)
-		params.ShardNumber, params.ReplicationFactor = col.NextShardNumber(), col.NextFactor()
+		params.ShardNumber = col.NextShardNumber()
+		params.ReplicationFactor = col.NextFactor()
 	}
-	if !next.Distributed || r.Key != nil && next.KeyIndex(*r.Key) < 0 {
+
+	if !next.Distributed {
 		return false
 	}
-	c, copies := planResharding(next, &params, r)
-	return len(copies) == 0 && c.Factor == 0 && c.ShardNumber == 0
+	if r.Key != nil && next.KeyIndex(*r.Key) < 0 {
+		return false
+	}
+
+	command, copies := planResharding(next, &params, r)
+	return len(copies) == 0 && !command.changesSettings()
 }
 
 // checkReshard returns an error if a collection cannot get the shards that a request asks for.
@@ -109,19 +123,24 @@ func (f *fanout) checkReshard(col *catalog.Collection, r api.Reshard) error {
 	if err := refuseSecondChange(col); err != nil {
 		return err
 	}
+
+	lacksCopies := func(p api.ShardPlacement) bool { return p.Wanted > 0 }
 	switch {
 	case f.shards == nil:
 		return api.Errorf(api.KindUnsupported,
 			"replication_factor: this server is not in a cluster, there is no other node to spread `%s` to", col.Name)
 	case r.Key != nil && col.KeyIndex(*r.Key) < 0:
-		return cmp.Or(col.NeedsKeyed(), catalog.NoKey(*r.Key))
+		if err := col.NeedsKeyed(); err != nil {
+			return err
+		}
+		return catalog.NoKey(*r.Key)
 	case !col.Distributed && r.Key != nil:
 		return api.Errorf(api.KindUnsupported,
 			"reshard.shard_key: every node keeps all of `%s`: spread all its keys first, with a replication_factor", col.Name)
 	case !col.Distributed && r.Copies == 0:
 		return api.Errorf(api.KindUnsupported,
 			"reshard: every node keeps all of `%s`: give a replication_factor to spread it over the nodes", col.Name)
-	case slices.ContainsFunc(col.Placement, func(p api.ShardPlacement) bool { return p.Wanted > 0 }):
+	case slices.ContainsFunc(col.Placement, lacksCopies):
 		return api.Errorf(api.KindConflict,
 			"some shards of the collection lack copies after a restore or the removal of a node: try again when they have them")
 	}
@@ -130,65 +149,89 @@ func (f *fanout) checkReshard(col *catalog.Collection, r api.Reshard) error {
 
 // planResharding returns the command for a checked request, without its nodes, and the number of
 // copies of each new shard. Keys that have the wanted shards already stay as they are.
-func planResharding(col *catalog.Collection, p *api.CollectionParams, r api.Reshard) (c reshardCollection, copies []int) {
-	c.Collection = col.Name
-	if r.Key == nil && (r.Copies != p.ReplicationFactor || !col.Distributed) {
-		c.Factor = r.Copies
+func planResharding(col *catalog.Collection, params *api.CollectionParams,
+	r api.Reshard) (command reshardCollection, copies []int) {
+	command.Collection = col.Name
+	if r.Key == nil { // a request for one key leaves the settings of the collection as they are
+		if r.Copies != params.ReplicationFactor || !col.Distributed {
+			command.Factor = r.Copies
+		}
+		if r.Shards != params.ShardNumber {
+			command.ShardNumber = r.Shards
+		}
 	}
-	if r.Key == nil && r.Shards != p.ShardNumber {
-		c.ShardNumber = r.Shards
+
+	factor := cmp.Or(command.Factor, params.ReplicationFactor)
+	if !col.Keyed() && command.changesSettings() {
+		shards := cmp.Or(r.Shards, col.Width())
+		return command, slices.Repeat([]int{factor}, shards)
 	}
-	factor := cmp.Or(c.Factor, p.ReplicationFactor)
-	if !col.Keyed() && (c.Factor != 0 || c.ShardNumber != 0) {
-		return c, slices.Repeat([]int{factor}, cmp.Or(r.Shards, col.Width()))
-	}
-	for _, k := range col.Keys {
-		next := catalog.Key{Value: k.Value, Copies: k.Copies}
+
+	for _, key := range col.Keys {
+		next := catalog.Key{Value: key.Value, Copies: key.Copies}
 		if r.Key != nil {
-			if *r.Key != k.Value {
+			if *r.Key != key.Value {
 				continue
 			}
-			next.Copies = cmp.Or(r.Copies, k.Copies)
+			next.Copies = cmp.Or(r.Copies, key.Copies)
 		}
-		shards, each := cmp.Or(r.Shards, k.Width()), cmp.Or(next.Copies, factor)
-		if !col.Distributed || shards != k.Width() || each != col.Placement[k.First].Copies() {
-			c.Keys, copies = catalog.AppendKey(c.Keys, next, shards), append(copies, slices.Repeat([]int{each}, shards)...)
+
+		shards := cmp.Or(r.Shards, key.Width())
+		copiesPerShard := cmp.Or(next.Copies, factor)
+		unchanged := col.Distributed && shards == key.Width() && copiesPerShard == col.Placement[key.First].Copies()
+		if unchanged {
+			continue
 		}
+
+		command.Keys = catalog.AppendKey(command.Keys, next, shards)
+		copies = append(copies, slices.Repeat([]int{copiesPerShard}, shards)...)
 	}
-	return c, copies
+	return command, copies
 }
+
+// changesSettings reports whether the command gives the collection another replication factor or
+// another number of shards.
+func (c *reshardCollection) changesSettings() bool { return c.Factor != 0 || c.ShardNumber != 0 }
 
 // place chooses the nodes for new shards with so many copies each. It places the shards of all
 // keys together, so that the nodes get equal shares.
-func (f *fanout) place(col *catalog.Collection, keys []catalog.Key, copies []int) (_ [][]uint64, err error) {
+func (f *fanout) place(col *catalog.Collection, keys []catalog.Key, copies []int) ([][]uint64, error) {
 	name := col.Name
 	if len(keys) > 0 { // otherwise, keys that change one at a time would all get the same nodes
 		name += "/" + keys[0].Value.String()
 	}
-	shards, placed := map[int]int{}, map[int][][]uint64{} // by the number of copies
+
+	shardsWith := map[int]int{} // the number of shards, by their number of copies
 	for _, n := range copies {
-		shards[n]++
+		shardsWith[n]++
 	}
+
+	unassigned := map[int][][]uint64{} // placements that no shard has yet, by their number of copies
 	nodes := make([][]uint64, len(copies))
 	for i, n := range copies {
-		if placed[n] == nil {
-			if placed[n], err = f.shards.Place(name, shards[n], n); err != nil {
+		if unassigned[n] == nil {
+			placements, err := f.shards.Place(name, shardsWith[n], n)
+			if err != nil {
 				return nil, err
 			}
+			unassigned[n] = placements
 		}
-		nodes[i], placed[n] = placed[n][0], placed[n][1:]
+		nodes[i] = unassigned[n][0]
+		unassigned[n] = unassigned[n][1:]
 	}
 	return nodes, nil
 }
 
 // AbortResharding ends a change that Reshard has begun. The present shards stay.
 func (co *Coordinator) AbortResharding(ctx context.Context, name string) error {
-	return proposeCatalog(ctx, co.db, commands.KindStepReshard, stepResharding{Collection: co.catalog.ResolveAlias(name), Action: AbortCopies})
+	command := stepResharding{Collection: co.catalog.ResolveAlias(name), Action: AbortCopies}
+	return proposeCatalog(ctx, co.db, commands.KindStepReshard, command)
 }
 
 // StepResharding takes the next step of a resharding, unless it has changed since it was seen.
 func (db *DB) StepResharding(ctx context.Context, name string, seen *catalog.Resharding, action ReshardingAction) error {
-	return proposeCatalog(ctx, db.log, commands.KindStepReshard, stepResharding{name, seen.ID(), seen.Step, action})
+	command := stepResharding{Collection: name, Change: seen.ID(), Step: seen.Step, Action: action}
+	return proposeCatalog(ctx, db.log, commands.KindStepReshard, command)
 }
 
 // reshardingProgress returns how far the new shards of a collection are. Those that do not answer
@@ -196,6 +239,7 @@ func (db *DB) StepResharding(ctx context.Context, name string, seen *catalog.Res
 func (co *Coordinator) reshardingProgress(c *catalog.Collection) (*api.ReshardingProgress, error) {
 	progress := &api.ReshardingProgress{Shards: len(c.Resharding.Shards)}
 	points := make([]int, progress.Shards)
+
 	var asked sync.WaitGroup
 	for i, p := range c.Resharding.Shards {
 		shard, err := co.reader.ShardClient(p)
@@ -209,6 +253,7 @@ func (co *Coordinator) reshardingProgress(c *catalog.Collection) (*api.Reshardin
 		})
 	}
 	asked.Wait()
+
 	for _, n := range points {
 		progress.Points += n
 	}
@@ -227,28 +272,40 @@ func (a *Applier) reshard(c reshardCollection) (refusal, err error) {
 // beginResharding adds the new shards of a command to a collection. r has the new replication
 // factor, if there is one.
 func (a *Applier) beginResharding(col *catalog.Collection, c reshardCollection, r catalog.Resharding) (refusal, err error) {
-	if refusal := cmp.Or(c.fits(col), refuseSecondChange(col), a.refuseLeaving(nil, c.Nodes...)); refusal != nil {
+	if refusal := c.checkKeys(col); refusal != nil {
 		return refusal, nil
 	}
-	r.Step, r.Keys, r.ShardNumber = 1, c.Keys, c.ShardNumber
+	if refusal := refuseSecondChange(col); refusal != nil {
+		return refusal, nil
+	}
+	if refusal := a.refuseLeaving(nil, c.Nodes...); refusal != nil {
+		return refusal, nil
+	}
+
+	r.Step = 1
+	r.Keys = c.Keys
+	r.ShardNumber = c.ShardNumber
 	changed := *col
 	changed.Resharding = &r
 	if refusal := checkKeyedShards(&changed, 0); refusal != nil {
 		return refusal, nil
 	}
+
 	r.Shards = a.newPlacements(c.Nodes)
 	return nil, errors.Join(a.putMeta(catalog.MetaCounters, a.db.catalog.Next), a.putResharding(&changed))
 }
 
-// fits returns an error unless the command was made for the shard keys that a collection has now.
-func (c *reshardCollection) fits(col *catalog.Collection) error {
-	deleted := func(k catalog.Key) bool { return col.KeyIndex(k.Value) < 0 }
-	switch {
-	case !col.Keyed() && len(c.Nodes) == 0:
+// checkKeys returns an error unless the command was made for the shard keys that a collection has
+// now.
+func (c *reshardCollection) checkKeys(col *catalog.Collection) error {
+	if !col.Keyed() && len(c.Nodes) == 0 {
 		return api.Errorf(api.KindUnprocessable, "reshard: a collection needs at least one shard")
-	case slices.ContainsFunc(c.Keys, deleted),
-		!col.Distributed && len(c.Keys) < len(col.Keys),
-		col.Keyed() && len(c.Keys) == 0 && len(c.Nodes) > 0:
+	}
+
+	hasDeletedKey := slices.ContainsFunc(c.Keys, func(k catalog.Key) bool { return col.KeyIndex(k.Value) < 0 })
+	missesKey := !col.Distributed && len(c.Keys) < len(col.Keys) // all keys take part in a spreading
+	hasShardsWithoutKey := col.Keyed() && len(c.Keys) == 0 && len(c.Nodes) > 0
+	if hasDeletedKey || missesKey || hasShardsWithoutKey {
 		return catalog.ErrStale()
 	}
 	return nil
@@ -276,39 +333,24 @@ func (a *Applier) putResharding(col *catalog.Collection) error {
 	return a.putChanged(col)
 }
 
-// replaceShards lets the new shards of a collection take over.
-func (a *Applier) replaceShards(col *catalog.Collection) error {
-	if col.Spreading() {
-		a.dropGroups(col)
-		a.retired = append(a.retired, col)
-	}
-	changed, config := col.Resharded(a.entry.Time), col.Config
-	config.Params.ShardNumber, config.Params.ReplicationFactor = col.NextShardNumber(), col.NextFactor()
-	if err := a.reshape(changed, config, col.Numbers); err != nil {
-		return err
-	}
-	a.db.catalog.Put(changed)
-	return nil
-}
-
 // stepResharding applies a stepResharding command.
 func (a *Applier) stepResharding(c stepResharding) (refusal, err error) {
 	col := a.db.catalog.Collections[c.Collection]
-	switch {
-	case col == nil:
+	if col == nil {
 		return catalog.NoCollection(c.Collection), nil
-	case col.Resharding == nil || c.Step != 0 && c.Step != col.Resharding.Step ||
-		c.Change != 0 && c.Change != col.Resharding.ID() ||
-		c.Action == ReplaceShards && !col.Resharding.Sealed:
+	}
+	if !c.follows(col.Resharding) {
 		return api.Errorf(api.KindConflict, "the number of shards of `%s` does not change, or not in this way any more",
 			col.Name), nil
 	}
-	changed, next := *col, *col.Resharding
-	next.Step++
-	next.Sealed = c.Action == SealShards
-	changed.Resharding = &next
+
+	changed := *col
 	switch c.Action {
 	case SealShards, OpenShards:
+		next := *col.Resharding
+		next.Step++
+		next.Sealed = c.Action == SealShards
+		changed.Resharding = &next
 	case AbortCopies:
 		a.dropJournals(col)
 		changed.Resharding = nil
@@ -320,17 +362,53 @@ func (a *Applier) stepResharding(c stepResharding) (refusal, err error) {
 	return nil, a.putChanged(&changed)
 }
 
+// follows reports whether the command can be the next step of a resharding, which may be nil.
+func (c *stepResharding) follows(r *catalog.Resharding) bool {
+	if r == nil {
+		return false
+	}
+
+	otherStep := c.Step != 0 && c.Step != r.Step
+	otherChange := c.Change != 0 && c.Change != r.ID()
+	tooEarly := c.Action == ReplaceShards && !r.Sealed
+	return !otherStep && !otherChange && !tooEarly
+}
+
+// replaceShards lets the new shards of a collection take over.
+func (a *Applier) replaceShards(col *catalog.Collection) error {
+	if col.Spreading() {
+		a.dropGroups(col)
+		a.retired = append(a.retired, col)
+	}
+
+	changed := col.Resharded(a.entry.Time)
+	config := col.Config
+	config.Params.ShardNumber = col.NextShardNumber()
+	config.Params.ReplicationFactor = col.NextFactor()
+	if err := a.reshape(changed, config, col.Numbers); err != nil {
+		return err
+	}
+
+	a.db.catalog.Put(changed)
+	return nil
+}
+
 // changeable returns an error if the definition of a collection cannot change because its number of
 // shards does. Vector names must stay the same during the whole change, because copied points refer
 // to them. Other settings can change until the present shards are sealed.
-func changeable(col *catalog.Collection, names bool) error {
-	switch r := col.Resharding; {
-	case r == nil || !col.Distributed && !col.Spreading(): // the DB of a shard follows the catalog
+func changeable(col *catalog.Collection, changesNames bool) error {
+	if col.Resharding == nil {
 		return nil
-	case names:
+	}
+	if !col.Distributed && !col.Spreading() { // the DB of a shard follows the catalog
+		return nil
+	}
+
+	if changesNames {
 		return api.Errorf(api.KindConflict,
 			"the vector names of `%s` cannot change while its number of shards does: wait, or abort that change", col.Name)
-	case r.Sealed:
+	}
+	if col.Resharding.Sealed {
 		return catalog.ErrStale()
 	}
 	return nil
