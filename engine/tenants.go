@@ -35,6 +35,7 @@ func (f *fanout) checkIDs(ctx context.Context, view *catalog.Collection, ops []a
 	free := func(id api.PointID) bool {
 		return id.FreeFor(view.Tenant) || view.OwnsKey() || reqctx.Unrestricted(ctx)
 	}
+
 	var wanted []api.PointID // most new points have free ids, and need no lookup
 	for i := range ops {
 		wanted = append(wanted, commands.MustExist(&ops[i])...)
@@ -48,6 +49,7 @@ func (f *fanout) checkIDs(ctx context.Context, view *catalog.Collection, ops []a
 	if err != nil {
 		return err
 	}
+
 	for i := range ops {
 		for _, id := range commands.MustExist(&ops[i]) {
 			if !own[id] {
@@ -62,6 +64,7 @@ func (f *fanout) checkIDs(ctx context.Context, view *catalog.Collection, ops []a
 			own[id] = true
 		}
 	}
+
 	if _, err := view.Bind(ops); err != nil {
 		return err
 	}
@@ -87,7 +90,10 @@ func (f *fanout) checkNotTaken(ctx context.Context, view *catalog.Collection, op
 // upserted returns the ids of the points that operations may add.
 func upserted(ops []api.Operation) (ids []api.PointID) {
 	for _, op := range ops {
-		for i := 0; i < len(op.Points) && op.Kind == api.OpUpsert && op.UpdateMode != api.WriteExists; i++ {
+		if op.Kind != api.OpUpsert || op.UpdateMode == api.WriteExists {
+			continue
+		}
+		for i := range op.Points {
 			ids = append(ids, op.Points[i].ID)
 		}
 	}
@@ -97,10 +103,11 @@ func upserted(ops []api.Operation) (ids []api.PointID) {
 // existing returns which of some ids have a point that matches a filter; nil: one of the view.
 func existing(ctx context.Context, of query.Shards, f *schema.Filter, ids []api.PointID) (map[api.PointID]bool, error) {
 	found := map[api.PointID]bool{}
-	return found, of.Each(reqctx.Deciding(ctx), of.Request(f), ids, api.Selection{}, func(p shard.Point) error {
+	err := of.Each(reqctx.Deciding(ctx), of.Request(f), ids, api.Selection{}, func(p shard.Point) error {
 		found[p.ID] = true
 		return nil
 	})
+	return found, err
 }
 
 // tenantWrite is a write to a shared view. Its filters let Apply skip the points of others, so they
@@ -117,7 +124,8 @@ func (w *tenantWrite) bind(ops []api.Operation) ([]api.Operation, error) {
 	ops, err := w.view.Bind(ops)
 	for i := range ops {
 		if op := &ops[i]; len(op.IDs) > 0 {
-			op.IDs, op.Filter = nil, schema.Both(schema.WithIDs(op.IDs), op.Filter)
+			op.Filter = schema.Both(schema.WithIDs(op.IDs), op.Filter)
+			op.IDs = nil
 		}
 	}
 	return ops, err
@@ -138,7 +146,10 @@ func (w *tenantWrite) Run(ctx context.Context, ops []api.Operation) ([]api.Updat
 // confirm returns an error if Apply may have skipped a point, because another tenant took its id
 // after the check.
 func (w *tenantWrite) confirm(ctx context.Context, ops []api.Operation) error {
-	return w.fanout.retry(ctx, func() error { return w.fanout.checkNotTaken(ctx, w.fanout.catalog.Refreshed(w.view), ops) })
+	return w.fanout.retry(ctx, func() error {
+		view := w.fanout.catalog.Refreshed(w.view)
+		return w.fanout.checkNotTaken(ctx, view, ops)
+	})
 }
 
 func (w *tenantWrite) Recorded(ctx context.Context, ops []api.Operation) (results []api.UpdateResult, done bool, err error) {
@@ -146,10 +157,12 @@ func (w *tenantWrite) Recorded(ctx context.Context, ops []api.Operation) (result
 	if err != nil {
 		return nil, false, err
 	}
-	if results, done, err = w.collectionWrite.Recorded(ctx, bound); done && err == nil {
-		err = w.confirm(ctx, ops)
+
+	results, done, err = w.collectionWrite.Recorded(ctx, bound)
+	if !done || err != nil {
+		return results, done, err
 	}
-	return results, done, err
+	return results, true, w.confirm(ctx, ops)
 }
 
 func (w *tenantWrite) Commit(ctx context.Context, c memories.Changes) (deleted int, err error) {
@@ -180,18 +193,27 @@ func (co *Coordinator) tenantInfo(ctx context.Context, view *catalog.Collection,
 	if all.Problem != "" {
 		info.Problem = "the collection has a problem, which its operator can see"
 	}
+
 	if !view.Shared() {
-		info.Points, info.IndexedVectors, info.Embedding = all.Points, all.IndexedVectors, all.Embedding
-		info.VectorBytes, info.PayloadBytes, info.Recall = all.VectorBytes, all.PayloadBytes, all.Recall
+		info.Points = all.Points
+		info.IndexedVectors = all.IndexedVectors
+		info.Embedding = all.Embedding
+		info.VectorBytes = all.VectorBytes
+		info.PayloadBytes = all.PayloadBytes
+		info.Recall = all.Recall
 		return info, nil
 	}
+
 	for name, field := range info.Fields {
 		info.Fields[name] = api.FieldInfo{FieldSchema: field.FieldSchema}
 	}
-	if info.Points, err = co.reader.CountIn(ctx, view, nil); err != nil || all.Embedding == nil {
+	info.Points, err = co.reader.CountIn(ctx, view, nil)
+	if err != nil || all.Embedding == nil {
 		return info, err
 	}
-	waiting, err := co.reader.CountIn(ctx, view, documents.Waiting(view.Config.Params.Vectors[""].Model))
+
+	model := view.Config.Params.Vectors[""].Model
+	waiting, err := co.reader.CountIn(ctx, view, documents.Waiting(model))
 	if waiting > 0 {
 		info.Embedding = &api.EmbeddingProgress{Embedded: max(info.Points-waiting, 0), Waiting: waiting}
 	}
