@@ -150,7 +150,7 @@ func (m *Measurer) Progress() Progress {
 	if p == nil {
 		return Progress{}
 	}
-	return Progress{Running: true, Urgent: p.urgent(), Compared: p.next, Queries: p.at}
+	return Progress{Running: true, Urgent: p.urgent(), Compared: p.nextSlot, Queries: p.nextQuery}
 }
 
 // Step does one small step of measuring. It returns false if there was nothing to do. Only one

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -41,43 +42,52 @@ const (
 	outOfReach = 0.001
 )
 
-// pass is one measurement of a shard. First it finds the nearest points of each query exactly: it
-// compares the results of a walk at full precision, and then all vectors that their codes do not
-// prove to be further away. It does this in small steps and without a snapshot. Then
-// it runs the queries with one ef after the other. In the end it checks whether searches for more
-// hits find as large a share of them.
+// pass is one measurement of a shard. It works in small steps and without a snapshot, in these
+// phases:
+//
+//  1. It walks the graph for each query, and compares the results at full precision.
+//  2. It scans all vectors whose codes do not prove that they are further away. After that, it
+//     knows the nearest points of each query exactly.
+//  3. It runs the queries with one ef after the other, until it knows the ef that is needed.
+//  4. It checks whether searches for more hits find as large a share of the nearest points.
 //
 // Points may change in the meantime. A point is not expected among the hits if it was deleted or
 // got another vector after its comparison.
 //
-// Only the whole collection's recall counts. So a point that one shard misses counts
-// only as much as it is likely to be among the nearest points of all shards (see shares).
+// Only the whole collection's recall counts. So a point that one shard misses counts only as much
+// as it is likely to be among the nearest points of all shards (see sharesOf).
 type pass struct {
 	Subject
 	measurer *Measurer
+
+	// The situation at the beginning.
 	config   api.HNSWConfig
 	began    time.Time
-	state    State     // at the beginning
-	seen     State     // after the last step
-	seenAt   time.Time // when it has last changed
-	resting  bool      // it has not changed for restTime, and only few vectors wait for the graph
-	through  uint64    // log index at the beginning
+	state    State
+	through  uint64 // log index
 	remedies vectorindex.Remedies
 	efBefore int  // that an earlier measurement has chosen, or 0
 	retarget bool // the target has changed since the last pass
 	outdated bool // the points have changed since the last pass
 
-	queries []passQuery // starts with the queries of clients
-	asked   int         // number of queries of clients
-	stored  int         // how many of these are stored vectors; known after the scan
+	// The situation after the last step.
+	seen    State
+	seenAt  time.Time // when seen has last changed
+	resting bool      // seen has not changed for restTime, and only few vectors wait for the graph
+
+	queries       []passQuery // starts with the queries of clients
+	clientQueries int         // number of queries of clients
+	storedQueries int         // how many of these are stored vectors; known after the scan
 	// ranked is the number of queries whose nearest points are determined. The remaining queries
 	// only check whether a search finds the point to which their vector belongs.
-	ranked   int
+	ranked int
+
+	// The search for the nearest points (phases 1 and 2).
 	distance func(a, b []float32) float32
 	walked   int          // queries whose walks are done
 	compared index.Bitset // slots that these walks have found
 	sieve    *hnsw.Sieve  // nil: the scan reads all vectors
-	next     uint32       // slot at which the scan continues
+	nextSlot uint32       // at which the scan continues
 	slots    []uint32     // slots of the current step; kept to reuse its memory
 	scanned  bool
 
@@ -85,63 +95,75 @@ type pass struct {
 	block        []truePoint
 	blockVectors []float32
 
-	tallies map[int]*tally     // finished results by ef, for recallK hits
-	many    map[trial]*tally   // finished results for more hits
-	growth  vectorindex.Growth // of ef with the number of hits; known when the pass is complete
+	// The running trial (phases 3 and 4).
+	trial               // its ef is 0 if no trial is running
+	shares    []float64 // by rank among the nearest points of the shard
+	current   tally     // results so far
+	nextQuery int       // position in queries
 
-	// What is being measured now.
-	trial             // its ef is 0 if nothing is being measured
-	shares  []float64 // by rank among the nearest points of the shard
-	current tally     // results so far
-	at      int       // the next query to run
+	// The finished trials.
+	tallies map[int]*tally     // by ef, for recallK hits
+	many    map[trial]*tally   // for more hits
+	growth  vectorindex.Growth // of ef with the number of hits; known when the pass is complete
 }
 
-// trial is what searches use and want while they are measured.
+// A trial runs the queries with one ef, and asks for one number of hits.
 type trial struct{ hits, ef int }
 
-// passQuery is a query with the points nearest to it. These points are stored when the scan ends,
-// the nearest first.
+// passQuery is a query with the points nearest to it.
 type passQuery struct {
-	vector []float32
-	slot   uint32 // slot of the point that the field id names
-	// The field id names the point to which the vector belongs. This point does not count as one of
-	// the nearest points. The field is nil for a query of a client.
-	id      *api.PointID
-	top     index.Top
-	nearest []truePoint
+	vector  []float32
+	top     index.Top   // the nearest slots so far
+	nearest []truePoint // the nearest first; set when the scan ends
+
+	// id names the point to which the vector belongs. This point does not count as one of the nearest
+	// points. id is nil for the query of a client.
+	id   *api.PointID
+	slot uint32 // of that point
 
 	// For the query of a client:
-	square float32 // squared length of the vector
-	stored bool    // it resembles the vector of a point
+	squaredLength float32
+	stored        bool // it resembles the vector of a point
 }
+
+// fromClient reports whether a client has sent the query. Otherwise it is the vector of a point.
+func (q *passQuery) fromClient() bool { return q.id == nil }
+
+// belongsTo reports whether the query is the vector of the given point.
+func (q *passQuery) belongsTo(id api.PointID) bool { return q.id != nil && *q.id == id }
 
 // resembles reports whether v is the query's vector, or nearly. If a text is embedded twice, the
 // last digits often differ.
 func (q *passQuery) resembles(v []float32) bool {
-	left := resemblance * q.square
+	allowance := resemblance * q.squaredLength
 	for i, x := range q.vector {
-		if left -= (x - v[i]) * (x - v[i]); left < 0 {
+		allowance -= (x - v[i]) * (x - v[i])
+		if allowance < 0 {
 			return false
 		}
 	}
 	return true
 }
 
+// truePoint is a point that was compared with the queries at full precision.
 type truePoint struct {
 	slot  uint32
 	id    api.PointID
 	score float32
 }
 
-// tally counts what the queries of a pass have found. Queries of clients are counted separately
+// tally counts what the queries of a trial have found. Queries of clients are counted separately
 // from vectors of the collection that serve as queries, because each kind reveals misses that the
 // other does not.
 type tally struct {
-	asked, own   recallSum
-	selves, lost int // searches for a point by its own vector, and how many did not find it
-	nodes        int // of the graph
+	asked  recallSum // of the queries of clients
+	own    recallSum // of the vectors of the collection
+	selves int       // searches for a point by its own vector
+	lost   int       // how many of these did not find it
+	nodes  int       // of the graph
 }
 
+// n returns the number of queries whose recall was counted.
 func (t *tally) n() int { return t.asked.n + t.own.n }
 
 // recall returns the recall of client queries or of own vectors, whichever is lower.
@@ -161,7 +183,10 @@ func (t *tally) hasRecall(target float64) bool {
 // sample, of which as many may be lost. Otherwise one or two unlucky points would decide the ef.
 func (t *tally) findsSelves(target float64) bool {
 	slack := min(max(float64(t.nodes)/lostNodes, 1), lostSlackMax)
-	return float64(t.lost) <= slack*float64(max(t.selves, min(t.nodes, selfSample)))*(1-target)/lostShare
+	fullSample := min(t.nodes, selfSample)
+	searches := max(t.selves, fullSample)
+	lostMax := slack * float64(searches) * (1 - target) / lostShare
+	return float64(t.lost) <= lostMax
 }
 
 // A point is lost if a search for its own vector does not find it. The share of lost points may be
@@ -170,7 +195,11 @@ func (t *tally) findsSelves(target float64) bool {
 // Beyond lostNodes, that share grows with the graph, up to lostSlackMax times. In so large a graph,
 // no ef may find the last few points, and the remedies would cost far more than these are worth.
 // Searches of clients find them all the same, because they also start at the query's own code.
-const lostShare, lostNodes, lostSlackMax = 50, 1_000_000, 10
+const (
+	lostShare    = 50
+	lostNodes    = 1_000_000
+	lostSlackMax = 10
+)
 
 // recallSum accumulates the recall of queries.
 type recallSum struct {
@@ -192,11 +221,20 @@ func (s *recallSum) mean() float64 {
 	return s.sum / float64(s.n)
 }
 
+// reaches reports whether the sample shows that the recall of all queries reaches the target (see
+// recallMargin). An empty sample reaches every target.
 func (s *recallSum) reaches(target float64) bool {
+	if s.n == 0 {
+		return true
+	}
+
 	mean := s.mean()
-	variance := max(s.squares/float64(max(s.n, 1))-mean*mean, 0)
-	deviation := math.Sqrt(variance / float64(max(s.n-1, 1)))
-	return s.n == 0 || mean >= target+marginOf(target) && mean-recallDeviations*deviation >= target
+	variance := max(s.squares/float64(s.n)-mean*mean, 0)
+	standardError := math.Sqrt(variance / float64(max(s.n-1, 1)))
+
+	hasMargin := mean >= target+marginOf(target)
+	isSignificant := mean-recallDeviations*standardError >= target
+	return hasMargin && isSignificant
 }
 
 // marginOf returns recallMargin, or less if the target is so high that the margin would require
@@ -206,45 +244,50 @@ func marginOf(target float64) float64 { return min(recallMargin, (1-target)/4) }
 // newPass begins a measurement. If it returns an error, it also returns the pass, which has
 // measured nothing.
 func (m *Measurer) newPass(of Subject, now time.Time) (*pass, error) {
+	p := &pass{
+		Subject:  of,
+		measurer: m,
+		config:   of.Spec.HNSW,
+		began:    now,
+		state:    stateOf(of.Index),
+		through:  of.Shard.Through(),
+		distance: of.Spec.Compare(),
+		remedies: of.Index.Remedies(),
+		efBefore: of.Index.Ef(),
+		tallies:  map[int]*tally{},
+		many:     map[trial]*tally{},
+	}
 	last := &of.Estimate.Last
-	p := &pass{Subject: of, measurer: m, config: of.Spec.HNSW, began: now, state: stateOf(of.Index),
-		through: of.Shard.Through(), distance: of.Spec.Compare(), remedies: of.Index.Remedies(),
-		efBefore: of.Index.Ef(), tallies: map[int]*tally{}, many: map[trial]*tally{}}
 	p.retarget = last.retargeted(&p.config)
 	p.outdated = last.outdated(&p.state)
+
 	for _, v := range of.Estimate.queries.take(queriesNeeded(of.Spec.Dim)) {
-		p.queries = append(p.queries, passQuery{vector: v, square: -index.DistanceFunc(api.Dot)(v, v)})
+		squaredLength := -index.DistanceFunc(api.Dot)(v, v)
+		p.queries = append(p.queries, passQuery{vector: v, squaredLength: squaredLength})
 	}
-	p.asked = len(p.queries)
-	if err := p.ownQueries(last.Count); err != nil {
+	p.clientQueries = len(p.queries)
+	if err := p.addOwnQueries(last.Count); err != nil {
 		return p, err
 	}
+
 	for i := range p.queries[:p.ranked] {
 		p.queries[i].top.Reset(nearestWanted(i))
 	}
 	return p, nil
 }
 
-// ownQueries adds queries that are vectors of the shard itself.
-func (p *pass) ownQueries(seed uint64) error {
+// addOwnQueries adds queries that are vectors of the shard itself, and sets p.ranked.
+func (p *pass) addOwnQueries(seed uint64) error {
+	ownRanked := sampleSize(p.Spec.Dim)
+	if p.clientQueries > 0 {
+		ownRanked = min(ownRanked, recallQueriesMin)
+	}
+	selves := min(selfSample, sampleBytesMax/(4*p.Spec.Dim))
+
 	rng := rand.New(rand.NewPCG(uint64(p.Shard.ID()), seed))
-	ranked := sampleSize(p.Spec.Dim)
-	if p.asked > 0 {
-		ranked = min(ranked, recallQueriesMin)
-	}
-	size := max(ranked, min(selfSample, sampleBytesMax/(4*p.Spec.Dim)))
-	points := map[uint32]Point{}
-	for limit, tries := p.Shard.SlotsEnd(), size*sampleTries; tries > 0 && limit > 0 && len(points) < size; tries-- {
-		slot := rng.Uint32N(limit)
-		if point, ok := p.Shard.Point(slot); ok {
-			points[slot] = point
-		}
-	}
-	slots := make([]uint32, 0, len(points))
-	for slot := range points {
-		slots = append(slots, slot)
-	}
-	slices.Sort(slots)
+	points := p.samplePoints(rng, max(ownRanked, selves))
+	slots := slices.Sorted(maps.Keys(points))
+
 	var pace yield.Pace
 	err := p.Index.Stored(slots, func(slot uint32, v []float32) error {
 		pace.Next()
@@ -253,27 +296,53 @@ func (p *pass) ownQueries(seed uint64) error {
 		}
 		return nil
 	})
-	if err == nil && len(p.queries) == p.asked {
-		err = errFewQueries
+	if err != nil {
+		return err
 	}
-	own := p.queries[p.asked:]
+
+	own := p.queries[p.clientQueries:]
+	if len(own) == 0 {
+		return errFewQueries
+	}
+
 	// Shuffle, because the vectors were read in the order of their slots.
 	rng.Shuffle(len(own), func(i, j int) { own[i], own[j] = own[j], own[i] })
-	p.ranked = min(p.asked+ranked, len(p.queries))
-	return err
+	p.ranked = min(p.clientQueries+ownRanked, len(p.queries))
+	return nil
+}
+
+// samplePoints returns up to size random points, by their slots.
+func (p *pass) samplePoints(rng *rand.Rand, size int) map[uint32]Point {
+	slotsEnd := p.Shard.SlotsEnd()
+	if slotsEnd == 0 {
+		return nil
+	}
+
+	points := map[uint32]Point{}
+	for range size * sampleTries {
+		slot := rng.Uint32N(slotsEnd)
+		if point, ok := p.Shard.Point(slot); ok {
+			points[slot] = point
+		}
+		if len(points) == size {
+			break
+		}
+	}
+	return points
 }
 
 // urgent reports whether the pass may take more time than usual. A pass is never urgent while
 // points are still changing, because other work is more important then.
 func (p *pass) urgent() bool { return p.pressing() && (p.resting || p.quiet()) }
 
-// pressing reports whether searches may miss too much until the pass ends. That is so if the points
-// were never measured at rest, or if since the last measurement they have changed a lot, a remedy
-// was added (see pass.remedy), the target has changed, or another graph has replaced theirs.
+// pressing reports whether searches may miss too much until the pass ends, because the last
+// measurement does not hold for the present graph.
 func (p *pass) pressing() bool {
 	last := &p.Estimate.Last
-	return !last.settled || last.remedies != p.remedies || last.State.rebuilds != p.state.rebuilds ||
-		p.retarget || p.outdated || last.outdated(&p.seen)
+	gotRemedy := last.remedies != p.remedies
+	rebuilt := last.State.rebuilds != p.state.rebuilds
+	pointsChanged := p.outdated || last.outdated(&p.seen)
+	return !last.settled || gotRemedy || rebuilt || p.retarget || pointsChanged
 }
 
 // movingShare decides whether the points were at rest during a measurement: at most 1/movingShare
@@ -287,8 +356,13 @@ const movingShare = 50
 // quiet reports whether the points were at rest during the measurement.
 func (p *pass) quiet() bool {
 	now := stateOf(p.Index)
-	return p.state.settled() && now.settled() && (now.Changes-p.state.Changes)*movingShare <= now.Points &&
-		(now.Indexed-p.state.Indexed)*movingShare <= now.Indexed
+	if !p.state.settled() || !now.settled() {
+		return false
+	}
+
+	fewChanged := (now.Changes-p.state.Changes)*movingShare <= now.Points
+	fewIndexed := (now.Indexed-p.state.Indexed)*movingShare <= now.Indexed
+	return fewChanged && fewIndexed
 }
 
 // restTime is how long the points must stay the same until a load counts as ended.
@@ -300,17 +374,27 @@ const restTime = time.Second
 func (p *pass) overtaken(at time.Time) bool {
 	now := stateOf(p.Index)
 	if now != p.seen {
-		p.seen, p.seenAt = now, at
+		p.seen = now
+		p.seenAt = at
 	}
 	p.resting = now.settled() && at.Sub(p.seenAt) >= restTime
-	if retargeted(&p.config, &p.Index.Spec().HNSW) || now.rebuilds != p.state.rebuilds ||
-		!p.state.settled() && now.settled() {
+
+	newTarget := retargeted(&p.config, &p.Index.Spec().HNSW)
+	rebuilt := now.rebuilds != p.state.rebuilds
+	graphCaughtUp := !p.state.settled() && now.settled()
+	if newTarget || rebuilt || graphCaughtUp {
 		return true
 	}
+
+	loadEnded := p.resting && p.pressing() && !p.quiet()
+	if !loadEnded {
+		return false
+	}
+
 	// If loads come in bursts, every pass could be dropped. So drop a second one in a row only if the
 	// graph has outgrown it, which cannot happen often.
 	last := &p.Estimate.Last
-	if !p.resting || !p.pressing() || p.quiet() || last.dropped && !now.outgrew(&p.state) {
+	if last.dropped && !now.outgrew(&p.state) {
 		return false
 	}
 	last.dropped = true
@@ -328,29 +412,55 @@ func (p *pass) step() (done bool, err error) {
 	if !p.scanned {
 		return false, p.scan()
 	}
+
 	if p.ef == 0 {
-		p.trial = (trial{recallK, p.efToMeasure()})
-		if p.ef == 0 {
-			p.growth, p.trial = p.neededGrowth()
-			if p.ef == 0 {
-				return true, nil
-			}
+		if started := p.startTrial(); !started {
+			return true, nil
 		}
-		p.current, p.at, p.shares = tally{nodes: p.state.Indexed}, 0, sharesOf(p.Shards, p.hits)
 	}
-	step, end := 1, len(p.queries)
-	if p.hits > recallK {
-		step, end = manyShare, p.ranked
+	return false, p.continueTrial()
+}
+
+// startTrial starts the trial whose result is needed next. If the pass needs no further trial, it
+// sets p.growth and returns false.
+func (p *pass) startTrial() bool {
+	p.trial = trial{hits: recallK, ef: p.efToMeasure()}
+	if p.ef == 0 {
+		p.growth, p.trial = p.neededGrowth()
 	}
-	if err := p.search(&p.queries[p.at]); err != nil {
-		return false, err
+	if p.ef == 0 {
+		return false
 	}
-	if p.at += step; p.at < end && !p.ruledOut() {
-		return false, nil
+
+	p.current = tally{nodes: p.state.Indexed}
+	p.nextQuery = 0
+	p.shares = sharesOf(p.Shards, p.hits)
+	return true
+}
+
+// continueTrial runs the next query of the trial. After the last one, it stores the tally.
+func (p *pass) continueTrial() error {
+	stride := 1
+	end := len(p.queries)
+	if p.hits > recallK { // only some queries have so many nearest points, see nearestWanted
+		stride = manyShare
+		end = p.ranked
 	}
-	if ranked := (p.ranked + step - 1) / step; p.current.n() < (ranked+1)/2 {
-		return false, fmt.Errorf("%w: %d of %d", errFewQueries, p.current.n(), ranked)
+
+	if err := p.search(&p.queries[p.nextQuery]); err != nil {
+		return err
 	}
+	p.nextQuery += stride
+	if p.nextQuery < end && !p.ruledOut() {
+		return nil
+	}
+
+	// At least half of the ranked queries must have counted.
+	expected := (p.ranked + stride - 1) / stride
+	if p.current.n() < (expected+1)/2 {
+		return fmt.Errorf("%w: %d of %d", errFewQueries, p.current.n(), expected)
+	}
+
 	complete := p.current
 	if p.hits > recallK {
 		p.many[p.trial] = &complete
@@ -358,39 +468,54 @@ func (p *pass) step() (done bool, err error) {
 		p.tallies[p.ef] = &complete
 	}
 	p.ef = 0
-	return false, nil
+	return nil
 }
 
-// ruledOut reports whether the recall of the ef that is being measured is already known to be too
-// low. The remaining queries would only count lost points, so they can be skipped. The ef in force
-// and scans are never ruled out, because their lost points decide what happens next.
+// ruledOut reports whether the recall of the running trial is already known to be too low. The
+// remaining queries would only count lost points, so they can be skipped.
 func (p *pass) ruledOut() bool {
-	return p.at >= p.ranked && !p.current.hasRecall(p.config.RecallTarget) &&
-		p.ef != EfOfScan && p.ef != p.efInForce()
+	if p.nextQuery < p.ranked {
+		return false
+	}
+	if p.ef == EfOfScan || p.ef == p.efInForce() { // their lost points decide what happens next
+		return false
+	}
+	return !p.current.hasRecall(p.config.RecallTarget)
 }
 
 // efInForce returns the ef that an earlier measurement or the collection has set, or 0.
 func (p *pass) efInForce() int { return cmp.Or(p.config.EfSearch, p.efBefore) }
 
-// walk compares the queries with the vectors that a walk finds for the next one. After the last
-// walk, it makes the sieve.
+// walk searches the graph for the next query, and compares all queries with the vectors that it
+// finds. After the last walk, it makes the sieve.
 func (p *pass) walk() error {
-	q, k := &p.queries[p.walked], 1+nearestWanted(p.walked) // a query's own point does not count
-	found, _, err := p.Index.Candidates(p.measurer.Stop, nil,
-		vectorindex.Query{Vector: q.vector, Wanted: k, K: k, Asked: true, Ef: max(k, api.UncalibratedEf), Indexed: true, Probe: true})
+	k := 1 + nearestWanted(p.walked) // a query's own point does not count
+	found, _, err := p.Index.Candidates(p.measurer.Stop, nil, vectorindex.Query{
+		Vector:  p.queries[p.walked].vector,
+		Wanted:  k,
+		K:       k,
+		Asked:   true,
+		Ef:      max(k, api.UncalibratedEf),
+		Indexed: true,
+		Probe:   true,
+	})
 	if err != nil {
 		return err
 	}
+
 	p.slots = p.slots[:0]
 	for _, n := range found {
 		if !p.compared.Contains(n.Slot) {
-			p.compared, p.slots = p.compared.Set(n.Slot), append(p.slots, n.Slot)
+			p.compared = p.compared.Set(n.Slot)
+			p.slots = append(p.slots, n.Slot)
 		}
 	}
 	if err := p.compare(p.slots); err != nil {
 		return err
 	}
-	if p.walked++; p.walked == p.ranked {
+
+	p.walked++
+	if p.walked == p.ranked {
 		p.sieve = p.newSieve()
 	}
 	return nil
@@ -407,36 +532,52 @@ func nearestWanted(i int) int {
 // newSieve returns a sieve that keeps the vectors that may be nearer to a query than those found so
 // far, or nil.
 func (p *pass) newSieve() *hnsw.Sieve {
-	if p.Spec.Distance == api.Dot && p.asked > 0 {
+	if p.Spec.Distance == api.Dot && p.clientQueries > 0 {
 		return nil // a stored vector that resembles a query need not be near it
 	}
 	sieve := p.Index.NewSieve()
-	for i := 0; i < p.ranked && sieve != nil; i++ {
-		worst := p.queries[i].top.Worst().Distance
-		if !(math.Abs(float64(worst)) < math.MaxFloat32) {
+	if sieve == nil {
+		return nil
+	}
+
+	for i := range p.ranked {
+		q := &p.queries[i]
+		worst := q.top.Worst().Distance
+		finite := math.Abs(float64(worst)) < math.MaxFloat32 // false for NaN too
+		if !finite {
 			return nil
 		}
-		sieve.Add(p.queries[i].vector, worst)
+		sieve.Add(q.vector, worst)
 	}
 	return sieve
 }
 
-// scan compares the queries with the next vectors.
+// scan compares the queries with the next vectors. After the last ones, it ranks the results.
 func (p *pass) scan() error {
-	rows := max(recallRowsMin, recallChunkWork/(p.ranked*p.Spec.Dim))
-	limit := p.Shard.SlotsEnd()
+	rowsMax := max(recallRowsMin, recallChunkWork/(p.ranked*p.Spec.Dim))
+	slotsEnd := p.Shard.SlotsEnd()
+	stepEnd := min(slotsEnd, p.nextSlot+recallSlotsMax)
+
 	p.slots = p.slots[:0]
-	for end := min(limit, p.next+recallSlotsMax); p.next < end && len(p.slots) < rows; p.next++ {
-		if _, ok := p.Shard.Point(p.next); ok && !p.compared.Contains(p.next) {
-			p.slots = append(p.slots, p.next)
+	for p.nextSlot < stepEnd {
+		slot := p.nextSlot
+		p.nextSlot++
+		if _, ok := p.Shard.Point(slot); ok && !p.compared.Contains(slot) {
+			p.slots = append(p.slots, slot)
+		}
+		if len(p.slots) == rowsMax {
+			break
 		}
 	}
 	if p.sieve != nil {
 		p.slots = p.sieve.Keep(p.slots)
 	}
-	err := p.compare(p.slots)
-	if err != nil || p.next < limit {
+	if err := p.compare(p.slots); err != nil {
 		return err
+	}
+
+	if p.nextSlot < slotsEnd {
+		return nil
 	}
 	p.scanned = true
 	return p.rank()
@@ -451,7 +592,9 @@ func (p *pass) compare(slots []uint32) error {
 		if !ok {
 			return nil
 		}
-		p.block, p.blockVectors = append(p.block, truePoint{slot: slot, id: point.ID}), append(p.blockVectors, v...)
+
+		p.block = append(p.block, truePoint{slot: slot, id: point.ID})
+		p.blockVectors = append(p.blockVectors, v...)
 		if len(p.block) == blockRows {
 			p.compareBlock()
 		}
@@ -463,108 +606,147 @@ func (p *pass) compare(slots []uint32) error {
 
 // compareBlock compares the queries with the points in p.block, and empties it.
 func (p *pass) compareBlock() {
+	dim := p.Spec.Dim
 	var distances [blockRows]float32
 	for i := range p.queries[:p.ranked] {
 		q := &p.queries[i]
 		index.Scan(p.Spec.Distance, distances[:], q.vector, p.blockVectors)
 		worst := q.top.Worst().Distance
+
 		for row := range p.block {
-			point, v := &p.block[row], p.blockVectors[row*p.Spec.Dim:][:p.Spec.Dim]
-			if q.id == nil && !q.stored && q.resembles(v) {
+			point := &p.block[row]
+			v := p.blockVectors[row*dim:][:dim]
+			if q.fromClient() && !q.stored && q.resembles(v) {
 				q.stored = true
-				p.stored++
+				p.storedQueries++
 			}
+
 			// Scan may round differently than a search does, or overflow. So it only preselects.
 			far := distances[row] > worst && distances[row] < math.MaxFloat32
-			if !far && (q.id == nil || *q.id != point.id) {
+			if !far && !q.belongsTo(point.id) {
 				q.top.Offer(index.Neighbor{Slot: point.slot, Distance: p.distance(q.vector, v)})
 			}
 		}
 	}
-	p.block, p.blockVectors = p.block[:0], p.blockVectors[:0]
+
+	p.block = p.block[:0]
+	p.blockVectors = p.blockVectors[:0]
 }
 
 // rank stores the nearest points of each query.
 func (p *pass) rank() error {
-	d := p.Spec.Distance
 	var sorted []index.Neighbor
 	var pace yield.Pace
 	for i := range p.queries[:p.ranked] {
 		pace.Next()
 		q := &p.queries[i]
 		sorted = q.top.AppendSorted(sorted[:0])
+
 		for _, n := range sorted {
 			point, ok, err := p.comparedPoint(q, n)
 			if err != nil {
 				return err
 			}
 			if ok {
-				q.nearest = append(q.nearest, truePoint{n.Slot, point.ID, api.Finite(float64(index.Score(d, n.Distance)))})
+				q.nearest = append(q.nearest, truePoint{slot: n.Slot, id: point.ID, score: p.score(n.Distance)})
 			}
 		}
 	}
 	return nil
 }
 
+// score returns the score that a search gives to a hit at a distance.
+func (p *pass) score(distance float32) float32 {
+	return api.Finite(float64(index.Score(p.Spec.Distance, distance)))
+}
+
 // comparedPoint returns the point of a neighbor, if its slot still has the vector that was
-// compared. A newer version does not tell, because a new payload makes one too.
+// compared.
 func (p *pass) comparedPoint(q *passQuery, n index.Neighbor) (point Point, ok bool, err error) {
 	point, ok = p.Shard.Point(n.Slot)
 	if !ok || point.Version <= p.through {
 		return point, ok, nil
 	}
-	same := false
+
+	// The point has a newer version, but perhaps only its payload has changed.
+	sameVector := false
 	err = p.Index.Stored([]uint32{n.Slot}, func(_ uint32, v []float32) error {
-		same = p.distance(q.vector, v) == n.Distance
+		sameVector = p.distance(q.vector, v) == n.Distance
 		return nil
 	})
-	return point, same, err
+	return point, sameVector, err
 }
 
 // search runs one query as for a client, and counts what it finds.
 func (p *pass) search(q *passQuery) error {
-	var avoid *uint32
-	wanted := p.hits
-	if q.id != nil {
-		if p.hits == recallK {
-			if err := p.searchSelf(q); err != nil {
-				return err
-			}
+	if !q.fromClient() && p.hits == recallK {
+		if err := p.searchSelf(q); err != nil {
+			return err
 		}
-		if p.stored*storedShare >= p.asked {
-			// The queries of clients are missing or too easy, so this vector stands for a new query. Search
-			// as if its point did not exist. Otherwise the walk passes its node, which has links to its
-			// neighbors, and finds much more.
-			avoid = &q.slot
-		}
-		wanted++ // the point itself
 	}
 	if len(q.nearest) == 0 {
 		return nil
 	}
-	hits, ok, err := p.Shard.Search(p.measurer.Stop, p.Spec, q.vector, avoid, wanted, p.ef)
-	if !ok || err != nil {
-		return err // if points have moved, the other queries are enough
+
+	hits, ok, err := p.searchOthers(q)
+	if err != nil {
+		return err
 	}
-	if q.id != nil {
-		hits = slices.DeleteFunc(hits, func(h api.Hit) bool { return h.ID == *q.id })
-		hits = hits[:min(len(hits), p.hits)]
+	if !ok { // points have moved, and the other queries are enough
+		return nil
 	}
-	there, missing := 0.0, 0.0
+
+	var expected, missed float64 // sums of shares
 	for rank, n := range q.nearest[:min(p.hits, len(q.nearest))] {
-		if now, ok := p.Shard.Point(n.slot); ok && now.ID == n.id {
-			there += p.shares[rank]
-			missing += p.shares[rank] * p.misses(n, hits)
+		if !p.stillHas(n.slot, n.id) {
+			continue
+		}
+		expected += p.shares[rank]
+		if p.misses(n, hits) {
+			missed += p.shares[rank]
 		}
 	}
-	switch {
-	case there == 0:
-	case q.id == nil:
-		p.current.asked.add(1 - missing/there)
-	default:
-		p.current.own.add(1 - missing/there)
+	if expected == 0 {
+		return nil
+	}
+
+	recall := 1 - missed/expected
+	if q.fromClient() {
+		p.current.asked.add(recall)
+	} else {
+		p.current.own.add(recall)
 	}
 	return nil
+}
+
+// searchOthers returns the hits of a query, without the point to which its vector belongs. ok is
+// false if points moved during the search.
+func (p *pass) searchOthers(q *passQuery) (hits []api.Hit, ok bool, err error) {
+	if q.fromClient() {
+		return p.Shard.Search(p.measurer.Stop, p.Spec, q.vector, nil, p.hits, p.ef)
+	}
+
+	// If the queries of clients are missing or too easy, this vector stands for a new query. Search
+	// as if its point did not exist. Otherwise the walk passes its node, which has links to its
+	// neighbors, and finds much more.
+	var avoid *uint32
+	if p.storedQueries*storedShare >= p.clientQueries {
+		avoid = &q.slot
+	}
+
+	wanted := p.hits + 1 // one hit may be the point itself
+	hits, ok, err = p.Shard.Search(p.measurer.Stop, p.Spec, q.vector, avoid, wanted, p.ef)
+	if !ok || err != nil {
+		return nil, ok, err
+	}
+	hits = slices.DeleteFunc(hits, func(h api.Hit) bool { return q.belongsTo(h.ID) })
+	return hits[:min(len(hits), p.hits)], true, nil
+}
+
+// stillHas reports whether a slot still has the point with the given id.
+func (p *pass) stillHas(slot uint32, id api.PointID) bool {
+	point, ok := p.Shard.Point(slot)
+	return ok && point.ID == id
 }
 
 // sharesOf returns, for each of the k nearest points of a shard, how likely it is among the k
@@ -573,9 +755,11 @@ func (p *pass) search(q *passQuery) error {
 // shard has a binomial distribution, and the point with rank i is among them if there are more than
 // i.
 func sharesOf(shards, k int) []float64 {
-	here := 1 / float64(shards)
+	here := 1 / float64(shards) // the probability that a point is in this shard
+	atMost := 0.0               // the probability that at most i of the k points are
+	ways := 1.0                 // to choose i of k points
+
 	shares := make([]float64, k)
-	atMost, ways := 0.0, 1.0 // the probability of at most i points; the ways to choose i of k points
 	for i := range shares {
 		atMost += ways * math.Pow(here, float64(i)) * math.Pow(1-here, float64(k-i))
 		shares[i] = max(1-atMost, 0)
@@ -592,26 +776,28 @@ func (p *pass) searchSelf(q *passQuery) error {
 	if !ok || err != nil {
 		return err
 	}
+
 	p.current.selves++
-	if slices.ContainsFunc(hits, func(h api.Hit) bool { return h.ID == *q.id }) {
+	found := slices.ContainsFunc(hits, func(h api.Hit) bool { return q.belongsTo(h.ID) })
+	if found || !p.stillHas(q.slot, *q.id) {
 		return nil
 	}
-	score := api.Finite(float64(index.Score(p.Spec.Distance, p.distance(q.vector, q.vector))))
-	if now, ok := p.Shard.Point(q.slot); ok && now.ID == *q.id &&
-		(len(hits) == 0 || p.Spec.Distance.Nearer(score, hits[len(hits)-1].Score)) {
+
+	ownScore := p.score(p.distance(q.vector, q.vector))
+	if len(hits) == 0 || p.Spec.Distance.Nearer(ownScore, hits[len(hits)-1].Score) {
 		p.current.lost++
 	}
 	return nil
 }
 
-// misses returns 1 if a near point should be among the hits but is not, and 0 otherwise. The point
-// may be absent if enough other points are at least as near.
-func (p *pass) misses(n truePoint, hits []api.Hit) float64 {
-	if len(hits) == p.hits && !p.Spec.Distance.Nearer(n.score, hits[p.hits-1].Score) ||
-		slices.ContainsFunc(hits, func(h api.Hit) bool { return h.ID == n.id }) {
-		return 0
+// misses reports whether a near point should be among the hits but is not. The point may be absent
+// if enough other points are at least as near.
+func (p *pass) misses(n truePoint, hits []api.Hit) bool {
+	crowdedOut := len(hits) == p.hits && !p.Spec.Distance.Nearer(n.score, hits[p.hits-1].Score)
+	if crowdedOut {
+		return false
 	}
-	return 1
+	return !slices.ContainsFunc(hits, func(h api.Hit) bool { return h.ID == n.id })
 }
 
 // efToMeasure returns the ef that must be measured next, or 0 if no further measurement is needed.
@@ -622,82 +808,106 @@ func (p *pass) efToMeasure() int {
 		}
 		return 0
 	}
-	needed, missing := p.needed()
-	if missing != 0 {
-		return missing
+
+	needed, unmeasured := p.needed()
+	if unmeasured != 0 {
+		return unmeasured
 	}
-	// Before a remedy, the ef in force is often the largest, whose searches are very slow.
+
+	// Measure the ef in force only if it may stay. Before a remedy, it is often the largest one,
+	// whose searches are very slow.
 	if p.tallies[p.efBefore] == nil && !p.replacedBy(needed) {
 		return p.efBefore
 	}
+
+	// The choice of a remedy depends on the recall of a scan.
 	if !p.reachable() && p.tallies[EfOfScan] == nil {
 		return EfOfScan
 	}
 	return 0
 }
 
-// remedy applies a remedy because no ef reaches the target. If searches miss the target even when
-// they compare all codes, the codes are the cause.
+// remedy applies a remedy because no ef reaches the target.
 func (p *pass) remedy() {
-	next, scan := vectorindex.ScanCodes, p.tallies[EfOfScan]
+	target := p.config.RecallTarget
+	scan := p.tallies[EfOfScan]
+
+	var next vectorindex.Remedies
 	switch {
-	case scan.recall() < p.config.RecallTarget || !scan.findsSelves(p.config.RecallTarget):
+	case scan.recall() < target || !scan.findsSelves(target): // the codes are the cause, not the graph
 		next = vectorindex.FinerCodes
 	case p.remedies&vectorindex.MoreLinks == 0:
 		next = vectorindex.MoreLinks
+	default:
+		next = vectorindex.ScanCodes
 	}
 	p.apply(next, "searches miss too much with any number of candidates",
-		"recall", p.tallies[efLadder[len(efLadder)-1]].recall(), "target", p.config.RecallTarget)
+		"recall", p.tallyOfLargestEf().recall(), "target", target)
 }
 
 // apply applies a remedy if that is possible now, and logs the reason with the given attributes.
 func (p *pass) apply(remedy vectorindex.Remedies, reason string, attributes ...any) {
 	x := p.Index
 	codec := x.Codec()
-	if codec == "" || x.Status().Rebuilding || p.remedies != x.Remedies() {
-		return // the graph is being replaced
+	beingReplaced := codec == "" || x.Status().Rebuilding || p.remedies != x.Remedies()
+	if beingReplaced {
+		return
 	}
+
 	if remedy == vectorindex.FinerCodes && codec != api.CodecInt8 {
-		if codec == api.CodecFloat32 || !p.Spec.Substitutes() {
-			return // the codes are exact and too many vectors are equal, or the collection asks for coarser codes
+		if codec == api.CodecFloat32 { // the codes are exact, so too many vectors are equal
+			return
+		}
+		if !p.Spec.Substitutes() { // the collection asks for coarser codes
+			return
 		}
 		remedy = vectorindex.Int8Codes
 	}
-	p.measurer.Log.With("collection", p.Collection, "of", x.VectorSet(), "remedy", remedy.Names()[0]).
-		Warn(reason+", applying a remedy", attributes...)
+
+	log := p.measurer.Log.With("collection", p.Collection, "of", x.VectorSet(), "remedy", remedy.Names()[0])
+	log.Warn(reason+", applying a remedy", attributes...)
 	x.AddRemedy(remedy)
 	x.Kick()
+}
+
+// needed returns the smallest ef that is enough. If that is not known yet, it returns 0 and the
+// ef that must be measured next.
+func (p *pass) needed() (ef, unmeasured int) {
+	ef, unmeasured = p.smallestEf(func(t *tally) bool { return t.reaches(p.config.RecallTarget) })
+	if ef != 0 || unmeasured != 0 {
+		return ef, unmeasured
+	}
+
+	// No ef reaches the target, so it is enough to be nearly as good as the largest one.
+	best := p.tallyOfLargestEf()
+	return p.smallestEf(func(t *tally) bool {
+		return t.recall() >= best.recall()-outOfReach && t.lost <= best.lost
+	})
 }
 
 // EfOfScan stands for searches that compare all codes.
 const EfOfScan = -1
 
-// needed returns the smallest ef that is enough. If that is not known yet, it returns 0 and the ef
-// that must be measured next.
-func (p *pass) needed() (ef, missing int) {
-	ef, missing = p.smallest(func(t *tally) bool { return t.reaches(p.config.RecallTarget) })
-	if ef == 0 && missing == 0 {
-		best := p.tallies[efLadder[len(efLadder)-1]]
-		return p.smallest(func(t *tally) bool { return t.recall() >= best.recall()-outOfReach && t.lost <= best.lost })
-	}
-	return ef, missing
-}
-
-// reachable reports whether any ef reaches the target. It may only be called after p.needed has
+// reachable reports whether any ef reaches the target. It may only be called after needed has
 // returned an ef.
 func (p *pass) reachable() bool {
-	most := p.tallies[efLadder[len(efLadder)-1]]
-	return most == nil || most.reaches(p.config.RecallTarget)
+	best := p.tallyOfLargestEf()
+	return best == nil || best.reaches(p.config.RecallTarget)
 }
 
-// smallest returns the smallest ef in efLadder whose tally the given function accepts. It assumes
+// tallyOfLargestEf returns the tally of the last ef in efLadder, or nil if it was not measured.
+func (p *pass) tallyOfLargestEf() *tally { return p.tallies[efLadder[len(efLadder)-1]] }
+
+// smallestEf returns the smallest ef in efLadder whose tally the given function accepts. It assumes
 // that a higher ef is never worse. If it needs a tally that does not exist yet, it returns 0 and
 // the ef that must be measured for it. If the function accepts no tally, both results are 0.
-func (p *pass) smallest(enough func(*tally) bool) (ef, missing int) {
+func (p *pass) smallestEf(enough func(*tally) bool) (ef, unmeasured int) {
 	low, high := 0, len(efLadder)
 	for low < high {
 		// Double ef until it is enough, and only then bisect, because a low ef is quick to measure.
-		mid := min((low+high)/2, (low+efPerDouble-1)/efPerDouble*efPerDouble)
+		nextDouble := (low + efPerDouble - 1) / efPerDouble * efPerDouble
+		mid := min((low+high)/2, nextDouble)
+
 		t := p.tallies[efLadder[mid]]
 		switch {
 		case t == nil:
@@ -708,6 +918,7 @@ func (p *pass) smallest(enough func(*tally) bool) (ef, missing int) {
 			low = mid + 1
 		}
 	}
+
 	if low == len(efLadder) {
 		return 0, 0
 	}
@@ -724,51 +935,77 @@ func (p *pass) choose() int {
 	if p.config.EfSearch > 0 {
 		return p.config.EfSearch
 	}
+
 	needed, _ := p.needed()
 	if p.replacedBy(needed) {
 		return needed
 	}
-	least := p.config.RecallTarget
-	if p.outdated {
-		least += marginOf(least)
+	if needed <= p.efBefore {
+		return p.efBefore
 	}
-	if t := p.tallies[p.efBefore]; needed > p.efBefore && (t.recall() < least || !t.findsSelves(p.config.RecallTarget)) {
+
+	target := p.config.RecallTarget
+	recallMin := target
+	if p.outdated {
+		recallMin += marginOf(target)
+	}
+	if before := p.tallies[p.efBefore]; before.recall() < recallMin || !before.findsSelves(target) {
 		return needed
 	}
 	return p.efBefore
 }
 
-// replacedBy reports whether the needed ef replaces p.efBefore, whatever the recall of that is.
+// replacedBy reports whether the needed ef replaces p.efBefore, regardless of the recall that
+// p.efBefore has.
 func (p *pass) replacedBy(needed int) bool {
-	return p.efBefore == 0 || p.retarget || needed*efTooMuch <= p.efBefore*efEnough && !p.outdated
+	if p.efBefore == 0 || p.retarget {
+		return true
+	}
+
+	farTooHigh := needed*efTooMuch <= p.efBefore*efEnough
+	return farTooHigh && !p.outdated
 }
 
 // neededGrowth returns the least growth of ef with which searches for more hits reach the target.
 // If that is not known yet, it returns what must be measured next. If no growth is enough, it
 // returns the least one that finds nearly as much as the largest. It may only be called after
 // efToMeasure has returned 0.
-func (p *pass) neededGrowth() (g vectorindex.Growth, missing trial) {
+func (p *pass) neededGrowth() (growth vectorindex.Growth, unmeasured trial) {
 	if p.config.EfSearch > 0 || !p.reachable() || !p.quiet() {
 		return p.Index.Growth(), trial{}
 	}
-	g = vectorindex.GrowthMin
+
 	ef := p.choose()
+	growth = vectorindex.GrowthMin
 	for _, hits := range manyHits {
-		least := p.config.RecallTarget - manySlack
-		for at := vectorindex.GrowthMin; ; at += vectorindex.GrowthStep {
-			if at > vectorindex.GrowthMax || at.Ef(ef, hits) > efOfManyMax {
-				// Look again for the least growth that finds nearly as much as the last one.
-				least, at = p.many[trial{hits, (at - vectorindex.GrowthStep).Ef(ef, hits)}].recall()-outOfReach, vectorindex.GrowthMin
-			}
-			t := p.many[trial{hits, at.Ef(ef, hits)}]
-			if t == nil {
-				return 0, trial{hits, at.Ef(ef, hits)}
-			}
-			if t.recall() >= least {
-				g = max(g, at)
-				break
-			}
+		needed, unmeasured := p.neededGrowthFor(ef, hits)
+		if unmeasured.ef != 0 {
+			return 0, unmeasured
+		}
+		growth = max(growth, needed)
+	}
+	return growth, trial{}
+}
+
+// neededGrowthFor is neededGrowth for one number of hits.
+func (p *pass) neededGrowthFor(ef, hits int) (growth vectorindex.Growth, unmeasured trial) {
+	trialWith := func(g vectorindex.Growth) trial { return trial{hits: hits, ef: g.Ef(ef, hits)} }
+
+	recallMin := p.config.RecallTarget - manySlack
+	for growth = vectorindex.GrowthMin; ; growth += vectorindex.GrowthStep {
+		if growth > vectorindex.GrowthMax || trialWith(growth).ef > efOfManyMax {
+			// No growth is enough. Begin again, and ask for nearly as much as the largest one finds.
+			largest := p.many[trialWith(growth-vectorindex.GrowthStep)]
+			recallMin = largest.recall() - outOfReach
+			growth = vectorindex.GrowthMin
+		}
+
+		t := p.many[trialWith(growth)]
+		if t == nil {
+			return 0, trialWith(growth)
+		}
+		if t.recall() >= recallMin {
+			return growth, trial{}
 		}
 	}
-	return g, trial{}
 }
