@@ -1,7 +1,6 @@
 package importer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,10 +40,16 @@ const (
 
 // ReadsDocuments reports whether the arguments are documents, rather than files with points.
 func (o *Options) ReadsDocuments() bool {
-	return o.All || o.Watch || len(o.Exclude) > 0 || slices.ContainsFunc(o.Files, func(file string) bool {
-		f := folder.Examine(file, "")
-		return isFolder(file) || f.Skip == "" && f.Err == nil
-	})
+	hasDocumentFlag := o.All || o.Watch || len(o.Exclude) > 0
+	return hasDocumentFlag || slices.ContainsFunc(o.Files, isDocumentOrFolder)
+}
+
+func isDocumentOrFolder(file string) bool {
+	if isFolder(file) {
+		return true
+	}
+	f := folder.Examine(file, "")
+	return f.Skip == "" && f.Err == nil
 }
 
 func isFolder(file string) bool {
@@ -62,30 +67,19 @@ func (o *Options) importDocuments(s *session) error {
 	if err != nil {
 		return err
 	}
+
+	// Finding nothing is an error even with --prune: the folder may be a drive that is not mounted.
 	im := o.newDocumentImport(s, nil)
-	documents := im.sortOut(files)
-	if len(documents) == 0 && !o.Watch { // not even with --prune: the folder may be a drive that is not mounted
-		if slices.ContainsFunc(files, func(f folder.File) bool { return f.Skip == folder.Ignored }) {
-			return errors.New("found no documents; --all also reads ignored and hidden files")
-		}
-		return errors.New("found no documents; to import tables or vectors, name their files")
+	documents := im.selectDocuments(files)
+	if len(documents) == 0 && !o.Watch {
+		return errNoDocuments(files)
 	}
 	if o.DryRun {
-		for _, f := range documents {
-			fmt.Fprintln(s.Stdout, terminal.Printable(f.Name))
-		}
-		if !o.Prune {
-			return im.outcome()
-		}
-		if im.server, err = o.connect(); err != nil {
-			return err
-		}
-		if err := im.checkSources(documents, prefixes, o.Prefix != ""); err != nil {
-			return err
-		}
-		return cmp.Or(im.pruneFiles(files, prefixes, true), im.outcome())
+		return o.dryRunDocuments(im, files, documents, prefixes)
 	}
-	if im.server, err = o.connect(); err != nil {
+
+	im.server, err = o.connect()
+	if err != nil {
 		return err
 	}
 	if err := EnsureTextCollection(s.Ctx, im.server, o.Collection, s.Stderr); err != nil {
@@ -95,24 +89,62 @@ func (o *Options) importDocuments(s *session) error {
 		return err
 	}
 	o.rememberFolders()
+
 	begin := time.Now()
 	if err := im.storeAll(documents); err != nil {
 		return fmt.Errorf("%w (after %s; run the same command to continue)", err, terminal.Counted(im.total(), "document"))
 	}
+
 	// Pruning comes after storing, so that a file that has moved finds its vectors.
-	if err := im.pruneFiles(files, prefixes, o.Prune && len(documents) > 0); err != nil {
+	remove := o.Prune && len(documents) > 0
+	if err := im.pruneFiles(files, prefixes, remove); err != nil {
 		return err
 	}
-	if err := im.awaitVectors(o.Wait); err != nil && o.Watch && s.Ctx.Err() == nil {
+
+	if err := im.awaitVectors(o.Wait); err != nil {
+		keepsWatching := o.Watch && s.Ctx.Err() == nil
+		if !keepsWatching {
+			return err
+		}
 		fmt.Fprintln(s.Stderr, err)
-	} else if err != nil {
-		return err
 	}
+
 	im.summarize(time.Since(begin))
 	im.advise()
 	im.noteLeftovers(prefixes, documents)
 	if o.Watch {
 		return o.watch(s, im.server, files)
+	}
+	return im.outcome()
+}
+
+// errNoDocuments returns the error for files among which there is no document.
+func errNoDocuments(files []folder.File) error {
+	if slices.ContainsFunc(files, func(f folder.File) bool { return f.Skip == folder.Ignored }) {
+		return errors.New("found no documents; --all also reads ignored and hidden files")
+	}
+	return errors.New("found no documents; to import tables or vectors, name their files")
+}
+
+// dryRunDocuments prints the documents that the import would store or delete. It needs the server
+// only with --prune.
+func (o *Options) dryRunDocuments(im *documentImport, files, documents []folder.File, prefixes []string) (err error) {
+	for _, f := range documents {
+		fmt.Fprintln(im.Stdout, terminal.Printable(f.Name))
+	}
+	if !o.Prune {
+		return im.outcome()
+	}
+
+	im.server, err = o.connect()
+	if err != nil {
+		return err
+	}
+	if err := im.checkSources(documents, prefixes, o.Prefix != ""); err != nil {
+		return err
+	}
+	if err := im.pruneFiles(files, prefixes, true); err != nil {
+		return err
 	}
 	return im.outcome()
 }
@@ -130,22 +162,20 @@ func (o *Options) listFiles(ctx context.Context) (files []folder.File, prefixes 
 		if err != nil {
 			return nil, nil, err
 		}
+
 		if isFolder(arg) {
 			prefix := o.prefixOf(absolute)
 			if prefix == "." || prefix == "/" {
 				return nil, nil, fmt.Errorf("%s: give --prefix a name for its documents", arg)
 			}
-			files, prefixes = append(files, selection.List(arg, prefix)...), append(prefixes, prefix+"/")
+			files = append(files, selection.List(arg, prefix)...)
+			prefixes = append(prefixes, prefix+"/")
 			continue
 		}
+
 		f := selection.Single(arg, path.Join(o.Prefix, filepath.Base(absolute)))
-		switch {
-		case errors.Is(f.Err, os.ErrNotExist):
-			return nil, nil, f.Err
-		case o.Watch:
-			return nil, nil, fmt.Errorf("%s is no folder, and --watch follows only folders", arg)
-		case f.Skip == folder.Data:
-			return nil, nil, fmt.Errorf("%s has a table or vectors: import it without documents and their flags", arg)
+		if err := o.checkSingleFile(arg, f); err != nil {
+			return nil, nil, err
 		}
 		if o.Prefix == "" {
 			if err := o.placeInFolder(ctx, &f, absolute, known); err != nil {
@@ -154,26 +184,49 @@ func (o *Options) listFiles(ctx context.Context) (files []folder.File, prefixes 
 		}
 		files = append(files, f)
 	}
+
 	if o.Prune && len(prefixes) == 0 {
 		return nil, nil, errors.New("--prune needs a folder, or a table of texts")
 	}
-	slices.Sort(prefixes)
 	files, err = distinct(files)
-	return files, slices.Compact(prefixes), err
+	if err != nil {
+		return nil, nil, err
+	}
+
+	slices.Sort(prefixes)
+	return files, slices.Compact(prefixes), nil
+}
+
+// checkSingleFile returns an error if an argument that is no folder cannot be part of the import.
+func (o *Options) checkSingleFile(arg string, f folder.File) error {
+	switch {
+	case errors.Is(f.Err, os.ErrNotExist):
+		return f.Err
+	case o.Watch:
+		return fmt.Errorf("%s is no folder, and --watch follows only folders", arg)
+	case f.Skip == folder.Data:
+		return fmt.Errorf("%s has a table or vectors: import it without documents and their flags", arg)
+	}
+	return nil
 }
 
 // distinct drops the repetitions of a file. It returns an error if two files have one name.
-func distinct(files []folder.File) (kept []folder.File, _ error) {
-	named := map[string]folder.File{}
+func distinct(files []folder.File) ([]folder.File, error) {
+	var kept []folder.File
+	byName := map[string]folder.File{}
 	for _, f := range files {
-		other, taken := named[f.Name]
-		switch {
-		case taken && f.Skip == "" && !SameFile(other.Path, f.Path):
-			return nil, fmt.Errorf("%s and %s would both be named %q: import them separately, each with its own --prefix",
-				other.Path, f.Path, f.Name)
-		case !taken || f.Skip != "" || other.Skip != "":
-			named[f.Name], kept = f, append(kept, f)
+		if other, taken := byName[f.Name]; taken && f.Skip == "" {
+			if !SameFile(other.Path, f.Path) {
+				return nil, fmt.Errorf("%s and %s would both be named %q: import them separately, each with its own --prefix",
+					other.Path, f.Path, f.Name)
+			}
+			if other.Skip == "" { // the import reads this file already
+				continue
+			}
 		}
+
+		byName[f.Name] = f
+		kept = append(kept, f)
 	}
 	return kept, nil
 }
@@ -186,22 +239,34 @@ type documentImport struct {
 	collection string
 	dryRun     bool
 	bar        *terminal.Progress
+
 	owned      map[string]bool  // the ids of the sources that the import has, or takes over
 	before     map[string]stamp // by the names of the stored documents
 	remembered source           // of the latest file
 
-	stored             map[api.DocumentStatus]int
-	passages, embedded int
-	failed             []string       // the paths of the files
-	waiting            int            // passages of the whole collection, see awaitVectors
-	unknownScripts     map[string]int // the number of documents in each script that the model cannot read
+	// The results so far.
+	stored         map[api.DocumentStatus]int
+	passages       int
+	embedded       int            // passages that need a new vector
+	failed         []string       // the paths of the files
+	waiting        int            // passages of the whole collection, see awaitVectors
+	unknownScripts map[string]int // the number of documents in each script that the model cannot read
 }
 
 func (o *Options) newDocumentImport(s *session, server *client.Client) *documentImport {
-	return &documentImport{session: s, server: server, url: o.URL, collection: o.Collection, dryRun: o.DryRun,
-		bar: terminal.NewProgress(s.Stderr), stored: map[api.DocumentStatus]int{}, unknownScripts: map[string]int{}}
+	return &documentImport{
+		session:        s,
+		server:         server,
+		url:            o.URL,
+		collection:     o.Collection,
+		dryRun:         o.DryRun,
+		bar:            terminal.NewProgress(s.Stderr),
+		stored:         map[api.DocumentStatus]int{},
+		unknownScripts: map[string]int{},
+	}
 }
 
+// total returns the number of documents that the server has accepted so far.
 func (im *documentImport) total() int {
 	return im.stored[api.DocumentCreated] + im.stored[api.DocumentUpdated] + im.stored[api.DocumentUnchanged]
 }
@@ -221,8 +286,8 @@ func (im *documentImport) fail(file string, err error) {
 	fmt.Fprintf(im.Stderr, "%s: %v\n", terminal.Printable(file), folder.Cause(err))
 }
 
-// sortOut returns the documents among files, and reports the others.
-func (im *documentImport) sortOut(files []folder.File) (documents []folder.File) {
+// selectDocuments returns the documents among files, and reports the others.
+func (im *documentImport) selectDocuments(files []folder.File) (documents []folder.File) {
 	skipped := map[folder.Reason][]string{}
 	for _, f := range files {
 		switch {
@@ -234,6 +299,7 @@ func (im *documentImport) sortOut(files []folder.File) (documents []folder.File)
 			documents = append(documents, f)
 		}
 	}
+
 	for _, reason := range slices.Sorted(maps.Keys(skipped)) {
 		paths := skipped[reason]
 		shown := strings.Join(paths[:min(len(paths), skippedShownMax)], ", ")
@@ -258,37 +324,52 @@ func (im *documentImport) storeAll(files []folder.File) error {
 	left := newWorkLeft(files)
 	for len(files) > 0 {
 		im.bar.Show(left.String())
-		var (
-			batch []api.NewDocument
-			paths []string
-		)
 		taken := files[:batchLength(files)]
-		for _, f := range taken {
-			content, err := reader.Read(im.Ctx, f)
-			d := api.NewDocument{Name: f.Name, Text: content.Text, Pages: content.Pages, Format: content.Format}
-			if im.Ctx.Err() != nil {
-				return im.Ctx.Err()
-			}
-			if err = cmp.Or(err, d.Check()); err == nil {
-				err = im.describe(&d, f)
-			}
-			if err != nil {
-				im.fail(f.Path, err)
-				continue
-			}
-			batch, paths = append(batch, d), append(paths, f.Path)
+		files = files[len(taken):]
+
+		batch, paths, err := im.readBatch(&reader, taken)
+		if err != nil {
+			return err
 		}
 		if err := im.store(batch, paths); err != nil {
 			return err
 		}
 		left.finish(taken)
-		files = files[len(taken):]
 	}
 	return nil
 }
 
-// describe gives a document the metadata of its file.
-func (im *documentImport) describe(d *api.NewDocument, f folder.File) error {
+// readBatch returns the documents of some files, and the path of each. It reports and skips the
+// files that it cannot read, and returns an error only if the import is canceled.
+func (im *documentImport) readBatch(reader *folder.Reader, files []folder.File) (batch []api.NewDocument, paths []string, err error) {
+	for _, f := range files {
+		content, err := reader.Read(im.Ctx, f)
+		if im.Ctx.Err() != nil {
+			return nil, nil, im.Ctx.Err()
+		}
+		if err != nil {
+			im.fail(f.Path, err)
+			continue
+		}
+
+		d := api.NewDocument{Name: f.Name, Text: content.Text, Pages: content.Pages, Format: content.Format}
+		if err := d.Check(); err != nil {
+			im.fail(f.Path, err)
+			continue
+		}
+		if err := im.addMetadata(&d, f); err != nil {
+			im.fail(f.Path, err)
+			continue
+		}
+
+		batch = append(batch, d)
+		paths = append(paths, f.Path)
+	}
+	return batch, paths, nil
+}
+
+// addMetadata gives a document the metadata of its file.
+func (im *documentImport) addMetadata(d *api.NewDocument, f folder.File) error {
 	from, err := sourceOfFile(f)
 	if err != nil {
 		return err
@@ -297,38 +378,46 @@ func (im *documentImport) describe(d *api.NewDocument, f folder.File) error {
 		from.remember(from.id())
 		im.remembered = from
 	}
+
 	if err := setMetadata(d, from, f.Modified); err != nil {
 		im.bar.Clear()
-		fmt.Fprintf(im.Stderr, "%s: filters do not see its front matter: %s\n", terminal.Printable(f.Path), terminal.Printable(err.Error()))
+		fmt.Fprintf(im.Stderr, "%s: filters do not see its front matter: %s\n",
+			terminal.Printable(f.Path), terminal.Printable(err.Error()))
 	}
 	return nil
 }
 
-// batchLength returns how many of the files go into the next request.
+// batchLength returns how many of the files go into the next request. That is at least one.
 func batchLength(files []folder.File) int {
-	n, bytes := 1, files[0].Bytes
-	for ; n < min(len(files), documentBatchMax); n++ {
-		if bytes += files[n].Bytes; bytes > documentBatchBytesMax {
-			break
+	files = files[:min(len(files), documentBatchMax)]
+
+	var bytes int64
+	for i, f := range files {
+		bytes += f.Bytes
+		if i > 0 && bytes > documentBatchBytesMax {
+			return i
 		}
 	}
-	return n
+	return len(files)
 }
 
 // store sends a batch, which was read from paths. If the server refuses its content, store sends
-// each document alone, so that only the guilty one fails.
+// each document alone, so that only the invalid ones fail.
 func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 	if len(batch) == 0 {
 		return nil
 	}
+
 	// A collection that was deleted meanwhile must not come back with only the remaining files.
-	results, err := im.server.Documents().Store(im.Ctx, im.collection, batch, api.DocumentOptions{NoWait: true, NoCreate: true})
+	options := api.DocumentOptions{NoWait: true, NoCreate: true}
+	results, err := im.server.Documents().Store(im.Ctx, im.collection, batch, options)
+
 	refused := api.KindOf(err) == api.KindTooLarge || api.KindOf(err) == api.KindUnprocessable
-	switch {
-	case refused && len(batch) == 1:
+	if refused && len(batch) == 1 {
 		im.fail(paths[0], err)
 		return nil
-	case refused:
+	}
+	if refused {
 		for i := range batch {
 			if err := im.store(batch[i:i+1], paths[i:i+1]); err != nil {
 				return err
@@ -336,9 +425,11 @@ func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 		}
 		return nil
 	}
+
 	for _, r := range results {
 		im.stored[r.Status]++
-		im.passages, im.embedded = im.passages+r.Passages, im.embedded+r.Embedded
+		im.passages += r.Passages
+		im.embedded += r.Embedded
 		if r.UnknownScript != "" {
 			im.unknownScripts[r.UnknownScript]++
 		}
@@ -350,35 +441,50 @@ func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 // does not wait for many.
 func (im *documentImport) awaitVectors(all bool) error {
 	defer im.bar.Clear()
-	for first, begin, advanced := 0, time.Now(), time.Now(); ; {
+	begin := time.Now()
+	lastProgress := begin
+	mostWaiting := 0 // the whole work, for the progress bar
+
+	for {
 		info, err := im.server.Collections().Info(im.Ctx, im.collection)
 		if err != nil || info.Embedding == nil {
 			im.waiting = 0
 			return err
 		}
 		if im.waiting != info.Embedding.Waiting {
-			im.waiting, advanced = info.Embedding.Waiting, time.Now()
+			im.waiting = info.Embedding.Waiting
+			lastProgress = time.Now()
 		}
-		stalled := time.Since(advanced) > stalledWaitMax || !all && im.waiting > awaitedPassagesMax
-		if info.Status == api.StatusRed && stalled {
+
+		passages := terminal.Counted(im.waiting, "passage")
+		stalled := time.Since(lastProgress) > stalledWaitMax
+		tooMany := !all && im.waiting > awaitedPassagesMax
+		if info.Status == api.StatusRed && (stalled || tooMany) {
 			return fmt.Errorf("the documents are stored, but %s of the collection cannot be embedded now: %s",
-				terminal.Counted(im.waiting, "passage"), info.Problem)
+				passages, info.Problem)
 		}
-		if !all && im.waiting > awaitedPassagesMax {
+		if tooMany {
 			return nil
 		}
-		first = max(first, im.waiting)
-		im.bar.Show(progressLine(begin, 1-float64(im.waiting)/float64(first), terminal.Counted(im.waiting, "passage")+" to embed"))
+
+		mostWaiting = max(mostWaiting, im.waiting)
+		done := 1 - float64(im.waiting)/float64(mostWaiting)
+		im.bar.Show(progressLine(begin, done, passages+" to embed"))
 		if service.Sleep(im.Ctx, waitPollInterval) != nil {
 			return fmt.Errorf("the documents are stored, and the server goes on embedding them: %w", im.Ctx.Err())
 		}
 	}
 }
 
+// summarize prints the line with the results of the import.
 func (im *documentImport) summarize(took time.Duration) {
-	fmt.Fprintf(im.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged; embedded %d of %s in %.1f s",
-		terminal.Counted(im.total(), "document"), im.collection, im.stored[api.DocumentCreated], im.stored[api.DocumentUpdated],
-		im.stored[api.DocumentUnchanged], max(im.embedded-im.waiting, 0), terminal.Counted(im.passages, "passage"), took.Seconds())
+	fmt.Fprintf(im.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged",
+		terminal.Counted(im.total(), "document"), im.collection,
+		im.stored[api.DocumentCreated], im.stored[api.DocumentUpdated], im.stored[api.DocumentUnchanged])
+
+	embedded := max(im.embedded-im.waiting, 0)
+	fmt.Fprintf(im.Stdout, "; embedded %d of %s in %.1f s", embedded, terminal.Counted(im.passages, "passage"), took.Seconds())
+
 	if reused := im.passages - im.embedded; reused > 0 && im.waiting == 0 {
 		fmt.Fprintf(im.Stdout, ", because %d had a vector already", reused)
 	}
@@ -401,13 +507,15 @@ func (im *documentImport) advise() {
 // pruneFiles prunes the documents that no longer have a file.
 func (im *documentImport) pruneFiles(files []folder.File, prefixes []string, remove bool) error {
 	present := presentAmong(files)
-	return im.prune(prefixes, "file", remove, func(d api.DocumentInfo) bool { return present(d.Name) || !im.mayPrune(d) })
+	stays := func(d api.DocumentInfo) bool { return present(d.Name) || !im.mayPrune(d) }
+	return im.prune(prefixes, "file", remove, stays)
 }
 
 // presentAmong returns a function that reports whether a document has one of the files. A file or
 // folder that could not be read is not gone.
 func presentAmong(files []folder.File) func(name string) bool {
-	present, unreadable := map[string]bool{}, []string(nil)
+	present := map[string]bool{}
+	var unreadable []string // as prefixes of names
 	for _, f := range files {
 		if f.Skip == "" {
 			present[f.Name] = true
@@ -416,14 +524,17 @@ func presentAmong(files []folder.File) func(name string) bool {
 			unreadable = append(unreadable, f.Name+"/")
 		}
 	}
-	return func(name string) bool {
-		return present[name] || slices.ContainsFunc(unreadable, func(dir string) bool { return strings.HasPrefix(name, dir) })
-	}
+
+	return func(name string) bool { return present[name] || hasAnyPrefix(name, unreadable) }
 }
 
-// prune finds the documents below prefixes whose source, a "file" or a "row", is gone. It
-// deletes them if remove is set, and otherwise mentions them.
-func (im *documentImport) prune(prefixes []string, source string, remove bool, stays func(api.DocumentInfo) bool) error {
+func hasAnyPrefix(name string, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+}
+
+// prune finds the documents below prefixes that do not stay, because their origin is gone. It
+// deletes them if remove is set, and otherwise mentions them. origin is "file" or "row".
+func (im *documentImport) prune(prefixes []string, origin string, remove bool, stays func(api.DocumentInfo) bool) error {
 	var gone []string
 	for _, prefix := range prefixes {
 		stored, err := im.list(prefix)
@@ -436,12 +547,15 @@ func (im *documentImport) prune(prefixes []string, source string, remove bool, s
 			}
 		}
 	}
-	if len(gone) > 0 && !remove {
-		fmt.Fprintf(im.Stdout, "kept %s of deleted or skipped %ss, such as %s; --prune deletes them\n", terminal.Counted(len(gone), "document"),
-			source, terminal.Printable(gone[0]))
+
+	switch {
+	case len(gone) == 0:
 		return nil
-	}
-	if im.dryRun {
+	case !remove:
+		fmt.Fprintf(im.Stdout, "kept %s of deleted or skipped %ss, such as %s; --prune deletes them\n",
+			terminal.Counted(len(gone), "document"), origin, terminal.Printable(gone[0]))
+		return nil
+	case im.dryRun:
 		for _, name := range gone {
 			fmt.Fprintln(im.Stdout, "would delete", terminal.Printable(name))
 		}
@@ -474,9 +588,12 @@ func (im *documentImport) delete(gone []string) error {
 // new collection gets a tenant field.
 func EnsureTextCollection(ctx context.Context, server *client.Client, name string, notes io.Writer) error {
 	name, _, ofTenant := api.SplitTenant(name)
-	if _, err := server.Collections().Info(ctx, name); client.StatusOf(err) != http.StatusNotFound || api.CodeOf(err) == api.CodeNoTenantKey {
+	_, err := server.Collections().Info(ctx, name)
+	missing := client.StatusOf(err) == http.StatusNotFound && api.CodeOf(err) != api.CodeNoTenantKey
+	if !missing {
 		return err
 	}
+
 	models, err := server.Collections().TextModels(ctx)
 	if err != nil {
 		return err
@@ -485,6 +602,7 @@ func EnsureTextCollection(ctx context.Context, server *client.Client, name strin
 	if !ok {
 		return fmt.Errorf("create collection %q: the server has no model for texts; start it with --embed-model", name)
 	}
+
 	err = server.Collections().Create(ctx, name, api.DefaultCollectionConfig(model.Size, api.Cosine))
 	if err == nil && ofTenant {
 		_, err = server.Collections().CreateFieldIndex(ctx, name, api.DefaultTenantField, api.TenantFieldSchema(), true)
@@ -492,23 +610,28 @@ func EnsureTextCollection(ctx context.Context, server *client.Client, name strin
 	if client.StatusOf(err) == http.StatusConflict { // another client was faster
 		return nil
 	}
-	if err == nil {
-		fmt.Fprintf(notes, "created collection %q for the model %s\n", name, model.Name)
+	if err != nil {
+		return err
 	}
-	return err
+
+	fmt.Fprintf(notes, "created collection %q for the model %s\n", name, model.Name)
+	return nil
 }
 
 // ListDocuments returns all documents whose names begin with prefix.
 func ListDocuments(ctx context.Context, server *client.Client, collection, prefix string) (all []api.DocumentInfo, err error) {
-	for list := (api.DocumentList{Prefix: prefix, Limit: api.MaxDocumentList}); ; {
-		page, err := server.Documents().List(ctx, collection, list)
+	request := api.DocumentList{Prefix: prefix, Limit: api.MaxDocumentList}
+	for {
+		page, err := server.Documents().List(ctx, collection, request)
 		if err != nil {
 			return nil, err
 		}
-		all, list.After = append(all, page.Documents...), page.Next
+
+		all = append(all, page.Documents...)
 		if page.Next == "" {
 			return all, nil
 		}
+		request.After = page.Next
 	}
 }
 
@@ -536,7 +659,8 @@ func (w *workLeft) finish(files []folder.File) {
 
 // String returns the line for the progress bar.
 func (w *workLeft) String() string {
-	return progressLine(w.begin, float64(w.bytesDone)/float64(w.bytes), fmt.Sprintf("%d of %d files", w.filesDone, w.files))
+	done := float64(w.bytesDone) / float64(w.bytes)
+	return progressLine(w.begin, done, fmt.Sprintf("%d of %d files", w.filesDone, w.files))
 }
 
 // progressLine returns a bar for the share of some work that is done, a text, and the remaining
@@ -546,5 +670,7 @@ func progressLine(begin time.Time, share float64, text string) string {
 	if share == 0 {
 		return line
 	}
-	return fmt.Sprintf("%s, about %s left", line, terminal.InOneUnit(time.Duration(float64(time.Since(begin))*(1-share)/share)))
+
+	left := time.Duration(float64(time.Since(begin)) * (1 - share) / share)
+	return fmt.Sprintf("%s, about %s left", line, terminal.InOneUnit(left))
 }
