@@ -26,6 +26,38 @@ import (
 // Readers of the collection need not learn the path itself.
 const sourceKey = "vectord_source"
 
+// source maps the names of documents to files: Dir replaces Prefix. The user's cache has a file for
+// each source, with this struct as JSON.
+type source struct {
+	Dir    string `json:"dir"`
+	Prefix string `json:"prefix"` // "", or with a final slash
+}
+
+// sourceOfFile returns the source of a file with a name. It drops the common end of the file's path
+// and name, so that all ways to give a file that name have the same source.
+func sourceOfFile(f folder.File) (source, error) {
+	dir, err := filepath.Abs(f.Path)
+	if err != nil {
+		return source{}, err
+	}
+
+	prefix := f.Name
+	for prefix != "" && path.Base(prefix) == filepath.Base(dir) {
+		dir = filepath.Dir(dir)
+		prefix = parentPrefix(prefix)
+	}
+	return source{Dir: dir, Prefix: prefix}, nil
+}
+
+// parentPrefix drops the last element of a name or prefix: "a/b/c" and "a/b/c/" become "a/b/".
+func parentPrefix(name string) string {
+	parent, _ := path.Split(strings.TrimSuffix(name, "/"))
+	return parent
+}
+
+// id returns the value of sourceKey in the documents of the source.
+func (s source) id() string { return hashOfPath(s.Dir + "\x00" + s.Prefix) }
+
 func hashOfPath(path string) string {
 	hash := sha256.Sum256([]byte(path))
 	return hex.EncodeToString(hash[:8])
@@ -39,54 +71,48 @@ func sourceIn(metadata json.RawMessage) string {
 	return id
 }
 
-// source maps the names of documents to files: Dir replaces Prefix. The user's cache has a file for
-// each source, with this struct as JSON.
-type source struct {
-	Dir    string `json:"dir"`
-	Prefix string `json:"prefix"` // "", or with a final slash
-}
-
-// sourceOfFile returns the source of a file with a name. It drops their common end, so that all
-// ways to give a file that name have the same source.
-func sourceOfFile(f folder.File) (source, error) {
-	dir, err := filepath.Abs(f.Path)
-	prefix := f.Name
-	for prefix != "" && path.Base(prefix) == filepath.Base(dir) {
-		dir = filepath.Dir(dir)
-		prefix, _ = path.Split(strings.TrimSuffix(prefix, "/"))
-	}
-	return source{dir, prefix}, err
-}
-
-func (s source) id() string { return hashOfPath(s.Dir + "\x00" + s.Prefix) }
-
 // sourceCacheFile returns the path for an id. All ids before the last one are directories.
 func sourceCacheFile(ids ...string) (string, error) {
-	if _, err := hex.DecodeString(strings.Join(ids, "")); err != nil { // any writer of the collection may have chosen them
+	// Any writer of the collection may have chosen the ids, so they must not lead out of the cache.
+	if _, err := hex.DecodeString(strings.Join(ids, "")); err != nil {
 		return "", err
 	}
+
 	cache, err := os.UserCacheDir()
-	return filepath.Join(cache, "vectord", "sources", filepath.Join(ids...)), err
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(cache, "vectord", "sources", filepath.Join(ids...)), nil
 }
 
 // remember lets sourceNamed find the source. If that fails, hits only show their names, and single
 // files are named without their folder.
 func (s source) remember(ids ...string) {
 	file, err := sourceCacheFile(ids...)
-	content, _ := json.Marshal(s) // it has only strings
-	if err == nil && os.MkdirAll(filepath.Dir(file), 0o700) == nil {
-		_ = os.WriteFile(file, content, 0o600)
+	if err != nil {
+		return
 	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return
+	}
+
+	content, _ := json.Marshal(s) // it has only strings
+	_ = os.WriteFile(file, content, 0o600)
 }
 
 // sourceNamed returns the remembered source with an id.
 func sourceNamed(ids ...string) (s source, ok bool) {
-	cached, err := sourceCacheFile(ids...)
+	file, err := sourceCacheFile(ids...)
 	if err != nil {
-		return s, false
+		return source{}, false
 	}
-	content, err := os.ReadFile(cached)
-	return s, err == nil && json.Unmarshal(content, &s) == nil
+	content, err := os.ReadFile(file)
+	if err != nil {
+		return source{}, false
+	}
+
+	err = json.Unmarshal(content, &s)
+	return s, err == nil
 }
 
 // LocalFile returns the absolute path of the file that has become a document. It returns "" unless
@@ -96,9 +122,13 @@ func LocalFile(name string, metadata json.RawMessage) string {
 	if !known {
 		return ""
 	}
-	below, ok := strings.CutPrefix(name, s.Prefix)
-	file := filepath.Join(s.Dir, filepath.FromSlash(below))
-	if _, err := os.Stat(file); err != nil || !ok || !filepath.IsLocal(below) {
+	relative, hasPrefix := strings.CutPrefix(name, s.Prefix)
+	if !hasPrefix || !filepath.IsLocal(relative) {
+		return ""
+	}
+
+	file := filepath.Join(s.Dir, filepath.FromSlash(relative))
+	if _, err := os.Stat(file); err != nil {
 		return ""
 	}
 	return file
@@ -108,93 +138,163 @@ func LocalFile(name string, metadata json.RawMessage) string {
 // returns the beginning of its documents' names. If there are no such documents, it returns the
 // path itself.
 func NameOfPath(ctx context.Context, server *client.Client, collection, local string) string {
-	absolute, _ := filepath.Abs(local)
-	if _, err := os.Stat(local); err != nil || absolute == "" {
+	absolute, err := filepath.Abs(local)
+	if err != nil {
 		return local
 	}
-	for _, prefix := range []string{local, ""} { // the path is often the name, and then one page is enough
+	if _, err := os.Stat(local); err != nil {
+		return local
+	}
+
+	// The path is often the name, and then the list of all documents is not needed.
+	for _, prefix := range []string{local, ""} {
 		stored, _ := ListDocuments(ctx, server, collection, prefix) // the next request reports the error
 		for _, d := range stored {
-			file, name := LocalFile(d.Name, d.Metadata), d.Name
-			for file != "" && name != "" {
-				if SameFile(file, absolute) {
-					return name
-				}
-				file = filepath.Dir(file)
-				name, _ = path.Split(strings.TrimSuffix(name, "/"))
+			if name, ok := nameUpTo(d, absolute); ok {
+				return name
 			}
 		}
 	}
 	return local
 }
 
-// checkSources keeps files from replacing the documents of another folder with the same name. The
-// same folder may have moved, or be a clone on another machine. Then most of the documents have an
-// unchanged file in it, and their former files do not exist here. With chosen, the user has given
-// the prefix. checkSources sets im.owned and im.before.
-func (im *documentImport) checkSources(files []folder.File, prefixes []string, chosen bool) error {
-	named, below, own := make(map[string]folder.File, len(files)), slices.Clone(prefixes), map[string]bool{}
+// nameUpTo returns the beginning of a document's name that stands for a local path. ok is false
+// unless the path is the document's file, or one of the folders in its name.
+func nameUpTo(d api.DocumentInfo, local string) (name string, ok bool) {
+	file := LocalFile(d.Name, d.Metadata)
+	if file == "" {
+		return "", false
+	}
+
+	for name := d.Name; name != ""; name = parentPrefix(name) {
+		if SameFile(file, local) {
+			return name, true
+		}
+		file = filepath.Dir(file)
+	}
+	return "", false
+}
+
+// checkSources keeps files from replacing the documents of another folder with the same name (see
+// takeOver). prefixGiven says that the user has chosen the prefix. checkSources sets im.owned and
+// im.before.
+func (im *documentImport) checkSources(files []folder.File, prefixes []string, prefixGiven bool) error {
+	byName := make(map[string]folder.File, len(files))
+	own := map[string]bool{}         // the ids of the files' sources
+	scopes := slices.Clone(prefixes) // the prefixes of folders, and the names of single files
 	for _, f := range files {
-		named[f.Name] = f
+		byName[f.Name] = f
 		if s, err := sourceOfFile(f); err == nil {
 			own[s.id()] = true
 		}
-		if !slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(f.Name, p) }) {
-			below = append(below, f.Name)
+		if !hasAnyPrefix(f.Name, prefixes) {
+			scopes = append(scopes, f.Name)
 		}
 	}
-	im.owned, im.before = maps.Clone(own), map[string]stamp{}
-	for _, prefix := range below {
-		stored, err := im.list(prefix)
+
+	im.owned = maps.Clone(own)
+	im.before = map[string]stamp{}
+	for _, scope := range scopes {
+		stored, err := im.list(scope)
 		if err != nil {
 			return err
 		}
-		established := false // an earlier import has decided, and perhaps left some documents behind
 		for _, d := range stored {
 			im.before[d.Name] = stampIn(d)
-			established = established || own[sourceIn(d.Metadata)] && strings.HasSuffix(prefix, "/")
 		}
-		foreign := slices.DeleteFunc(stored, func(d api.DocumentInfo) bool {
-			id := sourceIn(d.Metadata) // a document without one comes from a program
-			return id == "" || own[id] || !strings.HasSuffix(prefix, "/") && d.Name != prefix
-		})
-		if err := im.takeOver(foreign, named, prefix, chosen, established); err != nil {
+
+		if err := im.takeOver(overlapIn(scope, stored, own), byName, prefixGiven); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// takeOver decides whether the named files may replace the documents that other sources have stored
-// below a prefix.
-func (im *documentImport) takeOver(foreign []api.DocumentInfo, named map[string]folder.File, prefix string,
-	chosen, established bool) error {
-	replaced, alike, example := 0, 0, ""
-	for _, d := range foreign {
-		f, taken := named[d.Name]
-		if taken {
+// overlap describes the documents that other sources have stored where the import will store its
+// own.
+type overlap struct {
+	scope    string // the prefix of a folder, with a final slash, or the name of a single file
+	isFolder bool
+	foreign  []api.DocumentInfo
+	// established says that the folder has documents of its own there. So an earlier import has
+	// decided, and has perhaps left some foreign documents behind.
+	established bool
+}
+
+// overlapIn examines the stored documents whose names begin with scope. own has the ids of the
+// import's sources.
+func overlapIn(scope string, stored []api.DocumentInfo, own map[string]bool) overlap {
+	o := overlap{scope: scope, isFolder: strings.HasSuffix(scope, "/")}
+	for _, d := range stored {
+		id := sourceIn(d.Metadata)
+		switch {
+		case id == "": // a program has stored it
+		case own[id]:
+			o.established = o.isFolder
+		case o.isFolder || d.Name == scope:
+			o.foreign = append(o.foreign, d)
+		}
+	}
+	return o
+}
+
+// takeOver returns an error unless the imported files may replace the documents of other sources.
+//
+// They may if the folder has only moved, or is a clone on another machine. Then at least half of
+// the documents have an unchanged file in it, and their former files do not exist here.
+func (im *documentImport) takeOver(o overlap, byName map[string]folder.File, prefixGiven bool) error {
+	replaced := 0   // foreign documents with the name of an imported file
+	unchanged := 0  // those of them that have the content of this file
+	otherFile := "" // the file of a foreign document, if one still exists
+	for _, d := range o.foreign {
+		f, imported := byName[d.Name]
+		if imported {
 			replaced++
 			im.owned[sourceIn(d.Metadata)] = true
+			if isUnchanged(d, f) {
+				unchanged++
+			}
 		}
-		if taken && isUnchanged(d, f) {
-			alike++
-		}
-		if file := LocalFile(d.Name, d.Metadata); example == "" && file != "" && !SameFile(file, f.Path) { // through a link
-			example = ", such as " + terminal.Printable(file)
+
+		if otherFile == "" {
+			// The former path may lead to the imported file through a link.
+			if file := LocalFile(d.Name, d.Metadata); file != "" && !SameFile(file, f.Path) {
+				otherFile = file
+			}
 		}
 	}
-	what, same := terminal.Printable(strings.TrimSuffix(prefix, "/")), "."
-	if strings.HasSuffix(prefix, "/") {
-		same = what
+
+	conflict := otherFile != "" || 2*unchanged < len(o.foreign)
+	if o.established {
+		conflict = otherFile != "" && replaced > 0
 	}
-	if !chosen && (!established || replaced > 0) && (example != "" || 2*alike < len(foreign) && !established) {
-		return fmt.Errorf(`collection %q has the documents of a %q from another place%s: --prefix NAME keeps both, `+
-			`and "--prefix %s" replaces them`, im.collection, what, example, same)
+	if conflict && !prefixGiven {
+		return o.refusal(im.collection, otherFile)
 	}
+
 	if replaced > 0 {
-		fmt.Fprintf(im.Stderr, "replacing %s of a %q from another place\n", terminal.Counted(replaced, "document"), what)
+		fmt.Fprintf(im.Stderr, "replacing %s of a %q from another place\n", terminal.Counted(replaced, "document"), o.name())
 	}
 	return nil
+}
+
+// name returns the name of the folder or file, for messages.
+func (o *overlap) name() string { return terminal.Printable(strings.TrimSuffix(o.scope, "/")) }
+
+// refusal returns the error that lets the user choose between keeping and replacing the foreign
+// documents. otherFile is the file of one of them, or "".
+func (o *overlap) refusal(collection, otherFile string) error {
+	example := ""
+	if otherFile != "" {
+		example = ", such as " + terminal.Printable(otherFile)
+	}
+	samePrefix := "."
+	if o.isFolder {
+		samePrefix = o.name()
+	}
+
+	return fmt.Errorf(`collection %q has the documents of a %q from another place%s: --prefix NAME keeps both, `+
+		`and "--prefix %s" replaces them`, collection, o.name(), example, samePrefix)
 }
 
 // isUnchanged reports whether a file probably has the content of a document. A move keeps the time
@@ -203,11 +303,18 @@ func isUnchanged(d api.DocumentInfo, f folder.File) bool {
 	return int64(d.Bytes) == f.Bytes || stampIn(d) == stampOf(f)
 }
 
-// mayPrune reports whether a document came from the imported folders. It did not if a program has
-// stored it, or if it has a file in another folder.
+// mayPrune reports whether a document may have come from the imported folders.
 func (im *documentImport) mayPrune(d api.DocumentInfo) bool {
 	id := sourceIn(d.Metadata)
-	return im.owned[id] || id != "" && LocalFile(d.Name, d.Metadata) == ""
+	if im.owned[id] {
+		return true
+	}
+	if id == "" { // a program has stored it
+		return false
+	}
+
+	hasFileElsewhere := LocalFile(d.Name, d.Metadata) != ""
+	return !hasFileElsewhere
 }
 
 // noteLeftovers mentions copies of the imported files that the collection has under other names.
@@ -222,21 +329,31 @@ func (im *documentImport) noteLeftovers(prefixes []string, files []folder.File) 
 
 // noteRenamed mentions the documents of a folder that has probably become one of the imported ones.
 func (im *documentImport) noteRenamed(prefixes []string, stored func() []api.DocumentInfo) {
-	if im.stored[api.DocumentCreated] == 0 || im.stored[api.DocumentCreated] < im.total() || im.embedded == im.passages {
+	// After a folder was renamed, all its documents are new, but the server has vectors for them.
+	created := im.stored[api.DocumentCreated]
+	allNew := created > 0 && created == im.total()
+	reusedVectors := im.embedded != im.passages
+	if !allNew || !reusedVectors {
 		return
 	}
+
 	for _, d := range stored() {
 		top, _, inFolder := strings.Cut(d.Name, "/")
-		s, known := sourceNamed(sourceIn(d.Metadata))
-		if !inFolder || !known || s.Prefix != "" || slices.Contains(prefixes, top+"/") {
+		if !inFolder || slices.Contains(prefixes, top+"/") {
 			continue
 		}
-		if _, err := os.Stat(filepath.Join(s.Dir, top)); errors.Is(err, fs.ErrNotExist) {
-			prefix := terminal.ShellWord(terminal.Printable(top + "/"))
-			fmt.Fprintf(im.Stdout, "the collection still has the documents of %s, a folder that is gone; if you have renamed it, run: %s\n",
-				prefix, commandLine(im.url, "documents delete --prefix="+prefix, im.collection))
-			return
+		s, known := sourceNamed(sourceIn(d.Metadata))
+		if !known || s.Prefix != "" {
+			continue
 		}
+		if _, err := os.Stat(filepath.Join(s.Dir, top)); !errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+
+		prefix := terminal.ShellWord(terminal.Printable(top + "/"))
+		fmt.Fprintf(im.Stdout, "the collection still has the documents of %s, a folder that is gone; if you have renamed it, run: %s\n",
+			prefix, commandLine(im.url, "documents delete --prefix="+prefix, im.collection))
+		return
 	}
 }
 
@@ -272,12 +389,13 @@ func stampIn(d api.DocumentInfo) stamp {
 // movesFirst orders files so that a renamed one comes before the file that has taken its former
 // name. Otherwise its vectors would be gone, for example when chapters get new numbers.
 func movesFirst(files []folder.File, before map[string]stamp) (ordered []folder.File) {
-	having := map[stamp][]folder.File{}
+	changed := map[stamp][]folder.File{} // the files that had another stamp, or no document
 	for _, f := range files {
 		if s := stampOf(f); s != before[f.Name] {
-			having[s] = append(having[s], f)
+			changed[s] = append(changed[s], f)
 		}
 	}
+
 	added := map[string]bool{}
 	var add func(folder.File)
 	add = func(f folder.File) {
@@ -285,13 +403,17 @@ func movesFirst(files []folder.File, before map[string]stamp) (ordered []folder.
 			return
 		}
 		added[f.Name] = true
-		moved := having[before[f.Name]]
-		delete(having, before[f.Name])
+
+		// The files that have the former content of this name go first.
+		former := before[f.Name]
+		moved := changed[former]
+		delete(changed, former)
 		for _, other := range moved {
 			add(other)
 		}
 		ordered = append(ordered, f)
 	}
+
 	for _, f := range files {
 		add(f)
 	}
