@@ -56,29 +56,39 @@ type target struct {
 	missingKeys []table.Key
 }
 
-// importTable checks all that it can before the first write: the flags, the mapping of the columns,
-// the collection and the ids.
+// importTable imports tables or files of vectors. Before the first write, it checks all that it
+// can: the flags, the mapping of the columns, the collection and the ids.
 func (o *Options) importTable(s *session) (err error) {
 	if err := api.CheckCollectionOrPart(o.Collection); err != nil {
 		return err
 	}
 	im := &tableImport{Options: o, session: s}
-	if im.server, err = o.connect(); err != nil {
+	im.server, err = o.connect()
+	if err != nil {
 		return err
 	}
-	if im.table, err = table.Open(o.Files, o.columns()); err != nil {
-		if errors.Is(err, table.ErrNoVector) && folder.MayHoldSettings(o.Files[0]) {
-			return fmt.Errorf("%w; --all reads the whole file as a document", err)
-		}
+
+	im.table, err = table.Open(o.Files, o.columns())
+	if errors.Is(err, table.ErrNoVector) && folder.MayHoldSettings(o.Files[0]) {
+		return fmt.Errorf("%w; --all reads the whole file as a document", err)
+	}
+	if err != nil {
 		return err
 	}
 	defer im.table.Close()
+
 	if err := im.checkFlags(); err != nil {
 		return err
+	}
+	if im.table.HasTexts() {
+		if err := im.prepareTexts(); err != nil {
+			return err
+		}
 	}
 	if o.DryRun {
 		return im.dryRun()
 	}
+
 	if o.SkipBadRows != "" {
 		skipped := &skippedRows{path: o.SkipBadRows}
 		defer func() { err = errors.Join(err, skipped.close()) }()
@@ -92,27 +102,43 @@ func (o *Options) importTable(s *session) (err error) {
 
 // checkFlags refuses the flags that would have no effect on this table, or would do harm.
 func (im *tableImport) checkFlags() error {
-	if existing, err := os.Stat(im.SkipBadRows); err == nil {
-		isInput := slices.ContainsFunc(append([]string{im.Columns.Lines}, im.Files...), func(path string) bool {
-			input, err := os.Stat(path)
-			return err == nil && os.SameFile(input, existing)
-		})
-		if isInput || !im.Resume && existing.Mode().IsRegular() {
-			return fmt.Errorf("--skip-bad-rows: %s exists; choose another name", im.SkipBadRows)
-		}
+	if im.skippingWouldOverwrite() {
+		return fmt.Errorf("--skip-bad-rows: %s exists; choose another name", im.SkipBadRows)
 	}
-	if !im.table.HasTexts() {
-		if im.FirstID != nil && !im.table.Numbered() {
-			return errors.New("--first-id: the rows have ids; --number-rows numbers them instead")
-		}
-		if im.Prune {
-			return errors.New("--prune needs a folder, or a table of texts; this table has vectors")
-		}
-		if im.Prefix != "" {
-			return errors.New("--prefix names documents, but this table has vectors")
-		}
-		return nil
+	if im.table.HasTexts() {
+		return im.checkFlagsForTexts()
 	}
+	return im.checkFlagsForVectors()
+}
+
+// skippingWouldOverwrite reports whether --skip-bad-rows names a file that must stay. A resumed
+// import may write its own file again, and a device such as /dev/null loses nothing.
+func (im *tableImport) skippingWouldOverwrite() bool {
+	existing, err := os.Stat(im.SkipBadRows)
+	if err != nil {
+		return false
+	}
+
+	inputs := append([]string{im.Columns.Lines}, im.Files...)
+	if slices.ContainsFunc(inputs, func(input string) bool { return SameFile(input, im.SkipBadRows) }) {
+		return true
+	}
+	return !im.Resume && existing.Mode().IsRegular()
+}
+
+func (im *tableImport) checkFlagsForVectors() error {
+	switch {
+	case im.FirstID != nil && !im.table.Numbered():
+		return errors.New("--first-id: the rows have ids; --number-rows numbers them instead")
+	case im.Prune:
+		return errors.New("--prune needs a folder, or a table of texts; this table has vectors")
+	case im.Prefix != "":
+		return errors.New("--prefix names documents, but this table has vectors")
+	}
+	return nil
+}
+
+func (im *tableImport) checkFlagsForTexts() error {
 	if im.Resume || im.FirstID != nil || im.Distance != "" {
 		return errors.New("the table has texts and no vectors, so --resume, --first-id and --distance do not apply; " +
 			"importing it again embeds only what is missing")
@@ -122,19 +148,27 @@ func (im *tableImport) checkFlags() error {
 			return fmt.Errorf("the table has texts and no vectors, so --%s does not apply", flag)
 		}
 	}
-	paths := map[string]string{}
+	return nil
+}
+
+// prepareTexts finds the source of each file, and lets the table check each row as a document.
+func (im *tableImport) prepareTexts() error {
+	pathByBase := map[string]string{}
 	im.sources = map[string]string{}
 	for _, path := range im.Files {
-		if other, taken := paths[filepath.Base(path)]; taken {
+		base := filepath.Base(path)
+		if other, taken := pathByBase[base]; taken {
 			return fmt.Errorf("the rows of %s and %s would get the same names: rename one of the files", other, path)
 		}
-		paths[filepath.Base(path)] = path
+		pathByBase[base] = path
+
 		source, err := sourceOf(path)
 		if err != nil {
 			return err
 		}
 		im.sources[path] = source
 	}
+
 	im.names = map[string]bool{}
 	im.table.Check = func(r table.Row) error {
 		d := im.documentOf(r)
@@ -147,257 +181,7 @@ func (im *tableImport) checkFlags() error {
 	return nil
 }
 
-// findTarget returns the collection, or the settings with which --create creates it.
-func (im *tableImport) findTarget() (*target, error) {
-	t, err := im.findCollection()
-	if err != nil {
-		return nil, err
-	}
-	im.table.Params = &t.Config.Params
-	if im.access, err = accessOf(im.Ctx, im.server); err != nil && !im.DryRun { // a dry run needs no server
-		return nil, err
-	}
-	_, tenant, _ := api.SplitTenant(im.Collection)
-	if tenant = cmp.Or(tenant, im.access.Tenant); tenant != "" && !im.restores { // a restore has checked the name
-		im.table.Check = func(r table.Row) error { return refuseForeignDocument(r.Point, tenant) }
-	}
-	return t, im.planKeys(t)
-}
-
-// tenantRevision matches the revision in the payloads of a tenant's document.
-var tenantRevision = regexp.MustCompile(`"revision": ?"` + api.TenantRevisionPrefix + `[0-9a-f]{32}"`)
-
-// refuseForeignDocument returns an error for the points of another tenant's document. Their ids
-// derive from that tenant's name, so searches would ignore them.
-func refuseForeignDocument(p api.Point, tenant string) error {
-	if p.ID.IsUUID() && !p.ID.FreeFor(tenant) && tenantRevision.Match(p.Payload) {
-		return fmt.Errorf("it belongs to a document of another tenant, so %q would never find it: import the original files instead", tenant)
-	}
-	return nil
-}
-
-func (im *tableImport) findCollection() (*target, error) {
-	info, err := im.server.Collections().Info(im.Ctx, im.Collection)
-	if api.CodeOf(err) == api.CodeNoTenantKey && im.Create {
-		info, err = im.server.Collections().Info(im.Ctx, im.wholeCollection())
-		info.Points = 0
-	}
-	reached := true
-	switch {
-	case err == nil:
-		t := &target{Settings: table.Settings{Config: info.Config}, exists: true, points: info.Points, present: indexesOf(&info)}
-		if err := im.checkDistance(t); err != nil {
-			return nil, err
-		}
-		if im.Create {
-			t.Indexes = im.missingIndexes(t)
-		}
-		return t, im.checkModels(t)
-	case client.StatusOf(err) == 0 && im.DryRun && im.Ctx.Err() == nil:
-		fmt.Fprintf(im.Stderr, "the rows are not compared with the collection: %v\n", err)
-		reached = false
-	case client.StatusOf(err) != http.StatusNotFound:
-		return nil, err
-	case !im.Create && !im.DryRun:
-		return nil, fmt.Errorf("%w; --create creates it", err)
-	}
-	exported, err := im.table.Settings()
-	if err != nil {
-		return nil, err
-	}
-	if exported != nil {
-		// The target may be a single server. Its operator decides how many copies there are.
-		exported.Config.Params.ReplicationFactor, exported.Config.Params.WriteConsistencyFactor = 1, 1
-		if !im.IgnoreModel {
-			if err := exported.Config.SetModels(exported.Models); err != nil {
-				return nil, fmt.Errorf("the settings of %s: %w", im.Files[0], err)
-			}
-		}
-		t := &target{Settings: *exported}
-		if err := im.checkDistance(t); err != nil || !reached {
-			return t, err
-		}
-		return t, im.noteAbsentModels(t)
-	}
-	distance, err := im.distance()
-	if err != nil {
-		return nil, err
-	}
-	config, err := im.table.Config(distance)
-	return &target{Settings: table.Settings{Config: config}}, err
-}
-
-// missingIndexes returns the payload indexes of an export that an existing collection lacks.
-// Memories and documents need theirs. The collection keeps its own way to tell tenants apart.
-func (im *tableImport) missingIndexes(t *target) map[string]api.FieldSchema {
-	exported, _ := im.table.Settings() // planKeys reports the error
-	missing := maps.Clone(cmp.Or(exported, &table.Settings{}).Indexes)
-	for _, field := range slices.Concat(tenantFields(missing), slices.Collect(maps.Keys(t.present))) {
-		delete(missing, field)
-	}
-	return missing
-}
-
-func (im *tableImport) distance() (api.Distance, error) {
-	if im.Distance == "" {
-		return api.Cosine, nil
-	}
-	distance, err := ParseDistance(im.Distance)
-	if err != nil {
-		return 0, fmt.Errorf("--distance: %w", err)
-	}
-	return distance, nil
-}
-
-func (im *tableImport) checkDistance(t *target) error {
-	distance, err := im.distance()
-	if err != nil || im.Distance == "" {
-		return err
-	}
-	for _, v := range t.Config.Params.Vectors {
-		if v.Distance != distance {
-			return fmt.Errorf("--distance is %v, collection %q has %v", distance, im.Collection, v.Distance)
-		}
-	}
-	return nil
-}
-
-// checkNumbers keeps numbered rows from replacing the points of another file.
-func (im *tableImport) checkNumbers(t *target) error {
-	if !im.table.Numbered() || im.FirstID != nil || im.Resume || t.points == 0 {
-		return nil
-	}
-	last, found, err := lastNumber(im.Ctx, im.server, im.Collection)
-	if err != nil || !found {
-		return err
-	}
-	if state, err := im.newState(); err == nil && state.resume() == nil {
-		return fmt.Errorf("an import of %s was interrupted: add --resume to continue it, or --first-id 0 to start over", im.Files[0])
-	}
-	return fmt.Errorf("the rows have no ids, and collection %q has points with numbers up to %d: "+
-		"--first-id %d adds the rows, and --first-id 0 replaces points", im.Collection, last, last+1)
-}
-
-// lastNumber returns the largest id that is a number. A scroll only ascends, so it bisects.
-func lastNumber(ctx context.Context, server *client.Client, collection string) (last uint64, found bool, err error) {
-	for low, high := uint64(0), uint64(math.MaxUint64); low <= high; {
-		middle := low + (high-low)/2
-		id, err := firstIDFrom(ctx, server, collection, nil, middle)
-		switch {
-		case err != nil:
-			return 0, false, err
-		case id != nil && !id.IsUUID():
-			last, found, low = id.Number(), true, id.Number()+1
-			if last == math.MaxUint64 {
-				return last, true, nil
-			}
-		case middle == 0:
-			return 0, false, nil
-		default:
-			high = middle - 1
-		}
-	}
-	return last, found, nil
-}
-
-// firstIDFrom returns the first id from a number on, or nil. UUIDs come after all numbers.
-func firstIDFrom(ctx context.Context, server *client.Client, collection string, f *api.Filter, number uint64) (*api.PointID, error) {
-	page, err := server.Points().Scroll(ctx, collection, api.ScrollRequest{Filter: f, Offset: new(api.NumberID(number)), Limit: 1})
-	if err != nil || len(page.Points) == 0 {
-		return nil, err
-	}
-	return &page.Points[0].ID, nil
-}
-
-// wholeCollection returns the name of the collection without a tenant.
-func (im *tableImport) wholeCollection() string {
-	name, _, _ := api.SplitTenant(im.Collection)
-	return name
-}
-
-// planKeys decides what becomes of the rows' shard keys, and which keys the collection lacks.
-func (im *tableImport) planKeys(t *target) error {
-	exported, err := im.table.Settings()
-	if err != nil {
-		return err
-	}
-	keys := cmp.Or(exported, &table.Settings{}).Keys
-	_, tenant, ofTenant := api.SplitTenant(im.Collection)
-	keyed := t.Config.Params.ShardingMethod == api.ShardingCustom
-	switch {
-	case (ofTenant || !keyed) && len(keys) > 1 && !im.restores && !slices.Contains(im.Columns.Ignore, "shard_key"):
-		return fmt.Errorf("the export has %d shard keys, whose equal ids would replace each other in %q: "+
-			"name a new collection and add --create; --ignore shard_key imports anyway", len(keys), im.Collection)
-	case !keyed:
-		return nil
-	case ofTenant:
-		t.missingKeys, err = im.missingKeyOf(tenant, t, keys)
-		return err
-	case !im.table.ReadKeys(exported) && !im.table.Empty():
-		return fmt.Errorf("collection %q has shard keys, and the rows have no column shard_key: name one, as in --collection %s",
-			im.Collection, api.OfTenant(im.Collection, "acme"))
-	}
-	var existing []api.ShardKey
-	if t.exists {
-		existing, err = im.server.Collections().ShardKeys(im.Ctx, im.Collection)
-	}
-	t.missingKeys = slices.DeleteFunc(keys, func(k table.Key) bool { return slices.Contains(existing, k.Key) })
-	return err
-}
-
-// missingKeyOf returns the shard key to create for a tenant, if any. A restore gives the tenant the
-// key that it had in the export, even if it could use the shared one.
-func (im *tableImport) missingKeyOf(tenant string, t *target, exported []table.Key) ([]table.Key, error) {
-	_, err := im.server.Collections().Info(im.Ctx, im.Collection)
-	homeless := client.StatusOf(err) == http.StatusNotFound
-	shared := slices.IndexFunc(exported, func(k table.Key) bool { return k.Key.Name == api.SharedShardKey })
-	switch own := ownKey(exported, tenant); {
-	case own >= 0 && homeless:
-		return exported[own : own+1], nil
-	case own >= 0 && im.restores:
-		existing, err := im.server.Collections().ShardKeys(im.Ctx, im.wholeCollection())
-		if slices.ContainsFunc(api.TenantKeys(tenant), func(k api.ShardKey) bool { return slices.Contains(existing, k) }) {
-			return nil, nil
-		}
-		return exported[own : own+1], err
-	case shared >= 0 && homeless && len(tenantFields(t.Indexes))+len(tenantFields(t.present)) > 0:
-		return exported[shared : shared+1], nil
-	case homeless:
-		return []table.Key{{Key: api.ShardKey{Name: tenant}}}, nil
-	}
-	return nil, nil
-}
-
-// ownKey returns the position of a tenant's own key, or -1.
-func ownKey(keys []table.Key, tenant string) int {
-	return slices.IndexFunc(keys, func(k table.Key) bool { return slices.Contains(api.TenantKeys(tenant), k.Key) })
-}
-
-// create creates what the target lacks.
-func (im *tableImport) create(t *target) error {
-	collections, name := im.server.Collections(), im.wholeCollection()
-	if !t.exists {
-		if name != im.Collection && t.Config.Params.ShardingMethod == "" && len(tenantFields(t.Indexes)) == 0 {
-			t.Indexes = maps.Collect(maps.All(t.Indexes)) // it may be nil
-			t.Indexes[api.DefaultTenantField] = api.TenantFieldSchema()
-		}
-		if err := collections.Create(im.Ctx, name, t.Config); err != nil {
-			return err
-		}
-	}
-	for _, field := range slices.Sorted(maps.Keys(t.Indexes)) {
-		if _, err := collections.CreateFieldIndex(im.Ctx, name, field, t.Indexes[field], true); err != nil {
-			return fmt.Errorf("payload index on %q: %w", field, err)
-		}
-	}
-	for _, k := range t.missingKeys {
-		if err := collections.CreateShardKey(im.Ctx, name, api.NewShardKey{Key: k.Key, Shards: k.Shards}); err != nil {
-			return fmt.Errorf("shard key %s: %w", k.Key, err)
-		}
-	}
-	return nil
-}
-
+// storePoints imports a table with vectors.
 func (im *tableImport) storePoints() error {
 	state, err := im.openState()
 	if err != nil {
@@ -413,11 +197,14 @@ func (im *tableImport) storePoints() error {
 	if !t.exists && state.Points > 0 {
 		return fmt.Errorf("--resume: collection %q is gone; start over without --resume", im.Collection)
 	}
-	if exported, _ := im.table.Settings(); exported != nil && im.Create { // findTarget has reported the error
+
+	exported, _ := im.table.Settings() // findTarget has reported the error
+	if exported != nil && im.Create {
 		im.Ctx = im.access.unrestricted(im.Ctx) // the points were within the limits when they were written
 	} else {
 		im.Batch = min(im.Batch, batchLimit(t.Config.StrictMode))
 	}
+
 	if err := im.create(t); err != nil {
 		return err
 	}
@@ -425,25 +212,33 @@ func (im *tableImport) storePoints() error {
 		fmt.Fprintf(im.Stdout, "%s in collection %q; the export has none\n", terminal.Counted(t.points, "point"), im.Collection)
 		return nil
 	}
+
 	im.describeVectors()
 	skipped := state.Points
 	report, err := im.load(t, state)
 	if err != nil {
 		return err
 	}
+	return im.finishPoints(t, int(report.Points-skipped), report.Seconds)
+}
+
+// finishPoints prints the results of an import that has written so many points. With --wait, it
+// then waits until they are indexed.
+func (im *tableImport) finishPoints(t *target, written int, seconds float64) error {
 	readInfo := func() (api.CollectionInfo, error) { return im.server.Collections().Info(im.Ctx, im.Collection) }
 	info, err := readInfo()
 	if err != nil {
 		return fmt.Errorf("all points were written, but counting them failed: %w", err)
 	}
-	written := int(report.Points - skipped)
+
 	fmt.Fprintf(im.Stdout, "%s in collection %q; %d written in %.1f s (%.0f/s)\n", terminal.Counted(info.Points, "point"),
-		im.Collection, written, report.Seconds, float64(written)/report.Seconds)
+		im.Collection, written, seconds, float64(written)/seconds)
 	if missing := t.points + written - info.Points; missing > 0 && !im.Resume {
 		fmt.Fprintf(im.Stdout, "%s replaced a point with the same id, or had expired\n", terminal.Counted(missing, "row"))
 	}
 	im.reportRows()
 	im.noteAssumedModels(t, info.Models)
+
 	if im.Wait {
 		if err := awaitGreen(im.Ctx, im.Stderr, readInfo); err != nil {
 			return fmt.Errorf("all points were written, but not all may be indexed: %w", err)
@@ -455,24 +250,30 @@ func (im *tableImport) storePoints() error {
 	return nil
 }
 
-// blockedWaitMax is how long a wait bears the statuses grey and red. The server may free memory or
-// retry in that time, but it may also need an operator.
+// blockedWaitMax is how long awaitGreen waits while the status is grey or red. The server may free
+// memory or retry in that time, but it may also need an operator.
 const blockedWaitMax = time.Minute
 
 // awaitGreen reads the info of a collection until its status is green.
 func awaitGreen(ctx context.Context, stderr io.Writer, read func() (api.CollectionInfo, error)) error {
 	bar := terminal.NewProgress(stderr)
 	defer bar.Clear()
-	for working := time.Now(); ; {
+
+	lastWorking := time.Now()
+	for {
 		info, err := read()
 		switch {
-		case err != nil || info.Status == api.StatusGreen:
+		case err != nil:
 			return err
+		case info.Status == api.StatusGreen:
+			return nil
 		case info.Status == api.StatusYellow:
-			working = time.Now()
-		case time.Since(working) >= blockedWaitMax:
-			return fmt.Errorf("the collection stays %s: %s", info.Status, cmp.Or(info.Problem, "the server needs a higher --memory-limit"))
+			lastWorking = time.Now()
+		case time.Since(lastWorking) >= blockedWaitMax:
+			problem := cmp.Or(info.Problem, "the server needs a higher --memory-limit")
+			return fmt.Errorf("the collection stays %s: %s", info.Status, problem)
 		}
+
 		bar.Show(fmt.Sprintf("%s indexed; the collection is still %s", terminal.Counted(info.IndexedVectors, "vector"), info.Status))
 		if service.Sleep(ctx, waitPollInterval) != nil {
 			return ctx.Err()
@@ -482,11 +283,15 @@ func awaitGreen(ctx context.Context, stderr io.Writer, read func() (api.Collecti
 
 // batchLimit returns how many points a strict mode accepts in one write.
 func batchLimit(m *api.StrictMode) int {
-	unlimited := new(api.MaxBatchPoints)
-	if m == nil || m.Enabled == nil || !*m.Enabled {
-		return *unlimited
+	enabled := m != nil && m.Enabled != nil && *m.Enabled
+	if !enabled {
+		return api.MaxBatchPoints
 	}
-	return max(min(*cmp.Or(m.UpsertMaxBatchSize, unlimited), *cmp.Or(m.WriteRateLimit, unlimited)), 1)
+
+	noLimit := new(api.MaxBatchPoints)
+	bySize := *cmp.Or(m.UpsertMaxBatchSize, noLimit)
+	byRate := *cmp.Or(m.WriteRateLimit, noLimit)
+	return max(min(bySize, byRate), 1)
 }
 
 // describeVectors says which columns become vectors, because any list of numbers may pass for one.
@@ -508,39 +313,61 @@ func (im *tableImport) load(t *target, state *importState) (LoadReport, error) {
 	if state.Points > 0 {
 		fmt.Fprintf(im.Stderr, "continuing after %d points\n", state.Points)
 	}
-	skipped := state.Points
-	begin := time.Now()
+
 	bar := terminal.NewProgress(im.Stderr)
-	saved := begin
-	var saveErr error // the first error in saving the progress; the import continues without saving
-	load := Load{Client: im.server, Collection: im.Collection, Batch: im.Batch, Concurrency: im.Concurrency, Skip: skipped,
-		Acknowledged: func(n uint64) {
-			state.Points = n
-			if now := time.Now(); now.Sub(saved) >= transfer.SaveInterval && saveErr == nil {
-				saved, saveErr = now, state.save()
-				if saveErr != nil {
-					bar.Clear()
-					fmt.Fprintf(im.Stderr, "warning: the progress cannot be saved for --resume: %v\n", saveErr)
-				}
-			}
-			bar.Show(fmt.Sprintf("%s %d points, %.0f/s",
-				terminal.Bar(im.table.Share()), n, float64(n-skipped)/time.Since(begin).Seconds()))
-		}}
 	rows := &watchedReader{table: im.table, labels: t.labels}
-	load.ShardKey = func() *api.ShardKey { return rows.key }
+	load := Load{
+		Client:       im.server,
+		Collection:   im.Collection,
+		Batch:        im.Batch,
+		Concurrency:  im.Concurrency,
+		Skip:         state.Points,
+		ShardKey:     func() *api.ShardKey { return rows.key },
+		Acknowledged: im.trackProgress(state, bar),
+	}
 	report, err := load.Run(im.Ctx, rows)
 	bar.Clear()
-	if err == nil || im.restores {
+	if err == nil || im.restores { // there is nothing to resume
 		return report, errors.Join(err, state.remove())
 	}
-	if rows.points == 0 && rows.err == nil && im.table.Counts.Bad > 0 {
+
+	skippedAll := rows.points == 0 && rows.err == nil && im.table.Counts.Bad > 0
+	if skippedAll {
 		return report, fmt.Errorf("all rows are bad; %s says why", im.SkipBadRows)
 	}
-	// Then the file probably belongs to another collection, and skipping rows would skip all of them.
-	if bad, ok := errors.AsType[*table.RowError](rows.err); ok && bad.WrongSize && t.exists && im.table.Counts.Rows == 1 {
+
+	// If the first row has the wrong size, the file probably belongs to another collection, and
+	// --skip-bad-rows would skip all rows.
+	bad, isBadRow := errors.AsType[*table.RowError](rows.err)
+	firstHasWrongSize := isBadRow && bad.WrongSize && im.table.Counts.Rows == 1
+	if firstHasWrongSize && t.exists {
 		return report, fmt.Errorf("%w; nothing was written: for vectors of this size, name a new collection and add --create", err)
 	}
 	return report, explainStop(err, state, rows.err)
+}
+
+// trackProgress returns a function for Load.Acknowledged. It shows the progress, and saves it from
+// time to time. After an error in saving, the import continues without saving.
+func (im *tableImport) trackProgress(state *importState, bar *terminal.Progress) func(points uint64) {
+	skipped := state.Points
+	begin := time.Now()
+	lastSaved := begin
+	canSave := true
+
+	return func(points uint64) {
+		state.Points = points
+		if now := time.Now(); canSave && now.Sub(lastSaved) >= transfer.SaveInterval {
+			lastSaved = now
+			if err := state.save(); err != nil {
+				canSave = false
+				bar.Clear()
+				fmt.Fprintf(im.Stderr, "warning: the progress cannot be saved for --resume: %v\n", err)
+			}
+		}
+
+		perSecond := float64(points-skipped) / time.Since(begin).Seconds()
+		bar.Show(fmt.Sprintf("%s %d points, %.0f/s", terminal.Bar(im.table.Share()), points, perSecond))
+	}
 }
 
 // watchedReader remembers the shard key of a table's last row, and why the table has failed.
@@ -555,25 +382,33 @@ type watchedReader struct {
 // Next implements table.Reader.
 func (r *watchedReader) Next() (api.Point, error) {
 	row, err := r.table.NextRow()
-	if err == nil {
-		r.points, r.key = r.points+1, row.ShardKey
-		row.Point.Payload, err = r.labels.Replace(row.Point.Payload)
-	} else if !errors.Is(err, io.EOF) {
-		r.err = err
+	if err != nil {
+		if !errors.Is(err, io.EOF) {
+			r.err = err
+		}
+		return row.Point, err
 	}
+
+	r.points++
+	r.key = row.ShardKey
+	row.Point.Payload, err = r.labels.Replace(row.Point.Payload)
 	return row.Point, err
 }
 
-// explainStop saves the progress of an import that has failed. It advises --resume only if that can
-// work. A repaired file is another file, for which the progress does not count.
+// explainStop adds advice to the error of an import. If --resume can continue it, explainStop saves
+// the progress. readErr is the error of the table, or nil.
 func explainStop(err error, state *importState, readErr error) error {
 	_, badRow := errors.AsType[*table.RowError](readErr)
-	if state.Points == 0 || readErr != nil && !badRow {
+
+	// A repaired file is another file, for which the progress does not count.
+	needsRepair := readErr != nil && !badRow
+	if state.Points == 0 || needsRepair {
 		if badRow {
 			err = fmt.Errorf("%w; --skip-bad-rows FILE skips such rows", err)
 		}
 		return errors.Join(fmt.Errorf("%w (after %d points)", err, state.Points), state.remove())
 	}
+
 	if saveErr := state.save(); saveErr != nil {
 		return fmt.Errorf("%w (after %d points; the progress could not be saved: %w)", err, state.Points, saveErr)
 	}
@@ -583,11 +418,12 @@ func explainStop(err error, state *importState, readErr error) error {
 	return fmt.Errorf("%w (after %d points; run the same command with --resume to continue)", err, state.Points)
 }
 
-// reportRows mentions all that did not arrive as the user may expect.
+// reportRows mentions the rows and columns that were not stored as the user may expect.
 func (im *tableImport) reportRows() {
 	if im.restores { // it writes the points as they were
 		return
 	}
+
 	counts := im.table.Counts
 	if counts.WithoutVector > 0 {
 		fmt.Fprintf(im.Stdout, "%s without a vector: filters find such points, searches by vector do not\n",
@@ -604,46 +440,371 @@ func (im *tableImport) reportRows() {
 	}
 }
 
-// dryRun prints the mapping, and reads all rows. It fails if the import would.
-func (im *tableImport) dryRun() error {
-	columns := tabwriter.NewWriter(im.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(columns, "COLUMN\tBECOMES")
-	for _, role := range im.table.Roles() {
-		fmt.Fprintf(columns, "%s\t%s\n", terminal.Printable(role[0]), role[1])
+// findTarget returns the collection, or the settings with which --create creates it. It lets the
+// table check its rows against that collection.
+func (im *tableImport) findTarget() (*target, error) {
+	t, err := im.findCollection()
+	if err != nil {
+		return nil, err
 	}
-	if err := columns.Flush(); err != nil {
+	im.table.Params = &t.Config.Params
+
+	im.access, err = accessOf(im.Ctx, im.server)
+	if err != nil && !im.DryRun { // a dry run needs no server
+		return nil, err
+	}
+
+	_, namedTenant, _ := api.SplitTenant(im.Collection)
+	tenant := cmp.Or(namedTenant, im.access.Tenant)
+	if tenant != "" && !im.restores { // a restore has checked the name
+		im.table.Check = func(r table.Row) error { return refuseForeignDocument(r.Point, tenant) }
+	}
+	return t, im.planKeys(t)
+}
+
+// tenantRevision matches the revision in the payloads of a tenant's document.
+var tenantRevision = regexp.MustCompile(`"revision": ?"` + api.TenantRevisionPrefix + `[0-9a-f]{32}"`)
+
+// refuseForeignDocument returns an error for the points of another tenant's document. Their ids
+// derive from that tenant's name, so searches would ignore them.
+func refuseForeignDocument(p api.Point, tenant string) error {
+	if p.ID.IsUUID() && !p.ID.FreeFor(tenant) && tenantRevision.Match(p.Payload) {
+		return fmt.Errorf("it belongs to a document of another tenant, so %q would never find it: import the original files instead", tenant)
+	}
+	return nil
+}
+
+// findCollection is findTarget without the shard keys and the checks of rows.
+func (im *tableImport) findCollection() (*target, error) {
+	info, err := im.server.Collections().Info(im.Ctx, im.Collection)
+	if api.CodeOf(err) == api.CodeNoTenantKey && im.Create { // only the tenant's shard key is missing
+		info, err = im.server.Collections().Info(im.Ctx, im.wholeCollection())
+		info.Points = 0
+	}
+	if err == nil {
+		return im.existingTarget(&info)
+	}
+
+	offline := client.StatusOf(err) == 0 && im.DryRun && im.Ctx.Err() == nil
+	switch {
+	case offline:
+		im.noteNotCompared(err)
+	case client.StatusOf(err) != http.StatusNotFound:
+		return nil, err
+	case !im.Create && !im.DryRun:
+		return nil, fmt.Errorf("%w; --create creates it", err)
+	}
+
+	exported, err := im.table.Settings()
+	if err != nil {
+		return nil, err
+	}
+	if exported == nil {
+		return im.targetFromColumns()
+	}
+
+	t, err := im.targetFromExport(exported)
+	if err != nil || offline {
+		return t, err
+	}
+	return t, im.noteAbsentModels(t)
+}
+
+// existingTarget returns the target for a collection that exists.
+func (im *tableImport) existingTarget(info *api.CollectionInfo) (*target, error) {
+	t := &target{
+		Settings: table.Settings{Config: info.Config},
+		exists:   true,
+		points:   info.Points,
+		present:  indexesOf(info),
+	}
+	if err := im.checkDistance(t); err != nil {
+		return nil, err
+	}
+
+	if im.Create {
+		t.Indexes = im.missingIndexes(t)
+	}
+	return t, im.checkModels(t)
+}
+
+// targetFromExport returns the target for a new collection with the settings of an export.
+func (im *tableImport) targetFromExport(exported *table.Settings) (*target, error) {
+	// The target may be a single server. Its operator decides how many copies there are.
+	exported.Config.Params.ReplicationFactor = 1
+	exported.Config.Params.WriteConsistencyFactor = 1
+	if !im.IgnoreModel {
+		if err := exported.Config.SetModels(exported.Models); err != nil {
+			return nil, fmt.Errorf("the settings of %s: %w", im.Files[0], err)
+		}
+	}
+
+	t := &target{Settings: *exported}
+	return t, im.checkDistance(t)
+}
+
+// targetFromColumns returns the target for a new collection with the vectors that the table has.
+func (im *tableImport) targetFromColumns() (*target, error) {
+	distance, err := im.distance()
+	if err != nil {
+		return nil, err
+	}
+	config, err := im.table.Config(distance)
+	if err != nil {
+		return nil, err
+	}
+	return &target{Settings: table.Settings{Config: config}}, nil
+}
+
+// noteNotCompared says that a dry run continues without the server.
+func (im *tableImport) noteNotCompared(cause error) {
+	fmt.Fprintf(im.Stderr, "the rows are not compared with the collection: %v\n", cause)
+}
+
+// missingIndexes returns the payload indexes of an export that an existing collection lacks.
+// Memories and documents need theirs. The collection keeps its own way to tell tenants apart.
+func (im *tableImport) missingIndexes(t *target) map[string]api.FieldSchema {
+	exported, _ := im.table.Settings() // planKeys reports the error
+	if exported == nil {
+		return nil
+	}
+
+	missing := maps.Clone(exported.Indexes)
+	for _, field := range tenantFields(exported.Indexes) {
+		delete(missing, field)
+	}
+	for field := range t.present {
+		delete(missing, field)
+	}
+	return missing
+}
+
+// distance returns the distance of --distance, or the default.
+func (im *tableImport) distance() (api.Distance, error) {
+	if im.Distance == "" {
+		return api.Cosine, nil
+	}
+	distance, err := ParseDistance(im.Distance)
+	if err != nil {
+		return 0, fmt.Errorf("--distance: %w", err)
+	}
+	return distance, nil
+}
+
+// checkDistance returns an error if the user has given a distance that the target does not have.
+func (im *tableImport) checkDistance(t *target) error {
+	if im.Distance == "" {
+		return nil
+	}
+	distance, err := im.distance()
+	if err != nil {
 		return err
 	}
-	if !im.table.HasTexts() {
-		t, err := im.findTarget()
+
+	for _, v := range t.Config.Params.Vectors {
+		if v.Distance != distance {
+			return fmt.Errorf("--distance is %v, collection %q has %v", distance, im.Collection, v.Distance)
+		}
+	}
+	return nil
+}
+
+// checkNumbers keeps numbered rows from replacing the points of another file.
+func (im *tableImport) checkNumbers(t *target) error {
+	userHasDecided := im.FirstID != nil || im.Resume
+	if !im.table.Numbered() || userHasDecided || t.points == 0 {
+		return nil
+	}
+	last, found, err := lastNumber(im.Ctx, im.server, im.Collection)
+	if err != nil || !found {
+		return err
+	}
+
+	state, err := im.newState()
+	resumable := err == nil && state.resume() == nil
+	if resumable {
+		return fmt.Errorf("an import of %s was interrupted: add --resume to continue it, or --first-id 0 to start over", im.Files[0])
+	}
+	return fmt.Errorf("the rows have no ids, and collection %q has points with numbers up to %d: "+
+		"--first-id %d adds the rows, and --first-id 0 replaces points", im.Collection, last, last+1)
+}
+
+// lastNumber returns the largest id that is a number. A scroll only ascends, so it bisects.
+func lastNumber(ctx context.Context, server *client.Client, collection string) (last uint64, found bool, err error) {
+	low, high := uint64(0), uint64(math.MaxUint64) // a number above last can only be in this range
+	for low <= high {
+		middle := low + (high-low)/2
+		id, err := firstIDFrom(ctx, server, collection, nil, middle)
+		if err != nil {
+			return 0, false, err
+		}
+
+		if id == nil || id.IsUUID() { // there is no number from middle on
+			if middle == 0 {
+				return 0, false, nil
+			}
+			high = middle - 1
+			continue
+		}
+
+		last = id.Number()
+		found = true
+		if last == math.MaxUint64 {
+			break
+		}
+		low = last + 1
+	}
+	return last, found, nil
+}
+
+// firstIDFrom returns the first id from a number on, or nil. UUIDs come after all numbers.
+func firstIDFrom(ctx context.Context, server *client.Client, collection string, f *api.Filter, number uint64) (*api.PointID, error) {
+	request := api.ScrollRequest{Filter: f, Offset: new(api.NumberID(number)), Limit: 1}
+	page, err := server.Points().Scroll(ctx, collection, request)
+	if err != nil || len(page.Points) == 0 {
+		return nil, err
+	}
+	return &page.Points[0].ID, nil
+}
+
+// wholeCollection returns the name of the collection without a tenant.
+func (im *tableImport) wholeCollection() string {
+	name, _, _ := api.SplitTenant(im.Collection)
+	return name
+}
+
+// planKeys decides what becomes of the rows' shard keys, and which keys the collection lacks.
+func (im *tableImport) planKeys(t *target) error {
+	exported, err := im.table.Settings()
+	if err != nil {
+		return err
+	}
+	var keys []table.Key
+	if exported != nil {
+		keys = exported.Keys
+	}
+
+	_, tenant, ofTenant := api.SplitTenant(im.Collection)
+	keyed := t.Config.Params.ShardingMethod == api.ShardingCustom
+	mergesKeys := len(keys) > 1 && (ofTenant || !keyed)
+	mayMerge := im.restores || slices.Contains(im.Columns.Ignore, "shard_key")
+	if mergesKeys && !mayMerge {
+		return fmt.Errorf("the export has %d shard keys, whose equal ids would replace each other in %q: "+
+			"name a new collection and add --create; --ignore shard_key imports anyway", len(keys), im.Collection)
+	}
+
+	if !keyed {
+		return nil
+	}
+	if ofTenant {
+		t.missingKeys, err = im.missingKeyOf(tenant, t, keys)
+		return err
+	}
+
+	rowsHaveKeys := im.table.ReadKeys(exported)
+	if !rowsHaveKeys && !im.table.Empty() {
+		return fmt.Errorf("collection %q has shard keys, and the rows have no column shard_key: name one, as in --collection %s",
+			im.Collection, api.OfTenant(im.Collection, "acme"))
+	}
+
+	var existing []api.ShardKey
+	if t.exists {
+		existing, err = im.server.Collections().ShardKeys(im.Ctx, im.Collection)
 		if err != nil {
 			return err
 		}
-		if err := im.checkNumbers(t); err != nil {
+	}
+	t.missingKeys = slices.DeleteFunc(keys, func(k table.Key) bool { return slices.Contains(existing, k.Key) })
+	return nil
+}
+
+// missingKeyOf returns the shard key to create for a tenant, if any.
+func (im *tableImport) missingKeyOf(tenant string, t *target, exported []table.Key) ([]table.Key, error) {
+	_, err := im.server.Collections().Info(im.Ctx, im.Collection)
+	needsKey := client.StatusOf(err) == http.StatusNotFound // it has no key, and cannot use a shared one
+	own := ownKey(exported, tenant)
+
+	if needsKey {
+		if own >= 0 {
+			return exported[own : own+1], nil
+		}
+
+		shared := slices.IndexFunc(exported, func(k table.Key) bool { return k.Key.Name == api.SharedShardKey })
+		hasTenantField := len(tenantFields(t.Indexes)) > 0 || len(tenantFields(t.present)) > 0
+		if shared >= 0 && hasTenantField {
+			return exported[shared : shared+1], nil
+		}
+		return []table.Key{{Key: api.ShardKey{Name: tenant}}}, nil
+	}
+
+	// A restore gives the tenant the key that it had in the export, even if it could use the shared
+	// one.
+	if own < 0 || !im.restores {
+		return nil, nil
+	}
+	existing, err := im.server.Collections().ShardKeys(im.Ctx, im.wholeCollection())
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range api.TenantKeys(tenant) {
+		if slices.Contains(existing, key) {
+			return nil, nil
+		}
+	}
+	return exported[own : own+1], nil
+}
+
+// ownKey returns the position of a tenant's own key, or -1.
+func ownKey(keys []table.Key, tenant string) int {
+	return slices.IndexFunc(keys, func(k table.Key) bool { return slices.Contains(api.TenantKeys(tenant), k.Key) })
+}
+
+// create creates what the target lacks.
+func (im *tableImport) create(t *target) error {
+	collections := im.server.Collections()
+	name := im.wholeCollection()
+
+	if !t.exists {
+		forTenant := name != im.Collection
+		separatesTenants := t.Config.Params.ShardingMethod != "" || len(tenantFields(t.Indexes)) > 0
+		if forTenant && !separatesTenants {
+			t.Indexes = maps.Collect(maps.All(t.Indexes)) // unlike maps.Clone, this never returns nil
+			t.Indexes[api.DefaultTenantField] = api.TenantFieldSchema()
+		}
+		if err := collections.Create(im.Ctx, name, t.Config); err != nil {
 			return err
 		}
-		im.describe(t)
-	} else if err := im.checkSources(); im.unreachable(err) {
-		fmt.Fprintf(im.Stderr, "the rows are not compared with the collection: %v\n", err)
-	} else if err != nil {
+	}
+
+	for _, field := range slices.Sorted(maps.Keys(t.Indexes)) {
+		if _, err := collections.CreateFieldIndex(im.Ctx, name, field, t.Indexes[field], true); err != nil {
+			return fmt.Errorf("payload index on %q: %w", field, err)
+		}
+	}
+	for _, k := range t.missingKeys {
+		if err := collections.CreateShardKey(im.Ctx, name, api.NewShardKey{Key: k.Key, Shards: k.Shards}); err != nil {
+			return fmt.Errorf("shard key %s: %w", k.Key, err)
+		}
+	}
+	return nil
+}
+
+// dryRun prints the mapping, and reads all rows. It fails if the import would.
+func (im *tableImport) dryRun() error {
+	if err := im.describeColumns(); err != nil {
 		return err
 	}
-	im.table.Skip = func(e *table.RowError) error {
-		if im.table.Counts.Bad <= dryRunErrorsMax {
-			fmt.Fprintln(im.Stderr, e)
-		}
-		return im.Ctx.Err()
+	if err := im.compareWithCollection(); err != nil {
+		return err
 	}
-	for im.Ctx.Err() == nil {
-		if _, err := im.table.NextRow(); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return err
-		}
+	if err := im.readAllRows(); err != nil {
+		return err
 	}
+
 	counts := im.table.Counts
 	fmt.Fprintf(im.Stdout, "%s, %d of them bad; nothing was written\n", terminal.Counted(int(counts.Rows), "row"), counts.Bad)
 	im.reportRows()
+
 	switch {
 	case im.Ctx.Err() != nil:
 		return im.Ctx.Err()
@@ -657,15 +818,72 @@ func (im *tableImport) dryRun() error {
 	return nil
 }
 
-func (im *tableImport) describe(t *target) {
+// describeColumns prints what becomes of each column.
+func (im *tableImport) describeColumns() error {
+	columns := tabwriter.NewWriter(im.Stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(columns, "COLUMN\tBECOMES")
+	for _, role := range im.table.Roles() {
+		fmt.Fprintf(columns, "%s\t%s\n", terminal.Printable(role[0]), role[1])
+	}
+	return columns.Flush()
+}
+
+// compareWithCollection makes the checks of a dry run that involve the collection.
+func (im *tableImport) compareWithCollection() error {
+	if im.table.HasTexts() {
+		err := im.checkSources()
+		if im.unreachable(err) {
+			im.noteNotCompared(err)
+			return nil
+		}
+		return err
+	}
+
+	t, err := im.findTarget()
+	if err != nil {
+		return err
+	}
+	if err := im.checkNumbers(t); err != nil {
+		return err
+	}
+	im.describeTarget(t)
+	return nil
+}
+
+// readAllRows reads the table for a dry run, and prints the first bad rows. It stops early if the
+// import is canceled.
+func (im *tableImport) readAllRows() error {
+	im.table.Skip = func(e *table.RowError) error {
+		if im.table.Counts.Bad <= dryRunErrorsMax {
+			fmt.Fprintln(im.Stderr, e)
+		}
+		return im.Ctx.Err()
+	}
+
+	for im.Ctx.Err() == nil {
+		_, err := im.table.NextRow()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// describeTarget prints the vectors that the collection has or would get.
+func (im *tableImport) describeTarget(t *target) {
 	if t.exists {
 		fmt.Fprintf(im.Stdout, "\ncollection %q has %s, and\n", im.Collection, terminal.Counted(t.points, "point"))
 	} else {
 		fmt.Fprintf(im.Stdout, "\n--create gives collection %q\n", im.Collection)
 	}
+
 	params := &t.Config.Params
 	for _, name := range slices.Sorted(maps.Keys(params.Vectors)) {
-		v, kind := params.Vectors[name], api.DenseVector
+		v := params.Vectors[name]
+		kind := api.DenseVector
 		if v.Multi != nil {
 			kind = api.MultiVector
 		}
