@@ -68,9 +68,14 @@ func withChanges[T any](settings T, changes json.RawMessage) (changed T, err err
 		return settings, nil
 	}
 	old, err := json.Marshal(settings)
-	if err == nil {
-		err = cmp.Or(json.Unmarshal(old, &changed), json.Unmarshal(changes, &changed))
+	if err != nil {
+		return changed, err
 	}
+	if err := json.Unmarshal(old, &changed); err != nil {
+		return changed, err
+	}
+
+	err = json.Unmarshal(changes, &changed)
 	return changed, err
 }
 

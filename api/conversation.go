@@ -69,8 +69,10 @@ func (c *Conversation) Check() error {
 			return err
 		}
 	}
-	_, err := ParseTimeZone(c.TimeZone)
-	return cmp.Or(err, c.Scope.Check(), CheckRange("number of messages", len(c.Messages), 0, MaxConversationMessages),
+	if _, err := ParseTimeZone(c.TimeZone); err != nil {
+		return err
+	}
+	return cmp.Or(c.Scope.Check(), CheckRange("number of messages", len(c.Messages), 0, MaxConversationMessages),
 		CheckRange("size of instructions", len(c.Instructions), 0, MaxInstructionsBytes),
 		CheckRange("wait_ms", int(c.WaitMS), 0, MaxRememberWaitMillis))
 }
@@ -110,8 +112,10 @@ func (q *RecallQuery) Check() error {
 	if q.Text == "" && (q.Documents != "" || q.MinScore != nil) {
 		return Errorf(KindUnprocessable, "text: is needed for documents and min_score")
 	}
-	_, err := ParseTimeZone(q.TimeZone)
-	return cmp.Or(err, q.Scope.Check(), CheckRange("size of text", len(q.Text), 0, MaxDocumentBytes),
+	if _, err := ParseTimeZone(q.TimeZone); err != nil {
+		return err
+	}
+	return cmp.Or(q.Scope.Check(), CheckRange("size of text", len(q.Text), 0, MaxDocumentBytes),
 		CheckRange("tokens", cmp.Or(q.Tokens, DefaultRecallTokens), MinRecallTokens, MaxRecallTokens))
 }
 

@@ -2,7 +2,6 @@ package api
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -276,10 +275,17 @@ func readMinShould(d *json.Decoder) (*MinShould, error) {
 		}
 		return f.read(d, key)
 	})
-	if err == nil && !given {
-		err = Errorf(KindInvalid, "%s: conditions is missing", what)
+	if err != nil {
+		return m, err
 	}
-	return m, cmp.Or(err, f.only(what, "min_count"), required(f, what, "min_count", "an integer", &m.Count))
+
+	if !given {
+		return m, Errorf(KindInvalid, "%s: conditions is missing", what)
+	}
+	if err := f.only(what, "min_count"); err != nil {
+		return m, err
+	}
+	return m, required(f, what, "min_count", "an integer", &m.Count)
 }
 
 // filterJSON is the JSON form of a filter.
@@ -348,7 +354,10 @@ func (c *Condition) read(d *json.Decoder) error {
 	for i := range conditionKinds {
 		kind := &conditionKinds[i]
 		if _, ok := f[kind.key]; ok {
-			return cmp.Or(f.only(inCondition, kind.key), kind.read(c, f))
+			if err := f.only(inCondition, kind.key); err != nil {
+				return err
+			}
+			return kind.read(c, f)
 		}
 	}
 	known := slices.Clone(filterKeys)

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"encoding/json"
 )
 
@@ -52,7 +51,14 @@ func readNested(d *json.Decoder) (*Nested, error) {
 		n.Filter = &Filter{}
 		return n.Filter.read(d)
 	})
-	return n, cmp.Or(err, f.only(what, "key"), required(f, what, "key", "a payload path", &n.Key))
+	if err != nil {
+		return n, err
+	}
+
+	if err := f.only(what, "key"); err != nil {
+		return n, err
+	}
+	return n, required(f, what, "key", "a payload path", &n.Key)
 }
 
 // MarshalJSON implements json.Marshaler.

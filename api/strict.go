@@ -69,16 +69,26 @@ func (m *StrictMode) check() error {
 		checkLeast("max_payload_index_count", m.MaxPayloadIndexCount, 0),
 		checkLeast("search_max_oversampling", m.SearchMaxOversampling, 0),
 	)
+	if err != nil {
+		return err
+	}
+
 	if p := m.MaxResidentMemoryPercent; p != nil {
-		err = cmp.Or(err, checkRanges(strictField, rangeCheck{"max_resident_memory_percent", *p, 1, 100}))
+		if err := checkRanges(strictField, rangeCheck{"max_resident_memory_percent", *p, 1, 100}); err != nil {
+			return err
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Multivector)) {
-		err = cmp.Or(err, checkLeast("multivector_config."+name+".max_vectors", m.Multivector[name].MaxVectors, 1))
+		if err := checkLeast("multivector_config."+name+".max_vectors", m.Multivector[name].MaxVectors, 1); err != nil {
+			return err
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Sparse)) {
-		err = cmp.Or(err, checkLeast("sparse_config."+name+".max_length", m.Sparse[name].MaxLength, 1))
+		if err := checkLeast("sparse_config."+name+".max_length", m.Sparse[name].MaxLength, 1); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 const strictField = "strict_mode_config."

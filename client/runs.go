@@ -27,7 +27,10 @@ func (c tasks) Steps(ctx context.Context, id api.TaskID, l api.StepList) (steps 
 }
 
 func (c tasks) Send(ctx context.Context, id api.TaskID, m api.TaskMessage) (task api.Task, err error) {
-	if err := cmp.Or(arguments.Accept(&m), m.Check()); err != nil {
+	if err := arguments.Accept(&m); err != nil {
+		return task, err
+	}
+	if err := m.Check(); err != nil {
 		return task, err
 	}
 	m.IdempotencyKey = cmp.Or(m.IdempotencyKey, rand.Text()) // makes it safe to repeat the request

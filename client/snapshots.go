@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -55,7 +54,10 @@ func (c snapshots) Delete(ctx context.Context, collection, name string) error {
 }
 
 func (c snapshots) Recover(ctx context.Context, collection string, source api.SnapshotSource) error {
-	if err := cmp.Or(api.CheckCollectionName(collection), arguments.Accept(&source)); err != nil {
+	if err := api.CheckCollectionName(collection); err != nil {
+		return err
+	}
+	if err := arguments.Accept(&source); err != nil {
 		return err
 	}
 	return c.changeOnce(ctx, http.MethodPut, snapshotsPath(collection, "/recover"), rest.SnapshotSourceOf(source), nil)

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -153,7 +152,10 @@ func (c tasks) callTasks(ctx context.Context, path string, body any, n int) ([]a
 }
 
 func (c tasks) GiveInput(ctx context.Context, id api.TaskID, a api.Answer) (task api.Task, err error) {
-	if err := cmp.Or(arguments.Accept(&a), a.Check()); err != nil {
+	if err := arguments.Accept(&a); err != nil {
+		return task, err
+	}
+	if err := a.Check(); err != nil {
 		return task, err
 	}
 	err = c.changeOnce(ctx, http.MethodPost, taskPath(id, "/input"), a, &task)

@@ -229,7 +229,10 @@ func serve(s protocolServer, l *listener, secure *tls.Config) error {
 	} else {
 		err = s.Serve(l.Listener)
 	}
-	return fmt.Errorf("serve %s: %w", l.Addr(), cmp.Or(err, errors.New("the listener closed")))
+	if err == nil {
+		err = errors.New("the listener closed")
+	}
+	return fmt.Errorf("serve %s: %w", l.Addr(), err)
 }
 
 // Node returns the daemon's node.

@@ -234,7 +234,12 @@ func (b *budget) NoMemory() error {
 }
 
 // Refusal returns why writes that add data are refused, or nil if they are accepted.
-func (b *budget) Refusal() error { return cmp.Or(b.NoDisk(), b.NoMemory()) }
+func (b *budget) Refusal() error {
+	if err := b.NoDisk(); err != nil {
+		return err
+	}
+	return b.NoMemory()
+}
 
 // AdmitDisk returns the error of NoDisk for a write, and counts it.
 func (b *budget) AdmitDisk() error {

@@ -53,7 +53,10 @@ func (db *DB) CopyTo(ctx context.Context, number, first uint32, to []CopyTarget,
 		return err
 	}
 	c := reshard.NewCopier(number, to, sources)
-	if err := cmp.Or(c.Begin(ctx), barrier()); err != nil {
+	if err := c.Begin(ctx); err != nil {
+		return err
+	}
+	if err := barrier(); err != nil {
 		return err
 	}
 	sealed := uint32(0) // the last step for which all accepted writes were awaited

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -220,7 +219,10 @@ func (co *Coordinator) SearchDocuments(ctx context.Context, name string, q api.D
 // ReadDocument returns the text of a document, or of a part of it.
 func (co *Coordinator) ReadDocument(ctx context.Context, name string, r api.DocumentRange) (text api.DocumentText, err error) {
 	s, err := co.documentsOf(name)
-	if err = cmp.Or(err, r.Check()); err != nil {
+	if err != nil {
+		return text, err
+	}
+	if err := r.Check(); err != nil {
 		return text, err
 	}
 	return s.Read(ctx, r)

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	runtimemetrics "runtime/metrics"
 	"slices"
 	"sync"
@@ -61,7 +60,11 @@ func (p *Process) Memory() int64 {
 
 // Refusal returns why writes that add data are refused, or nil if they are accepted.
 func (p *Process) Refusal() (err error) {
-	p.each(func(db *DB) { err = cmp.Or(err, db.budget.Refusal()) })
+	p.each(func(db *DB) {
+		if err == nil {
+			err = db.budget.Refusal()
+		}
+	})
 	return err
 }
 

@@ -19,7 +19,10 @@ type proposer struct {
 
 // Propose implements Log.
 func (p *proposer) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
-	if err := cmp.Or(requireVersion(p.version.active(), uint32(command[0])), p.budget.admitCommand(commands.Kind(command[1]))); err != nil {
+	if err := requireVersion(p.version.active(), uint32(command[0])); err != nil {
+		return logentry.Result{}, err
+	}
+	if err := p.budget.admitCommand(commands.Kind(command[1])); err != nil {
 		return logentry.Result{}, err
 	}
 	return p.Log.Propose(ctx, group, command)

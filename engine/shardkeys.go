@@ -67,8 +67,12 @@ func (co *Coordinator) CreateShardKey(ctx context.Context, name string, k api.Ne
 // checkNewKey returns an error if a collection cannot get a key with these settings.
 func checkNewKey(col *catalog.Collection, k api.NewShardKey) error {
 	if k.Key.Name != "" {
-		if plain, err := api.NamedShardKey(k.Key.Name); err != nil || plain != k.Key {
-			return cmp.Or(err, api.Errorf(api.KindInvalid, "shard_key: has both a name and a number"))
+		plain, err := api.NamedShardKey(k.Key.Name)
+		if err != nil {
+			return err
+		}
+		if plain != k.Key {
+			return api.Errorf(api.KindInvalid, "shard_key: has both a name and a number")
 		}
 	}
 	if k.Shards < 0 || k.Shards > api.MaxShards {

@@ -174,7 +174,9 @@ func (db *DB) admitRecovery(name string) error {
 	case db.replicated && name == "":
 		return api.Errorf(api.KindUnsupported, "a cluster recovers one collection at a time")
 	case !db.replicated && err == nil:
-		return cmp.Or(c.Undivided("snapshot"), db.budget.Admit())
+		if err := c.Undivided("snapshot"); err != nil {
+			return err
+		}
 	}
 	return db.budget.Admit()
 }

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 
@@ -54,7 +53,10 @@ func (co *Coordinator) CreateTeam(ctx context.Context, name string, copies int) 
 			"teams are placed on the nodes of a cluster, and this server is not in one")
 	}
 	nodes, err := co.fanout.shards.PlaceTeam(name, copies)
-	if err = cmp.Or(err, co.db.AdmitDisk()); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := co.db.AdmitDisk(); err != nil {
 		return err
 	}
 	err = proposeCatalog(ctx, co.db, commands.KindPutTeam, putTeam{Name: name, Nodes: nodes})

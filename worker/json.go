@@ -103,13 +103,17 @@ func compareFields(stored any, t reflect.Type) (err error) {
 	switch t.Kind() {
 	case reflect.Slice, reflect.Array, reflect.Map:
 		for _, item := range slices.AppendSeq(items, maps.Values(object)) {
-			err = cmp.Or(err, compareFields(item, t.Elem()))
+			if err := compareFields(item, t.Elem()); err != nil {
+				return err
+			}
 		}
 	case reflect.Struct:
 		missing, unknown := jsonFields(t), []string(nil)
 		for _, name := range slices.Sorted(maps.Keys(object)) {
 			if field, ok := missing[strings.ToLower(name)]; ok {
-				err = cmp.Or(err, compareFields(object[name], field.Type))
+				if err == nil {
+					err = compareFields(object[name], field.Type)
+				}
 				delete(missing, strings.ToLower(name))
 			} else {
 				unknown = append(unknown, name)

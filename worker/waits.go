@@ -227,15 +227,21 @@ func (t *task) openMember(ctx context.Context, race string, w *Wait) (*api.Step,
 		return &api.Step{Name: w.Child.Name}, nil
 	}
 	var n api.NewStep
-	var err error
 	if w.Question != nil {
-		n, err = newQuestion(w.Question, w.Choices)
+		question, err := newQuestion(w.Question, w.Choices)
+		if err != nil {
+			return nil, &Fail{Code: codeInvalidStep, Err: err}
+		}
+		n = question
 	}
-	n.Name, n.Topic, n.SleepMS = race+"/"+w.Key, w.Topic, millis(w.Sleep)
+
+	n.Name = race + "/" + w.Key
+	n.Topic = w.Topic
+	n.SleepMS = millis(w.Sleep)
 	if n.Kind() == api.StepFunction { // a time that is over already
 		n.SleepMS = 1
 	}
-	if err = cmp.Or(err, n.Check()); err != nil {
+	if err := n.Check(); err != nil {
 		return nil, &Fail{Code: codeInvalidStep, Err: err}
 	}
 	return t.open(ctx, n, len(n.Question))

@@ -297,7 +297,10 @@ func (w *Worker) takeTasks(ctx, life context.Context, running *sync.WaitGroup) e
 				return fmt.Errorf("lease tasks: %w", err)
 			}
 			failures++
-			if err := cmp.Or(service.Sleep(ctx, backoff.After(failures)), w.register(ctx, false)); err != nil {
+			if err := service.Sleep(ctx, backoff.After(failures)); err != nil {
+				return err
+			}
+			if err := w.register(ctx, false); err != nil {
 				return err
 			}
 			continue

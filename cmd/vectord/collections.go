@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -141,9 +140,12 @@ func (c *collectionsCreateCmd) config(s *session, server *client.Client) (config
 	}
 	if c.Dim == nil {
 		models, err := server.Collections().TextModels(s.Ctx)
+		if err != nil {
+			return config, err
+		}
 		model, ok := api.DefaultModel(models)
 		if !ok {
-			return config, cmp.Or(err, errors.New("the server has no model for texts: give --dim"))
+			return config, errors.New("the server has no model for texts: give --dim")
 		}
 		c.Dim = &model.Size
 	}

@@ -152,29 +152,52 @@ func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
 // startStoring lets another process store the message of an event, so that it is not lost if the
 // hook's time runs out or its host kills it. await returns that process's error.
 func (c *mcpHookCmd) startStoring(event *assistant.Event) (await func() error) {
-	in, errIn := nameless()
-	out, errOut := nameless()
-	flags, err := c.args()
-	var ended <-chan struct{}
-	if err = cmp.Or(err, errIn, errOut, json.NewEncoder(io.NewOffsetWriter(in, 0)).Encode(event)); err == nil {
-		environ := environWithoutSettings() // a flag may have overridden them
-		if c.APIKeyFile == "" {
-			environ = append(environ, "VECTORD_API_KEY="+c.APIKey) // arguments are public
-		}
-		ended, err = local.Detach(&exec.Cmd{Args: append([]string{"mcp", "hook", "--store"}, flags...), Env: environ, Stdin: in, Stderr: out})
+	ended, stderr, err := c.startStoringProcess(event)
+	if err != nil {
+		return func() error { return fmt.Errorf("store the message: %w", err) }
 	}
+
 	return func() error {
-		defer in.Close()
-		defer out.Close()
-		if err != nil {
-			return fmt.Errorf("store the message: %w", err)
-		}
+		defer stderr.Close()
 		<-ended
-		if text, _ := io.ReadAll(io.NewSectionReader(out, 0, 4096)); len(text) > 0 {
+		if text, _ := io.ReadAll(io.NewSectionReader(stderr, 0, 4096)); len(text) > 0 {
 			return fmt.Errorf("store the message: %s", text)
 		}
 		return nil
 	}
+}
+
+// startStoringProcess starts the process of startStoring. The caller must close stderr, the file
+// that gets the errors of that process.
+func (c *mcpHookCmd) startStoringProcess(event *assistant.Event) (ended <-chan struct{}, stderr *os.File, err error) {
+	flags, err := c.args()
+	if err != nil {
+		return nil, nil, err
+	}
+	environ := environWithoutSettings() // a flag may have overridden them
+	if c.APIKeyFile == "" {
+		environ = append(environ, "VECTORD_API_KEY="+c.APIKey) // arguments are public
+	}
+
+	stdin, err := nameless()
+	if err != nil {
+		return nil, nil, err
+	}
+	defer stdin.Close() // the process has a descriptor of its own
+	if err := json.NewEncoder(io.NewOffsetWriter(stdin, 0)).Encode(event); err != nil {
+		return nil, nil, err
+	}
+
+	stderr, err = nameless()
+	if err != nil {
+		return nil, nil, err
+	}
+	args := append([]string{"mcp", "hook", "--store"}, flags...)
+	ended, err = local.Detach(&exec.Cmd{Args: args, Env: environ, Stdin: stdin, Stderr: stderr})
+	if err != nil {
+		return nil, nil, errors.Join(err, stderr.Close())
+	}
+	return ended, stderr, nil
 }
 
 // nameless returns a temporary file that vanishes when it is closed.

@@ -177,13 +177,26 @@ func (c *mcpConfigCmd) Run(s *session) error {
 	if c.APIKey != "" && c.URL != "" {
 		return errors.New("hosts do not pass the API key to hooks and servers: put it into a file, and give --api-key-file")
 	}
-	server, unreachable := c.client(1)
-	_, invalid := c.setup(".")
-	flags, err := c.args()
-	program, missing := os.Executable()
-	if err := cmp.Or(unreachable, invalid, err, missing, c.check()); err != nil {
+
+	server, err := c.client(1)
+	if err != nil {
 		return err
 	}
+	if _, err := c.setup("."); err != nil {
+		return err
+	}
+	flags, err := c.args()
+	if err != nil {
+		return err
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	if err := c.check(); err != nil {
+		return err
+	}
+
 	commands := assistant.Commands{Server: append([]string{program, "mcp"}, flags...),
 		Hook: slices.Concat([]string{program, "mcp", "hook"}, flags, c.hookArgs()), Remember: c.Remember}
 	if c.Tools != "" {

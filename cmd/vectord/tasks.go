@@ -176,7 +176,13 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 	if brief.Error != task.Error {
 		fmt.Fprintf(s.Stdout, "\nTraceback:\n%s\n", terminal.Printable(task.Error.Traceback))
 	}
-	if err := cmp.Or(c.showAttempts(s, task.Attempts), c.showSteps(s, server, &task), c.showLog(s, server)); err != nil {
+	if err := c.showAttempts(s, task.Attempts); err != nil {
+		return err
+	}
+	if err := c.showSteps(s, server, &task); err != nil {
+		return err
+	}
+	if err := c.showLog(s, server); err != nil {
 		return err
 	}
 	decisions, err := server.Tasks().Decisions(s.Ctx, c.Task)
@@ -256,7 +262,10 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 		}
 		page.After = next
 		if next == 0 {
-			return cmp.Or(list.end(""), c.showAnswers(s, server, answered))
+			if err := list.end(""); err != nil {
+				return err
+			}
+			return c.showAnswers(s, server, answered)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package folder
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -120,8 +119,10 @@ func newRules(top string) (ignoreRules, error) {
 		}
 		r.ignoreCase = config.ignoreCase
 		// Later patterns override earlier ones.
-		err = cmp.Or(r.add(resolve(top, config.excludesFile)), r.add(filepath.Join(commonDir, "info", "exclude")))
-		if err != nil {
+		if err := r.add(resolve(top, config.excludesFile)); err != nil {
+			return r, err
+		}
+		if err := r.add(filepath.Join(commonDir, "info", "exclude")); err != nil {
 			return r, err
 		}
 	}

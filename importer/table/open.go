@@ -122,8 +122,12 @@ func Open(paths []string, o Options) (*Table, error) {
 	case len(s.columns) == 0 && s.unreadable != nil:
 		return nil, s.unreadable
 	case len(s.columns) == 0:
-		if settings, err := t.Settings(); settings == nil {
-			return nil, cmp.Or(err, fmt.Errorf("%s: %w", paths[0], errEmpty))
+		settings, err := t.Settings()
+		if err != nil {
+			return nil, err
+		}
+		if settings == nil {
+			return nil, fmt.Errorf("%s: %w", paths[0], errEmpty)
 		}
 		t.mapping = pointsMapping()
 		return t, nil

@@ -1,7 +1,6 @@
 package hnsw
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -464,7 +463,7 @@ func readCodeFile(store CodeStore, file codeFile, sections []section, into func(
 	if err != nil {
 		return fmt.Errorf("code file %016x: %w", file.id, err)
 	}
-	defer func() { err = cmp.Or(err, f.Close()) }()
+	defer func() { err = errors.Join(err, f.Close()) }()
 	sum := uint32(0)
 	for _, s := range sections {
 		for at := 0; at < len(s.memory); at += fileAlign {

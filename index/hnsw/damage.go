@@ -1,7 +1,6 @@
 package hnsw
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -72,7 +71,10 @@ func (g *Graph) guard(f func() error) (err error) {
 			panic(p)
 		}
 	}()
-	return cmp.Or(f(), g.Err())
+	if err := f(); err != nil {
+		return err
+	}
+	return g.Err()
 }
 
 // A node's checksum has sketchSumMask for its sketch, and the other bits for its code. So a search

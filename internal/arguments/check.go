@@ -30,7 +30,10 @@ func check(part any) error {
 		if isEmpty(p.Vector) {
 			return rest.ErrEmptyVector
 		}
-		return cmp.Or(checkExpiry(p.Expires), rest.RoundToSeconds("TTL", &p.TTL))
+		if err := checkExpiry(p.Expires); err != nil {
+			return err
+		}
+		return rest.RoundToSeconds("TTL", &p.TTL)
 	case *api.MemoryQuery:
 		return rest.RoundToSeconds("HalfLife", &p.HalfLife)
 	case *api.Condition:

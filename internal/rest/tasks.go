@@ -316,9 +316,12 @@ func ReadRoute(body []byte) (api.RouteRequest, error) {
 		api.RouteRequest
 		AgentID narrowingName `json:"agent_id"`
 	}
-	err := decodeOwn(body, &b)
+	if err := decodeOwn(body, &b); err != nil {
+		return api.RouteRequest{}, err
+	}
+
 	b.RouteRequest.AgentID = string(b.AgentID)
-	return b.RouteRequest, cmp.Or(err, b.Check())
+	return b.RouteRequest, b.Check()
 }
 
 // ReadAgent reads the body of PUT /agents/{agent}.
@@ -327,11 +330,16 @@ func ReadAgent(body []byte) (api.AgentConfig, error) {
 		api.AgentConfig
 		Capacity *int `json:"capacity"`
 	}
-	err := decodeOwn(body, &b)
-	if err == nil {
-		b.AgentConfig.Capacity, err = notZero("capacity", b.Capacity)
+	if err := decodeOwn(body, &b); err != nil {
+		return api.AgentConfig{}, err
 	}
-	return b.AgentConfig, cmp.Or(err, b.Check())
+	capacity, err := notZero("capacity", b.Capacity)
+	if err != nil {
+		return api.AgentConfig{}, err
+	}
+
+	b.AgentConfig.Capacity = capacity
+	return b.AgentConfig, b.Check()
 }
 
 // notZero returns an optional limit, or 0 if it is absent. It refuses a limit of 0, which must not
@@ -353,12 +361,17 @@ func ReadLease(body []byte) (api.LeaseRequest, error) {
 		Queue    selectingName `json:"queue"`
 		MaxTasks *int          `json:"max_tasks"`
 	}
-	err := decodeOwn(body, &b)
-	if err == nil {
-		b.LeaseRequest.MaxTasks, err = notZero("max_tasks", b.MaxTasks)
+	if err := decodeOwn(body, &b); err != nil {
+		return api.LeaseRequest{}, err
 	}
+	maxTasks, err := notZero("max_tasks", b.MaxTasks)
+	if err != nil {
+		return api.LeaseRequest{}, err
+	}
+
+	b.LeaseRequest.MaxTasks = maxTasks
 	b.LeaseRequest.Queue = string(b.Queue)
-	return b.LeaseRequest, cmp.Or(err, b.Check())
+	return b.LeaseRequest, b.Check()
 }
 
 // name returns the name, or "" if the field is absent.

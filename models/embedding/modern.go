@@ -1,7 +1,6 @@
 package embedding
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 
@@ -63,5 +62,8 @@ func readModern(s *settings, c *bert.Config) error {
 		rope.require("rope_type", "default")
 		return rope.finish()
 	}
-	return cmp.Or(readRope(globalLayer, &m.GlobalTheta), readRope(localLayer, &m.LocalTheta))
+	if err := readRope(globalLayer, &m.GlobalTheta); err != nil {
+		return err
+	}
+	return readRope(localLayer, &m.LocalTheta)
 }

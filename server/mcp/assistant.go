@@ -163,8 +163,11 @@ type recallIn struct {
 
 func (s *Server) recall(ctx context.Context, in recallIn) (plain, error) {
 	o, err := s.ownerOf(ctx, in.ownerIn, auth.Read)
+	if err != nil {
+		return "", err
+	}
 	tokens := cmp.Or(in.Tokens, api.DefaultRecallTokens)
-	if err := cmp.Or(err, api.CheckRange("tokens", tokens, api.MinRecallTokens, recallTokensMax)); err != nil {
+	if err := api.CheckRange("tokens", tokens, api.MinRecallTokens, recallTokensMax); err != nil {
 		return "", err
 	}
 	r, err := s.memories.Recall(ctx, o.memories, o.collection,

@@ -43,8 +43,11 @@ type addDocumentIn struct {
 
 func (s *Server) addDocument(ctx context.Context, in addDocumentIn) (plain, error) {
 	collection, err := s.authorizeCollection(ctx, cmp.Or(in.Collection, api.DefaultDocumentCollection), auth.Write)
+	if err != nil {
+		return "", err
+	}
 	document := api.NewDocument{Name: in.Name, Text: in.Text, Format: in.Format, Metadata: in.Metadata}
-	if err := cmp.Or(err, document.Check()); err != nil {
+	if err := document.Check(); err != nil {
 		return "", err
 	}
 	if project := visitOf(ctx).setup.Project; project != NoProject {
@@ -125,7 +128,10 @@ func (s *Server) readDocument(ctx context.Context, in readDocumentIn) (plain, er
 		r = (&api.PassagePlace{Document: in.Name, Position: in.Around}).Around(aroundPassages)
 	}
 	collections, err := s.documentCollections(ctx, in.Collection)
-	if err = cmp.Or(err, r.Check()); err != nil {
+	if err != nil {
+		return "", err
+	}
+	if err := r.Check(); err != nil {
 		return "", err
 	}
 	var having []string

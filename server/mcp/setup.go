@@ -62,8 +62,10 @@ func (s *Setup) Check() error {
 			return api.Errorf(api.KindUnprocessable, "tools: expected memory, collections, tasks or all, got %s", api.Excerpt(set))
 		}
 	}
-	_, err := api.ParseTimeZone(s.TimeZone)
-	return cmp.Or(err, api.CheckCollectionOrPart(cmp.Or(s.Collection, api.DefaultMemoryCollection)),
+	if _, err := api.ParseTimeZone(s.TimeZone); err != nil {
+		return err
+	}
+	return cmp.Or(api.CheckCollectionOrPart(cmp.Or(s.Collection, api.DefaultMemoryCollection)),
 		api.CheckText("user", s.User, api.MaxMemoryScopeBytes), api.CheckText("project", s.Project, api.MaxMemoryScopeBytes))
 }
 

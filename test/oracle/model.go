@@ -145,7 +145,10 @@ func (m *Model) UpdateCollection(_ context.Context, name string, u api.Collectio
 		return noCollection(name)
 	}
 	config, err := api.UpdateConfig(c.config, u)
-	if err := cmp.Or(err, config.CheckChoices(&c.config)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := config.CheckChoices(&c.config); err != nil {
 		return err
 	}
 	c.config = config
@@ -294,7 +297,10 @@ func (m *Model) CreateVectorName(_ context.Context, collection, name string, v a
 		return api.UpdateResult{}, err
 	}
 	config, err := api.AddVectors(c.config, name, v)
-	if err := cmp.Or(err, config.CheckChoices(&c.config)); err != nil {
+	if err != nil {
+		return api.UpdateResult{}, err
+	}
+	if err := config.CheckChoices(&c.config); err != nil {
 		return api.UpdateResult{}, err
 	}
 	c.config = config

@@ -248,7 +248,10 @@ func (a *question) scoring(q *api.Query) (score func(api.PointID) (float64, bool
 	near, far := examplesOf(q)
 	if q.Text != nil {
 		score, err = a.bm25(q)
-		return score, true, cmp.Or(err, checkPaths(q.Params.Corpus()))
+		if err != nil {
+			return nil, true, err
+		}
+		return score, true, checkPaths(q.Params.Corpus())
 	}
 	if near == nil && far == nil && q.Discover == nil {
 		return func(api.PointID) (float64, bool, error) { return 1, true, nil }, true, nil

@@ -102,13 +102,21 @@ func (l Limits) checkQuery(q *api.Query, ofTenant bool) error {
 		exceeded(p.HNSWEf, m.SearchMaxHNSWEf, "hnsw_ef", "search_max_hnsw_ef"),
 		exceeded(p.Quantization.Oversampling, m.SearchMaxOversampling, "oversampling", "search_max_oversampling"),
 		l.checkScan(q, ofTenant), l.checkFilter(q.Filter, l.reading()), l.checkFilter(p.Corpus(), l.reading()))
+	if err != nil {
+		return err
+	}
+
 	if q.Formula != nil {
-		err = cmp.Or(err, l.checkExpression(&q.Formula.Expression))
+		if err := l.checkExpression(&q.Formula.Expression); err != nil {
+			return err
+		}
 	}
 	for i := range q.Prefetch {
-		err = cmp.Or(err, l.checkQuery(&q.Prefetch[i], ofTenant))
+		if err := l.checkQuery(&q.Prefetch[i], ofTenant); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // checkScan refuses a search that is exact in effect, because the settings ask for no graph. With

@@ -52,20 +52,24 @@ var formulaTypes = map[api.ExpressionKind][]api.FieldType{
 }
 
 // checkExpression checks the payload paths and the conditions in an expression.
-func (l Limits) checkExpression(e *api.Expression) (err error) {
+func (l Limits) checkExpression(e *api.Expression) error {
 	if e.Key != "" {
-		err = l.reading().require(e.Key, payloadindex.Need{Types: formulaTypes[e.Kind]})
+		if err := l.reading().require(e.Key, payloadindex.Need{Types: formulaTypes[e.Kind]}); err != nil {
+			return fmt.Errorf("%w (in a formula expression)", err)
+		}
 	}
 	if e.Condition != nil {
-		err = cmp.Or(err, l.checkFilter(&api.Filter{Must: []api.Condition{*e.Condition}}, l.reading()))
+		if err := l.checkFilter(&api.Filter{Must: []api.Condition{*e.Condition}}, l.reading()); err != nil {
+			return fmt.Errorf("%w (in a formula expression)", err)
+		}
 	}
-	if err != nil {
-		return fmt.Errorf("%w (in a formula expression)", err)
-	}
+
 	for i := range e.Args {
-		err = cmp.Or(err, l.checkExpression(&e.Args[i]))
+		if err := l.checkExpression(&e.Args[i]); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // checkTenant returns an error if reads must name their tenants and the filter does not.

@@ -69,7 +69,10 @@ func (rd *Reader) Map(ctx context.Context, name string, m api.MapRequest) (api.P
 
 // checkMap returns the vectors that a map compares, and the path of its groups if it has any.
 func checkMap(col *catalog.Collection, m *api.MapRequest) (spec *vectorindex.Spec, by payload.Path, err error) {
-	if err := cmp.Or(m.Check(), col.Strict().Limit(m.Limit), col.Strict().ReadFilter(m.Filter)); err != nil {
+	if err := m.Check(); err != nil {
+		return nil, nil, err
+	}
+	if err := cmp.Or(col.Strict().Limit(m.Limit), col.Strict().ReadFilter(m.Filter)); err != nil {
 		return nil, nil, err
 	}
 	if spec, err = col.Spec(m.Using); err != nil {

@@ -32,7 +32,10 @@ func (s *Search) part(ctx context.Context, q *api.Query, outer *api.Filter) (*Se
 		own = schema.Both(filter, &api.Filter{MustNot: []api.Condition{{HasID: &ids}}})
 		repeated.Elements += len(ids)
 	}
-	err := cmp.Or(ctx.Err(), reqctx.ReserveWork(ctx, repeated.Bytes()))
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	err := reqctx.ReserveWork(ctx, repeated.Bytes())
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package schema
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -117,7 +116,14 @@ func (v *verified) find(ctx context.Context, recheck bool) (Embedder, error) {
 			failure = err
 		}
 	}
-	return nil, cmp.Or(failure, ctx.Err(), v.mismatch())
+
+	if failure != nil {
+		return nil, failure
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	return nil, v.mismatch()
 }
 
 func (v *verified) mismatch() error {
@@ -138,8 +144,11 @@ func (m Models) Measure(ctx context.Context, spec *vectorindex.Spec) {
 // model, and returns nil if the likeliest one was not measured yet.
 func (m Models) Problem(spec *vectorindex.Spec) error {
 	v, err := m.verified(&api.Document{}, spec)
-	if err == nil && v.LastFingerprint() != nil && !v.matched(v.Embedder) {
+	if err != nil {
+		return err
+	}
+	if v.LastFingerprint() != nil && !v.matched(v.Embedder) {
 		return v.mismatch()
 	}
-	return cmp.Or(err, spec.CheckModel(spec.Model, spec.Fingerprint))
+	return spec.CheckModel(spec.Model, spec.Fingerprint)
 }

@@ -64,12 +64,17 @@ func (s *Shard) waitingSlots(ctx context.Context, spec *vectorindex.Spec, settle
 	if bare, _ := s.Fields.Without(spec.Number); bare == nil {
 		return nil, nil
 	}
-	for slots == nil && err == nil {
+	for slots == nil {
 		slots, err = s.readWaiting(spec, settled)
-		err = cmp.Or(err, ctx.Err())
+		if err != nil {
+			return nil, err
+		}
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 	}
-	if err != nil || slots.IsEmpty() {
-		return nil, err
+	if slots.IsEmpty() {
+		return nil, nil
 	}
 	return slots, nil
 }

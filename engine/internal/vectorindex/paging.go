@@ -1,7 +1,6 @@
 package vectorindex
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -173,7 +172,10 @@ func (x *Index) Verify(ctx context.Context) (err error) {
 	for slot, more := uint32(0), g != nil; more && ctx.Err() == nil; more = slot > 0 && err == nil {
 		slot, err = g.Verify(slot, scrubBytes)
 	}
-	return cmp.Or(err, ctx.Err())
+	if err != nil {
+		return err
+	}
+	return ctx.Err()
 }
 
 // page carries out the step that Balance has chosen. A failure does not stop the other work.

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,8 +20,8 @@ import (
 func (m *Manager) Purge(ctx context.Context, request api.Timestamp) (err error) {
 	m.readCatalog()
 	for _, k := range m.allRunners() {
-		if failed := k.purge(ctx, request); failed != nil {
-			err = cmp.Or(err, fmt.Errorf("replica %d: %w", k.shard, failed))
+		if failed := k.purge(ctx, request); failed != nil && err == nil {
+			err = fmt.Errorf("replica %d: %w", k.shard, failed)
 		}
 	}
 	return err

@@ -436,7 +436,10 @@ func (rr *replicaRunner) reconcile(r *replica.Replica) error {
 		return errReopen
 	}
 	if ok {
-		if err := cmp.Or(rr.noteNeeded(ctx, r, p), rr.rescue(ctx, r, p)); err != nil {
+		if err := rr.noteNeeded(ctx, r, p); err != nil {
+			return err
+		}
+		if err := rr.rescue(ctx, r, p); err != nil {
 			return err
 		}
 	}
