@@ -809,7 +809,7 @@ func (p *pass) efToMeasure() int {
 		return 0
 	}
 
-	needed, unmeasured := p.needed()
+	needed, unmeasured := p.neededEf()
 	if unmeasured != 0 {
 		return unmeasured
 	}
@@ -870,9 +870,9 @@ func (p *pass) apply(remedy vectorindex.Remedies, reason string, attributes ...a
 	x.Kick()
 }
 
-// needed returns the smallest ef that is enough. If that is not known yet, it returns 0 and the
+// neededEf returns the smallest ef that is enough. If that is not known yet, it returns 0 and the
 // ef that must be measured next.
-func (p *pass) needed() (ef, unmeasured int) {
+func (p *pass) neededEf() (ef, unmeasured int) {
 	ef, unmeasured = p.smallestEf(func(t *tally) bool { return t.reaches(p.config.RecallTarget) })
 	if ef != 0 || unmeasured != 0 {
 		return ef, unmeasured
@@ -888,7 +888,7 @@ func (p *pass) needed() (ef, unmeasured int) {
 // EfOfScan stands for searches that compare all codes.
 const EfOfScan = -1
 
-// reachable reports whether any ef reaches the target. It may only be called after needed has
+// reachable reports whether any ef reaches the target. It may only be called after neededEf has
 // returned an ef.
 func (p *pass) reachable() bool {
 	best := p.tallyOfLargestEf()
@@ -936,7 +936,7 @@ func (p *pass) choose() int {
 		return p.config.EfSearch
 	}
 
-	needed, _ := p.needed()
+	needed, _ := p.neededEf()
 	if p.replacedBy(needed) {
 		return needed
 	}

@@ -54,7 +54,7 @@ func TestSmallestEf(t *testing.T) {
 		t.Helper()
 		p := pass{config: api.HNSWConfig{RecallTarget: target}, tallies: map[int]*tally{}}
 		for range len(efLadder) {
-			ef, missing := p.needed()
+			ef, missing := p.neededEf()
 			if missing == 0 {
 				if ef != want {
 					t.Errorf("ef %d, want %d", ef, want)
