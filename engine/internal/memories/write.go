@@ -801,7 +801,7 @@ func (w *Write) compareLocal(ctx context.Context) error {
 		}
 		compare := func(id api.PointID, row storage.PointRow, v *api.Vector) bool {
 			// A memory that is being forgotten must not take the place of a new one.
-			if ours[id] || len(pending) > 0 && w.Collection.ShardOf(id).Doomed(pending, id, row) {
+			if ours[id] || len(pending) > 0 && w.Collection.ShardOf(id).WillDelete(pending, id, row) {
 				return true
 			}
 			var stored *api.Memory // read only if the vectors do not decide

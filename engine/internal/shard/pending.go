@@ -197,8 +197,8 @@ func (s *Shard) IDsIn(slots []uint32) []api.PointID {
 	return ids
 }
 
-// Doomed reports whether one of the pending writes will delete a point with this row.
-func (s *Shard) Doomed(pending []*Pending, id api.PointID, row storage.PointRow) bool {
+// WillDelete reports whether one of the pending writes will delete a point with this row.
+func (s *Shard) WillDelete(pending []*Pending, id api.PointID, row storage.PointRow) bool {
 	return slices.ContainsFunc(pending, func(p *Pending) bool {
 		in, _ := s.slots.words(row.Slot)
 		selected, _ := p.selects(id, row, in.version()) // Apply reports a damaged payload
