@@ -51,8 +51,9 @@ func (p *Probe) Candidates() (slots []uint32, counts Counts) {
 	}
 	p.weights = roughWeights(counts)
 	long := roaring.And(&x.long, scope)
-	short, worded := p.byWords(having, long)
-	return append(short, p.bestLong(append(worded, p.bySigns(long)...))...), counts
+	short, longByWords := p.byWords(having, long)
+	longCandidates := append(longByWords, p.bySigns(long)...)
+	return append(short, p.bestLong(longCandidates)...), counts
 }
 
 // roughWeights are good enough to choose candidates and passages, before the best text is known.
