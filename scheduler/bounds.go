@@ -97,12 +97,12 @@ type cause struct {
 // wake adds a blocked task to the backlog if the end of one of its dependencies decides its fate.
 // The task's openDependencies must not count that dependency any more.
 func (t *task) wake(c cause) (woken bool) {
-	doomed := c.status != api.TaskCompleted && !t.new.RunOnDependencyFailure
+	mustFail := c.status != api.TaskCompleted && !t.new.RunOnDependencyFailure
 	// After a restart the causes come in another order, so the lowest id wins, not the first.
-	if doomed && (t.doom == nil || bytes.Compare(c.id[:], t.doom.id[:]) < 0) {
-		t.doom = new(c)
+	if mustFail && (t.failCause == nil || bytes.Compare(c.id[:], t.failCause.id[:]) < 0) {
+		t.failCause = new(c)
 	}
-	woken = doomed || t.openDependencies == 0
+	woken = mustFail || t.openDependencies == 0
 	t.woken = t.woken || woken
 	return woken
 }

@@ -19,7 +19,7 @@ func (s routerAPI) Reassign(ctx context.Context, id api.TaskID, agent string) (a
 	}
 	t, err := s.change(ctx, id, commands.EncodeJSON(commands.CommandReassign, commands.Reassign{ID: id, Agent: agent}))
 	if err == nil {
-		s.freshen(ctx, t.Queue, withExamples)
+		s.awaitTrainingOf(ctx, t.Queue, withExamples)
 	}
 	return t, err
 }
@@ -54,7 +54,7 @@ func (s routerAPI) ForgetExamples(ctx context.Context, queue string, c api.Examp
 	if err != nil {
 		return 0, err
 	}
-	s.freshen(ctx, queue, withExamples)
+	s.awaitTrainingOf(ctx, queue, withExamples)
 	return value.(int), nil
 }
 

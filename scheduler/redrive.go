@@ -131,7 +131,8 @@ type redriven struct {
 
 // redrive queues failed tasks again, with as many attempts as new tasks have. It skips tasks that
 // have not failed, and stops when the queue is full. A task waits again for all dependencies that
-// have not ended. It stays failed if one of them has failed and is not redriven too (see doomed).
+// have not ended. It stays failed if one of them has failed and is not redriven too (see
+// mustNotRun).
 func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 	q := x.s.queues[c.Queue]
 	if q == nil {
@@ -164,9 +165,9 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 		if full = !ofRun && q.depth(false) >= q.capacity(); full {
 			break
 		}
-		if doomed, err := x.doomed(t); err != nil {
+		if mustNotRun, err := x.mustNotRun(t); err != nil {
 			return nil, nil, err
-		} else if !doomed && !again[t.id] {
+		} else if !mustNotRun && !again[t.id] {
 			again[t.id] = true
 			if err := cmp.Or(x.retrySteps(t, c.Only), x.redriveOne(t, "redriven")); err != nil {
 				return nil, nil, err
@@ -193,10 +194,10 @@ func (x *tx) dependAgain(again map[api.TaskID]bool) {
 	}
 }
 
-// doomed reports whether a task must not run, because its parent has given it up, or because a task
-// on which it depends has failed or was cancelled. Dependencies that are no longer kept do not
-// count. A task may always finish undoing its work.
-func (x *tx) doomed(t *task) (bool, error) {
+// mustNotRun reports whether a task's parent has given it up, or a task on which it depends has
+// failed or was cancelled. Dependencies that are no longer kept do not count. A task may always
+// finish undoing its work.
+func (x *tx) mustNotRun(t *task) (bool, error) {
 	if t.onlyUndoes() {
 		return false, nil
 	}

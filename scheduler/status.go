@@ -41,7 +41,7 @@ func (x *tx) set(t *task, status api.TaskStatus) {
 		}
 	}
 	t.count(-1)
-	t.Status, t.Updated, t.woken, t.doom = status, x.now, false, nil
+	t.Status, t.Updated, t.woken, t.failCause = status, x.now, false, nil
 	t.count(1)
 	q.counts[status]++
 	if status != api.TaskRunning && !status.Terminal() {

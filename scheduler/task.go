@@ -30,7 +30,7 @@ type task struct {
 	shown            uint64           // the last item of its stream that is durable
 	openDependencies int
 	woken            bool     // it is blocked, but can fail or go on now; see wake
-	doom             *cause   // why it must fail, if it is woken
+	failCause        *cause   // why it must fail, if it is woken
 	timer            int64    // its key in the timers; 0: it is not there
 	keptAt           int32    // its index in volatile.order, if it is in volatile.done
 	stale            bool     // the terms are those of earlier index_fields

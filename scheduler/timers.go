@@ -57,8 +57,8 @@ func (x *tx) fire(h *timers, until int64) error {
 func (x *tx) expire(t *task) error {
 	due := func(at int64) bool { return at != 0 && at <= x.now }
 	switch {
-	case t.doom != nil:
-		return x.end(t, api.TaskFailed, dependencyFailed(t.doom.id, t.doom.status))
+	case t.failCause != nil:
+		return x.end(t, api.TaskFailed, dependencyFailed(t.failCause.id, t.failCause.status))
 	case t.queue.deleting:
 		return x.end(t, api.TaskFailed, &api.TaskError{Code: api.ErrorQueueDeleted})
 	case t.woken:

@@ -164,8 +164,8 @@ func (d *dispatcher) awaitTraining(ctx context.Context, q *queue, want freshness
 	return waited
 }
 
-// freshen is like awaitTraining, for callers that do not hold the state's lock.
-func (s *Scheduler) freshen(ctx context.Context, queue string, want freshness) {
+// awaitTrainingOf calls awaitTraining for the queue with a name. It takes the state's lock.
+func (s *Scheduler) awaitTrainingOf(ctx context.Context, queue string, want freshness) {
 	s.state.Lock()
 	defer s.state.Unlock()
 	if l, q := s.leads.Load(), s.state.queues[queue]; l != nil && q != nil {
