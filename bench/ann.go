@@ -108,7 +108,7 @@ func (a *ANN) Run(ctx context.Context, progress func(step string)) (ANNReport, e
 			return ANNReport{}, err
 		}
 	}
-	if err := checkTruth(truth, a.Queries.Len(), a.K, a.Base.Len()); err != nil {
+	if err := CheckTruth(truth, a.Queries.Len(), a.K, a.Base.Len()); err != nil {
 		return ANNReport{}, err
 	}
 

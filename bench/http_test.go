@@ -88,7 +88,7 @@ func TestServeOpenLoop(t *testing.T) {
 	st.Points[api.NumberID(1)] = []float32{1, 1}
 	s := Serve{URL: server.URL, Collection: "c", Queries: vectorsOf(0), K: 1, Concurrency: []int{1},
 		Duration: 400 * time.Millisecond, Rate: 200}
-	if err := s.validate(); err != nil {
+	if err := s.Validate(); err != nil {
 		t.Fatal(err)
 	}
 	requests, err := s.prepare()
@@ -97,7 +97,7 @@ func TestServeOpenLoop(t *testing.T) {
 	}
 	var once sync.Once
 	st.Block = func() { once.Do(func() { time.Sleep(stall) }) }
-	row, err := requests.measure(t.Context(), s.Duration, s.Rate, 1)
+	row, err := requests.Measure(t.Context(), s.Duration, s.Rate, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestServeOpenLoop(t *testing.T) {
 	}
 	st.Block = func() { time.Sleep(time.Millisecond) }
 	s.Rate = 0
-	if row, err = requests.measure(t.Context(), s.Duration, s.Rate, 1); err != nil || row.Requests > 400 {
+	if row, err = requests.Measure(t.Context(), s.Duration, s.Rate, 1); err != nil || row.Requests > 400 {
 		t.Errorf("closed loop: %+v, %v", row, err)
 	}
 }
@@ -121,7 +121,7 @@ func TestServeAllRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := requests.measure(t.Context(), s.Duration, s.Rate, 2); err == nil ||
+	if _, err := requests.Measure(t.Context(), s.Duration, s.Rate, 2); err == nil ||
 		!strings.Contains(err.Error(), "doesn't exist") {
 		t.Errorf("error %v", err)
 	}

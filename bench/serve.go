@@ -80,7 +80,8 @@ type ServeRow struct {
 	Max  float64 `json:"max_us"`
 }
 
-func (s *Serve) validate() error {
+// Validate returns an error if a setting is out of its range.
+func (s *Serve) Validate() error {
 	switch {
 	case s.K < 1 || s.K > api.MaxLimit:
 		return fmt.Errorf("k: %d invalid, must be from 1 to %d", s.K, api.MaxLimit)
@@ -105,7 +106,7 @@ func (s *Serve) validate() error {
 // each query once; if Truth is nil, it sends at most a hundred of them. progress is called with
 // each step. If ctx ends, Run returns its error.
 func (s *Serve) Run(ctx context.Context, progress func(step string)) (ServeReport, error) {
-	if err := s.validate(); err != nil {
+	if err := s.Validate(); err != nil {
 		return ServeReport{}, err
 	}
 	c, err := client.New(s.URL, client.Options{APIKey: s.APIKey})
@@ -123,7 +124,7 @@ func (s *Serve) Run(ctx context.Context, progress func(step string)) (ServeRepor
 	}
 	for _, n := range s.Concurrency {
 		progress(fmt.Sprintf("%d connections for %v", n, s.Duration))
-		row, err := requests.measure(ctx, s.Duration, s.Rate, n)
+		row, err := requests.Measure(ctx, s.Duration, s.Rate, n)
 		if err != nil {
 			return report, err
 		}
@@ -195,19 +196,38 @@ func countIDs(hits []api.Hit, ids []int32) (n int) {
 	return n
 }
 
-// requests contains encoded requests, so that nothing has to be encoded during the measurement.
-type requests struct {
+// Requests contains encoded requests, so that nothing has to be encoded during the measurement.
+type Requests struct {
 	server  *url.URL
 	encoded [][]byte
 	check   func(response []byte) error // checks a response with status 200; nil: all are valid
 }
 
-func (s *Serve) prepare() (*requests, error) {
+// NewRequests encodes a POST request to an endpoint for each body. check returns an error if a
+// response with status 200 is a failure.
+func NewRequests(endpoint string, header http.Header, bodies [][]byte, check func(response []byte) error) (*Requests, error) {
+	server, err := url.Parse(endpoint)
+	if err != nil {
+		return nil, err
+	}
+
+	r := &Requests{server: server, check: check}
+	for _, body := range bodies {
+		request, err := encodeRequest(http.MethodPost, endpoint, header, body)
+		if err != nil {
+			return nil, err
+		}
+		r.encoded = append(r.encoded, request)
+	}
+	return r, nil
+}
+
+func (s *Serve) prepare() (*Requests, error) {
 	server, err := url.Parse(s.URL)
 	if err != nil {
 		return nil, err
 	}
-	r := &requests{server: server}
+	r := &Requests{server: server}
 	for i := range s.Queries.Len() {
 		body, err := client.AppendQuery(nil,
 			api.Query{Nearest: api.Near(s.Queries.At(i)), Limit: s.K, Params: api.SearchParams{HNSWEf: s.Ef}})
@@ -223,9 +243,9 @@ func (s *Serve) prepare() (*requests, error) {
 	return r, nil
 }
 
-// measure sends requests over the given number of connections for the given duration. The parameter
+// Measure sends requests over the given number of connections for the given duration. The parameter
 // rate has the same meaning as Serve.Rate.
-func (r *requests) measure(ctx context.Context, duration time.Duration, rate float64,
+func (r *Requests) Measure(ctx context.Context, duration time.Duration, rate float64,
 	connections int) (ServeRow, error) {
 	got, err := loop{connections: connections, duration: duration, rate: rate}.run(ctx, r)
 	if err == nil {
@@ -254,7 +274,7 @@ type outcome struct {
 }
 
 // run sends the requests. It returns an error if ctx ends, but not if requests fail.
-func (l loop) run(ctx context.Context, r *requests) (outcome, error) {
+func (l loop) run(ctx context.Context, r *Requests) (outcome, error) {
 	var next, failed atomic.Int64
 	var firstError atomic.Pointer[error]
 	histograms := make([]*hdrhistogram.Histogram, l.connections)
@@ -340,7 +360,7 @@ func SleepUntil(ctx context.Context, t time.Time) bool {
 }
 
 // send sends one request, and replaces the contents of response by the body that it gets.
-func (r *requests) send(ctx context.Context, c *caller, request []byte, response *bytes.Buffer) error {
+func (r *Requests) send(ctx context.Context, c *caller, request []byte, response *bytes.Buffer) error {
 	response.Reset()
 	resp, err := c.call(ctx, time.Now().Add(requestTimeout), request, response)
 	if err != nil {

@@ -63,9 +63,9 @@ func (s *truthScan) run(out [][]int32, base *table.Vectors, query func(i int) []
 	}
 }
 
-// checkTruth returns an error if the list truth does not contain at least k rows for each of the
+// CheckTruth returns an error if the list truth does not contain at least k rows for each of the
 // queries, or if a row is not in a base of n vectors.
-func checkTruth(truth [][]int32, queries, k, n int) error {
+func CheckTruth(truth [][]int32, queries, k, n int) error {
 	if len(truth) < queries {
 		return fmt.Errorf("the truth has %d rows for %d queries", len(truth), queries)
 	}

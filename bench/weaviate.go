@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"regexp"
 	"strconv"
 	"strings"
@@ -26,7 +25,7 @@ const (
 	weaviateBatch     = 256
 	weaviateImporters = 4
 
-	// weaviateTimeout is the timeout for a request of the import.
+	// weaviateTimeout is the timeout for a request that is not measured.
 	weaviateTimeout = 5 * time.Minute
 )
 
@@ -66,7 +65,7 @@ type Weaviate struct {
 
 func (w *Weaviate) validate() error {
 	serve := Serve{K: w.K, Ef: w.Ef, Concurrency: w.Concurrency, Duration: w.Duration}
-	if err := serve.validate(); err != nil {
+	if err := serve.Validate(); err != nil {
 		return err
 	}
 	switch {
@@ -106,7 +105,7 @@ func (w *Weaviate) Run(ctx context.Context, progress func(step string)) (ServeRe
 			return ServeReport{}, err
 		}
 	}
-	if err := checkTruth(truth, w.Queries.Len(), w.K, w.Base.Len()); err != nil {
+	if err := CheckTruth(truth, w.Queries.Len(), w.K, w.Base.Len()); err != nil {
 		return ServeReport{}, err
 	}
 	if err := w.ready(ctx, progress); err != nil {
@@ -119,12 +118,12 @@ func (w *Weaviate) Run(ctx context.Context, progress func(step string)) (ServeRe
 		return report, err
 	}
 	progress("measuring the recall")
-	if report.Recall, err = w.recall(ctx, requests, truth); err != nil {
+	if report.Recall, err = w.recall(ctx, truth); err != nil {
 		return report, err
 	}
 	for _, n := range w.Concurrency {
 		progress(fmt.Sprintf("%d connections for %v", n, w.Duration))
-		row, err := requests.measure(ctx, w.Duration, 0, n)
+		row, err := requests.Measure(ctx, w.Duration, 0, n)
 		if err != nil {
 			return report, err
 		}
@@ -301,23 +300,20 @@ func (w *Weaviate) header() http.Header {
 	return h
 }
 
-func (w *Weaviate) prepare() (*requests, error) {
-	server, err := url.Parse(w.URL)
-	if err != nil {
-		return nil, err
+// prepare encodes the searches for the measurement of speed.
+func (w *Weaviate) prepare() (*Requests, error) {
+	bodies := make([][]byte, w.Queries.Len())
+	for i := range bodies {
+		bodies[i] = w.searchBody(i)
 	}
-	r := &requests{server: server, check: checkGraphQL}
-	for i := range w.Queries.Len() {
-		body := fmt.Appendf(nil, `{"query":"{Get{%s(limit:%d,nearVector:{vector:`, w.Class, w.K)
-		body = client.AppendVector(body, w.Queries.At(i))
-		body = append(body, `}){_additional{id}}}}"}`...)
-		request, err := encodeRequest(http.MethodPost, w.endpoint("/v1/graphql"), w.header(), body)
-		if err != nil {
-			return nil, err
-		}
-		r.encoded = append(r.encoded, request)
-	}
-	return r, nil
+	return NewRequests(w.endpoint("/v1/graphql"), w.header(), bodies, checkGraphQL)
+}
+
+// searchBody returns the body of the search for a query.
+func (w *Weaviate) searchBody(query int) []byte {
+	body := fmt.Appendf(nil, `{"query":"{Get{%s(limit:%d,nearVector:{vector:`, w.Class, w.K)
+	body = client.AppendVector(body, w.Queries.At(query))
+	return append(body, `}){_additional{id}}}}"}`...)
 }
 
 // checkGraphQL returns an error if the response contains errors. GraphQL sends them with the status
@@ -340,16 +336,15 @@ func unmarshalGraphQL(response []byte, into any) error {
 }
 
 // recall sends each query once and returns the recall.
-func (w *Weaviate) recall(ctx context.Context, r *requests, truth [][]int32) (float64, error) {
+func (w *Weaviate) recall(ctx context.Context, truth [][]int32) (float64, error) {
 	distance := index.DistanceFunc(w.Metric)
 	right := 0
-	c := caller{server: r.server}
-	defer c.close()
-	var response bytes.Buffer
 	for i := range w.Queries.Len() {
-		if err := r.send(ctx, &c, r.encoded[i], &response); err != nil {
+		response, _, err := w.ask(ctx, http.MethodPost, "/v1/graphql", w.searchBody(i))
+		if err != nil {
 			return 0, err
 		}
+
 		var found struct {
 			Data struct {
 				Get map[string][]struct {
@@ -357,9 +352,10 @@ func (w *Weaviate) recall(ctx context.Context, r *requests, truth [][]int32) (fl
 				}
 			}
 		}
-		if err := unmarshalGraphQL(response.Bytes(), &found); err != nil {
+		if err := unmarshalGraphQL(response, &found); err != nil {
 			return 0, err
 		}
+
 		query := w.Queries.At(i)
 		bound := distance(query, w.Base.At(int(truth[i][w.K-1])))
 		for _, hit := range found.Data.Get[w.Class] {
