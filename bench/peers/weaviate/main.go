@@ -20,7 +20,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/importer"
 	"github.com/vectord/vectord/importer/table"
 )
@@ -41,7 +40,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	w := bench.Weaviate{APIKey: os.Getenv("WEAVIATE_API_KEY")}
+	w := Weaviate{APIKey: os.Getenv("WEAVIATE_API_KEY")}
 	flags := flag.NewFlagSet("weaviate", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&w.URL, "url", "http://127.0.0.1:8080",

@@ -1,4 +1,4 @@
-package bench
+package main
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/bench"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/index"
@@ -41,8 +42,8 @@ var weaviateDistances = map[api.Distance]string{
 }
 
 // Weaviate measures the searches of a running Weaviate server over HTTP, for a comparison with
-// vectord. It sends the same queries as Serve, but in the format of Weaviate, and measures them in
-// the same way.
+// vectord. It sends the same queries as bench.Serve, but in the format of Weaviate, and measures
+// them in the same way.
 type Weaviate struct {
 	URL    string
 	APIKey string
@@ -64,7 +65,7 @@ type Weaviate struct {
 }
 
 func (w *Weaviate) validate() error {
-	serve := Serve{K: w.K, Ef: w.Ef, Concurrency: w.Concurrency, Duration: w.Duration}
+	serve := bench.Serve{K: w.K, Ef: w.Ef, Concurrency: w.Concurrency, Duration: w.Duration}
 	if err := serve.Validate(); err != nil {
 		return err
 	}
@@ -89,9 +90,9 @@ func (w *Weaviate) validate() error {
 // each query once to measure the recall, and finally measures the speed. A point that was found
 // counts as correct if it is at most as far from the query as the k-th true neighbor. progress is
 // called with each step. If ctx ends, Run returns its error.
-func (w *Weaviate) Run(ctx context.Context, progress func(step string)) (ServeReport, error) {
+func (w *Weaviate) Run(ctx context.Context, progress func(step string)) (bench.ServeReport, error) {
 	if err := w.validate(); err != nil {
-		return ServeReport{}, err
+		return bench.ServeReport{}, err
 	}
 	if w.Metric == api.Cosine {
 		w.Base.Normalize()
@@ -101,18 +102,18 @@ func (w *Weaviate) Run(ctx context.Context, progress func(step string)) (ServeRe
 	if truth == nil {
 		progress(fmt.Sprintf("finding the true neighbors of %d queries among %d vectors", w.Queries.Len(), w.Base.Len()))
 		var err error
-		if truth, err = Truth(ctx, w.Metric, w.Base, w.Queries, w.K); err != nil {
-			return ServeReport{}, err
+		if truth, err = bench.Truth(ctx, w.Metric, w.Base, w.Queries, w.K); err != nil {
+			return bench.ServeReport{}, err
 		}
 	}
-	if err := CheckTruth(truth, w.Queries.Len(), w.K, w.Base.Len()); err != nil {
-		return ServeReport{}, err
+	if err := bench.CheckTruth(truth, w.Queries.Len(), w.K, w.Base.Len()); err != nil {
+		return bench.ServeReport{}, err
 	}
 	if err := w.ready(ctx, progress); err != nil {
-		return ServeReport{}, err
+		return bench.ServeReport{}, err
 	}
 
-	report := ServeReport{URL: w.URL, Collection: w.Class, K: w.K, Ef: w.Ef}
+	report := bench.ServeReport{URL: w.URL, Collection: w.Class, K: w.K, Ef: w.Ef}
 	requests, err := w.prepare()
 	if err != nil {
 		return report, err
@@ -231,7 +232,7 @@ func (w *Weaviate) fill(ctx context.Context, progress func(step string)) error {
 	n := w.Base.Len()
 	progress(fmt.Sprintf("importing %d vectors", n))
 	begin := time.Now()
-	err := Each(ctx, weaviateImporters, (n+weaviateBatch-1)/weaviateBatch, func(i int) error {
+	err := bench.Each(ctx, weaviateImporters, (n+weaviateBatch-1)/weaviateBatch, func(i int) error {
 		first := i * weaviateBatch
 		if err := w.sendBatch(ctx, w.appendBatch(nil, first, min(first+weaviateBatch, n))); err != nil {
 			return fmt.Errorf("the batch from row %d: %w", first, err)
@@ -301,12 +302,12 @@ func (w *Weaviate) header() http.Header {
 }
 
 // prepare encodes the searches for the measurement of speed.
-func (w *Weaviate) prepare() (*Requests, error) {
+func (w *Weaviate) prepare() (*bench.Requests, error) {
 	bodies := make([][]byte, w.Queries.Len())
 	for i := range bodies {
 		bodies[i] = w.searchBody(i)
 	}
-	return NewRequests(w.endpoint("/v1/graphql"), w.header(), bodies, checkGraphQL)
+	return bench.NewRequests(w.endpoint("/v1/graphql"), w.header(), bodies, checkGraphQL)
 }
 
 // searchBody returns the body of the search for a query.

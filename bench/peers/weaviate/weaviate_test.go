@@ -1,4 +1,4 @@
-package bench
+package main
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -306,4 +307,13 @@ func TestWeaviateFailures(t *testing.T) {
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("a cancelled import: %v", err)
 	}
+}
+
+func randomVectors(seed uint64, n, dim int) *table.Vectors {
+	random := rand.New(rand.NewPCG(seed, 0))
+	v := &table.Vectors{Dim: dim, Data: make([]float32, n*dim)}
+	for i := range v.Data {
+		v.Data[i] = float32(random.NormFloat64())
+	}
+	return v
 }
