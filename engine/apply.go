@@ -39,19 +39,19 @@ type Applier struct {
 	batch   *storage.Batch
 	entry   logentry.Entry // as of the last Next
 	changes *shard.Changes
-	// In this order: the deleted collections, the collections whose shards a snapshot or
-	// distributed shards have replaced, and the collections with a new configuration.
-	dropped []*catalog.Collection
-	retired []*catalog.Collection
-	changed []*catalog.Collection
-	// These functions free the vectors of dropped vector names.
-	release []func()
-	used    []uint32 // ids of collections that got their first points
+
+	// The following fields collect the work that must wait for the commit.
+	dropped []*catalog.Collection // the deleted collections
+	retired []*catalog.Collection // a snapshot or distributed shards have replaced their shards
+	changed []*catalog.Collection // the collections with a new configuration
+	release []func()              // these free the vectors of dropped vector names
+	used    []uint32              // ids of collections that got their first points
 	// reindexed has the ids of collections whose payload indexes were created, dropped or made
 	// ready.
 	reindexed  []uint32
 	progressed bool         // the pending writes have changed
 	ended      []endedWrite // the pending writes that this commit ends
+
 	// effectBytes is how much the entry has read and written for completed tasks.
 	effectBytes int
 }
@@ -68,7 +68,8 @@ func (a *Applier) Batch() *storage.Batch { return a.batch }
 // Next begins an entry. It returns false if the entry was already applied before a restart and the
 // log only replays it.
 func (a *Applier) Next(e logentry.Entry) bool {
-	a.entry, a.effectBytes = e, 0
+	a.entry = e
+	a.effectBytes = 0
 	a.changes.StartCommand()
 	return e.Index > a.db.applied[e.Group].Index
 }
@@ -81,12 +82,18 @@ func (a *Applier) Done(refusal error) error {
 	} else {
 		db.metrics.applied.WithLabelValues("refused").Inc()
 	}
-	if !a.KeepExpired && e.Time/recordSweepMillis != db.applied[e.Group].Time/recordSweepMillis {
-		if _, err := a.batch.ExpireIdempotencyRecords(e.Group, e.Time-commands.RecordLifetime.Milliseconds(), recordsPerSweep); err != nil {
+
+	previous := db.applied[e.Group]
+	sweepDue := e.Time/recordSweepMillis != previous.Time/recordSweepMillis
+	if sweepDue && !a.KeepExpired {
+		before := e.Time - commands.RecordLifetime.Milliseconds()
+		if _, err := a.batch.ExpireIdempotencyRecords(e.Group, before, recordsPerSweep); err != nil {
 			return err
 		}
 	}
-	if db.applied[e.Group].Index > 0 || db.hasGroup(e.Group) {
+
+	groupExists := previous.Index > 0 || db.hasGroup(e.Group)
+	if groupExists {
 		a.setApplied(e.Group)
 	} else if e.Index > db.applied[catalog.MetaGroup].Index {
 		// The group was dropped before this entry. The state must remember the entry anyway,
@@ -115,28 +122,39 @@ func (a *Applier) Close() error { return a.batch.Close() }
 // function waits until the changes survive a power cut. After an error, memory and storage may
 // disagree.
 func (a *Applier) Commit() (durable func() error, err error) {
-	db := a.db
 	if a.entry.LogHash.Term != 0 {
 		a.batch.SetLogHash(a.entry.Index, a.entry.LogHash)
 	}
 	a.followFields()
+
 	a.changes.Begin()
-	if db.replicated {
-		durable, err = func() error { return nil }, a.batch.CommitUnsynced()
+	if a.db.replicated { // the entries are durable in the log
+		durable = func() error { return nil }
+		err = a.batch.CommitUnsynced()
 	} else {
 		durable, err = a.batch.Commit()
 	}
 	a.changes.Finish()
+
 	for _, id := range a.used {
-		db.catalog.Use(id)
+		a.db.catalog.Use(id)
 	}
 	if err != nil {
 		return nil, err
 	}
+
+	a.afterCommit()
+	return durable, nil
+}
+
+// afterCommit tells the other parts of the DB what has changed, and frees what was dropped.
+func (a *Applier) afterCommit() {
+	db := a.db
 	a.releaseFields()
 	if a.progressed {
 		db.pending.publish(a.ended)
 	}
+
 	for _, c := range a.changed {
 		for _, s := range c.Shards {
 			s.FollowConfig(&c.Schema)
@@ -148,6 +166,7 @@ func (a *Applier) Commit() (durable func() error, err error) {
 	if len(a.changed) > 0 || a.changes.Unembedded() {
 		db.backfiller.stored.send()
 	}
+
 	for _, c := range a.dropped {
 		db.release(c)
 	}
@@ -157,10 +176,10 @@ func (a *Applier) Commit() (durable func() error, err error) {
 	for _, c := range a.retired {
 		db.handover.retire(c)
 	}
+
 	if db.catalog.ShiftedSince() {
 		db.placements.send()
 	}
-	return durable, nil
 }
 
 // OtherGroup is the replication group of the commands that the scheduler applies. The group numbers
@@ -192,6 +211,7 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 			return nil, refusal, nil
 		}
 	}
+
 	kind, body, err := commands.Split(e.Command)
 	if err != nil {
 		return nil, nil, err
@@ -199,6 +219,7 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 	if needed := uint32(e.Command[0]); needed > a.db.Version() {
 		return nil, nil, fmt.Errorf("command of version %d in a log of version %d", needed, a.db.Version())
 	}
+
 	switch kind {
 	case commands.KindWrite:
 		w, err := commands.DecodeWrite(body)
@@ -357,6 +378,7 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 	if refusal := a.refuseLeaving(nil, c.Nodes...); refusal != nil {
 		return nil, refusal, nil
 	}
+
 	for name, v := range c.Config.Params.Vectors {
 		v.Next = nil // a cluster recovers a snapshot without its unfinished change of the model
 		c.Config.Params.Vectors[name] = v
@@ -366,9 +388,14 @@ func (a *Applier) createCollection(c createCollection) (value any, refusal, err 
 	if err != nil {
 		return nil, nil, err
 	}
-	col := &catalog.Collection{Name: c.Name, Created: api.Timestamp(a.entry.Time),
-		Schema: schema.Schema{Shape: shape, NextNumber: uint16(len(numbers))}}
-	col.Distributed = c.Nodes != nil || c.DistributesKeys && col.Keyed()
+
+	col := &catalog.Collection{
+		Name:    c.Name,
+		Created: api.Timestamp(a.entry.Time),
+		Schema:  schema.Schema{Shape: shape, NextNumber: uint16(len(numbers))},
+	}
+	hasDistributedKeys := c.DistributesKeys && col.Keyed()
+	col.Distributed = c.Nodes != nil || hasDistributedKeys
 	return nil, nil, a.addCollection(col, c.Nodes)
 }
 
@@ -381,6 +408,7 @@ func (a *Applier) addCollection(col *catalog.Collection, nodes [][]uint64) error
 	if !col.Keyed() {
 		a.addShards(col, col.Config.Params.ShardNumber, nodes)
 	}
+
 	if err := errors.Join(a.putCollection(col), a.putMeta(catalog.MetaCounters, cat.Next)); err != nil {
 		return err
 	}
@@ -395,6 +423,7 @@ func (a *Applier) addShards(col *catalog.Collection, n int, nodes [][]uint64) {
 		col.Placement = slices.Concat(col.Placement, a.newPlacements(nodes[:n]))
 		return
 	}
+
 	next := &a.db.catalog.Next
 	col.Shards = slices.Clip(col.Shards)
 	for range n {
@@ -424,14 +453,21 @@ func (a *Applier) putCollection(col *catalog.Collection) error {
 
 // updatedConfig returns the configuration that an update gives a collection, or why it is refused.
 func updatedConfig(col *catalog.Collection, u api.CollectionUpdate) (config api.CollectionConfig, refusal error) {
-	if refusal = changeable(col, false); refusal == nil {
-		config, refusal = api.UpdateConfig(col.Config, u)
+	if refusal := changeable(col, false); refusal != nil {
+		return config, refusal
 	}
-	if size := len(config.Metadata); refusal == nil && size > max(api.MaxPayloadBytes, len(col.Config.Metadata)) {
-		refusal = api.Errorf(api.KindTooLarge, "metadata: %d bytes with the new values, at most %d are accepted",
+	config, refusal = api.UpdateConfig(col.Config, u)
+	if refusal != nil {
+		return config, refusal
+	}
+
+	size := len(config.Metadata)
+	grows := size > len(col.Config.Metadata)
+	if grows && size > api.MaxPayloadBytes {
+		return config, api.Errorf(api.KindTooLarge, "metadata: %d bytes with the new values, at most %d are accepted",
 			size, api.MaxPayloadBytes)
 	}
-	return config, refusal
+	return config, nil
 }
 
 func (a *Applier) updateCollection(c updateCollection) (value any, refusal, err error) {
@@ -443,6 +479,7 @@ func (a *Applier) updateCollection(c updateCollection) (value any, refusal, err 
 	if refusal != nil {
 		return nil, refusal, nil
 	}
+
 	changed := *col
 	if err := a.reshape(&changed, config, col.Numbers); err != nil {
 		return nil, nil, err
@@ -459,6 +496,7 @@ func (a *Applier) deleteCollection(c deleteCollection) (existed any, refusal, er
 	if col == nil {
 		return false, nil, nil
 	}
+
 	for _, alias := range cat.Remove(col) {
 		a.batch.DeleteMeta(catalog.AliasKey(alias))
 	}
@@ -494,6 +532,7 @@ func (a *Applier) updateAliases(c updateAliases) (value any, refusal, err error)
 	if refusal != nil {
 		return nil, refusal, nil
 	}
+
 	for name := range cat.Aliases {
 		if _, ok := aliases[name]; !ok {
 			a.batch.DeleteMeta(catalog.AliasKey(name))
@@ -506,6 +545,7 @@ func (a *Applier) updateAliases(c updateAliases) (value any, refusal, err error)
 			}
 		}
 	}
+
 	cat.SetAliases(aliases)
 	return nil, nil, nil
 }
@@ -515,13 +555,15 @@ var errCollectionGone = api.Errorf(api.KindNotFound, "the collection was deleted
 // written is the result of a write.
 type written struct {
 	deleted int // points
+
 	// cut says that the command was too large. Only the first done items were applied then (see
 	// commands.Items), and the idempotency key was not recorded. fits is shard.Cut.Fits.
 	cut        bool
 	done, fits int
-	pending    bool   // the write continues in the background
-	repeated   bool   // the idempotency key was used before
-	first      uint64 // index of the entry that has recorded the key then; 0: unknown
+
+	pending  bool   // the write continues in the background
+	repeated bool   // the idempotency key was used before
+	first    uint64 // index of the entry that has recorded the key then; 0: unknown
 }
 
 // write applies the operations of one write in order. If an operation is refused, it has no effect.
@@ -531,55 +573,66 @@ func (a *Applier) write(e logentry.Entry, w *commands.Write) (value any, refusal
 	if earlier.repeated || refusal != nil || err != nil {
 		return earlier, refusal, err
 	}
-	if fits, err := a.adaptToModels(w, w.Operations); err != nil {
-		return nil, nil, err
-	} else if !fits {
-		return written{}, errModelChanged, nil // not recorded, so that the request can be repeated
-	}
-	pw := a.writer(col, col.Shard(w.Shard))
-	done, refusal, err := applyOperations(pw, w.Operations)
-	if err == nil {
-		err = a.finish(pw)
-	}
+
+	fits, err := a.adaptToModels(w, w.Operations)
 	if err != nil {
 		return nil, nil, err
 	}
+	if !fits {
+		return written{}, errModelChanged, nil // not recorded, so that the request can be repeated
+	}
+
+	writer := a.writer(col, col.Shard(w.Shard))
+	done, refusal, err := applyOperations(writer, w.Operations)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := a.finish(writer); err != nil {
+		return nil, nil, err
+	}
+
 	if cut := shard.CutOf(refusal); cut != nil {
-		return written{deleted: pw.Deleted, cut: true, done: done, fits: cut.Fits}, nil, nil
+		return written{deleted: writer.Deleted, cut: true, done: done, fits: cut.Fits}, nil, nil
 	}
 	a.record(col, e.Group, w, refusal)
-	return written{deleted: pw.Deleted}, refusal, nil
+	return written{deleted: writer.Deleted}, refusal, nil
 }
 
 // applyOperations applies operations until one is refused. It returns how many items it applied.
 func applyOperations(w *shard.Writer, ops []api.Operation) (done int, refusal, err error) {
 	for i := range ops {
-		if refusal, err = w.Apply(&ops[i]); refusal != nil || err != nil {
-			if cut := shard.CutOf(refusal); cut != nil {
-				done += cut.Done
-			}
-			break
+		refusal, err := w.Apply(&ops[i])
+		if refusal == nil && err == nil {
+			done += commands.Items(ops[i])
+			continue
 		}
-		done += commands.Items(ops[i])
+
+		if cut := shard.CutOf(refusal); cut != nil {
+			done += cut.Done
+		}
+		return done, refusal, err
 	}
-	return done, refusal, err
+	return done, nil, nil
 }
 
 // target returns the collection of a write, or the view of its shard key. If the write's
 // idempotency key was used before, earlier is its result.
 func (a *Applier) target(w *commands.Write) (col *catalog.Collection, earlier written, refusal, err error) {
-	if col = a.db.catalog.Get(w.Collection); col == nil {
-		return nil, earlier, errCollectionGone, nil
+	whole := a.db.catalog.Get(w.Collection)
+	if whole == nil {
+		return nil, written{}, errCollectionGone, nil
 	}
-	if col = col.Around(w.Shard); col == nil {
-		return nil, earlier, errShardKeyGone, nil
+	col = whole.Around(w.Shard)
+	if col == nil {
+		return nil, written{}, errShardKeyGone, nil
 	}
 	if moved(col) {
-		return nil, earlier, catalog.ErrStale(), nil
+		return nil, written{}, catalog.ErrStale(), nil
 	}
 	if _, err := a.entryShard(col, w.Shard); err != nil {
-		return nil, earlier, nil, err
+		return nil, written{}, nil, err
 	}
+
 	if w.RecordKey != ([16]byte{}) {
 		earlier, refusal, err = a.repeated(a.entry, w)
 	}
@@ -603,8 +656,10 @@ func (a *Applier) record(col *catalog.Collection, group uint32, w *commands.Writ
 	if w.RecordKey == ([16]byte{}) {
 		return
 	}
+
 	outcome := commands.WithIndex(a.entry.Index, commands.EncodeOutcome(refusal, w.Result))
-	a.putRecord(col, group, w.RecordKey, storage.IdempotencyRecord{Time: a.entry.Time, Fingerprint: w.Fingerprint, Result: outcome})
+	record := storage.IdempotencyRecord{Time: a.entry.Time, Fingerprint: w.Fingerprint, Result: outcome}
+	a.putRecord(col, group, w.RecordKey, record)
 }
 
 func (a *Applier) putRecord(col *catalog.Collection, group uint32, key [16]byte, r storage.IdempotencyRecord) {
@@ -619,9 +674,14 @@ func (a *Applier) putRecord(col *catalog.Collection, group uint32, key [16]byte,
 // request.
 func (a *Applier) repeated(e logentry.Entry, w *commands.Write) (result written, refusal, err error) {
 	record, ok, err := a.batch.IdempotencyRecord(e.Group, w.RecordKey)
-	if err != nil || !ok || record.Time < e.Time-commands.RecordLifetime.Milliseconds() {
-		return result, nil, err
+	if err != nil || !ok {
+		return written{}, nil, err
 	}
+	expired := record.Time < e.Time-commands.RecordLifetime.Milliseconds()
+	if expired {
+		return written{}, nil, nil
+	}
+
 	a.db.metrics.applied.WithLabelValues("repeated").Inc()
 	_, refusal = commands.Outcome(record.Fingerprint, record.Result, w.Fingerprint)
 	first, _ := commands.CutIndex(record.Result)
@@ -634,6 +694,7 @@ func (a *Applier) writer(col *catalog.Collection, s *shard.Shard) *shard.Writer 
 	if s.Use() {
 		a.used = append(a.used, col.ID)
 	}
+
 	w := a.changes.Writer(s, &col.Schema, a.entry)
 	w.Limit = a.db.process.CommandBytes
 	w.Pending = pendingOf(a.db.pending.applied, col.ID)
