@@ -65,9 +65,11 @@ type received struct {
 func sourceKey(log uint64) string { return catalog.MetaSourcePrefix + strconv.FormatUint(log, 10) }
 
 func readSource(log string, value []byte) (number uint64, s source, err error) {
-	if number, err = strconv.ParseUint(log, 10, 64); err == nil {
-		err = json.Unmarshal(value, &s)
+	number, err = strconv.ParseUint(log, 10, 64)
+	if err != nil {
+		return 0, source{}, err
 	}
+	err = json.Unmarshal(value, &s)
 	return number, s, err
 }
 
@@ -87,23 +89,30 @@ type outboxWrites struct {
 // DB of its shard, which must have reached the given revision of the collection. switches is as in
 // commands.Write.
 func (e elsewhere) addDistributed(to *catalog.ShardMap, revision uint64, switches int, ops []api.Operation) error {
-	for shardIndex, parts := range to.Divided(ops) {
-		if len(parts) == 0 {
+	for shardIndex, part := range to.Divided(ops) {
+		if len(part) == 0 {
 			continue
 		}
-		w := commands.Write{Collection: soleNumber, Shard: soleNumber, Operations: parts, Switches: switches}
-		command, err := w.Append(nil)
+		command, err := encodeForShard(part, switches)
 		if err != nil {
 			return err
 		}
-		shard := to.Placement[shardIndex].Shard
-		if e[shard] == nil {
-			e[shard] = &outboxWrites{}
+
+		log := to.Placement[shardIndex].Shard
+		if e[log] == nil {
+			e[log] = &outboxWrites{}
 		}
-		e[shard].revision = max(e[shard].revision, revision)
-		e[shard].commands = binary.AppendBytes(e[shard].commands, command)
+		writes := e[log]
+		writes.revision = max(writes.revision, revision)
+		writes.commands = binary.AppendBytes(writes.commands, command)
 	}
 	return nil
+}
+
+// encodeForShard returns the command that applies operations in the DB of a distributed shard.
+func encodeForShard(ops []api.Operation, switches int) ([]byte, error) {
+	w := commands.Write{Collection: soleNumber, Shard: soleNumber, Operations: ops, Switches: switches}
+	return w.Append(nil)
 }
 
 // addInOrder adds operations on a distributed collection as a command for the main DB, so that
@@ -112,10 +121,14 @@ func (e elsewhere) addInOrder(col *catalog.Collection, ops []api.Operation) erro
 	if len(ops) == 0 {
 		return nil
 	}
+
 	w := commands.Write{Collection: col.ID, Shard: col.Placement[0].Shard, Operations: ops, Switches: len(col.Switches.Names)}
 	command, err := w.Append(nil)
+	if err != nil {
+		return err
+	}
 	e[memoryLog(col)] = &outboxWrites{commands: binary.AppendBytes(nil, command)}
-	return err
+	return nil
 }
 
 // messages returns the writes as outbox messages, ready to be committed.
@@ -129,8 +142,9 @@ func (e elsewhere) messages() ([]logentry.OutboxMessage, error) {
 				"the points and memories of a completion for one shard take %d bytes, at most %d are accepted",
 				len(w.commands), messageBytesMax)
 		}
-		messages = append(messages, logentry.OutboxMessage{ID: id, To: log,
-			Writes: append(binary.AppendUvarint(nil, w.revision), w.commands...)})
+
+		writes := append(binary.AppendUvarint(nil, w.revision), w.commands...)
+		messages = append(messages, logentry.OutboxMessage{ID: id, To: log, Writes: writes})
 	}
 	return messages, nil
 }
@@ -139,25 +153,28 @@ func (e elsewhere) messages() ([]logentry.OutboxMessage, error) {
 // arrived.
 func (co *Coordinator) Deliver(ctx context.Context, to uint32, d logentry.Delivery) (logentry.Delivered, error) {
 	if to&memoryLogBit != 0 { // the main DB counts the messages of each collection separately
-		to, d.From = logentry.ClusterLog, reshard.Forwarded(d.From, to)
+		d.From = reshard.Forwarded(d.From, to)
+		to = logentry.ClusterLog
 	}
 	if to == logentry.ClusterLog {
 		return retry(ctx, co.fanout, func() (logentry.Delivered, error) { return co.deliverToMain(ctx, d) })
 	}
-	p, ok := co.catalog.PlacementOf(to)
-	if !ok {
-		// The collection was deleted, or this node has not applied its creation yet.
+
+	placement, ok := co.catalog.PlacementOf(to)
+	if !ok { // perhaps this node has not applied the creation of the shard yet
 		if _, err := co.db.Barrier(ctx); err != nil {
 			return logentry.Delivered{}, err
 		}
-		if p, ok = co.catalog.PlacementOf(to); !ok {
-			if next := co.catalog.SuccessorsOf(to); next != nil {
-				return co.forward(ctx, to, next, d)
-			}
-			return logentry.Delivered{Last: d.Messages[len(d.Messages)-1].ID, Lost: len(d.Messages)}, nil
-		}
+		placement, ok = co.catalog.PlacementOf(to)
 	}
-	shard, err := co.reader.ShardClient(p)
+	if !ok { // the shard was replaced or deleted
+		if next := co.catalog.SuccessorsOf(to); next != nil {
+			return co.forward(ctx, to, next, d)
+		}
+		return logentry.Delivered{Last: d.Messages[len(d.Messages)-1].ID, Lost: len(d.Messages)}, nil
+	}
+
+	shard, err := co.reader.ShardClient(placement)
 	if err != nil {
 		return logentry.Delivered{}, err
 	}
@@ -173,6 +190,7 @@ func (co *Coordinator) Overlapping(ctx context.Context, to uint32) ([]uint32, er
 	if logs := co.overlapping(to); logs != nil {
 		return logs, nil
 	}
+
 	// The collection was deleted, or this node does not know its new shards yet.
 	_, err := co.db.Barrier(ctx)
 	return co.overlapping(to), err
@@ -181,31 +199,37 @@ func (co *Coordinator) Overlapping(ctx context.Context, to uint32) ([]uint32, er
 // overlapping is Overlapping by this node's catalog. It returns nil if no collection has the log.
 func (co *Coordinator) overlapping(to uint32) []uint32 {
 	for _, col := range co.catalog.AllDistributed() {
-		switch view := col.Around(to); {
-		case !col.Distributed: // it is being spread
-		case to == memoryLog(col):
+		if !col.Distributed { // it is being spread
+			continue
+		}
+		if to == memoryLog(col) {
 			return otherRoutes(to, col.EachKey()...)
-		case view != nil && hasLog(view, to):
+		}
+		if view := col.Around(to); view != nil && hasLog(view, to) {
 			return otherRoutes(to, view)
 		}
 	}
 	return nil
 }
 
-// otherRoutes returns the logs that lead to the points of some results of EachKey, or once did,
-// without the route that has the given log. The logs of a route divide the points among themselves.
+// otherRoutes returns the logs of all routes to some views, except the route with the given log. A
+// route is a set of logs that divide the points of a view among themselves, or once did. The views
+// must be results of EachKey.
 func otherRoutes(log uint32, views ...*catalog.Collection) []uint32 {
 	var routes [][]uint32
 	for _, view := range views {
 		routes = append(routes, view.IDs(), []uint32{memoryLog(view)})
-		for _, l := range view.EarlierLayouts() {
-			if l.Ordinary {
-				l.Shards = []uint32{logentry.ClusterLog}
+		for _, layout := range view.EarlierLayouts() {
+			if layout.Ordinary {
+				routes = append(routes, []uint32{logentry.ClusterLog})
+			} else {
+				routes = append(routes, layout.Shards)
 			}
-			routes = append(routes, l.Shards)
 		}
 	}
-	logs := slices.Concat(slices.DeleteFunc(routes, func(logs []uint32) bool { return slices.Contains(logs, log) })...)
+
+	others := slices.DeleteFunc(routes, func(route []uint32) bool { return slices.Contains(route, log) })
+	logs := slices.Concat(others...)
 	slices.Sort(logs)
 	return slices.Compact(logs)
 }
@@ -213,8 +237,12 @@ func otherRoutes(log uint32, views ...*catalog.Collection) []uint32 {
 // hasLog reports whether one result of EachKey has a distributed shard with this log, or once had.
 // It runs for every collection, so it builds no routes.
 func hasLog(view *catalog.Collection, log uint32) bool {
-	return view.Index(log) >= 0 ||
-		slices.ContainsFunc(view.EarlierLayouts(), func(l catalog.Layout) bool { return !l.Ordinary && slices.Contains(l.Shards, log) })
+	if view.Index(log) >= 0 {
+		return true
+	}
+	return slices.ContainsFunc(view.EarlierLayouts(), func(layout catalog.Layout) bool {
+		return !layout.Ordinary && slices.Contains(layout.Shards, log)
+	})
 }
 
 // forward delivers messages to the shards that have replaced the one for which they are meant.
@@ -227,74 +255,102 @@ func (co *Coordinator) forward(ctx context.Context, to uint32, next []uint32, d 
 	if err != nil {
 		return logentry.Delivered{}, err
 	}
+
 	from := reshard.Forwarded(d.From, to)
 	last, err := co.lastDelivered(ctx, next[len(next)-1], from)
 	if err != nil || last != d.After {
 		return logentry.Delivered{Last: last}, err
 	}
+
 	all := logentry.Delivered{Last: d.Messages[len(d.Messages)-1].ID}
 	for i, shard := range next {
-		part := logentry.Delivery{From: from, After: d.After, Messages: parts[i]}
-		for {
-			r, err := co.Deliver(ctx, shard, part)
-			if err != nil {
-				return logentry.Delivered{}, err
-			}
-			all.Lost = max(all.Lost, r.Lost)
-			// If the shard has refused the part, it has got some or all of these messages before.
-			had := slices.IndexFunc(part.Messages, func(i logentry.OutboxMessage) bool { return i.ID == r.Last })
-			if had < 0 || had == len(part.Messages)-1 {
-				break
-			}
-			part.After, part.Messages = r.Last, part.Messages[had+1:]
+		lost, err := co.deliverMissing(ctx, shard, logentry.Delivery{From: from, After: d.After, Messages: parts[i]})
+		if err != nil {
+			return logentry.Delivered{}, err
 		}
+		all.Lost = max(all.Lost, lost)
 	}
 	return all, nil
 }
 
+// deliverMissing delivers messages to a log that may have got some or all of them before. The log
+// then refuses the delivery and names its last message, and deliverMissing continues from there.
+func (co *Coordinator) deliverMissing(ctx context.Context, to uint32, d logentry.Delivery) (lost int, err error) {
+	for {
+		result, err := co.Deliver(ctx, to, d)
+		if err != nil {
+			return 0, err
+		}
+		lost = max(lost, result.Lost)
+
+		last := indexOfMessage(d.Messages, result.Last)
+		if last < 0 || last == len(d.Messages)-1 {
+			return lost, nil
+		}
+		d = after(d, result.Last)
+	}
+}
+
+// indexOfMessage returns the position of the message with an id, or -1.
+func indexOfMessage(messages []logentry.OutboxMessage, id logentry.MessageID) int {
+	return slices.IndexFunc(messages, func(m logentry.OutboxMessage) bool { return m.ID == id })
+}
+
 // lastDelivered returns the last message that one log has got from another.
 func (co *Coordinator) lastDelivered(ctx context.Context, to uint32, from uint64) (logentry.MessageID, error) {
-	// Nobody has made an outbox message with these ids, so the result says which message was the last.
+	// No outbox message has these ids, so the log refuses the delivery and names its last message.
 	unknown := logentry.OutboxMessage{ID: reshard.NewID(), Writes: binary.AppendUvarint(nil, 0)}
-	r, err := co.Deliver(ctx, to, logentry.Delivery{From: from, After: reshard.NewID(), Messages: []logentry.OutboxMessage{unknown}})
-	return r.Last, err
+	probe := logentry.Delivery{From: from, After: reshard.NewID(), Messages: []logentry.OutboxMessage{unknown}}
+
+	result, err := co.Deliver(ctx, to, probe)
+	return result.Last, err
 }
 
 // redivided returns the part of each message for each shard of a map.
-func redivided(messages []logentry.OutboxMessage, of *catalog.ShardMap) ([][]logentry.OutboxMessage, error) {
-	shards := of.Width()
-	parts := make([][]logentry.OutboxMessage, shards)
-	for _, i := range messages {
-		r := binary.Reader{Rest: i.Writes}
-		revision := r.Uvarint()
-		writes := make([][]byte, shards)
-		for p := range writes {
-			writes[p] = binary.AppendUvarint(nil, revision)
+func redivided(messages []logentry.OutboxMessage, shards *catalog.ShardMap) ([][]logentry.OutboxMessage, error) {
+	parts := make([][]logentry.OutboxMessage, shards.Width())
+	for _, message := range messages {
+		writes, err := redividedWrites(message.Writes, shards)
+		if err != nil {
+			return nil, err
 		}
-		for r.Err == nil && len(r.Rest) > 0 {
-			w, err := decodeEffect(r.Bytes())
-			if err != nil {
-				return nil, err
-			}
-			for p, ops := range of.Divided(w.Operations) {
-				if len(ops) == 0 {
-					continue
-				}
-				command, err := (&commands.Write{Collection: soleNumber, Shard: soleNumber, Operations: ops, Switches: w.Switches}).Append(nil)
-				if err != nil {
-					return nil, err
-				}
-				writes[p] = binary.AppendBytes(writes[p], command)
-			}
-		}
-		if r.Err != nil {
-			return nil, fmt.Errorf("intent: %w", r.Err)
-		}
-		for p := range parts {
-			parts[p] = append(parts[p], logentry.OutboxMessage{ID: i.ID, Writes: writes[p]})
+		for shardIndex := range parts {
+			part := logentry.OutboxMessage{ID: message.ID, Writes: writes[shardIndex]}
+			parts[shardIndex] = append(parts[shardIndex], part)
 		}
 	}
 	return parts, nil
+}
+
+// redividedWrites is redivided for the encoded writes of one message.
+func redividedWrites(encoded []byte, shards *catalog.ShardMap) ([][]byte, error) {
+	r := binary.Reader{Rest: encoded}
+	revision := r.Uvarint()
+	writes := make([][]byte, shards.Width())
+	for shardIndex := range writes {
+		writes[shardIndex] = binary.AppendUvarint(nil, revision)
+	}
+
+	for r.Err == nil && len(r.Rest) > 0 {
+		w, err := decodeEffect(r.Bytes())
+		if err != nil {
+			return nil, err
+		}
+		for shardIndex, part := range shards.Divided(w.Operations) {
+			if len(part) == 0 {
+				continue
+			}
+			command, err := encodeForShard(part, w.Switches)
+			if err != nil {
+				return nil, err
+			}
+			writes[shardIndex] = binary.AppendBytes(writes[shardIndex], command)
+		}
+	}
+	if r.Err != nil {
+		return nil, fmt.Errorf("intent: %w", r.Err)
+	}
+	return writes, nil
 }
 
 // Receive applies messages to this DB if they follow the last message that the DB got from the same
@@ -309,45 +365,54 @@ func (db *DB) receive(ctx context.Context, d logentry.Delivery) (received, error
 	if err := db.budget.Admit(); err != nil {
 		return received{}, err
 	}
-	if err := db.fit(ctx, d.Messages); err != nil {
+	if err := db.admitMessages(ctx, d.Messages); err != nil {
 		return received{}, err
 	}
-	for lost := 0; ; {
-		r, err := db.log.Propose(ctx, catalog.MetaGroup, commands.AppendDelivery(nil, &d))
-		if err = cmp.Or(err, r.Err); err != nil {
+
+	lost := 0 // in all commands so far
+	for {
+		applied, err := db.log.Propose(ctx, catalog.MetaGroup, commands.AppendDelivery(nil, &d))
+		if err != nil {
 			return received{}, err
 		}
-		got := r.Value.(received)
-		got.Lost += lost
-		if !got.more {
-			return got, nil
+		if applied.Err != nil {
+			return received{}, applied.Err
 		}
-		d, lost = after(d, got.Last), got.Lost
+
+		result := applied.Value.(received)
+		lost += result.Lost
+		if !result.more {
+			result.Lost = lost
+			return result, nil
+		}
+		d = after(d, result.Last)
 	}
 }
 
-// after returns the part of a delivery that follows one of its messages, or its field After.
+// after returns the part of a delivery that follows the message with an id. The id may also be
+// d.After.
 func after(d logentry.Delivery, id logentry.MessageID) logentry.Delivery {
-	last := slices.IndexFunc(d.Messages, func(i logentry.OutboxMessage) bool { return i.ID == id })
-	d.After, d.Messages = id, d.Messages[last+1:]
+	d.After = id
+	d.Messages = d.Messages[indexOfMessage(d.Messages, id)+1:]
 	return d
 }
 
-// fit returns an error if the DB of a shard has an older revision of its collection than an outbox
-// message needs. The DB may then lack vector names that the message uses. If indexing is behind,
-// all messages wait together, because each wait begins at the end of the line.
-func (db *DB) fit(ctx context.Context, messages []logentry.OutboxMessage) error {
+// admitMessages returns an error if the DB of a shard has an older revision of its collection than
+// an outbox message needs. The DB may then lack vector names that the message uses. If indexing is
+// behind, all messages wait together, because each wait begins at the end of the line.
+func (db *DB) admitMessages(ctx context.Context, messages []logentry.OutboxMessage) error {
 	revision := uint64(0)
-	for _, i := range messages {
-		r := binary.Reader{Rest: i.Writes}
+	for _, message := range messages {
+		r := binary.Reader{Rest: message.Writes}
 		revision = max(revision, r.Uvarint())
 		if r.Err != nil {
-			return api.Errorf(api.KindInvalid, "malformed intent of %d bytes", len(i.Writes))
+			return api.Errorf(api.KindInvalid, "malformed intent of %d bytes", len(message.Writes))
 		}
 	}
 	if revision == 0 {
 		return nil
 	}
+
 	col := db.catalog.Get(soleNumber)
 	if col == nil || col.Revision < revision {
 		return api.Refuse(api.KindClosed, api.CodeShardUnavailable,
@@ -366,6 +431,7 @@ func (a *Applier) deliver(e logentry.Entry, d *logentry.Delivery) (value any, er
 	if r.Last != d.After {
 		return r, nil
 	}
+
 	for _, message := range d.Messages {
 		writes := binary.Reader{Rest: message.Writes}
 		writes.Uvarint() // the revision, which the proposer has checked
@@ -376,23 +442,28 @@ func (a *Applier) deliver(e logentry.Entry, d *logentry.Delivery) (value any, er
 		if err != nil {
 			return nil, err
 		}
-		done := 0
+
+		done := 0 // items that an earlier command has applied
 		if message.ID == before.Next {
 			done = before.Done
 		}
 		if slices.ContainsFunc(parts, locatedWrite.moved) {
-			r.held, r.done = parts, done
-			if r.Last == before.Last {
+			r.held = parts
+			r.done = done
+			if r.Last == before.Last { // nothing was applied, so the source stays as it is
 				return r, nil
 			}
 			break
 		}
-		if done, r.more, err = a.writeSome(parts, done); err != nil {
+
+		done, r.more, err = a.writeSome(parts, done)
+		if err != nil {
 			return nil, err
 		}
 		if r.more {
 			return r, a.putSource(d.From, source{Last: r.Last, Index: e.Index, Next: message.ID, Done: done})
 		}
+
 		r.Last = message.ID
 		if gone {
 			r.Lost++
@@ -401,35 +472,40 @@ func (a *Applier) deliver(e logentry.Entry, d *logentry.Delivery) (value any, er
 	return r, a.putSource(d.From, source{Last: r.Last, Index: e.Index})
 }
 
+// putSource stores the last message that came from a log.
 func (a *Applier) putSource(log uint64, s source) error {
-	sources, most := a.db.sources, sourcesMax
+	limit := sourcesMax
 	if reshard.IsForwarded(log) {
-		most = forwardedMax
+		limit = forwardedMax
 	}
-	if _, known := sources[log]; !known && len(sources) >= most {
-		a.forgetOldest(log, most)
+	if _, known := a.db.sources[log]; !known && len(a.db.sources) >= limit {
+		a.forgetOldest(log, limit)
 	}
-	sources[log] = s
+
+	a.db.sources[log] = s
 	return a.putMeta(sourceKey(log), s)
 }
 
-// forgetOldest removes the source with the oldest message if there are at least `most` sources of
-// the same kind as the given one.
-func (a *Applier) forgetOldest(log uint64, most int) {
-	sources, oldest, count := a.db.sources, log, 0
-	for other, of := range sources {
-		if reshard.IsForwarded(other) != reshard.IsForwarded(log) {
-			continue
-		}
-		count++
-		if oldest == log || of.Index < sources[oldest].Index || of.Index == sources[oldest].Index && other < oldest {
-			oldest = other
+// forgetOldest makes room for a new source. If the sources of its kind have reached the limit, it
+// removes the one with the oldest message.
+func (a *Applier) forgetOldest(newLog uint64, limit int) {
+	sources := a.db.sources
+	var sameKind []uint64
+	for log := range sources {
+		if reshard.IsForwarded(log) == reshard.IsForwarded(newLog) {
+			sameKind = append(sameKind, log)
 		}
 	}
-	if count >= most {
-		delete(sources, oldest)
-		a.batch.DeleteMeta(sourceKey(oldest))
+	if len(sameKind) < limit {
+		return
 	}
+
+	// The number of the log breaks ties, so that all replicas choose the same source.
+	oldest := slices.MinFunc(sameKind, func(x, y uint64) int {
+		return cmp.Or(cmp.Compare(sources[x].Index, sources[y].Index), cmp.Compare(x, y))
+	})
+	delete(sources, oldest)
+	a.batch.DeleteMeta(sourceKey(oldest))
 }
 
 // dropUnknownVectors removes the vectors that do not fit the collection.
