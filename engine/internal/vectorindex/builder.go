@@ -84,8 +84,14 @@ type builder struct {
 }
 
 func newBuilder(r *Resources, of *tiers, t *tuning) *builder {
-	b := &builder{tiers: of, tuning: t, shared: r, files: r.Store, codes: &codeStore{files: r.Store, set: of.set},
-		stop: r.Stop}
+	b := &builder{
+		tiers:  of,
+		tuning: t,
+		shared: r,
+		files:  r.Store,
+		codes:  &codeStore{files: r.Store, set: of.set},
+		stop:   r.Stop,
+	}
 	b.savedAt.Store(time.Now().UnixMilli())
 	b.trimmed.Store(of.shard.Through.Load())
 	return b
@@ -96,39 +102,136 @@ func (b *builder) kick() {
 	if !b.hasWork() {
 		return
 	}
+
 	b.runMu.Lock()
 	defer b.runMu.Unlock()
 	if b.running || b.halted || b.shared.Stop.Err() != nil {
 		return
 	}
+
 	if b.cancel == nil {
 		b.stop, b.cancel = context.WithCancel(b.shared.Stop)
 	}
 	b.running = true
-	b.wait.Go(func() {
-		b.failed.Store(nil)
-		// After damage, the next run drops the graph.
-		if err := b.work(); err != nil && b.stop.Err() == nil && !errors.Is(err, hnsw.ErrDamaged) {
+	b.wait.Go(b.run)
+}
+
+// run is the goroutine that kick starts.
+func (b *builder) run() {
+	b.failed.Store(nil)
+	if err := b.work(); err != nil {
+		stopped := b.stop.Err() != nil
+		damaged := errors.Is(err, hnsw.ErrDamaged) // the next run drops the graph
+		if !stopped && !damaged {
 			b.failed.Store(&err)
 			b.shared.Log.Error("background indexing stopped, searches scan the vectors outside the graph",
 				"of", b.set, "error", err)
 		}
-		if b.gathered {
-			b.gatherBegan, b.gathered = time.Time{}, false
-			select {
-			case b.shared.Loaded <- struct{}{}:
-			default:
-			}
+	}
+
+	if b.gathered { // a bulk load has ended
+		b.gatherBegan = time.Time{}
+		b.gathered = false
+		select {
+		case b.shared.Loaded <- struct{}{}:
+		default:
 		}
-		b.runMu.Lock()
-		defer b.runMu.Unlock()
-		b.running = false
-	})
+	}
+
+	b.runMu.Lock()
+	defer b.runMu.Unlock()
+	b.running = false
+}
+
+// work does everything that is due and returns when nothing is left.
+func (b *builder) work() (err error) {
+	for b.stop.Err() == nil && b.hasWork() {
+		b.scrub()
+		b.page()
+
+		pause := false
+		switch g := b.graph.Load(); {
+		case g == nil:
+			err = b.begin()
+		case b.unwanted(g):
+			err = b.dropGraph()
+		default:
+			pause, err = b.maintain()
+		}
+		if pause || err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// maintain does one round of the work on an existing graph. pause says that the remaining work must
+// wait for the next kick.
+func (b *builder) maintain() (pause bool, err error) {
+	if next := b.next.Load(); next != nil && next.Err() != nil {
+		b.abandon(next.Err())
+	}
+	if b.purgeDue() {
+		if err := b.purge(); err != nil {
+			return false, err
+		}
+	}
+
+	moved, blocked, err := b.gatherOrMove()
+	if err != nil {
+		return false, err
+	}
+	if err := b.rebuildSome(); err != nil {
+		return false, err
+	}
+
+	// If the waiting vectors need slots that deleted nodes still occupy, only unlinking helps. For a
+	// few of them, that is not worth another pass soon after the last one.
+	g := b.graph.Load()
+	stuck := moved == 0 && blocked > 0
+	fewBlocked := blocked < min(unlinkBatch(g), unlinkBlockedMax)
+	canWait := fewBlocked && time.Since(b.unlinkedAt) < unlinkInterval
+	if (stuck && !canWait) || b.unlinkDue(g) {
+		if err := b.unlink(); err != nil {
+			return false, err
+		}
+		stuck = false
+	}
+
+	if b.checkpointDue() {
+		if err := b.checkpoint(); err != nil {
+			b.shared.Log.Error("could not write the graph's checkpoint, will try again; "+
+				"without it a restart rebuilds the graph", "of", b.set, "error", err)
+		}
+	}
+	return stuck && !b.rebuilding(), nil
+}
+
+// begin does the background work of an index without a graph: it creates the graph or trims the
+// change feed.
+func (b *builder) begin() error {
+	if b.buildDue() && b.gathering(nil, time.Now()) {
+		return b.gather()
+	}
+	if b.buildDue() {
+		return b.create()
+	}
+	if !b.trimDue() {
+		return nil
+	}
+
+	through := b.shard.Through.Load()
+	if err := b.files.SyncAndTrim(b.set.Shard, b.shard.Feed.spare(through)); err != nil {
+		return fmt.Errorf("trim the change feed: %w", err)
+	}
+	b.trimmed.Store(through)
+	return nil
 }
 
 func (b *builder) settle() {
 	b.settling.Add(1)
 	defer b.settling.Add(-1)
+
 	b.wait.Wait()
 	for b.busy() {
 		b.unlinkedAt = time.Time{}
@@ -164,25 +267,49 @@ func (b *builder) buildThreshold() int {
 	if kib == 0 {
 		return -1
 	}
-	return max(1, kib*1024/(4*max(b.dim, scanDim)))
+
+	vectorBytes := 4 * max(b.dim, scanDim)
+	return max(1, kib*1024/vectorBytes)
 }
 
+// hasWork reports whether any background work is due.
 func (b *builder) hasWork() bool {
 	g := b.graph.Load()
 	if g == nil {
 		return b.buildDue() || b.trimDue() || b.paging.step.Load() != nil
 	}
-	return b.unwanted(g) || b.mayIndex() && (b.Waiting() > 0 || b.rebuildDue(g)) || b.next.Load() != nil ||
-		b.unlinkDue(g) || b.checkpointDue() || b.purgeDue() || b.paging.step.Load() != nil || b.paging.scrubDue.Load()
+
+	switch {
+	case b.unwanted(g):
+		return true
+	case b.mayIndex() && (b.Waiting() > 0 || b.rebuildDue(g)):
+		return true
+	case b.rebuilding(), b.unlinkDue(g), b.checkpointDue(), b.purgeDue():
+		return true
+	}
+	return b.paging.step.Load() != nil || b.paging.scrubDue.Load()
 }
+
+// rebuilding reports whether a graph is being built that will replace the present one.
+func (b *builder) rebuilding() bool { return b.next.Load() != nil }
 
 // busy reports whether vectors wait for the graph, or the graph waits to be replaced or dropped.
 func (b *builder) busy() bool {
 	threshold := b.buildThreshold()
 	waiting := b.Waiting()
 	g := b.graph.Load()
-	return threshold >= 0 && waiting > 0 && (g != nil || waiting >= threshold) ||
-		g != nil && (b.unwanted(g) || threshold >= 0 && !b.asConfigured(g)) || b.next.Load() != nil
+
+	indexes := threshold >= 0
+	enoughWait := waiting > 0 && (g != nil || waiting >= threshold)
+	switch {
+	case indexes && enoughWait:
+		return true
+	case g != nil && b.unwanted(g):
+		return true
+	case g != nil && indexes && !b.asConfigured(g):
+		return true
+	}
+	return b.rebuilding()
 }
 
 // unwanted reports whether the graph must be dropped, because it is damaged or the collection is
@@ -220,83 +347,9 @@ func (b *builder) checkpointDue() bool {
 
 // checkpointAge returns how long after the previous checkpoint the next one is due.
 func checkpointAge(nodes int, changed int64) time.Duration {
-	age := float64(checkpointAgeMin) * max(float64(nodes)/float64(changed+checkpointNodesFree), 1)
+	nodesPerChange := float64(nodes) / float64(changed+checkpointNodesFree)
+	age := float64(checkpointAgeMin) * max(nodesPerChange, 1)
 	return time.Duration(min(age, float64(checkpointAgeMax)))
-}
-
-// work does everything that is due and returns when nothing is left.
-func (b *builder) work() error {
-	for b.stop.Err() == nil && b.hasWork() {
-		b.scrub()
-		b.page()
-		if b.graph.Load() == nil {
-			if err := b.begin(); err != nil {
-				return err
-			}
-			continue
-		}
-		if b.unwanted(b.graph.Load()) {
-			if err := b.dropGraph(); err != nil {
-				return err
-			}
-			continue
-		}
-		if next := b.next.Load(); next != nil && next.Err() != nil {
-			b.abandon(next.Err())
-		}
-		if b.purgeDue() {
-			if err := b.purge(); err != nil {
-				return err
-			}
-		}
-		moved, blocked, err := b.gatherOrMove()
-		if err != nil {
-			return err
-		}
-		if err := b.rebuildSome(); err != nil {
-			return err
-		}
-		g := b.graph.Load()
-		// The waiting vectors need slots that deleted nodes still occupy.
-		stuck := moved == 0 && blocked > 0
-		deferUnlink := stuck && blocked < min(unlinkBatch(g), unlinkBlockedMax) && time.Since(b.unlinkedAt) < unlinkInterval
-		if stuck && !deferUnlink || b.unlinkDue(g) {
-			if err := b.unlink(); err != nil {
-				return err
-			}
-			deferUnlink = false
-		}
-		if b.checkpointDue() {
-			if err := b.checkpoint(); err != nil {
-				b.shared.Log.Error("could not write the graph's checkpoint, will try again; "+
-					"without it a restart rebuilds the graph", "of", b.set, "error", err)
-			}
-		}
-		if deferUnlink && b.next.Load() == nil {
-			return nil // until the next Kick
-		}
-	}
-	return nil
-}
-
-// begin does the background work of an index without a graph: it creates the graph or trims the
-// change feed.
-func (b *builder) begin() error {
-	if b.buildDue() && b.gathering(nil, time.Now()) {
-		return b.gather()
-	}
-	if b.buildDue() {
-		return b.create()
-	}
-	if !b.trimDue() {
-		return nil
-	}
-	through := b.shard.Through.Load()
-	if err := b.files.SyncAndTrim(b.set.Shard, b.shard.Feed.spare(through)); err != nil {
-		return fmt.Errorf("trim the change feed: %w", err)
-	}
-	b.trimmed.Store(through)
-	return nil
 }
 
 // create trains the quantizer on the waiting vectors and creates an empty graph.
@@ -311,12 +364,14 @@ func (b *builder) create() error {
 	if len(sample) == 0 {
 		return nil // everything was deleted meanwhile
 	}
+
 	g, err := b.newGraph(sample)
 	if err != nil {
 		return err
 	}
 	b.trainedOn.Store(int64(waiting))
 	b.SetMeasured(Measurement{}) // of an earlier graph
+
 	// From here on, the feed must keep all changes, because the next start needs the changes that
 	// the first checkpoint does not contain.
 	b.shard.Feed.set(b.set.Number, b.shard.Through.Load())
@@ -335,8 +390,11 @@ type move struct {
 func (b *builder) dropGraph() error {
 	b.dropNext()
 	g := b.graph.Load()
+	slots := g.AppendLive(nil)
+
 	var moves []move
-	if slots := g.AppendLive(nil); len(slots) <= loadVectorsMax && b.fitsBuffer(b.buffer.Len()+len(slots)) {
+	allFit := len(slots) <= loadVectorsMax && b.fitsBuffer(b.buffer.Len()+len(slots))
+	if allFit {
 		err := b.vectors.Vectors(b.set, slots, func(slot uint32, v []float32) error {
 			moves = append(moves, move{slot, slices.Clone(v)})
 			return b.stop.Err()
@@ -345,15 +403,18 @@ func (b *builder) dropGraph() error {
 			return fmt.Errorf("read vectors: %w", err)
 		}
 	}
+
 	b.takeBack(g, moves)
 	g.Close()
 	b.unsaved.Store(0)
 	b.rebuilds.Add(1) // so that no measurement of this graph counts for the next one
+
 	// A start without the file reads the vectors from storage, so the feed is not needed any more.
 	if err := b.removeCheckpoint(); err != nil {
 		return err
 	}
 	b.shard.Feed.drop(b.set.Number)
+
 	if err := g.Err(); err != nil {
 		b.shared.Metrics.rebuilds.Inc()
 		b.shared.Log.Warn("the graph is built again, searches scan meanwhile", "of", b.set, "error", err)
@@ -367,17 +428,24 @@ func (b *builder) dropGraph() error {
 // short. It overwrites slots. The caller calls release after the training, also if there is an
 // error.
 func (b *builder) sample(slots []uint32) (vectors [][]float32, release func(), err error) {
-	most, bytes := trainSampleMax, int64(2*4*b.dim) // of a vector, with what training makes of it
-	for most > trainSampleMin && !b.shared.hasRoom(int64(min(most, len(slots)))*bytes) {
-		most /= 2
+	vectorBytes := int64(2 * 4 * b.dim) // with what training makes of the vector
+	sizeMax := trainSampleMax
+	for sizeMax > trainSampleMin {
+		size := min(sizeMax, len(slots))
+		if b.shared.hasRoom(int64(size) * vectorBytes) {
+			break
+		}
+		sizeMax /= 2
 	}
-	step := max(1, (len(slots)+most-1)/most)
-	few := slots[:0]
-	for i := 0; i < len(slots); i += step {
-		few = append(few, slots[i])
+
+	stride := max(1, (len(slots)+sizeMax-1)/sizeMax)
+	chosen := slots[:0]
+	for i := 0; i < len(slots); i += stride {
+		chosen = append(chosen, slots[i])
 	}
-	release = b.shared.reserve(int64(len(few)) * bytes)
-	err = b.vectors.Vectors(b.set, few, func(_ uint32, v []float32) error {
+
+	release = b.shared.reserve(int64(len(chosen)) * vectorBytes)
+	err = b.vectors.Vectors(b.set, chosen, func(_ uint32, v []float32) error {
 		vectors = append(vectors, slices.Clone(v))
 		return b.stop.Err()
 	})
@@ -393,6 +461,7 @@ func (b *builder) newGraph(sample [][]float32) (*hnsw.Graph, error) {
 	if err != nil {
 		return nil, fmt.Errorf("train the quantizer: %w", err)
 	}
+
 	m, efConstruct := b.linksWanted()
 	g, err := hnsw.New(codec, hnsw.Config{M: m, EfConstruction: efConstruct, MaxLayers: b.spec.Load().HNSW.MaxLayers})
 	if err != nil {
@@ -414,6 +483,7 @@ func (b *builder) train(sample [][]float32) (quant.Codec, error) {
 		if err != nil || codec.Suits(sample) {
 			return codec, err
 		}
+
 		b.shared.Log.Warn("int8 codes would lose neighbors of these vectors, so their graph uses float32", "of", b.set)
 		b.remedies.And(^uint32(MoreLinks)) // the codes explain why walks have missed neighbors
 		b.AddRemedy(FinerCodes)
@@ -432,6 +502,7 @@ func (b *builder) follow(spec *Spec) {
 	if old.HNSW != spec.HNSW {
 		b.SetMeasured(Measurement{})
 	}
+
 	if g := b.graph.Load(); g != nil {
 		_, ef := b.linksWanted()
 		g.SetEfConstruction(ef)
@@ -439,7 +510,7 @@ func (b *builder) follow(spec *Spec) {
 }
 
 func (b *builder) status() Status {
-	s := Status{Busy: b.busy(), Rebuilding: b.next.Load() != nil, Outliers: b.outlierCount(),
+	s := Status{Busy: b.busy(), Rebuilding: b.rebuilding(), Outliers: b.outlierCount(),
 		CodesOnDisk: b.codesOnDisk()}
 	if err := b.failed.Load(); err != nil {
 		s.Err = *err
@@ -452,10 +523,12 @@ func (b *builder) save() error {
 	if b.unsaved.Load() == 0 {
 		return nil
 	}
-	if err := b.checkpoint(); !errors.Is(err, hnsw.ErrDamaged) {
-		return err
+
+	err := b.checkpoint()
+	if errors.Is(err, hnsw.ErrDamaged) {
+		return nil // the next start verifies the previous checkpoint
 	}
-	return nil // the next start verifies the previous checkpoint
+	return err
 }
 
 func (b *builder) close() {
