@@ -97,43 +97,75 @@ const (
 func (m *Measurer) Run() {
 	timer := time.NewTimer(idleInterval)
 	defer timer.Stop()
-	wait := func(d time.Duration) bool {
-		timer.Reset(d)
-		select {
-		case <-timer.C:
-			return true
-		case <-m.Wake:
-			return true
-		case <-m.Stop.Done():
-			return false
-		}
-	}
-	for pause, yieldTimeout := idleInterval, recallYieldMax; wait(pause); {
-		for yielded := time.Duration(0); m.Searching.Load() > 0 && yielded < yieldTimeout; yielded += recallYieldPoll {
-			if !wait(recallYieldPoll) {
-				return
-			}
-		}
-		start := time.Now()
-		var pace yield.Pace
-		pace.Next()
-		if !m.Step(start) {
+
+	pause := idleInterval
+	yieldMax := recallYieldMax
+	for m.rest(timer, pause) && m.yieldToSearches(timer, yieldMax) {
+		worked, ok := m.workSlice()
+		if !ok {
 			pause = idleInterval
 			continue
 		}
-		worked := time.Since(start)
-		for steps := 1; steps < sliceSteps && m.pass != nil && worked < sliceTime; steps++ {
-			pace.Next()
-			began := time.Now()
-			m.Step(start)
-			worked += time.Since(began)
-		}
 		m.Seconds.Add(worked.Seconds())
-		pause, yieldTimeout = (recallShare-1)*worked, recallYieldMax
+
 		if m.Progress().Urgent {
-			pause, yieldTimeout = (urgentShare-1)*worked, recallYieldPoll
+			pause = (urgentShare - 1) * worked
+			yieldMax = recallYieldPoll
+		} else {
+			pause = (recallShare - 1) * worked
+			yieldMax = recallYieldMax
 		}
 	}
+}
+
+// rest waits for a duration, or until Wake has a value. It returns false if Stop has ended.
+func (m *Measurer) rest(timer *time.Timer, d time.Duration) bool {
+	timer.Reset(d)
+	select {
+	case <-timer.C:
+		return true
+	case <-m.Wake:
+		return true
+	case <-m.Stop.Done():
+		return false
+	}
+}
+
+// yieldToSearches rests while searches are running, up to a timeout. It returns false if Stop has
+// ended.
+func (m *Measurer) yieldToSearches(timer *time.Timer, timeout time.Duration) bool {
+	for yielded := time.Duration(0); yielded < timeout; yielded += recallYieldPoll {
+		if m.Searching.Load() <= 0 {
+			break
+		}
+		if !m.rest(timer, recallYieldPoll) {
+			return false
+		}
+	}
+	return true
+}
+
+// workSlice does the steps between two rests, and returns the time that they took. ok is false if
+// there was nothing to do.
+func (m *Measurer) workSlice() (worked time.Duration, ok bool) {
+	start := time.Now()
+	var pace yield.Pace
+	pace.Next()
+	if !m.Step(start) {
+		return 0, false
+	}
+	worked = time.Since(start)
+
+	for range sliceSteps - 1 {
+		if m.pass == nil || worked >= sliceTime {
+			break
+		}
+		pace.Next()
+		began := time.Now()
+		m.Step(start)
+		worked += time.Since(began)
+	}
+	return worked, true
 }
 
 // Progress describes the running measurement.
@@ -157,18 +189,9 @@ func (m *Measurer) Progress() Progress {
 // goroutine calls it.
 func (m *Measurer) Step(now time.Time) bool {
 	if m.pass == nil {
-		found, ok := m.Next(now)
-		if !ok {
-			return false
-		}
-		pass, err := m.newPass(found, now)
-		if err != nil {
-			m.end(pass, now, err)
-			return true
-		}
-		m.pass = pass
-		return true
+		return m.startPass(now)
 	}
+
 	p := m.pass
 	done, err := p.step()
 	switch {
@@ -185,15 +208,36 @@ func (m *Measurer) Step(now time.Time) bool {
 	return true
 }
 
+// startPass begins to measure the next subject. It returns false if none is due.
+func (m *Measurer) startPass(now time.Time) bool {
+	subject, ok := m.Next(now)
+	if !ok {
+		return false
+	}
+
+	p, err := m.newPass(subject, now)
+	if err != nil {
+		m.end(p, now, err)
+	} else {
+		m.pass = p
+	}
+	return true
+}
+
 // missesTooMuch reports whether end may apply a remedy after this complete pass.
 func (p *pass) missesTooMuch() bool { return !p.reachable() || p.Estimate.blurred.Load() >= blurredMax }
 
 // makesWay reports whether the running measurement is a routine, and clients wait for another one.
 // A routine may take minutes.
 func (m *Measurer) makesWay(now time.Time) bool {
-	if now.Sub(m.looked) < idleInterval || m.pass.pressing() || m.pass.awaited() {
+	if now.Sub(m.looked) < idleInterval {
 		return false
 	}
+	routine := !m.pass.pressing() && !m.pass.awaited()
+	if !routine {
+		return false
+	}
+
 	m.looked = now
 	next, ok := m.Next(now)
 	return ok && next.awaited()
@@ -202,45 +246,73 @@ func (m *Measurer) makesWay(now time.Time) bool {
 // end evaluates a measurement, which may have failed.
 func (m *Measurer) end(p *pass, now time.Time, err error) {
 	last := &p.Estimate.Last
-	last.Ended, last.took, last.Failed, last.dropped = now, now.Sub(p.began), err != nil, false
+	last.Ended = now
+	last.took = now.Sub(p.began)
+	last.Failed = err != nil
+	last.dropped = false
 	if err != nil {
 		m.fail(p, err)
 		return
 	}
-	defer p.Estimate.failure.Store(nil)
-	if p.state.settled() { // the status may only turn green when searches use the result
-		defer p.Estimate.covered.Store(&coverage{p.state, p.config})
-	}
+
 	last.Count++
-	last.State, last.config, last.remedies, last.settled = p.state, p.config, p.remedies, p.quiet()
+	last.State = p.state
+	last.config = p.config
+	last.remedies = p.remedies
+	last.settled = p.quiet()
 	m.Measurements.Inc()
+
 	if p.Estimate.blurred.Swap(0) >= blurredMax {
 		p.apply(vectorindex.FinerCodes, "many searches had to be exact because the codes are too coarse")
 	}
-	x, before, ef := p.Index, p.efBefore, p.choose()
-	if in := cmp.Or(before, api.UncalibratedEf); p.config.EfSearch == 0 && !last.settled && ef < in {
-		last.moved = true // the points were not at rest, so the result is no reason to lower ef
+	m.tune(p)
+
+	// This comes last, because the status may only turn green when searches use the result.
+	if p.state.settled() {
+		p.Estimate.covered.Store(&coverage{p.state, p.config})
+	}
+	p.Estimate.failure.Store(nil)
+}
+
+// tune lets searches use the result of a complete pass.
+func (m *Measurer) tune(p *pass) {
+	last := &p.Estimate.Last
+	x := p.Index
+	fixedEf := p.config.EfSearch != 0
+
+	// If the points were not at rest, the result is no reason to lower ef.
+	ef := p.choose()
+	lowers := !fixedEf && ef < cmp.Or(p.efBefore, api.UncalibratedEf)
+	if lowers && !last.settled {
+		last.moved = true
 		return
 	}
-	last.moved = p.outdated || ef != before
+
+	last.moved = p.outdated || ef != p.efBefore
 	t := p.tallies[ef]
 	p.Estimate.measured.Store(&measurement{ef: ef, ratio: t.recall(), queries: t.n()})
-	if p.config.EfSearch == 0 && !p.reachable() {
+	if !fixedEf && !p.reachable() {
 		p.remedy()
 	}
+
+	// The index saves the measurement for the next start, unless it is outdated already.
 	var saved vectorindex.Measurement
-	if last.settled && p.remedies == x.Remedies() && p.config == x.Spec().HNSW && x.Configured() {
+	sameSettings := p.remedies == x.Remedies() && p.config == x.Spec().HNSW
+	if last.settled && sameSettings && x.Configured() {
 		saved = vectorindex.Measurement{Through: p.through, Vectors: int(p.state.Points), Queries: t.n(), Recall: t.recall()}
 	}
-	if p.config.EfSearch > 0 || before == ef && p.growth == x.Growth() {
+
+	unchanged := ef == p.efBefore && p.growth == x.Growth()
+	if fixedEf || unchanged {
 		if saved.Queries > 0 {
 			x.SetMeasured(saved)
 		}
 		return
 	}
+
 	m.Log.Info("changed the number of candidates that searches use",
 		"collection", p.Collection, "of", x.VectorSet(),
-		"ef", ef, "before", before, "recall", t.recall(), "target", p.config.RecallTarget, "growth", p.growth)
+		"ef", ef, "before", p.efBefore, "recall", t.recall(), "target", p.config.RecallTarget, "growth", p.growth)
 	x.SetEf(ef, p.growth, saved)
 }
 
@@ -248,6 +320,7 @@ func (m *Measurer) end(p *pass, now time.Time, err error) {
 func (m *Measurer) fail(p *pass, err error) {
 	m.Log.Warn("could not measure the recall of searches, they keep their settings", "collection", p.Collection,
 		"of", p.Index.VectorSet(), "error", err)
+
 	e := p.Estimate
 	switch {
 	case !errors.Is(err, errFewQueries):
