@@ -50,6 +50,8 @@ type manifest struct {
 	Schedules   []exportedSchedule `json:"schedules,omitempty"`
 }
 
+func (m *manifest) hasTasksOrSchedules() bool { return m.Tasks+len(m.Schedules) != 0 }
+
 // tenantSession is a running command of a Tenant.
 type tenantSession struct {
 	*Tenant
@@ -61,14 +63,23 @@ type tenantSession struct {
 	folders []string            // temporary ones, see removeFolders
 }
 
+// begin connects to the server for one command.
 func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSession, error) {
 	if err := api.CheckTenant(t.Name); err != nil {
 		return nil, err
 	}
 	server, err := t.Client(transfer.Attempts)
+	if err != nil {
+		return nil, err
+	}
+
 	ctx = reqctx.Unrestricting(ctx) // with a lesser key, requests then fail instead of missing some data
-	return &tenantSession{Tenant: t, session: newSession(ctx, stdout, stderr), server: server,
-		warned: map[api.TaskID]bool{}}, err
+	return &tenantSession{
+		Tenant:  t,
+		session: newSession(ctx, stdout, stderr),
+		server:  server,
+		warned:  map[api.TaskID]bool{},
+	}, nil
 }
 
 // tenantPart says where a collection may have points of the tenant.
@@ -87,18 +98,21 @@ func (s *tenantSession) parts(notes io.Writer) (parts []tenantPart, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var skipped []string
 	for _, name := range names {
 		p, err := s.partOf(name)
-		if err != nil && client.StatusOf(err) != http.StatusNotFound { // it may just have been deleted
+		switch {
+		case client.StatusOf(err) == http.StatusNotFound: // it has just been deleted
+		case err != nil:
 			return nil, fmt.Errorf("collection %q: %w", name, err)
-		}
-		if err == nil && (p.filter != nil || p.own != nil) {
+		case p.filter != nil || p.own != nil:
 			parts = append(parts, p)
-		} else if err == nil {
+		default:
 			skipped = append(skipped, name)
 		}
 	}
+
 	if len(skipped) > 0 {
 		fmt.Fprintf(notes, "skipping %s without a tenant field or a shard key of the tenant: %.500s\n",
 			terminal.Counted(len(skipped), "collection"), terminal.Printable(strings.Join(skipped, ", ")))
@@ -106,24 +120,30 @@ func (s *tenantSession) parts(notes io.Writer) (parts []tenantPart, err error) {
 	return parts, nil
 }
 
+// partOf finds out how a collection tells the tenant's points apart.
 func (s *tenantSession) partOf(collection string) (p tenantPart, err error) {
 	info, err := s.server.Collections().Info(s.Ctx, collection)
 	if err != nil {
 		return p, err
 	}
 	p.collection = collection
-	switch fields := tenantFields(indexesOf(&info)); len(fields) {
-	case 0:
-	case 1:
-		p.field, p.filter = fields[0], api.FieldIs(fields[0], s.Name)
-	default:
+
+	fields := tenantFields(indexesOf(&info))
+	if len(fields) > 1 {
 		return p, fmt.Errorf("it cannot tell tenants apart, because each of %q has an index with is_tenant: keep it on one of them", fields)
 	}
-	if p.keys, err = s.server.Collections().ShardKeys(s.Ctx, collection); err != nil {
+	if len(fields) == 1 {
+		p.field = fields[0]
+		p.filter = api.FieldIs(p.field, s.Name)
+	}
+
+	p.keys, err = s.server.Collections().ShardKeys(s.Ctx, collection)
+	if err != nil {
 		return p, err
 	}
 	for _, key := range api.TenantKeys(s.Name) {
-		if !slices.Contains(p.keys, key) || p.filter != nil && key.Name == api.SharedShardKey {
+		shared := p.filter != nil && key.Name == api.SharedShardKey
+		if shared || !slices.Contains(p.keys, key) {
 			continue
 		}
 		if p.own != nil {
@@ -131,38 +151,52 @@ func (s *tenantSession) partOf(collection string) (p tenantPart, err error) {
 		}
 		p.own = &key
 	}
+
 	return p, s.checkOwner(p)
 }
 
-// checkOwner returns an error if it is not clear whose some points are. An export would miss them,
-// or an erasure would take them from others.
+// checkOwner returns an error if some points have no clear owner. An export would miss them, or an
+// erasure would take them from others.
 func (s *tenantSession) checkOwner(p tenantPart) error {
 	if p.filter == nil {
 		return nil
 	}
+
 	several := api.Condition{Field: &api.FieldCondition{Key: p.field, ValuesCount: &api.CountRange{GT: new(api.Count(1))}}}
-	n, err := s.server.Points().Count(s.Ctx, p.collection, api.CountRequest{Filter: &api.Filter{Must: append([]api.Condition{several}, p.filter.Must...)}})
+	shared := &api.Filter{Must: append([]api.Condition{several}, p.filter.Must...)}
+	n, err := s.server.Points().Count(s.Ctx, p.collection, api.CountRequest{Filter: shared})
+	if err != nil {
+		return err
+	}
 	if n > 0 {
 		return fmt.Errorf("the tenant shares %s with others: give each point one value in %q", terminal.Counted(n, "point"), p.field)
 	}
-	if err != nil || p.own == nil {
+	if p.own == nil {
+		return nil
+	}
+
+	foreign := &api.Filter{MustNot: p.filter.Must}
+	n, err = s.server.Points().Count(s.Ctx, p.collection, api.CountRequest{Filter: foreign, ShardKeys: onlyKey(*p.own)})
+	if err != nil {
 		return err
 	}
-	n, err = s.server.Points().Count(s.Ctx, p.collection, api.CountRequest{Filter: &api.Filter{MustNot: p.filter.Must}, ShardKeys: onlyKey(*p.own)})
 	if n > 0 {
 		return fmt.Errorf("shard key %s has %s without the tenant in %q: set it there, or remove is_tenant from that index if it names no tenants",
 			p.own, terminal.Counted(n, "point"), p.field)
 	}
-	return err
+	return nil
 }
 
 // count returns the number of the tenant's points in all keys.
 func (s *tenantSession) count(p tenantPart) (int, error) {
-	r := api.CountRequest{Filter: p.filter}
-	if p.filter == nil && p.own == nil {
-		return 0, nil
-	} else if p.filter == nil {
+	var r api.CountRequest
+	switch {
+	case p.filter != nil:
+		r.Filter = p.filter
+	case p.own != nil:
 		r.ShardKeys = onlyKey(*p.own)
+	default:
+		return 0, nil
 	}
 	return s.server.Points().Count(s.Ctx, p.collection, r)
 }
@@ -177,7 +211,8 @@ func indexesOf(info *api.CollectionInfo) map[string]api.FieldSchema {
 
 // tenantFields returns the fields whose indexes have is_tenant, sorted.
 func tenantFields(indexes map[string]api.FieldSchema) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(indexes)), func(field string) bool { return !indexes[field].IsTenant() })
+	fields := slices.Sorted(maps.Keys(indexes))
+	return slices.DeleteFunc(fields, func(field string) bool { return !indexes[field].IsTenant() })
 }
 
 // Export writes the tenant's points and tasks to a new folder.
@@ -190,47 +225,71 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 	if err != nil {
 		return err
 	}
+
 	if entries, _ := os.ReadDir(dir); len(entries) > 0 { // MkdirAll reports other errors
 		return fmt.Errorf("%s is not empty; choose another folder", dir)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+
 	m := manifest{Tenant: t.Name, Collections: []string{}}
 	for _, p := range parts {
-		if scratchName.MatchString(p.collection) {
-			continue
-		}
-		n, err := s.count(p)
-		if err == nil && (n > 0 || p.own != nil) { // the settings of other collections are none of the tenant's business
-			m.Collections = append(m.Collections, p.collection)
-			err = s.exportOf(p, dir, p.collection).Run(s.Ctx, stdout, stderr)
-		}
-		if err != nil {
+		if err := s.exportPart(p, dir, &m); err != nil {
 			return fmt.Errorf("collection %q: %w", p.collection, err)
 		}
 	}
-	path := filepath.Join(dir, tasksFile)
-	err = durable.ReplaceFile(durable.OS, path, path+partialSuffix, func(f durable.File) error {
+
+	tasksPath := filepath.Join(dir, tasksFile)
+	err = durable.ReplaceFile(durable.OS, tasksPath, tasksPath+partialSuffix, func(f durable.File) error {
 		out := bufio.NewWriter(f)
-		return errors.Join(s.exportTasks(out, &m), out.Flush())
+		if err := s.exportTasks(out, &m); err != nil {
+			return err
+		}
+		return out.Flush()
 	})
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(m.Tasks, "task"), path)
+
+	manifestPath := filepath.Join(dir, manifestFile)
+	fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(m.Tasks, "task"), tasksPath)
 	if len(m.Schedules) > 0 {
-		fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(len(m.Schedules), "schedule"), filepath.Join(dir, manifestFile))
+		fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(len(m.Schedules), "schedule"), manifestPath)
 	}
-	if len(m.Collections)+m.Tasks+len(m.Schedules) == 0 {
+	if len(m.Collections) == 0 && !m.hasTasksOrSchedules() {
 		fmt.Fprintf(stderr, "warning: the server has no data of tenant %q\n", t.Name)
 	}
-	return transfer.SaveJSON(filepath.Join(dir, manifestFile), &m)
+	return transfer.SaveJSON(manifestPath, &m)
+}
+
+// exportPart writes the file for a part and adds it to the manifest, if the tenant has points or a
+// shard key there. The settings of other collections are none of the tenant's business.
+func (s *tenantSession) exportPart(p tenantPart, dir string, m *manifest) error {
+	if scratchName.MatchString(p.collection) {
+		return nil
+	}
+	n, err := s.count(p)
+	if err != nil {
+		return err
+	}
+	if n == 0 && p.own == nil {
+		return nil
+	}
+
+	m.Collections = append(m.Collections, p.collection)
+	return s.exportOf(p, dir, p.collection).Run(s.Ctx, s.Stdout, s.Stderr)
 }
 
 // exportOf returns the export of a part into the file for a collection.
 func (s *tenantSession) exportOf(p tenantPart, dir, collection string) *Export {
-	e := &Export{File: filepath.Join(dir, collection+collectionSuffix), Collection: p.collection, Filter: p.filter, Client: s.Client, ownKey: p.own}
+	e := &Export{
+		File:       filepath.Join(dir, collection+collectionSuffix),
+		Collection: p.collection,
+		Filter:     p.filter,
+		Client:     s.Client,
+		ownKey:     p.own,
+	}
 	if p.filter == nil {
 		e.Collection = api.OfTenant(p.collection, s.Name)
 	}
@@ -258,14 +317,12 @@ func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdo
 		return err
 	}
 	defer func() { err = errors.Join(err, s.removeFolders()) }()
-	for _, name := range o.Collections {
-		if !slices.Contains(m.Collections, name) {
-			return fmt.Errorf("the export has no collection %q, only %q", name, m.Collections)
-		}
+
+	// Check the points and the tasks before anything is written.
+	collections, err := o.choose(m.Collections)
+	if err != nil {
+		return err
 	}
-	collections := slices.DeleteFunc(slices.Clone(m.Collections), func(name string) bool {
-		return o.TasksOnly || len(o.Collections) > 0 && !slices.Contains(o.Collections, name)
-	})
 	if err := s.checkTextFields(dir, collections...); err != nil {
 		return err
 	}
@@ -277,9 +334,11 @@ func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdo
 		}
 		parts = append(parts, p)
 	}
-	if len(o.Collections) > 0 {
+
+	if onlyPoints := len(o.Collections) > 0; onlyPoints {
 		return s.restoreParts(o.Replace, parts...)
 	}
+
 	file, err := os.Open(filepath.Join(dir, tasksFile))
 	if err != nil {
 		return err
@@ -289,16 +348,37 @@ func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdo
 	if err != nil {
 		return err
 	}
+
+	// The tasks come last, because their agents may need the points.
 	if err := s.restoreParts(o.Replace, parts...); err != nil {
 		return err
 	}
-	if m.Tasks+len(m.Schedules) == 0 {
+	if !m.hasTasksOrSchedules() {
 		return nil
 	}
-	if err := tasks.run(); err != nil { // last, because their agents may need the points
+	if err := tasks.run(); err != nil {
 		return fmt.Errorf("%w; to try again, use --tasks-only", err)
 	}
 	return nil
+}
+
+// choose returns the collections of an export that the restore covers.
+func (o *RestoreOptions) choose(exported []string) (chosen []string, err error) {
+	for _, name := range o.Collections {
+		if !slices.Contains(exported, name) {
+			return nil, fmt.Errorf("the export has no collection %q, only %q", name, exported)
+		}
+	}
+	if o.TasksOnly {
+		return nil, nil
+	}
+
+	for _, name := range exported {
+		if len(o.Collections) == 0 || slices.Contains(o.Collections, name) {
+			chosen = append(chosen, name)
+		}
+	}
+	return chosen, nil
 }
 
 // restoredPart is a checked import, and the part that it replaces.
@@ -307,20 +387,28 @@ type restoredPart struct {
 	from *Options
 }
 
-func (s *tenantSession) restoreParts(replace bool, parts ...restoredPart) (err error) {
+// restoreParts imports the parts. With replace, it first deletes the tenant's points in each.
+func (s *tenantSession) restoreParts(replace bool, parts ...restoredPart) error {
 	advice := "add --replace"
+	if replace {
+		advice = "repeat the command"
+	}
+
 	for _, p := range parts {
-		if replace {
-			advice, err = "repeat the command", s.deletePoints(p.tenantPart)
-		}
-		if err == nil {
-			err = p.from.importTable(&session{Ctx: s.Ctx, Stdout: s.Stdout, Stderr: io.Discard})
-		}
-		if err != nil {
+		if err := s.restorePart(p, replace); err != nil {
 			return fmt.Errorf("collection %q: %w; to try again, %s", p.from.Collection, err, advice)
 		}
 	}
 	return nil
+}
+
+func (s *tenantSession) restorePart(p restoredPart, replace bool) error {
+	if replace {
+		if err := s.deletePoints(p.tenantPart); err != nil {
+			return err
+		}
+	}
+	return p.from.importTable(&session{Ctx: s.Ctx, Stdout: s.Stdout, Stderr: io.Discard})
 }
 
 // restoreBatch is the number of points in a request of a restore.
@@ -329,14 +417,22 @@ const restoreBatch = 256
 // importOf returns the import that restores a collection. It writes in the order of the file, so a
 // point in a tenant's own key replaces its older version from the shared key.
 func (s *tenantSession) importOf(dir, collection string) *Options {
-	return &Options{Files: []string{filepath.Join(dir, collection+collectionSuffix)}, Collection: api.OfTenant(collection, s.Name),
-		Client: s.Client, Create: true, Batch: restoreBatch, Concurrency: 1, restores: true}
+	return &Options{
+		Files:       []string{filepath.Join(dir, collection+collectionSuffix)},
+		Collection:  api.OfTenant(collection, s.Name),
+		Client:      s.Client,
+		Create:      true,
+		Batch:       restoreBatch,
+		Concurrency: 1,
+		restores:    true,
+	}
 }
 
 func readManifest(dir, tenant string) (m manifest, err error) {
 	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
 		return m, fmt.Errorf("%s is no folder; for a backup or a snapshot, use vectord restore --collection %s", dir, api.OfTenant("NAME", tenant))
 	}
+
 	text, err := os.ReadFile(filepath.Join(dir, manifestFile))
 	if err == nil {
 		err = json.Unmarshal(text, &m)
@@ -344,6 +440,7 @@ func readManifest(dir, tenant string) (m manifest, err error) {
 	if err != nil {
 		return m, fmt.Errorf("%s is no complete export of a tenant: %w", dir, err)
 	}
+
 	if m.Tenant != tenant { // the ids of its documents and messages depend on its name
 		return m, fmt.Errorf("%s has the data of tenant %q, who must keep this name", dir, m.Tenant)
 	}
@@ -358,9 +455,11 @@ func readManifest(dir, tenant string) (m manifest, err error) {
 // prepareRestore reads a whole file and compares it with its collection, so that nothing is deleted
 // for a file that does not fit.
 func (s *tenantSession) prepareRestore(dir, collection string, replace bool) (p restoredPart, err error) {
-	if p.tenantPart, err = s.partOf(collection); err != nil && client.StatusOf(err) != http.StatusNotFound {
+	p.tenantPart, err = s.partOf(collection)
+	if err != nil && client.StatusOf(err) != http.StatusNotFound { // the restore creates a missing one
 		return p, err
 	}
+
 	n, err := s.count(p.tenantPart)
 	if err != nil {
 		return p, err
@@ -368,10 +467,13 @@ func (s *tenantSession) prepareRestore(dir, collection string, replace bool) (p 
 	if n > 0 && !replace {
 		return p, fmt.Errorf("the tenant has %s there; --replace deletes them first", terminal.Counted(n, "point"))
 	}
-	if dir, err = s.withPresentModels(dir, collection); err != nil {
+
+	dir, err = s.withPresentModels(dir, collection)
+	if err != nil {
 		return p, err
 	}
 	p.from = s.importOf(dir, collection)
+
 	dry := *p.from
 	dry.DryRun = true
 	if err := dry.importTable(&session{Ctx: s.Ctx, Stdout: io.Discard, Stderr: s.Stderr}); err != nil {
@@ -380,42 +482,65 @@ func (s *tenantSession) prepareRestore(dir, collection string, replace bool) (p 
 	return p, s.checkIDsFree(p.tenantPart, p.from.Files)
 }
 
-// checkIDsFree returns an error if another tenant has an id of the files where ids are shared.
+// checkIDsFree returns an error if the tenant will share its ids with others, and one of them has
+// an id of the files.
 func (s *tenantSession) checkIDsFree(p tenantPart, files []string) error {
 	shared := api.ShardKey{Name: api.SharedShardKey}
-	if p.filter == nil || p.own != nil || len(p.keys) > 0 && !slices.Contains(p.keys, shared) {
+	keyed := len(p.keys) > 0
+	hasSharedPlace := !keyed || slices.Contains(p.keys, shared)
+	sharesIDs := p.filter != nil && p.own == nil && hasSharedPlace
+	if !sharesIDs {
 		return nil
 	}
+
 	t, err := table.Open(files, table.Options{})
 	if err != nil {
 		return err
 	}
 	defer t.Close()
-	if exported, _ := t.Settings(); exported != nil && len(p.keys) > 0 && ownKey(exported.Keys, s.Name) >= 0 {
-		return nil // the tenant gets its key back
+
+	exported, _ := t.Settings() // the dry run has reported the error
+	getsKeyBack := keyed && exported != nil && ownKey(exported.Keys, s.Name) >= 0
+	if getsKeyBack {
+		return nil
 	}
-	var ids []api.PointID
-	r := api.CountRequest{Filter: &api.Filter{Must: []api.Condition{{HasID: &ids}}, MustNot: p.filter.Must}}
-	if len(p.keys) > 0 {
-		r.ShardKeys = onlyKey(shared)
-	}
-	for ended := false; !ended; {
-		row, err := t.NextRow()
-		ended = errors.Is(err, io.EOF)
-		if err == nil {
-			ids = append(ids, row.Point.ID)
-		} else if !ended {
+
+	for {
+		ids, err := readIDs(t, restoreBatch)
+		if err != nil {
 			return err
 		}
-		if !ended && len(ids) < restoreBatch {
-			continue
+
+		r := api.CountRequest{Filter: &api.Filter{Must: []api.Condition{{HasID: &ids}}, MustNot: p.filter.Must}}
+		if keyed {
+			r.ShardKeys = onlyKey(shared)
 		}
-		if n, err := s.server.Points().Count(s.Ctx, p.collection, r); err != nil {
+		taken, err := s.server.Points().Count(s.Ctx, p.collection, r)
+		if err != nil {
 			return err
-		} else if n > 0 {
+		}
+		if taken > 0 {
 			return errors.New("other tenants have some of its ids: it needs a collection with a shard key of its own")
 		}
-		ids = ids[:0]
+
+		if len(ids) < restoreBatch {
+			return nil
+		}
 	}
-	return nil
+}
+
+// readIDs returns the ids of the next n rows, or fewer at the end of the table.
+func readIDs(t *table.Table, n int) ([]api.PointID, error) {
+	ids := make([]api.PointID, 0, n)
+	for range n {
+		row, err := t.NextRow()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, row.Point.ID)
+	}
+	return ids, nil
 }
