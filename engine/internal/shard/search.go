@@ -82,6 +82,7 @@ func retrySettled[T any](ctx context.Context, s *Shard, attempt func(ctx context
 	if !errors.Is(err, errChanged) {
 		return result, err
 	}
+
 	s.Metrics.retries.Inc()
 	s.applying.RLock()
 	defer s.applying.RUnlock()
@@ -135,11 +136,13 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 		return nil, shard.dropped(s.Spec)
 	}
 	removals := shard.removals(v, s.Filter != nil)
+
 	var err error
 	var open *doubt
 	found := s.among
 	if found == nil {
-		if found, open, err = shard.narrow(ctx, s.Filter, settled, s.sieveFor(v)); err != nil {
+		found, open, err = shard.narrow(ctx, s.Filter, settled, s.sieveFor(v))
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -147,18 +150,35 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 		s.Explain.nothing()
 		return nil, nil
 	}
+
 	expired := shard.expiry.expired(s.Now, math.MaxInt)
-	if len(expired) > 0 && (found != nil || len(expired) > overfetchMax) {
-		if found, expired = shard.without(found, expired), nil; found.Count == 0 {
+	filtersExpired := found != nil || len(expired) > overfetchMax // otherwise the search skips them
+	if len(expired) > 0 && filtersExpired {
+		found = shard.without(found, expired)
+		expired = nil
+		if found.Count == 0 {
 			s.Explain.nothing()
 			return nil, nil
 		}
 	}
-	n := vectorindex.Query{Vector: s.Vector.Values, Ties: shard.slots.compare, Exact: s.Query.Params.Exact, Probe: s.probe, Avoid: s.avoid}
-	n.Scan = s.scan || v.Dense != nil && v.Dense.Scans(s.Query.Params.HNSWEf, &s.Spec.HNSW)
+
+	params := &s.Query.Params
+	dense := v.Dense != nil
+	n := vectorindex.Query{
+		Vector: s.Vector.Values,
+		Ties:   shard.slots.compare,
+		Exact:  params.Exact,
+		Probe:  s.probe,
+		Avoid:  s.avoid,
+		Scan:   s.scan,
+	}
+	if dense && !s.scan {
+		n.Scan = v.Dense.Scans(params.HNSWEf, &s.Spec.HNSW)
+	}
 	// The option n.Indexed leaves out vectors that still wait for the graph. Without a graph, it
 	// would leave out all vectors, so it is ignored.
-	n.Indexed = s.Query.Params.IndexedOnly && v.Dense != nil && v.Dense.HasGraph()
+	n.Indexed = params.IndexedOnly && dense && v.Dense.HasGraph()
+
 	// The search also finds excluded and expired points, so request that many more hits. Clients
 	// may pass a huge limit to get all points, so request only as many hits as there may be points
 	// before the search ends.
@@ -175,12 +195,26 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 	if err := reqctx.ReserveResponse(ctx, min(n.Wanted, points)*api.RecordBytes); err != nil {
 		return nil, err
 	}
-	if v.Dense != nil && !n.Indexed && largeShare*n.Wanted >= points && v.Dense.Indexed() > 0 {
+
+	wantsMany := largeShare*n.Wanted >= points
+	if wantsMany && dense && !n.Indexed && v.Dense.Indexed() > 0 {
 		n.Exact = true // a walk would visit most vectors anyway, and might miss some
 	}
 	n.Filter = found.Lend()
-	a := &attempt{search: s, expired: expired, shard: shard, vectors: v, settled: settled, doubt: open, lent: n.Filter,
-		removals: removals, capped: n.Wanted < wanted, matches: found, rescoring: rescorings.Get().(*rescoring)}
+
+	a := &attempt{
+		search:    s,
+		shard:     shard,
+		vectors:   v,
+		settled:   settled,
+		removals:  removals,
+		capped:    n.Wanted < wanted,
+		matches:   found,
+		doubt:     open,
+		lent:      n.Filter,
+		expired:   expired,
+		rescoring: rescorings.Get().(*rescoring),
+	}
 	switch {
 	case s.Scorer != nil:
 		a.found, a.plan, err = a.scored(ctx, &n)
@@ -191,21 +225,28 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 			sparse.Params{K: n.K, Filter: n.Filter, Ties: n.Ties})
 	default:
 		if n.Exact && !s.Without.Proofs && v.Dense.Provable(n.Wanted) {
-			n.Proves, n.Exact, n.Indexed = true, false, false
+			n.Proves = true
+			n.Exact = false
+			n.Indexed = false
 		}
-		if n.Ef = s.Query.Params.HNSWEf; n.Ef == 0 {
+
+		n.Ef = params.HNSWEf
+		if n.Ef == 0 {
 			n.Ef = s.ef(v.Dense, n.Wanted)
 		}
-		if open != nil && (s.Query.Params.HNSWEf > 0 || s.Spec.HNSW.EfSearch > 0) {
-			n.Ef = n.Ef * hits / s.Wanted // the client has chosen it for fewer hits
+		clientChoseEf := params.HNSWEf > 0 || s.Spec.HNSW.EfSearch > 0
+		if clientChoseEf && open != nil {
+			n.Ef = n.Ef * hits / s.Wanted // it was meant for fewer hits
 		}
-		n.Tuned = s.Spec.HNSW.EfSearch == 0 && (s.probe || s.Query.Params.HNSWEf == 0)
+		n.Tuned = s.Spec.HNSW.EfSearch == 0 && (s.probe || params.HNSWEf == 0)
 		n.K, n.Asked = s.depth(v.Dense, n.Ef, n.Wanted)
 		n.Work = &a.work
+
 		var plan vectorindex.Plan
 		a.found, plan, err = v.Dense.Candidates(ctx, a.found[:0], n)
 		a.plan = searchPlan(plan)
 	}
+
 	a.nearest = n
 	if err != nil {
 		a.release()
@@ -230,63 +271,87 @@ func (a *attempt) finish(ctx context.Context) ([]api.Hit, error) {
 			return nil, err
 		}
 	}
+
 	hits, err := a.hits(ctx)
-	if err == nil {
-		a.tell()
+	if err != nil {
+		return nil, err
 	}
-	return hits, err
+	a.tell()
+	return hits, nil
 }
 
 // complete compares the candidates at full precision, and finds more if they are too few.
-func (a *attempt) complete(ctx context.Context) error {
+func (a *attempt) complete(ctx context.Context) (err error) {
 	if err := a.rescore(ctx); err != nil {
 		return err
 	}
-	found := len(a.candidates) >= a.enough()
+
+	sufficient := len(a.candidates) >= a.enough()
 	if a.blurred() {
 		a.vectors.Recall.NoteBlurred()
 		a.nearest.Proves = true
-		found = found && !a.search.Without.Proofs && a.vectors.Dense.Provable(a.nearest.Wanted)
+		sufficient = sufficient && !a.search.Without.Proofs && a.vectors.Dense.Provable(a.nearest.Wanted)
 	}
 	if !a.search.probe {
 		a.count()
 	}
-	if found && a.nearest.Proves {
-		var err error
-		if found, err = a.prove(ctx); err != nil {
+
+	if sufficient && a.nearest.Proves {
+		sufficient, err = a.prove(ctx)
+		if err != nil {
 			return err
 		}
 	}
-	if !found {
+	if !sufficient {
 		// The walks through the graph ended before they met enough matching points, or the codes
 		// could not rule out enough of the other vectors. So compare all matching vectors.
 		a.plan = planExact
-		var err error
-		if a.found, err = a.vectors.Dense.Scan(ctx, a.found[:0], a.nearest, nil); err != nil {
+		a.found, err = a.vectors.Dense.Scan(ctx, a.found[:0], a.nearest, nil)
+		if err != nil {
 			return err
 		}
 		if err := a.rescore(ctx); err != nil {
 			return err
 		}
 	}
-	// While Apply changes the shard, storage may already have points in other slots than the
-	// indexes. The search misses these points if it has scanned storage for the slots of the
-	// filter, or if the filter has read the new slots from storage.
-	apart := a.matches != nil && (a.plan == planExact || a.matches.Ahead)
-	if !a.settled && (apart && a.shard.moving.Load() || a.crowded() || a.vectors.removals() != a.removals) {
+
+	if !a.settled && a.disturbed() {
 		return errChanged
 	}
 	return nil
 }
 
+// disturbed reports whether writes may have hidden points from the attempt.
+func (a *attempt) disturbed() bool {
+	// While Apply changes the shard, storage may already have points in other slots than the
+	// indexes. The search misses these points if it has scanned storage for the slots of the
+	// filter, or if the filter has read the new slots from storage.
+	usedStorage := a.matches != nil && (a.plan == planExact || a.matches.Ahead)
+	if usedStorage && a.shard.moving.Load() {
+		return true
+	}
+	return a.crowded() || a.vectors.removals() != a.removals
+}
+
 // blurred reports whether the search must become an exact one, because codes cannot rank the
-// vectors around the query. That is slow, so the graph gets finer codes if it happens often. Probes
-// never become exact, because they measure the codes. If half of the candidates are as near as the
-// last hit, they are copies of one vector, and their order does not matter.
+// vectors around the query. That is slow, so the graph gets finer codes if it happens often.
 func (a *attempt) blurred() bool {
-	n, c := &a.nearest, a.candidates
-	return a.work.Blurred && !n.Proves && !n.Indexed && !a.search.probe &&
-		len(c) > n.Wanted && c[n.Wanted-1].distance < c[(n.Wanted+len(c))/2].distance
+	n := &a.nearest
+	if !a.work.Blurred || n.Proves || n.Indexed {
+		return false
+	}
+	if a.search.probe { // it measures the codes
+		return false
+	}
+	if len(a.candidates) <= n.Wanted {
+		return false
+	}
+
+	// If half of the other candidates are as near as the last hit, they are copies of one vector,
+	// and their order does not matter.
+	lastHit := a.candidates[n.Wanted-1].distance
+	median := a.candidates[(n.Wanted+len(a.candidates))/2].distance
+	return lastHit < median
 }
 
 // crowded reports whether more points were added during a search for all points than it expected.
@@ -311,8 +376,11 @@ func (a *attempt) enough() int {
 // count updates the metrics. It also offers the query to the measurement of recall, which may
 // repeat it.
 func (a *attempt) count() {
-	a.shard.Metrics.plans[a.ran()].Inc()
-	if a.ran() >= planGraph && a.matches == nil && len(a.search.Exclude) == 0 && len(a.expired) == 0 {
+	plan := a.ran()
+	a.shard.Metrics.plans[plan].Inc()
+
+	amongAll := a.matches == nil && len(a.search.Exclude) == 0 && len(a.expired) == 0
+	if plan >= planGraph && amongAll {
 		a.vectors.Recall.Offer(a.nearest.Vector, &a.shard.Sampled)
 	}
 }
@@ -331,16 +399,18 @@ func (a *attempt) ran() searchPlan {
 // tell counts the candidates of a finished attempt, and adds to the query's explanation if one was
 // requested.
 func (a *attempt) tell() {
-	exact := a.nearest.Proves || a.plan != planExamples &&
-		(a.plan != planIndex || a.work.Plan == hnsw.PlanNone && !a.nearest.Indexed)
-	matching, compared := int(a.shard.Points.Load()), len(a.candidates)
+	exact := a.wasExact()
+	matching := int(a.shard.Points.Load())
+	compared := len(a.candidates)
 	if a.doubt != nil {
-		matching, compared = a.doubt.matching(), compared+a.doubt.dropped
+		matching = a.doubt.matching()
+		compared += a.doubt.dropped
 	} else if a.matches != nil {
 		matching = a.matches.Count
 	}
-	m := a.shard.Metrics
+
 	if !a.search.probe {
+		m := a.shard.Metrics
 		m.Candidates.Add(float64(compared))
 		if a.work.Widened {
 			m.widened.Inc()
@@ -349,8 +419,27 @@ func (a *attempt) tell() {
 			m.exact.Inc()
 		}
 	}
-	a.search.Explain.Add(api.Explanation{Plans: []string{a.ran().String()}, Matching: matching,
-		Candidates: compared, Visited: a.work.Rows, Exact: exact})
+
+	a.search.Explain.Add(api.Explanation{
+		Plans:      []string{a.ran().String()},
+		Matching:   matching,
+		Candidates: compared,
+		Visited:    a.work.Rows,
+		Exact:      exact,
+	})
+}
+
+// wasExact reports whether a finished attempt cannot have missed a nearer point.
+func (a *attempt) wasExact() bool {
+	switch {
+	case a.nearest.Proves:
+		return true
+	case a.plan == planExamples:
+		return false
+	case a.plan == planIndex: // it is exact if it has only scanned the vectors outside of a graph
+		return a.work.Plan == hnsw.PlanNone && !a.nearest.Indexed
+	}
+	return true
 }
 
 // ef returns the number of candidates for a query that does not set it. The mean of several
@@ -421,14 +510,18 @@ func (a *attempt) rescore(ctx context.Context) error {
 	a.candidates = a.candidates[:0]
 	n, all := &a.nearest, a.found
 	first := rescoredFirst * n.Wanted
-	if a.plan != planIndex || n.Asked || n.Proves || first == 0 || len(all) <= first || a.vectors.Dense.HasFineCodes() {
+	maySkip := a.plan == planIndex && !n.Asked && !n.Proves
+	hasMany := first != 0 && len(all) > first
+	if !maySkip || !hasMany || a.vectors.Dense.HasFineCodes() {
 		return a.compareFound(ctx)
 	}
+
 	slices.SortFunc(all, index.Compare)
 	a.found = all[:first]
 	if err := a.compareFound(ctx); err != nil {
 		return err
 	}
+
 	a.found = append(all[:0], all[first:]...)
 	if len(a.candidates) >= n.Wanted {
 		last := a.candidates[n.Wanted-1].distance
@@ -443,15 +536,16 @@ func (a *attempt) rescore(ctx context.Context) error {
 func (a *attempt) compareFound(ctx context.Context) error {
 	s, r, shard := a.search, a.rescoring, a.shard
 	r.missing = r.missing[:0]
+
 	quantization := s.Query.Params.Quantization
-	// Distances of sparse vectors are already exact.
-	measured := a.vectors.sparse != nil ||
-		quantization.ByCodes && !quantization.Ignore && s.Scorer == nil && !a.nearest.Proves
+	byCodes := quantization.ByCodes && !quantization.Ignore && s.Scorer == nil && !a.nearest.Proves
+	measured := byCodes || a.vectors.sparse != nil // distances of sparse vectors are already exact
 	if measured {
 		// A slot may have been measured twice: exactly first, then by its code. Keep the exact distance.
 		slices.SortStableFunc(r.found, func(a, b index.Neighbor) int { return cmp.Compare(a.Slot, b.Slot) })
 		r.found = slices.CompactFunc(r.found, func(a, b index.Neighbor) bool { return a.Slot == b.Slot })
 	}
+
 	hits := 0
 	for _, f := range r.found {
 		held, ok := shard.slots.words(f.Slot)
@@ -461,8 +555,10 @@ func (a *attempt) compareFound(ctx context.Context) error {
 		if !ok {
 			return errChanged
 		}
+
 		c := candidate{slot: f.Slot, held: held}
-		if measured && f.Distance == f.Distance {
+		hasDistance := f.Distance == f.Distance // vectorindex.Unmeasured is NaN
+		if measured && hasDistance {
 			c.distance = f.Distance
 			if s.Order == api.Euclid {
 				// The score will be the square root of this estimate, which can be negative.
@@ -479,12 +575,14 @@ func (a *attempt) compareFound(ctx context.Context) error {
 		}
 		r.candidates = append(r.candidates, c)
 	}
+
 	a.shard.Indexing.HotSet.Count(hits, 0)
 	if len(r.missing) > 0 {
 		if err := a.compareMissing(ctx); err != nil {
 			return err
 		}
 	}
+
 	// If a slot still has the same version, it had that version the whole time while its vector was
 	// used.
 	for i := range r.candidates {
@@ -493,6 +591,7 @@ func (a *attempt) compareFound(ctx context.Context) error {
 			return errChanged
 		}
 	}
+
 	r.rank()
 	return nil
 }
@@ -501,28 +600,35 @@ func (a *attempt) compareFound(ctx context.Context) error {
 // from the write buffer if they are there. It reads the others from storage in one ordered pass,
 // and adds them to the hot set.
 func (a *attempt) compareMissing(ctx context.Context) error {
-	s, r, x, query := a.search, a.rescoring, a.vectors.Dense, a.nearest.Vector
+	s, r := a.search, a.rescoring
+	x := a.vectors.Dense
+	query := a.nearest.Vector
+
 	slices.Sort(r.missing) // orders by slot
 	r.missed = r.missed[:0]
 	for _, m := range r.missing {
 		r.missed = append(r.missed, uint32(m>>32))
 	}
+
 	kept := 0
 	x.EachBuffered(r.missed, func(i int, v []float32) {
 		if v != nil {
 			r.candidates[uint32(r.missing[i])].distance = s.Distance(query, v)
 			return
 		}
-		r.missing[kept], r.missed[kept] = r.missing[i], r.missed[i]
+		r.missing[kept] = r.missing[i]
+		r.missed[kept] = r.missed[i]
 		kept++
 	})
-	r.missing, r.missed = r.missing[:kept], r.missed[:kept]
+	r.missing = r.missing[:kept]
+	r.missed = r.missed[:kept]
 	if kept == 0 {
 		return nil
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	a.shard.Indexing.HotSet.Count(0, len(r.missed))
 	cached := s.caches()
 	read := 0
@@ -539,10 +645,14 @@ func (a *attempt) compareMissing(ctx context.Context) error {
 		read++
 		return s.ended(ctx)
 	})
-	for ; err == nil && read < len(r.missed); read++ {
-		a.absent(&r.candidates[uint32(r.missing[read])])
+	if err != nil {
+		return err
 	}
-	return err
+
+	for _, m := range r.missing[read:] {
+		a.absent(&r.candidates[uint32(m)])
+	}
+	return nil
 }
 
 // ended returns the error of ctx between two comparisons of multivectors, each of which can take a
@@ -567,10 +677,12 @@ func (r *rescoring) rank() {
 		r.order = append(r.order, uint64(orderedBits(r.candidates[i].distance))<<32|uint64(i))
 	}
 	slices.Sort(r.order)
+
 	n := len(r.candidates)
 	for _, o := range r.order { // append sorted copies behind the originals
 		r.candidates = append(r.candidates, r.candidates[uint32(o)])
 	}
+
 	sorted := r.candidates[n:]
 	kept := r.candidates[:0]
 	for len(sorted) > 0 {
@@ -583,6 +695,7 @@ func (r *rescoring) rank() {
 				return cmp.Or(a.held.id().Compare(b.held.id()), cmp.Compare(a.slot, b.slot))
 			})
 		}
+
 		for i, c := range sorted[:same] {
 			if i == 0 || c.slot != sorted[i-1].slot {
 				kept = append(kept, c)
@@ -610,9 +723,11 @@ func (a *attempt) hits(ctx context.Context) ([]api.Hit, error) {
 	d := s.Order
 	for i := range a.candidates {
 		c := &a.candidates[i]
-		if len(hits) == s.Wanted || c.distance != c.distance {
+		unmeasured := c.distance != c.distance // NaN, which comes last
+		if len(hits) == s.Wanted || unmeasured {
 			break
 		}
+
 		p := c.held.point()
 		if _, ok := s.Exclude[p.id]; ok || slices.Contains(a.expired, c.slot) {
 			continue
@@ -621,6 +736,7 @@ func (a *attempt) hits(ctx context.Context) ([]api.Hit, error) {
 		if limit := s.Query.ScoreThreshold; limit != nil && !d.Nearer(score, *limit) {
 			break
 		}
+
 		hit := api.Hit{Record: api.Record{ID: p.id, Version: p.version}, Score: score}
 		// A point that changed after the filter was evaluated may no longer match.
 		recheck := found != nil && p.version > found.AsOf
@@ -633,9 +749,11 @@ func (a *attempt) hits(ctx context.Context) ([]api.Hit, error) {
 				return nil, errChanged
 			}
 			if recheck {
-				if holds, err := s.Filter.Matches(p.id, row); err != nil {
+				holds, err := s.Filter.Matches(p.id, row)
+				if err != nil {
 					return nil, err
-				} else if !holds {
+				}
+				if !holds {
 					return nil, errChanged
 				}
 			}
@@ -656,6 +774,7 @@ func (a *attempt) hits(ctx context.Context) ([]api.Hit, error) {
 				}
 			}
 		}
+
 		if now, ok := shard.slots.words(c.slot); !ok || now != c.held {
 			return nil, errChanged
 		}
