@@ -147,7 +147,7 @@ func (a *Applier) Commit() (durable func() error, err error) {
 	return durable, nil
 }
 
-// afterCommit tells the other parts of the DB what has changed, and frees what was dropped.
+// afterCommit announces the changes to the other parts of the DB, and frees dropped data.
 func (a *Applier) afterCommit() {
 	db := a.db
 	a.releaseFields()

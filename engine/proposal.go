@@ -132,7 +132,7 @@ func (p *proposal) proposeInOrder(ctx, waitCtx context.Context, ops []api.Operat
 	return results, nil
 }
 
-// nextGroup returns the first operation, with the following ones that can share its command.
+// nextGroup returns the first operation and all following operations that can share its command.
 func (p *proposal) nextGroup(ops []api.Operation) []api.Operation {
 	// With several shards, each operation needs a proposal of its own. Otherwise one shard could
 	// apply an operation although another shard has refused an earlier one.

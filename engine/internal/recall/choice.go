@@ -8,9 +8,8 @@ import (
 // This file decides which trials a pass needs, and what follows from their results: an ef, its
 // growth, or a remedy.
 
-// If even the largest ef does not reach the target, the smallest ef is chosen whose recall is
-// at most outOfReach below that of the largest. More candidates would cost time and improve
-// nothing.
+// If even the largest ef does not reach the target, a pass accepts a recall that is outOfReach
+// below the best recall. More candidates would cost time and improve nothing.
 const outOfReach = 0.001
 
 // EfOfScan stands for searches that compare all codes.

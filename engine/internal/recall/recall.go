@@ -2,8 +2,8 @@
 //
 // A Measurer measures the shards of a node one after the other. For a sample of queries it finds
 // the nearest points by comparing all vectors. Then it searches for them as clients do, and chooses
-// the number of candidates (ef) that is needed. pass.go contains one such measurement. Each replica
-// chooses its own ef, which is not in the log.
+// the number of candidates (ef) that is needed. The type pass describes one such measurement. Each
+// replica chooses its own ef, which is not in the log.
 //
 // Measuring takes at most 1/recallShare of one core, in steps of about a millisecond, and less
 // while searches are running. Urgent measurements may take more if the node is idle.
