@@ -95,7 +95,7 @@ type hurried struct{ context.Context }
 
 func (hurried) Deadline() (time.Time, bool) { return time.Now(), true }
 
-func TestLongDocumentTakesOneRequest(t *testing.T) {
+func TestLargeDocumentTakesOneRequest(t *testing.T) {
 	b := newDocumentBench(t, 1, false)
 	b.hold()
 	results, err := b.engine.StoreDocuments(hurried{t.Context()}, "c", []api.NewDocument{edition("a", "new")}, api.DocumentOptions{})

@@ -598,7 +598,7 @@ func TestAnswersOfTheModel(t *testing.T) {
 	check("Ada likes peanuts.", "Ada is allergic to peanuts.", "Peanuts are nice.", "2026-03-01", known+" Ada likes peanuts.")
 }
 
-func TestLongChat(t *testing.T) {
+func TestChatOfManyMessages(t *testing.T) {
 	read := 0
 	f := start(t, model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
 		bytes := 0

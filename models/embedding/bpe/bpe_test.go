@@ -70,7 +70,7 @@ func TestTokens(t *testing.T) {
 	f(strings.Replace(small, `"ignore_merges": false`, `"ignore_merges": true`, 1), "abc abc", 10, 3, 0, 6)
 }
 
-func TestLongTextsAreNotReadToTheEnd(t *testing.T) {
+func TestLargeTextsAreNotReadToTheEnd(t *testing.T) {
 	for _, repeated := range []string{"ab ", "ab"} {
 		got := parse(t, small).Append(nil, strings.Repeat(repeated, 4*wordBytesMax), 10)
 		if len(got) <= 10 || len(got) > wordBytesMax {
