@@ -29,6 +29,7 @@ from langgraph.checkpoint.base import (
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
 from ._forks import PerProcess
+from ._redaction import representation_of
 
 PIECE_BYTES = 32 << 10
 START_BYTES = 16  # a list begins with its length, which changes while the rest remains
@@ -91,7 +92,10 @@ decode_writes = msgspec.msgpack.Decoder(Writes).decode
 
 def pack(serde: SerializerProtocol, value: object, pieces: dict[str, bytes]) -> Value:
     """Serializes a value, and adds its pieces to `pieces`."""
+    if isinstance(value, BaseException):  # of a failed node; LangGraph would store its whole repr
+        value = representation_of(value)
     kind, data = serde.dumps_typed(value)
+
     names: list[str] = []
     end = START_BYTES
     while end + PIECE_BYTES <= len(data):

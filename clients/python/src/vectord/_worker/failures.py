@@ -2,7 +2,7 @@
 
 The function never gets the original error, not even in the first run: it gets what a later run
 would get. So a handler that needs something that was not stored fails at once, and not after a
-crash.
+crash. `_redaction` says which parts of an error are stored.
 """
 
 # This module looks into errors of any type.
@@ -11,22 +11,26 @@ crash.
 from __future__ import annotations
 
 import contextlib
-import inspect
+import enum
+import functools
 import sys
 from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
-from . import shapes
+from .. import _redaction
+from .._redaction import Redactor
+from . import responses, shapes
+from .outcomes import MESSAGE_BYTES_MAX, cut
 
 VALUE_BYTES_MAX = 64 << 10  # of an argument or an attribute of an error
 ERROR_BYTES_MAX = 512 << 10
 DEPTH_MAX = 4  # of errors within errors
+STAND_INS_KEPT = 256
 
-_HTTP_CLIENTS = ("httpx", "httpx2")
-_UNSTORED_HEADERS = ("set-cookie", "content-encoding", "content-length", "transfer-encoding")
-_MERGED = "_vectord_merged"
+_STAND_IN = "_vectord_stand_in"  # marks the classes that this module derives from those of errors
+_MESSAGE = "_vectord_message"  # the attribute with the stored message of an error
 
 
 class EarlierTry(Exception):
@@ -36,67 +40,121 @@ class EarlierTry(Exception):
 def pack(error: Exception) -> bytes:
     """Returns the JSON from which `unpack` makes the error again. Raises nothing."""
     with contextlib.suppress(Exception):  # the attributes of an error are user code
-        data = msgspec.json.encode(_pack(error, DEPTH_MAX))
+        data = msgspec.json.encode(_pack(error, Redactor(error), DEPTH_MAX))
         if len(data) <= ERROR_BYTES_MAX:
             return data
-    return msgspec.json.encode({"classes": _class_names(error), "args": [], "fields": {}})
+
+    bare = {"classes": _class_names(error), "message": _message_of(error), "args": [], "fields": {}}
+    return msgspec.json.encode(bare)
 
 
 def _class_names(error: Exception) -> list[str]:
-    kinds = [kind for kind in type(error).__mro__ if issubclass(kind, Exception) and _MERGED not in vars(kind)]
+    kinds = [kind for kind in type(error).__mro__ if issubclass(kind, Exception) and _STAND_IN not in vars(kind)]
     return [shapes.name_of(kind) for kind in kinds[:-1] or kinds]
+
+
+def _message_of(error: Exception) -> str:
+    return cut(_redaction.message_of(error), MESSAGE_BYTES_MAX)
 
 
 def _builtin_base(kind: type) -> Any:
     return next(base for base in kind.__mro__ if base.__module__ == "builtins")
 
 
-def _slots(kind: type) -> list[str]:
-    bases = [vars(base) for base in kind.__mro__ if "__slots__" in vars(base)]
-    return [name for base in bases for name, member in base.items() if inspect.ismemberdescriptor(member)]
-
-
-def _pack(error: Any, depth: int) -> dict[str, Any]:
-    packed: dict[str, Any] = {"classes": _class_names(error)}
-    if "pydantic_core._pydantic_core:ValidationError" in packed["classes"]:
-        problems = msgspec.json.decode(error.json(include_url=False, include_context=False))
-        return packed | {"title": error.title, "problems": problems}
+def _pack(error: Any, redactor: Redactor, depth: int) -> dict[str, Any]:
+    classes = _class_names(error)
+    if "pydantic_core._pydantic_core:ValidationError" in classes:
+        return {"classes": classes, "title": error.title, "problems": _problems_of(error)}
     if isinstance(error, ExceptionGroup):
-        return packed | {"title": error.message, "members": [_pack(one, depth - 1) for one in error.exceptions]}
-    arguments = _builtin_base(type(error)).__reduce__(error)[1]  # unlike args, with the file name of an OSError
-    attributes = {name: getattr(error, name) for name in _slots(type(error)) if hasattr(error, name)} | vars(error)
-    fields = {name: _pack_value(value, depth) for name, value in attributes.items() if not name.startswith("_vectord")}
-    return packed | {
-        "args": [_pack_value(one, depth) or {"value": str(one)[:VALUE_BYTES_MAX]} for one in arguments],
-        "fields": {name: value for name, value in fields.items() if value is not None},
-    }
+        members = [_pack(member, redactor, depth - 1) for member in error.exceptions]
+        return {"classes": classes, "title": redactor.redact(error.message), "members": members}
+
+    arguments = [_pack_argument(argument, redactor, depth) for argument in _arguments_of(error)]
+
+    fields: dict[str, Any] = {}
+    for name, value in _fields_of(error).items():
+        if _redaction.is_secret(name, value):
+            continue
+        if _redaction.is_response_body(error, name):
+            fields[name] = _pack_data(value, redactor)
+        elif name == "response" and "botocore.exceptions:ClientError" in classes:
+            fields[name] = _pack_data(responses.brief_of_botocore(value), redactor)
+        else:
+            fields[name] = _pack_value(value, redactor, depth)
+
+    stored = {name: packed for name, packed in fields.items() if packed is not None}
+    return {"classes": classes, "message": _message_of(error), "args": arguments, "fields": stored}
 
 
-def _pack_value(value: Any, depth: int) -> dict[str, Any] | None:
-    """Returns None for a value that cannot be stored."""
-    module, _, name = shapes.name_of(type(value)).partition(":")
+def _problems_of(error: Any) -> list[dict[str, Any]]:
+    """Returns the problems that Pydantic has found. The input of a missing field is the whole
+    object."""
+    problems = msgspec.json.decode(error.json(include_url=False, include_context=False))
+    for problem in problems:
+        given = problem["input"]
+        is_secret = any(_redaction.is_secret(str(name), given) for name in problem["loc"])
+        if is_secret or not _redaction.is_simple(given):
+            problem["input"] = _redaction.HIDDEN
+    return problems
+
+
+def _arguments_of(error: Exception) -> tuple[Any, ...]:
+    if isinstance(error, UnicodeEncodeError):  # it has the whole text, such as a header with a key
+        refused = error.object[error.start : error.end]
+        return error.encoding, refused, 0, len(refused), error.reason
+    return _builtin_base(type(error)).__reduce__(error)[1]  # unlike args, with the file name of an OSError
+
+
+def _fields_of(error: Exception) -> dict[str, Any]:
+    fields = _redaction.fields_of(error)
+    if isinstance(error, OSError) and error.errno is not None:  # a subclass may have other arguments
+        fields |= {"errno": error.errno, "strerror": error.strerror}
+    return fields
+
+
+def _pack_argument(value: Any, redactor: Redactor, depth: int) -> dict[str, Any]:
+    """Returns a text for an argument that cannot be stored, so that the others keep their places."""
+    if (packed := _pack_value(value, redactor, depth)) is not None:
+        return packed
+    if _redaction.is_simple(value):
+        return {"value": cut(redactor.redact(str(value)), VALUE_BYTES_MAX)}
+    return {"value": _redaction.placeholder(value)}
+
+
+def _pack_value(value: Any, redactor: Redactor, depth: int) -> dict[str, Any] | None:
+    """Returns None for a value that cannot or must not be stored."""
+    if _redaction.is_simple(value):
+        return _pack_data(value, redactor)
+
     try:
         if isinstance(value, Exception):
-            return {"error": _pack(value, depth - 1)} if depth > 0 else None
-        if module in _HTTP_CLIENTS and name == "Request":  # without the parts that hold secrets
-            url = value.url.copy_with(userinfo=b"", query=None)
-            return {"client": module, "method": value.method, "url": str(url)}
-        if module in _HTTP_CLIENTS and name == "Response":
-            return _pack_response(value, module)
-        stored = shapes.store(value)
+            return {"error": _pack(value, redactor, depth - 1)} if depth > 0 else None
+        return responses.pack(value, redactor)
+    except Exception:  # its attributes are user code
+        return None
+
+
+def _pack_data(value: Any, redactor: Redactor) -> dict[str, Any] | None:
+    """Packs a simple value or JSON. Returns None if it is too large, or would come back changed."""
+    try:
+        stored = shapes.store(_redacted(value, redactor))
     except Exception:
         return None
-    return {"value": msgspec.Raw(stored.data), "shape": stored.shape} if len(stored.data) <= VALUE_BYTES_MAX else None
+
+    if len(stored.data) > VALUE_BYTES_MAX:
+        return None
+    return {"value": msgspec.Raw(stored.data), "shape": stored.shape}
 
 
-def _pack_response(response: Any, module: str) -> dict[str, Any]:
-    headers = [pair for pair in response.headers.multi_items() if pair[0] not in _UNSTORED_HEADERS]
-    packed = {"client": module, "status": response.status_code, "headers": headers, "text": "", "request": None}
-    with contextlib.suppress(RuntimeError):  # it was not read
-        packed["text"] = response.text[:VALUE_BYTES_MAX]
-    with contextlib.suppress(RuntimeError):  # it has none
-        packed["request"] = _pack_value(response.request, 0)
-    return packed
+def _redacted(value: Any, redactor: Redactor) -> Any:
+    kind: Any = type(value)
+    if issubclass(kind, str) and not issubclass(kind, enum.Enum):
+        return redactor.redact(str.__str__(value))  # without the attributes of a subclass
+    if kind in (list, tuple, set, frozenset):
+        return kind(_redacted(item, redactor) for item in value)
+    if kind is dict:
+        return {name: _redacted(item, redactor) for name, item in value.items()}
+    return value if _redaction.is_simple(value) else _redaction.placeholder(value)
 
 
 def unpack(data: bytes | msgspec.Raw) -> Exception | None:
@@ -106,12 +164,37 @@ def unpack(data: bytes | msgspec.Raw) -> Exception | None:
 
 
 def _unpack(packed: Any) -> Exception | None:
-    for name in packed.get("classes", ()) if isinstance(packed, dict) else ():
+    if not isinstance(packed, dict):  # a worker in another language has stored it
+        return None
+
+    for name in packed.get("classes", ()):
         with contextlib.suppress(Exception):
-            error = _make(_find(name, packed["classes"]), packed)
-            str(error)  # it may need an attribute that is missing
-            return error
+            return _make_readable(_find(name, packed["classes"]), packed)
     return None
+
+
+def _make_readable(kind: type[Exception], packed: dict[str, Any]) -> Exception:
+    """Makes an error that has a message. A class may build its message from an object that was not
+    stored, as those of aiohttp do. The error then gets a subclass that has the stored message."""
+    error = _make(kind, packed)
+    try:
+        str(error)
+    except Exception:
+        error = _make(_with_stored_message(kind), packed)
+        vars(error)[_MESSAGE] = packed["message"]  # if there is none, the caller tries a base class
+    return error
+
+
+@functools.lru_cache(maxsize=STAND_INS_KEPT)
+def _with_stored_message(kind: type[Exception]) -> type[Exception]:
+    def message(error: Exception) -> str:
+        return vars(error)[_MESSAGE]
+
+    def representation(error: Exception) -> str:
+        return f"{kind.__name__}({message(error)!r})"
+
+    members = {_STAND_IN: True, "__module__": kind.__module__, "__str__": message, "__repr__": representation}
+    return type(kind.__name__, (kind,), members)
 
 
 def _make(kind: Any, packed: dict[str, Any]) -> Exception:
@@ -124,11 +207,15 @@ def _make(kind: Any, packed: dict[str, Any]) -> Exception:
         return kind.from_exception_data(packed["title"], problems)
     if "members" in packed:
         return kind(packed["title"], [_unpack(one) or Exception() for one in packed["members"]])
+
     arguments = [_unpack_value(one) for one in packed["args"]]
     base = _builtin_base(kind)
     error = base.__new__(kind, *arguments)
     base.__init__(error, *arguments)
-    slots = _slots(kind)
+
+    slots = _redaction.slots_of(kind)
+    if issubclass(kind, OSError):
+        slots += ["errno", "strerror"]
     for name, value in packed["fields"].items():
         with contextlib.suppress(Exception):  # its class is gone
             if name in slots:
@@ -139,31 +226,30 @@ def _make(kind: Any, packed: dict[str, Any]) -> Exception:
 
 
 def _unpack_value(packed: dict[str, Any]) -> Any:
-    match packed:
-        case {"error": error}:
-            return _unpack(error) or Exception()
-        case {"client": module, "method": method, "url": url} if module in _HTTP_CLIENTS:
-            return sys.modules[module].Request(method, url)
-        case {"client": module, "status": status, "request": request} if module in _HTTP_CLIENTS:
-            request = request and _unpack_value(request)
-            return sys.modules[module].Response(status, headers=packed["headers"], text=packed["text"], request=request)
-        case _:
-            return shapes.load(msgspec.json.encode(packed["value"]), packed.get("shape", ""), None)
+    if "error" in packed:
+        return _unpack(packed["error"]) or Exception()
+    if "client" in packed:
+        return responses.unpack(packed)
+    return shapes.load(msgspec.json.encode(packed["value"]), packed.get("shape", ""), None)
 
 
 def _find(name: str, classes: list[str]) -> type[Exception]:
+    def has_name(kind: type) -> bool:
+        return shapes.name_of(kind) == name and _STAND_IN not in vars(kind)
+
     if "<locals>" not in name:
         kind = shapes.find(name)
         if classes.count(name) > 1:  # it has taken the name of its base, like Pydantic AI's HTTP errors
-            kind = next((one for one in kind.__subclasses__() if shapes.name_of(one) == name), kind)
+            kind = next(filter(has_name, kind.__subclasses__()), kind)
         if issubclass(kind, Exception):
             return kind
+
     # Each run of a function defines its local classes anew, so the error must belong to all of
     # them.
-    kinds = tuple(dict.fromkeys(kind for kind in _subclasses(Exception) if shapes.name_of(kind) == name))
+    kinds = tuple(dict.fromkeys(filter(has_name, _subclasses(Exception))))
     if not kinds:
         raise TypeError(f"this program has no error {name}")
-    return kinds[0] if len(kinds) == 1 else type(kinds[0].__name__, kinds, {_MERGED: True})
+    return kinds[0] if len(kinds) == 1 else type(kinds[0].__name__, kinds, {_STAND_IN: True})
 
 
 def _subclasses(kind: type[Exception]) -> Iterator[type[Exception]]:

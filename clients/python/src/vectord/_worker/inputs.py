@@ -6,18 +6,13 @@
 from __future__ import annotations
 
 import contextlib
-import datetime
-import decimal
-import enum
 import itertools
-import pathlib
-import re
-import uuid
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
 
+from .._redaction import HIDDEN, READABLE, SECRET_NAME, placeholder
 from .._values import fields_of
 
 INPUT_BYTES_MAX = 8 << 10
@@ -25,9 +20,6 @@ CHARACTERS = 2000  # of all parts together
 TEXT_CHARACTERS = 500
 PART_CHARACTERS = 10  # that each part counts besides its text
 DEPTH_MAX = 6
-
-_SECRET = re.compile(r"(?i)secret|passw|credential|authorization|cookie|api.?key|private.?key|(^|[_-])(auth|token)$")
-_READABLE = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, enum.Enum, pathlib.PurePath, uuid.UUID)
 
 
 def describe(function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes | None:
@@ -56,7 +48,7 @@ class _Brief:
         self._left -= PART_CHARACTERS
         if value is None or type(value) in (bool, int, float):
             return value
-        if isinstance(value, (str, *_READABLE)):
+        if isinstance(value, (str, *READABLE)):
             text = str(value)
             start = text[: max(PART_CHARACTERS, min(TEXT_CHARACTERS, self._left))].encode(errors="replace").decode()
             self._left -= len(start)
@@ -69,11 +61,11 @@ class _Brief:
             return ([f"… {len(value) - len(items)} more"] if len(items) < len(value) else []) + items[::-1]
         fields = value if isinstance(value, dict) else fields_of(value)
         if depth == DEPTH_MAX or fields is None:
-            return f"<{type(value).__name__}>"  # its repr may be slow, or have secrets
+            return placeholder(value)  # its repr may be slow, or have secrets
         shown: dict[str, Any] = {}
         for key, item in fields.items():
             if self._left <= 0 and depth > 0:
                 return shown | {"…": f"{len(fields) - len(shown)} more"}
             name = str(key)[:TEXT_CHARACTERS]
-            shown[name] = "<hidden>" if _SECRET.search(name) else self.of(item, depth + 1)
+            shown[name] = HIDDEN if SECRET_NAME.search(name) else self.of(item, depth + 1)
         return shown

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Generator
+import sys
+from collections.abc import Generator, Mapping
 from typing import Any, Literal
 
 from .. import _scope
+from .._redaction import Redactor
 
 Level = Literal["debug", "info", "warning", "error"]
 
@@ -31,11 +33,18 @@ class _Collector(logging.Handler):
         scope = _scope.current.get()
         if scope is not None and record.name != logger.name and self is _first():
             with contextlib.suppress(Exception):  # the other handlers report a wrong format
-                scope.journal.log(self.format(record), _level(record.levelno))
+                scope.journal.log(self._text_of(record), _level(record.levelno))
+
         last = logging.lastResort
         if last is not None and record.levelno >= last.level and self is _first() and not is_configured(record.name):
             last.handle(record)  # as Python does for a program without handlers
         return True
+
+    def _text_of(self, record: logging.LogRecord) -> str:
+        """Returns a record as text, without the objects in the errors that it may quote."""
+        arguments = record.args.values() if isinstance(record.args, Mapping) else record.args or ()
+        attached = record.exc_info[1] if record.exc_info else None
+        return Redactor(sys.exception(), attached, record.msg, *arguments).redact(self.format(record))
 
 
 def _first() -> logging.Handler | None:

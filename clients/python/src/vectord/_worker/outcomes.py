@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import email.utils
 import math
@@ -12,6 +13,7 @@ from typing import Any, Literal, cast
 import msgspec
 
 from .. import _json, models
+from .._redaction import Redactor, message_of
 from ..errors import Fail, NotForMe, Retry, StepFailed, VectordError
 
 CODE_BYTES_MAX = 128
@@ -193,24 +195,26 @@ def blame(error: BaseException, step: str, *, stored: Error | None = None) -> No
 def describe(error: BaseException) -> Error:
     """Returns the code and the message of an error, even if its methods raise errors."""
     code = type(error).__name__
-    try:
+    message = message_of(error)
+
+    with contextlib.suppress(BaseException):
         if isinstance(error, (Fail, Retry, StepFailed)):
             code = str(error.code) or code
-        message = str(error)
         if isinstance(error, Retry) and (error.after is not None or error.whole_queue):
             if delay_milliseconds(error.after) is None:
                 message = f"Retry got after={error.after!r}, expected seconds or an HTTP date: {message}"
-    except BaseException:
-        message = f"the message of this {type(error).__name__} cannot be read"
+
     return Error(cut(code, CODE_BYTES_MAX), cut(message, MESSAGE_BYTES_MAX))
 
 
 def traceback_of(error: BaseException) -> str:
     """Returns the end of the traceback of an error."""
     try:
-        lines = traceback.format_exception(error)
+        redactor = Redactor(error)
+        lines = [redactor.redact(line) for line in traceback.format_exception(error)]
     except BaseException:
         lines = traceback.format_tb(error.__traceback__)
+
     text = "".join(cut(line, MESSAGE_BYTES_MAX) for line in lines)  # a long message must not displace the frames
     return text.encode()[-TRACEBACK_BYTES_MAX:].decode("utf-8", "ignore")
 

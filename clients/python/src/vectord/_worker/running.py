@@ -9,6 +9,7 @@ import dataclasses
 import functools
 import inspect
 import itertools
+import sys
 import threading
 import time
 import typing
@@ -20,6 +21,7 @@ import msgspec
 from .. import _json, _scope, errors, models
 from .._memories import Dedup, MemoryOptions, memory_body
 from .._options import ChildOptions, TaskOptions, task_body
+from .._redaction import Redactor
 from .._values import Decode, decoder
 from . import callers, inputs, outcomes
 from .awaiting import Calls, Pending
@@ -206,7 +208,8 @@ class BaseTask:
         """
         if level not in typing.get_args(Level):
             raise ValueError(f"level is {level!r}, expected debug, info, warning or error")
-        self._journal.log(str(text), level)
+
+        self._journal.log(Redactor(sys.exception(), text).redact(str(text)), level)
 
     def submit(
         self, queue: str, payload: object = None, *, ref: str | None = None, **options: Unpack[TaskOptions]
