@@ -6,11 +6,12 @@ import {deliver, type Heartbeats, Outbox, type Receipt, wouldRepeat} from './hea
 import {fromServer, parse, stringify, toServer} from './json.js';
 import {chunkBytesMax, encode, logBytesMax, memoryResultBytesMax, progressBytesMax, resultBytesMax, shorten} from './limits.js';
 import {type Dedup, memoryBody, type MemoryOptions} from './memories.js';
-import {cancelled, causesOf, errorBody, Fail, failed, messageOf, NotForMe, orElse, type Outcome, outcome, outcomeOf, released, Retry, Suspended} from './outcomes.js';
+import {cancelled, errorBody, Fail, failed, NotForMe, type Outcome, outcome, outcomeOf, released, Retry, Suspended} from './outcomes.js';
 import {type AskOptions, type Child, type ChildOptions, type LogLevel, logLevels, type ReceiveOptions, type StepContext, type StepOptions, type WaitFor} from './running.js';
 import type {Parent} from './schema.js';
 import {Steps} from './steps.js';
 import {taskBody, type TaskOptions} from './tasks.js';
+import {causesOf, messageOf, orElse} from './thrown.js';
 import {pathOf, type Transport} from './transport.js';
 
 /** How long a function may go on after its signal has aborted. Then the worker abandons it. */

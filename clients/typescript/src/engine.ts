@@ -6,7 +6,8 @@ import type {Guard} from './guard.js';
 import {type CallResult, deliver, Heartbeats, isLost, wouldRepeat} from './heartbeats.js';
 import {stringify} from './json.js';
 import {batchMax} from './limits.js';
-import {failed, messageOf, type Outcome, released} from './outcomes.js';
+import {failed, type Outcome, released} from './outcomes.js';
+import {messageOf} from './thrown.js';
 import {backoff, pathOf, type Transport, waitMaxMs} from './transport.js';
 
 /** How often the worker looks after the tasks that take longer than this. */

@@ -1,8 +1,8 @@
 import {type Duration, toMilliseconds} from './duration.js';
 import {stringify} from './json.js';
 import {codeBytesMax, delayMaxMs, messageBytesMax, shorten, tracebackBytesMax} from './limits.js';
+import {causesOf, messageOf, orElse, tracebackOf} from './thrown.js';
 
-const causesMax = 8; // of an error; they can form a circle
 const httpDate = /^[A-Z][a-z]+,? .+ \d\d:\d\d:\d\d (GMT|\d{4})$/;
 
 export interface RetryOptions {
@@ -180,44 +180,7 @@ function millisecondsIn(after: number | string | Date): number {
     return toMilliseconds(text as Duration);
 }
 
-// Programs can throw anything, also objects whose getters throw.
-
+/** Returns the code of a thrown value. It never throws. */
 export function codeOf(error: unknown): string {
     return orElse(() => String(error instanceof Retry || error instanceof Fail || error instanceof StepFailed ? error.code : error instanceof Error ? error.name : 'Error'), 'Error');
-}
-
-export function messageOf(error: unknown): string {
-    return orElse(() => textOf((error as Error | undefined)?.message ?? error), 'the error has no readable message');
-}
-
-/** Returns JSON for objects that have no text of their own, such as `{status: 500}`. */
-function textOf(value: unknown): string {
-    const text = orElse(() => String(value), undefined);
-    return text === undefined || text.startsWith('[object Object]') ? orElse(() => stringify(value), undefined) ?? JSON.stringify(value) : text;
-}
-
-/** Returns an error, followed by its causes. */
-export function causesOf(error: unknown): unknown[] {
-    const chain = [];
-    for (let next = error; next !== undefined && chain.length < causesMax; next = orElse(() => (next as Error).cause, undefined)) {
-        chain.push(next);
-    }
-    return chain;
-}
-
-export function tracebackOf(error: unknown): string | undefined {
-    const stackOf = (one: unknown) => {
-        const [stack, message] = [orElse(() => String((one as Error).stack ?? ''), ''), messageOf(one)];
-        // A stack begins with the message, and a long one would push out the calls.
-        return stack.replace(message, () => shorten(message, messageBytesMax));
-    };
-    return causesOf(error).map(stackOf).filter(Boolean).join('\nCaused by: ') || undefined;
-}
-
-export function orElse<T>(compute: () => T, fallback: T): T {
-    try {
-        return compute();
-    } catch {
-        return fallback;
-    }
 }

@@ -5,9 +5,10 @@ import {TaskCancelled} from './errors.js';
 import {canonical, copy, parse, stringify, toServer} from './json.js';
 import {byteLength, encode, questionBytesMax, resultBytesMax, stepNameBytesMax} from './limits.js';
 import {refuseUnknown} from './options.js';
-import {ChildFailed, Fail, messageOf, type Outcome, outcome, StepFailed} from './outcomes.js';
+import {ChildFailed, Fail, type Outcome, outcome, StepFailed} from './outcomes.js';
 import type {AskOptions, Child, ReceiveOptions, StepContext, StepOptions, WaitFor} from './running.js';
 import {type NewTask, taskBody} from './tasks.js';
+import {messageOf} from './thrown.js';
 import {checkStepOptions, Tries} from './tries.js';
 
 const askPrefix = 'ask '; // of the names of questions that the function has not named

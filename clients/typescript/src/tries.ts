@@ -3,14 +3,14 @@ import type {StoredStep} from './cache.js';
 import {type StepScope, within} from './context.js';
 import {sleep, toMilliseconds} from './duration.js';
 import {parse, stringify} from './json.js';
-import {delayMaxMs, encode, inputBytesMax, messageBytesMax, retriesMax, shorten, tracebackBytesMax} from './limits.js';
-import {codeOf, delayOf, errorBody, Fail, messageOf, NotForMe, orElse, Retry, tracebackOf} from './outcomes.js';
+import {delayMaxMs, encode, inputBytesMax, retriesMax, shorten, tracebackBytesMax} from './limits.js';
+import {codeOf, delayOf, errorBody, Fail, NotForMe, Retry} from './outcomes.js';
 import type {StepContext, StepOptions} from './running.js';
+import {dataOf, messageOf, orElse, tracebackOf} from './thrown.js';
 
 const shortBackoffMs = 3000; // the longest for which a step keeps its worker; a replay would cost more
 const runningAfterMs = 500; // how long a try runs before the server learns of it
 const temporaryStatuses = [408, 409, 425, 429]; // below 500
-const dataFieldsMax = 32; // of an error
 
 /** Throws unless the options of a step are valid. */
 export function checkStepOptions({retries, backoff, maxBackoff, timeout}: StepOptions): void {
@@ -151,14 +151,6 @@ function httpDetails(error: unknown): {status: number; retryAfter: string | null
     const {status, statusCode, responseHeaders, headers = responseHeaders} = (error as HttpError).response ?? (error as HttpError);
     const retryAfter = typeof headers?.get === 'function' ? headers.get('retry-after') : (headers as Record<string, string> | undefined)?.['retry-after'];
     return {status: Number(status ?? statusCode), retryAfter};
-}
-
-/** Returns the simple fields of an error. Nested ones often hold whole requests, with their secrets. */
-function dataOf(error: unknown): Record<string, unknown> {
-    const fields = orElse(() => (typeof error === 'object' ? Object.entries(error ?? {}) : []), []);
-    const simple = fields.filter(([, value]) => typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value));
-    const short = (value: unknown) => (typeof value === 'string' ? shorten(value, messageBytesMax) : value);
-    return Object.fromEntries(simple.slice(0, dataFieldsMax).map(([name, value]) => [short(name), short(value)]));
 }
 
 /** Reports whether a name fits a pattern, which may begin and end with `*`. */

@@ -1,6 +1,6 @@
 import type {TaskFunction} from './attempt.js';
-import {orElse} from './outcomes.js';
 import {digest} from './steps.js';
+import {orElse} from './thrown.js';
 
 const digits = 12;
 

@@ -374,6 +374,37 @@ test('the caller learns where and why a task has failed', async (t) => {
     await assert.rejects(f({status: 500}), {message: '{"status":500}'});
 });
 
+test('an error is stored without its request', async (t) => {
+    const key = 'swordfish-0123';
+    const config = {headers: {authorization: `Bearer ${key}`}};
+    const f = async (fail, wanted) => {
+        const caught = [];
+        const id = await start(t, {
+            async main(_, task) {
+                await task.step('call', async () => fail(), {retries: 0}).catch(({message, data}) => caught.push({message, data}));
+                await task.sleep('replay', 1);
+                fail();
+            },
+        }, {task: {maxAttempts: 1}});
+        await assert.rejects(client.tasks.result(id), {name: 'TaskFailed', message: wanted.message});
+
+        assert.deepEqual(caught, [wanted, wanted]);
+        const stored = [await client.tasks.get(id), await client.tasks.steps(id), await client.tasks.logs(id)];
+        assert.doesNotMatch(JSON.stringify(stored), new RegExp(key));
+    };
+    const throws = (value) => () => {
+        throw value;
+    };
+
+    const likeAxios = Object.assign(new Error('not found', {cause: config}), {status: 404, config, apiKey: key});
+    await f(throws(likeAxios), {message: 'not found', data: {status: 404}});
+    await f(throws({status: 404, config}), {message: '{"status":404}', data: {status: 404}});
+    await f(throws({error: {message: 'busy', config}}), {message: 'busy', data: {}});
+    await f(throws({message: config, stack: [key]}), {message: '{}', data: {}});
+    await f(throws(['authorization', key]), {message: '{}', data: {}});
+    await f(() => new Headers({authorization: `${key}\nx`}), {message: 'Headers.append: <hidden> is an invalid header value.', data: {}});
+});
+
 test('a timeout says what a task waits for, and an ended task is a conflict', async (t) => {
     const first = await start(t, {main() {}});
     await client.tasks.result(first); // the worker is there, so the reason does not change
