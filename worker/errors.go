@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"reflect"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -205,7 +207,7 @@ type stepError struct {
 	err  error
 }
 
-func (e *stepError) Error() string { return fmt.Sprintf("step %q: %v", e.step, e.err) }
+func (e *stepError) Error() string { return fmt.Sprintf("step %q: %s", e.step, messageOf(e.err)) }
 func (e *stepError) Unwrap() error { return e.err }
 
 // panicError is a recovered panic.
@@ -220,10 +222,50 @@ func (e *panicError) Error() string { return e.text }
 func protect(fn func() error) (err error) {
 	defer func() {
 		if value := recover(); value != nil {
-			err = &panicError{"panic: " + fmt.Sprint(value), debug.Stack()} // Sprint survives broken methods
+			err = &panicError{"panic: " + panicText(value), debug.Stack()}
 		}
 	}()
 	return fn()
+}
+
+// panicText returns the value of a panic if that is an error, a text or a number. Otherwise it
+// returns only the type, because a request or its options would show the worker's keys to all who
+// may read the task.
+func panicText(value any) string {
+	if err, ok := value.(error); ok {
+		return messageOf(err)
+	}
+
+	switch reflect.ValueOf(value).Kind() {
+	case reflect.Struct, reflect.Map, reflect.Slice, reflect.Array, reflect.Pointer:
+		return fmt.Sprintf("a value of the type %T", value)
+	default:
+		return fmt.Sprint(value)
+	}
+}
+
+// messageOf returns err.Error(), even if that panics. Unlike fmt, it calls no Format method, which
+// may print the fields of the error.
+func messageOf(err error) (message string) {
+	defer func() {
+		if recover() != nil {
+			message = fmt.Sprintf("an error of the type %T cannot be read", err)
+		}
+	}()
+	return err.Error()
+}
+
+// stackFrame matches a line with a file and a line number, and the name of a function above it.
+var stackFrame = regexp.MustCompile(`(?m)^(?:[\w./*()\[\]%~-]+\n)?[ \t]+\S+\.(?:go|s):\d+`)
+
+// recordedStack returns the stack that some libraries record in an error and print for %+v. It
+// leaves out the rest of that text, which may have the error's request with its headers.
+func recordedStack(err error) string {
+	details := fmt.Sprintf("%+v", err)
+	if details == err.Error() {
+		return ""
+	}
+	return strings.Join(stackFrame.FindAllString(details, -1), "\n")
 }
 
 // callFor returns the call that reports an error of a function. It lacks the ids.
@@ -246,8 +288,8 @@ func interpret(err error) api.TaskCall {
 	}
 	if p, ok := errors.AsType[*panicError](err); ok {
 		e.Code, e.Traceback = codePanic, string(p.stack)
-	} else if details := fmt.Sprintf("%+v", err); details != e.Message { // some libraries record stacks
-		e.Traceback = details
+	} else {
+		e.Traceback = recordedStack(err)
 	}
 	step, ofStep := errors.AsType[*StepFailed](err)
 	if ofStep { // another attempt would get the same error

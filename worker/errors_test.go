@@ -3,6 +3,7 @@ package worker
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"strings"
 	"testing"
@@ -55,6 +56,51 @@ func TestCallFor(t *testing.T) {
 	f(errors.Join(&ChildFailed{Child: Child{Name: "a"}}), "final child_failed")
 	f(errors.New("\xff"+strings.Repeat("é", api.MaxErrorBytes)), "error: \uFFFDé")
 	f((*brokenError)(nil), "panic: an error of the type *worker.brokenError cannot be read")
+}
+
+// requestError prints its request and its stack for %+v, as the errors of some libraries do.
+type requestError struct{ header http.Header }
+
+func (e requestError) Error() string { return "404 Not Found" }
+
+func (e requestError) Format(s fmt.State, _ rune) {
+	fmt.Fprint(s, e.Error())
+	if s.Flag('+') {
+		fmt.Fprintf(s, "\n%v\nmain.fetch\n\t/src/main.go:12", e.header)
+	}
+}
+
+func TestErrorsAreStoredWithoutTheirObjects(t *testing.T) {
+	header := http.Header{"Authorization": {"Bearer swordfish"}}
+	f := func(err error, wantMessage, wantInTraceback string) {
+		t.Helper()
+		got := callFor(err).Error
+		if got.Message != wantMessage {
+			t.Errorf("got the message %q, want %q", got.Message, wantMessage)
+		}
+		if !strings.Contains(got.Traceback, wantInTraceback) || strings.Contains(got.Traceback, "swordfish") {
+			t.Errorf("got the traceback %q, want one with %q and without the key", got.Traceback, wantInTraceback)
+		}
+	}
+	panicWith := func(value any) error {
+		return protect(func() error { panic(value) })
+	}
+
+	f(requestError{header}, "404 Not Found", "main.fetch\n\t/src/main.go:12")
+	f(panicWith(requestError{header}), "panic: 404 Not Found", "errors_test.go")
+	f(panicWith(header), "panic: a value of the type http.Header", "errors_test.go")
+	f(panicWith(&http.Request{Header: header}), "panic: a value of the type *http.Request", "errors_test.go")
+	f(panicWith("no credit"), "panic: no credit", "errors_test.go")
+	f(panicWith(7), "panic: 7", "errors_test.go")
+}
+
+func TestLogShowsOnlyMessagesOfErrors(t *testing.T) {
+	err := requestError{http.Header{"Authorization": {"Bearer swordfish"}}}
+
+	got := errorAsMessage(nil, slog.Any("error", err)).Value.Any()
+	if got != "404 Not Found" {
+		t.Errorf("got %+v, want only the message", got)
+	}
 }
 
 func TestTemporary(t *testing.T) {

@@ -80,12 +80,24 @@ func (h logHandler) Handle(ctx context.Context, r slog.Record) error {
 		attributes.AddAttrs(a)
 		return true
 	})
-	if err := h.with(slog.NewTextHandler(&line, nil)).Handle(ctx, attributes); err != nil {
+
+	formatter := slog.NewTextHandler(&line, &slog.HandlerOptions{ReplaceAttr: errorAsMessage})
+	if err := h.with(formatter).Handle(ctx, attributes); err != nil {
 		return err
 	}
+
 	text := r.Message + strings.TrimSuffix(strings.TrimPrefix(line.String(), prefix), "\n")
 	h.scope.outbox.addLog(api.Output{Log: clip(text, api.MaxLogLineBytes), Level: levelName(r.Level), Step: h.scope.step})
 	return nil
+}
+
+// errorAsMessage replaces an error with its message. slog would format it with %+v, which may print
+// the error's request with its headers.
+func errorAsMessage(_ []string, a slog.Attr) slog.Attr {
+	if err, ok := a.Value.Any().(error); ok {
+		return slog.String(a.Key, messageOf(err))
+	}
+	return a
 }
 
 func levelName(level slog.Level) string {
