@@ -55,14 +55,14 @@ def now() -> int:
     return round(datetime.datetime.now(datetime.UTC).timestamp() * 1_000_000)
 
 
-def point(op: PutOp, fields: Sequence[str], created_at: int | str | None) -> dict[str, Any]:
+def point(op: PutOp, fields: Sequence[str], created_at: str | None) -> dict[str, Any]:
     """Returns the point of an item. The server makes its vector from the texts of some fields."""
     updated_at = now()
     payload: dict[str, Any] = {
         "namespace": prefix_of(op.namespace),
         "key": op.key,
         "value": op.value,
-        "created_at": _time(created_at or updated_at).isoformat(),
+        "created_at": created_at or _time(updated_at).isoformat(),
         "updated_at": updated_at,
     }
     body: dict[str, Any] = {"id": point_id(op.namespace, op.key), "payload": payload, "vector": {}}
@@ -74,12 +74,6 @@ def point(op: PutOp, fields: Sequence[str], created_at: int | str | None) -> dic
         body["vector"] = {"text": text}
         payload |= {"kind": "semantic", "text": text}
     return body
-
-
-def as_memory(payload: Mapping[str, Any], fields: Sequence[str]) -> dict[str, Any]:
-    """Returns the keys that make a memory of an item which has only a vector."""
-    text = _text(payload["value"], fields) or _text(payload["value"], ["$"])
-    return {"kind": "semantic", "text": text, "created_at": _time(payload["created_at"]).isoformat()}
 
 
 def _text(value: Any, paths: Sequence[str]) -> str:
@@ -104,16 +98,13 @@ def _fields(payload: Mapping[str, Any]) -> dict[str, Any]:
         "namespace": namespace_of(payload["namespace"]),
         "key": payload["key"],
         "value": payload["value"],
-        "created_at": _time(payload["created_at"]),
+        "created_at": datetime.datetime.fromisoformat(payload["created_at"]),
         "updated_at": _time(payload["updated_at"]),
     }
 
 
-def _time(time: int | str) -> datetime.datetime:
-    """Reads a text, or microseconds since 1970."""
-    if isinstance(time, str):
-        return datetime.datetime.fromisoformat(time)
-    return datetime.datetime.fromtimestamp(time / 1_000_000, datetime.UTC)
+def _time(microseconds: int) -> datetime.datetime:
+    return datetime.datetime.fromtimestamp(microseconds / 1_000_000, datetime.UTC)
 
 
 def within(namespace: Sequence[str]) -> list[Condition]:

@@ -14,7 +14,6 @@ from .transport import AsyncTransport
 
 NAMESPACES_MAX = 1_000_000
 HITS_MAX = 1000  # of a search of memories
-UPGRADED_MAX = 200  # items in one request
 INDEXES = {"namespace": "keyword", "kind": "keyword", "updated_at": "integer"}
 
 
@@ -58,7 +57,6 @@ class AsyncItems:
             validate_op_namespace(op)
         if not self._ready:
             await self._create()
-            await self._upgrade()
             self._ready = True
         results: list[Result] = [None] * len(ops)
         gets = {i: op for i, op in enumerate(ops) if isinstance(op, GetOp)}
@@ -88,18 +86,6 @@ class AsyncItems:
         for field, kind in INDEXES.items():
             body = {"field_name": field, "field_schema": kind}
             await self._transport.call("PUT", self._path + "/index", dict[str, Any], body, query={"wait": "true"})
-
-    async def _upgrade(self) -> None:
-        """Makes memories of the items that an earlier version has stored with only a vector."""
-        older = [{"is_empty": {"key": "kind"}}, {"has_vector": ""}, {"key": "updated_at", "range": {"gte": 0}}]
-        body = {"filter": {"must": older}, "limit": UPGRADED_MAX, "with_payload": True}
-        while points := (await self._transport.call("POST", self._path + "/points/scroll", _Page, body)).points:
-            operations: list[Mapping[str, Any]] = []
-            for point in points:
-                same = {"must": [{"has_id": [point.id]}, *older]}  # unless it was just written again
-                keys = _items.as_memory(point.payload, self._index.fields)
-                operations.append({"set_payload": {"payload": keys, "filter": same}})
-            await self._write(operations)
 
     async def _get(self, ids: Iterable[str], with_payload: bool | list[str]) -> dict[str, _Point]:
         body = {"ids": list(ids), "with_payload": with_payload}
