@@ -13,8 +13,10 @@ from ._options import ChildOptions, NewTask, TaskOptions
 from ._sync.client import Client
 from ._sync.documents import Documents
 from ._sync.memories import Memories, ScopedMemory
+from ._worker.async_task import AsyncRunningTask
+from ._worker.functions import current_task
 from ._worker.policy import StepPolicy
-from ._worker.running import AsyncRunningTask, RunningTask, current_task
+from ._worker.sync_task import RunningTask
 from ._worker.waits import Ask, Child, First, Receive, Sleep
 from .errors import (
     ChildFailed,
@@ -40,6 +42,7 @@ from .errors import (
 from .models import (
     Agent,
     AgentLoad,
+    Context,
     Decision,
     Document,
     DocumentPassage,
@@ -50,14 +53,13 @@ from .models import (
     FoundPassages,
     LogLine,
     Logs,
-    Context,
     Memory,
-    PassagePlace,
-    Remembered,
-    Passage,
     Parent,
+    Passage,
+    PassagePlace,
     Question,
     Queue,
+    Remembered,
     RoutingExample,
     Run,
     Schedule,

@@ -10,7 +10,7 @@ from . import errors
 
 if TYPE_CHECKING:
     from ._worker.journal import Journal
-    from ._worker.running import BaseTask
+    from ._worker.task import BaseTask
 
 
 class Try:

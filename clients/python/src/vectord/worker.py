@@ -18,8 +18,8 @@ from ._worker import logs, names, process, signals, version
 from ._worker.engine import Engine
 from ._worker.functions import Function
 from ._worker.logs import logger
-from ._worker.running import TYPE_ATTRIBUTE
 from ._worker.sender import Sender
+from ._worker.task import TYPE_ATTRIBUTE
 
 F = TypeVar("F", bound=Callable[..., Any])
 

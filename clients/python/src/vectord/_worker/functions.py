@@ -19,12 +19,14 @@ import msgspec
 from .. import _scope, errors
 from .._values import decoder
 from . import outcomes
+from .async_task import AsyncRunningTask
 from .interrupter import Interrupter
 from .journal import Journal
 from .logs import logger
 from .outcomes import Leased, Outcome, failed, released
-from .running import AsyncRunningTask, BaseTask, Report, RunningTask
 from .sender import Sender, Signal, wake
+from .sync_task import RunningTask
+from .task import BaseTask, Report
 
 
 class Function:
@@ -265,6 +267,15 @@ class Call:
     def _title(self) -> str:
         leased = self.leased
         return f"task {leased.task_id} ({leased.function or leased.type or leased.queue})"
+
+
+def current_task() -> RunningTask | AsyncRunningTask | None:
+    """Returns the task of the worker's function in which the caller runs, or None outside of one.
+
+    An async function has an AsyncRunningTask, unless it takes a RunningTask.
+    """
+    scope = _scope.current.get()
+    return typing.cast(Any, scope.task) if scope is not None and scope.journal.is_open() else None
 
 
 def new_loop() -> asyncio.AbstractEventLoop:

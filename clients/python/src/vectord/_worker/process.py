@@ -30,8 +30,8 @@ from .. import _forks
 from . import logs, signals
 from .functions import Call, Function, Functions
 from .outcomes import Leased, Outcome, failed, released
-from .running import Report
 from .sender import Sender
+from .task import Report
 
 PROCESS_NAME = "vectord-function"
 """The name of these processes. They import the user's program again, and must not start its

@@ -1,0 +1,383 @@
+"""The task of an async function, whose steps may run concurrently and may be cancelled."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import functools
+import inspect
+import typing
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Any, NoReturn, TypeVar, Unpack, overload
+
+from .. import _json, _scope, errors
+from .._options import ChildOptions
+from . import callers, inputs, outcomes
+from .awaiting import Calls, Pending
+from .cache import Stored
+from .journal import Journal, Step, is_cleaning_up
+from .outcomes import Outcome
+from .policy import DEFAULT, StepPolicy
+from .sender import Entry, Signal
+from .task import (
+    LINGER_SECONDS,
+    SHORT_BACKOFF_SECONDS,
+    BaseTask,
+    Failed,
+    Open,
+    Report,
+    StepCall,
+    child_of,
+    timeout_error,
+)
+from .waits import Ask, Child, First, Receive, Sleep, Wait
+
+T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
+
+CANCELLATION_SLACK_SECONDS = 5.0
+"""How much longer than in the first run it may take until a step is cancelled again."""
+
+
+@dataclasses.dataclass
+class _Orphan:
+    """A running step whose caller was cancelled."""
+
+    step: Step
+    work: asyncio.Task[Any]
+    cancellation: asyncio.CancelledError
+
+    def cancel(self) -> None:
+        if self.step.interrupt is not None:
+            self.step.interrupt()
+
+
+def _awaited(method: F) -> F:
+    """Makes it a final error not to await an async method."""
+
+    @functools.wraps(method)
+    def call(task: AsyncRunningTask, /, *args: Any, **kwargs: Any) -> Pending:
+        task.calls.check()
+        if method.__name__ == "step" and is_cleaning_up():  # an asyncio task could not tell
+            kwargs["policy"] = dataclasses.replace(kwargs.get("policy", DEFAULT), undo=True)
+        return Pending(task.calls, method.__name__, method(task, *args, **kwargs))
+
+    return typing.cast(F, call)
+
+
+class AsyncRunningTask(BaseTask):
+    """The task that an async function works on. It has the methods of RunningTask.
+
+    Await `stream`, `step`, `spawn` and all waits, or else the task fails.
+
+    Steps and waits may run concurrently, with `asyncio.gather` or a `TaskGroup`. If one member
+    waits, the others go on until they wait, too. If one fails, the running steps of the others
+    still finish and are stored. A step whose caller was cancelled for another reason, such as
+    `asyncio.timeout`, is cancelled when the function begins its next step or ends. Unless that next
+    step has the same name, the step is given up for good: in later runs, it only waits until its
+    caller is cancelled again.
+    """
+
+    def __init__(self, journal: Journal, report: Report) -> None:
+        super().__init__(journal, report)
+        self._works: set[asyncio.Task[Any]] = set()  # the loop has only weak references to them
+        self._orphans: dict[Step, _Orphan] = {}
+        self.calls = Calls(journal)
+        """For the worker: the calls that the function still has to await."""
+
+    @overload
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., Awaitable[T]],
+        /,
+        *args: Any,
+        returns: None = None,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> T: ...
+
+    @overload
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., T],
+        /,
+        *args: Any,
+        returns: None = None,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> T: ...
+
+    @overload
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: type[T],
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> T: ...
+
+    @overload
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: Any,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> Any: ...
+
+    @_awaited
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: Any = None,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> Any:
+        """Like `RunningTask.step`. The function runs in the event loop, so pass one that blocks to
+        `asyncio.to_thread`: `await task.step("read", asyncio.to_thread, read, path)`."""
+        journal = self._journal
+        if journal.current_step() is not None:
+            return await _resolved(function(*args, **kwargs))
+        if callable(function):
+            await self._pause_before(name)
+        if self._orphans and callable(function):
+            await self._cancel_orphans()
+        if (marked := journal.begin_marked(name)) is not None:
+            await self._await_cancellation(*marked)
+        step, decode = self._begin(name, function, returns, policy)
+        if isinstance(step, Stored):
+            if not step.ended:
+                await self._suspend(Open([name]))
+            for pause in self._pauses_for(step):
+                await asyncio.sleep(pause)
+            return journal.outcome(step, decode)
+        step.input = inputs.describe(function, args, kwargs)
+        call = StepCall(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
+        loop = asyncio.get_running_loop()
+        ended = callers.StepEnd(loop=loop)
+        work = loop.create_task(self._run(step, call))
+        step.interrupt = functools.partial(_cancel_step, step, work)
+        self._works.add(work)
+        work.add_done_callback(functools.partial(self._step_ended, step, ended))
+        try:
+            await ended
+        except asyncio.CancelledError as e:
+            journal.give_up(step, by_group=ended.by_group)
+            if not step.running:
+                journal.end(step, delivered=False)
+            elif not journal.suspended and not self._leased.undoing:
+                self._orphans[step] = _Orphan(step, work, e)
+            raise
+        work.result()
+        return await self._suspend(Open([name])) if step.outcome is None else self._deliver(step)
+
+    async def _await_cancellation(self, step: Step, seconds: float) -> NoReturn:
+        """Repeats a step that the function has given up. See `Journal.give_up`."""
+        waiting = asyncio.ensure_future(asyncio.sleep(seconds + CANCELLATION_SLACK_SECONDS))
+        step.interrupt = functools.partial(_cancel_step, step, waiting)
+        try:
+            await waiting
+        finally:
+            self._journal.end(step, delivered=True)
+        self._journal.park(f"an earlier run has cancelled the step {step.name!r}, and this one does not", step.name)
+
+    async def _run(self, step: Step, call: StepCall) -> None:
+        if step.follows_marks and (signal := self._journal.outbox.flush(asyncio.get_running_loop())) is not None:
+            await signal.wait_async()
+            if self._journal.outbox.closed:
+                raise errors.Stopped
+        while 0 < (backoff := await self._try(step, call)) <= SHORT_BACKOFF_SECONDS:
+            await asyncio.sleep(backoff)
+            if self._journal.cancelled.is_set():
+                raise errors.Stopped
+
+    async def _try(self, step: Step, call: StepCall) -> float:
+        """Calls the function of a step once. Returns the seconds until the next try, or 0."""
+        journal, loop = self._journal, asyncio.get_running_loop()
+        if journal.is_limited(step.name):
+            entry = journal.request_turn(step, signal := Signal(loop))
+            await signal.wait_async()
+            if backoff := journal.backoff(step, entry):
+                return backoff
+        signal = Signal(loop)
+        try:
+            entry = journal.succeed(step, await self._call(step, call), call.decode, call.converts, signal)
+        except Exception as e:
+            entry = journal.fail(step, e, call.policy, signal)
+        await signal.wait_async()
+        return journal.backoff(step, entry)
+
+    async def _call(self, step: Step, call: StepCall) -> Any:
+        token, trying = self._begin_try(step), step.trying
+        assert trying is not None
+        limit = asyncio.timeout(seconds := call.policy.timeout_seconds)
+        try:
+            async with limit:
+                return await _resolved(call.run())
+        except TimeoutError as e:
+            if seconds is None or not limit.expired():
+                raise
+            trying.abandoned = True
+            raise timeout_error(step, seconds) from e
+        finally:
+            trying.running = False
+            _scope.current.reset(token)
+
+    def _step_ended(self, step: Step, ended: asyncio.Future[None], work: asyncio.Task[Any]) -> None:
+        self._works.discard(work)
+        self._orphans.pop(step, None)
+        succeeded = not work.cancelled() and work.exception() is None
+        self._journal.end(step, delivered=succeeded and not ended.done())
+        if not ended.done():
+            ended.set_result(None)
+
+    async def _cancel_orphans(self) -> None:
+        orphans = list(self._orphans.values())
+        for orphan in orphans:
+            orphan.cancel()
+        await asyncio.wait([orphan.work for orphan in orphans])
+
+    def completed(self, result: object) -> Outcome:
+        self.calls.check(at_end=True)
+        return super().completed(result)
+
+    def function_ended(self, error: BaseException | None) -> None:
+        if not self._orphans:
+            return
+        # A task group raises an exception group. A timeout raises an error that has the
+        # cancellation as its cause.
+        causes = [] if error is None else list(outcomes.chain(error))
+        by_group = any(isinstance(cause, BaseExceptionGroup) for cause in causes)
+        timeouts = [cause for one in causes if isinstance(one, TimeoutError) for cause in outcomes.chain(one)]
+        for orphan in list(self._orphans.values()):
+            if not by_group or self._journal.suspended or any(cause is orphan.cancellation for cause in timeouts):
+                orphan.cancel()
+
+    @_awaited
+    async def spawn(
+        self,
+        name: str,
+        type: str | Callable[..., Any] | None = None,
+        payload: object = None,
+        *,
+        returns: Any = None,
+        **options: Unpack[ChildOptions],
+    ) -> Child:
+        """Like `RunningTask.spawn`."""
+        await self._pause_before(name)
+        signal = Signal(asyncio.get_running_loop())
+        spawned = self._spawn(name, type, payload, options, signal)
+        if isinstance(spawned, Entry):
+            await signal.wait_async()
+        return child_of(name, spawned, returns)
+
+    @_awaited
+    async def gather(self, children: Iterable[Child], *, return_exceptions: bool = False) -> list[Any]:
+        """Like `RunningTask.gather`."""
+        return await self._or_suspend(self._gather(list(children), return_exceptions))
+
+    @_awaited
+    async def call(
+        self,
+        name: str,
+        type: str | Callable[..., Any] | None = None,
+        payload: object = None,
+        *,
+        returns: Any = None,
+        **options: Unpack[ChildOptions],
+    ) -> Any:
+        """Like `RunningTask.call`."""
+        await self._pause_before(name)
+        self._spawn(name, type, payload, options, None)
+        return (await self.gather([Child("", name, returns)]))[0]
+
+    @_awaited
+    async def sleep(self, name: str, duration: _json.Seconds) -> None:
+        """Like `RunningTask.sleep`."""
+        await self._or_suspend(self._wait(name, Sleep(duration)))
+
+    @_awaited
+    async def ask(
+        self,
+        question: object,
+        *,
+        name: str | None = None,
+        choices: Sequence[str] | None = None,
+        timeout: _json.Seconds | None = None,
+        returns: Any = None,
+    ) -> Any:
+        """Like `RunningTask.ask`."""
+        return await self._or_suspend(self._wait(name, Ask(question, choices=choices, returns=returns), timeout))
+
+    @_awaited
+    async def receive(
+        self, name: str, *, topic: str = "default", timeout: _json.Seconds | None = None, returns: Any = None
+    ) -> Any:
+        """Like `RunningTask.receive`."""
+        return await self._or_suspend(self._wait(name, Receive(topic, returns=returns), timeout))
+
+    @_awaited
+    async def first(self, name: str, /, **waits: Wait) -> First:
+        """Like `RunningTask.first`."""
+        return await self._or_suspend(self._first(name, waits))
+
+    @_awaited
+    async def stream(self, chunk: object) -> None:
+        """Like `RunningTask.stream`."""
+        if (signal := self._journal.stream(chunk, asyncio.get_running_loop())) is not None:
+            await signal.wait_async()
+
+    async def _pause_before(self, name: str) -> None:
+        """Lets a stored error cancel the caller's branch, before that begins a step or a child."""
+        if self._journal.is_new(name) and self.in_branch:
+            for pause in self._journal.pauses(None, in_branch=True):
+                await asyncio.sleep(pause)
+
+    async def _or_suspend(self, outcome: T | Open | Failed) -> T:
+        if isinstance(outcome, Failed):
+            for pause in self._pauses_for(outcome.step):
+                await asyncio.sleep(pause)
+            return outcome.throw()
+        return await self._suspend(outcome) if isinstance(outcome, Open) else outcome
+
+    async def _suspend(self, wait: Open) -> NoReturn:
+        """Suspends the function. An asyncio task first lets the others go on until they wait,
+        too."""
+        journal, begun = self._journal, -1
+        journal.wait_for(wait.names)
+        try:
+            await asyncio.sleep(0)
+            while self.in_branch and not journal.suspended and begun != journal.begun:
+                begun = journal.begun
+                if not self._orphans and (signal := journal.idleness(asyncio.get_running_loop())) is not None:
+                    await signal.wait_async()
+                await asyncio.sleep(LINGER_SECONDS)
+        except asyncio.CancelledError:
+            journal.withdraw(wait.names)
+            raise
+        journal.suspend()
+
+
+async def _resolved(value: Any) -> Any:
+    return await value if inspect.isawaitable(value) else value
+
+
+def _cancel_step(step: Step, work: asyncio.Task[Any]) -> None:
+    def cancel() -> None:
+        if step.reported is None:  # otherwise it only waits until its try is stored
+            work.cancel()
+
+    with contextlib.suppress(RuntimeError):  # the loop is closed
+        work.get_loop().call_soon_threadsafe(cancel)

@@ -1,0 +1,283 @@
+"""The task of a function that blocks while it waits for the server."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import inspect
+import threading
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, NoReturn, TypeVar, Unpack, overload
+
+from .. import _json, _scope, errors
+from .._options import ChildOptions
+from . import inputs
+from .cache import Stored
+from .interrupter import Interrupter
+from .journal import Step
+from .policy import DEFAULT, StepPolicy
+from .sender import Entry, Signal
+from .task import (
+    LINGER_SECONDS,
+    SHORT_BACKOFF_SECONDS,
+    BaseTask,
+    Failed,
+    Open,
+    StepCall,
+    asyncio_task,
+    child_of,
+    timeout_error,
+)
+from .waits import Ask, Child, First, Receive, Sleep, Wait
+
+T = TypeVar("T")
+
+
+class RunningTask(BaseTask):
+    """The task that a function works on. A function that has a parameter of this type gets it there.
+
+    `sleep`, `call`, `gather`, `ask`, `receive` and `first` wait without holding the worker: the
+    function ends there, and later runs again from its beginning, perhaps on another machine. So put
+    all that costs money or differs from run to run into steps. Threads that the function starts may
+    use the task, too.
+    """
+
+    @overload
+    def step(
+        self,
+        name: str,
+        function: Callable[..., T],
+        /,
+        *args: Any,
+        returns: None = None,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> T: ...
+
+    @overload
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: type[T],
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> T: ...
+
+    @overload
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: Any,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> Any: ...
+
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        /,
+        *args: Any,
+        returns: Any = None,
+        policy: StepPolicy = DEFAULT,
+        **kwargs: Any,
+    ) -> Any:
+        """Calls a function and stores its outcome. Later runs get that outcome without the call.
+
+        The name identifies the step, so use it once in a task. The result may have 16 MiB as JSON.
+        Each run gets it as decoded from that JSON, with its own classes or with the type `returns`.
+        A result that would come back changed fails the task.
+
+        If the function raises an error, it is tried again as the `policy` says. After the last try,
+        this run and all later ones get the stored error, as its own class where that is possible.
+
+        Inside another step, it only calls the function.
+        """
+        self._refuse_in_loop("step")
+        journal = self._journal
+        if journal.current_step() is not None:
+            return _finished(function(*args, **kwargs))
+        step, decode = self._begin(name, function, returns, policy)
+        if isinstance(step, Stored):
+            if not step.ended:
+                self._suspend(Open([name]))
+            for pause in self._pauses_for(step):
+                time.sleep(pause)
+            return journal.outcome(step, decode)
+        try:
+            step.input = inputs.describe(function, args, kwargs)
+            call = StepCall(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
+            while 0 < (backoff := self._try(step, call)) <= SHORT_BACKOFF_SECONDS:
+                if journal.cancelled.wait(backoff):
+                    raise errors.Stopped
+        finally:
+            journal.end(step, delivered=True)
+        return self._suspend(Open([name])) if step.outcome is None else self._deliver(step)
+
+    def _try(self, step: Step, call: StepCall) -> float:
+        """Calls the function of a step once. Returns the seconds until the next try, or 0."""
+        journal = self._journal
+        if journal.is_limited(step.name):
+            entry = journal.request_turn(step, signal := Signal())
+            signal.wait()
+            if backoff := journal.backoff(step, entry):
+                return backoff
+        signal = Signal()
+        try:
+            entry = journal.succeed(step, self._call(step, call), call.decode, call.converts, signal)
+        except Exception as e:
+            entry = journal.fail(step, e, call.policy, signal)
+        signal.wait()
+        return journal.backoff(step, entry)
+
+    def _call(self, step: Step, call: StepCall) -> Any:
+        token, trying = self._begin_try(step), step.trying
+        assert trying is not None
+        try:
+            if threading.get_ident() == self._thread and call.policy.timeout is None:
+                return _finished(call.run())
+            interrupter = Interrupter()
+            step.interrupt = interrupter.interrupt
+            if (seconds := call.policy.timeout_seconds) is None:
+                return interrupter.run(lambda: _finished(call.run()))
+            if (ended := interrupter.run_within(seconds, lambda: _finished(call.run()))) is None:
+                trying.abandoned = True
+                raise timeout_error(step, seconds)
+            return ended.result()
+        finally:
+            trying.running = False
+            _scope.current.reset(token)
+
+    def spawn(
+        self,
+        name: str,
+        type: str | Callable[..., Any] | None = None,
+        payload: object = None,
+        *,
+        returns: Any = None,
+        **options: Unpack[ChildOptions],
+    ) -> Child:
+        """Submits a child task, once for each name, and returns without waiting for it.
+
+        `type` is the child's function or its name. The child goes to this task's queue unless you
+        give another `queue`. `returns` is the type of its result. By default, it has the fairness
+        key, the priority, the deadline and the trace of this task. Cancelling this task also
+        cancels it.
+        """
+        self._refuse_in_loop("spawn")
+        signal = Signal()
+        spawned = self._spawn(name, type, payload, options, signal)
+        if isinstance(spawned, Entry):
+            signal.wait()
+        return child_of(name, spawned, returns)
+
+    def gather(self, children: Iterable[Child], *, return_exceptions: bool = False) -> list[Any]:
+        """Waits until all children have ended, and returns their results in the same order.
+
+        Raises ChildFailed for the first one that has failed or was cancelled. With
+        `return_exceptions`, that error is returned in the place of the result.
+        """
+        self._refuse_in_loop("gather")
+        return self._or_suspend(self._gather(list(children), return_exceptions))
+
+    def call(
+        self,
+        name: str,
+        type: str | Callable[..., Any] | None = None,
+        payload: object = None,
+        *,
+        returns: Any = None,
+        **options: Unpack[ChildOptions],
+    ) -> Any:
+        """Submits a child task like `spawn`, and waits for its result like `gather`."""
+        self._refuse_in_loop("call")
+        self._spawn(name, type, payload, options, None)
+        return self.gather([Child("", name, returns)])[0]
+
+    def sleep(self, name: str, duration: _json.Seconds) -> None:
+        """Waits for some seconds, counted from the first run that gets here."""
+        self._refuse_in_loop("sleep")
+        self._or_suspend(self._wait(name, Sleep(duration)))
+
+    def ask(
+        self,
+        question: object,
+        *,
+        name: str | None = None,
+        choices: Sequence[str] | None = None,
+        timeout: _json.Seconds | None = None,
+        returns: Any = None,
+    ) -> Any:
+        """Asks the people who follow the task, and waits until `client.tasks.answer` answers.
+
+        The question is any JSON up to 1 MiB. With `choices`, the server accepts only these answers.
+        After an answer that does not fit the type `returns`, it asks again. After the `timeout`, it
+        raises TimeoutError.
+
+        Without a `name`, the question identifies itself: if the next run asks something else,
+        people are asked again, and after five such changes the task fails. If a question with a
+        name changes, the task is parked.
+        """
+        return self._or_suspend(self._wait(name, Ask(question, choices=choices, returns=returns), timeout))
+
+    def receive(
+        self, name: str, *, topic: str = "default", timeout: _json.Seconds | None = None, returns: Any = None
+    ) -> Any:
+        """Returns the next message that `client.tasks.send` has given the task for a topic, and
+        waits if there is none. After the `timeout`, it raises TimeoutError. It logs and skips a
+        message that does not fit the type `returns`."""
+        return self._or_suspend(self._wait(name, Receive(topic, returns=returns), timeout))
+
+    def first(self, name: str, /, **waits: Wait) -> First:
+        """Waits for the first of several things, and returns its keyword and its value.
+
+            key, value = task.first("review", answer=vectord.Ask("Ship it?"), late=vectord.Sleep(3600))
+
+        Each is an Ask, a Receive, a Sleep or a Child. Later runs get the same one. The other
+        questions close, and the other topics keep their messages. The other children go on.
+        """
+        return self._or_suspend(self._first(name, waits))
+
+    def stream(self, chunk: object) -> None:
+        """Sends any JSON up to 64 KiB to those who read `client.tasks.stream`.
+
+        It returns at once, unless the server is far behind.
+        """
+        self._refuse_in_loop("stream")
+        if (signal := self._journal.stream(chunk, None)) is not None:
+            signal.wait()
+
+    def _or_suspend(self, outcome: T | Open | Failed) -> T:
+        if isinstance(outcome, Failed):
+            for pause in self._pauses_for(outcome.step):
+                time.sleep(pause)
+            return outcome.throw()
+        return self._suspend(outcome) if isinstance(outcome, Open) else outcome
+
+    def _suspend(self, wait: Open) -> NoReturn:
+        """Suspends the function. A helper thread first lets the others go on until they wait,
+        too."""
+        journal, begun = self._journal, -1
+        journal.wait_for(wait.names)
+        while self.in_branch and asyncio_task() is None and not journal.suspended and begun != journal.begun:
+            begun = journal.begun
+            if (signal := journal.idleness(None)) is not None:
+                signal.wait()
+            time.sleep(LINGER_SECONDS)
+        journal.suspend()
+
+    def _refuse_in_loop(self, call: str) -> None:
+        if self._flow is not None and threading.get_ident() == self._thread:
+            message = f"task.{call} would block the event loop: take a vectord.AsyncRunningTask, and await it"
+            self._journal.reject("blocking_call", message)
+
+
+def _finished(value: Any) -> Any:
+    return asyncio.run(value) if inspect.iscoroutine(value) else value

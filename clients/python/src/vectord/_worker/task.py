@@ -1,0 +1,410 @@
+"""What a function sees of its task, whether the function is async or not."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import functools
+import inspect
+import itertools
+import sys
+import threading
+import typing
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple, NoReturn, Unpack
+
+import msgspec
+
+from .. import _json, _scope, errors, models
+from .._memories import Dedup, MemoryOptions, memory_body
+from .._options import TaskOptions, task_body
+from .._redaction import Redactor
+from .._values import Decode, decoder
+from . import outcomes
+from .awaiting import Pending
+from .cache import Stored
+from .decoders import result_decoder
+from .journal import Journal, Step, derived_name, digest, is_cleaning_up
+from .logs import Level
+from .outcomes import Leased, Outcome
+from .policy import StepPolicy
+from .sender import Entry, Signal
+from .waits import Ask, Child, First, Receive, Sleep, Wait
+
+PROGRESS_BYTES_MAX = 16 << 10
+LINGER_SECONDS = 0.05
+"""How long a wait in a function's helper thread or asyncio task lets the other helpers reach their
+next step, before it suspends them all."""
+
+SHORT_BACKOFF_SECONDS = 3.0
+"""The longest backoff for which a step keeps its worker. A replay would cost more."""
+
+TYPE_ATTRIBUTE = "_vectord_type"  # in which `Worker.task` notes the type of a function's tasks
+
+Report = Callable[[Leased, bytes], None]
+
+
+class StepCall(NamedTuple):
+    """The function of a step with its arguments, and what is known about its result."""
+
+    run: Callable[[], Any]
+    decode: Decode | None
+    converts: bool
+    policy: StepPolicy
+
+
+class Open(NamedTuple):
+    """The steps for which a wait must still wait."""
+
+    names: Sequence[str]
+
+
+class Failed(NamedTuple):
+    """The stored error of a wait. `throw` raises it, after the pauses for its step."""
+
+    step: Stored
+    throw: Callable[[], Any]
+
+
+class _Member(NamedTuple):
+    """One of the things for which `first` waits."""
+
+    key: str
+    name: str
+    step: Stored | Entry | None
+    """None for a child."""
+
+
+class BaseTask:
+    """What RunningTask and AsyncRunningTask have in common."""
+
+    def __init__(self, journal: Journal, report: Report) -> None:
+        self._journal = journal
+        self._leased = journal.leased
+        self._report = report
+        self._tasks: dict[str, list[msgspec.Raw]] = {}
+        self._memories: dict[str, Any] | None = None
+        self._thread = threading.get_ident()  # in which the function runs
+        self._flow = asyncio_task()  # in which the function runs, if it is async
+        self.cancelled = journal.cancelled
+        """Set when nobody wants the result any more. The function is also interrupted."""
+
+    @property
+    def id(self) -> str:
+        """The id of the task."""
+        return self._leased.task_id
+
+    @property
+    def queue(self) -> str:
+        """The queue of the task."""
+        return self._leased.queue
+
+    @property
+    def type(self) -> str:
+        """The type with which the task was submitted."""
+        return self._leased.type
+
+    @property
+    def text(self) -> str:
+        """What the task is about, if it was submitted with a `text`."""
+        return self._leased.text
+
+    @property
+    def attempt(self) -> int:
+        """How often the task was handed out so far, with this time, and also after waits."""
+        return self._leased.attempt
+
+    @property
+    def lease_id(self) -> str:
+        """A fencing token: later holders of the task have greater ones (they sort as text)."""
+        return self._leased.lease_id
+
+    @property
+    def fairness_key(self) -> str:
+        """The tenant of the task, or "". Unlike the payload, a tenant's token cannot forge it."""
+        return self._leased.fairness_key
+
+    @property
+    def metadata(self) -> Mapping[str, Any]:
+        """The metadata with which the task was submitted."""
+        return self._leased.metadata or {}
+
+    @property
+    def parents(self) -> Sequence[models.Parent]:
+        """The tasks on which this one depends, with their results."""
+        return self._leased.parents or ()
+
+    @property
+    def parent_id(self) -> str | None:
+        """The task that has called or submitted this one."""
+        return self._leased.parent_id
+
+    @property
+    def run_id(self) -> str:
+        """The id of the first task of the run to which this one belongs."""
+        return self._leased.run_id or self._leased.task_id
+
+    @property
+    def current_step(self) -> str | None:
+        """The name of the step in whose function the caller runs, or None outside of steps."""
+        return self._journal.current_step()
+
+    @property
+    def in_branch(self) -> bool:
+        """Whether the caller is a helper thread or an asyncio task of the function. Branches may
+        reach their steps in another order in each run, so a counter cannot name their steps."""
+        return threading.get_ident() != self._thread or asyncio_task() is not self._flow
+
+    @property
+    def idempotency_key(self) -> str:
+        """A key for the current step that is the same in each try. Give it to outside services,
+        so that a step which is repeated after a crash has its effect once."""
+        step = self._journal.current_step()
+        if step is None:
+            raise RuntimeError("only a step has an idempotency key: read it inside the step's function")
+        return f"{self.id}-{digest(step.encode())}"
+
+    def has_step(self, name: str) -> bool:
+        """Reports whether the task has a step, a wait or a child of this name, ended or not. New
+        code tells by it where old code has been."""
+        return self._journal.has(name)
+
+    def park(self, reason: str) -> NoReturn:
+        """Ends the function, because its code cannot continue the stored steps. The task then waits
+        for a worker of another version, or for a rerun."""
+        self._journal.park(str(reason))
+
+    def progress(self, value: object) -> None:
+        """Stores how far the task is: any JSON up to 16 KiB. Others see it in
+        `client.tasks.get`."""
+        data = outcomes.encode_within(value, PROGRESS_BYTES_MAX, "the progress")
+        if self._journal.is_open():
+            self._report(self._leased, data)
+
+    def log(self, text: str, level: Level = "info") -> None:
+        """Adds a line to the task's log, which keeps its first 4 KiB.
+
+        Records of the `logging` module get there too, if their logger's level lets them pass. In a
+        thread that the function has started, that works only inside steps.
+        """
+        if level not in typing.get_args(Level):
+            raise ValueError(f"level is {level!r}, expected debug, info, warning or error")
+
+        self._journal.log(Redactor(sys.exception(), text).redact(str(text)), level)
+
+    def submit(
+        self, queue: str, payload: object = None, *, ref: str | None = None, **options: Unpack[TaskOptions]
+    ) -> None:
+        """Submits a task together with the result of this one: both are stored, or neither.
+
+        `depends_on` of a later one can name the `ref` of an earlier one in the same queue.
+        """
+        self._refuse_in_step("submit")
+        task = task_body({"payload": payload, "ref": ref, **options})
+        self._tasks.setdefault(queue, []).append(self._encode_now(task))
+
+    def remember(
+        self, text: str, *, collection: str, dedup: Dedup | None = None, **options: Unpack[MemoryOptions]
+    ) -> None:
+        """Stores a memory together with the result of this task: both, or neither.
+
+        All memories of a task go to the same collection, with the same `dedup`.
+        """
+        self._refuse_in_step("remember")
+        memory = self._encode_now(memory_body({"text": text, **options}))
+        action = None if dedup is None else {"action": dedup}
+        if self._memories is None:
+            self._memories = {"collection": collection, "memories": [], **({"dedup": action} if action else {})}
+        elif (collection, action) != (self._memories["collection"], self._memories.get("dedup")):
+            first = self._memories["collection"]
+            raise ValueError(f"this task already remembers something in {first!r}: use the same collection and dedup")
+        self._memories["memories"].append(memory)
+
+    def _encode_now(self, body: object) -> msgspec.Raw:
+        """Encodes what is stored with the result, because the function may change its values later."""
+        try:
+            return msgspec.Raw(_json.encode(body))
+        except _json.ENCODE_ERRORS as e:
+            self._journal.reject("invalid_result", f"the task or memory cannot be stored: {e}")
+
+    def _refuse_in_step(self, call: str) -> None:
+        if (step := self._journal.current_step()) is not None:
+            message = f"task.{call} inside the step {step!r} would be lost when a later run skips that step"
+            self._journal.reject("nested_step", message, step)
+
+    def completed(self, result: object) -> Outcome:
+        """For the worker: returns the outcome with the result and all that is stored with it."""
+        return outcomes.completed(self._leased, result, self._tasks, self._memories)
+
+    def function_ended(self, error: BaseException | None) -> None:
+        """For the worker: the function has returned, or raised this error."""
+
+    def _begin(self, name: str, function: object, returns: Any, policy: object) -> tuple[Stored | Step, Decode | None]:
+        """Checks the arguments of a step, and begins it. Also returns the decoder for its
+        result."""
+        if not callable(function):
+            got = function.__class__.__name__
+            if inspect.iscoroutine(function):
+                function.close()
+            message = f"the step {name!r} got a {got}, expected a function: write task.step({name!r}, f, x), not f(x)"
+            self._journal.reject("invalid_step", message)
+        if not isinstance(policy, StepPolicy):
+            message = f"the policy of the step {name!r} is no vectord.StepPolicy: use functools.partial to pass it on"
+            self._journal.reject("invalid_step", message)
+        decode = result_decoder(function, returns)
+        step = self._journal.begin(name, undo=policy.undo or is_cleaning_up())
+        if self._leased.undoing and isinstance(step, Step) and self.in_branch:
+            self._journal.began_in_branch = True
+        return step, decode
+
+    def _pauses_for(self, step: Stored) -> Iterable[float]:
+        """Returns the pauses before the outcome of a stored step."""
+        return () if step.status == "completed" else self._journal.pauses(step, in_branch=self.in_branch)
+
+    def _begin_try(self, step: Step) -> contextvars.Token[_scope.Scope | None]:
+        step.trying = _scope.Try(step.name, announced=self._journal.is_limited(step.name))
+        return _scope.current.set(_scope.Scope(self._journal, self, step.trying))
+
+    def _deliver(self, step: Step) -> Any:
+        """Returns the result of a step that has just ended, or raises its error."""
+        assert step.outcome is not None
+        value, step.value = step.value, None
+        return value if step.outcome.status == "completed" else self._journal.outcome(step.outcome, None, value)
+
+    # Each wait has a method here that returns its value, an Open or a Failed.
+
+    def _spawn(
+        self, name: str, kind: object, payload: object, options: Mapping[str, Any], signal: Signal | None
+    ) -> Stored | Entry:
+        if callable(kind):
+            kind = getattr(kind, TYPE_ATTRIBUTE, None) or kind.__name__
+        return self._journal.open(
+            name, "task", {"task": task_body({"type": kind, "payload": payload, **options})}, signal
+        )
+
+    def _gather(self, children: Sequence[Child], return_exceptions: bool) -> list[Any] | Open | Failed:
+        journal = self._journal
+        for child in children:
+            if isinstance(child, Pending):
+                child.reject()
+        found = journal.children([child.name for child in children])
+        # Also a last run waits, so that the children have stopped before their work is undone.
+        if names := [child.name for child, step in zip(children, found, strict=True) if step is None]:
+            return Open(names)
+        steps = [step for step in found if step is not None]
+        failed = [step for step in steps if step.status != "completed"]
+        if self._leased.undoing and any(not step.handled_by for step in failed):
+            journal.stop_last_run()
+
+        def throw() -> NoReturn:
+            for step in failed:
+                journal.saw(step)
+            raise self._child_error(failed[0])
+
+        if failed and not return_exceptions:
+            return Failed(min(failed, key=Stored.error_order), throw)
+        for step in failed:
+            journal.saw(step)
+        return [
+            journal.outcome(step, _decoder(child.returns)) if step.status == "completed" else self._child_error(step)
+            for child, step in zip(children, steps, strict=True)
+        ]
+
+    def _child_error(self, step: Stored) -> errors.ChildFailed:
+        reason = step.error or models.TaskError(code="failed")
+        error = errors.ChildFailed(step.name, step.task_id, reason, elsewhere=step.queue != self.queue)
+        outcomes.blame(error, step.name)
+        return error
+
+    def _wait(self, name: str | None, wait: Ask | Receive | Sleep, timeout: _json.Seconds | None = None) -> Any:
+        name, step = self._open(name, wait, timeout)
+        for again in _later_names(name):
+            if not self._journal.passes_over(step, _decoder(wait.returns), again):
+                break
+            name, step = self._open(again, wait, timeout)
+        return self._outcome(name, step, wait.returns)
+
+    def _open(self, name: str | None, wait: object, timeout: _json.Seconds | None) -> tuple[str, Stored | Entry]:
+        """Stores the step of a wait, unless an earlier run has done so. Returns it with its
+        name."""
+        journal = self._journal
+        if isinstance(wait, Sleep):
+            kind, fields = "sleep", {"sleep_ms": max(1, _json.milliseconds(wait.duration))}
+        elif isinstance(wait, Receive):
+            kind, fields = "message", {"topic": wait.topic or "default"}
+        elif isinstance(wait, Ask):
+            kind, fields = "question", journal.question(wait.question, wait.choices)
+        else:
+            journal.reject(
+                "invalid_step", f"{name!r} is a {type(wait).__name__}, expected a Child, Ask, Receive or Sleep"
+            )
+        if timeout is not None:
+            fields |= {"timeout_ms": max(1, _json.milliseconds(timeout))}
+        name = journal.name_question(fields) if name is None and kind == "question" else typing.cast(str, name)
+        return name, journal.open(name, kind, fields)
+
+    def _outcome(self, name: str, step: Stored | Entry, returns: Any) -> Any:
+        if isinstance(step, Stored) and step.status == "completed":
+            return self._journal.outcome(step, _decoder(returns))
+        if isinstance(step, Stored) and step.ended:
+            return Failed(step, functools.partial(self._journal.outcome, step, None))
+        if self._leased.undoing:
+            self._journal.stop_last_run()
+        return Open([name])
+
+    def _first(self, name: str, waits: Mapping[str, Wait]) -> First | Open | Failed:
+        later = _later_names(name)
+        while not isinstance(won := self._race(name, waits), (Open, Failed)):
+            key, winner, step = won
+            if step is None:
+                results = self._gather([typing.cast(Child, waits[key])], False)
+                return results if isinstance(results, (Open, Failed)) else First(key, results[0])
+            if not self._journal.passes_over(step, _decoder(waits[key].returns), name := next(later)):
+                value = self._outcome(winner, step, waits[key].returns)
+                return value if isinstance(value, (Open, Failed)) else First(key, value)
+        return won
+
+    def _race(self, name: str, waits: Mapping[str, Wait]) -> _Member | Open | Failed:
+        journal = self._journal
+        if not waits:
+            journal.reject("invalid_step", f"the step {name!r} waits for nothing")
+        members: dict[str, _Member] = {}  # by the names of their steps
+        for key, wait in waits.items():
+            if isinstance(wait, Pending):
+                wait.reject()
+            member, step = (wait.name, None) if isinstance(wait, Child) else self._open(f"{name}/{key}", wait, None)
+            members[member] = _Member(key, member, step)
+        winner = self._outcome(name, journal.open(name, "race", {"race": list(members)}), None)
+        if isinstance(winner, (Open, Failed)):
+            return winner
+        if winner not in members:
+            journal.park(f"the step {name!r} no longer waits for {winner!r}, which came first", name)
+        return members[winner]
+
+
+def _later_names(name: str) -> Iterator[str]:
+    """Yields the names under which a wait is repeated after values of another type."""
+    return (derived_name(name, f"again {number}") for number in itertools.count(2))
+
+
+def _decoder(returns: Any) -> Decode | None:
+    return None if returns is None else decoder(returns)
+
+
+def timeout_error(step: Step, seconds: float) -> TimeoutError:
+    return TimeoutError(f"the step {step.name!r} took longer than its timeout of {seconds:g} s")
+
+
+def asyncio_task() -> asyncio.Task[Any] | None:
+    try:
+        return asyncio.current_task()
+    except RuntimeError:  # this thread runs no event loop
+        return None
+
+
+def child_of(name: str, spawned: Stored | Entry, returns: Any) -> Child:
+    if isinstance(spawned, Stored):
+        return Child(spawned.task_id, name, returns)
+    if not spawned.stored:
+        raise errors.Stopped
+    return Child(spawned.child_id, name, returns)
