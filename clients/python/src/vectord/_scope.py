@@ -3,14 +3,32 @@
 from __future__ import annotations
 
 import contextvars
+import threading
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import Literal, NamedTuple, Protocol
 
 from . import errors
 
-if TYPE_CHECKING:
-    from ._worker.journal import Journal
-    from ._worker.task import BaseTask
+Level = Literal["debug", "info", "warning", "error"]
+
+
+class Run(Protocol):
+    """What the client and the log know of the run of a function. The worker's journal is one."""
+
+    cancelled: threading.Event
+
+    @property
+    def undoing(self) -> bool:
+        """Whether this is the last run of a task that was stopped."""
+        ...
+
+    def is_open(self) -> bool:
+        """Reports whether the function can still store something."""
+        ...
+
+    def log(self, text: str, level: Level) -> None:
+        """Adds a line to the task's log."""
+        ...
 
 
 class Try:
@@ -32,8 +50,9 @@ class Try:
 
 
 class Scope(NamedTuple):
-    journal: Journal
-    task: BaseTask
+    journal: Run
+    task: object
+    """What `current_task` returns."""
     trying: Try | None
 
 

@@ -21,10 +21,10 @@ from typing import Any, NoReturn
 import msgspec
 
 from .. import _forks, _json, _requests, _scope, errors, models
+from .._scope import Level
 from .._values import Decode
 from . import callers, failures, outcomes, shapes
 from .cache import Known, Stored
-from .logs import Level
 from .outcomes import RESULT_BYTES_MAX, Leased, Outcome
 from .policy import StepPolicy, retry_fields
 from .sender import Entry, Outbox, Sender, Signal, wake
@@ -574,6 +574,11 @@ class Journal:
 
     # The end.
 
+    @property
+    def undoing(self) -> bool:
+        """Whether this is the last run of a task that was stopped."""
+        return self.leased.undoing
+
     def is_open(self) -> bool:
         """Reports whether the caller can still store something for this run."""
         return not self.outbox.closed and self._process == _forks.process()
@@ -623,7 +628,7 @@ def is_stopping() -> bool:
 def is_cleaning_up() -> bool:
     """Reports whether the steps of the caller may run although its task was stopped."""
     scope = _scope.current.get()
-    return is_stopping() or (scope is not None and scope.journal.leased.undoing and callers.in_finally())
+    return is_stopping() or (scope is not None and scope.journal.undoing and callers.in_finally())
 
 
 def _handles_failed_group() -> bool:

@@ -6,12 +6,11 @@ import contextlib
 import logging
 import sys
 from collections.abc import Generator, Mapping
-from typing import Any, Literal
+from typing import Any
 
 from .. import _scope
 from .._redaction import Redactor
-
-Level = Literal["debug", "info", "warning", "error"]
+from .._scope import Level
 
 
 class _Careful(logging.LoggerAdapter[logging.Logger]):

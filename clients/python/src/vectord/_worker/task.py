@@ -19,13 +19,13 @@ from .. import _json, _scope, errors, models
 from .._memories import Dedup, MemoryOptions, memory_body
 from .._options import TaskOptions, task_body
 from .._redaction import Redactor
+from .._scope import Level
 from .._values import Decode, decoder
 from . import outcomes
 from .awaiting import Pending
 from .cache import Stored
 from .decoders import result_decoder
 from .journal import Journal, Step, derived_name, digest, is_cleaning_up
-from .logs import Level
 from .outcomes import Leased, Outcome
 from .policy import StepPolicy
 from .sender import Entry, Signal
