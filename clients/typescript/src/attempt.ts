@@ -1,13 +1,14 @@
 import {hasEnded, type KnownSteps, type StepCache} from './cache.js';
-import {currentScope, type StepScope, within} from './context.js';
+import {currentScope, type StepContext, type StepScope, within} from './context.js';
 import {type Duration, sleep} from './duration.js';
 import {TaskCancelled, VectordError} from './errors.js';
 import {deliver, type Heartbeats, Outbox, type Receipt, wouldRepeat} from './heartbeats.js';
 import {fromServer, parse, stringify, toServer} from './json.js';
+import type {Leased} from './leased.js';
 import {chunkBytesMax, encode, logBytesMax, memoryResultBytesMax, progressBytesMax, resultBytesMax, shorten} from './limits.js';
 import {type Dedup, memoryBody, type MemoryOptions} from './memories.js';
 import {cancelled, errorBody, Fail, failed, NotForMe, type Outcome, outcome, outcomeOf, released, Retry, Suspended} from './outcomes.js';
-import {type AskOptions, type Child, type ChildOptions, type LogLevel, logLevels, type ReceiveOptions, type StepContext, type StepOptions, type WaitFor} from './running.js';
+import {type AskOptions, type Child, type ChildOptions, type LogLevel, logLevels, type ReceiveOptions, type StepOptions, type WaitFor} from './running.js';
 import type {Parent} from './schema.js';
 import {Steps} from './steps.js';
 import {taskBody, type TaskOptions} from './tasks.js';
@@ -19,33 +20,6 @@ export const abandonAfterMs = 3000;
 
 const signalSpreadMs = 200; // a signal to all processes of a service may reach a child first
 const parentsAtOnce = 8; // requests for results that a lease has left out
-
-/** A task as the server hands it out, with the names of the API. */
-export interface Leased {
-    readonly task_id: string;
-    readonly lease_id: string;
-    readonly queue: string;
-    readonly attempt: number;
-    readonly type?: string;
-    readonly function?: string;
-    readonly text?: string;
-    readonly payload?: unknown;
-    readonly metadata?: Record<string, unknown>;
-    readonly parents?: {task_id: string; result?: unknown; result_omitted?: boolean}[];
-    readonly parent_id?: string;
-    readonly run_id?: string;
-    readonly fairness_key?: string;
-    /** The failed or interrupted attempt that this one resumes, if any. */
-    readonly attempts?: readonly unknown[];
-    readonly steps?: number;
-    readonly steps_epoch?: number;
-    readonly limited_steps?: readonly string[];
-    readonly undoing?: boolean;
-    readonly timeout_seconds?: number;
-    readonly durable?: boolean;
-    readonly updated_at: string;
-    readonly lease_expires_at: string;
-}
 
 /** A function of a worker, with what it needs to know about its tasks. */
 export interface TaskFunction {

@@ -1,4 +1,4 @@
-import type {Leased} from './attempt.js';
+import type {Leased} from './leased.js';
 import {pathOf} from './transport.js';
 
 const cacheBytesMax = 256 << 20;

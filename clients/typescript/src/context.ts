@@ -4,7 +4,16 @@
  * handles fails one task instead of the process.
  */
 
-import type {RunningTask, StepContext} from './running.js';
+/** The parameter of a step's function. */
+export interface StepContext {
+    /**
+     * Stays the same in all tries. A step runs again if its worker crashes before the result is
+     * stored, so give this key to services that ignore repetitions.
+     */
+    readonly idempotencyKey: string;
+    /** Aborts with the signal of the task, and when the try has timed out. */
+    readonly signal: AbortSignal;
+}
 
 /** One call of the function of a step. */
 export interface StepScope {
@@ -66,15 +75,6 @@ function shared(): Shared {
 const sharedKey = Symbol.for('vectord.context');
 
 export const currentScope = (): Scope | undefined => shared().storage.getStore();
-
-/**
- * Returns the task of the worker's function in which the caller runs, or undefined outside of one.
- * In a browser, it knows that only until the function's first `await`.
- */
-export function currentTask(): RunningTask | undefined {
-    const task = currentScope()?.task;
-    return task?.active ? (task as unknown as RunningTask) : undefined;
-}
 
 /** Calls a function in a scope. Without a scope, it belongs to no task. */
 export const within = <T>(scope: Scope | undefined, act: () => T): T => shared().storage.run(scope, act);

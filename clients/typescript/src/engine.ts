@@ -1,10 +1,11 @@
-import {allowManyListeners, Attempt, type Host, type Leased, type TaskFunction} from './attempt.js';
+import {allowManyListeners, Attempt, type Host, type TaskFunction} from './attempt.js';
 import {StepCache} from './cache.js';
 import {sleep, soon} from './duration.js';
 import {isOutage, NotFound, TaskCancelled, VectordError} from './errors.js';
 import type {Guard} from './guard.js';
 import {type CallResult, deliver, Heartbeats, isLost, wouldRepeat} from './heartbeats.js';
 import {stringify} from './json.js';
+import type {Leased} from './leased.js';
 import {batchMax} from './limits.js';
 import {failed, type Outcome, released} from './outcomes.js';
 import {messageOf} from './thrown.js';

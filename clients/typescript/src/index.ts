@@ -1,5 +1,5 @@
 export {Client} from './client.js';
-export {currentTask} from './context.js';
+export type {StepContext} from './context.js';
 export type {DocumentFormat, DocumentInfo, DocumentOptions, DocumentPassage, Documents, DocumentSearchOptions, DocumentText, DocumentWriteOptions, FoundPassages, NewDocument, PassagePlace, StoredDocument} from './documents.js';
 export type {Duration} from './duration.js';
 export type {Logger} from './engine.js';
@@ -38,7 +38,8 @@ export type {Context, RecallOptions, Remembered, RememberOptions, ScopedMemory, 
 export {ChildFailed, Fail, NotForMe, Retry, type RetryOptions, StepFailed, Suspended} from './outcomes.js';
 export type {Purge} from './purge.js';
 export type {Agents, Queues} from './queues.js';
-export type {AskOptions, Child, ChildOptions, LogLevel, ReceiveOptions, RunningTask, StepContext, StepOptions, WaitFor} from './running.js';
+export type {AskOptions, Child, ChildOptions, LogLevel, ReceiveOptions, RunningTask, StepOptions, WaitFor} from './running.js';
+export {currentTask} from './running.js';
 export type {Runs} from './runs.js';
 export type {ScheduleOptions, Schedules} from './schedules.js';
 export type {Agent, AgentLoad, Decision, Flag, FlagInfo, Logs, Parent, Queue, QueueSettings, RoutingExample, Run, Schedule, ScheduleInfo, State, Step, Task, TaskError, TaskStatus, Trade} from './schema.js';

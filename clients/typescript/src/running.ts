@@ -1,3 +1,4 @@
+import {currentScope, type StepContext} from './context.js';
 import type {Duration} from './duration.js';
 import type {Dedup, MemoryOptions} from './memories.js';
 import type {Parent} from './schema.js';
@@ -174,17 +175,6 @@ export interface ReceiveOptions {
 /** What `first` can wait for: an answer, the next message of a topic, a time, or a child. */
 export type WaitFor = {ask: unknown; choices?: readonly string[]} | {receive: string} | {sleep: Duration} | Child;
 
-/** The parameter of a step's function. */
-export interface StepContext {
-    /**
-     * Stays the same in all tries. A step runs again if its worker crashes before the result is
-     * stored, so give this key to services that ignore repetitions.
-     */
-    readonly idempotencyKey: string;
-    /** Aborts with the signal of the task, and when the try has timed out. */
-    readonly signal: AbortSignal;
-}
-
 /** A task that `spawn` has submitted. */
 export interface Child<Result = unknown> {
     readonly id: TaskId<Result>;
@@ -197,4 +187,13 @@ type ResultIn<C> = C extends Child<infer Result> ? Result : never;
 export interface ChildOptions extends Omit<TaskOptions, 'type' | 'idempotencyKey' | 'dependsOn' | 'onDependencyFailure'> {
     /** The default is the queue of the parent. */
     queue?: string;
+}
+
+/**
+ * Returns the task of the worker's function in which the caller runs, or undefined outside of one.
+ * In a browser, it knows that only until the function's first `await`.
+ */
+export function currentTask(): RunningTask | undefined {
+    const task = currentScope()?.task;
+    return task?.active ? (task as unknown as RunningTask) : undefined;
 }

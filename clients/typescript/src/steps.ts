@@ -1,12 +1,13 @@
 import type {Attempt} from './attempt.js';
 import {byEnd, hasEnded, KnownSteps, type StoredStep} from './cache.js';
+import type {StepContext} from './context.js';
 import {type Duration, sleep, soon, toMilliseconds} from './duration.js';
 import {TaskCancelled} from './errors.js';
 import {canonical, copy, parse, stringify, toServer} from './json.js';
 import {byteLength, encode, questionBytesMax, resultBytesMax, stepNameBytesMax} from './limits.js';
 import {refuseUnknown} from './options.js';
 import {ChildFailed, Fail, type Outcome, outcome, StepFailed} from './outcomes.js';
-import type {AskOptions, Child, ReceiveOptions, StepContext, StepOptions, WaitFor} from './running.js';
+import type {AskOptions, Child, ReceiveOptions, StepOptions, WaitFor} from './running.js';
 import {type NewTask, taskBody} from './tasks.js';
 import {messageOf} from './thrown.js';
 import {checkStepOptions, Tries} from './tries.js';

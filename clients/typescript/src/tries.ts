@@ -1,11 +1,11 @@
 import type {Attempt} from './attempt.js';
 import type {StoredStep} from './cache.js';
-import {type StepScope, within} from './context.js';
+import {type StepContext, type StepScope, within} from './context.js';
 import {sleep, toMilliseconds} from './duration.js';
 import {parse, stringify} from './json.js';
 import {delayMaxMs, encode, inputBytesMax, retriesMax, shorten, tracebackBytesMax} from './limits.js';
 import {codeOf, delayOf, errorBody, Fail, NotForMe, Retry} from './outcomes.js';
-import type {StepContext, StepOptions} from './running.js';
+import type {StepOptions} from './running.js';
 import {dataOf, messageOf, orElse, tracebackOf} from './thrown.js';
 
 const shortBackoffMs = 3000; // the longest for which a step keeps its worker; a replay would cost more
