@@ -10,7 +10,7 @@ import {type Dedup, memoryBody, type MemoryOptions} from './memories.js';
 import {cancelled, errorBody, Fail, failed, NotForMe, type Outcome, outcome, outcomeOf, released, Retry, Suspended} from './outcomes.js';
 import {type AskOptions, type Child, type ChildOptions, type LogLevel, logLevels, type ReceiveOptions, type StepOptions, type WaitFor} from './running.js';
 import type {Parent} from './schema.js';
-import {Steps} from './steps.js';
+import {Steps, type StepsOwner} from './steps.js';
 import {taskBody, type TaskOptions} from './tasks.js';
 import {causesOf, messageOf, orElse} from './thrown.js';
 import {pathOf, type Transport} from './transport.js';
@@ -50,7 +50,7 @@ export interface Host {
  * are stored. Then the signal aborts, unless the task has completed; an interruption aborts it at
  * once. A function that still runs after `abandonAfterMs` is abandoned, and stores nothing more.
  */
-export class Attempt {
+export class Attempt implements StepsOwner {
     /** When the server handed out the task, by `performance.now()`. */
     readonly since = performance.now();
     /** When the task's timeout passes, by `Date.now()`. */

@@ -23,15 +23,18 @@ export interface StepScope {
     state: 'running' | 'ended' | 'abandoned';
 }
 
+/** What a scope knows of the attempt at its task. */
+export interface ScopeTask {
+    /** False once the function and its steps have ended. Their callbacks may live longer. */
+    readonly active: boolean;
+    /** When the task's timeout passes, by `Date.now()`; Infinity: never. */
+    readonly timeoutAt: number;
+    /** Takes an error of the function that nobody has handled. */
+    stray(error: unknown): void;
+}
+
 export interface Scope {
-    readonly task: {
-        /** False once the function and its steps have ended. Their callbacks may live longer. */
-        readonly active: boolean;
-        /** When the task's timeout passes, by `Date.now()`; Infinity: never. */
-        readonly timeoutAt: number;
-        /** Takes an error of the function that nobody has handled. */
-        stray(error: unknown): void;
-    };
+    readonly task: ScopeTask;
     readonly step?: StepScope;
 }
 

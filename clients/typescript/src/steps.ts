@@ -1,4 +1,3 @@
-import type {Attempt} from './attempt.js';
 import {byEnd, hasEnded, KnownSteps, type StoredStep} from './cache.js';
 import type {StepContext} from './context.js';
 import {type Duration, sleep, soon, toMilliseconds} from './duration.js';
@@ -10,7 +9,7 @@ import {ChildFailed, Fail, type Outcome, outcome, StepFailed} from './outcomes.j
 import type {AskOptions, Child, ReceiveOptions, StepOptions, WaitFor} from './running.js';
 import {type NewTask, taskBody} from './tasks.js';
 import {messageOf} from './thrown.js';
-import {checkStepOptions, Tries} from './tries.js';
+import {checkStepOptions, Tries, type TriesOwner} from './tries.js';
 
 const askPrefix = 'ask '; // of the names of questions that the function has not named
 const patienceMs = 500; // how long a replay waits for another branch to reach an earlier step
@@ -26,6 +25,34 @@ const mustWait = Symbol('mustWait');
 interface Opening {
     kind: StoredStep['kind'];
     fields: {type?: string} & Record<string, unknown>;
+}
+
+/** What the steps need of their attempt: whether they may start, and the ways to end it. */
+export interface StepsOwner extends TriesOwner {
+    readonly id: string;
+    readonly queue: string;
+    /** Why no step starts any more. */
+    readonly closed: Error | undefined;
+    /** This is the last run of a task that was stopped. */
+    readonly undoing: boolean;
+    /** The function of a last run has ended, but its branches may have more to undo. */
+    readonly isStillUndoing: boolean;
+
+    /** Adds a line to the task's log. */
+    warn(message: string): void;
+    /** Throws if the caller is inside a step. */
+    refuseInStep(what: string): void;
+    /** Rejects with the reason why the attempt is closed. */
+    refuse(): Promise<never>;
+    /** Rejects when the signal aborts. */
+    aborted(): Promise<never>;
+
+    /** Ends the attempt until a wait is over. */
+    suspend(wait: Outcome): void;
+    /** Fails the task for good. */
+    reject(code: string, message: string, step?: string): never;
+    /** Ends the attempt until a worker of another version starts. */
+    park(message: string, step?: string): never;
 }
 
 /**
@@ -58,7 +85,7 @@ export class Steps {
     private readonly unawaited = new Set<{what: string}>(); // waits with unused promises, other than for children
 
     constructor(
-        private readonly attempt: Attempt,
+        private readonly attempt: StepsOwner,
         private readonly known = new KnownSteps(),
     ) {
         this.replays = [...known.byName.values()].filter(hasEnded).length;

@@ -1,7 +1,7 @@
-import type {Attempt} from './attempt.js';
 import type {StoredStep} from './cache.js';
-import {type StepContext, type StepScope, within} from './context.js';
+import {type ScopeTask, type StepContext, type StepScope, within} from './context.js';
 import {sleep, toMilliseconds} from './duration.js';
+import type {Receipt} from './heartbeats.js';
 import {parse, stringify} from './json.js';
 import {delayMaxMs, encode, inputBytesMax, retriesMax, shorten, tracebackBytesMax} from './limits.js';
 import {codeOf, delayOf, errorBody, Fail, NotForMe, Retry} from './outcomes.js';
@@ -33,6 +33,19 @@ export interface Started {
     readonly handles: readonly string[];
 }
 
+/** What the tries of a step need of their attempt. */
+export interface TriesOwner extends ScopeTask {
+    readonly signal: AbortSignal;
+    /** The signal has aborted. */
+    readonly interrupted: boolean;
+    /** The patterns for the names of steps that have a rate limit. */
+    readonly limitedSteps: readonly string[];
+    /** Sends a step, and resolves when the server has stored it. */
+    store(name: string, json: string, isChild?: boolean): Promise<Receipt>;
+    /** Returns a result as JSON, or fails the task. */
+    encodeResult(what: string, result: unknown, step: string): string;
+}
+
 /** Makes the tries of a function step, and reports each of them. */
 export class Tries {
     private readonly limited: boolean; // each try must ask the rate limit first
@@ -41,7 +54,7 @@ export class Tries {
     private timedOut: Error | undefined; // the error of the last try that took too long
 
     constructor(
-        private readonly attempt: Attempt,
+        private readonly attempt: TriesOwner,
         private readonly step: Started,
         private failures: number,
     ) {
