@@ -19,7 +19,7 @@ from ._worker.engine import Engine
 from ._worker.functions import Function
 from ._worker.logs import logger
 from ._worker.sender import Sender
-from ._worker.task import TYPE_ATTRIBUTE
+from ._worker.waiter import TYPE_ATTRIBUTE
 
 F = TypeVar("F", bound=Callable[..., Any])
 

@@ -24,13 +24,11 @@ from .task import (
     LINGER_SECONDS,
     SHORT_BACKOFF_SECONDS,
     BaseTask,
-    Failed,
-    Open,
     Report,
     StepCall,
-    child_of,
     timeout_error,
 )
+from .waiter import Failed, Open, child_of
 from .waits import Ask, Child, First, Receive, Sleep, Wait
 
 T = TypeVar("T")
@@ -150,12 +148,13 @@ class AsyncRunningTask(BaseTask):
         journal = self._journal
         if journal.current_step() is not None:
             return await _resolved(function(*args, **kwargs))
-        if callable(function):
+
+        if callable(function):  # otherwise `_begin` refuses it
             await self._pause_before(name)
-        if self._orphans and callable(function):
             await self._cancel_orphans()
         if (marked := journal.begin_marked(name)) is not None:
             await self._await_cancellation(*marked)
+
         step, decode = self._begin(name, function, returns, policy)
         if isinstance(step, Stored):
             if not step.ended:
@@ -163,14 +162,25 @@ class AsyncRunningTask(BaseTask):
             for pause in self._pauses_for(step):
                 await asyncio.sleep(pause)
             return journal.outcome(step, decode)
+
         step.input = inputs.describe(function, args, kwargs)
         call = StepCall(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
+        await self._run_apart(step, call)
+
+        if step.outcome is None:
+            await self._suspend(Open([name]))
+        return self._deliver(step)
+
+    async def _run_apart(self, step: Step, call: StepCall) -> None:
+        """Runs a step in an asyncio task of its own, which goes on if the caller is cancelled."""
+        journal = self._journal
         loop = asyncio.get_running_loop()
         ended = callers.StepEnd(loop=loop)
         work = loop.create_task(self._run(step, call))
         step.interrupt = functools.partial(_cancel_step, step, work)
         self._works.add(work)
         work.add_done_callback(functools.partial(self._step_ended, step, ended))
+
         try:
             await ended
         except asyncio.CancelledError as e:
@@ -180,49 +190,74 @@ class AsyncRunningTask(BaseTask):
             elif not journal.suspended and not self._leased.undoing:
                 self._orphans[step] = _Orphan(step, work, e)
             raise
+
         work.result()
-        return await self._suspend(Open([name])) if step.outcome is None else self._deliver(step)
 
     async def _await_cancellation(self, step: Step, seconds: float) -> NoReturn:
         """Repeats a step that the function has given up. See `Journal.give_up`."""
         waiting = asyncio.ensure_future(asyncio.sleep(seconds + CANCELLATION_SLACK_SECONDS))
         step.interrupt = functools.partial(_cancel_step, step, waiting)
+
         try:
             await waiting
         finally:
             self._journal.end(step, delivered=True)
+
         self._journal.park(f"an earlier run has cancelled the step {step.name!r}, and this one does not", step.name)
 
     async def _run(self, step: Step, call: StepCall) -> None:
-        if step.follows_marks and (signal := self._journal.outbox.flush(asyncio.get_running_loop())) is not None:
-            await signal.wait_async()
-            if self._journal.outbox.closed:
-                raise errors.Stopped
-        while 0 < (backoff := await self._try(step, call)) <= SHORT_BACKOFF_SECONDS:
+        """Tries a step until it has ended, or its backoff is too long to keep the worker."""
+        if step.follows_marks:
+            await self._flush()
+
+        while True:
+            backoff = await self._try(step, call)
+            if not 0 < backoff <= SHORT_BACKOFF_SECONDS:
+                return
+
             await asyncio.sleep(backoff)
             if self._journal.cancelled.is_set():
                 raise errors.Stopped
 
+    async def _flush(self) -> None:
+        """Waits until the server has stored all that the function has sent."""
+        outbox = self._journal.outbox
+        signal = outbox.flush(asyncio.get_running_loop())
+        if signal is None:
+            return
+
+        await signal.wait_async()
+        if outbox.closed:
+            raise errors.Stopped
+
     async def _try(self, step: Step, call: StepCall) -> float:
         """Calls the function of a step once. Returns the seconds until the next try, or 0."""
-        journal, loop = self._journal, asyncio.get_running_loop()
+        journal = self._journal
+        loop = asyncio.get_running_loop()
         if journal.is_limited(step.name):
-            entry = journal.request_turn(step, signal := Signal(loop))
+            signal = Signal(loop)
+            entry = journal.request_turn(step, signal)
             await signal.wait_async()
             if backoff := journal.backoff(step, entry):
                 return backoff
+
         signal = Signal(loop)
         try:
-            entry = journal.succeed(step, await self._call(step, call), call.decode, call.converts, signal)
+            value = await self._call(step, call)
+            entry = journal.succeed(step, value, call.decode, call.converts, signal)
         except Exception as e:
             entry = journal.fail(step, e, call.policy, signal)
+
         await signal.wait_async()
         return journal.backoff(step, entry)
 
     async def _call(self, step: Step, call: StepCall) -> Any:
-        token, trying = self._begin_try(step), step.trying
+        token = self._begin_try(step)
+        trying = step.trying
         assert trying is not None
-        limit = asyncio.timeout(seconds := call.policy.timeout_seconds)
+
+        seconds = call.policy.timeout_seconds
+        limit = asyncio.timeout(seconds)
         try:
             async with limit:
                 return await _resolved(call.run())
@@ -238,6 +273,7 @@ class AsyncRunningTask(BaseTask):
     def _step_ended(self, step: Step, ended: asyncio.Future[None], work: asyncio.Task[Any]) -> None:
         self._works.discard(work)
         self._orphans.pop(step, None)
+
         succeeded = not work.cancelled() and work.exception() is None
         self._journal.end(step, delivered=succeeded and not ended.done())
         if not ended.done():
@@ -245,6 +281,9 @@ class AsyncRunningTask(BaseTask):
 
     async def _cancel_orphans(self) -> None:
         orphans = list(self._orphans.values())
+        if not orphans:
+            return
+
         for orphan in orphans:
             orphan.cancel()
         await asyncio.wait([orphan.work for orphan in orphans])
@@ -256,13 +295,16 @@ class AsyncRunningTask(BaseTask):
     def function_ended(self, error: BaseException | None) -> None:
         if not self._orphans:
             return
+
         # A task group raises an exception group. A timeout raises an error that has the
         # cancellation as its cause.
         causes = [] if error is None else list(outcomes.chain(error))
         by_group = any(isinstance(cause, BaseExceptionGroup) for cause in causes)
         timeouts = [cause for one in causes if isinstance(one, TimeoutError) for cause in outcomes.chain(one)]
+
         for orphan in list(self._orphans.values()):
-            if not by_group or self._journal.suspended or any(cause is orphan.cancellation for cause in timeouts):
+            timed_out = any(cause is orphan.cancellation for cause in timeouts)
+            if timed_out or not by_group or self._journal.suspended:
                 orphan.cancel()
 
     @_awaited
@@ -277,8 +319,9 @@ class AsyncRunningTask(BaseTask):
     ) -> Child:
         """Like `RunningTask.spawn`."""
         await self._pause_before(name)
+
         signal = Signal(asyncio.get_running_loop())
-        spawned = self._spawn(name, type, payload, options, signal)
+        spawned = self._waiter.spawn(name, type, payload, options, signal)
         if isinstance(spawned, Entry):
             await signal.wait_async()
         return child_of(name, spawned, returns)
@@ -286,7 +329,7 @@ class AsyncRunningTask(BaseTask):
     @_awaited
     async def gather(self, children: Iterable[Child], *, return_exceptions: bool = False) -> list[Any]:
         """Like `RunningTask.gather`."""
-        return await self._or_suspend(self._gather(list(children), return_exceptions))
+        return await self._or_suspend(self._waiter.gather(list(children), return_exceptions))
 
     @_awaited
     async def call(
@@ -300,13 +343,15 @@ class AsyncRunningTask(BaseTask):
     ) -> Any:
         """Like `RunningTask.call`."""
         await self._pause_before(name)
-        self._spawn(name, type, payload, options, None)
-        return (await self.gather([Child("", name, returns)]))[0]
+        self._waiter.spawn(name, type, payload, options, None)
+
+        results = await self.gather([Child("", name, returns)])
+        return results[0]
 
     @_awaited
     async def sleep(self, name: str, duration: _json.Seconds) -> None:
         """Like `RunningTask.sleep`."""
-        await self._or_suspend(self._wait(name, Sleep(duration)))
+        await self._or_suspend(self._waiter.wait(name, Sleep(duration)))
 
     @_awaited
     async def ask(
@@ -319,19 +364,19 @@ class AsyncRunningTask(BaseTask):
         returns: Any = None,
     ) -> Any:
         """Like `RunningTask.ask`."""
-        return await self._or_suspend(self._wait(name, Ask(question, choices=choices, returns=returns), timeout))
+        return await self._or_suspend(self._waiter.wait(name, Ask(question, choices=choices, returns=returns), timeout))
 
     @_awaited
     async def receive(
         self, name: str, *, topic: str = "default", timeout: _json.Seconds | None = None, returns: Any = None
     ) -> Any:
         """Like `RunningTask.receive`."""
-        return await self._or_suspend(self._wait(name, Receive(topic, returns=returns), timeout))
+        return await self._or_suspend(self._waiter.wait(name, Receive(topic, returns=returns), timeout))
 
     @_awaited
     async def first(self, name: str, /, **waits: Wait) -> First:
         """Like `RunningTask.first`."""
-        return await self._or_suspend(self._first(name, waits))
+        return await self._or_suspend(self._waiter.first(name, waits))
 
     @_awaited
     async def stream(self, chunk: object) -> None:
@@ -350,24 +395,37 @@ class AsyncRunningTask(BaseTask):
             for pause in self._pauses_for(outcome.step):
                 await asyncio.sleep(pause)
             return outcome.throw()
-        return await self._suspend(outcome) if isinstance(outcome, Open) else outcome
+
+        if isinstance(outcome, Open):
+            await self._suspend(outcome)
+        return outcome
 
     async def _suspend(self, wait: Open) -> NoReturn:
         """Suspends the function. An asyncio task first lets the others go on until they wait,
         too."""
-        journal, begun = self._journal, -1
+        journal = self._journal
         journal.wait_for(wait.names)
+
         try:
             await asyncio.sleep(0)
-            while self.in_branch and not journal.suspended and begun != journal.begun:
-                begun = journal.begun
-                if not self._orphans and (signal := journal.idleness(asyncio.get_running_loop())) is not None:
-                    await signal.wait_async()
-                await asyncio.sleep(LINGER_SECONDS)
+            if self.in_branch:
+                await self._linger()
         except asyncio.CancelledError:
             journal.withdraw(wait.names)
             raise
+
         journal.suspend()
+
+    async def _linger(self) -> None:
+        """Waits until no other branch begins a step any more, or one has suspended the function."""
+        journal = self._journal
+        begun = -1
+        while not journal.suspended and begun != journal.begun:
+            begun = journal.begun
+            signal = None if self._orphans else journal.idleness(asyncio.get_running_loop())
+            if signal is not None:
+                await signal.wait_async()
+            await asyncio.sleep(LINGER_SECONDS)
 
 
 async def _resolved(value: Any) -> Any:

@@ -22,13 +22,11 @@ from .task import (
     LINGER_SECONDS,
     SHORT_BACKOFF_SECONDS,
     BaseTask,
-    Failed,
-    Open,
     StepCall,
     asyncio_task,
-    child_of,
     timeout_error,
 )
+from .waiter import Failed, Open, child_of
 from .waits import Ask, Child, First, Receive, Sleep, Wait
 
 T = TypeVar("T")
@@ -104,6 +102,7 @@ class RunningTask(BaseTask):
         journal = self._journal
         if journal.current_step() is not None:
             return _finished(function(*args, **kwargs))
+
         step, decode = self._begin(name, function, returns, policy)
         if isinstance(step, Stored):
             if not step.ended:
@@ -111,43 +110,68 @@ class RunningTask(BaseTask):
             for pause in self._pauses_for(step):
                 time.sleep(pause)
             return journal.outcome(step, decode)
+
         try:
             step.input = inputs.describe(function, args, kwargs)
             call = StepCall(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
-            while 0 < (backoff := self._try(step, call)) <= SHORT_BACKOFF_SECONDS:
-                if journal.cancelled.wait(backoff):
-                    raise errors.Stopped
+            self._run(step, call)
         finally:
             journal.end(step, delivered=True)
-        return self._suspend(Open([name])) if step.outcome is None else self._deliver(step)
+
+        if step.outcome is None:
+            self._suspend(Open([name]))
+        return self._deliver(step)
+
+    def _run(self, step: Step, call: StepCall) -> None:
+        """Tries a step until it has ended, or its backoff is too long to keep the worker."""
+        while True:
+            backoff = self._try(step, call)
+            if not 0 < backoff <= SHORT_BACKOFF_SECONDS:
+                return
+
+            if self._journal.cancelled.wait(backoff):
+                raise errors.Stopped
 
     def _try(self, step: Step, call: StepCall) -> float:
         """Calls the function of a step once. Returns the seconds until the next try, or 0."""
         journal = self._journal
         if journal.is_limited(step.name):
-            entry = journal.request_turn(step, signal := Signal())
+            signal = Signal()
+            entry = journal.request_turn(step, signal)
             signal.wait()
             if backoff := journal.backoff(step, entry):
                 return backoff
+
         signal = Signal()
         try:
-            entry = journal.succeed(step, self._call(step, call), call.decode, call.converts, signal)
+            value = self._call(step, call)
+            entry = journal.succeed(step, value, call.decode, call.converts, signal)
         except Exception as e:
             entry = journal.fail(step, e, call.policy, signal)
+
         signal.wait()
         return journal.backoff(step, entry)
 
     def _call(self, step: Step, call: StepCall) -> Any:
-        token, trying = self._begin_try(step), step.trying
+        token = self._begin_try(step)
+        trying = step.trying
         assert trying is not None
+
+        def run() -> Any:
+            return _finished(call.run())
+
         try:
             if threading.get_ident() == self._thread and call.policy.timeout is None:
-                return _finished(call.run())
+                return run()
+
             interrupter = Interrupter()
             step.interrupt = interrupter.interrupt
-            if (seconds := call.policy.timeout_seconds) is None:
-                return interrupter.run(lambda: _finished(call.run()))
-            if (ended := interrupter.run_within(seconds, lambda: _finished(call.run()))) is None:
+            seconds = call.policy.timeout_seconds
+            if seconds is None:
+                return interrupter.run(run)
+
+            ended = interrupter.run_within(seconds, run)
+            if ended is None:
                 trying.abandoned = True
                 raise timeout_error(step, seconds)
             return ended.result()
@@ -172,8 +196,9 @@ class RunningTask(BaseTask):
         cancels it.
         """
         self._refuse_in_loop("spawn")
+
         signal = Signal()
-        spawned = self._spawn(name, type, payload, options, signal)
+        spawned = self._waiter.spawn(name, type, payload, options, signal)
         if isinstance(spawned, Entry):
             signal.wait()
         return child_of(name, spawned, returns)
@@ -185,7 +210,7 @@ class RunningTask(BaseTask):
         `return_exceptions`, that error is returned in the place of the result.
         """
         self._refuse_in_loop("gather")
-        return self._or_suspend(self._gather(list(children), return_exceptions))
+        return self._or_suspend(self._waiter.gather(list(children), return_exceptions))
 
     def call(
         self,
@@ -198,13 +223,13 @@ class RunningTask(BaseTask):
     ) -> Any:
         """Submits a child task like `spawn`, and waits for its result like `gather`."""
         self._refuse_in_loop("call")
-        self._spawn(name, type, payload, options, None)
+        self._waiter.spawn(name, type, payload, options, None)
         return self.gather([Child("", name, returns)])[0]
 
     def sleep(self, name: str, duration: _json.Seconds) -> None:
         """Waits for some seconds, counted from the first run that gets here."""
         self._refuse_in_loop("sleep")
-        self._or_suspend(self._wait(name, Sleep(duration)))
+        self._or_suspend(self._waiter.wait(name, Sleep(duration)))
 
     def ask(
         self,
@@ -225,7 +250,7 @@ class RunningTask(BaseTask):
         people are asked again, and after five such changes the task fails. If a question with a
         name changes, the task is parked.
         """
-        return self._or_suspend(self._wait(name, Ask(question, choices=choices, returns=returns), timeout))
+        return self._or_suspend(self._waiter.wait(name, Ask(question, choices=choices, returns=returns), timeout))
 
     def receive(
         self, name: str, *, topic: str = "default", timeout: _json.Seconds | None = None, returns: Any = None
@@ -233,7 +258,7 @@ class RunningTask(BaseTask):
         """Returns the next message that `client.tasks.send` has given the task for a topic, and
         waits if there is none. After the `timeout`, it raises TimeoutError. It logs and skips a
         message that does not fit the type `returns`."""
-        return self._or_suspend(self._wait(name, Receive(topic, returns=returns), timeout))
+        return self._or_suspend(self._waiter.wait(name, Receive(topic, returns=returns), timeout))
 
     def first(self, name: str, /, **waits: Wait) -> First:
         """Waits for the first of several things, and returns its keyword and its value.
@@ -243,7 +268,7 @@ class RunningTask(BaseTask):
         Each is an Ask, a Receive, a Sleep or a Child. Later runs get the same one. The other
         questions close, and the other topics keep their messages. The other children go on.
         """
-        return self._or_suspend(self._first(name, waits))
+        return self._or_suspend(self._waiter.first(name, waits))
 
     def stream(self, chunk: object) -> None:
         """Sends any JSON up to 64 KiB to those who read `client.tasks.stream`.
@@ -259,19 +284,30 @@ class RunningTask(BaseTask):
             for pause in self._pauses_for(outcome.step):
                 time.sleep(pause)
             return outcome.throw()
-        return self._suspend(outcome) if isinstance(outcome, Open) else outcome
+
+        if isinstance(outcome, Open):
+            self._suspend(outcome)
+        return outcome
 
     def _suspend(self, wait: Open) -> NoReturn:
         """Suspends the function. A helper thread first lets the others go on until they wait,
         too."""
-        journal, begun = self._journal, -1
-        journal.wait_for(wait.names)
-        while self.in_branch and asyncio_task() is None and not journal.suspended and begun != journal.begun:
+        self._journal.wait_for(wait.names)
+
+        in_helper_thread = self.in_branch and asyncio_task() is None
+        if in_helper_thread:
+            self._linger()
+        self._journal.suspend()
+
+    def _linger(self) -> None:
+        """Waits until no other branch begins a step any more, or one has suspended the function."""
+        journal = self._journal
+        begun = -1
+        while not journal.suspended and begun != journal.begun:
             begun = journal.begun
             if (signal := journal.idleness(None)) is not None:
                 signal.wait()
             time.sleep(LINGER_SECONDS)
-        journal.suspend()
 
     def _refuse_in_loop(self, call: str) -> None:
         if self._flow is not None and threading.get_ident() == self._thread:

@@ -4,32 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import functools
 import inspect
-import itertools
 import sys
 import threading
 import typing
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, NoReturn, Unpack
 
 import msgspec
 
-from .. import _json, _scope, errors, models
+from .. import _json, _scope, models
 from .._memories import Dedup, MemoryOptions, memory_body
 from .._options import TaskOptions, task_body
 from .._redaction import Redactor
 from .._scope import Level
-from .._values import Decode, decoder
+from .._values import Decode
 from . import outcomes
-from .awaiting import Pending
 from .cache import Stored
 from .decoders import result_decoder
-from .journal import Journal, Step, derived_name, digest, is_cleaning_up
+from .journal import Journal, Step, digest, is_cleaning_up
 from .outcomes import Leased, Outcome
 from .policy import StepPolicy
-from .sender import Entry, Signal
-from .waits import Ask, Child, First, Receive, Sleep, Wait
+from .waiter import Waiter
 
 PROGRESS_BYTES_MAX = 16 << 10
 LINGER_SECONDS = 0.05
@@ -38,8 +34,6 @@ next step, before it suspends them all."""
 
 SHORT_BACKOFF_SECONDS = 3.0
 """The longest backoff for which a step keeps its worker. A replay would cost more."""
-
-TYPE_ATTRIBUTE = "_vectord_type"  # in which `Worker.task` notes the type of a function's tasks
 
 Report = Callable[[Leased, bytes], None]
 
@@ -53,28 +47,6 @@ class StepCall(NamedTuple):
     policy: StepPolicy
 
 
-class Open(NamedTuple):
-    """The steps for which a wait must still wait."""
-
-    names: Sequence[str]
-
-
-class Failed(NamedTuple):
-    """The stored error of a wait. `throw` raises it, after the pauses for its step."""
-
-    step: Stored
-    throw: Callable[[], Any]
-
-
-class _Member(NamedTuple):
-    """One of the things for which `first` waits."""
-
-    key: str
-    name: str
-    step: Stored | Entry | None
-    """None for a child."""
-
-
 class BaseTask:
     """What RunningTask and AsyncRunningTask have in common."""
 
@@ -82,6 +54,7 @@ class BaseTask:
         self._journal = journal
         self._leased = journal.leased
         self._report = report
+        self._waiter = Waiter(journal)
         self._tasks: dict[str, list[msgspec.Raw]] = {}
         self._memories: dict[str, Any] | None = None
         self._thread = threading.get_ident()  # in which the function runs
@@ -200,6 +173,7 @@ class BaseTask:
         `depends_on` of a later one can name the `ref` of an earlier one in the same queue.
         """
         self._refuse_in_step("submit")
+
         task = task_body({"payload": payload, "ref": ref, **options})
         self._tasks.setdefault(queue, []).append(self._encode_now(task))
 
@@ -211,13 +185,18 @@ class BaseTask:
         All memories of a task go to the same collection, with the same `dedup`.
         """
         self._refuse_in_step("remember")
+
         memory = self._encode_now(memory_body({"text": text, **options}))
         action = None if dedup is None else {"action": dedup}
+
         if self._memories is None:
-            self._memories = {"collection": collection, "memories": [], **({"dedup": action} if action else {})}
+            self._memories = {"collection": collection, "memories": []}
+            if action is not None:
+                self._memories["dedup"] = action
         elif (collection, action) != (self._memories["collection"], self._memories.get("dedup")):
             first = self._memories["collection"]
             raise ValueError(f"this task already remembers something in {first!r}: use the same collection and dedup")
+
         self._memories["memories"].append(memory)
 
     def _encode_now(self, body: object) -> msgspec.Raw:
@@ -248,18 +227,23 @@ class BaseTask:
                 function.close()
             message = f"the step {name!r} got a {got}, expected a function: write task.step({name!r}, f, x), not f(x)"
             self._journal.reject("invalid_step", message)
+
         if not isinstance(policy, StepPolicy):
             message = f"the policy of the step {name!r} is no vectord.StepPolicy: use functools.partial to pass it on"
             self._journal.reject("invalid_step", message)
+
         decode = result_decoder(function, returns)
-        step = self._journal.begin(name, undo=policy.undo or is_cleaning_up())
+        undo = policy.undo or is_cleaning_up()
+        step = self._journal.begin(name, undo=undo)
         if self._leased.undoing and isinstance(step, Step) and self.in_branch:
             self._journal.began_in_branch = True
         return step, decode
 
     def _pauses_for(self, step: Stored) -> Iterable[float]:
         """Returns the pauses before the outcome of a stored step."""
-        return () if step.status == "completed" else self._journal.pauses(step, in_branch=self.in_branch)
+        if step.status == "completed":
+            return ()
+        return self._journal.pauses(step, in_branch=self.in_branch)
 
     def _begin_try(self, step: Step) -> contextvars.Token[_scope.Scope | None]:
         step.trying = _scope.Try(step.name, announced=self._journal.is_limited(step.name))
@@ -268,127 +252,12 @@ class BaseTask:
     def _deliver(self, step: Step) -> Any:
         """Returns the result of a step that has just ended, or raises its error."""
         assert step.outcome is not None
-        value, step.value = step.value, None
-        return value if step.outcome.status == "completed" else self._journal.outcome(step.outcome, None, value)
+        value = step.value
+        step.value = None
 
-    # Each wait has a method here that returns its value, an Open or a Failed.
-
-    def _spawn(
-        self, name: str, kind: object, payload: object, options: Mapping[str, Any], signal: Signal | None
-    ) -> Stored | Entry:
-        if callable(kind):
-            kind = getattr(kind, TYPE_ATTRIBUTE, None) or kind.__name__
-        return self._journal.open(
-            name, "task", {"task": task_body({"type": kind, "payload": payload, **options})}, signal
-        )
-
-    def _gather(self, children: Sequence[Child], return_exceptions: bool) -> list[Any] | Open | Failed:
-        journal = self._journal
-        for child in children:
-            if isinstance(child, Pending):
-                child.reject()
-        found = journal.children([child.name for child in children])
-        # Also a last run waits, so that the children have stopped before their work is undone.
-        if names := [child.name for child, step in zip(children, found, strict=True) if step is None]:
-            return Open(names)
-        steps = [step for step in found if step is not None]
-        failed = [step for step in steps if step.status != "completed"]
-        if self._leased.undoing and any(not step.handled_by for step in failed):
-            journal.stop_last_run()
-
-        def throw() -> NoReturn:
-            for step in failed:
-                journal.saw(step)
-            raise self._child_error(failed[0])
-
-        if failed and not return_exceptions:
-            return Failed(min(failed, key=Stored.error_order), throw)
-        for step in failed:
-            journal.saw(step)
-        return [
-            journal.outcome(step, _decoder(child.returns)) if step.status == "completed" else self._child_error(step)
-            for child, step in zip(children, steps, strict=True)
-        ]
-
-    def _child_error(self, step: Stored) -> errors.ChildFailed:
-        reason = step.error or models.TaskError(code="failed")
-        error = errors.ChildFailed(step.name, step.task_id, reason, elsewhere=step.queue != self.queue)
-        outcomes.blame(error, step.name)
-        return error
-
-    def _wait(self, name: str | None, wait: Ask | Receive | Sleep, timeout: _json.Seconds | None = None) -> Any:
-        name, step = self._open(name, wait, timeout)
-        for again in _later_names(name):
-            if not self._journal.passes_over(step, _decoder(wait.returns), again):
-                break
-            name, step = self._open(again, wait, timeout)
-        return self._outcome(name, step, wait.returns)
-
-    def _open(self, name: str | None, wait: object, timeout: _json.Seconds | None) -> tuple[str, Stored | Entry]:
-        """Stores the step of a wait, unless an earlier run has done so. Returns it with its
-        name."""
-        journal = self._journal
-        if isinstance(wait, Sleep):
-            kind, fields = "sleep", {"sleep_ms": max(1, _json.milliseconds(wait.duration))}
-        elif isinstance(wait, Receive):
-            kind, fields = "message", {"topic": wait.topic or "default"}
-        elif isinstance(wait, Ask):
-            kind, fields = "question", journal.question(wait.question, wait.choices)
-        else:
-            journal.reject(
-                "invalid_step", f"{name!r} is a {type(wait).__name__}, expected a Child, Ask, Receive or Sleep"
-            )
-        if timeout is not None:
-            fields |= {"timeout_ms": max(1, _json.milliseconds(timeout))}
-        name = journal.name_question(fields) if name is None and kind == "question" else typing.cast(str, name)
-        return name, journal.open(name, kind, fields)
-
-    def _outcome(self, name: str, step: Stored | Entry, returns: Any) -> Any:
-        if isinstance(step, Stored) and step.status == "completed":
-            return self._journal.outcome(step, _decoder(returns))
-        if isinstance(step, Stored) and step.ended:
-            return Failed(step, functools.partial(self._journal.outcome, step, None))
-        if self._leased.undoing:
-            self._journal.stop_last_run()
-        return Open([name])
-
-    def _first(self, name: str, waits: Mapping[str, Wait]) -> First | Open | Failed:
-        later = _later_names(name)
-        while not isinstance(won := self._race(name, waits), (Open, Failed)):
-            key, winner, step = won
-            if step is None:
-                results = self._gather([typing.cast(Child, waits[key])], False)
-                return results if isinstance(results, (Open, Failed)) else First(key, results[0])
-            if not self._journal.passes_over(step, _decoder(waits[key].returns), name := next(later)):
-                value = self._outcome(winner, step, waits[key].returns)
-                return value if isinstance(value, (Open, Failed)) else First(key, value)
-        return won
-
-    def _race(self, name: str, waits: Mapping[str, Wait]) -> _Member | Open | Failed:
-        journal = self._journal
-        if not waits:
-            journal.reject("invalid_step", f"the step {name!r} waits for nothing")
-        members: dict[str, _Member] = {}  # by the names of their steps
-        for key, wait in waits.items():
-            if isinstance(wait, Pending):
-                wait.reject()
-            member, step = (wait.name, None) if isinstance(wait, Child) else self._open(f"{name}/{key}", wait, None)
-            members[member] = _Member(key, member, step)
-        winner = self._outcome(name, journal.open(name, "race", {"race": list(members)}), None)
-        if isinstance(winner, (Open, Failed)):
-            return winner
-        if winner not in members:
-            journal.park(f"the step {name!r} no longer waits for {winner!r}, which came first", name)
-        return members[winner]
-
-
-def _later_names(name: str) -> Iterator[str]:
-    """Yields the names under which a wait is repeated after values of another type."""
-    return (derived_name(name, f"again {number}") for number in itertools.count(2))
-
-
-def _decoder(returns: Any) -> Decode | None:
-    return None if returns is None else decoder(returns)
+        if step.outcome.status == "completed":
+            return value
+        return self._journal.outcome(step.outcome, None, cause=value)
 
 
 def timeout_error(step: Step, seconds: float) -> TimeoutError:
@@ -400,11 +269,3 @@ def asyncio_task() -> asyncio.Task[Any] | None:
         return asyncio.current_task()
     except RuntimeError:  # this thread runs no event loop
         return None
-
-
-def child_of(name: str, spawned: Stored | Entry, returns: Any) -> Child:
-    if isinstance(spawned, Stored):
-        return Child(spawned.task_id, name, returns)
-    if not spawned.stored:
-        raise errors.Stopped
-    return Child(spawned.child_id, name, returns)
