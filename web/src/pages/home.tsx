@@ -158,8 +158,8 @@ function Queues({queues, total}: {queues: QueueSummary[]; total: number}) {
                     {queues.map(({name, counts, oldest_ms: oldest, agents, paused}) => (
                         <tr key={name}>
                             <th scope="row"><a href={taskLink('queues', name)}>{name}</a>{paused && <span class="badge">paused</span>}</th>
-                            <td class="number">{count(counts.queued + counts.scheduled + counts.blocked + counts.input_required)}</td>
-                            <td class="number">{count(counts.running)}</td>
+                            <td class="number">{count(waitingIn(counts))}</td>
+                            <td class="number">{count(counts.running ?? 0)}</td>
                             <td class="number">{counts.failed ? <a href={`${taskLink('queues', name)}?status=failed`}>{count(counts.failed)}</a> : 0}</td>
                             <td class="number wide">{count(agents)}</td>
                             <td class="wide">{oldest ? `waits for ${duration(oldest)}` : '–'}</td>
@@ -214,4 +214,9 @@ export function NewCollection({tab = 'points'}: {tab?: Content}) {
             )}
         </Ask>
     );
+}
+
+/** Returns how many tasks of a queue have not ended and do not run. */
+function waitingIn({queued = 0, scheduled = 0, blocked = 0, input_required: asking = 0}: QueueSummary['counts']) {
+    return queued + scheduled + blocked + asking;
 }

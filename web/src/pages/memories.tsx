@@ -1,5 +1,6 @@
 import {useState} from 'preact/hooks';
 import {access, may, mayRemember, mayTasks, overview, useCall, useChange, type Request} from '../api';
+import type {Memory} from '../memory';
 import {Answer} from '../parts/answer';
 import {Ask, Field} from '../parts/ask';
 import {AsCode, Choice, Code} from '../parts/code';
@@ -10,7 +11,7 @@ import {Timeline} from '../parts/timeline';
 import {Title} from '../parts/title';
 import {unfinished} from '../parts/versions';
 import {link, place, setQuery} from '../router';
-import type {Json, Memory, Scope} from '../types';
+import type {Json, Scope} from '../types';
 import {count, counted, idText, plain} from '../words';
 import {Holders} from './home';
 

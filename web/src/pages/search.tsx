@@ -12,7 +12,9 @@ import {save} from '../save';
 import type {Collection, Explain, Id, Json, Point} from '../types';
 import {count, counted, duration, explained, idText, newId, objectIn, plain, pretty} from '../words';
 
-type Found = {points: Point[]; explain?: Explain; next_page_offset?: Id | null};
+/** Only a search gives its points a score. */
+type FoundPoint = Point & {score?: number};
+type Found = {points: FoundPoint[]; explain?: Explain; next_page_offset?: Id | null};
 
 const ways = ['meaning', 'words', 'both'] as const;
 type Way = (typeof ways)[number];
@@ -234,7 +236,7 @@ function schemaOf(conditions: Condition[], key: string) {
 
 function Hit({name, point, words, choose, like, changed}: {
     name: string;
-    point: Point;
+    point: FoundPoint;
     words: string;
     choose: (key: string, value: Json) => void;
     like: (id: Id) => void;

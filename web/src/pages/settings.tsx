@@ -5,7 +5,7 @@ import {Act, Ask, Field, say} from '../parts/ask';
 import {CollectionTitle, useCollection, type Vector} from '../parts/collection';
 import {Value} from '../parts/value';
 import {save} from '../save';
-import type {Collection, Json, SlowSearch} from '../types';
+import type {Collection, Json, Recall, SlowSearch, VectorConfig} from '../types';
 import {bytes, count, counted, share} from '../words';
 
 type Snapshot = {name: string; creation_time: string; size: number};
@@ -90,21 +90,40 @@ function State({part: {name, path}, collection, done}: {part: Part; collection: 
                 {status === 'yellow' && ' The server is still working on them.'}
                 {status === 'red' && <strong> {typeof optimizer === 'string' ? optimizer : optimizer.error}</strong>}
             </p>
-            {recall && (
-                <p>
-                    {recall.ratio === null ? (
-                        <>The recall was not measured yet. Below 1,000 vectors in the graph, searches compare all of them. The target is {share(graph.recall_target)}.</>
-                    ) : (
-                        <>
-                            Searches find <strong>{share(recall.ratio)}</strong> of the true nearest points. The target is {share(graph.recall_target)}.{' '}
-                            {graph.ef_search ? <>The settings demand {count(graph.ef_search)} candidates for each search.</> : <>To hold it, each search keeps {count(recall.ef)} candidates. The server measured this with {counted(recall.queries, 'query').replace('querys', 'queries')}.</>}
-                        </>
-                    )}
-                </p>
-            )}
-            {recall?.remedies?.map((remedy) => <p key={remedy} class="warning">{remedies[remedy] ?? remedy}</p>)}
+            {recallsOf(recall).map(([vector, measured]) => <RecallOf key={vector} vector={vector} recall={measured} config={collection.config} />)}
             {warnings?.map(({message}) => <p key={message} class="warning">{message}</p>)}
         </section>
+    );
+}
+
+/** Returns the recall of each vector by its name, which is empty for the default vector. */
+function recallsOf(recall: Collection['recall']): [string, Recall][] {
+    if (!recall) {
+        return [];
+    }
+    return typeof recall.ef === 'number' ? [['', recall as Recall]] : Object.entries(recall);
+}
+
+function RecallOf({vector, recall, config}: {vector: string; recall: Recall; config: Collection['config']}) {
+    const own = (config.params.vectors as Record<string, VectorConfig>)[vector]?.hnsw_config;
+    const target = own?.recall_target ?? config.hnsw_config.recall_target;
+    const demanded = own?.ef_search ?? config.hnsw_config.ef_search;
+
+    return (
+        <>
+            <p>
+                {vector && <><code>{vector}</code>: </>}
+                {recall.ratio === null ? (
+                    <>The recall was not measured yet. Below 1,000 vectors in the graph, searches compare all of them. The target is {share(target)}.</>
+                ) : (
+                    <>
+                        Searches find <strong>{share(recall.ratio)}</strong> of the true nearest points. The target is {share(target)}.{' '}
+                        {demanded ? <>The settings demand {count(demanded)} candidates for each search.</> : <>To hold it, each search keeps {count(recall.ef)} candidates. The server measured this with {counted(recall.queries, 'query').replace('querys', 'queries')}.</>}
+                    </>
+                )}
+            </p>
+            {recall.remedies?.map((remedy) => <p key={remedy} class="warning">{remedies[remedy] ?? remedy}</p>)}
+        </>
     );
 }
 

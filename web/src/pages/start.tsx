@@ -1,5 +1,6 @@
 import {useState} from 'preact/hooks';
 import {call, may, overview, Problem, useCall, type Request} from '../api';
+import type {Memory} from '../memory';
 import {Answer, Trouble} from '../parts/answer';
 import {Act, Ask, say} from '../parts/ask';
 import {Bars} from '../parts/bars';
@@ -8,7 +9,7 @@ import {Folded} from '../parts/text';
 import {Title} from '../parts/title';
 import {Waiting} from '../parts/waiting';
 import {link} from '../router';
-import type {Decision, Demo, FoundPassages, Memory, Overview} from '../types';
+import type {Decision, Demo, FoundPassages, Overview} from '../types';
 import {belowHeading, count, score} from '../words';
 
 const load: Request = {method: 'POST', path: '/demo'};

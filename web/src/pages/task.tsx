@@ -1,5 +1,6 @@
 import {useState} from 'preact/hooks';
 import {mayRemember, mayTasks, ofTeam, overview, taskPath, useCall, useChange, useEvents} from '../api';
+import type {Memory} from '../memory';
 import {Answer, When} from '../parts/answer';
 import {Act, Ask} from '../parts/ask';
 import {Bars} from '../parts/bars';
@@ -13,7 +14,7 @@ import {Folded} from '../parts/text';
 import {Reassign} from '../parts/trades';
 import {Value} from '../parts/value';
 import {link, place, taskLink} from '../router';
-import type {Decision, Json, Memory, Run, Step, Task, TaskError} from '../types';
+import type {Decision, Json, Run, Step, Task, TaskError} from '../types';
 import {counted, ended, errorText, isParked, plain, taskTitle} from '../words';
 
 /** No event announces a step, so the page asks again: rarely if the run is large or has ended. */

@@ -7,7 +7,7 @@ import {Title} from './title';
 export type Content = 'memories' | 'documents' | 'points';
 
 /** Returns what most points of a collection are. */
-export function mainContent({points, memories, documents, passages}: CollectionSummary): Content {
+export function mainContent({points, memories = 0, documents = 0, passages = 0}: CollectionSummary): Content {
     const most = Math.max(memories, documents + passages);
     return most > points - memories - documents - passages ? (most === memories ? 'memories' : 'documents') : 'points';
 }
@@ -22,7 +22,7 @@ export function collectionsWith(content: 'memories' | 'documents'): (Partial<Col
         ...(tenant ? collections.map(({name}) => name) : []),
         ...(content === 'memories' ? memories.map(({collection}) => collection) : []),
     ]);
-    const listed = overview.value.value?.collections.filter((one) => one[content] > 0) ?? [];
+    const listed = overview.value.value?.collections.filter((one) => (one[content] ?? 0) > 0) ?? [];
     return [...listed, ...[...granted].filter((name) => !listed.some((one) => one.name === name)).map((name) => ({name}))];
 }
 

@@ -1,8 +1,9 @@
 import type {ComponentChildren} from 'preact';
 import {useMemo, useState} from 'preact/hooks';
 import {mayRemember, seesTasks, useCall, useChange} from '../api';
+import type {Memory} from '../memory';
 import {setQuery, taskLink} from '../router';
-import type {Id, Memory, Scope} from '../types';
+import type {Id, Scope} from '../types';
 import {counted, idText, score} from '../words';
 import {Answer, When} from './answer';
 import {Act, Ask, Field} from './ask';

@@ -1,6 +1,7 @@
 import {useRef, useState} from 'preact/hooks';
 import {useCall, useChange, type Request} from '../api';
-import type {Memory, Scope} from '../types';
+import type {Memory} from '../memory';
+import type {Scope} from '../types';
 import {idText} from '../words';
 import {Answer, Trouble} from './answer';
 import {AsCode} from './code';
