@@ -67,3 +67,13 @@ both('points keep ids and numbers exactly', async (t, device) => {
     assert.equal(saved.trim().split('\n').join(','), scrolled.match(/"points":\[(.*)\],"next/)[1].replaceAll('": ', '":').replaceAll(', "', ',"'));
     assert.match(saved, new RegExp(`"id":${largest}.*"n":9007199254740993,"x":1.0`));
 });
+
+both('the settings show the recall of each named vector', async (t, device) => {
+    const server = await serve(t);
+    const vector = {size: 2, distance: 'Dot'};
+    await call(server, 'PUT', '/collections/pairs', {vectors: {title: vector, body: {...vector, hnsw_config: {recall_target: 0.8}}}});
+
+    const {page} = await open(t, pageOf(server, 'collections/pairs/settings'), device);
+    await page.getByText(/^title: The recall was not measured yet/).waitFor();
+    await page.getByText(/^body: The recall was not measured yet.* The target is 80/).waitFor();
+});
