@@ -20,6 +20,7 @@ import requests
 from conftest import reserved_port
 from google import genai
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
+from pydantic_ai.exceptions import ModelHTTPError
 from test_replays import ONCE
 from test_steps import end_of, worker_of
 
@@ -138,6 +139,12 @@ def test_error_of_botocore_keeps_its_code() -> None:
     assert response == {"Error": {"Code": "SignatureDoesNotMatch"}, "ResponseMetadata": {"HTTPStatusCode": 403}}
 
 
+def test_error_of_pydantic_ai_keeps_its_response() -> None:
+    headers = {"Retry-After": "2", "Set-Cookie": KEY}
+    error = stored(ModelHTTPError(429, "m", {"code": "busy"}, headers=headers))
+    assert (error.status_code, error.body, error.headers) == (429, {"code": "busy"}, {"retry-after": "2"})
+
+
 def test_error_without_a_stored_message_is_read() -> None:
     packed = {
         "classes": ["httpx:HTTPStatusError", "httpx:HTTPError"],
@@ -149,8 +156,8 @@ def test_error_without_a_stored_message_is_read() -> None:
     }
 
     error: Any = failures.unpack(json.dumps(packed).encode())
-    assert type(error) is httpx.HTTPStatusError
     assert (str(error), error.details, error.response.status_code) == ("refused", {"a": 1}, 401)
+    assert type(error) is httpx.HTTPStatusError
 
 
 class Provider(http.server.BaseHTTPRequestHandler):

@@ -73,17 +73,25 @@ def _pack(error: Any, redactor: Redactor, depth: int) -> dict[str, Any]:
 
     fields: dict[str, Any] = {}
     for name, value in _fields_of(error).items():
-        if _redaction.is_secret(name, value):
-            continue
-        if _redaction.is_response_body(error, name):
-            fields[name] = _pack_data(value, redactor)
-        elif name == "response" and "botocore.exceptions:ClientError" in classes:
-            fields[name] = _pack_data(responses.brief_of_botocore(value), redactor)
-        else:
-            fields[name] = _pack_value(value, redactor, depth)
+        if (packed := _pack_field(error, name, value, redactor, depth)) is not None:
+            fields[name] = packed
 
-    stored = {name: packed for name, packed in fields.items() if packed is not None}
-    return {"classes": classes, "message": _message_of(error), "args": arguments, "fields": stored}
+    return {"classes": classes, "message": _message_of(error), "args": arguments, "fields": fields}
+
+
+def _pack_field(error: Exception, name: str, value: Any, redactor: Redactor, depth: int) -> dict[str, Any] | None:
+    """Returns None unless the field is simple, or describes the provider's response."""
+    classes = _class_names(error)
+    if name == "response" and "botocore.exceptions:ClientError" in classes:
+        return _pack_data(responses.brief_of_botocore(value), redactor)
+    if name == "headers" and "pydantic_ai.exceptions:ModelHTTPError" in classes:
+        return _pack_data(value and responses.stored_headers(value), redactor)
+    if _redaction.is_response_body(error, name):
+        return _pack_data(value, redactor)
+
+    if _redaction.is_secret(name, value):
+        return None
+    return _pack_value(value, redactor, depth)
 
 
 def _problems_of(error: Any) -> list[dict[str, Any]]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import re
 import sys
+from collections.abc import Mapping
 from typing import Any
 
 from .._redaction import Redactor
@@ -17,13 +18,13 @@ from . import shapes
 BODY_CHARACTERS_MAX = 64 << 10
 
 _HTTPX = ("httpx", "httpx2")
-_STORED_HEADER = re.compile(r"(?i)^content-type$|^retry-after|rate-?limit|request-?id$")
+_STORED_HEADER = re.compile(r"(?i)^content-type$|^retry-after|^x-should-retry$|rate-?limit|request-?id$")
 
 
 def pack(value: Any, redactor: Redactor) -> dict[str, Any] | None:
     """Returns None unless the value is a request or a response of httpx, or a response of
     requests."""
-    module, _, name = shapes.name_of(type(value)).partition(":")
+    module, _, name = shapes.name_of(value.__class__).partition(":")
     if module in _HTTPX and name == "Request":
         url = value.url.copy_with(userinfo=b"", query=None)
         return {"client": module, "method": value.method, "url": redactor.redact(str(url))}
@@ -46,8 +47,13 @@ def pack(value: Any, redactor: Redactor) -> dict[str, Any] | None:
 
 
 def _pack_response(response: Any, client: str, redactor: Redactor) -> dict[str, Any]:
-    headers = [(name, redactor.redact(text)) for name, text in response.headers.items() if _STORED_HEADER.search(name)]
+    headers = [(name, redactor.redact(text)) for name, text in stored_headers(response.headers).items()]
     return {"client": client, "status": response.status_code, "headers": headers, "text": "", "request": None}
+
+
+def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
+    """Returns the headers of a response that may be stored."""
+    return {name: text for name, text in headers.items() if _STORED_HEADER.search(name)}
 
 
 def unpack(packed: dict[str, Any]) -> Any:
