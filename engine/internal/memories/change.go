@@ -9,7 +9,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
-	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -46,75 +45,6 @@ func (c Changes) PartKeys(key string) func(part []api.Operation) string {
 		return nil
 	}
 	return func(part []api.Operation) string { return fmt.Sprintf("%x %s", c.Identify(part), key) }
-}
-
-// Store decides the outcomes of the memories, writes them, and sets w.Results. Their points must be
-// set. The new memories come first, so none is marked as superseded before its successor exists.
-//
-// With an idempotency key, the ids of the memories depend only on the request. So if it was applied
-// in part and is repeated, it writes the same memories.
-func (w *Write) Store(ctx context.Context, to Writer) error {
-	ctx = reqctx.Deciding(ctx)
-	release, err := w.lock(ctx)
-	if err != nil {
-		return err
-	}
-	changes, done, err := w.changes(ctx, to)
-	if done || err != nil {
-		release()
-		return err
-	}
-	err = reqctx.Hold(ctx, release, func(ctx context.Context) error {
-		_, err := to.Commit(ctx, changes)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	for i := range w.Results {
-		w.of.metrics.stored.WithLabelValues(string(w.Results[i].Outcome)).Inc()
-	}
-	return nil
-}
-
-// changes returns what Store must commit, unless an earlier attempt has done so.
-func (w *Write) changes(ctx context.Context, to Writer) (c Changes, done bool, err error) {
-	if done, err := w.Stored(ctx, to); done || err != nil {
-		return c, done, err
-	}
-	ops, err := w.decide(ctx)
-	if err != nil {
-		return c, false, err
-	}
-	c = Changes{Steps: commands.UpsertsFirst(ops), Identify: w.decisions}
-	if w.keyed {
-		c.Result, err = json.Marshal(w.Results)
-	}
-	return c, false, err
-}
-
-// Stored reports whether an earlier attempt has completed the request, and sets w.Results if so. It
-// changes nothing, and needs no points.
-func (w *Write) Stored(ctx context.Context, to Writer) (done bool, err error) {
-	result, done, err := to.RecordedResult(ctx)
-	if done && err == nil && json.Unmarshal(result, &w.Results) != nil {
-		err = commands.ErrKeyReused
-	}
-	return done, err
-}
-
-// Prepare is like Store for a caller that commits the operations together with something else. The
-// scopes stay locked until it calls release, when it knows the outcome or gives up.
-func (w *Write) Prepare(ctx context.Context) (ops []api.Operation, release func(), err error) {
-	ctx, w.prepared = reqctx.Deciding(ctx), true
-	if release, err = w.lock(ctx); err != nil {
-		return nil, nil, err
-	}
-	if ops, err = w.decide(ctx); err != nil {
-		release()
-		return nil, nil, err
-	}
-	return ops, release, nil
 }
 
 // Touch records one use of each memory, and returns how many of them exist.
