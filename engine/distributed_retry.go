@@ -175,10 +175,10 @@ func (w *distributedWrite) narrowByOrdinary(layout layoutRecords, ops []api.Oper
 }
 
 // leftPrepared returns the points for which no replaced shard has applied its part of prepared
-// operations. keyOf returns the idempotency key of a part. That key depends on the points of the
-// part, and these on what the layout before has left. So it reads one layout after the other.
+// operations. Shards record their parts under key. Which shards had a part depends on what the
+// layout before has left. So it reads one layout after the other.
 func (w *distributedWrite) leftPrepared(ctx context.Context, ops []api.Operation,
-	keyOf func(part []api.Operation) string) (left reshard.Portion, err error) {
+	key string) (left reshard.Portion, err error) {
 	for layoutIndex, layout := range w.collection.EarlierLayouts() {
 		recordsNoParts := layout.Ordinary && len(layout.Shards) == 1
 		if w.expired(layout) || recordsNoParts {
@@ -191,7 +191,7 @@ func (w *distributedWrite) leftPrepared(ctx context.Context, ops []api.Operation
 		for shardIndex, part := range parts {
 			if len(part) > 0 {
 				asked = append(asked, shardIndex)
-				locations = append(locations, w.locate(layoutIndex, shardIndex, keyOf(part)))
+				locations = append(locations, w.locate(layoutIndex, shardIndex, key))
 			}
 		}
 		records, err := w.readRecords(ctx, locations)

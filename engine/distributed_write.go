@@ -304,28 +304,30 @@ func (w *distributedWrite) apply(ctx context.Context, op *api.Operation, key str
 }
 
 // applyPrepared sends each shard its part of prepared operations, which all name their points. It
-// returns how many points they have deleted. keyOf returns the idempotency key of a part; nil: the
-// parts have none.
-func (w *distributedWrite) applyPrepared(ctx context.Context, ops []api.Operation,
-	keyOf func(part []api.Operation) string) (int, error) {
+// returns how many points they have deleted. The shards record their parts under an idempotency
+// key, unless it is empty.
+func (w *distributedWrite) applyPrepared(ctx context.Context, ops []api.Operation, key string) (int, error) {
 	var deleted atomic.Int64
 	err := w.each(ctx, nil, func(of reshard.Portion) (func(int) error, error) {
 		left := within(of, ops)
-		if keyOf != nil { // an earlier attempt may have reached shards that were replaced since
-			unapplied, err := w.leftPrepared(ctx, ops, keyOf)
+		if key != "" { // an earlier attempt may have reached shards that were replaced since
+			unapplied, err := w.leftPrepared(ctx, ops, key)
 			if err != nil {
 				return nil, err
 			}
 			left = within(unapplied, left)
 		}
+
 		parts := w.collection.Divided(left)
 		return func(shardIndex int) error {
-			p := PreparedWrite{Operations: parts[shardIndex]}
-			if len(p.Operations) == 0 {
+			if len(parts[shardIndex]) == 0 {
 				return nil
 			}
-			if keyOf != nil {
-				p.Key, p.Fingerprint = keyOf(p.Operations), w.fingerprint
+
+			p := PreparedWrite{Operations: parts[shardIndex]}
+			if key != "" {
+				p.Key = key
+				p.Fingerprint = w.fingerprint
 			}
 			n, err := w.sendPrepared(ctx, shardIndex, p)
 			deleted.Add(int64(n))
@@ -361,15 +363,27 @@ func partsOf(m *catalog.ShardMap, op *api.Operation, of reshard.Portion) [][]api
 	return parts
 }
 
+// FitsOneCommand implements memories.Writer. The result always needs a command of its own.
+func (w *distributedWrite) FitsOneCommand(int) bool { return false }
+
 // Commit implements memories.Writer.
 func (w *distributedWrite) Commit(ctx context.Context, c memories.Changes) (deleted int, err error) {
-	for _, step := range c.Steps {
-		n, err := w.applyPrepared(ctx, step, c.PartKeys(w.key))
+	for i, step := range c.Steps {
+		if len(step) == 0 {
+			continue
+		}
+
+		key := ""
+		if w.key != "" {
+			key = partKey(i, w.key)
+		}
+		n, err := w.applyPrepared(ctx, step, key)
 		deleted += n
 		if err != nil {
 			return deleted, err
 		}
 	}
+
 	w.result = c.Result
 	return deleted, w.note(ctx)
 }

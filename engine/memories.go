@@ -117,29 +117,45 @@ func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.Me
 // all memories are written. The results are in the order of the memories.
 //
 // If the collection has one shard, everything is one command unless it is too large. Otherwise no
-// memory is marked as superseded before its successor is durable.
+// memory is marked as superseded before its successor is durable, and a repetition with the same
+// idempotency key completes what the first attempt has decided.
 func (co *Coordinator) StoreMemories(ctx context.Context, name string, all []api.Memory,
 	dedup *api.MemoryDedup, o api.WriteOptions) (_ []api.MemoryResult, err error) {
 	defer func(began time.Time) { co.wrote(began, err) }(time.Now())
 	return attempt(ctx, co, name, func(col *catalog.Collection) ([]api.MemoryResult, error) {
-		w, upsert, err := co.memories.NewWrite(col, all, dedup, o.IdempotencyKey)
-		if err != nil {
-			return nil, err
-		}
-		to := co.fanout.writeTo(col, writeRequest{key: o.IdempotencyKey, fingerprint: w.Fingerprint})
-		if refusal := co.embedMemories(ctx, w, upsert); refusal != nil { // see acceptWrite
-			done, err := w.Stored(ctx, to)
-			return w.Results, firstOutcome(refusal, done, err)
-		}
-		err = w.Store(ctx, to)
-		if col.Width() == 1 && !slices.ContainsFunc(all, func(m api.Memory) bool { return m.Vector != nil }) {
-			err = withNewModel(err) // no other shard can have stored some of them
-		}
-		if err != nil {
-			return nil, err
-		}
-		return w.Results, nil
+		return co.storeMemories(ctx, col, all, dedup, o.IdempotencyKey)
 	})
+}
+
+// storeMemories is one attempt of StoreMemories.
+func (co *Coordinator) storeMemories(ctx context.Context, col *catalog.Collection, all []api.Memory,
+	dedup *api.MemoryDedup, key string) ([]api.MemoryResult, error) {
+	w, upsert, err := co.memories.NewWrite(col, all, dedup, key)
+	if err != nil {
+		return nil, err
+	}
+	writers := func(key string, fingerprint uint64) memories.Writer {
+		return co.fanout.writeTo(col, writeRequest{key: key, fingerprint: fingerprint})
+	}
+
+	if refusal := co.embedMemories(ctx, w, upsert); refusal != nil { // see acceptWrite
+		done, err := w.Completed(ctx, writers)
+		return w.Results, firstOutcome(refusal, done, err)
+	}
+
+	err = w.Store(ctx, writers)
+
+	// After a switch of the model, texts can be embedded again. With several shards, some of them may
+	// have stored their memories already, and only a key keeps these from being written twice.
+	hasVectors := slices.ContainsFunc(all, func(m api.Memory) bool { return m.Vector != nil })
+	mayBeginAgain := col.Width() == 1 || key != ""
+	if mayBeginAgain && !hasVectors {
+		err = withNewModel(err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return w.Results, nil
 }
 
 // prepareMemories is StoreMemories for a completed task, see memories.Write.Prepare. It also
@@ -148,12 +164,13 @@ func (co *Coordinator) StoreMemories(ctx context.Context, name string, all []api
 func (co *Coordinator) prepareMemories(ctx context.Context, col *catalog.Collection, all []api.Memory,
 	dedup *api.MemoryDedup) (ops []api.Operation, results []api.MemoryResult, release func(), err error) {
 	w, upsert, err := co.memories.NewWrite(col, all, dedup, "")
-	if err == nil {
-		err = co.embedMemories(ctx, w, upsert)
-	}
 	if err != nil {
 		return nil, nil, nil, err
 	}
+	if err := co.embedMemories(ctx, w, upsert); err != nil {
+		return nil, nil, nil, err
+	}
+
 	ops, release, err = w.Prepare(ctx)
 	return ops, w.Results, release, err
 }
@@ -164,14 +181,17 @@ func (co *Coordinator) embedMemories(ctx context.Context, w *memories.Write, ups
 	if err := w.ChooseModels(upsert.Points); err != nil {
 		return err
 	}
+
 	col := w.Collection
-	ctx, ops := admission.KeepPlace(ctx), []api.Operation{upsert}
+	ctx = admission.KeepPlace(ctx)
+	ops := []api.Operation{upsert}
 	if err := co.prepareUpsert(ctx, col, ops); err != nil {
 		return err
 	}
 	if err := w.EmbedPassages(ctx); err != nil {
 		return err
 	}
+
 	if err := co.indexMemories(ctx, col); err != nil {
 		return err
 	}

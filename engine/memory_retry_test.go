@@ -1,14 +1,19 @@
 package engine
 
 import (
+	"context"
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -28,25 +33,41 @@ const validDay = api.Datetime(24 * time.Hour / time.Microsecond)
 
 // randomWrite returns a write that repeats, restates and corrects the three memories of a user.
 func randomWrite(rng *rand.Rand, user uint64) *keyedWrite {
-	w := &keyedWrite{user: fmt.Sprint(user), dedup: []*api.MemoryDedup{nil, skip, refreshes, supersede, link}[rng.IntN(5)]}
+	dedups := []*api.MemoryDedup{nil, skip, refreshes, supersede, link}
+	w := &keyedWrite{user: fmt.Sprint(user), dedup: dedups[rng.IntN(len(dedups))]}
 	draw := func() api.Memory {
 		m := w.memory([]string{"tea", "tea too", "rain"}[rng.IntN(3)])
-		if m.Pinned = rng.IntN(6) == 0; !m.Pinned {
+		m.Pinned = rng.IntN(6) == 0
+		if !m.Pinned {
 			m.TTL = 1e9 * rng.Int64N(3)
 		}
 		m.ValidTo = []api.Datetime{0, 0, validDay, 3 * validDay}[rng.IntN(4)]
 		return m
 	}
+
 	for i := range uint64(3) {
-		w.old = append(w.old, draw())
-		w.old[i].ID = new(api.NumberID(3*user + i))
+		m := draw()
+		m.ID = new(api.NumberID(10*user + i))
+		w.old = append(w.old, m)
 	}
-	for range 1 + rng.IntN(5) {
-		w.new = append(w.new, draw())
+
+	chosenInTwo := rng.IntN(3) // the client chooses no id, some, or all
+	for i := range 1 + rng.Uint64N(5) {
+		m := draw()
+		if rng.IntN(2) < chosenInTwo {
+			m.ID = new(api.NumberID(10*user + 3 + i))
+		}
+		w.new = append(w.new, m)
 	}
+
 	if rng.IntN(2) == 0 && w.dedup != supersede { // which might have superseded that memory already
 		m := &w.new[rng.IntN(len(w.new))]
-		m.Supersedes, m.ValidFrom, m.ValidTo = w.old[rng.IntN(3)].ID, []api.Datetime{0, 1, 2 * validDay}[rng.IntN(3)], 0
+		m.Supersedes = w.old[rng.IntN(3)].ID
+		m.ValidFrom = []api.Datetime{0, 1, 2 * validDay}[rng.IntN(3)]
+		m.ValidTo = 0
+	}
+	if rng.IntN(4) == 0 { // it also stores an old memory again
+		w.new = slices.Insert(w.new, rng.IntN(len(w.new)+1), w.old[rng.IntN(3)])
 	}
 	return w
 }
@@ -65,18 +86,27 @@ func (w *keyedWrite) complete(t *testing.T, co *Coordinator) string {
 	t.Helper()
 	results, err := w.send(t, co)
 	testutil.Must(t, err)
-	var lines []string
-	for _, r := range results {
-		lines = append(lines, fmt.Sprintln(r.ID, r.Outcome, r.Superseded, r.LinkedTo))
-	}
+	encoded, err := json.Marshal(results)
+	testutil.Must(t, err)
+
+	return string(encoded) + "\n" + w.memories(t, co)
+}
+
+// memories describes all memories of the write's user.
+func (w *keyedWrite) memories(t *testing.T, co *Coordinator) string {
+	t.Helper()
 	page, err := co.Scroll(t.Context(), "c", api.ScrollRequest{Limit: 100, Select: api.Selection{Payload: true},
 		Filter: &api.Filter{Must: []api.Condition{api.Equals("scope.user_id", w.user)}}})
 	testutil.Must(t, err)
+
+	var lines []string
 	for _, p := range page.Points {
-		m, err := api.ParseMemory(p.Payload)
-		testutil.Must(t, err)
-		lines = append(lines, fmt.Sprintln(p.ID, m.Text, m.Uses, m.Pinned, p.Expires != 0, m.ValidTo,
-			m.Supersedes, m.SupersededBy, m.LinkedTo))
+		var fields map[string]any // prints with sorted keys
+		testutil.Must(t, json.Unmarshal(p.Payload, &fields))
+		lines = append(lines, fmt.Sprintln(p.ID, p.Expires, fields))
+		if strings.Contains(string(p.Payload), `"_`) {
+			t.Errorf("memory %s has an internal key: %s", p.ID, p.Payload)
+		}
 	}
 	return strings.Join(lines, "")
 }
@@ -85,11 +115,16 @@ func (w *keyedWrite) complete(t *testing.T, co *Coordinator) string {
 // after a reshard. In the end, they must have the effects and results of a single attempt.
 func TestRepeatedMemoriesLikeSingleAttempt(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(4) {
+	for seed := range uint64(6) {
 		rng := rand.New(rand.NewPCG(seed, 1))
+		commandBytes := 0
+		if seed >= 4 { // even the part of one shard needs several commands
+			commandBytes = 600
+		}
 		_, calm := unspread(t, 1, 0)
-		c, co := unspread(t, 1+int(seed%4), 0)
+		c, co := unspread(t, 1+int(seed%4), commandBytes)
 		log := hook(c.base.db, never, nil)
+
 		var writes []*keyedWrite
 		for user := range uint64(30) {
 			w := randomWrite(rng, user)
@@ -97,10 +132,11 @@ func TestRepeatedMemoriesLikeSingleAttempt(t *testing.T) {
 			w.prepare(t, co)
 			writes = append(writes, w)
 		}
+
 		for round := range 2 {
 			for _, w := range writes {
 				var left atomic.Int64
-				left.Store(rng.Int64N(6))
+				left.Store(rng.Int64N(8))
 				log.set(int(left.Load()), func() error { return errDead })
 				useShards(co, failingShards{c, &left})
 				if _, err := w.send(t, co); err != nil && api.KindOf(err) != api.KindOf(errDead) {
@@ -111,8 +147,11 @@ func TestRepeatedMemoriesLikeSingleAttempt(t *testing.T) {
 			useShards(co, c)
 			c.reshard(1+(int(seed)+round)%4, func() {})
 		}
+
 		for _, w := range writes {
-			if got, want := w.complete(t, co), w.complete(t, calm); got != want {
+			got := w.complete(t, co)
+			want := w.complete(t, calm)
+			if got != want {
 				t.Errorf("seed %d, user %s, dedup %v:\n%swant\n%s", seed, w.user, w.dedup, got, want)
 			}
 		}
@@ -133,7 +172,7 @@ func TestWriteSeesItsOwnMarks(t *testing.T) {
 		_, calm := unspread(t, 1, 0)
 		w.prepare(t, calm)
 		want := w.complete(t, calm)
-		for before := range 5 {
+		for before := range 7 {
 			for _, spread := range []bool{false, true} {
 				c, co := unspread(t, 3, 0)
 				log := hook(c.base.db, never, nil)
@@ -174,105 +213,310 @@ func TestWriteSeesItsOwnMarks(t *testing.T) {
 	})
 }
 
-// TestSupersededMemoryIsNoDuplicate: a correction that is stored already does not always mean that
-// the write has found the corrected memory as a duplicate before.
-func TestSupersededMemoryIsNoDuplicate(t *testing.T) {
+// interrupted is a collection in which a write with the idempotency key "k" has failed.
+type interrupted struct {
+	*memoryBench
+	memories []api.Memory
+	dedup    *api.MemoryDedup
+	planned  bool // the attempt has recorded its plan
+}
+
+func (b *interrupted) send() ([]api.MemoryResult, error) {
+	return b.engine.StoreMemories(b.t.Context(), "c", b.memories, b.dedup, api.WriteOptions{IdempotencyKey: "k"})
+}
+
+func (b *interrupted) repeat() []api.MemoryResult {
+	b.t.Helper()
+	results, err := b.send()
+	b.must(err)
+	return results
+}
+
+// record returns the idempotency record of the write, or nil.
+func (b *interrupted) record() []byte {
+	col := b.collection()
+	record, _, err := b.db.store.IdempotencyRecord(col.Shards[0].Group, commands.RecordKey(col.ID, "k"))
+	b.must(err)
+	return record.Result
+}
+
+// eachInterruption stores the old memories in three shards, and lets a write fail at each of its
+// commands in turn. A second later, it calls then.
+func eachInterruption(t *testing.T, old, memories []api.Memory, dedup *api.MemoryDedup, then func(b *interrupted)) {
+	t.Helper()
+	for applied := 0; ; applied++ {
+		b := &interrupted{memoryBench: newMemoryBench(t, api.Cosine, 3), memories: memories, dedup: dedup}
+		b.store(nil, old...)
+
+		b.db.log.Log = &cutLog{clockLog: b.log, left: applied}
+		if _, err := b.send(); err == nil {
+			return
+		}
+		b.db.log.Log = b.log
+		b.log.now += 1000
+		b.planned = b.record() != nil
+
+		then(b)
+		if t.Failed() {
+			t.Fatalf("the first attempt had applied %d commands", applied)
+		}
+	}
+}
+
+// eachPlanned is eachInterruption for the attempts that have recorded their plan.
+func eachPlanned(t *testing.T, old, memories []api.Memory, dedup *api.MemoryDedup, then func(b *interrupted)) {
+	t.Helper()
+	calls := 0
+	eachInterruption(t, old, memories, dedup, func(b *interrupted) {
+		if b.planned {
+			calls++
+			then(b)
+		}
+	})
+	if calls == 0 {
+		t.Error("no interrupted attempt has recorded a plan")
+	}
+}
+
+// saying returns a list of memories.
+func saying(memories ...api.Memory) []api.Memory { return memories }
+
+func TestPlanTakesTheKey(t *testing.T) {
 	t.Parallel()
-	f := func(what string, correction *api.PointID, validTo api.Datetime) {
+	eachPlanned(t, saying(said(1, "Paris", 0)), saying(said(2, "Berlin", 1)), nil, func(b *interrupted) {
+		o := api.WriteOptions{IdempotencyKey: "k"}
+		_, otherMemories := b.engine.StoreMemories(t.Context(), "c", saying(said(3, "Rome", 0)), nil, o)
+		_, points := b.engine.Write(t.Context(), "c", []api.Operation{upsertOf(expiringPoint(4, 0))}, o)
+		for _, err := range []error{otherMemories, points} {
+			if api.KindOf(err) != api.KindUnprocessable {
+				t.Errorf("another request with the key: got %v, want a refusal", err)
+			}
+		}
+
+		b.repeat()
+		b.finds(api.MemoryQuery{}, 2)
+	})
+}
+
+func TestPlanHasNoPersonalData(t *testing.T) {
+	t.Parallel()
+	old := said(1, "secret", 0)
+	old.Scope.UserID = "secret"
+	old.Metadata = []byte(`{"secret":1}`)
+	correction := said(2, "another secret", 1)
+	correction.Scope = api.MemoryScope{}
+
+	eachPlanned(t, saying(old), saying(correction), nil, func(b *interrupted) {
+		if record := string(b.record()); strings.Contains(record, "secret") {
+			t.Errorf("the record is %q", record)
+		}
+	})
+}
+
+// TestRepetitionKeepsItsDecisions changes the memories between two attempts, so that the second one
+// would decide otherwise.
+func TestRepetitionKeepsItsDecisions(t *testing.T) {
+	t.Parallel()
+	f := func(between func(b *interrupted), current ...uint64) {
 		t.Helper()
-		c, co := unspread(t, 3, 0)
-		log := hook(c.base.db, never, nil)
-		w := &keyedWrite{user: "ada", dedup: refreshes}
-		paris, berlin := w.memory("Paris"), w.memory("Berlin")
-		ended, current := paris, paris
-		ended.ID, ended.ValidTo, current.ID = new(api.NumberID(1)), validTo, new(api.NumberID(2))
-		berlin.ID, berlin.Supersedes, berlin.ValidFrom = correction, ended.ID, 1
-		w.old, w.new = []api.Memory{ended, current}, []api.Memory{paris, berlin}
-		w.prepare(t, co)
-		if correction != nil {
-			w.old = w.new[1:]
-			w.prepare(t, co)
-		}
-		for before := range 5 {
-			log.set(before, func() error { return errDead })
-			if results, err := w.send(t, co); err == nil && results[0].ID != *current.ID {
-				t.Errorf("%s: %+v", what, results[0])
+		memories := saying(said(2, "Paris", 0), said(3, "tea", 0))
+		eachPlanned(t, saying(said(1, "Paris", 0)), memories, refreshes, func(b *interrupted) {
+			between(b)
+
+			results := b.repeat()
+			if results[0].ID != api.NumberID(1) || results[1].Outcome != api.MemoryCreated {
+				t.Errorf("got %+v, want 1 refreshed and 3 created", results)
 			}
-		}
+			b.finds(api.MemoryQuery{}, current...)
+		})
 	}
-	f("another request has stored the correction", new(api.NumberID(3)), 0)
-	f("the memory had ended before", nil, -1)
+	f(func(b *interrupted) { b.store(nil, said(4, "tea", 0)) }, 1, 3, 4)
+	f(func(b *interrupted) { b.store(nil, said(4, "Berlin", 1)) }, 3, 4)
+	f(func(b *interrupted) { b.forget(1, false) }, 3)
 }
 
-// TestRepeatedWriteKeepsTextWhoseDuplicateIsGone: the corrected memory does not last long enough to
-// replace the duplicate of the first attempt.
-func TestRepeatedWriteKeepsTextWhoseDuplicateIsGone(t *testing.T) {
+func TestRepetitionCountsOneUse(t *testing.T) {
 	t.Parallel()
-	for _, end := range []api.Datetime{-validDay, validDay} {
-		for before := range 4 {
-			c, co := unspread(t, 3, 0)
-			log := hook(c.base.db, never, nil)
-			w := &keyedWrite{user: "ada", dedup: skip}
-			paris, berlin := w.memory("Paris"), w.memory("Berlin")
-			corrected, gone := paris, paris
-			corrected.ID, corrected.ValidTo, gone.ID, gone.TTL = new(api.NumberID(1)), end, new(api.NumberID(2)), 1e9
-			berlin.Supersedes, berlin.ValidFrom = corrected.ID, 1
-			w.old, w.new = []api.Memory{corrected, gone}, []api.Memory{paris, berlin}
-			w.prepare(t, co)
-			log.set(before, func() error { return errDead })
-			if _, err := w.send(t, co); err == nil {
-				continue
-			}
-			testutil.Must(t, testutil.ErrOf(co.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: []api.PointID{*gone.ID}})))
-			if results, err := w.send(t, co); err != nil || results[0].Outcome != api.MemoryCreated {
-				t.Errorf("end %s, after %d commands: %+v, %v", end, before, results, err)
-			}
-			history, err := co.MemoryHistory(t.Context(), "c", *corrected.ID)
-			testutil.Must(t, err)
-			if old := string(history[1].Payload); strings.Contains(old, `"_`) {
-				t.Errorf("a client sees an internal key: %s", old)
+	eachInterruption(t, saying(said(1, "Paris", 0)), saying(said(0, "Paris", 0)), refreshes, func(b *interrupted) {
+		b.must(testutil.ErrOf(b.engine.TouchMemories(t.Context(), "c", []api.PointID{api.NumberID(1)})))
+
+		b.repeat()
+		m := b.memory(api.NumberID(1))
+		if m.Uses != 2 || m.LastUsed != api.Datetime(b.log.now*1000) {
+			t.Errorf("got %d uses, the last at %s; want 2, the last now", m.Uses, m.LastUsed)
+		}
+	})
+}
+
+// TestLargeWriteCountsOneUse interrupts the marks of one shard, which need several commands.
+func TestLargeWriteCountsOneUse(t *testing.T) {
+	t.Parallel()
+	for applied := range 7 {
+		b := &interrupted{memoryBench: newMemoryBench(t, api.Cosine, 1), dedup: refreshes}
+		for id := range uint64(6) {
+			text := fmt.Sprint("text ", id)
+			b.store(nil, said(1+id, text, 0))
+			b.memories = append(b.memories, said(0, text, 0))
+		}
+
+		b.db.process.CommandBytes = 300
+		b.db.log.Log = &cutLog{clockLog: b.log, left: applied}
+		if _, err := b.send(); err == nil && applied < 3 {
+			t.Fatalf("the write needs only %d commands", applied)
+		}
+		b.db.log.Log = b.log
+		b.log.now += 1000
+
+		for _, r := range b.repeat() {
+			if uses := b.memory(r.ID).Uses; uses != 1 {
+				t.Errorf("after %d commands: memory %s has %d uses, want 1", applied, r.ID, uses)
 			}
 		}
 	}
 }
 
-// TestRepeatedWriteIgnoresMemoryThatWasNotCurrent: the first attempt has not chosen the corrected
-// memory, and its payload has changed before that attempt or after it.
-func TestRepeatedWriteIgnoresMemoryThatWasNotCurrent(t *testing.T) {
+// TestRepetitionLosesNoText repeats a write when the duplicate of its text would have expired.
+func TestRepetitionLosesNoText(t *testing.T) {
 	t.Parallel()
-	for _, planned := range []bool{true, false} {
-		for before := range 4 {
-			c, co := unspread(t, 3, 0)
-			log := hook(c.base.db, never, nil)
-			w := &keyedWrite{user: "ada", dedup: skip}
-			paris, berlin := w.memory("Paris"), w.memory("Berlin")
-			corrected, other := paris, paris
-			corrected.ID, corrected.ValidTo, other.ID, other.TTL = new(api.NumberID(1)), -validDay, new(api.NumberID(2)), 1e9
-			if planned {
-				corrected.ValidTo = 3 * validDay
+	brief := said(1, "Paris", 0)
+	brief.TTL = 500
+
+	eachInterruption(t, saying(brief), saying(said(2, "Paris", 0)), skip, func(b *interrupted) {
+		b.finds(api.MemoryQuery{}, b.repeat()[0].ID.Number())
+	})
+}
+
+// TestRepetitionYieldsToLaterCorrection corrects a memory that an interrupted write was about to
+// supersede. If the write has superseded it already, the test corrects the last successor.
+func TestRepetitionYieldsToLaterCorrection(t *testing.T) {
+	t.Parallel()
+	f := func(dedup *api.MemoryDedup, memories ...api.Memory) {
+		t.Helper()
+		eachPlanned(t, saying(said(1, "Paris", 0)), memories, dedup, func(b *interrupted) {
+			if b.memory(api.NumberID(1)).SupersededBy == nil {
+				b.store(nil, said(9, "Rome", 1))
+			} else {
+				b.store(nil, said(9, "Rome", memories[len(memories)-1].ID.Number()))
 			}
-			paris.Pinned, paris.ValidTo = true, validDay
-			berlin.Supersedes, berlin.ValidFrom = corrected.ID, 4*validDay
-			w.old, w.new = []api.Memory{corrected, other}, []api.Memory{paris, berlin}
-			w.prepare(t, co)
-			if planned { // an earlier correction that was then deleted
-				rome := w.memory("Rome")
-				rome.Supersedes, rome.ValidFrom = corrected.ID, 2*validDay
-				results, err := (&keyedWrite{user: "plan", dedup: skip, new: []api.Memory{rome}}).send(t, co)
-				testutil.Must(t, err)
-				testutil.Must(t, testutil.ErrOf(co.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: []api.PointID{results[0].ID}})))
-			}
-			log.set(before, func() error { return errDead })
-			if _, err := w.send(t, co); err == nil {
-				continue
-			}
-			if !planned { // the client stores it again
-				w.old = w.old[:1]
-				w.prepare(t, co)
-			}
-			if results, err := w.send(t, co); err != nil || results[0].ID != *other.ID {
-				t.Errorf("planned: %t, after %d commands: %+v, %v", planned, before, results, err)
-			}
-		}
+
+			b.repeat()
+			b.finds(api.MemoryQuery{}, 9)
+		})
 	}
+	f(nil, said(2, "Berlin", 1))
+	f(supersede, said(2, "Paris", 0))
+	f(supersede, said(2, "Paris", 0), said(3, "Paris too", 0))
+}
+
+// TestRepetitionAfterForgetting forgets the memory that an interrupted write supersedes, and gives
+// its id to an unrelated one.
+func TestRepetitionAfterForgetting(t *testing.T) {
+	t.Parallel()
+	f := func(dedup *api.MemoryDedup, m api.Memory) {
+		t.Helper()
+		eachPlanned(t, saying(said(1, "Paris", 0)), saying(m), dedup, func(b *interrupted) {
+			history, err := b.engine.MemoryHistory(t.Context(), "c", *m.ID)
+			b.must(err)
+			cannotInherit := m.Supersedes != nil && len(history) == 0
+			b.forget(1, false)
+			b.store(nil, aMemory(1, "other", 1, 0))
+
+			_, err = b.send()
+			if cannotInherit {
+				if api.KindOf(err) != api.KindUnprocessable {
+					t.Errorf("got %v, want a refusal", err)
+				}
+				b.finds(api.MemoryQuery{}, 1)
+				return
+			}
+			b.must(err)
+			b.finds(api.MemoryQuery{}, 1, 2)
+			b.finds(api.MemoryQuery{Scope: api.MemoryScope{UserID: "u"}}, 2)
+		})
+	}
+	f(supersede, said(2, "Paris", 0))
+
+	withoutScope := said(2, "Berlin", 1)
+	withoutScope.Scope = api.MemoryScope{}
+	f(nil, withoutScope)
+}
+
+// TestKeyOfExpiredPlan uses a key again while the records of its last steps still exist.
+func TestKeyOfExpiredPlan(t *testing.T) {
+	t.Parallel()
+	lifetime := commands.RecordLifetime.Milliseconds()
+	eachPlanned(t, saying(said(1, "Paris", 0)), saying(said(2, "Berlin", 1)), nil, func(b *interrupted) {
+		b.log.now += lifetime / 2
+		b.repeat()
+		b.log.now += lifetime / 2
+		for id := range uint64(8) { // a shard removes expired records when it is written
+			b.store(nil, aMemory(10+id, "other", 1, 0))
+		}
+
+		b.memories = saying(said(3, "Rome", 2))
+		b.repeat()
+		b.finds(api.MemoryQuery{Scope: api.MemoryScope{UserID: "u"}}, 3)
+	})
+}
+
+// overtakenLog calls a function before it passes a command on.
+type overtakenLog struct {
+	*clockLog
+	overtake func()
+}
+
+func (l *overtakenLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
+	l.overtake()
+	return l.clockLog.Propose(ctx, group, command)
+}
+
+// TestOverlappingAttempts lets a second attempt record its plan while the plan of the first one is
+// on its way to the log. The first must then follow that plan, which has a later time.
+func TestOverlappingAttempts(t *testing.T) {
+	t.Parallel()
+	b := &interrupted{memoryBench: newMemoryBench(t, api.Cosine, 3)}
+	b.store(nil, aMemory(1, "other", 1, 0)) // creates the payload indexes
+	b.memories = saying(said(0, "tea", 0))  // needs no lock
+
+	b.db.log.Log = &overtakenLog{b.log, func() {
+		b.log.now += 1000
+		b.db.log.Log = &cutLog{clockLog: b.log, left: 1}
+		if _, err := b.send(); err == nil {
+			t.Error("the second attempt was not interrupted")
+		}
+		b.db.log.Log = b.log
+	}}
+
+	created := b.memory(b.repeat()[0].ID).Created
+	if want := api.Datetime(b.log.now * 1000); created != want {
+		t.Errorf("the memory was created at %s, want %s", created, want)
+	}
+}
+
+func TestSmallWriteIsOneCommand(t *testing.T) {
+	t.Parallel()
+	b := &interrupted{memoryBench: newMemoryBench(t, api.Cosine, 1), dedup: refreshes}
+	b.store(nil, said(1, "Paris", 0), said(2, "tea", 0))
+	b.memories = saying(said(0, "tea", 0), said(0, "Berlin", 1))
+
+	b.db.log.Log = &cutLog{clockLog: b.log, left: 1}
+	b.repeat()
+}
+
+// TestMemoryWithOriginalEnd reads a corrected memory that has the payload key _original_valid_to.
+func TestMemoryWithOriginalEnd(t *testing.T) {
+	t.Parallel()
+	b := newMemoryBench(t, api.Cosine, 1)
+	b.store(nil, said(1, "Paris", 0))
+	b.store(nil, said(2, "Berlin", 1))
+	set := api.Operation{Kind: api.OpSetPayload, IDs: []api.PointID{api.NumberID(1)},
+		Payload: []byte(`{"_original_valid_to":"2999-01-01T00:00:00Z"}`)}
+	b.must(testutil.ErrOf(b.engine.Write(t.Context(), "c", []api.Operation{set}, api.WriteOptions{})))
+
+	history, err := b.engine.MemoryHistory(t.Context(), "c", api.NumberID(2))
+	b.must(err)
+	if old := string(history[1].Payload); strings.Contains(old, `"_`) {
+		t.Errorf("a client sees an internal key: %s", old)
+	}
+	b.finds(api.MemoryQuery{}, 2)
 }

@@ -42,8 +42,8 @@ type proposal struct {
 	// recorders are the shards that record the idempotency key. Each of them gets the last command
 	// of the write, even if the command changes nothing there.
 	recorders []*shard.Shard
-	// partKey, if not nil, returns the key under which a shard records its part of an earlier step.
-	partKey func(part []api.Operation) string
+	// partKey, if not empty, is the key under which a shard records its part of the present step.
+	partKey string
 	// result, if not nil, is recorded with the key.
 	result []byte
 
@@ -224,7 +224,7 @@ func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) 
 		p.begun = true
 	case finished && last && p.key != "":
 		p.begun = false // the idempotency records tell a repetition what is left
-	case finished && p.partKey == nil: // a repetition would skip a part that has a key
+	case finished && p.partKey == "": // a repetition would skip a part that has a key
 		p.begun = true
 	}
 
@@ -301,8 +301,8 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 
 		endsPart := len(tail) == 0
 		command := p.command(s, head, last && endsPart)
-		if endsPart && !last && p.partKey != nil {
-			command.RecordKey = commands.RecordKey(p.collection.ID, p.partKey(part))
+		if endsPart && !last && p.partKey != "" {
+			command.RecordKey = commands.RecordKey(p.collection.ID, p.partKey)
 			command.Fingerprint = p.fingerprint
 		}
 		index, result, err := p.write(ctx, s, command.Append)
@@ -619,19 +619,29 @@ func (p *proposal) RecordedResult(ctx context.Context) (result []byte, done bool
 	return p.repeatedResult, done, err
 }
 
+// commandGrowthMax is a generous estimate of how many bytes Apply reads and writes for one byte of
+// a point. Most of them are the postings of payload indexes.
+const commandGrowthMax = 64
+
+// FitsOneCommand implements memories.Writer.
+func (p *proposal) FitsOneCommand(bytes int) bool {
+	return len(p.collection.Shards) == 1 && bytes <= p.db.process.CommandBytes/commandGrowthMax
+}
+
 // Commit implements memories.Writer. With an idempotency key, it must follow RecordedResult.
 func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int, err error) {
 	p.result = c.Result
 	steps := append(slices.Clip(c.Steps), nil) // the last one only records the key
 	if len(p.collection.Shards) == 1 {
 		steps = [][]api.Operation{slices.Concat(c.Steps...)}
-	} else {
-		p.partKey = c.PartKeys(p.key)
 	}
 	for i, step := range steps {
 		last := i == len(steps)-1
 		if len(step) == 0 && (!last || p.key == "") {
 			continue
+		}
+		if p.key != "" && len(p.collection.Shards) > 1 {
+			p.partKey = partKey(i, p.key)
 		}
 		if p.db.untrusted { // a ledger refuses a command that needs too many tests
 			p.itemsMax = testedPerCommand(mostTests(step))

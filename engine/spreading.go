@@ -157,7 +157,7 @@ func (f *fanout) resume(ctx context.Context, col *catalog.Collection, r remainde
 	if r.prepared {
 		for i := 0; i < len(r.ops) && err == nil; i++ {
 			var n int
-			n, err = w.applyPrepared(ctx, r.ops[i:i+1], nil)
+			n, err = w.applyPrepared(ctx, r.ops[i:i+1], "")
 			deleted += n
 		}
 	} else if _, err = w.Run(ctx, r.ops); err == nil {

@@ -179,7 +179,7 @@ func CollectEntries(ctx context.Context) (_ context.Context, noted func() []uint
 	return context.WithValue(ctx, entriesKey{}, e), func() []uint64 {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		return slices.Sorted(slices.Values(e.indexes))
+		return slices.Compact(slices.Sorted(slices.Values(e.indexes)))
 	}
 }
 

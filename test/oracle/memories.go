@@ -132,12 +132,16 @@ func (m *Model) StoreMemories(_ context.Context, name string, memories []api.Mem
 }
 
 // corrected returns a copy of m. Fields that are missing in m are copied from the memory that m
-// supersedes.
+// supersedes, or from m as it is stored already.
 func (c *collection) corrected(m api.Memory) api.Memory {
 	old := c.corrects(&m)
 	if old == nil {
 		return m
 	}
+	if own := c.memory(m.ID); own != nil && refersTo(own.Supersedes, old.id) {
+		old = own
+	}
+
 	if m.Scope == (api.MemoryScope{}) {
 		m.Scope = old.Scope
 	}

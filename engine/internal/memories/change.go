@@ -19,8 +19,12 @@ type Writer interface {
 	// RecordedResult returns the Result of an earlier attempt with the same idempotency key. done is
 	// false if there is none.
 	RecordedResult(ctx context.Context) (result []byte, done bool, err error)
-	// Commit applies the changes, and returns how many points they have deleted.
+	// Commit applies the changes, and returns how many points they have deleted. With an idempotency
+	// key, it must follow RecordedResult.
 	Commit(ctx context.Context, c Changes) (deleted int, err error)
+	// FitsOneCommand reports whether Commit applies changes to so many bytes of points atomically,
+	// together with their Result.
+	FitsOneCommand(bytes int) bool
 	// DeleteMatching deletes the points that match a checked filter, and returns their number.
 	DeleteMatching(ctx context.Context, f *api.Filter) (deleted int, err error)
 }
@@ -29,22 +33,11 @@ type Writer interface {
 // are as the collection stores them.
 type Changes struct {
 	// Steps are applied in order. No shard begins a step before the previous one is durable in all
-	// shards, unless both are in one command.
+	// shards, unless both are in one command. With an idempotency key, a shard skips a step if it has
+	// applied the step at this position before.
 	Steps [][]api.Operation
 	// Result is recorded with the idempotency key, after all steps.
 	Result []byte
-	// Identify returns a hash of a shard's part of a step. A shard skips a part with the same hash
-	// if the request is repeated. It is needed only with an idempotency key.
-	Identify func(part []api.Operation) [16]byte
-}
-
-// PartKeys returns a function that gives each part of a step its own idempotency key, or nil if the
-// request has no key.
-func (c Changes) PartKeys(key string) func(part []api.Operation) string {
-	if key == "" {
-		return nil
-	}
-	return func(part []api.Operation) string { return fmt.Sprintf("%x %s", c.Identify(part), key) }
 }
 
 // Touch records one use of each memory, and returns how many of them exist.

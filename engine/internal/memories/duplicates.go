@@ -11,80 +11,70 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
+// This file finds the stored duplicates of new memories. It compares them with all current memories
+// of their scope, because an approximate search could miss one.
+
 type duplicate = query.Duplicate
 
 func mostSimilarFirst(a, b duplicate) int {
 	return cmp.Or(cmp.Compare(b.Similarity, a.Similarity), a.ID.Compare(b.ID))
 }
 
-// alike reports whether dedup treats a memory of the write and another memory of the same scope as
-// duplicates.
-func (w *Write) alike(item *memoryItem, similarity float64, other *api.Memory) bool {
-	if w.dedup.Action.BySimilarity() {
-		return w.similar(similarity) && (w.dedup.Action == api.DedupLink || api.Restates(item.memory.Text, other.Text))
+// similarityTolerance is how far a similarity may be below the threshold. Floats are rounded, so
+// the cosine of a vector with itself may be slightly less than 1.
+const similarityTolerance = 1e-6
+
+// isDuplicate reports whether dedup pairs a new memory with another one of the same scope.
+func (w *Write) isDuplicate(item *memoryItem, other *api.Memory, similarity float64) bool {
+	switch w.dedup.Action {
+	case api.DedupLink:
+		return w.reachesThreshold(similarity)
+	case api.DedupSupersede:
+		return w.reachesThreshold(similarity) && api.Restates(item.memory.Text, other.Text)
 	}
 	return api.SameText(item.memory.Text, other.Text) && other.Covers(&item.memory, w.now)
 }
 
-// skips reports whether a stored memory may take the place of a new one.
-func (w *Write) skips() bool { return w.dedup != nil && !w.dedup.Action.BySimilarity() }
-
-func (w *Write) similar(similarity float64) bool {
-	return similarity >= w.dedup.Threshold-similarGranted
+func (w *Write) reachesThreshold(similarity float64) bool {
+	return similarity >= w.dedup.Threshold-similarityTolerance
 }
 
-// compare finds the stored duplicates of each new memory.
-func (w *Write) compare(ctx context.Context) (err error) {
-	if w.corrected, err = w.correctedBefore(ctx); err != nil {
-		return err
+// findDuplicates sets the duplicates of each item, if the write has dedup.
+func (w *Write) findDuplicates(ctx context.Context) (err error) {
+	if w.dedup == nil {
+		return nil
 	}
+
 	for i := range w.items {
 		item := &w.items[i]
-		if item.near, err = w.of.reader.NewSearch(ctx, w.Collection, &api.Query{
-			Nearest: &api.Example{Vector: item.point.Vectors[0].Vector}, Using: item.memory.Using, Limit: 1}); err != nil {
+		nearest := api.Query{Nearest: &api.Example{Vector: item.point.Vectors[0].Vector}, Using: item.memory.Using, Limit: 1}
+		item.search, err = w.of.reader.NewSearch(ctx, w.Collection, &nearest)
+		if err != nil {
 			return err
 		}
 	}
+
 	if w.Collection.Distributed {
-		return w.compareRemote(ctx)
+		return w.findRemote(ctx)
 	}
-	return w.compareLocal(ctx)
+	return w.findLocal(ctx, nil)
 }
 
-// correctedBefore returns the memories that an earlier attempt of the write has corrected. That
-// attempt may have skipped a new memory as a duplicate of one of them. If this attempt did not, the
-// corrected text would be current again. So they are compared as they were before their marks.
-func (w *Write) correctedBefore(ctx context.Context) (ids []api.PointID, err error) {
+// findRemote lets each shard of a distributed collection find its duplicates.
+func (w *Write) findRemote(ctx context.Context) error {
+	request := query.DuplicatesRequest{Action: w.dedup.Action, Threshold: w.dedup.Threshold, Now: w.now,
+		Among: w.Collection.Own()}
 	for i := range w.items {
 		item := &w.items[i]
-		if !item.repeated() || item.memory.Supersedes == nil || !w.skips() {
-			continue
-		}
-		old, err := w.storedMemory(ctx, *item.memory.Supersedes)
-		if err != nil {
-			return nil, err
-		}
-		// If no end was kept and the memory ends where its successor begins, it had no end before.
-		if old != nil && refersTo(old.SupersededBy, item.point.ID) && (old.keptEnd || old.ValidTo == item.before.ValidFrom) {
-			ids = append(ids, *item.memory.Supersedes)
-		}
+		m := &item.memory
+		request.Memories = append(request.Memories, query.NewMemory{ID: item.point.ID, Scope: m.Scope, Text: m.Text,
+			ValidFrom: m.ValidFrom, ValidTo: m.ValidTo, Using: m.Using, Vector: item.search.Vector})
 	}
-	return ids, nil
-}
 
-// compareRemote lets each shard of a distributed collection find its duplicates.
-func (w *Write) compareRemote(ctx context.Context) error {
-	r := query.DuplicatesRequest{Action: w.dedup.Action, Threshold: w.dedup.Threshold, Now: w.now,
-		Among: w.Collection.Own(), Corrected: w.corrected}
-	for i := range w.items {
-		item, m := &w.items[i], &w.items[i].memory
-		r.Memories = append(r.Memories, query.NewMemory{ID: item.point.ID, Scope: m.Scope, Text: m.Text,
-			ValidFrom: m.ValidFrom, ValidTo: m.ValidTo, Using: m.Using, Vector: item.near.Vector})
-	}
 	shards := w.of.reader.Of(w.Collection)
-	found, err := query.Ask(shards, func(shardIndex int, _ query.Shard) (found [][]duplicate, err error) {
+	byShard, err := query.Ask(shards, func(shardIndex int, _ query.Shard) (found [][]duplicate, err error) {
 		err = shards.AskDistributed(ctx, shardIndex, func(db query.ShardClient) (err error) {
-			found, err = db.Duplicates(ctx, w.Collection.NameForShards(), r)
+			found, err = db.Duplicates(ctx, w.Collection.NameForShards(), request)
 			return err
 		})
 		return found, err
@@ -92,35 +82,43 @@ func (w *Write) compareRemote(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for i := range w.items {
-		for _, ofShard := range found {
-			w.items[i].duplicates = append(w.items[i].duplicates, ofShard[i]...)
+		item := &w.items[i]
+		for _, found := range byShard {
+			item.duplicates = append(item.duplicates, found[i]...)
 		}
-		w.items[i].sortDuplicates()
+		slices.SortFunc(item.duplicates, mostSimilarFirst)
 	}
 	return nil
 }
 
-// Duplicates answers the request of compareRemote in the DB of a shard.
+// Duplicates answers the request of findRemote in the DB of a shard.
 func (m *Memories) Duplicates(ctx context.Context, name string, r query.DuplicatesRequest) ([][]query.Duplicate, error) {
 	col, err := m.reader.Catalog.Resolve(name)
 	if err != nil {
 		return nil, err
 	}
-	w := &Write{of: m, Collection: col, dedup: &api.MemoryDedup{Action: r.Action, Threshold: r.Threshold}, now: r.Now,
-		among: r.Among, corrected: r.Corrected}
-	for _, n := range r.Memories {
-		near, err := m.reader.NewSearch(ctx, col, &api.Query{Nearest: &api.Example{Vector: n.Vector}, Using: n.Using,
-			Limit: 1, Shard: &api.ShardQuery{}})
+
+	// This Write has only the fields that findLocal reads.
+	w := &Write{of: m, Collection: col, now: r.Now, positions: map[api.PointID]int{},
+		dedup: &api.MemoryDedup{Action: r.Action, Threshold: r.Threshold}}
+	for i, n := range r.Memories {
+		nearest := api.Query{Nearest: &api.Example{Vector: n.Vector}, Using: n.Using, Limit: 1, Shard: &api.ShardQuery{}}
+		search, err := m.reader.NewSearch(ctx, col, &nearest)
 		if err != nil {
 			return nil, err
 		}
-		w.items = append(w.items, memoryItem{point: api.Point{ID: n.ID}, near: near,
-			memory: api.Memory{Scope: n.Scope, Text: n.Text, ValidFrom: n.ValidFrom, ValidTo: n.ValidTo, Using: n.Using}})
+
+		memory := api.Memory{Scope: n.Scope, Text: n.Text, ValidFrom: n.ValidFrom, ValidTo: n.ValidTo, Using: n.Using}
+		w.items = append(w.items, memoryItem{memory: memory, search: search})
+		w.positions[n.ID] = i
 	}
-	if err := w.compareLocal(ctx); err != nil {
+
+	if err := w.findLocal(ctx, r.Among); err != nil {
 		return nil, err
 	}
+
 	found := make([][]duplicate, len(w.items))
 	for i := range w.items {
 		found[i] = w.items[i].duplicates
@@ -128,72 +126,82 @@ func (m *Memories) Duplicates(ctx context.Context, name string, r query.Duplicat
 	return found, nil
 }
 
-// compareLocal compares the new memories with those in the shards of this DB.
-func (w *Write) compareLocal(ctx context.Context) error {
+// findLocal finds the duplicates in the shards of this DB, among the points that match a filter;
+// nil: among all. Items with the same scope and vector name share one scan.
+func (w *Write) findLocal(ctx context.Context, among *api.Filter) error {
 	type group struct {
 		scope api.MemoryScope
 		using string
 	}
-	ours := map[api.PointID]bool{} // ids of the new memories; the write overwrites stored memories with equal ids
 	groups := map[group][]*memoryItem{}
 	for i := range w.items {
 		item := &w.items[i]
-		ours[item.point.ID] = true
 		g := group{item.memory.Scope, item.memory.Using}
 		groups[g] = append(groups[g], item)
 	}
-	pending := w.of.pending(w.Collection.ID)
+
 	for g, items := range groups {
-		filter, err := w.Collection.CompileFilter(schema.Both(currentMemories(g.scope, w.now, w.corrected), w.among))
+		filter, err := w.Collection.CompileFilter(schema.Both(currentMemories(g.scope, w.now), among))
 		if err != nil {
 			return err
 		}
-		compare := func(id api.PointID, row storage.PointRow, v *api.Vector) bool {
-			// A memory that is being forgotten must not take the place of a new one.
-			if ours[id] || len(pending) > 0 && w.Collection.ShardOf(id).WillDelete(pending, id, row) {
-				return true
-			}
-			var stored *api.Memory // read only if the vectors do not decide
-			for _, item := range items {
-				similarity, ok := item.near.SimilarityTo(v)
-				if !ok || w.dedup.Action.BySimilarity() && !w.similar(similarity) {
-					continue
-				}
-				if stored == nil {
-					stored = new(statementOf(row.Payload, slices.Contains(w.corrected, id)))
-					if !stored.Current(w.now) { // it had ended before its correction
-						return true
-					}
-				}
-				if w.alike(item, similarity, stored) {
-					item.add(duplicate{ID: id, Similarity: similarity}, len(items))
-				}
-			}
-			return true
-		}
-		for _, shard := range w.Collection.Shards {
-			if err := shard.EachVector(ctx, &items[0].near.Search, filter, compare); err != nil {
-				return err
-			}
-		}
-		for _, item := range items {
-			item.sortDuplicates()
+		if err := w.scan(ctx, filter, items); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// add adds a duplicate and keeps only the most similar duplicates. Each memory that comes before
-// this item in the write supersedes at most one duplicate. So it is enough to keep one more
-// duplicate than there are such memories.
-func (item *memoryItem) add(d duplicate, enough int) {
-	item.duplicates = append(item.duplicates, d)
-	if len(item.duplicates) >= 2*enough+16 {
-		item.sortDuplicates()
-		item.duplicates = item.duplicates[:enough]
+// scan compares items with all stored memories that match a filter.
+func (w *Write) scan(ctx context.Context, filter *schema.Filter, items []*memoryItem) error {
+	pending := w.of.pending(w.Collection.ID)
+	for _, s := range w.Collection.Shards {
+		err := s.EachVector(ctx, &items[0].search.Search, filter, func(id api.PointID, row storage.PointRow, v *api.Vector) bool {
+			// Neither of these may take the place of a new memory.
+			_, overwritten := w.positions[id]
+			beingForgotten := len(pending) > 0 && s.WillDelete(pending, id, row)
+			if !overwritten && !beingForgotten {
+				w.compareStored(items, id, row.Payload, v)
+			}
+			return true
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	for _, item := range items {
+		slices.SortFunc(item.duplicates, mostSimilarFirst)
+	}
+	return nil
+}
+
+// compareStored adds a stored memory to the duplicates of the items that it matches.
+func (w *Write) compareStored(items []*memoryItem, id api.PointID, object []byte, v *api.Vector) {
+	var stored *api.Memory // parsed only if the vectors do not decide
+	for _, item := range items {
+		similarity, ok := item.search.SimilarityTo(v)
+		tooDifferent := w.dedup.Action.BySimilarity() && !w.reachesThreshold(similarity)
+		if !ok || tooDifferent {
+			continue
+		}
+
+		if stored == nil {
+			stored = new(statementOf(object))
+		}
+		if w.isDuplicate(item, stored, similarity) {
+			// Each of the other items supersedes at most one duplicate, so one of these is left.
+			item.addDuplicate(duplicate{ID: id, Similarity: similarity}, len(items))
+		}
 	}
 }
 
-func (item *memoryItem) sortDuplicates() {
-	slices.SortFunc(item.duplicates, mostSimilarFirst)
+// addDuplicate adds a duplicate. From time to time, it drops all except the most similar ones, of
+// which it keeps as many as needed.
+func (item *memoryItem) addDuplicate(d duplicate, needed int) {
+	item.duplicates = append(item.duplicates, d)
+	if len(item.duplicates) >= 2*needed+16 {
+		slices.SortFunc(item.duplicates, mostSimilarFirst)
+		item.duplicates = item.duplicates[:needed]
+	}
 }

@@ -2,139 +2,176 @@ package memories
 
 import (
 	"encoding/json"
-	"fmt"
+	"maps"
 	"slices"
-
-	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/payload"
 )
 
-// operations returns the operations that carry out the decisions.
-func (w *Write) operations() ([]api.Operation, error) {
-	upsert := api.Operation{Kind: api.OpUpsert}
+// operations are the changes of a write, in the form of commands.
+type operations struct {
+	// extensions let stored memories last as long as their skipped duplicates would have.
+	extensions []api.Operation
+	// upserts store the new memories. They come before the marks, so no memory is superseded before
+	// its successor exists.
+	upserts []api.Operation
+	// marks count the uses of memories, and supersede them.
+	marks []api.Operation
+	// lateMarks supersede new memories that another request has overtaken. Only a repetition has
+	// them. They are a step of their own, because their shards may have applied the marks already.
+	lateMarks []api.Operation
+
+	bytes int // about how many bytes of points the operations read and write
+}
+
+func (o *operations) empty() bool { return len(o.extensions)+len(o.upserts)+len(o.marks) == 0 }
+
+// operations returns the operations for the decisions that were carried out.
+func (w *Write) operations() (ops operations, err error) {
+	if err := w.addUpserts(&ops); err != nil {
+		return ops, err
+	}
+
+	for _, id := range slices.SortedFunc(maps.Keys(w.stored), api.PointID.Compare) {
+		if w.stored[id] == nil {
+			continue
+		}
+		if err := ops.addChanges(w.stored[id]); err != nil {
+			return ops, err
+		}
+	}
+	return ops, nil
+}
+
+func (w *Write) addUpserts(ops *operations) error {
+	var points []api.Point
 	for i := range w.items {
 		item := &w.items[i]
 		if !item.written {
 			continue
 		}
-		var err error
-		if item.point.Payload, err = json.Marshal(withPassages{&item.memory, item.passages}); err != nil {
-			return nil, err
-		}
-		item.point.Expires = item.memory.Expires
-		if err := payload.Check("payload of memory "+item.point.ID.String(), item.point.Payload); err != nil {
-			return nil, err
-		}
-		if err := w.checkStamp(item); err != nil {
-			return nil, err
-		}
-		upsert.Points = append(upsert.Points, item.point)
-	}
-	var ops []api.Operation
-	if len(upsert.Points) > 0 {
-		ops = append(ops, upsert)
-	}
-	ids := make([]api.PointID, 0, len(w.stored))
-	for id, s := range w.stored {
-		if s.refreshed || s.pinned || s.expires != s.expired || s.successor != nil {
-			ids = append(ids, id)
-		}
-	}
-	slices.SortFunc(ids, api.PointID.Compare)
-	for _, id := range ids {
-		marks, err := w.marks(id, w.stored[id])
+
+		point, err := w.finalPoint(item)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		ops = append(ops, marks...)
+		points = append(points, point)
+
+		vector := &point.Vectors[0]
+		ops.bytes += item.existingBytes + len(point.Payload) + 4*(len(vector.Values)+len(vector.Indices))
 	}
-	return ops, nil
+
+	if len(points) > 0 {
+		ops.upserts = []api.Operation{{Kind: api.OpUpsert, Points: points}}
+	}
+	return nil
 }
 
-// checkStamp refuses a memory whose scope would change because the tenant field is a part of it.
-// A search in the given scope would not find it.
-func (w *Write) checkStamp(item *memoryItem) error {
+// finalPoint returns the point of an item with its checked payload.
+func (w *Write) finalPoint(item *memoryItem) (point api.Point, err error) {
+	point = item.point
+	point.Expires = item.memory.Expires
+	point.Payload, err = json.Marshal(withPassages{&item.memory, item.passages})
+	if err != nil {
+		return point, err
+	}
+
+	if err := payload.Check("payload of memory "+point.ID.String(), point.Payload); err != nil {
+		return point, err
+	}
+	return point, w.checkTenantField(point.Payload, item.memory.Scope)
+}
+
+// checkTenantField refuses a memory whose scope would change because the tenant field is a part of
+// it. A search in the given scope would not find it.
+func (w *Write) checkTenantField(object []byte, scope api.MemoryScope) error {
 	if !w.Collection.Shared() {
 		return nil
 	}
-	stamped, err := w.Collection.Stamp(item.point.Payload)
-	if err == nil && memoryOf(stamped).Scope != item.memory.Scope {
-		err = api.Errorf(api.KindInvalid, "scope: a part of it is the tenant field of `%s`, so give %q there", w.Collection.Name, w.Collection.Tenant)
+
+	stamped, err := w.Collection.Stamp(object)
+	if err != nil {
+		return err
 	}
-	return err
+	if memoryOf(stamped).Scope != scope {
+		return api.Errorf(api.KindInvalid, "scope: a part of it is the tenant field of `%s`, so give %q there",
+			w.Collection.Name, w.Collection.Tenant)
+	}
+	return nil
 }
 
-// marks returns the operations that update a stored memory.
-func (w *Write) marks(id api.PointID, s *storedMemory) (ops []api.Operation, err error) {
-	set := struct {
+// addChanges adds the operations that change a stored memory, if the write has changed it.
+func (o *operations) addChanges(s *storedMemory) error {
+	extension := s.extension()
+	mark, err := s.mark()
+	if err != nil {
+		return err
+	}
+	o.bytes += 2 * s.bytes * (len(extension) + len(mark)) // each reads and writes the payload
+
+	switch {
+	case s.overtaken:
+		o.lateMarks = append(o.lateMarks, mark...)
+	case s.successor != nil:
+		// Its successor inherits the lifetime from before the write, in every attempt.
+		o.marks = append(o.marks, mark...)
+		o.marks = append(o.marks, extension...)
+	default:
+		o.marks = append(o.marks, mark...)
+		o.extensions = append(o.extensions, extension...)
+	}
+	return nil
+}
+
+// extension returns the operations that change the pin and the expiry of a memory, if any.
+func (s *storedMemory) extension() (ops []api.Operation) {
+	if s.changed.Pinned != s.Pinned {
+		pin := s.operation(api.OpSetPayload)
+		pin.Payload = []byte(`{"pinned":true}`)
+		ops = append(ops, pin)
+	}
+	if s.changed.Expires != s.Expires {
+		expiry := s.operation(api.OpSetExpiry)
+		expiry.Expires = s.changed.Expires
+		ops = append(ops, expiry)
+	}
+	return ops
+}
+
+// mark returns the operation that counts the uses of a memory and supersedes it, if it needs one.
+func (s *storedMemory) mark() ([]api.Operation, error) {
+	used := s.changed.Uses != s.Uses
+	if !used && s.successor == nil {
+		return nil, nil
+	}
+
+	var fields struct {
 		*memoryUse
 		Importance   *float64      `json:"importance,omitempty"`
-		Pinned       bool          `json:"pinned,omitempty"`
 		SupersededBy *api.PointID  `json:"superseded_by,omitempty"`
 		ValidTo      *api.Datetime `json:"valid_to,omitempty"`
-		OriginalEnd  api.Datetime  `json:"_original_valid_to,omitzero"` // see originalEndKey
-	}{Pinned: s.pinned, SupersededBy: s.successor}
-	if s.refreshed {
-		set.memoryUse, set.Importance = &memoryUse{s.Uses, s.LastUsed}, s.Importance
+	}
+	if used {
+		fields.memoryUse = &memoryUse{Uses: s.changed.Uses, LastUsed: s.changed.LastUsed}
+		fields.Importance = s.changed.Importance
 	}
 	if s.successor != nil {
-		until := w.validFrom(*s.successor)
-		if s.ValidTo != 0 {
-			until = min(until, s.ValidTo)
-		}
-		set.ValidTo = &until
-		switch {
-		case !w.keyed || !w.skips():
-		case s.SupersededBy == nil:
-			set.OriginalEnd = s.ValidTo
-		case *s.SupersededBy != *s.successor:
-			set.OriginalEnd = -1 // any time in the past: an earlier correction has hidden it from dedup
-		}
+		fields.SupersededBy = s.successor
+		fields.ValidTo = &s.changed.ValidTo
 	}
-	op := api.Operation{Kind: api.OpSetPayload, IDs: []api.PointID{id}, Filter: AnyMemory()}
-	if op.Payload, err = json.Marshal(set); err != nil {
+
+	object, err := json.Marshal(fields)
+	if err != nil {
 		return nil, err
 	}
-	ops = append(ops, op)
-	if s.expires != s.expired {
-		ops = append(ops, api.Operation{Kind: api.OpSetExpiry, IDs: op.IDs, Filter: op.Filter, Expires: s.expires})
-	}
-	return ops, nil
+	op := s.operation(api.OpSetPayload)
+	op.Payload = object
+	return []api.Operation{op}, nil
 }
 
-func (w *Write) validFrom(id api.PointID) api.Datetime {
-	for i := range w.items {
-		if w.items[i].point.ID == id {
-			return w.items[i].memory.ValidFrom
-		}
-	}
-	panic(fmt.Sprintf("memory %s supersedes another and is none of the write", id))
-}
-
-// decisions returns a hash of the decisions behind some of the operations that decide has returned:
-// which memories they write or mark, and what supersedes what. Times and counts of uses do not
-// matter, so a repeated request gets the same hash unless it decides otherwise.
-func (w *Write) decisions(ops []api.Operation) [16]byte {
-	var b []byte
-	pair := func(role byte, id api.PointID, other *api.PointID) {
-		b = id.AppendBinary(append(b, role))
-		if other != nil {
-			b = other.AppendBinary(b)
-		}
-	}
-	supersedes := map[api.PointID]*api.PointID{}
-	for i := range w.items {
-		supersedes[w.items[i].point.ID] = w.items[i].memory.Supersedes
-	}
-	for _, op := range ops {
-		for i := range op.Points {
-			pair('w', op.Points[i].ID, supersedes[op.Points[i].ID])
-		}
-		if op.Kind == api.OpSetPayload { // each marked memory has one such operation
-			pair('m', op.IDs[0], w.stored[op.IDs[0]].successor)
-		}
-	}
-	return xxh3.Hash128(b).Bytes()
+// operation returns an operation on a memory. With its filter, Apply skips a memory that was
+// deleted meanwhile, instead of refusing the command.
+func (s *storedMemory) operation(kind api.OperationKind) api.Operation {
+	return api.Operation{Kind: kind, IDs: []api.PointID{*s.ID}, Filter: AnyMemory()}
 }

@@ -311,7 +311,7 @@ func (r *memoryRanking) hit(m *rankedMemory, record api.Record) (h backend.Memor
 		h.Parts = r.completeParts(m.parts, record.Payload)
 	}
 	if m.end > 0 {
-		if s := statementOf(record.Payload, false).Text; m.end <= len(s) { // the text may just have changed
+		if s := statementOf(record.Payload).Text; m.end <= len(s) { // the text may just have changed
 			h.Passage = &api.Passage{Start: m.start, End: m.end, Text: strings.ToValidUTF8(s[m.start:m.end], "")}
 		}
 	}
@@ -353,37 +353,37 @@ func memoryOf(object []byte) (m api.Memory) {
 	return m
 }
 
-// statementOf reads the text of a stored memory and its period of validity. With unmarked, it
-// takes the end from originalEndKey.
-func statementOf(object []byte, unmarked bool) (m api.Memory) {
+// statementOf reads the text of a stored memory and its period of validity.
+func statementOf(object []byte) (m api.Memory) {
 	parsed, err := payload.Parse(object)
 	if err != nil {
 		return m
 	}
 	defer parsed.Close()
+
 	text, _ := parsed.Root.Get("text").Text()
 	m.Text = string(text)
 	m.ValidFrom, _ = parsed.Root.Get("valid_from").Time()
-	end := "valid_to"
-	if unmarked {
-		end = originalEndKey
-	}
-	m.ValidTo, _ = parsed.Root.Get(end).Time()
+	m.ValidTo, _ = parsed.Root.Get("valid_to").Time()
 	return m
 }
 
-// originalEndKey is the payload key in which Write.marks keeps the end that it overwrites. Only a
-// repetition of the write needs it, see Write.correctedBefore.
-const originalEndKey = "_original_valid_to"
+// internalKeys are the payload keys that are of no use to clients. Nothing writes or reads the
+// second one, but stored memories may have it (see format.md).
+var (
+	internalKeys     = []string{api.PassagesKey, "_original_valid_to"}
+	internalPaths, _ = payload.ParsePaths(internalKeys)
+)
 
-var internalPaths, _ = payload.ParsePaths([]string{api.PassagesKey, originalEndKey})
-
-// hideInternal removes the keys from a payload that are of no use to clients.
+// hideInternal removes the internal keys from a payload.
 func hideInternal(r *api.Record) {
-	if bytes.Contains(r.Payload, []byte(api.PassagesKey)) || bytes.Contains(r.Payload, []byte(originalEndKey)) {
-		if object, err := payload.DeleteKeys(r.Payload, internalPaths); err == nil {
-			r.Payload = object
-		}
+	inPayload := func(key string) bool { return bytes.Contains(r.Payload, []byte(key)) }
+	if !slices.ContainsFunc(internalKeys, inPayload) {
+		return
+	}
+
+	if object, err := payload.DeleteKeys(r.Payload, internalPaths); err == nil {
+		r.Payload = object
 	}
 }
 
@@ -480,21 +480,15 @@ func SelectedMemories(scope api.MemoryScope, kind api.MemoryKind, allUsers bool)
 }
 
 // currentMemories selects the memories of exactly this scope that are valid now or later. It leaves
-// out messages, because a fact is no duplicate of the words in which somebody has said it. The
-// memories with the ids in also count as current.
-func currentMemories(scope api.MemoryScope, now int64, also []api.PointID) *api.Filter {
+// out messages, because a fact is no duplicate of the words in which somebody has said it.
+func currentMemories(scope api.MemoryScope, now int64) *api.Filter {
 	f := SelectedMemories(scope, "", true)
 	for _, key := range scope.Keys() {
 		if key.Value == "" {
 			f.Must = append(f.Must, api.Condition{IsEmpty: key.Path})
 		}
 	}
-	current := []api.Condition{notSuperseded, validAfter(api.Datetime(now * 1000))}
-	if len(also) == 0 {
-		f.Must = append(f.Must, current...)
-	} else {
-		f.Should = []api.Condition{{Filter: &api.Filter{Must: current}}, {HasID: &also}}
-	}
+	f.Must = append(f.Must, notSuperseded, validAfter(api.Datetime(now*1000)))
 	f.MustNot = append(f.MustNot, isMessage)
 	return f
 }

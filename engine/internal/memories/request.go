@@ -28,30 +28,136 @@ func (m *Memories) NewWrite(col *catalog.Collection, all []api.Memory, dedup *ap
 		return nil, upsert, api.Errorf(api.KindUnprocessable, "memories: %d memories, expected from 1 to %d",
 			len(all), api.MaxMemories)
 	}
-	w = &Write{of: m, Collection: col, keyed: key != "", items: make([]memoryItem, len(all))}
-	if err := w.setDedup(dedup); err != nil {
+	if err := dedup.Check(); err != nil {
 		return nil, upsert, err
 	}
+
+	w = &Write{
+		Collection: col,
+		of:         m,
+		items:      make([]memoryItem, len(all)),
+		positions:  make(map[api.PointID]int, len(all)),
+		dedup:      withDefaults(dedup),
+		key:        key,
+	}
 	upsert = api.Operation{Kind: api.OpUpsert, Points: make([]api.Point, len(all))}
-	places := make(map[api.PointID]int, len(all))
-	for i := range all {
-		item := &w.items[i].memory
-		*item = all[i]
-		w.items[i].chosen = item.ID != nil
-		if upsert.Points[i], err = m.pointOf(col, item, i, key); err != nil {
+	for i, given := range all {
+		w.items[i] = memoryItem{memory: given, chosenID: given.ID != nil, correction: given.Supersedes != nil}
+		upsert.Points[i], err = w.firstPoint(i)
+		if err != nil {
 			return nil, upsert, fmt.Errorf("%w (memories[%d])", err, i)
 		}
+
 		// Each memory has its own outcome, so two memories of a write must not have the same id.
-		if first, twice := places[*item.ID]; twice {
+		id := upsert.Points[i].ID
+		if first, twice := w.positions[id]; twice {
 			return nil, upsert, api.Errorf(api.KindInvalid,
-				"memories: id %s is given twice, at positions %d and %d", item.ID, first, i)
+				"memories: id %s is given twice, at positions %d and %d", id, first, i)
 		}
-		places[*item.ID] = i
+		w.positions[id] = i
 	}
-	if w.keyed {
-		w.Fingerprint, err = w.requested(upsert.Points)
+
+	if key != "" {
+		w.fingerprint, err = w.hashRequest(upsert)
 	}
 	return w, upsert, err
+}
+
+func withDefaults(d *api.MemoryDedup) *api.MemoryDedup {
+	if d == nil {
+		return nil
+	}
+	return &api.MemoryDedup{
+		Threshold: cmp.Or(d.Threshold, api.DefaultDedupSimilar),
+		Action:    cmp.Or(d.Action, api.DedupSkip),
+	}
+}
+
+// firstPoint checks memory i, gives it an id, and returns its point as far as the request
+// determines it. Instead of a vector, the point may contain the text to embed.
+func (w *Write) firstPoint(i int) (api.Point, error) {
+	m := &w.items[i].memory
+	if err := m.Check(); err != nil {
+		return api.Point{}, err
+	}
+	if _, err := w.Collection.Spec(m.Using); err != nil {
+		return api.Point{}, err
+	}
+
+	if !w.items[i].correction { // a correction inherits first
+		setDefaults(m)
+	}
+	if m.ID == nil {
+		m.ID = new(w.newID(i))
+	}
+
+	vector := api.Vector{Kind: api.TextVector, Text: &api.Document{Text: m.Text, Model: m.Model}}
+	if m.Vector != nil {
+		vector = m.Vector.Clone()
+	}
+	object, err := json.Marshal(m)
+	if err != nil {
+		return api.Point{}, err
+	}
+	return api.Point{ID: *m.ID, Vectors: api.Vectors{{Name: m.Using, Vector: vector}}, Payload: object,
+		Expires: m.Expires}, nil
+}
+
+func setDefaults(m *api.Memory) {
+	m.Kind = cmp.Or(m.Kind, api.MemorySemantic)
+	if m.Importance == nil {
+		m.Importance = new(api.DefaultImportance)
+	}
+}
+
+// newID returns an id for memory i, which the client has sent without one.
+//
+// With an idempotency key, the id depends only on the request, so all attempts write the same
+// points. It includes the text and the scope, because an expired key may be used for other
+// memories.
+func (w *Write) newID(i int) api.PointID {
+	if w.key == "" {
+		return timeOrderedID(w.of.reader.Now())
+	}
+
+	m := &w.items[i].memory
+	identity := fmt.Appendf(nil, "%d %q %q %s", i, w.key, m.Scope, m.Text)
+	hash := xxh3.Hash128Seed(identity, uint64(w.Collection.ID))
+	return uuidOfVersion(hash.Bytes(), 8).ForTenant(w.Collection.Tenant)
+}
+
+// timeOrderedID returns a UUID of version 7.
+func timeOrderedID(now int64) api.PointID {
+	var b [16]byte
+	crand.Read(b[6:]) // never fails
+	for i := range 6 {
+		b[i] = byte(now >> (40 - 8*i))
+	}
+	return uuidOfVersion(b, 7)
+}
+
+func uuidOfVersion(b [16]byte, version byte) api.PointID {
+	b[6] = b[6]&0x0f | version<<4
+	b[8] = b[8]&0x3f | 0x80
+	return api.UUIDID(b)
+}
+
+// hashRequest returns the fingerprint of the request. Idempotency records contain it, so it must
+// stay the same from release to release.
+func (w *Write) hashRequest(upsert api.Operation) (uint64, error) {
+	b, err := commands.AppendOperations(nil, []api.Operation{upsert})
+	if err != nil {
+		return 0, err
+	}
+
+	for i := range w.items {
+		b = binary.AppendUvarint(b, w.items[i].memory.TTL)
+	}
+	if w.dedup != nil {
+		b = append(b, w.dedup.Action...)
+		b = strconv.AppendFloat(b, w.dedup.Threshold, 'g', -1, 64)
+	}
+	return xxh3.Hash(b), nil
 }
 
 // ChooseModels sets the model of each text in the points of NewWrite. NewWrite does not, because a
@@ -62,6 +168,7 @@ func (w *Write) ChooseModels(points []api.Point) error {
 		if m.Vector != nil {
 			continue
 		}
+
 		spec, err := w.Collection.Spec(m.Using)
 		if err != nil {
 			return err
@@ -83,129 +190,67 @@ func (w *Write) SetPoints(points []api.Point) {
 	}
 }
 
-func (w *Write) setDedup(d *api.MemoryDedup) error {
-	if d == nil {
-		return nil
-	}
-	if err := d.Check(); err != nil {
-		return err
-	}
-	w.dedup = &api.MemoryDedup{Threshold: cmp.Or(d.Threshold, api.DefaultDedupSimilar),
-		Action: cmp.Or(d.Action, api.DedupSkip)}
-	return nil
-}
-
-// pointOf returns the point of a memory. The fields that depend on the time are set later, by the
-// method decide. Instead of a vector, the point may contain the text to embed.
-func (m *Memories) pointOf(col *catalog.Collection, of *api.Memory, i int, key string) (p api.Point, err error) {
-	if err := of.Check(); err != nil {
-		return p, err
-	}
-	if _, err := col.Spec(of.Using); err != nil {
-		return p, err
-	}
-	v := cmp.Or(of.Vector, &api.Vector{Kind: api.TextVector, Text: &api.Document{Text: of.Text, Model: of.Model}})
-	if of.Supersedes == nil { // otherwise the method inherit sets the defaults
-		setDefaults(of)
-	}
-	if of.ID == nil {
-		id := newMemoryID(m.reader.Now())
-		if key != "" {
-			id = repeatableMemoryID(col.ID, key, i, of).ForTenant(col.Tenant)
-		}
-		of.ID = &id
-	}
-	object, err := json.Marshal(of)
-	return api.Point{ID: *of.ID, Vectors: api.Vectors{{Name: of.Using, Vector: v.Clone()}}, Payload: object,
-		Expires: of.Expires}, err
-}
-
-func setDefaults(m *api.Memory) {
-	m.Kind = cmp.Or(m.Kind, api.MemorySemantic)
-	if m.Importance == nil {
-		m.Importance = new(api.DefaultImportance)
-	}
-}
-
-// inherit completes the new memories that supersede a stored memory. If the client did not set a
-// field, inherit copies it from the stored memory. If the stored memory does not exist, the method
-// decide returns an error later.
+// inherit gives the corrections the fields that the client has left out. They come from the
+// corrected memory. If that does not exist, a later step returns the error.
+//
+// A correction that is stored already keeps its own fields instead. The corrected memory may have
+// changed since, or may be gone.
 func (w *Write) inherit(ctx context.Context) error {
-	if err := w.loadNamed(ctx); err != nil {
-		return err
-	}
+	var corrections []*memoryItem
+	var ids []api.PointID
 	for i := range w.items {
-		m := &w.items[i].memory
-		if m.Supersedes == nil {
+		item := &w.items[i]
+		if !item.correction {
 			continue
 		}
-		old, err := w.storedMemory(ctx, *m.Supersedes)
-		if err != nil {
-			return err
+
+		corrections = append(corrections, item)
+		ids = append(ids, *item.memory.Supersedes)
+		if w.mayExist(item) {
+			ids = append(ids, item.point.ID)
 		}
-		if old != nil {
-			if m.Scope == (api.MemoryScope{}) {
-				m.Scope = old.Scope
-			}
-			m.Kind = cmp.Or(m.Kind, old.Kind)
-			if m.Kind == api.MemoryMessage && m.Role == "" {
-				m.Role, m.Speaker = old.Role, cmp.Or(m.Speaker, old.Speaker)
-			}
-			if m.Kind == api.MemoryMessage {
-				m.Created = cmp.Or(m.Created, old.Created)
-			}
-			m.Importance = cmp.Or(m.Importance, old.Importance)
-			if m.Metadata == nil {
-				m.Metadata = old.Metadata
-			}
-			if m.TTL == 0 && m.Expires == 0 {
-				m.Pinned = m.Pinned || old.Pinned
-				if !m.Pinned && m.Scope == old.Scope { // otherwise it outlasts the session
-					m.Expires = old.expires
-				}
-			}
+	}
+	if err := w.load(ctx, ids...); err != nil {
+		return err
+	}
+
+	for _, item := range corrections {
+		corrected := *item.memory.Supersedes
+		source := w.stored[corrected]
+		if own := w.stored[item.point.ID]; own != nil && refersTo(own.Supersedes, corrected) {
+			source = own
 		}
-		setDefaults(m)
+
+		if source != nil {
+			inheritFrom(&item.memory, &source.Memory)
+		}
+		setDefaults(&item.memory)
 	}
 	return nil
 }
 
-// requested returns the hash of the request.
-func (w *Write) requested(points []api.Point) (uint64, error) {
-	b, err := commands.AppendOperations(nil, []api.Operation{{Kind: api.OpUpsert, Points: points}})
-	if err != nil {
-		return 0, err
+// inheritFrom copies the fields that m has left out.
+func inheritFrom(m, source *api.Memory) {
+	m.Scope = cmp.Or(m.Scope, source.Scope)
+	m.Kind = cmp.Or(m.Kind, source.Kind)
+	m.Importance = cmp.Or(m.Importance, source.Importance)
+	if m.Metadata == nil {
+		m.Metadata = source.Metadata
 	}
-	for i := range w.items {
-		b = binary.AppendUvarint(b, w.items[i].memory.TTL)
-	}
-	if w.dedup != nil {
-		b = strconv.AppendFloat(append(b, w.dedup.Action...), w.dedup.Threshold, 'g', -1, 64)
-	}
-	return xxh3.Hash(b), nil
-}
 
-// newMemoryID returns a UUID of version 7.
-func newMemoryID(now int64) api.PointID {
-	var b [16]byte
-	crand.Read(b[6:]) // never fails
-	for i := range 6 {
-		b[i] = byte(now >> (40 - 8*i))
+	if m.Kind == api.MemoryMessage {
+		m.Created = cmp.Or(m.Created, source.Created)
+		if m.Role == "" {
+			m.Role = source.Role
+			m.Speaker = cmp.Or(m.Speaker, source.Speaker)
+		}
 	}
-	return uuidOfVersion(b, 7)
-}
 
-// repeatableMemoryID returns an id for a memory that the client sent without an id, in a request
-// with an idempotency key. The id depends only on the request. So if only a part of a request was
-// applied, repeating the request writes the same memories. It also depends on the text and the
-// scope, because a key may be used for other memories once it has expired.
-func repeatableMemoryID(collection uint32, key string, i int, m *api.Memory) api.PointID {
-	h := xxh3.Hash128Seed(fmt.Appendf(nil, "%d %q %q %s", i, key, m.Scope, m.Text), uint64(collection))
-	return uuidOfVersion(h.Bytes(), 8)
-}
-
-func uuidOfVersion(b [16]byte, version byte) api.PointID {
-	b[6] = b[6]&0x0f | version<<4
-	b[8] = b[8]&0x3f | 0x80
-	return api.UUIDID(b)
+	if hasOwnExpiry := m.TTL != 0 || m.Expires != 0; hasOwnExpiry {
+		return
+	}
+	m.Pinned = m.Pinned || source.Pinned
+	if !m.Pinned && m.Scope == source.Scope { // with a wider scope, it outlasts the session
+		m.Expires = source.Expires
+	}
 }

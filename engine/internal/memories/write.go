@@ -3,146 +3,180 @@ package memories
 import (
 	"context"
 	"encoding/json"
+	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
-	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// Write is the state of one request that writes memories.
+// Write is one attempt of a request that writes memories. DESIGN.md explains its steps.
+//
+// The caller makes it with NewWrite, gives it the vectors with SetPoints, and then calls Store or
+// Prepare once.
 type Write struct {
+	Collection *catalog.Collection
+	Results    []api.MemoryResult // one for each memory, after the write has succeeded
+
 	of          *Memories
-	Collection  *catalog.Collection
-	dedup       *api.MemoryDedup // with its defaults set
-	keyed       bool             // the request has an idempotency key
-	prepared    bool             // it is part of a completion
-	among       *api.Filter      // in the DB of a shard: see query.DuplicatesRequest
-	Fingerprint uint64           // hash of the request, if it has a key
+	items       []memoryItem
+	positions   map[api.PointID]int // of the items, by their ids
+	dedup       *api.MemoryDedup    // with its defaults set; nil: none
+	key         string              // the idempotency key; may be empty
+	fingerprint uint64              // hash of the request, if it has a key
+	inTask      bool                // the write is part of a task's completion
 
-	// Set by lock and decide:
-	now     int64
-	items   []memoryItem
-	stored  map[api.PointID]*storedMemory // stored memories that the write may change
-	Results []api.MemoryResult
-
-	corrected []api.PointID // set by compare, see query.DuplicatesRequest
+	// Set while the locks are held:
+	now    int64                         // the time of this attempt, in milliseconds
+	stored map[api.PointID]*storedMemory // see stored.go
+	plan   plan                          // made by this attempt, or by an earlier one
 }
 
 // memoryItem is one memory of a write.
 type memoryItem struct {
 	memory api.Memory
-	point  api.Point // its payload is set later; its vector has the form that the collection stores
+	point  api.Point // its payload is set last; its vector has the form that the collection stores
 
-	passages  *relevance.Passages // nil unless the server has embedded a long text
-	truncated bool                // see api.MemoryResult
-	chosen    bool                // the client has chosen the id
-	before    *api.Memory         // the stored memory with this id, which has the same text; nil: none
+	passages   *relevance.Passages // nil unless the server has embedded a long text
+	truncated  bool                // see api.MemoryResult
+	chosenID   bool                // the client has chosen the id
+	correction bool                // the client has named the memory that this one supersedes
+
+	existing      *api.Memory // the same memory, if it is stored under this id already
+	existingBytes int         // the size of its payload
+	written       bool        // the write stores this memory
 
 	// Only with dedup:
-	near       *query.Search // compares other vectors with the vector of this memory
-	duplicates []duplicate   // similar stored memories
-	written    bool          // the memory will be written
+	search     *query.Search // compares other vectors with the vector of this memory
+	duplicates []duplicate   // among the stored memories, the most similar first
 }
 
-// Store decides the outcomes of the memories, writes them, and sets w.Results. Their points must be
-// set. The new memories come first, so none is marked as superseded before its successor exists.
-//
-// With an idempotency key, the ids of the memories depend only on the request. So if it was applied
-// in part and is repeated, it writes the same memories.
-func (w *Write) Store(ctx context.Context, to Writer) error {
+// Writers returns a Writer for the collection of a write. The Writer records what it commits under
+// an idempotency key, unless the key is empty. The fingerprint identifies the request.
+type Writers func(key string, fingerprint uint64) Writer
+
+// Store writes the memories, or completes an earlier attempt with the same idempotency key. It sets
+// w.Results.
+func (w *Write) Store(ctx context.Context, writers Writers) error {
 	ctx = reqctx.Deciding(ctx)
 	release, err := w.lock(ctx)
 	if err != nil {
 		return err
 	}
-	changes, done, err := w.changes(ctx, to)
-	if done || err != nil {
+
+	earlier, err := w.readProgress(ctx, writers)
+	if err != nil || earlier.done {
+		release()
+		w.Results = earlier.results
+		return err
+	}
+
+	ops, err := w.remainingOperations(ctx, writers, earlier.plan)
+	if err != nil {
 		release()
 		return err
 	}
+
 	err = reqctx.Hold(ctx, release, func(ctx context.Context) error {
-		_, err := to.Commit(ctx, changes)
-		return err
+		if earlier.plan != nil {
+			return earlier.complete(ctx, ops)
+		}
+		return w.commit(ctx, writers, earlier.request, ops)
 	})
 	if err != nil {
 		return err
 	}
-	for i := range w.Results {
-		w.of.metrics.stored.WithLabelValues(string(w.Results[i].Outcome)).Inc()
+
+	w.Results = w.plan.results()
+	for _, result := range w.Results {
+		w.of.metrics.stored.WithLabelValues(string(result.Outcome)).Inc()
 	}
 	return nil
 }
 
-// changes returns what Store must commit, unless an earlier attempt has done so.
-func (w *Write) changes(ctx context.Context, to Writer) (c Changes, done bool, err error) {
-	if done, err := w.Stored(ctx, to); done || err != nil {
-		return c, done, err
+// remainingOperations follows the plan of an earlier attempt, or decides if there is none.
+func (w *Write) remainingOperations(ctx context.Context, writers Writers, recorded *plan) (operations, error) {
+	if recorded != nil {
+		return w.follow(ctx, recorded)
 	}
-	ops, err := w.decide(ctx)
+	return w.decide(ctx)
+}
+
+// commit applies the operations of an attempt that has decided. request is the Writer for the
+// request's own key.
+func (w *Write) commit(ctx context.Context, writers Writers, request Writer, ops operations) error {
+	needsPlan := w.key != "" && !ops.empty() && !request.FitsOneCommand(ops.bytes)
+	if needsPlan {
+		return w.commitWithPlan(ctx, writers, request, ops)
+	}
+
+	changes := Changes{Steps: [][]api.Operation{ops.upserts, slices.Concat(ops.extensions, ops.marks)}}
+	if w.key != "" {
+		var err error
+		if changes.Result, err = json.Marshal(w.plan.results()); err != nil {
+			return err
+		}
+	}
+	_, err := request.Commit(ctx, changes)
+	return err
+}
+
+// Completed reports whether an earlier attempt has completed the request, and sets w.Results if so.
+// It changes nothing, and needs no points.
+func (w *Write) Completed(ctx context.Context, writers Writers) (bool, error) {
+	earlier, err := w.readProgress(ctx, writers)
+	w.Results = earlier.results
+	return earlier.done, err
+}
+
+// Prepare is like Store for a task's completion, which commits the operations itself. The scopes
+// stay locked until the caller knows the outcome or gives up, and calls release.
+func (w *Write) Prepare(ctx context.Context) (_ []api.Operation, release func(), err error) {
+	ctx = reqctx.Deciding(ctx)
+	w.inTask = true
+	release, err = w.lock(ctx)
 	if err != nil {
-		return c, false, err
-	}
-	c = Changes{Steps: commands.UpsertsFirst(ops), Identify: w.decisions}
-	if w.keyed {
-		c.Result, err = json.Marshal(w.Results)
-	}
-	return c, false, err
-}
-
-// Stored reports whether an earlier attempt has completed the request, and sets w.Results if so. It
-// changes nothing, and needs no points.
-func (w *Write) Stored(ctx context.Context, to Writer) (done bool, err error) {
-	result, done, err := to.RecordedResult(ctx)
-	if done && err == nil && json.Unmarshal(result, &w.Results) != nil {
-		err = commands.ErrKeyReused
-	}
-	return done, err
-}
-
-// Prepare is like Store for a caller that commits the operations together with something else. The
-// scopes stay locked until it calls release, when it knows the outcome or gives up.
-func (w *Write) Prepare(ctx context.Context) (ops []api.Operation, release func(), err error) {
-	ctx, w.prepared = reqctx.Deciding(ctx), true
-	if release, err = w.lock(ctx); err != nil {
 		return nil, nil, err
 	}
-	if ops, err = w.decide(ctx); err != nil {
+
+	ops, err := w.decide(ctx)
+	if err != nil {
 		release()
 		return nil, nil, err
 	}
-	return ops, release, nil
+
+	w.Results = w.plan.results()
+	return slices.Concat(ops.upserts, ops.extensions, ops.marks), release, nil
 }
 
-// lock locks the ids that the client has chosen, and the scopes of the new memories whose outcome
-// depends on stored memories. With dedup, these are all new memories. Without dedup, these are the
-// memories that supersede a stored memory, or may exist under their chosen id.
+// lock locks the ids that the client has chosen, and the scopes of all memories whose outcome
+// depends on stored ones. A correction may leave its scope out, so lock first lets it inherit.
 func (w *Write) lock(ctx context.Context) (release func(), err error) {
-	w.begin()
+	w.resetStored()
 	if err := w.inherit(ctx); err != nil {
 		return nil, err
 	}
+
 	var scopes []api.MemoryScope
 	var ids []api.PointID
 	for i := range w.items {
 		item := &w.items[i]
-		if w.dedup != nil || item.memory.Supersedes != nil || item.chosen {
+		if w.dedup != nil || item.correction || item.chosenID {
 			scopes = append(scopes, item.memory.Scope)
 		}
-		if item.chosen {
+		if item.chosenID {
 			ids = append(ids, item.point.ID)
 		}
 	}
-	for _, old := range w.stored { // a correction may have a wider scope
-		scopes = append(scopes, old.Scope)
+	for _, corrected := range w.stored { // its scope may be narrower than that of its correction
+		if corrected != nil {
+			scopes = append(scopes, corrected.Scope)
+		}
 	}
-	return w.of.lock(ctx, w.Collection, scopes, ids...)
-}
 
-// begin clears the cache w.stored, so that stored memories are read again.
-func (w *Write) begin() {
-	w.now = w.of.reader.Now()
-	w.stored = map[api.PointID]*storedMemory{}
+	release, err = w.of.lock(ctx, w.Collection, scopes, ids...)
+	w.resetStored() // the memories may have changed before they were locked
+	return release, err
 }

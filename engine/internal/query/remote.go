@@ -366,8 +366,6 @@ type DuplicatesRequest struct {
 	Now       int64 // milliseconds since the Unix epoch
 	Memories  []NewMemory
 	Among     *api.Filter // nil: all stored memories may be duplicates
-	// Corrected are memories that count as current: an earlier attempt of the write superseded them.
-	Corrected []api.PointID
 }
 
 // NewMemory has the parts of a new memory that dedup compares.
