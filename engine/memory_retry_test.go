@@ -503,6 +503,72 @@ func TestSmallWriteIsOneCommand(t *testing.T) {
 	b.repeat()
 }
 
+// TestRepetitionUndoesNoCorrection sends a request with chosen ids twice, without an idempotency
+// key or with two different ones. Its text is corrected by the request itself, or by a later one.
+func TestRepetitionUndoesNoCorrection(t *testing.T) {
+	t.Parallel()
+	f := func(dedup *api.MemoryDedup, correction func(first []api.MemoryResult) api.Memory, request ...api.Memory) {
+		t.Helper()
+		for _, l := range []layout{{shards: 1}, {shards: 3}, {shards: 2, distributed: true}} {
+			for _, keys := range [][2]string{{"", ""}, {"a", "b"}} {
+				co := l.cluster(t).base.engine
+				store := func(key string, d *api.MemoryDedup, memories ...api.Memory) []api.MemoryResult {
+					t.Helper()
+					results, err := co.StoreMemories(t.Context(), "c", memories, d, api.WriteOptions{IdempotencyKey: key})
+					testutil.Must(t, err)
+					return results
+				}
+				current := func() (texts []string) {
+					for _, m := range currentOf(t, co, request[0]) {
+						texts = append(texts, m.Text)
+					}
+					slices.Sort(texts)
+					return texts
+				}
+
+				store("", nil, said(1, "trains", 0))
+				first := store(keys[0], dedup, request...)
+				if correction != nil {
+					store("", nil, correction(first))
+				}
+				want := current()
+
+				store(keys[1], dedup, request...)
+				if got := current(); !slices.Equal(got, want) {
+					t.Errorf("%+v, keys %q, %+v: got %q, want %q", l, keys, dedup, got, want)
+				}
+
+				// Under a new id, the text is a new statement.
+				if r := store("", skip, said(8, "trains", 0))[0]; r.Outcome != api.MemoryCreated && dedup != link {
+					t.Errorf("%+v, keys %q, %+v: the text under a new id is %s", l, keys, dedup, r.Outcome)
+				}
+			}
+		}
+	}
+
+	later := func(first []api.MemoryResult) api.Memory { return said(9, "planes", first[0].ID.Number()) }
+	for _, dedup := range []*api.MemoryDedup{skip, refreshes, supersede, link} {
+		f(dedup, later, said(2, "trains", 0))
+	}
+	f(skip, nil, said(2, "trains", 0), said(3, "planes", 1))
+	f(refreshes, nil, said(0, "trains", 0), said(3, "planes", 1))
+	f(skip, later, said(1, "trains", 0), said(2, "trains", 0))
+	f(skip, later, said(3, "ships", 1), said(4, "ships", 0))
+}
+
+// TestRepetitionStoresForgottenText: without its key, a request is a repetition only as far as it
+// would undo a correction.
+func TestRepetitionStoresForgottenText(t *testing.T) {
+	t.Parallel()
+	b := newMemoryBench(t, api.Cosine, 1)
+	b.store(nil, said(1, "trains", 0))
+	b.store(skip, said(2, "trains", 0))
+	b.forget(1, false)
+
+	b.store(skip, said(2, "trains", 0))
+	b.finds(api.MemoryQuery{}, 2)
+}
+
 // TestMemoryWithOriginalEnd reads a corrected memory that has the payload key _original_valid_to.
 func TestMemoryWithOriginalEnd(t *testing.T) {
 	t.Parallel()

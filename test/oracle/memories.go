@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"math"
 	"reflect"
@@ -116,8 +117,13 @@ func (m *Model) StoreMemories(_ context.Context, name string, memories []api.Mem
 	m.operations++
 	var results []api.MemoryResult
 	written, unchanged := map[api.PointID]bool{}, maps.Clone(c.points)
-	for _, r := range news {
-		result, err := m.store(c, r, dedup, func(id api.PointID) bool { return ours[id] && !written[id] })
+	request := requestOf(memories)
+	for i, r := range news {
+		var skippedFor *api.MemoryResult
+		if earlier := c.skips[request]; earlier != nil && isSkip(earlier[i]) {
+			skippedFor = &earlier[i]
+		}
+		result, err := m.store(c, r, dedup, skippedFor, func(id api.PointID) bool { return ours[id] && !written[id] })
 		if err != nil {
 			c.points = unchanged
 			return nil, err
@@ -125,10 +131,47 @@ func (m *Model) StoreMemories(_ context.Context, name string, memories []api.Mem
 		written[result.ID] = true
 		results = append(results, result)
 	}
+	c.recordSkips(request, results)
 	if o.IdempotencyKey != "" {
 		m.stored[o.IdempotencyKey] = memoryAttempt{name, memories, dedup, results}
 	}
 	return results, nil
+}
+
+// requestOf returns what makes two requests the same without an idempotency key, or "" if the
+// client has chosen no id.
+func requestOf(memories []api.Memory) (request string) {
+	if !slices.ContainsFunc(memories, func(m api.Memory) bool { return m.ID != nil }) {
+		return ""
+	}
+	for _, m := range memories {
+		request += fmt.Sprintf("%v %v %q %q\n", m.ID, m.Supersedes, m.Scope, m.Text)
+	}
+	return request
+}
+
+func isSkip(r api.MemoryResult) bool {
+	return r.Outcome == api.MemorySkipped || r.Outcome == api.MemoryRefreshed
+}
+
+// recordSkips keeps the results of a request when it first skips a memory.
+func (c *collection) recordSkips(request string, results []api.MemoryResult) {
+	if request == "" || c.skips[request] != nil || !slices.ContainsFunc(results, isSkip) {
+		return
+	}
+	if c.skips == nil {
+		c.skips = map[string][]api.MemoryResult{}
+	}
+	c.skips[request] = results
+}
+
+// correctedDuplicate returns the memory with an id if it says the same as r, and has a successor.
+func (c *collection) correctedDuplicate(r *remembered, id api.PointID) *remembered {
+	old := c.memory(&id)
+	if !r.repeats(old) || c.successor(old) == nil {
+		return nil
+	}
+	return old
 }
 
 // corrected returns a copy of m. Fields that are missing in m are copied from the memory that m
@@ -227,8 +270,9 @@ func (c *collection) newMemory(given *api.Memory, now int64, number uint64) (r r
 }
 
 // store writes one memory. Deduplication ignores an existing memory if passed returns true for its
-// id.
-func (m *Model) store(c *collection, r remembered, dedup *api.MemoryDedup, passed func(api.PointID) bool) (api.MemoryResult, error) {
+// id. skippedFor, if not nil, is the result of r when the same request was sent before.
+func (m *Model) store(c *collection, r remembered, dedup *api.MemoryDedup, skippedFor *api.MemoryResult,
+	passed func(api.PointID) bool) (api.MemoryResult, error) {
 	result := api.MemoryResult{ID: r.id, Outcome: api.MemoryCreated}
 	now, before := api.Datetime(m.now()*1000), c.memory(&r.id)
 	var other *remembered
@@ -244,6 +288,13 @@ func (m *Model) store(c *collection, r remembered, dedup *api.MemoryDedup, passe
 			return passed(id) || before != nil && !(action == api.DedupSupersede && refersTo(before.Supersedes, id) ||
 				action == api.DedupLink && refersTo(before.LinkedTo, id))
 		})
+
+		maySkip := before == nil && !action.BySimilarity()
+		if other == nil && maySkip && skippedFor != nil {
+			if other = c.correctedDuplicate(&r, skippedFor.ID); other != nil {
+				result.Similarity = skippedFor.Similarity
+			}
+		}
 	}
 	switch {
 	case other == nil:

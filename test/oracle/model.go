@@ -42,8 +42,9 @@ type Model struct {
 type collection struct {
 	config api.CollectionConfig
 	points map[api.PointID]point
-	fields map[string]api.FieldSchema // payload indexes by path; their types decide how filters compare values
-	texts  map[string]*text.Analyzer  // analyzers of the indexes of type text
+	fields map[string]api.FieldSchema    // payload indexes by path; their types decide how filters compare values
+	texts  map[string]*text.Analyzer     // analyzers of the indexes of type text
+	skips  map[string][]api.MemoryResult // by requestOf, the first results with a skipped memory
 }
 
 // point is never changed in place, so copies of the map of points may share it.

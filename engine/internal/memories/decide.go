@@ -148,6 +148,10 @@ func (w *Write) bestDuplicate(ctx context.Context, i int) (*duplicate, error) {
 			best = &candidate
 		}
 	}
+
+	if best == nil {
+		return w.correctedDuplicate(ctx, i)
+	}
 	return best, nil
 }
 

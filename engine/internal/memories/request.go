@@ -39,6 +39,7 @@ func (m *Memories) NewWrite(col *catalog.Collection, all []api.Memory, dedup *ap
 		positions:  make(map[api.PointID]int, len(all)),
 		dedup:      withDefaults(dedup),
 		key:        key,
+		skipsKey:   skipsKeyOf(all, dedup),
 	}
 	upsert = api.Operation{Kind: api.OpUpsert, Points: make([]api.Point, len(all))}
 	for i, given := range all {

@@ -26,12 +26,14 @@ type Write struct {
 	dedup       *api.MemoryDedup    // with its defaults set; nil: none
 	key         string              // the idempotency key; may be empty
 	fingerprint uint64              // hash of the request, if it has a key
+	skipsKey    string              // see skips.go; empty if the request needs no such record
 	inTask      bool                // the write is part of a task's completion
 
 	// Set while the locks are held:
-	now    int64                         // the time of this attempt, in milliseconds
-	stored map[api.PointID]*storedMemory // see stored.go
-	plan   plan                          // made by this attempt, or by an earlier one
+	now          int64                         // the time of this attempt, in milliseconds
+	stored       map[api.PointID]*storedMemory // see stored.go
+	plan         plan                          // made by this attempt, or by an earlier one
+	earlierSkips []api.MemoryResult            // the record under skipsKey, or nil
 }
 
 // memoryItem is one memory of a write.
@@ -101,12 +103,19 @@ func (w *Write) remainingOperations(ctx context.Context, writers Writers, record
 	if recorded != nil {
 		return w.follow(ctx, recorded)
 	}
+	if err := w.readSkips(ctx, writers); err != nil {
+		return operations{}, err
+	}
 	return w.decide(ctx)
 }
 
 // commit applies the operations of an attempt that has decided. request is the Writer for the
 // request's own key.
 func (w *Write) commit(ctx context.Context, writers Writers, request Writer, ops operations) error {
+	if err := w.recordSkips(ctx, writers); err != nil {
+		return err
+	}
+
 	needsPlan := w.key != "" && !ops.empty() && !request.FitsOneCommand(ops.bytes)
 	if needsPlan {
 		return w.commitWithPlan(ctx, writers, request, ops)
