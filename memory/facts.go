@@ -16,12 +16,12 @@ import (
 // This file asks the model for facts, and checks what it answers.
 
 const (
-	earlierMessages = 2   // that explain a part of a conversation
-	shownBytesMax   = 400 // of each of them, and of a known memory
-	knownPerMessage = 10
-	knownMax        = 30
-	knownBytesMax   = 4_000 // in all, so that a prompt and its answer fit into 8,192 tokens
-	factBytesMax    = 1_000
+	earlierMessagesMax = 2   // that explain a part of a conversation
+	shownBytesMax      = 400 // of each of them, and of a known memory
+	knownPerMessage    = 10
+	knownMax           = 30
+	knownBytesMax      = 4_000 // in all, so that a prompt and its answer fit into 8,192 tokens
+	factBytesMax       = 1_000
 	// A fact may only replace one of the replaceableMax known memories that it resembles most,
 	// and only if the memory scores higher for meaning and words than unrelated ones do.
 	replaceableMax      = 3
@@ -36,18 +36,18 @@ func (m *Manager) findFacts(ctx context.Context, j *job, messages []api.Memory) 
 	if err != nil || len(messages) == 0 {
 		return nil, err
 	}
-	earlier, err := m.earlier(ctx, j, messages[0].Created)
+	earlier, err := m.earlierMessages(ctx, j, messages[0].Created)
 	if err != nil {
 		return nil, err
 	}
 	for rest := splitLong(messages); len(rest) > 0; {
-		part := rest[:learnedPart.of(rest)]
+		part := rest[:learnedPart.fitting(rest)]
 		rest = rest[len(part):]
-		known, err := m.known(ctx, j, part)
+		known, err := m.knownMemories(ctx, j, part)
 		if err != nil {
 			return nil, err
 		}
-		excerpt := llm.Excerpt{Messages: said(part), Earlier: said(earlier), Zone: zone, Instructions: j.Instructions}
+		excerpt := llm.Excerpt{Messages: asMessages(part), Earlier: asMessages(earlier), Zone: zone, Instructions: j.Instructions}
 		for i := range known {
 			excerpt.Known = append(excerpt.Known, clip(known[i].Text, shownBytesMax))
 		}
@@ -56,7 +56,7 @@ func (m *Manager) findFacts(ctx context.Context, j *job, messages []api.Memory) 
 			return nil, err
 		}
 		for i := range found {
-			fact, ok := checked(&found[i], j, part)
+			fact, ok := memoryOfFact(&found[i], j, part)
 			same := func(m api.Memory) bool { return m.ValidTo == 0 && normalized(m.Text) == normalized(fact.Text) }
 			switch at := slices.IndexFunc(known, same); {
 			case !ok || slices.ContainsFunc(facts, same):
@@ -94,7 +94,8 @@ func splitLong(messages []api.Memory) (pieces []api.Memory) {
 	return pieces
 }
 
-func said(messages []api.Memory) []api.Message {
+// asMessages returns stored messages in the form of a request.
+func asMessages(messages []api.Memory) []api.Message {
 	out := make([]api.Message, len(messages))
 	for i := range messages {
 		m := &messages[i]
@@ -103,10 +104,10 @@ func said(messages []api.Memory) []api.Message {
 	return out
 }
 
-// earlier returns the ends of the last messages before a time, so that the model knows what a "yes"
-// answers.
-func (m *Manager) earlier(ctx context.Context, j *job, before api.Datetime) ([]api.Memory, error) {
-	messages, err := m.lastMessages(ctx, j.Collection, j.Scope, before, earlierMessages)
+// earlierMessages returns the ends of the last messages before a time, so that the model knows what
+// a "yes" answers.
+func (m *Manager) earlierMessages(ctx context.Context, j *job, before api.Datetime) ([]api.Memory, error) {
+	messages, err := m.lastMessages(ctx, j.Collection, j.Scope, before, earlierMessagesMax)
 	for i := range messages {
 		text := messages[i].Text
 		messages[i].Text = strings.ToValidUTF8(text[max(0, len(text)-shownBytesMax):], "")
@@ -115,9 +116,9 @@ func (m *Manager) earlier(ctx context.Context, j *job, before api.Datetime) ([]a
 	return messages, err
 }
 
-// known returns the owner's memories from all sessions that fit the messages best, the oldest
-// first.
-func (m *Manager) known(ctx context.Context, j *job, messages []api.Memory) ([]api.Memory, error) {
+// knownMemories returns the owner's memories from all sessions that fit the messages best, the
+// oldest first.
+func (m *Manager) knownMemories(ctx context.Context, j *job, messages []api.Memory) ([]api.Memory, error) {
 	// A memory is still found if its successor begins in the future.
 	agent := exactly("scope.agent_id", j.Owner.AgentID)
 	if j.Owner.UserID != "" && !j.AgentOnly {
@@ -171,9 +172,9 @@ func (m *Manager) search(ctx context.Context, j *job, about string, filter *api.
 	return backend.DecodeHits(hits, ""), err
 }
 
-// checked returns the memory for a fact. ok is false if the fact has no words, is a question, or
-// has nothing to do with the messages.
-func checked(f *llm.Fact, j *job, messages []api.Memory) (fact api.Memory, ok bool) {
+// memoryOfFact returns the memory for a fact. ok is false if the fact has no words, is a question,
+// or has nothing to do with the messages.
+func memoryOfFact(f *llm.Fact, j *job, messages []api.Memory) (fact api.Memory, ok bool) {
 	words := wordsOf(f.Text)
 	if len(words) == 0 || len(f.Text) > factBytesMax || isQuestion(f.Text) {
 		return fact, false

@@ -128,7 +128,7 @@ func (m *Manager) leaveTombstones(ctx context.Context, collection string, messag
 	for i := range messages {
 		all = append(all, originOf(&messages[i]).Deleted...)
 	}
-	for i, message := range said(messages) {
+	for i, message := range asMessages(messages) {
 		asFirst, _ := messageIDs(collection, newest.Scope, []api.Message{message}) // a window may begin with it
 		all = append(all, ids[i], asFirst[0])
 	}

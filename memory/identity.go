@@ -48,7 +48,7 @@ func (r *request) times() []api.Datetime {
 // nextID returns the id that message i has in the whole conversation: that with the first free
 // count.
 func (m *Manager) nextID(ctx context.Context, r *request, i int, taken map[api.PointID]bool) (api.PointID, error) {
-	before := &said(r.tail)[0]
+	before := &asMessages(r.tail)[0]
 	if i > 0 {
 		before = &r.Messages[i-1]
 	}

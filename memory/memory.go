@@ -78,9 +78,9 @@ func New(e Engine, o Options) *Manager {
 	return &Manager{Engine: e, o: o, forgetting: semaphore.NewWeighted(forgettingPermits)}
 }
 
-// named returns the name of a collection, or the default for "". An invalid name is not found, as
-// in all other calls.
-func named(collection string) (string, error) {
+// collectionOrDefault returns the name of a collection, or the default for "". An invalid name is
+// not found, as in all other calls.
+func collectionOrDefault(collection string) (string, error) {
 	collection = cmp.Or(collection, api.DefaultMemoryCollection)
 	if err := api.CheckCollectionOrPart(collection); err != nil {
 		return "", api.Errorf(api.KindNotFound, "%v", err)

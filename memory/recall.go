@@ -20,7 +20,7 @@ const tokensPerHit, hitsMin, hitsMax = 20, 20, 200
 // Recall implements api.Memories.Recall. It reads memories through allowed, which may hide some.
 // The caller checks the permission for q.Documents.
 func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collection string, q api.RecallQuery) (api.Recalled, error) {
-	collection, err := named(collection)
+	collection, err := collectionOrDefault(collection)
 	if err := cmp.Or(err, q.Check()); err != nil {
 		return api.Recalled{}, err
 	}

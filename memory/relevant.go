@@ -82,7 +82,7 @@ func withoutSources(hits []candidate) []candidate {
 	}
 	covered := map[*api.Memory]bool{}
 	for _, h := range hits {
-		if h.isMessage() && tellAll(facts[*h.memory.ID], h.memory.Text) {
+		if h.isMessage() && coverMessage(facts[*h.memory.ID], h.memory.Text) {
 			covered[h.memory] = true
 			for _, fact := range facts[*h.memory.ID] {
 				fact.score, fact.parts.Meaning = max(fact.score, h.score), max(fact.parts.Meaning, h.parts.Meaning)
@@ -92,8 +92,9 @@ func withoutSources(hits []candidate) []candidate {
 	return slices.DeleteFunc(hits, func(h candidate) bool { return covered[h.memory] })
 }
 
-// tellAll reports whether there are facts, and they have all words of a message except stop words.
-func tellAll(facts []*candidate, message string) bool {
+// coverMessage reports whether there are facts, and they have all words of a message except stop
+// words.
+func coverMessage(facts []*candidate, message string) bool {
 	var told []string
 	for _, fact := range facts {
 		told = slices.AppendSeq(told, text.Terms(fact.text))

@@ -33,11 +33,11 @@ type Caller struct {
 // an error, some of the first messages may be stored, and the same call stores the others.
 func (m *Manager) Remember(ctx context.Context, collection string, c api.Conversation, by Caller) (r api.Remembered, err error) {
 	r.Messages = []api.PointID{}
-	collection, err = named(collection)
+	collection, err = collectionOrDefault(collection)
 	if err := cmp.Or(err, c.Check()); err != nil {
 		return r, err
 	}
-	if c.Messages = worded(c.Messages); len(c.Messages) == 0 {
+	if c.Messages = storableMessages(c.Messages); len(c.Messages) == 0 {
 		return r, nil
 	}
 	collection = m.ResolveAlias(collection)
@@ -57,7 +57,7 @@ func (m *Manager) Remember(ctx context.Context, collection string, c api.Convers
 	messages, err := m.newMessages(ctx, collection, &c, by.Author)
 	part := m.partOf(collection)
 	for len(messages) > 0 && err == nil {
-		n := part.of(messages)
+		n := part.fitting(messages)
 		if m.o.Finder != nil {
 			err = m.storeWithTask(ctx, job, messages[:n], &r)
 		} else {
@@ -68,9 +68,9 @@ func (m *Manager) Remember(ctx context.Context, collection string, c api.Convers
 	return r, err
 }
 
-// worded returns the messages that have words, with several for each that is too long for a memory.
-// Refusing it would also refuse all later histories of its conversation.
-func worded(messages []api.Message) (out []api.Message) {
+// storableMessages returns the messages that have words, with several for each that is too long for
+// a memory. Refusing it would also refuse all later histories of its conversation.
+func storableMessages(messages []api.Message) (out []api.Message) {
 	for _, m := range messages {
 		for rest := m.Content; text.HasWord(rest); rest = rest[len(m.Content):] {
 			if m.Content = clip(rest, api.MaxDocumentBytes); text.HasWord(m.Content) {
@@ -107,8 +107,8 @@ func ownerOf(s, bound api.MemoryScope) api.MemoryScope {
 	return s
 }
 
-// of returns how many of the first messages make up a part.
-func (p partSize) of(messages []api.Memory) (n int) {
+// fitting returns how many of the first messages make up a part.
+func (p partSize) fitting(messages []api.Memory) (n int) {
 	for bytes := 0; n < min(len(messages), p.messages); n++ {
 		if bytes += len(messages[n].Text); bytes > p.bytes && n > 0 {
 			break

@@ -158,7 +158,7 @@ func (m *Manager) knownIn(ctx context.Context, r *request) ([]bool, error) {
 	// A time tells a message from an earlier one with the same text.
 	isStoredSince := func(i int) bool { return times[i] != 0 && r.stored[i] != nil && r.stored[i].Created >= times[i] }
 	for i := range known {
-		known[i] = r.stored[i] != nil || r.precedesStored(i) || i == last && r.Messages[i].Created == 0 || r.cameAlone(i)
+		known[i] = r.stored[i] != nil || r.precedesStored(i) || i == last && r.Messages[i].Created == 0 || r.wasSentAlone(i)
 		if i >= saidAgain && r.Messages[i].Created == 0 && !r.isLate(i) && !isStoredSince(i) {
 			known[i] = false
 		}
@@ -227,15 +227,15 @@ func (r *request) precedesStored(i int) bool {
 	return message.Created == 0 || message.Created <= next.Created && (!isReply || next.Created <= message.Created+orderWithin)
 }
 
-// cameAlone reports whether message i of a history has recently begun a request. Its id does not
+// wasSentAlone reports whether message i of a history has recently begun a request. Its id does not
 // tell that if another conversation of the scope came in between.
-func (r *request) cameAlone(i int) bool {
+func (r *request) wasSentAlone(i int) bool {
 	return !r.isTurn && slices.ContainsFunc(r.tail, func(m api.Memory) bool {
 		isClaimed := func(other *api.Memory) bool { return other != nil && *other.ID == *m.ID }
 		if !r.has(i, &m) || originOf(&m).After != "" || r.Created-m.Created > repeatWithin || slices.ContainsFunc(r.stored, isClaimed) {
 			return false
 		}
-		_, timed := messageIDs(r.collection, r.Scope, said([]api.Memory{m})) // two own times are two messages
+		_, timed := messageIDs(r.collection, r.Scope, asMessages([]api.Memory{m})) // two own times are two messages
 		return r.Messages[i].Created == 0 || timed[0] != *m.ID && r.Messages[i].Created <= m.Created+stampedWithin
 	})
 }

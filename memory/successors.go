@@ -103,7 +103,7 @@ func (f *follower) withUpdates(ctx context.Context, hits []candidate) ([]candida
 		}
 		later := slices.DeleteFunc(backend.DecodeHits(found, ""), func(h api.MemoryHit) bool {
 			return !isStatement(&h.Memory) || h.Created <= old.memory.Created || h.Parts.Meaning < updateMeaningMin ||
-				slices.Contains(h.Sources, *old.memory.ID) || isStoodFor(*h.ID, hits) || api.SameText(h.Text, f.q.Text)
+				slices.Contains(h.Sources, *old.memory.ID) || isSourceOfHit(*h.ID, hits) || api.SameText(h.Text, f.q.Text)
 		})
 		updates := make([]candidate, min(len(later), updatesMax))
 		for i := range updates {
@@ -130,7 +130,7 @@ func withScore(hits []candidate, m *api.Memory, score float64) []candidate {
 	return hits
 }
 
-// isStoodFor reports whether a message is the source of one of the hits.
-func isStoodFor(message api.PointID, hits []candidate) bool {
+// isSourceOfHit reports whether a message is the source of one of the hits.
+func isSourceOfHit(message api.PointID, hits []candidate) bool {
 	return slices.ContainsFunc(hits, func(h candidate) bool { return h.memory != nil && slices.Contains(h.memory.Sources, message) })
 }

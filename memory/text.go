@@ -82,13 +82,13 @@ func tokensIn(s string) int {
 		default:
 			parts += (utf8.RuneLen(r) - 2) * 3 * whole / 2
 		}
-		letters, digits, before = count(letters, isLetter), count(digits, isDigit), r
+		letters, digits, before = runLength(letters, isLetter), runLength(digits, isDigit), r
 	}
 	return max((parts+whole-1)/whole, (len(s)+3)/4)
 }
 
-// count returns the length of a run after a character that continues it or not.
-func count(run int, continues bool) int {
+// runLength returns the length of a run after a character that continues it or not.
+func runLength(run int, continues bool) int {
 	if continues {
 		return run + 1
 	}

@@ -100,7 +100,7 @@ func embedPassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spe
 			if i > 0 {
 				start = ends[i-1]
 			}
-			batch.Add(e, s[start:ends[i]], func(v []float32) { made[i] = compared(spec, v) })
+			batch.Add(e, s[start:ends[i]], func(v []float32) { made[i] = comparableVector(spec, v) })
 		}
 		return batch.Embed(ctx)
 	}

@@ -141,7 +141,7 @@ func (m *Memories) embedSamples(ctx context.Context, model string, spec *vectori
 	for i := range made {
 		batch := schema.TextBatch{Queries: i == 0}
 		for _, s := range texts {
-			batch.Add(e, s, func(v []float32) { made[i] = append(made[i], compared(spec, v)) })
+			batch.Add(e, s, func(v []float32) { made[i] = append(made[i], comparableVector(spec, v)) })
 		}
 		if err := batch.Embed(admission.AsQuery(ctx)); err != nil { // a search waits for it
 			return nil, nil, fmt.Errorf("measure the similarity of unrelated texts: %w", err)
@@ -150,8 +150,8 @@ func (m *Memories) embedSamples(ctx context.Context, model string, spec *vectori
 	return made[0], made[1], nil
 }
 
-// compared returns a copy of a model's vector, scaled as the distance needs it.
-func compared(spec *vectorindex.Spec, v []float32) []float32 {
+// comparableVector returns a copy of a model's vector, scaled as the distance needs it.
+func comparableVector(spec *vectorindex.Spec, v []float32) []float32 {
 	v = slices.Clone(v)
 	if spec.Distance == api.Cosine {
 		spec.Normalize(v)
