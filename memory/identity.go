@@ -27,23 +27,30 @@ func ownTimes(messages []api.Message) []api.Datetime {
 	return times
 }
 
-// times returns the times under which the messages are stored. A message without a time gets the
-// next message's, or else the request's.
-func (r *request) times() []api.Datetime {
+// storedTimes returns the times under which the messages are stored. A message without a time gets
+// the next message's, or else the request's.
+func (r *request) storedTimes() []api.Datetime {
 	var end api.Datetime // of the stored messages
 	if len(r.tail) > 0 {
 		end = r.tail[0].Created + 1
 	}
-	times, next := ownTimes(r.Messages), max(r.Created, end)
-	for i, own := range slices.Backward(times) {
+
+	times := make([]api.Datetime, len(r.times))
+	next := max(r.Created, end)
+	for i, own := range slices.Backward(r.times) {
+		next = cmp.Or(own, next)
+
 		// A stored message with the same time is up to a microsecond per message ahead.
-		if next = cmp.Or(own, next); next < end && end <= next+api.MaxConversationMessages {
+		if next < end && end <= next+api.MaxConversationMessages {
 			next = end
 		}
 		times[i] = next + api.Datetime(i)
 	}
 	return times
 }
+
+// countsProbed is how many counts of a pair are tried for a message that is said again.
+const countsProbed = 64
 
 // nextID returns the id that message i has in the whole conversation: that with the first free
 // count.
@@ -52,41 +59,55 @@ func (m *Manager) nextID(ctx context.Context, r *request, i int, taken map[api.P
 	if i > 0 {
 		before = &r.Messages[i-1]
 	}
-	pair, ids := pairOf(r.Scope, before, &r.Messages[i]), make([]api.PointID, countsProbed)
+	pair := pairOf(r.Scope, before, &r.Messages[i])
+
+	ids := make([]api.PointID, countsProbed)
 	for count := range ids {
 		ids[count] = idIn(r.collection, pair, count)
 	}
 	found, err := m.lookUp(ctx, r.collection, slices.Clone(ids))
-	if at := slices.IndexFunc(ids, func(id api.PointID) bool { return found[id] == nil && !taken[id] }); at >= 0 {
-		return ids[at], err
+	if err != nil {
+		return api.PointID{}, err
 	}
-	return idIn(r.collection, pair, r.tail[0].ID, int64(r.Created), i), err
+
+	for _, id := range ids {
+		if found[id] == nil && !taken[id] {
+			return id, nil
+		}
+	}
+	return idIn(r.collection, pair, r.tail[0].ID, int64(r.Created), i), nil // no history will find it
 }
 
-// messageIDs returns the ids that messages have without their own times, and with them.
-func messageIDs(collection string, scope api.MemoryScope, messages []api.Message) (pairs, ids []api.PointID) {
+// messageIDs returns the ids that messages have without their own times, and with them. For a
+// message without a time, both are the same.
+func messageIDs(collection string, scope api.MemoryScope, messages []api.Message) (withoutTime, withTime []api.PointID) {
 	counts := map[api.PointID]int{}
-	counted := func(key api.PointID) api.PointID {
+	nextOccurrence := func(key api.PointID) api.PointID {
+		id := idIn(collection, key, counts[key])
 		counts[key]++
-		return idIn(collection, key, counts[key]-1)
+		return id
 	}
+
 	before := &api.Message{}
 	for i := range messages {
 		m := &messages[i]
-		id := counted(pairOf(scope, before, m))
-		pairs, before = append(pairs, id), m
+		id := nextOccurrence(pairOf(scope, before, m))
+		withoutTime = append(withoutTime, id)
+
 		if m.Created != 0 {
-			id = counted(hashID(scope, textOf(m), int64(m.Created)))
+			id = nextOccurrence(hashID(scope, textOf(m), int64(m.Created)))
 		}
-		ids = append(ids, id)
+		withTime = append(withTime, id)
+		before = m
 	}
-	return pairs, ids
+	return withoutTime, withTime
 }
 
 func pairOf(scope api.MemoryScope, before, m *api.Message) api.PointID {
 	return hashID(scope, textOf(before), textOf(m))
 }
 
+// digest returns the short hash of a message for origin.After.
 func (r *request) digest(m *api.Message) string { return hashID(r.Scope, textOf(m)).String()[:8] }
 
 func textOf(m *api.Message) [3]string { return [3]string{m.Role, m.Name, strings.TrimSpace(m.Content)} }
@@ -103,7 +124,9 @@ func hashID(parts ...any) api.PointID {
 	if err := json.NewEncoder(h).Encode(parts); err != nil {
 		panic(fmt.Sprintf("the parts of an id have no JSON form: %v", err)) // they are strings, numbers and ids
 	}
+
 	id := [16]byte(h.Sum(nil))
-	id[6], id[8] = id[6]&0x0f|0x80, id[8]&0x3f|0x80 // a UUID of version 8
+	id[6] = id[6]&0x0f | 0x80 // a UUID of version 8
+	id[8] = id[8]&0x3f | 0x80
 	return api.UUIDID(id)
 }

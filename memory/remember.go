@@ -34,18 +34,24 @@ type Caller struct {
 func (m *Manager) Remember(ctx context.Context, collection string, c api.Conversation, by Caller) (r api.Remembered, err error) {
 	r.Messages = []api.PointID{}
 	collection, err = collectionOrDefault(collection)
-	if err := cmp.Or(err, c.Check()); err != nil {
+	if err != nil {
 		return r, err
 	}
-	if c.Messages = storableMessages(c.Messages); len(c.Messages) == 0 {
+	if err := c.Check(); err != nil {
+		return r, err
+	}
+	c.Messages = storableMessages(c.Messages)
+	if len(c.Messages) == 0 {
 		return r, nil
 	}
+
 	collection = m.ResolveAlias(collection)
 	if !by.NoCreate {
 		if err := m.EnsureCollection(ctx, collection); err != nil {
 			return r, err
 		}
 	}
+
 	job := job{Collection: collection, Scope: c.Scope, Owner: ownerOf(c.Scope, by.Bound), Author: by.Author,
 		TimeZone: c.TimeZone, Instructions: c.Instructions, AgentOnly: by.Bound.AgentID != ""}
 	unlock, err := m.owners.lock(ctx, job.key())
@@ -53,27 +59,40 @@ func (m *Manager) Remember(ctx context.Context, collection string, c api.Convers
 		return r, err
 	}
 	defer unlock()
+
 	c.Created = cmp.Or(c.Created, api.Datetime(m.o.Now().UnixMicro()))
 	messages, err := m.newMessages(ctx, collection, &c, by.Author)
-	part := m.partOf(collection)
-	for len(messages) > 0 && err == nil {
-		n := part.fitting(messages)
-		if m.o.Finder != nil {
-			err = m.storeWithTask(ctx, job, messages[:n], &r)
-		} else {
-			_, err = m.StoreMemories(ctx, collection, messages[:n], nil, api.WriteOptions{})
-		}
-		r.Messages, messages = append(r.Messages, idsOf(messages[:n])...), messages[n:]
+	if err != nil {
+		return r, err
 	}
-	return r, err
+
+	size := m.partOf(collection)
+	for len(messages) > 0 {
+		part := messages[:size.fitting(messages)]
+		messages = messages[len(part):]
+		r.Messages = append(r.Messages, idsOf(part)...)
+
+		if m.o.Finder != nil {
+			err = m.storeWithTask(ctx, job, part, &r)
+		} else {
+			_, err = m.StoreMemories(ctx, collection, part, nil, api.WriteOptions{})
+		}
+		if err != nil {
+			return r, err
+		}
+	}
+	return r, nil
 }
 
 // storableMessages returns the messages that have words, with several for each that is too long for
 // a memory. Refusing it would also refuse all later histories of its conversation.
 func storableMessages(messages []api.Message) (out []api.Message) {
 	for _, m := range messages {
-		for rest := m.Content; text.HasWord(rest); rest = rest[len(m.Content):] {
-			if m.Content = clip(rest, api.MaxDocumentBytes); text.HasWord(m.Content) {
+		rest := m.Content
+		for text.HasWord(rest) {
+			m.Content = clip(rest, api.MaxDocumentBytes)
+			rest = rest[len(m.Content):]
+			if text.HasWord(m.Content) {
 				out = append(out, m)
 			}
 		}
@@ -108,13 +127,17 @@ func ownerOf(s, bound api.MemoryScope) api.MemoryScope {
 }
 
 // fitting returns how many of the first messages make up a part.
-func (p partSize) fitting(messages []api.Memory) (n int) {
-	for bytes := 0; n < min(len(messages), p.messages); n++ {
-		if bytes += len(messages[n].Text); bytes > p.bytes && n > 0 {
-			break
+func (p partSize) fitting(messages []api.Memory) int {
+	messages = messages[:min(len(messages), p.messages)]
+
+	bytes := 0
+	for i := range messages {
+		bytes += len(messages[i].Text)
+		if bytes > p.bytes && i > 0 {
+			return i
 		}
 	}
-	return n
+	return len(messages)
 }
 
 func idsOf(memories []api.Memory) []api.PointID {
