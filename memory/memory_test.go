@@ -123,29 +123,12 @@ func TestEachMessageIsStoredOnce(t *testing.T) {
 	f("new turns, and then all", [2]int{0, 6}, [2]int{6, 8}, [2]int{0, 8})
 }
 
-// TestRequests sends requests, which "|" separates. Words in capitals are the assistant's. "+" lets
-// a day pass, and "-word" deletes a message. "word@2" has its own time, on the second day.
+// TestRequests sends requests, which "|" separates. DESIGN.md explains the words.
 func TestRequests(t *testing.T) {
 	f := func(requests, want string) {
 		t.Helper()
-		f, now := start(t, nil), day("2026-03-01")
-		for request := range strings.SplitSeq(requests, "|") {
-			var messages []api.Message
-			for word := range strings.FieldsSeq(request) {
-				if word == "+" {
-					now += day("1970-01-02")
-				} else if text, ok := strings.CutPrefix(word, "-"); ok {
-					all := f.list(api.MemoryMessage)
-					_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: []api.PointID{*all[slices.IndexFunc(all, func(m api.Memory) bool { return m.Text == text })].ID}})
-					testutil.Must(t, err)
-				} else {
-					text, date, _ := strings.Cut(word, "@")
-					messages = append(messages, api.Message{Role: map[bool]string{true: api.RoleUser, false: api.RoleAssistant}[word[0] >= 'a'],
-						Content: text, Created: day("2026-02-" + date)})
-				}
-			}
-			f.remember(api.Conversation{Scope: ada, Created: now, Messages: messages})
-		}
+		f := start(t, nil)
+		f.play(requests)
 		f.want(api.MemoryMessage, want)
 	}
 	f("a | a | a A | a A | a A b | a | a A", "a A b")                         // retries, and beginnings that arrive late
