@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -67,13 +66,17 @@ func (co *Coordinator) changeMemories(ctx context.Context, name string, ids []ap
 	change func(context.Context, *catalog.Collection, memories.Writer, []api.PointID) (int, error)) (_ int, err error) {
 	defer func(began time.Time) { co.wrote(began, err) }(time.Now())
 	return attempt(ctx, co, name, func(col *catalog.Collection) (int, error) {
+		if err := col.NeedsOneKey("memories"); err != nil {
+			return 0, err
+		}
 		ids, err := distinctIDs(ids)
-		if err := cmp.Or(col.NeedsOneKey("memories"), err); err != nil {
+		if err != nil {
 			return 0, err
 		}
 		if err := co.checkLimits(ctx, col, []api.Operation{{Kind: api.OpSetPayload}}, nil); err != nil {
 			return 0, err
 		}
+
 		return change(ctx, col, co.fanout.writeTo(col, writeRequest{}), ids)
 	})
 }
@@ -96,10 +99,11 @@ func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.Me
 		if err := col.NeedsOneKey("memories"); err != nil {
 			return 0, err
 		}
-		op, err := co.memories.Forgetting(ctx, col, s)
+		op, err := co.memories.ForgetOperation(ctx, col, s)
 		if err != nil {
 			return 0, err
 		}
+
 		judged := op
 		judged.Filter = s.Filter // strict mode judges only what the caller has written
 		if reqctx.Composed(ctx) {
@@ -108,6 +112,7 @@ func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.Me
 		if err := co.checkLimits(ctx, col, []api.Operation{judged}, nil); err != nil {
 			return 0, err
 		}
+
 		return co.memories.Forget(ctx, co.fanout.writeTo(col, writeRequest{}), op)
 	})
 }

@@ -635,11 +635,13 @@ func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int,
 	if len(p.collection.Shards) == 1 {
 		steps = [][]api.Operation{slices.Concat(c.Steps...)}
 	}
+
 	for i, step := range steps {
 		last := i == len(steps)-1
 		if len(step) == 0 && (!last || p.key == "") {
 			continue
 		}
+
 		if p.key != "" && len(p.collection.Shards) > 1 {
 			p.partKey = partKey(i, p.key)
 		}

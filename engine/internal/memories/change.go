@@ -63,6 +63,7 @@ func (m *Memories) change(ctx context.Context, col *catalog.Collection, to Write
 	if err != nil || len(before) == 0 {
 		return 0, err
 	}
+
 	scopes := make([]api.MemoryScope, len(before))
 	for i := range before {
 		scopes[i] = before[i].Scope
@@ -71,6 +72,7 @@ func (m *Memories) change(ctx context.Context, col *catalog.Collection, to Write
 	if err != nil {
 		return 0, err
 	}
+
 	changed := 0
 	err = reqctx.Hold(ctx, release, func(ctx context.Context) error {
 		found, err := m.existing(ctx, col, ids) // they may have changed before they were locked
@@ -81,6 +83,7 @@ func (m *Memories) change(ctx context.Context, col *catalog.Collection, to Write
 		if err != nil {
 			return err
 		}
+
 		changed = len(found)
 		_, err = to.Commit(ctx, Changes{Steps: [][]api.Operation{ops}})
 		return err
@@ -91,28 +94,31 @@ func (m *Memories) change(ctx context.Context, col *catalog.Collection, to Write
 	return changed, nil
 }
 
-// Forgetting checks a selector, and returns the operation that deletes its memories. The operation
-// has a filter, and also ids if the selector does.
-func (m *Memories) Forgetting(ctx context.Context, col *catalog.Collection, s api.MemorySelector) (op api.Operation, err error) {
+// ForgetOperation checks a selector, and returns the operation that deletes its memories. The
+// operation has a filter, and also ids if the selector does.
+func (m *Memories) ForgetOperation(ctx context.Context, col *catalog.Collection, s api.MemorySelector) (op api.Operation, err error) {
 	if err := s.Check(); err != nil {
 		return op, err
 	}
+
 	if s.History {
 		if s.IDs, err = m.withHistory(ctx, col.FullName(), s.IDs); err != nil {
 			return op, err
 		}
 	}
+
 	f := SelectedMemories(s.Scope, s.Kind, s.AllUsers || s.IDs != nil)
 	if s.IDs == nil && !s.IncludePinned {
 		f.MustNot = append(f.MustNot, OnField("pinned", api.FieldCondition{
 			Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarBool, Bool: true}}}))
 	}
+
 	op = api.Operation{Kind: api.OpDelete, Filter: schema.Both(f, s.Filter), IDs: s.IDs}
 	_, err = col.CompileFilter(op.Filter)
 	return op, err
 }
 
-// Forget applies the result of Forgetting, and returns how many memories it has deleted.
+// Forget applies the result of ForgetOperation, and returns how many memories it has deleted.
 func (m *Memories) Forget(ctx context.Context, to Writer, op api.Operation) (deleted int, err error) {
 	if op.IDs == nil {
 		deleted, err = to.DeleteMatching(ctx, op.Filter)
@@ -121,6 +127,7 @@ func (m *Memories) Forget(ctx context.Context, to Writer, op api.Operation) (del
 		defer cancel()
 		deleted, err = to.Commit(sending, Changes{Steps: [][]api.Operation{{op}}})
 	}
+
 	m.metrics.forgotten.Add(float64(deleted))
 	return deleted, err
 }
@@ -136,13 +143,15 @@ type memoryUse struct {
 func touches(memories []api.Memory, now api.Datetime) (ops []api.Operation, err error) {
 	slices.SortStableFunc(memories, func(a, b api.Memory) int { return cmp.Compare(a.Uses, b.Uses) })
 	for i := range memories {
-		if i == 0 || memories[i].Uses != memories[i-1].Uses {
-			object, err := json.Marshal(memoryUse{memories[i].Uses + 1, now})
+		needsOwnOperation := i == 0 || memories[i].Uses != memories[i-1].Uses
+		if needsOwnOperation {
+			object, err := json.Marshal(memoryUse{Uses: memories[i].Uses + 1, LastUsed: now})
 			if err != nil {
 				return nil, err
 			}
 			ops = append(ops, api.Operation{Kind: api.OpSetPayload, Filter: AnyMemory(), Payload: object})
 		}
+
 		op := &ops[len(ops)-1]
 		op.IDs = append(op.IDs, *memories[i].ID)
 	}
@@ -155,6 +164,7 @@ func pins(memories []api.Memory, pinned bool) []api.Operation {
 	for i := range memories {
 		ids[i] = *memories[i].ID
 	}
+
 	ops := []api.Operation{{Kind: api.OpSetPayload, IDs: ids, Payload: fmt.Appendf(nil, `{"pinned":%t}`, pinned)}}
 	if pinned {
 		ops = append(ops, api.Operation{Kind: api.OpSetExpiry, IDs: ids})
@@ -169,11 +179,12 @@ func (m *Memories) existing(ctx context.Context, col *catalog.Collection,
 	if err != nil {
 		return nil, err
 	}
-	of := m.reader.Of(col)
-	err = of.Each(ctx, of.Request(filter), ids, api.Selection{Payload: true}, func(p shard.Point) error {
-		m := memoryOf(p.Payload)
-		m.ID = new(p.ID)
-		found = append(found, m)
+
+	shards := m.reader.Of(col)
+	err = shards.Each(ctx, shards.Request(filter), ids, api.Selection{Payload: true}, func(p shard.Point) error {
+		memory := memoryOf(p.Payload)
+		memory.ID = new(p.ID)
+		found = append(found, memory)
 		return nil
 	})
 	return found, err

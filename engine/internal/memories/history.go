@@ -12,13 +12,19 @@ func (m *Memories) History(ctx context.Context, name string, id api.PointID) ([]
 	if err := m.checkCollection(name); err != nil {
 		return nil, err
 	}
+
 	newer, err := m.follow(ctx, name, id, successor, predecessor)
 	if err != nil || len(newer) == 0 {
 		return nil, err
 	}
 	older, err := m.follow(ctx, name, id, predecessor, successor)
-	slices.Reverse(newer)
-	return append(newer[:len(newer)-1], older...), err
+	if err != nil {
+		return nil, err
+	}
+
+	successors := newer[1:] // both chains begin with the memory itself
+	slices.Reverse(successors)
+	return append(successors, older...), nil
 }
 
 // withHistory returns the given ids, and the ids of all older memories that these memories have
@@ -34,6 +40,7 @@ func (m *Memories) withHistory(ctx context.Context, name string, ids []api.Point
 			all = append(all, records[j].ID)
 		}
 	}
+
 	slices.SortFunc(all, api.PointID.Compare)
 	return slices.Compact(all), nil
 }
@@ -52,6 +59,7 @@ func (m *Memories) follow(ctx context.Context, name string, first api.PointID,
 	seen := map[api.PointID]bool{} // clients can create a cycle with the points API
 	for id != nil && !seen[*id] && len(records) < api.MaxMemories {
 		seen[*id] = true
+
 		found, err := m.reader.Retrieve(ctx, name, api.RetrieveRequest{IDs: []api.PointID{*id}, Select: api.Selection{Payload: true}})
 		if err != nil {
 			return nil, err
@@ -59,16 +67,18 @@ func (m *Memories) follow(ctx context.Context, name string, first api.PointID,
 		if len(found) == 0 {
 			break
 		}
-		of, err := api.ParseMemory(found[0].Payload)
-		if err != nil || of.Kind == "" {
+
+		memory, err := api.ParseMemory(found[0].Payload)
+		if err != nil || memory.Kind == "" {
 			break // the point is not a memory
 		}
-		if len(records) > 0 && !refersTo(back(&of), records[len(records)-1].ID) {
+		if len(records) > 0 && !refersTo(back(&memory), records[len(records)-1].ID) {
 			break
 		}
+
 		hideInternal(&found[0])
 		records = append(records, found[0])
-		id = next(&of)
+		id = next(&memory)
 	}
 	return records, nil
 }

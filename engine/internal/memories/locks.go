@@ -32,21 +32,23 @@ func newLocks() *locks {
 // function may be called more than once.
 func (l *locks) lock(ctx context.Context, collection uint32,
 	scopes []api.MemoryScope, ids ...api.PointID) (release func(), err error) {
-	stripes := make([]int, len(scopes))
-	for i, scope := range scopes {
-		stripes[i] = stripeOf(collection, scope)
+	var stripes []int
+	for _, scope := range scopes {
+		stripes = append(stripes, stripeOfScope(collection, scope))
 	}
 	for _, id := range ids {
-		stripes = append(stripes, int(xxh3.HashStringSeed(id.String(), uint64(collection))%lockStripes))
+		stripes = append(stripes, stripeOfID(collection, id))
 	}
 	slices.Sort(stripes)
 	stripes = slices.Compact(stripes)
+
 	taken := 0
 	release = sync.OnceFunc(func() {
 		for _, i := range stripes[:taken] {
 			<-l[i]
 		}
 	})
+
 	for _, i := range stripes {
 		select {
 		case l[i] <- struct{}{}:
@@ -59,7 +61,11 @@ func (l *locks) lock(ctx context.Context, collection uint32,
 	return release, nil
 }
 
-func stripeOf(collection uint32, scope api.MemoryScope) int {
+func stripeOfID(collection uint32, id api.PointID) int {
+	return int(xxh3.HashStringSeed(id.String(), uint64(collection)) % lockStripes)
+}
+
+func stripeOfScope(collection uint32, scope api.MemoryScope) int {
 	b := binary.AppendFixed32(nil, collection)
 	for _, key := range scope.Keys() {
 		b = binary.AppendBytes(b, key.Value)
@@ -73,9 +79,13 @@ func stripeOf(collection uint32, scope api.MemoryScope) int {
 func (m *Memories) lock(ctx context.Context, col *catalog.Collection, scopes []api.MemoryScope,
 	ids ...api.PointID) (release func(), err error) {
 	release, err = m.locks.lock(ctx, col.ID, scopes, ids...)
-	if err != nil || !col.Distributed || m.AwaitDelivered == nil {
-		return release, err
+	if err != nil {
+		return nil, err
 	}
+	if !col.Distributed || m.AwaitDelivered == nil {
+		return release, nil
+	}
+
 	if err := m.AwaitDelivered(ctx, col); err != nil {
 		release()
 		return nil, err

@@ -32,11 +32,13 @@ func (w *Write) EmbedPassages(ctx context.Context) error {
 		if m.Vector != nil || spec.Kind != api.DenseVector {
 			continue
 		}
+
 		e, err := w.of.reader.ModelFor(ctx, w.Collection, spec, &api.Document{Text: m.Text, Model: m.Model})
 		if err != nil {
 			return err
 		}
-		if item.passages, item.truncated, err = PassagesOf(ctx, e, spec, m.Text); err != nil {
+		item.passages, item.truncated, err = PassagesOf(ctx, e, spec, m.Text)
+		if err != nil {
 			return err
 		}
 	}
@@ -50,6 +52,7 @@ func PassagesOf(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, 
 	if len(ends) == 1 {
 		return nil, false, nil
 	}
+
 	p, err := embedPassages(ctx, e, spec, s, ends[:min(len(ends), api.MaxMemoryPassages)])
 	return p, len(ends) > api.MaxMemoryPassages, err
 }
@@ -69,10 +72,12 @@ func OutdatedText(object []byte, spec *vectorindex.Spec) (_ string, hasPassages 
 		return "", false
 	}
 	defer parsed.Close()
+
 	s, _ := parsed.Root.Get("text").Text()
 	_, isMemory := parsed.Root.Get("kind").Text()
 	model, hasPassages := parsed.Root.Get(api.PassagesKey, "model").Text()
-	if !isMemory || hasPassages && string(model) == spec.PassageModel(spec.Model) {
+	upToDate := hasPassages && string(model) == spec.PassageModel(spec.Model)
+	if !isMemory || upToDate {
 		return "", false
 	}
 	return string(s), hasPassages
@@ -88,10 +93,12 @@ func IsStored(object []byte) bool {
 	return json.Unmarshal(object, &m) == nil && m.Scope != nil && m.Uses != nil
 }
 
+// embedPassages embeds the passages of a text, which end at the given offsets.
 func embedPassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, s string, ends []int) (*relevance.Passages, error) {
 	if err := reqctx.ReserveWork(ctx, 2*spec.Dim*len(ends)); err != nil { // the codes, and their JSON
 		return nil, err
 	}
+
 	made := make([][]float32, len(ends))
 	embed := func(from, to int) error {
 		var batch schema.TextBatch
@@ -104,15 +111,20 @@ func embedPassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spe
 		}
 		return batch.Embed(ctx)
 	}
+
 	err := embed(0, len(ends))
-	if api.KindOf(err) == api.KindUnprocessable { // a passage has no word, so it gets no vector
+	if err != nil && !lacksWords(err) {
+		return nil, err
+	}
+	if err != nil { // some passages get no vector, so each needs a call of its own
 		for i := range ends {
-			if err = embed(i, i+1); err != nil && api.KindOf(err) != api.KindUnprocessable {
+			if err := embed(i, i+1); err != nil && !lacksWords(err) {
 				return nil, err
 			}
 		}
-	} else if err != nil {
-		return nil, err
 	}
 	return relevance.NewPassages(spec.PassageModel(e.Name()), s, ends, made, spec.Dim), nil
 }
+
+// lacksWords reports whether a model has refused a text because it finds nothing to embed in it.
+func lacksWords(err error) bool { return api.KindOf(err) == api.KindUnprocessable }
