@@ -4,7 +4,7 @@
 // on all points. A Write makes its decisions before anything is written to the log. Locks prevent
 // two writes from deciding about the same memories at the same time. The log contains only
 // operations on points. So the code that applies the log does not handle memories specially, and a
-// Writer hides where the shards are.
+// Writer hides where the shards are. DESIGN.md follows a write through its steps.
 package memories
 
 import (
