@@ -62,10 +62,6 @@ func (db *DB) load() error {
 	if err != nil {
 		return err
 	}
-	// The DB of a team may never get a version, but every DB gets one before its first collection.
-	if db.version.stored.Load() == 0 && db.catalog.Count() > 0 {
-		return errTooOld(1)
-	}
 	db.catalog.SetAliases(aliases)
 	db.pending.publish(nil)
 	return db.removeOrphans(stored)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"os"
 	"slices"
 	"time"
 
@@ -16,7 +17,6 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/snapshot"
-	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
 )
@@ -58,6 +58,19 @@ func (s *snapshotter) recoverFile(ctx context.Context, name string, file io.Read
 	return nil
 }
 
+// CheckNodeSnapshot returns an error if a file is not an intact snapshot of a node, or is too old.
+// It needs no DB, so a restore can refuse the file before it creates a data directory.
+func CheckNodeSnapshot(ctx context.Context, path string) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	c := &checkedSnapshot{file: file}
+	return c.check(ctx, "")
+}
+
 // wants reports whether to recover a collection of the archive. Unless one is named, the only
 // collection of an archive is the wanted one.
 func (c *checkedSnapshot) wants(m catalog.Meta) bool {
@@ -71,6 +84,9 @@ func (c *checkedSnapshot) check(ctx context.Context, checksum string) error {
 	head, err := snapshot.ReadChecked(ctx, c.file, checksum, visitor(func(m catalog.Meta) error {
 		all = append(all, m)
 		sizes = append(sizes, 0)
+		if err := checkCollectionAge(m); err != nil {
+			return err
+		}
 		return checkRecovered(m)
 	}, func(_ int, key, value []byte) error {
 		sizes[len(sizes)-1] += uint64(len(key) + len(value))
@@ -80,8 +96,8 @@ func (c *checkedSnapshot) check(ctx context.Context, checksum string) error {
 		return err
 	}
 	c.head = head
-	if head.Version < logversion.OldestSnapshot {
-		return api.Errorf(api.KindUnsupported, "snapshot: %v", errTooOld(max(head.Version, 1)))
+	if err := checkVersionAge(head.Version); err != nil {
+		return err
 	}
 	if c.name == "" && !head.Node {
 		return api.Errorf(api.KindInvalid,

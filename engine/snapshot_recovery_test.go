@@ -34,10 +34,10 @@ func archiveOf(t testing.TB, head snapshot.Head, meta any, rows []snapshottest.R
 	return b.Bytes()
 }
 
-var oneCollection = snapshot.Head{Version: logversion.OldestRows, Index: 7, Time: 9, Collections: 1}
+var oneCollection = snapshot.Head{Version: logversion.OldestLog, Index: 7, Time: 9, Collections: 1}
 
 func metaOf(name string, dim, shards int) catalog.Meta {
-	m := catalog.Meta{ID: 5, Name: name, Config: api.DefaultCollectionConfig(dim, api.Euclid),
+	m := catalog.Meta{ID: 5, Name: name, Created: 1, Config: api.DefaultCollectionConfig(dim, api.Euclid),
 		Numbers: map[string]uint16{"": 0}, NextNumber: 1}
 	m.Config.Params.ShardNumber = shards
 	for i := range uint32(shards) {

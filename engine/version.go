@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"github.com/vectord/vectord/api"
@@ -12,6 +13,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/logversion"
+	"github.com/vectord/vectord/storage"
 )
 
 // The active version of a log (see package logversion) is part of its replicated state, and never
@@ -49,34 +51,15 @@ func (g *versionGate) set(version uint32) error {
 		return fmt.Errorf(
 			"version %d of the log's commands is active, and this program knows them up to version %d: start a newer vectord",
 			version, g.newest)
-	case version < logversion.OldestRows:
-		return errTooOld(version)
+	case version < logversion.OldestLog:
+		return checkVersionAge(version)
 	}
 	g.stored.Store(version)
 	return nil
 }
 
-// errTooOld returns the error for data of a version that this program does not support. Data
-// without a version have version 1.
-func errTooOld(version uint32) error {
-	return fmt.Errorf("the data are too old: they have version %d of the log's commands, and this program needs "+
-		"version %d or later: export them with the program that wrote them, and import them into a new data directory",
-		version, logversion.OldestRows)
-}
-
 // Version returns the active version of commands, which all nodes know.
 func (db *DB) Version() uint32 { return db.version.active() }
-
-// CheckClusterVersion returns an error if the DB belongs to a cluster whose log may have commands
-// that this program would apply differently from the other nodes.
-func (db *DB) CheckClusterVersion() error {
-	if stored := db.version.stored.Load(); stored != 0 && stored < logversion.OldestLog {
-		return api.Errorf(api.KindUnsupported, "the cluster is too old: its log has version %d of the commands, and this "+
-			"program needs version %d or later: start the cluster with its former vectord, run vectord backup, and "+
-			"begin a new cluster in empty data directories with vectord restore", stored, logversion.OldestLog)
-	}
-	return nil
-}
 
 // RaiseVersion activates a version, unless the log has it already. All nodes must know it.
 func (db *DB) RaiseVersion(ctx context.Context, version uint32) error {
@@ -90,16 +73,12 @@ func (db *DB) RaiseVersion(ctx context.Context, version uint32) error {
 // It is called before the log starts: by a standalone node, by the first node of a new cluster, and
 // by each member of a ledger.
 func (db *DB) RaiseVersionAlone(version uint32) error {
-	stored := db.version.stored.Load()
-	if stored == version {
+	if db.version.stored.Load() == version {
 		return nil
 	}
 	index, time, err := db.LastApplied()
 	if err != nil {
 		return err
-	}
-	if stored == 0 && index > 0 { // every supported program begins such a log with its version
-		return errTooOld(1)
 	}
 	a := db.Begin()
 	a.Next(logentry.Entry{Group: catalog.MetaGroup, Index: index + 1, Time: time})
@@ -133,4 +112,51 @@ func (db *DB) loadVersion(value []byte) error {
 		return err
 	}
 	return db.version.set(version)
+}
+
+// CheckAge returns logversion.TooOld if the main store of a node has a catalog from before the
+// release candidate. The stores of shards and teams get their version and collections from the main
+// one, so they need no check.
+func CheckAge(rows storage.Reader) error {
+	last, err := rows.LastApplied()
+	if err != nil || last.Index == 0 {
+		return err
+	}
+
+	var version uint32 // the first entry of a log sets it
+	err = rows.ScanMeta(func(key string, value []byte) error {
+		if key == catalog.MetaVersion {
+			return json.Unmarshal(value, &version)
+		}
+		if !strings.HasPrefix(key, catalog.MetaCollectionPrefix) {
+			return nil
+		}
+
+		var m catalog.Meta
+		if err := json.Unmarshal(value, &m); err != nil {
+			return logversion.TooOld("catalog entry %q: %v", key, err)
+		}
+		return checkCollectionAge(m)
+	})
+	if err != nil {
+		return err
+	}
+	return checkVersionAge(version)
+}
+
+func checkVersionAge(version uint32) error {
+	if version < logversion.OldestLog {
+		return logversion.TooOld("version %d of the log's commands", version)
+	}
+	return nil
+}
+
+// checkCollectionAge recognizes a collection that is too old although its version is not. The
+// release candidate raised the version of the data that it opened, and left their payloads and
+// settings as they were. All builds that stored unreadable ones also omitted the time of creation.
+func checkCollectionAge(m catalog.Meta) error {
+	if m.Created == 0 {
+		return logversion.TooOld("collection `%.300s` has no time of creation", m.Name)
+	}
+	return nil
 }

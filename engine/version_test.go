@@ -97,22 +97,20 @@ func (r *replica) refusesToOpen(text string) {
 }
 
 func TestOlderDataAreRefused(t *testing.T) {
-	for _, version := range []uint32{2, logversion.OldestRows - 1} {
-		r := newReplica(t)
-		r.storeVersion(version)
-		r.refusesToOpen(fmt.Sprintf("too old: they have version %d", version))
-	}
+	r := newReplica(t)
+	r.storeVersion(logversion.OldestLog - 1)
+	r.refusesToOpen("too old")
 
-	r := newBlankReplica(t, false)
+	r = newBlankReplica(t, false)
 	r.db.Start(&logOf{r: r})
 	if err := r.engine.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Dot)); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.db.RaiseVersionAlone(logversion.Newest); err == nil || !strings.Contains(err.Error(), "too old") {
-		t.Errorf("a log without a version was continued: %v", err)
+	if err := CheckAge(r.store.Reader); api.KindOf(err) != api.KindUnsupported {
+		t.Errorf("a log without a version: %v", err)
 	}
 	archive := r.archive()
-	r.refusesToOpen("too old: they have version 1")
+	r.close()
 
 	r = newReplica(t)
 	defer r.close()

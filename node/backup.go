@@ -102,7 +102,10 @@ func (backups) Unpack(backup io.Reader, dir string) error {
 	if _, err := raftgroup.ReadState(bufio.NewReaderSize(backup, 1<<20), nil, dir); err != nil {
 		return err
 	}
-	return checkState(dir)
+	if err := checkState(dir); err != nil {
+		return err
+	}
+	return CheckAge(dir)
 }
 
 // ShardDir implements engine.Backups.

@@ -25,7 +25,8 @@ type Report = storage.Report
 type Salvaged = storage.Salvaged
 
 // stores returns the folders of all stores in the data directory dir, as paths relative to dir.
-// There is one main store, and one store for each team and each shard of a distributed collection.
+// The main store comes first, followed by one for each team and each shard of a distributed
+// collection.
 func stores(dir string) ([]string, error) {
 	found, err := filepath.Glob(filepath.Join(dir, shardsDir, "*", "data"))
 	all := []string{"."}
@@ -41,6 +42,10 @@ func stores(dir string) ([]string, error) {
 // have the directory open. If the function progress is not nil, Check regularly passes it the
 // number of keys read so far.
 func Check(ctx context.Context, dir string, logger *slog.Logger, progress func(keys uint64)) (Report, error) {
+	if err := CheckAge(dir); err != nil {
+		return Report{}, err
+	}
+
 	folders, err := stores(dir)
 	if err != nil {
 		return Report{}, err
@@ -141,6 +146,10 @@ func Salvage(ctx context.Context, dir, to string, logger *slog.Logger, progress 
 	if names, err := os.ReadDir(to); err == nil && len(names) > 0 {
 		return Salvaged{}, api.Errorf(api.KindExists, "%s is not empty", to)
 	}
+	if err := CheckAge(dir); err != nil {
+		return Salvaged{}, err
+	}
+
 	folders, err := stores(dir)
 	if err != nil {
 		return Salvaged{}, err

@@ -110,6 +110,10 @@ type Node struct {
 
 // Open opens the data directory, or creates it, and returns when the node can serve.
 func Open(c Config) (*Node, error) {
+	if err := checkAge(c.FS, c.DataDir); err != nil {
+		return nil, err
+	}
+
 	if c.Logger == nil {
 		c.Logger = slog.Default()
 	}

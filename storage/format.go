@@ -6,74 +6,122 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"math/bits"
 	"slices"
 	"strconv"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/vectord/vectord/internal/logversion"
 )
 
 // The FORMAT file contains the version of the data directory's layout. It is the first file that a
-// program reads, so an older program never touches a layout that it does not know. It is also the
-// last file written when a directory is created. So if the FORMAT file exists, there must be a
-// database. If the database is missing, creating an empty one would hide the loss.
+// program reads, so no program touches a layout that it does not know. It is also the last file
+// written when a directory is created. So if the FORMAT file exists, there must be a database. If
+// the database is missing, creating an empty one would hide the loss.
 //
 // The digits of versions have an odd number of set bits in ASCII: 1, 2, 4, 7 and 8. So a flipped
-// bit never turns one version into another. The version after 2 is 4.
+// bit never turns one version into another. The version after 4 is 7.
 const (
 	formatFile    = "FORMAT"
 	formatPrefix  = "vectord data format "
-	formatVersion = 2
-	formatOldest  = 2  // the oldest version that this program reads
+	formatVersion = 4
+	// formatOldest has the same layout as formatVersion. The release candidate wrote it, and so did
+	// builds whose rows this program cannot read. Only the rows tell them apart, see Inspect.
+	formatOldest  = 2
 	formatMaxSize = 64 // bytes
 )
 
-// readFormat returns an error if this program cannot read the directory. It reports false if the
-// directory is new.
-func (s *Store) readFormat() (exists bool, err error) {
-	f, err := s.fs.Open(s.path(formatFile))
-	switch {
-	case errors.Is(err, fs.ErrNotExist) && s.readOnly:
-		return false, fmt.Errorf("data directory %q holds no vectord data: it has no %s file", s.dir, formatFile)
-	case errors.Is(err, fs.ErrNotExist):
-		return false, nil
-	case err != nil:
-		return false, fmt.Errorf("read format of data directory %q: %w", s.dir, err)
+// inspectBytes is the size of the cache, and of a memtable, with which Inspect reads.
+const inspectBytes = 8 << 20
+
+// Inspect returns an error if the data in a directory are too old for this program. If the format
+// leaves that open, the function check decides by the rows. Call Inspect before Open, which raises
+// the format, so that later starts skip the check.
+//
+// Inspect changes no file, and does not even create or take a lock. It accepts a directory that is
+// missing, damaged or of a newer format, because Open and Verify report that.
+func Inspect(fsys FS, dir string, check func(Reader) error) error {
+	if fsys == nil {
+		fsys = vfs.Default
 	}
-	text, err := io.ReadAll(io.LimitReader(f, formatMaxSize+1))
-	if err = errors.Join(err, f.Close()); err != nil {
-		return false, fmt.Errorf("read format of data directory %q: %w", s.dir, err)
+
+	version, err := readFormatFile(fsys, fsys.PathJoin(dir, formatFile))
+	if err != nil || version > formatOldest {
+		return nil
 	}
-	version, err := parseFormat(text)
+
+	store, err := Open(Options{Dir: dir, FS: withoutLocks{fsys}, ReadOnly: true,
+		CacheBytes: inspectBytes, MemTableBytes: inspectBytes, Logger: slog.New(slog.DiscardHandler)})
+	if IsDamage(err) {
+		return nil
+	}
 	if err != nil {
-		return false, fmt.Errorf("data directory %q: %w: %w", s.dir, ErrDamaged, err)
+		return err
 	}
-	if version < formatOldest {
-		return false, fmt.Errorf("data directory %q has format %d, of a vectord before its first release; this one reads formats from %d to %d",
-			s.dir, version, formatOldest, formatVersion)
+
+	if err := check(store.Reader); err != nil && !IsDamage(err) {
+		return errors.Join(fmt.Errorf("data directory %q: %w", dir, err), store.Close())
 	}
-	if version > formatVersion {
-		return false, fmt.Errorf("data directory %q has format %d, written by a newer vectord; this one reads formats up to %d",
-			s.dir, version, formatVersion)
-	}
-	return true, nil
+	return store.Close()
 }
 
-// writeFormat completes the creation of a directory. An interrupted creation may have left a
-// database, which is then empty. If the database has data, the FORMAT file was lost. Then
-// writeFormat returns an error, because guessing the version could destroy the data.
-func (s *Store) writeFormat() error {
-	it, err := s.db.NewIter(nil)
+// withoutLocks is a file system that only pretends to lock, because a lock creates or truncates its
+// file.
+type withoutLocks struct{ FS }
+
+// Lock implements vfs.FS.
+func (withoutLocks) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
+
+// readFormat returns the format of the directory, or 0 if the directory is new. It returns an error
+// if this program cannot read the format.
+func (s *Store) readFormat() (version uint64, err error) {
+	version, err = readFormatFile(s.fs, s.path(formatFile))
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && s.readOnly:
+		return 0, fmt.Errorf("data directory %q holds no vectord data: it has no %s file", s.dir, formatFile)
+	case errors.Is(err, fs.ErrNotExist):
+		return 0, nil
+	case errors.Is(err, ErrDamaged):
+		return 0, fmt.Errorf("data directory %q: %w: %w", s.dir, ErrDamaged, err)
+	case err != nil:
+		return 0, fmt.Errorf("read format of data directory %q: %w", s.dir, err)
+	case version < formatOldest:
+		return 0, fmt.Errorf("data directory %q: %w", s.dir, logversion.TooOld("format %d", version))
+	case version > formatVersion:
+		return 0, fmt.Errorf("data directory %q has format %d, written by a newer vectord; this one reads formats up to %d",
+			s.dir, version, formatVersion)
+	}
+	return version, nil
+}
+
+func readFormatFile(fsys FS, path string) (version uint64, err error) {
+	f, err := fsys.Open(path)
 	if err != nil {
-		return fmt.Errorf("initialise data directory %q: %w", s.dir, err)
+		return 0, err
 	}
-	empty := !it.First()
-	if err := it.Close(); err != nil {
-		return fmt.Errorf("initialise data directory %q: %w", s.dir, err)
+
+	text, err := io.ReadAll(io.LimitReader(f, formatMaxSize+1))
+	if err = errors.Join(err, f.Close()); err != nil {
+		return 0, err
 	}
-	if !empty {
-		return fmt.Errorf("data directory %q is %w: it holds a database but no %s file", s.dir, ErrDamaged, formatFile)
+	return parseFormat(text)
+}
+
+// writeFormat gives the directory the current format. found is the result of readFormat.
+func (s *Store) writeFormat(found uint64) error {
+	if found == formatVersion {
+		return nil
 	}
-	err = s.writeFile(s.dir, formatFile, func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, "%s%d\n", formatPrefix, formatVersion)
+	if found == 0 {
+		if err := s.requireEmpty(); err != nil {
+			return err
+		}
+	}
+
+	err := s.writeFile(s.dir, formatFile, func(w io.Writer) error {
+		_, err := io.WriteString(w, formatText(formatVersion))
 		return err
 	})
 	if err != nil {
@@ -82,22 +130,44 @@ func (s *Store) writeFormat() error {
 	return nil
 }
 
+// requireEmpty checks a directory without a FORMAT file. An interrupted creation may have left a
+// database, which is then empty. If the database has data, the FORMAT file was lost, and guessing
+// the version could destroy the data.
+func (s *Store) requireEmpty() error {
+	it, err := s.db.NewIter(nil)
+	if err != nil {
+		return fmt.Errorf("initialise data directory %q: %w", s.dir, err)
+	}
+	empty := !it.First()
+	if err := it.Close(); err != nil {
+		return fmt.Errorf("initialise data directory %q: %w", s.dir, err)
+	}
+
+	if !empty {
+		return fmt.Errorf("data directory %q is %w: it holds a database but no %s file", s.dir, ErrDamaged, formatFile)
+	}
+	return nil
+}
+
+func formatText(version int) string { return fmt.Sprintf("%s%d\n", formatPrefix, version) }
+
 // parseFormat reads the version from the contents of a FORMAT file. If only one bit is wrong, the
 // error tells the operator how to repair the file.
 func parseFormat(text []byte) (version uint64, err error) {
-	digits, ok := bytes.CutPrefix(text, []byte(formatPrefix))
-	if ok {
-		digits, ok = bytes.CutSuffix(digits, []byte("\n"))
+	// A text can be one bit away from both formats. The oldest is the safe guess, because Inspect
+	// then reads the rows.
+	for _, known := range []string{formatText(formatOldest), formatText(formatVersion)} {
+		if flippedBits(text, known) == 1 {
+			return 0, fmt.Errorf("%s file %w: one bit is flipped; write %q into it, and have vectord check look at the rest",
+				formatFile, ErrDamaged, known)
+		}
 	}
-	if ok {
-		version, err = strconv.ParseUint(string(digits), 10, 32)
-		ok = !slices.ContainsFunc(digits, func(digit byte) bool { return bits.OnesCount8(digit)%2 == 0 })
-	}
-	if current := fmt.Sprintf("%s%d\n", formatPrefix, formatVersion); flippedBits(text, current) == 1 {
-		return 0, fmt.Errorf("%s file %w: one bit is flipped; write %q into it, and have vectord check look at the rest",
-			formatFile, ErrDamaged, current)
-	}
-	if !ok || err != nil || version == 0 {
+
+	digits, hasPrefix := bytes.CutPrefix(text, []byte(formatPrefix))
+	digits, hasLineFeed := bytes.CutSuffix(digits, []byte("\n"))
+	version, err = strconv.ParseUint(string(digits), 10, 32)
+	hasEvenBits := func(digit byte) bool { return bits.OnesCount8(digit)%2 == 0 }
+	if !hasPrefix || !hasLineFeed || err != nil || slices.ContainsFunc(digits, hasEvenBits) {
 		return 0, fmt.Errorf("%s file %w: expected %q and a number, found %q", formatFile, ErrDamaged, formatPrefix, text)
 	}
 	return version, nil

@@ -137,7 +137,7 @@ type Store struct {
 // Open opens the data directory. Unless o.ReadOnly is set, it creates a missing directory, which
 // only its owner can read. The error wraps ErrLocked if the directory is open elsewhere, and
 // ErrDamaged if data is missing or damaged. There is also an error if a newer vectord has written
-// the directory.
+// the directory. Call Inspect first if the data may be too old.
 func Open(o Options) (*Store, error) {
 	if o.Dir == "" {
 		return nil, errors.New("storage: no data directory given")
@@ -192,7 +192,7 @@ func (s *Store) open(o Options) (err error) {
 			return fmt.Errorf("replace the state of data directory %q: %w", s.dir, err)
 		}
 	}
-	exists, err := s.readFormat()
+	format, err := s.readFormat()
 	if err != nil {
 		return err
 	}
@@ -201,7 +201,7 @@ func (s *Store) open(o Options) (err error) {
 	if !s.readOnly {
 		po.FS = failStop
 	}
-	po.ErrorIfNotExists = exists
+	po.ErrorIfNotExists = format != 0
 	po.EnsureDefaults() // Pebble would set the defaults only in its own copy
 	s.options = po
 	var direct *directReader
@@ -230,9 +230,7 @@ func (s *Store) open(o Options) (err error) {
 	}
 	direct.db = s.db.DB // Pebble has flushed what it found in its log
 	s.garbage.open(s.DiskAvailable())
-	if !exists {
-		err = s.writeFormat()
-	}
+	err = s.writeFormat(format)
 	if err == nil {
 		err = s.prepareFiles()
 	}

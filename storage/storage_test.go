@@ -453,16 +453,17 @@ func TestFormat(t *testing.T) {
 	f("as written", func(*vfs.MemFS) {}, false, "")
 	f("as written, read-only", func(*vfs.MemFS) {}, true, "")
 	f("2", write("vectord data format 2\n"), false, "")
-	f("older", write("vectord data format 1\n"), false,
-		`data directory "data" has format 1, of a vectord before its first release`)
-	f("newer", write("vectord data format 4\n"), false,
-		`data directory "data" has format 4, written by a newer vectord`)
-	f("newer, read-only", write("vectord data format 4\n"), true, "written by a newer vectord")
+	f("older", write("vectord data format 1\n"), false, "before commit 7aebcdca wrote them (format 1)")
+	f("newer", write("vectord data format 7\n"), false,
+		`data directory "data" has format 7, written by a newer vectord`)
+	f("newer, read-only", write("vectord data format 7\n"), true, "written by a newer vectord")
 	for bit := range 8 {
 		f(fmt.Sprint("bit ", bit, " of the number flipped"),
 			write("vectord data format "+string([]byte{'2' ^ 1<<bit})+"\n"), false,
 			`write "vectord data format 2\n" into it`)
 	}
+	f("a bit of the current number flipped", write("vectord data format 5\n"), false,
+		`write "vectord data format 4\n" into it`)
 	f("a number that no format has", write("vectord data format 49\n"), false, "FORMAT file damaged")
 	f("zero", write("vectord data format 0\n"), false, "FORMAT file damaged")
 	f("empty", write(""), false, "FORMAT file damaged")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/importer"
 	"github.com/vectord/vectord/node"
 )
@@ -138,6 +139,9 @@ func (c *restoreCmd) upload(s *session, server *client.Client, from, as string) 
 
 // restoreAll restores a backup or the snapshot of a node into the data directory.
 func (c *restoreCmd) restoreAll(s *session) (err error) {
+	if err := node.CheckAge(c.DataDir); err != nil { // before keepPrivate changes the directory
+		return err
+	}
 	if err := keepPrivate(c.DataDir); err != nil {
 		return err
 	}
@@ -160,6 +164,10 @@ func (c *restoreCmd) restoreAll(s *session) (err error) {
 		}
 		defer backup.Close()
 		return c.restore(s, backup)
+	}
+
+	if err := engine.CheckNodeSnapshot(s.Ctx, c.Snapshot); err != nil {
+		return fmt.Errorf("restore %s: %w", c.Snapshot, err)
 	}
 	logger := slog.New(slog.NewTextHandler(s.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	n, err := node.Open(node.Config{DataDir: c.DataDir, Logger: logger})

@@ -54,8 +54,12 @@ func TestRestore(t *testing.T) {
 		!strings.Contains(stdout, " 1 points") {
 		t.Errorf("exit code %d: %s%s", code, stdout, stderr)
 	}
-	if code, _, stderr := invoke(t, nil, "restore", filepath.Join(from, "FORMAT"), "--data-dir", t.TempDir()); code != exitError || !strings.Contains(stderr, "damaged") {
+	empty := t.TempDir()
+	if code, _, stderr := invoke(t, nil, "restore", filepath.Join(from, "FORMAT"), "--data-dir", empty); code != exitError || !strings.Contains(stderr, "damaged") {
 		t.Errorf("exit code %d: %s", code, stderr)
+	}
+	if left, err := os.ReadDir(empty); len(left) > 0 || err != nil {
+		t.Errorf("the refused restore has left %v, %v", left, err)
 	}
 }
 

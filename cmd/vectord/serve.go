@@ -144,6 +144,9 @@ func (c *serveCmd) Run(s *session) error {
 		s = &stopping
 	}
 	logger := c.logger(s.Stderr)
+	if err := node.CheckAge(c.DataDir); err != nil { // before own and keepPrivate change the directory
+		return err
+	}
 	owner, err := c.own(s.Ctx)
 	if c.Background && errors.Is(err, local.ErrOwned) { // another client was faster
 		return nil

@@ -8,23 +8,31 @@
 // first change that its program could not apply. All changes up to the next release share it.
 package logversion
 
+import (
+	"fmt"
+
+	"github.com/vectord/vectord/api"
+)
+
 // The versions, the oldest first.
 const (
-	// First has all commands of the first release. Lower numbers belong to development builds.
+	// First has all commands of the first release.
 	First = 13
 
 	// Newest is the last version in this list.
 	Newest = First
 )
 
-// The lowest versions that this program accepts.
-const (
-	// OldestLog is the lowest version whose commands it applies. A log counts as this version until
-	// it activates a later one.
-	OldestLog = First
-	// OldestRows is the lowest version whose stored rows it reads. A standalone server and a
-	// restored backup have no commands left to apply, so they need no more.
-	OldestRows = 8
-	// OldestSnapshot is the lowest version whose snapshots of collections it recovers.
-	OldestSnapshot = 5
-)
+// OldestLog is the lowest version whose commands this program applies, and whose data it reads. A
+// log counts as this version until it activates a later one.
+const OldestLog = First
+
+// TooOld returns the refusal for all data from before the release candidate: data directories,
+// backups and snapshots. Its arguments format the sign by which the caller has recognized them.
+func TooOld(format string, args ...any) error {
+	return api.Errorf(api.KindUnsupported,
+		"the data are too old: a development build before commit 7aebcdca wrote them (%s). "+
+			"Open a copy of them with the vectord of commit 7aebcdca, or else with the one that wrote them, "+
+			"run vectord export, and import the result into a new data directory",
+		fmt.Sprintf(format, args...))
+}

@@ -32,10 +32,7 @@ func (m *Member) begin(r *replica.Replica, o raftgroup.Options) error {
 	switch {
 	case err != nil:
 		return err
-	case known:
-		if err := r.DB.CheckClusterVersion(); err != nil {
-			return err
-		}
+	case known: // the node has been a member before
 	case len(m.config.Join) == 0:
 		if err = r.DB.RaiseVersionAlone(m.process.NewestVersion); err == nil {
 			err = r.DB.PlaceAlone(m.id, m.shards.Has)
