@@ -318,7 +318,7 @@ type CollectionInfo struct {
 	IndexedVectors int                  // vectors of all names in graphs and inverted indexes
 	VectorBytes    int64                // approximate size of all vectors
 	PayloadBytes   int64                // approximate size of all payloads
-	Created        Timestamp            // 0: an earlier version created the collection
+	Created        Timestamp
 	Config         CollectionConfig
 	Models         map[string]CollectionModel // by name of the dense vectors that have one; may be nil
 	Recall         map[string]RecallState     // by name of the dense vectors

@@ -65,7 +65,8 @@ type codeOptions struct {
 	QueryEncoding string   `json:"query_encoding"`
 	Compression   *string  `json:"compression"`
 	AlwaysRAM     bool     `json:"always_ram"`
-	// Earlier versions stored any JSON in these two fields, so they must not make decoding fail.
+	// Only turbo reads Bits, and CheckChoices checks Memory. So stored settings can have any JSON in
+	// these fields, which must not make decoding fail.
 	Bits   any `json:"bits"`
 	Memory any `json:"memory"`
 }
@@ -93,7 +94,7 @@ func ParseQuantization(raw json.RawMessage) (Quantization, error) {
 		Scalar  *codeOptions `json:"scalar"`
 		Binary  *codeOptions `json:"binary"`
 		Product *codeOptions `json:"product"`
-		// Earlier versions accepted any JSON here beside another kind, and used that kind.
+		// Beside another kind, Turbo is stored and ignored, so it can be any JSON.
 		Turbo *json.RawMessage `json:"turbo"`
 	}
 	if err := json.Unmarshal(raw, &given); err != nil {

@@ -72,7 +72,7 @@ func TestBinaryCodesByDistance(t *testing.T) {
 	}
 }
 
-// TestStoredTurboBesideAnotherKind parses a setting that earlier versions accepted and stored.
+// TestStoredTurboBesideAnotherKind parses a setting that stored collections can have.
 func TestStoredTurboBesideAnotherKind(t *testing.T) {
 	if q, err := ParseQuantization([]byte(`{"binary":{},"turbo":7}`)); q.Codec != CodecBinary || err != nil {
 		t.Errorf("got %+v, %v", q, err)

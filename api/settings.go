@@ -97,21 +97,14 @@ var choices = map[string]struct {
 	"index.datatype":                 {datatypes, "sparse vectors", turboDatatypes},
 }
 
-// CheckChoices returns an error if a setting has a value that is not among its choices. It skips
-// the values that the configuration before had already; before may be nil.
-//
-// Only requests are checked in this way. Earlier versions stored some of these settings unchecked,
-// so Validate, which also sees stored configurations, must accept them.
-func (c *CollectionConfig) CheckChoices(before *CollectionConfig) error {
-	var unchanged []setting
-	if before != nil {
-		unchanged = before.settings()
-	}
+// CheckChoices returns an error if a setting has a value that is not among its choices.
+func (c *CollectionConfig) CheckChoices() error {
 	for _, s := range c.settings() {
 		choice, ok := choices[s.key]
-		if !ok || slices.Contains(unchanged, s) {
+		if !ok {
 			continue
 		}
+
 		value := strings.Trim(s.value, `"`)
 		if slices.Contains(choice.refused, value) {
 			return Errorf(KindUnprocessable, "%s: %s do not support `%s`", s.path, choice.subject, value)

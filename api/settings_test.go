@@ -49,12 +49,8 @@ func TestCheckChoices(t *testing.T) {
 	f := func(changes string, kind Kind, want string) {
 		t.Helper()
 		c := changedConfig(t, changes)
-		if err := c.CheckChoices(nil); KindOf(err) != kind || !strings.Contains(err.Error(), want) {
+		if err := c.CheckChoices(); KindOf(err) != kind || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: error %v, want one of kind %s with %s", changes, err, kind, want)
-		}
-		// An earlier version may have stored the value. It must not block other changes.
-		if err := c.CheckChoices(&c); err != nil || c.Validate() != nil {
-			t.Errorf("%s, stored: %v, %v", changes, err, c.Validate())
 		}
 	}
 	f(`{"rescoring_strategy":"fast"}`, KindInvalid, "rescoring_strategy: expected one of auto, by_segment, by_shard")

@@ -89,7 +89,7 @@ func (r archiver) write(ctx context.Context, w io.Writer, only string) error {
 	if err != nil {
 		return err
 	}
-	head := snapshot.Head{Node: only == "", Index: last.Index, Time: last.Time, Distributed: []string{}}
+	head := snapshot.Head{Node: only == "", Index: last.Index, Time: last.Time}
 	var metas [][]byte
 	err = r.state.ScanMeta(func(key string, value []byte) error {
 		switch {

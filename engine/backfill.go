@@ -50,24 +50,25 @@ type backfiller struct {
 	logger  *slog.Logger
 	admit   func(context.Context, *catalog.Collection, []api.Operation) error // see DB.admitWrite
 	now     func() int64
-	// recordOld is DB.recordOldModels.
-	recordOld func(ctx context.Context, tried map[uint32]bool)
-	changes   broadcast // sent when a configuration has changed
-	stored    broadcast // sent when new passages may be waiting
+	changes broadcast // sent when a configuration has changed
+	stored  broadcast // sent when new passages may be waiting
 }
 
 // ChangeModels continues all changes of models until ctx ends, one collection at a time. Only the
 // leader runs it.
 func (m *backfiller) ChangeModels(ctx context.Context) {
-	for tried := map[uint32]bool{}; ctx.Err() == nil; {
-		changed, began, progress := m.changes.next(), time.Now(), false
-		m.recordOld(ctx, tried)
+	for ctx.Err() == nil {
+		changed := m.changes.next()
+		began := time.Now()
+
+		progress := false
 		for _, id := range m.catalog.ChangingModels() {
 			progress = m.advance(ctx, id) || progress
 		}
 		if progress {
 			continue
 		}
+
 		select {
 		case <-changed:
 		case <-time.After(min(maintenanceInterval+4*time.Since(began), backfillPauseMax)):

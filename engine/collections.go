@@ -16,7 +16,7 @@ func (co *Coordinator) CreateCollection(ctx context.Context, name string, config
 	if err := checkCollection(name, &config); err != nil {
 		return err
 	}
-	if err := config.CheckChoices(nil); err != nil {
+	if err := config.CheckChoices(); err != nil {
 		return err
 	}
 	if config.RescoringStrategy == api.RescoringAuto {
@@ -78,7 +78,7 @@ func (co *Coordinator) checkUpdate(name string, u api.CollectionUpdate) (*catalo
 	if err != nil {
 		return nil, err
 	}
-	return col, config.CheckChoices(&col.Config)
+	return col, config.CheckChoices()
 }
 
 // DeleteCollection removes a collection with its points and the aliases that point to it. It

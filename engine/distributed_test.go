@@ -709,7 +709,7 @@ func TestPlaceAlone(t *testing.T) {
 		t.Errorf("a new name has number %d, which the shard has used", n)
 	}
 
-	// Earlier releases did give it to another name.
+	// If another name gets it all the same, writes to the point must still work.
 	later.Revision += 2 * revisionsOfBackup
 	delete(later.Numbers, "later")
 	later.Numbers["reused"] = before.NextNumber

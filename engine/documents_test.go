@@ -386,7 +386,7 @@ func TestStoringRepairsDocument(t *testing.T) {
 	b.finds("old")
 }
 
-// TestPassagesWithoutPositions has a document as an earlier vectord has stored it.
+// TestPassagesWithoutPositions has a document whose passages a client has changed.
 func TestPassagesWithoutPositions(t *testing.T) {
 	b := newDocumentBench(t, 1, false)
 	b.store(edition("a", "old"), api.DocumentCreated, editionPassages, editionPassages)

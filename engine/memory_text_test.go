@@ -278,7 +278,7 @@ func TestLongMemories(t *testing.T) {
 		t.Fatal(err)
 	}
 	f("dog car")
-	// So it is for a memory with a client's vector, or of an earlier version.
+	// So it is for a memory with a client's vector.
 	b.write(api.Operation{Kind: api.OpDeletePayload, Keys: []string{"_passages"}}, long)
 	f("number 4711")
 }

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"encoding/json"
 	"strings"
 	"testing"
@@ -28,50 +27,39 @@ func (b *fieldBench) found(text string) int {
 }
 
 // TestControlCharacters checks texts that fastjson writes as invalid JSON when payloads are merged.
-// Development builds have stored such payloads.
 func TestControlCharacters(t *testing.T) {
 	t.Parallel()
 	b := newFieldBench(t, 1)
 	one := []api.PointID{api.NumberID(1)}
-	storesInvalid := func() (found bool) {
-		b.must(b.store.ExportShard(t.Context(), b.collection().Shards[0].ID, func(_, value []byte) error {
-			found = found || bytes.Contains(value, []byte(`\x1b`))
-			return nil
-		}))
-		return found
-	}
-	merge := func(object string) {
-		b.write(api.Operation{Kind: api.OpSetPayload, IDs: one, Payload: json.RawMessage(object)})
-	}
-	reads := func(what string) {
-		t.Helper()
-		records, err := b.engine.Retrieve(t.Context(), "c", api.RetrieveRequest{IDs: one, Select: api.Selection{Payload: true}})
-		if err != nil || len(records) != 1 || !json.Valid(records[0].Payload) {
-			t.Errorf("%s: read %+v (%v)", what, records, err)
-		}
-		if n := b.found("\x1b[31mred"); n != 1 {
-			t.Errorf("%s: %d points have the text", what, n)
-		}
-	}
-	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{pointAt(1, 1, 0, `{"x":1}`)}})
-	shard, batch := b.collection().Shards[0].ID, b.store.NewBatch()
-	row, _, err := b.store.Point(shard, one[0])
-	b.must(err)
-	row.Payload = []byte(`{"x":1,"log":"\x1b[31mred"}`)
-	batch.PutPoint(shard, one[0], row)
-	b.must(batch.CommitUnsynced())
-	reads("as an older build has stored it")
-	b.recover(b.archive())
-	if !storesInvalid() {
-		t.Fatal("the recovery has corrected the payload, so the rest tests nothing")
-	}
-	reads("after a recovery")
-	merge(`{"y":2,"more":"\u001b\n"}`)
-	if storesInvalid() {
-		t.Error("a merge has stored invalid JSON")
-	}
+	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{pointAt(1, 1, 0, `{"log":"\u001b[31mred"}`)}})
+	b.write(api.Operation{Kind: api.OpSetPayload, IDs: one, Payload: json.RawMessage(`{"more":"\u001b\n"}`)})
 	b.index("log", api.FieldSchema{Type: api.FieldKeyword}, true)
-	reads("after a merge")
+
+	records, err := b.engine.Retrieve(t.Context(), "c", api.RetrieveRequest{IDs: one, Select: api.Selection{Payload: true}})
+	if err != nil || len(records) != 1 || !json.Valid(records[0].Payload) {
+		t.Errorf("read %+v (%v)", records, err)
+	}
+	if n := b.found("\x1b[31mred"); n != 1 {
+		t.Errorf("%d points have the text, want 1", n)
+	}
+	b.recover(b.archive())
+}
+
+// TestPayloadGrownByDeletion recovers a snapshot with a payload that no client could write.
+func TestPayloadGrownByDeletion(t *testing.T) {
+	t.Parallel()
+	b := newLimitedBench(t, 1, 4*api.MaxPayloadBytes)
+	one := []api.PointID{api.NumberID(1)}
+	key := `\n` + strings.Repeat("\u2028", 100)
+	text := strings.Repeat("x", api.MaxPayloadBytes-400)
+	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{pointAt(1, 1, 0, `{"`+key+`":"`+text+`"}`)}})
+	b.write(api.Operation{Kind: api.OpDeletePayload, IDs: one, Keys: []string{"missing"}})
+
+	row, _, err := b.store.Point(b.collection().Shards[0].ID, one[0])
+	b.must(err)
+	if len(row.Payload) <= api.MaxPayloadBytes {
+		t.Fatalf("the payload has only %d bytes, so this tests nothing", len(row.Payload))
+	}
 	b.recover(b.archive())
 }
 

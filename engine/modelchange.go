@@ -27,8 +27,8 @@ import (
 //  3. The leader verifies a sample of the hidden vectors. Then one command gives them the name and
 //     drops the old ones. Apply refuses it if a point lacks its hidden vector.
 //  4. The leader embeds the passages of long memories again. A payload holds the passages of only
-//     one model, so this comes last. Searches ignore passages of another model. Memories of older
-//     programs, which have no passages, get only this step (see recordModel.Passages).
+//     one model, so this comes last. Searches ignore passages of another model. Imported
+//     memories, which have no passages, get only this step (see recordModel.Passages).
 //
 // A distributed collection takes the same steps in the DB of each shard, but all of them switch
 // together (see modelchange_shards.go).
@@ -186,7 +186,7 @@ func describeModelChange(col *catalog.Collection, info *api.CollectionInfo) {
 }
 
 // labeledSpecs returns the specs whose passages the leader embeds. Specs whose model has changed
-// come first, the latest in front. The others have memories of an older program.
+// come first, the latest in front. The others have imported memories.
 func labeledSpecs(col *catalog.Collection) (specs []*vectorindex.Spec) {
 	for _, name := range slices.Backward(append(slices.Sorted(maps.Keys(col.Numbers)), col.Switches.Names...)) {
 		if spec, err := col.Spec(name); err == nil && col.Config.Params.Vectors[name].Label != "" && !slices.Contains(specs, spec) {

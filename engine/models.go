@@ -32,8 +32,8 @@ type recordModel struct {
 	Model       string               `json:"model"`
 	TokensMax   int                  `json:"max_tokens,omitempty"` // counts if the vector name had another model
 	Fingerprint api.ModelFingerprint `json:"fingerprint"`
-	// Passages says that long memories may lack their passages, because an older program stored
-	// them.
+	// Passages says that long memories may lack their passages, because they were copied or
+	// imported with their vectors.
 	Passages bool `json:"passages,omitempty"`
 }
 
@@ -129,32 +129,6 @@ func proposeModel(ctx context.Context, log Log, r *query.Reader, col *catalog.Co
 // creates, or limits that prevent it.
 func mayHaveMemories(col *catalog.Collection) bool {
 	return col.Fields.ByName(memories.CreatedPath) != nil || col.Strict().Mode() != nil
-}
-
-// recordOldModels records the models of memories that an older program has stored, so that the long
-// ones get their passages even if nobody writes. It tries each collection once, and notes it in
-// tried. If that fails, the next write of a text does the same.
-func (db *DB) recordOldModels(ctx context.Context, tried map[uint32]bool) {
-	if !db.reader.RecordsModels {
-		return
-	}
-	for _, col := range db.catalog.InUse() {
-		if col.Created != 0 || col.Distributed || tried[col.ID] || col.Points() == 0 {
-			continue
-		}
-		tried[col.ID] = true
-		if col.Fields.ByName(memories.CreatedPath) == nil {
-			continue
-		}
-		for _, spec := range col.Specs {
-			if spec.Model == "" || spec.Fingerprint != nil || spec.Kind != api.DenseVector {
-				continue
-			}
-			if err := proposeModel(ctx, db.log, db.reader, col, spec, &api.Document{}, false); err != nil && ctx.Err() == nil {
-				db.logger.Warn("the model of an older collection was not recorded", "collection", col.Name, "error", err)
-			}
-		}
-	}
 }
 
 // firstText returns the first text that the operations have for a vector name, or nil.

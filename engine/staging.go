@@ -109,8 +109,6 @@ func (c *checkedSnapshot) config(present *catalog.Catalog) api.CollectionConfig 
 	config := c.wanted[0].Config
 	p := &config.Params
 	switch old, err := present.Resolve(c.name); {
-	case err != nil && c.head.Distributed == nil:
-		p.Distributed = p.ReplicationFactor > 1
 	case err != nil:
 		p.Distributed = slices.Contains(c.head.Distributed, c.original) || c.wanted[0].DistributesKeys
 	default:

@@ -44,7 +44,7 @@ func (co *Coordinator) CreateVectorName(ctx context.Context, name, vectorName st
 	}
 	config, err := api.AddVectors(col.Config, vectorName, v)
 	if err == nil {
-		err = config.CheckChoices(&col.Config)
+		err = config.CheckChoices()
 	}
 	if err != nil {
 		return api.UpdateResult{}, err

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -140,8 +139,8 @@ func TestModelChangeVerifiesItsVectors(t *testing.T) {
 	f("the same vector of 5 different texts", func(text string) bool { return strings.HasPrefix(text, "point") }, 1)
 }
 
-// fillLikeOlderProgram stores the normalized vectors of a model, without its fingerprint.
-func (b *changeBench) fillLikeOlderProgram(m seededModel, withTexts bool) {
+// fillNormalized stores the normalized vectors of a model, without its fingerprint.
+func (b *changeBench) fillNormalized(m seededModel, withTexts bool) {
 	for id := range 3 {
 		text, payload := fmt.Sprint("point ", id), []byte(nil)
 		if withTexts {
@@ -173,7 +172,7 @@ func (b *changeBench) expectOneScale() {
 func TestNormalizedVectorsKeepTheirScale(t *testing.T) {
 	for _, withTexts := range []bool{false, true} {
 		b := openFitBench(t, times(5), api.Dot, "")
-		b.fillLikeOlderProgram(oldModel, withTexts)
+		b.fillNormalized(oldModel, withTexts)
 		must(b.put(99, api.Dense(make([]float32, oldModel.dim)), nil)) // a client's placeholder
 		b.expectOneScale()
 		recreate(t, b.node, "c") // a copy has the same scale
@@ -186,7 +185,7 @@ func TestNormalizedVectorsKeepTheirScale(t *testing.T) {
 
 func TestVectorsOfAnotherModel(t *testing.T) {
 	b := openFitBench(t, times(1), api.Cosine, "")
-	b.fillLikeOlderProgram(seededModel{weights: 2, dim: oldModel.dim}, true)
+	b.fillNormalized(seededModel{weights: 2, dim: oldModel.dim}, true)
 	expect := func(want api.Code) {
 		t.Helper()
 		for i, path := range b.textPaths() {
@@ -247,7 +246,7 @@ func TestVectorsWithoutTextsKeepTheirModel(t *testing.T) {
 	for _, name := range []string{"c", "texts"} {
 		must(b.CreateCollection(background, name, api.DefaultCollectionConfig(oldModel.dim, api.Cosine)))
 	}
-	b.fillLikeOlderProgram(oldModel, false)
+	b.fillNormalized(oldModel, false)
 	_, err := b.StoreMemories(background, "texts", []api.Memory{{Text: "tea", Model: "old"}}, nil, api.WriteOptions{})
 	must(err)
 	expect := func(want api.Code) {
@@ -296,31 +295,11 @@ func TestFirstTextChoosesTheModel(t *testing.T) {
 	}
 }
 
-// Commit d0562e77 has made the snapshot. Its memory 1 is long, and memory 2 is short.
-func TestOldMemoriesGetPassages(t *testing.T) {
-	n, err := Open(Config{DataDir: t.TempDir(), Logger: quiet})
-	must(err)
-	defer func() { must(n.Close()) }()
-	b := &changeBench{t, n, n.Engine()}
-	file, err := os.Open("testdata/old-memories.snapshot")
-	must(err)
-	defer file.Close()
-	recoverIt, err := b.ReceiveSnapshot(background, "c", file, api.RecoverOptions{})
-	must(err)
-	must(recoverIt(background))
-	testutil.Eventually(t, "the long memory has passages", func() bool { return b.hasPassages(1) })
-	b.await(changeEnded)
-	hits, err := b.SearchMemories(background, "c", api.MemoryQuery{Text: "unpaid bill", Scope: api.MemoryScope{UserID: "u"}, Limit: 1})
-	if err != nil || len(hits) != 1 || hits[0].ID != api.NumberID(1) || b.hasPassages(2) {
-		t.Errorf("a search for the end of the long memory finds %+v, %v", hits, err)
-	}
-}
-
 func (b *changeBench) hasPassages(id uint64) bool {
 	return bytes.Contains(b.point(api.NumberID(id)).Payload, []byte("_passages"))
 }
 
-// A copy from an older server has long memories without passages, and no fingerprint.
+// A copy from another server has long memories without passages, and no fingerprint.
 func TestCopiedMemoriesGetPassages(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := describeNode(t)
@@ -334,7 +313,7 @@ func TestCopiedMemoriesGetPassages(t *testing.T) {
 				config.Params.ShardNumber = 8 // some of them stay empty
 			}
 			must(b.CreateCollection(background, "c", config))
-			b.fillLikeOlderProgram(oldModel, true)
+			b.fillNormalized(oldModel, true)
 			long := strings.Repeat("Tea is served at five. ", 8)
 			v := api.Dense(seededVector(long, oldModel.weights, oldModel.dim))
 			must(b.put(100, v, fmt.Appendf(nil, `{"text":%q,"kind":"article"}`, long)))

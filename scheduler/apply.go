@@ -152,7 +152,7 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		value, refusal, err = decoded(body, x.drainAgent)
 	case commands.CommandEndLeases:
 		value, refusal, err = decoded(body, x.endLeases)
-	case commands.CommandTick, commands.CommandRetired: // it only advances the time
+	case commands.CommandTick: // it only advances the time
 	case commands.CommandElected:
 		x.elected()
 	case commands.CommandPurge:

@@ -130,7 +130,6 @@ func TestEveryCommandIsReplayed(t *testing.T) {
 	step(s.States().Write(background, []api.StateChange{{Key: "l", Value: []byte("v")}}))
 	step(s.States().Delete(background, "k", nil))
 	step(s.propose(background, []byte{byte(commands.CommandElected)}))
-	step(s.propose(background, []byte{byte(commands.CommandRetired)}))
 	step(s.propose(background, commands.EncodeJSON(commands.CommandIndex, commands.Index{Queue: "q"})))
 	h.pass(365 * 24 * 3_600_000)
 	step(s.propose(background, commands.EncodeJSON(commands.CommandPurge, commands.Purge{Tasks: []api.TaskID{leased[3].ID}})))

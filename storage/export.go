@@ -103,7 +103,7 @@ type editedShard struct {
 
 // pointValue returns the value to export for a point, or nil.
 func (x *editedShard) pointValue(id api.PointID, value []byte) ([]byte, error) {
-	row, err := x.point(value)
+	row, err := decodePoint(value)
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/escapes"
 	"github.com/vectord/vectord/internal/logentry"
 )
 
@@ -33,17 +32,10 @@ func (r Reader) count(key, value []byte) {
 	}
 }
 
-// point decodes the row of a point. Its Payload may share the memory of value.
-func (r Reader) point(value []byte) (PointRow, error) {
-	row, err := decodePoint(value)
-	row.Payload = escapes.Correct(row.Payload) // development builds stored some as invalid JSON
-	return row, err
-}
-
 // Point returns the row of a point, and whether the point exists. The caller owns the payload.
 func (r Reader) Point(shard uint32, id api.PointID) (row PointRow, ok bool, err error) {
 	ok, err = r.get(pointKey(shard, id), func(value []byte) error {
-		row, err = r.point(value)
+		row, err = decodePoint(value)
 		row.Payload = slices.Clone(row.Payload)
 		return err
 	})
@@ -141,7 +133,7 @@ func (r Reader) ScanPoints(shard uint32, from *api.PointID,
 		start = pointKey(shard, *from)
 	}
 	return r.scan(start, prefixEnd(prefix), func(k parsedKey, value []byte) (more bool, err error) {
-		row, err := r.point(value)
+		row, err := decodePoint(value)
 		if err != nil {
 			return false, damaged(k, err)
 		}

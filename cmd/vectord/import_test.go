@@ -289,7 +289,7 @@ func TestImportKeepsTheModel(test *testing.T) {
 	t.expect(exitError, `collection "d" has "new"`, "import", file, "--collection", "d")
 	t.expect(exitOK, "", "import", t.file("a.txt", "Hello"), "--collection", "d")
 	t.expect(exitOK, "written", "import", file, "--collection", "d")
-	f("new", "d", exitError, "only by its name") // an older program may have normalized its vectors
+	f("new", "d", exitError, "only by its name") // its source may have normalized its vectors
 	f("gone", "lacking", exitOK, "")
 	t.expect(exitOK, `uses the model "new"`, "change-model", "lacking", "new", "--keep-vectors")
 

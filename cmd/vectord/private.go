@@ -17,8 +17,8 @@ const ownerOnly = 0o077
 var dataFolders = []string{"pebble", "index", "snapshots", "backups", "raft", "shards", "ledger"}
 
 // keepPrivate makes all files that this process writes readable only by their owner, whatever the
-// permissions of the data directory. If other users can read existing data, for example because an
-// earlier version of vectord wrote them, keepPrivate takes this permission away.
+// permissions of the data directory. If other users can read existing data, for example because
+// they were copied or a Go program wrote them, keepPrivate takes this permission away.
 func keepPrivate(dataDir string) error {
 	syscall.Umask(ownerOnly)
 	for _, name := range dataFolders {

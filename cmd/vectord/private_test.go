@@ -14,8 +14,7 @@ import (
 )
 
 // TestDataAreReadableByTheirOwnerOnly opens nodes in directories that everybody can read: a new
-// one, and one with readable files from an earlier version. Afterwards only the owner may read the
-// data.
+// one, and one with files that all users can read. Afterwards only the owner may read the data.
 func TestDataAreReadableByTheirOwnerOnly(t *testing.T) {
 	for _, points := range []bool{false, true} {
 		dir := filepath.Join(t.TempDir(), "data")

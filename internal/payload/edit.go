@@ -14,33 +14,32 @@ import (
 // Check returns an error unless a payload is empty or a JSON object that Parse accepts. The first
 // parameter describes the payload in error messages.
 func Check(what string, object []byte) error {
-	if len(object) == 0 {
-		return nil
-	}
 	if len(object) > api.MaxPayloadBytes {
 		return api.Errorf(api.KindTooLarge, "%s: %d bytes, at most %d are accepted",
 			what, len(object), api.MaxPayloadBytes)
 	}
-	if depth := api.JSONDepth(object); depth > api.MaxPayloadDepth {
-		return api.Errorf(api.KindUnprocessable, "%s: nested %d deep, at most %d are accepted",
-			what, depth, api.MaxPayloadDepth)
-	}
-	return CheckStored(what, object)
+	return CheckAnySize(what, object)
 }
 
 // lenientJSON accepts what encoding/json accepts.
 var lenientJSON = jsonv2.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 
-// CheckStored does the same as Check without the limits on size and depth. The payload of a stored
-// point can exceed them, because development builds did not check merged payloads.
-func CheckStored(what string, object []byte) error {
+// CheckAnySize is Check without the limit on size. A stored payload can exceed that limit, because
+// DeleteKeys writes some characters with longer escape sequences, and is never refused.
+func CheckAnySize(what string, object []byte) error {
 	if len(object) == 0 {
 		return nil
 	}
+	if depth := api.JSONDepth(object); depth > api.MaxPayloadDepth {
+		return api.Errorf(api.KindUnprocessable, "%s: nested %d deep, at most %d are accepted",
+			what, depth, api.MaxPayloadDepth)
+	}
+
 	// Parse also accepts some invalid JSON, but clients could not read it.
 	if !jsontext.Value(object).IsValid(lenientJSON) {
 		return api.Errorf(api.KindInvalid, "%s: not valid JSON", what)
 	}
+
 	d, err := Parse(object)
 	if err != nil {
 		return api.Errorf(api.KindInvalid, "%s: %v", what, err)

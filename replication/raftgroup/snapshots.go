@@ -157,14 +157,12 @@ func (s *snapshotStore) meta(id string) (m snapshotMeta, err error) {
 		return m, fmt.Errorf("snapshot %s: read its meta file: %w", id, err)
 	}
 	d := json.NewDecoder(bytes.NewReader(b))
-	d.DisallowUnknownFields() // so that a damaged key does not look like a missing sum
+	d.DisallowUnknownFields()
 	switch err := d.Decode(&m); {
 	case err != nil:
 		return m, fmt.Errorf("snapshot %s: %w: %w", id, errDamagedMeta, err)
 	case m.ID != id:
 		return m, fmt.Errorf("snapshot %s: %w: it belongs to %q", id, errDamagedMeta, m.ID)
-	case m.Sum == 0: // not errDamagedMeta, which would make openSnapshots remove the snapshot
-		return m, fmt.Errorf("snapshot %s was written by a vectord before its first release, and cannot be read", id)
 	case m.Sum != m.checksum():
 		return m, fmt.Errorf("snapshot %s: %w", id, errDamagedMeta)
 	}

@@ -726,30 +726,6 @@ func TestSnapshotDamagedState(t *testing.T) {
 	}
 }
 
-func TestSnapshotOfUnsupportedFormatIsRefusedAndKept(t *testing.T) {
-	fs := vfs.NewMem()
-	s, err := openSnapshots(fs, snapshotRoot)
-	if err == nil {
-		err = take(s, 9, 500)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	newest, _, err := s.newest()
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := s.path(newest.ID)
-	withoutSum, _, _ := strings.Cut(readContent(t, fs, dir)[metaFile], `,"sum"`)
-	content{metaFile: withoutSum + "}"}.write(t, fs, dir)
-	if _, err := openSnapshots(fs, snapshotRoot); err == nil || !strings.Contains(err.Error(), "before its first release") {
-		t.Errorf("opened with %v", err)
-	}
-	if _, err := fs.Stat(dir); err != nil {
-		t.Errorf("the snapshot is gone: %v", err)
-	}
-}
-
 // The owner of a group reads the state of its log before it opens the group. An error there would
 // keep Open from ever removing the damaged snapshot.
 func TestLogStateSurvivesDamagedMeta(t *testing.T) {

@@ -12,8 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-// version is the version of the whole protocol, including the hello message. Development builds
-// that read the log differently have version 1, and so cannot join a cluster.
+// version is the version of the whole protocol, including the hello message.
 const version = 2
 
 // Kinds of connections.

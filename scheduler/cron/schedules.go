@@ -138,18 +138,17 @@ const zoneShiftMax = 3 * time.Hour
 // plan sets s.times and s.next.
 func (s *schedule) plan() (err error) {
 	of := s.Schedule
-	// Earlier versions stored the time zone of an interval without checking or using it.
-	if s.times, err = timesOf(&of); err != nil && of.Cron == "" {
-		of.TimeZone = ""
-		s.times, err = timesOf(&of)
-	}
+	s.times, err = timesOf(&of)
 	if err != nil || of.Paused {
 		return err
 	}
+
 	s.next = s.times.Next(max(s.After, of.Start-1).Time())
+
 	// If the zone moves a run that has just taken place to a later hour, it must not happen again.
-	if of.Cron == "" && of.TimeZone != "" && of.WholeDays() && s.Last != nil && s.Last.At == s.After &&
-		s.next.Sub(s.After.Time()) < zoneShiftMax {
+	keepsLocalTime := of.Cron == "" && of.TimeZone != "" && of.WholeDays()
+	justRan := s.Last != nil && s.Last.At == s.After
+	if keepsLocalTime && justRan && s.next.Sub(s.After.Time()) < zoneShiftMax {
 		s.next = s.times.Next(s.next)
 	}
 	return nil

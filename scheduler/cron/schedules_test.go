@@ -402,20 +402,17 @@ func TestStartAndZone(t *testing.T) {
 	})
 }
 
-// TestIntervalsOfEarlierVersions loads daily schedules whose time zone had no effect.
-func TestIntervalsOfEarlierVersions(t *testing.T) {
+// TestMovedRunIsNotRepeated loads a daily schedule whose time zone now puts the last run an hour
+// later, as new time zone data can.
+func TestMovedRunIsNotRepeated(t *testing.T) {
 	at := func(month time.Month, day int) api.Timestamp {
 		return api.Timestamp(time.Date(2026, month, day, 7, 0, 0, 0, time.UTC).UnixMilli())
 	}
-	f := func(zone, want string) {
-		t.Helper()
-		s := schedule{document: document{After: at(12, 1), Last: &api.ScheduleRun{At: at(12, 1)},
-			Schedule: api.Schedule{EverySeconds: 86_400, Start: at(7, 1), TimeZone: zone}}}
-		err := s.plan()
-		if got := s.next.UTC().Format("01-02 15:04"); err != nil || got != want {
-			t.Errorf("in %s: the next run is at %s, want %s: %v", zone, got, want, err)
-		}
+	s := schedule{document: document{After: at(12, 1), Last: &api.ScheduleRun{At: at(12, 1)},
+		Schedule: api.Schedule{EverySeconds: 86_400, Start: at(7, 1), TimeZone: "Europe/Berlin"}}}
+
+	err := s.plan()
+	if got := s.next.UTC().Format("01-02 15:04"); err != nil || got != "12-02 08:00" {
+		t.Errorf("the next run is at %s, want 12-02 08:00: %v", got, err)
 	}
-	f("Europe/Berlin", "12-02 08:00")
-	f("Europe/Berlim", "12-02 07:00")
 }

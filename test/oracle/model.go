@@ -120,7 +120,7 @@ func (m *Model) CreateCollection(_ context.Context, name string, config api.Coll
 	if err := api.CheckCollectionName(name); err != nil {
 		return err
 	}
-	if err := cmp.Or(config.Validate(), config.CheckChoices(nil)); err != nil {
+	if err := cmp.Or(config.Validate(), config.CheckChoices()); err != nil {
 		return err
 	}
 	m.mu.Lock()
@@ -149,7 +149,7 @@ func (m *Model) UpdateCollection(_ context.Context, name string, u api.Collectio
 	if err != nil {
 		return err
 	}
-	if err := config.CheckChoices(&c.config); err != nil {
+	if err := config.CheckChoices(); err != nil {
 		return err
 	}
 	c.config = config
@@ -301,7 +301,7 @@ func (m *Model) CreateVectorName(_ context.Context, collection, name string, v a
 	if err != nil {
 		return api.UpdateResult{}, err
 	}
-	if err := config.CheckChoices(&c.config); err != nil {
+	if err := config.CheckChoices(); err != nil {
 		return api.UpdateResult{}, err
 	}
 	c.config = config

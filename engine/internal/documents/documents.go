@@ -130,7 +130,7 @@ var identityKeys = []string{RevisionKey, "position"}
 // owns reports whether a point is a passage of a document that the request can see. A client's
 // point may have the same payload, but a tenant cannot give it the id of another's passage.
 func (s Store) owns(id api.PointID, p *passage) bool {
-	if p.Position == 0 { // an earlier vectord has stored it, so its id cannot be checked
+	if p.Position == 0 { // an import or a client has left it out, so the id cannot be checked
 		return len(p.Revision) == len(hashOf(nil)) && !s.amongTenants()
 	}
 	return id == s.passageID(p.Revision, p.Position)

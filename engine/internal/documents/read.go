@@ -61,7 +61,7 @@ func (s Store) readRevision(ctx context.Context, h *head, r api.DocumentRange) (
 				return t, false, err
 			}
 			if p.Position == 0 {
-				return t, false, api.Errorf(api.KindConflict, "an earlier vectord has stored document %q: store it again to read it", h.Document)
+				return t, false, api.Errorf(api.KindConflict, "a passage of document %q has no position: store it again to read it", h.Document)
 			}
 			if text.Len() == 0 {
 				t.Heading, t.Line, t.Page = p.Heading, p.Line, p.Page

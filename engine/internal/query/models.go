@@ -21,9 +21,9 @@ import (
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// Vectors without a fingerprint come from a client, another server or an older program. Before a
-// text meets them, the Reader compares the model with the first points of the collection. The
-// first write of a text stores the result in the fingerprint, see engine/models.go.
+// Vectors without a fingerprint come from a client or another server. Before a text meets them, the
+// Reader compares the model with the first points of the collection. The first write of a text
+// stores the result in the fingerprint, see engine/models.go.
 
 // ProbeText is the text to embed if any text would do.
 const ProbeText = "garden"
@@ -236,7 +236,7 @@ func examine(ctx context.Context, spec *vectorindex.Spec, e schema.Embedder, poi
 	if f.Mismatch = spec.CheckModel(e.Name(), fingerprint); f.Mismatch != nil {
 		return f, nil
 	}
-	if unit { // older programs normalized the vectors of all models in a folder
+	if unit { // the source of the vectors may have normalized them, although the model does not
 		v, err := embedOne(ctx, e, ProbeText) // a fingerprint has too few components to tell the length
 		if err != nil {
 			return f, err

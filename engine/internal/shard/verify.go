@@ -26,7 +26,7 @@ func Verify(ctx context.Context, store *storage.Store, shard uint32, c *schema.S
 	}
 	var wrong error
 	err = store.ScanPoints(shard, nil, func(id api.PointID, row storage.PointRow) (bool, error) {
-		if wrong = payload.CheckStored("payload of point "+id.String(), row.Payload); wrong == nil && !has(id) {
+		if wrong = payload.CheckAnySize("payload of point "+id.String(), row.Payload); wrong == nil && !has(id) {
 			wrong = fmt.Errorf("point %s is in another shard than its own", id)
 		}
 		return wrong == nil, context.Cause(ctx)

@@ -521,9 +521,8 @@ func (w *Writer) deleteVectors(id api.PointID, row storage.PointRow, numbers []u
 // move puts the point into a new slot. The point gets the given vectors, and keeps its own vectors
 // for which keep returns true. A hidden vector goes with the vector that it was to replace.
 //
-// The row may list a vector that does not exist, because earlier releases could give the number of
-// a dropped name to another one after a backup was restored. An error would stop every replica,
-// again and again, so move only leaves the vector out of the new row.
+// If the row lists a vector that does not exist, move leaves it out of the new row. An error would
+// stop every replica, again and again.
 func (w *Writer) move(id api.PointID, row storage.PointRow, vectors api.Vectors,
 	keep func(number uint16) bool) error {
 	for _, number := range row.Vectors {

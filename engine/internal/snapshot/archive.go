@@ -69,8 +69,7 @@ type Head struct {
 	Collections int         `json:"collections"`
 	Aliases     []api.Alias `json:"aliases,omitempty"`
 	Version     uint32      `json:"version,omitempty"` // active version of the commands
-	// Distributed names the collections that were distributed. It is nil in archives of older
-	// programs.
+	// Distributed names the collections that were distributed.
 	Distributed []string `json:"placed"`
 }
 

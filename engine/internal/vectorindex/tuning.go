@@ -161,16 +161,11 @@ const (
 //	"vdrecal" · format u8 = 5 · shard u32 · number of the vector name u16 · ef u16 · growth u16 ·
 //	remedies u32 · a Measurement: vectors u32 · queries u32 · recall f64 · through u64 ·
 //	CRC32C of the bytes before u32
-//
-// Format 3 ends after the remedies, and format 4 after the vectors. Both have the checksum.
 const (
 	tuningMagic    = "vdrecal\x05"
 	tuningFileSize = len(tuningMagic) + 4 + 2 + 2 + 2 + 4 + 4 + 4 + 8 + 8 + 4
 	tuningSuffix   = ".recall"
 )
-
-// tuningFileSizes has the size of a file for each header.
-var tuningFileSizes = map[string]int{"vdrecal\x03": 26, "vdrecal\x04": 30, tuningMagic: tuningFileSize}
 
 // savedTuning is the content of that file.
 type savedTuning struct {
@@ -198,20 +193,21 @@ func (s savedTuning) encode() []byte {
 }
 
 func decodeTuning(b []byte, set storage.VectorSet) (s savedTuning, err error) {
-	if len(b) < len(tuningMagic) || len(b) != tuningFileSizes[string(b[:len(tuningMagic)])] {
+	if len(b) != tuningFileSize || string(b[:len(tuningMagic)]) != tuningMagic {
 		return s, errors.New("the size or the header is not one of this format")
 	}
-	body, fields := b[:len(b)-4], b[len(tuningMagic):]
+
+	body := b[:len(b)-4]
+	fields := b[len(tuningMagic):]
 	s.of = storage.VectorSet{Shard: binary.LittleEndian.Uint32(fields), Number: binary.LittleEndian.Uint16(fields[4:])}
 	s.ef = int(binary.LittleEndian.Uint16(fields[6:]))
 	s.growth = Growth(binary.LittleEndian.Uint16(fields[8:]))
 	s.remedies = Remedies(binary.LittleEndian.Uint32(fields[10:]))
-	if len(b) == tuningFileSize {
-		s.measured.Vectors = int(binary.LittleEndian.Uint32(fields[14:]))
-		s.measured.Queries = int(binary.LittleEndian.Uint32(fields[18:]))
-		s.measured.Recall = math.Float64frombits(binary.LittleEndian.Uint64(fields[22:]))
-		s.measured.Through = binary.LittleEndian.Uint64(fields[30:])
-	}
+	s.measured.Vectors = int(binary.LittleEndian.Uint32(fields[14:]))
+	s.measured.Queries = int(binary.LittleEndian.Uint32(fields[18:]))
+	s.measured.Recall = math.Float64frombits(binary.LittleEndian.Uint64(fields[22:]))
+	s.measured.Through = binary.LittleEndian.Uint64(fields[30:])
+
 	switch {
 	case crc32.Checksum(body, castagnoli) != binary.LittleEndian.Uint32(b[len(body):]):
 		err = errors.New("the checksum does not match")

@@ -2,8 +2,6 @@ package vectorindex
 
 import (
 	"bytes"
-	"encoding/binary"
-	"hash/crc32"
 	"io"
 	"testing"
 
@@ -44,23 +42,12 @@ func TestTuningAfterAStart(t *testing.T) {
 	}
 }
 
-func TestTuningOfOlderFormats(t *testing.T) {
-	const fields = "\x01\x00\x00\x00\x02\x00\x40\x00\x46\x00\x02\x00\x00\x00"
-	for _, body := range []string{"vdrecal\x03" + fields, "vdrecal\x04" + fields + "\xe8\x03\x00\x00"} {
-		b := binary.LittleEndian.AppendUint32([]byte(body), crc32.Checksum([]byte(body), castagnoli))
-		want := savedTuning{of: storage.VectorSet{Shard: 1, Number: 2}, ef: 64, growth: GrowthMin, remedies: MoreLinks}
-		if got, err := decodeTuning(b, want.of); got != want || err != nil {
-			t.Errorf("%q: got %+v, %v; want %+v", b, got, err, want)
-		}
-	}
-}
-
 func FuzzDecodeTuning(f *testing.F) {
 	set := storage.VectorSet{Shard: 1, Number: 2}
 	f.Add(savedTuning{set, 64, GrowthMax, MoreLinks, Measurement{7, 1000, 300, 0.96}}.encode())
 	f.Add([]byte(tuningMagic))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if s, err := decodeTuning(b, set); err == nil && len(b) == tuningFileSize && !bytes.Equal(s.encode(), b) {
+		if s, err := decodeTuning(b, set); err == nil && !bytes.Equal(s.encode(), b) {
 			t.Errorf("% x reads as %+v, which is written as % x", b, s, s.encode())
 		}
 	})

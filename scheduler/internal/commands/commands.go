@@ -42,7 +42,6 @@ const (
 	CommandPutState       Kind = 16
 	CommandDeleteState    Kind = 17
 	CommandDelivered      Kind = 18
-	CommandRetired        Kind = 19 // does nothing; the logs of development builds have it
 	CommandSubmitAll      Kind = 20
 	CommandChangeTasks    Kind = 21
 	CommandWriteStates    Kind = 22

@@ -32,7 +32,7 @@ const (
 // RowVersion is the first byte of binary rows.
 const RowVersion = 1
 
-// workVersion replaces RowVersion in a header that has a Work. Development builds wrote version 2.
+// workVersion replaces RowVersion in a header that has a Work.
 const workVersion = 3
 
 // Header is the part of a task that changes. Its times are in milliseconds since the Unix epoch.

@@ -195,7 +195,7 @@ func (d Demo) loadManual(ctx context.Context) (passages int, err error) {
 	return passages, d.deleteOtherPages(ctx, pages)
 }
 
-// deleteOtherPages deletes the pages that only an earlier version of the manual had.
+// deleteOtherPages deletes the pages that the manual no longer has.
 func (d Demo) deleteOtherPages(ctx context.Context, pages []api.NewDocument) error {
 	stored, err := d.Engine.ListDocuments(ctx, Collection, api.DocumentList{Prefix: folder, Limit: api.MaxDocumentList})
 	if err != nil {

@@ -116,7 +116,7 @@ func TestLongDemo(t *testing.T) {
 	points, err := server.Engine().Count(ctx, console.Collection, api.CountRequest{})
 	must(err)
 	must(testutil.ErrOf(d.Engine.DeleteDocuments(ctx, console.Collection, []string{"docs/guides/console.md"})))
-	stale := []api.NewDocument{{Name: "docs/OLD.md", Text: "from an earlier version"}}
+	stale := []api.NewDocument{{Name: "docs/OLD.md", Text: "no longer in the manual"}}
 	must(testutil.ErrOf(d.Engine.StoreDocuments(ctx, console.Collection, stale, api.DocumentOptions{NoWait: true})))
 	must(d.Scheduler.Agents().Remove(ctx, "cook"))
 	_, err = d.Load(ctx)
