@@ -8,7 +8,6 @@ import (
 	"github.com/valyala/fastjson"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/escapes"
 )
 
 // Check returns an error unless a payload is empty or a JSON object that Parse accepts. The first
@@ -66,7 +65,7 @@ func mergeParsed(object, given []byte, at Path) ([]byte, error) {
 	defer from.Close()
 	d.arena.Reset()
 	at.merge(&d.arena, d.Root.json, from.Root.json)
-	return escapes.Correct(d.Root.json.MarshalTo(nil)), nil
+	return correctEscapes(d.Root.json.MarshalTo(nil)), nil
 }
 
 // removeParsed does the work of DeleteKeys on the parsed payload.
@@ -79,7 +78,7 @@ func removeParsed(object []byte, paths []Path) ([]byte, error) {
 	for _, at := range paths {
 		at.remove(d.Root)
 	}
-	return escapes.Correct(d.Root.json.MarshalTo(nil)), nil
+	return correctEscapes(d.Root.json.MarshalTo(nil)), nil
 }
 
 func (p Path) remove(v Value) {

@@ -2,8 +2,6 @@ package payload
 
 import (
 	"github.com/valyala/fastjson"
-
-	"github.com/vectord/vectord/internal/escapes"
 )
 
 // Selection says which parts of payloads a client wants. The zero value selects everything.
@@ -33,7 +31,7 @@ func (s *Selection) Of(object []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer d.Close()
-	return escapes.Correct(d.appendSelected(nil, d.Root, paths, include)), nil
+	return correctEscapes(d.appendSelected(nil, d.Root, paths, include)), nil
 }
 
 // appendSelected appends the parts of v that the paths lead to, or all other parts unless include

@@ -1,5 +1,4 @@
-// Package escapes corrects JSON whose strings contain escape sequences of Go.
-package escapes
+package payload
 
 import (
 	"bytes"
@@ -8,10 +7,10 @@ import (
 	"unicode/utf8"
 )
 
-// Correct replaces the escape sequences \a, \v, \x and \U by those of JSON. The library fastjson
-// writes them if a string also contains a quotation mark, a backslash or a control character. Valid
-// JSON never contains them, so Correct returns it unchanged, without a copy.
-func Correct(text []byte) []byte {
+// correctEscapes replaces the escape sequences \a, \v, \x and \U by JSON's own. The library
+// fastjson writes them if a string also contains a quotation mark, a backslash or a control
+// character. Valid JSON never contains them, so it is returned unchanged, without a copy.
+func correctEscapes(text []byte) []byte {
 	var corrected []byte
 	copied := 0 // bytes of text that are in corrected
 	for at := 0; ; {
@@ -20,7 +19,7 @@ func Correct(text []byte) []byte {
 			break
 		}
 		at += n
-		r, size := ofGo(text[at+1:])
+		r, size := goEscape(text[at+1:])
 		if size == 0 {
 			at = min(at+2, len(text)) // the second character may be a backslash, too
 			continue
@@ -40,9 +39,9 @@ func Correct(text []byte) []byte {
 	return append(corrected, text[copied:]...)
 }
 
-// ofGo returns the character for which the rest of an escape sequence stands, and the number of
+// goEscape returns the character for which the rest of an escape sequence stands, and the number of
 // bytes of that rest. The size is 0 if JSON has the same sequence.
-func ofGo(rest []byte) (r rune, size int) {
+func goEscape(rest []byte) (r rune, size int) {
 	if len(rest) == 0 {
 		return 0, 0
 	}
