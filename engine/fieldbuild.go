@@ -48,8 +48,16 @@ func (b *fieldBuilder) Run(ctx context.Context) {
 	}
 }
 
-// build fills one index in all shards, and marks it as ready.
+// build fills one index in all shards, and marks it as ready. It replaces a stale index by an empty
+// one, which the next round fills.
 func (b *fieldBuilder) build(ctx context.Context, col *catalog.Collection, d *payloadindex.Spec) error {
+	if d.Stale {
+		b.logger.Warn("the stop words of a payload index have changed, so it is built again",
+			"collection", col.Name, "field", d.Name)
+		return proposeCatalog(ctx, b.log, commands.KindCreateField,
+			createField{Collection: col.Name, Name: d.Name, Schema: d.Schema, IfStale: true})
+	}
+
 	for _, s := range col.Shards {
 		for at := (filled{more: true}); at.more; {
 			if err := ctx.Err(); err != nil {

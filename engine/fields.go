@@ -79,7 +79,7 @@ func checkField(name string, schema api.FieldSchema) error {
 	if !schema.Type.Valid() {
 		return api.Errorf(api.KindInvalid, "field_schema: unknown type %q", schema.Type)
 	}
-	_, err := payloadindex.NewSpec(payloadindex.Meta{Name: name, Schema: schema})
+	_, err := payloadindex.NewSpec(payloadindex.NewMeta(name, schema))
 	return err
 }
 
@@ -117,17 +117,25 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 	if refusal := changeable(col, false); refusal != nil {
 		return nil, refusal, nil
 	}
-	def, refusal := payloadindex.NewSpec(payloadindex.Meta{Name: c.Name, Schema: c.Schema})
+	def, refusal := payloadindex.NewSpec(payloadindex.NewMeta(c.Name, c.Schema))
 	if refusal != nil {
 		return nil, refusal, nil
 	}
+
+	old := col.Fields.ByName(c.Name)
+	exists := old != nil && old.Schema.Equal(c.Schema)
+	if exists && !old.Stale {
+		return nil, nil, nil
+	}
+	if c.IfStale && !exists {
+		return nil, nil, nil
+	}
+
 	var replaced *payloadindex.Spec
 	changed := *col
 	changed.Fields = nil
 	for _, d := range col.Fields {
 		switch {
-		case d.Name == def.Name && d.Schema.Equal(def.Schema):
-			return nil, nil, nil
 		case d.Name == def.Name:
 			replaced = d
 		case d.Key == def.Key:
@@ -148,6 +156,7 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 	if refusal != nil {
 		return nil, refusal, nil
 	}
+
 	before := a.batch.Savepoint()
 	if replaced != nil {
 		a.dropPostings(col, replaced)
@@ -251,7 +260,7 @@ func (a *Applier) fieldReady(c fieldReady) (refusal, err error) {
 		return nil, nil
 	}
 	old := col.Fields.ByNumber(c.Number)
-	if old == nil || old.Ready {
+	if old == nil || old.Ready || old.Stale {
 		return nil, nil
 	}
 	ready := *old

@@ -124,6 +124,10 @@ func TestValidate(t *testing.T) {
 	f(`{"tokenizer":"prefix","min_token_len":65}`, api.KindUnprocessable, "min_token_len: value 65")
 	f(`{"stopwords":"klingon"}`, api.KindInvalid, `stopwords: unknown "klingon"`)
 	f(`{"stopwords":{"languages":["english","x"]}}`, api.KindInvalid, `unknown "x"`)
+	for _, l := range []string{"azerbaijani", "hinglish", "kazakh", "nepali", "tajik"} {
+		f(`{"stopwords":"`+l+`"}`, api.KindUnsupported, "stopwords.custom")
+		f(`{"stopwords":{"languages":["english","`+l+`"],"custom":["a"]}}`, api.KindUnsupported, l)
+	}
 	f(`{"stopwords":7}`, api.KindInvalid, "expected a language")
 	f(`{"stopwords":{"custom":["`+strings.Repeat("a", 257)+`"]}}`, api.KindUnprocessable, "257 bytes")
 	f(`{"stopwords":{"custom":["a"`+strings.Repeat(`,"a"`, 10_000)+`]}}`, api.KindUnprocessable, "10001 words")
@@ -170,10 +174,10 @@ func TestLanguages(t *testing.T) {
 // These digests cover the tokens of every character, and all stop words and their stems. Stored
 // indexes and vectors contain such tokens. If a digest changes because of a new module, toolchain
 // or change of this package, queries no longer find all stored texts. Then either keep the old
-// tokens, or rebuild indexes and vectors.
+// tokens, or rebuild indexes and vectors; see StopwordsVersion.
 const (
 	charactersDigest = "849eeb6cfecc097c71bde186057a85bf7116cb9accd2e513c75bf002983d8752"
-	stemsDigest      = "a2e3deb72eba728144c7c930028e58ad13d274ff7788aa6e4069a093f2d291e6"
+	stemsDigest      = "9cf62ffaf91a33843ac72edf7a63e0b5aea015ce54548dfa0a1b951fe6063e6d"
 )
 
 func TestTokensStayTheSame(t *testing.T) {

@@ -70,25 +70,38 @@ func NewBM25(p BM25Params) (*BM25, error) {
 				v.name, v.value, v.min, v.max)
 		}
 	}
-	if p.Language != noLanguage {
-		_, stems := stemmers[p.Language]
-		stems = stems || slices.Contains(stemmersMissing, p.Language)
-		stops := slices.Contains(languages, p.Language)
-		if !stems && !stops {
-			return nil, unknown("language", p.Language, languages)
-		}
-		if p.Stopwords == nil && stops {
-			p.Stopwords = &Stopwords{Languages: []string{p.Language}}
-		}
-		if p.Stemmer == nil && stems {
-			p.Stemmer = &Stemmer{Type: StemmerSnowball, Language: p.Language}
-		}
+
+	if err := p.applyLanguage(); err != nil {
+		return nil, err
 	}
+
 	a, err := New(p.Params)
 	if err != nil {
 		return nil, err
 	}
 	return &BM25{k: p.K, b: p.B, avgLen: p.AvgLen, analyzer: a}, nil
+}
+
+// applyLanguage sets the stop words and the stemmer of the language, unless others are given. If
+// the API has them and this package does not, New refuses them.
+func (p *BM25Params) applyLanguage() error {
+	if p.Language == noLanguage {
+		return nil
+	}
+
+	hasStemmer := stemmers[p.Language] != nil || slices.Contains(stemmersMissing, p.Language)
+	hasStopwords := slices.Contains(languages, p.Language) || slices.Contains(languagesUnlicensed, p.Language)
+	if !hasStemmer && !hasStopwords {
+		return unknown("language", p.Language, languages)
+	}
+
+	if p.Stopwords == nil && hasStopwords {
+		p.Stopwords = &Stopwords{Languages: []string{p.Language}}
+	}
+	if p.Stemmer == nil && hasStemmer {
+		p.Stemmer = &Stemmer{Type: StemmerSnowball, Language: p.Language}
+	}
+	return nil
 }
 
 // Document returns the vector of a document. The weight of a token grows with its number of

@@ -165,3 +165,21 @@ func BenchmarkBM25Document(b *testing.B) {
 		m.Document(text)
 	}
 }
+
+func TestBM25WithoutLicensedStopwords(t *testing.T) {
+	p := DefaultBM25Params()
+	p.Language = "kazakh"
+	_, err := NewBM25(p)
+	if api.KindOf(err) != api.KindUnsupported || !strings.Contains(err.Error(), "stopwords.custom") {
+		t.Errorf("got %v, want a refusal that points to stopwords.custom", err)
+	}
+
+	p.Stopwords = &Stopwords{Custom: []string{"және"}}
+	m, err := NewBM25(p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if indices, _ := m.Query("кітап және қалам"); len(indices) != 2 {
+		t.Errorf("got %d tokens with custom stop words, want 2", len(indices))
+	}
+}

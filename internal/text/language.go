@@ -42,10 +42,42 @@ var stemmersMissing = []string{"armenian", "greek"}
 func stemmerLanguages() []string { return slices.Sorted(maps.Keys(stemmers)) }
 
 // languages lists the languages that have a file of stop words, sorted.
-var languages = []string{"arabic", "azerbaijani", "basque", "bengali", "catalan", "chinese",
-	"danish", "dutch", "english", "finnish", "french", "german", "greek", "hebrew", "hinglish",
-	"hungarian", "indonesian", "italian", "japanese", "kazakh", "nepali", "norwegian", "portuguese",
-	"romanian", "russian", "slovene", "spanish", "swedish", "tajik", "turkish"}
+var languages = []string{"arabic", "basque", "bengali", "catalan", "chinese", "danish", "dutch",
+	"english", "finnish", "french", "german", "greek", "hebrew", "hungarian", "indonesian", "italian",
+	"japanese", "norwegian", "portuguese", "romanian", "russian", "slovene", "spanish", "swedish",
+	"turkish"}
+
+// languagesUnlicensed lists the languages for which the API has stop words, but no list with a
+// license is known.
+var languagesUnlicensed = []string{"azerbaijani", "hinglish", "kazakh", "nepali", "tajik"}
+
+// StopwordsVersion counts the changes of the lists. Text indexes store it with their tokens.
+const StopwordsVersion = 1
+
+// languagesReplaced lists the languages that had another list before version 1.
+var languagesReplaced = []string{"arabic", "basque", "chinese", "hebrew", "slovene"}
+
+// Upgraded takes the stop words of a text index that was built with a version of the lists. It
+// reports whether they have changed since, and returns them without the languages that have lost
+// their list.
+func (s Stopwords) Upgraded(version int) (upgraded Stopwords, changed bool) {
+	if version >= StopwordsVersion {
+		return s, false
+	}
+
+	upgraded.Custom = s.Custom
+	for _, language := range s.Languages {
+		if slices.Contains(languagesUnlicensed, language) {
+			changed = true
+			continue
+		}
+		if slices.Contains(languagesReplaced, language) {
+			changed = true
+		}
+		upgraded.Languages = append(upgraded.Languages, language)
+	}
+	return upgraded, changed
+}
 
 //go:embed stopwords/*.txt
 var stopwordFiles embed.FS

@@ -99,11 +99,17 @@ func (s *Stopwords) validate() error {
 	if s == nil {
 		return nil
 	}
+
 	for _, l := range s.Languages {
+		if slices.Contains(languagesUnlicensed, l) {
+			return api.Errorf(api.KindUnsupported,
+				"stopwords: this server has no list for %s, because none has a license: give the words in stopwords.custom", l)
+		}
 		if !slices.Contains(languages, l) {
 			return unknown("stopwords", l, languages)
 		}
 	}
+
 	if len(s.Custom) > customStopwordsMax {
 		return api.Errorf(api.KindUnprocessable, "stopwords.custom: %d words, must be at most %d",
 			len(s.Custom), customStopwordsMax)

@@ -35,6 +35,9 @@ type CreateField struct {
 	Collection string          `json:"collection"`
 	Name       string          `json:"name"`
 	Schema     api.FieldSchema `json:"schema"`
+	// IfStale limits the command to replacing a stale index with this name and schema. So it cannot
+	// undo what a client has done to the index meanwhile.
+	IfStale bool `json:"if_stale,omitempty"`
 }
 
 // DeleteField is the body of KindDeleteField.

@@ -12,16 +12,6 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-// Meta is a payload index as the catalog stores it.
-type Meta struct {
-	Number uint16          `json:"number"` // used in the keys of its postings; never reused within a collection
-	Name   string          `json:"name"`   // the path as the client wrote it
-	Schema api.FieldSchema `json:"schema"`
-	Ready  bool            `json:"ready"` // all points are in the index
-	// Problem says why the index will never be ready. It is empty for nearly all indexes.
-	Problem string `json:"problem,omitempty"`
-}
-
 // Spec contains the settings of one payload index. It is immutable.
 type Spec struct {
 	Meta

@@ -148,6 +148,16 @@ def uses_multilingual_index(pair, request):
     return any(pair.indexes[path].get("tokenizer") == "multilingual" for path, _ in indexed_fields(pair, request))
 
 
+def uses_other_stopwords(pair, request):
+    languages = ("arabic", "basque", "chinese", "hebrew", "slovene")
+    return any(pair.indexes[path].get("stopwords") in languages for path, _ in indexed_fields(pair, request))
+
+
+def names_unlicensed_stopwords(pair, request):
+    languages = ("azerbaijani", "hinglish", "kazakh", "nepali", "tajik")
+    return any(stopwords in languages for stopwords in find(request.body, "stopwords"))
+
+
 def has_unprepared_phrase(pair, request):
     schemas = [pair.indexes[path] for path, field in indexed_fields(pair, request) if find(field, "phrase")]
     return any(schema["type"] == "text" and not schema.get("phrase_matching") for schema in schemas)
@@ -300,6 +310,10 @@ DIFFERENCES = [
     Difference("The tokenizer `multilingual`", uses_multilingual_index, [
         points("room 102"), index("text", tokenizer="multilingual"), count({"key": "a", "match": {"text": "102"}}),
     ]),
+    Difference("Other stop words", uses_other_stopwords, [
+        points("ampak"), index("text", stopwords="slovene"), count({"key": "a", "match": {"text": "ampak"}}),
+    ]),
+    Difference("Languages without stop words", names_unlicensed_stopwords, [index("text", stopwords="kazakh")]),
     Difference("Phrases without `phrase_matching`", has_unprepared_phrase, [
         points("red fox"), index("text"), count({"key": "a", "match": {"phrase": "red fox"}}),
     ]),

@@ -1,0 +1,103 @@
+package engine
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+// newStaleBench returns a stopped engine. Its text index on "t" has postings without the word
+// "ampak", and names the stop words of a language as they were before version 1 of the lists.
+func newStaleBench(t *testing.T, language string) *fieldBench {
+	const custom = `{"custom":["ampak"]}`
+	b := newFieldBench(t, 2)
+	b.index("t", textSchema(t, custom), true)
+	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{
+		pointAt(1, 1, 0, `{"t":"ampak knjiga"}`), pointAt(2, 1, 0, `{"t":"knjiga"}`)}})
+
+	batch := b.store.NewBatch()
+	b.must(b.store.ScanMeta(func(key string, value []byte) error {
+		if strings.HasPrefix(key, catalog.MetaCollectionPrefix) {
+			older := strings.NewReplacer(custom, `"`+language+`"`, `,"stopwords_version":1`, "")
+			batch.PutMeta(key, []byte(older.Replace(string(value))))
+		}
+		return nil
+	}))
+	b.must(batch.CommitUnsynced())
+
+	b.stop()
+	return b
+}
+
+func textSchema(t *testing.T, stopwords string) api.FieldSchema {
+	schema, err := api.ParseFieldSchema([]byte(`{"type":"text","stopwords":` + stopwords + `}`))
+	testutil.Must(t, err)
+	return schema
+}
+
+func TestIndexWithChangedStopwordsIsBuiltAgain(t *testing.T) {
+	f := func(language, wantStopwords string) {
+		t.Helper()
+		const filter = `{"must":{"key":"t","match":{"text":"ampak"}}}`
+		b := newStaleBench(t, language)
+
+		b.open() // without a leader, which would replace the index
+		b.has(filter, 1)
+		b.start()
+		defer b.stop()
+
+		testutil.Eventually(t, "the index is ready", func() bool {
+			col := b.collection()
+			return col.AllReady(col.Fields[0].Number)
+		})
+		b.has(filter, 1)
+		if got := b.collection().Fields[0].Schema; !got.Equal(textSchema(t, wantStopwords)) {
+			t.Errorf("%s: the index has %s, want the stop words %s", language, got.Params, wantStopwords)
+		}
+	}
+	f("slovene", `"slovene"`)
+	f("kazakh", `{}`)
+}
+
+// TestRebuildYieldsToClients applies the leader's command after a client has changed the index.
+func TestRebuildYieldsToClients(t *testing.T) {
+	f := func(kind commands.Kind, clientCommand any, wantIndexes string) {
+		t.Helper()
+		b := newStaleBench(t, "slovene")
+		b.open()
+		defer b.close()
+		log := &fieldLog{r: b.replica, last: b.log.last}
+		rebuild := createField{Collection: "c", Name: "t", Schema: textSchema(t, `"slovene"`), IfStale: true}
+
+		b.must(proposeCatalog(t.Context(), log, kind, clientCommand))
+		b.must(proposeCatalog(t.Context(), log, commands.KindCreateField, rebuild))
+
+		var indexes string
+		for _, d := range b.collection().Fields {
+			indexes += string(d.Schema.Type)
+		}
+		if indexes != wantIndexes {
+			t.Errorf("got the indexes %q, want %q", indexes, wantIndexes)
+		}
+	}
+	f(commands.KindDeleteField, deleteField{Collection: "c", Name: "t"}, "")
+	f(commands.KindCreateField, createField{Collection: "c", Name: "t", Schema: api.FieldSchema{Type: api.FieldKeyword}}, "keyword")
+}
+
+func TestUnlicensedStopwordsAreRefused(t *testing.T) {
+	b := newFieldBench(t, 1)
+	defer b.stop()
+	b.index("t", textSchema(t, `"english"`), true)
+
+	_, err := b.engine.CreateFieldIndex(t.Context(), "c", "t", textSchema(t, `"nepali"`), true)
+	if api.KindOf(err) != api.KindUnsupported || !strings.Contains(err.Error(), "stopwords.custom") {
+		t.Errorf("got %v, want a refusal that points to stopwords.custom", err)
+	}
+	if got := b.collection().Fields[0].Schema; !got.Equal(textSchema(t, `"english"`)) {
+		t.Errorf("the refused request has changed the index to %s", got.Params)
+	}
+}
