@@ -112,8 +112,8 @@ type deadShard struct{}
 var errDead = api.Errorf(api.KindClosed, "connection refused")
 
 func (deadShard) Follow(context.Context, []byte) error { return errDead }
-func (deadShard) CreateFieldIndex(context.Context, string, string, api.FieldSchema, bool) (api.UpdateResult, error) {
-	return api.UpdateResult{}, errDead
+func (deadShard) AwaitField(context.Context, string, string, bool) (bool, error) {
+	return false, errDead
 }
 func (deadShard) CollectionInfo(string) (api.CollectionInfo, error) {
 	return api.CollectionInfo{}, errDead

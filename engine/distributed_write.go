@@ -399,14 +399,13 @@ func (w *distributedWrite) DeleteMatching(ctx context.Context, f *api.Filter) (d
 	})
 }
 
-// AwaitField creates a payload index in all shards, and reports whether one of them is still
-// building it. If wait is set, it first waits until all are ready or ctx ends.
-func (w *distributedWrite) AwaitField(ctx context.Context, field string, schema api.FieldSchema,
-	wait bool) (pending bool, err error) {
+// AwaitField reports whether one of the shards is still building a payload index. If wait is set, it
+// first waits until all are ready or ctx ends.
+func (w *distributedWrite) AwaitField(ctx context.Context, field string, wait bool) (pending bool, err error) {
 	n, err := w.sum(ctx, func(reshard.Portion) func(int, ShardClient) (int, error) {
 		return func(_ int, shard ShardClient) (int, error) {
-			result, err := shard.CreateFieldIndex(ctx, w.collection.Name, field, schema, wait)
-			if result.Pending {
+			pending, err := shard.AwaitField(ctx, w.collection.Name, field, wait)
+			if pending {
 				return 1, err
 			}
 			return 0, err

@@ -78,7 +78,12 @@ func (f *fanout) settleOnce(ctx context.Context, name string) error {
 	if err != nil {
 		return nil // just dropped
 	}
-	return f.settleShards(ctx, col)
+
+	err = f.settleShards(ctx, col)
+	if f.catalog.Get(col.ID) == nil {
+		return nil // dropped meanwhile, with its shards
+	}
+	return err
 }
 
 // settleShards is one attempt of settle, for a collection or a view.

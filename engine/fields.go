@@ -58,16 +58,22 @@ func (co *Coordinator) CreateFieldIndex(ctx context.Context, name, fieldName str
 	if err != nil {
 		return api.UpdateResult{}, err
 	}
-	if err := cmp.Or(checkField(fieldName, schema), col.For(ctx).Strict().NewIndex(fieldName)); err != nil {
+	if err := checkField(fieldName, schema); err != nil {
 		return api.UpdateResult{}, err
 	}
-	c := createField{Collection: col.Name, Name: fieldName, Schema: schema}
+
+	c := createField{Collection: col.Name, Name: fieldName, Schema: schema,
+		Strict: !reqctx.Unrestricted(ctx), Optional: reqctx.OptionalIndex(ctx)}
 	result, err := co.proposeField(ctx, col, commands.KindCreateField, c)
 	if err != nil {
 		return api.UpdateResult{}, err
 	}
-	ctx, col = reqctx.RequireShards(ctx), cmp.Or(co.catalog.Get(col.ID), col) // it may have been spread meanwhile
-	result.Pending, err = co.fanout.writeTo(col, writeRequest{}).AwaitField(ctx, fieldName, schema, wait)
+
+	col = cmp.Or(co.catalog.Get(col.ID), col) // it may have been spread meanwhile
+	result.Pending, err = co.fanout.writeTo(col, writeRequest{}).AwaitField(reqctx.RequireShards(ctx), fieldName, wait)
+	if co.catalog.Get(col.ID) == nil { // it was deleted after it got the index
+		return api.UpdateResult{OperationID: result.OperationID}, nil
+	}
 	return result, err
 }
 
@@ -117,6 +123,16 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 	if refusal := changeable(col, false); refusal != nil {
 		return nil, refusal, nil
 	}
+
+	if c.Optional && !wantsIndex(col, c) {
+		return nil, nil, nil
+	}
+	if c.Strict {
+		if refusal := col.Strict().NewIndex(c.Name); refusal != nil {
+			return nil, refusal, nil
+		}
+	}
+
 	def, refusal := payloadindex.NewSpec(payloadindex.NewMeta(c.Name, c.Schema))
 	if refusal != nil {
 		return nil, refusal, nil
@@ -172,6 +188,17 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 		}
 	}
 	return nil, nil, a.putChanged(&changed)
+}
+
+// wantsIndex reports whether a collection has room for an optional index, and no other index serves
+// its purpose.
+func wantsIndex(col *catalog.Collection, c createField) bool {
+	indexed := col.Fields.ByName(c.Name) != nil
+	hasRoom := indexed || len(col.Fields) < api.MaxFieldIndexes
+	if c.Schema.IsTenant() {
+		return hasRoom && !col.HasTenantField()
+	}
+	return hasRoom && !indexed
 }
 
 // fillAll adds all points to a new index at once, while other writes wait. It is for logs with

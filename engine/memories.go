@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
@@ -234,8 +235,11 @@ func (co *Coordinator) createMissing(ctx context.Context, col *catalog.Collectio
 	if col.Strict().Mode() != nil || len(col.Fields)+len(missing) > api.MaxFieldIndexes {
 		return nil
 	}
+
 	for _, x := range missing {
-		if _, err := co.CreateFieldIndex(ctx, col.Name, x.path, api.FieldSchema{Type: x.kind}, false); err != nil {
+		// A client may index the same path meanwhile, and its schema must stay.
+		c := createField{Collection: col.Name, Name: x.path, Schema: api.FieldSchema{Type: x.kind}, Optional: true}
+		if _, err := co.proposeField(ctx, col, commands.KindCreateField, c); err != nil {
 			return fmt.Errorf("payload index on %s: %w", x.path, err)
 		}
 	}

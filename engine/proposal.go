@@ -605,7 +605,7 @@ func (p *proposal) await(ctx context.Context, id uint64) error {
 }
 
 // AwaitField implements collectionWrite.
-func (p *proposal) AwaitField(ctx context.Context, field string, _ api.FieldSchema, wait bool) (pending bool, err error) {
+func (p *proposal) AwaitField(ctx context.Context, field string, wait bool) (pending bool, err error) {
 	return p.db.fields.await(ctx, p.collection.ID, field, wait)
 }
 

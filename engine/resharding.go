@@ -89,10 +89,15 @@ func (co *Coordinator) Reshard(ctx context.Context, name string, r api.Reshard) 
 			return err
 		}
 
+		kind := commands.KindSpread
 		if col.Distributed {
-			return proposeCatalog(ctx, co.db, commands.KindReshard, command)
+			kind = commands.KindReshard
 		}
-		return proposeCatalog(ctx, co.db, commands.KindSpread, command)
+		err = proposeCatalog(ctx, co.db, kind, command)
+		if err != nil && api.KindOf(err) == api.KindConflict && co.catalog.Get(col.ID) != col {
+			return catalog.ErrStale() // another request was faster, and may have asked for the same
+		}
+		return err
 	})
 }
 

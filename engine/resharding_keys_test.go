@@ -182,7 +182,7 @@ func TestReshardingOfKeysRefuses(t *testing.T) {
 	f(co.Reshard(ctx, "c", api.Reshard{Shards: 64, Copies: 1}), "would have 320 distributed shards")
 	b.must(co.Reshard(ctx, "c", api.Reshard{Shards: 50, Copies: 2}))
 	f(co.CreateShardKey(ctx, "c", api.NewShardKey{Key: keyC}), "would have 300 distributed shards")
-	f(testutil.ErrOf(co.fanout.proposeKey(ctx, ordinary, api.NewShardKey{Key: keyC})), "has changed")
+	f(co.fanout.proposeKey(ctx, ordinary, api.NewShardKey{Key: keyC}), "has changed")
 	for _, k := range b.collection().Keys {
 		b.must(co.DeleteShardKey(ctx, "c", k.Value))
 	}

@@ -90,24 +90,14 @@ func (db *DB) AwaitWrites(ctx context.Context, name string, id uint64) error {
 	return (&proposal{db: db, collection: col}).Await(ctx, id)
 }
 
-// CreateFieldIndex is like Coordinator.CreateFieldIndex.
-func (db *DB) CreateFieldIndex(ctx context.Context, name, field string, schema api.FieldSchema,
-	wait bool) (result api.UpdateResult, err error) {
+// AwaitField reports whether a payload index is still being built. If wait is set, it first waits
+// until the index is ready or ctx ends.
+func (db *DB) AwaitField(ctx context.Context, name, field string, wait bool) (pending bool, err error) {
 	col, err := db.catalog.Resolve(name)
 	if err != nil {
-		return result, err
+		return false, err
 	}
-	if err := checkField(field, schema); err != nil {
-		return result, err
-	}
-	r, err := proposeJSON(ctx, db.log, catalog.MetaGroup, commands.KindCreateField,
-		createField{Collection: col.Name, Name: field, Schema: schema})
-	if err != nil {
-		return result, err
-	}
-	result.OperationID = r.Index
-	result.Pending, err = db.fields.await(ctx, col.ID, field, wait)
-	return result, err
+	return db.fields.await(ctx, col.ID, field, wait)
 }
 
 // CollectionInfo is like Coordinator.CollectionInfo.

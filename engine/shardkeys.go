@@ -48,20 +48,43 @@ func (co *Coordinator) ShardKeys(name string) ([]api.ShardKey, error) {
 
 // CreateShardKey adds a key with empty shards to a collection.
 func (co *Coordinator) CreateShardKey(ctx context.Context, name string, k api.NewShardKey) error {
-	added, err := retry(ctx, co.fanout, func() (*catalog.Collection, error) {
+	collection, err := retry(ctx, co.fanout, func() (uint32, error) {
 		col, err := co.catalog.Resolve(name)
 		if err != nil {
-			return nil, err
+			return 0, err
 		}
-		if err := cmp.Or(col.NeedsKeyed(), checkNewKey(col, k)); err != nil {
-			return nil, err
+		if err := col.NeedsKeyed(); err != nil {
+			return 0, err
 		}
-		return co.fanout.proposeKey(ctx, col, k)
+		if err := checkNewKey(col, k); err != nil {
+			return 0, err
+		}
+		return col.ID, co.fanout.proposeKey(ctx, col, k)
 	})
 	if err != nil {
 		return err
 	}
-	return co.fanout.settleShards(ctx, added)
+	return co.fanout.settleKey(ctx, collection, k.Key)
+}
+
+// settleKey is settle for the shards of one key. It is no error if another request has deleted the
+// key or its collection.
+func (f *fanout) settleKey(ctx context.Context, collection uint32, key api.ShardKey) error {
+	col := f.catalog.Get(collection)
+	if col == nil {
+		return nil
+	}
+	position := col.KeyIndex(key)
+	if position < 0 {
+		return nil
+	}
+
+	view := col.View(position)
+	err := f.settleShards(ctx, view)
+	if f.catalog.Current(view) == nil {
+		return nil
+	}
+	return err
 }
 
 // checkNewKey returns an error if a collection cannot get a key with these settings.
@@ -91,13 +114,12 @@ func checkNewKey(col *catalog.Collection, k api.NewShardKey) error {
 	return nil
 }
 
-// proposeKey creates a key and returns its view. For a distributed collection, it chooses the nodes
-// first.
-func (f *fanout) proposeKey(ctx context.Context, col *catalog.Collection, k api.NewShardKey) (*catalog.Collection, error) {
+// proposeKey creates a key. For a distributed collection, it chooses the nodes first.
+func (f *fanout) proposeKey(ctx context.Context, col *catalog.Collection, k api.NewShardKey) error {
 	c := createShardKey{Collection: col.ID, Key: k.Key, Shards: cmp.Or(k.Shards, col.NextShardNumber())}
 	if col.Distributed || col.Spreading() {
 		if f.shards == nil { // the data come from the backup of a cluster
-			return nil, api.Errorf(api.KindUnsupported, "`%s` is distributed, and this server is not in a cluster", col.Name)
+			return api.Errorf(api.KindUnsupported, "`%s` is distributed, and this server is not in a cluster", col.Name)
 		}
 		var err error
 		c.Copies = k.ReplicationFactor
@@ -106,16 +128,10 @@ func (f *fanout) proposeKey(ctx context.Context, col *catalog.Collection, k api.
 			factor = max(factor, col.Config.Params.ReplicationFactor)
 		}
 		if c.Nodes, err = f.shards.Place(col.Name+"/"+k.Key.String(), c.Shards, cmp.Or(c.Copies, factor)); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	if err := proposeCatalog(ctx, f.db, commands.KindCreateShardKey, c); err != nil {
-		return nil, err
-	}
-	if col = f.catalog.Get(col.ID); col == nil {
-		return nil, errCollectionGone
-	}
-	return col.Select(&api.ShardSelector{Keys: []api.ShardKey{k.Key}})
+	return proposeCatalog(ctx, f.db, commands.KindCreateShardKey, c)
 }
 
 // DeleteShardKey deletes a key with all its points.

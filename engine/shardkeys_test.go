@@ -346,13 +346,12 @@ func TestRequestsWaitForNewShardKey(t *testing.T) {
 		config := api.DefaultCollectionConfig(2, api.Euclid)
 		config.Params.ShardingMethod, config.Params.Distributed = api.ShardingCustom, true
 		b.must(b.engine.CreateCollection(ctx, "c", config))
-		view, err := b.engine.fanout.proposeKey(ctx, b.collection(), api.NewShardKey{Key: tenantKeys[0]})
-		b.must(err)
+		b.must(b.engine.fanout.proposeKey(ctx, b.collection(), api.NewShardKey{Key: tenantKeys[0]}))
 		errs := make(chan error, 2)
 		go func() { errs <- testutil.ErrOf(b.engine.Count(ctx, "c", api.CountRequest{})) }()
 		go func() { errs <- b.accept(in(upsertFirst(1, `{}`), tenantKeys[0])) }()
 		synctest.Wait()
-		b.must(b.engine.fanout.settleShards(ctx, view))
+		b.must(b.engine.fanout.settleKey(ctx, b.collection().ID, tenantKeys[0]))
 		b.must(errors.Join(<-errs, <-errs))
 	})
 }

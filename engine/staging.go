@@ -169,16 +169,24 @@ func (s *staging) fill(ctx context.Context, keys []catalog.Key, sources []reshar
 	if !s.collection.Keyed() {
 		return s.copyAll(ctx, s.collection, sources)
 	}
-	views := make([]*catalog.Collection, len(keys))
-	for i, k := range keys { // first all of them, so that their groups start at the same time
-		var err error
-		views[i], err = s.fanout.proposeKey(ctx, s.collection, api.NewShardKey{Key: k.Value, Shards: k.Width(), ReplicationFactor: k.Copies})
-		if err != nil {
+
+	for _, k := range keys { // first all of them, so that their groups start at the same time
+		key := api.NewShardKey{Key: k.Value, Shards: k.Width(), ReplicationFactor: k.Copies}
+		if err := s.fanout.proposeKey(ctx, s.collection, key); err != nil {
 			return err
 		}
 	}
-	for i, k := range keys {
-		if err := s.copyAll(ctx, views[i], sources[k.First:k.End]); err != nil {
+	col := s.catalog.Get(s.collection.ID)
+	if col == nil {
+		return errCollectionGone
+	}
+
+	for _, k := range keys {
+		view, err := col.Select(&api.ShardSelector{Keys: []api.ShardKey{k.Value}})
+		if err != nil {
+			return err
+		}
+		if err := s.copyAll(ctx, view, sources[k.First:k.End]); err != nil {
 			return err
 		}
 	}

@@ -211,6 +211,6 @@ type collectionWrite interface {
 	Await(ctx context.Context, id uint64) error
 	// AwaitField reports whether a new payload index is still being built. If wait is set, it first
 	// waits until the index is ready or ctx ends.
-	AwaitField(ctx context.Context, field string, schema api.FieldSchema, wait bool) (pending bool, err error)
+	AwaitField(ctx context.Context, field string, wait bool) (pending bool, err error)
 	memories.Writer
 }

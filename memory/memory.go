@@ -102,6 +102,8 @@ func (m *Manager) EnsureCollection(ctx context.Context, name string) error {
 	if info, err := m.CollectionInfo(collection); err != nil || info.Points > 0 {
 		return err
 	}
+
+	ctx = reqctx.WithOptionalIndex(ctx) // the operator may choose a tenant field meanwhile
 	_, err := m.CreateFieldIndex(ctx, collection, api.DefaultTenantField, api.TenantFieldSchema(), true)
 	return err
 }

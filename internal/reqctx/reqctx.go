@@ -241,3 +241,14 @@ func Unrestricting(ctx context.Context) context.Context {
 
 // Unrestricted reports whether ctx comes from Unrestricting.
 func Unrestricted(ctx context.Context) bool { return ctx.Value(unrestrictedKey{}) != nil }
+
+type optionalIndexKey struct{}
+
+// WithOptionalIndex marks the creation of a payload index that no client has asked for. It then
+// yields to an index that a client has created for the same purpose.
+func WithOptionalIndex(ctx context.Context) context.Context {
+	return context.WithValue(ctx, optionalIndexKey{}, true)
+}
+
+// OptionalIndex reports whether ctx comes from WithOptionalIndex.
+func OptionalIndex(ctx context.Context) bool { return ctx.Value(optionalIndexKey{}) != nil }

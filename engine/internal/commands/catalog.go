@@ -38,6 +38,11 @@ type CreateField struct {
 	// IfStale limits the command to replacing a stale index with this name and schema. So it cannot
 	// undo what a client has done to the index meanwhile.
 	IfStale bool `json:"if_stale,omitempty"`
+	// Strict says that the collection's strict mode may refuse the index.
+	Strict bool `json:"strict,omitempty"`
+	// Optional says that the command does nothing if the collection has no room for the index, or
+	// does not need it: the field has an index with any schema, or, for a tenant field, there is one.
+	Optional bool `json:"optional,omitempty"`
 }
 
 // DeleteField is the body of KindDeleteField.

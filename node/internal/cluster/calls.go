@@ -60,7 +60,6 @@ type (
 	fieldCall struct {
 		Collection string
 		Field      string
-		Schema     api.FieldSchema
 		Wait       bool
 	}
 	writeCall struct {
@@ -111,8 +110,8 @@ var (
 	follow = declare(1, idempotent, func(ctx context.Context, s engine.ShardClient, definition []byte) (struct{}, error) {
 		return struct{}{}, s.Follow(ctx, definition)
 	})
-	createFieldIndex = declare(2, idempotent, func(ctx context.Context, s engine.ShardClient, c fieldCall) (api.UpdateResult, error) {
-		return s.CreateFieldIndex(ctx, c.Collection, c.Field, c.Schema, c.Wait)
+	awaitField = declare(2, idempotent, func(ctx context.Context, s engine.ShardClient, c fieldCall) (bool, error) {
+		return s.AwaitField(ctx, c.Collection, c.Field, c.Wait)
 	})
 	collectionInfo = declare(3, readOnly, func(_ context.Context, s engine.ShardClient, collection string) (api.CollectionInfo, error) {
 		return s.CollectionInfo(collection)

@@ -220,10 +220,9 @@ func (sc shardClient) Follow(ctx context.Context, definition []byte) error {
 	return err
 }
 
-// CreateFieldIndex implements engine.ShardClient.
-func (sc shardClient) CreateFieldIndex(ctx context.Context, collection, field string, schema api.FieldSchema,
-	wait bool) (api.UpdateResult, error) {
-	return ask(ctx, sc, createFieldIndex, fieldCall{collection, field, schema, wait})
+// AwaitField implements engine.ShardClient.
+func (sc shardClient) AwaitField(ctx context.Context, collection, field string, wait bool) (pending bool, err error) {
+	return ask(ctx, sc, awaitField, fieldCall{collection, field, wait})
 }
 
 // CollectionInfo implements engine.ShardClient.
