@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/vectord/vectord/api"
 )
 
@@ -54,8 +56,15 @@ type Manager struct {
 
 	zoneData atomic.Pointer[string] // see ZoneData
 
-	mu  sync.Mutex // guards all
+	// creating is held from the count of the schedules until a new one is stored. Only the leader
+	// stores them, so two calls cannot both take the last place.
+	creating *semaphore.Weighted
+
+	mu  sync.Mutex // guards the fields below
 	all map[string]*schedule
+	// versions has the version of each document, also of one that cannot be read, so that Put can
+	// replace it.
+	versions map[string]uint64
 }
 
 // schedule is a schedule in memory. It is immutable; a change replaces it.
@@ -88,7 +97,7 @@ const keyPrefix = "\x00schedule/"
 // NewManager returns a Manager without schedules. The store must pass its documents to Follow
 // before Start is called.
 func NewManager(log *slog.Logger) *Manager {
-	m := &Manager{log: log, all: map[string]*schedule{}}
+	m := &Manager{log: log, creating: semaphore.NewWeighted(1), all: map[string]*schedule{}, versions: map[string]uint64{}}
 	m.zoneData.Store(new(ZoneData()))
 	return m
 }
@@ -112,8 +121,14 @@ func (m *Manager) Follow(key string, version uint64, value []byte) {
 			m.log.Error("a schedule cannot be read, so it submits no tasks", "schedule", name, "err", err)
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if value == nil {
+		delete(m.versions, name)
+	} else {
+		m.versions[name] = version
+	}
 	if s == nil {
 		delete(m.all, name)
 	} else {
@@ -193,53 +208,87 @@ func (m *Manager) info(s *schedule) api.ScheduleInfo {
 // 0 means that the schedule must not exist. If the times of a schedule change, the new one does not
 // make up for missed runs of the old one.
 func (m *Manager) Put(ctx context.Context, name string, s api.Schedule, ifVersion *uint64) (api.ScheduleInfo, error) {
-	if err := cmp.Or(api.CheckName("schedule", name), s.Check()); err != nil {
+	if err := api.CheckName("schedule", name); err != nil {
 		return api.ScheduleInfo{}, err
 	}
+	if err := s.Check(); err != nil {
+		return api.ScheduleInfo{}, err
+	}
+
 	for {
 		info, err := m.put(ctx, name, s, ifVersion)
 		if ifVersion != nil || api.CodeOf(err) != api.CodeVersionConflict {
 			return info, err
 		}
-		// Try again: a run was stored in the document at the same moment.
+		// Try again: a run or another client has changed the document at the same moment.
 	}
 }
 
+// put is one attempt of Put. The log accepts its document only if the schedule from which put has
+// made it is still the present one.
 func (m *Manager) put(ctx context.Context, name string, s api.Schedule, ifVersion *uint64) (api.ScheduleInfo, error) {
-	now, old := api.Timestamp(m.clock.NodeNow().UnixMilli()), m.get(name)
 	m.mu.Lock()
-	count := len(m.all)
+	old := m.all[name]
+	oldVersion := m.versions[name]
 	m.mu.Unlock()
-	if old == nil && count >= api.MaxSchedules {
-		return api.ScheduleInfo{}, api.Errorf(api.KindLimited, "there are %d schedules already", api.MaxSchedules)
+	if ifVersion != nil && *ifVersion != oldVersion {
+		return api.ScheduleInfo{}, api.Refuse(api.KindConflict, api.CodeVersionConflict,
+			"schedule %q has version %d, not %d", name, oldVersion, *ifVersion)
 	}
-	ownStart := s.Cron == "" && s.Start == 0
-	if ownStart {
-		s.Start = now
-		if old != nil && old.Schedule.EverySeconds == s.EverySeconds {
-			s.Start, ownStart = old.Schedule.Start, old.OwnStart // the same interval goes on
-		}
-	}
-	if _, err := timesOf(&s); err != nil {
+
+	d := nextDocument(old, s, api.Timestamp(m.clock.NodeNow().UnixMilli()))
+	if _, err := timesOf(&d.Schedule); err != nil {
 		return api.ScheduleInfo{}, err
 	}
-	d := document{Schedule: s, After: now, OwnStart: ownStart}
-	if old != nil {
-		d.Last, d.Task = old.Last, old.Task
-		if sameTimes(&s, &old.Schedule) { // a run may be due: many programs declare their schedules at each start
-			d.After = old.After
+
+	if old == nil {
+		if err := m.creating.Acquire(ctx, 1); err != nil {
+			return api.ScheduleInfo{}, err
 		}
-		ifVersion = cmp.Or(ifVersion, &old.version)
+		defer m.creating.Release(1)
+		if !m.hasRoomFor(name) {
+			return api.ScheduleInfo{}, api.Errorf(api.KindLimited, "there are %d schedules already", api.MaxSchedules)
+		}
 	}
-	version, value, err := m.write(ctx, name, d, ifVersion)
+	version, value, err := m.write(ctx, name, d, &oldVersion)
 	if err != nil {
 		return api.ScheduleInfo{}, err
 	}
+
 	written, err := load(name, version, value)
 	if err != nil {
 		return api.ScheduleInfo{}, err
 	}
 	return m.info(written), nil
+}
+
+// hasRoomFor reports whether a schedule exists, or may be added.
+func (m *Manager) hasRoomFor(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.all[name] != nil || len(m.all) < api.MaxSchedules
+}
+
+// nextDocument returns the document in which s replaces a schedule. old is nil for a new one.
+func nextDocument(old *schedule, s api.Schedule, now api.Timestamp) document {
+	d := document{Schedule: s, After: now, OwnStart: s.Cron == "" && s.Start == 0}
+	if d.OwnStart {
+		d.Schedule.Start = now
+	}
+	if old == nil {
+		return d
+	}
+
+	if d.OwnStart && old.Schedule.EverySeconds == s.EverySeconds { // the same interval goes on
+		d.Schedule.Start = old.Schedule.Start
+		d.OwnStart = old.OwnStart
+	}
+	if sameTimes(&d.Schedule, &old.Schedule) { // a run may be due: many programs declare their schedules at each start
+		d.After = old.After
+	}
+	d.Last = old.Last
+	d.Task = old.Task
+	return d
 }
 
 // sameTimes reports whether two schedules have the same runs.

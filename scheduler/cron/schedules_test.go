@@ -305,6 +305,43 @@ func TestPutDuringRun(t *testing.T) {
 	})
 }
 
+// TestLastPlace creates two schedules at once while there is room for one.
+func TestLastPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, nodes := newMemory(1)
+		k := nodes[0]
+		for i := range api.MaxSchedules - 1 {
+			k.all[fmt.Sprint(i)] = &schedule{}
+		}
+
+		s := api.Schedule{Queue: "q", EverySeconds: 60}
+		second := make(chan error)
+		m.beforeWrite = func() {
+			go func() {
+				_, err := k.Put(t.Context(), "second", s, nil)
+				second <- err
+			}()
+			synctest.Wait()
+		}
+		if _, err := k.Put(t.Context(), "first", s, nil); err != nil {
+			t.Error(err)
+		}
+		if err := <-second; api.KindOf(err) != api.KindLimited {
+			t.Errorf("got %v for the second schedule, want an error of KindLimited", err)
+		}
+	})
+}
+
+func TestPutReplacesUnreadableSchedule(t *testing.T) {
+	m, nodes := newMemory(1)
+	if _, err := m.PutReserved(t.Context(), keyPrefix+"s", []byte("{"), api.StateWrite{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := nodes[0].Put(t.Context(), "s", api.Schedule{Queue: "q", EverySeconds: 60}, nil); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestInfo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := newMemory(1)
