@@ -16,7 +16,6 @@
 package webhook
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"log/slog"
@@ -26,6 +25,7 @@ import (
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
@@ -74,8 +74,13 @@ type Manager struct {
 	changed   chan struct{}            // makes Run look at the webhooks
 	connect   func() http.RoundTripper // returns the connections of a new worker
 
+	// creating is held from the count of the webhooks until a new one is stored. Only the leader
+	// stores them, so two calls cannot both take the last place.
+	creating *semaphore.Weighted
+
 	mu       sync.Mutex // guards the fields below
 	hooks    map[string]*hook
+	versions map[string]uint64 // of the hooks' documents, also of those that cannot be read
 	progress map[string]saved
 	workers  map[string]*worker // of this node, if it leads
 }
@@ -108,8 +113,8 @@ const (
 // NewManager returns a Manager without webhooks. The store must pass its documents to Follow before
 // Start is called.
 func NewManager(o Options) *Manager {
-	m := &Manager{o: o, changed: make(chan struct{}, 1), connect: newTransport, hooks: map[string]*hook{}, progress: map[string]saved{},
-		workers: map[string]*worker{}}
+	m := &Manager{o: o, changed: make(chan struct{}, 1), connect: newTransport, creating: semaphore.NewWeighted(1),
+		hooks: map[string]*hook{}, versions: map[string]uint64{}, progress: map[string]saved{}, workers: map[string]*worker{}}
 	m.metrics = newMetrics(m, o.Metrics)
 	return m
 }
@@ -142,8 +147,14 @@ func (m *Manager) Follow(key string, version uint64, value []byte) {
 		m.o.Logger.Error("a webhook cannot be read, so it gets no messages", "queue", queue, "err", err)
 		h = nil
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if value == nil {
+		delete(m.versions, queue)
+	} else {
+		m.versions[queue] = version
+	}
 	if h == nil {
 		delete(m.hooks, queue)
 	} else {
@@ -197,9 +208,16 @@ func (m *Manager) check(text string) error {
 // Put creates or replaces the webhook of a queue. A new webhook gets messages about the tasks that
 // end from now on. If Put replaces a webhook, messages that still wait go to the new URL.
 func (m *Manager) Put(ctx context.Context, queue string, w api.Webhook) (api.WebhookInfo, error) {
-	if err := cmp.Or(api.CheckName("queue", queue), w.Check(), m.check(w.URL)); err != nil {
+	if err := api.CheckName("queue", queue); err != nil {
 		return api.WebhookInfo{}, err
 	}
+	if err := w.Check(); err != nil {
+		return api.WebhookInfo{}, err
+	}
+	if err := m.check(w.URL); err != nil {
+		return api.WebhookInfo{}, err
+	}
+
 	info, err := m.scheduler.Queues().Get(ctx, queue)
 	if err != nil {
 		return api.WebhookInfo{}, err
@@ -208,39 +226,62 @@ func (m *Manager) Put(ctx context.Context, queue string, w api.Webhook) (api.Web
 		return api.WebhookInfo{}, api.Errorf(api.KindConflict,
 			"the tasks of queue %q are only in memory, so it can have no webhook", queue)
 	}
+
 	for {
-		err := m.put(ctx, queue, w)
+		written, err := m.put(ctx, queue, w)
 		if api.CodeOf(err) == api.CodeVersionConflict {
 			continue // somebody else has changed the webhook at the same moment
 		}
 		if err != nil {
 			return api.WebhookInfo{}, err
 		}
-		return m.Info(queue)
+		return m.describe(written), nil
 	}
 }
 
-func (m *Manager) put(ctx context.Context, queue string, w api.Webhook) error {
+// put is one attempt of Put. It returns the webhook that it has stored, which another call may have
+// replaced already.
+func (m *Manager) put(ctx context.Context, queue string, w api.Webhook) (*hook, error) {
 	m.mu.Lock()
-	old, count := m.hooks[queue], len(m.hooks)
+	old := m.hooks[queue]
+	oldVersion := m.versions[queue]
 	m.mu.Unlock()
-	d, version := document{Webhook: w, Created: m.store.Now()}, uint64(0)
+
+	d := document{Webhook: w, Created: m.store.Now()}
 	switch {
 	case old != nil:
-		d.Created, version = old.Created, old.version
+		d.Created = old.Created
 		if w.Secrets == nil {
 			d.Webhook.Secrets = old.Webhook.Secrets
 		}
 	case w.Secrets == nil:
-		return api.Errorf(api.KindUnprocessable, "secrets: a new webhook needs at least one")
-	case count >= api.MaxWebhooks:
-		return api.Errorf(api.KindLimited, "there are %d webhooks already", api.MaxWebhooks)
+		return nil, api.Errorf(api.KindUnprocessable, "secrets: a new webhook needs at least one")
+	default:
+		if err := m.creating.Acquire(ctx, 1); err != nil {
+			return nil, err
+		}
+		defer m.creating.Release(1)
+		if !m.hasRoomFor(queue) {
+			return nil, api.Errorf(api.KindLimited, "there are %d webhooks already", api.MaxWebhooks)
+		}
 	}
+
 	value, err := json.Marshal(d)
-	if err == nil {
-		_, err = m.store.PutReserved(ctx, hookPrefix+queue, value, api.StateWrite{IfVersion: &version})
+	if err != nil {
+		return nil, err
 	}
-	return err
+	state, err := m.store.PutReserved(ctx, hookPrefix+queue, value, api.StateWrite{IfVersion: &oldVersion})
+	if err != nil {
+		return nil, err
+	}
+	return &hook{document: d, queue: queue, version: state.Version}, nil
+}
+
+// hasRoomFor reports whether a queue has a webhook, or may get one.
+func (m *Manager) hasRoomFor(queue string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.hooks[queue] != nil || len(m.hooks) < api.MaxWebhooks
 }
 
 // Delete deletes the webhook of a queue, and reports whether there was one. Messages that wait are
@@ -256,28 +297,55 @@ func (m *Manager) delete(ctx context.Context, queue string, ifVersion *uint64) (
 	if existed, err = m.store.DeleteReserved(ctx, hookPrefix+queue, ifVersion); err != nil {
 		return false, err
 	}
+
 	// If this fails, the progress stays. That is harmless: a new webhook has another time of
 	// creation, so it ignores the old progress.
-	if _, err := m.store.DeleteReserved(ctx, progressPrefix+queue, nil); err != nil {
+	if err := m.deleteProgress(ctx, queue); err != nil {
 		m.o.Logger.Warn("cannot delete the progress of a deleted webhook", "queue", queue, "err", err)
 	}
 	return existed, nil
 }
 
+// deleteProgress deletes the progress of a deleted webhook. If the queue has got a new webhook
+// meanwhile, the progress may be that of the new one, and stays.
+func (m *Manager) deleteProgress(ctx context.Context, queue string) error {
+	for {
+		m.mu.Lock()
+		replaced := m.hooks[queue] != nil
+		version := m.progress[queue].version
+		m.mu.Unlock()
+		if replaced {
+			return nil
+		}
+
+		_, err := m.store.DeleteReserved(ctx, progressPrefix+queue, &version)
+		if api.CodeOf(err) != api.CodeVersionConflict {
+			return err
+		}
+	}
+}
+
 // Info returns the webhook of a queue, or an error with CodeWebhookNotFound.
 func (m *Manager) Info(queue string) (api.WebhookInfo, error) {
-	m.mu.Lock()
-	h, w := m.hooks[queue], m.workers[queue]
-	m.mu.Unlock()
+	h := m.get(queue)
 	if h == nil {
 		return api.WebhookInfo{}, api.Refuse(api.KindNotFound, api.CodeWebhookNotFound,
 			"queue %.200q has no webhook", queue)
 	}
-	info := api.WebhookInfo{Queue: queue, URL: h.Webhook.URL, CreatedAt: h.Created}
+	return m.describe(h), nil
+}
+
+// describe returns a webhook with the state of its deliveries.
+func (m *Manager) describe(h *hook) api.WebhookInfo {
+	m.mu.Lock()
+	w := m.workers[h.queue]
+	m.mu.Unlock()
+
+	info := api.WebhookInfo{Queue: h.queue, URL: h.Webhook.URL, CreatedAt: h.Created}
 	if w != nil && w.created == h.Created {
 		w.describe(&info)
 	}
-	return info, nil
+	return info
 }
 
 // Run sends messages until ctx ends. Call it while this node leads.
