@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/vectord/vectord/api"
 )
 
@@ -28,12 +30,16 @@ type Manager struct {
 	store   Store
 	ownOnly bool // keep only the server's own flags
 	reports reports
+	// creating is held from the count of the flags until a new one is stored. Only the leader stores
+	// them, so two calls cannot both take the last place.
+	creating *semaphore.Weighted
 }
 
 // NewManager returns a manager of the flags in a set. The store must pass each change to the set's
 // method Follow.
 func NewManager(set *Set, store Store) *Manager {
-	return &Manager{Set: set, store: store, reports: reports{byFlag: map[string]*queue{}}}
+	return &Manager{Set: set, store: store, reports: reports{byFlag: map[string]*queue{}},
+		creating: semaphore.NewWeighted(1)}
 }
 
 // NewOwnManager is like NewManager, but the manager refuses all flags except the server's own ones.
@@ -66,9 +72,6 @@ func (m *Manager) Put(ctx context.Context, name string, flag api.Flag, by string
 	}
 	info, err := m.change(ctx, name, ifRevision, func(old *api.FlagInfo) (*api.FlagInfo, api.FlagChange, error) {
 		change := api.FlagChange{By: by, Action: api.FlagPut, Flag: &flag}
-		if old == nil && len(m.All()) >= api.MaxFlags {
-			return nil, change, api.Errorf(api.KindLimited, "there are %d flags already", api.MaxFlags)
-		}
 		info := &api.FlagInfo{Name: name, Flag: flag, StepSince: m.store.Now()}
 		if old != nil && flag.Round <= old.Flag.Round {
 			return info, change, continueRound(info, old)
@@ -158,26 +161,50 @@ func (m *Manager) change(ctx context.Context, name string, ifRevision *uint64, e
 		if err := matchRevision(name, d.info, ifRevision); err != nil {
 			return nil, err
 		}
+
+		isNew := d.info == nil
 		info, change, err := edit(d.info)
 		if err != nil {
 			return nil, err
 		}
-		change.Revision, change.At = d.revision()+1, m.store.Now()
+		change.Revision = d.revision() + 1
+		change.At = m.store.Now()
+
 		w := api.StateWrite{IfVersion: &version}
 		if info == nil {
 			w.TTLSeconds = keepDeletedSeconds
 		} else {
-			info.Revision, info.UpdatedAt = change.Revision, change.At
+			info.Revision = change.Revision
+			info.UpdatedAt = change.At
 		}
 		content, err := (&document{info, append(d.history, change)}).encode()
 		if err != nil {
 			return nil, err
 		}
-		_, err = m.store.PutReserved(ctx, documentKey(name), content, w)
+
+		if isNew {
+			err = m.create(ctx, name, content, w)
+		} else {
+			_, err = m.store.PutReserved(ctx, documentKey(name), content, w)
+		}
 		if api.CodeOf(err) != api.CodeVersionConflict {
 			return info, err
 		}
 	}
+}
+
+// create stores the document of a new flag, unless there are too many flags.
+func (m *Manager) create(ctx context.Context, name string, content []byte, w api.StateWrite) error {
+	if err := m.creating.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer m.creating.Release(1)
+
+	if m.Get(name) == nil && m.count() >= api.MaxFlags {
+		return api.Errorf(api.KindLimited, "there are %d flags already", api.MaxFlags)
+	}
+	_, err := m.store.PutReserved(ctx, documentKey(name), content, w)
+	return err
 }
 
 // matchRevision returns an error if want is not nil and the flag's revision is not *want.

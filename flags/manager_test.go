@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/flags"
@@ -111,6 +112,30 @@ func TestRevisionsProtectFromLostUpdates(t *testing.T) {
 	}
 	store.BeforeWrite(func() { put(t, m, "f", flag) })
 	f(4, false)
+}
+
+// TestLastPlace creates two flags at once while there is room for one.
+func TestLastPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const flag = `{"variants": {"a": 1}, "default_variant": "a"}`
+		m, store := flagstest.New()
+		for i := range api.MaxFlags - 1 {
+			put(t, m, fmt.Sprint("f", i), flag)
+		}
+
+		second := make(chan error)
+		store.BeforeWrite(func() {
+			go func() {
+				_, err := m.Put(t.Context(), "second", flagOf(t, flag), "bob", nil)
+				second <- err
+			}()
+			synctest.Wait()
+		})
+		put(t, m, "first", flag)
+		if err := <-second; api.KindOf(err) != api.KindLimited {
+			t.Errorf("got %v for the second flag, want an error of KindLimited", err)
+		}
+	})
 }
 
 func TestRolloutContinuesAfterOtherChanges(t *testing.T) {

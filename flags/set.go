@@ -83,6 +83,13 @@ func (s *Set) All() []*Flag {
 	return s.flags.Values()
 }
 
+// count returns the number of flags.
+func (s *Set) count() int {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.flags.Len()
+}
+
 // Info returns a flag and its state, or an error with CodeFlagNotFound.
 func (s *Set) Info(name string) (api.FlagInfo, error) {
 	if flag := s.Get(name); flag != nil {
