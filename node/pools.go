@@ -44,7 +44,7 @@ func errNoPools() error {
 }
 
 // PutPool creates or changes a pool of local agents. The definition is JSON.
-func (n *Node) PutPool(name string, definition []byte) error {
+func (n *Node) PutPool(ctx context.Context, name string, definition []byte) error {
 	if n.pools == nil {
 		return errNoPools()
 	}
@@ -55,7 +55,7 @@ func (n *Node) PutPool(name string, definition []byte) error {
 		return api.Errorf(api.KindInvalid, "definition of pool %q: %v", name, err)
 	}
 	d.Name = name
-	return n.pools.Put(d)
+	return n.pools.Put(ctx, d)
 }
 
 // ScalePool changes how many processes a pool has.

@@ -10,7 +10,7 @@ import (
 // JSON, which the server passes on unchanged.
 type Pools interface {
 	Pools() ([]byte, error) // an array, sorted by name
-	PutPool(name string, definition []byte) error
+	PutPool(ctx context.Context, name string, definition []byte) error
 	ScalePool(name string, minSize, maxSize int) error
 	RemovePool(ctx context.Context, name string) error
 	WarmingPools() []string // pools that have never been fully ready
@@ -46,7 +46,7 @@ func (a *poolsAPI) putPool(r *request, name string) error {
 	if err != nil {
 		return err
 	}
-	return r.done(a.pools.PutPool(name, body))
+	return r.done(a.pools.PutPool(r.ctx, name, body))
 }
 
 func (a *poolsAPI) scalePool(r *request, name string, size rest.PoolSize) error {

@@ -57,12 +57,9 @@ func startPool(s *Supervisor, d Definition) *pool {
 }
 
 // change replaces the pool's definition.
-func (p *pool) change(d Definition) error {
+func (p *pool) change(d Definition) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.ctx.Err() != nil {
-		return api.Errorf(api.KindConflict, "pool %q is being removed", p.name)
-	}
 	if !p.definition.sameProcesses(d) {
 		p.generation = &generation{definition: d}
 		p.warmed, p.lastStart = false, time.Time{}
@@ -70,7 +67,6 @@ func (p *pool) change(d Definition) error {
 	p.definition, p.deaths, p.notBefore, p.failed = d, nil, time.Time{}, ""
 	p.noteWarm()
 	p.changed()
-	return nil
 }
 
 func (p *pool) scale(minSize, maxSize int) error {

@@ -152,7 +152,7 @@ func TestRestartBudget(t *testing.T) {
 			t.Errorf("%s: %+v", mode, p)
 		}
 		// The definition lacks the values of its variables.
-		if err := s.Put(p.Definition); api.KindOf(err) != api.KindUnsupported {
+		if err := s.Put(t.Context(), p.Definition); api.KindOf(err) != api.KindUnsupported {
 			t.Errorf("put: %v", err)
 		}
 	}
@@ -233,7 +233,7 @@ func TestRecycledAndReplaced(t *testing.T) {
 	id := m.submit(`{"do":"wait"}`)
 	m.running(t, id)
 	d.Capabilities = []string{"new"}
-	if err := s.Put(d); err != nil {
+	if err := s.Put(t.Context(), d); err != nil {
 		t.Fatal(err)
 	}
 	m.change(func() { m.tasks[id].CancelRequested = true })
@@ -428,7 +428,7 @@ func TestCloseInAHurry(t *testing.T) {
 	if task := m.tasks[id]; task.Status != api.TaskQueued || task.Attempt != 0 || len(m.names()) > 0 {
 		t.Errorf("%s after %d attempts, agents %q", task.Status, task.Attempt, m.names())
 	}
-	if err := s.Put(helper(t, "stubborn", nil)); api.KindOf(err) != api.KindClosed {
+	if err := s.Put(t.Context(), helper(t, "stubborn", nil)); api.KindOf(err) != api.KindClosed {
 		t.Errorf("put after close: %v", err)
 	}
 }
@@ -540,7 +540,7 @@ func TestRefusals(t *testing.T) {
 		t.Helper()
 		d := helper(t, "worker", change)
 		before := fmt.Sprint(s.Pools())
-		if err := s.Put(d); err == nil || api.KindOf(err) != kind || !strings.Contains(err.Error(), text) {
+		if err := s.Put(t.Context(), d); err == nil || api.KindOf(err) != kind || !strings.Contains(err.Error(), text) {
 			t.Errorf("error %v, want %v with %q", err, kind, text)
 		}
 		// The status may change while the pool is warming up.
@@ -582,12 +582,12 @@ func TestRefusals(t *testing.T) {
 		t.Errorf("two pools of a name: %v", err)
 	}
 	own.Queues = []string{"r"} // a program that the operator configured may be put again
-	if err := s.Put(own); err != nil {
+	if err := s.Put(t.Context(), own); err != nil {
 		t.Error(err)
 	}
 	allowed := Definition{Name: "sh", Command: "/bin/sh", Env: map[string]string{"LEVEL": "1"},
 		Queues: []string{"q"}, MaxSize: 1}
-	if err := s.Put(allowed); err != nil {
+	if err := s.Put(t.Context(), allowed); err != nil {
 		t.Error(err)
 	}
 }

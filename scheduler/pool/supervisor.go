@@ -73,6 +73,9 @@ type Supervisor struct {
 	mu     sync.Mutex
 	pools  map[string]*pool // guarded by mu
 	closed bool             // guarded by mu
+	// removing has a channel for each of the pools that Remove is ending. Remove closes it when the
+	// pool is gone. Guarded by mu.
+	removing map[string]chan struct{}
 }
 
 // New kills the processes that an earlier server has left running, and starts the operator's pools.
@@ -80,7 +83,7 @@ func New(o Options) (*Supervisor, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
 	}
-	s := &Supervisor{options: o, pools: map[string]*pool{}}
+	s := &Supervisor{options: o, pools: map[string]*pool{}, removing: map[string]chan struct{}{}}
 	own := make([]Definition, len(o.Pools))
 	for i, d := range o.Pools {
 		own[i] = d.withDefaults()
@@ -113,8 +116,8 @@ func New(o Options) (*Supervisor, error) {
 }
 
 // Put creates or changes a pool. If the processes themselves must change, the old ones finish their
-// tasks and are replaced.
-func (s *Supervisor) Put(d Definition) error {
+// tasks and are replaced. If the pool is being removed, Put waits for that, and creates it again.
+func (s *Supervisor) Put(ctx context.Context, d Definition) error {
 	d = d.withDefaults()
 	if err := d.check(); err != nil {
 		return err
@@ -122,20 +125,39 @@ func (s *Supervisor) Put(d Definition) error {
 	if err := s.permit(&d); err != nil {
 		return err
 	}
+
+	for {
+		removed, err := s.put(d)
+		if removed == nil {
+			return err
+		}
+		select {
+		case <-removed:
+		case <-ctx.Done():
+			return api.Errorf(api.KindTimeout, "pool %q is still being removed: %v", d.Name, ctx.Err())
+		}
+	}
+}
+
+// put is one attempt of Put. If the pool is being removed, it changes nothing, and returns a channel
+// that is closed when the name is free.
+func (s *Supervisor) put(d Definition) (removed <-chan struct{}, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
-		return api.Errorf(api.KindClosed, "the server is shutting down")
-	}
-	if p := s.pools[d.Name]; p != nil {
-		return p.change(d)
-	}
-	if len(s.pools) >= MaxPools {
-		return api.Errorf(api.KindLimited,
+	switch p := s.pools[d.Name]; {
+	case s.closed:
+		return nil, api.Errorf(api.KindClosed, "the server is shutting down")
+	case s.removing[d.Name] != nil:
+		return s.removing[d.Name], nil
+	case p != nil:
+		p.change(d)
+	case len(s.pools) >= MaxPools:
+		return nil, api.Errorf(api.KindLimited,
 			"pool %q: there are %d pools, which is the maximum", d.Name, MaxPools)
+	default:
+		s.pools[d.Name] = startPool(s, d)
 	}
-	s.pools[d.Name] = startPool(s, d)
-	return nil
+	return nil, nil
 }
 
 // permit refuses a definition that the operator has not allowed.
@@ -158,6 +180,8 @@ func (s *Supervisor) permit(d *Definition) error {
 
 // Scale changes how many processes a pool has. 0 leaves a bound as it is.
 func (s *Supervisor) Scale(name string, minSize, maxSize int) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	p, err := s.pool(name)
 	if err != nil {
 		return err
@@ -169,18 +193,32 @@ func (s *Supervisor) Scale(name string, minSize, maxSize int) error {
 // finish within the pool's grace period. Remove returns when all processes are gone. When ctx is
 // done, they are killed without delay.
 func (s *Supervisor) Remove(ctx context.Context, name string) error {
-	p, err := s.pool(name)
+	p, err := s.beginRemoval(name)
 	if err != nil {
 		return err
 	}
+
 	p.end(ctx)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.pools[name] == p {
-		delete(s.pools, name)
-		s.metrics.forget(name)
-	}
+	close(s.removing[name])
+	delete(s.removing, name)
+	delete(s.pools, name)
+	s.metrics.forget(name)
 	return nil
+}
+
+// beginRemoval marks a pool as being removed. From now on, other changes do not find it.
+func (s *Supervisor) beginRemoval(name string) (*pool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p, err := s.pool(name)
+	if err != nil {
+		return nil, err
+	}
+	s.removing[name] = make(chan struct{})
+	return p, nil
 }
 
 // Close removes all pools at the same time. The Supervisor must not be used afterwards.
@@ -204,9 +242,11 @@ func (s *Supervisor) Close(ctx context.Context) {
 	s.metrics.unregister()
 }
 
+// pool returns a pool that is not being removed. The caller holds mu.
 func (s *Supervisor) pool(name string) (*pool, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	if s.removing[name] != nil {
+		return nil, api.Errorf(api.KindNotFound, "pool %q is being removed", name)
+	}
 	if p := s.pools[name]; p != nil {
 		return p, nil
 	}
