@@ -48,10 +48,15 @@ const remedies: Record<string, string> = {
 function State({part: {name, path}, collection, done}: {part: Part; collection: Collection; done: () => void}) {
     const {points_count: points, indexed_vectors_count: indexed, recall, warnings, status, optimizer_status: optimizer, config: {hnsw_config: graph, quantization_config: codes}} = collection;
     const size = overview.value.value?.collections.find((one) => one.name === name)?.bytes;
-    const [target, setTarget] = useState(graph.recall_target);
-    const [ef, setEf] = useState(graph.ef_search);
+    // The request names only what the user has edited, so that it undoes nobody else's change.
+    const [edits, setEdits] = useState<{recall_target?: number; ef_search?: number; kind?: string}>({});
     const present = codes === null ? 'none' : Object.keys(codes as object)[0] ?? 'scalar';
-    const [kind, setKind] = useState(present);
+    const {kind = present, ...graphEdits} = edits;
+    const {recall_target: target, ef_search: ef} = {...graph, ...graphEdits};
+    const saved = () => {
+        setEdits({});
+        done();
+    };
     const kinds: Record<string, [string, Json]> = {
         scalar: ['int8: a byte for each component', {scalar: {type: 'int8'}}],
         binary: ['binary: a bit for each component', {binary: {}}],
@@ -69,18 +74,18 @@ function State({part: {name, path}, collection, done}: {part: Part; collection: 
                         title={`Searches in ${name}`}
                         send="Save"
                         said="The settings are changed. The server adapts the graph in the background."
-                        done={done}
+                        done={saved}
                         request={() => ({method: 'PATCH', path, body: {
-                            hnsw_config: {recall_target: target, ef_search: ef},
+                            hnsw_config: graphEdits,
                             quantization_config: kind === present ? undefined : kinds[kind]![1],
                         }})}
                     >
                         <Field label={`Recall target: ${share(target)}`} hint="Share of the true nearest points that searches should find. A higher one makes them slower.">
-                            <input type="range" min="0.5" max="0.999" step="0.001" value={target} onInput={(event) => setTarget(Number(event.currentTarget.value))} />
+                            <input type="range" min="0.5" max="0.999" step="0.001" value={target} onInput={(event) => setEdits({...edits, recall_target: Number(event.currentTarget.value)})} />
                         </Field>
-                        <Field label="Candidates of a search (ef)" hint="0: the server chooses as many as the target needs."><input type="number" min="0" max="10000" value={ef} onInput={(event) => setEf(Number(event.currentTarget.value))} /></Field>
+                        <Field label="Candidates of a search (ef)" hint="0: the server chooses as many as the target needs."><input type="number" min="0" max="10000" value={ef} onInput={(event) => setEdits({...edits, ef_search: Number(event.currentTarget.value)})} /></Field>
                         <Field label="Codes" hint="The graph finds candidates by these codes. Fewer bytes save memory.">
-                            <select value={kind} onChange={(event) => setKind(event.currentTarget.value)}>{Object.entries(kinds).map(([value, [label]]) => <option key={value} value={value}>{label}</option>)}</select>
+                            <select value={kind} onChange={(event) => setEdits({...edits, kind: event.currentTarget.value})}>{Object.entries(kinds).map(([value, [label]]) => <option key={value} value={value}>{label}</option>)}</select>
                         </Field>
                     </Ask>
                 )}

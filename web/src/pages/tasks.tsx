@@ -223,14 +223,24 @@ function isPaused(config: Queue['config']) {
     return config.paused === true || config.max_in_flight === 0;
 }
 
+type QueueNumber = 'lease_seconds' | 'max_attempts' | 'max_depth' | 'result_ttl_seconds';
+type QueueEdits = {[key in QueueNumber]?: number} & {routing?: {min_similarity?: number; fallback?: string; spill_over?: boolean}};
+
 function QueueActions({queue: {name, config, counts}, done}: {queue: Queue; done: () => void}) {
     const path = ofTeam(`/queues/${encodeURIComponent(name)}`);
     const paused = isPaused(config);
-    const [settings, setSettings] = useState(config);
+    // The request names only what the user has edited, so that it undoes nobody else's change.
+    const [edits, setEdits] = useState<QueueEdits>({});
+    const settings = {...config, ...edits, routing: {...config.routing, ...edits.routing}};
+    const editRouting = (routing: QueueEdits['routing']) => setEdits({...edits, routing: {...edits.routing, ...routing}});
+    const saved = () => {
+        setEdits({});
+        done();
+    };
     const [typed, setTyped] = useState('');
-    const number = (label: string, hint: string, key: 'lease_seconds' | 'max_attempts' | 'max_depth' | 'result_ttl_seconds') => (
+    const number = (label: string, hint: string, key: QueueNumber) => (
         <Field label={label} hint={hint}>
-            <input type="number" min="1" value={settings[key]} onInput={(event) => setSettings({...settings, [key]: Number(event.currentTarget.value)})} />
+            <input type="number" min="1" value={settings[key]} onInput={(event) => setEdits({...edits, [key]: Number(event.currentTarget.value)})} />
         </Field>
     );
     return (
@@ -255,11 +265,8 @@ function QueueActions({queue: {name, config, counts}, done}: {queue: Queue; done
                         title={`Settings of ${name}`}
                         send="Save"
                         said={`${name} has new settings.`}
-                        done={done}
-                        request={() => ({method: 'PATCH', path, body: {
-                            lease_seconds: settings.lease_seconds, max_attempts: settings.max_attempts, max_depth: settings.max_depth, result_ttl_seconds: settings.result_ttl_seconds,
-                            routing: {min_similarity: settings.routing.min_similarity, fallback: settings.routing.fallback, spill_over: settings.routing.spill_over ?? false},
-                        }})}
+                        done={saved}
+                        request={() => ({method: 'PATCH', path, body: edits})}
                     >
                         <div class="fields">
                             {number('Lease', 'seconds that an agent has for a task', 'lease_seconds')}
@@ -268,16 +275,16 @@ function QueueActions({queue: {name, config, counts}, done}: {queue: Queue; done
                             {number('Keep ended tasks', 'seconds', 'result_ttl_seconds')}
                         </div>
                         <Field label={`Least similarity: ${settings.routing.min_similarity}`} hint="that an agent needs to get a task">
-                            <input type="range" min="0" max="1" step="0.01" value={settings.routing.min_similarity} onInput={(event) => setSettings({...settings, routing: {...settings.routing, min_similarity: Number(event.currentTarget.value)}})} />
+                            <input type="range" min="0" max="1" step="0.01" value={settings.routing.min_similarity} onInput={(event) => editRouting({min_similarity: Number(event.currentTarget.value)})} />
                         </Field>
                         <Field label="If the agents that fit are busy">
-                            <select value={settings.routing.spill_over ? 'spill' : 'wait'} onChange={(event) => setSettings({...settings, routing: {...settings.routing, spill_over: event.currentTarget.value === 'spill'}})}>
+                            <select value={settings.routing.spill_over ? 'spill' : 'wait'} onChange={(event) => editRouting({spill_over: event.currentTarget.value === 'spill'})}>
                                 <option value="wait">the task waits for them</option>
                                 <option value="spill">it spills over to other trades</option>
                             </select>
                         </Field>
                         <Field label="If no agent is near enough" hint="wait, any, reject, queue:NAME or agent:ID">
-                            <input value={settings.routing.fallback} onInput={(event) => setSettings({...settings, routing: {...settings.routing, fallback: event.currentTarget.value}})} />
+                            <input value={settings.routing.fallback} onInput={(event) => editRouting({fallback: event.currentTarget.value})} />
                         </Field>
                     </Ask>
                 </>
