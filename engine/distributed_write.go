@@ -399,8 +399,8 @@ func (w *distributedWrite) DeleteMatching(ctx context.Context, f *api.Filter) (d
 	})
 }
 
-// AwaitField reports whether one of the shards is still building a payload index. If wait is set, it
-// first waits until all are ready or ctx ends.
+// AwaitField reports whether one of the shards is still building a payload index. If wait is set,
+// it first waits until all are ready or ctx ends.
 func (w *distributedWrite) AwaitField(ctx context.Context, field string, wait bool) (pending bool, err error) {
 	n, err := w.sum(ctx, func(reshard.Portion) func(int, ShardClient) (int, error) {
 		return func(_ int, shard ShardClient) (int, error) {

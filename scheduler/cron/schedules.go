@@ -62,8 +62,8 @@ type Manager struct {
 
 	mu  sync.Mutex // guards the fields below
 	all map[string]*schedule
-	// versions has the version of each document, also of one that cannot be read, so that Put can
-	// replace it.
+	// versions has the version of each document. It includes unreadable documents, so that Put can
+	// replace them.
 	versions map[string]uint64
 }
 

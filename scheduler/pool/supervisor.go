@@ -139,8 +139,8 @@ func (s *Supervisor) Put(ctx context.Context, d Definition) error {
 	}
 }
 
-// put is one attempt of Put. If the pool is being removed, it changes nothing, and returns a channel
-// that is closed when the name is free.
+// put is one attempt of Put. If the pool is being removed, it changes nothing, and returns a
+// channel that is closed when the name is free.
 func (s *Supervisor) put(d Definition) (removed <-chan struct{}, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

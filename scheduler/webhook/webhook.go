@@ -80,7 +80,7 @@ type Manager struct {
 
 	mu       sync.Mutex // guards the fields below
 	hooks    map[string]*hook
-	versions map[string]uint64 // of the hooks' documents, also of those that cannot be read
+	versions map[string]uint64 // of the hooks' documents, unreadable ones included
 	progress map[string]saved
 	workers  map[string]*worker // of this node, if it leads
 }
@@ -307,7 +307,7 @@ func (m *Manager) delete(ctx context.Context, queue string, ifVersion *uint64) (
 }
 
 // deleteProgress deletes the progress of a deleted webhook. If the queue has got a new webhook
-// meanwhile, the progress may be that of the new one, and stays.
+// meanwhile, the progress may belong to the new one, and stays.
 func (m *Manager) deleteProgress(ctx context.Context, queue string) error {
 	for {
 		m.mu.Lock()

@@ -45,7 +45,7 @@ const (
 )
 
 // TestSettingsRace makes each pair of calls of each scene at the same time. Both responses and the
-// state afterwards must be those of one of the two orders.
+// state afterwards must match one of the two orders.
 func TestSettingsRace(t *testing.T) {
 	t.Parallel()
 	const rounds = 4

@@ -41,7 +41,7 @@ type CreateField struct {
 	// Strict says that the collection's strict mode may refuse the index.
 	Strict bool `json:"strict,omitempty"`
 	// Optional says that the command does nothing if the collection has no room for the index, or
-	// does not need it: the field has an index with any schema, or, for a tenant field, there is one.
+	// does not need it. It needs no second index on a field, and no second tenant field.
 	Optional bool `json:"optional,omitempty"`
 }
 

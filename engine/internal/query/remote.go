@@ -401,9 +401,9 @@ type ShardClient interface {
 	// Follow changes the collection to match the definition, unless the collection already has a
 	// later definition.
 	Follow(ctx context.Context, definition []byte) error
-	// AwaitField reports whether a payload index is still being built. If wait is set, it first waits
-	// until the index is ready or ctx ends. A shard gets its indexes only by Follow, so that it has
-	// those of the catalog in whatever order calls arrive.
+	// AwaitField reports whether a payload index is still being built. If wait is set, it first
+	// waits until the index is ready or ctx ends. Only Follow gives a shard its indexes, so they
+	// match the catalog in whatever order calls arrive.
 	AwaitField(ctx context.Context, collection, field string, wait bool) (pending bool, err error)
 	CollectionInfo(name string) (api.CollectionInfo, error)
 	// ModelSwitches returns how far the shard is in a change of the model.
