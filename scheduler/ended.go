@@ -131,14 +131,27 @@ func (x *tx) indexSome(c commands.Index) (value any, refusal, err error) {
 	if q == nil || !q.indexing() {
 		return false, nil, nil
 	}
-	for i, read := 0, 0; i < taskindex.IndexBatch && read < x.s.bounds.command && len(q.stale) > 0 && err == nil; i++ {
+
+	read := 0
+	for range taskindex.IndexBatch {
+		if len(q.stale) == 0 || read >= x.s.bounds.command {
+			break
+		}
 		read += q.stale[0].size
-		err = x.renewTerms(q.stale[0])
-		q.stale[0], q.stale = nil, q.stale[1:]
+		if err := x.renewTerms(q.stale[0]); err != nil {
+			return nil, nil, err
+		}
+		q.stale[0] = nil
+		q.stale = q.stale[1:]
 	}
-	if q.unindexed != nil && err == nil {
+
+	if q.unindexed != nil {
 		q.unindexed, err = taskindex.IndexSome(x.batch, q.unindexed, q.config.IndexFields, x.exhausted)
-		q.indexedAt, err = x.s.commits+1, cmp.Or(err, x.saveQueue(q))
+		if err != nil {
+			return nil, nil, err
+		}
+		q.indexedAt = x.s.commits + 1
+		err = x.saveQueue(q)
 	}
 	return q.indexing(), nil, err
 }

@@ -31,11 +31,14 @@ func (s tasksAPI) Export(ctx context.Context, id api.TaskID) (e api.ExportedTask
 	e = api.ExportedTask{Task: t.withAttempts(), Position: t.Seq, ParentStep: j.ParentStep, Stop: t.stopCode(), Undone: j.Undone}
 	e.Fingerprint, err = s.state.fingerprint(t)
 	s.state.Unlock()
+	if err != nil {
+		return e, err
+	}
 
 	if e.Task.Text != "" { // the other server may have another model
 		e.Task.Vector = nil
 	}
-	if err := cmp.Or(err, reqctx.ReserveResponse(ctx, reqctx.TaskBytes(&e.Task))); err != nil {
+	if err := reqctx.ReserveResponse(ctx, reqctx.TaskBytes(&e.Task)); err != nil {
 		return e, err
 	}
 	return e, j.export(ctx, &e, s.Now())

@@ -44,7 +44,11 @@ func (x *tx) ask(t *task, question []byte, name string) (refusal, err error) {
 	t.Questions++
 	t.InputRequest, t.InputAnswer = bytes.Clone(question), nil
 	w.named, w.byName[step.Name] = []*journal.Step{step}, step
-	return nil, cmp.Or(x.showQuestion(t, w.j, step), w.begin())
+
+	if err := x.showQuestion(t, w.j, step); err != nil {
+		return nil, err
+	}
+	return nil, w.begin()
 }
 
 // showQuestion opens a new question for answers, and tells the readers of the stream.

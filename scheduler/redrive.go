@@ -165,15 +165,24 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 		if full = !ofRun && q.depth(false) >= q.capacity(); full {
 			break
 		}
-		if mustNotRun, err := x.mustNotRun(t); err != nil {
+
+		mustNotRun, err := x.mustNotRun(t)
+		if err != nil {
 			return nil, nil, err
-		} else if !mustNotRun && !again[t.id] {
-			again[t.id] = true
-			if err := cmp.Or(x.retrySteps(t, c.Only), x.redriveOne(t, "redriven")); err != nil {
-				return nil, nil, err
-			}
+		}
+		if mustNotRun || again[t.id] {
+			continue
+		}
+
+		again[t.id] = true
+		if err := x.retrySteps(t, c.Only); err != nil {
+			return nil, nil, err
+		}
+		if err := x.redriveOne(t, "redriven"); err != nil {
+			return nil, nil, err
 		}
 	}
+
 	x.dependAgain(again)
 	return redriven{len(again), full, rest}, nil, nil
 }

@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -219,9 +218,15 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 		x.resetStep(t, steps[0])
 		err = x.toStream(t, func() error { return x.journal(t).Discard(w, c.Step, false, t.Attempt, x.now) })
 	}
-	err = cmp.Or(err, x.awaitForgottenChildren(t))
+	if err != nil {
+		return nil, nil, err
+	}
+
+	if err := x.awaitForgottenChildren(t); err != nil {
+		return nil, nil, err
+	}
 	x.save(t)
-	return nil, nil, err
+	return nil, nil, nil
 }
 
 // awaitForgottenChildren suspends a queued task while children without a step are still stopping.
@@ -327,7 +332,10 @@ func (x *tx) removeSteps(t *task, steps []*journal.Step) error {
 	return x.toStream(t, func() error {
 		for _, step := range slices.Backward(steps) {
 			j.Remove(w, step)
-			if err := cmp.Or(j.Unreceive(w, step), j.Discard(w, step.Name, false, t.Attempt, x.now)); err != nil {
+			if err := j.Unreceive(w, step); err != nil {
+				return err
+			}
+			if err := j.Discard(w, step.Name, false, t.Attempt, x.now); err != nil {
 				return err
 			}
 		}

@@ -167,7 +167,14 @@ func (x *tx) rebuild(e *api.ExportedTask) (*task, error) {
 	body := commands.AppendBody(nil, &t.new)
 	t.size = len(body)
 	x.batch.PutRow(commands.TableBody, t.id[:], body)
-	return t, cmp.Or(x.sizeQueue(t.queue, len(p.Vector)), x.restoreKey(t, e.Fingerprint), x.journal(t).Restore(t.Work, e))
+
+	if err := x.sizeQueue(t.queue, len(p.Vector)); err != nil {
+		return nil, err
+	}
+	if err := x.restoreKey(t, e.Fingerprint); err != nil {
+		return nil, err
+	}
+	return t, x.journal(t).Restore(t.Work, e)
 }
 
 // restoreKey remembers the idempotency key of a task, unless another task has it.
@@ -193,7 +200,11 @@ func (x *tx) restoreEnded(t *task, e *api.ExportedTask) error {
 	t.count(1)
 	t.queue.counts[t.Status]++
 	x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, t.queue.id, t.Seq, &t.Header))
-	return cmp.Or(x.list(t), x.childEnded(t))
+
+	if err := x.list(t); err != nil {
+		return err
+	}
+	return x.childEnded(t)
 }
 
 func (x *tx) restoreUnfinished(t *task, e *api.ExportedTask) error {

@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -101,7 +100,10 @@ func (s *sweeper) sweepTasks(ctx context.Context) error {
 			if s.state.gone(&l, e) {
 				p.Tasks = append(p.Tasks, e.ID)
 			}
-			return true, cmp.Or(ctx.Err(), s.purge(ctx, &p, sweepBatch))
+			if err := ctx.Err(); err != nil {
+				return false, err
+			}
+			return true, s.purge(ctx, &p, sweepBatch)
 		})
 		if err != nil {
 			return err
@@ -125,7 +127,10 @@ func (s *sweeper) sweepKeys(ctx context.Context, now int64) error {
 		}
 		return true, s.purge(ctx, &p, sweepBatch)
 	})
-	return cmp.Or(err, s.purge(ctx, &p, 1))
+	if err != nil {
+		return err
+	}
+	return s.purge(ctx, &p, 1)
 }
 
 // sweepAgents removes agents that have been offline and without tasks for agentKept. An agent that

@@ -2,7 +2,6 @@ package journal
 
 import (
 	"bytes"
-	"cmp"
 	bigendian "encoding/binary"
 
 	"github.com/vectord/vectord/api"
@@ -73,16 +72,28 @@ func (r Reader) names(kind byte) (names []string, err error) {
 // the size of each.
 func (r Reader) UnreadMessages(reserve func(bytes int) error) (messages []api.TaskMessage, err error) {
 	names, err := r.names(kindTopic)
-	for i := 0; i < len(names) && err == nil; i++ {
-		var t topic
-		t, err = r.topic(names[i])
-		for n := t.received + 1; n <= t.sent && err == nil; n++ {
-			m := api.TaskMessage{Topic: names[i]}
-			m.By, m.Message, err = r.message(m.Topic, n)
-			messages, err = append(messages, m), cmp.Or(err, reserve(len(m.Message)))
+	if err != nil {
+		return nil, err
+	}
+
+	for _, name := range names {
+		t, err := r.topic(name)
+		if err != nil {
+			return nil, err
+		}
+
+		for n := t.received + 1; n <= t.sent; n++ {
+			m := api.TaskMessage{Topic: name}
+			if m.By, m.Message, err = r.message(name, n); err != nil {
+				return nil, err
+			}
+			if err := reserve(len(m.Message)); err != nil {
+				return nil, err
+			}
+			messages = append(messages, m)
 		}
 	}
-	return messages, err
+	return messages, nil
 }
 
 func (r Reader) message(topic string, number int) (by string, message []byte, err error) {
