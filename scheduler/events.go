@@ -95,9 +95,9 @@ type waiter struct {
 	done chan struct{} // closed when left becomes 0
 }
 
-// Result implements api.Tasks.
+// Result implements api.Tasks. Like Get, it reserves no memory for its one task.
 func (s tasksAPI) Result(ctx context.Context, id api.TaskID, wait time.Duration) (api.Task, error) {
-	results, err := s.Results(ctx, []api.TaskID{id}, false, wait)
+	results, err := s.Results(reqctx.WithoutResponseBudget(ctx), []api.TaskID{id}, false, wait)
 	if len(results) == 0 {
 		return api.Task{}, err
 	}

@@ -297,8 +297,7 @@ func (a *tasksAPI) getTaskResult(r *request, id api.TaskID) error {
 	}
 	defer done()
 
-	// One task needs less memory than the budget would reserve for an item of a list.
-	task, err := a.of(r).Result(reqctx.WithoutResponseBudget(ctx), id, wait)
+	task, err := a.of(r).Result(ctx, id, wait)
 	if err := backend.IgnoreInterruption(ctx, err); err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/backend"
-	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // taskArguments describes the fields of api.NewTask that models need most often.
@@ -153,9 +152,8 @@ func (s *Server) waitForTask(ctx context.Context, id api.TaskID, waitMillis int6
 	}
 	wait := time.Duration(cmp.Or(waitMillis, api.MaxLeaseWaitMillis)) * time.Millisecond
 
-	// A full memory must not refuse the response to a submission that has already happened.
 	tasks := s.schedulerOf(ctx).Tasks()
-	_, err := tasks.Result(reqctx.WithoutResponseBudget(ctx), id, wait)
+	_, err := tasks.Result(ctx, id, wait)
 	if err := backend.IgnoreInterruption(ctx, err); err != nil {
 		return api.Task{}, err
 	}
