@@ -336,7 +336,8 @@ type States interface {
 	// List returns a page of states, without their values.
 	List(ctx context.Context, l StateList) ([]State, error)
 	// Read returns up to MaxTaskBatch states in the order of their keys, which must differ. It leaves
-	// out states that do not exist.
+	// out states that do not exist. The states show one moment, unless a client needs several
+	// responses for them, because their values exceed 32 MiB or the server is short of memory.
 	Read(ctx context.Context, keys []string) ([]State, error)
 	// Write makes up to MaxTaskBatch changes, either all or none, and returns the written states
 	// without their values.

@@ -16,7 +16,7 @@ func flagPath(name, rest string) string { return "/flags/" + url.PathEscape(name
 
 // PutFlag creates or replaces a feature flag. If ifRevision is not nil, the flag must have this
 // revision; 0 means that the flag must not exist yet. A write with ifRevision is not retried if the
-// connection fails; see PutState.
+// connection fails; see States.
 func (c *Client) PutFlag(ctx context.Context, name string, flag api.Flag, ifRevision *uint64) (info api.FlagInfo, err error) {
 	r := request{method: http.MethodPut, path: flagPath(name, ""), mutating: true}
 	r.require(ifRevision)
