@@ -67,6 +67,14 @@ func TestEveryRouteDeclares(t *testing.T) {
 
 // TestPermissions sends every kind of credential to every route, and compares the outcome with what
 // the route declares.
+// quickPath returns the path of a route, with the parameters that keep its handler from waiting.
+func quickPath(path string) string {
+	if path == profilesPath+"profile" {
+		return path + "?seconds=0" // refused, but only after the permission was checked
+	}
+	return path
+}
+
 func TestPermissions(t *testing.T) {
 	h := start(t, oracle.New(), everyKey)
 	exists := &token.Exists{Collection: "absent", Matches: []token.Match{{Key: "a", Value: []byte("1")}}}
@@ -114,7 +122,7 @@ func TestPermissions(t *testing.T) {
 	opened := map[string]int{}
 	for i, rt := range append([]route{{method: "GET", path: "/nothing", needs: noSuchRoute.needs, scope: noSuchRoute.scope},
 		{method: "PATCH", path: "/collections", needs: noSuchMethod.needs, scope: noSuchMethod.scope}}, routes...) {
-		path := strings.NewReplacer("{name}", "c", "{id}", "1", "{queue}", "q").Replace(rt.path)
+		path := strings.NewReplacer("{name}", "c", "{id}", "1", "{queue}", "q").Replace(quickPath(rt.path))
 		for j, c := range credentials {
 			want, plain := 0, false // 0: any status except 401 and 403
 			switch {

@@ -532,7 +532,7 @@ func TestEveryRouteIsCounted(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	h := start(t, oracle.New(), Options{Metrics: registry})
 	for _, rt := range routes {
-		h.send(rt.method, strings.NewReplacer("{name}", "c", "{id}", "1", "{snapshot}", "x").Replace(rt.path),
+		h.send(rt.method, strings.NewReplacer("{name}", "c", "{id}", "1", "{snapshot}", "x").Replace(quickPath(rt.path)),
 			strings.NewReader("{}"))
 	}
 	families, err := registry.Gather()
