@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/scheduler/schedulertest"
 )
 
 // within returns a context whose response may have so many bytes.
@@ -36,7 +37,7 @@ func TestReadsReserveMemory(t *testing.T) {
 	const size = 100_000
 	s := start(t)
 	for range 5 {
-		submit(t, s, "q", api.NewTask{Payload: textOf(size)})
+		schedulertest.Submit(t, s, "q", api.NewTask{Payload: textOf(size)})
 	}
 	_, _, err := s.Tasks().Scroll(within(4*size), api.TaskScroll{})
 	wantOverloaded(t, err)
@@ -64,9 +65,9 @@ func TestReadsReserveMemory(t *testing.T) {
 
 func TestResultsReserveMemory(t *testing.T) {
 	s := start(t)
-	register(t, s, "a", api.AgentConfig{})
-	id := submit(t, s, "q", api.NewTask{Payload: textOf(api.MaxTaskBytes)}).TaskID
-	complete(t, s, lease(t, s, "a", 1, 0)[0], string(textOf(api.MaxTaskBytes)))
+	schedulertest.Register(t, s, "a", api.AgentConfig{})
+	id := schedulertest.Submit(t, s, "q", api.NewTask{Payload: textOf(api.MaxTaskBytes)}).TaskID
+	schedulertest.Complete(t, s, schedulertest.Lease(t, s, "a", 1, 0)[0], string(textOf(api.MaxTaskBytes)))
 	ids := slices.Repeat([]api.TaskID{id}, api.MaxTaskBatch)
 	tasks, err := s.Tasks().ResultsPage(within(reqctx.ResultsBytes+api.MaxTaskBytes), ids, false, 0)
 	if err != nil || len(tasks) != reqctx.ResultsBytes/api.MaxTaskBytes {
@@ -81,11 +82,11 @@ func TestResultsReserveMemory(t *testing.T) {
 func TestLeaseWithinMemory(t *testing.T) {
 	const size = 100_000
 	s := start(t)
-	register(t, s, "a", api.AgentConfig{Capacity: 4})
-	parent := submit(t, s, "q", api.NewTask{}).TaskID
-	complete(t, s, lease(t, s, "a", 1, 0)[0], string(textOf(size/2)))
+	schedulertest.Register(t, s, "a", api.AgentConfig{Capacity: 4})
+	parent := schedulertest.Submit(t, s, "q", api.NewTask{}).TaskID
+	schedulertest.Complete(t, s, schedulertest.Lease(t, s, "a", 1, 0)[0], string(textOf(size/2)))
 	for range 4 {
-		submit(t, s, "q", api.NewTask{Payload: textOf(size / 2), DependsOn: []api.TaskID{parent}})
+		schedulertest.Submit(t, s, "q", api.NewTask{Payload: textOf(size / 2), DependsOn: []api.TaskID{parent}})
 	}
 	request := api.LeaseRequest{AgentID: "a", MaxTasks: 4}
 	_, err := s.Tasks().Lease(within(size), request)
@@ -94,7 +95,7 @@ func TestLeaseWithinMemory(t *testing.T) {
 	if err != nil || len(leased) != 1 {
 		t.Fatalf("%d tasks, %v", len(leased), err)
 	}
-	if leased = append(leased, lease(t, s, "a", 4, 0)...); len(leased) != 4 {
+	if leased = append(leased, schedulertest.Lease(t, s, "a", 4, 0)...); len(leased) != 4 {
 		t.Fatalf("%d tasks in all", len(leased))
 	}
 	for _, task := range leased {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/scheduler/schedulertest"
 )
 
 // TestComparedWithoutLock lets agents poll, drain and register again while the dispatcher compares
@@ -21,7 +22,7 @@ func TestComparedWithoutLock(t *testing.T) {
 			Vectors: [][]float32{{float32(i), agents}}}
 	}
 	for i := range agents {
-		register(t, s, fmt.Sprint(i), config(i))
+		schedulertest.Register(t, s, fmt.Sprint(i), config(i))
 	}
 	var running sync.WaitGroup
 	run := func(step func(i int) error) {

@@ -172,7 +172,7 @@ func forbidden(name, path string, inTest bool) string {
 		case inTest:
 		case layerOf(target) < layerOf(name):
 			return "it is in a layer above"
-		case within(target, "internal/testutil") && !within(name, "internal/testutil") && !within(name, "test"):
+		case helpsTests(target) && !helpsTests(name) && !within(name, "test"):
 			return "only tests may"
 		}
 		return ""
@@ -187,6 +187,11 @@ func forbidden(name, path string, inTest bool) string {
 		}
 	}
 	return ""
+}
+
+// helpsTests reports whether a package is only for tests, such as storage/storagetest.
+func helpsTests(pkg string) bool {
+	return within(pkg, "internal/testutil") || strings.HasSuffix(pkg, "test")
 }
 
 // relative converts an import path of this module to a path relative to its root, which is ".".

@@ -1,4 +1,4 @@
-package scheduler_test
+package system
 
 import (
 	"encoding/json"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/scheduler/schedulertest"
 )
 
 // BenchmarkThrough submits, leases and completes tasks of 256 bytes in batches of 100. Producers
@@ -15,13 +16,15 @@ import (
 func BenchmarkThrough(b *testing.B) {
 	for _, durability := range []api.Durability{api.InMemory, api.Replicated} {
 		b.Run(string(durability), func(b *testing.B) {
-			s := start(b)
+			n, s := openScheduler(b, b.TempDir())
+			defer n.Close()
+
 			config := api.DefaultQueueConfig()
 			config.Durability = durability
-			testutil.Must(b, s.Queues().Put(background, "q", config))
+			testutil.Must(b, s.Queues().Put(b.Context(), "q", config))
 			const agents, batch = 8, 100
 			for i := range agents {
-				register(b, s, string(rune('a'+i)), api.AgentConfig{Capacity: 1000})
+				schedulertest.Register(b, s, string(rune('a'+i)), api.AgentConfig{Capacity: 1000})
 			}
 			payload := json.RawMessage(`"` + string(make([]byte, 254)) + `"`)
 			for i := range payload[1:255] {
@@ -43,7 +46,7 @@ func BenchmarkThrough(b *testing.B) {
 						for range n {
 							underWay <- struct{}{}
 						}
-						out, err := s.Tasks().Submit(background, "q", tasks[:n])
+						out, err := s.Tasks().Submit(b.Context(), "q", tasks[:n])
 						testutil.Must(b, err)
 						for _, o := range out {
 							testutil.Must(b, o.Err)
@@ -56,7 +59,7 @@ func BenchmarkThrough(b *testing.B) {
 			for i := range agents {
 				all.Go(func() {
 					for done.Load() < total {
-						held := lease(b, s, string(rune('a'+i)), batch, 20)
+						held := schedulertest.Lease(b, s, string(rune('a'+i)), batch, 20)
 						if len(held) == 0 {
 							continue
 						}
@@ -65,7 +68,7 @@ func BenchmarkThrough(b *testing.B) {
 							calls[i] = api.TaskCall{Kind: api.CallComplete, ID: task.ID, LeaseID: task.LeaseID,
 								Result: json.RawMessage(`1`)}
 						}
-						out, err := s.Tasks().Call(background, calls)
+						out, err := s.Tasks().Call(b.Context(), calls)
 						testutil.Must(b, err)
 						for _, o := range out {
 							testutil.Must(b, o.Err)
