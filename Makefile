@@ -26,6 +26,8 @@ GOVULNCHECK_VERSION := v1.11.0
 PLATFORMS := linux/arm64 darwin/arm64
 
 # Knobs, all of them to be set on the command line: make fuzz FUZZTIME=10m
+PART       ?=
+SINCE      ?= main
 FUZZTIME   ?= 60s
 FUZZJOBS   ?= 2
 BENCH      ?= .
@@ -47,6 +49,7 @@ AMNESIARUNS   ?= 1000
 OPERATORRUNS  ?= 200
 SHARDRUNS     ?= 100
 CHECKROUNDS   ?= 12000
+RACEROUNDS    ?= 1000
 SCHEDULES     ?= 1000000
 
 # Qdrant's OpenAPI description (docs/redoc/master/openapi.json of its repository), against which tests check every answer besides
@@ -112,17 +115,29 @@ npm: ## Build the npm packages of the TypeScript client and of the server, for L
 
 .PHONY: test
 test: ## Run every kind of test: Go packages, npm, Python and MCP clients, a browser, killed processes
-	$(GO) run ./test/run
+	$(GO) run ./test/run $(PART)
+
+.PHONY: test-changed
+test-changed: ## Run those tests of make test that the changes since SINCE can reach, and say which it left out
+	$(GO) run ./test/run -since $(SINCE) $(PART)
 
 .PHONY: test-race
 test-race: ## Run the quick tests of the concurrent packages with the race detector
 	$(GO) run ./test/run -race
 
 .PHONY: test-full
-test-full: ## Run what make test leaves out: the race detector on all packages, long tests, arm64, whole conformance suites, fuzzing
+test-full: ## Run the slow tests, or one PART of them: race, long, bench, arm64, fuzz, clients-js, clients-python, clients-mcp, clients-web
+ifneq ($(filter long,$(or $(PART),long)),)
 	$(MAKE) data-multilingual || echo "The multilingual model could not be downloaded. Its tests will be skipped."
+endif
+	$(GO) run ./test/run -full $(PART)
+
+.PHONY: test-integrations
+test-integrations: ## Run vectord with whole programs of other projects, or one PART: go, clients-java, clients-assistants
+ifneq ($(filter go,$(or $(PART),go)),)
 	$(MAKE) model-peers || echo "sentence-transformers and llama.cpp could not be installed. Their tests will be skipped."
-	$(GO) run ./test/run -full
+endif
+	$(GO) run ./test/run -integrations $(PART)
 
 .PHONY: test-research
 test-research: ## Do 200 runs of examples/research on three nodes, and kill workers and the leader meanwhile
@@ -146,7 +161,7 @@ recording: build ## Record examples/dinner.py for README.md; needs vhs, ttyd, ff
 	@tools/recording
 
 .PHONY: chaos
-chaos: chaos-amnesia chaos-operator chaos-shards chaos-check ## Kill servers and CHAOSAGENTS agents at random while they work on CHAOSTASKS tasks, and make CLUSTERROUNDS faults of each kind at a cluster, and count what was lost
+chaos: chaos-amnesia chaos-operator chaos-shards chaos-check chaos-settings ## Kill servers and CHAOSAGENTS agents at random while they work on CHAOSTASKS tasks, and make CLUSTERROUNDS faults of each kind at a cluster, and count what was lost
 	TEST_LONG=1 CHAOS_TASKS=$(CHAOSTASKS) CHAOS_AGENTS=$(CHAOSAGENTS) CHAOS_KILLS=$(CHAOSKILLS) $(GO) test -count=1 -v -timeout 4h -run TestLongTasksSurviveChaos ./test/crash
 	TEST_LONG=1 CLUSTER_ROUNDS=$(CLUSTERROUNDS) CLUSTER_FILL=$(CLUSTERFILL) CLUSTER_SHARDS=$(CLUSTERSHARDS) CHAOS_TASKS=$(CHAOSTASKS) CHAOS_KILLS=$(CLUSTERROUNDS) $(GO) test -count=1 -v -timeout 8h -run TestLongCluster ./test/crash
 
@@ -166,6 +181,10 @@ chaos-shards: ## Spread and reshard the collections of SHARDRUNS clusters each w
 .PHONY: chaos-check
 chaos-check: ## Damage a file of a data directory CHECKROUNDS times, and count what vectord check misses
 	TEST_LONG=1 CHECK_ROUNDS=$(CHECKROUNDS) $(GO) test -count=1 -v -timeout 4h -run TestLongCheckFindsDamage ./node | grep -v '^ *--- PASS\|^=== '
+
+.PHONY: chaos-settings
+chaos-settings: ## Race each pair of calls that change settings RACEROUNDS times
+	TEST_LONG=1 RACE_ROUNDS=$(RACEROUNDS) $(GO) test -count=1 -timeout 8h -run TestLongSettingsRace ./test/system
 
 .PHONY: schedules
 schedules: ## Simulate SCHEDULES groups of replicas of which some lie, and check that the others agree
@@ -354,7 +373,7 @@ data-multilingual: encoder-python ## Download the model with which tests check w
 	$(CACHE)/encoder/bin/hf download sentence-transformers/$(MULTILINGUAL_NAME) $(MULTILINGUAL_FILES) --local-dir $(MULTILINGUAL_MODEL) --quiet
 
 .PHONY: model-peers
-model-peers: ## Install sentence-transformers and llama.cpp for the long tests of models (4 GB, needs micromamba)
+model-peers: ## Install sentence-transformers and llama.cpp for make test-integrations (4 GB, needs micromamba)
 	tools/model-peers $(MODEL_PEERS)
 
 .PHONY: data-fashion-mnist

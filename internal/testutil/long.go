@@ -6,7 +6,7 @@ import (
 )
 
 // Long skips a test unless the variable TEST_LONG is set, so that plain `go test` is the quick run.
-// Every test named TestLong… calls it first.
+// Every test named TestLong… or TestIntegration… calls it first.
 func Long(t testing.TB) {
 	t.Helper()
 	if os.Getenv("TEST_LONG") == "" {

@@ -338,8 +338,9 @@ func TestDownloadedModelWorksOffline(t *testing.T) {
 	}
 }
 
-// TestLongLibrary compares with sentence-transformers, on real models that it saves and changes.
-func TestLongLibrary(t *testing.T) {
+// TestIntegrationLibrary compares with sentence-transformers, on real models that it saves and
+// changes.
+func TestIntegrationLibrary(t *testing.T) {
 	testutil.Long(t)
 	python := filepath.Join(testutil.ModelPeers(t), "bin", "python")
 	script := exec.CommandContext(t.Context(), python, "testdata/library.py", t.TempDir())

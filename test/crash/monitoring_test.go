@@ -271,9 +271,9 @@ func TestAlerts(t *testing.T) {
 	m.waitForAlert("VectordMemoryLow")
 }
 
-// TestLongSearchAlerts gives a server more searches than it can answer, and vectors that it does
-// not index.
-func TestLongSearchAlerts(t *testing.T) {
+// TestIntegrationSearchAlerts gives a server more searches than it can answer, and vectors that it
+// does not index.
+func TestIntegrationSearchAlerts(t *testing.T) {
 	testutil.Long(t)
 	t.Parallel()
 	server := start(t, t.TempDir())
@@ -327,9 +327,9 @@ func TestLongSearchAlerts(t *testing.T) {
 	m.waitForAlert("VectordRecallLow")
 }
 
-// TestLongDiskErrors uses up the number of files that a disk can hold. The server still has space
-// for its log, but cannot write new tables.
-func TestLongDiskErrors(t *testing.T) {
+// TestIntegrationDiskErrors uses up the number of files that a disk can hold. The server still has
+// space for its log, but cannot write new tables.
+func TestIntegrationDiskErrors(t *testing.T) {
 	testutil.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
@@ -375,8 +375,8 @@ func TestLongDiskErrors(t *testing.T) {
 	m.waitForAlert("VectordDiskErrors")
 }
 
-// TestLongDiskAlerts fills the disk of a server.
-func TestLongDiskAlerts(t *testing.T) {
+// TestIntegrationDiskAlerts fills the disk of a server.
+func TestIntegrationDiskAlerts(t *testing.T) {
 	testutil.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
@@ -423,9 +423,9 @@ func available(t *testing.T, dir string) uint64 {
 	return disk.Bavail * uint64(disk.Bsize)
 }
 
-// TestLongClusterAlerts starts a node that does not join the others, changes the leader again and
-// again, and then kills all nodes one after the other.
-func TestLongClusterAlerts(t *testing.T) {
+// TestIntegrationClusterAlerts starts a node that does not join the others, changes the leader
+// again and again, and then kills all nodes one after the other.
+func TestIntegrationClusterAlerts(t *testing.T) {
 	testutil.Long(t)
 	c := newCluster(t)
 	stray := &member{http: testutil.Address(t), listen: testutil.Address(t)}
@@ -463,8 +463,8 @@ func TestLongClusterAlerts(t *testing.T) {
 	m.waitForAlert("VectordDown")
 }
 
-// TestLongLedgerAlerts runs the primary of a ledger twice, and then kills two members.
-func TestLongLedgerAlerts(t *testing.T) {
+// TestIntegrationLedgerAlerts runs the primary of a ledger twice, and then kills two members.
+func TestIntegrationLedgerAlerts(t *testing.T) {
 	testutil.Long(t)
 	t.Parallel()
 	binary, err := buildServer()

@@ -49,8 +49,7 @@ func compare(t *testing.T, got string, want ...string) {
 func TestGoResults(t *testing.T) {
 	f := func(source string, want ...string) {
 		t.Helper()
-		got := table(t, part{name: "go", command: goTest("./..."), env: []string{"GOWORK=off"},
-			read: readGo}, map[string]string{
+		got := table(t, goTests("go", []string{"..."}).with("GOWORK=off"), map[string]string{
 			"go.mod":    "module " + module + "\n",
 			"x_test.go": "package x\n\nimport \"testing\"\n\n" + source,
 		})

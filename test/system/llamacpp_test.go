@@ -64,7 +64,7 @@ func wantError(t *testing.T, err error, kind api.Kind, reason string) {
 	}
 }
 
-func TestLongLlamaRefusesLongText(t *testing.T) {
+func TestIntegrationLlamaRefusesLongText(t *testing.T) {
 	testutil.Long(t)
 	url := startLlama(t, "encoder", "--embeddings")
 	err := embed(t, url, "dog", strings.Repeat("cat ", 600), "bird")
@@ -74,7 +74,7 @@ func TestLongLlamaRefusesLongText(t *testing.T) {
 	}
 }
 
-func TestLongLlamaChat(t *testing.T) {
+func TestIntegrationLlamaChat(t *testing.T) {
 	testutil.Long(t)
 	url := startLlama(t, "chat", "--ctx-size", "512", "--parallel", "1")
 	wantError(t, embed(t, url, "dog"), api.KindUnsupported, "--embeddings")
@@ -95,9 +95,9 @@ func TestLongLlamaChat(t *testing.T) {
 	}
 }
 
-// TestLongLlamaConversations lets a server learn with a model that is far too small. The model's
-// answers may change with the processor, so the test only checks that they do no harm.
-func TestLongLlamaConversations(t *testing.T) {
+// TestIntegrationLlamaConversations lets a server learn with a model that is far too small. The
+// model's answers may change with the processor, so the test only checks that they do no harm.
+func TestIntegrationLlamaConversations(t *testing.T) {
 	testutil.Long(t)
 	// The small context ends an endless answer after about 200 tokens.
 	url := startLlama(t, "chat", "--ctx-size", "512", "--parallel", "1")

@@ -1,6 +1,6 @@
 """Saves models with sentence-transformers, and writes the vectors that the library computes for them.
 
-TestLongLibrary runs it: library.py FOLDER. It prints one case in each line, as JSON.
+TestIntegrationLibrary runs it: library.py FOLDER. It prints one case in each line, as JSON.
 """
 import json
 import pathlib

@@ -11,16 +11,16 @@ import (
 	"github.com/vectord/vectord/internal/testutil"
 )
 
-// TestLongFormats imports files of pyarrow, polars, DuckDB, pandas, datasets and NumPy, and lets
-// the first three read exports.
-func TestLongFormats(t *testing.T) {
+// TestIntegrationFormats imports files of pyarrow, polars, DuckDB, pandas, datasets and NumPy, and
+// lets the first three read exports.
+func TestIntegrationFormats(t *testing.T) {
 	testutil.Long(t)
 	runPythonTests(t, "test_formats")
 }
 
-// TestLongRecipes runs the recipes of docs/guides/migrate.md. PGVECTOR_BIN may name the directory
-// with the programs of a PostgreSQL that has pgvector. Otherwise micromamba installs one.
-func TestLongRecipes(t *testing.T) {
+// TestIntegrationRecipes runs the recipes of docs/guides/migrate.md. PGVECTOR_BIN may name the
+// directory with the programs of a PostgreSQL that has pgvector. Otherwise micromamba installs one.
+func TestIntegrationRecipes(t *testing.T) {
 	testutil.Long(t)
 	if os.Getenv("PGVECTOR_BIN") == "" {
 		dir := cached(t, "pgvector")
