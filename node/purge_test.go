@@ -219,10 +219,14 @@ func nextEventID(t *testing.T, s *scheduler.Scheduler) <-chan uint64 {
 func hasPersonalEvent(t *testing.T, s *scheduler.Scheduler, after uint64) (found bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
-	testutil.Must(t, s.Tasks().Events(ctx, api.EventSource{After: after}, func(e api.TaskEvent) error {
+
+	err := s.Tasks().Events(ctx, api.EventSource{After: after}, func(e api.TaskEvent) error {
 		found = found || bytes.Contains(e.Progress, []byte(erasedText))
 		return nil
-	}))
+	})
+	if !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("the events have ended with %v, want the timeout", err)
+	}
 	return found
 }
 
