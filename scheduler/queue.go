@@ -84,6 +84,9 @@ func (s queuesAPI) Pause(ctx context.Context, name string, paused bool) error {
 // Patch implements backend.Queues.
 func (s queuesAPI) Patch(ctx context.Context, name string, p api.QueuePatch) error {
 	if err := api.CheckName("queue", name); err != nil {
+		if p.Initial == nil { // the patch creates no queue, and none has such a name
+			return errNoQueue(name)
+		}
 		return err
 	}
 	if err := p.Check(); err != nil {
