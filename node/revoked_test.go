@@ -89,6 +89,8 @@ func (s endlessWaits) wait(ctx context.Context) {
 func (s endlessWaits) Tasks() backend.Tasks   { return endlessLeases{s.Scheduler.Tasks(), s.wait} }
 func (s endlessWaits) States() backend.States { return endlessStates{s.Scheduler.States(), s.wait} }
 
+func (s endlessWaits) Use(_ context.Context, fn func(backend.Scheduler) error) error { return fn(s) }
+
 type endlessLeases struct {
 	backend.Tasks
 	wait func(context.Context)
