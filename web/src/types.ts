@@ -87,7 +87,6 @@ export type Collection = {
     points_count: number;
     indexed_vectors_count: number;
     segments_count: number;
-    /** Missing if an earlier version created the collection. */
     created_at?: string;
     /** The number of pending_writes. */
     update_queue?: {
