@@ -459,9 +459,10 @@ func (m *Manager) readRequest(ctx context.Context, collection string, c *api.Con
 		times:        ownTimes(c.Messages),
 		stored:       make([]*api.Memory, len(ids)),
 		deleted:      make([]bool, len(ids)),
-		tail:         tail,
 		tombstones:   tombstonesIn(found, tail),
 	}
+	r.tail = slices.DeleteFunc(tail, r.isUnknownCorrection)
+
 	for i, message := range c.Messages {
 		r.stored[i] = found[ids[i]]
 		if r.stored[i] == nil { // it may have been stored before it got its time
@@ -470,6 +471,22 @@ func (m *Manager) readRequest(ctx context.Context, collection string, c *api.Con
 		r.deleted[i] = r.stored[i] == nil && r.hasTombstone(i, idsWithoutTime[i])
 	}
 	return r, nil
+}
+
+// isUnknownCorrection reports whether a stored message corrects another one, and the request lacks
+// its text. The application then knows only the corrected message. In the tail, the correction
+// would make a retry look like a new turn, which would store the wrong text again.
+func (r *request) isUnknownCorrection(m api.Memory) bool {
+	if m.Supersedes == nil {
+		return false
+	}
+
+	for i := range r.Messages {
+		if r.sameText(i, &m) {
+			return false
+		}
+	}
+	return true
 }
 
 // ifStampedAt returns a stored message if it is about as old as a time, and otherwise nil.

@@ -75,6 +75,9 @@ func (f *fixture) play(requests string) (ids []api.PointID) {
 				now += day("1970-01-02")
 			case '-', '~':
 				f.deleteMessage(word[1:], word[0] == '~')
+			case '>':
+				now += day("1970-01-02") / (24 * 60)
+				f.correctLastPrompt(word[1:], now)
 			default:
 				messages = append(messages, messageOf(word))
 			}
@@ -106,6 +109,13 @@ func (f *fixture) deleteMessage(text string, byFilter bool) {
 	}
 	_, err := f.ForgetMemories(f.t.Context(), "c", selector)
 	testutil.Must(f.t, err)
+}
+
+// correctLastPrompt supersedes the last message of the user by another text.
+func (f *fixture) correctLastPrompt(text string, now api.Datetime) {
+	f.t.Helper()
+	prompts := slices.DeleteFunc(f.list(api.MemoryMessage), func(m api.Memory) bool { return m.Role != api.RoleUser })
+	f.store(api.Memory{Text: text, Supersedes: prompts[len(prompts)-1].ID, Created: now})
 }
 
 // textsOf returns the texts of the stored messages with these ids, or "none".
