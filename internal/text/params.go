@@ -103,7 +103,8 @@ func (s *Stopwords) validate() error {
 	for _, l := range s.Languages {
 		if slices.Contains(languagesUnlicensed, l) {
 			return api.Errorf(api.KindUnsupported,
-				"stopwords: this server has no list for %s, because none has a license: give the words in stopwords.custom", l)
+				"stopwords: this server has no list for %s, because none has a license: "+
+					"leave the language out, and give its words in stopwords.custom", l)
 		}
 		if !slices.Contains(languages, l) {
 			return unknown("stopwords", l, languages)
