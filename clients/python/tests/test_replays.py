@@ -108,12 +108,12 @@ def test_errors_keep_their_classes(client: vectord.Client, queue: str) -> None:
 
 
 def test_input_hides_secrets(client: vectord.Client, queue: str) -> None:
-    def search(query: str, api_key: str) -> None:
+    def search(query: str, api_key: str, openai_key: str) -> None:
         pass
 
-    in_two_runs(client, queue, lambda task: task.step("a", search, "tea", api_key="swordfish"))
+    in_two_runs(client, queue, lambda task: task.step("a", search, "tea", api_key="swordfish", openai_key="tuna"))
     [task] = client.tasks.list(queue=queue)
-    assert client.tasks.steps(task.task_id)[0].input == {"query": "tea", "api_key": "<hidden>"}
+    assert client.tasks.steps(task.task_id)[0].input == {"query": "tea", "api_key": "<hidden>", "openai_key": "<hidden>"}
 
 
 def note(file: str, what: str) -> None:

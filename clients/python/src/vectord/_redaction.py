@@ -27,7 +27,7 @@ ERRORS_MAX = 1000  # causes and members of an error
 HIDDEN_CHARACTERS_MIN = 8  # a shorter text is no key, and may be an ordinary word of the message
 
 SECRET_NAME = re.compile(
-    r"(?i)secret|passw|credential|authorization|cookie|api.?key|private.?key|(^|[_-])(auth|token)$"
+    r"(?i)secret|passw|credential|authorization|bearer|cookie|(api|access|private).?key|(^|[_-])(auth|token)$"
 )
 READABLE = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, enum.Enum, pathlib.PurePath, uuid.UUID)
 """The classes besides those of JSON whose values are no more than a text or a number."""
