@@ -144,3 +144,27 @@ func TestEveryCommandIsReplayed(t *testing.T) {
 		}
 	}
 }
+
+// TestPutQueueOfReleaseCandidate applies the command in the form that an upgraded cluster may find
+// in its log.
+func TestPutQueueOfReleaseCandidate(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+
+	f := func(maxAttempts int, paused bool) {
+		t.Helper()
+		want := api.DefaultQueueConfig()
+		want.MaxAttempts = maxAttempts
+		want.Paused = paused
+
+		body := map[string]any{"name": "q", "config": want}
+		_, err := h.s.propose(background, commands.EncodeJSON(commands.CommandPutQueue, body))
+		h.must(err)
+
+		if got := h.queueConfig("q"); got.MaxAttempts != maxAttempts || got.Paused != paused {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+	f(7, true)
+	f(8, false)
+}

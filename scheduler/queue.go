@@ -99,6 +99,11 @@ func (s queuesAPI) Patch(ctx context.Context, name string, p api.QueuePatch) err
 
 // putQueue merges a patch into the configuration that the queue has now, or creates the queue.
 func (x *tx) putQueue(c commands.PutQueue) (value any, refusal, err error) {
+	if c.Config != nil {
+		refusal, err = x.setQueue(c.Name, *c.Config)
+		return nil, refusal, err
+	}
+
 	q := x.s.queues[c.Name]
 	var present *api.QueueConfig
 	if q != nil {
@@ -117,15 +122,21 @@ func (x *tx) putQueue(c commands.PutQueue) (value any, refusal, err error) {
 		}
 	}
 
-	if q != nil {
-		refusal, err = x.configureQueue(q, config)
-		return nil, refusal, err
+	refusal, err = x.setQueue(c.Name, config)
+	return nil, refusal, err
+}
+
+// setQueue gives a queue a valid configuration, and creates the queue if it is missing.
+func (x *tx) setQueue(name string, config api.QueueConfig) (refusal, err error) {
+	if q := x.s.queues[name]; q != nil {
+		return x.configureQueue(q, config)
 	}
 	if len(x.s.queues) >= api.MaxQueues {
-		return nil, api.Errorf(api.KindInvalid, "there are %d queues, which is the maximum", len(x.s.queues)), nil
+		return api.Errorf(api.KindInvalid, "there are %d queues, which is the maximum", len(x.s.queues)), nil
 	}
-	_, err = x.newQueue(c.Name, config)
-	return nil, nil, err
+
+	_, err = x.newQueue(name, config)
+	return nil, err
 }
 
 // configureQueue gives an existing queue a valid configuration.

@@ -13,7 +13,7 @@ import (
 )
 
 // version is the version of the whole protocol, including the hello message.
-const version = 2
+const version = 3
 
 // Kinds of connections.
 const (
