@@ -54,8 +54,10 @@ func (b *fieldBuilder) build(ctx context.Context, col *catalog.Collection, d *pa
 	if d.Stale {
 		b.logger.Warn("the stop words of a payload index have changed, so it is built again",
 			"collection", col.Name, "field", d.Name)
-		return proposeCatalog(ctx, b.log, commands.KindCreateField,
-			createField{Collection: col.Name, Name: d.Name, Schema: d.Schema, IfStale: true})
+
+		rebuild := newCreateField(col.Name, d.Name, d.Schema)
+		rebuild.IfStale = true
+		return proposeCatalog(ctx, b.log, commands.KindCreateField, rebuild)
 	}
 
 	for _, s := range col.Shards {

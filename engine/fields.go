@@ -15,6 +15,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/text"
 )
 
 type (
@@ -62,8 +63,9 @@ func (co *Coordinator) CreateFieldIndex(ctx context.Context, name, fieldName str
 		return api.UpdateResult{}, err
 	}
 
-	c := createField{Collection: col.Name, Name: fieldName, Schema: schema,
-		Strict: !reqctx.Unrestricted(ctx), Optional: reqctx.OptionalIndex(ctx)}
+	c := newCreateField(col.Name, fieldName, schema)
+	c.Strict = !reqctx.Unrestricted(ctx)
+	c.Optional = reqctx.OptionalIndex(ctx)
 	result, err := co.proposeField(ctx, col, commands.KindCreateField, c)
 	if err != nil {
 		return api.UpdateResult{}, err
@@ -75,6 +77,10 @@ func (co *Coordinator) CreateFieldIndex(ctx context.Context, name, fieldName str
 		return api.UpdateResult{OperationID: result.OperationID}, nil
 	}
 	return result, err
+}
+
+func newCreateField(collection, name string, schema api.FieldSchema) createField {
+	return createField{Collection: collection, Name: name, Schema: schema, StopwordsVersion: text.StopwordsVersion}
 }
 
 // checkField returns an error if an index cannot have this name or this schema.
@@ -133,14 +139,18 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 		}
 	}
 
-	def, refusal := payloadindex.NewSpec(payloadindex.NewMeta(c.Name, c.Schema))
+	meta, refusal := payloadindex.NewMetaAt(c.Name, c.Schema, c.StopwordsVersion)
+	if refusal != nil {
+		return nil, api.Errorf(api.KindInvalid, "field_schema: %v", refusal), nil
+	}
+	def, refusal := payloadindex.NewSpec(meta)
 	if refusal != nil {
 		return nil, refusal, nil
 	}
 
 	old := col.Fields.ByName(c.Name)
-	exists := old != nil && old.Schema.Equal(c.Schema)
-	if exists && !old.Stale {
+	exists := old != nil && old.Schema.Equal(def.Schema)
+	if exists && (!old.Stale || def.Stale) {
 		return nil, nil, nil
 	}
 	if c.IfStale && !exists {
@@ -180,7 +190,7 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 	def.Number = uint16(changed.NextField)
 	changed.NextField++
 	changed.Fields = append(changed.Fields, def)
-	if a.db.untrusted {
+	if a.db.untrusted && !def.Stale {
 		def.Ready = true
 		if refusal, err := a.fillAll(&changed, def); refusal != nil || err != nil {
 			a.batch.Rollback(before)

@@ -238,7 +238,8 @@ func (co *Coordinator) createMissing(ctx context.Context, col *catalog.Collectio
 
 	for _, x := range missing {
 		// A client may index the same path meanwhile, and its schema must stay.
-		c := createField{Collection: col.Name, Name: x.path, Schema: api.FieldSchema{Type: x.kind}, Optional: true}
+		c := newCreateField(col.Name, x.path, api.FieldSchema{Type: x.kind})
+		c.Optional = true
 		if _, err := co.proposeField(ctx, col, commands.KindCreateField, c); err != nil {
 			return fmt.Errorf("payload index on %s: %w", x.path, err)
 		}

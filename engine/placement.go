@@ -54,7 +54,7 @@ func definitionOf(c *catalog.Collection, r *catalog.Resharding, version uint32) 
 	d.Config.StrictMode = nil // the limits are checked before requests go to the shards
 	d.Config.Metadata = nil   // a shard would write it again for each payload index
 	for _, f := range c.Fields {
-		d.Fields = append(d.Fields, createField{Collection: d.Name, Name: f.Name, Schema: f.Schema})
+		d.Fields = append(d.Fields, newCreateField(d.Name, f.Name, f.Schema))
 	}
 	d.Resharding = r
 	return json.Marshal(d)

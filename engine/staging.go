@@ -155,7 +155,7 @@ func (s *staging) create(ctx context.Context, config api.CollectionConfig, m *ca
 		return err
 	}
 	for _, f := range m.Fields {
-		c := createField{Collection: s.name, Name: f.Name, Schema: f.Schema}
+		c := newCreateField(s.name, f.Name, f.Schema)
 		if err := proposeCatalog(ctx, s.db, commands.KindCreateField, c); err != nil {
 			return err
 		}

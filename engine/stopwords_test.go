@@ -71,7 +71,8 @@ func TestRebuildYieldsToClients(t *testing.T) {
 		b.open()
 		defer b.close()
 		log := &fieldLog{r: b.replica, last: b.log.last}
-		rebuild := createField{Collection: "c", Name: "t", Schema: textSchema(t, `"slovene"`), IfStale: true}
+		rebuild := newCreateField("c", "t", textSchema(t, `"slovene"`))
+		rebuild.IfStale = true
 
 		b.must(proposeCatalog(t.Context(), log, kind, clientCommand))
 		b.must(proposeCatalog(t.Context(), log, commands.KindCreateField, rebuild))
@@ -86,6 +87,34 @@ func TestRebuildYieldsToClients(t *testing.T) {
 	}
 	f(commands.KindDeleteField, deleteField{Collection: "c", Name: "t"}, "")
 	f(commands.KindCreateField, createField{Collection: "c", Name: "t", Schema: api.FieldSchema{Type: api.FieldKeyword}}, "keyword")
+}
+
+// TestIndexFromOlderLog applies a command of the release candidate, like a replica that lagged when
+// its cluster was upgraded. It must get the index that the other replicas have loaded.
+func TestIndexFromOlderLog(t *testing.T) {
+	f := func(language string) {
+		t.Helper()
+		b := newStaleBench(t, language)
+		b.open()
+		defer b.close()
+		log := &fieldLog{r: b.replica, last: b.log.last}
+
+		for _, name := range []string{"t", "u"} {
+			older := createField{Collection: "c", Name: name, Schema: textSchema(t, `"`+language+`"`)}
+			b.must(proposeCatalog(t.Context(), log, commands.KindCreateField, older))
+		}
+
+		loaded := b.collection().Fields.ByName("t")
+		applied := b.collection().Fields.ByName("u")
+		if loaded.Number != 0 {
+			t.Errorf("%s: creating the same index again has replaced it", language)
+		}
+		if !applied.Stale || !applied.Schema.Equal(loaded.Schema) {
+			t.Errorf("%s: got %+v, want it stale like %+v", language, applied.Meta, loaded.Meta)
+		}
+	}
+	f("slovene")
+	f("kazakh")
 }
 
 func TestUnlicensedStopwordsAreRefused(t *testing.T) {

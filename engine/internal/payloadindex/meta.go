@@ -27,6 +27,14 @@ func NewMeta(name string, schema api.FieldSchema) Meta {
 	return Meta{Name: name, Schema: schema, StopwordsVersion: text.StopwordsVersion}
 }
 
+// NewMetaAt is like NewMeta, for an index that was requested with a version of the stop words. The
+// index is stale if they have changed since.
+func NewMetaAt(name string, schema api.FieldSchema, stopwordsVersion int) (Meta, error) {
+	m := Meta{Name: name, Schema: schema, StopwordsVersion: stopwordsVersion}
+	err := m.upgradeStopwords()
+	return m, err
+}
+
 // UnmarshalJSON reads a stored index, and marks it as stale if its stop words have changed. It does
 // so here, because catalogs, snapshots and pending writes all contain indexes, and no reader may
 // trust such postings.
