@@ -569,6 +569,20 @@ func TestRepetitionStoresForgottenText(t *testing.T) {
 	b.finds(api.MemoryQuery{}, 2)
 }
 
+// TestOtherRequestIsNoRepetition sends the text and the id of a skipped memory with more fields.
+func TestOtherRequestIsNoRepetition(t *testing.T) {
+	t.Parallel()
+	b := newMemoryBench(t, api.Cosine, 1)
+	b.store(nil, said(1, "trains", 0))
+	b.store(skip, said(2, "trains", 0))
+	b.store(nil, said(3, "planes", 1))
+
+	pinned := said(2, "trains", 0)
+	pinned.Pinned = true
+	b.store(skip, pinned)
+	b.finds(api.MemoryQuery{}, 2, 3)
+}
+
 // TestMemoryWithOriginalEnd reads a corrected memory that has the payload key _original_valid_to.
 func TestMemoryWithOriginalEnd(t *testing.T) {
 	t.Parallel()

@@ -33,6 +33,7 @@ func skipsKeyOf(memories []api.Memory, dedup *api.MemoryDedup) string {
 	for i := range memories {
 		m := &memories[i]
 		fmt.Fprintf(hash, "%v %v %q %q\n", m.ID, m.Supersedes, m.Scope, m.Text)
+		fmt.Fprintf(hash, "%q %q %v %v %v\n", m.Kind, m.Using, m.ValidFrom, m.ValidTo, m.Pinned)
 	}
 	return fmt.Sprintf("skips %x", hash.Sum128().Bytes())
 }
