@@ -59,6 +59,11 @@ class Settings(pydantic.BaseModel):
     region: str
 
 
+class Login(pydantic.BaseModel):
+    password: str = pydantic.Field(min_length=20)
+    port: int
+
+
 def raised_by(function: Callable[[], object]) -> Exception:
     with pytest.raises(Exception) as caught:
         function()
@@ -94,6 +99,7 @@ def test_only_simple_fields_are_stored() -> None:
         "options": Options(KEY),
         "body": {"client_secret": KEY},
         "api_key": KEY,
+        "accessToken": KEY,
         "auth": ("user", KEY),
     }
     assert vars(stored(with_fields(**simple, **others))) == simple
@@ -125,6 +131,14 @@ def test_errors_that_quote_their_input() -> None:
     assert [problem["loc"] for problem in invalid.errors()] == [("region",)]
 
     stored(raised_by(lambda: f"Bearer {KEY}\N{ZERO WIDTH SPACE}".encode("ascii")))
+
+    given = {"password": KEY, "port": "eighty"}
+    refused = raised_by(lambda: Login.model_validate(given))
+    stored(refused)
+    assert "eighty" in outcomes.describe(refused).message
+
+    truncated = json.dumps(given)[:-1]
+    assert stored(raised_by(lambda: json.loads(truncated))).pos == len(truncated)
 
 
 def test_error_of_botocore_keeps_its_code() -> None:

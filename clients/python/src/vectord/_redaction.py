@@ -27,7 +27,7 @@ ERRORS_MAX = 1000  # causes and members of an error
 HIDDEN_CHARACTERS_MIN = 8  # a shorter text is no key, and may be an ordinary word of the message
 
 SECRET_NAME = re.compile(
-    r"(?i)secret|passw|credential|authorization|bearer|cookie|(api|access|private).?key|(^|[_-])(auth|token)$"
+    r"(?i)secret|passw|credential|authorization|bearer|cookie|(api|access|private).?key|token$|(^|[_-])auth$"
 )
 READABLE = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, enum.Enum, pathlib.PurePath, uuid.UUID)
 """The classes besides those of JSON whose values are no more than a text or a number."""
@@ -42,6 +42,7 @@ _RESPONSE_BODIES = {"openai": "body", "anthropic": "body", "pydantic_ai": "body"
 # refuse, such as a key that ends with a newline. Pydantic quotes a part of its input.
 _QUOTED_HEADER = re.compile(r"""(?<=header value)(:? )b?\\?['"].*""")
 _QUOTED_INPUT = re.compile(r"(?<=input_value=).*(?=, input_type=(?!(str|int|float|bool|NoneType)\]))")
+_QUOTED_FIELD = re.compile(r"(?m)^(?P<name>.*)(?P<problem>\n.*input_value=).*(?=, input_type=)")
 
 
 def is_simple(value: object) -> bool:
@@ -116,7 +117,10 @@ class Redactor:
             text = text.replace(hidden, self._replacements[hidden])
 
         text = _QUOTED_HEADER.sub(rf"\1{HIDDEN}", text)
-        return _QUOTED_INPUT.sub(HIDDEN, text)
+        if "input_value=" in text:
+            text = _QUOTED_INPUT.sub(HIDDEN, text)
+            text = _QUOTED_FIELD.sub(_without_secret_input, text)
+        return text
 
     def _add_argument(self, value: Any) -> None:
         if is_simple(value) or isinstance(value, BaseException):
@@ -146,6 +150,12 @@ class Redactor:
         for part in (text, *text.splitlines()):  # the traceback of a group indents each line
             if len(part.strip()) >= HIDDEN_CHARACTERS_MIN:
                 self._replacements[part.strip()] = replacement
+
+
+def _without_secret_input(quote: re.Match[str]) -> str:
+    if SECRET_NAME.search(quote["name"]):
+        return quote["name"] + quote["problem"] + HIDDEN
+    return quote[0]
 
 
 def _related(values: tuple[object, ...]) -> Iterator[BaseException]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import enum
 import functools
+import json
 import sys
 from collections.abc import Iterator
 from typing import Any
@@ -117,6 +118,8 @@ def _fields_of(error: Exception) -> dict[str, Any]:
     fields = _redaction.fields_of(error)
     if isinstance(error, OSError) and error.errno is not None:  # a subclass may have other arguments
         fields |= {"errno": error.errno, "strerror": error.strerror}
+    if isinstance(error, json.JSONDecodeError):  # it has the whole text, such as a file of keys
+        fields["doc"] = ""
     return fields
 
 
