@@ -101,8 +101,10 @@ func reachedPackages(files []string, packages []goPackage) (reached []string) {
 		importsChange := changed[p.dir] || slices.ContainsFunc(p.testImports, func(dir string) bool { return changed[dir] })
 		affected := anyInput || runsServer || importsChange || p.dir == lintPackage
 
-		if within(p.dir, benchFolder) { // `make test` leaves these out too
-			affected = false
+		if within(p.dir, benchFolder) { // like `make test`, leave these out unless one has changed
+			affected = slices.ContainsFunc(slices.Concat(p.imports, p.testImports), func(dir string) bool {
+				return within(dir, benchFolder) && edited[dir] && changed[dir]
+			})
 		}
 		if p.hasTests && (affected || edited[p.dir]) {
 			reached = append(reached, p.dir)

@@ -42,6 +42,7 @@ func TestReach(t *testing.T) {
 	f("clients/python/src/vectord/__init__.py", "+clients-python +clients-web +test/lint -clients-js -node")
 	f("docs/guides/python.md", "+clients-python +clients-js +cmd/vectord -clients-mcp")
 	f("bench/tasks.go", "+bench +cmd/vectord -bench/plot -engine")
+	f("bench/plot/plot.go", "+bench/plot +bench -bench/zoo")
 	f("go.mod", "+storage +clients-web")
 
 	for _, path := range slices.Concat(protocolFiles, serverTests, []string{serverPackage, lintPackage, slowest}) {

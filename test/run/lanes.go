@@ -67,7 +67,7 @@ func fullLanes(packages []string) [][]part {
 		{
 			// Some clusters of "slowest" run in real time. With the race detector, they lose their leaders
 			// if they share a process and a busy machine with another test.
-			races(inProcess, sequentialTests, "-parallel=1"),
+			races(append(inProcess, benchFolder+"/..."), sequentialTests, "-parallel=1"),
 			goTests("bench", []string{benchFolder + "/..."}).with(long),
 			arm64,
 			fuzz,
@@ -104,7 +104,7 @@ var sequentialTests = []string{
 	"TestSearchSwitches$", "TestProgramOfAnotherModule$", "TestDirectReads$", "TestJSONCoversTheHeap",
 	"TestDecodedBytesCoverTheHeap", "TestSchedules$", "TestMistakes$", "TestSilentReplica$", "TestRules$",
 	"TestAgainstServers$", "TestCluster$", "TestTenantsAreSeparate$", "TestCheckFindsDamage$",
-	"TestImportWaitsForTheIndex$", "TestUsage$", "TestFilterRefuses$",
+	"TestImportWaitsForTheIndex$", "TestUsage$", "TestFilterRefuses$", "TestANN", "TestPlot",
 }
 
 // slowRaces are patterns for the tests that compute for a quarter of a minute or more with the race
