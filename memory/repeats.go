@@ -280,12 +280,12 @@ type agreement struct {
 }
 
 func (r *request) agreementAt(i int) agreement {
-	comparable := min(i+1, len(r.tail))
+	pairs := min(i+1, len(r.tail))
 	texts := 0
-	for texts < comparable && r.sameText(i-texts, &r.tail[texts]) {
+	for texts < pairs && r.sameText(i-texts, &r.tail[texts]) {
 		texts++
 	}
-	return agreement{texts: texts, complete: texts == comparable, sameID: r.ids[i] == *r.tail[0].ID}
+	return agreement{texts: texts, complete: texts == pairs, sameID: r.ids[i] == *r.tail[0].ID}
 }
 
 func (a agreement) betterThan(b agreement) bool {

@@ -271,8 +271,8 @@ func (n *Node) Engine() *engine.Coordinator { return n.replica.Coordinator }
 // Gate returns the gate that limits how many requests compute at the same time.
 func (n *Node) Gate() *admission.Gate { return n.gate }
 
-// Tasks returns the scheduler, which keeps tasks, queues, agents and states. The scheduler is nil
-// for a member of a ledger, like the results of Schedules and Webhooks.
+// Scheduler returns the keeper of tasks, queues, agents and states. It is nil for a member of a
+// ledger, like the results of Schedules and Webhooks.
 func (n *Node) Scheduler() *scheduler.Scheduler { return n.replica.Scheduler }
 
 // Flags returns the feature flags. A member of a ledger has only its server's own ones.
