@@ -242,23 +242,36 @@ func (b *interrupted) record() []byte {
 
 // eachInterruption stores the old memories in three shards, and lets a write fail at each of its
 // commands in turn. A second later, it calls then.
+//
+// The shards get their commands concurrently. So it also lets each shard fail alone, which would
+// otherwise be left to chance.
 func eachInterruption(t *testing.T, old, memories []api.Memory, dedup *api.MemoryDedup, then func(b *interrupted)) {
 	t.Helper()
-	for applied := 0; ; applied++ {
-		b := &interrupted{memoryBench: newMemoryBench(t, api.Cosine, 3), memories: memories, dedup: dedup}
-		b.store(nil, old...)
+	const shards = 3
+	const allShards = -1
 
-		b.db.log.Log = &cutLog{clockLog: b.log, left: applied}
-		if _, err := b.send(); err == nil {
-			return
-		}
-		b.db.log.Log = b.log
-		b.log.now += 1000
-		b.planned = b.record() != nil
+	for failing := allShards; failing < shards; failing++ {
+		for applied := 0; ; applied++ {
+			b := &interrupted{memoryBench: newMemoryBench(t, api.Cosine, shards), memories: memories, dedup: dedup}
+			b.store(nil, old...)
 
-		then(b)
-		if t.Failed() {
-			t.Fatalf("the first attempt had applied %d commands", applied)
+			log := &cutLog{clockLog: b.log, left: applied}
+			if failing != allShards {
+				log.only = &b.collection().Shards[failing].Group
+			}
+			b.db.log.Log = log
+			if _, err := b.send(); err == nil {
+				break
+			}
+
+			b.db.log.Log = b.log
+			b.log.now += 1000
+			b.planned = b.record() != nil
+
+			then(b)
+			if t.Failed() {
+				t.Fatalf("the first attempt had applied %d commands of shard %d (%d: all)", applied, failing, allShards)
+			}
 		}
 	}
 }
@@ -406,6 +419,7 @@ func TestRepetitionYieldsToLaterCorrection(t *testing.T) {
 	f(nil, said(2, "Berlin", 1))
 	f(supersede, said(2, "Paris", 0))
 	f(supersede, said(2, "Paris", 0), said(3, "Paris too", 0))
+	f(supersede, said(2, "Paris", 0), said(3, "Paris too", 0), said(4, "Paris too", 0), said(5, "Paris too", 0))
 }
 
 // TestRepetitionAfterForgetting forgets the memory that an interrupted write supersedes, and gives

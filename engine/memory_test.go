@@ -1255,9 +1255,14 @@ type cutLog struct {
 	*clockLog
 	mu   sync.Mutex
 	left int
+	only *uint32 // if set, the proposals of other groups do not count, and are all accepted
 }
 
 func (l *cutLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
+	if l.only != nil && group != *l.only {
+		return l.clockLog.Propose(ctx, group, command)
+	}
+
 	l.mu.Lock()
 	l.left--
 	cut := l.left < 0

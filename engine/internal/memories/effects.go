@@ -113,6 +113,7 @@ func (w *Write) supersede(ctx context.Context, item *memoryItem, d *decision) er
 	old := w.storedPartner(d)
 	if earlier := w.writtenItem(id); earlier != nil && !item.correction {
 		old = w.markable(earlier)
+		item.rival = earlier.rival
 	}
 	if old == nil && item.correction && item.existing == nil {
 		return errNothingToCorrect(id) // the item cannot inherit, so even its scope may be unknown
@@ -128,20 +129,21 @@ func (w *Write) supersede(ctx context.Context, item *memoryItem, d *decision) er
 		return nil
 	}
 
-	rival, err := w.successorOf(ctx, old)
+	successor, err := w.successorOf(ctx, old)
 	if err != nil {
 		return err
 	}
-	if rival == nil || *rival == item.point.ID {
+	if successor == nil || *successor == item.point.ID {
 		old.markSuperseded(item.point.ID, item.memory.ValidFrom)
-		return nil
+	} else {
+		item.rival = successor
 	}
 
-	// Another request has superseded the old memory since the decision. That request is the later
-	// one, so its memory supersedes the item too.
-	if item.memory.SupersededBy == nil {
+	// The rival's request is the later one, so its memory supersedes the item too. If the item has a
+	// successor in this write already, that one takes over the rival.
+	if item.rival != nil && item.memory.SupersededBy == nil {
 		own := w.markable(item)
-		own.markSuperseded(*rival, w.stored[*rival].ValidFrom)
+		own.markSuperseded(*item.rival, w.stored[*item.rival].ValidFrom)
 		own.overtaken = true
 	}
 	return nil

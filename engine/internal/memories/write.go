@@ -50,6 +50,10 @@ type memoryItem struct {
 	existingBytes int         // the size of its payload
 	written       bool        // the write stores this memory
 
+	// rival is the memory with which another request has superseded one of this memory's
+	// predecessors since the decision. Only a repetition finds one.
+	rival *api.PointID
+
 	// Only with dedup:
 	search     *query.Search // compares other vectors with the vector of this memory
 	duplicates []duplicate   // among the stored memories, the most similar first
