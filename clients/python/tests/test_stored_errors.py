@@ -99,6 +99,7 @@ def test_only_simple_fields_are_stored() -> None:
         "options": Options(KEY),
         "body": {"client_secret": KEY},
         "api_key": KEY,
+        "openai_key": KEY,
         "accessToken": KEY,
         "auth": ("user", KEY),
     }

@@ -12,7 +12,7 @@ type Simple = string | number | boolean;
 
 const causesMax = 8; // of an error; they can form a circle
 const dataFieldsMax = 32; // of an error
-const secretName = /secret|passw|credential|authorization|bearer|cookie|(api|access|private).?key|(^|[_-])auth$|(token|headers?)$/i;
+const secretName = /secret|passw|credential|authorization|bearer|cookie|(api|access|private).?key|(.key|token|headers?|(^|[_-])auth)$/i;
 
 /** How `fetch` quotes a header that it refuses, such as a key with a line break. */
 const quotedHeader = /(?<=Headers\.\w+: )"[^]*"(?= is an invalid header value)/;

@@ -396,7 +396,7 @@ test('an error is stored without its request', async (t) => {
         throw value;
     };
 
-    const likeAxios = Object.assign(new Error('not found', {cause: config}), {status: 404, config, apiKey: key});
+    const likeAxios = Object.assign(new Error('not found', {cause: config}), {status: 404, config, apiKey: key, openaiKey: key});
     await f(throws(likeAxios), {message: 'not found', data: {status: 404}});
     await f(throws({status: 404, config}), {message: '{"status":404}', data: {status: 404}});
     await f(throws({error: {message: 'busy', config}}), {message: 'busy', data: {}});

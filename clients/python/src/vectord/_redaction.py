@@ -27,8 +27,11 @@ ERRORS_MAX = 1000  # causes and members of an error
 HIDDEN_CHARACTERS_MIN = 8  # a shorter text is no key, and may be an ordinary word of the message
 
 SECRET_NAME = re.compile(
-    r"(?i)secret|passw|credential|authorization|bearer|cookie|(api|access|private).?key|token$|(^|[_-])auth$"
+    r"(?i)secret|passw|credential|authorization|bearer|cookie|(api|access|private).?key"
+    r"|(.key|token|headers?|(^|[_-])auth)$"
 )
+"""Matches the name of a field, an argument or a header whose value is a key, or has one."""
+
 READABLE = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, enum.Enum, pathlib.PurePath, uuid.UUID)
 """The classes besides those of JSON whose values are no more than a text or a number."""
 
@@ -39,10 +42,13 @@ _COLLECTIONS = (list, tuple, set, frozenset)
 _RESPONSE_BODIES = {"openai": "body", "anthropic": "body", "pydantic_ai": "body", "google": "details"}
 
 # Some messages quote a value that their error does not hold. HTTP clients quote a header that they
-# refuse, such as a key that ends with a newline. Pydantic quotes a part of its input.
+# refuse, such as a key that ends with a newline. Pydantic quotes a part of its input, in the
+# line after the name of its field.
 _QUOTED_HEADER = re.compile(r"""(?<=header value)(:? )b?\\?['"].*""")
-_QUOTED_INPUT = re.compile(r"(?<=input_value=).*(?=, input_type=(?!(str|int|float|bool|NoneType)\]))")
-_QUOTED_FIELD = re.compile(r"(?m)^(?P<name>.*)(?P<problem>\n.*input_value=).*(?=, input_type=)")
+_QUOTED_INPUT = re.compile(
+    r"(?m)^(?P<before>(?:(?P<field>.*)\n)??.*?input_value=).*(?=, input_type=(?P<type>[^\]\n]*))"
+)
+_SCALAR_TYPE_NAMES = ("str", "int", "float", "bool", "NoneType")
 
 
 def is_simple(value: object) -> bool:
@@ -58,7 +64,7 @@ def is_secret(name: str, value: object) -> bool:
     """Reports whether the name of a field says that its value is a key, or has one."""
     if value is None or isinstance(value, (bool, int, float)):
         return False
-    return SECRET_NAME.search(name) is not None or name.lower().endswith(("header", "headers"))
+    return SECRET_NAME.search(name) is not None
 
 
 def is_response_body(error: BaseException, name: str) -> bool:
@@ -118,8 +124,7 @@ class Redactor:
 
         text = _QUOTED_HEADER.sub(rf"\1{HIDDEN}", text)
         if "input_value=" in text:
-            text = _QUOTED_INPUT.sub(HIDDEN, text)
-            text = _QUOTED_FIELD.sub(_without_secret_input, text)
+            text = _QUOTED_INPUT.sub(_without_secret_input, text)
         return text
 
     def _add_argument(self, value: Any) -> None:
@@ -153,9 +158,8 @@ class Redactor:
 
 
 def _without_secret_input(quote: re.Match[str]) -> str:
-    if SECRET_NAME.search(quote["name"]):
-        return quote["name"] + quote["problem"] + HIDDEN
-    return quote[0]
+    is_harmless = quote["type"] in _SCALAR_TYPE_NAMES and not SECRET_NAME.search(quote["field"] or "")
+    return quote[0] if is_harmless else quote["before"] + HIDDEN
 
 
 def _related(values: tuple[object, ...]) -> Iterator[BaseException]:

@@ -67,6 +67,5 @@ class _Brief:
             if self._left <= 0 and depth > 0:
                 return shown | {"…": f"{len(fields) - len(shown)} more"}
             name = str(key)[:TEXT_CHARACTERS]
-            is_key = SECRET_NAME.search(name) or name.lower().endswith("_key")  # such as openai_key
-            shown[name] = HIDDEN if is_key else self.of(item, depth + 1)
+            shown[name] = HIDDEN if SECRET_NAME.search(name) else self.of(item, depth + 1)
         return shown
