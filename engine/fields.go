@@ -91,7 +91,7 @@ func checkField(name string, schema api.FieldSchema) error {
 	if !schema.Type.Valid() {
 		return api.Errorf(api.KindInvalid, "field_schema: unknown type %q", schema.Type)
 	}
-	_, err := payloadindex.NewSpec(payloadindex.NewMeta(name, schema))
+	_, err := payloadindex.Define(name, schema, text.StopwordsVersion)
 	return err
 }
 
@@ -139,11 +139,7 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 		}
 	}
 
-	meta, refusal := payloadindex.NewMetaAt(c.Name, c.Schema, c.StopwordsVersion)
-	if refusal != nil {
-		return nil, api.Errorf(api.KindInvalid, "field_schema: %v", refusal), nil
-	}
-	def, refusal := payloadindex.NewSpec(meta)
+	def, refusal := payloadindex.Define(c.Name, c.Schema, c.StopwordsVersion)
 	if refusal != nil {
 		return nil, refusal, nil
 	}

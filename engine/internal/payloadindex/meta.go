@@ -22,17 +22,15 @@ type Meta struct {
 	Stale bool `json:"stale,omitempty"`
 }
 
-// NewMeta returns an index that has no number and no postings yet.
-func NewMeta(name string, schema api.FieldSchema) Meta {
-	return Meta{Name: name, Schema: schema, StopwordsVersion: text.StopwordsVersion}
-}
-
-// NewMetaAt is like NewMeta, for an index that was requested with a version of the stop words. The
-// index is stale if they have changed since.
-func NewMetaAt(name string, schema api.FieldSchema, stopwordsVersion int) (Meta, error) {
+// Define returns an index that has no number and no postings yet. stopwordsVersion is the
+// text.StopwordsVersion at the time of the request. The index is stale if its stop words have
+// changed since. Define returns an error for an invalid name or schema.
+func Define(name string, schema api.FieldSchema, stopwordsVersion int) (*Spec, error) {
 	m := Meta{Name: name, Schema: schema, StopwordsVersion: stopwordsVersion}
-	err := m.upgradeStopwords()
-	return m, err
+	if err := m.upgradeStopwords(); err != nil {
+		return nil, api.Errorf(api.KindInvalid, "field_schema: %v", err)
+	}
+	return NewSpec(m)
 }
 
 // UnmarshalJSON reads a stored index, and marks it as stale if its stop words have changed. It does
