@@ -99,44 +99,43 @@ func (s queuesAPI) Patch(ctx context.Context, name string, p api.QueuePatch) err
 
 // putQueue merges a patch into the configuration that the queue has now, or creates the queue.
 func (x *tx) putQueue(c commands.PutQueue) (value any, refusal, err error) {
-	if c.Config != nil {
-		refusal, err = x.setQueue(c.Name, *c.Config)
+	q := x.s.queues[c.Name]
+	config, refusal := configAfter(c, q)
+	if refusal != nil {
+		return nil, refusal, nil
+	}
+
+	if q != nil {
+		refusal, err = x.configureQueue(q, config)
 		return nil, refusal, err
 	}
 
-	q := x.s.queues[c.Name]
+	if len(x.s.queues) >= api.MaxQueues {
+		return nil, api.Errorf(api.KindInvalid, "there are %d queues, which is the maximum", len(x.s.queues)), nil
+	}
+	_, err = x.newQueue(c.Name, config)
+	return nil, nil, err
+}
+
+// configAfter returns the valid configuration that a command gives to q, or the reason to refuse
+// the command. q is nil if the queue does not exist.
+func configAfter(c commands.PutQueue, q *queue) (api.QueueConfig, error) {
+	if c.Config != nil {
+		return *c.Config, nil
+	}
+
 	var present *api.QueueConfig
 	if q != nil {
 		present = &q.config
 	} else if c.Patch.Initial == nil {
-		return nil, errNoQueue(c.Name), nil
+		return api.QueueConfig{}, errNoQueue(c.Name)
 	}
 
-	config, refusal := c.Patch.Apply(present)
-	if refusal != nil {
-		return nil, refusal, nil
+	config, err := c.Patch.Apply(present)
+	if err != nil || len(config.IndexFields) == 0 {
+		return config, err
 	}
-	if len(config.IndexFields) > 0 {
-		if refusal := taskindex.CheckFields(config.IndexFields); refusal != nil {
-			return nil, refusal, nil
-		}
-	}
-
-	refusal, err = x.setQueue(c.Name, config)
-	return nil, refusal, err
-}
-
-// setQueue gives a queue a valid configuration, and creates the queue if it is missing.
-func (x *tx) setQueue(name string, config api.QueueConfig) (refusal, err error) {
-	if q := x.s.queues[name]; q != nil {
-		return x.configureQueue(q, config)
-	}
-	if len(x.s.queues) >= api.MaxQueues {
-		return api.Errorf(api.KindInvalid, "there are %d queues, which is the maximum", len(x.s.queues)), nil
-	}
-
-	_, err = x.newQueue(name, config)
-	return nil, err
+	return config, taskindex.CheckFields(config.IndexFields)
 }
 
 // configureQueue gives an existing queue a valid configuration.

@@ -129,7 +129,7 @@ func (c *Client) ReadPage(ctx context.Context, keys []string) (found []api.State
 	return found, nextAfter, nil
 }
 
-// checkKeys refuses invalid keys, and so those of reserved states.
+// checkKeys refuses invalid keys. The keys of reserved states are invalid too.
 func checkKeys(keys []string) error {
 	for _, key := range keys {
 		if err := api.CheckStateKey("key", key); err != nil {
