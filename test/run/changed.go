@@ -48,6 +48,11 @@ type goPackage struct {
 	hasTests    bool
 }
 
+// testsUse reports whether the package, or one that its tests import, is in a set.
+func (p goPackage) testsUse(set map[string]bool) bool {
+	return set[p.dir] || slices.ContainsFunc(p.testImports, func(dir string) bool { return set[dir] })
+}
+
 // selection is the quick tests that run.
 type selection struct {
 	packages []string
@@ -77,9 +82,10 @@ func reachedBy(files []string, packages []goPackage) selection {
 }
 
 func reachedPackages(files []string, packages []goPackage) (reached []string) {
-	changed := map[string]bool{} // packages whose code has changed, or that of one of their imports
-	edited := map[string]bool{}  // packages with a changed file, test or not
-	anyInput := false            // a file has changed that any test may read, or any package embed
+	changed := map[string]bool{}    // packages whose code has changed, or that of one of their imports
+	edited := map[string]bool{}     // packages with a changed file, test or not
+	benchmarks := map[string]bool{} // like changed, but only for changes within benchFolder
+	anyInput := false               // a file has changed that any test may read, or any package embed
 	for _, file := range files {
 		folder, _, isTestData := strings.Cut(file, "/testdata/")
 		switch {
@@ -90,21 +96,20 @@ func reachedPackages(files []string, packages []goPackage) (reached []string) {
 		case strings.HasSuffix(file, ".go") || strings.HasSuffix(file, ".s"):
 			edited[path.Dir(file)] = true
 			changed[path.Dir(file)] = true
+			benchmarks[path.Dir(file)] = within(file, benchFolder)
 		case !onlyForClients(file):
 			anyInput = true // Go's test cache then skips the tests that have not read it
 		}
 	}
 	addImporters(changed, packages)
+	addImporters(benchmarks, packages)
 
 	for _, p := range packages {
 		runsServer := slices.Contains(serverTests, p.dir) && changed[serverPackage]
-		importsChange := changed[p.dir] || slices.ContainsFunc(p.testImports, func(dir string) bool { return changed[dir] })
-		affected := anyInput || runsServer || importsChange || p.dir == lintPackage
+		affected := anyInput || runsServer || p.testsUse(changed) || p.dir == lintPackage
 
 		if within(p.dir, benchFolder) { // like `make test`, leave these out unless one has changed
-			affected = slices.ContainsFunc(slices.Concat(p.imports, p.testImports), func(dir string) bool {
-				return within(dir, benchFolder) && edited[dir] && changed[dir]
-			})
+			affected = p.testsUse(benchmarks)
 		}
 		if p.hasTests && (affected || edited[p.dir]) {
 			reached = append(reached, p.dir)
@@ -113,7 +118,7 @@ func reachedPackages(files []string, packages []goPackage) (reached []string) {
 	return reached
 }
 
-// onlyForClients reports whether no quick Go test but those of lintPackage depends on a file.
+// onlyForClients reports whether lintPackage is the only Go package whose quick tests read a file.
 func onlyForClients(file string) bool {
 	return withinAny(file, []string{"clients", "test/clients", "test/mcp", "test/web", "web/src"})
 }
