@@ -274,6 +274,11 @@ type shardOutcome struct {
 // send proposes one shard's part, in as many commands as it needs. Only Apply knows how large the
 // stored points are. So it may cut a command short, and send continues from there.
 func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operation, last bool) (outcome shardOutcome) {
+	// Only the last command of a part has its key, so Apply would not skip the earlier ones.
+	if done, err := p.hasPart(s, last); done || err != nil {
+		return shardOutcome{err: err}
+	}
+
 	usualItemsMax := cmp.Or(p.itemsMax, api.MaxBatchPoints)
 	itemsMax := usualItemsMax
 	rest := part
@@ -340,6 +345,16 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 		}
 		rest = tail
 	}
+}
+
+// hasPart reports whether a shard has recorded its part of the present step for an earlier attempt.
+func (p *proposal) hasPart(s *shard.Shard, last bool) (bool, error) {
+	if p.partKey == "" || last {
+		return false, nil
+	}
+
+	record, ok, err := p.db.store.IdempotencyRecord(s.Group, commands.RecordKey(p.collection.ID, p.partKey))
+	return ok && record.Fingerprint == p.fingerprint, err
 }
 
 // command returns the command for operations on a shard.
