@@ -113,7 +113,6 @@ func (w *Write) supersede(ctx context.Context, item *memoryItem, d *decision) er
 	old := w.storedPartner(d)
 	if earlier := w.writtenItem(id); earlier != nil && !item.correction {
 		old = w.markable(earlier)
-		item.rival = earlier.rival
 	}
 	if old == nil && item.correction && item.existing == nil {
 		return errNothingToCorrect(id) // the item cannot inherit, so even its scope may be unknown
@@ -125,7 +124,10 @@ func (w *Write) supersede(ctx context.Context, item *memoryItem, d *decision) er
 	if err := w.keepHistory(ctx, item); err != nil {
 		return err
 	}
-	if old == nil {
+
+	// If the item has been a rival itself, another write has put its memories in between.
+	wasRival := !refersTo(item.memory.Supersedes, id)
+	if old == nil || wasRival {
 		return nil
 	}
 
@@ -133,31 +135,24 @@ func (w *Write) supersede(ctx context.Context, item *memoryItem, d *decision) er
 	if err != nil {
 		return err
 	}
-	if successor == nil || *successor == item.point.ID {
-		old.markSuperseded(item.point.ID, item.memory.ValidFrom)
-	} else {
-		item.rival = successor
+	if successor != nil && *successor != item.point.ID {
+		w.rivalries = append(w.rivalries, rivalry{old: old, own: item, rival: w.stored[*successor]})
+		return nil
 	}
 
-	// The rival's request is the later one, so its memory supersedes the item too. If the item has a
-	// successor in this write already, that one takes over the rival.
-	if item.rival != nil && item.memory.SupersededBy == nil {
-		own := w.markable(item)
-		own.markSuperseded(*item.rival, w.stored[*item.rival].ValidFrom)
-		own.overtaken = true
-	}
+	old.markSuperseded(item.point.ID, item.memory.ValidFrom)
 	return nil
 }
 
 // markable returns a written item as a stored memory, which it is when the marks are applied.
 func (w *Write) markable(item *memoryItem) *storedMemory {
 	id := item.point.ID
-	if s := w.stored[id]; s != nil && s.overtaken {
-		return s
-	}
-
 	m := item.memory
 	m.ID = &id
+	if item.existing != nil {
+		m.SupersededBy = item.existing.SupersededBy // the upsert does not clear it if its shard skips that step
+	}
+
 	size := len(m.Text) + len(m.Metadata)
 	w.stored[id] = &storedMemory{Memory: m, changed: m, digest: digestOf(m.Scope, m.Text), bytes: size}
 	return w.stored[id]

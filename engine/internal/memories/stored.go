@@ -19,7 +19,10 @@ type storedMemory struct {
 
 	changed   api.Memory   // a copy, in which the write changes the uses, the lifetime and ValidTo
 	successor *api.PointID // the memory by which the write supersedes this one, or nil
-	overtaken bool         // that successor belongs to another request, see Write.supersede
+
+	// Only in a repetition, see rivals.go:
+	overtaken   bool         // the successor is a rival
+	predecessor *api.PointID // this memory is a rival, and now supersedes that one; or nil
 }
 
 // digestOf returns a short hash of what a memory says, and about whom.

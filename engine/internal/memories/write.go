@@ -33,6 +33,7 @@ type Write struct {
 	now          int64                         // the time of this attempt, in milliseconds
 	stored       map[api.PointID]*storedMemory // see stored.go
 	plan         plan                          // made by this attempt, or by an earlier one
+	rivalries    []rivalry                     // see rivals.go
 	earlierSkips []api.MemoryResult            // the record under skipsKey, or nil
 }
 
@@ -49,10 +50,6 @@ type memoryItem struct {
 	existing      *api.Memory // the same memory, if it is stored under this id already
 	existingBytes int         // the size of its payload
 	written       bool        // the write stores this memory
-
-	// rival is the memory with which another request has superseded one of this memory's
-	// predecessors since the decision. Only a repetition finds one.
-	rival *api.PointID
 
 	// Only with dedup:
 	search     *query.Search // compares other vectors with the vector of this memory
@@ -125,7 +122,7 @@ func (w *Write) commit(ctx context.Context, writers Writers, request Writer, ops
 		return w.commitWithPlan(ctx, writers, request, ops)
 	}
 
-	changes := Changes{Steps: [][]api.Operation{ops.upserts, slices.Concat(ops.extensions, ops.marks)}}
+	changes := Changes{Steps: [][]api.Operation{ops.upserts, ops.afterUpserts()}}
 	if w.key != "" {
 		var err error
 		if changes.Result, err = json.Marshal(w.plan.results()); err != nil {
@@ -161,7 +158,7 @@ func (w *Write) Prepare(ctx context.Context) (_ []api.Operation, release func(),
 	}
 
 	w.Results = w.plan.results()
-	return slices.Concat(ops.upserts, ops.extensions, ops.marks), release, nil
+	return slices.Concat(ops.upserts, ops.afterUpserts()), release, nil
 }
 
 // lock locks the ids that the client has chosen, and the scopes of all memories whose outcome
