@@ -348,13 +348,18 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 }
 
 // hasPart reports whether a shard has recorded its part of the present step for an earlier attempt.
+// If the shard has refused the part, hasPart returns that refusal.
 func (p *proposal) hasPart(s *shard.Shard, last bool) (bool, error) {
 	if p.partKey == "" || last {
 		return false, nil
 	}
 
 	record, ok, err := p.db.store.IdempotencyRecord(s.Group, commands.RecordKey(p.collection.ID, p.partKey))
-	return ok && record.Fingerprint == p.fingerprint, err
+	if err != nil || !ok {
+		return false, err
+	}
+	_, refusal := commands.Outcome(record.Fingerprint, record.Result, p.fingerprint)
+	return true, refusal
 }
 
 // command returns the command for operations on a shard.
