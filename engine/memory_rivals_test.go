@@ -3,10 +3,10 @@ package engine
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // eachOvertaken interrupts a write that supersedes memory 1, lets a rival correct that memory, and
@@ -38,10 +38,22 @@ func TestOvertakenMemoryIsInTheHistory(t *testing.T) {
 			t.Errorf("a second correction: got %v, want a conflict", err)
 		}
 
-		b.forget(9, true)
-		b.hasHistory(1, "[]")
-		b.hasHistory(2, "[]")
+		b.store(nil, rome) // the rival may be repeated too
+		b.hasHistory(2, "[9 2]")
+		b.forgetsAllWith(9)
 	})
+}
+
+// forgetsAllWith forgets a memory with its history, and checks that no point is left.
+func (b *interrupted) forgetsAllWith(id uint64) {
+	b.t.Helper()
+	b.forget(id, true)
+
+	page, err := b.engine.Scroll(b.t.Context(), "c", api.ScrollRequest{Limit: 100})
+	b.must(err)
+	if len(page.Points) > 0 {
+		b.t.Errorf("memories %v have outlived the history of %d", idsOf(page.Points), id)
+	}
 }
 
 func TestOvertakenMemoryLastsUntilItsRivalBegins(t *testing.T) {
@@ -76,7 +88,8 @@ func TestRivalIsRepeatedToo(t *testing.T) {
 
 		b.repeat()
 		b.must(sendRival(b))
-		b.hasHistory(1, "[9 2 1]")
+		b.finds(api.MemoryQuery{}, 9)
+		b.forgetsAllWith(9)
 	})
 }
 
@@ -95,9 +108,9 @@ func (b *interrupted) interrupt(rng *rand.Rand) {
 	b.log.now += 1000
 }
 
-// TestInterruptedChainStaysOneChain interrupts a chain of restatements again and again. Once in
+// TestInterruptedChainHasOneEnd interrupts a chain of restatements again and again. Once in
 // between, another request corrects one of the current memories.
-func TestInterruptedChainStaysOneChain(t *testing.T) {
+func TestInterruptedChainHasOneEnd(t *testing.T) {
 	t.Parallel()
 	const rival = 9
 
@@ -109,15 +122,14 @@ func TestInterruptedChainStaysOneChain(t *testing.T) {
 
 			first := 10 * (1 + rng.Uint64N(1000)) // the ids decide about the shards
 			b.store(nil, said(first, "Paris", 0))
-			want := []uint64{first}
 			for i := range 1 + rng.Uint64N(5) {
 				b.memories = append(b.memories, said(first+1+i, "Paris", 0))
-				want = append(want, first+1+i)
 			}
 			if shards == 1 || rng.IntN(2) == 0 {
 				b.db.process.CommandBytes = 500
 			}
 
+			newest := first + uint64(len(b.memories))
 			for range 6 {
 				b.interrupt(rng)
 				current := b.find(api.MemoryQuery{})
@@ -125,17 +137,18 @@ func TestInterruptedChainStaysOneChain(t *testing.T) {
 					t.Fatal("no memory is current")
 				}
 
-				mayCorrect := b.record() != nil && !slices.Contains(want, rival)
+				mayCorrect := b.record() != nil && newest != rival
 				if mayCorrect && rng.IntN(2) == 0 {
 					b.store(nil, said(rival, "Rome", current[rng.IntN(len(current))].ID.Number()))
-					want = append(want, rival)
+					newest = rival
 				}
 			}
 
 			b.repeat()
-			slices.Reverse(want)
-			b.finds(api.MemoryQuery{}, want[0])
-			b.hasHistory(first, fmt.Sprint(want))
+			b.finds(api.MemoryQuery{}, newest)
+			b.store(supersede, b.memories...) // without the key
+			b.finds(api.MemoryQuery{}, newest)
+			b.forgetsAllWith(newest)
 		})
 	}
 }
@@ -169,4 +182,32 @@ func TestLargePartIsNotAppliedAgain(t *testing.T) {
 		b.repeat()
 		b.finds(api.MemoryQuery{}, 1)
 	}
+}
+
+// TestRefusedPartIsNotSkipped lets a shard refuse a new memory, because its vector name is gone.
+// A repetition must not supersede the old memory by one that does not exist.
+func TestRefusedPartIsNotSkipped(t *testing.T) {
+	t.Parallel()
+	b := &interrupted{memoryBench: newMemoryBench(t, api.Cosine, 3), memories: saying(said(2, "Berlin", 1))}
+	b.memories[0].Using = "v"
+	b.store(nil, said(1, "Paris", 0))
+	createName := func() {
+		params := api.NewVectors{Dense: &api.VectorParams{Size: 2, Distance: api.Cosine}}
+		b.must(testutil.ErrOf(b.engine.CreateVectorName(t.Context(), "c", "v", params)))
+	}
+
+	createName()
+	b.db.log.Log = &overtakenLog{b.log, func() {
+		if b.record() != nil { // the plan is recorded, so this is the upsert
+			b.db.log.Log = b.log
+			b.must(testutil.ErrOf(b.engine.DeleteVectorName(t.Context(), "c", "v")))
+		}
+	}}
+	_, refusal := b.send()
+
+	createName()
+	if _, err := b.send(); refusal == nil || err == nil {
+		t.Errorf("got %v and %v, want two refusals", refusal, err)
+	}
+	b.finds(api.MemoryQuery{}, 1)
 }

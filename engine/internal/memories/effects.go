@@ -113,6 +113,7 @@ func (w *Write) supersede(ctx context.Context, item *memoryItem, d *decision) er
 	old := w.storedPartner(d)
 	if earlier := w.writtenItem(id); earlier != nil && !item.correction {
 		old = w.markable(earlier)
+		item.rival = earlier.rival
 	}
 	if old == nil && item.correction && item.existing == nil {
 		return errNothingToCorrect(id) // the item cannot inherit, so even its scope may be unknown
@@ -124,10 +125,7 @@ func (w *Write) supersede(ctx context.Context, item *memoryItem, d *decision) er
 	if err := w.keepHistory(ctx, item); err != nil {
 		return err
 	}
-
-	// If the item has been a rival itself, another write has put its memories in between.
-	wasRival := !refersTo(item.memory.Supersedes, id)
-	if old == nil || wasRival {
+	if old == nil {
 		return nil
 	}
 
@@ -135,34 +133,47 @@ func (w *Write) supersede(ctx context.Context, item *memoryItem, d *decision) er
 	if err != nil {
 		return err
 	}
-	if successor != nil && *successor != item.point.ID {
-		w.rivalries = append(w.rivalries, rivalry{old: old, own: item, rival: w.stored[*successor]})
-		return nil
+	if successor == nil || *successor == item.point.ID {
+		old.markSuperseded(item.point.ID, item.memory.ValidFrom)
+	} else {
+		item.rival = successor
+		old.endBy(item.memory.ValidFrom) // the rival may begin later than the item
 	}
 
-	old.markSuperseded(item.point.ID, item.memory.ValidFrom)
+	// The rival's request is the later one, so its memory supersedes the item too. If the item has a
+	// successor in this write already, that one takes over the rival.
+	if item.rival != nil && item.memory.SupersededBy == nil {
+		own := w.markable(item)
+		own.markSuperseded(*item.rival, w.stored[*item.rival].ValidFrom)
+		own.overtaken = true
+	}
 	return nil
 }
 
 // markable returns a written item as a stored memory, which it is when the marks are applied.
 func (w *Write) markable(item *memoryItem) *storedMemory {
 	id := item.point.ID
-	m := item.memory
-	m.ID = &id
-	if item.existing != nil {
-		m.SupersededBy = item.existing.SupersededBy // the upsert does not clear it if its shard skips that step
+	if s := w.stored[id]; s != nil && s.overtaken {
+		return s
 	}
 
+	m := item.memory
+	m.ID = &id
 	size := len(m.Text) + len(m.Metadata)
 	w.stored[id] = &storedMemory{Memory: m, changed: m, digest: digestOf(m.Scope, m.Text), bytes: size}
 	return w.stored[id]
 }
 
-// markSuperseded ends a memory when its successor begins, unless it ends earlier.
+// markSuperseded gives a memory a successor, which begins at the given time.
 func (s *storedMemory) markSuperseded(successor api.PointID, begins api.Datetime) {
 	s.successor = &successor
-	if s.ValidTo == 0 || begins < s.ValidTo {
-		s.changed.ValidTo = begins
+	s.endBy(begins)
+}
+
+// endBy ends a memory at a time, unless it ends earlier.
+func (s *storedMemory) endBy(t api.Datetime) {
+	if s.ValidTo == 0 || t < s.ValidTo {
+		s.changed.ValidTo = t
 	}
 }
 

@@ -18,23 +18,14 @@ type operations struct {
 	upserts []api.Operation
 	// marks count the uses of memories, and supersede them.
 	marks []api.Operation
-
-	// These three put new memories before a rival; rivals.go explains their order. They are steps of
-	// their own, because their shards may have applied the marks already.
-	marksForRivals []api.Operation
-	linksOfRivals  []api.Operation
-	replacedMarks  []api.Operation // of memories that have the mark of another successor, or of a forgotten one
+	// lateMarks supersede new memories that another request has overtaken. Only a repetition has
+	// them. They are a step of their own, because their shards may have applied the marks already.
+	lateMarks []api.Operation
 
 	bytes int // about how many bytes of points the operations read and write
 }
 
-func (o *operations) empty() bool { return len(o.upserts)+len(o.afterUpserts()) == 0 }
-
-// afterUpserts returns the changes of stored memories, for a write without a recorded plan. Such a
-// write has no rivals.
-func (o *operations) afterUpserts() []api.Operation {
-	return slices.Concat(o.extensions, o.marks, o.replacedMarks)
-}
+func (o *operations) empty() bool { return len(o.extensions)+len(o.upserts)+len(o.marks) == 0 }
 
 // operations returns the operations for the decisions that were carried out.
 func (w *Write) operations() (ops operations, err error) {
@@ -117,20 +108,11 @@ func (o *operations) addChanges(s *storedMemory) error {
 	if err != nil {
 		return err
 	}
-	link, err := s.link()
-	if err != nil {
-		return err
-	}
 	o.bytes += 2 * s.bytes * (len(extension) + len(mark)) // each reads and writes the payload
-	o.linksOfRivals = append(o.linksOfRivals, link...)
 
-	replacesMark := s.successor != nil && s.SupersededBy != nil && *s.SupersededBy != *s.successor
 	switch {
 	case s.overtaken:
-		o.marksForRivals = append(o.marksForRivals, mark...)
-	case replacesMark:
-		o.replacedMarks = append(o.replacedMarks, mark...)
-		o.replacedMarks = append(o.replacedMarks, extension...)
+		o.lateMarks = append(o.lateMarks, mark...)
 	case s.successor != nil:
 		// Its successor inherits the lifetime from before the write, in every attempt.
 		o.marks = append(o.marks, mark...)
@@ -160,7 +142,8 @@ func (s *storedMemory) extension() (ops []api.Operation) {
 // mark returns the operation that counts the uses of a memory and supersedes it, if it needs one.
 func (s *storedMemory) mark() ([]api.Operation, error) {
 	used := s.changed.Uses != s.Uses
-	if !used && s.successor == nil {
+	ends := s.successor != nil || s.changed.ValidTo != s.ValidTo
+	if !used && !ends {
 		return nil, nil
 	}
 
@@ -174,27 +157,12 @@ func (s *storedMemory) mark() ([]api.Operation, error) {
 		fields.memoryUse = &memoryUse{Uses: s.changed.Uses, LastUsed: s.changed.LastUsed}
 		fields.Importance = s.changed.Importance
 	}
-	if s.successor != nil {
+	if ends {
 		fields.SupersededBy = s.successor
 		fields.ValidTo = &s.changed.ValidTo
 	}
 
 	object, err := json.Marshal(fields)
-	if err != nil {
-		return nil, err
-	}
-	op := s.operation(api.OpSetPayload)
-	op.Payload = object
-	return []api.Operation{op}, nil
-}
-
-// link returns the operation that gives a memory another predecessor, if it needs one.
-func (s *storedMemory) link() ([]api.Operation, error) {
-	if s.predecessor == nil {
-		return nil, nil
-	}
-
-	object, err := json.Marshal(map[string]*api.PointID{"supersedes": s.predecessor})
 	if err != nil {
 		return nil, err
 	}

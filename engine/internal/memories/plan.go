@@ -149,7 +149,7 @@ func (w *Write) commitWithPlan(ctx context.Context, writers Writers, request Wri
 // complete applies the steps of the recorded plan, and records its end. Each shard skips the steps
 // that it has applied before.
 func (p *progress) complete(ctx context.Context, ops operations) error {
-	steps := [][]api.Operation{ops.upserts, ops.marks, ops.marksForRivals, ops.linksOfRivals, ops.replacedMarks}
+	steps := [][]api.Operation{ops.upserts, ops.marks, ops.lateMarks}
 	_, err := p.steps.Commit(ctx, Changes{Steps: steps, Result: []byte("done")})
 	return err
 }
@@ -177,6 +177,5 @@ func (w *Write) follow(ctx context.Context, recorded *plan) (operations, error) 
 			return operations{}, err
 		}
 	}
-	w.yieldToRivals()
 	return w.operations()
 }

@@ -19,10 +19,7 @@ type storedMemory struct {
 
 	changed   api.Memory   // a copy, in which the write changes the uses, the lifetime and ValidTo
 	successor *api.PointID // the memory by which the write supersedes this one, or nil
-
-	// Only in a repetition, see rivals.go:
-	overtaken   bool         // the successor is a rival
-	predecessor *api.PointID // this memory is a rival, and now supersedes that one; or nil
+	overtaken bool         // that successor belongs to another request, see Write.supersede
 }
 
 // digestOf returns a short hash of what a memory says, and about whom.
@@ -96,11 +93,20 @@ func (w *Write) storedSuccessor(ctx context.Context, id api.PointID, m *api.Memo
 	}
 
 	successor, err := w.storedMemory(ctx, *m.SupersededBy)
-	if err != nil {
+	if err != nil || successor == nil {
 		return nil, err
 	}
-	if successor == nil || !refersTo(successor.Supersedes, id) { // another memory may have got its id
-		return nil, nil
+
+	superseded := api.Memory{ID: &id, Supersedes: m.Supersedes}
+	confirmed, err := confirms(&successor.Memory, &superseded, func(id api.PointID) (*api.Memory, error) {
+		older, err := w.storedMemory(ctx, id)
+		if older == nil {
+			return nil, err
+		}
+		return &older.Memory, nil
+	})
+	if !confirmed {
+		return nil, err
 	}
 	return successor, nil
 }

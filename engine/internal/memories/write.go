@@ -33,7 +33,6 @@ type Write struct {
 	now          int64                         // the time of this attempt, in milliseconds
 	stored       map[api.PointID]*storedMemory // see stored.go
 	plan         plan                          // made by this attempt, or by an earlier one
-	rivalries    []rivalry                     // see rivals.go
 	earlierSkips []api.MemoryResult            // the record under skipsKey, or nil
 }
 
@@ -50,6 +49,10 @@ type memoryItem struct {
 	existing      *api.Memory // the same memory, if it is stored under this id already
 	existingBytes int         // the size of its payload
 	written       bool        // the write stores this memory
+
+	// rival is the memory with which another request has superseded one of this memory's
+	// predecessors since the decision. Only a repetition finds one.
+	rival *api.PointID
 
 	// Only with dedup:
 	search     *query.Search // compares other vectors with the vector of this memory
@@ -122,7 +125,7 @@ func (w *Write) commit(ctx context.Context, writers Writers, request Writer, ops
 		return w.commitWithPlan(ctx, writers, request, ops)
 	}
 
-	changes := Changes{Steps: [][]api.Operation{ops.upserts, ops.afterUpserts()}}
+	changes := Changes{Steps: [][]api.Operation{ops.upserts, slices.Concat(ops.extensions, ops.marks)}}
 	if w.key != "" {
 		var err error
 		if changes.Result, err = json.Marshal(w.plan.results()); err != nil {
@@ -158,7 +161,7 @@ func (w *Write) Prepare(ctx context.Context) (_ []api.Operation, release func(),
 	}
 
 	w.Results = w.plan.results()
-	return slices.Concat(ops.upserts, ops.afterUpserts()), release, nil
+	return slices.Concat(ops.upserts, ops.extensions, ops.marks), release, nil
 }
 
 // lock locks the ids that the client has chosen, and the scopes of all memories whose outcome
