@@ -36,7 +36,7 @@ type Flat struct {
 	shift    uint // a chunk has 1<<shift rows
 
 	mu     sync.RWMutex // guards the fields below
-	chunks [][]float32  // all of full length; at most one more than the rows need
+	chunks [][]float32  // at most one more than the rows need; only the first may be short
 	rows   []flatRow    // the rows' slots and list links, without the vectors
 	bySlot map[uint32]int32
 	oldest int32 // first row of the list, or noRow
@@ -123,9 +123,7 @@ func (f *Flat) Apply(changes []Change) {
 // append adds a row for slot and returns its number. The caller must set the row's vector.
 func (f *Flat) append(slot uint32) int32 {
 	row := int32(len(f.rows))
-	if int(row)>>f.shift == len(f.chunks) {
-		f.chunks = append(f.chunks, make([]float32, f.dim<<f.shift))
-	}
+	f.makeRoom(int(row))
 	f.rows = append(f.rows, flatRow{slot: slot, older: f.newest, newer: noRow})
 	f.setNewer(f.newest, row)
 	f.newest = row
@@ -134,6 +132,29 @@ func (f *Flat) append(slot uint32) int32 {
 	}
 	f.bySlot[slot] = row
 	return row
+}
+
+// makeRoom allocates the memory for the row after the last one. The first chunk grows in small
+// steps, because a server may have thousands of indexes with a few vectors each.
+func (f *Flat) makeRoom(row int) {
+	chunk := row >> f.shift
+	if chunk > 0 {
+		if chunk == len(f.chunks) {
+			f.chunks = append(f.chunks, make([]float32, f.dim<<f.shift))
+		}
+		return
+	}
+
+	if f.chunks == nil {
+		f.chunks = make([][]float32, 1)
+	}
+	if row*f.dim < len(f.chunks[0]) {
+		return
+	}
+	rows := min(row+1+row/4, 1<<f.shift)
+	grown := make([]float32, rows*f.dim)
+	copy(grown, f.chunks[0])
+	f.chunks[0] = grown
 }
 
 // Remove deletes the vector of slot, and reports whether there was one.
@@ -239,7 +260,12 @@ func (f *Flat) MemoryBytes() int64 {
 	const rowBytes = 12
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return int64(len(f.chunks))*int64(f.dim<<f.shift)*4 + int64(cap(f.rows))*rowBytes + int64(len(f.rows))*flatRowOverhead
+	if len(f.chunks) == 0 {
+		return 0
+	}
+
+	components := len(f.chunks[0]) + (len(f.chunks)-1)*(f.dim<<f.shift)
+	return int64(4*components + cap(f.rows)*rowBytes + len(f.rows)*flatRowOverhead)
 }
 
 // Search appends to dst the k vectors that are nearest to q, nearest first. If allow is not nil,

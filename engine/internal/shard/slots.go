@@ -22,7 +22,8 @@ type slotTable struct {
 	chunks atomic.Pointer[[]*slotChunk] // replaced as a whole when the table grows; chunks never move
 }
 
-const slotChunkSize = 4096
+// slotChunkSize is small, because each collection with a point has a chunk.
+const slotChunkSize = 256
 
 type slotChunk [slotChunkSize]slotEntry
 
@@ -101,7 +102,7 @@ func (t *slotTable) set(slot uint32, p slotPoint) {
 	if e == nil {
 		var grown []*slotChunk
 		if chunks := t.chunks.Load(); chunks != nil {
-			grown = append(grown, *chunks...)
+			grown = *chunks // readers of the old slice never see what is appended
 		}
 		for len(grown) <= int(slot/slotChunkSize) {
 			grown = append(grown, new(slotChunk))
