@@ -41,6 +41,8 @@ var storageMetrics = []storageMetric{
 		func(m storage.Metrics) float64 { return float64(m.CacheHits) }),
 	storageMetricOf("cache_misses_total", "Blocks not found in the cache.", prometheus.CounterValue,
 		func(m storage.Metrics) float64 { return float64(m.CacheMisses) }),
+	storageMetricOf("rows_read_total", "Rows that were looked up or scanned.", prometheus.CounterValue,
+		func(m storage.Metrics) float64 { return float64(m.RowsRead) }),
 	storageMetricOf("direct_reads_total", "Points and vectors that were read without the block cache.", prometheus.CounterValue,
 		func(m storage.Metrics) float64 { return float64(m.DirectReads) }),
 	storageMetricOf("write_stalls_total", "Times that writes waited for flushes or compactions.",

@@ -90,7 +90,7 @@ func (s *Store) NewBatch() *Batch {
 	s.awaitMerges()
 	batch := s.db.NewIndexedBatch() // it only allocates, so the store may be closed
 	b := &Batch{store: s, batch: batch}
-	b.Reader = Reader{r: batchReader{b}, users: s.users, counted: &b.size}
+	b.Reader = Reader{r: batchReader{b}, users: s.users, counted: &b.size, rowsRead: s.rowsRead}
 	return b
 }
 

@@ -241,7 +241,7 @@ func TestDirectReadsNeverGoBack(t *testing.T) {
 		readers.Go(func() {
 			for !ended.Load() {
 				slot := rand.Uint32N(slots)
-				earlier, ok, err := Reader{r: b.db}.Vector(set, slot, nil)
+				earlier, ok, err := Reader{r: b.db, rowsRead: new(atomic.Uint64)}.Vector(set, slot, nil)
 				later, _, laterErr := b.Vector(set, slot, nil)
 				if err != nil || laterErr != nil || ok && (len(later) == 0 || later[0] < earlier[0]) {
 					t.Errorf("slot %d: read %v (%v) after %v (%v)", slot, later, laterErr, earlier, err)
@@ -326,6 +326,6 @@ func BenchmarkScatteredReads(b *testing.B) {
 			}
 		})
 	}
-	f("pebble", Reader{r: s.db})
+	f("pebble", Reader{r: s.db, rowsRead: s.rowsRead})
 	f("direct", s.Reader)
 }

@@ -24,6 +24,7 @@ type Metrics struct {
 	CacheBytes          int64
 	CacheHits           int64
 	CacheMisses         int64
+	RowsRead            uint64 // by lookups and scans
 	DirectReads         uint64 // rows that were read without the cache
 	WriteStalls         uint64 // how often writes had to wait for flushes or compactions
 	WriteStallTime      time.Duration
@@ -50,6 +51,7 @@ func (s *Store) Metrics() Metrics {
 		CacheBytes:          m.BlockCache.Size,
 		CacheHits:           m.BlockCache.Hits,
 		CacheMisses:         m.BlockCache.Misses,
+		RowsRead:            s.rowsRead.Load(),
 		WriteStalls:         stalls,
 		WriteStallTime:      stalled,
 		BackgroundErrors:    s.backgroundErrors.Load(),

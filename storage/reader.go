@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -18,10 +19,11 @@ import (
 // keep. If a callback returns an error, the scan ends and returns that error unchanged. Callbacks
 // may read, but must not change a Batch that they scan.
 type Reader struct {
-	r       pebble.Reader
-	users   *users        // of the store; nil for a snapshot that keeps the store open
-	direct  *directReader // only the reader of a Store that can be written has one
-	counted *Size         // of the batch; nil for other readers
+	r        pebble.Reader
+	users    *users         // of the store; nil for a snapshot that keeps the store open
+	direct   *directReader  // only the reader of a Store that can be written has one
+	counted  *Size          // of the batch; nil for other readers
+	rowsRead *atomic.Uint64 // of the store, see Metrics
 }
 
 // count notes that a row was read.
@@ -342,6 +344,7 @@ func (r Reader) get(key []byte, decode func(value []byte) error) (bool, error) {
 		return false, err
 	}
 	defer r.users.leave()
+	r.rowsRead.Add(1)
 	found, err := r.direct.get(key, decode)
 	if !found {
 		found, err = r.getFromPebble(key, decode)
@@ -381,7 +384,11 @@ func (r Reader) walk(start, end []byte, first, next func(*pebble.Iterator) bool,
 		return fmt.Errorf("scan: %w", err)
 	}
 	defer func() { err = closeIter(it, err) }()
+
+	rows := uint64(0)
+	defer func() { r.rowsRead.Add(rows) }()
 	for valid := first(it); valid; valid = next(it) {
+		rows++
 		k, ok := parseKey(it.Key())
 		if !ok {
 			return fmt.Errorf("scan: %s: %w", keyText(it.Key()), ErrDamaged)

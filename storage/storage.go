@@ -224,7 +224,7 @@ func (s *Store) open(o Options) (err error) {
 	if err != nil {
 		return fmt.Errorf("open database in data directory %q: %w", s.dir, err)
 	}
-	s.Reader = Reader{r: s.db, users: newUsers(), direct: direct}
+	s.Reader = Reader{r: s.db, users: newUsers(), direct: direct, rowsRead: new(atomic.Uint64)}
 	if s.readOnly {
 		return nil
 	}
@@ -344,7 +344,7 @@ func (s *Store) NewSnapshot() *Snapshot {
 		return &Snapshot{Reader: s.Reader}
 	}
 	snapshot := s.db.NewSnapshot()
-	return &Snapshot{Reader{r: snapshot}, snapshot, s}
+	return &Snapshot{Reader{r: snapshot, rowsRead: s.rowsRead}, snapshot, s}
 }
 
 // Close releases the snapshot. It must not be read afterwards.
