@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -44,8 +45,9 @@ type Coordinator struct {
 	fanout   *fanout
 	memories *memories.Memories
 	*snapshotter
-	documentLocks documents.Locks
-	sizes         sizeBounds
+	documentLocks    documents.Locks
+	sizes            sizeBounds
+	indexingMemories atomic.Bool // see indexMemoriesSoon
 
 	slow      monitor.SlowLog
 	latencies struct{ searches, writes monitor.Latencies }

@@ -2,13 +2,12 @@ package engine
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
-	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
@@ -27,6 +26,9 @@ func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.Me
 	co.searched(api.SearchedMemories, began, err, func() api.SlowSearch {
 		return co.describe(name, &api.Query{Filter: q.Filter, Limit: q.Limit, Using: q.Using}, len(hits))
 	})
+	if len(hits) > 0 {
+		co.indexMemoriesSoon(name)
+	}
 	if err == nil && q.Touch && len(hits) > 0 {
 		ids := make([]api.PointID, len(hits))
 		for i := range hits {
@@ -39,7 +41,11 @@ func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.Me
 
 // ListMemories returns a page of the matching memories, the newest first.
 func (co *Coordinator) ListMemories(ctx context.Context, name string, l api.MemoryList) (backend.MemoryPage, error) {
-	return retry(ctx, co.fanout, func() (backend.MemoryPage, error) { return co.memories.List(ctx, name, l) })
+	page, err := retry(ctx, co.fanout, func() (backend.MemoryPage, error) { return co.memories.List(ctx, name, l) })
+	if len(page.Memories) > 0 || errors.Is(err, memories.ErrNoTimeIndex) {
+		co.indexMemoriesSoon(name)
+	}
+	return page, err
 }
 
 // MemoryHistory returns a memory, the memories that it has replaced, and the memories that have
@@ -198,51 +204,9 @@ func (co *Coordinator) embedMemories(ctx context.Context, w *memories.Write, ups
 		return err
 	}
 
-	if err := co.indexMemories(ctx, col); err != nil {
+	if err := co.createMissing(ctx, col, memoryIndexesOf(col)); err != nil {
 		return err
 	}
 	w.SetPoints(ops[0].Points)
-	return nil
-}
-
-// memoryIndexes are the payload indexes of memories, besides those on their scopes. Lists are
-// ordered by the first. With the others, the filter of a search reads no payloads.
-var memoryIndexes = []payloadIndex{{memories.CreatedPath, api.FieldDatetime}, {"kind", api.FieldKeyword},
-	{"superseded_by", api.FieldKeyword}, {"valid_from", api.FieldDatetime}, {"valid_to", api.FieldDatetime}}
-
-type payloadIndex struct {
-	path string
-	kind api.FieldType
-}
-
-// indexMemories creates the missing payload indexes of memories, before memories are written. If
-// one of the scope fields already has an index, it does not index the other scope fields.
-func (co *Coordinator) indexMemories(ctx context.Context, col *catalog.Collection) error {
-	var scopes []payloadIndex
-	for _, key := range (api.MemoryScope{}).Keys() {
-		if col.Fields.ByName(key.Path) != nil {
-			return co.createMissing(ctx, col, memoryIndexes)
-		}
-		scopes = append(scopes, payloadIndex{key.Path, api.FieldKeyword})
-	}
-	return co.createMissing(ctx, col, append(scopes, memoryIndexes...))
-}
-
-// createMissing creates the wanted payload indexes, unless their paths have one. It creates nothing
-// if the collection has strict limits, or no room for all.
-func (co *Coordinator) createMissing(ctx context.Context, col *catalog.Collection, wanted []payloadIndex) error {
-	missing := slices.DeleteFunc(slices.Clone(wanted), func(x payloadIndex) bool { return col.Fields.ByName(x.path) != nil })
-	if col.Strict().Mode() != nil || len(col.Fields)+len(missing) > api.MaxFieldIndexes {
-		return nil
-	}
-
-	for _, x := range missing {
-		// A client may index the same path meanwhile, and its schema must stay.
-		c := newCreateField(col.Name, x.path, api.FieldSchema{Type: x.kind})
-		c.Optional = true
-		if _, err := co.proposeField(ctx, col, commands.KindCreateField, c); err != nil {
-			return fmt.Errorf("payload index on %s: %w", x.path, err)
-		}
-	}
 	return nil
 }

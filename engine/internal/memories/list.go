@@ -93,9 +93,13 @@ func (l *listing) indexed(ctx context.Context) (bool, error) {
 	if some, err := l.reader.HasMatch(ctx, l.collection, AnyMemory()); err != nil || !some {
 		return false, err
 	}
-	return false, api.Errorf(api.KindInvalid, "memories are listed by a payload index of type datetime on `%s`, "+
-		"and `%s` has none: create it, or store another memory without strict mode", CreatedPath, l.collection)
+	return false, ErrNoTimeIndex
 }
+
+// ErrNoTimeIndex is the error of List for a collection that has memories, but no index on their
+// times.
+var ErrNoTimeIndex = api.Errorf(api.KindInvalid, "memories are listed by a payload index of type datetime on `%s`, "+
+	"and the collection has none: create it, or try again when the server has done so", CreatedPath)
 
 // sortedMax is how many memories few sorts.
 const sortedMax = 256

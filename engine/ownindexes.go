@@ -1,0 +1,107 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/internal/service"
+)
+
+// This file creates the payload indexes that the server's own filters need.
+
+type payloadIndex struct {
+	path string
+	kind api.FieldType
+}
+
+// memoryIndexes are the payload indexes of memories, besides those on their scopes. Lists are
+// ordered by the first. With the others, the filters of a search or a recall read no payloads.
+var memoryIndexes = []payloadIndex{
+	{memories.CreatedPath, api.FieldDatetime},
+	{"kind", api.FieldKeyword},
+	{"superseded_by", api.FieldKeyword},
+	{"valid_from", api.FieldDatetime},
+	{"valid_to", api.FieldDatetime},
+	{"pinned", api.FieldBool},
+	{"sources", api.FieldKeyword},
+	{"metadata.overrides", api.FieldKeyword},
+}
+
+// memoryIndexesOf returns the payload indexes that the memories of a collection should have. If one
+// of the scope fields already has an index, the other scope fields get none.
+func memoryIndexesOf(col *catalog.Collection) []payloadIndex {
+	var scopes []payloadIndex
+	for _, key := range (api.MemoryScope{}).Keys() {
+		if col.Fields.ByName(key.Path) != nil {
+			return memoryIndexes
+		}
+		scopes = append(scopes, payloadIndex{key.Path, api.FieldKeyword})
+	}
+	return append(scopes, memoryIndexes...)
+}
+
+// missingIndexes returns the wanted payload indexes whose paths have none. It returns nil if the
+// collection has no room for all of them.
+func missingIndexes(col *catalog.Collection, wanted []payloadIndex) []payloadIndex {
+	missing := slices.DeleteFunc(slices.Clone(wanted), func(x payloadIndex) bool { return col.Fields.ByName(x.path) != nil })
+
+	limit := api.MaxFieldIndexes
+	if mode := col.Strict().Mode(); mode != nil && mode.MaxPayloadIndexCount != nil {
+		limit = min(limit, *mode.MaxPayloadIndexCount)
+	}
+	if len(col.Fields)+len(missing) > limit {
+		return nil
+	}
+	return missing
+}
+
+// createMissing creates the result of missingIndexes.
+func (co *Coordinator) createMissing(ctx context.Context, col *catalog.Collection, wanted []payloadIndex) error {
+	for _, x := range missingIndexes(col, wanted) {
+		// A client may index the same path meanwhile, and its schema must stay.
+		c := newCreateField(col.Name, x.path, api.FieldSchema{Type: x.kind})
+		c.Optional = true
+		if _, err := co.proposeField(ctx, col, commands.KindCreateField, c); err != nil {
+			return fmt.Errorf("payload index on %s: %w", x.path, err)
+		}
+	}
+	return nil
+}
+
+const (
+	indexCreationTimeout = time.Minute
+	indexCreationBackoff = 10 * time.Second
+)
+
+// indexMemoriesSoon creates the missing payload indexes of a collection in which a read has found
+// memories. Nobody may write to a collection that was restored, or that an earlier release has
+// filled. The read does not wait, because the log may have no majority.
+func (co *Coordinator) indexMemoriesSoon(name string) {
+	col, err := co.catalog.View(name)
+	if err != nil || len(missingIndexes(col, memoryIndexesOf(col))) == 0 {
+		return
+	}
+	if co.db.ready() != nil || !co.indexingMemories.CompareAndSwap(false, true) {
+		return
+	}
+
+	co.reader.Background(func(ctx context.Context) {
+		defer co.indexingMemories.Store(false)
+		limited, cancel := context.WithTimeout(ctx, indexCreationTimeout)
+		defer cancel()
+
+		err := co.db.AdmitDisk()
+		if err == nil {
+			err = co.createMissing(limited, col, memoryIndexesOf(col))
+		}
+		if err != nil { // reads work without the indexes, and a later one tries again
+			_ = service.Sleep(ctx, indexCreationBackoff)
+		}
+	})
+}
