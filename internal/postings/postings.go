@@ -317,6 +317,22 @@ func (p *Postings) OfRanges(ranges []Range) *roaring.Bitmap {
 	return g.bitmap()
 }
 
+// OfRange is like OfRanges for one range. It gives up if the range has more than termsMax terms.
+func (p *Postings) OfRange(r Range, termsMax int) (slots *roaring.Bitmap, ok bool) {
+	var g gatherer
+	terms := 0
+	p.Ascend(r.From, r.To, func(_ string, s Slots) bool {
+		g.add(s)
+		terms++
+		return terms <= termsMax
+	})
+
+	if terms > termsMax {
+		return nil, false
+	}
+	return g.bitmap(), true
+}
+
 // Ascend calls fn with each term in [from, to) and its slots, in ascending order, until fn returns
 // false. If to is empty, there is no upper limit. fn must not change the postings.
 func (p *Postings) Ascend(from, to string, fn func(term string, s Slots) bool) {

@@ -293,7 +293,7 @@ func (e *evaluation) field(x *fieldIndex, f *api.FieldCondition) bounds {
 		rest.Range = nil
 		switch x.spec.Schema.Type {
 		case api.FieldInteger, api.FieldFloat:
-			add(exactly(x.ofRanges(postings.NumbersIn(f.Range))))
+			add(e.inRange(x, postings.NumbersIn(f.Range)))
 		default:
 			add(e.other(x))
 		}
@@ -302,7 +302,7 @@ func (e *evaluation) field(x *fieldIndex, f *api.FieldCondition) bounds {
 		rest.Datetime = nil
 		switch x.spec.Schema.Type {
 		case api.FieldDatetime:
-			add(exactly(x.ofRanges(postings.TimesIn(f.Datetime))))
+			add(e.inRange(x, postings.TimesIn(f.Datetime)))
 		case api.FieldKeyword, api.FieldUUID, api.FieldText:
 			add(bounds{e.none, x.present})
 		default:
@@ -346,6 +346,26 @@ func (e *evaluation) field(x *fieldIndex, f *api.FieldCondition) bounds {
 // ofRanges returns the slots that have a term in one of the ranges.
 func (x *fieldIndex) ofRanges(ranges ...postings.Range) *roaring.Bitmap {
 	return x.postings.OfRanges(ranges)
+}
+
+const (
+	// termsPerRead is about how many terms a range collects in the time that one payload takes.
+	termsPerRead = 64
+	// A range with fewer than rangeTermsMin terms is always collected. That takes microseconds, and
+	// its exact result lets callers do without payloads.
+	rangeTermsMin = 1024
+)
+
+// inRange returns the bounds of "a value is in the range". The index has the values of all tenants
+// and users. If earlier conditions have left so few slots that reading their payloads is faster than
+// collecting the range, it leaves them open.
+func (e *evaluation) inRange(x *fieldIndex, r postings.Range) bounds {
+	termsMax := max(rangeTermsMin, termsPerRead*int(e.live.GetCardinality()))
+	slots, ok := x.postings.OfRange(r, termsMax)
+	if !ok {
+		return bounds{e.none, roaring.And(e.live, x.present)}
+	}
+	return exactly(slots)
 }
 
 // count returns the bounds of a condition on the number of values.
