@@ -257,7 +257,7 @@ func (db *DB) followsLeader() bool { return db.replicated && !db.untrusted }
 
 func (db *DB) placementsChanged() <-chan struct{} { return db.placements.next() }
 
-// Close ends background work and writes the graphs that changed since their last checkpoint. The
+// Close ends background work and saves the graphs and word indexes that have changed. The
 // caller closes the log first, then the Coordinator, the DB and the store.
 func (db *DB) Close() error {
 	db.cancel()
@@ -269,6 +269,11 @@ func (db *DB) Close() error {
 	db.eachIndex(func(x *vectorindex.Index) {
 		errs = append(errs, x.Save())
 		x.Close()
+	})
+	db.eachShard(func(s *shard.Shard) {
+		if err := s.SaveTexts(); err != nil { // nothing is lost
+			db.logger.Warn("the word index could not be saved, so the next start takes longer", "error", err)
+		}
 	})
 	return errors.Join(errs...)
 }
@@ -349,8 +354,8 @@ func (db *DB) vectorsToMeasure(now time.Time) (found recall.Subject, ok bool) {
 	return found, ok
 }
 
-// indexTexts keeps the words of memories indexed until the DB closes. A search would otherwise have
-// to index all memories of its scope that were written or loaded since the last one.
+// indexTexts keeps the word indexes current and saved until the DB closes. A search would otherwise
+// have to index all memories of its scope that were written or loaded since the last one.
 func (db *DB) indexTexts() {
 	tick := time.NewTicker(maintenanceInterval)
 	defer tick.Stop()
@@ -367,11 +372,15 @@ func (db *DB) indexTexts() {
 			// The first memory or document of a collection has usually created one of these indexes.
 			hasTexts := col.Fields.ByName(api.MemoryScope{}.Keys()[0].Path) != nil || col.Fields.ByName(documents.HashKey) != nil
 			for _, s := range col.Shards {
-				if !hasTexts && !s.SearchedByText() {
+				if !hasTexts && !s.UsesTexts() {
 					continue
 				}
-				if err := s.IndexTexts(next); err != nil && !errors.Is(err, context.Canceled) {
-					db.logger.Warn("indexing the words of memories failed and will be tried again", "collection", col.Name, "error", err)
+				err := s.IndexTexts(next)
+				if err == nil {
+					err = s.SaveTextsIfDue(time.Now(), next)
+				}
+				if err != nil && !errors.Is(err, context.Canceled) {
+					db.logger.Warn("indexing or saving the words of texts failed and will be tried again", "collection", col.Name, "error", err)
 				}
 			}
 		}

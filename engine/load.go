@@ -99,6 +99,9 @@ func (db *DB) scanShards() (*stored, error) {
 		if set, ok := vectorindex.SetOfFile(name); ok {
 			s.filesOf[set.Shard] = append(s.filesOf[set.Shard], name)
 		}
+		if id, ok := shard.OfWordFile(name); ok {
+			s.filesOf[id] = append(s.filesOf[id], name)
+		}
 	}
 	return s, nil
 }

@@ -17,9 +17,9 @@ import (
 // finished.
 const purgePollInterval = 50 * time.Millisecond
 
-// Purge waits for the deletes that continue in the background, and removes the deleted vectors from
-// the checkpoints of graphs. Afterwards, only the store's
-// database may contain points that were deleted or had expired before the call.
+// Purge waits for the deletes that continue in the background, and removes the deleted points from
+// the checkpoints of graphs and from the word indexes. Afterwards, only the store's database may
+// contain points that were deleted or had expired before the call.
 func (db *DB) Purge(ctx context.Context) error {
 	for _, c := range db.catalog.InUse() {
 		if _, err := db.awaitPending(ctx, c.ID, 0); err != nil {
@@ -35,6 +35,13 @@ func (db *DB) Purge(ctx context.Context) error {
 	db.eachIndex(func(x *vectorindex.Index) { indexes = append(indexes, x) })
 	for _, x := range indexes {
 		if err := x.Purge(ctx); err != nil {
+			return err
+		}
+	}
+	var shards []*shard.Shard
+	db.eachShard(func(s *shard.Shard) { shards = append(shards, s) })
+	for _, s := range shards {
+		if err := s.PurgeTexts(ctx); err != nil {
 			return err
 		}
 	}
@@ -63,17 +70,22 @@ func (db *DB) hasRetired() (found bool) {
 	return found
 }
 
-// orphanFiles returns the derived files that belong to dropped vectors.
+// orphanFiles returns the derived files that belong to dropped vectors or shards.
 func (db *DB) orphanFiles(files []string) []string {
 	sets := map[storage.VectorSet]bool{}
+	shards := map[uint32]bool{}
 	for _, c := range db.catalog.All() {
 		for _, s := range c.Shards {
+			shards[s.ID] = true
 			for _, spec := range c.Specs {
 				sets[storage.VectorSet{Shard: s.ID, Number: spec.Number}] = true
 			}
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(files), func(name string) bool {
+		if id, ok := shard.OfWordFile(name); ok {
+			return shards[id]
+		}
 		set, ok := vectorindex.SetOfFile(name)
 		return !ok || sets[set]
 	})

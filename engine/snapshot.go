@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/snapshot"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/storage"
@@ -226,9 +227,15 @@ func DamagedSnapshots(ctx context.Context, dir string) ([]string, error) {
 	return snapshot.Dir(dir).Damaged(ctx)
 }
 
-// DamagedGraphs reads the saved graphs of a read-only store, and describes the damage of each.
-func DamagedGraphs(ctx context.Context, store *storage.Store) ([]string, error) {
-	return vectorindex.DamagedCheckpoints(ctx, store)
+// DamagedIndexes reads the saved graphs and word indexes of a read-only store, and describes the
+// damage of each.
+func DamagedIndexes(ctx context.Context, store *storage.Store) ([]string, error) {
+	graphs, err := vectorindex.DamagedCheckpoints(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+	words, err := shard.DamagedWordFiles(ctx, store)
+	return append(graphs, words...), err
 }
 
 // snapshotGate limits the running operations on snapshots, and ends them when it closes.

@@ -65,12 +65,12 @@ func Check(ctx context.Context, dir string, logger *slog.Logger, progress func(k
 		if last, err := store.LastApplied(); err == nil && folder == "." { // Verify has reported an error
 			lastIndex = last.Index
 		}
-		graphs, graphsErr := engine.DamagedGraphs(ctx, store)
-		if err = errors.Join(err, graphsErr, store.Close()); err != nil {
+		indexes, indexesErr := engine.DamagedIndexes(ctx, store)
+		if err = errors.Join(err, indexesErr, store.Close()); err != nil {
 			return Report{}, err
 		}
 		all.Add(report)
-		all.Add(Report{ProblemCount: uint64(len(graphs)), Problems: graphs})
+		all.Add(Report{ProblemCount: uint64(len(indexes)), Problems: indexes})
 	}
 	problems, err := checkBesideStores(ctx, dir, logger)
 	if damage := checkLedger(ctx, dir, lastIndex, logger); damage != nil {

@@ -48,9 +48,6 @@ const (
 	moreBytes = 48
 )
 
-// One returns the set of one slot.
-func One(slot uint32) Slots { return Slots{one: slot} }
-
 // Count returns the number of slots.
 func (s Slots) Count() int {
 	switch {

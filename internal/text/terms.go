@@ -11,8 +11,8 @@ import (
 )
 
 // Terms yields the terms by which a search matches a text in any language, or source code. They
-// come in the order of the text. Terms are never stored, so unlike the tokens of an Analyzer, they
-// may change between versions.
+// come in the order of the text. Only a derived file stores terms, so unlike the tokens of an
+// Analyzer, they may change between versions. Raise analysisVersion in package relevance then.
 //
 //   - A word gives its stem, and its script chooses the stemmer. English stop words are left out.
 //     Other languages keep theirs, which are frequent and so get low weights.

@@ -104,7 +104,7 @@ func TestMentions(t *testing.T) {
 	f := func(question, text, created string, want float64) {
 		t.Helper()
 		q := NewQuestion(question, newYork, "", Scale{})
-		e := Entry{turn: Turn{Created: moment(created)}, mentions: mentionsOf(text, moment(created))}
+		e := entry{turn: Turn{Created: moment(created)}, details: &details{mentions: mentionsOf(text, moment(created))}}
 		if got := q.mentioned(&e); math.Abs(got-want) > 1e-9 {
 			t.Errorf("%q and %q of %s: got %v, want %v", question, text, created, got, want)
 		}

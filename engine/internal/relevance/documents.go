@@ -37,12 +37,20 @@ func TextToEmbed(object []byte, model string) string {
 	return string(s)
 }
 
-// passageEntry returns the entry of a passage with a text.
-func passageEntry(root payload.Value, text []byte, position uint64) Entry {
+// readPassage sets the turn, the hash and the words of a passage.
+func (a *analysis) readPassage(root payload.Value, position uint64, old *entry) {
+	revision, _ := root.Get("revision").Text()
+	a.turn = Turn{Session: xxh3.Hash(revision) | 1, Order: position, Passage: true}
+
 	name, _ := root.Get("document").Text()
 	heading, _ := root.Get("heading").Text()
-	revision, _ := root.Get("revision").Text()
+	text, _ := root.Get("text").Text()
 	all := string(name) + "\n" + string(heading) + "\n" + string(text)
-	return Entry{turn: Turn{Session: xxh3.Hash(revision) | 1, Order: position, Passage: true},
-		hash: xxh3.HashString(all), words: wordsOf(all), name: wordsOf(string(name))}
+	a.hash = xxh3.HashStringSeed(all, uint64(len(name))) | 1
+	if a.hash == old.hash {
+		return
+	}
+
+	a.words[fieldText] = wordsOf(all)
+	a.words[fieldName] = wordsOf(string(name))
 }

@@ -8,182 +8,223 @@ import (
 	"unsafe"
 
 	"github.com/RoaringBitmap/roaring/v2"
-	"github.com/tidwall/btree"
-	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/payload"
-	"github.com/vectord/vectord/internal/postings"
+	"github.com/vectord/vectord/index"
 )
 
 // Index has the words, times and sessions of the memories and passages in a shard, by their slots.
-// It is only in memory, and derived from the payloads. The zero value is empty. All methods are
-// safe for concurrent use.
+// It is derived from the payloads, and can be saved to a file (file.go). The zero value is empty.
+//
+// Any goroutine may call its methods. Calls of Update must not overlap each other, and neither must
+// calls of Merge and Snapshot.
 type Index struct {
 	bytes atomic.Int64
 
 	mu       sync.RWMutex // guards the fields below
-	entries  []Entry
+	entries  []entry
 	created  []api.Datetime // repeats a field of the entries, so that a scan for dates is fast
-	postings map[Word]postings.Slots
-	turns    *btree.BTreeG[slotTurn] // the texts that are in a session; nil: none so far
-	long     roaring.Bitmap          // the slots of long texts
-	dated    roaring.Bitmap          // the slots of texts with mentions
-	held     int64                   // bytes that the entries refer to
+	postings [fields]postings
+	sessions map[uint64][]uint32 // the slots of each session, in the order of their turns
+	long     roaring.Bitmap      // the slots of long texts
+	dated    roaring.Bitmap      // the slots of texts with mentions
+	held     int64               // bytes of the details and of the slots in sessions
 }
 
-// Entry describes one point in an Index. The zero value describes a point that is not a memory.
-type Entry struct {
-	turn     Turn
-	words    []Word    // ascending; for a passage, also those of its headings and its name
-	name     []Word    // ascending; only for a passage: the words of its document's name
-	long     *longText // nil for a short text
-	mentions []mention
-	hash     uint64 // of all that the words and passages were made of
-}
+// Update replaces the entry of a slot. Reading the point takes long, and does not lock out searches.
+func (x *Index) Update(slot uint32, p Point) {
+	old := x.entry(slot)
+	a := analyze(slot, &p, &old)
+	if a.entry == old {
+		return
+	}
 
-type slotTurn struct {
-	Turn
-	slot uint32
-}
-
-// Read makes the entry for the point in a slot. That takes long, so it does not lock out searches.
-// tenant is the path of the collection's tenant field, or nil.
-func (x *Index) Read(slot uint32, id api.PointID, object []byte, tenant payload.Path) (e Entry) {
-	parsed, err := payload.Parse(object)
-	if err != nil {
-		return e
-	}
-	defer parsed.Close()
-	root := parsed.Root
-	s, ok := root.Get("text").Text()
-	if _, isMemory := root.Get("kind").Text(); !ok || !isMemory {
-		return e
-	}
-	if position := positionOf(root); position > 0 {
-		return passageEntry(root, s, position)
-	}
-	e.turn.Created, _ = root.Get("created_at").Time()
-	kind, _ := root.Get("kind").Text()
-	if session, _ := root.Get("scope", "session_id").Text(); len(session) > 0 || string(kind) == string(api.MemoryMessage) {
-		user, _ := root.Get("scope", "user_id").Text()
-		owner := xxh3.Hash(user)
-		tenant.Each(root, func(v payload.Value, _ bool) {
-			if name, ok := v.Text(); ok {
-				owner = xxh3.HashSeed(name, owner)
-			}
-		})
-		e.turn.Session = xxh3.HashSeed(session, owner) | 1
-	}
-	// Clients count their numbers up, and slots ascend as long as few points were deleted.
-	e.turn.Order = uint64(slot)
-	if !id.IsUUID() {
-		e.turn.Order = id.Number()
-	}
-	model, embedded := root.Get(api.PassagesKey, "model").Text()
-	e.hash = xxh3.HashSeed(s, xxh3.Hash(model))
-	if old := x.entry(slot); old.hash == e.hash && old.turn.Created == e.turn.Created { // most changes only count a use
-		e.words, e.long, e.mentions = old.words, old.long, old.mentions
-		return e
-	}
-	e.mentions = mentionsOf(string(s), e.turn.Created)
-	if e.long = newLongText(string(s), object, embedded); e.long == nil {
-		e.words = wordsOf(string(s))
-	} else {
-		for i := range e.long.passages {
-			e.words = append(e.words, e.long.passages[i].words...)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if a.hash != old.hash {
+		for f := range fields {
+			x.postings[f].set(slot, a.words[f])
 		}
-		e.words = distinct(e.words)
 	}
-	return e
+
+	if a.turn != old.turn {
+		x.leaveSession(slot)
+	}
+	x.setEntry(slot, a.entry)
+	if a.turn != old.turn {
+		x.joinSession(slot)
+	}
+	x.measure()
 }
 
-func (x *Index) entry(slot uint32) Entry {
+// setEntry stores an entry, but changes neither the postings nor the sessions. The caller holds the
+// lock.
+func (x *Index) setEntry(slot uint32, e entry) {
+	old := x.at(slot)
+	if old.details != e.details {
+		setMember(&x.long, slot, e.long() != nil)
+		setMember(&x.dated, slot, len(e.mentions()) > 0)
+		x.held += e.details.memoryBytes() - old.details.memoryBytes()
+	}
+
+	if more := int(slot) + 1 - len(x.entries); more > 0 {
+		x.entries = append(x.entries, make([]entry, more)...)
+		x.created = append(x.created, make([]api.Datetime, more)...)
+	}
+	x.entries[slot] = e
+	x.created[slot] = e.turn.Created
+}
+
+func setMember(set *roaring.Bitmap, slot uint32, isMember bool) {
+	if isMember {
+		set.Add(slot)
+	} else {
+		set.Remove(slot)
+	}
+}
+
+// placeIn returns the position in a session's slots at which a slot with a turn belongs. The caller
+// holds the lock.
+func (x *Index) placeIn(session []uint32, t Turn, slot uint32) int {
+	at, _ := slices.BinarySearchFunc(session, slot, func(other, slot uint32) int {
+		return cmp.Or(x.entries[other].turn.compare(t), cmp.Compare(other, slot))
+	})
+	return at
+}
+
+// joinSession adds a slot to the session of its entry, if that has one. The caller holds the lock.
+func (x *Index) joinSession(slot uint32) {
+	t := x.at(slot).turn
+	if t.Session == 0 {
+		return
+	}
+	if x.sessions == nil {
+		x.sessions = map[uint64][]uint32{}
+	}
+
+	session := x.sessions[t.Session]
+	x.sessions[t.Session] = slices.Insert(session, x.placeIn(session, t, slot), slot)
+	x.held += turnBytes
+}
+
+// leaveSession undoes joinSession.
+func (x *Index) leaveSession(slot uint32) {
+	t := x.at(slot).turn
+	if t.Session == 0 {
+		return
+	}
+
+	x.held -= turnBytes
+	session := x.sessions[t.Session]
+	if len(session) == 1 {
+		delete(x.sessions, t.Session)
+		return
+	}
+	at := x.placeIn(session, t, slot)
+	x.sessions[t.Session] = slices.Delete(session, at, at+1)
+}
+
+func (x *Index) entry(slot uint32) entry {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	return *x.at(slot)
 }
 
-var noEntry Entry
+var noEntry entry
 
 // at returns the entry of a slot, which the caller must not change. The caller holds the lock.
-func (x *Index) at(slot uint32) *Entry {
+func (x *Index) at(slot uint32) *entry {
 	if int(slot) < len(x.entries) {
 		return &x.entries[slot]
 	}
 	return &noEntry
 }
 
-// Set replaces the entry of a slot.
-func (x *Index) Set(slot uint32, e Entry) {
+// Slots returns a number that is higher than every slot that the index knows.
+func (x *Index) Slots() uint32 {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return uint32(len(x.entries))
+}
+
+// Stamp returns the stamp of the point that the index has read for a slot, or 0.
+func (x *Index) Stamp(slot uint32) uint64 { return x.entry(slot).stamp }
+
+// Stating returns the ascending slots of a set whose memories may have a text, in the sense of
+// api.SameText. It leaves out messages. The caller must compare the texts.
+func (x *Index) Stating(text string, among *index.Filter) []uint32 {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return x.postings[fieldStatement].slotsOf(statementWord([]byte(text)), among)
+}
+
+// Layers take about seven times the memory of a segment for the same words. A merge is due when
+// they have reached the size of the segments. So all merges of a growing index together cost about
+// as much as eight of the last one.
+const layerBytesMin = 256 << 10 // less is not worth a merge
+
+// MergeDue reports whether so many slots have changed that Merge is worth its time.
+func (x *Index) MergeDue() bool {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	segments, layers := x.postingBytes()
+	return layers >= max(segments, layerBytesMin)
+}
+
+// Merge moves the words of the changed slots into the compact form. It takes time in proportion to
+// all words, but holds up neither searches nor Update. It calls next regularly, and stops if that
+// returns an error.
+func (x *Index) Merge(next func() error) error {
+	x.mu.Lock()
+	frozen := x.freeze()
+	x.mu.Unlock()
+
+	_, err := x.merge(&frozen, next)
+	return err
+}
+
+// freeze returns the present postings, which no longer change. The caller holds the lock.
+func (x *Index) freeze() (frozen [fields]postings) {
+	for f := range fields {
+		frozen[f] = x.postings[f].freeze()
+	}
+	return frozen
+}
+
+// merge replaces the result of freeze by segments, and returns these.
+func (x *Index) merge(frozen *[fields]postings, next func() error) (merged [fields]segment, err error) {
+	for f := range fields {
+		if merged[f], err = frozen[f].merge(next); err != nil {
+			return merged, err
+		}
+	}
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	old := x.at(slot)
-	if old.hash == e.hash && old.turn == e.turn {
-		return
+	for f := range fields {
+		x.postings[f].replaceFrozen(merged[f])
 	}
-	if x.turns == nil {
-		x.postings = map[Word]postings.Slots{}
-		x.turns = btree.NewBTreeGOptions(func(a, b slotTurn) bool {
-			return cmp.Or(a.compare(b.Turn), cmp.Compare(a.slot, b.slot)) < 0
-		}, btree.Options{NoLocks: true})
-	}
-	x.turns.Delete(slotTurn{old.turn, slot})
-	if e.turn.Session != 0 {
-		x.turns.Set(slotTurn{e.turn, slot})
-	}
-	if old.hash != e.hash {
-		x.post(slot, old.words, e.words)
-	}
-	x.long.Remove(slot)
-	if e.long != nil {
-		x.long.Add(slot)
-	}
-	x.dated.Remove(slot)
-	if len(e.mentions) > 0 {
-		x.dated.Add(slot)
-	}
-	x.held += e.memoryBytes() - old.memoryBytes()
-	if more := int(slot) + 1 - len(x.entries); more > 0 {
-		x.entries = slices.Grow(x.entries, more)[:slot+1]
-		x.created = slices.Grow(x.created, more)[:slot+1]
-	}
-	x.entries[slot], x.created[slot] = e, e.turn.Created
-	x.bytes.Store(x.held +
-		int64(cap(x.entries)*int(unsafe.Sizeof(e))+8*cap(x.created)+turnBytes*x.turns.Len()+wordBytes*len(x.postings)))
+	x.measure()
+	return merged, nil
 }
 
-// Estimated sizes in bytes.
-const (
-	turnBytes    = 2 * int(unsafe.Sizeof(slotTurn{})) // the nodes of a tree are half full
-	wordBytes    = 100                                // an element of the map, and its set
-	postingBytes = 8                                  // a word in an entry, and its slot in the word's set
-)
+// turnBytes is the estimated size of a slot in its session, whose list grows in steps.
+const turnBytes = 6
 
-// post replaces the words of a slot in the postings. The caller holds the lock.
-func (x *Index) post(slot uint32, removed, added []Word) {
-	for _, w := range removed {
-		if slots := x.postings[w]; slots == postings.One(slot) {
-			delete(x.postings, w)
-		} else {
-			x.postings[w], _ = slots.Without(slot)
-		}
+// postingBytes returns the sizes of all segments and of all layers. The caller holds the lock.
+func (x *Index) postingBytes() (segments, layers int64) {
+	for f := range fields {
+		segments += x.postings[f].merged.memoryBytes()
+		layers += x.postings[f].layerBytes()
 	}
-	for _, w := range added {
-		if slots, ok := x.postings[w]; ok {
-			x.postings[w], _ = slots.With(slot)
-		} else {
-			x.postings[w] = postings.One(slot)
-		}
-	}
+	return segments, layers
 }
 
-func (e *Entry) memoryBytes() int64 {
-	bytes := int64(postingBytes*len(e.words) + 4*len(e.name) + int(unsafe.Sizeof(mention{}))*cap(e.mentions))
-	if e.long != nil {
-		bytes += e.long.memoryBytes()
-	}
-	return bytes
+// measure updates the size of the index. The caller holds the lock.
+func (x *Index) measure() {
+	segments, layers := x.postingBytes()
+	entries := cap(x.entries)*int(unsafe.Sizeof(noEntry)) + 8*cap(x.created)
+	x.bytes.Store(segments + layers + x.held + int64(entries+listBytes*len(x.sessions)))
 }
 
 // MemoryBytes returns the estimated size of the index on the heap.

@@ -35,14 +35,14 @@ func mentionsOf(s string, created api.Datetime) (mentions []mention) {
 func dayOf(t api.Datetime) api.Datetime { return api.Datetime(math.Floor(float64(t)/day)) * day }
 
 // dateOf returns the part of the relevance that a text gets for its creation or its mentions.
-func (q *Question) dateOf(e *Entry) float64 {
+func (q *Question) dateOf(e *entry) float64 {
 	return max(q.dateScore(e.turn.Created), dateWeight*q.mentioned(e))
 }
 
 // mentioned returns the largest share of a mention that lies in a period of the question. So "on 7
 // May" answers a question about May, but "in May" says little about the 7th.
-func (q *Question) mentioned(e *Entry) (share float64) {
-	for _, m := range e.mentions {
+func (q *Question) mentioned(e *entry) (share float64) {
+	for _, m := range e.mentions() {
 		if m.Relative && m.written != dayOf(q.Zone.local(e.turn.Created)) {
 			continue
 		}

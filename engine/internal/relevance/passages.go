@@ -84,18 +84,35 @@ func newLongText(s string, payload []byte, embedded bool) *longText {
 			part := passage{end: end, words: wordsOf(s[start:end])}
 			if p.Steps[i] > 0 {
 				part.code, part.step = p.Codes[i*l.dim:][:l.dim], p.Steps[i]
-				l.signs = appendSigns(l.signs, l.dim, func(j int) bool { return int8(part.code[j]) < 0 })
 			}
-			l.passages, start = append(l.passages, part), end
+			l.add(part)
+			start = end
 		}
 	} else if len(s) <= text.PassageBytesMax {
 		return nil
 	}
 	rest := start
 	for _, end := range text.Split(s[rest:], nil) {
-		l.passages, start = append(l.passages, passage{end: rest + end, words: wordsOf(s[start : rest+end])}), rest+end
+		l.add(passage{end: rest + end, words: wordsOf(s[start : rest+end])})
+		start = rest + end
 	}
 	return l
+}
+
+// add appends a passage. Its code is nil, or has l.dim components.
+func (l *longText) add(p passage) {
+	l.passages = append(l.passages, p)
+	if p.code != nil {
+		l.signs = appendSigns(l.signs, l.dim, func(j int) bool { return int8(p.code[j]) < 0 })
+	}
+}
+
+// words returns the different words of all passages in ascending order.
+func (l *longText) words() (words []Word) {
+	for i := range l.passages {
+		words = append(words, l.passages[i].words...)
+	}
+	return distinct(words)
 }
 
 // appendSigns appends one bit for each of dim components, which is set if the component is

@@ -1,6 +1,7 @@
 package relevance
 
 import (
+	"iter"
 	"math"
 	"math/bits"
 	"slices"
@@ -20,7 +21,10 @@ type Probe struct {
 	Distance func(a, b []float32) float32 // see index.DistanceFunc
 
 	weights weights
-	decoded []float32 // the vector of a passage
+	// For each word of the question, these have the ascending slots with this word in their texts,
+	// and in their names. They only know the slots that the round may return.
+	having, named [][]uint32
+	decoded       []float32 // the vector of a passage
 }
 
 const (
@@ -41,19 +45,38 @@ func (p *Probe) Candidates() (slots []uint32, counts Counts) {
 	scope := roaring.FromDense(p.Scope.Slots, false)
 	x.mu.RLock()
 	defer x.mu.RUnlock()
+
+	p.lookUpWords(p.Scope)
 	counts = Counts{Texts: p.Scope.Count, Having: make([]int, len(p.Words))}
-	having := make([][]uint32, len(p.Words))
-	for i, w := range p.Words {
-		if all, ok := x.postings[w]; ok {
-			having[i] = all.In(scope)
-		}
-		counts.Having[i] = len(having[i])
+	for i := range p.Words {
+		counts.Having[i] = len(p.having[i])
 	}
 	p.weights = roughWeights(counts)
+
 	long := roaring.And(&x.long, scope)
-	short, longByWords := p.byWords(having, long)
+	short, longByWords := p.byWords(slices.Clone(p.having), long)
 	longCandidates := append(longByWords, p.bySigns(long)...)
 	return append(short, p.bestLong(longCandidates)...), counts
+}
+
+// lookUpWords sets p.having and p.named for some slots. The caller holds the lock.
+func (p *Probe) lookUpWords(among *index.Filter) {
+	p.having = make([][]uint32, len(p.Words))
+	p.named = make([][]uint32, len(p.Words))
+	for i, w := range p.Words {
+		p.having[i] = p.Index.postings[fieldText].slotsOf(w, among)
+		p.named[i] = p.Index.postings[fieldName].slotsOf(w, among)
+	}
+}
+
+// listsWith returns the words whose lists have a slot.
+func listsWith(slot uint32, lists [][]uint32) (set WordSet) {
+	for i, slots := range lists {
+		if _, ok := slices.BinarySearch(slots, slot); ok {
+			set |= 1 << i
+		}
+	}
+	return set
 }
 
 // roughWeights are good enough to choose candidates and passages, before the best text is known.
@@ -92,7 +115,7 @@ func (p *Probe) byWords(having [][]uint32, isLong *roaring.Bitmap) (short, long 
 			}
 			worst := -best.Worst().Distance
 			if len(p.Periods) > 0 && score+dateWeight > worst {
-				score += float32(p.dateOf(&p.Index.entries[slot]))
+				score += float32(p.dateOf(p.Index.at(slot)))
 			}
 			if score > worst {
 				best.Offer(index.Neighbor{Slot: slot, Distance: -score})
@@ -112,7 +135,7 @@ func (p *Probe) bySigns(long *roaring.Bitmap) []uint32 {
 	var best index.Top
 	best.Reset(max(p.Wanted, longComparedMin))
 	long.Iterate(func(slot uint32) bool {
-		if l := p.Index.entries[slot].long; p.comparable(l) {
+		if l := p.Index.entries[slot].long(); p.comparable(l) {
 			best.Offer(index.Neighbor{Slot: slot, Distance: float32(l.differingSigns(signs))})
 		}
 		return true
@@ -133,11 +156,11 @@ func (p *Probe) bestLong(slots []uint32) []uint32 {
 	others.Reset(p.Wanted)
 	for _, slot := range slices.Compact(slots) {
 		best, entry := &others, p.Index.at(slot)
-		if p.comparable(entry.long) {
+		if p.comparable(entry.long()) {
 			best = &embedded
 		}
-		e, score := p.bestPassage(entry.long, p.Scale.Unrelated)
-		score += p.dateOf(entry) + lengthScore(entry.long.bytes(), p.Scale.meaning(e.Distance))
+		e, score := p.bestPassage(entry.long(), p.Scale.Unrelated)
+		score += p.dateOf(entry) + lengthScore(entry.long().bytes(), p.Scale.meaning(e.Distance))
 		best.Offer(index.Neighbor{Slot: slot, Distance: -float32(score)})
 	}
 	return append(slotsOf(&embedded), slotsOf(&others)...)
@@ -217,36 +240,51 @@ func (p *Probe) Dated() *index.Filter {
 	return dated
 }
 
-// Neighbors returns the slots of the texts around the turns of the second round. A slot may occur
-// several times.
+// Neighbors returns the slots of the texts around the turns of the second round, in ascending
+// order.
 func (p *Probe) Neighbors() (slots []uint32) {
 	p.weights = roughWeights(p.Counts)
 	x := p.Index
 	x.mu.RLock()
 	defer x.mu.RUnlock()
-	if x.turns == nil {
+
+	for _, turn := range p.Around {
+		session := x.sessions[turn.Session]
+		at := x.placeIn(session, turn, 0)
+		slots = p.appendNearest(slots, turn, slices.All(session[at:]))
+		slots = p.appendNearest(slots, turn, slices.Backward(session[:at]))
+	}
+	if len(slots) == 0 {
 		return nil
 	}
-	for _, turn := range p.Around {
-		for _, walk := range []func(slotTurn, func(slotTurn) bool){x.turns.Ascend, x.turns.Descend} {
-			found, skipped, reach := 0, 0, reach
-			if turn.Passage {
-				reach = 1
-			}
-			walk(slotTurn{Turn: turn}, func(t slotTurn) bool {
-				switch {
-				case t.Session != turn.Session:
-					return false
-				case t.Turn == turn || !p.Scope.Slots.Contains(t.slot):
-					skipped++
-				default:
-					slots, found = append(slots, t.slot), found+1
-				}
-				return found < reach && skipped <= skippedMax
-			})
+
+	slices.Sort(slots)
+	slots = slices.Compact(slots)
+	p.lookUpWords(&index.Filter{Slots: p.Scope.Slots, List: slots})
+	return slots
+}
+
+// appendNearest appends the neighbors of a turn on one side. It gets the slots on that side, the
+// nearest first. The caller holds the lock.
+func (p *Probe) appendNearest(dst []uint32, turn Turn, side iter.Seq2[int, uint32]) []uint32 {
+	wanted := reach
+	if turn.Passage {
+		wanted = 1
+	}
+
+	skipped := 0
+	for _, slot := range side {
+		if p.Index.entries[slot].turn == turn || !p.Scope.Slots.Contains(slot) {
+			skipped++
+		} else {
+			dst = append(dst, slot)
+			wanted--
+		}
+		if wanted == 0 || skipped > skippedMax {
+			break
 		}
 	}
-	return slots
+	return dst
 }
 
 // Evidence returns what the index knows about the text in a slot, without its ID. It gets the
@@ -257,10 +295,10 @@ func (p *Probe) Evidence(slot uint32, distance float32) Evidence {
 	if noVector {
 		distance = p.Scale.Unrelated
 	}
-	e := Evidence{Distance: distance, Words: p.among(entry.words), Name: p.among(entry.name)}
-	if entry.long != nil {
-		e, _ = p.bestPassage(entry.long, distance)
-		e.Bytes = entry.long.bytes()
+	e := Evidence{Distance: distance, Words: listsWith(slot, p.having), Name: listsWith(slot, p.named)}
+	if entry.long() != nil {
+		e, _ = p.bestPassage(entry.long(), distance)
+		e.Bytes = entry.long().bytes()
 	}
 	e.Turn, e.Date, e.NoVector = entry.turn, p.dateOf(&entry), noVector
 	return e

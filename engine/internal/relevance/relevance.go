@@ -71,7 +71,7 @@ func NewQuestion(s string, now time.Time, model string, scale Scale) Question {
 	zone := zoneAt(now)
 	periods, relative := periodsOf(s, zone.local(api.Datetime(now.UnixMicro())))
 	// In an older text, "yesterday" meant another day, so it is no match.
-	dates := wordsOf(relative)
+	dates := appendTerms(nil, relative)
 	words := slices.DeleteFunc(questionWords(s), func(w Word) bool { return slices.Contains(dates, w) })
 	return Question{Words: words, Periods: periods, Zone: zone, Model: model, Scale: scale}
 }

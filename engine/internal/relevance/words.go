@@ -8,7 +8,7 @@ import (
 	"github.com/vectord/vectord/internal/text"
 )
 
-// A Word is the hash of one of text.Terms. Words are never stored on disk.
+// A Word is the hash of one of text.Terms. Only the file of an Index stores words.
 type Word uint32
 
 // questionWordsMax is how many different words of a question count. A WordSet has a bit for each.
@@ -28,11 +28,7 @@ func questionWords(s string) (words []Word) {
 
 // wordsOf returns the different words of s in ascending order.
 func wordsOf(s string) []Word {
-	words := make([]Word, 0, 64)
-	for term := range text.Terms(s) {
-		words = append(words, Word(xxh3.HashString(term)))
-	}
-	return distinct(words)
+	return distinct(appendWords(make([]Word, 0, 128), s))
 }
 
 // distinct sorts words, and returns a copy without duplicates.

@@ -106,7 +106,6 @@ func (s *Shard) Load(c *schema.Schema, files []string) error {
 			s.expiry.set(slot, row.Expires)
 		}
 		s.Fields.Add(slot, row.Vectors...)
-		s.texts().changed(slot)
 		for _, number := range row.Vectors {
 			if slots := live[number]; slots != nil {
 				slots.Add(slot)
@@ -122,6 +121,9 @@ func (s *Shard) Load(c *schema.Schema, files []string) error {
 		return err
 	}
 	if err := s.Fields.Load(s.Store, s.ID, c.Fields); err != nil {
+		return err
+	}
+	if err := s.loadTexts(files); err != nil {
 		return err
 	}
 	for _, v := range *s.vectors.Load() {

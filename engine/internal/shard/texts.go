@@ -10,8 +10,10 @@ import (
 
 	"github.com/RoaringBitmap/roaring/v2"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/relevance"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/internal/admission"
@@ -22,11 +24,13 @@ import (
 //
 // Analyzing a text takes longer than applying its point, and most collections have no memories. So
 // Apply only notes which slots have changed. A search first indexes those among its matches, and
-// IndexTexts does the same for all slots in the background. After a start, all slots are stale.
+// IndexTexts does the same for all slots in the background. After a start, the stale slots are
+// those that the file of the index lacks (wordfile.go).
 type texts struct {
-	index    relevance.Index
+	index    *relevance.Index // only the loading of the shard replaces it
+	file     wordFile
 	waiting  waiting
-	searched atomic.Bool // the shard was searched by a text since the start
+	used     atomic.Bool // see UsesTexts
 	indexing sync.Mutex  // held for one step of indexing; taken after Shard.applying
 
 	mu    sync.Mutex     // guards stale
@@ -44,7 +48,7 @@ const (
 // stay small.
 func (s *Shard) texts() *texts {
 	if s.textsOrNil.Load() == nil {
-		s.textsOrNil.CompareAndSwap(nil, new(texts))
+		s.textsOrNil.CompareAndSwap(nil, &texts{index: new(relevance.Index)})
 	}
 	return s.textsOrNil.Load()
 }
@@ -87,15 +91,27 @@ func (t *texts) indexed(slot uint32) {
 	t.stale.Remove(slot)
 }
 
-// SearchedByText reports whether Evidence was called since the start.
-func (s *Shard) SearchedByText() bool {
+// UsesTexts reports whether a request has needed the word index, since the start or before it.
+func (s *Shard) UsesTexts() bool {
 	t := s.textsOrNil.Load()
-	return t != nil && t.searched.Load()
+	return t != nil && t.used.Load()
 }
 
 // IndexTexts indexes the memories that have changed, so that searches need not do it. It calls next
 // before each step, and stops if that returns an error.
-func (s *Shard) IndexTexts(next func() error) error { return s.indexTexts(nil, false, next) }
+func (s *Shard) IndexTexts(next func() error) error {
+	merge := func() error { return s.texts().mergeIfDue(next) }
+	err := s.indexTexts(nil, false, func() error {
+		if err := next(); err != nil {
+			return err
+		}
+		return merge()
+	})
+	if err != nil {
+		return err
+	}
+	return merge()
+}
 
 // indexTexts indexes the stale slots in a set. If settled is true, the caller holds s.applying.
 func (s *Shard) indexTexts(set *index.Filter, settled bool, next func() error) (err error) {
@@ -114,6 +130,7 @@ func (s *Shard) indexStep(slots []uint32, settled bool) (rest []uint32, err erro
 		defer s.applying.RUnlock()
 	}
 	t, tenant := s.texts(), s.Fields.TenantPath()
+	seed := stampSeed(tenant)
 	t.indexing.Lock()
 	defer t.indexing.Unlock()
 	for read, bytes := 0, 0; len(slots) > 0 && read < stepSlotsMax && bytes < stepBytesMax; read, slots = read+1, slots[1:] {
@@ -125,12 +142,46 @@ func (s *Shard) indexStep(slots []uint32, settled bool) (rest []uint32, err erro
 		if err != nil {
 			return nil, err
 		}
+
 		p, _ := s.slots.get(slot)
-		t.index.Set(slot, t.index.Read(slot, p.id, object, tenant))
+		t.index.Update(slot, relevance.Point{ID: p.id, Payload: object, Tenant: tenant, Stamp: s.stamp(slot, seed)})
 		t.indexed(slot)
+		t.file.unsaved.Add(int64(len(object)) + slotCostBytes)
 		bytes += len(object)
 	}
 	return slots, nil
+}
+
+// Stating returns the ids of the memories that match a filter and may have one of some texts, in the
+// sense of api.SameText. It leaves out messages. An id may occur several times.
+func (s *Shard) Stating(ctx context.Context, filter *schema.Filter, now int64, texts []string) (ids []api.PointID, err error) {
+	t := s.texts()
+	t.used.Store(true)
+	var steps admission.Steps
+
+	// Index most of the stale slots before the lock, which makes writers wait.
+	found, err := s.matches(ctx, filter, false)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.indexTexts(found.AsFilter(), false, func() error { return steps.Next(ctx) }); err != nil {
+		return nil, err
+	}
+
+	err = s.settled(ctx, filter, now, func(found *payloadindex.Matches) error {
+		scope := found.AsFilter()
+		if err := s.indexTexts(scope, true, ctx.Err); err != nil {
+			return err
+		}
+		for _, text := range texts {
+			for _, slot := range t.index.Stating(text, scope) {
+				p, _ := s.slots.get(slot)
+				ids = append(ids, p.id)
+			}
+		}
+		return nil
+	})
+	return ids, err
 }
 
 // Evidence answers one round of a search by text; see package relevance. The search q has the
@@ -138,7 +189,7 @@ func (s *Shard) indexStep(slots []uint32, settled bool) (rest []uint32, err erro
 func (s *Shard) Evidence(ctx context.Context, q *Search, r relevance.Round) (relevance.Findings, error) {
 	ctx, end := tracing.Start(ctx, "search the shard", s.ID)
 	defer end()
-	s.texts().searched.Store(true)
+	s.texts().used.Store(true)
 	return retrySettled(ctx, s, func(ctx context.Context, settled bool) (relevance.Findings, error) {
 		return s.evidence(ctx, *q, r, settled)
 	})
@@ -169,7 +220,7 @@ func (s *Shard) evidence(ctx context.Context, q Search, r relevance.Round, settl
 	if err := s.indexTexts(scope, settled, func() error { return steps.Next(ctx) }); err != nil {
 		return f, err
 	}
-	p := &relevance.Probe{Round: r, Index: &s.texts().index, Scope: scope, Vector: q.Vector.Values, Distance: q.Distance}
+	p := &relevance.Probe{Round: r, Index: s.texts().index, Scope: scope, Vector: q.Vector.Values, Distance: q.Distance}
 	a.candidates = a.candidates[:0]
 	var slots []uint32
 	if len(r.Around) > 0 {

@@ -161,6 +161,7 @@ func (s *Shard) Release() {
 	for _, v := range *s.vectors.Load() {
 		s.releaseVectors(v)
 	}
+	s.dropTexts()
 }
 
 func (s *Shard) releaseVectors(v *Vectors) {
