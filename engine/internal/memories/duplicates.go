@@ -8,11 +8,12 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/storage"
 )
 
-// This file finds the stored duplicates of new memories. It compares them with all current memories
-// of their scope, because an approximate search could miss one.
+// This file finds the stored duplicates of new memories. An approximate search could miss one. So
+// the word index finds the memories with an equal text, and an exact search the similar ones.
 
 type duplicate = query.Duplicate
 
@@ -141,7 +142,15 @@ func (w *Write) findLocal(ctx context.Context, among *api.Filter) error {
 	}
 
 	for g, items := range groups {
-		filter, err := w.Collection.CompileFilter(schema.Both(currentMemories(g.scope, w.now), among))
+		candidates, err := w.narrow(ctx, schema.Both(currentMemories(g.scope, w.now), among), items)
+		if err != nil {
+			return err
+		}
+		if candidates == nil {
+			continue
+		}
+
+		filter, err := w.Collection.CompileFilter(candidates)
 		if err != nil {
 			return err
 		}
@@ -150,6 +159,100 @@ func (w *Write) findLocal(ctx context.Context, among *api.Filter) error {
 		}
 	}
 	return nil
+}
+
+// candidatesMax is how many candidates a filter may name. More are no cheaper than their scope.
+const candidatesMax = api.MaxBatchPoints
+
+// narrow returns a filter for those of the current memories that may be duplicates of the items. It
+// returns nil if there are none.
+func (w *Write) narrow(ctx context.Context, current *api.Filter, items []*memoryItem) (*api.Filter, error) {
+	find := w.withEqualText
+	if w.dedup.Action.BySimilarity() {
+		find = w.similar
+	}
+
+	ids, complete, err := find(ctx, current, items)
+	switch {
+	case err != nil:
+		return nil, err
+	case !complete || len(ids) > candidatesMax:
+		return current, nil
+	case len(ids) == 0:
+		return nil, nil
+	}
+
+	named := schema.WithIDs(ids)
+	named.Must = append(named.Must, api.Condition{Filter: current})
+	return named, nil
+}
+
+// withEqualText returns at least the ids of the current memories that have the text of an item.
+func (w *Write) withEqualText(ctx context.Context, current *api.Filter,
+	items []*memoryItem) (ids []api.PointID, complete bool, err error) {
+	filter, err := w.Collection.CompileFilter(current)
+	if err != nil {
+		return nil, false, err
+	}
+	texts := make([]string, len(items))
+	for i, item := range items {
+		texts[i] = item.memory.Text
+	}
+
+	for _, s := range w.Collection.Shards {
+		found, err := s.Stating(ctx, filter, items[0].search.Now, texts)
+		if err != nil {
+			return nil, false, err
+		}
+		ids = append(ids, found...)
+	}
+	return ids, true, nil
+}
+
+const (
+	// similarMax is how many similar memories a search finds for one item. Its cost grows with them.
+	similarMax = 16
+	// similarityMargin allows for the rounding in which a search differs from SimilarityTo.
+	similarityMargin = 1e-3
+)
+
+// similar returns at least the ids of the current memories that reach the threshold for an item.
+// complete is false if an item has too many of them.
+func (w *Write) similar(ctx context.Context, current *api.Filter,
+	items []*memoryItem) (ids []api.PointID, complete bool, err error) {
+	if items[0].search.Spec.Kind != api.DenseVector {
+		return nil, false, nil // a search leaves out sparse vectors without a common component
+	}
+	filter, err := w.Collection.CompileFilter(current)
+	if err != nil {
+		return nil, false, err
+	}
+
+	for _, item := range items {
+		exact := item.search.Search
+		exact.Filter = filter
+		exact.Wanted = similarMax
+		exact.Query = new(*exact.Query)
+		exact.Query.Limit = similarMax
+		exact.Query.Params.Exact = true
+
+		for _, s := range w.Collection.Shards {
+			hits, err := s.Search(ctx, &exact)
+			if err != nil {
+				return nil, false, err
+			}
+			hits = slices.DeleteFunc(hits, func(h api.Hit) bool {
+				return !w.reachesThreshold(shard.Similarity(exact.Order, h.Score) + similarityMargin)
+			})
+			if len(hits) == similarMax {
+				return nil, false, nil
+			}
+			for _, h := range hits {
+				ids = append(ids, h.ID)
+			}
+		}
+	}
+	return ids, true, nil
 }
 
 // scan compares items with all stored memories that match a filter.
