@@ -158,17 +158,20 @@ func (x *Index) Stating(text string, among *index.Filter) []uint32 {
 	return x.postings[fieldStatement].slotsOf(statementWord([]byte(text)), among)
 }
 
-// Layers take about seven times the memory of a segment for the same words. A merge is due when
-// they have reached the size of the segments. So all merges of a growing index together cost about
-// as much as eight of the last one.
-const layerBytesMin = 256 << 10 // less is not worth a merge
+// Layers take about eight times the memory of a segment for the same words. A merge is due when they
+// have layersPerSegment times the size of the segments. So all merges of a growing index together
+// cost about as much as five of the last one.
+const (
+	layersPerSegment = 2
+	layerBytesMin    = 256 << 10 // less is not worth a merge
+)
 
 // MergeDue reports whether so many slots have changed that Merge is worth its time.
 func (x *Index) MergeDue() bool {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	segments, layers := x.postingBytes()
-	return layers >= max(segments, layerBytesMin)
+	return layers >= max(layersPerSegment*segments, layerBytesMin)
 }
 
 // Merge moves the words of the changed slots into the compact form. It takes time in proportion to

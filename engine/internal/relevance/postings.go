@@ -63,10 +63,11 @@ func (l *layer) add(slot uint32, words []Word) {
 
 	for _, w := range words {
 		slots := l.slots[w]
-		at := len(slots)
-		if at > 0 && slots[at-1] > slot { // slots ascend until points are deleted
-			at, _ = slices.BinarySearch(slots, slot)
+		if len(slots) == 0 || slots[len(slots)-1] < slot { // slots ascend until points are deleted
+			l.slots[w] = append(slots, slot)
+			continue
 		}
+		at, _ := slices.BinarySearch(slots, slot)
 		l.slots[w] = slices.Insert(slots, at, slot)
 	}
 

@@ -17,7 +17,7 @@ import (
 // around them, nor do they change its terms. FuzzRuns checks that.
 
 // runCache has the words of recent runs, by a hash of the run.
-type runCache [1 << 16]cachedRun
+type runCache [1 << 17]cachedRun
 
 type cachedRun struct {
 	key   uint64
@@ -75,14 +75,33 @@ func scanRun(s string, start int) (end int, kind runKind) {
 			return end, kind
 		case c >= utf8.RuneSelf:
 			kind = otherRun
-		case ('a' <= c|0x20 && c|0x20 <= 'z') || ('0' <= c && c <= '9'):
+		case isAlphanumeric(c):
 			kind = max(kind, plainRun)
 		}
 	}
 	return end, kind
 }
 
+func isAlphanumeric(c byte) bool {
+	return ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9')
+}
+
+// withoutPunctuation removes the characters at the ends of a plain run that belong to no word. So
+// "door", "door," and "(door)" share their place in the cache.
+func withoutPunctuation(run string) string {
+	mayBeInWord := func(c byte) bool { return isAlphanumeric(c) || c == '_' }
+	for !mayBeInWord(run[0]) {
+		run = run[1:]
+	}
+	for !mayBeInWord(run[len(run)-1]) {
+		run = run[:len(run)-1]
+	}
+	return run
+}
+
+// appendWords appends the words of a plain run.
 func (c *runCache) appendWords(dst []Word, run string) []Word {
+	run = withoutPunctuation(run)
 	key := maphash.String(runSeed, run)
 	cached := &c[key%uint64(len(c))]
 	if cached.key == key {
