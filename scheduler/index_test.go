@@ -193,16 +193,13 @@ func TestIndexDroppedWhileListing(t *testing.T) {
 	const count = 40 // more than the first piece that is read
 	submitUsers(h, `1`, count, 1)
 	h.pass(1)
-	ids, rows, err := h.s.candidates(&api.TaskScroll{Filter: matching(t, "payload.user", `1`)}, pageLooks)
-	h.must(err)
-	defer func() { h.must(rows.Close()) }()
 	n := 0
-	for _, err := range ids {
-		h.must(err)
+	h.must(h.s.eachCandidate(&api.TaskScroll{Filter: matching(t, "payload.user", `1`)}, func(api.TaskID) (bool, error) {
 		if n++; n == 1 {
 			h.queue("q", nil)
 		}
-	}
+		return true, nil
+	}))
 	if n != count {
 		t.Errorf("listed %d tasks, want %d", n, count)
 	}

@@ -28,6 +28,7 @@ type queue struct {
 
 	waiting  int    // tasks that are neither running nor terminal
 	counts   counts // includes expired tasks until they are purged
+	listed   taskindex.Unfinished
 	byTerm   taskindex.Counts
 	versions map[string]versionCount
 	queued   [api.MaxPriority + 1]sorted.List[*task] // queued tasks by priority and seq

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"iter"
-	"maps"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -56,6 +55,10 @@ const (
 	// If a filter needs the JSON of a task, the task counts as filterLooks additional examined
 	// tasks.
 	filterLooks = 10
+	// A listing takes the ids of tasks from memory in rounds, which grow from roundMin to roundMax
+	// tasks. It holds the state's lock while it collects the ids of one round.
+	roundMin = 128
+	roundMax = 4_096
 )
 
 // Scroll implements api.Tasks.
@@ -114,27 +117,29 @@ func (s tasksAPI) Count(_ context.Context, c api.TaskScroll) (n int, err error) 
 // it has examined about as many tasks as looks says. next is the last
 // examined task, or nil if there are no further tasks.
 func (s *Scheduler) scroll(c *api.TaskScroll, looks int, fn func(*task) (more bool)) (next *api.TaskID, err error) {
-	var filter *payload.Filter
-	if !c.Filter.Empty() {
+	tenant, onlyTenant := taskindex.TenantOf(c.Filter)
+	var filter *payload.Filter // nil: no task's JSON is needed
+	if !c.Filter.Empty() && !onlyTenant {
 		if filter, err = payload.NewFilter(c.Filter, nil, nil); err != nil {
 			return nil, err
 		}
 	}
-	candidates, rows, err := s.candidates(c, looks)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, rows.Close()) }()
+
 	// look passes one task to fn if it is selected, and reports whether to continue. The
 	// state's lock is held for one task at a time, so that the scan does not block others.
 	look := func(id api.TaskID) (more bool, err error) {
 		s.state.Lock()
 		defer s.state.Unlock()
+
 		t, err := s.state.find(id, s.now())
 		if t == nil || err != nil || !t.selectedBy(c) {
 			return true, err
 		}
-		if !c.Filter.Empty() {
+		if tenant != "" && t.new.FairnessKey != tenant {
+			return true, nil
+		}
+
+		if filter != nil {
 			looks -= filterLooks
 			object, err := s.objectOf(t)
 			if err != nil {
@@ -146,61 +151,87 @@ func (s *Scheduler) scroll(c *api.TaskScroll, looks int, fn func(*task) (more bo
 		}
 		return fn(t), nil
 	}
-	for id, err := range candidates {
-		more := false
-		if err == nil {
-			more, err = look(id)
-		}
+
+	err = s.eachCandidate(c, func(id api.TaskID) (bool, error) {
+		more, err := look(id)
 		if err != nil {
-			return nil, err
+			return false, err
 		}
-		if looks--; !more || looks <= 0 {
-			return &id, nil
+
+		looks--
+		if !more || looks <= 0 {
+			next = new(id)
 		}
-	}
-	return nil, nil
+		return next == nil, nil
+	})
+	return next, err
 }
 
-// candidates yields at least the selected tasks, the newest first. Tasks that have not ended are
-// all in memory. Durable tasks that have ended are in the indexes. These are read from a snapshot,
-// because a command may drop them at any time. The caller closes the snapshot.
-func (s *Scheduler) candidates(c *api.TaskScroll, looks int) (iter.Seq2[api.TaskID, error], *storage.Snapshot, error) {
-	s.state.Lock()
-	defer s.state.Unlock()
-	f, err := s.state.search(c, s.now())
-	if err != nil {
-		return nil, nil, err
+// eachCandidate calls fn for at least the selected tasks, the newest first, until fn returns false.
+func (s *Scheduler) eachCandidate(c *api.TaskScroll, fn func(api.TaskID) (more bool, err error)) error {
+	before := cmp.Or(c.After, taskindex.Newest)
+	for size := roundMin; before != (api.TaskID{}); size = min(2*size, roundMax) {
+		found, err := s.state.candidates(c, s.now(), &taskindex.Round{Before: before, Size: size})
+		if err != nil {
+			return err
+		}
+
+		more, err := found.each(fn)
+		err = errors.Join(err, found.rows.Close())
+		if !more || err != nil {
+			return err
+		}
+		before = found.floor
 	}
+	return nil
+}
+
+// candidates are the tasks of one round of a listing. Tasks that have not ended are all in memory.
+// Durable tasks that have ended are in the indexes. Both show the same moment, so a task that ends
+// or changes its status during the listing is not missed.
+type candidates struct {
+	ids   iter.Seq2[api.TaskID, error] // the newest first
+	floor api.TaskID                   // lower ids belong to the next round; zero: there is none
+	rows  *storage.Snapshot            // of the indexes, which a command may drop at any time
+}
+
+// candidates begins a round. It takes the state's lock. The caller closes the snapshot.
+func (s *state) candidates(c *api.TaskScroll, now int64, r *taskindex.Round) (candidates, error) {
+	s.Lock()
+	defer s.Unlock()
+
+	f, err := s.search(c, now)
+	if err != nil {
+		return candidates{}, err
+	}
+
+	f.collectUnfinished(r)
+	f.collectEnded(r)
+	ids, floor := r.End()
+
 	var lists []taskindex.List
 	for _, l := range f.lists() {
 		lists = append(lists, l.List)
 	}
-	before, rows := cmp.Or(c.After, taskindex.Newest), s.state.store.NewSnapshot()
-	return taskindex.Merge(rows.Reader, s.state.inMemoryBefore(f, before, looks), lists, before), rows, nil
+	rows := s.store.NewSnapshot()
+	return candidates{taskindex.Merge(rows.Reader, ids, lists, r.Before), floor, rows}, nil
 }
 
-// inMemoryBefore returns the selected tasks in memory whose ids are lower than
-// before, the newest first. If there are many, it leaves out the oldest of them, so that the result
-// has fewer than 2*limit tasks.
-func (s *state) inMemoryBefore(c *search, before api.TaskID, limit int) (ids []api.TaskID) {
-	add := func(tasks iter.Seq[*task]) {
-		for t := range tasks {
-			if taskindex.NewestFirst(before, t.id) < 0 && c.admits(t) {
-				ids = taskindex.KeepNewest(ids, t.id, limit)
-			}
+// each calls fn for the tasks of the round, and reports whether fn wants further ones.
+func (c candidates) each(fn func(api.TaskID) (more bool, err error)) (more bool, err error) {
+	for id, err := range c.ids {
+		if err != nil {
+			return false, err
+		}
+		if taskindex.NewestFirst(id, c.floor) > 0 {
+			break
+		}
+
+		if more, err := fn(id); !more || err != nil {
+			return false, err
 		}
 	}
-	if a := s.agents[c.Agent]; a != nil && slices.Equal(c.Status, []api.TaskStatus{api.TaskRunning}) {
-		add(maps.Values(a.held))
-	} else {
-		if c.Status == nil || slices.ContainsFunc(c.Status, func(s api.TaskStatus) bool { return !s.Terminal() }) {
-			add(maps.Values(s.tasks))
-		}
-		add(maps.Values(s.ending))
-		add(maps.Values(s.volatile.done))
-	}
-	slices.SortFunc(ids, taskindex.NewestFirst)
-	return ids
+	return true, nil
 }
 
 // objectOf returns a task as JSON, as responses show it but without its vector.

@@ -53,6 +53,59 @@ func (s *search) admits(t *task) bool {
 	return t.selectedBy(s.TaskScroll) && (s.Filter.Empty() || s.plan(t.queue).Admits(t.terms))
 }
 
+// collectUnfinished offers at least the selected tasks that have not ended.
+func (s *search) collectUnfinished(r *taskindex.Round) {
+	tenant, _ := taskindex.TenantOf(s.Filter)
+	wanted := taskindex.Labels{Type: s.Type, Tenant: tenant, Agent: s.Agent}
+
+	// The lists of a queue do not know which agent runs a task.
+	holder := s.s.agents[s.Agent]
+	if holder != nil && s.SelectsStatus(api.TaskRunning) {
+		for _, t := range holder.held {
+			r.Offer(t.id)
+		}
+	}
+
+	for _, q := range s.queues {
+		for status := api.TaskScheduled; !status.Terminal(); status++ {
+			switch {
+			case q.counts[status] == 0 || !s.SelectsStatus(status):
+			case status != api.TaskRunning:
+				q.listed.Collect(r, status, wanted, s.plan(q))
+			case holder == nil:
+				q.listed.Collect(r, status, taskindex.Labels{Type: s.Type, Tenant: tenant}, s.plan(q))
+			}
+		}
+	}
+}
+
+// collectEnded offers the selected tasks that have ended and may be missing in the rows.
+func (s *search) collectEnded(r *taskindex.Round) {
+	if s.Status != nil && !slices.ContainsFunc(s.Status, api.TaskStatus.Terminal) {
+		return
+	}
+
+	for _, tasks := range s.endedInMemory(true) {
+		for _, t := range tasks {
+			if s.admits(t) {
+				r.Offer(t.id)
+			}
+		}
+	}
+}
+
+// endedInMemory returns the maps that may have ended tasks of the selected queues. Unless durable
+// is true, it leaves out the tasks that wait for their commit.
+func (s *search) endedInMemory(durable bool) (inMemory []map[api.TaskID]*task) {
+	if s.Queue == "" || !s.queues[0].durable() {
+		inMemory = append(inMemory, s.s.volatile.done)
+	}
+	if durable {
+		inMemory = append(inMemory, s.s.ending)
+	}
+	return inMemory
+}
+
 // stored is a list of ended tasks that a search reads.
 type stored struct {
 	taskindex.Part
@@ -129,7 +182,7 @@ func (s *state) countInMemory(c *api.TaskScroll, now int64) (*tally, error) {
 	for _, q := range f.queues {
 		known, exact := q.counts, true
 		if byTerm {
-			known, exact = q.byTerm.Unfinished(f.plan(q), c.SelectsStatus)
+			known, exact = q.listed.Count(f.plan(q), c.SelectsStatus)
 		}
 		n.byQueue[q] = &known
 		if !exact || !f.plan(q).Exact && q.counts != (counts{}) {
@@ -139,14 +192,7 @@ func (s *state) countInMemory(c *api.TaskScroll, now int64) (*tally, error) {
 			clear(n.byQueue[q][api.TaskCompleted:])
 		}
 	}
-	var inMemory []map[api.TaskID]*task
-	if c.Queue == "" || !f.queues[0].durable() {
-		inMemory = append(inMemory, s.volatile.done)
-	}
-	if byTerm {
-		inMemory = append(inMemory, s.ending)
-	}
-	for _, tasks := range inMemory {
+	for _, tasks := range f.endedInMemory(byTerm) {
 		for _, t := range tasks {
 			if !f.admits(t) || s.expired(t, f.now) || s.tasks[t.id] != nil { // redriven
 				continue

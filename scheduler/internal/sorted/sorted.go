@@ -30,8 +30,8 @@ type List[V any] struct {
 }
 
 type entry[V any] struct {
+	value V // comes first, because an empty last field would be padded
 	key   Key
-	value V
 }
 
 const chunkMax = 256
@@ -65,7 +65,7 @@ func byKey[V any](e entry[V], k Key) int {
 // Set adds a value, or replaces the value with the same key.
 func (l *List[V]) Set(k Key, value V) {
 	i, at := l.find(k)
-	e := entry[V]{k, value}
+	e := entry[V]{value, k}
 	switch {
 	case i < len(l.chunks) && l.chunks[i][at].key == k:
 		l.chunks[i][at] = e
@@ -78,6 +78,8 @@ func (l *List[V]) Set(k Key, value V) {
 		}
 	case i > 0 && len(l.chunks[i-1]) < chunkMax:
 		l.chunks[i-1] = append(l.chunks[i-1], e)
+	case i > 0: // the list is long, and a chunk that grows in steps would end up too large
+		l.chunks = append(l.chunks, append(make([]entry[V], 0, chunkMax), e))
 	default:
 		l.chunks = append(l.chunks, []entry[V]{e})
 	}
@@ -148,6 +150,26 @@ func (l *List[V]) Values() iter.Seq[V] {
 		for _, c := range l.chunks {
 			for i := range c {
 				if !yield(c[i].value) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// KeysBefore yields the keys that are before k, the last one first. The list must not change
+// meanwhile.
+func (l *List[V]) KeysBefore(k Key) iter.Seq[Key] {
+	return func(yield func(Key) bool) {
+		last, at := l.find(k)
+		for i := min(last, len(l.chunks)-1); i >= 0; i-- {
+			entries := l.chunks[i]
+			if i == last {
+				entries = entries[:at]
+			}
+
+			for _, e := range slices.Backward(entries) {
+				if !yield(e.key) {
 					return
 				}
 			}

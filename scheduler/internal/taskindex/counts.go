@@ -15,13 +15,12 @@ const (
 	sumWorthKeeping = 1_000
 )
 
-// Counts keeps the numbers of tasks of one queue by term and status. It is only in memory, and
-// does not influence any row. The zero value is empty. It is not safe for concurrent use.
+// Counts keeps the numbers of the ended tasks of one queue by term and status. It is only in memory,
+// and does not influence any row. The zero value is empty. It is not safe for concurrent use.
 //
-// Unfinished tasks are counted for all terms. Ended tasks may have millions of different terms, so
-// a list gets a counter only when a reader counts its rows.
+// Ended tasks may have millions of different terms, so a list gets a counter only when a reader
+// counts its rows.
 type Counts struct {
-	open  map[counted]int // without zeros
 	ended map[counted]*sum
 }
 
@@ -36,9 +35,9 @@ type sum struct {
 	known        bool
 }
 
-// Add adds n to the numbers of a status, for a type and for results of FieldTerms.
+// Add adds n to the numbers of a terminal status, for a type and for results of FieldTerms.
 func (c *Counts) Add(n int, status api.TaskStatus, kind string, terms []Term) {
-	if status == 0 || status.Terminal() && len(c.ended) == 0 {
+	if len(c.ended) == 0 {
 		return
 	}
 	if kind != "" {
@@ -50,32 +49,9 @@ func (c *Counts) Add(n int, status api.TaskStatus, kind string, terms []Term) {
 }
 
 func (c *Counts) add(n int, key counted) {
-	if key.status.Terminal() {
-		if s := c.ended[key]; s != nil {
-			s.change += n
-		}
-		return
+	if s := c.ended[key]; s != nil {
+		s.change += n
 	}
-	if c.open == nil {
-		c.open = map[counted]int{}
-	}
-	if n += c.open[key]; n == 0 {
-		delete(c.open, key)
-	} else {
-		c.open[key] = n
-	}
-}
-
-// Unfinished returns how many unfinished tasks have the plan's term, by status. exact is
-// false if further tasks with a selected status must be tested.
-func (c *Counts) Unfinished(p Plan, selected func(api.TaskStatus) bool) (n [api.TaskCancelled + 1]int, exact bool) {
-	for status := api.TaskScheduled; !status.Terminal(); status++ {
-		n[status] = c.open[counted{p.Term, status}]
-		if c.open[counted{p.Many, status}] > 0 && selected(status) {
-			return n, false
-		}
-	}
-	return n, true
 }
 
 // Ended returns how many tasks a list has, including expired ones, if it has a counter.

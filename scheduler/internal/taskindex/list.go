@@ -1,8 +1,10 @@
-// Package taskindex keeps the indexes of ended tasks, and reads tasks from them, the newest first.
+// Package taskindex keeps the indexes of tasks, and reads tasks from them, the newest first.
 //
 // Each ended durable task is in the list for its queue and status, and in one more list for each of
 // its terms (see Term). The rows of a list are sorted by the ids of the tasks, which begin with the
 // time of submission. Each row contains the time at which the task ended.
+//
+// The other tasks are in similar lists in memory; see Unfinished.
 package taskindex
 
 import (
@@ -80,15 +82,6 @@ var Newest = api.TaskID(bytes.Repeat([]byte{0xff}, len(api.TaskID{})))
 
 // NewestFirst compares ids for sorting.
 func NewestFirst(a, b api.TaskID) int { return bytes.Compare(b[:], a[:]) }
-
-// KeepNewest appends an id. If there are then twice as many as limit, it drops the older half.
-func KeepNewest(ids []api.TaskID, id api.TaskID, limit int) []api.TaskID {
-	if ids = append(ids, id); len(ids)/2 >= limit {
-		slices.SortFunc(ids, NewestFirst)
-		ids = ids[:limit]
-	}
-	return ids
-}
 
 // SubmittedBy returns an id that is greater than the id of any task submitted up to a time.
 // That includes all tasks that have ended by then.

@@ -124,11 +124,9 @@ type Plan struct {
 func NewPlan(c *api.TaskScroll, fields []string, indexed bool) Plan {
 	plain := c.Agent == "" && len(c.Tags) == 0 && c.After == api.TaskID{}
 	if f := c.Filter; indexed && !f.Empty() {
-		alone := len(f.Must) == 1 && len(f.Should)+len(f.MustNot) == 0 && f.MinShould == nil
 		for _, must := range f.Must {
-			if m := must.Field; m != nil && m.Match != nil && m.Match.Value != nil && slices.Contains(fields, m.Key) &&
-				*m == (api.FieldCondition{Key: m.Key, Match: m.Match}) { // further tests would be alternatives
-				return Plan{termOfScalar(m.Key, m.Match.Value), termOf(m.Key, kindMany, ""), plain && alone && c.Type == ""}
+			if key, value := equality(must); value != nil && slices.Contains(fields, key) {
+				return Plan{termOfScalar(key, value), termOf(key, kindMany, ""), plain && hasOneCondition(f) && c.Type == ""}
 			}
 		}
 	}
@@ -136,6 +134,38 @@ func NewPlan(c *api.TaskScroll, fields []string, indexed bool) Plan {
 		return Plan{Term: termOf("type", kindText, c.Type), Exact: plain && c.Filter.Empty()}
 	}
 	return Plan{Exact: plain && c.Filter.Empty() && c.Type == ""}
+}
+
+// equality returns the value that a condition demands of a field, or nil if it tests something else.
+func equality(c api.Condition) (key string, value *api.Scalar) {
+	m := c.Field
+	if m == nil || m.Match == nil {
+		return "", nil
+	}
+	if *m != (api.FieldCondition{Key: m.Key, Match: m.Match}) { // further tests would be alternatives
+		return "", nil
+	}
+	return m.Key, m.Match.Value
+}
+
+func hasOneCondition(f *api.Filter) bool {
+	return len(f.Must) == 1 && len(f.Should)+len(f.MustNot) == 0 && f.MinShould == nil
+}
+
+// TenantOf returns the fairness key that a filter demands, or "" if it demands none. alone is true
+// if the filter tests nothing else.
+func TenantOf(f *api.Filter) (tenant string, alone bool) {
+	if f.Empty() {
+		return "", false
+	}
+
+	for _, must := range f.Must {
+		key, value := equality(must)
+		if key == api.FairnessKeyField && value != nil && value.Kind == api.ScalarString && value.String != "" {
+			return value.String, hasOneCondition(f)
+		}
+	}
+	return "", false
 }
 
 // Admits reports whether a task with these results of FieldTerms may be selected.
