@@ -36,6 +36,15 @@ const (
 	tightBytes    = 3 * api.DiskReserve
 	tightLogBytes = 8 << 20
 
+	// Pebble keeps up to five old logs to write them again, which makes syncs faster. The store drops
+	// them when writes pause, and when it closes, if they have got spareLogBytes. Writes pause if
+	// pauseCalls calls of Reclaim in a row each find less than trickleBytes of new commits.
+	spareLogBytes = 16 << 20
+	pauseCalls    = 3
+	trickleBytes  = 32 << 10
+	// closeFlushTimeout is how long Close waits for the flush that lets it drop the logs.
+	closeFlushTimeout = 5 * time.Second
+
 	// rowOverhead is about what a row and its tombstone take besides key and value.
 	rowOverhead = 8
 )
@@ -49,15 +58,19 @@ type tally struct {
 
 // garbage counts the garbage of a store.
 type garbage struct {
-	mu      sync.Mutex        // guards the next two fields
+	mu      sync.Mutex        // guards the next three fields
 	regions map[string]*tally // by the prefix of their keys; only regions with garbage
-	logged  int               // bytes committed or compacted since the logs were last dropped
+	logged  int               // bytes committed or compacted since the logs were dropped on a tight disk
+	inLogs  int               // bytes committed since the logs were last dropped
 
 	// Only Reclaim uses these fields.
 	checked time.Time // of the last check; zero: there was none
 	opened  time.Time
 	lasting int64 // sum over all regions at the last check
 	tight   bool  // the disk was tight at the last call
+
+	inLogsBefore int // inLogs at the last call
+	quietCalls   int // calls in a row that have found hardly any new commits
 }
 
 // open begins to count. The parameters are the results of DiskAvailable.
@@ -135,6 +148,7 @@ func (g *garbage) add(changes map[string]*regionChange, batchBytes int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.logged += batchBytes
+	g.inLogs += batchBytes
 	for prefix, c := range changes {
 		if t := g.regions[prefix]; t != nil || c.removed > 0 {
 			t = g.region(prefix)
@@ -148,9 +162,15 @@ func (g *garbage) add(changes map[string]*regionChange, batchBytes int) {
 // compacted counts the tables that a compaction has replaced, because checkpoints may still keep
 // them.
 func (g *garbage) compacted(c pebble.CompactionInfo) {
+	if c.Err != nil {
+		return
+	}
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	for _, level := range c.Input {
-		for i := 0; i < len(level.Tables) && c.Err == nil; i++ {
-			g.add(nil, int(level.Tables[i].Size))
+		for i := range level.Tables {
+			g.logged += int(level.Tables[i].Size)
 		}
 	}
 }
@@ -163,8 +183,9 @@ func (g *garbage) region(prefix string) *tally {
 	return g.regions[prefix]
 }
 
-// Reclaim frees the disk space of deleted rows, if there is enough of it or the disk is full.
-// Otherwise it returns at once. One goroutine should call it about once a second.
+// Reclaim frees the disk space of deleted rows, if there is enough of it or the disk is full, and
+// that of the logs if writes pause. Otherwise it returns at once. One goroutine should call it
+// about once a second.
 //
 // Checkpoints keep old tables on the disk. Reclaim calls the function release, unless it is nil,
 // whenever the caller should replace its checkpoints.
@@ -200,23 +221,63 @@ func (s *Store) Reclaim(ctx context.Context, release func(context.Context) error
 }
 
 // reclaimLogs drops the logs if the disk has just become tight, or is tight and the files have
-// changed.
+// changed. It also drops large logs when writes pause. That releases no checkpoints, which other
+// nodes may still need.
 func (s *Store) reclaimLogs(ctx context.Context, tight bool, release func(context.Context) error) error {
 	g := &s.garbage
 	g.mu.Lock()
-	due := tight && (!g.tight || g.logged >= tightLogBytes)
-	if due {
+	urgent := tight && (!g.tight || g.logged >= tightLogBytes)
+	spare := g.notePause() && g.inLogs >= spareLogBytes
+	if urgent || spare {
+		g.inLogs, g.inLogsBefore = 0, 0
+	}
+	if urgent {
 		g.logged = 0
 	}
 	g.mu.Unlock()
+
 	var err error
-	if due {
-		if err = s.db.DropLogs(ctx); err == nil && release != nil {
-			err = release(ctx)
-		}
+	if urgent || spare {
+		err = s.db.DropLogs(ctx)
+	}
+	if urgent && err == nil && release != nil {
+		err = release(ctx)
 	}
 	g.tight = tight && err == nil
 	return err
+}
+
+// notePause counts a call of Reclaim, and reports whether writes pause. The caller holds mu.
+func (g *garbage) notePause() bool {
+	if g.inLogs-g.inLogsBefore < trickleBytes {
+		g.quietCalls++
+	} else {
+		g.quietCalls = 0
+	}
+
+	g.inLogsBefore = g.inLogs
+	return g.quietCalls >= pauseCalls
+}
+
+// dropLogsAtClose drops large logs, which also spares the next start from reading them. If that
+// fails, the logs still have all commits.
+func (s *Store) dropLogsAtClose() {
+	s.garbage.mu.Lock()
+	large := s.garbage.inLogs >= spareLogBytes
+	s.garbage.mu.Unlock()
+
+	free, known := s.DiskAvailable()
+	tight := known && free < tightBytes // Close would wait for a flush that finds no room
+	if !large || tight || s.failure() != nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), closeFlushTimeout)
+	defer cancel()
+	s.db.DeferCompactions() // Close would wait for them
+	if err := s.db.DropLogs(ctx); err != nil {
+		s.logger.Warn("the logs stay on the disk until the next start", "err", err)
+	}
 }
 
 func regionKeys(prefix string) pebble.KeyRange {

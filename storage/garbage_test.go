@@ -106,6 +106,52 @@ func TestReclaimOnlyAfterShrinking(t *testing.T) {
 	})
 }
 
+// TestSpareLogs overwrites 2 MiB of rows many times. Their logs stay while the writes go on, and
+// go when the writes pause or the store closes.
+func TestSpareLogs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rows = 128
+		b := newRowBench(t, 1<<40)
+		logMiB := func() (size int64) {
+			names, err := b.disk.List("/data/pebble")
+			b.must(err)
+			for _, name := range names {
+				if info, err := b.disk.Stat("/data/pebble/" + name); err == nil && strings.HasSuffix(name, ".log") {
+					size += info.Size()
+				}
+			}
+			return size >> 20
+		}
+		overwrite := func() {
+			t.Helper()
+			for round := range 20 {
+				b.put(0, rows)
+				b.wait(2 * time.Second)
+				if round > 2 && logMiB() == 0 {
+					t.Fatalf("the logs were dropped in round %d", round)
+				}
+			}
+		}
+
+		overwrite()
+		if releases := b.wait(5 * time.Second); releases > 0 || logMiB() > 0 {
+			t.Errorf("after a pause: got %d releases and %d MiB of logs, want none", releases, logMiB())
+		}
+
+		overwrite()
+		b.put(rows, rows+1)
+		b.must(b.Close())
+		if size := logMiB(); size > 0 {
+			t.Errorf("after a stop: got %d MiB of logs, want none", size)
+		}
+
+		b.open()
+		if _, ok, err := b.Row('x', benchKey(rows)); !ok || err != nil {
+			t.Errorf("the last row is lost: %v", err)
+		}
+	})
+}
+
 // TestReclaimInSteps: the disk has room for only a part of what the compaction writes.
 func TestReclaimInSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

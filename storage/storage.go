@@ -295,6 +295,7 @@ func (s *Store) Close() error {
 	if err := s.users.close(); err != nil {
 		return err
 	}
+	s.dropLogsAtClose()
 	s.direct.close()
 	err := s.db.Close()
 	lockErr := s.lock.Close()
