@@ -45,21 +45,29 @@ func (l *List[V]) find(k Key) (chunk, at int) {
 	if l.count == 0 || !l.chunks[0][0].key.before(k) {
 		return 0, 0
 	}
-	ends := func(c []entry[V], k Key) int { return byKey(c[len(c)-1], k) }
-	if ends(l.chunks[len(l.chunks)-1], k) < 0 {
+	endsBefore := func(c []entry[V]) bool { return c[len(c)-1].key.before(k) }
+	if endsBefore(l.chunks[len(l.chunks)-1]) {
 		return len(l.chunks), 0
 	}
-	chunk, _ = slices.BinarySearchFunc(l.chunks, k, ends)
-	at, _ = slices.BinarySearchFunc(l.chunks[chunk], k, byKey)
-	return chunk, at
-}
 
-// byKey is a comparison for binary searches that only need the position.
-func byKey[V any](e entry[V], k Key) int {
-	if e.key.before(k) {
-		return -1
+	// The searches are written out, because calls of a comparison would take most of their time.
+	for end := len(l.chunks) - 1; chunk < end; {
+		if middle := (chunk + end) / 2; endsBefore(l.chunks[middle]) {
+			chunk = middle + 1
+		} else {
+			end = middle
+		}
 	}
-	return 1
+
+	entries := l.chunks[chunk]
+	for end := len(entries) - 1; at < end; {
+		if middle := (at + end) / 2; entries[middle].key.before(k) {
+			at = middle + 1
+		} else {
+			end = middle
+		}
+	}
+	return chunk, at
 }
 
 // Set adds a value, or replaces the value with the same key.
