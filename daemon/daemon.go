@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node"
 )
 
@@ -256,11 +257,12 @@ func (d *Daemon) Address(protocol string) string {
 
 // wait waits until the daemon must close, and reports whether it should start again.
 func (d *Daemon) wait(ctx context.Context, unneeded func(*node.Node) bool) (again bool, err error) {
-	var ticks <-chan time.Time
-	if unneeded != nil {
-		ticks = time.Tick(time.Second)
-	}
 	for {
+		var ticks <-chan time.Time
+		if unneeded != nil {
+			ticks = time.After(service.Aligned(time.Second))
+		}
+
 		select {
 		case err = <-d.failed:
 		case <-ctx.Done():

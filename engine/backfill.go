@@ -21,6 +21,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -69,9 +70,10 @@ func (m *backfiller) ChangeModels(ctx context.Context) {
 			continue
 		}
 
+		pause := min(maintenanceInterval+4*time.Since(began), backfillPauseMax).Truncate(time.Second)
 		select {
 		case <-changed:
-		case <-time.After(min(maintenanceInterval+4*time.Since(began), backfillPauseMax)):
+		case <-time.After(service.Aligned(pause)):
 		case <-ctx.Done():
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // EmbedWaiting embeds the waiting passages of documents until ctx ends. Only the leader runs it.
@@ -53,7 +54,7 @@ func backfilledSpec(col *catalog.Collection) *vectorindex.Spec {
 func awaitWork(ctx context.Context, stored <-chan struct{}) {
 	select {
 	case <-stored:
-	case <-time.After(maintenanceInterval):
+	case <-time.After(service.Aligned(maintenanceInterval)):
 	case <-ctx.Done():
 	}
 }

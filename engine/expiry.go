@@ -36,7 +36,7 @@ type expirer struct {
 
 // Run removes the expired points of all collections until ctx ends. Only the leader runs it.
 func (e *expirer) Run(ctx context.Context) {
-	for service.Sleep(ctx, sweepInterval) == nil {
+	for service.Sleep(ctx, service.Aligned(sweepInterval)) == nil {
 		for _, col := range e.catalog.InUse() {
 			for _, s := range col.Shards {
 				if err := e.sweepShard(ctx, col, s); err != nil && ctx.Err() == nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // fieldBuilder adds the existing points to new payload indexes. It proposes commands that do so, a
@@ -22,10 +23,8 @@ type fieldBuilder struct {
 }
 
 // Run builds the indexes that are not ready, until ctx ends. Only the leader runs it. If a proposal
-// fails, Run tries again after at most maintenanceInterval.
+// fails, Run tries again after about maintenanceInterval.
 func (b *fieldBuilder) Run(ctx context.Context) {
-	retry := time.NewTicker(maintenanceInterval)
-	defer retry.Stop()
 	for {
 		changed := b.changes.next()
 		for _, col := range b.catalog.Building() {
@@ -41,7 +40,7 @@ func (b *fieldBuilder) Run(ctx context.Context) {
 		}
 		select {
 		case <-changed:
-		case <-retry.C:
+		case <-time.After(service.Aligned(maintenanceInterval)):
 		case <-ctx.Done():
 			return
 		}

@@ -361,7 +361,7 @@ type stagingJanitor struct {
 // Run looks for abandoned collections until ctx ends. Only the leader runs it.
 func (j *stagingJanitor) Run(ctx context.Context) {
 	j.unrenewed.Clear() // without a leader, nobody could renew them
-	for service.Sleep(ctx, maintenanceInterval) == nil {
+	for range service.Ticks(ctx, maintenanceInterval) {
 		j.dropAbandoned(ctx, time.Now())
 	}
 }

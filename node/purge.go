@@ -15,6 +15,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/flags"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication/raftgroup"
 )
 
@@ -169,7 +170,7 @@ func repeat(ctx context.Context, woken chan struct{}, do func()) {
 		do()
 		select {
 		case <-woken:
-		case <-time.After(purgeInterval):
+		case <-time.After(service.Aligned(purgeInterval)):
 		case <-ctx.Done():
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -31,10 +32,12 @@ const (
 	// the other agents. But it compares the first aheadMax of them, so that later polls pass fewer.
 	passedMax = 1024
 	aheadMax  = 8
-	// rematchEvery is how often the dispatcher checks the queues even if nothing wakes it. Some
-	// tasks can be leased just because time has passed: a rate limit allows the next one, or a task
-	// has waited long enough for the agents near it.
+	// rematchEvery is how often the dispatcher checks the queues while tasks and polls wait together.
+	// Some tasks can be leased just because time has passed: a rate limit allows the next one, or a
+	// task has waited long enough for the agents near it.
 	rematchEvery = 25 * time.Millisecond
+	// idlePause is the time between two checks otherwise. They follow flags and begin training.
+	idlePause = flagInterval
 )
 
 // dispatcher chooses which agent gets which task. It exists only while this node leads, and all
@@ -49,6 +52,7 @@ type dispatcher struct {
 	wake        wakeup        // makes Run check fresh tasks and freed agents
 	trainer     chan struct{} // full while a goroutine trains a classifier
 	wakeRefresh wakeup        // makes refresh check outdated
+	watching    atomic.Bool   // a queue was contended at the last periodic check, or since then
 
 	closed      bool                // queues, agents and tasks may belong to the next dispatcher
 	registry    *registry           // see registered

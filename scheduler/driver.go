@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
@@ -48,7 +49,11 @@ func (d *driver) Run(ctx context.Context) {
 		d.sleep(ctx, proposalBackoff)
 	}
 	for ctx.Err() == nil {
-		if wait := d.step(ctx); wait > 0 {
+		wait := d.step(ctx)
+		if wait == driveAtLeast { // no timer is near, so wake with the other idle loops
+			wait = service.UntilSecond()
+		}
+		if wait > 0 {
 			d.sleep(ctx, wait)
 		}
 	}

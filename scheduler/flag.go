@@ -85,7 +85,7 @@ func (d *dispatcher) followFlags(now int64) {
 	if now < d.flagsDue {
 		return
 	}
-	d.flagsDue = now + flagInterval.Milliseconds()
+	d.flagsDue = now + (flagInterval - rematchEvery).Milliseconds() // the next idle check may be a little early
 	for _, q := range d.state.queues {
 		d.followVersions(q)
 		if q.config.TagFlag == "" && q.flagged.flag == nil {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/ready"
 )
 
@@ -12,26 +13,51 @@ import (
 
 // Run matches tasks with waiting polls until ctx ends. It takes the state's lock.
 func (d *dispatcher) Run(ctx context.Context) {
-	tick := time.NewTicker(rematchEvery)
-	defer tick.Stop()
-	every := rematchEvery
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+
+	pause := idlePause
 	for {
 		periodic := false
 		select {
 		case <-d.wake:
-		case <-tick.C:
+		case <-timer.C:
 			periodic = true
 		case <-ctx.Done():
 			return
 		}
-		next := rematchEvery
-		if d.dispatch(periodic) {
-			next = lookPause
+
+		// A wakeup must not postpone the next check, or a busy dispatcher would never make one.
+		next := d.step(periodic)
+		if periodic || next < pause {
+			pause = next
+			timer.Reset(service.Aligned(pause))
 		}
-		if next != every {
-			every = next
-			tick.Reset(every)
-		}
+	}
+}
+
+// step dispatches, and returns the time until the next periodic check. It takes the state's lock.
+func (d *dispatcher) step(periodic bool) (pause time.Duration) {
+	if d.dispatch(periodic) {
+		return lookPause
+	}
+	if d.watching.Load() {
+		return rematchEvery
+	}
+	return idlePause
+}
+
+// contended reports whether tasks and polls wait together, so that they may match just because time
+// passes.
+func (q *queue) contended() bool {
+	return q.ready.Len() > 0 && len(q.pollers) > 0 && !q.config.Halted()
+}
+
+// watch makes the dispatcher check the queues often if a queue is contended. Call it when the queue
+// has got a poll. New tasks need no call, because dispatch sees them.
+func (d *dispatcher) watch(q *queue) {
+	if q.contended() && !d.watching.Swap(true) {
+		d.wake.signal()
 	}
 }
 
@@ -58,6 +84,7 @@ func (d *dispatcher) dispatch(periodic bool) (more bool) {
 	d.state.Lock()
 	defer d.state.Unlock()
 	if periodic {
+		d.watching.Store(false)
 		d.followFlags(d.now())
 		for _, q := range d.state.queues {
 			if q.ready.Len() > 0 && len(q.pollers) > 0 {
@@ -83,6 +110,9 @@ func (d *dispatcher) dispatch(periodic bool) (more bool) {
 		if q.ready.Len() > 0 && len(q.pollers) > 0 {
 			d.routeFresh(q)
 			more = d.match(q) || more
+			if q.contended() {
+				d.watching.Store(true)
+			}
 		} else {
 			q.forget()
 		}

@@ -308,6 +308,7 @@ func (d *dispatcher) relatePolls() {
 		for _, p := range a.polls {
 			for q := range d.sources(p) {
 				q.pollers[a] = struct{}{}
+				d.watch(q)
 			}
 		}
 	}
@@ -330,6 +331,7 @@ func (d *dispatcher) wait(p *poll, waits bool) {
 	for q := range d.sources(p) {
 		if len(a.polls) > 0 {
 			q.pollers[a] = struct{}{}
+			d.watch(q)
 		} else {
 			delete(q.pollers, a)
 		}

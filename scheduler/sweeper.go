@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
@@ -35,14 +36,8 @@ type sweeper struct {
 
 // Run sweeps until ctx ends.
 func (s *sweeper) Run(ctx context.Context) {
-	tick := time.NewTicker(sweepEvery)
-	defer tick.Stop()
-	for keysSwept := (time.Time{}); ; {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	var keysSwept time.Time
+	for range service.Ticks(ctx, sweepEvery) {
 		now, err := s.now(), s.completeIndexes(ctx)
 		if !s.holds() {
 			err = errors.Join(err, s.sweepStates(ctx, now), s.sweepTasks(ctx), s.sweepAgents(ctx, now))

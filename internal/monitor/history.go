@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -84,16 +86,9 @@ func NewHistory(groups []SeriesGroup) *History {
 
 // Run measures every second until ctx ends.
 func (h *History) Run(ctx context.Context) {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
 	h.measure(time.Now())
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-ticker.C:
-			h.measure(now)
-		}
+	for now := range service.Ticks(ctx, time.Second) {
+		h.measure(now)
 	}
 }
 

@@ -67,6 +67,24 @@ func TestTicks(t *testing.T) {
 	})
 }
 
+func TestAligned(t *testing.T) {
+	f := func(sinceSecond, d, want time.Duration) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) {
+			time.Sleep(sinceSecond)
+			if got := Aligned(d); got != want {
+				t.Errorf("%v after a full second, a wait of %v: got %v, want %v", sinceSecond, d, got, want)
+			}
+		})
+	}
+	const ms = time.Millisecond
+	f(0, time.Second, time.Second)
+	f(3*ms, time.Second, 997*ms)
+	f(3*ms, 10*time.Second, 9997*ms)
+	f(700*ms, time.Second, 1300*ms)
+	f(700*ms, 25*ms, 25*ms)
+}
+
 func TestBackoff(t *testing.T) {
 	f := func(failures int, full time.Duration) {
 		t.Helper()

@@ -19,23 +19,49 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Ticks yields the time after each interval, until ctx ends. A slow loop misses ticks.
+// Ticks yields the time after each interval, until ctx ends. A slow loop misses ticks. The first
+// tick may come up to a second later, see Aligned.
 func Ticks(ctx context.Context, interval time.Duration) iter.Seq[time.Time] {
 	return func(yield func(time.Time) bool) {
-		ticker := time.NewTicker(interval)
-		defer ticker.Stop()
+		timer := time.NewTimer(Aligned(interval))
+		defer timer.Stop()
+
 		for {
 			select {
-			case now := <-ticker.C:
-				if !yield(now) {
-					return
-				}
+			case <-timer.C:
 			case <-ctx.Done():
+				return
+			}
+
+			timer.Reset(Aligned(interval))
+			if !yield(time.Now()) {
 				return
 			}
 		}
 	}
 }
+
+// alignSlack is how much Aligned may shorten a wait. A loop that has woken at a full second and has
+// worked for less than this keeps its pace.
+const alignSlack = 200 * time.Millisecond
+
+// Aligned changes a wait of whole seconds so that it ends at a full second of the clock. The loops
+// of an idle process then wake together, and the processor sleeps in between. The result is up to
+// alignSlack shorter than d, or less than a second longer. Other waits stay as they are.
+func Aligned(d time.Duration) time.Duration {
+	if d <= 0 || d%time.Second != 0 {
+		return d
+	}
+
+	wait := d - time.Second + UntilSecond()
+	if wait < d-alignSlack {
+		wait += time.Second
+	}
+	return wait
+}
+
+// UntilSecond returns the time until the next full second of the clock.
+func UntilSecond() time.Duration { return time.Second - time.Duration(time.Now().Nanosecond()) }
 
 // Backoff is the time between the attempts of a request. It doubles from First up to Max.
 type Backoff struct{ First, Max time.Duration }

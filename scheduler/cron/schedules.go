@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Store keeps documents on all nodes. package scheduler implements it.
@@ -350,25 +351,17 @@ const (
 )
 
 // Run submits the tasks of due schedules until ctx ends. Call it while this node leads.
-func (m *Manager) Run(ctx context.Context) { every(ctx, checkInterval, func() { m.checkAll(ctx) }) }
+func (m *Manager) Run(ctx context.Context) {
+	for range service.Ticks(ctx, checkInterval) {
+		m.checkAll(ctx)
+	}
+}
 
 // WatchZones follows updates of the time zone data until ctx ends. Every node calls it, because
 // every node shows the next runs of schedules.
 func (m *Manager) WatchZones(ctx context.Context) {
-	every(ctx, zonesInterval, func() { m.followZones(ZoneData()) })
-}
-
-// every calls fn after each interval until ctx ends.
-func every(ctx context.Context, interval time.Duration, fn func()) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			fn()
-		case <-ctx.Done():
-			return
-		}
+	for range service.Ticks(ctx, zonesInterval) {
+		m.followZones(ZoneData())
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/yield"
 )
 
@@ -103,7 +104,7 @@ func (m *Measurer) Run() {
 	for m.rest(timer, pause) && m.yieldToSearches(timer, yieldMax) {
 		worked, ok := m.workSlice()
 		if !ok {
-			pause = idleInterval
+			pause = service.Aligned(idleInterval)
 			continue
 		}
 		m.Seconds.Add(worked.Seconds())

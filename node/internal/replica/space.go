@@ -18,7 +18,7 @@ const (
 // reclaim is the goroutine that frees the disk space of deleted data.
 func (r *Replica) reclaim() {
 	for wait := reclaimInterval; ; {
-		if service.Sleep(r.stop, wait) != nil {
+		if service.Sleep(r.stop, service.Aligned(wait)) != nil {
 			return
 		}
 		wait = reclaimInterval
