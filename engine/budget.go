@@ -13,16 +13,20 @@ import (
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 )
 
-// budget divides the memory limit. Storage gets a fixed share. The indexes and slot tables use as
-// much as they need. The hot set gets the rest, up to its own limit. When memory runs short, the
-// hot set shrinks first, and the codes of graphs move to disk. If that is not enough, graph
-// building pauses, and at last writes that add data are refused. Reads and deletes always continue.
+// budget divides the memory limit. Storage gets a fixed share. The indexes, slot tables and
+// unfinished tasks use as much as they need. The hot set gets the rest, up to its own limit. When
+// memory runs short, the hot set shrinks first. Then new tasks are refused, and the codes of graphs
+// move to disk. If that is not enough, graph building pauses, and at last writes that add data are
+// refused. Reads and deletes always continue.
 type budget struct {
 	o budgetOptions
 	// fixed is the share of storage and of the program itself, in bytes.
 	fixed int64
 
 	left atomic.Int64 // bytes of the limit that are not in use, if there is a limit
+	// forTasks is left plus the bytes that tasks took then. Clients can submit more than the reserve
+	// between two calls of Refresh, so AdmitTasks compares it with the present bytes.
+	forTasks atomic.Int64
 
 	// When the hot set was last seen in use, and its number of lookups then. Only Refresh uses them.
 	hotUsedAt  time.Time
@@ -37,7 +41,9 @@ type budgetOptions struct {
 	// Memory returns how many bytes all DBs of the process use on the Go heap and outside of it, and
 	// the number of DBs. They share the limit.
 	Memory func() (heap, outside int64, dbs int)
-	Hot    *vectorindex.HotSet
+	// Tasks returns how many bytes of the heap the tasks of all DBs use. Memory leaves them out.
+	Tasks func() int64
+	Hot   *vectorindex.HotSet
 	// SetHeapLimit, if not nil, receives the part of the limit that the Go heap may use.
 	SetHeapLimit func(bytes int64)
 	// Malloc returns how much of their share the stores keep outside the Go heap. It is only needed
@@ -64,6 +70,9 @@ const (
 	partsHigh     = 3 // … they move even if that takes much writing
 	partsToIndex  = 2 // … graph building pauses
 	partsToWrite  = 1 // … writes that add data are refused
+
+	// Tasks may always take so many parts, so that large indexes do not stop all queues.
+	partsOfTasks = 2
 
 	defaultLimit   = 4 << 30 // the base for shares when no limit is set
 	cacheBytesMin  = 8 << 20
@@ -110,6 +119,7 @@ func MemoryLimitFor(indexes int64) int64 {
 func newBudget(o budgetOptions) *budget {
 	b := &budget{o: o, fixed: storageBytes(o.Limit) + runtimeBytes}
 	b.left.Store(max(o.Limit, 0))
+	b.forTasks.Store(max(o.Limit, 0))
 	return b
 }
 
@@ -126,9 +136,12 @@ func (b *budget) Refresh(now time.Time) {
 	if b.o.Limit > 0 {
 		heap, outside, dbs := b.o.Memory()
 		if b.o.SetHeapLimit != nil {
-			b.o.SetHeapLimit(max(max(b.o.Limit-outside-programBytes, b.fixed)-b.o.Malloc(), runtimeBytes))
+			b.o.SetHeapLimit(heapLimit(b.o.Limit, outside, b.o.Malloc()))
 		}
-		left := b.o.Limit - b.fixed - heap - outside
+
+		forTasks := b.o.Limit - b.fixed - heap - outside
+		left := forTasks - b.o.Tasks()
+		b.forTasks.Store(forTasks)
 		b.left.Store(left)
 		hot = min(max(left-b.parts(partsToIndex), 0)/2/int64(dbs), hot)
 	}
@@ -138,6 +151,13 @@ func (b *budget) Refresh(now time.Time) {
 		b.o.Hot.SetCapacity(0) // empties it
 	}
 	b.o.Hot.SetCapacity(hot)
+}
+
+// heapLimit returns the part of a memory limit that the Go heap may use, if indexes and stores have
+// so many bytes outside of it.
+func heapLimit(limit, indexes, stores int64) int64 {
+	fixed := storageBytes(limit) + runtimeBytes
+	return max(max(limit-indexes-programBytes, fixed)-stores, runtimeBytes)
 }
 
 // parts returns the size of so many parts of the limit.
@@ -194,7 +214,7 @@ func (b *budget) HasRoom(bytes int64) bool {
 		return true
 	}
 	heap, outside, _ := b.o.Memory()
-	return b.o.Limit-b.fixed-heap-outside-bytes > b.parts(partsLow)
+	return b.o.Limit-b.fixed-heap-outside-b.o.Tasks()-bytes > b.parts(partsLow)
 }
 
 // NoDisk returns an error if writes that need disk space are refused.
@@ -261,4 +281,29 @@ func (b *budget) Admit() error {
 		b.o.RefusedForMemory.Inc()
 	}
 	return err
+}
+
+// AdmitTasks returns an error if there is no memory for further tasks, and counts the refusal.
+//
+// Tasks leave a larger reserve than points do. They are small objects on the heap, so the garbage
+// collector needs room, and agents must be able to finish them and to store their results. Running
+// tasks may use half of the reserve for their children and follow-up tasks.
+func (b *budget) AdmitTasks(followUps bool) error {
+	if b.o.Limit <= 0 {
+		return nil
+	}
+
+	reserve := max(b.parts(partsLow), programBytes+b.parts(partsToWrite))
+	room := max(b.forTasks.Load()-reserve, b.parts(partsOfTasks))
+	if followUps {
+		room += min(reserve, room) / 2
+	}
+	if b.o.Tasks() < room {
+		return nil
+	}
+
+	b.o.RefusedForMemory.Inc()
+	return api.Errorf(api.KindNoMemory,
+		"the memory limit of %d MiB leaves no room for more tasks: let agents finish the waiting ones, cancel some, "+
+			"or start with a larger limit; accepted tasks are kept and go on", b.o.Limit>>20)
 }

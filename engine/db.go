@@ -46,6 +46,9 @@ type Options struct {
 	// SetHeapLimit is called regularly with the part of the memory limit that the Go heap may use.
 	// nil: not called.
 	SetHeapLimit func(bytes int64)
+	// TaskBytes returns the memory of the tasks that share the DB's log. It must not wait. nil: there
+	// are none.
+	TaskBytes func() int64
 	// IndexWorkers is the number of goroutines that build graphs. 0: one per core.
 	IndexWorkers int
 	// Flags chooses settings for searches that name a feature flag, and switches optimizations.
@@ -99,6 +102,7 @@ type DB struct {
 	untrusted   bool         // see Options.Untrusted
 	now         func() int64 // milliseconds since the Unix epoch; tests replace it
 	shardNumber func() int   // see Options.ShardNumber
+	taskBytes   func() int64 // see Options.TaskBytes
 
 	// The replicated state besides the catalog and the shards. Only Apply uses the three maps.
 	version    versionGate
@@ -163,7 +167,7 @@ func newDB(store *storage.Store, o Options) *DB {
 	db := &DB{
 		store: store, logger: o.Logger, process: o.Process, metrics: m, models: o.Embedders,
 		catalog: catalog.New(), shapes: schema.NewShapes(), hot: vectorindex.NewHotSet(0),
-		replicated: o.Replicated, untrusted: o.Untrusted, shardNumber: o.ShardNumber,
+		replicated: o.Replicated, untrusted: o.Untrusted, shardNumber: o.ShardNumber, taskBytes: o.TaskBytes,
 		now:      func() int64 { return o.Now().UnixMilli() },
 		version:  versionGate{newest: o.Process.NewestVersion},
 		applied:  map[uint32]storage.Applied{},
@@ -180,7 +184,7 @@ func newDB(store *storage.Store, o Options) *DB {
 
 	db.budget = newBudget(budgetOptions{Limit: db.process.memoryLimit, Memory: db.process.memoryBytes, Hot: db.hot,
 		SetHeapLimit: o.SetHeapLimit, Malloc: db.process.mallocBytes, Disk: store.DiskAvailable,
-		RefusedForMemory: m.refusedForMemory, RefusedForDisk: m.refusedForDisk})
+		Tasks: db.process.taskBytes, RefusedForMemory: m.refusedForMemory, RefusedForDisk: m.refusedForDisk})
 	db.resources = &shard.Resources{Store: store, Metrics: m.shards, Indexing: &vectorindex.Resources{
 		Store: store, HotSet: db.hot, Budget: db.budget, BufferBytesMax: db.budget.BufferBytesMax(),
 		Workers: make(vectorindex.Workers, o.IndexWorkers), Log: o.Logger, Metrics: db.process.indexes, Stop: db.stop,
@@ -394,3 +398,7 @@ func (db *DB) indexTexts() {
 
 // AdmitDisk returns an error of KindNoSpace if the disk is too full for new data.
 func (db *DB) AdmitDisk() error { return db.budget.AdmitDisk() }
+
+// AdmitTasks returns an error of KindNoMemory if the memory limit leaves no room for more tasks.
+// followUps is true if a running task adds them.
+func (db *DB) AdmitTasks(followUps bool) error { return db.budget.AdmitTasks(followUps) }

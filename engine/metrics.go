@@ -99,6 +99,7 @@ func newMetrics(p *Process, registry prometheus.Registerer) *metrics {
 			p.eachHotSet(func(h *vectorindex.HotSet) { total += float64(h.MemoryBytes()) })
 			return total
 		},
+		"tasks":   func() float64 { return float64(p.taskBytes()) },
 		"program": func() float64 { return runtimeBytes },
 		"storage": func() float64 { return float64(storageBytes(p.memoryLimit)) },
 	}

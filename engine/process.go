@@ -97,6 +97,23 @@ func (p *Process) memoryBytes() (heap, outside int64, dbs int) {
 	return heap, outside, dbs
 }
 
+// taskBytes returns how many bytes the tasks of all DBs use.
+func (p *Process) taskBytes() (bytes int64) {
+	p.each(func(db *DB) {
+		if db.taskBytes != nil {
+			bytes += db.taskBytes()
+		}
+	})
+	return bytes
+}
+
+// HeapLimit returns the part of the memory limit that the Go heap may use now. There must be a
+// limit.
+func (p *Process) HeapLimit() int64 {
+	_, outside, _ := p.memoryBytes()
+	return heapLimit(p.memoryLimit, outside, p.mallocBytes())
+}
+
 // mallocBytes returns how many bytes the stores of all DBs use outside the Go heap.
 func (p *Process) mallocBytes() (bytes int64) {
 	p.each(func(db *DB) { bytes += db.store.MallocBytes() })

@@ -64,7 +64,7 @@ func (x *tx) exhausted() bool { return x.exceeds(x.s.bounds.command) }
 // replicas may have the payload in memory.
 func (x *tx) body(t *task) (api.NewTask, error) {
 	if !t.spilled {
-		return t.new, nil
+		return t.submission(), nil
 	}
 	before := x.batch.Size()
 	n, err := taskindex.Body(x.batch.Reader, t.id)

@@ -158,8 +158,8 @@ func (t *task) stopOutcome(code string, last *api.TaskError) (api.TaskStatus, *a
 		return api.TaskFailed, last
 	}
 	failure := api.TaskError{Code: api.ErrorDeadline, Message: "not completed in time"}
-	if t.new.Deadline != 0 {
-		failure.Message = "not completed by " + t.new.Deadline.String()
+	if t.asked.Deadline != 0 {
+		failure.Message = "not completed by " + t.asked.Deadline.String()
 	}
 	if last != nil {
 		failure.Step, failure.Traceback = last.Step, last.Traceback

@@ -178,7 +178,9 @@ func (x *tx) update(t *task, c *commands.ChangeTasks) error {
 	}
 	status := t.Status
 	x.set(t, api.TaskBlocked) // a queued task leaves the lists of its old priority
-	c.Update(&t.new, t.spilled)
+	kept := t.submission()
+	c.Update(&kept, t.spilled)
+	t.setSubmission(&kept)
 	t.setTerms(&n)
 	defer x.event(t, "updated") // with its new status
 	switch {
@@ -205,16 +207,16 @@ func (x *tx) update(t *task, c *commands.ChangeTasks) error {
 }
 
 // changeBody changes the stored submission of a task, and returns it. The caller must change
-// t.new in the same way.
+// the task in memory in the same way.
 func (x *tx) changeBody(t *task, change func(*api.NewTask)) (api.NewTask, error) {
 	n, err := x.body(t)
 	if err != nil {
 		return n, fmt.Errorf("task %s: %w", t.id, err)
 	}
-	x.free -= t.size // on some replicas, body has read it
+	x.free -= int(t.size) // on some replicas, body has read it
 	change(&n)
 	body := commands.AppendBody(nil, &n)
-	t.size = len(body)
+	t.size = int32(len(body))
 	if x.batch != nil {
 		x.batch.PutRow(commands.TableBody, t.id[:], body)
 	}
@@ -223,18 +225,18 @@ func (x *tx) changeBody(t *task, change func(*api.NewTask)) (api.NewTask, error)
 
 // moveInheritedDeadlines gives the new deadline of a task to the descendants that have its old one.
 func (x *tx) moveInheritedDeadlines(t *task, deadline api.Timestamp) error {
-	if t.new.Deadline == 0 || t.new.Deadline == deadline {
+	if t.asked.Deadline == 0 || t.asked.Deadline == deadline {
 		return nil
 	}
 	for _, child := range x.s.withCalled(t, nil)[1:] {
-		if child.new.Deadline != t.new.Deadline {
+		if child.asked.Deadline != t.asked.Deadline {
 			continue
 		}
 		n, err := x.changeBody(child, func(n *api.NewTask) { n.Deadline = deadline })
 		if err != nil {
 			return err
 		}
-		child.new.Deadline = deadline
+		child.asked.Deadline = deadline
 		child.setTerms(&n)
 		x.save(child)
 	}

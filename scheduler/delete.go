@@ -120,7 +120,7 @@ func (x *tx) deleteEnded(id api.TaskID, statuses []api.TaskStatus) (deleted bool
 	if learned {
 		x.batch.DeleteRow(commands.TableExample, commands.ExampleKey(t.queue.id, id))
 	}
-	return true, x.deleteTask(id, t.queue.id, &t.Header)
+	return true, x.deleteTask(id, t.queue.id, t.header())
 }
 
 // maybeEnded returns a task of the command's durability, or nil. It finds all that have ended, but
@@ -143,7 +143,10 @@ func (x *tx) withHeader(id api.TaskID) (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &task{id: id, queue: x.s.queueOrStandIn(number), Header: h}, nil
+
+	t := newTask(id, x.s.queueOrStandIn(number), &api.NewTask{})
+	t.setHeader(&h)
+	return t, nil
 }
 
 // eraseParentStep erases the outcome of a task from the step that has called it. If the parent has

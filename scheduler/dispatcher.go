@@ -76,7 +76,7 @@ type dispatcherOptions struct {
 
 // The dispatcher keeps its data about a queue, an agent or a task inside that object, because a map
 // would cost a lookup for each task that a poll visits. The state never touches these fields, and
-// close clears them.
+// close clears them. The exception is the Seq of a task, which is not stored twice.
 type (
 	queueDispatch struct {
 		ready   *ready.Queue[*task]
@@ -109,18 +109,23 @@ type (
 	}
 
 	taskDispatch struct {
-		ready.Item[*task] // its position in queue.ready
+		ready.Item[*task]           // its position in queue.ready
+		required          *[]string // all tags that an agent needs, while it is ready; nil: only its own
+		fresh             bool      // whether it is in queue.fresh
+		countsAsRun       bool      // see countRun
+		waiting           waitReason
+	}
+
+	// While details are shared, all of these but lastRequired are zero.
+	detailsDispatch struct {
 		comparison
-		required    []string // all tags that an agent needs, while it is ready; nil: only its own
-		routed      bool     // whether comparison is set
-		avoiding    bool     // whether comparison leaves out the agents that release the task again and again
-		fresh       bool     // whether it is in queue.fresh
-		countsAsRun bool     // see countRun
-		hasTurn     string   // see giveTurn
-		chosenBy    *poll    // last poll that chose it; only this poll may make it ready again
-		steps       int      // how often its similarity margin was widened
-		widenAt     int64
-		waiting     string // why it waits, as shown to clients
+		routed       bool   // whether comparison is set
+		avoiding     bool   // whether comparison leaves out the agents that release the task again and again
+		hasTurn      string // see giveTurn
+		chosenBy     *poll  // last poll that chose it; only this poll may make it ready again
+		steps        int    // how often its similarity margin was widened
+		widenAt      int64
+		lastRequired *[]string // see require
 
 		vectorState vectorState
 		refreshed   []float32 // replaces the stored vector; nil: none
@@ -190,7 +195,8 @@ func (d *dispatcher) close() {
 		a.waiting.Store(0)
 	}
 	for _, t := range d.state.tasks {
-		t.taskDispatch = taskDispatch{}
+		t.taskDispatch = taskDispatch{Item: ready.Item[*task]{Seq: t.Seq}}
+		t.detailsDispatch = detailsDispatch{}
 	}
 }
 
@@ -289,10 +295,9 @@ func (d *dispatcher) timeChanged(now int64) {
 
 // enqueue adds a queued task to the tasks that wait for an agent.
 func (d *dispatcher) enqueue(t *task) {
-	t.Item.Seq = t.Seq
 	t.Since, t.routed, t.steps, t.widenAt, t.comparison = t.Updated, false, 0, 0, comparison{}
 	if t.choosy() {
-		t.waiting = "no suitable agent has asked"
+		t.waiting = waitsForPoll
 		d.checkVector(t)
 	}
 	d.push(t, t.Updated)
@@ -310,12 +315,12 @@ func (d *dispatcher) push(t *task, now int64) {
 // dequeue removes a task that is no longer queued.
 func (d *dispatcher) dequeue(t *task) {
 	t.queue.unready(t)
-	t.comparison, t.waiting = comparison{}, ""
+	t.comparison, t.waiting = comparison{}, notWaiting
 }
 
 // makeReady adds a task to q.ready, from which agents get their tasks.
 func (q *queue) makeReady(t *task, now int64) {
-	t.required = t.requires()
+	t.require(t.requires())
 	q.ready.Push(t, &t.Item, ready.Class{Priority: t.priority(), Key: t.lane(), Weight: t.new.FairnessWeight,
 		Constrained: t.constrained()})
 	t.settle(now)

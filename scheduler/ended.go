@@ -83,7 +83,7 @@ func (x *tx) list(t *task) (err error) {
 		return err
 	}
 	if len(q.config.IndexFields) > 0 {
-		x.free -= t.size // on some replicas, renewTerms has read the body
+		x.free -= int(t.size) // on some replicas, renewTerms has read the body
 	}
 	terms := taskindex.WithType(t.terms, t.new.Type)
 	if x.terms += len(terms); x.terms > taskindex.CommandTermsMax && len(terms) > 0 {
@@ -137,7 +137,7 @@ func (x *tx) indexSome(c commands.Index) (value any, refusal, err error) {
 		if len(q.stale) == 0 || read >= x.s.bounds.command {
 			break
 		}
-		read += q.stale[0].size
+		read += int(q.stale[0].size)
 		if err := x.renewTerms(q.stale[0]); err != nil {
 			return nil, nil, err
 		}
@@ -172,6 +172,7 @@ func (x *tx) renewTerms(t *task) (err error) {
 
 // setTerms computes the terms of a task from its whole body.
 func (t *task) setTerms(n *api.NewTask) {
+	t.unshare()
 	t.count(-1)
 	t.terms, t.stale = taskindex.FieldTerms(t.queue.config.IndexFields, n), false
 	t.count(1)

@@ -63,7 +63,7 @@ func (d *dispatcher) dryRun(ctx context.Context, q *queue, n api.NewTask, began 
 		return api.Decision{}, errNotLeader()
 	}
 	now := d.now()
-	t := &task{queue: q, new: n}
+	t := newTask(api.TaskID{}, q, &n)
 	t.route(d.query(t, now).run(), now)
 	var chosen similar
 	for a := range d.agentsOf(q) {
@@ -203,5 +203,28 @@ func (t *task) waitingReason() string {
 		}
 		return "limit of the fairness key"
 	}
-	return t.waiting
+	return waitReasons[t.waiting]
+}
+
+// waitReason says why a queued task waits.
+type waitReason uint8
+
+const (
+	notWaiting waitReason = iota
+	waitsForPoll
+	waitsForAgent
+	waitsForRoom
+	waitsForLimit
+	waitsForResume
+	waitsForDelay
+)
+
+// waitReasons are the texts that clients see.
+var waitReasons = [...]string{
+	waitsForPoll:   "no suitable agent has asked",
+	waitsForAgent:  "no suitable agent",
+	waitsForRoom:   "no suitable agent is free",
+	waitsForLimit:  "limit of the queue",
+	waitsForResume: "the queue is paused",
+	waitsForDelay:  "an agent has delayed the queue",
 }

@@ -54,10 +54,31 @@ func (t *task) requires() (tags []string) {
 	return append(slices.Clip(t.new.Tags), tags...)
 }
 
+// require stores a result of requires. Tasks that share their details mostly share that list, too.
+func (t *task) require(tags []string) {
+	if tags == nil {
+		t.required = nil
+		return
+	}
+
+	if t.lastRequired == nil || !slices.Equal(tags, *t.lastRequired) {
+		t.lastRequired = new(tags)
+	}
+	t.required = t.lastRequired
+}
+
+// requiredTags returns the list that require has stored.
+func (t *task) requiredTags() []string {
+	if t.required == nil {
+		return nil
+	}
+	return *t.required
+}
+
 // tags returns the tags that an agent needs to get the task now.
 func (t *task) tags() []string {
 	if t.required != nil {
-		return t.required
+		return *t.required
 	}
 	return t.new.Tags
 }
@@ -120,8 +141,9 @@ func (d *dispatcher) offered(q *queue, flag TagFlag, now int64) (tags []string) 
 func (d *dispatcher) retag(q *queue, now int64) {
 	for p := range q.queued {
 		for t := range q.queued[p].Values() {
-			if tags := t.requires(); t.Queued() && !slices.Equal(tags, t.required) {
-				t.required, t.routed = tags, false
+			if tags := t.requires(); t.Queued() && !slices.Equal(tags, t.requiredTags()) {
+				t.require(tags)
+				t.routed = false
 				t.settle(now)
 			}
 		}

@@ -37,8 +37,9 @@ type harness struct {
 	now         int64 // milliseconds
 	log         []logentry.Entry
 
-	bounds  bounds
-	largest int // the most bytes that an entry has read and written
+	memoryLimit int64 // for the next start
+	bounds      bounds
+	largest     int // the most bytes that an entry has read and written
 }
 
 // epoch is the start time of the test's clock.
@@ -66,7 +67,7 @@ func (h *harness) openIn(dir string) {
 	if err != nil {
 		h.t.Fatalf("open the store: %v", err)
 	}
-	if h.s, err = Open(h.store, Options{Now: func() int64 { return h.now }, Logger: quiet}); err != nil {
+	if h.s, err = Open(h.store, Options{Now: func() int64 { return h.now }, Logger: quiet, MemoryLimit: h.memoryLimit}); err != nil {
 		h.t.Fatalf("open the scheduler: %v", err)
 	}
 	h.s.log, h.s.state.bounds = h, cmp.Or(h.bounds, defaultBounds)
@@ -122,6 +123,7 @@ func (h *harness) apply(e logentry.Entry) (logentry.Result, error) {
 		h.t.Fatalf("commit: %v", err)
 	}
 	h.s.Committed()()
+	h.checkShared()
 	return logentry.Result{Index: e.Index, Value: value, Err: refusal}, nil
 }
 
@@ -268,11 +270,13 @@ func sameRows(t tester, got, want map[string]string) {
 }
 
 // replay applies the log to a second, empty store and returns the harness with that store. It
-// restarts that scheduler after some of the entries that leave a backlog.
+// restarts that scheduler after some of the entries that leave a backlog. All tasks of that
+// scheduler spill, which must not change a row.
 func (h *harness) replay() *harness {
 	h.t.Helper()
 	other := newHarness(h.t)
 	other.bounds, other.s.state.bounds = h.bounds, h.s.state.bounds
+	other.memoryLimit, other.s.state.wholeBytes = noMemory, 0
 	restarts := 0
 	for _, e := range h.log {
 		other.now = e.Time
@@ -284,5 +288,6 @@ func (h *harness) replay() *harness {
 			restarts++
 		}
 	}
+	other.checkFootprint()
 	return other
 }

@@ -103,7 +103,7 @@ func (s *Scheduler) grantAll(ctx context.Context, d *dispatcher, p *poll, leaseS
 	}
 	for i := range out {
 		if err == nil && out[i].Payload == nil {
-			err = s.state.loadPayload(&out[i])
+			err = s.state.loadSpilled(&out[i])
 		}
 	}
 	return out, err
@@ -167,6 +167,7 @@ func (x *tx) heldBy(a *agent) int {
 }
 
 func (x *tx) lease(t *task, a *agent, l commands.Granted) {
+	t.unshare()
 	x.set(t, api.TaskRunning)
 	t.Attempt++
 	t.Series++

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -32,6 +33,7 @@ func openState(o stateOptions, now int64, jump clock.Jump) (*state, error) {
 		runs:         map[api.TaskID]map[*task]struct{}{},
 		readers:      map[api.TaskID]chan struct{}{},
 		ending:       map[api.TaskID]*task{},
+		footprint:    footprint{shared: map[string]*sharing{}},
 		unlisted:     map[api.TaskID]bool{},
 	}
 	s.events = newEventLog(&s.Mutex)
@@ -132,50 +134,69 @@ func (s *state) loadTasks() error {
 			s.queueOrStandIn(number).counts[status]++
 			return true, nil
 		}
-		number, seq, h, err := commands.DecodeHeader(append([]byte(nil), row...))
+
+		t, err := s.loadTask(id, row)
 		if err != nil {
 			return false, fmt.Errorf("task %s: %w", id, err)
 		}
-		q := s.queueByID[number]
-		if q == nil {
-			return false, fmt.Errorf("task %s: queue %d is not there", id, number)
-		}
-		tasks = append(tasks, &task{id: id, queue: q, Seq: seq, Header: h})
+		tasks = append(tasks, t)
 		return true, nil
 	})
 	if err != nil {
 		return err
 	}
+
 	sortTasks(tasks)
 	for _, t := range tasks {
-		s.tasks[t.id] = t
-	}
-	for _, t := range tasks { // one body at a time, because adopt drops the large ones
-		body, ok, err := s.store.Row(commands.TableBody, t.id[:])
-		if err != nil || !ok {
-			return fmt.Errorf("task %s: body (found: %t): %w", t.id, ok, err)
-		}
-		if t.new, err = commands.DecodeBody(body); err != nil {
-			return fmt.Errorf("task %s: %w", t.id, err)
-		}
-		t.size = len(body)
 		s.adopt(t)
 	}
+	s.publishFootprint()
 	return s.loadCauses(tasks)
+}
+
+// loadTask adds an unfinished task to the state. It spills the task at once if necessary, so that a
+// start needs no more memory than the server had before.
+func (s *state) loadTask(id api.TaskID, header []byte) (*task, error) {
+	number, seq, h, err := commands.DecodeHeader(bytes.Clone(header))
+	if err != nil {
+		return nil, err
+	}
+	q := s.queueByID[number]
+	if q == nil {
+		return nil, fmt.Errorf("queue %d is not there", number)
+	}
+
+	body, ok, err := s.store.Row(commands.TableBody, id[:])
+	if err != nil || !ok {
+		return nil, fmt.Errorf("body (found: %t): %w", ok, err)
+	}
+	n, err := commands.DecodeBody(body)
+	if err != nil {
+		return nil, err
+	}
+
+	t := newTask(id, q, &n)
+	t.setHeader(&h)
+	t.Seq, t.size = seq, int32(len(body))
+	t.shown = t.Worked().Stream.Last
+
+	s.tasks[id] = t
+	s.refer(t)
+	q.counts[t.Status]++
+	if t.Status != api.TaskRunning {
+		q.waiting++
+	}
+
+	s.measure(t)
+	if s.spills(t) {
+		s.spill(t)
+	}
+	return t, nil
 }
 
 // adopt puts a loaded task into the lists that its status calls for.
 func (s *state) adopt(t *task) {
 	q := t.queue
-	q.counts[t.Status]++
-	s.refer(t)
-	t.shown = t.Worked().Stream.Last
-	if t.Status != api.TaskRunning {
-		q.waiting++
-	}
-	if t.spills() {
-		t.spill()
-	}
 	switch t.Status {
 	case api.TaskQueued:
 		q.queued[t.priority()].Set(t.key(), t)

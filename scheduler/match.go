@@ -277,7 +277,7 @@ func (d *dispatcher) match(q *queue) (more bool) {
 		began := t.began()
 		best := d.choose(t, now)
 		if best.Agent == nil {
-			t.waiting = "no suitable agent is free"
+			t.waiting = waitsForRoom
 			return ready.Skip
 		}
 		p := best.Agent.open(q)
@@ -319,11 +319,11 @@ func (q *queue) heldBack(t *task, now int64) (v ready.Verdict, held bool) {
 	all, this := q.limited(t, now)
 	switch {
 	case all:
-		t.waiting, q.anew = "limit of the queue", true
+		t.waiting, q.anew = waitsForLimit, true
 		if q.limits.paused() {
-			t.waiting = "the queue is paused"
+			t.waiting = waitsForResume
 		} else if now < q.delayedUntil {
-			t.waiting = "an agent has delayed the queue"
+			t.waiting = waitsForDelay
 		}
 		return ready.Stop, true
 	case this:

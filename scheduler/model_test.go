@@ -526,11 +526,11 @@ func (h *harness) state() string {
 		return ids
 	}
 	for _, t := range s.state.ordered(func(t *task) bool { return t.queue.durable() }) {
-		submitted := t.new
-		submitted.Payload, submitted.Metadata = nil, nil // may be in the row only
+		submitted := t.submission()
+		submitted.Payload, submitted.Metadata, submitted.IdempotencyKey = nil, nil, "" // may be in the row only
 		body := commands.AppendBody(nil, &submitted)
 		fmt.Fprintf(&b, "task %s seq %d header %x body %x open %d due %d timer %t dependents %v\n", t.id, t.Seq,
-			commands.AppendHeader(nil, t.queue.id, t.Seq, &t.Header), body, t.openDependencies, t.due(s.state.timers.jump), t.timer != 0,
+			commands.AppendHeader(nil, t.queue.id, t.Seq, t.header()), body, t.openDependencies, t.due(s.state.timers.jump), t.timer != 0,
 			names(slices.DeleteFunc(slices.Clone(s.state.dependents[t.id]),
 				func(c *task) bool { return c.Status != api.TaskBlocked })))
 	}

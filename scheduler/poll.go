@@ -138,7 +138,7 @@ func (d *dispatcher) collect(p *poll) {
 				t.settle(now)
 			}
 			if _, ok := d.may(t, p.agent, now); !ok {
-				t.waiting = "no suitable agent"
+				t.waiting = waitsForAgent
 				return ready.Skip
 			}
 			d.reserve(p, t, d.decide(t, p.agent, began), now)
@@ -163,7 +163,7 @@ func (d *dispatcher) pass(done *effort, t *task, a *agent, many bool) bool {
 			return false
 		}
 		done.passed++
-		t.waiting = "no suitable agent"
+		t.waiting = waitsForAgent
 		return true
 	}
 	if many && done.compared == comparedMax {
@@ -177,6 +177,7 @@ func (d *dispatcher) pass(done *effort, t *task, a *agent, many bool) bool {
 // reserve chooses a task for a poll. The task stays reserved until unreserve.
 func (d *dispatcher) reserve(p *poll, t *task, decision *api.Decision, now int64) {
 	q := t.queue
+	t.unshare()
 	if t.suspect() {
 		p.agent.suspect = t
 	}
@@ -193,8 +194,8 @@ func (d *dispatcher) reserve(p *poll, t *task, decision *api.Decision, now int64
 	}
 	t.chosenBy = p
 	q.limits.countRun(t)
-	p.chosen = append(p.chosen, choice{t, decision, t.chosenFunction(p.agent), q.durable(), q.config.LeaseSeconds, t.size, t.new.DependsOn})
-	p.bytes += t.size
+	p.chosen = append(p.chosen, choice{t, decision, t.chosenFunction(p.agent), q.durable(), q.config.LeaseSeconds, int(t.size), t.new.DependsOn})
+	p.bytes += int(t.size)
 	d.state.metrics.assigned(now - t.Since)
 }
 

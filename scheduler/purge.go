@@ -114,7 +114,7 @@ func (x *tx) purgeTask(id api.TaskID) error {
 			return err
 		}
 	}
-	return x.deleteTask(id, t.queue.id, &t.Header)
+	return x.deleteTask(id, t.queue.id, t.header())
 }
 
 // deleteTask deletes a terminal task. number identifies the task's queue, which may

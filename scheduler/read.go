@@ -33,7 +33,7 @@ func (s *Scheduler) task(id api.TaskID) (api.Task, error) {
 	}
 	p := s.shown(t)
 	if err = s.state.addQuestions(t, &p); err == nil && t.spilled {
-		err = s.state.loadPayload(&p)
+		err = s.state.loadSpilled(&p)
 	}
 	return p, err
 }
@@ -71,7 +71,7 @@ func (s tasksAPI) Scroll(ctx context.Context, c api.TaskScroll) (tasks []api.Tas
 	next, err = s.scroll(&c, pageLooks, func(t *task) bool {
 		unloaded := 0
 		if t.spilled {
-			spilled, unloaded = append(spilled, len(page.Tasks)), t.size
+			spilled, unloaded = append(spilled, len(page.Tasks)), int(t.size)
 		}
 		p := s.shown(t)
 		page.Err = s.state.addQuestions(t, &p)
@@ -80,7 +80,7 @@ func (s tasksAPI) Scroll(ctx context.Context, c api.TaskScroll) (tasks []api.Tas
 	tasks, err = page.Tasks, cmp.Or(err, page.Err)
 	for _, i := range spilled {
 		if err == nil {
-			err = s.state.loadPayload(&tasks[i])
+			err = s.state.loadSpilled(&tasks[i])
 		}
 	}
 	return tasks, next, err
@@ -246,7 +246,7 @@ func (s *Scheduler) objectOf(t *task) ([]byte, error) {
 		return nil, err
 	}
 	if t.spilled {
-		if err := s.state.loadPayload(&object.Task); err != nil {
+		if err := s.state.loadSpilled(&object.Task); err != nil {
 			return nil, err
 		}
 	}

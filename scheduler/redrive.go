@@ -111,6 +111,10 @@ func (s *Scheduler) redrive(ctx context.Context, c commands.Redrive) (r redriven
 	if q == nil {
 		return r, errNoQueue(c.Queue)
 	}
+	if err := s.admit(false); err != nil {
+		return r, err
+	}
+
 	c.Only = queuesOf(ctx)
 	var value any
 	if durable {
@@ -229,16 +233,16 @@ func (x *tx) redriveOne(t *task, event string) error {
 	if err := x.restartWork(t); err != nil {
 		return err
 	}
-	if last, ok := t.LastAttempt(); ok {
+	if last, ok := t.header().LastAttempt(); ok {
 		t.KeepAttempt(last)
 	}
 	ended := t.Status
 	t.Series, t.Releases, t.Questions, t.Status, t.CancelBy, t.Declined = 0, 0, 0, 0, 0, nil
-	t.new.Deadline = 0 // the old deadline may have passed
+	t.asked.Deadline = 0 // the old deadline may have passed
 	if x.batch != nil {
 		t.queue.counts[ended]--
-		body := commands.AppendBody(nil, &t.new)
-		t.size = len(body)
+		body := commands.AppendBody(nil, new(t.submission()))
+		t.size = int32(len(body))
 		x.batch.PutRow(commands.TableBody, t.id[:], body)
 		x.unlist(t.queue, t.id, ended, &t.new)
 	} else {
@@ -279,5 +283,8 @@ func (x *tx) anyTask(id api.TaskID) (*task, error) {
 		return nil, nil
 	}
 	// The tasks on which it depends may still refer to t.
-	return &task{id: id, Seq: t.Seq, queue: t.queue, new: t.new, size: t.size, Header: t.Header, keptAt: t.keptAt, rows: t.rows}, nil
+	again := newTask(id, t.queue, new(t.submission()))
+	again.setHeader(t.header())
+	again.Seq, again.size, again.keptAt, again.rows = t.Seq, t.size, t.keptAt, t.rows
+	return again, nil
 }

@@ -31,6 +31,13 @@ func (s tasksAPI) Restore(ctx context.Context, tasks []api.ExportedTask) (api.Re
 	if err := s.checkNotInMemory(tasks); err != nil {
 		return api.RestoredTasks{}, err
 	}
+	unfinished := func(e api.ExportedTask) bool { return !e.Task.Status.Terminal() }
+	if slices.ContainsFunc(tasks, unfinished) {
+		if err := s.admit(false); err != nil {
+			return api.RestoredTasks{}, err
+		}
+	}
+
 	tasks = slices.Clone(tasks)
 	slices.SortStableFunc(tasks, func(a, b api.ExportedTask) int { return cmp.Compare(a.Position, b.Position) })
 	if err := s.makeVectors(ctx, tasks); err != nil {
@@ -150,8 +157,9 @@ func (x *tx) checkRestore(tasks []api.ExportedTask) (fresh []*api.ExportedTask, 
 // not ended, it gets all of its attempts again.
 func (x *tx) rebuild(e *api.ExportedTask) (*task, error) {
 	p := &e.Task
-	t := &task{id: p.ID, Seq: x.number(), queue: x.s.queues[p.Queue], new: p.NewTask}
-	t.Header = commands.Header{Created: int64(p.CreatedAt), Attempt: p.Attempt, Agent: p.Agent, Progress: p.Progress,
+	t := newTask(p.ID, x.s.queues[p.Queue], &p.NewTask)
+	t.Seq, t.Created = x.number(), int64(p.CreatedAt)
+	t.History = commands.History{Attempt: p.Attempt, Agent: p.Agent, Progress: p.Progress,
 		InputRequest: p.InputRequest, InputAnswer: p.InputResponse, Result: p.Result, Failure: p.Error}
 	for _, a := range p.Attempts {
 		if a.Outcome == api.AttemptRunning {
@@ -162,10 +170,10 @@ func (x *tx) rebuild(e *api.ExportedTask) (*task, error) {
 	t.Work = &commands.Work{Parent: p.ParentID, Run: p.RunID, ParentStep: e.ParentStep, Function: p.Function, Version: p.Version,
 		Epoch: p.StepsEpoch + min(p.Steps, 1), Undone: e.Undone}
 	if p.Status == api.TaskScheduled && p.Steps > 0 { // its time may be only one of the things that it waits for
-		t.new.RunAt = 0
+		t.asked.RunAt = 0
 	}
-	body := commands.AppendBody(nil, &t.new)
-	t.size = len(body)
+	body := commands.AppendBody(nil, new(t.submission()))
+	t.size = int32(len(body))
 	x.batch.PutRow(commands.TableBody, t.id[:], body)
 
 	if err := x.sizeQueue(t.queue, len(p.Vector)); err != nil {
@@ -199,7 +207,7 @@ func (x *tx) restoreEnded(t *task, e *api.ExportedTask) error {
 	t.terms = taskindex.FieldTerms(t.queue.config.IndexFields, &t.new)
 	t.count(1)
 	t.queue.counts[t.Status]++
-	x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, t.queue.id, t.Seq, &t.Header))
+	x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, t.queue.id, t.Seq, t.header()))
 
 	if err := x.list(t); err != nil {
 		return err

@@ -504,7 +504,7 @@ func (d *dispatcher) screen(ctx context.Context, q *queue, c *commands.Submit, r
 // reject returns an error if no agent suits a new task. The state's lock must be held, and is
 // released during the comparison.
 func (d *dispatcher) reject(q *queue, n *api.NewTask) error {
-	t := &task{queue: q, new: *n}
+	t := newTask(api.TaskID{}, q, n)
 	query := d.query(t, d.now())
 	d.state.Unlock()
 	t.comparison = query.run().comparison

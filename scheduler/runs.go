@@ -96,7 +96,7 @@ func adoptChild(parent *task, j journal.Writer, child *commands.Submission, step
 	n.TraceParent = cmp.Or(n.TraceParent, parent.new.TraceParent)
 
 	if called := step != 0; called {
-		n.Deadline = cmp.Or(n.Deadline, parent.new.Deadline)
+		n.Deadline = cmp.Or(n.Deadline, parent.asked.Deadline)
 		child.Work.Version = w.Version // but a chain of follow-up tasks must reach a new version some day
 	}
 
@@ -256,6 +256,12 @@ func (s *Scheduler) summary(id api.TaskID) (api.Task, recorded, error) {
 	}
 
 	p := s.shown(t)
+	if t.spilled { // for its idempotency key
+		if err := s.state.loadSpilled(&p); err != nil {
+			return api.Task{}, recorded{}, err
+		}
+	}
+
 	p.Payload, p.Metadata, p.Result, p.Vector = nil, nil, nil, nil
 	p.Error = p.Error.Brief()
 

@@ -118,8 +118,12 @@ type Options struct {
 	Now    func() int64
 	Jump   clock.Jump   // the last jump of the log's time
 	Logger *slog.Logger // nil: slog.Default()
-	// MemoryLimit is the process's limit in bytes; 0: none. It bounds the states kept in memory.
+	// MemoryLimit is the process's limit in bytes; 0: none. It bounds the states and the payloads
+	// that are kept in memory.
 	MemoryLimit int64
+	// Admit is called before tasks are added, and returns an error if there is no memory for them.
+	// followUps is true if a running task adds them. nil: memory is never short.
+	Admit func(followUps bool) error
 	// Replicated says that other nodes apply the same log. This node then leads only after a call
 	// of Lead.
 	Replicated bool
@@ -178,7 +182,7 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 }
 
 func (s *Scheduler) load(store *storage.Store) (err error) {
-	o := stateOptions{store: store, metrics: newMetrics(), logger: s.o.Logger}
+	o := stateOptions{store: store, metrics: newMetrics(), logger: s.o.Logger, wholeBytes: wholeBytes(s.o.MemoryLimit)}
 	if o.shared, err = states.Open(s.stop, store, s.now, s.o.MemoryLimit); err != nil {
 		return err
 	}

@@ -41,6 +41,7 @@ type state struct {
 	readers    map[api.TaskID]chan struct{}      // closed when the stream of a task or its run grows or ends
 	timers     timers                            // of durable tasks
 	volatile   volatile
+	footprint  footprint
 	events     *eventLog
 	lastTime   int64 // time of the last log entry
 	restoredAt int64 // time of the last restore since the start; see restoreHoldMillis
@@ -51,7 +52,6 @@ type state struct {
 	ending   map[api.TaskID]*task // terminal tasks whose committed rows may still show an earlier status
 	unlisted map[api.TaskID]bool  // tasks that have left the lists of ended tasks since the last commit
 	streamed []streamEnd          // of durable tasks, since the last commit
-	spilling []*task              // see spillSoon
 
 	// The backlog, see bounds.go. Its tasks are in timers.
 	renewFrom uint64 // Seq of the first task whose lease an election has not renewed yet; 0: none
@@ -66,6 +66,8 @@ type stateOptions struct {
 	outbox  *outbox.Outbox
 	metrics *metrics
 	logger  *slog.Logger
+
+	wholeBytes int64 // tasks spill while they take more memory than this
 }
 
 // listener is all that a state knows of dispatching. The state calls it under its lock, after each
@@ -104,6 +106,7 @@ func (noListener) modelChanged(int)                                  {}
 func (s *state) applyInMemory(now int64, fn func(x *tx)) (ended []*task) {
 	s.volatile.time = max(s.volatile.time, s.lastTime, now)
 	fn(&tx{s: s, now: s.volatile.time})
+	s.publishFootprint()
 	return s.volatile.takeEnded()
 }
 
@@ -111,10 +114,8 @@ func (s *state) applyInMemory(now int64, fn func(x *tx)) (ended []*task) {
 // these entries have ended.
 func (s *state) committed() (ended []*task) {
 	ended, s.ended = append(s.ended, s.volatile.takeEnded()...), nil
-	for _, t := range s.spilling {
-		t.spill()
-	}
-	s.spilling = nil
+	s.spillCommitted()
+	s.publishFootprint()
 	clear(s.unlisted)
 	s.commits++
 	return ended
@@ -173,8 +174,11 @@ func (s *state) storedTask(r storage.Reader, id api.TaskID) (*task, error) {
 	if err != nil || !ok {
 		return nil, err
 	}
-	t := &task{id: id, Seq: rows.Seq, Header: rows.Header, new: rows.New, size: rows.Size}
-	if t.queue = s.queueByID[rows.Queue]; t.queue == nil {
+
+	t := newTask(id, s.queueByID[rows.Queue], &rows.New)
+	t.setHeader(&rows.Header)
+	t.Seq, t.size = rows.Seq, int32(rows.Size)
+	if t.queue == nil {
 		t.queue = &queue{config: api.DefaultQueueConfig()} // the queue was deleted
 	}
 	return t, nil
@@ -187,15 +191,4 @@ func (s *state) storedHeader(r storage.Reader, id api.TaskID) (*commands.Header,
 	}
 	_, _, h, err := commands.DecodeHeader(row)
 	return &h, err
-}
-
-// loadPayload reads the payload and metadata that spill has dropped.
-func (s *state) loadPayload(t *api.Task) error {
-	row, ok, err := s.store.Row(commands.TableBody, t.ID[:])
-	if err != nil || !ok {
-		return err // deleted in the meantime, or only in memory
-	}
-	n, err := commands.DecodeBody(row)
-	t.Payload, t.Metadata = n.Payload, n.Metadata
-	return err
 }

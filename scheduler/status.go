@@ -10,12 +10,13 @@ import (
 
 // This file moves a task from one status to the next. All commands use these steps.
 
-// save writes the header of a task that is not terminal and sets its timer.
+// save writes the header of a task that is not terminal, sets its timer, and counts its memory.
 func (x *tx) save(t *task) {
 	if t.queue.durable() {
-		x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, t.queue.id, t.Seq, &t.Header))
+		x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, t.queue.id, t.Seq, t.header()))
 	}
 	x.s.timersOf(t).set(t)
+	x.s.measure(t)
 }
 
 // set changes the status of a task. The caller saves the task.
@@ -77,6 +78,7 @@ func (x *tx) schedule(t *task, at int64) {
 // completes.
 func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 	s, q := x.s, t.queue
+	t.unshare()
 	if code := t.stopCode(); code != "" && status != api.TaskCompleted {
 		status, failure = t.stopOutcome(code, failure)
 	}
@@ -99,7 +101,7 @@ func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 	x.set(t, status)
 	t.RunAt = 0
 	if q.durable() {
-		x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, q.id, t.Seq, &t.Header))
+		x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, q.id, t.Seq, t.header()))
 		if err := x.list(t); err != nil {
 			return err
 		}
@@ -113,6 +115,7 @@ func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 	}
 	delete(s.tasks, t.id)
 	s.release(t)
+	s.charge(t.details, 0)
 	x.event(t, status.String())
 	s.metrics.ended(status, t.Failure)
 	if err := x.childEnded(t); err != nil {
@@ -149,7 +152,7 @@ func (x *tx) begin(t *task, open []api.TaskID) {
 }
 
 // unblock makes a task wait for its run_at, if that is in the future, or else for an agent.
-func (x *tx) unblock(t *task) { x.schedule(t, int64(t.new.RunAt)) }
+func (x *tx) unblock(t *task) { x.schedule(t, int64(t.asked.RunAt)) }
 
 // fail ends an attempt. The task fails if final is set or if it has no attempts left.
 // Otherwise it is tried again after the given backoff in milliseconds. A negative value stands for
@@ -221,7 +224,7 @@ func (x *tx) attemptEnded(t *task, outcome api.AttemptOutcome, failure *api.Task
 func (x *tx) terminal(id api.TaskID) (*commands.Header, error) {
 	if x.batch == nil {
 		if t := cmp.Or(x.s.ending[id], x.s.volatile.done[id]); t != nil {
-			return &t.Header, nil
+			return t.header(), nil
 		}
 	}
 	return x.s.storedHeader(x.rows(), id)

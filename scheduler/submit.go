@@ -56,7 +56,7 @@ func (s tasksAPI) SubmitEach(ctx context.Context, queue string, tasks []api.NewT
 }
 
 // firstResults returns the results for a request that only repeats earlier submissions, and
-// otherwise nil. Such a request needs no model and no disk space, so it succeeds without them.
+// otherwise nil. Such a request succeeds without a model, disk space or memory.
 func (s *Scheduler) firstResults(ctx context.Context, queue string, tasks []api.NewTask) []api.Submitted {
 	var results []api.Submitted
 	for _, n := range tasks {
@@ -99,6 +99,10 @@ func (s *state) repeats(queue string, c *commands.Submission, now int64) (first 
 
 // submitNew is SubmitEach for a checked request.
 func (s *Scheduler) submitNew(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+	if err := s.admit(false); err != nil {
+		return nil, err
+	}
+
 	if commands.Related(tasks) {
 		return s.submitRelated(ctx, queue, tasks)
 	}
@@ -550,10 +554,10 @@ func (x *tx) addTask(q *queue, c *commands.Submission) *task {
 	t := x.newTask()
 	t.id = c.ID
 	t.queue = q
-	t.size = max(len(c.Body), len(c.New.Payload)) // tasks in memory have no Body
+	t.size = int32(max(len(c.Body), len(c.New.Payload))) // tasks in memory have no Body
 	t.Seq = x.number()
 	t.Created = x.now
-	t.new = c.New
+	t.setSubmission(&c.New)
 	t.Work = c.Work
 
 	x.s.tasks[t.id] = t
@@ -655,8 +659,7 @@ func (x *tx) admit(q *queue, c *commands.Submission, pending int, followUp bool)
 	}
 
 	if q.config.DropPolicy == api.EvictLowest && pending == 0 && !delayed {
-		newcomer := task{new: c.New}
-		for p := range newcomer.priority() {
+		for p := range priorityOf(&c.New) {
 			if youngest := q.queued[p].Last(); youngest != nil {
 				return youngest, nil
 			}

@@ -16,46 +16,104 @@ import (
 // task is a task in memory: one that has not ended, or one that was read from its rows. A durable
 // task has two rows: the body holds the task as it was submitted, and the header holds the fields
 // that change later.
+//
+// Millions of tasks may wait, so this struct has only the fields in which the tasks of a batch job
+// differ. Add other fields to details.
 type task struct {
 	id    api.TaskID
-	Seq   uint64 // its position in the order of submission; taskDispatch has a copy
 	queue *queue
-	new   api.NewTask
-	size  int // bytes of the body
-	commands.Header
+	asked askedTimes
+
+	Created, Updated, RunAt int64 // these and Status are fields of commands.Header
+	timer                   int64 // its key in the timers; 0: it is not there
+	size                    int32 // bytes of the body
+	Status                  api.TaskStatus
+
+	woken   bool // it is blocked, but can fail or go on now; see wake
+	stale   bool // the terms are those of earlier index_fields
+	spilled bool // some fields of the submission are only in the body's row; see footprint.go
+
+	*details     // may be shared, so call unshare before changing them
+	taskDispatch // its Seq, the position in the order of submission, belongs to the state
+}
+
+// askedTimes are the times with which a task was submitted.
+type askedTimes struct{ RunAt, Deadline api.Timestamp }
+
+// details are the fields of a task that many waiting tasks have in common; see footprint.go.
+type details struct {
+	new api.NewTask // without the askedTimes
+	commands.History
 	rows *journal.Memory // its journal, if the task is only in memory and has one
 
 	// Derived from the fields above.
 	terms            []taskindex.Term // of the fields that its queue indexes
 	shown            uint64           // the last item of its stream that is durable
 	openDependencies int
-	woken            bool     // it is blocked, but can fail or go on now; see wake
 	failCause        *cause   // why it must fail, if it is woken
-	timer            int64    // its key in the timers; 0: it is not there
 	keptAt           int32    // its index in volatile.order, if it is in volatile.done
-	stale            bool     // the terms are those of earlier index_fields
-	spilled          bool     // the payload and the metadata are only in the body's row
 	failedBy         []string // agents whose attempts have failed since the last start or redrive
 
-	taskDispatch
+	sharing *sharing // nil: they belong to one task
+	charged int      // the bytes that footprint counts for them
+
+	detailsDispatch
 }
 
-// blankTasks allocates tasks. Call it without the lock, because an allocation waits for memory and
+// newTask returns a task that has no status yet.
+func newTask(id api.TaskID, q *queue, n *api.NewTask) *task {
+	t := &task{id: id, queue: q, details: new(details)}
+	t.setSubmission(n)
+	return t
+}
+
+// blankTasks allocates tasks that will only be in memory. These never share their details, so one
+// allocation serves for both. Call it without the lock, because an allocation waits for memory and
 // may have to help the garbage collector.
 func blankTasks(n int) []*task {
 	tasks := make([]*task, n)
 	for i := range tasks {
-		tasks[i] = new(task)
+		both := new(struct {
+			task task
+			own  details
+		})
+		both.task.details = &both.own
+		tasks[i] = &both.task
 	}
 	return tasks
 }
 
 func (x *tx) newTask() (t *task) {
 	if len(x.blank) == 0 {
-		return new(task)
+		return &task{details: new(details)}
 	}
 	t, x.blank = x.blank[0], x.blank[1:]
 	return t
+}
+
+// submission returns the task as it was submitted, except for the fields that it has spilled.
+func (t *task) submission() api.NewTask {
+	n := t.new
+	n.RunAt, n.Deadline = t.asked.RunAt, t.asked.Deadline
+	return n
+}
+
+// setSubmission is the reverse of submission.
+func (t *task) setSubmission(n *api.NewTask) {
+	t.unshare()
+	t.new = *n
+	t.asked = askedTimes{n.RunAt, n.Deadline}
+	t.new.RunAt, t.new.Deadline = 0, 0
+}
+
+// header returns a copy of the task's header.
+func (t *task) header() *commands.Header {
+	return &commands.Header{Status: t.Status, Created: t.Created, Updated: t.Updated, RunAt: t.RunAt, History: t.History}
+}
+
+// setHeader gives a new task the header from its row.
+func (t *task) setHeader(h *commands.Header) {
+	t.Status, t.Created, t.Updated, t.RunAt, t.History = h.Status, h.Created, h.Updated, h.RunAt, h.History
 }
 
 // key sorts tasks in the order of submission.
@@ -69,9 +127,11 @@ func (t *task) limit() int {
 	return t.queue.config.MaxAttempts
 }
 
-func (t *task) priority() int {
-	if t.new.Priority != nil {
-		return *t.new.Priority
+func (t *task) priority() int { return priorityOf(&t.new) }
+
+func priorityOf(n *api.NewTask) int {
+	if n.Priority != nil {
+		return *n.Priority
 	}
 	return api.DefaultPriority
 }
@@ -102,7 +162,7 @@ func (t *task) due(j clock.Jump) int64 {
 	switch t.Status {
 	case api.TaskQueued:
 		if !t.undoing() {
-			sooner(int64(t.new.Deadline))
+			sooner(int64(t.asked.Deadline))
 		}
 	case api.TaskScheduled, api.TaskBlocked, api.TaskInputRequired:
 		sooner(t.RunAt)
@@ -121,29 +181,15 @@ func (t *task) due(j clock.Jump) int64 {
 func (t *task) public(p *api.Task) {
 	p.ID, p.Queue, p.Durable = t.id, t.queue.name, t.queue.durable()
 	p.NewTask = t.new
-	t.Public(p)
+	p.RunAt, p.Deadline = t.asked.RunAt, t.asked.Deadline
+	t.header().Public(p)
 }
 
 // withAttempts returns the public task with its attempts.
 func (t *task) withAttempts() (p api.Task) {
 	t.public(&p)
-	p.Attempts = t.Attempts()
+	p.Attempts = t.header().Attempts()
 	return p
-}
-
-// spills reports whether a task should not keep its payload and metadata in memory, because they
-// are large or because the task waits beyond the queue's max_depth.
-func (t *task) spills() bool {
-	return t.queue.durable() && (t.queue.waiting > t.queue.config.MaxDepth || len(t.new.Payload)+len(t.new.Metadata) > commands.LargeBodyBytes)
-}
-
-func (t *task) spill() { t.new.Payload, t.new.Metadata, t.spilled = nil, nil, true }
-
-// spillSoon spills a task, if it should, as soon as readers can see its rows.
-func (s *state) spillSoon(t *task) {
-	if t.spills() {
-		s.spilling = append(s.spilling, t)
-	}
 }
 
 func sortTasks(tasks []*task) {

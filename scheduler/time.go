@@ -112,7 +112,7 @@ func (s *state) setJump(j clock.Jump) {
 	s.timers.jump, s.volatile.timers.jump = j, j
 	for _, t := range s.tasks {
 		switch {
-		case t.new.Deadline == 0:
+		case t.asked.Deadline == 0:
 		case t.queue.durable():
 			s.timers.set(t)
 		default:
@@ -123,7 +123,7 @@ func (s *state) setJump(j clock.Jump) {
 
 // deadline returns when the task fails for being late, 0 for never.
 func (t *task) deadline(j clock.Jump) int64 {
-	at := int64(t.new.Deadline)
+	at := int64(t.asked.Deadline)
 	if t.Work != nil && t.Work.Stop != "" { // it is ending already
 		return 0
 	}
@@ -148,7 +148,7 @@ func (s *state) mend(b *storage.Batch, e logentry.Entry, rewound int64) (more bo
 		if err := x.mend(t, rewound); err != nil {
 			return false, fmt.Errorf("task %s: %w", t.id, err)
 		}
-		bytes += t.size + len(t.Progress) + len(t.InputRequest) + len(t.InputAnswer)
+		bytes += int(t.size) + len(t.Progress) + len(t.InputRequest) + len(t.InputAnswer)
 	}
 	return len(tasks) > 0 || s.shared.Mend(b, x.now, mendItemsMax), nil
 }
@@ -157,14 +157,14 @@ func (t *task) fromFuture(now int64) bool { return max(t.Created, t.Updated) > n
 
 // mend lets the wait of a task begin again now.
 func (x *tx) mend(t *task, rewound int64) error {
-	heldBack := t.new.Deadline != 0 && int64(t.new.Deadline) <= t.Updated
-	retrying := t.RunAt != int64(t.new.RunAt) && !heldBack
+	heldBack := t.asked.Deadline != 0 && int64(t.asked.Deadline) <= t.Updated
+	retrying := t.RunAt != int64(t.asked.RunAt) && !heldBack
 	backoff := t.RunAt - t.Updated
 	// A task stores its delay as a run_at. If this is hardly later than a wrong time of submission,
 	// it comes from this time and not from a client's calendar.
-	if delay := int64(t.new.RunAt) - t.Created; t.Created > x.now && delay > 0 && delay < rewound &&
+	if delay := int64(t.asked.RunAt) - t.Created; t.Created > x.now && delay > 0 && delay < rewound &&
 		rewound > farRewind.Milliseconds() {
-		if int64(t.new.RunAt) <= t.Updated {
+		if int64(t.asked.RunAt) <= t.Updated {
 			delay = 0 // it is over
 		}
 		if err := x.setRunAt(t, x.now+delay); err != nil {
@@ -189,7 +189,7 @@ func (x *tx) mend(t *task, rewound int64) error {
 
 // setRunAt replaces the run_at with which a task was submitted.
 func (x *tx) setRunAt(t *task, at int64) (err error) {
-	t.new.RunAt = api.Timestamp(at)
+	t.asked.RunAt = api.Timestamp(at)
 	if !t.queue.durable() {
 		return nil
 	}
@@ -197,9 +197,9 @@ func (x *tx) setRunAt(t *task, at int64) (err error) {
 	if err != nil {
 		return err
 	}
-	n.RunAt = t.new.RunAt
+	n.RunAt = t.asked.RunAt
 	body := commands.AppendBody(nil, &n)
-	t.size = len(body)
+	t.size = int32(len(body))
 	x.batch.PutRow(commands.TableBody, t.id[:], body)
 	return nil
 }

@@ -157,7 +157,7 @@ func (t *task) versionTag(needs []string) string {
 
 // explainParked returns why a ready task waits if no version fits it, and otherwise "".
 func (t *task) explainParked() string {
-	if !slices.Contains(t.required, versionTag) || t.Failure == nil {
+	if !slices.Contains(t.requiredTags(), versionTag) || t.Failure == nil {
 		return ""
 	}
 	return fmt.Sprintf("parked until a worker of another version starts: %s", t.Failure.Message)

@@ -350,7 +350,7 @@ func (x *tx) delay(t *task, c *commands.Call) error {
 
 // mayDelay reports whether another delay is free, after delays for so many milliseconds.
 func (t *task) mayDelay(delayed int64) bool {
-	return t.new.Deadline != 0 || delayed < api.MaxDelayedMillis
+	return t.asked.Deadline != 0 || delayed < api.MaxDelayedMillis
 }
 
 func delayMillis(wanted, delayed int64) int64 {

@@ -18,6 +18,10 @@ func (s *Scheduler) SubmitWithMemories(ctx context.Context, queue string, task a
 	if _, err := s.lead(); err != nil {
 		return id, err
 	}
+	if err := s.admit(false); err != nil {
+		return id, err
+	}
+
 	submit, refused, err := s.prepare(ctx, queue, []api.NewTask{task})
 	if err != nil {
 		return id, err

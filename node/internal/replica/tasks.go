@@ -15,8 +15,8 @@ import (
 
 // TaskOptions configure a scheduler, with its schedules and its webhooks.
 type TaskOptions struct {
-	// The function Open sets Now, Jump, Replicated and Observer. If Points is nil, completed tasks
-	// write to the collections of this replica.
+	// The function Open sets Now, Jump, Replicated, Admit and Observer. If Points is nil, completed
+	// tasks write to the collections of this replica.
 	scheduler.Options
 	Team        string              // empty: the tasks are those of the whole cluster
 	AllowedURLs func(*url.URL) bool // see webhook.Options
@@ -37,9 +37,17 @@ func (r *Replica) openTasks(o *Options) (err error) {
 	r.Webhooks = webhook.NewManager(webhook.Options{Team: o.Tasks.Team, Allowed: o.Tasks.AllowedURLs, Doubtful: r.Clock.Doubtful,
 		Logger: tasks.Logger, Metrics: metrics})
 	tasks.Observer = taskObserver{r, o.Tasks.Follow}
+	tasks.Admit = func(followUps bool) error { return r.DB.AdmitTasks(followUps) }
+
+	// The DB would limit the heap only after the tasks are loaded.
+	if e := &o.Engine; e.SetHeapLimit != nil && e.Process.MemoryLimit() > 0 {
+		e.SetHeapLimit(e.Process.HeapLimit())
+	}
 	if r.Scheduler, err = scheduler.Open(r.Store, tasks); err != nil {
 		return fmt.Errorf("open data directory %q: %w", o.Dir, err)
 	}
+	o.Engine.TaskBytes = r.Scheduler.MemoryBytes
+
 	r.Schedules.Start(r.Scheduler, r.Scheduler.Tasks(), r.Clock)
 	r.Webhooks.Start(r.Scheduler, r.Scheduler)
 	return r.export(metrics, o.Tasks.Metrics)

@@ -117,28 +117,15 @@ const submissionSizeMin = 16 + 16 + 8 + 1
 // LargeBodyBytes is the size above which the payload of a waiting task is not kept in memory.
 const LargeBodyBytes = 16 << 10
 
-// ReadSubmit reads a Submit that shares memory with the command, except for the tasks' bodies.
+// ReadSubmit reads a Submit that shares memory with the command, except for the tasks' bodies. Each
+// body has its own memory, so that a task that stays does not keep the bodies of the others.
 func ReadSubmit(r *binary.Reader) (s Submit) {
 	s.Queue, s.Config = r.String(), r.Bytes()
 	s.Tasks = make([]Submission, r.Count(submissionSizeMin))
-	total := 0
 	for i := range s.Tasks {
 		t := &s.Tasks[i]
-		t.ID, t.Key, t.Fingerprint, t.Body = r.Bytes16(), r.Bytes16(), r.Fixed64(), r.Bytes()
-		if len(t.Body) <= LargeBodyBytes {
-			total += len(t.Body)
-		}
-	}
-	own := make([]byte, 0, total) // one allocation for all small bodies, as they live about equally long
-	for i := range s.Tasks {
-		t := &s.Tasks[i]
-		at := len(own)
-		if len(t.Body) <= LargeBodyBytes {
-			own = append(own, t.Body...)
-			t.Body = own[at:len(own):len(own)]
-		} else {
-			t.Body = slices.Clone(t.Body)
-		}
+		t.ID, t.Key, t.Fingerprint, t.Body = r.Bytes16(), r.Bytes16(), r.Fixed64(), slices.Clone(r.Bytes())
+
 		var err error
 		if t.New, err = DecodeBody(t.Body); err != nil {
 			r.Fail(err)

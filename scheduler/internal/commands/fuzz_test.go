@@ -38,7 +38,8 @@ func FuzzBody(f *testing.F) {
 }
 
 func FuzzHeader(f *testing.F) {
-	h := Header{Status: api.TaskRunning, Created: 1, Updated: 2, RunAt: 3, Attempt: 4, Series: 5, Started: 6, Agent: "a", Lease: 7, LeaseSeconds: 8, LeaseExpires: 9,
+	h := Header{Status: api.TaskRunning, Created: 1, Updated: 2, RunAt: 3}
+	h.History = History{Attempt: 4, Series: 5, Started: 6, Agent: "a", Lease: 7, LeaseSeconds: 8, LeaseExpires: 9,
 		CancelBy: 10, Preferred: "p", Progress: []byte(`1`), InputRequest: []byte(`2`),
 		InputAnswer: []byte(`3`), Result: []byte(`4`),
 		Failure: &api.TaskError{Code: "c", Message: "m"}, Fingerprint: 11, Releases: 14, Questions: 15,

@@ -37,10 +37,15 @@ const workVersion = 3
 
 // Header is the part of a task that changes. Its times are in milliseconds since the Unix epoch.
 type Header struct {
-	Status       api.TaskStatus
-	Created      int64
-	Updated      int64
-	RunAt        int64 // when a scheduled or suspended task is queued, or when the timeout of a running one began again (0: it did not)
+	Status  api.TaskStatus
+	Created int64
+	Updated int64
+	RunAt   int64 // when a scheduled or suspended task is queued, or when the timeout of a running one began again (0: it did not)
+	History
+}
+
+// History is the part of a Header that stays zero while a task only waits for its first attempt.
+type History struct {
 	Attempt      int   // number of the current or last attempt
 	Series       int   // attempts that count against the limit
 	Started      int64 // when the attempt started

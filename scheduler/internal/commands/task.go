@@ -66,7 +66,7 @@ func (h *Header) LastAttempt() (api.Attempt, bool) {
 const AttemptErrorBytes = 200
 
 // KeepAttempt adds an attempt to the earlier ones.
-func (h *Header) KeepAttempt(a api.Attempt) {
+func (h *History) KeepAttempt(a api.Attempt) {
 	if a.Error = a.Error.Brief(); a.Error != nil && len(a.Error.Message) > AttemptErrorBytes {
 		a.Error = &api.TaskError{Code: a.Error.Code, Step: a.Error.Step,
 			Message: strings.ToValidUTF8(a.Error.Message[:AttemptErrorBytes], "") + "…"}

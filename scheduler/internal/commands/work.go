@@ -71,7 +71,7 @@ type Tail struct {
 }
 
 // Worked returns a copy of h.Work, or the zero value.
-func (h *Header) Worked() Work {
+func (h *History) Worked() Work {
 	if h.Work == nil {
 		return Work{}
 	}
@@ -79,7 +79,7 @@ func (h *Header) Worked() Work {
 }
 
 // NeedWork returns h.Work, and creates it if necessary.
-func (h *Header) NeedWork() *Work {
+func (h *History) NeedWork() *Work {
 	if h.Work == nil {
 		h.Work = new(Work)
 	}

@@ -58,8 +58,9 @@ func (a *Agent) has(tags []string) bool {
 }
 
 type bucket[T any] struct {
-	tags []string // ByTags, Uncompared: tags that an agent must have
-	rows map[*lane[T]]*row[T]
+	tags  []string // ByTags, Uncompared: tags that an agent must have
+	rows  map[*lane[T]]*row[T]
+	alone []Bucket // Item.buckets of the tasks that are in no other bucket
 }
 
 func (x *buckets[T]) init() {
@@ -79,24 +80,37 @@ func (b *bucket[T]) put(it *Item[T]) {
 
 // place moves a task to the given buckets.
 func (x *buckets[T]) place(it *Item[T], on []Bucket, tags []string) {
-	if slices.Equal(on, it.buckets) {
+	if slices.Equal(on, it.inBuckets()) {
 		return
 	}
 	x.remove(it)
-	it.buckets = slices.Clone(on)
+	if len(on) > 1 {
+		it.buckets = new(slices.Clone(on))
+	}
+
 	for _, k := range on {
 		b := x[k.Eligibility][k.Name]
 		if b == nil {
-			b = &bucket[T]{tags: tags, rows: map[*lane[T]]*row[T]{}}
+			b = &bucket[T]{tags: tags, rows: map[*lane[T]]*row[T]{}, alone: []Bucket{k}}
 			x[k.Eligibility][k.Name] = b
 		}
 		b.put(it)
+		if len(on) == 1 {
+			it.buckets = &b.alone
+		}
 	}
+}
+
+func (it *Item[T]) inBuckets() []Bucket {
+	if it.buckets == nil {
+		return nil
+	}
+	return *it.buckets
 }
 
 // remove removes a task from its buckets.
 func (x *buckets[T]) remove(it *Item[T]) {
-	for _, k := range it.buckets {
+	for _, k := range it.inBuckets() {
 		b := x[k.Eligibility][k.Name]
 		tasks := b.rows[it.lane]
 		tasks.Delete(it.Key())

@@ -35,7 +35,7 @@ type Queue[T any] struct {
 	held    map[*lane[T]]struct{} // see Hold
 }
 
-// Item is the place of a task in a Queue. A task embeds it.
+// Item is the place of a task in a Queue. A task embeds it, so it should stay small.
 type Item[T any] struct {
 	Seq   uint64 // tasks are sorted by it: the order of submission
 	Since int64  // since when the task has waited for an agent, in milliseconds
@@ -43,9 +43,9 @@ type Item[T any] struct {
 	task        T
 	lane        *lane[T] // nil: the task is not in a Queue
 	constrained bool
-	weight      float64
-	lookAt      int64 // its key in Queue.looks; 0: it is not there
-	buckets     []Bucket
+	weight      float32
+	lookAt      int64     // its key in Queue.looks; 0: it is not there
+	buckets     *[]Bucket // nil: none; items share the list if it has one bucket
 }
 
 // Class says which tasks compete with each other.
@@ -129,7 +129,7 @@ func (q *Queue[T]) Push(task T, it *Item[T], c Class) {
 	if ln.empty() {
 		ln.pass = max(ln.pass, l.pass)
 	}
-	it.task, it.lane, it.constrained, it.weight = task, ln, c.Constrained, c.Weight
+	it.task, it.lane, it.constrained, it.weight = task, ln, c.Constrained, float32(c.Weight)
 	q.count++
 	ln.rowOf(it).Set(it.Key(), it)
 	if !it.constrained && (ln.front == nil || it.Seq < ln.front.Seq) {

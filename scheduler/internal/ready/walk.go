@@ -207,7 +207,7 @@ func (w *levelWalk[T]) show(fn func(T) Verdict) bool {
 	done := false
 	switch fn(it.task) {
 	case Take:
-		ln.pass = pass + 1/cmp.Or(it.weight, 1)
+		ln.pass = pass + 1/cmp.Or(float64(it.weight), 1)
 		l.pass = max(l.pass, pass)
 	case Leave:
 		done = true

@@ -1,0 +1,299 @@
+package scheduler
+
+import (
+	"maps"
+	"reflect"
+	"sync/atomic"
+	"unsafe"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/taskindex"
+)
+
+// This file counts the memory of unfinished tasks, and keeps it small.
+//
+// A durable task gives up memory in two steps, once readers can see its rows:
+//
+//   - It spills: its payload, its metadata and its idempotency key are only in the body's row.
+//   - It shares its details with the tasks that have the same ones. Tasks of a batch job mostly
+//     differ only in what spills and in their times. Each then takes about 320 bytes.
+//
+// Only tasks that nothing has happened to can share. Code that changes the details of such a task
+// must call unshare first. Starting an attempt, ending a task and NeedWork do that themselves.
+//
+// Replicas may differ in which tasks spill or share, so neither may influence a row.
+
+// These are estimates of memory in bytes. TestFootprint compares them with the heap.
+const (
+	// placeBytes is for a task's entries in state.tasks, whose table may be half empty, and in two
+	// sorted lists: the queued and the ready tasks, or the timers.
+	placeBytes = 56 + 2*26
+	// detailsBytes is the size of details, as the allocator rounds it.
+	detailsBytes = 1 << 10
+	// laneBytes is for the lane of a fairness key in the ready queue.
+	laneBytes = 384
+	// linkBytes is for the entries that tie a task to a dependency or a run, or to its shared details.
+	linkBytes = 128
+	// comparisonBytes is for the agents with which a vector was compared.
+	comparisonBytes = 512
+	// attemptBytes is for an earlier attempt with its error.
+	attemptBytes = 160 + commands.AttemptErrorBytes
+	// stringBytes is for the header of a string in a list.
+	stringBytes = 16
+)
+
+const (
+	// Tasks spill while they take more than 1/wholeShare of the memory limit together, or more than
+	// wholeBytesMax.
+	wholeShare    = 64
+	wholeBytesMax = 128 << 20
+
+	// A Go map never shrinks. So state.tasks is copied once it has lost all but 1/shrinkShare of at
+	// least shrinkTasksMin tasks.
+	shrinkShare    = 8
+	shrinkTasksMin = 1 << 16
+)
+
+// wholeBytes returns the memory that tasks may take before they spill. A limit of 0 means none.
+func wholeBytes(memoryLimit int64) int64 {
+	if memoryLimit <= 0 {
+		return wholeBytesMax
+	}
+	return min(memoryLimit/wholeShare, wholeBytesMax)
+}
+
+// footprint is the memory of the unfinished tasks of a state.
+type footprint struct {
+	published atomic.Int64 // bytes, for those who do not hold the state's lock
+
+	bytes    int64
+	shared   map[string]*sharing // by sharing.key
+	spilling []*task             // see spillSoon
+	tasksMax int                 // the most tasks that state.tasks has had
+	key      []byte              // a buffer
+}
+
+// sharing describes details that are shared.
+type sharing struct {
+	state   *state
+	key     string // the encoded submission and terms
+	details *details
+	tasks   int
+}
+
+// MemoryBytes returns about how much memory the unfinished tasks take. It never waits.
+func (s *Scheduler) MemoryBytes() int64 { return s.state.footprint.published.Load() }
+
+// admit returns an error if the server has no memory for further tasks; see Options.Admit.
+func (s *Scheduler) admit(followUps bool) error {
+	if s.o.Admit == nil {
+		return nil
+	}
+	return s.o.Admit(followUps)
+}
+
+// publishFootprint updates the result of MemoryBytes after tasks have changed.
+func (s *state) publishFootprint() {
+	f := &s.footprint
+	f.published.Store(f.bytes)
+
+	f.tasksMax = max(f.tasksMax, len(s.tasks))
+	if f.tasksMax >= shrinkTasksMin && len(s.tasks) < f.tasksMax/shrinkShare {
+		left := make(map[api.TaskID]*task, len(s.tasks))
+		maps.Copy(left, s.tasks)
+		s.tasks, f.tasksMax = left, len(left)
+	}
+}
+
+// measure counts the present memory of an unfinished task.
+func (s *state) measure(t *task) {
+	if t.sharing == nil { // shared details do not change
+		s.charge(t.details, t.ownBytes()+t.details.bytes())
+	}
+}
+
+// charge replaces the bytes that are counted for details.
+func (s *state) charge(d *details, bytes int) {
+	s.footprint.bytes += int64(bytes - d.charged)
+	d.charged = bytes
+}
+
+// ownBytes returns the memory that a task takes even if it shares its details.
+func (t *task) ownBytes() int {
+	return int(unsafe.Sizeof(*t)) + placeBytes + (1+t.termLists())*taskindex.EntryBytes
+}
+
+// termLists returns in how many lists of its queue a task is, besides that for its status.
+func (d *details) termLists() int {
+	lists := len(d.terms)
+	for _, label := range [...]string{d.new.Type, d.new.FairnessKey, d.Agent} {
+		if label != "" {
+			lists++
+		}
+	}
+	return lists
+}
+
+// bytes returns the memory of details. It assumes that no other task is in the same lists.
+func (d *details) bytes() int {
+	bytes := detailsBytes + submissionBytes(&d.new) + historyBytes(&d.History)
+	bytes += d.termLists() * taskindex.ListBytes
+	if d.rows != nil {
+		w := d.Worked()
+		bytes += w.StepBytes + w.Stream.Bytes + w.Log.Bytes + w.Steps*linkBytes
+	}
+	return bytes
+}
+
+func submissionBytes(n *api.NewTask) int {
+	bytes := len(n.Type) + len(n.AgentID) + len(n.FairnessKey) + len(n.IdempotencyKey) + len(n.TraceParent) + len(n.Text)
+	for _, list := range [...][]string{n.Tags, n.StateRefs} {
+		for _, item := range list {
+			bytes += stringBytes + len(item)
+		}
+	}
+	bytes += 4 * len(n.Vector)
+
+	// The payload and the metadata are parts of the encoded body, which has the other fields again.
+	if content := len(n.Payload) + len(n.Metadata); content > 0 {
+		bytes += bytes + content
+	}
+	bytes += bytes / 8 // the allocator rounds up
+
+	bytes += len(n.DependsOn) * linkBytes
+	if len(n.Vector) > 0 {
+		bytes += comparisonBytes
+	}
+	if n.FairnessKey != "" {
+		bytes += laneBytes
+	}
+	return bytes
+}
+
+func historyBytes(h *commands.History) int {
+	bytes := len(h.Progress) + len(h.InputRequest) + len(h.InputAnswer) + len(h.Earlier)*attemptBytes
+	if e := h.Failure; e != nil {
+		bytes += len(e.Code) + len(e.Message) + len(e.Step) + len(e.Traceback)
+	}
+	if h.Work != nil {
+		bytes += int(unsafe.Sizeof(*h.Work)) + linkBytes
+	}
+	return bytes
+}
+
+// spills reports whether a task should give up memory: because it is large, because it waits beyond
+// the queue's max_depth, or because all tasks together take much.
+func (s *state) spills(t *task) bool {
+	q := t.queue
+	large := len(t.new.Payload)+len(t.new.Metadata) > commands.LargeBodyBytes
+	return q.durable() && (large || q.waiting > q.config.MaxDepth || s.footprint.bytes > s.wholeBytes)
+}
+
+// spillSoon spills a task, if it should, as soon as readers can see its rows.
+func (s *state) spillSoon(t *task) {
+	if s.spills(t) {
+		s.footprint.spilling = append(s.footprint.spilling, t)
+	}
+}
+
+// spillCommitted does the work of spillSoon. Readers must see the rows of all applied entries.
+func (s *state) spillCommitted() {
+	for _, t := range s.footprint.spilling {
+		if !t.Status.Terminal() {
+			s.spill(t)
+		}
+	}
+	s.footprint.spilling = nil
+}
+
+// spill drops the large fields of an unfinished task, and shares its details if possible.
+func (s *state) spill(t *task) {
+	if t.sharing != nil {
+		return
+	}
+
+	t.new.Payload, t.new.Metadata, t.new.IdempotencyKey = nil, nil, ""
+	t.spilled = true
+	if t.mayShare() {
+		s.share(t)
+	} else {
+		s.measure(t)
+	}
+}
+
+// mayShare reports whether a task's details have nothing but its submission and its terms, and stay
+// like that while it waits.
+func (t *task) mayShare() bool {
+	waits := t.Status == api.TaskQueued || t.Status == api.TaskScheduled
+	plain := len(t.new.Vector) == 0 && len(t.new.DependsOn) == 0
+	return waits && plain && t.chosenBy == nil && reflect.ValueOf(&t.History).Elem().IsZero()
+}
+
+// share replaces the details of a task by equal ones that other tasks have. If there are none, it
+// offers the task's details to later tasks.
+func (s *state) share(t *task) {
+	f := &s.footprint
+	s.charge(t.details, 0)
+
+	f.key = t.appendSharingKey(f.key[:0])
+	found := f.shared[string(f.key)]
+	if found == nil {
+		found = &sharing{state: s, key: string(f.key), details: t.details}
+		f.shared[found.key] = found
+		t.sharing = found
+		s.charge(t.details, t.details.bytes()+linkBytes+len(found.key))
+	}
+
+	found.tasks++
+	t.details = found.details
+	f.bytes += int64(t.ownBytes())
+}
+
+func (d *details) appendSharingKey(key []byte) []byte {
+	key = commands.AppendBody(key, &d.new)
+	for _, term := range d.terms {
+		key = append(key, term[:]...)
+	}
+	return key
+}
+
+// unshare gives a task its own details, so that the caller may change them. After the next commit,
+// the task shares them again if it can.
+func (t *task) unshare() {
+	was := t.sharing
+	if was == nil {
+		return
+	}
+	s, f := was.state, &was.state.footprint
+
+	f.bytes -= int64(t.ownBytes())
+	t.details = new(*was.details)
+	t.sharing, t.charged = nil, 0
+	s.measure(t)
+	f.spilling = append(f.spilling, t)
+
+	was.tasks--
+	if was.tasks == 0 {
+		delete(f.shared, was.key)
+		s.charge(was.details, 0)
+	}
+}
+
+// NeedWork is like commands.History.NeedWork, but does not change shared details.
+func (t *task) NeedWork() *commands.Work {
+	t.unshare()
+	return t.History.NeedWork()
+}
+
+// loadSpilled reads the fields that spill has dropped.
+func (s *state) loadSpilled(t *api.Task) error {
+	row, ok, err := s.store.Row(commands.TableBody, t.ID[:])
+	if err != nil || !ok {
+		return err // deleted in the meantime, or only in memory
+	}
+
+	n, err := commands.DecodeBody(row)
+	t.Payload, t.Metadata, t.IdempotencyKey = n.Payload, n.Metadata, n.IdempotencyKey
+	return err
+}
