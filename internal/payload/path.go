@@ -117,6 +117,16 @@ func (p Path) String() string {
 	return b.String()
 }
 
+// Stem returns the beginning of the path, up to the first array that it goes into.
+func (p Path) Stem() Path {
+	for i, s := range p {
+		if s.kind != keySegment {
+			return p[:i:i]
+		}
+	}
+	return p
+}
+
 // HasIndex reports whether the path goes into a single element of an array.
 func (p Path) HasIndex() bool {
 	return slices.ContainsFunc(p, func(s segment) bool { return s.kind == indexSegment })

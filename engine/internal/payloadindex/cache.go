@@ -86,7 +86,7 @@ func (c *Cache) Put(key string, m *Matches, costly bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.cheap == nil {
-		c.cheap, c.costly = newLRU[*Matches](), newLRU[*Matches]()
+		c.cheap, c.costly = newLRU[*Matches](filtersCached), newLRU[*Matches](filtersCached)
 	}
 	switch {
 	case m.AsOf < c.from:
@@ -105,7 +105,7 @@ func (c *Cache) Spend(key string, cost, price int) (worthIt bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.spent == nil {
-		c.spent = newLRU[int]()
+		c.spent = newLRU[int](filtersCached)
 	}
 	spent, _ := c.spent.Get(key)
 	if spent += cost; spent >= price {
@@ -116,8 +116,8 @@ func (c *Cache) Spend(key string, cost, price int) (worthIt bool) {
 	return false
 }
 
-func newLRU[T any]() *simplelru.LRU[string, T] {
-	lru, err := simplelru.NewLRU[string, T](filtersCached, nil)
+func newLRU[T any](size int) *simplelru.LRU[string, T] {
+	lru, err := simplelru.NewLRU[string, T](size, nil)
 	if err != nil {
 		panic(err) // NewLRU fails only for a size that is not positive
 	}

@@ -30,6 +30,8 @@ type Question struct {
 	// right for the slots among the given ones. negated says that the condition excludes points. If
 	// ByID or its result is nil, the condition may hold for any slot.
 	ByID func(c *api.Condition, among *roaring.Bitmap, negated bool) (*roaring.Bitmap, error)
+	// Verdicts has the results of columns for some conditions in Filter. It may be nil.
+	Verdicts map[*api.Condition]Verdict
 }
 
 // Bounds is all that the indexes know about the matches of a filter. The caller owns the bitmaps.
@@ -49,6 +51,16 @@ func (b *Bounds) Possible() int {
 
 // Unsure returns the number of slots whose payloads must be read to decide the filter.
 func (b *Bounds) Unsure() int { return b.Possible() - int(b.Sure.GetCardinality()) }
+
+// UnsureSlots returns the slots that Bounds.Unsure counts.
+func (xs *Indexes) UnsureSlots(b *Bounds) *roaring.Bitmap {
+	if b.Maybe != nil {
+		return roaring.AndNot(b.Maybe, b.Sure)
+	}
+	xs.RLock()
+	defer xs.RUnlock()
+	return xs.live.Clone()
+}
 
 // Cost returns the time to decide the filter, in the time in which a scan reads one row.
 func (b *Bounds) Cost() int { return min(b.Unsure()*ReadCost, b.Live) }
@@ -203,6 +215,10 @@ func (e *evaluation) atLeast(n int, conditions []api.Condition) bounds {
 }
 
 func (e *evaluation) condition(c *api.Condition) bounds {
+	if v, ok := e.Verdicts[c]; ok {
+		return bounds{roaring.And(e.live, v.holds), roaring.AndNot(e.live, v.fails)}
+	}
+
 	switch {
 	case c.Filter != nil:
 		return e.filter(c.Filter)

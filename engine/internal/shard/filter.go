@@ -62,31 +62,44 @@ func (s *Shard) tryNarrow(ctx context.Context, m *schema.Filter, settled bool,
 	}
 	var b payloadindex.Bounds
 	if !cached || len(changed) > refreshedMax {
-		if b, err = s.bounds(m, settled); err != nil {
+		if b, err = s.bounds(m.Question(), settled); err != nil {
 			return nil, nil, err
 		}
 	}
-	costly := true
+	costly := false
 	switch {
 	case cached && (len(changed) <= refreshedMax || len(changed) <= b.Unsure() || b.Scan()):
 		found, err = s.refresh(m, old, changed, asOf, settled)
-		costly = false
 	case s.sifts(key, &b, plan, settled):
 		if b.Possible() < b.Live {
 			found = payloadindex.NewMatches(b.Maybe, asOf)
 		}
 		return found, &doubt{Bounds: b, asOf: asOf}, nil
-	case b.Scan():
-		found, err = s.evaluate(ctx, m, asOf)
 	default:
-		costly = b.Unsure() > 0
-		found, err = s.decide(ctx, m, &b, asOf, settled)
+		found, costly, err = s.resolve(ctx, m, b, asOf, settled)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 	s.filters.Put(key, found, costly)
 	return found, nil, nil
+}
+
+// resolve turns the bounds of a filter into its matches. costly says that it has tested payloads.
+func (s *Shard) resolve(ctx context.Context, m *schema.Filter, b payloadindex.Bounds, asOf uint64,
+	settled bool) (found *payloadindex.Matches, costly bool, err error) {
+	b, err = s.refine(ctx, m, b, asOf, settled)
+	if err != nil {
+		return nil, false, err
+	}
+
+	if b.Scan() {
+		found, err = s.evaluate(ctx, m, asOf)
+		return found, true, err
+	}
+	costly = b.Unsure() > 0
+	found, err = s.decide(ctx, m, &b, asOf, settled)
+	return found, costly, err
 }
 
 // cacheKey returns the key of a filter in the cache. It includes the schema, because the same
@@ -107,8 +120,7 @@ func (s *Shard) sifts(key string, b *payloadindex.Bounds, plan sieve, settled bo
 }
 
 // bounds asks the payload indexes about a filter.
-func (s *Shard) bounds(m *schema.Filter, settled bool) (payloadindex.Bounds, error) {
-	q := m.Question()
+func (s *Shard) bounds(q payloadindex.Question, settled bool) (payloadindex.Bounds, error) {
 	q.ByID = s.slotsByID
 	if !settled && payloadindex.TestsIDs(q.Filter) {
 		s.applying.RLock()
@@ -125,7 +137,7 @@ const lookedUpAtLeast = 128
 func (s *Shard) matchesAmong(ctx context.Context, m *schema.Filter, settled bool) (*payloadindex.Matches, error) {
 	asOf := s.through.Load()
 	if len(m.IDs) > max(lookedUpAtLeast, s.Size()/idLookupCost) {
-		b, err := s.bounds(m, settled)
+		b, err := s.bounds(m.Question(), settled)
 		if err != nil {
 			return nil, err
 		}

@@ -42,6 +42,7 @@ type Shard struct {
 	replaced atomic.Uint32 // one more than the number in the last call of ReplaceName
 	feed     vectorindex.Feed
 	filters  payloadindex.Cache
+	columns  payloadindex.Columns
 	Fields   payloadindex.Indexes
 	Points   atomic.Int64
 	payload  atomic.Int64 // approximate bytes of all payloads, see Info
@@ -182,6 +183,7 @@ type Memory struct{ Slots, expiry, Fields, Texts, Buffer, Sparse, Graphs int64 }
 func (s *Shard) Memory() Memory {
 	m := Memory{Slots: s.slots.memoryBytes(), expiry: s.expiry.memoryBytes(), Fields: s.Fields.MemoryBytes(),
 		Texts: s.textsOrNil.Load().memoryBytes()}
+	m.Fields += s.columns.MemoryBytes()
 	for _, v := range *s.vectors.Load() {
 		if v.sparse != nil {
 			m.Sparse += v.sparse.MemoryBytes()

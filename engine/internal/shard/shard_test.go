@@ -138,7 +138,7 @@ func BenchmarkFilter(b *testing.B) {
 				}
 				s, ctx := f.shard, context.Background()
 				for b.Loop() {
-					bounds, err := s.bounds(m, true)
+					bounds, err := s.bounds(m.Question(), true)
 					if err == nil && bounds.Scan() {
 						_, err = s.evaluate(ctx, m, 0)
 					} else if err == nil {

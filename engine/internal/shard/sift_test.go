@@ -178,7 +178,7 @@ func TestIDsAndVectorsNeedNoPayloads(t *testing.T) {
 			b.filter(`{"must":[{"slice":{"total":3,"index":1}},{"key":"digit","match":{"value":4}}]}`),
 			b.filter(`{"must_not":{"must":{"has_vector":""},"must_not":{"has_id":%s}}}`, many),
 		} {
-			bounds, err := b.shard.bounds(m, false)
+			bounds, err := b.shard.bounds(m.Question(), false)
 			if err != nil || bounds.Unsure() > 0 {
 				t.Fatalf("%d payloads must be read: %v", bounds.Unsure(), err)
 			}

@@ -693,6 +693,7 @@ func (c *shardChanges) finish() {
 	c.shard.Points.Add(c.points)
 	c.shard.payload.Add(c.payload)
 	c.shard.filters.Changed(c.through, c.touched)
+	c.shard.columns.Changed(c.touched)
 	c.shard.through.Store(c.through)
 	c.shard.drained.Store(nil)
 	f.Unlock()
