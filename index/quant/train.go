@@ -22,6 +22,7 @@ const (
 	suitComponentsMax  = 1 << 22 // components that Suits uses, but at least judgeRowsMin vectors
 	suitQueries        = 300     // queries that Suits runs
 	suitShare          = 0.99    // share of the nearest neighbors that Suits requires codes to keep
+	suitDeviations     = 3       // standard deviations by which chance may raise the misses of its queries
 	misfitShare        = 1000    // 1/misfitShare of the vectors in the sample need not fit
 )
 
@@ -240,7 +241,16 @@ func (s *Scalar) Suits(sample [][]float32) bool {
 		kept += min(found, judgeNearest)
 		keptFirst += foundFirst
 	}
-	return float64(kept) >= suitShare*float64(wanted) && float64(keptFirst) >= suitShare*float64(wantedFirst)
+	return float64(kept) >= suitShare*float64(wanted) && !missesTooOften(wantedFirst-keptFirst, wantedFirst)
+}
+
+// missesTooOften reports whether chance cannot explain why so many queries have missed their
+// nearest neighbor. Texts have near copies, so good codes miss up to three of 300 on average. A
+// fixed limit of three would reject these codes for every third sample.
+func missesTooOften(missed, queries int) bool {
+	expected := (1 - suitShare) * float64(queries)
+	deviation := math.Sqrt(expected * suitShare) // of a binomial distribution
+	return float64(missed) > expected+suitDeviations*deviation
 }
 
 // agreement returns how many of the queries' true neighbors are also among the nearest by the
