@@ -24,6 +24,10 @@ type Write struct {
 	// EmbedNow makes Stage embed the passages, for a collection in which nobody would do it later.
 	EmbedNow bool
 
+	// static says that the model is so fast that Stage embeds the passages in any case. Adding a
+	// vector later would take longer, because that writes and indexes the passage again.
+	static bool
+
 	documents []*document
 	obsolete  map[api.PointID]bool // the stored passages that belong to none of the new revisions
 }
@@ -47,7 +51,7 @@ type missing struct {
 
 // NewWrite splits checked documents into passages that the model reads completely.
 func (s Store) NewWrite(ctx context.Context, model schema.Embedder, documents []api.NewDocument) (*Write, error) {
-	w := &Write{Store: s}
+	w := &Write{Store: s, static: isStatic(model)}
 	fits := func(passage string) bool { return !model.Truncates(passage, false) }
 	count, metadataBytes := 0, 0
 	for i := range documents {
@@ -71,6 +75,11 @@ func (s Store) NewWrite(ctx context.Context, model schema.Embedder, documents []
 		w.Names, w.documents = append(w.Names, d.Name), append(w.documents, &document{head: h, passages: split})
 	}
 	return w, nil
+}
+
+func isStatic(model schema.Embedder) bool {
+	m, ok := model.(interface{ IsStatic() bool })
+	return ok && m.IsStatic()
 }
 
 // batchMax is the number of passages in one write.
@@ -148,7 +157,7 @@ func (w *Write) stage(ctx context.Context, batch []missing) error {
 			continue
 		}
 		m.of.embedded++
-		if w.EmbedNow {
+		if w.EmbedNow || w.static {
 			points[i].Vectors = api.Vectors{{Vector: api.Vector{Kind: api.TextVector, Text: &api.Document{Text: p.Text}}}}
 		}
 	}
@@ -174,9 +183,8 @@ func (w *Write) knownVectors(ctx context.Context, hashes []string) (map[string]*
 
 var hasVector = api.Condition{HasVector: new("")}
 
-// upsert writes passages. With EmbedNow, a model that knows no word of a text refuses the whole
-// batch. Then upsert halves the batch until it has found that passage, and stores it without a
-// vector.
+// upsert writes passages. If the model knows no word of a text, it refuses the whole batch. Then
+// upsert halves the batch until it has found that passage, and stores it without a vector.
 func (w *Write) upsert(ctx context.Context, points []api.Point) error {
 	op := api.Operation{Kind: api.OpUpsert, Points: slices.Clone(points)}
 	for i := range op.Points {
