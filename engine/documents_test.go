@@ -321,7 +321,11 @@ func TestDocumentChangesDuringSearch(t *testing.T) {
 				before()
 				defer after()
 			}
-			return b.engine.memories.SearchTexts(ctx, "c", q)
+			hits, outcome, err := b.engine.memories.SearchTexts(ctx, "c", q)
+			if round > 0 { // force another round
+				outcome.Lost.Store(true)
+			}
+			return hits, outcome, err
 		}, allOfEdition)
 		if word, ok := editionOf(hits.Passages); err != nil || !ok || word != want {
 			t.Errorf("want the edition %q, got %+v: %v", want, hits, err)

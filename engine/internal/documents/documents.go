@@ -5,7 +5,8 @@
 // revision, and passages of other revisions do not count.
 //
 // A new passage gets the vector of any passage with the same text. Otherwise it is stored without
-// one, and the engine embeds it in the background. Searches find it by its words meanwhile.
+// one, and the engine embeds it in the background. Searches find it by its words meanwhile. Only a
+// static model embeds it at once.
 //
 // A large document fits neither in one command nor in one shard. So a write has three steps: it
 // stores the passages of the new revision, replaces the head, and deletes all other passages. Only
@@ -81,7 +82,8 @@ type head struct {
 	// Expires is also the expiry of the head and the passages. So another time is another revision.
 	Expires api.Timestamp `json:"expires_at,omitzero"`
 
-	ids []api.PointID // the stored heads of the document, see headIDs
+	ids     []api.PointID // the stored heads of the document, see headIDs
+	version uint64        // of the first of them
 }
 
 // passage is the payload of a passage. Its JSON is a storage format. The default vector of the
@@ -177,6 +179,7 @@ func (s Store) heads(ctx context.Context, names []string, keys ...string) (map[s
 	for i := 0; i < len(records) && err == nil; i++ {
 		var h head
 		h, err = decode[head](&records[i])
+		h.version = records[i].Version
 		if first, ok := found[h.Document]; ok {
 			h = first
 		}

@@ -31,11 +31,11 @@ var errChanging = &api.Error{Kind: api.KindOverloaded, RetryAfter: time.Second,
 
 // Search returns the best passages of current revisions, each text once.
 //
-// It ranks passages in rounds, and reads the heads of their documents after each round. The next
-// round leaves out the other revisions of these documents. A round counts if the heads of all its
-// hits were read before it, and if no head has changed when they are read again after it. These
-// revisions were then complete during the whole round. Without writes and copies, the second round
-// counts.
+// It ranks passages in rounds, and reads the heads of their documents after each round. A round
+// counts if these heads name the revisions of its hits, and are older than the round. The revisions
+// were then complete during the whole round. Usually the versions of the heads show that, and the
+// first round counts. Otherwise the next round leaves out the other revisions of these documents.
+// Their heads are older than that round if they have not changed when they are read again after it.
 func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (found api.FoundPassages, err error) {
 	limit := cmp.Or(q.Limit, api.DefaultDocumentHits)
 	round := api.MemoryQuery{Text: q.Text, Limit: limit, MinScore: q.MinScore, Select: api.Selection{Payload: true}}
@@ -67,7 +67,7 @@ func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (fo
 		if len(best) < limit && len(ranked) == round.Limit && (refills < refillsMax || len(others) > 0) {
 			copied, refills = firstOfEach(append(copied, distinct...)), refills+1
 			round.Limit = min(2*round.Limit, api.MaxMemories)
-		} else if !outcome.Lost.Load() && unchanged(best, before, after) {
+		} else if !outcome.Lost.Load() && unchanged(before, after) && complete(best, before, after, outcome.Seen) {
 			if c := outcome.Counts; c.Waiting > 0 {
 				found.Embedding = &api.EmbeddingProgress{Embedded: c.Texts - c.Waiting, Waiting: c.Waiting}
 			}
@@ -85,18 +85,31 @@ func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (fo
 	return found, errChanging
 }
 
-// unchanged reports whether the heads of the hits were read before their round, and no head has
-// changed since.
-func unchanged(hits []hit, before, after map[string]head) bool {
+// unchanged reports whether no head that was read before a round has changed since.
+func unchanged(before, after map[string]head) bool {
 	for name, h := range before {
 		if after[name].Write != h.Write {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(hits, func(h hit) bool {
-		_, known := before[h.Document]
-		return !known
-	})
+	return true
+}
+
+// complete reports whether the revisions of the hits were complete during their whole round. The
+// heads in before must be unchanged.
+func complete(hits []hit, before, after map[string]head, seen memories.Seen) bool {
+	for i := range hits {
+		name := hits[i].Document
+		if _, known := before[name]; known {
+			continue
+		}
+
+		h := after[name]
+		if h.Revision != hits[i].Revision || !seen.Includes(h.ids[0], h.version) {
+			return false
+		}
+	}
+	return true
 }
 
 type hit struct {

@@ -35,6 +35,7 @@ type Outcome struct {
 	// have taken their places.
 	Lost   atomic.Bool
 	Counts relevance.Counts // only of a search by text
+	Seen   Seen             // only of a search by text
 }
 
 // SearchTexts is like Search for all points that match q.Filter. They need the payload keys "text"

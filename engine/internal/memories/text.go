@@ -69,6 +69,7 @@ func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Docum
 			return nil, err
 		}
 	}
+	r.outcome.Seen = seenIn(m.reader.Catalog, s.Collection, found, around)
 	scored := ranking.Finish(around)
 	relevant := make([]rankedMemory, min(len(scored), 2*wanted)) // some may be deleted before they are read
 	for i := range relevant {

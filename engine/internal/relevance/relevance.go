@@ -132,6 +132,7 @@ type Round struct {
 type Findings struct {
 	Counts   Counts
 	Evidence []Evidence
+	AsOf     uint64 // the round has seen all changes of the shard up to this log index; 0: unknown
 }
 
 // weights has the weight of each word of a Question. The weights of the best text add up to at most

@@ -215,6 +215,7 @@ func (s *Shard) evidence(ctx context.Context, q Search, r relevance.Round, settl
 	if expired := s.expiry.expired(q.Now, math.MaxInt); len(expired) > 0 || a.matches == nil {
 		a.matches = s.without(a.matches, expired)
 	}
+	f.AsOf = a.matches.AsOf
 	scope := a.matches.AsFilter()
 	var steps admission.Steps
 	if err := s.indexTexts(scope, settled, func() error { return steps.Next(ctx) }); err != nil {
