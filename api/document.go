@@ -18,12 +18,20 @@ const (
 	MaxDocumentTextBytes     = 8 << 20 // of the texts and pages of one write together
 	MaxDocumentPassages      = 20_000  // of the documents of one write together
 	MaxDocumentMetadataBytes = 64 << 10
+	MaxSourceVersionBytes    = 256
 	MaxPassageCopies         = 10 // in one hit
 	// MaxCopiedMetadataBytes bounds the metadata of one write, of which each passage has a copy.
 	MaxCopiedMetadataBytes = 32 << 20
 
 	DefaultDocumentHits = 10
 	DefaultDocumentList = 100
+)
+
+// These keys of a document's metadata describe its file, and vectord import sets them. A write that
+// changes only their texts keeps the passages of the document.
+const (
+	FileModifiedKey = "file_modified"  // the time at which the file last changed
+	FileSourceKey   = "vectord_source" // a hash of the folder that it was imported from
 )
 
 // NewDocument is a text to store under a name.
@@ -35,6 +43,9 @@ type NewDocument struct {
 	// Metadata is a JSON object. Hits return it, and filters find it under the key "metadata".
 	Metadata  json.RawMessage `json:"metadata,omitempty"`
 	ExpiresAt Timestamp       `json:"expires_at,omitzero"` // 0: never
+	// SourceVersion identifies the version of the text's source, like an ETag. The list returns it, so
+	// that a client can skip a source that has not changed.
+	SourceVersion string `json:"source_version,omitempty"`
 }
 
 // DocumentFormat says how a text is split into passages.
@@ -78,6 +89,8 @@ func (d *NewDocument) Check() error {
 			d.Bytes(), MaxDocumentTextBytes)
 	case len(d.Metadata) > MaxDocumentMetadataBytes:
 		return Errorf(KindTooLarge, "metadata: %d bytes, at most %d are accepted", len(d.Metadata), MaxDocumentMetadataBytes)
+	case len(d.SourceVersion) > MaxSourceVersionBytes || !utf8.ValidString(d.SourceVersion):
+		return Errorf(KindUnprocessable, "source_version: must be UTF-8 with at most %d bytes", MaxSourceVersionBytes)
 	case !utf8.ValidString(d.Text):
 		return Errorf(KindUnprocessable, "text: is not UTF-8")
 	}
@@ -325,4 +338,7 @@ type DocumentInfo struct {
 	Updated   Datetime        `json:"updated_at"`
 	ExpiresAt Timestamp       `json:"expires_at,omitzero"`
 	Metadata  json.RawMessage `json:"metadata,omitempty"`
+	// SourceVersion comes from NewDocument. It is "" if the document should be stored again, because
+	// the model has changed, or because passages are missing or left over.
+	SourceVersion string `json:"source_version,omitempty"`
 }

@@ -126,6 +126,26 @@ func checkLength(what string, n int) error {
 	return nil
 }
 
+// Leaves returns the conditions of the filter and of its inner filters, without these filters. A
+// nested condition is one leaf. The results point into f.
+func (f *Filter) Leaves() (leaves []*Condition) {
+	lists := [][]Condition{f.Must, f.Should, f.MustNot}
+	if f.MinShould != nil {
+		lists = append(lists, f.MinShould.Conditions)
+	}
+
+	for _, list := range lists {
+		for i := range list {
+			if c := &list[i]; c.Filter != nil {
+				leaves = append(leaves, c.Filter.Leaves()...)
+			} else {
+				leaves = append(leaves, c)
+			}
+		}
+	}
+	return leaves
+}
+
 // FieldIs returns a new filter that matches if a field has a text as its value.
 func FieldIs(key, text string) *Filter { return &Filter{Must: []Condition{Equals(key, text)}} }
 

@@ -237,7 +237,12 @@ func (co *Coordinator) ListDocuments(ctx context.Context, name string, l api.Doc
 	if err := l.Check(); err != nil {
 		return page, err
 	}
-	return s.List(ctx, l)
+
+	model, err := co.documentModel(s.Collection)
+	if err != nil {
+		model = nil // only the source versions depend on it
+	}
+	return s.List(ctx, l, model)
 }
 
 // documentsOf resolves an alias once, so that all steps of a request use the same collection.

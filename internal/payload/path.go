@@ -127,6 +127,11 @@ func (p Path) Stem() Path {
 	return p
 }
 
+// Is reports whether the path consists of these keys.
+func (p Path) Is(keys ...string) bool {
+	return slices.EqualFunc(p, keys, func(s segment, key string) bool { return s.kind == keySegment && s.key == key })
+}
+
 // HasIndex reports whether the path goes into a single element of an array.
 func (p Path) HasIndex() bool {
 	return slices.ContainsFunc(p, func(s segment) bool { return s.kind == indexSegment })

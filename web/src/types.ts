@@ -333,6 +333,8 @@ export type DocumentInfo = {
     updated_at: string;
     expires_at?: string;
     metadata?: {[key: string]: Json};
+    /** Missing if the document should be stored again. */
+    source_version?: string;
 };
 
 export type DocumentPassage = {

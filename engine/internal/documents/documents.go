@@ -45,6 +45,8 @@ type Points interface {
 	Write(ctx context.Context, collection string, ops []api.Operation, o api.WriteOptions) ([]api.UpdateResult, error)
 	Retrieve(ctx context.Context, collection string, r api.RetrieveRequest) ([]api.Record, error)
 	Scroll(ctx context.Context, collection string, r api.ScrollRequest) (api.ScrollPage, error)
+	Count(ctx context.Context, collection string, r api.CountRequest) (int, error)
+	Facet(ctx context.Context, collection string, f api.Facet) ([]api.FacetHit, error)
 }
 
 // Store has the documents of one collection, for one request.
@@ -81,6 +83,13 @@ type head struct {
 	Metadata json.RawMessage    `json:"metadata,omitempty"`
 	// Expires is also the expiry of the head and the passages. So another time is another revision.
 	Expires api.Timestamp `json:"expires_at,omitzero"`
+
+	// The next fields are no part of the revision.
+
+	// PassageMetadata is the metadata of the passages, if Metadata differs from it. See files.go.
+	PassageMetadata json.RawMessage `json:"passage_metadata,omitempty"`
+	SourceVersion   string          `json:"source_version,omitempty"` // see api.NewDocument
+	Splitter        string          `json:"splitter,omitempty"`       // see splitterOf; only with SourceVersion
 
 	ids     []api.PointID // the stored heads of the document, see headIDs
 	version uint64        // of the first of them
@@ -213,6 +222,23 @@ func scan[T head | passage](ctx context.Context, s Store, f *api.Filter, keys []
 	}
 }
 
+// countBy counts the points that match a filter by their values of NameKey or RevisionKey.
+func (s Store) countBy(ctx context.Context, key string, f *api.Filter) (map[string]int, error) {
+	counts := map[string]int{}
+	if index := s.Collection.Fields.ByName(key); index == nil || index.Schema.Type != api.FieldKeyword {
+		return counts, scan(ctx, s, f, []string{key}, func(_ api.PointID, p passage) {
+			counts[cmp.Or(p.Document, p.Revision)]++ // it has only one of them
+		})
+	}
+
+	ctx = reqctx.Composing(reqctx.WithoutResponseBudget(ctx))
+	hits, err := s.Points.Facet(ctx, s.Collection.FullName(), api.Facet{Key: key, Filter: f, Limit: api.MaxLimit})
+	for _, h := range hits {
+		counts[h.Value.String] = h.Count
+	}
+	return counts, err
+}
+
 // eachWithHash calls fn for passages that match a filter and have one of the hashes. When fn
 // returns false, it needs no more passages with that hash. Thousands of files may share a passage.
 // parts must include identityKeys.
@@ -273,8 +299,8 @@ func oneOf(key string, values []string) api.Condition {
 }
 
 // List returns a page of documents. Payload indexes do not sort by keywords, so it reads the names
-// of all documents with the prefix.
-func (s Store) List(ctx context.Context, l api.DocumentList) (page api.DocumentPage, err error) {
+// of all documents with the prefix. model is the one that a write would use, or nil.
+func (s Store) List(ctx context.Context, l api.DocumentList, model schema.Embedder) (page api.DocumentPage, err error) {
 	limit := cmp.Or(l.Limit, api.DefaultDocumentList)
 	var names []string
 	keepFirst := func() {
@@ -297,13 +323,21 @@ func (s Store) List(ctx context.Context, l api.DocumentList) (page api.DocumentP
 		names, page.Next = names[:limit], names[limit-1]
 	}
 	heads, err := s.heads(ctx, names)
+	if err != nil {
+		return page, err
+	}
+	versions, err := s.sourceVersions(ctx, heads, model)
+	if err != nil {
+		return page, err
+	}
+
 	page.Documents = make([]api.DocumentInfo, 0, len(heads))
 	for _, name := range slices.Sorted(maps.Keys(heads)) {
 		h := heads[name]
 		page.Documents = append(page.Documents, api.DocumentInfo{Name: name, Format: h.Format, Bytes: h.Bytes,
-			Passages: h.Passages, Updated: h.Updated, ExpiresAt: h.Expires, Metadata: h.Metadata})
+			Passages: h.Passages, Updated: h.Updated, ExpiresAt: h.Expires, Metadata: h.Metadata, SourceVersion: versions[name]})
 	}
-	return page, err
+	return page, nil
 }
 
 // Delete returns the operations that delete documents, and how many of them exist. The caller locks
@@ -321,8 +355,9 @@ func (s Store) Delete(ctx context.Context, names []string) (ops []api.Operation,
 }
 
 // stored returns the heads of some documents, and the ids of the passages of all their revisions.
-func (s Store) stored(ctx context.Context, names []string) (heads map[string]head, passages map[api.PointID]bool, err error) {
-	if heads, err = s.heads(ctx, names, NameKey, RevisionKey, "passages"); err != nil {
+// It reads the keys of the heads that it needs itself, and the given ones.
+func (s Store) stored(ctx context.Context, names []string, keys ...string) (heads map[string]head, passages map[api.PointID]bool, err error) {
+	if heads, err = s.heads(ctx, names, append(keys, NameKey, RevisionKey, "passages")...); err != nil {
 		return nil, nil, err
 	}
 	passages, doubtful := map[api.PointID]bool{}, map[api.PointID]bool{}

@@ -39,11 +39,23 @@ var errChanging = &api.Error{Kind: api.KindOverloaded, RetryAfter: time.Second,
 func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (found api.FoundPassages, err error) {
 	limit := cmp.Or(q.Limit, api.DefaultDocumentHits)
 	round := api.MemoryQuery{Text: q.Text, Limit: limit, MinScore: q.MinScore, Select: api.Selection{Payload: true}}
+	filter, err := s.newFileFilter(ctx, &q)
+	if err != nil {
+		return found, err
+	}
+	if len(filter.corrections) > 0 { // strict mode must judge the client's filter, not the corrected one
+		asked := api.Query{Filter: schema.Both(s.currentPassages(q.Prefix, nil), q.Filter), Limit: limit}
+		if err := s.Collection.For(ctx).Strict().Query(&asked); err != nil {
+			return found, err
+		}
+		ctx = reqctx.Composing(ctx)
+	}
+
 	before := map[string]head{}  // a document that does not exist has the zero head
 	var copied []hit             // the next round leaves out their copies
 	var lookalikes []api.PointID // and these points, which are no passages
 	for i, refills := 0, 0; i < roundsMax; i++ {
-		current := schema.Both(s.currentPassages(q.Prefix, before), q.Filter)
+		current := schema.Both(s.currentPassages(q.Prefix, before), filter.forPassages())
 		round.Filter = schema.Both(current, schema.Both(withoutCopies(copied), without(lookalikes)))
 		ranked, outcome, err := rank(ctx, round)
 		if err != nil {
@@ -64,12 +76,23 @@ func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (fo
 		outdated := func(h hit) bool { return h.Revision != after[h.Document].Revision }
 		distinct := firstOfEach(hits)
 		best := distinct[:min(len(distinct), limit)]
-		if len(best) < limit && len(ranked) == round.Limit && (refills < refillsMax || len(others) > 0) {
+		filtered, err := filter.verify(slices.DeleteFunc(slices.Clone(best), outdated), after)
+		if err != nil {
+			return found, err
+		}
+		if !filtered {
+			copied = nil // the next round may leave out these hits
+		} else if len(best) < limit && len(ranked) == round.Limit && (refills < refillsMax || len(others) > 0) {
 			copied, refills = firstOfEach(append(copied, distinct...)), refills+1
 			round.Limit = min(2*round.Limit, api.MaxMemories)
 		} else if !outcome.Lost.Load() && unchanged(before, after) && complete(best, before, after, outcome.Seen) {
 			if c := outcome.Counts; c.Waiting > 0 {
 				found.Embedding = &api.EmbeddingProgress{Embedded: c.Texts - c.Waiting, Waiting: c.Waiting}
+			}
+			for i := range best {
+				if h := after[best[i].Document]; h.PassageMetadata != nil {
+					best[i].Metadata = h.Metadata
+				}
 			}
 			found.Passages, err = s.withCopies(ctx, current, best)
 			return found, err
@@ -210,7 +233,8 @@ func (s Store) revisions(ctx context.Context, known map[string]head, hits []hit)
 	for i := range hits {
 		all[hits[i].Document] = head{}
 	}
-	existing, err := s.heads(ctx, slices.Collect(maps.Keys(all)), NameKey, RevisionKey, "write")
+	existing, err := s.heads(ctx, slices.Collect(maps.Keys(all)), NameKey, RevisionKey, "write",
+		metadataKey, passageMetadataKey)
 	maps.Copy(all, existing)
 	return all, err
 }

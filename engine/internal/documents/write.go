@@ -67,14 +67,54 @@ func (s Store) NewWrite(ctx context.Context, model schema.Embedder, documents []
 		}
 		h := head{Kind: kindHead, Document: d.Name, Format: passages.FormatOf(d), Bytes: d.Bytes(),
 			Passages: len(split), Metadata: d.Metadata, Expires: d.ExpiresAt}
-		content, err := json.Marshal([]any{h, split})
+		if d.SourceVersion != "" {
+			h.SourceVersion, h.Splitter = d.SourceVersion, splitterOf(model)
+		}
+
+		added := &document{head: h, passages: split}
+		added.head.Revision, err = w.revisionWith(added, d.Metadata)
 		if err != nil {
 			return nil, err
 		}
-		h.Revision = s.revisionOf(content)
-		w.Names, w.documents = append(w.Names, d.Name), append(w.documents, &document{head: h, passages: split})
+		w.Names, w.documents = append(w.Names, d.Name), append(w.documents, added)
 	}
 	return w, nil
+}
+
+// revisionWith returns the revision of a document whose passages have this metadata.
+func (w *Write) revisionWith(d *document, metadata json.RawMessage) (string, error) {
+	h := head{Kind: kindHead, Document: d.head.Document, Format: d.head.Format, Bytes: d.head.Bytes,
+		Passages: d.head.Passages, Metadata: metadata, Expires: d.head.Expires}
+	content, err := json.Marshal([]any{h, d.passages})
+	if err != nil {
+		return "", err
+	}
+	return w.revisionOf(content), nil
+}
+
+// keepRevision lets a document keep its stored passages if only its file has changed.
+func (w *Write) keepRevision(d *document) error {
+	stored := d.before.passageMetadata()
+	if _, onlyFile := compareMetadata(stored, d.head.Metadata); !onlyFile {
+		return nil
+	}
+
+	revision, err := w.revisionWith(d, stored)
+	if err != nil {
+		return err
+	}
+	if revision == d.before.Revision {
+		d.head.Revision, d.head.PassageMetadata = revision, stored
+	}
+	return nil
+}
+
+// passageMetadata returns the metadata that the passages of the head's revision have.
+func (h *head) passageMetadata() json.RawMessage {
+	if h.PassageMetadata != nil {
+		return h.PassageMetadata
+	}
+	return h.Metadata
 }
 
 func isStatic(model schema.Embedder) bool {
@@ -112,12 +152,16 @@ func (w *Write) batchLimit() int {
 // missing.
 func (w *Write) compare(ctx context.Context) (left []missing, err error) {
 	var heads map[string]head
-	if heads, w.obsolete, err = w.stored(ctx, w.Names); err != nil {
+	heads, w.obsolete, err = w.stored(ctx, w.Names, metadataKey, passageMetadataKey, "source_version", "splitter", "updated_at")
+	if err != nil {
 		return nil, err
 	}
 	for _, d := range w.documents {
 		if h, ok := heads[d.head.Document]; ok {
 			d.before = &h
+			if err := w.keepRevision(d); err != nil {
+				return nil, err
+			}
 		}
 		d.complete = true
 		for i := range d.passages {
@@ -148,7 +192,7 @@ func (w *Write) stage(ctx context.Context, batch []missing) error {
 			Heading: p.Heading, Line: p.Line, Page: p.Page}
 		points[i].ID, points[i].Expires = w.passageID(h.Revision, place.Position), int64(h.Expires)
 		points[i].Payload, err = json.Marshal(passage{Kind: kindPassage, PassagePlace: place, Text: p.Text, After: p.After,
-			Repeated: p.Repeated, Hash: hashes[i], Metadata: h.Metadata})
+			Repeated: p.Repeated, Hash: hashes[i], Metadata: h.passageMetadata()})
 		if err != nil {
 			return err
 		}
@@ -212,11 +256,16 @@ func (w *Write) Finish(now api.Datetime) (ops []api.Operation, err error) {
 		if d.before != nil {
 			replaced = append(replaced, slices.DeleteFunc(d.before.ids, func(other api.PointID) bool { return other == id })...)
 		}
-		if d.status() == api.DocumentUnchanged {
-			continue
-		}
+
 		h := d.head
 		h.Write, h.Updated = rand.Text(), now
+		if d.status() == api.DocumentUnchanged {
+			if h.SourceVersion == d.before.SourceVersion && h.Splitter == d.before.Splitter {
+				continue
+			}
+			h.Updated = d.before.Updated
+		}
+
 		object, err := json.Marshal(h)
 		if err != nil {
 			return nil, err
@@ -233,7 +282,13 @@ func (d *document) status() api.DocumentStatus {
 	switch {
 	case d.before == nil:
 		return api.DocumentCreated
-	case d.before.Revision == d.head.Revision && d.complete:
+	case d.before.Revision != d.head.Revision || !d.complete:
+		return api.DocumentUpdated
+	case d.before.PassageMetadata == nil && d.head.PassageMetadata == nil: // the revision covers all metadata
+		return api.DocumentUnchanged
+	}
+
+	if equal, _ := compareMetadata(d.before.Metadata, d.head.Metadata); equal {
 		return api.DocumentUnchanged
 	}
 	return api.DocumentUpdated

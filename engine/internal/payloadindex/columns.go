@@ -39,7 +39,7 @@ const (
 func (cs *Columns) Tests(q Question) ([]Test, error) {
 	var tests []Test
 	paths := map[string]bool{}
-	for _, c := range appendLeaves(nil, q.Filter) {
+	for _, c := range q.Filter.Leaves() {
 		path, ok := unindexedPath(c, q.Known)
 		if !ok {
 			continue
@@ -60,25 +60,6 @@ func (cs *Columns) Tests(q Question) ([]Test, error) {
 		t.filter, t.Column = filter, cs.column(t.path)
 	}
 	return tests, nil
-}
-
-// appendLeaves appends the conditions of a filter and of its inner filters.
-func appendLeaves(dst []*api.Condition, f *api.Filter) []*api.Condition {
-	lists := [][]api.Condition{f.Must, f.Should, f.MustNot}
-	if f.MinShould != nil {
-		lists = append(lists, f.MinShould.Conditions)
-	}
-
-	for _, list := range lists {
-		for i := range list {
-			if c := &list[i]; c.Filter != nil {
-				dst = appendLeaves(dst, c.Filter)
-			} else {
-				dst = append(dst, c)
-			}
-		}
-	}
-	return dst
 }
 
 // unindexedPath returns the path that a condition tests. ok is false if the path has an index, or

@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // Facet counts the matching points by their values at a payload path. The values with the most
@@ -23,7 +24,7 @@ func (rd *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.Fa
 		return nil, api.Errorf(api.KindUnprocessable,
 			"limit: value %d invalid, must be from 1 to %d", f.Limit, api.MaxLimit)
 	}
-	if err := cmp.Or(col.Strict().Limit(f.Limit), col.Strict().ReadFilter(f.Filter)); err != nil {
+	if err := cmp.Or(col.Strict().Limit(f.Limit), col.Strict().ReadFilter(f.Filter)); err != nil && !reqctx.Composed(ctx) {
 		return nil, err
 	}
 	filter, err := col.CompileFilter(f.Filter)

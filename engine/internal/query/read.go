@@ -142,7 +142,7 @@ func (rd *Reader) Count(ctx context.Context, name string, r api.CountRequest) (i
 	if err != nil {
 		return 0, err
 	}
-	if err := col.Strict().ReadFilter(r.Filter); err != nil {
+	if err := col.Strict().ReadFilter(r.Filter); err != nil && !reqctx.Composed(ctx) {
 		return 0, err
 	}
 	return rd.CountIn(ctx, col, r.Filter)
