@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -63,13 +64,16 @@ func (o *Options) importDocuments(s *session) error {
 	if err := api.CheckCollectionOrPart(o.Collection); err != nil {
 		return err
 	}
-	files, prefixes, err := o.listFiles(s.Ctx)
+	im := o.newDocumentImport(s, nil)
+	stored := &storedFiles{im: im, connect: sync.OnceValues(o.connect), versions: map[string]map[string]string{}}
+	files, prefixes, err := o.listFiles(s.Ctx, func(prefix string, f folder.File) bool {
+		return !o.DryRun && stored.has(prefix, f)
+	})
 	if err != nil {
 		return err
 	}
 
 	// Finding nothing is an error even with --prune: the folder may be a drive that is not mounted.
-	im := o.newDocumentImport(s, nil)
 	documents := im.selectDocuments(files)
 	if len(documents) == 0 && !o.Watch {
 		return errNoDocuments(files)
@@ -78,7 +82,10 @@ func (o *Options) importDocuments(s *session) error {
 		return o.dryRunDocuments(im, files, documents, prefixes)
 	}
 
-	im.server, err = o.connect()
+	if stored.err != nil {
+		return stored.err
+	}
+	im.server, err = stored.connect()
 	if err != nil {
 		return err
 	}
@@ -91,7 +98,7 @@ func (o *Options) importDocuments(s *session) error {
 	o.rememberFolders()
 
 	begin := time.Now()
-	if err := im.storeAll(documents); err != nil {
+	if err := im.storeAll(im.skipUnchanged(documents)); err != nil {
 		return fmt.Errorf("%w (after %s; run the same command to continue)", err, terminal.Counted(im.total(), "document"))
 	}
 
@@ -150,8 +157,10 @@ func (o *Options) dryRunDocuments(im *documentImport, files, documents []folder.
 }
 
 // listFiles returns all files that the arguments name, and the prefixes of the names in their
-// folders. A name does not depend on the current directory.
-func (o *Options) listFiles(ctx context.Context) (files []folder.File, prefixes []string, err error) {
+// folders. A name does not depend on the current directory. listFiles does not open a file in a
+// folder if isStored reports that it is stored as it is.
+func (o *Options) listFiles(ctx context.Context,
+	isStored func(prefix string, f folder.File) bool) (files []folder.File, prefixes []string, err error) {
 	known := o.folders()
 	for _, arg := range o.Files {
 		selection := folder.Selection{All: o.All}
@@ -168,6 +177,7 @@ func (o *Options) listFiles(ctx context.Context) (files []folder.File, prefixes 
 			if prefix == "." || prefix == "/" {
 				return nil, nil, fmt.Errorf("%s: give --prefix a name for its documents", arg)
 			}
+			selection.IsText = func(f folder.File) bool { return isStored(prefix+"/", f) }
 			files = append(files, selection.List(arg, prefix)...)
 			prefixes = append(prefixes, prefix+"/")
 			continue
@@ -240,9 +250,11 @@ type documentImport struct {
 	dryRun     bool
 	bar        *terminal.Progress
 
-	owned      map[string]bool  // the ids of the sources that the import has, or takes over
-	before     map[string]stamp // by the names of the stored documents
-	remembered source           // of the latest file
+	owned      map[string]bool               // the ids of the sources that the import has, or takes over
+	before     map[string]stamp              // by the names of the stored documents
+	existing   map[string]api.DocumentInfo   // the same documents
+	listed     map[string][]api.DocumentInfo // the results of list since the last write, by their prefixes
+	remembered source                        // of the latest file
 
 	// The results so far.
 	stored         map[api.DocumentStatus]int
@@ -261,6 +273,7 @@ func (o *Options) newDocumentImport(s *session, server *client.Client) *document
 		collection:     o.Collection,
 		dryRun:         o.DryRun,
 		bar:            terminal.NewProgress(s.Stderr),
+		listed:         map[string][]api.DocumentInfo{},
 		stored:         map[api.DocumentStatus]int{},
 		unknownScripts: map[string]int{},
 	}
@@ -343,6 +356,7 @@ func (im *documentImport) storeAll(files []folder.File) error {
 // files that it cannot read, and returns an error only if the import is canceled.
 func (im *documentImport) readBatch(reader *folder.Reader, files []folder.File) (batch []api.NewDocument, paths []string, err error) {
 	for _, f := range files {
+		versioned := f.AwaitTick(im.Ctx)
 		content, err := reader.Read(im.Ctx, f)
 		if im.Ctx.Err() != nil {
 			return nil, nil, im.Ctx.Err()
@@ -357,7 +371,7 @@ func (im *documentImport) readBatch(reader *folder.Reader, files []folder.File) 
 			im.fail(f.Path, err)
 			continue
 		}
-		if err := im.addMetadata(&d, f); err != nil {
+		if err := im.addMetadata(&d, f, versioned); err != nil {
 			im.fail(f.Path, err)
 			continue
 		}
@@ -368,15 +382,15 @@ func (im *documentImport) readBatch(reader *folder.Reader, files []folder.File) 
 	return batch, paths, nil
 }
 
-// addMetadata gives a document the metadata of its file.
-func (im *documentImport) addMetadata(d *api.NewDocument, f folder.File) error {
+// addMetadata gives a document the metadata of its file, and its source version if that is reliable.
+func (im *documentImport) addMetadata(d *api.NewDocument, f folder.File, versioned bool) error {
 	from, err := sourceOfFile(f)
 	if err != nil {
 		return err
 	}
-	if from != im.remembered {
-		from.remember(from.id())
-		im.remembered = from
+	im.remember(from)
+	if versioned {
+		d.SourceVersion = sourceVersionOf(f, from)
 	}
 
 	if err := setMetadata(d, from, f.Modified); err != nil {
@@ -385,6 +399,14 @@ func (im *documentImport) addMetadata(d *api.NewDocument, f folder.File) error {
 			terminal.Printable(f.Path), terminal.Printable(err.Error()))
 	}
 	return nil
+}
+
+// remember lets later commands find the files of a source.
+func (im *documentImport) remember(from source) {
+	if from != im.remembered {
+		from.remember(from.id())
+		im.remembered = from
+	}
 }
 
 // batchLength returns how many of the files go into the next request. That is at least one.
@@ -407,6 +429,8 @@ func (im *documentImport) store(batch []api.NewDocument, paths []string) error {
 	if len(batch) == 0 {
 		return nil
 	}
+
+	clear(im.listed)
 
 	// A collection that was deleted meanwhile must not come back with only the remaining files.
 	options := api.DocumentOptions{NoWait: true, NoCreate: true}
@@ -565,14 +589,24 @@ func (im *documentImport) prune(prefixes []string, origin string, remove bool, s
 }
 
 func (im *documentImport) list(prefix string) ([]api.DocumentInfo, error) {
+	if stored, ok := im.listed[prefix]; ok {
+		return stored, nil
+	}
+
 	stored, err := ListDocuments(im.Ctx, im.server, im.collection, prefix)
 	if im.dryRun && client.StatusOf(err) == http.StatusNotFound { // the import would create the collection
 		return nil, nil
 	}
-	return stored, err
+	if err != nil {
+		return nil, err
+	}
+
+	im.listed[prefix] = stored
+	return stored, nil
 }
 
 func (im *documentImport) delete(gone []string) error {
+	clear(im.listed)
 	for names := range slices.Chunk(gone, api.MaxDocuments) {
 		if _, err := im.server.Documents().Delete(im.Ctx, im.collection, names); err != nil {
 			return err

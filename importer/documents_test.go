@@ -37,7 +37,8 @@ func TestUnreadableFolderIsNotGone(t *testing.T) {
 			Metadata: []byte(`{"vectord_source":"00"}`)}}, api.DocumentOptions{})
 		testutil.Must(t, err)
 	}
-	im := documentImport{session: &session{Ctx: ctx, Stdout: io.Discard}, server: server, collection: "c"}
+	im := documentImport{session: &session{Ctx: ctx, Stdout: io.Discard}, server: server, collection: "c",
+		listed: map[string][]api.DocumentInfo{}}
 	files := []folder.File{{Name: "book/bikes.txt"}, {Name: "book/shop", Err: errors.New("denied")}}
 	testutil.Must(t, im.pruneFiles(files, []string{"book/"}, true))
 	stored, err := ListDocuments(ctx, server, "c", "")

@@ -17,9 +17,6 @@ import (
 	"github.com/vectord/vectord/models/passages"
 )
 
-// ModifiedKey is the key of a document's metadata with the time at which its file last changed.
-const ModifiedKey = "file_modified"
-
 // frontMatterBytesMax bounds the front matter that becomes metadata, which each passage copies.
 const frontMatterBytesMax = 8 << 10
 
@@ -33,7 +30,7 @@ func setMetadata(d *api.NewDocument, from source, modified time.Time) (err error
 		}
 	}
 	fields[sourceKey] = fmt.Appendf(nil, "%q", from.id())
-	fields[ModifiedKey] = modifiedJSON(modified)
+	fields[api.FileModifiedKey] = modifiedJSON(modified)
 	d.Metadata, _ = json.Marshal(fields) // all values are valid JSON
 	return err
 }

@@ -24,7 +24,7 @@ import (
 
 // sourceKey is the key of a document's metadata with a hash of the place that it was imported from.
 // Readers of the collection need not learn the path itself.
-const sourceKey = "vectord_source"
+const sourceKey = api.FileSourceKey
 
 // source maps the names of documents to files: Dir replaces Prefix. The user's cache has a file for
 // each source, with this struct as JSON.
@@ -176,8 +176,8 @@ func nameUpTo(d api.DocumentInfo, local string) (name string, ok bool) {
 }
 
 // checkSources keeps files from replacing the documents of another folder with the same name (see
-// takeOver). prefixGiven says that the user has chosen the prefix. checkSources sets im.owned and
-// im.before.
+// takeOver). prefixGiven says that the user has chosen the prefix. checkSources sets im.owned,
+// im.before and im.existing.
 func (im *documentImport) checkSources(files []folder.File, prefixes []string, prefixGiven bool) error {
 	byName := make(map[string]folder.File, len(files))
 	own := map[string]bool{}         // the ids of the files' sources
@@ -194,6 +194,7 @@ func (im *documentImport) checkSources(files []folder.File, prefixes []string, p
 
 	im.owned = maps.Clone(own)
 	im.before = map[string]stamp{}
+	im.existing = map[string]api.DocumentInfo{}
 	for _, scope := range scopes {
 		stored, err := im.list(scope)
 		if err != nil {
@@ -201,6 +202,7 @@ func (im *documentImport) checkSources(files []folder.File, prefixes []string, p
 		}
 		for _, d := range stored {
 			im.before[d.Name] = stampIn(d)
+			im.existing[d.Name] = d
 		}
 
 		if err := im.takeOver(overlapIn(scope, stored, own), byName, prefixGiven); err != nil {
@@ -382,7 +384,7 @@ func stampIn(d api.DocumentInfo) stamp {
 	var fields map[string]json.RawMessage
 	_ = json.Unmarshal(d.Metadata, &fields) // a document may have none
 	s := stampOf(folder.File{Path: d.Name, Bytes: int64(d.Bytes)})
-	s.modified = string(fields[ModifiedKey])
+	s.modified = string(fields[api.FileModifiedKey])
 	return s
 }
 

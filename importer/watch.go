@@ -36,7 +36,7 @@ func (o *Options) watch(s *session, server *client.Client, imported []folder.Fil
 	fmt.Fprintln(s.Stderr, "watching for changes; Ctrl-C ends that")
 	for pause, said := watchInterval, ""; service.Sleep(s.Ctx, pause) == nil; {
 		begin := time.Now()
-		files, prefixes, err := o.listFiles(s.Ctx)
+		files, prefixes, err := o.listFiles(s.Ctx, w.isStored)
 		pause = max(watchInterval, watchPauseFactor*time.Since(begin))
 		if err == nil {
 			err = w.update(files, prefixes)
@@ -52,6 +52,12 @@ func (o *Options) watch(s *session, server *client.Client, imported []folder.Fil
 		}
 	}
 	return nil
+}
+
+// isStored reports whether a file is as it was when it was last read.
+func (w *watcher) isStored(_ string, f folder.File) bool {
+	old, known := w.known[f.Name]
+	return known && old.Version() == f.Version()
 }
 
 func documentsByName(files []folder.File) map[string]folder.File {
@@ -70,7 +76,7 @@ func (w *watcher) update(files []folder.File, prefixes []string) error {
 	now := documentsByName(files)
 	var changed []folder.File
 	for _, name := range slices.Sorted(maps.Keys(now)) {
-		if f, old := now[name], w.known[name]; f.Bytes != old.Bytes || !f.Modified.Equal(old.Modified) {
+		if f := now[name]; !w.isStored("", f) {
 			changed = append(changed, f)
 		}
 	}

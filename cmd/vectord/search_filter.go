@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/importer"
 )
 
 // object is a part of a filter in its JSON form.
@@ -24,7 +23,7 @@ func (c *searchCmd) filter() (*api.Filter, error) {
 			if !ok {
 				return nil, fmt.Errorf("--%s: %q is no date such as 2025-03-01 or 2025-03-01T12:00", flag, date)
 			}
-			all = append(all, object{"key": "metadata." + importer.ModifiedKey, "range": within})
+			all = append(all, object{"key": "metadata." + api.FileModifiedKey, "range": within})
 		}
 	}
 	for _, text := range c.Where {

@@ -27,6 +27,10 @@ type File struct {
 	Modified time.Time
 	Skip     Reason // why it is no document; "" if it is one
 	Err      error  // why it could not be examined
+
+	// For Version, see statusOf.
+	changed time.Time
+	inode   uint64
 }
 
 // IsConverted reports whether the text of the file is extracted from another format.
@@ -65,7 +69,11 @@ var toolFolders = []string{"node_modules", "__pycache__", "site-packages"}
 // Selection chooses the files to read. Its zero value is the default.
 type Selection struct {
 	// All also selects hidden and ignored files, JSON and a website's scripts, but never .git.
-	All      bool
+	All bool
+	// IsText reports whether a file is known to have text, so that a listing need not open it. It may
+	// be nil.
+	IsText func(File) bool
+
 	excluded *gitignore.Matcher
 }
 
@@ -225,6 +233,9 @@ func (s Selection) examine(file, name string) File {
 		return f
 	}
 	f.Bytes, f.Modified, f.Skip = info.Size(), info.ModTime(), reasonInName(file)
+	if f.changed, f.inode, f.Err = statusOf(&f); f.Err != nil {
+		return f
+	}
 	if s.All && f.Skip == Data && MayHoldSettings(file) {
 		f.Skip = ""
 	}
@@ -234,7 +245,8 @@ func (s Selection) examine(file, name string) File {
 		f.Skip = Special
 	case f.Bytes == 0:
 		f.Skip = Empty
-	case !f.IsConverted():
+	case f.IsConverted(), s.IsText != nil && s.IsText(f):
+	default:
 		var binary bool
 		if binary, f.Err = isBinary(file); binary {
 			f.Skip = Binary
