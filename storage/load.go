@@ -24,8 +24,11 @@ import (
 // so that one of them merges several flushes.
 
 const (
-	// A stream gets its own tables if it has 1/streamsMax of the bytes of a memtable.
+	// A stream gets its own tables if it has 1/streamsMax of the latest bytes.
 	streamsMax = 32
+	// The store chooses borders several times while it fills a memtable. So even the first flush has
+	// them. One table across all streams would make Pebble rewrite the vectors of the next flushes too.
+	bordersPerMemTable = 2
 	// The store defers compactions each time that it has committed deferBytes. The disk must have
 	// deferRoom times the space that the waiting flushes may take.
 	deferBytes = 2 << 20
@@ -104,7 +107,7 @@ func (l *load) add(streams map[stream]int, size int) bool {
 	for s, n := range streams {
 		l.streams[s] += n
 	}
-	if l.total += size; l.total >= l.memTableBytes {
+	if l.total += size; l.total >= l.memTableBytes/bordersPerMemTable {
 		l.chooseBorders()
 	}
 	if l.sinceDefer += size; l.sinceDefer < deferBytes {

@@ -77,6 +77,14 @@ func TestLoadedVectorsAreWrittenOnce(t *testing.T) {
 	})
 }
 
+func TestFirstFullFlushHasBorders(t *testing.T) {
+	l := newLoader(t, 16<<20)
+	l.load.add(map[stream]int{{set: VectorSet{Shard: 1}}: 12 << 20}, 12<<20) // with their overhead, these rows may fill it
+	if l.load.borders.Load() == nil {
+		t.Error("got no borders before the memtable is full")
+	}
+}
+
 func TestSmallShardsShareTables(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLoader(t, 1<<20)
