@@ -81,7 +81,8 @@ func (s *Shard) idsByIndex(from *api.PointID, limit int,
 	q := filter.Question()
 	q.ByID = func(c *api.Condition, among *roaring.Bitmap, negated bool) (*roaring.Bitmap, error) {
 		// A scan soon has its points if the condition only excludes some, or if the slice is large.
-		if negated || c.Slice != nil && float64(c.Slice.Total)*float64(limit)*idsPerRow < float64(among.GetCardinality()) {
+		excludesSome := negated && among.GetCardinality() > uint64(limit)
+		if excludesSome || c.Slice != nil && float64(c.Slice.Total)*float64(limit)*idsPerRow < float64(among.GetCardinality()) {
 			return nil, nil
 		}
 		return s.slotsByID(c, among, negated)
