@@ -53,18 +53,3 @@ func TestSearchRanksOnce(t *testing.T) {
 		f(store("a", "new"), "new", 2)
 	})
 }
-
-type staticModel struct{ toyModel }
-
-func (staticModel) IsStatic() bool { return true }
-
-// TestStaticModelEmbedsAtOnce checks that no passage waits for a second write.
-func TestStaticModelEmbedsAtOnce(t *testing.T) {
-	b := newDocumentBench(t, 1, false)
-	w, err := b.documents().NewWrite(t.Context(), staticModel{}, []api.NewDocument{edition("a", "old")})
-	testutil.Must(t, err)
-	testutil.Must(t, w.Stage(t.Context()))
-	if got := b.embedded.Load(); got != editionPassages {
-		t.Errorf("embedded %d passages, want %d", got, editionPassages)
-	}
-}

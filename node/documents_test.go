@@ -32,6 +32,26 @@ func TestDocumentsOverHTTP(t *testing.T) {
 	useDocuments(t.Context(), t, c.Documents(), c.Documents())
 }
 
+// TestStaticPassagesAreWrittenOnce checks that the vectors need no writes of their own.
+func TestStaticPassagesAreWrittenOnce(t *testing.T) {
+	t.Parallel()
+	n, _, _ := documented(t)
+	ctx, e := t.Context(), n.Engine()
+	testutil.Must(t, e.CreateCollection(ctx, "c", api.DefaultCollectionConfig(embedding.StaticDim, api.Cosine)))
+	book := api.NewDocument{Name: "book", Pages: slices.Repeat([]string{"Apples."}, 200)}
+	testutil.Must(t, testutil.ErrOf(e.StoreDocuments(ctx, "c", []api.NewDocument{book}, api.DocumentOptions{})))
+
+	page, err := e.Scroll(ctx, "c", api.ScrollRequest{Limit: 1000, Filter: api.FieldIs("kind", "passage")})
+	testutil.Must(t, err)
+	writes := map[uint64]bool{}
+	for _, p := range page.Points {
+		writes[p.Version] = true
+	}
+	if len(writes) != 1 {
+		t.Errorf("the passages come from %d writes, want 1", len(writes))
+	}
+}
+
 // TestWaitingPassagesSurvive cuts the power while passages wait. After that, the collection changes
 // its model while they still wait, and the new model accepts a text that the old one has refused.
 func TestWaitingPassagesSurvive(t *testing.T) {

@@ -57,11 +57,8 @@ func Identify(model Prefixed, logger *slog.Logger) (m *Identified, err error) {
 	return m, nil
 }
 
-// IsStatic reports whether the model is a table, which embeds a text in microseconds.
-func (m *Identified) IsStatic() bool {
-	_, static := m.direct.Embedder.(*Static)
-	return static
-}
+// IsStatic reports whether the model is the built-in table, which embeds a text in microseconds.
+func (m *Identified) IsStatic() bool { return !m.remote && m.Name() == StaticModel }
 
 // LastFingerprint returns the result of the last measurement, or nil if there was none.
 func (m *Identified) LastFingerprint() api.ModelFingerprint {

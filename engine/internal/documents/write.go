@@ -51,7 +51,7 @@ type missing struct {
 
 // NewWrite splits checked documents into passages that the model reads completely.
 func (s Store) NewWrite(ctx context.Context, model schema.Embedder, documents []api.NewDocument) (*Write, error) {
-	w := &Write{Store: s, static: isStatic(model)}
+	w := &Write{Store: s, static: schema.IsStatic(model)}
 	fits := func(passage string) bool { return !model.Truncates(passage, false) }
 	count, metadataBytes := 0, 0
 	for i := range documents {
@@ -115,11 +115,6 @@ func (h *head) passageMetadata() json.RawMessage {
 		return h.PassageMetadata
 	}
 	return h.Metadata
-}
-
-func isStatic(model schema.Embedder) bool {
-	m, ok := model.(interface{ IsStatic() bool })
-	return ok && m.IsStatic()
 }
 
 // batchMax is the number of passages in one write.

@@ -46,6 +46,16 @@ func (m Models) verified(d *api.Document, spec *vectorindex.Spec) (*verified, er
 // Name implements Embedder.
 func (v *verified) Name() string { return v.name }
 
+// IsStatic reports whether a result of Models.For is a static model, which embeds a text in
+// microseconds. Such an Embedder has a method IsStatic.
+func IsStatic(e Embedder) bool {
+	if v, ok := e.(*verified); ok {
+		e = v.Embedder
+	}
+	m, ok := e.(interface{ IsStatic() bool })
+	return ok && m.IsStatic()
+}
+
 // Embed implements Embedder.
 func (v *verified) Embed(ctx context.Context, texts []string) ([][]float32, error) {
 	return v.embed(ctx, Embedder.Embed, texts)
