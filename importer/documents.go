@@ -382,7 +382,7 @@ func (im *documentImport) readBatch(reader *folder.Reader, files []folder.File) 
 	return batch, paths, nil
 }
 
-// addMetadata gives a document the metadata of its file, and its source version if that is reliable.
+// addMetadata gives a document the metadata of its file, and if possible a source version.
 func (im *documentImport) addMetadata(d *api.NewDocument, f folder.File, versioned bool) error {
 	from, err := sourceOfFile(f)
 	if err != nil {

@@ -20,7 +20,7 @@ func sourceVersionOf(f folder.File, from source) string {
 	return hashOfPath(fmt.Sprintf("%s\x00%s\x00%s", programVersion(), from.id(), f.Version()))
 }
 
-// programVersion is a part of each source version, because another program may extract another text.
+// programVersion is in each source version, because another program may extract another text.
 var programVersion = sync.OnceValue(func() string {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		return api.Version + " " + info.Main.Version

@@ -27,7 +27,7 @@ const (
 	// A stream gets its own tables if it has 1/streamsMax of the latest bytes.
 	streamsMax = 32
 	// The store chooses borders several times while it fills a memtable. So even the first flush has
-	// them. One table across all streams would make Pebble rewrite the vectors of the next flushes too.
+	// them. One table across all streams would make Pebble rewrite the vectors of later flushes.
 	bordersPerMemTable = 2
 	// The store defers compactions each time that it has committed deferBytes. The disk must have
 	// deferRoom times the space that the waiting flushes may take.

@@ -71,7 +71,7 @@ type correction struct {
 	testGuess, testCondition *payload.Filter
 }
 
-// guess is a condition on passages, with the conditions that select the heads for which it is wrong.
+// guess is a condition on passages, with conditions that select the heads for which it is wrong.
 type guess struct {
 	condition        api.Condition
 	missed, mistaken []api.Condition // the guess fails wrongly; it holds wrongly; nil: for no head
@@ -178,7 +178,7 @@ func (s Store) headsWith(prefix string, conditions []api.Condition) *api.Filter 
 	return schema.Both(selected(kindHead, prefix), &api.Filter{Must: conditions, MustNot: s.foreign()})
 }
 
-// newCorrection returns the correction of a condition by a guess that is wrong for so many documents.
+// newCorrection corrects a guess for a condition. The guess is wrong for so many documents.
 func (s Store) newCorrection(ctx context.Context, prefix string, of *api.Condition, g guess, wrong int) (*correction, error) {
 	compile := func(c api.Condition) (*payload.Filter, error) {
 		return payload.NewFilter(&api.Filter{Must: []api.Condition{c}}, s.Collection.Fields.Rules, nil)

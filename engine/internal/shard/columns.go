@@ -59,8 +59,8 @@ func (s *Shard) refine(ctx context.Context, m *schema.Filter, b payloadindex.Bou
 	return b, errChanged
 }
 
-// fillColumns reads the payloads of the slots in a set that the columns of some tests lack. It skips
-// points that have changed after asOf, so it needs no lock.
+// fillColumns reads the payloads of the slots in a set that the columns of some tests lack. It
+// skips points that have changed after asOf, so it needs no lock.
 func (s *Shard) fillColumns(ctx context.Context, tests []payloadindex.Test, slots *roaring.Bitmap, asOf uint64) error {
 	var columns []*payloadindex.Column
 	lacking := roaring.New()

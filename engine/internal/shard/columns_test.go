@@ -77,7 +77,7 @@ func TestColumnsAgreeWithPayloads(t *testing.T) {
 	}
 }
 
-// TestColumnsDecideNewFilters checks that no payload is tested, and that only changed ones are read.
+// TestColumnsDecideNewFilters checks that a new filter reads only the payloads that have changed.
 func TestColumnsDecideNewFilters(t *testing.T) {
 	const points = 500
 	b := newTextBench(t)
