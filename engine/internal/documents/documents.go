@@ -33,6 +33,8 @@ import (
 	"slices"
 	"strings"
 
+	jsonv2 "github.com/go-json-experiment/json"
+
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/memories"
@@ -168,6 +170,11 @@ func hashedID(s string) api.PointID {
 // decode reads a payload. Clients can change it through the points API. After an error, v has the
 // fields whose types are right.
 func decode[T head | passage](r *api.Record) (v T, err error) {
+	if jsonv2.Unmarshal(r.Payload, &v) == nil {
+		return v, nil
+	}
+
+	// This decoder is slower, but goes on after an error.
 	if err := json.Unmarshal(r.Payload, &v); err != nil {
 		return v, api.Errorf(api.KindConflict, "point %s of a document has an unexpected payload, delete it: %v", r.ID, err)
 	}
