@@ -361,8 +361,6 @@ func (db *DB) vectorsToMeasure(now time.Time) (found recall.Subject, ok bool) {
 // indexTexts keeps the word indexes current and saved until the DB closes. A search would otherwise
 // have to index all memories of its scope that were written or loaded since the last one.
 func (db *DB) indexTexts() {
-	tick := time.NewTicker(maintenanceInterval)
-	defer tick.Stop()
 	var pace yield.Pace
 	next := func() error {
 		pace.Next()
@@ -371,29 +369,37 @@ func (db *DB) indexTexts() {
 		}
 		return db.stop.Err()
 	}
+
 	for {
 		for _, col := range db.catalog.InUse() {
-			// The first memory or document of a collection has usually created one of these indexes.
-			hasTexts := col.Fields.ByName(api.MemoryScope{}.Keys()[0].Path) != nil || col.Fields.ByName(documents.HashKey) != nil
-			for _, s := range col.Shards {
-				if !hasTexts && !s.UsesTexts() {
-					continue
-				}
-				err := s.IndexTexts(next)
-				if err == nil {
-					err = s.SaveTextsIfDue(time.Now(), next)
-				}
-				if err != nil && !errors.Is(err, context.Canceled) {
-					db.logger.Warn("indexing or saving the words of texts failed and will be tried again", "collection", col.Name, "error", err)
-				}
+			err := indexTextsOf(col, next)
+			if err != nil && !errors.Is(err, context.Canceled) {
+				db.logger.Warn("indexing or saving the words of texts failed and will be tried again", "collection", col.Name, "error", err)
 			}
 		}
-		select {
-		case <-tick.C:
-		case <-db.stop.Done():
+		if service.Sleep(db.stop, service.Aligned(maintenanceInterval)) != nil {
 			return
 		}
 	}
+}
+
+// indexTextsOf does the work of indexTexts for one collection.
+func indexTextsOf(col *catalog.Collection, next func() error) error {
+	// The first memory or document of a collection has usually created one of these indexes.
+	hasTexts := col.Fields.ByName(api.MemoryScope{}.Keys()[0].Path) != nil || col.Fields.ByName(documents.HashKey) != nil
+
+	var errs []error
+	for _, s := range col.Shards {
+		if !hasTexts && !s.UsesTexts() {
+			continue
+		}
+		err := s.IndexTexts(next)
+		if err == nil {
+			err = s.SaveTextsIfDue(time.Now(), next)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
 }
 
 // AdmitDisk returns an error of KindNoSpace if the disk is too full for new data.

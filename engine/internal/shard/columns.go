@@ -24,7 +24,7 @@ const columnSlotsMin = 64
 // the bounds were computed. It may return errChanged, like decide.
 func (s *Shard) refine(ctx context.Context, m *schema.Filter, b payloadindex.Bounds, asOf uint64,
 	settled bool) (payloadindex.Bounds, error) {
-	if !s.SearchedByText() || b.Unsure() < columnSlotsMin {
+	if !s.UsesTexts() || b.Unsure() < columnSlotsMin {
 		return b, nil
 	}
 	q := m.Question()
