@@ -29,8 +29,8 @@ const (
 	growthCalls = 3
 )
 
-// TestRequestsDoNotGrow counts the rows that each request reads, before and after the server has got
-// five times the data.
+// TestRequestsDoNotGrow counts the rows that each request reads, before and after the server has
+// got five times the data.
 func TestRequestsDoNotGrow(t *testing.T) {
 	t.Parallel()
 	f := func(name string, userOf func(memory int) string) {

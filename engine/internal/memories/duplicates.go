@@ -164,8 +164,8 @@ func (w *Write) findLocal(ctx context.Context, among *api.Filter) error {
 // candidatesMax is how many candidates a filter may name. More are no cheaper than their scope.
 const candidatesMax = api.MaxBatchPoints
 
-// narrow returns a filter for those of the current memories that may be duplicates of the items. It
-// returns nil if there are none.
+// narrow returns a filter for the current memories that may be duplicates of the items. It returns
+// nil if there are none.
 func (w *Write) narrow(ctx context.Context, current *api.Filter, items []*memoryItem) (*api.Filter, error) {
 	find := w.withEqualText
 	if w.dedup.Action.BySimilarity() {

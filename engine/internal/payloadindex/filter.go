@@ -373,8 +373,8 @@ const (
 )
 
 // inRange returns the bounds of "a value is in the range". The index has the values of all tenants
-// and users. If earlier conditions have left so few slots that reading their payloads is faster than
-// collecting the range, it leaves them open.
+// and users. If earlier conditions have left so few slots that reading their payloads is faster
+// than collecting the range, it leaves them open.
 func (e *evaluation) inRange(x *fieldIndex, r postings.Range) bounds {
 	termsMax := max(rangeTermsMin, termsPerRead*int(e.live.GetCardinality()))
 	slots, ok := x.postings.OfRange(r, termsMax)

@@ -31,7 +31,8 @@ type Index struct {
 	held     int64               // bytes of the details and of the slots in sessions
 }
 
-// Update replaces the entry of a slot. Reading the point takes long, and does not lock out searches.
+// Update replaces the entry of a slot. Reading the point takes long, and does not lock out
+// searches.
 func (x *Index) Update(slot uint32, p Point) {
 	old := x.entry(slot)
 	a := analyze(slot, &p, &old)
@@ -158,9 +159,9 @@ func (x *Index) Stating(text string, among *index.Filter) []uint32 {
 	return x.postings[fieldStatement].slotsOf(statementWord([]byte(text)), among)
 }
 
-// Layers take about eight times the memory of a segment for the same words. A merge is due when they
-// have layersPerSegment times the size of the segments. So all merges of a growing index together
-// cost about as much as five of the last one.
+// Layers take about eight times the memory of a segment for the same words. A merge is due when
+// they have layersPerSegment times the size of the segments. So all merges of a growing index
+// together cost about as much as five of the last one.
 const (
 	layersPerSegment = 2
 	layerBytesMin    = 256 << 10 // less is not worth a merge

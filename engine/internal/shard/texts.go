@@ -152,8 +152,8 @@ func (s *Shard) indexStep(slots []uint32, settled bool) (rest []uint32, err erro
 	return slots, nil
 }
 
-// Stating returns the ids of the memories that match a filter and may have one of some texts, in the
-// sense of api.SameText. It leaves out messages. An id may occur several times.
+// Stating returns the ids of the memories that match a filter and may have one of some texts, in
+// the sense of api.SameText. It leaves out messages. An id may occur several times.
 func (s *Shard) Stating(ctx context.Context, filter *schema.Filter, now int64, texts []string) (ids []api.PointID, err error) {
 	t := s.texts()
 	t.used.Store(true)
