@@ -164,3 +164,41 @@ func TestSourceVersions(t *testing.T) {
 		}
 	})
 }
+
+// TestTenantsHaveTheirOwnFileTimes stores one name for two tenants, and without a tenant.
+func TestTenantsHaveTheirOwnFileTimes(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, b *documentBench) {
+		ctx, ada, bob := t.Context(), api.OfTenant("c", "ada"), api.OfTenant("c", "bob")
+		testutil.Must(t, testutil.ErrOf(b.engine.CreateFieldIndex(ctx, "c", "org", api.TenantFieldSchema(), true)))
+		store := func(collection string, year int) {
+			t.Helper()
+			d := fileOf("a", "old", year)
+			d.SourceVersion = fmt.Sprint(year)
+			testutil.Must(t, testutil.ErrOf(b.engine.StoreDocuments(ctx, collection, []api.NewDocument{d}, api.DocumentOptions{})))
+		}
+		f := func(collection, wantVersion string, want map[string]int) {
+			t.Helper()
+			found, err := b.engine.SearchDocuments(ctx, collection, since(t, 2003))
+			testutil.Must(t, err)
+			page, err := b.engine.ListDocuments(ctx, collection, api.DocumentList{})
+			testutil.Must(t, err)
+			got, version := yearsOf(t, found.Passages), page.Documents[0].SourceVersion
+			if !maps.Equal(got, want) || version != wantVersion {
+				t.Errorf("%s: got %v and version %q, want %v and %q", collection, got, version, want, wantVersion)
+			}
+		}
+
+		store("c", 2004)
+		store(ada, 2001)
+		store(bob, 2005)
+		before := b.passageVersions()
+		store(ada, 2006)
+		store(bob, 2002)
+		if got := b.passageVersions(); got != before {
+			t.Errorf("the passages are %s, want %s", got, before)
+		}
+		f("c", "2004", map[string]int{"a": 2004})
+		f(ada, "2006", map[string]int{"a": 2006})
+		f(bob, "2002", nil)
+	})
+}
