@@ -17,7 +17,7 @@ import (
 func newTextBench(t *testing.T) *bench {
 	digit := payloadindex.Meta{Name: "digit", Schema: api.FieldSchema{Type: api.FieldInteger}}
 	b := newBench(t, api.DefaultCollectionConfig(1, api.Euclid), digit)
-	b.shard.texts().searched.Store(true)
+	b.shard.texts().used.Store(true)
 	return b
 }
 
