@@ -4,10 +4,11 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage/storagetest"
 )
 
-// TestTasksFillMemory submits tasks until the memory limit is reached. The full node keeps them all,
+// TestTasksFillMemory submits tasks until the memory limit is reached. The full node keeps them,
 // also over a restart. It still takes points, and takes tasks again once agents have finished some.
 func TestTasksFillMemory(t *testing.T) {
 	const limit = 128 << 20
@@ -73,4 +74,22 @@ func TestTasksFillMemory(t *testing.T) {
 		must(err)
 	}
 	must(submit())
+}
+
+// TestTasksOfTeamsCount checks that every copy of a team counts its tasks in the node's memory.
+func TestTasksOfTeamsCount(t *testing.T) {
+	c := newTeamCluster(t, 3)
+	c.create(t, "red", 3)
+	memory := func(node *clusterNode) float64 { return total(t, node, "vectord_memory_bytes") }
+	before := memory(c.nodes[0])
+
+	const count, bytesMin = 100, 300
+	_, err := c.by(t, c.nodes[0], "red").Tasks().Submit(t.Context(), "q", make([]api.NewTask, count))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, node := range c.nodes {
+		testutil.Eventually(t, "the node counts the tasks", func() bool { return memory(node) >= before+count*bytesMin })
+	}
 }

@@ -230,8 +230,8 @@ func (t *task) mayShare() bool {
 	return waits && plain && t.chosenBy == nil && reflect.ValueOf(&t.History).Elem().IsZero()
 }
 
-// share replaces the details of a task by equal ones that other tasks have. If there are none, it
-// offers the task's details to later tasks.
+// share replaces the details of a task by equal shared details. If there are none, it offers the
+// task's details to later tasks.
 func (s *state) share(t *task) {
 	f := &s.footprint
 	s.charge(t.details, 0)

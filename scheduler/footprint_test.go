@@ -32,7 +32,7 @@ func (h *harness) checkShared() {
 	}
 }
 
-// checkFootprint fails the test unless the counted memory is that of the present tasks.
+// checkFootprint fails the test unless the counted memory matches the present tasks.
 func (h *harness) checkFootprint() {
 	h.t.Helper()
 	h.s.state.Lock()
@@ -109,7 +109,7 @@ func TestFootprint(t *testing.T) {
 		}
 	}
 
-	// A limit of 512 MiB has 328 MiB for tasks, of which 8 go to those that do not spill.
+	// A limit of 512 MiB has 328 MiB for tasks. The first 8 MiB of tasks do not spill.
 	const millionth = 320 << 20 / 1_000_000
 	f("batch job", api.Replicated, millionth, func(i int, n *api.NewTask) {
 		n.IdempotencyKey, n.FairnessKey = fmt.Sprint("key ", i), fmt.Sprint("user ", i%10)

@@ -183,8 +183,8 @@ func (g *garbage) region(prefix string) *tally {
 	return g.regions[prefix]
 }
 
-// Reclaim frees the disk space of deleted rows, if there is enough of it or the disk is full, and
-// that of the logs if writes pause. Otherwise it returns at once. One goroutine should call it
+// Reclaim frees the disk space of deleted rows, if there is enough of it or the disk is full. It
+// drops large logs if writes pause. Otherwise it returns at once. One goroutine should call it
 // about once a second.
 //
 // Checkpoints keep old tables on the disk. Reclaim calls the function release, unless it is nil,

@@ -15,8 +15,8 @@ const (
 	sumWorthKeeping = 1_000
 )
 
-// Counts keeps the numbers of the ended tasks of one queue by term and status. It is only in memory,
-// and does not influence any row. The zero value is empty. It is not safe for concurrent use.
+// Counts keeps the numbers of the ended tasks of one queue by term and status. It is only in
+// memory, and influences no row. The zero value is empty. It is not safe for concurrent use.
 //
 // Ended tasks may have millions of different terms, so a list gets a counter only when a reader
 // counts its rows.

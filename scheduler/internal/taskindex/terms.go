@@ -136,7 +136,7 @@ func NewPlan(c *api.TaskScroll, fields []string, indexed bool) Plan {
 	return Plan{Exact: plain && c.Filter.Empty() && c.Type == ""}
 }
 
-// equality returns the value that a condition demands of a field, or nil if it tests something else.
+// equality returns the value that a condition demands of a field, or nil for other conditions.
 func equality(c api.Condition) (key string, value *api.Scalar) {
 	m := c.Field
 	if m == nil || m.Match == nil {
