@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,10 +20,11 @@ func TestDispatcherRests(t *testing.T) {
 		h.submitMany("q", 2, api.NewTask{})
 
 		// The dispatcher reads its clock once or twice in each check.
-		began, reads := time.Now(), 0
+		var reads atomic.Int64
+		began := time.Now()
 		d := h.dispatcher
 		d.now = func() int64 {
-			reads++
+			reads.Add(1)
 			return h.now + time.Since(began).Milliseconds()
 		}
 		h.services.Go(d.Run)
@@ -32,10 +34,10 @@ func TestDispatcherRests(t *testing.T) {
 			const seconds = 10
 			time.Sleep(time.Second)
 			synctest.Wait()
-			before := reads
+			before := reads.Load()
 			time.Sleep(seconds * time.Second)
 			synctest.Wait()
-			if got := reads - before; got > 2*seconds {
+			if got := reads.Load() - before; got > 2*seconds {
 				t.Errorf("%s: got %d reads of the clock in %d seconds, want one check a second", when, got, seconds)
 			}
 		}
