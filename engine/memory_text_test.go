@@ -388,6 +388,7 @@ func TestTextSearchWhileChanging(t *testing.T) {
 			return err
 		},
 		func() error { runtime.Gosched(); return col.Shards[0].IndexTexts(func() error { return nil }) },
+		func() error { runtime.Gosched(); return col.Shards[0].PurgeTexts(t.Context()) }, // merges the words
 	} {
 		others.Go(func() {
 			for ctx.Err() == nil {

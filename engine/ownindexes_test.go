@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/internal/testutil"
 )
@@ -28,7 +29,7 @@ func TestReadsCreateIndexesOfMemories(t *testing.T) {
 
 	search := func(b *memoryBench) { b.find(api.MemoryQuery{}) }
 	list := func(b *memoryBench) { _, _ = b.engine.ListMemories(t.Context(), "c", api.MemoryList{Limit: 1}) }
-	all := len(memoryIndexes) + len(api.MemoryScope{}.Keys())
+	all := len(memoryIndexesOf(new(catalog.Collection)))
 	f(`{"kind": "semantic", "text": "tea"}`, all, search)
 	f(`{"kind": "semantic", "text": "tea"}`, all, list)
 	f(`{"text": "no memory"}`, 0, search)
@@ -51,7 +52,7 @@ func TestStrictModeLimitsIndexesOfMemories(t *testing.T) {
 		}
 	}
 
-	all := len(memoryIndexes) + len(api.MemoryScope{}.Keys())
+	all := len(memoryIndexesOf(new(catalog.Collection)))
 	f(nil, all)
 	f(new(all), all)
 	f(new(all-1), 0)
