@@ -105,6 +105,7 @@ var sequentialTests = []string{
 	"TestDecodedBytesCoverTheHeap", "TestSchedules$", "TestMistakes$", "TestSilentReplica$", "TestRules$",
 	"TestAgainstServers$", "TestCluster$", "TestTenantsAreSeparate$", "TestCheckFindsDamage$",
 	"TestImportWaitsForTheIndex$", "TestUsage$", "TestFilterRefuses$", "TestANN", "TestPlot",
+	"TestRequestsDoNotGrow$",
 }
 
 // slowRaces are patterns for the tests that compute for a quarter of a minute or more with the race
