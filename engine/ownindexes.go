@@ -80,8 +80,8 @@ const (
 )
 
 // indexMemoriesSoon creates the missing payload indexes of a collection in which a read has found
-// memories. Nobody may write to a collection that was restored, or that an earlier release has
-// filled. The read does not wait, because the log may have no majority.
+// memories. Writes create them too, but a restored or upgraded collection might never get a write.
+// The read does not wait, because the log may have no majority.
 func (co *Coordinator) indexMemoriesSoon(name string) {
 	col, err := co.catalog.View(name)
 	if err != nil || len(missingIndexes(col, memoryIndexesOf(col))) == 0 {

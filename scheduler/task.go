@@ -13,7 +13,7 @@ import (
 	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
 
-// task is a task in memory: one that has not ended, or one that was read from its rows. A durable
+// task is a task in memory. Either it has not ended, or it was read from its rows. A durable
 // task has two rows: the body holds the task as it was submitted, and the header holds the fields
 // that change later.
 //

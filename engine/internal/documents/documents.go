@@ -306,7 +306,7 @@ func oneOf(key string, values []string) api.Condition {
 }
 
 // List returns a page of documents. Payload indexes do not sort by keywords, so it reads the names
-// of all documents with the prefix. model is the one that a write would use, or nil.
+// of all documents with the prefix. A write would embed with model, which may be nil.
 func (s Store) List(ctx context.Context, l api.DocumentList, model schema.Embedder) (page api.DocumentPage, err error) {
 	limit := cmp.Or(l.Limit, api.DefaultDocumentList)
 	var names []string

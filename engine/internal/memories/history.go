@@ -21,8 +21,8 @@ import (
 // memoryReader returns the memory with an id, or nil if there is none.
 type memoryReader func(api.PointID) (*api.Memory, error)
 
-// confirms reports whether successor is the memory by which m was superseded, and not one that has
-// got its id later. Both memories have their ids, and m names successor.
+// confirms reports whether successor really superseded m. It may be another memory, which has got
+// the same id later. Both memories have their ids, and m names successor.
 func confirms(successor, m *api.Memory, read memoryReader) (bool, error) {
 	named := successor.Supersedes
 	if named == nil {

@@ -76,7 +76,7 @@ type analysis struct {
 	words [fields][]Word // empty if the hash is that of the slot's old entry
 }
 
-// analyze reads the point in a slot. It skips the words if they are those of the old entry, because
+// analyze reads the point in a slot. It skips the words if the old entry has the same hash, because
 // most changes only count a use.
 func analyze(slot uint32, p *Point, old *entry) (a analysis) {
 	a.stamp = p.Stamp
