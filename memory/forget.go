@@ -164,8 +164,21 @@ func (m *Manager) forgetFactsOfScope(ctx context.Context, collection string, s *
 // forgetFacts deletes the facts that came from messages, except pinned ones.
 func (m *Manager) forgetFacts(ctx context.Context, collection string, messages []api.Memory) (deleted int, err error) {
 	for scope, ofScope := range byScope(messages) {
-		n, err := m.Engine.ForgetMemories(reqctx.Composing(ctx), collection, api.MemorySelector{Scope: api.MemoryScope{UserID: scope.UserID},
-			Filter: &api.Filter{Must: []api.Condition{exactly("scope.agent_id", scope.AgentID), namesAny("sources", idsOf(ofScope))}}})
+		sources := idsOf(ofScope)
+		filter := &api.Filter{Must: []api.Condition{exactly("scope.agent_id", scope.AgentID), namesAny("sources", sources)}}
+		if slices.ContainsFunc(sources, isRounded) { // then the filter may match other facts too
+			facts, err := factsFrom(ctx, m.Engine, collection, scope.UserID, sources)
+			if err != nil {
+				return deleted, err
+			}
+			if len(facts) == 0 {
+				continue
+			}
+			filter.Must = append(filter.Must, api.Condition{HasID: &facts})
+		}
+
+		selector := api.MemorySelector{Scope: api.MemoryScope{UserID: scope.UserID}, Filter: filter}
+		n, err := m.Engine.ForgetMemories(reqctx.Composing(ctx), collection, selector)
 		deleted += n
 		if err != nil {
 			return deleted, err

@@ -12,8 +12,8 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -195,23 +195,63 @@ func noOther(key, value string) api.Condition {
 	return api.Condition{Filter: &api.Filter{Should: []api.Condition{{IsEmpty: key}, exactly(key, value)}}}
 }
 
-// namesAny returns the condition that a key has one of some ids. There must be at least one.
+// namesAny returns the condition that a key has one of some ids. There must be at least one. For an
+// id that isRounded, it also holds for the numbers nearby.
 func namesAny(key string, ids []api.PointID) api.Condition {
+	either := &api.Filter{}
+	add := func(c api.FieldCondition) {
+		c.Key = key
+		either.Should = append(either.Should, api.Condition{Field: &c})
+	}
+
 	var numbers, texts []api.Scalar
 	for _, id := range ids {
-		if n, err := strconv.ParseInt(id.String(), 10, 64); err == nil {
-			numbers = append(numbers, api.Scalar{Kind: api.ScalarInt, Int: n})
-		} else {
+		switch {
+		case id.IsUUID():
 			texts = append(texts, api.Scalar{Kind: api.ScalarString, String: id.String()})
+		case isRounded(id):
+			near := api.FloatNumber(float64(id.Number()))
+			add(api.FieldCondition{Range: &api.Range{GTE: &near, LTE: &near}})
+		default:
+			numbers = append(numbers, api.Scalar{Kind: api.ScalarInt, Int: int64(id.Number())})
 		}
 	}
-	either := &api.Filter{}
+
 	for _, values := range [][]api.Scalar{numbers, texts} {
 		if len(values) > 0 {
-			either.Should = append(either.Should, api.Condition{Field: &api.FieldCondition{Key: key, Match: &api.Match{Any: &values}}})
+			add(api.FieldCondition{Match: &api.Match{Any: &values}})
 		}
 	}
 	return api.Condition{Filter: either}
+}
+
+// isRounded reports whether filters see an id in a payload only as a float.
+func isRounded(id api.PointID) bool { return !id.IsUUID() && id.Number() > math.MaxInt64 }
+
+// factsFrom returns the ids of a user's facts that have one of some messages among their sources.
+// Superseded facts count too.
+func factsFrom(ctx context.Context, from backend.Memories, collection, user string,
+	messages []api.PointID) (ids []api.PointID, err error) {
+	list := api.MemoryList{Scope: api.MemoryScope{UserID: user}, IncludeSuperseded: new(true), Limit: api.MaxMemories,
+		Filter: &api.Filter{Must: []api.Condition{namesAny("sources", messages)}}, Select: api.Selection{Payload: true}}
+	isWanted := func(source api.PointID) bool { return slices.Contains(messages, source) }
+
+	for {
+		page, err := from.ListMemories(reqctx.Composing(ctx), collection, list)
+		if err != nil {
+			return nil, err
+		}
+		for _, fact := range backend.DecodeMemories(page.Memories) {
+			if slices.ContainsFunc(fact.Sources, isWanted) {
+				ids = append(ids, *fact.ID)
+			}
+		}
+
+		if page.Next == "" {
+			return ids, nil
+		}
+		list.After = page.Next
+	}
 }
 
 var isMessage = api.Equals("kind", string(api.MemoryMessage))

@@ -771,6 +771,21 @@ func TestForgettingASession(t *testing.T) {
 	f.want("", "Fact: tuesday")
 }
 
+// TestForgettingAMessageWithALargeID uses ids that filters round to the same float.
+func TestForgettingAMessageWithALargeID(t *testing.T) {
+	f := start(t, nil)
+	ids := []api.PointID{api.NumberID(1<<63 + 1), api.NumberID(1<<63 + 2)}
+	for i, day := range []string{"monday", "tuesday"} {
+		f.store(api.Memory{ID: &ids[i], Text: day, Scope: ada, Kind: api.MemoryMessage, Role: api.RoleUser})
+		f.store(api.Memory{Text: "Fact: " + day, Scope: ada, Sources: ids[i : i+1]})
+	}
+
+	if n, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: ids[:1]}); n != 2 || err != nil {
+		t.Errorf("got %d deleted memories and %v, want the message and its fact", n, err)
+	}
+	f.want("", "Fact: tuesday")
+}
+
 func TestSmallTalk(t *testing.T) {
 	f := start(t, nil)
 	f.remember(api.Conversation{Scope: ada, Messages: chat("My bicycle is red.", "Good to know!", "Which lock fits my bicycle?", "A folding one.", "thanks")})

@@ -9,7 +9,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
-	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/text"
 )
 
@@ -85,15 +84,11 @@ func Related(ctx context.Context, allowed backend.Memories, collection string, m
 		for _, version := range backend.DecodeMemories(records) {
 			ids = append(append(ids, *version.ID), version.Sources...)
 		}
-		facts, err := allowed.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{Scope: api.MemoryScope{UserID: m.Scope.UserID},
-			Filter: &api.Filter{Must: []api.Condition{namesAny("sources", []api.PointID{*m.ID})}}, IncludeSuperseded: new(true),
-			Limit: api.MaxMemories})
+		facts, err := factsFrom(ctx, allowed, collection, m.Scope.UserID, []api.PointID{*m.ID})
 		if err != nil {
 			return nil, err
 		}
-		for i := range facts.Memories {
-			ids = append(ids, facts.Memories[i].ID)
-		}
+		ids = append(ids, facts...)
 	}
 	return ids, nil
 }
