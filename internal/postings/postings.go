@@ -137,8 +137,8 @@ func slotsOf(slots []uint32) Slots {
 	return Slots{more: &moreSlots{many: many}}
 }
 
-// With adds slot and returns the changed set. It also reports whether the slot was new.
-func (s Slots) With(slot uint32) (_ Slots, added bool) {
+// with adds slot and returns the changed set. It also reports whether the slot was new.
+func (s Slots) with(slot uint32) (_ Slots, added bool) {
 	switch {
 	case s.more == nil && s.one == slot:
 		return s, false
@@ -158,9 +158,9 @@ func (s Slots) With(slot uint32) (_ Slots, added bool) {
 	return s, true
 }
 
-// Without removes slot and returns the changed set. It also reports whether the slot was in the
+// without removes slot and returns the changed set. It also reports whether the slot was in the
 // set. If the set had only this slot, the caller must drop the set.
-func (s Slots) Without(slot uint32) (_ Slots, removed bool) {
+func (s Slots) without(slot uint32) (_ Slots, removed bool) {
 	switch {
 	case s.more == nil:
 		return s, s.one == slot
@@ -196,7 +196,7 @@ func (p *Postings) Add(term string, slot uint32) {
 		return
 	}
 	before := old.memoryBytes()
-	changed, added := old.With(slot)
+	changed, added := old.with(slot)
 	if !added {
 		return
 	}
@@ -214,7 +214,7 @@ func (p *Postings) Remove(term string, slot uint32) {
 		return
 	}
 	before := old.memoryBytes()
-	changed, removed := old.Without(slot)
+	changed, removed := old.without(slot)
 	if !removed {
 		return
 	}

@@ -226,8 +226,11 @@ func (s *Shard) SaveTexts() error {
 // deleted or replaced before the call.
 func (s *Shard) PurgeTexts(ctx context.Context) error {
 	t := s.textsOrNil.Load()
-	if t == nil || t.index.Slots() == 0 && !t.used.Load() {
+	if t == nil {
 		return nil
+	}
+	if t.index.Slots() == 0 && !t.used.Load() {
+		return nil // the shard has no word index
 	}
 
 	var pace yield.Pace
