@@ -289,6 +289,16 @@ bench-report: build ## Run all benchmarks, and put the results into docs/operati
 bench-peers: build ## Measure beside other engines on what make data data-sentences fetched (bench/peers/README.md)
 	bench/peers/run
 
+# More flags of vectord bench growth, such as --server ./vectord-old,bin/vectord
+GROWTHFLAGS ?=
+
+.PHONY: bench-growth
+bench-growth: build data-texts ## Measure how the costs of memories, documents and tasks grow, beside tantivy and LanceDB
+	./$(BIN) bench growth $(CACHE)/texts --out $(CACHE)/bench-growth --export $(GROWTHFLAGS)
+	python3 -m venv $(CACHE)/words-peers
+	$(CACHE)/words-peers/bin/pip install --quiet --disable-pip-version-check tantivy==0.27.0 lancedb==0.42.1
+	$(CACHE)/words-peers/bin/python bench/peers/words.py $(CACHE)/bench-growth
+
 .PHONY: encoder-python
 encoder-python:
 	python3 -m venv $(CACHE)/encoder
@@ -367,6 +377,10 @@ data-sentences: $(WORDNET_PACKAGE) ## Embed 106,000 sentences of WordNet into .c
 	python3 -m venv $(CACHE)/distil/venv
 	$(CACHE)/distil/venv/bin/pip install --quiet -r tools/distil/requirements.txt
 	$(CACHE)/distil/venv/bin/python tools/distil/sentences.py $(CACHE)/distil/package/dict $(CACHE)/sentences
+
+.PHONY: data-texts
+data-texts: ## Fetch 6,000 English documents from Debian into .cache/texts, for vectord bench growth
+	tools/texts $(CACHE)/texts
 
 .PHONY: data-multilingual
 data-multilingual: encoder-python ## Download the model with which tests check what --embed-model loads (480 MB), or MULTILINGUAL_NAME=paraphrase-multilingual-mpnet-base-v2 (1.1 GB)

@@ -1,15 +1,22 @@
 //go:build !linux
 
-package scale
+package meter
 
 import "errors"
 
 var errNeedsLinux = errors.New("only Linux reports what another process reads and writes")
 
-func usageOf(int) (usage, error) { return usage{}, errNeedsLinux }
+// UsageOf returns an error, because it needs Linux.
+func UsageOf(int) (Usage, error) { return Usage{}, errNeedsLinux }
 
-func diskBytes(string) (int64, error) { return 0, errNeedsLinux }
+// Wakeups returns an error, because it needs Linux.
+func Wakeups(int) (int64, error) { return 0, errNeedsLinux }
 
-func evict(string) error { return errNeedsLinux }
+// DiskBytes returns an error, because it needs Linux.
+func DiskBytes(string) (int64, error) { return 0, errNeedsLinux }
 
-func preload(string) error { return errNeedsLinux }
+// Evict returns an error, because it needs Linux.
+func Evict(string) error { return errNeedsLinux }
+
+// Preload returns an error, because it needs Linux.
+func Preload(string) error { return errNeedsLinux }

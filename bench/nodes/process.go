@@ -101,6 +101,19 @@ func (p *Process) Stop() error {
 	return errors.Join(stopped.Process.Signal(os.Interrupt), stopped.Wait())
 }
 
+// Command runs the server's program as its client, with the given arguments. It returns the
+// processor time that the command has used.
+func (p *Process) Command(ctx context.Context, args ...string) (time.Duration, error) {
+	command := exec.CommandContext(ctx, p.program, append(slices.Clip(args), "--url", p.URL)...)
+	command.Env = p.environ
+
+	output, err := command.CombinedOutput()
+	if err != nil {
+		return 0, fmt.Errorf("vectord %s: %w\n%s", args[0], err, output)
+	}
+	return command.ProcessState.UserTime() + command.ProcessState.SystemTime(), nil
+}
+
 // Close stops the server and removes its data.
 func (p *Process) Close() error { return errors.Join(p.Stop(), os.RemoveAll(p.Dir)) }
 

@@ -4,12 +4,11 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/vectord/vectord/bench"
+	"github.com/vectord/vectord/bench/meter"
 	"github.com/vectord/vectord/bench/plot"
 )
 
@@ -78,10 +77,10 @@ type figure struct {
 	text  string
 }
 
-func bytesFigure(name string, n int64) figure { return figure{name, float64(n), formatBytes(n)} }
+func bytesFigure(name string, n int64) figure { return figure{name, float64(n), meter.FormatBytes(n)} }
 
 func timeFigure(name string, seconds float64) figure {
-	return figure{name, seconds, formatSeconds(seconds)}
+	return figure{name, seconds, meter.FormatSeconds(seconds)}
 }
 
 const (
@@ -123,7 +122,7 @@ func (r *Run) Name() string {
 	if r.MemoryLimit == 0 {
 		return r.Server
 	}
-	return r.Server + " within " + formatBytes(r.MemoryLimit)
+	return r.Server + " within " + meter.FormatBytes(r.MemoryLimit)
 }
 
 // last returns the steps at the largest size that the run has reached.
@@ -203,7 +202,7 @@ func writeTable(b *bytes.Buffer, steps, others []Step, chosen func(*Step) bool) 
 		for j, f := range figures {
 			if other >= 0 && f.name != recallFigure {
 				if base := others[other].figures()[j].value; base > 0 {
-					f.text += " (" + formatNumber(f.value/base) + ")"
+					f.text += " (" + meter.FormatNumber(f.value/base) + ")"
 				}
 			}
 			fmt.Fprintf(b, " %s |", f.text)
@@ -237,32 +236,4 @@ func (r *Report) Plots() map[string]*plot.Plot {
 	add("load", "Processor time to load and index", "seconds", loadStep, func(s *Step) float64 { return s.CPUSeconds })
 	add("written", "Written to disk by the load", "MiB", loadStep, func(s *Step) float64 { return float64(s.Written) / mib })
 	return plots
-}
-
-// formatNumber writes at least three significant digits, without an exponent.
-func formatNumber(x float64) string {
-	if !(x > 0) {
-		return "0"
-	}
-	text := strconv.FormatFloat(x, 'f', max(0, 2-int(math.Floor(math.Log10(x)))), 64)
-	if strings.Contains(text, ".") {
-		text = strings.TrimSuffix(strings.TrimRight(text, "0"), ".")
-	}
-	return text
-}
-
-func formatBytes(n int64) string {
-	x, units := float64(n), []string{"B", "KiB", "MiB", "GiB"}
-	for x >= 1024 && len(units) > 1 {
-		x, units = x/1024, units[1:]
-	}
-	return formatNumber(x) + " " + units[0]
-}
-
-func formatSeconds(x float64) string {
-	units := []string{"s", "ms", "µs"}
-	for x < 1 && len(units) > 1 {
-		x, units = x*1000, units[1:]
-	}
-	return formatNumber(x) + " " + units[0]
 }

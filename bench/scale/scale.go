@@ -21,6 +21,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
+	"github.com/vectord/vectord/bench/meter"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer"
 )
@@ -183,30 +184,21 @@ func (r *runner) run(ctx context.Context) {
 	if r.SmallerLimit == 0 {
 		return
 	}
-	within := " within " + formatBytes(r.SmallerLimit)
+	within := " within " + meter.FormatBytes(r.SmallerLimit)
 	if r.restart(ctx, "start"+within, r.SmallerLimit) {
 		r.step(ctx, "settling"+within, func(s *Step) error { return r.settle(ctx, s) })
 		r.search(ctx, kind{name: "search" + within, hits: 10, rarity: 1})
 	}
 }
 
-// usage is what a process has used since its start, and the memory that it has now. The sizes are
-// in bytes.
-type usage struct {
-	cpu           time.Duration
-	read, written int64 // from and to the disk; reads from the page cache do not count
-	anonymous     int64 // resident memory that the system cannot drop
-	resident      int64 // with the pages of mapped files
-}
-
 // step measures the function do, and reports the result. It returns whether do has succeeded.
 func (r *runner) step(ctx context.Context, name string, do func(*Step) error) bool {
-	before, _ := usageOf(r.process) // if the server has ended, measure reports it
+	before, _ := meter.UsageOf(r.process) // if the server has ended, measure reports it
 	return r.measure(ctx, name, before, do)
 }
 
 // measure is like step, for a server that has already used what before says.
-func (r *runner) measure(ctx context.Context, name string, before usage, do func(*Step) error) bool {
+func (r *runner) measure(ctx context.Context, name string, before meter.Usage, do func(*Step) error) bool {
 	if ctx.Err() != nil {
 		return false
 	}
@@ -214,11 +206,11 @@ func (r *runner) measure(ctx context.Context, name string, before usage, do func
 	err := do(&s)
 	s.Points, s.PeakAnonymous = r.points, peak()
 	s.Seconds += time.Since(begin).Seconds()
-	after, usageErr := usageOf(r.process)
+	after, usageErr := meter.UsageOf(r.process)
 	if usageErr == nil {
-		s.CPUSeconds, s.Written = (after.cpu - before.cpu).Seconds(), after.written-before.written
-		s.Anonymous, s.Resident, s.PeakAnonymous = after.anonymous, after.resident, max(s.PeakAnonymous, after.anonymous)
-		s.Disk, usageErr = diskBytes(r.Dir)
+		s.CPUSeconds, s.Written = (after.CPU - before.CPU).Seconds(), after.Written-before.Written
+		s.Anonymous, s.Resident, s.PeakAnonymous = after.Anonymous, after.Resident, max(s.PeakAnonymous, after.Anonymous)
+		s.Disk, usageErr = meter.DiskBytes(r.Dir)
 	}
 	if usageErr != nil {
 		err = usageErr // the cause, if a request has failed too
@@ -242,8 +234,8 @@ func watchMemory(process int) (stop func() int64) {
 	ctx, cancel := context.WithCancel(context.Background())
 	watching.Go(func() {
 		for bench.SleepUntil(ctx, time.Now().Add(sampleEvery)) {
-			u, _ := usageOf(process) // the step notices if the server has ended
-			peak = max(peak, u.anonymous)
+			u, _ := meter.UsageOf(process) // the step notices if the server has ended
+			peak = max(peak, u.Anonymous)
 		}
 	})
 	return func() int64 {
@@ -268,7 +260,7 @@ func (r *runner) awaitReady(ctx context.Context) error {
 		if !bench.SleepUntil(ctx, time.Now().Add(startPoll)) {
 			return context.Cause(ctx)
 		}
-		if _, err := usageOf(r.process); err != nil {
+		if _, err := meter.UsageOf(r.process); err != nil {
 			return err
 		}
 	}
@@ -317,11 +309,11 @@ func (r *runner) load(ctx context.Context, s *Step, size int) error {
 
 // show reports progress, together with what the server has used.
 func (r *runner) show(text string) {
-	u, err := usageOf(r.process)
-	disk, diskErr := diskBytes(r.Dir)
+	u, err := meter.UsageOf(r.process)
+	disk, diskErr := meter.DiskBytes(r.Dir)
 	if err == nil && diskErr == nil { // otherwise the step fails
-		text += fmt.Sprintf("; %s of processor time, %s written, %s on disk, %s of memory", formatSeconds(u.cpu.Seconds()),
-			formatBytes(u.written), formatBytes(disk), formatBytes(u.anonymous))
+		text += fmt.Sprintf("; %s of processor time, %s written, %s on disk, %s of memory", meter.FormatSeconds(u.CPU.Seconds()),
+			meter.FormatBytes(u.Written), meter.FormatBytes(disk), meter.FormatBytes(u.Anonymous))
 	}
 	r.Progress(text)
 }
@@ -332,14 +324,14 @@ func (r *runner) settle(ctx context.Context, s *Step) error {
 	points := time.Duration(r.points)
 	window, limit := min(max(points*windowPerPoint, windowMin), windowMax), settleMin+points*settlePerPoint
 	for begin, shownAt := time.Now(), time.Now(); ; {
-		before, err := usageOf(r.process)
+		before, err := meter.UsageOf(r.process)
 		if err != nil {
 			return err
 		}
 		if !bench.SleepUntil(ctx, time.Now().Add(window)) {
 			return ctx.Err()
 		}
-		after, err := usageOf(r.process)
+		after, err := meter.UsageOf(r.process)
 		if err != nil {
 			return err
 		}
@@ -349,7 +341,7 @@ func (r *runner) settle(ctx context.Context, s *Step) error {
 		}
 		recall := info.Recall[""]
 		s.State = strings.Join(append([]string{string(info.Status), fmt.Sprint("ef ", recall.Ef)}, recall.Remedies...), ", ")
-		idle := (after.cpu - before.cpu).Seconds() < idleShare*window.Seconds()
+		idle := (after.CPU - before.CPU).Seconds() < idleShare*window.Seconds()
 		switch {
 		case info.Points != r.points:
 			return fmt.Errorf("the collection has %d points instead of %d", info.Points, r.points)
@@ -397,15 +389,15 @@ func (r *runner) restart(ctx context.Context, name string, memoryLimit int64) bo
 	begin := time.Now()
 	err := r.Server.Stop()
 	stopped := time.Since(begin)
-	if err = errors.Join(err, evict(r.Dir)); err != nil {
+	if err = errors.Join(err, meter.Evict(r.Dir)); err != nil {
 		r.failed = append(r.failed, fmt.Errorf("stop before the %s: %w", name, err))
 	}
 	if r.process, err = r.Server.StartWithin(memoryLimit); err != nil {
 		r.failed = append(r.failed, fmt.Errorf("%s: %w", name, err))
 		return false
 	}
-	return r.measure(ctx, name, usage{}, func(s *Step) error {
-		s.State = "the stop took " + formatSeconds(stopped.Seconds())
+	return r.measure(ctx, name, meter.Usage{}, func(s *Step) error {
+		s.State = "the stop took " + meter.FormatSeconds(stopped.Seconds())
 		if err := r.awaitReady(ctx); err != nil {
 			return err
 		}

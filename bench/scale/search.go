@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/bench"
+	"github.com/vectord/vectord/bench/meter"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -88,9 +89,9 @@ func (k *kind) query(vector []float32, i int) (q api.Query, err error) {
 // search measures searches of one kind. The queries for the recall also warm the server up, so for
 // cold searches they come last.
 func (r *runner) search(ctx context.Context, k kind) {
-	prepare := preload
+	prepare := meter.Preload
 	if k.cold {
-		prepare = evict
+		prepare = meter.Evict
 	}
 	err := prepare(r.Dir) // before the step, whose time is only for the searches
 	r.step(ctx, k.name, func(step *Step) error {
@@ -135,7 +136,7 @@ func (r *runner) recall(ctx context.Context, k *kind) (float64, error) {
 // clock sends s.Count searches one after the other, and fills in what they cost. The server has
 // seen none of the vectors before.
 func (r *runner) clock(ctx context.Context, k *kind, s *Searches) error {
-	before, err := usageOf(r.process)
+	before, err := meter.UsageOf(r.process)
 	if err != nil {
 		return err
 	}
@@ -157,9 +158,9 @@ func (r *runner) clock(ctx context.Context, k *kind, s *Searches) error {
 		}
 		took[i] = time.Since(begin)
 	}
-	after, err := usageOf(r.process)
+	after, err := meter.UsageOf(r.process)
 	s.Latency = bench.LatencyOf(took)
-	s.CPU = float64((after.cpu - before.cpu).Microseconds()) / float64(s.Count)
-	s.Read = (after.read - before.read) / int64(s.Count)
+	s.CPU = float64((after.CPU - before.CPU).Microseconds()) / float64(s.Count)
+	s.Read = (after.Read - before.Read) / int64(s.Count)
 	return err
 }

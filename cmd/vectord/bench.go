@@ -32,6 +32,7 @@ type benchCmd struct {
 	Serve  benchServeCmd  `cmd:"" help:"Measure the searches of a running server."`
 	Ingest benchIngestCmd `cmd:"" help:"Measure the writes of a running server."`
 	Scale  benchScaleCmd  `cmd:"" help:"Measure what a large collection costs a server: time, memory and disk."`
+	Growth benchGrowthCmd `cmd:"" help:"Measure how the costs of memories, documents and tasks grow with their number."`
 	Truth  benchTruthCmd  `cmd:"" help:"Find the true neighbors of queries and write them to a file."`
 
 	Compare   benchCompareCmd   `cmd:"" help:"Compare the reports of several engines."`

@@ -56,14 +56,10 @@ func (c *benchScaleCmd) Run(s *session) error {
 	if err := errors.Join(os.MkdirAll(c.Out, 0o755), os.MkdirAll(cmp.Or(c.DataDir, "."), 0o755)); err != nil {
 		return err
 	}
-	programs := c.Server
-	if len(programs) == 0 {
-		programs = []string{""}
-	}
 	report := &scale.Report{Dim: c.Dim}
 	var failed []error
 	for _, limit := range c.MemoryLimit {
-		for _, program := range programs {
+		for _, program := range programsOf(c.Server) {
 			if s.Ctx.Err() != nil {
 				break
 			}
@@ -86,7 +82,20 @@ func (c *benchScaleCmd) check() error {
 	if len(c.MemoryLimit) == 0 || slices.ContainsFunc(c.MemoryLimit, func(b byteSize) bool { return b != 0 && b < memoryLimitMin }) {
 		return fmt.Errorf("--memory-limit: %v invalid, each must be 0 or at least %v", c.MemoryLimit, byteSize(memoryLimitMin))
 	}
-	for _, program := range c.Server {
+	return checkServers(c.Server)
+}
+
+// programsOf returns the programs of --server, in the form of nodes.NewProcess.
+func programsOf(servers []string) []string {
+	if len(servers) == 0 {
+		return []string{""}
+	}
+	return servers
+}
+
+// checkServers returns an error if a program of --server is missing.
+func checkServers(servers []string) error {
+	for _, program := range servers {
 		if _, err := exec.LookPath(program); err != nil {
 			return fmt.Errorf("--server: %w", err)
 		}

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"image/png"
 	"os"
 	"path/filepath"
@@ -152,6 +153,66 @@ func TestBenchScale(t *testing.T) {
 	if left, _ := os.ReadDir(data); len(left) != 0 {
 		t.Errorf("data are left: %v", left)
 	}
+}
+
+// TestLongBenchGrowth runs all parts with few texts.
+func TestLongBenchGrowth(t *testing.T) {
+	testutil.Long(t)
+	if runtime.GOOS != "linux" {
+		t.Skip("the benchmark needs Linux")
+	}
+	t.Setenv(runAsProgram, "1") // for the servers that the benchmark starts
+	out, data := t.TempDir(), t.TempDir()
+
+	code, stdout, stderr := invoke(t, nil, "bench", "growth", writeLetters(t, 4), "--memories", "10,30", "--documents", "4",
+		"--files", "2,4", "--tasks", "10,30", "--idle", "100ms", "--requests", "2", "--export", "--out", out, "--data-dir", data)
+	if code != exitOK {
+		t.Fatalf("exit code %d\n%s%s", code, stdout, stderr)
+	}
+
+	for _, want := range []string{"| 10 memories | 30 memories |", "| start after a kill |", "| passages | 4 |",
+		"| import without a change |", "| page of the list |", "| wakeups in a second |"} {
+		if !strings.Contains(stdout, want) {
+			t.Errorf("no %q in\n%s", want, stdout)
+		}
+	}
+	for _, name := range []string{"growth.json", "growth-recall.svg", "documents-4.parquet", "questions.txt"} {
+		if _, err := os.Stat(filepath.Join(out, name)); err != nil {
+			t.Error(err)
+		}
+	}
+	if left, _ := os.ReadDir(data); len(left) != 0 {
+		t.Errorf("data are left: %v", left)
+	}
+}
+
+func TestBenchGrowthChecksItsFlagsFirst(t *testing.T) {
+	letters := writeLetters(t, 2)
+	f := func(want string, args ...string) {
+		t.Helper()
+		code, _, stderr := invoke(t, nil, append([]string{"bench", "growth", "--out", t.TempDir()}, args...)...)
+		if code != exitError || !strings.Contains(stderr, want) {
+			t.Errorf("%q: got exit code %d and %q, want an error with %q", args, code, stderr, want)
+		}
+	}
+
+	f("has no documents", t.TempDir())
+	f("documents: [60 600 6000] invalid, must ascend from 1 to at most 2", letters)
+	f("memories: [20 10] invalid", letters, "--memories", "20,10")
+	f("requests: 0 invalid", letters, "--requests", "0")
+	f("--server", letters, "--server", filepath.Join(t.TempDir(), "missing"))
+}
+
+// writeLetters returns a new folder with n short documents.
+func writeLetters(t *testing.T, n int) string {
+	dir := t.TempDir()
+	for i := range n {
+		text := fmt.Sprintf("Letter %d. The parcel with the %sgreen lamp has left our warehouse today.", i, strings.Repeat("very ", i))
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprint(i, ".md")), []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
 }
 
 func TestBenchScaleChecksItsFlagsFirst(t *testing.T) {
