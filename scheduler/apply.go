@@ -20,6 +20,7 @@ type tx struct {
 	now     int64
 	write   WritePoints
 	blank   []*task // allocated before the lock was taken, see newTask
+	loadErr error   // see load
 	// ending is the task whose completion is being checked. Its idempotency key counts as if the
 	// task had ended already, because its follow-up tasks are submitted after its end.
 	ending api.TaskID
@@ -77,6 +78,10 @@ func (s *state) apply(b *storage.Batch, e logentry.Entry, command []byte, write 
 		x.budget(len(command))
 		value, refusal, err = x.apply(commands.Kind(command[0]), command[1:])
 	}
+	if x.loadErr != nil {
+		return nil, nil, x.loadErr
+	}
+
 	s.behind.Store(x.saveBacklog() || !ready)
 	return value, refusal, err
 }

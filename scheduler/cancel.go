@@ -63,9 +63,12 @@ func (x *tx) stopAll(tasks []*task, code string, wholeRun bool) (again any, err 
 // stop stops a task for the reason api.ErrorCancelled or api.ErrorDeadline. It ignores nil, and
 // tasks that have ended or are being stopped. With api.ErrorAbandoned, the task ends in any case.
 func (x *tx) stop(t *task, code string) error {
-	switch {
-	case t == nil || t.Status.Terminal():
+	if t == nil || t.Status.Terminal() {
 		return nil
+	}
+
+	x.load(t)
+	switch {
 	case code == api.ErrorAbandoned:
 		return x.end(t, api.TaskCancelled, &api.TaskError{Code: code, Message: "the task was ended without undoing its work"})
 	case t.Worked().Stop != "" || t.CancelBy != 0 && code == api.ErrorCancelled:

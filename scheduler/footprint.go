@@ -2,11 +2,11 @@ package scheduler
 
 import (
 	"maps"
-	"reflect"
 	"sync/atomic"
 	"unsafe"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
@@ -19,8 +19,9 @@ import (
 //   - It shares its details with the tasks that have the same ones. Tasks of a batch job mostly
 //     differ only in what spills and in their times. Each then takes about 320 bytes.
 //
-// Only tasks that nothing has happened to can share. Code that changes the details of such a task
-// must call unshare first. Starting an attempt, ending a task and NeedWork do that themselves.
+// Only waiting tasks can share. Code that changes the details of such a task must call unshare
+// first. Starting an attempt and ending a task do that themselves. The history of a task spills too;
+// see history.go.
 //
 // Replicas may differ in which tasks spill or share, so neither may influence a row.
 
@@ -30,15 +31,13 @@ const (
 	// sorted lists: the queued and the ready tasks, or the timers.
 	placeBytes = 56 + 2*26
 	// detailsBytes is the size of details, as the allocator rounds it.
-	detailsBytes = 1 << 10
+	detailsBytes = 704
 	// laneBytes is for the lane of a fairness key in the ready queue.
 	laneBytes = 384
 	// linkBytes is for the entries that tie a task to a dependency or a run, or to its shared details.
 	linkBytes = 128
 	// comparisonBytes is for the agents with which a vector was compared.
 	comparisonBytes = 512
-	// attemptBytes is for an earlier attempt with its error.
-	attemptBytes = 160 + commands.AttemptErrorBytes
 	// stringBytes is for the header of a string in a list.
 	stringBytes = 16
 )
@@ -67,17 +66,18 @@ func wholeBytes(memoryLimit int64) int64 {
 type footprint struct {
 	published atomic.Int64 // bytes, for those who do not hold the state's lock
 
-	bytes    int64
-	shared   map[string]*sharing // by sharing.key
-	spilling []*task             // see spillSoon
-	tasksMax int                 // the most tasks that state.tasks has had
-	key      []byte              // a buffer
+	bytes     int64
+	shared    map[string]*sharing // by sharing.key
+	histories map[string]*history // the shared ones, by history.sharedAs
+	spilling  []*task             // see spillSoon
+	tasksMax  int                 // the most tasks that state.tasks has had
+	key       []byte              // a buffer
 }
 
 // sharing describes details that are shared.
 type sharing struct {
 	state   *state
-	key     string // the encoded submission and terms
+	key     string // the encoded queue, submission and terms
 	details *details
 	tasks   int
 }
@@ -109,7 +109,10 @@ func (s *state) publishFootprint() {
 // measure counts the present memory of an unfinished task.
 func (s *state) measure(t *task) {
 	if t.sharing == nil { // shared details do not change
-		s.charge(t.details, t.ownBytes()+t.details.bytes())
+		s.charge(t.details, t.ownBytes()+t.details.bytes()+t.journalBytes())
+	}
+	if t.sharers == 0 {
+		s.chargeHistory(t.history, t.history.bytes()+t.bytesPerTask())
 	}
 }
 
@@ -124,10 +127,11 @@ func (t *task) ownBytes() int {
 	return int(unsafe.Sizeof(*t)) + placeBytes + (1+t.termLists())*taskindex.EntryBytes
 }
 
-// termLists returns in how many lists of its queue a task is, besides that for its status.
+// termLists returns in how many lists of its queue a task is, besides those for its status and its
+// agent.
 func (d *details) termLists() int {
 	lists := len(d.terms)
-	for _, label := range [...]string{d.new.Type, d.new.FairnessKey, d.Agent} {
+	for _, label := range [...]string{d.new.Type, d.new.FairnessKey} {
 		if label != "" {
 			lists++
 		}
@@ -137,13 +141,16 @@ func (d *details) termLists() int {
 
 // bytes returns the memory of details. It assumes that no other task is in the same lists.
 func (d *details) bytes() int {
-	bytes := detailsBytes + submissionBytes(&d.new) + historyBytes(&d.History)
-	bytes += d.termLists() * taskindex.ListBytes
-	if d.rows != nil {
-		w := d.Worked()
-		bytes += w.StepBytes + w.Stream.Bytes + w.Log.Bytes + w.Steps*linkBytes
+	return detailsBytes + submissionBytes(&d.new) + d.termLists()*taskindex.ListBytes
+}
+
+// journalBytes returns the memory of the journal of a task that is only in memory.
+func (t *task) journalBytes() int {
+	w := t.Work
+	if t.rows == nil || w == nil {
+		return 0
 	}
-	return bytes
+	return w.StepBytes + w.Stream.Bytes + w.Log.Bytes + w.Steps*linkBytes
 }
 
 func submissionBytes(n *api.NewTask) int {
@@ -167,17 +174,6 @@ func submissionBytes(n *api.NewTask) int {
 	}
 	if n.FairnessKey != "" {
 		bytes += laneBytes
-	}
-	return bytes
-}
-
-func historyBytes(h *commands.History) int {
-	bytes := len(h.Progress) + len(h.InputRequest) + len(h.InputAnswer) + len(h.Earlier)*attemptBytes
-	if e := h.Failure; e != nil {
-		bytes += len(e.Code) + len(e.Message) + len(e.Step) + len(e.Traceback)
-	}
-	if h.Work != nil {
-		bytes += int(unsafe.Sizeof(*h.Work)) + linkBytes
 	}
 	return bytes
 }
@@ -207,27 +203,25 @@ func (s *state) spillCommitted() {
 	s.footprint.spilling = nil
 }
 
-// spill drops the large fields of an unfinished task, and shares its details if possible.
+// spill drops the large fields of an unfinished task, and shares the others if possible.
 func (s *state) spill(t *task) {
-	if t.sharing != nil {
-		return
+	if t.sharing == nil {
+		t.new.Payload, t.new.Metadata, t.new.IdempotencyKey = nil, nil, ""
+		t.spilled = true
+		if t.mayShare() {
+			s.share(t)
+		}
 	}
 
-	t.new.Payload, t.new.Metadata, t.new.IdempotencyKey = nil, nil, ""
-	t.spilled = true
-	if t.mayShare() {
-		s.share(t)
-	} else {
-		s.measure(t)
-	}
+	s.spillHistory(t)
+	s.measure(t)
 }
 
 // mayShare reports whether a task's details have nothing but its submission and its terms, and stay
 // like that while it waits.
 func (t *task) mayShare() bool {
-	waits := t.Status == api.TaskQueued || t.Status == api.TaskScheduled
 	plain := len(t.new.Vector) == 0 && len(t.new.DependsOn) == 0
-	return waits && plain && t.chosenBy == nil && reflect.ValueOf(&t.History).Elem().IsZero()
+	return plain && t.Status != api.TaskRunning && t.chosenBy == nil
 }
 
 // share replaces the details of a task by equal shared details. If there are none, it offers the
@@ -235,6 +229,7 @@ func (t *task) mayShare() bool {
 func (s *state) share(t *task) {
 	f := &s.footprint
 	s.charge(t.details, 0)
+	t.hasTurn = "" // the next reservation decides that again
 
 	f.key = t.appendSharingKey(f.key[:0])
 	found := f.shared[string(f.key)]
@@ -251,6 +246,7 @@ func (s *state) share(t *task) {
 }
 
 func (d *details) appendSharingKey(key []byte) []byte {
+	key = binary.AppendUvarint(key, d.queue.id)
 	key = commands.AppendBody(key, &d.new)
 	for _, term := range d.terms {
 		key = append(key, term[:]...)
@@ -278,12 +274,6 @@ func (t *task) unshare() {
 		delete(f.shared, was.key)
 		s.charge(was.details, 0)
 	}
-}
-
-// NeedWork is like commands.History.NeedWork, but does not change shared details.
-func (t *task) NeedWork() *commands.Work {
-	t.unshare()
-	return t.History.NeedWork()
 }
 
 // loadSpilled reads the fields that spill has dropped.

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"unsafe"
@@ -24,10 +25,16 @@ func (h *harness) checkShared() {
 
 	for key, s := range h.s.state.footprint.shared {
 		d := s.details
-		want := details{new: d.new, terms: d.terms, sharing: s, charged: d.charged}
+		want := details{queue: d.queue, new: d.new, terms: d.terms, sharing: s, charged: d.charged}
 		want.lastRequired = d.lastRequired
 		if key != string(d.appendSharingKey(nil)) || !reflect.DeepEqual(*d, want) {
 			h.t.Fatalf("the details of %d tasks were changed without unshare: %+v", s.tasks, *d)
+		}
+	}
+
+	for key, shared := range h.s.state.footprint.histories {
+		if key != string(shared.appendHistoryKey(nil)) || shared.shown != 0 {
+			h.t.Fatalf("the history of %d tasks was changed without load: %+v", shared.sharers, *shared)
 		}
 	}
 }
@@ -39,7 +46,15 @@ func (h *harness) checkFootprint() {
 	defer h.s.state.Unlock()
 
 	want, sharers := 0, map[*sharing]int{}
+	histories := map[*history]int{}
 	for _, t := range h.s.state.tasks {
+		if t.sharers == 0 {
+			want += t.counted
+		} else {
+			want += t.bytesPerTask()
+			histories[t.history]++
+		}
+
 		if t.sharing == nil {
 			want += t.charged
 			continue
@@ -55,6 +70,12 @@ func (h *harness) checkFootprint() {
 			h.t.Errorf("details count %d tasks, want %d", s.tasks, sharers[s])
 		}
 	}
+	for _, shared := range f.histories {
+		want += shared.counted
+		if shared.sharers != histories[shared] {
+			h.t.Errorf("a history counts %d tasks, want %d", shared.sharers, histories[shared])
+		}
+	}
 	if f.bytes != int64(want) {
 		h.t.Errorf("tasks take %d bytes, want %d", f.bytes, want)
 	}
@@ -68,10 +89,33 @@ func liveHeapBytes() int64 {
 	return int64(m.HeapAlloc)
 }
 
+// compareWithHeap checks the counted memory of so many tasks in the queue q. It destroys the state.
+func (h *harness) compareWithHeap(name string, count, bytesMax int64) {
+	h.t.Helper()
+	h.checkFootprint()
+	counted := h.s.MemoryBytes() / count
+
+	// Drop the tasks, and see how much of the heap goes with them.
+	s := h.s.state
+	before := liveHeapBytes()
+	q := s.queues["q"]
+	*q = queue{name: q.name, config: q.config}
+	s.tasks, s.timers, s.footprint.shared, s.footprint.histories = nil, timers{}, nil, nil
+	used := (before - liveHeapBytes()) / count
+
+	if used > counted+counted/20 || used < counted/2 || counted > bytesMax {
+		h.t.Errorf("%s: a task counts as %d bytes and takes %d, want about the same and at most %d",
+			name, counted, used, bytesMax)
+	}
+}
+
 // TestFootprint compares the counted memory of waiting tasks with the heap that they keep.
 func TestFootprint(t *testing.T) {
 	if size := unsafe.Sizeof(details{}); size > detailsBytes {
 		t.Errorf("details take %d bytes, want at most %d", size, detailsBytes)
+	}
+	if size := unsafe.Sizeof(history{}); size > historyBytes {
+		t.Errorf("a history takes %d bytes, want at most %d", size, historyBytes)
 	}
 
 	const count = 10_000
@@ -92,21 +136,7 @@ func TestFootprint(t *testing.T) {
 			_, err := h.s.Tasks().Submit(background, "q", tasks)
 			h.must(err)
 		}
-		h.checkFootprint()
-		counted := h.s.MemoryBytes() / count
-
-		// Drop the tasks, and see how much of the heap goes with them.
-		s := h.s.state
-		before := liveHeapBytes()
-		q := s.queues["q"]
-		*q = queue{name: q.name, config: q.config}
-		s.tasks, s.timers, s.footprint.shared = nil, timers{}, nil
-		used := (before - liveHeapBytes()) / count
-
-		if used > counted+counted/20 || used < counted/2 || counted > bytesMax {
-			t.Errorf("%s: a task counts as %d bytes and takes %d, want about the same and at most %d",
-				name, counted, used, bytesMax)
-		}
+		h.compareWithHeap(name, count, bytesMax)
 	}
 
 	// A limit of 512 MiB has 328 MiB for tasks. The first 8 MiB of tasks do not spill.
@@ -118,6 +148,77 @@ func TestFootprint(t *testing.T) {
 	f("a tenant for each", api.Replicated, 2_500, func(i int, n *api.NewTask) { n.FairnessKey = fmt.Sprint(i) })
 	f("vectors", api.Replicated, 3_500, func(_ int, n *api.NewTask) { n.Vector = append(make([]float32, 255), 1) })
 	f("in memory", api.InMemory, 2_000, func(int, *api.NewTask) {})
+}
+
+// TestFootprintAfterAttempts lets several agents attempt each task of a backlog twice. The tasks
+// then wait again, and must be nearly as small as before.
+func TestFootprintAfterAttempts(t *testing.T) {
+	const count, agents, bytesMax = 4_000, 8, 450
+
+	f := func(name string, calls func(task api.Task) []api.TaskCall) {
+		t.Helper()
+		h := &harness{t: t, now: epoch, memoryLimit: noMemory}
+		h.openIn(t.TempDir())
+		defer h.close()
+		h.queue("q", func(c *api.QueueConfig) { deepQueue(c); c.Routing.AffinityWaitMS = 0 })
+		for tenant := range 10 {
+			h.submitMany("q", count/10, api.NewTask{Type: "work", FairnessKey: fmt.Sprint(tenant)})
+		}
+		for agent := range agents {
+			h.agent(fmt.Sprint(agent), count, "q")
+		}
+
+		for range 2 {
+			var all []api.TaskCall
+			for i := range 5 * agents {
+				for _, task := range h.lease(fmt.Sprint(i%agents), count/5/agents) {
+					for _, c := range calls(task) {
+						c.ID, c.LeaseID = task.ID, task.LeaseID
+						all = append(all, c)
+					}
+				}
+			}
+
+			for some := range slices.Chunk(all, 20) {
+				h.now++
+				outcomes, err := h.s.Tasks().Call(background, some)
+				h.must(err)
+				for _, outcome := range outcomes {
+					h.must(outcome.Err)
+				}
+			}
+			h.pass(10_000)
+		}
+		h.compareWithHeap(name, count, bytesMax)
+	}
+
+	reason := func(task api.Task) api.TaskError {
+		return api.TaskError{Code: "busy", Message: task.ID.String(), Traceback: strings.Repeat("x", 1_000)}
+	}
+	f("failed", func(task api.Task) []api.TaskCall {
+		return []api.TaskCall{{Kind: api.CallFail, Error: reason(task)}}
+	})
+	f("released", func(api.Task) []api.TaskCall { return []api.TaskCall{{Kind: api.CallRelease}} })
+	f("handed back", func(task api.Task) []api.TaskCall {
+		return []api.TaskCall{{Kind: api.CallRelease, NotForMe: task.Attempt == 1}}
+	})
+	f("delayed", func(task api.Task) []api.TaskCall {
+		return []api.TaskCall{{Kind: api.CallRelease, DelayMS: 5_000, Error: reason(task)}}
+	})
+	f("parked", func(task api.Task) []api.TaskCall {
+		return []api.TaskCall{{Kind: api.CallRelease, Park: true, Error: reason(task)}}
+	})
+	f("asking", func(task api.Task) []api.TaskCall {
+		return []api.TaskCall{{Kind: api.CallRequestInput, Request: fmt.Appendf(nil, "%q", task.ID)}}
+	})
+	f("sleeping after a step", func(task api.Task) []api.TaskCall {
+		work, sleep := fmt.Sprint("work ", task.Attempt), fmt.Sprint("sleep ", task.Attempt)
+		steps := []api.NewStep{
+			{Name: work, StepTry: api.StepTry{Result: fmt.Append(nil, task.ID[15])}},
+			{Name: sleep, SleepMS: 5_000},
+		}
+		return []api.TaskCall{{Kind: api.CallHeartbeat, Steps: steps}, {Kind: api.CallRelease, WaitFor: []string{sleep}}}
+	})
 }
 
 // TestSharingChangesNothing changes tasks that share their details. Each must look like its twin on
@@ -159,12 +260,16 @@ func TestSharingChangesNothing(t *testing.T) {
 			_, err := tasks().Change(background, api.TaskChange{Action: api.UpdateTasks, Priority: new(random.IntN(9)),
 				Select: api.TaskScroll{Queue: "q", Type: "t0", After: id}})
 			small.must(err)
-		case 5:
-			for _, task := range small.lease("a", 2) {
+		case 5, 9, 10:
+			for _, task := range small.lease("a", 4) {
 				if task.IdempotencyKey == "" || task.Payload == nil {
 					t.Fatalf("the leased task %s lacks its key or its payload", task.ID)
 				}
-				small.complete(task)
+				end := []api.TaskCall{{Kind: api.CallComplete}, {Kind: api.CallRelease},
+					{Kind: api.CallFail, Error: api.TaskError{Code: "down", Message: task.ID.String()}},
+					{Kind: api.CallRequestInput, Request: []byte(`"may I?"`)}}[random.IntN(4)]
+				end.ID, end.LeaseID = task.ID, task.LeaseID
+				small.must(small.call(end).Err)
 			}
 		case 6:
 			small.pass(1_000)
@@ -172,6 +277,8 @@ func TestSharingChangesNothing(t *testing.T) {
 			small.queue("q", func(c *api.QueueConfig) { c.IndexFields = []string{"payload.user"}[:random.IntN(2)] })
 		case 8:
 			small.reopen()
+		case 11:
+			_, _ = tasks().GiveInput(background, ids[random.IntN(len(ids))], api.Answer{Response: []byte(`true`)})
 		default:
 			submit()
 		}

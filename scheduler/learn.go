@@ -95,6 +95,8 @@ func (x *tx) reassign(c commands.Reassign) (value any, refusal, err error) {
 	case t.stopCode() != "":
 		return nil, api.Errorf(api.KindConflict, "task %s is being cancelled", t.id), nil
 	}
+
+	x.load(t)
 	if _, err := x.changeBody(t, func(n *api.NewTask) { n.AgentID = a.id }); err != nil {
 		return nil, nil, err
 	}

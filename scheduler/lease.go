@@ -113,7 +113,7 @@ func (s *Scheduler) grantAll(ctx context.Context, d *dispatcher, p *poll, leaseS
 func (s *Scheduler) parent(id api.TaskID) (p api.Parent, err error) {
 	s.state.Lock()
 	defer s.state.Unlock()
-	t, err := s.state.find(id, s.now())
+	t, err := s.state.findWhole(id, s.now())
 	if t != nil {
 		p = api.Parent{TaskID: id, Type: t.new.Type, Status: t.Status, Result: t.Result, Error: t.Failure.Brief()}
 	}

@@ -33,7 +33,7 @@ func openState(o stateOptions, now int64, jump clock.Jump) (*state, error) {
 		runs:         map[api.TaskID]map[*task]struct{}{},
 		readers:      map[api.TaskID]chan struct{}{},
 		ending:       map[api.TaskID]*task{},
-		footprint:    footprint{shared: map[string]*sharing{}},
+		footprint:    footprint{shared: map[string]*sharing{}, histories: map[string]*history{}},
 		unlisted:     map[api.TaskID]bool{},
 	}
 	s.events = newEventLog(&s.Mutex)

@@ -529,8 +529,12 @@ func (h *harness) state() string {
 		submitted := t.submission()
 		submitted.Payload, submitted.Metadata, submitted.IdempotencyKey = nil, nil, "" // may be in the row only
 		body := commands.AppendBody(nil, &submitted)
+		whole, err := s.state.whole(t)
+		if err != nil {
+			return err.Error()
+		}
 		fmt.Fprintf(&b, "task %s seq %d header %x body %x open %d due %d timer %t dependents %v\n", t.id, t.Seq,
-			commands.AppendHeader(nil, t.queue.id, t.Seq, t.header()), body, t.openDependencies, t.due(s.state.timers.jump), t.timer != 0,
+			commands.AppendHeader(nil, t.queue.id, t.Seq, whole.header()), body, t.openDependencies, t.due(s.state.timers.jump), t.timer != 0,
 			names(slices.DeleteFunc(slices.Clone(s.state.dependents[t.id]),
 				func(c *task) bool { return c.Status != api.TaskBlocked })))
 	}
@@ -568,6 +572,9 @@ func TestModel(t *testing.T) {
 		m := &schedulerModel{harness: newHarness(t), evicts: rapid.Bool().Draw(t, "evicts"),
 			keys: map[string]modelKey{}, capacity: map[string]int{"a": 2, "b": 3}}
 		defer func() { m.close() }()
+		if rapid.Bool().Draw(t, "spills") {
+			m.memoryLimit, m.s.state.wholeBytes = noMemory, 0
+		}
 		m.limit(rapid.SampledFrom([]int{defaultBounds.command, 1, 400}).Draw(t, "budget"))
 		m.queue("q", func(c *api.QueueConfig) {
 			c.MaxDepth, c.MaxOverflow, c.AgingSeconds, c.LeaseSeconds, c.MaxAttempts, c.CancelGraceSeconds = modelDepth/2, modelDepth/2, 0, modelLease, modelAttempts, modelGrace

@@ -56,6 +56,9 @@ func (s *state) showStreams(ends ...streamEnd) {
 	for _, end := range ends {
 		end.task.shown = max(end.task.shown, end.last)
 		s.wakeReaders(end.task)
+		if end.task.Status != api.TaskRunning {
+			s.spillSoon(end.task) // its history has waited for this
+		}
 	}
 }
 
@@ -88,7 +91,7 @@ type streamView struct {
 func (s *Scheduler) viewStream(id api.TaskID) (v streamView, err error) {
 	s.state.Lock()
 	defer s.state.Unlock()
-	t, err := s.state.find(id, s.now())
+	t, err := s.state.findWhole(id, s.now())
 	if t == nil {
 		return v, cmp.Or(err, errNoTask(id))
 	}

@@ -31,7 +31,10 @@ func (s *Scheduler) task(id api.TaskID) (api.Task, error) {
 	if t == nil {
 		return api.Task{}, errNoTask(id)
 	}
-	p := s.shown(t)
+	p, err := s.shown(t)
+	if err != nil {
+		return api.Task{}, err
+	}
 	if err = s.state.addQuestions(t, &p); err == nil && t.spilled {
 		err = s.state.loadSpilled(&p)
 	}
@@ -39,12 +42,17 @@ func (s *Scheduler) task(id api.TaskID) (api.Task, error) {
 }
 
 // shown returns a task as clients see it when they read it.
-func (s *Scheduler) shown(t *task) api.Task {
-	p := t.withAttempts()
+func (s *Scheduler) shown(t *task) (api.Task, error) {
+	whole, err := s.state.whole(t)
+	if err != nil {
+		return api.Task{}, err
+	}
+
+	p := whole.withAttempts()
 	if l := s.leads.Load(); l != nil {
 		p.WaitingReason = l.dispatcher.explainWait(t)
 	}
-	return p
+	return p, nil
 }
 
 const (
@@ -73,8 +81,11 @@ func (s tasksAPI) Scroll(ctx context.Context, c api.TaskScroll) (tasks []api.Tas
 		if t.spilled {
 			spilled, unloaded = append(spilled, len(page.Tasks)), int(t.size)
 		}
-		p := s.shown(t)
-		page.Err = s.state.addQuestions(t, &p)
+		p, err := s.shown(t)
+		if err == nil {
+			err = s.state.addQuestions(t, &p)
+		}
+		page.Err = err
 		return page.Err == nil && page.Add(ctx, &c, p, unloaded)
 	})
 	tasks, err = page.Tasks, cmp.Or(err, page.Err)
@@ -236,10 +247,15 @@ func (c candidates) each(fn func(api.TaskID) (more bool, err error)) (more bool,
 
 // objectOf returns a task as JSON, as responses show it but without its vector.
 func (s *Scheduler) objectOf(t *task) ([]byte, error) {
+	whole, err := s.state.whole(t)
+	if err != nil {
+		return nil, err
+	}
+
 	object := struct {
 		api.Task
 		AgentID string `json:"agent_id,omitempty"`
-	}{Task: t.withAttempts()}
+	}{Task: whole.withAttempts()}
 	object.AgentID, object.Vector = object.Agent, nil
 	object.WaitingReason = t.waitingReason()
 	if err := s.state.addQuestions(t, &object.Task); err != nil {

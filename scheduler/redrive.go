@@ -273,6 +273,7 @@ func (x *tx) failed(q *queue, id api.TaskID) (*task, error) {
 // state does not keep.
 func (x *tx) anyTask(id api.TaskID) (*task, error) {
 	if t := x.s.tasks[id]; t != nil {
+		x.load(t)
 		return t, nil
 	}
 	if x.batch != nil {

@@ -152,6 +152,7 @@ func (x *tx) reopenParentStep(t *task) error {
 		if parent.Status == api.TaskRunning {
 			return nil
 		}
+		x.load(parent)
 		parent.Work.Epoch++
 		x.save(parent)
 	}
@@ -255,6 +256,7 @@ func (x *tx) awaitForgottenChildren(t *task) error {
 func (x *tx) forgottenChildEnded(child *task) {
 	w := child.Worked()
 	if parent := x.s.tasks[w.Parent]; w.ParentStep != 0 && parent != nil && parent.Worked().Wait.Stopping > 0 {
+		x.load(parent)
 		if parent.Work.Wait.Stopping--; parent.Work.Wait.Stopping == 0 {
 			x.queue(parent)
 		} else {

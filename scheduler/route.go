@@ -155,6 +155,9 @@ func (q *query) nearest() comparison {
 
 // avoided returns the agents that have released the task releasesTolerated times.
 func (t *task) avoided() (agents []string) {
+	if t.brief {
+		return t.avoids
+	}
 	if t.Releases < releasesTolerated {
 		return nil
 	}

@@ -255,7 +255,10 @@ func (s *Scheduler) summary(id api.TaskID) (api.Task, recorded, error) {
 		return api.Task{}, recorded{}, err
 	}
 
-	p := s.shown(t)
+	p, err := s.shown(t)
+	if err != nil {
+		return api.Task{}, recorded{}, err
+	}
 	if t.spilled { // for its idempotency key
 		if err := s.state.loadSpilled(&p); err != nil {
 			return api.Task{}, recorded{}, err
@@ -269,7 +272,7 @@ func (s *Scheduler) summary(id api.TaskID) (api.Task, recorded, error) {
 	p.Progress = slices.Clone(p.Progress)
 	p.InputRequest = slices.Clone(p.InputRequest)
 	p.InputResponse = slices.Clone(p.InputResponse)
-	return p, s.state.recorded(t), nil
+	return p, s.state.recorded(t), nil // a brief history has the children and the parent
 }
 
 // CancelRun implements api.Runs.

@@ -12,15 +12,21 @@ import (
 
 // save writes the header of a task that is not terminal, sets its timer, and counts its memory.
 func (x *tx) save(t *task) {
+	x.load(t)
 	if t.queue.durable() {
 		x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, t.queue.id, t.Seq, t.header()))
 	}
 	x.s.timersOf(t).set(t)
 	x.s.measure(t)
+
+	if waitsAgain := t.Attempt > 0 && t.Status != api.TaskRunning; waitsAgain {
+		x.s.spillSoon(t)
+	}
 }
 
 // set changes the status of a task. The caller saves the task.
 func (x *tx) set(t *task, status api.TaskStatus) {
+	x.load(t)
 	q, before := t.queue, t.Status
 	if before == api.TaskRunning {
 		if a := x.s.agents[t.Agent]; a != nil {
@@ -79,6 +85,7 @@ func (x *tx) schedule(t *task, at int64) {
 func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 	s, q := x.s, t.queue
 	t.unshare()
+	x.load(t)
 	if code := t.stopCode(); code != "" && status != api.TaskCompleted {
 		status, failure = t.stopOutcome(code, failure)
 	}
@@ -116,6 +123,7 @@ func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 	delete(s.tasks, t.id)
 	s.release(t)
 	s.charge(t.details, 0)
+	s.chargeHistory(t.history, 0)
 	x.event(t, status.String())
 	s.metrics.ended(status, t.Failure)
 	if err := x.childEnded(t); err != nil {

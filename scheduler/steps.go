@@ -17,6 +17,7 @@ import (
 
 // journal returns the writer of a task's journal.
 func (x *tx) journal(t *task) journal.Writer {
+	x.load(t) // the history has the journal's counts
 	if t.queue.durable() {
 		return journal.NewWriter(t.id, x.batch)
 	}
@@ -50,6 +51,7 @@ type recorded struct {
 	running int // the attempt that is running; 0: none
 }
 
+// recorded returns the journal of a task whose history is whole.
 func (s *state) recorded(t *task) recorded {
 	r := recorded{Reader: journal.Reader{Task: t.id, Rows: t.rows}, Work: t.Worked(), ended: t.Status.Terminal()}
 	if t.queue.durable() {
@@ -67,7 +69,7 @@ func (s *Scheduler) recorded(id api.TaskID) (recorded, error) {
 	s.state.Lock()
 	defer s.state.Unlock()
 
-	t, err := s.state.find(id, s.now())
+	t, err := s.state.findWhole(id, s.now())
 	if err != nil {
 		return recorded{}, err
 	}

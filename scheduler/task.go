@@ -18,10 +18,9 @@ import (
 // that change later.
 //
 // Millions of tasks may wait, so this struct has only the fields in which the tasks of a batch job
-// differ. Add other fields to details.
+// differ. Add other fields to details or history.
 type task struct {
 	id    api.TaskID
-	queue *queue
 	asked askedTimes
 
 	Created, Updated, RunAt int64 // these and Status are fields of commands.Header
@@ -34,6 +33,7 @@ type task struct {
 	spilled bool // some fields of the submission are only in the body's row; see footprint.go
 
 	*details     // may be shared, so call unshare before changing them
+	*history     // may be shared or brief, so call tx.load before changing it
 	taskDispatch // its Seq, the position in the order of submission, belongs to the state
 }
 
@@ -42,17 +42,15 @@ type askedTimes struct{ RunAt, Deadline api.Timestamp }
 
 // details are the fields of a task that many waiting tasks have in common; see footprint.go.
 type details struct {
-	new api.NewTask // without the askedTimes
-	commands.History
-	rows *journal.Memory // its journal, if the task is only in memory and has one
+	queue *queue
+	new   api.NewTask     // without the askedTimes
+	rows  *journal.Memory // its journal, if the task is only in memory and has one
 
 	// Derived from the fields above.
 	terms            []taskindex.Term // of the fields that its queue indexes
-	shown            uint64           // the last item of its stream that is durable
 	openDependencies int
-	failCause        *cause   // why it must fail, if it is woken
-	keptAt           int32    // its index in volatile.order, if it is in volatile.done
-	failedBy         []string // agents whose attempts have failed since the last start or redrive
+	failCause        *cause // why it must fail, if it is woken
+	keptAt           int32  // its index in volatile.order, if it is in volatile.done
 
 	sharing *sharing // nil: they belong to one task
 	charged int      // the bytes that footprint counts for them
@@ -62,30 +60,31 @@ type details struct {
 
 // newTask returns a task that has no status yet.
 func newTask(id api.TaskID, q *queue, n *api.NewTask) *task {
-	t := &task{id: id, queue: q, details: new(details)}
+	t := &task{id: id, details: &details{queue: q}, history: new(history)}
 	t.setSubmission(n)
 	return t
 }
 
-// blankTasks allocates tasks that will only be in memory. These never share their details, so one
-// allocation serves for both. Call it without the lock, because an allocation waits for memory and
-// may have to help the garbage collector.
+// blankTasks allocates tasks that will only be in memory. These share nothing, so one allocation
+// serves for all parts of a task. Call it without the lock, because an allocation waits for memory
+// and may have to help the garbage collector.
 func blankTasks(n int) []*task {
 	tasks := make([]*task, n)
 	for i := range tasks {
-		both := new(struct {
-			task task
-			own  details
+		parts := new(struct {
+			task    task
+			details details
+			history history
 		})
-		both.task.details = &both.own
-		tasks[i] = &both.task
+		parts.task.details, parts.task.history = &parts.details, &parts.history
+		tasks[i] = &parts.task
 	}
 	return tasks
 }
 
 func (x *tx) newTask() (t *task) {
 	if len(x.blank) == 0 {
-		return &task{details: new(details)}
+		return &task{details: new(details), history: new(history)}
 	}
 	t, x.blank = x.blank[0], x.blank[1:]
 	return t

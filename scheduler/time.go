@@ -157,6 +157,11 @@ func (t *task) fromFuture(now int64) bool { return max(t.Created, t.Updated) > n
 
 // mend lets the wait of a task begin again now.
 func (x *tx) mend(t *task, rewound int64) error {
+	x.load(t)
+	if x.loadErr != nil {
+		return x.loadErr
+	}
+
 	heldBack := t.asked.Deadline != 0 && int64(t.asked.Deadline) <= t.Updated
 	retrying := t.RunAt != int64(t.asked.RunAt) && !heldBack
 	backoff := t.RunAt - t.Updated

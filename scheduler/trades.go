@@ -152,7 +152,7 @@ func (d *dispatcher) stalledIn(q *queue, now int64) string {
 // for its turn, or has not waited for the queue's collect_ms yet.
 func (d *dispatcher) stalled(t *task, now int64) string {
 	q := t.queue
-	if reason := t.explainParked(); reason != "" {
+	if reason := d.state.explainParked(t); reason != "" {
 		return reason
 	}
 	if !t.Queued() || !t.constrained() || now-t.Since < q.config.Routing.CollectMS || q.config.Halted() || now < q.delayedUntil {

@@ -156,11 +156,16 @@ func (t *task) versionTag(needs []string) string {
 }
 
 // explainParked returns why a ready task waits if no version fits it, and otherwise "".
-func (t *task) explainParked() string {
-	if !slices.Contains(t.requiredTags(), versionTag) || t.Failure == nil {
+func (s *state) explainParked(t *task) string {
+	if !slices.Contains(t.requiredTags(), versionTag) {
 		return ""
 	}
-	return fmt.Sprintf("parked until a worker of another version starts: %s", t.Failure.Message)
+
+	whole, err := s.whole(t)
+	if err != nil || whole.Failure == nil {
+		return ""
+	}
+	return fmt.Sprintf("parked until a worker of another version starts: %s", whole.Failure.Message)
 }
 
 // versionsOf lists the versions of a queue's active agents and of its unfinished tasks.
