@@ -45,7 +45,7 @@ type Applier struct {
 	retired []*catalog.Collection // a snapshot or distributed shards have replaced their shards
 	changed []*catalog.Collection // the collections with a new configuration
 	release []func()              // these free the vectors of dropped vector names
-	used    []uint32              // ids of collections that got their first points
+	used    []uint32              // ids of collections whose points the batch writes
 	// reindexed has the ids of collections whose payload indexes were created, dropped or made
 	// ready.
 	reindexed  []uint32
@@ -691,7 +691,7 @@ func (a *Applier) repeated(e logentry.Entry, w *commands.Write) (result written,
 // writer returns a shard.Writer that changes points of a shard for the entry. The caller ends it
 // with finish or shard.Undo.
 func (a *Applier) writer(col *catalog.Collection, s *shard.Shard) *shard.Writer {
-	if s.Use() {
+	if n := len(a.used); n == 0 || a.used[n-1] != col.ID {
 		a.used = append(a.used, col.ID)
 	}
 

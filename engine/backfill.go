@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/viterin/vek/vek32"
@@ -53,6 +54,8 @@ type backfiller struct {
 	now     func() int64
 	changes broadcast // sent when a configuration has changed
 	stored  broadcast // sent when new passages may be waiting
+
+	embedding atomic.Bool // whether EmbedWaiting runs
 }
 
 // ChangeModels continues all changes of models until ctx ends, one collection at a time. Only the

@@ -27,11 +27,15 @@ import (
 // EmbedWaiting embeds the waiting passages of documents until ctx ends. Only the leader runs it.
 // Each model gets a worker, so that an endpoint that hangs holds up no other model.
 func (m *backfiller) EmbedWaiting(ctx context.Context) {
+	m.embedding.Store(true)
+	defer m.embedding.Store(false)
+	m.catalog.WakeAll() // a follower has let collections rest whose passages wait
+
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	for started := map[string]bool{}; ctx.Err() == nil; {
 		stored := m.stored.next()
-		for _, col := range m.catalog.InUse() {
+		for _, col := range m.catalog.Awake() {
 			if spec := backfilledSpec(col); spec != nil && !started[spec.Model] {
 				started[spec.Model] = true
 				w := &passageWorker{backfiller: m, model: spec.Model, failures: map[*shard.Shard]*failure{},
@@ -49,6 +53,12 @@ func backfilledSpec(col *catalog.Collection) *vectorindex.Spec {
 		return spec
 	}
 	return nil
+}
+
+// mayEmbed reports whether this node may have to embed passages of a shard.
+func (m *backfiller) mayEmbed(col *catalog.Collection, s *shard.Shard) bool {
+	spec := backfilledSpec(col)
+	return spec != nil && m.embedding.Load() && !s.Drained(spec)
 }
 
 func awaitWork(ctx context.Context, stored <-chan struct{}) {
@@ -102,7 +112,7 @@ type failure struct {
 func (w *passageWorker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		stored, progress, seen := w.stored.next(), false, map[*shard.Shard]bool{}
-		for _, col := range w.catalog.InUse() {
+		for _, col := range w.catalog.Awake() {
 			spec := backfilledSpec(col)
 			if spec == nil || spec.Model != w.model {
 				continue

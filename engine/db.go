@@ -119,6 +119,7 @@ type DB struct {
 	checker  *modelChecker
 	archives *snapshotGate // see Archive
 	handover handover
+	pressure vectorindex.Pressure // in the last round of maintain
 
 	// These services run only while the node leads, see Lead.
 	leader     service.Leader
@@ -282,21 +283,6 @@ func (db *DB) Close() error {
 	return errors.Join(errs...)
 }
 
-// maintain runs the periodic work until the DB closes: it measures memory, starts index work that
-// is due, and drops the collections that recoveries have replaced.
-func (db *DB) maintain() {
-	for now := range service.Ticks(db.stop, maintenanceInterval) {
-		db.budget.Refresh(now)
-		db.eachIndex(func(x *vectorindex.Index) {
-			x.Balance(now, db.budget.Pressure(), db.budget.Claim)
-			x.Kick()
-		})
-		if err := db.releaseRetired(now); err != nil {
-			db.logger.Error("drop collections that a snapshot replaced", "error", err)
-		}
-	}
-}
-
 // eachShard calls fn for the shards of all collections in use. Collections that are not in use have
 // no points.
 func (db *DB) eachShard(fn func(*shard.Shard)) {
@@ -315,18 +301,6 @@ func (db *DB) eachIndex(fn func(*vectorindex.Index)) {
 	})
 }
 
-// memoryBytes returns how many bytes the shards use on the Go heap and outside of it.
-func (db *DB) memoryBytes() (heap, outside int64) {
-	count := func(s *shard.Shard) {
-		m := s.Memory()
-		heap += m.Heap()
-		outside += m.Graphs
-	}
-	db.eachShard(count)
-	db.handover.eachRetired(count)
-	return heap + db.resources.Sampled.Load(), outside
-}
-
 // release frees the memory and the derived files of a dropped collection, whose rows are already
 // deleted.
 func (db *DB) release(c *catalog.Collection) {
@@ -343,7 +317,7 @@ func (db *DB) release(c *catalog.Collection) {
 // vectorsToMeasure returns the shard and the vector name whose recall should be measured next. If
 // several are due, it returns the first in the order of recall.Subject.Before.
 func (db *DB) vectorsToMeasure(now time.Time) (found recall.Subject, ok bool) {
-	for _, col := range db.catalog.InUse() {
+	for _, col := range db.catalog.Awake() {
 		for i, s := range col.Shards {
 			due, is := s.MostUrgent(col.Name, &col.Schema, now)
 			if is && (!ok || due.Before(&found)) {
@@ -371,7 +345,7 @@ func (db *DB) indexTexts() {
 	}
 
 	for {
-		for _, col := range db.catalog.InUse() {
+		for _, col := range db.catalog.Awake() {
 			err := indexTextsOf(col, next)
 			if err != nil && !errors.Is(err, context.Canceled) {
 				db.logger.Warn("indexing or saving the words of texts failed and will be tried again", "collection", col.Name, "error", err)

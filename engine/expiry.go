@@ -37,7 +37,7 @@ type expirer struct {
 // Run removes the expired points of all collections until ctx ends. Only the leader runs it.
 func (e *expirer) Run(ctx context.Context) {
 	for service.Sleep(ctx, service.Aligned(sweepInterval)) == nil {
-		for _, col := range e.catalog.InUse() {
+		for _, col := range e.catalog.Awake() {
 			for _, s := range col.Shards {
 				if err := e.sweepShard(ctx, col, s); err != nil && ctx.Err() == nil {
 					e.logger.Error("removing expired points failed, reads leave them out",

@@ -70,7 +70,7 @@ func (p *Process) Refusal() (err error) {
 
 // Points returns how many points the process keeps.
 func (p *Process) Points() (n int64) {
-	p.eachShard(func(s *shard.Shard) { n += s.Points.Load() })
+	p.each(func(db *DB) { n += db.size().Points })
 	return n
 }
 

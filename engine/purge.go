@@ -21,6 +21,7 @@ const purgePollInterval = 50 * time.Millisecond
 // the checkpoints of graphs and from the word indexes. Afterwards, only the store's database may
 // contain points that were deleted or had expired before the call.
 func (db *DB) Purge(ctx context.Context) error {
+	db.catalog.WakeAll() // the time may have jumped past the expiry of their points
 	for _, c := range db.catalog.InUse() {
 		if _, err := db.awaitPending(ctx, c.ID, 0); err != nil {
 			return fmt.Errorf("wait for the writes to collection `%s`: %w", c.Name, err)

@@ -31,7 +31,8 @@ type Catalog struct {
 
 	// used contains the collections that have had points at any time since the process started. The
 	// other collections, which may be many, need no maintenance and add nothing to metrics.
-	used        map[uint32]*Collection
+	used        map[uint32]*usage
+	activity    *activity              // of the used collections
 	unready     map[uint32]*Collection // collections with payload indexes that are still being built
 	changing    map[uint32]*Collection // see ChangingModels
 	distributed map[uint32]*Collection // see AllDistributed
@@ -80,12 +81,14 @@ func AliasKey(name string) string { return MetaAliasPrefix + name }
 // New returns an empty catalog.
 func New() *Catalog {
 	return &Catalog{Collections: map[string]*Collection{}, byID: map[uint32]*Collection{}, Aliases: map[string]string{},
-		used: map[uint32]*Collection{}, unready: map[uint32]*Collection{}, distributed: map[uint32]*Collection{},
+		used: map[uint32]*usage{}, activity: newActivity(),
+		unready: map[uint32]*Collection{}, distributed: map[uint32]*Collection{},
 		changing: map[uint32]*Collection{}, staged: map[uint32]string{}, teams: map[string]api.ShardPlacement{}, Next: Counters{Collection: 1, Shard: 1}}
 }
 
 // Resolve returns the collection with this name or alias. The DB of a shard also accepts a result
-// of NameForShards, and returns ErrStale while the shard is being replaced.
+// of NameForShards, and returns ErrStale while the shard is being replaced. The call wakes the
+// collection.
 func (c *Catalog) Resolve(name string) (*Collection, error) {
 	var switches string
 	if c.OfShard {
@@ -101,6 +104,7 @@ func (c *Catalog) Resolve(name string) (*Collection, error) {
 	case found.Unreadable(), switches != "" && switches != strconv.Itoa(len(found.Switches.Names)):
 		return nil, ErrStale()
 	default:
+		c.activity.touch(c.used[found.ID])
 		return found, nil
 	}
 }
@@ -151,8 +155,9 @@ func (c *Catalog) set(col *Collection) {
 	}
 	c.Collections[col.Name] = col
 	c.byID[col.ID] = col
-	if c.used[col.ID] != nil {
-		c.used[col.ID] = col
+	if u := c.used[col.ID]; u != nil {
+		u.col.Store(col)
+		c.activity.touch(u)
 	}
 	if IsStaged(col.Name) {
 		c.staged[col.ID] = col.Name
@@ -173,19 +178,45 @@ func (c *Catalog) set(col *Collection) {
 	}
 }
 
-// Use marks a collection as used, which means that it has had points. It does nothing if the
-// collection no longer exists.
+// Use marks a collection as used, which means that it has had points, and wakes it. It does nothing
+// if the collection no longer exists.
 func (c *Catalog) Use(id uint32) {
+	if c.wake(id) {
+		return
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if col := c.byID[id]; col != nil {
-		c.used[id] = col
+		c.use(col)
 	}
+}
+
+// wake wakes a collection, and reports whether it is used.
+func (c *Catalog) wake(id uint32) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+
+	u := c.used[id]
+	c.activity.touch(u)
+	return u != nil
+}
+
+func (c *Catalog) use(col *Collection) {
+	u := c.used[col.ID]
+	if u == nil {
+		u = &usage{id: col.ID}
+		c.used[col.ID] = u
+	}
+
+	u.col.Store(col)
+	c.activity.touch(u)
 }
 
 // forget removes a collection from the maps that are keyed by id.
 func (c *Catalog) forget(id uint32) {
 	delete(c.byID, id)
+	c.activity.remove(c.used[id])
 	delete(c.used, id)
 	delete(c.unready, id)
 	delete(c.changing, id)
@@ -217,11 +248,17 @@ func (c *Catalog) Remove(col *Collection) (aliases []string) {
 	return aliases
 }
 
-// InUse returns the collections that may have points, in random order.
+// InUse returns the collections that may have points, in random order. Periodic work uses Awake
+// instead.
 func (c *Catalog) InUse() []*Collection {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return slices.Collect(maps.Values(c.used))
+
+	all := make([]*Collection, 0, len(c.used))
+	for _, u := range c.used {
+		all = append(all, u.col.Load())
+	}
+	return all
 }
 
 // Building returns the collections with payload indexes that are still being built, in random
@@ -485,7 +522,7 @@ func (c *Catalog) Replace(col *Collection) {
 	if old := c.Collections[col.Name]; old != nil {
 		c.forget(old.ID)
 	}
-	c.used[col.ID] = col
+	c.use(col)
 	c.set(col)
 }
 

@@ -46,7 +46,6 @@ type Shard struct {
 	Fields   payloadindex.Indexes
 	Points   atomic.Int64
 	payload  atomic.Int64 // approximate bytes of all payloads, see Info
-	used     bool         // had points at some time since the start; only Apply uses it
 	// through is a log index. The state in memory reflects all changes up to this index.
 	through atomic.Uint64
 
@@ -92,7 +91,6 @@ func New(r *Resources, id, group uint32, c *schema.Schema, applied uint64) *Shar
 
 // Load loads the shard from storage. files has the names of its derived files.
 func (s *Shard) Load(c *schema.Schema, files []string) error {
-	s.used = true
 	live := map[uint16]*roaring.Bitmap{} // by number of the vector name
 	for _, spec := range c.Specs {
 		live[spec.Number] = roaring.New()
@@ -164,13 +162,6 @@ func (s *Shard) loadSizes(live map[uint16]*roaring.Bitmap) error {
 		v.size.count.Store(int64(live[v.number].GetCardinality()))
 	}
 	return nil
-}
-
-// Use notes that the shard has points. It reports whether the shard had none since the start until
-// now. Only Apply calls it.
-func (s *Shard) Use() (first bool) {
-	first, s.used = !s.used, true
-	return first
 }
 
 // Size returns the number of points, including those that have expired and are not removed yet.

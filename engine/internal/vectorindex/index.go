@@ -221,6 +221,16 @@ func (x *Index) Configured() bool { return x.builder.configured() }
 // before the goroutine ends waits for the next Kick; maintenance calls it every second.
 func (x *Index) Kick() { x.builder.kick() }
 
+// Idle reports whether no background work is due, running or paused.
+func (x *Index) Idle() bool {
+	b := x.builder
+	b.runMu.Lock()
+	running := b.running
+	b.runMu.Unlock()
+
+	return !running && !b.busy() && !b.hasWork()
+}
+
 // Settle does all background work that is due. It does not wait for unlinkInterval before it
 // unlinks nodes again. Tests call it instead of waiting.
 func (x *Index) Settle() { x.builder.settle() }
