@@ -195,7 +195,7 @@ func (t *task) count(n int) {
 // labels returns the properties by which an unfinished task is listed. A running task is not listed
 // by its agent, which has its own list.
 func (t *task) labels() taskindex.Labels {
-	l := taskindex.Labels{Type: t.new.Type, Tenant: t.new.FairnessKey, Fields: t.terms}
+	l := taskindex.Labels{Type: t.new.Type, Tenant: t.new.FairnessKey, Tags: t.new.Tags, Fields: t.terms}
 	if t.Status != api.TaskRunning {
 		l.Agent = t.Agent
 	}

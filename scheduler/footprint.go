@@ -130,7 +130,7 @@ func (t *task) ownBytes() int {
 // termLists returns in how many lists of its queue a task is, besides those for its status and its
 // agent.
 func (d *details) termLists() int {
-	lists := len(d.terms)
+	lists := len(d.terms) + len(d.new.Tags)
 	for _, label := range [...]string{d.new.Type, d.new.FairnessKey} {
 		if label != "" {
 			lists++

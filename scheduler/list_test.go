@@ -31,13 +31,14 @@ func TestPagesDoNotGrow(t *testing.T) {
 	h.queue("q", func(c *api.QueueConfig) { deepQueue(c); indexUser(c) })
 	h.queue("other", deepQueue)
 
-	h.agent("a", rare, "q")
-	h.submitMany("q", rare, api.NewTask{Type: "rare", FairnessKey: "ann", Payload: []byte(`{"user":1}`)})
+	h.must(h.s.Agents().Register(background, "a", api.AgentConfig{Capacity: rare, Queues: []string{"q"}, Capabilities: []string{"gpu"}}))
+	rareTask := api.NewTask{Type: "rare", FairnessKey: "ann", Tags: []string{"gpu"}, Payload: []byte(`{"user":1}`)}
+	h.submitMany("q", rare, rareTask)
 	for _, task := range h.lease("a", rare) {
 		h.must(h.call(api.TaskCall{Kind: api.CallFail, ID: task.ID, LeaseID: task.LeaseID,
 			Error: api.TaskError{Code: "broken"}, RetryAfterMS: 60_000}).Err)
 	}
-	h.submitMany("q", rare, api.NewTask{Type: "rare", FairnessKey: "ann", Payload: []byte(`{"user":1}`)})
+	h.submitMany("q", rare, rareTask)
 
 	f := func(c api.TaskScroll, want int) {
 		t.Helper()
@@ -63,7 +64,7 @@ func TestPagesDoNotGrow(t *testing.T) {
 	}
 	for _, more := range []int{1_000, 9_000} {
 		for _, queue := range []string{"q", "other"} {
-			h.submitMany(queue, more, api.NewTask{Type: "usual", FairnessKey: "bob"})
+			h.submitMany(queue, more, api.NewTask{Type: "usual", FairnessKey: "bob", Tags: []string{"cpu"}})
 		}
 
 		f(api.TaskScroll{}, api.DefaultTaskLimit)
@@ -74,6 +75,10 @@ func TestPagesDoNotGrow(t *testing.T) {
 		f(api.TaskScroll{Status: []api.TaskStatus{api.TaskScheduled, api.TaskFailed}}, rare)
 		f(api.TaskScroll{Type: "rare"}, 2*rare)
 		f(api.TaskScroll{Agent: "a"}, rare)
+		f(api.TaskScroll{Tags: []string{"gpu"}}, 2*rare)
+		f(api.TaskScroll{Filter: matching(t, "tags", `"gpu"`)}, 2*rare)
+		f(api.TaskScroll{Filter: matching(t, "type", `"rare"`)}, 2*rare)
+		f(api.TaskScroll{Filter: matching(t, "agent_id", `"a"`)}, rare)
 		f(api.TaskScroll{Queue: "q", Filter: matching(t, "payload.user", `1`)}, 2*rare)
 	}
 }

@@ -128,6 +128,7 @@ func (s tasksAPI) Count(_ context.Context, c api.TaskScroll) (n int, err error) 
 // it has examined about as many tasks as looks says. next is the last
 // examined task, or nil if there are no further tasks.
 func (s *Scheduler) scroll(c *api.TaskScroll, looks int, fn func(*task) (more bool)) (next *api.TaskID, err error) {
+	c = taskindex.Narrowed(c)
 	tenant, onlyTenant := taskindex.TenantOf(c.Filter)
 	var filter *payload.Filter // nil: no task's JSON is needed
 	if !c.Filter.Empty() && !onlyTenant {

@@ -56,7 +56,9 @@ func (s *search) admits(t *task) bool {
 // collectUnfinished offers at least the selected tasks that have not ended.
 func (s *search) collectUnfinished(r *taskindex.Round) {
 	tenant, _ := taskindex.TenantOf(s.Filter)
-	wanted := taskindex.Labels{Type: s.Type, Tenant: tenant, Agent: s.Agent}
+	ofAnyAgent := taskindex.Labels{Type: s.Type, Tenant: tenant, Tags: s.Tags}
+	wanted := ofAnyAgent
+	wanted.Agent = s.Agent
 
 	// The lists of a queue do not know which agent runs a task.
 	holder := s.s.agents[s.Agent]
@@ -73,7 +75,7 @@ func (s *search) collectUnfinished(r *taskindex.Round) {
 			case status != api.TaskRunning:
 				q.listed.Collect(r, status, wanted, s.plan(q))
 			case holder == nil:
-				q.listed.Collect(r, status, taskindex.Labels{Type: s.Type, Tenant: tenant}, s.plan(q))
+				q.listed.Collect(r, status, ofAnyAgent, s.plan(q))
 			}
 		}
 	}

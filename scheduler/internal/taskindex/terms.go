@@ -1,6 +1,7 @@
 package taskindex
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -166,6 +167,32 @@ func TenantOf(f *api.Filter) (tenant string, alone bool) {
 		}
 	}
 	return "", false
+}
+
+// Narrowed returns a copy of a selection that names the type, the tags and the agent that its filter
+// demands, so that their lists can be used. It selects the same tasks.
+func Narrowed(c *api.TaskScroll) *api.TaskScroll {
+	if c.Filter.Empty() {
+		return c
+	}
+
+	narrowed := *c
+	for _, must := range c.Filter.Must {
+		key, value := equality(must)
+		if value == nil || value.Kind != api.ScalarString {
+			continue
+		}
+
+		switch key {
+		case "type":
+			narrowed.Type = cmp.Or(narrowed.Type, value.String)
+		case "agent_id":
+			narrowed.Agent = cmp.Or(narrowed.Agent, value.String)
+		case "tags":
+			narrowed.Tags = append(slices.Clip(narrowed.Tags), value.String)
+		}
+	}
+	return &narrowed
 }
 
 // Admits reports whether a task with these results of FieldTerms may be selected.

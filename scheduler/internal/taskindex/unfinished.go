@@ -33,10 +33,11 @@ type Labels struct {
 	Type   string
 	Tenant string // the fairness key
 	Agent  string
+	Tags   []string
 	Fields []Term // the result of FieldTerms
 }
 
-// appendTerms appends each term of the labels once.
+// appendTerms appends the terms of the labels. Only a repeated tag gives a term twice.
 func (l *Labels) appendTerms(terms []Term) []Term {
 	terms = append(terms, l.Fields...)
 	if l.Type != "" {
@@ -44,6 +45,9 @@ func (l *Labels) appendTerms(terms []Term) []Term {
 	}
 	if l.Agent != "" {
 		terms = append(terms, termOf("agent_id", kindText, l.Agent))
+	}
+	for _, tag := range l.Tags {
+		terms = append(terms, termOf("tags", kindText, tag))
 	}
 	if l.Tenant == "" {
 		return terms
