@@ -181,23 +181,23 @@ func (t *task) setTerms(n *api.NewTask) {
 // count adds a task to the lists or the counters for its status and terms if n is 1, and removes it
 // if n is -1.
 func (t *task) count(n int) {
-	switch q := t.queue; {
-	case t.Status == 0:
-	case t.Status.Terminal():
+	q := t.queue
+	if t.Status == 0 {
+		return
+	}
+	if t.Status.Terminal() {
 		q.byTerm.Add(n, t.Status, t.new.Type, t.terms)
-	case n > 0:
-		q.listed.Add(t.id, t.Status, t.labels())
-	default:
-		q.listed.Remove(t.id, t.Status, t.labels())
+		return
 	}
-}
 
-// labels returns the properties by which an unfinished task is listed. A running task is not listed
-// by its agent, which has its own list.
-func (t *task) labels() taskindex.Labels {
-	l := taskindex.Labels{Type: t.new.Type, Tenant: t.new.FairnessKey, Tags: t.new.Tags, Fields: t.terms}
-	if t.Status != api.TaskRunning {
-		l.Agent = t.Agent
+	labels := taskindex.Labels{Type: t.new.Type, Tenant: t.new.FairnessKey, Tags: t.new.Tags, Fields: t.terms}
+	if t.Status != api.TaskRunning { // an agent has its own list of the tasks that it holds
+		labels.Agent = t.Agent
 	}
-	return l
+
+	if n > 0 {
+		q.listed.Add(t.id, t.Status, &labels)
+	} else {
+		q.listed.Remove(t.id, t.Status, &labels)
+	}
 }

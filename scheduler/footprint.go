@@ -20,8 +20,8 @@ import (
 //     differ only in what spills and in their times. Each then takes about 320 bytes.
 //
 // Only waiting tasks can share. Code that changes the details of such a task must call unshare
-// first. Starting an attempt and ending a task do that themselves. The history of a task spills too;
-// see history.go.
+// first. Starting an attempt and ending a task do that themselves. The history of a task spills
+// too; see history.go.
 //
 // Replicas may differ in which tasks spill or share, so neither may influence a row.
 
@@ -31,7 +31,7 @@ const (
 	// sorted lists: the queued and the ready tasks, or the timers.
 	placeBytes = 56 + 2*26
 	// detailsBytes is the size of details, as the allocator rounds it.
-	detailsBytes = 704
+	detailsBytes = 640
 	// laneBytes is for the lane of a fairness key in the ready queue.
 	laneBytes = 384
 	// linkBytes is for the entries that tie a task to a dependency or a run, or to its shared details.
@@ -68,7 +68,7 @@ type footprint struct {
 
 	bytes     int64
 	shared    map[string]*sharing // by sharing.key
-	histories map[string]*history // the shared ones, by history.sharedAs
+	histories map[string]*history // the shared ones, by appendHistoryKey
 	spilling  []*task             // see spillSoon
 	tasksMax  int                 // the most tasks that state.tasks has had
 	key       []byte              // a buffer

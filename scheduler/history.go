@@ -13,10 +13,10 @@ import (
 // This file keeps a task small that waits again after an attempt. An outage of a provider can make
 // a whole backlog fail, and the server cannot refuse tasks that it has accepted.
 //
-// When a waiting task spills, its history becomes brief: it keeps what timers, lists and dispatching
-// need. The times, errors and sizes, in which all tasks differ, are only in the header's row. Tasks
-// with equal brief histories share one. They share it apart from their details, so that ten tenants
-// and ten agents cost twenty objects and not a hundred.
+// When a waiting task spills, its history becomes brief: it keeps what timers, lists and
+// dispatching need. The times, errors and sizes, in which all tasks differ, are only in the
+// header's row. Tasks with equal brief histories share one. They share it apart from their details,
+// so that ten tenants and ten agents cost twenty objects and not a hundred.
 //
 // A command calls tx.load before it changes a history, or reads a field that a brief one lacks.
 // Readers call state.whole, which leaves the task as it is.
@@ -24,15 +24,15 @@ import (
 // These are estimates of memory in bytes. TestFootprint compares them with the heap.
 const (
 	// historyBytes is the size of a history, as the allocator rounds it.
-	historyBytes = 416
+	historyBytes = 352
 	// attemptBytes is for an earlier attempt with its error.
 	attemptBytes = 160 + commands.AttemptErrorBytes
-	// retryBytes is for the further lists of a task that has had an attempt: that of its last agent,
-	// and the buckets of the ready queue.
+	// retryBytes is for the further entries of a task that has had an attempt: in its last agent's
+	// list, and in the buckets of the ready queue.
 	retryBytes = taskindex.EntryBytes + 96
 )
 
-// history is what has happened to a task since its submission.
+// history has the attempts of a task and their traces.
 type history struct {
 	commands.History
 	shown    uint64   // the last item of its stream that is durable
@@ -42,9 +42,8 @@ type history struct {
 	brief  bool
 	avoids []string // the result of task.avoided, while the history is brief
 
-	sharers  int    // 0: it belongs to one task
-	sharedAs string // its key in footprint.histories
-	counted  int    // the bytes that footprint counts for it
+	sharers int // 0: it belongs to one task
+	counted int // the bytes that footprint counts for it
 }
 
 // bytes returns the memory of a history.
@@ -125,9 +124,8 @@ func (s *state) shareHistory(t *task) {
 	found := f.histories[string(f.key)]
 	if found == nil {
 		found = t.history
-		found.sharedAs = string(f.key)
-		f.histories[found.sharedAs] = found
-		s.chargeHistory(found, found.bytes()+linkBytes+len(found.sharedAs))
+		f.histories[string(f.key)] = found
+		s.chargeHistory(found, found.bytes()+linkBytes+len(f.key))
 	}
 
 	found.sharers++
@@ -171,13 +169,18 @@ func (x *tx) loadHistory(t *task) {
 
 // releaseHistory stops counting a history for one of its tasks.
 func (s *state) releaseHistory(h *history) {
-	if h.sharers > 0 {
-		h.sharers--
-		s.footprint.bytes -= int64(h.bytesPerTask())
+	if h.sharers == 0 {
+		s.chargeHistory(h, 0)
+		return
 	}
 
+	f := &s.footprint
+	f.bytes -= int64(h.bytesPerTask())
+	h.sharers--
+
 	if h.sharers == 0 {
-		delete(s.footprint.histories, h.sharedAs)
+		f.key = h.appendHistoryKey(f.key[:0])
+		delete(f.histories, string(f.key))
 		s.chargeHistory(h, 0)
 	}
 }

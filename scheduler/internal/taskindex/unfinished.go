@@ -64,7 +64,7 @@ func (l *Labels) appendTerms(terms []Term) []Term {
 const usualTerms = 8
 
 // Add lists a task.
-func (u *Unfinished) Add(id api.TaskID, status api.TaskStatus, l Labels) {
+func (u *Unfinished) Add(id api.TaskID, status api.TaskStatus, l *Labels) {
 	key := keyOf(id)
 	u.byStatus[status].Set(key, struct{}{})
 
@@ -89,7 +89,7 @@ func (u *Unfinished) newList(name counted) *idList {
 }
 
 // Remove is the reverse of Add.
-func (u *Unfinished) Remove(id api.TaskID, status api.TaskStatus, l Labels) {
+func (u *Unfinished) Remove(id api.TaskID, status api.TaskStatus, l *Labels) {
 	key := keyOf(id)
 	u.byStatus[status].Delete(key)
 
