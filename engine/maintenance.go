@@ -18,8 +18,8 @@ func (db *DB) maintain() {
 	}
 }
 
-// maintainOnce measures memory, starts index work that is due, lets idle collections rest, and drops
-// the collections that recoveries have replaced.
+// maintainOnce measures memory, starts index work that is due, lets idle collections rest, and
+// drops the collections that recoveries have replaced.
 func (db *DB) maintainOnce(now time.Time) {
 	db.budget.Refresh(now)
 	if pressure := db.budget.Pressure(); pressure != db.pressure {
@@ -42,8 +42,8 @@ func (db *DB) maintainOnce(now time.Time) {
 	}
 }
 
-// idle returns the size of a collection, or false if a periodic loop has work for it. Word indexes do
-// not count, because a search brings them up to date itself.
+// idle returns the size of a collection, or false if a periodic loop has work for it. Word indexes
+// do not count, because a search brings them up to date itself.
 func (db *DB) idle(col *catalog.Collection, now time.Time) (size catalog.Size, ok bool) {
 	nextWake := db.now() + restMax.Milliseconds()
 	for _, s := range col.Shards {

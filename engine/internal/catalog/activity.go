@@ -8,7 +8,7 @@ import (
 // This file keeps idle collections out of the loops that run each second. Some applications have a
 // collection for each file, and use few of them at a time.
 //
-// A collection in use is awake or resting, and the loops visit only those that are awake. A request,
+// A collection in use is awake or resting, and the loops skip the resting ones. A request,
 // a write or a new configuration wakes a collection. It rests again once nobody uses it and no work
 // is due. Work may also become due by time alone, so each resting collection wakes briefly every
 // RestRoundsMax rounds.
@@ -41,7 +41,7 @@ type usage struct {
 	size  Size // while it rests
 }
 
-// activity knows which collections rest. Its lock is taken after that of the Catalog.
+// activity knows which collections rest. Its lock is taken after the Catalog's lock.
 type activity struct {
 	mu      sync.Mutex // guards the fields below
 	awake   map[*usage]struct{}
@@ -86,8 +86,8 @@ func (c *Catalog) WakeAll() {
 	}
 }
 
-// EndRound lets the collections rest that nobody has used for QuietRounds, if idle reports that they
-// have no work. idle also returns their size. Only one goroutine calls EndRound.
+// EndRound lets the collections rest that nobody has used for QuietRounds, if idle reports that
+// they have no work. idle also returns their size. Only one goroutine calls EndRound.
 func (c *Catalog) EndRound(idle func(*Collection) (Size, bool)) {
 	a := c.activity
 	for _, u := range a.unused() {

@@ -169,8 +169,8 @@ func TenantOf(f *api.Filter) (tenant string, alone bool) {
 	return "", false
 }
 
-// Narrowed returns a copy of a selection that names the type, the tags and the agent that its filter
-// demands, so that their lists can be used. It selects the same tasks.
+// Narrowed returns a copy of a selection that names the type, the tags and the agent that its
+// filter demands, so that their lists can be used. It selects the same tasks.
 func Narrowed(c *api.TaskScroll) *api.TaskScroll {
 	if c.Filter.Empty() {
 		return c
