@@ -359,12 +359,9 @@ func (db *DB) indexTexts() {
 
 // indexTextsOf does the work of indexTexts for one collection.
 func indexTextsOf(col *catalog.Collection, next func() error) error {
-	// The first memory or document of a collection has usually created one of these indexes.
-	hasTexts := col.Fields.ByName(api.MemoryScope{}.Keys()[0].Path) != nil || col.Fields.ByName(documents.HashKey) != nil
-
 	var errs []error
 	for _, s := range col.Shards {
-		if !hasTexts && !s.UsesTexts() {
+		if !needsWords(col, s) {
 			continue
 		}
 		err := s.IndexTexts(next)
@@ -374,6 +371,13 @@ func indexTextsOf(col *catalog.Collection, next func() error) error {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+// needsWords reports whether the word index of a shard is kept current in the background.
+func needsWords(col *catalog.Collection, s *shard.Shard) bool {
+	// The first memory or document of a collection has usually created one of these indexes.
+	hasTexts := col.Fields.ByName(supersededByKey) != nil || col.Fields.ByName(documents.HashKey) != nil
+	return hasTexts || s.UsesTexts()
 }
 
 // AdmitDisk returns an error of KindNoSpace if the disk is too full for new data.

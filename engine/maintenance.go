@@ -42,14 +42,14 @@ func (db *DB) maintainOnce(now time.Time) {
 	}
 }
 
-// idle returns the size of a collection, or false if a periodic loop has work for it. Word indexes
-// do not count, because a search brings them up to date itself.
+// idle returns the size of a collection, or false if a periodic loop has work for it.
 func (db *DB) idle(col *catalog.Collection, now time.Time) (size catalog.Size, ok bool) {
 	nextWake := db.now() + restMax.Milliseconds()
 	for _, s := range col.Shards {
 		expires := len(s.ExpiredIDs(nextWake, 1)) > 0
 		_, unmeasured := s.MostUrgent(col.Name, &col.Schema, now)
-		if expires || unmeasured || db.backfiller.mayEmbed(col, s) {
+		wordsWait := needsWords(col, s) && s.TextsWait()
+		if expires || unmeasured || wordsWait || db.backfiller.mayEmbed(col, s) {
 			return size, false
 		}
 

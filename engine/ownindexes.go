@@ -20,12 +20,14 @@ type payloadIndex struct {
 	kind api.FieldType
 }
 
+const supersededByKey = "superseded_by"
+
 // memoryIndexes are the payload indexes of memories, besides those on their scopes. Lists are
 // ordered by the first. With the others, the filters of a search or a recall read no payloads.
 var memoryIndexes = []payloadIndex{
 	{memories.CreatedPath, api.FieldDatetime},
 	{"kind", api.FieldKeyword},
-	{"superseded_by", api.FieldKeyword},
+	{supersededByKey, api.FieldKeyword},
 	{"valid_from", api.FieldDatetime},
 	{"valid_to", api.FieldDatetime},
 	{"pinned", api.FieldBool},

@@ -230,6 +230,27 @@ func TestStartReadsOnlyChangedTexts(t *testing.T) {
 	f("after a stop", again.copied(t))
 }
 
+// TestUnsavedWordsKeepACollectionAwake matters if the loop is busy with another collection. It
+// would otherwise miss this one, and a kill would cost its whole index.
+func TestUnsavedWordsKeepACollectionAwake(t *testing.T) {
+	t.Parallel()
+	b := openWordBench(t, storagetest.NewCrashFS(nil))
+	defer b.close()
+	f := func(when string, want bool) {
+		t.Helper()
+		if _, idle := b.db.idle(b.db.catalog.InUse()[0], time.Now()); idle != want {
+			t.Errorf("%s: got idle %t, want %t", when, idle, want)
+		}
+	}
+
+	b.remember(bulky, numbered("train %d", 10)...)
+	f("before indexing", false)
+	b.must(b.shard().IndexTexts(func() error { return nil }))
+	f("before the save", false)
+	b.save()
+	f("after the save", true)
+}
+
 // TestWordFileNewerThanRows is about a backup, which may get a file with writes that its rows lack.
 // The restored server gives the versions of these writes to other texts.
 func TestWordFileNewerThanRows(t *testing.T) {

@@ -97,6 +97,16 @@ func (s *Shard) UsesTexts() bool {
 	return t != nil && t.used.Load()
 }
 
+// TextsWait reports whether IndexTexts or SaveTextsIfDue has work to do.
+func (s *Shard) TextsWait() bool {
+	t := s.texts()
+	t.mu.Lock()
+	hasStale := !t.stale.IsEmpty()
+	t.mu.Unlock()
+
+	return hasStale || t.saveDue()
+}
+
 // IndexTexts indexes the memories that have changed, so that searches need not do it. It calls next
 // before each step, and stops if that returns an error.
 func (s *Shard) IndexTexts(next func() error) error {

@@ -179,6 +179,10 @@ func (t *texts) mergeIfDue(next func() error) error {
 	return t.index.Merge(next)
 }
 
+func (t *texts) saveDue() bool {
+	return t.file.unsaved.Load() >= max(unsavedBytesMin, t.index.MemoryBytes()/unsavedShare)
+}
+
 // SaveTextsIfDue saves the word index if that spares the next start much work. Call it about once a
 // second. It calls next regularly, and stops if that returns an error.
 func (s *Shard) SaveTextsIfDue(now time.Time, next func() error) error {
@@ -190,7 +194,7 @@ func (s *Shard) SaveTextsIfDue(now time.Time, next func() error) error {
 	unsaved := f.unsaved.Load()
 	writesPause := unsaved == f.lastSeen
 	f.lastSeen = unsaved
-	if unsaved < max(unsavedBytesMin, t.index.MemoryBytes()/unsavedShare) {
+	if !t.saveDue() {
 		f.dueSince = time.Time{}
 		return nil
 	}
