@@ -1,6 +1,10 @@
 package api
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+)
 
 // Query asks for points. At most one of Nearest, Recommend, Discover, Context, Feedback, Text,
 // OrderBy, Fusion, Formula and Sample is set, and decides how the points are ranked. If none is
@@ -337,6 +341,22 @@ type Facet struct {
 	Limit     int
 	Filter    *Filter
 	ShardKeys *ShardSelector // nil: all
+	// Keywords is for the server itself. With it, the result has the first of these values in the
+	// order of their bytes, and the path needs a keyword index.
+	Keywords *Keywords
+}
+
+// Keywords chooses the strings that meet all of its conditions.
+type Keywords struct {
+	Prefix string
+	After  string   // only higher strings, so never the empty one
+	Among  []string // ascending and distinct; nil: any
+}
+
+// Has reports whether a string is chosen.
+func (k *Keywords) Has(s string) bool {
+	_, listed := slices.BinarySearch(k.Among, s)
+	return s > k.After && strings.HasPrefix(s, k.Prefix) && (listed || k.Among == nil)
 }
 
 // FacetHit is a value with the number of points that have it.

@@ -76,6 +76,9 @@ func check(part any) error {
 		}
 		return checkCount("group_size", p.Size)
 	case *api.Facet:
+		if p.Keywords != nil {
+			return invalid("Keywords is for the server itself, and must be nil")
+		}
 		return checkCount("limit", p.Limit)
 	case *api.Matrix:
 		return cmp.Or(checkCount("sample", p.Sample), checkCount("limit", p.Limit))

@@ -243,6 +243,16 @@ func stringTerm(tag byte, s string) string {
 // they begin with the same bytes and have the same hash.
 func String(s string) string { return stringTerm(tagString, s) }
 
+// Stem returns the term of a string without the hash of a long one. Strings with different stems
+// are ordered like their stems.
+func Stem(term string) string {
+	const hashBytes = 16
+	if end := len(term) - hashBytes; end > StringBytesMax && strings.HasSuffix(term[:end], endOfLong) {
+		return term[:end]
+	}
+	return term
+}
+
 // Token returns the term of a word of a text.
 func Token(s string) string { return stringTerm(tagToken, s) }
 

@@ -189,7 +189,7 @@ func (s *growingServer) growTo(size int) {
 		for i := s.size; i < s.size+step; i++ {
 			memories = append(memories, s.memory(i))
 			if i%sections == 0 {
-				documents = append(documents, api.NewDocument{Name: fmt.Sprintf("%d.md", i/sections)})
+				documents = append(documents, api.NewDocument{Name: fmt.Sprintf("%d.md", i/sections), SourceVersion: "1"})
 			}
 			documents[len(documents)-1].Text += fmt.Sprintf("# %d\n\n%s\n\n", i, s.sentence())
 		}

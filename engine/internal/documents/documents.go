@@ -229,21 +229,33 @@ func scan[T head | passage](ctx context.Context, s Store, f *api.Filter, keys []
 	}
 }
 
-// countBy counts the points that match a filter by their values of NameKey or RevisionKey.
-func (s Store) countBy(ctx context.Context, key string, f *api.Filter) (map[string]int, error) {
+// countBy counts the points that match a filter by their values of NameKey or RevisionKey. Unless
+// among is nil, the caller needs only these values. They must be ascending and distinct.
+func (s Store) countBy(ctx context.Context, key string, among []string, f *api.Filter) (map[string]int, error) {
 	counts := map[string]int{}
-	if index := s.Collection.Fields.ByName(key); index == nil || index.Schema.Type != api.FieldKeyword {
+	if !s.indexesKeywords(key) {
 		return counts, scan(ctx, s, f, []string{key}, func(_ api.PointID, p passage) {
 			counts[cmp.Or(p.Document, p.Revision)]++ // it has only one of them
 		})
 	}
 
-	ctx = reqctx.Composing(reqctx.WithoutResponseBudget(ctx))
-	hits, err := s.Points.Facet(ctx, s.Collection.FullName(), api.Facet{Key: key, Filter: f, Limit: api.MaxLimit})
+	hits, err := s.facet(ctx, api.Facet{Key: key, Filter: f, Limit: api.MaxLimit, Keywords: &api.Keywords{Among: among}})
 	for _, h := range hits {
 		counts[h.Value.String] = h.Count
 	}
 	return counts, err
+}
+
+// indexesKeywords reports whether a key has a keyword index, or will have one soon.
+func (s Store) indexesKeywords(key string) bool {
+	index := s.Collection.Fields.ByName(key)
+	return index != nil && index.Schema.Type == api.FieldKeyword && index.Problem == ""
+}
+
+// facet runs a facet that the limits for clients do not apply to.
+func (s Store) facet(ctx context.Context, f api.Facet) ([]api.FacetHit, error) {
+	ctx = reqctx.Composing(reqctx.WithoutResponseBudget(ctx))
+	return s.Points.Facet(ctx, s.Collection.FullName(), f)
 }
 
 // eachWithHash calls fn for passages that match a filter and have one of the hashes. When fn
@@ -303,48 +315,6 @@ func oneOf(key string, values []string) api.Condition {
 		scalars[i] = api.Scalar{Kind: api.ScalarString, String: v}
 	}
 	return memories.OnField(key, api.FieldCondition{Match: &api.Match{Any: &scalars}})
-}
-
-// List returns a page of documents. Payload indexes do not sort by keywords, so it reads the names
-// of all documents with the prefix. A write would embed with model, which may be nil.
-func (s Store) List(ctx context.Context, l api.DocumentList, model schema.Embedder) (page api.DocumentPage, err error) {
-	limit := cmp.Or(l.Limit, api.DefaultDocumentList)
-	var names []string
-	keepFirst := func() {
-		slices.Sort(names)
-		names = slices.Compact(names)
-		names = names[:min(len(names), limit+1)] // one more shows that there is another page
-	}
-	err = scan(ctx, s, selected(kindHead, l.Prefix), []string{NameKey}, func(id api.PointID, h head) {
-		if h.Document > l.After && slices.Contains(s.headIDs(h.Document), id) {
-			if names = append(names, h.Document); len(names) > 2*limit {
-				keepFirst()
-			}
-		}
-	})
-	if err != nil {
-		return page, err
-	}
-	keepFirst()
-	if len(names) > limit {
-		names, page.Next = names[:limit], names[limit-1]
-	}
-	heads, err := s.heads(ctx, names)
-	if err != nil {
-		return page, err
-	}
-	versions, err := s.sourceVersions(ctx, heads, model)
-	if err != nil {
-		return page, err
-	}
-
-	page.Documents = make([]api.DocumentInfo, 0, len(heads))
-	for _, name := range slices.Sorted(maps.Keys(heads)) {
-		h := heads[name]
-		page.Documents = append(page.Documents, api.DocumentInfo{Name: name, Format: h.Format, Bytes: h.Bytes,
-			Passages: h.Passages, Updated: h.Updated, ExpiresAt: h.Expires, Metadata: h.Metadata, SourceVersion: versions[name]})
-	}
-	return page, nil
 }
 
 // Delete returns the operations that delete documents, and how many of them exist. The caller locks

@@ -188,7 +188,7 @@ func (s Store) newCorrection(ctx context.Context, prefix string, of *api.Conditi
 		if wrong == 0 || conditions == nil {
 			return found, nil
 		}
-		counts, err := s.countBy(ctx, NameKey, s.headsWith(prefix, conditions))
+		counts, err := s.countBy(ctx, NameKey, nil, s.headsWith(prefix, conditions))
 		for name := range counts {
 			found[name] = true
 		}

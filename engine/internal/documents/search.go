@@ -217,11 +217,17 @@ func (s Store) currentPassages(prefix string, known map[string]head) *api.Filter
 
 // foreign returns conditions that match most of the points which Store.owns would refuse.
 func (s Store) foreign() []api.Condition {
-	all := []api.Condition{{IsEmpty: RevisionKey}} // the point of a client may have the same kind
-	if s.amongTenants() {
-		all = append(all, memories.OnField(RevisionKey, api.FieldCondition{Match: &api.Match{Prefix: new(api.TenantRevisionPrefix)}}))
+	noRevision := api.Condition{IsEmpty: RevisionKey} // the point of a client may have the same kind
+	return append([]api.Condition{noRevision}, s.ofOtherTenants()...)
+}
+
+// ofOtherTenants returns the conditions for the heads and passages of tenants, if the request has
+// no tenant but meets their points.
+func (s Store) ofOtherTenants() []api.Condition {
+	if !s.amongTenants() {
+		return nil
 	}
-	return all
+	return []api.Condition{memories.OnField(RevisionKey, api.FieldCondition{Match: &api.Match{Prefix: new(api.TenantRevisionPrefix)}})}
 }
 
 // revisions reads the heads of the known documents and of the documents of some hits.

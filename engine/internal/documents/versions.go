@@ -34,13 +34,20 @@ func (s Store) sourceVersions(ctx context.Context, heads map[string]head, model 
 		return nil, nil
 	}
 
-	f := passagesOf(slices.Sorted(maps.Keys(versions)))
+	names := slices.Sorted(maps.Keys(versions))
+	var revisions []string
+	for _, name := range names {
+		revisions = append(revisions, heads[name].Revision)
+	}
+	slices.Sort(revisions)
+
+	f := passagesOf(names)
 	f.MustNot = s.foreign()
-	byName, err := s.countBy(ctx, NameKey, f)
+	byName, err := s.countBy(ctx, NameKey, names, f)
 	if err != nil {
 		return nil, err
 	}
-	byRevision, err := s.countBy(ctx, RevisionKey, f)
+	byRevision, err := s.countBy(ctx, RevisionKey, slices.Compact(revisions), f)
 	if err != nil {
 		return nil, err
 	}

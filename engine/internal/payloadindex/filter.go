@@ -509,11 +509,11 @@ func (e *evaluation) anyOf(x *fieldIndex, scalars []api.Scalar) bounds {
 func (e *evaluation) prefix(x *fieldIndex, s string) bounds {
 	switch x.spec.Schema.Type {
 	case api.FieldKeyword:
-		found := x.ofRanges(postings.StringPrefix(s))
-		if len(s) > postings.StringBytesMax {
-			return bounds{e.none, found}
+		b := e.inRange(x, postings.StringPrefix(s))
+		if isLong(s) {
+			b.sure = e.none
 		}
-		return exactly(found)
+		return b
 	case api.FieldUUID:
 		return bounds{e.none, x.ofRanges(postings.StringPrefix(s), postings.UUIDs)}
 	}

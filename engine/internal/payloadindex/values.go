@@ -29,10 +29,10 @@ import (
 // Counts calls this function only for slots with strings that are too long for a term.
 func (xs *Indexes) Counts(s *Spec, found *index.Filter, most int, reserve func(bytes int) error,
 	read func(slot uint32) ([]byte, error)) ([]api.FacetHit, error) {
-	counts := frequent{most: most, reserve: reserve}
+	counts := tally{most: most, order: MostFirst, reserve: reserve}
 	long, err := xs.countTerms(s, found, &counts)
 	if err == nil {
-		err = s.countLong(long, found, read, &counts)
+		err = s.countInPayloads(long, found, isLong, read, &counts)
 	}
 	if err != nil {
 		return nil, err
@@ -52,15 +52,16 @@ func MostFirst(a, b api.FacetHit) int {
 // hitBytes is roughly the memory of a counted value without its string, in a slice or a map.
 const hitBytes = 96
 
-// frequent collects the most frequent values. It needs memory for at most twice as many.
-type frequent struct {
+// tally collects the first values in an order. It needs memory for at most twice as many.
+type tally struct {
 	most     int
+	order    func(a, b api.FacetHit) int
 	reserve  func(bytes int) error
 	hits     []api.FacetHit // the last one is the one that was added last
 	reserved int            // number of hits for which memory is reserved
 }
 
-func (f *frequent) add(hit api.FacetHit) error {
+func (f *tally) add(hit api.FacetHit) error {
 	if len(f.hits)/2 >= f.most {
 		f.trim()
 	}
@@ -71,15 +72,15 @@ func (f *frequent) add(hit api.FacetHit) error {
 	return f.reserve(hitBytes + len(hit.Value.String))
 }
 
-// trim sorts the hits and keeps the most frequent ones.
-func (f *frequent) trim() {
-	slices.SortFunc(f.hits, MostFirst)
+// trim sorts the hits and keeps the first ones.
+func (f *tally) trim() {
+	slices.SortFunc(f.hits, f.order)
 	f.hits = f.hits[:min(len(f.hits), f.most)]
 }
 
 // countTerms adds the values that have a term of their own to counts. It returns the slots with a
 // string that is too long for a term.
-func (xs *Indexes) countTerms(s *Spec, found *index.Filter, counts *frequent) (long []uint32, err error) {
+func (xs *Indexes) countTerms(s *Spec, found *index.Filter, counts *tally) (long []uint32, err error) {
 	among := bitmapOf(found)
 	xs.RLock()
 	defer xs.RUnlock()
@@ -130,11 +131,12 @@ func sharedSlots(a, b postings.Slots, among *roaring.Bitmap) (n int) {
 	return n
 }
 
-// countLong adds the strings that are longer than postings.StringBytesMax to counts. The index has
-// only the beginning of such a string, so countLong reads the strings from the payloads of the
-// slots.
-func (s *Spec) countLong(slots []uint32, found *index.Filter,
-	read func(slot uint32) ([]byte, error), counts *frequent) error {
+// isLong reports whether the index has only the beginning of a string.
+func isLong(text string) bool { return len(text) > postings.StringBytesMax }
+
+// countInPayloads reads the payloads of some slots, and adds the wanted strings to counts.
+func (s *Spec) countInPayloads(slots []uint32, found *index.Filter, wanted func(text string) bool,
+	read func(slot uint32) ([]byte, error), counts *tally) error {
 	slices.Sort(slots)
 	byString := map[string]int{}
 	for _, slot := range slices.Compact(slots) {
@@ -154,7 +156,7 @@ func (s *Spec) countLong(slots []uint32, found *index.Filter,
 		}
 		seen, added := map[string]bool{}, 0
 		s.path.Each(parsed.Root, func(e payload.Value, _ bool) {
-			if b, ok := e.Text(); ok && len(b) > postings.StringBytesMax && !seen[string(b)] {
+			if b, ok := e.Text(); ok && wanted(string(b)) && !seen[string(b)] {
 				text := string(b)
 				seen[text] = true
 				if byString[text]++; byString[text] == 1 {
@@ -195,6 +197,10 @@ func scalarOf(term string, whole bool) (s api.Scalar, ok bool) {
 
 // CompareValues orders the values of a field: bools, then numbers, then strings.
 func CompareValues(a, b api.Scalar) int {
+	if a.Kind == api.ScalarString && b.Kind == api.ScalarString {
+		return cmp.Compare(a.String, b.String)
+	}
+
 	order := map[api.ScalarKind]int{api.ScalarBool: 0, api.ScalarInt: 1, api.ScalarString: 2}
 	rank := func(s api.Scalar) int {
 		if s.Bool {
@@ -203,7 +209,7 @@ func CompareValues(a, b api.Scalar) int {
 		return 0
 	}
 	return cmp.Or(cmp.Compare(order[a.Kind], order[b.Kind]), cmp.Compare(rank(a), rank(b)),
-		cmp.Compare(a.Int, b.Int), cmp.Compare(a.String, b.String))
+		cmp.Compare(a.Int, b.Int))
 }
 
 func noIndex(name, which string) error {

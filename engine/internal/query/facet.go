@@ -50,10 +50,10 @@ func (rd *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.Fa
 	of := rd.Of(col)
 	r := of.Request(filter)
 	most := f.Limit
-	if col.Width() > 1 { // a value may be rare in each shard, and frequent in all
+	if col.Width() > 1 && f.Keywords == nil { // a value may be rare in each shard, and frequent in all
 		most = api.MaxLimit
 	}
-	found, err := Ask(of, func(_ int, s Shard) ([]api.FacetHit, error) { return s.Facet(ctx, r, def, most) })
+	found, err := Ask(of, func(_ int, s Shard) ([]api.FacetHit, error) { return s.Facet(ctx, r, def, f.Keywords, most) })
 	if api.KindOf(err) == api.KindOverloaded && most > f.Limit {
 		err = fmt.Errorf("count each value of `%s` in several shards (a filter leaves fewer values): %w", f.Key, err)
 	}
@@ -63,6 +63,8 @@ func (rd *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.Fa
 	counts := slices.Concat(found...)
 	if len(found) > 1 {
 		counts = summed(counts)
+	}
+	if len(found) > 1 && f.Keywords == nil {
 		slices.SortFunc(counts, payloadindex.MostFirst)
 	}
 	hits := make([]api.FacetHit, min(len(counts), f.Limit))
@@ -70,7 +72,7 @@ func (rd *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.Fa
 	return hits, nil
 }
 
-// summed adds up the counts of equal values.
+// summed adds up the counts of equal values, and returns the values in ascending order.
 func summed(counts []api.FacetHit) []api.FacetHit {
 	slices.SortFunc(counts, func(a, b api.FacetHit) int { return payloadindex.CompareValues(a.Value, b.Value) })
 	kept := counts[:0]

@@ -144,11 +144,11 @@ func (s remoteShard) Count(ctx context.Context, r *shard.Request) (n int, err er
 	return n, err
 }
 
-func (s remoteShard) Facet(ctx context.Context, r *shard.Request, d *payloadindex.Spec,
+func (s remoteShard) Facet(ctx context.Context, r *shard.Request, d *payloadindex.Spec, chosen *api.Keywords,
 	most int) (counts []api.FacetHit, err error) {
 	err = s.ask(ctx, func(shard ShardClient) error {
 		hits, err := shard.Facet(ctx, s.collection.NameForShards(),
-			api.Facet{Key: d.Name, Filter: r.Filter.Source(), Limit: most})
+			api.Facet{Key: d.Name, Filter: r.Filter.Source(), Limit: most, Keywords: chosen})
 		counts = hits
 		return err
 	})

@@ -36,8 +36,8 @@ type Shard interface {
 	ScrollOrdered(ctx context.Context, r *shard.Request, o *schema.Order, limit int) ([]api.Record, error)
 	Count(ctx context.Context, r *shard.Request) (int, error)
 	// Facet counts the matching points by the values of a field. The values are in the order of
-	// payloadindex.MostFirst, and most limits their number.
-	Facet(ctx context.Context, r *shard.Request, d *payloadindex.Spec, most int) ([]api.FacetHit, error)
+	// payloadindex.MostFirst, and most limits their number. chosen is as in api.Facet, and may be nil.
+	Facet(ctx context.Context, r *shard.Request, d *payloadindex.Spec, chosen *api.Keywords, most int) ([]api.FacetHit, error)
 	// Slice returns the ids of the matching points in a slice of the shard, in any order.
 	Slice(ctx context.Context, r *shard.Request, part api.Slice) ([]api.PointID, error)
 	// Sample returns up to n random matching points.

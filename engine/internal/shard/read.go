@@ -115,12 +115,16 @@ func (s *Shard) Count(ctx context.Context, r *Request) (int, error) {
 }
 
 // Facet counts the matching points by the values of a field. The values are in the order of
-// payloadindex.MostFirst, and most limits their number.
-func (s *Shard) Facet(ctx context.Context, r *Request, d *payloadindex.Spec, most int) (counts []api.FacetHit, err error) {
+// payloadindex.MostFirst, and most limits their number. chosen is as in api.Facet, and may be nil.
+func (s *Shard) Facet(ctx context.Context, r *Request, d *payloadindex.Spec, chosen *api.Keywords,
+	most int) (counts []api.FacetHit, err error) {
+	reserve := func(bytes int) error { return reqctx.ReserveWork(ctx, bytes) }
 	err = s.settled(ctx, r.Filter, r.Now, func(found *payloadindex.Matches) error {
-		counts, err = s.Fields.Counts(d, found.AsFilter(), most,
-			func(bytes int) error { return reqctx.ReserveWork(ctx, bytes) },
-			func(slot uint32) ([]byte, error) { return s.payloadIn(slot) })
+		if chosen == nil {
+			counts, err = s.Fields.Counts(d, found.AsFilter(), most, reserve, s.payloadIn)
+		} else {
+			counts, err = s.Fields.CountKeywords(d, found.AsFilter(), chosen, most, reserve, s.payloadIn)
+		}
 		return err
 	})
 	return counts, err
