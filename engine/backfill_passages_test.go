@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/storage"
 )
 
 // hold makes the model wait before each passage. The channel gets the text of a passage, and lets
@@ -219,5 +221,28 @@ func TestWaitingPassagesCountAsVectors(t *testing.T) {
 	_, err := b.engine.StoreDocuments(t.Context(), "c", []api.NewDocument{edition("b", "new")}, api.DocumentOptions{NoWait: true})
 	if api.KindOf(err) != api.KindLimited {
 		t.Error(err)
+	}
+}
+
+// TestPassagesKeepTheirSlots matters because a new slot would write all postings again.
+func TestPassagesKeepTheirSlots(t *testing.T) {
+	b := newDocumentBench(t, 1, false)
+	slots := func() map[uint32]api.PointID {
+		ids := map[uint32]api.PointID{}
+		testutil.Must(t, b.engine.main().store.ScanSlots(1, func(slot uint32, row storage.SlotRow) error {
+			ids[slot] = row.ID
+			return nil
+		}))
+		return ids
+	}
+
+	_, release := b.hold()
+	b.add(edition("a", "word"))
+	before := slots()
+	release()
+	b.awaitEmbedded()
+
+	if after := slots(); len(after) <= editionPassages || !maps.Equal(after, before) {
+		t.Errorf("got the slots %v, want %v", after, before)
 	}
 }

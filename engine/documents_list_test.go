@@ -25,7 +25,7 @@ func (b *documentBench) storeNames(collection string, names []string) {
 	}
 }
 
-// checkPage compares a page with the one that follows from the ascending names of all documents.
+// checkPage checks a page against the ascending names of all documents.
 func (b *documentBench) checkPage(collection string, l api.DocumentList, all []string) {
 	b.t.Helper()
 	want := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name <= l.After || !strings.HasPrefix(name, l.Prefix) })
@@ -97,8 +97,8 @@ func TestPagesOfDocuments(t *testing.T) {
 	})
 }
 
-// TestPageOfDocumentsReadsItsOwnRows lists the documents of a large tenant, of a small one whose
-// names follow those of the large one, and of no tenant.
+// TestPageOfDocumentsReadsItsOwnRows lists the documents of a large tenant, of a small tenant with
+// higher names, and of no tenant.
 func TestPageOfDocumentsReadsItsOwnRows(t *testing.T) {
 	forEachLayout(t, func(t *testing.T, b *documentBench) {
 		const limit, rowsMax = 5, 150

@@ -168,7 +168,8 @@ func (s *salvager) point(k parsedKey, value []byte) error {
 			return err
 		}
 	}
-	s.batch.set(pointKey(k.shard, k.id), value)
+	row.Vectors = slot.Vectors // one of the two rows may be from before the point got its vectors
+	s.batch.PutPoint(k.shard, k.id, row)
 	s.batch.PutSlot(k.shard, row.Slot, slot)
 	for _, r := range rows {
 		s.batch.set(r.key, r.value)

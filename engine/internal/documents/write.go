@@ -25,7 +25,7 @@ type Write struct {
 	EmbedNow bool
 
 	// static says that the model is so fast that Stage embeds the passages in any case. Adding a
-	// vector later would take longer, because that writes and indexes the passage again.
+	// vector later would take longer, because that writes the passage again.
 	static bool
 
 	documents []*document

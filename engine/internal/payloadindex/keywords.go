@@ -37,8 +37,8 @@ func (xs *Indexes) CountKeywords(s *Spec, found *index.Filter, chosen *api.Keywo
 // LowestFirst orders values as CompareValues does.
 func LowestFirst(a, b api.FacetHit) int { return CompareValues(a.Value, b.Value) }
 
-// walkKeywords adds the first chosen strings to counts, and returns the slots of those that are too
-// long for a term.
+// walkKeywords adds the first chosen strings to counts. If a string is too long for a term, it
+// returns its slots instead.
 //
 // The index has the terms of all tenants. If found has so few slots that reading their payloads is
 // faster than skipping the terms of others, walkKeywords gives up, and complete is false.

@@ -129,7 +129,7 @@ func (c *Changes) AllEmbedded(s *Shard, change *schema.Change) bool {
 		for _, step := range of.steps {
 			if step.kind == slotFreed {
 				lacking.Remove(step.slot)
-			} else if step.kind == slotFilled && slices.Contains(step.numbers, from) && !slices.Contains(step.numbers, to) {
+			} else if step.addsVectors() && slices.Contains(step.numbers, from) && !slices.Contains(step.numbers, to) {
 				lacking.Add(step.slot)
 			}
 		}

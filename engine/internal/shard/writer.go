@@ -307,7 +307,7 @@ func (w *Writer) Finish() {
 	s := w.changes.shard
 	var slots []uint32
 	for i := w.before; i < len(w.changes.steps); i++ {
-		if step := &w.changes.steps[i]; step.kind == slotFilled || step.kind == slotFreed {
+		if step := &w.changes.steps[i]; step.addsVectors() || step.kind == slotFreed {
 			slots = append(slots, step.slot)
 		}
 	}
@@ -422,21 +422,28 @@ func (w *Writer) numbered(vectors api.Vectors) ([]uint16, error) {
 func (w *Writer) place(id api.PointID, numbers []uint16, vectors api.Vectors, payload []byte,
 	expires int64) storage.PointRow {
 	w.note(id)
+	slot := w.changes.shard.allocator.allocate(w.index)
+	row := storage.PointRow{Slot: slot, Expires: expires, Vectors: numbers, Payload: payload}
+	w.batch.PutPoint(w.changes.shard.ID, id, row)
+	w.put(slotFilled, id, row, vectors)
+	return row
+}
+
+// put writes all vectors of a point to a slot that has none, and the row of that slot.
+func (w *Writer) put(kind slotStepKind, id api.PointID, row storage.PointRow, vectors api.Vectors) {
 	s := w.changes.shard
-	slot := s.allocator.allocate(w.index)
-	for i := range vectors {
-		v, set := &vectors[i].Vector, storage.VectorSet{Shard: s.ID, Number: numbers[i]}
-		if w.schema.SpecOf(numbers[i]).Kind == api.SparseVector {
-			w.batch.PutSparse(set, slot, v.Indices, v.Values)
+	for i, number := range row.Vectors {
+		v, set := &vectors[i].Vector, storage.VectorSet{Shard: s.ID, Number: number}
+		if w.schema.SpecOf(number).Kind == api.SparseVector {
+			w.batch.PutSparse(set, row.Slot, v.Indices, v.Values)
 		} else {
-			w.batch.PutVector(set, slot, v.Values)
+			w.batch.PutVector(set, row.Slot, v.Values)
 		}
 	}
-	row := storage.PointRow{Slot: slot, Expires: expires, Vectors: numbers, Payload: payload}
-	w.batch.PutPoint(s.ID, id, row)
-	w.batch.PutSlot(s.ID, slot, storage.SlotRow{ID: id, Version: w.index, Expires: expires, Vectors: numbers})
-	w.step(slotStep{kind: slotFilled, slot: slot, point: slotPoint{id, w.index}, expires: expires, numbers: numbers, vectors: vectors})
-	return row
+
+	w.batch.PutSlot(s.ID, row.Slot, storage.SlotRow{ID: id, Version: w.index, Expires: row.Expires, Vectors: row.Vectors})
+	w.step(slotStep{kind: kind, slot: row.Slot, point: slotPoint{id, w.index}, expires: row.Expires,
+		numbers: row.Vectors, vectors: vectors})
 }
 
 // note must be called before a point changes.
@@ -502,12 +509,26 @@ func (w *Writer) setVectors(id api.PointID, row storage.PointRow, given api.Vect
 	if err != nil {
 		return err
 	}
+	if len(row.Vectors) == 0 && len(given) > 0 {
+		w.complete(id, row, numbers, given)
+		return nil
+	}
+
 	if same, err := w.unchanged(row, numbers, given); err != nil {
 		return err
 	} else if same {
 		return w.rewrite(id, row, row.Payload, row.Expires)
 	}
 	return w.move(id, row, given, func(number uint16) bool { return !slices.Contains(numbers, number) })
+}
+
+// complete gives a point its first vectors. No index has a vector in its slot that a search could
+// be reading. So the point keeps the slot, and its postings are not written again.
+func (w *Writer) complete(id api.PointID, row storage.PointRow, numbers []uint16, vectors api.Vectors) {
+	w.note(id)
+	row.Vectors = numbers
+	w.batch.PutPoint(w.changes.shard.ID, id, row)
+	w.put(slotCompleted, id, row, vectors)
 }
 
 // deleteVectors deletes some vectors of an existing point.
@@ -626,7 +647,7 @@ type slotStep struct {
 	kind    slotStepKind
 	slot    uint32
 	point   slotPoint
-	expires int64       // for slotFilled and slotDated
+	expires int64       // unless the kind is slotKept or slotFreed
 	numbers []uint16    // of the vectors of the new point, or of the removed one
 	vectors api.Vectors // of the new point
 }
@@ -634,11 +655,15 @@ type slotStep struct {
 type slotStepKind uint8
 
 const (
-	slotFilled slotStepKind = iota
+	slotFilled    slotStepKind = iota
+	slotCompleted              // like slotFilled, for the point that was in the slot without vectors
 	slotKept
 	slotDated // like slotKept, with a new expiry
 	slotFreed
 )
+
+// addsVectors reports whether the indexes get the step's vectors.
+func (s *slotStep) addsVectors() bool { return s.kind == slotFilled || s.kind == slotCompleted }
 
 // begin clears the slots that change. Until finish is called, it locks out reads that need memory
 // and storage in the same state. The batch commits between the two calls.
@@ -659,7 +684,7 @@ func (c *shardChanges) finish() {
 	c.shard.texts().changed(c.touched...) // before a search can find the new slots
 	for _, s := range c.steps {
 		switch s.kind {
-		case slotFilled:
+		case slotFilled, slotCompleted:
 			c.shard.slots.set(s.slot, s.point)
 			if s.expires != 0 {
 				c.shard.expiry.set(s.slot, s.expires)
