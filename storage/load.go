@@ -20,6 +20,10 @@ import (
 // stream that gets many writes. Other streams share their tables, because thousands of small
 // collections must not turn each flush into thousands of files.
 //
+// Tables also end before and after the keys of all shards. Each commit writes an applied index,
+// which sorts before these keys, and tasks sort after them. A table with both would overlap all
+// points, so a start or a few tasks would make Pebble rewrite a level of them.
+//
 // Pebble must merge points with random ids. While writes keep coming, the store defers compactions,
 // so that one of them merges several flushes.
 
@@ -41,6 +45,9 @@ const (
 	mergeWaitMax         = 3 * time.Second
 )
 
+// shardBorders enclose the keys of all shards.
+var shardBorders = [][]byte{{kindShard}, {kindShard + 1}}
+
 // stream names the points of a shard, or the vectors of a set.
 type stream struct {
 	set    VectorSet // for points, the number is 0
@@ -57,7 +64,7 @@ func (s stream) prefix() []byte {
 // load watches what the latest commits have written.
 type load struct {
 	memTableBytes int
-	borders       atomic.Pointer[[][]byte] // the keys before which tables end, ascending; nil: none
+	borders       atomic.Pointer[[][]byte] // the keys before which tables end, ascending; nil: shardBorders
 	largeRow      atomic.Int64             // size of a large row for which no batch has waited yet; 0: none
 
 	mu         sync.Mutex     // guards the fields below
@@ -120,7 +127,7 @@ func (l *load) add(streams map[stream]int, size int) bool {
 // chooseBorders publishes the borders of the largest streams, and begins to count anew. The caller
 // holds mu.
 func (l *load) chooseBorders() {
-	var borders [][]byte
+	borders := slices.Clone(shardBorders)
 	for s, n := range l.streams {
 		if n >= l.total/streamsMax {
 			prefix := s.prefix()
@@ -134,10 +141,13 @@ func (l *load) chooseBorders() {
 
 // tableEnd implements pebble.SpanPolicyFunc. It returns the first border after a table's first key.
 func (l *load) tableEnd(first []byte) (_ pebble.SpanPolicy, end []byte, _ error) {
-	if borders := l.borders.Load(); borders != nil {
-		if i := slices.IndexFunc(*borders, func(b []byte) bool { return bytes.Compare(b, first) > 0 }); i >= 0 {
-			end = (*borders)[i]
-		}
+	borders := shardBorders
+	if chosen := l.borders.Load(); chosen != nil {
+		borders = *chosen
+	}
+
+	if i := slices.IndexFunc(borders, func(b []byte) bool { return bytes.Compare(b, first) > 0 }); i >= 0 {
+		end = borders[i]
 	}
 	return pebble.SpanPolicy{}, end, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/durable"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // loader writes points with random ids and long vectors, as a large load does.
@@ -91,6 +92,29 @@ func TestSmallShardsShareTables(t *testing.T) {
 		l.write(12, 100)
 		if m := l.db.Metrics(); m.Levels[0].TablesFlushed > 2*uint64(m.Flush.Count) || m.Flush.Count < 3 {
 			t.Errorf("%d flushes wrote %d tables", m.Flush.Count, m.Levels[0].TablesFlushed)
+		}
+	})
+}
+
+// TestOtherRowsRewriteNoPoints writes keys before and after those of the shards, as each start does.
+func TestOtherRowsRewriteNoPoints(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoader(t, 16<<20)
+		flush := func() (compacted uint64) {
+			testutil.Must(t, l.db.Flush())
+			time.Sleep(time.Minute)
+			return l.db.Metrics().Total().TableBytesCompacted
+		}
+		l.write(5, 1)
+		before := flush()
+
+		b := l.NewBatch()
+		b.SetApplied(0, Applied{Index: 1})
+		b.PutMeta("last", nil)
+		testutil.Must(t, b.CommitUnsynced())
+
+		if got := flush() - before; got > 16<<10 {
+			t.Errorf("two small rows have made compactions write %d bytes", got)
 		}
 	})
 }

@@ -59,7 +59,7 @@ func (db *DB) Compact(ctx context.Context, start, end []byte, parallelize bool) 
 // not hold mu while it calls Pebble.
 type compactions struct {
 	db        pebble.DBForCompaction
-	sublevels func() int    // of level 0; only called once the database is open
+	sublevels func() int    // of level 0
 	changed   chan struct{} // has an element if grant should look again
 	stop      context.CancelFunc
 	granting  sync.WaitGroup

@@ -30,6 +30,7 @@ type DB struct {
 	marker *marker // nil if the database is read-only
 
 	compactions *compactions // nil if the database is read-only
+	opened      atomic.Bool  // Pebble may ask compactions before that
 
 	view *readable // set by OpenDamaged if it reads the database in place
 
@@ -80,12 +81,22 @@ func (db *DB) open(dir string, o *pebble.Options) error {
 		watched.FS = db.marker
 		watched.MaxManifestFileSize = manifestBytes
 		watched.Experimental.SpanPolicyFunc = db.withSteps(o.Experimental.SpanPolicyFunc)
-		db.compactions = newCompactions(func() int { return int(db.Metrics().Levels[0].Sublevels) })
+		db.compactions = newCompactions(db.sublevels)
+		db.DeferCompactions() // the flush of the log makes one due, which would slow down the start
 		watched.Experimental.CompactionScheduler = db.compactions
 		watched.EventListener = watchLogs(o)
 	}
 	db.DB, err = pebble.Open(dir, &watched)
+	db.opened.Store(err == nil)
 	return err
+}
+
+// sublevels returns the depth of level 0, or 0 until the database is open.
+func (db *DB) sublevels() int {
+	if !db.opened.Load() {
+		return 0
+	}
+	return int(db.Metrics().Levels[0].Sublevels)
 }
 
 // watchLogs returns the listener of o, which now also passes on why a log cannot be created. Pebble
