@@ -14,7 +14,7 @@ import (
 	"github.com/vectord/vectord/bench/meter"
 )
 
-// The names of the parts, which are also those of their collections and queues.
+// The names of the parts. A part gives its name to its collection or queue.
 const (
 	memoriesPart  = "memories"
 	documentsPart = "documents"
@@ -66,11 +66,11 @@ func (r *runner) memories(ctx context.Context) error {
 		return err
 	}
 
-	recall := request{recallFigure, func(ctx context.Context, text string) error {
+	recall := request{name: recallFigure, send: func(ctx context.Context, text string) error {
 		_, err := memories.Recall(ctx, r.part, api.RecallQuery{Text: text, Scope: scope})
 		return err
 	}}
-	dedup := request{"fact with dedup", func(ctx context.Context, text string) error {
+	dedup := request{name: "fact with dedup", send: func(ctx context.Context, text string) error {
 		fact := []api.Memory{{Text: text, Scope: scope}}
 		_, err := memories.Store(ctx, r.part, fact, &api.MemoryDedup{Action: api.DedupSkip}, api.WriteOptions{})
 		return err
@@ -152,9 +152,11 @@ func (r *runner) documents(ctx context.Context) error {
 		}
 		return store(batch)
 	}
+	filtered := search(api.FieldIs("metadata.team", teamOf(0))) // the key has no payload index
 	return r.measureWords(ctx, edit,
-		request{"search", search(nil)},
-		request{filteredFigure, search(api.FieldIs("metadata.team", teamOf(0)))})
+		request{name: "search", send: search(nil)},
+		request{name: "first search with a filter on metadata", send: filtered, once: true},
+		request{name: filteredFigure, send: filtered})
 }
 
 // export reports the number of points, and writes the files of Settings.Export.
@@ -277,7 +279,7 @@ func (r *runner) tasks(ctx context.Context) error {
 	}
 	r.report("memory of the server", float64(used.Anonymous), Bytes)
 
-	return r.measure(ctx, request{pageFigure, func(ctx context.Context, _ string) error {
+	return r.measure(ctx, request{name: pageFigure, send: func(ctx context.Context, _ string) error {
 		_, _, err := tasks.Scroll(ctx, api.TaskScroll{Queue: r.part})
 		return err
 	}})

@@ -143,13 +143,19 @@ func (r *runner) grow(ctx context.Context, batch int, store func(first, end int)
 type request struct {
 	name string
 	send func(ctx context.Context, text string) error
+	once bool // it is sent once instead of Settings.Requests times
 }
 
 // measure reports the server's mean processor time for each kind of request.
 func (r *runner) measure(ctx context.Context, requests ...request) error {
 	for _, q := range requests {
+		count := r.Requests
+		if q.once {
+			count = 1
+		}
+
 		used, err := r.spend(func() error {
-			for range r.Requests {
+			for range count {
 				if err := q.send(ctx, r.question()); err != nil {
 					return err
 				}
@@ -159,7 +165,7 @@ func (r *runner) measure(ctx context.Context, requests ...request) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", q.name, err)
 		}
-		r.report(q.name, used.CPU.Seconds()/float64(r.Requests), Seconds)
+		r.report(q.name, used.CPU.Seconds()/float64(count), Seconds)
 	}
 	return nil
 }

@@ -1,7 +1,7 @@
 // Package meter asks the operating system what a server's process and its files use.
 //
-// The figures do not depend on the server's own metrics, so those of different versions can be
-// compared. The package needs Linux, and returns errors on other systems.
+// The figures do not depend on the server's own metrics, so they can compare different
+// versions. The package needs Linux, and returns errors on other systems.
 package meter
 
 import (

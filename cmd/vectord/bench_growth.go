@@ -41,7 +41,7 @@ func (benchGrowthCmd) Help() string {
 Starts servers, and fills them with memories, documents and waiting tasks. At each size, it measures the processor time of
 requests, and of starts until their first answer. The memories and questions are sentences from the documents.
 
-It needs Linux. The default sizes take about 10 minutes and 2 GB of disk.`
+It needs Linux. The default sizes take about 6 minutes and 2 GB of disk.`
 }
 
 // Run runs the benchmark for each server.

@@ -27,7 +27,7 @@ var (
 )
 
 // TestLongWordsSurviveKills kills nodes while two tenants write. After each kill, all nodes must
-// answer like one that has built its word index again.
+// answer as they would with a rebuilt word index.
 func TestLongWordsSurviveKills(t *testing.T) {
 	testutil.Long(t)
 	f := func(name string, placement object) {

@@ -15,9 +15,9 @@ type Seen struct {
 
 // seenIn returns what the two rounds of a search have seen. second is nil if there was only one.
 //
-// The shards answer the first round at different moments. But all answers of the first round come
-// before those of the second. So if no shard has changed between its two answers, they all show the
-// same moment.
+// The shards answer the first round at different moments. But the first round ends before the
+// second begins. So if no shard has changed between its two answers, all answers show the same
+// moment.
 func seenIn(c *catalog.Catalog, col *catalog.Collection, first, second []relevance.Findings) Seen {
 	asOf := make([]uint64, len(first))
 	for i := range first {

@@ -24,8 +24,8 @@ import (
 //
 // Analyzing a text takes longer than applying its point, and most collections have no memories. So
 // Apply only notes which slots have changed. A search first indexes those among its matches, and
-// IndexTexts does the same for all slots in the background. After a start, the stale slots are
-// those that the file of the index lacks (wordfile.go).
+// IndexTexts does the same for all slots in the background. After a start, a slot is stale if
+// the file of the index lacks its point (wordfile.go).
 type texts struct {
 	index    *relevance.Index // only the loading of the shard replaces it
 	file     wordFile
