@@ -219,11 +219,10 @@ func (s *Store) Sync() error {
 func (s *Store) SyncAndTrim(shard uint32, upTo uint64) error {
 	b := s.NewBatch()
 	b.TrimChanges(shard, upTo)
-	durable, err := b.Commit()
-	if err != nil {
+	if err := b.CommitUnsynced(); err != nil {
 		return err
 	}
-	return durable()
+	return s.Sync() // the batch may be empty, and Pebble syncs nothing for such a batch
 }
 
 // DiskAvailable returns how many bytes this process can still write to the disk of a directory. It

@@ -211,6 +211,13 @@ func TestPowerCutWhileImporting(t *testing.T) {
 // TestSync checks that a batch committed without waiting survives a power cut after Sync. Without
 // Sync it may be lost.
 func TestSync(t *testing.T) {
+	t.Run("Sync", func(t *testing.T) { testSync(t, (*storage.Store).Sync) })
+	t.Run("SyncAndTrim with nothing to trim", func(t *testing.T) {
+		testSync(t, func(s *storage.Store) error { return s.SyncAndTrim(1, 0) })
+	})
+}
+
+func testSync(t *testing.T, sync func(*storage.Store) error) {
 	disk := storagetest.NewCrashFS(nil)
 	s := open(t, storage.Options{FS: disk})
 	defer closeStore(t, s)
@@ -231,7 +238,7 @@ func TestSync(t *testing.T) {
 	if survived() {
 		t.Fatal("the test cuts no power: an unsynced commit survived")
 	}
-	if err := s.Sync(); err != nil {
+	if err := sync(s); err != nil {
 		t.Fatal(err)
 	}
 	if !survived() {

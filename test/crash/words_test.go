@@ -39,6 +39,10 @@ func TestLongWordsSurviveKills(t *testing.T) {
 				victim := c.members[c.random.IntN(len(c.members))]
 				killAmidWords(victim)
 				victim.start(false)
+				if output := victim.process.output.String(); strings.Contains(output, "word index cannot be used") {
+					t.Errorf("node %d has lost its word index in a kill:\n%s", victim.number, output)
+				}
+
 				c.whole()
 				compareWithRebuiltWords(victim)
 			}
@@ -95,7 +99,9 @@ func killAmidWords(victim *member) {
 
 	write(2 * wordMemories)
 	testutil.Eventually(c.t, "a word file", func() bool { return len(wordFiles(victim)) > 0 })
-	write(c.random.IntN(wordWritesMax))
+	if c.random.IntN(2) == 0 { // otherwise the node may have synced nothing since the save
+		write(c.random.IntN(wordWritesMax))
+	}
 
 	var killing sync.WaitGroup
 	killing.Go(victim.kill)

@@ -280,7 +280,7 @@ func (s *Shard) saveWordFile(t *texts, next func() error) error {
 		}
 		// The index may have writes that are not durable yet. After a power cut, the file would then be
 		// newer than the rows, and so useless.
-		return s.Store.SyncAndTrim(s.ID, 0)
+		return s.Store.Sync()
 	})
 	if err != nil {
 		return fmt.Errorf("save the word index of shard %d: %w", s.ID, err)
