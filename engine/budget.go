@@ -129,6 +129,12 @@ func (b *budget) BufferBytesMax() int64 { return bufferBytes(b.o.Limit) }
 
 func bufferBytes(limit int64) int64 { return max(cmp.Or(limit, defaultLimit)/16, bufferBytesMin) }
 
+// columnBytes returns how many bytes all columns may take. They do not grow while indexing is
+// paused, so they never take the last parts, which writes need.
+func columnBytes(limit int64) int64 {
+	return cmp.Or(limit, defaultLimit) * (partsToIndex - partsToWrite) / limitParts
+}
+
 // Refresh measures disk and memory, and resizes the hot set. One goroutine calls it.
 func (b *budget) Refresh(now time.Time) {
 	b.measureDisk()

@@ -186,7 +186,7 @@ func newDB(store *storage.Store, o Options) *DB {
 	db.budget = newBudget(budgetOptions{Limit: db.process.memoryLimit, Memory: db.process.memoryBytes, Hot: db.hot,
 		SetHeapLimit: o.SetHeapLimit, Malloc: db.process.mallocBytes, Disk: store.DiskAvailable,
 		Tasks: db.process.taskBytes, RefusedForMemory: m.refusedForMemory, RefusedForDisk: m.refusedForDisk})
-	db.resources = &shard.Resources{Store: store, Metrics: m.shards, Indexing: &vectorindex.Resources{
+	db.resources = &shard.Resources{Store: store, Metrics: m.shards, Columns: db.process.columns, Indexing: &vectorindex.Resources{
 		Store: store, HotSet: db.hot, Budget: db.budget, BufferBytesMax: db.budget.BufferBytesMax(),
 		Workers: make(vectorindex.Workers, o.IndexWorkers), Log: o.Logger, Metrics: db.process.indexes, Stop: db.stop,
 		Loaded: make(chan struct{}, 1)}}

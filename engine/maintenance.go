@@ -26,6 +26,9 @@ func (db *DB) maintainOnce(now time.Time) {
 		db.pressure = pressure
 		db.catalog.WakeAll() // their vectors may have to leave memory, or may come back
 	}
+	if db.budget.IndexingPaused() {
+		db.process.columns.Clear()
+	}
 
 	for _, col := range db.catalog.Awake() {
 		for _, s := range col.Shards {

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/logversion"
@@ -27,6 +28,7 @@ type Process struct {
 	machineMemory func() (int64, error) // machine.Memory, except in tests
 	metrics       *metrics
 	indexes       *vectorindex.Metrics
+	columns       *payloadindex.ColumnPool
 
 	mu sync.RWMutex // guards dbs, and is held while a method uses the DBs
 	// dbs are the open DBs. The node's main DB comes first, because it opens first and closes last.
@@ -41,6 +43,7 @@ type Process struct {
 func NewProcess(memoryLimit int64, registry prometheus.Registerer) *Process {
 	p := &Process{CommandBytes: api.MaxCommandBytes, NewestVersion: logversion.Newest, memoryLimit: memoryLimit,
 		machineMemory: machine.Memory, past: vectorindex.NewHotSet(0)}
+	p.columns = payloadindex.NewColumnPool(columnBytes(memoryLimit))
 	p.metrics = newMetrics(p, registry)
 	p.indexes = vectorindex.NewMetrics(registry, p.eachHotSet, p.eachIndex)
 	return p

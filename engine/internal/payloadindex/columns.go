@@ -1,6 +1,7 @@
 package payloadindex
 
 import (
+	"container/list"
 	"context"
 	"slices"
 	"sync"
@@ -17,7 +18,8 @@ import (
 // points share a value: all passages of a document have the same metadata. So a condition is tested
 // once for each value, and no payload is read twice.
 //
-// Columns are only in memory, and each replica has its own. The zero value has none.
+// Columns are only in memory, and each replica has its own. A ColumnPool bounds them. The zero value
+// has none.
 type Columns struct {
 	mu     sync.Mutex                      // guards byPath; taken before Column.mu
 	byPath *simplelru.LRU[string, *Column] // nil before the first column
@@ -26,6 +28,7 @@ type Columns struct {
 const (
 	columnsMax     = 16      // of a shard; the least recently used one is dropped
 	columnBytesMax = 8 << 20 // of the different values in a column
+	slotBytes      = 4       // that a column takes for each slot
 	valueBytesMax  = 1 << 10 // a column leaves out larger values
 	valueOverhead  = 80      // about the bytes that a value takes besides its text
 	// testsMax limits the conditions of one filter that columns decide, because each needs bitmaps.
@@ -36,7 +39,7 @@ const (
 
 // Tests returns the conditions of a filter that columns can decide. It creates the missing columns,
 // which know no slot yet. It returns nil if the filter is too large for columns.
-func (cs *Columns) Tests(q Question) ([]Test, error) {
+func (cs *Columns) Tests(q Question, pool *ColumnPool) ([]Test, error) {
 	var tests []Test
 	paths := map[string]bool{}
 	for _, c := range q.Filter.Leaves() {
@@ -57,7 +60,7 @@ func (cs *Columns) Tests(q Question) ([]Test, error) {
 		if err != nil {
 			return nil, err
 		}
-		t.filter, t.Column = filter, cs.column(t.path)
+		t.filter, t.Column = filter, cs.column(t.path, pool)
 	}
 	return tests, nil
 }
@@ -88,23 +91,38 @@ func unindexedPath(c *api.Condition, indexes Specs) (path payload.Path, ok bool)
 }
 
 // column returns the column of a path, and creates it if necessary.
-func (cs *Columns) column(path payload.Path) *Column {
+func (cs *Columns) column(path payload.Path, pool *ColumnPool) *Column {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.byPath == nil {
 		cs.byPath = newLRU[*Column](columnsMax)
 	}
 
-	c, ok := cs.byPath.Get(path.String())
-	if !ok {
-		c = &Column{
-			selection: payload.Selection{Include: []payload.Path{path}},
-			values:    make([]value, leftOut+1),
-			byText:    map[string]uint32{},
-		}
-		cs.byPath.Add(path.String(), c)
+	c, exists := cs.byPath.Get(path.String())
+	if exists && pool.touch(c) {
+		return c
 	}
+	if !exists && cs.byPath.Len() == columnsMax {
+		_, oldest, _ := cs.byPath.RemoveOldest()
+		pool.drop(oldest)
+	}
+
+	c = &Column{
+		selection: payload.Selection{Include: []payload.Path{path}},
+		pool:      pool,
+		values:    make([]value, leftOut+1),
+		byText:    map[string]uint32{},
+	}
+	pool.add(c)
+	cs.byPath.Add(path.String(), c)
 	return c
+}
+
+// Drop frees the columns of a dropped shard.
+func (cs *Columns) Drop() {
+	for _, c := range cs.all() {
+		c.pool.drop(c)
+	}
 }
 
 // all returns the present columns.
@@ -128,7 +146,7 @@ func (cs *Columns) Changed(slots []uint32) {
 func (cs *Columns) MemoryBytes() (bytes int64) {
 	for _, c := range cs.all() {
 		c.mu.RLock()
-		bytes += int64(c.bytes+4*cap(c.numbers)) + int64(c.known.GetSizeInBytes())
+		bytes += int64(c.bytes) + int64(c.known.GetSizeInBytes())
 		c.mu.RUnlock()
 	}
 	return bytes
@@ -137,6 +155,8 @@ func (cs *Columns) MemoryBytes() (bytes int64) {
 // Column has the values at one path, for the slots whose payloads it has learned.
 type Column struct {
 	selection payload.Selection
+	pool      *ColumnPool
+	pooled    *list.Element // its place in the pool; nil: it was dropped
 
 	mu      sync.RWMutex // guards the fields below
 	known   roaring.Bitmap
@@ -144,7 +164,25 @@ type Column struct {
 	values  []value
 	byText  map[string]uint32 // the indexes of the values in use
 	free    []uint32          // the other indexes, except leftOut
-	bytes   int               // of the values in use
+	bytes   int               // of numbers and the values in use
+	emptied bool              // it was dropped, and learns nothing
+}
+
+// grow counts more bytes, or fewer. The caller holds the lock.
+func (c *Column) grow(bytes int) {
+	c.bytes += bytes
+	c.pool.bytes.Add(int64(bytes))
+}
+
+// empty frees the memory of a dropped column. A request that still uses it finds no slot decided.
+func (c *Column) empty() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.grow(-c.bytes)
+	c.known = roaring.Bitmap{}
+	c.numbers, c.values, c.byText, c.free = nil, nil, nil, nil
+	c.emptied = true
 }
 
 // leftOut is the number of all values that a column does not have.
@@ -172,15 +210,29 @@ func (c *Column) Learn(slot uint32, object []byte, current func() bool) error {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.known.Contains(slot) || !current() {
+	if c.emptied || c.known.Contains(slot) || !current() {
 		return nil
 	}
-	if more := int(slot) + 1 - len(c.numbers); more > 0 {
-		c.numbers = append(c.numbers, make([]uint32, more)...)
-	}
 	c.known.Add(slot)
+
+	if more := int(slot) + 1 - len(c.numbers); more > 0 {
+		if c.pool.full() {
+			return nil
+		}
+		before := cap(c.numbers)
+		c.numbers = append(c.numbers, make([]uint32, more)...)
+		c.grow(slotBytes * (cap(c.numbers) - before))
+	}
 	c.numbers[slot] = c.use(text)
 	return nil
+}
+
+// numberOf returns the number of a slot's value. The caller holds the lock.
+func (c *Column) numberOf(slot uint32) uint32 {
+	if int(slot) >= len(c.numbers) {
+		return leftOut
+	}
+	return c.numbers[slot]
 }
 
 // use counts one more slot with a value, and returns the value's number. The caller holds the lock.
@@ -189,7 +241,8 @@ func (c *Column) use(text []byte) uint32 {
 		c.values[number].slots++
 		return number
 	}
-	if len(text) > valueBytesMax || c.bytes >= columnBytesMax {
+	valuesBytes := c.bytes - slotBytes*cap(c.numbers)
+	if len(text) > valueBytesMax || valuesBytes >= columnBytesMax || c.pool.full() {
 		return leftOut
 	}
 
@@ -202,7 +255,7 @@ func (c *Column) use(text []byte) uint32 {
 
 	c.values[number] = value{text: string(text), slots: 1}
 	c.byText[c.values[number].text] = number
-	c.bytes += len(text) + valueOverhead
+	c.grow(len(text) + valueOverhead)
 	return number
 }
 
@@ -210,16 +263,16 @@ func (c *Column) forget(slots []uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, slot := range slots {
-		if !c.known.CheckedRemove(slot) || c.numbers[slot] == leftOut {
+		number := c.numberOf(slot)
+		if !c.known.CheckedRemove(slot) || number == leftOut {
 			continue
 		}
-		number := c.numbers[slot]
 		c.numbers[slot] = leftOut
 
 		v := &c.values[number]
 		v.slots--
 		if v.slots == 0 {
-			c.bytes -= len(v.text) + valueOverhead
+			c.grow(-len(v.text) - valueOverhead)
 			delete(c.byText, v.text)
 			c.free = append(c.free, number)
 			*v = value{}
@@ -285,16 +338,18 @@ func (j *judge) step(slots []uint32) error {
 	c := j.Column
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	j.results = append(j.results, make([]result, len(c.values)-len(j.results))...)
+	if more := len(c.values) - len(j.results); more > 0 {
+		j.results = append(j.results, make([]result, more)...)
+	}
 
 	holds := slots[:0]
 	for _, slot := range slots {
-		if int(slot) >= len(c.numbers) || c.numbers[slot] == leftOut {
+		number := c.numberOf(slot)
+		if number == leftOut {
 			j.undecided.Add(slot)
 			continue
 		}
 
-		number := c.numbers[slot]
 		if j.results[number] == untested {
 			if err := j.test(number); err != nil {
 				return err

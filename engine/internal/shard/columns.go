@@ -24,11 +24,12 @@ const columnSlotsMin = 64
 // the bounds were computed. It may return errChanged, like decide.
 func (s *Shard) refine(ctx context.Context, m *schema.Filter, b payloadindex.Bounds, asOf uint64,
 	settled bool) (payloadindex.Bounds, error) {
-	if !s.UsesTexts() || b.Unsure() < columnSlotsMin {
+	memoryIsShort := s.Indexing.Budget.IndexingPaused()
+	if !s.UsesTexts() || b.Unsure() < columnSlotsMin || memoryIsShort {
 		return b, nil
 	}
 	q := m.Question()
-	tests, err := s.columns.Tests(q)
+	tests, err := s.columns.Tests(q, s.Columns)
 	if len(tests) == 0 || err != nil {
 		return b, err
 	}
@@ -71,6 +72,10 @@ func (s *Shard) fillColumns(ctx context.Context, tests []payloadindex.Test, slot
 			lacking.Or(missing)
 		}
 	}
+	if lacking.IsEmpty() {
+		return nil
+	}
+	s.Columns.MakeRoom(tests)
 
 	learn := func(id api.PointID, row storage.PointRow) (more bool, err error) {
 		current := func() bool {

@@ -69,6 +69,9 @@ func TestColumnsAgreeWithPayloads(t *testing.T) {
 		b.write(write(id))
 	}
 	for range 300 {
+		if rng.IntN(30) == 0 {
+			b.shard.Columns.Clear()
+		}
 		b.matchesLikeScan(b.filter(`{"must":[%s]}`, condition(2)))
 		for range rng.IntN(5) {
 			b.write(write(rng.IntN(points)))
@@ -92,7 +95,7 @@ func TestColumnsDecideNewFilters(t *testing.T) {
 		m := b.filter(`{"must":{"key":"team","match":{"value":%d}}}`, team)
 		bounds, err := b.shard.bounds(m.Question(), false)
 		testutil.Must(t, err)
-		tests, err := b.shard.columns.Tests(m.Question())
+		tests, err := b.shard.columns.Tests(m.Question(), b.shard.Columns)
 		testutil.Must(t, err)
 		read := int(tests[0].Column.Lacking(b.shard.Fields.UnsureSlots(&bounds)).GetCardinality())
 
@@ -111,9 +114,35 @@ func TestColumnsDecideNewFilters(t *testing.T) {
 	// A read that began before a write may have the former row, so columns must not learn that point.
 	b.write(api.Operation{Kind: api.OpSetPayload, IDs: []api.PointID{api.NumberID(0)}, Payload: []byte(`{"team":4}`)})
 	m := b.filter(`{"must":{"key":"team","match":{"value":9}}}`)
-	tests, err := b.shard.columns.Tests(m.Question())
+	tests, err := b.shard.columns.Tests(m.Question(), b.shard.Columns)
 	testutil.Must(t, err)
 	all := b.shard.Fields.UnsureSlots(new(payloadindex.Bounds))
 	testutil.Must(t, b.shard.fillColumns(t.Context(), tests, all, b.index-1))
 	f(4, 1, 51)
+}
+
+// TestColumnsShareTheirMemory lets two shards filter by values that are all different.
+func TestColumnsShareTheirMemory(t *testing.T) {
+	const points, poolBytes = 200, 64 << 10
+	pool := payloadindex.NewColumnPool(poolBytes)
+	op := onLine(0, points, 0)
+	for id := range op.Points {
+		op.Points[id].Payload = fmt.Appendf(nil, `{"a":"%0500d","b":"%0500d"}`, id, id)
+	}
+	shards := []*bench{newTextBench(t), newTextBench(t)}
+	for _, b := range shards {
+		b.shard.Columns = pool
+		b.write(op)
+	}
+
+	for round := range 4 {
+		b := shards[round%2]
+		b.matchesLikeScan(b.filter(`{"should":[{"key":"a","match":{"value":"%0500d"}},{"is_null":{"key":"b"}}]}`, round))
+
+		own, other := b.shard.columns.MemoryBytes(), shards[1-round%2].shard.columns.MemoryBytes()
+		if own < poolBytes/2 || own+other > poolBytes+poolBytes/10 {
+			t.Errorf("round %d: got %d bytes, and %d in the other shard; want half of %d or more, and no more in all",
+				round, own, other, poolBytes)
+		}
+	}
 }

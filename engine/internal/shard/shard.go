@@ -23,6 +23,7 @@ type Resources struct {
 	Store    *storage.Store
 	Indexing *vectorindex.Resources
 	Metrics  *Metrics
+	Columns  *payloadindex.ColumnPool
 	Sampled  atomic.Int64 // bytes of the queries kept to measure recall
 }
 

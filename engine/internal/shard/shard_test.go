@@ -50,7 +50,8 @@ func newBench(t testing.TB, config api.CollectionConfig, indexes ...payloadindex
 	}
 	hot := vectorindex.NewHotSet(1 << 30)
 	stop, cancel := context.WithCancel(context.Background())
-	b.shard = New(&Resources{Store: store, Metrics: NewMetrics(nil), Indexing: &vectorindex.Resources{
+	columns := payloadindex.NewColumnPool(1 << 20)
+	b.shard = New(&Resources{Store: store, Metrics: NewMetrics(nil), Columns: columns, Indexing: &vectorindex.Resources{
 		Store: store, HotSet: hot, Budget: unlimited{}, BufferBytesMax: 1 << 30, Workers: make(vectorindex.Workers, 1), Log: quiet,
 		Metrics: vectorindex.NewMetrics(nil, func(func(*vectorindex.HotSet)) {}, func(func(*vectorindex.Index)) {}), Stop: stop}},
 		1, 1, b.schema, 0)

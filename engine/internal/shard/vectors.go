@@ -162,6 +162,7 @@ func (s *Shard) Release() {
 		s.releaseVectors(v)
 	}
 	s.dropTexts()
+	s.columns.Drop()
 }
 
 func (s *Shard) releaseVectors(v *Vectors) {
