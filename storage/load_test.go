@@ -96,7 +96,7 @@ func TestSmallShardsShareTables(t *testing.T) {
 	})
 }
 
-// TestOtherRowsRewriteNoPoints writes keys before and after those of the shards, as each start does.
+// TestOtherRowsRewriteNoPoints writes keys on both sides of the shards, as each start does.
 func TestOtherRowsRewriteNoPoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLoader(t, 16<<20)

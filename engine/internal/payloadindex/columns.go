@@ -18,8 +18,8 @@ import (
 // points share a value: all passages of a document have the same metadata. So a condition is tested
 // once for each value, and no payload is read twice.
 //
-// Columns are only in memory, and each replica has its own. A ColumnPool bounds them. The zero value
-// has none.
+// Columns are only in memory, and each replica has its own. A ColumnPool bounds them. The zero
+// value has none.
 type Columns struct {
 	mu     sync.Mutex                      // guards byPath; taken before Column.mu
 	byPath *simplelru.LRU[string, *Column] // nil before the first column
