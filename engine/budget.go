@@ -25,7 +25,7 @@ type budget struct {
 
 	left atomic.Int64 // bytes of the limit that are not in use, if there is a limit
 	// forTasks is left plus the bytes that tasks took then. Clients can submit more than the reserve
-	// between two calls of Refresh, so AdmitTasks compares it with the present bytes.
+	// between two calls of Refresh, so FullOfTasks compares it with the present bytes.
 	forTasks atomic.Int64
 
 	// When the hot set was last seen in use, and its number of lookups then. Only Refresh uses them.
@@ -289,22 +289,24 @@ func (b *budget) Admit() error {
 	return err
 }
 
-// AdmitTasks returns an error if there is no memory for further tasks, and counts the refusal.
+// FullOfTasks reports whether there is no memory for further tasks.
 //
 // Tasks leave a larger reserve than points do. They are small objects on the heap, so the garbage
 // collector needs room, and agents must be able to finish them and to store their results. Running
-// tasks may use half of the reserve for their children and follow-up tasks.
-func (b *budget) AdmitTasks(followUps bool) error {
+// tasks also use the reserve for their children and follow-up tasks.
+func (b *budget) FullOfTasks() bool {
 	if b.o.Limit <= 0 {
-		return nil
+		return false
 	}
 
 	reserve := max(b.parts(partsLow), programBytes+b.parts(partsToWrite))
 	room := max(b.forTasks.Load()-reserve, b.parts(partsOfTasks))
-	if followUps {
-		room += min(reserve, room) / 2
-	}
-	if b.o.Tasks() < room {
+	return b.o.Tasks() >= room
+}
+
+// AdmitTasks returns an error if there is no memory for further tasks, and counts the refusal.
+func (b *budget) AdmitTasks() error {
+	if !b.FullOfTasks() {
 		return nil
 	}
 

@@ -384,5 +384,7 @@ func needsWords(col *catalog.Collection, s *shard.Shard) bool {
 func (db *DB) AdmitDisk() error { return db.budget.AdmitDisk() }
 
 // AdmitTasks returns an error of KindNoMemory if the memory limit leaves no room for more tasks.
-// followUps is true if a running task adds them.
-func (db *DB) AdmitTasks(followUps bool) error { return db.budget.AdmitTasks(followUps) }
+func (db *DB) AdmitTasks() error { return db.budget.AdmitTasks() }
+
+// FullOfTasks reports whether AdmitTasks would return an error, without counting a refusal.
+func (db *DB) FullOfTasks() bool { return db.budget.FullOfTasks() }

@@ -185,11 +185,6 @@ func (s *Scheduler) prepareEffects(ctx context.Context, c *api.TaskCall) (p comm
 	}
 
 	tasks, describe := c.Effects.FollowUps()
-	if len(tasks) > 1 { // a single one takes the place of the completed task
-		if err := s.admit(true); err != nil {
-			return p, err
-		}
-	}
 	if p.Submits, err = s.prepareGraph(ctx, "", tasks, describe); err != nil {
 		return p, err
 	}

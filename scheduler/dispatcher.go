@@ -53,6 +53,7 @@ type dispatcher struct {
 	trainer     chan struct{} // full while a goroutine trains a classifier
 	wakeRefresh wakeup        // makes refresh check outdated
 	watching    atomic.Bool   // a queue was contended at the last periodic check, or since then
+	short       atomic.Bool   // see checkMemory
 
 	closed      bool                // queues, agents and tasks may belong to the next dispatcher
 	registry    *registry           // see registered
@@ -72,6 +73,8 @@ type dispatcherOptions struct {
 	embed      affinity.Embed // nil: there is no model
 	flags      Flags          // nil: there are no flags
 	logger     *slog.Logger
+
+	memoryShort func() bool // see Options.MemoryShort
 }
 
 // The dispatcher keeps its data about a queue, an agent or a task inside that object, because a map
@@ -93,6 +96,11 @@ type (
 		byFunction   bool           // whether an agent that lists its functions serves the queue, or did
 		byRuns       bool           // whether the runs of a key were limited when its tasks became ready
 		offers       []versionOffer // see followVersions
+
+		// See offspring.go.
+		offspring   map[uint8]int // unfinished children and follow-up tasks, by their parents' depth
+		memoryShort bool          // at the start of the last walk
+		byDepth     bool          // whether each generation has its own lanes
 	}
 
 	agentDispatch struct {
@@ -114,6 +122,8 @@ type (
 		fresh             bool      // whether it is in queue.fresh
 		countsAsRun       bool      // see countRun
 		waiting           waitReason
+		depth             uint8  // how many ancestors it has in its run; see offspring.go
+		parentQueue       uint32 // the id of its parent's queue, if it has a parent
 	}
 
 	// While details are shared, all of these but lastRequired are zero.
@@ -157,6 +167,9 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 			d.listOutdatedAgents(q.size)
 		}
 	}
+	for _, t := range s.tasks {
+		d.countOffspring(t, 0)
+	}
 	for _, q := range s.queues {
 		for p := range q.queued {
 			for t := range q.queued[p].Values() {
@@ -179,7 +192,8 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 
 func (q *queue) beginDispatch() {
 	q.queueDispatch = &queueDispatch{ready: ready.New[*task](), pollers: map[*agent]struct{}{}, limits: newLimits(),
-		flagged: flagged{configured: q.config.TagFlag != ""}, byRuns: q.config.Fairness.MaxRunsPerKey > 0}
+		flagged: flagged{configured: q.config.TagFlag != ""}, byRuns: q.config.Fairness.MaxRunsPerKey > 0,
+		offspring: map[uint8]int{}}
 	q.setLimits()
 }
 
@@ -202,6 +216,7 @@ func (d *dispatcher) close() {
 
 func (d *dispatcher) statusChanged(t *task, before api.TaskStatus) {
 	t.queue.limits.countRun(t)
+	d.countOffspring(t, before)
 	switch before {
 	case api.TaskQueued:
 		d.dequeue(t)

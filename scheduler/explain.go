@@ -217,6 +217,7 @@ const (
 	waitsForLimit
 	waitsForResume
 	waitsForDelay
+	waitsForMemory
 )
 
 // waitReasons are the texts that clients see.
@@ -227,4 +228,5 @@ var waitReasons = [...]string{
 	waitsForLimit:  "limit of the queue",
 	waitsForResume: "the queue is paused",
 	waitsForDelay:  "an agent has delayed the queue",
+	waitsForMemory: "memory is short, so the children of other tasks must end first",
 }

@@ -92,7 +92,21 @@ func (d *dispatcher) reclassify(q *queue, byFunction bool) {
 		return
 	}
 	q.flagged.configured, q.byFunction, q.byRuns = configured, byFunction, byRuns
-	moved, now := d.state.ordered(func(t *task) bool { return t.queue == q && t.Queued() }), d.now()
+	d.readyAgain(q, func(*task) bool { return true })
+}
+
+// readyAgain moves the selected ready tasks of a queue to the lanes and buckets that suit them now.
+func (d *dispatcher) readyAgain(q *queue, selected func(*task) bool) {
+	var moved []*task
+	for p := range q.queued {
+		for t := range q.queued[p].Values() {
+			if t.Queued() && selected(t) {
+				moved = append(moved, t)
+			}
+		}
+	}
+
+	now := d.now()
 	for _, t := range moved {
 		q.unready(t)
 	}

@@ -86,12 +86,14 @@ type sharing struct {
 func (s *Scheduler) MemoryBytes() int64 { return s.state.footprint.published.Load() }
 
 // admit returns an error if the server has no memory for further tasks; see Options.Admit.
-func (s *Scheduler) admit(followUps bool) error {
+func (s *Scheduler) admit() error {
 	if s.o.Admit == nil {
 		return nil
 	}
-	return s.o.Admit(followUps)
+	return s.o.Admit()
 }
+
+func (s *Scheduler) memoryShort() bool { return s.o.MemoryShort != nil && s.o.MemoryShort() }
 
 // publishFootprint updates the result of MemoryBytes after tasks have changed.
 func (s *state) publishFootprint() {

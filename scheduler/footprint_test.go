@@ -319,7 +319,7 @@ func TestAdmit(t *testing.T) {
 	h.submitMany("q", 2, api.NewTask{})
 
 	full := api.Errorf(api.KindNoMemory, "full")
-	h.s.o.Admit = func(bool) error { return full }
+	h.s.o.Admit = func() error { return full }
 	f := func(call string, err, want error) {
 		t.Helper()
 		if !errors.Is(err, want) {
@@ -344,9 +344,9 @@ func TestAdmit(t *testing.T) {
 	}
 	f("a completion", complete(held[0], 0), nil)
 	f("one follow-up task", complete(held[1], 1), nil)
-	f("two follow-up tasks", complete(held[2], 2), full)
 
 	child := api.TaskCall{Kind: api.CallHeartbeat, ID: held[2].ID, LeaseID: held[2].LeaseID,
 		Steps: []api.NewStep{{Name: "child", Task: &api.NewTask{}}}}
-	f("a child", h.call(child).Err, full)
+	f("a child", h.call(child).Err, nil)
+	f("two follow-up tasks", complete(held[2], 2), nil)
 }

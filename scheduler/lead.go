@@ -43,7 +43,7 @@ func (s *Scheduler) beginLeadership() *leadership {
 	s.state.Lock()
 	defer s.state.Unlock()
 	l.dispatcher = newDispatcher(s.state, dispatcherOptions{stop: l.stop, background: &s.background, now: s.now,
-		embed: s.embedFunc(), flags: s.o.Flags, logger: s.o.Logger})
+		embed: s.embedFunc(), flags: s.o.Flags, logger: s.o.Logger, memoryShort: s.memoryShort})
 	s.leads.Store(l)
 	s.leader.Begin(l.stop)
 	return l

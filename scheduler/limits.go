@@ -181,17 +181,30 @@ func (l *limits) runsFull(t *task) bool {
 	return most > 0 && t.leadsRun() && !t.countsAsRun && l.runs[t.new.FairnessKey] >= most
 }
 
-// lane returns the key of the lane in which a task waits. A limit holds back a whole lane. So with
+// lane returns the key of the lane in which a task waits.
+func (t *task) lane() string {
+	if t.queue.byDepth {
+		return t.limitLane() + t.generationLane()
+	}
+	return t.limitLane()
+}
+
+// limitLane returns the start of the key of a task's lane. A limit holds back a whole lane. So with
 // a limit on runs, the tasks of runs that have begun need a lane of their own, and so do tasks
 // that wait for a turn.
-func (t *task) lane() string {
+func (t *task) limitLane() string {
 	if t.Work != nil && t.Work.NeedsTurn != "" {
 		return t.new.FairnessKey + "\x01"
 	}
-	if key := t.new.FairnessKey; t.queue.byRuns && key != "" && (!t.leadsRun() || t.Worked().Begun) {
-		return key + "\x00"
+	if t.inLimitedRun() {
+		return t.new.FairnessKey + "\x00"
 	}
 	return t.new.FairnessKey
+}
+
+// inLimitedRun reports whether a task belongs to a run that a limit on runs has let begin.
+func (t *task) inLimitedRun() bool {
+	return t.queue.byRuns && t.new.FairnessKey != "" && (!t.leadsRun() || t.Worked().Begun)
 }
 
 // check reports whether a limit keeps a task with the given fairness key from being leased, while

@@ -81,6 +81,8 @@ func (d *dispatcher) pending() bool { return len(d.fresh) > 0 || len(d.freedAgen
 // polls. more is true if widen has not checked all tasks yet and must continue soon.
 // It takes the state's lock.
 func (d *dispatcher) dispatch(periodic bool) (more bool) {
+	d.checkMemory()
+
 	d.state.Lock()
 	defer d.state.Unlock()
 	if periodic {
@@ -243,6 +245,7 @@ func (q *queue) toRoute(limit int) (tasks []*task) {
 func (d *dispatcher) match(q *queue) (more bool) {
 	now := d.now()
 	more = d.widen(q, now)
+	d.followMemory(q)
 	room := 0
 	for a := range q.pollers {
 		if a.open(q) != nil {
@@ -327,6 +330,10 @@ func (q *queue) heldBack(t *task, now int64) (v ready.Verdict, held bool) {
 		}
 		return ready.Stop, true
 	case this:
+		q.ready.Hold(&t.Item)
+		return ready.Leave, true
+	case t.awaitsOffspring():
+		t.waiting = waitsForMemory
 		q.ready.Hold(&t.Item)
 		return ready.Leave, true
 	}

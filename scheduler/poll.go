@@ -53,6 +53,8 @@ func (p *poll) end() {
 // poll chooses tasks for a request. If there are none, it waits for up to r.WaitMS. It takes the
 // state's lock.
 func (d *dispatcher) poll(ctx context.Context, r *api.LeaseRequest) (*poll, error) {
+	d.checkMemory()
+
 	d.state.Lock()
 	defer d.state.Unlock()
 	if d.closed {
@@ -121,6 +123,7 @@ func (d *dispatcher) collect(p *poll) {
 			return
 		}
 		d.widen(q, now)
+		d.followMemory(q)
 		a := p.agent.at(q)
 		q.ready.Walk(q.order(now, a.Serves), q.ready.Suiting(a), func(t *task) ready.Verdict {
 			if p.room() <= 0 {

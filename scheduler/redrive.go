@@ -111,7 +111,7 @@ func (s *Scheduler) redrive(ctx context.Context, c commands.Redrive) (r redriven
 	if q == nil {
 		return r, errNoQueue(c.Queue)
 	}
-	if err := s.admit(false); err != nil {
+	if err := s.admit(); err != nil {
 		return r, err
 	}
 

@@ -33,7 +33,7 @@ func (s tasksAPI) Restore(ctx context.Context, tasks []api.ExportedTask) (api.Re
 	}
 	unfinished := func(e api.ExportedTask) bool { return !e.Task.Status.Terminal() }
 	if slices.ContainsFunc(tasks, unfinished) {
-		if err := s.admit(false); err != nil {
+		if err := s.admit(); err != nil {
 			return api.RestoredTasks{}, err
 		}
 	}

@@ -121,9 +121,12 @@ type Options struct {
 	// MemoryLimit is the process's limit in bytes; 0: none. It bounds the states and the payloads
 	// that are kept in memory.
 	MemoryLimit int64
-	// Admit is called before tasks are added, and returns an error if there is no memory for them.
-	// followUps is true if a running task adds them. nil: memory is never short.
-	Admit func(followUps bool) error
+	// Admit is called before clients add tasks, and returns an error if there is no memory for them.
+	// Children and follow-up tasks are always accepted. nil: memory is never short.
+	Admit func() error
+	// MemoryShort reports whether Admit would return an error. Each poll calls it, so it must
+	// be cheap. nil: memory is never short.
+	MemoryShort func() bool
 	// Replicated says that other nodes apply the same log. This node then leads only after a call
 	// of Lead.
 	Replicated bool

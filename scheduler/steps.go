@@ -251,9 +251,6 @@ func (s *Scheduler) prepareChildren(ctx context.Context, c *api.TaskCall) (comma
 	if len(tasks) == 0 {
 		return nil, nil
 	}
-	if err := s.admit(true); err != nil {
-		return nil, err
-	}
 
 	s.state.Lock()
 	parent := s.state.tasks[c.ID]

@@ -99,7 +99,7 @@ func (s *state) repeats(queue string, c *commands.Submission, now int64) (first 
 
 // submitNew is SubmitEach for a checked request.
 func (s *Scheduler) submitNew(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
-	if err := s.admit(false); err != nil {
+	if err := s.admit(); err != nil {
 		return nil, err
 	}
 

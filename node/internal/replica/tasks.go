@@ -15,8 +15,8 @@ import (
 
 // TaskOptions configure a scheduler, with its schedules and its webhooks.
 type TaskOptions struct {
-	// The function Open sets Now, Jump, Replicated, Admit and Observer. If Points is nil, completed
-	// tasks write to the collections of this replica.
+	// The function Open sets Now, Jump, Replicated, Admit, MemoryShort and Observer. If Points is
+	// nil, completed tasks write to the collections of this replica.
 	scheduler.Options
 	Team        string              // empty: the tasks are those of the whole cluster
 	AllowedURLs func(*url.URL) bool // see webhook.Options
@@ -37,7 +37,8 @@ func (r *Replica) openTasks(o *Options) (err error) {
 	r.Webhooks = webhook.NewManager(webhook.Options{Team: o.Tasks.Team, Allowed: o.Tasks.AllowedURLs, Doubtful: r.Clock.Doubtful,
 		Logger: tasks.Logger, Metrics: metrics})
 	tasks.Observer = taskObserver{r, o.Tasks.Follow}
-	tasks.Admit = func(followUps bool) error { return r.DB.AdmitTasks(followUps) }
+	tasks.Admit = func() error { return r.DB.AdmitTasks() }
+	tasks.MemoryShort = func() bool { return r.DB.FullOfTasks() }
 
 	// The DB would limit the heap only after the tasks are loaded.
 	if e := &o.Engine; e.SetHeapLimit != nil && e.Process.MemoryLimit() > 0 {
