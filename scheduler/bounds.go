@@ -54,7 +54,15 @@ func (x *tx) budget(extra int) {
 // exceeds reports whether the budget so far has reached a limit. Tasks that are only in memory have
 // no limit.
 func (x *tx) exceeds(limit int) bool {
-	return x.batch != nil && x.batch.Size().Bytes()-x.free >= limit
+	return x.batch != nil && x.spent() >= limit
+}
+
+// spent returns the bytes that count against the budget so far.
+func (x *tx) spent() int {
+	if x.batch == nil {
+		return 0
+	}
+	return x.batch.Size().Bytes() - x.free
 }
 
 // exhausted reports whether the command must not begin the work for another task.

@@ -44,9 +44,13 @@ func (x *tx) cancel(c commands.TaskCommand) (value any, refusal, err error) {
 // stopAll stops tasks that are in the order of submission. It begins with the last, because the
 // end of a task would make those fail that depend on it. It returns postponed if the budget was not
 // enough, and otherwise nil.
+//
+// It postpones only after it has changed a task. The caller may have used up the budget, and would
+// otherwise get no further in any later round.
 func (x *tx) stopAll(tasks []*task, code string, wholeRun bool) (again any, err error) {
-	for i, t := range slices.Backward(tasks) {
-		if i < len(tasks)-1 && x.exhausted() {
+	spentBefore := x.spent()
+	for _, t := range slices.Backward(tasks) {
+		if x.spent() > spentBefore && x.exhausted() {
 			return postponed{}, nil
 		}
 		if wholeRun && t.Status == api.TaskRunning && !t.Worked().RunCancelled {
