@@ -82,7 +82,8 @@ type sharing struct {
 	tasks   int
 }
 
-// MemoryBytes returns about how much memory the unfinished tasks take. It never waits.
+// MemoryBytes returns about how much memory the tasks take, including the ended tasks of queues in
+// memory. It never waits.
 func (s *Scheduler) MemoryBytes() int64 { return s.state.footprint.published.Load() }
 
 // admit returns an error if the server has no memory for further tasks; see Options.Admit.
@@ -98,7 +99,7 @@ func (s *Scheduler) memoryShort() bool { return s.o.MemoryShort != nil && s.o.Me
 // publishFootprint updates the result of MemoryBytes after tasks have changed.
 func (s *state) publishFootprint() {
 	f := &s.footprint
-	f.published.Store(f.bytes)
+	f.published.Store(f.bytes + int64(s.volatile.bytes))
 
 	f.tasksMax = max(f.tasksMax, len(s.tasks))
 	if f.tasksMax >= shrinkTasksMin && len(s.tasks) < f.tasksMax/shrinkShare {

@@ -350,3 +350,33 @@ func TestAdmit(t *testing.T) {
 	f("a child", h.call(child).Err, nil)
 	f("two follow-up tasks", complete(held[2], 2), nil)
 }
+
+// TestEndedTasksInMemory ends more tasks in a queue in memory than their share of the limit holds.
+func TestEndedTasksInMemory(t *testing.T) {
+	const limit, contentBytes = 32 << 20, 50_000
+	const share = limit / volatileDoneShare
+	content := fmt.Appendf(nil, "%q", strings.Repeat("x", contentBytes))
+
+	f := func(name string, payload, result []byte) {
+		t.Helper()
+		h := &harness{t: t, now: epoch, memoryLimit: limit}
+		h.openIn(t.TempDir())
+		defer h.close()
+		h.queue("q", func(c *api.QueueConfig) { c.Durability = api.InMemory })
+		h.agent("a", 1, "q")
+
+		var last api.Task
+		for range 3 * share / contentBytes {
+			last = h.start(api.NewTask{Payload: payload})
+			h.must(h.under(last, api.TaskCall{Kind: api.CallComplete, Result: result}).Err)
+		}
+		h.wantStatus(last.ID, api.TaskCompleted)
+
+		kept := int64(len(h.s.state.volatile.done) * contentBytes)
+		if counted := h.s.MemoryBytes(); kept < share/2 || counted < kept || counted > share {
+			t.Errorf("%s: %d bytes are kept and %d counted, want nearly %d", name, kept, counted, share)
+		}
+	}
+	f("payloads", content, nil)
+	f("results", nil, content)
+}

@@ -185,7 +185,8 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 }
 
 func (s *Scheduler) load(store *storage.Store) (err error) {
-	o := stateOptions{store: store, metrics: newMetrics(), logger: s.o.Logger, wholeBytes: wholeBytes(s.o.MemoryLimit)}
+	o := stateOptions{store: store, metrics: newMetrics(), logger: s.o.Logger,
+		wholeBytes: wholeBytes(s.o.MemoryLimit), doneBytes: doneBytes(s.o.MemoryLimit)}
 	if o.shared, err = states.Open(s.stop, store, s.now, s.o.MemoryLimit); err != nil {
 		return err
 	}

@@ -68,6 +68,7 @@ type stateOptions struct {
 	logger  *slog.Logger
 
 	wholeBytes int64 // tasks spill while they take more memory than this
+	doneBytes  int   // limits volatile.bytes
 }
 
 // listener is all that a state knows of dispatching. The state calls it under its lock, after each

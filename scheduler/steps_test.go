@@ -373,6 +373,8 @@ func TestRedriveDuringSleep(t *testing.T) {
 func TestJournalsInMemoryAreBounded(t *testing.T) {
 	h := newHarness(t)
 	defer h.close()
+	h.memoryLimit = volatileDoneShare * 64 << 20
+	h.reopen()
 	h.queue("q", func(c *api.QueueConfig) { c.Durability = api.InMemory })
 	h.agent("a", 1, "q")
 	for range 70 {

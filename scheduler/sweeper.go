@@ -88,6 +88,7 @@ func (s *sweeper) sweepTasks(ctx context.Context) error {
 			s.state.volatile.forget(t)
 		}
 	}
+	s.state.publishFootprint()
 	s.state.Unlock()
 	var p commands.Purge
 	for _, l := range lists {

@@ -9,8 +9,13 @@ import (
 // results.
 const volatileDoneMax = 10_000
 
-// volatileJournalBytesMax limits the journals of these tasks together.
-const volatileJournalBytesMax = 64 << 20
+// The contents of these tasks may take 1/volatileDoneShare of the memory limit together, and at
+// most volatileDoneBytesMax. The share is less than tasks may always take, so ended tasks leave
+// room for new ones.
+const (
+	volatileDoneShare    = 32
+	volatileDoneBytesMax = 256 << 20
+)
 
 // volatileKeysMax is how many idempotency keys are kept for tasks that are only in memory. If there
 // are more, old ones are dropped.
@@ -25,8 +30,9 @@ type volatile struct {
 	timers    timers
 	done      map[api.TaskID]*task // terminal tasks
 	order     []endedTask          // the tasks in done in the order of their end, as a ring buffer with gaps
-	at        int                  // index in order for the next task
-	journals  int                  // bytes of the journals of the tasks in done
+	added     int                  // tasks that were ever added to order
+	trimmed   int                  // so many of them are certainly dropped
+	bytes     int                  // of the contents of the tasks in done
 	decisions map[api.TaskID][]*api.Decision
 	keys      map[volatileKey]commands.SubmittedEarlier
 	last      uint64  // last number given out
@@ -37,10 +43,10 @@ type volatile struct {
 // endedTask lets drop remove a terminal task without reading the task, which has long left the
 // processor's caches. The zero value is a gap.
 type endedTask struct {
-	id      api.TaskID
-	queue   *queue
-	status  api.TaskStatus
-	journal int32 // bytes
+	id     api.TaskID
+	queue  *queue
+	status api.TaskStatus
+	bytes  int32
 }
 
 type volatileKey struct {
@@ -59,21 +65,39 @@ func (v *volatile) number() uint64 {
 	return v.last
 }
 
-// keep adds a terminal task, and drops the oldest one if there are too many.
+// doneBytes returns the memory that the contents of terminal tasks may take. A limit of 0 means
+// none.
+func doneBytes(memoryLimit int64) int {
+	if memoryLimit <= 0 {
+		return volatileDoneBytesMax
+	}
+	return int(min(memoryLimit/volatileDoneShare, volatileDoneBytesMax))
+}
+
+// keep adds a terminal task, and drops the oldest ones if there are too many or they take too much
+// memory. It keeps the new task however large that is, so that its result can be read.
 func (v *volatile) keep(s *state, t *task) {
-	if v.at == len(v.order) {
+	at := v.added % volatileDoneMax
+	if at == len(v.order) {
 		v.order = append(v.order, endedTask{})
 	}
-	v.drop(v.at)
-	size := min(t.rows.Bytes(), volatileJournalBytesMax)
-	v.journals += size
-	for i := 1; v.journals > volatileJournalBytesMax; i++ {
-		if at := (v.at + i) % len(v.order); v.order[at].journal > 0 {
-			v.drop(at)
-		}
+	v.drop(at)
+
+	size := submissionBytes(&t.new) + len(t.Result) + t.history.bytes() + t.rows.Bytes()
+	size = min(size, s.doneBytes)
+
+	v.trimmed = max(v.trimmed, v.added-volatileDoneMax)
+	for v.bytes+size > s.doneBytes {
+		v.drop(v.trimmed % volatileDoneMax)
+		v.trimmed++
 	}
-	v.done[t.id], v.order[v.at], t.keptAt = t, endedTask{t.id, t.queue, t.Status, int32(size)}, int32(v.at)
-	v.at = (v.at + 1) % volatileDoneMax
+
+	v.done[t.id] = t
+	v.order[at] = endedTask{t.id, t.queue, t.Status, int32(size)}
+	t.keptAt = int32(at)
+	v.bytes += size
+	v.added++
+
 	if len(v.keys) > volatileKeysMax {
 		for k, e := range v.keys {
 			if s.tasks[e.ID] == nil && v.done[e.ID] == nil {
@@ -89,7 +113,7 @@ func (v *volatile) forget(t *task) { v.drop(int(t.keptAt)) }
 func (v *volatile) drop(at int) {
 	if e := v.order[at]; e.queue != nil {
 		e.queue.counts[e.status]--
-		v.journals -= int(e.journal)
+		v.bytes -= int(e.bytes)
 		delete(v.done, e.id)
 		delete(v.decisions, e.id)
 		v.order[at] = endedTask{}
