@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/vectord/vectord/bench/nodes"
@@ -45,19 +46,29 @@ func (s *Settings) Validate(texts *Texts) error {
 	if s.Idle < 0 {
 		return fmt.Errorf("idle: %v invalid, must not be negative", s.Idle)
 	}
+	if len(s.Memories)+len(s.Documents)+len(s.Files)+len(s.Tasks) == 0 && s.Idle == 0 {
+		return errors.New("all parts are skipped, so there is nothing to measure")
+	}
 
-	return errors.Join(
-		checkSizes("memories", s.Memories, SizeMax),
-		checkSizes("documents", s.Documents, len(texts.documents)),
-		checkSizes("files", s.Files, len(texts.documents)),
-		checkSizes("tasks", s.Tasks, SizeMax))
+	err := errors.Join(checkSizes("memories", s.Memories), checkSizes("documents", s.Documents),
+		checkSizes("files", s.Files), checkSizes("tasks", s.Tasks))
+	if err != nil {
+		return err
+	}
+
+	have := len(texts.documents)
+	if slices.ContainsFunc(slices.Concat(s.Documents, s.Files), func(size int) bool { return size > have }) {
+		return fmt.Errorf("the folder has only %d documents: choose smaller sizes than --documents %v and --files %v",
+			have, s.Documents, s.Files)
+	}
+	return nil
 }
 
-func checkSizes(name string, sizes []int, most int) error {
+func checkSizes(name string, sizes []int) error {
 	previous := 0
 	for _, size := range sizes {
-		if size <= previous || size > most {
-			return fmt.Errorf("%s: %v invalid, must ascend from 1 to at most %d", name, sizes, most)
+		if size <= previous || size > SizeMax {
+			return fmt.Errorf("%s: %v invalid, must ascend from 1 to at most %d", name, sizes, SizeMax)
 		}
 		previous = size
 	}

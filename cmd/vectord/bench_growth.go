@@ -76,11 +76,14 @@ func (c *benchGrowthCmd) Run(s *session) error {
 			fmt.Fprintf(stderr, "%s %s, %s\n", time.Now().Format(time.TimeOnly), run.Server, f)
 			run.Figures = append(run.Figures, f)
 		}
-		if err := b.Run(s.Ctx); err != nil {
-			failed = append(failed, fmt.Errorf("%s: %w", run.Server, err))
-		}
+
+		err := b.Run(s.Ctx)
 		if s.Ctx.Err() != nil {
+			failed = append(failed, s.Ctx.Err())
 			break
+		}
+		if err != nil {
+			failed = append(failed, fmt.Errorf("%s: %w", run.Server, err))
 		}
 	}
 

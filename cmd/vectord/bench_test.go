@@ -197,7 +197,8 @@ func TestBenchGrowthChecksItsFlagsFirst(t *testing.T) {
 	}
 
 	f("has no documents", t.TempDir())
-	f("documents: [60 600 6000] invalid, must ascend from 1 to at most 2", letters)
+	f("the folder has only 2 documents", letters)
+	f("nothing to measure", letters, "--memories=0", "--documents=0", "--files=0", "--tasks=0", "--idle=0s")
 	f("memories: [20 10] invalid", letters, "--memories", "20,10")
 	f("requests: 0 invalid", letters, "--requests", "0")
 	f("--server", letters, "--server", filepath.Join(t.TempDir(), "missing"))
