@@ -31,7 +31,7 @@ type volatile struct {
 	done      map[api.TaskID]*task // terminal tasks
 	order     []endedTask          // the tasks in done in the order of their end, as a ring buffer with gaps
 	added     int                  // tasks that were ever added to order
-	trimmed   int                  // so many of them are certainly dropped
+	trimmed   int                  // so many of them are certainly dropped or spared
 	bytes     int                  // of the contents of the tasks in done
 	decisions map[api.TaskID][]*api.Decision
 	keys      map[volatileKey]commands.SubmittedEarlier
@@ -46,6 +46,7 @@ type endedTask struct {
 	id     api.TaskID
 	queue  *queue
 	status api.TaskStatus
+	spared bool // only an unfinished task that needs it has kept it
 	bytes  int32
 }
 
@@ -75,7 +76,8 @@ func doneBytes(memoryLimit int64) int {
 }
 
 // keep adds a terminal task, and drops the oldest ones if there are too many or they take too much
-// memory. It keeps the new task however large that is, so that its result can be read.
+// memory. It keeps the new task however large that is, so that its result can be read. It
+// also keeps the tasks whose results an unfinished task needs, whatever memory they take.
 func (v *volatile) keep(s *state, t *task) {
 	at := v.added % volatileDoneMax
 	if at == len(v.order) {
@@ -87,13 +89,17 @@ func (v *volatile) keep(s *state, t *task) {
 	size = min(size, s.doneBytes)
 
 	v.trimmed = max(v.trimmed, v.added-volatileDoneMax)
-	for v.bytes+size > s.doneBytes {
-		v.drop(v.trimmed % volatileDoneMax)
-		v.trimmed++
+	for ; v.bytes+size > s.doneBytes && v.trimmed < v.added; v.trimmed++ {
+		oldest := v.trimmed % volatileDoneMax
+		if e := &v.order[oldest]; s.needed[e.id].all > 0 {
+			e.spared = true
+		} else {
+			v.drop(oldest)
+		}
 	}
 
 	v.done[t.id] = t
-	v.order[at] = endedTask{t.id, t.queue, t.Status, int32(size)}
+	v.order[at] = endedTask{id: t.id, queue: t.queue, status: t.Status, bytes: int32(size)}
 	t.keptAt = int32(at)
 	v.bytes += size
 	v.added++
@@ -104,6 +110,13 @@ func (v *volatile) keep(s *state, t *task) {
 				delete(v.keys, k)
 			}
 		}
+	}
+}
+
+// dropIfSpared drops a task that was only kept because another task needed it.
+func (v *volatile) dropIfSpared(id api.TaskID) {
+	if t := v.done[id]; t != nil && v.order[t.keptAt].spared {
+		v.forget(t)
 	}
 }
 
