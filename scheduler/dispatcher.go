@@ -122,8 +122,7 @@ type (
 		fresh             bool      // whether it is in queue.fresh
 		countsAsRun       bool      // see countRun
 		waiting           waitReason
-		depth             uint8  // how many ancestors it has in its run; see offspring.go
-		parentQueue       uint32 // the id of its parent's queue, if it has a parent
+		lineage
 	}
 
 	// While details are shared, all of these but lastRequired are zero.

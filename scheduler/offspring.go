@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"github.com/vectord/vectord/api"
 )
@@ -31,15 +32,22 @@ const (
 	depthMax = math.MaxUint8
 )
 
-// trace sets the depth and the parentQueue of a task and its ancestors, unless they have them.
+// lineage describes the ancestors of a task. It is zero for the first task of a run.
+type lineage struct {
+	depth         uint8  // how many ancestors it has in its run
+	belowLimit    bool   // a limit on runs applies to one of them
+	awaitsParents bool   // it depends on a task that may be in its parent's generation
+	parentQueue   uint32 // the id of its parent's queue; 0: unknown
+}
+
+// trace sets the lineage of a task and its ancestors, unless they have one.
 //
-// A new leader does not know parents that have ended. It assumes that they began runs in the same
-// queue.
+// A new leader does not know parents that have ended, so their follow-up tasks hold back no queue.
 func (d *dispatcher) trace(t *task) {
 	if t.depth > 0 || t.run() == t.id {
 		return
 	}
-	t.depth, t.parentQueue = 1, t.queue.id // first, because restored tasks may form a cycle
+	t.depth = 1 // first, because restored tasks may form a cycle
 
 	s, id := d.state, t.Work.Parent
 	parent := cmp.Or(s.tasks[id], s.ending[id], s.volatile.done[id])
@@ -50,6 +58,14 @@ func (d *dispatcher) trace(t *task) {
 	d.trace(parent)
 	t.depth = min(parent.depth, depthMax-1) + 1
 	t.parentQueue = parent.queue.id
+
+	parentIsLimited := parent.queue.config.Fairness.MaxRunsPerKey > 0 && parent.new.FairnessKey != ""
+	t.belowLimit = parent.belowLimit || parentIsLimited
+
+	t.awaitsParents = slices.ContainsFunc(t.new.DependsOn, func(id api.TaskID) bool {
+		dependency := s.tasks[id]
+		return dependency != nil && dependency.queue == parent.queue && dependency.Worked().Parent != parent.id
+	})
 }
 
 // countOffspring updates the offspring of a task's parent after the task has changed its status.
@@ -75,11 +91,11 @@ func (d *dispatcher) countOffspring(t *task, before api.TaskStatus) {
 	}
 }
 
-// countsAsOffspring reports whether a task with this status holds back its parent's generation. A
-// task that waits for its dependencies does not, because they may belong to that generation.
+// countsAsOffspring reports whether a task with this status holds back its parent's generation. It
+// does not while it waits for that generation.
 func (t *task) countsAsOffspring(status api.TaskStatus) bool {
-	awaitsDependencies := status == api.TaskBlocked && t.Attempt == 0
-	return status != 0 && !status.Terminal() && !awaitsDependencies
+	awaitsGeneration := t.awaitsParents && status == api.TaskBlocked && t.Attempt == 0
+	return status != 0 && !status.Terminal() && !awaitsGeneration
 }
 
 // checkMemory notes whether memory is short. The caller must not hold the state's lock.
@@ -108,7 +124,7 @@ func (d *dispatcher) followMemory(q *queue) {
 // generationLane returns the end of the key of a task's lane, while its queue has lanes by depth.
 func (t *task) generationLane() string {
 	switch {
-	case t.undoing():
+	case t.undoing(), t.belowLimit:
 		return "\x02"
 	case t.depth > 0:
 		return string([]byte{'\x03', t.depth})
@@ -119,11 +135,11 @@ func (t *task) generationLane() string {
 // awaitsOffspring reports whether a lack of memory holds back a task.
 //
 // The last run of a stopped task cannot wait, because it has a time limit. Nor can a run that has
-// begun under a limit on runs, because the offspring may need its place.
+// begun under a limit on runs, in any queue, because the offspring may need its place.
 func (t *task) awaitsOffspring() bool {
 	q := t.queue
 	if !q.memoryShort || q.offspring[t.depth] < offspringMax {
 		return false
 	}
-	return !t.undoing() && !t.inLimitedRun()
+	return !t.undoing() && !t.inLimitedRun() && !t.belowLimit
 }

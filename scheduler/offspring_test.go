@@ -3,6 +3,7 @@ package scheduler
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -171,5 +172,64 @@ func TestFanOutKeepsOrder(t *testing.T) {
 
 	if want := trees * (1 + fanOutWidth); j.most != want {
 		t.Errorf("got %d tasks, want %d", j.most, want)
+	}
+}
+
+// completeWith completes all tasks of a queue that can be leased, each with some follow-up tasks.
+func (j *fanOut) completeWith(from, to string, followUps ...api.NewTask) (completed int) {
+	j.agent("a", fanOutSlots, from)
+	effects := api.Effects{Tasks: map[string][]api.NewTask{to: followUps}}
+	for {
+		tasks := j.lease("a", fanOutSlots)
+		if len(tasks) == 0 {
+			return completed
+		}
+
+		for _, task := range tasks {
+			j.must(j.under(task, api.TaskCall{Kind: api.CallComplete, Effects: effects}).Err)
+			completed++
+		}
+	}
+}
+
+// TestBlockedFollowUpsCount lets all follow-up tasks depend on a task that nobody does.
+func TestBlockedFollowUpsCount(t *testing.T) {
+	j := newFanOut(t, 80, "q", "parts")
+	j.s.o.Admit = nil
+	part := api.NewTask{DependsOn: []api.TaskID{j.accepted("parts", api.NewTask{})}}
+
+	got := j.completeWith("q", "parts", slices.Repeat([]api.NewTask{part}, fanOutWidth)...)
+	if most := offspringMax/fanOutWidth + fanOutSlots; got > most {
+		t.Errorf("%d parents have completed, want at most %d", got, most)
+	}
+	j.checkOffspring()
+
+	// A new leader does not know the parents, and must not blame the queue of the follow-up tasks.
+	j.reopen()
+	j.fill()
+	j.agent("b", 1, "parts")
+	if got := len(j.lease("b", 1)); got != 1 {
+		t.Errorf("after a restart, got %d tasks, want the one on which the others depend", got)
+	}
+}
+
+// TestLimitedRunGoesOnInOtherQueues has follow-up tasks that wait for the place of their own run.
+func TestLimitedRunGoesOnInOtherQueues(t *testing.T) {
+	const children = 3 * fanOutWidth
+	j := newFanOut(t, 1, "children")
+	j.s.o.Admit = nil
+	j.queue("runs", func(c *api.QueueConfig) { deepQueue(c); c.Fairness.MaxRunsPerKey = 1 })
+	j.accepted("runs", api.NewTask{FairnessKey: "k"})
+
+	j.agent("a", 1, "runs")
+	root := j.lease("a", 1)[0]
+	for i := range children {
+		j.record(root, api.NewStep{Name: fmt.Sprint(i), Task: &api.NewTask{OtherQueue: "children"}})
+	}
+	j.waitFor(root, fmt.Sprint(children-1))
+
+	followUps := slices.Repeat([]api.NewTask{{FairnessKey: "k"}}, fanOutWidth)
+	if got := j.completeWith("children", "runs", followUps...); got != 1+children {
+		t.Errorf("%d tasks have completed, want %d", got, 1+children)
 	}
 }
