@@ -3,7 +3,6 @@ package scheduler
 import (
 	"cmp"
 	"math"
-	"slices"
 
 	"github.com/vectord/vectord/api"
 )
@@ -30,6 +29,9 @@ const (
 	// depthMax is the depth of all tasks that are at least so deep. They are never held back, because
 	// they would wait for their own generation.
 	depthMax = math.MaxUint8
+
+	// dependenciesWalkedMax is how many indirect dependencies of a task are examined.
+	dependenciesWalkedMax = 2 * api.MaxTaskDependencies
 )
 
 // lineage describes the ancestors of a task. It is zero for the first task of a run.
@@ -62,10 +64,34 @@ func (d *dispatcher) trace(t *task) {
 	parentIsLimited := parent.queue.config.Fairness.MaxRunsPerKey > 0 && parent.new.FairnessKey != ""
 	t.belowLimit = parent.belowLimit || parentIsLimited
 
-	t.awaitsParents = slices.ContainsFunc(t.new.DependsOn, func(id api.TaskID) bool {
-		dependency := s.tasks[id]
-		return dependency != nil && dependency.queue == parent.queue && dependency.Worked().Parent != parent.id
-	})
+	t.awaitsParents = s.dependsOnPeers(t, parent)
+}
+
+// dependsOnPeers reports whether a task depends on one that may be in its parent's generation,
+// directly or through other tasks. If there are too many to tell, it returns true, because a wrong
+// false would stop the job for good.
+func (s *state) dependsOnPeers(t, parent *task) bool {
+	if len(t.new.DependsOn) == 0 {
+		return false
+	}
+
+	seen := map[*task]bool{}
+	for pending := []*task{t}; len(pending) > 0; pending = pending[1:] {
+		for _, id := range pending[0].new.DependsOn {
+			dependency := s.tasks[id]
+			if dependency == nil || seen[dependency] {
+				continue
+			}
+			seen[dependency] = true
+
+			isPeer := dependency.queue == parent.queue && dependency.Worked().Parent != parent.id
+			if isPeer || len(seen) > dependenciesWalkedMax {
+				return true
+			}
+			pending = append(pending, dependency)
+		}
+	}
+	return false
 }
 
 // countOffspring updates the offspring of a task's parent after the task has changed its status.

@@ -233,3 +233,30 @@ func TestLimitedRunGoesOnInOtherQueues(t *testing.T) {
 		t.Errorf("%d tasks have completed, want %d", got, 1+children)
 	}
 }
+
+// TestFollowUpsAwaitParentsIndirectly lets follow-up tasks depend on the last parent through one
+// more task. They must not hold back the parents.
+func TestFollowUpsAwaitParentsIndirectly(t *testing.T) {
+	const trees = 80
+	f := func(name string, followUps func(j *fanOut, last api.TaskID) []api.NewTask) {
+		t.Run(name, func(t *testing.T) {
+			j := newFanOut(t, trees, "q", "parts")
+			j.s.o.Admit = nil
+			last := j.accepted("q", api.NewTask{})
+
+			if got := j.completeWith("q", "parts", followUps(j, last)...); got != trees+1 {
+				t.Errorf("%d parents have completed, want %d", got, trees+1)
+			}
+			j.checkOffspring()
+		})
+	}
+
+	f("a task of a third queue", func(j *fanOut, last api.TaskID) []api.NewTask {
+		barrier := j.accepted("barrier", api.NewTask{DependsOn: []api.TaskID{last}})
+		return slices.Repeat([]api.NewTask{{DependsOn: []api.TaskID{barrier}}}, fanOutWidth)
+	})
+	f("a sibling", func(_ *fanOut, last api.TaskID) []api.NewTask {
+		parts := slices.Repeat([]api.NewTask{{DependsOnRefs: []string{"gate"}}}, fanOutWidth)
+		return append(parts, api.NewTask{Ref: "gate", DependsOn: []api.TaskID{last}})
+	})
+}
