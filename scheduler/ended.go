@@ -48,7 +48,7 @@ func (s *state) needOne(id api.TaskID, by *task, change int32) {
 	s.needed[id] = n
 	if n.all == 0 {
 		delete(s.needed, id)
-		s.volatile.dropIfSpared(id)
+		s.volatile.unspare(s, id)
 	}
 }
 

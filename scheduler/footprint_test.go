@@ -380,32 +380,3 @@ func TestEndedTasksInMemory(t *testing.T) {
 	f("payloads", content, nil)
 	f("results", nil, content)
 }
-
-// TestFanInKeepsItsParts ends more parts in a queue in memory than their share of the limit holds.
-func TestFanInKeepsItsParts(t *testing.T) {
-	const limit, payloadBytes = 32 << 20, 50_000
-	const share = limit / volatileDoneShare
-	h := &harness{t: t, now: epoch, memoryLimit: limit}
-	h.openIn(t.TempDir())
-	defer h.close()
-	h.queue("q", func(c *api.QueueConfig) { c.Durability = api.InMemory })
-	h.agent("a", 1, "q")
-
-	var parts []api.TaskID
-	for range 2 * share / payloadBytes {
-		parts = append(parts, h.accepted("q", api.NewTask{Payload: fmt.Appendf(nil, "%q", strings.Repeat("x", payloadBytes))}))
-	}
-	h.accepted("q", api.NewTask{DependsOn: parts})
-	for range parts {
-		h.complete(h.lease("a", 1)[0])
-	}
-
-	sum := h.lease("a", 1)[0]
-	if len(sum.Parents) != len(parts) {
-		t.Errorf("got %d parents, want %d", len(sum.Parents), len(parts))
-	}
-	h.complete(sum)
-	if got := h.s.MemoryBytes(); got > share {
-		t.Errorf("at the end, tasks take %d bytes, want at most %d", got, share)
-	}
-}

@@ -208,8 +208,9 @@ func (x *tx) dependAgain(again map[api.TaskID]bool) {
 }
 
 // mustNotRun reports whether a task's parent has given it up, or a task on which it depends has
-// failed or was cancelled. Dependencies that are no longer kept do not count. A task may always
-// finish undoing its work.
+// failed or was cancelled. Dependencies that have expired do not count. But a queue in memory may
+// drop them at any time, and its task must not run with only some of their results. A task may
+// always finish undoing its work.
 func (x *tx) mustNotRun(t *task) (bool, error) {
 	if t.onlyUndoes() {
 		return false, nil
@@ -221,7 +222,9 @@ func (x *tx) mustNotRun(t *task) (bool, error) {
 		if x.s.tasks[id] != nil {
 			continue
 		}
-		if status, err := x.outcome(id); err != nil || status > api.TaskCompleted {
+		status, err := x.outcome(id)
+		dropped := status == 0 && !t.queue.durable()
+		if err != nil || status > api.TaskCompleted || dropped {
 			return true, err
 		}
 	}

@@ -128,27 +128,30 @@ func (s tasksAPI) Run(ctx context.Context, id api.TaskID, wait time.Duration) (a
 	runID := cmp.Or(j.Run, id)
 
 	wait, refused := reqctx.Wait(ctx, wait)
-	s.awaitRun(ctx, runID, wait)
+	awaited := s.awaitRun(ctx, runID, wait)
 
-	run, err := s.readRun(ctx, runID)
+	run, err := s.readRun(ctx, runID, append(awaited, id))
 	if err != nil || run.Status.Terminal() {
 		return run, err
 	}
 	return run, cmp.Or(ctx.Err(), refused)
 }
 
-// awaitRun waits until all tasks of a run have ended, those that are added meanwhile too.
-func (s *Scheduler) awaitRun(ctx context.Context, run api.TaskID, wait time.Duration) {
+// awaitRun waits until all tasks of a run have ended, those that are added meanwhile too. It returns
+// the first pageLooks of the tasks for which it has waited.
+func (s *Scheduler) awaitRun(ctx context.Context, run api.TaskID, wait time.Duration) (awaited []api.TaskID) {
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 
 	for waiting.Err() == nil && s.stop.Err() == nil {
 		ids := s.unannounced(ctx, run)
 		if len(ids) == 0 {
-			return
+			break
 		}
+		awaited = append(awaited, ids[:min(len(ids), pageLooks-len(awaited))]...)
 		s.awaitEnd(waiting, ids, false)
 	}
+	return awaited
 }
 
 // unannounced returns the tasks of a run that have not ended, or whose end is not durable yet.
@@ -172,15 +175,15 @@ func (s *Scheduler) unannounced(ctx context.Context, run api.TaskID) []api.TaskI
 }
 
 // readRun visits the tasks of a run, from the first task to its children. It takes the lock for one
-// task at a time.
-func (s *Scheduler) readRun(ctx context.Context, id api.TaskID) (api.Run, error) {
+// task at a time. known has further tasks of the run.
+func (s *Scheduler) readRun(ctx context.Context, id api.TaskID, known []api.TaskID) (api.Run, error) {
 	// If no task is unfinished, none is added during the visit.
 	unfinished := s.unannounced(ctx, id)
 	run := api.Run{ID: id, Status: api.TaskCompleted, Unfinished: len(unfinished), Tasks: []api.Task{}}
 
-	// No child leads to an unfinished task whose parent has expired, so these begin a second visit.
+	// No child leads to a task whose parent is no longer kept, so the others begin further visits.
 	seen := map[api.TaskID]bool{}
-	for _, pending := range [][]api.TaskID{{id}, unfinished} {
+	for _, pending := range [][]api.TaskID{{id}, unfinished, known} {
 		for len(pending) > 0 && len(seen) < pageLooks {
 			next := pending[0]
 			pending = pending[1:]
@@ -290,7 +293,7 @@ func (s tasksAPI) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error)
 	if _, err := s.change(ctx, id, commands.EncodeJSON(commands.CommandCancelRun, c)); err != nil {
 		return api.Run{}, err
 	}
-	return s.readRun(ctx, run)
+	return s.readRun(ctx, run, nil)
 }
 
 func (x *tx) cancelRun(c commands.TaskCommand) (value any, refusal, err error) {

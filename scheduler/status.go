@@ -107,6 +107,7 @@ func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 	}
 	x.set(t, status)
 	t.RunAt = 0
+	s.release(t) // before volatile.keep, so that the tasks which it has needed do not push it out
 	if q.durable() {
 		x.batch.PutRow(commands.TableHeader, t.id[:], commands.AppendHeader(nil, q.id, t.Seq, t.header()))
 		if err := x.list(t); err != nil {
@@ -121,7 +122,6 @@ func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 		s.volatile.ended = append(s.volatile.ended, t)
 	}
 	delete(s.tasks, t.id)
-	s.release(t)
 	s.charge(t.details, 0)
 	s.chargeHistory(t.history, 0)
 	x.event(t, status.String())

@@ -33,6 +33,7 @@ type volatile struct {
 	added     int                  // tasks that were ever added to order
 	trimmed   int                  // so many of them are certainly dropped or spared
 	bytes     int                  // of the contents of the tasks in done
+	spared    int                  // the part of bytes that belongs to spared tasks
 	decisions map[api.TaskID][]*api.Decision
 	keys      map[volatileKey]commands.SubmittedEarlier
 	last      uint64  // last number given out
@@ -76,33 +77,10 @@ func doneBytes(memoryLimit int64) int {
 }
 
 // keep adds a terminal task, and drops the oldest ones if there are too many or they take too much
-// memory. It keeps the new task however large that is, so that its result can be read. It
-// also keeps the tasks whose results an unfinished task needs, whatever memory they take.
+// memory. It keeps the new task however large that is, so that its result can be read.
 func (v *volatile) keep(s *state, t *task) {
-	at := v.added % volatileDoneMax
-	if at == len(v.order) {
-		v.order = append(v.order, endedTask{})
-	}
-	v.drop(at)
-
 	size := submissionBytes(&t.new) + len(t.Result) + t.history.bytes() + t.rows.Bytes()
-	size = min(size, s.doneBytes)
-
-	v.trimmed = max(v.trimmed, v.added-volatileDoneMax)
-	for ; v.bytes+size > s.doneBytes && v.trimmed < v.added; v.trimmed++ {
-		oldest := v.trimmed % volatileDoneMax
-		if e := &v.order[oldest]; s.needed[e.id].all > 0 {
-			e.spared = true
-		} else {
-			v.drop(oldest)
-		}
-	}
-
-	v.done[t.id] = t
-	v.order[at] = endedTask{id: t.id, queue: t.queue, status: t.Status, bytes: int32(size)}
-	t.keptAt = int32(at)
-	v.bytes += size
-	v.added++
+	v.push(s, t, min(size, s.doneBytes))
 
 	if len(v.keys) > volatileKeysMax {
 		for k, e := range v.keys {
@@ -113,11 +91,50 @@ func (v *volatile) keep(s *state, t *task) {
 	}
 }
 
-// dropIfSpared drops a task that was only kept because another task needed it.
-func (v *volatile) dropIfSpared(id api.TaskID) {
-	if t := v.done[id]; t != nil && v.order[t.keptAt].spared {
-		v.forget(t)
+// push makes a terminal task the newest one.
+func (v *volatile) push(s *state, t *task, size int) {
+	at := v.added % volatileDoneMax
+	if at == len(v.order) {
+		v.order = append(v.order, endedTask{})
 	}
+	v.drop(at)
+	v.makeRoom(s, size)
+
+	v.done[t.id] = t
+	v.order[at] = endedTask{id: t.id, queue: t.queue, status: t.Status, bytes: int32(size)}
+	t.keptAt = int32(at)
+	v.bytes += size
+	v.added++
+}
+
+// makeRoom drops the oldest tasks until size more bytes fit. It spares the tasks that an unfinished
+// task needs. These no longer count here, or one fan-in would leave no room for any other result.
+func (v *volatile) makeRoom(s *state, size int) {
+	v.trimmed = max(v.trimmed, v.added-volatileDoneMax)
+	for ; v.bytes-v.spared+size > s.doneBytes && v.trimmed < v.added; v.trimmed++ {
+		oldest := v.trimmed % volatileDoneMax
+		if e := &v.order[oldest]; s.needed[e.id].all > 0 {
+			e.spared = true
+			v.spared += int(e.bytes)
+		} else {
+			v.drop(oldest)
+		}
+	}
+}
+
+// unspare is called for a task that no unfinished task needs any more. If it was spared, it stays
+// like a task that has just ended, so that its run can still be read.
+func (v *volatile) unspare(s *state, id api.TaskID) {
+	t := v.done[id]
+	if t == nil || !v.order[t.keptAt].spared {
+		return
+	}
+
+	size := int(v.order[t.keptAt].bytes)
+	v.order[t.keptAt] = endedTask{}
+	v.bytes -= size
+	v.spared -= size
+	v.push(s, t, size)
 }
 
 // forget drops a terminal task. t may be a copy of it.
@@ -127,6 +144,9 @@ func (v *volatile) drop(at int) {
 	if e := v.order[at]; e.queue != nil {
 		e.queue.counts[e.status]--
 		v.bytes -= int(e.bytes)
+		if e.spared {
+			v.spared -= int(e.bytes)
+		}
 		delete(v.done, e.id)
 		delete(v.decisions, e.id)
 		v.order[at] = endedTask{}
