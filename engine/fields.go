@@ -16,6 +16,7 @@ import (
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/text"
+	"github.com/vectord/vectord/storage"
 )
 
 type (
@@ -179,6 +180,13 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 		return nil, refusal, nil
 	}
 
+	// The first memory creates twelve indexes. Filling them would take two more commands each.
+	if c.Optional && !def.Stale {
+		if def.Ready, err = a.isEmpty(col); err != nil {
+			return nil, nil, err
+		}
+	}
+
 	before := a.batch.Savepoint()
 	if replaced != nil {
 		a.dropPostings(col, replaced)
@@ -194,6 +202,21 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 		}
 	}
 	return nil, nil, a.putChanged(&changed)
+}
+
+// isEmpty reports whether this log has all shards of a collection, and none has a point.
+func (a *Applier) isEmpty(col *catalog.Collection) (empty bool, err error) {
+	empty = len(col.Shards) == col.Width()
+	for _, s := range col.Shards {
+		err := a.batch.ScanSlotsFrom(s.ID, 0, func(uint32, storage.SlotRow) (more bool, err error) {
+			empty = false
+			return false, nil
+		})
+		if err != nil {
+			return false, err
+		}
+	}
+	return empty, nil
 }
 
 // wantsIndex reports whether a collection has room for an optional index, and no other index serves

@@ -124,6 +124,25 @@ var (
 	link      = &api.MemoryDedup{Action: api.DedupLink}
 )
 
+// TestFirstMemoryLeavesNoIndexToBuild matters if there is a collection for each of many users.
+func TestFirstMemoryLeavesNoIndexToBuild(t *testing.T) {
+	f := func(earlier []api.Point, want int) {
+		t.Helper()
+		b := newMemoryBench(t, api.Cosine, 2)
+		for _, p := range earlier {
+			_, err := b.engine.Write(t.Context(), "c", api.Upsert(p), api.WriteOptions{})
+			b.must(err)
+		}
+
+		b.store(nil, aMemory(1, "u", 3, 4))
+		if got := len(b.db.catalog.Building()); got != want {
+			t.Errorf("%d collections have indexes to build, want %d", got, want)
+		}
+	}
+	f(nil, 0)
+	f([]api.Point{{ID: api.NumberID(7), Vectors: api.Vectors{{Vector: api.Dense([]float32{1, 0})}}}}, 1)
+}
+
 // TestMemoryScores compares scores and their parts with values computed by hand.
 func TestMemoryScores(t *testing.T) {
 	b := newMemoryBench(t, api.Cosine, 1)
