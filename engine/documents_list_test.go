@@ -9,6 +9,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/documents"
+	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/postings"
 	"github.com/vectord/vectord/internal/testutil"
 )
@@ -45,15 +46,30 @@ func (b *documentBench) checkPage(collection string, l api.DocumentList, all []s
 	}
 }
 
-// rowsRead returns how many rows the DBs of all shards have read.
-func (b *documentBench) rowsRead() int {
-	rows := b.engine.main().store.Metrics().RowsRead
+// dbs returns the main DB and the DBs of distributed shards.
+func (b *documentBench) dbs() []*DB {
+	all := []*DB{b.engine.main()}
 	for _, p := range b.documents().Collection.Placement {
 		shard, err := b.engine.reader.ShardClient(p)
 		testutil.Must(b.t, err)
-		rows += shard.(*DB).store.Metrics().RowsRead
+		all = append(all, shard.(*DB))
 	}
-	return int(rows)
+	return all
+}
+
+// rowsRead returns how many rows the DBs of all shards have read.
+func (b *documentBench) rowsRead() (rows int) {
+	for _, db := range b.dbs() {
+		rows += int(db.store.Metrics().RowsRead)
+	}
+	return rows
+}
+
+// indexWords does at once what would read many rows in the background.
+func (b *documentBench) indexWords() {
+	for _, db := range b.dbs() {
+		db.eachShard(func(s *shard.Shard) { testutil.Must(b.t, s.IndexTexts(b.t.Context().Err)) })
+	}
 }
 
 // TestPagesOfDocuments has names around the length at which the index stops ordering them, and
@@ -114,6 +130,7 @@ func TestPageOfDocumentsReadsItsOwnRows(t *testing.T) {
 		for collection, all := range names {
 			b.storeNames(collection, all)
 		}
+		b.indexWords()
 
 		for collection, all := range names {
 			f := func(l api.DocumentList) {
