@@ -30,7 +30,7 @@ const (
 	// they would wait for their own generation.
 	depthMax = math.MaxUint8
 
-	// dependenciesWalkedMax is how many indirect dependencies of a task are examined.
+	// dependenciesWalkedMax is how many direct and indirect dependencies of a task are looked up.
 	dependenciesWalkedMax = 2 * api.MaxTaskDependencies
 )
 
@@ -75,8 +75,13 @@ func (s *state) dependsOnPeers(t, parent *task) bool {
 		return false
 	}
 
-	seen := map[*task]bool{}
+	seen, walked := map[*task]bool{}, 0
 	for pending := []*task{t}; len(pending) > 0; pending = pending[1:] {
+		walked += len(pending[0].new.DependsOn)
+		if walked > dependenciesWalkedMax {
+			return true
+		}
+
 		for _, id := range pending[0].new.DependsOn {
 			dependency := s.tasks[id]
 			if dependency == nil || seen[dependency] {
@@ -85,7 +90,7 @@ func (s *state) dependsOnPeers(t, parent *task) bool {
 			seen[dependency] = true
 
 			isPeer := dependency.queue == parent.queue && dependency.Worked().Parent != parent.id
-			if isPeer || len(seen) > dependenciesWalkedMax {
+			if isPeer {
 				return true
 			}
 			pending = append(pending, dependency)
