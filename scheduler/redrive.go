@@ -207,13 +207,15 @@ func (x *tx) dependAgain(again map[api.TaskID]bool) {
 	}
 }
 
-// mustNotRun reports whether a task's parent has given it up, or a task on which it depends has
-// failed or was cancelled. Dependencies that have expired do not count. But a queue in memory may
-// drop them at any time, and its task must not run with only some of their results. A task may
+// mustNotRun reports whether a task's parent has given it up, its inputs are gone, or a task on which
+// it depends has failed or was cancelled. Dependencies that have expired do not count. A task may
 // always finish undoing its work.
 func (x *tx) mustNotRun(t *task) (bool, error) {
 	if t.onlyUndoes() {
 		return false, nil
+	}
+	if lacks, err := x.lacksInputs(t); lacks || err != nil {
+		return lacks, err
 	}
 	if givenUp, err := x.givenUp(t); givenUp || err != nil || t.new.RunOnDependencyFailure {
 		return givenUp, err
@@ -222,9 +224,24 @@ func (x *tx) mustNotRun(t *task) (bool, error) {
 		if x.s.tasks[id] != nil {
 			continue
 		}
-		status, err := x.outcome(id)
-		dropped := status == 0 && !t.queue.durable()
-		if err != nil || status > api.TaskCompleted || dropped {
+		if status, err := x.outcome(id); err != nil || status > api.TaskCompleted {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
+// lacksInputs reports whether an ended task in memory depends on one that is no longer kept. Its
+// queue may drop them at any time, and the task must not run again with only some of their results.
+func (x *tx) lacksInputs(t *task) (bool, error) {
+	if t.queue.durable() || !t.Status.Terminal() {
+		return false, nil
+	}
+	for _, id := range t.new.DependsOn {
+		if x.s.tasks[id] != nil {
+			continue
+		}
+		if status, err := x.outcome(id); err != nil || status == 0 {
 			return true, err
 		}
 	}
@@ -240,6 +257,9 @@ func (x *tx) redriveOne(t *task, event string) error {
 		t.KeepAttempt(last)
 	}
 	ended := t.Status
+	if x.batch == nil {
+		x.s.volatile.countSetback(x.s, t, -1)
+	}
 	t.Series, t.Releases, t.Questions, t.Status, t.CancelBy, t.Declined = 0, 0, 0, 0, 0, nil
 	t.asked.Deadline = 0 // the old deadline may have passed
 	if x.batch != nil {

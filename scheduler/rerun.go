@@ -267,7 +267,14 @@ func (x *tx) forgottenChildEnded(child *task) {
 
 // checkRerun returns the steps that a rerun forgets.
 func (x *tx) checkRerun(t *task, c *commands.Rerun) (steps []*journal.Step, refusal, err error) {
+	lacksInputs, err := x.lacksInputs(t)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	switch {
+	case lacksInputs:
+		return nil, api.Errorf(api.KindConflict, "task %s depends on a task that is no longer kept", t.id), nil
 	case t.Status == api.TaskRunning:
 		return nil, api.Errorf(api.KindConflict, "task %s is running: wait until it ends or waits", t.id), nil
 	case x.s.queues[t.queue.name] != t.queue:

@@ -200,8 +200,17 @@ func (s *Scheduler) readRun(ctx context.Context, id api.TaskID, known []api.Task
 		}
 	}
 
-	if run.Unfinished > 0 {
+	s.state.Lock()
+	counted := s.state.volatile.setbacks[id]
+	s.state.Unlock()
+
+	switch {
+	case run.Unfinished > 0:
 		run.Status = api.TaskRunning
+	case counted.failed > 0:
+		run.Status = api.TaskFailed
+	case counted.cancelled > 0 && run.Status != api.TaskFailed:
+		run.Status = api.TaskCancelled
 	}
 	return run, nil
 }
@@ -293,7 +302,7 @@ func (s tasksAPI) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error)
 	if _, err := s.change(ctx, id, commands.EncodeJSON(commands.CommandCancelRun, c)); err != nil {
 		return api.Run{}, err
 	}
-	return s.readRun(ctx, run, nil)
+	return s.readRun(ctx, run, []api.TaskID{id})
 }
 
 func (x *tx) cancelRun(c commands.TaskCommand) (value any, refusal, err error) {

@@ -32,7 +32,7 @@ func (s tasksAPI) RunStream(ctx context.Context, id api.TaskID, after uint64, fn
 		}
 	}
 
-	run, err := s.readRun(ctx, r.run, nil)
+	run, err := s.readRun(ctx, r.run, []api.TaskID{id})
 	if err != nil {
 		return err
 	}

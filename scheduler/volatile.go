@@ -35,6 +35,7 @@ type volatile struct {
 	bytes     int                  // of the contents of the tasks in done
 	spared    int                  // the part of bytes that belongs to spared tasks
 	decisions map[api.TaskID][]*api.Decision
+	setbacks  map[api.TaskID]setbacks // by run, while its first task is kept
 	keys      map[volatileKey]commands.SubmittedEarlier
 	last      uint64  // last number given out
 	time      int64   // time of the last change
@@ -51,6 +52,27 @@ type endedTask struct {
 	bytes  int32
 }
 
+// setbacks counts the tasks of a run that have failed or were cancelled, except for its first task
+// and called ones. They decide the run's status even after they were dropped.
+type setbacks struct{ failed, cancelled int }
+
+// countSetback adds n to the setbacks of a task's run, if the task's status is one.
+func (v *volatile) countSetback(s *state, t *task, n int) {
+	run := t.run()
+	decidesRun := run != t.id && t.Work.ParentStep == 0 && t.Status != api.TaskCompleted
+	if !decidesRun || s.tasks[run] == nil && v.done[run] == nil {
+		return
+	}
+
+	counts := v.setbacks[run]
+	if t.Status == api.TaskFailed {
+		counts.failed += n
+	} else {
+		counts.cancelled += n
+	}
+	v.setbacks[run] = counts
+}
+
 type volatileKey struct {
 	queue *queue
 	key   [16]byte
@@ -59,6 +81,7 @@ type volatileKey struct {
 // init makes sure that new numbers are greater than those that earlier processes have given.
 func (v *volatile) init(now int64) {
 	v.done, v.decisions, v.keys = map[api.TaskID]*task{}, map[api.TaskID][]*api.Decision{}, map[volatileKey]commands.SubmittedEarlier{}
+	v.setbacks = map[api.TaskID]setbacks{}
 	v.last = volatileNumbers | uint64(now)<<20
 }
 
@@ -80,6 +103,7 @@ func doneBytes(memoryLimit int64) int {
 // memory. It keeps the new task however large that is, so that its result can be read.
 func (v *volatile) keep(s *state, t *task) {
 	size := submissionBytes(&t.new) + len(t.Result) + t.history.bytes() + t.rows.Bytes()
+	v.countSetback(s, t, 1)
 	v.push(s, t, min(size, s.doneBytes))
 
 	if len(v.keys) > volatileKeysMax {
@@ -93,10 +117,7 @@ func (v *volatile) keep(s *state, t *task) {
 
 // push makes a terminal task the newest one.
 func (v *volatile) push(s *state, t *task, size int) {
-	at := v.added % volatileDoneMax
-	if at == len(v.order) {
-		v.order = append(v.order, endedTask{})
-	}
+	at := v.nextPlace(s)
 	v.drop(at)
 	v.makeRoom(s, size)
 
@@ -107,17 +128,34 @@ func (v *volatile) push(s *state, t *task, size int) {
 	v.added++
 }
 
+// nextPlace returns the index in order for the next task. It passes over needed tasks, unless there
+// is no gap left.
+func (v *volatile) nextPlace(s *state) int {
+	for ; ; v.added++ {
+		at := v.added % volatileDoneMax
+		if at == len(v.order) {
+			v.order = append(v.order, endedTask{})
+		}
+
+		e := &v.order[at]
+		if e.queue == nil || len(v.done) == volatileDoneMax || s.needed[e.id].all == 0 {
+			return at
+		}
+	}
+}
+
 // makeRoom drops the oldest tasks until size more bytes fit. It spares the tasks that an unfinished
 // task needs. These no longer count here, or one fan-in would leave no room for any other result.
 func (v *volatile) makeRoom(s *state, size int) {
 	v.trimmed = max(v.trimmed, v.added-volatileDoneMax)
 	for ; v.bytes-v.spared+size > s.doneBytes && v.trimmed < v.added; v.trimmed++ {
 		oldest := v.trimmed % volatileDoneMax
-		if e := &v.order[oldest]; s.needed[e.id].all > 0 {
+		switch e := &v.order[oldest]; {
+		case s.needed[e.id].all == 0:
+			v.drop(oldest)
+		case !e.spared:
 			e.spared = true
 			v.spared += int(e.bytes)
-		} else {
-			v.drop(oldest)
 		}
 	}
 }
@@ -138,7 +176,11 @@ func (v *volatile) unspare(s *state, id api.TaskID) {
 }
 
 // forget drops a terminal task. t may be a copy of it.
-func (v *volatile) forget(t *task) { v.drop(int(t.keptAt)) }
+func (v *volatile) forget(t *task) {
+	if kept := v.done[t.id]; kept != nil {
+		v.drop(int(kept.keptAt))
+	}
+}
 
 func (v *volatile) drop(at int) {
 	if e := v.order[at]; e.queue != nil {
@@ -149,6 +191,7 @@ func (v *volatile) drop(at int) {
 		}
 		delete(v.done, e.id)
 		delete(v.decisions, e.id)
+		delete(v.setbacks, e.id)
 		v.order[at] = endedTask{}
 	}
 }

@@ -32,18 +32,17 @@ func newCrowded(t *testing.T) crowded {
 	return crowded{h}
 }
 
-// fanIn completes n large tasks, and returns the id of a task that depends on them.
-func (c crowded) fanIn(n int) api.TaskID {
-	var parts []api.TaskID
+// fanIn completes n large tasks, and returns the id of sum, which depends on them.
+func (c crowded) fanIn(n int, sum api.NewTask) api.TaskID {
 	for range n {
-		parts = append(parts, c.accepted("q", largeTask))
+		sum.DependsOn = append(sum.DependsOn, c.accepted("q", largeTask))
 	}
-	sum := c.accepted("q", api.NewTask{DependsOn: parts})
+	id := c.accepted("q", sum)
 
-	for range parts {
+	for range n {
 		c.complete(c.next())
 	}
-	return sum
+	return id
 }
 
 // pass completes a task in the other queue.
@@ -55,7 +54,7 @@ func (c crowded) pass(n api.NewTask) api.TaskID {
 
 func TestFanInKeepsItsParts(t *testing.T) {
 	c := newCrowded(t)
-	id := c.fanIn(2 * crowdedTasks)
+	id := c.fanIn(2*crowdedTasks, api.NewTask{})
 
 	first := c.pass(api.NewTask{})
 	c.pass(api.NewTask{})
@@ -73,42 +72,82 @@ func TestFanInKeepsItsParts(t *testing.T) {
 	}
 }
 
-func TestRedrivenFanInHasAllPartsOrStaysFailed(t *testing.T) {
-	f := func(parts int, want api.TaskStatus) {
-		t.Helper()
-		c := newCrowded(t)
-		sum := c.fanIn(parts)
-		c.failWith(c.next(), "boom", true)
-
-		_, err := c.s.redriveTasks(background, "q", []ordinalTask{{id: sum}})
-		c.must(err)
-		c.wantStatus(sum, want)
-	}
-	f(crowdedTasks/2, api.TaskQueued)
-	f(2*crowdedTasks, api.TaskFailed)
-}
-
-// TestFailedRunInMemory fails a follow-up task after many other tasks have ended.
-func TestFailedRunInMemory(t *testing.T) {
-	c := newCrowded(t)
-	wantFailed := func(id api.TaskID) {
-		t.Helper()
-		if run, err := (tasksAPI{c.s}).Run(background, id, 0); run.Status != api.TaskFailed {
-			t.Errorf("the run is %s (%v), want failed", run.Status, err)
-		}
-	}
-
-	root := c.start(api.NewTask{})
-	effects := api.Effects{Tasks: map[string][]api.NewTask{"q": {{}}}}
-	c.must(c.under(root, api.TaskCall{Kind: api.CallComplete, Effects: effects}).Err)
-	followUp := c.next()
+// crowd pushes out all ended tasks that are not needed.
+func (c crowded) crowd() {
 	for range 2 * crowdedTasks {
 		c.pass(largeTask)
 	}
+}
 
-	c.failWith(followUp, "boom", true)
-	wantFailed(root.ID)
+func TestRedrivenFanInHasAllPartsOrStaysFailed(t *testing.T) {
+	f := func(parts int, n api.NewTask, want api.TaskStatus) {
+		t.Helper()
+		c := newCrowded(t)
+		sum := c.fanIn(parts, n)
+		c.failWith(c.next(), "boom", true)
 
-	c.s.inMemory(func(x *tx) { x.s.volatile.forget(x.s.volatile.done[root.ID]) })
-	wantFailed(followUp.ID)
+		_, err := c.s.Tasks().Redrive(background, "q", []api.TaskID{sum})
+		c.must(err)
+		c.wantStatus(sum, want)
+	}
+	f(crowdedTasks/2, api.NewTask{}, api.TaskQueued)
+	f(2*crowdedTasks, api.NewTask{}, api.TaskFailed)
+	f(2*crowdedTasks, api.NewTask{RunOnDependencyFailure: true}, api.TaskFailed)
+}
+
+// TestNeededTaskOutlastsManyOthers ends more tasks than there are places, but few are kept at a time.
+func TestNeededTaskOutlastsManyOthers(t *testing.T) {
+	c := newCrowded(t)
+	c.fanIn(1, api.NewTask{})
+	for range volatileDoneMax {
+		c.pass(api.NewTask{})
+	}
+
+	if got := len(c.next().Parents); got != 1 {
+		t.Errorf("got %d parents, want 1", got)
+	}
+}
+
+// TestFailedRunInMemory fails the last task of a chain, after the one before it was dropped.
+func TestFailedRunInMemory(t *testing.T) {
+	c := newCrowded(t)
+	wantRun := func(id api.TaskID, want api.TaskStatus) {
+		t.Helper()
+		if run, err := (tasksAPI{c.s}).Run(background, id, 0); run.Status != want {
+			t.Errorf("the run is %s (%v), want %s", run.Status, err, want)
+		}
+	}
+
+	first := c.start(api.NewTask{})
+	last := first
+	for range 2 {
+		effects := api.Effects{Tasks: map[string][]api.NewTask{"q": {{}}}}
+		c.must(c.under(last, api.TaskCall{Kind: api.CallComplete, Effects: effects}).Err)
+		last = c.next()
+	}
+	c.crowd()
+
+	c.failWith(last, "boom", true)
+	wantRun(first.ID, api.TaskFailed)
+
+	_, err := c.s.Tasks().Redrive(background, "q", []api.TaskID{last.ID})
+	c.must(err)
+	c.complete(c.next())
+	wantRun(first.ID, api.TaskCompleted)
+}
+
+// TestRerunOfSparedTask reruns a task that only its child has kept.
+func TestRerunOfSparedTask(t *testing.T) {
+	c := newCrowded(t)
+	c.queue("children", func(c *api.QueueConfig) { c.Durability = api.InMemory })
+	parent := c.start(api.NewTask{})
+	c.record(parent, api.NewStep{Name: "child", Task: &api.NewTask{OtherQueue: "children"}})
+	c.failWith(parent, "boom", true)
+	c.crowd()
+
+	_, err := (tasksAPI{c.s}).Rerun(background, parent.ID, api.Rerun{Step: "child"})
+	c.must(err)
+	if got := c.s.state.queues["q"].counts[api.TaskFailed]; got != 0 {
+		t.Errorf("the queue counts %d failed tasks, want 0", got)
+	}
 }
