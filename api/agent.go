@@ -115,6 +115,17 @@ type Agent struct {
 	Completed uint64      `json:"completed"` // since the server started
 	Failed    uint64      `json:"failed"`
 	LastSeen  Timestamp   `json:"last_seen"`
+	Outliers  []Outlier   `json:"outliers,omitempty"` // where it gets fewer tasks because of its failures
+}
+
+// Outlier says that an agent keeps failing a kind of task that other agents complete. It gets only
+// one such task now and then, as a trial, until it succeeds.
+type Outlier struct {
+	Queue     string    `json:"queue"`
+	Function  string    `json:"function,omitempty"` // empty: it fails all tasks of the queue
+	Failures  int       `json:"failures"`           // in a row
+	Since     Timestamp `json:"since"`              // the first of these failures
+	NextTrial Timestamp `json:"next_trial"`
 }
 
 // AgentHeartbeat tells the server that an agent is alive.

@@ -41,6 +41,12 @@ func (c *QueueConfig) SetPaused(paused bool) {
 	}
 }
 
+// The default and the highest value of Routing.MaxHandBacks.
+const (
+	DefaultHandBacks = 5
+	MaxHandBacks     = 100
+)
+
 // MaxIndexFields is how many fields of its tasks a queue can index.
 const MaxIndexFields = 8
 
@@ -51,7 +57,7 @@ func DefaultQueueConfig() QueueConfig {
 		Backoff:          Backoff{InitialMS: 1_000, Factor: 2, MaxMS: 300_000, Jitter: 0.2},
 		ResultTTLSeconds: 86_400, IdempotencyWindowSeconds: 86_400, AgingSeconds: 60, CancelGraceSeconds: 30,
 		Routing: Routing{Policy: NearestThenLeastLoaded, MinSimilarity: 0.55, SimilarityMargin: 0.05, AffinityWaitMS: 500,
-			CollectMS: 5_000, Weight: 0.5, Fallback: "wait"},
+			CollectMS: 5_000, Weight: 0.5, Fallback: "wait", MaxHandBacks: DefaultHandBacks},
 		Durability: Replicated}
 }
 
@@ -143,6 +149,7 @@ func (r *Routing) check() error {
 		CheckRange("routing.min_similarity", r.MinSimilarity, 0, 1),
 		CheckRange("routing.similarity_margin", r.SimilarityMargin, 0, 1),
 		CheckRange("routing.weight", r.Weight, 0, 1),
+		CheckRange("routing.max_hand_backs", r.MaxHandBacks, 0, MaxHandBacks),
 		checkMillis("routing.affinity_wait_ms", r.AffinityWaitMS),
 		checkMillis("routing.collect_ms", r.CollectMS),
 		checkMillis("routing.latency_reference_ms", r.LatencyReferenceMS),
@@ -265,6 +272,7 @@ type Routing struct {
 	Weight             float64       `json:"weight"`               // weight of the similarity with the policy Weighted
 	LatencyReferenceMS int64         `json:"latency_reference_ms"` // run time for a LatencyRatio of 1; 0: the queue's median
 	Fallback           string        `json:"fallback"`             // wait, any, reject, queue:NAME or agent:ID
+	MaxHandBacks       int           `json:"max_hand_backs"`       // of a task, after which the fallback applies; 0: DefaultHandBacks
 }
 
 // QueueInfo is the current state of a queue.

@@ -40,7 +40,7 @@ const (
 	MaxLeaseWaitMillis   = 30_000
 	MaxLeaseSeconds      = 24 * 60 * 60
 	MaxAttempts          = 1_000
-	MaxReleases          = 20                   // of one task since its last step; each further one is a failed attempt
+	MaxReleases          = 20                   // of one task since its last step, without hand-backs; each further one is a failed attempt
 	MaxQuestions         = 2_000                // that one task asks with CallRequestInput; it fails if it asks another
 	MaxQueueTasks        = 10_000_000           // waiting tasks in one queue, and its leases at a time
 	MaxKeepSeconds       = 365 * 24 * 60 * 60   // how long a terminal task or an idempotency key may be kept

@@ -49,6 +49,8 @@ type traits struct {
 
 func (a *agent) descriptions() []*affinity.Description { return a.traits.Load().descriptions }
 
+func (a *agent) serves(queue string) bool { return slices.Contains(a.config.Queues, queue) }
+
 func (a *agent) seen(now int64) { a.lastSeen.Store(now) }
 
 func (a *agent) hold(t *task) {
@@ -419,6 +421,12 @@ func (s *Scheduler) publicAgent(a *agent) api.Agent {
 	for q := range s.state.queuesOf(a) {
 		reference = max(reference, q.reference())
 	}
+
+	var outliers []api.Outlier
+	if l := s.leads.Load(); l != nil {
+		outliers = l.dispatcher.outliersOf(a)
+	}
+
 	return api.Agent{
 		ID:          a.id,
 		AgentConfig: a.config,
@@ -427,5 +435,7 @@ func (s *Scheduler) publicAgent(a *agent) api.Agent {
 		Load:        a.load(reference),
 		Completed:   a.meter.completed.Load(),
 		Failed:      a.meter.failed.Load(),
-		LastSeen:    api.Timestamp(a.lastSeen.Load())}
+		LastSeen:    api.Timestamp(a.lastSeen.Load()),
+		Outliers:    outliers,
+	}
 }

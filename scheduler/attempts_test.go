@@ -186,3 +186,22 @@ func TestDecisionsHaveTimes(t *testing.T) {
 		t.Errorf("a decision that nobody has made: %+v", now)
 	}
 }
+
+// TestHandBacksFailNoTask hands a task back more often than it may be released.
+func TestHandBacksFailNoTask(t *testing.T) {
+	h := newHarness(t)
+	defer h.close()
+	h.queue("q", func(c *api.QueueConfig) { c.MaxAttempts, c.Routing.MaxHandBacks = 1, api.MaxHandBacks })
+	id := h.accepted("q", api.NewTask{})
+
+	for i := range 2 * api.MaxReleases {
+		agent := fmt.Sprint("a", i)
+		h.agent(agent, 1, "q")
+		h.must(h.under(h.lease(agent, 1)[0], api.TaskCall{Kind: api.CallRelease, NotForMe: true}).Err)
+	}
+
+	h.agent("last", 1, "q")
+	h.must(h.under(h.lease("last", 1)[0], api.TaskCall{Kind: api.CallRelease}).Err)
+	h.reopen()
+	h.wantStatus(id, api.TaskQueued)
+}

@@ -376,12 +376,13 @@ func (x *tx) checkSubmits(c *commands.Call) (refusal, err error) {
 }
 
 // giveBack queues a task that its agent has released. The attempt counts only if the task was
-// released too often, so that no agent can repeat a task without end.
+// released too often, so that no agent can repeat a task without end. Hand-backs have their own
+// limit, see handbacks.go.
 func (x *tx) giveBack(t *task, notForMe bool) error {
 	switch {
 	case t.CancelBy != 0:
 		return x.stopped(t, t.stopCode())
-	case t.Releases >= api.MaxReleases:
+	case !notForMe && t.Releases-len(t.Declined) >= api.MaxReleases:
 		return x.fail(t, api.TaskError{Code: api.ErrorTooManyReleases,
 			Message: fmt.Sprintf("agents gave the task back more than %d times", api.MaxReleases)}, false, -1)
 	}

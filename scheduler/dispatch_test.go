@@ -277,6 +277,7 @@ func (m *dispatchModel) configureOne(t *rapid.T) {
 		r.MinSimilarity = rapid.SampledFrom([]float64{0, 0.55, 0.9, 0.99}).Draw(t, "similarity")
 		r.AffinityWaitMS = rapid.SampledFrom([]int64{0, 100, 500}).Draw(t, "affinity")
 		r.CollectMS, r.SpillOver = 700, rapid.Bool().Draw(t, "spill over")
+		r.MaxHandBacks = rapid.IntRange(0, 2).Draw(t, "hand-backs")
 		r.Fallback = rapid.SampledFrom([]string{"wait", "any", "agent:a0", "queue:third", "queue:q"}).Draw(t, "fallback")
 		if r.Fallback == "queue:"+name {
 			r.Fallback = "wait"

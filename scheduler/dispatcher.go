@@ -89,7 +89,8 @@ type (
 		anew         bool   // match must offer all ready tasks, not only the fresh ones
 		rematches    uint64 // counts the calls of rematch and the new classifiers, so that compareAll notices them
 		limits       limits
-		reserved     int // tasks that are chosen for polls and not granted yet
+		streaks      streaks // see outliers.go
+		reserved     int     // tasks that are chosen for polls and not granted yet
 		training     training
 		flagged      flagged
 		followedSize int            // see followSize
@@ -121,6 +122,7 @@ type (
 		required          *[]string // all tags that an agent needs, while it is ready; nil: only its own
 		fresh             bool      // whether it is in queue.fresh
 		countsAsRun       bool      // see countRun
+		leftOver          bool      // see checkLeftOver
 		waiting           waitReason
 		lineage
 	}
@@ -192,7 +194,7 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 func (q *queue) beginDispatch() {
 	q.queueDispatch = &queueDispatch{ready: ready.New[*task](), pollers: map[*agent]struct{}{}, limits: newLimits(),
 		flagged: flagged{configured: q.config.TagFlag != ""}, byRuns: q.config.Fairness.MaxRunsPerKey > 0,
-		offspring: map[uint8]int{}}
+		offspring: map[uint8]int{}, streaks: newStreaks()}
 	q.setLimits()
 }
 
@@ -230,6 +232,15 @@ func (d *dispatcher) statusChanged(t *task, before api.TaskStatus) {
 	}
 }
 
+func (d *dispatcher) attemptEnded(t *task, a *agent, status api.TaskStatus, millis int64) {
+	if status == api.TaskCompleted || status == api.TaskFailed {
+		d.noteOutcome(t, a, status == api.TaskFailed)
+		d.reportToFlag(t, a, status, millis)
+	}
+}
+
+func (d *dispatcher) tryEnded(t *task, a *agent, failed bool) { d.noteOutcome(t, a, failed) }
+
 func (d *dispatcher) queueChanged(q *queue) {
 	if q.queueDispatch == nil {
 		q.beginDispatch()
@@ -254,6 +265,7 @@ func (d *dispatcher) queueRemoved(q *queue) {
 
 func (d *dispatcher) agentChanged(a *agent, served []string) {
 	a.askedAt = d.now()
+	d.endPauses(a)
 	for q := range d.state.queuesOf(a) {
 		d.reclassify(q, q.byFunction || len(a.config.Functions) > 0)
 		if a.config.Version != "" || len(q.offers) > 0 {
@@ -283,6 +295,7 @@ func (d *dispatcher) agentFreed(a *agent) {
 func (d *dispatcher) agentRemoved(a *agent) {
 	for _, q := range d.state.queues {
 		delete(q.pollers, a)
+		q.forgetStreaks(a)
 	}
 	for _, p := range a.polls {
 		p.end()
@@ -304,6 +317,7 @@ func (d *dispatcher) timeChanged(now int64) {
 	d.flagsDue = 0
 	for _, a := range d.state.agents {
 		a.idleAt = min(a.idleAt, now)
+		d.endPauses(a)
 	}
 }
 
@@ -321,6 +335,7 @@ func (d *dispatcher) enqueue(t *task) {
 // polls that already wait.
 func (d *dispatcher) push(t *task, now int64) {
 	t.queue.makeReady(t, now)
+	d.checkLeftOver(t, now)
 	if len(t.queue.pollers) > 0 {
 		d.markFresh(t)
 	}

@@ -87,7 +87,8 @@ func (d *dispatcher) explain(t *task, chosen *agent, began time.Time, limit int)
 	if len(t.new.Vector) > 0 {
 		decision.Threshold = threshold
 	}
-	if far && len(t.new.Vector) > 0 && t.new.AgentID == "" && (chosen == nil || q.config.Routing.Fallback != "wait") {
+	fallsBack := far && t.byVector() || t.unwanted() || t.leftOver
+	if fallsBack && (chosen == nil || q.config.Routing.Fallback != "wait") {
 		decision.Fallback = q.config.Routing.Fallback
 	}
 	considered := t.Similars
@@ -137,6 +138,9 @@ func (d *dispatcher) explain(t *task, chosen *agent, began time.Time, limit int)
 		}
 		if candidate.Reason == "" && c.Agent.endangers(t) {
 			candidate.Reason = "it holds a task that may crash it"
+		}
+		if candidate.Reason == "" && c.Agent != chosen && d.shuns(t, c, now) {
+			candidate.Reason = "it keeps failing tasks"
 		}
 		if candidate.Reason == "" && c.Agent.free() <= 0 && c.Agent != chosen {
 			candidate.Reason = c.Agent.busy()

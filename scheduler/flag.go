@@ -165,11 +165,11 @@ func (d *dispatcher) retag(q *queue, now int64) {
 	d.offerAll(q)
 }
 
-// attemptEnded reports to the queue's flag how an attempt has ended. Only the leader reports it.
+// reportToFlag reports to the queue's flag how an attempt has ended. Only the leader reports it.
 // All nodes apply the same commands, so the attempt would otherwise count several times.
-func (d *dispatcher) attemptEnded(t *task, a *agent, status api.TaskStatus, millis int64) {
+func (d *dispatcher) reportToFlag(t *task, a *agent, status api.TaskStatus, millis int64) {
 	name := t.queue.config.TagFlag
-	if name == "" || d.flags == nil || status != api.TaskCompleted && status != api.TaskFailed {
+	if name == "" || d.flags == nil {
 		return
 	}
 	d.flags.Attempted(name, a.config.Capabilities, api.TaskAttempt{Failed: status == api.TaskFailed,

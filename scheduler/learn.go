@@ -113,6 +113,7 @@ func (x *tx) reassign(c commands.Reassign) (value any, refusal, err error) {
 		x.set(t, api.TaskBlocked) // the listener must see it leave the queue before it changes
 	}
 	t.unshare()
+	t.Releases -= len(t.Declined)
 	t.new.AgentID, t.Preferred, t.Declined, t.failedBy = a.id, "", nil, nil
 	if !slices.ContainsFunc(a.descriptions(), func(d *affinity.Description) bool { return d.Takes(t.need()) }) {
 		t.unbind()

@@ -91,6 +91,7 @@ func (d *dispatcher) dispatch(periodic bool) (more bool) {
 		for _, q := range d.state.queues {
 			if q.ready.Len() > 0 && len(q.pollers) > 0 {
 				d.fresh[q] = struct{}{}
+				d.offerTrials(q)
 			}
 			if q.ready.Len() > 0 || q.training.model != nil && q.examples.Version() != q.training.source.examples {
 				d.train(q, withAgents)
@@ -138,7 +139,7 @@ func (d *dispatcher) rematch(q *queue) {
 	now := d.now()
 	for p := range q.queued {
 		for t := range q.queued[p].Values() {
-			if t.routed || t.prefers() {
+			if t.routed || t.prefers() || len(t.Declined) > 0 {
 				t.routed = false // even if it is reserved: it may become ready again
 				t.settle(now)
 			}
@@ -284,7 +285,7 @@ func (d *dispatcher) match(q *queue) (more bool) {
 			return ready.Skip
 		}
 		p := best.Agent.open(q)
-		d.reserve(p, t, d.decide(t, best.Agent, began), now)
+		d.reserve(p, t, best, d.decide(t, best.Agent, began), now)
 		filled[p] = struct{}{}
 		room--
 		return ready.Take
@@ -350,7 +351,7 @@ func (d *dispatcher) widen(q *queue, now int64) (more bool) {
 		if at == 0 || at > now {
 			return false
 		}
-		others, changed := t.forOthers(), false
+		others, changed := t.forOthers(), d.checkLeftOver(t, now)
 		if t.routed && now >= t.widenAt {
 			if q.config.Routing.SpillOver {
 				t.steps += 1 + int((now-t.widenAt)/max(q.config.Routing.AffinityWaitMS, 1))

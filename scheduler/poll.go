@@ -124,7 +124,7 @@ func (d *dispatcher) collect(p *poll) {
 		}
 		d.widen(q, now)
 		d.followMemory(q)
-		a := p.agent.at(q)
+		a, shunned := p.agent.at(q), 0
 		q.ready.Walk(q.order(now, a.Serves), q.ready.Suiting(a), func(t *task) ready.Verdict {
 			if p.room() <= 0 {
 				return ready.Stop
@@ -140,11 +140,18 @@ func (d *dispatcher) collect(p *poll) {
 				t.route(d.query(t, now).run(), now)
 				t.settle(now)
 			}
-			if _, ok := d.may(t, p.agent, now); !ok {
+			offer, ok := d.eligible(t, p.agent, now)
+			if !ok {
 				t.waiting = waitsForAgent
 				return ready.Skip
 			}
-			d.reserve(p, t, d.decide(t, p.agent, began), now)
+			if d.shuns(t, offer, now) {
+				if shunned++; shunned > shunnedMax {
+					return ready.Stop
+				}
+				return ready.Skip
+			}
+			d.reserve(p, t, offer, d.decide(t, p.agent, began), now)
 			return ready.Take
 		})
 	}
@@ -178,7 +185,7 @@ func (d *dispatcher) pass(done *effort, t *task, a *agent, many bool) bool {
 }
 
 // reserve chooses a task for a poll. The task stays reserved until unreserve.
-func (d *dispatcher) reserve(p *poll, t *task, decision *api.Decision, now int64) {
+func (d *dispatcher) reserve(p *poll, t *task, offer similar, decision *api.Decision, now int64) {
 	q := t.queue
 	t.unshare()
 	if t.suspect() {
@@ -186,6 +193,7 @@ func (d *dispatcher) reserve(p *poll, t *task, decision *api.Decision, now int64
 	}
 	q.unready(t)
 	q.reserved++
+	q.streaks.beginTrial(offer, now)
 	q.limits.hold(t.new.FairnessKey)
 	q.limits.spend(t.new.FairnessKey, now)
 	q.limits.giveTurn(t, now)

@@ -217,10 +217,12 @@ func (t *task) rest(now int64) {
 }
 
 // threshold returns the similarity below which no agent gets the task now. far is true
-// if no agent that is present fits the task, so that the queue's fallback applies.
+// if the queue's fallback applies, because no agent that is present fits or wants the task.
 func (t *task) threshold() (similarity float64, far bool) {
 	r := &t.queue.config.Routing
 	switch {
+	case t.unwanted():
+		return r.MinSimilarity, true
 	case t.Incomparable():
 		return 0, false
 	case !t.Reached || t.Unfit && t.refusable():
@@ -298,7 +300,13 @@ func (t *task) beyond(a *agent) bool {
 
 // may reports whether an agent may get a queued task now. It also returns how well they fit.
 func (d *dispatcher) may(t *task, a *agent, now int64) (offer similar, ok bool) {
-	serves := slices.Contains(a.config.Queues, t.queue.name)
+	offer, ok = d.eligible(t, a, now)
+	return offer, ok && !d.shuns(t, offer, now)
+}
+
+// eligible is like may, but does not ask whether the agent keeps failing.
+func (d *dispatcher) eligible(t *task, a *agent, now int64) (offer similar, ok bool) {
+	serves := a.serves(t.queue.name)
 	if a.endangers(t) {
 		return offer, false
 	}
@@ -311,21 +319,17 @@ func (d *dispatcher) may(t *task, a *agent, now int64) (offer similar, ok bool) 
 	if t.byVector() && (!t.routed || t.avoiding && slices.Contains(t.avoided(), a.id)) {
 		return offer, false
 	}
-	if offer = t.offer(a); offer.Description == nil || !t.byVector() {
-		return offer, serves && offer.Description != nil
+
+	if offer = t.offer(a); offer.Description == nil {
+		return offer, false
 	}
-	if _, far := t.threshold(); !far {
-		return offer, serves && t.admits(offer)
+	if !t.byVector() && !t.unwanted() {
+		return offer, serves || t.leftOver && t.fallsBackTo(a, serves)
 	}
-	switch kind, name := t.queue.fallback(); kind {
-	case "any":
-		return offer, serves
-	case "queue":
-		return offer, slices.Contains(a.config.Queues, name)
-	case "agent":
-		return offer, a.id == name
+	if _, far := t.threshold(); far {
+		return offer, t.fallsBackTo(a, serves)
 	}
-	return offer, false
+	return offer, serves && t.admits(offer)
 }
 
 // unsuited returns why the agent cannot get a task now, or "" if it can. It ignores the similarity
@@ -368,6 +372,10 @@ func (t *task) buckets(dst []ready.Bucket) []ready.Bucket {
 	if pin := t.new.AgentID; pin != "" {
 		return append(dst, ready.Bucket{Eligibility: ready.ByAgent, Name: pin})
 	}
+	fallback, elsewhere := t.queue.fallbackBucket()
+	if t.mayBeLeftOver() {
+		dst = append(dst, fallback)
+	}
 	if len(t.new.Vector) == 0 {
 		return append(dst, ready.ForTags(ready.ByTags, t.tags()))
 	}
@@ -384,14 +392,11 @@ func (t *task) buckets(dst []ready.Bucket) []ready.Bucket {
 		return dst
 	}
 	if _, far := t.threshold(); far {
-		switch kind, name := t.queue.fallback(); kind {
-		case "any": // in the bucket of its tags
-		case "queue":
-			return append(dst, ready.Bucket{Eligibility: ready.ByQueue, Name: name})
-		case "agent":
-			return append(dst, ready.Bucket{Eligibility: ready.ByAgent, Name: name})
-		default:
+		if t.queue.waitsIfFar() || t.unwantedByFallback() {
 			return dst
+		}
+		if elsewhere {
+			return append(dst, fallback)
 		}
 	}
 	return append(dst, ready.ForTags(ready.ByTags, t.tags()))
@@ -431,6 +436,9 @@ func (q *queue) waitsIfFar() bool {
 func (t *task) nextLook(now int64) (at int64) {
 	if t.routed {
 		at = t.widenAt
+	}
+	if t.mayBeLeftOver() {
+		at = now + lookEveryMillis
 	}
 	if !t.prefers() || now >= t.Since+t.queue.config.Routing.AffinityWaitMS {
 		return at

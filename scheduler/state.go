@@ -79,6 +79,8 @@ type listener interface {
 	statusChanged(t *task, before api.TaskStatus)
 	// attemptEnded reports how an agent's attempt has ended, and how long it took.
 	attemptEnded(t *task, a *agent, status api.TaskStatus, millis int64)
+	// tryEnded reports that the try of a step has failed, or has succeeded after failures.
+	tryEnded(t *task, a *agent, failed bool)
 	// queueChanged reports that a queue is new or has a new configuration.
 	queueChanged(q *queue)
 	queueRemoved(q *queue)
@@ -96,6 +98,7 @@ type noListener struct{}
 
 func (noListener) statusChanged(*task, api.TaskStatus)               {}
 func (noListener) attemptEnded(*task, *agent, api.TaskStatus, int64) {}
+func (noListener) tryEnded(*task, *agent, bool)                      {}
 func (noListener) queueChanged(*queue)                               {}
 func (noListener) queueRemoved(*queue)                               {}
 func (noListener) agentChanged(*agent, []string)                     {}

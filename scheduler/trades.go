@@ -169,17 +169,19 @@ func (d *dispatcher) stalled(t *task, now int64) string {
 	}
 	_, far := t.threshold()
 	kind, name := q.fallback()
-	far = far && t.routed
+	far = far && t.routed || t.unwanted() || t.leftOver
 	if reason := d.lacksFunction(t, now); reason != "" && (!far || q.waitsIfFar()) {
 		return reason
 	}
 	switch {
+	case t.unwantedByFallback():
+		return t.explainHandBacks()
 	case far && kind == "agent":
 		return d.stalledAt(t, name, now)
 	case far && kind == "queue":
 		return d.stalledAmong(t, name, now)
 	case far && q.waitsIfFar() && len(t.Declined) > 0:
-		return handedBackByAll
+		return t.explainHandBacks()
 	case far && q.waitsIfFar():
 		return "no suitable agent"
 	case far || !t.routed || t.Incomparable() || !q.ranksByFit():
@@ -194,8 +196,6 @@ func (d *dispatcher) stalled(t *task, now int64) string {
 	}
 	return "it fits agent " + t.First.Agent.id + ", which does not ask for tasks"
 }
-
-const handedBackByAll = "all agents that suit it have handed it back"
 
 // stalledAt is stalled for a task that only one agent may get.
 func (d *dispatcher) stalledAt(t *task, id string, now int64) string {
@@ -221,7 +221,7 @@ func (d *dispatcher) stalledAt(t *task, id string, now int64) string {
 func (d *dispatcher) stalledAmong(t *task, queue string, now int64) string {
 	reason := "no suitable agent"
 	if len(t.Declined) > 0 {
-		reason = handedBackByAll
+		reason = t.explainHandBacks()
 	}
 	for _, a := range d.registered().of(queue).List {
 		if !a.present(now) || a.missing(t.tags()) != "" || t.declines(a) {

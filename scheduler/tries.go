@@ -27,6 +27,11 @@ func (x *tx) storeTry(t *task, j journal.Writer, n *api.NewStep, step *journal.S
 		return nil
 	}
 	step.Until, step.Admitted = 0, false
+	delayed := n.Error != nil && n.DelayMS > 0 // by a provider, which says nothing about the agent
+	if a := x.s.agents[t.Agent]; a != nil && !delayed && (n.Error != nil || step.Failures > 0) {
+		x.s.listener.tryEnded(t, a, n.Error != nil)
+	}
+
 	backoff, again := int64(0), false
 	if n.Error != nil {
 		step.Failures++
