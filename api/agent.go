@@ -176,19 +176,21 @@ type Decision struct {
 	AgentID    string        `json:"agent_id,omitempty"` // empty: no agent
 	Policy     RoutingPolicy `json:"policy"`
 	TookUS     int64         `json:"took_us"`
-	Fallback   string        `json:"fallback,omitempty"` // the fallback that was used; empty: none
-	Threshold  float64       `json:"threshold"`          // similarity that an agent needed
+	Fallback   string        `json:"fallback,omitempty"`  // the fallback that was used; empty: none
+	Threshold  float64       `json:"threshold"`           // similarity that an agent needed
+	Part       string        `json:"part,omitempty"`      // of a long text, by which the task is routed
+	Truncated  bool          `json:"truncated,omitempty"` // not all of the text was read; only Route reports it
 	Attempt    int           `json:"attempt,omitempty"`
 	At         Timestamp     `json:"at,omitempty"` // when the task was given to the agent; 0: it was not
 	Candidates []Candidate   `json:"candidates"`
 }
 
-// Candidate is an agent that was considered for a task.
+// Candidate is an agent, or one of its functions, that was considered for a task.
 type Candidate struct {
 	AgentID    string    `json:"agent_id"`
 	Function   string    `json:"function,omitempty"` // of the agent, which would do the task
 	Similarity float64   `json:"similarity"`
-	Fit        float64   `json:"fit,omitzero"` // the score of the queue's classifier, which then ranks the agents; 0: there is none
+	Fit        float64   `json:"fit,omitzero"` // ranks the agents, with their words and what the queue has learned; 0: the similarity does
 	Load       AgentLoad `json:"load"`
 	Eligible   bool      `json:"eligible"`
 	Reason     string    `json:"reason,omitempty"` // why it is not eligible

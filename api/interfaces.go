@@ -318,6 +318,9 @@ type Router interface {
 	ForgetExamples(ctx context.Context, queue string, s ExampleSelector) (int, error)
 	// ForgetAllExamples is like ForgetExamples for all examples of a queue.
 	ForgetAllExamples(ctx context.Context, queue string) (int, error)
+	// RestoreExamples lets a queue learn up to MaxTaskBatch examples that Examples has returned,
+	// perhaps on another server. Each needs a text. It returns how many were new to the queue.
+	RestoreExamples(ctx context.Context, queue string, examples []RoutingExample) (int, error)
 }
 
 // States keeps the values that agents share.

@@ -41,10 +41,12 @@ func (c *QueueConfig) SetPaused(paused bool) {
 	}
 }
 
-// The default and the highest value of Routing.MaxHandBacks.
+// The defaults and the highest value of Routing.MaxHandBacks. A task gets more chances if the
+// fallback is wait or reject, because nobody does it afterwards.
 const (
-	DefaultHandBacks = 5
-	MaxHandBacks     = 100
+	DefaultHandBacks       = 5
+	DefaultHandBacksToWait = 10
+	MaxHandBacks           = 100
 )
 
 // MaxIndexFields is how many fields of its tasks a queue can index.
@@ -57,7 +59,7 @@ func DefaultQueueConfig() QueueConfig {
 		Backoff:          Backoff{InitialMS: 1_000, Factor: 2, MaxMS: 300_000, Jitter: 0.2},
 		ResultTTLSeconds: 86_400, IdempotencyWindowSeconds: 86_400, AgingSeconds: 60, CancelGraceSeconds: 30,
 		Routing: Routing{Policy: NearestThenLeastLoaded, MinSimilarity: 0.55, SimilarityMargin: 0.05, AffinityWaitMS: 500,
-			CollectMS: 5_000, Weight: 0.5, Fallback: "wait", MaxHandBacks: DefaultHandBacks},
+			CollectMS: 5_000, Weight: 0.5, Fallback: "wait"},
 		Durability: Replicated}
 }
 
@@ -264,15 +266,15 @@ const (
 type Routing struct {
 	VectorSize         int           `json:"vector_size"` // size of its tasks' vectors; 0: that of the first vector
 	Policy             RoutingPolicy `json:"policy"`
-	MinSimilarity      float64       `json:"min_similarity"`       // least similarity of an agent that gets a task
-	SimilarityMargin   float64       `json:"similarity_margin"`    // agents whose descriptions differ less are alike
-	SpillOver          bool          `json:"spill_over,omitempty"` // after a wait, a task may go to agents that fit less
-	AffinityWaitMS     int64         `json:"affinity_wait_ms"`     // wait for a preferred agent, and with SpillOver for a busy one
-	CollectMS          int64         `json:"collect_ms"`           // a free agent that has not asked for so long is overdue
-	Weight             float64       `json:"weight"`               // weight of the similarity with the policy Weighted
-	LatencyReferenceMS int64         `json:"latency_reference_ms"` // run time for a LatencyRatio of 1; 0: the queue's median
-	Fallback           string        `json:"fallback"`             // wait, any, reject, queue:NAME or agent:ID
-	MaxHandBacks       int           `json:"max_hand_backs"`       // of a task, after which the fallback applies; 0: DefaultHandBacks
+	MinSimilarity      float64       `json:"min_similarity"`          // least similarity of an agent that gets a task
+	SimilarityMargin   float64       `json:"similarity_margin"`       // agents whose descriptions differ less are alike
+	SpillOver          bool          `json:"spill_over,omitempty"`    // after a wait, a task may go to agents that fit less
+	AffinityWaitMS     int64         `json:"affinity_wait_ms"`        // wait for a preferred agent, and with SpillOver for a busy one
+	CollectMS          int64         `json:"collect_ms"`              // a free agent that has not asked for so long is overdue
+	Weight             float64       `json:"weight"`                  // weight of the similarity with the policy Weighted
+	LatencyReferenceMS int64         `json:"latency_reference_ms"`    // run time for a LatencyRatio of 1; 0: the queue's median
+	Fallback           string        `json:"fallback"`                // wait, any, reject, queue:NAME or agent:ID
+	MaxHandBacks       int           `json:"max_hand_backs,omitzero"` // of a task, after which the fallback applies; 0: see DefaultHandBacks
 }
 
 // QueueInfo is the current state of a queue.
@@ -286,8 +288,10 @@ type QueueInfo struct {
 	DelayedUntil Timestamp `json:"delayed_until,omitzero"`
 	// Stalled says why one of the oldest tasks waits, if it will wait until somebody acts. For
 	// example, its agent may be gone. Empty: there is no such task.
-	Stalled  string         `json:"stalled,omitempty"`
-	Versions []QueueVersion `json:"versions,omitempty"` // of its agents and unfinished tasks, sorted by name
+	Stalled string `json:"stalled,omitempty"`
+	// LearningLimit says which limit of its examples the queue has reached. Empty: none.
+	LearningLimit string         `json:"learning_limit,omitempty"`
+	Versions      []QueueVersion `json:"versions,omitempty"` // of its agents and unfinished tasks, sorted by name
 }
 
 // QueueVersion says how much a version of the agents' code is still needed in a queue.

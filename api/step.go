@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"unicode/utf8"
 )
 
@@ -493,6 +495,30 @@ type Function struct {
 	// Description and Examples let the function get tasks that have a text but no type.
 	Description string   `json:"description,omitempty"`
 	Examples    []string `json:"examples,omitempty"`
+	// Parameters has the description of each field of the payload, by its name. A description may be
+	// empty. Their words help a text to find the function.
+	Parameters map[string]string `json:"parameters,omitempty"`
+}
+
+// Limits of Function.Parameters.
+const (
+	MaxFunctionParameters = 64
+	MaxParameterBytes     = 1 << 10 // of a description
+)
+
+func (f *Function) checkParameters(field string) error {
+	if err := checkRanges("", rangeCheck{field, len(f.Parameters), 0, MaxFunctionParameters}); err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(f.Parameters)) {
+		if err := CheckLabel(field, name); err != nil {
+			return err
+		}
+		if n := len(f.Parameters[name]); n > MaxParameterBytes {
+			return Errorf(KindUnprocessable, "%s.%s: %d bytes, at most %d are accepted", field, name, n, MaxParameterBytes)
+		}
+	}
+	return nil
 }
 
 // Texts returns the description and the examples.
@@ -524,6 +550,9 @@ func (c *AgentConfig) checkFunctions() error {
 			all += len(c.Vectors) + len(c.Texts) + len(texts)
 		}
 		if err := checkTexts(field+".examples", texts); err != nil {
+			return err
+		}
+		if err := f.checkParameters(field + ".parameters"); err != nil {
 			return err
 		}
 		names[f.Name] = true

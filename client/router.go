@@ -60,3 +60,12 @@ func (c router) forgetExamples(ctx context.Context, queue string, body rest.Forg
 	err := c.changeOnce(ctx, http.MethodPost, queuePath(queue, "/examples/forget"), body, &result)
 	return result.Forgotten, err
 }
+
+func (c router) RestoreExamples(ctx context.Context, queue string, examples []api.RoutingExample) (int, error) {
+	if err := arguments.Accept(&examples); err != nil {
+		return 0, err
+	}
+	var result rest.RestoredExamples
+	err := c.change(ctx, http.MethodPost, queuePath(queue, "/examples/restore"), rest.RestoreExamples{Examples: examples}, &result)
+	return result.Restored, err
+}

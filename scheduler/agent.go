@@ -45,6 +45,7 @@ type traits struct {
 	wildcard     string                  // it also has all tags that begin with this; empty: none
 	leaseTTL     int64                   // milliseconds
 	descriptions []*affinity.Description // at least one
+	made         int                     // see commands.PutAgent
 }
 
 func (a *agent) descriptions() []*affinity.Description { return a.traits.Load().descriptions }
@@ -168,7 +169,7 @@ func (s agentsAPI) Register(ctx context.Context, id string, config api.AgentConf
 
 // register embeds the texts of an agent as vectors of the given size, and proposes the agent.
 func (s *Scheduler) register(ctx context.Context, id string, config api.AgentConfig, size int) (err error) {
-	c := commands.PutAgent{ID: id, Config: config, Queue: api.DefaultQueueConfig(), Only: queuesOf(ctx)}
+	c := commands.PutAgent{ID: id, Config: config, Made: affinity.Made(config.Texts), Queue: api.DefaultQueueConfig(), Only: queuesOf(ctx)}
 	if len(config.Functions) > 0 {
 		if c.FunctionVectors, err = affinity.FunctionVectors(ctx, &c.Config, size, s.embedFunc()); err != nil {
 			return err
@@ -210,7 +211,7 @@ func (x *tx) putAgent(c commands.PutAgent) (value any, refusal, err error) {
 	}
 	a.draining.Store(false)
 	a.registered = x.now
-	s.configure(a, c.Config, c.FunctionVectors)
+	s.configure(a, c.Config, c.FunctionVectors, c.Made)
 	a.seen(x.now)
 	return nil, nil, x.saveAgent(a)
 }
@@ -273,10 +274,11 @@ func (s *state) newAgent(id string) *agent {
 	return a
 }
 
-func (s *state) configure(a *agent, c api.AgentConfig, functions commands.FunctionVectors) {
+func (s *state) configure(a *agent, c api.AgentConfig, functions commands.FunctionVectors, made int) {
 	served := a.config.Queues
 	a.config, a.functionVectors = c, functions
-	own := &traits{tags: tagsOf(&c), leaseTTL: int64(c.LeaseTTLSeconds) * 1000, descriptions: affinity.DescribeAll(&c, functions)}
+	own := &traits{tags: tagsOf(&c), leaseTTL: int64(c.LeaseTTLSeconds) * 1000, made: made,
+		descriptions: affinity.DescribeAll(a.id, &c, functions)}
 	if len(c.Functions) == 0 {
 		own.wildcard = functionTag
 	}
@@ -286,7 +288,7 @@ func (s *state) configure(a *agent, c api.AgentConfig, functions commands.Functi
 }
 
 func (x *tx) saveAgent(a *agent) error {
-	row, err := json.Marshal(commands.AgentRow{Config: a.config, FunctionVectors: a.functionVectors,
+	row, err := json.Marshal(commands.AgentRow{Config: a.config, FunctionVectors: a.functionVectors, Made: a.traits.Load().made,
 		Draining: a.draining.Load(), Number: a.number, Registered: a.registered})
 	if err == nil {
 		x.batch.PutRow(commands.TableAgent, []byte(a.id), row)

@@ -91,7 +91,7 @@ type (
 		limits       limits
 		streaks      streaks // see outliers.go
 		reserved     int     // tasks that are chosen for polls and not granted yet
-		training     training
+		trainings    trainings
 		flagged      flagged
 		followedSize int            // see followSize
 		byFunction   bool           // whether an agent that lists its functions serves the queue, or did
@@ -139,7 +139,7 @@ type (
 		lastRequired *[]string // see require
 
 		vectorState vectorState
-		refreshed   []float32 // replaces the stored vector; nil: none
+		refreshed   *affinity.Reading // replaces the stored vectors; nil: none
 	}
 )
 
@@ -174,6 +174,7 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 	for _, q := range s.queues {
 		for p := range q.queued {
 			for t := range q.queued[p].Values() {
+				q.trainings.want(t)
 				d.enqueue(t)
 			}
 		}
@@ -194,7 +195,7 @@ func newDispatcher(s *state, o dispatcherOptions) *dispatcher {
 func (q *queue) beginDispatch() {
 	q.queueDispatch = &queueDispatch{ready: ready.New[*task](), pollers: map[*agent]struct{}{}, limits: newLimits(),
 		flagged: flagged{configured: q.config.TagFlag != ""}, byRuns: q.config.Fairness.MaxRunsPerKey > 0,
-		offspring: map[uint8]int{}, streaks: newStreaks()}
+		offspring: map[uint8]int{}, streaks: newStreaks(), trainings: newTrainings()}
 	q.setLimits()
 }
 
@@ -217,6 +218,7 @@ func (d *dispatcher) close() {
 
 func (d *dispatcher) statusChanged(t *task, before api.TaskStatus) {
 	t.queue.limits.countRun(t)
+	t.queue.trainings.want(t) // it needs a classifier, or has taught the queue something
 	d.countOffspring(t, before)
 	switch before {
 	case api.TaskQueued:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/affinity"
+	"github.com/vectord/vectord/scheduler/internal/examples"
 )
 
 // This file tells clients why a task goes to an agent, or why it waits.
@@ -22,22 +24,22 @@ func (s routerAPI) Route(ctx context.Context, r api.RouteRequest) (api.Decision,
 	}
 	began := time.Now()
 	n := api.NewTask{Vector: r.Vector, Text: r.Text, Tags: r.Tags, AgentID: r.AgentID}
+	truncated := false
 	if r.Text != "" {
 		if s.o.Embedder == nil {
 			return api.Decision{}, api.Errorf(api.KindInvalid, "text: there is no model that makes a vector of it")
 		}
-		vectors, err := s.embed(ctx, []string{r.Text}, s.sizeIn(r.Queue), true)
-		if err != nil {
+		if err := s.read(ctx, r.Queue, []*api.NewTask{&n}); err != nil {
 			return api.Decision{}, err
 		}
-		n.Vector = vectors[0]
-	}
-	if len(n.Vector) > 0 {
-		var ok bool
-		if n.Vector, ok = affinity.Normalize(n.Vector); !ok {
+		if n.Vector == nil {
 			return api.Decision{}, api.Errorf(api.KindUnprocessable, "vector: has no direction")
 		}
+		truncated = s.truncates(r.Queue, r.Text)
+	} else if len(n.Vector) > 0 {
+		n.Vector, _ = affinity.Normalize(n.Vector) // cannot fail: Check has refused a vector of length 0
 	}
+
 	s.state.Lock()
 	defer s.state.Unlock()
 	q := s.state.queues[r.Queue]
@@ -48,23 +50,30 @@ func (s routerAPI) Route(ctx context.Context, r api.RouteRequest) (api.Decision,
 	if err != nil {
 		return api.Decision{}, err
 	}
-	return d.dryRun(ctx, q, n, began, cmp.Or(r.Limit, candidatesMax))
+
+	decision, err := d.dryRun(ctx, q, n, began, cmp.Or(r.Limit, candidatesMax))
+	decision.Truncated = truncated
+	return decision, err
 }
 
-// dryRun returns which agent would get a task now. The decision lists at most limit agents.
+// dryRun returns which agent would get a task now. The decision lists at most limit candidates.
+// Each function comes once before any comes again, so that the list has the next best ones.
 func (d *dispatcher) dryRun(ctx context.Context, q *queue, n api.NewTask, began time.Time, limit int) (api.Decision, error) {
 	if len(n.Vector) > 0 {
 		if err := d.awaitAgents(ctx, q); err != nil {
 			return api.Decision{}, err
 		}
-		d.awaitTraining(ctx, q, withExamples)
+		d.awaitTraining(ctx, q, withExamples, examples.ScopeOf(n.Tags))
 	}
 	if d.closed {
 		return api.Decision{}, errNotLeader()
 	}
 	now := d.now()
 	t := newTask(api.TaskID{}, q, &n)
-	t.route(d.query(t, now).run(), now)
+	query := d.query(t, now)
+	query.request.Trades = limit
+	t.route(query.run(), now)
+
 	var chosen similar
 	for a := range d.agentsOf(q) {
 		if a.free() <= 0 || a.status(now) != api.AgentActive {
@@ -74,103 +83,161 @@ func (d *dispatcher) dryRun(ctx context.Context, q *queue, n api.NewTask, began 
 			chosen = offer
 		}
 	}
-	return *d.explain(t, chosen.Agent, began, limit), nil
+
+	decision := d.newDecision(t, chosen)
+	decision.Candidates = firstOf(functionsFirst(d.candidates(t, chosen, decision, math.MaxInt)), limit)
+	decision.TookUS = time.Since(began).Microseconds()
+	return *decision, nil
 }
 
-// explain returns why a task goes to the chosen agent, or why no agent gets it now if chosen is
-// nil. The state's lock must be held.
-func (d *dispatcher) explain(t *task, chosen *agent, began time.Time, limit int) *api.Decision {
-	now := d.now()
-	q := t.queue
-	decision := &api.Decision{Policy: q.config.Routing.Policy, Attempt: t.Attempt + 1}
+// functionsFirst moves the candidates to the end whose function an earlier one has.
+func functionsFirst(candidates []api.Candidate) []api.Candidate {
+	var first, again []api.Candidate
+	seen := map[string]bool{}
+	for _, c := range candidates {
+		if c.Function != "" && seen[c.Function] {
+			again = append(again, c)
+			continue
+		}
+		seen[c.Function], first = true, append(first, c)
+	}
+	return append(first, again...)
+}
+
+// firstOf returns a copy of the first candidates, because a task may keep its decision for long.
+func firstOf(candidates []api.Candidate, limit int) []api.Candidate {
+	return append([]api.Candidate{}, candidates[:min(len(candidates), limit)]...)
+}
+
+// explain returns why a task goes to the chosen agent. The state's lock must be held.
+func (d *dispatcher) explain(t *task, chosen similar, began time.Time) *api.Decision {
+	decision := d.newDecision(t, chosen)
+	decision.Candidates = firstOf(d.candidates(t, chosen, decision, candidatesMax), candidatesMax)
+	decision.TookUS = time.Since(began).Microseconds()
+	return decision
+}
+
+// newDecision returns a decision without candidates. If no agent gets the task now, chosen is zero.
+func (d *dispatcher) newDecision(t *task, chosen similar) *api.Decision {
+	routing := &t.queue.config.Routing
+	decision := &api.Decision{Policy: routing.Policy, Attempt: t.Attempt + 1}
+	if chosen.Agent != nil {
+		decision.AgentID = chosen.Agent.id
+	}
+	if t.Part != nil {
+		decision.Part = t.Part.Text
+	}
+
 	threshold, far := t.threshold()
 	if len(t.new.Vector) > 0 {
 		decision.Threshold = threshold
 	}
 	fallsBack := far && t.byVector() || t.unwanted() || t.leftOver
-	if fallsBack && (chosen == nil || q.config.Routing.Fallback != "wait") {
-		decision.Fallback = q.config.Routing.Fallback
+	if fallsBack && (chosen.Agent == nil || routing.Fallback != "wait") {
+		decision.Fallback = routing.Fallback
 	}
-	considered := t.Similars
+	return decision
+}
+
+// considered returns the agents that a decision may list, the best first. They include the chosen
+// one, whose index is at; -1: there is none.
+func (d *dispatcher) considered(t *task, chosen similar) (all []similar, at int) {
+	all = slices.Clip(t.Similars)
 	if len(t.new.Vector) == 0 {
-		for a := range d.agentsOf(q) {
-			if considered = append(considered, similar{Agent: a, Similarity: 1}); len(considered) == affinity.SimilarsKept {
+		for a := range d.agentsOf(t.queue) {
+			if all = append(all, similar{Agent: a, Similarity: 1}); len(all) == affinity.SimilarsKept {
 				break
 			}
 		}
 	}
-	if chosen != nil {
-		decision.AgentID = chosen.id
-		offer := t.offer(chosen)
-		considered = slices.DeleteFunc(slices.Clone(considered), func(c similar) bool { // its other functions
-			return c.Agent == chosen && c.Description != nil && c.Description != offer.Description
-		})
-		if !slices.ContainsFunc(considered, func(c similar) bool { return c.Agent == chosen }) {
-			considered = append(considered, offer)
-		}
+	if chosen.Agent == nil {
+		return all, -1
 	}
-	reference := q.reference()
-	decision.Candidates = make([]api.Candidate, 0, min(len(considered), limit))
-	for i, c := range considered {
-		tooFar := t.byVector() && c.Similarity < threshold && decision.Fallback == ""
-		if tooFar && c.Agent != chosen && i >= limit && c.Below(considered[limit-1]) {
-			continue // the limit would cut it off
-		}
-		candidate := api.Candidate{AgentID: c.Agent.id, Similarity: c.Similarity, Fit: float64(c.Fit), Load: c.Agent.load(reference)}
+
+	at = slices.IndexFunc(all, func(c similar) bool {
+		return c.Agent == chosen.Agent && (c.Description == nil || c.Description == chosen.Description)
+	})
+	if at < 0 {
+		return append(all, chosen), len(all)
+	}
+	return all, at
+}
+
+// candidates returns the chosen agent, then the other eligible ones, and then the rest. It may leave
+// out those that would come after the first limit ones.
+func (d *dispatcher) candidates(t *task, chosen similar, decision *api.Decision, limit int) []api.Candidate {
+	now, reference := d.now(), t.queue.reference()
+	considered, chosenAt := d.considered(t, chosen)
+
+	candidateOf := func(c similar) api.Candidate {
+		candidate := api.Candidate{AgentID: c.Agent.id, Similarity: c.Similarity, Fit: float64(c.Fit),
+			Load: c.Agent.load(reference), Eligible: true}
 		if c.Description != nil {
 			candidate.Function = c.Description.Function
 		}
-		candidate.Reason = c.Agent.unsuited(t.tags(), t.new.AgentID, now)
-		if candidate.Reason == "" && tooFar {
-			candidate.Reason = "similarity " + formatSimilarity(c.Similarity) + " < " + formatSimilarity(threshold)
-		}
-		if candidate.Reason == "" && t.declines(c.Agent) {
-			candidate.Reason = "it has handed the task back"
-		}
-		if candidate.Reason == "" && t.byVector() && decision.Fallback != "any" && !t.admits(c) {
-			candidate.Reason = "another trade fits better"
-			if far {
-				candidate.Reason = "the task fits no agent"
-			}
-		}
-		if candidate.Reason == "" && d.prefersOther(t, c.Agent, now) {
-			candidate.Reason = "the task prefers another agent"
-		}
-		if candidate.Reason == "" && c.Agent.endangers(t) {
-			candidate.Reason = "it holds a task that may crash it"
-		}
-		if candidate.Reason == "" && c.Agent != chosen && d.shuns(t, c, now) {
-			candidate.Reason = "it keeps failing tasks"
-		}
-		if candidate.Reason == "" && c.Agent.free() <= 0 && c.Agent != chosen {
-			candidate.Reason = c.Agent.busy()
-		}
-		candidate.Eligible = candidate.Reason == "" || c.Agent == chosen
-		if c.Agent == chosen {
-			candidate.Reason = ""
-			decision.Candidates = slices.Insert(decision.Candidates, 0, candidate) // first, so that the limit cannot cut it off
+		return candidate
+	}
+
+	var others []api.Candidate
+	for i, c := range considered {
+		cutOff := i >= limit && t.tooFar(c, decision) && c.Below(considered[limit-1])
+		if i == chosenAt || cutOff {
 			continue
 		}
-		decision.Candidates = append(decision.Candidates, candidate)
+		candidate := candidateOf(c)
+		candidate.Reason = d.objection(t, c, decision, now)
+		candidate.Eligible = candidate.Reason == ""
+		others = append(others, candidate)
 	}
-	slices.SortStableFunc(decision.Candidates, func(a, b api.Candidate) int {
-		first := func(c api.Candidate) int {
-			switch {
-			case chosen != nil && c.AgentID == chosen.id:
-				return 0
-			case c.Eligible:
-				return 1
+
+	slices.SortStableFunc(others, func(a, b api.Candidate) int {
+		if a.Eligible != b.Eligible {
+			if a.Eligible {
+				return -1
 			}
-			return 2
+			return 1
 		}
-		return cmp.Or(cmp.Compare(first(a), first(b)), cmp.Compare(b.Fit, a.Fit), cmp.Compare(b.Similarity, a.Similarity),
-			cmp.Compare(a.Load.Score, b.Load.Score))
+		return cmp.Or(cmp.Compare(b.Fit, a.Fit), cmp.Compare(b.Similarity, a.Similarity), cmp.Compare(a.Load.Score, b.Load.Score))
 	})
-	if len(decision.Candidates) > limit {
-		decision.Candidates = slices.Clone(decision.Candidates[:limit]) // a task may keep the decision for long
+	if chosenAt < 0 {
+		return others
 	}
-	decision.TookUS = time.Since(began).Microseconds()
-	return decision
+	return slices.Insert(others, 0, candidateOf(considered[chosenAt]))
+}
+
+func (t *task) tooFar(c similar, decision *api.Decision) bool {
+	return t.byVector() && c.Similarity < decision.Threshold && decision.Fallback == ""
+}
+
+// objection returns why an agent cannot get a task now, or "" if it can.
+func (d *dispatcher) objection(t *task, c similar, decision *api.Decision, now int64) string {
+	if reason := c.Agent.unsuited(t.tags(), t.new.AgentID, now); reason != "" {
+		return reason
+	}
+
+	_, far := t.threshold()
+	outranked := t.byVector() && decision.Fallback != "any" && !t.admits(c)
+	switch {
+	case t.tooFar(c, decision):
+		return "similarity " + formatSimilarity(c.Similarity) + " < " + formatSimilarity(decision.Threshold)
+	case t.declines(c.Agent):
+		return "it has handed the task back"
+	case outranked && far:
+		return "the task fits no agent"
+	case outranked:
+		return "another trade fits better"
+	case c.Description != nil && c.Agent.id == decision.AgentID:
+		return "another of its functions gets the task"
+	case d.prefersOther(t, c.Agent, now):
+		return "the task prefers another agent"
+	case c.Agent.endangers(t):
+		return "it holds a task that may crash it"
+	case d.shuns(t, c, now):
+		return "it keeps failing tasks"
+	case c.Agent.free() <= 0:
+		return c.Agent.busy()
+	}
+	return ""
 }
 
 func (a *agent) busy() string {

@@ -163,7 +163,7 @@ func submissionBytes(n *api.NewTask) int {
 			bytes += stringBytes + len(item)
 		}
 	}
-	bytes += 4 * len(n.Vector)
+	bytes += 4*len(n.Vector) + len(n.Parts)
 
 	// The payload and the metadata are parts of the encoded body, which has the other fields again.
 	if content := len(n.Payload) + len(n.Metadata); content > 0 {
@@ -174,6 +174,9 @@ func submissionBytes(n *api.NewTask) int {
 	bytes += len(n.DependsOn) * linkBytes
 	if len(n.Vector) > 0 {
 		bytes += comparisonBytes
+	}
+	if n.Parts != "" {
+		bytes += 4 * len(n.Vector) // the best part
 	}
 	if n.FairnessKey != "" {
 		bytes += laneBytes

@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/vectord/vectord/api"
@@ -15,11 +14,19 @@ import (
 // the fallback may hand the task back as often again. It then waits for a person, and never fails.
 
 func (q *queue) handBacksMax() int {
-	return cmp.Or(q.config.Routing.MaxHandBacks, api.DefaultHandBacks)
+	switch {
+	case q.config.Routing.MaxHandBacks > 0:
+		return q.config.Routing.MaxHandBacks
+	case q.waitsIfFar():
+		return api.DefaultHandBacksToWait
+	}
+	return api.DefaultHandBacks
 }
 
 // unwanted reports whether only the queue's fallback may get the task.
-func (t *task) unwanted() bool { return len(t.Declined) >= t.queue.handBacksMax() }
+func (t *task) unwanted() bool {
+	return len(t.Declined) > 0 && len(t.Declined) >= t.queue.handBacksMax()
+}
 
 // unwantedByFallback reports whether the task goes to nobody until it is reassigned.
 func (t *task) unwantedByFallback() bool { return len(t.Declined) >= 2*t.queue.handBacksMax() }

@@ -154,7 +154,7 @@ func (h *harness) pass(millis int64) {
 // finishTraining brings all classifiers up to date, so that no goroutine runs afterwards.
 func (h *harness) finishTraining() {
 	for name := range h.s.state.queues {
-		h.s.awaitTrainingOf(background, name, withExamples)
+		h.s.awaitExamples(background, name)
 	}
 }
 

@@ -1,13 +1,16 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"slices"
 	"strings"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/affinity"
 	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/examples"
 )
 
 // This file has the corrections of routing, and the examples that a queue learns from them.
@@ -17,11 +20,28 @@ func (s routerAPI) Reassign(ctx context.Context, id api.TaskID, agent string) (a
 	if err := api.CheckName("agent_id", agent); err != nil {
 		return api.Task{}, err
 	}
-	t, err := s.change(ctx, id, commands.EncodeJSON(commands.CommandReassign, commands.Reassign{ID: id, Agent: agent}))
+
+	c := commands.Reassign{ID: id, Agent: agent, Part: s.partFor(id, agent)}
+	t, err := s.change(ctx, id, commands.EncodeJSON(commands.CommandReassign, c))
 	if err == nil {
-		s.awaitTrainingOf(ctx, t.Queue, withExamples)
+		s.awaitExamples(ctx, t.Queue)
 	}
 	return t, err
+}
+
+// partFor returns the part of a long task that is meant for an agent, and "" for other tasks. Apply
+// cannot choose it, because replicas may round differently.
+func (s *Scheduler) partFor(id api.TaskID, agent string) string {
+	s.state.Lock()
+	l, t, a := s.leads.Load(), s.state.tasks[id], s.state.agents[agent]
+	if l == nil || t == nil || a == nil || t.new.Parts == "" {
+		s.state.Unlock()
+		return ""
+	}
+	of, text, reading := l.dispatcher.rosterOf(t.queue, t.scope()), t.new.Text, t.reading()
+	s.state.Unlock()
+
+	return of.PartFor(text, reading, a.descriptions())
 }
 
 // Examples implements api.Router.
@@ -54,8 +74,52 @@ func (s routerAPI) ForgetExamples(ctx context.Context, queue string, c api.Examp
 	if err != nil {
 		return 0, err
 	}
-	s.awaitTrainingOf(ctx, queue, withExamples)
+	s.awaitExamples(ctx, queue)
 	return value.(int), nil
+}
+
+// RestoreExamples implements api.Router.
+func (s routerAPI) RestoreExamples(ctx context.Context, queue string, all []api.RoutingExample) (int, error) {
+	if err := api.CheckRestoredExamples(all); err != nil {
+		return 0, err
+	}
+
+	c := commands.RestoreExamples{Queue: queue, Examples: all}
+	value, err := s.propose(ctx, commands.EncodeJSON(commands.CommandRestoreExamples, c))
+	if err != nil {
+		return 0, err
+	}
+	s.awaitExamples(ctx, queue)
+	return value.(int), nil
+}
+
+func (x *tx) restoreExamples(c commands.RestoreExamples) (value any, refusal, err error) {
+	q := x.s.queues[c.Queue]
+	if q == nil {
+		return nil, errNoQueue(c.Queue), nil
+	}
+	if !q.durable() {
+		return nil, api.Errorf(api.KindConflict, "queue %q is only in memory, but restored examples must be durable", q.name), nil
+	}
+
+	restored := 0
+	for _, given := range c.Examples {
+		if q.examples.Has(given.TaskID) {
+			continue
+		}
+
+		e := &affinity.Learned{RoutingExample: given}
+		e.Tags = examples.ScopeOf(given.Tags).Tags()
+		added, removed := q.examples.Learn(e)
+		if !added {
+			continue
+		}
+		restored++
+		if err := x.saveExample(q, e, removed); err != nil {
+			return nil, nil, err
+		}
+	}
+	return restored, nil, nil
 }
 
 // handBack notes that a running task is not for its agent. The caller queues the task.
@@ -75,7 +139,7 @@ func (x *tx) handBack(t *task) error {
 	if d.Trade == 0 {
 		return nil
 	}
-	return x.learn(t, nil, api.ExampleHandedBack)
+	return x.learnFromAttempt(t, nil, api.ExampleHandedBack)
 }
 
 // reassign makes a task wait for one agent. A running attempt ends, and does not count.
@@ -100,7 +164,7 @@ func (x *tx) reassign(c commands.Reassign) (value any, refusal, err error) {
 	if _, err := x.changeBody(t, func(n *api.NewTask) { n.AgentID = a.id }); err != nil {
 		return nil, nil, err
 	}
-	if err := x.learn(t, a, api.ExampleReassigned); err != nil {
+	if err := x.learn(t, c.Part, a, api.ExampleReassigned); err != nil {
 		return nil, nil, err
 	}
 	status := t.Status
@@ -139,57 +203,116 @@ func (x *tx) learnFromCompletion(t *task) error {
 	if a == nil || !slices.Contains(a.config.Queues, t.queue.name) {
 		return nil
 	}
-	switch chooses := t.queue.examples.HandsBack(a.descriptionFor(t).Trade); {
+	switch chooses := t.queue.examples.Of(t.scope()).HandsBack(a.descriptionFor(t).Trade); {
 	case len(t.Declined) == 1 || len(t.Declined) > 1 && chooses:
-		return x.learn(t, a, api.ExampleHandedBack)
+		return x.learnFromAttempt(t, a, api.ExampleHandedBack)
 	case chooses:
-		return x.learn(t, a, api.ExampleCompleted)
+		return x.learnFromAttempt(t, a, api.ExampleCompleted)
 	}
 	return nil
 }
 
-// learn adds a task to the examples of its queue. right is the agent for which the
-// task is, or nil if that is not known yet.
-func (x *tx) learn(t *task, right *agent, source api.ExampleSource) error {
+// learnFromAttempt is like learn, with the part by which the running attempt was routed.
+func (x *tx) learnFromAttempt(t *task, right *agent, source api.ExampleSource) error {
+	if t.new.Parts == "" {
+		return x.learn(t, "", right, source)
+	}
+
+	decision, err := x.lastDecision(t)
+	if err != nil {
+		return err
+	}
+	return x.learn(t, decision.Part, right, source)
+}
+
+// lastDecision returns why the running attempt has got its agent. It is empty if that is not stored.
+func (x *tx) lastDecision(t *task) (decision api.Decision, err error) {
+	if !t.queue.durable() {
+		if all := x.s.volatile.decisions[t.id]; len(all) > 0 {
+			decision = *all[len(all)-1]
+		}
+		return decision, nil
+	}
+
+	row, ok, err := x.batch.Row(commands.TableDecision, commands.DecisionKey(t.id, t.Attempt))
+	if err != nil || !ok {
+		return decision, err
+	}
+	err = json.Unmarshal(row, &decision)
+	return decision, err
+}
+
+// learn adds a task to the examples of its queue, or only a part of its text if that is given. right
+// is the agent for which the task is, or nil if that is not known yet.
+func (x *tx) learn(t *task, part string, right *agent, source api.ExampleSource) error {
 	if len(t.new.Vector) == 0 || right != nil && right.descriptionFor(t).Trade == 0 {
 		return nil
 	}
-	text := t.new.Text[:min(len(t.new.Text), api.MaxExampleTextBytes)]
-	e := &affinity.Learned{Vector: t.new.Vector, RoutingExample: api.RoutingExample{TaskID: t.id, Source: source,
-		Text: strings.Clone(strings.ToValidUTF8(text, "")), FairnessKey: strings.Clone(t.new.FairnessKey), LearnedAt: api.Timestamp(x.now)}}
+
+	q, e := t.queue, t.example(part, source, x.now)
 	if right != nil {
-		e.TradeID, e.Description, e.AgentID = right.descriptionFor(t).Trade, right.descriptionFor(t).Summary, right.id
+		d := right.descriptionFor(t)
+		e.TradeID, e.Function, e.Description, e.AgentID = d.Trade, d.OwnFunction(), d.Summary, right.id
 	}
 	for _, d := range t.Declined {
 		if d.Trade != 0 && d.Trade != e.TradeID && !slices.Contains(e.NotFor, d.Trade) {
 			e.NotFor = append(e.NotFor, d.Trade)
 		}
 	}
-	q := t.queue
+
 	added, removed := q.examples.Learn(e)
-	if added && right != nil && x.s.sharesSummary(q, right.descriptionFor(t)) {
-		e.Description += " …" // so that the other trade does not inherit the example, see Heir
+	if !added {
+		return nil
 	}
-	if !added || !q.durable() {
+
+	if right != nil {
+		rivals := x.s.descriptionsWith(q, e.Tags)
+		e.Census = affinity.NewCensus(rivals)
+
+		sharesSummary := func(d *affinity.Description) bool { return d.Trade != e.TradeID && d.Summary == e.Description }
+		if slices.ContainsFunc(rivals, sharesSummary) {
+			e.Description += " …" // so that the other trade does not inherit the example, see Heir
+		}
+	}
+	return x.saveExample(q, e, removed)
+}
+
+// example returns an example without a trade.
+func (t *task) example(part string, source api.ExampleSource, now int64) *affinity.Learned {
+	text := cmp.Or(part, t.new.Text)
+	text = strings.ToValidUTF8(text[:min(len(text), api.MaxExampleTextBytes)], "")
+
+	e := &affinity.Learned{RoutingExample: api.RoutingExample{TaskID: t.id, Source: source, Text: strings.Clone(text),
+		Tags: t.scope().Tags(), FairnessKey: strings.Clone(t.new.FairnessKey), LearnedAt: api.Timestamp(now)}}
+	if part == "" {
+		e.Vector = t.new.Vector
+	}
+	return e
+}
+
+// saveExample writes the row of a new example, and deletes the rows of those that it has replaced.
+func (x *tx) saveExample(q *queue, e *affinity.Learned, removed []api.TaskID) error {
+	if !q.durable() {
 		return nil
 	}
 	for _, id := range removed {
 		x.batch.DeleteRow(commands.TableExample, commands.ExampleKey(q.id, id))
 	}
-	row, err := commands.AppendExample(nil, &e.RoutingExample, e.Vector)
-	x.batch.PutRow(commands.TableExample, commands.ExampleKey(q.id, t.id), row)
+
+	row, err := commands.AppendExample(nil, &commands.Example{RoutingExample: e.RoutingExample, Vector: e.Vector, Census: e.Census})
+	x.batch.PutRow(commands.TableExample, commands.ExampleKey(q.id, e.TaskID), row)
 	return err
 }
 
-// sharesSummary reports whether another trade of a queue has the same first text as a description.
-func (s *state) sharesSummary(q *queue, own *affinity.Description) bool {
-	shares := func(d *affinity.Description) bool { return d.Trade != own.Trade && d.Summary == own.Summary }
-	for _, other := range s.agents {
-		if slices.ContainsFunc(other.descriptions(), shares) && slices.Contains(other.config.Queues, q.name) {
-			return true
+// descriptionsWith returns the descriptions of the agents of a queue that have some tags, in any
+// order.
+func (s *state) descriptionsWith(q *queue, tags []string) (all []*affinity.Description) {
+	for _, a := range s.agents {
+		if a.serves(q.name) && a.missing(tags) == "" {
+			all = append(all, a.descriptions()...)
 		}
 	}
-	return false
+	return all
 }
 
 func (x *tx) forgetExamples(c commands.ForgetExamples) (value any, refusal, err error) {

@@ -106,17 +106,17 @@ func (s *state) loadAgent(key, row []byte) (bool, error) {
 	a.draining.Store(r.Draining)
 	a.number, a.registered = r.Number, r.Registered
 	s.nextAgent = last
-	s.configure(a, r.Config, r.FunctionVectors)
+	s.configure(a, r.Config, r.FunctionVectors, r.Made)
 	return true, nil
 }
 
 func (s *state) loadExample(key, row []byte) (bool, error) {
-	e, vector, err := commands.DecodeExample(row)
+	e, err := commands.DecodeExample(row)
 	if err != nil || len(key) != len(commands.ExampleKey(0, e.TaskID)) {
 		return false, fmt.Errorf("example %x: %w", key, cmp.Or(err, binary.ErrMalformed))
 	}
 	if q := s.queueByID[commands.QueueOf(key)]; q != nil { // a salvaged store may have lost the queue
-		q.examples.Restore(&affinity.Learned{RoutingExample: e, Vector: vector})
+		q.examples.Restore(&affinity.Learned{RoutingExample: e.RoutingExample, Vector: e.Vector, Census: e.Census})
 	}
 	return true, nil
 }

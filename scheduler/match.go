@@ -93,9 +93,7 @@ func (d *dispatcher) dispatch(periodic bool) (more bool) {
 				d.fresh[q] = struct{}{}
 				d.offerTrials(q)
 			}
-			if q.ready.Len() > 0 || q.training.model != nil && q.examples.Version() != q.training.source.examples {
-				d.train(q, withAgents)
-			}
+			d.trainWanted(q)
 		}
 	}
 	for a := range d.freedAgents {
@@ -139,6 +137,7 @@ func (d *dispatcher) rematch(q *queue) {
 	now := d.now()
 	for p := range q.queued {
 		for t := range q.queued[p].Values() {
+			q.trainings.want(t)
 			if t.routed || t.prefers() || len(t.Declined) > 0 {
 				t.routed = false // even if it is reserved: it may become ready again
 				t.settle(now)
@@ -176,15 +175,16 @@ func (d *dispatcher) routeFresh(q *queue) {
 }
 
 // compareAll compares tasks with the agents of their queue. It releases the lock meanwhile if there
-// are many agents or a classifier. If either has changed meanwhile, it discards the results and
+// is a slow comparison. If agents or classifiers have changed meanwhile, it discards the results and
 // returns false.
 func (d *dispatcher) compareAll(q *queue, tasks []*task) (current bool) {
 	now, rematches := d.now(), q.rematches
 	queries, found := make([]query, len(tasks)), make([]ranking, len(tasks))
+	slow := false
 	for i, t := range tasks {
 		queries[i] = d.query(t, now)
+		slow = slow || queries[i].slow()
 	}
-	slow := q.training.model != nil || len(queries[0].of.List) > smallRegistry
 	if slow {
 		d.state.Unlock()
 	}
@@ -285,7 +285,7 @@ func (d *dispatcher) match(q *queue) (more bool) {
 			return ready.Skip
 		}
 		p := best.Agent.open(q)
-		d.reserve(p, t, best, d.decide(t, best.Agent, began), now)
+		d.reserve(p, t, best, d.decide(t, best, began), now)
 		filled[p] = struct{}{}
 		room--
 		return ready.Take

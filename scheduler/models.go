@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/affinity"
+	"github.com/vectord/vectord/scheduler/internal/examples"
 	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
 
@@ -93,6 +94,45 @@ func (s *Scheduler) embed(ctx context.Context, texts []string, size int, queries
 	return vectors, err
 }
 
+// read sets the vectors of tasks from their texts. They are all for one queue.
+func (s *Scheduler) read(ctx context.Context, queue string, tasks []*api.NewTask) error {
+	texts := make([]string, len(tasks))
+	for i, n := range tasks {
+		texts[i] = n.Text
+	}
+
+	vocabularyOf := func(i int) affinity.Vocabulary { return s.roster(queue, tasks[i].Tags).Vocabulary }
+	readings, err := affinity.Read(ctx, texts, s.sizeIn(queue), s.embed, vocabularyOf)
+	if err != nil {
+		return err
+	}
+
+	for i, n := range tasks {
+		n.Vector, n.Parts = readings[i].Vector, readings[i].Parts
+	}
+	return nil
+}
+
+// roster returns the agents of a queue that have some tags. It takes the state's lock.
+func (s *Scheduler) roster(queue string, tags []string) *roster {
+	s.state.Lock()
+	defer s.state.Unlock()
+
+	l, q := s.leads.Load(), s.state.queues[queue]
+	if l == nil || q == nil {
+		return &noAgents
+	}
+	return l.dispatcher.rosterOf(q, examples.ScopeOf(tags))
+}
+
+// truncates reports whether routing in a queue leaves out some of a text.
+func (s *Scheduler) truncates(queue, text string) bool {
+	if splits, skips := affinity.Splits(text); splits {
+		return skips
+	}
+	return s.o.Embedder.Truncates(text, s.sizeIn(queue))
+}
+
 func (s *Scheduler) knowsModel(size int, f api.ModelFingerprint) bool {
 	s.state.Lock()
 	m := s.state.models[size]
@@ -152,7 +192,7 @@ func (d *dispatcher) modelChanged(size int) {
 		if q.size != size {
 			continue
 		}
-		q.training.model, q.training.source, q.training.retryAt = nil, source{}, 0
+		q.trainings = newTrainings()
 		for p := len(q.queued) - 1; p >= 0; p-- {
 			for t := range q.queued[p].Values() {
 				d.checkVector(t)
@@ -253,12 +293,21 @@ func (d *dispatcher) checkVector(t *task) {
 	}
 }
 
-// vector returns the vector by which the dispatcher routes a task.
-func (t *task) vector() []float32 {
+// reading returns the vectors by which the dispatcher routes a task.
+func (t *task) reading() affinity.Reading {
 	if t.refreshed != nil {
-		return t.refreshed
+		return *t.refreshed
 	}
-	return t.new.Vector
+	return affinity.Reading{Vector: t.new.Vector, Parts: t.new.Parts}
+}
+
+// vector returns the vector of a task. For a long text that was compared with the agents, it is that
+// of the best part.
+func (t *task) vector() []float32 {
+	if t.Part != nil {
+		return t.Part.Vector
+	}
+	return t.reading().Vector
 }
 
 // agentsOutdated reports whether some agents have outdated vectors of a size.
@@ -368,7 +417,7 @@ func (d *dispatcher) refreshAgents(ctx context.Context, size int, o *outdated) (
 	after := make([]traits, len(agents))
 	for i := 0; i < len(agents) && err == nil; i++ {
 		after[i] = *before[i]
-		after[i].descriptions, err = affinity.DescribeAgain(ctx, configs[i], size, d.embed)
+		after[i].descriptions, err = affinity.DescribeAgain(ctx, agents[i].id, configs[i], before[i].made, size, d.embed)
 		if api.KindOf(err) == api.KindUnprocessable {
 			d.logger.Warn("the new embedding model refuses the texts of an agent: register it with other texts",
 				"agent", agents[i].id, "error", err)
@@ -400,13 +449,15 @@ func (d *dispatcher) refreshTasks(ctx context.Context, size int, o *outdated) er
 	n := min(len(o.tasks), affinity.EmbedBatch)
 	var tasks []*task
 	var texts []string
+	var rosters []*roster
 	for _, t := range o.tasks[:n] {
 		if t.vectorState == vectorOutdated && t.Status == api.TaskQueued {
 			tasks, texts = append(tasks, t), append(texts, t.new.Text)
+			rosters = append(rosters, d.rosterOf(t.queue, t.scope()))
 		}
 	}
 	d.state.Unlock()
-	vectors, err := affinity.EmbedRequests(ctx, texts, size, d.embed)
+	readings, err := affinity.ReadEach(ctx, texts, size, d.embed, func(i int) affinity.Vocabulary { return rosters[i].Vocabulary })
 	d.state.Lock()
 	if err != nil || d.outdated[size] != o {
 		return err
@@ -417,8 +468,9 @@ func (d *dispatcher) refreshTasks(ctx context.Context, size int, o *outdated) er
 		if t.queue.size != size { // it has changed meanwhile, and the task is listed again
 			continue
 		}
-		if t.refreshed, t.vectorState = vectors[i], vectorCurrent; t.refreshed == nil {
-			t.vectorState = vectorRefused
+		t.refreshed, t.vectorState = &readings[i], vectorCurrent
+		if t.refreshed.Vector == nil {
+			t.refreshed, t.vectorState = nil, vectorRefused
 		}
 		if t.Queued() {
 			t.routed = false

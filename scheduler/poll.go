@@ -75,7 +75,7 @@ func (d *dispatcher) poll(ctx context.Context, r *api.LeaseRequest) (*poll, erro
 		}
 	}
 	for q := range d.sources(p) {
-		if q.ready.Len() == 0 || !d.awaitTraining(ctx, q, withAgents) {
+		if q.ready.Len() == 0 || !d.awaitWanted(ctx, q, withAgents) {
 			continue
 		}
 		if d.closed {
@@ -134,7 +134,7 @@ func (d *dispatcher) collect(p *poll) {
 			}
 			began := t.began()
 			if !t.routed && t.byVector() {
-				if d.pass(&done, t, p.agent, len(d.registered().of(q.name).List) > smallRegistry) {
+				if d.pass(&done, t, p.agent, len(d.registered().of(q.name).List) > smallRegistry || t.new.Parts != "") {
 					return ready.Skip
 				}
 				t.route(d.query(t, now).run(), now)
@@ -151,7 +151,7 @@ func (d *dispatcher) collect(p *poll) {
 				}
 				return ready.Skip
 			}
-			d.reserve(p, t, offer, d.decide(t, p.agent, began), now)
+			d.reserve(p, t, offer, d.decide(t, offer, began), now)
 			return ready.Take
 		})
 	}
@@ -159,13 +159,13 @@ func (d *dispatcher) collect(p *poll) {
 
 // effort counts what a poll does with the tasks that were not compared with the agents yet.
 type effort struct {
-	compared int // with many agents
+	compared int // with many agents, or by many parts
 	ahead    int // compared although they are too far from the poll's agent
 	passed   int // not compared because they are too far from the poll's agent
 }
 
 // pass reports whether a poll of agent a skips a task without comparing it with all agents. With
-// many agents, a comparison takes long.
+// many agents or parts, a comparison takes long.
 func (d *dispatcher) pass(done *effort, t *task, a *agent, many bool) bool {
 	if done.passed < passedMax && t.beyond(a) {
 		if !many && done.ahead < aheadMax {
@@ -261,11 +261,11 @@ func (t *task) began() (now time.Time) {
 }
 
 // decide returns the reasons why an agent gets a task, or nil if any agent of the queue may get it.
-func (d *dispatcher) decide(t *task, a *agent, began time.Time) *api.Decision {
+func (d *dispatcher) decide(t *task, chosen similar, began time.Time) *api.Decision {
 	if !t.choosy() {
 		return nil
 	}
-	decision := d.explain(t, a, began, candidatesMax)
+	decision := d.explain(t, chosen, began)
 	decision.At = api.Timestamp(d.now())
 	return decision
 }

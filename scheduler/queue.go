@@ -33,7 +33,7 @@ type queue struct {
 	versions map[string]versionCount
 	queued   [api.MaxPriority + 1]sorted.List[*task] // queued tasks by priority and seq
 
-	examples examples.Set
+	examples examples.Queue
 	runTimes movingMedian // milliseconds that the tasks took on this node
 
 	*queueDispatch // nil unless this node leads
@@ -339,6 +339,7 @@ func (s *Scheduler) queueInfo(q *queue, kept *counts, agents map[string]int) api
 		info.Agents += n
 	}
 	info.Config.Routing.VectorSize = q.size
+	info.LearningLimit = q.examples.Limit()
 	for status := api.TaskScheduled; status <= api.TaskCancelled; status++ {
 		info.Counts[status] = cmp.Or(kept, &q.counts)[status]
 	}

@@ -66,29 +66,22 @@ func (s *Scheduler) checkNotInMemory(tasks []api.ExportedTask) error {
 
 // makeVectors gives tasks the vectors that a submission would give them.
 func (s *Scheduler) makeVectors(ctx context.Context, tasks []api.ExportedTask) error {
-	withText := map[string][]*api.Task{}
+	withText := map[string][]*api.NewTask{}
 	for i := range tasks {
-		if t := &tasks[i].Task; t.Text != "" {
-			withText[t.Queue] = append(withText[t.Queue], t)
-		} else if len(t.Vector) > 0 {
+		switch t := &tasks[i].Task; {
+		case t.Text != "" && s.o.Embedder == nil:
+			return api.Errorf(api.KindInvalid, "text: there is no model that makes a vector of it (task %s)", t.ID)
+		case t.Text != "":
+			withText[t.Queue] = append(withText[t.Queue], &t.NewTask)
+		case len(t.Vector) > 0:
 			t.Vector, _ = affinity.Normalize(t.Vector) // cannot fail: the check has refused a vector of length 0
 		}
 	}
+
 	for queue, all := range withText {
-		if s.o.Embedder == nil {
-			return api.Errorf(api.KindInvalid, "text: there is no model that makes a vector of it (task %s)", all[0].ID)
-		}
 		for some := range slices.Chunk(all, api.MaxTaskBatch) {
-			texts := make([]string, len(some))
-			for i, t := range some {
-				texts[i] = t.Text
-			}
-			vectors, err := s.embed(ctx, texts, s.sizeIn(queue), true)
-			if err != nil {
+			if err := s.read(ctx, queue, some); err != nil {
 				return err
-			}
-			for i, t := range some {
-				t.Vector, _ = affinity.Normalize(vectors[i])
 			}
 		}
 	}

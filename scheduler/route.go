@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/affinity"
 	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/examples"
 	"github.com/vectord/vectord/scheduler/internal/ready"
 )
 
@@ -23,6 +24,8 @@ const (
 	lookEveryMillis = 500
 	// A task avoids an agent that has released it releasesTolerated times, if another agent suits it.
 	releasesTolerated = 3
+	// scopesMax is for how many sets of tags the dispatcher keeps rosters and classifiers.
+	scopesMax = api.MaxQueueExamples
 )
 
 type (
@@ -31,11 +34,17 @@ type (
 	roster     = affinity.Agents[*agent]
 )
 
-// registry lists the agents of each queue, in the order of their first registration. It is
+// registry lists the agents of each queue, in the order of their first registration. Its rosters are
 // immutable.
 type registry struct {
 	changes uint64 // state.changes when it was built
 	byQueue map[string]*roster
+	byScope map[queueScope]*roster // see rosterOf
+}
+
+type queueScope struct {
+	queue *queue
+	scope examples.Scope
 }
 
 var noAgents roster
@@ -48,7 +57,7 @@ func (d *dispatcher) registered() *registry {
 	if r := d.registry; r != nil && r.changes == d.state.changes {
 		return r
 	}
-	r := &registry{changes: d.state.changes, byQueue: map[string]*roster{}}
+	r := &registry{changes: d.state.changes, byQueue: map[string]*roster{}, byScope: map[queueScope]*roster{}}
 	agents := make([]*agent, 0, len(d.state.agents))
 	for _, a := range d.state.agents {
 		agents = append(agents, a)
@@ -59,17 +68,55 @@ func (d *dispatcher) registered() *registry {
 			if r.byQueue[q.name] == nil {
 				r.byQueue[q.name] = &roster{}
 			}
-			for _, description := range a.descriptions() {
-				r.byQueue[q.name].Add(a, description)
-			}
+			a.addTo(r.byQueue[q.name])
 		}
 	}
 	for name, of := range r.byQueue {
-		q := d.state.queues[name]
-		of.Finish(q.size, q.config.Routing.SimilarityMargin, len(of.List) > smallRegistry)
+		d.state.queues[name].finish(of)
 	}
 	d.registry = r
 	return r
+}
+
+func (a *agent) addTo(of *roster) {
+	for _, description := range a.descriptions() {
+		of.Add(a, description)
+	}
+}
+
+func (q *queue) finish(of *roster) {
+	of.Finish(q.size, q.config.Routing.SimilarityMargin, len(of.List) > smallRegistry)
+}
+
+// rosterOf returns the agents of a queue that have the tags of a scope. Its tasks are routed as if
+// there were no others.
+func (d *dispatcher) rosterOf(q *queue, scope examples.Scope) *roster {
+	r := d.registered()
+	all := r.of(q.name)
+	if scope == "" {
+		return all
+	}
+	if of := r.byScope[queueScope{q, scope}]; of != nil {
+		return of
+	}
+
+	of, tags := &roster{}, scope.Tags()
+	for a := range d.agentsOf(q) {
+		if a.missing(tags) == "" {
+			a.addTo(of)
+		}
+	}
+	if len(of.List) == len(all.List) {
+		of = all
+	} else {
+		q.finish(of)
+	}
+
+	if len(r.byScope) >= scopesMax {
+		clear(r.byScope)
+	}
+	r.byScope[queueScope{q, scope}] = of
+	return of
 }
 
 // agentsOf yields each agent of a queue once.
@@ -121,9 +168,17 @@ func (d *dispatcher) query(t *task, now int64) query {
 	if m := d.state.models[q.size]; m != nil && t.new.Text != "" {
 		floor = m.Floor
 	}
-	return query{of: d.registered().of(q.name), declined: t.Declined, avoided: t.avoided(),
-		request: affinity.Request[*agent]{Vector: t.vector(), Text: t.new.Text, Tags: t.tags(), Pin: t.new.AgentID,
-			Need: t.need(), MinSimilarity: q.config.Routing.MinSimilarity, Floor: floor, Model: q.training.model, Now: now}}
+
+	scope := t.scope()
+	return query{of: d.rosterOf(q, scope), declined: t.Declined, avoided: t.avoided(),
+		request: affinity.Request[*agent]{Reading: t.reading(), Text: t.new.Text, Tags: t.tags(), Pin: t.new.AgentID,
+			Need: t.need(), MinSimilarity: q.config.Routing.MinSimilarity, Floor: floor,
+			Model: q.trainings.modelOf(scope, now), Now: now}}
+}
+
+// slow reports whether the query takes so long that the lock is worth releasing.
+func (q *query) slow() bool {
+	return q.request.Model != nil || q.request.Parts != "" || len(q.of.List) > smallRegistry
 }
 
 func (q query) run() ranking {
@@ -291,7 +346,7 @@ func (t *task) fits(c similar) bool {
 // are. This takes much less time than a comparison with all agents. If beyond returns false, the
 // agent may still be too far.
 func (t *task) beyond(a *agent) bool {
-	if !t.queue.waitsIfFar() || t.queue.examples.Len() > 0 || len(a.config.Functions) > 0 {
+	if !t.queue.waitsIfFar() || t.queue.examples.Len() > 0 || len(a.config.Functions) > 0 || t.new.Parts != "" {
 		return false
 	}
 	near := a.descriptions()[0].Similarity(t.vector())
@@ -480,13 +535,20 @@ func (a *agent) load(reference float64) api.AgentLoad {
 // screen waits for the classifier that new tasks need. If the queue's fallback is "reject", it then
 // moves the tasks that no agent suits from c to refused.
 func (d *dispatcher) screen(ctx context.Context, q *queue, c *commands.Submit, refused []error) error {
-	if q.size > 0 && slices.ContainsFunc(c.Tasks, func(t commands.Submission) bool { return len(t.New.Vector) > 0 }) {
+	var scopes []examples.Scope
+	for i := range c.Tasks {
+		if n := &c.Tasks[i].New; len(n.Vector) > 0 {
+			scopes = append(scopes, examples.ScopeOf(n.Tags))
+		}
+	}
+
+	if q.size > 0 && len(scopes) > 0 {
 		if q.config.Routing.Fallback == "reject" {
 			if err := d.awaitAgents(ctx, q); err != nil {
 				return err
 			}
 		}
-		d.awaitTraining(ctx, q, withAgents)
+		d.awaitTraining(ctx, q, withAgents, slices.Compact(scopes)...)
 	}
 	if q.config.Routing.Fallback != "reject" {
 		return nil

@@ -141,8 +141,7 @@ func (s *Scheduler) noteTruncated(queue string, tasks []api.NewTask, results []a
 	for i := range results {
 		t := &tasks[i]
 		if t.Text != "" && results[i].Err == nil {
-			size := s.sizeIn(cmp.Or(t.OtherQueue, queue))
-			results[i].Truncated = s.o.Embedder.Truncates(t.Text, size)
+			results[i].Truncated = s.truncates(cmp.Or(t.OtherQueue, queue), t.Text)
 		}
 	}
 	return results
@@ -288,39 +287,30 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []api.NewTa
 	c := &commands.Submit{Queue: queue, Tasks: submissions.Get(len(tasks))}
 	refused := make([]error, len(tasks))
 	now := s.now()
-	var texts []string
 	for i := range tasks {
 		refused[i] = s.checkNew(&tasks[i])
-		if refused[i] != nil {
-			continue
-		}
-
-		c.Tasks = append(c.Tasks, newSubmission(&tasks[i], now))
-		if text := tasks[i].Text; text != "" {
-			texts = append(texts, text)
+		if refused[i] == nil {
+			c.Tasks = append(c.Tasks, newSubmission(&tasks[i], now))
 		}
 	}
 
-	var vectors [][]float32 // one for each text
-	if len(texts) > 0 {
-		var err error
-		if vectors, err = s.embed(ctx, texts, s.sizeIn(queue), true); err != nil {
+	var withText []*api.NewTask
+	for i := range c.Tasks {
+		if n := &c.Tasks[i].New; n.Text != "" {
+			withText = append(withText, n)
+		} else if len(n.Vector) > 0 {
+			n.Vector, _ = affinity.Normalize(n.Vector) // cannot fail: Check has refused a vector of length 0
+		}
+	}
+	if len(withText) > 0 {
+		if err := s.read(ctx, queue, withText); err != nil {
 			return nil, nil, err
 		}
 		now = s.now() // the time in an id tells which model has made the vector
 	}
 
-	ids := commands.NewTaskIDs(now, len(c.Tasks))
-	for i := range c.Tasks {
-		t := &c.Tasks[i]
-		t.ID = ids[i]
-		if t.New.Text != "" {
-			t.New.Vector = vectors[0]
-			vectors = vectors[1:]
-		}
-		if len(t.New.Vector) > 0 {
-			t.New.Vector, _ = affinity.Normalize(t.New.Vector) // cannot fail: Check has refused a vector of length 0
-		}
+	for i, id := range commands.NewTaskIDs(now, len(c.Tasks)) {
+		c.Tasks[i].ID = id
 	}
 
 	if err := s.prepareQueue(ctx, c, refused); err != nil {

@@ -180,6 +180,7 @@ func (t *task) due(j clock.Jump) int64 {
 func (t *task) public(p *api.Task) {
 	p.ID, p.Queue, p.Durable = t.id, t.queue.name, t.queue.durable()
 	p.NewTask = t.new
+	p.Parts = ""
 	p.RunAt, p.Deadline = t.asked.RunAt, t.asked.Deadline
 	t.header().Public(p)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/affinity"
+	"github.com/vectord/vectord/scheduler/internal/examples"
 )
 
 // This file tells clients for whom the tasks of a queue wait.
@@ -47,7 +48,7 @@ func (d *dispatcher) trades(ctx context.Context, q *queue) ([]api.Trade, error) 
 		}
 	}
 	if len(uncompared) > 0 {
-		d.awaitTraining(ctx, q, withAgents)
+		d.awaitWanted(ctx, q, withAgents)
 	}
 	for tasks := range slices.Chunk(uncompared, routeBatch) {
 		if !d.closed {
@@ -61,7 +62,7 @@ func (d *dispatcher) trades(ctx context.Context, q *queue) ([]api.Trade, error) 
 }
 
 func (d *dispatcher) countTrades(q *queue) []api.Trade {
-	now, of := d.now(), d.registered().of(q.name)
+	now := d.now()
 	list, indexes := []api.Trade{}, map[api.TradeID]int{}
 	for _, present := range []bool{true, false} {
 		for a := range d.agentsOf(q) {
@@ -86,14 +87,26 @@ func (d *dispatcher) countTrades(q *queue) []api.Trade {
 		}
 	}
 	for _, e := range q.examples.All() {
-		if trade := of.Heir(&e.RoutingExample); trade != 0 {
-			list[indexes[trade]].Examples++
+		if i, ok := indexes[d.heirOf(q, e)]; ok && list[i].ID != 0 {
+			list[i].Examples++
 		}
 	}
 	slices.SortStableFunc(list, func(a, b api.Trade) int {
 		return cmp.Or(cmp.Compare(b.OldestMS, a.OldestMS), cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(a.Description, b.Description))
 	})
 	return list
+}
+
+// heirOf returns the trade for which an example counts, or 0.
+func (d *dispatcher) heirOf(q *queue, e *affinity.Learned) api.TradeID {
+	scope := examples.ScopeOf(e.Tags)
+	of := d.rosterOf(q, scope)
+	if tr := q.trainings.byScope[scope]; tr != nil && tr.model != nil && tr.source.agents == of.Signature() {
+		if trade, ok := tr.model.Heir(e.TaskID); ok {
+			return trade
+		}
+	}
+	return of.Heir(&e.RoutingExample)
 }
 
 // addToTrades counts an agent once in each of its trades. indexes has their places in the list.
@@ -105,7 +118,8 @@ func addToTrades(list []api.Trade, indexes map[api.TradeID]int, a *agent, presen
 		}
 		counted[description.Trade] = true
 		if _, ok := indexes[description.Trade]; !ok {
-			indexes[description.Trade], list = len(list), append(list, api.Trade{ID: description.Trade, Description: description.Summary})
+			indexes[description.Trade] = len(list)
+			list = append(list, api.Trade{ID: description.Trade, Function: description.OwnFunction(), Description: description.Summary})
 		}
 		trade := &list[indexes[description.Trade]]
 		trade.InFlight += len(a.held)

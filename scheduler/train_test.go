@@ -122,9 +122,16 @@ func TestTasksFlowDuringTraining(t *testing.T) {
 	h.accepted("other", api.NewTask{})
 	h.complete(h.lease("a", 1)[0])
 	close(proceed)
-	if d := <-routed; d.AgentID != "bug" || d.Candidates[0].Fit == 0 {
+	if d := <-routed; d.AgentID != "bug" || !h.hasClassifier() {
 		t.Errorf("the request that waited for the classifier: %+v", d)
 	}
+}
+
+// hasClassifier reports whether "desk" has one for tasks without tags.
+func (h *harness) hasClassifier() bool {
+	h.s.state.Lock()
+	defer h.s.state.Unlock()
+	return h.s.state.queues["desk"].trainings.modelOf("", h.now) != nil
 }
 
 func TestTrainingFails(t *testing.T) {
@@ -139,7 +146,7 @@ func TestTrainingFails(t *testing.T) {
 	})
 	f := func(trained bool) {
 		t.Helper()
-		if d := h.route("a bug"); d.AgentID != "bug" || (d.Candidates[0].Fit != 0) != trained {
+		if d := h.route("a bug"); d.AgentID != "bug" || h.hasClassifier() != trained {
 			t.Errorf("trained should be %t: %+v", trained, d)
 		}
 	}

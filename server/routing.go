@@ -16,6 +16,7 @@ func (a *routingAPI) routes() []route {
 		{"GET", "/queues/{queue}/trades", permissionRead, scopeTeam, scheduled(ofQueue(a.listTrades))},
 		{"GET", "/queues/{queue}/examples", permissionRead, scopeTeam, scheduled(ofQueue(a.listExamples))},
 		{"POST", "/queues/{queue}/examples/forget", permissionMaintain, scopeTeam, scheduled(ofQueue(alsoTakes(rest.ReadOwn[rest.ForgetExamples], a.forgetExamples)))},
+		{"POST", "/queues/{queue}/examples/restore", permissionMaintain, scopeTeam, scheduled(ofQueue(alsoTakes(rest.ReadOwn[rest.RestoreExamples], a.restoreExamples)))},
 		{"POST", "/tasks/{task}/reassign", permissionWrite, scopeTeam, scheduled(ofTask(alsoTakes(rest.ReadOwn[rest.Reassign], a.reassignTask)))},
 		{"GET", "/tasks/{task}/route", permissionRead, scopeTeam, scheduled(ofTask(a.getDecisions))},
 		{"POST", "/route", permissionRead, scopeTeam, scheduled(takes(rest.ReadRoute, a.routeTask))},
@@ -64,4 +65,9 @@ func (a *routingAPI) forgetExamples(r *request, queue string, which rest.ForgetE
 
 	n, err := a.of(r).ForgetExamples(r.ctx, queue, which.ExampleSelector)
 	return r.reply(rest.Forgotten{Forgotten: n}, err)
+}
+
+func (a *routingAPI) restoreExamples(r *request, queue string, b rest.RestoreExamples) error {
+	n, err := a.of(r).RestoreExamples(r.ctx, queue, b.Examples)
+	return r.reply(rest.RestoredExamples{Restored: n}, err)
 }

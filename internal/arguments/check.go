@@ -100,6 +100,9 @@ func check(part any) error {
 	case *api.VectorUpdate:
 		return checkGraphUpdate(p.HNSW)
 	case *api.NewTask:
+		if p.Parts != "" {
+			return invalid("Parts is for the server itself, and must be empty")
+		}
 		return checkObject("Metadata", p.Metadata)
 	case *api.TaskChange:
 		if (p.Select.Queue == "") != p.AllQueues {

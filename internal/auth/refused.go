@@ -63,6 +63,10 @@ func (noRouter) ForgetAllExamples(context.Context, string) (int, error) {
 	return 0, forbidden("change how tasks are routed")
 }
 
+func (noRouter) RestoreExamples(context.Context, string, []api.RoutingExample) (int, error) {
+	return 0, forbidden("change how tasks are routed")
+}
+
 func (noStates) Put(context.Context, string, []byte, api.StateWrite) (api.State, error) {
 	return api.State{}, forbidden("use states")
 }

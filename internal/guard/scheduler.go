@@ -250,6 +250,10 @@ func (x router) ForgetAllExamples(ctx context.Context, queue string) (int, error
 	return call(ctx, x.g, func(ctx context.Context) (int, error) { return x.next.ForgetAllExamples(ctx, queue) })
 }
 
+func (x router) RestoreExamples(ctx context.Context, queue string, examples []api.RoutingExample) (int, error) {
+	return call(ctx, x.g, func(ctx context.Context) (int, error) { return x.next.RestoreExamples(ctx, queue, examples) }, &examples)
+}
+
 // States returns the api.States of a DB.
 func (g *Guard) States(next api.States) api.States { return states{g, next} }
 

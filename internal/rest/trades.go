@@ -30,6 +30,12 @@ func (b *ForgetExamples) Check() error {
 	return nil
 }
 
+// RestoreExamples is the body of POST /queues/{queue}/examples/restore.
+type RestoreExamples Examples
+
+// Check returns an error unless a queue can take the examples.
+func (b *RestoreExamples) Check() error { return api.CheckRestoredExamples(b.Examples) }
+
 type (
 	// Trades has the trades of a queue.
 	Trades struct {
@@ -38,6 +44,10 @@ type (
 	// Examples has examples that a queue has learned.
 	Examples struct {
 		Examples []api.RoutingExample `json:"examples"`
+	}
+	// RestoredExamples says how many examples were added.
+	RestoredExamples struct {
+		Restored int `json:"restored"`
 	}
 	// Forgotten says how many examples were removed.
 	Forgotten struct {

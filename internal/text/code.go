@@ -30,6 +30,14 @@ func codeWords(s string) func(yield func(string) bool) {
 	}
 }
 
+// NameWords returns the words of an identifier in lower case: "list" and "urls" for listURLs.
+func NameWords(name string) (words []string) {
+	for word := range codeWords(name) {
+		words = append(words, strings.ToLower(word))
+	}
+	return words
+}
+
 // camelWordEnd returns the length of the first word of an identifier without underscores. A capital
 // begins a new word, except within an acronym: XMLHttp has the words XML and Http.
 func camelWordEnd(s string) int {

@@ -1,7 +1,8 @@
 // Package affinity finds the agents that fit a task best.
 //
-// The similarity of an agent compares its description with the task. If the agents of a queue have
-// several texts each, or the queue has learned examples, a Model ranks them instead.
+// The similarity of an agent compares its description with the task. A task with a text is compared
+// by its best part, and its words count too (rank.go). If the agents of a queue have several texts
+// each, or the queue has learned examples, a Model corrects the ranking.
 package affinity
 
 import (
@@ -36,14 +37,18 @@ type Agents[A Agent] struct {
 	Tolerance    Tolerance
 	Misfits      []A            // agents whose texts have vectors of another size than the queue
 	descriptions []*Description // by index in List
-	duplicates   []int          // by index in List: the first agent with the same vectors
+	tradeOf      []int          // by index in List: an index of trades; -1: it has no vectors of this size
 	codes        *codes         // nil: there are few agents
 	size         int            // of the queue's vectors
 
-	trades       []*Description // one for each trade with vectors of this size
-	known        map[api.TradeID]struct{}
-	bySummary    map[string]api.TradeID // 0 if several trades have the summary
-	severalTexts bool                   // whether any trade has them
+	trades       []*Description      // one for each trade with vectors of this size
+	byID         map[api.TradeID]int // indexes of trades, also for the ids that earlier versions gave them
+	bySummary    map[string]int      // likewise
+	byName       map[string][]int    // likewise, ascending; see nameOf
+	words        func() *wordIndex
+	extraWords   func() *wordIndex // see Description.extra
+	worded       bool              // whether any trade has a text
+	severalTexts bool              // whether any trade has more than one
 	signature    Signature
 }
 
@@ -67,45 +72,75 @@ func (of *Agents[A]) Add(agent A, d *Description) {
 // parameter quantize makes Nearest faster. It is worthwhile with hundreds of agents.
 func (of *Agents[A]) Finish(size int, margin float64, quantize bool) {
 	of.size, of.signature = size, Signature{size: size, margin: margin}
-	of.duplicates, of.known, of.bySummary = make([]int, len(of.List)), map[api.TradeID]struct{}{}, map[string]api.TradeID{}
-	firsts := map[uint64]int{}
+	of.byID, of.bySummary, of.byName = map[api.TradeID]int{}, map[string]int{}, map[string][]int{}
+
+	of.tradeOf = make([]int, len(of.List))
 	for i, d := range of.descriptions {
-		if _, ok := firsts[d.hash]; !ok {
-			firsts[d.hash] = i
-		}
-		of.duplicates[i] = firsts[d.hash]
+		of.tradeOf[i] = of.addTrade(d)
 		if d.Misfits(size) {
 			of.Misfits = append(of.Misfits, of.List[i])
 		}
-		if _, ok := of.known[d.Trade]; ok || d.Trade == 0 || SizeOf(d.exact) != size {
-			continue
-		}
-		of.known[d.Trade], of.trades = struct{}{}, append(of.trades, d)
-		of.severalTexts = of.severalTexts || len(d.texts) > 1
-		of.signature.trades += d.Trade
-		if _, ok := of.bySummary[d.Summary]; ok || d.Summary == "" {
-			of.bySummary[d.Summary] = 0
-		} else {
-			of.bySummary[d.Summary] = d.Trade
+	}
+	for i, d := range of.trades {
+		if other, ok := of.byID[d.unnamed]; !ok || other != ambiguous && of.trades[other].Trade != d.unnamed {
+			addUnique(of.byID, d.unnamed, i)
 		}
 	}
+
+	of.words = of.lazyIndex(func(d *Description) termCounts { return d.terms() })
+	of.extraWords = of.lazyIndex(func(d *Description) termCounts { return d.extra() })
 	of.Tolerance = toleranceOf(of.trades, margin)
 	if quantize && size > 0 {
 		of.codes = newCodes(of.descriptions, size)
 	}
 }
 
+// addTrade returns the index of a description's trade, or -1 if it cannot be compared with tasks.
+func (of *Agents[A]) addTrade(d *Description) int {
+	if d.Trade == 0 || len(d.exact) == 0 || SizeOf(d.exact) != of.size {
+		return -1
+	}
+
+	trade, ok := of.byID[d.Trade]
+	if !ok {
+		trade, of.trades = len(of.trades), append(of.trades, d)
+		of.byID[d.Trade] = trade
+		if d.Summary != "" {
+			addUnique(of.bySummary, d.Summary, trade)
+		}
+		of.worded = of.worded || len(d.texts) > 0
+		of.severalTexts = of.severalTexts || len(d.texts) > 1
+		of.signature.trades += d.Trade
+	}
+
+	if at, listed := slices.BinarySearch(of.byName[d.name], trade); !listed {
+		of.byName[d.name] = slices.Insert(of.byName[d.name], at, trade)
+	}
+	return trade
+}
+
+// ambiguous replaces the index of a trade if several have the same key.
+const ambiguous = -1
+
+func addUnique[K comparable](indexes map[K]int, key K, trade int) {
+	if _, ok := indexes[key]; ok {
+		trade = ambiguous
+	}
+	indexes[key] = trade
+}
+
 // Request is a task for which Nearest looks for agents.
 type Request[A Agent] struct {
-	Vector []float32
-	Text   string
-	Tags   []string
-	Pin    string
+	Reading
+	Text string
+	Tags []string
+	Pin  string
 	Need
 	Skip          func(A, *Description) bool // reports whether an agent must be left out; nil: none
 	MinSimilarity float64
 	Floor         float64 // see the function Floor; 0: none
-	Model         *Model  // nil: agents are ranked by their similarity
+	Model         *Model  // nil: agents are ranked by their similarity and their words
+	Trades        int     // of so many trades, Similars should have an agent; 0: any number
 	Now           int64
 }
 
@@ -114,7 +149,7 @@ type Similar[A Agent] struct {
 	Agent       A
 	Description *Description
 	Similarity  float64
-	Fit         float32 // the score of the Model; 0: there is none
+	Fit         float32 // ranks the agents, with their words and the Model; 0: their similarity does
 }
 
 // Below reports whether s ranks lower than another agent.
@@ -124,13 +159,13 @@ func (s Similar[A]) Below(other Similar[A]) bool {
 
 // Comparison is the result of comparing a task with the agents of its queue.
 type Comparison[A Agent] struct {
-	// Similars are agents that may get the task, the best first, at most SimilarsKept. Agents that
-	// do not reach the minimum similarity come last.
+	// Similars are agents that may get the task, the best first. There are at most SimilarsKept,
+	// unless Request.Trades needs more. Agents that do not reach the minimum similarity come last.
 	Similars []Similar[A]
-	More     bool    // whether agents that are not in Similars may get the task, too
-	Rest     float64 // with More: none of these agents has a higher similarity
 	// First is the best active agent, which may be missing in Similars. It is zero if there is none.
 	First Similar[A]
+	Rest  float64 // with More: no agent outside Similars has a higher similarity
+	More  bool    // whether agents that are not in Similars may get the task, too
 	// Reached says that the description of First, or an example that its trade has learned, has
 	// the minimum similarity.
 	Reached bool
@@ -138,8 +173,11 @@ type Comparison[A Agent] struct {
 	// all of these are like each other.
 	Unfit     bool
 	Tolerance Tolerance
+	// Part is the part of a long text that fits First best. All similarities refer to it. It is nil
+	// for a short text.
+	Part *Part
 	// Around contains all agents within the queue's similarity margin. It is nil if Similars
-	// already contains them, in queues with few agents, and with a Model.
+	// already contains them, in queues with few agents, and if agents have a Fit.
 	Around *Around[A]
 }
 
@@ -191,15 +229,25 @@ func Similarity(vector []float32, vectors [][]float32) float64 {
 	return min(max((1-best)/2, opposite), 1)
 }
 
-// Nearest finds the agents that fit a task best. In a queue with many agents and without a Model,
+// Nearest finds the agents that fit a task best. In a queue with many agents that have no Fit,
 // the result contains every agent that is less similar than c.First by at most the margin.
 // These agents are either in c.Similars or in c.Around.
 func (of *Agents[A]) Nearest(r *Request[A]) (c Comparison[A]) {
 	c.Tolerance = of.Tolerance
-	if r.Model != nil && r.Model.size == len(r.Vector) {
-		of.rank(&c, r)
+	model := r.Model
+	if model != nil && model.size != len(r.Vector) {
+		model = nil
+	}
+	if model != nil {
+		c.Tolerance.parted = model.parted
+	}
+
+	byText := r.Parts != "" || r.Text != "" && of.worded
+	if (model != nil || byText) && len(r.Vector) == of.size {
+		of.rank(&c, r, model)
 		return c
 	}
+
 	nearest, first := ranking{keep: SimilarsKept}, -1
 	consider := func(i int) {
 		suits, active := r.suits(of.List[i], of.descriptions[i])
@@ -234,7 +282,7 @@ func (of *Agents[A]) Nearest(r *Request[A]) (c Comparison[A]) {
 			c.Around = &Around[A]{agents: of.List, bits: b.reaching(cosineOf(from)), From: from}
 		}
 	}
-	c.Unfit = first >= 0 && r.belowFloor(c.First.Description, c.First.Similarity)
+	c.Unfit = first >= 0 && of.belowFloor(r, c.First.Description, c.First.Similarity)
 	c.Reached = first >= 0 && c.First.Similarity >= r.MinSimilarity
 	if c.More {
 		c.Rest = nearest.least()
@@ -255,51 +303,8 @@ func (r *Request[A]) suits(a A, d *Description) (suits, active bool) {
 
 // belowFloor reports whether a task with this similarity has nothing to do with a description. The
 // floor says nothing about vectors that an agent has brought itself.
-func (r *Request[A]) belowFloor(d *Description, similarity float64) bool {
-	return d.Embedded() && similarity < r.Floor
-}
-
-// unreached is added to the rank of an agent that does not reach the minimum similarity. It is
-// lower than any fit.
-const unreached = -1e6
-
-// rank is Nearest with a Model.
-func (of *Agents[A]) rank(c *Comparison[A], r *Request[A]) {
-	v := r.Model.judge(r.Vector, r.Text)
-	best, first, firstRank := ranking{keep: SimilarsKept}, -1, 0.0
-	all, suited := make([]Similar[A], len(of.List)), make([]bool, len(of.List))
-	for i, a := range of.List {
-		s, d := &all[i], of.descriptions[i]
-		s.Agent, s.Description, s.Similarity = a, d, all[of.duplicates[i]].Similarity
-		if of.duplicates[i] == i {
-			s.Similarity = Similarity(r.Vector, d.exact)
-		}
-		suits, active := r.suits(a, d)
-		suited[i] = suits
-		if !suits {
-			continue
-		}
-		rank, learned := v.fit(d.Trade, s.Similarity)
-		s.Fit = float32(rank)
-		reached := max(s.Similarity, learned) >= r.MinSimilarity
-		if !reached || s.Similarity == 0 {
-			rank = unreached + s.Similarity
-		}
-		if active && (first < 0 || rank > firstRank) {
-			first, firstRank, c.First, c.Reached = i, rank, *s, reached
-			c.Unfit = v.unfit(d.Trade) || r.belowFloor(d, max(s.Similarity, learned))
-		}
-		best.add(i, rank)
-	}
-	c.Similars = make([]Similar[A], best.count)
-	for at, r := range best.all() {
-		c.Similars[at], suited[r.index] = all[r.index], false
-	}
-	for i, left := range suited {
-		if left {
-			c.More, c.Rest = true, max(c.Rest, all[i].Similarity)
-		}
-	}
+func (of *Agents[A]) belowFloor(r *Request[A], d *Description, similarity float64) bool {
+	return d.Embedded() && similarity < floorAmong(len(of.trades), r.Floor)
 }
 
 func cosineOf(similarity float64) float32 { return float32(2*similarity - 1) }

@@ -5,8 +5,6 @@ import (
 	"reflect"
 	"slices"
 	"testing"
-
-	"github.com/vectord/vectord/api"
 )
 
 const testMargin = 0.02
@@ -48,7 +46,7 @@ func manyAgents(n, size int, seed uint64) (Agents[*testAgent], *rand.Rand) {
 		if i%5 == 0 {
 			a.tags = []string{"gpu"}
 		}
-		of.Add(a, Describe(&api.AgentConfig{Vectors: vectors}))
+		of.Add(a, describe(nil, nil, vectors))
 	}
 	of.Finish(size, testMargin, true)
 	return of, rng
@@ -79,7 +77,7 @@ func TestCodesMissNobody(t *testing.T) {
 				}
 			}
 			tags := []string{"gpu"}[:i%4/3]
-			r := &Request[*testAgent]{Vector: v, Tags: tags}
+			r := &Request[*testAgent]{Reading: Reading{Vector: v}, Tags: tags}
 			got, want := of.Nearest(r), exact.Nearest(r)
 			if !reflect.DeepEqual(got.Similars, want.Similars[:min(len(want.Similars), similarsOfMany)]) || got.First != want.First {
 				t.Fatalf("size %d, tags %v: the nearest are %v at %v, want %v at %v", size, tags, got.Similars,
@@ -115,7 +113,7 @@ func BenchmarkNearest(b *testing.B) {
 	for name, of := range map[string]*Agents[*testAgent]{"codes": &of, "exact": &exact, "few": &few} {
 		b.Run(name, func(b *testing.B) {
 			for i := 0; b.Loop(); i++ {
-				of.Nearest(&Request[*testAgent]{Vector: tasks[i%len(tasks)]})
+				of.Nearest(&Request[*testAgent]{Reading: Reading{Vector: tasks[i%len(tasks)]}})
 			}
 		})
 	}
@@ -126,7 +124,7 @@ func BenchmarkNearest(b *testing.B) {
 	})
 	b.Run("register", func(b *testing.B) {
 		for i := 0; b.Loop(); i++ {
-			Describe(&api.AgentConfig{Vectors: tasks[:1]})
+			describe(nil, nil, tasks[:1])
 		}
 	})
 }

@@ -21,30 +21,35 @@ type Tolerance struct {
 	// Scaled is Margin, reduced as far as the trades of the queue lie closer together than usual. To
 	// some models all texts are similar, and a fixed margin would include every agent.
 	Scaled float64
+
+	parted pairs // corrections have shown that these differ
 }
 
 // toleranceOf measures how far apart the descriptions are. It leaves out those within the margin of
 // each other, because a queue may have many variants of one trade.
 func toleranceOf(trades []*Description, margin float64) Tolerance {
 	trades = trades[:min(len(trades), spreadSamples)]
-	sum, pairs := 0.0, 0
+	sum, n := 0.0, 0
 	for i, a := range trades {
 		for _, b := range trades[:i] {
 			if d := distance(a.center, b.center); d > 2*margin {
-				sum, pairs = sum+d, pairs+1
+				sum, n = sum+d, n+1
 			}
 		}
 	}
-	if pairs == 0 {
-		return Tolerance{margin, margin}
+	if n == 0 {
+		return Tolerance{Margin: margin, Scaled: margin}
 	}
-	return Tolerance{margin, margin * min(sum/float64(pairs)/spreadUsual, 1)}
+	return Tolerance{Margin: margin, Scaled: margin * min(sum/float64(n)/spreadUsual, 1)}
 }
 
 // Alike reports whether two agents do the same kind of work, as far as a task is concerned. This
 // depends on their descriptions, not on their similarities to the task: for a third of all tasks,
 // an agent of another trade is nearly as similar as the right one.
 func (t Tolerance) Alike(a, b *Description, task []float32) bool {
+	if t.parted.has(a.Trade, b.Trade) {
+		return false
+	}
 	if t.alike(a, b) {
 		return true
 	}

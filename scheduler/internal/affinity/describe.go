@@ -3,13 +3,16 @@ package affinity
 import (
 	"context"
 	"encoding/binary"
+	"maps"
 	"math"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // summaryBytesMax is how much of an agent's first text stands for its trade.
@@ -21,22 +24,52 @@ type Description struct {
 	Summary  string // the beginning of the first text
 	Function string // empty: the agent lists no functions
 
-	byName bool // only tasks that name the function may get it
-	texts  []string
-	exact  [][]float32 // of length 1
-	codes  []code
-	center []float32 // the mean direction of exact; nil: there is none
-	hash   uint64    // of exact
+	byName  bool              // only tasks that name the function may get it
+	name    string            // see nameOf
+	unnamed api.TradeID       // Trade without the function's name, as earlier versions have stored it
+	texts   []string          // as they are embedded
+	terms   func() termCounts // of all that it says
+	extra   func() termCounts // those that texts lacks: a function's parameters, and its name as one word
+	exact   [][]float32       // of length 1
+	codes   []code
+	center  []float32 // the mean direction of exact; nil: there is none
+	hash    uint64    // of exact
 }
 
-// Describe returns the description of an agent whose vectors come from VectorsOf.
+// DescribeAll returns a description for each function of an agent, or one for an agent without
+// functions. The agent's vectors come from VectorsOf, and functions from FunctionVectors.
+func DescribeAll(agent string, config *api.AgentConfig, functions map[string][][]float32) []*Description {
+	own := describe(config.Texts, affirmed(config.Texts), config.Vectors)
+	own.name = nameOf("", agent)
+	if len(config.Functions) == 0 {
+		return []*Description{own}
+	}
+
+	all := make([]*Description, len(config.Functions))
+	for i := range config.Functions {
+		f := &config.Functions[i]
+		if vectors, ok := functions[f.Name]; ok {
+			all[i] = describeFunction(f, config, vectors)
+		} else {
+			all[i] = new(*own)
+			all[i].byName = len(all) > 1 // nothing tells it from the others
+		}
+		all[i].Function = f.Name
+	}
+	return all
+}
+
+// describe returns the description with the given texts, of which the model has read embedded.
 //
 // Trade and Summary are stored with examples, so all versions of the program must compute the same.
-func Describe(config *api.AgentConfig) *Description {
-	d := &Description{texts: config.Texts, exact: config.Vectors, codes: encode(config.Vectors)}
+func describe(given, embedded []string, vectors [][]float32) *Description {
+	d := &Description{texts: embedded, exact: vectors, codes: encode(vectors)}
+	d.terms = sync.OnceValue(func() termCounts { return countTerms(embedded...) })
+	d.extra = func() termCounts { return termCounts{} }
 	if len(d.exact) == 0 {
 		return d
 	}
+
 	var bytes []byte
 	sum := make([]float32, SizeOf(d.exact))
 	for _, v := range d.exact {
@@ -47,44 +80,75 @@ func Describe(config *api.AgentConfig) *Description {
 	}
 	d.center, _ = Normalize(sum)
 	d.hash = xxh3.Hash(bytes)
+
 	trade := d.hash
-	if len(d.texts) > 0 {
-		d.Summary = strings.ToValidUTF8(d.texts[0][:min(len(d.texts[0]), summaryBytesMax)], "")
-		trade = xxh3.HashString(strings.Join(slices.Sorted(slices.Values(d.texts)), "\x00"))
+	if len(given) > 0 {
+		d.Summary = strings.ToValidUTF8(given[0][:min(len(given[0]), summaryBytesMax)], "")
+		trade = xxh3.HashString(strings.Join(slices.Sorted(slices.Values(given)), "\x00"))
 	}
 	d.Trade = api.TradeID(max(trade, 1))
+	d.unnamed = d.Trade
 	return d
 }
 
-// DescribeAll returns a description for each function of an agent, or one for an agent without
-// functions. functions comes from FunctionVectors.
-func DescribeAll(config *api.AgentConfig, functions map[string][][]float32) []*Description {
-	own := Describe(config)
-	if len(config.Functions) == 0 {
-		return []*Description{own}
-	}
-	all := make([]*Description, len(config.Functions))
-	for i := range config.Functions {
-		f := &config.Functions[i]
-		if vectors, ok := functions[f.Name]; ok {
-			all[i] = Describe(&api.AgentConfig{Texts: slices.Concat(f.Texts(), config.Texts), Vectors: vectors})
-		} else {
-			all[i] = new(*own)
-			all[i].byName = len(all) > 1 // nothing tells it from the others
+func describeFunction(f *api.Function, config *api.AgentConfig, vectors [][]float32) *Description {
+	d := describe(slices.Concat(f.Texts(), config.Texts), functionTexts(f, config), vectors)
+	d.Trade = api.TradeID(max(xxh3.HashStringSeed(f.Name, uint64(d.unnamed)), 1))
+	d.name = nameOf(f.Name, "")
+
+	d.terms = sync.OnceValue(func() termCounts {
+		own := []string{f.Name, withoutExclusions(f.Description)}
+		return countTerms(slices.Concat(own, parameterTexts(f), f.Examples, affirmed(config.Texts))...)
+	})
+	d.extra = sync.OnceValue(func() termCounts {
+		c := countTerms(parameterTexts(f)...)
+		if terms := slices.Collect(text.Terms(f.Name)); len(terms) > 1 {
+			c.add(terms[0])
 		}
-		all[i].Function = f.Name
-	}
-	return all
+		return c
+	})
+	return d
 }
 
+func parameterTexts(f *api.Function) (texts []string) {
+	for _, name := range slices.Sorted(maps.Keys(f.Parameters)) {
+		texts = append(texts, name, withoutExclusions(f.Parameters[name]))
+	}
+	return texts
+}
+
+// functionTexts returns the texts that are embedded for a function. The first one begins with the
+// words of its name: "create customer: Adds a record".
+func functionTexts(f *api.Function, config *api.AgentConfig) []string {
+	name, description := strings.Join(text.NameWords(f.Name), " "), withoutExclusions(f.Description)
+
+	first := name + ": " + description
+	switch {
+	case name == "" && description == "":
+		first = f.Name
+	case description == "":
+		first = name
+	case name == "" || strings.EqualFold(name, description):
+		first = description
+	}
+	return slices.Concat([]string{first}, f.Examples, affirmed(config.Texts))
+}
+
+// Made returns how many of an agent's vectors VectorsOf makes of its texts.
+func Made(texts []string) int { return len(slices.Concat(Phrases(affirmed(texts))...)) }
+
 // DescribeAgain is DescribeAll for a registered agent whose texts get their vectors from another
-// model now. The trades stay the same.
-func DescribeAgain(ctx context.Context, config api.AgentConfig, size int, embed Embed) ([]*Description, error) {
-	made := len(slices.Concat(Phrases(config.Texts)...))
+// model now. The trades stay the same. made is the result of Made at its registration, or 0 if an
+// earlier version has registered it.
+func DescribeAgain(ctx context.Context, agent string, config api.AgentConfig, made, size int, embed Embed) ([]*Description, error) {
+	if made == 0 {
+		made = len(slices.Concat(Phrases(config.Texts)...))
+	}
 	config.Vectors = config.Vectors[:max(len(config.Vectors)-made, 0)] // the agent's own ones
 	if SizeOf(config.Vectors) != size {
 		config.Vectors = nil // its queue has got another size
 	}
+
 	functions, err := FunctionVectors(ctx, &config, size, embed)
 	if err == nil && made > 0 {
 		config.Vectors, err = VectorsOf(ctx, &config, size, embed)
@@ -92,15 +156,25 @@ func DescribeAgain(ctx context.Context, config api.AgentConfig, size int, embed 
 	if err != nil {
 		return nil, err
 	}
-	return DescribeAll(&config, functions), nil
+	return DescribeAll(agent, &config, functions), nil
 }
 
 // WithoutVectors returns copies of descriptions that are similar to no task.
 func WithoutVectors(all []*Description) (copies []*Description) {
 	for _, d := range all {
-		copies = append(copies, &Description{Trade: d.Trade, Summary: d.Summary, Function: d.Function, byName: d.byName})
+		copies = append(copies, &Description{Trade: d.Trade, Summary: d.Summary, Function: d.Function, byName: d.byName,
+			name: d.name, unnamed: d.unnamed})
 	}
 	return copies
+}
+
+// OwnFunction returns the name of the function if the description is its own, and "" if it is that of
+// its agent.
+func (d *Description) OwnFunction() string {
+	if d.Trade == d.unnamed {
+		return ""
+	}
+	return d.Function
 }
 
 // Embedded reports whether some vectors of the description come from texts.
@@ -134,7 +208,7 @@ func FunctionVectors(ctx context.Context, config *api.AgentConfig, size int, emb
 		if len(f.Texts()) == 0 {
 			continue
 		}
-		vectors, err := VectorsOf(ctx, &api.AgentConfig{Texts: slices.Concat(f.Texts(), config.Texts), Vectors: config.Vectors}, size, embed)
+		vectors, err := vectorsOf(ctx, functionTexts(f, config), config.Vectors, size, embed)
 		if err != nil {
 			return nil, err
 		}
@@ -150,9 +224,9 @@ type Embed = func(ctx context.Context, texts []string, size int, queries bool) (
 // ErrNoModel refuses texts if there is no Embed.
 var ErrNoModel = api.Errorf(api.KindInvalid, "texts: there is no model that makes vectors of them")
 
-// EmbedRequests returns vectors of length 1 for the texts of tasks, and nil for each text that the
-// model refuses.
-func EmbedRequests(ctx context.Context, texts []string, size int, embed Embed) ([][]float32, error) {
+// embedRequests returns vectors of length 1 for whole requests, and nil for each text that the model
+// refuses.
+func embedRequests(ctx context.Context, texts []string, size int, embed Embed) ([][]float32, error) {
 	units := make([][]float32, len(texts))
 	if len(texts) == 0 {
 		return units, nil
@@ -167,7 +241,7 @@ func EmbedRequests(ctx context.Context, texts []string, size int, embed Embed) (
 		return nil, err
 	case len(texts) > 1:
 		for i := range texts {
-			one, err := EmbedRequests(ctx, texts[i:i+1], size, embed)
+			one, err := embedRequests(ctx, texts[i:i+1], size, embed)
 			if err != nil {
 				return nil, err
 			}
@@ -180,12 +254,16 @@ func EmbedRequests(ctx context.Context, texts []string, size int, embed Embed) (
 // VectorsOf returns all vectors of an agent, including its embedded texts, with length 1.
 // If embed is nil, there is no model.
 func VectorsOf(ctx context.Context, config *api.AgentConfig, size int, embed Embed) ([][]float32, error) {
-	vectors := slices.Clone(config.Vectors)
-	if len(config.Texts) > 0 {
+	return vectorsOf(ctx, affirmed(config.Texts), config.Vectors, size, embed)
+}
+
+func vectorsOf(ctx context.Context, described []string, own [][]float32, size int, embed Embed) ([][]float32, error) {
+	vectors := slices.Clone(own)
+	if len(described) > 0 {
 		if embed == nil {
 			return nil, ErrNoModel
 		}
-		texts := Phrases(config.Texts)
+		texts := Phrases(described)
 		embedded, err := embed(ctx, slices.Concat(texts...), size, false)
 		if err != nil {
 			return nil, err

@@ -2,6 +2,7 @@ package affinity
 
 import (
 	"context"
+	"math"
 	"slices"
 )
 
@@ -60,4 +61,20 @@ func Floor(ctx context.Context, size int, embed Embed) (float64, error) {
 		return 0, nil
 	}
 	return (unrelated + proper) / 2, nil
+}
+
+// The floor holds for up to floorTrades trades. Beyond that, it gains floorGrowth of its distance to
+// 1 for each factor of e.
+const (
+	floorTrades = 5
+	floorGrowth = 0.058
+)
+
+// floorAmong returns the floor for a number of trades. The more there are, the nearer the best of
+// them is to an unfit request, by chance.
+func floorAmong(trades int, floor float64) float64 {
+	if floor == 0 || trades <= floorTrades {
+		return floor
+	}
+	return floor + (1-floor)*floorGrowth*math.Log(float64(min(trades, TradesMax))/floorTrades)
 }

@@ -1,18 +1,20 @@
 package affinity
 
 import (
-	"cmp"
 	"context"
+	"maps"
 	"slices"
+
+	"github.com/viterin/vek/vek32"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/classify"
 )
 
 const (
-	// TradesMax is the most trades for which a queue gets a Model. With more, a classifier would have
-	// hardly two examples for each.
-	TradesMax = 1_000
+	// TradesMax is the most trades for which a Model has a classifier. That has room for one text of
+	// each and for all learned examples. With more trades, the nearest learned example counts instead.
+	TradesMax = classify.ExamplesMax - api.MaxExamplesPerTags
 	// A text with at least listPhrasesMin phrases is a list of work, and each phrase is an example.
 	// Requests have fewer, and their phrases are fragments such as "Hello".
 	listPhrasesMin = 4
@@ -24,100 +26,7 @@ const (
 type Learned struct {
 	api.RoutingExample
 	Vector []float32 // nil: Train embeds the text
-}
-
-// Model ranks the trades of a queue for a task. It has learned from the texts of the agents and
-// from the queue's examples. It is immutable.
-type Model struct {
-	classifier *classify.Classifier
-	size       int
-	classes    map[api.TradeID]int  // trades that are alike share a class
-	learned    []int                // by example: its class if the queue has learned it, or else -1
-	embedded   map[string][]float32 // the vectors of the agents' texts, for the next Model
-}
-
-// Teachable reports whether a Model would rank the agents better than their similarity does. It
-// would not if each trade has only one text, and the queue has not learned anything.
-func (of *Agents[A]) Teachable(learned int) bool {
-	n := len(of.trades)
-	return n <= TradesMax && (n > 1 && of.severalTexts || n > 0 && learned > 0)
-}
-
-// Train returns a Model. It may take seconds. The examples are sorted by age, the oldest first. The
-// parameter earlier saves embedding the same texts again, and may be nil.
-func (of *Agents[A]) Train(ctx context.Context, learned []*Learned, embed Embed, earlier *Model) (*Model, error) {
-	m := &Model{size: of.size, classes: map[api.TradeID]int{}, embedded: map[string][]float32{}}
-	var firsts []*Description
-	var byClass [][]candidate
-	for _, d := range of.trades {
-		class := slices.IndexFunc(firsts, func(first *Description) bool { return of.Tolerance.alike(first, d) })
-		if class < 0 {
-			class, firsts, byClass = len(firsts), append(firsts, d), append(byClass, nil)
-		}
-		m.classes[d.Trade] = class
-		byClass[class] = d.appendExamples(byClass[class], class)
-	}
-	byClass = of.appendLearned(byClass, learned, m.classes)
-	var examples []classify.Example
-	for _, c := range takeTurns(byClass, classify.ExamplesMax) {
-		examples, m.learned = append(examples, c.Example), append(m.learned, -1)
-		if c.learned {
-			m.learned[len(m.learned)-1] = c.Class
-		}
-	}
-	err := m.embed(ctx, examples, embed, earlier)
-	if err == nil {
-		m.classifier, err = classify.Train(ctx, examples, len(firsts))
-	}
-	return m, err
-}
-
-// candidate is an example for the classifier, if there is room.
-type candidate struct {
-	classify.Example
-	learned bool
-}
-
-// appendExamples appends the examples in a description, the most important first. Those with a text
-// have no vector yet.
-func (d *Description) appendExamples(dst []candidate, class int) []candidate {
-	if len(d.texts) == 0 {
-		for _, v := range d.exact {
-			dst = append(dst, candidate{Example: classify.Example{Vector: v, Class: class}})
-		}
-		return dst
-	}
-	add := func(text string, sample bool) {
-		if !slices.ContainsFunc(dst, func(c candidate) bool { return c.Text == text }) {
-			dst = append(dst, candidate{Example: classify.Example{Text: text, Class: class, Sample: sample}})
-		}
-	}
-	for _, text := range d.texts {
-		add(text, true)
-	}
-	for _, parts := range Phrases(d.texts) {
-		if len(parts) > listPhrasesMin {
-			for _, phrase := range parts[1:] {
-				add(phrase, false)
-			}
-		}
-	}
-	return dst
-}
-
-// appendLearned appends the learned examples to the lists of their classes: corrections before
-// plain completions, and new ones before old ones. It skips tasks that were only handed back. They
-// say where one text does not belong, and would push all texts like it away from that trade.
-func (of *Agents[A]) appendLearned(byClass [][]candidate, learned []*Learned, classes map[api.TradeID]int) [][]candidate {
-	learned = slices.Clone(learned)
-	slices.Reverse(learned)
-	slices.SortStableFunc(learned, func(a, b *Learned) int { return cmp.Compare(Worth(&b.RoutingExample), Worth(&a.RoutingExample)) })
-	for _, l := range learned {
-		if class, ok := classes[of.Heir(&l.RoutingExample)]; ok && (l.Vector == nil || len(l.Vector) == of.size) {
-			byClass[class] = append(byClass[class], candidate{classify.Example{Text: l.Text, Vector: l.Vector, Class: class, Sample: true}, true})
-		}
-	}
-	return byClass
+	Census Census
 }
 
 // Worth is higher for a correction than for a task that went to the right agent at once.
@@ -128,14 +37,295 @@ func Worth(e *api.RoutingExample) int {
 	return 1
 }
 
-// Heir returns the trade for which an example counts now, or 0 if there is none. If the example's
-// own trade has no agents, this is the only trade with the same first text. So agents keep their
-// examples when they add texts.
-func (of *Agents[A]) Heir(e *api.RoutingExample) api.TradeID {
-	if _, ok := of.known[e.TradeID]; ok {
-		return e.TradeID
+// Model ranks the trades of a queue for a task. It has learned from the texts of the agents and
+// from the queue's examples. It is immutable.
+type Model struct {
+	classifier *classify.Classifier // nil: there are more than TradesMax trades
+	size       int
+	classes    map[api.TradeID]int // trades that are alike share a class
+	classCount int
+	parted     pairs
+	examples   []candidate
+	centers    [][]float32                // the mean direction of each class that has learned examples
+	heirs      map[api.TaskID]api.TradeID // of the learned examples; 0: it is set aside
+	embedded   map[string][]float32       // the vectors of texts, for the next Model
+}
+
+// candidate is an example for the classifier, if there is room.
+type candidate struct {
+	classify.Example
+	learned bool
+}
+
+// Teachable reports whether a Model would rank the agents better than their similarity and their
+// words do. It would not if each trade has only one text, and the queue has not learned anything.
+func (of *Agents[A]) Teachable(learned int) bool {
+	n := len(of.trades)
+	return n > 1 && n <= TradesMax && of.severalTexts || n > 0 && learned > 0
+}
+
+// Training has the inputs of Train.
+type Training struct {
+	Learned []*Learned // the oldest first
+	Embed   Embed
+	Floor   float64 // see the function Floor
+	Earlier *Model  // saves embedding the same texts again; may be nil
+}
+
+// Train returns a Model. It may take seconds.
+func (of *Agents[A]) Train(ctx context.Context, t Training) (*Model, error) {
+	m := &Model{size: of.size, classes: map[api.TradeID]int{}, heirs: map[api.TaskID]api.TradeID{},
+		embedded: map[string][]float32{}}
+
+	lessons, err := of.lessons(ctx, m, &t)
+	if err != nil {
+		return nil, err
 	}
-	return of.bySummary[e.Description]
+
+	m.parted = of.partedBy(lessons)
+	classes := of.classify(m, t.Floor)
+	lessons = slices.DeleteFunc(lessons, func(l *lesson) bool { return of.lostToNewcomer(l, classes) })
+	for _, l := range lessons {
+		m.heirs[l.TaskID] = of.trades[l.trade].Trade
+	}
+
+	m.examples = of.chooseExamples(lessons, classes, m.classCount)
+	if err := m.embedExamples(ctx, &t); err != nil {
+		return nil, err
+	}
+	m.findCenters()
+	if len(of.trades) > TradesMax {
+		return m, nil
+	}
+
+	examples := make([]classify.Example, len(m.examples))
+	for i := range examples {
+		examples[i] = m.examples[i].Example
+	}
+	m.classifier, err = classify.Train(ctx, examples, m.classCount)
+	return m, err
+}
+
+// Heir returns the trade for which the Model uses the example of a task, or 0 if it has set the
+// example aside. ok is false if the example is newer than the Model.
+func (m *Model) Heir(task api.TaskID) (trade api.TradeID, ok bool) {
+	trade, ok = m.heirs[task]
+	return trade, ok
+}
+
+// Bytes returns about how much memory the Model takes.
+func (m *Model) Bytes() int {
+	const floatBytes, exampleBytes = 4, 1 << 10 // an example has its words, too
+	bytes := len(m.embedded)*m.size*floatBytes + (len(m.examples)+len(m.classes))*exampleBytes
+	if m.classifier != nil {
+		bytes += len(m.examples) * m.classCount * floatBytes
+	}
+	return bytes
+}
+
+// lessons returns the learned examples that have a trade, the newest first. It skips tasks that were
+// only handed back. They say where one text does not belong, and would push all texts like it away
+// from that trade.
+func (of *Agents[A]) lessons(ctx context.Context, m *Model, t *Training) ([]*lesson, error) {
+	var usable []*Learned
+	var texts []string
+	for _, l := range slices.Backward(t.Learned) {
+		m.heirs[l.TaskID] = 0
+		fits := len(l.Vector) == of.size || l.Vector == nil && l.Text != ""
+		if !fits || of.Heir(&l.RoutingExample) == 0 {
+			continue
+		}
+
+		usable = append(usable, l)
+		if l.Vector == nil {
+			texts = append(texts, l.Text)
+		}
+		if _, ok := of.certainHeir(&l.RoutingExample); !ok {
+			texts = append(texts, l.Description)
+		}
+	}
+	if err := m.embed(ctx, texts, t); err != nil {
+		return nil, err
+	}
+
+	var lessons []*lesson
+	for _, l := range usable {
+		trade, ok := of.certainHeir(&l.RoutingExample)
+		if !ok {
+			trade, ok = of.heirByName(&l.RoutingExample, m.embedded[l.Description], t.Floor)
+		}
+
+		vector := l.Vector
+		if vector == nil {
+			vector = m.embedded[l.Text]
+		}
+		if ok && vector != nil {
+			lessons = append(lessons, &lesson{l, vector, trade})
+		}
+	}
+	return lessons, nil
+}
+
+// pairs is a set of unordered pairs of trades.
+type pairs map[[2]api.TradeID]bool
+
+func (p pairs) add(a, b api.TradeID)      { p[[2]api.TradeID{min(a, b), max(a, b)}] = true }
+func (p pairs) has(a, b api.TradeID) bool { return p[[2]api.TradeID{min(a, b), max(a, b)}] }
+
+// partedBy returns the trades that corrections have told apart, however alike they are: one has
+// handed back a task of the other, or a person has taken one from it.
+func (of *Agents[A]) partedBy(lessons []*lesson) pairs {
+	parted := pairs{}
+	for _, l := range lessons {
+		right := of.trades[l.trade]
+		for _, wrong := range l.NotFor {
+			parted.add(right.Trade, wrong)
+		}
+		if l.Source != api.ExampleReassigned {
+			continue
+		}
+
+		scores := of.judge(Part{l.Text, l.vector}, nil)
+		best := l.trade
+		for i, d := range of.trades {
+			if scores[i].fit > scores[best].fit && l.Census.has(uint64(d.Trade)) {
+				best = i
+			}
+		}
+		if best != l.trade {
+			parted.add(right.Trade, of.trades[best].Trade)
+		}
+	}
+	return parted
+}
+
+// classify puts the trades that do the same work into one class. It returns the class of each trade.
+func (of *Agents[A]) classify(m *Model, floor float64) []int {
+	sameWork := func(a, b *Description) bool {
+		if a.OwnFunction() != "" && b.OwnFunction() != "" { // two versions of a function may run side by side
+			return a.Function == b.Function && Similarity(a.center, [][]float32{b.center}) >= related(floor)
+		}
+		return of.Tolerance.alike(a, b)
+	}
+
+	classes := make([]int, len(of.trades))
+	var members [][]*Description // by class
+	for i, d := range of.trades {
+		joins := func(class int) bool {
+			isParted := func(other *Description) bool { return m.parted.has(d.Trade, other.Trade) }
+			return sameWork(members[class][0], d) && !slices.ContainsFunc(members[class], isParted)
+		}
+
+		classes[i] = len(members)
+		for _, earlier := range of.comparedWith(i) {
+			if joins(classes[earlier]) {
+				classes[i] = classes[earlier]
+				break
+			}
+		}
+		if classes[i] == len(members) {
+			members = append(members, nil)
+		}
+		members[classes[i]] = append(members[classes[i]], d)
+		m.classes[d.Trade] = classes[i]
+	}
+
+	m.classCount = len(members)
+	return classes
+}
+
+// comparedWith returns the earlier trades whose class a trade may join. Among very many trades,
+// these are only the first ones with its name.
+func (of *Agents[A]) comparedWith(trade int) (earlier []int) {
+	if len(of.trades) <= TradesMax {
+		for i := range trade {
+			earlier = append(earlier, i)
+		}
+		return earlier
+	}
+
+	for _, i := range of.byName[of.trades[trade].name] {
+		if i >= trade || len(earlier) == spreadSamples {
+			break
+		}
+		earlier = append(earlier, i)
+	}
+	return earlier
+}
+
+// The ranks of examples. If the classifier has no room for all, the lower ranks come first.
+const (
+	rankFirstText = iota
+	rankCorrection
+	rankText
+	rankCompletion
+	rankPhrase
+	ranks
+)
+
+// chooseExamples returns the examples of a Model. Those from descriptions may have no vector yet.
+func (of *Agents[A]) chooseExamples(lessons []*lesson, classes []int, classCount int) (chosen []candidate) {
+	var lists [ranks][][]candidate // by rank and class
+	for rank := range lists {
+		lists[rank] = make([][]candidate, classCount)
+	}
+	add := func(rank int, c candidate) { lists[rank][c.Class] = append(lists[rank][c.Class], c) }
+
+	for _, l := range lessons {
+		rank := rankCorrection
+		if Worth(&l.RoutingExample) == 0 {
+			rank = rankCompletion
+		}
+		add(rank, candidate{classify.Example{Text: l.Text, Vector: l.vector, Class: classes[l.trade], Sample: true}, true})
+	}
+
+	type classText struct {
+		class int
+		text  string
+	}
+	seen := map[classText]bool{}
+	for i := 0; i < len(of.trades) && len(of.trades) <= TradesMax; i++ {
+		for rank, e := range of.trades[i].examples {
+			e.Class = classes[i]
+			if key := (classText{e.Class, e.Text}); e.Text == "" || !seen[key] {
+				seen[key] = true
+				add(rank, candidate{Example: e})
+			}
+		}
+	}
+
+	for _, ofRank := range lists {
+		chosen = append(chosen, takeTurns(ofRank, classify.ExamplesMax-len(chosen))...)
+	}
+	return chosen
+}
+
+// examples yields the examples in a description, each with its rank.
+func (d *Description) examples(yield func(rank int, e classify.Example) bool) {
+	rankOf := func(i int) int {
+		if i == 0 {
+			return rankFirstText
+		}
+		return rankText
+	}
+
+	for i := 0; i < len(d.exact) && len(d.texts) == 0; i++ {
+		if !yield(rankOf(i), classify.Example{Vector: d.exact[i]}) {
+			return
+		}
+	}
+	for i, text := range d.texts {
+		if !yield(rankOf(i), classify.Example{Text: text, Sample: true}) {
+			return
+		}
+	}
+	for _, parts := range Phrases(d.texts) {
+		for i := 1; i < len(parts) && len(parts) > listPhrasesMin; i++ {
+			if !yield(rankPhrase, classify.Example{Text: parts[i]}) {
+				return
+			}
+		}
+	}
 }
 
 // takeTurns returns at most limit elements. It takes the first of each list, then the second of
@@ -152,74 +342,80 @@ func takeTurns(lists [][]candidate, limit int) (taken []candidate) {
 	return taken
 }
 
-// embed sets the missing vectors of examples. It embeds them like tasks, not like descriptions:
-// with models that tell the two apart, this routes 2 per cent more tasks correctly.
-func (m *Model) embed(ctx context.Context, examples []classify.Example, embed Embed, earlier *Model) error {
-	var missing []string
-	for _, e := range examples {
-		if _, ok := m.embedded[e.Text]; ok || e.Vector != nil {
-			continue
-		}
-		m.embedded[e.Text] = nil
-		if earlier != nil && earlier.size == m.size {
-			m.embedded[e.Text] = earlier.embedded[e.Text]
-		}
-		if m.embedded[e.Text] == nil {
-			missing = append(missing, e.Text)
+// embedExamples sets the missing vectors of the examples.
+func (m *Model) embedExamples(ctx context.Context, t *Training) error {
+	var texts []string
+	for _, e := range m.examples {
+		if e.Vector == nil {
+			texts = append(texts, e.Text)
 		}
 	}
-	for texts := range slices.Chunk(missing, EmbedBatch) {
-		if embed == nil {
+	if err := m.embed(ctx, texts, t); err != nil {
+		return err
+	}
+
+	for i := range m.examples {
+		e := &m.examples[i]
+		if e.Vector == nil {
+			e.Vector = m.embedded[e.Text]
+		}
+	}
+	m.examples = slices.DeleteFunc(m.examples, func(e candidate) bool { return e.Vector == nil })
+	return nil
+}
+
+// embed adds the vectors of texts to m.embedded, and nil for a text that the model refuses. It
+// embeds them like tasks, not like descriptions: with models that tell the two apart, this routes 2
+// per cent more tasks correctly.
+func (m *Model) embed(ctx context.Context, texts []string, t *Training) error {
+	var missing []string
+	for _, text := range texts {
+		if _, ok := m.embedded[text]; ok {
+			continue
+		}
+		m.embedded[text] = nil
+		if t.Earlier != nil && t.Earlier.size == m.size {
+			m.embedded[text] = t.Earlier.embedded[text]
+		}
+		if m.embedded[text] == nil {
+			missing = append(missing, text)
+		}
+	}
+
+	for some := range slices.Chunk(missing, EmbedBatch) {
+		if t.Embed == nil {
 			return ErrNoModel
 		}
-		vectors, err := embed(ctx, texts, m.size, true)
+		vectors, err := embedRequests(ctx, some, m.size, t.Embed)
 		if err != nil {
 			return err
 		}
-		for i, text := range texts {
-			unit, ok := Normalize(vectors[i])
-			if !ok || len(unit) != m.size {
-				return api.Errorf(api.KindInvalid, "the model makes no vector of %d components of %.80q", m.size, text)
+		for i, text := range some {
+			if len(vectors[i]) == m.size {
+				m.embedded[text] = vectors[i]
 			}
-			m.embedded[text] = unit
-		}
-	}
-	for i := range examples {
-		if examples[i].Vector == nil {
-			examples[i].Vector = m.embedded[examples[i].Text]
 		}
 	}
 	return nil
 }
 
-// verdict is what a Model says about one task.
-type verdict struct {
-	*Model
-	classify.Result
-	nearest []float64 // by class: the similarity of the nearest learned example
-}
+func (m *Model) findCenters() {
+	sums := map[int][]float32{}
+	for _, e := range m.examples {
+		if !e.learned {
+			continue
+		}
+		if sums[e.Class] == nil {
+			sums[e.Class] = make([]float32, m.size)
+		}
+		vek32.Add_Inplace(sums[e.Class], e.Vector)
+	}
 
-func (m *Model) judge(vector []float32, text string) *verdict {
-	v := &verdict{Model: m, Result: m.classifier.Classify(vector, text)}
-	v.nearest = make([]float64, len(v.Scores))
-	for i, class := range m.learned {
-		if class >= 0 {
-			v.nearest[class] = max(v.nearest[class], float64(1+v.Cosines[i])/2)
+	for sum := range maps.Values(sums) {
+		if center, ok := Normalize(sum); ok {
+			m.centers = append(m.centers, center)
 		}
 	}
-	return v
-}
-
-// fit returns the score of a trade whose description has the given similarity to the task. It is
-// the classifier's score plus a share of the cosine, in units of the mean distance between
-// examples. The cosine decides where the classifier has few examples. learned is the
-// similarity of the trade's nearest learned example.
-func (v *verdict) fit(trade api.TradeID, similarity float64) (fit, learned float64) {
-	fit = cosineWeight * (2*similarity - 1) / max(v.classifier.Spread(), fitSpreadMin)
-	if class, ok := v.classes[trade]; ok {
-		return fit + float64(v.Scores[class]), v.nearest[class]
-	}
-	return fit, 0
 }
 
 const (
@@ -227,9 +423,48 @@ const (
 	// fitSpreadMin keeps the cosine from outweighing the classifier if all examples are close
 	// together.
 	fitSpreadMin = 0.2
+	// exampleDiscount is how much nearer than a description a learned example must be, if there is no
+	// classifier. Requests are nearer to each other than to any description.
+	exampleDiscount = 0.07
 )
 
-func (v *verdict) unfit(trade api.TradeID) bool {
-	class, ok := v.classes[trade]
-	return ok && v.Unfit(class)
+// judge corrects the scores that the descriptions of some trades give to a part.
+//
+// With a classifier, the fit is its score plus a share of the cosine, in units of the mean distance
+// between examples. The cosine decides where the classifier has few examples.
+func (m *Model) judge(p Part, trades []*Description, scores []score) {
+	var result classify.Result
+	if m.classifier != nil {
+		result = m.classifier.Classify(p.Vector, p.Text)
+	}
+
+	nearest := make([]float64, m.classCount) // the similarity of the nearest learned example
+	for i, e := range m.examples {
+		switch {
+		case !e.learned:
+		case m.classifier != nil:
+			nearest[e.Class] = max(nearest[e.Class], float64(1+result.Cosines[i])/2)
+		default:
+			nearest[e.Class] = max(nearest[e.Class], float64(1+vek32.Dot(p.Vector, e.Vector))/2)
+		}
+	}
+
+	for i, d := range trades {
+		s := &scores[i]
+		if m.classifier != nil {
+			s.fit *= cosineWeight / max(m.classifier.Spread(), fitSpreadMin)
+		}
+		class, ok := m.classes[d.Trade]
+		if !ok {
+			continue
+		}
+
+		s.learned = nearest[class]
+		if m.classifier == nil {
+			s.fit += max(0, 2*(s.learned-s.similarity)-exampleDiscount)
+			continue
+		}
+		s.fit += float64(result.Scores[class])
+		s.unfit = result.Unfit(class)
+	}
 }

@@ -3,6 +3,7 @@ package affinity
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -14,7 +15,7 @@ func described(texts []string, vectors ...[]float32) *Description {
 	for i := range vectors {
 		vectors[i], _ = Normalize(vectors[i])
 	}
-	return Describe(&api.AgentConfig{Texts: texts, Vectors: vectors})
+	return describe(texts, texts, vectors)
 }
 
 func agentsOf(descriptions ...*Description) *Agents[*testAgent] {
@@ -90,11 +91,63 @@ func TestTrainEmbedsEachTextOnce(t *testing.T) {
 		}
 		return vectors, nil
 	}
-	first, err := of.Train(t.Context(), nil, embed, nil)
+	first, err := of.Train(t.Context(), Training{Embed: embed})
 	if err == nil {
-		_, err = of.Train(t.Context(), nil, embed, first)
+		_, err = of.Train(t.Context(), Training{Embed: embed, Earlier: first})
 	}
 	if got, want := fmt.Sprintf("%q", embedded), `["a" "b, c, d, e" "f, g" "b" "c" "d" "e"]`; got != want || err != nil {
 		t.Errorf("embedded %s (%v), want %s", got, err, want)
 	}
+}
+
+// TestStoredIDsStay has the values on which stored examples depend.
+func TestStoredIDsStay(t *testing.T) {
+	const stored = "fba3cd199115ca50 2110000200000000000000000004000000000000000000080000000000004008"
+	config := &api.AgentConfig{Functions: []api.Function{{Name: "pay", Description: "bills", Examples: []string{"refunds"}}}}
+	d := DescribeAll("a", config, map[string][][]float32{"pay": {{1, 0}}})[0]
+	if got, want := fmt.Sprintf("%v %x", d.Trade, NewCensus([]*Description{d})), stored; got != want {
+		t.Errorf("the trade and its census are %s, want %s", got, want)
+	}
+
+	// Before the name was a part of it, the id was that of an agent with the same texts.
+	earlier := &api.RoutingExample{TradeID: described([]string{"bills", "refunds"}, []float32{1, 0}).Trade}
+	if got := agentsOf(d).Heir(earlier); got != d.Trade {
+		t.Errorf("an example of an earlier version counts for trade %v, want %v", got, d.Trade)
+	}
+}
+
+// TestCorrectionsComeBeforePhrases has more phrases than a classifier takes.
+func TestCorrectionsComeBeforePhrases(t *testing.T) {
+	var all []*Description
+	var lessons []*lesson
+	classes := make([]int, 300)
+	for i := range classes {
+		text := ""
+		for phrase := range 12 {
+			text += fmt.Sprintf("work %d %d, ", i, phrase)
+		}
+		all, classes[i] = append(all, described([]string{text}, []float32{1, float32(i)})), i
+	}
+	for range api.MaxTradeExamples {
+		lessons = append(lessons, &lesson{Learned: &Learned{}, vector: []float32{1, 0}})
+	}
+
+	chosen := agentsOf(all...).chooseExamples(lessons, classes, len(classes))
+	learned := slices.DeleteFunc(slices.Clone(chosen), func(c candidate) bool { return !c.learned })
+	if len(chosen) != classify.ExamplesMax || len(learned) != len(lessons) {
+		t.Errorf("got %d examples with %d learned ones, want %d with %d", len(chosen), len(learned), classify.ExamplesMax, len(lessons))
+	}
+}
+
+func TestFloorGrowsWithTheTeam(t *testing.T) {
+	f := func(trades int, want string) {
+		t.Helper()
+		if got := fmt.Sprintf("%.2f", cosineOf(floorAmong(trades, (1+0.21)/2))); got != want {
+			t.Errorf("among %d trades, the floor is a cosine of %s, want %s", trades, got, want)
+		}
+	}
+	f(2, "0.21")
+	f(10, "0.24")
+	f(100, "0.35")
+	f(100_000, "0.45")
 }

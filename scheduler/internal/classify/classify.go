@@ -18,7 +18,7 @@ import (
 )
 
 // ExamplesMax is how many examples Train accepts. Its time is cubic in their number.
-const ExamplesMax = 2_500
+const ExamplesMax = 3_000
 
 // The weights of the method. docs/concepts/routing.md says on which data they were chosen.
 const (

@@ -24,37 +24,38 @@ type Kind byte
 
 // The kinds of commands.
 const (
-	CommandSubmit         Kind = 1
-	CommandGrant          Kind = 2
-	CommandCalls          Kind = 3
-	CommandCancel         Kind = 4
-	CommandGiveInput      Kind = 5
-	CommandRedrive        Kind = 6
-	CommandPutQueue       Kind = 7
-	CommandDeleteQueue    Kind = 8
-	CommandPutAgent       Kind = 9
-	CommandRemoveAgent    Kind = 10
-	CommandDrainAgent     Kind = 11
-	CommandEndLeases      Kind = 12
-	CommandTick           Kind = 13
-	CommandElected        Kind = 14
-	CommandPurge          Kind = 15
-	CommandPutState       Kind = 16
-	CommandDeleteState    Kind = 17
-	CommandDelivered      Kind = 18
-	CommandSubmitAll      Kind = 20
-	CommandChangeTasks    Kind = 21
-	CommandWriteStates    Kind = 22
-	CommandIndex          Kind = 23
-	CommandSubmitGraph    Kind = 24
-	CommandReassign       Kind = 25
-	CommandForgetExamples Kind = 26
-	CommandGrantFunctions Kind = 27
-	CommandCancelRun      Kind = 28
-	CommandSend           Kind = 29
-	CommandRerun          Kind = 30
-	CommandSubmitWriting  Kind = 31
-	CommandRestore        Kind = 32
+	CommandSubmit          Kind = 1
+	CommandGrant           Kind = 2
+	CommandCalls           Kind = 3
+	CommandCancel          Kind = 4
+	CommandGiveInput       Kind = 5
+	CommandRedrive         Kind = 6
+	CommandPutQueue        Kind = 7
+	CommandDeleteQueue     Kind = 8
+	CommandPutAgent        Kind = 9
+	CommandRemoveAgent     Kind = 10
+	CommandDrainAgent      Kind = 11
+	CommandEndLeases       Kind = 12
+	CommandTick            Kind = 13
+	CommandElected         Kind = 14
+	CommandPurge           Kind = 15
+	CommandPutState        Kind = 16
+	CommandDeleteState     Kind = 17
+	CommandDelivered       Kind = 18
+	CommandSubmitAll       Kind = 20
+	CommandChangeTasks     Kind = 21
+	CommandWriteStates     Kind = 22
+	CommandIndex           Kind = 23
+	CommandSubmitGraph     Kind = 24
+	CommandReassign        Kind = 25
+	CommandForgetExamples  Kind = 26
+	CommandGrantFunctions  Kind = 27
+	CommandCancelRun       Kind = 28
+	CommandSend            Kind = 29
+	CommandRerun           Kind = 30
+	CommandSubmitWriting   Kind = 31
+	CommandRestore         Kind = 32
+	CommandRestoreExamples Kind = 33
 )
 
 // Version returns the version that has introduced the kind, see package logversion.
@@ -412,6 +413,7 @@ type (
 		ID              string          `json:"id"`
 		Config          api.AgentConfig `json:"config"`
 		FunctionVectors FunctionVectors `json:"function_vectors,omitempty"`
+		Made            int             `json:"made,omitempty"` // how many vectors in Config come from its texts; 0: unknown
 		Queue           api.QueueConfig `json:"queue"`          // configuration of the queues that do not exist yet
 		Only            Queues          `json:"only,omitempty"` // an agent that also serves other queues is not replaced
 	}

@@ -3,6 +3,7 @@ package commands
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
@@ -22,6 +23,12 @@ type (
 	Reassign struct {
 		ID    api.TaskID `json:"id"`
 		Agent string     `json:"agent"`
+		Part  string     `json:"part,omitempty"` // of a long text, which the queue learns
+	}
+	// RestoreExamples adds examples to a queue.
+	RestoreExamples struct {
+		Queue    string               `json:"queue"`
+		Examples []api.RoutingExample `json:"examples"`
 	}
 	// ForgetExamples removes examples of a queue.
 	ForgetExamples struct {
@@ -33,22 +40,41 @@ type (
 // ExampleKey returns the key of the example that a queue has learned from a task.
 func ExampleKey(queue uint32, task api.TaskID) []byte { return append(QueueKey(queue), task[:]...) }
 
-// AppendExample appends the encoded row of an example.
-func AppendExample(dst []byte, e *api.RoutingExample, vector []float32) ([]byte, error) {
-	object, err := json.Marshal(e)
-	return binary.AppendFloat32s(binary.AppendBytes(append(dst, RowVersion), object), vector), err
+// Example is the row of an example.
+type Example struct {
+	api.RoutingExample
+	Vector []float32
+	Census []byte
 }
 
-// DecodeExample decodes what AppendExample has encoded.
-func DecodeExample(row []byte) (e api.RoutingExample, vector []float32, err error) {
+// AppendExample appends the encoded row of an example.
+func AppendExample(dst []byte, e *Example) ([]byte, error) {
+	object, err := json.Marshal(&e.RoutingExample)
+	dst = binary.AppendFloat32s(binary.AppendBytes(append(dst, RowVersion), object), e.Vector)
+	if len(e.Census) > 0 {
+		dst = binary.AppendBytes(dst, e.Census)
+	}
+	return dst, err
+}
+
+// DecodeExample decodes what AppendExample has encoded. The result shares no memory with row.
+func DecodeExample(row []byte) (e Example, err error) {
 	r := binary.Reader{Rest: row}
 	if v := r.Byte(); v != RowVersion {
-		return e, nil, fmt.Errorf("example of version %d, this program reads version %d", v, RowVersion)
+		return e, fmt.Errorf("example of version %d, this program reads version %d", v, RowVersion)
 	}
-	object, vector := r.Bytes(), r.Float32s()
+
+	object := r.Bytes()
+	if vector := r.Float32s(); len(vector) > 0 {
+		e.Vector = vector
+	}
+	if len(r.Rest) > 0 {
+		e.Census = slices.Clone(r.Bytes())
+	}
 	if err := r.End(); err != nil {
-		return e, nil, err
+		return e, err
 	}
-	err = json.Unmarshal(object, &e)
-	return e, vector, err
+
+	err = json.Unmarshal(object, &e.RoutingExample)
+	return e, err
 }

@@ -18,7 +18,7 @@ func Grows(command []byte) bool {
 	r := &binary.Reader{Rest: command[1:]}
 	switch Kind(command[0]) {
 	case CommandSubmit, CommandSubmitAll, CommandSubmitGraph, CommandSubmitWriting, CommandRedrive, CommandSend, CommandRerun,
-		CommandRestore:
+		CommandRestore, CommandRestoreExamples:
 		return true
 	case CommandChangeTasks:
 		c, err := DecodeJSON[ChangeTasks](r.Rest)

@@ -101,7 +101,11 @@ func AppendBody(dst []byte, n *api.NewTask) []byte {
 	}
 	dst = binary.AppendFloat32s(dst, n.Vector)
 	dst = binary.AppendBytes(dst, n.Metadata)
-	return binary.AppendBytes(dst, n.Payload)
+	dst = binary.AppendBytes(dst, n.Payload)
+	if n.Parts != "" {
+		dst = binary.AppendBytes(dst, n.Parts)
+	}
+	return dst
 }
 
 // DecodeBody decodes what AppendBody has encoded. The payload and the metadata share memory with b.
@@ -127,6 +131,9 @@ func DecodeBody(b []byte) (n api.NewTask, err error) {
 	}
 	n.Vector = r.Float32s()
 	n.Metadata, n.Payload = json.RawMessage(r.Bytes()), json.RawMessage(r.Bytes())
+	if len(r.Rest) > 0 {
+		n.Parts = r.String()
+	}
 	if priority > api.MaxPriority || n.RunAt < 0 || n.Deadline < 0 || n.DelayMS < 0 {
 		r.Fail(binary.ErrMalformed)
 	}
@@ -278,6 +285,7 @@ type QueueRow struct {
 type AgentRow struct {
 	Config          api.AgentConfig `json:"config"`
 	FunctionVectors FunctionVectors `json:"function_vectors,omitempty"`
+	Made            int             `json:"made,omitempty"` // see PutAgent
 	Draining        bool            `json:"draining,omitempty"`
 	Number          uint64          `json:"number"`
 	Registered      int64           `json:"registered,omitempty"` // when it got its vectors

@@ -1,6 +1,6 @@
 // Package examples keeps the tasks from which a queue has learned where such tasks belong.
 //
-// A Set is part of the replicated state. All its decisions follow from its examples alone, so they
+// A Queue is part of the replicated state. All its decisions follow from its examples alone, so they
 // are the same on every replica, and after a restart.
 package examples
 
@@ -15,29 +15,44 @@ import (
 	"github.com/vectord/vectord/scheduler/internal/affinity"
 )
 
-// componentsMax bounds the vectors of a Set together, to 16 MiB. It lowers the number of examples
-// only for vectors with more than 2,000 components.
-const componentsMax = 4 << 20
-
-// Set has the examples of one queue. The zero value is empty. It is not safe for concurrent use,
-// but an example never changes once it was added.
+// Set has the examples of one Scope. A nil Set is empty. An example never changes once it was added.
 type Set struct {
 	byTask     map[api.TaskID]*affinity.Learned
 	byText     map[string]*affinity.Learned
 	counts     map[api.TradeID]int // examples of each trade; 0 for those whose trade is not known
 	handedBack map[api.TradeID]int // examples that have the trade in NotFor
-	components int
 	version    uint64
 }
 
-// Len returns the number of examples.
-func (s *Set) Len() int { return len(s.byTask) }
+func newSet() *Set {
+	return &Set{byTask: map[api.TaskID]*affinity.Learned{}, byText: map[string]*affinity.Learned{},
+		counts: map[api.TradeID]int{}, handedBack: map[api.TradeID]int{}}
+}
 
-// Version changes whenever the examples do.
-func (s *Set) Version() uint64 { return s.version }
+// Len returns the number of examples.
+func (s *Set) Len() int {
+	if s == nil {
+		return 0
+	}
+	return len(s.byTask)
+}
+
+// Version changes whenever the examples do. It is 0 if there are none, and no other Set of the Queue
+// has the same.
+func (s *Set) Version() uint64 {
+	if s == nil {
+		return 0
+	}
+	return s.version
+}
 
 // All returns the examples, the oldest first.
-func (s *Set) All() []*affinity.Learned { return slices.SortedFunc(maps.Values(s.byTask), byAge) }
+func (s *Set) All() []*affinity.Learned {
+	if s == nil {
+		return nil
+	}
+	return slices.SortedFunc(maps.Values(s.byTask), byAge)
+}
 
 func byAge(a, b *affinity.Learned) int {
 	return cmp.Or(cmp.Compare(a.LearnedAt, b.LearnedAt), bytes.Compare(a.TaskID[:], b.TaskID[:]))
@@ -45,42 +60,27 @@ func byAge(a, b *affinity.Learned) int {
 
 // HandsBack reports whether an example shows that the agents of a trade hand back tasks. Only then
 // does it mean something that they complete a task.
-func (s *Set) HandsBack(trade api.TradeID) bool { return s.handedBack[trade] > 0 }
+func (s *Set) HandsBack(trade api.TradeID) bool { return s != nil && s.handedBack[trade] > 0 }
 
-// Learn adds an example unless it teaches nothing new. It returns the tasks whose examples it has
-// removed to make room, or because the new one replaces them.
+// wants reports whether an example teaches something new. crowded says that another one would have
+// to make room.
 //
 // A correction is always worth adding. A plain completion is added only while its trade has less
 // than its share, so that a queue stops changing its examples once it routes well.
-func (s *Set) Learn(e *affinity.Learned) (added bool, removed []api.TaskID) {
-	same := s.byText[e.Text]
-	if affinity.Worth(&e.RoutingExample) == 0 {
-		if same != nil || s.byTask[e.TaskID] != nil || s.counts[e.TradeID] >= api.MaxTradeExamples ||
-			s.lacksRoom(e) && s.counts[s.largest()] <= s.counts[e.TradeID]+1 {
-			return false, nil
-		}
-	} else if same != nil && e.TradeID == 0 && same.TradeID != 0 && !slices.Contains(e.NotFor, same.TradeID) {
-		return false, nil // the queue knows already where the text belongs
+func (s *Set) wants(e *affinity.Learned, crowded bool) bool {
+	if s == nil {
+		return true
 	}
-	remove := func(old *affinity.Learned) {
-		if old != nil && s.Remove(old.TaskID) {
-			removed = append(removed, old.TaskID)
-		}
-	}
-	remove(same)
-	remove(s.byTask[e.TaskID])
-	if s.counts[e.TradeID] >= api.MaxTradeExamples {
-		remove(s.weakest(e.TradeID))
-	}
-	for s.lacksRoom(e) && s.Len() > 0 {
-		remove(s.weakest(s.largest()))
-	}
-	s.Restore(e)
-	return true, removed
-}
 
-func (s *Set) lacksRoom(e *affinity.Learned) bool {
-	return s.Len() >= api.MaxQueueExamples || s.components+len(e.Vector) > componentsMax
+	same := s.byText[e.Text]
+	if affinity.Worth(&e.RoutingExample) > 0 {
+		known := same != nil && e.TradeID == 0 && same.TradeID != 0 && !slices.Contains(e.NotFor, same.TradeID)
+		return !known
+	}
+
+	count := s.counts[e.TradeID]
+	hasShare := count >= api.MaxTradeExamples || crowded && s.counts[s.largest()] <= count+1
+	return same == nil && s.byTask[e.TaskID] == nil && !hasShare
 }
 
 // largest returns the trade with the most examples.
@@ -105,12 +105,7 @@ func (s *Set) weakest(trade api.TradeID) (weakest *affinity.Learned) {
 	return weakest
 }
 
-// Restore adds an example that Learn has added before a restart.
-func (s *Set) Restore(e *affinity.Learned) {
-	if s.byTask == nil {
-		s.byTask, s.byText = map[api.TaskID]*affinity.Learned{}, map[string]*affinity.Learned{}
-		s.counts, s.handedBack = map[api.TradeID]int{}, map[api.TradeID]int{}
-	}
+func (s *Set) add(e *affinity.Learned) {
 	s.byTask[e.TaskID] = e
 	if e.Text != "" && len(e.Text) <= api.MaxExampleTextBytes-utf8.UTFMax { // cut texts may differ later
 		s.byText[e.Text] = e
@@ -118,16 +113,10 @@ func (s *Set) Restore(e *affinity.Learned) {
 	s.count(e, 1)
 }
 
-// Remove removes the example of a task, and reports whether there was one.
-func (s *Set) Remove(task api.TaskID) bool {
-	e := s.byTask[task]
-	if e == nil {
-		return false
-	}
-	delete(s.byTask, task)
+func (s *Set) remove(e *affinity.Learned) {
+	delete(s.byTask, e.TaskID)
 	delete(s.byText, e.Text)
 	s.count(e, -1)
-	return true
 }
 
 func (s *Set) count(e *affinity.Learned, sign int) {
@@ -140,6 +129,4 @@ func (s *Set) count(e *affinity.Learned, sign int) {
 	for _, trade := range e.NotFor {
 		add(s.handedBack, trade)
 	}
-	s.components += sign * len(e.Vector)
-	s.version++
 }

@@ -185,6 +185,7 @@ var operations = map[string]operation{
 	"GET /queues/{queue}/trades":                {tag: tagQueues, summary: "The agents of a queue by their descriptions, with the tasks that wait for them; the bottleneck first", result: "Trades"},
 	"GET /queues/{queue}/examples":              {tag: tagQueues, summary: "The examples that the routing of a queue has learned, the newest first", params: "trade_id", result: "RoutingExamples"},
 	"POST /queues/{queue}/examples/forget":      {tag: tagQueues, summary: "Remove learned examples", params: settingParams, body: "ForgetExamples", result: "ForgottenExamples"},
+	"POST /queues/{queue}/examples/restore":     {tag: tagQueues, summary: "Add examples that another queue has learned", params: settingParams, body: "RestoreExamples", result: "RestoredExamples"},
 	"GET /queues/{queue}/dead_letters":          {tag: tagQueues, summary: "The failed tasks of a queue", params: "task_limit after_task with_vector", result: "TaskPage"},
 	"POST /queues/{queue}/dead_letters/redrive": {tag: tagQueues, summary: "Retry failed tasks with a fresh number of attempts", params: settingParams, body: "Redrive", result: "Redriven"},
 

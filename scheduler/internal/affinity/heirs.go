@@ -1,0 +1,109 @@
+package affinity
+
+import (
+	"slices"
+
+	"github.com/vectord/vectord/api"
+)
+
+// This file decides for which trade a learned example counts, although teams change.
+//
+//   - An edited description is a new trade. It inherits the examples of the function or agent with
+//     its name, unless it now describes other work.
+//   - A trade that has joined could not get the earlier tasks, so these say nothing against it. The
+//     examples that it wins by the descriptions are set aside.
+
+// nameOf returns the name under which a trade inherits: that of its function, or else of its agent.
+func nameOf(function, agent string) string {
+	if function != "" {
+		return "function " + function
+	}
+	return "agent " + agent
+}
+
+// Heir returns the trade for which an example probably counts now, or 0 if there is none. It uses
+// no vectors; see Model.Heir.
+func (of *Agents[A]) Heir(e *api.RoutingExample) api.TradeID {
+	if trade, ok := of.certainHeir(e); ok {
+		return of.trades[trade].Trade
+	}
+	if named := of.byName[nameOf(e.Function, e.AgentID)]; len(named) > 0 && e.Description != "" {
+		return of.trades[named[0]].Trade
+	}
+	return 0
+}
+
+// certainHeir returns the index of an example's own trade. If that has no agents, the heir is the
+// only trade with the same first text. So agents keep their examples when they add texts, and
+// functions when they get another name.
+func (of *Agents[A]) certainHeir(e *api.RoutingExample) (trade int, ok bool) {
+	if trade, ok = of.byID[e.TradeID]; ok && trade != ambiguous {
+		return trade, true
+	}
+	trade, ok = of.bySummary[e.Description]
+	return trade, ok && trade != ambiguous
+}
+
+// related returns the similarity above which two descriptions are probably about the same work. The
+// parameter floor is the result of Floor.
+func related(floor float64) float64 { return (max(floor, 0.5) + 1) / 2 }
+
+// lesson is a learned example during training.
+type lesson struct {
+	*Learned
+	vector []float32
+	trade  int // an index of Agents.trades
+}
+
+// heirByName returns the trade with an example's name that is most like its former description.
+func (of *Agents[A]) heirByName(e *api.RoutingExample, former []float32, floor float64) (trade int, ok bool) {
+	named := of.byName[nameOf(e.Function, e.AgentID)]
+
+	// Different programs may use the same name for an agent, or call their functions "run".
+	least := related(floor)
+	if e.Function != "" && len(named) == 1 {
+		least = floor
+	}
+
+	for _, i := range named {
+		if similarity := of.trades[i].Similarity(former); similarity >= least {
+			trade, least, ok = i, similarity, true
+		}
+	}
+	return trade, ok
+}
+
+// lostToNewcomer reports whether the descriptions give an example to a class that was not there when
+// it was learned. classes has the class of each trade.
+func (of *Agents[A]) lostToNewcomer(l *lesson, classes []int) bool {
+	known := make([]bool, len(classes))
+	known[classes[l.trade]] = true
+	for i := range of.trades {
+		known[classes[i]] = known[classes[i]] || of.wasThere(i, l.Census)
+	}
+
+	hasNewcomer := slices.ContainsFunc(classes, func(class int) bool { return !known[class] })
+	if !hasNewcomer {
+		return false
+	}
+
+	scores := of.judge(Part{l.Text, l.vector}, nil)
+	best := l.trade
+	for i := range scores {
+		if scores[i].fit > scores[best].fit {
+			best = i
+		}
+	}
+	return !known[classes[best]]
+}
+
+// wasThere reports whether a Census has a trade, perhaps with an earlier description.
+func (of *Agents[A]) wasThere(trade int, c Census) bool {
+	d := of.trades[trade]
+	if c.has(uint64(d.Trade)) {
+		return true
+	}
+
+	explainsName := func(other int) bool { return c.has(uint64(of.trades[other].Trade)) }
+	return c.has(d.nameKey()) && !slices.ContainsFunc(of.byName[d.name], explainsName)
+}
