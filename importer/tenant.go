@@ -50,7 +50,8 @@ type manifest struct {
 	Schedules   []exportedSchedule `json:"schedules,omitempty"`
 }
 
-func (m *manifest) hasTasksOrSchedules() bool { return m.Tasks+len(m.Schedules) != 0 }
+// usesQueues reports whether the export has tasks, schedules or examples.
+func (m *manifest) usesQueues() bool { return m.Tasks+len(m.Schedules)+m.examples() != 0 }
 
 // tenantSession is a running command of a Tenant.
 type tenantSession struct {
@@ -257,7 +258,10 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 	if len(m.Schedules) > 0 {
 		fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(len(m.Schedules), "schedule"), manifestPath)
 	}
-	if len(m.Collections) == 0 && !m.hasTasksOrSchedules() {
+	if n := m.examples(); n > 0 {
+		fmt.Fprintf(stdout, "%s written to %s\n", countedExamples(n), manifestPath)
+	}
+	if len(m.Collections) == 0 && !m.usesQueues() {
 		fmt.Fprintf(stderr, "warning: the server has no data of tenant %q\n", t.Name)
 	}
 	return transfer.SaveJSON(manifestPath, &m)
@@ -353,7 +357,7 @@ func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdo
 	if err := s.restoreParts(o.Replace, parts...); err != nil {
 		return err
 	}
-	if !m.hasTasksOrSchedules() {
+	if !m.usesQueues() {
 		return nil
 	}
 	if err := tasks.run(); err != nil {

@@ -62,7 +62,7 @@ func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer
 	return nil
 }
 
-// Describe prints how many points, tasks and schedules the tenant has, and changes nothing.
+// Describe prints how many points, tasks, schedules and examples the tenant has, and changes nothing.
 func (t *Tenant) Describe(ctx context.Context, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
@@ -72,7 +72,7 @@ func (t *Tenant) Describe(ctx context.Context, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	var points, tasks, schedules int
+	var points, tasks, schedules, examples int
 	for _, p := range parts {
 		n, err := s.count(p)
 		if err != nil {
@@ -100,10 +100,14 @@ func (t *Tenant) Describe(ctx context.Context, stdout, stderr io.Writer) error {
 		if err != nil {
 			return err
 		}
-		tasks, schedules = tasks+n, schedules+len(own)
+		learned, err := s.countExamples(server)
+		if err != nil {
+			return err
+		}
+		tasks, schedules, examples = tasks+n, schedules+len(own), examples+learned
 	}
-	_, err = fmt.Fprintf(stdout, "tenant %q has %s, %s and %s\n", t.Name, terminal.Counted(points, "point"),
-		terminal.Counted(tasks, "task"), terminal.Counted(schedules, "schedule"))
+	_, err = fmt.Fprintf(stdout, "tenant %q has %s, %s, %s and %s\n", t.Name, terminal.Counted(points, "point"),
+		terminal.Counted(tasks, "task"), terminal.Counted(schedules, "schedule"), countedExamples(examples))
 	return err
 }
 
@@ -121,25 +125,6 @@ func (s *tenantSession) eraseSchedules(server *client.Client) error {
 		}
 	}
 	return err
-}
-
-// eraseExamples removes the texts that queues have kept of the tenant's expired tasks.
-func (s *tenantSession) eraseExamples(server *client.Client) error {
-	queues, err := server.Queues().List(s.Ctx)
-	if err != nil {
-		return err
-	}
-	for i := range queues {
-		name := queues[i].Name
-		n, err := server.Router().ForgetExamples(s.Ctx, name, api.ExampleSelector{FairnessKey: s.Name})
-		if err != nil && api.CodeOf(err) != api.CodeQueueNotFound {
-			return fmt.Errorf("queue %q: %w", name, err)
-		}
-		if n > 0 {
-			s.deleted(fmt.Sprintf("%s of queue %q", terminal.Counted(n, "routing example"), name))
-		}
-	}
-	return nil
 }
 
 // eraseAllTasks deletes the tenant's schedules and tasks in all teams, and the tasks that find

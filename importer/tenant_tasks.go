@@ -57,11 +57,12 @@ type taskLine struct {
 	api.ExportedTask
 }
 
-// exportedQueue is a queue that has exported tasks.
+// exportedQueue is a queue that has exported tasks, schedules or examples.
 type exportedQueue struct {
-	Team   string          `json:"team,omitempty"`
-	Name   string          `json:"name"`
-	Config api.QueueConfig `json:"config"`
+	Team     string               `json:"team,omitempty"`
+	Name     string               `json:"name"`
+	Config   api.QueueConfig      `json:"config"`
+	Examples []api.RoutingExample `json:"examples,omitempty"` // the oldest first
 }
 
 // exportedSchedule is a schedule whose tasks are the tenant's.
@@ -123,8 +124,12 @@ func (s *tenantSession) exportTasks(out io.Writer, m *manifest) error {
 			return err
 		}
 		for _, q := range queues {
-			if used[q.Name] {
-				m.Queues = append(m.Queues, exportedQueue{team, q.Name, q.Config})
+			examples, err := s.ownExamples(schedulers[team], q.Name)
+			if err != nil {
+				return err
+			}
+			if used[q.Name] || len(examples) > 0 {
+				m.Queues = append(m.Queues, exportedQueue{team, q.Name, q.Config, examples})
 			}
 		}
 	}
@@ -205,6 +210,7 @@ type taskRestore struct {
 	file       *os.File
 	schedulers map[string]*client.Client
 	schedules  []exportedSchedule
+	queues     []exportedQueue
 	missing    []exportedQueue // on the server
 	plan       []plannedTask   // in the order of the requests
 	done       api.RestoredTasks
@@ -215,7 +221,7 @@ type taskRestore struct {
 
 // checkTasks reads all tasks of an export, and looks for their queues on the server.
 func (s *tenantSession) checkTasks(file *os.File, m *manifest) (*taskRestore, error) {
-	r := &taskRestore{tenantSession: s, file: file, schedules: m.Schedules, refused: map[api.TaskID]bool{}}
+	r := &taskRestore{tenantSession: s, file: file, schedules: m.Schedules, queues: m.Queues, refused: map[api.TaskID]bool{}}
 	durable, err := r.checkQueues(m.Queues)
 	if err != nil {
 		return nil, err
@@ -271,6 +277,10 @@ func (r *taskRestore) checkQueues(queues []exportedQueue) (durable map[[2]string
 		if err != nil {
 			return nil, err
 		}
+		if err := r.checkExamples(&q); err != nil {
+			return nil, fmt.Errorf("%s, queue %q: %w", manifestFile, q.Name, err)
+		}
+
 		switch info, err := server.Queues().Get(r.Ctx, q.Name); {
 		case api.CodeOf(err) == api.CodeQueueNotFound:
 			r.missing = append(r.missing, q)
@@ -328,8 +338,8 @@ func (l *taskLine) planned(at, length int64) plannedTask {
 	return p
 }
 
-// run creates the missing queues and restores the tasks and schedules. It goes on after a refusal,
-// so that one run does not hold up all others.
+// run creates the missing queues and restores the examples, tasks and schedules. It goes on after a
+// refusal, so that one run does not hold up all others.
 func (r *taskRestore) run() error {
 	for _, q := range r.missing {
 		if err := r.schedulers[q.Team].Queues().Put(r.Ctx, q.Name, q.Config); err != nil {
@@ -339,6 +349,10 @@ func (r *taskRestore) run() error {
 			fmt.Fprintf(r.Stderr, "queue %q is paused, as in the export: vectord queues resume lets its tasks run\n", q.Name)
 		}
 	}
+	if err := r.restoreExamples(); err != nil { // first, so that the tasks follow them
+		return err
+	}
+
 	for plan := r.plan; len(plan) > 0; {
 		n := requestLength(plan)
 		if err := r.restore(plan[:n]); err != nil {

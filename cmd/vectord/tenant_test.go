@@ -410,8 +410,8 @@ func TestSmallTenantsKeepTheSharedKey(test *testing.T) {
 	}
 }
 
-// TestTenantEraseForgetsExamples erases the text of a task that has expired.
-func TestTenantEraseForgetsExamples(test *testing.T) {
+// TestTenantTakesItsExamplesAlong exports, erases and restores the text of a task that has expired.
+func TestTenantTakesItsExamplesAlong(test *testing.T) {
 	t := newImportTest(test)
 	t.call("PUT", "/queues/q", `{"result_ttl_seconds":1}`)
 	t.call("PUT", "/agents/w", `{"queues":["q"],"texts":["invoices"]}`)
@@ -422,9 +422,25 @@ func TestTenantEraseForgetsExamples(test *testing.T) {
 		t.call("POST", path+"/cancel", "")
 	}
 	testutil.Eventually(test, "the tasks expire", func() bool { return !strings.Contains(t.call("POST", "/tasks/scroll", `{}`), "acme") })
+	before := t.call("GET", "/queues/q/examples", "")
+
+	t.expect(exitOK, "1 routing example written", "tenant", "export", "acme", t.dir)
+	exported, err := os.ReadFile(filepath.Join(t.dir, "tenant.json"))
+	if err != nil || !strings.Contains(string(exported), "secret of acme") || strings.Contains(string(exported), "globex") {
+		t.Errorf("got the export %s and the error %v, want only acme's example", exported, err)
+	}
+
+	t.expect(exitError, "0 schedules and 1 routing example", "tenant", "erase", "acme")
 	t.expect(exitOK, `1 routing example of queue "q" deleted`, "tenant", "erase", "acme", "--yes")
 	if left := t.call("GET", "/queues/q/examples", ""); strings.Contains(left, "acme") || !strings.Contains(left, "secret of globex") {
-		t.Errorf("the examples are %s", left)
+		t.Errorf("got the examples %s, want only that of globex", left)
+	}
+
+	t.expect(exitOK, "1 routing example restored", "tenant", "restore", "acme", t.dir)
+	t.expect(exitOK, "1 routing example not restored: the server has", "tenant", "restore", "acme", t.dir)
+	list := regexp.MustCompile(`\[.*\]`)
+	if after := t.call("GET", "/queues/q/examples", ""); list.FindString(after) != list.FindString(before) {
+		t.Errorf("got the examples %s, want %s", after, before)
 	}
 }
 
@@ -680,7 +696,7 @@ func TestEraseWithoutYesOnlyCounts(test *testing.T) {
 		t.expect(exitOK, "", "schedules", "set", tenant, "q", "--every=1h", "--tenant", tenant)
 	}
 	for range 2 {
-		t.expect(exitError, "\"c\": 1 point\ntenant \"acme\" has 1 point, 1 task and 1 schedule", "tenant", "erase", "acme")
+		t.expect(exitError, "\"c\": 1 point\ntenant \"acme\" has 1 point, 1 task, 1 schedule and 0 routing examples", "tenant", "erase", "acme")
 	}
 	t.expect(exitError, "has 0 points, 0 tasks and 0 schedules", "tenant", "erase", "acne")
 }
