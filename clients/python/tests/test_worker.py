@@ -10,8 +10,10 @@ import textwrap
 import threading
 import time
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Annotated, Any, TypedDict
 
+import msgspec
+import pydantic
 import pytest
 from conftest import eventually, needs_model
 
@@ -102,6 +104,33 @@ def test_text_chooses_the_function(client: vectord.Client, queue: str) -> None:
     with worker:
         ids = client.tasks.submit_many(queue, [{"text": "delete the spam"}, {"text": "respond to this client"}])
         assert client.tasks.results(ids) == ["clean", "reply"]
+
+
+@dataclasses.dataclass
+class Parcel:
+    carrier: Annotated[str, msgspec.Meta(description="such as DHL or UPS")]
+    grams: int
+
+
+class Letter(pydantic.BaseModel):
+    postage: str = pydantic.Field(description="é" * 600)
+
+
+@needs_model
+def test_fields_of_the_input_choose_the_function(client: vectord.Client, queue: str) -> None:
+    worker = vectord.Worker(queue, name=queue)
+
+    @worker.task(description="sends something")
+    def first(letter: Letter) -> None: ...
+
+    @worker.task(description="sends something")
+    def second(parcel: Parcel) -> None: ...
+
+    with worker:
+        parameters = {f.name: f.parameters for f in client.agents.get(queue).functions or []}
+        assert parameters == {"first": {"postage": "é" * 512}, "second": {"carrier": "such as DHL or UPS", "grams": ""}}
+        for text, name in {"send it with DHL": "second", "send it with postage": "first"}.items():
+            assert [c.function for c in client.agents.route(queue, text=text, limit=1).candidates] == [name]
 
 
 @needs_model

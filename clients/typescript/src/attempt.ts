@@ -27,6 +27,7 @@ export interface TaskFunction {
     readonly parse: ((payload: unknown) => unknown) | undefined;
     readonly description: string | undefined;
     readonly examples: readonly string[];
+    readonly parameters: Readonly<Record<string, string>> | undefined;
 }
 
 /** The parts of a worker that its attempts use. */

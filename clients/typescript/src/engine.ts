@@ -123,7 +123,7 @@ export class Engine {
     private async register(signal: AbortSignal): Promise<Attempt[]> {
         const {queues, texts, tags, version, log} = this.options;
         this.registered = this.capacity;
-        const functions = [...this.options.functions].map(([name, {description, examples}]) => ({name, description, examples}));
+        const functions = [...this.options.functions].map(([name, {description, examples, parameters}]) => ({name, description, examples, parameters}));
         const content = stringify({queues, texts, functions, capabilities: tags, version, capacity: this.capacity});
         for (let failures = 1; ; failures++) {
             try {

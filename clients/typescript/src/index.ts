@@ -42,7 +42,7 @@ export type {AskOptions, Child, ChildOptions, LogLevel, ReceiveOptions, RunningT
 export {currentTask} from './running.js';
 export type {Runs} from './runs.js';
 export type {ScheduleOptions, Schedules} from './schedules.js';
-export type {Agent, AgentLoad, Decision, Flag, FlagInfo, Logs, Parent, Queue, QueueSettings, RoutingExample, Run, Schedule, ScheduleInfo, State, Step, Task, TaskError, TaskStatus, Trade} from './schema.js';
+export type {Agent, AgentLoad, Decision, Flag, FlagInfo, Logs, Outlier, Parent, Queue, QueueSettings, RoutingExample, Run, Schedule, ScheduleInfo, State, Step, Task, TaskError, TaskStatus, Trade} from './schema.js';
 export type {SetStateOptions, States, StateValue} from './states.js';
 export type {NewTask, NewTaskOf, TaskOptions, Tasks, TaskSelection} from './tasks.js';
 export type {ClientOptions} from './transport.js';

@@ -78,9 +78,12 @@ export class Agents {
         return this.transport.call('GET', pathOf('agents', agentId));
     }
 
-    /** Returns the agent that a task would go to now, and why. It submits nothing. */
-    route(queue: string, {text, vector, tags}: Pick<TaskOptions, 'text' | 'vector' | 'tags'> = {}): Promise<Decision> {
-        return this.transport.call('POST', '/route', {body: {queue, text, vector: vector && Array.from(vector), tags}});
+    /**
+     * Returns the agent that a task would go to now, and why. It submits nothing. Its `candidates`
+     * are the best functions or agents, at most `limit`, by default 10.
+     */
+    route(queue: string, {text, vector, tags, limit}: Pick<TaskOptions, 'text' | 'vector' | 'tags'> & {limit?: number} = {}): Promise<Decision> {
+        return this.transport.call('POST', '/route', {body: {queue, text, vector: vector && Array.from(vector), tags, limit}});
     }
 
     /** Gives an agent no new tasks. It finishes those that it has. */

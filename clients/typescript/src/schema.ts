@@ -9,6 +9,10 @@ export type Agent = {
         name: string;
         description?: string;
         examples?: string[];
+        /** The description of each field of the payload, by its name. Their words help a text to find the function. */
+        parameters?: {
+            [key: string]: string;
+        };
     }[];
     version?: string;
     capabilities?: string[];
@@ -24,6 +28,22 @@ export type Agent = {
     completed: number;
     failed: number;
     lastSeen: Date;
+    /** Where the agent gets fewer tasks, because it keeps failing what others complete. */
+    outliers?: {
+        queue: string;
+        /** Absent if the agent fails all tasks of the queue. */
+        function?: string;
+        /** In a row. */
+        failures: number;
+        /**
+         * The first of these failures.
+         */
+        since: Date;
+        /**
+         * When the agent may get one task again.
+         */
+        nextTrial: Date;
+    }[];
 };
 export type AgentLoad = {
     score: number;
@@ -36,6 +56,10 @@ export type Decision = {
     agentId?: string;
     policy: string;
     tookUs: number;
+    /** The part of a long text by which the task is routed. */
+    part?: string;
+    /** Not all of the text was read. Only POST /route reports this. */
+    truncated?: boolean;
     fallback?: string;
     threshold: number;
     attempt?: number;
@@ -48,7 +72,7 @@ export type Decision = {
         function?: string;
         similarity: number;
         load: AgentLoad;
-        /** Score of the queue's classifier, which then ranks the agents. Absent if the queue has none. */
+        /** Ranks the agents, with their words and what the queue has learned. Absent if the similarity ranks them. */
         fit?: number;
         eligible: boolean;
         /** Reason why the agent does not get the task. */
@@ -196,6 +220,8 @@ export type Queue = {
     oldestMs: number;
     /** Why one of the oldest tasks will wait until somebody acts. Absent if there is no such task. */
     stalled?: string;
+    /** Which limit of its examples the queue has reached. Absent if none. */
+    learningLimit?: string;
 };
 export type QueueSettings = {
     /** Number of waiting tasks. If there are more, clients are asked to slow down. */
@@ -248,6 +274,8 @@ export type QueueSettings = {
         spillOver?: boolean;
         affinityWaitMs?: number;
         collectMs?: number;
+        /** After so many hand-backs of a task, the fallback applies. 0 stands for 5, or for 10 if the fallback is wait or reject. */
+        maxHandBacks?: number;
         weight?: number;
         latencyReferenceMs?: number;
         /** What happens to a task that no agent is suitable for: wait, any, reject, queue:NAME or agent:ID. */
@@ -265,8 +293,11 @@ export type RoutingExample = {
      * A UUID that the server chooses.
      */
     taskId: string;
-    /** At most the first 1,024 bytes. Absent if the task had only a vector. */
+    /** Of a long task, only the part by which it was routed. Absent if the task had only a vector. */
     text?: string;
+    /** Only tasks with the same tags follow the example. */
+    tags?: string[];
+    function?: string;
     fairnessKey?: string;
     source: "completed" | "handed_back" | "reassigned";
     /** Stands for the agents with the same description, whatever their names. */
@@ -483,6 +514,7 @@ export type TaskStatus = "scheduled" | "blocked" | "queued" | "running" | "input
 export type Trade = {
     /** Stands for the agents with the same description, whatever their names. */
     tradeId: string;
+    function?: string;
     /** The beginning of the agents' first text. */
     description: string;
     /** Those at work first. */
@@ -510,6 +542,7 @@ export const free: ReadonlySet<string> = new Set([
     'input_response',
     'labels',
     'metadata',
+    'parameters',
     'payload',
     'progress',
     'question',
@@ -530,7 +563,9 @@ export const dates: ReadonlySet<string> = new Set([
     'learned_at',
     'lease_expires_at',
     'next_run',
+    'next_trial',
     'run_at',
+    'since',
     'start',
     'started_at',
     'step_since',

@@ -17,7 +17,7 @@ const functionTextsMax = 512; // of all functions together
 const graceDefault = '30s';
 
 const workerOptions: (keyof WorkerOptions)[] = ['url', 'concurrency', 'texts', 'tags', 'version', 'name', 'grace', 'log', 'apiKey', 'retryFor', 'fetch'];
-const functionOptions: (keyof FunctionOptions<unknown>)[] = ['description', 'examples', 'parse'];
+const functionOptions: (keyof FunctionOptions<unknown>)[] = ['description', 'examples', 'parameters', 'parse'];
 
 export interface WorkerOptions extends ClientOptions {
     /** The server, or several of a cluster. The default is that of `Client`. */
@@ -53,6 +53,8 @@ export interface FunctionOptions<Input> {
     description?: string;
     /** Requests that fit the function. They attract tasks in the same way. */
     examples?: readonly string[];
+    /** The description of each field of the payload, by its name. Their words attract tasks too. */
+    parameters?: Readonly<Record<string, string>>;
     /**
      * Checks and converts the payload, such as `(payload) => Mail.parse(payload)` with a schema of
      * Zod. If it throws, the task fails for good.
@@ -107,11 +109,11 @@ export class Worker<T extends TaskTypes<T> = AnyTasks> {
         const [options, run] = rest.length === 1 ? [{}, rest[0]] : rest;
         if (typeof run !== 'function') throw new TypeError(`the last parameter of worker.task must be the function for ${type}`);
         refuseUnknown(`the function ${type}`, options, functionOptions);
-        const {description, examples = [], parse} = options;
+        const {description, examples = [], parameters, parse} = options;
         if (this.running) throw new TypeError(`the worker already runs: add the function ${type} before worker.run`);
         if (this.functions.has(type)) throw new TypeError(`this worker already has a function for tasks of the type ${type}`);
         if (this.functions.size === functionsMax) throw new TypeError(`a worker has at most ${functionsMax} functions`);
-        const added = {run: run as TaskFunction['run'], parse, description, examples};
+        const added = {run: run as TaskFunction['run'], parse, description, examples, parameters};
         if (textsOf(added) > textsMax) throw new TypeError(`${type} has ${textsOf(added)} texts in its description and examples, at most ${textsMax} are possible`);
         const texts = [added, ...this.functions.values()].reduce((sum, one) => sum + textsOf(one), 0);
         if (texts > functionTextsMax) throw new TypeError(`the functions have ${texts} descriptions and examples, at most ${functionTextsMax} are possible`);

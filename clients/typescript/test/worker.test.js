@@ -296,12 +296,14 @@ test('a task goes only to a worker that has its function', async (t) => {
 
 test('a text chooses the function', needsModel, async (t) => {
     const worker = workerFor('inbox', {name: 'inbox'});
-    worker.task('reply', {description: 'answer a customer'}, (_, task) => task.type);
+    worker.task('reply', {description: 'answer a customer', parameters: {tone: 'how polite'}}, (_, task) => task.type);
     worker.task('clean', {examples: ['remove junk from the inbox']}, (_, task) => task.type);
     assert.throws(() => worker.task('many', {description: 'x', examples: Array(16).fill('x')}, () => {}), /at most 16/);
     startWorker(t, worker);
     assert.equal(await client.tasks.run('inbox', null, {text: 'delete the spam'}), 'clean');
     assert.equal(await client.tasks.run('inbox', null, {text: 'answer this client'}), 'reply');
-    assert.equal((await client.agents.route('inbox', {text: 'delete the spam'})).candidates[0].function, 'clean');
-    assert.deepEqual((await client.agents.get('inbox')).functions.map(({name}) => name).sort(), ['clean', 'reply']);
+    const {candidates} = await client.agents.route('inbox', {text: 'delete the spam', limit: 1});
+    assert.deepEqual(candidates.map((one) => one.function), ['clean']);
+    const {functions} = await client.agents.get('inbox');
+    assert.deepEqual(functions.map(({name, parameters}) => [name, parameters]).sort(), [['clean', undefined], ['reply', {tone: 'how polite'}]]);
 });

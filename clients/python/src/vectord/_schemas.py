@@ -103,9 +103,15 @@ class RoutingExample:
     learned_at: datetime
     text: str | None = None
     """
-    At most the first 1,024 bytes. Absent if the task had only a vector.
+    Of a long task, only the part by which it was routed. Absent if the task had only a vector.
     """
 
+    tags: list[str] | None = None
+    """
+    Only tasks with the same tags follow the example.
+    """
+
+    function: str | None = None
     fairness_key: str | None = None
     trade_id: str | None = None
     """
@@ -212,6 +218,11 @@ class Routing:
 
     affinity_wait_ms: int | None = None
     collect_ms: int | None = None
+    max_hand_backs: int | None = None
+    """
+    After so many hand-backs of a task, the fallback applies. 0 stands for 5, or for 10 if the fallback is wait or reject.
+    """
+
     weight: float | None = None
     latency_reference_ms: int | None = None
     fallback: str | None = None
@@ -342,10 +353,38 @@ class AgentLoad:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Outlier:
+    queue: str
+    failures: int
+    """
+    In a row.
+    """
+
+    since: datetime
+    """
+    The first of these failures.
+    """
+
+    next_trial: datetime
+    """
+    When the agent may get one task again.
+    """
+
+    function: str | None = None
+    """
+    Absent if the agent fails all tasks of the queue.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
 class AgentFunction:
     name: str
     description: str | None = None
     examples: list[str] | None = None
+    parameters: dict[str, str] | None = None
+    """
+    The description of each field of the payload, by its name. Their words help a text to find the function.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -390,6 +429,8 @@ class Trade:
     """
     Examples that the queue has learned for this trade.
     """
+
+    function: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -473,6 +514,11 @@ class Queue:
     Why one of the oldest tasks will wait until somebody acts. Absent if there is no such task.
     """
 
+    learning_limit: str | None = None
+    """
+    Which limit of its examples the queue has reached. Absent if none.
+    """
+
 
 @dataclass(frozen=True, kw_only=True)
 class Flag:
@@ -511,7 +557,7 @@ class Candidate:
     function: str | None = None
     fit: float | None = None
     """
-    Score of the queue's classifier, which then ranks the agents. Absent if the queue has none.
+    Ranks the agents, with their words and what the queue has learned. Absent if the similarity ranks them.
     """
 
     reason: str | None = None
@@ -529,6 +575,16 @@ class Decision:
     agent_id: str | None = None
     """
     The agent that gets the task. Missing if there is none.
+    """
+
+    part: str | None = None
+    """
+    The part of a long text by which the task is routed.
+    """
+
+    truncated: bool | None = None
+    """
+    Not all of the text was read. Only POST /route reports this.
     """
 
     fallback: str | None = None
@@ -558,6 +614,10 @@ class Agent:
     version: str | None = None
     capabilities: list[str] | None = None
     labels: dict[str, str] | None = None
+    outliers: list[Outlier] | None = None
+    """
+    Where the agent gets fewer tasks, because it keeps failing what others complete.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -117,6 +117,11 @@ class Routing(TypedDict):
 
     affinity_wait_ms: NotRequired[int]
     collect_ms: NotRequired[int]
+    max_hand_backs: NotRequired[int]
+    """
+    After so many hand-backs of a task, the fallback applies. 0 stands for 5, or for 10 if the fallback is wait or reject.
+    """
+
     weight: NotRequired[float]
     latency_reference_ms: NotRequired[int]
     fallback: NotRequired[str]

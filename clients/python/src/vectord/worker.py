@@ -111,7 +111,8 @@ class Worker:
         `vectord.AsyncRunningTask` for an async function, gets the task itself.
 
         `description` says what the function does, and `examples` are requests that fit it. A task
-        with a text and no type goes to the function that fits best.
+        with a text and no type goes to the function that fits best. The function's name counts
+        too, and so do the names and descriptions of the fields of its input.
         """
 
         def add(function: F) -> F:

@@ -126,8 +126,12 @@ class Agents:
         text: str | None = None,
         vector: Sequence[float] | None = None,
         tags: Sequence[str] | None = None,
+        limit: int | None = None,
     ) -> models.Decision:
-        """Returns the agent that a task would go to now, and why. This submits nothing."""
-        fields: dict[str, Any] = {"queue": queue, "text": text, "vector": vector, "tags": tags}
+        """Returns the agent that a task would go to now, and why. This submits nothing.
+
+        Its `candidates` are the best functions or agents, at most `limit`, by default 10.
+        """
+        fields: dict[str, Any] = {"queue": queue, "text": text, "vector": vector, "tags": tags, "limit": limit}
         body = {name: value for name, value in fields.items() if value is not None}
         return self._transport.call("POST", "/route", models.Decision, body)

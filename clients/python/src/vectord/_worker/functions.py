@@ -24,6 +24,7 @@ from .interrupter import Interrupter
 from .journal import Journal
 from .logs import logger
 from .outcomes import Leased, Outcome, failed, released
+from .parameters import parameters_of
 from .sender import Sender, Signal, wake
 from .sync_task import RunningTask
 from .task import BaseTask, Report
@@ -66,10 +67,16 @@ class Function:
         if self.task_class is AsyncRunningTask and not self.is_async:
             raise TypeError(f"{name}() takes a vectord.AsyncRunningTask, so define it with async def")
         self._decode = decoder(input_type) if takes_input else None
+        self._parameters = parameters_of(input_type) if description or examples else {}
 
     def registration(self) -> dict[str, Any]:
         """Returns the function in the form of the API."""
-        fields = {"name": self.name, "description": self.description, "examples": self.examples}
+        fields = {
+            "name": self.name,
+            "description": self.description,
+            "examples": self.examples,
+            "parameters": self._parameters,
+        }
         return {name: value for name, value in fields.items() if value}
 
     def bind(self, task: BaseTask, payload: msgspec.Raw) -> Callable[[], Any]:
