@@ -136,11 +136,19 @@ func (c *agentsListCmd) Run(s *session, server *client.Client) error {
 	}
 	list := c.listing(s, "AGENT", "STATUS", "TASKS", "CAPACITY", "COMPLETED", "FAILED", "SEEN", "VERSION", "QUEUES")
 	for _, a := range agents {
-		if err := list.add(a, a.ID, a.Status, a.InFlight, a.Capacity, a.Completed, a.Failed, age(a.LastSeen), a.Version, strings.Join(a.Queues, " ")); err != nil {
+		if err := list.add(a, a.ID, statusOf(&a), a.InFlight, a.Capacity, a.Completed, a.Failed, age(a.LastSeen), a.Version, strings.Join(a.Queues, " ")); err != nil {
 			return err
 		}
 	}
 	return list.end("no agents")
+}
+
+// statusOf returns the status of an agent, and says if it fails tasks that others complete.
+func statusOf(a *api.Agent) string {
+	if len(a.Outliers) > 0 {
+		return string(a.Status) + ", failing"
+	}
+	return string(a.Status)
 }
 
 // agentFlags name an agent.

@@ -193,19 +193,32 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 		return err
 	}
 	fmt.Fprintln(s.Stdout, "\nWhy this agent:")
-	list := c.listing(s, "ATTEMPT", "AGENT", "SIMILARITY", "LOAD", "RESULT")
+	return c.showDecisions(s, decisions)
+}
+
+func (c *tasksShowCmd) showDecisions(s *session, decisions []api.Decision) error {
+	list := c.listing(s, "ATTEMPT", "AGENT", "FUNCTION", "SIMILARITY", "LOAD", "RESULT")
 	for _, d := range decisions {
-		for _, a := range d.Candidates {
+		for i, a := range d.Candidates {
 			why := a.Reason
-			if a.AgentID == d.AgentID {
+			if i == 0 && a.AgentID == d.AgentID {
 				why = "got the task"
 			}
-			if err := list.add(nil, d.Attempt, a.AgentID, twoDecimals(a.Similarity), twoDecimals(a.Load.Score), why); err != nil {
+			if err := list.add(nil, d.Attempt, a.AgentID, a.Function, twoDecimals(a.Similarity), twoDecimals(a.Load.Score), why); err != nil {
 				return err
 			}
 		}
 	}
-	return list.end("")
+	if err := list.end(""); err != nil {
+		return err
+	}
+
+	for _, d := range decisions {
+		if d.Part != "" {
+			fmt.Fprintf(s.Stdout, "Attempt %d was routed by %q\n", d.Attempt, d.Part)
+		}
+	}
+	return nil
 }
 
 const parkedAdvice = "parked: start a worker of another version, or let the same one try again with vectord tasks rerun"

@@ -86,6 +86,35 @@ both('acting on queues and agents', async (t, device) => {
     await check();
 });
 
+both('a long request, a failing agent and a limit of learning', async (t, device) => {
+    const server = await serve(t);
+    const functions = [{name: 'refund', description: 'Pays money back'}, {name: 'track', description: 'Finds parcels'}];
+    for (const id of ['broken', 'healthy']) {
+        await call(server, 'PUT', `/agents/${id}`, {queues: ['help'], functions, lease_ttl_seconds: 3600});
+    }
+    const attempt = async (agent, outcome, body) => {
+        await call(server, 'POST', '/queues/help/tasks', {type: 'refund', agent_id: agent, max_attempts: 1});
+        const {tasks: [task]} = await call(server, 'POST', '/queues/help/tasks/lease', {agent_id: agent});
+        await call(server, 'POST', `/tasks/${task.task_id}/${outcome}`, {lease_id: task.lease_id, ...body});
+    };
+    for (let i = 0; i < 5; i++) await attempt('broken', 'fail', {error: {code: 'disk_full'}});
+    await attempt('healthy', 'complete', {});
+
+    const {page, check} = await open(t, pageOf(server, 'agents'), device);
+    await page.getByRole('row', {name: /^broken/}).getByText('5 failures in a row in help').waitFor();
+    await page.getByPlaceholder('What is the task about?').fill(`${'It has rained all week here. '.repeat(30)}Where is my parcel?`);
+    await page.locator('.bars caption').getByText('Where is my parcel?', {exact: true}).waitFor();
+    await page.locator('.bars .chosen').getByText('track').waitFor();
+    assert.equal(await page.locator('.bars .chosen').count(), 1);
+    await check();
+
+    const {trades: [{trade_id}]} = await call(server, 'GET', '/queues/help/trades');
+    const example = (_, i) => ({task_id: crypto.randomUUID(), text: `request ${i}`, source: 'reassigned', trade_id, learned_at: new Date()});
+    await call(server, 'POST', '/queues/help/examples/restore', {examples: Array.from({length: 50}, example)});
+    await go(page, 'queues/help');
+    await page.getByText('a trade has reached 50 examples').waitFor();
+});
+
 both('the bottleneck, and correcting a route', async (t, device) => {
     const server = await serve(t);
     for (const [id, text] of [['bea', 'Answers questions about invoices and payments'], ['dev', 'Fixes bugs and crashes in software']]) {

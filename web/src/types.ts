@@ -49,6 +49,8 @@ export type Agent = {
         name: string;
         description?: string;
         examples?: string[];
+        /** The description of each field of the payload, by its name. Their words help a text to find the function. */
+        parameters?: {[key: string]: string};
     }[];
     version?: string;
     capabilities?: string[];
@@ -67,6 +69,18 @@ export type Agent = {
     completed: number;
     failed: number;
     last_seen: string;
+    /** Where the agent gets fewer tasks, because it keeps failing what others complete. */
+    outliers?: {
+        queue: string;
+        /** Absent if the agent fails all tasks of the queue. */
+        function?: string;
+        /** In a row. */
+        failures: number;
+        /** The first of these failures. */
+        since: string;
+        /** When the agent may get one task again. */
+        next_trial: string;
+    }[];
 };
 
 export type Attempt = {
@@ -282,6 +296,10 @@ export type Decision = {
     agent_id?: string;
     policy: string;
     took_us: number;
+    /** The part of a long text by which the task is routed. */
+    part?: string;
+    /** Not all of the text was read. Only POST /route reports this. */
+    truncated?: boolean;
     fallback?: string;
     threshold: number;
     attempt?: number;
@@ -297,7 +315,7 @@ export type Decision = {
             latency_ratio: number;
             latency_ms: number;
         };
-        /** Score of the queue's classifier, which then ranks the agents. Absent if the queue has none. */
+        /** Ranks the agents, with their words and what the queue has learned. Absent if the similarity ranks them. */
         fit?: number;
         eligible: boolean;
         /** Reason why the agent does not get the task. */
@@ -613,8 +631,11 @@ export type Recall = {
 
 export type RoutingExample = {
     task_id: string;
-    /** At most the first 1,024 bytes. Absent if the task had only a vector. */
+    /** Of a long task, only the part by which it was routed. Absent if the task had only a vector. */
     text?: string;
+    /** Only tasks with the same tags follow the example. */
+    tags?: string[];
+    function?: string;
     fairness_key?: string;
     source: 'completed' | 'handed_back' | 'reassigned';
     trade_id?: string;
@@ -859,6 +880,7 @@ export type TaskError = {
 
 export type Trade = {
     trade_id: string;
+    function?: string;
     /** The beginning of the agents' first text. */
     description: string;
     /** Those at work first. */

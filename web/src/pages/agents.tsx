@@ -63,7 +63,7 @@ function Row({agent, named, done}: {agent: Agent; named: boolean; done: () => vo
                     : <Functions of={agent} />}
                 <small>{queues.map((queue) => <a key={queue} href={taskLink('queues', queue)}>{queue}</a>)} {capabilities?.join(', ')}</small>
             </th>
-            <td><span class={`badge ${status}`}>{status}</span></td>
+            <td><span class={`badge ${status}`}>{status}</span><Outliers of={agent} /></td>
             <td><meter min={0} max={capacity} value={tasks} aria-label={`Tasks of ${id}`} /> <span class="number">{tasks} of {capacity}</span></td>
             <td class="wide number">{load.latency_ms ? duration(load.latency_ms) : '–'}</td>
             <td class="wide number">{count(completed)}{failed > 0 && <small>{count(failed)} failed</small>}</td>
@@ -76,6 +76,20 @@ function Row({agent, named, done}: {agent: Agent; named: boolean; done: () => vo
             </td>
         </tr>
     );
+}
+
+/** Says where an agent keeps failing tasks that others complete. */
+function Outliers({of: {outliers = []}}: {of: Agent}) {
+    return outliers.length > 0 ? (
+        <>
+            {' '}<span class="badge failed">failing</span>
+            {outliers.map(({queue, function: name, failures, next_trial: trial}) => (
+                <small key={`${queue} ${name}`}>
+                    {count(failures)} failures in a row {name && <>of <code>{name}</code> </>}in {queue}; next trial <When time={trial} />
+                </small>
+            ))}
+        </>
+    ) : null;
 }
 
 const functionsShown = 5; // more are folded

@@ -23,6 +23,7 @@ type Queue = {
     agents: number;
     oldest_ms: number;
     stalled?: string;
+    learning_limit?: string;
     delayed_until?: string;
     versions?: QueueVersion[];
 };
@@ -74,6 +75,7 @@ export default function Tasks({names: [queue], runs}: {names: string[]; runs?: b
                 <p class="warning">A worker has delayed the whole queue, as after a provider's rate limit. It continues <When time={info.value.delayed_until} />.</p>
             )}
             {info.value?.stalled && <p class="warning">No agent takes {info.value.stalled}.</p>}
+            {info.value?.learning_limit && <p class="quiet">Learning is at a limit: {info.value.learning_limit}.</p>}
             <Versions queues={info.value ? [info.value] : queues.value?.queues.filter(({name}) => name === (queue ?? name)) ?? []} />
             {info.value && mayTasks('read') && <Trades queue={info.value.name} />}
             <div class="row">

@@ -8,14 +8,15 @@ export function Bars({decision, about}: {decision: Decision; about?: Record<stri
         : decision.candidates;
     return (
         <table class="bars">
+            {decision.part && <caption>Routed by this part: <q>{decision.part}</q></caption>}
             <thead>
                 <tr><th scope="col">Agent</th><th scope="col">Similarity</th><th scope="col">Load</th><th scope="col">Outcome</th></tr>
             </thead>
             <tbody>
                 {candidates.map(({agent_id, function: name, similarity, fit, load, eligible, reason}) => {
-                    const chosen = agent_id === decision.agent_id;
+                    const chosen = agent_id === decision.agent_id && name === decision.candidates[0]?.function;
                     return (
-                        <tr key={agent_id} class={chosen ? 'chosen' : ''}>
+                        <tr key={`${agent_id} ${name}`} class={chosen ? 'chosen' : ''}>
                             <th scope="row">{agent_id}{name && <small><code>{name}</code></small>}{about?.[agent_id] && <small>{about[agent_id]}</small>}</th>
                             <td>
                                 <span class="bar">

@@ -10,7 +10,8 @@ const tradesShown = 5;
 const examplesShown = 100;
 
 const queuePath = (queue: string) => ofTeam(`/queues/${encodeURIComponent(queue)}`);
-const nameOf = ({description, agent_ids: ids}: Trade) => description || ids.join(', ');
+const titled = (name: string | undefined, description: string) => (name ? `${name}: ${description}` : description);
+const nameOf = ({function: name, description, agent_ids: ids}: Trade) => (description ? titled(name, description) : ids.join(', '));
 
 /** The agents of a queue by their descriptions, with the one that holds tasks up, and what the queue has learned. */
 export function Trades({queue}: {queue: string}) {
@@ -94,7 +95,10 @@ function Examples({queue, done}: {queue: string; done: () => void}) {
                             {list.filter(matches).slice(0, examplesShown).map((example) => (
                                 <tr key={example.task_id}>
                                     <th scope="row">{example.text ?? 'a task with a vector'}<small>{sources[example.source]} <When time={example.learned_at} /></small></th>
-                                    <td>{example.description ?? example.agent_id ?? 'not known yet'}</td>
+                                    <td>
+                                        {example.description ? titled(example.function, example.description) : example.agent_id ?? 'not known yet'}
+                                        {example.tags && <small>for tasks with the tags {example.tags.join(', ')}</small>}
+                                    </td>
                                     {mayTasks('maintain') && (
                                         <td><Act request={{method: 'POST', path: `${path}/forget`, body: {task_id: example.task_id}}} said="The example is forgotten." done={refresh}>Forget</Act></td>
                                     )}
