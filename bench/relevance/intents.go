@@ -16,12 +16,12 @@ import (
 // This file reads the public data sets for routing. Each intent of a set stands for an agent.
 
 // routingSet matches AGENTS-DESCRIPTION and AGENTS-DESCRIPTION-SITUATION.
-var routingSet = regexp.MustCompile(`^(clinc|banking|teams)-(sentence|5|10)(?:-(warm|learn|nobody|load[1-9][0-9]))?$`)
+var routingSet = regexp.MustCompile(`^(clinc|banking|teams)-(sentence|5|10)(?:-(warm|learn|edited|joined|nobody|load[1-9][0-9]))?$`)
 
 var routingSets = family{
 	usual: []string{"clinc-10", "banking-10", "teams-sentence", "clinc-10-warm", "clinc-10-load50", "teams-sentence-load50",
-		"clinc-10-nobody", "clinc-sentence-learn", "banking-sentence-learn"},
-	names:   "clinc, banking or teams, then -sentence, -5 or -10, and perhaps -warm, -load10 to -load99, -nobody or -learn",
+		"clinc-10-nobody", "clinc-sentence-learn", "banking-sentence-learn", "banking-sentence-edited"},
+	names:   "clinc, banking or teams, then -sentence, -5 or -10, and perhaps -warm, -load10 to -load99, -nobody, -learn, -edited or -joined",
 	has:     routingSet.MatchString,
 	measure: (*Bench).measureIntents,
 }
@@ -54,7 +54,7 @@ func readIntents(data, agents, description, situation string) (d desk, err error
 		return requests
 	}
 	d.requests, d.texts = read("test"), map[string][]string{}
-	if situation == "learn" {
+	if slices.Contains([]string{"learn", "edited", "joined"}, situation) {
 		d.lessons = read("train")
 	}
 	switch {

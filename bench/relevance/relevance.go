@@ -41,7 +41,7 @@ type family struct {
 	measure func(b *Bench, ctx context.Context, set string) (Row, error)
 }
 
-var families = []family{memorySets, documentSets, routingSets}
+var families = []family{memorySets, documentSets, routingSets, toolSets}
 
 // Report is the result of a Bench.
 type Report struct {

@@ -29,6 +29,8 @@ const (
 	// A queue learns from lessonsPerAgent tasks for each agent. A task that so many agents have handed
 	// back is cancelled.
 	lessonsPerAgent, handBacksMax = 20, 3
+	// One of lateShare agents joins a queue that has already learned.
+	lateShare = 7
 	// askers is how many requests are routed at the same time.
 	askers = 4
 )
@@ -38,9 +40,10 @@ type request struct{ text, agent string }
 
 // desk has agents and requests for them.
 type desk struct {
-	texts    map[string][]string // by agent
-	requests []request           // to measure with
-	lessons  []request           // to learn from
+	texts     map[string][]string     // by agent
+	functions map[string]api.Function // by agent, for agents without texts
+	requests  []request               // to measure with
+	lessons   []request               // to learn from
 }
 
 // Confusion counts the requests for one agent that went to another.
@@ -78,43 +81,80 @@ func (t *trial) label(id string) string {
 	return ""
 }
 
-func (b *Bench) measureDesk(ctx context.Context, d desk, situation string) (row Row, err error) {
-	t := &trial{b, d, slices.Sorted(maps.Keys(d.texts))}
+// withTrial creates the queue and the agents of a desk, calls fn, and removes them again.
+func (b *Bench) withTrial(ctx context.Context, d desk, fn func(*trial) error) (err error) {
 	config := api.DefaultQueueConfig()
 	config.Durability = api.InMemory
 	if slices.ContainsFunc(d.requests, func(r request) bool { return r.agent == "" }) {
 		config.Routing.Fallback = "reject"
 	}
 	if err := b.Scheduler.Queues().Put(ctx, queue, config); err != nil {
-		return row, err
+		return err
 	}
 	cleanup := context.WithoutCancel(ctx)
 	defer func() { err = errors.Join(err, b.Scheduler.Queues().Delete(cleanup, queue, true)) }()
+
+	t := &trial{b, d, slices.Concat(slices.Sorted(maps.Keys(d.texts)), slices.Sorted(maps.Keys(d.functions)))}
 	for i, agent := range t.agents {
-		if err := b.Scheduler.Agents().Register(ctx, agentID(i), api.AgentConfig{Queues: []string{queue}, Texts: d.texts[agent],
-			LeaseTTLSeconds: api.MaxLeaseSeconds}); err != nil {
-			return row, fmt.Errorf("agent %.80q: %w", agent, err)
+		if err := t.register(ctx, i, d.texts[agent]); err != nil {
+			return err
 		}
 		defer func() { err = errors.Join(err, b.Scheduler.Agents().Remove(cleanup, agentID(i))) }()
 	}
-	load, loaded := strings.CutPrefix(situation, "load")
-	if loaded {
-		t.requests = shuffled(newRandom(), t.requests)[:min(len(t.requests), loadRequests*len(t.agents), loadRequestsMax)]
+	return fn(t)
+}
+
+func (t *trial) register(ctx context.Context, agent int, texts []string) error {
+	config := api.AgentConfig{Queues: []string{queue}, Texts: texts, LeaseTTLSeconds: api.MaxLeaseSeconds}
+	if f, ok := t.functions[t.agents[agent]]; ok {
+		config.Functions = []api.Function{f}
 	}
+
+	if err := t.Scheduler.Agents().Register(ctx, agentID(agent), config); err != nil {
+		return fmt.Errorf("agent %.80q: %w", t.agents[agent], err)
+	}
+	return nil
+}
+
+func (b *Bench) measureDesk(ctx context.Context, d desk, situation string) (row Row, err error) {
+	err = b.withTrial(ctx, d, func(t *trial) error {
+		row, err = t.measure(ctx, situation)
+		return err
+	})
+	return row, err
+}
+
+// measure routes the requests among new and idle agents, and then again in a situation.
+func (t *trial) measure(ctx context.Context, situation string) (Row, error) {
+	load, loaded := strings.CutPrefix(situation, "load")
+	switch {
+	case loaded:
+		t.requests = shuffled(newRandom(), t.requests)[:min(len(t.requests), loadRequests*len(t.agents), loadRequestsMax)]
+	case situation == "joined":
+		t.requests = slices.DeleteFunc(t.requests, func(r request) bool { return !t.isLate(r) })
+	}
+
 	chosen, err := t.ask(ctx)
 	if err != nil || situation == "" || situation == "nobody" {
-		return t.score(chosen), err
+		return score(t.requests, chosen), err
 	}
-	note := fmt.Sprintf("new and idle agents: %.1f", t.score(chosen).Percent)
+	note := fmt.Sprintf("new and idle agents: %.1f", score(t.requests, chosen).Percent)
+
 	if loaded {
 		busy, _ := strconv.Atoi(load) // routingSet has checked it
 		var wait time.Duration
 		chosen, wait, err = t.work(ctx, float64(busy)/100)
-		note += fmt.Sprintf("; mean wait: %.2f run times", wait.Seconds()/b.RunTime.Seconds())
-	} else if err = map[string]func(context.Context) error{"warm": t.warmUp, "learn": t.learn}[situation](ctx); err == nil {
+		note += fmt.Sprintf("; mean wait: %.2f run times", wait.Seconds()/t.RunTime.Seconds())
+	} else {
+		prepare := map[string]func(context.Context) error{"warm": t.warmUp, "learn": t.learn, "edited": t.learnAndEdit,
+			"joined": t.learnAndJoin}[situation]
+		if err := prepare(ctx); err != nil {
+			return Row{}, err
+		}
 		chosen, err = t.ask(ctx)
 	}
-	row = t.score(chosen)
+
+	row := score(t.requests, chosen)
 	row.Note = note
 	return row, err
 }
@@ -131,11 +171,11 @@ func (t *trial) ask(ctx context.Context) ([]string, error) {
 
 // score counts the requests that went to the right agent. If some requests fit nobody, the result
 // is the mean of the shares for both kinds.
-func (t *trial) score(chosen []string) Row {
+func score(requests []request, chosen []string) Row {
 	var proper, right, unfit, refused int
 	mistakes := map[[2]string]Confusion{}
 	for i, agent := range chosen {
-		r := t.requests[i]
+		r := requests[i]
 		all, good := &proper, &right
 		if r.agent == "" {
 			all, good = &unfit, &refused
@@ -224,6 +264,48 @@ func (t *trial) learn(ctx context.Context) error {
 			}
 		}
 		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// learnAndEdit adds a word to each text of the agents, after the queue has learned.
+func (t *trial) learnAndEdit(ctx context.Context) error {
+	if err := t.learn(ctx); err != nil {
+		return err
+	}
+
+	for i, agent := range t.agents {
+		var edited []string
+		for _, text := range t.texts[agent] {
+			edited = append(edited, text+" now")
+		}
+		if err := t.register(ctx, i, edited); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isLate reports whether a request is for an agent that learnAndJoin leaves out at first.
+func (t *trial) isLate(r request) bool { return slices.Index(t.agents, r.agent)%lateShare == 0 }
+
+// learnAndJoin lets the queue learn without some agents and their requests. These agents then join.
+func (t *trial) learnAndJoin(ctx context.Context) error {
+	for i := 0; i < len(t.agents); i += lateShare {
+		if err := t.Scheduler.Agents().Remove(ctx, agentID(i)); err != nil {
+			return err
+		}
+	}
+
+	t.lessons = slices.DeleteFunc(t.lessons, t.isLate)
+	if err := t.learn(ctx); err != nil {
+		return err
+	}
+
+	for i := 0; i < len(t.agents); i += lateShare {
+		if err := t.register(ctx, i, t.texts[t.agents[i]]); err != nil {
 			return err
 		}
 	}

@@ -98,12 +98,16 @@ func TestSituations(t *testing.T) {
 	write("test", d.requests)
 	write("train", examples)
 	write("train_5", examples)
-	b.Sets = []string{"banking-5", "banking-5-warm", "banking-sentence", "banking-sentence-warm", "banking-sentence-learn", "banking-5-load50"}
+	b.Sets = []string{"banking-5", "banking-5-warm", "banking-sentence", "banking-sentence-warm", "banking-sentence-learn", "banking-5-load50",
+		"banking-sentence-edited", "banking-5-joined"}
 	rows := run(t, b).Rows
 	t.Log(rows)
 	taught, named := rows[0].Percent, rows[2].Percent
 	if taught < 90 || rows[1].Percent != taught || rows[3].Percent != named || rows[4].Percent < named+10 || rows[5].Percent != taught {
 		t.Errorf("the results are %+v", rows)
+	}
+	if edited, joined := rows[6].Percent, rows[7].Percent; edited < named+10 || joined < 80 {
+		t.Errorf("got %.1f %% after an edit and %.1f %% for new agents, want at least %.1f and 80", edited, joined, named+10)
 	}
 }
 
@@ -132,8 +136,8 @@ func TestLongDescription(t *testing.T) {
 }
 
 func TestConfusions(t *testing.T) {
-	trial := trial{desk: desk{requests: []request{{"1", "a"}, {"2", "b"}, {"3", "b"}, {"4", "b"}, {"5", ""}, {"6", ""}}}}
-	row := trial.score([]string{"", "a", "a", "b", "", "b"})
+	requests := []request{{"1", "a"}, {"2", "b"}, {"3", "b"}, {"4", "b"}, {"5", ""}, {"6", ""}}
+	row := score(requests, []string{"", "a", "a", "b", "", "b"})
 	want := []Confusion{{"b", "a", 2, "2"}, {nobody, "b", 1, "6"}, {"a", nobody, 1, "1"}}
 	if row.Percent != (25+50)/2.0 || !reflect.DeepEqual(row.Confusions, want) {
 		t.Errorf("got %+v", row)

@@ -42,7 +42,11 @@ codebase, chunking and xquad-LANGUAGE.
 
 The name of a set for routing has two or three parts. The agents: clinc (150), banking (77) or teams (10). Their description:
 sentence, or 5 or 10 examples. The situation: warm (the agents have different run times), load50 (they are busy for half of the
-time), nobody (some requests fit no agent) or learn (they have handed back or completed 20 tasks each).
+time), nobody (some requests fit no agent), learn (they have handed back or completed 20 tasks each), edited (after that, their
+texts get another word) or joined (after that, new agents join, and only their requests count).
+
+In bfcl-10, bfcl-100 and bfcl-1000, so many functions have only a name and a description. The situation: parameters (they describe
+these too), mail (a greeting and a signature surround the request), first, middle or end (its place in 300 pasted words) or nobody.
 
 docs/concepts/routing.md, docs/concepts/memories.md and docs/guides/documents.md say where to get the data sets, and which
 figures to expect.`
