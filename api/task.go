@@ -242,7 +242,8 @@ type NewTask struct {
 	// OtherQueue sends a task of a submission to another queue than the submission names, so that a
 	// graph of tasks can span queues. It is empty for follow-up tasks, which are listed by queue.
 	OtherQueue string `json:"-"`
-	// Parts is for the server itself, and must be empty. It has the vectors of the parts of a long Text.
+	// Parts is for the server itself, and must be empty. It has the vectors of the parts of a long
+	// Text.
 	Parts string `json:"-"`
 	// Ref names the task within its request, so that other tasks of the request can depend on the
 	// task before it has an id. The server does not keep the Ref.

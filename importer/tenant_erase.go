@@ -62,7 +62,8 @@ func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer
 	return nil
 }
 
-// Describe prints how many points, tasks, schedules and examples the tenant has, and changes nothing.
+// Describe prints how many points, tasks, schedules and examples the tenant has, and changes
+// nothing.
 func (t *Tenant) Describe(ctx context.Context, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {

@@ -70,8 +70,8 @@ func (m *manifest) examples() (n int) {
 	return n
 }
 
-// restorableExamples returns the examples that a server can take. An export has no vectors, so these
-// need a text.
+// restorableExamples returns the examples that a server can take. An export has no vectors, so
+// these need a text.
 func (q *exportedQueue) restorableExamples() []api.RoutingExample {
 	if q.Config.Durability == api.InMemory {
 		return nil
@@ -79,8 +79,8 @@ func (q *exportedQueue) restorableExamples() []api.RoutingExample {
 	return slices.DeleteFunc(slices.Clone(q.Examples), func(e api.RoutingExample) bool { return e.Text == "" })
 }
 
-// checkExamples returns an error if a server would refuse the examples of a queue, or if one of them
-// belongs to another tenant.
+// checkExamples returns an error if a server would refuse the examples of a queue, or if one of
+// them belongs to another tenant.
 func (s *tenantSession) checkExamples(q *exportedQueue) error {
 	for some := range slices.Chunk(q.restorableExamples(), api.MaxTaskBatch) {
 		if err := api.CheckRestoredExamples(some); err != nil {

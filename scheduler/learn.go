@@ -225,7 +225,8 @@ func (x *tx) learnFromAttempt(t *task, right *agent, source api.ExampleSource) e
 	return x.learn(t, decision.Part, right, source)
 }
 
-// lastDecision returns why the running attempt has got its agent. It is empty if that is not stored.
+// lastDecision returns why the running attempt has got its agent. It is empty if that is not
+// stored.
 func (x *tx) lastDecision(t *task) (decision api.Decision, err error) {
 	if !t.queue.durable() {
 		if all := x.s.volatile.decisions[t.id]; len(all) > 0 {
@@ -242,8 +243,8 @@ func (x *tx) lastDecision(t *task) (decision api.Decision, err error) {
 	return decision, err
 }
 
-// learn adds a task to the examples of its queue, or only a part of its text if that is given. right
-// is the agent for which the task is, or nil if that is not known yet.
+// learn adds a task to the examples of its queue, or only a part of its text if that is given.
+// right is the agent for which the task is, or nil if that is not known yet.
 func (x *tx) learn(t *task, part string, right *agent, source api.ExampleSource) error {
 	if len(t.new.Vector) == 0 || right != nil && right.descriptionFor(t).Trade == 0 {
 		return nil

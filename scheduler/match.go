@@ -175,8 +175,8 @@ func (d *dispatcher) routeFresh(q *queue) {
 }
 
 // compareAll compares tasks with the agents of their queue. It releases the lock meanwhile if there
-// is a slow comparison. If agents or classifiers have changed meanwhile, it discards the results and
-// returns false.
+// is a slow comparison. If agents or classifiers have changed meanwhile, it discards the results
+// and returns false.
 func (d *dispatcher) compareAll(q *queue, tasks []*task) (current bool) {
 	now, rematches := d.now(), q.rematches
 	queries, found := make([]query, len(tasks)), make([]ranking, len(tasks))

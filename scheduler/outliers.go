@@ -228,8 +228,8 @@ func (ss *streaks) beginTrial(offer similar, now int64) {
 	s.pausedUntil = now + s.pauseMillis
 }
 
-// offerTrials lets the waiting polls of failing agents look for tasks again. A pause may be over, or
-// the working agents may be gone.
+// offerTrials lets the waiting polls of failing agents look for tasks again. A pause may be over,
+// or the working agents may be gone.
 func (d *dispatcher) offerTrials(q *queue) {
 	for key := range q.streaks.failing {
 		d.agentFreed(key.agent)

@@ -207,9 +207,9 @@ func (x *tx) dependAgain(again map[api.TaskID]bool) {
 	}
 }
 
-// mustNotRun reports whether a task's parent has given it up, its inputs are gone, or a task on which
-// it depends has failed or was cancelled. Dependencies that have expired do not count. A task may
-// always finish undoing its work.
+// mustNotRun reports whether a task's parent has given it up, its inputs are gone, or a task on
+// which it depends has failed or was cancelled. Dependencies that have expired do not count. A task
+// may always finish undoing its work.
 func (x *tx) mustNotRun(t *task) (bool, error) {
 	if t.onlyUndoes() {
 		return false, nil

@@ -34,8 +34,8 @@ type (
 	roster     = affinity.Agents[*agent]
 )
 
-// registry lists the agents of each queue, in the order of their first registration. Its rosters are
-// immutable.
+// registry lists the agents of each queue, in the order of their first registration. Its rosters
+// are immutable.
 type registry struct {
 	changes uint64 // state.changes when it was built
 	byQueue map[string]*roster

@@ -211,8 +211,8 @@ func (d *dispatcher) equalModel(job *trainingJob) *affinity.Model {
 	return nil
 }
 
-// trained uses a new classifier, and ranks the agents again for the tasks that wait. It releases the
-// state's lock meanwhile.
+// trained uses a new classifier, and ranks the agents again for the tasks that wait. It releases
+// the state's lock meanwhile.
 func (d *dispatcher) trained(job *trainingJob, model *affinity.Model, err error) {
 	q, tr := job.queue, job.training
 	if d.closed || job.source.embedder != d.state.models[q.size] || q.trainings.byScope[job.scope] != tr {

@@ -95,7 +95,8 @@ func TestRedrivenFanInHasAllPartsOrStaysFailed(t *testing.T) {
 	f(2*crowdedTasks, api.NewTask{RunOnDependencyFailure: true}, api.TaskFailed)
 }
 
-// TestNeededTaskOutlastsManyOthers ends more tasks than there are places, but few are kept at a time.
+// TestNeededTaskOutlastsManyOthers ends more tasks than there are places, but few are kept at a
+// time.
 func TestNeededTaskOutlastsManyOthers(t *testing.T) {
 	c := newCrowded(t)
 	c.fanIn(1, api.NewTask{})

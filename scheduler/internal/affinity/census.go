@@ -2,8 +2,8 @@ package affinity
 
 import "github.com/zeebo/xxh3"
 
-// Census says which trades were there when an example was learned. It is a Bloom filter of their ids
-// and names, so it may take a new trade for an old one, about once in a hundred times. An empty
+// Census says which trades were there when an example was learned. It is a Bloom filter of their
+// ids and names, so it may take a new trade for an old one, about once in a hundred times. An empty
 // Census knows all trades.
 //
 // It is stored with the example, so all versions of the program must compute the same.

@@ -168,8 +168,8 @@ func WithoutVectors(all []*Description) (copies []*Description) {
 	return copies
 }
 
-// OwnFunction returns the name of the function if the description is its own, and "" if it is that of
-// its agent.
+// OwnFunction returns the name of the function if the description is its own, and "" if it is that
+// of its agent.
 func (d *Description) OwnFunction() string {
 	if d.Trade == d.unnamed {
 		return ""
@@ -224,8 +224,8 @@ type Embed = func(ctx context.Context, texts []string, size int, queries bool) (
 // ErrNoModel refuses texts if there is no Embed.
 var ErrNoModel = api.Errorf(api.KindInvalid, "texts: there is no model that makes vectors of them")
 
-// embedRequests returns vectors of length 1 for whole requests, and nil for each text that the model
-// refuses.
+// embedRequests returns vectors of length 1 for whole requests, and nil for each text that the
+// model refuses.
 func embedRequests(ctx context.Context, texts []string, size int, embed Embed) ([][]float32, error) {
 	units := make([][]float32, len(texts))
 	if len(texts) == 0 {

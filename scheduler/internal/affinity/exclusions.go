@@ -34,7 +34,8 @@ var exclusion = regexp.MustCompile(`(?i)(?:` +
 const subject = `(?:it |this(?: (?:tool|function|agent|worker|service|method|endpoint|api|skill))? )?`
 
 // withoutExclusions removes the clauses of a description that name the work of others. A model
-// hardly reads a "not", so they would attract just this work. It returns "" if nothing else is left.
+// hardly reads a "not", so they would attract just this work. It returns "" if nothing else is
+// left.
 func withoutExclusions(s string) string {
 	if !exclusion.MatchString(s) {
 		return s
@@ -50,8 +51,8 @@ func withoutExclusions(s string) string {
 	return strings.TrimSpace(s)
 }
 
-// leadOf returns what stays of a match of exclusion: the end of the sentence before, or else the end
-// of its own sentence.
+// leadOf returns what stays of a match of exclusion: the end of the sentence before, or else the
+// end of its own sentence.
 func leadOf(clause string) string {
 	if strings.ContainsAny(clause[:1], ".!?\n") {
 		return clause[:1]

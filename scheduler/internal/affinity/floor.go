@@ -63,8 +63,8 @@ func Floor(ctx context.Context, size int, embed Embed) (float64, error) {
 	return (unrelated + proper) / 2, nil
 }
 
-// The floor holds for up to floorTrades trades. Beyond that, it gains floorGrowth of its distance to
-// 1 for each factor of e.
+// The floor holds for up to floorTrades trades. Beyond that, it gains floorGrowth of its distance
+// to 1 for each factor of e.
 const (
 	floorTrades = 5
 	floorGrowth = 0.058

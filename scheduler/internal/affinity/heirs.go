@@ -73,8 +73,8 @@ func (of *Agents[A]) heirByName(e *api.RoutingExample, former []float32, floor f
 	return trade, ok
 }
 
-// lostToNewcomer reports whether the descriptions give an example to a class that was not there when
-// it was learned. classes has the class of each trade.
+// lostToNewcomer reports whether the descriptions give an example to a class that was not there
+// when it was learned. classes has the class of each trade.
 func (of *Agents[A]) lostToNewcomer(l *lesson, classes []int) bool {
 	known := make([]bool, len(classes))
 	known[classes[l.trade]] = true

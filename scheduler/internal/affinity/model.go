@@ -123,9 +123,9 @@ func (m *Model) Bytes() int {
 	return bytes
 }
 
-// lessons returns the learned examples that have a trade, the newest first. It skips tasks that were
-// only handed back. They say where one text does not belong, and would push all texts like it away
-// from that trade.
+// lessons returns the learned examples that have a trade, the newest first. It skips tasks that
+// were only handed back. They say where one text does not belong, and would push all texts like it
+// away from that trade.
 func (of *Agents[A]) lessons(ctx context.Context, m *Model, t *Training) ([]*lesson, error) {
 	var usable []*Learned
 	var texts []string
@@ -199,7 +199,8 @@ func (of *Agents[A]) partedBy(lessons []*lesson) pairs {
 	return parted
 }
 
-// classify puts the trades that do the same work into one class. It returns the class of each trade.
+// classify puts the trades that do the same work into one class. It returns the class of each
+// trade.
 func (of *Agents[A]) classify(m *Model, floor float64) []int {
 	sameWork := func(a, b *Description) bool {
 		if a.OwnFunction() != "" && b.OwnFunction() != "" { // two versions of a function may run side by side

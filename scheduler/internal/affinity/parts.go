@@ -191,8 +191,8 @@ func partsOf(s string, vocabulary func() Vocabulary) []span {
 	return parts
 }
 
-// mostPromising returns SentencesMax sentences: some from both ends, where most people ask, and then
-// those with the words of agents.
+// mostPromising returns SentencesMax sentences: some from both ends, where most people ask, and
+// then those with the words of agents.
 func mostPromising(s string, sentences []span, vocabulary Vocabulary) []span {
 	type rated struct {
 		span

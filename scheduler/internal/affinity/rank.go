@@ -147,8 +147,8 @@ func rate(s score, part int, minSimilarity float64) rated {
 	return r
 }
 
-// withNextTrades returns the indexes of the top agents. If these belong to fewer trades than wanted,
-// it adds one agent of each of the next best trades.
+// withNextTrades returns the indexes of the top agents. If these belong to fewer trades than
+// wanted, it adds one agent of each of the next best trades.
 func (of *Agents[A]) withNextTrades(top []ranked, suited []bool, wanted int, rankOf func(agent int) float64) []int {
 	agents := make([]int, len(top))
 	for i, r := range top {
@@ -202,9 +202,9 @@ func (of *Agents[A]) finalists(parts []Part, open []bool, m *Model) []Part {
 	return chosen
 }
 
-// PartFor returns the part of a long request that a person means who gives it to an agent with these
-// descriptions. The person knows better than the descriptions, so a part also counts if it fits any
-// other trade.
+// PartFor returns the part of a long request that a person means who gives it to an agent with
+// these descriptions. The person knows better than the descriptions, so a part also counts if it
+// fits any other trade.
 func (of *Agents[A]) PartFor(text string, r Reading, own []*Description) string {
 	best, highest := "", math.Inf(-1)
 	for _, p := range r.decode(text) {

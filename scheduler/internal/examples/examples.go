@@ -1,7 +1,7 @@
 // Package examples keeps the tasks from which a queue has learned where such tasks belong.
 //
-// A Queue is part of the replicated state. All its decisions follow from its examples alone, so they
-// are the same on every replica, and after a restart.
+// A Queue is part of the replicated state. All its decisions follow from its examples alone, so
+// they are the same on every replica, and after a restart.
 package examples
 
 import (
@@ -15,7 +15,8 @@ import (
 	"github.com/vectord/vectord/scheduler/internal/affinity"
 )
 
-// Set has the examples of one Scope. A nil Set is empty. An example never changes once it was added.
+// Set has the examples of one Scope. A nil Set is empty. An example never changes once it was
+// added.
 type Set struct {
 	byTask     map[api.TaskID]*affinity.Learned
 	byText     map[string]*affinity.Learned
@@ -37,8 +38,8 @@ func (s *Set) Len() int {
 	return len(s.byTask)
 }
 
-// Version changes whenever the examples do. It is 0 if there are none, and no other Set of the Queue
-// has the same.
+// Version changes whenever the examples do. It is 0 if there are none, and no other Set of the
+// Queue has the same.
 func (s *Set) Version() uint64 {
 	if s == nil {
 		return 0

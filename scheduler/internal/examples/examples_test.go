@@ -57,8 +57,8 @@ func TestSameText(t *testing.T) {
 	}
 }
 
-// TestBoundsAndRestarts fills a Queue beyond its limits. A copy that is restored again and again must
-// decide the same.
+// TestBoundsAndRestarts fills a Queue beyond its limits. A copy that is restored again and again
+// must decide the same.
 func TestBoundsAndRestarts(t *testing.T) {
 	for _, size := range []int{1, 32768} {
 		var s, restored Queue

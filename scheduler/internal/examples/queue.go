@@ -14,8 +14,8 @@ import (
 // only for vectors with more than 1,600 components.
 const componentsMax = 16 << 20
 
-// Scope stands for the tasks with the same tags. These can reach the same agents, so they learn from
-// each other, and from no other tasks. Tenants with agents of their own have different tags.
+// Scope stands for the tasks with the same tags. These can reach the same agents, so they learn
+// from each other, and from no other tasks. Tenants with agents of their own have different tags.
 type Scope string
 
 // scopeSeparator is a control character, so no tag has it.
