@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"math"
 	"slices"
 	"strconv"
@@ -75,7 +76,7 @@ func (d *dispatcher) dryRun(ctx context.Context, q *queue, n api.NewTask, began 
 	t.route(query.run(), now)
 
 	var chosen similar
-	for a := range d.agentsOf(q) {
+	for a := range d.agentsNear(t) {
 		if a.free() <= 0 || a.status(now) != api.AgentActive {
 			continue
 		}
@@ -88,6 +89,22 @@ func (d *dispatcher) dryRun(ctx context.Context, q *queue, n api.NewTask, began 
 	decision.Candidates = firstOf(functionsFirst(d.candidates(t, chosen, decision, math.MaxInt)), limit)
 	decision.TookUS = time.Since(began).Microseconds()
 	return *decision, nil
+}
+
+// agentsNear yields at least those agents of a task's queue that may get it, perhaps repeatedly.
+func (d *dispatcher) agentsNear(t *task) iter.Seq[*agent] {
+	near, all := t.candidates(nil)
+	if !all {
+		return d.agentsOf(t.queue)
+	}
+
+	return func(yield func(*agent) bool) {
+		for _, c := range near {
+			if !yield(c.Agent) {
+				return
+			}
+		}
+	}
 }
 
 // functionsFirst moves the candidates to the end whose function an earlier one has.

@@ -162,7 +162,10 @@ func (of *Agents[A]) withNextTrades(top []ranked, suited []bool, wanted int, ran
 	for _, agent := range agents {
 		seen[of.tradeOf[agent]] = true
 	}
-	missing := max(wanted-len(seen), 0)
+	missing := wanted - len(seen)
+	if missing <= 0 {
+		return agents
+	}
 
 	var next []int
 	for agent, trade := range of.tradeOf {
