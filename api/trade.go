@@ -11,6 +11,7 @@ const (
 	MaxExamplesPerTags  = 2_000   // of the tasks with the same tags in one queue
 	MaxTradeExamples    = 50      // of one trade among these
 	MaxExampleTextBytes = 1 << 10 // an example keeps only the beginning of a longer text
+	MaxCensusBytes      = 8 << 10
 )
 
 // TradeID identifies a trade: the agents that have the same texts, or without texts the same
@@ -62,6 +63,8 @@ type RoutingExample struct {
 	AgentID     string        `json:"agent_id,omitempty"`    // the agent of that trade which got the task
 	NotFor      []TradeID     `json:"not_for,omitempty"`     // trades whose agents have handed the task back
 	LearnedAt   Timestamp     `json:"learned_at"`
+	// Census tells the server which trades were there at that time. It means nothing to a client.
+	Census []byte `json:"census,omitempty"`
 }
 
 // CheckRestoredExamples returns an error unless a queue can take these examples from an export.
@@ -85,6 +88,7 @@ func (e *RoutingExample) check() error {
 		CheckRange("bytes of text", len(e.Text), 1, MaxExampleTextBytes),
 		CheckRange("bytes of description", len(e.Description), 0, MaxExampleTextBytes),
 		CheckRange("trades in not_for", len(e.NotFor), 0, 2*MaxHandBacks),
+		CheckRange("bytes of census", len(e.Census), 0, MaxCensusBytes),
 		checkLabels("tags", e.Tags, MaxTaskTags),
 		CheckText("fairness_key", e.FairnessKey, MaxNameBytes),
 		CheckText("function", e.Function, MaxNameBytes),

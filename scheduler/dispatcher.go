@@ -114,7 +114,8 @@ type (
 		// firstQueue is the index of the queue that the previous poll started with. Each poll starts
 		// with the next queue. firstQueue cannot be derived from turn, which counts tasks: an agent
 		// with two queues that takes two tasks at a time would always start with the same queue.
-		firstQueue int
+		firstQueue     int
+		passesFewUntil int64 // see shunnedMax
 	}
 
 	taskDispatch struct {

@@ -53,14 +53,37 @@ func (s routerAPI) Examples(_ context.Context, queue string, trade api.TradeID) 
 		return nil, errNoQueue(queue)
 	}
 
-	selector := api.ExampleSelector{TradeID: trade}
 	list := []api.RoutingExample{}
 	for _, e := range slices.Backward(q.examples.All()) {
-		if selector.Selects(&e.RoutingExample) {
+		if trade == 0 || trade == e.TradeID || s.inherits(q, trade, e) {
 			list = append(list, e.RoutingExample)
 		}
 	}
 	return list, nil
+}
+
+// inherits reports whether a trade has inherited an example. The state's lock must be held.
+func (s *Scheduler) inherits(q *queue, trade api.TradeID, e *affinity.Learned) bool {
+	l := s.leads.Load()
+	return l != nil && trade != e.TradeID && l.dispatcher.heirOf(q, e) == trade
+}
+
+// inherited returns the tasks of the examples that a trade has inherited. It takes the state's
+// lock.
+func (s *Scheduler) inherited(queue string, trade api.TradeID) (tasks []api.TaskID) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	q := s.state.queues[queue]
+	if q == nil || trade == 0 {
+		return nil
+	}
+
+	for _, e := range q.examples.All() {
+		if s.inherits(q, trade, e) {
+			tasks = append(tasks, e.TaskID)
+		}
+	}
+	return tasks
 }
 
 // ForgetAllExamples implements api.Router.
@@ -70,7 +93,8 @@ func (s routerAPI) ForgetAllExamples(ctx context.Context, queue string) (int, er
 
 // ForgetExamples implements api.Router.
 func (s routerAPI) ForgetExamples(ctx context.Context, queue string, c api.ExampleSelector) (int, error) {
-	value, err := s.propose(ctx, commands.EncodeJSON(commands.CommandForgetExamples, commands.ForgetExamples{Queue: queue, Select: c}))
+	command := commands.ForgetExamples{Queue: queue, Select: c, Inherited: s.inherited(queue, c.TradeID)}
+	value, err := s.propose(ctx, commands.EncodeJSON(commands.CommandForgetExamples, command))
 	if err != nil {
 		return 0, err
 	}
@@ -300,7 +324,7 @@ func (x *tx) saveExample(q *queue, e *affinity.Learned, removed []api.TaskID) er
 		x.batch.DeleteRow(commands.TableExample, commands.ExampleKey(q.id, id))
 	}
 
-	row, err := commands.AppendExample(nil, &commands.Example{RoutingExample: e.RoutingExample, Vector: e.Vector, Census: e.Census})
+	row, err := commands.AppendExample(nil, &e.RoutingExample, e.Vector)
 	x.batch.PutRow(commands.TableExample, commands.ExampleKey(q.id, e.TaskID), row)
 	return err
 }
@@ -321,13 +345,18 @@ func (x *tx) forgetExamples(c commands.ForgetExamples) (value any, refusal, err 
 	if q == nil {
 		return nil, errNoQueue(c.Queue), nil
 	}
-	return x.forget(q, c.Select), nil, nil
+	return x.forget(q, c.Select, c.Inherited...), nil, nil
 }
 
-// forget removes the selected examples of a queue, and returns their number.
-func (x *tx) forget(q *queue, c api.ExampleSelector) (n int) {
+// forget removes the selected examples of a queue, and returns their number. Those of the
+// inherited tasks count as examples of the selected trade.
+func (x *tx) forget(q *queue, c api.ExampleSelector, inherited ...api.TaskID) (n int) {
 	for _, e := range q.examples.All() {
-		if !c.Selects(&e.RoutingExample) {
+		present := e.RoutingExample
+		if slices.Contains(inherited, e.TaskID) {
+			present.TradeID = c.TradeID
+		}
+		if !c.Selects(&present) {
 			continue
 		}
 		n++

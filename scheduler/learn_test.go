@@ -33,6 +33,54 @@ func TestFunctionKeepsItsExamples(t *testing.T) {
 	f("w", "waters plants", "billing")
 }
 
+func TestInheritedExamplesAreSelected(t *testing.T) {
+	h := newOffice(t, anySimilarity)
+	h.worker("w", "billing", "pays invoices", "run", "fixes bugs crashes and errors")
+	h.teach("w", "falcon pays invoices twice", "run")
+	h.worker("w", "billing", "pays invoices", "run", "fixes bugs crashes and errors today")
+
+	trades, err := h.s.Router().Trades(background, "desk")
+	h.must(err)
+	heir := trades[slices.IndexFunc(trades, func(t api.Trade) bool { return t.Function == "run" })].ID
+	if listed, err := h.s.Router().Examples(background, "desk", heir); len(listed) != 1 || err != nil {
+		t.Errorf("got %d examples of the edited function and the error %v, want 1", len(listed), err)
+	}
+	if n, err := h.s.Router().ForgetExamples(background, "desk", api.ExampleSelector{TradeID: heir}); n != 1 || err != nil {
+		t.Errorf("forgot %d examples with the error %v, want 1", n, err)
+	}
+}
+
+// TestLegacyExamples has examples as earlier versions have stored them.
+func TestLegacyExamples(t *testing.T) {
+	makeLegacy := func(h *harness) {
+		all := h.examples()
+		for i := range all {
+			all[i].Tags, all[i].Function, all[i].Census = nil, "", nil
+		}
+		_, err := h.s.Router().ForgetAllExamples(background, "desk")
+		h.must(err)
+		_, err = h.s.Router().RestoreExamples(background, "desk", all)
+		h.must(err)
+	}
+
+	const request = "falcon handles invoices"
+	h := newTenants(t, "a", "b")
+	h.correct("a", request, "a-refunds")
+	makeLegacy(h)
+	for tenant, want := range map[string]string{"a": "a-refunds", "b": "b-invoices"} {
+		if got := h.routeOf(tenant, request).AgentID; got != want {
+			t.Errorf("the task of %s goes to %q, want %s", tenant, got, want)
+		}
+	}
+
+	h = newOffice(t, anySimilarity)
+	h.worker("w", "billing", "pays invoices", "run", "fixes bugs crashes and errors")
+	h.teach("w", "falcon pays invoices twice", "run")
+	makeLegacy(h)
+	h.worker("w", "billing", "pays invoices", "run", "fixes bugs crashes and errors today")
+	h.wantFunction("falcon pays invoices twice", "run")
+}
+
 func TestAlikeTradesAreToldApart(t *testing.T) {
 	const text = "translates letters mails contracts books notes from English to German"
 	const reverse = "translates letters mails contracts books notes from German to English"
@@ -72,6 +120,13 @@ func TestSpecialistGetsItsWork(t *testing.T) {
 	h.worker("w", append(slices.Clone(officeFunctions), "money", "handles refunds")...)
 	h.wantFunction("my refunds for the rug", "money")
 	h.wantFunction("falcon pays invoices twice", "repair")
+
+	// On another server, it joins after the examples.
+	other := newOffice(t, anySimilarity)
+	_, err := other.s.Router().RestoreExamples(background, "desk", h.examples())
+	h.must(err)
+	other.worker("w", append(slices.Clone(officeFunctions), "money", "handles refunds")...)
+	other.wantFunction("my refunds for the rug", "money")
 
 	// A correction after its arrival counts.
 	h.teach("w", "my refunds for the flight", "travel")

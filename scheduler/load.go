@@ -111,12 +111,12 @@ func (s *state) loadAgent(key, row []byte) (bool, error) {
 }
 
 func (s *state) loadExample(key, row []byte) (bool, error) {
-	e, err := commands.DecodeExample(row)
+	e, vector, err := commands.DecodeExample(row)
 	if err != nil || len(key) != len(commands.ExampleKey(0, e.TaskID)) {
 		return false, fmt.Errorf("example %x: %w", key, cmp.Or(err, binary.ErrMalformed))
 	}
 	if q := s.queueByID[commands.QueueOf(key)]; q != nil { // a salvaged store may have lost the queue
-		q.examples.Restore(&affinity.Learned{RoutingExample: e.RoutingExample, Vector: e.Vector, Census: e.Census})
+		q.examples.Restore(&affinity.Learned{RoutingExample: e, Vector: vector})
 	}
 	return true, nil
 }

@@ -34,9 +34,11 @@ const (
 
 	// judgedMax is how many failing agents one success can blame or clear.
 	judgedMax = 64
-	// shunnedMax is how many tasks the poll of a failing agent passes. Other agents take these, so a
-	// later poll gets further.
-	shunnedMax = 256
+
+	// The poll of a failing agent passes the tasks that others will take, to find those that only it
+	// can do. It may always pass shunnedFew. It may pass up to shunnedMany if it has then waited a
+	// millisecond for each shunnedPerMilli, because it holds the lock meanwhile.
+	shunnedFew, shunnedMany, shunnedPerMilli = 256, 65_536, 64
 )
 
 // streakKey names the failures of an agent in one queue.
@@ -91,9 +93,10 @@ func (d *dispatcher) noteOutcome(t *task, a *agent, failed bool) {
 
 	keys := streakKeys(a, a.descriptionFor(t).Function)
 	if failed {
-		for _, key := range slices.Compact(keys[:]) {
+		for _, key := range slices.Compact(slices.Clone(keys[:])) {
 			t.queue.streaks.extend(key, t, d.now())
 		}
+		d.excuseOthers(t, t.queue.streaks.all[keys[1]])
 		return
 	}
 
@@ -117,8 +120,46 @@ func (ss *streaks) extend(key streakKey, t *task, now int64) {
 		kept := s.failed[max(0, len(s.failed)+1-streakTasksMax):]
 		s.failed = append(kept, failedTask{t.id, t.kind()})
 	}
-	if len(s.failed) >= failingTasks {
+	if s.isFailing() {
 		ss.failing[key] = s
+	}
+}
+
+// isFailing reports whether a streak is long enough. One broken function does not count against the
+// other functions of its agent.
+func (s *streak) isFailing() bool {
+	if len(s.failed) < failingTasks {
+		return false
+	}
+
+	ofSeveralFunctions := s.function == "" && len(s.agent.config.Functions) > 1
+	hasOtherKind := func(f failedTask) bool { return f.kind != s.failed[0].kind }
+	return !ofSeveralFunctions || slices.ContainsFunc(s.failed, hasOtherKind)
+}
+
+// excuseOthers stops counting a task against outliers, because an agent that has worked since their
+// first failure fails it too. witness is the streak of that agent.
+func (d *dispatcher) excuseOthers(t *task, witness *streak) {
+	if witness.outlier {
+		return
+	}
+
+	ss := &t.queue.streaks
+	judged := 0
+	for key, s := range ss.failing {
+		if judged++; judged > judgedMax {
+			return
+		}
+		if key.agent == witness.agent || !s.outlier || s.since > witness.since {
+			continue
+		}
+
+		s.failed = slices.DeleteFunc(s.failed, func(f failedTask) bool { return f.id == t.id })
+		if !s.isFailing() {
+			s.outlier, s.pauseMillis = false, pauseMillisMin
+			delete(ss.failing, key)
+			d.agentFreed(key.agent)
+		}
 	}
 }
 
@@ -153,7 +194,7 @@ func (d *dispatcher) judgeOthers(t *task, own [2]streakKey) {
 
 		outageEnded := wasFailing && !s.outlier
 		switch {
-		case outageEnded || len(s.failed) < failingTasks:
+		case outageEnded || !s.isFailing():
 			d.endStreak(q, key)
 		case !s.outlier:
 			s.outlier = true
@@ -213,6 +254,20 @@ func (d *dispatcher) shuns(t *task, offer similar, now int64) bool {
 		}
 	}
 	return false
+}
+
+// shunnedMax returns how many shunned tasks the next poll of an agent may pass.
+func (a *agent) shunnedMax(now int64) int {
+	if now < a.passesFewUntil {
+		return shunnedFew
+	}
+	return shunnedMany
+}
+
+func (a *agent) noteShunned(tasks int, now int64) {
+	if tasks > shunnedFew && now >= a.passesFewUntil {
+		a.passesFewUntil = now + int64(tasks/shunnedPerMilli)
+	}
 }
 
 // beginTrial makes a failing agent pause again, because it has got a task.

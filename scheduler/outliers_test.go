@@ -117,7 +117,39 @@ func TestBrokenFunctionLeavesTheOthers(t *testing.T) {
 	c.wantCounts(200, 0)
 }
 
+// TestBrokenFunctionHoldsUpNothing has a backlog for the broken function, and only then other
+// tasks.
+func TestBrokenFunctionHoldsUpNothing(t *testing.T) {
+	c := newCrew(t, []api.Function{{Name: "scan"}, {Name: "mail"}}, "broken", "ann")
+	c.fails = func(agent string, task api.Task) bool { return agent == "broken" && task.Type == "scan" }
+	c.submitMany("q", 3*shunnedFew, api.NewTask{Type: "scan"})
+	c.work(3)
+
+	c.submitMany("q", 10, api.NewTask{Type: "mail"})
+	c.work(12)
+	if got := c.outliers("broken"); len(got) != 1 || got[0].Function != "scan" {
+		t.Errorf("got the outliers %v, want the function scan", got)
+	}
+	left, err := c.s.Tasks().Count(background, api.TaskScroll{Status: []api.TaskStatus{api.TaskQueued}, Filter: api.FieldIs("type", "mail")})
+	if left != 0 || err != nil {
+		t.Errorf("got %d waiting mails and the error %v, want none", left, err)
+	}
+}
+
 func TestNobodyIsToBlame(t *testing.T) {
+	t.Run("the other agent fails the same tasks later", func(t *testing.T) {
+		c := newCrew(t, nil, "slow", "fast")
+		c.fails = func(_ string, task api.Task) bool { return task.Payload != nil }
+		c.accepted("q", api.NewTask{})
+		c.takeNext("slow")
+		c.submitMany("q", failingTasks, api.NewTask{Payload: []byte(`"poison"`)})
+		c.takeNext("fast")
+
+		c.work(20)
+		c.wantCounts(1, failingTasks)
+		c.wantNoOutlier()
+	})
+
 	t.Run("all agents fail", func(t *testing.T) {
 		c := newCrew(t, nil, "ann", "bob", "cy")
 		c.fails = func(string, api.Task) bool { return true }

@@ -75,7 +75,7 @@ func (d *dispatcher) poll(ctx context.Context, r *api.LeaseRequest) (*poll, erro
 		}
 	}
 	for q := range d.sources(p) {
-		if q.ready.Len() == 0 || !d.awaitWanted(ctx, q, withAgents) {
+		if q.ready.Len() == 0 || !d.awaitWanted(ctx, q, withAgents, a) {
 			continue
 		}
 		if d.closed {
@@ -124,7 +124,7 @@ func (d *dispatcher) collect(p *poll) {
 		}
 		d.widen(q, now)
 		d.followMemory(q)
-		a, shunned := p.agent.at(q), 0
+		a, shunned, shunnedMax := p.agent.at(q), 0, p.agent.shunnedMax(now)
 		q.ready.Walk(q.order(now, a.Serves), q.ready.Suiting(a), func(t *task) ready.Verdict {
 			if p.room() <= 0 {
 				return ready.Stop
@@ -154,6 +154,7 @@ func (d *dispatcher) collect(p *poll) {
 			d.reserve(p, t, offer, d.decide(t, offer, began), now)
 			return ready.Take
 		})
+		p.agent.noteShunned(shunned, now)
 	}
 }
 

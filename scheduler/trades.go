@@ -48,7 +48,7 @@ func (d *dispatcher) trades(ctx context.Context, q *queue) ([]api.Trade, error) 
 		}
 	}
 	if len(uncompared) > 0 {
-		d.awaitWanted(ctx, q, withAgents)
+		d.awaitWanted(ctx, q, withAgents, nil)
 	}
 	for tasks := range slices.Chunk(uncompared, routeBatch) {
 		if !d.closed {

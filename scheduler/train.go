@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -56,9 +57,14 @@ type source struct {
 	agents   affinity.Signature
 	examples uint64
 	embedder *textModel
+	// If the queue has legacy examples, these are the version of their Set and the scope; see
+	// legacyFor.
+	legacy uint64
+	scope  examples.Scope
 }
 
 type trainingRun struct {
+	source source
 	done   chan struct{}
 	giveUp time.Time // from then on, no request waits for it
 }
@@ -112,7 +118,14 @@ func (d *dispatcher) train(q *queue, scope examples.Scope, want freshness) *trai
 
 	ts, of, learned := &q.trainings, d.rosterOf(q, scope), q.examples.Of(scope)
 	tr := ts.byScope[scope]
-	if !q.ranksByFit() || !of.Teachable(learned.Len()) {
+	wanted, now := source{agents: of.Signature(), examples: learned.Version(), embedder: d.state.models[q.size]}, d.now()
+	count := learned.Len()
+	if untagged := q.examples.Of(""); scope != "" && untagged.HasLegacy() {
+		wanted.legacy, wanted.scope = untagged.Version(), scope
+		count++
+	}
+
+	if !q.ranksByFit() || !of.Teachable(count) {
 		delete(ts.byScope, scope)
 		if tr != nil && tr.model != nil {
 			d.rematch(q)
@@ -121,7 +134,6 @@ func (d *dispatcher) train(q *queue, scope examples.Scope, want freshness) *trai
 		return nil
 	}
 
-	wanted, now := source{of.Signature(), learned.Version(), d.state.models[q.size]}, d.now()
 	if tr == nil {
 		tr = &training{usedAt: now}
 		ts.byScope[scope] = tr
@@ -138,8 +150,8 @@ func (d *dispatcher) train(q *queue, scope examples.Scope, want freshness) *trai
 
 	urgent := want == withExamples || wanted.agents != tr.source.agents
 	if tr.running == nil && (urgent || now >= ts.restAt) {
-		tr.running = &trainingRun{done: make(chan struct{}), giveUp: time.Now().Add(trainWaitMax)}
-		job := &trainingJob{queue: q, scope: scope, training: tr, source: wanted, of: of, inputs: d.inputsOf(q, learned, tr)}
+		tr.running = &trainingRun{source: wanted, done: make(chan struct{}), giveUp: time.Now().Add(trainWaitMax)}
+		job := &trainingJob{queue: q, scope: scope, training: tr, source: wanted, of: of, inputs: d.inputsOf(q, scope, tr)}
 		d.background.Go(func() { d.runTraining(job) })
 	}
 	if !urgent {
@@ -158,18 +170,33 @@ type trainingJob struct {
 	inputs   affinity.Training
 }
 
-func (d *dispatcher) inputsOf(q *queue, learned *examples.Set, tr *training) affinity.Training {
-	inputs := affinity.Training{Learned: learned.All(), Embed: d.embed, Earlier: tr.model}
+func (d *dispatcher) inputsOf(q *queue, scope examples.Scope, tr *training) affinity.Training {
+	learned := append(d.legacyFor(q, scope), q.examples.Of(scope).All()...)
+	inputs := affinity.Training{Learned: learned, Embed: d.embed, Earlier: tr.model}
 	if m := d.state.models[q.size]; m != nil {
 		inputs.Floor = m.Floor
 	}
 
 	for i, e := range inputs.Learned {
 		if d.state.outdates(q.size, e.TaskID, e.Text, e.Vector) {
-			inputs.Learned[i] = &affinity.Learned{RoutingExample: e.RoutingExample, Census: e.Census}
+			inputs.Learned[i] = &affinity.Learned{RoutingExample: e.RoutingExample}
 		}
 	}
 	return inputs
+}
+
+// legacyFor returns the examples from before scopes that count for tasks with tags. Their own tags
+// are not known, so they count wherever their agent may get the tasks.
+func (d *dispatcher) legacyFor(q *queue, scope examples.Scope) []*affinity.Learned {
+	untagged, tags := q.examples.Of(""), scope.Tags()
+	if scope == "" || !untagged.HasLegacy() {
+		return nil
+	}
+
+	return slices.DeleteFunc(untagged.All(), func(e *affinity.Learned) bool {
+		a := d.state.agents[e.AgentID]
+		return !affinity.IsLegacy(&e.RoutingExample) || a == nil || a.missing(tags) != ""
+	})
 }
 
 // runTraining trains one classifier at a time. It takes the state's lock.
@@ -226,24 +253,20 @@ func (d *dispatcher) trained(job *trainingJob, model *affinity.Model, err error)
 		return
 	}
 
-	tr.model, tr.source = model, job.source
+	if tr.source == job.source { // the run of another scope has done all this
+		return
+	}
+
+	changed := q.trainings.adopt(job.source, model)
 	q.rematches++
+	q.trainings.evict(q.scopesInUse)
 
 	var routed []*task
-	inUse := map[examples.Scope]bool{job.scope: true}
-	for p := range q.queued {
-		for t := range q.queued[p].Values() {
-			if !t.byVector() {
-				continue
-			}
-			scope := t.scope()
-			inUse[scope] = true
-			if t.routed && scope == job.scope {
-				routed = append(routed, t)
-			}
+	for t := range q.oldest(math.MaxInt) {
+		if t.routed && t.byVector() && changed[t.scope()] {
+			routed = append(routed, t)
 		}
 	}
-	q.trainings.evict(inUse)
 
 	for tasks := range slices.Chunk(routed, routeBatch) {
 		if d.stop.Err() != nil || !d.compareAll(q, tasks) {
@@ -258,9 +281,31 @@ func (d *dispatcher) trained(job *trainingJob, model *affinity.Model, err error)
 	d.wake.signal()
 }
 
+// adopt gives a classifier to all scopes that are waiting for it, and returns them.
+func (ts *trainings) adopt(from source, model *affinity.Model) map[examples.Scope]bool {
+	changed := map[examples.Scope]bool{}
+	for scope, tr := range ts.byScope {
+		if tr.running != nil && tr.running.source == from {
+			tr.model, tr.source, changed[scope] = model, from, true
+		}
+	}
+	return changed
+}
+
+// scopesInUse returns the scopes of the ready tasks with vectors.
+func (q *queue) scopesInUse() map[examples.Scope]bool {
+	inUse := map[examples.Scope]bool{}
+	for t := range q.oldest(math.MaxInt) {
+		if t.byVector() {
+			inUse[t.scope()] = true
+		}
+	}
+	return inUse
+}
+
 // evict drops the least recently used classifiers until they fit into modelBytesMax. It keeps those
 // that waiting tasks need.
-func (ts *trainings) evict(inUse map[examples.Scope]bool) {
+func (ts *trainings) evict(scopesInUse func() map[examples.Scope]bool) {
 	bytes, sharers := 0, map[*affinity.Model]int{}
 	for _, tr := range ts.byScope {
 		if sharers[tr.model]++; tr.model != nil && sharers[tr.model] == 1 {
@@ -271,6 +316,7 @@ func (ts *trainings) evict(inUse map[examples.Scope]bool) {
 		return
 	}
 
+	inUse := scopesInUse()
 	byUse := func(a, b examples.Scope) int { return cmp.Compare(ts.byScope[a].usedAt, ts.byScope[b].usedAt) }
 	for _, scope := range slices.SortedFunc(maps.Keys(ts.byScope), byUse) {
 		tr := ts.byScope[scope]
@@ -327,12 +373,16 @@ func (r *trainingRun) await(ctx context.Context, giveUp time.Time) {
 	}
 }
 
-// awaitWanted calls awaitTraining for the scopes that tasks have asked for.
-func (d *dispatcher) awaitWanted(ctx context.Context, q *queue, want freshness) (waited bool) {
-	if len(q.trainings.wanted) == 0 {
-		return false
+// awaitWanted calls awaitTraining for the scopes that tasks have asked for. If an agent is given,
+// it skips those whose tasks this agent cannot get.
+func (d *dispatcher) awaitWanted(ctx context.Context, q *queue, want freshness, only *agent) (waited bool) {
+	var scopes []examples.Scope
+	for scope := range q.trainings.wanted {
+		if only == nil || only.missing(scope.Tags()) == "" {
+			scopes = append(scopes, scope)
+		}
 	}
-	return d.awaitTraining(ctx, q, want, slices.Collect(maps.Keys(q.trainings.wanted))...)
+	return d.awaitTraining(ctx, q, want, scopes...)
 }
 
 // awaitExamples waits until the classifiers of a queue know its present examples. It takes the
@@ -350,5 +400,5 @@ func (s *Scheduler) awaitExamples(ctx context.Context, queue string) {
 			q.trainings.wanted[scope] = struct{}{}
 		}
 	}
-	l.dispatcher.awaitWanted(ctx, q, withExamples)
+	l.dispatcher.awaitWanted(ctx, q, withExamples, nil)
 }

@@ -17,9 +17,8 @@ import urllib.request
 from pathlib import Path
 
 import vectord
-from semantic_router import Route
-from semantic_router.encoders import HuggingFaceEncoder
-from semantic_router.routers import SemanticRouter
+from semantic_router import IndexedRouter, Route
+from semantic_router.encoders import HuggingFaceEncoder, TfidfEncoder
 
 MODEL = "sentence-transformers/all-MiniLM-L6-v2"  # the one that is built into vectord
 SETS = [(100, ""), (1000, ""), (100, "mail"), (100, "middle")]
@@ -36,13 +35,14 @@ MAIL = (
 def main():
     data = Path(sys.argv[1])
     logging.getLogger("semantic_router").setLevel(logging.ERROR)
-    encoder = HuggingFaceEncoder(name=MODEL, score_threshold=0)
+    encoder = HuggingFaceEncoder(name=MODEL)
 
     with vectord.local() as server, vectord.Client(server.url) as client:
         routers = {
             "vectord": lambda functions: vectord_router(client, server.url, functions),
             "semantic-router": lambda functions: peer_router(encoder, functions),
-            "semantic-router, with names": lambda functions: peer_router(encoder, with_names(functions)),
+            "with names": lambda functions: peer_router(encoder, with_names(functions)),
+            "with names and TF-IDF": lambda functions: peer_router(encoder, with_names(functions), TfidfEncoder()),
         }
         print("set", "requests", *routers, sep="\t")
         for size, situation in SETS:
@@ -78,9 +78,9 @@ def vectord_router(client, url, functions):
     return choose
 
 
-def peer_router(encoder, functions):
+def peer_router(encoder, functions, sparse_encoder=None):
     routes = [Route(name=name, utterances=[description]) for name, description in functions.items()]
-    router = SemanticRouter(encoder=encoder, routes=routes, auto_sync="local")
+    router = IndexedRouter(encoder, routes, sparse_encoder=sparse_encoder)
     return lambda text: router(text).name
 
 

@@ -33,6 +33,7 @@ const wanted = {
     TaskError: 'TaskError',
     TaskStatus: 'TaskStatus',
     Trade: 'Trade',
+    Outlier: 'Outlier',
 };
 
 const {schemas} = JSON.parse(await readFile(description, 'utf8')).components;

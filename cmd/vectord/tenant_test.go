@@ -267,7 +267,7 @@ func TestTenantErase(test *testing.T) {
 	t.call("POST", "/queues/"+api.LearningQueue+"/tasks", `{"payload":{"collection":"deleted:acme"}}`)
 	others := t.contentOf("globex")
 	t.expect(exitError, "add --yes", "tenant", "erase", "acme")
-	t.expect(exitError, "4 tasks and", "tenant", "erase", "acme") // the fifth only belongs to one of its runs
+	t.expect(exitError, "4 tasks,", "tenant", "erase", "acme") // the fifth only belongs to one of its runs
 	t.expect(exitOK, "5 tasks deleted", "tenant", "erase", "acme", "--yes")
 	t.expect(exitOK, "has no data of tenant", "tenant", "erase", "acme", "--yes")
 	left := t.call("POST", "/tasks/scroll", `{}`) + t.call("GET", "/schedules", "") + t.call("GET", "/collections/keys/shards", "")
@@ -698,7 +698,7 @@ func TestEraseWithoutYesOnlyCounts(test *testing.T) {
 	for range 2 {
 		t.expect(exitError, "\"c\": 1 point\ntenant \"acme\" has 1 point, 1 task, 1 schedule and 0 routing examples", "tenant", "erase", "acme")
 	}
-	t.expect(exitError, "has 0 points, 0 tasks and 0 schedules", "tenant", "erase", "acne")
+	t.expect(exitError, "has 0 points, 0 tasks, 0 schedules", "tenant", "erase", "acne")
 }
 
 func TestDocumentsKeepTheirTenant(test *testing.T) {

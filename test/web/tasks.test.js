@@ -101,7 +101,7 @@ both('a long request, a failing agent and a limit of learning', async (t, device
     await attempt('healthy', 'complete', {});
 
     const {page, check} = await open(t, pageOf(server, 'agents'), device);
-    await page.getByRole('row', {name: /^broken/}).getByText('5 failures in a row in help').waitFor();
+    await page.getByRole('row', {name: /^broken/}).getByText('5 failures in a row of refund in help').waitFor();
     await page.getByPlaceholder('What is the task about?').fill(`${'It has rained all week here. '.repeat(30)}Where is my parcel?`);
     await page.locator('.bars caption').getByText('Where is my parcel?', {exact: true}).waitFor();
     await page.locator('.bars .chosen').getByText('track').waitFor();

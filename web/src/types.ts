@@ -645,6 +645,8 @@ export type RoutingExample = {
     agent_id?: string;
     /** Trades that have handed the task back. */
     not_for?: string[];
+    /** Tells the server which trades were there when the example was learned. Restore it unchanged. */
+    census?: string;
     learned_at: string;
 };
 

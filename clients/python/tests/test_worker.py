@@ -31,8 +31,6 @@ class Letter(TypedDict):
 
 
 def test_typed_input(client: vectord.Client, queue: str) -> None:
-    import pydantic
-
     class Parcel(pydantic.BaseModel):
         weight: float
 
@@ -107,12 +105,12 @@ def test_text_chooses_the_function(client: vectord.Client, queue: str) -> None:
 
 
 @dataclasses.dataclass
-class Parcel:
+class Shipment:
     carrier: Annotated[str, msgspec.Meta(description="such as DHL or UPS")]
     grams: int
 
 
-class Letter(pydantic.BaseModel):
+class Postcard(pydantic.BaseModel):
     postage: str = pydantic.Field(description="é" * 600)
 
 
@@ -121,10 +119,10 @@ def test_fields_of_the_input_choose_the_function(client: vectord.Client, queue: 
     worker = vectord.Worker(queue, name=queue)
 
     @worker.task(description="sends something")
-    def first(letter: Letter) -> None: ...
+    def first(card: Postcard) -> None: ...
 
     @worker.task(description="sends something")
-    def second(parcel: Parcel) -> None: ...
+    def second(shipment: Shipment) -> None: ...
 
     with worker:
         parameters = {f.name: f.parameters for f in client.agents.get(queue).functions or []}

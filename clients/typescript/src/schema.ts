@@ -29,21 +29,7 @@ export type Agent = {
     failed: number;
     lastSeen: Date;
     /** Where the agent gets fewer tasks, because it keeps failing what others complete. */
-    outliers?: {
-        queue: string;
-        /** Absent if the agent fails all tasks of the queue. */
-        function?: string;
-        /** In a row. */
-        failures: number;
-        /**
-         * The first of these failures.
-         */
-        since: Date;
-        /**
-         * When the agent may get one task again.
-         */
-        nextTrial: Date;
-    }[];
+    outliers?: Outlier[];
 };
 export type AgentLoad = {
     score: number;
@@ -308,6 +294,8 @@ export type RoutingExample = {
     agentId?: string;
     /** Trades that have handed the task back. */
     notFor?: string[];
+    /** Tells the server which trades were there when the example was learned. Restore it unchanged. */
+    census?: string;
     learnedAt: Date;
 };
 export type Run = {
@@ -530,6 +518,21 @@ export type Trade = {
     oldestMs: number;
     /** Examples that the queue has learned for this trade. */
     examples: number;
+};
+export type Outlier = {
+    queue: string;
+    /** Absent if the agent fails all tasks of the queue. */
+    function?: string;
+    /** In a row. */
+    failures: number;
+    /**
+     * The first of these failures.
+     */
+    since: Date;
+    /**
+     * When the agent may get one task again.
+     */
+    nextTrial: Date;
 };
 
 /** Fields whose values belong to programs, so that their keys are never renamed. */

@@ -1,6 +1,10 @@
 package affinity
 
-import "github.com/zeebo/xxh3"
+import (
+	"github.com/zeebo/xxh3"
+
+	"github.com/vectord/vectord/api"
+)
 
 // Census says which trades were there when an example was learned. It is a Bloom filter of their
 // ids and names, so it may take a new trade for an old one, about once in a hundred times. An empty
@@ -12,7 +16,6 @@ type Census []byte
 const (
 	censusBytesPerTrade = 4
 	censusBytesMin      = 32
-	censusBytesMax      = 8 << 10
 	censusProbes        = 4
 )
 
@@ -23,7 +26,7 @@ func NewCensus(all []*Description) Census {
 		keys[uint64(d.Trade)], keys[d.nameKey()] = true, true
 	}
 
-	c := make(Census, min(max(len(keys)*censusBytesPerTrade/2, censusBytesMin), censusBytesMax))
+	c := make(Census, min(max(len(keys)*censusBytesPerTrade/2, censusBytesMin), api.MaxCensusBytes))
 	for key := range keys {
 		for probe := range censusProbes {
 			at, bit := c.place(key, probe)

@@ -7,60 +7,104 @@ import (
 	"github.com/vectord/vectord/internal/text"
 )
 
-// exclusion matches an English clause that says which work an agent does not do, up to the end of
-// its sentence. The match begins with the mark before the clause.
+// This file removes the English clauses of a description that say which work an agent does not do.
+// A model hardly reads a "not", so they would attract just this work.
 //
-// An agent's texts may be requests too, so it must not match "I cannot log in", "Don't charge me
-// twice" or "Does not work".
-var exclusion = regexp.MustCompile(`(?i)(?:` +
-	`(?:^|[.!?;:,(\n]|\s[-–—]|\sbut|\sand)\s*(?:please )?(?:` + strings.Join([]string{
-	// Do not use this tool for refunds.
-	`(?:do not|don['’]t|never) (?:use|call|invoke|choose|pick|select)(?: it| this(?: \w+)?)? (?:for|to|if|when|with|on)\b`,
-	// It should not be used for refunds.
-	subject + `(?:(?:should|must|can|is) ?not|not|never) (?:to )?(?:be )?(?:used|called|meant|intended|suitable|suited|responsible)\b`,
-	// Not for refunds.
-	subject + `(?:is )?(?:not|never) for\b`,
-	// It does not handle refunds.
-	subject + `(?:does ?n[o'’]t|cannot|can['’]t|will not|won['’]t|never) (?:handle|cover|do|process|deal with|answer|include)s?\b`,
-	// For refunds, use another tool instead.
-	`(?:for|to|if|when) [^.!?;\n]*\buse [^!?;\n]*?\binstead\b`,
-	`use [^.!?;\n]*\binstead\b`,
-}, "|") + `)` +
-	// Invoices, except refunds.
-	`|(?:[,(]|\s)\s*(?:except|excluding|but not|but no|other than)\b` +
-	`)(?:[^.!?;)\n]|\.\S)*[.!?)]?`)
+// An agent's texts may be requests too, so "I cannot log in", "Don't charge me twice" and "Does not
+// work" must stay.
 
-// subject is how a description may call its own agent.
-const subject = `(?:it |this(?: (?:tool|function|agent|worker|service|method|endpoint|api|skill))? )?`
+// Apply calls this code, so its work has bounds. It looks for clauses in the first searchedBytesMax
+// bytes of a text, and decides by the first decidingBytesMax bytes of each.
+const (
+	searchedBytesMax = 4 << 10
+	decidingBytesMax = 200
+)
 
-// withoutExclusions removes the clauses of a description that name the work of others. A model
-// hardly reads a "not", so they would attract just this work. It returns "" if nothing else is
-// left.
+var (
+	// clauseMark matches what comes before a clause. Its group matches words that always exclude.
+	clauseMark = regexp.MustCompile(`(?i)^|[,(]?\s?\b(except|excluding|but not|other than)\b|[.!?;:,(\n]|\s[-–—]\s|\s(?:but|and)\s`)
+
+	// exclusion matches the beginning of a clause.
+	exclusion = regexp.MustCompile(`(?i)^(?:please )?(?:` + strings.Join([]string{
+		// Do not use this tool for refunds.
+		`(?:do not|don['’]t|never|you (?:must|should) (?:not|never)) (?:use|call|invoke|choose|pick|select)` +
+			`(?: it| this(?: \w+)?)? (?:for|to|if|when|with|on)\b`,
+		// It should not be used for refunds.
+		subject + `(?:(?:should|must|can|is) ?not|not|never) (?:to )?(?:be )?(?:used|called|meant|intended|suitable|suited|responsible)\b`,
+		// Not for refunds.
+		subject + `(?:is )?(?:not|never) for\b`,
+		// It does not handle refunds.
+		subject + `(?:does ?n[o'’]t|cannot|can['’]t|will not|won['’]t|never) (?:handle|cover|do|process|deal with|answer|include)s?\b`,
+		// Refunds are not handled here.
+		`(?:\w+ ){1,4}(?:is|are) not (?:handled|covered|done|processed|supported) (?:here|by this)\b`,
+	}, "|") + `)`)
+
+	// afterthought matches a clause that excludes only if other text comes before it: "Handles
+	// invoices, not refunds" and "Sends invoices. No refunds."
+	afterthought = regexp.MustCompile(`(?i)^(?:, not|\. no) \pL+(?: or \pL+)?(?:\.|$)`)
+
+	// referral matches the beginning of "For refunds, use another tool instead". Its groups have the
+	// first word after "use", and the "of" in "instead of".
+	referral = regexp.MustCompile(`(?i)^(?:(?:for|to|if|when) [^.!?;\n]*?\b)?use (\w+)(?:[^.!?;\n]|\.\S)*?\binstead\b( of)?`)
+
+	// clauseRest matches a clause up to its end, and a list that it introduces.
+	clauseRest = regexp.MustCompile(`^(?:(?i:e\.g\.|i\.e\.)|:(?:\s*\n[ \t]*[-*•][^\n]*)+|[^.!?;)\n]|\.[^\s*_])*[.!?)]?[*_]*`)
+)
+
+const (
+	// subject is how a description may call its own agent.
+	subject = `(?:it |this(?: (?:tool|function|agent|worker|service|method|endpoint|api|skill))? )?`
+	// markup may come before the first word of a clause.
+	markup = " \t*_#>-•"
+)
+
+// withoutExclusions returns a description without such clauses, or "" if no word is left.
 func withoutExclusions(s string) string {
-	if !exclusion.MatchString(s) {
+	var kept strings.Builder
+	from := 0
+	for _, mark := range clauseMark.FindAllStringSubmatchIndex(s[:min(len(s), searchedBytesMax)], -1) {
+		start, clause := mark[0], mark[1]
+		if alwaysExcludes := mark[2] >= 0; clause < from || !alwaysExcludes && !excludes(s, start, clause) {
+			continue
+		}
+
+		// The end of the sentence before stays. Otherwise, the end of the clause does.
+		beginsSentence := clause == 0 || strings.ContainsAny(s[start:clause], ".!?\n")
+		if beginsSentence {
+			start = clause
+		}
+		kept.WriteString(s[from:max(from, start)])
+
+		from = clause + len(clauseRest.FindString(s[clause:]))
+		if !beginsSentence && s[from-1] == '.' {
+			kept.WriteByte('.')
+		}
+	}
+
+	if from == 0 {
 		return s
 	}
-
-	// One clause takes the full stop with which the next one would begin.
-	for before := ""; s != before; {
-		before, s = s, exclusion.ReplaceAllStringFunc(s, leadOf)
-	}
-	if !text.HasWord(s) {
+	if s = kept.String() + s[from:]; !text.HasWord(s) {
 		return ""
 	}
 	return strings.TrimSpace(s)
 }
 
-// leadOf returns what stays of a match of exclusion: the end of the sentence before, or else the
-// end of its own sentence.
-func leadOf(clause string) string {
-	if strings.ContainsAny(clause[:1], ".!?\n") {
-		return clause[:1]
+// excludes reports whether the clause at an offset names the work of others. Its mark begins at
+// start.
+func excludes(s string, start, clause int) bool {
+	end := min(len(s), clause+decidingBytesMax)
+	words := strings.TrimLeft(s[clause:end], markup)
+	if exclusion.MatchString(words) || start > 0 && afterthought.MatchString(s[start:end]) {
+		return true
 	}
-	if strings.HasSuffix(clause, ".") {
-		return "."
+
+	continuesSentence := clause > 0 && !strings.ContainsAny(s[start:clause], ".!?;:(\n")
+	if continuesSentence || !strings.Contains(words, "instead") {
+		return false
 	}
-	return ""
+	groups := referral.FindStringSubmatch(words)
+	return groups != nil && groups[2] == "" && !strings.EqualFold(groups[1], "this") && !strings.EqualFold(groups[1], "it")
 }
 
 // affirmed returns the texts without their exclusions. If these are all that the texts say, it

@@ -58,6 +58,11 @@ type lesson struct {
 // heirByName returns the trade with an example's name that is most like its former description.
 func (of *Agents[A]) heirByName(e *api.RoutingExample, former []float32, floor float64) (trade int, ok bool) {
 	named := of.byName[nameOf(e.Function, e.AgentID)]
+	if len(named) == 0 && IsLegacy(e) { // it may be of any function
+		for trade := range of.trades {
+			named = append(named, trade)
+		}
+	}
 
 	// Different programs may use the same name for an agent, or call their functions "run".
 	least := related(floor)
@@ -76,25 +81,45 @@ func (of *Agents[A]) heirByName(e *api.RoutingExample, former []float32, floor f
 // lostToNewcomer reports whether the descriptions give an example to a class that was not there
 // when it was learned. classes has the class of each trade.
 func (of *Agents[A]) lostToNewcomer(l *lesson, classes []int) bool {
+	known := of.knownClasses(l, classes)
+	hasNewcomer := slices.ContainsFunc(classes, func(class int) bool { return !known[class] })
+	return hasNewcomer && !known[classes[of.winner(l, nil)]]
+}
+
+// relapses reports whether a Model without a correction gives its text not to a newcomer, but to a
+// trade that the correction has ruled out.
+func (of *Agents[A]) relapses(l *lesson, m *Model, classes []int) bool {
+	if Worth(&l.RoutingExample) == 0 {
+		return false
+	}
+
+	winner := of.winner(l, m)
+	if classes[winner] == classes[l.trade] || !of.knownClasses(l, classes)[classes[winner]] {
+		return false
+	}
+	return l.Source == api.ExampleReassigned || slices.Contains(l.NotFor, of.trades[winner].Trade)
+}
+
+// knownClasses reports for each class whether it was there when an example was learned.
+func (of *Agents[A]) knownClasses(l *lesson, classes []int) []bool {
 	known := make([]bool, len(classes))
 	known[classes[l.trade]] = true
 	for i := range of.trades {
 		known[classes[i]] = known[classes[i]] || of.wasThere(i, l.Census)
 	}
+	return known
+}
 
-	hasNewcomer := slices.ContainsFunc(classes, func(class int) bool { return !known[class] })
-	if !hasNewcomer {
-		return false
-	}
-
-	scores := of.judge(Part{l.Text, l.vector}, nil)
+// winner returns the trade that fits an example best. m may be nil.
+func (of *Agents[A]) winner(l *lesson, m *Model) int {
+	scores := of.judge(Part{l.Text, l.vector}, m)
 	best := l.trade
 	for i := range scores {
 		if scores[i].fit > scores[best].fit {
 			best = i
 		}
 	}
-	return !known[classes[best]]
+	return best
 }
 
 // wasThere reports whether a Census has a trade, perhaps with an earlier description.

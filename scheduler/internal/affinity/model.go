@@ -26,8 +26,10 @@ const (
 type Learned struct {
 	api.RoutingExample
 	Vector []float32 // nil: Train embeds the text
-	Census Census
 }
+
+// IsLegacy reports whether an example is from a version that stored no tags, function or Census.
+func IsLegacy(e *api.RoutingExample) bool { return e.TradeID != 0 && len(e.Census) == 0 }
 
 // Worth is higher for a correction than for a task that went to the right agent at once.
 func Worth(e *api.RoutingExample) int {
@@ -84,18 +86,41 @@ func (of *Agents[A]) Train(ctx context.Context, t Training) (*Model, error) {
 
 	m.parted = of.partedBy(lessons)
 	classes := of.classify(m, t.Floor)
-	lessons = slices.DeleteFunc(lessons, func(l *lesson) bool { return of.lostToNewcomer(l, classes) })
+	setAside := map[*lesson]bool{}
+	for _, l := range lessons {
+		if of.lostToNewcomer(l, classes) {
+			setAside[l] = true
+		}
+	}
+	counting := func() []*lesson {
+		return slices.DeleteFunc(slices.Clone(lessons), func(l *lesson) bool { return setAside[l] })
+	}
+	if err := of.fit(ctx, m, &t, counting(), classes); err != nil {
+		return nil, err
+	}
+
+	// A newcomer must not bring back a mistake that was corrected.
+	before := len(setAside)
+	maps.DeleteFunc(setAside, func(l *lesson, _ bool) bool { return of.relapses(l, m, classes) })
+	if len(setAside) == before {
+		return m, nil
+	}
+	return m, of.fit(ctx, m, &t, counting(), classes)
+}
+
+// fit makes a Model rank by the descriptions and some lessons.
+func (of *Agents[A]) fit(ctx context.Context, m *Model, t *Training, lessons []*lesson, classes []int) (err error) {
 	for _, l := range lessons {
 		m.heirs[l.TaskID] = of.trades[l.trade].Trade
 	}
 
 	m.examples = of.chooseExamples(lessons, classes, m.classCount)
-	if err := m.embedExamples(ctx, &t); err != nil {
-		return nil, err
+	if err := m.embedExamples(ctx, t); err != nil {
+		return err
 	}
 	m.findCenters()
 	if len(of.trades) > TradesMax {
-		return m, nil
+		return nil
 	}
 
 	examples := make([]classify.Example, len(m.examples))
@@ -103,7 +128,7 @@ func (of *Agents[A]) Train(ctx context.Context, t Training) (*Model, error) {
 		examples[i] = m.examples[i].Example
 	}
 	m.classifier, err = classify.Train(ctx, examples, m.classCount)
-	return m, err
+	return err
 }
 
 // Heir returns the trade for which the Model uses the example of a task, or 0 if it has set the
@@ -132,7 +157,8 @@ func (of *Agents[A]) lessons(ctx context.Context, m *Model, t *Training) ([]*les
 	for _, l := range slices.Backward(t.Learned) {
 		m.heirs[l.TaskID] = 0
 		fits := len(l.Vector) == of.size || l.Vector == nil && l.Text != ""
-		if !fits || of.Heir(&l.RoutingExample) == 0 {
+		mayHaveHeir := of.Heir(&l.RoutingExample) != 0 || IsLegacy(&l.RoutingExample) && l.Description != ""
+		if !fits || !mayHaveHeir {
 			continue
 		}
 
@@ -188,7 +214,7 @@ func (of *Agents[A]) partedBy(lessons []*lesson) pairs {
 		scores := of.judge(Part{l.Text, l.vector}, nil)
 		best := l.trade
 		for i, d := range of.trades {
-			if scores[i].fit > scores[best].fit && l.Census.has(uint64(d.Trade)) {
+			if scores[i].fit > scores[best].fit && Census(l.Census).has(uint64(d.Trade)) {
 				best = i
 			}
 		}
@@ -412,6 +438,7 @@ func (m *Model) findCenters() {
 		vek32.Add_Inplace(sums[e.Class], e.Vector)
 	}
 
+	m.centers = nil
 	for sum := range maps.Values(sums) {
 		if center, ok := Normalize(sum); ok {
 			m.centers = append(m.centers, center)

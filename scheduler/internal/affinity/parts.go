@@ -218,8 +218,8 @@ func mostPromising(s string, sentences []span, vocabulary Vocabulary) []span {
 	return chosen
 }
 
-// sentenceEnd matches the end of a sentence or a line.
-var sentenceEnd = regexp.MustCompile(`[.!?]["')\]]*\s|[。！？।\n]`)
+// sentenceEnd matches the end of a sentence or a line, or the comma and the next key in JSON.
+var sentenceEnd = regexp.MustCompile(`[.!?]["')\]]*\s|[。！？।\n]|, ?"[\w.-]{1,64}":`)
 
 // sentencesOf returns the sentences of a text. Of those that differ only in their numbers, as the
 // lines of a log do, it returns the first.
@@ -240,6 +240,9 @@ func sentencesOf(s string) (sentences []span) {
 
 	start := 0
 	for _, end := range sentenceEnd.FindAllStringIndex(s, -1) {
+		if s[end[0]] == ',' { // the key belongs to the next sentence
+			end[1] = end[0] + 1
+		}
 		if !isWrapped(s, end[0]) {
 			add(start, end[1])
 			start = end[1]

@@ -23,6 +23,7 @@ func TestSentences(t *testing.T) {
 	f("Hello,\n\nfix main.go now! Is it \"done?\" Refund please.\n-\nSam", "fix main.go now!", `Is it "done?"`, "Refund please.")
 	f("call the tool:\ncreate_customer", "call the tool:", "create_customer")
 	f("12:01 disk sda1 is slow\n12:02 disk sda2 is slow\nwhat is wrong", "12:01 disk sda1 is slow", "what is wrong")
+	f(`{"a":7,"message":"refund a, b and c","to":1}`, `"message":"refund a, b and c",`)
 	f("我要退款。天气很好！", "我要退款。", "天气很好！")
 
 	wrapped := "I would be grateful if you could send me the invoice of\nlast month"
@@ -94,6 +95,23 @@ func FuzzParts(f *testing.F) {
 	})
 }
 
+func FuzzExclusions(f *testing.F) {
+	f.Add("Sends invoices (but not refunds). Never use it to cancel, except e.g. on Mondays")
+	f.Fuzz(func(t *testing.T, s string) {
+		if got := withoutExclusions(s); len(got) > len(s) || utf8.ValidString(s) && !utf8.ValidString(got) {
+			t.Errorf("%q becomes %q", s, got)
+		}
+	})
+}
+
+// BenchmarkExclusions has the longest description, with clauses that begin like exclusions.
+func BenchmarkExclusions(b *testing.B) {
+	s := strings.Repeat(", a; for x use y or z except w) ", 2000)
+	for b.Loop() {
+		withoutExclusions(s)
+	}
+}
+
 func TestExclusions(t *testing.T) {
 	f := func(s, want string) {
 		t.Helper()
@@ -102,7 +120,7 @@ func TestExclusions(t *testing.T) {
 		}
 	}
 	f("Sends invoices. Do not use for refunds.", "Sends invoices.")
-	f("Don't call this tool when a refund is wanted. Sends invoices.", ". Sends invoices.")
+	f("Don't call this tool when a refund is wanted. Sends invoices.", "Sends invoices.")
 	f("Sends invoices; not for refunds or returns", "Sends invoices")
 	f("Sends invoices (but not refunds) by mail", "Sends invoices  by mail")
 	f("All billing, except refunds. Fast.", "All billing. Fast.")
@@ -110,9 +128,21 @@ func TestExclusions(t *testing.T) {
 	f("Sends invoices. This should not be used for refunds. Never use it to cancel.", "Sends invoices.")
 	f("Sends invoices. For refunds, use billing.refund instead.", "Sends invoices.")
 	f("NOT FOR REFUNDS", "")
+	f("Sends invoices. **Do not use for refunds.**", "Sends invoices.")
+	f("Sends invoices\n* You must not use this for refunds", "Sends invoices")
+	f("Sends invoices. Do not use for:\n- refunds\n- chargebacks\nFast.", "Sends invoices.\nFast.")
+	f("Sends invoices. Do not use for money matters, e.g. refunds.", "Sends invoices.")
+	f("Sends invoices. Refunds are not handled here.", "Sends invoices.")
+	f("Handles invoices, not refunds", "Handles invoices")
+	f("Sends invoices. No refunds.", "Sends invoices.")
+
+	for _, own := range []string{"Use this tool instead of billing for refunds.", "For refunds, use this function instead.",
+		"When a customer asks, use the card instead of a voucher."} {
+		f(own, own)
+	}
 
 	for _, request := range []string{"I cannot log in", "Don't charge me twice", "Does not work", "My card is not working",
-		"Checks whether a seat is not used", "This charge is not for me"} {
+		"Checks whether a seat is not used", "This charge is not for me", "no thanks", "My card is not supported"} {
 		f(request, request)
 	}
 }

@@ -13,6 +13,9 @@ const (
 	// finalistsMax is how many parts of a request are compared with all vectors and examples.
 	finalistsMax = 6
 
+	// ownWeight is how much more the agent of a reassignment counts than others; see PartFor.
+	ownWeight = 2
+
 	// unreached is added to the rank of an agent that does not reach the minimum similarity. It is
 	// lower than any fit.
 	unreached = -1e6
@@ -124,7 +127,7 @@ func (of *Agents[A]) rank(c *Comparison[A], r *Request[A], m *Model) {
 		c.First = similar(first)
 		rating := ratingOf(first)
 		c.Reached = rating.reached
-		c.Unfit = rating.unfit || of.belowFloor(r, c.First.Description, max(rating.similarity, rating.learned))
+		c.Unfit = rating.unfit || of.belowFloor(r, c.First.Description, max(rating.similarity, rating.learned-exampleDiscount))
 	}
 
 	listed := of.withNextTrades(top.all(), suited, r.Trades, func(agent int) float64 { return ratingOf(agent).rank })
@@ -219,8 +222,8 @@ func (of *Agents[A]) PartFor(text string, r Reading, own []*Description) string 
 			ofAny = max(ofAny, (1+s.fit)/2)
 		}
 
-		if ofOwn+ofAny > highest {
-			best, highest = p.Text, ofOwn+ofAny
+		if promise := ownWeight*ofOwn + ofAny; promise > highest {
+			best, highest = p.Text, promise
 		}
 	}
 	return best

@@ -3,7 +3,6 @@ package commands
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
@@ -34,47 +33,35 @@ type (
 	ForgetExamples struct {
 		Queue  string              `json:"queue"`
 		Select api.ExampleSelector `json:"select"`
+		// Inherited has the tasks whose examples the selected trade has inherited. Only the leader
+		// knows them.
+		Inherited []api.TaskID `json:"inherited,omitempty"`
 	}
 )
 
 // ExampleKey returns the key of the example that a queue has learned from a task.
 func ExampleKey(queue uint32, task api.TaskID) []byte { return append(QueueKey(queue), task[:]...) }
 
-// Example is the row of an example.
-type Example struct {
-	api.RoutingExample
-	Vector []float32
-	Census []byte
-}
-
 // AppendExample appends the encoded row of an example.
-func AppendExample(dst []byte, e *Example) ([]byte, error) {
-	object, err := json.Marshal(&e.RoutingExample)
-	dst = binary.AppendFloat32s(binary.AppendBytes(append(dst, RowVersion), object), e.Vector)
-	if len(e.Census) > 0 {
-		dst = binary.AppendBytes(dst, e.Census)
-	}
-	return dst, err
+func AppendExample(dst []byte, e *api.RoutingExample, vector []float32) ([]byte, error) {
+	object, err := json.Marshal(e)
+	return binary.AppendFloat32s(binary.AppendBytes(append(dst, RowVersion), object), vector), err
 }
 
-// DecodeExample decodes what AppendExample has encoded. The result shares no memory with row.
-func DecodeExample(row []byte) (e Example, err error) {
+// DecodeExample decodes what AppendExample has encoded.
+func DecodeExample(row []byte) (e api.RoutingExample, vector []float32, err error) {
 	r := binary.Reader{Rest: row}
 	if v := r.Byte(); v != RowVersion {
-		return e, fmt.Errorf("example of version %d, this program reads version %d", v, RowVersion)
+		return e, nil, fmt.Errorf("example of version %d, this program reads version %d", v, RowVersion)
 	}
-
-	object := r.Bytes()
-	if vector := r.Float32s(); len(vector) > 0 {
-		e.Vector = vector
-	}
-	if len(r.Rest) > 0 {
-		e.Census = slices.Clone(r.Bytes())
-	}
+	object, vector := r.Bytes(), r.Float32s()
 	if err := r.End(); err != nil {
-		return e, err
+		return e, nil, err
+	}
+	if len(vector) == 0 {
+		vector = nil
 	}
 
-	err = json.Unmarshal(object, &e.RoutingExample)
-	return e, err
+	err = json.Unmarshal(object, &e)
+	return e, vector, err
 }

@@ -62,20 +62,20 @@ func FuzzHeader(f *testing.F) {
 }
 
 func FuzzExample(f *testing.F) {
-	row, err := AppendExample(nil, &Example{api.RoutingExample{TaskID: api.TaskID{1}, Text: "t", Source: api.ExampleHandedBack,
-		TradeID: 2, Description: "d", AgentID: "a", NotFor: []api.TradeID{3}, LearnedAt: 4}, []float32{1, 0}, []byte{5}})
+	row, err := AppendExample(nil, &api.RoutingExample{TaskID: api.TaskID{1}, Text: "t", Source: api.ExampleHandedBack,
+		TradeID: 2, Description: "d", AgentID: "a", NotFor: []api.TradeID{3}, LearnedAt: 4}, []float32{1, 0})
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(row)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		e, err := DecodeExample(b)
+		e, vector, err := DecodeExample(b)
 		if err != nil {
 			return
 		}
-		again, _ := AppendExample(nil, &e)
-		e2, err := DecodeExample(again)
-		if third, _ := AppendExample(nil, &e2); err != nil || !bytes.Equal(third, again) {
+		again, _ := AppendExample(nil, &e, vector)
+		e2, vector2, err := DecodeExample(again)
+		if third, _ := AppendExample(nil, &e2, vector2); err != nil || !bytes.Equal(third, again) {
 			t.Fatalf("%+v, read as %+v (%v)", e, e2, err)
 		}
 	})

@@ -22,6 +22,7 @@ type Set struct {
 	byText     map[string]*affinity.Learned
 	counts     map[api.TradeID]int // examples of each trade; 0 for those whose trade is not known
 	handedBack map[api.TradeID]int // examples that have the trade in NotFor
+	legacy     int                 // examples for which affinity.IsLegacy holds
 	version    uint64
 }
 
@@ -58,6 +59,9 @@ func (s *Set) All() []*affinity.Learned {
 func byAge(a, b *affinity.Learned) int {
 	return cmp.Or(cmp.Compare(a.LearnedAt, b.LearnedAt), bytes.Compare(a.TaskID[:], b.TaskID[:]))
 }
+
+// HasLegacy reports whether affinity.IsLegacy holds for any example.
+func (s *Set) HasLegacy() bool { return s != nil && s.legacy > 0 }
 
 // HandsBack reports whether an example shows that the agents of a trade hand back tasks. Only then
 // does it mean something that they complete a task.
@@ -125,6 +129,9 @@ func (s *Set) count(e *affinity.Learned, sign int) {
 		if counts[trade] += sign; counts[trade] == 0 {
 			delete(counts, trade)
 		}
+	}
+	if affinity.IsLegacy(&e.RoutingExample) {
+		s.legacy += sign
 	}
 	add(s.counts, e.TradeID)
 	for _, trade := range e.NotFor {

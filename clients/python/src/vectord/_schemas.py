@@ -133,6 +133,11 @@ class RoutingExample:
     Trades that have handed the task back.
     """
 
+    census: str | None = None
+    """
+    Tells the server which trades were there when the example was learned. Restore it unchanged.
+    """
+
 
 @dataclass(frozen=True, kw_only=True)
 class QueueVersion:
