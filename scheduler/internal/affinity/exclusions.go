@@ -28,7 +28,7 @@ var (
 	exclusion = regexp.MustCompile(`(?i)^(?:please )?(?:` + strings.Join([]string{
 		// Do not use this tool for refunds.
 		`(?:do not|don['’]t|never|you (?:must|should) (?:not|never)) (?:use|call|invoke|choose|pick|select)` +
-			`(?: it| this(?: \w+)?)? (?:for|to|if|when|with|on)\b`,
+			`(?: it| this(?: \w+)?)?(?::| (?:for|to|if|when|with|on)\b)`,
 		// It should not be used for refunds.
 		subject + `(?:(?:should|must|can|is) ?not|not|never) (?:to )?(?:be )?(?:used|called|meant|intended|suitable|suited|responsible)\b`,
 		// Not for refunds.

@@ -128,6 +128,7 @@ func TestExclusions(t *testing.T) {
 	f("Sends invoices. This should not be used for refunds. Never use it to cancel.", "Sends invoices.")
 	f("Sends invoices. For refunds, use billing.refund instead.", "Sends invoices.")
 	f("NOT FOR REFUNDS", "")
+	f("Sends invoices. Do not use: refunds", "Sends invoices.")
 	f("Sends invoices. **Do not use for refunds.**", "Sends invoices.")
 	f("Sends invoices\n* You must not use this for refunds", "Sends invoices")
 	f("Sends invoices. Do not use for:\n- refunds\n- chargebacks\nFast.", "Sends invoices.\nFast.")
