@@ -348,8 +348,8 @@ func (x *tx) forgetExamples(c commands.ForgetExamples) (value any, refusal, err 
 	return x.forget(q, c.Select, c.Inherited...), nil, nil
 }
 
-// forget removes the selected examples of a queue, and returns their number. Those of the
-// inherited tasks count as examples of the selected trade.
+// forget removes the selected examples of a queue, and returns their number. The examples of the
+// inherited tasks count for the selected trade.
 func (x *tx) forget(q *queue, c api.ExampleSelector, inherited ...api.TaskID) (n int) {
 	for _, e := range q.examples.All() {
 		present := e.RoutingExample

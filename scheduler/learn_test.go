@@ -136,6 +136,23 @@ func TestSpecialistGetsItsWork(t *testing.T) {
 	h.wantFunction("my refunds for the rug", "money")
 }
 
+// TestNewcomerBringsNoMistakeBack has a newcomer that wins a corrected text by the descriptions,
+// but would lose it to the examples of the trade that was wrong.
+func TestNewcomerBringsNoMistakeBack(t *testing.T) {
+	const request = "falcon pays invoices twice"
+	h := newOffice(t, anySimilarity)
+	h.worker("w", officeFunctions...)
+	h.teach("w", request, "repair")
+
+	h.worker("w", append(slices.Clone(officeFunctions), "settle", "falcon pays invoices")...)
+	for _, other := range []string{"this week", "last year"} {
+		h.teach("w", request+" "+other, "billing")
+	}
+	if got := h.route(request).Candidates[0].Function; got != "repair" {
+		t.Errorf("the corrected request goes to %s, want repair", got)
+	}
+}
+
 // newTenants registers the same two agents for each tenant, with its name as their tag.
 func newTenants(t *testing.T, tenants ...string) *harness {
 	h := newOffice(t, nil)

@@ -374,7 +374,7 @@ func (r *trainingRun) await(ctx context.Context, giveUp time.Time) {
 }
 
 // awaitWanted calls awaitTraining for the scopes that tasks have asked for. If an agent is given,
-// it skips those whose tasks this agent cannot get.
+// it skips the scopes with tags that this agent lacks.
 func (d *dispatcher) awaitWanted(ctx context.Context, q *queue, want freshness, only *agent) (waited bool) {
 	var scopes []examples.Scope
 	for scope := range q.trainings.wanted {

@@ -38,7 +38,7 @@ var bfclParts = []string{"live_multiple", "live_simple", "multiple", "simple_pyt
 const (
 	requestsPerTool = 2
 	pastedWords     = 300 // around a request
-	// The pasted text of each request begins pastedStride paragraphs after that of the one before.
+	// From one request to the next, the pasted text moves on by pastedStride paragraphs.
 	pastedStride = 37
 
 	mailBefore = "Hello everyone,\n\nthank you for your help last week. There is something else today. "
@@ -166,7 +166,7 @@ func readToolbox(folder string, withParameters bool) (*toolbox, error) {
 	return box, nil
 }
 
-// addFunctions adds those whose names and descriptions are both new.
+// addFunctions skips a function if its name or its description is known.
 func (box *toolbox) addFunctions(c *bfclCase, withParameters bool) {
 	for _, given := range c.Functions {
 		if _, known := box.functions[given.Name]; known || box.described[given.Description] {

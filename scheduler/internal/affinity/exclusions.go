@@ -21,7 +21,7 @@ const (
 )
 
 var (
-	// clauseMark matches what comes before a clause. Its group matches words that always exclude.
+	// clauseMark matches the mark before a clause. Its group matches words that always exclude.
 	clauseMark = regexp.MustCompile(`(?i)^|[,(]?\s?\b(except|excluding|but not|other than)\b|[.!?;:,(\n]|\s[-–—]\s|\s(?:but|and)\s`)
 
 	// exclusion matches the beginning of a clause.
