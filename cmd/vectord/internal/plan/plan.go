@@ -141,7 +141,7 @@ const (
 	// rowsBytes is for the keys, ids, checksums and versions of a point on disk.
 	rowsBytes = 75
 	// payloadShare is the compressed size of a payload, divided by the size of its JSON.
-	payloadShare = 0.6
+	payloadShare = 0.8
 )
 
 // codeBytes returns the size of a vector in the graph. Whether int8 codes also get a sketch depends
