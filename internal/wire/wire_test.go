@@ -99,7 +99,8 @@ func TestTaskIsAsSubmitted(t *testing.T) {
 	value := reflect.ValueOf(want)
 	for i := range value.NumField() {
 		name := value.Type().Field(i).Name
-		if overHTTP := name == "Ref" || name == "DependsOnRefs" || name == "OtherQueue"; value.Field(i).IsZero() != overHTTP {
+		overHTTP, serversOwn := name == "Ref" || name == "DependsOnRefs" || name == "OtherQueue", name == "Parts"
+		if value.Field(i).IsZero() != (overHTTP || serversOwn) {
 			t.Errorf("%s is lost, or should be", name)
 		}
 	}
