@@ -62,7 +62,7 @@ type RoutingExample struct {
 	Description string        `json:"description,omitempty"` // see Trade
 	AgentID     string        `json:"agent_id,omitempty"`    // the agent of that trade which got the task
 	NotFor      []TradeID     `json:"not_for,omitempty"`     // trades whose agents have handed the task back
-	LearnedAt   Timestamp     `json:"learned_at"`
+	LearnedAt   Timestamp     `json:"learned_at,omitzero"`
 	// Census tells the server which trades were there at that time. It means nothing to a client.
 	Census []byte `json:"census,omitempty"`
 }
@@ -84,6 +84,10 @@ func (e *RoutingExample) check() error {
 	if e.TaskID == (TaskID{}) {
 		return Errorf(KindUnprocessable, "task_id: is missing")
 	}
+	if e.LearnedAt <= 0 {
+		return Errorf(KindUnprocessable, "learned_at: is missing")
+	}
+
 	return cmp.Or(
 		CheckRange("bytes of text", len(e.Text), 1, MaxExampleTextBytes),
 		CheckRange("bytes of description", len(e.Description), 0, MaxExampleTextBytes),

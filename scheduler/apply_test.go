@@ -101,7 +101,7 @@ func TestEveryCommandIsReplayed(t *testing.T) {
 	step(s.Tasks().Send(background, leased[0].ID, api.TaskMessage{Message: []byte(`1`)}))
 	step(s.Tasks().Rerun(background, leased[0].ID, api.Rerun{Step: "question of attempt 1"}))
 	step(s.Router().Reassign(background, leased[0].ID, "b"))
-	step(s.Router().RestoreExamples(background, "q", []api.RoutingExample{{TaskID: api.TaskID{1}, Text: "t", Source: api.ExampleReassigned, TradeID: 1}}))
+	step(s.Router().RestoreExamples(background, "q", []api.RoutingExample{{TaskID: api.TaskID{1}, Text: "t", Source: api.ExampleReassigned, TradeID: 1, LearnedAt: 1}}))
 	step(s.Router().ForgetExamples(background, "q", api.ExampleSelector{}))
 	call(1, api.TaskCall{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: "x"}})
 	step(s.Tasks().Redrive(background, "q", []api.TaskID{leased[1].ID}))

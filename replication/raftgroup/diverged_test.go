@@ -137,13 +137,17 @@ func TestForgottenTail(t *testing.T) {
 	c.put(0, 10)
 	c.same()
 	n.shut()
+
+	// Elections may have added entries that the state does not apply.
+	applied, _, _ := n.state.LastApplied()
 	last, err := n.logs.LastIndex()
 	if err == nil {
-		err = n.logs.DeleteRange(last-3, last)
+		err = n.logs.DeleteRange(min(last-3, applied>>operationBits), last)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	o := n.o
 	o.Logs = n.logs
 	if _, err := Open(n.state, o); !errors.Is(err, ErrForgotten) {

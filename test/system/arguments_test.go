@@ -88,6 +88,7 @@ func TestSameErrors(t *testing.T) {
 	f("Router", "Route", api.RouteRequest{Queue: "q"})
 	f("Router", "Trades", "q")
 	f("Router", "Examples", "q", api.TradeID(0))
+	f("Router", "RestoreExamples", "q", []api.RoutingExample{{TaskID: api.TaskID{1}, Text: "t", Source: api.ExampleReassigned, LearnedAt: 1}})
 	f("Router", "ForgetAllExamples", "q")
 	f("Queues", "Put", "other", api.QueueConfig{})
 	f("Queues", "Get", "q")

@@ -454,6 +454,9 @@ func (t *transcript) routing() {
 	t.ok("Router.Examples", of(r.Examples(ctx, "routed", 0)), "reassigned")
 	t.fails("Router.ForgetExamples", of(r.ForgetExamples(ctx, "routed", api.ExampleSelector{})), api.KindInvalid)
 	t.ok("Router.ForgetExamples", of(r.ForgetExamples(ctx, "routed", api.ExampleSelector{TaskID: task})), "1")
+	example := api.RoutingExample{TaskID: task, Text: "a text", Source: api.ExampleReassigned, TradeID: 1, LearnedAt: 1, Census: []byte{1, 2}}
+	t.fails("Router.RestoreExamples", of(r.RestoreExamples(ctx, "routed", []api.RoutingExample{{TaskID: task}})), api.KindUnprocessable)
+	t.ok("Router.RestoreExamples", of(r.RestoreExamples(ctx, "routed", []api.RoutingExample{example})), "1")
 	t.ok("Router.ForgetAllExamples", of(r.ForgetAllExamples(ctx, "routed")))
 }
 

@@ -43,6 +43,7 @@ var unraced = map[string]string{
 	"POST /tasks/{task}/rerun":                  "changes a task",
 	"POST /queues/{queue}/dead_letters/redrive": "changes tasks",
 	"POST /queues/{queue}/examples/forget":      "deletes learned data",
+	"POST /queues/{queue}/examples/restore":     "adds learned data",
 	"POST /purge":                               "erases deleted data",
 	"DELETE /issues":                            "has no effect",
 	"POST /demo":                                "loads data by many calls",
