@@ -29,7 +29,9 @@ func virtual(t *testing.T, f func(t *testing.T)) {
 		}
 	}()
 	synctest.Test(t, func(t *testing.T) {
-		networks.Store(t, newMemoryNetwork(rand.New(rand.NewPCG(rand.Uint64(), 0))))
+		network := newMemoryNetwork(rand.New(rand.NewPCG(rand.Uint64(), 0)))
+		network.folder = memoryFolder(t)
+		networks.Store(t, network)
 		t.Cleanup(func() { networks.Delete(t) })
 		f(t)
 	})
@@ -60,10 +62,26 @@ func seeded(t *testing.T, runs int, f func(t *testing.T, rng *rand.Rand)) {
 // tempDir returns a temporary folder for a test. In virtual time it is in memory if possible,
 // because a slow disk would only make the test take longer.
 func tempDir(t testing.TB) string {
-	const memory = "/dev/shm"
-	if _, err := os.Stat(memory); networkOf(t) == nil || err != nil {
+	network := networkOf(t)
+	if network == nil {
 		return t.TempDir()
 	}
+
+	dir, err := os.MkdirTemp(network.folder, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// memoryFolder returns the folder for all others of a test. It must be removed after all nodes have
+// stopped: Pebble retries a failed compaction without a pause, which would stop virtual time.
+func memoryFolder(t testing.TB) string {
+	const memory = "/dev/shm"
+	if _, err := os.Stat(memory); err != nil {
+		return t.TempDir()
+	}
+
 	dir, err := os.MkdirTemp(memory, "vectord-test-")
 	if err != nil {
 		t.Fatal(err)
@@ -88,6 +106,8 @@ func networkOf(t testing.TB) *memoryNetwork {
 
 // A memoryNetwork connects the nodes of a test. Each message takes a random time.
 type memoryNetwork struct {
+	folder string // see memoryFolder
+
 	mu        sync.Mutex // guards the fields below
 	rng       *rand.Rand
 	latest    time.Duration // longest time that a message may take
