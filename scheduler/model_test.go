@@ -314,6 +314,8 @@ func (m *schedulerModel) leaseSome(t *rapid.T) {
 		return skipped
 	})
 	queued = queued[:min(len(queued), want, m.capacity[agent]-m.held(agent))]
+
+	m.s.state.queues["q"].streaks = newStreaks() // the model knows no failing agents; see outliers_test.go
 	got := m.lease(agent, want)
 	for i := 1; i < len(queued) && len(got) < len(queued) && m.bounds != defaultBounds; i++ { // the budget ends a grant early
 		got = append(got, m.lease(agent, want-len(got))...)
