@@ -181,7 +181,7 @@ func (d *dispatcher) considered(t *task, chosen similar) (all []similar, at int)
 }
 
 // candidates returns the chosen agent, then the other eligible ones, and then the rest. It may
-// leave out those that would come after the first limit ones.
+// stop after limit candidates.
 func (d *dispatcher) candidates(t *task, chosen similar, decision *api.Decision, limit int) []api.Candidate {
 	now, reference := d.now(), t.queue.reference()
 	considered, chosenAt := d.considered(t, chosen)

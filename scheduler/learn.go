@@ -315,7 +315,7 @@ func (t *task) example(part string, source api.ExampleSource, now int64) *affini
 	return e
 }
 
-// saveExample writes the row of a new example, and deletes the rows of those that it has replaced.
+// saveExample writes the row of a new example, and deletes the rows of the replaced ones.
 func (x *tx) saveExample(q *queue, e *affinity.Learned, removed []api.TaskID) error {
 	if !q.durable() {
 		return nil
@@ -351,9 +351,14 @@ func (x *tx) forgetExamples(c commands.ForgetExamples) (value any, refusal, err 
 // forget removes the selected examples of a queue, and returns their number. The examples of the
 // inherited tasks count for the selected trade.
 func (x *tx) forget(q *queue, c api.ExampleSelector, inherited ...api.TaskID) (n int) {
+	isInherited := make(map[api.TaskID]bool, len(inherited))
+	for _, task := range inherited {
+		isInherited[task] = true
+	}
+
 	for _, e := range q.examples.All() {
 		present := e.RoutingExample
-		if slices.Contains(inherited, e.TaskID) {
+		if isInherited[e.TaskID] {
 			present.TradeID = c.TradeID
 		}
 		if !c.Selects(&present) {

@@ -301,8 +301,8 @@ func (t *task) reading() affinity.Reading {
 	return affinity.Reading{Vector: t.new.Vector, Parts: t.new.Parts}
 }
 
-// vector returns the vector of a task. For a long text that was compared with the agents, it is
-// that of the best part.
+// vector returns the vector of a task. Once a long text was compared with the agents, it
+// returns the vector of the best part.
 func (t *task) vector() []float32 {
 	if t.Part != nil {
 		return t.Part.Vector

@@ -35,7 +35,7 @@ const (
 	// judgedMax is how many failing agents one success can blame or clear.
 	judgedMax = 64
 
-	// The poll of a failing agent passes the tasks that others will take, to find those that only it
+	// The poll of a failing agent passes the tasks that others will take, to find tasks that only it
 	// can do. It may always pass shunnedFew. It may pass up to shunnedMany if it has then waited a
 	// millisecond for each shunnedPerMilli, because it holds the lock meanwhile.
 	shunnedFew, shunnedMany, shunnedPerMilli = 256, 65_536, 64

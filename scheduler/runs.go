@@ -137,7 +137,7 @@ func (s tasksAPI) Run(ctx context.Context, id api.TaskID, wait time.Duration) (a
 	return run, cmp.Or(ctx.Err(), refused)
 }
 
-// awaitRun waits until all tasks of a run have ended, those that are added meanwhile too. It
+// awaitRun waits until all tasks of a run have ended, including any added meanwhile. It
 // returns the first pageLooks of the tasks for which it has waited.
 func (s *Scheduler) awaitRun(ctx context.Context, run api.TaskID, wait time.Duration) (awaited []api.TaskID) {
 	waiting, cancel := context.WithTimeout(ctx, wait)

@@ -151,7 +151,7 @@ func (d *dispatcher) train(q *queue, scope examples.Scope, want freshness) *trai
 	urgent := want == withExamples || wanted.agents != tr.source.agents
 	if tr.running == nil && (urgent || now >= ts.restAt) {
 		tr.running = &trainingRun{source: wanted, done: make(chan struct{}), giveUp: time.Now().Add(trainWaitMax)}
-		job := &trainingJob{queue: q, scope: scope, training: tr, source: wanted, of: of, inputs: d.inputsOf(q, scope, tr)}
+		job := &trainingJob{trainingRun: tr.running, queue: q, scope: scope, training: tr, of: of, inputs: d.inputsOf(q, scope, tr)}
 		d.background.Go(func() { d.runTraining(job) })
 	}
 	if !urgent {
@@ -162,10 +162,10 @@ func (d *dispatcher) train(q *queue, scope examples.Scope, want freshness) *trai
 
 // trainingJob has all that a run needs without the lock.
 type trainingJob struct {
+	*trainingRun
 	queue    *queue
 	scope    examples.Scope
 	training *training
-	source   source
 	of       *roster
 	inputs   affinity.Training
 }
@@ -217,7 +217,7 @@ func (d *dispatcher) runTraining(job *trainingJob) {
 	if !d.closed {
 		job.queue.trainings.restAt = d.now() + trainPause*time.Since(began).Milliseconds()
 	}
-	close(job.training.running.done)
+	close(job.done)
 	job.training.running = nil
 }
 
@@ -281,7 +281,8 @@ func (d *dispatcher) trained(job *trainingJob, model *affinity.Model, err error)
 	d.wake.signal()
 }
 
-// adopt gives a classifier to all scopes that are waiting for it, and returns them.
+// adopt gives a classifier to all scopes that are waiting for it, and returns them. So their tasks
+// are ranked again in one pass, and not once for each scope.
 func (ts *trainings) adopt(from source, model *affinity.Model) map[examples.Scope]bool {
 	changed := map[examples.Scope]bool{}
 	for scope, tr := range ts.byScope {
@@ -303,8 +304,8 @@ func (q *queue) scopesInUse() map[examples.Scope]bool {
 	return inUse
 }
 
-// evict drops the least recently used classifiers until they fit into modelBytesMax. It keeps those
-// that waiting tasks need.
+// evict drops the least recently used classifiers until they fit into modelBytesMax. It keeps a
+// classifier while a waiting task needs it.
 func (ts *trainings) evict(scopesInUse func() map[examples.Scope]bool) {
 	bytes, sharers := 0, map[*affinity.Model]int{}
 	for _, tr := range ts.byScope {

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -146,11 +145,11 @@ func readToolbox(folder string, withParameters bool) (*toolbox, error) {
 	box := &toolbox{map[string]api.Function{}, map[string][]string{}, map[string]bool{}}
 	for _, part := range bfclParts {
 		file := "BFCL_v4_" + part + ".json"
-		cases, err := readJSONLines[bfclCase](filepath.Join(folder, file))
+		cases, err := readValues[bfclCase](filepath.Join(folder, file))
 		if err != nil {
 			return nil, err
 		}
-		answers, err := readJSONLines[bfclAnswer](filepath.Join(folder, "possible_answer", file))
+		answers, err := readValues[bfclAnswer](filepath.Join(folder, "possible_answer", file))
 		if err != nil {
 			return nil, err
 		}
@@ -201,22 +200,6 @@ func (box *toolbox) addRequest(c *bfclCase, answer bfclAnswer) {
 			box.requests[name] = append(box.requests[name], text)
 		}
 	}
-}
-
-func readJSONLines[T any](path string) (all []T, err error) {
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-
-	for line := range bytes.Lines(content) {
-		var one T
-		if err := json.Unmarshal(line, &one); err != nil {
-			return nil, fmt.Errorf("%s, line %d: %w", path, len(all)+1, err)
-		}
-		all = append(all, one)
-	}
-	return all, nil
 }
 
 // wrapperFor returns the function that adds the other text of a situation to each request.

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// writeTools writes twenty functions in the form of BFCL, and a chat in that of LoCoMo. Only their
+// writeTools writes twenty functions in BFCL's format, and a chat in LoCoMo's. Only their
 // names tell the functions apart.
 func writeTools(t *testing.T) (data string) {
 	t.Helper()

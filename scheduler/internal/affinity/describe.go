@@ -39,7 +39,8 @@ type Description struct {
 // DescribeAll returns a description for each function of an agent, or one for an agent without
 // functions. The agent's vectors come from VectorsOf, and functions from FunctionVectors.
 func DescribeAll(agent string, config *api.AgentConfig, functions map[string][][]float32) []*Description {
-	own := describe(config.Texts, affirmed(config.Texts), config.Vectors)
+	shared := affirmed(config.Texts)
+	own := describe(config.Texts, shared, config.Vectors)
 	own.name = nameOf("", agent)
 	if len(config.Functions) == 0 {
 		return []*Description{own}
@@ -49,7 +50,7 @@ func DescribeAll(agent string, config *api.AgentConfig, functions map[string][][
 	for i := range config.Functions {
 		f := &config.Functions[i]
 		if vectors, ok := functions[f.Name]; ok {
-			all[i] = describeFunction(f, config, vectors)
+			all[i] = describeFunction(f, config.Texts, shared, vectors)
 		} else {
 			all[i] = new(*own)
 			all[i].byName = len(all) > 1 // nothing tells it from the others
@@ -91,14 +92,16 @@ func describe(given, embedded []string, vectors [][]float32) *Description {
 	return d
 }
 
-func describeFunction(f *api.Function, config *api.AgentConfig, vectors [][]float32) *Description {
-	d := describe(slices.Concat(f.Texts(), config.Texts), functionTexts(f, config), vectors)
+// describeFunction returns the description of a function. given are the texts of its agent, and
+// shared is the same without exclusions.
+func describeFunction(f *api.Function, given, shared []string, vectors [][]float32) *Description {
+	d := describe(slices.Concat(f.Texts(), given), functionTexts(f, shared), vectors)
 	d.Trade = api.TradeID(max(xxh3.HashStringSeed(f.Name, uint64(d.unnamed)), 1))
 	d.name = nameOf(f.Name, "")
 
 	d.terms = sync.OnceValue(func() termCounts {
 		own := []string{f.Name, withoutExclusions(f.Description)}
-		return countTerms(slices.Concat(own, parameterTexts(f), f.Examples, affirmed(config.Texts))...)
+		return countTerms(slices.Concat(own, parameterTexts(f), f.Examples, shared)...)
 	})
 	d.extra = sync.OnceValue(func() termCounts {
 		c := countTerms(parameterTexts(f)...)
@@ -118,8 +121,8 @@ func parameterTexts(f *api.Function) (texts []string) {
 }
 
 // functionTexts returns the texts that are embedded for a function. The first one begins with the
-// words of its name: "create customer: Adds a record".
-func functionTexts(f *api.Function, config *api.AgentConfig) []string {
+// words of its name: "create customer: Adds a record". The shared texts of its agent come last.
+func functionTexts(f *api.Function, shared []string) []string {
 	name, description := strings.Join(text.NameWords(f.Name), " "), withoutExclusions(f.Description)
 
 	first := name + ": " + description
@@ -131,7 +134,7 @@ func functionTexts(f *api.Function, config *api.AgentConfig) []string {
 	case name == "" || strings.EqualFold(name, description):
 		first = description
 	}
-	return slices.Concat([]string{first}, f.Examples, affirmed(config.Texts))
+	return slices.Concat([]string{first}, f.Examples, shared)
 }
 
 // Made returns how many of an agent's vectors VectorsOf makes of its texts.
@@ -168,8 +171,8 @@ func WithoutVectors(all []*Description) (copies []*Description) {
 	return copies
 }
 
-// OwnFunction returns the name of the function if the description is its own, and "" if it is that
-// of its agent.
+// OwnFunction returns the name of the function if that has a description of its own, and "" if it
+// shares its agent's.
 func (d *Description) OwnFunction() string {
 	if d.Trade == d.unnamed {
 		return ""
@@ -202,13 +205,13 @@ func (d *Description) Similarity(task []float32) float64 { return Similarity(tas
 // FunctionVectors returns the vectors of the functions that have texts, by their names. The agent's
 // own texts and vectors describe each of its functions, too.
 func FunctionVectors(ctx context.Context, config *api.AgentConfig, size int, embed Embed) (map[string][][]float32, error) {
-	all := map[string][][]float32{}
+	all, shared := map[string][][]float32{}, affirmed(config.Texts)
 	for i := range config.Functions {
 		f := &config.Functions[i]
 		if len(f.Texts()) == 0 {
 			continue
 		}
-		vectors, err := vectorsOf(ctx, functionTexts(f, config), config.Vectors, size, embed)
+		vectors, err := vectorsOf(ctx, functionTexts(f, shared), config.Vectors, size, embed)
 		if err != nil {
 			return nil, err
 		}
@@ -223,33 +226,6 @@ type Embed = func(ctx context.Context, texts []string, size int, queries bool) (
 
 // ErrNoModel refuses texts if there is no Embed.
 var ErrNoModel = api.Errorf(api.KindInvalid, "texts: there is no model that makes vectors of them")
-
-// embedRequests returns vectors of length 1 for whole requests, and nil for each text that the
-// model refuses.
-func embedRequests(ctx context.Context, texts []string, size int, embed Embed) ([][]float32, error) {
-	units := make([][]float32, len(texts))
-	if len(texts) == 0 {
-		return units, nil
-	}
-	vectors, err := embed(ctx, texts, size, true)
-	switch {
-	case err == nil:
-		for i, v := range vectors {
-			units[i], _ = Normalize(v)
-		}
-	case api.KindOf(err) != api.KindUnprocessable:
-		return nil, err
-	case len(texts) > 1:
-		for i := range texts {
-			one, err := embedRequests(ctx, texts[i:i+1], size, embed)
-			if err != nil {
-				return nil, err
-			}
-			units[i] = one[0]
-		}
-	}
-	return units, nil
-}
 
 // VectorsOf returns all vectors of an agent, including its embedded texts, with length 1.
 // If embed is nil, there is no model.

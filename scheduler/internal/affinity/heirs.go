@@ -13,7 +13,7 @@ import (
 //   - A trade that has joined could not get the earlier tasks, so these say nothing against it. The
 //     examples that it wins by the descriptions are set aside.
 
-// nameOf returns the name under which a trade inherits: that of its function, or else of its agent.
+// nameOf returns the name under which a trade inherits: its function's name, or else its agent's.
 func nameOf(function, agent string) string {
 	if function != "" {
 		return "function " + function
@@ -112,10 +112,15 @@ func (of *Agents[A]) knownClasses(l *lesson, classes []int) []bool {
 
 // winner returns the trade that fits an example best. m may be nil.
 func (of *Agents[A]) winner(l *lesson, m *Model) int {
+	return of.winnerAmong(l, m, func(int) bool { return true })
+}
+
+// winnerAmong is like winner, but only the example's own trade and the included ones compete.
+func (of *Agents[A]) winnerAmong(l *lesson, m *Model, includes func(trade int) bool) int {
 	scores := of.judge(Part{l.Text, l.vector}, m)
 	best := l.trade
 	for i := range scores {
-		if scores[i].fit > scores[best].fit {
+		if scores[i].fit > scores[best].fit && includes(i) {
 			best = i
 		}
 	}

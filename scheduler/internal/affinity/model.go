@@ -211,15 +211,9 @@ func (of *Agents[A]) partedBy(lessons []*lesson) pairs {
 			continue
 		}
 
-		scores := of.judge(Part{l.Text, l.vector}, nil)
-		best := l.trade
-		for i, d := range of.trades {
-			if scores[i].fit > scores[best].fit && Census(l.Census).has(uint64(d.Trade)) {
-				best = i
-			}
-		}
-		if best != l.trade {
-			parted.add(right.Trade, of.trades[best].Trade)
+		wasListed := func(trade int) bool { return Census(l.Census).has(uint64(of.trades[trade].Trade)) }
+		if wrong := of.winnerAmong(l, nil, wasListed); wrong != l.trade {
+			parted.add(right.Trade, of.trades[wrong].Trade)
 		}
 	}
 	return parted
@@ -413,13 +407,15 @@ func (m *Model) embed(ctx context.Context, texts []string, t *Training) error {
 		if t.Embed == nil {
 			return ErrNoModel
 		}
-		vectors, err := embedRequests(ctx, some, m.size, t.Embed)
+		vectors, err := skipRefused(len(some), func(from, to int) ([][]float32, error) {
+			return t.Embed(ctx, some[from:to], m.size, true)
+		})
 		if err != nil {
 			return err
 		}
 		for i, text := range some {
 			if len(vectors[i]) == m.size {
-				m.embedded[text] = vectors[i]
+				m.embedded[text], _ = Normalize(vectors[i])
 			}
 		}
 	}
@@ -451,9 +447,13 @@ const (
 	// fitSpreadMin keeps the cosine from outweighing the classifier if all examples are close
 	// together.
 	fitSpreadMin = 0.2
-	// exampleDiscount is how much nearer than a description a learned example must be, if there is no
-	// classifier. Requests are nearer to each other than to any description.
-	exampleDiscount = 0.07
+
+	// Requests are nearer to each other than to any description, so the similarity of a learned
+	// example is discounted. rankDiscount applies if it competes with descriptions without a
+	// classifier, and floorDiscount if it lifts a request above the floor. The second is larger,
+	// because an unfit request has many examples to be near to by chance.
+	rankDiscount  = 0.035
+	floorDiscount = 0.07
 )
 
 // judge corrects the scores that the descriptions of some trades give to a part.
@@ -489,7 +489,7 @@ func (m *Model) judge(p Part, trades []*Description, scores []score) {
 
 		s.learned = nearest[class]
 		if m.classifier == nil {
-			s.fit += max(0, 2*(s.learned-s.similarity)-exampleDiscount)
+			s.fit += 2 * max(0, s.learned-rankDiscount-s.similarity)
 			continue
 		}
 		s.fit += float64(result.Scores[class])

@@ -3,6 +3,7 @@ package affinity
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 
@@ -109,7 +110,7 @@ func TestStoredIDsStay(t *testing.T) {
 		t.Errorf("the trade and its census are %s, want %s", got, want)
 	}
 
-	// Before the name was a part of it, the id was that of an agent with the same texts.
+	// Before the name was a part of it, the function had the id of an agent with the same texts.
 	earlier := &api.RoutingExample{TradeID: described([]string{"bills", "refunds"}, []float32{1, 0}).Trade}
 	if got := agentsOf(d).Heir(earlier); got != d.Trade {
 		t.Errorf("an example of an earlier version counts for trade %v, want %v", got, d.Trade)
@@ -150,4 +151,23 @@ func TestFloorGrowsWithTheTeam(t *testing.T) {
 	f(10, "0.24")
 	f(100, "0.35")
 	f(100_000, "0.45")
+}
+
+// TestLearnedExampleLiftsAboveTheFloor has requests that are far from all descriptions.
+func TestLearnedExampleLiftsAboveTheFloor(t *testing.T) {
+	bills := described([]string{"bills"}, []float32{1, 0, 0, 0})
+	of := agentsOf(bills, described([]string{"bugs"}, []float32{0, 1, 0, 0}))
+	m := &Model{size: 4, classes: map[api.TradeID]int{bills.Trade: 0}, classCount: 1,
+		examples: []candidate{{classify.Example{Vector: []float32{0, 0, 1, 0}}, true}}}
+
+	f := func(cosine float32, wantUnfit bool) {
+		t.Helper()
+		v := []float32{0, 0, cosine, float32(math.Sqrt(float64(1 - cosine*cosine)))}
+		c := of.Nearest(&Request[*testAgent]{Reading: Reading{Vector: v}, Text: "request", Floor: (1 + 0.3) / 2, Model: m})
+		if c.Unfit != wantUnfit {
+			t.Errorf("at a cosine of %v to the example, unfit is %t, want %t", cosine, c.Unfit, wantUnfit)
+		}
+	}
+	f(0.9, false)
+	f(0.4, true) // a description would be near enough
 }

@@ -89,23 +89,37 @@ func Read(ctx context.Context, texts []string, size int, embed Embed, vocabulary
 
 // ReadEach is like Read, but a text that the model refuses gets a Reading without a vector.
 func ReadEach(ctx context.Context, texts []string, size int, embed Embed, vocabularyOf func(i int) Vocabulary) ([]Reading, error) {
-	if len(texts) == 0 {
+	return skipRefused(len(texts), func(from, to int) ([]Reading, error) {
+		return Read(ctx, texts[from:to], size, embed, func(i int) Vocabulary { return vocabularyOf(from + i) })
+	})
+}
+
+// skipRefused returns the results of embed for n texts. If the model refuses them, it embeds them
+// one by one, and a refused text gets the zero value.
+func skipRefused[T any](n int, embed func(from, to int) ([]T, error)) ([]T, error) {
+	if n == 0 {
 		return nil, nil
 	}
-	readings, err := Read(ctx, texts, size, embed, vocabularyOf)
+	all, err := embed(0, n)
 	if api.KindOf(err) != api.KindUnprocessable {
-		return readings, err
+		return all, err
 	}
 
-	readings = make([]Reading, len(texts))
-	for i := 0; i < len(texts) && len(texts) > 1; i++ {
-		one, err := ReadEach(ctx, texts[i:i+1], size, embed, func(int) Vocabulary { return vocabularyOf(i) })
+	all = make([]T, n)
+	if n == 1 {
+		return all, nil
+	}
+	for i := range all {
+		one, err := embed(i, i+1)
+		if api.KindOf(err) == api.KindUnprocessable {
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}
-		readings[i] = one[0]
+		all[i] = one[0]
 	}
-	return readings, nil
+	return all, nil
 }
 
 // Splits reports whether Read splits a text, and whether it then leaves out some sentences.
@@ -221,8 +235,8 @@ func mostPromising(s string, sentences []span, vocabulary Vocabulary) []span {
 // sentenceEnd matches the end of a sentence or a line, or the comma and the next key in JSON.
 var sentenceEnd = regexp.MustCompile(`[.!?]["')\]]*\s|[。！？।\n]|, ?"[\w.-]{1,64}":`)
 
-// sentencesOf returns the sentences of a text. Of those that differ only in their numbers, as the
-// lines of a log do, it returns the first.
+// sentencesOf returns the sentences of a text. If several differ only in their numbers, as the
+// lines of a log do, it returns only the first.
 func sentencesOf(s string) (sentences []span) {
 	seen := map[string]bool{}
 	add := func(from, to int) {

@@ -127,7 +127,8 @@ func (of *Agents[A]) rank(c *Comparison[A], r *Request[A], m *Model) {
 		c.First = similar(first)
 		rating := ratingOf(first)
 		c.Reached = rating.reached
-		c.Unfit = rating.unfit || of.belowFloor(r, c.First.Description, max(rating.similarity, rating.learned-exampleDiscount))
+		nearest := max(rating.similarity, rating.learned-floorDiscount)
+		c.Unfit = rating.unfit || of.belowFloor(r, c.First.Description, nearest)
 	}
 
 	listed := of.withNextTrades(top.all(), suited, r.Trades, func(agent int) float64 { return ratingOf(agent).rank })

@@ -9,7 +9,7 @@ import (
 	"github.com/vectord/vectord/internal/text"
 )
 
-// This file compares the words of a request with those of the trades. A small model blurs names and
+// This file compares the words of requests and trades. A small model blurs names and
 // identifiers, and never sees the parameters of a function.
 
 const (
