@@ -45,7 +45,9 @@ func (s *Scheduler) partFor(id api.TaskID, agent string) string {
 }
 
 // Examples implements api.Router.
-func (s routerAPI) Examples(_ context.Context, queue string, trade api.TradeID) ([]api.RoutingExample, error) {
+func (s routerAPI) Examples(ctx context.Context, queue string, trade api.TradeID) ([]api.RoutingExample, error) {
+	inherited := setOf(s.inherited(ctx, queue, trade))
+
 	s.state.Lock()
 	defer s.state.Unlock()
 	q := s.state.queues[queue]
@@ -55,35 +57,38 @@ func (s routerAPI) Examples(_ context.Context, queue string, trade api.TradeID) 
 
 	list := []api.RoutingExample{}
 	for _, e := range slices.Backward(q.examples.All()) {
-		if trade == 0 || trade == e.TradeID || s.inherits(q, trade, e) {
+		if trade == 0 || trade == e.TradeID || inherited[e.TaskID] {
 			list = append(list, e.RoutingExample)
 		}
 	}
 	return list, nil
 }
 
-// inherits reports whether a trade has inherited an example. The state's lock must be held.
-func (s *Scheduler) inherits(q *queue, trade api.TradeID, e *affinity.Learned) bool {
-	l := s.leads.Load()
-	return l != nil && trade != e.TradeID && l.dispatcher.heirOf(q, e) == trade
-}
-
 // inherited returns the tasks of the examples that a trade has inherited. It takes the state's
 // lock.
-func (s *Scheduler) inherited(queue string, trade api.TradeID) (tasks []api.TaskID) {
+func (s *Scheduler) inherited(ctx context.Context, queue string, trade api.TradeID) (tasks []api.TaskID) {
 	s.state.Lock()
 	defer s.state.Unlock()
-	q := s.state.queues[queue]
-	if q == nil || trade == 0 {
+	l, q := s.leads.Load(), s.state.queues[queue]
+	if l == nil || q == nil || trade == 0 {
 		return nil
 	}
 
+	l.dispatcher.awaitHeirs(ctx, q)
 	for _, e := range q.examples.All() {
-		if s.inherits(q, trade, e) {
+		if trade != e.TradeID && l.dispatcher.heirOf(q, e) == trade {
 			tasks = append(tasks, e.TaskID)
 		}
 	}
 	return tasks
+}
+
+func setOf(tasks []api.TaskID) map[api.TaskID]bool {
+	set := make(map[api.TaskID]bool, len(tasks))
+	for _, task := range tasks {
+		set[task] = true
+	}
+	return set
 }
 
 // ForgetAllExamples implements api.Router.
@@ -93,7 +98,7 @@ func (s routerAPI) ForgetAllExamples(ctx context.Context, queue string) (int, er
 
 // ForgetExamples implements api.Router.
 func (s routerAPI) ForgetExamples(ctx context.Context, queue string, c api.ExampleSelector) (int, error) {
-	command := commands.ForgetExamples{Queue: queue, Select: c, Inherited: s.inherited(queue, c.TradeID)}
+	command := commands.ForgetExamples{Queue: queue, Select: c, Inherited: s.inherited(ctx, queue, c.TradeID)}
 	value, err := s.propose(ctx, commands.EncodeJSON(commands.CommandForgetExamples, command))
 	if err != nil {
 		return 0, err
@@ -285,8 +290,7 @@ func (x *tx) learn(t *task, part string, right *agent, source api.ExampleSource)
 		}
 	}
 
-	added, removed := q.examples.Learn(e)
-	if !added {
+	if !q.examples.Wants(e) { // most completions teach nothing, and a census takes long
 		return nil
 	}
 
@@ -299,6 +303,8 @@ func (x *tx) learn(t *task, part string, right *agent, source api.ExampleSource)
 			e.Description += " …" // so that the other trade does not inherit the example, see Heir
 		}
 	}
+
+	_, removed := q.examples.Learn(e)
 	return x.saveExample(q, e, removed)
 }
 
@@ -351,11 +357,7 @@ func (x *tx) forgetExamples(c commands.ForgetExamples) (value any, refusal, err 
 // forget removes the selected examples of a queue, and returns their number. The examples of the
 // inherited tasks count for the selected trade.
 func (x *tx) forget(q *queue, c api.ExampleSelector, inherited ...api.TaskID) (n int) {
-	isInherited := make(map[api.TaskID]bool, len(inherited))
-	for _, task := range inherited {
-		isInherited[task] = true
-	}
-
+	isInherited := setOf(inherited)
 	for _, e := range q.examples.All() {
 		present := e.RoutingExample
 		if isInherited[e.TaskID] {

@@ -50,6 +50,23 @@ func TestInheritedExamplesAreSelected(t *testing.T) {
 	}
 }
 
+func TestNamesakeInheritsNoExamples(t *testing.T) {
+	h := newOffice(t, anySimilarity)
+	h.worker("billing", "run", "pays invoices")
+	h.worker("developer", "run", "fixes bugs crashes and errors")
+	_, err := h.s.Router().Reassign(background, h.accepted("desk", api.NewTask{Text: "falcon pays invoices twice"}), "developer")
+	h.must(err)
+	h.worker("developer", "run", "fixes bugs crashes and errors today")
+
+	trades, err := h.s.Router().Trades(background, "desk")
+	h.must(err)
+	billing := trades[slices.IndexFunc(trades, func(t api.Trade) bool { return t.Description == "pays invoices" })]
+	n, err := h.s.Router().ForgetExamples(background, "desk", api.ExampleSelector{TradeID: billing.ID})
+	if billing.Examples != 0 || n != 0 || err != nil {
+		t.Errorf("billing has %d examples, and %d were forgotten with the error %v, want none", billing.Examples, n, err)
+	}
+}
+
 // TestLegacyExamples has examples as earlier versions have stored them.
 func TestLegacyExamples(t *testing.T) {
 	makeLegacy := func(h *harness) {
@@ -71,6 +88,26 @@ func TestLegacyExamples(t *testing.T) {
 		if got := h.routeOf(tenant, request).AgentID; got != want {
 			t.Errorf("the task of %s goes to %q, want %s", tenant, got, want)
 		}
+	}
+
+	h = newTenants(t, "a")
+	h.correct("a", request, "a-invoices")
+	makeLegacy(h)
+	h.correct("a", request, "a-refunds")
+	if got := h.routeOf("a", request).AgentID; got != "a-refunds" {
+		t.Errorf("after another correction, the task goes to %q, want a-refunds", got)
+	}
+
+	h = newTenants(t, "a")
+	h.correct("a", request, "a-refunds")
+	makeLegacy(h)
+	h.must(h.s.Agents().Remove(background, "a-refunds"))
+	renamed := api.AgentConfig{Queues: []string{"desk"}, Texts: []string{"handles refunds"}, Capabilities: []string{"a"}}
+	h.must(h.s.Agents().Register(background, "renamed", renamed))
+	h.reopen()
+	h.embedWith(embedWords)
+	if got := h.routeOf("a", request).AgentID; got != "renamed" {
+		t.Errorf("after a restart of its agent, the task goes to %q, want renamed", got)
 	}
 
 	h = newOffice(t, anySimilarity)
@@ -191,6 +228,14 @@ func TestTenantsLearnApart(t *testing.T) {
 		h.correct("a", fmt.Sprint("refunds for thing", i), "a-invoices")
 	}
 	h.correct("a", "invoices for chairs", "a-invoices")
+	untagged := h.accepted("desk", api.NewTask{Text: "refunds for desks"})
+	_, err := h.s.Router().Reassign(background, untagged, "a-invoices")
+	h.must(err)
+	_, err = h.s.Tasks().Cancel(background, untagged)
+	h.must(err)
+	for owner := range h.s.state.queues["desk"].examples.Of("").LegacyOwners() {
+		t.Errorf("a new example of %s counts as legacy", owner.AgentID)
+	}
 	if got := h.routeOf("b", request).Candidates; !slices.Equal(got, before) {
 		t.Errorf("the candidates of b are %v, want %v", got, before)
 	}

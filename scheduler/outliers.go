@@ -37,7 +37,8 @@ const (
 
 	// The poll of a failing agent passes the tasks that others will take, to find tasks that only it
 	// can do. It may always pass shunnedFew. It may pass up to shunnedMany if it has then waited a
-	// millisecond for each shunnedPerMilli, because it holds the lock meanwhile.
+	// millisecond for each shunnedPerMilli, because it holds the lock meanwhile. Failing agents share
+	// this rate.
 	shunnedFew, shunnedMany, shunnedPerMilli = 256, 65_536, 64
 )
 
@@ -67,6 +68,7 @@ type failedTask struct {
 type streaks struct {
 	all     map[streakKey]*streak
 	failing map[streakKey]*streak // those with at least failingTasks tasks
+	worker  *agent                // the working agent that shuns has found last; may be nil
 }
 
 func newStreaks() streaks {
@@ -245,11 +247,20 @@ func (d *dispatcher) shuns(t *task, offer similar, now int64) bool {
 		return false
 	}
 
-	for other := range d.agentsOf(q) {
+	works := func(other *agent) bool {
 		if other == offer.Agent || !other.present(now) || other.overdue(q, now) {
-			continue
+			return false
 		}
-		if instead, ok := d.eligible(t, other, now); ok && q.streaks.failingAt(instead) == nil {
+		instead, ok := d.eligible(t, other, now)
+		return ok && q.streaks.failingAt(instead) == nil
+	}
+
+	if last := q.streaks.worker; last != nil && d.state.agents[last.id] == last && last.serves(q.name) && works(last) {
+		return true
+	}
+	for other := range d.agentsOf(q) {
+		if works(other) {
+			q.streaks.worker = other
 			return true
 		}
 	}
@@ -264,9 +275,10 @@ func (a *agent) shunnedMax(now int64) int {
 	return shunnedMany
 }
 
-func (a *agent) noteShunned(tasks int, now int64) {
+// noteShunned records that a poll has passed tasks of a queue.
+func (a *agent) noteShunned(q *queue, tasks int, now int64) {
 	if tasks > shunnedFew && now >= a.passesFewUntil {
-		a.passesFewUntil = now + int64(tasks/shunnedPerMilli)
+		a.passesFewUntil = now + int64(len(q.streaks.failing)*tasks/shunnedPerMilli)
 	}
 }
 

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -115,6 +116,24 @@ func TestBrokenFunctionLeavesTheOthers(t *testing.T) {
 
 	c.work(80)
 	c.wantCounts(200, 0)
+}
+
+// TestBrokenAgentsShareTheirRate has a backlog, which each of their polls could pass under the
+// lock.
+func TestBrokenAgentsShareTheirRate(t *testing.T) {
+	const broken, backlog = 8, 16 * shunnedFew
+	c := newCrew(t, nil, append(strings.Split("abcdefgh", ""), "ann")...)
+	c.fails = func(agent string, _ api.Task) bool { return agent != "ann" }
+	c.submitMany("q", backlog, api.NewTask{})
+	c.work(3)
+
+	c.pass(crewMillis)
+	c.takeNext("a")
+	c.s.state.Lock()
+	defer c.s.state.Unlock()
+	if got, want := c.s.state.agents["a"].passesFewUntil-c.s.now(), int64(broken*backlog/shunnedPerMilli/2); got < want {
+		t.Errorf("the agent may pass the backlog again after %d ms, want at least %d", got, want)
+	}
 }
 
 // TestBrokenFunctionHoldsUpNothing has a backlog for the broken function, and only then other

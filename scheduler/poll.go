@@ -154,7 +154,7 @@ func (d *dispatcher) collect(p *poll) {
 			d.reserve(p, t, offer, d.decide(t, offer, began), now)
 			return ready.Take
 		})
-		p.agent.noteShunned(shunned, now)
+		p.agent.noteShunned(q, shunned, now)
 	}
 }
 

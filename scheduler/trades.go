@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -40,6 +41,8 @@ func (s routerAPI) Trades(ctx context.Context, queue string) ([]api.Trade, error
 
 // trades lists the trades of a queue, with the tasks that wait for each.
 func (d *dispatcher) trades(ctx context.Context, q *queue) ([]api.Trade, error) {
+	d.awaitHeirs(ctx, q)
+
 	// While all agents are busy, none asks, so no task has been compared with them.
 	var uncompared []*task
 	for t := range q.oldest(tradeTasksMax) {
@@ -97,7 +100,20 @@ func (d *dispatcher) countTrades(q *queue) []api.Trade {
 	return list
 }
 
-// heirOf returns the trade for which an example counts, or 0.
+// awaitHeirs waits for the classifiers that decide which trades inherit examples by their names.
+// It may release the state's lock.
+func (d *dispatcher) awaitHeirs(ctx context.Context, q *queue) {
+	undecided := map[examples.Scope]bool{}
+	for _, e := range q.examples.All() {
+		scope := examples.ScopeOf(e.Tags)
+		if of := d.rosterOf(q, scope); of.Heir(&e.RoutingExample) == 0 && of.MayHaveHeir(&e.RoutingExample) {
+			undecided[scope] = true
+		}
+	}
+	d.awaitTraining(ctx, q, withAgents, slices.Collect(maps.Keys(undecided))...)
+}
+
+// heirOf returns the trade for which an example counts, or 0 if there is none or it is undecided.
 func (d *dispatcher) heirOf(q *queue, e *affinity.Learned) api.TradeID {
 	scope := examples.ScopeOf(e.Tags)
 	of := d.rosterOf(q, scope)

@@ -57,10 +57,7 @@ type source struct {
 	agents   affinity.Signature
 	examples uint64
 	embedder *textModel
-	// If the queue has legacy examples, these are the version of their Set and the scope; see
-	// legacyFor.
-	legacy uint64
-	scope  examples.Scope
+	legacy   legacySource
 }
 
 type trainingRun struct {
@@ -118,14 +115,11 @@ func (d *dispatcher) train(q *queue, scope examples.Scope, want freshness) *trai
 
 	ts, of, learned := &q.trainings, d.rosterOf(q, scope), q.examples.Of(scope)
 	tr := ts.byScope[scope]
-	wanted, now := source{agents: of.Signature(), examples: learned.Version(), embedder: d.state.models[q.size]}, d.now()
-	count := learned.Len()
-	if untagged := q.examples.Of(""); scope != "" && untagged.HasLegacy() {
-		wanted.legacy, wanted.scope = untagged.Version(), scope
-		count++
-	}
+	wanted := source{agents: of.Signature(), examples: learned.Version(), embedder: d.state.models[q.size],
+		legacy: d.legacySourceOf(q, scope)}
+	hasExamples, now := learned.Len() > 0 || wanted.legacy != legacySource{}, d.now()
 
-	if !q.ranksByFit() || !of.Teachable(count) {
+	if !q.ranksByFit() || !of.Teachable(hasExamples) {
 		delete(ts.byScope, scope)
 		if tr != nil && tr.model != nil {
 			d.rematch(q)
@@ -183,20 +177,6 @@ func (d *dispatcher) inputsOf(q *queue, scope examples.Scope, tr *training) affi
 		}
 	}
 	return inputs
-}
-
-// legacyFor returns the examples from before scopes that count for tasks with tags. Their own tags
-// are not known, so they count wherever their agent may get the tasks.
-func (d *dispatcher) legacyFor(q *queue, scope examples.Scope) []*affinity.Learned {
-	untagged, tags := q.examples.Of(""), scope.Tags()
-	if scope == "" || !untagged.HasLegacy() {
-		return nil
-	}
-
-	return slices.DeleteFunc(untagged.All(), func(e *affinity.Learned) bool {
-		a := d.state.agents[e.AgentID]
-		return !affinity.IsLegacy(&e.RoutingExample) || a == nil || a.missing(tags) != ""
-	})
 }
 
 // runTraining trains one classifier at a time. It takes the state's lock.

@@ -3,6 +3,8 @@ package affinity
 import (
 	"regexp"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/vectord/vectord/internal/text"
 )
@@ -43,12 +45,19 @@ var (
 	// invoices, not refunds" and "Sends invoices. No refunds."
 	afterthought = regexp.MustCompile(`(?i)^(?:, not|\. no) \pL+(?: or \pL+)?(?:\.|$)`)
 
+	// keyword matches the text before an "except" that belongs to a programming language.
+	keyword = regexp.MustCompile(`(?i)\btry[/-]?$`)
+
+	// complaint matches words of a request. Its afterthought says what is wrong: "My laptop is
+	// dead. No power."
+	complaint = regexp.MustCompile(`(?i)\b(?:i|my|is|are|was)\b`)
+
 	// referral matches the beginning of "For refunds, use another tool instead". Its groups have the
 	// first word after "use", and the "of" in "instead of".
 	referral = regexp.MustCompile(`(?i)^(?:(?:for|to|if|when) [^.!?;\n]*?\b)?use (\w+)(?:[^.!?;\n]|\.\S)*?\binstead\b( of)?`)
 
 	// clauseRest matches a clause up to its end, and a list that it introduces.
-	clauseRest = regexp.MustCompile(`^(?:(?i:e\.g\.|i\.e\.)|:(?:\s*\n[ \t]*[-*•][^\n]*)+|[^.!?;)\n]|\.[^\s*_])*[.!?)]?[*_]*`)
+	clauseRest = regexp.MustCompile(`^(?:(?i:e\.g\.|i\.e\.)|:(?:\s*\n[ \t]*(?:[-*•]|\d+[.)])[^\n]*)+|[^.!?;)\n]|\.[^\s*_])*[.!?)]?[*_]*`)
 )
 
 const (
@@ -64,7 +73,8 @@ func withoutExclusions(s string) string {
 	from := 0
 	for _, mark := range clauseMark.FindAllStringSubmatchIndex(s[:min(len(s), searchedBytesMax)], -1) {
 		start, clause := mark[0], mark[1]
-		if alwaysExcludes := mark[2] >= 0; clause < from || !alwaysExcludes && !excludes(s, start, clause) {
+		alwaysExcludes := mark[2] >= 0 && !keyword.MatchString(s[max(0, start-len(" try/")):start])
+		if clause < from || !alwaysExcludes && !excludes(s, start, clause) {
 			continue
 		}
 
@@ -95,8 +105,14 @@ func withoutExclusions(s string) string {
 func excludes(s string, start, clause int) bool {
 	end := min(len(s), clause+decidingBytesMax)
 	words := strings.TrimLeft(s[clause:end], markup)
-	if exclusion.MatchString(words) || start > 0 && afterthought.MatchString(s[start:end]) {
+	if first, _ := utf8.DecodeRuneInString(words); !unicode.IsLetter(first) {
+		return false
+	}
+	if exclusion.MatchString(words) {
 		return true
+	}
+	if start > 0 && afterthought.MatchString(s[start:end]) {
+		return !complaint.MatchString(s[max(0, start-decidingBytesMax):start])
 	}
 
 	continuesSentence := clause > 0 && !strings.ContainsAny(s[start:clause], ".!?;:(\n")

@@ -21,16 +21,19 @@ func nameOf(function, agent string) string {
 	return "agent " + agent
 }
 
-// Heir returns the trade for which an example probably counts now, or 0 if there is none. It uses
-// no vectors; see Model.Heir.
+// Heir returns the trade for which an example certainly counts now, or 0. Model.Heir also knows the
+// heirs by name.
 func (of *Agents[A]) Heir(e *api.RoutingExample) api.TradeID {
 	if trade, ok := of.certainHeir(e); ok {
 		return of.trades[trade].Trade
 	}
-	if named := of.byName[nameOf(e.Function, e.AgentID)]; len(named) > 0 && e.Description != "" {
-		return of.trades[named[0]].Trade
-	}
 	return 0
+}
+
+// MayHaveHeir reports whether a Model may find a trade for an example.
+func (of *Agents[A]) MayHaveHeir(e *api.RoutingExample) bool {
+	hasNamesake := IsLegacy(e) || len(of.byName[nameOf(e.Function, e.AgentID)]) > 0
+	return of.Heir(e) != 0 || hasNamesake && e.Description != ""
 }
 
 // certainHeir returns the index of an example's own trade. If that has no agents, the heir is the

@@ -61,9 +61,9 @@ type candidate struct {
 
 // Teachable reports whether a Model would rank the agents better than their similarity and their
 // words do. It would not if each trade has only one text, and the queue has not learned anything.
-func (of *Agents[A]) Teachable(learned int) bool {
+func (of *Agents[A]) Teachable(hasExamples bool) bool {
 	n := len(of.trades)
-	return n > 1 && n <= TradesMax && of.severalTexts || n > 0 && learned > 0
+	return n > 1 && n <= TradesMax && of.severalTexts || n > 0 && hasExamples
 }
 
 // Training has the inputs of Train.
@@ -157,8 +157,7 @@ func (of *Agents[A]) lessons(ctx context.Context, m *Model, t *Training) ([]*les
 	for _, l := range slices.Backward(t.Learned) {
 		m.heirs[l.TaskID] = 0
 		fits := len(l.Vector) == of.size || l.Vector == nil && l.Text != ""
-		mayHaveHeir := of.Heir(&l.RoutingExample) != 0 || IsLegacy(&l.RoutingExample) && l.Description != ""
-		if !fits || !mayHaveHeir {
+		if !fits || !of.MayHaveHeir(&l.RoutingExample) {
 			continue
 		}
 

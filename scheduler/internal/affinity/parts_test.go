@@ -136,14 +136,17 @@ func TestExclusions(t *testing.T) {
 	f("Sends invoices. Refunds are not handled here.", "Sends invoices.")
 	f("Handles invoices, not refunds", "Handles invoices")
 	f("Sends invoices. No refunds.", "Sends invoices.")
+	f("Sends invoices. Do not use for:\n1. refunds\n2. loans", "Sends invoices.")
+	f("Ships to each country except Spain", "Ships to each country")
 
 	for _, own := range []string{"Use this tool instead of billing for refunds.", "For refunds, use this function instead.",
-		"When a customer asks, use the card instead of a voucher."} {
+		"When a customer asks, use the card instead of a voucher.", "Explains try except blocks and tracebacks."} {
 		f(own, own)
 	}
 
 	for _, request := range []string{"I cannot log in", "Don't charge me twice", "Does not work", "My card is not working",
-		"Checks whether a seat is not used", "This charge is not for me", "no thanks", "My card is not supported"} {
+		"Checks whether a seat is not used", "This charge is not for me", "no thanks", "My card is not supported",
+		"The printer is on, not printing.", "My laptop is dead. No power."} {
 		f(request, request)
 	}
 }

@@ -7,6 +7,7 @@ package examples
 import (
 	"bytes"
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 	"unicode/utf8"
@@ -22,13 +23,13 @@ type Set struct {
 	byText     map[string]*affinity.Learned
 	counts     map[api.TradeID]int // examples of each trade; 0 for those whose trade is not known
 	handedBack map[api.TradeID]int // examples that have the trade in NotFor
-	legacy     int                 // examples for which affinity.IsLegacy holds
+	legacy     map[Owner]int       // examples for which affinity.IsLegacy holds
 	version    uint64
 }
 
 func newSet() *Set {
 	return &Set{byTask: map[api.TaskID]*affinity.Learned{}, byText: map[string]*affinity.Learned{},
-		counts: map[api.TradeID]int{}, handedBack: map[api.TradeID]int{}}
+		counts: map[api.TradeID]int{}, handedBack: map[api.TradeID]int{}, legacy: map[Owner]int{}}
 }
 
 // Len returns the number of examples.
@@ -60,8 +61,26 @@ func byAge(a, b *affinity.Learned) int {
 	return cmp.Or(cmp.Compare(a.LearnedAt, b.LearnedAt), bytes.Compare(a.TaskID[:], b.TaskID[:]))
 }
 
-// HasLegacy reports whether affinity.IsLegacy holds for any example.
-func (s *Set) HasLegacy() bool { return s != nil && s.legacy > 0 }
+// HasText reports whether an example has this text.
+func (s *Set) HasText(text string) bool { return s != nil && s.byText[text] != nil }
+
+// Owner is the agent for which an example is, as it was when the example was learned.
+type Owner struct {
+	AgentID     string
+	TradeID     api.TradeID
+	Description string
+}
+
+// OwnerOf returns the Owner of an example.
+func OwnerOf(e *affinity.Learned) Owner { return Owner{e.AgentID, e.TradeID, e.Description} }
+
+// LegacyOwners yields the owners of the examples for which affinity.IsLegacy holds, in any order.
+func (s *Set) LegacyOwners() iter.Seq[Owner] {
+	if s == nil {
+		return slices.Values([]Owner(nil))
+	}
+	return maps.Keys(s.legacy)
+}
 
 // HandsBack reports whether an example shows that the agents of a trade hand back tasks. Only then
 // does it mean something that they complete a task.
@@ -125,16 +144,19 @@ func (s *Set) remove(e *affinity.Learned) {
 }
 
 func (s *Set) count(e *affinity.Learned, sign int) {
-	add := func(counts map[api.TradeID]int, trade api.TradeID) {
-		if counts[trade] += sign; counts[trade] == 0 {
-			delete(counts, trade)
-		}
-	}
 	if affinity.IsLegacy(&e.RoutingExample) {
-		s.legacy += sign
+		addTo(s.legacy, OwnerOf(e), sign)
 	}
-	add(s.counts, e.TradeID)
+	addTo(s.counts, e.TradeID, sign)
 	for _, trade := range e.NotFor {
-		add(s.handedBack, trade)
+		addTo(s.handedBack, trade, sign)
+	}
+}
+
+// addTo changes a count, and removes it at 0.
+func addTo[K comparable](counts map[K]int, key K, n int) {
+	counts[key] += n
+	if counts[key] == 0 {
+		delete(counts, key)
 	}
 }

@@ -58,14 +58,18 @@ func (q *Queue) Of(scope Scope) *Set { return q.byScope[scope] }
 // All returns the examples, the oldest first.
 func (q *Queue) All() []*affinity.Learned { return slices.SortedFunc(maps.Values(q.byTask), byAge) }
 
-// Learn adds an example unless it teaches nothing new. It returns the tasks whose examples it has
-// removed to make room, or because the new one replaces them. The largest Scope makes room, so one
-// tenant cannot take the share of another.
+// Wants reports whether an example teaches something new.
+func (q *Queue) Wants(e *affinity.Learned) bool {
+	s := q.Of(ScopeOf(e.Tags))
+	crowded := s.Len() >= api.MaxExamplesPerTags || q.lacksRoom(len(e.Vector)) && q.largest().Len() <= s.Len()+1
+	return s.wants(e, crowded)
+}
+
+// Learn adds an example if the Queue wants it. The example must not change afterwards. Learn
+// returns the tasks whose examples it has removed to make room, or because the new one replaces
+// them. The largest Scope makes room, so one tenant cannot take the share of another.
 func (q *Queue) Learn(e *affinity.Learned) (added bool, removed []api.TaskID) {
-	scope := ScopeOf(e.Tags)
-	crowded := q.Of(scope).Len() >= api.MaxExamplesPerTags ||
-		q.lacksRoom(len(e.Vector)) && q.largest().Len() <= q.Of(scope).Len()+1
-	if !q.Of(scope).wants(e, crowded) {
+	if !q.Wants(e) {
 		return false, nil
 	}
 
@@ -75,7 +79,7 @@ func (q *Queue) Learn(e *affinity.Learned) (added bool, removed []api.TaskID) {
 		}
 	}
 	remove(q.byTask[e.TaskID])
-	if s := q.Of(scope); s != nil {
+	if s := q.Of(ScopeOf(e.Tags)); s != nil {
 		remove(s.byText[e.Text])
 		if s.counts[e.TradeID] >= api.MaxTradeExamples {
 			remove(s.weakest(e.TradeID))
