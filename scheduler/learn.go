@@ -46,7 +46,11 @@ func (s *Scheduler) partFor(id api.TaskID, agent string) string {
 
 // Examples implements api.Router.
 func (s routerAPI) Examples(ctx context.Context, queue string, trade api.TradeID) ([]api.RoutingExample, error) {
-	inherited := setOf(s.inherited(ctx, queue, trade))
+	tasks, err := s.inherited(ctx, queue, trade)
+	if err != nil {
+		return nil, err
+	}
+	inherited := setOf(tasks)
 
 	s.state.Lock()
 	defer s.state.Unlock()
@@ -66,21 +70,25 @@ func (s routerAPI) Examples(ctx context.Context, queue string, trade api.TradeID
 
 // inherited returns the tasks of the examples that a trade has inherited. It takes the state's
 // lock.
-func (s *Scheduler) inherited(ctx context.Context, queue string, trade api.TradeID) (tasks []api.TaskID) {
+func (s *Scheduler) inherited(ctx context.Context, queue string, trade api.TradeID) (tasks []api.TaskID, err error) {
 	s.state.Lock()
 	defer s.state.Unlock()
 	l, q := s.leads.Load(), s.state.queues[queue]
 	if l == nil || q == nil || trade == 0 {
-		return nil
+		return nil, nil
 	}
 
 	l.dispatcher.awaitHeirs(ctx, q)
+	if l.dispatcher.closed {
+		return nil, errNotLeader()
+	}
+
 	for _, e := range q.examples.All() {
 		if trade != e.TradeID && l.dispatcher.heirOf(q, e) == trade {
 			tasks = append(tasks, e.TaskID)
 		}
 	}
-	return tasks
+	return tasks, nil
 }
 
 func setOf(tasks []api.TaskID) map[api.TaskID]bool {
@@ -98,7 +106,12 @@ func (s routerAPI) ForgetAllExamples(ctx context.Context, queue string) (int, er
 
 // ForgetExamples implements api.Router.
 func (s routerAPI) ForgetExamples(ctx context.Context, queue string, c api.ExampleSelector) (int, error) {
-	command := commands.ForgetExamples{Queue: queue, Select: c, Inherited: s.inherited(ctx, queue, c.TradeID)}
+	inherited, err := s.inherited(ctx, queue, c.TradeID)
+	if err != nil {
+		return 0, err
+	}
+
+	command := commands.ForgetExamples{Queue: queue, Select: c, Inherited: inherited}
 	value, err := s.propose(ctx, commands.EncodeJSON(commands.CommandForgetExamples, command))
 	if err != nil {
 		return 0, err

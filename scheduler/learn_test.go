@@ -3,9 +3,11 @@ package scheduler
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/scheduler/internal/affinity"
 )
 
@@ -50,6 +52,32 @@ func TestInheritedExamplesAreSelected(t *testing.T) {
 	}
 }
 
+func TestLeadEndsWhileHeirsAreAwaited(t *testing.T) {
+	h := newOffice(t, anySimilarity)
+	h.worker("w", "billing", "pays invoices", "run", "fixes bugs crashes and errors")
+	h.teach("w", "falcon pays invoices twice", "run")
+	h.finishTraining()
+
+	s, d := h.s, h.s.leads.Load().dispatcher
+	await := func(what string, holds func() bool) {
+		testutil.Eventually(t, what, func() bool {
+			s.state.Lock()
+			defer s.state.Unlock()
+			return holds()
+		})
+	}
+	d.trainer <- struct{}{} // no training ends
+	h.worker("w", "billing", "pays invoices", "run", "fixes bugs crashes and errors today")
+
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	calls.Go(func() { _, _ = s.Router().Examples(background, "desk", 1) }) // it must not panic
+	await("the training", func() bool { return s.state.queues["desk"].trainings.byScope[""].running != nil })
+	calls.Go(h.reopen)
+	await("the end of the lead", func() bool { return d.closed })
+	<-d.trainer
+}
+
 func TestNamesakeInheritsNoExamples(t *testing.T) {
 	h := newOffice(t, anySimilarity)
 	h.worker("billing", "run", "pays invoices")
@@ -69,9 +97,13 @@ func TestNamesakeInheritsNoExamples(t *testing.T) {
 
 // TestLegacyExamples has examples as earlier versions have stored them.
 func TestLegacyExamples(t *testing.T) {
+	ofTenants := true
 	makeLegacy := func(h *harness) {
 		all := h.examples()
 		for i := range all {
+			if !ofTenants {
+				all[i].FairnessKey = ""
+			}
 			all[i].Tags, all[i].Function, all[i].Census = nil, "", nil
 		}
 		_, err := h.s.Router().ForgetAllExamples(background, "desk")
@@ -90,6 +122,11 @@ func TestLegacyExamples(t *testing.T) {
 		}
 	}
 
+	h.must(h.s.Agents().Remove(background, "a-refunds"))
+	if got := h.routeOf("b", request).AgentID; got != "b-invoices" {
+		t.Errorf("without the agent of a, the task of b goes to %q, want b-invoices", got)
+	}
+
 	h = newTenants(t, "a")
 	h.correct("a", request, "a-invoices")
 	makeLegacy(h)
@@ -98,7 +135,7 @@ func TestLegacyExamples(t *testing.T) {
 		t.Errorf("after another correction, the task goes to %q, want a-refunds", got)
 	}
 
-	h = newTenants(t, "a")
+	h, ofTenants = newTenants(t, "a"), false
 	h.correct("a", request, "a-refunds")
 	makeLegacy(h)
 	h.must(h.s.Agents().Remove(background, "a-refunds"))

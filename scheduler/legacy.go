@@ -31,28 +31,31 @@ func (d *dispatcher) legacySourceOf(q *queue, scope examples.Scope) (s legacySou
 	return s
 }
 
-// legacyFor returns the legacy examples that count for a scope with tags. An example of the scope
-// itself overrules one with the same text.
+// legacyFor returns the legacy examples that count for a scope with tags. The scope's own
+// corrections may overrule them.
 func (d *dispatcher) legacyFor(q *queue, scope examples.Scope) []*affinity.Learned {
 	if d.legacySourceOf(q, scope) == (legacySource{}) {
 		return nil
 	}
 
 	return slices.DeleteFunc(q.examples.Of("").All(), func(e *affinity.Learned) bool {
-		isOverruled := q.examples.Of(scope).HasText(e.Text)
+		isOverruled := q.examples.Of(scope).Overrules(e)
 		return isOverruled || !affinity.IsLegacy(&e.RoutingExample) || !d.servesScope(q, scope, examples.OwnerOf(e))
 	})
 }
 
 // servesScope reports whether the owner of legacy examples may get the tasks of a scope with tags.
-// If that agent is gone, all agents of its trade must have the tags. Otherwise the examples might
-// be another tenant's.
+// If that agent is gone, all agents of its trade must have the tags. That does not suffice for a
+// tenant's examples, because only another tenant's agents may be left.
 func (d *dispatcher) servesScope(q *queue, scope examples.Scope, owner examples.Owner) bool {
 	if scope == "" {
 		return false
 	}
 	if a := d.state.agents[owner.AgentID]; a != nil {
 		return a.missing(scope.Tags()) == ""
+	}
+	if owner.OfTenant {
+		return false
 	}
 
 	all := d.rosterOf(q, "")

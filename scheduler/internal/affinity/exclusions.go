@@ -48,9 +48,9 @@ var (
 	// keyword matches the text before an "except" that belongs to a programming language.
 	keyword = regexp.MustCompile(`(?i)\btry[/-]?$`)
 
-	// complaint matches words of a request. Its afterthought says what is wrong: "My laptop is
+	// complaint matches the beginning of a request. Its afterthought says what is wrong: "My laptop is
 	// dead. No power."
-	complaint = regexp.MustCompile(`(?i)\b(?:i|my|is|are|was)\b`)
+	complaint = regexp.MustCompile(`(?i)^(?:my |the (?:\w+ ){1,2}(?:is|are|was) (?:\w+ )?\w+[.,])`)
 
 	// referral matches the beginning of "For refunds, use another tool instead". Its groups have the
 	// first word after "use", and the "of" in "instead of".
@@ -105,14 +105,14 @@ func withoutExclusions(s string) string {
 func excludes(s string, start, clause int) bool {
 	end := min(len(s), clause+decidingBytesMax)
 	words := strings.TrimLeft(s[clause:end], markup)
-	if first, _ := utf8.DecodeRuneInString(words); !unicode.IsLetter(first) {
+	if first, _ := utf8.DecodeRuneInString(words); !unicode.IsLetter(first) && !unicode.IsDigit(first) {
 		return false
 	}
 	if exclusion.MatchString(words) {
 		return true
 	}
 	if start > 0 && afterthought.MatchString(s[start:end]) {
-		return !complaint.MatchString(s[max(0, start-decidingBytesMax):start])
+		return !complaint.MatchString(s[:min(start+1, decidingBytesMax)])
 	}
 
 	continuesSentence := clause > 0 && !strings.ContainsAny(s[start:clause], ".!?;:(\n")

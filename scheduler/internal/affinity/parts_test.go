@@ -137,6 +137,9 @@ func TestExclusions(t *testing.T) {
 	f("Handles invoices, not refunds", "Handles invoices")
 	f("Sends invoices. No refunds.", "Sends invoices.")
 	f("Sends invoices. Do not use for:\n1. refunds\n2. loans", "Sends invoices.")
+	f("Resets passwords. 2FA is not handled here.", "Resets passwords.")
+	f("Sends invoices that are overdue. No refunds.", "Sends invoices that are overdue.")
+	f("I handle invoices, not refunds.", "I handle invoices.")
 	f("Ships to each country except Spain", "Ships to each country")
 
 	for _, own := range []string{"Use this tool instead of billing for refunds.", "For refunds, use this function instead.",

@@ -61,18 +61,29 @@ func byAge(a, b *affinity.Learned) int {
 	return cmp.Or(cmp.Compare(a.LearnedAt, b.LearnedAt), bytes.Compare(a.TaskID[:], b.TaskID[:]))
 }
 
-// HasText reports whether an example has this text.
-func (s *Set) HasText(text string) bool { return s != nil && s.byText[text] != nil }
+// Overrules reports whether a correction of the same text contradicts or replaces an example of
+// another Set.
+func (s *Set) Overrules(e *affinity.Learned) bool {
+	if s == nil || s.byText[e.Text] == nil {
+		return false
+	}
+
+	own := s.byText[e.Text]
+	return affinity.Worth(&own.RoutingExample) > 0 && (own.TradeID != 0 || slices.Contains(own.NotFor, e.TradeID))
+}
 
 // Owner is the agent for which an example is, as it was when the example was learned.
 type Owner struct {
 	AgentID     string
 	TradeID     api.TradeID
 	Description string
+	OfTenant    bool // the task had a fairness key
 }
 
 // OwnerOf returns the Owner of an example.
-func OwnerOf(e *affinity.Learned) Owner { return Owner{e.AgentID, e.TradeID, e.Description} }
+func OwnerOf(e *affinity.Learned) Owner {
+	return Owner{e.AgentID, e.TradeID, e.Description, e.FairnessKey != ""}
+}
 
 // LegacyOwners yields the owners of the examples for which affinity.IsLegacy holds, in any order.
 func (s *Set) LegacyOwners() iter.Seq[Owner] {
