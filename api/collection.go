@@ -19,6 +19,8 @@ type CollectionConfig struct {
 	Quantization json.RawMessage  `json:"quantization_config"` // as the client gave it, see ParseQuantization; nil is null
 	StrictMode   *StrictMode      `json:"strict_mode_config,omitempty"`
 	Metadata     json.RawMessage  `json:"metadata,omitempty"` // an object with the user's own data
+	// MemoryTTLSeconds is the time to live of new memories that have no expiry and no pin; 0: none.
+	MemoryTTLSeconds int64 `json:"memory_ttl_seconds,omitempty"`
 
 	RescoringStrategy string `json:"rescoring_strategy,omitempty"` // no effect; "" is RescoringAuto
 }
@@ -153,6 +155,7 @@ func (c *CollectionConfig) Validate() error {
 		rangeCheck{"replication_factor", c.Params.ReplicationFactor, 1, 64},
 		rangeCheck{"write_consistency_factor", c.Params.WriteConsistencyFactor, 1, 64},
 		rangeCheck{"optimizers_config.indexing_threshold", c.Optimizer.IndexingThreshold, 0, 1 << 30},
+		rangeCheck{"memory_ttl_seconds", int(c.MemoryTTLSeconds), 0, MaxMemoryMillis / 1000},
 	)
 	if err != nil {
 		return err
@@ -371,6 +374,8 @@ type CollectionUpdate struct {
 	Quantization  json.RawMessage         `json:"quantization,omitempty"` // empty: unchanged; else see ParseQuantization
 	StrictMode    json.RawMessage         `json:"strict_mode,omitempty"`  // only the settings of StrictMode that change
 	Metadata      json.RawMessage         `json:"metadata,omitempty"`     // merged key by key; null removes a key
+
+	MemoryTTLSeconds *int64 `json:"memory_ttl_seconds,omitempty"`
 
 	WriteConsistencyFactor *int        `json:"write_consistency_factor,omitempty"`
 	ParamsHints            ParamsHints `json:"params_hints,omitzero"`

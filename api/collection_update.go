@@ -24,6 +24,7 @@ func UpdateConfig(c CollectionConfig, u CollectionUpdate) (CollectionConfig, err
 		c.StrictMode = &strict
 	}
 	updateParams(&c.Params, &u)
+	c.MemoryTTLSeconds = *cmp.Or(u.MemoryTTLSeconds, &c.MemoryTTLSeconds)
 	if c.RescoringStrategy = cmp.Or(u.RescoringStrategy, c.RescoringStrategy); c.RescoringStrategy == RescoringAuto {
 		c.RescoringStrategy = ""
 	}

@@ -20,6 +20,8 @@ const (
 	DefaultRecallTokens = 1_000
 	MinRecallTokens     = 50
 	MaxRecallTokens     = 32_000
+	MaxRecentMessages   = 20
+	MaxKnownKeys        = 10_000
 )
 
 // AnyProjectPrefix begins every ProjectPrefix.
@@ -43,12 +45,18 @@ type Conversation struct {
 	TimeZone string   // of the speakers, see ParseTimeZone
 	// Instructions tell the language model what the application wants to have remembered.
 	Instructions string
+	// TTL is the time in milliseconds after which the new messages and their facts expire; 0: as the
+	// collection says. A Database rounds it up to whole seconds.
+	TTL int64
 	// WaitMS is how long to wait for the facts, up to MaxRememberWaitMillis.
 	WaitMS int64
 }
 
 // Message is what somebody has said.
 type Message struct {
+	// ID is the application's id. A message with a stored id is not stored again, and with another
+	// text it corrects the stored one.
+	ID      string   `json:"id,omitempty"`
 	Role    string   `json:"role"`           // RoleUser or RoleAssistant
 	Name    string   `json:"name,omitempty"` // of the speaker
 	Content string   `json:"content"`
@@ -72,7 +80,7 @@ func (c *Conversation) Check() error {
 	if _, err := ParseTimeZone(c.TimeZone); err != nil {
 		return err
 	}
-	return cmp.Or(c.Scope.Check(), CheckRange("number of messages", len(c.Messages), 0, MaxConversationMessages),
+	return cmp.Or(c.Scope.Check(), checkMemoryTTL(c.TTL), CheckRange("number of messages", len(c.Messages), 0, MaxConversationMessages),
 		CheckRange("size of instructions", len(c.Instructions), 0, MaxInstructionsBytes),
 		CheckRange("wait_ms", int(c.WaitMS), 0, MaxRememberWaitMillis))
 }
@@ -90,6 +98,11 @@ type Remembered struct {
 // RecallQuery asks for the context of a question.
 type RecallQuery struct {
 	Text string // the question; empty: the pinned memories and the newest facts
+	// Before is what the user has said before Text. It explains a follow-up such as "Any ideas?".
+	Before string
+	// Speaker is the name of who asks, as in Message.Name. It explains an "I" in Text.
+	Speaker string
+
 	// Scope says who asks. The context covers that user's memories from all sessions, that agent's
 	// memories, and the shared ones. It has nothing of other users or other agents.
 	Scope MemoryScope
@@ -97,6 +110,12 @@ type RecallQuery struct {
 	OwnOnly   bool
 	Filter    *Filter // further conditions for memories; nil: none
 	Documents string  // a collection whose passages count too; empty: none
+	// Recent adds so many of the last messages of the session in Scope, or else of the agent's session
+	// before it. It may be up to MaxRecentMessages.
+	Recent int
+	// Known has the Recalled.Keys of earlier contexts that the reader still has, up to MaxKnownKeys.
+	// Their lines are left out, and no worse ones take their place.
+	Known []string
 
 	Tokens   int      // the budget, from MinRecallTokens to MaxRecallTokens; 0: DefaultRecallTokens
 	MinScore *float64 // for all but pinned memories; nil: the hits near the best one
@@ -116,6 +135,8 @@ func (q *RecallQuery) Check() error {
 		return err
 	}
 	return cmp.Or(q.Scope.Check(), CheckRange("size of text", len(q.Text), 0, MaxDocumentBytes),
+		CheckRange("size of the message before", len(q.Before), 0, MaxDocumentBytes), CheckText("name", q.Speaker, MaxMemoryScopeBytes),
+		CheckRange("recent", q.Recent, 0, MaxRecentMessages), CheckRange("number of known keys", len(q.Known), 0, MaxKnownKeys),
 		CheckRange("tokens", cmp.Or(q.Tokens, DefaultRecallTokens), MinRecallTokens, MaxRecallTokens))
 }
 
@@ -127,6 +148,7 @@ type Recalled struct {
 	Tokens    int              `json:"tokens"`
 	Memories  []RecalledMemory `json:"memories"` // the pinned ones first, then the best
 	Documents []DocumentHit    `json:"documents,omitempty"`
+	Keys      []string         `json:"keys,omitempty"` // identify the lines; see RecallQuery.Known
 }
 
 // RecalledMemory is a memory in a context. Memory describes the fields.

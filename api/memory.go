@@ -124,9 +124,6 @@ func (m *Memory) Check() error {
 		return Errorf(KindUnprocessable, "importance: value %v invalid, must be from 0 to 1", *m.Importance)
 	case m.ValidFrom != 0 && m.ValidTo != 0 && m.ValidFrom >= m.ValidTo:
 		return Errorf(KindUnprocessable, "valid_to: %s is not after valid_from, %s", m.ValidTo, m.ValidFrom)
-	case m.TTL < 0 || m.TTL > MaxMemoryMillis:
-		return Errorf(KindUnprocessable,
-			"ttl_seconds: value %d invalid, must be from 1 to %d", m.TTL/1000, MaxMemoryMillis/1000)
 	case m.TTL != 0 && m.Expires != 0:
 		return Errorf(KindUnprocessable, "ttl_seconds: cannot be given together with expires_at")
 	case m.Pinned && (m.TTL != 0 || m.Expires != 0):
@@ -135,7 +132,7 @@ func (m *Memory) Check() error {
 	case m.Vector != nil && m.Model != "":
 		return Errorf(KindUnprocessable, "model: cannot be given together with vector")
 	}
-	if err := cmp.Or(checkMemoryKind(m.Kind), CheckText("role", m.Role, MaxMemoryScopeBytes),
+	if err := cmp.Or(checkMemoryTTL(m.TTL), checkMemoryKind(m.Kind), CheckText("role", m.Role, MaxMemoryScopeBytes),
 		CheckText("speaker", m.Speaker, MaxMemoryScopeBytes), CheckRange("sources", len(m.Sources), 0, MaxMemories)); err != nil {
 		return err
 	}
@@ -170,6 +167,13 @@ func checkMetadata(metadata json.RawMessage) error {
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(metadata, &object); err != nil || object == nil {
 		return Errorf(KindInvalid, "metadata: expected an object, got %s", Excerpt(metadata))
+	}
+	return nil
+}
+
+func checkMemoryTTL(millis int64) error {
+	if millis < 0 || millis > MaxMemoryMillis {
+		return Errorf(KindUnprocessable, "ttl_seconds: value %d invalid, must be from 1 to %d", millis/1000, MaxMemoryMillis/1000)
 	}
 	return nil
 }
@@ -452,7 +456,7 @@ type Passage struct {
 }
 
 // MemoryParts explain a score. In a search by vector, the relevance is Similarity. In a search by
-// text, it is the sum of Meaning, Words, Date, Neighbors and Length.
+// text, it is the sum of Meaning, Words, Date, Neighbors, Length, Speaker and Reply.
 type MemoryParts struct {
 	// Similarity is the collection's score for Cosine and Dot, and 1/(1+distance) for the other
 	// distances.
@@ -464,6 +468,8 @@ type MemoryParts struct {
 	Date      float64 `json:"date,omitempty"`      // up to 0.3 if the query names its time, or a date in it
 	Neighbors float64 `json:"neighbors,omitempty"` // for what the turns around it in its session match
 	Length    float64 `json:"length,omitempty"`    // down to -0.2 for a long text, which has many chances to match
+	Speaker   float64 `json:"speaker,omitempty"`   // 0.2 for a message whose speaker the query names
+	Reply     float64 `json:"reply,omitempty"`     // -0.4 times the other parts for a message of an assistant without Speaker
 
 	Recency    float64 `json:"recency"`
 	Importance float64 `json:"importance"`

@@ -33,6 +33,7 @@ var memoryIndexes = []payloadIndex{
 	{"pinned", api.FieldBool},
 	{"sources", api.FieldKeyword},
 	{"metadata.overrides", api.FieldKeyword},
+	{"metadata.message_key", api.FieldKeyword},
 }
 
 // memoryIndexesOf returns the payload indexes that the memories of a collection should have. If one

@@ -51,31 +51,52 @@ func Read(items []json.RawMessage, timeZone string) (messages []api.Message, err
 	return messages, nil
 }
 
-// Question returns the user's last words in a text, the parts of one message, or a history. It
-// returns "" if there are none, for example in a picture.
-func Question(raw json.RawMessage) (string, error) {
+// Question is what a user asks.
+type Question struct {
+	Text    string // empty if there are no words, for example in a picture
+	Before  string // the user's message before it
+	Speaker string
+}
+
+// ReadQuestion returns the user's last words in a text, the parts of one message, or a history.
+func ReadQuestion(raw json.RawMessage) (Question, error) {
 	var content any
 	if err := json.Unmarshal(raw, &content); err != nil {
-		return "", api.Errorf(api.KindInvalid, "%v", err)
+		return Question{}, api.Errorf(api.KindInvalid, "%v", err)
 	}
+	unknown := api.Errorf(api.KindUnprocessable, "expected a string, the parts of a message, or a list of messages")
+
 	items, _ := content.([]any)
-	texts, known := textsOf(content)
-	if slices.ContainsFunc(items, hasSpeaker) {
-		texts, known = nil, true
-		for i := len(items) - 1; i >= 0 && known && texts == nil; i-- {
-			var m api.Message
-			if m, known = read(items[i], time.UTC); m.Role == api.RoleUser && m.Content != "" {
-				texts = []string{m.Content}
-			}
+	if !slices.ContainsFunc(items, hasSpeaker) {
+		texts, known := textsOf(content)
+		if !known || len(texts) == 0 && len(items) > 0 && !slices.ContainsFunc(items, isPart) {
+			return Question{}, unknown
 		}
-	} else if len(texts) == 0 && len(items) > 0 {
-		known = known && slices.ContainsFunc(items, isPart)
+		return Question{Text: strings.Join(texts, "\n")}, nil
 	}
-	if !known {
-		return "", api.Errorf(api.KindUnprocessable, "expected a string, the parts of a message, or a list of messages")
+
+	var q Question
+	for _, item := range slices.Backward(items) {
+		m, known := read(item, time.UTC)
+		switch {
+		case !known && q.Text == "":
+			return q, unknown
+		case m.Role != api.RoleUser || m.Content == "":
+		case q.Text == "":
+			q.Text, q.Speaker = m.Content, m.Name
+		default:
+			q.Before = m.Content
+			return q, nil
+		}
 	}
-	return strings.Join(texts, "\n"), nil
+	return q, nil
 }
+
+// private matches text that its writer wants left out. Without its end, it reaches to the end.
+var private = regexp.MustCompile(`(?is)<private>.*?(?:</private>|$)`)
+
+// WithoutPrivate returns a message without the text within <private>.
+func WithoutPrivate(message string) string { return private.ReplaceAllString(message, "") }
 
 // isPart reports whether an item looks like a part of a message. Gemini's parts have no type.
 func isPart(item any) bool {
@@ -122,6 +143,9 @@ func read(item any, zone *time.Location) (m api.Message, known bool) {
 		return m, isSilent(speaker, outer)
 	}
 	m.Name = textOf(inner["name"])
+	if id := cmp.Or(textOf(inner["id"]), textOf(outer["id"])); id != placeholderID {
+		m.ID = id
+	}
 	if m.Created, known = timeOf(outer, zone); !known {
 		return m, false
 	}
@@ -138,6 +162,9 @@ func read(item any, zone *time.Location) (m api.Message, known bool) {
 	return m, hasAny(inner, "content", "content_blocks", "parts", "tool_calls", "function_call", "refusal", "audio") ||
 		len(inner) == 1 && hasAny(inner, "role")
 }
+
+// placeholderID is the id of all messages that the OpenAI Agents SDK gets from a chat API.
+const placeholderID = "__fake_id__"
 
 var roles = map[string]string{
 	"user": api.RoleUser, "human": api.RoleUser, "request": api.RoleUser,

@@ -31,7 +31,7 @@ func TestFrameworks(t *testing.T) {
 			}
 		}
 		whole, _ := json.Marshal(h.Messages)
-		if question, err := Question(whole); question != last || err != nil {
+		if question, err := ReadQuestion(whole); question.Text != last || err != nil {
 			t.Errorf("%s: the question is %q, want %q: %v", name, question, last, err)
 		}
 		for _, m := range messages {
@@ -112,7 +112,8 @@ func FuzzRead(f *testing.F) {
 func TestQuestion(t *testing.T) {
 	f := func(raw, want string) {
 		t.Helper()
-		got, err := Question([]byte(raw))
+		question, err := ReadQuestion([]byte(raw))
+		got := question.Text
 		if err != nil {
 			got = "refused"
 		}

@@ -28,7 +28,8 @@ type collectionJSON struct {
 	Metadata       jsontext.Value                 `json:"metadata,omitempty"`
 	InitFrom       notOffered                     `json:"init_from,omitzero"`
 	WAL            *walJSON                       `json:"wal_config,omitempty"`
-	Models         map[string]api.CollectionModel `json:"models,omitempty"` // not in Qdrant's API
+	Models         map[string]api.CollectionModel `json:"models,omitempty"`            // not in Qdrant's API
+	MemoryTTL      int64                          `json:"memory_ttl_seconds,omitzero"` // neither
 
 	RescoringStrategy string `json:"rescoring_strategy,omitempty"`
 	// Qdrant also accepts these names.
@@ -189,7 +190,7 @@ func (b *collectionJSON) config() (c api.CollectionConfig, err error) {
 		return c, err
 	}
 	c.Params.Distributed = b.ReplicationFactor != nil
-	c.RescoringStrategy = b.RescoringStrategy
+	c.RescoringStrategy, c.MemoryTTLSeconds = b.RescoringStrategy, b.MemoryTTL
 	if !given(b.Quantization) {
 		b.Quantization = b.QuantizationAlias
 	}
@@ -213,6 +214,7 @@ func MarshalCollection(c *api.CollectionConfig) ([]byte, error) {
 		Quantization:      jsontext.Value(c.Quantization),
 		StrictMode:        c.StrictMode,
 		RescoringStrategy: c.RescoringStrategy,
+		MemoryTTL:         c.MemoryTTLSeconds,
 		Metadata:          jsontext.Value(c.Metadata)}
 	if err := errors.Join(convert(&b.SparseVectors, c.Params.SparseVectors), convert(&b.collectionParamsJSON, c.Params),
 		convert(&b.HNSW, c.HNSW), convert(&b.Optimizers, c.Optimizer), convert(&b.WAL, c.WAL)); err != nil {
@@ -253,6 +255,7 @@ func ReadCollectionUpdate(body []byte) (u api.CollectionUpdate, err error) {
 		StrictMode    *api.StrictMode      `json:"strict_mode_config"`
 		Metadata      jsontext.Value       `json:"metadata"`
 		Params        collectionParamsJSON `json:"params"`
+		MemoryTTL     *int64               `json:"memory_ttl_seconds"`
 
 		RescoringStrategy string          `json:"rescoring_strategy"`
 		OptimizersAlias   *optimizersJSON `json:"optimizer_config"`
@@ -284,6 +287,7 @@ func ReadCollectionUpdate(body []byte) (u api.CollectionUpdate, err error) {
 	u.Quantization, errs[4] = quantizationOf(b.Quantization)
 	u.Metadata, errs[5] = metadataOf(b.Metadata)
 	u.OnDiskPayload, u.ParamsHints, u.RescoringStrategy = b.Params.OnDiskPayload, b.Params.ParamsHints, b.RescoringStrategy
+	u.MemoryTTLSeconds = b.MemoryTTL
 	u.ReplicationFactor, u.WriteConsistencyFactor = b.Params.ReplicationFactor.number(), b.Params.WriteConsistencyFactor.number()
 	return u, cmp.Or(errs[:]...)
 }
@@ -318,9 +322,10 @@ func CollectionUpdateOf(u *api.CollectionUpdate) any {
 		StrictMode        json.RawMessage             `json:"strict_mode_config,omitempty"`
 		Metadata          json.RawMessage             `json:"metadata,omitempty"`
 		RescoringStrategy string                      `json:"rescoring_strategy,omitzero"`
+		MemoryTTL         *int64                      `json:"memory_ttl_seconds,omitzero"`
 		Params            params                      `json:"params"`
 	}{changed, u.SparseVectors, u.HNSW, u.Optimizer, u.Quantization, u.StrictMode, u.Metadata, u.RescoringStrategy,
-		params{u.ReplicationFactor, u.WriteConsistencyFactor, u.OnDiskPayload, u.ParamsHints}}
+		u.MemoryTTLSeconds, params{u.ReplicationFactor, u.WriteConsistencyFactor, u.OnDiskPayload, u.ParamsHints}}
 }
 
 // update returns the settings of the graph that change.

@@ -305,6 +305,8 @@ func AppendMemoryHits(dst []byte, hits []backend.MemoryHit, s *Selection) []byte
 		dst = appendUnlessZero(dst, `,"date":`, h.Parts.Date)
 		dst = appendUnlessZero(dst, `,"neighbors":`, h.Parts.Neighbors)
 		dst = appendUnlessZero(dst, `,"length":`, h.Parts.Length)
+		dst = appendUnlessZero(dst, `,"speaker":`, h.Parts.Speaker)
+		dst = appendUnlessZero(dst, `,"reply":`, h.Parts.Reply)
 		dst = AppendFloat(append(dst, `,"recency":`...), float32(h.Parts.Recency))
 		dst = AppendFloat(append(dst, `,"importance":`...), float32(h.Parts.Importance))
 		dst = append(dst, '}')

@@ -1,6 +1,7 @@
 package text
 
 import (
+	"regexp"
 	"sort"
 	"strings"
 	"unicode"
@@ -65,3 +66,12 @@ func HasWord(s string) bool {
 
 // OneLine replaces each run of white space by one space, and removes it at both ends.
 func OneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
+
+// Asks reports whether a text has a question near its end, which the next message may answer.
+func Asks(s string) bool {
+	const endBytes = 200
+	return questionEnd.MatchString(s[max(0, len(s)-endBytes):])
+}
+
+// questionEnd matches a question mark, except within a URL or an expression.
+var questionEnd = regexp.MustCompile(`\?(?:[\s"')*_]|$)|[？؟]`)

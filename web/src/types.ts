@@ -190,6 +190,8 @@ export type Collection = {
             write_rate_limit?: number | null;
         };
         rescoring_strategy?: 'auto' | 'by_segment' | 'by_shard' | null;
+        /** New memories without an expiry of their own expire after this time, unless they are pinned. 0: never. */
+        memory_ttl_seconds?: number | null;
         metadata?: Payload;
     };
     payload_schema: {[key: string]: {
@@ -451,7 +453,7 @@ export type FoundMemory = {
     id: Id;
     version: number;
     score: number;
-    /** The parts of the score. In a search by text, the relevance is the sum of meaning, words, date, neighbors and length, each of which is absent if it is 0. Otherwise it is the similarity. */
+    /** The parts of the score. In a search by text, the relevance is the sum of meaning, words, date, neighbors, length, speaker and reply, each of which is absent if it is 0. Otherwise it is the similarity. */
     parts: {
         similarity: number;
         /** The similarity on a scale from about 0 for unrelated texts to 1 for equal ones. */
@@ -464,6 +466,10 @@ export type FoundMemory = {
         neighbors?: number;
         /** Down to -0.2 for a long text. */
         length?: number;
+        /** 0.2 for a message whose speaker the question names. */
+        speaker?: number;
+        /** -0.4 times the other parts for a message of an assistant that it does not name. */
+        reply?: number;
         recency: number;
         importance: number;
     };

@@ -24,6 +24,9 @@ func (w *Write) setTimes() {
 		if m.TTL > 0 {
 			m.Expires = w.plan.Time + m.TTL
 		}
+		if seconds := w.Collection.Config.MemoryTTLSeconds; seconds > 0 && m.Expires == 0 && !m.Pinned {
+			m.Expires = w.plan.Time + 1000*seconds
+		}
 	}
 }
 

@@ -111,16 +111,22 @@ func (m *Memories) scaleOf(ctx context.Context, model string, spec *vectorindex.
 		return known.(relevance.Scale), nil
 	}
 	if script == text.Latin {
-		asked, stored, err := m.embedSamples(ctx, model, spec, relevance.ScaleTexts)
+		asked, stored, err := m.embedSamples(ctx, model, spec, relevance.ScaleTexts, relevance.ScaleTexts)
 		if err != nil {
 			return s, err
 		}
 		s = relevance.NewScale(asked, stored, spec.Compare(), spec.Distance == api.Manhattan)
+
+		asked, stored, err = m.embedSamples(ctx, model, spec, relevance.ChatQuestions, relevance.ChatStatements)
+		if err != nil {
+			return s, err
+		}
+		s.SetChance(asked, stored, spec.Compare())
 	} else {
 		if s, err = m.scaleOf(ctx, model, spec, text.Latin); err != nil {
 			return s, err
 		}
-		asked, stored, err := m.embedSamples(ctx, model, spec, relevance.ScriptTexts[script])
+		asked, stored, err := m.embedSamples(ctx, model, spec, relevance.ScriptTexts[script], relevance.ScriptTexts[script])
 		if err != nil && api.CodeOf(err) != api.CodeNothingToEmbed {
 			return s, err
 		}
@@ -132,14 +138,15 @@ func (m *Memories) scaleOf(ctx context.Context, model string, spec *vectorindex.
 	return s, nil
 }
 
-// embedSamples returns the vectors of texts as questions, and as stored texts.
-func (m *Memories) embedSamples(ctx context.Context, model string, spec *vectorindex.Spec, texts []string) (asked, stored [][]float32, err error) {
+// embedSamples returns the vectors of some questions, and of some stored texts.
+func (m *Memories) embedSamples(ctx context.Context, model string, spec *vectorindex.Spec,
+	questions, statements []string) (asked, stored [][]float32, err error) {
 	e, err := m.reader.Models.For(&api.Document{Model: model}, spec)
 	if err != nil {
 		return nil, nil, err
 	}
 	var made [2][][]float32
-	for i := range made {
+	for i, texts := range [][]string{questions, statements} {
 		batch := schema.TextBatch{Queries: i == 0}
 		for _, s := range texts {
 			batch.Add(e, s, func(v []float32) { made[i] = append(made[i], comparableVector(spec, v)) })

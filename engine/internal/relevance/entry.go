@@ -2,12 +2,14 @@ package relevance
 
 import (
 	"bytes"
+	"slices"
 	"unsafe"
 
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // Point is the point in a slot, as an Index reads it. The zero value stands for an empty slot.
@@ -64,8 +66,8 @@ func (d *details) memoryBytes() int64 {
 type field int
 
 const (
-	fieldText      field = iota // the words of a text; for a passage, also those of its headings and its name
-	fieldName                   // the words in the name of a passage's document
+	fieldText      field = iota // the words of a text; for a passage, also those of its headings; also those of fieldName
+	fieldName                   // the words in the name of a passage's document, or of a speaker
 	fieldStatement              // the one word of statementWord, for memories other than messages
 	fields
 )
@@ -117,8 +119,14 @@ func turnOf(slot uint32, p *Point, root payload.Value) (t Turn) {
 		t.Order = p.ID.Number()
 	}
 
+	if t.Message = isMessage(root); t.Message {
+		role, _ := root.Get("role").Text()
+		said, _ := root.Get("text").Text()
+		t.Reply, t.Asks = string(role) == api.RoleAssistant, text.Asks(string(said))
+	}
+
 	session, _ := root.Get("scope", "session_id").Text()
-	if len(session) == 0 && !isMessage(root) {
+	if len(session) == 0 && !t.Message {
 		return t
 	}
 
@@ -135,12 +143,13 @@ func turnOf(slot uint32, p *Point, root payload.Value) (t Turn) {
 
 // readMemory sets the hash, the details and the words of a memory. Its turn must be set.
 func (a *analysis) readMemory(root payload.Value, object []byte, old *entry) {
-	text, _ := root.Get("text").Text()
+	content, _ := root.Get("text").Text()
+	speaker, _ := root.Get("speaker").Text()
 	model, embedded := root.Get(api.PassagesKey, "model").Text()
 	kind, _ := root.Get("kind").Text()
 
 	a.hash = uint64(a.turn.Created) // relative dates count from it
-	for _, part := range [...][]byte{kind, model, text} {
+	for _, part := range [...][]byte{kind, model, speaker, content} {
 		a.hash = xxh3.HashSeed(part, a.hash) | 1
 	}
 	if a.hash == old.hash {
@@ -148,7 +157,7 @@ func (a *analysis) readMemory(root payload.Value, object []byte, old *entry) {
 		return
 	}
 
-	s := string(text)
+	s := string(content)
 	d := details{long: newLongText(s, object, embedded), mentions: mentionsOf(s, a.turn.Created)}
 	if d.long != nil || len(d.mentions) > 0 {
 		a.details = new(d)
@@ -159,10 +168,13 @@ func (a *analysis) readMemory(root payload.Value, object []byte, old *entry) {
 	} else {
 		a.words[fieldText] = d.long.words()
 	}
-	if !isMessage(root) {
-		a.words[fieldStatement] = []Word{statementWord(text)}
+	if !a.turn.Message {
+		a.words[fieldStatement] = []Word{statementWord(content)}
+	} else if len(speaker) > 0 {
+		a.words[fieldName] = wordsOf(string(speaker))
+		a.words[fieldText] = distinct(slices.Concat(a.words[fieldText], a.words[fieldName]))
 	}
 }
 
 // statementWord returns a hash that is equal for texts for which api.SameText holds.
-func statementWord(text []byte) Word { return Word(xxh3.Hash(bytes.TrimSpace(text))) }
+func statementWord(s []byte) Word { return Word(xxh3.Hash(bytes.TrimSpace(s))) }

@@ -23,7 +23,7 @@ const fileMagic = "vdwords\x01"
 
 // analysisVersion must rise with every change of what analyze returns for some payload: of terms,
 // dates or the limits of passages. TestAnalysisVersion notices most such changes.
-const analysisVersion = 1
+const analysisVersion = 2
 
 // analysisID identifies the analysis by which this program makes its entries. Terms also depend on
 // the Unicode tables of the Go release that has compiled it.
@@ -134,6 +134,9 @@ const (
 	hasText
 	hasPassage
 	hasDetails
+	hasMessage
+	hasReply
+	hasQuestion
 )
 
 // The first byte of a mention.
@@ -151,7 +154,8 @@ func flagIf(condition bool, flag byte) byte {
 
 func appendEntry(b []byte, e *entry) []byte {
 	b = append(b, flagIf(e.stamp != 0, hasStamp)|flagIf(e.hash != 0, hasText)|
-		flagIf(e.turn.Passage, hasPassage)|flagIf(e.details != nil, hasDetails))
+		flagIf(e.turn.Passage, hasPassage)|flagIf(e.details != nil, hasDetails)|
+		flagIf(e.turn.Message, hasMessage)|flagIf(e.turn.Reply, hasReply)|flagIf(e.turn.Asks, hasQuestion))
 	if e.stamp != 0 {
 		b = binary.AppendFixed64(b, e.stamp)
 	}
@@ -177,6 +181,7 @@ func readEntry(r *binary.Reader) (e entry) {
 		e.hash = r.Fixed64()
 		e.turn = Turn{Session: r.Fixed64(), Created: api.Datetime(r.Uvarint()), Order: r.Uvarint()}
 		e.turn.Passage = parts&hasPassage != 0
+		e.turn.Message, e.turn.Reply, e.turn.Asks = parts&hasMessage != 0, parts&hasReply != 0, parts&hasQuestion != 0
 	}
 	if parts&hasDetails != 0 {
 		e.details = &details{mentions: readMentions(r), long: readLongText(r)}

@@ -64,7 +64,7 @@ func TestLoadedIndexIsEqual(t *testing.T) {
 // TestAnalysisVersion fails if the entries or the words of a text have changed. Files with the old
 // ones must not be used.
 func TestAnalysisVersion(t *testing.T) {
-	const version, want = 1, 0xbc33a52fe0f1a2c8
+	const version, want = 2, 0x94fbee0da00cd11c
 	const headerBytes = len(fileMagic) + 8
 
 	file := saved(t, sampleIndex())

@@ -295,11 +295,13 @@ func (p *Probe) Evidence(slot uint32, distance float32) Evidence {
 	if noVector {
 		distance = p.Scale.Unrelated
 	}
-	e := Evidence{Distance: distance, Words: listsWith(slot, p.having), Name: listsWith(slot, p.named)}
+	e := Evidence{Distance: distance, Words: listsWith(slot, p.having)}
 	if entry.long() != nil {
 		e, _ = p.bestPassage(entry.long(), distance)
 		e.Bytes = entry.long().bytes()
 	}
+	e.Name = listsWith(slot, p.named)
+	e.Words |= e.Name
 	e.Turn, e.Date, e.NoVector = entry.turn, p.dateOf(&entry), noVector
 	return e
 }

@@ -1,16 +1,20 @@
 // Package relevance decides how well a stored text answers a question.
 //
-// The relevance of a text is the sum of five parts:
+// The relevance of a text is the sum of seven parts:
 //
 //   - Meaning: the similarity of its vector to the question's, on the Scale of the model.
 //   - Words: the question's words that it has. Rare words count most, so an identifier decides. The
-//     passage of a document also has the words of its headings and of the document's name.
+//     passage of a document also has the words of its headings and of the document's name, and a
+//     message those of its speaker's name.
 //   - Date: how near its creation, or a date in it, is to a time that the question names.
 //   - Neighbors: an answer often lacks the words of the question that was asked just before it. So
 //     the best texts lend a share of what they match to the turns around them in their session. The
 //     passages of a document do the same.
 //   - Length: a long text counts with its best passage, and the best of many fits by chance. This
 //     part is negative, and takes that advantage back.
+//   - Speaker: the question names who has said it.
+//   - Reply: an assistant's replies fit everything a little, and seldom tell what was asked for. This
+//     part is negative too.
 //
 // The turns of a session may be in different shards, and a word is only rare or common among the
 // texts of all shards. So a search has two rounds. In the first, each shard proposes candidates and
@@ -32,8 +36,9 @@ import (
 )
 
 const (
-	wordsWeight = 0.5
-	dateWeight  = 0.3
+	wordsWeight   = 0.5
+	dateWeight    = 0.3
+	speakerWeight = 0.2
 	// The text with the best words gets all of wordsWeight if they make up at least this share of
 	// the question. Otherwise one accidental word would count as much as a full match.
 	wordsEnough = 0.5
@@ -49,6 +54,10 @@ const (
 	nameShare = 1.5
 	// passageLent is the share of the distance to a better neighbor that a passage gains.
 	passageLent = 0.3
+	// replyLoss is the share of its relevance that a reply loses.
+	replyLoss = 0.4
+	// A message borrows messageBorrows of what other memories do, unless it answers a question.
+	messageBorrows = 0.5
 	// guessedMeaningMin is about the meaning of a text that answers a question.
 	guessedMeaningMin = 0.5
 )
@@ -86,7 +95,7 @@ type Evidence struct {
 	Distance   float32 // from the question's vector, see index.DistanceFunc
 	NoVector   bool    // the text has none, and Distance says nothing
 	Words      WordSet
-	Name       WordSet // those of Words that are in the name of a passage's document
+	Name       WordSet // those of Words that are in the name of a passage's document, or of a speaker
 	Date       float64 // see api.MemoryParts
 	Start, End int     // the bytes of the passage; both are 0 for a short text
 	Bytes      int     // of the whole text; 0 for a short one
@@ -107,6 +116,9 @@ type Turn struct {
 	Created api.Datetime
 	Order   uint64 // orders the texts that were created at the same time
 	Passage bool   // Session stands for the revision of a document, and Order is the position
+	Message bool
+	Reply   bool // it is a message of an assistant
+	Asks    bool // it is a message that ends with a question
 }
 
 func (t Turn) compare(u Turn) int {
@@ -182,7 +194,16 @@ type Scored struct {
 
 // Relevance returns the sum of the parts.
 func (s *Scored) Relevance() float64 {
-	return s.Parts.Meaning + s.Parts.Words + s.Parts.Date + s.Parts.Neighbors + s.Parts.Length
+	return s.Parts.Meaning + s.Parts.Words + s.Parts.Date + s.Parts.Neighbors + s.Parts.Length + s.Parts.Speaker + s.Parts.Reply
+}
+
+// setReplyPart computes the part Reply from all others. A question that names the speaker asks for
+// the reply.
+func (s *Scored) setReplyPart() {
+	s.Parts.Reply = 0
+	if s.Turn.Reply && s.Name == 0 {
+		s.Parts.Reply = -replyLoss * max(s.Relevance(), 0)
+	}
 }
 
 // NewRanking scores the findings of the first round.
@@ -240,14 +261,22 @@ func (r *Ranking) partsOf(e *Evidence) api.MemoryParts {
 	if e.NoVector {
 		meaning = r.meaningBest * words / wordsWeight
 	}
-	return api.MemoryParts{Meaning: meaning, Words: words + nameShare*r.weights.of(e.Name), Date: e.Date,
-		Length: lengthScore(e.Bytes, meaning)}
+	parts := api.MemoryParts{Meaning: meaning, Words: words, Date: e.Date, Length: lengthScore(e.Bytes, meaning)}
+	if e.Turn.Passage {
+		parts.Words += nameShare * r.weights.of(e.Name)
+	} else if e.Name != 0 {
+		parts.Speaker = speakerWeight
+	}
+	return parts
 }
 
 // Counts returns the counts of all shards.
 func (r *Ranking) Counts() Counts { return r.counts }
 
 func (r *Ranking) sort() {
+	for i := range r.texts {
+		r.texts[i].setReplyPart()
+	}
 	slices.SortFunc(r.texts, func(a, b Scored) int {
 		return cmp.Or(cmp.Compare(b.Relevance(), a.Relevance()), a.ID.Compare(b.ID))
 	})
@@ -283,7 +312,7 @@ func (r *Ranking) Finish(all []Findings) []Scored {
 		var loans []loan
 		for from := max(at-reach, 0); from <= min(at+reach, len(turns)-1); from++ {
 			if j := turns[from]; j != i && j < r.lenders && r.texts[j].Turn.Session == r.texts[i].Turn.Session {
-				loans = append(loans, loan{&r.texts[j], lent[reach+at-from]})
+				loans = append(loans, loan{&r.texts[j], shareLent(r.texts[j].Turn, r.texts[i].Turn, at-from)})
 			}
 		}
 		gains[i] = r.borrowed(&r.texts[i], loans)
@@ -293,6 +322,15 @@ func (r *Ranking) Finish(all []Findings) []Scored {
 	}
 	r.sort()
 	return r.texts
+}
+
+// shareLent returns the share that a text lends to one that comes so many turns later.
+func shareLent(from, to Turn, later int) float64 {
+	answers := from.Asks && later == 1 && !to.Reply
+	if to.Message && !answers {
+		return messageBorrows * lent[reach+later]
+	}
+	return lent[reach+later]
 }
 
 // A loan is the offer of a text to lend a share of what it matches.
@@ -316,7 +354,7 @@ func (r *Ranking) borrowed(s *Scored, loans []loan) (sum float64) {
 	has, meaning := s.Words, 0.0
 	for _, l := range loans {
 		meaning = max(meaning, l.share*(l.from.Parts.Meaning-s.Parts.Meaning))
-		sum += l.share * r.weights.of(l.from.Words&^has)
+		sum += l.share * r.weights.of(l.from.Words&^l.from.Name&^has) // a speaker lends no name
 		has |= l.from.Words
 	}
 	return sum + meaning

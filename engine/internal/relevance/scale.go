@@ -7,6 +7,8 @@ type Scale struct {
 	Same      float32 // the mean distance of a text from itself
 	Unrelated float32 // the mean distance of unrelated texts
 	Squared   bool    // distances are squared first, because they grow like the root of 1 - cosine
+	// Chance is the meaning that unrelated messages would have without this field; see SetChance.
+	Chance float64
 	// Discount is the share of the meaning that does not count, because the model cannot read the
 	// question; see UnknownScriptDiscount.
 	Discount float64
@@ -31,6 +33,43 @@ func NewScale(asked, stored [][]float32, distance func(a, b []float32) float32, 
 	return s
 }
 
+// ChatQuestions and ChatStatements are typical of chats. Those with different indexes are
+// unrelated. Callers must not change them.
+var (
+	ChatQuestions = []string{
+		"Can you recommend a restaurant for our anniversary dinner?",
+		"What is the best way to get from here to the conference next month?",
+		"How should I set up the tests for my new service?",
+		"What could I give my daughter for her birthday?",
+		"Which exercises would help me get fit again?",
+		"Do you have any tips for investing some of my savings?",
+		"What should I read on my next holiday?",
+		"Which plants would do well in my flat?",
+	}
+	ChatStatements = []string{
+		"I have been a vegetarian for years, and I cannot stand spicy food.",
+		"I am afraid of flying, so I take the train whenever I can.",
+		"We write everything in Go, and our build runs on every pull request.",
+		"My youngest turns seven in May, and she is crazy about horses.",
+		"I hurt my knee last winter, and the doctor told me not to run.",
+		"I do not like to take risks with money, because I want to retire early.",
+		"I really enjoy historical novels, but I find thrillers boring.",
+		"All my windows face north, and my cat chews on every leaf.",
+	}
+)
+
+// usualChance is the meaning of unrelated messages with which the thresholds of contexts work.
+// Three models had from 0.04 to 0.06, and e5-small-v2 had 0.2.
+const usualChance = 0.07
+
+// SetChance corrects the scale of a model to which all messages of chats are somewhat alike. It
+// gets the vectors of ChatQuestions and of ChatStatements.
+func (s *Scale) SetChance(asked, stored [][]float32, distance func(a, b []float32) float32) {
+	const chanceMax = 0.5 // some of the scale must remain
+	unrelated := measured(asked, stored, distance, s.Squared).Unrelated
+	s.Chance = min(max(float64((s.Unrelated-unrelated)/(s.Unrelated-s.Same))-usualChance, 0), chanceMax)
+}
+
 func measured(asked, stored [][]float32, distance func(a, b []float32) float32, squared bool) Scale {
 	s, n := Scale{Squared: squared}, float32(len(asked))
 	for i := range asked {
@@ -53,7 +92,8 @@ func (s Scale) linear(distance float32) float32 {
 	return distance
 }
 
-// meaning returns 0 for the distance Unrelated. For Same, it returns 1 minus the discount.
+// meaning returns about 0 for the distance Unrelated. For Same, it returns 1 minus the discount.
 func (s Scale) meaning(distance float32) float64 {
-	return (1 - s.Discount) * (float64(s.Unrelated) - float64(s.linear(distance))) / (float64(s.Unrelated) - float64(s.Same))
+	share := (float64(s.Unrelated) - float64(s.linear(distance))) / (float64(s.Unrelated) - float64(s.Same))
+	return (1 - s.Discount) * (share - s.Chance) / (1 - s.Chance)
 }
