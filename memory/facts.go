@@ -13,22 +13,29 @@ import (
 	"github.com/vectord/vectord/models/llm"
 )
 
-// This file asks the model for facts, and checks what it answers.
+// This file asks the model for facts, and then which memories they replace. grounds.go checks its
+// answers.
 
 const (
 	earlierMessagesMax = 2   // that explain a part of a conversation
 	shownBytesMax      = 400 // of each of them, and of a known memory
-	knownPerMessage    = 10
-	knownMax           = 30
-	knownBytesMax      = 4_000 // in all, so that a prompt and its answer fit into 8,192 tokens
 	factBytesMax       = 1_000
-	// A fact may only replace one of the replaceableMax known memories that it resembles most,
-	// and only if the memory scores higher for meaning and words than unrelated ones do.
-	replaceableMax      = 3
+	// A fact is compared with the similarMax known memories that it resembles most. It may replace
+	// one only if that scores higher for meaning and words than unrelated ones do.
+	similarMax          = 5
 	replaceableScoreMin = 0.1
-	// invented is the llm.Fact.Replaces of a fact that shares no word with the messages.
-	invented = -2
+	// rivalsMax is how many memories the model judges at once, so that the prompt fits its context.
+	rivalsMax = 10
 )
+
+// claim is a fact that the model has found.
+type claim struct {
+	api.Memory
+	same   *api.Memory  // the known memory that it restates, or nil
+	rivals []api.Memory // the known memories that it may replace
+	// replaces is the memory that it makes untrue, or nil.
+	replaces *api.Memory
+}
 
 // findFacts returns the memories that the messages of a job teach.
 func (m *Manager) findFacts(ctx context.Context, j *job, messages []api.Memory) (facts []api.Memory, err error) {
@@ -40,47 +47,179 @@ func (m *Manager) findFacts(ctx context.Context, j *job, messages []api.Memory) 
 	if err != nil {
 		return nil, err
 	}
+
 	for rest := splitLong(messages); len(rest) > 0; {
 		part := rest[:learnedPart.fitting(rest)]
 		rest = rest[len(part):]
-		known, err := m.knownMemories(ctx, j, part)
+
+		excerpt := &llm.Excerpt{Messages: asMessages(part), Earlier: asMessages(earlier), Zone: zone, Instructions: j.Instructions}
+		claims, err := m.findClaims(ctx, j, excerpt, earlier, part)
 		if err != nil {
 			return nil, err
 		}
-		excerpt := llm.Excerpt{Messages: asMessages(part), Earlier: asMessages(earlier), Zone: zone, Instructions: j.Instructions}
-		for i := range known {
-			excerpt.Known = append(excerpt.Known, clip(known[i].Text, shownBytesMax))
-		}
-		found, err := m.o.Finder.Facts(ctx, &excerpt)
-		if err != nil {
+		if err := m.judgeRivals(ctx, excerpt, claims); err != nil {
 			return nil, err
 		}
-		for i := range found {
-			fact, ok := memoryOfFact(&found[i], j, part)
-			same := func(m api.Memory) bool { return m.ValidTo == 0 && normalized(m.Text) == normalized(fact.Text) }
-			switch at := slices.IndexFunc(known, same); {
-			case !ok || slices.ContainsFunc(facts, same):
-			case at >= 0:
-				overtake(facts, &known[at], &fact)
-				if found[i].Replaces == invented {
-					continue
-				}
-				if isNews, err := m.renew(ctx, j, &fact, &known[at]); err != nil {
-					return nil, err
-				} else if isNews {
-					facts = append(facts, fact)
-				}
-			case !isCopy(fact.Text, &excerpt):
-				if at := found[i].Replaces; at >= 0 && overtake(facts, &known[at], &fact) {
-					if err := m.replace(ctx, j, &fact, &known[at], known); err != nil {
-						return nil, err
-					}
-				}
-				facts = append(facts, fact)
+		for _, c := range claims {
+			if facts, err = m.appendIfNews(ctx, j, facts, c); err != nil {
+				return nil, err
 			}
 		}
 	}
 	return facts[:min(len(facts), api.MaxMemories)], nil
+}
+
+// findClaims returns the facts of an excerpt that its messages support.
+func (m *Manager) findClaims(ctx context.Context, j *job, e *llm.Excerpt, earlier, part []api.Memory) (claims []*claim, err error) {
+	found, err := m.o.Finder.Facts(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+
+	shown := slices.Concat(earlier, part)
+	for _, f := range found {
+		sources := sourcesOf(&f, shown, len(earlier))
+		isSentence := text.HasWord(f.Text) && len(f.Text) <= factBytesMax && !isQuestion(f.Text)
+		if !isSentence || len(sources) == 0 || isCopy(f.Text, shown) || !isGrounded(f.Text, shown, sources) {
+			continue
+		}
+
+		c := &claim{Memory: api.Memory{Text: f.Text, Kind: f.Kind, Scope: j.Owner, Author: j.Author}}
+		said := ""
+		for _, i := range sources {
+			if i >= len(earlier) {
+				c.addSource(&shown[i])
+				said += shown[i].Text + "\n"
+			}
+		}
+		if err := m.compareWithKnown(ctx, j, c, said); err != nil {
+			return nil, err
+		}
+		claims = append(claims, c)
+	}
+
+	if len(claims) == 0 && len(found) > 0 {
+		m.o.Logger.Info("the messages support none of the facts that the model has found; vectord bench facts tests a model", "facts", len(found))
+	}
+	return claims, nil
+}
+
+// addSource gives a fact the time of a message, and lets it expire no later.
+func (c *claim) addSource(message *api.Memory) {
+	if !slices.Contains(c.Sources, *message.ID) {
+		c.Sources = append(c.Sources, *message.ID)
+	}
+	c.Created = message.Created
+	if message.Expires != 0 {
+		c.Expires = min(cmp.Or(c.Expires, message.Expires), message.Expires)
+	}
+}
+
+// sourcesOf returns the ascending positions of the messages that tell a fact. The first of them
+// only explain the others, so there are no sources unless one of the others is among them.
+func sourcesOf(f *llm.Fact, messages []api.Memory, earlier int) (sources []int) {
+	_, claimed := subjectOf(f.Text)
+	shared := make([]int, len(messages))
+	for i := range messages {
+		shared[i] = termsOf(claimed).shared(termsOf(messages[i].Text))
+	}
+	best := slices.Max(shared)
+
+	// Small models make up the numbers of messages, so shared words count first.
+	for _, i := range f.Sources {
+		if 2*shared[earlier+i] > best || best == 0 {
+			sources = append(sources, earlier+i)
+		}
+	}
+	if len(sources) == 0 && best > 0 {
+		sources = []int{slices.Index(shared, best)}
+		if at := slices.Index(shared[earlier:], best); at >= 0 {
+			sources[0] = earlier + at
+		}
+	}
+	if len(sources) == 0 {
+		return nil
+	}
+
+	last := sources[len(sources)-1]
+	if last+1 < len(messages) && text.Asks(messages[last].Text) && messages[last+1].Role == api.RoleUser && isBrief(messages[last+1].Text) {
+		sources, last = append(sources, last+1), last+1 // the answer has confirmed the question
+	}
+	if last < earlier {
+		return nil
+	}
+	return sources
+}
+
+// compareWithKnown finds the memory that a claim restates, or those that it may replace. said has
+// the messages that tell it.
+func (m *Manager) compareWithKnown(ctx context.Context, j *job, c *claim, said string) error {
+	similar, err := m.similarMemories(ctx, j, c.Text)
+	for _, old := range similar {
+		switch {
+		case restates(c.Text, old.Text):
+			c.same, c.rivals = &old, nil
+			return nil
+		case old.Pinned:
+		case statesChange(c.Text, old.Text, said):
+			c.replaces = &old
+		case mayReplace(c.Text, old.Text, said):
+			c.rivals = append(c.rivals, old)
+		}
+	}
+	return err
+}
+
+// judgeRivals asks the model which rivals the claims replace, if they have any.
+func (m *Manager) judgeRivals(ctx context.Context, e *llm.Excerpt, claims []*claim) error {
+	claims = slices.DeleteFunc(slices.Clone(claims), func(c *claim) bool { return len(c.rivals) == 0 || c.replaces != nil })
+	for len(claims) > 0 {
+		var facts, known []string
+		for len(facts) < len(claims) && len(known)+len(claims[len(facts)].rivals) <= rivalsMax {
+			c := claims[len(facts)]
+			facts = append(facts, c.Text)
+			for _, rival := range c.rivals {
+				if shown := clip(rival.Text, shownBytesMax); !slices.Contains(known, shown) {
+					known = append(known, shown)
+				}
+			}
+		}
+
+		replaced, err := m.o.Finder.Replaced(ctx, e, facts, known)
+		if api.KindOf(err) == api.KindUnprocessable { // another attempt would fail too, and lose the facts
+			m.o.Logger.Warn("the model has not judged which memories new facts replace, so both stay", "error", err)
+		} else if err != nil {
+			return err
+		}
+
+		for i, at := range replaced {
+			isChosen := func(rival api.Memory) bool { return at >= 0 && clip(rival.Text, shownBytesMax) == known[at] }
+			if rival := slices.IndexFunc(claims[i].rivals, isChosen); rival >= 0 {
+				claims[i].replaces = &claims[i].rivals[rival]
+			}
+		}
+		claims = claims[len(facts):]
+	}
+	return nil
+}
+
+// appendIfNews appends the memory of a claim to the facts of a task, unless it is known.
+func (m *Manager) appendIfNews(ctx context.Context, j *job, facts []api.Memory, c *claim) ([]api.Memory, error) {
+	fact := c.Memory
+	if slices.ContainsFunc(facts, func(other api.Memory) bool { return other.ValidTo == 0 && restates(fact.Text, other.Text) }) {
+		return facts, nil
+	}
+
+	if c.same != nil {
+		overtake(facts, c.same, &fact)
+		isNews, err := m.renew(ctx, j, &fact, c.same)
+		if err != nil || !isNews {
+			return facts, err
+		}
+	} else if c.replaces != nil && overtake(facts, c.replaces, &fact) {
+		replace(&fact, c.replaces)
+	}
+	return append(facts, fact), nil
 }
 
 // splitLong returns the messages, with several pieces for each that is too long for the model.
@@ -94,12 +233,15 @@ func splitLong(messages []api.Memory) (pieces []api.Memory) {
 	return pieces
 }
 
-// asMessages returns stored messages in the form of a request.
+// asMessage returns a stored message in the form of a request.
+func asMessage(m *api.Memory) *api.Message {
+	return &api.Message{Role: m.Role, Name: m.Speaker, Content: m.Text, Created: m.Created}
+}
+
 func asMessages(messages []api.Memory) []api.Message {
 	out := make([]api.Message, len(messages))
 	for i := range messages {
-		m := &messages[i]
-		out[i] = api.Message{Role: m.Role, Name: m.Speaker, Content: m.Text, Created: m.Created}
+		out[i] = *asMessage(&messages[i])
 	}
 	return out
 }
@@ -107,7 +249,7 @@ func asMessages(messages []api.Memory) []api.Message {
 // earlierMessages returns the ends of the last messages before a time, so that the model knows what
 // a "yes" answers.
 func (m *Manager) earlierMessages(ctx context.Context, j *job, before api.Datetime) ([]api.Memory, error) {
-	messages, err := m.lastMessages(ctx, j.Collection, j.Scope, before, earlierMessagesMax)
+	messages, err := lastMessages(ctx, m, j.Collection, j.Scope, before, earlierMessagesMax)
 	for i := range messages {
 		text := messages[i].Text
 		messages[i].Text = strings.ToValidUTF8(text[max(0, len(text)-shownBytesMax):], "")
@@ -116,9 +258,9 @@ func (m *Manager) earlierMessages(ctx context.Context, j *job, before api.Dateti
 	return messages, err
 }
 
-// knownMemories returns the owner's memories from all sessions that fit the messages best, the
-// oldest first.
-func (m *Manager) knownMemories(ctx context.Context, j *job, messages []api.Memory) ([]api.Memory, error) {
+// similarMemories returns the owner's memories from all sessions that resemble a fact, the best
+// first.
+func (m *Manager) similarMemories(ctx context.Context, j *job, fact string) (similar []api.Memory, err error) {
 	// A memory is still found if its successor begins in the future.
 	agent := exactly("scope.agent_id", j.Owner.AgentID)
 	if j.Owner.UserID != "" && !j.AgentOnly {
@@ -128,87 +270,25 @@ func (m *Manager) knownMemories(ctx context.Context, j *job, messages []api.Memo
 	if j.Owner.UserID == "" { // other sessions may be other people's
 		filter.Must = append(filter.Must, exactly("scope.session_id", j.Owner.SessionID), exactly("scope.run_id", j.Owner.RunID))
 	}
-	var hits [][]api.MemoryHit
-	for i := range messages {
-		found, err := m.search(ctx, j, messages[i].Text, filter, knownPerMessage)
-		if err != nil {
-			return nil, err
-		}
-		hits = append(hits, found)
-	}
-	var known []api.Memory
-	bytes := 0
-	for rank := range knownPerMessage { // so that each message gets its best ones
-		for _, found := range hits {
-			if rank >= len(found) || len(known) == knownMax || slices.Contains(idsOf(known), *found[rank].ID) {
-				continue
-			}
-			if size := min(len(found[rank].Text), shownBytesMax); bytes+size <= knownBytesMax {
-				known, bytes = append(known, found[rank].Memory), bytes+size
-			}
-		}
-	}
-	if j.Owner.AgentID != "" {
-		facts, err := overriders(ctx, m, j.Collection, api.MemoryList{Scope: j.Owner}, known)
-		if err != nil {
-			return nil, err
-		}
-		for i := range known {
-			known[i] = *cmp.Or(facts[*known[i].ID], &known[i])
-		}
-	}
-	slices.SortFunc(known, func(a, b api.Memory) int { return cmp.Or(a.Created.Compare(b.Created), a.ID.Compare(*b.ID)) })
-	return slices.CompactFunc(known, func(a, b api.Memory) bool { return *a.ID == *b.ID }), nil
-}
 
-func (m *Manager) search(ctx context.Context, j *job, about string, filter *api.Filter, limit int) ([]api.MemoryHit, error) {
-	if !text.HasWord(about) {
-		return nil, nil
-	}
 	scope := j.Owner
 	scope.AgentID = "" // the filter decides
-	hits, err := m.SearchMemories(ctx, j.Collection, api.MemoryQuery{Text: about, Scope: scope, Filter: filter, Limit: limit,
+	hits, err := m.SearchMemories(ctx, j.Collection, api.MemoryQuery{Text: fact, Scope: scope, Filter: filter, Limit: similarMax,
 		TimeZone: j.TimeZone, Select: api.Selection{Payload: true}})
-	return backend.DecodeHits(hits, ""), err
-}
+	for _, h := range backend.DecodeHits(hits, "") {
+		if h.Parts.Meaning+h.Parts.Words >= replaceableScoreMin {
+			similar = append(similar, h.Memory)
+		}
+	}
+	if err != nil || j.Owner.AgentID == "" {
+		return similar, err
+	}
 
-// memoryOfFact returns the memory for a fact. ok is false if the fact has no words, is a question,
-// or has nothing to do with the messages.
-func memoryOfFact(f *llm.Fact, j *job, messages []api.Memory) (fact api.Memory, ok bool) {
-	words := wordsOf(f.Text)
-	if len(words) == 0 || len(f.Text) > factBytesMax || isQuestion(f.Text) {
-		return fact, false
+	overriding, err := overriders(ctx, m, j.Collection, api.MemoryList{Scope: j.Owner}, similar)
+	for i := range similar {
+		similar[i] = *cmp.Or(overriding[*similar[i].ID], &similar[i])
 	}
-	// Small models make up the numbers of messages, so shared words count first.
-	shared := make([]int, len(messages))
-	for i := range messages {
-		shared[i] = sharedStems(words, messages[i].Text)
-	}
-	best := slices.Max(shared)
-	sources := slices.Clone(f.Sources)
-	if best > 0 && !slices.ContainsFunc(sources, func(i int) bool { return 2*shared[i] > best }) {
-		sources = []int{slices.Index(shared, best)}
-	}
-	if best == 0 {
-		f.Replaces = invented // a translation may be right, but an invention must not cost a memory
-	}
-	fact = api.Memory{Text: f.Text, Kind: f.Kind, Scope: j.Owner, Author: j.Author}
-	for _, i := range sources {
-		fact.Sources, fact.Created = append(fact.Sources, *messages[i].ID), messages[i].Created
-	}
-	fact.Sources = slices.Compact(fact.Sources)
-	return fact, len(sources) > 0
-}
-
-// isCopy reports whether a fact only repeats a text that the model was shown, as small models do.
-// A user's new message is the exception, because it may well be a fact as it stands.
-func isCopy(fact string, e *llm.Excerpt) bool {
-	same := func(text string) bool { return normalized(text) == normalized(fact) }
-	says := func(m api.Message) bool { return same(m.Content) }
-	if slices.ContainsFunc(e.Messages, func(m api.Message) bool { return m.Role == api.RoleUser && says(m) }) {
-		return false
-	}
-	return slices.ContainsFunc(e.Known, same) || slices.ContainsFunc(e.Earlier, says) || slices.ContainsFunc(e.Messages, says)
+	return similar, err
 }
 
 // overtake handles a memory that changes twice within one task. It ends the fact that would replace
@@ -232,16 +312,10 @@ func overtake(facts []api.Memory, old, next *api.Memory) bool {
 	return true
 }
 
-// replace lets a fact supersede the memory that it contradicts according to the model. A pinned
-// memory stays, and so does one about something else. If the memory is newer, as after the import
-// of an old conversation, it is the fact that has ended.
-func (m *Manager) replace(ctx context.Context, j *job, fact, old *api.Memory, known []api.Memory) error {
-	similar, err := m.search(ctx, j, fact.Text, &api.Filter{Must: []api.Condition{{HasID: new(idsOf(known))}}}, replaceableMax)
-	isOld := func(h api.MemoryHit) bool {
-		return *h.ID == *old.ID && h.Parts.Meaning+h.Parts.Words >= replaceableScoreMin
-	}
+// replace lets a fact supersede an old memory. If that is newer, as after the import of an old
+// conversation, it is the fact that has ended.
+func replace(fact, old *api.Memory) {
 	switch {
-	case old.Pinned || !slices.ContainsFunc(similar, isOld):
 	case old.Created > fact.Created:
 		fact.ValidTo = old.Created
 	case old.Scope.AgentID != fact.Scope.AgentID:
@@ -249,7 +323,6 @@ func (m *Manager) replace(ctx context.Context, j *job, fact, old *api.Memory, kn
 	default:
 		fact.Supersedes = old.ID
 	}
-	return err
 }
 
 // renew handles a fact that repeats a memory of the user. That is news if an agent has heard

@@ -15,8 +15,8 @@ import (
 
 const userPath = "payload.scope.user_id"
 
-// tombstonesMax is how many ids a stored message keeps: two for each of 1,000 deleted messages.
-const tombstonesMax = 2_000
+// tombstonesMax is how many ids a stored message keeps: three for each of 1,000 deleted messages.
+const tombstonesMax = 3_000
 
 // ForgetMemories implements backend.Memories. Afterwards, no task stores a fact from the deleted
 // messages. If it deletes all messages of a scope, it also deletes their tasks. Without a kind and
@@ -117,9 +117,9 @@ func byScope(messages []api.Memory) map[api.MemoryScope][]api.Memory {
 func (m *Manager) leaveTombstones(ctx context.Context, collection string, messages []api.Memory) error {
 	newest, ids := &messages[len(messages)-1], idsOf(messages)
 	stays := api.Condition{Filter: &api.Filter{MustNot: []api.Condition{{HasID: &ids}}}}
-	holder, err := m.lastMessages(ctx, collection, newest.Scope, newest.Created, 1, stays)
+	holder, err := lastMessages(ctx, m, collection, newest.Scope, newest.Created, 1, stays)
 	if err == nil && len(holder) == 0 {
-		holder, err = m.lastMessages(ctx, collection, newest.Scope, math.MaxInt64, 1, stays)
+		holder, err = lastMessages(ctx, m, collection, newest.Scope, math.MaxInt64, 1, stays)
 	}
 	if err != nil || len(holder) == 0 {
 		return err
@@ -131,6 +131,9 @@ func (m *Manager) leaveTombstones(ctx context.Context, collection string, messag
 	for i, message := range asMessages(messages) {
 		asFirst, _ := messageIDs(collection, newest.Scope, []api.Message{message}) // a window may begin with it
 		all = append(all, ids[i], asFirst[0])
+		if key := originOf(&messages[i]).Key; key != nil {
+			all = append(all, *key)
+		}
 	}
 	payload, _ := json.Marshal(origin{Deleted: all[max(0, len(all)-tombstonesMax):]}) // ids have a JSON form
 	_, err = m.Write(ctx, collection, []api.Operation{{Kind: api.OpSetPayload, Key: "metadata", Payload: payload,

@@ -107,8 +107,10 @@ func pairOf(scope api.MemoryScope, before, m *api.Message) api.PointID {
 	return hashID(scope, textOf(before), textOf(m))
 }
 
-// digest returns the short hash of a message for origin.After.
-func (r *request) digest(m *api.Message) string { return hashID(r.Scope, textOf(m)).String()[:8] }
+// digestOf returns the short hash of a message for origin.After.
+func digestOf(scope api.MemoryScope, m *api.Message) string {
+	return hashID(scope, textOf(m)).String()[:8]
+}
 
 func textOf(m *api.Message) [3]string { return [3]string{m.Role, m.Name, strings.TrimSpace(m.Content)} }
 

@@ -13,14 +13,15 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
+	"github.com/vectord/vectord/models/llm"
 )
 
 // This file works on the tasks of api.LearningQueue, as an agent in the leader's process.
 
 const (
 	learnerID = "vectord.learner"
-	// learnersMax is how many calls of the model run at once. The queue's max_in_flight lowers it.
-	learnersMax       = 4
+	// learnersMax is how many tasks run at once. The queue's max_in_flight lowers it.
+	learnersMax       = llm.CallsMax
 	leaseSeconds      = 60
 	heartbeatInterval = 10 * time.Second
 	pollMillis        = 10_000

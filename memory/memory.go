@@ -44,6 +44,7 @@ type Scheduler interface {
 // Finder is a language model.
 type Finder interface {
 	Facts(ctx context.Context, e *llm.Excerpt) ([]llm.Fact, error)
+	Replaced(ctx context.Context, e *llm.Excerpt, facts, known []string) ([]int, error)
 }
 
 // Options configure a Manager.
@@ -278,14 +279,14 @@ func (m *Manager) retrieve(ctx context.Context, collection string, ids []api.Poi
 
 // lastMessages returns the messages of exactly this scope from before a time, the newest first. It
 // includes corrected messages.
-func (m *Manager) lastMessages(ctx context.Context, collection string, scope api.MemoryScope, before api.Datetime, limit int,
-	conditions ...api.Condition) ([]api.Memory, error) {
+func lastMessages(ctx context.Context, from backend.Memories, collection string, scope api.MemoryScope, before api.Datetime,
+	limit int, conditions ...api.Condition) ([]api.Memory, error) {
 	filter := &api.Filter{Must: conditions}
 	for _, key := range scope.Keys() {
 		filter.Must = append(filter.Must, exactly(key.Path, key.Value))
 	}
 	list := func(limit int) ([]api.Memory, error) {
-		page, err := m.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{Scope: scope, Kind: api.MemoryMessage, Filter: filter,
+		page, err := from.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{Scope: scope, Kind: api.MemoryMessage, Filter: filter,
 			IncludeSuperseded: new(true), Limit: limit, Select: api.Selection{Payload: true}})
 		return backend.DecodeMemories(page.Memories), err
 	}

@@ -29,6 +29,11 @@ type model func(context.Context, *llm.Excerpt) ([]llm.Fact, error)
 
 func (m model) Facts(ctx context.Context, e *llm.Excerpt) ([]llm.Fact, error) { return m(ctx, e) }
 
+// Replaced calls every pair a change, as small models do.
+func (model) Replaced(_ context.Context, _ *llm.Excerpt, facts, _ []string) ([]int, error) {
+	return make([]int, len(facts)), nil
+}
+
 // fixture is a node with the collection c, whose model needs no download.
 type fixture struct {
 	*memory.Manager
@@ -356,7 +361,7 @@ func TestTwoChangesInOneTask(t *testing.T) {
 		t.Helper()
 		for _, agent := range []string{"", "shop"} {
 			f := start(t, model(func(context.Context, *llm.Excerpt) ([]llm.Fact, error) {
-				return []llm.Fact{{Text: first, Replaces: 0}, {Text: second, Replaces: 0}}, nil
+				return []llm.Fact{{Text: first}, {Text: second}}, nil
 			}))
 			scope := api.MemoryScope{UserID: "ada", AgentID: agent}
 			f.store(api.Memory{Text: old, Scope: ada, Created: day("2026-01-01")})
@@ -388,10 +393,7 @@ func (f *fixture) facts(scope api.MemoryScope, question string) string {
 
 func TestFactsStayWithTheirAgent(t *testing.T) {
 	f := start(t, model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
-		if len(e.Known) != 1 {
-			t.Errorf("the model knows %q", e.Known)
-		}
-		return []llm.Fact{{Text: "Ada lives " + e.Messages[0].Content, Replaces: 0}}, nil
+		return []llm.Fact{{Text: "Ada lives " + e.Messages[0].Content}}, nil
 	}))
 	therapy, shop := api.MemoryScope{UserID: "ada", AgentID: "therapy", SessionID: "s"}, api.MemoryScope{UserID: "ada", AgentID: "shop"}
 	want := func(scope api.MemoryScope, want string) {
@@ -401,7 +403,7 @@ func TestFactsStayWithTheirAgent(t *testing.T) {
 		}
 	}
 	f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: ada, ID: new(api.NumberID(1))})
-	for _, place := range []string{"in a clinic.", "in another clinic."} {
+	for _, place := range []string{"in a clinic.", "in a hospice."} {
 		f.learn(api.Conversation{Scope: therapy, Messages: chat(place)})
 		want(therapy, "Ada lives "+place)
 		want(shop, "Ada lives in Berlin.")
@@ -419,7 +421,7 @@ func TestFactsStayWithTheirAgent(t *testing.T) {
 
 func TestFactsStayOutOfOtherSessions(t *testing.T) {
 	f := start(t, model(func(context.Context, *llm.Excerpt) ([]llm.Fact, error) {
-		return []llm.Fact{{Text: "Ada lives in Oslo.", Replaces: 0}}, nil
+		return []llm.Fact{{Text: "Ada lives in Oslo."}}, nil
 	}))
 	first := api.MemoryScope{UserID: "ada", SessionID: "first"}
 	f.store(api.Memory{Text: "Ada lives in Berlin.", Scope: first, TTL: 3_600_000})
@@ -453,8 +455,8 @@ func TestCorrectionOfAMessage(t *testing.T) {
 		}
 	}
 	f.want("", "Fact: wrong")
-	f.store(api.Memory{Text: "right", Supersedes: id})
-	if got := f.recall(api.RecallQuery{Text: "Is it right?", Scope: ada}).Text; !strings.HasSuffix(got, ":\n- (2026-03-02) user: right\n") {
+	f.store(api.Memory{Text: "mended", Supersedes: id})
+	if got := f.recall(api.RecallQuery{Text: "Is it mended?", Scope: ada}).Text; !strings.HasSuffix(got, ":\n- (2026-03-02) user: mended\n") {
 		t.Errorf("got %s", got)
 	}
 }
@@ -559,10 +561,10 @@ func TestOverlappingCalls(t *testing.T) {
 
 func TestAnswersOfTheModel(t *testing.T) {
 	const known = "Ada is allergic to peanuts. Ada lives in Paris."
-	check := func(fact, replaces, said, when, want string) {
+	check := func(fact, said, when, want string) {
 		t.Helper()
 		f := start(t, model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
-			return []llm.Fact{{Text: fact, Replaces: slices.Index(e.Known, replaces)}}, nil
+			return []llm.Fact{{Text: fact}}, nil
 		}))
 		f.store(api.Memory{Text: "Ada is allergic to peanuts.", Scope: ada, Pinned: true, Created: day("2026-01-01")},
 			api.Memory{Text: "Ada lives in Paris.", Scope: api.MemoryScope{UserID: "ada", SessionID: "old"}, Created: day("2026-02-01")})
@@ -572,13 +574,13 @@ func TestAnswersOfTheModel(t *testing.T) {
 			t.Errorf("%q has the sources %v, want %v", fact, facts[len(facts)-1].Sources, r.Messages[2:])
 		}
 	}
-	check("Ada lives in Berlin.", "Ada lives in Paris.", "I moved to Berlin.", "2026-03-01", "Ada is allergic to peanuts. Ada lives in Berlin.")
-	check("Ada lives in Berlin.", "Ada lives in Paris.", "I moved to Berlin.", "2020-03-01", known)
-	check("Ada lives in Berlin.", "Ada lives in Paris.", "Thanks!", "2026-03-01", known)
-	check("ada lives in paris", "Ada lives in Paris.", "I am in Paris.", "2026-03-01", known)
-	check("Ada lives in Paris++.", "", "I am in Paris++.", "2026-03-01", known+" Ada lives in Paris++.")
-	check("…", "Ada lives in Paris.", "I moved to Berlin.", "2026-03-01", known)
-	check("Ada likes peanuts.", "Ada is allergic to peanuts.", "Peanuts are nice.", "2026-03-01", known+" Ada likes peanuts.")
+	check("Ada lives in Berlin.", "I moved to Berlin.", "2026-03-01", "Ada is allergic to peanuts. Ada lives in Berlin.")
+	check("Ada lives in Berlin.", "I moved to Berlin.", "2020-03-01", known)
+	check("Ada lives in Berlin.", "Thanks!", "2026-03-01", known)
+	check("ada lives in paris", "I am in Paris.", "2026-03-01", known)
+	check("Ada lives in Paris++.", "I am in Paris++.", "2026-03-01", "Ada is allergic to peanuts. Ada lives in Paris++.")
+	check("…", "I moved to Berlin.", "2026-03-01", known)
+	check("Ada likes peanuts.", "Peanuts are nice.", "2026-03-01", known+" Ada likes peanuts.")
 }
 
 func TestChatOfManyMessages(t *testing.T) {
@@ -589,13 +591,11 @@ func TestChatOfManyMessages(t *testing.T) {
 			bytes += len(m.Content)
 		}
 		read += bytes
-		if bytes > 6000 || !slices.Equal(e.Known, []string{"Ada keeps bees."}) {
-			t.Errorf("the model got %d bytes, and knows %q", bytes, e.Known)
+		if bytes > 6000 {
+			t.Errorf("the model got %d bytes", bytes)
 		}
 		return nil, nil
 	}))
-	f.store(api.Memory{Text: "Ada keeps bees.", Scope: ada}, api.Memory{Text: "Bob keeps bees.", Scope: api.MemoryScope{UserID: "bob"}},
-		api.Memory{Text: "Ada sells honey.", Scope: api.MemoryScope{UserID: "ada", AgentID: "shop"}})
 	texts := append(slices.Repeat([]string{strings.Repeat("bee ", 200) + "!"}, 20), strings.Repeat("hive ", 4000)+"!")
 	if r := f.learn(api.Conversation{Scope: ada, Messages: chat(texts...)}); read != len(strings.Join(texts, "")) || len(r.Tasks) < 3 {
 		t.Errorf("the model has read %d bytes in %d tasks", read, len(r.Tasks))
@@ -612,7 +612,7 @@ func TestForgettingEndsPendingWork(t *testing.T) {
 				case <-goOn:
 				case <-ctx.Done(): // the answer was on its way
 				}
-				return []llm.Fact{{Text: e.Messages[0].Content, Replaces: -1}}, nil
+				return []llm.Fact{{Text: "Fact: " + e.Messages[0].Content}}, nil
 			}))
 			first := f.remember(api.Conversation{Scope: ada, Messages: chat("I have diabetes.")})
 			second := f.remember(api.Conversation{Scope: ada, Messages: chat("I take insulin.")})
@@ -628,7 +628,7 @@ func TestForgettingEndsPendingWork(t *testing.T) {
 			}
 			close(goOn)
 			f.learn(api.Conversation{Scope: ada, Messages: chat("I am new here.")})
-			f.want("", "I am new here.")
+			f.want("", "Fact: I am new here.")
 		})
 	}
 }
@@ -646,12 +646,12 @@ func TestPowerCuts(t *testing.T) {
 			return nil, api.Errorf(api.KindOverloaded, "busy")
 		}
 		// No two answers are equal, so only the commit keeps a fact from being stored twice.
-		return []llm.Fact{{Text: fmt.Sprint(e.Messages[0].Content, " call ", calls), Replaces: -1}}, nil
+		return []llm.Fact{{Text: fmt.Sprint(e.Messages[0].Content, " c", calls)}}, nil
 	})
 	disk := storagetest.NewCrashFS(nil)
 	f := open(t, disk, finder)
 	for i := range conversations {
-		c := api.Conversation{Scope: api.MemoryScope{UserID: fmt.Sprint(i % users)}, Messages: chat(fmt.Sprint("note ", i), "Noted.")}
+		c := api.Conversation{Scope: api.MemoryScope{UserID: fmt.Sprint(i % users)}, Messages: chat(fmt.Sprint("note ", i, " of a long dull list"), "Noted.")}
 		if i%perLife == perLife-1 {
 			var after *storagetest.CrashFS
 			var cut sync.WaitGroup
@@ -679,7 +679,7 @@ func TestPowerCuts(t *testing.T) {
 	}
 	for i, fact := range facts {
 		var note, call int
-		if _, err := fmt.Sscanf(fact.Text, "note %d call %d", &note, &call); err != nil || note != i || call < lastCall[fact.Scope.UserID] {
+		if _, err := fmt.Sscanf(fact.Text, "note %d of a long dull list c%d", &note, &call); err != nil || note != i || call < lastCall[fact.Scope.UserID] {
 			t.Fatalf("fact %d is %q, after the user's call %d", i, fact.Text, lastCall[fact.Scope.UserID])
 		}
 		lastCall[fact.Scope.UserID] = call
@@ -744,7 +744,7 @@ func TestLaterStatementComesAlong(t *testing.T) {
 
 // parrot takes each message of a user for a fact.
 var parrot = model(func(_ context.Context, e *llm.Excerpt) ([]llm.Fact, error) {
-	return []llm.Fact{{Text: "Fact: " + e.Messages[0].Content, Replaces: -1}}, nil
+	return []llm.Fact{{Text: "Fact: " + e.Messages[0].Content}}, nil
 })
 
 func TestFactsOfGuestsStayTheirs(t *testing.T) {
@@ -851,7 +851,7 @@ func TestWhoseMemories(t *testing.T) {
 
 func TestStrictMode(t *testing.T) {
 	f := start(t, model(func(context.Context, *llm.Excerpt) ([]llm.Fact, error) {
-		return []llm.Fact{{Text: "Ada is vegan.", Replaces: -1}}, nil
+		return []llm.Fact{{Text: "Ada is vegan."}}, nil
 	}))
 	f.store(api.Memory{Text: "Call her Countess.", Scope: ada, Pinned: true})
 	testutil.Must(t, f.UpdateCollection(t.Context(), "c", api.CollectionUpdate{

@@ -46,21 +46,3 @@ func overriders(ctx context.Context, from backend.Memories, collection string, l
 	}
 	return found, err
 }
-
-// withOverriders puts the facts that override hits in their places, and marks the messages from
-// which these hits came.
-func (f *follower) withOverriders(ctx context.Context, hits []candidate) ([]candidate, error) {
-	memories := make([]api.Memory, len(hits))
-	for i := range hits {
-		memories[i] = *hits[i].memory
-	}
-	list := api.MemoryList{Scope: api.MemoryScope{UserID: f.q.Scope.UserID, AgentID: f.q.Scope.AgentID}, Filter: f.q.Filter, AsOf: f.q.AsOf}
-	facts, err := overriders(ctx, f.allowed, f.collection, list, memories)
-	for i, old := range memories {
-		if fact := facts[*old.ID]; fact != nil {
-			hits[i].memory, hits[i].text = fact, fact.Text // newestOfEach merges it with a hit of its own
-			f.markSources(&old)
-		}
-	}
-	return hits, err
-}

@@ -9,27 +9,35 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/text"
 )
 
 // label matches what a context writes before the text of a memory.
-var label = regexp.MustCompile(`^\s*(- )?\((…, )?(\d{4}-\d\d-\d\d(, )?)+\) ((user|assistant)(, since changed)?: )?`)
+var label = regexp.MustCompile(`^\s*(- )?\((…, )?(\d{4}-\d\d-\d\d(, )?)+\) ((user|assistant)( "(\\.|[^"])*")?(, since changed)?: )?`)
+
+const noSuchMemory = "none of the user's memories has this text"
 
 // Quoted returns the owner's memories that a quote from a context means: all with this text, or
 // else the only one of which it is half, or a long excerpt. So a context needs no ids, each of
 // which would cost more tokens than a short memory. If there is no such memory, the error names
 // similar ones.
 func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collection string, owner api.MemoryScope, quote string) ([]api.Memory, error) {
-	const excerptBytesMin, similarMax, similarTokens = 60, 3, 50
+	const excerptBytesMin, namedMax, similarTokens = 60, 3, 50
 	quote = label.ReplaceAllString(quote, "")
 	if !text.HasWord(quote) {
 		return nil, api.Errorf(api.KindUnprocessable, "%s has no words", api.Excerpt(quote))
 	}
-	q := api.RecallQuery{Text: quote, Scope: owner, OwnOnly: true}
-	_, hits, err := m.candidates(ctx, allowed, collection, &q, hitsMax, false)
+	if !m.CollectionExists(m.ResolveAlias(collection)) {
+		return nil, api.Errorf(api.KindUnprocessable, noSuchMemory)
+	}
+
+	r := m.newRecall(allowed, collection, api.RecallQuery{Text: quote, Scope: owner, OwnOnly: true})
+	hits, err := r.search(reqctx.Composing(ctx), r.query(quote, hitsMax))
 	if err != nil {
 		return nil, err
 	}
+
 	var equal, containing []api.Memory
 	for _, h := range hits {
 		if text, want := normalized(h.memory.Text), normalized(quote); text == want {
@@ -38,7 +46,7 @@ func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collecti
 			containing = append(containing, *h.memory)
 		}
 	}
-	problem := "none of the user's memories has this text"
+	problem := noSuchMemory
 	switch {
 	case len(equal) > 0:
 		return equal, nil
@@ -47,8 +55,8 @@ func (m *Manager) Quoted(ctx context.Context, allowed backend.Memories, collecti
 	case len(containing) > 1:
 		problem = "several memories contain this text"
 	}
-	hits = newestOfEach(relevant(hits, &q))
-	for i, h := range hits[:min(len(hits), similarMax)] {
+	hits = newestOfEach(r.relevant(withoutSources(hits)))
+	for i, h := range hits[:min(len(hits), namedMax)] {
 		if i == 0 {
 			problem += ". Quote one of these:"
 		}

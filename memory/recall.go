@@ -4,15 +4,20 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
-	"unicode"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
-	"github.com/vectord/vectord/internal/reqctx"
-	"github.com/vectord/vectord/internal/text"
 )
+
+// A context is made in four steps, each in a file of its name:
+//
+//  1. find reads the memories and passages that may belong into it.
+//  2. correct puts the current versions beside or in place of outdated ones.
+//  3. select drops what is not worth its tokens.
+//  4. compose writes the lines that fit the budget.
+//
+// Only the first two steps read from the collection.
 
 // A search finds a candidate for each tokensPerHit of the budget, within these bounds.
 const tokensPerHit, hitsMin, hitsMax = 20, 20, 200
@@ -21,130 +26,110 @@ const tokensPerHit, hitsMin, hitsMax = 20, 20, 200
 // The caller checks the permission for q.Documents.
 func (m *Manager) Recall(ctx context.Context, allowed backend.Memories, collection string, q api.RecallQuery) (api.Recalled, error) {
 	collection, err := collectionOrDefault(collection)
-	if err := cmp.Or(err, q.Check()); err != nil {
-		return api.Recalled{}, err
-	}
-	zone, _ := api.ParseTimeZone(q.TimeZone)
-	now := m.o.Now()
-	if q.AsOf != 0 {
-		now = time.UnixMicro(int64(q.AsOf))
-	}
-	q.Tokens = cmp.Or(q.Tokens, api.DefaultRecallTokens)
-	limit := min(max(q.Tokens/tokensPerHit, hitsMin), hitsMax)
-	overview := q.MinScore == nil && asksForOverview(q.Text)
-	if overview {
-		q.Text, limit = "", hitsMax
-	}
-	pinned, hits, err := m.candidates(ctx, allowed, collection, &q, limit, overview)
 	if err != nil {
 		return api.Recalled{}, err
 	}
-	// Applications store a prompt before they recall for it.
-	hits = slices.DeleteFunc(hits, func(h candidate) bool {
-		return h.isMessage() && api.SameText(h.memory.Text, q.Text)
-	})
-	f := follower{allowed: allowed, collection: collection, q: &q, outdated: map[api.PointID]bool{}}
-	if len(hits) > 0 && text.HasWord(q.Text) { // without any hit, there is no successor
-		if hits, err = f.withSuccessors(reqctx.Composing(ctx), hits); err != nil {
-			return api.Recalled{}, err
-		}
-	}
-	if hits, err = f.withOverriders(reqctx.Composing(ctx), hits); err != nil {
+	if err := q.Check(); err != nil {
 		return api.Recalled{}, err
 	}
-	if q.Documents != "" && text.HasWord(q.Text) {
-		found, err := m.Passages(ctx, q.Documents, q.Scope.AgentID, api.DocumentQuery{Text: q.Text, Limit: limit})
-		if err != nil {
-			return api.Recalled{}, err
-		}
-		for _, hit := range found.Passages {
-			hits = append(hits, candidate{text: hit.Text, score: hit.Score, document: &hit})
-		}
+	r := m.newRecall(allowed, collection, q)
+
+	found, err := r.find(ctx)
+	if err != nil {
+		return api.Recalled{}, err
 	}
-	hits = relevant(hits, &q)
-	if text.HasWord(q.Text) {
-		if hits, err = f.withUpdates(reqctx.Composing(ctx), hits); err != nil {
-			return api.Recalled{}, err
-		}
+	if err := r.correct(ctx, found); err != nil {
+		return api.Recalled{}, err
 	}
-	hits = newestOfEach(hits)
-	slices.SortStableFunc(pinned, func(a, b candidate) int { return cmp.Compare(rankOf(hits, a.memory), rankOf(hits, b.memory)) })
-	c := newComposer(&q, now.In(zone), f.outdated)
-	c.noteSession(q.Scope.SessionID, hits)
-	c.addAll(pinned, q.Tokens/2) // they must leave room for the answer
-	c.addAll(answerFirst(hits), q.Tokens)
-	c.addAll(pinned, q.Tokens)
-	return c.recalled(), nil
+	r.selectFrom(found)
+	return r.compose(found), nil
 }
 
-// answerFirst moves the best hit that is not pinned up to the second place. Pinned hits could
-// otherwise take the room that they must leave for it.
-func answerFirst(hits []candidate) []candidate {
-	i := slices.IndexFunc(hits, func(c candidate) bool { return c.memory == nil || !c.memory.Pinned })
-	if i <= 1 {
-		return hits
+// recall is one call of Recall.
+type recall struct {
+	m          *Manager
+	allowed    backend.Memories
+	collection string
+	q          api.RecallQuery
+	now        time.Time // in the caller's zone
+
+	intent intent
+	topic  string // the text to search for; only with wantsTopic
+	limit  int    // of hits
+
+	// These select the memories that the context may have; see visibleTo.
+	scope    api.MemoryScope
+	allUsers bool
+	visible  api.Condition
+}
+
+func (m *Manager) newRecall(allowed backend.Memories, collection string, q api.RecallQuery) *recall {
+	q.Tokens = cmp.Or(q.Tokens, api.DefaultRecallTokens)
+	r := &recall{m: m, allowed: allowed, collection: collection, q: q, limit: min(max(q.Tokens/tokensPerHit, hitsMin), hitsMax)}
+	r.intent, r.topic = intentOf(&q)
+	r.scope, r.allUsers, r.visible = visibleTo(&q)
+
+	r.now = m.o.Now()
+	if q.AsOf != 0 {
+		r.now = time.UnixMicro(int64(q.AsOf))
 	}
-	return slices.Concat(hits[:1], hits[i:i+1], hits[1:i], hits[i+1:])
+	zone, _ := api.ParseTimeZone(q.TimeZone) // the query was checked
+	r.now = r.now.In(zone)
+	return r
+}
+
+// findings are the candidates for a context, as they pass through the steps.
+type findings struct {
+	pinned   []*candidate
+	recent   []*candidate // see api.RecallQuery.Recent; the newest first
+	hits     []*candidate
+	replaced []*candidate // superseded memories that fit the question; they get no line
 }
 
 // candidate is a memory or a document's passage that may become a line of a context.
 type candidate struct {
-	text     string
-	score    float64
-	parts    api.MemoryParts
-	again    []api.Datetime // the times of older hits with the same text
 	memory   *api.Memory
 	document *api.DocumentHit
+	text     string // of a long memory, the passage that fits
+	score    float64
+	parts    api.MemoryParts
+
+	question *candidate     // the message that this brief one answers
+	showsEnd bool           // an excerpt must have the end of the text
+	outdated bool           // it is a message that was corrected since
+	again    []api.Datetime // the times at which its speaker has said the same before
 }
+
+func candidateOf(m *api.Memory) *candidate { return &candidate{memory: m, text: m.Text} }
 
 func (c *candidate) isMessage() bool { return c.memory != nil && c.memory.Kind == api.MemoryMessage }
 
-// candidates returns the pinned memories, and those that fit the question or else are the newest.
-// Only an overview has the newest messages too.
-func (m *Manager) candidates(ctx context.Context, allowed backend.Memories, collection string, q *api.RecallQuery,
-	limit int, overview bool) (pinned, hits []candidate, err error) {
-	if !m.CollectionExists(m.ResolveAlias(collection)) {
-		return nil, nil, nil
+func (c *candidate) isReply() bool { return c.isMessage() && c.memory.Role == api.RoleAssistant }
+
+// inherit makes a candidate fit the question at least as well as another one, for which it stands.
+func (c *candidate) inherit(from *candidate) {
+	c.score = max(c.score, from.score)
+	c.parts.Meaning = max(c.parts.Meaning, from.parts.Meaning)
+	c.parts.Words = max(c.parts.Words, from.parts.Words)
+	c.parts.Date = max(c.parts.Date, from.parts.Date)
+}
+
+// hitOf returns the hit with a memory, which it adds if there is none.
+func (f *findings) hitOf(m *api.Memory) *candidate {
+	at := indexOf(f.hits, m)
+	if at < 0 {
+		at, f.hits = len(f.hits), append(f.hits, candidateOf(m))
 	}
-	// Strict mode judges what the caller has asked for, as in a list. This list is empty, and so it is
-	// fast.
-	asked := new(*cmp.Or(q.Filter, &api.Filter{}))
-	asked.Must = append(slices.Clip(asked.Must), api.Condition{HasID: &[]api.PointID{}})
-	if _, err := allowed.ListMemories(ctx, collection, api.MemoryList{Scope: q.Scope, Filter: asked, IncludeMessages: true, Limit: 1}); err != nil {
-		return nil, nil, err
-	}
-	ctx = reqctx.Composing(ctx)
-	scope, allUsers, visible := visibleTo(q)
-	list := func(more ...api.Condition) (found []candidate, err error) {
-		page, err := allowed.ListMemories(ctx, collection, api.MemoryList{Scope: scope, AllUsers: allUsers, AsOf: q.AsOf, Limit: limit,
-			IncludeMessages: len(more) > 0, Filter: &api.Filter{Must: append(more, visible)}, Select: api.Selection{Payload: true}})
-		for _, memory := range backend.DecodeMemories(page.Memories) {
-			found = append(found, candidate{text: memory.Text, memory: &memory})
-		}
-		return found, err
-	}
-	isPinned := api.FieldCondition{Key: "pinned", Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarBool, Bool: true}}}
-	if pinned, err = list(api.Condition{Field: &isPinned}); err != nil {
-		return nil, nil, err
-	}
-	if !text.HasWord(q.Text) {
-		hits, err = list()
-		if err != nil || !overview {
-			return pinned, hits, err
-		}
-		messages, err := list(isMessage)
-		return pinned, overviewOf(hits, messages), err
-	}
-	found, err := allowed.SearchMemories(ctx, collection, api.MemoryQuery{Text: q.Text, Scope: scope, AllUsers: allUsers, AsOf: q.AsOf,
-		TimeZone: q.TimeZone, Limit: limit, Filter: &api.Filter{Must: []api.Condition{visible}}, Select: api.Selection{Payload: true}})
-	for _, h := range backend.DecodeHits(found, "") {
-		c := candidate{text: h.Text, score: h.Score, parts: h.Parts, memory: &h.Memory}
-		if h.Passage != nil {
-			c.text = withGaps(h.Passage.Text, h.Passage.Start > 0, h.Passage.End < len(strings.TrimRightFunc(h.Text, unicode.IsSpace)))
-		}
-		hits = append(hits, c)
-	}
-	return pinned, hits, err
+	return f.hits[at]
+}
+
+// indexOf returns the position of a memory among candidates, or -1.
+func indexOf(all []*candidate, m *api.Memory) int {
+	return slices.IndexFunc(all, func(c *candidate) bool { return c.memory != nil && *c.memory.ID == *m.ID })
+}
+
+func sortByScore(all []*candidate) {
+	slices.SortStableFunc(all, func(a, b *candidate) int { return cmp.Compare(b.score, a.score) })
 }
 
 // visibleTo selects the memories that a context may have. One search ranks them all, so that the

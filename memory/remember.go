@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/history"
 	"github.com/vectord/vectord/internal/text"
 )
 
@@ -16,7 +17,7 @@ type partSize struct{ messages, bytes int }
 
 var (
 	storedPart = partSize{api.MaxMemories, 100_000} // is embedded within seconds
-	// learnedPart fits, with the known memories and the answer, into a context of 8,192 tokens.
+	// learnedPart fits, with the examples and the answer, into a context of 8,192 tokens.
 	learnedPart = partSize{30, 6_000}
 )
 
@@ -61,7 +62,7 @@ func (m *Manager) Remember(ctx context.Context, collection string, c api.Convers
 	defer unlock()
 
 	c.Created = cmp.Or(c.Created, api.Datetime(m.o.Now().UnixMicro()))
-	messages, err := m.newMessages(ctx, collection, &c, by.Author)
+	messages, err := m.newMessages(ctx, collection, &c, job.Owner, by.Author)
 	if err != nil {
 		return r, err
 	}
@@ -72,23 +73,39 @@ func (m *Manager) Remember(ctx context.Context, collection string, c api.Convers
 		messages = messages[len(part):]
 		r.Messages = append(r.Messages, idsOf(part)...)
 
-		if m.o.Finder != nil {
-			err = m.storeWithTask(ctx, job, part, &r)
-		} else {
-			_, err = m.StoreMemories(ctx, collection, part, nil, api.WriteOptions{})
-		}
-		if err != nil {
+		if err := m.storePart(ctx, job, part, &r); err != nil {
 			return r, err
 		}
 	}
 	return r, nil
 }
 
+// storePart stores messages, and with a language model the task that finds their facts.
+func (m *Manager) storePart(ctx context.Context, j job, messages []api.Memory, r *api.Remembered) error {
+	if m.o.Finder == nil {
+		_, err := m.StoreMemories(ctx, j.Collection, messages, nil, api.WriteOptions{})
+		return err
+	}
+
+	// An edit deletes the facts of the old text, so it cannot be in the commit of a task. Storing it
+	// again with the task changes nothing.
+	for i := range messages {
+		if messages[i].Supersedes == nil {
+			continue
+		}
+		if _, err := m.StoreMemories(ctx, j.Collection, messages[i:i+1], nil, api.WriteOptions{}); err != nil {
+			return err
+		}
+		messages[i].Supersedes = nil
+	}
+	return m.storeWithTask(ctx, j, messages, r)
+}
+
 // storableMessages returns the messages that have words, with several for each that is too long for
 // a memory. Refusing it would also refuse all later histories of its conversation.
 func storableMessages(messages []api.Message) (out []api.Message) {
 	for _, m := range messages {
-		rest := m.Content
+		rest := history.WithoutPrivate(m.Content)
 		for text.HasWord(rest) {
 			m.Content = clip(rest, api.MaxDocumentBytes)
 			rest = rest[len(m.Content):]

@@ -30,6 +30,8 @@ import (
 //  4. Unknown messages right before a known one may have been deleted without a trace. The stored
 //     order tells. See resolveGap.
 //  5. A reply to a new prompt that has its own time is new too. See renewReplies.
+//  6. A message is known by the id that its application has given it, and a prompt that is repeated
+//     to regenerate its reply. See edits.go.
 //
 // Where a doubt remains, a message is rather stored twice than lost.
 
@@ -52,13 +54,17 @@ const (
 type request struct {
 	*api.Conversation
 	collection string
-	isTurn     bool // see the function isTurn
+	owner      api.MemoryScope // see ownerOf
+	isTurn     bool            // see the function isTurn
 
 	// One element for each message:
 	ids     []api.PointID
 	times   []api.Datetime // its own time, or that of its prompt if it is a reply; 0: neither
 	stored  []*api.Memory  // the stored message with its id, or nil; only the time and the metadata
 	deleted []bool         // it is not stored, and has a tombstone
+	keys    []*api.PointID // see messageKeys
+	sameAs  []*api.Memory  // the stored message with its key and its text, or nil
+	edits   []*api.Memory  // the stored message that it corrects, or nil
 
 	tail       []api.Memory         // the last stored messages of the scope, the newest first
 	tombstones map[api.PointID]bool // the ids of deleted messages
@@ -70,6 +76,8 @@ type origin struct {
 	// After is the digest of the message before it in its request. It is empty if the message was
 	// the first of its request.
 	After string `json:"after,omitempty"`
+	link
+	Key *api.PointID `json:"message_key,omitempty"` // see messageKeys
 	// Deleted has the tombstones of other messages; see leaveTombstones.
 	Deleted []api.PointID `json:"deleted,omitempty"`
 }
@@ -83,8 +91,9 @@ func originOf(m *api.Memory) (o origin) {
 func beganRequest(m api.Memory) bool { return originOf(&m).After == "" }
 
 // newMessages returns the messages of a conversation that are not stored yet.
-func (m *Manager) newMessages(ctx context.Context, collection string, c *api.Conversation, author string) ([]api.Memory, error) {
-	r, err := m.readRequest(ctx, collection, c)
+func (m *Manager) newMessages(ctx context.Context, collection string, c *api.Conversation, owner api.MemoryScope,
+	author string) ([]api.Memory, error) {
+	r, err := m.readRequest(ctx, collection, c, owner)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +105,7 @@ func (m *Manager) newMessages(ctx context.Context, collection string, c *api.Con
 	return m.memoriesOfNew(ctx, r, known, author)
 }
 
-// knownMessages applies the five rules, and reports for each message whether it is known.
+// knownMessages applies the rules, and reports for each message whether it is known.
 func (m *Manager) knownMessages(ctx context.Context, r *request) ([]bool, error) {
 	o := r.overlap()
 
@@ -122,7 +131,9 @@ func (m *Manager) knownMessages(ctx context.Context, r *request) ([]bool, error)
 	}
 
 	r.renewReplies(known)
-	return known, nil
+
+	known[0] = known[0] || r.isRegenerated()
+	return known, m.matchKeys(ctx, r, known)
 }
 
 // Rule 1: messages that match stored ones.
@@ -145,7 +156,7 @@ func (r *request) precedesStored(i int) bool {
 
 	// An id that comes from a time says nothing about the text before it, but the metadata do.
 	if r.hasOwnTime(i+1) && *next.ID == r.ids[i+1] {
-		return originOf(next).After == r.digest(message)
+		return originOf(next).After == digestOf(r.Scope, message)
 	}
 
 	// The id of the next message contains this text. An own time must fit too.
@@ -387,7 +398,7 @@ func (m *Manager) resolveGap(ctx context.Context, r *request, known []bool, end 
 		start--
 	}
 
-	before, err := m.lastMessages(ctx, r.collection, r.Scope, r.stored[end+1].Created, tailMessages)
+	before, err := lastMessages(ctx, m, r.collection, r.Scope, r.stored[end+1].Created, tailMessages)
 	if err != nil {
 		return err
 	}
@@ -433,20 +444,20 @@ func (r *request) hasOwnTime(i int) bool { return r.Messages[i].Created != 0 }
 
 // sameText reports whether message i has the role, the speaker and the text of a stored message.
 func (r *request) sameText(i int, m *api.Memory) bool {
-	return textOf(&r.Messages[i]) == textOf(&api.Message{Role: m.Role, Name: m.Speaker, Content: m.Text})
+	return textOf(&r.Messages[i]) == textOf(asMessage(m))
 }
 
 // The rest of the file reads what the rules need, and turns the new messages into memories.
 
 // readRequest looks up the messages of a conversation, and the last messages of its scope.
-func (m *Manager) readRequest(ctx context.Context, collection string, c *api.Conversation) (*request, error) {
+func (m *Manager) readRequest(ctx context.Context, collection string, c *api.Conversation, owner api.MemoryScope) (*request, error) {
 	idsWithoutTime, ids := messageIDs(collection, c.Scope, c.Messages)
 	found, err := m.lookUp(ctx, collection, slices.Concat(idsWithoutTime, ids))
 	if err != nil {
 		return nil, err
 	}
 
-	tail, err := m.lastMessages(ctx, collection, c.Scope, c.Created+orderWithin, tailMessages)
+	tail, err := lastMessages(ctx, m, collection, c.Scope, c.Created+orderWithin, tailMessages)
 	if err != nil {
 		return nil, err
 	}
@@ -459,6 +470,10 @@ func (m *Manager) readRequest(ctx context.Context, collection string, c *api.Con
 		times:        ownTimes(c.Messages),
 		stored:       make([]*api.Memory, len(ids)),
 		deleted:      make([]bool, len(ids)),
+		owner:        owner,
+		keys:         messageKeys(c, owner),
+		sameAs:       make([]*api.Memory, len(ids)),
+		edits:        make([]*api.Memory, len(ids)),
 		tombstones:   tombstonesIn(found, tail),
 	}
 	r.tail = slices.DeleteFunc(tail, r.isUnknownCorrection)
@@ -562,8 +577,12 @@ func (m *Manager) memoriesOfNew(ctx context.Context, r *request, known []bool, a
 			taken[id] = true
 		}
 
-		memories = append(memories, api.Memory{ID: &id, Kind: api.MemoryMessage, Text: message.Content, Scope: r.Scope,
-			Role: message.Role, Speaker: message.Name, Author: author, Created: times[i], Metadata: r.metadata(i)})
+		memory := api.Memory{ID: &id, Kind: api.MemoryMessage, Text: message.Content, Scope: r.Scope, TTL: r.TTL,
+			Role: message.Role, Speaker: message.Name, Author: author, Created: times[i], Metadata: r.metadata(i, r.linkOf(i, known, memories))}
+		if old := r.edits[i]; old != nil {
+			memory.Supersedes, memory.Scope = old.ID, old.Scope
+		}
+		memories = append(memories, memory)
 	}
 	return memories, nil
 }
@@ -577,15 +596,15 @@ func (r *request) needsAnotherID(i int) bool {
 }
 
 // metadata returns the origin of message i as JSON, or nil if it is empty.
-func (r *request) metadata(i int) json.RawMessage {
-	o := origin{Item: r.Messages[i].Item}
+func (r *request) metadata(i int, l link) json.RawMessage {
+	o := origin{Item: r.Messages[i].Item, Key: r.keys[i], link: l}
 	if i > 0 {
-		o.After = r.digest(&r.Messages[i-1])
+		o.After = digestOf(r.Scope, &r.Messages[i-1])
 	}
-	if o.Item == "" && o.After == "" {
+	if o.Item == "" && o.After == "" && o.Key == nil && l == (link{}) {
 		return nil
 	}
 
-	object, _ := json.Marshal(o) // it has only strings
+	object, _ := json.Marshal(o) // strings and ids have a JSON form
 	return object
 }

@@ -118,6 +118,19 @@ func excerptOf(s string, words []string, tokensMax int) string {
 	return best
 }
 
+// endOf returns the last sentences of a text that fit a number of tokens, on one line.
+func endOf(s string, tokensMax int) string {
+	end := ""
+	for _, sentence := range slices.Backward(sentencesOf(strings.ToValidUTF8(s[max(0, len(s)-searchedBytesMax):], ""), tokensMax)) {
+		longer := strings.TrimSpace(sentence + " " + end)
+		if end != "" && tokensIn(longer) > tokensMax {
+			break
+		}
+		end = longer
+	}
+	return end
+}
+
 // sentencesOf splits a text at the ends of sentences and lines, and further where one has too many
 // tokens.
 func sentencesOf(s string, tokensMax int) (sentences []string) {

@@ -34,8 +34,8 @@ type EndpointOptions struct {
 
 // Limits of calls to an endpoint.
 const (
-	attemptsMax      = 10               // for one request
-	timeoutMax       = 10 * time.Minute // for one attempt
+	attemptsMax      = 10        // for one request
+	timeoutMax       = time.Hour // for one attempt
 	firstBackoff     = 250 * time.Millisecond
 	waitMax          = 30 * time.Second // between attempts; if the endpoint asks for a longer wait, the request fails
 	redirectsMax     = 3
@@ -150,12 +150,20 @@ func (e *Endpoint) attempt(ctx context.Context, body []byte, responseBytesMax in
 	if e.options.Key != "" {
 		request.Header.Set("Authorization", "Bearer "+e.options.Key)
 	}
+	began := time.Now()
+	failure := func(what string, cause error) error {
+		if time.Since(began) >= e.options.Timeout {
+			what = fmt.Sprintf("has not answered within its timeout of %v", e.options.Timeout)
+		}
+		return &attemptError{shown: "the " + e.options.What + " " + what, cause: cause}
+	}
+
 	response, err := e.Client.Do(request)
 	switch {
 	case errors.Is(err, errRedirect), errors.As(err, new(*tls.CertificateVerificationError)), errors.Is(err, http.ErrSchemeMismatch):
 		return nil, e.Errorf(api.KindInternal, ": %v", errors.Unwrap(err))
 	case err != nil:
-		return nil, &attemptError{shown: "the " + e.options.What + " cannot be reached", cause: err}
+		return nil, failure("cannot be reached", err)
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
@@ -164,7 +172,7 @@ func (e *Endpoint) attempt(ctx context.Context, body []byte, responseBytesMax in
 	content, err := io.ReadAll(io.LimitReader(response.Body, int64(responseBytesMax)+1))
 	switch {
 	case err != nil:
-		return nil, &attemptError{shown: "the " + e.options.What + " broke off its answer", cause: err}
+		return nil, failure("broke off its answer", err)
 	case len(content) > responseBytesMax:
 		return nil, e.Errorf(api.KindInternal, "'s answer is longer than %d bytes", responseBytesMax)
 	}

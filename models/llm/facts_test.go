@@ -22,13 +22,10 @@ func TestFacts(t *testing.T) {
 		t.Helper()
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, err := io.ReadAll(r.Body)
-			for _, part := range []string{`"model":"m"`, "Call me Ada.", "likes tea", "is tired", "Wednesday, 1969-12-31", "-05:00", "Only names."} {
+			for _, part := range []string{`"model":"m"`, "Call me Ada.", "Wednesday, 1969-12-31", "Only names."} {
 				if err != nil || !strings.Contains(string(body), part) {
 					t.Errorf("the request %s (%v) has no %s", body, err, part)
 				}
-			}
-			if strings.Index(string(body), "likes tea") < strings.Index(string(body), "Call me Ada.") {
-				t.Errorf("the known memories come before the conversation: %s", body)
 			}
 			if key := r.Header.Get("Authorization"); key != "Bearer secret" {
 				t.Errorf("Authorization: %q", key)
@@ -43,15 +40,14 @@ func TestFacts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := finder.Facts(t.Context(), &Excerpt{Messages: conversation, Known: []string{"likes tea", "is tired"},
-			Zone: time.FixedZone("-05:00", -5*3600), Instructions: "Only names."})
+		got, err := finder.Facts(t.Context(), &Excerpt{Messages: conversation, Zone: time.FixedZone("-05:00", -5*3600), Instructions: "Only names."})
 		if (err != nil) != (want == nil) || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v (%v), want %+v", content, got, err, want)
 		}
 	}
-	f(`{"facts": [{"text": " Is called Ada. ", "kind": "semantic", "sources": [0, 1, 1, 2]}, {"text": ""}, {"text": "Slept well.", "kind": "dream", "replaces": 2}]}`,
-		Fact{Text: "Is called Ada.", Kind: api.MemorySemantic, Sources: []int{0}, Replaces: -1}, Fact{Text: "Slept well.", Replaces: 1})
-	f("```json\n{\"facts\": [{\"text\": \"x\", \"replaces\": 3}]}\n```", Fact{Text: "x", Replaces: -1})
+	f(`{"facts": [{"text": " Is called Ada. ", "kind": "semantic", "sources": [0, 1, 1, 2]}, {"text": ""}, {"text": "Slept well.", "kind": "dream"}]}`,
+		Fact{Text: "Is called Ada.", Kind: api.MemorySemantic, Sources: []int{0}}, Fact{Text: "Slept well."})
+	f("```json\n{\"facts\": [{\"text\": \"x\"}, {\"text\": \"The user is afraid of heights.\"}]}\n```", Fact{Text: "x"})
 	f("I found nothing.")
 	f(`{"facts": "none"}`)
 }
@@ -147,4 +143,39 @@ func TestRefusedOptionsAreReplaced(t *testing.T) {
 	f(`"max_tokens":4096`, "Use 'max_completion_tokens' instead.", true)
 	f(`"temperature":0`, "'temperature' does not support 0 with this model", true)
 	f(`"response_format"`, "response_format is unknown", false)
+}
+
+func finderOf(t *testing.T, timeout time.Duration, handler http.HandlerFunc) *Finder {
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	finder, err := NewFinder(FinderOptions{URL: server.URL, Model: "m", Timeout: timeout, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return finder
+}
+
+func TestReplaced(t *testing.T) {
+	finder := finderOf(t, 0, func(w http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); !strings.Contains(string(body), `{\"number\":2,\"text\":\"y\"}`) {
+			t.Errorf("the request lacks the known memories: %s", body)
+		}
+		answer, _ := json.Marshal(`{"facts": [{"text": "c", "replaces": 2}, {"text": "a", "replaces": 3}]}`)
+		io.WriteString(w, `{"choices": [{"message": {"content": `+string(answer)+`}}]}`)
+	})
+
+	got, err := finder.Replaced(t.Context(), &Excerpt{Zone: time.UTC}, []string{"a", "b", "c"}, []string{"x", "y"})
+	if want := []int{-1, -1, 1}; !reflect.DeepEqual(got, want) || err != nil {
+		t.Errorf("got %v and the error %v, want %v", got, err, want)
+	}
+}
+
+func TestTimeoutIsNamed(t *testing.T) {
+	finder := finderOf(t, time.Millisecond, func(_ http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		<-r.Context().Done()
+	})
+	if _, err := finder.Facts(t.Context(), &Excerpt{Zone: time.UTC}); err == nil || !strings.Contains(err.Error(), "timeout of 1ms") {
+		t.Errorf("got the error %v, want the timeout", err)
+	}
 }

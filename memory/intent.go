@@ -5,7 +5,42 @@ import (
 	"strings"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
+
+// This file decides what a question asks for.
+
+type intent int
+
+const (
+	wantsTopic    intent = iota // what a search finds
+	wantsNewest                 // the newest facts
+	wantsOverview               // the newest facts and messages
+	wantsNothing                // only the pinned memories
+)
+
+// intentOf returns what a query asks for, and with wantsTopic the text to search for.
+func intentOf(q *api.RecallQuery) (_ intent, topic string) {
+	switch {
+	case !text.HasWord(q.Text):
+		return wantsNewest, ""
+	case q.MinScore == nil && asksForOverview(q.Text):
+		return wantsOverview, ""
+	}
+
+	topic = q.Text
+	if isFollowUp(q.Text) && hasTopic(q.Before) {
+		topic = clip(q.Before, searchedBytesMax) + "\n" + q.Text
+	}
+	if q.MinScore == nil && !hasTopic(topic) {
+		return wantsNothing, ""
+	}
+
+	if q.Speaker != "" && isFirstPerson(topic) {
+		topic = q.Speaker + ": " + clip(topic, api.MaxDocumentBytes/2)
+	}
+	return wantsTopic, topic
+}
 
 // overviewQuestion matches the words of whole questions, because one more word may be a topic. It
 // is English, like the built-in model.
@@ -22,22 +57,4 @@ var overviewQuestion = regexp.MustCompile(`^((hi|hello|hey|so|please|can you|tel
 func asksForOverview(question string) bool {
 	const questionBytesMax = 200
 	return len(question) <= questionBytesMax && overviewQuestion.MatchString(strings.Join(wordsOf(question), " "))
-}
-
-// overviewOf takes the newest facts and messages by turns, so that neither crowds the other out.
-// The assistant's replies come last, because they are long and say little about the user.
-func overviewOf(facts, messages []candidate) []candidate {
-	var all, replies []candidate
-	for _, c := range withoutSmallTalk(messages) {
-		switch {
-		case asksForOverview(c.text):
-		case c.memory.Role == api.RoleAssistant:
-			replies = append(replies, c)
-		case len(facts) > 0:
-			all, facts = append(all, facts[0], c), facts[1:]
-		default:
-			all = append(all, c)
-		}
-	}
-	return withoutSources(append(append(all, facts...), replies...))
 }
