@@ -41,7 +41,7 @@ type family struct {
 	measure func(b *Bench, ctx context.Context, set string) (Row, error)
 }
 
-var families = []family{memorySets, documentSets, routingSets, toolSets}
+var families = []family{memorySets, contextSets, documentSets, routingSets, toolSets}
 
 // Report is the result of a Bench.
 type Report struct {

@@ -41,6 +41,7 @@ type benchCmd struct {
 	Messages  benchMessagesCmd  `cmd:"" help:"Measure in-memory tasks in this process, over several protocols."`
 	Route     benchRouteCmd     `cmd:"" help:"Measure in this process how fast and how evenly tasks are assigned to agents."`
 	Relevance benchRelevanceCmd `cmd:"" help:"Measure in this process how often the right agent, memory or passage is found, on public data or your own."`
+	Facts     benchFactsCmd     `cmd:"" help:"Test a language model on fixed conversations, and say whether to let it find facts."`
 	Footprint benchFootprintCmd `cmd:"" help:"Measure the memory of a server with an index, agents and a full queue."`
 }
 

@@ -37,8 +37,8 @@ nobody. The report lists the agents that are confused most.
 With --folder, each row has a question in text, and the path of a file below the folder in document. One of the first three hits
 must be in that file, and contain the words in answer if the row has any. The report lists the first questions that were missed.
 
-The sets for memories are locomo, locomo-facts, locomo-long, beam, beam-context and identifiers. Those for documents are finance,
-codebase, chunking and xquad-LANGUAGE.
+The sets for memories are locomo, locomo-facts, locomo-long, beam, beam-context and identifiers. Those for contexts are longmem and
+prefs. Those for documents are finance, codebase, chunking and xquad-LANGUAGE.
 
 The name of a set for routing has two or three parts. The agents: clinc (150), banking (77) or teams (10). Their description:
 sentence, or 5 or 10 examples. The situation: warm (the agents have different run times), load50 (they are busy for half of the
