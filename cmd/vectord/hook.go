@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -116,18 +117,16 @@ func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
 	if err := cmp.Or(invalid, err); err != nil {
 		return err
 	}
+	hook := assistant.Hook{Memories: server.Memories(), Collection: c.Collection, Sessions: c.sessions(), Out: s.Stdout}
 	call := func(scope api.MemoryScope) error {
 		q := api.RecallQuery{Scope: scope, Tokens: c.Tokens, Documents: c.Documents, TimeZone: setup.TimeZone}
-		return event.Recall(ctx, s.Stdout, server.Memories(), c.Collection, q)
+		return hook.Recall(ctx, &event, q)
 	}
 	message, isNew := event.Said()
 	if c.Store {
 		said := api.Conversation{Messages: []api.Message{message}, Created: api.Datetime(time.Now().UnixMicro()), TimeZone: setup.TimeZone}
 		call = func(scope api.MemoryScope) error {
-			said.Scope = api.MemoryScope{UserID: scope.UserID, SessionID: event.Session}
-			if scope.AgentID != mcpserver.NoProject {
-				said.Scope.AgentID = scope.AgentID
-			}
+			said.Scope = sessionScope(scope, event.Session)
 			_, err := server.Memories().Remember(ctx, c.Collection, said)
 			return err
 		}
@@ -147,6 +146,24 @@ func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
 		err = cmp.Or(callAsOwner(), err)
 	}
 	return err
+}
+
+// sessionScope returns the scope of a session's messages. It gets that of its user and its project.
+func sessionScope(owner api.MemoryScope, session string) api.MemoryScope {
+	owner.SessionID = session
+	if owner.AgentID == mcpserver.NoProject {
+		owner.AgentID = ""
+	}
+	return owner
+}
+
+// sessions are in the user's cache, because the server may be far away, or forbid writes.
+func (c *mcpHookCmd) sessions() assistant.Sessions {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return assistant.Sessions{}
+	}
+	return assistant.Sessions{Folder: filepath.Join(cache, "vectord", "sessions")}
 }
 
 // startStoring lets another process store the message of an event, so that it is not lost if the

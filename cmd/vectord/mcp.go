@@ -21,19 +21,23 @@ import (
 )
 
 type mcpCmd struct {
-	Serve  mcpServeCmd  `cmd:"" default:"withargs" help:"Speak the Model Context Protocol over stdin and stdout; the default."`
-	Hook   mcpHookCmd   `cmd:"" help:"Add memories to each prompt of an assistant, and store its conversation."`
-	Config mcpConfigCmd `cmd:"" help:"Print the configuration for an assistant."`
-	Forget mcpForgetCmd `cmd:"" help:"Delete the memories and the documents of a project."`
-	Stop   mcpStopCmd   `cmd:"" help:"Stop the server in the background. The next call starts it again."`
+	Serve     mcpServeCmd     `cmd:"" default:"withargs" help:"Speak the Model Context Protocol over stdin and stdout; the default."`
+	Hook      mcpHookCmd      `cmd:"" help:"Add memories to each prompt of an assistant, and store its conversation."`
+	Install   mcpInstallCmd   `cmd:"" help:"Add the tools and the hook to the files of your assistants."`
+	Uninstall mcpUninstallCmd `cmd:"" help:"Remove them again. The memories stay."`
+	Config    mcpConfigCmd    `cmd:"" help:"Print what install would add for an assistant."`
+	Import    mcpImportCmd    `cmd:"" help:"Store the earlier sessions of your assistants."`
+	Forget    mcpForgetCmd    `cmd:"" help:"Delete the memories and the documents of a project."`
+	Stop      mcpStopCmd      `cmd:"" help:"Stop the server in the background. The next call starts it again."`
 }
 
 // Help is shown by mcp --help.
 func (mcpCmd) Help() string {
 	return `Examples:
 
+    vectord mcp install --remember
+    vectord mcp import
     codex mcp add vectord -- vectord mcp
-    vectord mcp config codex --remember
     vectord mcp --url http://127.0.0.1:6333 --tools all
     vectord import ./handbook --collection handbook --url local
 
@@ -165,15 +169,80 @@ func (c *mcpServeCmd) Run(s *session) error {
 	return err
 }
 
-type mcpConfigCmd struct {
-	Host           string `arg:"" enum:"codex,gemini,opencode,claude" help:"codex, gemini, opencode or claude."`
+// hostsArg names some assistants.
+type hostsArg struct {
+	Hosts []string `arg:"" optional:"" name:"host" enum:"codex,gemini,opencode,claude" help:"codex, gemini, opencode or claude; default: all that you have used."`
+}
+
+func (a *hostsArg) hosts() (home assistant.Home, hosts []string, err error) {
+	folder, err := os.UserHomeDir()
+	home = assistant.Home{Folder: folder, Getenv: os.Getenv}
+	if err != nil || len(a.Hosts) > 0 {
+		return home, slices.Compact(slices.Sorted(slices.Values(a.Hosts))), err
+	}
+
+	if hosts = home.Used(); len(hosts) == 0 {
+		err = errors.New("no assistant has a folder in your home: name codex, gemini, opencode or claude")
+	}
+	return home, hosts, err
+}
+
+// setupFlags say how a host runs vectord.
+type setupFlags struct {
 	assistantFlags `embed:""`
 	toolsFlag      `embed:""`
 	hookFlags      `embed:""`
 }
 
+type mcpInstallCmd struct {
+	hostsArg   `embed:""`
+	setupFlags `embed:""`
+}
+
+// Help is shown by mcp install --help.
+func (mcpInstallCmd) Help() string {
+	return `Keeps the other settings and the comments of each file, and a copy whose name ends with .before-vectord. Run it again to
+change the flags. Close the assistants first, because some write their files back.`
+}
+
+// Run changes the files.
+func (c *mcpInstallCmd) Run(s *session) error {
+	home, hosts, err := c.hosts()
+	if err != nil {
+		return err
+	}
+	return c.withCommands(s, func(commands assistant.Commands) error { return home.Install(s.Stdout, hosts, commands) })
+}
+
+type mcpUninstallCmd struct {
+	hostsArg `embed:""`
+}
+
+// Run changes the files.
+func (c *mcpUninstallCmd) Run(s *session) error {
+	home, hosts, err := c.hosts()
+	if err != nil {
+		return err
+	}
+	return home.Uninstall(s.Stdout, hosts)
+}
+
+type mcpConfigCmd struct {
+	Host       string `arg:"" enum:"codex,gemini,opencode,claude" help:"codex, gemini, opencode or claude."`
+	setupFlags `embed:""`
+}
+
 // Run prints the configuration.
 func (c *mcpConfigCmd) Run(s *session) error {
+	home, _, err := (&hostsArg{[]string{c.Host}}).hosts()
+	if err != nil {
+		return err
+	}
+	return c.withCommands(s, func(commands assistant.Commands) error { return home.PrintConfig(s.Stdout, c.Host, commands) })
+}
+
+// withCommands checks the flags, and calls f with the commands that a host must run.
+func (c *setupFlags) withCommands(s *session, f func(assistant.Commands) error) error {
 	if c.APIKey != "" && c.URL != "" {
 		return errors.New("hosts do not pass the API key to hooks and servers: put it into a file, and give --api-key-file")
 	}
@@ -203,12 +272,12 @@ func (c *mcpConfigCmd) Run(s *session) error {
 		commands.Server = append(commands.Server, "--tools", c.Tools)
 	}
 	defer c.noteData(s, server)
-	return assistant.PrintConfig(s.Stdout, c.Host, commands)
+	return f(commands)
 }
 
 // noteData says if the hook may not find its documents, because hosts hide the errors of hooks. It
 // does not ask a local directory, since that would start a server.
-func (c *mcpConfigCmd) noteData(s *session, server *client.Client) {
+func (c *setupFlags) noteData(s *session, server *client.Client) {
 	if c.Documents == "" {
 		return
 	}

@@ -2,9 +2,11 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -64,6 +66,57 @@ func TestHookRecallsWhatItMay(t *testing.T) {
 	f(signed, "")
 	f(signed, "does not permit", "--documents", "secrets")
 	f(key, "handbook", "--user", "ada", "--documents", "handbook")
+}
+
+func TestHookKnowsItsSession(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("XDG_CACHE_HOME", home)
+	t.Setenv("CLAUDE_CONFIG_DIR", home)
+	d := testserver.Start(t, daemon.Config{})
+	e, flags := d.Node().Engine(), []string{"--url", d.URL(), "--user", "ada"}
+	testutil.Must(t, e.CreateCollection(t.Context(), "memories", api.DefaultCollectionConfig(embedding.StaticDim, api.Cosine)))
+	_, err := e.StoreMemories(t.Context(), "memories", []api.Memory{{Text: "Never push.", Scope: api.MemoryScope{UserID: "ada"}, Pinned: true}}, nil, api.WriteOptions{})
+	testutil.Must(t, err)
+
+	var transcript strings.Builder
+	for i, text := range []string{"The staging database is heron.", "Add an export of invoices.", "The rounding is still missing."} {
+		fmt.Fprintf(&transcript, `{"type":"user","sessionId":"old","cwd":"/shop","timestamp":"2026-01-01T10:0%d:00.5Z","message":{"content":%q}}`+"\n", i, text)
+	}
+	testutil.Must(t, os.MkdirAll(home+"/projects/shop", 0o700))
+	testutil.Must(t, os.WriteFile(home+"/projects/shop/old.jsonl", []byte(transcript.String()), 0o600))
+	testutil.Must(t, os.WriteFile(home+"/projects/shop/damaged.jsonl", []byte("nonsense"), 0o600))
+	for _, want := range []string{"3 new messages from 1 session, 1 skipped", "0 new messages"} {
+		if _, out, errs := invoke(t, nil, append([]string{"mcp", "import", "claude"}, flags...)...); !strings.Contains(out, want) ||
+			!strings.Contains(errs, "damaged.jsonl") {
+			t.Errorf("the import says %s%s, want %q", out, errs, want)
+		}
+	}
+
+	// f checks which of three words the context for an event has.
+	f := func(id, event, fields, want string) {
+		t.Helper()
+		var out, errs bytes.Buffer
+		stdin := strings.NewReader(fmt.Sprintf(`{"session_id":%q,"cwd":"/shop","hook_event_name":%q%s}`, id, event, fields))
+		run(&session{Ctx: t.Context(), Stdin: stdin, Stdout: &out, Stderr: &errs}, append([]string{"mcp", "hook", "--timeout", "1m"}, flags...), nil)
+		got := slices.DeleteFunc([]string{"push", "heron", "rounding"}, func(word string) bool { return !strings.Contains(out.String(), word) })
+		if strings.Join(got, " ") != want || errs.Len() > 0 {
+			t.Errorf("%s%s: got %s%s, want %q", event, fields, &out, &errs, want)
+		}
+	}
+	const question = `,"prompt":"Back up the staging database."`
+	f("new", "SessionStart", `,"source":"startup"`, "push rounding")
+	f("new", "UserPromptSubmit", `,"prompt":"ok"`, "")
+	f("new", "UserPromptSubmit", question, "heron")
+	f("new", "UserPromptSubmit", question, "")
+	f("new", "SessionStart", `,"source":"resume"`, "")
+	f("new", "SubagentStart", `,"agent_id":"1"`, "push")
+
+	f("old", "UserPromptSubmit", question, "push")
+	f("old", "SessionStart", `,"source":"compact"`, "push heron rounding")
+
+	f("gemini", "SessionStart", `,"source":"startup","timestamp":"2026"`, "")
+	f("gemini", "BeforeAgent", question, "push heron rounding")
 }
 
 func TestConfigOfHosts(t *testing.T) {

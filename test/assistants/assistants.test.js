@@ -1,5 +1,5 @@
-// Runs Codex, Gemini CLI and OpenCode with the configuration that vectord prints for them. Each has a home folder of its own,
-// an empty environment and a scripted model.
+// Runs Codex, Gemini CLI, OpenCode and Claude Code with the configuration that vectord installs. Each has a home folder of its
+// own, an empty environment and a scripted model.
 
 import assert from 'node:assert/strict';
 import {execFile, execFileSync, spawn} from 'node:child_process';
@@ -16,7 +16,13 @@ const binary = process.env.SERVER_BINARY ?? join(import.meta.dirname, '../../bin
 const installed = (path) => join(import.meta.dirname, 'node_modules', path);
 const codex = installed('.bin/codex');
 
-/** For each host: what its user does besides adding vectord's configuration, and how it runs a prompt. */
+// A model that has read so many tokens makes a host compact its history.
+const fullContext = 59_500;
+
+/**
+ * For each host: what its user does besides installing vectord, how it runs a prompt in a new session or in the last one, and
+ * the call that starts a sub-agent.
+ */
 const hosts = {
     codex: {
         async prepare(desk) {
@@ -33,32 +39,48 @@ const hosts = {
                 server.stdin.end();
             }
         },
-        command: (url, prompt) => ({
+        command: (url, prompt, resumes) => ({
             program: codex,
-            args: ['exec', '--model', 'scripted', '-c', 'model_provider=test', '-c', `model_providers.test={name="test",base_url="${url}/v1"}`, prompt],
+            args: ['exec', '--model', 'scripted', '-c', 'model_provider=test', '-c', `model_providers.test={name="test",base_url="${url}/v1"}`,
+                '-c', 'model_auto_compact_token_limit=50000', ...(resumes ? ['resume', '--last'] : []), prompt],
         }),
+        delegate: (message) => ['spawn_agent', {message}],
     },
     gemini: {
         prepare(desk) {
             desk.merge('.gemini/settings.json', {security: {auth: {selectedType: 'gemini-api-key'}}, privacy: {usageStatisticsEnabled: false}});
             writeFileSync(desk.path('.gemini/trustedFolders.json'), JSON.stringify({[desk.project]: 'TRUST_FOLDER'}));
         },
-        command: (url, prompt) => ({
+        command: (url, prompt, resumes) => ({
             program: installed('.bin/gemini'),
-            args: ['--model', 'gemini-2.5-flash', '--prompt', prompt],
+            args: ['--model', 'gemini-2.5-flash', ...(resumes ? ['--resume', 'latest'] : []), '--prompt', prompt],
             env: {GEMINI_API_KEY: 'none', GOOGLE_GEMINI_BASE_URL: url},
         }),
+        delegate: (prompt) => ['invoke_agent', {agent_name: 'generalist', prompt}],
     },
     opencode: {
         prepare() {},
-        command: (url, prompt) => ({
+        command: (url, prompt, resumes) => ({
             program: installed(`opencode-${process.platform}-${process.arch}/bin/opencode`),
-            args: ['run', '--model', 'test/scripted', prompt],
+            args: ['run', '--model', 'test/scripted', ...(resumes ? ['--continue'] : []), prompt],
             env: {
                 OPENCODE_DISABLE_MODELS_FETCH: '1',
-                OPENCODE_CONFIG_CONTENT: JSON.stringify({provider: {test: {npm: '@ai-sdk/openai-compatible', options: {baseURL: `${url}/v1`}, models: {scripted: {}}}}}),
+                OPENCODE_CONFIG_CONTENT: JSON.stringify({provider: {test: {npm: '@ai-sdk/openai-compatible', options: {baseURL: `${url}/v1`},
+                    models: {scripted: {limit: {context: 60_000, output: 1000}}}}}}),
             },
         }),
+        delegate: (prompt) => ['task', {description: 'scan', prompt, subagent_type: 'general'}],
+    },
+    claude: {
+        prepare(desk) {
+            desk.merge('.claude/settings.json', {permissions: {allow: ['mcp__vectord']}});
+        },
+        command: (url, prompt, resumes) => ({
+            program: installed(`@anthropic-ai/claude-code-${process.platform}-${process.arch}/claude`),
+            args: ['--print', ...(resumes ? ['--continue'] : []), prompt],
+            env: {ANTHROPIC_API_KEY: 'none', ANTHROPIC_BASE_URL: url, CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC: '1'},
+        }),
+        delegate: (prompt) => ['Agent', {description: 'scan', prompt, subagent_type: 'general-purpose'}],
     },
 };
 
@@ -70,6 +92,7 @@ async function newDesk(t, ...names) {
     const env = {HOME: home, PATH: `${dirname(process.execPath)}:/usr/bin:/bin`};
     const path = (name) => join(home, name);
     const desk = {env, path, project: path('shop')};
+    desk.vectord = (...args) => execFileSync(binary, args, {env, encoding: 'utf8'});
     desk.merge = (name, more) => writeFileSync(path(name), JSON.stringify({...JSON.parse(readFileSync(path(name))), ...more}));
     t.after(() => {
         execFileSync(binary, ['mcp', 'stop'], {env});
@@ -78,31 +101,33 @@ async function newDesk(t, ...names) {
     mkdirSync(path('shop/src'), {recursive: true});
     execFileSync('git', ['init', '--quiet', desk.project], {env});
     for (const name of names) {
-        const printed = execFileSync(binary, ['mcp', 'config', name, '--remember'], {env, encoding: 'utf8'});
         // A busy machine may need more than the two seconds that a person wants to wait.
-        const patient = printed.replaceAll('--remember ', '--remember --timeout 50s ').replace('"--remember"', '"--remember","--timeout","50s"');
-        for (const [, file, content] of `${patient}\n#`.matchAll(/^# Add to ~\/(.*?):\n(.*?)(?=^#)/gms)) {
-            mkdirSync(dirname(path(file)), {recursive: true});
-            writeFileSync(path(file), content);
-        }
+        desk.vectord('mcp', 'install', name, '--remember', '--timeout', '50s');
         await hosts[name].prepare(desk);
     }
     return desk;
 }
 
-/** Runs one prompt in a new session, and returns what the model got before and after its call. */
-async function session(desk, host, folder, prompt, script) {
+/** Runs one prompt, and returns the requests that the model has got. */
+async function run(desk, host, {folder = 'shop', prompt, resumes = false}, script) {
     const model = await startModel(script);
     try {
-        const {program, args, env} = hosts[host].command(model.url, prompt);
+        const {program, args, env} = hosts[host].command(model.url, prompt, resumes);
         const running = promisify(execFile)(program, args, {cwd: desk.path(folder), env: {...desk.env, ...env}});
         running.child.stdin.end();
-        const {stdout, stderr} = await running;
-        assert.equal(model.requests.length, 2, `${host} said:\n${stdout}${stderr}`);
+        await running;
         return model.requests;
     } finally {
         model.stop();
     }
+}
+
+/** Runs one prompt in a new session, and returns what the model got before and after its call of a tool. */
+async function session(desk, host, folder, prompt, {tool, args, reply}) {
+    let calls = 0;
+    const requests = await run(desk, host, {folder, prompt}, (_, offered) => (calls++ === 0 ? {tool: offered(tool), args} : {reply}));
+    assert.equal(requests.length, 2);
+    return requests.map((body) => JSON.stringify(body));
 }
 
 const has = (request, text) => assert.ok(request.includes(text), `"${text}" is not in the request, which ends with ${request.slice(-3000)}`);
@@ -118,6 +143,69 @@ for (const host of Object.keys(hosts)) {
         has(first, 'Tests run with just check.'); // by the hook at the start
         has(first, 'staging host is heron'); // by the hook of the prompt
         has(second, 'assistant: I have rotated the certificates.');
+    });
+}
+
+const count = (request, text) => JSON.stringify(request).split(text).length - 1;
+
+/** Returns the part of a request that a provider caches: the system prompt and the first message of the user. */
+function prefixOf({instructions, systemInstruction, system, input, messages, contents}) {
+    const history = input ?? messages ?? contents;
+    const first = history.findIndex((message) => count(message, 'Which is the staging host?') > 0);
+    // Claude Code moves its marks for the cache, and sends a single text without a list.
+    const texts = JSON.stringify([instructions, systemInstruction, system, history.slice(0, first + 1)]).match(/"(?:\\.|[^"\\])*"/g);
+    return texts.filter((text) => text.includes('long-term memory'));
+}
+
+/** Returns a script that gives a task to a sub-agent, and waits for it. */
+function delegating(host, prompt, task) {
+    const [name, args] = hosts[host].delegate(task);
+    let calls = 0;
+    return (request, offered) => {
+        if (!request.includes(prompt)) {
+            const [tool, result] = [offered('complete_task'), 'The team pushes with force.'];
+            return tool ? {tool, args: {result}} : {reply: result};
+        }
+        const child = request.match(/agent_id\\":\\"([\w-]+)/)?.[1];
+        if (++calls === 1) return {tool: offered(name), args};
+        if (calls === 2 && child && offered('wait_agent')) return {tool: offered('wait_agent'), args: {targets: [child]}};
+        return {reply: 'The scan has found nothing of note.'};
+    };
+}
+
+for (const host of Object.keys(hosts)) {
+    test(`long: ${host} goes through a second prompt, a sub-agent and a compaction`, needsModel, async (t) => {
+        const [rule, memory, task] = ['Never push to main', 'staging host is heron', 'Never run the tests.'];
+        const desk = await newDesk(t, host);
+        const say = async (prompt, {resumes = true, tokens} = {}) => {
+            const answer = (request) => ({reply: 'I will look into it.', tokens: request.includes(prompt) ? tokens : undefined});
+            return (await run(desk, host, {prompt, resumes}, answer)).at(-1);
+        };
+        await session(desk, host, 'shop', `Our ${memory}.`, {tool: 'remember', args: {text: `${rule}.`, pinned: true}, reply: 'Noted.'});
+
+        const first = await say('Which is the staging host?', {resumes: false});
+        const second = await say('Restart the staging host, please.');
+        assert.deepEqual([first, second].flatMap((request) => [count(request, rule), count(request, memory)]), [1, 1, 1, 1]);
+        assert.deepEqual(prefixOf(second), prefixOf(first));
+
+        const prompt = 'Let a helper scan the code.';
+        const child = (await run(desk, host, {prompt, resumes: true}, delegating(host, prompt, task))).find((request) => count(request, prompt) === 0);
+        assert.equal(count(child, rule), host === 'gemini' ? 0 : 1); // it has no hook for sub-agents
+
+        if (host !== 'gemini') { // nor one after a compaction
+            await say(host === 'claude' ? '/compact' : 'Read all the old logs.', {tokens: fullContext});
+            const after = await say('Restart the staging host again.');
+            assert.deepEqual([count(after, rule), count(after, 'Last said in this session')], [1, 1]);
+        }
+
+        // The hook and the import store the same, and nothing that a model or the host has written as the user's.
+        const texts = () => desk.vectord('memories', 'list', '--all', '--json', '--limit', '0', '--url', 'local').match(/"text":"(?:\\.|[^"\\])*"/g);
+        const hooked = texts();
+        assert.doesNotMatch(hooked.join(), /Never run the tests|with force|long-term memory|Chat/);
+        assert.match(desk.vectord('mcp', 'import'), /: 0 new messages from 0 sessions, 0 skipped/);
+        desk.vectord('mcp', 'forget', '--project', desk.project, '--yes');
+        desk.vectord('mcp', 'import');
+        assert.deepEqual(new Set(texts()), new Set(hooked.filter((text) => !text.includes(rule))));
     });
 }
 

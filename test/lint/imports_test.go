@@ -24,6 +24,9 @@ var layers = []string{"cmd", "test", "bench", "deploy", "examples", "daemon", ".
 // owners lists modules that only certain packages may import. All packages may import modules that
 // are not listed.
 var owners = map[string][]string{
+	"github.com/pelletier/go-toml":      {"cmd/vectord/internal/assistant"},
+	"github.com/tailscale/hujson":       {"cmd/vectord/internal/assistant"},
+	"modernc.org/sqlite":                {"cmd/vectord/internal/assistant"},
 	"github.com/alecthomas/kong":        {"cmd/vectord", "bench/lab"},
 	"github.com/apache/arrow-go":        {"importer/table"},
 	"github.com/blevesearch":            {"internal/text"},

@@ -1,7 +1,6 @@
 package assistant
 
 import (
-	"bytes"
 	_ "embed"
 	"encoding/json"
 	"fmt"
@@ -15,6 +14,54 @@ import (
 	"github.com/vectord/vectord/internal/terminal"
 )
 
+// Hosts are the names of the known hosts.
+var Hosts = []string{"codex", "gemini", "opencode", "claude"}
+
+// Home finds the files of hosts.
+type Home struct {
+	Folder string
+	Getenv func(string) string // the variables with which users move these files
+}
+
+// below returns the folder that a variable names, or else a path below the home folder.
+func (h Home) below(variable, path string) string {
+	if folder := h.Getenv(variable); folder != "" {
+		return folder
+	}
+	return filepath.Join(h.Folder, path)
+}
+
+// folderOf returns the folder with the settings of a host.
+func (h Home) folderOf(host string) string {
+	switch host {
+	case "codex":
+		return h.below("CODEX_HOME", ".codex")
+	case "gemini":
+		return filepath.Join(h.below("GEMINI_CLI_HOME", ""), ".gemini")
+	case "opencode":
+		return filepath.Join(h.below("XDG_CONFIG_HOME", ".config"), "opencode")
+	}
+	return h.below("CLAUDE_CONFIG_DIR", ".claude")
+}
+
+// Used returns the hosts that have a folder.
+func (h Home) Used() []string {
+	return slices.DeleteFunc(slices.Clone(Hosts), func(host string) bool { return !exists(h.folderOf(host)) })
+}
+
+// short writes the home folder as ~.
+func (h Home) short(path string) string {
+	if rest, ok := strings.CutPrefix(path, h.Folder+"/"); ok {
+		return "~/" + rest
+	}
+	return path
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
 // Commands are the command lines that a host runs. Each begins with an absolute path, because hosts
 // have other search paths than a shell.
 type Commands struct {
@@ -22,65 +69,92 @@ type Commands struct {
 	Remember     bool // the hook stores the conversation, so it also needs the replies
 }
 
+// A setting is vectord's part of one file of a host.
+type setting interface {
+	// text returns it as a user would add it.
+	text() string
+	// merge returns the content of the file with this setting, instead of an earlier one. A missing
+	// file is empty.
+	merge(content []byte) ([]byte, error)
+	// remove returns the content without it.
+	remove(content []byte) ([]byte, error)
+}
+
+type file struct {
+	path string
+	setting
+}
+
+type object = map[string]any
+
 //go:embed opencode.js
 var openCodePlugin string
 
-// PrintConfig writes what a user must add to the files of a host: codex, gemini, opencode or
-// claude.
-func PrintConfig(w io.Writer, host string, c Commands) error {
-	type object = map[string]any
-	var b bytes.Buffer
-	file := func(path, content string) {
-		fmt.Fprintf(&b, "# Add to %s:\n\n%s\n\n", path, strings.TrimSpace(content))
-	}
+// filesOf returns the files in which a host needs a setting.
+func (h Home) filesOf(host string, c Commands) []file {
+	in := func(name string) string { return filepath.Join(h.folderOf(host), name) }
 	program, args := c.Server[0], c.Server[1:]
+	hooks := c.hooks("Stop", "SessionStart", "UserPromptSubmit", "SubagentStart")
+
 	switch host {
-	case "codex":
-		// Codex would hide the tools until the model searches for them.
-		file("~/.codex/config.toml", fmt.Sprintf("[mcp_servers.vectord]\ncommand = %s\nargs = %s\nomit_tools_from = [\"deferred\"]",
-			compact(program), compact(args)))
-		file("~/.codex/hooks.json", indented(object{"hooks": c.hooks("UserPromptSubmit", "Stop")}))
-		b.WriteString("# Codex skips hooks until you trust them. Review them with /hooks.\n")
+	case "codex": // it would hide the tools until the model searches for them
+		table := fmt.Sprintf("command = %s\nargs = %s\nomit_tools_from = [\"deferred\"]\n", compact(program), compact(args))
+		return []file{{in("config.toml"), tomlTable(table)}, {in("hooks.json"), jsonSetting{hooks: hooks}}}
+
 	case "gemini":
-		file("~/.gemini/settings.json", indented(object{"mcpServers": object{"vectord": object{"command": program, "args": args, "trust": true}},
-			"hooks": c.hooks("BeforeAgent", "AfterAgent")}))
-		b.WriteString("# This works only in folders that you trust. With \"trust\", Gemini CLI does not ask before forget.\n")
+		return []file{{in("settings.json"), jsonSetting{"mcpServers", object{"command": program, "args": args, "trust": true},
+			c.hooks("AfterAgent", "SessionStart", "BeforeAgent")}}}
+
 	case "opencode":
-		file("~/"+openCodeConfig(), indented(object{"mcp": object{"vectord": object{"type": "local", "command": c.Server}}}))
-		file("~/.config/opencode/plugins/vectord.js", strings.Replace(openCodePlugin, "HOOK", compact(c.Hook), 1))
-	case "claude":
-		file("~/.claude.json", indented(object{"mcpServers": object{"vectord": object{"type": "stdio", "command": program, "args": args}}}))
-		file("~/.claude/settings.json", indented(object{"hooks": c.hooks("UserPromptSubmit", "Stop")}))
-	default:
-		return fmt.Errorf("%q is no known host", host)
+		settings := in("opencode.jsonc") // it overrides the file without comments
+		if !exists(settings) {
+			settings = in("opencode.json")
+		}
+		return []file{{settings, jsonSetting{servers: "mcp", server: object{"type": "local", "command": c.Server}}},
+			{in("plugins/vectord.js"), wholeFile(strings.Replace(openCodePlugin, "HOOK", compact(c.Hook), 1))}}
 	}
-	fmt.Fprintf(&b, "# If you have run \"%s mcp add\" before, replace its entry for vectord.\n", host)
-	_, err := fmt.Fprintln(w, strings.TrimSpace(b.String()))
+
+	// Claude Code would show only the names of the tools.
+	server := object{"type": "stdio", "command": program, "args": args, "alwaysLoad": true}
+	return []file{{filepath.Join(h.below("CLAUDE_CONFIG_DIR", ""), ".claude.json"), jsonSetting{servers: "mcpServers", server: server}},
+		{in("settings.json"), jsonSetting{hooks: hooks}}}
+}
+
+// advice has what a user must know or do after the installation.
+var advice = map[string]string{
+	"codex":  "Codex skips hooks until you trust them. Review them with /hooks.",
+	"gemini": `This works only in folders that you trust. With "trust", Gemini CLI does not ask before forget.`,
+}
+
+// PrintConfig writes what a user must add to the files of one of the Hosts.
+func (h Home) PrintConfig(w io.Writer, host string, c Commands) error {
+	var b strings.Builder
+	for _, f := range h.filesOf(host, c) {
+		fmt.Fprintf(&b, "# Add to %s:\n\n%s\n\n", h.short(f.path), strings.TrimSpace(f.text()))
+	}
+	if advice[host] != "" {
+		fmt.Fprintf(&b, "# %s\n", advice[host])
+	}
+
+	_, err := fmt.Fprintf(w, "%s# If you have run \"%s mcp add\" before, replace its entry for vectord.\n", &b, host)
 	return err
 }
 
-// openCodeConfig returns the path of OpenCode's settings below the home folder. The file with
-// comments overrides the other one.
-func openCodeConfig() string {
-	const plain, withComments = ".config/opencode/opencode.json", ".config/opencode/opencode.jsonc"
-	home, _ := os.UserHomeDir()
-	if _, err := os.Stat(filepath.Join(home, withComments)); err == nil {
-		return withComments
-	}
-	return plain
-}
-
 // hooks returns the setting "hooks" for a host with the given names of events.
-func (c *Commands) hooks(atPrompt, atReply string) map[string]any {
+func (c *Commands) hooks(atReply string, others ...string) object {
 	words := slices.Clone(c.Hook)
 	for i, word := range words {
 		words[i] = terminal.ShellWord(word)
 	}
 	// Gemini CLI drops the prompt if the shell does not find the program.
-	hook := json.RawMessage(`[{"hooks":[{"type":"command","command":` + compact(strings.Join(words, " ")+" || true") + `}]}]`)
-	hooks := map[string]any{"SessionStart": hook, atPrompt: hook}
+	group := json.RawMessage(`{"hooks":[{"type":"command","command":` + compact(strings.Join(words, " ")+" || true") + `}]}`)
+
 	if c.Remember {
-		hooks[atReply] = hook
+		others = append(others, atReply)
+	}
+	hooks := object{}
+	for _, event := range others {
+		hooks[event] = []any{group}
 	}
 	return hooks
 }
