@@ -18,6 +18,8 @@ export interface ScopedMemoryOptions extends Owner {
 export interface RememberOptions extends Owner {
     /** The time of messages that have none, and now by default. */
     createdAt?: Date;
+    /** The new messages and their facts expire after this time. */
+    ttl?: Duration;
     /** How long to wait for the facts, up to 25 seconds. */
     wait?: Duration;
 }

@@ -234,18 +234,26 @@ class ScopedMemory:
         return memory_body({**self._owner, **more, **given, "time_zone": self._time_zone or local_zone()})
 
     def remember(
-        self, messages: object, *, created_at: datetime.datetime | None = None, wait: Seconds = 0, **owner: Unpack[Owner]
+        self,
+        messages: object,
+        *,
+        created_at: datetime.datetime | None = None,
+        ttl: Seconds | None = None,
+        wait: Seconds = 0,
+        **owner: Unpack[Owner],
     ) -> models.Remembered:
         """Stores the messages of a conversation that are new, so you may pass all of it each time.
 
         `messages` is a history as your framework keeps it, one message, or a text of the user.
-        `created_at` is the time of messages that have none, and now by default. If the server has a
-        language model, it then finds facts in them; `wait` waits up to 25 seconds for that. Further
-        keywords add to the owner, such as `session_id`.
+        `created_at` is the time of messages that have none, and now by default. The new ones expire
+        after `ttl`. If the server has a language model, it then finds facts in them; `wait` waits up
+        to 25 seconds for that. Further keywords add to the owner, such as `session_id`.
         """
         milliseconds = _json.milliseconds(wait)
         body = self._body(owner, created_at=created_at, instructions=self._instructions, wait_ms=milliseconds)
         body["messages"] = history_of(messages)
+        if ttl is not None:
+            body["ttl_seconds"] = -(-_json.milliseconds(ttl) // 1000)
         return self._transport.call("POST", self._path, models.Remembered, body, wait=milliseconds / 1000)
 
     def recall(
