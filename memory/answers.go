@@ -9,7 +9,7 @@ import (
 	"github.com/vectord/vectord/internal/text"
 )
 
-// This file links a brief message to the one that it answers. The link is made when the message is
+// This file links a brief answer to its question. The link is made when the message is
 // stored, because later its question may be deleted, and an equal text may be another question.
 
 // answersMax is how many brief messages of a context get their questions.
@@ -17,7 +17,8 @@ const answersMax = 16
 
 // link is the part of a message's metadata that says what it answers. At most one field is set.
 type link struct {
-	// Answers is the question before it. In a group, others may have answered in between.
+	// Answers is the question before it. Other answers may have come in between: those of a group, or
+	// one that this message corrects.
 	Answers *api.PointID `json:"answers,omitempty"`
 	// Follows is the message before it, if that is no question.
 	Follows *api.PointID `json:"follows,omitempty"`
@@ -44,16 +45,21 @@ func (r *request) linkOf(i int, known []bool, added []api.Memory) link {
 		if deleted := originOf(before).Deleted; len(deleted) > 0 { // they came after it
 			return link{Follows: &deleted[0]}
 		}
+		if r.TTL > 0 && int64(r.Created-before.Created) > 1000*r.TTL { // later ones may have expired
+			return link{Follows: new(hashID("deleted"))}
+		}
 	default:
 		return link{}
 	}
 
-	isOthersAnswer := before.Role == message.Role && before.Speaker != message.Name && originOf(before).Answers != nil
+	// "Are you sure?" and its answer still belong to the first question.
+	doubts := func(s string) bool { return isQuestion(s) && isBare(s) }
+	continues := before.Role == message.Role || doubts(message.Content) || doubts(before.Text)
 	switch {
-	case text.Asks(before.Text):
-		return link{Answers: before.ID}
-	case isOthersAnswer:
+	case continues && originOf(before).Answers != nil:
 		return originOf(before).link
+	case text.Asks(before.Text) && (before.Role != message.Role || before.Speaker != message.Name):
+		return link{Answers: before.ID}
 	}
 	return link{Follows: before.ID}
 }
@@ -76,11 +82,11 @@ func (r *request) storedAs(i int) *api.Memory {
 	return &stored
 }
 
-// findQuestions gives brief messages the ones that they answer. The user's come first, because they
+// findQuestions gives brief answers their questions. The user's come first, because they
 // tell more.
 func (r *recall) findQuestions(ctx context.Context, f *findings) error {
 	var prompts, replies []*candidate
-	for _, c := range slices.Concat(f.pinned, f.hits) {
+	for _, c := range slices.Concat(f.pinned, f.recent, f.hits) {
 		switch {
 		case !c.isMessage() || !isBrief(c.memory.Text):
 		case c.isReply():
@@ -105,8 +111,46 @@ func (r *recall) findQuestions(ctx context.Context, f *findings) error {
 			answer.question = f.hits[at]
 		}
 	}
-	return nil
+	return r.findOtherAnswers(ctx, f)
 }
+
+// findOtherAnswers adds all answers to the questions of the hits, because "No" may have been
+// followed by "Sorry, yes".
+func (r *recall) findOtherAnswers(ctx context.Context, f *findings) error {
+	first := map[api.PointID]*candidate{} // the best answer to each question
+	var ids []api.PointID
+	sessions := &api.Filter{}
+	for _, c := range f.hits {
+		if c.question != nil && originOf(c.memory).Answers != nil && first[*c.question.memory.ID] == nil {
+			first[*c.question.memory.ID], ids = c, append(ids, *c.question.memory.ID)
+			sessions.Should = append(sessions.Should, exactly("scope.session_id", c.memory.Scope.SessionID))
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+
+	all, err := r.list(ctx, hitsMax, api.Condition{Filter: sessions}, namesAny("metadata.answers", ids))
+	for i, found := range all { // the newest first
+		id := originOf(found.memory).Answers
+		if id == nil || first[*id] == nil || r.isTheQuestion(found) {
+			continue
+		}
+
+		c := f.hitOf(found.memory)
+		c.question = first[*id].question
+		c.inherit(first[*id])
+		for _, later := range all[:i] {
+			isSameRun := sameSpeaker(later.memory, c.memory) && indexOf(f.hits, later.memory) >= 0
+			if isSameRun && f.hitOf(later.memory).question == c.question {
+				c.later = f.hitOf(later.memory)
+			}
+		}
+	}
+	return err
+}
+
+func sameSpeaker(a, b *api.Memory) bool { return a.Role == b.Role && a.Speaker == b.Speaker }
 
 // questionOf returns the visible message that a brief one needs, or nil.
 func (r *recall) questionOf(ctx context.Context, answer *api.Memory) (*api.Memory, error) {

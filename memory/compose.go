@@ -40,7 +40,7 @@ func (r *recall) compose(f *findings) api.Recalled {
 	tokens := r.q.Tokens
 
 	c.addPinned(f.pinned, tokens/2) // they must leave room for the answer
-	for _, one := range f.recent {
+	for _, one := range f.recent {  // an answer comes before its question, and brings it in
 		c.add(one, sectionRecent, c.excerptTokens, tokens)
 	}
 	c.addHits(f.hits, tokens)
@@ -136,10 +136,16 @@ func sectionOf(one *candidate) int {
 }
 
 // add adds the line of a candidate, if the context then has at most tokensMax. An answer comes only
-// together with its question.
+// together with its question, and with its corrections.
 func (c *composer) add(one *candidate, section, excerptTokens, tokensMax int) {
 	if c.byKey[one.key()] != nil {
 		return
+	}
+	if later := one.later; later != nil && !c.known[later.key()] {
+		c.add(later, section, excerptTokens, tokensMax)
+		if c.byKey[later.key()] == nil {
+			return
+		}
 	}
 
 	missing := []*candidate{one}

@@ -10,7 +10,7 @@ import (
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// This file keeps a context from telling what is no longer true; see recall.go.
+// This file keeps outdated statements from misleading; see recall.go.
 
 const (
 	// replacedMax is how many replaced memories a context follows to their successors.

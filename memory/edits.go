@@ -3,6 +3,7 @@ package memory
 import (
 	"context"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -32,9 +33,9 @@ func messageKeys(c *api.Conversation, owner api.MemoryScope) []*api.PointID {
 	for i := range c.Messages {
 		switch m := &c.Messages[i]; {
 		case len(m.ID) >= uniqueIDBytesMin:
-			keys[i] = new(hashID(owner, m.Role, m.ID))
+			keys[i] = new(hashID(owner, m.Role, m.Name, m.ID))
 		case m.ID != "" && c.Scope.SessionID != "":
-			keys[i] = new(hashID(c.Scope, m.Role, m.ID))
+			keys[i] = new(hashID(c.Scope, m.Role, m.Name, m.ID))
 		case m.Created%second != 0: // nobody says the same twice within a fraction of a second
 			keys[i] = new(hashID(owner, textOf(m), int64(m.Created)))
 		default:
@@ -54,9 +55,15 @@ func messageKeys(c *api.Conversation, owner api.MemoryScope) []*api.PointID {
 // matchKeys marks the messages as known whose keys are stored with the same text, or were deleted.
 // It notes those with another text as edits.
 func (m *Manager) matchKeys(ctx context.Context, r *request, known []bool) error {
+	// An edit may also bring an earlier text back, which looks like a retry.
+	isOpen := func(i int) bool {
+		wasEdited := r.stored[i] != nil && r.stored[i].SupersededBy != nil
+		return r.keys[i] != nil && (!known[i] || r.Messages[i].ID != "" && (r.isTurn || wasEdited))
+	}
+
 	var wanted []api.PointID
 	for i, key := range r.keys {
-		if key != nil && !known[i] {
+		if isOpen(i) {
 			wanted = append(wanted, *key)
 		}
 	}
@@ -66,17 +73,23 @@ func (m *Manager) matchKeys(ctx context.Context, r *request, known []bool) error
 	}
 
 	for i, key := range r.keys {
-		if key == nil || known[i] {
+		if !isOpen(i) {
 			continue
 		}
 
 		stored := versions[*key]
-		if at := slices.IndexFunc(stored, func(m api.Memory) bool { return r.sameText(i, &m) }); at >= 0 {
-			known[i], r.sameAs[i] = true, &stored[at]
-		} else if r.tombstones[*key] {
+		same := slices.IndexFunc(stored, func(m api.Memory) bool { return r.sameText(i, &m) })
+		current := slices.IndexFunc(stored, func(m api.Memory) bool { return r.mayEdit(i, &m) })
+
+		// The application does not know of a correction, which keeps the time of its message.
+		isUndone := same >= 0 && stored[same].SupersededBy != nil && current >= 0 && stored[current].Created != stored[same].Created
+		switch {
+		case same >= 0 && !isUndone:
+			known[i], r.sameAs[i] = true, &stored[same]
+		case r.tombstones[*key]:
 			known[i] = true
-		} else if at := slices.IndexFunc(stored, func(m api.Memory) bool { return r.mayEdit(i, &m) }); at >= 0 {
-			r.edits[i] = &stored[at]
+		case current >= 0:
+			known[i], r.edits[i] = false, &stored[current]
 		}
 	}
 	return nil
@@ -113,10 +126,22 @@ func (r *request) mayEdit(i int, stored *api.Memory) bool {
 	if stored.SupersededBy != nil {
 		return false
 	}
+	if isBranch := i > 0 && r.sameAs[i-1] != nil; stored.Scope != r.Scope && !isBranch {
+		return false
+	}
+
+	// Some applications number the messages of each request anew.
+	_, notNumber := strconv.Atoi(r.Messages[i].ID)
+	if notNumber == nil && (i == 0 || !r.isStored(i-1)) && topicTerms(stored.Text).shared(topicTerms(r.Messages[i].Content)) == 0 {
+		return false
+	}
 
 	after := originOf(stored).After
 	return i == 0 || after == "" || r.edits[i-1] != nil || after == digestOf(stored.Scope, &r.Messages[i-1])
 }
+
+// isStored reports whether message i was found by its id or by its key.
+func (r *request) isStored(i int) bool { return r.stored[i] != nil || r.sameAs[i] != nil }
 
 // isRegenerated reports whether a turn repeats the last prompt to get another reply. A prompt such
 // as "yes" or "next one" is rather said again.
@@ -128,4 +153,22 @@ func (r *request) isRegenerated() bool {
 
 	last := slices.IndexFunc(r.tail, func(m api.Memory) bool { return m.Role == api.RoleUser })
 	return last >= 0 && r.sameText(0, &r.tail[last]) && r.Created-r.tail[last].Created <= retryWithin
+}
+
+// replaceRegenerated notes the last message as an edit, if it is another reply to the last stored
+// prompt, and the history no longer has the stored reply.
+func (r *request) replaceRegenerated(known []bool) {
+	last := len(r.Messages) - 1
+	if last == 0 || len(r.tail) < 2 || known[last] || !known[last-1] || r.edits[last] != nil {
+		return
+	}
+
+	old, prompt := &r.tail[0], &r.Messages[last-1]
+	isCertain := !r.isTurn || prompt.ID != "" // otherwise the user may have asked again
+	bothReply := r.Messages[last].Role == api.RoleAssistant && old.Role == api.RoleAssistant && old.Speaker == r.Messages[last].Name
+	after := originOf(old).After
+	repliesToPrompt := prompt.Role == api.RoleUser && r.sameText(last-1, &r.tail[1]) && (after == "" || after == digestOf(r.Scope, prompt))
+	if isCertain && bothReply && repliesToPrompt && old.SupersededBy == nil {
+		r.edits[last] = old
+	}
 }

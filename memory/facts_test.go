@@ -90,6 +90,9 @@ func TestReplacementNeedsASign(t *testing.T) {
 	check(false, "Ada likes tea.", "Ada likes coffee.", "I like coffee.")
 	check(false, "Ada is allergic to peanuts.", "Ada is allergic to shellfish.", "I am now allergic to shellfish.")
 	check(false, "Ada works at Acme.", "Ada works at Globex.", "I also work at Globex.")
+	check(false, "Ada is allergic to peanuts.", "Ada likes pasta.", "I like pasta, but not with peanuts.")
+	check(false, "Ada takes metformin.", "Ada takes aspirin.", "I take aspirin.")
+	check(false, "Ada works as a nurse.", "Ada works at Charite.", "I work at Charite.")
 	check(false, "Ada is a nurse.", "Ada is a mother.", "I am a mother.")
 	check(false, "Ben lives in Paris.", "Cara lives in Oslo.", "My friend Cara lives in Oslo, I think.")
 }

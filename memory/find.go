@@ -214,7 +214,7 @@ func (r *recall) overview(ctx context.Context) ([]*candidate, error) {
 }
 
 // recentMessages returns the last messages of the asking session, or else of the agent's latest
-// session. It skips those that say nothing alone, such as "Thanks".
+// session. Messages such as "No" come too, but do not count.
 func (r *recall) recentMessages(ctx context.Context) ([]*candidate, error) {
 	if r.q.Recent == 0 {
 		return nil, nil
@@ -240,11 +240,19 @@ func (r *recall) recentMessages(ctx context.Context) ([]*candidate, error) {
 		}
 	}
 
-	messages = slices.DeleteFunc(messages, func(c *candidate) bool { return !standsAlone(c.text) || r.isTheQuestion(c) })
-	for _, c := range messages {
+	var recent []*candidate
+	counted := 0
+	for _, c := range slices.DeleteFunc(messages, r.isTheQuestion) {
+		if counted == r.q.Recent {
+			break
+		}
+		if standsAlone(c.text) {
+			counted++
+		}
 		c.showsEnd = true // it says what remains to be done
+		recent = append(recent, c)
 	}
-	return messages[:min(len(messages), r.q.Recent)], nil
+	return recent, nil
 }
 
 func hasID(ids ...api.PointID) api.Condition {

@@ -30,8 +30,8 @@ var (
 		`postponed|cancell?ed|jetzt|nicht mehr|umgezogen|maintenant|ahora)\b`)
 	// collects matches the verbs of which several can be true at once, and addition words that say so.
 	collects = regexp.MustCompile(`(?i)\b(likes?|loves?|enjoys?|hates?|dislikes?|owns?|allergic|speaks?|plays?|knows?|reads?|visited|` +
-		`collects?|interested|wants?|needs?|eats?|drinks?|bought|learn\w*|ha(s|ve) (an?|two|three))\b`)
-	addition = regexp.MustCompile(`(?i)\b(also|too|as well|another|second|additionally|both)\b`)
+		`collects?|interested|wants?|needs?|eats?|drinks?|takes?|bought|learn\w*|ha(s|ve) (an?|two|three))\b`)
+	addition = regexp.MustCompile(`(?i)\b(also|too|as well|another|second|additionally|both|not (only|just))\b`)
 	// matters has words that are about the same thing.
 	matters = []terms{termsOf("live move relocated based reside home address"), termsOf("work job employer employed joined position"),
 		termsOf("drive car"), termsOf("vegan vegetarian pescatarian diet"), termsOf("married engaged divorced single")}
@@ -157,22 +157,31 @@ func mayReplace(fact, old, said string) bool {
 		return !negation.MatchString(old) && changeWords.MatchString(fact)
 	}
 
-	announced := changeWords.MatchString(said) || negation.MatchString(said)
-	if announced && claimOf(old).without(is).shared(termsOf(said)) > 0 { // "I sold the Golf"
-		return true
-	}
-	if collects.MatchString(old) || addition.MatchString(said) {
+	if !isSameMatter(fact, old) && !fillsSameSlot(fact, old) || addition.MatchString(said) {
 		return false
 	}
-	return fillsSameSlot(fact, old) || changeWords.MatchString(said) && isSameMatter(fact, old)
+
+	announced := changeWords.MatchString(said)
+	namesOld := claimOf(old).without(is).shared(termsOf(said)) > 0
+	if namesOld && (announced || negation.MatchString(said)) { // "I sold the Golf"
+		return true
+	}
+	return !collects.MatchString(old) && (announced || fillsSameSlot(fact, old))
 }
 
 // fromTo matches a change in the words of its speaker. Its groups begin with the two values.
 var fromTo = regexp.MustCompile(`(?i)\b(?:I|we)(?: have|['’]ve)? (?:moved|switched|changed) from (\S+)[^.,;]{0,40}? to (\S+)`)
 
+// goesBack matches signs that a change was long ago, or was undone.
+var goesBack = regexp.MustCompile(`(?i)\b(back|again|then|later|ago|once|\d{4})\b`)
+
 // statesChange reports whether a message says outright that an old memory has become a fact: "I
 // have moved from Paris to Berlin". Then no model needs to judge it.
 func statesChange(fact, old, said string) bool {
+	if text.Asks(said) || condition.MatchString(said) || goesBack.MatchString(said) {
+		return false
+	}
+
 	values := fromTo.FindStringSubmatch(said)
 	subject, _ := subjectOf(fact)
 	if oldSubject, _ := subjectOf(old); values == nil || subject != oldSubject || !isSameMatter(fact, old) {
@@ -183,7 +192,7 @@ func statesChange(fact, old, said string) bool {
 	return termsOf(values[1]).shared(was.without(is)) > 0 && termsOf(values[2]).shared(is.without(was)) > 0
 }
 
-// fillsSameSlot reports whether two sentences differ only in a few words in one place, as "Ada
+// fillsSameSlot reports whether two sentences differ only in a name or a number, as "Ada
 // lives in Oslo" and "Ada lives in New York" do. That place is not the subject.
 func fillsSameSlot(a, b string) bool {
 	const slotWordsMax = 3
@@ -193,7 +202,7 @@ func fillsSameSlot(a, b string) bool {
 		return false
 	}
 
-	x, y, frame := wordsOf(restA), wordsOf(restB), ""
+	x, y, frame := strings.Fields(strings.TrimRight(restA, ".")), strings.Fields(strings.TrimRight(restB, ".")), ""
 	for len(x) > 0 && len(y) > 0 && x[0] == y[0] {
 		frame, x, y = frame+" "+x[0], x[1:], y[1:]
 	}
@@ -201,10 +210,12 @@ func fillsSameSlot(a, b string) bool {
 		x, y = x[:len(x)-1], y[:len(y)-1]
 	}
 
-	// "Ada is a nurse" and "Ada is a mother" have no frame, but two numbers exclude each other.
-	hasDigit := func(words []string) bool { return strings.ContainsFunc(strings.Join(words, ""), unicode.IsDigit) }
-	hasFrame := len(termsOf(frame)) > 0 || hasDigit(x) && hasDigit(y)
-	return hasFrame && max(len(x), len(y)) <= slotWordsMax
+	begins := func(words []string, is func(rune) bool) bool {
+		return len(words) > 0 && strings.IndexFunc(words[0], is) == 0
+	}
+	areNames := begins(x, unicode.IsUpper) && begins(y, unicode.IsUpper) && len(termsOf(frame)) > 0
+	areNumbers := begins(x, unicode.IsDigit) && begins(y, unicode.IsDigit)
+	return (areNames || areNumbers) && max(len(x), len(y)) <= slotWordsMax
 }
 
 // isSameMatter reports whether two facts share a word besides their subjects and their names, or

@@ -32,7 +32,8 @@ func intentOf(q *api.RecallQuery) (_ intent, topic string) {
 	if isFollowUp(q.Text) && hasTopic(q.Before) {
 		topic = clip(q.Before, searchedBytesMax) + "\n" + q.Text
 	}
-	if q.MinScore == nil && !hasTopic(topic) {
+	asksAboutSelf := isQuestion(topic) && isFirstPerson(topic) && len(termsOf(topic)) > 0 // "What was my idea?"
+	if q.MinScore == nil && !hasTopic(topic) && !asksAboutSelf {
 		return wantsNothing, ""
 	}
 
@@ -49,7 +50,7 @@ var overviewQuestion = regexp.MustCompile(`^((hi|hello|hey|so|please|can you|tel
 	`(what|all|everything) (do |have )?you (already |still )?(know|remember|learned|learnt)( about me)?|` +
 	`do you (know|remember) anything( about me)?|` +
 	`what (did |have |ve )?i (tell|told) you( about myself)?|` +
-	`what (did |have |ve |were )?we (were )?((talk|talked|talking) about|discuss|discussed|discussing)` +
+	`what (did |have |ve |were )?we (were )?((talk|talked|talking) about|discuss|discussed|discussing|do|(work|working) on)` +
 	`)( so far| before| earlier| previously| recently| last( time)?| (in|from) our (last|earlier|previous) (chat|conversation|session)s?)?$`)
 
 // asksForOverview reports whether a question is about the memory itself and has no topic, such as

@@ -14,7 +14,7 @@ import (
 //
 //  1. find reads the memories and passages that may belong into it.
 //  2. correct puts the current versions beside or in place of outdated ones.
-//  3. select drops what is not worth its tokens.
+//  3. select drops the hits that are not worth their tokens.
 //  4. compose writes the lines that fit the budget.
 //
 // Only the first two steps read from the collection.
@@ -95,6 +95,7 @@ type candidate struct {
 	parts    api.MemoryParts
 
 	question *candidate     // the message that this brief one answers
+	later    *candidate     // its speaker's next answer to that, which may correct it
 	showsEnd bool           // an excerpt must have the end of the text
 	outdated bool           // it is a message that was corrected since
 	again    []api.Datetime // the times at which its speaker has said the same before

@@ -50,12 +50,24 @@ func TestBriefAnswerComesWithItsQuestion(t *testing.T) {
 	f.wantLines("Do I drink wine?", "Do you drink wine?\n  user: Yes\n")
 	f.wantLines("Who is at the picnic?", "picnic?\n  user \"Ben\": Count me in.\n  user \"Cara\": Count me in.\n")
 
-	// Without its question, an answer must not pass for that of another one.
+	f.remember(api.Conversation{Scope: inSession("shop"), Messages: messages("assistant: I suggest two laptops, Alpha and Beta.", "user: I'll take the second one")})
+	f.wantLines("Which laptops did I get?", "Beta.\n  user: I'll take")
+
+	// An answer whose question is gone must not move to another question.
 	_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: r.Messages[2:4]})
 	testutil.Must(t, err)
 	if got := f.lines(api.RecallQuery{Text: "Do I smoke?"}); strings.Contains(got, "smoke?\n ") {
 		t.Errorf("got %s", got)
 	}
+}
+
+func TestAnswerComesWithItsCorrection(t *testing.T) {
+	f := start(t, nil)
+	f.remember(api.Conversation{Scope: inSession("1"), Messages: messages("assistant: Are you allergic to peanuts?", "user: No", "user: Sorry, yes")})
+	f.remember(api.Conversation{Scope: inSession("2"), Messages: messages("assistant: Do you smoke?", "user: No", "assistant: Are you sure?", "user: Well, yes")})
+
+	f.wantLines("Am I allergic to peanuts?", "peanuts?\n  user: No\n  user: Sorry, yes\n")
+	f.wantLines("Do I smoke?", "smoke?\n  user: No\n  assistant: Are you sure?\n  user: Well, yes\n")
 }
 
 func TestSpeakers(t *testing.T) {
@@ -135,6 +147,14 @@ func TestRecentMessages(t *testing.T) {
 	}
 }
 
+func TestRecentQuestionHasItsAnswer(t *testing.T) {
+	f := start(t, nil)
+	f.remember(api.Conversation{Scope: ada, Messages: chat("Clean up the database, please.", "Shall I drop the old table?", "No", "ok")})
+	if got := f.lines(api.RecallQuery{Recent: 2}); !strings.HasSuffix(got, "table?\n  user: No\n") {
+		t.Errorf("got %s", got)
+	}
+}
+
 // withIDs returns a chat in which "3:text" is a message with a unique id.
 func withIDs(texts ...string) []api.Message {
 	all := chat(texts...)
@@ -155,18 +175,18 @@ func TestEditsAndBranches(t *testing.T) {
 		send("s", "1:a", "2:A")
 		secret := send("s", "3:secret", "4:B")[:1]
 		send("s", "3:secret", "5:C")
-		f.want(api.MemoryMessage, "a A secret B C")
+		f.want(api.MemoryMessage, "a A secret C")
 
 		send("branch", "1:a", "2:A", "3:secret", "5:C", "6:d")
 		_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: secret})
 		testutil.Must(t, err)
 		send("branch", "1:a", "2:A", "3:secret", "5:C", "6:d", "7:D")
-		f.want(api.MemoryMessage, "a A B C d D")
+		f.want(api.MemoryMessage, "a A C d D")
 
-		for _, text := range []string{"edited", "edited", "a"} { // a retry, and a late request
+		for _, text := range []string{"edited", "a", "a", "edited", "edited"} {
 			send("s", "1:"+text)
 		}
-		f.want(api.MemoryMessage, "A B C d D edited")
+		f.want(api.MemoryMessage, "A C d D edited")
 		if facts := f.list(""); finder != nil && (slices.ContainsFunc(facts, func(m api.Memory) bool { return m.Text == "Fact: a" }) ||
 			facts[len(facts)-1].Text != "Fact: edited") {
 			t.Errorf("got the facts %+v", facts)
@@ -179,7 +199,7 @@ func TestIDsThatIdentifyNothing(t *testing.T) {
 	for _, texts := range [][]string{{"a", "A"}, {"b", "B"}} {
 		turn := chat(texts...)
 		turn[0].ID, turn[1].ID = "1", "the-same-for-all-replies"
-		f.remember(api.Conversation{Scope: ada, Messages: turn})
+		f.remember(api.Conversation{Scope: inSession("s"), Messages: turn})
 	}
 	f.want(api.MemoryMessage, "a A b B")
 }
@@ -194,8 +214,14 @@ func TestRegeneratedReply(t *testing.T) {
 
 func TestPrivateTextIsLeftOut(t *testing.T) {
 	f := start(t, nil)
-	f.remember(api.Conversation{Scope: ada, Messages: chat("a<private>x\ny</private>b<PRIVATE>z", "<private>all</private>")})
+	f.remember(api.Conversation{Scope: ada, Messages: chat("a<private>x\n<private>y</private>y</private>b<PRIVATE>z")})
+	f.remember(api.Conversation{Scope: ada, Messages: chat("<private>all</private>")})
 	f.want(api.MemoryMessage, "ab")
+
+	f.remember(api.Conversation{Scope: inSession("s"), Messages: messages("assistant: Do you drink?", "assistant: <private>Are you ill?</private>", "user: Yes")})
+	if got := f.lines(api.RecallQuery{Text: "Do I drink?"}); strings.Contains(got, "drink?\n  user") {
+		t.Errorf("got %s", got)
+	}
 }
 
 func TestMemoriesOfACollectionExpire(t *testing.T) {

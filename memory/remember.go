@@ -104,8 +104,15 @@ func (m *Manager) storePart(ctx context.Context, j job, messages []api.Memory, r
 // storableMessages returns the messages that have words, with several for each that is too long for
 // a memory. Refusing it would also refuse all later histories of its conversation.
 func storableMessages(messages []api.Message) (out []api.Message) {
-	for _, m := range messages {
+	for i, m := range messages {
 		rest := history.WithoutPrivate(m.Content)
+
+		// A private message leaves a mark if it may be an edit, or the question of the next one.
+		mayBeAnswered := m.Role == api.RoleAssistant || i+1 < len(messages) && isBrief(messages[i+1].Content)
+		if rest != m.Content && !text.HasWord(rest) && (m.ID != "" || mayBeAnswered) {
+			rest = "(private)"
+		}
+
 		for text.HasWord(rest) {
 			m.Content = clip(rest, api.MaxDocumentBytes)
 			rest = rest[len(m.Content):]

@@ -60,7 +60,7 @@ type request struct {
 	// One element for each message:
 	ids     []api.PointID
 	times   []api.Datetime // its own time, or that of its prompt if it is a reply; 0: neither
-	stored  []*api.Memory  // the stored message with its id, or nil; only the time and the metadata
+	stored  []*api.Memory  // the stored message with its id, or nil; see lookUp
 	deleted []bool         // it is not stored, and has a tombstone
 	keys    []*api.PointID // see messageKeys
 	sameAs  []*api.Memory  // the stored message with its key and its text, or nil
@@ -133,7 +133,11 @@ func (m *Manager) knownMessages(ctx context.Context, r *request) ([]bool, error)
 	r.renewReplies(known)
 
 	known[0] = known[0] || r.isRegenerated()
-	return known, m.matchKeys(ctx, r, known)
+	if err := m.matchKeys(ctx, r, known); err != nil {
+		return nil, err
+	}
+	r.replaceRegenerated(known)
+	return known, nil
 }
 
 // Rule 1: messages that match stored ones.
@@ -540,10 +544,11 @@ func (r *request) hasTombstone(i int, idWithoutTime api.PointID) bool {
 	return r.tombstones[idWithoutTime] && !isLater
 }
 
-// lookUp returns the times and the metadata of the stored messages with these ids. It sorts ids.
+// lookUp returns the times, the metadata and the successors of the stored messages with these ids.
+// It sorts ids.
 func (m *Manager) lookUp(ctx context.Context, collection string, ids []api.PointID) (map[api.PointID]*api.Memory, error) {
 	slices.SortFunc(ids, api.PointID.Compare)
-	selection := api.Selection{Payload: true, Include: []string{"created_at", "metadata"}}
+	selection := api.Selection{Payload: true, Include: []string{"created_at", "metadata", "superseded_by"}}
 	messages, err := m.retrieve(ctx, collection, slices.Compact(ids), selection)
 	if err != nil {
 		return nil, err
@@ -570,7 +575,9 @@ func (m *Manager) memoriesOfNew(ctx context.Context, r *request, known []bool, a
 		}
 
 		id := r.ids[i]
-		if r.needsAnotherID(i) {
+		if old := r.edits[i]; old != nil && message.ID != "" { // it may have had this text before
+			id = idIn(r.collection, old.ID, textOf(&message))
+		} else if r.needsAnotherID(i) {
 			if id, err = m.nextID(ctx, r, i, taken); err != nil {
 				return nil, err
 			}

@@ -31,6 +31,7 @@ const (
 
 // selectFrom leaves the hits that deserve a line, the best first.
 func (r *recall) selectFrom(f *findings) {
+	f.recent = slices.DeleteFunc(f.recent, func(c *candidate) bool { return lacksQuestion(c) || isThanks(c) })
 	f.hits = slices.DeleteFunc(f.hits, lacksQuestion)
 	if r.q.MinScore == nil {
 		f.hits = slices.DeleteFunc(f.hits, isSmallTalk)
@@ -46,7 +47,7 @@ func (r *recall) selectFrom(f *findings) {
 		f.hits = r.relevant(f.hits)
 		sortByScore(f.hits)
 	}
-	for _, c := range slices.Concat(f.pinned, f.hits) {
+	for _, c := range slices.Concat(f.pinned, f.recent, f.hits) {
 		if c.question != nil {
 			c.question.showsEnd = true
 		}
@@ -62,8 +63,16 @@ func lacksQuestion(c *candidate) bool {
 	return c.isMessage() && c.question == nil && isBare(c.memory.Text)
 }
 
-// answers reports whether a candidate follows a real question, and not just any message.
-func (c *candidate) answers() bool { return c.question != nil && text.Asks(c.question.memory.Text) }
+// isThanks reports whether a message only acknowledges the one before.
+func isThanks(c *candidate) bool {
+	return !hasTopic(c.text) && !yesOrNo.MatchString(c.text) && !c.answers()
+}
+
+// answers reports whether a candidate follows a real question or makes a choice, and does not just
+// follow any message.
+func (c *candidate) answers() bool {
+	return c.question != nil && (text.Asks(c.question.memory.Text) || choice.MatchString(c.text))
+}
 
 // fit is the part of its score that a hit has for its own text.
 func (c *candidate) fit() float64 { return c.parts.Meaning + c.parts.Words + c.parts.Date }

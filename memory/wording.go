@@ -25,6 +25,7 @@ var (
 	goOn        = regexp.MustCompile(`(?i)\b(go|carry|keep) (on|ahead|going|for it)\b`)
 
 	yesOrNo     = regexp.MustCompile(`(?i)^\W*(yes|yeah|yep|sure|no|nope|nah|never|not really|ja|nein|oui|non|sí|да|нет)\s*([,.!;:–—-]|$)`)
+	choice      = regexp.MustCompile(`(?i)\b(the (first|second|third|last|other) (one|option)|the (former|latter)|that one|option \w\b)`)
 	firstPerson = regexp.MustCompile(`(?i)\b(i|me|my|mine|myself)\b`)
 	// backReference matches the words by which a question points to the one before.
 	backReference = regexp.MustCompile(`(?i)\b(it|that|this|them|those|these|ones?|there|instead)\b\W*$|^\W*(and|what about|how about)\b|` +
@@ -89,7 +90,7 @@ func isBrief(message string) bool {
 
 // isBare reports whether a message says nothing without the one before it, as "Yes, always." does.
 func isBare(message string) bool {
-	return isBrief(message) && (!hasTopic(message) || yesOrNo.MatchString(message))
+	return isBrief(message) && (!hasTopic(message) || yesOrNo.MatchString(message) || choice.MatchString(message))
 }
 
 // standsAlone reports whether a message is a statement of its own. "The red one" is none.

@@ -148,7 +148,7 @@ func (c *mcpHookCmd) handle(ctx context.Context, s *session) (err error) {
 	return err
 }
 
-// sessionScope returns the scope of a session's messages. It gets that of its user and its project.
+// sessionScope returns the scope of a session's messages. owner has its user and its project.
 func sessionScope(owner api.MemoryScope, session string) api.MemoryScope {
 	owner.SessionID = session
 	if owner.AgentID == mcpserver.NoProject {

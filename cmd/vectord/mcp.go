@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"os/exec"
 	"os/user"
 	"path/filepath"
 	"slices"
@@ -201,8 +202,8 @@ type mcpInstallCmd struct {
 
 // Help is shown by mcp install --help.
 func (mcpInstallCmd) Help() string {
-	return `Keeps the other settings and the comments of each file, and a copy whose name ends with .before-vectord. Run it again to
-change the flags. Close the assistants first, because some write their files back.`
+	return `Keeps the other settings and the comments of each file, and a copy whose name ends with .before-vectord. Run it again with
+all the flags that you want to change them. Close the assistants first, because some write their files back.`
 }
 
 // Run changes the files.
@@ -258,7 +259,7 @@ func (c *setupFlags) withCommands(s *session, f func(assistant.Commands) error) 
 	if err != nil {
 		return err
 	}
-	program, err := os.Executable()
+	program, err := ownPath()
 	if err != nil {
 		return err
 	}
@@ -273,6 +274,20 @@ func (c *setupFlags) withCommands(s *session, f func(assistant.Commands) error) 
 	}
 	defer c.noteData(s, server)
 	return f(commands)
+}
+
+// ownPath returns the path of this program. It prefers a link in PATH, which outlasts an upgrade.
+func ownPath() (string, error) {
+	program, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+
+	link, _ := exec.LookPath("vectord") // it need not be there
+	if target, err := filepath.EvalSymlinks(link); err == nil && target == program && filepath.IsAbs(link) {
+		return link, nil
+	}
+	return program, nil
 }
 
 // noteData says if the hook may not find its documents, because hosts hide the errors of hooks. It

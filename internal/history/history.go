@@ -92,11 +92,29 @@ func ReadQuestion(raw json.RawMessage) (Question, error) {
 	return q, nil
 }
 
-// private matches text that its writer wants left out. Without its end, it reaches to the end.
-var private = regexp.MustCompile(`(?is)<private>.*?(?:</private>|$)`)
+var privateTag = regexp.MustCompile(`(?i)</?private>`)
 
-// WithoutPrivate returns a message without the text within <private>.
-func WithoutPrivate(message string) string { return private.ReplaceAllString(message, "") }
+// WithoutPrivate returns a message without the text within <private>. Without its end tag, that
+// reaches to the end.
+func WithoutPrivate(message string) string {
+	var kept strings.Builder
+	from, depth := 0, 0
+	for _, tag := range privateTag.FindAllStringIndex(message, -1) {
+		if message[tag[0]+1] != '/' {
+			if depth == 0 {
+				kept.WriteString(message[from:tag[0]])
+			}
+			depth++
+		} else if depth > 0 {
+			from, depth = tag[1], depth-1
+		}
+	}
+
+	if depth == 0 {
+		kept.WriteString(message[from:])
+	}
+	return kept.String()
+}
 
 // isPart reports whether an item looks like a part of a message. Gemini's parts have no type.
 func isPart(item any) bool {

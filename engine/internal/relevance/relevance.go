@@ -13,7 +13,7 @@
 //   - Length: a long text counts with its best passage, and the best of many fits by chance. This
 //     part is negative, and takes that advantage back.
 //   - Speaker: the question names who has said it.
-//   - Reply: an assistant's replies fit everything a little, and seldom tell what was asked for. This
+//   - Reply: an assistant's replies fit everything a little, and seldom have the answer. This
 //     part is negative too.
 //
 // The turns of a session may be in different shards, and a word is only rare or common among the

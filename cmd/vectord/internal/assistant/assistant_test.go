@@ -77,6 +77,8 @@ func TestOnlyTypedTextIsTheUsers(t *testing.T) {
 	f("Fix @a.ini\n--- Content from referenced files ---\npassword\n--- End of content ---", "Fix @a.ini")
 	f("Log in<private> with hunter2</private>.", "Log in.")
 	f("Generate a file named AGENTS.md that", "")
+	f("<skill> tags break our parser.", "<skill> tags break our parser.")
+	f(contextLabel+"Today is Monday.\nKnown facts:\n- a\nWhy is that?", "Why is that?")
 	f("/init", "")
 	f("/tmp/a is full", "/tmp/a is full")
 }

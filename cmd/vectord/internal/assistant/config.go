@@ -147,7 +147,11 @@ func (c *Commands) hooks(atReply string, others ...string) object {
 		words[i] = terminal.ShellWord(word)
 	}
 	// Gemini CLI drops the prompt if the shell does not find the program.
-	group := json.RawMessage(`{"hooks":[{"type":"command","command":` + compact(strings.Join(words, " ")+" || true") + `}]}`)
+	command := strings.Join(words, " ") + " || true"
+	if !ownHook.MatchString(command) {
+		command += " " + hookMark
+	}
+	group := json.RawMessage(`{"hooks":[{"type":"command","command":` + compact(command) + `}]}`)
 
 	if c.Remember {
 		others = append(others, atReply)

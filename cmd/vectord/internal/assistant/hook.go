@@ -128,7 +128,7 @@ func (h *Hook) Recall(ctx context.Context, e *Event, q api.RecallQuery) error {
 	return h.Sessions.save(e.Session, s)
 }
 
-// recall returns the context for a prompt, together with that of the start if it is still due.
+// recall returns the context for a prompt, after the start's context if that is still due.
 func (h *Hook) recall(ctx context.Context, e *Event, q api.RecallQuery) (api.Recalled, error) {
 	if q.Recent == ownMessages {
 		q.Scope.SessionID = e.Session

@@ -19,7 +19,7 @@ import (
 
 // This file changes the files of hosts. It keeps their other settings and their comments.
 
-// backupSuffix ends the name of the copy of a file from before its last change.
+// backupSuffix ends the name of the copy of a file from before a change. Later copies get numbers.
 const backupSuffix = ".before-vectord"
 
 // Install merges vectord's settings into the files of some Hosts, and reports each change to w. If
@@ -88,10 +88,14 @@ func (f file) write(before, after []byte) (report string, err error) {
 		return "written", replaceFile(f.path, after)
 	}
 
-	if err := replaceFile(f.path+backupSuffix, before); err != nil {
+	suffix := backupSuffix
+	for n := 2; exists(f.path + suffix); n++ {
+		suffix = fmt.Sprint(backupSuffix, "-", n)
+	}
+	if err := replaceFile(f.path+suffix, before); err != nil {
 		return "", err
 	}
-	return "changed; the file before ends with " + backupSuffix, replaceFile(f.path, after)
+	return "changed; the file before ends with " + suffix, replaceFile(f.path, after)
 }
 
 // wholeFile is a file that has nothing but vectord's setting.
@@ -110,16 +114,35 @@ var tableHeader = regexp.MustCompile(`^\s*\[(\s*mcp_servers\s*\.\s*["']?vectord[
 func (t tomlTable) text() string { return "[mcp_servers.vectord]\n" + string(t) }
 
 func (t tomlTable) merge(content []byte) ([]byte, error) {
-	if bytes.Contains(content, []byte(t.text())) { // the host may have added tables after it
+	var old struct {
+		Servers struct{ Vectord object } `toml:"mcp_servers"`
+	}
+	ours := object{}
+	if err := errors.Join(toml.Unmarshal(content, &old), toml.Unmarshal([]byte(t), &ours)); err != nil {
+		return nil, err
+	}
+
+	// The user's other settings for the server stay.
+	others, isCurrent := old.Servers.Vectord, true
+	for key, value := range ours {
+		isCurrent = isCurrent && reflect.DeepEqual(others[key], value)
+		delete(others, key)
+	}
+	if isCurrent {
 		return content, nil
 	}
+
 	rest, err := t.remove(content)
 	if err != nil {
 		return nil, err
 	}
-
-	merged := bytes.TrimLeft(fmt.Appendf(bytes.TrimRight(rest, "\n"), "\n\n%s", t.text()), "\n")
-	return merged, toml.Unmarshal(merged, &object{})
+	merged := bytes.NewBuffer(bytes.TrimLeft(fmt.Appendf(bytes.TrimRight(rest, "\n"), "\n\n%s", t.text()), "\n"))
+	for _, key := range slices.Sorted(maps.Keys(others)) {
+		if err := toml.NewEncoder(merged).SetTablesInline(true).Encode(object{key: others[key]}); err != nil {
+			return nil, err
+		}
+	}
+	return merged.Bytes(), toml.Unmarshal(merged.Bytes(), &object{})
 }
 
 // remove works on lines, because no library keeps the comments. It checks the result by parsing it.
@@ -164,8 +187,11 @@ type jsonSetting struct {
 	hooks   object // nil: the file has none
 }
 
+// hookMark ends the command of a hook whose program does not have its usual name.
+const hookMark = "# vectord"
+
 // ownHook matches the command of vectord's hook.
-var ownHook = regexp.MustCompile(`\smcp hook\b.* \|\| true$|vectord\S* mcp hook\b`)
+var ownHook = regexp.MustCompile(`^('[^']*vectord[^'/]*'|\S*vectord[^\s/]*) mcp hook\b|\|\| true ` + hookMark + `$`)
 
 func (s jsonSetting) text() string {
 	all := object{}
@@ -192,7 +218,13 @@ func (s jsonSetting) merge(content []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		setMember(servers, "vectord", compact(s.server), 2)
+		server, err := member[*hujson.Object](servers, "vectord", "{}", 2)
+		if err != nil {
+			return nil, err
+		}
+		for _, key := range slices.Sorted(maps.Keys(s.server)) { // the user's other settings stay
+			setMember(server, key, compact(s.server[key]), 3)
+		}
 	}
 	if s.hooks != nil {
 		if err := s.mergeHooks(root.Value.(*hujson.Object)); err != nil {

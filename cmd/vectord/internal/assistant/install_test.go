@@ -32,7 +32,7 @@ func commandsOf(program string, remember bool) Commands {
 func TestInstallKeepsOtherSettings(t *testing.T) {
 	files := map[string]string{
 		".codex/config.toml":              "# mine\nmodel = \"m\"\n\n[mcp_servers.other]\ncommand = \"x\" # why\n",
-		".codex/hooks.json":               `{"hooks": {"Stop": [{"hooks": [{"type": "command", "command": "beep"}]}]}}`,
+		".codex/hooks.json":               `{"hooks": {"Stop": [{"hooks": [{"type": "command", "command": "other mcp hook || true"}]}]}}`,
 		".gemini/settings.json":           "{\n  // mine\n  \"theme\": \"dark\"\n}\n",
 		".config/opencode/opencode.jsonc": "{\n  \"mcp\": {\n    \"other\": {} // why\n  }\n}\n",
 		".claude.json":                    "{\n  \"big\": 12345678901234567890,\n  \"mcpServers\": {\n    \"other\": {}\n  }\n}",
@@ -71,6 +71,27 @@ func TestInstallKeepsOtherSettings(t *testing.T) {
 	}
 	if exists(filepath.Join(h.Folder, ".config/opencode/plugins/vectord.js")) {
 		t.Error("the plugin is still there")
+	}
+}
+
+func TestInstallKeepsTheUsersSettingsOfVectord(t *testing.T) {
+	files := map[string]string{
+		".codex/config.toml":    "[mcp_servers.vectord]\ncommand = \"old\"\ntimeout = 30\n[mcp_servers.vectord.env]\nKEY = \"mine\"\n",
+		".gemini/settings.json": `{"mcpServers": {"vectord": {"command": "old", "env": {"KEY": "mine"}}}}`,
+	}
+	h := homeWith(t, files)
+	testutil.Must(t, h.Install(io.Discard, Hosts, commandsOf("/new", true)))
+	for path := range files {
+		if got := h.read(path); !strings.Contains(got, "mine") || strings.Contains(got, "old") {
+			t.Errorf("%s has:\n%s", path, got)
+		}
+	}
+
+	testutil.Must(t, h.Uninstall(io.Discard, Hosts))
+	for path, before := range files {
+		if backup := h.read(path + backupSuffix); backup != before {
+			t.Errorf("the first backup of %s has %q", path, backup)
+		}
 	}
 }
 

@@ -207,7 +207,7 @@ func readCodex(path string, t *Transcript) error {
 
 func readClaude(path string, t *Transcript) error {
 	type line struct {
-		Type, UUID, SessionID, Cwd, PromptSource                 string
+		Type, UUID, ParentUUID, SessionID, Cwd, PromptSource     string
 		Timestamp                                                time.Time
 		IsSidechain, IsMeta, IsCompactSummary, IsAPIErrorMessage bool
 		Message                                                  struct {
@@ -216,6 +216,7 @@ func readClaude(path string, t *Transcript) error {
 		}
 	}
 
+	before := map[string]int{} // how many messages came before the prompt with a parent
 	return eachLine(path, func(l *line) {
 		t.Folder, t.Session = cmp.Or(t.Folder, l.Cwd), cmp.Or(l.SessionID, t.Session) // a fork begins with its parent's lines
 		switch said := l.Message.Content.String(); {
@@ -223,6 +224,10 @@ func readClaude(path string, t *Transcript) error {
 		case l.Type == "user" && l.PromptSource == "system":
 			t.replying = false
 		case l.Type == "user":
+			if n, isRewound := before[l.ParentUUID]; isRewound && l.ParentUUID != "" {
+				t.Messages = t.Messages[:min(n, len(t.Messages))]
+			}
+			before[l.ParentUUID] = len(t.Messages)
 			t.addPrompt(l.UUID, said, l.Timestamp)
 		case l.Type == "assistant" && l.Message.Model != "<synthetic>":
 			t.addReply(l.UUID, said, l.Timestamp)

@@ -51,7 +51,9 @@ func TestTranscripts(t *testing.T) {
 {"type":"user","message":{"content":[{"type":"tool_result","content":"Output"}]}}
 {"type":"assistant","cwd":"/shop/src","message":{"content":[{"type":"text","text":"Done"}]}}
 {"type":"user","promptSource":"system","message":{"content":"Report"}}
-{"type":"assistant","message":{"content":[{"type":"text","text":"Thanks"}]}}`,
+{"type":"assistant","message":{"content":[{"type":"text","text":"Thanks"}]}}
+{"type":"user","parentUuid":"1","message":{"content":"Rewound"}}
+{"type":"user","parentUuid":"1","message":{"content":"Bye"}}`,
 
 		".gemini/tmp/shop/.project_root": "/shop",
 		".gemini/tmp/shop/chats/session-1.jsonl": `{"sessionId":"s","kind":"main"}
@@ -76,7 +78,7 @@ func TestTranscripts(t *testing.T) {
 	testutil.Must(t, err)
 
 	const usual = "s in /shop: u:Hi a:Done"
-	for host, want := range map[string]string{"codex": usual + "\nc in /shop:\ndamaged\n", "claude": usual + " a:Thanks\n",
+	for host, want := range map[string]string{"codex": usual + "\nc in /shop:\ndamaged\n", "claude": usual + " a:Thanks u:Bye\n",
 		"gemini": usual + "\n", "opencode": usual + "\n"} {
 		if got := readAll(t, h, host); got != want {
 			t.Errorf("%s has:\n%swant:\n%s", host, got, want)

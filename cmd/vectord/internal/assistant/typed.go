@@ -30,31 +30,32 @@ var (
 var hostText = regexp.MustCompile(`(?ms)^(?:[ \t]*(?:` + elements(reportTags, `.*`) + `|` + elements(hostTags, `.*?`) + `))+`)
 
 // elements returns the pattern for any of some tags with its content. Without an end tag, that
-// reaches to the end.
+// reaches to the end, unless words follow on its line.
 func elements(tags []string, content string) string {
 	var each []string
 	for _, tag := range tags {
-		each = append(each, `<`+tag+`(?:\s[^>]*)?>(?:`+content+`</`+tag+`>|.*)`)
+		each = append(each, `<`+tag+`(?:\s[^>]*)?>(?:`+content+`</`+tag+`>|\n.*)`)
 	}
 	return strings.Join(each, "|")
 }
 
 // appended matches the files that Gemini CLI puts after a prompt, and our own context.
-var appended = regexp.MustCompile(`(?s)--- Content from referenced files ---.*|(?m:^)` + regexp.QuoteMeta(contextLabel) + `.*`)
+var appended = regexp.MustCompile(`(?s:--- Content from referenced files ---.*)|` +
+	`(?m:^)` + regexp.QuoteMeta(contextLabel) + `Today is .*(\n(- .*|  .*|[A-Z][a-z ]+:(?m:$)))*`)
 
 // templates begin the prompts that hosts write for commands such as /init, and their notices.
 var templates = []string{
-	"Generate a file named AGENTS.md", "# AGENTS.md instructions for ", "Review the current code changes", // Codex
+	"Generate a file named AGENTS.md that", "# AGENTS.md instructions for ", // Codex
 	"You are an AI agent that brings the power of Gemini", "System: Please continue", // Gemini CLI
-	"Create or update `AGENTS.md` for this repository", "You are a code reviewer.", // OpenCode
+	"Create or update `AGENTS.md` for this repository", // OpenCode
 	"Please analyze this codebase and create a CLAUDE.md", "This session is being continued from a previous conversation",
-	"[Request interrupted by user", "Caveat: The messages below were generated", // Claude Code
+	"[Request interrupted by user", "Caveat: The messages below were generated", "Stop hook feedback:", // Claude Code
 }
 
 // command matches a command without arguments.
 var command = regexp.MustCompile(`^/[\w:-]+$`)
 
-// typed returns the part of a prompt that the user has typed, without what is private.
+// typed returns the part of a prompt that the user has typed, without its private text.
 func typed(prompt string) string {
 	prompt = hostText.ReplaceAllString(prompt, "")
 	prompt = strings.TrimSpace(history.WithoutPrivate(appended.ReplaceAllString(prompt, "")))
