@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -81,8 +82,7 @@ func (m *Manager) matchKeys(ctx context.Context, r *request, known []bool) error
 		same := slices.IndexFunc(stored, func(m api.Memory) bool { return r.sameText(i, &m) })
 		current := slices.IndexFunc(stored, func(m api.Memory) bool { return r.mayEdit(i, &m) })
 
-		// The application does not know of a correction, which keeps the time of its message.
-		isUndone := same >= 0 && stored[same].SupersededBy != nil && current >= 0 && stored[current].Created != stored[same].Created
+		isUndone := same >= 0 && current >= 0 && undoes(&stored[same], &stored[current])
 		switch {
 		case same >= 0 && !isUndone:
 			known[i], r.sameAs[i] = true, &stored[same]
@@ -93,6 +93,13 @@ func (m *Manager) matchKeys(ctx context.Context, r *request, known []bool) error
 		}
 	}
 	return nil
+}
+
+// undoes reports whether an application that sends an earlier version of a message means to edit
+// the current one back. It does not know of a correction, which keeps the time of its message. And
+// the beginning of a streamed text only comes late.
+func undoes(earlier, current *api.Memory) bool {
+	return earlier.SupersededBy != nil && current.Created != earlier.Created && !strings.HasPrefix(current.Text, earlier.Text)
 }
 
 // messagesWithKeys returns the owner's messages by their keys, the newest first. It adds their
@@ -130,18 +137,17 @@ func (r *request) mayEdit(i int, stored *api.Memory) bool {
 		return false
 	}
 
-	// Some applications number the messages of each request anew.
-	_, notNumber := strconv.Atoi(r.Messages[i].ID)
-	if notNumber == nil && (i == 0 || !r.isStored(i-1)) && topicTerms(stored.Text).shared(topicTerms(r.Messages[i].Content)) == 0 {
-		return false
+	// Some applications number the messages of each turn anew, so there a number needs a similar text.
+	if _, err := strconv.Atoi(r.Messages[i].ID); err == nil && r.isTurn {
+		was, is := topicTerms(stored.Text), topicTerms(r.Messages[i].Content)
+		if shared := was.shared(is); shared == 0 || 2*shared < max(len(was), len(is)) {
+			return false
+		}
 	}
 
 	after := originOf(stored).After
 	return i == 0 || after == "" || r.edits[i-1] != nil || after == digestOf(stored.Scope, &r.Messages[i-1])
 }
-
-// isStored reports whether message i was found by its id or by its key.
-func (r *request) isStored(i int) bool { return r.stored[i] != nil || r.sameAs[i] != nil }
 
 // isRegenerated reports whether a turn repeats the last prompt to get another reply. A prompt such
 // as "yes" or "next one" is rather said again.
@@ -153,22 +159,4 @@ func (r *request) isRegenerated() bool {
 
 	last := slices.IndexFunc(r.tail, func(m api.Memory) bool { return m.Role == api.RoleUser })
 	return last >= 0 && r.sameText(0, &r.tail[last]) && r.Created-r.tail[last].Created <= retryWithin
-}
-
-// replaceRegenerated notes the last message as an edit, if it is another reply to the last stored
-// prompt, and the history no longer has the stored reply.
-func (r *request) replaceRegenerated(known []bool) {
-	last := len(r.Messages) - 1
-	if last == 0 || len(r.tail) < 2 || known[last] || !known[last-1] || r.edits[last] != nil {
-		return
-	}
-
-	old, prompt := &r.tail[0], &r.Messages[last-1]
-	isCertain := !r.isTurn || prompt.ID != "" // otherwise the user may have asked again
-	bothReply := r.Messages[last].Role == api.RoleAssistant && old.Role == api.RoleAssistant && old.Speaker == r.Messages[last].Name
-	after := originOf(old).After
-	repliesToPrompt := prompt.Role == api.RoleUser && r.sameText(last-1, &r.tail[1]) && (after == "" || after == digestOf(r.Scope, prompt))
-	if isCertain && bothReply && repliesToPrompt && old.SupersededBy == nil {
-		r.edits[last] = old
-	}
 }

@@ -143,7 +143,7 @@ func TestRequests(t *testing.T) {
 	f("yes A | yes B | yes B", "yes A yes B")                                 // the same answer to another question
 	f("a go OK b | OK b go OK | b go OK c", "a go OK b go OK c")              // a window with a pair that was said before
 	f("t A a | t A a B b | t B b C c | t C c D d", "t A a B b C c D d")       // the task and a window
-	f("a A b B | a A b C", "a A b C")                                         // a regenerated reply
+	f("a A b B | a A b C", "a A b B C")                                       // a regenerated reply
 	f("a A secret B | -secret a A secret B c", "a A B c")                     // a deleted message stays deleted
 	f("pill OK | + pill OK | pill OK | + pill OK", "pill OK pill OK pill OK") // each day
 	f("a A b | + a A b", "a A b")

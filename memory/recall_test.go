@@ -175,18 +175,18 @@ func TestEditsAndBranches(t *testing.T) {
 		send("s", "1:a", "2:A")
 		secret := send("s", "3:secret", "4:B")[:1]
 		send("s", "3:secret", "5:C")
-		f.want(api.MemoryMessage, "a A secret C")
+		f.want(api.MemoryMessage, "a A secret B C")
 
 		send("branch", "1:a", "2:A", "3:secret", "5:C", "6:d")
 		_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: secret})
 		testutil.Must(t, err)
 		send("branch", "1:a", "2:A", "3:secret", "5:C", "6:d", "7:D")
-		f.want(api.MemoryMessage, "a A C d D")
+		f.want(api.MemoryMessage, "a A B C d D")
 
 		for _, text := range []string{"edited", "a", "a", "edited", "edited"} {
 			send("s", "1:"+text)
 		}
-		f.want(api.MemoryMessage, "A C d D edited")
+		f.want(api.MemoryMessage, "A B C d D edited")
 		if facts := f.list(""); finder != nil && (slices.ContainsFunc(facts, func(m api.Memory) bool { return m.Text == "Fact: a" }) ||
 			facts[len(facts)-1].Text != "Fact: edited") {
 			t.Errorf("got the facts %+v", facts)
@@ -202,6 +202,14 @@ func TestIDsThatIdentifyNothing(t *testing.T) {
 		f.remember(api.Conversation{Scope: inSession("s"), Messages: turn})
 	}
 	f.want(api.MemoryMessage, "a A b B")
+}
+
+func TestLateBeginningOfAStreamedReply(t *testing.T) {
+	f := start(t, nil)
+	for _, reply := range []string{"2:It is", "2:It is full.", "2:It is"} {
+		f.remember(api.Conversation{Scope: ada, Messages: withIDs("1:disk", reply)})
+	}
+	f.want(api.MemoryMessage, "disk It is full.")
 }
 
 func TestRegeneratedReply(t *testing.T) {

@@ -133,11 +133,7 @@ func (m *Manager) knownMessages(ctx context.Context, r *request) ([]bool, error)
 	r.renewReplies(known)
 
 	known[0] = known[0] || r.isRegenerated()
-	if err := m.matchKeys(ctx, r, known); err != nil {
-		return nil, err
-	}
-	r.replaceRegenerated(known)
-	return known, nil
+	return known, m.matchKeys(ctx, r, known)
 }
 
 // Rule 1: messages that match stored ones.

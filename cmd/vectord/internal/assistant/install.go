@@ -98,6 +98,10 @@ func (f file) write(before, after []byte) (report string, err error) {
 	return "changed; the file before ends with " + suffix, replaceFile(f.path, after)
 }
 
+// httpKey matches the settings of a server that a host reaches over HTTP. They conflict with a
+// command.
+var httpKey = regexp.MustCompile(`(?i)url$|headers$|^(bearer_token|oauth)|^(type|scopes)$`)
+
 // wholeFile is a file that has nothing but vectord's setting.
 type wholeFile string
 
@@ -128,7 +132,9 @@ func (t tomlTable) merge(content []byte) ([]byte, error) {
 		isCurrent = isCurrent && reflect.DeepEqual(others[key], value)
 		delete(others, key)
 	}
-	if isCurrent {
+	count := len(others)
+	maps.DeleteFunc(others, func(key string, _ any) bool { return httpKey.MatchString(key) })
+	if isCurrent && len(others) == count {
 		return content, nil
 	}
 
@@ -191,7 +197,7 @@ type jsonSetting struct {
 const hookMark = "# vectord"
 
 // ownHook matches the command of vectord's hook.
-var ownHook = regexp.MustCompile(`^('[^']*vectord[^'/]*'|\S*vectord[^\s/]*) mcp hook\b|\|\| true ` + hookMark + `$`)
+var ownHook = regexp.MustCompile(`^(env )?(\w+=\S* )*('[^']*vectord[^'/]*'|\S*vectord[^\s/]*) mcp hook\b|\|\| true ` + hookMark + `$`)
 
 func (s jsonSetting) text() string {
 	all := object{}
@@ -222,6 +228,9 @@ func (s jsonSetting) merge(content []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+		server.Members = slices.DeleteFunc(server.Members, func(m hujson.ObjectMember) bool {
+			return httpKey.MatchString(nameOf(m)) && s.server[nameOf(m)] == nil
+		})
 		for _, key := range slices.Sorted(maps.Keys(s.server)) { // the user's other settings stay
 			setMember(server, key, compact(s.server[key]), 3)
 		}

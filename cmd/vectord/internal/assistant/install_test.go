@@ -76,8 +76,8 @@ func TestInstallKeepsOtherSettings(t *testing.T) {
 
 func TestInstallKeepsTheUsersSettingsOfVectord(t *testing.T) {
 	files := map[string]string{
-		".codex/config.toml":    "[mcp_servers.vectord]\ncommand = \"old\"\ntimeout = 30\n[mcp_servers.vectord.env]\nKEY = \"mine\"\n",
-		".gemini/settings.json": `{"mcpServers": {"vectord": {"command": "old", "env": {"KEY": "mine"}}}}`,
+		".codex/config.toml":    "[mcp_servers.vectord]\ncommand = \"old\"\nurl = \"old\"\n[mcp_servers.vectord.env]\nKEY = \"mine\"\n",
+		".gemini/settings.json": `{"mcpServers": {"vectord": {"httpUrl": "old", "env": {"KEY": "mine"}}}}`,
 	}
 	h := homeWith(t, files)
 	testutil.Must(t, h.Install(io.Discard, Hosts, commandsOf("/new", true)))

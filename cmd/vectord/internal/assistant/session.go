@@ -16,8 +16,8 @@ import (
 const (
 	// sessionKeptFor is how long the file of an unused session stays.
 	sessionKeptFor = 30 * 24 * time.Hour
-	// Gemini CLI does not tell when it compacts. So what is turnsKept prompts old counts as gone
-	// there.
+	// Gemini CLI does not tell when it compacts. So a turn counts as gone after turnsKept
+	// prompts.
 	turnsKept = 40
 )
 
