@@ -25,7 +25,9 @@ func (e *parrot) Facts(ctx context.Context, of *llm.Excerpt) ([]llm.Fact, error)
 	return []llm.Fact{{Text: "Fact: " + of.Messages[0].Content}}, nil
 }
 
-func (*parrot) Replaced(context.Context, *llm.Excerpt, []string, []string) ([]int, error) { return nil, nil }
+func (*parrot) Replaced(context.Context, *llm.Excerpt, []string, []string) ([]int, error) {
+	return nil, nil
+}
 
 // TestNextLeaderFindsFacts ends the leader while its model reads, in a distributed collection.
 func TestNextLeaderFindsFacts(t *testing.T) { virtual(t, testNextLeaderFindsFacts) }
