@@ -3,6 +3,7 @@ package assistant
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"net/url"
 	"time"
@@ -60,18 +61,18 @@ func (t *Transcript) addOpenCodeMessage(row *sql.Rows) error {
 }
 
 // eachRow runs a query. It only reads, so OpenCode may run meanwhile.
-func eachRow(ctx context.Context, path, query string, args []any, f func(*sql.Rows) error) error {
+func eachRow(ctx context.Context, path, query string, args []any, f func(*sql.Rows) error) (err error) {
 	db, err := sql.Open("sqlite", (&url.URL{Scheme: "file", Path: path, RawQuery: "mode=ro&_pragma=busy_timeout(5000)"}).String())
 	if err != nil {
 		return err
 	}
-	defer db.Close()
+	defer func() { err = errors.Join(err, db.Close()) }()
 
 	rows, err := db.QueryContext(ctx, query, args...)
 	if err != nil {
 		return err
 	}
-	defer rows.Close()
+	defer func() { err = errors.Join(err, rows.Close()) }()
 
 	for rows.Next() {
 		if err := f(rows); err != nil {
