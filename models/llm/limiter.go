@@ -94,7 +94,7 @@ func (l *limiter) release(p permit, overloaded bool) (wasAlone bool) {
 			l.limit, l.successes = l.limit+1, 0
 		}
 	case !wasAlone && p.limit == l.limit && l.limit > 1: // calls that fail together count once
-		l.limit, l.successes = l.limit/2, 0
+		l.limit, l.successes = (l.limit+1)/2, 0
 		l.raiseAfter = min(2*l.raiseAfter, raiseAfterMax)
 		l.logger.Warn("the chat endpoint fails concurrent calls, so it gets fewer at once", "calls", l.limit)
 	}

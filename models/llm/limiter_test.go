@@ -3,6 +3,7 @@ package llm
 import (
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,9 +41,10 @@ func TestBacklogGetsThrough(t *testing.T) {
 
 			l, began := newLimiter(slog.New(slog.DiscardHandler)), time.Now()
 			var workers sync.WaitGroup
+			var taken atomic.Int32
 			for range CallsMax {
 				workers.Go(func() {
-					for range calls / CallsMax {
+					for taken.Add(1) <= calls {
 						if err := l.do(t.Context(), call); err != nil {
 							t.Error(err)
 						}
@@ -56,6 +58,6 @@ func TestBacklogGetsThrough(t *testing.T) {
 		})
 	}
 	f(1, 30, 430*time.Second)
-	f(2, 30, 330*time.Second)
+	f(2, 30, 230*time.Second)
 	f(4, 0, 100*time.Second)
 }

@@ -36,12 +36,14 @@ type Outcome struct {
 	Lost   atomic.Bool
 	Counts relevance.Counts // only of a search by text
 	Seen   Seen             // only of a search by text
+
+	ofTexts bool // the search is one of SearchTexts
 }
 
 // SearchTexts is like Search for all points that match q.Filter. They need the payload keys "text"
 // and "kind", but need not be memories.
 func (m *Memories) SearchTexts(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, *Outcome, error) {
-	outcome := new(Outcome)
+	outcome := &Outcome{ofTexts: true}
 	hits, err := m.search(ctx, name, q, func() (*api.Filter, error) { return q.Filter, nil }, outcome)
 	return hits, outcome, err
 }

@@ -37,6 +37,9 @@ func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Docum
 	if err != nil {
 		return nil, err
 	}
+	if r.outcome.ofTexts { // documents are no chats
+		scale.Chance = 0
+	}
 	if r.wordsOnly {
 		scale.Discount = 1
 	}
