@@ -34,6 +34,8 @@ func check(part any) error {
 			return err
 		}
 		return rest.RoundToSeconds("TTL", &p.TTL)
+	case *api.Conversation:
+		return rest.RoundToSeconds("TTL", &p.TTL)
 	case *api.MemoryQuery:
 		return rest.RoundToSeconds("HalfLife", &p.HalfLife)
 	case *api.Condition:

@@ -28,6 +28,7 @@ type limiter struct {
 	limit      int
 	running    int
 	started    int // calls so far
+	fellAt     int // the value of started when the limit last fell
 	successes  int // since the limit has changed
 	raiseAfter int
 	ended      chan struct{} // is closed and replaced when a call ends
@@ -38,11 +39,12 @@ func newLimiter(logger *slog.Logger) *limiter {
 }
 
 // permit is the state of a limiter at the beginning of a call.
-type permit struct{ limit, running, started int }
+type permit struct{ running, started int }
 
 // do runs a call. If the endpoint is overloaded while other calls run, do repeats it beside fewer.
+// That ends at the latest when it runs alone.
 func (l *limiter) do(ctx context.Context, call func() error) error {
-	for attempt := 1; ; attempt++ {
+	for {
 		p, err := l.acquire(ctx)
 		if err != nil {
 			return err
@@ -52,7 +54,7 @@ func (l *limiter) do(ctx context.Context, call func() error) error {
 		refusal, _ := errors.AsType[*api.Error](err)
 		overloaded := refusal != nil && refusal.Kind == api.KindOverloaded
 		wasAlone := l.release(p, overloaded)
-		if !overloaded || wasAlone || refusal.RetryAfter > time.Second || attempt == CallsMax {
+		if !overloaded || wasAlone || refusal.RetryAfter > time.Second {
 			return err
 		}
 	}
@@ -74,7 +76,7 @@ func (l *limiter) acquire(ctx context.Context) (permit, error) {
 
 	l.running++
 	l.started++
-	return permit{l.limit, l.running, l.started}, nil
+	return permit{l.running, l.started}, nil
 }
 
 // release ends a call, and reports whether no other one has run beside it.
@@ -93,8 +95,8 @@ func (l *limiter) release(p permit, overloaded bool) (wasAlone bool) {
 		if l.successes >= l.raiseAfter && l.limit < CallsMax {
 			l.limit, l.successes = l.limit+1, 0
 		}
-	case !wasAlone && p.limit == l.limit && l.limit > 1: // calls that fail together count once
-		l.limit, l.successes = (l.limit+1)/2, 0
+	case !wasAlone && p.started > l.fellAt && l.limit > 1: // calls that fail together count once
+		l.limit, l.successes, l.fellAt = (l.limit+1)/2, 0, l.started
 		l.raiseAfter = min(2*l.raiseAfter, raiseAfterMax)
 		l.logger.Warn("the chat endpoint fails concurrent calls, so it gets fewer at once", "calls", l.limit)
 	}

@@ -57,7 +57,7 @@ func TestBacklogGetsThrough(t *testing.T) {
 			}
 		})
 	}
-	f(1, 30, 430*time.Second)
-	f(2, 30, 230*time.Second)
+	f(1, 40, 440*time.Second)
+	f(2, 40, 260*time.Second)
 	f(4, 0, 100*time.Second)
 }

@@ -114,7 +114,7 @@ func (m *chatModel) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			Speaker, Text string
 		}
 	}
-	if json.NewDecoder(r.Body).Decode(&request) != nil || json.Unmarshal([]byte(request.Messages[1].Content), &prompt) != nil {
+	if json.NewDecoder(r.Body).Decode(&request) != nil || json.Unmarshal([]byte(request.Messages[len(request.Messages)-1].Content), &prompt) != nil {
 		http.Error(w, "the request is not as expected", http.StatusBadRequest)
 		return
 	}

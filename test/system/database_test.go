@@ -296,7 +296,7 @@ func (t *transcript) memories() {
 	said := api.Conversation{Scope: ada, Created: may, Messages: []api.Message{{Role: api.RoleUser, Name: "Ada", Content: "I keep bees."}}}
 	t.ok("Memories.Remember", of(m.Remember(ctx, "m", said)))
 	t.fails("Memories.Remember", of(m.Remember(ctx, "m", api.Conversation{Messages: []api.Message{{Role: "cat"}}})), api.KindUnprocessable)
-	t.ok("Memories.Recall", of(m.Recall(ctx, "m", api.RecallQuery{Scope: ada, Text: "bees", AsOf: may + 9})), `(2026-05-05) user \"Ada\": I keep bees.`)
+	t.ok("Memories.Recall", of(m.Recall(ctx, "m", api.RecallQuery{Scope: ada, Text: "bees", AsOf: may + 9})), `(2026-05-05) user "Ada": I keep bees.`)
 	t.ok("Memories.Recall", of(m.Recall(ctx, "", api.RecallQuery{Scope: ada, Text: "bees"})))
 	t.fails("Memories.Recall", of(m.Recall(ctx, "m", api.RecallQuery{Tokens: 1})), api.KindUnprocessable)
 

@@ -76,14 +76,14 @@ func TestIntegrationLlamaRefusesLongText(t *testing.T) {
 
 func TestIntegrationLlamaChat(t *testing.T) {
 	testutil.Long(t)
-	url := startLlama(t, "chat", "--ctx-size", "512", "--parallel", "1")
+	url := startLlama(t, "chat", "--ctx-size", "1280", "--parallel", "1")
 	wantError(t, embed(t, url, "dog"), api.KindUnsupported, "--embeddings")
 
 	finder, err := llm.NewFinder(llm.FinderOptions{URL: url + "/v1/chat/completions", Model: "m", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = finder.Facts(t.Context(), &llm.Excerpt{Zone: time.UTC, Messages: []api.Message{{Role: "user", Content: strings.Repeat("cat ", 600)}}})
+	_, err = finder.Facts(t.Context(), &llm.Excerpt{Zone: time.UTC, Messages: []api.Message{{Role: "user", Content: strings.Repeat("cat ", 2000)}}})
 	wantError(t, err, api.KindUnprocessable, "context size")
 
 	// Without a schema, this small model repeats its input. With one, it either finds facts or goes on
@@ -100,7 +100,7 @@ func TestIntegrationLlamaChat(t *testing.T) {
 func TestIntegrationLlamaConversations(t *testing.T) {
 	testutil.Long(t)
 	// The small context ends an endless answer after about 200 tokens.
-	url := startLlama(t, "chat", "--ctx-size", "512", "--parallel", "1")
+	url := startLlama(t, "chat", "--ctx-size", "1280", "--parallel", "1")
 	finder, err := llm.NewFinder(llm.FinderOptions{URL: url + "/v1/chat/completions", Model: "m", Logger: slog.New(slog.DiscardHandler)})
 	testutil.Must(t, err)
 	ctx := t.Context()
