@@ -149,6 +149,11 @@ func (f *Filter) Leaves() (leaves []*Condition) {
 // FieldIs returns a new filter that matches if a field has a text as its value.
 func FieldIs(key, text string) *Filter { return &Filter{Must: []Condition{Equals(key, text)}} }
 
+// IsTrue returns the condition that a field is true.
+func IsTrue(key string) Condition {
+	return Condition{Field: &FieldCondition{Key: key, Match: &Match{Value: &Scalar{Kind: ScalarBool, Bool: true}}}}
+}
+
 // Equals returns the condition that a field has a text as its value.
 func Equals(key, text string) Condition {
 	return Condition{Field: &FieldCondition{Key: key, Match: &Match{Value: &Scalar{Kind: ScalarString, String: text}}}}

@@ -3,6 +3,7 @@ package memory
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -15,10 +16,13 @@ import (
 // answersMax is how many brief messages of a context get their questions.
 const answersMax = 16
 
+// noMessage stands for a deleted message in a link.
+var noMessage = hashID("deleted")
+
 // link is the part of a message's metadata that says what it answers. At most one field is set.
 type link struct {
-	// Answers is the question before it. Other answers may have come in between: those of a group, or
-	// one that this message corrects.
+	// Answers is the question before it. Other answers may have come in between, from a group or from
+	// the same speaker.
 	Answers *api.PointID `json:"answers,omitempty"`
 	// Follows is the message before it, if that is no question.
 	Follows *api.PointID `json:"follows,omitempty"`
@@ -46,7 +50,7 @@ func (r *request) linkOf(i int, known []bool, added []api.Memory) link {
 			return link{Follows: &deleted[0]}
 		}
 		if r.TTL > 0 && int64(r.Created-before.Created) > 1000*r.TTL { // later ones may have expired
-			return link{Follows: new(hashID("deleted"))}
+			return link{Follows: &noMessage}
 		}
 	default:
 		return link{}
@@ -73,7 +77,7 @@ func (r *request) storedAs(i int) *api.Memory {
 	m := &r.Messages[i]
 	stored := api.Memory{ID: &r.ids[i], Role: m.Role, Speaker: m.Name, Text: m.Content}
 	if r.deleted[i] || r.keys[i] != nil && r.tombstones[*r.keys[i]] {
-		stored.ID = new(hashID("deleted"))
+		stored.ID = &noMessage
 	} else if at := slices.IndexFunc(r.tail, func(m api.Memory) bool { return r.sameText(i, &m) }); at >= 0 {
 		return &r.tail[at]
 	} else if r.stored[i] != nil {
@@ -82,9 +86,49 @@ func (r *request) storedAs(i int) *api.Memory {
 	return &stored
 }
 
-// findQuestions gives brief answers their questions. The user's come first, because they
-// tell more.
+// findQuestions gives brief answers their questions, and their corrections.
 func (r *recall) findQuestions(ctx context.Context, f *findings) error {
+	var ids []api.PointID
+	follows := map[*candidate]api.PointID{}
+	for _, answer := range f.briefMessages() {
+		id, err := r.questionID(ctx, answer.memory)
+		if err != nil {
+			return err
+		}
+		if id != nil {
+			follows[answer], ids = *id, append(ids, *id)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+
+	questions, err := r.list(ctx, answersMax, hasID(ids...))
+	if err != nil {
+		return err
+	}
+	for _, question := range questions {
+		if at := indexOf(f.hits, question.memory); at >= 0 {
+			question = f.hits[at]
+		}
+		for answer, id := range follows {
+			if id == *question.memory.ID && needs(answer.memory.Text, question.memory.Text) {
+				answer.question = question
+			}
+		}
+	}
+
+	if err := r.findOtherAnswers(ctx, f); err != nil {
+		return err
+	}
+	linkCorrections(f.recent)
+	linkCorrections(f.hits)
+	return nil
+}
+
+// briefMessages returns up to answersMax candidates that may need a question. The user's come
+// first, because they tell more.
+func (f *findings) briefMessages() []*candidate {
 	var prompts, replies []*candidate
 	for _, c := range slices.Concat(f.pinned, f.recent, f.hits) {
 		switch {
@@ -96,88 +140,83 @@ func (r *recall) findQuestions(ctx context.Context, f *findings) error {
 		}
 	}
 
-	answers := append(prompts, replies...)
-	for _, answer := range answers[:min(len(answers), answersMax)] {
-		question, err := r.questionOf(ctx, answer.memory)
-		if err != nil {
-			return err
-		}
-		if question == nil {
-			continue
-		}
+	all := append(prompts, replies...)
+	return all[:min(len(all), answersMax)]
+}
 
-		answer.question = candidateOf(question)
-		if at := indexOf(f.hits, question); at >= 0 {
-			answer.question = f.hits[at]
-		}
+// questionID returns the id of the message that a brief one answers or follows, or nil.
+func (r *recall) questionID(ctx context.Context, answer *api.Memory) (*api.PointID, error) {
+	o := originOf(answer)
+	if o.link != (link{}) || o.Key != nil {
+		return cmp.Or(o.Answers, o.Follows), nil
 	}
-	return r.findOtherAnswers(ctx, f)
+
+	// A client or an earlier version has stored the message without a link.
+	before, err := lastMessages(ctx, r.allowed, r.collection, answer.Scope, answer.Created, 1)
+	if err != nil || len(before) == 0 {
+		return nil, err
+	}
+	if o.After != "" && o.After != digestOf(answer.Scope, asMessage(&before[0])) {
+		return nil, nil
+	}
+	return before[0].ID, nil
+}
+
+// needs reports whether the message before a brief one explains it.
+func needs(brief, before string) bool {
+	return text.Asks(before) || !standsAlone(brief) && !isBare(before)
 }
 
 // findOtherAnswers adds all answers to the questions of the hits, because "No" may have been
 // followed by "Sorry, yes".
 func (r *recall) findOtherAnswers(ctx context.Context, f *findings) error {
-	first := map[api.PointID]*candidate{} // the best answer to each question
-	var ids []api.PointID
+	best := map[api.PointID]*candidate{} // the answer to each question
 	sessions := &api.Filter{}
 	for _, c := range f.hits {
-		if c.question != nil && originOf(c.memory).Answers != nil && first[*c.question.memory.ID] == nil {
-			first[*c.question.memory.ID], ids = c, append(ids, *c.question.memory.ID)
+		if id := c.answered(); id != nil && best[*id] == nil {
+			best[*id] = c
 			sessions.Should = append(sessions.Should, exactly("scope.session_id", c.memory.Scope.SessionID))
 		}
 	}
-	if len(ids) == 0 {
+	if len(best) == 0 {
 		return nil
 	}
 
-	all, err := r.list(ctx, hitsMax, api.Condition{Filter: sessions}, namesAny("metadata.answers", ids))
-	for i, found := range all { // the newest first
-		id := originOf(found.memory).Answers
-		if id == nil || first[*id] == nil || r.isTheQuestion(found) {
+	questions := slices.Collect(maps.Keys(best))
+	others, err := r.list(ctx, hitsMax, api.Condition{Filter: sessions}, namesAny("metadata.answers", questions))
+	for _, other := range others {
+		id := originOf(other.memory).Answers
+		if id == nil || best[*id] == nil || r.isTheQuestion(other) {
 			continue
 		}
 
-		c := f.hitOf(found.memory)
-		c.question = first[*id].question
-		c.inherit(first[*id])
-		for _, later := range all[:i] {
-			isSameRun := sameSpeaker(later.memory, c.memory) && indexOf(f.hits, later.memory) >= 0
-			if isSameRun && f.hitOf(later.memory).question == c.question {
-				c.later = f.hitOf(later.memory)
-			}
-		}
+		hit := f.hitOf(other.memory)
+		hit.question = best[*id].question
+		hit.inherit(best[*id])
 	}
 	return err
 }
 
-func sameSpeaker(a, b *api.Memory) bool { return a.Role == b.Role && a.Speaker == b.Speaker }
+// answered returns the id of the question that a candidate answers, if that is visible.
+func (c *candidate) answered() *api.PointID {
+	if c.question == nil {
+		return nil
+	}
+	return originOf(c.memory).Answers
+}
 
-// questionOf returns the visible message that a brief one needs, or nil.
-func (r *recall) questionOf(ctx context.Context, answer *api.Memory) (*api.Memory, error) {
-	o := originOf(answer)
-	id := cmp.Or(o.Answers, o.Follows)
+// linkCorrections links each answer to its speaker's next answer to the same question.
+func linkCorrections(all []*candidate) {
+	answers := slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool { return c.answered() == nil })
+	slices.SortStableFunc(answers, func(a, b *candidate) int { return a.memory.Created.Compare(b.memory.Created) })
 
-	// A client or an earlier version has stored the message without a link.
-	if id == nil && o.Key == nil {
-		before, err := lastMessages(ctx, r.allowed, r.collection, answer.Scope, answer.Created, 1)
-		if err != nil {
-			return nil, err
-		}
-		if len(before) > 0 && (o.After == "" || o.After == digestOf(answer.Scope, asMessage(&before[0]))) {
-			id = before[0].ID
-		}
+	type run struct {
+		question      api.PointID
+		role, speaker string
 	}
-	if id == nil {
-		return nil, nil
+	next := map[run]*candidate{}
+	for _, c := range slices.Backward(answers) {
+		own := run{*c.question.memory.ID, c.memory.Role, c.memory.Speaker}
+		c.later, next[own] = next[own], c
 	}
-
-	found, err := r.list(ctx, 1, hasID(*id))
-	if err != nil || len(found) == 0 {
-		return nil, err
-	}
-	question := found[0].memory
-	if !text.Asks(question.Text) && (standsAlone(answer.Text) || isBare(question.Text)) {
-		return nil, nil
-	}
-	return question, nil
 }

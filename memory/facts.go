@@ -151,8 +151,8 @@ func sourcesOf(f *llm.Fact, messages []api.Memory, earlier int) (sources []int) 
 	return sources
 }
 
-// compareWithKnown finds the memory that a claim restates, or those that it may replace. said has
-// the messages that tell it.
+// compareWithKnown finds the memory that a claim restates, or else its rivals. said has the
+// messages that tell the claim.
 func (m *Manager) compareWithKnown(ctx context.Context, j *job, c *claim, said string) error {
 	similar, err := m.similarMemories(ctx, j, c.Text)
 	for _, old := range similar {

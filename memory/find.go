@@ -51,8 +51,7 @@ func (r *recall) checkFilter(ctx context.Context) error {
 }
 
 func (r *recall) findMemories(ctx context.Context, f *findings) (err error) {
-	isPinned := api.FieldCondition{Key: "pinned", Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarBool, Bool: true}}}
-	if f.pinned, err = r.list(ctx, r.limit, api.Condition{Field: &isPinned}); err != nil {
+	if f.pinned, err = r.list(ctx, r.limit, api.IsTrue("pinned")); err != nil {
 		return err
 	}
 	if f.recent, err = r.recentMessages(ctx); err != nil {

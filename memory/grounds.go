@@ -19,7 +19,9 @@ var (
 	// frameTerms are the words with which a model retells a message.
 	frameTerms = termsOf(`user assistant person people like prefer want need called named name lives works own use plan
 		said says told asked mentioned currently usually`)
-	dateInFact = regexp.MustCompile(`\b(19|20)\d\d(-\d\d){0,2}\b|\b(Mon|Tues|Wednes|Thurs|Fri|Satur|Sun)day\b|` +
+	roleTerms    = termsOf("user assistant")
+	subjectWords = regexp.MustCompile(`^((?:The|Der|Die|Le|La|El) (?i:user|Benutzer|Nutzer|utilisateur|usuario)\S*|\S+) `)
+	dateInFact   = regexp.MustCompile(`\b(19|20)\d\d(-\d\d){0,2}\b|\b(Mon|Tues|Wednes|Thurs|Fri|Satur|Sun)day\b|` +
 		`\b(\d\d? )?(January|February|March|April|May|June|July|August|September|October|November|December)( \d\d?(st|nd|rd|th)?\b)?`)
 	clauseEnd = regexp.MustCompile(`[.,;:!?](\s|$)|\n|\s(but|and|so|because)\s`)
 	saysNo    = regexp.MustCompile(`(?i)^\W*(no|nope|never|nein|non)\b`)
@@ -38,19 +40,13 @@ var (
 )
 
 // subjectOf returns the words with which a fact begins, such as "Ada's" or "The user", and the
-// rest. A message seldom has them.
+// rest. A message seldom has them. A text without spaces has no subject.
 func subjectOf(fact string) (subject, rest string) {
-	subject, rest, _ = strings.Cut(fact, " ")
-	if slices.Contains([]string{"The", "Der", "Die", "Le", "La", "El"}, subject) {
-		noun, after, _ := strings.Cut(rest, " ")
-		if len(termsOf(noun).without(termsOf("user Benutzer Nutzer Nutzerin utilisateur usuario"))) == 0 {
-			return subject + " " + noun, after
-		}
-	}
-	if rest == "" { // a script without spaces
+	match := subjectWords.FindStringSubmatch(fact)
+	if match == nil {
 		return "", fact
 	}
-	return subject, rest
+	return match[1], fact[len(match[0]):]
 }
 
 // claimOf returns the terms that a fact must have from its messages.
@@ -75,7 +71,7 @@ func isGrounded(fact string, messages []api.Memory, sources []int) bool {
 func hasWordsOf(fact, said string) bool {
 	claim, saidTerms := claimOf(fact), termsOf(said)
 	if len(claim) == 0 { // "Ada works."
-		claim = termsOf(fact).without(termsOf("user assistant"))
+		claim = termsOf(fact).without(roleTerms)
 	}
 
 	missing := 0

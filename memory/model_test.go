@@ -26,6 +26,7 @@ type utterance struct {
 // world has random chats of one user, alone and in groups.
 type world struct {
 	*fixture
+	seed   uint64
 	random *rand.Rand
 	scope  api.MemoryScope
 	now    time.Time
@@ -48,8 +49,8 @@ func TestContextsTellWhatWasSaid(t *testing.T) {
 	seed := rand.Uint64()
 	f, answers := start(t, nil), 0
 	for user := range 6 {
-		w := &world{fixture: f, random: rand.New(rand.NewPCG(seed, uint64(user))), scope: api.MemoryScope{UserID: fmt.Sprint(user)},
-			now: time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)}
+		w := &world{fixture: f, seed: seed, random: rand.New(rand.NewPCG(seed, uint64(user))),
+			scope: api.MemoryScope{UserID: fmt.Sprint(user)}, now: time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)}
 
 		for range 50 {
 			w.now = w.now.Add(time.Duration(1+w.random.IntN(12)) * time.Hour)
@@ -82,8 +83,7 @@ func (w *world) send(chat int, u *utterance) {
 	}
 	ids := w.remember(c).Messages
 	if len(ids) != 1 {
-		u.gone = true // check then finds a line that nobody has said, if it is a wrong copy
-		return
+		w.t.Fatalf("seed %d: %q has stored %d messages, want 1", w.seed, u.Content, len(ids))
 	}
 	u.stored, u.day = ids[0], time.UnixMicro(int64(c.Created)).UTC().Format(time.DateOnly)
 }
@@ -141,7 +141,7 @@ func (w *world) forget(chat int) {
 	}
 }
 
-// check returns what is wrong with a context, or "".
+// check returns the first fault of a context, or "".
 func (w *world) check(context string) (problem string) {
 	var question, askedOn string
 	for line := range strings.Lines(context) {

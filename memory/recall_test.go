@@ -155,6 +155,18 @@ func TestRecentQuestionHasItsAnswer(t *testing.T) {
 	}
 }
 
+func TestRecentAnswerComesWithItsCorrection(t *testing.T) {
+	f := start(t, nil)
+	f.remember(api.Conversation{Scope: ada, Messages: messages("assistant: Shall I drop the old table?", "user: Yes",
+		"user: No, wait, the nightly report of the sales team in Lisbon still reads it, so please keep it until Friday.")})
+
+	for tokens := api.MinRecallTokens; tokens < 100; tokens++ {
+		if got := f.lines(api.RecallQuery{Recent: 2, Tokens: tokens}); strings.HasSuffix(got, "Yes\n") {
+			t.Fatalf("%d tokens give an answer without its correction:\n%s", tokens, got)
+		}
+	}
+}
+
 // withIDs returns a chat in which "3:text" is a message with a unique id.
 func withIDs(texts ...string) []api.Message {
 	all := chat(texts...)

@@ -119,7 +119,7 @@ func (b *Bench) await(ctx context.Context, id api.TaskID, r *Report) error {
 	}
 }
 
-// score compares the memories after a conversation with those that it should have left.
+// score compares the memories after a conversation with the expected ones.
 func (r *Report) score(c *conversation, stored []string) {
 	note := func(what, text string) { r.Notes = append(r.Notes, what+": "+text) }
 	facts := slices.DeleteFunc(slices.Clone(stored), func(text string) bool {

@@ -28,7 +28,7 @@ the hook leaves out, such as attached files and the work of sub-agents. A second
 imports only the sessions of that folder. Storing takes about a minute for each megabyte of text.`
 }
 
-// Run imports each transcript, and skips those that it cannot read.
+// Run imports each transcript. It skips the unreadable ones.
 func (c *mcpImportCmd) Run(s *session) error {
 	if c.namesProject() {
 		return fmt.Errorf("--project: expected a folder, such as ./%s", c.Project)

@@ -117,7 +117,7 @@ func (f *Finder) Facts(ctx context.Context, e *Excerpt) (facts []Fact, err error
 }
 
 // Replaced asks the model which known memories the facts of an excerpt make untrue. It returns an
-// index of known for each fact, or -1. Its errors are those of Facts.
+// index of known for each fact, or -1. It fails like Facts.
 func (f *Finder) Replaced(ctx context.Context, e *Excerpt, facts, known []string) ([]int, error) {
 	answered, err := f.ask(ctx, &replaceTask, replaceTask.messages(e.input().with(facts, known), ""))
 	if err != nil {

@@ -109,8 +109,7 @@ func (m *Memories) ForgetOperation(ctx context.Context, col *catalog.Collection,
 
 	f := SelectedMemories(s.Scope, s.Kind, s.AllUsers || s.IDs != nil)
 	if s.IDs == nil && !s.IncludePinned {
-		f.MustNot = append(f.MustNot, OnField("pinned", api.FieldCondition{
-			Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarBool, Bool: true}}}))
+		f.MustNot = append(f.MustNot, api.IsTrue("pinned"))
 	}
 
 	op = api.Operation{Kind: api.OpDelete, Filter: schema.Both(f, s.Filter), IDs: s.IDs}

@@ -26,7 +26,7 @@ import (
 
 // Search implements Coordinator.SearchMemories, but does not count the uses of the memories.
 func (m *Memories) Search(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
-	return m.search(ctx, name, q, func() (*api.Filter, error) { return m.filterOf(ctx, name, &q) }, new(Outcome))
+	return m.search(ctx, name, q, onlyMemories, new(Outcome))
 }
 
 // Outcome is what a search has learned besides its hits.
@@ -36,20 +36,25 @@ type Outcome struct {
 	Lost   atomic.Bool
 	Counts relevance.Counts // only of a search by text
 	Seen   Seen             // only of a search by text
-
-	ofTexts bool // the search is one of SearchTexts
 }
 
 // SearchTexts is like Search for all points that match q.Filter. They need the payload keys "text"
 // and "kind", but need not be memories.
 func (m *Memories) SearchTexts(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, *Outcome, error) {
-	outcome := &Outcome{ofTexts: true}
-	hits, err := m.search(ctx, name, q, func() (*api.Filter, error) { return q.Filter, nil }, outcome)
+	outcome := new(Outcome)
+	hits, err := m.search(ctx, name, q, allTexts, outcome)
 	return hits, outcome, err
 }
 
-func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
-	filterOf func() (*api.Filter, error), outcome *Outcome) ([]backend.MemoryHit, error) {
+// corpus says which points a search covers.
+type corpus int
+
+const (
+	onlyMemories corpus = iota
+	allTexts
+)
+
+func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery, in corpus, outcome *Outcome) ([]backend.MemoryHit, error) {
 	col, err := m.reader.Readable(ctx, name, nil, 1)
 	if err != nil {
 		return nil, err
@@ -74,9 +79,11 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
 	if err != nil {
 		return nil, err
 	}
-	filter, err := filterOf()
-	if err != nil {
-		return nil, err
+	filter := q.Filter
+	if in == onlyMemories {
+		if filter, err = m.filterOf(ctx, name, &q); err != nil {
+			return nil, err
+		}
 	}
 	nearest := api.Query{Nearest: &api.Example{Vector: *v}, Using: q.Using, Filter: filter, Limit: q.Limit}
 	if err := col.Strict().Query(&nearest); err != nil && !reqctx.Composed(ctx) {
@@ -98,7 +105,7 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery,
 	m.reader.Searching.Add(1)
 	defer m.reader.Searching.Add(-1)
 	r := memoryRanking{search: s, query: &q, selection: selection, scored: new(atomic.Int64), outcome: outcome,
-		wordsOnly: wordsOnly, searches: m.metrics.searches}
+		corpus: in, wordsOnly: wordsOnly, searches: m.metrics.searches}
 	if byText {
 		return m.searchText(ctx, r, v.Text)
 	}
@@ -123,6 +130,7 @@ func weighted(q *api.MemoryQuery) bool {
 type memoryRanking struct {
 	search    *query.Search
 	query     *api.MemoryQuery
+	corpus    corpus
 	selection schema.Selection
 	scored    *atomic.Int64 // number of memories scored so far in all local shards
 	outcome   *Outcome

@@ -37,7 +37,7 @@ func (m *Memories) searchText(ctx context.Context, r memoryRanking, d *api.Docum
 	if err != nil {
 		return nil, err
 	}
-	if r.outcome.ofTexts { // documents are no chats
+	if r.corpus == allTexts { // documents are no chats
 		scale.Chance = 0
 	}
 	if r.wordsOnly {

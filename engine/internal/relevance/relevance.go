@@ -4,8 +4,8 @@
 //
 //   - Meaning: the similarity of its vector to the question's, on the Scale of the model.
 //   - Words: the question's words that it has. Rare words count most, so an identifier decides. The
-//     passage of a document also has the words of its headings and of the document's name, and a
-//     message those of its speaker's name.
+//     passage of a document also has the words of its headings and of the document's name. A
+//     message also has its speaker's name.
 //   - Date: how near its creation, or a date in it, is to a time that the question names.
 //   - Neighbors: an answer often lacks the words of the question that was asked just before it. So
 //     the best texts lend a share of what they match to the turns around them in their session. The
@@ -324,7 +324,7 @@ func (r *Ranking) Finish(all []Findings) []Scored {
 	return r.texts
 }
 
-// shareLent returns the share that a text lends to one that comes so many turns later.
+// shareLent returns the share that one text lends to another, so many turns later.
 func shareLent(from, to Turn, later int) float64 {
 	answers := from.Asks && later == 1 && !to.Reply
 	if to.Message && !answers {

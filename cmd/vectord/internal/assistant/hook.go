@@ -116,8 +116,11 @@ func (h *Hook) Recall(ctx context.Context, e *Event, q api.RecallQuery) error {
 	} else if e.Session != "" {
 		q.Filter = s.withoutHistory(e.Session)
 	}
+	if s.needsOwnMessages() {
+		q.Scope.SessionID = e.Session
+	}
 
-	recalled, err := h.recall(ctx, e, q)
+	recalled, err := h.recall(ctx, q)
 	if err != nil {
 		return err
 	}
@@ -129,10 +132,7 @@ func (h *Hook) Recall(ctx context.Context, e *Event, q api.RecallQuery) error {
 }
 
 // recall returns the context for a prompt, after the start's context if that is still due.
-func (h *Hook) recall(ctx context.Context, e *Event, q api.RecallQuery) (api.Recalled, error) {
-	if q.Recent == ownMessages {
-		q.Scope.SessionID = e.Session
-	}
+func (h *Hook) recall(ctx context.Context, q api.RecallQuery) (api.Recalled, error) {
 	if q.Recent == 0 || q.Text == "" {
 		return h.Memories.Recall(ctx, h.Collection, q)
 	}
@@ -149,8 +149,7 @@ func (h *Hook) recall(ctx context.Context, e *Event, q api.RecallQuery) (api.Rec
 	return api.Recalled{Text: first.Text + second.Text, Keys: append(first.Keys, second.Keys...)}, err
 }
 
-var onlyPinned = &api.Filter{Must: []api.Condition{
-	{Field: &api.FieldCondition{Key: "pinned", Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarBool, Bool: true}}}}}}
+var onlyPinned = &api.Filter{Must: []api.Condition{api.IsTrue("pinned")}}
 
 // givePinned writes the rules for a sub-agent. It has nothing of its session's history.
 func (h *Hook) givePinned(ctx context.Context, e *Event, q api.RecallQuery) error {

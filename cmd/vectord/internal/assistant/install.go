@@ -85,17 +85,17 @@ func (f file) write(before, after []byte) (report string, err error) {
 	case isOurs && len(after) == 0:
 		return "removed", os.Remove(f.path)
 	case isOurs || len(before) == 0:
-		return "written", replaceFile(f.path, after)
+		return "written", replaceFile(f.path, after, synced)
 	}
 
 	suffix := backupSuffix
 	for n := 2; exists(f.path + suffix); n++ {
 		suffix = fmt.Sprint(backupSuffix, "-", n)
 	}
-	if err := replaceFile(f.path+suffix, before); err != nil {
+	if err := replaceFile(f.path+suffix, before, synced); err != nil {
 		return "", err
 	}
-	return "changed; the file before ends with " + suffix, replaceFile(f.path, after)
+	return "changed; the file before ends with " + suffix, replaceFile(f.path, after, synced)
 }
 
 // httpKey matches the settings of a server that a host reaches over HTTP. They conflict with a

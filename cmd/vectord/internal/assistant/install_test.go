@@ -15,7 +15,7 @@ import (
 func homeWith(t *testing.T, files map[string]string) Home {
 	h := Home{Folder: t.TempDir(), Getenv: func(string) string { return "" }}
 	for path, content := range files {
-		testutil.Must(t, replaceFile(filepath.Join(h.Folder, path), []byte(content)))
+		testutil.Must(t, replaceFile(filepath.Join(h.Folder, path), []byte(content), unsynced))
 	}
 	return h
 }

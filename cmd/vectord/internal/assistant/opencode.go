@@ -16,14 +16,14 @@ import (
 // openCodeTexts selects the text of each message of a session. Synthetic parts are files, notices
 // and our own contexts. A summary is no reply.
 const openCodeTexts = `
-	SELECT m.id, m.data ->> 'role', m.time_created, group_concat(p.data ->> 'text', char(10) ORDER BY p.id)
+	SELECT m.data ->> 'role', m.time_created, group_concat(p.data ->> 'text', char(10) ORDER BY p.id)
 	FROM message m JOIN part p ON p.message_id = m.id
 	WHERE m.session_id = ? AND p.data ->> 'type' = 'text' AND p.data ->> 'text' <> ''
 		AND NOT coalesce(p.data ->> 'synthetic', 0) AND NOT coalesce(p.data ->> 'ignored', 0)
 		AND coalesce(json_type(m.data, '$.summary'), '') <> 'true'
 	GROUP BY m.id ORDER BY m.time_created, m.id`
 
-// openCodeSources lists the sessions of a database, except those of sub-agents.
+// openCodeSources lists the sessions of a database. It skips the sessions of sub-agents.
 func openCodeSources(ctx context.Context, path string) (all []Source, err error) {
 	if !exists(path) {
 		return nil, nil
@@ -46,12 +46,13 @@ func openCodeSources(ctx context.Context, path string) (all []Source, err error)
 }
 
 func (t *Transcript) addOpenCodeMessage(row *sql.Rows) error {
-	var id, role, text string
+	var role, text string
 	var millis int64
-	if err := row.Scan(&id, &role, &millis, &text); err != nil {
+	if err := row.Scan(&role, &millis, &text); err != nil {
 		return err
 	}
 
+	id := fmt.Sprint("opencode-", millis) // a fork copies a message with its time, but with a new id
 	if role == "user" {
 		t.addPrompt(id, text, time.UnixMilli(millis))
 	} else {

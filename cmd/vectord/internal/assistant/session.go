@@ -64,6 +64,9 @@ func (s *session) advance(e *Event, now time.Time) {
 	}
 }
 
+// needsOwnMessages reports whether the next context is the first after a compaction.
+func (s *session) needsOwnMessages() bool { return s.Due == ownMessages }
+
 // note records that the model has got the context of this turn.
 func (s *session) note(keys []string) {
 	s.Turns[len(s.Turns)-1].Keys, s.Due = keys, 0
@@ -118,7 +121,7 @@ func (ss Sessions) save(id string, s *session) error {
 	if err != nil {
 		return err
 	}
-	if err := replaceFile(ss.path(id), content); err != nil {
+	if err := replaceFile(ss.path(id), content, unsynced); err != nil {
 		return fmt.Errorf("note what the session has got: %w", err)
 	}
 	return nil
@@ -133,9 +136,14 @@ func (ss Sessions) removeUnused() {
 	}
 }
 
+// durability says whether a file must survive a power cut.
+type durability bool
+
+const synced, unsynced durability = true, false
+
 // replaceFile writes a file so that no reader sees a part of it. It keeps the file's permissions,
 // and follows a symbolic link.
-func replaceFile(path string, content []byte) error {
+func replaceFile(path string, content []byte, d durability) error {
 	path = resolved(path)
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
@@ -149,6 +157,9 @@ func replaceFile(path string, content []byte) error {
 	_, err = f.Write(content)
 	if info, missing := os.Stat(path); err == nil && missing == nil {
 		err = f.Chmod(info.Mode().Perm())
+	}
+	if err == nil && d == synced {
+		err = f.Sync()
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err

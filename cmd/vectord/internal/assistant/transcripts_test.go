@@ -11,7 +11,7 @@ import (
 	"github.com/vectord/vectord/internal/testutil"
 )
 
-// These transcripts have only the fields that matter. test/assistants reads those of real hosts.
+// These transcripts have only the fields that matter. test/assistants reads the files of real hosts.
 
 // readAll returns a line for each transcript of a host.
 func readAll(t *testing.T, h Home, host string) string {
