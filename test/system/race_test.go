@@ -62,7 +62,7 @@ func TestLongSettingsRace(t *testing.T) {
 
 	t.Run("single", func(t *testing.T) { raceScenes(t, onSingle, startSingle(t), rounds) })
 	t.Run("library", func(t *testing.T) { raceScenes(t, onLibrary, openLibrary(t), rounds) })
-	t.Run("cluster", func(t *testing.T) { raceScenes(t, onCluster, startCluster(t), rounds) })
+	t.Run("cluster", func(t *testing.T) { raceScenes(t, onCluster, overHTTP(t, startCluster(t)...), rounds) })
 }
 
 // TestAllSettingsAreRaced fails for a route that may change settings, and is neither in a scene nor
@@ -245,9 +245,9 @@ func startSingle(t *testing.T) caller {
 	return overHTTP(t, testserver.Start(t, daemon.Config{Node: config}).URL())
 }
 
-// startCluster starts three nodes.
-func startCluster(t *testing.T) caller {
-	var urls, members []string
+// startCluster starts three nodes, and returns their URLs.
+func startCluster(t *testing.T) (urls []string) {
+	var members []string
 	for range 3 {
 		url, member := startMember(t, members)
 		urls = append(urls, url)
@@ -260,7 +260,7 @@ func startCluster(t *testing.T) caller {
 			return err == nil && status == http.StatusOK
 		})
 	}
-	return overHTTP(t, urls...)
+	return urls
 }
 
 // startMember starts a node that joins these members, and returns its URL and its address for other
