@@ -34,6 +34,7 @@ var memoryIndexes = []payloadIndex{
 	{"sources", api.FieldKeyword},
 	{"metadata.overrides", api.FieldKeyword},
 	{"metadata.message_key", api.FieldKeyword},
+	{"metadata.answers", api.FieldKeyword},
 }
 
 // memoryIndexesOf returns the payload indexes that the memories of a collection should have. If one

@@ -13,8 +13,8 @@ import (
 // This file links a brief answer to its question. The link is made when the message is
 // stored, because later its question may be deleted, and an equal text may be another question.
 
-// answersMax is how many brief messages of a context get their questions.
-const answersMax = 16
+// unlinkedMax is how many brief messages without a link get their questions. Each needs a read.
+const unlinkedMax = 16
 
 // noMessage stands for a deleted message in a link.
 var noMessage = hashID("deleted")
@@ -34,7 +34,8 @@ func (r *request) linkOf(i int, known []bool, added []api.Memory) link {
 	if !isBrief(message.Content) {
 		return link{}
 	}
-	if old := r.edits[i]; old != nil && originOf(old).link != (link{}) {
+	followsEdit := i > 0 && r.edits[i-1] != nil
+	if old := r.edits[i]; old != nil && originOf(old).link != (link{}) && !followsEdit {
 		return originOf(old).link
 	}
 
@@ -86,80 +87,85 @@ func (r *request) storedAs(i int) *api.Memory {
 	return &stored
 }
 
-// findQuestions gives brief answers their questions, and their corrections.
-func (r *recall) findQuestions(ctx context.Context, f *findings) error {
-	var ids []api.PointID
-	follows := map[*candidate]api.PointID{}
-	for _, answer := range f.briefMessages() {
-		id, err := r.questionID(ctx, answer.memory)
-		if err != nil {
-			return err
-		}
-		if id != nil {
-			follows[answer], ids = *id, append(ids, *id)
-		}
-	}
-	if len(ids) == 0 {
-		return nil
-	}
-
-	questions, err := r.list(ctx, answersMax, hasID(ids...))
-	if err != nil {
+// findAnswers gives brief answers their questions, and questions all their answers.
+func (r *recall) findAnswers(ctx context.Context, f *findings) error {
+	if err := r.findQuestions(ctx, f); err != nil {
 		return err
 	}
-	for _, question := range questions {
-		if at := indexOf(f.hits, question.memory); at >= 0 {
-			question = f.hits[at]
-		}
-		for answer, id := range follows {
-			if id == *question.memory.ID && needs(answer.memory.Text, question.memory.Text) {
-				answer.question = question
-			}
-		}
-	}
-
 	if err := r.findOtherAnswers(ctx, f); err != nil {
 		return err
 	}
+
 	linkCorrections(f.recent)
 	linkCorrections(f.hits)
 	return nil
 }
 
-// briefMessages returns up to answersMax candidates that may need a question. The user's come
-// first, because they tell more.
-func (f *findings) briefMessages() []*candidate {
-	var prompts, replies []*candidate
-	for _, c := range slices.Concat(f.pinned, f.recent, f.hits) {
-		switch {
-		case !c.isMessage() || !isBrief(c.memory.Text):
-		case c.isReply():
-			replies = append(replies, c)
-		default:
-			prompts = append(prompts, c)
+// findQuestions reads the messages that the brief ones need.
+func (r *recall) findQuestions(ctx context.Context, f *findings) error {
+	followers, err := r.briefMessages(ctx, f)
+	if err != nil || len(followers) == 0 {
+		return err
+	}
+	questions, err := r.list(ctx, len(followers), hasID(slices.Collect(maps.Keys(followers))...))
+	if err != nil {
+		return err
+	}
+
+	for _, question := range questions {
+		if at := indexOf(f.hits, question.memory); at >= 0 {
+			question = f.hits[at]
+		}
+		for _, answer := range followers[*question.memory.ID] {
+			if needs(answer.memory.Text, question.memory.Text) {
+				answer.question = question
+			}
 		}
 	}
-
-	all := append(prompts, replies...)
-	return all[:min(len(all), answersMax)]
+	return nil
 }
 
-// questionID returns the id of the message that a brief one answers or follows, or nil.
-func (r *recall) questionID(ctx context.Context, answer *api.Memory) (*api.PointID, error) {
-	o := originOf(answer)
-	if o.link != (link{}) || o.Key != nil {
-		return cmp.Or(o.Answers, o.Follows), nil
-	}
+// briefMessages returns the brief candidates by the id of the message that they answer or follow.
+func (r *recall) briefMessages(ctx context.Context, f *findings) (followers map[api.PointID][]*candidate, err error) {
+	followers = map[api.PointID][]*candidate{}
+	unlinked := 0
+	for _, c := range slices.Concat(f.pinned, f.recent, f.hits) {
+		if !c.isMessage() || !isBrief(c.memory.Text) {
+			continue
+		}
 
-	// A client or an earlier version has stored the message without a link.
-	before, err := lastMessages(ctx, r.allowed, r.collection, answer.Scope, answer.Created, 1)
-	if err != nil || len(before) == 0 {
+		o := originOf(c.memory)
+		id := cmp.Or(o.Answers, o.Follows)
+		if id == nil && o.Key == nil && unlinked < unlinkedMax {
+			unlinked++
+			if id, err = r.messageBefore(ctx, c.memory); err != nil {
+				return nil, err
+			}
+		}
+		if id != nil {
+			followers[*id] = append(followers[*id], c)
+		}
+	}
+	return followers, nil
+}
+
+// messageBefore stands in for the link of a message that a client or an earlier version has stored.
+// It returns nil if the message before it is gone.
+func (r *recall) messageBefore(ctx context.Context, m *api.Memory) (*api.PointID, error) {
+	found, err := lastMessages(ctx, r.allowed, r.collection, m.Scope, m.Created, 1)
+	if err != nil || len(found) == 0 {
 		return nil, err
 	}
-	if o.After != "" && o.After != digestOf(answer.Scope, asMessage(&before[0])) {
+
+	before := &found[0]
+	isAdjacent := len(originOf(before).Deleted) == 0
+	if after := originOf(m).After; after != "" {
+		isAdjacent = isAdjacent && after == digestOf(m.Scope, asMessage(before))
+	}
+	if !isAdjacent {
 		return nil, nil
 	}
-	return before[0].ID, nil
+	return before.ID, nil
 }
 
 // needs reports whether the message before a brief one explains it.
@@ -167,31 +173,37 @@ func needs(brief, before string) bool {
 	return text.Asks(before) || !standsAlone(brief) && !isBare(before)
 }
 
-// findOtherAnswers adds all answers to the questions of the hits, because "No" may have been
-// followed by "Sorry, yes".
+// findOtherAnswers adds all answers to the questions among the hits, and to the questions of the
+// hits. "No" may have been followed by "Sorry, yes".
 func (r *recall) findOtherAnswers(ctx context.Context, f *findings) error {
-	best := map[api.PointID]*candidate{} // the answer to each question
-	sessions := &api.Filter{}
-	for _, c := range f.hits {
-		if id := c.answered(); id != nil && best[*id] == nil {
+	best := map[api.PointID]*candidate{} // each question, or its best answer
+	for _, c := range slices.Backward(f.hits) {
+		if c.isMessage() && text.Asks(c.memory.Text) {
+			best[*c.memory.ID] = c
+		}
+	}
+	for _, c := range slices.Backward(f.hits) {
+		if id := c.answered(); id != nil {
 			best[*id] = c
-			sessions.Should = append(sessions.Should, exactly("scope.session_id", c.memory.Scope.SessionID))
 		}
 	}
 	if len(best) == 0 {
 		return nil
 	}
 
-	questions := slices.Collect(maps.Keys(best))
-	others, err := r.list(ctx, hitsMax, api.Condition{Filter: sessions}, namesAny("metadata.answers", questions))
-	for _, other := range others {
-		id := originOf(other.memory).Answers
-		if id == nil || best[*id] == nil || r.isTheQuestion(other) {
+	answers, err := r.list(ctx, hitsMax, namesAny("metadata.answers", slices.Collect(maps.Keys(best))))
+	for _, answer := range answers {
+		id := originOf(answer.memory).Answers
+		if id == nil || best[*id] == nil || r.isTheQuestion(answer) {
 			continue
 		}
 
-		hit := f.hitOf(other.memory)
-		hit.question = best[*id].question
+		question := best[*id]
+		if *question.memory.ID != *id {
+			question = question.question
+		}
+		hit := f.hitOf(answer.memory)
+		hit.question = question
 		hit.inherit(best[*id])
 	}
 	return err

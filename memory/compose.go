@@ -95,7 +95,7 @@ func (r *recall) newComposer(f *findings) *composer {
 // addPinned gives pinned memories much room, because a rule should not lose its exception.
 func (c *composer) addPinned(pinned []*candidate, tokensMax int) {
 	for _, one := range pinned {
-		if !c.known[one.key()] {
+		if !c.known[one.knownKey()] {
 			c.add(one, sectionPinned, max(c.excerptTokens, tokensMax/2), tokensMax)
 		}
 	}
@@ -141,7 +141,7 @@ func (c *composer) add(one *candidate, section, excerptTokens, tokensMax int) {
 	if c.byKey[one.key()] != nil {
 		return
 	}
-	if later := one.later; later != nil && !c.known[later.key()] {
+	if later := one.later; later != nil && !c.known[later.knownKey()] {
 		c.add(later, section, excerptTokens, tokensMax)
 		if c.byKey[later.key()] == nil {
 			return
@@ -170,7 +170,7 @@ func (c *composer) add(one *candidate, section, excerptTokens, tokensMax int) {
 		return
 	}
 	c.tokens += cost
-	if c.known[one.key()] {
+	if c.known[one.knownKey()] {
 		return
 	}
 
@@ -263,7 +263,7 @@ func (c *composer) daysOf(one *candidate) string {
 
 func (c *composer) record(one *candidate, l *line, excerpt string) {
 	c.byKey[one.key()] = l
-	c.out.Keys = append(c.out.Keys, one.key())
+	c.out.Keys = append(c.out.Keys, one.knownKey())
 
 	if one.document != nil {
 		hit := *one.document

@@ -82,7 +82,7 @@ func (m *Manager) matchKeys(ctx context.Context, r *request, known []bool) error
 		same := slices.IndexFunc(stored, func(m api.Memory) bool { return r.sameText(i, &m) })
 		current := slices.IndexFunc(stored, func(m api.Memory) bool { return r.mayEdit(i, &m) })
 
-		isUndone := same >= 0 && current >= 0 && undoes(&stored[same], &stored[current])
+		isUndone := same >= 0 && current >= 0 && r.undoes(&stored[same], &stored[current])
 		switch {
 		case same >= 0 && !isUndone:
 			known[i], r.sameAs[i] = true, &stored[same]
@@ -96,10 +96,32 @@ func (m *Manager) matchKeys(ctx context.Context, r *request, known []bool) error
 }
 
 // undoes reports whether an application that sends an earlier version of a message means to edit
-// the current one back. It does not know of a correction, which keeps the time of its message. And
-// the beginning of a streamed text only comes late.
-func undoes(earlier, current *api.Memory) bool {
-	return earlier.SupersededBy != nil && current.Created != earlier.Created && !strings.HasPrefix(current.Text, earlier.Text)
+// the current one back. It does not know of a correction by others. And the beginning of a streamed
+// text only comes late.
+func (r *request) undoes(earlier, current *api.Memory) bool {
+	return earlier.SupersededBy != nil && r.isEdit(current) && !strings.HasPrefix(current.Text, earlier.Text)
+}
+
+// editID returns the id of a new text for a stored message, which may have had this text before.
+func (r *request) editID(old *api.PointID, m *api.Message) api.PointID {
+	return idIn(r.collection, old, textOf(m))
+}
+
+// isEdit reports whether a stored message is an application's edit. Other successors are corrections.
+func (r *request) isEdit(m *api.Memory) bool {
+	return m.Supersedes != nil && *m.ID == r.editID(m.Supersedes, asMessage(m))
+}
+
+// takePlace lets an edit supersede a stored message. It keeps the old time, so that it does not
+// overrule later statements.
+func (r *request) takePlace(edit, old *api.Memory) {
+	edit.Supersedes, edit.Created = old.ID, old.Created
+	if len(r.tail) > 0 && *r.tail[0].ID == *old.ID { // the tail must have it, also after many edits
+		edit.Created++
+	}
+	if old.Pinned {
+		edit.TTL = 0
+	}
 }
 
 // messagesWithKeys returns the owner's messages by their keys, the newest first. It adds their
@@ -128,12 +150,10 @@ func (m *Manager) messagesWithKeys(ctx context.Context, r *request, keys []api.P
 }
 
 // mayEdit reports whether message i may be a new text of a stored message with its key. An edit
-// stays in its place. So a model that gives all its replies one id does not replace them.
+// stays in its place. So a model that gives all its replies one id does not replace them, and a
+// branch changes nothing in the session from which it comes.
 func (r *request) mayEdit(i int, stored *api.Memory) bool {
-	if stored.SupersededBy != nil {
-		return false
-	}
-	if isBranch := i > 0 && r.sameAs[i-1] != nil; stored.Scope != r.Scope && !isBranch {
+	if stored.SupersededBy != nil || stored.Scope != r.Scope {
 		return false
 	}
 

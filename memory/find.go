@@ -69,7 +69,7 @@ func (r *recall) findMemories(ctx context.Context, f *findings) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := r.findQuestions(ctx, f); err != nil {
+	if err := r.findAnswers(ctx, f); err != nil {
 		return err
 	}
 	return r.listReplaced(ctx, f)

@@ -1,6 +1,7 @@
 package memory_test
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"regexp"
@@ -85,7 +86,8 @@ func (w *world) send(chat int, u *utterance) {
 	if len(ids) != 1 {
 		w.t.Fatalf("seed %d: %q has stored %d messages, want 1", w.seed, u.Content, len(ids))
 	}
-	u.stored, u.day = ids[0], time.UnixMicro(int64(c.Created)).UTC().Format(time.DateOnly)
+	u.stored = ids[0]
+	u.day = cmp.Or(u.day, time.UnixMicro(int64(c.Created)).UTC().Format(time.DateOnly)) // an edit keeps its day
 }
 
 func (w *world) say(chat int, role, name, text string, answers *utterance) *utterance {

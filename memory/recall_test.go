@@ -132,6 +132,22 @@ func TestKnownLinesAreLeftOut(t *testing.T) {
 	}
 }
 
+func TestReturnToAKnownRule(t *testing.T) {
+	f := start(t, nil)
+	q := api.RecallQuery{Scope: ada}
+	var last *api.PointID
+	for i, rule := range []string{"Use tabs.", "Use spaces.", "Use tabs."} {
+		id := new(api.NumberID(uint64(i)))
+		f.store(api.Memory{ID: id, Text: rule, Scope: ada, Pinned: true, Supersedes: last})
+
+		got := f.recall(q)
+		if !strings.Contains(got.Text, rule) {
+			t.Errorf("got %q after change %d, want %q", got.Text, i, rule)
+		}
+		last, q.Known = id, append(q.Known, got.Keys...)
+	}
+}
+
 func TestRecentMessages(t *testing.T) {
 	f := start(t, nil)
 	for i, work := range []string{"cache", "export"} {
@@ -198,11 +214,70 @@ func TestEditsAndBranches(t *testing.T) {
 		for _, text := range []string{"edited", "a", "a", "edited", "edited"} {
 			send("s", "1:"+text)
 		}
-		f.want(api.MemoryMessage, "A B C d D edited")
+		f.want(api.MemoryMessage, "edited A B C d D")
 		if facts := f.list(""); finder != nil && (slices.ContainsFunc(facts, func(m api.Memory) bool { return m.Text == "Fact: a" }) ||
-			facts[len(facts)-1].Text != "Fact: edited") {
+			!slices.ContainsFunc(facts, func(m api.Memory) bool { return m.Text == "Fact: edited" })) {
 			t.Errorf("got the facts %+v", facts)
 		}
+	}
+}
+
+func TestBranchEditsNothing(t *testing.T) {
+	f := start(t, nil)
+	f.remember(api.Conversation{Scope: inSession("s"), Messages: withIDs("1:a", "2:A", "3:b")})
+	for range 2 {
+		f.remember(api.Conversation{Scope: inSession("branch"), Messages: withIDs("1:a", "2:A", "3:secret")})
+	}
+	f.want(api.MemoryMessage, "a A b secret")
+
+	_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{Scope: inSession("branch")})
+	testutil.Must(t, err)
+	f.want(api.MemoryMessage, "a A b")
+}
+
+func TestAnswerToAnEditedQuestion(t *testing.T) {
+	f := start(t, nil)
+	question := "Hm."
+	for i := range 12 { // a stream
+		question += fmt.Sprint(" ", i)
+		f.remember(api.Conversation{Scope: inSession("1"), Messages: withIDs("1:Hello", "2:"+question)})
+	}
+	f.remember(api.Conversation{Scope: inSession("1"), Messages: withIDs("1:Hello", "2:"+question+". Do you keep bees?")})
+	f.remember(api.Conversation{Scope: inSession("1"), Messages: chat("Yes", "Good.")})
+	f.wantLines("Do I keep bees?", "bees?\n  user: Yes\n")
+
+	f.remember(api.Conversation{Scope: inSession("2"), Messages: withIDs("3:Hi", "4:Do you like opera?", "5:Yes")})
+	f.remember(api.Conversation{Scope: inSession("2"), Messages: withIDs("3:Hi", "4:Do you like jazz?", "5:No")})
+	f.wantLines("Do I like jazz?", "jazz?\n  user: No\n")
+}
+
+func TestEachQuestionHasItsAnswer(t *testing.T) {
+	f := start(t, nil)
+	texts := []string{"Hello"}
+	for i := range 100 {
+		texts = append(texts, fmt.Sprintf("Do you keep bees in garden %d?", i), []string{"Yes", "No"}[i%2])
+	}
+	f.remember(api.Conversation{Scope: ada, Messages: chat(texts...)})
+
+	got := f.lines(api.RecallQuery{Text: "Where do I keep bees?", Tokens: 4000})
+	if questions, answers := strings.Count(got, "?\n"), strings.Count(got, "?\n  user: "); answers != questions || answers < 50 {
+		t.Errorf("got %d questions and %d answers, want at least 50 of both", questions, answers)
+	}
+}
+
+// TestUnlinkedAnswer has messages as earlier versions have stored them.
+func TestUnlinkedAnswer(t *testing.T) {
+	f := start(t, nil)
+	for i, m := range messages("assistant: Do you keep bees?", "user: No", "assistant: Do you have a dog?", "user: Yes") {
+		f.store(api.Memory{ID: new(api.NumberID(uint64(i))), Kind: api.MemoryMessage, Role: m.Role, Text: m.Content, Scope: ada,
+			Created: day("2026-01-01") + api.Datetime(i)})
+	}
+	f.wantLines("Do I keep bees?", "bees?\n  user: No\n")
+
+	_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{IDs: []api.PointID{api.NumberID(1), api.NumberID(2)}})
+	testutil.Must(t, err)
+	if got := f.lines(api.RecallQuery{Text: "Do I keep bees?"}); strings.Contains(got, "Yes") {
+		t.Errorf("got %s", got)
 	}
 }
 
@@ -247,7 +322,8 @@ func TestPrivateTextIsLeftOut(t *testing.T) {
 func TestMemoriesOfACollectionExpire(t *testing.T) {
 	f := start(t, nil)
 	testutil.Must(t, f.UpdateCollection(t.Context(), "c", api.CollectionUpdate{MemoryTTLSeconds: new(int64(3600))}))
-	f.store(api.Memory{Text: "rule", Scope: ada, Pinned: true})
+	f.store(api.Memory{ID: new(api.NumberID(1)), Text: "rule", Scope: ada, Pinned: true})
+	f.store(api.Memory{ID: new(api.NumberID(1)), Text: "rule", Scope: ada}) // it keeps its pin
 	f.remember(api.Conversation{Scope: ada, Messages: chat("hour")})
 	f.remember(api.Conversation{Scope: ada, Messages: chat("minute"), TTL: 60_000})
 

@@ -476,7 +476,7 @@ func (m *Manager) readRequest(ctx context.Context, collection string, c *api.Con
 		edits:        make([]*api.Memory, len(ids)),
 		tombstones:   tombstonesIn(found, tail),
 	}
-	r.tail = slices.DeleteFunc(tail, r.isUnknownCorrection)
+	r.tail = r.knownVersions(tail)
 
 	for i, message := range c.Messages {
 		r.stored[i] = found[ids[i]]
@@ -488,20 +488,22 @@ func (m *Manager) readRequest(ctx context.Context, collection string, c *api.Con
 	return r, nil
 }
 
-// isUnknownCorrection reports whether a stored message corrects another one, and the request lacks
-// its text. The application then knows only the corrected message. In the tail, the correction
-// would make a retry look like a new turn, which would store the wrong text again.
-func (r *request) isUnknownCorrection(m api.Memory) bool {
-	if m.Supersedes == nil {
-		return false
-	}
-
-	for i := range r.Messages {
-		if r.sameText(i, &m) {
-			return false
+// knownVersions returns stored messages without the versions that the application does not have.
+// It has the texts of the request, and its own last edits. A correction by others would make a retry
+// look like a new turn, which would store the wrong text again.
+func (r *request) knownVersions(stored []api.Memory) []api.Memory {
+	edited := map[api.PointID]bool{}
+	for i := range stored {
+		if r.isEdit(&stored[i]) {
+			edited[*stored[i].Supersedes] = true
 		}
 	}
-	return true
+
+	return slices.DeleteFunc(stored, func(m api.Memory) bool {
+		isCorrection := m.Supersedes != nil && !r.isEdit(&m)
+		isSent := func(sent api.Message) bool { return textOf(&sent) == textOf(asMessage(&m)) }
+		return (isCorrection || edited[*m.ID]) && !slices.ContainsFunc(r.Messages, isSent)
+	})
 }
 
 // ifStampedAt returns a stored message if it is about as old as a time, and otherwise nil.
@@ -571,8 +573,8 @@ func (m *Manager) memoriesOfNew(ctx context.Context, r *request, known []bool, a
 		}
 
 		id := r.ids[i]
-		if old := r.edits[i]; old != nil && message.ID != "" { // it may have had this text before
-			id = idIn(r.collection, old.ID, textOf(&message))
+		if old := r.edits[i]; old != nil && message.ID != "" {
+			id = r.editID(old.ID, &message)
 		} else if r.needsAnotherID(i) {
 			if id, err = m.nextID(ctx, r, i, taken); err != nil {
 				return nil, err
@@ -583,7 +585,7 @@ func (m *Manager) memoriesOfNew(ctx context.Context, r *request, known []bool, a
 		memory := api.Memory{ID: &id, Kind: api.MemoryMessage, Text: message.Content, Scope: r.Scope, TTL: r.TTL,
 			Role: message.Role, Speaker: message.Name, Author: author, Created: times[i], Metadata: r.metadata(i, r.linkOf(i, known, memories))}
 		if old := r.edits[i]; old != nil {
-			memory.Supersedes, memory.Scope = old.ID, old.Scope
+			r.takePlace(&memory, old)
 		}
 		memories = append(memories, memory)
 	}

@@ -210,6 +210,15 @@ func (c *candidate) key() string {
 	return shortHash(who, normalized(clip(c.text, searchedBytesMax)))
 }
 
+// knownKey is the key for api.Recalled. It differs for each memory, because a statement that is
+// made again may undo a change that the reader has seen.
+func (c *candidate) knownKey() string {
+	if c.memory == nil {
+		return c.key()
+	}
+	return shortHash(c.key(), c.memory.ID)
+}
+
 // shortHash returns 16 characters.
 func shortHash(parts ...any) string {
 	id := hashID(parts...).String()

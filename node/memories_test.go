@@ -69,7 +69,7 @@ func TestMemoriesByText(t *testing.T) {
 		Weights: api.MemoryWeights{Similarity: 1, Recency: 0.1}}, texts[0])
 	f(api.MemoryQuery{Text: "fridays", Using: "words"}, texts[2])
 	info, err := n.Engine().CollectionInfo("c")
-	if err != nil || len(info.Fields) != 13 {
+	if err != nil || len(info.Fields) != 14 {
 		t.Errorf("payload indexes: %v (%v)", info.Fields, err)
 	}
 }

@@ -26,7 +26,15 @@ func (w *Write) setTimes() {
 		}
 		if seconds := w.Collection.Config.MemoryTTLSeconds; seconds > 0 && m.Expires == 0 && !m.Pinned {
 			m.Expires = w.plan.Time + 1000*seconds
+			w.items[i].hasDefaultExpiry = true
 		}
+	}
+}
+
+// inheritPin pins an item, unless its client has given it an expiry.
+func (item *memoryItem) inheritPin() {
+	if m := &item.memory; m.Expires == 0 || item.hasDefaultExpiry {
+		m.Pinned, m.Expires = true, 0
 	}
 }
 
@@ -194,8 +202,8 @@ func (w *Write) linkToPredecessor(item *memoryItem, id api.PointID, old *storedM
 	}
 	m.ValidFrom = cmp.Or(m.ValidFrom, max(begins, old.ValidFrom))
 
-	if !item.correction && old.Pinned && m.Expires == 0 { // a correction has inherited the pin
-		m.Pinned = true
+	if !item.correction && old.Pinned { // a correction has inherited the pin
+		item.inheritPin()
 	}
 
 	if !maySucceed(m, old.Scope) {
@@ -234,8 +242,8 @@ func (w *Write) keepHistory(ctx context.Context, item *memoryItem) error {
 		return nil
 	}
 
-	if existing.Pinned && m.Expires == 0 {
-		m.Pinned = true
+	if existing.Pinned {
+		item.inheritPin()
 	}
 	m.LinkedTo = cmp.Or(m.LinkedTo, existing.LinkedTo)
 	if existing.Supersedes != nil {

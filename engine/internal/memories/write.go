@@ -46,6 +46,8 @@ type memoryItem struct {
 	chosenID   bool                // the client has chosen the id
 	correction bool                // the client has named the memory that this one supersedes
 
+	hasDefaultExpiry bool // the expiry is the collection's, and yields to an inherited pin
+
 	existing      *api.Memory // the same memory, if it is stored under this id already
 	existingBytes int         // the size of its payload
 	written       bool        // the write stores this memory
