@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"net/http"
 
@@ -64,67 +63,105 @@ type transcriptImport struct {
 	onlyProject bool // that of setup
 	userIsGuess bool
 	bar         *terminal.Progress
+
+	// Of the current host:
+	settled assistant.Settled
+	skipped int
 }
 
+// importHost compares all sessions with the server before it stores one, because a fork may come
+// before its original.
 func (run *transcriptImport) importHost(home assistant.Home, host string) error {
-	skipped := 0
-	skip := func(name string, err error) {
-		skipped++
-		run.bar.Clear()
-		fmt.Fprintf(run.Stderr, "skipped %s: %v\n", terminal.Printable(name), err)
-	}
-
+	run.skipped, run.settled = 0, assistant.Settled{}
 	sources, err := home.Transcripts(run.Ctx, host)
 	if err != nil {
-		skip(host, err)
+		run.skip(host, err)
+	}
+
+	var incomplete []assistant.Source
+	err = run.each(sources, host+": comparing", func(source assistant.Source, t *assistant.Transcript) error {
+		lacksSome, err := run.compare(t)
+		if lacksSome {
+			incomplete = append(incomplete, source)
+		}
+		return err
+	})
+	if err != nil {
+		return err
 	}
 
 	sessions, messages := 0, 0
+	err = run.each(incomplete, host+": storing", func(_ assistant.Source, t *assistant.Transcript) error {
+		n, err := run.store(t)
+		sessions, messages = sessions+min(n, 1), messages+n
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	run.bar.Clear()
+	_, err = fmt.Fprintf(run.Stdout, "%s: %s from %s, %d skipped\n", host, terminal.Counted(messages, "new message"),
+		terminal.Counted(sessions, "session"), run.skipped)
+	return err
+}
+
+// each calls f with the transcript of each source, and shows the progress. It skips the transcripts
+// that it cannot read, or that the server refuses.
+func (run *transcriptImport) each(sources []assistant.Source, step string, f func(assistant.Source, *assistant.Transcript) error) error {
 	for i, source := range sources {
-		run.bar.Show(fmt.Sprintf("%s %s session %d of %d", host, terminal.Bar(float64(i)/float64(len(sources))), i+1, len(sources)))
+		run.bar.Show(fmt.Sprintf("%s %s session %d of %d", step, terminal.Bar(float64(i)/float64(len(sources))), i+1, len(sources)))
 		t, err := source.Read(run.Ctx)
 		if run.Ctx.Err() != nil {
 			return run.Ctx.Err()
 		}
 		if err != nil {
-			skip(source.Name, err)
+			run.skip(source.Name, err)
 			continue
 		}
 
-		n, err := run.store(run.Ctx, t)
+		err = f(source, t)
 		if client.StatusOf(err) == http.StatusUnprocessableEntity {
-			skip(source.Name, err)
+			run.skip(source.Name, err)
 		} else if err != nil {
 			return fmt.Errorf("%s: %w", source.Name, err)
 		}
-		sessions, messages = sessions+min(n, 1), messages+n
+	}
+	return nil
+}
+
+func (run *transcriptImport) skip(name string, err error) {
+	run.skipped++
+	run.bar.Clear()
+	fmt.Fprintf(run.Stderr, "skipped %s: %v\n", terminal.Printable(name), err)
+}
+
+func (run *transcriptImport) scopeOf(t *assistant.Transcript) api.MemoryScope {
+	return sessionScope(api.MemoryScope{UserID: run.setup.User, AgentID: projectOf(t.Folder)}, t.Session)
+}
+
+// compare notes the stored messages of a transcript, and reports whether the server lacks others.
+func (run *transcriptImport) compare(t *assistant.Transcript) (lacksSome bool, err error) {
+	if len(t.Messages) == 0 || run.onlyProject && projectOf(t.Folder) != run.setup.Project {
+		return false, nil
 	}
 
-	run.bar.Clear()
-	_, err = fmt.Fprintf(run.Stdout, "%s: %s from %s, %d skipped\n", host, terminal.Counted(messages, "new message"),
-		terminal.Counted(sessions, "session"), skipped)
-	return err
+	stored, err := run.storedMessages(run.scopeOf(t))
+	if client.StatusOf(err) == http.StatusForbidden && run.userIsGuess { // a token for one user names that user
+		run.setup.User = ""
+		stored, err = run.storedMessages(run.scopeOf(t))
+	}
+	if err != nil {
+		return false, err
+	}
+	return run.settled.Add(t, stored), nil
 }
 
 // store returns how many messages of a transcript were new.
-func (run *transcriptImport) store(ctx context.Context, t *assistant.Transcript) (n int, err error) {
-	project := projectOf(t.Folder)
-	if len(t.Messages) == 0 || run.onlyProject && project != run.setup.Project {
-		return 0, nil
-	}
-
-	scope := sessionScope(api.MemoryScope{UserID: run.setup.User, AgentID: project}, t.Session)
-	stored, err := run.storedMessages(ctx, scope)
-	if client.StatusOf(err) == http.StatusForbidden && run.userIsGuess { // a token for one user names that user
-		scope.UserID = ""
-		stored, err = run.storedMessages(ctx, scope)
-	}
-	if err != nil {
-		return 0, err
-	}
-
-	for _, messages := range t.Missing(stored, importedBytesMax) {
-		r, err := run.memories.Remember(ctx, run.setup.Collection, api.Conversation{Messages: messages, Scope: scope, TimeZone: run.setup.TimeZone})
+func (run *transcriptImport) store(t *assistant.Transcript) (n int, err error) {
+	said := api.Conversation{Scope: run.scopeOf(t), TimeZone: run.setup.TimeZone}
+	for _, said.Messages = range run.settled.Missing(t, importedBytesMax) {
+		r, err := run.memories.Remember(run.Ctx, run.setup.Collection, said)
 		if err != nil {
 			return n, err
 		}
@@ -133,11 +170,11 @@ func (run *transcriptImport) store(ctx context.Context, t *assistant.Transcript)
 	return n, nil
 }
 
-func (run *transcriptImport) storedMessages(ctx context.Context, scope api.MemoryScope) (all []api.Memory, err error) {
+func (run *transcriptImport) storedMessages(scope api.MemoryScope) (all []api.Memory, err error) {
 	list := api.MemoryList{Scope: scope, Kind: api.MemoryMessage, IncludeSuperseded: new(true), Limit: api.MaxMemories,
-		Select: api.Selection{Payload: true, Include: []string{"text", "role", "created_at"}}}
+		Select: api.Selection{Payload: true, Include: []string{"text", "role", "created_at", "metadata"}}}
 	for {
-		page, err := run.memories.List(ctx, cmp.Or(run.setup.Collection, api.DefaultMemoryCollection), list)
+		page, err := run.memories.List(run.Ctx, cmp.Or(run.setup.Collection, api.DefaultMemoryCollection), list)
 		if client.StatusOf(err) == http.StatusNotFound { // the first message creates the collection
 			return nil, nil
 		}

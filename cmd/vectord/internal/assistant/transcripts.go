@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -33,7 +34,9 @@ type Transcript struct {
 	// them. Each has its time. There are none in the session of a sub-agent.
 	Messages []api.Message
 
-	replying bool // the last message is a reply, and no prompt has come since
+	replying bool  // the last message is a reply, and no prompt has come since
+	line     int   // the number of the line that is being read
+	lines    []int // the line of each message
 }
 
 // Source is where a Transcript is.
@@ -57,6 +60,8 @@ func (h Home) Transcripts(ctx context.Context, host string) ([]Source, error) {
 }
 
 func (h Home) sources(read func(path string, t *Transcript) error, folder string, patterns ...string) (all []Source, err error) {
+	var sessions []string
+	files := map[string][]string{}
 	for _, pattern := range patterns {
 		names, err := fs.Glob(os.DirFS(folder), pattern)
 		if err != nil {
@@ -64,27 +69,46 @@ func (h Home) sources(read func(path string, t *Transcript) error, folder string
 		}
 
 		for _, name := range names {
-			path := filepath.Join(folder, name)
-			all = append(all, Source{h.short(path), func(context.Context) (*Transcript, error) {
-				t := &Transcript{}
-				if err := read(path, t); err != nil {
-					return nil, err
-				}
-				if len(t.Messages) > 0 && (t.Session == "" || t.Folder == "") {
-					return nil, errors.New("it does not name its session and its folder")
-				}
-				return t, nil
-			}})
+			session := rolloutName.ReplaceAllString(name, "$1")
+			if files[session] == nil {
+				sessions = append(sessions, session)
+			}
+			files[session] = append(files[session], filepath.Join(folder, name))
 		}
 	}
+
+	for _, session := range sessions {
+		paths := files[session]
+		all = append(all, Source{h.short(paths[0]), func(context.Context) (*Transcript, error) { return readFiles(read, paths) }})
+	}
 	return all, nil
+}
+
+// rolloutName matches a file of Codex. Its group is the session, which gets a further file with each
+// rewind.
+var rolloutName = regexp.MustCompile(`^.*/rollout-[\dT-]{19}-([\w-]{36})(_[\w-]+)?\.jsonl$`)
+
+// readFiles reads the files of one session, in the order of their names.
+func readFiles(read func(path string, t *Transcript) error, paths []string) (*Transcript, error) {
+	slices.SortFunc(paths, func(a, b string) int { return cmp.Compare(filepath.Base(a), filepath.Base(b)) })
+
+	t := &Transcript{}
+	for _, path := range paths {
+		if err := read(path, t); err != nil {
+			return nil, err
+		}
+	}
+	if len(t.Messages) > 0 && (t.Session == "" || t.Folder == "") {
+		return nil, errors.New("it does not name its session and its folder")
+	}
+	return t, nil
 }
 
 // addPrompt adds what the user has typed of a prompt.
 func (t *Transcript) addPrompt(id, prompt string, at time.Time) {
 	t.replying = false
 	if prompt = typed(prompt); prompt != "" {
-		t.Messages = append(t.Messages, api.Message{ID: id, Role: api.RoleUser, Content: prompt, Created: api.Datetime(at.UnixMicro())})
+		t.add(id, api.RoleUser, prompt, at)
 	}
 }
 
@@ -100,10 +124,21 @@ func (t *Transcript) addReply(id, reply string, at time.Time) {
 		return // the hook takes it for a retry
 	}
 	if t.replying {
-		t.Messages = t.Messages[:last]
+		t.Messages, t.lines = t.Messages[:last], t.lines[:last]
 	}
 	t.replying = true
-	t.Messages = append(t.Messages, api.Message{ID: id, Role: api.RoleAssistant, Content: reply, Created: api.Datetime(at.UnixMicro())})
+	t.add(id, api.RoleAssistant, reply, at)
+}
+
+func (t *Transcript) add(id, role, text string, at time.Time) {
+	t.Messages = append(t.Messages, api.Message{ID: id, Role: role, Content: text, Created: api.Datetime(at.UnixMicro())})
+	t.lines = append(t.lines, t.line)
+}
+
+// rewind removes the messages from a line on, because the user has taken them back.
+func (t *Transcript) rewind(line int) {
+	kept, _ := slices.BinarySearch(t.lines, line)
+	t.Messages, t.lines, t.replying = t.Messages[:kept], t.lines[:kept], false
 }
 
 // eachLine calls f with the JSON of each line. It skips fields of other types than T has, because
@@ -172,11 +207,15 @@ func readCodex(path string, t *Transcript) error {
 	type line struct {
 		Timestamp time.Time
 		Type      string
+		Ordinal   int
 		Payload   struct {
 			Type, ID, Cwd string
 			Message       string // of an event in earlier versions
 			Source        any
-			Item          struct {
+			Base          *struct {
+				End int `json:"end_ordinal_exclusive"`
+			} `json:"history_base"`
+			Item struct {
 				Type, ID string
 				Content  content
 			}
@@ -185,11 +224,14 @@ func readCodex(path string, t *Transcript) error {
 
 	ofSubagent := false
 	err := eachLine(path, func(l *line) {
+		t.line = l.Ordinal
 		switch p := &l.Payload; {
 		case l.Type == "session_meta" && t.Session == "":
 			t.Session, t.Folder = p.ID, p.Cwd
 			source, _ := p.Source.(object)
 			ofSubagent = source["subagent"] != nil
+		case l.Type == "session_meta" && p.Base != nil:
+			t.rewind(p.Base.End)
 		case l.Type != "event_msg":
 		case p.Type == "task_complete":
 			t.replying = false
@@ -216,18 +258,20 @@ func readClaude(path string, t *Transcript) error {
 		}
 	}
 
-	before := map[string]int{} // how many messages came before the prompt with a parent
+	lines := map[string]int{} // by their ids
 	return eachLine(path, func(l *line) {
+		t.line++
+		lines[l.UUID] = t.line
+
 		t.Folder, t.Session = cmp.Or(t.Folder, l.Cwd), cmp.Or(l.SessionID, t.Session) // a fork begins with its parent's lines
 		switch said := l.Message.Content.String(); {
 		case l.IsSidechain, l.IsMeta, l.IsCompactSummary, l.IsAPIErrorMessage, said == "":
 		case l.Type == "user" && l.PromptSource == "system":
 			t.replying = false
 		case l.Type == "user":
-			if n, isRewound := before[l.ParentUUID]; isRewound && l.ParentUUID != "" {
-				t.Messages = t.Messages[:min(n, len(t.Messages))]
+			if parent, ok := lines[l.ParentUUID]; ok && l.ParentUUID != "" {
+				t.rewind(parent + 1)
 			}
-			before[l.ParentUUID] = len(t.Messages)
 			t.addPrompt(l.UUID, said, l.Timestamp)
 		case l.Type == "assistant" && l.Message.Model != "<synthetic>":
 			t.addReply(l.UUID, said, l.Timestamp)
@@ -271,32 +315,4 @@ func readGemini(path string, t *Transcript) error {
 	root, err := os.ReadFile(filepath.Join(path, "../../.project_root"))
 	t.Folder = strings.TrimSpace(string(root))
 	return err
-}
-
-// Missing returns the runs of consecutive messages that are not among the stored ones of the
-// session. The hook gives messages its own times, which differ a little. A run has at most so many
-// bytes, or one message.
-func (t *Transcript) Missing(stored []api.Memory, bytesMax int) (runs [][]api.Message) {
-	const within = api.Datetime(10 * time.Minute / time.Microsecond)
-	byText := map[[2]string][]api.Datetime{}
-	for _, m := range stored {
-		key := [2]string{m.Role, strings.TrimSpace(m.Text)}
-		byText[key] = append(byText[key], m.Created)
-	}
-
-	room := 0 // of the last run
-	for _, m := range t.Messages {
-		key := [2]string{m.Role, m.Content}
-		isNear := func(created api.Datetime) bool { return max(created-m.Created, m.Created-created) <= within }
-		if at := slices.IndexFunc(byText[key], isNear); at >= 0 {
-			byText[key], room = slices.Delete(byText[key], at, at+1), 0
-			continue
-		}
-
-		if len(m.Content) > room || len(runs[len(runs)-1]) == api.MaxMemories {
-			runs, room = append(runs, nil), bytesMax
-		}
-		runs[len(runs)-1], room = append(runs[len(runs)-1], m), room-len(m.Content)
-	}
-	return runs
 }

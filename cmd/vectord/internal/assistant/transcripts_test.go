@@ -35,6 +35,7 @@ func readAll(t *testing.T, h Home, host string) string {
 }
 
 func TestTranscripts(t *testing.T) {
+	const thread = "01a2e659-f339-7a71-a05f-93604ff106d4"
 	h := homeWith(t, map[string]string{
 		".codex/sessions/2027/01/05/rollout-1.jsonl": `{"type":"session_meta","payload":{"id":"s","cwd":"/shop","source":"cli"}}
 {"type":"response_item","payload":{"type":"message","role":"user","content":[{"text":"rules"}]}}
@@ -45,14 +46,20 @@ func TestTranscripts(t *testing.T) {
 		".codex/sessions/2027/01/05/rollout-2.jsonl": `{"type":"session_meta","payload":{"id":"c","cwd":"/shop","source":{"subagent":{}}}}
 {"type":"event_msg","payload":{"type":"user_message","message":"Task"}}`,
 		".codex/sessions/2027/01/05/rollout-3.jsonl": "{}\n\x00\x00\n{}\n",
+		".codex/sessions/2027/01/06/rollout-2027-01-06T10-00-00-" + thread + ".jsonl": `{"type":"session_meta","payload":{"id":"r","cwd":"/shop"}}
+{"ordinal":1,"type":"event_msg","payload":{"type":"user_message","message":"Hi\n\n<stdin>\npassword\n</stdin>"}}
+{"ordinal":2,"type":"event_msg","payload":{"type":"user_message","message":"Rewound"}}`,
+		".codex/sessions/2027/01/07/rollout-2027-01-07T10-00-00-" + thread + "_2.jsonl": `{"type":"session_meta","payload":{"id":"r","history_base":{"end_ordinal_exclusive":2}}}
+{"ordinal":3,"type":"event_msg","payload":{"type":"user_message","message":"Bye"}}`,
 
 		".claude/projects/-shop/s.jsonl": `{"type":"user","sessionId":"s","cwd":"/shop","message":{"content":"Hi"}}
 {"type":"user","isMeta":true,"message":{"content":[{"type":"text","text":"Template"}]}}
 {"type":"user","message":{"content":[{"type":"tool_result","content":"Output"}]}}
 {"type":"assistant","cwd":"/shop/src","message":{"content":[{"type":"text","text":"Done"}]}}
 {"type":"user","promptSource":"system","message":{"content":"Report"}}
-{"type":"assistant","message":{"content":[{"type":"text","text":"Thanks"}]}}
-{"type":"user","parentUuid":"1","message":{"content":"Rewound"}}
+{"type":"assistant","uuid":"1","message":{"content":[{"type":"text","text":"Thanks"}]}}
+{"type":"system","uuid":"2","parentUuid":"1"}
+{"type":"user","parentUuid":"2","message":{"content":"Rewound"}}
 {"type":"user","parentUuid":"1","message":{"content":"Bye"}}`,
 
 		".gemini/tmp/shop/.project_root": "/shop",
@@ -78,7 +85,7 @@ func TestTranscripts(t *testing.T) {
 	testutil.Must(t, err)
 
 	const usual = "s in /shop: u:Hi a:Done"
-	for host, want := range map[string]string{"codex": usual + "\nc in /shop:\ndamaged\n", "claude": usual + " a:Thanks u:Bye\n",
+	for host, want := range map[string]string{"codex": usual + "\nc in /shop:\ndamaged\nr in /shop: u:Hi u:Bye\n", "claude": usual + " a:Thanks u:Bye\n",
 		"gemini": usual + "\n", "opencode": usual + "\n"} {
 		if got := readAll(t, h, host); got != want {
 			t.Errorf("%s has:\n%swant:\n%s", host, got, want)
@@ -87,19 +94,33 @@ func TestTranscripts(t *testing.T) {
 }
 
 func TestMissingMessages(t *testing.T) {
-	var transcript Transcript
-	for text := range strings.FieldsSeq("go a go b c long-long d") {
-		transcript.Messages = append(transcript.Messages, api.Message{Role: api.RoleUser, Content: text})
+	transcript := func(texts string) *Transcript {
+		one := &Transcript{}
+		for i, text := range strings.Fields(texts) {
+			one.Messages = append(one.Messages, api.Message{Content: text, Created: api.Datetime(i)})
+		}
+		return one
 	}
+	const original = "go a go b c long-long d"
+	f := func(imported, want string, stored ...api.Memory) {
+		t.Helper()
+		settled := Settled{}
+		settled.Add(transcript(original), stored)
 
-	var got []string
-	for _, run := range transcript.Missing([]api.Memory{{Role: api.RoleUser, Text: "go"}, {Role: api.RoleUser, Text: "b"}}, 5) {
-		got = append(got, "")
-		for _, m := range run {
-			got[len(got)-1] += m.Content
+		var got []string
+		for _, run := range settled.Missing(transcript(imported), 5) {
+			got = append(got, "")
+			for _, m := range run {
+				got[len(got)-1] += m.Content
+			}
+		}
+		if fmt.Sprint(got) != want {
+			t.Errorf("got %v, want %s", got, want)
 		}
 	}
-	if want := "[ago c long-long d]"; fmt.Sprint(got) != want {
-		t.Errorf("got %v, want %s", got, want)
-	}
+
+	f(original, "[ago c long-long d]", api.Memory{Text: "go"}, api.Memory{Text: "b"})
+	f("go a fork", "[fork]", api.Memory{Text: "go"}, api.Memory{Text: "a"})
+	f(original, "[]", api.Memory{Text: "go", Metadata: []byte(`{"deleted": [1]}`)})
+	f("go a", "[a]", api.Memory{Text: "go", Metadata: []byte(`{"deleted": [1], "message_key": "k"}`)})
 }

@@ -20,7 +20,7 @@ var (
 	hostTags = []string{
 		"system-reminder", "command-message", "command-name", "command-args", "local-command-caveat", "local-command-stdout",
 		"local-command-stderr", "bash-input", "bash-stdout", "bash-stderr", "ide_opened_file", "ide_selection", // Claude Code
-		"environment_context", "user_instructions", "turn_aborted", "user_shell_command", "skill", // Codex
+		"environment_context", "user_instructions", "turn_aborted", "user_shell_command", "skill", "stdin", // Codex
 		"hook_context", "session_context", "state_snapshot", // Gemini CLI
 	}
 )
