@@ -34,8 +34,7 @@ func (r *request) linkOf(i int, known []bool, added []api.Memory) link {
 	if !isBrief(message.Content) {
 		return link{}
 	}
-	followsEdit := i > 0 && r.edits[i-1] != nil
-	if old := r.edits[i]; old != nil && originOf(old).link != (link{}) && !followsEdit {
+	if old := r.edits[i]; old != nil && originOf(old).link != (link{}) && !r.answersEdit(i, known) {
 		return originOf(old).link
 	}
 
@@ -67,6 +66,13 @@ func (r *request) linkOf(i int, known []bool, added []api.Memory) link {
 		return link{Answers: before.ID}
 	}
 	return link{Follows: before.ID}
+}
+
+// answersEdit reports whether edit i moves on to the new version of its question. It does not if a
+// stored correction follows, because that stays with the old version.
+func (r *request) answersEdit(i int, known []bool) bool {
+	isCorrected := i+1 < len(known) && known[i+1] && r.Messages[i+1].Role == r.Messages[i].Role
+	return i > 0 && r.edits[i-1] != nil && !isCorrected
 }
 
 // storedAs returns the memory of known message i. If that was deleted, its id names none.

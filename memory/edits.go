@@ -54,52 +54,95 @@ func messageKeys(c *api.Conversation, owner api.MemoryScope) []*api.PointID {
 }
 
 // matchKeys marks the messages as known whose keys are stored with the same text, or were deleted.
-// It notes those with another text as edits.
+// It notes an edit if the text differs.
 func (m *Manager) matchKeys(ctx context.Context, r *request, known []bool) error {
-	// An edit may also bring an earlier text back, which looks like a retry.
-	isOpen := func(i int) bool {
-		wasEdited := r.stored[i] != nil && r.stored[i].SupersededBy != nil
-		return r.keys[i] != nil && (!known[i] || r.Messages[i].ID != "" && (r.isTurn || wasEdited))
-	}
-
+	var open []int
 	var wanted []api.PointID
 	for i, key := range r.keys {
-		if isOpen(i) {
-			wanted = append(wanted, *key)
+		if key != nil && (!known[i] || r.Messages[i].ID != "" && !r.isStoredWithItsKey(i)) {
+			open, wanted = append(open, i), append(wanted, *key)
 		}
 	}
-	versions, err := m.messagesWithKeys(ctx, r, wanted)
-	if err != nil {
+	if err := m.readVersions(ctx, r, wanted); err != nil {
 		return err
 	}
 
-	for i, key := range r.keys {
-		if !isOpen(i) {
-			continue
-		}
-
-		stored := versions[*key]
+	for _, i := range open {
+		stored := r.versionsOf(i)
 		same := slices.IndexFunc(stored, func(m api.Memory) bool { return r.sameText(i, &m) })
 		current := slices.IndexFunc(stored, func(m api.Memory) bool { return r.mayEdit(i, &m) })
 
-		isUndone := same >= 0 && current >= 0 && r.undoes(&stored[same], &stored[current])
 		switch {
-		case same >= 0 && !isUndone:
+		case current >= 0 && r.sameText(i, &stored[current]):
+			known[i], r.sameAs[i] = true, &stored[current]
+		case same >= 0 && (current < 0 || !r.undoes(&stored[same], &stored[current])):
 			known[i], r.sameAs[i] = true, &stored[same]
-		case r.tombstones[*key]:
+		case r.tombstones[*r.keys[i]]:
 			known[i] = true
 		case current >= 0:
 			known[i], r.edits[i] = false, &stored[current]
 		}
 	}
+
+	r.renewUnknownIDs(known)
 	return nil
 }
 
-// undoes reports whether an application that sends an earlier version of a message means to edit
-// the current one back. It does not know of a correction by others. And the beginning of a streamed
-// text only comes late.
-func (r *request) undoes(earlier, current *api.Memory) bool {
-	return earlier.SupersededBy != nil && r.isEdit(current) && !strings.HasPrefix(current.Text, earlier.Text)
+// isStoredWithItsKey reports whether the text of message i has found its current version. In a
+// turn, an equal text may be an earlier version.
+func (r *request) isStoredWithItsKey(i int) bool {
+	if r.isTurn || r.keys[i] == nil || r.stored[i] == nil || r.stored[i].SupersededBy != nil {
+		return false
+	}
+	key := originOf(r.stored[i]).Key
+	return key != nil && *key == *r.keys[i]
+}
+
+// versionsOf returns the stored messages with the key of message i, if matchKeys has read them.
+func (r *request) versionsOf(i int) []api.Memory {
+	if r.keys[i] == nil {
+		return nil
+	}
+	return r.versions[*r.keys[i]]
+}
+
+// renewUnknownIDs marks the messages after the last known id as new, although their texts may have
+// been said before. Some frameworks make new ids for each request, so a history needs one known id.
+// Others give ids only later, so the text must not be stored without a key.
+func (r *request) renewUnknownIDs(known []bool) {
+	last := -1
+	for i, message := range r.Messages {
+		if message.ID != "" && (r.isStoredWithItsKey(i) || len(r.versionsOf(i)) > 0) {
+			last = i
+		}
+	}
+	if last < 0 && len(r.Messages) > 1 {
+		return
+	}
+
+	for i := last + 1; i < len(known); i++ {
+		hasID := r.Messages[i].ID != "" && r.keys[i] != nil
+		if hasID && !r.tombstones[*r.keys[i]] && !r.deleted[i] && !r.isStoredWithoutKey(i) {
+			known[i] = false
+		}
+	}
+}
+
+func (r *request) isStoredWithoutKey(i int) bool {
+	if r.stored[i] != nil && originOf(r.stored[i]).Key == nil {
+		return true
+	}
+	return slices.ContainsFunc(r.tail, func(m api.Memory) bool { return r.sameText(i, &m) && originOf(&m).Key == nil })
+}
+
+// undoes reports whether an application that sends another version of a message means to edit the
+// current one. It does not know of a correction by others. And the beginning of a streamed text only
+// comes late.
+func (r *request) undoes(sent, current *api.Memory) bool {
+	if sent.Scope != current.Scope { // a branch has had this text first
+		return true
+	}
+	return sent.SupersededBy != nil && r.isEdit(current) && !strings.HasPrefix(current.Text, sent.Text)
 }
 
 // editID returns the id of a new text for a stored message, which may have had this text before.
@@ -107,46 +150,63 @@ func (r *request) editID(old *api.PointID, m *api.Message) api.PointID {
 	return idIn(r.collection, old, textOf(m))
 }
 
-// isEdit reports whether a stored message is an application's edit. Other successors are corrections.
+// isEdit reports whether a stored message is an application's edit, and no correction by others.
 func (r *request) isEdit(m *api.Memory) bool {
 	return m.Supersedes != nil && *m.ID == r.editID(m.Supersedes, asMessage(m))
 }
 
-// takePlace lets an edit supersede a stored message. It keeps the old time, so that it does not
-// overrule later statements.
-func (r *request) takePlace(edit, old *api.Memory) {
-	edit.Supersedes, edit.Created = old.ID, old.Created
-	if len(r.tail) > 0 && *r.tail[0].ID == *old.ID { // the tail must have it, also after many edits
-		edit.Created++
-	}
+// supersede lets the memory of edit i replace the stored message.
+func (r *request) supersede(edit *api.Memory, i int, known []bool) {
+	old := r.edits[i]
+	edit.Supersedes = old.ID
 	if old.Pinned {
 		edit.TTL = 0
 	}
+	if r.isAskedAgain(i, known) {
+		return
+	}
+
+	edit.Created = old.Created                       // or it would overrule later statements
+	if len(r.tail) > 0 && *r.tail[0].ID == *old.ID { // the tail must have it, also after many edits
+		edit.Created++
+	}
 }
 
-// messagesWithKeys returns the owner's messages by their keys, the newest first. It adds their
-// tombstones to the request.
-func (m *Manager) messagesWithKeys(ctx context.Context, r *request, keys []api.PointID) (map[api.PointID][]api.Memory, error) {
-	byKey := map[api.PointID][]api.Memory{}
+// isAskedAgain reports whether edit i is a prompt that comes without its stored reply, or the reply
+// to such a prompt. In its old place, the prompt would stand before the reply to another one.
+func (r *request) isAskedAgain(i int, known []bool) bool {
+	old := r.edits[i]
+	if old.Role == api.RoleAssistant {
+		return i > 0 && r.sameAs[i-1] != nil && r.sameAs[i-1].Created > old.Created
+	}
+
+	keepsReply := i+1 < len(known) && (known[i+1] || r.edits[i+1] != nil)
+	isLaterReply := func(m api.Memory) bool { return m.Role == api.RoleAssistant && m.Created > old.Created }
+	return !keepsReply && slices.ContainsFunc(r.tail, isLaterReply)
+}
+
+// readVersions adds the owner's messages with some keys to a request, and their tombstones.
+func (m *Manager) readVersions(ctx context.Context, r *request, keys []api.PointID) error {
+	r.versions = map[api.PointID][]api.Memory{}
 	for some := range slices.Chunk(keys, keysPerList) {
 		filter := &api.Filter{Must: []api.Condition{exactly("scope.agent_id", r.owner.AgentID), namesAny(keyPath, some)}}
 		page, err := m.ListMemories(reqctx.Composing(ctx), r.collection, api.MemoryList{Scope: r.owner, Kind: api.MemoryMessage, Filter: filter,
 			IncludeSuperseded: new(true), Limit: api.MaxMemories, Select: api.Selection{Payload: true}})
 		if err != nil {
-			return nil, err
+			return err
 		}
 
 		for _, message := range backend.DecodeMemories(page.Memories) {
 			o := originOf(&message)
 			if o.Key != nil {
-				byKey[*o.Key] = append(byKey[*o.Key], message)
+				r.versions[*o.Key] = append(r.versions[*o.Key], message)
 			}
 			for _, id := range o.Deleted {
 				r.tombstones[id] = true
 			}
 		}
 	}
-	return byKey, nil
+	return nil
 }
 
 // mayEdit reports whether message i may be a new text of a stored message with its key. An edit
@@ -166,7 +226,13 @@ func (r *request) mayEdit(i int, stored *api.Memory) bool {
 	}
 
 	after := originOf(stored).After
-	return i == 0 || after == "" || r.edits[i-1] != nil || after == digestOf(stored.Scope, &r.Messages[i-1])
+	if i == 0 || after == "" || after == digestOf(stored.Scope, &r.Messages[i-1]) {
+		return true
+	}
+
+	// The message before it may have been edited since.
+	wasBefore := func(m api.Memory) bool { return after == digestOf(stored.Scope, asMessage(&m)) }
+	return (r.edits[i-1] != nil || r.sameAs[i-1] != nil) && slices.ContainsFunc(r.versionsOf(i-1), wasBefore)
 }
 
 // isRegenerated reports whether a turn repeats the last prompt to get another reply. A prompt such

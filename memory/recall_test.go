@@ -2,12 +2,14 @@ package memory_test
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/memory"
 )
@@ -119,7 +121,9 @@ func TestCorrectedTurnIsMarked(t *testing.T) {
 
 func TestKnownLinesAreLeftOut(t *testing.T) {
 	f := start(t, nil)
-	f.store(api.Memory{Text: "Never push to main.", Scope: ada, Pinned: true})
+	for range 2 {
+		f.store(api.Memory{Text: "Never push to main.", Scope: ada, Pinned: true})
+	}
 	for i := range 30 {
 		f.store(api.Memory{Text: fmt.Sprint("The staging database has table ", i), Scope: ada})
 	}
@@ -127,7 +131,7 @@ func TestKnownLinesAreLeftOut(t *testing.T) {
 	q := api.RecallQuery{Text: "staging database", Scope: ada, Tokens: 200}
 	first := f.recall(q)
 	q.Known = first.Keys
-	if again := f.recall(q); len(first.Memories) < 5 || len(again.Memories) > 2 { // the room of the rule is free
+	if again := f.recall(q); len(first.Memories) < 5 || len(again.Memories) > 2 || strings.Contains(again.Text, "Never") { // the room of the rule is free
 		t.Errorf("got %d lines and then:\n%s", len(first.Memories), again.Text)
 	}
 }
@@ -214,10 +218,67 @@ func TestEditsAndBranches(t *testing.T) {
 		for _, text := range []string{"edited", "a", "a", "edited", "edited"} {
 			send("s", "1:"+text)
 		}
-		f.want(api.MemoryMessage, "edited A B C d D")
+		f.want(api.MemoryMessage, "A B C d D edited")
 		if facts := f.list(""); finder != nil && (slices.ContainsFunc(facts, func(m api.Memory) bool { return m.Text == "Fact: a" }) ||
 			!slices.ContainsFunc(facts, func(m api.Memory) bool { return m.Text == "Fact: edited" })) {
 			t.Errorf("got the facts %+v", facts)
+		}
+	}
+}
+
+func TestPlaceOfAnEdit(t *testing.T) {
+	check := func(want string, edits ...[]api.Message) {
+		t.Helper()
+		f := start(t, nil)
+		for _, messages := range append([][]api.Message{withIDs("1:a", "2:A", "3:b", "4:B")}, edits...) {
+			f.remember(api.Conversation{Scope: inSession("s"), Messages: messages})
+		}
+		f.want(api.MemoryMessage, want)
+	}
+	check("x A b B", withIDs("1:x", "2:A", "3:b", "4:B"))
+	check("x X b B", withIDs("1:x", "2:A"), withIDs("1:x", "2:X"))
+	check("a A B x", withIDs("1:a", "2:A", "3:x"))
+	check("a A x X", withIDs("1:a", "2:A", "3:x"), withIDs("1:a", "2:A", "3:x", "4:X"))
+}
+
+// TestMessagesWithIDs sends random turns, windows, histories, retries and edits with few different texts.
+func TestMessagesWithIDs(t *testing.T) {
+	seed := rand.Uint64()
+	random, f := rand.New(rand.NewPCG(seed, 0)), start(t, nil)
+	for user := range 40 {
+		scope := api.MemoryScope{UserID: fmt.Sprint(user), SessionID: "s"}
+		var history, sent []string
+		for range 10 {
+			at := len(history)
+			if at > 0 && random.IntN(2) == 0 {
+				at = random.IntN(at) // an edit or a retry
+			} else {
+				history = append(history, "")
+			}
+			history[at] = fmt.Sprint(at, ":", []string{"Yes", "No", "Bees?"}[random.IntN(3)])
+
+			messages := withIDs(history...)
+			if random.IntN(3) > 0 {
+				messages = messages[max(0, at-random.IntN(2)) : at+1]
+			}
+			f.remember(api.Conversation{Scope: scope, Messages: messages})
+			sent = append(sent, fmt.Sprint(history[at], " of ", len(messages)))
+		}
+
+		page, err := f.ListMemories(t.Context(), "c", api.MemoryList{Scope: scope, Kind: api.MemoryMessage, Limit: 100, Select: api.Selection{Payload: true}})
+		testutil.Must(t, err)
+		var got, want []string
+		for _, m := range backend.DecodeMemories(page.Memories) {
+			got = append(got, m.Role+" "+m.Text)
+		}
+		for _, m := range withIDs(history...) {
+			want = append(want, m.Role+" "+m.Content)
+		}
+
+		slices.Sort(got)
+		slices.Sort(want)
+		if !slices.Equal(got, want) {
+			t.Fatalf("seed %d: got %q, want %q after %q", seed, got, want, sent)
 		}
 	}
 }
@@ -233,6 +294,11 @@ func TestBranchEditsNothing(t *testing.T) {
 	_, err := f.ForgetMemories(t.Context(), "c", api.MemorySelector{Scope: inSession("branch")})
 	testutil.Must(t, err)
 	f.want(api.MemoryMessage, "a A b")
+
+	for _, session := range []string{"branch", "s"} {
+		f.remember(api.Conversation{Scope: inSession(session), Messages: withIDs("1:a", "2:A", "3:c")})
+	}
+	f.want(api.MemoryMessage, "a A c c")
 }
 
 func TestAnswerToAnEditedQuestion(t *testing.T) {

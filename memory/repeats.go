@@ -66,8 +66,9 @@ type request struct {
 	sameAs  []*api.Memory  // the stored message with its key and its text, or nil
 	edits   []*api.Memory  // the stored message that it corrects, or nil
 
-	tail       []api.Memory         // the last stored messages of the scope, the newest first
-	tombstones map[api.PointID]bool // the ids of deleted messages
+	tail       []api.Memory                 // the last stored messages of the scope, the newest first
+	tombstones map[api.PointID]bool         // the ids of deleted messages
+	versions   map[api.PointID][]api.Memory // by their keys, the newest first; see matchKeys
 }
 
 // origin is the metadata of a stored message.
@@ -489,8 +490,8 @@ func (m *Manager) readRequest(ctx context.Context, collection string, c *api.Con
 }
 
 // knownVersions returns stored messages without the versions that the application does not have.
-// It has the texts of the request, and its own last edits. A correction by others would make a retry
-// look like a new turn, which would store the wrong text again.
+// It has the texts of the request, and its own last edits. A correction by others would make a
+// retry look like a new turn, which would store the wrong text again.
 func (r *request) knownVersions(stored []api.Memory) []api.Memory {
 	edited := map[api.PointID]bool{}
 	for i := range stored {
@@ -584,8 +585,8 @@ func (m *Manager) memoriesOfNew(ctx context.Context, r *request, known []bool, a
 
 		memory := api.Memory{ID: &id, Kind: api.MemoryMessage, Text: message.Content, Scope: r.Scope, TTL: r.TTL,
 			Role: message.Role, Speaker: message.Name, Author: author, Created: times[i], Metadata: r.metadata(i, r.linkOf(i, known, memories))}
-		if old := r.edits[i]; old != nil {
-			r.takePlace(&memory, old)
+		if r.edits[i] != nil {
+			r.supersede(&memory, i, known)
 		}
 		memories = append(memories, memory)
 	}

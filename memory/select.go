@@ -52,7 +52,7 @@ func (r *recall) selectFrom(f *findings) {
 			c.question.showsEnd = true
 		}
 	}
-	f.hits = newestOfEach(f.hits)
+	f.pinned, f.hits = newestOfEach(f.pinned), newestOfEach(f.hits)
 
 	rank := func(c *candidate) uint { return uint(indexOf(f.hits, c.memory)) } // without a hit, it comes last
 	slices.SortStableFunc(f.pinned, func(a, b *candidate) int { return cmp.Compare(rank(a), rank(b)) })
