@@ -35,7 +35,7 @@ type Transcript struct {
 	Messages []api.Message
 
 	replying bool  // the last message is a reply, and no prompt has come since
-	line     int   // the number of the line that is being read
+	line     int   // Codex's number for the line that is being read
 	lines    []int // the line of each message
 }
 
@@ -84,8 +84,8 @@ func (h Home) sources(read func(path string, t *Transcript) error, folder string
 	return all, nil
 }
 
-// rolloutName matches a file of Codex. Its group is the session, which gets a further file with each
-// rewind.
+// rolloutName matches a file of Codex. Its group is the session, which gets a further file with
+// each rewind.
 var rolloutName = regexp.MustCompile(`^.*/rollout-[\dT-]{19}-([\w-]{36})(_[\w-]+)?\.jsonl$`)
 
 // readFiles reads the files of one session, in the order of their names.
@@ -247,36 +247,65 @@ func readCodex(path string, t *Transcript) error {
 	return err
 }
 
+// claudeLine is a line of a transcript of Claude Code.
+type claudeLine struct {
+	Type, UUID, ParentUUID, SessionID, Cwd, PromptSource     string
+	Timestamp                                                time.Time
+	IsSidechain, IsMeta, IsCompactSummary, IsAPIErrorMessage bool
+	Message                                                  struct {
+		Model   string
+		Content content
+	}
+}
+
+// isSaid reports whether a line has words of the main conversation.
+func (l *claudeLine) isSaid() bool {
+	return !l.IsSidechain && !l.IsMeta && !l.IsCompactSummary && !l.IsAPIErrorMessage && l.Message.Content.String() != ""
+}
+
+func (l *claudeLine) isPrompt() bool {
+	return l.isSaid() && l.Type == "user" && l.PromptSource != "system"
+}
+
 func readClaude(path string, t *Transcript) error {
-	type line struct {
-		Type, UUID, ParentUUID, SessionID, Cwd, PromptSource     string
-		Timestamp                                                time.Time
-		IsSidechain, IsMeta, IsCompactSummary, IsAPIErrorMessage bool
-		Message                                                  struct {
-			Model   string
-			Content content
+	var lines []*claudeLine
+	err := eachLine(path, func(l *claudeLine) {
+		t.Folder, t.Session = cmp.Or(t.Folder, l.Cwd), cmp.Or(l.SessionID, t.Session) // a fork begins with its parent's lines
+		lines = append(lines, l)
+	})
+
+	for _, l := range withoutRewound(lines) {
+		switch {
+		case l.isPrompt():
+			t.addPrompt(l.UUID, l.Message.Content.String(), l.Timestamp)
+		case l.isSaid() && l.Type == "user":
+			t.replying = false
+		case l.isSaid() && l.Type == "assistant" && l.Message.Model != "<synthetic>":
+			t.addReply(l.UUID, l.Message.Content.String(), l.Timestamp)
+		}
+	}
+	return err
+}
+
+// withoutRewound goes back from the last line, and skips the lines between each prompt and its
+// parent.
+func withoutRewound(lines []*claudeLine) (kept []*claudeLine) {
+	places := map[string]int{}
+	for i, l := range lines {
+		if l.UUID != "" {
+			places[l.UUID] = i
 		}
 	}
 
-	lines := map[string]int{} // by their ids
-	return eachLine(path, func(l *line) {
-		t.line++
-		lines[l.UUID] = t.line
-
-		t.Folder, t.Session = cmp.Or(t.Folder, l.Cwd), cmp.Or(l.SessionID, t.Session) // a fork begins with its parent's lines
-		switch said := l.Message.Content.String(); {
-		case l.IsSidechain, l.IsMeta, l.IsCompactSummary, l.IsAPIErrorMessage, said == "":
-		case l.Type == "user" && l.PromptSource == "system":
-			t.replying = false
-		case l.Type == "user":
-			if parent, ok := lines[l.ParentUUID]; ok && l.ParentUUID != "" {
-				t.rewind(parent + 1)
-			}
-			t.addPrompt(l.UUID, said, l.Timestamp)
-		case l.Type == "assistant" && l.Message.Model != "<synthetic>":
-			t.addReply(l.UUID, said, l.Timestamp)
+	for i := len(lines) - 1; i >= 0; i-- {
+		kept = append(kept, lines[i])
+		isTyped := lines[i].isPrompt() && typed(lines[i].Message.Content.String()) != ""
+		if parent, ok := places[lines[i].ParentUUID]; ok && parent < i && isTyped {
+			i = parent + 1
 		}
-	})
+	}
+	slices.Reverse(kept)
+	return kept
 }
 
 // readGemini reads a chat, in which a later line with the same id replaces an earlier one. It keeps

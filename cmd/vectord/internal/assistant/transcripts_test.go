@@ -11,7 +11,7 @@ import (
 	"github.com/vectord/vectord/internal/testutil"
 )
 
-// These transcripts have only the fields that matter. test/assistants reads the files of real hosts.
+// These transcripts have only the fields that matter. test/assistants has real ones.
 
 // readAll returns a line for each transcript of a host.
 func readAll(t *testing.T, h Home, host string) string {
@@ -59,8 +59,9 @@ func TestTranscripts(t *testing.T) {
 {"type":"user","promptSource":"system","message":{"content":"Report"}}
 {"type":"assistant","uuid":"1","message":{"content":[{"type":"text","text":"Thanks"}]}}
 {"type":"system","uuid":"2","parentUuid":"1"}
-{"type":"user","parentUuid":"2","message":{"content":"Rewound"}}
-{"type":"user","parentUuid":"1","message":{"content":"Bye"}}`,
+{"type":"user","uuid":"3","parentUuid":"2","message":{"content":"More"}}
+{"type":"user","parentUuid":"1","message":{"content":"Rewound"}}
+{"type":"user","parentUuid":"3","message":{"content":"Bye"}}`,
 
 		".gemini/tmp/shop/.project_root": "/shop",
 		".gemini/tmp/shop/chats/session-1.jsonl": `{"sessionId":"s","kind":"main"}
@@ -85,7 +86,7 @@ func TestTranscripts(t *testing.T) {
 	testutil.Must(t, err)
 
 	const usual = "s in /shop: u:Hi a:Done"
-	for host, want := range map[string]string{"codex": usual + "\nc in /shop:\ndamaged\nr in /shop: u:Hi u:Bye\n", "claude": usual + " a:Thanks u:Bye\n",
+	for host, want := range map[string]string{"codex": usual + "\nc in /shop:\ndamaged\nr in /shop: u:Hi u:Bye\n", "claude": usual + " a:Thanks u:More u:Bye\n",
 		"gemini": usual + "\n", "opencode": usual + "\n"} {
 		if got := readAll(t, h, host); got != want {
 			t.Errorf("%s has:\n%swant:\n%s", host, got, want)
@@ -122,5 +123,5 @@ func TestMissingMessages(t *testing.T) {
 	f(original, "[ago c long-long d]", api.Memory{Text: "go"}, api.Memory{Text: "b"})
 	f("go a fork", "[fork]", api.Memory{Text: "go"}, api.Memory{Text: "a"})
 	f(original, "[]", api.Memory{Text: "go", Metadata: []byte(`{"deleted": [1]}`)})
-	f("go a", "[a]", api.Memory{Text: "go", Metadata: []byte(`{"deleted": [1], "message_key": "k"}`)})
+	f("go a go", "[ago]", api.Memory{Text: "a", Metadata: []byte(`{"deleted": [1], "message_key": "k"}`)})
 }
