@@ -136,8 +136,8 @@ func (r *request) isStoredWithoutKey(i int) bool {
 }
 
 // undoes reports whether an application that sends another version of a message means to edit the
-// current one. It does not know of a correction by others. And the beginning of a streamed text only
-// comes late.
+// current one. It does not know of a correction by others. And the beginning of a streamed text
+// only comes late.
 func (r *request) undoes(sent, current *api.Memory) bool {
 	if sent.Scope != current.Scope { // a branch has had this text first
 		return true

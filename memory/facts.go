@@ -79,8 +79,7 @@ func (m *Manager) findClaims(ctx context.Context, j *job, e *llm.Excerpt, earlie
 	shown := slices.Concat(earlier, part)
 	for _, f := range found {
 		sources := sourcesOf(&f, shown, len(earlier))
-		isSentence := text.HasWord(f.Text) && len(f.Text) <= factBytesMax && !isQuestion(f.Text)
-		if !isSentence || len(sources) == 0 || isCopy(f.Text, shown) || !isGrounded(f.Text, shown, sources) {
+		if !hasFormOfFact(f.Text) || len(sources) == 0 || isCopy(f.Text, shown) || !isGrounded(f.Text, shown, sources) {
 			continue
 		}
 

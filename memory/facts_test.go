@@ -55,6 +55,7 @@ func TestMessagesMustSupportAFact(t *testing.T) {
 	check(false, "Honey is healthy.", "user: I sell honey.", "assistant: Honey is healthy.")
 	check(false, "Does Ada keep bees?", "user: I keep bees.")
 	// Inventions
+	check(false, "I like Paris.", "user: I moved from Paris to Berlin.")
 	check(false, "The user has a dog.", "user: Thanks, that is all.")
 	check(false, "The user is a nurse in Hamburg.", "user: I am a nurse.")
 	check(false, "The user's server has the port 8080.", "user: My server has the port 8443.")

@@ -39,6 +39,12 @@ var (
 		termsOf("drive car"), termsOf("vegan vegetarian pescatarian diet"), termsOf("married engaged divorced single")}
 )
 
+// hasFormOfFact reports whether a text is a short statement that does not speak of an unknown "I".
+func hasFormOfFact(s string) bool {
+	subject, _ := subjectOf(s)
+	return text.HasWord(s) && len(s) <= factBytesMax && !isQuestion(s) && !isFirstPerson(subject)
+}
+
 // subjectOf returns the words with which a fact begins, such as "Ada's" or "The user", and the
 // rest. A message seldom has them. A text without spaces has no subject.
 func subjectOf(fact string) (subject, rest string) {

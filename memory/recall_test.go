@@ -241,7 +241,7 @@ func TestPlaceOfAnEdit(t *testing.T) {
 	check("a A x X", withIDs("1:a", "2:A", "3:x"), withIDs("1:a", "2:A", "3:x", "4:X"))
 }
 
-// TestMessagesWithIDs sends random turns, windows, histories, retries and edits with few different texts.
+// TestMessagesWithIDs sends random windows, histories, retries and edits with few different texts.
 func TestMessagesWithIDs(t *testing.T) {
 	seed := rand.Uint64()
 	random, f := rand.New(rand.NewPCG(seed, 0)), start(t, nil)

@@ -62,7 +62,7 @@ func (s Settled) Add(t *Transcript, stored []api.Memory) (othersRemain bool) {
 	return othersRemain
 }
 
-// match returns the stored memory of each message, or nil. end is the position after the last match.
+// match returns the stored memory of each message, or nil. The last match is before end.
 func match(messages []api.Message, stored []api.Memory) (matches []*api.Memory, end int) {
 	const within = api.Datetime(10 * time.Minute / time.Microsecond) // the hook has its own times
 	byText := map[[2]string][]*api.Memory{}
