@@ -17,7 +17,8 @@ const (
 	// and its date. Some of thousands of messages always reach the thresholds of a line by chance.
 	topicMeaningMin, topicMatchMin = 0.25, 0.45
 	// A message needs lineMeaningMin and a reply replyMeaningMin, or else lineFitMin for meaning,
-	// words and date together.
+	// words and date together. A fact with lineMeaningMin needs no topic: it is short, and "Is
+	// allergic to peanuts" has only 0.18 for "What must she not eat?".
 	lineMeaningMin, replyMeaningMin, lineFitMin = 0.15, 0.3, 0.4
 	// Facts and passages need only scoreMin. Unrelated texts score about 0.05.
 	scoreMin = 0.1
@@ -101,7 +102,8 @@ func (r *recall) relevant(hits []*candidate) []*candidate {
 		if c.document != nil {
 			return c.score < scoreMin
 		}
-		return !wordsDecide(c) && !(onTopic && c.deservesLine())
+		isCloseFact := !c.isMessage() && c.parts.Meaning >= lineMeaningMin
+		return !isCloseFact && !wordsDecide(c) && !(onTopic && c.deservesLine())
 	})
 
 	var bestScore, bestMeaning float64
