@@ -112,7 +112,16 @@ type listener struct {
 	net.Listener
 	protocol string
 	url      string
+	close    func() error
 }
+
+func newListener(socket net.Listener, protocol string) *listener {
+	return &listener{Listener: socket, protocol: protocol, close: sync.OnceValue(socket.Close)}
+}
+
+// Close returns only when the port is free, so that a restart can listen on it. A socket's second
+// Close returns at once, even if its server's first one is still under way.
+func (l *listener) Close() error { return l.close() }
 
 // Start opens the node and begins to serve. The caller must close the result.
 func Start(c Config) (_ *Daemon, err error) {
@@ -150,7 +159,7 @@ func Start(c Config) (_ *Daemon, err error) {
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("listen on the socket of the data directory: %w", err), d.opened.Close())
 		}
-		d.listeners, d.servers[unix] = append(d.listeners, &listener{Listener: socket, protocol: unix}), d.servers["http"]
+		d.listeners, d.servers[unix] = append(d.listeners, newListener(socket, unix)), d.servers["http"]
 	}
 	d.failed = make(chan error, len(d.listeners))
 	for _, l := range d.listeners {
@@ -196,7 +205,7 @@ func (d *Daemon) listen(a Address) error {
 	case err != nil:
 		return fmt.Errorf("--%s: %w", a.Protocol, err)
 	}
-	d.listeners = append(d.listeners, &listener{Listener: socket, protocol: a.Protocol})
+	d.listeners = append(d.listeners, newListener(socket, a.Protocol))
 	return nil
 }
 
@@ -226,9 +235,9 @@ func openNode(c *Config, httpPort int) (*opened, error) {
 func serve(s protocolServer, l *listener, secure *tls.Config) error {
 	var err error
 	if secure != nil {
-		err = s.ServeTLS(l.Listener, secure)
+		err = s.ServeTLS(l, secure)
 	} else {
-		err = s.Serve(l.Listener)
+		err = s.Serve(l)
 	}
 	if err == nil {
 		err = errors.New("the listener closed")
