@@ -122,7 +122,7 @@ func (r *request) renewUnknownIDs(known []bool) {
 
 	for i := last + 1; i < len(known); i++ {
 		hasID := r.Messages[i].ID != "" && r.keys[i] != nil
-		if hasID && !r.tombstones[*r.keys[i]] && !r.deleted[i] && !r.isStoredWithoutKey(i) {
+		if hasID && !r.tombstones[*r.keys[i]] && !r.isStoredWithoutKey(i) {
 			known[i] = false
 		}
 	}

@@ -598,7 +598,8 @@ func (m *Manager) memoriesOfNew(ctx context.Context, r *request, known []bool, a
 func (r *request) needsAnotherID(i int) bool {
 	continuesStored := i == 0 && r.isTurn && len(r.tail) > 0
 	saidBefore := r.stored[i] != nil
-	return !r.hasOwnTime(i) && (continuesStored || saidBefore)
+	wasDeleted := r.deleted[i] && r.Messages[i].ID != "" && len(r.tail) > 0 // old answers still name that id
+	return !r.hasOwnTime(i) && (continuesStored || saidBefore || wasDeleted)
 }
 
 // metadata returns the origin of message i as JSON, or nil if it is empty.
