@@ -123,7 +123,7 @@ func (r *recall) findQuestions(ctx context.Context, f *findings) error {
 			question = f.hits[at]
 		}
 		for _, answer := range followers[*question.memory.ID] {
-			if needs(answer.memory.Text, question.memory.Text) {
+			if precedes(question, answer) && needs(answer.memory.Text, question.memory.Text) {
 				answer.question = question
 			}
 		}
@@ -174,6 +174,12 @@ func (r *recall) messageBefore(ctx context.Context, m *api.Memory) (*api.PointID
 	return before.ID, nil
 }
 
+// precedes reports whether a question is not newer than an answer that names its id. A newer one
+// has only got the id of a deleted question with the same text.
+func precedes(question, answer *candidate) bool {
+	return question.memory.Created <= answer.memory.Created
+}
+
 // needs reports whether the message before a brief one explains it.
 func needs(brief, before string) bool {
 	return text.Asks(before) || !standsAlone(brief) && !isBare(before)
@@ -208,6 +214,10 @@ func (r *recall) findOtherAnswers(ctx context.Context, f *findings) error {
 		if *question.memory.ID != *id {
 			question = question.question
 		}
+		if !precedes(question, answer) {
+			continue
+		}
+
 		hit := f.hitOf(answer.memory)
 		hit.question = question
 		hit.inherit(best[*id])
