@@ -64,7 +64,7 @@ type transcriptImport struct {
 	userIsGuess bool
 	bar         *terminal.Progress
 
-	// Of the current host:
+	// importHost resets these for each host.
 	settled assistant.Settled
 	skipped int
 }

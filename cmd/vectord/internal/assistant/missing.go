@@ -52,14 +52,19 @@ func (s Settled) Add(t *Transcript, stored []api.Memory) (othersRemain bool) {
 	for i := range t.Messages {
 		switch key := keyOf(&t.Messages[i]); {
 		case matches[i] != nil:
-			s[key] = originOf(*matches[i]).Key != ""
+			s.settle(key, originOf(*matches[i]).Key != "")
 		case i < deletedBefore:
-			s[key] = false
+			s.settle(key, false)
 		default:
 			othersRemain = true
 		}
 	}
 	return othersRemain
+}
+
+// settle notes a message. If one session has it with its id, the server knows it in all.
+func (s Settled) settle(key messageKey, knownByID bool) {
+	s[key] = s[key] || knownByID
 }
 
 // match returns the stored memory of each message, or nil. The last match is before end.
@@ -84,8 +89,8 @@ func match(messages []api.Message, stored []api.Memory) (matches []*api.Memory, 
 }
 
 // Missing returns the other messages of a transcript, in runs of consecutive ones. A run has at
-// most so many bytes, or one new message. It begins with the message before it if the server knows
-// that, because it may have the tombstones of the run.
+// most so many new bytes, or one new message. It begins with the message before it if the server
+// knows that, because it may have the tombstones of the run.
 func (s Settled) Missing(t *Transcript, bytesMax int) (runs [][]api.Message) {
 	room := 0 // of the last run
 	for i, m := range t.Messages {
