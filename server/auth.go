@@ -32,6 +32,9 @@ func (g *guard) admit(r *request) (err error) {
 	if r.route.needs == permissionOpen {
 		return nil
 	}
+	if err := g.checkSite(header); err != nil {
+		return err
+	}
 	if r.caller, err = g.authorizer.Authenticate(credential(header)); err != nil {
 		return err
 	}

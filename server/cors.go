@@ -1,6 +1,9 @@
 package server
 
 import (
+	"bytes"
+	"net/netip"
+	"net/url"
 	"slices"
 
 	"github.com/valyala/fasthttp"
@@ -16,6 +19,11 @@ import (
 //
 // A proxy may change the header Host, so that the server cannot recognize its own origin. Then it
 // trusts the header Sec-Fetch-Site, in which the browser compares the two. No page can set it.
+//
+// The request for an image, a script or a link has no Origin. The page cannot read the response,
+// but the server would still do the work, such as a whole backup. Here too, Sec-Fetch-Site says who
+// has caused the request. Browsers send it only over HTTPS and to the usual names of their own
+// machine. Elsewhere there is only the header Referer, which a page can suppress.
 
 // anyOrigin stands for every origin in Options.CORSOrigins.
 const anyOrigin = "*"
@@ -40,6 +48,59 @@ func (g *guard) checkOrigin(h *fasthttp.RequestHeader) error {
 	return &refusal{status: fasthttp.StatusForbidden, reason: reasonForbidden,
 		text: "Forbidden: requests by pages of " + api.Excerpt(origin) +
 			" are not allowed; the server's --cors lists the allowed origins"}
+}
+
+// checkSite refuses a request without an Origin if a page of another site has caused it. Another
+// port of the same host counts as another site.
+func (g *guard) checkSite(h *fasthttp.RequestHeader) error {
+	if len(h.Peek(fasthttp.HeaderOrigin)) > 0 { // checkOrigin decides
+		return nil
+	}
+	page := refererOrigin(h)
+	if g.mayCross(page) {
+		return nil
+	}
+
+	var foreign bool
+	switch string(h.Peek("Sec-Fetch-Site")) {
+	case "same-origin":
+	case "none": // the user has typed the address, unless the browser loads it in advance
+		foreign = len(h.Peek("Sec-Purpose")) > 0
+	case "":
+		fromOtherPage := page != "" && !isOwnOrigin(page, string(h.Host()))
+		foreign = !g.hasKey && (fromOtherPage || avoidsFetchSite(h))
+	default:
+		foreign = true
+	}
+	if !foreign {
+		return nil
+	}
+	return &refusal{status: fasthttp.StatusForbidden, reason: reasonForbidden,
+		text: "Forbidden: links and images on pages of other sites are not allowed; type the address yourself, " +
+			"with localhost for this machine, or add the page's origin to the server's --cors"}
+}
+
+// refererOrigin returns the origin in the header Referer, or "" if there is none.
+func refererOrigin(h *fasthttp.RequestHeader) string {
+	referer := h.Peek(fasthttp.HeaderReferer)
+	if len(referer) == 0 {
+		return ""
+	}
+	u, err := url.Parse(string(referer))
+	if err != nil {
+		return ""
+	}
+	return u.Scheme + "://" + u.Host
+}
+
+// avoidsFetchSite reports whether a browser has used an address such as 0.0.0.0, which leads to its
+// own machine, but gets no Sec-Fetch-Site.
+func avoidsFetchSite(h *fasthttp.RequestHeader) bool {
+	if !bytes.HasPrefix(h.UserAgent(), []byte("Mozilla/")) {
+		return false
+	}
+	address, err := netip.ParseAddr(withoutPort(string(h.Host())))
+	return err == nil && (address.IsUnspecified() || address.Is4In6())
 }
 
 // isPreflight reports whether this is a CORS preflight request.

@@ -80,6 +80,42 @@ func TestPagesOfTheServerItself(t *testing.T) {
 	}
 }
 
+// TestForeignPagesCauseNoWork sends the requests of images and links, which have no Origin.
+func TestForeignPagesCauseNoWork(t *testing.T) {
+	h := withPoints(t, Options{CORSOrigins: []string{"https://app.example"}})
+	f := func(want int, path string, header ...string) {
+		t.Helper()
+		if status, response, _ := h.send("GET", path, nil, header...); status != want {
+			t.Errorf("GET %s with %q: got %d %s, want %d", path, header, status, response, want)
+		}
+	}
+	const site = "Sec-Fetch-Site"
+	f(403, "/backup", site, "cross-site", "Sec-Fetch-Dest", "image")
+	f(403, "/backup", site, "cross-site", "Sec-Fetch-Mode", "navigate", "Sec-Fetch-User", "?1")
+	f(403, "/collections", site, "same-site")
+	f(403, "/collections", site, "cross-site", "Referer", "https://app.example.attacker.com/")
+	f(403, "/collections", site, "none", "Sec-Purpose", "prefetch")
+	f(403, "/collections", "Referer", "https://attacker.com/")
+	f(200, "/collections", "Referer", "http://"+h.addr+"/")
+	f(200, "/collections", site, "none")
+	f(200, "/collections", site, "same-origin")
+	f(200, "/collections", site, "cross-site", "Origin", "https://app.example")
+	f(200, "/collections", site, "cross-site", "Referer", "https://app.example/page")
+	f(200, "/", site, "cross-site")
+
+	at := func(want int, host, agent string) {
+		t.Helper()
+		response := h.rawRequest("GET /collections HTTP/1.1\r\nHost: " + host + "\r\nUser-Agent: " + agent + "\r\n\r\n")
+		if response.StatusCode != want {
+			t.Errorf("%s at %s: got %d, want %d", agent, host, response.StatusCode, want)
+		}
+	}
+	at(403, "0.0.0.0:6333", "Mozilla/5.0")
+	at(403, "[::ffff:7f00:1]:6333", "Mozilla/5.0")
+	at(200, "0.0.0.0:6333", "curl/8")
+	at(200, "10.1.2.3:6333", "Mozilla/5.0")
+}
+
 // idle opens a connection that sends nothing.
 func (h *harness) idle() net.Conn {
 	h.t.Helper()
