@@ -63,7 +63,7 @@ type serveCmd struct {
 	Cluster            clusterFlags      `embed:"" prefix:"cluster-"`
 	Ledger             ledgerFlags       `embed:""`
 	Pools              string            `help:"JSON file with pools of agents that the server starts itself; see docs/guides/pools.md." name:"pools" setting:"" placeholder:"FILE"`
-	AllowExec          string            `help:"Comma-separated absolute paths of programs that requests may start as pools." name:"allow-exec" setting:"" placeholder:"PATHS"`
+	AllowExec          string            `help:"Comma-separated absolute paths of programs that requests may start as pools; needs a key." name:"allow-exec" setting:"" placeholder:"PATHS"`
 	CORS               string            `help:"Comma-separated origins whose pages may send requests from a browser, such as https://app.example.com; * for all." name:"cors" setting:"" placeholder:"ORIGINS"`
 	Hosts              string            `help:"Comma-separated host names that a server without a key accepts, besides IP addresses and names that public DNS does not resolve." name:"hosts" setting:"" placeholder:"NAMES"`
 	Dashboard          bool              `help:"Serve the web console at /dashboard." default:"true" setting:""`
@@ -72,7 +72,7 @@ type serveCmd struct {
 	TraceShare         float64           `help:"Share of requests to trace if their clients do not decide it, from 0 to 1." name:"trace-share" setting:"" placeholder:"SHARE"`
 	LogFormat          string            `help:"text or json." enum:"text,json" default:"text" setting:""`
 	LogLevel           string            `help:"debug, info, warn or error." enum:"debug,info,warn,error" default:"info" setting:""`
-	Insecure           bool              `help:"Allow other machines to connect without a key." setting:""`
+	Insecure           bool              `help:"Without a key, allow other machines to connect, and allow --allow-exec." setting:""`
 	StopWithStdin      bool              `help:"Stop when standard input closes, so that a private server ends with the program that started it."`
 	Background         bool              `hidden:""` // serve only the clients of package local, while they need it
 }
@@ -324,7 +324,8 @@ func (c *serveCmd) logger(w io.Writer) *slog.Logger {
 }
 
 // checkExposure returns an error if the keys contradict each other. It also returns an error if a
-// server without a key would listen on another interface than loopback, unless --insecure is given.
+// server without a key would start programs or listen on another interface than loopback, unless
+// --insecure is given.
 func (c *serveCmd) checkExposure(o *daemon.Config) error {
 	switch {
 	case o.APIKey != "":
@@ -340,6 +341,10 @@ func (c *serveCmd) checkExposure(o *daemon.Config) error {
 	}
 	if o.AltAPIKey != "" && o.AltAPIKey == o.APIKey {
 		return errors.New("--api-key and --alt-api-key are the same")
+	}
+	if len(o.Node.AllowExec) > 0 && o.APIKey == "" && !c.Insecure {
+		return errors.New("--allow-exec lets every user of this machine start programs, and there is no key: " +
+			"give --api-key, or --insecure to allow this")
 	}
 	for _, a := range o.Addresses() {
 		addr, err := net.ResolveTCPAddr("tcp", a.HostPort)

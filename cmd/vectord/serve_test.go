@@ -284,6 +284,7 @@ func TestServeRefuses(t *testing.T) {
 	f("are the same", "--api-key", "k", "--alt-api-key", "k")
 	f("--alt-api-key requires --api-key", "--alt-api-key", "k")
 	f("--jwt-rbac requires --api-key", "--jwt-rbac")
+	f("start programs, and there is no key", "--allow-exec", "/bin/true")
 	f("both given", "--api-key", "k", "--api-key-file", key)
 	f("no such file", "--api-key-file", filepath.Join(dir, "absent"))
 	f("must be given together", "--tls-cert", cert)
