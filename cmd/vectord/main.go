@@ -17,6 +17,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // Exit codes. Usage errors have their own code, so that scripts can distinguish them from a server
@@ -125,6 +126,11 @@ func execute(s *session, args, environ []string) int {
 	if completeLine(parser) {
 		return exitOK
 	}
+
+	// Anybody may have stored the texts that a command prints. The parser keeps the plain streams,
+	// because it asks them for the width of the terminal.
+	s = &session{Ctx: s.Ctx, Stdin: s.Stdin, Stdout: terminal.NewWriter(s.Stdout), Stderr: terminal.NewWriter(s.Stderr)}
+
 	command, err := parser.Parse(normalize(parser.Model.Node, args))
 	if exited >= 0 {
 		return exited

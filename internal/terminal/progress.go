@@ -25,6 +25,9 @@ type Progress struct {
 
 // NewProgress returns a Progress that writes to out.
 func NewProgress(out io.Writer) *Progress {
+	if w, ok := out.(*Writer); ok { // the line needs control codes of its own
+		out = w.out
+	}
 	if f, ok := out.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
 			return &Progress{out: out}
@@ -44,7 +47,7 @@ func (p *Progress) Show(text string) {
 		return
 	}
 	p.last = time.Now()
-	fmt.Fprintf(p.out, "\r%s\x1b[K", text)
+	fmt.Fprintf(p.out, "\r%s\x1b[K", Printable(text))
 }
 
 // Clear removes the line.

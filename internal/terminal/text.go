@@ -10,7 +10,7 @@ import (
 // Printable keeps a stranger's text from sending commands to the terminal.
 func Printable(text string) string {
 	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+		if isControlCode(r) {
 			return unicode.ReplacementChar
 		}
 		return r
