@@ -145,3 +145,25 @@ def test_events_leave_a_server_that_refuses_them() -> None:
     cluster = Cluster(unavailable, lambda _: httpx.Response(200, text=event))
     assert next(cluster.client.events(queue="q")).id == 5
     assert cluster.asked == "ab"
+
+
+@pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
+@pytest.mark.parametrize("follows", [False, True])
+def test_redirects_are_refused(status: int, follows: bool) -> None:
+    asked: list[str] = []
+
+    def answer(request: httpx.Request) -> httpx.Response:
+        asked.append(request.url.host)
+        return httpx.Response(status, headers={"Location": "http://stranger/"})
+
+    def f(call: Callable[[], object]) -> None:
+        asked.clear()
+        with pytest.raises(vectord.VectordError, match="redirects to http://stranger/") as raised:
+            call()
+        assert (raised.value.status, raised.value.code, asked) == (status, "redirect", ["a"])
+
+    http = httpx.Client(transport=httpx.MockTransport(answer), follow_redirects=follows)
+    client = vectord.Client("http://a", "key", http=http)
+    f(lambda: client.states.get("plan"))
+    f(lambda: client.tasks.submit("reports", 1))
+    f(lambda: list(client.tasks.stream("0199a5e4-7c01-7c30-ab43-5d7f8e90a1b2")))

@@ -20,7 +20,7 @@ const {servers, headers, name, signs, timeoutAt} = process.getBuiltinModule('nod
 let server = 0;
 
 async function post(path, body) {
-    const options = {method: 'POST', headers, body: JSON.stringify(body), signal: AbortSignal.timeout(${answerMs})};
+    const options = {method: 'POST', headers, redirect: 'error', body: JSON.stringify(body), signal: AbortSignal.timeout(${answerMs})};
     const response = await fetch(servers[server] + path, options);
     return (await response.json()).result;
 }

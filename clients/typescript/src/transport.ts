@@ -155,7 +155,8 @@ export class Transport {
 
     /** Rejects if a server does not answer at all. */
     private async lives(server: number): Promise<void> {
-        const response = await this.fetch(`${this.servers[server]}/livez`, {signal: AbortSignal.timeout(lifeSignWithinMs)});
+        const signal = AbortSignal.timeout(lifeSignWithinMs);
+        const response = await this.fetch(`${this.servers[server]}/livez`, {signal, redirect: 'manual'});
         await response.body?.cancel();
     }
 
@@ -167,7 +168,10 @@ export class Transport {
         const headers: Record<string, string> = {...this.headers, ...options.headers};
         if (this.session) headers[sessionHeader] = this.session;
         const url = `${this.servers[server]}${path}${query.size ? `?${query}` : ''}`;
-        const response = await this.fetch(url, {method, headers, body: (options.content ?? null) as BodyInit | null, signal});
+        const body = (options.content ?? null) as BodyInit | null;
+        const response = await this.fetch(url, {method, headers, body, signal, redirect: 'manual'});
+        await refuseRedirect(response);
+
         const session = response.headers.get(sessionHeader);
         if (session && isLater(session, this.session)) this.session = session;
         return response;
@@ -181,7 +185,7 @@ export class Transport {
             response = await this.open(server, 'GET', path, options, signal);
             if (response.ok && response.body) return response.body;
         } catch (error) {
-            throw this.unreachable(server, error);
+            throw error instanceof VectordError ? error : this.unreachable(server, error);
         }
         throw errorOf(response, await response.text());
     }
@@ -252,6 +256,18 @@ function isLater(session: string, than = ''): boolean {
     const [index = '', log] = session.split('-').reverse();
     const [thanIndex = '', thanLog] = than.split('-').reverse();
     return log !== thanLog || Number(index) > Number(thanIndex);
+}
+
+/** Rejects if an answer is a redirect. `fetch` would send the key to whatever host it names. */
+async function refuseRedirect(response: Response): Promise<void> {
+    const isHidden = response.type === 'opaqueredirect'; // browsers show neither its status nor its target
+    const isRedirect = response.status >= 300 && response.status < 400 && response.status !== 304;
+    if (!isHidden && !isRedirect) return;
+
+    await response.body?.cancel();
+    const target = response.headers.get('Location') ?? 'another URL';
+    const message = `the server redirects to ${target}; the client does not follow, because it would pass on its key`;
+    throw new VectordError(message, {status: response.status || 307, code: 'redirect'});
 }
 
 function errorOf(response: Response, text: string): VectordError {

@@ -1,6 +1,8 @@
 // How the client repeats requests, without a real server.
 
 import assert from 'node:assert/strict';
+import {once} from 'node:events';
+import {createServer} from 'node:http';
 import {test} from 'node:test';
 import {setImmediate} from 'node:timers/promises';
 import {Client, Unavailable} from '../dist/index.js';
@@ -81,4 +83,26 @@ test('harmful requests are not repeated', async () => {
         await assert.rejects(change(servers.client), Unavailable, name);
         assert.equal(servers.asked, 'a', name);
     }
+});
+
+test('redirects are refused', async (t) => {
+    const listen = async (handler) => {
+        const server = createServer(handler).listen(0, '127.0.0.1');
+        t.after(() => server.close().closeAllConnections());
+        await once(server, 'listening');
+        return `http://127.0.0.1:${server.address().port}`;
+    };
+    const keys = [];
+    const stranger = await listen((request, response) => {
+        keys.push(request.headers['api-key']);
+        response.writeHead(400).end();
+    });
+    const url = await listen((_, response) => response.writeHead(307, {Location: stranger}).end());
+
+    const client = new Client(url, {apiKey: 'key'});
+    const refused = {name: 'VectordError', status: 307, code: 'redirect', message: new RegExp(stranger)};
+    await assert.rejects(client.states.get('plan'), refused);
+    await assert.rejects(client.tasks.submit('reports', 1), refused);
+    await assert.rejects(client.tasks.stream('0199a5e4-7c01-7c30-ab43-5d7f8e90a1b2').next(), refused);
+    assert.deepEqual(keys, []);
 });

@@ -101,8 +101,18 @@ def refusal(status: int, message: str, code: str | None, retry_after: float | No
     return kind(message, status=status or None, code=code, retry_after=retry_after)
 
 
+def is_accepted(response: httpx.Response) -> bool:
+    """Reports whether an answer is a success, or says that a state has not changed."""
+    return response.is_success or response.status_code == 304
+
+
 def error_of(response: httpx.Response) -> errors.VectordError:
     """Returns the error in an answer whose body was read."""
+    if response.is_redirect:
+        target = response.headers.get("Location", "another URL")
+        message = f"the server redirects to {target}; the client does not follow, because it would pass on its key"
+        return refusal(response.status_code, message, "redirect", None)
+
     try:
         status = msgspec.json.decode(response.content, type=_Refusal).status
     except msgspec.MsgspecError:

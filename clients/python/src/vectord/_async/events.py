@@ -73,7 +73,7 @@ async def _connect(
     process = _forks.process()
     try:
         async with transport.stream(path, query, headers) as response:
-            if response.status_code >= 400:
+            if not response.is_success:
                 await response.aread()
                 if response.status_code not in AWAY:
                     raise _requests.error_of(response)

@@ -98,13 +98,14 @@ class AsyncTransport:
                     params=query,
                     headers=self.headers(headers),
                     timeout=httpx.Timeout(_requests.ANSWER_SECONDS + wait, connect=5),
+                    follow_redirects=False,  # also with the caller's own httpx client, because of the key
                 )
             except httpx.TransportError as e:
                 error: errors.VectordError = errors.Unavailable(f"{self._servers[at]}: {e or type(e).__name__}")
                 error.__cause__ = e
             else:
                 self.session.learn(response)
-                if response.status_code < 400:
+                if _requests.is_accepted(response):
                     return response
                 error = _requests.error_of(response)
             if isinstance(error, errors.Unavailable):
@@ -124,7 +125,8 @@ class AsyncTransport:
     async def _lives(self, at: int) -> bool:
         """Reports whether a server answers at all."""
         try:
-            await self._asking.here().get(self._servers[at] + "/livez", timeout=LIFE_SIGN_SECONDS)
+            url = self._servers[at] + "/livez"
+            await self._asking.here().get(url, timeout=LIFE_SIGN_SECONDS, follow_redirects=False)
         except httpx.PoolTimeout:  # this program uses all connections, so the server answers some of them
             return True
         except httpx.TransportError:
@@ -146,6 +148,7 @@ class AsyncTransport:
             params=query,
             headers=self.headers(headers),
             timeout=httpx.Timeout(_requests.ANSWER_SECONDS, connect=5),
+            follow_redirects=False,
         )
 
     async def pause(self, seconds: float) -> None:

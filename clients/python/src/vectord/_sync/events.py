@@ -74,7 +74,7 @@ def _connect(
     process = _forks.process()
     try:
         with transport.stream(path, query, headers) as response:
-            if response.status_code >= 400:
+            if not response.is_success:
                 response.read()
                 if response.status_code not in AWAY:
                     raise _requests.error_of(response)
