@@ -23,6 +23,7 @@ import (
 	"github.com/vectord/vectord/bench/dataset"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer"
+	"github.com/vectord/vectord/internal/redirect"
 )
 
 const (
@@ -405,7 +406,7 @@ func (r *overloadRun) cpu(ctx context.Context) (all, recall float64, err error) 
 	if r.APIKey != "" {
 		request.Header.Set("Api-Key", r.APIKey)
 	}
-	response, err := http.DefaultClient.Do(request)
+	response, err := redirect.Guarded(http.DefaultClient).Do(request)
 	if err != nil {
 		return 0, 0, err
 	}

@@ -8,6 +8,9 @@
 // retries these only if the failed attempt surely had no effect. Otherwise it returns
 // ErrOutcomeUnknown.
 //
+// A Client follows no redirect to another scheme, host or port, not even with Options.HTTPClient,
+// because that server would get the key. It returns an *Error with the status of the redirect.
+//
 // A Client with several servers uses one server until this server fails, and then the next one.
 // Each response contains the position in the cluster's log that the server has reached. The Client
 // sends the latest position with each request. So its reads see its own writes and never go back in
@@ -29,6 +32,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/redirect"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/internal/service"
@@ -107,6 +111,7 @@ func New(baseURL string, o Options) (*Client, error) {
 		transport.DisableCompression = true // vectors hardly shrink, and the server is usually near
 		c.http = &http.Client{Transport: transport}
 	}
+	c.http, c.asking = redirect.Guarded(c.http), redirect.Guarded(c.asking)
 	return c, nil
 }
 
@@ -430,6 +435,9 @@ func (c *Client) open(ctx context.Context, to *node, r request) (*http.Response,
 		req.Header.Set(sessionHeader, known.String())
 	}
 	resp, err := c.http.Do(req)
+	if errors.Is(err, redirect.ErrRefused) && resp != nil { // resp is the redirect, with a closed body
+		return nil, &Error{Status: resp.StatusCode, Text: errors.Unwrap(err).Error()}
+	}
 	if err != nil {
 		return nil, err
 	}

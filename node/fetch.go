@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/redirect"
 )
 
 const (
@@ -37,8 +38,9 @@ func newFetcher(allowed []string) (*fetcher, error) {
 		if len(via) > fetchRedirectsMax {
 			return errors.New("too many redirects")
 		}
-		if r.URL.Host != via[0].URL.Host {
-			r.Header.Del("Api-Key") // the key was meant for the first host
+		if !redirect.SameServer(r.URL, via[0].URL) {
+			r.Header.Del("Api-Key") // the key was meant for the first server
+			r.Header.Del("Referer") // the query of a signed URL is a key, too
 		}
 		return f.check(r.URL)
 	}}

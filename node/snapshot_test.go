@@ -685,6 +685,24 @@ func TestNodeSnapshot(t *testing.T) {
 	}
 }
 
+// TestFetchKeepsItsKey follows redirects between allowed URLs.
+func TestFetchKeepsItsKey(t *testing.T) {
+	f, err := newFetcher([]string{"https://a.example", "http://a.example", "https://b.example"})
+	testutil.Must(t, err)
+	check := func(target string, want int) {
+		t.Helper()
+		next := httptest.NewRequest(http.MethodGet, target, nil)
+		next.Header = http.Header{"Api-Key": {"secret"}, "Referer": {"https://a.example/c?signature=secret"}}
+		testutil.Must(t, f.client.CheckRedirect(next, []*http.Request{httptest.NewRequest(http.MethodGet, "https://a.example/c", nil)}))
+		if len(next.Header) != want {
+			t.Errorf("%s gets %v, want %d headers", target, next.Header, want)
+		}
+	}
+	check("https://a.example/d", 2)
+	check("http://a.example/c", 0)
+	check("https://b.example/c", 0)
+}
+
 // TestFetch recovers snapshots from URLs. Only permitted URLs may be used, and redirects must not
 // lead to others.
 func TestFetch(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/url"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/redirect"
 	"github.com/vectord/vectord/internal/tracing"
 )
 
@@ -43,7 +45,8 @@ func startTracing(o tracingOptions) (tracer trace.Tracer, stop func(context.Cont
 	if u.Path == "" || u.Path == "/" {
 		u.Path = "/v1/traces" // as OpenTelemetry's own programs do
 	}
-	exporter, err := otlptracehttp.New(context.Background(), otlptracehttp.WithEndpointURL(u.String()))
+	exporter, err := otlptracehttp.New(context.Background(), otlptracehttp.WithEndpointURL(u.String()),
+		otlptracehttp.WithProxy(proxyUnlessRedirected))
 	if err != nil {
 		return nil, nil, fmt.Errorf("export traces to %s: %w", o.URL, err)
 	}
@@ -57,4 +60,15 @@ func startTracing(o tracingOptions) (tracer trace.Tracer, stop func(context.Cont
 		sdk.WithResource(resource.NewSchemaless(attribute.String("service.name", "vectord"),
 			attribute.String("service.version", api.Version))))
 	return provider.Tracer(tracing.Scope), provider.Shutdown, nil
+}
+
+// proxyUnlessRedirected keeps the keys in OTEL_EXPORTER_OTLP_HEADERS from other hosts. The exporter
+// has no option for redirects, and with a client of our own it would ignore its settings for TLS.
+func proxyUnlessRedirected(r *http.Request) (*url.URL, error) {
+	if r.Response != nil {
+		if err := redirect.Check(r, []*http.Request{r.Response.Request}); err != nil {
+			return nil, err
+		}
+	}
+	return http.ProxyFromEnvironment(r)
 }

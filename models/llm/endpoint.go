@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/redirect"
 	"github.com/vectord/vectord/internal/service"
 )
 
@@ -38,9 +39,8 @@ const (
 	timeoutMax       = time.Hour // for one attempt
 	firstBackoff     = 250 * time.Millisecond
 	waitMax          = 30 * time.Second // between attempts; if the endpoint asks for a longer wait, the request fails
-	redirectsMax     = 3
-	errorBytes       = 4 << 10 // for the body of an error response
-	errorShown       = 300     // characters of an error message to show
+	errorBytes       = 4 << 10          // for the body of an error response
+	errorShown       = 300              // characters of an error message to show
 	idleConnsPerHost = 16
 )
 
@@ -73,24 +73,7 @@ func NewEndpoint(o EndpointOptions) (*Endpoint, error) {
 	}
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConnsPerHost = idleConnsPerHost
-	return &Endpoint{o, &http.Client{Transport: transport, CheckRedirect: checkRedirect, Timeout: o.Timeout}}, nil
-}
-
-// errRedirect is returned if the endpoint redirects to a place that the operator has not
-// configured.
-var errRedirect = errors.New("a redirect is refused")
-
-func checkRedirect(next *http.Request, via []*http.Request) error {
-	first := via[0]
-	switch {
-	case next.URL.Host != first.URL.Host || next.URL.Scheme != first.URL.Scheme:
-		return fmt.Errorf("%w: to another host, %s", errRedirect, next.URL.Host)
-	case next.Method != first.Method:
-		return fmt.Errorf("%w: it turns %s into %s", errRedirect, first.Method, next.Method)
-	case len(via) > redirectsMax:
-		return fmt.Errorf("%w: more than %d in a row", errRedirect, redirectsMax)
-	}
-	return nil
+	return &Endpoint{o, &http.Client{Transport: transport, CheckRedirect: redirect.Check, Timeout: o.Timeout}}, nil
 }
 
 // Post sends a JSON body and returns the response, which may have up to responseBytesMax bytes. It
@@ -160,7 +143,7 @@ func (e *Endpoint) attempt(ctx context.Context, body []byte, responseBytesMax in
 
 	response, err := e.Client.Do(request)
 	switch {
-	case errors.Is(err, errRedirect), errors.As(err, new(*tls.CertificateVerificationError)), errors.Is(err, http.ErrSchemeMismatch):
+	case errors.Is(err, redirect.ErrRefused), errors.As(err, new(*tls.CertificateVerificationError)), errors.Is(err, http.ErrSchemeMismatch):
 		return nil, e.Errorf(api.KindInternal, ": %v", errors.Unwrap(err))
 	case err != nil:
 		return nil, failure("cannot be reached", err)

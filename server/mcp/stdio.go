@@ -20,6 +20,8 @@ import (
 	"time"
 
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
+
+	"github.com/vectord/vectord/internal/redirect"
 )
 
 // MaxMessageBytes limits one message over stdin.
@@ -213,7 +215,8 @@ func (b *bridging) answer(ctx context.Context, m *message, line []byte) error {
 		if unreachable = b.Broken; unreachable == nil {
 			setup := b.Setup
 			setup.Project = b.askProject()
-			unreachable = b.pass(ctx, m, line, strings.TrimRight(b.URL, "/")+"/mcp?"+setup.query(), b.Client.Do)
+			endpoint := strings.TrimRight(b.URL, "/") + "/mcp?" + setup.query()
+			unreachable = b.pass(ctx, m, line, endpoint, redirect.Guarded(b.Client).Do)
 		}
 		if unreachable == nil || ctx.Err() != nil {
 			return nil

@@ -17,6 +17,7 @@ import (
 
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/monitor"
+	"github.com/vectord/vectord/internal/redirect"
 	"github.com/vectord/vectord/internal/service"
 )
 
@@ -47,7 +48,7 @@ type Finding struct {
 // interval apart, and a warning about a collection counts only if both checks find it. key may be
 // empty. A node that does not answer is a finding, so Examine fails only if ctx ends.
 func Examine(ctx context.Context, urls []string, key string, interval time.Duration) (Report, error) {
-	d := doctor{http: &http.Client{Timeout: requestTimeout}, key: key}
+	d := doctor{http: &http.Client{Timeout: requestTimeout, CheckRedirect: redirect.Check}, key: key}
 	defer d.http.CloseIdleConnections()
 	first := d.lookAtAll(ctx, urls)
 	if service.Sleep(ctx, interval) != nil {
