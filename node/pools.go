@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -86,11 +87,16 @@ type poolStatus struct {
 	Warming  bool   `json:"warming"`
 }
 
-// Pools returns the pools of local agents by name, as a JSON array.
-func (n *Node) Pools() ([]byte, error) {
+// Pools returns the pools of local agents by name, as a JSON array. Unless withArguments is set, it
+// omits their arguments and variables.
+func (n *Node) Pools(withArguments bool) ([]byte, error) {
 	list := []poolStatus{}
 	if n.pools != nil {
 		for _, p := range n.pools.Pools() {
+			if !withArguments {
+				p.Definition.Args, p.Definition.Env = nil, nil
+				p.Failed, _, _ = strings.Cut(p.Failed, ": ") // the cause may quote the program's output
+			}
 			list = append(list,
 				poolStatus{p.Definition, p.Ready, p.Busy, p.Starting, p.Stopping, p.Restarts, p.Failed, p.Warming})
 		}

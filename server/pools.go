@@ -9,7 +9,9 @@ import (
 // Pools manages pools of agent processes on the server's machine. Pool definitions and reports are
 // JSON, which the server passes on unchanged.
 type Pools interface {
-	Pools() ([]byte, error) // an array, sorted by name
+	// Pools returns an array, sorted by name. Unless withArguments is set, it lacks the arguments
+	// and variables of the programs, which may contain keys.
+	Pools(withArguments bool) ([]byte, error)
 	PutPool(ctx context.Context, name string, definition []byte) error
 	ScalePool(name string, minSize, maxSize int) error
 	RemovePool(ctx context.Context, name string) error
@@ -36,7 +38,7 @@ func (a *poolsAPI) offered(h handler) handler {
 }
 
 func (a *poolsAPI) listPools(r *request) error {
-	list, err := a.pools.Pools()
+	list, err := a.pools.Pools(r.caller.MayEverywhere(permissionManage))
 	r.out = append(append(append(r.out, `{"pools":`...), list...), '}')
 	return err
 }

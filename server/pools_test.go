@@ -15,7 +15,7 @@ func (p *fakePools) ScalePool(_ string, minSize, maxSize int) error {
 	return nil
 }
 
-func (p *fakePools) Pools() ([]byte, error)                        { return []byte("[]"), nil }
+func (p *fakePools) Pools(bool) ([]byte, error)                    { return []byte("[]"), nil }
 func (p *fakePools) PutPool(context.Context, string, []byte) error { return nil }
 func (p *fakePools) RemovePool(context.Context, string) error      { return nil }
 func (p *fakePools) WarmingPools() []string                        { return nil }

@@ -107,7 +107,7 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 		&routingAPI{schedulers: tasks},
 		&statesAPI{schedulers: tasks},
 		&schedulesAPI{schedules: o.Schedules, schedulers: tasks},
-		&webhooksAPI{webhooks: o.Webhooks, schedulers: tasks},
+		&webhooksAPI{webhooks: o.Webhooks, schedulers: tasks, authorizer: authorizer},
 		&poolsAPI{pools: o.Pools},
 		&mcpAPI{handler: o.MCP, schedulers: tasks, cluster: o.Cluster},
 	} {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
 )
@@ -10,6 +11,7 @@ import (
 type webhooksAPI struct {
 	webhooks   backend.Webhooks // nil: the routes refuse
 	schedulers *schedulers
+	authorizer *auth.Authorizer
 }
 
 func (a *webhooksAPI) routes() []route {
@@ -33,8 +35,14 @@ func (a *webhooksAPI) offered(h handler) handler {
 	return offeredIf(a.webhooks != nil, "webhooks are not offered by this server", h)
 }
 
+// getWebhook shows the URL only to callers who may change it, because many receivers have their key
+// in it. Errors may quote the URL or its host.
 func (a *webhooksAPI) getWebhook(r *request, queue string) error {
-	return r.reply(a.of(r).Info(queue))
+	info, err := a.of(r).Info(queue)
+	if _, denied := a.authorizer.Authorize(&r.caller, permissionMaintain, scopeTeam, ""); denied != nil {
+		info.URL, info.LastError = "", ""
+	}
+	return r.reply(info, err)
 }
 
 func (a *webhooksAPI) putWebhook(r *request, queue string, webhook api.Webhook) error {
