@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import inspect
 import operator
 import os
@@ -24,7 +25,9 @@ suite: Any = pytest.importorskip("langgraph.checkpoint.conformance")
 
 from langgraph.checkpoint.base import empty_checkpoint
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.store.base import GetOp, PutOp, SearchOp
+from pydantic import BaseModel
 
 import vectord
 from vectord.langgraph import VectordSaver, VectordStore
@@ -60,6 +63,56 @@ def thread() -> Any:
 
 def thread_id(thread: Any) -> str:
     return thread["configurable"]["thread_id"]
+
+
+@dataclasses.dataclass
+class Line:
+    article: str
+
+
+class Order(BaseModel):
+    lines: list[Line]
+
+
+@dataclasses.dataclass
+class Stranger:
+    """No schema names this class. It notes each call of its constructor."""
+
+    path: str
+
+    def __post_init__(self) -> None:
+        Path(self.path).touch()
+
+
+class Shop(TypedDict, total=False):
+    order: Order
+    anything: Any
+
+
+def shop(saver: Any) -> Any:
+    return build(Shop, {"wait": lambda _: {}}, [(START, "wait")], saver)
+
+
+def test_classes_of_the_schema_are_read(saver: VectordSaver, thread: Any) -> None:
+    state = {"order": Order(lines=[Line("tea")])}
+    shop(saver).invoke(state, thread)
+    assert shop(VectordSaver()).get_state(thread).values == state
+
+
+def test_other_classes_are_refused(saver: VectordSaver, thread: Any, tmp_path: Path) -> None:
+    called = tmp_path / "called"
+    state = {"anything": [Stranger(str(called))]}
+    shop(saver).invoke(state, thread)
+    called.unlink()
+
+    with pytest.raises(TypeError, match=r"with_allowlist.*Stranger"):
+        shop(VectordSaver()).get_state(thread)
+    with pytest.raises(TypeError, match=r"with_allowlist.*Stranger"):
+        asyncio.run(shop(VectordSaver()).ainvoke({}, thread))
+    assert not called.exists()
+
+    assert shop(VectordSaver().with_allowlist([(__name__, "Stranger")])).get_state(thread).values == state
+    assert shop(VectordSaver(serde=JsonPlusSerializer())).get_state(thread).values == state
 
 
 def test_conformance(server: vectord.Server) -> None:

@@ -265,7 +265,8 @@ class Verdict(pydantic.BaseModel):
 def test_two_runs_on_a_thread(start: Start, model: ModelServer) -> None:
     """The output is that of `invoke`: with its own classes, and without private channels."""
     limit = middleware.ModelCallLimitMiddleware(thread_limit=10)
-    agent = shopper(response_format=Verdict, middleware=[limit])
+    saver = VectordSaver().with_allowlist([(__name__, "Verdict")])
+    agent = shopper(response_format=Verdict, middleware=[limit], checkpointer=saver)
 
     async def main(_: None, task: AsyncRunningTask) -> Any:
         thread: Any = {"configurable": {"thread_id": task.id}}

@@ -33,6 +33,7 @@ from ._checkpoints import Recent
 from ._graphs import run
 from ._items import Index
 from ._requests import RETRY_SECONDS
+from ._serde import StrictSerializer
 from ._sync.checkpoints import Checkpoints
 from ._sync.client import Client
 from ._sync.items import Items
@@ -49,6 +50,9 @@ class VectordSaver(BaseCheckpointSaver[Any]):
     `url` and `api_key` are those of `vectord.Client`. Applications that share a server, but no
     threads, need a `prefix` of their own.
 
+    Unless you give a `serde`, it reads only LangGraph's safe types and the classes in the schemas
+    of its graph. Others raise TypeError, until you name them in `with_allowlist`.
+
     If two runs change the same thread at the same time, the later one raises `vectord.Conflict`.
     """
 
@@ -60,7 +64,7 @@ class VectordSaver(BaseCheckpointSaver[Any]):
         prefix: str = "langgraph",
         serde: SerializerProtocol | None = None,
     ) -> None:
-        super().__init__(serde=serde)
+        super().__init__(serde=StrictSerializer() if serde is None else serde)
         recent = Recent()
         self._threads = Checkpoints(Client(url, api_key).states, recent, prefix)
         self._async = AsyncCheckpoints(AsyncClient(url, api_key).states, recent, prefix)
