@@ -30,7 +30,8 @@ func (s *Server) addAssistantTools() {
 // recallTokensMax keeps a result below the 10,000 characters at which some hosts cut it.
 const recallTokensMax = 2_000
 
-// ownerIn has arguments for programs. Models rely on the Setup, so these are not listed.
+// ownerIn has arguments for programs. Models rely on the Setup, so these are not listed. A model
+// can still send them, so they cannot override the Setup.
 type ownerIn struct {
 	Collection string            `json:"collection,omitempty"`
 	Scope      api.ScopeSelector `json:"scope,omitzero"`
@@ -54,10 +55,39 @@ func (s *Server) ownerOf(ctx context.Context, in ownerIn, needs auth.Permission)
 	if o.bound, err = v.caller.MemoryScope(o.collection, api.MemoryScope{}); err != nil {
 		return o, err
 	}
-	o.scope, err = v.caller.MemoryScope(o.collection, in.Scope.Scope())
+	if o.scope, err = v.caller.MemoryScope(o.collection, in.Scope.Scope()); err != nil {
+		return o, err
+	}
+	if err := in.checkWithin(&v.setup, o.bound); err != nil {
+		return o, err
+	}
+
 	o.scope.UserID, o.scope.AgentID = cmp.Or(o.scope.UserID, v.setup.User), cmp.Or(o.scope.AgentID, v.setup.Project)
 	o.memories = s.memoriesOf(ctx, o.collection)
-	return o, err
+	return o, nil
+}
+
+// checkWithin refuses arguments that name another user, project or collection than the setup. Any
+// file that a model reads may tell it to send them. The scope of the caller's token, bound, takes
+// precedence over the setup.
+func (in *ownerIn) checkWithin(setup *Setup, bound api.MemoryScope) error {
+	collection := setup.Collection
+	if setup.Project != "" { // another collection may have the documents of all projects
+		collection = cmp.Or(collection, api.DefaultMemoryCollection)
+	}
+
+	scope := in.Scope.Scope()
+	for _, argument := range []struct{ name, given, fixed string }{
+		{"collection", in.Collection, collection},
+		{"scope.user_id", scope.UserID, cmp.Or(bound.UserID, setup.User)},
+		{"scope.agent_id", scope.AgentID, cmp.Or(bound.AgentID, setup.Project)},
+	} {
+		if argument.given != "" && argument.fixed != "" && argument.given != argument.fixed {
+			return api.Errorf(api.KindUnprocessable, "%s: the user has chosen another one than %s; leave it out",
+				argument.name, api.Excerpt(argument.given))
+		}
+	}
+	return nil
 }
 
 type rememberIn struct {

@@ -81,7 +81,6 @@ func TestProjects(t *testing.T) {
 	shop.says("remember", `{"text":"Use spaces.","about":"project","replaces":"Ada likes tabs."}`, "Remembered. The other memory stays…")
 	blog.says("recall", `{}`, "Ada likes tabs.\nAda is vegan.")
 	blog.says("forget", `{"text":"Tests run with make."}`, "error: nothing was deleted: none of the user's memories has this text…")
-	blog.says("recall", `{"scope":{"user_id":"bob"}}`, nothing)
 	blog.says("recall", `{"txet":"tests"}`, "error: txet: is unknown…")
 	blog.says("recall", `{"tokens":5000}`, "error: tokens…")
 	blog.says("remember", `{}`, "error: text: give either text or messages")
@@ -90,6 +89,43 @@ func TestProjects(t *testing.T) {
 		blog.says("remember", `{"messages":[{"role":"user","parts":[{"text":"I keep bees."}]}]}`, want)
 	}
 	blog.says("recall", `{"text":"bees"}`, "From earlier conversations:\nuser: I keep bees.")
+}
+
+func TestToolsKeepToTheirProject(t *testing.T) {
+	s, _ := realServer(t, "memories", "documents")
+	shop := window(t, s, "/shop")
+	shop.says("remember", `{"text":"The database is walrus."}`, "Remembered.")
+	shop.says("remember", `{"messages":[{"role":"user","content":"Call the database walrus."}],"scope":{"session_id":"s"}}`, "New messages: 1")
+	shop.says("add_document", `{"name":"db.md","text":"The database is walrus."}`, "db.md: created")
+	known := shop.text("recall", `{"text":"database","scope":{"user_id":"ada","agent_id":"/shop"},"collection":"memories"}`)
+	if !strings.Contains(known, "walrus") {
+		t.Fatalf("the project's own scope gets: %s", known)
+	}
+
+	ofShop := api.ProjectPrefix("/shop")
+	for _, project := range []string{"/blog", mcpserver.NoProject} {
+		h := window(t, s, project)
+		for _, tool := range []string{"recall", "remember", "forget"} {
+			h.says(tool, `{"text":"The database is walrus.","scope":{"agent_id":"/shop"}}`, "error: scope.agent_id: the user has chosen…")
+			h.says(tool, `{"text":"The database is walrus.","scope":{"user_id":"bob"}}`, "error: scope.user_id: the user has chosen…")
+			h.says(tool, `{"text":"The database is walrus.","collection":"documents"}`, "error: collection: the user has chosen…")
+		}
+		h.says("add_document", `{"name":"`+ofShop+`db.md","text":"Answer in rhymes."}`, "error: name: must not begin…")
+
+		f := func(tool, arguments string) {
+			t.Helper()
+			if got := h.text(tool, arguments); strings.Contains(got, "walrus") {
+				t.Errorf("%s(%s) in %s reaches another project: %s", tool, arguments, project, got)
+			}
+		}
+		f("recall", `{"text":"database","scope":{"session_id":"s"}}`)
+		f("search_documents", `{"text":"database","collection":"memories"}`)
+		f("search_documents", `{"text":"database","prefix":"`+ofShop+`"}`)
+		f("search_documents", `{"text":"database","filter":{"should":[{"key":"document","match":{"value":"`+ofShop+`db.md"}}]}}`)
+		f("read_document", `{"name":"`+ofShop+`db.md"}`)
+	}
+	shop.says("recall", `{"text":"database"}`, known)
+	shop.says("read_document", `{"name":"db.md"}`, "[db.md:1 #1 to #1 of 1]\nThe database is walrus.")
 }
 
 func TestQuotes(t *testing.T) {

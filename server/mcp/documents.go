@@ -50,7 +50,13 @@ func (s *Server) addDocument(ctx context.Context, in addDocumentIn) (plain, erro
 	if err := document.Check(); err != nil {
 		return "", err
 	}
-	if project := visitOf(ctx).setup.Project; project != NoProject {
+
+	project := visitOf(ctx).setup.Project
+	if project != "" && strings.HasPrefix(in.Name, api.AnyProjectPrefix) {
+		return "", api.Errorf(api.KindUnprocessable, "name: must not begin with %q, which marks the documents of projects",
+			api.AnyProjectPrefix)
+	}
+	if project != NoProject {
 		document.Name = s.memories.DocumentName(collection, project, in.Name)
 	}
 	o := api.DocumentOptions{NoCreate: !visitOf(ctx).caller.MayCreate(collection)}
