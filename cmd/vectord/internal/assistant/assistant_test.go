@@ -15,7 +15,8 @@ import (
 func TestProject(t *testing.T) {
 	home, long := resolved(t.TempDir()), strings.Repeat("long/", 60)
 	for path, text := range map[string]string{".git/HEAD": "", "shop/.git/worktrees/fix/commondir": "../..\n", "shop/src/main.go": "",
-		"fix/.git": "gitdir: " + home + "/shop/.git/worktrees/fix\n", "shop/lib/.git": "gitdir: ../.git/modules/lib\n", "notes/a": "", long + "a": ""} {
+		"shop/.git/worktrees/fix/gitdir": home + "/fix/.git\n",
+		"fix/.git":                       "gitdir: " + home + "/shop/.git/worktrees/fix\n", "shop/lib/.git": "gitdir: ../.git/modules/lib\n", "notes/a": "", long + "a": ""} {
 		testutil.Must(t, os.MkdirAll(filepath.Dir(filepath.Join(home, path)), 0o700))
 		testutil.Must(t, os.WriteFile(filepath.Join(home, path), []byte(text), 0o600))
 	}
@@ -36,6 +37,38 @@ func TestProject(t *testing.T) {
 	if name := Project(filepath.Join(home, long), home); name == "" || len(name) > api.MaxMemoryScopeBytes {
 		t.Errorf("a long path has the name %q", name)
 	}
+}
+
+func TestForgedWorktreesAreProjectsOfTheirOwn(t *testing.T) {
+	home := resolved(t.TempDir())
+	write := func(path, text string) {
+		testutil.Must(t, os.MkdirAll(filepath.Dir(filepath.Join(home, path)), 0o700))
+		testutil.Must(t, os.WriteFile(filepath.Join(home, path), []byte(text+"\n"), 0o600))
+	}
+	f := func(folder, want string) {
+		t.Helper()
+		if got := Project(filepath.Join(home, folder), home); got != filepath.Join(home, want) {
+			t.Errorf("the project of %q is %q, want %q", folder, got, want)
+		}
+	}
+
+	write("shop/.git/worktrees/fix/commondir", "../..")
+	write("shop/.git/worktrees/fix/gitdir", "../../../../fix/.git")
+	write("fix/.git", "gitdir: ../shop/.git/worktrees/fix")
+	f("fix", "shop")
+
+	write("borrowed/.git", "gitdir: ../shop/.git/worktrees/fix")
+	f("borrowed", "borrowed")
+
+	write("unpacked/.git", "gitdir: worktrees/meta")
+	write("unpacked/worktrees/meta/commondir", home+"/shop/.git")
+	f("unpacked", "unpacked")
+	write("unpacked/worktrees/meta/gitdir", home+"/unpacked/.git")
+	f("unpacked", "unpacked")
+
+	write("linked/README", "")
+	testutil.Must(t, os.Symlink("../fix/.git", filepath.Join(home, "linked/.git")))
+	f("linked", "linked")
 }
 
 func TestEvents(t *testing.T) {

@@ -43,23 +43,40 @@ func resolved(path string) string {
 }
 
 // mainWorktree returns the repository of a linked worktree, or else the folder itself. See
-// gitrepository-layout(5).
+// gitrepository-layout(5). A stranger may have written all files in the folder, so the repository
+// itself must list it as a worktree.
 func mainWorktree(folder string) string {
-	follow := func(dir, file, prefix string) string {
-		text, _ := os.ReadFile(filepath.Join(dir, file)) // then there is nothing to follow
-		target, ok := strings.CutPrefix(strings.TrimSpace(string(text)), prefix)
-		switch {
-		case !ok || target == "" || dir == "":
-			return ""
-		case filepath.IsAbs(target):
-			return target
-		}
-		return filepath.Join(dir, target)
+	entry := pathIn(folder, ".git", "gitdir: ")
+	if entry == "" {
+		return folder
 	}
-	if common := follow(follow(folder, ".git", "gitdir: "), "commondir", ""); common != "" {
-		return strings.TrimSuffix(resolved(common), "/.git")
+	entry = resolved(entry)
+
+	common, linkBack := pathIn(entry, "commondir", ""), pathIn(entry, "gitdir", "")
+	if common == "" || linkBack == "" {
+		return folder
 	}
-	return folder
+	common = resolved(common)
+
+	isInRepository := filepath.Dir(entry) == filepath.Join(common, "worktrees")
+	namesFolder := resolved(filepath.Dir(linkBack)) == folder
+	if !isInRepository || !namesFolder {
+		return folder
+	}
+	return strings.TrimSuffix(common, "/.git")
+}
+
+// pathIn returns the path that follows a prefix in a file of dir, or "" if there is none.
+func pathIn(dir, file, prefix string) string {
+	text, _ := os.ReadFile(filepath.Join(dir, file)) // then there is no path
+	path, ok := strings.CutPrefix(strings.TrimSpace(string(text)), prefix)
+	switch {
+	case !ok || path == "":
+		return ""
+	case filepath.IsAbs(path):
+		return path
+	}
+	return filepath.Join(dir, path)
 }
 
 // TimeZone returns this machine's zone, see api.ParseTimeZone.
