@@ -492,3 +492,66 @@ func TestCompletionsWriteForTenants(t *testing.T) {
 		}
 	}
 }
+
+// TestMemoriesWithoutTenantAreApart gives a tenant a memory, and tries to reach it without a tenant.
+func TestMemoriesWithoutTenantAreApart(t *testing.T) {
+	t.Parallel()
+	for _, l := range []tenantLayout{{field: "tenant"}, {field: "metadata.org", distributed: true}} {
+		co, ctx := newCluster(t).base.engine, t.Context()
+		l.create(t, co, api.DefaultCollectionConfig(2, api.Cosine))
+		m := api.Memory{Text: "likes tea", Vector: new(api.Dense([]float32{1, 2})), Scope: api.MemoryScope{UserID: "ada"}}
+		store := func(name string, m api.Memory) (api.PointID, error) {
+			results, err := co.StoreMemories(ctx, name, []api.Memory{m}, &api.MemoryDedup{}, api.WriteOptions{})
+			if err != nil {
+				return api.PointID{}, err
+			}
+			return results[0].ID, nil
+		}
+		f := func(what string, got, want int, err error) {
+			t.Helper()
+			if got != want || err != nil {
+				t.Errorf("%s: %s has reached %d memories, want %d: %v", l.field, what, got, want, err)
+			}
+		}
+
+		foreign, err := store("c:a", m)
+		testutil.Must(t, err)
+		if own, err := store("c", m); own == foreign || err != nil {
+			t.Errorf("the tenant's memory counts as a duplicate: %v", err)
+		}
+		correction, repetition := m, m
+		correction.Supersedes, repetition.ID = &foreign, &foreign
+		for _, m := range []api.Memory{correction, repetition} {
+			if _, err := store("c", m); err == nil {
+				t.Error("a write has replaced the tenant's memory")
+			}
+		}
+
+		for _, weights := range []api.MemoryWeights{{}, {Similarity: 1, Importance: 1}} {
+			hits, err := co.SearchMemories(ctx, "c", api.MemoryQuery{Vector: m.Vector, AllUsers: true, Limit: 9, Weights: weights})
+			f("a search", len(hits), 1, err)
+		}
+		page, err := co.ListMemories(ctx, "c", api.MemoryList{AllUsers: true, Limit: 9})
+		f("a list", len(page.Memories), 1, err)
+		history, err := co.MemoryHistory(ctx, "c", foreign)
+		f("a history", len(history), 0, err)
+		n, err := co.PinMemories(ctx, "c", []api.PointID{foreign}, true)
+		f("a pin", n, 0, err)
+		n, err = co.ForgetMemories(ctx, "c", api.MemorySelector{IDs: []api.PointID{foreign}})
+		f("forgetting by id", n, 0, err)
+		n, err = co.ForgetMemories(ctx, "c", api.MemorySelector{Scope: m.Scope})
+		f("forgetting by scope", n, 1, err)
+		n, err = co.Count(ctx, "c", api.CountRequest{})
+		f("a count of points", n, 1, err)
+		if l.field == "tenant" {
+			continue
+		}
+
+		m.Metadata = []byte(`{"org":"a"}`)
+		if id, err := store("c", m); id != foreign || err != nil {
+			t.Errorf("a memory that names its tenant is no duplicate there: %v", err)
+		}
+		page, err = co.ListMemories(ctx, "c", api.MemoryList{AllUsers: true, Limit: 9, Filter: api.FieldIs(l.field, "a")})
+		f("a list for the tenant", len(page.Memories), 1, err)
+	}
+}

@@ -68,6 +68,9 @@ func (m *Manager) forgetByID(ctx context.Context, collection string, s api.Memor
 	if messages, err = m.selectedMessages(ctx, collection, &s); err != nil {
 		return 0, err
 	}
+	if messages, err = m.withoutForeign(ctx, collection, messages); err != nil {
+		return 0, err
+	}
 	if s.Kind == "" {
 		if deleted, err = m.forgetFacts(ctx, collection, messages); err != nil {
 			return deleted, err
@@ -99,6 +102,20 @@ func (m *Manager) selectedMessages(ctx context.Context, collection string, s *ap
 		return one.Kind != api.MemoryMessage || has != api.MemoryScope{UserID: cmp.Or(wants.UserID, has.UserID),
 			AgentID: cmp.Or(wants.AgentID, has.AgentID), SessionID: cmp.Or(wants.SessionID, has.SessionID), RunID: cmp.Or(wants.RunID, has.RunID)}
 	}), err
+}
+
+// withoutForeign removes the messages of tenants, which a read of points without a tenant finds too.
+func (m *Manager) withoutForeign(ctx context.Context, collection string, messages []api.Memory) (own []api.Memory, _ error) {
+	for some := range slices.Chunk(messages, api.MaxMemories) {
+		page, err := m.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{AllUsers: true, Kind: api.MemoryMessage,
+			Filter: &api.Filter{Must: []api.Condition{{HasID: new(idsOf(some))}}}, IncludeSuperseded: new(true),
+			Limit: len(some), Select: api.Selection{Payload: true}})
+		if err != nil {
+			return nil, err
+		}
+		own = append(own, backend.DecodeMemories(page.Memories)...)
+	}
+	return own, nil
 }
 
 // byScope returns the messages of each scope, the oldest first.
@@ -217,13 +234,7 @@ func (m *Manager) forgetTasks(ctx context.Context, collection string, s *api.Mem
 	if _, err := m.o.Scheduler.Queues().Get(ctx, api.LearningQueue); err != nil {
 		return nil // there has never been a language model
 	}
-	const collectionPath = "payload.collection"
-	where := api.Equals(collectionPath, collection)
-	if _, _, ofTenant := api.SplitTenant(collection); !ofTenant { // the memories of all tenants go
-		parts := &api.FieldCondition{Key: collectionPath, Match: &api.Match{Prefix: new(api.OfTenant(collection, ""))}}
-		where = api.Condition{Filter: &api.Filter{Should: []api.Condition{where, {Field: parts}}}}
-	}
-	filter := &api.Filter{Must: []api.Condition{where}}
+	filter := api.FieldIs("payload.collection", collection)
 	for _, key := range s.Scope.Keys() {
 		if path := "payload." + key.Path; key.Value != "" || path == userPath && !s.AllUsers {
 			filter.Must = append(filter.Must, exactly(path, key.Value))

@@ -101,6 +101,38 @@ func (c *Collection) HasTenantField() bool {
 	return field != nil || err != nil
 }
 
+// TenantField returns the tenant field. It returns "" and nil unless there is exactly one.
+func (c *Collection) TenantField() (name string, path payload.Path) {
+	field, _ := c.tenantField()
+	if field == nil {
+		return "", nil
+	}
+	return field.Name, field.Path()
+}
+
+// TenantIn returns the tenant that a payload has in the tenant field, or "".
+func (c *Collection) TenantIn(object []byte) string {
+	_, path := c.TenantField()
+	return schema.TenantAt(object, path)
+}
+
+// WithoutTenants returns the filter for the points that have no value in the tenant field, or nil
+// if there is no such field.
+func (c *Collection) WithoutTenants() *api.Filter {
+	field, _ := c.tenantField()
+	if field == nil {
+		return nil
+	}
+	return &api.Filter{Must: []api.Condition{{IsEmpty: field.Name}}}
+}
+
+// NamesTenants reports whether a filter matches only the points of tenants that it lists.
+func (c *Collection) NamesTenants(f *api.Filter) bool {
+	return f != nil && slices.ContainsFunc(f.Must, func(must api.Condition) bool {
+		return Limits{fields: c.Fields}.namesTenants(must) || c.NamesTenants(must.Filter)
+	})
+}
+
 // tenantField returns the payload index with is_tenant, or nil. With several, a guess could give a
 // tenant the points of a user with the same name.
 func (c *Collection) tenantField() (field *payloadindex.Spec, err error) {

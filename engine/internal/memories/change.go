@@ -102,7 +102,7 @@ func (m *Memories) ForgetOperation(ctx context.Context, col *catalog.Collection,
 	}
 
 	if s.History {
-		if s.IDs, err = m.withHistory(ctx, col.FullName(), s.IDs); err != nil {
+		if s.IDs, err = m.withHistory(ctx, col, s.IDs); err != nil {
 			return op, err
 		}
 	}
@@ -111,6 +111,7 @@ func (m *Memories) ForgetOperation(ctx context.Context, col *catalog.Collection,
 	if s.IDs == nil && !s.IncludePinned {
 		f.MustNot = append(f.MustNot, api.IsTrue("pinned"))
 	}
+	f = schema.Both(f, m.withoutTenants(col, s.Filter))
 
 	op = api.Operation{Kind: api.OpDelete, Filter: schema.Both(f, s.Filter), IDs: s.IDs}
 	_, err = col.CompileFilter(op.Filter)
@@ -174,7 +175,7 @@ func pins(memories []api.Memory, pinned bool) []api.Operation {
 // existing reads the points with these ids and returns the memories among them.
 func (m *Memories) existing(ctx context.Context, col *catalog.Collection,
 	ids []api.PointID) (found []api.Memory, err error) {
-	filter, err := col.CompileFilter(AnyMemory())
+	filter, err := col.CompileFilter(m.ownMemories(col))
 	if err != nil {
 		return nil, err
 	}

@@ -58,13 +58,13 @@ func (w *Write) findDuplicates(ctx context.Context) (err error) {
 	if w.Collection.Distributed {
 		return w.findRemote(ctx)
 	}
-	return w.findLocal(ctx, nil)
+	return w.findLocal(ctx, w.part)
 }
 
 // findRemote lets each shard of a distributed collection find its duplicates.
 func (w *Write) findRemote(ctx context.Context) error {
 	request := query.DuplicatesRequest{Action: w.dedup.Action, Threshold: w.dedup.Threshold, Now: w.now,
-		Among: w.Collection.Own()}
+		Among: schema.Both(w.Collection.Own(), w.part)}
 	for i := range w.items {
 		item := &w.items[i]
 		m := &item.memory

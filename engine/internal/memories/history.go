@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -50,11 +51,12 @@ func confirms(successor, m *api.Memory, read memoryReader) (bool, error) {
 
 // History implements Coordinator.MemoryHistory.
 func (m *Memories) History(ctx context.Context, name string, id api.PointID) ([]api.Record, error) {
-	if err := m.checkCollection(name); err != nil {
+	col, err := m.view(name)
+	if err != nil {
 		return nil, err
 	}
 
-	h := history{m, name}
+	h := history{m, col}
 	newer, err := h.follow(ctx, id, h.successor)
 	if err != nil || len(newer) == 0 {
 		return nil, err
@@ -77,8 +79,8 @@ func (m *Memories) History(ctx context.Context, name string, id api.PointID) ([]
 
 // withHistory returns the given ids, and the ids of all older memories that these memories have
 // replaced.
-func (m *Memories) withHistory(ctx context.Context, name string, ids []api.PointID) ([]api.PointID, error) {
-	h := history{m, name}
+func (m *Memories) withHistory(ctx context.Context, col *catalog.Collection, ids []api.PointID) ([]api.PointID, error) {
+	h := history{m, col}
 	all := slices.Clone(ids)
 	followed := map[api.PointID]bool{}
 
@@ -115,7 +117,7 @@ func (m *Memories) withHistory(ctx context.Context, name string, ids []api.Point
 // history follows the links between the memories of a collection.
 type history struct {
 	of         *Memories
-	collection string
+	collection *catalog.Collection
 }
 
 // version is one memory of a history.
@@ -137,9 +139,12 @@ func versionOf(r api.Record) *version {
 // read returns nil if there is no such memory.
 func (h history) read(ctx context.Context, id api.PointID) (*version, error) {
 	request := api.RetrieveRequest{IDs: []api.PointID{id}, Select: api.Selection{Payload: true}}
-	found, err := h.of.reader.Retrieve(ctx, h.collection, request)
+	found, err := h.of.reader.Retrieve(ctx, h.collection.FullName(), request)
 	if err != nil || len(found) == 0 {
 		return nil, err
+	}
+	if tenantOf(h.collection, found[0].Payload) != "" {
+		return nil, nil
 	}
 	return versionOf(found[0]), nil
 }
@@ -200,7 +205,7 @@ func (h history) overtakenBy(ctx context.Context, rivals []api.PointID,
 	known map[api.PointID]bool) (overtaken []api.PointID, err error) {
 	request := api.ScrollRequest{Limit: api.MaxMemories, Filter: supersededByAny(rivals), Select: api.Selection{Payload: true}}
 	for {
-		page, err := h.of.reader.Scroll(reqctx.Composing(ctx), h.collection, request)
+		page, err := h.of.reader.Scroll(reqctx.Composing(ctx), h.collection.FullName(), request)
 		if err != nil {
 			return nil, err
 		}

@@ -32,13 +32,15 @@ func (m *Memories) List(ctx context.Context, name string, l api.MemoryList) (pag
 	if err := l.Check(); err != nil {
 		return page, err
 	}
-	if err := m.checkCollection(name); err != nil {
+	col, err := m.view(name)
+	if err != nil {
 		return page, err
 	}
 	after, err := parsePosition(l.After)
 	if err != nil {
 		return page, err
 	}
+	l.Filter = schema.Both(l.Filter, m.withoutTenants(col, l.Filter))
 	filter, err := m.filterOf(ctx, name, &api.MemoryQuery{Scope: l.Scope, AllUsers: l.AllUsers, Kind: l.Kind,
 		Filter: l.Filter, AsOf: l.AsOf, IncludeSuperseded: l.IncludeSuperseded})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
@@ -81,6 +82,7 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery, i
 	}
 	filter := q.Filter
 	if in == onlyMemories {
+		q.Filter = schema.Both(q.Filter, m.withoutTenants(col, q.Filter)) // remote shards get q
 		if filter, err = m.filterOf(ctx, name, &q); err != nil {
 			return nil, err
 		}
@@ -112,13 +114,13 @@ func (m *Memories) search(ctx context.Context, name string, q api.MemoryQuery, i
 	return r.allShards(ctx)
 }
 
-// checkCollection returns an error unless a collection or a view can have memories.
-func (m *Memories) checkCollection(name string) error {
+// view returns a collection or a tenant's view, or an error if it cannot have memories.
+func (m *Memories) view(name string) (*catalog.Collection, error) {
 	col, err := m.reader.Catalog.View(name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return col.NeedsOneKey("memories")
+	return col, col.NeedsOneKey("memories")
 }
 
 // weighted reports whether more than the relevance counts.

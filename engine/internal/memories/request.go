@@ -58,6 +58,10 @@ func (m *Memories) NewWrite(col *catalog.Collection, all []api.Memory, dedup *ap
 		w.positions[id] = i
 	}
 
+	if err := w.choosePart(); err != nil {
+		return nil, upsert, err
+	}
+
 	if key != "" {
 		w.fingerprint, err = w.hashRequest(upsert)
 	}

@@ -54,8 +54,13 @@ func (w *Write) load(ctx context.Context, ids ...api.PointID) error {
 		return nil
 	}
 
+	part, err := w.Collection.CompileFilter(w.part)
+	if err != nil {
+		return err
+	}
+
 	shards := w.of.reader.Of(w.Collection)
-	request := shards.Request(nil)
+	request := shards.Request(part)
 	request.Now = w.now
 	return shards.Each(ctx, request, unread, api.Selection{Payload: true}, func(p shard.Point) error {
 		record, err := p.Selected(ctx, request)
@@ -142,7 +147,8 @@ func (w *Write) readExisting(ctx context.Context) error {
 	return shards.Each(ctx, shards.Request(nil), ids, api.Selection{Payload: true}, func(p shard.Point) error {
 		item := &w.items[w.positions[p.ID]]
 		existing, err := api.ParseMemory(p.Payload)
-		if err != nil || !sameMemory(&item.memory, &existing) {
+		sameTenant := tenantOf(w.Collection, p.Payload) == item.tenant
+		if err != nil || !sameTenant || !sameMemory(&item.memory, &existing) {
 			return api.Errorf(api.KindConflict, "id: %s belongs to another memory or point; "+
 				"leave id out, and to correct a memory give its id as supersedes", p.ID)
 		}

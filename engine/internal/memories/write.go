@@ -27,6 +27,7 @@ type Write struct {
 	key         string              // the idempotency key; may be empty
 	fingerprint uint64              // hash of the request, if it has a key
 	skipsKey    string              // see skips.go; empty if the request needs no such record
+	part        *api.Filter         // selects the stored memories that count; nil: all, see tenants.go
 	inTask      bool                // the write is part of a task's completion
 
 	// Set while the locks are held:
@@ -42,6 +43,7 @@ type memoryItem struct {
 	point  api.Point // its payload is set last; its vector has the form that the collection stores
 
 	passages   *relevance.Passages // nil unless the server has embedded a long text
+	tenant     string              // that its metadata names in a request without a tenant
 	truncated  bool                // see api.MemoryResult
 	chosenID   bool                // the client has chosen the id
 	correction bool                // the client has named the memory that this one supersedes

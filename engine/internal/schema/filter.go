@@ -105,3 +105,23 @@ func Both(a, b *api.Filter) *api.Filter {
 func WithIDs(ids []api.PointID) *api.Filter {
 	return &api.Filter{Must: []api.Condition{{HasID: &ids}}}
 }
+
+// TenantAt returns the first tenant that a payload names in a tenant field. It returns "" if there
+// is none, or if field is nil.
+func TenantAt(object []byte, field payload.Path) (tenant string) {
+	if field == nil {
+		return ""
+	}
+	parsed, err := payload.Parse(object)
+	if err != nil {
+		return ""
+	}
+	defer parsed.Close()
+
+	field.Each(parsed.Root, func(v payload.Value, _ bool) {
+		if name, _ := v.Text(); tenant == "" {
+			tenant = string(name)
+		}
+	})
+	return tenant
+}
