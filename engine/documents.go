@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/documents"
 	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/backend"
@@ -20,6 +21,7 @@ import (
 func (co *Coordinator) StoreDocuments(ctx context.Context, name string, all []api.NewDocument,
 	o api.DocumentOptions) ([]api.DocumentResult, error) {
 	began := time.Now()
+	ctx = query.WithoutTenants(ctx)
 	w, err := retry(ctx, co.fanout, func() (*documents.Write, error) {
 		w, err := co.storeDocuments(ctx, name, all)
 		return w, withNewModel(err)
@@ -193,6 +195,7 @@ func (co *Coordinator) changeDocuments(ctx context.Context, s documents.Store, n
 // SearchDocuments returns the passages that fit a text best. It ranks them like memories.
 func (co *Coordinator) SearchDocuments(ctx context.Context, name string, q api.DocumentQuery) (found api.FoundPassages, err error) {
 	began := time.Now()
+	ctx = query.WithoutTenants(ctx)
 	s, err := co.documentsOf(name)
 	if err != nil {
 		return found, err

@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -22,6 +23,7 @@ import (
 // api.MaxMemoryCandidates most similar ones.
 func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	began := time.Now()
+	ctx = query.WithoutTenants(ctx)
 	hits, err := retry(ctx, co.fanout, func() ([]backend.MemoryHit, error) { return co.memories.Search(ctx, name, q) })
 	co.searched(api.SearchedMemories, began, err, func() api.SlowSearch {
 		return co.describe(name, &api.Query{Filter: q.Filter, Limit: q.Limit, Using: q.Using}, len(hits))
@@ -195,7 +197,7 @@ func (co *Coordinator) embedMemories(ctx context.Context, w *memories.Write, ups
 	}
 
 	col := w.Collection
-	ctx = admission.KeepPlace(ctx)
+	ctx = admission.KeepPlace(query.WithoutTenants(ctx))
 	ops := []api.Operation{upsert}
 	if err := co.prepareUpsert(ctx, col, ops); err != nil {
 		return err

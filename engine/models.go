@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -35,6 +36,10 @@ type recordModel struct {
 	// Passages says that long memories may lack their passages, because they were copied or
 	// imported with their vectors.
 	Passages bool `json:"passages,omitempty"`
+	// Unexamined says that other tenants have vectors, which may come from another model.
+	Unexamined bool `json:"unexamined,omitempty"`
+	// Vouched says that the model has made all vectors. It also counts if there is a fingerprint.
+	Vouched bool `json:"vouched,omitempty"`
 }
 
 // recordModels records the models that will embed the texts of checked operations, if the
@@ -44,22 +49,44 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 		return col, nil
 	}
 	for _, spec := range col.Specs {
-		if spec.Fingerprint != nil || spec.Kind != api.DenseVector {
+		settled := spec.Fingerprint != nil && !slices.Contains(col.Switches.Unexamined, spec.Number)
+		if settled || spec.Kind != api.DenseVector {
 			continue
 		}
 		d := firstText(ops, spec.Name)
 		if d == nil {
 			continue
 		}
-		err := proposeModel(ctx, co.db, co.reader, col, spec, d, false)
-		if err == nil {
-			col, err = co.shareModel(ctx, col, spec)
-		}
-		if err != nil {
+
+		var err error
+		if col, err = co.recordModel(ctx, col, spec, d); err != nil {
 			return nil, err
 		}
 	}
 	return col, nil
+}
+
+// recordModel is recordModels for one spec. If that has a fingerprint, it only examines the vectors,
+// because neither distributed shards nor the backfiller do.
+func (co *Coordinator) recordModel(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
+	d *api.Document) (*catalog.Collection, error) {
+	if spec.Fingerprint != nil {
+		_, err := co.reader.SpecFor(ctx, col, spec, d)
+		return col, err
+	}
+
+	own := cmp.Or(spec.Model, co.reader.Models.Default(spec.Dim))
+	namesAnother := d.Model != "" && !strings.EqualFold(d.Model, own)
+	if namesAnother && col.Tenant != "" && !reqctx.Unrestricted(ctx) {
+		return nil, api.Refuse(api.KindUnsupported, api.CodeModelMismatch,
+			"the tenants of `%s` share the model %q, so one of them cannot choose %q: name no model, or change the model of the collection",
+			col.Name, own, d.Model)
+	}
+
+	if err := proposeModel(ctx, co.db, co.reader, col, spec, d, false); err != nil {
+		return nil, err
+	}
+	return co.shareModel(ctx, col, spec)
 }
 
 // shareModel returns the collection after proposeModel has changed one of its specs. The shards of
@@ -90,11 +117,28 @@ func (co *Coordinator) keepVectors(ctx context.Context, col *catalog.Collection,
 		}
 	}
 	// The first fingerprint stays, and it may be of another model.
+	if slices.Contains(col.Switches.Unexamined, spec.Number) {
+		return co.vouch(ctx, col, col.SpecOf(spec.Number), d)
+	}
 	e, err := co.reader.ModelFor(ctx, col, spec, d)
 	if err == nil {
 		_, err = e.Embed(ctx, []string{query.ProbeText})
 	}
 	return err
+}
+
+// vouch ends the examination of the tenants' vectors, if the model matches the spec's fingerprint.
+func (co *Coordinator) vouch(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, d *api.Document) error {
+	e, err := co.reader.Models.For(d, spec)
+	if err != nil {
+		return err
+	}
+	if _, err := e.Embed(ctx, []string{query.ProbeText}); err != nil {
+		return err
+	}
+
+	c := recordModel{Collection: col.ID, Number: spec.Number, Model: spec.Model, Fingerprint: spec.Fingerprint, Vouched: true}
+	return proposeCatalog(ctx, co.db, commands.KindRecordModel, c)
 }
 
 // proposeModel records the model of a text for a spec without a fingerprint. It returns an error if
@@ -121,7 +165,10 @@ func proposeModel(ctx context.Context, log Log, r *query.Reader, col *catalog.Co
 	if found.Normalized != nil {
 		c.Fingerprint = found.Normalized.Fingerprint
 	}
-	c.Passages = !found.Empty && mayHaveMemories(col)
+	if c.Unexamined, err = r.OthersHaveVectors(ctx, col, spec); err != nil {
+		return err
+	}
+	c.Passages = (!found.Empty || c.Unexamined) && mayHaveMemories(col)
 	return proposeCatalog(ctx, log, commands.KindRecordModel, c)
 }
 
@@ -150,6 +197,12 @@ func (a *Applier) recordModel(c recordModel) (refusal, err error) {
 		return errCollectionGone, nil
 	}
 	spec := col.SpecOf(c.Number)
+	if c.Vouched {
+		changed := *col
+		changed.Switches.Unexamined = slices.DeleteFunc(slices.Clone(col.Switches.Unexamined), func(n uint16) bool { return n == c.Number })
+		a.db.catalog.Put(&changed)
+		return nil, a.putCollection(&changed)
+	}
 	if spec == nil || spec.Kind != api.DenseVector || spec.Fingerprint != nil {
 		return nil, nil
 	}
@@ -162,6 +215,9 @@ func (a *Applier) recordModel(c recordModel) (refusal, err error) {
 	}
 	v.Model, v.Fingerprint = c.Model, c.Fingerprint
 	changed := *col
+	if c.Unexamined {
+		changed.Switches.Unexamined = append(slices.Clip(col.Switches.Unexamined), c.Number)
+	}
 	if c.Passages {
 		v.Label = c.Model // the same name as without a label, so present passages stay valid
 		a.markPassages(&changed)

@@ -149,6 +149,9 @@ type ModelSwitches struct {
 	ModelTrouble
 	// Stalled says why the leader cannot embed the waiting passages of documents; "": it can.
 	Stalled string `json:"stalled,omitempty"`
+	// Unexamined has the numbers of the vectors that got their fingerprint from one tenant while
+	// others had vectors already. These may come from another model, see query.Reader.SpecFor.
+	Unexamined []uint16 `json:"unexamined,omitempty"`
 
 	// Sealed says that the shards of a distributed collection refuse writes, so that all of them can
 	// switch.

@@ -24,6 +24,9 @@ import (
 // Vectors without a fingerprint come from a client or another server. Before a text meets them, the
 // Reader compares the model with the first points of the collection. The first write of a text
 // stores the result in the fingerprint, see engine/models.go.
+//
+// A tenant's text meets only the tenant's vectors, so only these are compared. The fingerprint then
+// says nothing about the vectors that others have already, and their comparisons go on.
 
 // ProbeText is the text to embed if any text would do.
 const ProbeText = "garden"
@@ -69,6 +72,54 @@ type findingKey struct {
 	collection uint32
 	number     uint16
 	model      string
+
+	tenant         string
+	withoutTenants bool
+}
+
+type withoutTenantsKey struct{}
+
+// WithoutTenants returns the context for a request about memories or documents. Unless it has a
+// tenant, its texts meet only the points without one.
+func WithoutTenants(ctx context.Context) context.Context {
+	return context.WithValue(ctx, withoutTenantsKey{}, true)
+}
+
+// examinedPart returns the points whose vectors the texts of a request meet: a collection or a
+// tenant's view, and a further filter or nil.
+func examinedPart(ctx context.Context, col *catalog.Collection) (*catalog.Collection, *api.Filter) {
+	switch {
+	case col.Tenant != "":
+		return col, nil
+	case ctx.Value(withoutTenantsKey{}) != nil:
+		return col.Whole(), col.WithoutTenants()
+	}
+	return col.Whole(), nil
+}
+
+func keyOf(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, e schema.Embedder) findingKey {
+	_, filter := examinedPart(ctx, col)
+	return findingKey{col.ID, spec.Number, e.Name(), col.Tenant, filter != nil}
+}
+
+// OthersHaveVectors reports whether a spec has vectors that Examine leaves out for a request.
+func (rd *Reader) OthersHaveVectors(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec) (bool, error) {
+	part, filter := examinedPart(ctx, col)
+	if part.Tenant == "" && filter == nil {
+		return false, nil
+	}
+
+	own, err := rd.CountIn(ctx, part, schema.Both(WithVector(spec), filter))
+	if err != nil {
+		return false, err
+	}
+	all, err := rd.CountIn(ctx, col.Whole(), WithVector(spec))
+	return all > own, err
+}
+
+// WithVector selects the points that have a vector of a spec.
+func WithVector(spec *vectorindex.Spec) *api.Filter {
+	return &api.Filter{Must: []api.Condition{{HasVector: &spec.Name}}}
 }
 
 // NewFindings returns an empty cache.
@@ -94,14 +145,14 @@ func (rd *Reader) ModelFor(ctx context.Context, col *catalog.Collection, spec *v
 // returns an error if these vectors come from another model.
 func (rd *Reader) SpecFor(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
 	d *api.Document) (*vectorindex.Spec, error) {
-	if spec = rd.recorded(col, spec); spec.Fingerprint != nil {
+	if spec = rd.recorded(col, spec); rd.trusts(col, spec) {
 		return spec, nil
 	}
 	e, err := rd.Models.For(d, spec)
 	if err != nil {
 		return nil, err
 	}
-	f, ok := rd.Findings.Get(findingKey{col.ID, spec.Number, e.Name()})
+	f, ok := rd.Findings.Get(keyOf(ctx, col, spec, e))
 	if !ok || f.Empty || f.Mismatch != nil || time.Since(f.at) > findingAgeMax {
 		ctx, _ := reqctx.AllowMissingShards(ctx)
 		if f, err = rd.Examine(ctx, col, spec, e); err != nil {
@@ -109,13 +160,22 @@ func (rd *Reader) SpecFor(ctx context.Context, col *catalog.Collection, spec *ve
 		}
 	}
 	switch spec = rd.recorded(col, spec); {
-	case spec.Fingerprint != nil:
+	case rd.trusts(col, spec):
 	case f.Mismatch != nil:
 		return nil, f.Mismatch
-	case f.Normalized != nil:
+	case f.Normalized != nil && spec.Fingerprint == nil:
 		return f.Normalized, nil
 	}
 	return spec, nil
+}
+
+// trusts reports whether the spec has a fingerprint that holds for the vectors of all tenants.
+func (rd *Reader) trusts(col *catalog.Collection, spec *vectorindex.Spec) bool {
+	if spec.Fingerprint == nil {
+		return false
+	}
+	now := cmp.Or(rd.Catalog.Get(col.ID), col) // the fingerprint may be newer than col
+	return !slices.Contains(now.Switches.Unexamined, spec.Number)
 }
 
 // recorded returns the latest form of a spec if that has got a fingerprint, and otherwise the spec.
@@ -136,7 +196,7 @@ func (rd *Reader) recorded(col *catalog.Collection, spec *vectorindex.Spec) *vec
 func (rd *Reader) LastMismatch(col *catalog.Collection, spec *vectorindex.Spec) error {
 	e, err := rd.Models.For(&api.Document{}, spec)
 	if err == nil {
-		f, _ := rd.Findings.Peek(findingKey{col.ID, spec.Number, e.Name()})
+		f, _ := rd.Findings.Peek(findingKey{collection: col.ID, number: spec.Number, model: e.Name()})
 		return f.Mismatch
 	} else if spec.Model == "" {
 		return nil // the collection never had a model
@@ -144,10 +204,10 @@ func (rd *Reader) LastMismatch(col *catalog.Collection, spec *vectorindex.Spec) 
 	return err
 }
 
-// Examine compares a model with the stored vectors of a spec without a fingerprint.
+// Examine compares a model with the stored vectors that the texts of a request meet.
 func (rd *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
 	e schema.Embedder) (Finding, error) {
-	points, placeholders, err := rd.firstPoints(ctx, col.Whole(), spec)
+	points, placeholders, err := rd.firstPoints(ctx, col, spec)
 	if err != nil {
 		return Finding{}, fmt.Errorf("compare model %q with the stored vectors: %w", e.Name(), err)
 	}
@@ -170,7 +230,7 @@ func (rd *Reader) Examine(ctx context.Context, col *catalog.Collection, spec *ve
 		return Finding{}, nil
 	}
 	f.at = time.Now()
-	rd.Findings.Add(findingKey{col.ID, spec.Number, e.Name()}, f)
+	rd.Findings.Add(keyOf(ctx, col, spec, e), f)
 	return f, nil
 }
 
@@ -183,12 +243,12 @@ type examined struct {
 // firstPoints returns the points to examine, and how many placeholders it has skipped.
 func (rd *Reader) firstPoints(ctx context.Context, col *catalog.Collection,
 	spec *vectorindex.Spec) (points []examined, placeholders int, err error) {
-	col = col.Whole() // the finding holds for all views
+	col, filter := examinedPart(ctx, col)
 	of := rd.Of(col)
 	r := of.Request(nil)
 	r.Selection.Selection = api.Selection{Vectors: true, VectorNames: []string{spec.Name}}
 	r.Selection.Payload = rd.RecordsModels
-	if r.Filter, err = col.CompileFilter(&api.Filter{Must: []api.Condition{{HasVector: &spec.Name}}}); err != nil {
+	if r.Filter, err = col.CompileFilter(schema.Both(WithVector(spec), filter)); err != nil {
 		return nil, 0, err
 	}
 	for offset := (*api.PointID)(nil); ; {
