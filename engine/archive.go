@@ -193,6 +193,7 @@ func exportRows(ctx context.Context, state storage.Reader, m *catalog.Meta, pend
 func (r archiver) writeDistributed(ctx context.Context, a *snapshot.Writer, m catalog.Meta) error {
 	placement := m.Placement
 	m.Placement, m.Resharding, m.Earlier, m.Switches.Sealed = nil, nil, nil, false
+	m.Switches.OfKey = false
 	m.Revision, m.Shards = 0, make([]catalog.ShardMeta, len(placement))
 	for i := range m.Keys {
 		m.Keys[i].Earlier = nil

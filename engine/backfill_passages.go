@@ -1,26 +1,24 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/semaphore"
+	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/documents"
+	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 )
 
@@ -38,12 +36,16 @@ func (m *backfiller) EmbedWaiting(ctx context.Context) {
 		for _, col := range m.catalog.Awake() {
 			if spec := backfilledSpec(col); spec != nil && !started[spec.Model] {
 				started[spec.Model] = true
-				w := &passageWorker{backfiller: m, model: spec.Model, failures: map[*shard.Shard]*failure{},
-					permit: semaphore.NewWeighted(1)}
+				w := newPassageWorker(m, spec.Model)
 				workers.Go(func() { w.run(ctx) })
 			}
 		}
-		awaitWork(ctx, stored)
+
+		select {
+		case <-stored:
+		case <-time.After(service.Aligned(maintenanceInterval)):
+		case <-ctx.Done():
+		}
 	}
 }
 
@@ -61,41 +63,7 @@ func (m *backfiller) mayEmbed(col *catalog.Collection, s *shard.Shard) bool {
 	return spec != nil && m.embedding.Load() && !s.Drained(spec)
 }
 
-func awaitWork(ctx context.Context, stored <-chan struct{}) {
-	select {
-	case <-stored:
-	case <-time.After(service.Aligned(maintenanceInterval)):
-	case <-ctx.Done():
-	}
-}
-
-// passageWorker embeds the waiting passages of the collections with one model.
-type passageWorker struct {
-	*backfiller
-	model    string
-	failures map[*shard.Shard]*failure // only the goroutine of run uses the map
-	permit   *semaphore.Weighted       // to call the model
-}
-
-// passageShardsMax is the number of shards that a passageWorker serves at once. So the commits of
-// many shard keys share an fsync, and the model does not wait for them.
-const passageShardsMax = 8
-
-// serialEmbedder makes one call at a time, because some endpoints refuse concurrent requests.
-type serialEmbedder struct {
-	schema.Embedder
-	permit *semaphore.Weighted
-}
-
-func (e serialEmbedder) Embed(ctx context.Context, texts []string) ([][]float32, error) {
-	if err := e.permit.Acquire(ctx, 1); err != nil {
-		return nil, err
-	}
-	defer e.permit.Release(1)
-	return e.Embedder.Embed(ctx, texts)
-}
-
-// A failure has the passages of a shard whose batch has failed. The model may be down, or fail for
+// A failure has the passages of a lane whose batch has failed. The model may be down, or fail for
 // only one of the texts. So they are retried apart from new passages, in batches that halve after a
 // failure and double after a success. In the end, only the guilty ones are left.
 type failure struct {
@@ -108,69 +76,12 @@ type failure struct {
 	newAt   time.Time // before it, new passages wait too
 }
 
-// run gives every shard one batch in each round, so that no import holds up other collections.
-func (w *passageWorker) run(ctx context.Context) {
-	for ctx.Err() == nil {
-		stored, progress, seen := w.stored.next(), false, map[*shard.Shard]bool{}
-		for _, col := range w.catalog.Awake() {
-			spec := backfilledSpec(col)
-			if spec == nil || spec.Model != w.model {
-				continue
-			}
-			var due []*shard.Shard
-			for _, s := range col.Shards {
-				if !s.Drained(spec) || w.failures[s] != nil {
-					due = append(due, s)
-				}
-			}
-			progress = w.advanceAll(ctx, col, spec, due) || progress
-			var problem error
-			for _, s := range due {
-				if f := w.failures[s]; f != nil {
-					seen[s], problem = true, cmp.Or(problem, f.err)
-				}
-			}
-			w.reportStall(ctx, col, problem)
-		}
-		maps.DeleteFunc(w.failures, func(s *shard.Shard, _ *failure) bool { return !seen[s] })
-		if !progress {
-			awaitWork(ctx, stored)
-		}
-	}
-}
-
-// advanceAll calls advance for several shards at once, and keeps their failures.
-func (w *passageWorker) advanceAll(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, shards []*shard.Shard) bool {
-	var progress atomic.Bool
-	var group errgroup.Group
-	group.SetLimit(passageShardsMax)
-	for _, s := range shards {
-		f := cmp.Or(w.failures[s], &failure{})
-		w.failures[s] = f
-		group.Go(func() error {
-			if w.advance(ctx, col, spec, s, f) {
-				progress.Store(true)
-			}
-			return nil
-		})
-	}
-	_ = group.Wait() // the failures have the errors
-	for _, s := range shards {
-		if f := w.failures[s]; len(f.ids) == 0 && f.err == nil {
-			delete(w.failures, s)
-		}
-	}
-	return progress.Load()
-}
-
-// advance embeds a batch of new passages, or else retries failed ones, and updates f. It reports
-// whether there may be more to do at once.
-func (w *passageWorker) advance(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, s *shard.Shard, f *failure) bool {
-	if time.Now().Before(f.newAt) {
-		return false
-	}
-	ids, err := s.NewestWaiting(ctx, spec, embeddedPerCommand, f.has)
-	retrying := len(ids) == 0 && err == nil
+// advance embeds a batch of new passages, or else retries failed ones, and updates the failure of
+// the lane. It reports whether there may be more to do at once.
+func (b *passageBatch) advance(ctx context.Context) bool {
+	f := &b.lane.failure
+	ids := b.lane.shard.NewestWaiting(b.lane.fieldValue, embeddedPerCommand, f.has)
+	retrying := len(ids) == 0
 	if retrying {
 		if len(f.ids) == 0 {
 			f.err = nil
@@ -180,10 +91,8 @@ func (w *passageWorker) advance(ctx context.Context, col *catalog.Collection, sp
 		}
 		ids = f.take()
 	}
-	embedded := 0
-	if err == nil {
-		embedded, err = w.embed(ctx, col, spec, s, ids)
-	}
+
+	embedded, err := b.embed(ctx, ids)
 	switch {
 	case errors.Is(err, errOvertaken):
 		return false
@@ -225,41 +134,77 @@ func (f *failure) add(ids []api.PointID, err error, retried bool) {
 	}
 }
 
+// errTenantsTexts is the failure of a batch if the model works for other texts than the tenant's.
+// The passages show it, and the collection does not.
+var errTenantsTexts = errors.New("the model fails for the texts of a tenant")
+
 // embed gives passages their vectors, and returns how many of them were still waiting.
-func (w *passageWorker) embed(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec, s *shard.Shard,
-	ids []api.PointID) (int, error) {
+func (b *passageBatch) embed(ctx context.Context, ids []api.PointID) (int, error) {
 	var waiting []api.PointID
 	var texts []string
 	var last []byte // the payload of the last waiting passage
 	for _, id := range ids {
-		row, ok, err := w.store.Point(s.ID, id)
+		row, ok, err := b.store.Point(b.lane.shard.ID, id)
 		if err != nil {
 			return 0, err
 		}
-		if text := shard.WaitingText(row, spec); ok && text != "" && !shard.Gone(row, w.now()) {
+		if text := shard.WaitingText(row, b.spec); ok && text != "" && !shard.Gone(row, b.now()) {
 			waiting, texts, last = append(waiting, id), append(texts, text), row.Payload
 		}
 	}
 	if len(waiting) == 0 {
 		return 0, nil
 	}
-	e, err := w.models.For(&api.Document{}, spec)
+
+	results, failure := b.callModel(ctx, waiting, texts)
+	err := b.proposeEmbedded(ctx, b.col, b.lane.shard, b.spec, results)
+	if err != nil && api.KindOf(err) == api.KindTooLarge && b.lane.owner.tenant != "" { // a payload is full
+		err = errTenantsTexts
+	}
 	if err != nil {
 		return 0, err
 	}
-	err = embedSome(ctx, serialEmbedder{e, w.permit}, spec, waiting, texts, func(results []shard.Embedded, refusal error) error {
+	if failure != nil && len(waiting) == 1 {
+		failure = fmt.Errorf("%s: %w", documents.Location(last), failure)
+	}
+	return len(waiting), failure
+}
+
+// callModel returns the results for some passages. It may have some of them despite a failure.
+func (b *passageBatch) callModel(ctx context.Context, ids []api.PointID, texts []string) (results []shard.Embedded, failure error) {
+	defer b.endCall()
+	tenant := b.lane.owner.tenant
+	ctx = reqctx.WithTenant(ctx, tenant)
+	e, err := b.models.For(&api.Document{}, b.spec)
+	if err != nil {
+		return nil, err
+	}
+
+	failure = embedSome(ctx, e, b.spec, ids, texts, func(some []shard.Embedded, refusal error) error {
 		if refusal != nil && api.CodeOf(refusal) != api.CodeNothingToEmbed { // an endpoint may accept it later
 			return fmt.Errorf("model %q: %w", e.Name(), refusal)
 		}
-		for i := range results {
-			results[i].Waited = true
+		for _, result := range some {
+			result.Waited = true
+			results = append(results, result)
 		}
-		return w.proposeEmbedded(ctx, col, s, spec, results)
+		return nil
 	})
-	if err != nil && len(waiting) == 1 {
-		err = fmt.Errorf("%s: %w", documents.Location(last), err)
+	if failure == nil || tenant == "" || !modelWorks(ctx, e) {
+		return results, failure
 	}
-	return len(waiting), err
+
+	b.logger.Warn("passages of a tenant cannot be embedded", "collection", b.col.Name, "tenant", tenant, "error", failure)
+	for i := len(results); i < len(ids); i++ {
+		results = append(results, shard.Embedded{ID: ids[i], Text: xxh3.HashString(texts[i]), Waited: true, Failed: true})
+	}
+	return results, errTenantsTexts
+}
+
+// modelWorks reports whether a model embeds a harmless text that no cache has.
+func modelWorks(ctx context.Context, e schema.Embedder) bool {
+	_, err := e.Embed(ctx, []string{fmt.Sprint(query.ProbeText, " ", time.Now().UnixNano())})
+	return err == nil
 }
 
 // reportStall stores why passages of a collection cannot be embedded, so that all nodes show it.

@@ -165,7 +165,7 @@ func TestOnlyPassagesAreEmbedded(t *testing.T) {
 // TestShardsTakeTurnsAtTheModel has more shards with passages than the worker serves at once.
 func TestShardsTakeTurnsAtTheModel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newDocumentBench(t, 2*passageShardsMax, false)
+		b := newDocumentBench(t, 2*passageBatchesMax, false)
 		var calls atomic.Int64
 		b.beforeEmbedding.Store(new(func(context.Context, string) error {
 			defer calls.Add(-1)

@@ -171,7 +171,10 @@ func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInf
 			info.Embedding = nil
 		}
 		if err == nil && c.Tenant != "" {
-			return co.tenantInfo(ctx, c, &info)
+			info, err = co.tenantInfo(ctx, c, &info)
+		}
+		if err == nil && info.Embedding != nil {
+			err = co.describeWaiting(ctx, c, &info)
 		}
 		return info, err
 	})

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -9,6 +10,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/documents"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/query"
+	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/backend"
@@ -133,6 +135,32 @@ func (co *Coordinator) awaitVectors(ctx context.Context, w *documents.Write, beg
 		}
 	}
 	return nil, nil
+}
+
+// describeWaiting sets the status of a collection or a view in which passages wait. Those of a
+// tenant change only the status of its view.
+func (co *Coordinator) describeWaiting(ctx context.Context, col *catalog.Collection, info *api.CollectionInfo) (err error) {
+	waiting := documents.Waiting(col.Config.Params.Vectors[""].Model)
+	own, failed := info.Embedding.Waiting, 0
+	switch {
+	case col.Tenant != "":
+		waiting.Must = append(waiting.Must, api.IsTrue(relevance.FailedKey))
+		failed, err = co.reader.CountIn(ctx, col, waiting)
+	case col.Keyed():
+		own = 0
+	case col.HasTenantField():
+		own, err = co.reader.CountIn(ctx, col, schema.Both(waiting, col.WithoutTenants()))
+	}
+
+	if own > 0 && info.Status == api.StatusGreen {
+		info.Status = api.StatusYellow
+	}
+	if failed > 0 {
+		info.Status = api.StatusRed
+		info.Problem = fmt.Sprintf("embedding has failed for %d passages, and is retried: they have the payload key %s, "+
+			"and the server's log has the reason", failed, relevance.FailedKey)
+	}
+	return err
 }
 
 // noteScripts sets UnknownScript in the results of a write. That is only advice, so a model that

@@ -1,11 +1,18 @@
 package engine
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -67,5 +74,119 @@ func TestOwnVectorsRefuseOnlyOwnTexts(t *testing.T) {
 
 		testutil.Must(t, b.engine.ChangeModel(t.Context(), "c", api.ModelChange{Model: "toy", KeepVectors: true}))
 		f("c:a", "")
+	})
+}
+
+// inEachTenantBench runs a test with a fake clock in each layout.
+func inEachTenantBench(t *testing.T, test func(t *testing.T, b *documentBench)) {
+	forEachTenantLayout(t, func(t *testing.T, l tenantLayout) {
+		synctest.Test(t, func(t *testing.T) { test(t, newTenantBench(t, l)) })
+	})
+}
+
+// addFor stores a tenant's document whose passages end with its name, and does not wait for them.
+func (b *documentBench) addFor(tenant string, passages int) {
+	b.t.Helper()
+	d := api.NewDocument{Name: "book.md"}
+	for i := range passages {
+		d.Text += fmt.Sprintf("# Chapter\n%d of %s\n", i, tenant)
+	}
+	_, err := b.engine.StoreDocuments(b.t.Context(), "c:"+tenant, []api.NewDocument{d}, api.DocumentOptions{NoWait: true})
+	testutil.Must(b.t, err)
+}
+
+func (b *documentBench) hasStatus(name string, want api.CollectionStatus) {
+	b.t.Helper()
+	if info, err := b.engine.CollectionInfo(name); info.Status != want || err != nil {
+		b.t.Errorf("%s is %s, want %s: %s, %v", name, info.Status, want, info.Problem, err)
+	}
+}
+
+// TestTenantsTakeTurnsAtDocuments lets loud tenants write before and after a quiet one.
+func TestTenantsTakeTurnsAtDocuments(t *testing.T) {
+	t.Parallel()
+	f := func(l tenantLayout, loud int) {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTenantBench(t, l)
+			tenants := make(chan bool) // whether a passage is the quiet tenant's
+			b.beforeEmbedding.Store(new(func(ctx context.Context, _ string) error {
+				select {
+				case tenants <- reqctx.ShowsTenant(ctx, "b"):
+				case <-ctx.Done():
+				}
+				return ctx.Err()
+			}))
+
+			for i := range loud {
+				b.addFor(fmt.Sprint("a", i), 6*embeddedPerCommand)
+			}
+			for range loud*embeddedPerCommand + 1 { // each has had its turn
+				<-tenants
+			}
+			b.addFor("b", 1)
+			b.addFor("a0", 10*embeddedPerCommand)
+
+			for before := 0; !<-tenants; before++ {
+				if before > embeddedPerCommand {
+					t.Fatalf("the quiet tenant waits for more than %d passages", embeddedPerCommand)
+				}
+			}
+		})
+	}
+	f(tenantLayout{field: "tenant"}, 1)
+	f(tenantLayout{field: "tenant"}, 3*passageBatchesMax)
+	f(tenantLayout{keys: []string{"a0", "a1", "a2", "b"}}, 3)
+}
+
+func TestSlowCallHoldsUpNoOtherTenant(t *testing.T) {
+	t.Parallel()
+	inEachTenantBench(t, func(t *testing.T, b *documentBench) {
+		b.beforeEmbedding.Store(new(func(ctx context.Context, text string) error {
+			if strings.Contains(text, "of a") {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		}))
+		b.addFor("a", 4*embeddedPerCommand)
+		synctest.Wait()
+
+		_, err := b.engine.StoreDocuments(t.Context(), "c:b", []api.NewDocument{edition("b", "new")}, api.DocumentOptions{NoWait: true})
+		testutil.Must(t, err)
+		time.Sleep(2 * slowCallAfter)
+		b.hasStatus("c:a", api.StatusYellow)
+		b.hasStatus("c:b", api.StatusGreen)
+		b.hasStatus("c", api.StatusGreen)
+		if got := b.embedded.Load(); got != editionPassages {
+			t.Errorf("%d passages were embedded, want %d", got, editionPassages)
+		}
+	})
+}
+
+func TestFailingTextConcernsOnlyItsTenant(t *testing.T) {
+	t.Parallel()
+	inEachTenantBench(t, func(t *testing.T, b *documentBench) {
+		for _, failure := range []error{errors.New("internal error"), api.Errorf(api.KindUnprocessable, "too long")} {
+			b.beforeEmbedding.Store(new(func(_ context.Context, text string) error {
+				if strings.Contains(text, "of a") {
+					return failure
+				}
+				return nil
+			}))
+			b.addFor("a", 3)
+			b.addFor("b", 3)
+			time.Sleep(time.Minute)
+			b.hasStatus("c:a", api.StatusRed)
+			b.hasStatus("c:b", api.StatusGreen)
+			b.hasStatus("c", api.StatusGreen)
+
+			b.beforeEmbedding.Store(nil)
+			time.Sleep(2 * time.Minute)
+			b.hasStatus("c:a", api.StatusGreen)
+			marked := &api.Filter{Must: []api.Condition{api.IsTrue("embedding_failed")}}
+			if n, err := b.engine.Count(t.Context(), "c", api.CountRequest{Filter: marked}); n != 0 || err != nil {
+				t.Errorf("%d passages are still marked: %v", n, err)
+			}
+			testutil.Must(t, testutil.ErrOf(b.engine.DeleteDocuments(t.Context(), "c:a", []string{"book.md"})))
+		}
 	})
 }

@@ -158,6 +158,8 @@ type ModelSwitches struct {
 	Sealed bool `json:"sealed,omitempty"`
 	// Ready is, in the DB of such a shard, the last Revision at which it could have switched.
 	Ready uint64 `json:"ready,omitempty"`
+	// OfKey says, in the DB of a shard, that the shard belongs to a shard key.
+	OfKey bool `json:"of_key,omitempty"`
 }
 
 // NameForShards returns the name by which a request addresses a distributed collection in the DBs

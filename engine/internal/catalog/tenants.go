@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -114,6 +115,25 @@ func (c *Collection) TenantField() (name string, path payload.Path) {
 func (c *Collection) TenantIn(object []byte) string {
 	_, path := c.TenantField()
 	return schema.TenantAt(object, path)
+}
+
+// KeyTenant stands for the tenant of a distributed shard, whose DB does not know its key. No tenant
+// has this name.
+const KeyTenant = "/key"
+
+// TenantOfShard returns the tenant that has all points of the shard at an index. It returns "" if
+// the collection has no shard keys, or if a tenant field decides.
+func (c *Collection) TenantOfShard(shardIndex int) string {
+	switch {
+	case c.HasTenantField():
+		return ""
+	case c.Switches.OfKey:
+		return KeyTenant
+	case !c.Keyed():
+		return ""
+	}
+	key := c.Keys[c.KeyAt(shardIndex)].Value
+	return cmp.Or(key.Name, key.String())
 }
 
 // WithoutTenants returns the filter for the points that have no value in the tenant field, or nil

@@ -11,6 +11,10 @@ import (
 // RefusedKey is the payload key with the name of the model that makes no vector of a passage.
 const RefusedKey = "refused_by"
 
+// FailedKey is the payload key that is true while a tenant's passage waits because the model has
+// failed for it, although it works for other texts.
+const FailedKey = "embedding_failed"
+
 // positionOf returns the position of a passage in its document, or 0 for another point.
 func positionOf(root payload.Value) uint64 {
 	kind, _ := root.Get("kind").Text()

@@ -24,6 +24,8 @@ type Embedded struct {
 	// Waited says that the point is a waiting passage, see waiting.go. It gets Vector, if there is
 	// one.
 	Waited bool `json:"waited,omitempty"`
+	// Failed says that such a passage goes on waiting, and gets relevance.FailedKey.
+	Failed bool `json:"failed,omitempty"`
 	// Vector is otherwise the hidden vector, as binary.AppendFloat32s encodes it. Without it, Passages
 	// replaces the passages of a memory. If that is missing too, the memory needs none any more.
 	Vector   []byte          `json:"vector,omitempty"`

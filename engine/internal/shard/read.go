@@ -226,7 +226,7 @@ func (s *Shard) Info(ctx context.Context, r *Request) (api.CollectionInfo, error
 			if waiting, err := s.waitingSlots(ctx, spec, false); err != nil {
 				return info, err
 			} else if waiting != nil {
-				info.Status, info.Embedding.Waiting = api.StatusYellow, int(waiting.GetCardinality())
+				info.Embedding.Waiting = int(waiting.GetCardinality())
 				info.VectorBytes += 4 * int64(spec.Dim) * int64(info.Embedding.Waiting) // limits must see them coming
 			}
 		}

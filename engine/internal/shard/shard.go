@@ -51,7 +51,7 @@ type Shard struct {
 	through atomic.Uint64
 
 	textsOrNil atomic.Pointer[texts] // see the method texts
-	// drained is the spec for which NewestWaiting has found nothing since the last batch, or nil.
+	// drained is the spec for which WaitingTenants has found nothing since the last batch, or nil.
 	drained atomic.Pointer[vectorindex.Spec]
 
 	// Apply takes this lock before it clears the first slot of a batch, and releases it when the

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/relevance"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
@@ -29,6 +31,54 @@ type waiting struct {
 	number uint16     // of its vectors
 	read   roaring.Bitmap
 	found  roaring.Bitmap // Invariant: a subset of read.
+
+	// The next fields divide found by the tenant field.
+	field    string
+	byTenant map[string]*tenantSlots // Invariant: each has a slot.
+	bySlot   map[uint32]*tenantSlots
+	added    uint64 // how many passages were found so far
+}
+
+// tenantSlots has the waiting passages of one tenant.
+type tenantSlots struct {
+	tenant string
+	slots  roaring.Bitmap
+	added  uint64 // waiting.added after the latest of them
+}
+
+// add notes a waiting passage. The caller holds w.mu.
+func (w *waiting) add(slot uint32, tenant string) {
+	if w.byTenant == nil {
+		w.byTenant, w.bySlot = map[string]*tenantSlots{}, map[uint32]*tenantSlots{}
+	}
+	of := w.byTenant[tenant]
+	if of == nil {
+		of = &tenantSlots{tenant: tenant}
+		w.byTenant[tenant] = of
+	}
+
+	w.added++
+	of.added = w.added
+	of.slots.Add(slot)
+	w.found.Add(slot)
+	w.bySlot[slot] = of
+}
+
+// remove undoes add, and ignores other slots. The caller holds w.mu.
+func (w *waiting) remove(slot uint32) {
+	if !w.found.CheckedRemove(slot) {
+		return
+	}
+	of := w.bySlot[slot]
+	delete(w.bySlot, slot)
+	of.slots.Remove(slot)
+
+	if of.slots.IsEmpty() {
+		delete(w.byTenant, of.tenant)
+	}
+	if len(w.byTenant) == 0 { // a map keeps the memory of its largest size
+		w.byTenant, w.bySlot = nil, nil
+	}
 }
 
 // forget notes that the points in some slots have changed.
@@ -37,7 +87,7 @@ func (w *waiting) forget(slots []uint32) {
 	defer w.mu.Unlock()
 	for i := 0; i < len(slots) && !w.read.IsEmpty(); i++ {
 		w.read.Remove(slots[i])
-		w.found.Remove(slots[i])
+		w.remove(slots[i])
 	}
 }
 
@@ -92,11 +142,13 @@ func (s *Shard) readWaiting(spec *vectorindex.Spec, settled bool) (*roaring.Bitm
 	if unread == nil {
 		return roaring.New(), nil
 	}
+	field := s.Fields.TenantPath()
 	w := &s.texts().waiting
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.model != spec.Model || w.number != spec.Number {
-		w.model, w.number, w.read, w.found = spec.Model, spec.Number, roaring.Bitmap{}, roaring.Bitmap{}
+	if w.model != spec.Model || w.number != spec.Number || w.field != field.String() {
+		w.model, w.number, w.field = spec.Model, spec.Number, field.String()
+		w.read, w.found, w.byTenant, w.bySlot = roaring.Bitmap{}, roaring.Bitmap{}, nil, nil
 	}
 	unread.AndNot(&w.read)
 	for slots, n := unread.Iterator(), 0; slots.HasNext(); n++ {
@@ -110,20 +162,23 @@ func (s *Shard) readWaiting(spec *vectorindex.Spec, settled bool) (*roaring.Bitm
 		}
 		w.read.Add(slot)
 		if relevance.TextToEmbed(object, spec.Model) != "" {
-			w.found.Add(slot)
+			w.add(slot, schema.TenantAt(object, field))
 		}
 	}
 	return w.found.Clone(), nil
 }
 
-// Drained reports whether no passage waited at the last call of NewestWaiting, and the shard has
+// Drained reports whether no passage waited at the last call of WaitingTenants, and the shard has
 // not changed since. It is cheap enough to ask thousands of shards after each write. Only one
-// goroutine may call these two methods for a spec.
+// goroutine may call WaitingTenants for a spec.
 func (s *Shard) Drained(spec *vectorindex.Spec) bool { return s.drained.Load() == spec }
 
-// NewestWaiting returns up to n passages that wait for a vector, except the given ones. The newest
-// come first, so that a small write need not wait for a large import.
-func (s *Shard) NewestWaiting(ctx context.Context, spec *vectorindex.Spec, n int, except map[api.PointID]bool) ([]api.PointID, error) {
+// Through returns the log index of the last change of the shard.
+func (s *Shard) Through() uint64 { return s.through.Load() }
+
+// WaitingTenants returns the values of the tenant field among the waiting passages, with "" for
+// none. Each has a number that is not 0, and that grows when it gets another passage.
+func (s *Shard) WaitingTenants(ctx context.Context, spec *vectorindex.Spec) (map[string]uint64, error) {
 	s.drained.Store(spec) // first, so that a concurrent batch clears it
 	slots, err := s.waitingSlots(ctx, spec, false)
 	if slots != nil || err != nil {
@@ -132,6 +187,31 @@ func (s *Shard) NewestWaiting(ctx context.Context, spec *vectorindex.Spec, n int
 	if slots == nil {
 		return nil, err
 	}
+
+	w := &s.texts().waiting
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	tenants := make(map[string]uint64, len(w.byTenant))
+	for name, of := range w.byTenant {
+		tenants[name] = of.added
+	}
+	return tenants, nil
+}
+
+// slotsOf returns a copy of the slots of a tenant's waiting passages.
+func (w *waiting) slotsOf(tenant string) *roaring.Bitmap {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if of := w.byTenant[tenant]; of != nil {
+		return of.slots.Clone()
+	}
+	return roaring.New()
+}
+
+// NewestWaiting returns up to n passages of a result of WaitingTenants, except the given ones. The
+// newest come first, so that a small write need not wait for a large import.
+func (s *Shard) NewestWaiting(tenant string, n int, except map[api.PointID]bool) []api.PointID {
+	slots := s.texts().waiting.slotsOf(tenant)
 	newest := make([]slotPoint, 0, n+1) // the highest version first
 	slots.Iterate(func(slot uint32) bool {
 		if p, ok := s.slots.get(slot); ok && (len(newest) < n || p.version > newest[n-1].version) && !except[p.id] {
@@ -144,7 +224,7 @@ func (s *Shard) NewestWaiting(ctx context.Context, spec *vectorindex.Spec, n int
 	for i, p := range newest {
 		ids[i] = p.id
 	}
-	return ids, nil
+	return ids
 }
 
 // storeWaited gives a waiting passage its vector. Without one, it notes that the model knows no
@@ -152,6 +232,9 @@ func (s *Shard) NewestWaiting(ctx context.Context, spec *vectorindex.Spec, n int
 func (w *Writer) storeWaited(spec *vectorindex.Spec, e *Embedded, row storage.PointRow) (refusal, err error) {
 	if text := WaitingText(row, spec); text == "" || xxh3.HashString(text) != e.Text {
 		return nil, nil
+	}
+	if err := w.markFailure(e, &row); err != nil || e.Failed {
+		return nil, err
 	}
 	if e.Vector != nil {
 		return w.storeVector(spec, e, row)
@@ -168,6 +251,30 @@ func (w *Writer) storeWaited(spec *vectorindex.Spec, e *Embedded, row storage.Po
 		return api.Errorf(api.KindTooLarge, "the model refuses the text of point %s: delete this point", e.ID), nil
 	}
 	return nil, w.setPayload(e.ID, row, object)
+}
+
+var failedPaths, _ = payload.ParsePaths([]string{relevance.FailedKey})
+
+// markFailure sets or removes relevance.FailedKey, and updates row. It leaves a full payload as it is.
+func (w *Writer) markFailure(e *Embedded, row *storage.PointRow) (err error) {
+	marked := bytes.Contains(row.Payload, []byte(`"`+relevance.FailedKey+`":true`))
+	if marked == e.Failed {
+		return nil
+	}
+
+	object, fits := row.Payload, true
+	if e.Failed {
+		object, fits, err = payload.SetKeys(object, []byte(`{"`+relevance.FailedKey+`":true}`), nil, api.MaxPayloadBytes)
+	} else {
+		object, err = payload.DeleteKeys(object, failedPaths)
+	}
+	if err != nil || !fits {
+		return err
+	}
+
+	err = w.setPayload(e.ID, *row, object)
+	row.Payload = object
+	return err
 }
 
 // Unembedded reports whether the batch has stored a point without any vector, which may be a
