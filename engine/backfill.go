@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
@@ -48,6 +50,7 @@ type backfiller struct {
 	catalog *catalog.Catalog
 	store   *storage.Store
 	models  schema.Models
+	reader  *query.Reader
 	log     *proposer
 	logger  *slog.Logger
 	admit   func(context.Context, *catalog.Collection, []api.Operation) error // see DB.admitWrite
@@ -88,8 +91,10 @@ type changePass struct {
 	col      *catalog.Collection
 	reported catalog.ModelTrouble
 	progress bool // the pass has changed something
-	// The points that have no text for the new model: their number, and the first of them.
-	withoutText int
+	// The points that have no text for the new model: their sum, those that may be set aside, and the
+	// first of all.
+	trouble     catalog.ModelTrouble
+	withoutText map[*shard.Shard][]shard.Embedded
 	example     api.PointID
 	refusal     error // of the model for example; nil: it has no text at all
 }
@@ -104,7 +109,8 @@ func (m *backfiller) advance(ctx context.Context, id uint32) bool {
 	if _, err := m.log.Barrier(ctx); err != nil {
 		return false
 	}
-	p := &changePass{backfiller: m, col: col, reported: col.Switches.ModelTrouble}
+	p := &changePass{backfiller: m, col: col, reported: col.Switches.ModelTrouble,
+		withoutText: map[*shard.Shard][]shard.Embedded{}}
 	run := p.embedPassages
 	if col.Change != nil {
 		run = p.embedVectors
@@ -141,27 +147,31 @@ func (p *changePass) embedVectors(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, s := range p.col.Shards {
+	for i, s := range p.col.Shards {
 		lacking, _ := s.Fields.Lacking(c.From.Number, c.To.Number)
 		for slots := range slices.Chunk(lacking.ToArray(), embeddedPerCommand) {
-			if err := p.embedPoints(ctx, e, s, s.IDsIn(slots)); err != nil {
+			if err := p.embedPoints(ctx, e, i, s.IDsIn(slots)); err != nil {
 				return err
 			}
 		}
 	}
-	if p.refusal != nil {
-		return p.report(ctx, catalog.ModelTrouble{WithoutText: p.withoutText, Problem: fmt.Sprintf(
-			"the change of the model waits for %d points, such as %s, whose text the new model refuses: %v; "+
-				"let the model accept such texts, shorten them, or cancel the change", p.withoutText, p.example, p.refusal)})
-	}
-	if p.withoutText > 0 {
-		return p.report(ctx, catalog.ModelTrouble{WithoutText: p.withoutText, Problem: fmt.Sprintf(
-			"the change of the model waits for %d points, such as %s, that have no text to embed in the payload key %s: "+
-				"give them one, delete them or their vectors, or cancel the change", p.withoutText, p.example, c.Field)})
-	}
-	if err := p.verify(); err != nil {
+
+	setAside, err := maySetAside(ctx, p.reader, p.col, p.trouble)
+	if err != nil {
 		return err
 	}
+	if p.trouble.WithoutText > 0 && !setAside {
+		return p.reportWithoutText(ctx)
+	}
+	if err := p.verify(ctx, e); err != nil {
+		return err
+	}
+	if setAside {
+		if err := p.setAside(ctx); err != nil {
+			return err
+		}
+	}
+
 	if err := p.report(ctx, catalog.ModelTrouble{}); err != nil {
 		return err
 	}
@@ -176,9 +186,22 @@ func (p *changePass) embedVectors(ctx context.Context) error {
 	return nil
 }
 
+// reportWithoutText reports that the change waits for the points without a text.
+func (p *changePass) reportWithoutText(ctx context.Context) error {
+	t := p.trouble
+	if p.refusal != nil {
+		t.Problem = fmt.Sprintf("the change of the model waits for %d points, such as %s, whose text the new model refuses: %v; "+
+			"let the model accept such texts, shorten them, or cancel the change", t.WithoutText, p.example, p.refusal)
+	} else {
+		t.Problem = fmt.Sprintf("the change of the model waits for %d points, such as %s, that have no text to embed in the payload key %s: "+
+			"give them one, delete them or their vectors, or cancel the change", t.WithoutText, p.example, p.col.Change.Field)
+	}
+	return p.report(ctx, t)
+}
+
 // verify returns an error if the hidden vectors, as they are stored, cannot replace the old ones.
 // It reads points from all over the collection.
-func (p *changePass) verify() error {
+func (p *changePass) verify(ctx context.Context, e schema.Embedder) error {
 	c := p.col.Change
 	if err := c.To.CheckModel(c.To.Model, c.To.Fingerprint); err != nil { // a snapshot may bring such a change
 		return err
@@ -201,7 +224,7 @@ func (p *changePass) verify() error {
 				continue
 			}
 			v, _, err := c.To.Read(view.Reader, s.ID, row.Slot)
-			if err != nil || first != nil && vek32.Distance(v.Values, first) > sameVectorErrorMax*vek32.Norm(first) {
+			if err != nil || first != nil && differ(first, v.Values) {
 				return err
 			}
 			first, texts[xxh3.HashString(schema.TextAt(row.Payload, c.Field))] = v.Values, true
@@ -210,15 +233,25 @@ func (p *changePass) verify() error {
 	if len(texts) < verifiedTextsMin {
 		return nil
 	}
+	if p.col.HasTenants() { // one of them may have chosen texts that the model reads alike
+		made, err := e.Embed(ctx, []string{query.ProbeText, "invoice"})
+		if err != nil || differ(made[0], made[1]) {
+			return err
+		}
+	}
 	return fmt.Errorf("model %q has made the same vector of %d different texts: cancel the change, and check the model",
 		c.To.Model, len(texts))
 }
 
+// differ reports whether two vectors differ by more than noise.
+func differ(a, b []float32) bool { return vek32.Distance(a, b) > sameVectorErrorMax*vek32.Norm(a) }
+
 // embedPoints gives some points of a shard their hidden vectors.
-func (p *changePass) embedPoints(ctx context.Context, e schema.Embedder, s *shard.Shard, ids []api.PointID) error {
-	c := p.col.Change
+func (p *changePass) embedPoints(ctx context.Context, e schema.Embedder, shardIndex int, ids []api.PointID) error {
+	c, s := p.col.Change, p.col.Shards[shardIndex]
 	var found []api.PointID
 	var texts []string
+	tenants := map[api.PointID]string{}
 	for _, id := range ids {
 		row, ok, err := p.store.Point(s.ID, id)
 		if err != nil {
@@ -227,15 +260,17 @@ func (p *changePass) embedPoints(ctx context.Context, e schema.Embedder, s *shar
 		if !ok || shard.Gone(row, p.now()) || !slices.Contains(row.Vectors, c.From.Number) || slices.Contains(row.Vectors, c.To.Number) {
 			continue
 		}
+
+		tenants[id] = cmp.Or(p.col.TenantIn(row.Payload), p.col.TenantOfShard(shardIndex))
 		if text := schema.TextAt(row.Payload, c.Field); text != "" {
 			found, texts = append(found, id), append(texts, text)
 		} else {
-			p.noText(id, nil)
+			p.noText(s, shard.Embedded{ID: id, Text: xxh3.HashString("")}, tenants[id], nil)
 		}
 	}
 	return embedSome(ctx, e, c.To, found, texts, func(results []shard.Embedded, refusal error) error {
 		if refusal != nil {
-			p.noText(results[0].ID, refusal)
+			p.noText(s, results[0], tenants[results[0].ID], refusal)
 			return nil
 		}
 		return p.propose(ctx, s, c.To, results)
@@ -272,9 +307,16 @@ func embedSome(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, i
 	return done(results, err)
 }
 
-func (p *changePass) noText(id api.PointID, refusal error) {
-	if p.withoutText++; p.withoutText == 1 {
-		p.example, p.refusal = id, refusal
+// noText notes a point that has no text, or one that the new model refuses.
+func (p *changePass) noText(s *shard.Shard, point shard.Embedded, tenant string, refusal error) {
+	if p.trouble.WithoutText == 0 {
+		p.example, p.refusal = point.ID, refusal
+	}
+	p.trouble.AddPoints(catalog.ModelTrouble{WithoutText: 1, Tenant: tenant, Unowned: tenant == ""})
+
+	if !p.trouble.Unowned {
+		point.SetAside = true
+		p.withoutText[s] = append(p.withoutText[s], point)
 	}
 }
 

@@ -184,7 +184,7 @@ func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInf
 func (db *DB) describeCollection(c *catalog.Collection, info *api.CollectionInfo) {
 	info.Config, info.Created = c.Config, c.Created
 	db.models.Describe(info)
-	describeModelChange(c, info)
+	describeModelChange(c, info, db.catalog.OfShard)
 	if c.Switches.Stalled != "" && c.Points() > 0 { // the backfiller does not visit an empty collection
 		info.Status, info.Problem = api.StatusRed, c.Switches.Stalled
 	}

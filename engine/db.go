@@ -207,7 +207,7 @@ func newDB(store *storage.Store, o Options) *DB {
 	db.driver = &pendingDriver{writes: &db.pending, reader: db.reader, log: db.log, budget: db.budget,
 		logger: o.Logger, turn: make(chan struct{}, 1)}
 	db.backfiller = &backfiller{catalog: db.catalog, store: store, models: db.models, log: db.log, logger: o.Logger,
-		admit: db.admitWrite, now: now}
+		reader: db.reader, admit: db.admitWrite, now: now}
 	db.janitor = &stagingJanitor{catalog: db.catalog, log: db.log, logger: o.Logger}
 	return db
 }

@@ -78,6 +78,8 @@ const (
 	stepReady = "ready" // in the DB of a shard, in place of stepSwitch
 	stepSeal  = "seal"
 	stepOpen  = "open"
+
+	stepSetAside = "set_aside" // see modelchange_tenants.go
 )
 
 // errOvertaken is the refusal for a command of a change whose state is another one now.
@@ -159,8 +161,9 @@ func (co *Coordinator) CancelModelChange(ctx context.Context, name string) (canc
 	return err == nil, err
 }
 
-// describeModelChange adds the progress of a change to info.
-func describeModelChange(col *catalog.Collection, info *api.CollectionInfo) {
+// describeModelChange adds the progress of a change to info. The DB of a shard does not know whether
+// points without a text are a problem.
+func describeModelChange(col *catalog.Collection, info *api.CollectionInfo, ofShard bool) {
 	if !col.ChangingModel() {
 		return
 	}
@@ -178,7 +181,7 @@ func describeModelChange(col *catalog.Collection, info *api.CollectionInfo) {
 		p.Points, p.Embedded = p.Points+points, p.Embedded+points-int(lacking.GetCardinality())
 	}
 	info.ModelChange = p
-	if col.Switches.Problem != "" {
+	if undecided := ofShard && p.WithoutText > 0; col.Switches.Problem != "" && !undecided {
 		info.Status, info.Problem = api.StatusRed, col.Switches.Problem
 	} else if info.Status == api.StatusGreen {
 		info.Status = api.StatusYellow
@@ -214,7 +217,7 @@ func (a *Applier) beginModelChange(c beginModelChange) (refusal, err error) {
 	changed := *col
 	v.Next, c.Next.Number = &c.Next, changed.NextNumber
 	changed.NextNumber++
-	changed.Switches.ModelTrouble = catalog.ModelTrouble{}
+	changed.Switches.ModelTrouble, changed.Switches.SetsAside = catalog.ModelTrouble{}, false
 	if err := a.setVectorParams(&changed, c.Name, v); err != nil {
 		return nil, err
 	}
@@ -249,6 +252,8 @@ func (a *Applier) stepModelChange(c stepModelChange) (refusal, err error) {
 		changed.Switches.Ready = col.Revision
 	case (c.Step == stepSeal || c.Step == stepOpen) && col.Change != nil && col.Distributed:
 		changed.Switches.Sealed = c.Step == stepSeal
+	case c.Step == stepSetAside && col.Change != nil && col.Distributed:
+		changed.Switches.SetsAside = true
 	case c.Step == stepFinish && c.StaleAt == col.Switches.StaleAt:
 		changed.Switches.StaleAt = 0
 	case c.Step != stepReport:
@@ -323,7 +328,7 @@ func (a *Applier) storeEmbedded(c storeEmbedded) (done any, refusal, err error) 
 	// hidden vectors.
 	spec := col.SpecOf(c.Number)
 	if spec == nil || col.Sealed() && !spec.Hidden || slices.ContainsFunc(c.Points, func(e shard.Embedded) bool {
-		return !e.Waited && (!col.ChangingModel() || (e.Vector != nil) != spec.Hidden)
+		return !e.Waited && (!col.ChangingModel() || (e.Vector != nil || e.SetAside) != spec.Hidden)
 	}) {
 		return nil, errOvertaken, nil
 	}

@@ -96,10 +96,21 @@ func (f *fanout) advanceChange(ctx context.Context, col *catalog.Collection, may
 	if err != nil {
 		return // the status of the collection names a shard that does not answer
 	}
-	c := stepModelChange{ModelTrouble: troubleOf(shards), StaleAt: col.Switches.StaleAt}
+	c := stepModelChange{ModelTrouble: troubleOf(col, shards), StaleAt: col.Switches.StaleAt}
+	setAside, err := maySetAside(asking, f.reader, col, c.ModelTrouble)
+	if err != nil {
+		return
+	}
+	if setAside {
+		c.ModelTrouble = catalog.ModelTrouble{}
+	}
+
+	atWork := func(s catalog.ModelSwitches) bool { return s.Ready != col.Revision && s.WithoutText == 0 }
 	switch {
 	case c.ModelTrouble != col.Switches.ModelTrouble:
 		c.Step = stepReport
+	case setAside && !col.Switches.SetsAside && !slices.ContainsFunc(shards, atWork):
+		c.Step = stepSetAside
 	case col.Change != nil && c.Problem == "" && maySeal && allReady(col, shards):
 		c.Step = stepSeal
 	case col.Change == nil && !slices.ContainsFunc(shards, func(s catalog.ModelSwitches) bool { return s.StaleAt != 0 }):
@@ -154,12 +165,19 @@ func allReady(col *catalog.Collection, shards []catalog.ModelSwitches) bool {
 	return !slices.ContainsFunc(shards, func(s catalog.ModelSwitches) bool { return s.Ready != col.Revision })
 }
 
-// troubleOf returns the problem of the first shard that has one.
-func troubleOf(shards []catalog.ModelSwitches) (t catalog.ModelTrouble) {
+// troubleOf returns the problem of the first shard that has one, and the points of all.
+func troubleOf(col *catalog.Collection, shards []catalog.ModelSwitches) (t catalog.ModelTrouble) {
 	for i, s := range slices.Backward(shards) {
-		if s.Problem != "" {
-			t = catalog.ModelTrouble{Problem: fmt.Sprintf("shard %d: %s", i, s.Problem), WithoutText: t.WithoutText + s.WithoutText}
+		if s.Problem == "" {
+			continue
 		}
+
+		if s.Tenant == catalog.KeyTenant {
+			s.Tenant = col.TenantOfShard(i)
+		}
+		s.Unowned = s.Unowned || s.WithoutText == 0 // no tenant has caused this problem
+		t.AddPoints(s.ModelTrouble)
+		t.Problem = fmt.Sprintf("shard %d: %s", i, s.Problem)
 	}
 	return t
 }

@@ -33,9 +33,10 @@ type definition struct {
 	// Resharding is set for the present shards while their number changes.
 	Resharding *catalog.Resharding `json:"resharding,omitempty"`
 	// The next fields are those of catalog.ModelSwitches, where Switches is called Names.
-	Switches []string `json:"switches,omitempty"`
-	Sealed   bool     `json:"sealed,omitempty"`
-	OfKey    bool     `json:"of_key,omitempty"`
+	Switches  []string `json:"switches,omitempty"`
+	Sealed    bool     `json:"sealed,omitempty"`
+	OfKey     bool     `json:"of_key,omitempty"`
+	SetsAside bool     `json:"sets_aside,omitempty"`
 }
 
 // placeShard is the command that assigns a shard to other nodes.
@@ -50,7 +51,8 @@ type placeShard struct {
 // r is nil for shards that stay, and for new ones.
 func definitionOf(c *catalog.Collection, r *catalog.Resharding, version uint32) ([]byte, error) {
 	d := definition{Name: catalog.FinalName(c.Name), Version: version, Revision: c.Revision, Config: c.Config, Numbers: c.Numbers,
-		NextNumber: c.NextNumber, Switches: c.Switches.Names, Sealed: c.Switches.Sealed, OfKey: c.Keyed()}
+		NextNumber: c.NextNumber, Switches: c.Switches.Names, Sealed: c.Switches.Sealed, OfKey: c.Keyed(),
+		SetsAside: c.Switches.SetsAside}
 	d.Config.Params.ShardNumber, d.Config.Params.ShardingMethod = 1, ""
 	d.Config.StrictMode = nil // the limits are checked before requests go to the shards
 	d.Config.Metadata = nil   // a shard would write it again for each payload index
@@ -305,7 +307,7 @@ func (a *Applier) follow(d definition) (refusal, err error) {
 	}
 	changed.Resharding = d.Resharding
 	changed.Switches.Names, changed.Switches.Sealed = d.Switches, d.Sealed
-	changed.Switches.OfKey = d.OfKey
+	changed.Switches.OfKey, changed.Switches.SetsAside = d.OfKey, d.SetsAside
 	if col != nil && changed.Change != nil && hiddenNumber(&changed) != hiddenNumber(col) {
 		changed.Switches.ModelTrouble = catalog.ModelTrouble{}
 		changed.Shards[0].AddName(changed.Change.To)

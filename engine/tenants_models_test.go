@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,11 +17,21 @@ import (
 	"github.com/vectord/vectord/internal/testutil"
 )
 
+// pickyModel refuses texts with the word "poison".
+type pickyModel struct{ mirrorModel }
+
+func (m pickyModel) Embed(ctx context.Context, all []string) ([][]float32, error) {
+	if strings.Contains(strings.Join(all, " "), "poison") {
+		return nil, api.Errorf(api.KindUnprocessable, "is refused")
+	}
+	return m.mirrorModel.Embed(ctx, all)
+}
+
 // newTenantBench returns a collection "c" with tenants, and the models "toy" and "mirror".
 func newTenantBench(t *testing.T, l tenantLayout) *documentBench {
 	c := newCluster(t)
 	b := &documentBench{t: t, engine: c.base.engine}
-	models := schema.Models{mirrorModel{toyModel{offset: 1}}, countingModel{of: b}}
+	models := schema.Models{pickyModel{mirrorModel{toyModel{offset: 1}}}, countingModel{of: b}}
 	give := func(db *DB) { db.models, db.reader.Models, db.backfiller.models = models, models, models }
 	give(c.base.db)
 	b.engine.reader.Models = models
@@ -187,6 +198,83 @@ func TestFailingTextConcernsOnlyItsTenant(t *testing.T) {
 				t.Errorf("%d passages are still marked: %v", n, err)
 			}
 			testutil.Must(t, testutil.ErrOf(b.engine.DeleteDocuments(t.Context(), "c:a", []string{"book.md"})))
+		}
+	})
+}
+
+// changeModel begins a change to the model "mirror", and returns the info a minute later.
+func (b *documentBench) changeModel(meanwhile func()) api.CollectionInfo {
+	b.t.Helper()
+	ctx, stop := context.WithTimeout(b.t.Context(), time.Minute)
+	defer stop()
+	testutil.Must(b.t, b.engine.ChangeModel(ctx, "c", api.ModelChange{Model: "mirror"}))
+	meanwhile()
+	b.engine.SwitchModels(ctx)
+	return b.info()
+}
+
+func TestOneTenantHoldsUpNoChangeOfTheModel(t *testing.T) {
+	t.Parallel()
+	inEachTenantBench(t, func(t *testing.T, b *documentBench) {
+		testutil.Must(t, b.remember("c:b", ""))
+		var ids []api.PointID
+		for i, payload := range []string{``, `{"text":7,"_former_vectors":1}`, `{"text":"poison"}`} {
+			ids = append(ids, randomUUID(i))
+			testutil.Must(t, b.writeOwnVector("c:a", ids[i], payload))
+		}
+
+		if info := b.changeModel(func() {}); info.ModelChange != nil || info.Status != api.StatusGreen {
+			t.Fatalf("the collection is %s with %+v: %s", info.Status, info.ModelChange, info.Problem)
+		}
+		if hits, err := b.engine.SearchMemories(t.Context(), "c:b", api.MemoryQuery{Text: "tea", Limit: 1}); len(hits) != 1 {
+			t.Errorf("the other tenant finds %d memories, want 1: %v", len(hits), err)
+		}
+
+		found, err := b.engine.Retrieve(t.Context(), "c:a", api.RetrieveRequest{IDs: ids, Select: api.Selection{Payload: true, Vectors: true}})
+		if len(found) != len(ids) {
+			t.Fatalf("%d points are left, want %d: %v", len(found), len(ids), err)
+		}
+		for _, r := range found {
+			var kept struct {
+				Vectors map[string][]float32 `json:"_former_vectors"`
+			}
+			testutil.Must(t, json.Unmarshal(r.Payload, &kept))
+			if len(r.Vectors) > 0 || !slices.Equal(kept.Vectors[""], ownVector) {
+				t.Errorf("point %s has %d vectors and the payload %.80s", r.ID, len(r.Vectors), r.Payload)
+			}
+		}
+	})
+}
+
+// TestChangeOfTheModelKeepsPlainVectors changes the model although the points have no texts.
+func TestChangeOfTheModelKeepsPlainVectors(t *testing.T) {
+	t.Parallel()
+	for _, tenants := range [][]string{{"c:a"}, {"c:a", "c:b"}} {
+		inEachTenantBench(t, func(t *testing.T, b *documentBench) {
+			for i, name := range tenants {
+				testutil.Must(t, b.writeOwnVector(name, randomUUID(i), ``))
+			}
+
+			info := b.changeModel(func() {
+				if err := b.writeOwnVector("c:a", randomUUID(9), ``); api.KindOf(err) != api.KindConflict {
+					t.Errorf("another point without a text: %v", err)
+				}
+			})
+			if p := info.ModelChange; p == nil || p.WithoutText != len(tenants) || info.Status != api.StatusRed {
+				t.Errorf("the collection is %s with %+v, want that it waits for %d points", info.Status, p, len(tenants))
+			}
+		})
+	}
+}
+
+func TestEqualVectorsOfATenantHoldUpNoChangeOfTheModel(t *testing.T) {
+	t.Parallel()
+	inEachTenantBench(t, func(t *testing.T, b *documentBench) {
+		for i := range 4 * verifiedTextsMin {
+			testutil.Must(t, b.writeOwnVector("c:a", randomUUID(i), fmt.Sprintf(`{"text":"tea %d"}`, i))) // the model skips digits
+		}
+		if info := b.changeModel(func() {}); info.ModelChange != nil {
+			t.Errorf("the change waits: %s", info.Problem)
 		}
 	})
 }

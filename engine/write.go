@@ -67,6 +67,9 @@ func (co *Coordinator) checkWrite(ctx context.Context, col *catalog.Collection, 
 	if err := checkOperations(co.reader.Models, col, ops); err != nil {
 		return nil, err
 	}
+	if err := checkTextsForNextModel(ctx, col, ops); err != nil {
+		return nil, err
+	}
 	if err := co.checkLimits(ctx, col, ops, parts); err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -158,6 +159,8 @@ type ModelSwitches struct {
 	Sealed bool `json:"sealed,omitempty"`
 	// Ready is, in the DB of such a shard, the last Revision at which it could have switched.
 	Ready uint64 `json:"ready,omitempty"`
+	// SetsAside lets the shards go on without the points of tenants that have no text.
+	SetsAside bool `json:"sets_aside,omitempty"`
 	// OfKey says, in the DB of a shard, that the shard belongs to a shard key.
 	OfKey bool `json:"of_key,omitempty"`
 }
@@ -175,6 +178,19 @@ const switchesMark = "/switches-"
 type ModelTrouble struct {
 	Problem     string `json:"problem,omitempty"`
 	WithoutText int    `json:"without_text,omitempty"` // points; 0: the problem is another one
+
+	// The next fields say whose the points without a text are.
+	Tenant         string `json:"tenant,omitempty"` // one of them
+	SeveralTenants bool   `json:"several_tenants,omitempty"`
+	Unowned        bool   `json:"unowned,omitempty"` // some belong to no tenant
+}
+
+// AddPoints adds the points without a text of other trouble.
+func (t *ModelTrouble) AddPoints(other ModelTrouble) {
+	t.WithoutText += other.WithoutText
+	t.Tenant = cmp.Or(t.Tenant, other.Tenant)
+	t.SeveralTenants = t.SeveralTenants || other.SeveralTenants || other.Tenant != "" && other.Tenant != t.Tenant
+	t.Unowned = t.Unowned || other.Unowned
 }
 
 // ChangingModel reports whether a change of a model has work left.

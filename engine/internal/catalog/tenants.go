@@ -102,6 +102,9 @@ func (c *Collection) HasTenantField() bool {
 	return field != nil || err != nil
 }
 
+// HasTenants reports whether the collection can tell tenants apart, also in the DB of a shard.
+func (c *Collection) HasTenants() bool { return c.HasTenantField() || c.Keyed() || c.Switches.OfKey }
+
 // TenantField returns the tenant field. It returns "" and nil unless there is exactly one.
 func (c *Collection) TenantField() (name string, path payload.Path) {
 	field, _ := c.tenantField()

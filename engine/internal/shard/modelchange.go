@@ -2,6 +2,7 @@ package shard
 
 import (
 	"encoding/json"
+	"math"
 	"slices"
 
 	"github.com/zeebo/xxh3"
@@ -26,6 +27,8 @@ type Embedded struct {
 	Waited bool `json:"waited,omitempty"`
 	// Failed says that such a passage goes on waiting, and gets relevance.FailedKey.
 	Failed bool `json:"failed,omitempty"`
+	// SetAside says that the point gets no hidden vector, and that its old one moves into the payload.
+	SetAside bool `json:"set_aside,omitempty"`
 	// Vector is otherwise the hidden vector, as binary.AppendFloat32s encodes it. Without it, Passages
 	// replaces the passages of a memory. If that is missing too, the memory needs none any more.
 	Vector   []byte          `json:"vector,omitempty"`
@@ -71,7 +74,39 @@ func (w *Writer) storeHidden(e *Embedded, row storage.PointRow) (refusal, err er
 		xxh3.HashString(schema.TextAt(row.Payload, c.Field)) != e.Text {
 		return nil, nil
 	}
+	if e.SetAside {
+		return nil, w.setAside(e.ID, row, c.From)
+	}
 	return w.storeVector(c.To, e, row)
+}
+
+// FormerVectorsKey is the payload key with the vectors that a change of the model has set aside, by
+// their names.
+const FormerVectorsKey = "_former_vectors"
+
+var formerVectorsPath, _ = payload.ParsePath(FormerVectorsKey)
+
+// setAside moves a vector of a point into its payload. That may exceed the limit for payloads,
+// because a full one must neither lose the vector nor hold up the change.
+func (w *Writer) setAside(id api.PointID, row storage.PointRow, spec *vectorindex.Spec) error {
+	v, _, err := spec.Read(w.batch.Reader, w.changes.shard.ID, row.Slot)
+	if err != nil {
+		return err
+	}
+	given, err := json.Marshal(map[string][]float32{spec.Name: v.Values})
+	if err != nil {
+		return err
+	}
+	object, _, err := payload.SetKeys(row.Payload, given, formerVectorsPath, math.MaxInt)
+	if err != nil {
+		return err
+	}
+
+	if err := w.setPayload(id, row, object); err != nil {
+		return err
+	}
+	row.Payload = object
+	return w.deleteVectors(id, row, []uint16{spec.Number})
 }
 
 func (w *Writer) storeVector(spec *vectorindex.Spec, e *Embedded, row storage.PointRow) (refusal, err error) {
