@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -298,6 +299,10 @@ func (a *Applier) fillField(c fillField) (value any, refusal, err error) {
 		return filled{}, nil, nil
 	}
 	w := a.writer(col, s)
+	if col.HasTenants() && def.Schema.Type != api.FieldText {
+		// One tenant's point must not spoil the index for all. The size of a payload bounds its values.
+		w.TermsMax = math.MaxInt
+	}
 	next, more, refusal, err := w.FillField(def, c.From)
 	if refusal != nil {
 		shard.Undo(w)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
@@ -377,6 +378,7 @@ func TestTenantCannotDisturbDocuments(t *testing.T) {
 	f("no position in the same document", 1, `{"position":null}`)
 	f("another document", 1, `{"document":"y.md"}`)
 	f("better hits", api.MaxMemories+1, `{"text":"note zebra"}`)
+	f("more better hits than a search skips", 6_000, `{"text":"note zebra"}`)
 	f("a passage with other types", 1, `{"position":"first","revision":3}`)
 	f("a head with other types", 1, `{"kind":"document","document":{"title":"mine"}}`)
 }
@@ -554,4 +556,20 @@ func TestMemoriesWithoutTenantAreApart(t *testing.T) {
 		page, err = co.ListMemories(ctx, "c", api.MemoryList{AllUsers: true, Limit: 9, Filter: api.FieldIs(l.field, "a")})
 		f("a list for the tenant", len(page.Memories), 1, err)
 	}
+}
+
+// TestTenantCannotSpoilAnIndex stores a point with too many values for an index of memories.
+func TestTenantCannotSpoilAnIndex(t *testing.T) {
+	t.Parallel()
+	co, ctx := newCluster(t).base.engine, t.Context()
+	tenantLayout{field: "tenant"}.create(t, co, api.DefaultCollectionConfig(2, api.Dot))
+	values := []byte(`"a"`)
+	for i := range payloadindex.TermsMax {
+		values = fmt.Appendf(values, `,"%x"`, i+0x100)
+	}
+	point := tenantPoint(randomUUID(1), fmt.Sprintf(`{"sources":[%s]}`, values))
+	testutil.Must(t, testutil.ErrOf(co.Write(ctx, "c:a", point, api.WriteOptions{})))
+
+	_, err := co.CreateFieldIndex(ctx, "c", "sources", api.FieldSchema{Type: api.FieldKeyword}, true)
+	testutil.Must(t, err)
 }

@@ -54,9 +54,11 @@ func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (fo
 	before := map[string]head{}  // a document that does not exist has the zero head
 	var copied []hit             // the next round leaves out their copies
 	var lookalikes []api.PointID // and these points, which are no passages
+	var imitators []string       // and the points of these tenants, which have too many of them
 	for i, refills := 0, 0; i < roundsMax; i++ {
 		current := schema.Both(s.currentPassages(q.Prefix, before), filter.forPassages())
 		round.Filter = schema.Both(current, schema.Both(withoutCopies(copied), without(lookalikes)))
+		round.Filter = schema.Both(round.Filter, s.withoutTenants(imitators))
 		ranked, outcome, err := rank(ctx, round)
 		if err != nil {
 			return found, err
@@ -65,7 +67,11 @@ func (s Store) Search(ctx context.Context, rank Ranker, q api.DocumentQuery) (fo
 		if err != nil {
 			return found, err
 		}
-		if lookalikes = append(lookalikes, others...); len(lookalikes) > lookalikesMax {
+		lookalikes = append(lookalikes, others...)
+		if tenants := s.tenantsOf(ranked, others); len(lookalikes) > lookalikesMax && len(tenants) > 0 {
+			imitators, lookalikes = append(imitators, tenants...), nil
+		}
+		if len(lookalikes) > lookalikesMax {
 			return found, api.Errorf(api.KindConflict, "more than %d points look like passages but belong to no document, such as %s: "+
 				"delete them, or exclude them by a filter", lookalikesMax, others[0])
 		}
@@ -196,6 +202,29 @@ func without(ids []api.PointID) *api.Filter {
 		return nil
 	}
 	return &api.Filter{MustNot: []api.Condition{{HasID: &ids}}}
+}
+
+// tenantsOf returns the tenants of some of the ranked points, if the request has no tenant itself.
+func (s Store) tenantsOf(ranked []backend.MemoryHit, ids []api.PointID) (tenants []string) {
+	if len(ids) == 0 || !s.amongTenants() {
+		return nil
+	}
+	for i := range ranked {
+		tenant := s.Collection.TenantIn(ranked[i].Payload)
+		if tenant != "" && !slices.Contains(tenants, tenant) && slices.Contains(ids, ranked[i].ID) {
+			tenants = append(tenants, tenant)
+		}
+	}
+	return tenants
+}
+
+// withoutTenants returns a filter that leaves out the points of some tenants, or nil if there are none.
+func (s Store) withoutTenants(tenants []string) *api.Filter {
+	if len(tenants) == 0 {
+		return nil
+	}
+	field, _ := s.Collection.TenantField()
+	return &api.Filter{MustNot: []api.Condition{oneOf(field, tenants)}}
 }
 
 // currentPassages selects the passages with a prefix, without other revisions of known documents.
