@@ -120,9 +120,14 @@ func TestTenantsTakeTurnsAtDocuments(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTenantBench(t, l)
 			tenants := make(chan bool) // whether a passage is the quiet tenant's
-			b.beforeEmbedding.Store(new(func(ctx context.Context, _ string) error {
+			b.beforeEmbedding.Store(new(func(ctx context.Context, text string) error {
+				quiet := strings.Contains(text, "of b")
+				if reqctx.ShowsTenant(ctx, "b") != quiet {
+					t.Errorf("the context of %q names another tenant", text)
+				}
+
 				select {
-				case tenants <- reqctx.ShowsTenant(ctx, "b"):
+				case tenants <- quiet:
 				case <-ctx.Done():
 				}
 				return ctx.Err()

@@ -771,6 +771,28 @@ func TestForgettingASession(t *testing.T) {
 	f.want("", "Fact: tuesday")
 }
 
+func TestForgettingWithoutTenantLeavesTenants(t *testing.T) {
+	f := start(t, model(func(ctx context.Context, _ *llm.Excerpt) ([]llm.Fact, error) {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}))
+	ctx := t.Context()
+	testutil.Must(t, testutil.ErrOf(f.CreateFieldIndex(ctx, "c", "tenant", api.TenantFieldSchema(), true)))
+	f.remember(api.Conversation{Scope: ada, Messages: chat("I like tea.")})
+	foreign, err := f.Remember(ctx, "c:a", api.Conversation{Scope: ada, Messages: chat("I like coffee.")}, memory.Caller{})
+	testutil.Must(t, err)
+
+	testutil.Must(t, testutil.ErrOf(f.ForgetMemories(ctx, "c", api.MemorySelector{IDs: foreign.Messages})))
+	f.remember(api.Conversation{Scope: ada, Messages: chat("I like coffee.")}) // it must not count as deleted
+
+	if n, err := f.ForgetMemories(ctx, "c", api.MemorySelector{Scope: ada}); n != 2 || err != nil {
+		t.Errorf("deleted %d messages, want 2: %v", n, err)
+	}
+	if n, err := f.node.Scheduler().Tasks().Count(ctx, api.TaskScroll{Queue: api.LearningQueue}); n != 1 || err != nil {
+		t.Errorf("%d tasks are left, want the tenant's: %v", n, err)
+	}
+}
+
 // TestForgettingAMessageWithALargeID uses ids that filters round to the same float.
 func TestForgettingAMessageWithALargeID(t *testing.T) {
 	f := start(t, nil)
