@@ -91,7 +91,7 @@ type changePass struct {
 	col      *catalog.Collection
 	reported catalog.ModelTrouble
 	progress bool // the pass has changed something
-	// The points that have no text for the new model: their sum, those that may be set aside, and the
+	// The points that have no text for the new model: their sum, the ones to set aside, and the
 	// first of all.
 	trouble     catalog.ModelTrouble
 	withoutText map[*shard.Shard][]shard.Embedded
@@ -307,7 +307,7 @@ func embedSome(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, i
 	return done(results, err)
 }
 
-// noText notes a point that has no text, or one that the new model refuses.
+// noText notes a point that has no text, or whose text the new model refuses.
 func (p *changePass) noText(s *shard.Shard, point shard.Embedded, tenant string, refusal error) {
 	if p.trouble.WithoutText == 0 {
 		p.example, p.refusal = point.ID, refusal

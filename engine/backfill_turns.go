@@ -14,9 +14,9 @@ import (
 	"github.com/vectord/vectord/internal/service"
 )
 
-// Tenants take turns at the embedding of passages. The next batch goes to the tenant whose last turn
-// is longest ago, so one that had no backlog comes first. The passages without a tenant count as one
-// tenant for each collection.
+// Tenants take turns at the embedding of passages. The next batch goes to the tenant whose last
+// turn is longest ago, so a tenant without a backlog comes first. The passages without a tenant
+// count as one tenant for each collection.
 //
 // A batch calls the model and then commits its vectors. The next call begins meanwhile. Some
 // endpoints refuse concurrent requests, so calls overlap only if one of them is slow. The calls of
@@ -26,12 +26,12 @@ const (
 	// passageBatchesMax is how many batches of a model run at once. So the commits of many tenants
 	// or shards share an fsync, and the model does not wait for them.
 	passageBatchesMax = 8
-	// slowCallAfter is how long the call of one tenant holds up those of others.
+	// slowCallAfter is how long the call of one tenant holds up other tenants.
 	slowCallAfter = time.Second
 )
 
 // passageWorker embeds the waiting passages of the collections with one model. Only the goroutine
-// of run uses its fields, and those of its shards, lanes and owners.
+// of run uses it and its shards, lanes and owners.
 type passageWorker struct {
 	*backfiller
 	model  string

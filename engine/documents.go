@@ -137,8 +137,8 @@ func (co *Coordinator) awaitVectors(ctx context.Context, w *documents.Write, beg
 	return nil, nil
 }
 
-// describeWaiting sets the status of a collection or a view in which passages wait. Those of a
-// tenant change only the status of its view.
+// describeWaiting sets the status of a collection or a view in which passages wait. The passages
+// of a tenant change only the status of its view.
 func (co *Coordinator) describeWaiting(ctx context.Context, col *catalog.Collection, info *api.CollectionInfo) (err error) {
 	waiting := documents.Waiting(col.Config.Params.Vectors[""].Model)
 	own, failed := info.Embedding.Waiting, 0

@@ -161,8 +161,8 @@ func (co *Coordinator) CancelModelChange(ctx context.Context, name string) (canc
 	return err == nil, err
 }
 
-// describeModelChange adds the progress of a change to info. The DB of a shard does not know whether
-// points without a text are a problem.
+// describeModelChange adds the progress of a change to info. The DB of a shard does not know
+// whether points without a text are a problem.
 func describeModelChange(col *catalog.Collection, info *api.CollectionInfo, ofShard bool) {
 	if !col.ChangingModel() {
 		return

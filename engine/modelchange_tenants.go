@@ -13,11 +13,11 @@ import (
 )
 
 // A point without a text for the new model holds up the switch, which would delete its only vector.
-// But one tenant must not hold up the others. So as the last step before the switch, the leader sets
-// such vectors aside: it moves them into their payloads.
+// But one tenant must not hold up the others. So as the last step before the switch, the leader
+// sets such vectors aside: it moves them into their payloads.
 //
-// Refusing these points is no alternative. They may be older than the first text, their texts may be
-// under any key, and nobody knows which texts a later model will refuse.
+// Refusing these points is no alternative. They may be older than the first text, their texts may
+// be under any key, and nobody knows which texts a later model will refuse.
 //
 // In a distributed collection, only the leader of the cluster sees enough to decide. It tells the
 // shards by ModelSwitches.SetsAside.

@@ -66,8 +66,8 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 	return col, nil
 }
 
-// recordModel is recordModels for one spec. If that has a fingerprint, it only examines the vectors,
-// because neither distributed shards nor the backfiller do.
+// recordModel is recordModels for one spec. If that has a fingerprint, it only examines the
+// vectors, because neither distributed shards nor the backfiller do.
 func (co *Coordinator) recordModel(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
 	d *api.Document) (*catalog.Collection, error) {
 	if spec.Fingerprint != nil {

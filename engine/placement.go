@@ -32,7 +32,7 @@ type definition struct {
 	Fields     []createField        `json:"fields,omitempty"`
 	// Resharding is set for the present shards while their number changes.
 	Resharding *catalog.Resharding `json:"resharding,omitempty"`
-	// The next fields are those of catalog.ModelSwitches, where Switches is called Names.
+	// The next fields come from catalog.ModelSwitches, where Switches is called Names.
 	Switches  []string `json:"switches,omitempty"`
 	Sealed    bool     `json:"sealed,omitempty"`
 	OfKey     bool     `json:"of_key,omitempty"`

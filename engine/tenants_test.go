@@ -495,7 +495,8 @@ func TestCompletionsWriteForTenants(t *testing.T) {
 	}
 }
 
-// TestMemoriesWithoutTenantAreApart gives a tenant a memory, and tries to reach it without a tenant.
+// TestMemoriesWithoutTenantAreApart gives a tenant a memory, and tries to reach it without a
+// tenant.
 func TestMemoriesWithoutTenantAreApart(t *testing.T) {
 	t.Parallel()
 	for _, l := range []tenantLayout{{field: "tenant"}, {field: "metadata.org", distributed: true}} {

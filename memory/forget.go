@@ -104,7 +104,8 @@ func (m *Manager) selectedMessages(ctx context.Context, collection string, s *ap
 	}), err
 }
 
-// withoutForeign removes the messages of tenants, which a read of points without a tenant finds too.
+// withoutForeign removes the messages of tenants, which a read of points without a tenant finds
+// too.
 func (m *Manager) withoutForeign(ctx context.Context, collection string, messages []api.Memory) (own []api.Memory, _ error) {
 	for some := range slices.Chunk(messages, api.MaxMemories) {
 		page, err := m.ListMemories(reqctx.Composing(ctx), collection, api.MemoryList{AllUsers: true, Kind: api.MemoryMessage,

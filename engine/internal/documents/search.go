@@ -218,7 +218,8 @@ func (s Store) tenantsOf(ranked []backend.MemoryHit, ids []api.PointID) (tenants
 	return tenants
 }
 
-// withoutTenants returns a filter that leaves out the points of some tenants, or nil if there are none.
+// withoutTenants returns a filter that leaves out the points of some tenants, or nil if there are
+// none.
 func (s Store) withoutTenants(tenants []string) *api.Filter {
 	if len(tenants) == 0 {
 		return nil

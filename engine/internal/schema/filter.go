@@ -119,7 +119,8 @@ func TenantAt(object []byte, field payload.Path) (tenant string) {
 	defer parsed.Close()
 
 	field.Each(parsed.Root, func(v payload.Value, _ bool) {
-		if name, _ := v.Text(); tenant == "" {
+		if tenant == "" {
+			name, _ := v.Text()
 			tenant = string(name)
 		}
 	})

@@ -255,7 +255,8 @@ func (w *Writer) storeWaited(spec *vectorindex.Spec, e *Embedded, row storage.Po
 
 var failedPaths, _ = payload.ParsePaths([]string{relevance.FailedKey})
 
-// markFailure sets or removes relevance.FailedKey, and updates row. It leaves a full payload as it is.
+// markFailure sets or removes relevance.FailedKey, and updates row. It leaves a full payload as it
+// is.
 func (w *Writer) markFailure(e *Embedded, row *storage.PointRow) (err error) {
 	marked := bytes.Contains(row.Payload, []byte(`"`+relevance.FailedKey+`":true`))
 	if marked == e.Failed {
