@@ -64,6 +64,7 @@ const (
 	CodeLeaseLost         Code = "lease_lost"    // the caller does not hold the task any more, or never did
 	CodeTaskTerminal      Code = "task_terminal" // the task has ended
 	CodeVersionConflict   Code = "version_conflict"
+	CodeOtherTenant       Code = "other_tenant"           // than the one that a state belongs to
 	CodeKeyReused         Code = "idempotency_key_reused" // for another request
 	CodeNoEligibleAgent   Code = "no_eligible_agent"
 	CodeQueueFull         Code = "queue_full"
@@ -105,6 +106,9 @@ const CodeModelChanged Code = "model_changed"
 // CodeWritePending means that a write by filter was accepted, but has not ended in time for the
 // response. It continues in the background.
 const CodeWritePending Code = "write_pending"
+
+// CodeQuotaExceeded means that a write would take a tenant beyond its quota of points or bytes.
+const CodeQuotaExceeded Code = "quota_exceeded"
 
 // CodeDocumentChanged means that a document no longer has the revision that a request names.
 const CodeDocumentChanged Code = "document_changed"

@@ -45,3 +45,13 @@ type ModelChangeProgress struct {
 	// WithoutText is the number of points that hold up the switch, because they have no text.
 	WithoutText int `json:"without_text,omitempty"`
 }
+
+// FormerVectorsKey is the payload key with the vectors that a change of the model has set aside, by
+// their names.
+const FormerVectorsKey = "_former_vectors"
+
+// SetAsidePoints selects the points whose vector a change of the model has set aside, and that have
+// no new one under this name.
+func SetAsidePoints(using string) *Filter {
+	return &Filter{MustNot: []Condition{{HasVector: &using}, {IsEmpty: FormerVectorsKey}}}
+}

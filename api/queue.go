@@ -25,6 +25,8 @@ type QueueConfig struct {
 	// variant, if that is a text. The subject is the id of the task's run, and the attribute "type" is
 	// the task's type. A tag that no active agent has is ignored. "": none.
 	TagFlag string `json:"tag_flag,omitempty"`
+	// Audience applies to the questions that name none. Empty: ForStaff.
+	Audience Audience `json:"audience,omitempty"`
 	// IndexFields are paths such as payload.user, metadata.run or fairness_key. Filters that match one
 	// value of such a field do not examine other tasks.
 	IndexFields []string `json:"index_fields,omitempty"`
@@ -96,6 +98,9 @@ func (c *QueueConfig) Check() error {
 		return err
 	}
 	if err := checkChoice("drop_policy", c.DropPolicy, RejectNew, EvictLowest); err != nil {
+		return err
+	}
+	if err := checkAudience(c.Audience); err != nil {
 		return err
 	}
 	if c.TagFlag != "" {

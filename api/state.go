@@ -31,11 +31,19 @@ type State struct {
 	UpdatedAt   Timestamp `json:"updated_at"`
 	ExpiresAt   Timestamp `json:"expires_at,omitempty"` // 0: never
 	Refs        int       `json:"refs"`                 // number of tasks that refer to it; it does not expire while there are durable ones
+	StateOwner
+}
+
+// StateOwner says whose a state is. The zero value stands for a state that everybody shares.
+type StateOwner struct {
+	Tenant string `json:"tenant,omitempty"` // with which it is exported and erased
+	TaskID TaskID `json:"task_id,omitzero"` // with which it expires or is deleted
 }
 
 // StateList selects states by their keys.
 type StateList struct {
 	Prefix     string // of the keys; empty: any
+	Tenant     string // of the states; empty: any
 	After      string // the last key of the page before; empty: the first page
 	Limit      int    // up to MaxTaskBatch; 0: DefaultStateLimit
 	Descending bool   // begin with the last key
@@ -46,6 +54,15 @@ type StateWrite struct {
 	ContentType string
 	TTLSeconds  int
 	IfVersion   *uint64 // write only if the state has this version; 0: only if it does not exist
+
+	// StateOwner is the owner of a new state. With a TaskID, the state takes the tenant of that task.
+	// It takes the task's lifetime too, unless it has TTLSeconds or anybody else writes it later. An
+	// existing state gets a new owner only from a Tenant without a TaskID. If it has another tenant,
+	// the error has CodeOtherTenant.
+	//
+	// In the function of a worker, the running task is the owner, unless Shared is true.
+	StateOwner
+	Shared bool
 }
 
 // StateChange is one of several changes that take effect together.
@@ -83,6 +100,14 @@ func CheckStateChanges(changes []StateChange) error {
 func (w *StateWrite) Check() error {
 	if err := CheckText("content_type", w.ContentType, MaxContentTypeBytes); err != nil {
 		return err
+	}
+	if w.Shared && w.StateOwner != (StateOwner{}) {
+		return Errorf(KindUnprocessable, "shared: cannot be given together with tenant or task_id")
+	}
+	if w.Tenant != "" {
+		if err := CheckTenant(w.Tenant); err != nil {
+			return err
+		}
 	}
 	return checkRanges("", rangeCheck{"ttl_seconds", w.TTLSeconds, 0, MaxStateTTL})
 }

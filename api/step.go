@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -68,6 +69,22 @@ const (
 // Ended reports whether the step has its outcome. Only a redrive or a rerun changes that.
 func (s StepStatus) Ended() bool { return s != StepRunning && s != StepWaiting }
 
+// Audience says who sees a question and may answer it. The staff may answer all questions.
+type Audience string
+
+// The audiences.
+const (
+	ForStaff    Audience = "staff"    // all who may use the queue, except customers
+	ForCustomer Audience = "customer" // also the tokens of the task's tenant
+)
+
+func checkAudience(a Audience) error {
+	if a == "" {
+		return nil
+	}
+	return checkChoice("audience", a, ForStaff, ForCustomer)
+}
+
 // NewStep is a step that an agent stores with a heartbeat. SleepMS, Task, Question, Topic and Race
 // each make a kind of step. Without any of them, it reports a try of a function.
 //
@@ -88,6 +105,7 @@ type NewStep struct {
 
 	Question  json.RawMessage `json:"question,omitempty"`
 	Choices   []string        `json:"choices,omitempty"`   // the only answers to Question; empty: any JSON
+	Audience  Audience        `json:"audience,omitempty"`  // of Question; empty: as the queue says
 	TimeoutMS int64           `json:"timeout_ms,omitzero"` // after which a Question or a Topic fails; 0: never
 
 	// Type is a note for the worker's library, which the server only stores: how to decode Result,
@@ -149,6 +167,8 @@ func (s *NewStep) Check() error {
 			"name: step %q is more than one of a function, sleep_ms, task, question, topic and race", s.Name)
 	case len(s.Choices) > 0 && kind != StepQuestion:
 		return Errorf(KindUnprocessable, "choices: belong to a question")
+	case s.Audience != "" && kind != StepQuestion:
+		return Errorf(KindUnprocessable, "audience: belongs to a question")
 	case s.TimeoutMS != 0 && kind != StepQuestion && kind != StepMessage:
 		return Errorf(KindUnprocessable, "timeout_ms: belongs to a question or a topic")
 	case s.Task != nil:
@@ -160,6 +180,7 @@ func (s *NewStep) Check() error {
 		checkLabels("handles", s.Handles, MaxSteps),
 		checkLabels("race", s.Race, MaxRaceSteps),
 		checkLabels("choices", s.Choices, MaxChoices),
+		checkAudience(s.Audience),
 		CheckText("topic", s.Topic, MaxNameBytes),
 		CheckText("type", s.Type, MaxStepTypeBytes),
 		checkSize("question", s.Question, MaxTaskBytes),
@@ -242,7 +263,9 @@ type Step struct {
 	FairnessKey string          `json:"fairness_key,omitempty"` // StepTask: of the child, if it is not the parent's
 	Question    json.RawMessage `json:"question,omitempty"`
 	Choices     []string        `json:"choices,omitempty"`
-	AnsweredBy  string          `json:"answered_by,omitempty"` // StepQuestion; StepMessage: its sender
+	Audience    Audience        `json:"audience,omitempty"`    // empty: ForStaff
+	AnsweredBy  string          `json:"answered_by,omitempty"` // the Sender of the answer or the message
+	ClaimedBy   string          `json:"claimed_by,omitempty"`  // its By
 	Topic       string          `json:"topic,omitempty"`
 	Race        []string        `json:"race,omitempty"`
 }
@@ -277,8 +300,18 @@ func (l *StepList) Check() error {
 type Question struct {
 	Name     string          `json:"name"` // of its step
 	Question json.RawMessage `json:"question"`
-	Choices  []string        `json:"choices,omitempty"` // the only answers; empty: any JSON
-	Until    Timestamp       `json:"until,omitzero"`    // when it times out; 0: never
+	Choices  []string        `json:"choices,omitempty"`  // the only answers; empty: any JSON
+	Until    Timestamp       `json:"until,omitzero"`     // when it times out; 0: never
+	Audience Audience        `json:"audience,omitempty"` // empty: ForStaff
+}
+
+// AsRequest returns the question in the form of Task.InputRequest.
+func (q *Question) AsRequest() json.RawMessage {
+	var request bytes.Buffer
+	encoder := json.NewEncoder(&request)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(q) // cannot fail: stored questions are valid JSON
+	return bytes.TrimSpace(request.Bytes())
 }
 
 // Answer answers a question of a task.
@@ -288,7 +321,12 @@ type Answer struct {
 	// Attempt is the attempt that the task had when its question was read. If another question has
 	// replaced that one, the error has CodeQuestionReplaced. 0: it does not matter.
 	Attempt int    `json:"attempt,omitempty"`
-	By      string `json:"by,omitempty"` // who answers; a server adds the subject of the caller's token
+	By      string `json:"by,omitempty"` // who answers, as the caller claims
+
+	// A server sets these from the caller's credential. Sender names it. Customer says that the caller
+	// may answer only questions with the audience ForCustomer.
+	Sender   string `json:"sender,omitempty"`
+	Customer bool   `json:"customer,omitempty"`
 }
 
 // Check returns an error unless the answer is valid. The error names the field and the value.
@@ -296,7 +334,8 @@ func (a *Answer) Check() error {
 	if a.Attempt < 0 {
 		return Errorf(KindUnprocessable, "attempt: %d is negative", a.Attempt)
 	}
-	return cmp.Or(checkJSON("response", a.Response), CheckText("name", a.Name, MaxNameBytes), CheckText("by", a.By, MaxSenderBytes))
+	return cmp.Or(checkJSON("response", a.Response), CheckText("name", a.Name, MaxNameBytes),
+		CheckText("by", a.By, MaxSenderBytes), CheckText("sender", a.Sender, MaxSenderBytes))
 }
 
 // Rerun says from where a task runs again.
@@ -316,7 +355,7 @@ func (r *Rerun) Check() error {
 	return CheckText("step", r.Step, MaxNameBytes)
 }
 
-// MaxSenderBytes limits Answer.By and TaskMessage.By.
+// MaxSenderBytes limits By and Sender of answers and messages.
 const MaxSenderBytes = 512
 
 // DefaultTopic is the topic of a TaskMessage that names none.
@@ -324,9 +363,10 @@ const DefaultTopic = "default"
 
 // TaskMessage is a message to a task. The task keeps it until one of its steps receives it.
 type TaskMessage struct {
-	Message json.RawMessage `json:"message"`         // any JSON up to MaxTaskBytes, over HTTP except null
-	Topic   string          `json:"topic,omitempty"` // its messages are received in order; empty: DefaultTopic
-	By      string          `json:"by,omitempty"`    // as in an Answer
+	Message json.RawMessage `json:"message"`          // any JSON up to MaxTaskBytes, over HTTP except null
+	Topic   string          `json:"topic,omitempty"`  // its messages are received in order; empty: DefaultTopic
+	By      string          `json:"by,omitempty"`     // as in an Answer
+	Sender  string          `json:"sender,omitempty"` // as in an Answer
 	// IdempotencyKey makes retries safe: the task ignores a second message with the same key.
 	IdempotencyKey string `json:"idempotency_key,omitempty"`
 }
@@ -334,7 +374,8 @@ type TaskMessage struct {
 // Check returns an error unless the message is valid. The error names the field and the value.
 func (m *TaskMessage) Check() error {
 	return cmp.Or(checkJSON("message", m.Message), CheckText("topic", m.Topic, MaxNameBytes),
-		CheckText("by", m.By, MaxSenderBytes), CheckText("idempotency_key", m.IdempotencyKey, MaxTaskKeyBytes))
+		CheckText("by", m.By, MaxSenderBytes), CheckText("sender", m.Sender, MaxSenderBytes),
+		CheckText("idempotency_key", m.IdempotencyKey, MaxTaskKeyBytes))
 }
 
 func checkJSON(field string, value []byte) error {

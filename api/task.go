@@ -533,6 +533,7 @@ type Task struct {
 	Durable         bool            `json:"durable"`
 	Function        string          `json:"function,omitempty"` // that the server has chosen for a task without a type
 	ParentID        TaskID          `json:"parent_id,omitzero"` // the task that has called this one, or submitted it with its completion
+	Called          bool            `json:"called,omitzero"`    // it is a step of its parent
 	RunID           TaskID          `json:"run_id,omitzero"`    // the first task of its run; zero: this is the first task
 	Steps           int             `json:"steps,omitzero"`     // number of stored steps
 	Parents         []Parent        `json:"parents,omitempty"`  // the tasks on which it depends; only when it is leased

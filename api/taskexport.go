@@ -142,7 +142,8 @@ func (s *Step) checkExported() error {
 		CheckRange("failures", s.Failures, 0, MaxAttemptNumber), CheckRange("handled_by", s.HandledBy, 0, MaxSteps),
 		checkValue("input", s.Input, MaxStepInputBytes), checkValue("question", s.Question, MaxTaskBytes),
 		checkValue("result", s.Result, MaxResultBytes), CheckText("type", s.Type, MaxStepTypeBytes),
-		CheckText("queue", s.Queue, MaxNameBytes), CheckText("topic", s.Topic, MaxNameBytes), CheckText("answered_by", s.AnsweredBy, MaxSenderBytes),
+		CheckText("queue", s.Queue, MaxNameBytes), CheckText("topic", s.Topic, MaxNameBytes), checkAudience(s.Audience),
+		CheckText("answered_by", s.AnsweredBy, MaxSenderBytes), CheckText("claimed_by", s.ClaimedBy, MaxSenderBytes),
 		CheckText("fairness_key", s.FairnessKey, MaxNameBytes), checkLabels("choices", s.Choices, MaxChoices), checkLabels("race", s.Race, MaxRaceSteps))
 }
 

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"strconv"
@@ -74,6 +75,9 @@ func TenantKeys(tenant string) []ShardKey {
 	return []ShardKey{{Name: tenant}}
 }
 
+// TenantOfKey undoes TenantKeys.
+func TenantOfKey(key ShardKey) string { return cmp.Or(key.Name, strconv.FormatUint(key.Number, 10)) }
+
 // FairnessKeyField is the path of a task's tenant, for filters and QueueConfig.IndexFields.
 const FairnessKeyField = "fairness_key"
 
@@ -109,4 +113,68 @@ func signedID(start []byte, tenant string) PointID {
 func (id PointID) FreeFor(tenant string) bool {
 	version := id.uuid[6] >> 4
 	return id.isUUID && (version == 4 || version == 7 || id == signedID(id.uuid[:signedBytes], tenant))
+}
+
+// Quota limits what a tenant keeps on a server. In the quota of one tenant, a nil field stands for
+// the value in the quota of all tenants. There, it stands for no limit.
+type Quota struct {
+	Points       *int64 `json:"points,omitempty"`
+	Bytes        *int64 `json:"bytes,omitempty"`
+	WaitingTasks *int64 `json:"waiting_tasks,omitempty"` // in each team, and outside of teams
+}
+
+// MaxQuotas is how many tenants may have a quota of their own.
+const MaxQuotas = 100_000
+
+// Check returns an error unless the quota is valid. The error names the field and the value.
+func (q *Quota) Check() error {
+	check := func(field string, limit *int64) error {
+		if limit == nil {
+			return nil
+		}
+		return CheckRange(field, *limit, 0, 1<<53) // JavaScript reads such numbers exactly
+	}
+	return cmp.Or(check("points", q.Points), check("bytes", q.Bytes), check("waiting_tasks", q.WaitingTasks))
+}
+
+// Or returns the quota with the limits of another one where it has none.
+func (q Quota) Or(other Quota) Quota {
+	return Quota{cmp.Or(q.Points, other.Points), cmp.Or(q.Bytes, other.Bytes), cmp.Or(q.WaitingTasks, other.WaitingTasks)}
+}
+
+// TenantUsage is what a tenant keeps on a server.
+type TenantUsage struct {
+	// Points counts memories and the passages of documents, too.
+	Points int64 `json:"points"`
+	// Bytes has the payloads of the points, and four bytes for each number of their vectors.
+	Bytes int64 `json:"bytes"`
+	// WaitingTasks counts the tasks that neither run nor have ended.
+	WaitingTasks int64 `json:"waiting_tasks"`
+	States       int64 `json:"states"`
+}
+
+// Plus returns the sum of two usages.
+func (u TenantUsage) Plus(other TenantUsage) TenantUsage {
+	return TenantUsage{u.Points + other.Points, u.Bytes + other.Bytes, u.WaitingTasks + other.WaitingTasks, u.States + other.States}
+}
+
+// TenantInfo describes a tenant.
+type TenantInfo struct {
+	Name     string      `json:"name"`
+	Usage    TenantUsage `json:"usage"`
+	Quota    Quota       `json:"quota"`              // that applies to it
+	OwnQuota Quota       `json:"own_quota,omitzero"` // the limits that were set for it alone
+}
+
+// The default and the highest number of tenants in a TenantPage.
+const (
+	DefaultTenantLimit = 100
+	MaxTenantLimit     = 1_000
+)
+
+// TenantPage has some of the tenants with points, waiting tasks, states or a quota of their own.
+type TenantPage struct {
+	Tenants   []TenantInfo `json:"tenants"`    // sorted by name
+	NextAfter *string      `json:"next_after"` // nil: this is the last page
+	Quota     Quota        `json:"quota"`      // of all tenants
 }

@@ -15,9 +15,22 @@ var ErrWaitInFunction = api.Refuse(api.KindInvalid, "blocking_wait",
 
 type functionKey struct{}
 
-// InFunction returns the context for a worker's function.
-func InFunction(ctx context.Context) context.Context {
-	return context.WithValue(ctx, functionKey{}, true)
+// InFunction returns the context for a worker's function that works on a task.
+func InFunction(ctx context.Context, task api.TaskID, fairnessKey string) context.Context {
+	owner := api.StateOwner{TaskID: task}
+	if api.CheckTenant(fairnessKey) == nil { // the server may not know the task any more
+		owner.Tenant = fairnessKey
+	}
+	return context.WithValue(ctx, functionKey{}, owner)
+}
+
+// OwnedWrite returns a write of a state with the task of a worker's function as its owner, unless
+// the write decides that itself.
+func OwnedWrite(ctx context.Context, w api.StateWrite) api.StateWrite {
+	if owner, ok := ctx.Value(functionKey{}).(api.StateOwner); ok && !w.Shared && w.StateOwner == (api.StateOwner{}) {
+		w.StateOwner = owner
+	}
+	return w
 }
 
 // MayWait reports whether a call may wait for tasks. It may not if ctx comes from InFunction.

@@ -55,6 +55,23 @@ func Linger(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
+type tenantKey struct{}
+
+// WithTenant returns a context for work on behalf of a tenant, which takes turns with that of
+// others. It permits and hides nothing. For the tenant "", it returns ctx.
+func WithTenant(ctx context.Context, tenant string) context.Context {
+	if tenant == "" {
+		return ctx
+	}
+	return context.WithValue(ctx, tenantKey{}, tenant)
+}
+
+// Tenant returns the tenant that WithTenant has stored, or "".
+func Tenant(ctx context.Context) string {
+	tenant, _ := ctx.Value(tenantKey{}).(string)
+	return tenant
+}
+
 type linearizableKey struct{}
 
 // WithLinearizable returns a context for a linearizable read: the response includes every write

@@ -22,17 +22,17 @@ func Queues(ctx context.Context) []string {
 	return names
 }
 
-type tenantKey struct{}
+type shownTenantKey struct{}
 
-// WithTenant returns a context for a call that may show only the tasks with one fairness key; "":
+// ShowingOnly returns a context for a call that may show only the tasks with one fairness key; "":
 // all. As with WithQueues, the caller checks the task that the call names.
-func WithTenant(ctx context.Context, tenant string) context.Context {
-	return context.WithValue(ctx, tenantKey{}, tenant)
+func ShowingOnly(ctx context.Context, tenant string) context.Context {
+	return context.WithValue(ctx, shownTenantKey{}, tenant)
 }
 
 // ShowsTenant reports whether a call may show the tasks with a fairness key.
 func ShowsTenant(ctx context.Context, fairnessKey string) bool {
-	tenant, _ := ctx.Value(tenantKey{}).(string)
+	tenant, _ := ctx.Value(shownTenantKey{}).(string)
 	return tenant == "" || tenant == fairnessKey
 }
 

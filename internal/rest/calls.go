@@ -116,6 +116,9 @@ func (b *TaskMessage) Check() error {
 	if b.Message == nil {
 		return missing("message")
 	}
+	if b.Sender != "" {
+		return InBody(api.Errorf(api.KindUnprocessable, "sender: comes from the credential, so give a name as by"))
+	}
 	return b.TaskMessage.Check()
 }
 
