@@ -1,7 +1,11 @@
 // Package quota keeps one client from using all of a limit that it shares with others.
 //
-// One Principal may use three quarters of a limit, and all of them together seven eighths. The rest
-// is for the Owner. A Limit only counts these shares. Its user still enforces the limit as a whole.
+// All Principals together may use seven eighths of a limit. The rest is for the Owner. Each may use
+// six sevenths of what the others leave, which is three quarters of the limit if it is alone. So
+// even several loud ones leave room for a quiet one (Choudhury and Hahne, "Dynamic Queue Length
+// Thresholds for Shared-Memory Packet Switches", 1998).
+//
+// A Limit only counts these shares. Its user still enforces the limit as a whole.
 package quota
 
 import (
@@ -10,7 +14,7 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-// Principal identifies a client, usually by its key or token.
+// Principal identifies a client, usually by its tenant, its key or its token.
 type Principal uint64
 
 // Owner stands for all clients that may manage the server, which is everybody if the server has no
@@ -46,13 +50,17 @@ func (l *Limit) take(p Principal, n, headroom int) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
+	left := l.together - (l.all - l.of[p])
+	share := min(l.each, left-left/7)
 	if l.of[p]+n > l.each+headroom {
 		return api.Errorf(api.KindOverloaded, "more than %d %s with this key", l.each, l.unit)
 	}
-	if l.all+n > l.together+headroom {
-		return api.Errorf(api.KindOverloaded, "more than %d %s with keys that may not manage the server",
-			l.together, l.unit)
+	if l.of[p]+n > share+headroom {
+		return api.Errorf(api.KindOverloaded, "too many %s with this key, beside those of others that may not manage the server",
+			l.unit)
 	}
+
 	l.of[p] += n
 	l.all += n
 	return nil

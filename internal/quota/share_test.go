@@ -18,7 +18,7 @@ func TestShares(t *testing.T) {
 	}
 	f(1, 12, "")
 	f(1, 1, "more than 12 things with this key")
-	f(2, 3, "more than 14 things with keys that may not manage")
+	f(2, 3, "beside those of others")
 	f(2, 2, "")
 	f(Owner, 16, "")
 	l.Return(1, 12)
@@ -27,6 +27,17 @@ func TestShares(t *testing.T) {
 	l.Return(Owner, 16)
 	if l.all != 0 || len(l.of) != 0 {
 		t.Errorf("%d are left: %v", l.all, l.of)
+	}
+}
+
+func TestLoudPrincipalsLeaveRoom(t *testing.T) {
+	l := New(1024, "things")
+	for loud := Principal(1); loud <= 3; loud++ {
+		for l.Take(loud, 1) == nil {
+		}
+	}
+	if err := l.Take(4, 1); err != nil {
+		t.Errorf("after %v: %v", l.of, err)
 	}
 }
 
@@ -47,7 +58,7 @@ func TestClientsWaitByThemselves(t *testing.T) {
 	f(1, "more than 4 requests with this key")
 	f(2, "")
 	f(3, "")
-	f(3, "more than 6 requests wait")
+	f(3, "beside those of others")
 	w.Remove(1)
 	f(3, "")
 	for _, client := range []uint64{1, 1, 1, 2, 3, 3} {

@@ -7,8 +7,9 @@ import (
 )
 
 // Waiters counts the waiting requests that came over a connection to a server. Each occupies its
-// connection. So at most three quarters of the connections may wait, and at most half with the same
-// key. Unlike a Limit, this applies to every client. Its methods may be called concurrently.
+// connection. So at most three quarters of the connections may wait. Each client may use two thirds
+// of what the others leave, which is half of the connections if it is alone. Unlike a Limit, this
+// applies to every client. Its methods may be called concurrently.
 type Waiters struct {
 	connections int // the maximum number of connections
 
@@ -26,12 +27,15 @@ func NewWaiters(connections int) *Waiters {
 func (w *Waiters) Add(client uint64) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if most := max(1, w.connections/2); w.of[client] >= most {
 		return api.Errorf(api.KindOverloaded, "more than %d requests with this key wait", most)
 	}
-	if most := max(1, w.connections*3/4); w.all >= most {
-		return api.Errorf(api.KindOverloaded, "more than %d requests wait", most)
+	left := max(1, w.connections*3/4) - (w.all - w.of[client])
+	if w.of[client] >= left-left/3 {
+		return api.Errorf(api.KindOverloaded, "too many requests with this key wait, beside those of others")
 	}
+
 	w.of[client]++
 	w.all++
 	return nil
