@@ -13,6 +13,9 @@
 // its deadline is refused at once. Under overload, light reads are also refused if they have waited
 // for long before the server could read them (see WithDelay).
 //
+// Tenants take turns in each queue (see reqctx.WithTenant). A full queue refuses only those that
+// have their share of it, so a quiet tenant waits for one request of each loud one.
+//
 // A request holds a permit only while it computes or waits for the disk. It does not hold one while
 // it waits for the log or for another node.
 //
@@ -20,16 +23,17 @@
 package admission
 
 import (
-	"container/list"
 	"context"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/tracing"
 )
 
@@ -101,9 +105,9 @@ type Gate struct {
 // waitQueue holds the requests of one class.
 type waitQueue struct {
 	running int
-	begun   list.List // of *waiter: requests that continue work; they go first
-	waiting list.List // of *waiter
-	paused  int       // number of heavy reads in waiting that have paused after heavySlice
+	begun   []*waiter // requests that continue work; they go first
+	waiting lines[*waiter]
+	paused  int // number of heavy reads in waiting that have paused after heavySlice
 
 	// worked / requests is how long a typical request holds a permit. Both fields are reduced a
 	// little with each new request, so that recent requests count more than older ones.
@@ -119,6 +123,7 @@ type counters struct{ admitted, refused prometheus.Counter }
 // waiter is a request that waits in a queue.
 type waiter struct {
 	by       entrance
+	tenant   string
 	arrived  time.Time
 	deadline time.Time  // zero: no deadline
 	called   chan error // receives nil when the request gets a permit, or an error when it is refused
@@ -134,7 +139,7 @@ func New(cores int, r prometheus.Registerer) *Gate {
 	}
 	for i, class := range [...]string{queryLane: "query_texts", writeLane: "write_texts"} {
 		lane := &g.texts.lanes[i]
-		lane.counters = g.measure(r, class, &lane.running, func() int { return len(lane.jobs) })
+		lane.counters = g.measure(r, class, &lane.running, func() int { return lane.jobs.length })
 	}
 	return g
 }
@@ -173,7 +178,7 @@ func (g *Gate) permits(c Class) int {
 	return permits[c] * g.cores
 }
 
-func (q *waitQueue) length() int { return q.begun.Len() + q.waiting.Len() }
+func (q *waitQueue) length() int { return len(q.begun) + q.waiting.length }
 
 // typical returns how long a request in this queue typically holds a permit.
 func (q *waitQueue) typical() time.Duration {
@@ -218,22 +223,15 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 		}
 		return nil
 	}
-	w := &waiter{called: make(chan error, 1), by: by, arrived: time.Now()}
+	w := &waiter{called: make(chan error, 1), by: by, tenant: reqctx.Tenant(ctx), arrived: time.Now()}
 	w.deadline, _ = ctx.Deadline()
 	if by == asNew {
-		if err := g.refuse(c, w.deadline); err != nil {
+		if err := g.refuse(c, w); err != nil {
 			g.mu.Unlock()
 			return err
 		}
 	}
-	in := &q.waiting
-	if by == goingOn {
-		in = &q.begun
-	}
-	element := in.PushBack(w)
-	if by == again {
-		q.paused++
-	}
+	q.add(w)
 	g.mu.Unlock()
 
 	defer func() { tracing.Record(ctx, "wait for a processor", w.arrived, time.Now()) }()
@@ -251,29 +249,69 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 			g.call(c)
 		}
 	default:
-		in.Remove(element)
-		if by == again {
-			q.paused--
-		}
+		q.remove(w)
 	}
 	return ctx.Err()
 }
 
+// add puts a request at the end of its line.
+func (q *waitQueue) add(w *waiter) {
+	if w.by == goingOn {
+		q.begun = append(q.begun, w)
+		return
+	}
+
+	q.waiting.insert(w.tenant, len(q.waiting.of(w.tenant)), w)
+	if w.by == again {
+		q.paused++
+	}
+}
+
+// remove undoes add.
+func (q *waitQueue) remove(w *waiter) {
+	if w.by == goingOn {
+		q.begun = slices.DeleteFunc(q.begun, func(other *waiter) bool { return other == w })
+		return
+	}
+
+	q.waiting.remove(w.tenant, w)
+	if w.by == again {
+		q.paused--
+	}
+}
+
+// pop removes the request whose turn it is. There must be one.
+func (q *waitQueue) pop() (w *waiter) {
+	if len(q.begun) > 0 {
+		w = q.begun[0]
+	} else {
+		w = q.waiting.next()
+	}
+	q.remove(w)
+	return w
+}
+
+// ahead returns at most how many waiting requests go before a new one of a tenant.
+func (q *waitQueue) ahead(tenant string) int {
+	own := len(q.waiting.of(tenant))
+	return min(q.waiting.length, own+(own+1)*q.waiting.others(tenant))
+}
+
 // refuse returns an error if a new request should not wait. The caller holds g.mu.
-func (g *Gate) refuse(c Class, deadline time.Time) error {
+func (g *Gate) refuse(c Class, w *waiter) error {
 	q := &g.queues[c]
 	limit := waiting[c] * g.cores
 	if c == Light && time.Since(g.lastRefused) < crowdedFor {
 		limit = crowdedWaiting * g.cores
 	}
-	if q.length() >= limit {
+	if q.length() >= limit && q.waiting.hasShare(w.tenant, limit) {
 		if c == Light {
 			g.lastRefused = time.Now()
 		}
 		return q.refusal(q.typical(), "%d other requests of this kind are waiting, which is the limit", q.length())
 	}
-	ahead := time.Duration(q.waiting.Len()+1) * q.typical() / time.Duration(g.permits(c))
-	if !deadline.IsZero() && time.Until(deadline) < ahead+q.typical() {
+	ahead := time.Duration(q.ahead(w.tenant)+1) * q.typical() / time.Duration(g.permits(c))
+	if !w.has(ahead + q.typical()) {
 		// If the estimate is too high, all requests are refused, and no admitted request can
 		// correct the estimate. So each refusal lowers the estimate a little.
 		const fade = 0.99
@@ -313,7 +351,7 @@ func (w *waiter) has(d time.Duration) bool { return w.deadline.IsZero() || time.
 // needed returns how much time a request must have left to get a permit.
 func (q *waitQueue) needed(w *waiter) time.Duration {
 	safe := deadlineMargin * q.typical()
-	if last := q.waiting.Back(); last != nil && last.Value.(*waiter).has(safe) {
+	if behind := q.waiting.of(w.tenant); len(behind) > 0 && behind[len(behind)-1].has(safe) {
 		// A request with a short deadline still gets its turn in the first half of its time.
 		return max(q.typical(), min(safe, time.Since(w.arrived)))
 	}
@@ -324,14 +362,7 @@ func (q *waitQueue) needed(w *waiter) time.Duration {
 func (g *Gate) call(c Class) {
 	q := &g.queues[c]
 	for q.running < g.permits(c) && q.length() > 0 {
-		in := &q.begun
-		if in.Len() == 0 {
-			in = &q.waiting
-		}
-		w := in.Remove(in.Front()).(*waiter)
-		if w.by == again {
-			q.paused--
-		}
+		w := q.pop()
 		if w.by == asNew && !w.has(q.needed(w)) {
 			w.called <- q.refusal(q.typical(), "the request has waited too long to meet its deadline")
 			continue
@@ -347,7 +378,7 @@ func (g *Gate) mayPause() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	q := &g.queues[Heavy]
-	return q.waiting.Len() > q.paused && q.paused < permits[Heavy]*g.cores
+	return q.waiting.length > q.paused && q.paused < permits[Heavy]*g.cores
 }
 
 // Waiting returns how many requests wait for a permit of the class.

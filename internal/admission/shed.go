@@ -56,13 +56,13 @@ func takeDelay(ctx context.Context) time.Duration {
 	return 0
 }
 
-// shed returns an error if the node is overloaded, and a light read with the given delay has waited
-// for too long.
-func (g *Gate) shed(delay time.Duration) error {
+// shed returns an error if a tenant overloads the node, and its light read with the given delay has
+// waited for too long.
+func (g *Gate) shed(tenant string, delay time.Duration) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now, light := time.Now(), &g.queues[Light]
-	if !g.overloaded(now) || delay <= overloadAhead*light.typical() {
+	if !g.overloaded(now) || delay <= overloadAhead*light.typical() || !g.isLoud(tenant) {
 		return nil
 	}
 	g.lightLoad.add(now, light.typical()) // otherwise the refusals would seem to end the overload
@@ -75,6 +75,18 @@ func (g *Gate) shed(delay time.Duration) error {
 func (g *Gate) overloaded(now time.Time) bool {
 	long := g.queues[Medium].length() + g.queues[Heavy].length() + g.queues[Upload].length()
 	return long >= min(overloadWaiting*g.cores, overloadWaitingMax) && g.lightLoad.at(now) >= overloadLoad*float64(g.cores)
+}
+
+// isLoud reports whether a tenant has at least half of its share of the long requests that wait.
+// The caller holds g.mu.
+func (g *Gate) isLoud(tenant string) bool {
+	for _, c := range [...]Class{Medium, Heavy, Upload} {
+		waiting := &g.queues[c].waiting
+		if 2*len(waiting.of(tenant))*len(waiting.turns) >= max(waiting.length, 1) {
+			return true
+		}
+	}
+	return false
 }
 
 // load is a moving average of the number of cores that reads need.

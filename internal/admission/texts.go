@@ -2,10 +2,10 @@ package admission
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/tracing"
 	"github.com/vectord/vectord/internal/yield"
 )
@@ -17,6 +17,8 @@ import (
 // Writes are served in the order of their arrival, and all workers help the first one. Queries go
 // first: a worker interrupts a write after each of its steps, a few milliseconds, to embed one
 // waiting query. It embeds only one, so that a flood of queries slows writes but never stops them.
+//
+// That order holds within a tenant. The tenants take turns, pass by pass.
 
 const (
 	// queryTokensMax is the size of the largest query that goes before writes.
@@ -90,8 +92,8 @@ type textQueues struct {
 }
 
 type textLane struct {
-	jobs    []*textJob // in the order of their places
-	running int        // passes
+	jobs    lines[*textJob] // in the order of their places
+	running int             // passes
 	counters
 }
 
@@ -99,9 +101,10 @@ type textLane struct {
 type textJob struct {
 	TextJob
 	lane     int
+	tenant   string
 	place    time.Time
 	deadline time.Time // zero: none
-	behind   bool      // it has arrived behind other jobs
+	behind   bool      // it has arrived behind other jobs of its tenant
 
 	next    int            // the first pass that has not begun
 	left    int            // tokens of that pass and the later ones
@@ -113,14 +116,14 @@ type textJob struct {
 // Embed runs all passes of a job, unless ctx ends before. When it returns, no pass runs any more.
 //
 // If the job would probably miss its deadline, Embed refuses it with an api.Error of
-// KindOverloaded. But it never refuses a job that has no other ahead of it. The caller keeps the
-// results of the finished passes, so even a job that is too large succeeds after some retries.
+// KindOverloaded. But it never refuses the first job of a tenant. The caller keeps the results of
+// the finished passes, so even a job that is too large succeeds after some retries.
 func (g *Gate) Embed(ctx context.Context, job TextJob) error {
 	if len(job.Tokens) == 0 || ctx.Err() != nil {
 		return ctx.Err()
 	}
 	arrived := time.Now()
-	j := &textJob{TextJob: job, lane: writeLane, place: arrived, drained: make(chan error, 1)}
+	j := &textJob{TextJob: job, lane: writeLane, tenant: reqctx.Tenant(ctx), place: arrived, drained: make(chan error, 1)}
 	for _, tokens := range job.Tokens {
 		j.left += tokens
 	}
@@ -152,25 +155,45 @@ func (g *Gate) enqueue(j *textJob) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	lane, now := &g.texts.lanes[j.lane], time.Now()
-	if len(lane.jobs) >= textJobsMax {
-		return lane.refusal(retryAfter, "%d other requests wait for their texts to be embedded, which is the limit", len(lane.jobs))
+	if lane.jobs.length >= textJobsMax && lane.jobs.hasShare(j.tenant, textJobsMax) {
+		return lane.refusal(retryAfter, "%d other requests wait for their texts to be embedded, which is the limit", lane.jobs.length)
 	}
-	at, turn := 0, now
-	for ; at < len(lane.jobs) && !lane.jobs[at].place.After(j.place); at++ {
-		turn = lane.jobs[at].end(turn, g.cores)
+
+	line, at, turn := lane.jobs.of(j.tenant), 0, now
+	for ; at < len(line) && !line[at].place.After(j.place); at++ {
+		turn = line[at].end(turn, g.cores)
 	}
 	if j.behind = at > 0; j.behind && !j.deadline.IsZero() {
 		wait, own := turn.Sub(now), j.duration(g.cores)
+		wait += lane.workOfOthers(j.tenant, wait+own, g.cores)
 		if allowed := time.Duration(textTimeShare * float64(j.deadline.Sub(now))); wait+own > allowed {
 			return lane.tooLate(wait, own, own > allowed)
 		}
 	}
-	lane.jobs = slices.Insert(lane.jobs, at, j)
+
+	lane.jobs.insert(j.tenant, at, j)
 	for range min(len(j.Tokens), g.cores-g.texts.workers) {
 		g.texts.workers++
 		go g.work()
 	}
 	return nil
+}
+
+// workOfOthers returns how long the workers serve other tenants while they work for one tenant for
+// the given time.
+func (l *textLane) workOfOthers(tenant string, own time.Duration, cores int) (sum time.Duration) {
+	for _, other := range l.jobs.turns {
+		if other.tenant == tenant {
+			continue
+		}
+
+		var work time.Duration
+		for _, j := range other.items {
+			work += j.Speed.of(j.lane, j.left) / time.Duration(cores)
+		}
+		sum += min(work, own)
+	}
+	return sum
 }
 
 // duration returns how long the workers need for the passes that have not begun.
@@ -202,8 +225,7 @@ func (l *textLane) tooLate(wait, own time.Duration, tooLarge bool) error {
 func (g *Gate) withdraw(j *textJob) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	lane := &g.texts.lanes[j.lane]
-	lane.jobs = slices.DeleteFunc(lane.jobs, func(other *textJob) bool { return other == j })
+	g.texts.lanes[j.lane].jobs.remove(j.tenant, j)
 }
 
 // work is a worker. It runs passes until no job waits.
@@ -242,14 +264,14 @@ func (g *Gate) work() {
 // take returns the next pass of a lane, or nil if there is none. The caller holds g.mu.
 func (g *Gate) take(of int) (j *textJob, pass int) {
 	lane := &g.texts.lanes[of]
-	for len(lane.jobs) > 0 {
-		j = lane.jobs[0]
+	for lane.jobs.length > 0 {
+		j = lane.jobs.next()
 		if j.next == 0 {
 			// The estimate at the job's arrival may have been too low. Do not begin it in vain.
 			j.began = time.Now()
 			own := j.duration(g.cores)
-			if j.behind && len(lane.jobs) > 1 && !j.deadline.IsZero() && j.deadline.Sub(j.began) < own {
-				lane.pop(lane.refusal(own, "the request has waited too long for the encoder to meet its deadline"))
+			if j.behind && lane.jobs.length > 1 && !j.deadline.IsZero() && j.deadline.Sub(j.began) < own {
+				lane.drain(j, lane.refusal(own, "the request has waited too long for the encoder to meet its deadline"))
 				continue
 			}
 			lane.admitted.Inc()
@@ -259,17 +281,17 @@ func (g *Gate) take(of int) (j *textJob, pass int) {
 		j.passes.Add(1)
 		lane.running++
 		if j.next == len(j.Tokens) {
-			lane.pop(nil)
+			lane.drain(j, nil)
 		}
 		return j, pass
 	}
 	return nil, 0
 }
 
-// pop removes the first job, and tells its caller whether it was refused.
-func (l *textLane) pop(refusal error) {
-	l.jobs[0].drained <- refusal
-	l.jobs = slices.Delete(l.jobs, 0, 1)
+// drain removes a job, and tells its caller whether it was refused.
+func (l *textLane) drain(j *textJob, refusal error) {
+	j.drained <- refusal
+	l.jobs.remove(j.tenant, j)
 }
 
 // run runs a pass. Its measured duration includes the queries and requests that it has yielded to,

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/yield"
 )
 
@@ -45,7 +46,7 @@ func (g *Gate) Enter(ctx context.Context, c Class) (working context.Context, lea
 		return ctx, func() {}, nil
 	}
 	if delay := takeDelay(ctx); delay > 0 && c == Light {
-		if err := g.shed(delay); err != nil {
+		if err := g.shed(reqctx.Tenant(ctx), delay); err != nil {
 			return nil, nil, err
 		}
 	}
