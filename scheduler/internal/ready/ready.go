@@ -2,7 +2,9 @@
 package ready
 
 import (
+	"cmp"
 	"iter"
+	"maps"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/sorted"
@@ -11,16 +13,23 @@ import (
 // Queue holds the queued tasks of a queue that are not reserved for an agent yet. An open task may
 // go to every agent of the queue, a constrained task only to certain agents.
 //
-// A level holds the tasks of one priority. Tasks of the level with the highest effective priority
-// go first. The effective priority is the level's priority plus one for every aging interval that
-// the level has waited. A level has waited as long as the oldest of the tasks that are next in its
-// lanes (see below). Tasks that were offered to agents and skipped do not count.
+// A level holds the tasks of one priority. Its effective priority is that priority plus one for
+// every aging interval that the level has waited. A level has waited as long as the oldest of the
+// tasks that are next in its lanes (see below). Tasks that were offered to agents and skipped do
+// not count.
+//
+// The highest level competes with those whose effective priority has reached its priority. Among
+// them, the fairness keys take turns, so that an old backlog of one key does not hold up the
+// others. The levels of a single key go by their effective priorities.
 //
 // Within a level, the fairness keys share the leases by their weights (start-time fair queueing:
 // Goyal, Vin and Cheng, 1996). Each key has a lane with a number called its pass. The lane with the
 // lowest pass goes next, and each task that it gives away raises its pass by 1/weight. An empty
 // lane does not save up turns: when it gets a task, its pass is raised to the pass of the lane that
 // was served last. Within a lane, tasks go in the order in which they were submitted.
+//
+// The lanes of a group get as many turns together as one other lane. They draw their passes from a
+// counter of the group, one for each turn.
 //
 // Walk offers tasks in this order. It can leave out tasks, which then do not influence
 // the order. An agent is offered all open tasks, but only those constrained tasks that it may get.
@@ -33,6 +42,7 @@ type Queue[T any] struct {
 	buckets buckets[T]
 	looks   sorted.List[*Item[T]] // tasks that more agents may get as time passes, by lookAt
 	held    map[*lane[T]]struct{} // see Hold
+	turn    uint64                // number of tasks that walks have given away
 }
 
 // Item is the place of a task in a Queue. A task embeds it, so it should stay small.
@@ -52,6 +62,7 @@ type Item[T any] struct {
 type Class struct {
 	Priority    int
 	Key         string  // fairness key
+	Group       string  // the same for all tasks with this Key; empty: none
 	Weight      float64 // how many turns Key gets, compared with others; 0: 1
 	Constrained bool    // whether only certain agents may get the task
 }
@@ -59,7 +70,10 @@ type Class struct {
 type level[T any] struct {
 	priority int
 	lanes    map[string]*lane[T] // by fairness key
-	pass     float64             // pass of the lane that was served last
+	groups   map[string]*group
+	forgetAt int     // number of lanes at which forgetIdle is due again
+	pass     float64 // pass of the lane that was served last
+	served   uint64  // Queue.turn of its last task that was given away
 	// Two heaps of the lanes with open tasks. A running walk takes the lanes that it visits out of
 	// both until it ends. The heap turns is ordered by whose turn is next, and the heap ages by how
 	// long the first open task has waited.
@@ -68,17 +82,35 @@ type level[T any] struct {
 
 // lane holds the tasks of one fairness key and priority.
 type lane[T any] struct {
-	key   string
-	level *level[T]
-	pass  float64
-	open  row[T]   // tasks that every agent of the queue may get
-	front *Item[T] // the first open task, nil if there is none
-	rest  row[T]   // constrained tasks, which are also in buckets
+	key    string
+	level  *level[T]
+	group  *group // nil: it has none, or no tasks
+	pass   float64
+	served uint64   // Queue.turn of its last task that was given away
+	open   row[T]   // tasks that every agent of the queue may get
+	front  *Item[T] // the first open task, nil if there is none
+	rest   row[T]   // constrained tasks, which are also in buckets
 
 	at     [2]int // index in the level's turns and ages; -1: in neither
 	opened bool   // a running walk has taken it out of the heaps
 	head   int    // index in levelWalk.heads while Walk collects the heads
 }
+
+// group has the lanes of a level that share their turns.
+type group struct {
+	lanes int     // that have tasks
+	next  float64 // the pass that the next lane draws
+}
+
+// draw returns the pass for a turn, which is at least the given one.
+func (g *group) draw(least, weight float64) (pass float64) {
+	pass = max(g.next, least)
+	g.next = pass + turnLength(weight)
+	return pass
+}
+
+// turnLength returns how much a task with a weight raises a pass.
+func turnLength(weight float64) float64 { return 1 / cmp.Or(weight, 1) }
 
 // row holds tasks by Seq.
 type row[T any] = sorted.List[*Item[T]]
@@ -93,7 +125,7 @@ func New[T any]() *Queue[T] {
 	q.buckets.init()
 	for i := range q.levels {
 		l := &q.levels[i]
-		l.priority = i
+		l.priority, l.groups = i, map[string]*group{}
 		l.turns.before = func(a, b *lane[T]) bool { return before(a, a.front, b, b.front) }
 		l.ages.before = func(a, b *lane[T]) bool { return a.front.Since < b.front.Since }
 		l.ages.which = 1
@@ -120,7 +152,7 @@ func (q *Queue[T]) Push(task T, it *Item[T], c Class) {
 		if l.lanes == nil {
 			l.lanes = map[string]*lane[T]{}
 		}
-		if len(l.lanes) >= idleLanesMax {
+		if len(l.lanes) >= max(idleLanesMax, l.forgetAt) {
 			l.forgetIdle()
 		}
 		ln = &lane[T]{key: c.Key, level: l, at: [2]int{-1, -1}}
@@ -128,6 +160,7 @@ func (q *Queue[T]) Push(task T, it *Item[T], c Class) {
 	}
 	if ln.empty() {
 		ln.pass = max(ln.pass, l.pass)
+		ln.join(c)
 	}
 	it.task, it.lane, it.constrained, it.weight = task, ln, c.Constrained, float32(c.Weight)
 	q.count++
@@ -135,6 +168,34 @@ func (q *Queue[T]) Push(task T, it *Item[T], c Class) {
 	if !it.constrained && (ln.front == nil || it.Seq < ln.front.Seq) {
 		ln.front = it
 		ln.moved()
+	}
+}
+
+// join adds a lane that gets its first task to its group, if it has one.
+func (ln *lane[T]) join(c Class) {
+	if c.Group == "" {
+		return
+	}
+
+	l := ln.level
+	g := l.groups[c.Group]
+	if g == nil {
+		g = &group{}
+		l.groups[c.Group] = g
+	}
+	if g.lanes == 0 { // turns that it has drawn for removed tasks do not count
+		g.next = min(g.next, l.pass+turnLength(c.Weight))
+	}
+
+	g.lanes++
+	ln.group, ln.pass = g, g.draw(l.pass, c.Weight)
+}
+
+// leave removes a lane that has lost its last task from its group, if it has one.
+func (ln *lane[T]) leave() {
+	if ln.group != nil {
+		ln.group.lanes--
+		ln.group = nil
 	}
 }
 
@@ -193,13 +254,15 @@ func (q *Queue[T]) Held(it *Item[T]) bool {
 }
 
 // forgetIdle drops the empty lanes whose pass does not matter any more: a new lane of the same key
-// would start with the same pass.
+// would start with the same pass. It also drops the groups without tasks.
 func (l *level[T]) forgetIdle() {
 	for key, ln := range l.lanes {
 		if ln.empty() && ln.pass <= l.pass {
 			delete(l.lanes, key)
 		}
 	}
+	maps.DeleteFunc(l.groups, func(_ string, g *group) bool { return g.lanes == 0 })
+	l.forgetAt = 2 * len(l.lanes)
 }
 
 // Remove removes a task, if it is in the Queue.
@@ -221,6 +284,7 @@ func (q *Queue[T]) Remove(it *Item[T]) {
 		return
 	}
 	delete(q.held, ln)
+	ln.leave()
 	if len(ln.level.lanes) > idleLanesMax && ln.pass <= ln.level.pass {
 		delete(ln.level.lanes, ln.key)
 	}

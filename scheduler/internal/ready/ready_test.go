@@ -26,6 +26,11 @@ type model struct {
 	tasks []*task
 	now   int64
 	seq   uint64
+
+	// These say when each key and each level has last given away a task.
+	turn       int
+	keyTurns   map[string]int
+	levelTurns [api.MaxPriority + 1]int
 }
 
 var agent = Agent{ID: "a", Queues: []string{"q"}, Tags: []string{"t"}, Serves: true}
@@ -89,36 +94,69 @@ func (m *model) order(view []*task, aging int64, n int) (got []*task) {
 				first[c.lane] = c
 			}
 		}
-		oldest := map[int]int64{}
-		for _, c := range first {
-			if at, ok := oldest[c.class.Priority]; !ok || c.Since < at {
-				oldest[c.class.Priority] = c.Since
+
+		var levels []offer
+		for p := range api.MaxPriority + 1 {
+			if o := m.offerOf(p, first, passes, aging); o.lanes > 0 {
+				levels = append(levels, o)
 			}
 		}
-		best, rank := -1, int64(math.MinInt64)
-		for p, at := range oldest {
-			r := int64(p)
-			if aging > 0 {
-				r += (m.now - at) / aging
-			}
-			if r > rank || r == rank && (at < oldest[best] || at == oldest[best] && p < best) {
-				best, rank = p, r
-			}
-		}
-		var next *task
-		for ln, c := range first {
-			if c.class.Priority == best && (next == nil ||
-				cmp.Or(cmp.Compare(passes[ln], passes[next.lane]), cmp.Compare(c.Seq, next.Seq)) < 0) {
-				next = c
-			}
-		}
+		next := m.winner(levels)
+
 		view = slices.DeleteFunc(view, func(c *task) bool { return c == next })
 		if next.suits {
 			got = append(got, next)
 			passes[next.lane] += 1 / cmp.Or(next.class.Weight, 1)
+			m.turn++
+			m.keyTurns[next.class.Key], m.levelTurns[next.class.Priority] = m.turn, m.turn
 		}
 	}
 	return got
+}
+
+// offer is the task that is next in a level.
+type offer struct {
+	*task
+	lanes             int
+	oldest, effective int64
+}
+
+func (m *model) offerOf(priority int, first map[*lane[*task]]*task, passes map[*lane[*task]]float64, aging int64) offer {
+	o := offer{oldest: math.MaxInt64, effective: int64(priority)}
+	for ln, c := range first {
+		if c.class.Priority != priority {
+			continue
+		}
+		o.lanes++
+		o.oldest = min(o.oldest, c.Since)
+		if o.task == nil || cmp.Or(cmp.Compare(passes[ln], passes[o.lane]), cmp.Compare(c.Seq, o.Seq)) < 0 {
+			o.task = c
+		}
+	}
+
+	if aging > 0 && o.lanes > 0 {
+		o.effective += (m.now - o.oldest) / aging
+	}
+	return o
+}
+
+// winner returns the task that goes first among the offers of levels, which ascend by priority.
+func (m *model) winner(levels []offer) *task {
+	top := levels[len(levels)-1]
+	best := top
+	for _, o := range levels[:len(levels)-1] {
+		order := cmp.Compare(m.keyTurns[o.class.Key], m.keyTurns[best.class.Key])
+		if order == 0 && o.lanes+best.lanes > 2 {
+			order = cmp.Compare(m.levelTurns[o.class.Priority], m.levelTurns[best.class.Priority])
+		}
+		order = cmp.Or(order, cmp.Compare(best.effective, o.effective), cmp.Compare(o.oldest, best.oldest),
+			cmp.Compare(o.class.Priority, best.class.Priority))
+
+		if o.effective >= int64(top.class.Priority) && order < 0 {
+			best = o
+		}
+	}
+	return best.task
 }
 
 // take lets an agent take some tasks, and compares them with the expected ones.
@@ -212,7 +250,7 @@ func (m *model) check(t *rapid.T) {
 // tasks, in the same order, as if all tasks were compared for each choice.
 func TestOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		m := &model{queue: New[*task](), now: 1}
+		m := &model{queue: New[*task](), now: 1, keyTurns: map[string]int{}}
 		t.Repeat(map[string]func(*rapid.T){
 			"":          m.check,
 			"push":      m.push,
@@ -226,6 +264,31 @@ func TestOrder(t *testing.T) {
 			},
 		})
 	})
+}
+
+// TestSkippedTasksLeaveTurns gives two keys more unsuitable tasks than a walk may visit.
+func TestSkippedTasksLeaveTurns(t *testing.T) {
+	const limit = 4 * skipsPerRound
+	for _, priority := range []int{3, 4} {
+		q, tasks := New[*task](), make([]task, 2*limit+1)
+		for i := range tasks {
+			c := &tasks[i]
+			c.Seq, c.class = uint64(i+1), Class{Key: fmt.Sprint(i / limit), Priority: 4}
+			if c.suits = i == 2*limit; c.suits {
+				c.class.Priority = priority
+			}
+			q.Push(c, &c.Item, c.class)
+		}
+
+		found := false
+		q.Walk(Order{Limit: limit, Open: true}, q.Suiting(agent), func(c *task) Verdict {
+			found = found || c.suits
+			return Skip
+		})
+		if !found {
+			t.Errorf("the walk has missed the task with priority %d", priority)
+		}
+	}
 }
 
 // TestHold checks that Fresh offers a lane again after a limit has held it back.

@@ -52,21 +52,13 @@ func (q *Queue[T]) Walk(o Order, of Rows[T], fn func(T) Verdict) {
 			levels = append(levels, w)
 		}
 	}
-	effective := func(w *levelWalk[T]) int64 {
-		if o.AgingMillis <= 0 {
-			return int64(w.level.priority)
-		}
-		return int64(w.level.priority) + max(o.Now-w.age(), 0)/o.AgingMillis
-	}
 	for left := o.Limit; len(levels) > 0 && left > 0; left-- {
-		best := slices.MinFunc(levels, func(a, b *levelWalk[T]) int {
-			return cmp.Or(cmp.Compare(effective(b), effective(a)), cmp.Compare(a.age(), b.age()))
-		})
-		if !best.show(fn) {
+		at := q.nextLevel(levels, &o)
+		if !levels[at].show(fn, &q.turn) {
 			break
 		}
-		if !best.more() {
-			levels = slices.Delete(levels, slices.Index(levels, best), slices.Index(levels, best)+1)
+		if !levels[at].more() {
+			levels = slices.Delete(levels, at, at+1)
 		}
 	}
 	for i := range walks {
@@ -77,13 +69,68 @@ func (q *Queue[T]) Walk(o Order, of Rows[T], fn func(T) Verdict) {
 	}
 }
 
+// nextLevel returns the index of the level whose task a walk visits next. The levels ascend by
+// priority, and each has a task to visit.
+func (q *Queue[T]) nextLevel(levels []*levelWalk[T], o *Order) (best int) {
+	if len(levels) == 1 {
+		return 0
+	}
+
+	for i, w := range levels {
+		if w.heads[0].round() <= levels[best].heads[0].round() {
+			best = i
+		}
+	}
+
+	top := levels[best]
+	for i, w := range levels[:best] {
+		competes := w.effective(o) >= int64(top.level.priority) && w.heads[0].round() == top.heads[0].round()
+		if competes && q.compareLevels(w, levels[best], o) < 0 {
+			best = i
+		}
+	}
+	return best
+}
+
+// compareLevels orders two levels that compete. The one whose task goes first is the smaller.
+func (q *Queue[T]) compareLevels(a, b *levelWalk[T], o *Order) int {
+	byKey := cmp.Compare(q.served(a.heads[0].lane.key), q.served(b.heads[0].lane.key))
+
+	// If the same key is next in both, others may wait behind it.
+	byLevel := 0
+	if a.hasSeveralLanes() || b.hasSeveralLanes() {
+		byLevel = cmp.Compare(a.level.served, b.level.served)
+	}
+
+	return cmp.Or(byKey, byLevel, cmp.Compare(b.effective(o), a.effective(o)), cmp.Compare(a.age(), b.age()),
+		cmp.Compare(a.level.priority, b.level.priority))
+}
+
+// served returns the turn in which a key has last given away a task, or 0 if that is forgotten.
+func (q *Queue[T]) served(key string) (turn uint64) {
+	for i := range q.levels {
+		if ln := q.levels[i].lanes[key]; ln != nil {
+			turn = max(turn, ln.served)
+		}
+	}
+	return turn
+}
+
+// skipsPerRound is how many tasks of a lane a walk skips before it turns to the other lanes. So the
+// tasks of one key cannot use up Order.Limit.
+const skipsPerRound = 1024
+
 // cursor is the position of a walk in a lane.
 type cursor[T any] struct {
 	lane    *lane[T]
 	next    *Item[T] // the earliest of the parts' first tasks
 	part[T]          // the only part of most lanes
 	more    []part[T]
+	skipped int
 }
+
+// round says when the walk goes on with the lane: after all lanes with a lower round.
+func (c *cursor[T]) round() int { return c.skipped / skipsPerRound }
 
 // part is the position of a walk in a row. A task may be in several parts of a lane.
 type part[T any] struct {
@@ -118,7 +165,13 @@ type cursors[T any] []cursor[T]
 func (c cursors[T]) Len() int { return len(c) }
 
 // Less implements heap.Interface.
-func (c cursors[T]) Less(i, j int) bool { return before(c[i].lane, c[i].next, c[j].lane, c[j].next) }
+func (c cursors[T]) Less(i, j int) bool {
+	a, b := &c[i], &c[j]
+	if a.round() != b.round() {
+		return a.round() < b.round()
+	}
+	return before(a.lane, a.next, b.lane, b.next)
+}
 
 // before reports whether lane a goes before lane b. first is the first task of a, and
 // second is the first task of b.
@@ -180,7 +233,7 @@ func (w *levelWalk[T]) openLane(ln *lane[T]) {
 func (w *levelWalk[T]) more() bool {
 	for w.open && len(w.level.turns.lanes) > 0 {
 		ln := w.level.turns.lanes[0]
-		if len(w.heads) > 0 && before(w.heads[0].lane, w.heads[0].next, ln, ln.front) {
+		if len(w.heads) > 0 && w.heads[0].round() == 0 && before(w.heads[0].lane, w.heads[0].next, ln, ln.front) {
 			break
 		}
 		w.openLane(ln)
@@ -198,8 +251,22 @@ func (w *levelWalk[T]) age() int64 {
 	return w.oldest
 }
 
-// show calls fn for the next task of the level, and reports whether the walk continues.
-func (w *levelWalk[T]) show(fn func(T) Verdict) bool {
+// effective returns the level's effective priority.
+func (w *levelWalk[T]) effective(o *Order) int64 {
+	if o.AgingMillis <= 0 {
+		return int64(w.level.priority)
+	}
+	return int64(w.level.priority) + max(o.Now-w.age(), 0)/o.AgingMillis
+}
+
+// hasSeveralLanes reports whether the walk has tasks of more than one lane left to visit.
+func (w *levelWalk[T]) hasSeveralLanes() bool {
+	return len(w.heads) > 1 || w.open && len(w.level.turns.lanes) > 0
+}
+
+// show calls fn for the next task of the level, and reports whether the walk continues. It counts a
+// task that fn takes in turn.
+func (w *levelWalk[T]) show(fn func(T) Verdict, turn *uint64) bool {
 	l, head := w.level, &w.heads[0]
 	it := head.next
 	since := it.Since
@@ -207,8 +274,15 @@ func (w *levelWalk[T]) show(fn func(T) Verdict) bool {
 	done := false
 	switch fn(it.task) {
 	case Take:
-		ln.pass = pass + 1/cmp.Or(float64(it.weight), 1)
+		*turn++
+		ln.served, l.served = *turn, *turn
 		l.pass = max(l.pass, pass)
+		ln.pass = pass + turnLength(float64(it.weight))
+		if ln.group != nil {
+			ln.pass = ln.group.draw(ln.pass, float64(it.weight))
+		}
+	case Skip:
+		head.skipped++
 	case Leave:
 		done = true
 	case Stop:

@@ -143,13 +143,17 @@ func (l *List[V]) First() (value V, k Key) {
 	return l.chunks[0][0].value, l.chunks[0][0].key
 }
 
-// Last returns the last value, or the zero value if the list is empty.
-func (l *List[V]) Last() (value V) {
-	if l.count == 0 {
-		return value
+// Backward yields the values, the last one first. The list must not change meanwhile.
+func (l *List[V]) Backward() iter.Seq[V] {
+	return func(yield func(V) bool) {
+		for _, c := range slices.Backward(l.chunks) {
+			for i := len(c) - 1; i >= 0; i-- {
+				if !yield(c[i].value) {
+					return
+				}
+			}
+		}
 	}
-	c := l.chunks[len(l.chunks)-1]
-	return c[len(c)-1].value
 }
 
 // Values yields the values in order. The list must not change meanwhile.

@@ -73,8 +73,12 @@ func check(t *testing.T, l *List[Key], want []Key, from Key) {
 	}
 	i, _ := slices.BinarySearchFunc(want, from, compare)
 	first, key := l.First()
-	if l.Len() != len(want) || first != at(0) || key != first || l.Last() != at(len(want)-1) || l.From(from) != at(i) {
-		t.Fatalf("%d values from %v to %v, and %v from %v; want %v", l.Len(), first, l.Last(), l.From(from), from, want)
+	var last Key
+	for last = range l.Backward() {
+		break
+	}
+	if l.Len() != len(want) || first != at(0) || key != first || last != at(len(want)-1) || l.From(from) != at(i) {
+		t.Fatalf("%d values from %v to %v, and %v from %v; want %v", l.Len(), first, last, l.From(from), from, want)
 	}
 	for i, c := range l.chunks {
 		if len(c) == 0 || len(c) > chunkMax || i > 0 && len(l.chunks[i-1])+len(c) <= chunkMax/2 {
