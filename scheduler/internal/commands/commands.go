@@ -326,6 +326,8 @@ type PutState struct {
 	Key, ContentType string
 	TTLMillis        int64   // 0: forever
 	IfVersion        *uint64 // version that the state must have; nil: any
+	Owner            api.StateOwner
+	KeptMillis       int64 // stands in for the life of an owner that is only in memory; 0: it is durable
 	Value            []byte
 }
 
@@ -335,15 +337,21 @@ func (p *PutState) Append() []byte {
 }
 
 // size returns the maximum size of the encoded write.
-func (p *PutState) size() int { return len(p.Value) + len(p.Key) + len(p.ContentType) + 50 }
+func (p *PutState) size() int {
+	return len(p.Value) + len(p.Key) + len(p.ContentType) + len(p.Owner.Tenant) + 80
+}
 
 func (p *PutState) append(b []byte) []byte {
 	b = binary.AppendBytes(binary.AppendBytes(b, p.Key), p.ContentType)
 	b = binary.AppendUvarint(b, p.TTLMillis)
+
+	owned := p.Owner != api.StateOwner{}
+	b = AppendFlags(b, new(p.IfVersion != nil), &owned)
 	if p.IfVersion != nil {
-		b = binary.AppendUvarint(append(b, 1), *p.IfVersion)
-	} else {
-		b = append(b, 0)
+		b = binary.AppendUvarint(b, *p.IfVersion)
+	}
+	if owned {
+		b = binary.AppendUvarint(appendOwner(b, p.Owner), p.KeptMillis)
 	}
 	return binary.AppendBytes(b, p.Value)
 }
@@ -351,11 +359,27 @@ func (p *PutState) append(b []byte) []byte {
 // ReadPutState reads a PutState that shares memory with the command.
 func ReadPutState(r *binary.Reader) *PutState {
 	p := &PutState{Key: r.String(), ContentType: r.String(), TTLMillis: r.Int64()}
-	if r.Byte() == 1 {
+
+	var hasVersion, owned bool
+	ReadFlags(r, &hasVersion, &owned)
+	if hasVersion {
 		p.IfVersion = new(r.Uvarint())
 	}
+	if owned {
+		p.Owner = readOwner(r)
+		p.KeptMillis = r.Int64()
+	}
+
 	p.Value = r.Bytes()
 	return p
+}
+
+func appendOwner(dst []byte, o api.StateOwner) []byte {
+	return binary.AppendBytes(append(dst, o.TaskID[:]...), o.Tenant)
+}
+
+func readOwner(r *binary.Reader) api.StateOwner {
+	return api.StateOwner{TaskID: r.Bytes16(), Tenant: r.String()}
 }
 
 // StateChange writes a state, or deletes it.

@@ -333,7 +333,12 @@ func AppendState(dst []byte, st *api.State, size, chunks int) []byte {
 	for _, n := range [...]int64{int64(st.UpdatedAt), int64(st.ExpiresAt), int64(size), int64(chunks)} {
 		dst = binary.AppendUvarint(dst, n)
 	}
-	return binary.AppendBytes(dst, st.ContentType)
+
+	dst = binary.AppendBytes(dst, st.ContentType)
+	if st.StateOwner != (api.StateOwner{}) {
+		dst = appendOwner(dst, st.StateOwner)
+	}
+	return dst
 }
 
 // reservedPrefix begins the keys of the states that the server keeps for itself.
@@ -358,6 +363,9 @@ func DecodeState(key string, row []byte) (st api.State, size, chunks int, err er
 	}
 	st.Version, st.UpdatedAt, st.ExpiresAt = r.Uvarint(), api.Timestamp(r.Int64()), api.Timestamp(r.Int64())
 	size, chunks, st.ContentType = r.Int(), r.Int(), r.String()
+	if len(r.Rest) > 0 {
+		st.StateOwner = readOwner(&r)
+	}
 	if err := r.End(); err != nil {
 		return st, 0, 0, fmt.Errorf("%s: %w", DescribeState(key), err)
 	}

@@ -252,7 +252,8 @@ func stepMillis(s *api.NewStep) [6]*int64 {
 
 // appendStep appends a step without its child.
 func appendStep(dst []byte, s *api.NewStep) []byte {
-	dst = AppendFlags(dst, new(s.Task != nil), new(s.MaxRetries != nil), &s.Running, &s.WholeQueue)
+	dst = AppendFlags(dst, new(s.Task != nil), new(s.MaxRetries != nil), &s.Running, &s.WholeQueue,
+		new(s.Audience == api.ForStaff), new(s.Audience == api.ForCustomer))
 	dst = binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(dst, s.Name), s.Topic), s.Type)
 	dst = binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(dst, s.Input), s.Result), s.Question)
 	dst = binary.AppendStrings(binary.AppendStrings(binary.AppendStrings(dst, s.Handles), s.Race), s.Choices)
@@ -267,8 +268,14 @@ func appendStep(dst []byte, s *api.NewStep) []byte {
 }
 
 func readStep(r *binary.Reader, s *api.NewStep) (isChild bool) {
-	hasMaxRetries := false
-	ReadFlags(r, &isChild, &hasMaxRetries, &s.Running, &s.WholeQueue)
+	var hasMaxRetries, forStaff, forCustomer bool
+	ReadFlags(r, &isChild, &hasMaxRetries, &s.Running, &s.WholeQueue, &forStaff, &forCustomer)
+	if forStaff {
+		s.Audience = api.ForStaff
+	} else if forCustomer {
+		s.Audience = api.ForCustomer
+	}
+
 	s.Name, s.Topic, s.Type = r.String(), r.String(), r.String()
 	s.Input, s.Result, s.Question = r.Bytes(), r.Bytes(), r.Bytes()
 	s.Handles, s.Race, s.Choices = r.Strings(), r.Strings(), r.Strings()

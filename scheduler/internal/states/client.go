@@ -1,11 +1,13 @@
 package states
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
@@ -16,12 +18,36 @@ const pageBytes = 32 << 20
 type Client struct {
 	states  *States
 	propose func(ctx context.Context, command []byte) (value any, err error)
+	writer  func(api.TaskID) (Writer, error)
+}
+
+// Writer is what a state takes from the task that writes it.
+type Writer struct {
+	Tenant string
+	// KeptSeconds is how long the task is kept after its end, if it is only in memory. Replicas do not
+	// know such a task, so its states get a time to live instead.
+	KeptSeconds int
 }
 
 // NewClient returns a Client. propose sends a command to the log and returns the result of applying
-// it.
-func NewClient(x *States, propose func(context.Context, []byte) (any, error)) *Client {
-	return &Client{x, propose}
+// it. writer describes a task, and returns zero if there is none.
+func NewClient(x *States, propose func(context.Context, []byte) (any, error), writer func(api.TaskID) (Writer, error)) *Client {
+	return &Client{x, propose, writer}
+}
+
+// command returns the command for a checked write. The task that it names need not exist, because a
+// restore adds states before the tasks that use them.
+func (c *Client) command(key string, value []byte, w api.StateWrite) (commands.PutState, error) {
+	put := commands.PutState{Key: key, ContentType: w.ContentType, TTLMillis: int64(w.TTLSeconds) * 1000, IfVersion: w.IfVersion,
+		Owner: w.StateOwner, Value: value}
+	if w.TaskID == (api.TaskID{}) {
+		return put, nil
+	}
+
+	task, err := c.writer(w.TaskID)
+	put.Owner.Tenant = cmp.Or(task.Tenant, w.Tenant)
+	put.KeptMillis = int64(task.KeptSeconds) * 1000
+	return put, err
 }
 
 // Put implements api.States.
@@ -29,7 +55,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, w api.StateW
 	if err := api.CheckStateKey("key", key); err != nil {
 		return api.State{}, err
 	}
-	return c.put(ctx, key, value, w)
+	return c.put(ctx, key, value, reqctx.OwnedWrite(ctx, w))
 }
 
 func (c *Client) put(ctx context.Context, key string, value []byte, w api.StateWrite) (api.State, error) {
@@ -40,8 +66,11 @@ func (c *Client) put(ctx context.Context, key string, value []byte, w api.StateW
 	if err := w.Check(); err != nil {
 		return api.State{}, err
 	}
-	v, err := c.propose(ctx, (&commands.PutState{Key: key, ContentType: w.ContentType, TTLMillis: int64(w.TTLSeconds) * 1000,
-		IfVersion: w.IfVersion, Value: value}).Append())
+	command, err := c.command(key, value, w)
+	if err != nil {
+		return api.State{}, err
+	}
+	v, err := c.propose(ctx, command.Append())
 	if err != nil {
 		return api.State{}, err
 	}
@@ -58,8 +87,11 @@ func (c *Client) Write(ctx context.Context, changes []api.StateChange) ([]api.St
 	command := make([]commands.StateChange, len(changes))
 	for i := range changes {
 		s := &changes[i]
-		command[i] = commands.StateChange{Delete: s.Delete, PutState: commands.PutState{Key: s.Key, ContentType: s.ContentType,
-			TTLMillis: int64(s.TTLSeconds) * 1000, IfVersion: s.IfVersion, Value: s.Value}}
+		put, err := c.command(s.Key, s.Value, reqctx.OwnedWrite(ctx, s.StateWrite))
+		if err != nil {
+			return nil, err
+		}
+		command[i] = commands.StateChange{Delete: s.Delete, PutState: put}
 	}
 	v, err := c.propose(ctx, commands.AppendWriteStates(command))
 	written, _ := v.([]api.State)

@@ -3,6 +3,7 @@ package states
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -36,12 +37,14 @@ type States struct {
 	stop  context.Context // ends waiting calls
 	room  int             // bytes for values in memory
 
-	mu     sync.Mutex // guards the fields below
-	byKey  btree.Map[string, *state]
-	refs   map[string]references // by key; the state may be deleted and created again meanwhile
-	cached int                   // bytes of values in memory
-	more   chan struct{}         // closed when a state has changed; nil: nobody waits
-	follow Follower              // nil: nobody follows the reserved states
+	mu       sync.Mutex // guards the fields below
+	byKey    btree.Map[string, *state]
+	ofTenant groups[string]
+	ofTask   groups[api.TaskID]
+	refs     map[string]references // by key; the state may be deleted and created again meanwhile
+	cached   int                   // bytes of values in memory
+	more     chan struct{}         // closed when a state has changed; nil: nobody waits
+	follow   Follower              // nil: nobody follows the reserved states
 	// uncommitted is not nil while byKey has changes that the rows do not show yet. Committed closes
 	// it.
 	uncommitted chan struct{}
@@ -74,7 +77,7 @@ func Open(stop context.Context, store *storage.Store, now func() int64, memoryLi
 		if st.State, st.size, st.chunks, err = commands.DecodeState(string(key), row); err != nil {
 			return false, err
 		}
-		x.byKey.Set(st.Key, st)
+		x.add(st)
 		return true, nil
 	})
 }
@@ -209,7 +212,7 @@ func (x *States) Committed() {
 func (x *States) Put(b *storage.Batch, c *commands.PutState, version uint64, now int64) (st api.State, refusal error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if refusal := x.match(c.Key, c.IfVersion, now); refusal != nil {
+	if refusal := cmp.Or(x.match(c.Key, c.IfVersion, now), x.matchTenant(c, now)); refusal != nil {
 		return api.State{}, refusal
 	}
 	return x.put(b, c, version, now), nil
@@ -218,11 +221,11 @@ func (x *States) Put(b *storage.Batch, c *commands.PutState, version uint64, now
 func (x *States) put(b *storage.Batch, c *commands.PutState, version uint64, now int64) api.State {
 	own := &state{size: len(c.Value), State: api.State{Key: c.Key, ContentType: c.ContentType, Version: version,
 		UpdatedAt: api.Timestamp(now)}}
-	if c.TTLMillis > 0 {
-		own.ExpiresAt = api.Timestamp(now + c.TTLMillis)
-	}
+	x.setLifetime(&own.State, c, now)
+
 	if old, ok := x.byKey.Get(c.Key); ok {
 		x.drop(old)
+		x.disown(old)
 		deleteChunks(b, old, (len(c.Value)+chunkBytes-1)/chunkBytes)
 	}
 	for chunk := range slices.Chunk(c.Value, chunkBytes) {
@@ -230,7 +233,7 @@ func (x *States) put(b *storage.Batch, c *commands.PutState, version uint64, now
 		own.chunks++
 	}
 	b.PutRow(commands.TableState, []byte(c.Key), commands.AppendState(nil, &own.State, own.size, own.chunks))
-	x.byKey.Set(c.Key, own)
+	x.add(own)
 	if x.refs[c.Key].all() > 0 {
 		x.keep(own, bytes.Clone(c.Value))
 	}
@@ -245,7 +248,8 @@ func (x *States) Write(b *storage.Batch, changes []commands.StateChange, version
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for i := range changes {
-		if refusal := x.match(changes[i].Key, changes[i].IfVersion, now); refusal != nil {
+		c := &changes[i].PutState
+		if refusal := cmp.Or(x.match(c.Key, c.IfVersion, now), x.matchTenant(c, now)); refusal != nil {
 			return nil, refusal
 		}
 	}
@@ -297,6 +301,7 @@ func (x *States) remove(b *storage.Batch, st *state) {
 	b.DeleteRow(commands.TableState, []byte(st.Key))
 	deleteChunks(b, st, 0)
 	x.drop(st)
+	x.disown(st)
 	x.byKey.Delete(st.Key)
 	x.changed()
 	x.tell(st.Key, st.Version, nil)
@@ -370,6 +375,12 @@ func (x *States) List(l api.StateList) ([]api.State, error) {
 		return nil, api.Errorf(api.KindUnprocessable,
 			"limit: value %d invalid, must be from 1 to %d", l.Limit, api.MaxTaskBatch)
 	}
+	if l.Tenant != "" {
+		if err := api.CheckTenant(l.Tenant); err != nil {
+			return nil, err
+		}
+	}
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	now := x.now()
@@ -393,10 +404,15 @@ func (x *States) List(l api.StateList) ([]api.State, error) {
 		}
 		return len(list) < l.Limit
 	}
+
+	among := &x.byKey
+	if l.Tenant != "" {
+		among = x.ofTenant.get(l.Tenant)
+	}
 	if l.Descending {
-		x.byKey.Descend(last, add)
+		among.Descend(last, add)
 	} else {
-		x.byKey.Ascend(max(l.Prefix, l.After, afterReserved), add)
+		among.Ascend(max(l.Prefix, l.After, afterReserved), add)
 	}
 	return list, nil
 }
