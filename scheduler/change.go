@@ -132,6 +132,9 @@ func (x *tx) changeTasks(c commands.ChangeTasks) (value any, refusal, err error)
 		if err != nil {
 			return nil, nil, err
 		}
+		if c.Action == api.DeleteTasks && x.interrupted(id) {
+			return changes{changed, c.IDs[i:]}, nil, nil
+		}
 		if done {
 			changed++
 		}

@@ -150,7 +150,7 @@ func (x *tx) withHeader(id api.TaskID) (*task, error) {
 }
 
 // eraseParentStep erases the outcome of a task from the step that has called it. If the parent has
-// not ended, the outcome is needed and stays.
+// not ended, the outcome is needed and stays. A cancellation stays, too, but needs no child.
 //
 // The parent may be in a queue that the caller may not use. The outcome is still the child's data,
 // which only readers of the child's queue can see.
@@ -160,7 +160,7 @@ func (x *tx) eraseParentStep(child *task) (needed bool, err error) {
 		return false, err
 	}
 	if x.s.tasks[child.Work.Parent] != nil {
-		return true, nil
+		return hasChildsData(step), nil
 	}
 	j.Erase(step)
 	return false, nil
@@ -179,9 +179,6 @@ func (s *Scheduler) withResultsOf(tenant string, ids []api.TaskID) (parents []ap
 		switch steps, err := resultsOf(tenant, j.Reader, j.Steps); {
 		case err != nil:
 			return nil, err
-		case len(steps) > 0 && !j.ended:
-			return nil, api.Errorf(api.KindConflict,
-				"task %s still needs the outcome of its child with the fairness key %q: cancel it, or wait for its end", id, tenant)
 		case len(steps) > 0:
 			parents = append(parents, id)
 		}
@@ -189,10 +186,11 @@ func (s *Scheduler) withResultsOf(tenant string, ids []api.TaskID) (parents []ap
 	return parents, nil
 }
 
-// eraseResults erases the outcomes of a tenant's children from the steps of an ended task.
+// eraseResults erases the outcomes of a tenant's children from the steps of a task. If the task has
+// not ended, it cannot be replayed without a rerun from the first of these steps.
 func (x *tx) eraseResults(id api.TaskID, tenant string) (erased bool, err error) {
-	t, err := x.maybeEnded(id)
-	if t == nil || !t.Status.Terminal() {
+	t, err := x.anyTask(id)
+	if t == nil || t.queue.durable() != (x.batch != nil) {
 		return false, err
 	}
 	j := x.journal(t)
@@ -210,9 +208,19 @@ func resultsOf(tenant string, j journal.Reader, count int) (steps []*journal.Ste
 		if err != nil {
 			return nil, err
 		}
-		if step != nil && step.FairnessKey == tenant && step.Status != api.StepWaiting && !step.Erased {
+		if step != nil && step.FairnessKey == tenant && hasChildsData(step) {
 			steps = append(steps, step)
 		}
 	}
 	return steps, nil
 }
+
+// hasChildsData reports whether a step has the result or the error of its child. The server's own
+// error for a cancelled child tells nothing about it.
+func hasChildsData(step *journal.Step) bool {
+	cancelled := step.Error != nil && *step.Error == errChildCancelled
+	return step.Status != api.StepWaiting && !step.Erased && !cancelled
+}
+
+// errChildCancelled is the error of a step whose child was cancelled.
+var errChildCancelled = api.TaskError{Code: api.ErrorCancelled, Message: "the task was cancelled"}

@@ -353,8 +353,8 @@ func (d *dispatcher) dequeue(t *task) {
 // makeReady adds a task to q.ready, from which agents get their tasks.
 func (q *queue) makeReady(t *task, now int64) {
 	t.require(t.requires())
-	q.ready.Push(t, &t.Item, ready.Class{Priority: t.priority(), Key: t.lane(), Weight: t.new.FairnessWeight,
-		Constrained: t.constrained()})
+	q.ready.Push(t, &t.Item, ready.Class{Priority: t.priority(), Key: t.lane(), Group: t.group(),
+		Weight: t.new.FairnessWeight, Constrained: t.constrained()})
 	t.settle(now)
 }
 

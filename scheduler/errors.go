@@ -44,10 +44,24 @@ func errNotEmpty(queue string, live int) error {
 		"queue %q has %d tasks that are not terminal", queue, live)
 }
 
-// errQueueFull is for a task whose queue has no room.
-func errQueueFull(queue string, waiting int) error {
+// errFull is for a task with a fairness key for which the queue has no room after so many pending
+// tasks. It tells a tenant nothing about the tasks of others.
+func (q *queue) errFull(fairnessKey string, pending int, delayed bool) error {
+	r, tenant := q.roomFor(delayed), q.tenantOf(fairnessKey)
+	if tenant == "" {
+		return errNoRoom("queue %q is full: %d tasks wait in it", q.name, r.total+pending)
+	}
+	return errNoRoom("queue %q is full: %d tasks of %q wait in it", q.name, r.of(tenant)+pending, tenant)
+}
+
+// errQuotaReached is for a task whose tenant has no room in any queue.
+func errQuotaReached(tenant string, quota int64) error {
+	return errNoRoom("tenant %q has reached its quota of %d waiting tasks", tenant, quota)
+}
+
+func errNoRoom(format string, args ...any) error {
 	return &api.Error{Kind: api.KindOverloaded, Code: api.CodeQueueFull, RetryAfter: retryAfterMillis * time.Millisecond,
-		Text: fmt.Sprintf("queue %q is full: %d tasks wait in it", queue, waiting)}
+		Text: fmt.Sprintf(format, args...)}
 }
 
 // errNotLeader is for a request that needs the leader.

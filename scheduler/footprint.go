@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"maps"
+	"slices"
 	"sync/atomic"
 	"unsafe"
 
@@ -67,6 +68,7 @@ type footprint struct {
 	published atomic.Int64 // bytes, for those who do not hold the state's lock
 
 	bytes     int64
+	byTenant  room                // the part of bytes that is not for histories
 	shared    map[string]*sharing // by sharing.key
 	histories map[string]*history // the shared ones, by appendHistoryKey
 	spilling  []*task             // see spillSoon
@@ -92,6 +94,42 @@ func (s *Scheduler) admit() error {
 		return nil
 	}
 	return s.o.Admit()
+}
+
+// admitNew is like admit, but does not refuse a quiet tenant because others have filled the memory.
+func (s *Scheduler) admitNew(queue string, tasks ...api.NewTask) error {
+	if s.memoryShort() && s.fitsReserve(queue, tasks) {
+		return nil
+	}
+	return s.admit()
+}
+
+// admitRedrive is admitNew for a tenant's dead letters. They count as small tasks.
+func (s *Scheduler) admitRedrive(queue, tenant string, tasks int) error {
+	if tenant == "" {
+		return s.admit()
+	}
+	return s.admitNew(queue, slices.Repeat([]api.NewTask{{FairnessKey: tenant}}, max(tasks, 1))...)
+}
+
+// fitsReserve reports whether the tenants of new tasks stay within their fair shares of a reserve,
+// which is as large as state.wholeBytes. The memory limit has room for it, because it also has room
+// for the children of running tasks.
+func (s *Scheduler) fitsReserve(queue string, tasks []api.NewTask) bool {
+	s.state.Lock()
+	defer s.state.Unlock()
+
+	used, reserve := &s.state.footprint.byTenant, int(s.state.wholeBytes)
+	if used.total < 2*reserve { // other teams have filled the memory, and each could ask for a reserve
+		return false
+	}
+
+	more := 0
+	for i := range tasks {
+		more += detailsBytes + placeBytes + submissionBytes(&tasks[i]) + (2+len(tasks[i].Tags))*taskindex.ListBytes
+	}
+	exceeds := func(n api.NewTask) bool { return !used.fits(tenantIn(queue, n.FairnessKey), more, reserve) }
+	return !slices.ContainsFunc(tasks, exceeds)
 }
 
 func (s *Scheduler) memoryShort() bool { return s.o.MemoryShort != nil && s.o.MemoryShort() }
@@ -121,8 +159,16 @@ func (s *state) measure(t *task) {
 
 // charge replaces the bytes that are counted for details.
 func (s *state) charge(d *details, bytes int) {
-	s.footprint.bytes += int64(bytes - d.charged)
+	s.footprint.add(d, bytes-d.charged)
 	d.charged = bytes
+}
+
+// add counts bytes for the tenant of some details.
+func (f *footprint) add(d *details, bytes int) {
+	if bytes != 0 {
+		f.bytes += int64(bytes)
+		f.byTenant.add(d.queue.tenantOf(d.new.FairnessKey), bytes)
+	}
 }
 
 // ownBytes returns the memory that a task takes even if it shares its details.
@@ -189,7 +235,7 @@ func submissionBytes(n *api.NewTask) int {
 func (s *state) spills(t *task) bool {
 	q := t.queue
 	large := len(t.new.Payload)+len(t.new.Metadata) > commands.LargeBodyBytes
-	return q.durable() && (large || q.waiting > q.config.MaxDepth || s.footprint.bytes > s.wholeBytes)
+	return q.durable() && (large || q.waiting() > q.config.MaxDepth || s.footprint.bytes > s.wholeBytes)
 }
 
 // spillSoon spills a task, if it should, as soon as readers can see its rows.
@@ -248,7 +294,7 @@ func (s *state) share(t *task) {
 
 	found.tasks++
 	t.details = found.details
-	f.bytes += int64(t.ownBytes())
+	f.add(t.details, t.ownBytes())
 }
 
 func (d *details) appendSharingKey(key []byte) []byte {
@@ -269,7 +315,7 @@ func (t *task) unshare() {
 	}
 	s, f := was.state, &was.state.footprint
 
-	f.bytes -= int64(t.ownBytes())
+	f.add(t.details, -t.ownBytes())
 	t.details = new(*was.details)
 	t.sharing, t.charged = nil, 0
 	s.measure(t)

@@ -85,17 +85,13 @@ func (s *state) addQuestions(t *task, p *api.Task) error {
 		if err != nil {
 			return err
 		}
-		p.Questions = append(p.Questions, api.Question{Name: step.Name, Question: question, Choices: step.Choices, Until: step.Until})
+		p.Questions = append(p.Questions, api.Question{Name: step.Name, Question: question, Choices: step.Choices, Until: step.Until,
+			Audience: step.Audience})
 	}
-	if len(p.Questions) == 0 || p.InputRequest != nil || t.Status != api.TaskInputRequired {
-		return nil
+	if len(p.Questions) > 0 && p.InputRequest == nil && t.Status == api.TaskInputRequired {
+		p.InputRequest = p.Questions[0].AsRequest()
 	}
-	var request bytes.Buffer
-	encoder := json.NewEncoder(&request)
-	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(p.Questions[0])
-	p.InputRequest = bytes.TrimSpace(request.Bytes())
-	return err
+	return nil
 }
 
 // forgetAnswers voids answered questions that the function no longer asks. It fails a task that
@@ -145,7 +141,7 @@ func (x *tx) giveInput(c commands.GiveInput) (value any, refusal, err error) {
 		if refusal := cmp.Or(refusal, t.checkSteps(0, t.Work.StepBytes+len(c.Response))); refusal != nil {
 			return nil, refusal, nil
 		}
-		step.AnsweredBy = c.By
+		step.AnsweredBy, step.ClaimedBy = c.Sender, c.By
 		t.Work.StepBytes += len(c.Response)
 		if err := w.end(step, c.Response, nil); err != nil {
 			return nil, nil, err
@@ -178,6 +174,8 @@ func (w *wait) question(a *api.Answer) (step *journal.Step, refusal, err error) 
 			return nil, api.Errorf(api.KindConflict, "task %s is %s and waits for no input", t.id, t.Status), nil
 		case a.Attempt != 0 && a.Attempt != t.Attempt:
 			return nil, errQuestionReplaced(t.id, a.Attempt, t.Attempt), nil
+		case a.Customer:
+			return w.firstForCustomer()
 		case len(asking) > 0:
 			step, err = w.j.Step(asking[0])
 		}
@@ -186,7 +184,7 @@ func (w *wait) question(a *api.Answer) (step *journal.Step, refusal, err error) 
 	switch step, err = w.j.Named(a.Name); {
 	case err != nil:
 		return nil, nil, err
-	case !exists(step) || step.Kind != api.StepQuestion:
+	case !exists(step) || step.Kind != api.StepQuestion || a.Customer && step.Audience != api.ForCustomer:
 		return nil, api.Errorf(api.KindNotFound, "task %s has no question %q", t.id, a.Name), nil
 	case step.Status == api.StepCompleted:
 		return nil, api.Errorf(api.KindConflict, "question %q of task %s has an answer already", a.Name, t.id), nil
@@ -196,6 +194,18 @@ func (w *wait) question(a *api.Answer) (step *journal.Step, refusal, err error) 
 		return nil, errQuestionReplaced(t.id, a.Attempt, step.Attempt), nil
 	}
 	return step, nil, nil
+}
+
+// firstForCustomer returns the oldest open question that a customer may answer.
+func (w *wait) firstForCustomer() (step *journal.Step, refusal, err error) {
+	for _, number := range w.t.Worked().Asking {
+		step, err := w.j.Step(number)
+		if err != nil || step != nil && step.Audience == api.ForCustomer {
+			return step, nil, err
+		}
+	}
+	return nil, api.Errorf(api.KindDenied, "task %s waits for an answer of the staff: a customer answers only questions with the audience %q",
+		w.t.id, api.ForCustomer), nil
 }
 
 // chosen returns the response as it is stored. If the question has choices, the response must be

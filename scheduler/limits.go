@@ -189,6 +189,15 @@ func (t *task) lane() string {
 	return t.limitLane()
 }
 
+// group returns the tenant of a task if its fairness key names only a part of that, such as one
+// user. All these keys share the turns of one.
+func (t *task) group() string {
+	if tenant := t.queue.tenantOf(t.new.FairnessKey); tenant != t.new.FairnessKey {
+		return tenant
+	}
+	return ""
+}
+
 // limitLane returns the start of the key of a task's lane. A limit holds back a whole lane. So with
 // a limit on runs, the tasks of runs that have begun need a lane of their own, and so do tasks
 // that wait for a turn.

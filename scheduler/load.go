@@ -183,9 +183,7 @@ func (s *state) loadTask(id api.TaskID, header []byte) (*task, error) {
 	s.tasks[id] = t
 	s.refer(t)
 	q.counts[t.Status]++
-	if t.Status != api.TaskRunning {
-		q.waiting++
-	}
+	q.countWaiting(t, 1)
 
 	s.measure(t)
 	if s.spills(t) {

@@ -16,7 +16,7 @@ func (s *Scheduler) Activity() Activity {
 	defer s.state.Unlock()
 	a := s.state.metrics.activity
 	for _, q := range s.state.queues {
-		a.Waiting += q.waiting
+		a.Waiting += q.waiting()
 		a.Running += q.counts[api.TaskRunning]
 	}
 	return a

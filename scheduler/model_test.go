@@ -501,8 +501,8 @@ func (m *schedulerModel) check(t *rapid.T) {
 	if q.counts != counts {
 		t.Fatalf("tasks by status: %v, want %v", q.counts, counts)
 	}
-	if q.waiting != m.waiting(false)+m.waiting(true) || q.ready.Len() != counts[api.TaskQueued] || q.reserved != 0 {
-		t.Fatalf("%d wait, %d are ready, %d reserved; want %d and %d", q.waiting, q.ready.Len(), q.reserved,
+	if q.waiting() != m.waiting(false)+m.waiting(true) || q.ready.Len() != counts[api.TaskQueued] || q.reserved != 0 {
+		t.Fatalf("%d wait, %d are ready, %d reserved; want %d and %d", q.waiting(), q.ready.Len(), q.reserved,
 			m.waiting(false)+m.waiting(true), counts[api.TaskQueued])
 	}
 	for id, a := range m.s.state.agents {
@@ -542,7 +542,7 @@ func (h *harness) state() string {
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.state.queues)) {
 		q := s.state.queues[name]
-		fmt.Fprintf(&b, "queue %s %d %+v size %d waiting %d counts %v\n", name, q.id, q.config, q.size, q.waiting, q.counts)
+		fmt.Fprintf(&b, "queue %s %d %+v size %d waiting %d counts %v\n", name, q.id, q.config, q.size, q.waiting(), q.counts)
 		for p := range q.queued {
 			fmt.Fprintln(&b, "  queued", p, names(slices.Collect(q.queued[p].Values())))
 			for t := range q.queued[p].Values() {

@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/journal"
+	"github.com/vectord/vectord/scheduler/internal/states"
 	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
 
@@ -75,6 +76,10 @@ func (x *tx) purge(c commands.Purge) (value any, refusal, err error) {
 		if err := x.purgeTask(id); err != nil {
 			return nil, nil, err
 		}
+		if x.interrupted(id) {
+			c.Tasks = c.Tasks[i:]
+			return c, nil, nil
+		}
 	}
 	for _, key := range c.Keys {
 		row, ok, err := x.batch.Row(commands.TableKey, key)
@@ -118,8 +123,12 @@ func (x *tx) purgeTask(id api.TaskID) error {
 }
 
 // deleteTask deletes a terminal task. number identifies the task's queue, which may
-// not exist any more.
+// not exist any more. The task stays if the budget is not enough for its states; see interrupted.
 func (x *tx) deleteTask(id api.TaskID, number uint32, h *commands.Header) error {
+	if !x.s.shared.EndWith(x.batch, id, x.now, x.exhausted) {
+		return nil
+	}
+
 	n, err := taskindex.Body(x.batch.Reader, id)
 	if err != nil {
 		return fmt.Errorf("task %s: %w", id, err)
@@ -139,6 +148,28 @@ func (x *tx) deleteTask(id api.TaskID, number uint32, h *commands.Header) error 
 		return nil
 	}
 	return journal.Delete(x.batch, id)
+}
+
+// interrupted reports whether the budget may have ended within the deletion of a task, so that the
+// next command must go on with that task.
+func (x *tx) interrupted(id api.TaskID) bool { return x.exhausted() && x.s.shared.BelongTo(id) }
+
+// writerOf describes a task that writes states. It returns zero if there is no such task.
+func (s *Scheduler) writerOf(id api.TaskID) (w states.Writer, _ error) {
+	s.state.Lock()
+	defer s.state.Unlock()
+
+	t, err := s.state.find(id, s.now())
+	if t == nil {
+		return w, err
+	}
+	if key := t.new.FairnessKey; api.CheckTenant(key) == nil {
+		w.Tenant = key
+	}
+	if !t.queue.durable() {
+		w.KeptSeconds = t.queue.config.ResultTTLSeconds
+	}
+	return w, nil
 }
 
 // keyExpired reports whether the time for which an idempotency key is kept has passed.

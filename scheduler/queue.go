@@ -26,7 +26,8 @@ type queue struct {
 	indexedAt    uint64  // readers see all rows that indexSome has written once state.commits reaches it
 	stale        []*task // includes all tasks in memory whose terms are stale
 
-	waiting  int    // tasks that are neither running nor terminal
+	due, delayed room // the waiting tasks
+
 	counts   counts // includes expired tasks until they are purged
 	listed   taskindex.Unfinished
 	byTerm   taskindex.Counts
@@ -42,25 +43,13 @@ type queue struct {
 // counts are numbers of tasks by status.
 type counts = [api.TaskCancelled + 1]int
 
-func (q *queue) unfinishedTasks() int { return q.waiting + q.counts[api.TaskRunning] }
+func (q *queue) unfinishedTasks() int { return q.waiting() + q.counts[api.TaskRunning] }
 
 func (q *queue) endedTasks() int {
 	return q.counts[api.TaskCompleted] + q.counts[api.TaskFailed] + q.counts[api.TaskCancelled]
 }
 
 func (q *queue) durable() bool { return q.config.Durability != api.InMemory }
-
-// capacity returns how many waiting tasks the queue takes before it refuses or evicts one.
-func (q *queue) capacity() int { return q.config.MaxDepth + q.config.MaxOverflow }
-
-// depth returns how many waiting tasks count against the queue's limit for a new task. Delayed
-// tasks have their own count, so that they never take up the room of tasks that are due.
-func (q *queue) depth(delayed bool) int {
-	if delayed {
-		return q.counts[api.TaskScheduled]
-	}
-	return q.waiting - q.counts[api.TaskScheduled]
-}
 
 // reference returns the run time, in milliseconds, with which the load score compares the run times
 // of agents. It is 0 if the queue configures no such run time and none of its tasks has completed

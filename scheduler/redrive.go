@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
@@ -107,12 +108,18 @@ func (s *Scheduler) redrive(ctx context.Context, c commands.Redrive) (r redriven
 	s.state.Lock()
 	q := s.state.queues[c.Queue]
 	durable := q != nil && q.durable()
+	left, _, limited := s.quotaLeft(reqctx.Tenant(ctx))
 	s.state.Unlock()
 	if q == nil {
 		return r, errNoQueue(c.Queue)
 	}
-	if err := s.admit(); err != nil {
+	if err := s.admitRedrive(c.Queue, reqctx.Tenant(ctx), len(c.IDs)); err != nil {
 		return r, err
+	}
+
+	beyondQuota := limited && !c.Children && int64(len(c.IDs)) > left
+	if beyondQuota {
+		c.IDs = c.IDs[:left]
 	}
 
 	c.Only = queuesOf(ctx)
@@ -123,6 +130,7 @@ func (s *Scheduler) redrive(ctx context.Context, c commands.Redrive) (r redriven
 		s.inMemory(func(x *tx) { value, _, err = x.redrive(c) })
 	}
 	r, _ = value.(redriven)
+	r.full = r.full || beyondQuota
 	return r, err
 }
 
@@ -166,7 +174,7 @@ func (x *tx) redrive(c commands.Redrive) (value any, refusal, err error) {
 			break
 		}
 		ofRun := c.Children || t.Worked().Children > 0 // a run goes on as a whole
-		if full = !ofRun && q.depth(false) >= q.capacity(); full {
+		if full = !ofRun && !q.takes(t.new.FairnessKey, 1, false); full {
 			break
 		}
 

@@ -66,7 +66,7 @@ func TestRunHidesOtherTenants(t *testing.T) {
 		of := func(tenant string) api.NewStep {
 			return api.NewStep{Name: tenant, Task: &api.NewTask{FairnessKey: tenant}}
 		}
-		root, acme := h.start(api.NewTask{FairnessKey: "acme"}), reqctx.WithTenant(onlyQ, "acme")
+		root, acme := h.start(api.NewTask{FairnessKey: "acme"}), reqctx.ShowingOnly(onlyQ, "acme")
 		h.record(root, of("acme"), of("globex"))
 		h.complete(root)
 		for range 2 {

@@ -39,6 +39,7 @@ import (
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/outbox"
@@ -127,6 +128,8 @@ type Options struct {
 	// MemoryShort reports whether Admit would return an error. Each poll calls it, so it must
 	// be cheap. nil: memory is never short.
 	MemoryShort func() bool
+	// Quotas limit the waiting tasks of tenants. nil: there are none.
+	Quotas *quota.Tenants
 	// Replicated says that other nodes apply the same log. This node then leads only after a call
 	// of Lead.
 	Replicated bool
@@ -161,7 +164,8 @@ type Scheduler struct {
 	storingModel chan struct{} // full while storeModel runs
 
 	// The state's lock guards these fields.
-	waiters map[api.TaskID][]*waiter // callers that wait for the end of a task
+	waiters    map[api.TaskID][]*waiter // callers that wait for the end of a task
+	submitting map[string]int64         // by tenant, the tasks that count against its quota while they are proposed
 }
 
 // Open loads the queues, agents, tasks and states of a store.
@@ -174,7 +178,7 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		o.Now = func() int64 { return start.Add(time.Since(start)).UnixMilli() }
 	}
 	s := &Scheduler{o: o, now: o.Now, ticking: make(chan struct{}, 1), firstEpoch: rand.IntN(1 << 52),
-		storingModel: make(chan struct{}, 1), waiters: map[api.TaskID][]*waiter{}}
+		storingModel: make(chan struct{}, 1), waiters: map[api.TaskID][]*waiter{}, submitting: map[string]int64{}}
 	s.stop, s.cancel = context.WithCancel(context.Background())
 	if err := s.load(store); err != nil {
 		s.cancel()
@@ -190,7 +194,7 @@ func (s *Scheduler) load(store *storage.Store) (err error) {
 	if o.shared, err = states.Open(s.stop, store, s.now, s.o.MemoryLimit); err != nil {
 		return err
 	}
-	s.shared = states.NewClient(o.shared, s.propose)
+	s.shared = states.NewClient(o.shared, s.propose, s.writerOf)
 	s.ReservedClient = s.shared.ReservedClient()
 	o.outbox, err = outbox.Open(store, outbox.Options{Stop: s.stop, Logger: s.o.Logger, Ended: o.metrics.delivered,
 		Deliver: func(ctx context.Context, to uint32, d logentry.Delivery) (logentry.Delivered, error) {

@@ -43,17 +43,13 @@ func (x *tx) set(t *task, status api.TaskStatus) {
 	}
 	if before != 0 {
 		q.counts[before]--
-		if before != api.TaskRunning {
-			q.waiting--
-		}
 	}
+	q.countWaiting(t, -1)
 	t.count(-1)
 	t.Status, t.Updated, t.woken, t.failCause = status, x.now, false, nil
 	t.count(1)
 	q.counts[status]++
-	if status != api.TaskRunning && !status.Terminal() {
-		q.waiting++
-	}
+	q.countWaiting(t, 1)
 	if status == api.TaskQueued {
 		q.queued[t.priority()].Set(t.key(), t)
 	}

@@ -141,7 +141,7 @@ func (r *recorded) lists(ctx context.Context, step *journal.Step, l api.StepList
 
 // fill makes a step what readers see. It reserves memory for the step, and returns its size.
 func (r *recorded) fill(ctx context.Context, step *journal.Step, withResult bool, now api.Timestamp) (size int, err error) {
-	if step.Erased { // the task was redriven, and its agent must not go on without the outcome
+	if step.Erased { // the task's agent must not go on without the outcome
 		return 0, api.Refuse(api.KindConflict, api.CodeStepConflict,
 			"the child of step %q was deleted, so task %s cannot continue: rerun it from that step", step.Name, r.Task)
 	}
@@ -486,6 +486,9 @@ func (x *tx) newStep(t *task, j journal.Writer, n *api.NewStep) *journal.Step {
 	input := n.Input
 	if step.Kind == api.StepQuestion {
 		input = n.Question
+		if cmp.Or(n.Audience, t.queue.config.Audience) == api.ForCustomer {
+			step.Audience = api.ForCustomer
+		}
 	}
 	w := t.NeedWork()
 	j.Add(w, step, input)

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/scheduler/internal/affinity"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
@@ -46,7 +47,7 @@ func (s tasksAPI) SubmitEach(ctx context.Context, queue string, tasks []api.NewT
 		return nil, err
 	}
 
-	results, err := s.submitNew(ctx, queue, tasks)
+	results, err := s.submitWithinQuotas(ctx, queue, tasks)
 	if err != nil {
 		if first := s.firstResults(ctx, queue, tasks); first != nil {
 			return first, nil
@@ -59,14 +60,9 @@ func (s tasksAPI) SubmitEach(ctx context.Context, queue string, tasks []api.NewT
 // otherwise nil. Such a request succeeds without a model, disk space or memory.
 func (s *Scheduler) firstResults(ctx context.Context, queue string, tasks []api.NewTask) []api.Submitted {
 	var results []api.Submitted
-	for _, n := range tasks {
-		if n.IdempotencyKey == "" || n.Check() != nil {
-			return nil
-		}
-		c := commands.Submission{Key: commands.HashKey(n.IdempotencyKey), Fingerprint: commands.Fingerprint(n), New: n}
-
+	for i := range tasks {
 		s.state.Lock()
-		first, ok := s.state.repeats(cmp.Or(n.OtherQueue, queue), &c, s.now())
+		first, ok := s.firstResult(queue, &tasks[i])
 		s.state.Unlock()
 		if !ok {
 			return nil
@@ -79,6 +75,16 @@ func (s *Scheduler) firstResults(ctx context.Context, queue string, tasks []api.
 		return nil
 	}
 	return s.noteTruncated(queue, tasks, results)
+}
+
+// firstResult is state.repeats for a task that is not prepared yet. The lock must be held.
+func (s *Scheduler) firstResult(queue string, n *api.NewTask) (first api.Submitted, ok bool) {
+	if n.IdempotencyKey == "" || n.Check() != nil {
+		return first, false
+	}
+
+	c := commands.Submission{Key: commands.HashKey(n.IdempotencyKey), Fingerprint: commands.Fingerprint(*n), New: *n}
+	return s.state.repeats(cmp.Or(n.OtherQueue, queue), &c, s.now())
 }
 
 // repeats reports whether a task was accepted before under its idempotency key, and returns the
@@ -99,7 +105,7 @@ func (s *state) repeats(queue string, c *commands.Submission, now int64) (first 
 
 // submitNew is SubmitEach for a checked request.
 func (s *Scheduler) submitNew(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
-	if err := s.admit(); err != nil {
+	if err := s.admitNew(queue, tasks...); err != nil {
 		return nil, err
 	}
 
@@ -123,13 +129,18 @@ func (s *Scheduler) submitNew(ctx context.Context, queue string, tasks []api.New
 		}
 	}
 
-	// The command has left out the invalid tasks.
+	return s.noteTruncated(queue, tasks, withRefusals(results, refused)), nil
+}
+
+// withRefusals adds the refused tasks to the results of the others. refused has an element for each
+// task, which is nil if the task has a result.
+func withRefusals(results []api.Submitted, refused []error) []api.Submitted {
 	for i, err := range refused {
 		if err != nil {
 			results = slices.Insert(results, i, api.Submitted{Err: err})
 		}
 	}
-	return s.noteTruncated(queue, tasks, results), nil
+	return results
 }
 
 // noteTruncated sets Truncated in the results for accepted tasks, and returns the results.
@@ -213,22 +224,29 @@ func (s *Scheduler) prepareGraph(ctx context.Context, queue string, tasks []api.
 }
 
 // refuseIfFull is called before any work is done for the tasks. It returns a refusal for each task
-// if the queue is certainly full. Otherwise it returns nil, and Apply decides.
+// if the queue certainly has no room for any. Otherwise it returns nil, and Apply decides.
 func (s *Scheduler) refuseIfFull(queue string, tasks []api.NewTask) []api.Submitted {
 	s.state.Lock()
-	capacity, full := 0, false
-	if q := s.state.queues[queue]; q != nil {
-		capacity = q.capacity()
-		full = q.config.DropPolicy == api.RejectNew && q.depth(false) >= capacity
-	}
-	s.state.Unlock()
+	defer s.state.Unlock()
 
-	// A repeated task needs no room, and delayed tasks have their own.
-	mayFit := func(n api.NewTask) bool { return n.IdempotencyKey != "" || n.RunAt != 0 || n.DelayMS != 0 }
-	if !full || slices.ContainsFunc(tasks, mayFit) {
+	q := s.state.queues[queue]
+	if q == nil || q.config.DropPolicy != api.RejectNew {
 		return nil
 	}
-	return slices.Repeat([]api.Submitted{{Err: errQueueFull(queue, capacity)}}, len(tasks))
+
+	for i := range tasks {
+		n := &tasks[i]
+		needsRoom := n.IdempotencyKey == "" && n.RunAt == 0 && n.DelayMS == 0 // it is no repetition, and is due
+		if !needsRoom || q.takes(n.FairnessKey, 1, false) {
+			return nil
+		}
+	}
+
+	refusals := make([]api.Submitted, len(tasks))
+	for i := range tasks {
+		refusals[i].Err = q.errFull(tasks[i].FairnessKey, 0, false)
+	}
+	return refusals
 }
 
 // submit applies a command that submits tasks.
@@ -303,7 +321,7 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []api.NewTa
 		}
 	}
 	if len(withText) > 0 {
-		if err := s.read(ctx, queue, withText); err != nil {
+		if err := s.read(reqctx.WithTenant(ctx, withText[0].FairnessKey), queue, withText); err != nil {
 			return nil, nil, err
 		}
 		now = s.now() // the time in an id tells which model has made the vector
@@ -530,9 +548,9 @@ func (x *tx) submitOne(q *queue, c *commands.Submission, followUp bool) (api.Sub
 		}
 	}
 
-	result := api.Submitted{TaskID: t.id, Status: t.Status, Admission: api.AdmissionOK, Position: q.waiting,
+	result := api.Submitted{TaskID: t.id, Status: t.Status, Admission: api.AdmissionOK, Position: q.waiting(),
 		Durable: q.durable()}
-	if q.depth(t.Status == api.TaskScheduled) > q.config.MaxDepth {
+	if !q.roomFor(t.Status == api.TaskScheduled).fits(q.tenantOf(c.New.FairnessKey), 0, q.config.MaxDepth) {
 		result.Admission = api.AdmissionBackpressure
 		result.RetryAfterMS = retryAfterMillis
 	}
@@ -643,19 +661,16 @@ func (x *tx) admit(q *queue, c *commands.Submission, pending int, followUp bool)
 	}
 
 	delayed := x.delayed(&c.New)
-	waiting := q.depth(delayed) + pending
-	if waiting < q.capacity() || followUp {
+	if followUp || q.takes(c.New.FairnessKey, pending+1, delayed) {
 		return nil, nil
 	}
 
 	if q.config.DropPolicy == api.EvictLowest && pending == 0 && !delayed {
-		for p := range priorityOf(&c.New) {
-			if youngest := q.queued[p].Last(); youngest != nil {
-				return youngest, nil
-			}
+		if victim := q.victimFor(&c.New); victim != nil {
+			return victim, nil
 		}
 	}
-	return nil, errQueueFull(q.name, waiting)
+	return nil, q.errFull(c.New.FairnessKey, pending, delayed)
 }
 
 // dependencies returns the tasks that a new task must wait for. If one of them has already failed
@@ -796,7 +811,7 @@ func (x *tx) checkRoom(q *queue, t *commands.Submission, followUp bool, before *
 
 	victim, refusal := x.admit(q, t, pending, followUp)
 	if victim != nil { // tasks that come together evict none
-		return errQueueFull(q.name, q.waiting)
+		return q.errFull(t.New.FairnessKey, 0, false)
 	}
 	return refusal
 }

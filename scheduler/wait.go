@@ -397,7 +397,7 @@ func (x *tx) childEnded(child *task) error {
 	case api.TaskFailed:
 		result, failure = nil, child.Failure.Brief()
 	case api.TaskCancelled:
-		result, failure = nil, &api.TaskError{Code: api.ErrorCancelled, Message: "the task was cancelled"}
+		result, failure = nil, new(errChildCancelled)
 	}
 	parent := x.s.tasks[child.Work.Parent]
 	if parent == nil || !parent.suspended() { // its next wait decides the races

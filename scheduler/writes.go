@@ -18,7 +18,7 @@ func (s *Scheduler) SubmitWithMemories(ctx context.Context, queue string, task a
 	if _, err := s.lead(); err != nil {
 		return id, err
 	}
-	if err := s.admit(); err != nil {
+	if err := s.admitNew(queue, task); err != nil {
 		return id, err
 	}
 

@@ -124,6 +124,9 @@ func (r Reader) Step(number int) (*Step, error) {
 			}
 		case api.StepQuestion, api.StepMessage:
 			s.AnsweredBy, s.Topic, s.Choices = in.String(), in.String(), in.Strings()
+			if len(in.Rest) > 0 {
+				s.Audience, s.ClaimedBy = api.Audience(in.String()), in.String()
+			}
 		case api.StepRace:
 			s.Race = in.Strings()
 		}
@@ -187,6 +190,9 @@ func (w Writer) Put(s *Step) {
 		}
 	case api.StepQuestion, api.StepMessage:
 		row = binary.AppendStrings(binary.AppendBytes(binary.AppendBytes(row, s.AnsweredBy), s.Topic), s.Choices)
+		if s.Audience != "" || s.ClaimedBy != "" {
+			row = binary.AppendBytes(binary.AppendBytes(row, s.Audience), s.ClaimedBy)
+		}
 	case api.StepRace:
 		row = binary.AppendStrings(row, s.Race)
 	}

@@ -42,7 +42,13 @@ func (w Writer) Send(work *commands.Work, m *api.TaskMessage) error {
 	}
 	t.sent++
 	w.putTopic(m.Topic, t)
-	w.put(w.messageKey(m.Topic, t.sent), binary.AppendBytes(binary.AppendBytes(nil, m.By), m.Message))
+
+	row := binary.AppendBytes(binary.AppendBytes(nil, m.By), m.Message)
+	if m.Sender != "" {
+		row = binary.AppendBytes(row, m.Sender)
+	}
+	w.put(w.messageKey(m.Topic, t.sent), row)
+
 	if m.IdempotencyKey != "" {
 		w.put(w.named(kindKey, m.IdempotencyKey), nil)
 	}
@@ -83,8 +89,8 @@ func (r Reader) UnreadMessages(reserve func(bytes int) error) (messages []api.Ta
 		}
 
 		for n := t.received + 1; n <= t.sent; n++ {
-			m := api.TaskMessage{Topic: name}
-			if m.By, m.Message, err = r.message(name, n); err != nil {
+			m, err := r.message(name, n)
+			if err != nil {
 				return nil, err
 			}
 			if err := reserve(len(m.Message)); err != nil {
@@ -96,9 +102,15 @@ func (r Reader) UnreadMessages(reserve func(bytes int) error) (messages []api.Ta
 	return messages, nil
 }
 
-func (r Reader) message(topic string, number int) (by string, message []byte, err error) {
-	_, err = r.read(r.messageKey(topic, number), func(in *binary.Reader) { by, message = in.String(), in.Bytes() })
-	return by, message, err
+func (r Reader) message(topic string, number int) (api.TaskMessage, error) {
+	m := api.TaskMessage{Topic: topic}
+	_, err := r.read(r.messageKey(topic, number), func(in *binary.Reader) {
+		m.By, m.Message = in.String(), in.Bytes()
+		if len(in.Rest) > 0 {
+			m.Sender = in.String()
+		}
+	})
+	return m, err
 }
 
 // Receive takes the next message of a step's topic, and notes it in the step. The caller then ends
@@ -112,8 +124,9 @@ func (w Writer) Receive(work *commands.Work, s *Step) (message []byte, ok bool, 
 	w.putTopic(s.Topic, t)
 	work.Unread--
 	s.Message = t.received
-	s.AnsweredBy, message, err = w.message(s.Topic, s.Message)
-	return message, true, err
+	m, err := w.message(s.Topic, s.Message)
+	s.AnsweredBy, s.ClaimedBy = m.Sender, m.By
+	return m.Message, true, err
 }
 
 // Unreceive makes the message of a step the next one of its topic again, unless an earlier one is.

@@ -61,7 +61,7 @@ func (w Writer) restoreStep(work *commands.Work, s *Step) error {
 	case s.Kind == api.StepFunction || s.Kind == api.StepQuestion:
 		work.StepBytes += s.ResultBytes
 	case s.Kind == api.StepMessage && s.Status == api.StepCompleted: // a rerun receives it again
-		err := w.Send(work, &api.TaskMessage{Topic: s.Topic, By: s.AnsweredBy, Message: s.Result})
+		err := w.Send(work, &api.TaskMessage{Topic: s.Topic, Sender: s.AnsweredBy, By: s.ClaimedBy, Message: s.Result})
 		if err == nil {
 			_, _, err = w.Receive(work, s)
 		}
