@@ -42,13 +42,22 @@ type job struct {
 	Messages     []api.PointID   `json:"messages"`
 }
 
+// tenant returns the tenant of the messages, or "".
+func (j *job) tenant() string {
+	_, tenant, _ := api.SplitTenant(j.Collection)
+	return tenant
+}
+
 // key is the same for the jobs that must run in order, because each may change what the next knows.
+// As a fairness key, it lets the tenants take turns, and within each of them the users.
 func (j *job) key() string {
 	who := j.Owner
 	if who.UserID != "" {
 		who = api.MemoryScope{UserID: who.UserID}
 	}
-	return fmt.Sprintf("%.12x", sha256.Sum256(fmt.Appendf(nil, "%q %q", j.Collection, who)))
+
+	user := fmt.Appendf(nil, "%q %q", j.Collection, who)
+	return fmt.Sprintf("%.6x/%.12x", sha256.Sum256([]byte(j.tenant())), sha256.Sum256(user))
 }
 
 // ensureQueue creates the queue, and restores its order if somebody has replaced its settings.
@@ -180,6 +189,8 @@ func (m *Manager) learn(ctx context.Context, task *api.Task) error {
 	if err := json.Unmarshal(task.Payload, &j); err != nil {
 		return api.Errorf(api.KindInvalid, "the payload is no part of a conversation: %v", err)
 	}
+	ctx = reqctx.WithTenant(ctx, j.tenant())
+
 	if !m.o.Scheduler.AwaitWrites(ctx, task.ID) {
 		return api.Errorf(api.KindOverloaded, "the messages have not reached all shards of %q yet", j.Collection)
 	}
@@ -208,6 +219,9 @@ func (m *Manager) learn(ctx context.Context, task *api.Task) error {
 	}
 	// The permits must be held until the outcome is known.
 	if _, err := m.call(context.WithoutCancel(ctx), call); err != nil {
+		if api.CodeOf(err) == api.CodeQuotaExceeded { // each further attempt would pay for the model
+			return api.Errorf(api.KindUnprocessable, "store the facts: %v", err)
+		}
 		// A memory that a fact replaces may just have changed, so the next attempt may succeed.
 		return api.Errorf(api.KindConflict, "store the facts: %v", err)
 	}
