@@ -173,6 +173,9 @@ func (co *Coordinator) info(ctx context.Context, name string) (api.CollectionInf
 		if err == nil && c.Tenant != "" {
 			info, err = co.tenantInfo(ctx, c, &info)
 		}
+		if err == nil && c.Tenant != "" {
+			err = co.describeOwnWithoutText(ctx, c, &info)
+		}
 		if err == nil && info.Embedding != nil {
 			err = co.describeWaiting(ctx, c, &info)
 		}

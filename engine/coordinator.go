@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/monitor"
+	"github.com/vectord/vectord/internal/quota"
 )
 
 // CoordinatorOptions configure NewCoordinator.
@@ -30,6 +31,8 @@ type CoordinatorOptions struct {
 	// AwaitDelivered waits until the tasks of the main DB's log have delivered the outbox messages
 	// that they have for the given log. nil: the main DB's log has no tasks.
 	AwaitDelivered func(ctx context.Context, log uint32) error
+	// Quotas limit the points and the bytes of tenants. nil: there are none.
+	Quotas *quota.Tenants
 }
 
 // Coordinator serves the requests of a node's clients. It validates them, enforces strict mode,
@@ -47,6 +50,8 @@ type Coordinator struct {
 	*snapshotter
 	documentLocks    documents.Locks
 	sizes            sizeBounds
+	quotas           *quota.Tenants
+	accounts         accounts
 	indexingMemories atomic.Bool // see indexMemoriesSoon
 
 	slow      monitor.SlowLog
@@ -69,7 +74,7 @@ func NewCoordinator(db *DB, o CoordinatorOptions) (*Coordinator, error) {
 		return nil, err
 	}
 	return &Coordinator{db: db, catalog: db.catalog, reader: reader, process: db.process, fanout: f,
-		memories: m, snapshotter: snapshots}, nil
+		memories: m, snapshotter: snapshots, quotas: o.Quotas}, nil
 }
 
 // Ready returns nil if the node can serve requests.

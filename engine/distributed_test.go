@@ -137,6 +137,9 @@ func (deadShard) Retrieve(context.Context, string, []api.PointID, api.Selection)
 func (deadShard) Scroll(context.Context, string, api.ScrollRequest) (api.ScrollPage, error) {
 	return api.ScrollPage{}, errDead
 }
+func (deadShard) Usage(context.Context, string, *api.Filter) (api.TenantUsage, error) {
+	return api.TenantUsage{}, errDead
+}
 func (deadShard) Count(context.Context, string, *api.Filter) (int, error) { return 0, errDead }
 func (deadShard) Search(context.Context, string, api.Query) ([]api.Hit, error) {
 	return nil, errDead

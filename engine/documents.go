@@ -65,6 +65,14 @@ func (co *Coordinator) storeDocuments(ctx context.Context, name string, all []ap
 		return nil, err
 	}
 	w.Collection = co.catalog.Refreshed(s.Collection) // with the new indexes
+
+	if co.hasQuota(ctx, w.Collection) {
+		ctx = context.WithValue(ctx, ownQuotaCheckKey{}, true)
+		w.CheckQuota = func(ctx context.Context, changes []documents.Change) error {
+			return co.checkDocumentQuota(ctx, w.Collection, changes)
+		}
+	}
+
 	return w, co.changeDocuments(ctx, s, w.Names, func(ctx context.Context) ([]api.Operation, error) {
 		if err := w.Stage(withModelsOf(ctx, s.Collection)); err != nil {
 			return nil, err

@@ -162,7 +162,7 @@ func (co *Coordinator) CancelModelChange(ctx context.Context, name string) (canc
 }
 
 // describeModelChange adds the progress of a change to info. The DB of a shard does not know
-// whether points without a text are a problem.
+// whether points without a text are a problem. For a tenant, describeOwnWithoutText decides that.
 func describeModelChange(col *catalog.Collection, info *api.CollectionInfo, ofShard bool) {
 	if !col.ChangingModel() {
 		return
@@ -181,7 +181,9 @@ func describeModelChange(col *catalog.Collection, info *api.CollectionInfo, ofSh
 		p.Points, p.Embedded = p.Points+points, p.Embedded+points-int(lacking.GetCardinality())
 	}
 	info.ModelChange = p
-	if undecided := ofShard && p.WithoutText > 0; col.Switches.Problem != "" && !undecided {
+
+	undecided := p.WithoutText > 0 && (ofShard || col.Tenant != "")
+	if col.Switches.Problem != "" && !undecided {
 		info.Status, info.Problem = api.StatusRed, col.Switches.Problem
 	} else if info.Status == api.StatusGreen {
 		info.Status = api.StatusYellow

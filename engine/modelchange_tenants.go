@@ -2,13 +2,13 @@ package engine
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
-	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -22,9 +22,15 @@ import (
 // In a distributed collection, only the leader of the cluster sees enough to decide. It tells the
 // shards by ModelSwitches.SetsAside.
 
-// setAsideShare limits the points of several tenants that are set aside, to one in so many. More of
-// them point to a mistake, such as the wrong payload key or a model that refuses ordinary texts.
-const setAsideShare = 100
+const (
+	// setAsideShare limits the points of several tenants that are set aside, to one in so many. More
+	// of them point to a mistake, such as the wrong payload key or a model that refuses ordinary
+	// texts.
+	setAsideShare = 100
+	// setAsideFloor is how many points may be set aside in a collection of any size, unless no point
+	// has a text.
+	setAsideFloor = 10
+)
 
 // maySetAside reports whether the change may go on without the points of some trouble.
 func maySetAside(ctx context.Context, r *query.Reader, col *catalog.Collection, t catalog.ModelTrouble) (bool, error) {
@@ -39,6 +45,10 @@ func maySetAside(ctx context.Context, r *query.Reader, col *catalog.Collection, 
 	all, err := r.CountIn(ctx, col, withVector)
 	if err != nil {
 		return false, err
+	}
+
+	if t.WithoutText <= setAsideFloor && t.WithoutText < all {
+		return true, nil
 	}
 	if t.SeveralTenants {
 		return t.WithoutText*setAsideShare <= all, nil
@@ -63,7 +73,29 @@ func (p *changePass) setAside(ctx context.Context) error {
 	}
 
 	p.logger.Warn("points of tenants have no text for the new model, so their vectors have moved into their payloads",
-		"collection", p.col.Name, "points", p.trouble.WithoutText, "example", p.example, "key", shard.FormerVectorsKey)
+		"collection", p.col.Name, "points", p.trouble.WithoutText, "example", p.example, "key", api.FormerVectorsKey)
+	return nil
+}
+
+// describeOwnWithoutText turns a tenant's view red if the change waits for points of this tenant.
+func (co *Coordinator) describeOwnWithoutText(ctx context.Context, view *catalog.Collection, info *api.CollectionInfo) error {
+	if view.Change == nil || view.Switches.WithoutText == 0 {
+		return nil
+	}
+
+	// The report names only one of the tenants, and no filter can find a text that the model refuses.
+	if view.Switches.Tenant != view.Tenant {
+		withoutText := query.WithVector(view.Change.From)
+		withoutText.Must = append(withoutText.Must, api.Condition{IsEmpty: view.Change.Field.String()})
+		own, err := co.reader.CountIn(ctx, view, withoutText)
+		if err != nil || own == 0 {
+			return err
+		}
+	}
+
+	info.Status = api.StatusRed
+	info.Problem = fmt.Sprintf("the change of the model waits for points that have no text for it in the payload key %s: "+
+		"give them one, or delete them or their vectors", view.Change.Field)
 	return nil
 }
 

@@ -316,7 +316,8 @@ func (c *modelChecker) describe(col *catalog.Collection, info *api.CollectionInf
 		}
 		<-c.first.Done()
 		// The missing old model must not hide why a change to another one stands still.
-		if err := c.models.Problem(spec); err != nil && col.Switches.Problem == "" {
+		showsChange := col.Switches.Problem != "" && col.Tenant == ""
+		if err := c.models.Problem(spec); err != nil && !showsChange {
 			info.Status, info.Problem = api.StatusRed, err.Error()
 		}
 	}

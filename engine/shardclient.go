@@ -139,6 +139,15 @@ func (db *DB) Count(ctx context.Context, name string, f *api.Filter) (int, error
 	return db.reader.Count(ctx, name, api.CountRequest{Filter: f})
 }
 
+// Usage returns the number of the matching points, and their bytes.
+func (db *DB) Usage(ctx context.Context, name string, f *api.Filter) (api.TenantUsage, error) {
+	col, err := db.catalog.Resolve(name)
+	if err != nil {
+		return api.TenantUsage{}, err
+	}
+	return db.reader.UsageIn(ctx, col, f)
+}
+
 // Search is like Coordinator.Search.
 func (db *DB) Search(ctx context.Context, name string, q api.Query) ([]api.Hit, error) {
 	return db.reader.Search(ctx, name, q)

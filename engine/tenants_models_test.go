@@ -122,7 +122,7 @@ func TestTenantsTakeTurnsAtDocuments(t *testing.T) {
 			tenants := make(chan bool) // whether a passage is the quiet tenant's
 			b.beforeEmbedding.Store(new(func(ctx context.Context, text string) error {
 				quiet := strings.Contains(text, "of b")
-				if reqctx.ShowsTenant(ctx, "b") != quiet {
+				if (reqctx.Tenant(ctx) == "b") != quiet {
 					t.Errorf("the context of %q names another tenant", text)
 				}
 
@@ -268,6 +268,39 @@ func TestChangeOfTheModelKeepsPlainVectors(t *testing.T) {
 			if p := info.ModelChange; p == nil || p.WithoutText != len(tenants) || info.Status != api.StatusRed {
 				t.Errorf("the collection is %s with %+v, want that it waits for %d points", info.Status, p, len(tenants))
 			}
+		})
+	}
+}
+
+func TestFewPointsHoldUpNoChangeOfTheModel(t *testing.T) {
+	t.Parallel()
+	inEachTenantBench(t, func(t *testing.T, b *documentBench) {
+		testutil.Must(t, b.remember("c:b", ""))
+		testutil.Must(t, b.writeOwnVector("c:a", randomUUID(1), ``))
+		testutil.Must(t, b.writeOwnVector("c:b", randomUUID(2), ``))
+
+		if info := b.changeModel(func() {}); info.ModelChange != nil {
+			t.Errorf("the change waits: %s", info.Problem)
+		}
+	})
+}
+
+func TestWaitingChangeIsRedOnlyForItsCause(t *testing.T) {
+	t.Parallel()
+	for _, distributed := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTenantBench(t, tenantLayout{field: "tenant", distributed: distributed})
+			testutil.Must(t, b.remember("c:quiet", ""))
+			for i := range setAsideFloor {
+				testutil.Must(t, b.writeOwnVector("c:a", randomUUID(2*i), ``))
+				testutil.Must(t, b.writeOwnVector("c:b", randomUUID(2*i+1), ``))
+			}
+
+			b.changeModel(func() {})
+			b.hasStatus("c", api.StatusRed)
+			b.hasStatus("c:a", api.StatusRed)
+			b.hasStatus("c:b", api.StatusRed)
+			b.hasStatus("c:quiet", api.StatusYellow)
 		})
 	}
 }

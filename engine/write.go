@@ -79,6 +79,9 @@ func (co *Coordinator) checkWrite(ctx context.Context, col *catalog.Collection, 
 	if err := co.fanout.checkIDs(ctx, col, ops); err != nil {
 		return nil, err
 	}
+	if err := co.checkQuota(ctx, col, ops); err != nil {
+		return nil, err
+	}
 	return co.recordModels(ctx, col, ops)
 }
 

@@ -158,7 +158,7 @@ func mergeObject(v, from *fastjson.Value) {
 // stands in the way. A payload with a repeated key is an error, because readers disagree on which
 // of the values counts.
 func (p Path) Require(object []byte, text string) (result []byte, ok bool, err error) {
-	if len(p) == 0 || p.HasIndex() || p.repeats() {
+	if len(p) == 0 || p.HasIndex() || p.Repeats() {
 		return nil, false, api.Errorf(api.KindInvalid, "no value can be written at %s, because it leads into an array", p)
 	}
 	if len(object) > 0 && !jsontext.Value(object).IsValid(jsontext.AllowInvalidUTF8(true)) {

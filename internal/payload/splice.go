@@ -15,7 +15,7 @@ import (
 // along the path. A null value removes its key. Both objects must be valid JSON. ok is false if the
 // result would have more than most bytes.
 func SetKeys(object, given []byte, at Path, most int) (result []byte, ok bool, err error) {
-	if root, from := textOf(object), textOf(given); isWide(root) || isWide(from) || at.repeats() {
+	if root, from := textOf(object), textOf(given); isWide(root) || isWide(from) || at.Repeats() {
 		s := newSplicer(from, len(root), most)
 		s.merge(at, root)
 		return s.out, len(s.out) <= most, nil
@@ -33,8 +33,8 @@ func DeleteKeys(object []byte, paths []Path) ([]byte, error) {
 	return removeParsed(object, paths)
 }
 
-// repeats reports whether the path may lead to several values.
-func (p Path) repeats() bool {
+// Repeats reports whether the path may lead to several values.
+func (p Path) Repeats() bool {
 	return slices.ContainsFunc(p, func(s segment) bool { return s.kind == eachSegment })
 }
 

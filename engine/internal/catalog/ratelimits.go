@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -10,14 +11,19 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-// RateLimits enforce the rate limits of collections.
+// RateLimits enforce the rate limits of collections. Each tenant has the whole rate for its part.
 type RateLimits struct {
-	mu  sync.Mutex // guards the field all
-	all map[limiterKey]*rate.Limiter
+	mu   sync.Mutex // guards the fields below
+	all  map[limiterKey]*rate.Limiter
+	kept int // limiters that the last call of forgetIdle has left
 }
+
+// idleLimitersMax is how many limiters there may be before the idle ones are dropped.
+const idleLimitersMax = 1024
 
 type limiterKey struct {
 	collection uint32
+	tenant     string
 	write      bool
 }
 
@@ -25,7 +31,7 @@ type limiterKey struct {
 // steps calls Read again with its whole cost, and with the tokens that it has paid so far.
 func (l *RateLimits) Read(c *Collection, cost, paid int) error {
 	if m := c.Strict().mode; m != nil && m.ReadRateLimit != nil {
-		return l.take(limiterKey{c.ID, false}, *m.ReadRateLimit, cost, paid)
+		return l.take(limiterKey{c.ID, c.Tenant, false}, *m.ReadRateLimit, cost, paid)
 	}
 	return nil
 }
@@ -33,7 +39,7 @@ func (l *RateLimits) Read(c *Collection, cost, paid int) error {
 // Write is like Read, for a write.
 func (l *RateLimits) Write(c *Collection, cost, paid int) error {
 	if m := c.Strict().mode; m != nil && m.WriteRateLimit != nil {
-		return l.take(limiterKey{c.ID, true}, *m.WriteRateLimit, cost, paid)
+		return l.take(limiterKey{c.ID, c.Tenant, true}, *m.WriteRateLimit, cost, paid)
 	}
 	return nil
 }
@@ -71,15 +77,25 @@ func (l *RateLimits) limiter(key limiterKey, perMinute int) *rate.Limiter {
 		if l.all == nil {
 			l.all = map[limiterKey]*rate.Limiter{}
 		}
+		l.forgetIdle()
 		l.all[key] = limiter
 	}
 	return limiter
+}
+
+// forgetIdle drops the limiters that have all their tokens, whenever their number has doubled. The
+// caller holds l.mu.
+func (l *RateLimits) forgetIdle() {
+	if len(l.all) < max(idleLimitersMax, 2*l.kept) {
+		return
+	}
+	maps.DeleteFunc(l.all, func(_ limiterKey, r *rate.Limiter) bool { return r.Tokens() >= float64(r.Burst()) })
+	l.kept = len(l.all)
 }
 
 // Drop removes the limits of a dropped collection.
 func (l *RateLimits) Drop(collection uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.all, limiterKey{collection, false})
-	delete(l.all, limiterKey{collection, true})
+	maps.DeleteFunc(l.all, func(key limiterKey, _ *rate.Limiter) bool { return key.collection == collection })
 }

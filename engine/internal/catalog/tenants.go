@@ -45,6 +45,19 @@ func (c *Catalog) View(name string) (*Collection, error) {
 	return col.ofTenant(tenant)
 }
 
+// ViewsOf returns a tenant's view of each collection that has a place for it.
+func (c *Catalog) ViewsOf(tenant string) (views []*Collection) {
+	for _, col := range c.All() {
+		if !col.Keyed() && !col.HasTenantField() {
+			continue
+		}
+		if view, err := col.ofTenant(tenant); err == nil {
+			views = append(views, view)
+		}
+	}
+	return views
+}
+
 // Refreshed returns the present state of a collection or of a tenant's view. It returns col if the
 // collection or the view no longer exists.
 func (c *Catalog) Refreshed(col *Collection) *Collection {

@@ -23,6 +23,8 @@ type Write struct {
 	Names []string
 	// EmbedNow makes Stage embed the passages, for a collection in which nobody would do it later.
 	EmbedNow bool
+	// CheckQuota may refuse the write before Stage stores anything. nil: there is no quota.
+	CheckQuota func(context.Context, []Change) error
 
 	// static says that the model is so fast that Stage embeds the passages in any case. Adding a
 	// vector later would take longer, because that writes the passage again.
@@ -127,6 +129,10 @@ func (w *Write) Stage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := w.checkQuota(ctx, left); err != nil {
+		return err
+	}
+
 	for batch := range slices.Chunk(left, w.batchLimit()) {
 		if err := w.stage(ctx, batch); err != nil {
 			return err
@@ -183,11 +189,8 @@ func (w *Write) stage(ctx context.Context, batch []missing) error {
 	points := make([]api.Point, len(batch))
 	for i, m := range batch {
 		h, p := &m.of.head, &m.of.passages[m.index]
-		place := api.PassagePlace{Document: h.Document, Revision: h.Revision, Position: m.index + 1,
-			Heading: p.Heading, Line: p.Line, Page: p.Page}
-		points[i].ID, points[i].Expires = w.passageID(h.Revision, place.Position), int64(h.Expires)
-		points[i].Payload, err = json.Marshal(passage{Kind: kindPassage, PassagePlace: place, Text: p.Text, After: p.After,
-			Repeated: p.Repeated, Hash: hashes[i], Metadata: h.passageMetadata()})
+		points[i].ID, points[i].Expires = w.passageID(h.Revision, m.index+1), int64(h.Expires)
+		points[i].Payload, err = m.payload(hashes[i])
 		if err != nil {
 			return err
 		}
@@ -201,6 +204,15 @@ func (w *Write) stage(ctx context.Context, batch []missing) error {
 		}
 	}
 	return w.upsert(ctx, points)
+}
+
+// payload returns the payload of a passage whose text has the given hash.
+func (m missing) payload(hash string) ([]byte, error) {
+	h, p := &m.of.head, &m.of.passages[m.index]
+	place := api.PassagePlace{Document: h.Document, Revision: h.Revision, Position: m.index + 1,
+		Heading: p.Heading, Line: p.Line, Page: p.Page}
+	return json.Marshal(passage{Kind: kindPassage, PassagePlace: place, Text: p.Text, After: p.After,
+		Repeated: p.Repeated, Hash: hash, Metadata: h.passageMetadata()})
 }
 
 // knownVectors returns the vectors of the stored passages with some hashes, by their texts.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -27,6 +28,11 @@ func (rd *Reader) Facet(ctx context.Context, name string, f api.Facet) ([]api.Fa
 	if err := cmp.Or(col.Strict().Limit(f.Limit), col.Strict().ReadFilter(f.Filter)); err != nil && !reqctx.Composed(ctx) {
 		return nil, err
 	}
+	return rd.FacetIn(ctx, col, f)
+}
+
+// FacetIn is like Facet, but does not apply the limits of the collection.
+func (rd *Reader) FacetIn(ctx context.Context, col *catalog.Collection, f api.Facet) ([]api.FacetHit, error) {
 	filter, err := col.CompileFilter(f.Filter)
 	if err != nil {
 		return nil, err

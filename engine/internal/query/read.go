@@ -174,6 +174,27 @@ func (rd *Reader) CountIn(ctx context.Context, col *catalog.Collection, f *api.F
 	return of.Count(ctx, of.Request(filter))
 }
 
+// UsageIn is like CountIn, and also returns the bytes of the points.
+func (rd *Reader) UsageIn(ctx context.Context, col *catalog.Collection, f *api.Filter) (sum api.TenantUsage, err error) {
+	filter, err := col.CompileFilter(f)
+	if err != nil {
+		return sum, err
+	}
+	ctx, leave, err := rd.enter(ctx, col, admission.Light)
+	if err != nil {
+		return sum, err
+	}
+	defer leave()
+
+	of := rd.Of(col)
+	r := of.Request(filter)
+	usages, err := Ask(of, func(_ int, s Shard) (api.TenantUsage, error) { return s.Usage(ctx, r) })
+	for _, u := range usages {
+		sum = sum.Plus(u)
+	}
+	return sum, err
+}
+
 // Readable returns a collection for a request that reads it, or an error if the request exceeds the
 // collection's limits. cost is the number of tokens that the request takes from the rate limit.
 // If keys is not nil, the result is their view.

@@ -144,6 +144,14 @@ func (s remoteShard) Count(ctx context.Context, r *shard.Request) (n int, err er
 	return n, err
 }
 
+func (s remoteShard) Usage(ctx context.Context, r *shard.Request) (u api.TenantUsage, err error) {
+	err = s.ask(ctx, func(shard ShardClient) error {
+		u, err = shard.Usage(ctx, s.collection.NameForShards(), r.Filter.Source())
+		return err
+	})
+	return u, err
+}
+
 func (s remoteShard) Facet(ctx context.Context, r *shard.Request, d *payloadindex.Spec, chosen *api.Keywords,
 	most int) (counts []api.FacetHit, err error) {
 	err = s.ask(ctx, func(shard ShardClient) error {
@@ -419,6 +427,8 @@ type ShardClient interface {
 	Retrieve(ctx context.Context, collection string, ids []api.PointID, s api.Selection) ([]api.Record, error)
 	Scroll(ctx context.Context, collection string, r api.ScrollRequest) (api.ScrollPage, error)
 	Count(ctx context.Context, collection string, f *api.Filter) (int, error)
+	// Usage returns the number of the matching points, and their bytes.
+	Usage(ctx context.Context, collection string, f *api.Filter) (api.TenantUsage, error)
 	Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error)
 	SearchBatch(ctx context.Context, collection string, queries []api.Query) ([][]api.Hit, error)
 	Facet(ctx context.Context, collection string, f api.Facet) ([]api.FacetHit, error)

@@ -16,6 +16,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -35,6 +36,8 @@ type Shard interface {
 	// several times.
 	ScrollOrdered(ctx context.Context, r *shard.Request, o *schema.Order, limit int) ([]api.Record, error)
 	Count(ctx context.Context, r *shard.Request) (int, error)
+	// Usage returns the number of the matching points, and their bytes.
+	Usage(ctx context.Context, r *shard.Request) (api.TenantUsage, error)
 	// Facet counts the matching points by the values of a field. The values are in the order of
 	// payloadindex.MostFirst, and most limits their number. chosen is as in api.Facet, and may be nil.
 	Facet(ctx context.Context, r *shard.Request, d *payloadindex.Spec, chosen *api.Keywords, most int) ([]api.FacetHit, error)
@@ -94,6 +97,7 @@ func (rd *Reader) shardAt(c *catalog.Collection, shardIndex int) (s Shard) {
 // waits for remote shards, two nodes could block each other.
 func (rd *Reader) enter(ctx context.Context, col *catalog.Collection,
 	c admission.Class) (working context.Context, leave func(), err error) {
+	ctx = reqctx.WithTenant(ctx, col.Tenant)
 	if col.Distributed {
 		return ctx, func() {}, nil
 	}

@@ -80,11 +80,7 @@ func (w *Writer) storeHidden(e *Embedded, row storage.PointRow) (refusal, err er
 	return w.storeVector(c.To, e, row)
 }
 
-// FormerVectorsKey is the payload key with the vectors that a change of the model has set aside, by
-// their names.
-const FormerVectorsKey = "_former_vectors"
-
-var formerVectorsPath, _ = payload.ParsePath(FormerVectorsKey)
+var formerVectorsPath, _ = payload.ParsePath(api.FormerVectorsKey)
 
 // setAside moves a vector of a point into its payload. That may exceed the limit for payloads,
 // because a full one must neither lose the vector nor hold up the change.

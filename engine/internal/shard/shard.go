@@ -44,6 +44,7 @@ type Shard struct {
 	feed     vectorindex.Feed
 	filters  payloadindex.Cache
 	columns  payloadindex.Columns
+	sizes    sizeCache
 	Fields   payloadindex.Indexes
 	Points   atomic.Int64
 	payload  atomic.Int64 // approximate bytes of all payloads, see Info
