@@ -101,6 +101,7 @@ type Caller struct {
 	valid      *validity // nil unless the credential is a token
 	everywhere Permission
 	tenant     string        // "": the token is not limited to a tenant
+	staff      bool          // the token of a tenant sees how its tasks are done; see customers.go
 	listed     func() listed // nil unless the credential is a token
 	allTeams   []token.Team  // permissions for teams
 	allQueues  []token.Queue // permissions for single queues of any team
@@ -169,7 +170,15 @@ func (c *Caller) In(team string) {
 // Credential returns the kind of credential that the caller has sent, for the log.
 func (c *Caller) Credential() string { return c.credential }
 
-// Principal identifies the caller's key or token in the limits that clients share.
+// Tenant returns the tenant for which the caller uses a collection, which may be empty: that of its
+// token, or else the one that the name of the collection has.
+func (c *Caller) Tenant(collection string) string {
+	_, named, _ := api.SplitTenant(collection)
+	return cmp.Or(c.tenant, named)
+}
+
+// Principal identifies the caller in the limits that clients share: by its tenant, or else by its
+// key or token.
 func (c *Caller) Principal() quota.Principal {
 	if c.everywhere >= Manage {
 		return quota.Owner
@@ -180,14 +189,18 @@ func (c *Caller) Principal() quota.Principal {
 // Subject returns the subject of the caller's token, if it names one.
 func (c *Caller) Subject() string { return c.subject }
 
-// Sender returns who sends an answer or a message. claimed is the name that the request gives,
-// which does not hide the subject of the caller's token.
-func (c *Caller) Sender(claimed string) string {
-	subject := c.Author()
-	if subject == "" || claimed == "" || claimed == subject {
-		return cmp.Or(claimed, subject)
+// Sender names the caller as the sender of an answer or a message: by the subject of its token, or
+// else by its tenant or the kind of its credential. It is empty if the server has no key.
+func (c *Caller) Sender() string {
+	switch {
+	case c.subject != "":
+		return c.Author()
+	case c.tenant != "":
+		return "token of " + c.tenant
+	case c.credential == credentialNone:
+		return ""
 	}
-	return claimed + " (via " + subject + ")"
+	return c.credential
 }
 
 // Author returns the subject for use as the author of a memory. It shortens a subject that is too

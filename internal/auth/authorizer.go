@@ -108,7 +108,7 @@ func (a *Authorizer) Authenticate(credential string) (Caller, error) {
 			found = &a.keys[i]
 		}
 	}
-	principal := quota.Principal(binary.BigEndian.Uint64(digest[:]) | 1) // never quota.Owner
+	principal := principalOf(digest)
 	switch {
 	case found != nil:
 		return Caller{credential: found.name, principal: principal, everywhere: found.grants}, nil
@@ -118,13 +118,23 @@ func (a *Authorizer) Authenticate(credential string) (Caller, error) {
 	return Caller{}, &Denial{NoKey, "Invalid API key or token"}
 }
 
+// principalOf returns the principal for the digest of a credential or a tenant. It is never
+// quota.Owner.
+func principalOf(digest [sha256.Size]byte) quota.Principal {
+	return quota.Principal(binary.BigEndian.Uint64(digest[:]) | 1)
+}
+
 func (a *Authorizer) readToken(text string, principal quota.Principal) (Caller, error) {
 	claims, valid, err := a.parse(text, func(signer string) string { return signer })
 	if err != nil {
 		return Caller{}, err
 	}
+	if claims.Tenant != "" { // more tokens give it no more shares
+		principal = principalOf(sha256.Sum256([]byte("tenant " + claims.Tenant)))
+	}
+
 	c := Caller{credential: credentialToken, subject: claims.Subject, principal: principal, everywhere: permissionOf[claims.Access],
-		tenant: claims.Tenant, listed: listed{claims.Collections, claims.Memories}.resolved(a.engine),
+		tenant: claims.Tenant, staff: claims.Staff, listed: listed{claims.Collections, claims.Memories}.resolved(a.engine),
 		allTeams: claims.Teams, allQueues: claims.Queues, valid: valid}
 	if len(claims.Collections) == 0 && len(claims.Memories)+len(c.allTeams)+len(c.allQueues) > 0 {
 		c.everywhere = 0 // the token permits only the parts that it lists, and no operation with ScopeListed

@@ -18,7 +18,7 @@ func (a *Authorizer) Describe(credential string) (Access, error) {
 		return Access{}, err
 	}
 	d := Access{KeyRequired: len(a.keys) > 0, Accepted: true, Credential: c.credential, Subject: c.subject,
-		Tenant: c.tenant, Permission: named(c.everywhere)}
+		Tenant: c.tenant, Staff: c.staff, Permission: named(c.everywhere)}
 	var l listed
 	if c.listed != nil {
 		l = c.listed()
@@ -58,6 +58,7 @@ type Access struct {
 	Credential  string `json:"credential"`        // none, api-key, alt-api-key, read-only-api-key or token
 	Subject     string `json:"subject,omitempty"` // whom the token is for
 	Tenant      string `json:"tenant,omitempty"`  // to whose data the token is limited
+	Staff       bool   `json:"staff,omitempty"`   // it also sees the steps, logs and questions of the tenant's tasks
 
 	// Permission is for the whole server. If it is "none", the lists say what is permitted.
 	Permission  string             `json:"permission"`

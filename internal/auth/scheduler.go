@@ -19,7 +19,7 @@ func (c *Caller) Scheduler(all backend.Scheduler) backend.Scheduler {
 	if c.everywhere >= Read || c.team >= Read { // a token never lists both a team and its queues
 		return all
 	}
-	return &ownScheduler{all, c.queues, c.tenant}
+	return &ownScheduler{all, c.queues, c.tenant, c.tenant != "" && !c.staff}
 }
 
 // CheckSubmit returns an error unless the caller may submit tasks to a queue. This
@@ -34,9 +34,10 @@ func (c *Caller) CheckSubmit(queue string) error {
 // ownScheduler gives access to the queues that a token permits, to their tasks, and to the agents
 // that serve only these queues.
 type ownScheduler struct {
-	all    backend.Scheduler
-	queues []token.Queue
-	tenant string // see tenants.go; "": the caller may use all tasks of the queues
+	all      backend.Scheduler
+	queues   []token.Queue
+	tenant   string // see tenants.go; "": the caller may use all tasks of the queues
+	customer bool   // see customers.go
 }
 
 // These types embed no interface, so each new method of the scheduler must be written here, with
@@ -79,7 +80,7 @@ func (o *ownScheduler) within(ctx context.Context, needed token.QueueAccess) con
 			names = append(names, q.Name)
 		}
 	}
-	return reqctx.WithTenant(reqctx.WithQueues(ctx, names), o.tenant)
+	return reqctx.ShowingOnly(reqctx.WithQueues(ctx, names), o.tenant)
 }
 
 // task returns a task if the token permits the needed access to its queue. If the token does not
@@ -92,7 +93,7 @@ func (o *ownScheduler) task(ctx context.Context, needed token.QueueAccess, id ap
 	if err == nil {
 		err = o.check(needed, t.Queue)
 	}
-	return t, err
+	return o.view(t, err)
 }
 
 // mayAll reports whether the token permits the needed access to all queues of an agent.

@@ -22,8 +22,7 @@ func (o ownTasks) Submit(ctx context.Context, queue string, tasks []api.NewTask)
 		return nil, err
 	}
 
-	results, err := o.all.Tasks().Submit(ctx, queue, tasks)
-	return o.hideOthers(queue, results, err)
+	return o.hideOthers(o.all.Tasks().Submit(ctx, queue, tasks))
 }
 
 // SubmitEach refuses only those tasks that the token does not permit.
@@ -52,7 +51,7 @@ func (o ownTasks) SubmitEach(ctx context.Context, queue string, tasks []api.NewT
 	for i := range submitted {
 		results[positions[i]] = submitted[i]
 	}
-	return o.hideOthers(queue, results, err)
+	return o.hideOthers(results, err)
 }
 
 // admit checks new tasks, and returns them as they are submitted.
@@ -175,26 +174,31 @@ func (o ownTasks) Cancel(ctx context.Context, id api.TaskID) (api.Task, error) {
 	if t, err := o.task(ctx, token.QueueSubmit, id); err != nil {
 		return t, err
 	}
-	return o.all.Tasks().Cancel(o.within(ctx, token.QueueSubmit), id)
+	return o.view(o.all.Tasks().Cancel(o.within(ctx, token.QueueSubmit), id))
 }
 
 func (o ownTasks) GiveInput(ctx context.Context, id api.TaskID, a api.Answer) (api.Task, error) {
 	if t, err := o.task(ctx, token.QueueSubmit, id); err != nil {
 		return t, err
 	}
-	return o.all.Tasks().GiveInput(ctx, id, a)
+
+	a.Customer = o.customer
+	return o.view(o.all.Tasks().GiveInput(ctx, id, a))
 }
 
 func (o ownTasks) Send(ctx context.Context, id api.TaskID, m api.TaskMessage) (api.Task, error) {
 	if t, err := o.task(ctx, token.QueueSubmit, id); err != nil {
 		return t, err
 	}
-	return o.all.Tasks().Send(ctx, id, m)
+	return o.view(o.all.Tasks().Send(ctx, id, m))
 }
 
 func (o ownTasks) Rerun(ctx context.Context, id api.TaskID, r api.Rerun) (api.Task, error) {
 	if t, err := o.task(ctx, token.QueueSubmit, id); err != nil {
 		return t, err
+	}
+	if err := o.staffOnly("rerun tasks"); err != nil { // it forgets steps, and the answers of the staff
+		return api.Task{}, err
 	}
 	return o.all.Tasks().Rerun(o.within(ctx, token.QueueSubmit), id, r)
 }
@@ -207,21 +211,31 @@ func (o ownTasks) Result(ctx context.Context, id api.TaskID, wait time.Duration)
 	if err := o.checkRead(ctx, id); err != nil {
 		return api.Task{}, err
 	}
-	return o.all.Tasks().Result(ctx, id, wait)
+
+	result, err := o.all.Tasks().Result(ctx, id, wait)
+	views, err := o.resultViews(ctx, []api.Task{result}, err)
+	if len(views) == 0 {
+		return api.Task{}, err
+	}
+	return views[0], err
 }
 
 func (o ownTasks) Results(ctx context.Context, ids []api.TaskID, first bool, wait time.Duration) ([]api.Task, error) {
 	if err := o.checkRead(ctx, ids...); err != nil {
 		return nil, err
 	}
-	return o.all.Tasks().Results(ctx, ids, first, wait)
+
+	results, err := o.all.Tasks().Results(ctx, ids, first, wait)
+	return o.resultViews(ctx, results, err)
 }
 
 func (o ownTasks) ResultsPage(ctx context.Context, ids []api.TaskID, first bool, wait time.Duration) ([]api.Task, error) {
 	if err := o.checkRead(ctx, ids...); err != nil {
 		return nil, err
 	}
-	return o.all.Tasks().ResultsPage(ctx, ids, first, wait)
+
+	results, err := o.all.Tasks().ResultsPage(ctx, ids, first, wait)
+	return o.resultViews(ctx, results, err)
 }
 
 // checkRead returns an error unless the token may read all of the tasks.
@@ -235,7 +249,7 @@ func (o ownTasks) checkRead(ctx context.Context, ids ...api.TaskID) error {
 }
 
 func (o ownTasks) Steps(ctx context.Context, id api.TaskID, l api.StepList) ([]api.Step, int, error) {
-	if err := o.checkRead(ctx, id); err != nil {
+	if err := cmp.Or(o.checkRead(ctx, id), o.staffOnly("read steps")); err != nil {
 		return nil, 0, err
 	}
 	return o.all.Tasks().Steps(o.within(ctx, token.QueueRead), id, l)
@@ -245,18 +259,18 @@ func (o ownTasks) Stream(ctx context.Context, id api.TaskID, after uint64, fn fu
 	if err := o.checkRead(ctx, id); err != nil {
 		return err
 	}
-	return o.all.Tasks().Stream(ctx, id, after, fn)
+	return o.all.Tasks().Stream(ctx, id, after, o.streamView(ctx, id, fn))
 }
 
 func (o ownTasks) RunStream(ctx context.Context, id api.TaskID, after uint64, fn func(api.StreamEvent) error) error {
 	if err := o.checkRun(ctx, id); err != nil {
 		return err
 	}
-	return o.all.Tasks().RunStream(o.within(ctx, token.QueueRead), id, after, fn)
+	return o.all.Tasks().RunStream(o.within(ctx, token.QueueRead), id, after, o.streamView(ctx, id, fn))
 }
 
 func (o ownTasks) Logs(ctx context.Context, id api.TaskID) (api.Logs, error) {
-	if err := o.checkRead(ctx, id); err != nil {
+	if err := cmp.Or(o.checkRead(ctx, id), o.staffOnly("read logs")); err != nil {
 		return api.Logs{}, err
 	}
 	return o.all.Tasks().Logs(ctx, id)
@@ -266,7 +280,7 @@ func (o ownTasks) Run(ctx context.Context, id api.TaskID, wait time.Duration) (a
 	if err := o.checkRun(ctx, id); err != nil {
 		return api.Run{}, err
 	}
-	return o.all.Tasks().Run(o.within(ctx, token.QueueRead), id, wait)
+	return o.runView(o.all.Tasks().Run(o.within(ctx, token.QueueRead), id, wait))
 }
 
 // CancelRun needs the permission to cancel the first task of the run, too.
@@ -279,7 +293,7 @@ func (o ownTasks) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error)
 		return api.Run{}, err
 	}
 
-	run, err := o.all.Tasks().CancelRun(o.within(ctx, token.QueueSubmit), id)
+	run, err := o.runView(o.all.Tasks().CancelRun(o.within(ctx, token.QueueSubmit), id))
 	if err != nil {
 		return run, err
 	}
@@ -295,7 +309,12 @@ func (o ownTasks) CancelRun(ctx context.Context, id api.TaskID) (api.Run, error)
 // each calls f for the queue that a request selects. If the request selects no queue, f is called
 // for each existing queue that the token lists.
 func (o ownTasks) each(s api.TaskScroll, f func(api.TaskScroll) error) error {
-	s.Filter = o.narrowed(s.Filter)
+	filter, err := o.filterView(s.Filter)
+	if err != nil {
+		return err
+	}
+
+	s.Filter = o.narrowed(filter)
 	if s.Queue != "" {
 		if err := o.check(token.QueueRead, s.Queue); err != nil {
 			return err
@@ -359,6 +378,7 @@ func (o ownTasks) Scroll(ctx context.Context, s api.TaskScroll) (tasks []api.Tas
 	if next = o.cursor(ctx, next); next != nil {
 		tasks = slices.DeleteFunc(tasks, func(t api.Task) bool { return newest(t.ID, *next) > 0 })
 	}
+	tasks, err = o.views(tasks, err)
 	return tasks, next, err
 }
 
@@ -422,15 +442,24 @@ func (o ownTasks) limitChange(c *api.TaskChange) error {
 		return forbidden("erase the results of children")
 	case c.Action == api.AbandonTasks:
 		return forbidden("keep tasks from undoing their work")
+	case o.customer && len(c.Payload)+len(c.Metadata) > 0: // the staff may have written or approved them
+		return o.staffOnly("change the payload or the metadata of tasks")
 	}
 	if err := o.check(token.QueueSubmit, c.Select.Queue); err != nil {
 		return err
 	}
-	if err := o.checkPriority(c.Priority); err != nil {
+	filter, err := o.filterView(c.Select.Filter)
+	if err := cmp.Or(o.checkPriority(c.Priority), err); err != nil {
 		return err
 	}
 
-	c.Select.Filter = o.narrowed(c.Select.Filter)
+	c.Select.Filter = o.narrowed(filter)
+	if c.Action == api.UpdateTasks && o.customer {
+		c.Select.Filter.Must = append(c.Select.Filter.Must, untouched()...)
+	}
+	if c.Action == api.DeleteTasks && o.customer { // a parent cannot go on without its steps
+		c.Select.Filter.Must = append(c.Select.Filter.Must, api.Condition{IsEmpty: "called"})
+	}
 	if c.WithRun && o.tenant != "" {
 		c.Select.Filter.Must = append(c.Select.Filter.Must, api.Condition{IsEmpty: "run_id"}) // see checkRun
 	}
@@ -453,6 +482,9 @@ func (o ownTasks) Events(ctx context.Context, source api.EventSource, fn func(ap
 	return o.all.Tasks().Events(ctx, source, func(e api.TaskEvent) error {
 		if !o.shows(e.Queue, e.FairnessKey) {
 			return nil
+		}
+		if o.customer {
+			e.Error = forCustomer(e.Error)
 		}
 		return fn(e)
 	})

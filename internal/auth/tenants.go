@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -81,24 +79,13 @@ func (o *ownScheduler) checkVector(ctx context.Context, queue string, vector []f
 }
 
 // hideOthers removes the numbers that count the tasks of all tenants.
-func (o *ownScheduler) hideOthers(queue string, results []api.Submitted, err error) ([]api.Submitted, error) {
-	if o.tenant == "" {
-		return results, err
+func (o *ownScheduler) hideOthers(results []api.Submitted, err error) ([]api.Submitted, error) {
+	if o.tenant != "" {
+		for i := range results {
+			results[i].Position = 0
+		}
 	}
-
-	for i := range results {
-		r := &results[i]
-		r.Position, r.Err = 0, withoutCount(queue, r.Err)
-	}
-	return results, withoutCount(queue, err)
-}
-
-func withoutCount(queue string, err error) error {
-	e, ok := errors.AsType[*api.Error](err)
-	if !ok || e.Code != api.CodeQueueFull {
-		return err
-	}
-	return &api.Error{Kind: e.Kind, Code: e.Code, RetryAfter: e.RetryAfter, Text: fmt.Sprintf("queue %q is full", queue)}
+	return results, err
 }
 
 // narrowed returns a filter of tasks that matches only the tenant's.

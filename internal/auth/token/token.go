@@ -67,6 +67,7 @@ type Claims struct {
 	Teams       []Team       // these teams
 	Queues      []Queue      // and these queues
 	Tenant      string       // if not empty, it gives access only to this tenant's part of them
+	Staff       bool         // with Tenant: it also opens the steps, logs, tracebacks and all questions of tasks
 	Exists      *Exists      // if not nil, the token is valid only while a matching point exists
 }
 
@@ -137,6 +138,8 @@ func (c *Claims) check() error {
 func (c *Claims) checkTenant() error {
 	works := func(q Queue) bool { return q.Access&QueueWork == QueueWork }
 	switch {
+	case c.Tenant == "" && c.Staff:
+		return api.Errorf(api.KindInvalid, "staff: belongs to a tenant, because all other tokens have this right")
 	case c.Tenant == "":
 		return nil
 	case c.Access != None:
@@ -182,6 +185,9 @@ func Sign(key string, c *Claims) (string, error) {
 	}
 	if c.Tenant != "" {
 		wire["tenant"] = c.Tenant
+	}
+	if c.Staff {
+		wire["staff"] = true
 	}
 	if !c.Expires.IsZero() {
 		wire["exp"] = c.Expires.Unix()
@@ -278,6 +284,7 @@ func decode(text []byte, now time.Time) (*Claims, error) {
 		Exists  json.RawMessage `json:"value_exists"`
 		Subject string          `json:"subject"`
 		Tenant  name            `json:"tenant"`
+		Staff   bool            `json:"staff"`
 
 		// Registered claims that say nothing about access.
 		Issuer    json.RawMessage `json:"iss"`
@@ -307,7 +314,7 @@ func decode(text []byte, now time.Time) (*Claims, error) {
 	case err != nil:
 		return nil, api.Errorf(api.KindInvalid, "the token is not valid yet")
 	}
-	c := &Claims{Subject: wire.Subject, Tenant: string(wire.Tenant), Access: Manage}
+	c := &Claims{Subject: wire.Subject, Tenant: string(wire.Tenant), Staff: wire.Staff, Access: Manage}
 	if exp != nil {
 		c.Expires = exp.Time
 	}
