@@ -74,6 +74,7 @@ func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
 		h.Ledger = l
 	} else {
 		h.Scheduler, h.Schedules, h.Webhooks, h.Purger = n.Scheduler(), n.Schedules(), n.Webhooks(), n.Purger()
+		h.Tenants = n.Tenants()
 	}
 	if membership := n.Membership(); membership != nil {
 		teams, _ := n.Teams()

@@ -24,6 +24,7 @@ import (
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/logversion"
+	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/simd"
 	"github.com/vectord/vectord/memory"
@@ -99,6 +100,7 @@ type Node struct {
 	pools    *pool.Supervisor // nil: the node may not start programs
 	process  *engine.Process
 	gate     *admission.Gate
+	quotas   quota.Tenants
 	flags    *flags.Manager
 	memories *memory.Manager
 	purger   *Purger // nil for a member of a ledger
@@ -152,7 +154,7 @@ func (n *Node) open(c *Config) (err error) {
 	set := flags.NewSet(c.Logger, c.Metrics)
 	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
 	tasks := replica.TaskOptions{Options: scheduler.Options{Embedder: routingModels(models), Flags: tagFlags{set}, Logger: c.Logger,
-		MemoryLimit: c.MemoryLimit}}
+		MemoryLimit: c.MemoryLimit, Quotas: &n.quotas}}
 	if len(c.WebhookURLs) > 0 {
 		urls, err := parseAllowed("webhook", c.WebhookURLs)
 		if err != nil {
@@ -201,7 +203,7 @@ func (n *Node) open(c *Config) (err error) {
 func (n *Node) openReplica(c *Config, db engine.Options, tasks replica.TaskOptions, set *flags.Set,
 	member *ledger.Options, metrics prometheus.Registerer) (err error) {
 	db.SetHeapLimit = c.SetHeapLimit
-	coordinator := &engine.CoordinatorOptions{SnapshotDir: c.SnapshotDir, Backups: backups{}}
+	coordinator := &engine.CoordinatorOptions{SnapshotDir: c.SnapshotDir, Backups: backups{}, Quotas: &n.quotas}
 	if len(c.SnapshotURLs) > 0 {
 		f, err := newFetcher(c.SnapshotURLs)
 		if err != nil {
@@ -220,6 +222,7 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks replica.TaskOptio
 	n.purger = newPurger(n, c.Logger)
 	tasks.Follow = func(key string, version uint64, value []byte) {
 		set.Follow(key, version, value)
+		n.quotas.Follow(key, value)
 		n.purger.follow(key)
 	}
 	o.Tasks = &tasks

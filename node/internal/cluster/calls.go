@@ -101,6 +101,8 @@ const (
 	membersNumber   = 0
 	copyStateNumber = 240 // the state of a node's copy
 	recoverNumber   = 241 // makes a node's copy the survivor
+	usageNumber     = 250 // the waiting tasks and the states of the tenants in a team
+	ofTenantNumber  = 251 // another call, with the tenant for which it is made
 	tracedNumber    = 252 // another call, with the trace that it belongs to
 	copiesNumber    = 254 // how far the shard is copied to those that will replace it
 	requestNumber   = 255 // an HTTP request about a team's tasks
@@ -174,6 +176,9 @@ var (
 	})
 	deleteMatching = declare(23, mutating, func(ctx context.Context, s engine.ShardClient, c askCall[*api.Filter]) (int, error) {
 		return s.DeleteMatching(ctx, c.Collection, c.Ask)
+	})
+	usage = declare(25, readOnly, func(ctx context.Context, s engine.ShardClient, c askCall[*api.Filter]) (api.TenantUsage, error) {
+		return s.Usage(ctx, c.Collection, c.Ask)
 	})
 	modelSwitches = declare(24, readOnly, func(ctx context.Context, s engine.ShardClient, collection string) (engine.ModelSwitches, error) {
 		return s.ModelSwitches(ctx, collection)

@@ -278,6 +278,11 @@ func (sc shardClient) Count(ctx context.Context, collection string, f *api.Filte
 	return ask(ctx, sc, count, askCall[*api.Filter]{collection, f})
 }
 
+// Usage implements engine.ShardClient.
+func (sc shardClient) Usage(ctx context.Context, collection string, f *api.Filter) (api.TenantUsage, error) {
+	return ask(ctx, sc, usage, askCall[*api.Filter]{collection, f})
+}
+
 // Search implements engine.ShardClient.
 func (sc shardClient) Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error) {
 	a, err := ask(ctx, sc, search, askCall[api.Query]{collection, q})

@@ -502,6 +502,10 @@ func (m *Manager) serveCall(ctx context.Context, c call, rest []byte) (response 
 		return nil, m.recoverHere(ctx, c.shard, rest)
 	case membersNumber:
 		return m.ownMembers(c.shard)
+	case ofTenantNumber:
+		return m.serveOfTenant(ctx, rest)
+	case usageNumber:
+		return m.ownTenantUsage(ctx, c.shard)
 	case copiesNumber:
 		return m.ownCopies(c.shard)
 	case requestNumber:
@@ -615,7 +619,7 @@ func (m *Manager) callNode(ctx context.Context, node uint64, body []byte) ([]byt
 	if c.method == requestNumber {
 		method = methodTeam
 	}
-	return callTraced(ctx, c, body, func(ctx context.Context, body []byte) ([]byte, error) {
+	return callTraced(ctx, c, ofTenant(ctx, c, body), func(ctx context.Context, body []byte) ([]byte, error) {
 		return m.o.Transport.Call(ctx, address, method, body)
 	})
 }
