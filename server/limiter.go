@@ -72,9 +72,12 @@ func shareOfWrites[T int | int64](all T) T { return max(1, all/4*3) }
 // clientSeed is the seed of the hashes that identify clients.
 var clientSeed = maphash.MakeSeed()
 
-// clientOf identifies the client of a request by its key or token, or by its address if the server
-// has no key.
-func (l *limiter) clientOf(ctx *fasthttp.RequestCtx) uint64 {
+// clientOf identifies the client of a request by its principal. Owners differ by their key or
+// token, or by their address if the server has no key.
+func (l *limiter) clientOf(ctx *fasthttp.RequestCtx, p quota.Principal) uint64 {
+	if p != quota.Owner {
+		return uint64(p)
+	}
 	if l.byKey {
 		return maphash.String(clientSeed, credential(&ctx.Request.Header))
 	}
@@ -181,7 +184,7 @@ func (r *reservation) wait(ctx *fasthttp.RequestCtx) error {
 	}
 	_, direct := conns.Find[*clientConn](ctx.Conn())
 	if direct { // a forwarded request was already counted by the node that forwarded it
-		r.client = l.clientOf(ctx)
+		r.client = l.clientOf(ctx, r.principal)
 		if err := l.waiters.Add(r.client); err != nil {
 			l.waiting.Add(-1)
 			return err

@@ -56,7 +56,7 @@ func newRequest(serving context.Context, rt *route, ctx *fasthttp.RequestCtx, l 
 // begin puts the deadline and the parameters into the request's context, and opens the envelope of
 // the response. The caller must call end when the handler has returned.
 func (r *request) begin(timeout time.Duration, inLedger bool) {
-	ctx := r.ctx
+	ctx := reqctx.WithTenant(r.ctx, r.caller.Tenant(r.collection))
 	if r.route.needs == permissionRead {
 		ctx = admission.WithDelay(ctx, arrivalDelay(r.http.Conn(), r.start))
 	}

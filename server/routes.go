@@ -48,8 +48,9 @@ type handler func(r *request) error
 // the body names further collections, the handler must authorize each of them.
 //
 // In paths, {name} is a collection or an alias, {id} a point, {snapshot} a file, {peer} a node,
-// {flag} a feature flag, {schedule} a schedule, {team} a team and {index} an entry of a ledger.
-// {queue}, {task}, {agent} and {key}, which is the key of a state, belong to the scheduler.
+// {flag} a feature flag, {schedule} a schedule, {team} a team, {tenant} a tenant and {index} an
+// entry of a ledger. {queue}, {task}, {agent} and {key}, which is the key of a state, belong to the
+// scheduler.
 //
 // Some tokens are limited to a team, a queue or some memories. They open only rows with scopeTeam,
 // scopeQueues, scopeMemories or scopeChecked. In these rows, package auth limits request.scheduler
@@ -90,6 +91,7 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 		&clusterAPI{cluster: o.Cluster, engine: e, inLedger: o.Ledger != nil},
 		&ledgerAPI{ledger: o.Ledger},
 		&teamsAPI{teams: o.Teams, cluster: o.Cluster},
+		&tenantsAPI{tenants: o.Tenants, cluster: o.Cluster},
 
 		&collectionsAPI{engine: e},
 		&pointsAPI{engine: e, flags: o.Flags, authorizer: authorizer, log: s.log},
@@ -134,6 +136,7 @@ var (
 	ofFlag     = withName("flag", api.CheckFlagName)
 	ofSchedule = withName("schedule", api.CheckName)
 	ofTeam     = withName("team", api.CheckName)
+	ofTenant   = withName("tenant", api.CheckName)
 	ofPool     = withName("pool", api.CheckName)
 	ofTask     = with(func(r *request) (api.TaskID, error) { return r.params.taskID() })
 	ofSnapshot = withLabeledName("snapshot", "snapshot_name", checkSnapshotName)

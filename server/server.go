@@ -116,6 +116,7 @@ type Options struct {
 	Scheduler Scheduler         // nil: no routes for queues, tasks, agents and states
 	Pools     Pools             // local agents; nil: no routes for them
 	Flags     Flags             // feature flags; nil: no routes for them
+	Tenants   Tenants           // nil: no routes for them
 	Schedules backend.Schedules // nil: no routes for them
 	Webhooks  backend.Webhooks  // of queues; nil: no routes for them
 	Memories  *memory.Manager   // of the server's engine; nil: one that finds no facts

@@ -134,8 +134,13 @@ func TestSharesOfStreams(t *testing.T) {
 	}
 	s, reader := h.srv.limiter, h.principal("look")
 	if s.streams.shares.Take(reader, s.streams.shares.Each()-1) != nil || s.downloads.shares.Take(reader, s.downloads.shares.Each()) != nil ||
-		s.pages.shares.Take(reader, s.pages.shares.Each()) != nil || s.pages.shares.Take(reader+2, maxPages/8-1) != nil {
+		s.pages.shares.Take(reader, s.pages.shares.Each()) != nil {
 		t.Fatal("the shares are not free")
+	}
+	for i := range quota.Principal(maxPages/8 - 1) { // leaves one page
+		if err := s.pages.shares.Take(reader+2+2*i, 1); err != nil {
+			t.Fatal(err)
+		}
 	}
 	want(200, "/events", "look")
 	want(429, "/events", "look")

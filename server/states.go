@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"math"
 	"time"
 
@@ -48,6 +49,14 @@ func (a *statesAPI) putState(r *request, key string) error {
 		return err
 	}
 	w.TTLSeconds = int(ttl)
+	if w.Tenant, err = tenantInQuery(r); err != nil {
+		return err
+	}
+	if args := r.http.QueryArgs(); args.Has("task_id") {
+		if w.TaskID, err = api.ParseTaskID(string(args.Peek("task_id"))); err != nil {
+			return fmt.Errorf("task_id: %w", err)
+		}
+	}
 	if w.IfVersion, err = r.params.writeCondition(); err != nil {
 		return err
 	}
@@ -63,6 +72,21 @@ func (a *statesAPI) putState(r *request, key string) error {
 	}
 	state, err := a.of(r).Put(r.ctx, key, body, w)
 	return r.versioned(state.Version, state, err)
+}
+
+// tenantInQuery returns the parameter tenant, or "" if there is none. An empty one is an error, so
+// that it never means all tenants.
+func tenantInQuery(r *request) (string, error) {
+	args := r.http.QueryArgs()
+	if !args.Has("tenant") {
+		return "", nil
+	}
+
+	tenant := string(args.Peek("tenant"))
+	if err := api.CheckTenant(tenant); err != nil {
+		return "", rest.InQuery(err)
+	}
+	return tenant, nil
 }
 
 // getState sends a state. If the query has since, getState waits up to wait_ms for
@@ -187,7 +211,12 @@ func (a *statesAPI) listStates(r *request) error {
 	default:
 		return api.Errorf(api.KindInvalid, "order: expected asc or desc, got %q", api.Excerpt(order))
 	}
-	states, err := a.of(r).List(r.ctx, api.StateList{Prefix: prefix, After: after, Limit: int(limit), Descending: descending})
+	tenant, err := tenantInQuery(r)
+	if err != nil {
+		return err
+	}
+
+	states, err := a.of(r).List(r.ctx, api.StateList{Prefix: prefix, Tenant: tenant, After: after, Limit: int(limit), Descending: descending})
 	if err != nil {
 		return err
 	}

@@ -224,13 +224,14 @@ func (a *tasksAPI) giveInput(r *request, id api.TaskID, in rest.Input) error {
 		}
 		return a.callOne(r, question)
 	}
-	task, err := a.of(r).GiveInput(r.ctx, id, api.Answer{Response: in.Response, Name: in.Name, Attempt: in.Attempt, By: r.caller.Sender(in.By)})
+	task, err := a.of(r).GiveInput(r.ctx, id, api.Answer{Response: in.Response, Name: in.Name, Attempt: in.Attempt, By: in.By,
+		Sender: r.caller.Sender()})
 	return replyTask(r, task, err, false)
 }
 
 func (a *tasksAPI) send(r *request, id api.TaskID, b rest.TaskMessage) error {
 	m := b.TaskMessage
-	m.By, m.IdempotencyKey = r.caller.Sender(m.By), cmp.Or(m.IdempotencyKey, r.params.idempotencyKey)
+	m.Sender, m.IdempotencyKey = r.caller.Sender(), cmp.Or(m.IdempotencyKey, r.params.idempotencyKey)
 	task, err := a.of(r).Send(r.ctx, id, m)
 	return replyTask(r, task, err, false)
 }

@@ -218,6 +218,7 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 	} else if m.rule.scope.OfCollection() {
 		return fmt.Errorf("%s is for a collection, and its message names none", m.label)
 	}
+	ctx.Context = reqctx.WithTenant(ctx.Context, c.caller.Tenant(c.collection))
 	c.admitted = message
 	if keyed, ok := message.(shardKeyed); ok {
 		var err error

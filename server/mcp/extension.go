@@ -188,7 +188,7 @@ func (s *Server) tasksGet(ctx context.Context, _ *sdk.ServerSession, p *taskPara
 		return nil, s.protocolError("tasks/get", err)
 	}
 	state := s.stateOf(ctx, t)
-	if t.Status == api.TaskInputRequired {
+	if t.Status == api.TaskInputRequired && t.InputRequest != nil { // a customer does not see all questions
 		pending, err := s.inputsOfTask(ctx, t)
 		if err != nil {
 			return nil, s.protocolError("tasks/get", err)

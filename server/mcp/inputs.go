@@ -183,10 +183,10 @@ func (s *Server) giveInputs(ctx context.Context, t api.Task, answers map[string]
 	}
 	if len(all) < len(in.requests) {
 		_, err := s.wholeSchedulerOf(ctx).States().Put(ctx, inputsKey(&t), response,
-			api.StateWrite{ContentType: jsonType, TTLSeconds: inputsKeptSeconds, IfVersion: &in.version})
+			api.StateWrite{ContentType: jsonType, TTLSeconds: inputsKeptSeconds, IfVersion: &in.version, StateOwner: api.StateOwner{TaskID: t.ID}})
 		return err
 	}
-	if _, err := s.schedulerOf(ctx).Tasks().GiveInput(ctx, t.ID, api.Answer{Response: response, Attempt: t.Attempt, By: visitOf(ctx).caller.Sender("")}); err != nil {
+	if _, err := s.schedulerOf(ctx).Tasks().GiveInput(ctx, t.ID, api.Answer{Response: response, Attempt: t.Attempt, Sender: visitOf(ctx).caller.Sender()}); err != nil {
 		return err
 	}
 	if in.version != 0 {

@@ -67,10 +67,12 @@ type putStateIn struct {
 	Value      json.RawMessage `json:"value" jsonschema:"any JSON"`
 	IfVersion  *uint64         `json:"if_version,omitempty" jsonschema:"write only if get_state still returns this version; 0: only if there is none"`
 	TTLSeconds int             `json:"ttl_seconds,omitempty" jsonschema:"delete it after this time"`
+	TaskID     api.TaskID      `json:"task_id,omitzero" jsonschema:"of the task that you work on; the state is deleted with it"`
 }
 
 func (s *Server) putState(ctx context.Context, in putStateIn) (api.State, error) {
 	w := api.StateWrite{ContentType: jsonType, TTLSeconds: in.TTLSeconds, IfVersion: in.IfVersion}
+	w.TaskID = in.TaskID
 	if err := api.CheckStateKey("key", in.Key); err != nil {
 		return api.State{}, err
 	}

@@ -410,7 +410,7 @@ type answerTaskIn struct {
 // question in parts.
 func (s *Server) answerTask(ctx context.Context, in answerTaskIn) (getTaskOut, error) {
 	t, err := s.schedulerOf(ctx).Tasks().GiveInput(ctx, in.TaskID, api.Answer{Response: in.Response, Name: in.Name, Attempt: in.Attempt,
-		By: visitOf(ctx).caller.Sender("")})
+		Sender: visitOf(ctx).caller.Sender()})
 	return getTaskOut{outOf(t)}, err
 }
 

@@ -330,6 +330,8 @@ func codeOf(err error) string {
 	switch api.KindOf(err) {
 	case api.KindInvalid, api.KindUnprocessable, api.KindUnsupported, api.KindLimited:
 		return "bad_request"
+	case api.KindDenied:
+		return "forbidden"
 	case api.KindNotFound:
 		return "collection_not_found"
 	case api.KindExists:

@@ -443,7 +443,7 @@ func guarded[T any](ctx context.Context, c *conn, f *frame,
 	ctx, cancel := context.WithDeadline(ctx, f.arrived.Add(c.server.options.RequestTimeout))
 	defer cancel()
 	defer c.catch(f.Type, &err)
-	return handle(c.withBudget(ctx, f))
+	return handle(c.withBudget(reqctx.WithTenant(ctx, c.caller.Tenant("")), f))
 }
 
 // responseFactor is how much memory a response takes, as a multiple of the size of its records. It

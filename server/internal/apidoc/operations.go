@@ -45,13 +45,14 @@ const (
 	tagAgents      = "Agents"
 	tagStates      = "States"
 	tagTeams       = "Teams"
+	tagTenants     = "Tenants"
 	tagFlags       = "Feature flags"
 	tagSchedules   = "Schedules"
 	tagOpenFeature = "OpenFeature"
 )
 
 // ownTags are the tags of operations that only vectord has.
-var ownTags = []string{tagMemories, tagDocuments, tagQueues, tagTasks, tagAgents, tagStates, tagTeams, tagFlags, tagSchedules}
+var ownTags = []string{tagMemories, tagDocuments, tagQueues, tagTasks, tagAgents, tagStates, tagTeams, tagTenants, tagFlags, tagSchedules}
 
 // operations describes every route, by method and path.
 var operations = map[string]operation{
@@ -233,11 +234,11 @@ var operations = map[string]operation{
 	"POST /agents/{agent}/resume":    {tag: tagAgents, summary: "Assign tasks to a drained agent again", params: settingParams, result: "True"},
 	"POST /route":                    {tag: tagAgents, summary: "The agent that a task would go to", params: settingParams, body: "RouteRequest", result: "Decision"},
 
-	"GET /states":          {tag: tagStates, summary: "A page of states, without their values", params: "prefix after_key state_order state_limit", result: "States"},
+	"GET /states":          {tag: tagStates, summary: "A page of states, without their values", params: "prefix state_tenant after_key state_order state_limit", result: "States"},
 	"POST /states/read":    {tag: tagStates, summary: "Several states with their values", body: "StateKeys", result: "StateValues"},
 	"POST /states/write":   {tag: tagStates, summary: "Write and delete several states: all of them or none", params: "timeout", body: "StateWrites", result: "WrittenStates"},
 	"GET /states/{key}":    {tag: tagStates, summary: "Value of a state; can wait for a new version", params: "wait_ms since if_none_match", bare: anyContentType},
-	"PUT /states/{key}":    {tag: tagStates, summary: "Write a state of any content type, up to 64 MiB", params: "timeout ttl_seconds if_match if_none_match", body: "AnyContent", result: "State"},
+	"PUT /states/{key}":    {tag: tagStates, summary: "Write a state of any content type, up to 64 MiB", params: "timeout ttl_seconds state_tenant state_task if_match if_none_match", body: "AnyContent", result: "State"},
 	"DELETE /states/{key}": {tag: tagStates, summary: "Delete a state", params: "timeout if_match", result: "Bool"},
 
 	"GET /flags":                           {tag: tagFlags, summary: "All flags, sorted by name", result: "Flags"},
@@ -249,6 +250,11 @@ var operations = map[string]operation{
 	"POST /ofrep/v1/evaluate/flags":        {tag: tagOpenFeature, summary: "Evaluate all flags for a page in a browser", params: "if_none_match flag_config_etag", body: "Evaluation", result: "FlagAnswers", bare: jsonContentType},
 	"POST /ofrep/v1/evaluate/flags/{flag}": {tag: tagOpenFeature, summary: "Evaluate a flag", body: "Evaluation", result: "FlagAnswer", bare: jsonContentType},
 	"GET /ofrep/v1/events":                 {tag: tagOpenFeature, summary: "Tells a page when flags have changed, as server-sent events; its address comes with the answers", params: "events_key", bare: eventContentType},
+
+	"GET /tenants":                {tag: tagTenants, summary: "A page of tenants with their usage and their quotas", params: "timeout after_tenant state_limit", result: "Tenants"},
+	"GET /tenants/{tenant}":       {tag: tagTenants, summary: "Usage and quota of a tenant", params: "timeout", result: "TenantInfo"},
+	"PUT /tenants/{tenant}/quota": {tag: tagTenants, summary: "Replace the quota of a tenant", params: "timeout", body: "Quota", result: "Bool"},
+	"PUT /quota":                  {tag: tagTenants, summary: "Replace the quota that applies to each tenant", params: "timeout", body: "Quota", result: "Bool"},
 
 	"GET /schedules":               {tag: tagSchedules, summary: "All schedules, sorted by name", result: "Schedules"},
 	"GET /schedules/{schedule}":    {tag: tagSchedules, summary: "A schedule with its next and its last run; the ETag is its version", result: "ScheduleInfo"},
