@@ -82,6 +82,7 @@ var kindsOfCodes = map[api.Code]api.Kind{
 	api.CodeLeaseLost:        api.KindConflict,
 	api.CodeTaskTerminal:     api.KindConflict,
 	api.CodeVersionConflict:  api.KindConflict,
+	api.CodeOtherTenant:      api.KindConflict,
 	api.CodeQuestionReplaced: api.KindConflict,
 	api.CodeStepConflict:     api.KindConflict,
 	api.CodeEventsCompacted:  api.KindConflict,

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/arguments"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -53,8 +54,17 @@ func (c states) Put(ctx context.Context, key string, value []byte, w api.StateWr
 	if err := arguments.Accept(&w); err != nil {
 		return api.State{}, err
 	}
-	r := request{method: http.MethodPut, path: statePath(key, "?ttl_seconds="+strconv.Itoa(w.TTLSeconds)), body: value,
-		mutating: true}
+
+	w = reqctx.OwnedWrite(ctx, w)
+	query := url.Values{"ttl_seconds": {strconv.Itoa(w.TTLSeconds)}}
+	if w.Tenant != "" {
+		query.Set("tenant", w.Tenant)
+	}
+	if w.TaskID != (api.TaskID{}) {
+		query.Set("task_id", w.TaskID.String())
+	}
+
+	r := request{method: http.MethodPut, path: statePath(key, "?"+query.Encode()), body: value, mutating: true}
 	r.require(w.IfVersion)
 	r.header.Set("Content-Type", w.ContentType)
 	state := api.State{Value: slices.Clone(value)}
@@ -120,6 +130,9 @@ func (c states) List(ctx context.Context, l api.StateList) (states []api.State, 
 	if l.Descending {
 		query.Set("order", "desc")
 	}
+	if l.Tenant != "" {
+		query.Set("tenant", l.Tenant)
+	}
 	var result rest.States
 	err = c.get(ctx, "/states?"+query.Encode(), &result)
 	return result.States, err
@@ -149,6 +162,10 @@ func (c states) Write(ctx context.Context, changes []api.StateChange) ([]api.Sta
 	if err := arguments.Accept(&changes); err != nil {
 		return nil, err
 	}
+	for i := range changes {
+		changes[i].StateWrite = reqctx.OwnedWrite(ctx, changes[i].StateWrite)
+	}
+
 	send := c.change
 	if slices.ContainsFunc(changes, func(s api.StateChange) bool { return s.IfVersion != nil }) {
 		send = c.changeOnce

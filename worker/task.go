@@ -126,7 +126,8 @@ func (t *task) run() api.TaskCall {
 	t.logResumption(name)
 	var result json.RawMessage
 	err := protect(func() (err error) {
-		result, err = fn(reqctx.InFunction(context.WithValue(t.ctx, scopeKey{}, scope{task: t})), t.info.Payload)
+		ctx := context.WithValue(t.ctx, scopeKey{}, scope{task: t})
+		result, err = fn(reqctx.InFunction(ctx, t.info.ID, t.info.FairnessKey), t.info.Payload)
 		return err
 	})
 	if err != nil {

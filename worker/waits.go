@@ -103,9 +103,10 @@ func Sleep(ctx context.Context, name string, d time.Duration) error {
 type AskOptions struct {
 	// Name identifies the question. If a later run asks something else under this name, the task is
 	// parked. Empty: the question identifies itself, and people are asked again if it changes.
-	Name    string
-	Choices []string      // the only answers; empty: any JSON
-	Timeout time.Duration // after which Ask returns an error that is [ErrTimeout]; 0: never
+	Name     string
+	Choices  []string      // the only answers; empty: any JSON
+	Audience api.Audience  // empty: as the queue says
+	Timeout  time.Duration // after which Ask returns an error that is [ErrTimeout]; 0: never
 }
 
 // Ask returns the answer to a question for the people who follow the task. Until GiveInput has
@@ -119,7 +120,7 @@ func Ask[T any](ctx context.Context, question any, options ...AskOptions) (answe
 	if err := cmp.Or(err, optionsErr, questionErr); err != nil {
 		return answer, err
 	}
-	n.Name, n.TimeoutMS = o.Name, millis(o.Timeout)
+	n.Name, n.Audience, n.TimeoutMS = o.Name, o.Audience, millis(o.Timeout)
 	if n.Name == "" {
 		n.Name = t.nameQuestion(n.Type)
 	}
@@ -165,6 +166,7 @@ type Wait struct {
 
 	Question any // for an answer, as in [Ask]
 	Choices  []string
+	Audience api.Audience
 	Topic    string        // for a message, as in [Receive]
 	Sleep    time.Duration // for a time
 	Child    Child         // for the end of a child
@@ -233,6 +235,7 @@ func (t *task) openMember(ctx context.Context, race string, w *Wait) (*api.Step,
 			return nil, &Fail{Code: codeInvalidStep, Err: err}
 		}
 		n = question
+		n.Audience = w.Audience
 	}
 
 	n.Name = race + "/" + w.Key
