@@ -38,6 +38,7 @@ type Tenant struct {
 const (
 	manifestFile     = "tenant.json"
 	tasksFile        = "tasks.jsonl"
+	statesFile       = "states.jsonl"
 	collectionSuffix = ".parquet"
 )
 
@@ -46,12 +47,13 @@ type manifest struct {
 	Tenant      string             `json:"tenant"`
 	Collections []string           `json:"collections"`
 	Tasks       int                `json:"tasks"`
+	States      int                `json:"states,omitempty"`
 	Queues      []exportedQueue    `json:"queues,omitempty"`
 	Schedules   []exportedSchedule `json:"schedules,omitempty"`
 }
 
-// usesQueues reports whether the export has tasks, schedules or examples.
-func (m *manifest) usesQueues() bool { return m.Tasks+len(m.Schedules)+m.examples() != 0 }
+// usesQueues reports whether the export has tasks, states, schedules or examples.
+func (m *manifest) usesQueues() bool { return m.Tasks+m.States+len(m.Schedules)+m.examples() != 0 }
 
 // tenantSession is a running command of a Tenant.
 type tenantSession struct {
@@ -59,9 +61,10 @@ type tenantSession struct {
 	*session
 	server  *client.Client
 	found   bool                // it has deleted something
-	kept    error               // why an erasure must leave something
 	warned  map[api.TaskID]bool // see reviewStopped
 	folders []string            // temporary ones, see removeFolders
+
+	knownParts []tenantPart // at the beginning of an erasure, see ownConversations
 }
 
 // begin connects to the server for one command.
@@ -216,7 +219,7 @@ func tenantFields(indexes map[string]api.FieldSchema) []string {
 	return slices.DeleteFunc(fields, func(field string) bool { return !indexes[field].IsTenant() })
 }
 
-// Export writes the tenant's points and tasks to a new folder.
+// Export writes the tenant's points, tasks and states to a new folder.
 func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
@@ -241,20 +244,20 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 		}
 	}
 
-	tasksPath := filepath.Join(dir, tasksFile)
-	err = durable.ReplaceFile(durable.OS, tasksPath, tasksPath+partialSuffix, func(f durable.File) error {
-		out := bufio.NewWriter(f)
-		if err := s.exportTasks(out, &m); err != nil {
-			return err
-		}
-		return out.Flush()
-	})
-	if err != nil {
+	// The states come last, so that none is older than the steps of its task.
+	tasksPath, statesPath := filepath.Join(dir, tasksFile), filepath.Join(dir, statesFile)
+	if err := exportLines(tasksPath, &m, s.exportTasks); err != nil {
+		return err
+	}
+	if err := exportLines(statesPath, &m, s.exportStates); err != nil {
 		return err
 	}
 
 	manifestPath := filepath.Join(dir, manifestFile)
 	fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(m.Tasks, "task"), tasksPath)
+	if m.States > 0 {
+		fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(m.States, "state"), statesPath)
+	}
 	if len(m.Schedules) > 0 {
 		fmt.Fprintf(stdout, "%s written to %s\n", terminal.Counted(len(m.Schedules), "schedule"), manifestPath)
 	}
@@ -265,6 +268,17 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 		fmt.Fprintf(stderr, "warning: the server has no data of tenant %q\n", t.Name)
 	}
 	return transfer.SaveJSON(manifestPath, &m)
+}
+
+// exportLines writes a file with the function export.
+func exportLines(path string, m *manifest, export func(io.Writer, *manifest) error) error {
+	return durable.ReplaceFile(durable.OS, path, path+partialSuffix, func(f durable.File) error {
+		out := bufio.NewWriter(f)
+		if err := export(out, m); err != nil {
+			return err
+		}
+		return out.Flush()
+	})
 }
 
 // exportPart writes the file for a part and adds it to the manifest, if the tenant has points or a
@@ -308,9 +322,9 @@ type RestoreOptions struct {
 	Collections []string
 }
 
-// Restore imports the collections of an export as the tenant's parts, and then its tasks. It
-// creates the missing collections, shard keys and queues. It never changes a task that the server
-// has.
+// Restore imports the collections of an export as the tenant's parts, and then its states and
+// tasks. It creates the missing collections, shard keys and queues. It never changes a task or a
+// state that the server has.
 func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdout, stderr io.Writer) (err error) {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
@@ -353,14 +367,21 @@ func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdo
 		return err
 	}
 
-	// The tasks come last, because their agents may need the points.
+	if err := eachExportedState(dir, &m, tasks.checkState); err != nil {
+		return err
+	}
+
+	// The tasks come last, because their agents may need the points and the states.
 	if err := s.restoreParts(o.Replace, parts...); err != nil {
 		return err
 	}
 	if !m.usesQueues() {
 		return nil
 	}
-	if err := tasks.run(); err != nil {
+	if err = tasks.restoreStates(dir, &m); err == nil {
+		err = tasks.run()
+	}
+	if err != nil {
 		return fmt.Errorf("%w; to try again, use --tasks-only", err)
 	}
 	return nil

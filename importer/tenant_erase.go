@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -18,12 +19,16 @@ import (
 
 const (
 	// endWaitMax is how long Erase waits for the workers to end the tenant's cancelled tasks.
-	endWaitMax        = time.Minute
+	endWaitMax = time.Minute
+	// othersWaitMax is how long it waits for the tasks with other fairness keys in the tenant's runs.
+	othersWaitMax = 10 * time.Second
+
 	erasePollInterval = 200 * time.Millisecond
 )
 
-// Erase deletes the tenant's schedules, tasks, points and shard keys, and then purges. They go in
-// this order, because each may create the next. After an error, the same call continues.
+// Erase deletes the tenant's schedules, tasks, states, points, shard keys and quota, and then
+// purges. They go in this order, because each may create the next. After an error, the same call
+// continues.
 //
 // Unfinished tasks are cancelled, so they undo their work. If moved is true, they go on at another
 // server, and undo nothing.
@@ -32,7 +37,8 @@ func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer
 	if err != nil {
 		return err
 	}
-	if _, err := s.parts(io.Discard); err != nil { // refuse unclear owners before anything changes
+	s.knownParts, err = s.parts(io.Discard) // refuses unclear owners before anything changes
+	if err != nil {
 		return err
 	}
 	if err := s.eraseAllTasks(moved); err != nil {
@@ -47,12 +53,13 @@ func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer
 			return fmt.Errorf("collection %q: %w", p.collection, err)
 		}
 	}
+	if err := s.eraseQuota(); err != nil {
+		return err
+	}
+
 	fmt.Fprintln(stderr, "purging; after the deletion of a shard key or a spreading, that may take a minute")
 	if err := s.server.Purge(s.Ctx); err != nil {
 		return fmt.Errorf("the data are deleted, but still in the files: %w", err)
-	}
-	if s.kept != nil {
-		return fmt.Errorf("all else is erased, but %w; then repeat the command", s.kept)
 	}
 	if !s.found {
 		fmt.Fprintf(stdout, "the server has no data of tenant %q: either they were erased before, or the name is wrong\n", t.Name)
@@ -62,9 +69,8 @@ func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer
 	return nil
 }
 
-// Describe prints how many points, tasks, schedules and examples the tenant has, and changes
-// nothing.
-func (t *Tenant) Describe(ctx context.Context, stdout, stderr io.Writer) error {
+// Preview prints what Erase would delete and cancel, and changes nothing.
+func (t *Tenant) Preview(ctx context.Context, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
 		return err
@@ -73,43 +79,99 @@ func (t *Tenant) Describe(ctx context.Context, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	var points, tasks, schedules, examples int
+
+	s.knownParts = parts
+
+	var sum holdings
 	for _, p := range parts {
 		n, err := s.count(p)
 		if err != nil {
 			return fmt.Errorf("collection %q: %w", p.collection, err)
 		}
-		points += n
-		if n > 0 {
+
+		sum.points += n
+		if p.own != nil {
+			fmt.Fprintf(stdout, "collection %q: %s, and the shard key %s\n", p.collection, terminal.Counted(n, "point"), p.own)
+		} else if n > 0 {
 			fmt.Fprintf(stdout, "collection %q: %s\n", p.collection, terminal.Counted(n, "point"))
 		}
 	}
+
 	schedulers, err := s.schedulers()
 	if err != nil {
 		return err
 	}
 	for _, server := range schedulers {
-		filter, err := s.ownTasks(server.Tasks())
-		if err != nil {
+		if err := s.countHoldings(server, &sum); err != nil {
 			return err
 		}
-		n, err := server.Tasks().Count(s.Ctx, api.TaskScroll{Filter: filter})
-		if err != nil {
-			return err
-		}
-		own, err := s.ownSchedules(server)
-		if err != nil {
-			return err
-		}
-		learned, err := s.countExamples(server)
-		if err != nil {
-			return err
-		}
-		tasks, schedules, examples = tasks+n, schedules+len(own), examples+learned
 	}
-	_, err = fmt.Fprintf(stdout, "tenant %q has %s, %s, %s and %s\n", t.Name, terminal.Counted(points, "point"),
-		terminal.Counted(tasks, "task"), terminal.Counted(schedules, "schedule"), countedExamples(examples))
+
+	if sum.unfinished > 0 {
+		fmt.Fprintf(stdout, "%s would be cancelled\n", terminal.Counted(sum.unfinished, "unfinished task"))
+	}
+	_, err = fmt.Fprintf(stdout, "tenant %q has %s, %s, %s, %s and %s\n", t.Name, terminal.Counted(sum.points, "point"),
+		terminal.Counted(sum.tasks, "task"), terminal.Counted(sum.states, "state"), terminal.Counted(sum.schedules, "schedule"),
+		countedExamples(sum.examples))
 	return err
+}
+
+// holdings counts what a tenant has.
+type holdings struct{ points, tasks, unfinished, states, schedules, examples int }
+
+// countHoldings adds what the tenant has in a team.
+func (s *tenantSession) countHoldings(server *client.Client, sum *holdings) error {
+	own, err := s.ownTasks(server.Tasks())
+	if err != nil {
+		return err
+	}
+	err = s.eachTask(server.Tasks(), own, func(t *api.Task) error { // a count is refused among many tasks
+		sum.tasks++
+		if !t.Status.Terminal() {
+			sum.unfinished++
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	states, err := s.countStates(server)
+	if err != nil {
+		return err
+	}
+	sum.states += states
+
+	schedules, err := s.ownSchedules(server)
+	if err != nil {
+		return err
+	}
+	examples, err := s.countExamples(server)
+	sum.schedules += len(schedules)
+	sum.examples += examples
+	return err
+}
+
+// countStates returns the number of the tenant's states in a team.
+func (s *tenantSession) countStates(server *client.Client) (n int, err error) {
+	err = s.eachStatePage(server, func(page []api.State) error {
+		n += len(page)
+		return nil
+	})
+	return n, err
+}
+
+// eraseQuota removes the tenant's own quota, which has its name.
+func (s *tenantSession) eraseQuota() error {
+	info, err := s.server.Tenant(s.Ctx, s.Name)
+	if err != nil || info.OwnQuota == (api.Quota{}) {
+		return err
+	}
+	if err := s.server.SetQuota(s.Ctx, s.Name, api.Quota{}); err != nil {
+		return err
+	}
+	s.deleted("quota")
+	return nil
 }
 
 func (s *tenantSession) deleted(what string) {
@@ -128,79 +190,103 @@ func (s *tenantSession) eraseSchedules(server *client.Client) error {
 	return err
 }
 
-// eraseAllTasks deletes the tenant's schedules and tasks in all teams, and the tasks that find
-// facts in its conversations.
+// eraseAllTasks deletes the tenant's schedules, tasks, states and examples in all teams, and the
+// tasks that find facts in its conversations.
 func (s *tenantSession) eraseAllTasks(moved bool) error {
 	schedulers, err := s.schedulers()
 	if err != nil {
 		return err
 	}
-	total := 0
+
+	tasks, states := 0, 0
 	for _, team := range slices.Sorted(maps.Keys(schedulers)) {
-		if err := s.eraseSchedules(schedulers[team]); err != nil {
+		server := schedulers[team]
+		if err := s.eraseSchedules(server); err != nil {
 			return err
 		}
-		deleted, err := s.eraseUntilGone(schedulers[team].Tasks(), moved)
+
+		statesBefore, err := s.countStates(server) // some go with their tasks
 		if err != nil {
 			return err
 		}
-		total += deleted
-		n, err := s.eraseResults(schedulers[team].Tasks(), api.TaskCompleted, api.TaskFailed, api.TaskCancelled)
+
+		n, err := s.eraseUntilGone(server.Tasks(), moved)
 		if err != nil {
 			return err
 		}
-		if n > 0 {
-			s.deleted("results in " + terminal.Counted(n, "task") + " of others")
+		tasks += n
+
+		if n, err = s.eraseStates(server); err != nil {
+			return err
 		}
-		if err := s.eraseExamples(schedulers[team]); err != nil {
+		states += max(statesBefore, n)
+
+		if err := s.eraseExamples(server); err != nil {
 			return err
 		}
 	}
-	if total > 0 {
-		s.deleted(terminal.Counted(total, "task"))
+
+	if tasks > 0 {
+		s.deleted(terminal.Counted(tasks, "task"))
+	}
+	if states > 0 {
+		s.deleted(terminal.Counted(states, "state"))
 	}
 	return nil
 }
 
-// eraseUntilGone repeats eraseTasks until no task is left, except ended children that the
-// unfinished runs of others need. It does not wait for those, and sets s.kept instead.
+// eraseUntilGone repeats eraseTasks until no task is left.
 func (s *tenantSession) eraseUntilGone(tasks api.Tasks, moved bool) (total int, _ error) {
-	for end, first := time.Now().Add(endWaitMax), true; ; first = false {
-		deleted, left, err := s.eraseTasks(tasks, moved)
+	began := time.Now()
+	for first := true; ; first = false {
+		deleted, left, err := s.eraseTasks(tasks, moved, time.Since(began) < othersWaitMax)
 		total += deleted
-		if err != nil {
+		if err != nil || left.count == 0 {
 			return total, err
 		}
-		if left.count == left.endedChildren {
-			_, err := s.eraseResults(tasks, api.TaskScheduled, api.TaskBlocked, api.TaskQueued, api.TaskRunning, api.TaskInputRequired)
-			if api.KindOf(err) == api.KindConflict {
-				s.kept = err
-				return total, nil
-			}
-			if err != nil || left.count == 0 {
-				return total, err
-			}
-		}
+
 		waiting := fmt.Sprintf("%s, such as %s", terminal.Counted(left.count, "cancelled task"), left.example)
 		if first {
 			fmt.Fprintf(s.Stderr, "waiting for the end of %s; only a running worker can undo their work\n", waiting)
 		}
-		if time.Now().After(end) || service.Sleep(s.Ctx, erasePollInterval) != nil {
+		if time.Since(began) > endWaitMax || service.Sleep(s.Ctx, erasePollInterval) != nil {
 			return total, fmt.Errorf("the tenant still has its points, and %s: start their workers so that they can undo their work, "+
 				"or add --moved to skip that", waiting)
 		}
 	}
 }
 
-// eraseResults erases what the tasks of others with some statuses have got from the tenant's tasks.
-func (s *tenantSession) eraseResults(tasks api.Tasks, statuses ...api.TaskStatus) (int, error) {
-	return tasks.Change(s.Ctx, api.TaskChange{Select: api.TaskScroll{Status: statuses}, AllQueues: true, Action: api.EraseResults, ResultsOf: s.Name})
+// eraseResults erases what the tasks of others have got from the tenant's tasks.
+func (s *tenantSession) eraseResults(tasks api.Tasks) error {
+	erase := func(statuses ...api.TaskStatus) (int, error) {
+		return tasks.Change(s.Ctx, api.TaskChange{Select: api.TaskScroll{Status: statuses}, AllQueues: true, Action: api.EraseResults,
+			ResultsOf: s.Name})
+	}
+
+	// A task that ends in between is in the second group.
+	unfinished, err := erase(api.TaskScheduled, api.TaskBlocked, api.TaskQueued, api.TaskRunning, api.TaskInputRequired)
+	if err != nil {
+		return err
+	}
+	ended, err := erase(api.TaskCompleted, api.TaskFailed, api.TaskCancelled)
+	if err != nil {
+		return err
+	}
+
+	if unfinished+ended > 0 {
+		s.deleted("results in " + terminal.Counted(unfinished+ended, "task") + " of others")
+	}
+	if unfinished > 0 {
+		fmt.Fprintf(s.Stderr, "warning: that includes %s: one that needs such a result again fails, and names the step for a rerun\n",
+			terminal.Counted(unfinished, "unfinished task"))
+	}
+	return nil
 }
 
 // leftTasks describes the tasks that eraseTasks could not delete yet.
 type leftTasks struct {
-	count, endedChildren int
-	example              api.TaskID
+	count   int
+	example api.TaskID
 }
 
 // ownTasks returns the filter for the tenant's tasks, and for the tasks that learn from its
@@ -211,65 +297,135 @@ func (s *tenantSession) ownTasks(tasks api.Tasks) (*api.Filter, error) {
 	return own, s.eachTask(tasks, learning, func(t *api.Task) error {
 		var job struct{ Collection string }
 		_ = json.Unmarshal(t.Payload, &job) // a client may have submitted anything
-		if _, tenant, _ := api.SplitTenant(job.Collection); tenant == s.Name && !seen[job.Collection] {
-			seen[job.Collection] = true
-			both := slices.Concat(learning.Must, api.FieldIs("payload.collection", job.Collection).Must)
-			own.Should = append(own.Should, api.Condition{Filter: &api.Filter{Must: both}})
+		if seen[job.Collection] {
+			return nil
+		}
+		seen[job.Collection] = true
+
+		if conditions := s.ownConversations(job.Collection); conditions != nil {
+			own.Should = append(own.Should, api.Condition{Filter: &api.Filter{Must: slices.Concat(learning.Must, conditions)}})
 		}
 		return nil
 	})
 }
 
-// eraseTasks cancels the tenant's tasks, and deletes the ended ones. A run goes as a whole
+// ownConversations returns the conditions for the tasks that learn from the tenant's conversations
+// under the name of a collection. It returns none if this name cannot have any.
+func (s *tenantSession) ownConversations(collection string) []api.Condition {
+	named := api.FieldIs("payload.collection", collection).Must
+	if _, tenant, ofTenant := api.SplitTenant(collection); ofTenant {
+		if tenant != s.Name {
+			return nil
+		}
+		return named
+	}
+
+	// Under the plain name, a conversation is the tenant's if the tenant field is a part of its scope.
+	for _, p := range s.knownParts {
+		if p.collection == collection && strings.HasPrefix(p.field, "scope.") {
+			return slices.Concat(named, api.FieldIs("payload."+p.field, s.Name).Must)
+		}
+	}
+	return nil
+}
+
+// eraseTasks cancels the tenant's tasks, and deletes them if all have ended. A run goes as a whole
 // if its first task is the tenant's. Other runs may have the tasks of many tenants.
-func (s *tenantSession) eraseTasks(tasks api.Tasks, moved bool) (deleted int, left leftTasks, err error) {
+//
+// If patient is false, it leaves the unfinished tasks of others in the tenant's runs behind.
+func (s *tenantSession) eraseTasks(tasks api.Tasks, moved, patient bool) (deleted int, left leftTasks, err error) {
 	own, err := s.ownTasks(tasks)
 	if err != nil {
 		return 0, left, err
 	}
-	change := func(action api.TaskAction, f *api.Filter, withRun bool) (int, error) {
-		return tasks.Change(s.Ctx, api.TaskChange{Select: api.TaskScroll{Filter: f}, AllQueues: true, Action: action, WithRun: withRun})
-	}
-	stop := api.CancelTasks
+	e := taskErasure{tenantSession: s, tasks: tasks, stop: api.CancelTasks}
 	if moved {
-		stop = api.AbandonTasks
+		e.stop = api.AbandonTasks
 	}
+
 	first := &api.Filter{Must: []api.Condition{{Filter: own}, {IsEmpty: "run_id"}}}
 	for _, f := range []*api.Filter{first, own} { // a parent must not react to the end of its child
-		if _, err := change(stop, f, false); err != nil {
+		if _, err := e.change(e.stop, f, false); err != nil {
 			return 0, left, err
 		}
 	}
 	if left, err = s.reviewStopped(tasks, own); err != nil || left.count > 0 {
 		return 0, left, err
 	}
-	deleted, err = change(api.DeleteTasks, first, true)
-	switch {
-	case api.KindOf(err) == api.KindConflict: // a run has an unfinished task, perhaps with another fairness key
-		err = s.eachTask(tasks, first, func(t *api.Task) (err error) {
-			if !moved {
-				_, err = tasks.CancelRun(s.Ctx, t.ID)
-			} else if run, _ := tasks.Run(s.Ctx, t.ID, 0); run.Unfinished > 0 { // the next round repeats a failed read
-				_, err = change(stop, api.FieldIs("run_id", t.ID.String()), false)
-			}
-			return err
-		})
-	case err == nil:
-		var children int
-		children, err = change(api.DeleteTasks, &api.Filter{Must: first.Must[:1], MustNot: first.Must[1:]}, false)
-		deleted += children
+
+	deleted, err = e.change(api.DeleteTasks, first, true)
+	if api.KindOf(err) == api.KindConflict { // a run has an unfinished task with another fairness key
+		var more int
+		more, err = e.stopRuns(first, patient)
+		deleted += more
+		if err == nil && patient {
+			left, err = s.leftOf(tasks, own)
+			return deleted, left, err
+		}
 	}
 	if err != nil {
 		return deleted, left, err
 	}
-	err = s.eachTask(tasks, own, func(t *api.Task) error { // a count is refused among many tasks
-		left.count, left.example = left.count+1, t.ID
-		if t.Status.Terminal() && t.ParentID != (api.TaskID{}) {
-			left.endedChildren++
+
+	if err := s.eraseResults(tasks); err != nil { // or the unfinished parents would keep their children
+		return deleted, left, err
+	}
+	rest, err := e.change(api.DeleteTasks, own, false)
+	if err != nil {
+		return deleted + rest, left, err
+	}
+	left, err = s.leftOf(tasks, own)
+	return deleted + rest, left, err
+}
+
+// taskErasure is a call of eraseTasks.
+type taskErasure struct {
+	*tenantSession
+	tasks api.Tasks
+	stop  api.TaskAction
+}
+
+func (e taskErasure) change(action api.TaskAction, f *api.Filter, withRun bool) (int, error) {
+	return e.tasks.Change(e.Ctx, api.TaskChange{Select: api.TaskScroll{Filter: f}, AllQueues: true, Action: action, WithRun: withRun})
+}
+
+// stopRuns stops the runs that begin with the matching tasks. Unless patient is true, it also
+// deletes their ended tasks, and warns of the others.
+func (e taskErasure) stopRuns(first *api.Filter, patient bool) (deleted int, err error) {
+	err = e.eachTask(e.tasks, first, func(t *api.Task) error {
+		run, err := e.tasks.Run(e.Ctx, t.ID, 0)
+		if err != nil || len(run.Tasks) == 1 && run.Unfinished == 0 {
+			return err
 		}
+
+		ofRun := api.FieldIs("run_id", t.ID.String())
+		if run.Unfinished > 0 {
+			if _, err := e.change(e.stop, ofRun, false); err != nil {
+				return err
+			}
+		}
+		if patient {
+			return nil
+		}
+
+		if run.Unfinished > 0 {
+			fmt.Fprintf(e.Stderr, "warning: run %s leaves %s of others, with the payloads that the tenant's tasks gave them: "+
+				"delete them when they have ended\n", t.ID, terminal.Counted(run.Unfinished, "cancelled task"))
+		}
+		n, err := e.change(api.DeleteTasks, ofRun, false)
+		deleted += n
+		return err
+	})
+	return deleted, err
+}
+
+// leftOf counts the tasks that match a filter.
+func (s *tenantSession) leftOf(tasks api.Tasks, f *api.Filter) (left leftTasks, err error) {
+	err = s.eachTask(tasks, f, func(t *api.Task) error { // a count is refused among many tasks
+		left.count, left.example = left.count+1, t.ID
 		return nil
 	})
-	return deleted, left, err
+	return left, err
 }
 
 // reviewStopped returns the tenant's tasks that have not ended yet. It warns once of each that has

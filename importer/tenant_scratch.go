@@ -195,8 +195,23 @@ func (s *tenantSession) changeModel(scratch string, c api.ModelChange) error {
 	if err := s.server.Collections().ChangeModel(s.Ctx, scratch, c); err != nil {
 		return err
 	}
-	return awaitModel(s.Ctx, s.Stderr, c.TextField, func() (api.CollectionInfo, error) { return s.server.Collections().Info(s.Ctx, scratch) })
+
+	err := awaitModel(s.Ctx, s.Stderr, c.TextField, func() (api.CollectionInfo, error) { return s.server.Collections().Info(s.Ctx, scratch) })
+	if err != nil {
+		return err
+	}
+
+	n, err := s.server.Points().Count(s.Ctx, scratch, api.CountRequest{Filter: api.SetAsidePoints(c.Using)})
+	if n > 0 {
+		fmt.Fprintf(s.Stderr, "warning: restoring %s without a text and without a vector. Their old vectors are in the "+
+			"payload key %s: find them by that key, and store them again with a new vector\n",
+			terminal.Counted(n, "point"), api.FormerVectorsKey)
+	}
+	return err
 }
+
+// examplePoint matches the id by which the problem of a change names a point without a text.
+var examplePoint = regexp.MustCompile(`, such as [0-9a-f-]+`)
 
 // awaitModel reads the info of a collection until its change of the model has ended. A problem
 // counts only if the change stands still, because a missing old model is one too.
@@ -209,7 +224,9 @@ func awaitModel(ctx context.Context, stderr io.Writer, textField string, read fu
 		case err != nil || p == nil:
 			return err
 		case p.WithoutText > 0:
-			return fmt.Errorf("the payload key %q is no text in %s", textField, terminal.Counted(p.WithoutText, "point"))
+			return fmt.Errorf("the payload key %q is no text in %s%s: name the right key with --text-field, "+
+				"or import the file into a new collection, give these points a text there, and export the tenant again",
+				textField, terminal.Counted(p.WithoutText, "point"), examplePoint.FindString(info.Problem))
 		case info.Problem == "" || p.Embedded != embedded:
 			embedded, working = p.Embedded, time.Now()
 			bar.Show(fmt.Sprintf("%d of %d points embedded", p.Embedded, p.Points))

@@ -298,7 +298,7 @@ func (r *taskRestore) team(name string) (*client.Client, error) {
 	if server := r.schedulers[name]; server != nil {
 		return server, nil
 	}
-	return nil, fmt.Errorf("the tenant has tasks in team %q, which needs a cluster: create it first, with PUT /teams/%[1]s", name)
+	return nil, fmt.Errorf("the tenant has data in team %q, which needs a cluster: create it first, with PUT /teams/%[1]s", name)
 }
 
 // restoreSchedules creates the schedules whose names are free.
