@@ -130,6 +130,7 @@ type OverloadReport struct {
 	Loads      []OverloadRow   `json:"loads"` // more and more clients, to find the peak
 	Peak       int             `json:"peak"`  // index of the load with the highest goodput
 	Rounds     []OverloadRound `json:"rounds"`
+	Tenants    []TenantsRound  `json:"tenants"`
 }
 
 // OverloadRound contains loads that were measured one after the other. Only these can be compared,
@@ -191,10 +192,7 @@ func (o *Overload) Run(ctx context.Context, progress func(step string)) (Overloa
 	if err := o.fill(ctx, progress); err != nil {
 		return report, err
 	}
-	load, err := o.prepare()
-	if err == nil && o.Texts {
-		err = load.prepareTexts(ctx)
-	}
+	load, err := o.load(ctx)
 	if err != nil {
 		return report, err
 	}
@@ -229,7 +227,19 @@ func (o *Overload) Run(ctx context.Context, progress func(step string)) (Overloa
 		}
 		report.Rounds = append(report.Rounds, round)
 	}
-	return report, nil
+
+	loudClients := overloadTimes[len(overloadTimes)-1] * report.Loads[report.Peak].Clients
+	report.Tenants, err = o.tenants(ctx, loudClients, progress)
+	return report, err
+}
+
+// load encodes the requests of the mix.
+func (o *Overload) load(ctx context.Context) (*overloadRun, error) {
+	load, err := o.prepare()
+	if err == nil && o.Texts {
+		err = load.prepareTexts(ctx)
+	}
+	return load, err
 }
 
 // round measures the idle server, the peak with the given number of clients, and the overloads.
@@ -268,8 +278,7 @@ func (o *Overload) fill(ctx context.Context, progress func(step string)) error {
 	case client.StatusOf(err) != http.StatusNotFound:
 		return err
 	default:
-		if err := o.Client.Collections().Create(ctx, o.Collection,
-			api.DefaultCollectionConfig(o.Dim, api.Cosine)); err != nil {
+		if err := o.create(ctx, o.Collection, o.Dim); err != nil {
 			return err
 		}
 		progress(fmt.Sprintf("writing %d points", o.Points))
@@ -595,5 +604,5 @@ func (r *OverloadReport) WriteTable(w io.Writer) error {
 			return err
 		}
 	}
-	return nil
+	return r.writeTenants(w)
 }

@@ -30,7 +30,12 @@ var overloadVocabulary = strings.Fields("river window paper market doctor winter
 
 // prepareTexts creates the collection for texts if it is missing, and encodes the requests.
 func (r *overloadRun) prepareTexts(ctx context.Context) error {
-	collection := r.Collection + "-texts"
+	collection, tenant, isPart := api.SplitTenant(r.Collection)
+	collection += "-texts"
+	if isPart {
+		collection = api.OfTenant(collection, tenant)
+	}
+
 	_, err := r.Client.Collections().Info(ctx, collection)
 	if client.StatusOf(err) == http.StatusNotFound {
 		err = r.createForTexts(ctx, collection)
@@ -64,7 +69,7 @@ func (r *overloadRun) createForTexts(ctx context.Context, collection string) err
 	}
 	for _, m := range slices.Backward(models) {
 		if m.Size > 0 {
-			return r.Client.Collections().Create(ctx, collection, api.DefaultCollectionConfig(m.Size, api.Cosine))
+			return r.create(ctx, collection, m.Size)
 		}
 	}
 	return errors.New("the server has no model for dense vectors")
