@@ -35,6 +35,9 @@ vectors and an upload of 100 points. The benchmark first sends each kind alone, 
 from 1 to 32 clients, to find the peak of the goodput. Each of the following rounds measures the idle
 server, the peak, and 4 and 100 times its clients. Only responses within the deadline count.
 
+At the end, a loud tenant sends the larger load to a collection whose name ends with -tenants. A quiet
+tenant sends the same requests from one client. It should never be refused.
+
 With --texts, each client sends a cheap search, a search by text and an upload of 8 passages of 200
 words in turn. The texts are always new, and go to a second collection with the server's default model.
 

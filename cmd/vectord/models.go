@@ -12,7 +12,9 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
+	"github.com/vectord/vectord/internal/terminal"
 	"github.com/vectord/vectord/models/embedding"
 )
 
@@ -135,6 +137,7 @@ func (c *changeModelCmd) printModels(s *session, models map[string]api.Collectio
 
 // follow prints the progress until the change has ended.
 func (c *changeModelCmd) follow(s *session, server *client.Client) error {
+	using, embeds := c.Using, c.Model != "" && !c.KeepVectors
 	for said := ""; ; {
 		info, err := server.Collections().Info(s.Ctx, c.Collection)
 		if err != nil {
@@ -143,8 +146,13 @@ func (c *changeModelCmd) follow(s *session, server *client.Client) error {
 		p := info.ModelChange
 		if p == nil {
 			c.printModels(s, info.Models)
+			if embeds {
+				c.warnOfSetAside(s, server, using)
+			}
 			return nil
 		}
+		using, embeds = p.Using, true
+
 		line := fmt.Sprintf("%d%% of the points are embedded", 100*p.Embedded/max(p.Points, 1))
 		if p.Switched {
 			line = "switched to the new model; finishing"
@@ -162,5 +170,22 @@ func (c *changeModelCmd) follow(s *session, server *client.Client) error {
 		if service.Sleep(s.Ctx, changePollInterval) != nil {
 			return s.Ctx.Err()
 		}
+	}
+}
+
+// warnOfSetAside prints a warning if the change has left points without a vector.
+func (c *changeModelCmd) warnOfSetAside(s *session, server *client.Client, using string) {
+	ctx := reqctx.Unrestricting(s.Ctx) // strict mode may refuse the filter
+	n, err := server.Points().Count(ctx, c.Collection, api.CountRequest{Filter: api.SetAsidePoints(using)})
+	if err != nil {
+		fmt.Fprintf(s.Stderr, "warning: cannot tell whether points have lost their vector; they have the payload key %s: %v\n",
+			api.FormerVectorsKey, err)
+		return
+	}
+
+	if n > 0 {
+		fmt.Fprintf(s.Stderr, "warning: %s had no text for the new model, so searches by vector miss them. Their old vectors "+
+			"are in the payload key %s: find them by that key, and store them again with a new vector\n",
+			terminal.Counted(n, "point"), api.FormerVectorsKey)
 	}
 }

@@ -298,7 +298,8 @@ func (c *tasksShowCmd) showAnswers(s *session, server *client.Client, numbers []
 				Question json.RawMessage `json:"question"`
 				Answer   json.RawMessage `json:"answer"`
 				By       string          `json:"by"`
-			}{steps[0].Question, steps[0].Result, steps[0].AnsweredBy})
+				Claimed  string          `json:"claimed_by"`
+			}{steps[0].Question, steps[0].Result, steps[0].AnsweredBy, steps[0].ClaimedBy})
 		}
 		if err != nil {
 			return err

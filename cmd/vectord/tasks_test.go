@@ -82,7 +82,7 @@ func TestOperators(t *testing.T) {
 	f(exitError, "not null", "tasks", "answer", one, "null")
 	answer := "yes, you may" + strings.Repeat(", really", cellMax)
 	f(exitOK, "^"+one+" queued\n$", "tasks", "answer", one, answer, "--attempt", "2", "--by", "bob")
-	f(exitOK, `Answer to "question of attempt 2":\nquestion +may I\?\nanswer +`+answer+`\nby +bob\n\n`, "tasks", "show", one)
+	f(exitOK, `Answer to "question of attempt 2":\nquestion +may I\?\nanswer +`+answer+`\nclaimed_by +bob\n\n`, "tasks", "show", one)
 	f(exitError, "", "tasks", "answer", one, "again")
 	f(exitOK, "^"+one+" queued\n$", "tasks", "send", one, "hurry up", "--topic", "user")
 	f(exitError, "has no step", "tasks", "rerun", one, "absent")

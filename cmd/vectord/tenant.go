@@ -11,8 +11,10 @@ import (
 )
 
 type tenantCmd struct {
-	Export  tenantExportCmd  `cmd:"" help:"Write a tenant's points, memories, documents and tasks to a folder."`
-	Restore tenantRestoreCmd `cmd:"" help:"Load a tenant's points, memories, documents and tasks from such a folder."`
+	List    tenantListCmd    `cmd:"" help:"Show what each tenant keeps, and its quota."`
+	Quota   tenantQuotaCmd   `cmd:"" help:"Limit the points, bytes and waiting tasks of one tenant, or of each."`
+	Export  tenantExportCmd  `cmd:"" help:"Write a tenant's points, memories, documents, tasks and states to a folder."`
+	Restore tenantRestoreCmd `cmd:"" help:"Load a tenant's points, memories, documents, tasks and states from such a folder."`
 	Erase   tenantEraseCmd   `cmd:"" help:"Delete all data of a tenant, and purge them from the files of all nodes."`
 }
 
@@ -21,8 +23,7 @@ func (tenantCmd) Help() string {
 	return `A tenant has the shard keys with its name, the points with its name in their tenant field, and the tasks with its name as
 their fairness key: see docs/guides/tenants.md. These commands need the API key.
 
-The server keeps no list of tenants, because they need no creation. erase without --yes counts the data of one.
-
+    vectord tenant quota --points 100000 --bytes 1GiB
     vectord tenant export acme ./acme
     vectord tenant erase acme --yes --moved
     vectord tenant restore acme ./acme --url http://other:6333`
@@ -89,17 +90,19 @@ func (c *tenantRestoreCmd) Run(s *session) error {
 
 type tenantEraseCmd struct {
 	tenantFlags `embed:""`
-	Yes         bool `help:"Confirm that the data are to go for good. Without it, they are only counted."`
+	Yes         bool `help:"Confirm that the data are to go for good." xor:"yes"`
+	DryRun      bool `help:"Only show what would be deleted and cancelled." xor:"yes"`
 	Moved       bool `help:"The tenant's unfinished tasks go on at another server, so they must not undo their work here."`
 }
 
 // Run erases the tenant.
 func (c *tenantEraseCmd) Run(s *session) error {
-	if !c.Yes {
-		if err := c.tenant().Describe(s.Ctx, s.Stdout, s.Stderr); err != nil {
-			return err
-		}
-		return errors.New("nothing was erased, because this cannot be undone: add --yes, and run vectord tenant export first if anybody may need the data")
+	if c.Yes {
+		return c.tenant().Erase(s.Ctx, c.Moved, s.Stdout, s.Stderr)
 	}
-	return c.tenant().Erase(s.Ctx, c.Moved, s.Stdout, s.Stderr)
+
+	if err := c.tenant().Preview(s.Ctx, s.Stdout, s.Stderr); err != nil || c.DryRun {
+		return err
+	}
+	return errors.New("nothing was erased, because this cannot be undone: add --yes, and run vectord tenant export first if anybody may need the data")
 }

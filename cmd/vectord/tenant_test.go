@@ -1,12 +1,15 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -305,14 +308,112 @@ func TestTenantInTheRunOfAnother(test *testing.T) {
 	}
 	testutil.Eventually(test, "a child expires", func() bool { return !strings.Contains(t.call("POST", "/tasks/scroll", `{}`), "brief") })
 	t.expect(exitOK, `children with the fairness key "globex"`, "tenant", "export", "nightly", t.dir)
-	t.expect(exitError, "all else is erased", "tenant", "erase", "acme", "--yes")
-	if left := t.points("memories"); left != "" {
-		t.Errorf("the points wait for the run: %s", left)
+	t.expect(exitOK, "that includes 1 unfinished task", "tenant", "erase", "acme", "--yes")
+	if left := t.points("memories") + t.call("POST", "/tasks/scroll", `{}`); strings.Contains(left, "acme") {
+		t.Errorf("the erasure waits for the run: %s", left)
 	}
 	report(parent, "complete", `"result":1`)
-	t.expect(exitOK, "results in 1 task of others deleted", "tenant", "erase", "acme", "--yes")
 	if left := t.call("GET", "/tasks/"+parent.ID.String()+"/steps", ""); strings.Contains(left, "acme") || !strings.Contains(left, "secret of globex") {
 		t.Errorf("the steps are %s", left)
+	}
+}
+
+// TestLongTenantLeavesTheTaskOfAnother erases a tenant whose run has a task of another one. Its
+// agent ignores the cancellation.
+func TestLongTenantLeavesTheTaskOfAnother(test *testing.T) {
+	testutil.Long(test)
+	t := newImportTest(test)
+	t.call("PUT", "/queues/q", `{"cancel_grace_seconds":3600,"lease_seconds":3600}`)
+	t.call("PUT", "/agents/w", `{"queues":["q"]}`)
+	t.call("POST", "/queues/q/tasks", `{"fairness_key":"acme"}`)
+	var leased struct{ Tasks []api.Task }
+	testutil.Must(test, json.Unmarshal([]byte(t.call("POST", "/tasks/lease", `{"agent_id":"w"}`)), &leased))
+	first := &leased.Tasks[0]
+	t.call("POST", "/tasks/"+first.ID.String()+"/complete", `{"lease_id":"`+first.LeaseID.String()+`","tasks":{"q":[{"fairness_key":"globex"}]}}`)
+	t.call("POST", "/tasks/lease", `{"agent_id":"w"}`)
+
+	t.expect(exitOK, "leaves 1 cancelled task of others", "tenant", "erase", "acme", "--yes")
+	if left := t.call("POST", "/tasks/scroll", `{}`); strings.Contains(left, "acme") || !strings.Contains(left, `"cancel_requested":true`) {
+		t.Errorf("the tasks are %s", left)
+	}
+}
+
+func TestEraseFindsConversationsByTheirScope(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/collections/m", `{"vectors":{"size":2,"distance":"Dot"}}`)
+	t.call("PUT", "/collections/m/index?wait=true", strings.Replace(tenantIndex, "org", "scope.user_id", 1))
+	for _, job := range []string{`"m","scope":{"user_id":"acme"}`, `"m","scope":{"user_id":"globex"}`, `"other","scope":{"user_id":"acme"}`} {
+		t.call("POST", "/queues/"+api.LearningQueue+"/tasks", `{"payload":{"collection":`+job+`}}`)
+	}
+
+	t.expect(exitOK, "0 points, 1 task,", "tenant", "erase", "acme", "--dry-run")
+	t.expect(exitOK, "1 task deleted", "tenant", "erase", "acme", "--yes")
+	if left := t.call("POST", "/tasks/scroll", `{}`); !strings.Contains(left, "globex") || !strings.Contains(left, `"other"`) {
+		t.Errorf("the tasks are %s", left)
+	}
+}
+
+func TestTenantListScalesBytes(t *testing.T) {
+	if got, want := ofQuota[byteSize](193041, new(int64(10<<20))), "188.5 KiB of 10.0 MiB"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestTenantKeepsAPointWithoutAText(test *testing.T) {
+	t := newImportTest(test)
+	const id = "7b0f0c1e-5a3d-4c58-9a6e-2f4d8b1c3e7"
+	t.call("PUT", "/collections/c", `{"vectors":{"size":2,"distance":"Dot"}}`)
+	t.call("PUT", "/collections/c/index?wait=true", tenantIndex)
+	t.call("PUT", "/collections/c:acme/points?wait=true",
+		`{"points":[{"id":"`+id+`0","vector":[1,0],"payload":{"text":"kettle"}},{"id":"`+id+`1","vector":[0,1]}]}`)
+	t.expect(exitOK, "2 points", "tenant", "export", "acme", t.dir)
+	t.expect(exitOK, "warning: 1 point had no text", "change-model", "c", "vectord/minilm-static-256")
+
+	restore := []string{"tenant", "restore", "acme", t.dir, "--replace", "--text-field"}
+	t.expect(exitError, "no text in 2 points, such as "+id, append(restore, "title")...)
+	t.expect(exitOK, "warning: restoring 1 point without a text", append(restore, "text")...)
+	if got := t.points("c"); !strings.Contains(got, api.FormerVectorsKey) || !strings.Contains(got, "kettle") {
+		t.Errorf("the points are %s", got)
+	}
+}
+
+func TestTenantTakesItsStatesAlong(test *testing.T) {
+	t, other := newImportTest(test), newImportTest(test)
+	var task api.Submitted
+	testutil.Must(test, json.Unmarshal([]byte(t.call("POST", "/queues/q/tasks", `{"fairness_key":"acme"}`)), &task))
+	for key, owner := range map[string]string{"thread": "tenant=acme", "taken": "tenant=acme", "draft": "task_id=" + task.TaskID.String(), "theirs": "tenant=globex"} {
+		t.call("PUT", "/states/"+key+"?"+owner, key)
+	}
+	other.call("PUT", "/states/taken", "by another")
+
+	t.expect(exitOK, "3 states written", "tenant", "export", "acme", t.dir)
+	t.expect(exitOK, "1 unfinished task would be cancelled\ntenant \"acme\" has 0 points, 1 task, 3 states", "tenant", "erase", "acme", "--dry-run")
+	t.expect(exitOK, "3 states deleted", "tenant", "erase", "acme", "--yes")
+	if left := t.call("GET", "/states", ""); strings.Contains(left, "acme") || !strings.Contains(left, "theirs") {
+		t.Errorf("after the erasure, the states are %s", left)
+	}
+
+	other.expect(exitOK, "1 state not restored", "tenant", "restore", "acme", t.dir)
+	got := other.call("GET", "/states?tenant=acme", "")
+	if !strings.Contains(got, task.TaskID.String()) || !strings.Contains(got, "thread") || strings.Contains(got, "taken") {
+		t.Errorf("after the restore, the states are %s", got)
+	}
+}
+
+// TestRestoredStatesKeepTheirOrder checks the order of the versions, on which VectordSaver relies.
+func TestRestoredStatesKeepTheirOrder(test *testing.T) {
+	t, other := newImportTest(test), newImportTest(test)
+	for i := 40; i >= 10; i-- {
+		t.call("PUT", fmt.Sprintf("/states/%d?tenant=acme", i), "x")
+	}
+	t.expect(exitOK, "31 states written", "tenant", "export", "acme", t.dir)
+	other.expect(exitOK, "31 states", "tenant", "restore", "acme", t.dir)
+
+	var restored struct{ States []api.State }
+	testutil.Must(test, json.Unmarshal([]byte(other.call("GET", "/states", "")), &restored))
+	newestFirst := func(a, b api.State) int { return cmp.Compare(b.Version, a.Version) }
+	if len(restored.States) != 31 || !slices.IsSortedFunc(restored.States, newestFirst) {
+		t.Errorf("the states are %+v", restored.States)
 	}
 }
 
@@ -696,9 +797,10 @@ func TestEraseWithoutYesOnlyCounts(test *testing.T) {
 		t.expect(exitOK, "", "schedules", "set", tenant, "q", "--every=1h", "--tenant", tenant)
 	}
 	for range 2 {
-		t.expect(exitError, "\"c\": 1 point\ntenant \"acme\" has 1 point, 1 task, 1 schedule and 0 routing examples", "tenant", "erase", "acme")
+		t.expect(exitError, "\"c\": 1 point\n1 unfinished task would be cancelled\n"+
+			"tenant \"acme\" has 1 point, 1 task, 0 states, 1 schedule and 0 routing examples", "tenant", "erase", "acme")
 	}
-	t.expect(exitError, "has 0 points, 0 tasks, 0 schedules", "tenant", "erase", "acne")
+	t.expect(exitError, "has 0 points, 0 tasks, 0 states, 0 schedules", "tenant", "erase", "acne")
 }
 
 func TestDocumentsKeepTheirTenant(test *testing.T) {
@@ -717,5 +819,19 @@ func TestDocumentsKeepTheirTenant(test *testing.T) {
 			}
 			return r.URL.Path != "/access"
 		}).expect(exitError, "document of another tenant", "import", file, "--collection", "c")
+	}
+}
+
+// TestLongOverloadHasTenants runs the benchmark twice. The second run finds its collections.
+func TestLongOverloadHasTenants(test *testing.T) {
+	testutil.Long(test)
+	if runtime.GOOS != "linux" {
+		test.Skip("the benchmark needs the processor time that a server reports on Linux")
+	}
+
+	t := newImportTest(test)
+	for range 2 {
+		t.expect(exitOK, "A quiet tenant with one client", "bench", "overload",
+			"--points=20000", "--dim=4", "--duration=300ms", "--rounds=1", "--peak-clients=1")
 	}
 }

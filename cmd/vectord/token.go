@@ -20,6 +20,7 @@ type tokenCmd struct {
 	Memories    []string      `help:"Permission for the memories of --scope in one collection: r or rw; repeatable." name:"memories" sep:"none" placeholder:"COLLECTION=ACCESS"`
 	Scope       []string      `help:"With --memories: whose memories, by user_id, agent_id, session_id or run_id; repeatable." sep:"none" placeholder:"PART=VALUE"`
 	Tenant      *string       `help:"Limit the collections, memories and queues to the data of this tenant." placeholder:"NAME"`
+	Staff       bool          `help:"With --tenant: also show the steps, logs, tracebacks and all questions of its tasks."`
 	Exp         time.Duration `help:"How long the token is valid (default: 24h); 0 means forever." default:"24h" placeholder:"TIME"`
 	Subject     string        `help:"User of the token; shown in the server's log." placeholder:"NAME"`
 	ValueExists string        `help:"The token is valid only while this collection has a point with the values of --match." placeholder:"NAME"`
@@ -65,7 +66,7 @@ func (c *tokenCmd) Run(s *session) error {
 }
 
 func (c *tokenCmd) claims() (*token.Claims, error) {
-	claims := &token.Claims{Subject: c.Subject}
+	claims := &token.Claims{Subject: c.Subject, Staff: c.Staff}
 	parts := len(c.Collections) + len(c.Queues) + len(c.Teams) + len(c.Memories)
 	switch {
 	case c.Access != "" && parts > 0:
