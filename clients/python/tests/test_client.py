@@ -7,6 +7,8 @@ import datetime
 import subprocess
 import sys
 import threading
+import types
+import uuid
 from pathlib import Path
 
 import httpx
@@ -177,6 +179,22 @@ def test_states(client: vectord.Client) -> None:
     assert client.states.delete("plans/1") and not client.states.delete("plans/1")
     with pytest.raises(vectord.NotFound):
         client.states.get("plans/1")
+
+
+@pytest.mark.parametrize(
+    ("key", "tenant"),
+    [("acme", "acme"), ("", None), ("a/b", None), ("a\tb", None), ("ä" * 65, None)],
+    ids=["valid", "none", "slash", "control", "long"],
+)
+def test_state_of_a_forgotten_task(
+    client: vectord.Client, queue: str, monkeypatch: pytest.MonkeyPatch, key: str, tenant: str | None
+) -> None:
+    task = types.SimpleNamespace(id=str(uuid.uuid4()), fairness_key=key)
+    monkeypatch.setattr("vectord._scope.task", lambda: task)
+
+    client.states.set(f"{queue}/one", 1)
+    client.states.set_many({f"{queue}/many": 2})
+    assert [state.tenant for state in client.states.list(f"{queue}/")] == [tenant, tenant]
 
 
 def test_schedules(client: vectord.Client, queue: str) -> None:

@@ -8,10 +8,12 @@ import inspect
 import operator
 import os
 import signal
+import subprocess
 import threading
 import uuid
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Annotated, Any, TypedDict, cast
 from urllib.parse import quote
 
@@ -113,6 +115,83 @@ def test_other_classes_are_refused(saver: VectordSaver, thread: Any, tmp_path: P
 
     assert shop(VectordSaver().with_allowlist([(__name__, "Stranger")])).get_state(thread).values == state
     assert shop(VectordSaver(serde=JsonPlusSerializer())).get_state(thread).values == state
+
+
+def of_tenant(thread: Any, tenant: str) -> Any:
+    return {"configurable": {**thread["configurable"], "tenant": tenant}}
+
+
+def tenants_of(client: vectord.Client, thread: Any) -> set[str | None]:
+    name = quote(thread_id(thread), safe="")
+    return {state.tenant for state in client.states.list("langgraph/") if name in state.key}
+
+
+def test_other_tenants_are_refused(
+    saver: VectordSaver, thread: Any, client: vectord.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    acme, globex = of_tenant(thread, "acme"), of_tenant(thread, "globex")
+    shop(saver).invoke({"anything": "private"}, acme)
+    newest = shop(saver).get_state(acme).config
+
+    def f(call: Callable[..., Any], *arguments: Any) -> None:
+        with pytest.raises(vectord.OtherTenant):
+            call(*arguments)
+
+    f(shop(saver).invoke, {}, globex)
+    f(shop(saver).get_state, globex)
+    f(list, saver.list(globex))
+    f(VectordSaver().put_writes, of_tenant(newest, "globex"), [("anything", 1)], "task")
+
+    task = SimpleNamespace(id=str(uuid.uuid4()), fairness_key="globex")
+    monkeypatch.setattr("vectord._scope.task", lambda: task)
+    f(saver.get_tuple, acme)
+    f(saver.delete_thread, thread_id(thread))
+    f(saver.prune, [thread_id(thread)])
+    f(saver.copy_thread, thread_id(thread), "copy")
+    assert list(saver.list(None, filter={"tenant": "acme"})) == []
+    assert tenants_of(client, thread) == {"acme"}
+
+
+def test_shared_thread(saver: VectordSaver, thread: Any, client: vectord.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    for tenant in "acme", "globex":
+        task = SimpleNamespace(id=str(uuid.uuid4()), fairness_key=tenant)
+        monkeypatch.setattr("vectord._scope.task", lambda task=task: task)
+        shop(saver).invoke({"anything": tenant}, of_tenant(thread, ""))
+    assert tenants_of(client, thread) == {None}
+
+
+def test_copy_keeps_the_order_of_writes(saver: VectordSaver, thread: Any) -> None:
+    shop(saver).invoke({"anything": 0}, thread)
+    newest = shop(saver).get_state(thread).config
+    for answer in range(8):  # a later write to this channel replaces the earlier ones
+        saver.put_writes(newest, [("__resume__", answer)], "task")
+
+    copy = {"configurable": {"thread_id": f"{thread_id(thread)} copy"}}
+    saver.copy_thread(thread_id(thread), thread_id(copy))
+    found: Any = saver.get_tuple(cast(Any, copy))
+    assert found.pending_writes == [("task", "__resume__", 7)]
+
+
+@pytest.mark.parametrize("how", ["run", "fork", "update"])
+def test_tenant_adopts_a_thread(saver: VectordSaver, thread: Any, client: vectord.Client, how: str) -> None:
+    graph, acme = shop(saver), of_tenant(thread, "acme")
+    graph.invoke({"anything": os.urandom(100_000)}, thread)
+    first = graph.get_state(thread).config
+    for number in range(20):  # only the first of these writes counts
+        saver.put_writes(first, [("unused", number)], "task")
+    graph.invoke({"anything": "second"}, thread)
+    before = saver.get_tuple(of_tenant(first, "acme"))
+    assert tenants_of(client, thread) == {None}, "a read must not adopt the thread"
+
+    if how == "update":
+        graph.update_state(acme, {"anything": "third"})
+    else:
+        graph.invoke({"anything": "third"}, acme if how == "run" else of_tenant(first, "acme"))
+
+    after = saver.get_tuple(first)
+    assert tenants_of(client, thread) == {"acme"}
+    assert before and after and after.checkpoint == before.checkpoint
+    assert ("task", "unused", 0) in (after.pending_writes or ())
 
 
 def test_conformance(server: vectord.Server) -> None:
@@ -477,6 +556,42 @@ def test_store_finds_identifiers(server: vectord.Server) -> None:
         [found] = store.search(("orders",), query=f"Why is {n} late?", limit=1)
         assert found.key == str(n)
     assert keys(store.search(("orders",), query="7304117", offset=29)) != ["hidden"]
+
+
+def test_stores_of_tenants(tmp_path: Path) -> None:
+    key = "k" * 32
+    (tmp_path / "key").write_text(key)
+
+    def command(*arguments: str) -> str:
+        words = [os.environ.get("CHECKED_VECTORD") or os.environ["VECTORD_BINARY"], *arguments]
+        return subprocess.check_output([*words, "--api-key-file", tmp_path / "key"], text=True).strip()
+
+    def embed(texts: Any) -> list[list[float]]:
+        return [[1, len(text)] for text in texts]
+
+    with vectord.local(options=["--api-key", key, "--jwt-rbac"]) as server:
+
+        def store(collection: str, api_key: str = key) -> VectordStore:
+            return VectordStore(server.url, api_key, collection=collection, index={"dims": 2, "embed": embed})
+
+        token = command("token", "--tenant", "globex", "--collection", "items=prw")
+        stores = {"shared": store("items"), "acme": store("items:acme"), "globex": store("items", token)}
+        with pytest.raises(vectord.Forbidden, match="cannot prepare"):
+            stores["globex"].get(("facts",), "1")
+
+        for name, one in stores.items():
+            one.put(("facts",), "1", {"text": name}, ttl=60)
+            one.put((name,), "2", {"text": name})
+
+        for name, one in [*stores.items(), ("globex", store("items:globex"))]:
+            item = one.get(("facts",), "1")
+            assert item and item.value == {"text": name}
+            assert [found.value["text"] for found in one.search(())] == [name, name]
+            assert [found.value["text"] for found in one.search((), query="any")] == [name, name]
+            assert set(one.list_namespaces()) == {("facts",), (name,)}
+
+        command("tenant", "erase", "acme", "--yes", "--url", server.url)
+        assert [len(one.search(())) for one in stores.values()] == [2, 0, 2]
 
 
 def test_store_with_an_index(server: vectord.Server) -> None:

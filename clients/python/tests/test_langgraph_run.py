@@ -10,6 +10,7 @@ import pytest
 
 langchain: Any = pytest.importorskip("langchain.agents")  # most of LangGraph has no types
 middleware: Any = pytest.importorskip("langchain.agents.middleware")
+strategies: Any = pytest.importorskip("langchain.agents.structured_output")
 graphs: Any = pytest.importorskip("langgraph.graph")
 functional: Any = pytest.importorskip("langgraph.func")
 
@@ -110,6 +111,42 @@ def test_steps_and_stream(start: Start, model: ModelServer) -> None:
     assert task.steps() == [*(f"graph/{name}" for name in names), "replay"]
 
 
+@pytest.mark.parametrize("named", [False, True])
+def test_threads_belong_to_the_tenant(client: vectord.Client, queue: str, named: bool) -> None:
+    """A thread with a name of its own outlives the task, and a later run keeps its tenant."""
+
+    def note(_: Notes) -> Notes:
+        return {"notes": ["private"]}
+
+    config = {"configurable": {"thread_id": queue}} if named else None
+    graph = side_by_side(note)
+    with working(queue, running(graph, {"notes": []}, config)):
+        task_id = client.tasks.submit(queue, None, type="main", fairness_key="acme")
+        client.tasks.result(task_id)
+    if named:
+        graph.invoke({"notes": []}, config)
+
+    states = [state for state in client.states.list("langgraph") if (queue if named else task_id) in state.key]
+    assert {(state.tenant, state.task_id) for state in states} == {("acme", None if named else task_id)}
+
+
+def test_thread_of_another_tenant(client: vectord.Client, queue: str) -> None:
+    def note(_: Notes) -> Notes:
+        return {"notes": ["private"]}
+
+    config = {"configurable": {"thread_id": queue}}
+    graph = side_by_side(note)
+    with working(queue, running(graph, {"notes": []}, config)):
+        client.tasks.result(client.tasks.submit(queue, None, type="main", fairness_key="acme"))
+        task_id = client.tasks.submit(queue, None, type="main", fairness_key="globex")
+        with pytest.raises(vectord.TaskFailed, match="belongs to another tenant") as failure:
+            client.tasks.result(task_id)
+
+    assert failure.value.code == "other_tenant"
+    assert [step.failures for step in client.tasks.steps(task_id)] == [0, 1]
+    assert graph.get_state(config).values == {"notes": ["private"]}
+
+
 async def shop(kind: str, task: AsyncRunningTask) -> str:
     return (await run(task, shopper(kind), ORDER))["messages"][-1].text
 
@@ -191,6 +228,29 @@ def test_approvals(start: Start, model: ModelServer, kind: str, mode: str) -> No
     assert (len(model.requests), ledger.lines()) == (3, ["pay milk"])
 
 
+def test_audiences(start: Start, model: ModelServer) -> None:
+    def audience(question: Any) -> str:
+        return "customer" if question["arguments"]["item"] == "tea" else "staff"
+
+    def trip(_: Notes) -> Notes:
+        return {"notes": [interrupt("Where?")]}
+
+    async def main(_: None, task: AsyncRunningTask) -> None:
+        await run(task, side_by_side(trip), {"notes": []}, name="trip", audience="customer")
+        review = middleware.HumanInTheLoopMiddleware({"pay": True})
+        await running(shopper(middleware=[review]), audience=audience)(None, task)
+
+    def audiences() -> list[Any]:
+        task.questions()
+        return [question.audience or "staff" for question in task.client.tasks.get(task.id).questions or ()]
+
+    model.script = lambda r: shopping(r, "pay")
+    task = start(main)
+    assert audiences() == ["customer"]
+    task.answer("trip/question 3.1", "Rome")
+    assert audiences() == ["customer", "staff"]
+
+
 def test_interrupts(start: Start) -> None:
     """Two come in a row, and one beside them. The node fails once between its two."""
 
@@ -261,12 +321,43 @@ class Verdict(pydantic.BaseModel):
     harmless: bool
 
 
+@pytest.mark.parametrize("kind", ["chat", "subgraph"])
+def test_response_format(start: Start, model: ModelServer, kind: str) -> None:
+    """Each run has a new saver, as in a new process. A subgraph reads its verdict after the
+    question."""
+
+    def confirm(state: Any, runtime: Any) -> None:
+        interrupt(repr(state["structured_response"]))
+
+    async def main(_: None, task: AsyncRunningTask) -> Any:
+        options = {"response_format": strategies.ToolStrategy(Verdict), "middleware": [middleware.after_agent(confirm)]}
+        output = await run(task, shopper(kind, **options), ORDER)
+        await task.sleep("replay", 0.001)
+        return isinstance(output.get("structured_response"), Verdict)
+
+    model.script = lambda _: Reply(calls=[Call("Verdict", {"harmless": True}, "call")])
+    task = start(main)
+    [(name, question)] = task.questions().items()
+    task.answer(name, "yes")
+    assert (question, task.result()) == ("Verdict(harmless=True)", kind == "chat")
+
+
+def test_refused_class_is_not_retried(start: Start) -> None:
+    def judge(_: Notes) -> Notes:
+        return {"notes": [Verdict(harmless=True)]}
+
+    task = start(running(side_by_side(judge), {"notes": []}))
+    with pytest.raises(vectord.TaskFailed, match=r"with_allowlist.*Verdict") as failure:
+        task.result()
+    assert failure.value.code == "class_not_allowed"
+    assert sum(step.failures for step in task.client.tasks.steps(task.id)) == 1
+
+
 @pytest.mark.long
 def test_two_runs_on_a_thread(start: Start, model: ModelServer) -> None:
     """The output is that of `invoke`: with its own classes, and without private channels."""
     limit = middleware.ModelCallLimitMiddleware(thread_limit=10)
-    saver = VectordSaver().with_allowlist([(__name__, "Verdict")])
-    agent = shopper(response_format=Verdict, middleware=[limit], checkpointer=saver)
+    agent = shopper(response_format=Verdict, middleware=[limit])
 
     async def main(_: None, task: AsyncRunningTask) -> Any:
         thread: Any = {"configurable": {"thread_id": task.id}}

@@ -28,12 +28,15 @@ from langgraph.checkpoint.base import (
 )
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
+from . import _scope, errors
 from ._forks import PerProcess
 from ._redaction import representation_of
+from .models import StateOwner, StateValue
 
 PIECE_BYTES = 32 << 10
 START_BYTES = 16  # a list begins with its length, which changes while the rest remains
 RECENT_MAX = 256  # checkpoints that a process remembers
+OWNERS_MAX = 10_000  # threads whose owners it remembers
 
 HEAD = "__vectord_head"
 """The version of the thread's head when a run began, in the run's config."""
@@ -170,6 +173,44 @@ def configurable(config: RunnableConfig) -> dict[str, Any]:
     return config.get("configurable", {})
 
 
+def is_run(config: RunnableConfig) -> bool:
+    """Reports whether a config comes from a running graph."""
+    return any(name.startswith("__pregel_") for name in configurable(config))
+
+
+def current_tenant(config: RunnableConfig | None = None) -> str:
+    """Returns the fairness key of the running task, or the tenant that a config names, or ""."""
+    task = _scope.task()
+    of_task = task.fairness_key if task else ""
+    named = configurable(config or {}).get("tenant")
+    if named is None:
+        return of_task
+    if named == "":  # the thread is shared
+        return ""
+
+    if not isinstance(named, str) or not _scope.is_tenant(named):
+        raise ValueError(f"tenant is {named!r}, expected 1 to 128 bytes without slashes and control characters")
+    if of_task and named != of_task:
+        raise errors.OtherTenant("the config of the graph names another tenant than its task has")
+    return named
+
+
+def check_tenant(place: Place, head: StateValue | None, tenant: str) -> None:
+    """Raises OtherTenant if the head of a thread belongs to another tenant.
+
+    The message does not name that tenant, because customers read the errors of their tasks.
+    """
+    if head and head.owner and is_foreign(head.owner.tenant, tenant):
+        raise errors.OtherTenant(
+            f"thread {place.thread!r} belongs to another tenant: give each tenant's threads ids of their own"
+        )
+
+
+def is_foreign(owner: str | None, tenant: str) -> bool:
+    """Reports whether a state is closed to a tenant. A caller without a tenant may use all."""
+    return bool(owner and tenant) and owner != tenant
+
+
 class Stored(NamedTuple):
     """A checkpoint and its writes, as the server returned them."""
 
@@ -268,6 +309,34 @@ class Recent:
     def __init__(self) -> None:
         self._lock = PerProcess(threading.Lock)
         self._known: dict[tuple[Place, str], Known] = {}
+        self._owners: dict[str, StateOwner] = {}  # by thread
+
+    def note_owner(self, place: Place, owner: StateOwner | None) -> None:
+        """Notes the owner of a thread's head. LangGraph reads that before it writes."""
+        with self._lock.here():
+            self._owners.pop(place.thread, None)
+            if owner is not None:
+                self._owners[place.thread] = owner
+            while len(self._owners) > OWNERS_MAX:
+                del self._owners[next(iter(self._owners))]
+
+    def has_tenant(self, place: Place, tenant: str) -> bool:
+        """Reports whether a thread had this tenant when its head was last read."""
+        return self._owners.get(place.thread, StateOwner()).tenant == tenant
+
+    def owner(self, place: Place, tenant: str) -> StateOwner:
+        """Returns the owner for new states of a thread.
+
+        A thread that is named after its task expires with it. Any other thread may go on in later
+        tasks, so it takes only their tenant.
+        """
+        task = _scope.task()
+        valid = tenant if _scope.is_tenant(tenant) else None
+        if task is not None and place.thread.startswith(f"{task.id}/"):
+            return StateOwner(task_id=task.id, tenant=valid)
+
+        known = self._owners.get(place.thread, StateOwner())
+        return StateOwner(tenant=valid) if valid and not known.task_id else known
 
     def get(self, place: Place, checkpoint_id: str | None) -> Known | None:
         return None if checkpoint_id is None else self._known.get((place, checkpoint_id))

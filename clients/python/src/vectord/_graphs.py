@@ -16,9 +16,10 @@ stored. So does a step that finds the checkpoints of a later run, which the task
 from __future__ import annotations
 
 import asyncio
+import copy
 import dataclasses
 import uuid
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable, Sequence
 from typing import Any, TypedDict, cast
 
 from langchain_core.callbacks import BaseCallbackHandler
@@ -35,6 +36,8 @@ from langgraph.types import Command
 
 from . import AsyncRunningTask, Fail, StepPolicy
 from ._adapters import CHOICES, unsupported
+from ._serde import StrictSerializer, response_classes
+from ._worker.waits import Audience
 
 RUN_KEY = "vectord_run"  # in the metadata of a checkpoint
 START_KEY = "vectord_start"  # there too: the task's ID, and the name of the run's first step
@@ -42,6 +45,7 @@ MARK_CHANNEL = "vectord_step"  # which no graph has, so LangGraph ignores its wr
 NODES_CHARACTERS_MAX = 40  # in the name of a step
 
 Graph = Pregel[Any, Any, Any, Any]
+AudienceOption = Audience | Callable[[Any], Audience | None] | None
 
 
 class Position(TypedDict):
@@ -65,12 +69,15 @@ async def run(
     name: str = "graph",
     policy: StepPolicy | None = None,
     context: Any = None,
+    audience: AudienceOption = None,
 ) -> Any:
     """Runs a graph to its end like `graph.ainvoke`, and returns its output.
 
     The graph needs a checkpointer such as `VectordSaver`. Without a `thread_id` in `config`, the
-    run gets the thread "TASK_ID/NAME". Each superstep is a step with the given `policy`. The text
-    of models goes to the task's stream, and each interrupt is a question.
+    run gets the thread "TASK_ID/NAME", which expires with the task. Each superstep is a step with
+    the given `policy`. The text of models goes to the task's stream, and each interrupt is a
+    question. `audience` says who may answer: "staff", "customer", or a function that returns one of
+    them for a question. With None, the queue decides.
 
     The names of the steps begin with `name`. A task that runs several graphs needs a name for each
     run.
@@ -85,9 +92,14 @@ async def run(
     if graph.interrupt_before_nodes or graph.interrupt_after_nodes:
         raise _breakpoint()
 
+    if isinstance(saver.serde, StrictSerializer):
+        saver = saver.with_allowlist(response_classes(graph))
+        graph = copy.copy(graph)
+        graph.checkpointer = saver
+
     key = await task.step(f"{name}/start", lambda: str(uuid.uuid4()))
     start = f"{task.id} {name}/start"
-    questions = _Questions(task)
+    questions = _Questions(task, audience)
     own: RunnableConfig = {"metadata": {RUN_KEY: key, START_KEY: start}, "callbacks": [_FinishCheck(), questions]}
     config = merge_configs({"configurable": {"thread_id": f"{task.id}/{name}"}}, config, own)
     thread = _Thread(task, graph, saver, input, config, context, key, start)
@@ -111,8 +123,9 @@ class _Questions(BaseCallbackHandler):
     raise_error = True
     run_inline = True
 
-    def __init__(self, task: AsyncRunningTask) -> None:
+    def __init__(self, task: AsyncRunningTask, audience: AudienceOption) -> None:
         self._task = task
+        self._audience: AudienceOption = audience
         self._denied: list[dict[str, Any]] = []  # as in their questions
 
     async def answers(self, name: str, at: Position) -> dict[str, Any]:
@@ -131,7 +144,7 @@ class _Questions(BaseCallbackHandler):
 
         async def approve(name: str, call: Any) -> dict[str, str]:
             question = {"tool": call["name"], "arguments": call["args"]}
-            approved = await self._task.ask(question, name=name, choices=CHOICES) == "approve"
+            approved = await self._question(name, question, CHOICES) == "approve"
             decisions.append((question, approved))
             return {"type": "approve" if approved else "reject"}
 
@@ -142,7 +155,11 @@ class _Questions(BaseCallbackHandler):
                 approvals = [approve(f"{name}.{n}", call) for n, call in enumerate(calls, 1)]
                 return {"decisions": await asyncio.gather(*approvals)}
             case _:
-                return await self._task.ask(value, name=name)
+                return await self._question(name, value)
+
+    async def _question(self, name: str, question: Any, choices: Sequence[str] | None = None) -> Any:
+        audience = self._audience(question) if callable(self._audience) else self._audience
+        return await self._task.ask(question, name=name, choices=choices, audience=audience)
 
     def on_tool_start(self, serialized: dict[str, Any], input_str: str, **kwargs: Any) -> None:
         if {"tool": (tool := serialized.get("name")), "arguments": kwargs.get("inputs")} in self._denied:

@@ -7,13 +7,15 @@ docs/internals/decisions/server.md has the reasons. The payload of a point is:
 
 Labels of a namespace contain no dots. The time of creation is a text, that of the last update is in
 microseconds since 1970, and the ttl is in minutes. An item that searches can find has a kind and a
-text, so it is a memory.
+text, so it is a memory. The item of a tenant also has the key "tenant".
 """
 
 from __future__ import annotations
 
+import base64
 import dataclasses
 import datetime
+import hashlib
 import json
 import uuid
 from collections.abc import Mapping, Sequence
@@ -22,7 +24,11 @@ from typing import Any, cast
 from langchain_core.embeddings import Embeddings
 from langgraph.store.base import Item, MatchCondition, PutOp, SearchItem, get_text_at_path
 
+from . import _scope
+
 Condition = dict[str, Any]
+
+TENANT_FIELD = "tenant"
 
 _IDS = uuid.UUID("8f1f7c0e-53c5-4a3c-9a52-0c1b8f6c2d11")
 _RANGES = {"$gt": "gt", "$gte": "gte", "$lt": "lt", "$lte": "lte"}
@@ -47,15 +53,44 @@ def namespace_of(text: str) -> tuple[str, ...]:
     return tuple(text.split(".")[:-1])
 
 
-def point_id(namespace: Sequence[str], key: str) -> str:
-    return str(uuid.uuid5(_IDS, f"{prefix_of(namespace)}\n{key}"))
+def point_id(namespace: Sequence[str], key: str, tenant: str) -> str:
+    """Returns the id of an item's point.
+
+    Tenants share the ids of a collection. The server accepts a derived id only from the tenant
+    whose hash ends it, so no tenant can take another's. See `PointID.FreeFor` in api/tenant.go.
+    """
+    shared = uuid.uuid5(_IDS, f"{prefix_of(namespace)}\n{key}")
+    if not tenant:
+        return str(shared)
+
+    start = bytearray(hashlib.sha256(shared.bytes + tenant.encode()).digest()[:12])
+    start[6] = start[6] & 0x0F | 0x80  # version 8
+    start[8] = start[8] & 0x3F | 0x80  # the variant of RFC 9562
+
+    end = hashlib.sha256(start + bytes(4) + tenant.encode()).digest()[:4]
+    return str(uuid.UUID(bytes=bytes(start) + end))
+
+
+def tenant_of(collection: str, api_key: str | None) -> str:
+    """Returns the tenant that the name of a collection or a token names, or ""."""
+    if ":" in collection:
+        tenant = collection.partition(":")[2]
+        if not _scope.is_tenant(tenant):
+            raise ValueError(f"collection is {collection!r}, expected the name of a tenant after the colon")
+        return tenant
+
+    try:
+        _, claims, _ = (api_key or "").split(".")
+        return json.loads(base64.urlsafe_b64decode(claims + "=="))["tenant"] or ""
+    except (ValueError, KeyError, TypeError):  # a key, or a token without a tenant
+        return ""
 
 
 def now() -> int:
     return round(datetime.datetime.now(datetime.UTC).timestamp() * 1_000_000)
 
 
-def point(op: PutOp, fields: Sequence[str], created_at: str | None) -> dict[str, Any]:
+def point(op: PutOp, fields: Sequence[str], created_at: str | None, tenant: str) -> dict[str, Any]:
     """Returns the point of an item. The server makes its vector from the texts of some fields."""
     updated_at = now()
     payload: dict[str, Any] = {
@@ -65,7 +100,9 @@ def point(op: PutOp, fields: Sequence[str], created_at: str | None) -> dict[str,
         "created_at": created_at or _time(updated_at).isoformat(),
         "updated_at": updated_at,
     }
-    body: dict[str, Any] = {"id": point_id(op.namespace, op.key), "payload": payload, "vector": {}}
+    if tenant:
+        payload[TENANT_FIELD] = tenant
+    body: dict[str, Any] = {"id": point_id(op.namespace, op.key, tenant), "payload": payload, "vector": {}}
     if op.ttl is not None:
         payload["ttl"] = op.ttl
         body["expires_at"] = expiry(op.ttl)

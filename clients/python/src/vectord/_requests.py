@@ -76,6 +76,7 @@ class _Refusal(msgspec.Struct):
 _by_code: dict[str | None, type[errors.VectordError]] = {
     "lease_lost": errors.LeaseLost,
     "task_terminal": errors.TaskEnded,
+    "other_tenant": errors.OtherTenant,
     "queue_full": errors.QueueFull,
     "events_compacted": errors.EventsLost,
 }

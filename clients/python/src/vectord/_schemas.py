@@ -29,6 +29,11 @@ class Question:
     The only answers. Absent: any JSON.
     """
 
+    audience: Literal["staff", "customer"] | None = None
+    """
+    Absent: staff.
+    """
+
     until: datetime | None = None
     """
     When the question times out.
@@ -43,6 +48,12 @@ class State:
     refs: int
     content_type: str | None = None
     expires_at: datetime | None = None
+    tenant: str | None = None
+    """
+    With which it is exported and erased.
+    """
+
+    task_id: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -286,6 +297,11 @@ class QueueConfig:
     tag_flag: str | None = None
     """
     Feature flag whose value is one more tag for each task.
+    """
+
+    audience: Literal["staff", "customer"] | None = None
+    """
+    Of the questions that name none. Default: staff.
     """
 
 
@@ -669,6 +685,11 @@ class Task:
     """
 
     parent_id: str | None = None
+    called: bool | None = None
+    """
+    It is a step of its parent.
+    """
+
     run_id: str | None = None
     steps: int | None = None
     """

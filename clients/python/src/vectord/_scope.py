@@ -5,11 +5,14 @@ from __future__ import annotations
 import contextvars
 import threading
 import time
-from typing import Literal, NamedTuple, Protocol
+import unicodedata
+from typing import Literal, NamedTuple, Protocol, cast
 
 from . import errors
 
 Level = Literal["debug", "info", "warning", "error"]
+
+TENANT_BYTES_MAX = 128
 
 
 class Run(Protocol):
@@ -57,6 +60,28 @@ class Scope(NamedTuple):
 
 
 current: contextvars.ContextVar[Scope | None] = contextvars.ContextVar("vectord", default=None)
+
+
+class Task(Protocol):
+    """What the client knows of the task whose function calls it."""
+
+    @property
+    def id(self) -> str: ...
+
+    @property
+    def fairness_key(self) -> str: ...
+
+
+def task() -> Task | None:
+    """Returns the task whose function has started the caller, even if the function has ended."""
+    scope = current.get()
+    return None if scope is None else cast(Task, scope.task)
+
+
+def is_tenant(name: str) -> bool:
+    """Reports whether the server accepts a name for a tenant. Not every fairness key is one."""
+    has_control = any(unicodedata.category(character) == "Cc" for character in name)
+    return 0 < len(name.encode()) <= TENANT_BYTES_MAX and "/" not in name and not has_control
 
 
 def in_function() -> bool:

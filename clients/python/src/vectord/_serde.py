@@ -10,14 +10,21 @@ from __future__ import annotations
 
 import contextlib
 import importlib
+import inspect
 from contextvars import ContextVar
 from typing import Any
 
 from langgraph.checkpoint.serde.event_hooks import SerdeEvent, register_serde_event_listener
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 
+from .errors import Fail
+
 _blocked: ContextVar[set[tuple[str, str]] | None] = ContextVar("blocked", default=None)
 """Collects the modules and names of the refused classes while `loads_typed` runs."""
+
+
+class ClassNotAllowed(Fail, TypeError):
+    """A stored value has a class that is not allowed. A retry would read the same bytes."""
 
 
 class StrictSerializer(JsonPlusSerializer):
@@ -36,11 +43,30 @@ class StrictSerializer(JsonPlusSerializer):
             _blocked.reset(token)
 
         if blocked:
-            raise TypeError(
+            raise ClassNotAllowed(
                 "a checkpoint has objects of classes that are not allowed. If you trust them, "
-                f"use VectordSaver().with_allowlist({sorted(blocked)})"
+                f"use VectordSaver().with_allowlist({sorted(blocked)})",
+                code="class_not_allowed",
             )
         return value
+
+
+def response_classes(graph: Any) -> set[tuple[str, ...]]:
+    """Returns the classes in the `response_format` of an agent, and of the agents in a graph.
+
+    LangChain's `create_agent` puts them into no schema. Only the closure of its node "model" has
+    them. If a later version keeps them elsewhere, `loads_typed` names the classes to allow.
+    """
+    schemas: list[Any] = []
+    for one in [graph, *(inner for _, inner in graph.get_subgraphs(recurse=True))]:
+        with contextlib.suppress(AttributeError, KeyError, TypeError, ValueError):  # it is no such agent
+            variables = inspect.getclosurevars(one.nodes["model"].bound.func).nonlocals
+            schemas.append(variables["initial_response_format"].schema)
+
+    with contextlib.suppress(ImportError, AttributeError):
+        allowlists: Any = importlib.import_module("langgraph._internal._serde")
+        return allowlists.collect_allowlist_from_schemas(schemas=schemas)
+    return set()
 
 
 def _let_graphs_allow_their_types() -> None:

@@ -131,6 +131,15 @@ class Fail(Exception):
         self.code = code
 
 
+class OtherTenant(Fail, VectordError):  # pyright: ignore[reportIncompatibleVariableOverride]
+    """The state or the thread belongs to another tenant. A worker does not retry this error."""
+
+    def __init__(
+        self, message: str, *, status: int | None = None, code: str | None = None, retry_after: float | None = None
+    ) -> None:
+        VectordError.__init__(self, message, status=status, code=code or "other_tenant", retry_after=retry_after)
+
+
 class ChildFailed(Fail):
     """Raised by `task.call` and `task.gather` if a child has failed or was cancelled.
 

@@ -54,6 +54,9 @@ class VectordSaver(BaseCheckpointSaver[Any]):
     of its graph. Others raise TypeError, until you name them in `with_allowlist`.
 
     If two runs change the same thread at the same time, the later one raises `vectord.Conflict`.
+
+    A thread belongs to the tenant of the running task, or to `config["configurable"]["tenant"]`.
+    Other tenants get `vectord.OtherTenant`.
     """
 
     def __init__(
@@ -187,6 +190,9 @@ class VectordStore(BaseStore):
     Searches with a query find items by meaning, words and dates. They look at the whole item by
     default; `fields` names the parts that matter. `size` is that of the server's model for new
     collections. `url` and `api_key` are those of `vectord.Client`.
+
+    The items belong to a tenant if `collection` names one, as in "langgraph:acme", or if `api_key`
+    is a tenant's token. Otherwise all callers share them, also inside a tenant's task.
 
     `index` is LangGraph's usual way to say the same: `{"dims": 1536, "embed": model, "fields": […]}`.
     With `embed`, that model makes the vectors in this process, and searches go by meaning alone.

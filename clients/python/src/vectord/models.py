@@ -50,6 +50,7 @@ __all__ = [
     "Schedule",
     "ScheduleInfo",
     "State",
+    "StateOwner",
     "StateValue",
     "Step",
     "StoredDocument",
@@ -106,8 +107,12 @@ class Step(msgspec.Struct, kw_only=True, frozen=True):
     """The queue of the child."""
     question: Any = None
     choices: list[str] | None = None
+    audience: str | None = None
+    """It is "customer" if the tokens of the task's tenant may answer the question."""
     answered_by: str | None = None
-    """Who has answered the question, or sent the message."""
+    """Whose key or token has answered the question, or sent the message."""
+    claimed_by: str | None = None
+    """The name that this caller has given as `by`."""
     topic: str | None = None
     race: list[str] | None = None
     """The names of the steps that compete."""
@@ -169,6 +174,17 @@ class StateValue(msgspec.Struct, kw_only=True, frozen=True):
     key: str
     value: Any
     version: int
+    owner: StateOwner | None = None
+    """Only `get_many` sets it."""
+
+
+class StateOwner(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
+    """Whose a state is. Without either field, everybody shares it."""
+
+    tenant: str | None = None
+    """With which it is exported and erased."""
+    task_id: str | None = None
+    """Gives it the tenant of this task, and its lifetime unless it has a `ttl`."""
 
 
 class PurgingNode(msgspec.Struct, kw_only=True, frozen=True):

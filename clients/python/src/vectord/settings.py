@@ -181,6 +181,11 @@ class QueueSettings(TypedDict):
     Feature flag whose value is one more tag for each task.
     """
 
+    audience: NotRequired[Literal["staff", "customer"]]
+    """
+    Of the questions that name none. Default: staff.
+    """
+
 
 class FlagSettings(TypedDict):
     description: NotRequired[str]

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from .. import _json, _requests, models
+from .. import _json, _requests, _scope, models
 from .._json import Seconds, decode_value, encode_value
 from .transport import AsyncTransport
 
@@ -26,6 +26,8 @@ class _Value(msgspec.Struct):
     version: int
     value: bytes
     content_type: str = ""
+    tenant: str | None = None
+    task_id: str | None = None
 
 
 class _Values(msgspec.Struct):
@@ -57,21 +59,36 @@ class AsyncStates:
         response = await self._transport.send("GET", _requests.path("states", key), query=query, wait=wait)
         return None if response.status_code == 304 else _value(key, response.headers, response.content)
 
-    async def set(self, key: str, value: object, *, version: int | None = None, ttl: Seconds | None = None) -> int:
+    async def set(
+        self,
+        key: str,
+        value: object,
+        *,
+        version: int | None = None,
+        ttl: Seconds | None = None,
+        owner: models.StateOwner | None = None,
+    ) -> int:
         """Writes a state and returns its new version.
 
         Bytes and texts are stored as they are, and everything else as JSON. With a `version`, the
         write succeeds only if the state still has it, and otherwise raises Conflict; 0 means that
         there must be no such state yet. After `ttl` the server deletes the state.
+
+        In a worker's function, a new state belongs to the running task: it has the task's tenant,
+        and expires with the task unless it has a `ttl`. For a state that everybody shares, give
+        `owner=StateOwner()`.
         """
         kind, content = encode_value(value)
+        query = _owner_fields(owner)
+        if ttl is not None:
+            query["ttl_seconds"] = _json.whole_seconds(ttl)
         headers = {"Content-Type": kind, **_condition(version)}
         response = await self._transport.send(
             "PUT",
             _requests.path("states", key),
             content,
             headers=headers,
-            query=None if ttl is None else {"ttl_seconds": _json.whole_seconds(ttl)},
+            query=query,
             repeatable=version is None,  # a second attempt would find the version that the first one wrote
         )
         return _json.decode_result(response.content, models.State).version
@@ -91,7 +108,9 @@ class AsyncStates:
             page = await self._transport.call("POST", "/states/read", _Values, {"keys": asked})
             for state in page.states:
                 value = decode_value(state.content_type, state.value)
-                found[state.key] = models.StateValue(key=state.key, value=value, version=state.version)
+                owned = state.tenant or state.task_id
+                owner = models.StateOwner(tenant=state.tenant, task_id=state.task_id) if owned else None
+                found[state.key] = models.StateValue(key=state.key, value=value, version=state.version, owner=owner)
             if page.next_after is not None:  # the values were too large for one answer
                 waiting.extendleft(reversed(asked[asked.index(page.next_after) + 1 :]))
         return found
@@ -102,17 +121,18 @@ class AsyncStates:
         *,
         delete: Iterable[str] = (),
         versions: Mapping[str, int] | None = None,
+        owner: models.StateOwner | None = None,
     ) -> dict[str, int]:
         """Writes and deletes states, all of them or none, and returns the new versions.
 
         If any of these states does not have the version that `versions` gives for its key, nothing
-        changes, and the call raises Conflict.
+        changes, and the call raises Conflict. `owner` is as in `set`.
         """
-        versions = versions or {}
+        versions, owned = versions or {}, _owner_fields(owner)
         changes: list[dict[str, Any]] = [{"key": key, "delete": True} for key in delete]
         for key, value in values.items():
             kind, content = encode_value(value)
-            changes.append({"key": key, "value": content, "content_type": kind})
+            changes.append({"key": key, "value": content, "content_type": kind, **owned})
         for change in changes:
             if change["key"] in versions:
                 change["if_version"] = versions[change["key"]]
@@ -141,6 +161,19 @@ class AsyncStates:
             if page.next_after is None:
                 return
             query |= {"after": page.next_after, "limit": BATCH_MAX}
+
+
+def _owner_fields(owner: models.StateOwner | None) -> dict[str, Any]:
+    """Returns the fields of a write that name its owner, by default the running task."""
+    task = _scope.task()
+    if owner is None:
+        owner = models.StateOwner(task_id=task.id if task else None)
+    fields: dict[str, Any] = msgspec.to_builtins(owner)
+
+    # The server may no longer know the task, and the state must still get its tenant.
+    if task and owner.task_id == task.id and _scope.is_tenant(task.fairness_key):
+        fields.setdefault("tenant", task.fairness_key)
+    return fields
 
 
 def _condition(version: int | None) -> dict[str, str]:

@@ -21,13 +21,14 @@ from langgraph.checkpoint.base import (
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
 from .. import _checkpoints as stored
-from .. import errors
+from .. import _scope, errors
 from .._checkpoints import Name, Place, Recent, Record, Stored, Value, Write, Writes
+from ..models import StateOwner, StateValue
 from .states import BATCH_MAX, States
 
 READ_FIRST, READ_MAX = 4, 128  # checkpoints that are read together
 REQUEST_BYTES = 8 << 20  # size of values at which a request ends; the server accepts 24 MiB
-ATTEMPTS = 5  # to write a checkpoint whose first attempt got no answer
+ATTEMPTS = 5  # to write a checkpoint whose first attempt got no answer, or to adopt a thread
 
 
 class Checkpoints:
@@ -41,14 +42,25 @@ class Checkpoints:
     def get(self, serde: SerializerProtocol, config: RunnableConfig) -> CheckpointTuple | None:
         """Returns the checkpoint that the config names, or the newest one of its namespace."""
         place = Place.of_graph(self._root, config)
+        tenant = stored.current_tenant(config)
         wanted = get_checkpoint_id(config)
+        may_adopt = stored.is_run(config)  # a mere read leaves a thread without an owner
         before: int | None = None
         while True:
             keys = self._keys(place, wanted)
             if not keys:
+                if not wanted and not place.namespace:  # the thread is new, or was deleted
+                    self._recent.note_owner(place, None)
                 return None
             values = self._states.get_many([*keys, place.head])
             head = values.pop(place.head, None)
+            stored.check_tenant(place, head, tenant)
+            if may_adopt and _needs_adoption(head, tenant):
+                self._adopt(place, tenant)
+                may_adopt = False
+                continue  # the states have new versions
+
+            self._recent.note_owner(place, head.owner if head else None)
             version = head.version if head else 0
             found = self._stored(keys, {key: (state.version, state.value) for key, state in values.items()})
             if not found:
@@ -62,6 +74,56 @@ class Checkpoints:
                 return found[0].as_tuple(serde, read, None if place.namespace else version)
             before = version
 
+    def _head(self, place: Place, tenant: str) -> StateValue | None:
+        """Returns the head of a thread. Raises OtherTenant if the tenant may not use the thread."""
+        head = (self._states.get_many([place.head])).get(place.head)
+        stored.check_tenant(place, head, tenant)
+        return head
+
+    def _check_tenant(self, place: Place, tenant: str) -> None:
+        if tenant:
+            self._head(place, tenant)
+
+    def _claim(self, place: Place, tenant: str) -> StateOwner:
+        """Prepares a thread for a tenant's writes, and returns the owner of its new states."""
+        if tenant and not self._recent.has_tenant(place, tenant):
+            head = self._head(place, tenant)
+            if _needs_adoption(head, tenant):
+                self._adopt(place, tenant)
+
+            self._recent.note_owner(place, head.owner if head else None)
+            self._recent.note_owner(place, self._recent.owner(place, tenant))
+        return self._recent.owner(place, tenant)
+
+    def _adopt(self, place: Place, tenant: str) -> None:
+        """Gives a tenant to all states of a thread that has no owner, by writing them again.
+
+        The head comes last, so that the next run completes an adoption that broke off.
+        """
+        thread = place._replace(namespace=None)
+        states = [state for state in self._states.list(thread.pieces)]
+        states += [state for state in self._states.list(thread.checkpoints)]
+        states.sort(key=lambda state: state.version)  # versions give the writes of a checkpoint their order
+
+        keys = [state.key for state in states if state.tenant != tenant]
+        for start in range(0, len(keys), READ_MAX):
+            self._rewrite(keys[start : start + READ_MAX], StateOwner(tenant=tenant))
+        self._rewrite([place.head], StateOwner(tenant=tenant))
+
+    def _rewrite(self, keys: Sequence[str], owner: StateOwner) -> None:
+        """Writes states again with an owner. It never undoes a concurrent write or deletion."""
+        for attempt in range(1, ATTEMPTS + 1):
+            found = self._states.get_many(keys)
+            values = {key: found[key].value for key in keys if key in found and found[key].owner != owner}
+            versions = {key: found[key].version for key in values}
+
+            try:
+                self._set(owner, self._write(owner, values, versions), versions)
+                return
+            except errors.Conflict:
+                if attempt == ATTEMPTS:
+                    raise
+
     def _keys(self, place: Place, checkpoint_id: str | None) -> list[str]:
         """Returns the keys of a checkpoint and its writes, by default those of the newest one."""
         prefix = place.checkpoint(checkpoint_id) if checkpoint_id else place.checkpoints
@@ -69,14 +131,17 @@ class Checkpoints:
             return keys
         return []
 
-    def _groups(self, prefix: str, after: str | None = None) -> Iterator[list[str]]:
+    def _groups(self, prefix: str, after: str | None = None, tenant: str = "") -> Iterator[list[str]]:
         """Iterates over the keys of checkpoints and their writes, the newest checkpoint first.
 
         Writes may arrive before their checkpoint. It leaves them out until the checkpoint is there.
+        With a `tenant`, it skips the states of other tenants.
         """
         keys: list[str] = []
         checkpoint: tuple[Place, str] | None = None
         for state in self._states.list(prefix, after=after, descending=True):
+            if stored.is_foreign(state.tenant, tenant):
+                continue
             name = Name.of(self._root, state.key)
             if name.checkpoint != checkpoint:
                 keys, checkpoint = [], name.checkpoint
@@ -107,7 +172,7 @@ class Checkpoints:
         return lambda name: found[place.pieces + name].value
 
     def _read(
-        self, prefix: str, after: str | None = None, most: int | None = None
+        self, prefix: str, after: str | None = None, most: int | None = None, tenant: str = ""
     ) -> Iterator[list[Stored]]:
         """Reads checkpoints with their writes in groups, the newest first.
 
@@ -115,7 +180,7 @@ class Checkpoints:
         """
         size = min(most or READ_FIRST, READ_MAX)
         groups: list[list[str]] = []
-        for keys in self._groups(prefix, after):
+        for keys in self._groups(prefix, after, tenant):
             groups.append(keys)
             if len(groups) >= size:
                 yield self._load(groups)
@@ -139,6 +204,10 @@ class Checkpoints:
     ) -> Iterator[CheckpointTuple]:
         """Iterates over checkpoints, the newest of each namespace first."""
         place = Place.of(self._root, config) if config else None
+        tenant = stored.current_tenant(config)
+        if place:
+            self._check_tenant(place, tenant)
+
         wanted = get_checkpoint_id(config) if config else None
         end = get_checkpoint_id(before) if before else None
         prefix = place.checkpoints if place else f"{self._root}/c/"
@@ -149,7 +218,7 @@ class Checkpoints:
         if limit is not None and limit <= 0:
             return
         left = limit
-        for page in self._read(prefix, after, None if filter else limit):
+        for page in self._read(prefix, after, None if filter else limit, tenant):
             for one in page:
                 if wanted and one.checkpoint_id != wanted or end and one.checkpoint_id >= end:
                     continue
@@ -174,6 +243,8 @@ class Checkpoints:
     ) -> RunnableConfig:
         """Stores a checkpoint. Raises Conflict if another run has changed the thread."""
         place = Place.of_graph(self._root, config)
+        owner = self._claim(place, stored.current_tenant(config))
+
         parent = get_checkpoint_id(config)
         known = self._recent.get(place, parent)
         before = known.record.channels if known else {}
@@ -191,46 +262,60 @@ class Checkpoints:
         )
         if known:
             pieces = {name: piece for name, piece in pieces.items() if name not in known.pieces}
-        values = self._write_pieces(place, pieces)
+        values = self._write_pieces(place, owner, pieces)
         values[place.checkpoint(checkpoint["id"]) + "r"] = stored.encode(record)
         if place.namespace:  # the head of the main graph guards all graphs in it
-            self._states.set_many(values)
+            self._set(owner, values)
             head = 0
         else:
             values[place.head] = checkpoint["id"]
-            head = self._write_head(place, parent, checkpoint["id"], values, _expected(config, known))
+            head = self._write_head(place, owner, parent, checkpoint["id"], values, _expected(config, known))
         self._recent.add(place, checkpoint["id"], record, head)
         return Stored(place, checkpoint["id"], record, []).config()
 
-    def _write_pieces(self, place: Place, pieces: Mapping[str, bytes]) -> dict[str, object]:
-        return self._write({place.pieces + name: piece for name, piece in pieces.items()})
+    def _write_pieces(self, place: Place, owner: StateOwner, pieces: Mapping[str, bytes]) -> dict[str, object]:
+        return self._write(owner, {place.pieces + name: piece for name, piece in pieces.items()})
 
-    def _write(self, all_values: Mapping[str, bytes]) -> dict[str, object]:
+    def _set(
+        self, owner: StateOwner, values: Mapping[str, object], versions: Mapping[str, int] | None = None
+    ) -> dict[str, int]:
+        """Writes states of a thread, and returns their versions."""
+        return self._states.set_many(values, versions=versions, owner=owner)
+
+    def _write(
+        self, owner: StateOwner, all_values: Mapping[str, bytes], versions: Mapping[str, int] | None = None
+    ) -> dict[str, object]:
         """Writes states until the rest fits into one request, and returns the rest."""
         values: dict[str, object] = {}
         size = 0
         for key, value in all_values.items():
             if size + len(value) > REQUEST_BYTES:
-                self._states.set_many(values)
+                self._set(owner, values, versions)
                 values, size = {}, 0
             values[key] = value
             size += len(value)
         return values
 
     def _write_head(
-        self, place: Place, parent: str | None, own: str, values: Mapping[str, object], expected: int | None
+        self,
+        place: Place,
+        owner: StateOwner,
+        parent: str | None,
+        own: str,
+        values: Mapping[str, object],
+        expected: int | None,
     ) -> int:
         """Writes a checkpoint together with the thread's head, and returns the head's version.
 
         The head must still have the `expected` version, or name the parent.
         """
         if expected is None:
-            return (self._states.set_many(values))[place.head]
+            return (self._set(owner, values))[place.head]
         for attempt in range(ATTEMPTS):
             try:
-                return (self._states.set_many(values, versions={place.head: expected}))[place.head]
+                return (self._set(owner, values, {place.head: expected}))[place.head]
             except (errors.Conflict, errors.Unavailable) as error:
-                head = (self._states.get_many([place.head])).get(place.head)
+                head = self._head(place, owner.tenant or "")
                 if head and head.value == own:  # only the answer was lost
                     return head.version
                 version = head.version if head else 0
@@ -256,15 +341,17 @@ class Checkpoints:
     ) -> None:
         """Stores writes of a task. Their checkpoint may follow later."""
         place = Place.of_graph(self._root, config)
+        owner = self._claim(place, stored.current_tenant(config))
+
         pieces: dict[str, bytes] = {}
         packed = [
             Write(stored.index_of(channel, position), channel, stored.pack(serde, value, pieces))
             for position, (channel, value) in enumerate(writes)
         ]
-        values = self._write_pieces(place, pieces)
+        values = self._write_pieces(place, owner, pieces)
         key = f"{place.checkpoint(stored.configurable(config)['checkpoint_id'])}w/{uuid.uuid4().hex}"
         values[key] = stored.encode(Writes(task_id, task_path, packed))
-        self._states.set_many(values)
+        self._set(owner, values)
 
     def history(
         self, serde: SerializerProtocol, config: RunnableConfig, channels: Sequence[str]
@@ -274,6 +361,8 @@ class Checkpoints:
         It follows the parents of a checkpoint.
         """
         place = Place.of_graph(self._root, config)
+        self._check_tenant(place, stored.current_tenant(config))
+
         writes: dict[str, list[PendingWrite]] = {name: [] for name in channels}
         seeds: dict[str, Any] = {}
         for one in self._ancestors(place, get_checkpoint_id(config)):
@@ -320,6 +409,8 @@ class Checkpoints:
     def delete(self, thread: str) -> None:
         """Deletes all checkpoints of a thread."""
         place = Place(self._root, thread, None)
+        self._check_tenant(place, stored.current_tenant())
+
         self._delete(place.checkpoints)
         self._delete(place.pieces)
         self._states.delete(place.head)
@@ -344,7 +435,7 @@ class Checkpoints:
         prefix = f"{self._root}/c/"
         doomed: set[tuple[Place, str]] = set()
         left: dict[Place, int] = {}  # how many checkpoints of the main graph remain
-        for page in self._read(prefix):
+        for page in self._read(prefix, tenant=stored.current_tenant()):
             for one in page:
                 read = self._pieces(one.place, [one.record.metadata])
                 gone = one.metadata(serde, read).get("run_id") in wanted
@@ -359,20 +450,31 @@ class Checkpoints:
     def copy(self, source: str, target: str) -> None:
         """Copies all checkpoints of a thread to another one."""
         old, new = Place(self._root, source, None), Place(self._root, target, None)
+        tenant = stored.current_tenant()
+        head = self._head(old, tenant)
+        if head and head.owner and head.owner.tenant:
+            tenant = head.owner.tenant
+
+        self._recent.note_owner(new, None)  # the copy outlives the task of its source
+        owner = self._claim(new, tenant)
+
         for prefix, goal in ((old.pieces, new.pieces), (old.checkpoints, new.checkpoints)):
-            keys = [state.key for state in self._states.list(prefix)]
+            states = [state for state in self._states.list(prefix)]
+            states.sort(key=lambda state: state.version)  # as in _adopt
+            keys = [state.key for state in states]
+
             for start in range(0, len(keys), READ_MAX):
                 values = self._states.get_many(keys[start : start + READ_MAX])
-                self._states.set_many(
-                    self._write({goal + key.removeprefix(prefix): state.value for key, state in values.items()})
-                )
-        head = (self._states.get_many([old.head])).get(old.head)
+                copies = {goal + key.removeprefix(prefix): state.value for key, state in values.items()}
+                self._set(owner, self._write(owner, copies))
         if head:
-            self._states.set(new.head, head.value)
+            self._set(owner, {new.head: head.value})
 
     def prune(self, serde: SerializerProtocol, thread: str) -> None:
         """Keeps the newest checkpoint of each namespace, and what LangGraph needs to read it."""
         place = Place(self._root, thread, None)
+        self._check_tenant(place, stored.current_tenant())
+
         pieces = {state.key: state.version for state in self._states.list(place.pieces)}
         needed: set[str] = set()
         doomed: set[tuple[Place, str]] = set()
@@ -406,12 +508,16 @@ class Checkpoints:
                 pass  # the next call deletes them
 
 
+def _needs_adoption(head: StateValue | None, tenant: str) -> bool:
+    return head is not None and head.owner is None and _scope.is_tenant(tenant)
+
+
 def _expected(config: RunnableConfig, known: stored.Known | None) -> int | None:
     """Returns the version that the thread's head should have, or None if any will do.
 
     Programs that copy checkpoints from elsewhere call `put` without a run, and in any order.
     """
     settings = stored.configurable(config)
-    if stored.HEAD not in settings and not any(name.startswith("__pregel_") for name in settings):
+    if stored.HEAD not in settings and not stored.is_run(config):
         return None
     return max(known.head if known else 0, settings.get(stored.HEAD, 0))

@@ -9,13 +9,14 @@ from typing import Any
 import msgspec
 from langgraph.store.base import GetOp, ListNamespacesOp, Op, PutOp, Result, SearchOp, validate_op_namespace
 
-from .. import _items, _requests
-from .memories import Memories
+from .. import _items, _requests, errors
+from .memories import create_collection
 from .transport import Transport
 
 NAMESPACES_MAX = 1_000_000
 HITS_MAX = 1000  # of a search of memories
 INDEXES = {"namespace": "keyword", "kind": "keyword", "updated_at": "integer"}
+TENANT_INDEX = {"type": "keyword", "is_tenant": True}
 
 
 class _Point(msgspec.Struct):
@@ -41,6 +42,14 @@ class _Values(msgspec.Struct):
     hits: list[_Value]
 
 
+class _Field(msgspec.Struct):
+    params: dict[str, Any] | None = None
+
+
+class _Collection(msgspec.Struct):
+    payload_schema: dict[str, _Field] = {}
+
+
 class Items:
     """Does the work of the class VectordStore."""
 
@@ -50,6 +59,10 @@ class Items:
         self._path = _requests.path("collections", collection)
         self._index = index
         self._ready = False
+
+        # The routes of points show all tenants to a request without one.
+        self._tenant = _items.tenant_of(collection, transport.api_key)
+        self._own: list[_items.Condition] = [] if self._tenant else [{"is_empty": {"key": _items.TENANT_FIELD}}]
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:
         """Does all reads, and then all writes."""
@@ -62,11 +75,11 @@ class Items:
         results: list[Result] = [None] * len(ops)
         gets = {i: op for i, op in enumerate(ops) if isinstance(op, GetOp)}
         if gets:
-            found = self._get({_items.point_id(op.namespace, op.key) for op in gets.values()}, True)
+            found = self._get({self._id(op) for op in gets.values()}, True)
             for i, op in gets.items():
-                point = found.get(_items.point_id(op.namespace, op.key))
+                point = found.get(self._id(op))
                 results[i] = _items.item(point.payload) if point else None
-            fresh = {_items.point_id(op.namespace, op.key) for op in gets.values() if op.refresh_ttl}
+            fresh = {self._id(op) for op in gets.values() if op.refresh_ttl}
             self._used(found[name] for name in fresh if name in found)
         for i, op in enumerate(ops):
             if isinstance(op, SearchOp):
@@ -83,10 +96,34 @@ class Items:
 
     def _create(self) -> None:
         """Creates the collection and its indexes, unless they exist."""
-        Memories(self._transport, self._collection).create(self._index.size)
-        for field, kind in INDEXES.items():
+        name = self._collection.partition(":")[0]
+        path = _requests.path("collections", name)
+        try:
+            create_collection(self._transport, path, self._index.size)
+            self._create_indexes(path)
+        except (errors.Forbidden, errors.InvalidRequest) as error:
+            if self._tenant:
+                error.add_note(
+                    "A tenant's token cannot prepare the collection. First use "
+                    f"VectordStore(collection='{name}:{self._tenant}') once with the server's key."
+                )
+            raise
+
+    def _create_indexes(self, path: str) -> None:
+        """Creates only the missing indexes, because a tenant's token may create none."""
+        present = (self._transport.call("GET", path, _Collection)).payload_schema
+        missing: dict[str, object] = {field: kind for field, kind in INDEXES.items() if field not in present}
+
+        has_tenant_field = any(field.params and field.params.get("is_tenant") for field in present.values())
+        if self._tenant and not has_tenant_field:
+            missing[_items.TENANT_FIELD] = TENANT_INDEX
+
+        for field, kind in missing.items():
             body = {"field_name": field, "field_schema": kind}
-            self._transport.call("PUT", self._path + "/index", dict[str, Any], body, query={"wait": "true"})
+            self._transport.call("PUT", path + "/index", dict[str, Any], body, query={"wait": "true"})
+
+    def _id(self, op: GetOp | PutOp) -> str:
+        return _items.point_id(op.namespace, op.key, self._tenant)
 
     def _get(self, ids: Iterable[str], with_payload: bool | list[str]) -> dict[str, _Point]:
         body = {"ids": list(ids), "with_payload": with_payload}
@@ -97,7 +134,7 @@ class Items:
         """Finds items as memories are found, or returns the latest ones."""
         if op.limit < 1:
             return []
-        among = {"must": _items.within(op.namespace_prefix) + _items.conditions("value", op.filter or {})}
+        among = {"must": self._own + _items.within(op.namespace_prefix) + _items.conditions("value", op.filter or {})}
         if op.query:
             if op.offset + op.limit > HITS_MAX:
                 raise ValueError(f"offset and limit are {op.offset + op.limit} together, at most {HITS_MAX} are accepted")
@@ -117,7 +154,7 @@ class Items:
         return points
 
     def _namespaces(self, op: ListNamespacesOp) -> list[tuple[str, ...]]:
-        body: dict[str, Any] = {"key": "namespace", "limit": NAMESPACES_MAX}
+        body: dict[str, Any] = {"key": "namespace", "limit": NAMESPACES_MAX, "filter": {"must": self._own}}
         values = (self._transport.call("POST", self._path + "/facet", _Values, body)).hits
         found = {_items.namespace_of(value.value) for value in values}
         wanted = op.match_conditions or ()
@@ -130,14 +167,15 @@ class Items:
         puts = [op for op in ops if op.value is not None]
         operations: list[Mapping[str, Any]] = []
         if puts:
-            before = self._get((_items.point_id(op.namespace, op.key) for op in puts), ["created_at"])
+            before = self._get((self._id(op) for op in puts), ["created_at"])
             points: list[dict[str, Any]] = []
             for op in puts:
-                old = before.get(_items.point_id(op.namespace, op.key))
-                points.append(_items.point(op, self._index.fields, old.payload["created_at"] if old else None))
+                old = before.get(self._id(op))
+                created_at = old.payload["created_at"] if old else None
+                points.append(_items.point(op, self._index.fields, created_at, self._tenant))
             self._embed([point for point in points if point["vector"]])
             operations.append({"upsert": {"points": points}})
-        deleted = [_items.point_id(op.namespace, op.key) for op in ops if op.value is None]
+        deleted = [self._id(op) for op in ops if op.value is None]
         if deleted:
             operations.append({"delete": {"points": deleted}})
         self._write(operations)

@@ -285,7 +285,7 @@ class Tasks:
 
         Pass the `name` of the question that you have read. Without it, the answer is for the first
         open one. `attempt` is what the task had when you read the question: if it has asked anew
-        since then, the error has the code `question_replaced`. The question's step records `by`.
+        since then, the error has the code `question_replaced`. The step records `by` as `claimed_by`.
         """
         path = _requests.path("tasks", task_id, "input")
         body = {"response": answer, **_given(name=name, attempt=attempt, by=by)}

@@ -41,6 +41,11 @@ class Transport:
         """The server that gets the next request."""
         return self._servers[self._current]
 
+    @property
+    def api_key(self) -> str | None:
+        """The key or the token that it sends."""
+        return self._headers.get("api-key")
+
     def call(
         self,
         method: str,

@@ -29,7 +29,7 @@ from .task import (
     timeout_error,
 )
 from .waiter import Failed, Open, child_of
-from .waits import Ask, Child, First, Receive, Sleep, Wait
+from .waits import Ask, Audience, Child, First, Receive, Sleep, Wait
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -360,11 +360,13 @@ class AsyncRunningTask(BaseTask):
         *,
         name: str | None = None,
         choices: Sequence[str] | None = None,
+        audience: Audience | None = None,
         timeout: _json.Seconds | None = None,
         returns: Any = None,
     ) -> Any:
         """Like `RunningTask.ask`."""
-        return await self._or_suspend(self._waiter.wait(name, Ask(question, choices=choices, returns=returns), timeout))
+        asked = Ask(question, choices=choices, audience=audience, returns=returns)
+        return await self._or_suspend(self._waiter.wait(name, asked, timeout))
 
     @_awaited
     async def receive(

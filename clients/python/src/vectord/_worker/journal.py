@@ -466,7 +466,7 @@ class Journal:
             return True
         return False
 
-    def question(self, question: object, choices: Sequence[str] | None) -> dict[str, Any]:
+    def question(self, question: object, choices: Sequence[str] | None, audience: str | None) -> dict[str, Any]:
         """Returns the fields of a question's step."""
         try:
             data = outcomes.encode_within(question, QUESTION_BYTES_MAX, "it")
@@ -475,7 +475,11 @@ class Journal:
             self.reject("invalid_question", f"the question cannot be stored: {e}")
         if choices is not None and (isinstance(choices, str) or not choices or not all(map(_is_name, choices))):
             self.reject("invalid_question", f"the choices are {choices!r}, expected a list of short texts")
-        return {"question": msgspec.Raw(data), "type": digest(canonical), "choices": list(choices or ())}
+        if audience not in (None, "staff", "customer"):
+            self.reject("invalid_question", f"the audience is {audience!r}, expected 'staff' or 'customer'")
+
+        fields = {"question": msgspec.Raw(data), "type": digest(canonical), "choices": list(choices or ())}
+        return fields if audience is None else fields | {"audience": audience}
 
     def name_question(self, fields: Mapping[str, Any]) -> str:
         """Returns the name for a question that the function has not named."""

@@ -27,7 +27,7 @@ from .task import (
     timeout_error,
 )
 from .waiter import Failed, Open, child_of
-from .waits import Ask, Child, First, Receive, Sleep, Wait
+from .waits import Ask, Audience, Child, First, Receive, Sleep, Wait
 
 T = TypeVar("T")
 
@@ -237,6 +237,7 @@ class RunningTask(BaseTask):
         *,
         name: str | None = None,
         choices: Sequence[str] | None = None,
+        audience: Audience | None = None,
         timeout: _json.Seconds | None = None,
         returns: Any = None,
     ) -> Any:
@@ -244,13 +245,15 @@ class RunningTask(BaseTask):
 
         The question is any JSON up to 1 MiB. With `choices`, the server accepts only these answers.
         After an answer that does not fit the type `returns`, it asks again. After the `timeout`, it
-        raises TimeoutError.
+        raises TimeoutError. A tenant's token sees the question only if the `audience` is "customer";
+        by default, the queue decides.
 
         Without a `name`, the question identifies itself: if the next run asks something else,
         people are asked again, and after five such changes the task fails. If a question with a
         name changes, the task is parked.
         """
-        return self._or_suspend(self._waiter.wait(name, Ask(question, choices=choices, returns=returns), timeout))
+        asked = Ask(question, choices=choices, audience=audience, returns=returns)
+        return self._or_suspend(self._waiter.wait(name, asked, timeout))
 
     def receive(
         self, name: str, *, topic: str = "default", timeout: _json.Seconds | None = None, returns: Any = None

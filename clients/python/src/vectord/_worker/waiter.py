@@ -129,7 +129,7 @@ class Waiter:
             fields = {"topic": wait.topic or "default"}
         elif isinstance(wait, Ask):
             kind = "question"
-            fields = journal.question(wait.question, wait.choices)
+            fields = journal.question(wait.question, wait.choices, wait.audience)
         else:
             message = f"{name!r} is a {type(wait).__name__}, expected a Child, Ask, Receive or Sleep"
             journal.reject("invalid_step", message)

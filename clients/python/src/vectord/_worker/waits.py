@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Sequence
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, Literal, ClassVar, NamedTuple
 
 from .. import _json
 
@@ -20,6 +20,9 @@ class Child:
     """The type of its result; None: plain JSON."""
 
 
+Audience = Literal["staff", "customer"]
+
+
 @dataclasses.dataclass(frozen=True)
 class Ask:
     """The answer to a question, as in `task.ask`."""
@@ -27,6 +30,7 @@ class Ask:
     question: object
     _: dataclasses.KW_ONLY
     choices: Sequence[str] | None = None
+    audience: Audience | None = None
     returns: Any = None
 
 
