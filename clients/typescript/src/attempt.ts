@@ -91,6 +91,10 @@ export class Attempt implements StepsOwner {
         this.timeoutAt = leased.timeout_seconds ? Date.now() + leased.timeout_seconds * 1000 : Infinity;
     }
 
+    get taskId(): string {
+        return this.leased.task_id;
+    }
+
     /** Runs the function, and returns what to tell the server. It never rejects. */
     async run(): Promise<Outcome> {
         if (this.verdict) return this.verdict; // it was cancelled before its turn

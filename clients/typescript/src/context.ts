@@ -25,6 +25,8 @@ export interface StepScope {
 
 /** What a scope knows of the attempt at its task. */
 export interface ScopeTask {
+    readonly taskId: string;
+    readonly fairnessKey: string;
     /** False once the function and its steps have ended. Their callbacks may live longer. */
     readonly active: boolean;
     /** When the task's timeout passes, by `Date.now()`; Infinity: never. */

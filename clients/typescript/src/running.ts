@@ -161,6 +161,8 @@ export interface AskOptions {
     name?: string;
     /** The only answers that the server accepts. */
     choices?: readonly string[];
+    /** A tenant's token sees the question only if this is `customer`. By default, the queue decides. */
+    audience?: 'staff' | 'customer';
     /** After this time, the question rejects with a `StepFailed` whose code is `timeout`. */
     timeout?: Duration;
 }
@@ -173,7 +175,7 @@ export interface ReceiveOptions {
 }
 
 /** What `first` can wait for: an answer, the next message of a topic, a time, or a child. */
-export type WaitFor = {ask: unknown; choices?: readonly string[]} | {receive: string} | {sleep: Duration} | Child;
+export type WaitFor = ({ask: unknown} & Pick<AskOptions, 'choices' | 'audience'>) | {receive: string} | {sleep: Duration} | Child;
 
 /** A task that `spawn` has submitted. */
 export interface Child<Result = unknown> {

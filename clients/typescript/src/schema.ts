@@ -272,6 +272,11 @@ export type QueueSettings = {
     indexFields?: string[];
     /** Feature flag whose value is one more tag for each task. */
     tagFlag?: string;
+    /**
+     * Of the questions that name none. Default: staff.
+     * @enum {string}
+     */
+    audience?: "staff" | "customer";
 };
 export type RoutingExample = {
     /**
@@ -360,6 +365,13 @@ export type State = {
     updatedAt: Date;
     expiresAt?: Date;
     refs: number;
+    /** With which it is exported and erased. */
+    tenant?: string;
+    /**
+     * Format: uuid
+     * With which it expires or is deleted.
+     */
+    taskId?: string;
 };
 export type Step = {
     number: number;
@@ -389,8 +401,15 @@ export type Step = {
     fairnessKey?: string;
     until?: Date;
     choices?: string[];
-    /** Who has answered the question, or sent the message. */
+    /**
+     * Of a question. Absent: staff.
+     * @enum {string}
+     */
+    audience?: "staff" | "customer";
+    /** Whose key or token has answered the question, or sent the message. */
     answeredBy?: string;
+    /** The name that this caller has given as by. */
+    claimedBy?: string;
     topic?: string;
     race?: string[];
     question?: unknown;
@@ -436,6 +455,8 @@ export type Task = {
      * A UUID that the server chooses.
      */
     parentId?: string;
+    /** It is a step of its parent. */
+    called?: boolean;
     /**
      * Format: uuid
      * A UUID that the server chooses.
@@ -451,6 +472,11 @@ export type Task = {
         question: unknown;
         /** The only answers. Absent: any JSON. */
         choices?: string[];
+        /**
+         * Absent: staff.
+         * @enum {string}
+         */
+        audience?: "staff" | "customer";
         /**
          * When the question times out.
          */

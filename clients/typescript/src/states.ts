@@ -1,3 +1,4 @@
+import {currentScope} from './context.js';
 import {type Duration, toMilliseconds, toSeconds} from './duration.js';
 import {parse, stringify} from './json.js';
 import type {State} from './schema.js';
@@ -19,6 +20,18 @@ export interface SetStateOptions {
     version?: number;
     /** After this time, the server deletes the state. */
     ttl?: Duration;
+    /**
+     * In a worker's function, a new state belongs to the running task: it has the task's tenant, and
+     * expires with the task unless it has a `ttl`. For a state that everybody shares, give `{}`.
+     */
+    owner?: {tenant?: string; taskId?: string};
+}
+
+/** Returns the running task as an owner. It names the tenant too, because the server may have forgotten the task. */
+function runningOwner(): {tenant?: string; taskId?: string} {
+    const task = currentScope()?.task;
+    const isTenant = task && /^[^/]+$/.test(task.fairnessKey);
+    return {tenant: isTenant ? task.fairnessKey : undefined, taskId: task?.taskId};
 }
 
 /** Values that tasks and programs share. `client.states` has them. */
@@ -45,13 +58,14 @@ export class States {
      * Writes a state and returns its new version. Bytes and texts are stored as they are, and
      * everything else as JSON.
      */
-    async set(key: string, value: unknown, {version, ttl}: SetStateOptions = {}): Promise<number> {
+    async set(key: string, value: unknown, {version, ttl, owner}: SetStateOptions = {}): Promise<number> {
         if (typeof value === 'string' && /\p{Surrogate}/u.test(value)) throw new TypeError('the text has half of a surrogate pair, which UTF-8 cannot hold');
         const asItIs = typeof value === 'string' || value instanceof Uint8Array;
         const type = typeof value === 'string' ? 'text/plain; charset=utf-8' : asItIs ? 'application/octet-stream' : 'application/json';
+        const {tenant, taskId} = owner ?? runningOwner();
         const state = await this.transport.exchange<State>('PUT', pathOf('states', key), {
             headers: {...conditionOf(version), 'Content-Type': type},
-            query: {ttl_seconds: ttl === undefined ? undefined : toSeconds(ttl)},
+            query: {ttl_seconds: ttl === undefined ? undefined : toSeconds(ttl), tenant, task_id: taskId},
             content: asItIs ? value : stringify(value),
             repeatable: version === undefined, // a second attempt would find the version that the first one wrote
         });

@@ -15,7 +15,7 @@ const askPrefix = 'ask '; // of the names of questions that the function has not
 const patienceMs = 500; // how long a replay waits for another branch to reach an earlier step
 
 const stepOptions: (keyof StepOptions)[] = ['retries', 'backoff', 'maxBackoff', 'timeout', 'retryIf', 'undo', 'input', 'parse'];
-const askOptions: (keyof AskOptions)[] = ['name', 'choices', 'timeout'];
+const askOptions: (keyof AskOptions)[] = ['name', 'choices', 'audience', 'timeout'];
 const receiveOptions: (keyof ReceiveOptions)[] = ['topic', 'timeout'];
 
 /** An operation returns this if it must wait. */
@@ -389,7 +389,7 @@ const receiving = (options: ReceiveOptions): Opening => ({kind: 'message', field
 
 async function asking(question: unknown, options: AskOptions): Promise<Opening> {
     const json = checked(() => encode('the question', question, questionBytesMax), 'invalid_question');
-    const fields = {question: parse(json), choices: options.choices, ...timeoutOf(options)};
+    const fields = {question: parse(json), choices: options.choices, audience: options.audience, ...timeoutOf(options)};
     return {kind: 'question', fields: {...fields, type: await digest(canonical(fields.question))}};
 }
 
@@ -397,7 +397,7 @@ async function openingOf(key: string, wait: WaitFor): Promise<Opening> {
     const fields = Object.keys(wait ?? {}).sort().join();
     if (fields === 'sleep') return sleeping((wait as {sleep: Duration}).sleep);
     if (fields === 'receive') return receiving({topic: (wait as {receive: string}).receive});
-    if (fields === 'ask' || fields === 'ask,choices') return asking((wait as {ask: unknown}).ask, wait as AskOptions);
+    if (/^ask(,audience)?(,choices)?$/.test(fields)) return asking((wait as {ask: unknown}).ask, wait as AskOptions);
     throw new Fail(`${key} is nothing to wait for, expected {ask}, {receive}, {sleep} or a child from task.spawn`, {code: 'invalid_step'});
 }
 

@@ -334,7 +334,7 @@ export class Tasks<T = AnyTasks> {
      *
      * Pass the `name` of the question that you have read. Without it, the answer is for the first
      * open one. `attempt` is what the task had when you read the question: if it has asked anew
-     * since then, the error has the code `question_replaced`. The question's step records `by`.
+     * since then, the error has the code `question_replaced`. The step records `by` as `claimedBy`.
      */
     async answer(taskId: string, response: unknown, {name, attempt, by}: {name?: string; attempt?: number; by?: string} = {}): Promise<void> {
         const content = stringify({response, name, attempt, by});

@@ -50,6 +50,20 @@ test('a failed task is tried again', async (t) => {
     await assert.rejects(client.tasks.result(await client.tasks.submit('shaky', 1, {type: 'circle'})), {code: 'invalid_result'});
 });
 
+test('states belong to the task that writes them', async (t) => {
+    const worker = workerFor('owned');
+    worker.task('note', async () => {
+        await client.states.set('owned/draft', 1);
+        await client.states.set('owned/shared', 2, {owner: {}});
+    });
+    startWorker(t, worker);
+    const id = await client.tasks.submit('owned', null, {fairnessKey: 'acme'});
+    await client.tasks.result(id);
+
+    const states = await Array.fromAsync(client.states.list('owned/'));
+    assert.deepEqual(states.map((state) => [state.tenant, state.taskId]), [['acme', id], [undefined, undefined]]);
+});
+
 test('a function asks people', async (t) => {
     const runs = [];
     const worker = workerFor('refunds');
