@@ -9,7 +9,7 @@ import {needsModel, startAgain, startServer} from '../clients/server.js';
 import {both, call, devices, fill, go, open, pageOf, serve, stopAfterPages} from './browser.js';
 
 const key = 'a key that is long enough for tokens';
-const all = ['', 'start', 'memories', 'documents', 'collections', 'collections/notes', 'collections/notes/documents', 'collections/notes/memories', 'collections/notes/visualize', 'collections/notes/settings', 'tasks', 'runs', 'queues/desk', 'agents', 'schedules', 'schedules/report', 'flags', 'flags/ranking', 'metrics', 'console', 'cluster'];
+const all = ['', 'start', 'memories', 'documents', 'collections', 'collections/notes', 'collections/notes/documents', 'collections/notes/memories', 'collections/notes/visualize', 'collections/notes/settings', 'tasks', 'runs', 'queues/desk', 'agents', 'schedules', 'schedules/report', 'flags', 'flags/ranking', 'metrics', 'console', 'cluster', 'tenants'];
 
 both('keys', async (t, device) => {
     const server = await serve(t, '--api-key', key, '--read-only-api-key', 'only reading', '--jwt-rbac');

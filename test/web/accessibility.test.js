@@ -40,7 +40,7 @@ both('long: no violation of accessibility', async (t, device) => {
         [`tasks/${failed}?routing`]: 'gets the task', [`tasks/${waiting}`]: 'Why does it wait?', 'agents': 'Who would get a task?', 'metrics': 'The slowest searches',
         [`tasks/${root}`]: 'Answer: yes', 'schedules': 'Europe/Berlin', 'schedules/report': 'Next run', 'flags': 'rolling out', 'flags/ranking': '1: saved',
         [`tasks/${asking}`]: 'Send a message', 'runs': '2 versions',
-        'console': 'The answer appears here', 'cluster': 'This server works alone', 'nowhere': 'There is no such page',
+        'console': 'The answer appears here', 'cluster': 'This server works alone', 'tenants': 'Quota of all', 'nowhere': 'There is no such page',
     };
     for (const [path, text] of Object.entries(pages)) {
         await go(page, path);
@@ -49,7 +49,7 @@ both('long: no violation of accessibility', async (t, device) => {
     }
     for (const [path, name] of [['', 'New collection'], ['collections/notes', 'Add a point'], ['collections/notes', 'Edit'], ['collections/notes/memories', 'Remember something'],
         ['collections/notes/settings', 'Change'], ['tasks', 'Submit a task'], ['queues/desk', 'Settings'], ['collections/notes', 'As code'],
-        ['collections/notes/documents', 'Upload documents'], ['schedules', 'New schedule'], ['flags/ranking', 'Give to all'], ['flags', 'New flag'],
+        ['collections/notes/documents', 'Upload documents'], ['schedules', 'New schedule'], ['flags/ranking', 'Give to all'], ['flags', 'New flag'], ['tenants', 'Quota of all'],
         [`tasks/${root}`, 'Rerun from a step']]) {
         await go(page, path);
         await page.getByRole('button', {name}).first().click();

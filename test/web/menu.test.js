@@ -38,7 +38,7 @@ both('the first memory and the first document', async (t, device) => {
     await page.getByRole('row', {name: /^handbook 1 /}).waitFor();
     assert.deepEqual(await page.locator('main h2').allTextContents(), ['Memories', 'Documents', 'Tasks', 'Vectors', 'Operations']);
     assert.equal((await page.locator('.frame li a').allTextContents()).join(' '),
-        'Home Memories memories Documents handbook Tasks Runs Agents Schedules Vectors Metrics Cluster Flags Requests');
+        'Home Memories memories Documents handbook Tasks Runs Agents Schedules Vectors Metrics Cluster Tenants Flags Requests');
 });
 
 test('a collection opens on the tab for most of its points', needsModel, async (t) => {
@@ -68,7 +68,9 @@ test('Home leads a token to its memories', needsModel, async (t) => {
     const server = await serve(t, '--api-key', key, '--jwt-rbac');
     await call(server, 'PUT', '/collections/chats', {vectors}, key);
     await call(server, 'PUT', '/collections/chats/index?wait=true', {field_name: 'org', field_schema: {type: 'keyword', is_tenant: true}}, key);
-    await call(server, 'PUT', '/collections/chats:acme/memories', {text: 'Bob plays chess.', scope: {user_id: 'bob'}}, key);
+    for (const part of ['chats', 'chats:acme']) {
+        await call(server, 'PUT', `/collections/${part}/memories`, {text: 'Bob plays chess.', scope: {user_id: 'bob'}}, key);
+    }
     const f = async (...flags) => {
         const token = execFileSync(process.env.SERVER_BINARY ?? '../../bin/vectord', ['token', '--api-key', key, ...flags], {encoding: 'utf8', cwd: import.meta.dirname});
         const {page} = await open(t, pageOf(server));

@@ -156,7 +156,7 @@ test('a token for one queue sees its runs', needsModel, async (t) => {
     const {page} = await open(t, pageOf(server, `tasks/${root}`)); // it notices refused requests
     await page.getByLabel('API key or token').fill(`${parts}.${createHmac('sha256', key).update(parts).digest('base64url')}`);
     await page.getByRole('button', {name: 'Open'}).click();
-    for (const text of ['Answer: yes', 'planning with 2 sources', 'discarded output']) {
+    for (const text of ['Answer from api-key: yes', 'planning with 2 sources', 'discarded output']) {
         await page.getByText(text).waitFor();
     }
     assert.equal(await page.getByRole('button', {name: /Retry|Rerun/}).count(), 0);

@@ -73,7 +73,7 @@ both('several questions, a message and a race', async (t, device) => {
     await page.getByLabel('Answer as').fill('Ada');
     await check();
     await button(question('ship'), '1').click();
-    await line(page, 'ship').getByText('Answer from Ada: 1').waitFor();
+    await line(page, 'ship').getByText('Answer from a caller, signed “Ada”: 1').waitFor();
 
     // The half-typed answer outlasts the next attempt.
     await (await worker.lease()).act('release', {wait_for: ['title']});

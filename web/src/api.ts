@@ -72,7 +72,7 @@ const includes = (given: Permission | undefined, needed: Permission) =>
 export function may(needed: Permission, collection?: string) {
     const all = access.value;
     return includes(all?.permission, needed) ||
-        (collection !== undefined && includes(all?.collections.find(({name}) => name === collection)?.permission, needed));
+        (collection !== undefined && includes(all?.collections.find(({name}) => name === collection.split(':')[0])?.permission, needed));
 }
 
 /** Like may, for the memories of a collection. A key may have a permission for some of them only. */
@@ -98,6 +98,9 @@ export function mayTasks(needed: Permission, queue?: string) {
         includes(all?.teams.find(({name}) => name === team.value)?.permission, needed) ||
         (ofQueue !== undefined && granted[ofQueue].includes(needed));
 }
+
+/** False for a customer's token, which sees no steps and no logs. */
+export const isStaff = computed(() => !access.value?.tenant || !!access.value.staff);
 
 /** True if the key opens any collection. */
 export const seesCollections = computed(() => may('read') || !!access.value?.collections.length);

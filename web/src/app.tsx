@@ -61,6 +61,7 @@ function opens([first = '', name = '']: string[]) {
         case 'flags':
         case 'metrics':
         case 'cluster':
+        case 'tenants':
             return may('read');
         default:
             return true;
@@ -176,6 +177,7 @@ function Frame() {
                 <ul>
                     {may('read') && <Item to="#/metrics" label="Metrics" />}
                     {may('read') && <Item to="#/cluster" label="Cluster" />}
+                    {may('read') && <Item to="#/tenants" label="Tenants" />}
                     {may('read') && <Item to="#/flags" label="Flags" />}
                     <Item to="#/console" label="Requests" />
                 </ul>

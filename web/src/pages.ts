@@ -16,6 +16,7 @@ import * as settings from './pages/settings';
 import * as start from './pages/start';
 import * as task from './pages/task';
 import * as tasks from './pages/tasks';
+import * as tenants from './pages/tenants';
 
 export {Goto} from './parts/goto';
 
@@ -43,4 +44,5 @@ export const pages: Record<string, {default: ComponentType<{names: string[]}>}> 
     'metrics': metrics,
     'console': requests,
     'cluster': cluster,
+    'tenants': tenants,
 };

@@ -16,6 +16,8 @@ export type Access = {
     subject?: string;
     /** The tenant to whose data the token is limited. */
     tenant?: string;
+    /** The tenant's token also sees steps, logs, tracebacks and all questions. */
+    staff?: boolean;
     /** For the whole server. If it is none, the lists say what is permitted. */
     permission: Permission;
     collections: {
@@ -599,6 +601,8 @@ export type Question = {
     question: Json;
     /** The only answers. Absent: any JSON. */
     choices?: string[];
+    /** Absent: staff. */
+    audience?: 'staff' | 'customer';
     /** When the question times out. */
     until?: string;
 };
@@ -620,6 +624,14 @@ export type QueueVersion = {
     tasks: number;
     /** Parked ones among these tasks. */
     parked: number;
+};
+
+/** What a tenant may keep. An absent limit stands for that of all tenants, and there for none. */
+export type Quota = {
+    points?: number | null;
+    bytes?: number | null;
+    /** In each team, and outside of teams. */
+    waiting_tasks?: number | null;
 };
 
 /** How well searches find the ten nearest points. */
@@ -788,8 +800,12 @@ export type Step = {
     fairness_key?: string;
     until?: string;
     choices?: string[];
-    /** Who has answered the question, or sent the message. */
+    /** Of a question. Absent: staff. */
+    audience?: 'staff' | 'customer';
+    /** Whose key or token has answered the question, or sent the message. */
     answered_by?: string;
+    /** The name that this caller has given as by. */
+    claimed_by?: string;
     topic?: string;
     race?: string[];
     question?: Json;
@@ -835,6 +851,8 @@ export type Task = {
     /** The function that the server has chosen for a task without a type. */
     function?: string;
     parent_id?: string;
+    /** It is a step of its parent. */
+    called?: boolean;
     run_id?: string;
     /** The number of stored steps. */
     steps?: number;
@@ -884,6 +902,28 @@ export type TaskError = {
     step?: string;
     traceback?: string;
     message?: string;
+};
+
+export type TenantInfo = {
+    name: string;
+    usage: {
+        /** Also memories and the passages of documents. */
+        points: number;
+        /** Their payloads, and four bytes for each number of their vectors. */
+        bytes: number;
+        /** Tasks that neither run nor have ended. */
+        waiting_tasks: number;
+        states: number;
+    };
+    quota: Quota;
+    own_quota?: Quota;
+};
+
+export type Tenants = {
+    tenants: TenantInfo[];
+    /** null: this is the last page. */
+    next_after: string | null;
+    quota: Quota;
 };
 
 export type Trade = {

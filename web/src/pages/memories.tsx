@@ -11,7 +11,7 @@ import {Timeline} from '../parts/timeline';
 import {Title} from '../parts/title';
 import {unfinished} from '../parts/versions';
 import {link, place, setQuery} from '../router';
-import type {Json, Scope} from '../types';
+import type {Collection, Json, Scope} from '../types';
 import {count, counted, idText, plain} from '../words';
 import {Holders} from './home';
 
@@ -42,6 +42,30 @@ export function All() {
                 </section>
             )}
         </>
+    );
+}
+
+/** Returns the field that keeps the memories of tenants from this page, if there is one. */
+function tenantFieldOf(name: string, info?: Collection) {
+    if (name.includes(':') || access.value?.tenant) return undefined;
+    const schema = Object.entries(info?.payload_schema ?? {});
+    return schema.find(([key, {params}]) => params?.is_tenant && !key.startsWith('scope.'))?.[0];
+}
+
+/** Leads to the memories of a tenant. */
+function OpenTenant({collection}: {collection: string}) {
+    const [tenant, setTenant] = useState('');
+    const open = (event: Event) => {
+        event.preventDefault();
+        location.hash = link('collections', `${collection}:${tenant}`, 'memories');
+    };
+    return (
+        <form class="row" onSubmit={open}>
+            <Field label="These memories have no tenant. Show those of">
+                <input required placeholder="A tenant" autocapitalize="off" spellcheck={false} value={tenant} onInput={(event) => setTenant(event.currentTarget.value)} />
+            </Field>
+            <button type="submit">Open</button>
+        </form>
     );
 }
 
@@ -83,6 +107,12 @@ export default function Memories({names: [name = '']}: {names: string[]}) {
     };
     const listed = {...selection, include_messages: view === 'all' || undefined, include_superseded: !asOf || undefined};
     const chosen = scopes.filter((part) => scope[part]);
+    const schema = Object.entries(info.value?.payload_schema ?? {});
+    const tenantField = tenantFieldOf(name, info.value);
+    const owners = [
+        ...scope.user_id ? [{key: 'scope.user_id', match: {value: scope.user_id}}] : [],
+        ...tenantField ? [{is_empty: {key: tenantField}}] : [],
+    ];
     const mayWrite = mayRemember('write', name);
     return (
         <>
@@ -124,8 +154,8 @@ export default function Memories({names: [name = '']}: {names: string[]}) {
                     <Facets
                         name={name}
                         changes={changes}
-                        schema={Object.fromEntries(scopes.flatMap((part) => Object.entries(info.value!.payload_schema).filter(([key]) => key === `scope.${part}`)))}
-                        filter={scope.user_id ? {must: [{key: 'scope.user_id', match: {value: scope.user_id}}]} : undefined}
+                        schema={Object.fromEntries(scopes.flatMap((part) => schema.filter(([key]) => key === `scope.${part}`)))}
+                        filter={owners.length ? {must: owners} : undefined}
                         conditions={chosen.map((part) => [`scope.${part}`, scope[part]!])}
                         choose={(key, value) => {
                             const part = key.replace('scope.', '') as keyof Scope;
@@ -135,6 +165,7 @@ export default function Memories({names: [name = '']}: {names: string[]}) {
                 )}
                 {/* The key keeps one owner's memories from staying on the page if the next request fails. */}
                 <section key={JSON.stringify(scope)} class="found" aria-label="Memories">
+                    {tenantField && <OpenTenant collection={name} />}
                     {seesLearning() && <Learning source={source} user={scope.user_id} />}
                     {view === 'context' ? (
                         <Context source={source} text={text} scope={selection.scope} asOf={asOf} />

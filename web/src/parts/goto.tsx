@@ -25,7 +25,7 @@ export function Goto({close}: {close: () => void}) {
         ...(seesMemories.value ? [{name: 'Memories', kind: 'page', to: '#/memories'}] : []),
         ...(seesCollections.value ? [{name: 'Documents', kind: 'page', to: '#/documents'}] : []),
         ...(seesTasks.value ? [{name: 'Tasks', kind: 'page', to: taskLink('tasks')}, {name: 'Runs', kind: 'page', to: taskLink('runs')}, {name: 'Agents', kind: 'page', to: taskLink('agents')}, {name: 'Submit a task', kind: 'action', to: `${taskLink('tasks')}?submit=yes`}] : []),
-        ...(may('read') ? [{name: 'Schedules', kind: 'page', to: '#/schedules'}] : []),
+        ...(may('read') ? [{name: 'Schedules', kind: 'page', to: '#/schedules'}, {name: 'Tenants', kind: 'page', to: '#/tenants'}] : []),
         ...(seesCollections.value ? [{name: 'Vectors', kind: 'page', to: '#/collections'}] : []),
         ...(may('read') ? [{name: 'Metrics', kind: 'page', to: '#/metrics'}, {name: 'Cluster', kind: 'page', to: '#/cluster'}, {name: 'Flags', kind: 'page', to: '#/flags'}, {name: 'The first minute', kind: 'page', to: '#/start'}] : []),
         {name: 'Requests', kind: 'page', to: '#/console'},

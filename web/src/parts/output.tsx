@@ -2,7 +2,7 @@
 
 import type {ComponentChildren} from 'preact';
 import {useLayoutEffect, useRef, useState} from 'preact/hooks';
-import {taskPath, useCall, useChange, useStream} from '../api';
+import {isStaff, taskPath, useCall, useChange, useStream} from '../api';
 import type {Logs, StreamEvent, Task} from '../types';
 import {ended} from '../words';
 import {Trouble} from './answer';
@@ -86,7 +86,7 @@ export function Stream({task}: {task: Task}) {
 /** The log lines of a task. Only a failed task says that it has none. */
 export function Log({task}: {task: Task}) {
     const request = {method: 'GET', path: `${taskPath(task.task_id)}/logs`};
-    const log = useCall<Logs>(request, task.status === 'running' ? logRefreshMs : 0);
+    const log = useCall<Logs>(isStaff.value ? request : null, task.status === 'running' ? logRefreshMs : 0);
     useChange([task.status, task.attempt], log.again);
     const lines = log.value?.logs ?? [];
     const failed = task.attempts?.filter(({outcome}) => outcome === 'failed') ?? [];

@@ -204,11 +204,17 @@ function AttemptLine({tree, attempt, depth}: {tree: Tree; attempt: Attempt; dept
     );
 }
 
+/** Names who has answered or sent something. The caller's own claim is marked as one. */
+function senderOf({answered_by: sender, claimed_by: claim}: Step) {
+    return claim ? `${sender ?? 'a caller'}, signed “${claim}”` : sender;
+}
+
 const stepWords = {cancelled: 'lost the race'};
 
 function StepLine({tree, task, steps, step, depth}: {tree: Tree; task: Task; steps: Step[]; step: Step; depth: number}) {
     const [open, setOpen] = useState(false);
-    const {kind, status, error, failures = 0, answered_by: by} = step;
+    const {kind, status, error, failures = 0} = step;
+    const by = senderOf(step);
     const question = questionIn(step.question);
     const isLive = isOpen(step) && (status === 'running' ? task.status === 'running' : !ended(task));
     const span = {

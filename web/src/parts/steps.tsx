@@ -1,7 +1,7 @@
 // The steps of a task: how the console reads and describes them, and what people do with them.
 
 import {useEffect, useRef, useState} from 'preact/hooks';
-import {call, mayTasks, taskPath, useCall, useChange, type Problem} from '../api';
+import {call, isStaff, mayTasks, taskPath, useCall, useChange, type Problem} from '../api';
 import type {Step, Task} from '../types';
 import {count, counted, ended, jsonOrText} from '../words';
 import {When} from './answer';
@@ -47,7 +47,7 @@ async function readSteps(task: Task, known: Step[]) {
     }
     const without = ranges.length ? `&known=${ranges.slice(0, knownRangesMax).map((range) => range.join('-'))}` : '';
     const all = new Map(known.map((step) => [step.number, step]));
-    for (let after = task.steps ? 0 : null; after !== null;) {
+    for (let after = task.steps && isStaff.value ? 0 : null; after !== null;) {
         const page: StepPage = await call({method: 'GET', path: `${taskPath(task.task_id)}/steps?after=${after}&with_result=false${without}`});
         page.steps.forEach((step) => all.set(step.number, step));
         after = page.next_after;
