@@ -27,6 +27,7 @@ const (
 
 // member is a cluster node throughout its restarts.
 type member struct {
+	alone    bool // it is a standalone server
 	cluster  *cluster
 	number   int
 	dir      string
@@ -124,15 +125,20 @@ func (m *member) start(join bool) {
 	m.cluster.t.Helper()
 	m.launch(join)
 	m.process.waitReady(m.cluster.t)
-	m.identify()
+	if !m.alone {
+		m.identify()
+	}
 }
 
 // launch is like start, but does not wait.
 func (m *member) launch(join bool) {
 	m.cluster.t.Helper()
-	args := []string{"serve", "--data-dir", m.dir, "--http", m.http, "--cluster-listen", m.listen}
+	args := []string{"serve", "--data-dir", m.dir, "--http", m.http}
+	if !m.alone {
+		args = append(args, "--cluster-listen", m.listen)
+	}
 	args = append(args, m.security...)
-	if m.security == nil {
+	if m.security == nil && !m.alone {
 		args = append(args, "--cluster-secret", clusterSecret)
 	}
 	if key := m.cluster.apiKey; key != "" {

@@ -111,6 +111,9 @@ var otherKinds = []dataKind{
 		reads: []string{`GET /teams/blue/schedules`}},
 	{name: "states", writes: []string{`PUT /states/kettle "full"`}, reads: []string{`POST /states/read {"keys": ["kettle", "cup"]}`},
 		expiring: `PUT /states/cup?ttl_seconds=1 "empty"`},
+	{name: "states of a tenant", tenant: true, closed: true, writes: []string{`PUT /states/acme-kettle?tenant=acme "kettle"`},
+		reads: []string{`POST /states/read {"keys": ["acme-kettle", "mug"]}`}, expiring: `PUT /states/mug?tenant=acme&ttl_seconds=1 "empty"`},
+	{name: "quotas", writes: []string{`PUT /quota {"bytes": 1000000000}`, `PUT /tenants/kettle/quota {"points": 7}`}, reads: []string{`GET /tenants/kettle`}},
 	{name: "flags", writes: []string{`PUT /flags/heat {"variants": {"kettle": 1}, "default_variant": "kettle"}`}, reads: []string{`GET /flags/heat`}},
 }
 
@@ -244,6 +247,19 @@ func newPairs(m *manual) *pairs {
 
 func tryPairs(m *manual, e *pairEvent, kinds []dataKind) {
 	p := newPairs(m)
+	all := p.plant(kinds)
+	if e.toAll != nil {
+		e.toAll(p)
+	}
+	for i := range all {
+		if err := p.tryPair(e, &all[i]); err != nil {
+			p.t.Errorf("%s, %s: %v", all[i].name, e.name, err)
+		}
+	}
+}
+
+// plant writes the data of some kinds, and notes their answers.
+func (p *pairs) plant(kinds []dataKind) []pairData {
 	all := make([]pairData, len(kinds))
 	for i := range all {
 		d := &all[i]
@@ -258,14 +274,7 @@ func tryPairs(m *manual, e *pairEvent, kinds []dataKind) {
 		d.answers, err = p.read(d)
 		p.must(err)
 	}
-	if e.toAll != nil {
-		e.toAll(p)
-	}
-	for i := range all {
-		if err := p.tryPair(e, &all[i]); err != nil {
-			p.t.Errorf("%s, %s: %v", all[i].name, e.name, err)
-		}
-	}
+	return all
 }
 
 func (p *pairs) tryPair(e *pairEvent, d *pairData) (err error) {
@@ -284,7 +293,7 @@ func (p *pairs) tryPair(e *pairEvent, d *pairData) (err error) {
 
 // varying matches what an event may change in an answer.
 var varying = regexp.MustCompile(`"(time|score|relevance|similarity|meaning|recency|version|model|next_after|waiting_reason|position)":("[^"]*"|[^,}]*)` +
-	`|"updated_at":"[^"]*","attempt"`) // a restored task is queued anew
+	`|"updated_at":"[^"]*","(attempt|refs)"`) // a restored task is queued anew, and a state is written anew
 
 // read returns the answers to the reads of a kind.
 func (p *pairs) read(d *pairData) (answers string, err error) {

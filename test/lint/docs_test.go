@@ -6,6 +6,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -39,6 +40,41 @@ func TestFilesInTheDocs(t *testing.T) {
 			} else if _, err := os.Stat(path.Join(root, name)); err != nil {
 				t.Errorf("%s: %v", page, err)
 			}
+		}
+	}
+}
+
+// TestSecurityNamesTests checks that the tests exist on which SECURITY.md relies.
+func TestSecurityNamesTests(t *testing.T) {
+	root := os.DirFS("../..")
+	page, err := fs.ReadFile(root, "SECURITY.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var tests strings.Builder
+	err = fs.WalkDir(root, ".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if d.IsDir() && (d.Name() == "node_modules" || name != "." && d.Name()[0] == '.') {
+			return fs.SkipDir
+		}
+		if !strings.HasSuffix(name, "_test.go") {
+			return nil
+		}
+
+		code, err := fs.ReadFile(root, name)
+		tests.Write(code)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, found := range regexp.MustCompile("`(Test\\w+)`").FindAllSubmatch(page, -1) {
+		if !strings.Contains(tests.String(), "func "+string(found[1])+"(") {
+			t.Errorf("there is no %s", found[1])
 		}
 	}
 }

@@ -49,6 +49,9 @@ var unraced = map[string]string{
 	"POST /demo":                                "loads data by many calls",
 	"DELETE /demo":                              "deletes data by many calls",
 
+	"PUT /quota":                  "replaces the whole quota, and reads nothing before",
+	"PUT /tenants/{tenant}/quota": "replaces the whole quota, and reads nothing before",
+
 	"POST /snapshots":                                 "writes a file",
 	"DELETE /snapshots/{snapshot}":                    "deletes a file",
 	"POST /collections/{name}/snapshots":              "writes a file",

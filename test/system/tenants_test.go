@@ -216,7 +216,7 @@ func newTenantServer(t *testing.T, indexed bool) *tenantServer {
 	}
 	s.must("PUT", "/queues/"+tenantQueue, "{"+settings+"}")
 	collections := s.operator.Collections()
-	claims := token.Claims{Queues: []token.Queue{{Name: tenantQueue, Access: token.QueueSubmit}}}
+	claims := token.Claims{Staff: true, Queues: []token.Queue{{Name: tenantQueue, Access: token.QueueSubmit}}}
 	for _, name := range []string{"shared", "keyed", api.DefaultMemoryCollection, api.DefaultDocumentCollection} {
 		claims.Collections = append(claims.Collections, token.Collection{Name: name, Access: token.Write})
 		config, indexes := api.DefaultCollectionConfig(tenantDim, api.Cosine), map[string]api.FieldSchema{"n": {Type: api.FieldInteger}}

@@ -268,8 +268,8 @@ func (s *scene) showSteps() {
 		if step.Failures > 0 {
 			details += fmt.Sprintf(" after %d failures", step.Failures)
 		}
-		if step.AnsweredBy != "" {
-			details += " by " + step.AnsweredBy
+		if step.ClaimedBy != "" {
+			details += " by " + step.ClaimedBy
 		}
 		s.say("%s: %s %s in attempt %d%s", step.Name, step.Kind, step.Status, step.Attempt, details)
 	}
