@@ -13,6 +13,9 @@ const limits = {points: 'Points', bytes: 'Bytes', waiting_tasks: 'Waiting tasks'
 type Limit = keyof typeof limits;
 const allLimits = Object.keys(limits) as Limit[];
 
+/** A phone has no room for all columns. */
+const classOf = (limit: Limit) => limit === 'bytes' ? 'number wide' : 'number';
+
 /** What each tenant keeps, and its quota. */
 export default function Tenants() {
     const [after, setAfter] = useState('');
@@ -31,7 +34,7 @@ export default function Tenants() {
                             <thead>
                                 <tr>
                                     <th scope="col">Tenant</th>
-                                    {allLimits.map((limit) => <th key={limit} scope="col" class="number">{limits[limit]}</th>)}
+                                    {allLimits.map((limit) => <th key={limit} scope="col" class={classOf(limit)}>{limits[limit]}</th>)}
                                     <th scope="col" class="number wide">States</th><th scope="col"><span class="hidden">Actions</span></th>
                                 </tr>
                             </thead>
@@ -61,7 +64,7 @@ function Row({tenant, done}: {tenant: TenantInfo; done: () => void}) {
 function Use({tenant, limit}: {tenant: TenantInfo; limit: Limit}) {
     const show = limit === 'bytes' ? bytes : count;
     const most = tenant.quota[limit];
-    return <td class="number">{show(tenant.usage[limit])}{most != null && <small>of {show(most)}</small>}</td>;
+    return <td class={classOf(limit)}>{show(tenant.usage[limit])}{most != null && <small>of {show(most)}</small>}</td>;
 }
 
 interface QuotaOptions {
