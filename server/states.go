@@ -60,6 +60,7 @@ func (a *statesAPI) putState(r *request, key string) error {
 	if w.IfVersion, err = r.params.writeCondition(); err != nil {
 		return err
 	}
+	w.SetDefaults()
 	if err := w.Check(); err != nil {
 		return err
 	}

@@ -293,8 +293,7 @@ func (p *pairs) tryPair(e *pairEvent, d *pairData) (err error) {
 
 // varying matches what an event may change in an answer.
 var varying = regexp.MustCompile(`"(time|score|relevance|similarity|meaning|recency|version|model|next_after|waiting_reason|position)":("[^"]*"|[^,}]*)` +
-	`|"updated_at":"[^"]*","(attempt|refs)"` + // a restored task is queued anew, and a state is written anew
-	`|"content_type":"application/octet-stream",`) // which is what a state without a type has
+	`|"updated_at":"[^"]*","(attempt|refs)"`) // a restored task is queued anew, and a state is written anew
 
 // read returns the answers to the reads of a kind.
 func (p *pairs) read(d *pairData) (answers string, err error) {
