@@ -47,7 +47,7 @@ func errNotEmpty(queue string, live int) error {
 // errFull is for a task with a fairness key for which the queue has no room after so many pending
 // tasks. It tells a tenant nothing about the tasks of others.
 func (q *queue) errFull(fairnessKey string, pending int, delayed bool) error {
-	r, tenant := q.roomFor(delayed), q.tenantOf(fairnessKey)
+	r, tenant := q.roomFor(delayed), tenantOf(q.name, fairnessKey)
 	if tenant == "" {
 		return errNoRoom("queue %q is full: %d tasks wait in it", q.name, r.total+pending)
 	}

@@ -98,24 +98,34 @@ func (s *Scheduler) admit() error {
 
 // admitNew is like admit, but does not refuse a quiet tenant because others have filled the memory.
 func (s *Scheduler) admitNew(queue string, tasks ...api.NewTask) error {
-	if s.memoryShort() && s.fitsReserve(queue, tasks) {
+	if !s.memoryShort() {
+		return s.admit()
+	}
+
+	bytes, tenants := 0, map[string]bool{}
+	for i := range tasks {
+		bytes += newTaskBytes(&tasks[i])
+		tenants[tenantOf(queue, tasks[i].FairnessKey)] = true
+	}
+	if s.fitsReserve(bytes, slices.Collect(maps.Keys(tenants))...) {
 		return nil
 	}
 	return s.admit()
 }
 
 // admitRedrive is admitNew for a tenant's dead letters. They count as small tasks.
-func (s *Scheduler) admitRedrive(queue, tenant string, tasks int) error {
-	if tenant == "" {
-		return s.admit()
+func (s *Scheduler) admitRedrive(tenant string, tasks int) error {
+	bytes := max(tasks, 1) * newTaskBytes(&api.NewTask{FairnessKey: tenant})
+	if tenant != "" && s.memoryShort() && s.fitsReserve(bytes, tenant) {
+		return nil
 	}
-	return s.admitNew(queue, slices.Repeat([]api.NewTask{{FairnessKey: tenant}}, max(tasks, 1))...)
+	return s.admit()
 }
 
-// fitsReserve reports whether the tenants of new tasks stay within their fair shares of a reserve,
-// which is as large as state.wholeBytes. The memory limit has room for it, because it also has room
-// for the children of running tasks.
-func (s *Scheduler) fitsReserve(queue string, tasks []api.NewTask) bool {
+// fitsReserve reports whether each of some tenants stays within its fair share of a reserve if it
+// gets further bytes. The reserve is as large as state.wholeBytes. The memory limit has room for it,
+// because it also has room for the children of running tasks.
+func (s *Scheduler) fitsReserve(bytes int, tenants ...string) bool {
 	s.state.Lock()
 	defer s.state.Unlock()
 
@@ -124,12 +134,13 @@ func (s *Scheduler) fitsReserve(queue string, tasks []api.NewTask) bool {
 		return false
 	}
 
-	more := 0
-	for i := range tasks {
-		more += detailsBytes + placeBytes + submissionBytes(&tasks[i]) + (2+len(tasks[i].Tags))*taskindex.ListBytes
-	}
-	exceeds := func(n api.NewTask) bool { return !used.fits(tenantIn(queue, n.FairnessKey), more, reserve) }
-	return !slices.ContainsFunc(tasks, exceeds)
+	exceeds := func(tenant string) bool { return !used.fits(tenant, bytes, reserve) }
+	return !slices.ContainsFunc(tenants, exceeds)
+}
+
+// newTaskBytes estimates the memory that a task will take.
+func newTaskBytes(n *api.NewTask) int {
+	return detailsBytes + placeBytes + submissionBytes(n) + (2+len(n.Tags))*taskindex.ListBytes
 }
 
 func (s *Scheduler) memoryShort() bool { return s.o.MemoryShort != nil && s.o.MemoryShort() }
@@ -167,7 +178,7 @@ func (s *state) charge(d *details, bytes int) {
 func (f *footprint) add(d *details, bytes int) {
 	if bytes != 0 {
 		f.bytes += int64(bytes)
-		f.byTenant.add(d.queue.tenantOf(d.new.FairnessKey), bytes)
+		f.byTenant.add(tenantOf(d.queue.name, d.new.FairnessKey), bytes)
 	}
 }
 

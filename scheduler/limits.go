@@ -192,7 +192,7 @@ func (t *task) lane() string {
 // group returns the tenant of a task if its fairness key names only a part of that, such as one
 // user. All these keys share the turns of one.
 func (t *task) group() string {
-	if tenant := t.queue.tenantOf(t.new.FairnessKey); tenant != t.new.FairnessKey {
+	if tenant := tenantOf(t.queue.name, t.new.FairnessKey); tenant != t.new.FairnessKey {
 		return tenant
 	}
 	return ""

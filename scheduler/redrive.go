@@ -113,7 +113,7 @@ func (s *Scheduler) redrive(ctx context.Context, c commands.Redrive) (r redriven
 	if q == nil {
 		return r, errNoQueue(c.Queue)
 	}
-	if err := s.admitRedrive(c.Queue, reqctx.Tenant(ctx), len(c.IDs)); err != nil {
+	if err := s.admitRedrive(reqctx.Tenant(ctx), len(c.IDs)); err != nil {
 		return r, err
 	}
 

@@ -17,13 +17,10 @@ import (
 // evictionScanMax is how many tasks of other tenants an eviction passes before it gives up.
 const evictionScanMax = 4096
 
-// tenantOf returns the tenant of a fairness key, which is the key itself. Only the keys of
+// tenantOf returns the tenant of a fairness key in a queue: the key itself. Only the keys of
 // api.LearningQueue have two parts, a tenant and a user, because each user's tasks must keep their
 // order.
-func (q *queue) tenantOf(fairnessKey string) string { return tenantIn(q.name, fairnessKey) }
-
-// tenantIn is tenantOf for the name of a queue.
-func tenantIn(queue, fairnessKey string) string {
+func tenantOf(queue, fairnessKey string) string {
 	if queue != api.LearningQueue {
 		return fairnessKey
 	}
@@ -120,7 +117,7 @@ func (q *queue) waiting() int { return q.due.total + q.delayed.total }
 func (q *queue) countWaiting(t *task, change int) {
 	waits := t.Status != 0 && t.Status != api.TaskRunning && !t.Status.Terminal()
 	if waits {
-		q.roomFor(t.Status == api.TaskScheduled).add(q.tenantOf(t.new.FairnessKey), change)
+		q.roomFor(t.Status == api.TaskScheduled).add(tenantOf(q.name, t.new.FairnessKey), change)
 	}
 }
 
@@ -129,16 +126,16 @@ func (q *queue) capacity() int { return q.config.MaxDepth + q.config.MaxOverflow
 
 // takes reports whether the queue has room for more tasks with a fairness key.
 func (q *queue) takes(fairnessKey string, more int, delayed bool) bool {
-	return q.roomFor(delayed).fits(q.tenantOf(fairnessKey), more, q.capacity())
+	return q.roomFor(delayed).fits(tenantOf(q.name, fairnessKey), more, q.capacity())
 }
 
 // victimFor returns the youngest of the queued tasks with the lowest priority that a new task may
 // evict, or nil. A tenant evicts only its own tasks.
 func (q *queue) victimFor(n *api.NewTask) *task {
-	tenant, passed := q.tenantOf(n.FairnessKey), 0
+	tenant, passed := tenantOf(q.name, n.FairnessKey), 0
 	for p := range priorityOf(n) {
 		for t := range q.queued[p].Backward() {
-			if q.tenantOf(t.new.FairnessKey) == tenant {
+			if tenantOf(q.name, t.new.FairnessKey) == tenant {
 				return t
 			}
 			if passed++; passed == evictionScanMax {

@@ -550,7 +550,7 @@ func (x *tx) submitOne(q *queue, c *commands.Submission, followUp bool) (api.Sub
 
 	result := api.Submitted{TaskID: t.id, Status: t.Status, Admission: api.AdmissionOK, Position: q.waiting(),
 		Durable: q.durable()}
-	if !q.roomFor(t.Status == api.TaskScheduled).fits(q.tenantOf(c.New.FairnessKey), 0, q.config.MaxDepth) {
+	if !q.roomFor(t.Status == api.TaskScheduled).fits(tenantOf(q.name, c.New.FairnessKey), 0, q.config.MaxDepth) {
 		result.Admission = api.AdmissionBackpressure
 		result.RetryAfterMS = retryAfterMillis
 	}
