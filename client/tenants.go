@@ -14,7 +14,7 @@ func (c *Client) Tenants(ctx context.Context, after string) (page api.TenantPage
 	return page, err
 }
 
-// Tenant returns the usage and the quota of a tenant, also of one that has nothing.
+// Tenant returns the usage and the quota of a tenant. The tenant need not have any data.
 func (c *Client) Tenant(ctx context.Context, name string) (info api.TenantInfo, err error) {
 	if err := api.CheckTenant(name); err != nil {
 		return info, err

@@ -47,7 +47,7 @@ func (t Tenants) List(ctx context.Context, after string, limit int) (page api.Te
 	return page, nil
 }
 
-// Get describes a tenant, also one that has nothing.
+// Get describes a tenant. The tenant need not have any data.
 func (t Tenants) Get(ctx context.Context, name string) (api.TenantInfo, error) {
 	tasks, err := t.taskUsage(ctx)
 	if err != nil {

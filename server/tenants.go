@@ -11,7 +11,7 @@ import (
 type Tenants interface {
 	// List returns at most limit tenants whose names follow the given one.
 	List(ctx context.Context, after string, limit int) (api.TenantPage, error)
-	// Get describes a tenant, also one that has nothing.
+	// Get describes a tenant. The tenant need not have any data.
 	Get(ctx context.Context, name string) (api.TenantInfo, error)
 	// SetQuota replaces the quota of a tenant, or the common quota if the name is "".
 	SetQuota(ctx context.Context, name string, q api.Quota) error

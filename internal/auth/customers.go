@@ -69,21 +69,31 @@ func (o *ownScheduler) views(tasks []api.Task, err error) ([]api.Task, error) {
 	return tasks, err
 }
 
-// resultViews is views for results, which lack the fields that tell what a customer may see.
-func (o *ownScheduler) resultViews(ctx context.Context, results []api.Task, err error) ([]api.Task, error) {
+// resultView is view for a result, which lacks the fields that tell what a customer may see.
+func (o *ownScheduler) resultView(ctx context.Context, result api.Task, err error) (api.Task, error) {
 	if !o.customer {
-		return results, err
+		return result, err
 	}
 
-	for i, result := range results {
-		whole, gone := o.all.Tasks().Get(ctx, result.ID)
+	whole, gone := o.all.Tasks().Get(ctx, result.ID)
+	if gone != nil {
+		return api.Task{}, cmp.Or(err, gone)
+	}
+
+	result.Called, result.Questions = whole.Called, whole.Questions
+	result, _ = o.view(result, nil)
+	result.Called, result.Questions = false, nil
+	return result, err
+}
+
+// resultViews is resultView for several results.
+func (o *ownScheduler) resultViews(ctx context.Context, results []api.Task, err error) ([]api.Task, error) {
+	for i := range results {
+		view, gone := o.resultView(ctx, results[i], nil)
 		if gone != nil {
 			return nil, cmp.Or(err, gone)
 		}
-
-		result.Called, result.Questions = whole.Called, whole.Questions
-		results[i], _ = o.view(result, nil)
-		results[i].Called, results[i].Questions = false, nil
+		results[i] = view
 	}
 	return results, err
 }

@@ -213,11 +213,7 @@ func (o ownTasks) Result(ctx context.Context, id api.TaskID, wait time.Duration)
 	}
 
 	result, err := o.all.Tasks().Result(ctx, id, wait)
-	views, err := o.resultViews(ctx, []api.Task{result}, err)
-	if len(views) == 0 {
-		return api.Task{}, err
-	}
-	return views[0], err
+	return o.resultView(ctx, result, err)
 }
 
 func (o ownTasks) Results(ctx context.Context, ids []api.TaskID, first bool, wait time.Duration) ([]api.Task, error) {
