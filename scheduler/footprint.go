@@ -123,8 +123,8 @@ func (s *Scheduler) admitRedrive(tenant string, tasks int) error {
 }
 
 // fitsReserve reports whether each of some tenants stays within its fair share of a reserve if it
-// gets further bytes. The reserve is as large as state.wholeBytes. The memory limit has room for it,
-// because it also has room for the children of running tasks.
+// gets further bytes. The reserve is as large as state.wholeBytes. The memory limit has room for
+// it, because it also has room for the children of running tasks.
 func (s *Scheduler) fitsReserve(bytes int, tenants ...string) bool {
 	s.state.Lock()
 	defer s.state.Unlock()

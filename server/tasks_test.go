@@ -647,7 +647,7 @@ func TestStates(t *testing.T) {
 	h.refused(422, "PUT", "/states/"+strings.Repeat("x", api.MaxStateKeyBytes+1), "",
 		"Validation error in path parameters: [key: 4097 bytes, at most 4096 are accepted]")
 
-	listed := `[{"key":"a/b","version":` + version(last) + `,"updated_at":` + nowJSON + `,"refs":0}]`
+	listed := `[{"key":"a/b","content_type":"application/octet-stream","version":` + version(last) + `,"updated_at":` + nowJSON + `,"refs":0}]`
 	h.ok("GET", "/states?prefix=a%2F", "", `{"next_after":null,"states":`+listed+`}`)
 	h.ok("GET", "/states?limit=1", "", `{"next_after":"a/b","states":`+listed+`}`)
 	h.ok("GET", "/states?after=c", "", `{"next_after":null,"states":[]}`)
