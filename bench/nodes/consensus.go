@@ -82,15 +82,14 @@ func (c *Consensus) Run(ctx context.Context) (report ConsensusReport, err error)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var nodes []*member
-	var relays []*relay
+	var network Network
 	defer func() {
 		for _, m := range slices.Backward(nodes) {
 			err = errors.Join(err, m.Close())
 		}
-		for _, r := range relays {
-			err = errors.Join(err, r.close())
-		}
+		network.Close()
 	}()
+	network.Shape(Link{Delay: c.Delay})
 	security := transport.Security{Secret: rand.Text()}
 	var join []string
 	for i := range c.Nodes {
@@ -100,11 +99,9 @@ func (c *Consensus) Run(ctx context.Context) (report ConsensusReport, err error)
 		}
 		far := address
 		if c.Delay > 0 {
-			r, err := newRelay(address, c.Delay)
-			if err != nil {
+			if far, err = network.Relay(address); err != nil {
 				return report, err
 			}
-			relays, far = append(relays, r), r.address()
 		}
 		m := &member{config: node.Config{DataDir: filepath.Join(dir, fmt.Sprint(i)), Logger: slog.New(slog.DiscardHandler),
 			Cluster: &node.Cluster{Listen: address, Advertise: far, Join: join, Security: security}}}

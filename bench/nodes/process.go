@@ -40,6 +40,16 @@ func NewProcess(stderr io.Writer, environ []string, program, below string, flags
 			return nil, err
 		}
 	}
+
+	return NewPeerProcess(stderr, environ, program, below, func(dir, address string) []string {
+		return append([]string{"serve", "--data-dir", dir, "--http", address, "--grpc=", "--tcp=", "--log-level", "error"}, flags...)
+	})
+}
+
+// NewPeerProcess is like NewProcess, for any server. args returns the program's arguments for a
+// data directory and for the address (host:port) of its HTTP API.
+func NewPeerProcess(stderr io.Writer, environ []string, program, below string,
+	args func(dir, address string) []string) (*Process, error) {
 	address, err := FreeAddress()
 	if err != nil {
 		return nil, err
@@ -49,7 +59,7 @@ func NewProcess(stderr io.Writer, environ []string, program, below string, flags
 		return nil, err
 	}
 	return &Process{stderr: stderr, environ: environ, program: program, Dir: dir, URL: "http://" + address,
-		args: append([]string{"serve", "--data-dir", dir, "--http", address, "--grpc=", "--tcp=", "--log-level", "error"}, flags...)}, nil
+		args: args(dir, address)}, nil
 }
 
 // Start starts the process.
@@ -77,9 +87,12 @@ func (p *Process) start(flags ...string) error {
 	return nil
 }
 
-// Kill kills the process.
+// Kill kills the process, if it runs.
 func (p *Process) Kill() error {
 	killed := p.running
+	if killed == nil {
+		return nil
+	}
 	p.running = nil
 	if err := killed.Process.Kill(); err != nil {
 		return err
