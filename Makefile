@@ -329,6 +329,13 @@ bench-peers-nats: build ## Measure tasks beside NATS JetStream: durable, then in
 	$(CACHE)/peers/bin/nats --data-dir $(CACHE)/peers/data --storage memory $(NATSFLAGS)
 	$(CACHE)/peers/bin/nats --data-dir $(CACHE)/peers/data --storage memory --ack single $(NATSFLAGS)
 
+# More flags of bench-network, such as --rows write,bulk or --server ./vectord-old,bin/vectord
+NETWORKFLAGS ?=
+
+.PHONY: bench-network
+bench-network: build ## Measure three nodes on slow links beside etcd, in about two minutes; needs etcd
+	$(GO) run ./bench/peers/etcd --server $(BIN) $(NETWORKFLAGS)
+
 .PHONY: bench-bullmq
 bench-bullmq: build ## Measure a worker of the TypeScript client beside one of BullMQ; needs npm and redis-server
 	cd clients/typescript && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && npx --no-install tsc
