@@ -23,6 +23,8 @@ type CoordinatorOptions struct {
 	// SnapshotDir is the folder for snapshots. The first snapshot creates it. Empty: snapshots are
 	// disabled.
 	SnapshotDir string
+	// OtherSnapshots has the snapshots of the other nodes. nil: the node is not in a cluster.
+	OtherSnapshots SnapshotFiles
 	// FetchSnapshot downloads a snapshot from the http: or https: URL that a request names. nil:
 	// such requests are refused.
 	FetchSnapshot func(ctx context.Context, location, apiKey string) (io.ReadCloser, error)

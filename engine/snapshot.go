@@ -43,6 +43,7 @@ type snapshotter struct {
 	fanout  *fanout
 	logger  *slog.Logger
 	dir     snapshot.Dir
+	others  SnapshotFiles // of the other nodes; nil: the node is not in a cluster
 	fetch   func(ctx context.Context, location, apiKey string) (io.ReadCloser, error)
 	backups Backups // nil: backups cannot be recovered
 	gate    *snapshotGate
@@ -54,7 +55,7 @@ func newSnapshotter(f *fanout, logger *slog.Logger, o CoordinatorOptions) (*snap
 		return nil, err
 	}
 	return &snapshotter{db: f.db, catalog: f.catalog, fanout: f, logger: logger, dir: dir, fetch: o.FetchSnapshot,
-		backups: o.Backups, gate: newSnapshotGate()}, nil
+		others: o.OtherSnapshots, backups: o.Backups, gate: newSnapshotGate()}, nil
 }
 
 func (s *snapshotter) close() { s.gate.close() }
@@ -96,32 +97,6 @@ func (s *snapshotter) CreateSnapshot(ctx context.Context, name string) (api.Snap
 	return made, nil
 }
 
-// Snapshots returns the snapshots of a collection, or of the node if name is empty, ordered by
-// name.
-func (s *snapshotter) Snapshots(name string) ([]api.Snapshot, error) {
-	if name != "" {
-		if _, err := s.catalog.Resolve(name); err != nil {
-			return nil, err
-		}
-	}
-	return s.dir.List(s.snapshotOwner(name))
-}
-
-// OpenSnapshot opens a snapshot of a collection, or of the node if name is empty, and returns its
-// size. The caller closes it. It stays readable even if the snapshot is deleted in the meantime.
-func (s *snapshotter) OpenSnapshot(name, snapshot string) (io.ReadCloser, int64, error) {
-	file, size, err := s.dir.Open(s.snapshotOwner(name), snapshot)
-	if err != nil {
-		return nil, 0, err // a nil *os.File would become an interface that is not nil
-	}
-	return file, size, nil
-}
-
-// DeleteSnapshot removes a snapshot of a collection, or of the node if name is empty.
-func (s *snapshotter) DeleteSnapshot(name, snapshot string) error {
-	return s.dir.Remove(s.snapshotOwner(name), snapshot)
-}
-
 // RecoverSnapshot replaces the collection called name by one from a snapshot or a backup, or
 // creates it. Searches find the old points until all new ones are ready. If the file is damaged or
 // does not match the checksum, nothing changes.
@@ -129,22 +104,13 @@ func (s *snapshotter) RecoverSnapshot(ctx context.Context, name string, source a
 	if err := errors.Join(api.CheckCollectionName(name), source.Check()); err != nil {
 		return err
 	}
-	location, err := url.Parse(source.Location)
+	location, err := parseLocation(source.Location)
 	if err != nil {
-		return api.Errorf(api.KindInvalid, "location: %.200q is not a URL", source.Location)
+		return err
 	}
 	switch location.Scheme {
 	case "file":
-		ctx, end, err := s.gate.enter(ctx)
-		if err != nil {
-			return err
-		}
-		defer end()
-		file, size, err := s.dir.OpenLocation(location)
-		if err != nil {
-			return err
-		}
-		return errors.Join(s.recoverAny(ctx, name, file, size, source.RecoverOptions), file.Close())
+		return s.recoverLocation(ctx, name, location, source)
 	case "http", "https":
 		if s.fetch == nil {
 			return api.Errorf(api.KindUnsupported,
@@ -154,15 +120,44 @@ func (s *snapshotter) RecoverSnapshot(ctx context.Context, name string, source a
 		if err != nil {
 			return err
 		}
-		recoverIt, err := s.ReceiveSnapshot(ctx, name, body, source.RecoverOptions)
-		closeErr := body.Close() // it was read to the end or is not needed
-		if err != nil {
-			return errors.Join(err, closeErr)
-		}
-		return recoverIt(ctx)
+		return s.recoverStream(ctx, name, body, source.RecoverOptions)
 	}
 	return api.Errorf(api.KindInvalid, "location: %.200q has scheme %q, expected file, http or https",
 		source.Location, location.Scheme)
+}
+
+// recoverLocation recovers from a file in the snapshot directory of this node, or else of another.
+func (s *snapshotter) recoverLocation(ctx context.Context, name string, location *url.URL, source api.SnapshotSource) error {
+	file, size, err := s.dir.OpenLocation(location)
+
+	// A location is invalid here if another node has its directory at another path.
+	if kind := api.KindOf(err); kind == api.KindNotFound || kind == api.KindInvalid {
+		content, _, err := s.openElsewhere(SnapshotFile{Location: source.Location}, err)
+		if err != nil {
+			return err
+		}
+		return s.recoverStream(ctx, name, content, source.RecoverOptions)
+	}
+	if err != nil {
+		return err
+	}
+
+	ctx, end, err := s.gate.enter(ctx)
+	if err != nil {
+		return errors.Join(err, file.Close())
+	}
+	defer end()
+	return errors.Join(s.recoverAny(ctx, name, file, size, source.RecoverOptions), file.Close())
+}
+
+// recoverStream recovers from a file that comes over the network, and closes content.
+func (s *snapshotter) recoverStream(ctx context.Context, name string, content io.ReadCloser, o api.RecoverOptions) error {
+	recoverIt, err := s.ReceiveSnapshot(ctx, name, content, o)
+	closeErr := content.Close() // it was read to the end or is not needed
+	if err != nil {
+		return errors.Join(err, closeErr)
+	}
+	return recoverIt(ctx)
 }
 
 // ReceiveSnapshot copies a snapshot from content to the snapshot directory. It returns a function

@@ -187,6 +187,9 @@ func (n *Node) open(c *Config) (err error) {
 	}
 	if n.cluster != nil {
 		n.cluster.ServePurgeProgress(n.purger.encodedProgress)
+		if err := n.cluster.ServeSnapshots(n.Engine().OwnSnapshots()); err != nil {
+			return err
+		}
 		if err := n.cluster.Start(n.replica, n.flags, metrics); err != nil {
 			return err
 		}
@@ -228,6 +231,7 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks replica.TaskOptio
 	o.Tasks = &tasks
 	if n.cluster != nil {
 		coordinator.Shards, o.Group, o.Clock = n.cluster.Shards(), n.cluster.Membership(), n.cluster.Clock()
+		coordinator.OtherSnapshots = n.cluster.Snapshots()
 		o.LogMetrics = replica.WithLabel(metrics, cluster.ShardLabel, "")
 	}
 	if n.replica, err = replica.Open(o); err != nil {

@@ -51,6 +51,7 @@ type Member struct {
 	removed     atomic.Bool      // set by join
 	carrier     *gossip.Carrier
 	gossip      *gossip.Gossip
+	snapshots   transport.Streams             // set by ServeSnapshots
 	server      atomic.Pointer[ForwardServer] // answers requests that other nodes forward
 	adding      chan struct{}                 // has an element while the method add runs
 
@@ -144,6 +145,7 @@ const (
 	methodClock
 	methodSetTime
 	methodPurge
+	methodSnapshots
 )
 
 // Options are what a Member needs from its node.
