@@ -61,7 +61,7 @@ var owners = map[string][]string{
 	"go.etcd.io/bbolt":                 {"replication"},
 	"go.etcd.io/raft":                  {"replication"},
 	"github.com/open-feature":          nil, // tests only
-	"github.com/qdrant/go-client":      {"server/grpc", "test/system"},
+	"github.com/qdrant/go-client":      {"server/grpc", "test/system", "deploy/proxies"},
 	"go.opentelemetry.io/otel":         {"cmd/vectord", "daemon", "node", "internal/tracing", "server"},
 	"google.golang.org/grpc":           {"server/grpc", "test/system"},
 	"google.golang.org/protobuf":       {"cmd/vectord", "models/embedding/bert", "server/grpc", "test/system"},
