@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 from collections.abc import Callable
 
@@ -167,3 +168,41 @@ def test_redirects_are_refused(status: int, follows: bool) -> None:
     f(lambda: client.states.get("plan"))
     f(lambda: client.tasks.submit("reports", 1))
     f(lambda: list(client.tasks.stream("0199a5e4-7c01-7c30-ab43-5d7f8e90a1b2")))
+
+
+def test_slow_requests_succeed_at_one_address() -> None:
+    limits: list[float] = []
+
+    def slow(request: httpx.Request) -> httpx.Response:
+        limits.append(request.extensions["timeout"]["read"])
+        if limits[-1] < 25:
+            raise httpx.ReadTimeout("it took too long", request=request)
+        return httpx.Response(200, json={"result": {"memories": [], "deleted": 0}})
+
+    def f(call: Callable[[vectord.Memories], object], want: list[int]) -> None:
+        limits.clear()
+        client = vectord.Client("http://a", retry_seconds=20, http=httpx.Client(transport=httpx.MockTransport(slow)))
+        call(client.memories("notes"))
+        assert [int(limit) for limit in limits] == want
+
+    f(lambda memories: memories.search("Where does she live?"), [4, 8, 35])
+    f(lambda memories: memories.search("long " * 30_000), [35])
+    f(lambda memories: memories.forget_all(user_id="ada"), [35])
+
+
+@pytest.mark.parametrize("ending", ["", 'event: error\ndata: {"error": "Service unavailable: no leader"}\n\n'])
+def test_events_continue_when_their_node_ends_them(ending: str) -> None:
+    def event(number: int, status: str) -> str:
+        fields = {"id": number, "type": status, "task_id": "t", "queue": "q", "status": status, "attempt": 0}
+        return f"data: {json.dumps(fields | {'time': '2026-01-01T00:00:00Z'})}\n\n"
+
+    def cut_off(request: httpx.Request) -> httpx.Response:
+        if request.url.path == "/tasks/t":
+            return httpx.Response(200, json={"result": {"status": "completed"}})
+        return httpx.Response(200, text=event(5, "queued") + ending)
+
+    def healthy(request: httpx.Request) -> httpx.Response:
+        assert request.headers["Last-Event-ID"] == "5"
+        return httpx.Response(200, text=event(6, "completed"))
+
+    assert [event.id for event in Cluster(cut_off, healthy).client.events(task_id="t")] == [5, 6]

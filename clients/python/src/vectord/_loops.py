@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 import httpx
 
 from ._forks import PerProcess, without_connections
+
+
+def connections_of(http: Any) -> list[Any]:
+    """Returns the connections of a client, as far as its transports show them."""
+    pools = [getattr(transport, "_pool", None) for transport in (http._transport, *http._mounts.values())]
+    return [connection for pool in pools for connection in getattr(pool, "connections", ())]
 
 
 class Pools:

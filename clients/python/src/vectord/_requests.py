@@ -22,8 +22,12 @@ less."""
 PAUSE_FIRST, PAUSE_MAX = 0.05, 2.0
 RETRY_AFTER_MAX = 30.0
 ANSWER_SECONDS = 35.0  # the server gives each request 30 s
-WAIT_SECONDS = 20.0
-"""How long one request waits for a task or a result. The client then asks again."""
+WAIT_SECONDS = 5.0
+"""How long one request waits for a task or a result. The client then asks again. It is short,
+because only a missing answer shows that a connection through a proxy is dead."""
+
+ABSENT = (408, 502, 503, 504)
+"""The statuses with which a node or a proxy says that no server can do the request now."""
 
 SESSION_HEADER = "Vectord-Session"
 
@@ -85,14 +89,13 @@ _by_status: dict[int, type[errors.VectordError]] = {
     401: errors.Forbidden,
     403: errors.Forbidden,
     404: errors.NotFound,
-    408: errors.Unavailable,
     409: errors.Conflict,
     410: errors.EventsLost,
     412: errors.Conflict,
     413: errors.InvalidRequest,
     422: errors.InvalidRequest,
     429: errors.Unavailable,
-    503: errors.Unavailable,
+    **dict.fromkeys(ABSENT, errors.Unavailable),
 }
 
 
@@ -117,7 +120,9 @@ def error_of(response: httpx.Response) -> errors.VectordError:
     try:
         status = msgspec.json.decode(response.content, type=_Refusal).status
     except msgspec.MsgspecError:
-        status = _Status(response.text[:1000] or response.reason_phrase)
+        is_page = response.text.lstrip().startswith("<")  # the HTML of a proxy
+        text = "" if is_page else response.text[:1000]
+        status = _Status(text or f"{response.status_code} {response.reason_phrase}")
     after = response.headers.get("Retry-After", "")
     retry_after = float(after) if after.isdecimal() else None
     if status.retry_after_ms:
@@ -142,13 +147,13 @@ class Attempts:
     def next(self, error: errors.VectordError) -> float | None:
         """Returns the pause before the next attempt, or None if there must be none."""
         self._failures += 1
-        self.elsewhere = self._failures < self._servers and error.status in (None, 503)
+        self.elsewhere = self._failures < self._servers and error.status in (None, 502, 503, 504)
         connection = error.__cause__
         if connection is not None:
             without_effect = isinstance(connection, (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout))
         elif error.status == 429 or error.code == "not_leader":
             without_effect = True
-        elif error.status == 503 or error.status == 408 and self._servers > 1:
+        elif error.status in ABSENT:
             without_effect = False
         else:
             return None

@@ -31,7 +31,7 @@ class AsyncClient:
     http://localhost:6333) and the key from VECTORD_API_KEY. Give the URLs of several servers of a
     cluster as a list. For the tasks of a team, end the URL with /teams/ and its name.
 
-    If a server does not answer, or is overloaded, the client repeats the request for
+    If a server or its proxy does not answer, or is overloaded, the client repeats the request for
     `retry_seconds`. If an answer is lost, it does not repeat a request that could do harm the second
     time, such as the deletion of all memories of a user, and raises Unavailable. `http` replaces the
     httpx client, for example to trust other certificates.

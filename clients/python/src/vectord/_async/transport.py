@@ -9,12 +9,14 @@ from typing import Any, TypeVar
 
 import httpx
 
-from .. import _json, _requests, errors
+from .. import _json, _requests, _silence, errors
 from .._alive import LIFE_SIGN_SECONDS, async_while_alive
 from .._forks import PerProcess, without_connections
-from .._loops import AsyncPools
+from .._loops import AsyncPools, connections_of
 
 T = TypeVar("T")
+
+STREAM_SILENCE_SECONDS = 10.0  # the server sends something every 5 seconds
 
 
 class AsyncTransport:
@@ -27,6 +29,7 @@ class AsyncTransport:
         self._current = 0
         self._headers = _requests.headers(api_key)
         self._retry_seconds = retry_seconds
+        self._patience = _silence.Patience()
         self.session = _requests.Session()
         if http is not None:
             self._http = self._asking = PerProcess(lambda: without_connections(http), http)
@@ -40,6 +43,11 @@ class AsyncTransport:
     def url(self) -> str:
         """The server that gets the next request."""
         return self._servers[self._current]
+
+    @property
+    def current(self) -> int:
+        """The index of that server, for `leave`."""
+        return self._current
 
     @property
     def api_key(self) -> str | None:
@@ -58,6 +66,7 @@ class AsyncTransport:
         repeatable: bool = True,
         wait: float = 0,
         retry_seconds: float | None = None,
+        impatient: bool = False,
     ) -> T:
         """Sends JSON, and returns the result in the answer."""
         response = await self.send(
@@ -69,6 +78,7 @@ class AsyncTransport:
             repeatable=repeatable,
             wait=wait,
             retry_seconds=retry_seconds,
+            impatient=impatient,
         )
         return _json.decode_result(response.content, wanted)
 
@@ -83,15 +93,29 @@ class AsyncTransport:
         repeatable: bool = True,
         wait: float = 0,
         retry_seconds: float | None = None,
+        impatient: bool = False,
     ) -> httpx.Response:
         """Sends a request until the server accepts it, or refuses it for good.
 
         The server may take `wait` seconds longer than usual. A request that is not `repeatable` is
         sent again only if it had no effect for sure. While servers do not work, each other one is
-        asked once, even after `retry_seconds`.
+        asked once, even after `retry_seconds`. An `impatient` request fails if its answer is a few
+        seconds late, which suits a caller that tries again itself.
         """
+        retry_seconds = self._retry_seconds if retry_seconds is None else retry_seconds
+        end = time.monotonic() + retry_seconds
         attempts = _requests.Attempts(len(self._servers), repeatable)
-        end = time.monotonic() + (self._retry_seconds if retry_seconds is None else retry_seconds)
+        timeouts = _silence.Timeouts(
+            self._patience,
+            path,
+            len(content or b""),
+            wait=wait,
+            retry_seconds=retry_seconds,
+            servers=len(self._servers),
+            repeatable=repeatable,
+            impatient=impatient,
+        )
+
         while True:
             at = self._current
             try:
@@ -102,21 +126,31 @@ class AsyncTransport:
                     content=content,
                     params=query,
                     headers=self.headers(headers),
-                    timeout=httpx.Timeout(_requests.ANSWER_SECONDS + wait, connect=5),
+                    timeout=httpx.Timeout(_requests.ANSWER_SECONDS + wait, connect=5, read=timeouts.begin()),
+                    extensions={"trace": _probe_new_connection},
                     follow_redirects=False,  # also with the caller's own httpx client, because of the key
                 )
             except httpx.TransportError as e:
-                error: errors.VectordError = errors.Unavailable(f"{self._servers[at]}: {e or type(e).__name__}")
+                reason = str(e) or type(e).__name__
+                error: errors.VectordError = errors.Unavailable(f"{self._servers[at]}: {reason}")
                 error.__cause__ = e
             else:
                 self.session.learn(response)
                 if _requests.is_accepted(response):
+                    timeouts.answered()
                     return response
                 error = _requests.error_of(response)
-            if isinstance(error, errors.Unavailable):
-                self._leave(at)  # even if this request is not sent again, the next one goes elsewhere
+
+            if error.status == 429:
+                self._switch(at)
+            elif isinstance(error, errors.Unavailable):
+                await self.leave(at)  # even if this request is not sent again, the next one goes elsewhere
+
+            is_due = isinstance(error.__cause__, httpx.ReadTimeout) and timeouts.timed_out()
             pause = attempts.next(error)
-            if pause is None or time.monotonic() + pause > end and not attempts.elsewhere:
+            if pause is None:
+                raise error
+            if time.monotonic() + pause > end and not attempts.elsewhere and not is_due:
                 raise error
             await asyncio.sleep(pause)
 
@@ -146,24 +180,33 @@ class AsyncTransport:
         return headers
 
     def stream(self, path: str, query: Mapping[str, Any], headers: Mapping[str, str]) -> Any:
-        """Opens an endless answer. The server sends something at least every 15 seconds."""
+        """Opens an endless answer."""
         return self._http.here().stream(
             "GET",
             self.url + path,
             params=query,
             headers=self.headers(headers),
-            timeout=httpx.Timeout(_requests.ANSWER_SECONDS, connect=5),
+            timeout=httpx.Timeout(_requests.ANSWER_SECONDS, connect=5, read=STREAM_SILENCE_SECONDS),
+            extensions={"trace": _probe_new_connection},
             follow_redirects=False,
         )
 
     async def pause(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    def leave(self) -> None:
-        """Sends the next request to another server, if there is one."""
-        self._leave(self._current)
+    async def leave(self, failed: int) -> None:
+        """Sends the next request over a new connection, and to another server if there is one.
 
-    def _leave(self, failed: int) -> None:
+        Idle connections may be dead too, or lead to the same node behind a shared address.
+        """
+        self._switch(failed)
+
+        for http in (self._http.here(), self._asking.here()):
+            for connection in connections_of(http):
+                if connection.is_idle():
+                    await connection.aclose()
+
+    def _switch(self, failed: int) -> None:
         # If several requests fail at the same server, only the first one switches.
         if self._current == failed:
             self._current = (failed + 1) % len(self._servers)
@@ -171,3 +214,10 @@ class AsyncTransport:
     async def aclose(self) -> None:
         await self._http.here().aclose()
         await self._asking.here().aclose()
+
+
+async def _probe_new_connection(event: str, details: Mapping[str, Any]) -> None:
+    """Follows a request through httpx. Unlike a transport with socket options, this keeps the
+    proxies of the environment, and works with the caller's own client."""
+    if event.endswith(".connect_tcp.complete"):
+        _silence.probe(details["return_value"].get_extra_info("socket"))

@@ -16,6 +16,8 @@ from .._memories import BATCH_MAX, batches
 from .memories import BUILT_IN_MODEL_SIZE, create_collection
 from .transport import Transport
 
+VECTORS_WAIT_SECONDS = 20.0  # how long the server waits for the vectors of new passages
+
 # Inside of the class below, the name list is a method.
 Stored = list[models.StoredDocument]
 
@@ -79,7 +81,9 @@ class Documents:
         stored: Stored = []
         for batch in batches(bodies):
             query = {"wait": "true" if wait else "false"}
-            stored += (self._transport.call("PUT", self._path, _Stored, {"documents": batch}, query=query)).documents
+            seconds = VECTORS_WAIT_SECONDS if wait else 0
+            answer = self._transport.call("PUT", self._path, _Stored, {"documents": batch}, query=query, wait=seconds)
+            stored += answer.documents
         return stored
 
     def search(

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import random
 from collections.abc import Iterator, Mapping
 from typing import TypeVar
@@ -10,13 +11,13 @@ from typing import TypeVar
 import httpx
 import msgspec
 
-from .. import _forks, _requests, models
+from .. import _forks, _requests, errors, models
 from .transport import Transport
 
 E = TypeVar("E", models.Event, models.StreamEvent)
 
 DATA = b"data: "
-AWAY = (429, 502, 503, 504)  # another connection may succeed
+AWAY = ("Service unavailable: ", "Timeout: ")  # an error in a stream has no status, but begins so
 ENDED = ("completed", "failed", "cancelled")
 
 
@@ -35,20 +36,35 @@ def follow(
     """Yields events, and continues after the last one when the connection breaks."""
     path = "/events" if task_id is None else _requests.path("tasks", task_id, "events")
     query = {} if queue is None or task_id is not None else {"queue": queue}
-    failures = 0
+    failures, task_ended = 0, False
     while True:
-        process = _forks.process()
-        for event in _connect(transport, path, query, after, models.Event):
-            after, failures = event.id, 0
-            yield event
-        if _forks.process() != process:
-            continue
-        if task_id is not None:  # its stream ends with the task, but also when the server stops
-            task = transport.call("GET", _requests.path("tasks", task_id), _Status)
-            if task.status in ENDED:
-                return
+        process, at = _forks.process(), transport.current
+        last = None
+        try:
+            for last in _connect(transport, path, query, after, models.Event):
+                after, failures = last.id, 0
+                yield last
+            if _forks.process() != process:
+                continue
+
+            # The stream of a task ends with the task, but also when its node stops. So if the task
+            # has ended meanwhile, one more connection fetches its last events.
+            if task_id is not None:
+                if task_ended or (last is not None and last.status in ENDED):
+                    return
+                task_ended = _has_ended(transport, task_id)
+                if task_ended and after is None:
+                    return
+        except errors.Unavailable:
+            pass
+
         failures += 1
-        _pause(transport, failures)
+        _move_on(transport, at, failures)
+
+
+def _has_ended(transport: Transport, task_id: str) -> bool:
+    task = transport.call("GET", _requests.path("tasks", task_id), _Status)
+    return task.status in ENDED
 
 
 def stream(transport: Transport, path: str, after: int) -> Iterator[models.StreamEvent]:
@@ -56,30 +72,30 @@ def stream(transport: Transport, path: str, after: int) -> Iterator[models.Strea
     breaks."""
     failures = 0
     while True:
-        ended = False
-        for event in _connect(transport, path, {}, after or None, models.StreamEvent):
-            after, failures, ended = max(after, event.id), 0, event.type == "end"
-            yield event
+        ended, at = False, transport.current
+        with contextlib.suppress(errors.Unavailable):
+            for event in _connect(transport, path, {}, after or None, models.StreamEvent):
+                after, failures, ended = max(after, event.id), 0, event.type == "end"
+                yield event
         if ended:
             return
+
         failures += 1
-        _pause(transport, failures)
+        _move_on(transport, at, failures)
 
 
 def _connect(
     transport: Transport, path: str, query: Mapping[str, str], after: int | None, wanted: type[E]
 ) -> Iterator[E]:
-    """Yields the server-sent events of one connection."""
+    """Yields the server-sent events of one connection. Raises Unavailable if another connection
+    may succeed."""
     headers = {} if after is None else {"Last-Event-ID": str(after)}
     process = _forks.process()
     try:
         with transport.stream(path, query, headers) as response:
             if not response.is_success:
                 response.read()
-                if response.status_code not in AWAY:
-                    raise _requests.error_of(response)
-                transport.leave()
-                return
+                raise _requests.error_of(response)
             refused, rest = False, b""
             # The lines of httpx also end at characters such as U+2028, which JSON texts may contain.
             for data in response.iter_bytes():
@@ -89,14 +105,16 @@ def _connect(
                         refused = line.rstrip() == b"event: error"
                     elif line.startswith(DATA) and refused:
                         refusal = msgspec.json.decode(line[len(DATA) :], type=_Refusal)
-                        raise _requests.refusal(0, refusal.error, refusal.code, None)
+                        status = 503 if refusal.error.startswith(AWAY) else 0
+                        raise _requests.refusal(status, refusal.error, refusal.code, None)
                     elif line.startswith(DATA):
                         yield msgspec.json.decode(line[len(DATA) :], type=wanted)
                         if _forks.process() != process:  # the connection belongs to the parent
                             return
-    except httpx.TransportError:
-        transport.leave()
+    except httpx.TransportError as e:
+        raise errors.Unavailable("the connection broke") from e
 
 
-def _pause(transport: Transport, failures: int) -> None:
+def _move_on(transport: Transport, failed: int, failures: int) -> None:
+    transport.leave(failed)
     transport.pause(random.uniform(0, min(_requests.PAUSE_MAX, _requests.PAUSE_FIRST * 2 ** min(failures, 10))))

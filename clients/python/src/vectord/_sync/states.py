@@ -55,10 +55,18 @@ class States:
     def changed(self, key: str, version: int, *, timeout: float = CHANGES_MAX_WAIT) -> models.StateValue | None:
         """Waits until a state has a later version, and returns it; None if it still has this one
         after `timeout`."""
-        wait = min(timeout, CHANGES_MAX_WAIT)
-        query = {"since": version, "wait_ms": int(wait * 1000)}
-        response = self._transport.send("GET", _requests.path("states", key), query=query, wait=wait)
-        return None if response.status_code == 304 else _value(key, response.headers, response.content)
+        path = _requests.path("states", key)
+        left = min(timeout, CHANGES_MAX_WAIT)
+        while True:
+            wait = min(left, _requests.WAIT_SECONDS)
+            query = {"since": version, "wait_ms": int(wait * 1000)}
+            response = self._transport.send("GET", path, query=query, wait=wait)
+            if response.status_code != 304:
+                return _value(key, response.headers, response.content)
+
+            left -= wait
+            if left <= 0:
+                return None
 
     def set(
         self,

@@ -20,7 +20,7 @@ from .names import Name
 from .outcomes import Leased, Outcome, cancelled, failed, refused, released
 from .process import Setup
 from .runners import Runners
-from .sender import JSON_HEADERS, LOST, OUTAGE, Sender
+from .sender import JSON_HEADERS, LOST, Sender
 
 TICK = 0.5
 """How often the worker looks after tasks that take longer than half of this."""
@@ -43,6 +43,10 @@ ABANDONED_MAX = 32
 
 LAST_WORDS_SECONDS = 5.0
 """How long a worker that shuts down tries to reach the server."""
+
+CONFIRM_HEADERS = {"Vectord-Confirm": "true"}
+"""Promises to poll again at once after an empty answer. The server then leases no task to a poll
+that has waited, because its host may have vanished meanwhile."""
 
 
 class _Tasks(msgspec.Struct):
@@ -177,7 +181,9 @@ class Engine:
         retry_seconds: float | None = 0  # so that the first failure is reported at once
         while True:
             try:
-                answer = await self._transport.call("PUT", path, _Tasks, body, retry_seconds=retry_seconds)
+                answer = await self._transport.call(
+                    "PUT", path, _Tasks, body, retry_seconds=retry_seconds, impatient=True
+                )
                 return [leased for leased in answer.tasks if leased.lease_id not in self._held]
             except errors.Unavailable as e:
                 logger.warning("the server does not answer, trying again: %s", e)
@@ -209,7 +215,15 @@ class Engine:
             wait = _requests.WAIT_SECONDS
             try:
                 answer = await self._transport.call(
-                    "POST", "/tasks/lease", _Tasks, body, repeatable=False, wait=wait, retry_seconds=0
+                    "POST",
+                    "/tasks/lease",
+                    _Tasks,
+                    body,
+                    headers=CONFIRM_HEADERS,
+                    repeatable=False,
+                    wait=wait,
+                    retry_seconds=0,
+                    impatient=True,
                 )
             except (errors.Unavailable, errors.NotFound) as e:
                 logger.info("no tasks at the moment: %s", e)
@@ -311,7 +325,7 @@ class Engine:
             async with self._reporting:
                 await self._transport.send("POST", path, body, headers=JSON_HEADERS, retry_seconds=math.inf)
         except errors.VectordError as e:
-            if isinstance(e, errors.Unavailable) or e.status in OUTAGE:
+            if isinstance(e, errors.Unavailable):
                 await asyncio.sleep(_requests.PAUSE_MAX)
                 self._report_soon(outcome)
                 return
@@ -393,7 +407,9 @@ class Engine:
         ]
         begin = time.monotonic()
         try:
-            answer = await self._transport.call("POST", "/tasks/heartbeat", _Answers, {"tasks": beats}, retry_seconds=0)
+            answer = await self._transport.call(
+                "POST", "/tasks/heartbeat", _Answers, {"tasks": beats}, retry_seconds=0, impatient=True
+            )
         except errors.InvalidRequest as e:
             if len(tasks) > 1:  # one progress spoils the others
                 for held in tasks:
@@ -415,7 +431,7 @@ class Engine:
         path = _requests.path("agents", self._name.text, "heartbeat")
         # The news may be about an earlier lease of the same task.
         asked = [held for held in self._held.values() if not held.leased.undoing]
-        ids = (await self._transport.call("POST", path, _News, {}, retry_seconds=0)).cancel_requested
+        ids = (await self._transport.call("POST", path, _News, {}, retry_seconds=0, impatient=True)).cancel_requested
         for held in asked if ids else ():
             if held.leased.task_id in ids and held.leased.lease_id in self._held:
                 held.cancelled = True

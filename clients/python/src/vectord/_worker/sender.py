@@ -35,7 +35,6 @@ TASKS_MAX = 1000  # in one request
 REQUEST_BYTES = 4 << 20  # a request takes no further entry once it has this size
 LOST = ("lease_lost", "task_terminal", "task_not_found")
 WATCH_SECONDS = 0.25
-OUTAGE = (502, 504)  # what proxies answer while the server is away
 
 Kind = Literal["output", "step", "child"]
 
@@ -340,11 +339,12 @@ class Sender:
         if content is not None and len(beats) == 1:
             self.lone_lease = beats[0].outbox.leased.lease_id
         if content is None:
-            content = self.transport.send("POST", PATH, body, headers=JSON_HEADERS, retry_seconds=0).content
+            response = self.transport.send("POST", PATH, body, headers=JSON_HEADERS, retry_seconds=0, impatient=True)
+            content = response.content
         return _json.decode_result(content, _Answers).tasks
 
     def _failed(self, beats: Sequence[_Beat], error: errors.VectordError) -> None:
-        if isinstance(error, errors.Unavailable) or error.status in OUTAGE:
+        if isinstance(error, errors.Unavailable):
             if not self._failures:
                 logger.warning("steps and output wait for the server: %s", error)
             time.sleep(min(_requests.PAUSE_MAX, _requests.PAUSE_FIRST * 2 ** min(self._failures, 10)))
