@@ -18,6 +18,19 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- default (include "vectord.name" .) .Values.secret.existing }}
 {{- end }}
 
+{{- /* Changes with the content of the Secret. Without a cluster, an existing Secret looks empty. */ -}}
+{{- define "vectord.secretChecksum" -}}
+{{- if .Values.secret.existing }}
+{{- (lookup "v1" "Secret" .Release.Namespace .Values.secret.existing).data | toJson | sha256sum }}
+{{- else }}
+{{- .Values.secret | toJson | sha256sum }}
+{{- end }}
+{{- end }}
+
+{{- define "vectord.scheme" -}}
+{{- if .Values.tls.secret }}https{{ else }}http{{ end }}
+{{- end }}
+
 {{- /* The name of a node as the others reach it. */ -}}
 {{- define "vectord.nodes" -}}
 {{- $name := include "vectord.name" . }}
