@@ -1,6 +1,8 @@
 import {batches, batchMax, builtInModelSize, createCollection} from './memories.js';
 import {pathOf, type Transport} from './transport.js';
 
+const vectorsWaitMs = 20_000; // how long the server waits for the vectors of new passages
+
 export type DocumentFormat = 'text' | 'markdown' | 'rst' | 'html' | 'code';
 
 /** What you can say about a document besides its name and text. */
@@ -146,7 +148,8 @@ export class Documents {
         if (blank) throw new TypeError(`document ${JSON.stringify(blank['name'])} has neither text nor pages`);
         const stored: StoredDocument[] = [];
         for (const batch of batches(bodies)) {
-            const result = await this.transport.call<{documents: StoredDocument[]}>('PUT', this.path, {body: {documents: batch}, query: {wait}});
+            const options = {body: {documents: batch}, query: {wait}, waitMs: wait ? vectorsWaitMs : 0};
+            const result = await this.transport.call<{documents: StoredDocument[]}>('PUT', this.path, options);
             stored.push(...result.documents);
         }
         return stored;

@@ -1,7 +1,7 @@
 import {allowManyListeners, Attempt, type Host, type TaskFunction} from './attempt.js';
 import {StepCache} from './cache.js';
 import {sleep, soon} from './duration.js';
-import {isOutage, NotFound, TaskCancelled, VectordError} from './errors.js';
+import {NotFound, TaskCancelled, Unavailable, VectordError} from './errors.js';
 import type {Guard} from './guard.js';
 import {type CallResult, deliver, Heartbeats, isLost, wouldRepeat} from './heartbeats.js';
 import {stringify} from './json.js';
@@ -28,6 +28,12 @@ const callsAtOnce = 16; // about single tasks
 const abandonedSpare = 32; // a worker ends with so many more abandoned functions than places
 const patienceMs = 10_000; // how long a worker says nothing about a server that does not answer
 const lastWordsMs = 5_000; // how long a worker that shuts down tries to reach the server
+
+/**
+ * Promises to poll again at once after an empty answer. The server then leases no task to a poll
+ * that has waited, because its host may have vanished meanwhile.
+ */
+const confirming = {'Vectord-Confirm': 'true'};
 
 /** Gets messages about what a worker does. `console` is one, and so are most loggers. */
 export interface Logger {
@@ -127,10 +133,11 @@ export class Engine {
         const content = stringify({queues, texts, functions, capabilities: tags, version, capacity: this.capacity});
         for (let failures = 1; ; failures++) {
             try {
-                const {tasks} = await this.transport.exchange<{tasks: Leased[]}>('PUT', this.agent, {content, retryForMs: patienceMs, signal});
+                const options = {content, retryForMs: patienceMs, impatient: true, signal};
+                const {tasks} = await this.transport.exchange<{tasks: Leased[]}>('PUT', this.agent, options);
                 return tasks.filter((task) => !this.held.has(task.lease_id)).map((task) => this.hold(task));
             } catch (error) {
-                if (!isOutage(error)) throw error;
+                if (!(error instanceof Unavailable)) throw error;
                 log.warn(`trying again: ${error.message}`);
                 await sleep(backoff(failures), signal);
             }
@@ -171,7 +178,7 @@ export class Engine {
             try {
                 if (this.registered !== this.capacity) await this.returnUnknown(stop);
                 const content = stringify({agent_id: name, max_tasks: Math.min(free, batchMax), wait_ms: waitMaxMs});
-                const options = {content, repeatable: false, retryForMs: 0, waitMs: waitMaxMs, signal: stop};
+                const options = {content, headers: confirming, repeatable: false, retryForMs: 0, impatient: true, waitMs: waitMaxMs, signal: stop};
                 const {tasks} = await this.transport.exchange<{tasks: Leased[]}>('POST', '/tasks/lease', options);
                 failures = 0;
                 for (const task of tasks) this.waiting.push(this.hold(task));
@@ -349,7 +356,7 @@ export class Engine {
 
     /** Stops the functions whose tasks were cancelled. */
     private async stopCancelled(): Promise<void> {
-        const options = {content: '{}', retryForMs: 0, signal: this.end.signal};
+        const options = {content: '{}', retryForMs: 0, impatient: true, signal: this.end.signal};
         const asked = [...this.held.values()].filter(({undoing}) => !undoing); // the news may be about an earlier lease
         const news = await this.transport.exchange<{cancel_requested: string[]}>('POST', `${this.agent}/heartbeat`, options);
         if (news.cancel_requested.length === 0) return;

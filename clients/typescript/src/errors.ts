@@ -117,16 +117,13 @@ const byStatus: Record<number, Kind> = {
     413: InvalidRequest,
     422: InvalidRequest,
     429: Unavailable,
+    502: Unavailable,
     503: Unavailable,
+    504: Unavailable,
 };
 
 /** Returns the error for a request, or a part of one, that the server refused. */
 export function refusal(message: string, details: ErrorDetails): VectordError {
     const Kind = byCode[details.code ?? ''] ?? byStatus[details.status ?? 0] ?? VectordError;
     return new Kind(message, details);
-}
-
-/** Reports whether an error means that the server is away, also behind a proxy. */
-export function isOutage(error: unknown): error is VectordError {
-    return error instanceof Unavailable || (error instanceof VectordError && (error.status === 502 || error.status === 504));
 }

@@ -1,10 +1,14 @@
 import {sleep} from './duration.js';
-import {isOutage, refusal, Unavailable} from './errors.js';
+import {refusal, Unavailable} from './errors.js';
 import {fromServer, parse} from './json.js';
 import type {Task, TaskError, TaskStatus} from './schema.js';
 import {backoff, pathOf, type Transport} from './transport.js';
 
-const silenceMaxMs = 40_000; // the server sends something every 15 seconds
+const silenceMaxMs = 10_000; // the server sends something every 5 seconds
+const openingMs = 4_000; // for the first attempt; it doubles with each failure
+
+/** An error in a stream has no status. These beginnings mean that another node may do better. */
+const away = /^(Service unavailable|Timeout): /;
 
 /** A change of a task. */
 export interface TaskEvent {
@@ -39,26 +43,33 @@ export async function* follow(transport: Transport, options: EventOptions): Asyn
     const queue = taskId === undefined ? options.queue : undefined;
     const path = taskId === undefined ? '/events' : `${pathOf('tasks', taskId)}/events`;
     let {after} = options;
+    let taskEnded = false;
     for (let failures = 1; !signal?.aborted; failures++) {
+        const server = transport.current;
         try {
             const headers = after === undefined ? undefined : {'Last-Event-ID': String(after)};
-            for await (const event of messages<TaskEvent>(transport, path, {query: {queue}, ...(headers && {headers})}, signal)) {
+            for await (const event of messages<TaskEvent>(transport, path, {query: {queue}, ...(headers && {headers})}, failures, signal)) {
                 after = event.id;
                 failures = 1;
                 yield event;
+                if (taskId !== undefined && isOver(event)) return;
             }
+
+            // The stream of a task ends with the task, but also when its node stops. So if the task
+            // has ended meanwhile, one more connection fetches its last events.
+            if (taskEnded) return;
+            if (taskId !== undefined) taskEnded = isOver(await transport.call<Task>('GET', pathOf('tasks', taskId), {signal}));
+            if (taskEnded && after === undefined) return;
         } catch (error) {
             if (signal?.aborted) return;
-            if (!isOutage(error)) throw error;
-            transport.leave();
+            if (!(error instanceof Unavailable)) throw error;
         }
-        // The stream of a task ends with the task, but also when the server stops.
-        if (taskId !== undefined && isOver(await transport.call<Task>('GET', pathOf('tasks', taskId), {signal}))) return;
+        await transport.leave(server);
         await sleep(backoff(failures), signal).catch(() => undefined);
     }
 }
 
-const isOver = ({status}: Task) => ['completed', 'failed', 'cancelled'].includes(status);
+const isOver = ({status}: {status: TaskStatus}) => ['completed', 'failed', 'cancelled'].includes(status);
 
 /** An event in the output of a task. To continue after it, pass its `id` as `after`. */
 export type StreamEvent<Chunk = unknown> = {id: number; time: Date; attempt: number; step?: string; taskId?: string} & (
@@ -82,8 +93,9 @@ export interface StreamOptions {
 /** Yields the output of a task or a run up to its `end`, also if the connection breaks. */
 export async function* readOutput<Chunk>(transport: Transport, path: string, {after, signal}: StreamOptions): AsyncGenerator<StreamEvent<Chunk>, void, undefined> {
     for (let failures = 1; !signal?.aborted; failures++) {
+        const server = transport.current;
         try {
-            for await (const event of messages<StreamEvent<Chunk>>(transport, path, {query: {after}}, signal)) {
+            for await (const event of messages<StreamEvent<Chunk>>(transport, path, {query: {after}}, failures, signal)) {
                 after = event.id;
                 failures = 1;
                 yield event;
@@ -91,9 +103,9 @@ export async function* readOutput<Chunk>(transport: Transport, path: string, {af
             }
         } catch (error) {
             if (signal?.aborted) return;
-            if (!isOutage(error)) throw error;
+            if (!(error instanceof Unavailable)) throw error;
         }
-        transport.leave();
+        await transport.leave(server);
         await sleep(backoff(failures), signal).catch(() => undefined);
     }
 }
@@ -103,12 +115,13 @@ async function* messages<Message>(
     transport: Transport,
     path: string,
     options: Parameters<Transport['stream']>[1],
+    attempt: number,
     signal: AbortSignal | undefined,
 ): AsyncGenerator<Message, void, undefined> {
     const controller = new AbortController();
     const abort = () => controller.abort(signal?.reason);
     signal?.addEventListener('abort', abort, {once: true});
-    let silence = setTimeout(abort, silenceMaxMs);
+    let silence = setTimeout(abort, Math.min(silenceMaxMs, openingMs * 2 ** (attempt - 1)));
     try {
         const reader = (await transport.stream(path, options, controller.signal)).getReader();
         const decoder = new TextDecoder();
@@ -130,7 +143,7 @@ async function* messages<Message>(
                 if (data === undefined) continue;
                 if (fields.get('event') === 'error') {
                     const {error, ...details} = fromServer(parse(data)) as {error: string; code?: string};
-                    throw refusal(error, details);
+                    throw refusal(error, {...details, status: away.test(error) ? 503 : undefined});
                 }
                 yield fromServer(parse(data)) as Message;
             }

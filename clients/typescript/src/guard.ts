@@ -72,7 +72,8 @@ export function startGuard(transport: Transport, name: string, warn: (message: s
     if (!builtin) return {showLife() {}, watchTimeouts() {}, stop() {}};
     const signs = new Int32Array(new SharedArrayBuffer(4));
     const timeoutAt = new Float64Array(new SharedArrayBuffer(8)).fill(Infinity); // of the running code
-    const workerData = {servers: transport.servers, headers: transport.headers, name, signs, timeoutAt};
+    const headers = {...transport.headers, Connection: 'close'}; // a kept one may die, or lead to a failed node
+    const workerData = {servers: transport.servers, headers, name, signs, timeoutAt};
     // Without execArgv, the thread would load the program's own loaders and preloads again.
     const thread = new (builtin('node:worker_threads').Worker)(program, {eval: true, execArgv: [], workerData});
     thread.on('error', (error) => warn(`functions that compute for longer than their lease lose their tasks: ${error.message}`));

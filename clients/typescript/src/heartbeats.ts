@@ -1,6 +1,6 @@
 import {within} from './context.js';
 import {sleep, soon} from './duration.js';
-import {isOutage, LeaseLost, TaskCancelled, Unavailable, VectordError} from './errors.js';
+import {LeaseLost, TaskCancelled, Unavailable, VectordError} from './errors.js';
 import {batchMax, byteLength} from './limits.js';
 import {backoff, pathOf, type Transport} from './transport.js';
 
@@ -275,7 +275,7 @@ export async function deliver<T>(transport: Transport, method: string, path: str
             return await transport.exchange<T>(method, path, {content, retryForMs: Infinity, signal});
         } catch (error) {
             if (!(error instanceof VectordError) || wouldRepeat(error)) throw error;
-            if (!isOutage(error) && ++serverErrors === serverErrorsMax) throw error;
+            if (!(error instanceof Unavailable) && ++serverErrors === serverErrorsMax) throw error;
             await sleep(backoff(failures), signal);
         }
     }

@@ -4,6 +4,8 @@ import {parse, stringify} from './json.js';
 import type {State} from './schema.js';
 import {type Answer, pathOf, type Transport, waitMaxMs} from './transport.js';
 
+const changeWaitMaxMs = 20_000;
+
 /** The value of a state at one moment. */
 export interface StateValue<T = unknown> {
     key: string;
@@ -48,10 +50,16 @@ export class States {
      * Waits until a state has a later version, and returns it; undefined if it still has this one
      * after the timeout.
      */
-    async changed<T = unknown>(key: string, version: number, {timeout = waitMaxMs}: {timeout?: Duration} = {}): Promise<StateValue<T> | undefined> {
-        const waitMs = Math.min(toMilliseconds(timeout), waitMaxMs);
-        const answer = await this.transport.send('GET', pathOf('states', key), {query: {since: version, wait_ms: waitMs}, waitMs});
-        return answer.status === 304 ? undefined : valueOf(key, answer);
+    async changed<T = unknown>(key: string, version: number, {timeout = changeWaitMaxMs}: {timeout?: Duration} = {}): Promise<StateValue<T> | undefined> {
+        let leftMs = Math.min(toMilliseconds(timeout), changeWaitMaxMs);
+        do {
+            const waitMs = Math.min(leftMs, waitMaxMs);
+            const answer = await this.transport.send('GET', pathOf('states', key), {query: {since: version, wait_ms: waitMs}, waitMs});
+            if (answer.status !== 304) return valueOf(key, answer);
+
+            leftMs -= waitMs;
+        } while (leftMs > 0);
+        return undefined;
     }
 
     /**

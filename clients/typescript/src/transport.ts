@@ -1,20 +1,27 @@
-import {type Duration, sleep, toMilliseconds} from './duration.js';
+import {type Duration, sleep, soon, toMilliseconds} from './duration.js';
 import {QueueFull, refusal, Unavailable, VectordError} from './errors.js';
 import {fromServer, parse, stringify, toServer} from './json.js';
+import {Patience, Timeouts} from './silence.js';
 
 const defaultUrl = 'http://localhost:6333';
 const sessionHeader = 'Vectord-Session';
 
-const answerMs = 35_000; // the server gives each request 30 s
 const hangsAfterMs = 2_000; // then a client with several servers asks whether the server is alive, and again after each such time
 const lifeSignWithinMs = 2_000;
 const retryForDefaultMs = 30_000; // a restart or a new leader takes less
 const retryAfterMaxMs = 30_000;
 const pauseFirstMs = 50;
 const pauseMaxMs = 2_000;
+const idleConnectionsMax = 64; // that the client closes after a failure
 
-/** How long one request waits for a task or a result. The client then asks again. */
-export const waitMaxMs = 20_000;
+/** Makes `fetch` close a connection after its request. Browsers ignore it. */
+const closing = {Connection: 'close'};
+
+/**
+ * How long one request waits for a task or a result. The client then asks again. It is short,
+ * because only a missing answer shows that a connection is dead.
+ */
+export const waitMaxMs = 5_000;
 
 export interface ClientOptions {
     /** A key or a token. The default is the environment variable `VECTORD_API_KEY`. */
@@ -41,6 +48,8 @@ export interface SendOptions {
     /** How much longer than usual the server may take, because it waits for something. */
     waitMs?: number;
     retryForMs?: number;
+    /** Fails if the answer is a few seconds late, which suits a caller that tries again itself. */
+    impatient?: boolean;
     signal?: AbortSignal | undefined;
 }
 
@@ -64,7 +73,13 @@ export class Transport {
     readonly headers: Record<string, string>;
     private readonly retryForMs: number;
     private readonly fetch: typeof fetch;
-    private current = 0;
+    private readonly patience = new Patience();
+    /** The index of the server that gets the next request. */
+    current = 0;
+    /** About how many connections to that server `fetch` keeps for later requests. */
+    private idle = 0;
+    /** From a failure until the next success, no connection is kept. */
+    private failing = false;
     /**
      * The latest position in the cluster's log that an answer has named. With it, clients read
      * their own writes from any server.
@@ -112,51 +127,66 @@ export class Transport {
      * work, each other one is asked once, even after `retryForMs`.
      */
     async send(method: string, path: string, options: SendOptions = {}): Promise<Answer> {
-        const {repeatable = true, retryForMs = this.retryForMs, signal} = options;
+        const {repeatable = true, impatient = false, waitMs = 0, retryForMs = this.retryForMs, signal} = options;
         const end = performance.now() + retryForMs;
+        const servers = this.servers.length;
+        const size = options.content?.length ?? 0;
+        const timeouts = new Timeouts(this.patience, {path, size, waitMs, retryForMs, servers, repeatable, impatient});
+
         for (let failures = 1; ; failures++) {
             const server = this.current;
             try {
-                return await this.attempt(server, method, path, options);
+                return await this.attempt(server, method, path, options, timeouts);
             } catch (error) {
                 if (!(error instanceof Unavailable)) throw error;
-                this.leave(server); // even if this request is not sent again, the next one goes elsewhere
+
+                // Even if this request is not sent again, the next one goes elsewhere.
+                if (error.status === 429) this.switchFrom(server);
+                else await this.leave(server);
+
                 const pause = this.pauseAfter(error, failures, repeatable);
-                const elsewhere = failures < this.servers.length && (error.status === undefined || error.status === 503);
-                if (pause === undefined || (performance.now() + pause > end && !elsewhere)) throw error;
+                if (pause === undefined) throw error;
+
+                const elsewhere = failures < servers && [undefined, 502, 503, 504].includes(error.status);
+                if (performance.now() + pause > end && !elsewhere && !timeouts.isDue) throw error;
                 await sleep(pause, signal);
             }
         }
     }
 
-    private async attempt(server: number, method: string, path: string, {waitMs = 0, signal, ...options}: SendOptions): Promise<Answer> {
+    private async attempt(server: number, method: string, path: string, {signal, ...options}: SendOptions, timeouts: Timeouts): Promise<Answer> {
         signal?.throwIfAborted();
         const controller = new AbortController();
         const abort = () => controller.abort(signal?.reason);
         signal?.addEventListener('abort', abort, {once: true});
         const giveUp = () => controller.abort(new Error('it took too long'));
-        const timer = setTimeout(giveUp, answerMs + waitMs);
+        timeouts.begin(giveUp);
         // If this server hangs, another one may answer.
         const watch = this.servers.length > 1 ? setInterval(() => void this.lives(server).catch(giveUp), hangsAfterMs) : undefined;
+        const keepsConnection = !this.failing;
         try {
             const response = await this.open(server, method, path, options, controller.signal);
+            timeouts.answered(response);
             const content = await response.arrayBuffer();
+            if (keepsConnection && server === this.current) this.idle++;
             if (response.status >= 400) throw errorOf(response, new TextDecoder().decode(content));
+
+            this.failing = false;
             return {status: response.status, headers: response.headers, content};
         } catch (error) {
             signal?.throwIfAborted();
             throw error instanceof VectordError ? error : this.unreachable(server, error);
         } finally {
-            clearTimeout(timer);
+            timeouts.end();
             clearInterval(watch);
             signal?.removeEventListener('abort', abort);
         }
     }
 
     /** Rejects if a server does not answer at all. */
-    private async lives(server: number): Promise<void> {
+    private async lives(server: number, headers: Record<string, string> = {}): Promise<void> {
         const signal = AbortSignal.timeout(lifeSignWithinMs);
-        const response = await this.fetch(`${this.servers[server]}/livez`, {signal, redirect: 'manual'});
+        const response = await this.fetch(`${this.servers[server]}/livez`, {headers, signal, redirect: 'manual'});
         await response.body?.cancel();
     }
 
@@ -165,10 +195,11 @@ export class Transport {
         for (const [name, value] of Object.entries(options.query ?? {})) {
             if (value !== undefined) query.set(name, String(value));
         }
-        const headers: Record<string, string> = {...this.headers, ...options.headers};
+        const headers: Record<string, string> = {...this.headers, ...options.headers, ...(this.failing && closing)};
         if (this.session) headers[sessionHeader] = this.session;
         const url = `${this.servers[server]}${path}${query.size ? `?${query}` : ''}`;
         const body = (options.content ?? null) as BodyInit | null;
+        this.idle = Math.max(0, this.idle - 1);
         const response = await this.fetch(url, {method, headers, body, signal, redirect: 'manual'});
         await refuseRedirect(response);
 
@@ -177,21 +208,37 @@ export class Transport {
         return response;
     }
 
-    /** Opens an answer without an end. */
+    /** Opens an answer without an end. Its connection is not kept, because its node may end it. */
     async stream(path: string, options: SendOptions, signal: AbortSignal): Promise<ReadableStream<Uint8Array>> {
         const server = this.current;
-        let response: Response;
         try {
-            response = await this.open(server, 'GET', path, options, signal);
+            const response = await this.open(server, 'GET', path, {...options, headers: {...options.headers, ...closing}}, signal);
             if (response.ok && response.body) return response.body;
+            throw errorOf(response, await response.text());
         } catch (error) {
             throw error instanceof VectordError ? error : this.unreachable(server, error);
         }
-        throw errorOf(response, await response.text());
     }
 
-    /** Sends the next request to another server, if there is one. */
-    leave(failed = this.current): void {
+    /**
+     * Sends the next request over a new connection, and to another server if there is one.
+     *
+     * Idle connections may be dead too, or lead to the same node behind a shared address. `fetch`
+     * cannot close them, so a small request takes each of them, and ends it.
+     */
+    async leave(failed: number): Promise<void> {
+        if (failed !== this.current) return;
+
+        const idle = Math.min(this.idle, idleConnectionsMax);
+        this.idle = 0;
+        this.failing = true;
+        this.switchFrom(failed);
+
+        await soon(); // `fetch` frees the connection of the last answer a moment later
+        for (let i = 0; i < idle; i++) this.lives(failed, closing).catch(() => undefined);
+    }
+
+    private switchFrom(failed: number): void {
         // If several requests fail at the same server, only the first one switches.
         if (this.current === failed) this.current = (failed + 1) % this.servers.length;
     }
@@ -206,7 +253,6 @@ export class Transport {
     /** Returns how long to wait before the next attempt, or undefined if there must be none. */
     private pauseAfter(error: Unavailable, failures: number, repeatable: boolean): number | undefined {
         const cluster = this.servers.length > 1;
-        if (error.status === 408 && !cluster) return undefined; // the server has tried for 30 seconds
         const withoutEffect = error.status === 429 || error.code === 'not_leader' || wasRefused(error.cause);
         if (!withoutEffect && !repeatable) return undefined;
         // Another server may answer at once. But all of them have the same queues.
@@ -273,12 +319,14 @@ async function refuseRedirect(response: Response): Promise<void> {
 function errorOf(response: Response, text: string): VectordError {
     let status: {error?: string; code?: string; retry_after_ms?: number} = {};
     try {
-        status = (JSON.parse(text) as {status: typeof status}).status;
+        status = (JSON.parse(text) as {status?: typeof status}).status ?? {};
     } catch {
         // Some errors are plain text.
     }
     const retryAfter = Number(response.headers.get('Retry-After')) * 1000;
-    return refusal(status.error ?? (text.trim().slice(0, 1000) || response.statusText), {
+    const isPage = text.trimStart().startsWith('<'); // the HTML of a proxy
+    const plain = isPage ? '' : text.trim().slice(0, 1000);
+    return refusal(status.error ?? (plain || `${response.status} ${response.statusText}`), {
         status: response.status,
         code: status.code,
         retryAfterMs: status.retry_after_ms ?? (retryAfter || undefined),

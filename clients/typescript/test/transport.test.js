@@ -106,3 +106,30 @@ test('redirects are refused', async (t) => {
     await assert.rejects(client.tasks.stream('0199a5e4-7c01-7c30-ab43-5d7f8e90a1b2').next(), refused);
     assert.deepEqual(keys, []);
 });
+
+test('slow requests succeed at one address', async (t) => {
+    t.mock.timers.enable({apis: ['setTimeout', 'setInterval']});
+    const f = async (call, want) => {
+        const slow = after(25_000, says({result: {memories: [], deleted: 0}}));
+        let requests = 0;
+        const fetch = (input, options) => (requests++, slow(input, options));
+        const calling = call(new Client('http://a', {fetch}).memories('notes'));
+        await secondsUntil(t, calling);
+        await calling;
+        assert.equal(requests, want);
+    };
+    await f((memories) => memories.search('Where does she live?'), 3);
+    await f((memories) => memories.search('long '.repeat(30_000)), 1);
+    await f((memories) => memories.forgetAll({userId: 'ada'}), 1);
+});
+
+test('events continue when their node ends them', async () => {
+    const event = (id, status) => `data: ${JSON.stringify({id, type: status, task_id: 't', status})}\n\n`;
+    for (const ending of ['', 'event: error\ndata: {"error": "Service unavailable: no leader"}\n\n']) {
+        const cutOff = async (path) => (path === '/tasks/t' ? Response.json({result: {status: 'completed'}}) : new Response(event(5, 'queued') + ending));
+        const healthy = async (_, {headers}) => new Response(event(Number(headers['Last-Event-ID']) + 1, 'completed'));
+        const ids = [];
+        for await (const {id} of cluster(cutOff, healthy).client.events({taskId: 't'})) ids.push(id);
+        assert.deepEqual(ids, [5, 6]);
+    }
+});
