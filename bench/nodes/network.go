@@ -17,7 +17,7 @@ import (
 // the others the address of a relay instead of its own.
 //
 // A relay ends the TCP connections on both of its sides. So it loses no packets, a new connection
-// costs no round trip, and no congestion window limits what is on the way.
+// costs no round trip, and no congestion window limits the bytes on the way.
 //
 // The zero value adds no delay and has no limit. The caller must close it.
 type Network struct {
