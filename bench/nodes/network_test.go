@@ -64,10 +64,10 @@ func TestPiecesShareTheLink(t *testing.T) {
 	network.Shape(Link{BytesPerSecond: 1000})
 
 	begin := time.Now()
-	f := func(nowMillis time.Duration, size int, wantMillis time.Duration) {
+	f := func(nowMillis, size, wantMillis int) {
 		t.Helper()
-		p := network.send(make([]byte, size), begin.Add(nowMillis*time.Millisecond))
-		if got, want := p.sent.Sub(begin), wantMillis*time.Millisecond; got != want {
+		p := network.send(make([]byte, size), begin.Add(time.Duration(nowMillis)*time.Millisecond))
+		if got, want := p.sent.Sub(begin), time.Duration(wantMillis)*time.Millisecond; got != want {
 			t.Errorf("%d bytes at %d ms: got sent at %v, want %v", size, nowMillis, got, want)
 		}
 	}
