@@ -32,8 +32,7 @@ const (
 // Call sends body to the handler of a method on the node at address, and returns the handler's
 // reply. The caller owns the reply. Call does not read body after it has returned. The handler gets
 // the deadline of ctx, and its context ends when ctx ends. Without a deadline, Call waits until the
-// handler has answered, or until the connection is found to be broken, which takes at most 15
-// seconds.
+// handler has answered, or until the connection is found to be broken, which takes 3 seconds.
 //
 // Errors, by errors.Is:
 //
@@ -82,15 +81,18 @@ func (t *Transport) call(ctx context.Context, address string, method byte, body 
 	return nil, unreachable(address, fmt.Errorf("%d connections broke at once", attempts))
 }
 
-// peer is another node, known by its address.
+// way leads to the node at address. On a detour, via is the address of the third node.
+type way struct{ address, via string }
+
+// peer has the connections on one way to another node.
 type peer struct{ small, large lane }
 
 // lane manages one connection to a node. All small calls to the node share one lane, and all large
 // calls share the other.
 type lane struct {
-	t       *Transport
-	address string
-	kind    byte
+	t *Transport
+	way
+	kind byte
 
 	mu       sync.Mutex  // guards the fields below
 	conn     *clientConn // the latest one; nil: there was none yet
@@ -108,12 +110,14 @@ type dialling struct {
 
 // lane returns the lane for calls to address.
 func (t *Transport) lane(address string, large bool) (*lane, error) {
+	w := way{address, t.links.routeTo(nodeAt(address)).via}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
 		return nil, errClosed
 	}
-	p := t.peers[address]
+	p := t.peers[w]
 	if p == nil {
 		if len(t.peers) >= peersMax {
 			t.forgetPeers()
@@ -121,8 +125,8 @@ func (t *Transport) lane(address string, large bool) (*lane, error) {
 		if len(t.peers) >= peersMax {
 			return nil, overloaded("there are connections to %d other nodes already", len(t.peers))
 		}
-		p = &peer{lane{t: t, address: address, kind: kindSmall}, lane{t: t, address: address, kind: kindLarge}}
-		t.peers[address] = p
+		p = &peer{lane{t: t, way: w, kind: kindSmall}, lane{t: t, way: w, kind: kindLarge}}
+		t.peers[w] = p
 	}
 	if large {
 		return &p.large, nil
@@ -133,9 +137,9 @@ func (t *Transport) lane(address string, large bool) (*lane, error) {
 // forgetPeers drops nodes without a connection. If a call has just got the lane of such a node, it
 // makes a connection that no other call will use. The caller holds t.mu.
 func (t *Transport) forgetPeers() {
-	for address, p := range t.peers {
+	for w, p := range t.peers {
 		if p.small.unused() && p.large.unused() {
-			delete(t.peers, address)
+			delete(t.peers, w)
 		}
 	}
 }
@@ -211,7 +215,10 @@ func (l *lane) dialAfter(backoff time.Duration) (*clientConn, error) {
 	}
 	ctx, cancel := context.WithTimeout(l.t.ctx, dialTimeout)
 	defer cancel()
-	conn, err := l.t.dial(ctx, l.address, hello{kind: l.kind})
+
+	r := l.t.links.routeTo(nodeAt(l.address))
+	r.via = l.via // the route may have changed since the call began
+	conn, err := l.t.dialRoute(ctx, r, l.address, hello{kind: l.kind})
 	if err != nil {
 		var refusal *api.Error
 		switch {

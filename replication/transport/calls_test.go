@@ -349,7 +349,7 @@ func TestCutMidCall(t *testing.T) {
 	queued := p.start(t.Context(), methodEcho, []byte("not written"))
 	ctx, cancel := context.WithCancel(t.Context())
 	given := p.start(ctx, methodEcho, []byte("not written, and given up"))
-	small := p.caller.peers[p.address()].small.conn
+	small := p.caller.peers[way{address: p.address()}].small.conn
 	testutil.Eventually(t, "all are queued", func() bool {
 		small.mu.Lock()
 		defer small.mu.Unlock()

@@ -57,9 +57,7 @@ func (c *clientConn) serve() {
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
-		ping := time.NewTicker(pingPeriod)
-		defer ping.Stop()
-		if err := c.run(ping.C, c.tick); err != nil {
+		if err := c.run(c.tick); err != nil {
 			c.fail(fmt.Errorf("write: %w", err))
 		}
 	}()
@@ -179,7 +177,7 @@ func (c *clientConn) finishCall(w *call, r result) {
 
 // read reads replies until the connection ends, and returns the reason.
 func (c *clientConn) read() error {
-	frames := newFrames(timeoutReader{c.conn})
+	frames := newFrames(timeoutReader{c.conn, stallTimeout})
 	for {
 		f, err := frames.next()
 		if err != nil {

@@ -24,7 +24,13 @@
 // it certainly had none. With ErrUnknown, it may have had one. Any other error is the handler's own
 // response.
 //
+// # Broken links
+//
+// A connection counts as broken if nothing arrives on it for some seconds, however long its
+// messages take. The transport also probes the nodes that it watches (links.go). While the link to
+// one of them is broken, new calls and streams go through a third node (tunnel.go).
+//
 // # Locks
 //
-// Transport.mu is locked before lane.mu. No other locks are held together.
+// The order is links.mu, Transport.mu, lane.mu. No other locks are held together.
 package transport

@@ -34,8 +34,8 @@ const (
 	frameFailed  = 5 // the handler's error
 	frameRefused = 6 // an error: the handler has not run and will not
 	frameLost    = 7 // an error: the handler may have run
-	framePing    = 8 // from the caller's side; the response is a pong
-	framePong    = 9
+	framePing    = 8 // from the caller's side, to show that the connection works
+	framePong    = 9 // the same from the answering side
 )
 
 // flagMore says that chunks follow.

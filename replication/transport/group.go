@@ -4,76 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"sync"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/vectord/vectord/api"
 )
 
-const (
-	// acceptMax is how many connections of a group may wait for Accept. Raft accepts them without
-	// delay.
-	acceptMax = 64
-	// RaftTimeout is how long Raft waits for the response to one message, and for a connection.
-	RaftTimeout = 10 * time.Second
-	// raftPool is how many connections to one node Raft keeps for a group.
-	raftPool = 3
-)
-
-// RaftTransport is Raft's own transport over the streams of a group. Messages to a member reach
-// only that node, and not another one that has taken over its address.
-type RaftTransport struct{ *raft.NetworkTransport }
-
-// NewRaftTransport returns a RaftTransport with vectord's settings. Closing it closes the group.
-func NewRaftTransport(group raft.StreamLayer, logger hclog.Logger) RaftTransport {
-	return RaftTransport{raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: group, MaxPool: raftPool, Timeout: RaftTimeout, Logger: logger,
-	})}
-}
-
-func memberAt(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
-	return raft.ServerAddress(At(string(id), string(address)))
-}
-
-// AppendEntriesPipeline implements raft.Transport.
-func (t RaftTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	return t.NetworkTransport.AppendEntriesPipeline(id, memberAt(id, target))
-}
-
-// AppendEntries implements raft.Transport.
-func (t RaftTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest,
-	resp *raft.AppendEntriesResponse) error {
-	return t.NetworkTransport.AppendEntries(id, memberAt(id, target), args, resp)
-}
-
-// RequestVote implements raft.Transport.
-func (t RaftTransport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest,
-	resp *raft.RequestVoteResponse) error {
-	return t.NetworkTransport.RequestVote(id, memberAt(id, target), args, resp)
-}
-
-// RequestPreVote implements raft.WithPreVote.
-func (t RaftTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest,
-	resp *raft.RequestPreVoteResponse) error {
-	return t.NetworkTransport.RequestPreVote(id, memberAt(id, target), args, resp)
-}
-
-// InstallSnapshot implements raft.Transport.
-func (t RaftTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
-	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	return t.NetworkTransport.InstallSnapshot(id, memberAt(id, target), args, resp, data)
-}
-
-// TimeoutNow implements raft.Transport.
-func (t RaftTransport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest,
-	resp *raft.TimeoutNowResponse) error {
-	return t.NetworkTransport.TimeoutNow(id, memberAt(id, target), args, resp)
-}
+// acceptMax is how many connections of a group may wait for Accept. Raft accepts them without
+// delay.
+const acceptMax = 64
 
 // group is the raft.StreamLayer of one Raft group.
 type group struct {
@@ -89,35 +31,32 @@ type group struct {
 	streams map[*stream]struct{} // open ones
 }
 
-// Group opens the streams of a Raft group. They can be closed and opened again, for example when a
-// group is rebuilt. Closing them ends all connections of the group, incoming and outgoing. While a
-// group is not open, nodes that dial it get an error. A group and a method of calls may have the
-// same number.
+// Group opens the streams of a Raft group, or streams for another purpose. They can be closed and
+// opened again, for example when a group is rebuilt. Closing them ends all connections of the
+// group, incoming and outgoing. While a group is not open, nodes that dial it get an error. A group
+// and a method of calls may have the same number.
 //
 // Errors by kind: KindExists if the group is open, KindClosed after Transport.Close.
-func (t *Transport) Group(id uint32) (raft.StreamLayer, error) {
+func (t *Transport) Group(id uint32) (Streams, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
-		return nil, errClosed
+		return Streams{}, errClosed
 	}
 	if t.groups[id] != nil {
-		return nil, api.Errorf(api.KindExists, "group %d is open already", id)
+		return Streams{}, api.Errorf(api.KindExists, "group %d is open already", id)
 	}
 	g := &group{t: t, id: id, accepted: make(chan *stream, acceptMax), streams: map[*stream]struct{}{}}
 	g.ctx, g.cancel = context.WithCancel(t.ctx)
 	t.groups[id] = g
-	return g, nil
+	return Streams{g}, nil
 }
 
-// Streams are connections between nodes for another purpose than Raft.
-type Streams struct{ raft.StreamLayer }
+// Streams are the connections of one group. They implement raft.StreamLayer.
+type Streams struct{ *group }
 
-// Streams opens streams like Group does. id must not be the number of a Raft group.
-func (t *Transport) Streams(id uint32) (Streams, error) {
-	g, err := t.Group(id)
-	return Streams{g}, err
-}
+// Opened reports whether s is a result of Transport.Group.
+func (s Streams) Opened() bool { return s.group != nil }
 
 // Connect connects to the streams with the same id on another node.
 func (s Streams) Connect(address string) (net.Conn, error) {
@@ -140,16 +79,28 @@ func (g *group) Accept() (net.Conn, error) {
 // Dial connects to the same group on the node at address. If that node does not have the group, the
 // error's kind is KindNotFound.
 func (g *group) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	s, err := g.dial(string(address), timeout)
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+func (g *group) dial(address string, timeout time.Duration) (*stream, error) {
 	if timeout <= 0 {
-		timeout = RaftTimeout
+		timeout = dialTimeout
 	}
 	ctx, cancel := context.WithTimeout(g.ctx, timeout)
 	defer cancel()
-	conn, err := g.t.dial(ctx, string(address), hello{kind: kindRaft, group: g.id})
+
+	r := g.t.links.routeTo(nodeAt(address))
+	conn, err := g.t.dialRoute(ctx, r, address, hello{kind: kindRaft, group: g.id})
 	if err != nil {
 		return nil, fmt.Errorf("dial group %d of node %s: %w", g.id, address, err)
 	}
+
 	s := newStream(g, conn, true)
+	s.detoured = r.via != ""
 	if !g.open(s) {
 		return nil, fmt.Errorf("dial from group %d: %w", g.id, net.ErrClosed)
 	}
@@ -233,6 +184,7 @@ type stream struct {
 	net.Conn
 	group    *group
 	outgoing bool
+	detoured bool
 	once     sync.Once
 }
 

@@ -19,7 +19,7 @@ import (
 )
 
 // mustGroup opens a group.
-func mustGroup(t testing.TB, n *Transport, id uint32) raft.StreamLayer {
+func mustGroup(t testing.TB, n *Transport, id uint32) Streams {
 	t.Helper()
 	g, err := n.Group(id)
 	if err != nil {
@@ -91,7 +91,7 @@ func TestGroup(t *testing.T) {
 	to = mustGroup(t, p.server, 7)
 	exchange(from, to)
 	select {
-	case <-other.(*group).accepted:
+	case <-other.accepted:
 		t.Error("another group has got a stream")
 	default:
 	}

@@ -160,7 +160,7 @@ func dialRaw(t testing.TB, from, to *Transport, h hello) net.Conn {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testutil.Timeout)
 	defer cancel()
-	conn, err := from.dial(ctx, to.Addr().String(), h)
+	conn, err := from.dialDirectly(ctx, to.Addr().String(), h)
 	if err != nil {
 		t.Fatal(err)
 	}

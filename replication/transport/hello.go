@@ -13,13 +13,15 @@ import (
 )
 
 // version is the version of the whole protocol, including the hello message.
-const version = 3
+const version = 4
 
 // Kinds of connections.
 const (
-	kindRaft  = 1 // a stream of the raft.StreamLayer of a group
-	kindSmall = 2 // calls with small requests
-	kindLarge = 3 // calls with large requests
+	kindRaft   = 1 // a stream of the raft.StreamLayer of a group
+	kindSmall  = 2 // calls with small requests
+	kindLarge  = 3 // calls with large requests
+	kindProbe  = 4 // see links.go
+	kindTunnel = 5 // see tunnel.go
 )
 
 // hello is the first message on a connection, sent by the dialler. It consists of helloMagic, the
@@ -27,7 +29,7 @@ const (
 // the cluster's ID, and who dials whom. The second text is the dialler's address. If the dialler
 // wants a certain node, a space and that node's ID follow.
 //
-// The number is the log on connections for calls, and the group on streams of Raft. In streams, the
+// The number is the group on streams of Raft, and the log on other connections. In streams, the
 // log follows the dialler's address after a #.
 type hello struct {
 	version byte
@@ -161,7 +163,7 @@ func (h hello) check(cluster, node string, log uint32) error {
 			h.version, version)
 	case h.cluster != cluster:
 		return api.Errorf(api.KindConflict, "this node belongs to cluster %q and not to %q", cluster, h.cluster)
-	case h.kind < kindRaft || h.kind > kindLarge:
+	case h.kind < kindRaft || h.kind > kindTunnel:
 		return api.Errorf(api.KindUnsupported, "connections of kind %d are not served here", h.kind)
 	case h.from == "":
 		return api.Errorf(api.KindInvalid, "the hello does not say who dials")

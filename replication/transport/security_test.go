@@ -114,7 +114,7 @@ func TestUsage(t *testing.T) {
 		if ok := what == ""; ok != (err == nil) {
 			t.Errorf("%s: %v", what, err)
 		}
-		withSecret.peers[server.Addr().String()].small.conn.breakForTest()
+		withSecret.peers[way{address: server.Addr().String()}].small.conn.breakForTest()
 	}
 	hour := validity{now.Add(-time.Hour), now.Add(time.Hour)}
 	f("", hour, x509.ExtKeyUsageClientAuth)

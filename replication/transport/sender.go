@@ -16,16 +16,18 @@ const (
 	// wait before they queue further replies. A waiting handler still counts as a running call of
 	// its method, so new calls are limited too.
 	unsentBytesMax = 16 << 20
-	// unsentMessagesMax is how many messages may be queued when a refusal or a pong is added,
-	// because these do not wait for room. If more are queued, the peer makes calls and does not
+	// unsentMessagesMax is how many messages may be queued when a refusal is added,
+	// because that does not wait for room. If more are queued, the peer makes calls and does not
 	// read the responses, so it is disconnected.
 	unsentMessagesMax = 16 << 10
-	// stallTimeout is how long a single write may take, and how long the other side may be silent,
-	// before a connection counts as broken.
-	stallTimeout = 15 * time.Second
-	// pingPeriod is how often the caller's side sends something, so that both sides hear from each
-	// other within stallTimeout.
-	pingPeriod = 5 * time.Second
+	// stallTimeout is how long the other side may be silent before a connection counts as broken.
+	stallTimeout = 3 * time.Second
+	// pingPeriod is how often each side sends something. The answering side does not wait for a ping,
+	// because that may be behind megabytes of requests.
+	pingPeriod = stallTimeout / 4
+	// writeTimeout is how long a single write may take. It is long, because the kernel wakes a writer
+	// only when much of its buffer is free.
+	writeTimeout = 15 * time.Second
 )
 
 // errPeerDoesNotRead is the reason for disconnecting a peer that makes calls and does not read the
@@ -193,22 +195,25 @@ func (s *sender) take(buf []byte) (next []byte, finished bool) {
 }
 
 // run writes queued messages until the connection breaks, or until the method finish was called and
-// everything is written. It calls onTick at every tick.
-func (s *sender) run(tick <-chan time.Time, onTick func()) error {
+// everything is written. It calls onTick once in each pingPeriod.
+func (s *sender) run(onTick func()) error {
+	ticker := time.NewTicker(pingPeriod)
+	defer ticker.Stop()
+
 	var buf []byte
 	for {
 		var finished bool
 		buf, finished = s.take(buf[:0])
 		switch {
 		case len(buf) > 0:
-			if err := s.conn.SetWriteDeadline(time.Now().Add(stallTimeout)); err != nil {
+			if err := s.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 				return err
 			}
 			if _, err := s.conn.Write(buf); err != nil {
 				return err
 			}
 			select {
-			case <-tick: // handle ticks even if the queue never becomes empty
+			case <-ticker.C: // handle ticks even if the queue never becomes empty
 				onTick()
 			default:
 			}
@@ -217,7 +222,7 @@ func (s *sender) run(tick <-chan time.Time, onTick func()) error {
 		default:
 			select {
 			case <-s.wake:
-			case <-tick:
+			case <-ticker.C:
 				onTick()
 			case <-s.broken:
 				return nil
@@ -261,11 +266,14 @@ func closeWrite(c net.Conn) error {
 	return nil
 }
 
-// timeoutReader reads from a connection, and fails if nothing comes for stallTimeout.
-type timeoutReader struct{ conn net.Conn }
+// timeoutReader reads from a connection, and fails if nothing comes for some time.
+type timeoutReader struct {
+	conn    net.Conn
+	timeout time.Duration
+}
 
 func (r timeoutReader) Read(p []byte) (int, error) {
-	if err := r.conn.SetReadDeadline(time.Now().Add(stallTimeout)); err != nil {
+	if err := r.conn.SetReadDeadline(time.Now().Add(r.timeout)); err != nil {
 		return 0, err
 	}
 	return r.conn.Read(p)

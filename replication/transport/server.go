@@ -109,7 +109,7 @@ func (c *serverConn) serve() {
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
-		if err := c.run(nil, nil); err != nil {
+		if err := c.run(c.tick); err != nil {
 			c.fail(fmt.Errorf("write: %w", err))
 		}
 	}()
@@ -126,6 +126,15 @@ func (c *serverConn) serve() {
 		c.release(in)
 	}
 	c.t.o.Logger.Debug("connection from a node ended", "node", c.from, "error", err)
+}
+
+// tick shows the caller that the connection works.
+func (c *serverConn) tick() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.queued() == 0 {
+		c.push(&message{kind: framePong})
+	}
 }
 
 // stopAccepting refuses further calls and cancels the present ones.
@@ -153,7 +162,7 @@ func (c *serverConn) shut() {
 
 // read reads requests until the connection ends, and returns the reason.
 func (c *serverConn) read() error {
-	frames := newFrames(timeoutReader{c.conn})
+	frames := newFrames(timeoutReader{c.conn, stallTimeout})
 	for {
 		f, err := frames.next()
 		if err != nil {
@@ -204,7 +213,7 @@ func (c *serverConn) receive(f frame) error {
 		}
 		return nil
 	case framePing:
-		return c.post(&message{kind: framePong})
+		return nil
 	}
 	return fmt.Errorf("a frame of type %d from the side that calls", f.kind)
 }

@@ -154,13 +154,14 @@ type Transport struct {
 	inbound   atomic.Int64                             // connections from other nodes that have finished their handshake
 	log       atomic.Uint32                            // see SetLog
 	locate    atomic.Pointer[func(node string) string] // see SetLocator
-	refusals  rate.Sometimes                           // limits how often refusals are logged
+	links     links
+	refusals  rate.Sometimes // limits how often refusals are logged
 
 	mu      sync.Mutex // guards the fields below
 	started bool
 	closed  bool // nothing is added to running any more
 	groups  map[uint32]*group
-	peers   map[string]*peer
+	peers   map[way]*peer
 	conns   map[shutter]struct{} // for calls
 }
 
@@ -210,8 +211,9 @@ func Listen(addr string, o Options) (*Transport, error) {
 		metrics:  newMetrics(o.Registerer, keys),
 		permits:  make(chan struct{}, handshakesMax),
 		refusals: rate.Sometimes{Interval: time.Second},
+		links:    links{byNode: map[string]*link{}},
 		groups:   map[uint32]*group{},
-		peers:    map[string]*peer{},
+		peers:    map[way]*peer{},
 		conns:    map[shutter]struct{}{},
 	}
 	t.budgets[0].max, t.budgets[1].max = smallBudgetBytes, int64(max(largeBudgetBytes, o.BodyBytes))
@@ -373,8 +375,8 @@ func (t *Transport) accept() {
 	}
 }
 
-// welcome does the handshake of a connection. If the connection is for calls, welcome returns only
-// when the connection has ended.
+// welcome does the handshake of a connection. Unless the connection is a stream of a group, welcome
+// returns only when the connection has ended.
 func (t *Transport) welcome(raw net.Conn) {
 	serve, err := t.handshake(raw)
 	<-t.permits
@@ -454,7 +456,7 @@ func (t *Transport) reserve(h hello) (settle func(conn net.Conn, accepted bool) 
 				t.inbound.Add(-1)
 				return nil
 			}
-			return func() { t.serveCalls(conn, h) }
+			return func() { t.serve(conn, h) }
 		}, nil
 	}
 	t.mu.Lock()
@@ -479,9 +481,28 @@ func (t *Transport) reserve(h hello) (settle func(conn net.Conn, accepted bool) 
 	}, nil
 }
 
+// serve serves a connection that belongs to no group, until it ends.
+func (t *Transport) serve(conn net.Conn, h hello) {
+	defer t.inbound.Add(-1)
+	switch h.kind {
+	case kindProbe:
+		t.serveUntilClose(conn, t.serveProbes)
+	case kindTunnel:
+		t.serveUntilClose(conn, t.serveTunnel)
+	default:
+		t.serveCalls(conn, h)
+	}
+}
+
+// serveUntilClose calls serve, and closes the connection afterwards or when the transport closes.
+func (t *Transport) serveUntilClose(conn net.Conn, serve func(net.Conn) error) {
+	defer context.AfterFunc(t.ctx, func() { _ = conn.Close() })()
+	err := errors.Join(serve(conn), conn.Close())
+	t.o.Logger.Debug("connection from a node ended", "client", conn.RemoteAddr().String(), "error", err)
+}
+
 // serveCalls serves a connection for calls until it ends.
 func (t *Transport) serveCalls(conn net.Conn, h hello) {
-	defer t.inbound.Add(-1)
 	c := newServerConn(t, conn, h)
 	if !t.add(c) {
 		_ = conn.Close() // nothing was read yet
@@ -496,8 +517,16 @@ func (t *Transport) serveCalls(conn net.Conn, h hello) {
 // node. Calls and groups accept such an address wherever they accept a plain one.
 func At(node, address string) string { return node + "@" + address }
 
-// dial connects to another node. The address may be a result of At.
-func (t *Transport) dial(ctx context.Context, address string, h hello) (net.Conn, error) {
+// nodeAt returns the node in a result of At, and an empty text for a plain address.
+func nodeAt(address string) string {
+	if node, _, one := strings.Cut(address, "@"); one {
+		return node
+	}
+	return ""
+}
+
+// dialDirectly connects to another node without a detour. The address may be a result of At.
+func (t *Transport) dialDirectly(ctx context.Context, address string, h hello) (net.Conn, error) {
 	node, at, one := strings.Cut(address, "@")
 	if !one {
 		return t.dialAt(ctx, address, h)
@@ -518,7 +547,7 @@ func (t *Transport) dial(ctx context.Context, address string, h hello) (net.Conn
 	return t.dialAt(ctx, seen, h)
 }
 
-// dialAt connects to an address, sends the hello message, and reads the response.
+// dialAt connects to a plain address.
 func (t *Transport) dialAt(ctx context.Context, address string, h hello) (net.Conn, error) {
 	// A node that catches up sees old lists of members, in which another node may have its address.
 	// It should not warn about its own connections.
@@ -531,6 +560,12 @@ func (t *Transport) dialAt(ctx context.Context, address string, h hello) (net.Co
 	if err != nil {
 		return nil, err
 	}
+	return t.greet(ctx, raw, h)
+}
+
+// greet sends the hello message over a new connection, and reads the response. After an error, the
+// connection is closed.
+func (t *Transport) greet(ctx context.Context, raw net.Conn, h hello) (net.Conn, error) {
 	h.version, h.log, h.cluster, h.from = version, t.log.Load(), t.o.Cluster, string(t.advertise)
 	conn, err := within(ctx, t.secure(raw, (*keyring).client), func(conn net.Conn) error {
 		if _, err := conn.Write(h.append(nil)); err != nil {
