@@ -30,6 +30,7 @@ type Carrier struct {
 	t       *transport.Transport
 	method  byte // of the calls that carry packets
 	streams raft.StreamLayer
+	names   names
 	packets chan *memberlist.Packet
 	conns   chan net.Conn
 	sending chan struct{}
@@ -68,6 +69,7 @@ func NewCarrier(t *transport.Transport, group uint32, method byte) (*Carrier, er
 
 // receive handles a call that carries a packet.
 func (c *Carrier) receive(_ context.Context, from string, body []byte) ([]byte, error) {
+	c.names.learn(from)
 	select {
 	case c.packets <- &memberlist.Packet{Buf: body, From: nodeAddress(from), Timestamp: time.Now()}:
 	default:
@@ -92,11 +94,11 @@ func (c *Carrier) accept() {
 
 // FinalAdvertiseAddr implements memberlist.Transport.
 func (c *Carrier) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
-	a, err := net.ResolveTCPAddr("tcp", c.t.Addr().String())
+	a, err := standIn(c.t.Addr().String())
 	if err != nil {
 		return nil, 0, fmt.Errorf("the address that other nodes dial: %w", err)
 	}
-	return a.IP, a.Port, nil
+	return a.Addr().AsSlice(), int(a.Port()), nil
 }
 
 // WriteTo implements memberlist.Transport. Packets may get lost.
@@ -118,7 +120,7 @@ func (c *Carrier) WriteTo(b []byte, address string) (time.Time, error) {
 		defer func() { <-c.sending }()
 		ctx, cancel := context.WithTimeout(c.stop, packetTimeout)
 		defer cancel()
-		_, _ = c.t.Call(ctx, address, c.method, body) // memberlist notices a lost packet by the missing response
+		_, _ = c.t.Call(ctx, c.names.translate(address), c.method, body) // memberlist notices a lost packet by the missing response
 	})
 	return now, nil
 }
@@ -128,7 +130,7 @@ func (c *Carrier) PacketCh() <-chan *memberlist.Packet { return c.packets }
 
 // DialTimeout implements memberlist.Transport.
 func (c *Carrier) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
-	return c.streams.Dial(raft.ServerAddress(address), timeout)
+	return c.streams.Dial(raft.ServerAddress(c.names.translate(address)), timeout)
 }
 
 // StreamCh implements memberlist.Transport.

@@ -106,6 +106,7 @@ type Gossip struct {
 	logger     *slog.Logger
 	metrics    metrics
 	list       *memberlist.Memberlist
+	carrier    *Carrier // nil: Options.Transport is of another type
 	repairs    repairs
 	budget     *rate.Limiter // of the bytes that push sends
 	payloadMax int           // of a message in one packet, in bytes
@@ -170,6 +171,7 @@ func open(o Options, adjust func(*Gossip, *memberlist.Config)) (*Gossip, error) 
 	if g.logger == nil {
 		g.logger = slog.New(slog.DiscardHandler)
 	}
+	g.carrier, _ = o.Transport.(*Carrier)
 	g.metrics = newMetrics(o.Registerer)
 	g.repairs.mult = repairMult
 	g.payloadMax = packetBytesMax - packetOverhead - len(o.Cluster)

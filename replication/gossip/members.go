@@ -147,6 +147,9 @@ func (g *Gossip) setLive(node *memberlist.Node, live bool) {
 		g.members[node.Name] = m
 		delete(g.nonMembers, node.Name)
 	}
+	if g.carrier != nil {
+		g.carrier.names.learn(string(node.Meta))
+	}
 	copied := *node
 	copied.Addr, copied.Meta = slices.Clone(node.Addr), nil
 	m.node, m.live = &copied, live
@@ -270,5 +273,9 @@ func (g *Gossip) refute(suspicions []suspicion) {
 // changed logs a change of a member.
 func (g *Gossip) changed(id string) {
 	m := g.members[id]
-	g.logger.Info("member", "id", id, "state", m.state.String(), "address", m.node.Address())
+	address := m.node.Address()
+	if g.carrier != nil {
+		address = g.carrier.names.translate(address)
+	}
+	g.logger.Info("member", "id", id, "state", m.state.String(), "address", address)
 }

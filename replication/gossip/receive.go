@@ -9,8 +9,14 @@ import (
 // delegate receives memberlist's calls. Its methods do not block.
 type delegate struct{ g *Gossip }
 
-// NodeMeta returns nothing, because nodes publish everything in their records.
-func (d delegate) NodeMeta(int) []byte { return nil }
+// NodeMeta returns the address that this node advertises, see names.go. Everything else is in its
+// record.
+func (d delegate) NodeMeta(int) []byte {
+	if d.g.carrier == nil {
+		return nil
+	}
+	return []byte(d.g.carrier.t.Addr().String())
+}
 
 func (d delegate) NotifyMsg(b []byte) { d.g.receive(b) }
 
