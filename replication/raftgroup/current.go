@@ -37,6 +37,10 @@ func (g *Group) Claim() (Claim, bool) {
 	if end == 0 || end > applied {
 		return Claim{}, false
 	}
+	return g.claimAmong(voters, applied), true
+}
+
+func (g *Group) claimAmong(voters []raft.Server, applied uint64) Claim {
 	c := Claim{Index: applied, Peers: make([]string, 0, len(voters)-1), Needed: len(voters) / 2}
 	leader, _ := g.Leader()
 	for _, s := range voters {
@@ -48,7 +52,7 @@ func (g *Group) Claim() (Claim, bool) {
 			c.Peers = append(c.Peers, id)
 		}
 	}
-	return c, true
+	return c
 }
 
 // LogEnd returns Raft's index of the last entry in this node's log, for the Claim of the member

@@ -30,6 +30,10 @@ type operation struct {
 	number  uint64
 	group   uint32
 	command []byte
+
+	// asOf is not stored. Unless it is 0, the leader refuses the operation if its log has a setting
+	// after this entry, see deferred.go.
+	asOf uint64
 }
 
 const (

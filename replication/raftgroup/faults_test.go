@@ -399,7 +399,7 @@ func TestStalledPipelineRecovers(t *testing.T) {
 func TestPipelineSendsWhileNobodyReads(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := tunedCluster(t, 1, Options{}, func(n *testNode) { n.c.pipelined = true })
-		r := &receiver{Transport: c.nodes[0].wire}
+		r := &receiver{Transport: c.nodes[0].wire, commits: &commits{}}
 		p, err := r.AppendEntriesPipeline("n0", "n0")
 		if err != nil {
 			t.Fatal(err)
@@ -434,7 +434,7 @@ func (brokenPipeline) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntr
 // TestBrokenPipelineRefusesMessage checks that Raft gets a refusal for a message that could not be
 // sent, also when it has stopped reading responses.
 func TestBrokenPipelineRefusesMessage(t *testing.T) {
-	p := &pipeline{AppendPipeline: brokenPipeline{}, answered: make(chan raft.AppendFuture, 1)}
+	p := newPipeline(brokenPipeline{})
 	request := &raft.AppendEntriesRequest{Term: 3}
 	for range 2 {
 		if _, err := p.AppendEntries(request, &raft.AppendEntriesResponse{}); err != nil {

@@ -116,11 +116,11 @@ type Options struct {
 	BatchOperations int           // max operations in one entry; 0: DefaultBatchOperations, which is also the limit
 	Batching        func() bool   // whether an entry may have several operations; called for each entry, must not block; nil: always
 	QueueBytes      int           // max bytes of commands waiting at the leader, and of one command; 0: DefaultQueueBytes
-	InFlight        int           // max entries proposed and not yet applied; 0: DefaultInFlight
+	InFlight        int           // max small entries that wait for the disks, see inflight.go; 0: DefaultInFlight
 	Heartbeat       time.Duration // how long a leader may be silent before followers elect another; 0: DefaultHeartbeat
 	LeaderWait      time.Duration // how long proposals and reads wait for a leader; 0: DefaultLeaderWait
 	// CommitInterval is how often a leader that has nothing else to send tells its followers what
-	// is committed. On an idle log, proposals of followers wait this long for their result. 0:
+	// is committed. That matters only for followers without a pipeline, which have just caught up. 0:
 	// DefaultCommitInterval
 	CommitInterval time.Duration
 	// SnapshotLogBytes is how much the log may grow before the group takes a snapshot and drops the
@@ -128,6 +128,10 @@ type Options struct {
 	// follower that was away for a short time needs no snapshot. 0: the defaults
 	SnapshotLogBytes uint64
 	TrailingLogs     uint64
+
+	// IsSetting reports whether a command changes something that requests with a deferred check rely
+	// on, see deferred.go. It must be quick. nil: no command does
+	IsSetting func(group uint32, command []byte) bool
 
 	// RecallTimeout is for a node that has forgotten a part of its log. It is how long the node waits
 	// for a leader from which it can get that part, before it calls Fatal. 0: forever
@@ -226,6 +230,10 @@ type Group struct {
 	met       sync.Map    // IDs of members that have confirmed this node's starts
 	leads     atomic.Bool // the value of the last call of Options.Lead that has returned
 
+	// lastSetting is at least Raft's index of the last entry with a setting that this node has stored.
+	lastSetting atomic.Uint64
+
+	commits   commits
 	proposals proposals
 	leader    leader
 	reads     reads
@@ -279,7 +287,12 @@ func Open(state State, o Options) (*Group, error) {
 	if err := g.machine.loadLogHash(); err != nil {
 		return nil, err
 	}
-	g.leader.init()
+	lastStored, err := o.Logs.LastIndex()
+	if err != nil {
+		return nil, err
+	}
+	g.lastSetting.Store(max(lastStored, newest.Index))
+	g.leader.init(&g.lastSetting)
 	g.proposals.init()
 	g.reads.init()
 	if !g.diverged.Load() {
@@ -291,15 +304,16 @@ func Open(state State, o Options) (*Group, error) {
 	g.snapshots.has = g.hasSnapshot
 	outgoing := &retryTransport{Transport: o.Transport, follows: g.follows, pollInterval: o.Heartbeat / 10, closing: g.closing,
 		catchUps: g.logs.catchUps, doubted: &g.snapshots.doubted}
-	incoming := &receiver{Transport: outgoing, calls: make(chan raft.RPC), catchUps: g.logs.catchUps, mayAsk: g.mayAsk}
-	if err := g.openRaft(&logCache{LogStore: g.logs}, incoming); err != nil {
+	incoming := &receiver{Transport: outgoing, calls: make(chan raft.RPC), catchUps: g.logs.catchUps, commits: &g.commits,
+		mayAsk: g.mayAsk}
+	if err := g.openRaft(&logCache{LogStore: g.logs, storing: g.noteSettings}, incoming); err != nil {
 		return nil, fmt.Errorf("open replicated log: %w", err)
 	}
 	g.work.Add(6)
 	go g.receive(incoming)
 	go g.followLeadership()
 	go g.sendEntries()
-	go g.watch()
+	go g.watch(outgoing)
 	go g.greetAll()
 	go g.noteApplied()
 	g.work.Go(func() { g.runRounds(&g.reads.confirmations, g.confirm) })

@@ -76,7 +76,7 @@ func TestWindow(t *testing.T) {
 // loneGroup returns a group without Raft and without running goroutines.
 func loneGroup(state State, o Options) (*Group, *machine) {
 	g := &Group{o: o.withDefaults(), origin: 1, closing: make(chan struct{})}
-	g.leader.init()
+	g.leader.init(&g.lastSetting)
 	g.proposals.init()
 	g.reads.init()
 	g.machine = newMachine(g, state, 0, 0, 0)
@@ -99,10 +99,10 @@ func TestEntriesAreCappedAndKeepOrder(t *testing.T) {
 		}
 		next := uint64(0)
 		for _, count := range want {
-			data, term, n, ok := g.leader.take(&g.o)
-			e, err := decodeEntry(data)
-			if !ok || n != count || err != nil || len(e.ops) != count || term != 5 || e.term != 5 || e.time != 42 {
-				t.Fatalf("took %d of term %d, %d, want %d: %v", n, term, e.term, count, err)
+			b, ok := g.leader.take(&g.o)
+			e, err := decodeEntry(b.Data)
+			if !ok || b.operations != count || err != nil || len(e.ops) != count || b.term != 5 || e.term != 5 || e.time != 42 {
+				t.Fatalf("took %d of term %d, %d, want %d: %v", b.operations, b.term, e.term, count, err)
 			}
 			for _, op := range e.ops {
 				if op.number != next || len(op.command) != sizes[next] {
@@ -136,13 +136,14 @@ func TestTakeWaits(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if _, _, _, ok := g.leader.take(&g.o); !ok {
+		first, ok := g.leader.take(&g.o)
+		if !ok {
 			t.Fatal("nothing was taken")
 		}
 		taken := make(chan bool)
 		go func() {
 			for {
-				_, _, _, ok := g.leader.take(&g.o)
+				_, ok := g.leader.take(&g.o)
 				taken <- ok
 				if !ok {
 					return
@@ -155,7 +156,7 @@ func TestTakeWaits(t *testing.T) {
 			t.Error("a second entry is on its way, only one may be")
 		default:
 		}
-		g.leader.landed()
+		g.leader.landed(first)
 		if !<-taken {
 			t.Error("nothing was taken after the first landed")
 		}

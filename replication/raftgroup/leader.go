@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -14,17 +15,36 @@ import (
 // leader collects operations and puts them into entries while this node leads. It is empty while
 // the node does not lead.
 type leader struct {
+	lastSetting *atomic.Uint64 // of the group
+
 	mu       sync.Mutex
 	changed  sync.Cond // wakes the method take
 	term     uint64    // in which this node leads; 0: it does not
 	queue    []operation
 	bytes    int // of the queue
-	inFlight int
+	inFlight inFlight
+	pause    *time.Timer        // wakes the method take when the pace allows the next entry
 	windows  map[uint64]*window // by origin: operations that other processes have sent since this node became the leader
 	stopped  bool
 }
 
-func (l *leader) init() { l.changed.L = &l.mu }
+func (l *leader) init(lastSetting *atomic.Uint64) {
+	l.lastSetting, l.changed.L = lastSetting, &l.mu
+	l.pause = time.AfterFunc(time.Hour, l.wake)
+	l.pause.Stop()
+}
+
+func (l *leader) wake() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.changed.Signal()
+}
+
+func (l *leader) setRoundTrip(d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.inFlight.roundTrip = d
+}
 
 // accept queues an operation of this process.
 func (l *leader) accept(op operation, term uint64, limit int) error {
@@ -38,6 +58,8 @@ func (l *leader) push(op operation, term uint64, limit int) error {
 	switch {
 	case l.term == 0 || l.term != term:
 		return errNotLeader()
+	case op.asOf != 0 && op.asOf < l.lastSetting.Load():
+		return ErrOutdated()
 	case l.bytes+size > limit:
 		return &api.Error{
 			Kind:       api.KindOverloaded,
@@ -161,22 +183,31 @@ func (l *leader) waitingBytes() int {
 	return l.bytes
 }
 
-// take waits until operations are queued and fewer than InFlight entries are in flight. Then it
-// returns an entry with as many operations as fit. So operations do not wait if the log is idle,
-// and entries grow by themselves under load or on slow disks. After a call of stop, ok is false.
-func (l *leader) take(o *Options) (data []byte, term uint64, count int, ok bool) {
+// batch is an entry on its way from the leader's queue to Raft.
+type batch struct {
+	raft.Log
+	term       uint64 // in which it was proposed
+	operations int
+}
+
+// take waits until operations are queued and another entry may be in flight. Then it returns an
+// entry with as many operations as fit. So operations do not wait if the log is idle, and entries
+// grow by themselves under load or on slow disks. After a call of stop, ok is false.
+func (l *leader) take(o *Options) (b batch, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for len(l.queue) == 0 || l.inFlight == o.InFlight {
+	for !l.ready(o) {
 		if l.stopped {
-			return nil, 0, 0, false
+			return b, false
 		}
 		l.changed.Wait()
 	}
-	bytes, room, most := 0, 0, o.BatchOperations
+
+	most := o.BatchOperations
 	if o.Batching != nil && !o.Batching() {
 		most = 1
 	}
+	count, bytes, room := 0, 0, 0
 	for _, op := range l.queue[:min(len(l.queue), most)] {
 		if bytes += len(op.command); bytes > o.BatchBytes && count > 0 {
 			break
@@ -185,23 +216,43 @@ func (l *leader) take(o *Options) (data []byte, term uint64, count int, ok bool)
 		l.bytes -= len(op.command) + proposalBytes
 		count++
 	}
-	data = beginEntry(make([]byte, 0, room+64), l.term, o.Now().UnixMilli(), count)
+
+	data := beginEntry(make([]byte, 0, room+64), l.term, o.Now().UnixMilli(), count)
 	for i := range count {
-		data = appendOperation(data, &l.queue[i])
+		op := &l.queue[i]
+		data = appendOperation(data, op)
+		if len(op.command) > 0 && o.IsSetting != nil && o.IsSetting(op.group, op.command) {
+			b.Extensions = settingMark
+		}
 	}
+	b.Data, b.term, b.operations = sealEntry(data), l.term, count
+
 	clear(l.queue[:count])
 	if l.queue = l.queue[count:]; len(l.queue) == 0 {
 		l.queue = nil
 	}
-	l.inFlight++
-	return sealEntry(data), l.term, count, true
+	l.inFlight.add(len(b.Data))
+	return b, true
+}
+
+// ready reports whether the method take may make an entry now. The caller holds mu.
+func (l *leader) ready(o *Options) bool {
+	if len(l.queue) == 0 {
+		return false
+	}
+
+	now, pause := l.inFlight.admits(l.bytes, o.InFlight)
+	if pause > 0 {
+		l.pause.Reset(pause)
+	}
+	return now
 }
 
 // landed notes that an entry is no longer in flight, and wakes the method take.
-func (l *leader) landed() {
+func (l *leader) landed(b batch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.inFlight--
+	l.inFlight.remove(len(b.Data))
 	l.changed.Signal()
 }
 
@@ -209,16 +260,16 @@ func (l *leader) landed() {
 func (g *Group) sendEntries() {
 	defer g.work.Done()
 	for {
-		data, term, count, ok := g.leader.take(&g.o)
+		b, ok := g.leader.take(&g.o)
 		if !ok {
 			return
 		}
 		taken := time.Now()
-		future := g.raft.Apply(data, 0)
+		future := g.raft.ApplyLog(b.Log, 0)
 		g.work.Go(func() {
-			defer g.leader.landed()
-			if g.land(future, data, term) {
-				g.metrics.batchOperations.Observe(float64(count))
+			defer g.leader.landed(b)
+			if g.land(future, b) {
+				g.metrics.batchOperations.Observe(float64(b.operations))
 				g.metrics.commitSeconds.Observe(time.Since(taken).Seconds())
 			}
 		})
@@ -228,7 +279,7 @@ func (g *Group) sendEntries() {
 // land waits until an entry is applied here, and reports whether it was. Raft refuses entries
 // during a transfer of leadership. The transfer may fail, and this node then still leads in the
 // same term. So land proposes the entry again until the transfer has ended.
-func (g *Group) land(future raft.ApplyFuture, data []byte, term uint64) bool {
+func (g *Group) land(future raft.ApplyFuture, b batch) bool {
 	for begun := time.Now(); !g.transferStuck(begun); {
 		err := g.awaitRaft(future)
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
@@ -239,16 +290,16 @@ func (g *Group) land(future raft.ApplyFuture, data []byte, term uint64) bool {
 			return false
 		case <-time.After(retryBackoff):
 		}
-		if g.leader.leading() != term {
+		if g.leader.leading() != b.term {
 			return false
 		}
-		future = g.raft.Apply(data, 0)
+		future = g.raft.ApplyLog(b.Log, 0)
 	}
 	return false
 }
 
 // transferTimeout is how long a transfer of leadership may take. It is longer than the timeout of
-// any Raft message.
+// a silent connection.
 const transferTimeout = 30 * time.Second
 
 // transferStuck reports whether a transfer of leadership hangs. It hangs if it has blocked entries
@@ -291,7 +342,7 @@ func (g *Group) begin() bool {
 	for begun := time.Now(); !g.transferStuck(begun); {
 		term := g.raft.CurrentTerm()
 		data := sealEntry(beginEntry(nil, term, g.o.Now().UnixMilli(), 0))
-		err := g.awaitRaft(g.raft.Apply(data, 0))
+		err := g.awaitRaft(g.raft.ApplyLog(raft.Log{Data: data, Extensions: settingMark}, 0))
 		switch {
 		case err == nil && g.raft.CurrentTerm() == term:
 			if g.o.Elected != nil {

@@ -10,7 +10,7 @@ import (
 // A logCache has at most cachedEntries entries with cachedBytes together. But it always has the
 // newest entry, because the followers need that one next.
 const (
-	cachedEntries = 64
+	cachedEntries = 2 * inFlightMax
 	cachedBytes   = 16 << 20
 )
 
@@ -18,6 +18,7 @@ const (
 // raft.LogCache, it also limits their size: a single entry may have many megabytes.
 type logCache struct {
 	raft.LogStore
+	storing func([]*raft.Log) // is called before entries are stored; nil: no call
 
 	mu      sync.RWMutex // guards the fields below
 	entries []*raft.Log  // Invariant: their indexes are consecutive
@@ -47,6 +48,9 @@ func (c *logCache) StoreLog(entry *raft.Log) error { return c.StoreLogs([]*raft.
 
 // StoreLogs implements raft.LogStore.
 func (c *logCache) StoreLogs(entries []*raft.Log) error {
+	if c.storing != nil {
+		c.storing(entries)
+	}
 	if err := c.LogStore.StoreLogs(entries); err != nil {
 		return err
 	}

@@ -51,6 +51,8 @@ func (m *machine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0
 // ApplyBatch implements raft.BatchingFSM. It passes all entries to the state at once. The returned
 // values are empty, because proposals.resolve delivers the results.
 func (m *machine) ApplyBatch(logs []*raft.Log) []any {
+	m.g.commits.publish(logs[len(logs)-1])
+
 	if m.g.failure() == nil && !m.asked.Load() && !m.g.diverged.Load() {
 		if err := m.apply(logs); err != nil {
 			m.g.fail(err)

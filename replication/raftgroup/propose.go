@@ -138,13 +138,48 @@ func (g *Group) Propose(ctx context.Context, group uint32, command []byte) (loge
 		return logentry.Result{}, api.Errorf(api.KindTooLarge, "command of %d bytes, at most %d are accepted",
 			len(command), g.o.QueueBytes-proposalBytes)
 	}
-	return g.propose(ctx, operation{origin: g.origin, group: group, command: command})
+	return g.proposeChecked(ctx, operation{origin: g.origin, group: group, command: command})
 }
 
 // Barrier implements replication.Log. It proposes an operation without a command.
 func (g *Group) Barrier(ctx context.Context) (uint64, error) {
-	result, err := g.propose(ctx, operation{origin: g.origin})
+	result, err := g.proposeChecked(ctx, operation{origin: g.origin})
 	return result.Index, err
+}
+
+// proposeChecked is propose for a request that may have a deferred check.
+func (g *Group) proposeChecked(ctx context.Context, op operation) (result logentry.Result, err error) {
+	check := DeferredCheckOf(ctx)
+	if check == nil {
+		return g.propose(ctx, op)
+	}
+
+	if check.group != g { // the leader of this group does not know the settings
+		if err := check.Run(ctx); err != nil {
+			return result, err
+		}
+		return g.propose(ctx, op)
+	}
+
+	err = check.Guard(ctx, func(asOf uint64) (_ Verdict, err error) {
+		op.asOf = asOf
+		result, err = g.propose(ctx, op)
+		return verdictOf(err), err
+	})
+	return result, err
+}
+
+// verdictOf returns the verdict of a proposal with a condition.
+func verdictOf(err error) Verdict {
+	switch {
+	case err == nil:
+		return Held
+	case IsOutdated(err), api.CodeOf(err) == api.CodeNotLeader:
+		return Refused
+	case api.KindOf(err) == api.KindOverloaded:
+		return Untested
+	}
+	return Unknown
 }
 
 // propose sends an operation to one leader after another until its outcome is known.
@@ -169,6 +204,9 @@ func (g *Group) propose(ctx context.Context, op operation) (logentry.Result, err
 			tracing.Record(ctx, "apply to the shard", o.committed, o.applied)
 			return o.result, o.err
 		case err == nil: // the term ended before the operation was in the log
+		case op.asOf != 0: // its check waits for a leader
+			g.proposals.remove(number)
+			return logentry.Result{}, err
 		case api.CodeOf(err) != api.CodeNotLeader || time.Now().After(deadline):
 			g.proposals.remove(number)
 			if api.CodeOf(err) == api.CodeNotLeader {
@@ -204,8 +242,20 @@ func (g *Group) sleep(ctx context.Context, d time.Duration) error {
 func (g *Group) attempt(ctx context.Context, op operation, p *proposal) (outcome, error) {
 	resend := time.NewTimer(resendTimeout)
 	defer resend.Stop()
+
+	// A request with a deferred check does not know yet that its node hears the leader. Otherwise the
+	// node would never learn the outcome.
+	if op.asOf != 0 {
+		var stop context.CancelFunc
+		ctx, stop = g.whileLed(ctx)
+		defer stop()
+	}
+
 	for again := false; ; again = true {
 		err := g.send(p.decided, op, p.term, again)
+		if IsOutdated(err) { // an earlier copy that is still on its way has the same condition
+			return outcome{}, err
+		}
 		if err != nil && !again && !errors.Is(err, errPerhaps) {
 			return outcome{}, err
 		}
@@ -219,6 +269,24 @@ func (g *Group) attempt(ctx context.Context, op operation, p *proposal) (outcome
 		if !errors.Is(err, errPerhaps) {
 			return o, err
 		}
+	}
+}
+
+// whileLed returns a context that ends if this node knows no leader after half of
+// Options.LeaderWait, or after a multiple of that.
+func (g *Group) whileLed(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	watch := time.AfterFunc(g.o.LeaderWait/2, func() {
+		defer cancel()
+		for g.knowsLeader() {
+			if g.sleep(ctx, g.o.LeaderWait/2) != nil {
+				return
+			}
+		}
+	})
+	return ctx, func() {
+		watch.Stop()
+		cancel()
 	}
 }
 
@@ -267,8 +335,8 @@ func (g *Group) send(ctx context.Context, op operation, term uint64, again bool)
 
 // The body of MethodPropose:
 //
-//	version 1 byte · again 1 byte · term uvarint · the operation, encoded as in an entry
-const proposeVersion = 1
+//	version 1 byte · again 1 byte · term uvarint · asOf uvarint · the operation, as in an entry
+const proposeVersion = 2
 
 func appendPropose(dst []byte, op operation, term uint64, again bool) []byte {
 	flag := byte(0)
@@ -277,6 +345,7 @@ func appendPropose(dst []byte, op operation, term uint64, again bool) []byte {
 	}
 	dst = append(dst, proposeVersion, flag)
 	dst = binary.AppendUvarint(dst, term)
+	dst = binary.AppendUvarint(dst, op.asOf)
 	return appendOperation(dst, &op)
 }
 
@@ -285,7 +354,9 @@ func decodePropose(b []byte) (op operation, term uint64, again bool, err error) 
 		return op, 0, false, api.Errorf(api.KindInvalid, "malformed proposal of %d bytes", len(b))
 	}
 	r := binary.Reader{Rest: b[2:]}
-	term, op = r.Uvarint(), readOperation(&r)
+	term, asOf := r.Uvarint(), r.Uvarint()
+	op = readOperation(&r)
+	op.asOf = asOf
 	if r.End() != nil {
 		return op, 0, false, api.Errorf(api.KindInvalid, "malformed proposal of %d bytes", len(b))
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -30,6 +29,7 @@ type receiver struct {
 	Transport
 	calls    chan raft.RPC
 	catchUps *catchUps
+	commits  *commits
 	mayAsk   func(id raft.ServerID, target raft.ServerAddress, own []byte, term, lastTerm, lastIndex uint64) bool
 }
 
@@ -42,82 +42,11 @@ func (r *receiver) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAdd
 	if err != nil {
 		return nil, err
 	}
-	p := &pipeline{AppendPipeline: inner, answered: make(chan raft.AppendFuture, unreadMax),
-		closed: make(chan struct{})}
+
+	p := newPipeline(inner)
 	go p.read(func(accepted *raft.AppendEntriesRequest) { r.catchUps.advance(id, accepted) })
+	go p.announceCommits(r.commits)
 	return p, nil
-}
-
-// pipeline keeps reading responses when Raft no longer does, because Raft could block otherwise.
-//
-// After a response that reports a failure, hashicorp/raft stops reading responses. The goroutine
-// that sends messages then closes the pipeline, but before that, it may send one more message.
-// raft.NetworkTransport blocks that message while an earlier response is unread. So the goroutine
-// would wait forever, the follower would get nothing more from this leader, and the group could not
-// close.
-type pipeline struct {
-	raft.AppendPipeline
-	answered chan raft.AppendFuture
-	closed   chan struct{}
-}
-
-// unreadMax is how many responses may be unread. That is plenty: after Raft has stopped reading, it
-// sends each further message only with a probability of one half.
-const unreadMax = 256
-
-func (p *pipeline) read(accepted func(*raft.AppendEntriesRequest)) {
-	for {
-		select {
-		case f := <-p.AppendPipeline.Consumer():
-			if f.Response().Success {
-				accepted(f.Request())
-			}
-			select {
-			case p.answered <- f:
-			case <-p.closed:
-				return
-			}
-		case <-p.closed:
-			return
-		}
-	}
-}
-
-// AppendEntries implements raft.AppendPipeline. If it cannot send the message, it gives Raft a
-// refusal instead of an error. Either makes Raft close the pipeline and try again without one. But
-// to log an error, hashicorp/raft would read the follower's address without a lock, while Add may
-// be changing it (its issue 681).
-func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	f, err := p.AppendPipeline.AppendEntries(args, resp)
-	if err != nil {
-		f = unsent{args, time.Now(), err}
-		select {
-		case p.answered <- f:
-		default: // if Raft still reads responses, it gets the refusal of the next message
-		}
-	}
-	return f, nil
-}
-
-// unsent is the raft.AppendFuture of a message that could not be sent.
-type unsent struct {
-	request *raft.AppendEntriesRequest
-	start   time.Time
-	err     error
-}
-
-func (u unsent) Error() error                          { return u.err }
-func (u unsent) Start() time.Time                      { return u.start }
-func (u unsent) Request() *raft.AppendEntriesRequest   { return u.request }
-func (u unsent) Response() *raft.AppendEntriesResponse { return &raft.AppendEntriesResponse{} }
-
-// Consumer implements raft.AppendPipeline.
-func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answered }
-
-// Close implements raft.AppendPipeline. Raft calls it once.
-func (p *pipeline) Close() error {
-	close(p.closed)
-	return p.AppendPipeline.Close()
 }
 
 var errHasSnapshot = errors.New("the log already contains the snapshot, and continues after it")

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/vectord/vectord/replication/transport"
 )
 
 // retryTransport is a transport that delays some errors. If it cannot reach a follower, it returns
@@ -16,8 +18,8 @@ import (
 // backoff doubles each time, up to ten seconds. So without the delay, a restarted node would get
 // nothing for about as long as it was away. Heartbeats continue meanwhile, at least twice a second.
 //
-// It also learns whether a follower has installed a snapshot, and notices when the snapshot may be
-// damaged.
+// It also splits large messages, measures round trips, learns whether a follower has installed a
+// snapshot, and notices when the snapshot may be damaged.
 type retryTransport struct {
 	Transport
 	follows      func(id raft.ServerID, term uint64) bool // whether this node leads in the term and id is a member
@@ -37,22 +39,54 @@ type retryTransport struct {
 type contact struct {
 	time    time.Time
 	address raft.ServerAddress
+	// roundTrip is the time that heartbeats take. It falls at once and rises slowly, because a busy
+	// processor only adds time.
+	roundTrip time.Duration
 }
 
 // AppendEntries implements raft.Transport.
 func (t *retryTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
-	err := t.Transport.AppendEntries(id, target, args, resp)
-	isHeartbeat := len(args.Entries) == 0 && args.PrevLogEntry == 0 && args.LeaderCommitIndex == 0
-	switch {
-	case err != nil && !isHeartbeat:
-		t.wait(id, args.Term)
-	case err == nil && isHeartbeat:
-		t.heard.Store(id, contact{time.Now(), target})
-	case err == nil && resp.Success:
-		t.catchUps.advance(id, args)
+	if transport.IsHeartbeat(args) {
+		return t.heartbeat(id, target, args, resp)
 	}
-	return err
+
+	for _, part := range split(args) {
+		if err := t.Transport.AppendEntries(id, target, part, resp); err != nil {
+			t.wait(id, args.Term)
+			return err
+		}
+		if !resp.Success {
+			break
+		}
+		t.catchUps.advance(id, part)
+	}
+	return nil
+}
+
+func (t *retryTransport) heartbeat(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) error {
+	sent := time.Now()
+	if err := t.Transport.AppendEntries(id, target, args, resp); err != nil {
+		return err
+	}
+
+	roundTrip := time.Since(sent)
+	if before := t.lastContact(id).roundTrip; before > 0 {
+		roundTrip = min(roundTrip, before+before/4)
+	}
+	t.heard.Store(id, contact{time.Now(), target, roundTrip})
+	return nil
+}
+
+// longestRoundTrip returns the round trip to the most distant follower that has answered lately.
+func (t *retryTransport) longestRoundTrip(within time.Duration) (longest time.Duration) {
+	for _, value := range t.heard.Range {
+		if c := value.(contact); time.Since(c.time) < within {
+			longest = max(longest, c.roundTrip)
+		}
+	}
+	return longest
 }
 
 // InstallSnapshot implements raft.Transport. A follower answers even a good snapshot with an error,

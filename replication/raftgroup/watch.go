@@ -24,7 +24,7 @@ const (
 
 // watch is the goroutine that checks the disk and the size of the log, and gives votes to members
 // that have caught up.
-func (g *Group) watch() {
+func (g *Group) watch(outgoing *retryTransport) {
 	defer g.work.Done()
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
@@ -40,6 +40,7 @@ func (g *Group) watch() {
 		case <-tick.C:
 		}
 		g.checkDisk(&handing)
+		g.leader.setRoundTrip(outgoing.longestRoundTrip(g.o.Heartbeat))
 		g.promote(keptUp)
 		if g.logs.catchUps.prune(g.isFollower) {
 			after = 0 // the entries that were kept now count towards the next snapshot
