@@ -182,6 +182,9 @@ func (a *Applier) afterCommit() {
 	}
 }
 
+// CatalogGroup is the replication group of the commands that change the catalog.
+const CatalogGroup = catalog.MetaGroup
+
 // OtherGroup is the replication group of the commands that the scheduler applies. The group numbers
 // of shards never get this high.
 const OtherGroup = math.MaxUint32

@@ -70,6 +70,10 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 // vectors, because neither distributed shards nor the backfiller do.
 func (co *Coordinator) recordModel(ctx context.Context, col *catalog.Collection, spec *vectorindex.Spec,
 	d *api.Document) (*catalog.Collection, error) {
+	if err := reqctx.CatchUp(ctx); err != nil {
+		return nil, err
+	}
+
 	if spec.Fingerprint != nil {
 		_, err := co.reader.SpecFor(ctx, col, spec, d)
 		return col, err

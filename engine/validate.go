@@ -176,6 +176,10 @@ func checkExistence(ctx context.Context, of query.Shards, op *api.Operation) err
 	if len(missing) == 0 {
 		return nil
 	}
+	if err := reqctx.CatchUp(ctx); err != nil {
+		return err
+	}
+
 	err := of.Each(reqctx.RequireShards(ctx), of.Request(nil), missing, api.Selection{}, func(p shard.Point) error {
 		if p.ID != missing[0] {
 			return shard.NoPoint(missing[0])

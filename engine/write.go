@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -9,6 +10,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 )
 
@@ -45,6 +47,12 @@ func (co *Coordinator) Write(ctx context.Context, name string, ops []api.Operati
 // write is one attempt of Write.
 func (co *Coordinator) write(ctx context.Context, col *catalog.Collection, ops []api.Operation, o api.WriteOptions,
 	hash uint64) ([]api.UpdateResult, error) {
+	if co.readsPoints(ctx, col, ops) {
+		if err := reqctx.CatchUp(ctx); err != nil {
+			return nil, err
+		}
+	}
+
 	col, parts, err := byShardKey(col, ops)
 	if err != nil {
 		return nil, err
@@ -52,12 +60,24 @@ func (co *Coordinator) write(ctx context.Context, col *catalog.Collection, ops [
 	checked, refusal := co.checkWrite(ctx, col, ops, parts)
 	if refusal == nil {
 		col = checked
+	} else if o.IdempotencyKey != "" { // an earlier attempt may have succeeded, see acceptWrite
+		if err := reqctx.CatchUp(ctx); err != nil {
+			return nil, err
+		}
 	}
 	if col.Keyed() {
 		return co.writeParts(ctx, col, parts, ops, o, hash, refusal)
 	}
 	w := co.fanout.writeTo(col, writeRequest{key: o.IdempotencyKey, fingerprint: hash})
 	return runWrite(ctx, w, co.reader.Models, col, ops, o, refusal)
+}
+
+// readsPoints reports whether the checks of a write may depend on stored points. A filter does not
+// count, because its resolution begins with a barrier.
+func (co *Coordinator) readsPoints(ctx context.Context, col *catalog.Collection, ops []api.Operation) bool {
+	limited := co.hasQuota(ctx, col) || col.Strict().Mode() != nil
+	checksExistence := col.Keyed() && slices.ContainsFunc(ops, needsPoints)
+	return limited || checksExistence || col.Shared()
 }
 
 // checkWrite has all checks of a client's write that Apply does not make. Their order matters,

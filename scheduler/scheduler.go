@@ -292,6 +292,9 @@ func (s *Scheduler) Committed() (durable func()) {
 // it.
 func Grows(command []byte) bool { return commands.Grows(command) }
 
+// ChangesReserved reports whether a command may change a reserved state.
+func ChangesReserved(command []byte) bool { return commands.ChangesReserved(command) }
+
 // VersionOf returns the version that a command needs, see package logversion.
 func VersionOf(command []byte) byte { return commands.Kind(command[0]).Version() }
 

@@ -39,6 +39,10 @@ func (rd *Reader) fetchExamples(ctx context.Context, col *catalog.Collection,
 	}
 	fetched := map[exampleID]api.Vectors{}
 	for _, w := range all {
+		if err := catchUp(ctx, w.collection); err != nil {
+			return nil, err
+		}
+
 		slices.SortFunc(w.ids, api.PointID.Compare)
 		slices.Sort(w.names)
 		of := rd.Of(w.collection)

@@ -210,7 +210,20 @@ func (rd *Reader) Readable(ctx context.Context, name string, keys *api.ShardSele
 	if err := col.Strict().Timeout(ctx); err != nil {
 		return nil, err
 	}
+	if err := catchUp(ctx, col); err != nil {
+		return nil, err
+	}
 	return col, rd.Catalog.Rates.Read(col, cost, 0)
+}
+
+// catchUp lets a request with a deferred check read a collection. Distributed shards make their own
+// checks, so the request's check runs at the same time.
+func catchUp(ctx context.Context, col *catalog.Collection) error {
+	if col.Distributed {
+		reqctx.StartDeferredCheck(ctx)
+		return nil
+	}
+	return reqctx.CatchUp(ctx)
 }
 
 // awaitIndex waits until a payload index is ready.

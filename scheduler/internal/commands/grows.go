@@ -34,3 +34,16 @@ func Grows(command []byte) bool {
 	}
 	return false
 }
+
+// ChangesReserved reports whether a command may change a reserved state.
+func ChangesReserved(command []byte) bool {
+	r := &binary.Reader{Rest: command[1:]}
+	switch Kind(command[0]) {
+	case CommandPutState:
+		return strings.HasPrefix(r.String(), reservedPrefix)
+	case CommandDeleteState:
+		c, err := DecodeJSON[DeleteState](r.Rest)
+		return err != nil || strings.HasPrefix(c.Key, reservedPrefix)
+	}
+	return false
+}
