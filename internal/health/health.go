@@ -31,6 +31,8 @@ type Node struct {
 	// holds for one node at a time.
 	MayStop  bool     `json:"may_stop"`
 	NeededBy []string `json:"needed_by,omitempty"` // names of the groups that would lack a majority
+	// CannotCall has the members that do not answer this node, whether they run or not.
+	CannotCall []uint64 `json:"cannot_call,omitempty"`
 }
 
 // Group is a Raft group: the cluster's own, a shard of a distributed collection, or a team.

@@ -45,6 +45,8 @@ type Replica struct {
 	Unsettled bool `json:"unsettled,omitempty"`
 	// Members may be empty if the replica follows a leader, whose list counts.
 	Members []Member `json:"members,omitempty"`
+	// CannotCall has the nodes that do not answer this one. Only the cluster's own group has it.
+	CannotCall []uint64 `json:"cannot_call,omitempty"`
 }
 
 // Member is a member of a group.
@@ -104,8 +106,13 @@ func (s *Survey) Health() *Cluster {
 	}
 	slices.SortFunc(c.Groups, func(a, b Group) int { return cmp.Compare(a.Number, b.Number) })
 	c.Healthy = !slices.ContainsFunc(c.Groups, func(g Group) bool { return g.Status != Healthy })
+
+	links := Links{}
+	for node, report := range s.Reports {
+		links[node] = report[0].CannotCall
+	}
 	for i, m := range members {
-		c.Nodes[i] = c.node(m, slices.Contains(s.Leaving, m.Node))
+		c.Nodes[i] = c.node(m, slices.Contains(s.Leaving, m.Node), links)
 		c.Healthy = c.Healthy && !c.Nodes[i].Leaving
 	}
 	return c
@@ -261,8 +268,9 @@ func (g *Group) problem() string {
 	return text + ": " + strings.Join(reasons, ", ")
 }
 
-func (c *Cluster) node(m Member, leaving bool) Node {
-	n := Node{ID: m.Node, Address: m.Address, State: c.Own().Copy(m.Node).State, Leaving: leaving}
+func (c *Cluster) node(m Member, leaving bool, links Links) Node {
+	n := Node{ID: m.Node, Address: m.Address, State: c.Own().Copy(m.Node).State, Leaving: leaving,
+		CannotCall: links[m.Node]}
 	for i := range c.Groups {
 		g := &c.Groups[i]
 		own := g.Copy(m.Node)
@@ -272,10 +280,7 @@ func (c *Cluster) node(m Member, leaving bool) Node {
 		if g.Number != 0 {
 			n.Copies++
 		}
-		voters, left := g.Voters(), g.Current
-		if own.State == Current {
-			left--
-		}
+		voters, left := g.Voters(), g.linkedWithout(m.Node, links)
 		if !own.Voter {
 			voters++ // it may get its vote just before it stops
 		}
@@ -285,4 +290,19 @@ func (c *Cluster) node(m Member, leaving bool) Node {
 	}
 	n.MayStop = len(n.NeededBy) == 0
 	return n
+}
+
+// linkedWithout returns how many current copies a leader could reach at most without a node.
+func (g *Group) linkedWithout(node uint64, links Links) (most int) {
+	var left []uint64
+	for _, c := range g.Copies {
+		if c.Node != node && c.State == Current {
+			left = append(left, c.Node)
+		}
+	}
+
+	for _, leader := range left {
+		most = max(most, links.linked(leader, left))
+	}
+	return most
 }

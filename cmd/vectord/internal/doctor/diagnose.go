@@ -67,6 +67,7 @@ func diagnose(first, second []look) []Finding {
 			found.add("Wait if it has just started. Otherwise see its log.", "Node %d at %s is not ready: %s.", l.self, l.url, l.ready)
 		}
 	}
+	diagnoseLinks(first, second, &found)
 	diagnoseLeaders(second, m, &found)
 	if h != nil {
 		diagnoseNodes(h, &found)

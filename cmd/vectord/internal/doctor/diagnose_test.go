@@ -91,6 +91,14 @@ func TestDiagnose(t *testing.T) {
 	},
 		"No other voter may fail", "Node 2 (10.0.0.2:6336) is behind")
 
+	// Only node 2 knows of its broken link. A link that breaks for a moment is no finding.
+	breakLink := func(all looks) {
+		all[1].health = healthtest.Cluster(healthtest.ThreePeers(), nil)
+		all[1].health.Nodes[1].CannotCall = []uint64{1}
+	}
+	f(func(_, second looks) { breakLink(second) })
+	f(func(first, second looks) { breakLink(first); breakLink(second) }, "Node 2 cannot call node 1, although both run.")
+
 	// All members are well, but a shard is not.
 	f(func(_, second looks) { second[0].health = healthtest.Cluster(healthtest.ThreePeers(), []uint64{1, 9}) },
 		`Shard 0 of collection "c" has lost its majority for good, and accepts no writes: node 9 is no longer a member`)

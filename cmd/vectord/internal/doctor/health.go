@@ -99,7 +99,7 @@ func diagnoseNodes(h *health.Cluster, found *findings) {
 		switch n.State {
 		case health.Current, health.Leaderless:
 		case health.Unreachable:
-			found.add("Start it. If it is lost, let a new node join and remove the lost one (vectord cluster remove).",
+			found.add("Start it, unless it runs and only its links are broken. If it is lost, let a new node join and remove the lost one (vectord cluster remove).",
 				"Node %d (%s) does not answer the others.", n.ID, n.Address)
 		case health.Behind:
 			found.add("Wait if it was away. If it stays behind, its disk, processor or network is slower than the others', or it has too little memory.",
