@@ -57,7 +57,7 @@ func NewServers(n *node.Node, o ServerOptions, e Environment) Servers {
 		teams, _ := n.Teams()
 		overGRPC.Nodes, overTCP.Team = membership, teams.OverTCP
 		overGRPC.CaughtUp, overTCP.CaughtUp = membership.CaughtUp, membership.CaughtUp
-		overGRPC.Current, overTCP.Current = membership.Current, membership.Current
+		overGRPC.Consistency, overTCP.Consistency = membership, membership
 		membership.SetServer(httpServer)
 	}
 	return Servers{httpServer, grpcserver.New(n.Engine(), overGRPC), tcpserver.New(n.Scheduler(), n.Engine(), overTCP)}

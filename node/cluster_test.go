@@ -195,7 +195,9 @@ func (p *process) open() (err error) {
 		logger.Error("the node does not start", "err", err)
 		return err
 	}
-	p.cluster.Listen = p.node.cluster.Address() // keeps the port for the next start
+	if p.cluster.Advertise == "" {
+		p.cluster.Listen = p.node.cluster.Address() // keeps the port for the next start
+	}
 	return nil
 }
 

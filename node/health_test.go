@@ -248,25 +248,25 @@ func TestProbes(t *testing.T) {
 		cut := nodes[2]
 		awaitReady(t, cut)
 		m := cut.get().Membership()
-		testutil.Eventually(t, "it is connected", m.Connected)
+		testutil.Eventually(t, "it is connected", func() bool { return m.Connected().Err() == nil })
 		cut.now.station.cut()
-		testutil.Eventually(t, "it notices that it is cut off", func() bool { return !m.Connected() })
+		testutil.Eventually(t, "it notices that it is cut off", func() bool { return m.Connected().Err() != nil })
 		testutil.Eventually(t, "the collection is yellow", func() bool {
 			info, err := nodes[0].get().Engine().CollectionInfo("c")
 			return err == nil && info.Status == api.StatusYellow
 		})
-		if h := healthAt(t, nodes[0]); h.Healthy || h.Node(nodes[0].get().cluster.Self()).MayStop || !nodes[0].get().Membership().Connected() {
+		if h := healthAt(t, nodes[0]); h.Healthy || h.Node(nodes[0].get().cluster.Self()).MayStop || nodes[0].get().Membership().Connected().Err() != nil {
 			t.Errorf("the others see %+v", h)
 		}
 		cut.now.station.mend()
-		testutil.Eventually(t, "it is connected again", m.Connected)
+		testutil.Eventually(t, "it is connected again", func() bool { return m.Connected().Err() == nil })
 
 		for _, c := range nodes {
 			c.shut()
 		}
 		cut.start()
 		awaitReady(t, cut) // otherwise a script that starts one node after the other would hang
-		if cut.get().Membership().Connected() {
+		if cut.get().Membership().Connected().Err() == nil {
 			t.Error("a node without a majority would get requests")
 		}
 	})

@@ -107,8 +107,12 @@ func TestReadsAroundBrokenLink(t *testing.T) {
 					cancel()
 				}
 
+				// Without a detour for the log, the node can still call the third one.
+				asked.net.impair(other.now.station, asked.now.station, fault{refuses: true})
+				time.Sleep(3 * time.Second)
 				testutil.Must(t, leader.get().Engine().CreateCollection(t.Context(), "d", api.DefaultCollectionConfig(1, api.Dot)))
 				other.get().Membership().SetServer(echo{})
+				leader.get().Membership().SetServer(echo{})
 				if err := asked.get().Membership().Current(t.Context()); api.CodeOf(err) != api.CodeNotLeader {
 					t.Errorf("the node lacks a collection: %v", err)
 				}

@@ -8,9 +8,11 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -110,17 +112,37 @@ type memoryNetwork struct {
 
 	mu        sync.Mutex // guards the fields below
 	rng       *rand.Rand
-	latest    time.Duration // longest time that a message may take
+	earliest  time.Duration // shortest time that a message may take
+	spread    time.Duration // how much longer it may take
 	lastPort  int
 	listeners map[string]*memoryListener // by address
-	severed   sync.Map                   // [2]*station -> whether their broken link drops messages silently (bool)
+	names     sync.Map                   // DNS: an address with a name (string) -> one with an IP address (string)
+	faults    map[link]fault
+	forgotten time.Time // a firewall drops the messages of all older connections
+}
+
+// A link carries the connections that one process makes to another one.
+type link struct{ caller, callee *station }
+
+// A fault says what is wrong with a link. The zero value means nothing.
+type fault struct {
+	refuses bool // closes connections
+	silent  bool // drops all messages
+
+	delay          time.Duration // is added to the time of each message
+	bytesPerSecond int           // of each connection; 0: no limit
+
+	// tooLargeFor gets no large messages. Such a message stalls its direction of the connection, and
+	// new connections stall in their handshake.
+	tooLargeFor *station
 }
 
 // latencyMax is the longest time that a message may take, unless setLatency changes it.
 const latencyMax = 2 * time.Millisecond
 
 func newMemoryNetwork(rng *rand.Rand) *memoryNetwork {
-	return &memoryNetwork{rng: rng, latest: latencyMax, lastPort: 10_000, listeners: map[string]*memoryListener{}}
+	return &memoryNetwork{rng: rng, spread: latencyMax, lastPort: 10_000, listeners: map[string]*memoryListener{},
+		faults: map[link]fault{}}
 }
 
 // A station is the network connection of one process. It can be cut when the process is killed.
@@ -138,20 +160,52 @@ func (n *memoryNetwork) station() *station { return &station{net: n} }
 func (n *memoryNetwork) latency() time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return time.Duration(n.rng.Int64N(int64(n.latest)))
+	return n.earliest + time.Duration(n.rng.Int64N(int64(n.spread)))
 }
 
 func (n *memoryNetwork) setLatency(most time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.latest = max(most, 1)
+	n.earliest, n.spread = 0, max(most, 1)
+}
+
+// setRoundTrip makes all messages take the same time.
+func (n *memoryNetwork) setRoundTrip(d time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.earliest, n.spread = d/2, 1
+}
+
+// impair sets the fault of the connections that one process makes to another one.
+func (n *memoryNetwork) impair(caller, callee *station, f fault) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.faults[link{caller, callee}] = f
+}
+
+// forgetConnections makes all present connections silent.
+func (n *memoryNetwork) forgetConnections() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.forgotten = time.Now()
+}
+
+// faultOf returns the fault of a connection that was made at the given time.
+func (n *memoryNetwork) faultOf(l link, made time.Time) fault {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	f := n.faults[l]
+	f.silent = f.silent || made.Before(n.forgotten)
+	return f
 }
 
 // sever breaks the link between two processes for good. It then refuses connections, or drops all
 // messages silently.
 func (n *memoryNetwork) sever(a, b *station, silently bool) {
-	n.severed.Store([2]*station{a, b}, silently)
-	n.severed.Store([2]*station{b, a}, silently)
+	f := fault{refuses: !silently, silent: silently}
+	n.impair(a, b, f)
+	n.impair(b, a, f)
 }
 
 // cut closes all connections of the process, and prevents new ones until mend.
@@ -220,21 +274,28 @@ func (s *station) listen(address string) (net.Listener, error) {
 
 // dial implements Cluster.dial.
 func (s *station) dial(ctx context.Context, address string) (net.Conn, error) {
+	if resolved, ok := s.net.names.Load(address); ok {
+		address = resolved.(string)
+	}
+
 	s.net.mu.Lock()
 	l := s.net.listeners[address]
 	s.net.mu.Unlock()
 	if l == nil {
 		return nil, errRefused
 	}
-	link := [2]*station{s, l.station}
-	if silently, severed := s.net.severed.Load(link); severed {
-		if silently.(bool) {
-			<-ctx.Done()
-		}
+	over := link{s, l.station}
+	f := s.net.faultOf(over, time.Now())
+	if f.silent || f.tooLargeFor != nil {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	if f.refuses {
 		return nil, errRefused
 	}
-	there, back := newStream(s.net), newStream(s.net)
-	there.link, back.link = link, link
+
+	there, back := newStream(s.net, over), newStream(s.net, over)
+	there.receiver, back.receiver = l.station, s
 	client := &memoryConn{in: back, out: there, local: &net.TCPAddr{IP: l.address.IP}, remote: l.address}
 	server := &memoryConn{in: there, out: back, local: l.address, remote: client.local}
 	if !s.add(client) || !l.station.add(server) {
@@ -297,15 +358,21 @@ func (c *memoryConn) SetWriteDeadline(t time.Time) error { return nil } // write
 func (c *memoryConn) SetDeadline(t time.Time) error      { return c.SetReadDeadline(t) }
 func (c *memoryConn) Close() error {
 	c.in.close()
-	c.out.close()
+	if !c.out.fault().silent {
+		c.out.close()
+	}
 	return nil
 }
 
 // A stream is one direction of a connection. Writes never block, so no goroutine holds a lock while
 // virtual time passes.
 type stream struct {
-	link     [2]*station
 	net      *memoryNetwork
+	link     link
+	receiver *station
+	made     time.Time
+	stalled  atomic.Bool // a message was too large
+
 	mu       sync.Mutex // guards the fields below
 	parts    []part
 	deadline time.Time // for reads
@@ -313,13 +380,26 @@ type stream struct {
 	changed  chan struct{} // closed and replaced after each change of the fields above
 }
 
-// part is the data of one write that have not been read yet.
+const (
+	packetBytes = 64 << 10 // the most that arrives at once
+	mtu         = 1200     // see fault.tooLargeFor
+)
+
+// part is the data of one packet that have not been read yet.
 type part struct {
 	at      time.Time // time of arrival
 	content []byte
 }
 
-func newStream(n *memoryNetwork) *stream { return &stream{net: n, changed: make(chan struct{})} }
+func newStream(n *memoryNetwork, l link) *stream {
+	return &stream{net: n, link: l, made: time.Now(), changed: make(chan struct{})}
+}
+
+func (s *stream) fault() fault {
+	f := s.net.faultOf(s.link, s.made)
+	f.silent = f.silent || s.stalled.Load()
+	return f
+}
 
 func (s *stream) change(f func()) {
 	s.mu.Lock()
@@ -333,12 +413,18 @@ func (s *stream) close()             { s.change(func() { s.closed = true }) }
 func (s *stream) expire(t time.Time) { s.change(func() { s.deadline = t }) }
 
 func (s *stream) write(b []byte) (n int, err error) {
-	if silently, severed := s.net.severed.Load(s.link); severed && silently.(bool) {
+	f := s.fault()
+	if f.tooLargeFor != nil && f.tooLargeFor == s.receiver && len(b) > mtu {
+		s.stalled.Store(true)
+	}
+	if f.silent || s.stalled.Load() {
 		return len(b), nil
-	} else if severed {
+	}
+	if f.refuses {
 		s.close()
 	}
-	at := time.Now().Add(s.net.latency())
+
+	at := time.Now().Add(s.net.latency() + f.delay)
 	s.change(func() {
 		if s.closed {
 			err = net.ErrClosed
@@ -347,7 +433,13 @@ func (s *stream) write(b []byte) (n int, err error) {
 		if last := len(s.parts) - 1; last >= 0 && s.parts[last].at.After(at) {
 			at = s.parts[last].at // not before earlier data
 		}
-		s.parts = append(s.parts, part{at, append([]byte(nil), b...)})
+
+		for packet := range slices.Chunk(slices.Clone(b), packetBytes) {
+			if f.bytesPerSecond > 0 {
+				at = at.Add(time.Duration(len(packet)) * time.Second / time.Duration(f.bytesPerSecond))
+			}
+			s.parts = append(s.parts, part{at, packet})
+		}
 		n = len(b)
 	})
 	return n, err

@@ -61,8 +61,9 @@ type ClusterStatus interface {
 	// Ready is like CaughtUp, but also returns an error until this node has its copies of shards and
 	// teams.
 	Ready() error
-	// Connected reports whether this node has been in touch with a leader within the last seconds.
-	Connected() bool
+	// Connected returns a context that ends when this node has been out of touch with a leader for
+	// some seconds. It has ended if that is so now.
+	Connected() context.Context
 	// Differed reports whether a replica on this node has recently differed from another, and when.
 	Differed() (ago time.Duration, recently bool)
 }

@@ -79,7 +79,18 @@ func (c *fakeCluster) LastHealth() *health.Cluster {
 	return s.Health()
 }
 
-func (c *fakeCluster) Connected() bool { return !c.cutOff }
+func (c *fakeCluster) Connected() context.Context {
+	if !c.cutOff {
+		return context.Background()
+	}
+	ended, end := context.WithCancel(context.Background())
+	end()
+	return ended
+}
+
+func (*fakeCluster) Try(context.Context, func(context.Context) error) (bool, error) {
+	return false, nil
+}
 
 func (c *fakeCluster) Ready() error {
 	if c.lacking {

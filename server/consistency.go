@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/wire"
 )
@@ -15,9 +17,7 @@ type Follower interface {
 	// CaughtUp returns an error while this node is too far behind to answer requests: a new node
 	// lacks most data, and a restarted one may briefly lack the latest.
 	CaughtUp() error
-	// Current returns when this node has applied every write that was acknowledged before the call.
-	// It fails with CodeNotLeader if no leader confirms that.
-	Current(ctx context.Context) error
+	backend.Consistency
 	// Refresh does the same as Current if that is possible at once, and nothing otherwise.
 	Refresh(ctx context.Context)
 	// Fresh returns when this node has applied every write that was acknowledged more than `within`
@@ -98,11 +98,13 @@ type readBarrier struct {
 		Follower
 		Forwarder
 	}
+	engine     placements
+	authorizer *auth.Authorizer
 }
 
-// wait waits until this node is up to date enough for the request. It returns true if another
-// node has answered the request instead.
-func (b *readBarrier) wait(r *request) (answered bool, err error) {
+// wait waits until this node is up to date enough for the request. It returns true if the request
+// has its answer instead: from another node, or from the handler run with a deferred check.
+func (b *readBarrier) wait(r *request, run handler) (answered bool, err error) {
 	c := b.cluster
 	if !r.route.servedBehind() {
 		if err := c.CaughtUp(); err != nil {
@@ -139,6 +141,9 @@ func (b *readBarrier) wait(r *request) (answered bool, err error) {
 	}
 	switch leaderCheckOf(r) {
 	case checkRequired:
+		if done, err := b.try(r, run); done {
+			return true, err
+		}
 		return b.catchUp(r)
 	case checkTried:
 		c.Refresh(r.ctx)

@@ -170,6 +170,24 @@ func sendEvents(r *request, events io.ReadCloser, gone func()) {
 	r.http.Response.SetBodyStream(events, -1)
 }
 
+// connected returns a context that ends when the server's node is cut off from its cluster.
+func (r *request) connected() context.Context {
+	if r.cluster == nil {
+		return context.Background()
+	}
+	return r.cluster.Connected()
+}
+
+// atEndOfStreams calls end when the server shuts down or its node is cut off, unless detach is
+// called before.
+func (r *request) atEndOfStreams(end func()) (detach func()) {
+	atShutdown, atCutOff := context.AfterFunc(r.serving, end), context.AfterFunc(r.connected(), end)
+	return func() {
+		atShutdown()
+		atCutOff()
+	}
+}
+
 // eventStream is the body of a response that streams events. fasthttp reads and closes it. Each
 // write to the client may take RequestTimeout.
 type eventStream struct {
@@ -181,6 +199,7 @@ type eventStream struct {
 
 	ctx     context.Context
 	cancel  context.CancelFunc
+	detach  func()                // see request.atEndOfStreams
 	unwatch func()                // ends the watch of the token
 	denied  atomic.Pointer[error] // why the token has ended
 	stopped sync.Once
@@ -198,7 +217,8 @@ func (a *eventsAPI) newEventStream(r *request, f feed, after uint64, release fun
 		done:   r.schedulerDone,
 		events: make(chan sentEvent, eventsAhead), ended: make(chan error, 1), timer: time.NewTimer(keepAlive)}
 	r.schedulerDone = nil // the stream now owns it
-	e.ctx, e.cancel = context.WithCancel(r.serving)
+	e.ctx, e.cancel = context.WithCancel(context.WithoutCancel(r.serving))
+	e.detach = r.atEndOfStreams(e.cancel)
 	e.unwatch = r.caller.Watch(func(err error) {
 		e.denied.Store(&err)
 		e.cancel()
@@ -226,7 +246,7 @@ func (e *eventStream) refused(wait context.Context) error {
 	case err := <-e.ended:
 		if len(e.events) == 0 {
 			e.end(err)
-			if e.ctx.Err() != nil { // the server shuts down, which is no refusal
+			if e.ctx.Err() != nil { // the server ends its streams, which is no refusal
 				return nil
 			}
 			return err
@@ -301,6 +321,7 @@ func (e *eventStream) end(err error) {
 func (e *eventStream) stop() {
 	e.stopped.Do(func() {
 		e.unwatch()
+		e.detach()
 		e.cancel()
 		e.timer.Stop()
 		e.release()

@@ -81,7 +81,8 @@ func (a *evaluationAPI) flagEvents(r *request) error {
 		return err
 	}
 	e := &flagEventStream{flags: a.flags, timeout: r.timeout, http: r.http, release: release}
-	e.ctx, e.cancel = context.WithCancel(r.serving)
+	e.ctx, e.cancel = context.WithCancel(context.Background())
+	e.detach = r.atEndOfStreams(e.cancel)
 	e.unwatch = page.Watch(func(error) { e.cancel() })
 	client.Trust(principal)
 	e.refetch() // the page may have missed changes while it was not connected, and does not check that itself
@@ -97,7 +98,8 @@ type flagEventStream struct {
 	timeout time.Duration // of each write
 	http    *fasthttp.RequestCtx
 	release func()          // stops counting the page
-	ctx     context.Context // ends when the page leaves, its token ends or the server shuts down
+	ctx     context.Context // ends when the page leaves, its token ends or the server ends its streams
+	detach  func()
 	unwatch func()
 	cancel  context.CancelFunc
 	next    <-chan struct{} // closed at the next change
@@ -140,6 +142,7 @@ func (e *flagEventStream) Read(b []byte) (int, error) {
 func (e *flagEventStream) Close() error {
 	e.closed.Do(func() {
 		e.unwatch()
+		e.detach()
 		e.cancel()
 		e.release()
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // Forwarder passes requests to the leader of a cluster.
@@ -75,6 +76,10 @@ func encodeForwarded(r *request) ([]byte, error) {
 // forward calls the function send to pass the request to the leader, and sends the leader's
 // response to the client. It returns false if this node has become the leader.
 func forward(r *request, send func(ctx context.Context, request []byte) ([]byte, error)) (answered bool, err error) {
+	if err := reqctx.RunDeferredCheck(r.ctx); err != nil { // the request must not run again afterwards
+		return false, err
+	}
+
 	request, err := encodeForwarded(r)
 	if err != nil {
 		return false, err

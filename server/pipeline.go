@@ -49,6 +49,7 @@ func (s *Server) serveRoute(m *routeMetrics, ctx *fasthttp.RequestCtx) {
 	defer s.metrics.inFlight.Dec()
 	rt := m.route
 	r := newRequest(s.serving, rt, ctx, s.limiter, s.bodies)
+	r.cluster = s.options.Cluster
 	r.position = s.position
 	var end func(status int)
 	r.ctx, end = traced(s.options.Tracer, rt, &ctx.Request.Header)
@@ -127,15 +128,21 @@ func (s *Server) admit(r *request) error {
 // run waits until this node is up to date enough for the request, and calls the handler.
 func (s *Server) run(r *request) error {
 	if s.barrier != nil && r.route.needs != permissionOpen {
-		if answered, err := s.barrier.wait(r); answered || err != nil {
+		if answered, err := s.barrier.wait(r, s.runHandler); answered || err != nil {
 			return err
 		}
-		if !r.permitted {
-			if err := s.guard.permit(r); err != nil {
-				return err
-			}
+	}
+	return s.runHandler(r)
+}
+
+// runHandler checks the permission if admit has left that, and calls the handler.
+func (s *Server) runHandler(r *request) error {
+	if !r.permitted && r.route.needs != permissionOpen {
+		if err := s.guard.permit(r); err != nil {
+			return err
 		}
 	}
+
 	if err := r.route.handle(r); err != nil || !r.route.refusable() {
 		return err
 	}

@@ -47,7 +47,17 @@ const rerouteWithin = 2 * time.Second
 
 // streamed does the same as scheduled for an event stream. It does not forward requests for the
 // events of the cluster's own tasks, because every node has these events.
-func (s *schedulers) streamed(h handler) handler { return s.choose(h, h, s.passEvents) }
+//
+// A node that is cut off gets no events. It ends its streams, so that their readers move on.
+func (s *schedulers) streamed(h handler) handler {
+	route := s.choose(h, h, s.passEvents)
+	return func(r *request) error {
+		if r.connected().Err() != nil {
+			return api.Refuse(api.KindClosed, api.CodeNotLeader, "this node reaches no leader, so it gets no events: ask another node")
+		}
+		return route(r)
+	}
+}
 
 // choose returns a handler that calls ofTeam or passOn (see byTeam) if the path names a team, and
 // own otherwise.
@@ -126,9 +136,9 @@ func (s *schedulers) passEvents(r *request, t api.Team) error {
 		release()
 		return err
 	}
-	// When the server shuts down, closing the connection ends the stream.
+	// Closing the connection ends the stream.
 	e := &passedEvents{timeout: r.timeout, http: r.http, release: release, conn: conn,
-		stop: context.AfterFunc(r.serving, func() { _ = conn.Close() })}
+		stop: r.atEndOfStreams(func() { _ = conn.Close() })}
 	if err := e.begin(raw); err != nil {
 		_ = e.Close() // the error of begin is more useful
 		return api.Refuse(api.KindClosed, api.CodeNotLeader, "the node that leads team %q has not answered: %v",
@@ -147,7 +157,7 @@ type passedEvents struct {
 	http     *fasthttp.RequestCtx
 	release  func() // stops counting the stream
 	conn     net.Conn
-	stop     func() bool // after this call, a shutdown of the server no longer closes conn
+	stop     func() // see request.atEndOfStreams
 	response *http.Response
 }
 

@@ -2,6 +2,7 @@ package server
 
 import (
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -43,7 +44,12 @@ func (a *pointsAPI) search(r *request, q *rest.Query) ([]api.Hit, error) {
 	if err := a.authorizeLookups(r, &q.Query); err != nil {
 		return nil, err
 	}
-	return a.engine.Search(r.ctx, r.collection, q.Query)
+
+	hits, err := a.engine.Search(r.ctx, r.collection, q.Query)
+	if err != nil {
+		return nil, err
+	}
+	return hits, reqctx.RunDeferredCheck(r.ctx) // before the response begins to stream
 }
 
 // authorizeLookups checks that the caller may read the collections in which the query looks up

@@ -205,7 +205,7 @@ func New(e Engine, o Options) *Server {
 	s.guard = &guard{authorizer: auth.New(o.Keys(), e), hasKey: len(o.givenKeys()) > 0, hosts: o.Hosts,
 		origins: o.CORSOrigins, inCluster: o.Cluster != nil}
 	if o.Cluster != nil {
-		s.barrier, s.position = &readBarrier{o.Cluster}, o.Cluster
+		s.barrier, s.position = &readBarrier{o.Cluster, e, s.guard.authorizer}, o.Cluster
 	}
 	s.metrics = newMetrics(&o, &s.limiter.waiting)
 	measures := []monitor.SeriesGroup{s.metrics.requestMeasures()}

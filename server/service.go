@@ -95,7 +95,7 @@ func (a *serviceAPI) probe(r *request, needsLeader bool) error {
 	r.text(textContentType)
 	err := a.engine.Ready()
 	if c := a.cluster; err == nil && c != nil {
-		if err = c.Ready(); err == nil && needsLeader && !c.Connected() {
+		if err = c.Ready(); err == nil && needsLeader && c.Connected().Err() != nil {
 			err = errors.New("this node reaches no leader: it is cut off, or the cluster has no majority")
 		}
 	}

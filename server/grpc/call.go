@@ -21,15 +21,16 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // method is one method of a service. The function handle calls the function receive exactly once,
-// with the message to fill.
+// with the message to fill. Then it calls the function run, with the code of the method.
 type method struct {
 	label  string // name in metrics and logs
 	rule   rule
-	handle func(ctx context.Context, receive func(any) error) (any, error)
+	handle func(ctx context.Context, receive func(any) error, run grpc.UnaryServerInterceptor) (any, error)
 }
 
 // call is one call that the server processes. It belongs to the goroutine that serves it and is
@@ -164,18 +165,20 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 		}
 		return nil
 	})
-	limited := &limitedContext{Context: context.WithValue(ctx, callKey{}, c)}
-	defer limited.release()
-	response, err := m.handle(limited, func(message any) error {
+	receive := func(message any) error {
 		if m.rule.needs == auth.Open { // its message has no fields, so no unauthenticated client gets a permit to send one
 			return nil
 		}
-		receive := func() error { return s.receive(stream, message.(proto.Message), reserve) }
-		if err := s.receiving.run(ctx, c.caller.Principal(), receive); err != nil {
-			return err
+		return s.receiving.run(ctx, c.caller.Principal(), func() error { return s.receive(stream, message.(proto.Message), reserve) })
+	}
+	run := func(ctx context.Context, message any, _ *grpc.UnaryServerInfo, code grpc.UnaryHandler) (any, error) {
+		if m.rule.needs == auth.Open {
+			return code(ctx, message)
 		}
-		return c.admit(m, message.(proto.Message), limited, start)
-	})
+		return c.run(ctx, m, message.(proto.Message), code, start)
+	}
+
+	response, err := m.handle(context.WithValue(ctx, callKey{}, c), receive, run)
 	if err != nil {
 		return err
 	}
@@ -183,32 +186,44 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 	return s.send(stream, c.caller.Principal(), response.(proto.Message))
 }
 
-// limitedContext is the context of a method. When the message has been received, its timeout may
-// set an earlier deadline. That is safe because the method does not use the context before that.
-type limitedContext struct {
-	context.Context
-	cancel context.CancelFunc
-}
-
-func (l *limitedContext) limit(deadline time.Time) {
-	l.Context, l.cancel = context.WithDeadline(l.Context, deadline)
-}
-
-func (l *limitedContext) release() {
-	if l.cancel != nil {
-		l.cancel()
+// run calls the code of a method, within the time that its message requests. The code sees the
+// latest writes of the cluster, unless a read accepts old data.
+func (c *call) run(ctx context.Context, m *method, message proto.Message, code grpc.UnaryHandler,
+	start time.Time) (response any, err error) {
+	ctx, cancel, err := withTimeout(ctx, message, start)
+	if err != nil {
+		return nil, err
 	}
-}
+	defer cancel()
 
-// admit runs after the message was received. It sets the deadline that the message requests, waits
-// until this node is up to date, and checks the caller's permission, which may depend on aliases.
-func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, start time.Time) error {
-	if err := ctx.limitBy(message, start); err != nil {
+	ctx, err = withConsistency(ctx, m, message)
+	if err != nil {
+		return nil, err
+	}
+
+	attempt := func(ctx context.Context) error {
+		if err := c.admit(m, message); err != nil {
+			return err
+		}
+		response, err = code(reqctx.WithTenant(ctx, c.caller.Tenant(c.collection)), message)
 		return err
 	}
-	if err := c.keepUp(m, message, ctx); err != nil {
-		return err
+
+	switch cluster := c.server.options.Consistency; {
+	case cluster == nil || reqctx.Stale(ctx):
+		err = attempt(ctx)
+	case m.rule.defers && !reqctx.Linearizable(ctx):
+		err = backend.RunCurrent(ctx, cluster, attempt)
+	default:
+		if err = cluster.Current(ctx); err == nil {
+			err = attempt(ctx)
+		}
 	}
+	return response, err
+}
+
+// admit checks the caller's permission, which may depend on aliases.
+func (c *call) admit(m *method, message proto.Message) error {
 	if named, ok := message.(interface{ GetCollectionName() string }); ok && m.rule.scope.OfCollection() {
 		name, err := c.authorize(named.GetCollectionName(), m.rule.needs, m.rule.scope)
 		if err != nil {
@@ -218,7 +233,6 @@ func (c *call) admit(m *method, message proto.Message, ctx *limitedContext, star
 	} else if m.rule.scope.OfCollection() {
 		return fmt.Errorf("%s is for a collection, and its message names none", m.label)
 	}
-	ctx.Context = reqctx.WithTenant(ctx.Context, c.caller.Tenant(c.collection))
 	c.admitted = message
 	if keyed, ok := message.(shardKeyed); ok {
 		var err error
@@ -233,31 +247,27 @@ type consistent interface {
 	GetReadConsistency() *qdrant.ReadConsistency
 }
 
-// keepUp waits until this node has the latest writes of its cluster, unless a read accepts old
-// data.
-func (c *call) keepUp(m *method, message proto.Message, ctx *limitedContext) error {
+// withConsistency returns a context with the level of consistency that a call asks for.
+func withConsistency(ctx context.Context, m *method, message proto.Message) (context.Context, error) {
 	level := first(ctx, "consistency")
 	if level != "" && level != "stale" {
-		return api.Errorf(api.KindInvalid, "consistency: expected stale, got %q", api.Excerpt(level))
+		return nil, api.Errorf(api.KindInvalid, "consistency: expected stale, got %q", api.Excerpt(level))
 	}
 	var asked *qdrant.ReadConsistency
 	if read, ok := message.(consistent); ok {
 		asked = read.GetReadConsistency()
 	}
 	if _, ok := asked.GetValue().(*qdrant.ReadConsistency_Factor); ok && asked.GetFactor() < 1 {
-		return outOfRange("read_consistency.factor", 0, "1 or larger")
+		return nil, outOfRange("read_consistency.factor", 0, "1 or larger")
 	}
-	if c.server.options.Current == nil {
-		return nil
-	}
+
 	switch _, named := asked.GetValue().(*qdrant.ReadConsistency_Type); {
 	case named: // majority, quorum or all
-		ctx.Context = reqctx.WithLinearizable(ctx.Context)
+		return reqctx.WithLinearizable(ctx), nil
 	case level != "" && m.rule.needs == auth.Read:
-		ctx.Context = reqctx.WithStale(ctx.Context)
-		return nil
+		return reqctx.WithStale(ctx), nil
 	}
-	return c.server.options.Current(ctx)
+	return ctx, nil
 }
 
 // audit logs who has called a method that deletes or reconfigures something.
@@ -278,20 +288,23 @@ func (c *call) audit(ctx context.Context, m *method, outcome codes.Code) {
 	c.caller.Audit(c.server.log, a)
 }
 
-// limitBy sets the deadline that a message requests.
-func (l *limitedContext) limitBy(message proto.Message, start time.Time) error {
+// withTimeout returns a context with the deadline that a message requests.
+func withTimeout(ctx context.Context, message proto.Message, start time.Time) (context.Context, context.CancelFunc, error) {
 	// Find the field by name, because the messages with a timeout share no interface. Some of their
 	// getters return 0 if the field is absent.
 	r := message.ProtoReflect()
-	if field := r.Descriptor().Fields().ByName("timeout"); field != nil && r.Has(field) {
-		seconds := r.Get(field).Uint()
-		if seconds < 1 {
-			return outOfRange("timeout", seconds, "1 or larger")
-		}
-		l.limit(start.Add(time.Duration(min(seconds, uint64(longTimeout/time.Second))) * time.Second))
-		l.Context = reqctx.WithTimeout(l.Context, int(min(seconds, math.MaxInt32)))
+	field := r.Descriptor().Fields().ByName("timeout")
+	if field == nil || !r.Has(field) {
+		return ctx, func() {}, nil
 	}
-	return nil
+
+	seconds := r.Get(field).Uint()
+	if seconds < 1 {
+		return nil, nil, outOfRange("timeout", seconds, "1 or larger")
+	}
+	timeout := time.Duration(min(seconds, uint64(longTimeout/time.Second))) * time.Second
+	ctx, cancel := context.WithDeadline(ctx, start.Add(timeout))
+	return reqctx.WithTimeout(ctx, int(min(seconds, math.MaxInt32))), cancel, nil
 }
 
 // setTime sets the field "time" of a response, in seconds, if it has one.
@@ -323,6 +336,6 @@ func first(ctx context.Context, name string) string {
 	return ""
 }
 
-func unimplemented(context.Context, func(any) error) (any, error) {
+func unimplemented(context.Context, func(any) error, grpc.UnaryServerInterceptor) (any, error) {
 	return nil, status.Error(codes.Unimplemented, "no such method")
 }

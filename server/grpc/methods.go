@@ -10,9 +10,10 @@ import (
 // a collection. ScopeCollection means the collection that the message names. If the message also
 // names other collections, the method calls call.authorize for each of them.
 type rule struct {
-	needs auth.Permission
-	scope auth.Scope
-	long  bool // may take longTimeout
+	needs  auth.Permission
+	scope  auth.Scope
+	long   bool // may take longTimeout
+	defers bool // may run with a reqctx.DeferredCheck
 }
 
 // longTimeout limits methods that may take longer than others.
@@ -38,15 +39,15 @@ var rules = map[string]rule{
 	"qdrant.Collections/DeleteShardKey":               {needs: auth.Manage, scope: auth.ScopeCollection},
 	"qdrant.Collections/ListShardKeys":                {needs: auth.Read, scope: auth.ScopeCollection},
 
-	"qdrant.Points/Upsert":              {needs: auth.Write, scope: auth.ScopeTenant},
-	"qdrant.Points/Delete":              {needs: auth.Write, scope: auth.ScopeTenant},
-	"qdrant.Points/UpdateVectors":       {needs: auth.Write, scope: auth.ScopeTenant},
-	"qdrant.Points/DeleteVectors":       {needs: auth.Write, scope: auth.ScopeTenant},
-	"qdrant.Points/SetPayload":          {needs: auth.Write, scope: auth.ScopeTenant},
-	"qdrant.Points/OverwritePayload":    {needs: auth.Write, scope: auth.ScopeTenant},
-	"qdrant.Points/DeletePayload":       {needs: auth.Write, scope: auth.ScopeTenant},
-	"qdrant.Points/ClearPayload":        {needs: auth.Write, scope: auth.ScopeTenant},
-	"qdrant.Points/UpdateBatch":         {needs: auth.Write, scope: auth.ScopeTenant},
+	"qdrant.Points/Upsert":              {needs: auth.Write, scope: auth.ScopeTenant, defers: true},
+	"qdrant.Points/Delete":              {needs: auth.Write, scope: auth.ScopeTenant, defers: true},
+	"qdrant.Points/UpdateVectors":       {needs: auth.Write, scope: auth.ScopeTenant, defers: true},
+	"qdrant.Points/DeleteVectors":       {needs: auth.Write, scope: auth.ScopeTenant, defers: true},
+	"qdrant.Points/SetPayload":          {needs: auth.Write, scope: auth.ScopeTenant, defers: true},
+	"qdrant.Points/OverwritePayload":    {needs: auth.Write, scope: auth.ScopeTenant, defers: true},
+	"qdrant.Points/DeletePayload":       {needs: auth.Write, scope: auth.ScopeTenant, defers: true},
+	"qdrant.Points/ClearPayload":        {needs: auth.Write, scope: auth.ScopeTenant, defers: true},
+	"qdrant.Points/UpdateBatch":         {needs: auth.Write, scope: auth.ScopeTenant, defers: true},
 	"qdrant.Points/CreateFieldIndex":    {needs: auth.Maintain, scope: auth.ScopeCollection},
 	"qdrant.Points/DeleteFieldIndex":    {needs: auth.Maintain, scope: auth.ScopeCollection},
 	"qdrant.Points/CreateVectorName":    {needs: auth.Manage, scope: auth.ScopeCollection},
@@ -54,11 +55,11 @@ var rules = map[string]rule{
 	"qdrant.Points/Get":                 {needs: auth.Read, scope: auth.ScopeTenant},
 	"qdrant.Points/Scroll":              {needs: auth.Read, scope: auth.ScopeTenant},
 	"qdrant.Points/Count":               {needs: auth.Read, scope: auth.ScopeTenant},
-	"qdrant.Points/Query":               {needs: auth.Read, scope: auth.ScopeTenant},
-	"qdrant.Points/QueryBatch":          {needs: auth.Read, scope: auth.ScopeTenant},
+	"qdrant.Points/Query":               {needs: auth.Read, scope: auth.ScopeTenant, defers: true},
+	"qdrant.Points/QueryBatch":          {needs: auth.Read, scope: auth.ScopeTenant, defers: true},
 	"qdrant.Points/QueryGroups":         {needs: auth.Read, scope: auth.ScopeTenant},
-	"qdrant.Points/Search":              {needs: auth.Read, scope: auth.ScopeTenant},
-	"qdrant.Points/SearchBatch":         {needs: auth.Read, scope: auth.ScopeTenant},
+	"qdrant.Points/Search":              {needs: auth.Read, scope: auth.ScopeTenant, defers: true},
+	"qdrant.Points/SearchBatch":         {needs: auth.Read, scope: auth.ScopeTenant, defers: true},
 	"qdrant.Points/SearchGroups":        {needs: auth.Read, scope: auth.ScopeTenant},
 	"qdrant.Points/Recommend":           {needs: auth.Read, scope: auth.ScopeTenant},
 	"qdrant.Points/RecommendBatch":      {needs: auth.Read, scope: auth.ScopeTenant},

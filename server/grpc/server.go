@@ -86,9 +86,8 @@ type Options struct {
 	// CaughtUp returns an error while this node is too far behind its cluster to answer calls. If
 	// CaughtUp is nil, the server always answers calls.
 	CaughtUp func() error
-	// Current returns when this node has every write that its cluster has acknowledged. nil: the
-	// server is in no cluster.
-	Current func(context.Context) error
+	// Consistency is nil if the server is in no cluster.
+	Consistency backend.Consistency
 	// Nodes tells where the shards of collections are. nil: the server is in no cluster.
 	Nodes rest.Nodes
 
@@ -184,8 +183,8 @@ func (s *Server) register(desc *grpc.ServiceDesc, service any) {
 	streams := grpc.ServiceDesc{ServiceName: desc.ServiceName, HandlerType: desc.HandlerType, Metadata: desc.Metadata}
 	for _, m := range desc.Methods {
 		label := desc.ServiceName + "/" + m.MethodName
-		handle := func(ctx context.Context, receive func(any) error) (any, error) {
-			return m.Handler(service, ctx, receive, nil)
+		handle := func(ctx context.Context, receive func(any) error, run grpc.UnaryServerInterceptor) (any, error) {
+			return m.Handler(service, ctx, receive, run)
 		}
 		handler := s.handlerOf(&method{label: label, rule: rules[label], handle: handle})
 		streams.Streams = append(streams.Streams, grpc.StreamDesc{StreamName: m.MethodName, Handler: handler})

@@ -625,11 +625,20 @@ func TestHealth(t *testing.T) {
 	}
 }
 
+// failingCheck is the backend.Consistency of a node that cannot catch up.
+type failingCheck struct{ err error }
+
+func (f failingCheck) Current(context.Context) error { return f.err }
+
+func (failingCheck) Try(context.Context, func(context.Context) error) (bool, error) {
+	return false, nil
+}
+
 // TestCurrent checks that calls wait for the latest writes of the cluster, unless a read accepts
 // old data.
 func TestCurrent(t *testing.T) {
 	behind := api.Refuse(api.KindClosed, api.CodeNotLeader, "behind")
-	points := qdrant.NewPointsClient(serveAndDial(t, oracle.New(), Options{Current: func(context.Context) error { return behind }}))
+	points := qdrant.NewPointsClient(serveAndDial(t, oracle.New(), Options{Consistency: failingCheck{behind}}))
 	f := func(consistency string, wantRead, wantWrite codes.Code) {
 		t.Helper()
 		ctx := metadata.AppendToOutgoingContext(t.Context(), "consistency", consistency)

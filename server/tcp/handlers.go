@@ -142,11 +142,17 @@ func (c *conn) upsert(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	if err := c.reserveDecoded(f, wire.DecodedBytes(f.body)); err != nil {
 		return nil, err
 	}
+
+	return c.runCurrent(ctx, func(ctx context.Context) (wire.Marshaler, error) { return c.store(ctx, f) })
+}
+
+// store is one attempt of upsert. It decodes the frame, because the engine may change the points.
+func (c *conn) store(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	var m wire.Upsert
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return nil, wire.Malformed(f.Type, err)
 	}
-	name, err := c.admitCollection(ctx, auth.Write, m.Collection)
+	name, err := c.admitCollection(auth.Write, m.Collection)
 	if err != nil {
 		return nil, err
 	}
@@ -171,11 +177,17 @@ func (c *conn) search(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return nil, wire.Malformed(f.Type, err)
 	}
-	name, err := c.admitCollection(ctx, auth.Read, m.Collection)
-	if err != nil {
+	if err := c.reserveDecoded(f, quota.DecodedBytes(m.Filter)); err != nil {
 		return nil, err
 	}
-	if err := c.reserveDecoded(f, quota.DecodedBytes(m.Filter)); err != nil {
+
+	return c.runCurrent(ctx, func(ctx context.Context) (wire.Marshaler, error) { return c.find(ctx, &m) })
+}
+
+// find is one attempt of search.
+func (c *conn) find(ctx context.Context, m *wire.Search) (wire.Marshaler, error) {
+	name, err := c.admitCollection(auth.Read, m.Collection)
+	if err != nil {
 		return nil, err
 	}
 	q, err := m.Query()
@@ -189,16 +201,23 @@ func (c *conn) search(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	return wire.HitsOf(hits), nil
 }
 
-// admitCollection waits until this node has the latest writes of its cluster, and then checks the
-// client's permission for a collection. It returns the name to use.
-func (c *conn) admitCollection(ctx context.Context, needed auth.Permission, collection string) (name string, err error) {
+// runCurrent runs a request so that it sees all acknowledged writes, see backend.RunCurrent.
+func (c *conn) runCurrent(ctx context.Context,
+	request func(context.Context) (wire.Marshaler, error)) (response wire.Marshaler, err error) {
+	err = backend.RunCurrent(ctx, c.server.options.Consistency, func(ctx context.Context) (err error) {
+		response, err = request(ctx)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return response, nil
+}
+
+// admitCollection checks the client's permission for a collection. It returns the name to use.
+func (c *conn) admitCollection(needed auth.Permission, collection string) (name string, err error) {
 	if err := api.CheckCollectionOrPart(collection); err != nil {
 		return "", err
-	}
-	if current := c.server.options.Current; current != nil {
-		if err := current(ctx); err != nil {
-			return "", err
-		}
 	}
 	return c.authorize(needed, auth.ScopeTenant, collection)
 }

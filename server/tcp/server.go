@@ -82,9 +82,8 @@ type Options struct {
 	// CaughtUp returns an error while this node is too far behind its cluster to admit clients. If
 	// CaughtUp is nil, the server always admits clients.
 	CaughtUp func() error
-	// Current returns when this node has every write that its cluster has acknowledged. nil: the
-	// server is in no cluster.
-	Current func(context.Context) error
+	// Consistency is nil if the server is in no cluster.
+	Consistency backend.Consistency
 	// Team returns the scheduler of a team. It must return the same comparable value whenever it is
 	// called with the same name. nil: no teams.
 	Team func(ctx context.Context, name string) (backend.TaskBroker, error)

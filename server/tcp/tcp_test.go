@@ -930,10 +930,19 @@ func TestTokensOfParts(t *testing.T) {
 	f("search", err)
 }
 
+// failingCheck is the backend.Consistency of a node that cannot catch up.
+type failingCheck struct{ err error }
+
+func (f failingCheck) Current(context.Context) error { return f.err }
+
+func (failingCheck) Try(context.Context, func(context.Context) error) (bool, error) {
+	return false, nil
+}
+
 // TestCurrent checks that searches and upserts wait for the latest writes of the cluster.
 func TestCurrent(t *testing.T) {
 	behind := api.Errorf(api.KindTimeout, "behind")
-	address, _ := start(t, newFake(), tcpserver.Options{Current: func(context.Context) error { return behind }})
+	address, _ := start(t, newFake(), tcpserver.Options{Consistency: failingCheck{behind}})
 	c := dial(t, address, client.TCPOptions{})
 	_, search := c.Search(t.Context(), "c", api.Query{Nearest: api.Near([]float32{1}), Limit: 1})
 	_, upsert := c.Upsert(t.Context(), "c", []api.Point{{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1})}})

@@ -101,6 +101,7 @@ const (
 	membersNumber   = 0
 	copyStateNumber = 240 // the state of a node's copy
 	recoverNumber   = 241 // makes a node's copy the survivor
+	guardedNumber   = 249 // another call, with the condition of a deferred check
 	usageNumber     = 250 // the waiting tasks and the states of the tenants in a team
 	ofTenantNumber  = 251 // another call, with the tenant for which it is made
 	tracedNumber    = 252 // another call, with the trace that it belongs to

@@ -98,6 +98,9 @@ func (sc shardClient) send(ctx context.Context, c call, body []byte, e effect) (
 			}
 			last = err
 		}
+		if err := reqctx.RunDeferredCheck(ctx); err != nil { // the shard may be gone
+			return nil, err
+		}
 		if err := sc.replaced(); err != nil && c.method != requestNumber {
 			return nil, err
 		}
@@ -126,13 +129,18 @@ func (c call) attempts(e effect) []freshness {
 // result again says that none did.
 func (sc shardClient) askEach(ctx context.Context, c call, body []byte, e effect) (reply []byte, again bool, err error) {
 	for _, node := range sc.nodes() {
+		if !sc.manager.reaches(node) {
+			err = errNoRoute(node)
+			continue
+		}
+
 		if e == readOnly {
 			reply, err = sc.manager.readFrom(ctx, node, body)
 		} else {
 			reply, err = raftgroup.WhileLeading(ctx, func() bool {
 				leader, ok := sc.lately()
 				return ok && leader != node
-			}, func(ctx context.Context) ([]byte, error) { return sc.manager.callNode(ctx, node, body) })
+			}, func(ctx context.Context) ([]byte, error) { return sc.manager.writeTo(ctx, node, c, body) })
 		}
 		if err == nil && (c.freshness == leading || c.freshness == confirmed) {
 			sc.manager.led.Store(c.shard, node)

@@ -19,6 +19,14 @@ func (m *Member) Synced(ctx context.Context) error { return m.group.Synced(ctx) 
 // client should ask another node.
 func (m *Member) Current(ctx context.Context) error { return m.group.Current(ctx) }
 
+// Try runs a request without a call of Current before it; see raftgroup.Group.Try.
+func (m *Member) Try(ctx context.Context, request func(context.Context) error) (done bool, err error) {
+	if leader, _ := m.group.Leader(); m.transport.Reaches(leader).Err() != nil {
+		return false, nil
+	}
+	return m.group.Try(ctx, request)
+}
+
 // refreshTimeout is how long Refresh may take.
 const refreshTimeout = 500 * time.Millisecond
 

@@ -22,6 +22,7 @@ import (
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/replication/raftgroup"
+	"github.com/vectord/vectord/replication/transport"
 )
 
 // A backup contains a copy of every shard: the files of the shard's DB as of one moment, from any
@@ -332,7 +333,7 @@ func (m *Manager) copyFrom(ctx context.Context, node uint64, c call) (p raftgrou
 	if err != nil {
 		return p, err
 	}
-	conn, err := m.copies.Connect(address)
+	conn, err := m.copies.Connect(transport.At(id(node), address))
 	if err != nil {
 		return p, err
 	}

@@ -21,13 +21,13 @@ func (m *Member) Forward(ctx context.Context, request []byte) ([]byte, error) {
 			return nil, nil
 		}
 		err := api.Refuse(api.KindClosed, api.CodeNotLeader, "the cluster has no leader at present")
-		if id, address := m.group.Leader(); id != "" && id != m.raftID {
+		if leader, address := m.leaderToCall(); leader != 0 {
 			var response []byte
 			response, err = raftgroup.WhileLeading(ctx, func() bool {
 				now, _ := m.group.Leader()
-				return now != "" && now != id
+				return now != "" && now != id(leader)
 			}, func(ctx context.Context) ([]byte, error) {
-				return m.transport.Call(ctx, transport.At(id, address), methodHTTP, request)
+				return m.transport.Call(ctx, transport.At(id(leader), address), methodHTTP, request)
 			})
 			if err == nil {
 				return response, nil
@@ -41,6 +41,22 @@ func (m *Member) Forward(ctx context.Context, request []byte) ([]byte, error) {
 			return nil, err
 		}
 	}
+}
+
+// leaderToCall returns another node that leads the cluster and can be called, or 0. If this node
+// hears no leader, it believes the others.
+func (m *Member) leaderToCall() (node uint64, address string) {
+	known, address := m.group.Leader()
+	node = nodeOf(known)
+	if node == 0 {
+		node = m.hearsayLeader()
+		address, _ = m.shards.address(node) // empty if it is no member
+	}
+
+	if !m.shards.reaches(node) || node == m.id || address == "" {
+		return 0, ""
+	}
+	return node, address
 }
 
 // forwardBackoff is the time between attempts to find the leader.

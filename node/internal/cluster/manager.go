@@ -113,7 +113,6 @@ type Manager struct {
 	entries        atomic.Pointer[map[uint32]catalogEntry] // by number of the shard, as of the latest catalog
 	led            sync.Map                                // shard (uint32) -> node that led it last (uint64)
 	looks          sync.Map                                // shard (uint32) -> last lookup of its leader (*leaderLookup)
-	links          sync.Map                                // node (uint64) -> *link
 
 	recovered sync.Map // number of a recovered shard's group (uint32) -> shard (uint32)
 	// informed is set once the catalog has been up to date. Until then, this node cannot know
@@ -188,11 +187,11 @@ func newManager(o managerOptions) *Manager {
 func (m *Manager) Start(main *replica.Replica) (err error) {
 	m.catalog, m.coordinator, m.cluster, m.since = main.DB, main.Coordinator, main.Group, time.Now()
 	m.started.Store(true)
-	if m.events, err = m.o.Transport.Streams(eventsGroup); err != nil {
+	if m.events, err = m.o.Transport.Group(eventsGroup); err != nil {
 		return err
 	}
 	m.work.Go(m.serveEvents)
-	if m.questions, err = m.o.Transport.Streams(questionsGroup); err != nil {
+	if m.questions, err = m.o.Transport.Group(questionsGroup); err != nil {
 		return err
 	}
 	m.work.Go(m.serveQuestions)
@@ -219,7 +218,7 @@ func (m *Manager) Start(main *replica.Replica) (err error) {
 	for _, shard := range kept {
 		m.keep(shard) // even if the shard is placed elsewhere now: the new nodes may still need this replica
 	}
-	if m.copies, err = m.o.Transport.Streams(copyGroup); err != nil {
+	if m.copies, err = m.o.Transport.Group(copyGroup); err != nil {
 		return err
 	}
 	m.work.Go(m.serveCopies)
@@ -228,6 +227,7 @@ func (m *Manager) Start(main *replica.Replica) (err error) {
 		m.o.Metrics.MustRegister(healthMetrics{m})
 	}
 	m.work.Go(m.watch)
+	m.work.Go(m.stepDownIfIsolated)
 	m.work.Go(m.catchUp)
 	m.work.Go(func() { main.WhileLeading(m.stop, m.heal, m.reshard, m.coordinator.SwitchModels) })
 	return nil
@@ -259,7 +259,7 @@ func (m *Manager) Close() error {
 	m.cancel()
 	var errs []error
 	for _, streams := range []transport.Streams{m.copies, m.events, m.questions} {
-		if streams.StreamLayer != nil {
+		if streams.Opened() {
 			errs = append(errs, streams.Close())
 		}
 	}
@@ -504,6 +504,8 @@ func (m *Manager) serveCall(ctx context.Context, c call, rest []byte) (response 
 		return m.ownMembers(c.shard)
 	case ofTenantNumber:
 		return m.serveOfTenant(ctx, rest)
+	case guardedNumber:
+		return m.serveGuarded(ctx, rest)
 	case usageNumber:
 		return m.ownTenantUsage(ctx, c.shard)
 	case copiesNumber:
@@ -620,7 +622,7 @@ func (m *Manager) callNode(ctx context.Context, node uint64, body []byte) ([]byt
 		method = methodTeam
 	}
 	return callTraced(ctx, c, ofTenant(ctx, c, body), func(ctx context.Context, body []byte) ([]byte, error) {
-		return m.o.Transport.Call(ctx, address, method, body)
+		return m.o.Transport.Call(ctx, transport.At(id(node), address), method, body)
 	})
 }
 

@@ -49,6 +49,7 @@ type Member struct {
 	overdue     atomic.Int64     // number of members that have been absent for too long; set by removeAbsent
 	settled     atomic.Bool      // set by settle
 	removed     atomic.Bool      // set by join
+	contact     contact
 	carrier     *gossip.Carrier
 	gossip      *gossip.Gossip
 	snapshots   transport.Streams             // set by ServeSnapshots
@@ -218,6 +219,7 @@ func (m *Member) options() raftgroup.Options {
 		ID:            m.raftID,
 		Logs:          m.logs,
 		Peers:         replica.Peers{Transport: m.transport},
+		IsSetting:     replica.IsSetting,
 		SnapshotDir:   filepath.Join(m.identity.dataDir, RaftDir, snapshotDir),
 		RecallTimeout: recallTimeout,
 		Others:        m.identity.others(),
@@ -267,6 +269,7 @@ func (m *Member) Start(r *replica.Replica, f *flags.Manager, metrics prometheus.
 	if err := m.shards.Start(r); err != nil {
 		return err
 	}
+	m.work.Go(m.watchLinks)
 	m.work.Go(m.followClocks)
 	m.work.Go(m.join)
 	m.work.Go(m.settle)

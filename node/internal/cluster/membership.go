@@ -69,9 +69,6 @@ func (m *Member) Health(ctx context.Context) (*health.Cluster, error) {
 // nil right after the node's start.
 func (m *Member) LastHealth() *health.Cluster { return m.shards.LastHealth() }
 
-// Connected reports whether this node has been in touch with a leader within the last seconds.
-func (m *Member) Connected() bool { return m.shards.Connected() }
-
 // Leading reports whether this node is the leader of the cluster.
 func (m *Member) Leading() bool { return m.group.Leading() }
 

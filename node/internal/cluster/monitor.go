@@ -19,9 +19,6 @@ const (
 	// that it is ready soon.
 	surveyInterval         = time.Second
 	surveyIntervalStarting = 100 * time.Millisecond
-	// cutOffAfter is how long a node may find no leader before it counts as cut off. An election may
-	// take that long.
-	cutOffAfter = 3 * time.Second
 )
 
 // monitor keeps the results of the last surveys, so that probes and metrics need not wait for other
@@ -32,7 +29,6 @@ type monitor struct {
 	begun        time.Time       // of the last survey
 	complete     bool            // this node has had all its copies since it started
 	awaited      error           // what it waits for until then; nil: nothing at present
-	connected    bool            // it has found the cluster's leader lately
 }
 
 func (m *monitor) note(h *health.Cluster, begun time.Time) {
@@ -45,19 +41,10 @@ func (m *monitor) note(h *health.Cluster, begun time.Time) {
 
 // watch surveys the cluster until the manager closes.
 func (m *Manager) watch() {
-	var alone time.Time // when the first survey began that found no leader; zero: the last found one
 	for m.stop.Err() == nil {
-		begun, interval := time.Now(), surveyInterval
+		interval := surveyInterval
 		if h, err := m.Health(m.stop); err == nil {
-			leader, _ := m.cluster.Leader()
-			found := leader != "" && h.Own().Leader != 0
-			if found {
-				alone = time.Time{}
-			} else if alone.IsZero() {
-				alone = begun
-			}
 			m.monitor.mu.Lock()
-			m.monitor.connected = found || m.monitor.connected && begun.Sub(alone) < cutOffAfter
 			complete := m.monitor.complete
 			m.monitor.mu.Unlock()
 			if !complete && !m.checkComplete(h) && time.Since(m.since) < cutOffAfter {
@@ -111,14 +98,6 @@ func (m *Manager) Complete() error {
 		return errors.New("this node has not compared its copies with the others yet")
 	}
 	return surveys.awaited
-}
-
-// Connected reports whether this node has lately reached a leader of the cluster, and heard from
-// it.
-func (m *Manager) Connected() bool {
-	m.monitor.mu.Lock()
-	defer m.monitor.mu.Unlock()
-	return m.monitor.connected
 }
 
 // LastHealth returns the result of the last survey, which is a few seconds old at most. It returns

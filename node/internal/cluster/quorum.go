@@ -10,11 +10,8 @@ import (
 	"math"
 	"net"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
-
-	"github.com/vectord/vectord/replication/transport"
 )
 
 // A question asks another node where its logs of some shards end. It consists of the number of the
@@ -69,15 +66,7 @@ func (m *Manager) quorumPeer(member string) *quorumPeer {
 	w, ok := m.quorumPeers.Load(member)
 	if !ok {
 		w, _ = m.quorumPeers.LoadOrStore(member, newQuorumPeer(m.o.Node, func() (net.Conn, error) {
-			node, err := strconv.ParseUint(member, 10, 64)
-			if err != nil {
-				return nil, err
-			}
-			address, err := m.address(node)
-			if err != nil {
-				return nil, err
-			}
-			return m.questions.Connect(transport.At(member, address))
+			return m.connect(m.questions, nodeOf(member))
 		}))
 	}
 	return w.(*quorumPeer)

@@ -516,13 +516,14 @@ func (rr *replicaRunner) lead(ctx context.Context, r *replica.Replica, p catalog
 	return nil
 }
 
-// handOver makes another node the leader, if that node answers and keeps up with the log.
+// handOver makes another node the leader, if that node is linked with a majority and keeps up with
+// the log.
 func (rr *replicaRunner) handOver(ctx context.Context, r *replica.Replica, node uint64) error {
 	address, err := rr.manager.address(node)
 	if err != nil {
 		return err
 	}
-	if !r.Group.KeepsUp(ctx, id(node), address) {
+	if !rr.manager.links().CanLead(node, votersOf(r.Group)) || !r.Group.KeepsUp(ctx, id(node), address) {
 		return nil
 	}
 	return r.Group.Transfer(id(node))

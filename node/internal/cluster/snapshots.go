@@ -26,7 +26,7 @@ import (
 
 const (
 	// snapshotsGroup is the number of the transport's group that carries these streams.
-	snapshotsGroup = math.MaxUint32 - 8
+	snapshotsGroup = math.MaxUint32 - 4
 	// snapshotSendsMax is how many files a node sends at the same time. Further streams wait.
 	snapshotSendsMax = 512
 	// snapshotRequestBytesMax limits the request of a stream.
@@ -214,7 +214,7 @@ func (r *remoteSnapshot) Close() error {
 
 // ServeSnapshots lets other nodes use the snapshots of this node. Call it before Start.
 func (m *Member) ServeSnapshots(own engine.SnapshotFiles) (err error) {
-	if m.snapshots, err = m.transport.Streams(snapshotsGroup); err != nil {
+	if m.snapshots, err = m.transport.Group(snapshotsGroup); err != nil {
 		return err
 	}
 	m.transport.Handle(methodSnapshots, func(_ context.Context, _ string, body []byte) ([]byte, error) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -107,7 +106,10 @@ func (m *Manager) handleReport(context.Context, string, []byte) ([]byte, error) 
 
 // report describes this node's replicas. It skips a replica that could not be opened.
 func (m *Manager) report() health.Report {
-	report := health.Report{0: describe(m.cluster, true)}
+	main := describe(m.cluster, true)
+	main.CannotCall = nodesOf(m.o.Transport.CannotCall())
+
+	report := health.Report{0: main}
 	for _, k := range m.allRunners() {
 		if r := k.replica(); r != nil {
 			described := describe(r.Group, false)
@@ -138,8 +140,7 @@ func describe(g *raftgroup.Group, withAddresses bool) health.Replica {
 func healthMembers(members []raftgroup.Member, withAddresses bool) []health.Member {
 	all := make([]health.Member, len(members))
 	for i, m := range members {
-		all[i].Node, _ = strconv.ParseUint(m.ID, 10, 64) // every node's ID is a number
-		all[i].Voter = m.Voter
+		all[i].Node, all[i].Voter = nodeOf(m.ID), m.Voter
 		if withAddresses {
 			all[i].Address = m.Address
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node/internal/replica"
-	"github.com/vectord/vectord/replication/transport"
 	"github.com/vectord/vectord/scheduler"
 )
 
@@ -118,11 +117,7 @@ func (m *Manager) serveRequest(ctx context.Context, shard uint32, request []byte
 func (m *Manager) Connect(ctx context.Context, t api.Team) (net.Conn, error) {
 	for deadline := time.Now().Add(m.o.LeaderWait); ctx.Err() == nil && time.Now().Before(deadline); {
 		if node, ok := (shardClient{m, t.ShardPlacement}).leader(ctx); ok {
-			address, err := m.address(node)
-			if err != nil {
-				return nil, err
-			}
-			if conn, err := m.events.Connect(transport.At(id(node), address)); err == nil {
+			if conn, err := m.connect(m.events, node); err == nil {
 				return conn, nil
 			}
 		}

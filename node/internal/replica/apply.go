@@ -98,6 +98,15 @@ func announced(durable func() error, announcements []func()) func() error {
 // for the scheduler.
 const tasksKind = 15
 
+// IsSetting implements raftgroup.Options.IsSetting. The settings are the catalog, and the reserved
+// states, among them quotas and flags.
+func IsSetting(group uint32, command []byte) bool {
+	if len(command) > 2 && command[1] == tasksKind {
+		return scheduler.ChangesReserved(command[2:])
+	}
+	return group == engine.CatalogGroup
+}
+
 // tasksLog proposes the scheduler's commands to the log that the scheduler and the DB share.
 type tasksLog struct{ r *Replica }
 
