@@ -50,6 +50,7 @@ OPERATORRUNS  ?= 200
 SHARDRUNS     ?= 100
 CHECKROUNDS   ?= 12000
 RACEROUNDS    ?= 1000
+NETWORKFAULTS ?= 26
 SCHEDULES     ?= 1000000
 
 # Qdrant's OpenAPI description (docs/redoc/master/openapi.json of its repository), against which tests check every answer besides
@@ -161,7 +162,7 @@ recording: build ## Record examples/dinner.py for README.md; needs vhs, ttyd, ff
 	@tools/recording
 
 .PHONY: chaos
-chaos: chaos-amnesia chaos-operator chaos-shards chaos-check chaos-settings ## Kill servers and CHAOSAGENTS agents at random while they work on CHAOSTASKS tasks, and make CLUSTERROUNDS faults of each kind at a cluster, and count what was lost
+chaos: chaos-amnesia chaos-operator chaos-shards chaos-check chaos-settings chaos-network ## Kill servers and CHAOSAGENTS agents at random while they work on CHAOSTASKS tasks, and make CLUSTERROUNDS faults of each kind at a cluster, and count what was lost
 	TEST_LONG=1 CHAOS_TASKS=$(CHAOSTASKS) CHAOS_AGENTS=$(CHAOSAGENTS) CHAOS_KILLS=$(CHAOSKILLS) $(GO) test -count=1 -v -timeout 4h -run TestLongTasksSurviveChaos ./test/crash
 	TEST_LONG=1 CLUSTER_ROUNDS=$(CLUSTERROUNDS) CLUSTER_FILL=$(CLUSTERFILL) CLUSTER_SHARDS=$(CLUSTERSHARDS) CHAOS_TASKS=$(CHAOSTASKS) CHAOS_KILLS=$(CLUSTERROUNDS) $(GO) test -count=1 -v -timeout 8h -run TestLongCluster ./test/crash
 
@@ -185,6 +186,11 @@ chaos-check: ## Damage a file of a data directory CHECKROUNDS times, and count w
 .PHONY: chaos-settings
 chaos-settings: ## Race each pair of calls that change settings RACEROUNDS times
 	TEST_LONG=1 RACE_ROUNDS=$(RACEROUNDS) $(GO) test -count=1 -timeout 8h -run TestLongSettingsRace ./test/system
+
+.PHONY: chaos-network
+chaos-network: ## Break the networks of three clusters NETWORKFAULTS times each, under workers of all languages; needs root, iproute2 and nftables
+	@tools/test-clients install
+	TEST_LONG=1 NETWORK_FAULTS=$(NETWORKFAULTS) $(GO) test -count=1 -v -timeout 8h -run TestLongNetworkFaults ./test/workers
 
 .PHONY: schedules
 schedules: ## Simulate SCHEDULES groups of replicas of which some lie, and check that the others agree

@@ -7,6 +7,16 @@
 //
 //	go test ./test/workers -run 'InPython/crash'   # one scenario with one library
 //
+// # Faults of the network
+//
+// TestLongNetworkFaults puts these workers and the nodes of a cluster on hosts of their own, and
+// breaks the network between them; see network_linux_test.go. It needs root, and `make
+// chaos-network` runs it. These variables change what it does:
+//
+//	NETWORK_FAULTS   the number of faults for each cluster; default 1
+//	NETWORK_ONLY     a regular expression for the names of the faults to choose from
+//	CRASH_SEED       repeats the random choices of a run, but not its timing
+//
 // # Scripts
 //
 // The workers are worker_test.go, worker.py and worker.mts. All their functions run the payload of

@@ -24,6 +24,9 @@ import (
 // for Go.
 const configVariable = "SCENARIO_WORKER"
 
+// keyVariable gives a worker the API key.
+const keyVariable = "VECTORD_API_KEY"
+
 type workerConfig struct {
 	URL       string         `json:"url"`
 	Queue     string         `json:"queue"`
@@ -32,6 +35,7 @@ type workerConfig struct {
 	Dir       string         `json:"dir"` // for gates and notes
 	Places    int            `json:"places"`
 	Functions []api.Function `json:"functions"`
+	TCP       string         `json:"tcp,omitempty"` // an address for runAgent; empty: the worker library runs
 }
 
 func runWorker(configJSON string) error {
@@ -39,10 +43,14 @@ func runWorker(configJSON string) error {
 	if err := json.Unmarshal([]byte(configJSON), &config); err != nil {
 		return err
 	}
-	c, err := client.New(config.URL, client.Options{})
+	c, err := client.New(config.URL, client.Options{APIKey: os.Getenv(keyVariable)})
 	if err != nil {
 		return err
 	}
+	if config.TCP != "" {
+		return runAgent(context.Background(), c, config)
+	}
+
 	w := worker.New(c, worker.Options{Queues: []string{config.Queue}, Name: config.Name, Version: config.Version, Concurrency: config.Places})
 	for _, f := range config.Functions {
 		worker.Register(w, f, interpreter{c, config.Dir, f.Name}.run)

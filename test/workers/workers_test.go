@@ -52,6 +52,16 @@ func TestScenariosInGo(t *testing.T) {
 
 func TestLongScenariosInPython(t *testing.T) {
 	testutil.Long(t)
+	runScenarios(t, pythonWorker(t)...)
+}
+
+func TestLongScenariosInTypeScript(t *testing.T) {
+	testutil.Long(t)
+	runScenarios(t, typeScriptWorker(t)...)
+}
+
+// pythonWorker returns the command that starts the worker for Python, or skips the test.
+func pythonWorker(t *testing.T) []string {
 	python := filepath.Join(root, ".cache/clients-python/bin/python")
 	if _, err := os.Stat(python); err != nil {
 		t.Skipf("Python's packages are not installed; %s, which needs python3 and python3-venv", install)
@@ -63,11 +73,11 @@ func TestLongScenariosInPython(t *testing.T) {
 	if output, err := exec.Command("env", append(args, "-c", "import vectord")...).CombinedOutput(); err != nil {
 		t.Fatalf("import vectord: %v\n%s", err, output)
 	}
-	runScenarios(t, slices.Concat([]string{"env"}, args, []string{"worker.py"})...)
+	return slices.Concat([]string{"env"}, args, []string{"worker.py"})
 }
 
-func TestLongScenariosInTypeScript(t *testing.T) {
-	testutil.Long(t)
+// typeScriptWorker returns the command that starts the worker for TypeScript, or skips the test.
+func typeScriptWorker(t *testing.T) []string {
 	library := filepath.Join(root, "clients/typescript")
 	tsc := filepath.Join(library, "node_modules/.bin/tsc")
 	if _, err := os.Stat(tsc); err != nil {
@@ -80,7 +90,7 @@ func TestLongScenariosInTypeScript(t *testing.T) {
 		t.Fatalf("tsc: %v\n%s", err, output)
 	}
 	testutil.Must(t, os.WriteFile(filepath.Join(out, "package.json"), []byte(`{"type": "module"}`), 0o600))
-	runScenarios(t, "node", filepath.Join(out, "test/workers/worker.mjs"))
+	return []string{"node", filepath.Join(out, "test/workers/worker.mjs")}
 }
 
 // runScenarios runs all scenarios, and random programs, with the worker that a command starts.
