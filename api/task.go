@@ -572,6 +572,12 @@ type LeaseRequest struct {
 	MaxTasks     int    `json:"max_tasks,omitempty"`     // 1 to MaxTaskBatch; 0: 1
 	WaitMS       int64  `json:"wait_ms,omitempty"`       // how long to wait for the first task, up to MaxLeaseWaitMillis
 	LeaseSeconds int    `json:"lease_seconds,omitempty"` // 0: as the queue says
+
+	// Confirm promises that the caller asks again at once if it gets no tasks. A request that has
+	// waited then ends without the tasks that have come, and the next request gets them. So no task
+	// goes to a caller that has vanished meanwhile. The methods of package client do all this
+	// themselves.
+	Confirm bool `json:"-"`
 }
 
 // Check returns an error unless the request is valid. The error names the field and the value.

@@ -37,6 +37,8 @@ type agent struct {
 	inFlight atomic.Int64 // len(held)
 	lastSeen atomic.Int64
 	meter    meter
+
+	silentSince atomic.Int64 // when it has failed to fetch its tasks; 0: it was seen since then
 }
 
 // traits are the settings of an agent that decide whether it suits a task.
@@ -52,7 +54,16 @@ func (a *agent) descriptions() []*affinity.Description { return a.traits.Load().
 
 func (a *agent) serves(queue string) bool { return slices.Contains(a.config.Queues, queue) }
 
-func (a *agent) seen(now int64) { a.lastSeen.Store(now) }
+func (a *agent) seen(now int64) {
+	a.lastSeen.Store(now)
+	a.silentSince.Store(0)
+}
+
+// silent reports whether the agent has failed to fetch its tasks by the given time; see confirm.go.
+func (a *agent) silent(now int64) bool {
+	since := a.silentSince.Load()
+	return since != 0 && since <= now
+}
 
 func (a *agent) hold(t *task) {
 	if t.queue.durable() && a.held[t.Seq] == nil {
@@ -72,7 +83,7 @@ func (a *agent) letGo(t *task) {
 
 func (a *agent) status(now int64) api.AgentStatus {
 	switch {
-	case now-a.lastSeen.Load() > a.traits.Load().leaseTTL && a.waiting.Load() == 0:
+	case a.silent(now), now-a.lastSeen.Load() > a.traits.Load().leaseTTL && a.waiting.Load() == 0:
 		return api.AgentOffline
 	case a.draining.Load():
 		return api.AgentDraining
@@ -83,7 +94,7 @@ func (a *agent) status(now int64) api.AgentStatus {
 // present reports whether it makes sense for a task to wait for the agent. An agent that works on a
 // long task may send no heartbeats of its own, and so count as offline, but it will ask again.
 func (a *agent) present(now int64) bool {
-	if a.removed.Load() || a.draining.Load() {
+	if a.removed.Load() || a.draining.Load() || a.silent(now) {
 		return false
 	}
 	return a.status(now) == api.AgentActive || a.inFlight.Load() > 0 || now-a.calledAt.Load() <= a.traits.Load().leaseTTL

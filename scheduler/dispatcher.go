@@ -116,6 +116,8 @@ type (
 		// with two queues that takes two tasks at a time would always start with the same queue.
 		firstQueue     int
 		passesFewUntil int64 // see shunnedMax
+
+		unconfirmed []*unconfirmed // their tasks count in reserved; see confirm.go
 	}
 
 	taskDispatch struct {
@@ -305,6 +307,7 @@ func (d *dispatcher) agentRemoved(a *agent) {
 	}
 	a.polls = nil
 	a.waiting.Store(0)
+	d.dropUnconfirmed(a)
 	for q := range d.state.queuesOf(a) {
 		if a.config.Version != "" {
 			d.followVersions(q)

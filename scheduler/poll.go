@@ -85,6 +85,7 @@ func (d *dispatcher) poll(ctx context.Context, r *api.LeaseRequest) (*poll, erro
 			return nil, errNoAgent(r.AgentID)
 		}
 	}
+	p = d.confirm(p)
 	d.collect(p)
 	if len(p.chosen) > 0 || r.WaitMS <= 0 {
 		return p, nil
@@ -92,7 +93,7 @@ func (d *dispatcher) poll(ctx context.Context, r *api.LeaseRequest) (*poll, erro
 	d.wait(p, true)
 	p.waited = true
 	d.state.Unlock()
-	timer := time.NewTimer(millis(r.WaitMS))
+	began, timer := time.Now(), time.NewTimer(millis(r.WaitMS))
 	select {
 	case <-p.filled:
 	case <-timer.C:
@@ -107,6 +108,10 @@ func (d *dispatcher) poll(ctx context.Context, r *api.LeaseRequest) (*poll, erro
 	}
 	d.wait(p, false)
 	a.asks(d.now())
+	if r.Confirm && len(p.chosen) > 0 && time.Since(began) >= confirmAfter {
+		d.awaitConfirmation(ctx, p)
+		return &poll{agent: a}, nil
+	}
 	return p, nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/wire"
 )
 
 // taskPageBytes is the size at which a page of tasks ends.
@@ -121,6 +122,7 @@ func (a *tasksAPI) lease(r *request) error {
 	if queue != "" {
 		l.Queue = queue
 	}
+	l.Confirm = string(r.http.Request.Header.Peek(wire.ConfirmHeader)) == "true"
 	withVector, err := r.params.boolean("with_vector")
 	if err != nil {
 		return err

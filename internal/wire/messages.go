@@ -15,6 +15,8 @@ type Hello struct {
 	APIKey string `msg:"api_key,omitempty"`
 	Client string `msg:"client,omitempty"` // name and version of the client, for the server's log
 	Team   string `msg:"team,omitempty"`   // team that the connection is for; empty: the whole cluster's tasks
+	// Agents have leased tasks over the client's previous connection. Their leases do not end with it.
+	Agents []string `msg:"agents,omitempty"`
 }
 
 // Welcome is the response to a Hello.
@@ -93,6 +95,7 @@ type Lease struct {
 	MaxTasks     int    `msg:"max_tasks,omitempty"`
 	WaitMS       int64  `msg:"wait_ms,omitempty"`
 	LeaseSeconds int    `msg:"lease_seconds,omitempty"`
+	Confirm      bool   `msg:"confirm,omitempty"` // see api.LeaseRequest
 }
 
 // TaskError says why an attempt failed.

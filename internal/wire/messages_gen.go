@@ -572,11 +572,11 @@ func (z *Error) Msgsize() (s int) {
 }
 
 // MarshalMsg implements msgp.Marshaler
-func (z Hello) MarshalMsg(b []byte) (o []byte, err error) {
+func (z *Hello) MarshalMsg(b []byte) (o []byte, err error) {
 	o = msgp.Require(b, z.Msgsize())
 	// check for omitted fields
-	zb0001Len := uint32(3)
-	var zb0001Mask uint8 /* 3 bits */
+	zb0001Len := uint32(4)
+	var zb0001Mask uint8 /* 4 bits */
 	_ = zb0001Mask
 	if z.APIKey == "" {
 		zb0001Len--
@@ -589,6 +589,10 @@ func (z Hello) MarshalMsg(b []byte) (o []byte, err error) {
 	if z.Team == "" {
 		zb0001Len--
 		zb0001Mask |= 0x4
+	}
+	if z.Agents == nil {
+		zb0001Len--
+		zb0001Mask |= 0x8
 	}
 	// variable map header, size zb0001Len
 	o = append(o, 0x80|uint8(zb0001Len))
@@ -609,6 +613,14 @@ func (z Hello) MarshalMsg(b []byte) (o []byte, err error) {
 			// string "team"
 			o = append(o, 0xa4, 0x74, 0x65, 0x61, 0x6d)
 			o = msgp.AppendString(o, z.Team)
+		}
+		if (zb0001Mask & 0x8) == 0 { // if not omitted
+			// string "agents"
+			o = append(o, 0xa6, 0x61, 0x67, 0x65, 0x6e, 0x74, 0x73)
+			o = msgp.AppendArrayHeader(o, uint32(len(z.Agents)))
+			for za0001 := range z.Agents {
+				o = msgp.AppendString(o, z.Agents[za0001])
+			}
 		}
 	}
 	return
@@ -654,6 +666,29 @@ func (z *Hello) UnmarshalMsg(bts []byte) (o []byte, err error) {
 				err = msgp.WrapError(err, "Team")
 				return
 			}
+		case "agents":
+			var zb0002 uint32
+			zb0002, bts, err = msgp.ReadArrayHeaderBytes(bts)
+			if err != nil {
+				err = msgp.WrapError(err, "Agents")
+				return
+			}
+			if zb0002 > z2c18a699limitArrays {
+				err = msgp.ErrLimitExceeded
+				return
+			}
+			if cap(z.Agents) >= int(zb0002) {
+				z.Agents = (z.Agents)[:zb0002]
+			} else {
+				z.Agents = make([]string, zb0002)
+			}
+			for za0001 := range z.Agents {
+				z.Agents[za0001], bts, err = msgp.ReadStringBytes(bts)
+				if err != nil {
+					err = msgp.WrapError(err, "Agents", za0001)
+					return
+				}
+			}
 		default:
 			bts, err = msgp.Skip(bts)
 			if err != nil {
@@ -667,8 +702,11 @@ func (z *Hello) UnmarshalMsg(bts []byte) (o []byte, err error) {
 }
 
 // Msgsize returns an upper bound estimate of the number of bytes occupied by the serialized message
-func (z Hello) Msgsize() (s int) {
-	s = 1 + 8 + msgp.StringPrefixSize + len(z.APIKey) + 7 + msgp.StringPrefixSize + len(z.Client) + 5 + msgp.StringPrefixSize + len(z.Team)
+func (z *Hello) Msgsize() (s int) {
+	s = 1 + 8 + msgp.StringPrefixSize + len(z.APIKey) + 7 + msgp.StringPrefixSize + len(z.Client) + 5 + msgp.StringPrefixSize + len(z.Team) + 7 + msgp.ArrayHeaderSize
+	for za0001 := range z.Agents {
+		s += msgp.StringPrefixSize + len(z.Agents[za0001])
+	}
 	return
 }
 
@@ -903,8 +941,8 @@ func (z *Hits) Msgsize() (s int) {
 func (z *Lease) MarshalMsg(b []byte) (o []byte, err error) {
 	o = msgp.Require(b, z.Msgsize())
 	// check for omitted fields
-	zb0001Len := uint32(5)
-	var zb0001Mask uint8 /* 5 bits */
+	zb0001Len := uint32(6)
+	var zb0001Mask uint8 /* 6 bits */
 	_ = zb0001Mask
 	if z.Queue == "" {
 		zb0001Len--
@@ -921,6 +959,10 @@ func (z *Lease) MarshalMsg(b []byte) (o []byte, err error) {
 	if z.LeaseSeconds == 0 {
 		zb0001Len--
 		zb0001Mask |= 0x10
+	}
+	if z.Confirm == false {
+		zb0001Len--
+		zb0001Mask |= 0x20
 	}
 	// variable map header, size zb0001Len
 	o = append(o, 0x80|uint8(zb0001Len))
@@ -949,6 +991,11 @@ func (z *Lease) MarshalMsg(b []byte) (o []byte, err error) {
 			// string "lease_seconds"
 			o = append(o, 0xad, 0x6c, 0x65, 0x61, 0x73, 0x65, 0x5f, 0x73, 0x65, 0x63, 0x6f, 0x6e, 0x64, 0x73)
 			o = msgp.AppendInt(o, z.LeaseSeconds)
+		}
+		if (zb0001Mask & 0x20) == 0 { // if not omitted
+			// string "confirm"
+			o = append(o, 0xa7, 0x63, 0x6f, 0x6e, 0x66, 0x69, 0x72, 0x6d)
+			o = msgp.AppendBool(o, z.Confirm)
 		}
 	}
 	return
@@ -1006,6 +1053,12 @@ func (z *Lease) UnmarshalMsg(bts []byte) (o []byte, err error) {
 				err = msgp.WrapError(err, "LeaseSeconds")
 				return
 			}
+		case "confirm":
+			z.Confirm, bts, err = msgp.ReadBoolBytes(bts)
+			if err != nil {
+				err = msgp.WrapError(err, "Confirm")
+				return
+			}
 		default:
 			bts, err = msgp.Skip(bts)
 			if err != nil {
@@ -1020,7 +1073,7 @@ func (z *Lease) UnmarshalMsg(bts []byte) (o []byte, err error) {
 
 // Msgsize returns an upper bound estimate of the number of bytes occupied by the serialized message
 func (z *Lease) Msgsize() (s int) {
-	s = 1 + 6 + msgp.StringPrefixSize + len(z.Queue) + 9 + msgp.StringPrefixSize + len(z.AgentID) + 10 + msgp.IntSize + 8 + msgp.Int64Size + 14 + msgp.IntSize
+	s = 1 + 6 + msgp.StringPrefixSize + len(z.Queue) + 9 + msgp.StringPrefixSize + len(z.AgentID) + 10 + msgp.IntSize + 8 + msgp.Int64Size + 14 + msgp.IntSize + 8 + msgp.BoolSize
 	return
 }
 

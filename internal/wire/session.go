@@ -60,3 +60,7 @@ func (s Session) Later(next Session) Session {
 // UnrestrictedHeader has the value "true" in a request whose context comes from
 // reqctx.Unrestricting.
 const UnrestrictedHeader = "Vectord-Unrestricted"
+
+// ConfirmHeader has the value "true" in a request for tasks with api.LeaseRequest.Confirm. It is a
+// header, because servers that do not know it must ignore it.
+const ConfirmHeader = "Vectord-Confirm"

@@ -37,10 +37,11 @@ var (
 
 // messages returns each kind of message twice: with every field set, and empty.
 func messages() []decoder {
-	full := []decoder{&Hello{APIKey: "k", Client: "c", Team: "t"}, &Welcome{"s", 1, 2, 3}, anError, &Submit{"q", []NewTask{aTask, {}}},
+	full := []decoder{&Hello{APIKey: "k", Client: "c", Team: "t", Agents: []string{"a"}},
+		&Welcome{"s", 1, 2, 3}, anError, &Submit{"q", []NewTask{aTask, {}}},
 		&SubmittedBatch{[]Submitted{{CodeOK, taskID, "queued", "ok", 1, true, 2, true, true, "", 0},
 			{Code: "queue_full", Error: "full", HTTPStatus: 429}}},
-		&Lease{"q", "a", 1, 2, 3},
+		&Lease{"q", "a", 1, 2, 3, true},
 		&LeasedBatch{[]Leased{{taskID, "q", 0xabc, 5, 1, Raw(`1`), "text", "t", []string{"x"}, &seven, "f", 6, 7, 8, 9,
 			[]string{"s"}, Raw(`{}`), "p", Raw(`1`), Raw(`2`), &TaskError{"c", "m"},
 			[]Parent{{taskID, "t", "completed", Raw(`3`), true, &TaskError{"c", "m"}}}}}},

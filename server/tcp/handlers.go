@@ -88,7 +88,7 @@ func (c *conn) readLease(f *frame) (r api.LeaseRequest, err error) {
 		return r, wire.Malformed(f.Type, err)
 	}
 	r = api.LeaseRequest{Queue: m.Queue, AgentID: m.AgentID, MaxTasks: m.MaxTasks, WaitMS: m.WaitMS,
-		LeaseSeconds: m.LeaseSeconds}
+		LeaseSeconds: m.LeaseSeconds, Confirm: m.Confirm}
 	return r, r.Check()
 }
 

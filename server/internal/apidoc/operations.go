@@ -179,7 +179,7 @@ var operations = map[string]operation{
 	"DELETE /queues/{queue}": {tag: tagQueues, summary: "Delete a queue", params: "force timeout", result: "True"},
 
 	"POST /queues/{queue}/tasks":                {tag: tagTasks, summary: "Submit one or more tasks", params: "timeout task_key traceparent", body: "Submission", result: "SubmissionResult"},
-	"POST /queues/{queue}/tasks/lease":          {tag: tagTasks, summary: "Lease tasks, and wait if there are none", params: "timeout with_vector", body: "Lease", result: "Leased"},
+	"POST /queues/{queue}/tasks/lease":          {tag: tagTasks, summary: "Lease tasks, and wait if there are none", params: "timeout with_vector confirm", body: "Lease", result: "Leased"},
 	"GET /queues/{queue}/webhook":               {tag: tagQueues, summary: "The webhook of a queue, without its secrets, and how it fares", result: "WebhookInfo"},
 	"PUT /queues/{queue}/webhook":               {tag: tagQueues, summary: "Create or replace the webhook of a queue, which gets a signed message when a task has ended", params: "timeout", body: "Webhook", result: "WebhookInfo"},
 	"DELETE /queues/{queue}/webhook":            {tag: tagQueues, summary: "Delete the webhook of a queue; false if there was none", params: "timeout", result: "Bool"},
@@ -190,7 +190,7 @@ var operations = map[string]operation{
 	"GET /queues/{queue}/dead_letters":          {tag: tagQueues, summary: "The failed tasks of a queue", params: "task_limit after_task with_vector", result: "TaskPage"},
 	"POST /queues/{queue}/dead_letters/redrive": {tag: tagQueues, summary: "Retry failed tasks with a fresh number of attempts", params: settingParams, body: "Redrive", result: "Redriven"},
 
-	"POST /tasks/lease":             {tag: tagTasks, summary: "Lease tasks from all queues that the agent serves", params: "timeout with_vector", body: "Lease", result: "Leased"},
+	"POST /tasks/lease":             {tag: tagTasks, summary: "Lease tasks from all queues that the agent serves", params: "timeout with_vector confirm", body: "Lease", result: "Leased"},
 	"POST /tasks/heartbeat":         {tag: tagTasks, summary: "Extend several leases", params: settingParams, body: "Heartbeats", result: "CallResults"},
 	"POST /tasks/complete":          {tag: tagTasks, summary: "Complete several tasks", params: settingParams, body: "Completions", result: "CallResults"},
 	"POST /tasks/release":           {tag: tagTasks, summary: "Return several tasks to their queues without counting the attempts", params: settingParams, body: "Releases", result: "CallResults"},
