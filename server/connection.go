@@ -77,10 +77,10 @@ func arrivalDelay(c net.Conn, now time.Time) time.Duration {
 // waits, the server does not notice when the client disconnects.
 const aheadBytes = 4 << 10
 
-// watch calls the function gone if the client closes the connection while its request waits. It
-// begins to check after the time "after", and ends when the caller calls the function stop. Until
-// stop has returned, no other goroutine may read from the connection. From then on, the client has
-// the time "left" to send the rest of its request.
+// watch calls the function gone if the client closes the connection while its request waits, or if
+// its host vanishes. It begins to check after the time "after", and ends when the caller calls the
+// function stop. Until stop has returned, no other goroutine may read from the connection. From
+// then on, the client has the time "left" to send the rest of its request.
 func (c *clientConn) watch(after, left time.Duration, gone func()) (stop func()) {
 	var mu sync.Mutex // guards stopped, and the read deadline until stopped is set
 	stopped := false
@@ -92,6 +92,9 @@ func (c *clientConn) watch(after, left time.Duration, gone func()) (stop func())
 			_ = c.SetReadDeadline(time.Time{}) // if this fails, so does the read
 		}
 		mu.Unlock()
+		if tcp, ok := conns.Find[*net.TCPConn](c.Conn); ok {
+			_ = tcp.SetKeepAliveConfig(conns.QuickKeepAlive) // otherwise a dead client is noticed later
+		}
 		buffer := make([]byte, 512)
 		for len(c.ahead) < aheadBytes {
 			n, err := c.Conn.Read(buffer)

@@ -28,7 +28,7 @@ const (
 	// keepAlive is the time without events after which the server sends a comment. The comment
 	// tells proxies and the client that the stream is alive, and shows the server when the client
 	// is gone.
-	keepAlive = 15 * time.Second
+	keepAlive = 5 * time.Second
 
 	// eventsAhead is how many events of a stream may be queued. If the queue is full, the scheduler
 	// waits.
