@@ -139,7 +139,7 @@ func (b *batcher[M, R]) take() []item[M, R] {
 
 // finish is called when a batch has its response, or has failed. It passes the response to each
 // message to the message's sink. If the server has refused a message temporarily, the client sends
-// this message again. If the server is not the leader, the client first connects to another server.
+// this message again. If the server reaches no leader, the client first connects again.
 func (b *batcher[M, R]) finish(items []item[M, R], results []R, err error) {
 	b.client.mu.Lock()
 	b.onWay--
@@ -154,9 +154,10 @@ func (b *batcher[M, R]) finish(items []item[M, R], results []R, err error) {
 			if itemErr = b.refusal(&results[i]); itemErr == nil {
 				result = results[i]
 			}
-			b.client.leaveFollower(itemErr)
+			b.client.leaveIfCutOff(itemErr)
 		}
-		if itemErr != nil && StatusOf(itemErr) != 0 && retryable(itemErr) && items[i].attempt+1 < b.client.options.Attempts && !closed {
+		temporary := itemErr != nil && StatusOf(itemErr) != 0 && retryable(itemErr)
+		if temporary && items[i].attempt+1 < b.client.attempts(itemErr) && !closed {
 			items[i].attempt++
 			again = append(again, items[i])
 			after = max(after, b.client.refused(items[i].attempt, itemErr))

@@ -2,11 +2,14 @@
 // TCP protocol. A Client is an api.Database, which describes most of its methods.
 //
 // A Client is safe for concurrent use. Every call takes a context and returns when the context
-// ends. The Client retries temporary failures (429, 503, a broken connection) with a growing,
-// random backoff. It retries a write under the same Idempotency-Key, so that the write takes effect
-// only once. Some requests have no such key and would do harm if they took effect twice. The Client
-// retries these only if the failed attempt surely had no effect. Otherwise it returns
-// ErrOutcomeUnknown.
+// ends. The Client retries temporary failures (408, 429, 502, 503, 504, a broken connection) with a
+// growing, random backoff. It retries a write under the same Idempotency-Key, so that the write
+// takes effect only once. Some requests have no such key and would do harm if they took effect
+// twice. The Client retries these only if the failed attempt surely had no effect. Otherwise it
+// returns ErrOutcomeUnknown.
+//
+// One address may stand for a whole cluster, as with a proxy. If the server is absent, or a
+// response is a few seconds late, the Client repeats the request on a new connection.
 //
 // A Client follows no redirect to another scheme, host or port, not even with Options.HTTPClient,
 // because that server would get the key. It returns an *Error with the status of the redirect.
@@ -40,8 +43,13 @@ import (
 )
 
 const (
-	// DefaultAttempts is how often a request is sent at most if there is only one server.
+	// DefaultAttempts is how often a request is sent at most if there is only one server, unless
+	// DefaultOutage applies.
 	DefaultAttempts = 6
+
+	// DefaultOutage is how long a client with one address repeats a request that gets the
+	// status 408, 502, 503 or 504. A cluster behind the address recovers much sooner.
+	DefaultOutage = 30 * time.Second
 
 	// ResponseBytesMax is the largest response that is accepted. A response with 10,000 points of
 	// 4,096 components is smaller.
@@ -61,8 +69,8 @@ type Options struct {
 	// Servers are the URLs of other servers of the same cluster. The Client switches to them when
 	// its current server fails.
 	Servers []string
-	// Attempts is how often a request is sent at most. 1 means no retries. 0 means DefaultAttempts for
-	// one server, and no limit except the context for several.
+	// Attempts is how often a request is sent at most. 1 means no retries. 0 means DefaultAttempts and
+	// DefaultOutage for one server, and no limit except the context for several.
 	Attempts   int
 	HTTPClient *http.Client // nil: a client that keeps a connection for each concurrent caller
 }
@@ -71,8 +79,11 @@ type Options struct {
 type Client struct {
 	servers  servers
 	apiKey   string
-	attempts int // 0: no limit except the context
-	http     *http.Client
+	attempts int // see Options.Attempts
+	// outlastsSilence means that attempts which end with errSilent do not count.
+	outlastsSilence bool
+	lateness        atomic.Int64 // of the last response, as a time.Duration; see Client.patience
+	http            *http.Client
 	// asking sends the requests that check whether a server is alive. It has its own connections,
 	// because all connections of the field http may be in use.
 	asking  *http.Client
@@ -97,12 +108,9 @@ func New(baseURL string, o Options) (*Client, error) {
 		}
 		c.servers.list = append(c.servers.list, &node{base: base})
 	}
-	if c.attempts == 0 && len(c.servers.list) == 1 {
-		c.attempts = DefaultAttempts
-	}
 	c.asking = c.http
 	if c.http == nil {
-		transport := http.DefaultTransport.(*http.Transport).Clone()
+		transport := newHTTPTransport()
 		c.asking = &http.Client{Transport: transport.Clone()}
 		transport.MaxIdleConns = 0 // MaxIdleConnsPerHost bounds them
 		transport.MaxIdleConnsPerHost = connectionsPerHostMax
@@ -143,8 +151,10 @@ type request struct {
 	mutating bool   // the request changes something on the server
 	key      string // Idempotency-Key of a write that may be repeated
 	once     bool   // must not be sent again if it may have taken effect
+	patient  bool   // may take long, so a timeout does not show that the server is absent
 	header   http.Header
-	stream   io.Reader // a body that can be sent only once; nil: see body
+	stream   io.Reader     // a body that can be sent only once; nil: see body
+	wait     time.Duration // how long the server may wait for an event before it responds
 }
 
 // checkPath refuses a path with an empty name, which would lead to another route, or with a name
@@ -227,12 +237,10 @@ func (c *Client) call(ctx context.Context, r request, result any) error {
 	return decodeResult(body, result)
 }
 
-type onRetryKey struct{}
-
 // OnRetry returns a context whose requests call report with the error of each attempt that they are
 // about to repeat. It runs in the goroutine of the request.
 func OnRetry(ctx context.Context, report func(error)) context.Context {
-	return context.WithValue(ctx, onRetryKey{}, report)
+	return reqctx.OnRetry(ctx, report)
 }
 
 // exchange sends r until it succeeds or fails for good, and returns the response.
@@ -244,11 +252,15 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 		return nil, nil, fmt.Errorf("%s %s: %w", r.method, r.path, err)
 	}
 	perhaps := false // whether an attempt may have taken effect
+	began, silences := time.Now(), 0
 	for attempt := 1; ; attempt++ {
 		at := c.servers.at()
-		body, header, err := c.send(ctx, c.servers.list[at], r)
+		body, header, err := c.send(ctx, c.servers.list[at], r, c.patience(&r, attempt, silences))
 		if err == nil {
 			return body, header, nil
+		}
+		if errors.Is(err, errSilent) {
+			silences++
 		}
 		perhaps = perhaps || r.mutating && !withoutEffect(err)
 		failed := func(err error) ([]byte, http.Header, error) {
@@ -257,21 +269,44 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 			}
 			return nil, nil, fmt.Errorf("%s %s: %w", r.method, r.path, err)
 		}
-		if !c.servers.retryable(err) || ctx.Err() != nil {
+		if !retryable(err) || ctx.Err() != nil {
 			return failed(err)
 		}
-		delay := c.servers.next(at, attempt, err) // switch servers even after the last attempt, for other requests
-		if attempt == c.attempts || r.once && perhaps {
+		delay := c.moveOn(at, attempt, err) // even after the last attempt, for other requests
+		tookTooLong := r.patient && len(c.servers.list) == 1 && api.KindOf(err) == api.KindTimeout && absent(err)
+		if c.givesUp(attempt, began, err) || r.once && perhaps || tookTooLong {
 			return failed(err)
 		}
-		if report, ok := ctx.Value(onRetryKey{}).(func(error)); ok {
-			report(fmt.Errorf("%s %s: %w", r.method, r.path, err))
-		}
+		reqctx.ReportRetry(ctx, fmt.Errorf("%s %s: %w", r.method, r.path, err))
 		if waitErr := service.Sleep(ctx, delay); waitErr != nil {
 			ended := api.Refuse(api.KindTimeout, api.CodeOf(err), "no time for another attempt")
 			return failed(fmt.Errorf("%w: %w (last answer: %w)", ended, waitErr, err))
 		}
 	}
+}
+
+// givesUp reports whether a request ends after an attempt that has failed with a retryable error.
+func (c *Client) givesUp(attempt int, began time.Time, err error) bool {
+	switch {
+	case errors.Is(err, errSilent): // the client itself has ended the attempt; see Client.patience
+		return false
+	case c.attempts > 0:
+		return attempt >= c.attempts
+	case len(c.servers.list) > 1:
+		return false
+	case absent(err):
+		return attempt > 1 && time.Since(began) >= DefaultOutage
+	}
+	return attempt >= DefaultAttempts
+}
+
+// moveOn chooses the way for the next attempt, and returns the backoff before it; see servers.next.
+func (c *Client) moveOn(at uint32, attempt int, err error) time.Duration {
+	if StatusOf(err) == 0 || absent(err) {
+		// The idle connections may be dead too, or lead to the same node behind a shared address.
+		c.http.CloseIdleConnections()
+	}
+	return c.servers.next(at, attempt, err)
 }
 
 // change sends v to a route that tolerates repetition, and decodes the result.
@@ -311,11 +346,16 @@ func (c *Client) read(ctx context.Context, collection, route string, body []byte
 	return c.call(ctx, request{method: http.MethodPost, path: collectionPath(collection, route), body: body}, result)
 }
 
+// await is like get for a route at which the server waits for an event.
+func (c *Client) await(ctx context.Context, path string, wait time.Duration, result any) error {
+	return c.call(ctx, request{method: http.MethodGet, path: path + "?wait_ms=" + millis(wait), wait: wait}, result)
+}
+
 // pollFor calls ask until it reports that it is done, or wait has passed. ask may wait for the time
-// that it gets, which is never longer than one request may take.
+// that it gets, which is at most pollMax.
 func pollFor(wait time.Duration, ask func(wait time.Duration) (done bool, err error)) (done bool, err error) {
 	for end := time.Now().Add(wait); ; {
-		done, err = ask(min(max(wait, 0), api.MaxLeaseWaitMillis*time.Millisecond))
+		done, err = ask(min(max(wait, 0), pollMax))
 		wait = time.Until(end)
 		if done || err != nil || wait < time.Millisecond {
 			return done, err
@@ -329,11 +369,14 @@ func pollFor(wait time.Duration, ask func(wait time.Duration) (done bool, err er
 //
 // PUT, PATCH and DELETE requests get an idempotency key. POST requests get none, because most of
 // them only read. So a POST request that changes something must tolerate a repetition.
+// Requests other than GET may take long. So Do does not repeat them when their response is late,
+// and with one address not after the status 408 or 504 either.
 func (c *Client) Do(ctx context.Context, method, path string, body []byte, result any) error {
 	r := request{method: method, path: path, body: body}
 	if method != http.MethodGet && method != http.MethodPost {
 		r = write(method, path, body, api.WriteOptions{})
 	}
+	r.patient = method != http.MethodGet
 	return c.call(ctx, r, result)
 }
 
@@ -344,8 +387,18 @@ func retryable(err error) bool {
 	switch StatusOf(err) {
 	case 0:
 		return !errors.Is(err, errResponse)
-	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+	case http.StatusTooManyRequests:
 		return api.CodeOf(err) != api.CodeLargerThanRate
+	}
+	return absent(err)
+}
+
+// absent reports whether a node or a proxy has said that no server can do the request now. A node
+// that is cut off from its cluster answers with a timeout.
+func absent(err error) bool {
+	switch StatusOf(err) {
+	case http.StatusRequestTimeout, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return true
 	}
 	return false
 }
@@ -365,14 +418,29 @@ func retryDelay(attempt int, err error) time.Duration {
 // errResponse marks a response that cannot be understood. Sending the request again would not help.
 var errResponse = errors.New("unexpected answer")
 
-// send makes one attempt at one server and returns the response if it succeeds.
-func (c *Client) send(ctx context.Context, to *node, r request) (response []byte, header http.Header, err error) {
-	err = c.whileAlive(ctx, to, func(ctx context.Context) error {
+// send makes one attempt at one server and returns the response if it succeeds. It fails with
+// errSilent if the response is late by more than patience, unless that is 0.
+func (c *Client) send(ctx context.Context, to *node, r request,
+	patience time.Duration) (response []byte, header http.Header, err error) {
+
+	err = c.whileAlive(ctx, to, func(ctx context.Context, silence *watchdog) error {
+		due := time.Now().Add(r.expected())
+		if patience > 0 {
+			silence.start(r.expected() + patience)
+		}
 		resp, err := c.open(ctx, to, r)
+		silence.stop()
+		if answered := err == nil || StatusOf(err) != 0 && !absent(err); answered && patience > 0 {
+			c.lateness.Store(int64(time.Since(due)))
+		}
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
+
+		if patience > 0 {
+			resp.Body = silence.reader(resp.Body, patience)
+		}
 		header = resp.Header
 		response, err = readResponse(resp)
 		return err
@@ -380,26 +448,11 @@ func (c *Client) send(ctx context.Context, to *node, r request) (response []byte
 	return response, header, err
 }
 
-// whileAlive calls exchange, which talks to a server. If there are other servers and this one
-// hangs, the context of exchange ends, and the error is errHangs.
-func (c *Client) whileAlive(ctx context.Context, with *node, exchange func(context.Context) error) error {
-	if len(c.servers.list) == 1 {
-		return exchange(ctx)
-	}
-	watched, giveUp := context.WithCancelCause(ctx)
-	defer giveUp(nil)
-	defer c.watch(watched, with, giveUp)()
-	err := exchange(watched)
-	if err != nil && ctx.Err() == nil && errors.Is(context.Cause(watched), errHangs) {
-		err = errHangs
-	}
-	return err
-}
-
 // Team returns a client for the tasks, queues, agents and states of a team. It shares the
 // connections of c. Its methods for anything else fail.
 func (c *Client) Team(name string) *Client {
-	team := &Client{apiKey: c.apiKey, attempts: c.attempts, http: c.http, asking: c.asking}
+	team := &Client{apiKey: c.apiKey, attempts: c.attempts, outlastsSilence: c.outlastsSilence,
+		http: c.http, asking: c.asking}
 	for _, server := range c.servers.list {
 		team.servers.list = append(team.servers.list, &node{base: server.base + "/teams/" + url.PathEscape(name)})
 	}
@@ -498,7 +551,7 @@ func decodeResult(response []byte, result any) error {
 func (c *Client) Ready(ctx context.Context) (err error) {
 	for range c.servers.list {
 		at := c.servers.at()
-		if _, _, err = c.send(ctx, c.servers.list[at], request{method: http.MethodGet, path: "/readyz"}); err == nil {
+		if _, _, err = c.send(ctx, c.servers.list[at], request{method: http.MethodGet, path: "/readyz"}, 0); err == nil {
 			return nil
 		}
 		c.servers.leave(at)

@@ -97,8 +97,12 @@ func (c collections) CreateFieldIndex(ctx context.Context, collection, field str
 		return result, err
 	}
 	path := collectionPath(collection, "/index?wait="+strconv.FormatBool(wait))
+	r := request{method: http.MethodPut, path: path, mutating: true}
+	if wait {
+		r.wait = backgroundWait
+	}
 	for { // the server waits only as long as one request may take
-		err = c.change(ctx, http.MethodPut, path, rest.FieldIndexOf(field, schema), &result)
+		err = c.tell(ctx, r, rest.FieldIndexOf(field, schema), &result)
 		if err != nil || !wait || !result.Pending {
 			return result, err
 		}

@@ -26,7 +26,11 @@ func (c documents) Store(ctx context.Context, collection string, documents []api
 		Documents []api.DocumentResult `json:"documents"`
 	}
 	path := collectionPath(collection, fmt.Sprintf("/documents?wait=%t&create=%t", !o.NoWait, !o.NoCreate))
-	err := c.change(ctx, http.MethodPut, path, rest.Documents{Documents: documents}, &result)
+	r := request{method: http.MethodPut, path: path, mutating: true}
+	if !o.NoWait {
+		r.wait = backgroundWait
+	}
+	err := c.tell(ctx, r, rest.Documents{Documents: documents}, &result)
 	return result.Documents, err
 }
 

@@ -72,6 +72,7 @@ var kindsOfStatus = map[int]api.Kind{
 	http.StatusUnprocessableEntity:   api.KindUnprocessable,
 	http.StatusTooManyRequests:       api.KindOverloaded,
 	http.StatusNotImplemented:        api.KindUnsupported,
+	http.StatusBadGateway:            api.KindClosed,
 	http.StatusServiceUnavailable:    api.KindClosed,
 	http.StatusGatewayTimeout:        api.KindTimeout,
 	http.StatusInsufficientStorage:   api.KindNoSpace,

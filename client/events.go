@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -33,21 +34,30 @@ const (
 	// streamSteadyAfter is how long a stream without events must last to count as a success. Proxies
 	// close such streams regularly.
 	streamSteadyAfter = 5 * time.Second
+	// streamSilenceMax is how long a stream may be silent. The server sends something every 5 seconds.
+	streamSilenceMax = 10 * time.Second
 )
 
 // Events connects again if the connection breaks, and continues after the last event. It can lose
 // events only if the connection breaks before any has arrived.
 func (c tasks) Events(ctx context.Context, s api.EventSource, f func(api.TaskEvent) error) error {
-	var last api.TaskStatus // in the last event
+	var last api.TaskEvent
+	hasEnded := false // whether the task had ended before the current connection
 	return follow(ctx, c.Client, eventsPath(s), s.After, func(event api.TaskEvent) (uint64, error) {
-		last = event.Status
+		last = event
 		return event.ID, f(event)
 	}, func() (bool, error) { // the stream ends with its task, but also if the server stops
-		if s.Task == (api.TaskID{}) || last.Terminal() {
-			return s.Task != api.TaskID{}, nil
+		if s.Task == (api.TaskID{}) {
+			return false, nil
 		}
+		if hasEnded || last.Status.Terminal() {
+			return true, nil
+		}
+
+		// If the task has ended meanwhile, one more connection fetches its last events.
 		task, err := c.Get(ctx, s.Task)
-		return task.Status.Terminal(), err
+		hasEnded = task.Status.Terminal()
+		return hasEnded && last.ID == 0 && s.After == 0, err
 	})
 }
 
@@ -57,16 +67,18 @@ func follow[E any](ctx context.Context, c *Client, path string, after uint64, f 
 	complete func() (bool, error)) error {
 
 	var stop error // result of the last call of f
+	failingSince := time.Now()
 	for attempt := 1; ; attempt++ {
 		at, before, lasted := c.servers.at(), after, time.Duration(0)
-		err := c.whileAlive(ctx, c.servers.list[at], func(alive context.Context) error {
+		err := c.whileAlive(ctx, c.servers.list[at], func(alive context.Context, silence *watchdog) error {
+			silence.start(streamSilenceMax)
 			resp, err := c.open(alive, c.servers.list[at], eventsRequest(path, after))
 			if err != nil {
 				return err
 			}
 			defer resp.Body.Close()
 			defer func(opened time.Time) { lasted = time.Since(opened) }(time.Now())
-			return readEvents(resp.Body, func(kind string, data []byte) error {
+			return readEvents(silence.reader(resp.Body, streamSilenceMax), func(kind string, data []byte) error {
 				event, err := readEvent[E](kind, data)
 				if err != nil {
 					return err
@@ -89,12 +101,15 @@ func follow[E any](ctx context.Context, c *Client, path string, after uint64, f 
 			err = io.ErrUnexpectedEOF // the server is stopping
 		}
 		if after != before || lasted >= streamSteadyAfter { // the attempt has succeeded for a while
-			attempt = 1
+			attempt, failingSince = 1, time.Now()
 		}
-		if !c.servers.retryable(err) || attempt == c.attempts {
+		if errors.Is(err, errSilent) {
+			err = errHangs // which counts as an attempt, because the next one gets no more time
+		}
+		if !retryable(err) || c.givesUp(attempt, failingSince, err) {
 			return fmt.Errorf("GET %s: %w", path, err)
 		}
-		if err := service.Sleep(ctx, c.servers.next(at, attempt, err)); err != nil {
+		if err := service.Sleep(ctx, c.moveOn(at, attempt, err)); err != nil {
 			return err
 		}
 	}
@@ -142,6 +157,9 @@ func readEvent[E any](kind string, data []byte) (event E, err error) {
 	}
 	if err == nil {
 		err = errorOf(r)
+	}
+	if kind := api.KindOf(err); err != nil && (kind == api.KindClosed || kind == api.KindTimeout) {
+		return event, &Error{Status: http.StatusServiceUnavailable, Text: r.Error, Code: r.Code} // another node may go on
 	}
 	if err != nil {
 		err = fmt.Errorf("%w: event %s: %w", errResponse, quoted(data), err)

@@ -70,7 +70,7 @@ func (c tasks) Logs(ctx context.Context, id api.TaskID) (logs api.Logs, err erro
 func (c tasks) Run(ctx context.Context, id api.TaskID, wait time.Duration) (run api.Run, err error) {
 	err = pollTasks(ctx, wait, func(wait time.Duration) (bool, error) {
 		run = api.Run{}
-		err := c.get(ctx, taskPath(id, "/run?wait_ms="+millis(wait)), &run)
+		err := c.await(ctx, taskPath(id, "/run"), wait, &run)
 		return run.Status.Terminal(), err
 	})
 	return run, err

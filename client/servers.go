@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -12,23 +11,21 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/service"
 )
 
 const (
 	// hopBackoff is the longest backoff before a request goes to the next server.
 	hopBackoff = 20 * time.Millisecond
 	// hangsAfter is how long a request waits before the client checks whether the server is alive.
-	// It is also the pause between two such checks. Only a client with several servers makes these
-	// checks. A server that hangs or is cut off leaves its connections open, so the request would
-	// never fail.
+	// It is also the pause between two such checks. A server that hangs or is cut off leaves its
+	// connections open, so the request would never fail.
 	hangsAfter = 2 * time.Second
 	// lifeSignWithin is how long the server may take to answer the check.
 	lifeSignWithin = 2 * time.Second
 )
 
-// errHangs is the error of requests to a server that did not answer the check.
-var errHangs = fmt.Errorf("the server has not answered for %v", hangsAfter+lifeSignWithin)
+// errHangs is the error of requests to a server that has stopped, or whose host has vanished.
+var errHangs = errors.New("the server has shown no sign of life for seconds")
 
 // servers are the servers of one cluster. Any of them may be used.
 type servers struct {
@@ -41,13 +38,6 @@ func (s *servers) at() uint32 { return s.current.Load() }
 // leave switches to the next server. The parameter is the index of the server that failed. If
 // several requests fail at the same server, only the first one switches.
 func (s *servers) leave(at uint32) { s.current.CompareAndSwap(at, (at+1)%uint32(len(s.list))) }
-
-// retryable reports whether the same request may succeed later or at another server. A server that
-// is cut off from its cluster answers with a timeout, so with several servers a timeout is
-// retryable.
-func (s *servers) retryable(err error) bool {
-	return retryable(err) || len(s.list) > 1 && StatusOf(err) == http.StatusRequestTimeout
-}
 
 // next chooses the server for the next attempt, and returns the backoff before it. attempt is the
 // number of failed attempts so far, and "at" is the index of the server that failed last. The
@@ -96,22 +86,6 @@ type node struct {
 type lifeSign struct {
 	answered chan struct{}
 	err      error // valid once answered is closed
-}
-
-// watch repeatedly checks whether the server of a running request is alive. If it is not, the
-// method calls giveUp, which cancels the request. ctx is the request's context. The caller must
-// call the returned function when the request has ended.
-func (c *Client) watch(ctx context.Context, s *node, giveUp context.CancelCauseFunc) (end func()) {
-	t := time.AfterFunc(hangsAfter, func() {
-		for ctx.Err() == nil {
-			if c.lives(ctx, s) != nil {
-				giveUp(errHangs)
-				return
-			}
-			_ = service.Sleep(ctx, hangsAfter) // the loop checks ctx
-		}
-	})
-	return func() { t.Stop() }
 }
 
 // lives returns nil if the server answers at all. Requests that wait for the same server share one

@@ -91,7 +91,7 @@ func (c states) Wait(ctx context.Context, key string, since uint64, wait time.Du
 	var header http.Header
 	changed, err := pollFor(wait, func(wait time.Duration) (_ bool, err error) {
 		path := statePath(key, "?since="+strconv.FormatUint(since, 10)+"&wait_ms="+millis(wait))
-		value, header, err = c.exchange(ctx, request{method: http.MethodGet, path: path})
+		value, header, err = c.exchange(ctx, request{method: http.MethodGet, path: path, wait: wait})
 		if StatusOf(err) == http.StatusNotModified {
 			return false, nil
 		}

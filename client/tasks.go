@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/internal/arguments"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/wire"
 )
 
 // Tasks implements api.Database. The tasks that Get and Scroll return lack their vectors.
@@ -63,13 +64,45 @@ func (c tasks) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error
 	if err := arguments.Accept(&r); err != nil {
 		return nil, err
 	}
-	path := "/tasks/lease"
-	if r.Queue != "" {
-		path = queuePath(r.Queue, "/tasks/lease")
+	return leaseConfirmed(r, pollMax, func(r api.LeaseRequest) ([]api.Task, error) { return c.lease(ctx, r) })
+}
+
+// lease makes one request for tasks.
+func (c tasks) lease(ctx context.Context, l api.LeaseRequest) ([]api.Task, error) {
+	r := request{method: http.MethodPost, path: "/tasks/lease", mutating: true,
+		wait: time.Duration(l.WaitMS) * time.Millisecond}
+	if l.Queue != "" {
+		r.path = queuePath(l.Queue, "/tasks/lease")
 	}
+	if l.Confirm {
+		r.header = http.Header{"Content-Type": {"application/json"}, wire.ConfirmHeader: {"true"}}
+	}
+
 	var result rest.Tasks
-	err := c.change(ctx, http.MethodPost, path, r, &result)
+	err := c.tell(ctx, r, l, &result)
 	return result.Tasks, err
+}
+
+// leaseConfirmed calls lease with api.LeaseRequest.Confirm until it gets tasks, or the wait of r is
+// over. Each call waits for at most waitMax.
+func leaseConfirmed(r api.LeaseRequest, waitMax time.Duration,
+	lease func(api.LeaseRequest) ([]api.Task, error)) ([]api.Task, error) {
+
+	if r.WaitMS <= 0 || r.WaitMS > api.MaxLeaseWaitMillis { // the server refuses an invalid wait
+		return lease(r)
+	}
+
+	r.Confirm = true
+	left := time.Duration(r.WaitMS) * time.Millisecond
+	for end := time.Now().Add(left); ; {
+		r.WaitMS = min(left, waitMax).Milliseconds()
+		tasks, err := lease(r)
+
+		left = time.Until(end)
+		if len(tasks) > 0 || err != nil || left <= 0 {
+			return tasks, err
+		}
+	}
 }
 
 func outcomeOf(o *rest.Outcome) api.CallOutcome {
@@ -175,7 +208,7 @@ func (c tasks) Get(ctx context.Context, id api.TaskID) (task api.Task, err error
 func (c tasks) Result(ctx context.Context, id api.TaskID, wait time.Duration) (task api.Task, err error) {
 	err = pollTasks(ctx, wait, func(wait time.Duration) (bool, error) {
 		task = api.Task{}
-		err := c.get(ctx, taskPath(id, "/result?wait_ms="+millis(wait)), &task)
+		err := c.await(ctx, taskPath(id, "/result"), wait, &task)
 		return task.Status.Terminal(), err
 	})
 	return task, err
@@ -200,7 +233,8 @@ func (c tasks) results(ctx context.Context, ids []api.TaskID, first bool, wait t
 	}
 	for {
 		var part rest.Tasks
-		if err := c.ask(ctx, "/tasks/results", a, &part); err != nil {
+		r := request{method: http.MethodPost, path: "/tasks/results", wait: time.Duration(a.WaitMS) * time.Millisecond}
+		if err := c.tell(ctx, r, a, &part); err != nil {
 			return nil, err
 		}
 		results = append(results, part.Tasks...)

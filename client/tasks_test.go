@@ -313,7 +313,7 @@ func TestTasks(t *testing.T) {
 	m.tasks = []api.Task{held}
 	want := held
 	want.Vector = nil
-	lease := api.LeaseRequest{Queue: "q", AgentID: "b", MaxTasks: 2, WaitMS: 5, LeaseSeconds: 6}
+	lease := api.LeaseRequest{Queue: "q", AgentID: "b", MaxTasks: 2, WaitMS: 5, LeaseSeconds: 6, Confirm: true}
 	tasks, err := c.Tasks().Lease(ctx, lease)
 	f("lease", tasks, err, []api.Task{want}, lease)
 	lease.Queue = ""

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"strconv"
 	"sync"
@@ -26,7 +27,7 @@ const (
 	DefaultBatchWait  = 10 * time.Millisecond
 	DefaultMaxPending = 10_000
 
-	tcpDialTimeout     = 10 * time.Second
+	tcpDialTimeout     = 4 * time.Second
 	tcpPingEvery       = 30 * time.Second // less than the time after which servers close a silent connection
 	tcpReadBufferBytes = 64 << 10
 	// A buffer larger than this is not reused. This size is enough for all unanswered frames
@@ -35,11 +36,20 @@ const (
 	tcpFramesMax       = 64      // frames without a response; fewer if the server grants fewer
 	tcpBatchBytesMax   = 8 << 20 // bytes of the messages in one batch
 
-	// With several servers, a server that owes a response and has been silent for tcpQuietAfter gets
-	// a ping. If it stays silent for as long again, the connection is closed. This check pauses
-	// while a write to the server goes on, for at most tcpWriteMax.
+	// A hello names so many agents at most, which is half of what a server allows for a connection.
+	// With the key, they must fit into the 16 KiB of that frame.
+	tcpAgentsMax      = 500
+	tcpAgentsBytesMax = 15 << 10
+
+	// A server that owes a response and has been silent for tcpQuietAfter gets a ping. If it stays
+	// silent for as long again, the connection is closed. Large requests before the ping add up to
+	// tcpWriteMax to that time.
 	tcpQuietAfter = 2 * time.Second
 	tcpWriteMax   = 30 * time.Second
+	tcpWatchEvery = tcpQuietAfter / 4
+
+	// tcpFirstDialsMin is how often DialTCP tries at least. Several nodes may share an address.
+	tcpFirstDialsMin = 3
 )
 
 // TCPOptions tune a TCP client. The zero value works.
@@ -49,7 +59,7 @@ type TCPOptions struct {
 	TLS      *tls.Config // nil: no TLS
 	Compress bool        // compress batches and responses with S2
 	// Servers are the addresses of other servers of the same cluster. The client connects to them
-	// when the current server fails or is not the leader.
+	// when the current server fails or reaches no leader.
 	Servers []string
 	// HTTP has the URL of each server's HTTP API, that of the dialed address first, as in
 	// "http://127.0.0.1:7000". The client needs it only while the TCP protocol is switched off, and
@@ -61,8 +71,9 @@ type TCPOptions struct {
 	BatchWait  time.Duration // how long a message waits for a full batch while another batch has no response yet; 0: DefaultBatchWait
 	MaxPending int           // limits the messages without a response; beyond it, new messages wait. 0: DefaultMaxPending
 	// Attempts limits how often the client sends a message that the server refuses temporarily. It
-	// also limits how often in a row the client dials each server. 0 means DefaultAttempts for one
-	// server and DefaultClusterAttempts for several.
+	// also limits how often in a row the client dials each server. 0 means DefaultClusterAttempts.
+	// It means DefaultAttempts for timeouts, and with one address if the server is overloaded or
+	// nothing listens.
 	Attempts int
 }
 
@@ -77,8 +88,10 @@ const DefaultClusterAttempts = 40
 // message has waited for BatchWait, or at once if no other batch is on its way.
 //
 // If the server refuses a message temporarily, the client sends it again after the time that the
-// server asks for. A task keeps its idempotency key. When the connection breaks, the client
-// connects again and repeats everything that has no response.
+// server asks for. A task keeps its idempotency key. When the connection breaks or stays silent for
+// a few seconds, the client connects again and repeats everything that has no response.
+//
+// Any node of a cluster serves the client, so one address in front of all nodes is enough.
 //
 // The server's operator can switch the protocol off by the flag api.FlagBinaryProtocol. The
 // client then makes all requests over HTTP, until the protocol is on again; see transport.
@@ -99,6 +112,7 @@ type TCP struct {
 	mu        sync.Mutex             // guards the fields below, and the batchers; is taken before a transport's lock
 	requests  map[uint64]*tcpRequest // by ids, which ascend in the order of sending
 	lastID    uint64
+	agents    []string  // that have asked for tasks, the latest last; each hello names them
 	transport transport // nil while there is no connection
 	failed    error     // why the client has failed for good
 }
@@ -123,11 +137,7 @@ func DialTCP(ctx context.Context, address string, o TCPOptions) (*TCP, error) {
 		return nil, fmt.Errorf("TCP client: %d URLs in HTTP for %d servers", len(o.HTTP), 1+len(o.Servers))
 	}
 	o.BatchSize, o.BatchWait = cmp.Or(o.BatchSize, DefaultBatchSize), cmp.Or(o.BatchWait, DefaultBatchWait)
-	attempts := DefaultAttempts
-	if len(o.Servers) > 0 {
-		attempts = DefaultClusterAttempts
-	}
-	o.MaxPending, o.Attempts = cmp.Or(o.MaxPending, DefaultMaxPending), cmp.Or(o.Attempts, attempts)
+	o.MaxPending = cmp.Or(o.MaxPending, DefaultMaxPending)
 	c := &TCP{
 		servers:  append([]string{address}, o.Servers...),
 		options:  o,
@@ -137,17 +147,29 @@ func DialTCP(ctx context.Context, address string, o TCPOptions) (*TCP, error) {
 		ended:    make(chan struct{}),
 		requests: map[uint64]*tcpRequest{}}
 	c.tasks, c.calls = newTaskBatcher(c), newCallBatcher(c)
-	t, credits, err := c.dial(ctx)
-	for tried := 1; err != nil && tried < len(c.servers) && ctx.Err() == nil; tried++ {
-		c.next()
-		t, credits, err = c.dial(ctx)
-	}
+	t, credits, err := c.dialFirst(ctx)
 	if err != nil {
 		return nil, err
 	}
-	c.frames = make(chan struct{}, max(1, min(credits, tcpFramesMax)))
+	c.frames = make(chan struct{}, max(1, min(credits-1, tcpFramesMax))) // a ping needs a credit too
 	go c.run(t)
 	return c, nil
+}
+
+// dialFirst is like dial, but tries each server.
+func (c *TCP) dialFirst(ctx context.Context) (t transport, credits int, err error) {
+	for tried := 1; ; tried++ {
+		t, credits, err = c.dial(ctx)
+		if err == nil || ctx.Err() != nil {
+			return t, credits, err
+		}
+
+		triesAgain := tried < tcpFirstDialsMin && retryable(err)
+		if tried >= len(c.servers) && !triesAgain {
+			return nil, 0, err
+		}
+		c.next()
+	}
 }
 
 // Close closes the connection. Calls without a response return ErrClosed, and it is unknown whether
@@ -167,8 +189,12 @@ func (c *TCP) next() { c.current = (c.current + 1) % len(c.servers) }
 // dial connects to the current server, over HTTP if the server has switched the TCP protocol off.
 // credits is how many requests may be without a response.
 func (c *TCP) dial(ctx context.Context) (_ transport, credits int, err error) {
+	c.mu.Lock()
+	agents := slices.Clone(c.agents)
+	c.mu.Unlock()
+
 	address := c.servers[c.current]
-	frames, welcome, err := dialFrames(ctx, address, &c.options)
+	frames, welcome, err := dialFrames(ctx, address, &c.options, agents)
 	switch {
 	case err == nil:
 		return frames, welcome.Credits, nil
@@ -189,12 +215,33 @@ func (c *TCP) disconnect() {
 	}
 }
 
-// leaveFollower makes the client connect to its next server if err says that the current one is not
-// the leader.
-func (c *TCP) leaveFollower(err error) {
-	if err != nil && len(c.servers) > 1 && api.CodeOf(err) == api.CodeNotLeader {
+// leaveIfCutOff makes the client connect again if err says that its node reaches no leader. Even at
+// the same address, the new connection may lead to another node.
+func (c *TCP) leaveIfCutOff(err error) {
+	if err == nil {
+		return
+	}
+	if api.CodeOf(err) == api.CodeNotLeader || StatusOf(err) == http.StatusRequestTimeout {
 		c.disconnect()
 	}
+}
+
+// attempts returns how often the client tries while it gets an error like err.
+func (c *TCP) attempts(err error) int {
+	if c.options.Attempts > 0 {
+		return c.options.Attempts
+	}
+
+	if StatusOf(err) == http.StatusRequestTimeout { // each such attempt has taken seconds
+		return DefaultAttempts
+	}
+
+	// A proxy for TCP has no status. If it reaches no server, it closes the connection.
+	mayBeCluster := len(c.servers) > 1 || absent(err) || StatusOf(err) == 0 && !withoutEffect(err)
+	if mayBeCluster {
+		return DefaultClusterAttempts
+	}
+	return DefaultAttempts
 }
 
 // run keeps the client connected until it is closed.
@@ -219,7 +266,7 @@ func (c *TCP) run(t transport) {
 			if time.Since(begin) > backoff.Max {
 				attempt = 1
 			}
-		} else if attempt >= c.options.Attempts*len(c.servers) || StatusOf(err) != 0 && !retryable(err) {
+		} else if attempt >= c.attempts(err)*len(c.servers) || StatusOf(err) != 0 && !retryable(err) {
 			c.failRequests(err)
 		}
 		c.next()
@@ -241,7 +288,7 @@ func (c *TCP) dialDelay(attempt int, err error) time.Duration {
 // refused returns how long to wait before sending a message again that the server has refused
 // temporarily.
 func (c *TCP) refused(attempt int, err error) time.Duration {
-	if len(c.servers) > 1 && api.CodeOf(err) == api.CodeNotLeader {
+	if api.CodeOf(err) == api.CodeNotLeader {
 		return backoff.After(attempt)
 	}
 	return retryDelay(attempt, err)
@@ -265,9 +312,7 @@ func (c *TCP) serve(t transport) {
 	stop := make(chan struct{})
 	var helpers sync.WaitGroup
 	helpers.Go(func() { c.pingIdle(stop) })
-	if len(c.servers) > 1 {
-		helpers.Go(func() { c.watchSilence(t, stop) })
-	}
+	helpers.Go(func() { c.watchSilence(t, stop) })
 	t.run()
 	c.mu.Lock()
 	c.transport = nil
@@ -296,30 +341,37 @@ func (c *TCP) sendPing() {
 
 // watchSilence closes a transport whose server owes a response but stays silent.
 func (c *TCP) watchSilence(t transport, stop <-chan struct{}) {
-	ticker := time.NewTicker(tcpQuietAfter)
+	ticker := time.NewTicker(tcpWatchEvery)
 	defer ticker.Stop()
-	asked := false
-	for {
+
+	// This counts ticks and reads no clock, so a pause of this process is no silence of the server.
+	var silence time.Duration
+	for heard := t.lifeSigns(); ; {
 		select {
 		case <-stop:
 			return
-		case now := <-ticker.C:
-			if !t.quiet(now) {
-				asked = false
-				continue
-			}
+		case <-ticker.C:
 		}
-		c.mu.Lock()
-		owes := len(c.requests) > 0
-		c.mu.Unlock()
-		if owes && asked {
+
+		if now := t.lifeSigns(); now != heard || !c.awaitsResponse() {
+			heard, silence = now, 0
+			continue
+		}
+
+		silence += tcpWatchEvery
+		if silence == tcpQuietAfter {
+			c.sendPing()
+		} else if silence > tcpQuietAfter && silence >= tcpQuietAfter+t.pingTimeout() {
 			t.close()
 			return
 		}
-		if asked = owes; asked {
-			c.sendPing()
-		}
 	}
+}
+
+func (c *TCP) awaitsResponse() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.requests) > 0
 }
 
 // send sends a request by calling start with the current transport, and with each later one until
@@ -348,7 +400,7 @@ func sendLocked[R any](c *TCP, credit bool, start func(transport, func(R, error)
 	}
 	responded := func(result R, err error) {
 		if c.remove(id) {
-			c.leaveFollower(err)
+			c.leaveIfCutOff(err)
 			finish(result, err)
 		}
 	}
@@ -416,7 +468,7 @@ func roundTrip[R any](ctx context.Context, c *TCP, kind wire.FrameType, start fu
 		if err == nil {
 			return result, nil
 		}
-		if StatusOf(err) == 0 || attempt == c.options.Attempts || !retryable(err) || ctx.Err() != nil {
+		if StatusOf(err) == 0 || attempt >= c.attempts(err) || !retryable(err) || ctx.Err() != nil {
 			return result, fmt.Errorf("%s: %w", kind, err)
 		}
 		if waitErr := service.Sleep(ctx, c.refused(attempt, err)); waitErr != nil {
@@ -468,7 +520,38 @@ func (c *TCP) Ping(ctx context.Context) error {
 // After the first Lease, the server considers the agent alive only while this client is connected.
 // If the connection is gone for a while, the server ends the agent's leases.
 func (c *TCP) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
-	return roundTrip(ctx, c, wire.FrameLease, func(t transport, done func([]api.Task, error)) { t.lease(r, done) })
+	c.noteAgent(r.AgentID)
+
+	// Pings find a dead connection, so one request may wait for the whole time.
+	const waitMax = api.MaxLeaseWaitMillis * time.Millisecond
+	return leaseConfirmed(r, waitMax, func(r api.LeaseRequest) ([]api.Task, error) {
+		return roundTrip(ctx, c, wire.FrameLease, func(t transport, done func([]api.Task, error)) { t.lease(r, done) })
+	})
+}
+
+// noteAgent adds an agent to c.agents. To make room, it drops the least recent agents.
+func (c *TCP) noteAgent(id string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if i := slices.Index(c.agents, id); i >= 0 {
+		c.agents = append(slices.Delete(c.agents, i, i+1), id)
+		return
+	}
+
+	c.agents = append(c.agents, id)
+	room := max(0, tcpAgentsBytesMax-len(c.options.APIKey))
+	for len(c.agents) > tcpAgentsMax || namesBytes(c.agents) > room {
+		c.agents = slices.Delete(c.agents, 0, 1)
+	}
+}
+
+// namesBytes returns how many bytes the names need at most in a frame.
+func namesBytes(names []string) (bytes int) {
+	const prefixBytesMax = 3
+	for _, name := range names {
+		bytes += prefixBytesMax + len(name)
+	}
+	return bytes
 }
 
 // Upsert writes points and returns when they are durable.

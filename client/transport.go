@@ -28,6 +28,8 @@ type transport interface {
 	run()
 	// close ends the transport. Any goroutine may call it, also from a function done.
 	close()
-	// quiet reports whether the server has given no sign of life for tcpQuietAfter.
-	quiet(now time.Time) bool
+	// lifeSigns returns a number that grows whenever something arrives from the server.
+	lifeSigns() uint64
+	// pingTimeout returns how long the response to a ping may take.
+	pingTimeout() time.Duration
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -22,9 +23,8 @@ type frameTransport struct {
 	compress bool
 	closed   atomic.Bool
 
-	// These two are times in nanoseconds since the Unix epoch.
-	heard        atomic.Int64 // when the last frame came
-	writingUntil atomic.Int64 // when the current write must have ended; 0: there is none
+	heard atomic.Uint64 // counts the bytes from the server
+	owed  atomic.Int64  // bytes of the frames without a response
 
 	// Only the caller of next uses these three.
 	in    *bufio.Reader
@@ -38,8 +38,8 @@ type frameTransport struct {
 	awaited map[uint32]func(body []byte, err error) // by frame id; body is reused after the call
 }
 
-// dialFrames connects to a server and exchanges the first frames.
-func dialFrames(ctx context.Context, address string, o *TCPOptions) (*frameTransport, *wire.Welcome, error) {
+// dialFrames connects to a server and exchanges the first frames. For agents, see wire.Hello.
+func dialFrames(ctx context.Context, address string, o *TCPOptions, agents []string) (*frameTransport, *wire.Welcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, tcpDialTimeout)
 	defer cancel()
 	dialer := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: tcpPingEvery,
@@ -52,10 +52,8 @@ func dialFrames(ctx context.Context, address string, o *TCPOptions) (*frameTrans
 		nc = tls.Client(nc, o.TLS)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Now()) }) // fails if the connection is gone
-	t := &frameTransport{conn: nc, compress: o.Compress, in: bufio.NewReaderSize(nc, tcpReadBufferBytes),
-		awaited: map[uint32]func([]byte, error){}}
-	t.changed.L = &t.mu
-	welcome, err := t.hello(o)
+	t := newFrameTransport(nc, o.Compress)
+	welcome, err := t.hello(o, agents)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
@@ -66,7 +64,14 @@ func dialFrames(ctx context.Context, address string, o *TCPOptions) (*frameTrans
 	return t, welcome, nil
 }
 
-func (t *frameTransport) hello(o *TCPOptions) (*wire.Welcome, error) {
+func newFrameTransport(conn net.Conn, compress bool) *frameTransport {
+	t := &frameTransport{conn: conn, compress: compress, awaited: map[uint32]func([]byte, error){}}
+	t.in = bufio.NewReaderSize(t, tcpReadBufferBytes)
+	t.changed.L = &t.mu
+	return t
+}
+
+func (t *frameTransport) hello(o *TCPOptions, agents []string) (*wire.Welcome, error) {
 	var flags uint16
 	if o.Compress {
 		flags = wire.FlagS2
@@ -74,7 +79,7 @@ func (t *frameTransport) hello(o *TCPOptions) (*wire.Welcome, error) {
 	b := binary.BigEndian.AppendUint16([]byte(wire.Magic), wire.Version)
 	b = binary.BigEndian.AppendUint16(b, flags)
 	b, err := wire.AppendFrame(b, wire.FrameHello, 0, 0,
-		&wire.Hello{APIKey: o.APIKey, Client: "vectord-go " + api.Version, Team: o.Team})
+		&wire.Hello{APIKey: o.APIKey, Client: "vectord-go " + api.Version, Team: o.Team, Agents: agents})
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +150,7 @@ func (t *frameTransport) call(heartbeats bool, calls []wire.Call, done func([]ap
 
 func (t *frameTransport) lease(r api.LeaseRequest, done func([]api.Task, error)) {
 	m := &wire.Lease{Queue: r.Queue, AgentID: r.AgentID, MaxTasks: r.MaxTasks, WaitMS: r.WaitMS,
-		LeaseSeconds: r.LeaseSeconds}
+		LeaseSeconds: r.LeaseSeconds, Confirm: r.Confirm}
 	sendFrame(t, wire.FrameLease, m, done, func(body []byte) ([]api.Task, error) {
 		var leased wire.LeasedBatch
 		if _, err := leased.UnmarshalMsg(body); err != nil {
@@ -189,7 +194,9 @@ func sendFrame[R any](t *frameTransport, kind wire.FrameType, m wire.Marshaler, 
 	if t.compress && kind != wire.FrameUpsert && kind != wire.FrameSearch { // vectors hardly shrink
 		flags = wire.FlagS2
 	}
+	var bytes int64 // of the frame
 	received := func(body []byte, err error) {
+		t.owed.Add(-bytes)
 		var result R
 		if err == nil {
 			if result, err = decode(body); err != nil {
@@ -203,10 +210,13 @@ func sendFrame[R any](t *frameTransport, kind wire.FrameType, m wire.Marshaler, 
 	for t.lastID++; t.awaited[t.lastID] != nil || t.lastID == 0; t.lastID++ { // ids wrap around
 	}
 	var err error
+	before := len(t.unsent)
 	if t.unsent, err = wire.AppendFrame(t.unsent, kind, flags, t.lastID, m); err != nil {
 		go received(nil, err) // the caller holds the client's lock
 		return
 	}
+	bytes = int64(len(t.unsent) - before)
+	t.owed.Add(bytes)
 	t.awaited[t.lastID] = received
 	t.changed.Signal()
 }
@@ -221,7 +231,6 @@ func (t *frameTransport) run() {
 		if err != nil {
 			return
 		}
-		t.heard.Store(time.Now().UnixNano())
 		if h.Type == wire.FrameGoaway {
 			continue // the server still responds to the frames that it has read
 		}
@@ -255,10 +264,7 @@ func (t *frameTransport) write() {
 		if t.closed.Load() {
 			return
 		}
-		t.writingUntil.Store(time.Now().Add(tcpWriteMax).UnixNano())
-		_, err := t.conn.Write(sending)
-		t.writingUntil.Store(0)
-		if err != nil {
+		if _, err := t.conn.Write(sending); err != nil {
 			_ = t.conn.Close() // run returns after the responses that it has already received
 			return
 		}
@@ -273,8 +279,21 @@ func (t *frameTransport) close() {
 	_ = t.conn.Close() // an error does not matter any more
 }
 
-func (t *frameTransport) quiet(now time.Time) bool {
-	return now.Sub(time.Unix(0, t.heard.Load())) >= tcpQuietAfter && now.UnixNano() >= t.writingUntil.Load()
+func (t *frameTransport) lifeSigns() uint64 { return t.heard.Load() }
+
+// pingTimeout allows for the frames that are on their way before the ping.
+func (t *frameTransport) pingTimeout() time.Duration {
+	if conns.Dead(t.conn) {
+		return 0
+	}
+	return tcpQuietAfter + min(transferTime(t.owed.Load(), linkBytesPerSecond), tcpWriteMax)
+}
+
+// Read implements io.Reader.
+func (t *frameTransport) Read(p []byte) (int, error) {
+	n, err := t.conn.Read(p)
+	t.heard.Add(uint64(n))
+	return n, err
 }
 
 // next reads a frame. The body is valid until the next call.

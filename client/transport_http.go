@@ -43,7 +43,7 @@ type httpTransport struct {
 	responses chan func() // each calls a function done; run receives them
 	closed    chan struct{}
 	closeOnce sync.Once
-	heard     atomic.Int64 // when the last response came, in nanoseconds since the Unix epoch
+	heard     atomic.Uint64 // counts the responses
 
 	mu                      sync.Mutex // guards the fields below
 	draining                bool
@@ -68,7 +68,7 @@ func (c *TCP) dialHTTP(ctx context.Context, address string, off error) (transpor
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.tcpIsBack = func(ctx context.Context) bool {
-		frames, _, err := dialFrames(ctx, address, &c.options)
+		frames, _, err := dialFrames(ctx, address, &c.options, nil)
 		if err == nil {
 			frames.close()
 		}
@@ -87,7 +87,7 @@ func (t *httpTransport) open(ctx context.Context, c *TCP, address string, off er
 	scheme, o := "http://", Options{APIKey: c.options.APIKey, Attempts: 1} // the TCP client repeats the requests
 	if c.options.TLS != nil {
 		scheme = "https://"
-		secure := http.DefaultTransport.(*http.Transport).Clone()
+		secure := newHTTPTransport()
 		secure.TLSClientConfig, secure.MaxIdleConnsPerHost = c.options.TLS.Clone(), tcpFramesMax
 		o.HTTPClient = &http.Client{Transport: secure}
 	}
@@ -98,6 +98,7 @@ func (t *httpTransport) open(ctx context.Context, c *TCP, address string, off er
 	if t.api, err = New(base, o); err != nil {
 		return err
 	}
+	t.api.outlastsSilence = true // a ping takes another connection, so it does not find a dead one
 	t.tasks.Client = t.api
 	if c.options.Team != "" {
 		t.tasks.Client = t.api.Team(c.options.Team)
@@ -123,7 +124,7 @@ func (t *httpTransport) run() {
 	for {
 		select {
 		case deliver := <-t.responses:
-			t.heard.Store(time.Now().UnixNano())
+			t.heard.Add(1)
 			deliver()
 		case <-t.closed:
 			return
@@ -158,9 +159,9 @@ func (t *httpTransport) isDraining() bool {
 	return t.draining
 }
 
-func (t *httpTransport) quiet(now time.Time) bool {
-	return now.Sub(time.Unix(0, t.heard.Load())) >= tcpQuietAfter
-}
+func (t *httpTransport) lifeSigns() uint64 { return t.heard.Load() }
+
+func (*httpTransport) pingTimeout() time.Duration { return tcpQuietAfter }
 
 // start runs a request in a new goroutine, after the earlier ones of its lane. l may be nil.
 func (t *httpTransport) start(l *lane, request func()) {
@@ -203,7 +204,8 @@ func respond[R any](t *httpTransport, done func(R, error), result R, err error) 
 
 // broken reports whether a request failed because the server did not answer.
 func broken(err error) bool {
-	return errors.As(err, new(*url.Error)) || errors.As(err, new(net.Error)) || errors.Is(err, io.ErrUnexpectedEOF)
+	return errors.As(err, new(*url.Error)) || errors.As(err, new(net.Error)) ||
+		errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, errHangs)
 }
 
 // withStatus returns an *Error with a status, as the TCP protocol would, or nil for nil. Over HTTP,
@@ -321,18 +323,15 @@ func (t *httpTransport) callAll(heartbeats bool, messages []wire.Call) ([]api.Ca
 	return outcomes, err
 }
 
-// lease waits for tasks in several requests.
+// lease may respond before the wait is over. TCP.Lease then asks again.
 func (t *httpTransport) lease(r api.LeaseRequest, done func([]api.Task, error)) {
+	if r.Confirm {
+		r.WaitMS = min(r.WaitMS, httpPollMax.Milliseconds())
+	}
 	t.start(nil, func() {
-		for left := r.WaitMS; !t.isDraining(); left -= r.WaitMS {
-			r.WaitMS = min(left, httpPollMax.Milliseconds())
-			tasks, err := t.tasks.Lease(t.ctx, r)
-			if err != nil || len(tasks) > 0 || left <= r.WaitMS {
-				if !respond(t, done, tasks, err) {
-					t.release(tasks)
-				}
-				return
-			}
+		tasks, err := t.tasks.lease(t.ctx, r)
+		if !respond(t, done, tasks, err) {
+			t.release(tasks)
 		}
 	})
 }

@@ -218,6 +218,7 @@ func TestClientReconnects(t *testing.T) {
 // TestClientFailsOver gives a client several servers. It must leave servers that are down, hang or
 // do not lead. Its tasks must arrive at the leader once and in order.
 func TestClientFailsOver(t *testing.T) {
+	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -943,7 +944,7 @@ func (failingCheck) Try(context.Context, func(context.Context) error) (bool, err
 func TestCurrent(t *testing.T) {
 	behind := api.Errorf(api.KindTimeout, "behind")
 	address, _ := start(t, newFake(), tcpserver.Options{Consistency: failingCheck{behind}})
-	c := dial(t, address, client.TCPOptions{})
+	c := dial(t, address, client.TCPOptions{Attempts: 1})
 	_, search := c.Search(t.Context(), "c", api.Query{Nearest: api.Near([]float32{1}), Limit: 1})
 	_, upsert := c.Upsert(t.Context(), "c", []api.Point{{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{1})}})
 	for _, err := range []error{search, upsert} {
