@@ -51,6 +51,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 )
 
@@ -288,10 +289,7 @@ func (w *Worker) takeTasks(ctx, life context.Context, running *sync.WaitGroup) e
 			}
 			continue
 		}
-		poll, cancel := context.WithTimeout(ctx, pollTime+requestTimeout)
-		leased, err := w.db.Tasks().Lease(poll, api.LeaseRequest{AgentID: w.options.Name,
-			MaxTasks: min(free, api.MaxTaskBatch), WaitMS: pollTime.Milliseconds()})
-		cancel()
+		leased, err := w.lease(ctx, free)
 		if err != nil {
 			if !temporary(err) && api.CodeOf(err) != api.CodeAgentNotFound {
 				return fmt.Errorf("lease tasks: %w", err)
@@ -324,6 +322,17 @@ func (w *Worker) takeTasks(ctx, life context.Context, running *sync.WaitGroup) e
 		}
 	}
 	return nil
+}
+
+// lease waits for up to n tasks. It keeps a client from repeating the request, because the lost
+// response may have had tasks, and the worker must return them before their leases expire.
+func (w *Worker) lease(ctx context.Context, n int) ([]api.Task, error) {
+	ctx, cancel := context.WithTimeout(ctx, pollTime+requestTimeout)
+	defer cancel()
+	ctx = reqctx.OnRetry(ctx, func(error) { cancel() })
+
+	return w.db.Tasks().Lease(ctx, api.LeaseRequest{AgentID: w.options.Name,
+		MaxTasks: min(n, api.MaxTaskBatch), WaitMS: pollTime.Milliseconds()})
 }
 
 // held returns the tasks that occupy the worker's places.
