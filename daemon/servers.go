@@ -43,7 +43,7 @@ type Servers struct {
 }
 
 // NewServers connects the servers to a node. In a cluster, the other nodes forward their requests
-// to the HTTP server from now on.
+// to these servers from now on.
 func NewServers(n *node.Node, o ServerOptions, e Environment) Servers {
 	overHTTP := HTTPOptions(n, o, e)
 	keys, memory := overHTTP.Keys(), overHTTP.Memory
@@ -58,9 +58,14 @@ func NewServers(n *node.Node, o ServerOptions, e Environment) Servers {
 		overGRPC.Nodes, overTCP.Team = membership, teams.OverTCP
 		overGRPC.CaughtUp, overTCP.CaughtUp = membership.CaughtUp, membership.CaughtUp
 		overGRPC.Consistency, overTCP.Consistency = membership, membership
-		membership.SetServer(httpServer)
+		overTCP.Leaders = teams
 	}
-	return Servers{httpServer, grpcserver.New(n.Engine(), overGRPC), tcpserver.New(n.Scheduler(), n.Engine(), overTCP)}
+
+	s := Servers{httpServer, grpcserver.New(n.Engine(), overGRPC), tcpserver.New(n.Scheduler(), n.Engine(), overTCP)}
+	if membership := n.Membership(); membership != nil {
+		membership.SetServer(forNodes{s.HTTP, s.TCP})
+	}
+	return s
 }
 
 // HTTPOptions returns the options with which NewServers makes the HTTP server.

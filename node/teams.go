@@ -69,6 +69,30 @@ func (t Teams) Connect(ctx context.Context, team api.Team) (net.Conn, error) {
 	return t.n.cluster.Shards().Connect(ctx, team)
 }
 
+// Leads reports whether this node leads a team, or the cluster if name is empty.
+func (t Teams) Leads(name string) bool {
+	if name == "" {
+		return t.n.cluster.Leading()
+	}
+
+	team, err := t.n.replica.DB.Team(name)
+	return err == nil && t.n.cluster.Shards().Leads(team)
+}
+
+// ConnectLeader returns a connection to the servers of the node that leads a team, or the cluster
+// if name is empty.
+func (t Teams) ConnectLeader(ctx context.Context, name string) (net.Conn, error) {
+	if name == "" {
+		return t.n.cluster.ConnectLeader()
+	}
+
+	team, err := t.Get(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return t.Connect(ctx, team)
+}
+
 // OverTCP returns the scheduler of a team for connections that stay open when the team's leader
 // changes. While another node leads the team, the scheduler's methods fail with CodeNotLeader.
 func (t Teams) OverTCP(ctx context.Context, name string) (backend.TaskBroker, error) {

@@ -251,8 +251,8 @@ func eventsOf(t testing.TB, url string) <-chan string {
 	return types
 }
 
-// TestTeamOverTCP submits tasks of a team over the TCP protocol. The client has to find the node
-// that leads the team.
+// TestTeamOverTCP submits tasks of a team over the TCP protocol, at a node that does not lead the
+// team.
 func TestTeamOverTCP(t *testing.T) {
 	t.Parallel()
 	c := newTeamCluster(t, 2)
@@ -262,8 +262,7 @@ func TestTeamOverTCP(t *testing.T) {
 	for _, n := range c.nodes {
 		addresses[n == leader] = serveTCP(t, n.get(), 0)
 	}
-	byTCP, err := client.DialTCP(t.Context(), addresses[false],
-		client.TCPOptions{Team: "a", Servers: []string{addresses[true]}})
+	byTCP, err := client.DialTCP(t.Context(), addresses[false], client.TCPOptions{Team: "a"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -290,11 +289,14 @@ func TestTeamOverTCP(t *testing.T) {
 	}
 }
 
+// TestTenantSubmitsToTeamOverTCP uses a node that has no copy of the team.
 func TestTenantSubmitsToTeamOverTCP(t *testing.T) {
 	t.Parallel()
-	c := newTeamCluster(t, 1)
-	leader := c.leader(t, c.nodes[0], c.create(t, "a", 1))
-	_, s := NewServers(leader.get(), testSecret, 0)
+	c := newTeamCluster(t, 2)
+	team := c.create(t, "a", 1)
+	leader := c.leader(t, c.nodes[0], team)
+	NewServers(leader.get(), testSecret, 0)
+	_, s := NewServers(without(c.nodes, team.ShardPlacement)[0].get(), testSecret, 0)
 	key, err := token.Sign(testSecret, &token.Claims{Tenant: "acme",
 		Queues: []token.Queue{{Team: "a", Name: "q", Access: token.QueueSubmit}, {Name: "outside", Access: token.QueueSubmit}}})
 	testutil.Must(t, err)
@@ -311,6 +313,33 @@ func TestTenantSubmitsToTeamOverTCP(t *testing.T) {
 	if task, err := c.by(t, leader, "a").Tasks().Get(t.Context(), out[1].TaskID); task.FairnessKey != "acme" || task.IdempotencyKey != "acme/k" {
 		t.Errorf("the team has %+v, %v", task, err)
 	}
+}
+
+// TestTasksOverTCPAtFollower keeps a lease while the cluster loses its leader.
+func TestTasksOverTCPAtFollower(t *testing.T) {
+	t.Parallel()
+	c := newTeamCluster(t, 3)
+	leader := leaderOf(t, c.nodes)
+	at := slices.IndexFunc(c.nodes, func(n *clusterNode) bool { return n != leader })
+	byTCP, err := client.DialTCP(t.Context(), serveTCP(t, c.nodes[at].get(), 0), client.TCPOptions{})
+	testutil.Must(t, err)
+	defer byTCP.Close()
+
+	out, err := byTCP.Submit(t.Context(), "q", api.NewTask{})
+	testutil.Must(t, err)
+	testutil.Must(t, out[0].Err)
+	byHTTP, err := client.New(c.urls[at], client.Options{})
+	testutil.Must(t, err)
+	testutil.Must(t, byHTTP.Agents().Register(t.Context(), "worker", api.AgentConfig{Queues: []string{"q"}}))
+	held, err := byTCP.Lease(t.Context(), api.LeaseRequest{AgentID: "worker"})
+	if err != nil || len(held) != 1 {
+		t.Fatalf("got %d tasks and the error %v, want 1", len(held), err)
+	}
+
+	leader.shut()
+	outcome, err := byTCP.Call(t.Context(), api.TaskCall{Kind: api.CallComplete, ID: held[0].ID, LeaseID: held[0].LeaseID})
+	testutil.Must(t, err)
+	testutil.Must(t, outcome[0].Err)
 }
 
 // TestTeamLeaderLost stops the leader of a team while tasks are submitted and leased. All

@@ -260,6 +260,10 @@ func (c *cluster) testTCP(t *testing.T) {
 
 		point := api.Point{ID: api.NumberID(1), Vectors: api.Unnamed([]float32{3, 4})}
 		testutil.Must(t, testutil.ErrOf(conn.Upsert(t.Context(), "c", []api.Point{point})))
+
+		submitted, err := conn.Submit(t.Context(), "over-tcp", api.NewTask{})
+		testutil.Must(t, err)
+		testutil.Must(t, submitted[0].Err)
 	}
 }
 

@@ -42,6 +42,14 @@ type conn struct {
 	net    net.Conn
 	in     *bufio.Reader
 
+	relayed  bool // the client is another node, which relays the frames of its own client
+	hasShare bool // it counts in Server.relayed
+
+	// Only the reading goroutine uses these.
+	relay        *relay // nil: no frame was relayed
+	relayFailure relayFailure
+	resumed      []string // the agents in the hello
+
 	greeted    bool               // the first frame was accepted; until then, helloTimeout is the only deadline
 	credential string             // from the client's first frame
 	team       string             // from hello; "": none
@@ -110,9 +118,14 @@ func (c *conn) serve() {
 		c.leave()
 	}
 	c.cancel()
+	if c.relay != nil {
+		c.relay.finish()
+	}
 	c.polls.Wait()
+	// If the connection to another node breaks, the client behind that node is probably alive.
+	keepLeases := c.draining.Load() || c.relayed && !errors.Is(err, errClientLeft)
 	for id := range c.agents {
-		c.server.agents.unbind(member{c.tasks, id}, c.draining.Load())
+		c.server.agents.unbind(member{c.tasks, id}, keepLeases)
 	}
 	for _, l := range c.lanes {
 		if l != nil {
@@ -127,6 +140,9 @@ func (c *conn) serve() {
 	c.mu.Unlock()
 	<-written
 	c.server.options.Memory.Return(c.principal, c.counted)
+	if c.hasShare {
+		c.server.relayed.Return(c.principal, 1)
+	}
 	if c.draining.Load() {
 		c.linger()
 	}
@@ -164,6 +180,9 @@ func (c *conn) linger() {
 
 // checkOn returns an error if the protocol is switched off for the client.
 func (c *conn) checkOn() error {
+	if c.relayed { // the other node knows the client's address
+		return nil
+	}
 	return wire.CheckOn(c.server.options.Flags, conns.Of(c.net).From())
 }
 
@@ -223,9 +242,16 @@ func (c *conn) read() error {
 		if err != nil {
 			return err
 		}
-		if f != nil {
-			c.dispatch(f)
+		if f == nil {
+			continue
 		}
+		if c.relayed {
+			if err := c.checkRelayed(f); err != nil {
+				c.done(f)
+				return err
+			}
+		}
+		c.dispatch(f)
 	}
 }
 
@@ -252,6 +278,7 @@ func (c *conn) hello() error {
 	} else if _, err = hello.UnmarshalMsg(f.body); err != nil {
 		err = wire.Malformed(f.Type, err)
 	} else if err = c.admit(&hello); err == nil {
+		c.resume(hello.Agents)
 		c.respond(f, wire.FrameResult, &wire.Welcome{Server: "vectord " + c.server.options.Version, Credits: credits,
 			MaxFrameBytes: wire.MaxFrameBytes, MaxBatch: api.MaxTaskBatch})
 		return nil
@@ -268,6 +295,9 @@ func (c *conn) admit(hello *wire.Hello) error {
 	}
 	c.principal = caller.Principal()
 	conns.Of(c.net).Trust(c.principal)
+	if err := c.takeRelayedShare(); err != nil {
+		return err
+	}
 	if err := c.checkOn(); err != nil {
 		return err
 	}
@@ -291,6 +321,28 @@ func (c *conn) admit(hello *wire.Hello) error {
 	defer cancel()
 	c.tasks, err = c.server.options.Team(ctx, hello.Team)
 	return err
+}
+
+// resume ties agents to the connection that have leased over the client's previous one. An agent
+// without free places sends no poll, and would lose its leases with that connection.
+func (c *conn) resume(agents []string) {
+	if len(agents) == 0 {
+		return
+	}
+	if _, err := c.authorize(auth.Write, auth.ScopeServer, ""); err != nil {
+		return // it cannot have leased anything
+	}
+	if c.needsRelay() {
+		c.resumed = agents
+		c.openRelay()
+		return
+	}
+
+	for _, id := range agents {
+		if c.bind(id) != nil { // there are too many
+			return
+		}
+	}
 }
 
 // next reads a frame. It returns nil if it has refused the frame but the connection continues.
@@ -386,6 +438,10 @@ func (c *conn) decompress(f *frame, maxBytes int) error {
 
 // dispatch passes a frame to the lane or goroutine that serves it.
 func (c *conn) dispatch(f *frame) {
+	if c.relays(f) {
+		return
+	}
+
 	switch f.Type {
 	case wire.FramePing:
 		c.respond(f, wire.FrameResult, nil)

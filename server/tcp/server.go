@@ -8,6 +8,8 @@
 // one call. Searches run concurrently, and each poll for tasks has its own goroutine, because it
 // waits.
 //
+// Only a leader can serve tasks, so other nodes relay these frames to it; see relay.go.
+//
 // The server reuses the memory of a frame, so it copies everything that it passes to the scheduler
 // and the Engine.
 //
@@ -87,6 +89,8 @@ type Options struct {
 	// Team returns the scheduler of a team. It must return the same comparable value whenever it is
 	// called with the same name. nil: no teams.
 	Team func(ctx context.Context, name string) (backend.TaskBroker, error)
+	// Leaders finds the nodes that serve tasks; nil: the server is in no cluster.
+	Leaders Leaders
 	// Flags can switch the protocol off at any time, for some or all clients; nil: it is always on.
 	// The clients then find the HTTP API at HTTPPort.
 	Flags    Flags
@@ -133,6 +137,7 @@ type Server struct {
 	metrics    *metrics
 	log        *slog.Logger
 	agents     *agents
+	relayed    *quota.Limit // shares of the connections from other nodes
 
 	buffers sync.Pool // *[]byte
 
@@ -149,6 +154,7 @@ func New(s backend.TaskBroker, e Engine, o Options) *Server {
 	o.setDefaults()
 	return &Server{scheduler: s, engine: e, options: o, authorizer: auth.New(o.Keys, e),
 		metrics: newMetrics(o.Metrics), log: o.Logger, agents: newAgents(o.ReconnectGrace, o.Logger),
+		relayed:  quota.New(o.MaxConnections, "relayed connections"),
 		listener: map[net.Listener]bool{}, conns: map[*conn]bool{}}
 }
 
@@ -187,7 +193,7 @@ func (s *Server) serve(ln net.Listener) error {
 		switch {
 		case err == nil:
 			pause = 0
-			s.add(c)
+			s.add(newConn(s, c))
 		case s.isDraining():
 			return nil
 		case errors.As(err, &network) && network.Timeout(), isTemporary(err): // for example too many open files: retry
@@ -239,22 +245,27 @@ func (s *Server) isDraining() bool {
 	return s.draining
 }
 
-// add starts to serve a connection.
-func (s *Server) add(nc net.Conn) {
-	c := newConn(s, nc)
+// add starts to serve a connection, and returns a channel that is closed when it has ended.
+func (s *Server) add(c *conn) <-chan struct{} {
+	ended := make(chan struct{})
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.draining {
-		_ = nc.Close() // nothing was sent yet
-		return
+		_ = c.net.Close() // nothing was sent yet
+		close(ended)
+		return ended
 	}
+
 	s.conns[c] = true
 	s.ended.Go(func() {
+		defer close(ended)
 		c.serve()
 		s.mu.Lock()
 		delete(s.conns, c)
 		s.mu.Unlock()
 	})
+	return ended
 }
 
 // Shutdown stops accepting, asks the clients to disconnect, answers the running requests and closes
