@@ -33,6 +33,8 @@ const (
 // The parameter last always says that the operations are the last ones of the request. Their
 // commands record its idempotency key.
 type proposal struct {
+	oneCommand bool // the request has a key, and certainly needs only one command
+
 	db         *DB
 	successors successors // nil: the collection cannot be spread
 	collection *catalog.Collection
@@ -67,6 +69,8 @@ func (db *DB) beginWrite(col *catalog.Collection, r writeRequest, next successor
 // Run implements collectionWrite.
 func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
 	if p.key != "" {
+		p.oneCommand = len(p.collection.Shards) == 1 && changesOnePoint(ops)
+
 		// The filters are resolved below. A repeated request must not resolve them again, because
 		// other points may match now than at the first attempt.
 		results, done, err := p.Recorded(ctx, ops)
@@ -92,6 +96,11 @@ func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 	sending, cancel := reqctx.Linger(ctx)
 	defer cancel()
 	return p.proposeInOrder(sending, ctx, ops)
+}
+
+// changesOnePoint reports whether a write has one operation, which names one point.
+func changesOnePoint(ops []api.Operation) bool {
+	return len(ops) == 1 && ops[0].Filter == nil && len(ops[0].Points)+len(ops[0].IDs) == 1
 }
 
 // proposeInOrder proposes consecutive operations as one command where possible.
@@ -525,6 +534,13 @@ func (p *proposal) Recorded(ctx context.Context, ops []api.Operation) (results [
 // done so already. It returns an error if any shard has recorded the key for another request, which
 // may have changed other shards than this one does.
 func (p *proposal) repeated(ctx context.Context, recorders []*shard.Shard) (done bool, err error) {
+	// Apply recognizes a repetition only by its last command. The earlier ones would run again.
+	if !p.oneCommand {
+		if err := reqctx.CatchUp(ctx); err != nil {
+			return false, err
+		}
+	}
+
 	p.recordKey = commands.RecordKey(p.collection.ID, p.key)
 	p.recorders = recorders
 

@@ -216,6 +216,51 @@ func seeEarlierChanges(t *testing.T, name string) {
 	f(late, "PUT", c+"/points", pointsBody(1, 2), "404 ")
 }
 
+// TestRepetitionAtLateFollower repeats a write at a follower that has not heard of the first
+// attempt. If the filter of the batch ran again, it would delete the new points.
+func TestRepetitionAtLateFollower(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		hosts := newHosts(t, 3)
+		leader, late := hosts[0], hosts[1]
+		leader.net.impair(leader.station(), late.station(), fault{delay: 150 * time.Millisecond})
+
+		const deleteAll = `{"delete": {"filter": {}}}`
+		batch := func(operations ...string) string { return `{"operations": [` + strings.Join(operations, ",") + `]}` }
+		f := func(c, key, first, between, want string) {
+			t.Helper()
+			time.Sleep(time.Second) // the follower gets everything before the first attempt
+			leader.sendKeyed(key, c+"/points/batch", first)
+			if between != "" {
+				leader.must("POST", c+"/points/batch", between)
+			}
+
+			late.sendKeyed(key, c+"/points/batch", first)
+			if got := leader.must("POST", c+"/points/count", `{}`); !strings.Contains(got, want) {
+				t.Errorf("%s, %s: got %s, want %s", c, key, got, want)
+			}
+		}
+		for _, c := range []string{"/collections/plain", "/collections/spread"} {
+			f(c, "replace", batch(deleteAll, `{"upsert": `+pointsBody(1, 2)+`}`), "", `"count":2`)
+			f(c, "one", batch(`{"upsert": `+pointsBody(3, 3)+`}`), batch(`{"delete": {"points": [3]}}`), `"count":2`)
+		}
+	})
+}
+
+// sendKeyed posts a write with an idempotency key, which must succeed.
+func (h host) sendKeyed(key, path, body string) {
+	h.t.Helper()
+	request, err := http.NewRequest(http.MethodPost, hostURL+path, strings.NewReader(body))
+	testutil.Must(h.t, err)
+	request.Header = http.Header{"Idempotency-Key": {key}, "Content-Type": {"application/json"}}
+
+	response, err := h.client.Do(request)
+	testutil.Must(h.t, err)
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		h.t.Fatalf("POST %s: got %s, want 200", path, response.Status)
+	}
+}
+
 // TestServiceReturnsDuringFault breaks links for good, so that a majority stays connected.
 func TestServiceReturnsDuringFault(t *testing.T) {
 	// The function breakLinks returns the hosts that may stop serving.

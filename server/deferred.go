@@ -46,6 +46,9 @@ func (b *readBarrier) try(r *request, run handler) (done bool, err error) {
 			done, err = forward(r, b.cluster.Forward)
 			return done || err != nil, err
 		}
+		if !b.cluster.Leading() {
+			return false, nil
+		}
 	case deferSearch:
 		// Other searches save nothing, and must not count as running while they wait.
 		if r.params.missingAllowed || !b.isDistributed(r.collection) {
