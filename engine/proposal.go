@@ -31,10 +31,9 @@ const (
 // shard's part into commands, and write proposes one command.
 //
 // The parameter last always says that the operations are the last ones of the request. Their
-// commands record its idempotency key.
+// commands record its idempotency key. Earlier operations record a key of their own, because two
+// attempts may run at the same time: a late filter would then delete what the other has stored.
 type proposal struct {
-	oneCommand bool // the request has a key, and certainly needs only one command
-
 	db         *DB
 	successors successors // nil: the collection cannot be spread
 	collection *catalog.Collection
@@ -46,6 +45,8 @@ type proposal struct {
 	recorders []*shard.Shard
 	// partKey, if not empty, is the key under which a shard records its part of the present step.
 	partKey string
+	// groupKey is like partKey for the present group of operations. Distributed shards do not know it.
+	groupKey string
 	// result, if not nil, is recorded with the key.
 	result []byte
 
@@ -69,7 +70,12 @@ func (db *DB) beginWrite(col *catalog.Collection, r writeRequest, next successor
 // Run implements collectionWrite.
 func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
 	if p.key != "" {
-		p.oneCommand = len(p.collection.Shards) == 1 && changesOnePoint(ops)
+		// On a single shard, Apply recognizes a repetition that this node's old data do not show.
+		if len(p.collection.Shards) > 1 {
+			if err := reqctx.CatchUp(ctx); err != nil {
+				return nil, err
+			}
+		}
 
 		// The filters are resolved below. A repeated request must not resolve them again, because
 		// other points may match now than at the first attempt.
@@ -98,11 +104,6 @@ func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 	return p.proposeInOrder(sending, ctx, ops)
 }
 
-// changesOnePoint reports whether a write has one operation, which names one point.
-func changesOnePoint(ops []api.Operation) bool {
-	return len(ops) == 1 && ops[0].Filter == nil && len(ops[0].Points)+len(ops[0].IDs) == 1
-}
-
 // proposeInOrder proposes consecutive operations as one command where possible.
 //
 // Operations follow a pending write at once, so that a crash leaves none of them out. An
@@ -115,6 +116,10 @@ func (p *proposal) proposeInOrder(ctx, waitCtx context.Context, ops []api.Operat
 		group := p.nextGroup(ops)
 		ops = ops[len(group):]
 		last := len(ops) == 0
+
+		if p.key != "" && !p.db.untrusted { // in a ledger, each operation needs an entry as its proof
+			p.groupKey = "group " + partKey(len(results), p.key)
+		}
 
 		if len(pending) > 0 && slices.ContainsFunc(group, needsPoints) {
 			for _, id := range pending {
@@ -283,11 +288,6 @@ type shardOutcome struct {
 // send proposes one shard's part, in as many commands as it needs. Only Apply knows how large the
 // stored points are. So it may cut a command short, and send continues from there.
 func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operation, last bool) (outcome shardOutcome) {
-	// Only the last command of a part has its key, so Apply would not skip the earlier ones.
-	if done, err := p.hasPart(s, last); done || err != nil {
-		return shardOutcome{err: err}
-	}
-
 	usualItemsMax := cmp.Or(p.itemsMax, api.MaxBatchPoints)
 	itemsMax := usualItemsMax
 	rest := part
@@ -297,6 +297,14 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 	for {
 		items := commands.Fitting(rest, itemsMax, p.db.process.CommandBytes)
 		head, tail := commands.Divide(rest, items)
+
+		// Only the last command of a part has its key, so Apply would not skip the earlier ones.
+		endsPart := len(tail) == 0
+		if !endsPart {
+			if index, done, err := p.hasPart(ctx, s, last); done || err != nil {
+				return shardOutcome{index: index, deleted: outcome.deleted, err: err}
+			}
+		}
 
 		// A missing point must refuse the whole operation, even if that needs several commands.
 		dividesOperation := len(head)+len(tail) > len(rest)
@@ -313,11 +321,9 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 			return outcome
 		}
 
-		endsPart := len(tail) == 0
-		command := p.command(s, head, last && endsPart)
-		if endsPart && !last && p.partKey != "" {
-			command.RecordKey = commands.RecordKey(p.collection.ID, p.partKey)
-			command.Fingerprint = p.fingerprint
+		command := p.command(s, head)
+		if endsPart {
+			p.addKey(&command, last)
 		}
 		index, result, err := p.write(ctx, s, command.Append)
 
@@ -356,30 +362,52 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 	}
 }
 
-// hasPart reports whether a shard has recorded its part of the present step for an earlier attempt.
-// If the shard has refused the part, hasPart returns that refusal.
-func (p *proposal) hasPart(s *shard.Shard, last bool) (bool, error) {
-	if p.partKey == "" || last {
-		return false, nil
+// hasPart reports whether a shard has recorded its part of the present step for another attempt,
+// and returns the index of that entry. If the shard has refused the part, hasPart returns that
+// refusal.
+func (p *proposal) hasPart(ctx context.Context, s *shard.Shard, last bool) (index uint64, done bool, err error) {
+	key := p.keyOfStep(last)
+	if key == ([16]byte{}) {
+		return 0, false, nil
+	}
+	if err := reqctx.CatchUp(ctx); err != nil {
+		return 0, false, err
 	}
 
-	record, ok, err := p.db.store.IdempotencyRecord(s.Group, commands.RecordKey(p.collection.ID, p.partKey))
+	record, ok, err := p.db.store.IdempotencyRecord(s.Group, key)
 	if err != nil || !ok {
-		return false, err
+		return 0, false, err
 	}
+	index, _ = commands.CutIndex(record.Result)
 	_, refusal := commands.Outcome(record.Fingerprint, record.Result, p.fingerprint)
-	return true, refusal
+	return index, true, refusal
+}
+
+// keyOfStep returns the key under which a shard records its part of the present step, or zero.
+func (p *proposal) keyOfStep(last bool) [16]byte {
+	if last {
+		return p.recordKey
+	}
+	if key := cmp.Or(p.partKey, p.groupKey); key != "" {
+		return commands.RecordKey(p.collection.ID, key)
+	}
+	return [16]byte{}
 }
 
 // command returns the command for operations on a shard.
-func (p *proposal) command(s *shard.Shard, ops []api.Operation, last bool) commands.Write {
-	w := commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops, Switches: p.switches}
-	if last {
-		w.RecordKey = p.recordKey
+func (p *proposal) command(s *shard.Shard, ops []api.Operation) commands.Write {
+	return commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops, Switches: p.switches}
+}
+
+// addKey makes a command record that its shard has ended the present step.
+func (p *proposal) addKey(w *commands.Write, last bool) {
+	w.RecordKey = p.keyOfStep(last)
+	if w.RecordKey != ([16]byte{}) {
 		w.Fingerprint = p.fingerprint
+	}
+	if last {
 		w.Result = p.result
 	}
-	return w
 }
 
 // write proposes one command. For a repeated command, it returns the index of the first one.
@@ -418,14 +446,14 @@ func (p *proposal) proposeFiltered(ctx context.Context, op api.Operation, last b
 		return api.UpdateResult{}, err
 	}
 	matchesNothing := resolved && len(ids) == 0
-	recordsKey := last && p.key != ""
-	if matchesNothing && !recordsKey {
+	if matchesNothing && p.key == "" { // with a key, another attempt must not find more
 		return api.UpdateResult{}, nil
 	}
 
 	op.IDs = ids
 	s := p.collection.Shards[0]
-	command := commands.FilteredWrite{Write: p.command(s, []api.Operation{op}, last), Resolved: resolved}
+	command := commands.FilteredWrite{Write: p.command(s, []api.Operation{op}), Resolved: resolved}
+	p.addKey(&command.Write, last)
 	index, result, err := p.write(ctx, s, command.Append)
 	p.deleted += result.deleted
 	if err == nil {
@@ -534,13 +562,6 @@ func (p *proposal) Recorded(ctx context.Context, ops []api.Operation) (results [
 // done so already. It returns an error if any shard has recorded the key for another request, which
 // may have changed other shards than this one does.
 func (p *proposal) repeated(ctx context.Context, recorders []*shard.Shard) (done bool, err error) {
-	// Apply recognizes a repetition only by its last command. The earlier ones would run again.
-	if !p.oneCommand {
-		if err := reqctx.CatchUp(ctx); err != nil {
-			return false, err
-		}
-	}
-
 	p.recordKey = commands.RecordKey(p.collection.ID, p.key)
 	p.recorders = recorders
 
@@ -651,6 +672,10 @@ func (p *proposal) RecordedResult(ctx context.Context) (result []byte, done bool
 	if p.key == "" {
 		return nil, false, nil
 	}
+	if err := reqctx.CatchUp(ctx); err != nil {
+		return nil, false, err
+	}
+
 	done, err = p.repeated(ctx, p.collection.Shards[:1])
 	return p.repeatedResult, done, err
 }

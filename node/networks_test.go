@@ -140,6 +140,11 @@ func TestRoundTrips(t *testing.T) {
 			f(leader, clients, "PUT", "/collections/plain/points?wait=true", point, 1)
 			f(follower, clients, "PUT", "/collections/plain/points?wait=true", point, 2)
 		}
+		begin := time.Now()
+		follower.sendKeyed("key", "/collections/plain/points/batch", `{"operations": [{"upsert": `+pointsBody(1, 100)+`}]}`)
+		if took := time.Since(begin); took > 2*roundTrip+roundTrip/10 {
+			t.Errorf("a write with an idempotency key took %v, want two round trips", took)
+		}
 		f(leader, 1, "PUT", "/collections/notes/memories", memory, 1)
 		f(follower, 1, "PUT", "/collections/notes/memories", memory, 2)
 		for _, at := range []host{leader, follower} {
@@ -242,6 +247,33 @@ func TestRepetitionAtLateFollower(t *testing.T) {
 		for _, c := range []string{"/collections/plain", "/collections/spread"} {
 			f(c, "replace", batch(deleteAll, `{"upsert": `+pointsBody(1, 2)+`}`), "", `"count":2`)
 			f(c, "one", batch(`{"upsert": `+pointsBody(3, 3)+`}`), batch(`{"delete": {"points": [3]}}`), `"count":2`)
+		}
+	})
+}
+
+// TestConcurrentAttempts repeats a batch while its first attempt still runs, as an impatient client
+// does. However the two overlap, each operation must take effect once.
+func TestConcurrentAttempts(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		hosts := newHosts(t, 3)
+		hosts[0].must("PUT", "/collections/sharded", `{"vectors": {"size": 2, "distance": "Dot"}, "shard_number": 2}`)
+		hosts[0].net.setRoundTrip(40 * time.Millisecond)
+
+		batch := `{"operations": [{"delete": {"filter": {}}}, {"upsert": ` + pointsBody(1, 9) + `},
+			{"delete": {"filter": {"must": [{"has_id": [1]}]}}}, {"upsert": ` + pointsBody(10, 11) + `}]}`
+		for _, c := range []string{"/collections/plain", "/collections/sharded", "/collections/spread"} {
+			for later := time.Duration(0); later < 400*time.Millisecond; later += 50 * time.Millisecond {
+				key := fmt.Sprint(later)
+				var first sync.WaitGroup
+				first.Go(func() { hosts[0].sendKeyed(key, c+"/points/batch?wait=true", batch) })
+				time.Sleep(later)
+				hosts[1].sendKeyed(key, c+"/points/batch?wait=true", batch)
+				first.Wait()
+
+				if got := hosts[0].must("POST", c+"/points/count", `{}`); !strings.Contains(got, `"count":10`) {
+					t.Errorf("%s, second attempt after %v: got %s, want 10 points", c, later, got)
+				}
+			}
 		}
 	})
 }
