@@ -17,11 +17,12 @@ const version = 4
 
 // Kinds of connections.
 const (
-	kindRaft   = 1 // a stream of the raft.StreamLayer of a group
-	kindSmall  = 2 // calls with small requests
-	kindLarge  = 3 // calls with large requests
-	kindProbe  = 4 // see links.go
-	kindTunnel = 5 // see tunnel.go
+	kindRaft         = 1 // a stream of the raft.StreamLayer of a group
+	kindSmall        = 2 // calls with small requests
+	kindLarge        = 3 // calls with large requests
+	kindProbe        = 4 // see links.go
+	kindTunnel       = 5 // see tunnel.go
+	kindSecondTunnel = 6 // continues a tunnel
 )
 
 // hello is the first message on a connection, sent by the dialler. It consists of helloMagic, the
@@ -163,7 +164,7 @@ func (h hello) check(cluster, node string, log uint32) error {
 			h.version, version)
 	case h.cluster != cluster:
 		return api.Errorf(api.KindConflict, "this node belongs to cluster %q and not to %q", cluster, h.cluster)
-	case h.kind < kindRaft || h.kind > kindTunnel:
+	case h.kind < kindRaft || h.kind > kindSecondTunnel:
 		return api.Errorf(api.KindUnsupported, "connections of kind %d are not served here", h.kind)
 	case h.from == "":
 		return api.Errorf(api.KindInvalid, "the hello does not say who dials")

@@ -39,6 +39,8 @@ type Link struct {
 	Broken bool `json:"-"`
 	// CannotCall is the result of Transport.CannotCall on the other node.
 	CannotCall []string `json:"cannot_call,omitempty"`
+	// Detoured has the nodes in CannotCall that the other node reaches through one further node.
+	Detoured []string `json:"detoured,omitempty"`
 	// Note is from the other node, see Transport.Watch.
 	Note []byte `json:"note,omitempty"`
 }
@@ -56,6 +58,7 @@ type link struct {
 	address string    // a result of At
 	reached string    // the IP address and port that have answered last
 	changed time.Time // when Broken got its value
+	logged  bool      // the log says that the link is broken
 
 	working context.Context // ends when the link breaks
 	broke   context.CancelFunc
@@ -96,8 +99,10 @@ func (t *Transport) newLink() *link {
 	t.start(func() {
 		for ctx.Err() == nil {
 			err := t.probe(ctx, to)
-			t.o.Logger.Debug("a probe of another node has failed", "error", err)
-			t.links.fail(to)
+			if address, isNews := t.links.fail(to); isNews && ctx.Err() == nil {
+				t.o.Logger.Warn("another node does not answer; calls take a detour if a third node reaches it",
+					"node", address, "error", err)
+			}
 			_ = service.Sleep(ctx, redialMax) // the loop checks ctx
 		}
 	})
@@ -126,7 +131,9 @@ func (t *Transport) probe(ctx context.Context, to *link) error {
 		if err != nil {
 			return err
 		}
-		t.links.succeed(to, status, conn.RemoteAddr().String())
+		if t.links.succeed(to, status, conn.RemoteAddr().String()) {
+			t.o.Logger.Info("another node answers again", "node", address)
+		}
 
 		if err := service.Sleep(ctx, ProbeInterval); err != nil {
 			return err
@@ -166,7 +173,7 @@ func (t *Transport) serveProbes(conn net.Conn) error {
 			return err
 		}
 
-		response, err := json.Marshal(Link{CannotCall: t.CannotCall(), Note: t.links.ownNote()})
+		response, err := json.Marshal(t.ownStatus())
 		if err != nil {
 			return err
 		}
@@ -174,6 +181,17 @@ func (t *Transport) serveProbes(conn net.Conn) error {
 			return err
 		}
 	}
+}
+
+// ownStatus returns the response to a probe.
+func (t *Transport) ownStatus() Link {
+	status := Link{CannotCall: t.CannotCall(), Note: t.links.ownNote()}
+	for _, node := range status.CannotCall {
+		if r := t.links.routeTo(node); r.via != "" && !r.long {
+			status.Detoured = append(status.Detoured, node)
+		}
+	}
+	return status
 }
 
 // writeShort writes a message of less than 64 KiB, after its length (2 bytes, big-endian).
@@ -205,7 +223,8 @@ func (l *links) ownNote() []byte {
 	return note()
 }
 
-func (l *links) succeed(to *link, status Link, reached string) {
+// succeed notes the response to a probe. It reports whether the log should say that.
+func (l *links) succeed(to *link, status Link, reached string) (isNews bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -214,9 +233,13 @@ func (l *links) succeed(to *link, status Link, reached string) {
 		to.changed = time.Now()
 	}
 	to.Link, to.reached = status, reached
+
+	isNews, to.logged = to.logged, false
+	return isNews
 }
 
-func (l *links) fail(to *link) {
+// fail notes that a probe has failed. It reports whether the log should say that.
+func (l *links) fail(to *link) (address string, isNews bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -224,6 +247,10 @@ func (l *links) fail(to *link) {
 		to.broke()
 		to.Broken, to.changed = true, time.Now()
 	}
+
+	isNews = to.reported() && !to.logged
+	to.logged = to.reported()
+	return to.address, isNews
 }
 
 // reported reports whether the link has been broken for more than a moment.
@@ -277,6 +304,7 @@ func (t *Transport) Reaches(node string) context.Context { return t.links.routeT
 // route is a way to another node.
 type route struct {
 	via     string          // the address of the third node of a detour; empty: the way is direct
+	long    bool            // the third node needs a detour too
 	working context.Context // see Transport.Reaches
 	lost    bool            // the direct link is reported as broken, and there is no detour
 	since   time.Time       // when the direct link broke or came back
@@ -291,13 +319,24 @@ func (l *links) routeTo(node string) route {
 		return route{working: context.Background()}
 	}
 
-	if direct.Broken {
-		for _, id := range slices.Sorted(maps.Keys(l.byNode)) {
-			third := l.byNode[id]
-			if third.reached != "" && !third.Broken && !slices.Contains(third.CannotCall, node) {
-				return route{via: third.address, working: third.working, since: direct.changed}
-			}
+	best := route{working: direct.working, lost: direct.reported(), since: direct.changed}
+	if !direct.Broken {
+		return best
+	}
+
+	for _, id := range slices.Sorted(maps.Keys(l.byNode)) {
+		third := l.byNode[id]
+		if third.reached == "" || third.Broken {
+			continue
+		}
+
+		detour := route{via: third.address, working: third.working, since: direct.changed}
+		if detour.long = slices.Contains(third.CannotCall, node); !detour.long {
+			return detour
+		}
+		if best.via == "" && slices.Contains(third.Detoured, node) {
+			best = detour
 		}
 	}
-	return route{working: direct.working, lost: direct.reported(), since: direct.changed}
+	return best
 }

@@ -487,8 +487,8 @@ func (t *Transport) serve(conn net.Conn, h hello) {
 	switch h.kind {
 	case kindProbe:
 		t.serveUntilClose(conn, t.serveProbes)
-	case kindTunnel:
-		t.serveUntilClose(conn, t.serveTunnel)
+	case kindTunnel, kindSecondTunnel:
+		t.serveUntilClose(conn, func(conn net.Conn) error { return t.serveTunnel(conn, h.kind) })
 	default:
 		t.serveCalls(conn, h)
 	}

@@ -13,6 +13,8 @@ import (
 // A connection to a node whose link is broken takes a detour: it runs in a tunnel through a third
 // node. The tunnel begins with the ID of the target (see writeShort). From then on, the third node
 // only copies bytes. So TLS and the hello are between the two ends, as without a tunnel.
+//
+// If the third node needs a detour too, it opens a second tunnel. That one must lead to the target.
 
 // dialRoute connects to a node on a given way. It gives up if the way breaks meanwhile, so that the
 // caller can try another one.
@@ -27,23 +29,31 @@ func (t *Transport) dialRoute(ctx context.Context, r route, address string, h he
 		return t.dialDirectly(ctx, address, h)
 	}
 
-	tunnel, err := t.dialDirectly(ctx, r.via, hello{kind: kindTunnel})
-	if err != nil {
-		return nil, fmt.Errorf("detour through %s: %w", r.via, err)
-	}
-
 	h.to = nodeAt(address)
-	if err := writeShort(tunnel, []byte(h.to)); err != nil {
-		return nil, errors.Join(err, tunnel.Close())
+	tunnel, err := t.openTunnel(ctx, r.via, h.to, kindTunnel)
+	if err != nil {
+		return nil, err
 	}
 	return t.greet(ctx, tunnel, h)
+}
+
+// openTunnel asks the node at the address via for a tunnel to another node.
+func (t *Transport) openTunnel(ctx context.Context, via, node string, kind byte) (net.Conn, error) {
+	tunnel, err := t.dialDirectly(ctx, via, hello{kind: kind})
+	if err != nil {
+		return nil, fmt.Errorf("detour through %s: %w", via, err)
+	}
+	if err := writeShort(tunnel, []byte(node)); err != nil {
+		return nil, errors.Join(err, tunnel.Close())
+	}
+	return tunnel, nil
 }
 
 var errLinkBroken = errors.New("the node does not answer probes")
 
 // serveTunnel copies between a tunnel and its target, until one of them ends.
-func (t *Transport) serveTunnel(tunnel net.Conn) error {
-	target, err := t.dialTarget(tunnel)
+func (t *Transport) serveTunnel(tunnel net.Conn, kind byte) error {
+	target, err := t.dialTarget(tunnel, kind)
 	if err != nil {
 		return err
 	}
@@ -61,7 +71,7 @@ func (t *Transport) serveTunnel(tunnel net.Conn) error {
 }
 
 // dialTarget connects to the node that a new tunnel names. Only watched nodes can be targets.
-func (t *Transport) dialTarget(tunnel net.Conn) (net.Conn, error) {
+func (t *Transport) dialTarget(tunnel net.Conn, kind byte) (net.Conn, error) {
 	if err := tunnel.SetReadDeadline(time.Now().Add(dialTimeout)); err != nil {
 		return nil, err
 	}
@@ -73,14 +83,16 @@ func (t *Transport) dialTarget(tunnel net.Conn) (net.Conn, error) {
 		return nil, err
 	}
 
-	address := t.links.reached(string(node))
-	if address == "" {
-		return nil, fmt.Errorf("tunnel to node %q: %w", node, errLinkBroken)
-	}
-
 	ctx, cancel := context.WithTimeout(t.ctx, dialTimeout)
 	defer cancel()
-	return t.o.Dial(ctx, address)
+
+	if address := t.links.reached(string(node)); address != "" {
+		return t.o.Dial(ctx, address)
+	}
+	if r := t.links.routeTo(string(node)); kind == kindTunnel && r.via != "" && !r.long {
+		return t.openTunnel(ctx, r.via, string(node), kindSecondTunnel)
+	}
+	return nil, fmt.Errorf("tunnel to node %q: %w", node, errLinkBroken)
 }
 
 // reached returns the address at which a node answers probes, or an empty text.
