@@ -34,16 +34,34 @@ func (l Links) CanLead(node uint64, voters []uint64) bool {
 }
 
 // linked counts the nodes among some that can call a node and be called by it, itself included.
+//
+// Another node may have no report because only the asking node cannot call it. If this node calls
+// it, the way back probably works too.
 func (l Links) linked(node uint64, among []uint64) (n int) {
+	cannotCall, answers := l[node]
+	if !answers {
+		return 0
+	}
+
 	for _, other := range among {
-		if l.calls(node, other) && l.calls(other, node) {
+		if !slices.Contains(cannotCall, other) && !slices.Contains(l[other], node) {
 			n++
 		}
 	}
 	return n
 }
 
-func (l Links) calls(from, to uint64) bool {
-	cannotCall, answers := l[from]
-	return answers && !slices.Contains(cannotCall, to)
+// BrokenLinksOf counts the nodes that a node cannot call directly, although they answer.
+func (c *Cluster) BrokenLinksOf(node uint64) (n int) {
+	own := c.Node(node)
+	if own == nil {
+		return 0
+	}
+
+	for _, id := range own.CannotCall {
+		if other := c.Node(id); other != nil && other.State.Answers() {
+			n++
+		}
+	}
+	return n
 }
