@@ -39,6 +39,7 @@ func diagnose(first, second []look) []Finding {
 	var found findings
 	m := view(second)
 	h := healthView(second)
+	diagnoseLinks(first, second, m, &found) // first, because they may cause all other problems
 	if h != nil {
 		diagnoseMajority(h.Own(), &found)
 		diagnoseGroups(h, &found)
@@ -67,7 +68,6 @@ func diagnose(first, second []look) []Finding {
 			found.add("Wait if it has just started. Otherwise see its log.", "Node %d at %s is not ready: %s.", l.self, l.url, l.ready)
 		}
 	}
-	diagnoseLinks(first, second, &found)
 	diagnoseLeaders(second, m, &found)
 	if h != nil {
 		diagnoseNodes(h, &found)

@@ -97,7 +97,7 @@ func TestDiagnose(t *testing.T) {
 		all[1].health.Nodes[1].CannotCall = []uint64{1}
 	}
 	f(func(_, second looks) { breakLink(second) })
-	f(func(first, second looks) { breakLink(first); breakLink(second) }, "Node 2 cannot call node 1, although both run.")
+	f(func(first, second looks) { breakLink(first); breakLink(second) }, "Node 2 cannot call node 1, although both run (10.0.0.2:6336 to 10.0.0.1:6336).")
 
 	// All members are well, but a shard is not.
 	f(func(_, second looks) { second[0].health = healthtest.Cluster(healthtest.ThreePeers(), []uint64{1, 9}) },
