@@ -182,8 +182,11 @@ func (a *Applier) afterCommit() {
 	}
 }
 
-// CatalogGroup is the replication group of the commands that change the catalog.
-const CatalogGroup = catalog.MetaGroup
+// MayChangeCatalog reports whether a command in a replication group may change the catalog.
+func MayChangeCatalog(group uint32, command []byte) bool {
+	deliversPoints := len(command) > 1 && commands.Kind(command[1]) == commands.KindDeliver
+	return group == catalog.MetaGroup && !deliversPoints
+}
 
 // OtherGroup is the replication group of the commands that the scheduler applies. The group numbers
 // of shards never get this high.

@@ -58,6 +58,7 @@ func (g *Group) Try(ctx context.Context, request func(context.Context) error) (d
 		return false, nil // the check would probably fail
 	}
 
+	leads = leads && g.raft.State() == raft.Leader // otherwise applied may count a successor's entries
 	c := &DeferredCheck{group: g, asOf: applied, leads: leads, running: make(chan struct{}, 1)}
 	return c.finish(ctx, request(reqctx.WithDeferredCheck(ctx, c)))
 }

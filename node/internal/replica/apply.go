@@ -104,7 +104,7 @@ func IsSetting(group uint32, command []byte) bool {
 	if len(command) > 2 && command[1] == tasksKind {
 		return scheduler.ChangesReserved(command[2:])
 	}
-	return group == engine.CatalogGroup
+	return engine.MayChangeCatalog(group, command)
 }
 
 // tasksLog proposes the scheduler's commands to the log that the scheduler and the DB share.

@@ -44,6 +44,10 @@ func ChangesReserved(command []byte) bool {
 	case CommandDeleteState:
 		c, err := DecodeJSON[DeleteState](r.Rest)
 		return err != nil || strings.HasPrefix(c.Key, reservedPrefix)
+	case CommandWriteStates:
+		return slices.ContainsFunc(ReadWriteStates(r), func(c StateChange) bool {
+			return strings.HasPrefix(c.Key, reservedPrefix)
+		})
 	}
 	return false
 }
