@@ -83,8 +83,9 @@ func leaderCheckOf(r *request) leaderCheck {
 		if !rt.ofTasks() {
 			break
 		}
-		// A leader handles the request. But this node looks up the team, and streams the events.
-		if r.params.hasTeam() && !r.wasForwarded() || strings.HasSuffix(rt.path, "/events") {
+		// A leader handles the request. But this node looks up the team. For streams, see
+		// schedulers.streamed.
+		if r.params.hasTeam() && !r.wasForwarded() {
 			return checkTried
 		}
 		return checkNone

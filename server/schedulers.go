@@ -12,6 +12,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // schedulers finds the scheduler that a request is for: the team's if the path names a team,
@@ -20,7 +21,7 @@ import (
 type schedulers struct {
 	own     Scheduler    // nil: the server has no tasks outside of teams
 	teams   Teams        // nil: it has no teams
-	cluster Forwarder    // nil: standalone
+	cluster Cluster      // nil: standalone
 	streams *streamLimit // counts the events that come from other nodes
 }
 
@@ -50,7 +51,17 @@ const rerouteWithin = 2 * time.Second
 //
 // A node that is cut off gets no events. It ends its streams, so that their readers move on.
 func (s *schedulers) streamed(h handler) handler {
-	route := s.choose(h, h, s.passEvents)
+	current := func(r *request) error {
+		// The task may have been submitted through another node a moment ago.
+		if s.cluster != nil && !reqctx.Stale(r.ctx) {
+			if err := r.await(s.cluster.Current); err != nil {
+				return err
+			}
+		}
+		return h(r)
+	}
+
+	route := s.choose(current, h, s.passEvents)
 	return func(r *request) error {
 		if r.connected().Err() != nil {
 			return api.Refuse(api.KindClosed, api.CodeNotLeader, "this node reaches no leader, so it gets no events: ask another node")
