@@ -155,6 +155,8 @@ type request struct {
 	header   http.Header
 	stream   io.Reader     // a body that can be sent only once; nil: see body
 	wait     time.Duration // how long the server may wait for an event before it responds
+
+	abandonAfter time.Duration // when the client gives up on the present attempt; 0: never
 }
 
 // checkPath refuses a path with an empty name, which would lead to another route, or with a name
@@ -426,10 +428,14 @@ func (c *Client) send(ctx context.Context, to *node, r request,
 	err = c.whileAlive(ctx, to, func(ctx context.Context, silence *watchdog) error {
 		due := time.Now().Add(r.expected())
 		if patience > 0 {
-			silence.start(r.expected() + patience)
+			r.abandonAfter = r.expected() + patience
+			silence.start(r.abandonAfter)
 		}
 		resp, err := c.open(ctx, to, r)
 		silence.stop()
+		if patience > 0 && StatusOf(err) == http.StatusRequestTimeout && time.Since(due) >= patience*9/10 {
+			return errSilent // the server has given up a moment before the client
+		}
 		if answered := err == nil || StatusOf(err) != 0 && !absent(err); answered && patience > 0 {
 			c.lateness.Store(int64(time.Since(due)))
 		}
@@ -480,6 +486,9 @@ func (c *Client) open(ctx context.Context, to *node, r request) (*http.Response,
 	}
 	if r.key != "" {
 		req.Header.Set("Idempotency-Key", r.key)
+	}
+	if r.mutating && r.key == "" && r.abandonAfter > 0 {
+		req.Header.Set(wire.AbandonHeader, millis(r.abandonAfter))
 	}
 	if reqctx.Unrestricted(ctx) {
 		req.Header.Set(wire.UnrestrictedHeader, "true")

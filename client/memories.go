@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/arguments"
@@ -26,7 +27,8 @@ func (c memories) Remember(ctx context.Context, collection string, conversation 
 		return r, unencodable(err)
 	}
 	path := collectionPath(cmp.Or(collection, api.DefaultMemoryCollection), "/memories")
-	err = c.call(ctx, request{method: http.MethodPost, path: path, body: body, mutating: true}, &r)
+	wait := time.Duration(conversation.WaitMS) * time.Millisecond
+	err = c.call(ctx, request{method: http.MethodPost, path: path, body: body, mutating: true, wait: wait}, &r)
 	return r, err
 }
 

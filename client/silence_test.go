@@ -326,3 +326,43 @@ func TestHelloHasRoomForTheAgents(t *testing.T) {
 		}
 	}
 }
+
+// TestServerLearnsWhenClientGivesUp checks that a slow write without a key gets more time with each
+// attempt, also if the server ends the attempts.
+func TestServerLearnsWhenClientGivesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const needed = 10 * time.Second
+		var limits []string
+		c := newTestClient(t, Options{}, func(r *http.Request) (*http.Response, error) {
+			limit, err := time.ParseDuration(r.Header.Get(wire.AbandonHeader) + "ms")
+			testutil.Must(t, err)
+			limits = append(limits, limit.Round(time.Second).String())
+			if limit >= needed {
+				return after(needed, r, anyResult)
+			}
+			time.Sleep(limit - time.Millisecond)
+			return response(http.StatusRequestTimeout, proxyPage), nil
+		})
+
+		testutil.Must(t, testutil.ErrOf(c.States().Put(t.Context(), "k", []byte("v"), api.StateWrite{})))
+		if want := []string{"4s", "12s"}; !slices.Equal(limits, want) {
+			t.Errorf("the attempts had the limits %v, want %v", limits, want)
+		}
+	})
+}
+
+func TestRememberWaitsForFacts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sent := 0
+		c := newTestClient(t, Options{}, func(r *http.Request) (*http.Response, error) {
+			sent++
+			return after(15*time.Second, r, anyResult)
+		})
+
+		said := api.Conversation{Messages: []api.Message{{Role: "user", Content: "hello"}}, WaitMS: 20_000}
+		testutil.Must(t, testutil.ErrOf(c.Memories().Remember(t.Context(), "", said)))
+		if sent != 1 {
+			t.Errorf("the request was sent %d times, want once", sent)
+		}
+	})
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/wire"
 )
 
 // Forwarder passes requests to the leader of a cluster.
@@ -65,6 +66,9 @@ func encodeForwarded(r *request) ([]byte, error) {
 	sent.Header.Del(fasthttp.HeaderTransferEncoding)
 	sent.Header.Del(fasthttp.HeaderExpect)
 	sent.Header.Set(forwardedHeader, r.address())
+	if !r.abandonAt.IsZero() {
+		sent.Header.Set(wire.AbandonHeader, r.abandonLeft())
+	}
 	sent.SetBodyRaw(body)
 	var b bytes.Buffer
 	if _, err := sent.WriteTo(&b); err != nil {

@@ -86,6 +86,9 @@ func (s *Server) admitAndRun(r *request) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := r.readAbandon(); err != nil {
+		return err
+	}
 	r.begin(timeout, s.options.Ledger != nil)
 	defer func() {
 		r.end()

@@ -9,6 +9,13 @@ import (
 // vanished. It works only while the connection has no unacknowledged data; see Dead.
 var QuickKeepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second, Count: 4}
 
+// Left reports whether the other side has closed a connection, even if some of its data are still
+// unread. Only Linux tells this, so elsewhere the result is false.
+func Left(c net.Conn) bool {
+	tcp, ok := Find[*net.TCPConn](c)
+	return ok && left(tcp)
+}
+
 // Dead reports whether the other host has acknowledged nothing for seconds, although the kernel has
 // tried several times. The kernel itself would go on for a quarter of an hour. Only Linux tells
 // this, so elsewhere the result is false.

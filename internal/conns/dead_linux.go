@@ -12,18 +12,27 @@ const (
 	deadAfterMillis = 4_000
 )
 
-func dead(c *net.TCPConn) (dead bool) {
+func dead(c *net.TCPConn) bool {
+	info := infoOf(c)
+	return info != nil && max(info.Retransmits, info.Probes) >= deadAfterTries && info.Last_ack_recv >= deadAfterMillis
+}
+
+func left(c *net.TCPConn) bool {
+	info := infoOf(c)
+	return info != nil && info.State != unix.BPF_TCP_ESTABLISHED // the constants of BPF are the kernel's own
+}
+
+// infoOf returns what the kernel knows about a connection, or nil.
+func infoOf(c *net.TCPConn) (info *unix.TCPInfo) {
 	raw, err := c.SyscallConn()
 	if err != nil {
-		return false
+		return nil
 	}
 
 	_ = raw.Control(func(fd uintptr) { // fails if the connection is closed
-		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-		if err != nil {
-			return
+		if got, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			info = got
 		}
-		dead = max(info.Retransmits, info.Probes) >= deadAfterTries && info.Last_ack_recv >= deadAfterMillis
 	})
-	return dead
+	return info
 }

@@ -5,3 +5,5 @@ package conns
 import "net"
 
 func dead(*net.TCPConn) bool { return false }
+
+func left(*net.TCPConn) bool { return false }

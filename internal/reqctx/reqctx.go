@@ -27,13 +27,21 @@ func Timeout(ctx context.Context) (seconds int, ok bool) {
 	return seconds, ok
 }
 
+type noLingerKey struct{}
+
+// WithoutLinger returns a context that Linger does not extend, because its client will send the
+// request again.
+func WithoutLinger(ctx context.Context) context.Context {
+	return context.WithValue(ctx, noLingerKey{}, true)
+}
+
 // lingerTime is how much longer than its request a context from Linger lasts.
 const lingerTime = 5 * time.Second
 
 // Linger returns a context that ends a few seconds after ctx, unless ctx has ended already. It is
 // for short steps that belong together, so that a timeout does not leave some of them undone.
 func Linger(ctx context.Context) (context.Context, context.CancelFunc) {
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || ctx.Value(noLingerKey{}) != nil {
 		return ctx, func() {}
 	}
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))

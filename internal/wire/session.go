@@ -64,3 +64,7 @@ const UnrestrictedHeader = "Vectord-Unrestricted"
 // ConfirmHeader has the value "true" in a request for tasks with api.LeaseRequest.Confirm. It is a
 // header, because servers that do not know it must ignore it.
 const ConfirmHeader = "Vectord-Confirm"
+
+// AbandonHeader has the milliseconds after which the client gives up on an attempt and sends the
+// request again. The attempt must have no effect from then on, or it could undo a later request.
+const AbandonHeader = "Vectord-Abandon-After-Ms"

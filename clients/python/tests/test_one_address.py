@@ -115,3 +115,17 @@ def test_worker_outlasts_faults(proxy: Proxy, client: vectord.Client, queue: str
         client.tasks.result(task)
         client.tasks.result(client.tasks.submit(queue))
     assert len(runs) == 2
+
+
+def test_server_learns_when_the_client_gives_up() -> None:
+    limits: list[str | None] = []
+
+    def answer(request: httpx.Request) -> httpx.Response:
+        limits.append(request.headers.get("Vectord-Abandon-After-Ms"))
+        return httpx.Response(404)
+
+    with vectord.Client("http://one", http=httpx.Client(transport=httpx.MockTransport(answer))) as client:
+        for call in (lambda: client.states.set("k", 1), lambda: client.states.get("k")):
+            with contextlib.suppress(vectord.NotFound):
+                call()
+    assert limits == ["4000", None]

@@ -55,6 +55,8 @@ export class Timeouts {
     private timer: ReturnType<typeof setInterval> | undefined;
     private elapsedMs = 0;
     private limitMs = 0;
+    private began = 0;
+    private noteSilence = () => {};
 
     constructor(
         private readonly patience: Patience,
@@ -78,22 +80,37 @@ export class Timeouts {
         this.limitMs = hurried ? Math.min(this.longestMs, this.expectedMs + ms) : this.longestMs;
         this.elapsedMs = 0;
         this.isDue = false;
+        this.began = performance.now();
+        this.noteSilence = () => {
+            this.end();
+            this.silences++;
+            if (hurried) this.patience.ms = Math.min(answerMs, 2 * ms);
+            this.isDue = hurried && !this.impatient;
+        };
 
         // Only ticks count, because no answer can arrive while a function blocks the event loop.
         this.timer = setInterval(() => {
             this.elapsedMs += tickMs;
             if (this.elapsedMs < this.limitMs) return;
 
-            this.end();
-            this.silences++;
-            if (hurried) this.patience.ms = Math.min(answerMs, 2 * ms);
-            this.isDue = hurried && !this.impatient;
+            this.noteSilence();
             giveUp();
         }, tickMs);
     }
 
+    /**
+     * Tells the server when the client gives up, so that the attempt cannot undo a later request.
+     * A key or a lease prevents that too.
+     */
+    headers(method: string, others: Record<string, string> = {}): Record<string, string> {
+        const isSafe = method === 'GET' || this.impatient || 'Idempotency-Key' in others;
+        return isSafe ? others : {...others, 'Vectord-Abandon-After-Ms': String(Math.ceil(this.limitMs))};
+    }
+
     /** Notes that an answer has begun, and allows time for its body. */
     answered(response: Response): void {
+        const serverGaveUp = response.status === 408 && performance.now() - this.began >= 0.9 * this.limitMs;
+        if (serverGaveUp) this.noteSilence();
         if (response.ok) this.patience.ms = Math.max(patienceMs, 2 * (this.elapsedMs - this.expectedMs));
 
         const bytes = Number(response.headers.get('Content-Length') ?? Infinity);

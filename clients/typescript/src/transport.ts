@@ -165,7 +165,8 @@ export class Transport {
         const watch = this.servers.length > 1 ? setInterval(() => void this.lives(server).catch(giveUp), hangsAfterMs) : undefined;
         const keepsConnection = !this.failing;
         try {
-            const response = await this.open(server, method, path, options, controller.signal);
+            const headers = timeouts.headers(method, options.headers);
+            const response = await this.open(server, method, path, {...options, headers}, controller.signal);
             timeouts.answered(response);
             const content = await response.arrayBuffer();
             if (keepsConnection && server === this.current) this.idle++;

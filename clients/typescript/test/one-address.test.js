@@ -39,6 +39,18 @@ describe('one address', {concurrency: true}, () => {
         }
     });
 
+    test('the server learns when the client gives up', async () => {
+        const limits = [];
+        const fetch = async (_, {headers}) => {
+            limits.push(headers['Vectord-Abandon-After-Ms']);
+            return new Response('{}', {status: 404});
+        };
+        const {states} = new Client('http://one', {fetch});
+        await states.set('k', 1).catch(() => {});
+        await states.get('k').catch(() => {});
+        assert.deepEqual(limits, ['4001', undefined]);
+    });
+
     test('idle connections go with one whose node is away', async (t) => {
         const proxy = await startProxy(t, server.url);
         const {tasks} = new Client(proxy.url);

@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import time
+from collections.abc import Mapping
 from typing import Any
 
 from ._requests import ANSWER_SECONDS
@@ -85,6 +86,7 @@ class Timeouts:
         self._silences = 0  # attempts that have timed out
         self._seconds = 0.0  # the patience of the current attempt
         self._begin = 0.0
+        self._limit = 0.0  # its timeout
         self._hurried = False
 
     def begin(self) -> float:
@@ -94,9 +96,18 @@ class Timeouts:
 
         has_time = self._silences == 0 or self._begin + self._seconds < self._hurry_until
         self._hurried = self._impatient or (self._may_hurry and has_time)
-        if not self._hurried:
-            return self._longest
-        return min(self._longest, self._expected + self._seconds)
+        self._limit = min(self._longest, self._expected + self._seconds) if self._hurried else self._longest
+        return self._limit
+
+    def headers(self, method: str, others: Mapping[str, str] | None) -> dict[str, str]:
+        """Tells the server when the client gives up, so that the attempt cannot undo a later request.
+        A key or a lease prevents that too."""
+        is_safe = method == "GET" or self._impatient or "Idempotency-Key" in (others or {})
+        return {} if is_safe else {"Vectord-Abandon-After-Ms": str(int(self._limit * 1000))}
+
+    def is_over(self) -> bool:
+        """Reports whether the attempt has used about all of its time."""
+        return time.monotonic() - self._begin >= 0.9 * self._limit
 
     def answered(self) -> None:
         """Notes that the attempt has succeeded."""

@@ -118,6 +118,7 @@ class Transport:
 
         while True:
             at = self._current
+            seconds = timeouts.begin()
             try:
                 response = self._exchange(
                     at,
@@ -125,8 +126,8 @@ class Transport:
                     self._servers[at] + path,
                     content=content,
                     params=query,
-                    headers=self.headers(headers),
-                    timeout=httpx.Timeout(_requests.ANSWER_SECONDS + wait, connect=5, read=timeouts.begin()),
+                    headers={**self.headers(headers), **timeouts.headers(method, headers)},
+                    timeout=httpx.Timeout(_requests.ANSWER_SECONDS + wait, connect=5, read=seconds),
                     extensions={"trace": _probe_new_connection},
                     follow_redirects=False,  # also with the caller's own httpx client, because of the key
                 )
@@ -146,7 +147,8 @@ class Transport:
             elif isinstance(error, errors.Unavailable):
                 self.leave(at)  # even if this request is not sent again, the next one goes elsewhere
 
-            is_due = isinstance(error.__cause__, httpx.ReadTimeout) and timeouts.timed_out()
+            is_late = isinstance(error.__cause__, httpx.ReadTimeout) or (error.status == 408 and timeouts.is_over())
+            is_due = is_late and timeouts.timed_out()
             pause = attempts.next(error)
             if pause is None:
                 raise error
