@@ -59,14 +59,20 @@ groups:
           summary: 'The nodes had different data{{ if $labels.shard }} in shard {{ $labels.shard }}{{ end }} within the last 10 minutes'
           runbook_url: docs/operations/runbook.md#vectordreplicasdiffer
       - alert: VectordCopiesMissing
-        # The worst view counts, so a broken link between two nodes fires too. A node that sees no
-        # leader reports 0.
+        # The worst view counts. A node that sees no leader reports 0.
         expr: min without (instance, pod) ((vectord_group_current_copies > 0) < vectord_group_wanted_copies)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: 'Only {{ $value }} copies of {{ $labels.group }} are current'
           runbook_url: docs/operations/runbook.md#vectordcopiesmissing
+      - alert: VectordLinkBroken
+        expr: vectord_cluster_broken_links > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} reaches {{ $value }} other nodes only by a detour'
+          runbook_url: docs/operations/runbook.md#vectordlinkbroken
       - alert: VectordLogNotTrimmed
         expr: vectord_raft_log_bytes > 2^32
         for: 5m

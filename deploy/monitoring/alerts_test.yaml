@@ -126,6 +126,19 @@ tests:
             exp_annotations:
               summary: 'Only 2 copies of team red are current'
               runbook_url: docs/operations/runbook.md#vectordcopiesmissing
+  - name: VectordLinkBroken (the link of n2 breaks only for a moment)
+    interval: 1m
+    input_series:
+      - {series: 'vectord_cluster_broken_links{instance="n1"}', values: '2x12'}
+      - {series: 'vectord_cluster_broken_links{instance="n2"}', values: '0x8 1x3'}
+    alert_rule_test:
+      - alertname: VectordLinkBroken
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: n1, severity: warning}
+            exp_annotations:
+              summary: 'n1 reaches 2 other nodes only by a detour'
+              runbook_url: docs/operations/runbook.md#vectordlinkbroken
   - name: VectordLogNotTrimmed (a node takes a snapshot after 256 MiB)
     interval: 1m
     input_series:

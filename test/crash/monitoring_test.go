@@ -1,6 +1,7 @@
 package crash
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -461,6 +462,54 @@ func TestIntegrationClusterAlerts(t *testing.T) {
 	m.waitForAlert("VectordNoLeader")
 	c.members[2].kill()
 	m.waitForAlert("VectordDown")
+}
+
+// TestIntegrationLinkAlert puts a firewall before one node, which refuses the probes of another.
+func TestIntegrationLinkAlert(t *testing.T) {
+	testutil.Long(t)
+	c := emptyCluster(t)
+	var addresses []string
+	for range clusterNodes {
+		node := &member{http: testutil.Address(t), listen: testutil.Address(t), security: []string{"--cluster-insecure"}}
+		c.add(node)
+		addresses = append(addresses, node.http)
+	}
+
+	firewall, err := net.Listen("tcp", "127.0.0.1:0")
+	testutil.Must(t, err)
+	defer firewall.Close()
+	refused, protected := c.members[1], c.members[2]
+	protected.flags = []string{"--cluster-advertise", firewall.Addr().String()}
+	go func() {
+		for conn, err := firewall.Accept(); err == nil; conn, err = firewall.Accept() {
+			go passUnlessProbe(conn, refused.listen, protected.listen)
+		}
+	}()
+
+	c.begin()
+	watch(t, addresses...).waitForAlert("VectordLinkBroken")
+}
+
+// passUnlessProbe passes a connection between nodes on, unless it carries the probes of a caller.
+func passUnlessProbe(conn net.Conn, caller, target string) {
+	defer conn.Close()
+	hello := make([]byte, 1024)
+	n, err := conn.Read(hello)
+
+	const kindAt, kindProbe = 5, 4 // see hello in package transport
+	if err != nil || hello[kindAt] == kindProbe && bytes.Contains(hello[:n], []byte(caller)) {
+		return
+	}
+	node, err := net.Dial("tcp", target)
+	if err != nil {
+		return
+	}
+
+	go func() {
+		defer node.Close()
+		io.Copy(node, io.MultiReader(bytes.NewReader(hello[:n]), conn))
+	}()
+	io.Copy(conn, node)
 }
 
 // TestIntegrationLedgerAlerts runs the primary of a ledger twice, and then kills two members.

@@ -139,6 +139,8 @@ var (
 		"Current copies of a Raft group, as this node sees them. 0 if it has no leader.", []string{"group"}, nil)
 	wantedCopies = prometheus.NewDesc("vectord_group_wanted_copies",
 		"Copies that a Raft group should have.", []string{"group"}, nil)
+	brokenLinks = prometheus.NewDesc("vectord_cluster_broken_links",
+		"Running nodes that this node reaches only by a detour.", nil, nil)
 	mayStop = prometheus.NewDesc("vectord_cluster_may_stop",
 		"1 if every group keeps a majority of current copies without this node.", nil, nil)
 )
@@ -151,6 +153,7 @@ func (healthMetrics) Describe(to chan<- *prometheus.Desc) {
 	to <- currentCopies
 	to <- wantedCopies
 	to <- mayStop
+	to <- brokenLinks
 }
 
 // Collect implements prometheus.Collector.
@@ -168,4 +171,5 @@ func (m healthMetrics) Collect(to chan<- prometheus.Metric) {
 		may = 1
 	}
 	to <- prometheus.MustNewConstMetric(mayStop, prometheus.GaugeValue, may)
+	to <- prometheus.MustNewConstMetric(brokenLinks, prometheus.GaugeValue, float64(h.BrokenLinksOf(m.s.o.Node)))
 }
