@@ -16,6 +16,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/wire"
 )
 
 // The tests of this file run clusters over slow and broken links. All their durations are in
@@ -50,6 +51,9 @@ func newHosts(t *testing.T, n int) []host {
 		h, err := hosts[0].get().Membership().Health(t.Context())
 		return err == nil && h.Healthy
 	})
+	for _, h := range hosts {
+		testutil.Eventually(t, "a node that serves", func() bool { return h.send("GET", "/servingz", "")[0] == '2' })
+	}
 	return hosts
 }
 
@@ -217,6 +221,15 @@ func seeEarlierChanges(t *testing.T, name string) {
 	change("PATCH", c, `{"strict_mode_config": {"enabled": true, "upsert_max_batchsize": 2}}`)
 	f(late, "PUT", c+"/points", pointsBody(40, 46), "400 ")
 
+	for _, route := range []string{"/events", "/stream", "/run/stream"} {
+		time.Sleep(time.Second)
+		submitted, err := leader.get().Scheduler().Tasks().Submit(t.Context(), "q", []api.NewTask{{}})
+		testutil.Must(t, err)
+		if status := late.statusOf("GET", "/tasks/"+submitted[0].TaskID.String()+route, "", nil); status != http.StatusOK {
+			t.Errorf("%s of a new task: got %d, want 200", route, status)
+		}
+	}
+
 	change("DELETE", c, "")
 	f(late, "PUT", c+"/points", pointsBody(1, 2), "404 ")
 }
@@ -278,18 +291,66 @@ func TestConcurrentAttempts(t *testing.T) {
 	})
 }
 
-// sendKeyed posts a write with an idempotency key, which must succeed.
-func (h host) sendKeyed(key, path, body string) {
+// TestAbandonedWriteUndoesNothing sends a write to a node that is cut off. The client gives up and
+// writes something newer elsewhere, and then the node comes back.
+func TestAbandonedWriteUndoesNothing(t *testing.T) {
+	for role, name := range []string{"leader", "follower"} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				hosts := newHosts(t, 3)
+				cut, other := hosts[role], hosts[2]
+				setLinks := func(f fault) {
+					for _, h := range hosts {
+						cut.net.impair(cut.station(), h.station(), f)
+						cut.net.impair(h.station(), cut.station(), f)
+					}
+				}
+				point := func(value string) string {
+					return `{"points": [{"id": 1, "vector": [1, 2], "payload": {"v": "` + value + `"}}]}`
+				}
+
+				setLinks(fault{silent: true})
+				abandon := http.Header{wire.AbandonHeader: {"4000"}, "Content-Type": {"application/json"}}
+				var abandoned sync.WaitGroup
+				abandoned.Go(func() { cut.statusOf("PUT", "/states/k", `"old"`, abandon) })
+				abandoned.Go(func() { cut.statusOf("PUT", "/collections/plain/points", point("old"), abandon) })
+				time.Sleep(4 * time.Second)
+
+				other.must("PUT", "/states/k", `"new"`)
+				other.must("PUT", "/collections/plain/points", point("new"))
+				setLinks(fault{})
+				abandoned.Wait()
+				time.Sleep(10 * time.Second)
+
+				for _, path := range []string{"/states/k", "/collections/plain/points/1"} {
+					if got := other.must("GET", path, ""); !strings.Contains(got, `"new"`) {
+						t.Errorf("%s: got %s, want the new value", path, got)
+					}
+				}
+			})
+		})
+	}
+}
+
+// statusOf sends a request with headers.
+func (h host) statusOf(method, path, body string, header http.Header) int {
 	h.t.Helper()
-	request, err := http.NewRequest(http.MethodPost, hostURL+path, strings.NewReader(body))
+	request, err := http.NewRequest(method, hostURL+path, strings.NewReader(body))
 	testutil.Must(h.t, err)
-	request.Header = http.Header{"Idempotency-Key": {key}, "Content-Type": {"application/json"}}
+	request.Header = header
 
 	response, err := h.client.Do(request)
 	testutil.Must(h.t, err)
 	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		h.t.Fatalf("POST %s: got %s, want 200", path, response.Status)
+	return response.StatusCode
+}
+
+// sendKeyed posts a write with an idempotency key, which must succeed.
+func (h host) sendKeyed(key, path, body string) {
+	h.t.Helper()
+	header := http.Header{"Idempotency-Key": {key}, "Content-Type": {"application/json"}}
+	if status := h.statusOf("POST", path, body, header); status != http.StatusOK {
+		h.t.Fatalf("POST %s: got %d, want 200", path, status)
 	}
 }
 
@@ -305,15 +366,7 @@ func TestServiceReturnsDuringFault(t *testing.T) {
 				}
 
 				excused := breakLinks(hosts[0].net, hosts)
-				var all sync.WaitGroup
-				for i, h := range hosts {
-					all.Go(func() {
-						if err := h.outlastsFault(slices.Contains(excused, h)); err != nil {
-							t.Errorf("host %d: %v", i, err)
-						}
-					})
-				}
-				all.Wait()
+				outlastFault(t, hosts, func(i int) bool { return slices.Contains(excused, hosts[i]) })
 			})
 		})
 	}
@@ -357,6 +410,11 @@ func TestServiceReturnsDuringFault(t *testing.T) {
 		n.impair(h[1].station(), h[0].station(), silent)
 		return nil
 	})
+	f("the leader accepts no connections, and cannot call one follower", 3, func(n *memoryNetwork, h []host) []host {
+		toAll(n, h, 0, silent)
+		n.impair(h[0].station(), h[1].station(), silent)
+		return h[:1]
+	})
 	f("a firewall forgets all connections", 3, func(n *memoryNetwork, _ []host) []host {
 		n.forgetConnections()
 		return nil
@@ -366,6 +424,12 @@ func TestServiceReturnsDuringFault(t *testing.T) {
 		fromAll(n, h, 1, fault{tooLargeFor: h[1].station()})
 		return h[1:2]
 	})
+	f("two nodes reach each other only through two others", 5, func(n *memoryNetwork, h []host) []host {
+		for _, pair := range [][2]int{{0, 1}, {0, 3}, {0, 4}, {2, 3}} {
+			n.sever(h[pair[0]].station(), h[pair[1]].station(), true)
+		}
+		return h[:1]
+	})
 	f("all reach only the leader", 5, func(n *memoryNetwork, h []host) []host {
 		for i, a := range h[1:] {
 			for _, b := range h[i+2:] {
@@ -374,6 +438,50 @@ func TestServiceReturnsDuringFault(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// TestLongAllBrokenLinks tries each set of broken links among three nodes that leaves two of them
+// connected.
+func TestLongAllBrokenLinks(t *testing.T) {
+	testutil.Long(t)
+	links := [][2]int{{0, 1}, {1, 0}, {0, 2}, {2, 0}, {1, 2}, {2, 1}}
+	for set := 1; set < 1<<len(links); set++ {
+		var broken [][2]int
+		var connected [3]bool
+		for i, l := range links {
+			if set>>i&1 == 1 {
+				broken = append(broken, l)
+			} else if back := i ^ 1; set>>back&1 == 0 {
+				connected[l[0]] = true
+			}
+		}
+		if connected == [3]bool{} {
+			continue
+		}
+
+		t.Run(fmt.Sprint(broken), func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				hosts := newHosts(t, 3)
+				for _, l := range broken {
+					hosts[0].net.impair(hosts[l[0]].station(), hosts[l[1]].station(), fault{silent: true})
+				}
+				outlastFault(t, hosts, func(i int) bool { return !connected[i] })
+			})
+		})
+	}
+}
+
+// outlastFault calls outlastsFault for all hosts at the same time.
+func outlastFault(t *testing.T, hosts []host, mayStop func(i int) bool) {
+	var all sync.WaitGroup
+	for i, h := range hosts {
+		all.Go(func() {
+			if err := h.outlastsFault(mayStop(i)); err != nil {
+				t.Errorf("host %d: %v", i, err)
+			}
+		})
+	}
+	all.Wait()
 }
 
 // outlastsFault sends requests from the beginning of a fault. It returns an error if the service is
@@ -431,6 +539,9 @@ func TestHealthNamesBrokenLink(t *testing.T) {
 			}
 			if !slices.Equal(n.CannotCall, want) {
 				t.Errorf("node %d cannot call %v, want %v", n.ID, n.CannotCall, want)
+			}
+			if got := h.BrokenLinksOf(n.ID); got != len(want) {
+				t.Errorf("node %d has %d broken links, want %d", n.ID, got, len(want))
 			}
 			if want := n.ID != leader.Self(); n.MayStop != want {
 				t.Errorf("node %d may stop: %v, want %v", n.ID, n.MayStop, want)

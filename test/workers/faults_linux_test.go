@@ -34,11 +34,10 @@ var faults = []fault{
 // effect says what a fault has hit, and what the test may expect while it lasts. The zero value
 // excuses no failure.
 type effect struct {
-	details      string
-	mayFail      []*machine // nodes and workers that need not serve
-	splitsShards bool       // only groups with a copy on each node are sure to keep a connected majority
-	diagnosis    diagnosis
-	killed       *machine // to be started again
+	details   string
+	mayFail   []*machine // nodes and workers that need not serve
+	diagnosis diagnosis
+	killed    *machine // to be started again
 }
 
 var (
@@ -84,7 +83,7 @@ func (c cast) link() (a, b *machine) {
 
 func (c cast) cutLink() (effect, error) {
 	a, b := c.link()
-	e := effect{details: a.name + " and " + b.name, mayFail: []*machine{a, b}, diagnosis: brokenLink}
+	e := effect{details: a.name + " and " + b.name, diagnosis: brokenLink}
 	return e, c.network.Drop(between(a, b), between(b, a))
 }
 
@@ -98,7 +97,7 @@ func (c cast) cutDirection() (effect, error) {
 	}
 
 	details := fmt.Sprintf("%s from %s to %s", what, a.name, b.name)
-	return effect{details: details, mayFail: []*machine{a, b}, diagnosis: brokenLink}, c.network.Drop(match)
+	return effect{details: details, diagnosis: brokenLink}, c.network.Drop(match)
 }
 
 func between(from, to *machine) string { return netns.From(from.Host) + netns.To(to.Host) }
@@ -109,7 +108,7 @@ func among(machines []*machine) string {
 
 // leaveStar leaves only the links of one follower, which must then become the leader.
 func (c cast) leaveStar() (effect, error) {
-	e := effect{details: c.follower.name, splitsShards: true, diagnosis: brokenLink}
+	e := effect{details: c.follower.name, diagnosis: brokenLink}
 	return e, c.network.Drop(among(without(c.nodes, c.follower)))
 }
 

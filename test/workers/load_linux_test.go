@@ -221,7 +221,7 @@ func (l *load) startWriter(c collection, tenant string) {
 	w := &writer{part: c.name + ":" + tenant, distributed: c.copies > 0, register: randomID()}
 	l.writers = append(l.writers, w)
 
-	f := &flow{name: w.part, column: "plain", excused: func(e effect) bool { return l.mayLoseMajority(c, e) }}
+	f := &flow{name: w.part, column: "plain", excused: func(effect) bool { return false }}
 	if w.distributed {
 		f.column = "distributed"
 	}

@@ -311,7 +311,7 @@ func (s *site) checkProbes(ctx context.Context, e effect) error {
 				return
 			}
 
-			if err := s.use(ctx, n, e); err != nil {
+			if err := s.use(ctx, n); err != nil {
 				problems[i] = fmt.Errorf("%s passes /servingz, but: %w", n.name, err)
 			}
 		})
@@ -321,7 +321,7 @@ func (s *site) checkProbes(ctx context.Context, e effect) error {
 }
 
 // use submits a task at a node, and writes and reads all shards there. The points have no tenant.
-func (s *site) use(ctx context.Context, n *machine, e effect) error {
+func (s *site) use(ctx context.Context, n *machine) error {
 	if _, err := n.direct.Tasks().Submit(ctx, "unserved", []api.NewTask{{}}); err != nil {
 		return fmt.Errorf("submit: %w", err)
 	}
@@ -331,10 +331,6 @@ func (s *site) use(ctx context.Context, n *machine, e effect) error {
 		points[i] = api.Point{ID: api.NumberID(uint64(i)), Vectors: api.Unnamed([]float32{1, 2})}
 	}
 	for _, c := range s.collections {
-		if s.mayLoseMajority(c, e) {
-			continue
-		}
-
 		if _, err := n.direct.Points().Write(ctx, c.name, api.Upsert(points...), api.WriteOptions{}); err != nil {
 			return fmt.Errorf("write to %s: %w", c.name, err)
 		}
@@ -343,11 +339,6 @@ func (s *site) use(ctx context.Context, n *machine, e effect) error {
 		}
 	}
 	return nil
-}
-
-// mayLoseMajority reports whether a fault may separate the copies of a collection's shards.
-func (s *site) mayLoseMajority(c collection, e effect) bool {
-	return e.splitsShards && c.copies > 0 && c.copies < s.Nodes
 }
 
 // diagnosis is what `vectord cluster doctor` must report.
