@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Linux 6: the end of a TCP connection overwrites the receive timestamp of its unread data.
+# Linux 7.3: the end of a TCP connection overwrites the receive timestamp of its unread data.
 #
 # SO_TIMESTAMP tells a server how long a request has waited in the kernel. But if the client closes
 # the connection meanwhile, its FIN is merged into the last unread packet, which takes the FIN's
