@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -117,7 +118,7 @@ func (p *proposal) proposeInOrder(ctx, waitCtx context.Context, ops []api.Operat
 		ops = ops[len(group):]
 		last := len(ops) == 0
 
-		if p.key != "" && !p.db.untrusted { // in a ledger, each operation needs an entry as its proof
+		if p.key != "" {
 			p.groupKey = "group " + partKey(len(results), p.key)
 		}
 
@@ -191,7 +192,7 @@ func (p *proposal) proposeHere(ctx context.Context, ops []api.Operation, last bo
 
 	// No shard may apply its part if another one lacks a point.
 	if len(p.collection.Shards) > 1 {
-		if err := checkExistence(ctx, p.db.reader.Of(p.collection), &ops[0]); err != nil {
+		if err := p.checkExistence(ctx, &ops[0], last); err != nil {
 			return r, err
 		}
 	}
@@ -298,7 +299,7 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 		items := commands.Fitting(rest, itemsMax, p.db.process.CommandBytes)
 		head, tail := commands.Divide(rest, items)
 
-		// Only the last command of a part has its key, so Apply would not skip the earlier ones.
+		// If Apply has cut the commands of another attempt, their keys differ from these.
 		endsPart := len(tail) == 0
 		if !endsPart {
 			if index, done, err := p.hasPart(ctx, s, last); done || err != nil {
@@ -309,7 +310,7 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 		// A missing point must refuse the whole operation, even if that needs several commands.
 		dividesOperation := len(head)+len(tail) > len(rest)
 		if dividesOperation && !checked {
-			outcome.err = checkExistence(ctx, p.db.reader.Of(p.collection), &rest[0])
+			outcome.err = p.checkExistence(ctx, &rest[0], last)
 			if outcome.err != nil {
 				return outcome
 			}
@@ -324,6 +325,8 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 		command := p.command(s, head)
 		if endsPart {
 			p.addKey(&command, last)
+		} else if outcome.err = p.addLeadingKey(&command, last, tail); outcome.err != nil {
+			return outcome
 		}
 		index, result, err := p.write(ctx, s, command.Append)
 
@@ -383,6 +386,22 @@ func (p *proposal) hasPart(ctx context.Context, s *shard.Shard, last bool) (inde
 	return index, true, refusal
 }
 
+// checkExistence returns an error if an operation needs a point that is missing. If another attempt
+// has begun the present step, the points existed then, and a later step may have deleted them.
+func (p *proposal) checkExistence(ctx context.Context, op *api.Operation, last bool) error {
+	missing := checkExistence(ctx, p.db.reader.Of(p.collection), op)
+	if api.KindOf(missing) != api.KindNotFound {
+		return missing
+	}
+
+	for _, s := range p.collection.Shards {
+		if _, done, err := p.hasPart(ctx, s, last); done || err != nil {
+			return err
+		}
+	}
+	return missing
+}
+
 // keyOfStep returns the key under which a shard records its part of the present step, or zero.
 func (p *proposal) keyOfStep(last bool) [16]byte {
 	if last {
@@ -408,6 +427,25 @@ func (p *proposal) addKey(w *commands.Write, last bool) {
 	if last {
 		w.Result = p.result
 	}
+}
+
+// addLeadingKey gives a key to a command that is followed by tail in the present step. So if two
+// attempts run at the same time, it takes effect only once.
+func (p *proposal) addLeadingKey(w *commands.Write, last bool, tail []api.Operation) error {
+	step := p.keyOfStep(last)
+	if step == ([16]byte{}) {
+		return nil
+	}
+
+	content, err := commands.Fingerprint(w.Operations)
+	if err != nil {
+		return err
+	}
+	itemsLeft := len(tail) + commands.Items(tail...) // tells equal commands of one step apart
+
+	w.RecordKey = commands.RecordKey(p.collection.ID, fmt.Sprintf("command %x %x %d", step, content, itemsLeft))
+	w.Fingerprint = p.fingerprint
+	return nil
 }
 
 // write proposes one command. For a repeated command, it returns the index of the first one.
