@@ -21,8 +21,8 @@ import (
 // file has what a node does beyond that: it asks other copies of a shard, and it gives up a
 // leadership that its links do not allow.
 
-// watchLinks tells the transport about the members, and keeps the context of Connected up to date,
-// until the node closes.
+// watchLinks tells the transport about the members, and keeps the contexts of contact.go up to
+// date, until the node closes.
 func (m *Member) watchLinks() {
 	for range service.Ticks(m.stop, transport.ProbeInterval) {
 		members, err := m.group.Members()
@@ -38,6 +38,7 @@ func (m *Member) watchLinks() {
 
 		m.transport.Watch(others, m.ownNote)
 		m.Connected()
+		m.Steady()
 	}
 }
 
@@ -147,12 +148,21 @@ func (rr *replicaRunner) makeCurrent(ctx context.Context, g *raftgroup.Group) er
 	return nil
 }
 
-// links returns the broken links of this node, and of the nodes that it can call.
+// links returns the broken links of this node, and of the nodes that it reaches.
 func (m *Manager) links() health.Links {
 	all := health.Links{m.o.Node: nodesOf(m.o.Transport.CannotCall())}
 	for node, link := range m.o.Transport.Links() {
 		if !link.Broken {
 			all[nodeOf(node)] = nodesOf(link.CannotCall)
+		}
+	}
+
+	// Surveys take detours. But they know of a fault later than the probes.
+	if h := m.LastHealth(); h != nil {
+		for _, n := range h.Nodes {
+			if _, probed := all[n.ID]; !probed && n.State.Answers() {
+				all[n.ID] = n.CannotCall
+			}
 		}
 	}
 	return all
