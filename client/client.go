@@ -22,6 +22,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	crand "crypto/rand"
 	"encoding/hex"
@@ -487,8 +488,8 @@ func (c *Client) open(ctx context.Context, to *node, r request) (*http.Response,
 	if r.key != "" {
 		req.Header.Set("Idempotency-Key", r.key)
 	}
-	if r.mutating && r.key == "" && r.abandonAfter > 0 {
-		req.Header.Set(wire.AbandonHeader, millis(r.abandonAfter))
+	if c.mayOvertake(&r) {
+		req.Header.Set(wire.AbandonHeader, millis(cmp.Or(r.abandonAfter, abandonAfterMax)))
 	}
 	if reqctx.Unrestricted(ctx) {
 		req.Header.Set(wire.UnrestrictedHeader, "true")

@@ -94,7 +94,7 @@ func (c memories) Pin(ctx context.Context, collection string, ids []api.PointID,
 	var result struct {
 		Changed int `json:"changed"`
 	}
-	r := write(http.MethodPost, collectionPath(collection, "/memories/pin?wait=true"), nil, api.WriteOptions{})
+	r := request{method: http.MethodPost, path: collectionPath(collection, "/memories/pin?wait=true"), mutating: true}
 	err := c.tell(ctx, r, rest.PinnedMemories{IDs: &ids, Pinned: &pinned}, &result)
 	return result.Changed, err
 }

@@ -37,6 +37,9 @@ const (
 	// silencesMax is the number of such attempts after which a request may take any time.
 	silencesMax = 4
 
+	// abandonAfterMax is for attempts without a limit. A server accepts no more.
+	abandonAfterMax = 24 * time.Hour
+
 	// A large request also gets the time that a slow link needs, or a model for its texts.
 	linkBytesPerSecond  = 128 << 10
 	modelBytesPerSecond = 4 << 10
@@ -77,6 +80,16 @@ func (c *Client) patience(r *request, attempt, silences int) time.Duration {
 		patience *= patienceGrowth
 	}
 	return patience
+}
+
+// mayOvertake reports whether the client may repeat a write, and go on, while the first attempt can
+// still take effect. A key prevents that, but the routes of Do may ignore it.
+func (c *Client) mayOvertake(r *request) bool {
+	repeats := r.mutating && !r.once && r.stream == nil && (c.attempts != 1 || c.outlastsSilence)
+	if r.patient {
+		return repeats && len(c.servers.list) > 1
+	}
+	return repeats && r.key == ""
 }
 
 func (r *request) mayUseModel() bool { return strings.HasPrefix(r.path, "/collections/") }

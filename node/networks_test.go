@@ -272,22 +272,37 @@ func TestConcurrentAttempts(t *testing.T) {
 		hosts[0].must("PUT", "/collections/sharded", `{"vectors": {"size": 2, "distance": "Dot"}, "shard_number": 2}`)
 		hosts[0].net.setRoundTrip(40 * time.Millisecond)
 
-		batch := `{"operations": [{"delete": {"filter": {}}}, {"upsert": ` + pointsBody(1, 9) + `},
-			{"delete": {"filter": {"must": [{"has_id": [1]}]}}}, {"upsert": ` + pointsBody(10, 11) + `}]}`
-		for _, c := range []string{"/collections/plain", "/collections/sharded", "/collections/spread"} {
-			for later := time.Duration(0); later < 400*time.Millisecond; later += 50 * time.Millisecond {
-				key := fmt.Sprint(later)
-				var first sync.WaitGroup
-				first.Go(func() { hosts[0].sendKeyed(key, c+"/points/batch?wait=true", batch) })
-				time.Sleep(later)
-				hosts[1].sendKeyed(key, c+"/points/batch?wait=true", batch)
-				first.Wait()
+		f := func(name, operations string, want int) {
+			t.Helper()
+			batch := `{"operations": [` + operations + `]}`
+			for _, c := range []string{"/collections/plain", "/collections/sharded", "/collections/spread"} {
+				for _, later := range []time.Duration{0, 40, 80, 150, 200} {
+					hosts[0].must("POST", c+"/points/delete?wait=true", `{"filter": {}}`)
+					hosts[0].must("PUT", c+"/points?wait=true", pointsBody(1, 1))
 
-				if got := hosts[0].must("POST", c+"/points/count", `{}`); !strings.Contains(got, `"count":10`) {
-					t.Errorf("%s, second attempt after %v: got %s, want 10 points", c, later, got)
+					var first sync.WaitGroup
+					key := fmt.Sprint(name, later)
+					first.Go(func() { hosts[0].sendKeyed(key, c+"/points/batch?wait=true", batch) })
+					time.Sleep(later * time.Millisecond)
+					hosts[1].sendKeyed(key, c+"/points/batch?wait=true", batch)
+					first.Wait()
+
+					if got := hosts[0].must("POST", c+"/points/count", `{}`); !strings.Contains(got, fmt.Sprintf(`"count":%d}`, want)) {
+						t.Errorf("%s in %s, again after %d ms: got %s, want %d points", name, c, later, got, want)
+					}
 				}
 			}
 		}
+		upsert := func(first, last int) string { return `{"upsert": ` + pointsBody(first, last) + `}` }
+		var ids []string
+		for id := range api.MaxBatchPoints + 1 {
+			ids = append(ids, fmt.Sprint(id))
+		}
+
+		f("filters", `{"delete": {"filter": {}}}, `+upsert(1, 9)+`, {"delete": {"filter": {"must": [{"has_id": [1]}]}}}, `+upsert(10, 11), 10)
+		f("several commands", `{"delete": {"points": [`+strings.Join(ids, ",")+`]}}, `+upsert(1, 9), 9)
+		f("a deleted point", `{"set_payload": {"points": [1], "payload": {"a": 1}}}, {"delete": {"points": [1]}}, `+
+			upsert(2, 2)+", "+upsert(3, 3), 2)
 	})
 }
 
@@ -299,17 +314,11 @@ func TestAbandonedWriteUndoesNothing(t *testing.T) {
 			virtual(t, func(t *testing.T) {
 				hosts := newHosts(t, 3)
 				cut, other := hosts[role], hosts[2]
-				setLinks := func(f fault) {
-					for _, h := range hosts {
-						cut.net.impair(cut.station(), h.station(), f)
-						cut.net.impair(h.station(), cut.station(), f)
-					}
-				}
 				point := func(value string) string {
 					return `{"points": [{"id": 1, "vector": [1, 2], "payload": {"v": "` + value + `"}}]}`
 				}
 
-				setLinks(fault{silent: true})
+				cut.setLinks(hosts, fault{silent: true})
 				abandon := http.Header{wire.AbandonHeader: {"4000"}, "Content-Type": {"application/json"}}
 				var abandoned sync.WaitGroup
 				abandoned.Go(func() { cut.statusOf("PUT", "/states/k", `"old"`, abandon) })
@@ -318,7 +327,7 @@ func TestAbandonedWriteUndoesNothing(t *testing.T) {
 
 				other.must("PUT", "/states/k", `"new"`)
 				other.must("PUT", "/collections/plain/points", point("new"))
-				setLinks(fault{})
+				cut.setLinks(hosts, fault{})
 				abandoned.Wait()
 				time.Sleep(10 * time.Second)
 
@@ -329,6 +338,50 @@ func TestAbandonedWriteUndoesNothing(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// TestAbandonedWriteEndsWithLeader cuts the leader off while it works on a write. The client goes
+// on long before the time that it has named.
+func TestAbandonedWriteEndsWithLeader(t *testing.T) {
+	f := func(name string, at int, method, path, older, newer, read, want string) {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(t *testing.T) {
+				hosts := newHosts(t, 3)
+				leader, other := hosts[0], hosts[2]
+				leader.must("PUT", "/collections/notes", `{"vectors": {"size": 2, "distance": "Euclid"}}`)
+				leader.must("PUT", "/collections/notes/memories", `{"memories": [{"id": 1, "text": "a", "vector": [1, 2]}]}`)
+				leader.must(method, path, newer)
+				leader.net.setRoundTrip(40 * time.Millisecond)
+				time.Sleep(3 * time.Second)
+
+				var abandoned sync.WaitGroup
+				header := http.Header{wire.AbandonHeader: {"30000"}, "Content-Type": {"application/json"}}
+				abandoned.Go(func() { hosts[at].statusOf(method, path, older, header) })
+				time.Sleep([]time.Duration{35, 10}[at] * time.Millisecond)
+				leader.setLinks(hosts, fault{silent: true})
+				time.Sleep(3 * time.Second)
+
+				other.must(method, path, newer)
+				leader.setLinks(hosts, fault{})
+				abandoned.Wait()
+				time.Sleep(10 * time.Second)
+				if got := other.must("GET", read, ""); !strings.Contains(got, want) {
+					t.Errorf("got %s, want %s", got, want)
+				}
+			})
+		})
+	}
+	f("forwarded", 1, "PUT", "/states/k", `"old"`, `"new"`, "/states/k", `"new"`)
+	f("holding locks", 0, "POST", "/collections/notes/memories/pin", `{"ids": [1], "pinned": false}`,
+		`{"ids": [1], "pinned": true}`, "/collections/notes/points/1", `"pinned":true`)
+}
+
+// setLinks gives all links from and to a host the same fault.
+func (h host) setLinks(others []host, f fault) {
+	for _, other := range others {
+		h.net.impair(h.station(), other.station(), f)
+		h.net.impair(other.station(), h.station(), f)
 	}
 }
 
@@ -520,6 +573,24 @@ func (h host) serves() error {
 		}
 	}
 	return nil
+}
+
+// TestLeadershipSettles breaks links so that two nodes know too little of each other's links.
+func TestLeadershipSettles(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		hosts := newHosts(t, 5)
+		for _, l := range [][2]int{{0, 1}, {0, 2}, {1, 3}, {2, 3}, {3, 4}, {4, 0}} {
+			hosts[0].net.impair(hosts[l[0]].station(), hosts[l[1]].station(), fault{silent: true})
+		}
+
+		group := hosts[1].get().cluster.Group()
+		time.Sleep(8 * time.Second)
+		term := group.Status().Term
+		time.Sleep(4 * time.Second)
+		if now := group.Status().Term; now != term {
+			t.Errorf("the term has changed from %d to %d", term, now)
+		}
+	})
 }
 
 // TestHealthNamesBrokenLink checks the report from which the doctor learns of links.

@@ -3,25 +3,45 @@ package server
 import (
 	"context"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/wire"
 )
 
 // A client that gets no response repeats its request, and then goes on. If its first attempt has
 // waited in a node that was frozen or cut off, that attempt must not take effect afterwards: it
-// would overwrite what the client has written since. So the client says when it gives up.
+// would overwrite what the client has written since.
+//
+// So the client says when it gives up at the latest. It may do so earlier, for example after an
+// error of a proxy. But it then has waited for some seconds, in which the node has noticed its own
+// fault. So the attempt also ends as soon as its node loses the leader.
 
-// abandonAfterMax limits wire.AbandonHeader.
-const abandonAfterMax = 24 * time.Hour
+const (
+	// abandonAfterMax limits wire.AbandonHeader.
+	abandonAfterMax = 24 * time.Hour
 
-// readAbandon sets r.abandonAt. It refuses a request whose client has given up already.
-func (r *request) readAbandon() error {
+	// steadyWait is how long a new attempt waits for its node to have a leader.
+	steadyWait    = 2 * time.Second
+	steadyBackoff = 20 * time.Millisecond
+)
+
+// attempt is a write that its client will send again if it fails.
+type attempt struct {
+	deadline  time.Time
+	cluster   ClusterStatus   // nil: the server is in no cluster
+	steady    context.Context // see ClusterStatus.Steady
+	succeeded atomic.Bool     // the work that the request has left behind must go on
+}
+
+// readAttempt sets r.attempt, if the request is one. It refuses an attempt that is over already.
+func (r *request) readAttempt() error {
 	text := r.http.Request.Header.Peek(wire.AbandonHeader)
-	if len(text) == 0 {
+	if len(text) == 0 || r.route.needs == permissionRead || r.route.needs == permissionOpen {
 		return nil
 	}
 	millis, err := strconv.ParseInt(string(text), 10, 64)
@@ -31,24 +51,60 @@ func (r *request) readAbandon() error {
 	}
 
 	arrived := r.start.Add(-arrivalDelay(r.http.Conn(), r.start))
-	r.abandonAt = arrived.Add(time.Duration(millis) * time.Millisecond)
+	a := &attempt{deadline: arrived.Add(time.Duration(millis) * time.Millisecond), cluster: r.cluster}
+	if err := a.awaitLeader(r.serving); err != nil {
+		return err
+	}
 
 	// The end of a connection overwrites the time at which its unread data arrived.
-	if !r.abandonAt.After(r.start) || conns.Left(r.http.Conn()) {
+	if !a.deadline.After(time.Now()) || conns.Left(r.http.Conn()) {
 		return api.Errorf(api.KindTimeout, "not accepted, and without effect: the client has given up, see %s", wire.AbandonHeader)
 	}
+	r.attempt = a
 	return nil
 }
 
-// untilAbandoned returns a context that ends at a deadline, or earlier if the client gives up.
-func (r *request) untilAbandoned(ctx context.Context, deadline time.Time) (context.Context, context.CancelFunc) {
-	if r.abandonAt.IsZero() || r.abandonAt.After(deadline) {
-		return context.WithDeadline(ctx, deadline)
+// awaitLeader sets a.steady.
+func (a *attempt) awaitLeader(ctx context.Context) error {
+	if a.cluster == nil {
+		a.steady = context.Background()
+		return nil
 	}
-	return context.WithDeadline(reqctx.WithoutLinger(ctx), r.abandonAt)
+
+	for began := time.Now(); ; {
+		if a.steady = a.cluster.Steady(); a.steady.Err() == nil {
+			return nil
+		}
+		if time.Since(began) > steadyWait || service.Sleep(ctx, steadyBackoff) != nil {
+			return api.Refuse(api.KindClosed, api.CodeNotLeader, "this node reaches no leader at present")
+		}
+	}
 }
 
-// abandonLeft returns the value of wire.AbandonHeader for another node.
-func (r *request) abandonLeft() string {
-	return strconv.FormatInt(max(time.Until(r.abandonAt).Milliseconds(), 0), 10)
+// abandoned implements reqctx.Abandoned.
+func (a *attempt) abandoned() bool {
+	lostLeader := a.cluster != nil && a.cluster.Steady() != a.steady || a.steady.Err() != nil
+	return !a.succeeded.Load() && (lostLeader || time.Now().After(a.deadline))
+}
+
+// limit returns a context that ends at a deadline, or earlier with the attempt. a may be nil.
+func (a *attempt) limit(ctx context.Context, deadline time.Time) (context.Context, context.CancelFunc) {
+	if a == nil {
+		return context.WithDeadline(ctx, deadline)
+	}
+	if a.deadline.Before(deadline) {
+		deadline = a.deadline
+	}
+
+	ctx, cancel := context.WithDeadline(reqctx.WithAbandoned(ctx, a.abandoned), deadline)
+	stop := context.AfterFunc(a.steady, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+// header returns the value of wire.AbandonHeader for another node.
+func (a *attempt) header() string {
+	return strconv.FormatInt(max(time.Until(a.deadline).Milliseconds(), 0), 10)
 }

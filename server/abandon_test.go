@@ -27,12 +27,12 @@ func TestAbandonedRequestIsRefused(t *testing.T) {
 
 	f := func(millis string, want error) {
 		t.Helper()
-		r := &request{http: &fasthttp.RequestCtx{}}
+		r := &request{http: &fasthttp.RequestCtx{}, route: &route{needs: permissionWrite}}
 		r.start = time.Now()
 		r.http.Init2(conn, nil, false)
 		r.http.Request.Header.Set(wire.AbandonHeader, millis)
 
-		if err := r.readAbandon(); (err == nil) != (want == nil) || api.KindOf(err) != api.KindOf(want) {
+		if err := r.readAttempt(); (err == nil) != (want == nil) || api.KindOf(err) != api.KindOf(want) {
 			t.Errorf("%q: got %v, want %v", millis, err, want)
 		}
 	}

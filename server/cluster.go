@@ -64,6 +64,8 @@ type ClusterStatus interface {
 	// Connected returns a context that ends when this node has been out of touch with a leader for
 	// some seconds. It has ended if that is so now.
 	Connected() context.Context
+	// Steady is like Connected, but ends as soon as the node loses its leader.
+	Steady() context.Context
 	// Differed reports whether a replica on this node has recently differed from another, and when.
 	Differed() (ago time.Duration, recently bool)
 }

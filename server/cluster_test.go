@@ -79,6 +79,8 @@ func (c *fakeCluster) LastHealth() *health.Cluster {
 	return s.Health()
 }
 
+func (c *fakeCluster) Steady() context.Context { return c.Connected() }
+
 func (c *fakeCluster) Connected() context.Context {
 	if !c.cutOff {
 		return context.Background()

@@ -66,8 +66,8 @@ func encodeForwarded(r *request) ([]byte, error) {
 	sent.Header.Del(fasthttp.HeaderTransferEncoding)
 	sent.Header.Del(fasthttp.HeaderExpect)
 	sent.Header.Set(forwardedHeader, r.address())
-	if !r.abandonAt.IsZero() {
-		sent.Header.Set(wire.AbandonHeader, r.abandonLeft())
+	if r.attempt != nil {
+		sent.Header.Set(wire.AbandonHeader, r.attempt.header())
 	}
 	sent.SetBodyRaw(body)
 	var b bytes.Buffer

@@ -86,11 +86,14 @@ func (s *Server) admitAndRun(r *request) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := r.readAbandon(); err != nil {
+	if err := r.readAttempt(); err != nil {
 		return err
 	}
 	r.begin(timeout, s.options.Ledger != nil)
 	defer func() {
+		if r.attempt != nil {
+			r.attempt.succeeded.Store(err == nil)
+		}
 		r.end()
 		if r.denied != nil && !r.streamed { // a stream reports the end itself
 			r.out, err = nil, r.denied // r.out may be the value of a state

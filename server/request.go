@@ -31,7 +31,7 @@ type request struct {
 	denied  error           // why the token has ended during a wait; may be read when the wait is done
 	unwatch func()          // stops the check that endWithClient has started; nil if there is none
 
-	abandonAt time.Time // when the client gives up, see abandon.go; zero: it has not said so
+	attempt *attempt // nil: the client has not said that it may give up
 
 	// The guard sets these fields, unless the route is open.
 	caller       auth.Caller
@@ -63,7 +63,7 @@ func (r *request) begin(timeout time.Duration, inLedger bool) {
 	if r.route.needs == permissionRead {
 		ctx = admission.WithDelay(ctx, arrivalDelay(r.http.Conn(), r.start))
 	}
-	ctx, r.cancel = r.untilAbandoned(ctx, r.start.Add(timeout))
+	ctx, r.cancel = r.attempt.limit(ctx, r.start.Add(timeout))
 	if r.params.timeoutSeconds > 0 {
 		ctx = reqctx.WithTimeout(ctx, r.params.timeoutSeconds)
 	}

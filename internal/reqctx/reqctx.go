@@ -27,12 +27,19 @@ func Timeout(ctx context.Context) (seconds int, ok bool) {
 	return seconds, ok
 }
 
-type noLingerKey struct{}
+type abandonedKey struct{}
 
-// WithoutLinger returns a context that Linger does not extend, because its client will send the
-// request again.
-func WithoutLinger(ctx context.Context) context.Context {
-	return context.WithValue(ctx, noLingerKey{}, true)
+// WithAbandoned returns the context of a request that its client may give up and send again. The
+// function abandoned must not block.
+func WithAbandoned(ctx context.Context, abandoned func() bool) context.Context {
+	return context.WithValue(ctx, abandonedKey{}, abandoned)
+}
+
+// Abandoned reports whether a request must not send anything more to a leader, because its client
+// may have gone on to later requests. That also holds in the contexts of Linger and Hold.
+func Abandoned(ctx context.Context) bool {
+	abandoned, ok := ctx.Value(abandonedKey{}).(func() bool)
+	return ok && abandoned()
 }
 
 // lingerTime is how much longer than its request a context from Linger lasts.
@@ -41,7 +48,7 @@ const lingerTime = 5 * time.Second
 // Linger returns a context that ends a few seconds after ctx, unless ctx has ended already. It is
 // for short steps that belong together, so that a timeout does not leave some of them undone.
 func Linger(ctx context.Context) (context.Context, context.CancelFunc) {
-	if ctx.Err() != nil || ctx.Value(noLingerKey{}) != nil {
+	if ctx.Err() != nil {
 		return ctx, func() {}
 	}
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))

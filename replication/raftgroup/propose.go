@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/tracing"
 )
 
@@ -193,6 +194,10 @@ func (g *Group) propose(ctx context.Context, op operation) (logentry.Result, err
 		if err := g.failure(); err != nil {
 			return logentry.Result{}, err
 		}
+		if reqctx.Abandoned(ctx) {
+			return logentry.Result{}, errAbandoned
+		}
+
 		term := g.raft.CurrentTerm()
 		number, p := g.proposals.add(ctx, term)
 		op.number = number
@@ -252,7 +257,10 @@ func (g *Group) attempt(ctx context.Context, op operation, p *proposal) (outcome
 	}
 
 	for again := false; ; again = true {
-		err := g.send(p.decided, op, p.term, again)
+		err := errPerhaps // an abandoned request only waits for the outcome of its first copy
+		if !again || !reqctx.Abandoned(ctx) {
+			err = g.send(p.decided, op, p.term, again)
+		}
 		if IsOutdated(err) { // an earlier copy that is still on its way has the same condition
 			return outcome{}, err
 		}
@@ -289,6 +297,10 @@ func (g *Group) whileLed(ctx context.Context) (context.Context, context.CancelFu
 		cancel()
 	}
 }
+
+// errAbandoned refuses a proposal, see reqctx.Abandoned. Earlier ones of the request may have had
+// effects.
+var errAbandoned = api.Errorf(api.KindTimeout, "the outcome is unknown: the node has lost its leader, or the client has given up")
 
 // errPerhaps means that the leader may or may not have got the operation.
 var errPerhaps = errors.New("the leader may have the operation or not")

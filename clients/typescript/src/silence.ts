@@ -46,6 +46,7 @@ export class Timeouts {
 
     private readonly mayHurry: boolean;
     private readonly impatient: boolean;
+    private readonly repeatable: boolean;
     private readonly expectedMs: number;
     private readonly longestMs: number;
     private readonly hurryUntil: number;
@@ -67,6 +68,7 @@ export class Timeouts {
         const mayUseModel = path.startsWith('/collections/');
         this.mayHurry = repeatable && !(mayUseModel && servers > 1);
         this.impatient = impatient;
+        this.repeatable = repeatable;
         this.expectedMs = waitMs + size / (mayUseModel ? modelBytesPerMs : bytesPerMs);
         this.longestMs = waitMs + answerMs;
         this.hurryUntil = performance.now() + retryForMs / 2;
@@ -103,7 +105,7 @@ export class Timeouts {
      * A key or a lease prevents that too.
      */
     headers(method: string, others: Record<string, string> = {}): Record<string, string> {
-        const isSafe = method === 'GET' || this.impatient || 'Idempotency-Key' in others;
+        const isSafe = method === 'GET' || !this.repeatable || this.impatient || 'Idempotency-Key' in others;
         return isSafe ? others : {...others, 'Vectord-Abandon-After-Ms': String(Math.ceil(this.limitMs))};
     }
 

@@ -18,6 +18,36 @@ type contact struct {
 
 	connected context.Context // ends when the node is cut off; nil before the first look
 	cutOff    context.CancelFunc
+
+	looked time.Time       // when Steady was called last
+	steady context.Context // nil before that
+	shaken context.CancelFunc
+}
+
+// pauseMax is how long Steady may not be called before the process counts as having been frozen.
+const pauseMax = time.Second
+
+// Steady returns a context that ends as soon as this node loses its leader or the way to it, or has
+// been frozen. It has ended if there is no leader now. Each call checks that again.
+func (m *Member) Steady() context.Context {
+	leader, _ := m.group.Leader()
+	led := leader != "" && m.transport.Reaches(leader).Err() == nil
+
+	c := &m.contact
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.steady != nil && time.Since(c.looked) > pauseMax {
+		c.shaken()
+	}
+	if c.steady == nil || led && c.steady.Err() != nil {
+		c.steady, c.shaken = context.WithCancel(context.Background())
+	}
+	if !led {
+		c.shaken()
+	}
+	c.looked = time.Now()
+	return c.steady
 }
 
 // Connected returns a context that ends when this node is cut off, and has ended if it is. That is

@@ -82,6 +82,7 @@ class Timeouts:
         self._hurry_until = time.monotonic() + retry_seconds / 2
         self._patience = patience
         self._impatient = impatient
+        self._repeatable = repeatable
 
         self._silences = 0  # attempts that have timed out
         self._seconds = 0.0  # the patience of the current attempt
@@ -102,7 +103,7 @@ class Timeouts:
     def headers(self, method: str, others: Mapping[str, str] | None) -> dict[str, str]:
         """Tells the server when the client gives up, so that the attempt cannot undo a later request.
         A key or a lease prevents that too."""
-        is_safe = method == "GET" or self._impatient or "Idempotency-Key" in (others or {})
+        is_safe = method == "GET" or not self._repeatable or self._impatient or "Idempotency-Key" in (others or {})
         return {} if is_safe else {"Vectord-Abandon-After-Ms": str(int(self._limit * 1000))}
 
     def is_over(self) -> bool:
