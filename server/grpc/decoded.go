@@ -43,10 +43,12 @@ func messageBytes(b []byte, message protoreflect.MessageDescriptor, depth int) i
 			total += messageBytes(value, field.Message(), depth+1)
 		case field.Kind() == protoreflect.StringKind:
 			total += textBytes(value, field, message)
-		case field.IsList() && field.Kind() != protoreflect.FloatKind:
+		case field.Kind() == protoreflect.FloatKind: // vectorOf copies the components
+			total += len(value)
+		case field.IsList():
 			each := elementBytes
 			if field.Kind() == protoreflect.Uint32Kind { // the indices of a sparse vector
-				each = 8
+				each = 12
 			}
 			for _, c := range value {
 				if c < 0x80 { // the last byte of a number
