@@ -489,7 +489,7 @@ func (c *Client) open(ctx context.Context, to *node, r request) (*http.Response,
 		req.Header.Set("Idempotency-Key", r.key)
 	}
 	if c.mayOvertake(&r) {
-		req.Header.Set(wire.AbandonHeader, millis(cmp.Or(r.abandonAfter, abandonAfterMax)))
+		req.Header.Set(wire.AbandonHeader, millis(cmp.Or(r.abandonAfter, wire.AbandonAfterMax)))
 	}
 	if reqctx.Unrestricted(ctx) {
 		req.Header.Set(wire.UnrestrictedHeader, "true")

@@ -37,9 +37,6 @@ const (
 	// silencesMax is the number of such attempts after which a request may take any time.
 	silencesMax = 4
 
-	// abandonAfterMax is for attempts without a limit. A server accepts no more.
-	abandonAfterMax = 24 * time.Hour
-
 	// A large request also gets the time that a slow link needs, or a model for its texts.
 	linkBytesPerSecond  = 128 << 10
 	modelBytesPerSecond = 4 << 10

@@ -22,9 +22,6 @@ import (
 // fault. So the attempt also ends as soon as its node loses the leader.
 
 const (
-	// abandonAfterMax limits wire.AbandonHeader.
-	abandonAfterMax = 24 * time.Hour
-
 	// steadyWait is how long a new attempt waits for its node to have a leader.
 	steadyWait    = 2 * time.Second
 	steadyBackoff = 20 * time.Millisecond
@@ -45,9 +42,9 @@ func (r *request) readAttempt() error {
 		return nil
 	}
 	millis, err := strconv.ParseInt(string(text), 10, 64)
-	if err != nil || millis < 0 || millis > abandonAfterMax.Milliseconds() {
+	if err != nil || millis < 0 || millis > wire.AbandonAfterMax.Milliseconds() {
 		return api.Errorf(api.KindInvalid, "%s: expected 0 to %d, got %q", wire.AbandonHeader,
-			abandonAfterMax.Milliseconds(), api.Excerpt(string(text)))
+			wire.AbandonAfterMax.Milliseconds(), api.Excerpt(string(text)))
 	}
 
 	arrived := r.start.Add(-arrivalDelay(r.http.Conn(), r.start))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // SessionHeader is the HTTP header in which a node of a cluster says how much of the log it has
@@ -68,3 +69,7 @@ const ConfirmHeader = "Vectord-Confirm"
 // AbandonHeader has the milliseconds after which the client gives up on an attempt and sends the
 // request again. The attempt must have no effect from then on, or it could undo a later request.
 const AbandonHeader = "Vectord-Abandon-After-Ms"
+
+// AbandonAfterMax is the longest time that a server accepts in AbandonHeader. A client sends it for
+// an attempt without a limit.
+const AbandonAfterMax = 24 * time.Hour
