@@ -16,12 +16,10 @@ type contact struct {
 	last    time.Time  // when it was in touch last
 	applied uint64     // see raftgroup.Group.Index; as of the last look
 
-	connected context.Context // ends when the node is cut off; nil before the first look
-	cutOff    context.CancelFunc
+	connected renewableContext // ends when the node is cut off
 
-	looked time.Time       // when Steady was called last
-	steady context.Context // nil before that
-	shaken context.CancelFunc
+	looked time.Time // when Steady was called last
+	steady renewableContext
 }
 
 // pauseMax is how long Steady may not be called before the process counts as having been frozen.
@@ -37,17 +35,11 @@ func (m *Member) Steady() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.steady != nil && time.Since(c.looked) > pauseMax {
-		c.shaken()
-	}
-	if c.steady == nil || led && c.steady.Err() != nil {
-		c.steady, c.shaken = context.WithCancel(context.Background())
-	}
-	if !led {
-		c.shaken()
+	if time.Since(c.looked) > pauseMax {
+		c.steady.update(false)
 	}
 	c.looked = time.Now()
-	return c.steady
+	return c.steady.update(led)
 }
 
 // Connected returns a context that ends when this node is cut off, and has ended if it is. That is
@@ -63,14 +55,7 @@ func (m *Member) Connected() context.Context {
 	}
 	c.applied = applied
 
-	recent := time.Since(c.last) < cutOffAfter
-	if c.connected == nil || recent && c.connected.Err() != nil {
-		c.connected, c.cutOff = context.WithCancel(context.Background())
-	}
-	if !recent {
-		c.cutOff()
-	}
-	return c.connected
+	return c.connected.update(time.Since(c.last) < cutOffAfter)
 }
 
 // inTouch reports whether this node hears a leader, can call it, and follows its log.
@@ -79,4 +64,22 @@ func (m *Member) inTouch(applied uint64, advances bool) bool {
 	reachable := m.transport.Reaches(leader).Err() == nil
 	follows := advances || applied >= noteOf(m.transport.Links()[leader]).applied
 	return leader != "" && reachable && follows
+}
+
+// renewableContext has one context for each period in which a condition holds. The zero value is
+// ready to use.
+type renewableContext struct {
+	ctx    context.Context // nil before the first update
+	cancel context.CancelFunc
+}
+
+// update returns the context of the current period. It has ended if the condition does not hold.
+func (r *renewableContext) update(holds bool) context.Context {
+	if r.ctx == nil || holds && r.ctx.Err() != nil {
+		r.ctx, r.cancel = context.WithCancel(context.Background())
+	}
+	if !holds {
+		r.cancel()
+	}
+	return r.ctx
 }
