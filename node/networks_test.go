@@ -419,7 +419,7 @@ func TestServiceReturnsDuringFault(t *testing.T) {
 				}
 
 				excused := breakLinks(hosts[0].net, hosts)
-				outlastFault(t, hosts, func(i int) bool { return slices.Contains(excused, hosts[i]) })
+				checkAllHosts(t, hosts, func(i int) bool { return slices.Contains(excused, hosts[i]) })
 			})
 		})
 	}
@@ -518,18 +518,18 @@ func TestLongAllBrokenLinks(t *testing.T) {
 				for _, l := range broken {
 					hosts[0].net.impair(hosts[l[0]].station(), hosts[l[1]].station(), fault{silent: true})
 				}
-				outlastFault(t, hosts, func(i int) bool { return !connected[i] })
+				checkAllHosts(t, hosts, func(i int) bool { return !connected[i] })
 			})
 		})
 	}
 }
 
-// outlastFault calls outlastsFault for all hosts at the same time.
-func outlastFault(t *testing.T, hosts []host, mayStop func(i int) bool) {
+// checkAllHosts calls probeDuringFault for all hosts at the same time.
+func checkAllHosts(t *testing.T, hosts []host, mayStop func(i int) bool) {
 	var all sync.WaitGroup
 	for i, h := range hosts {
 		all.Go(func() {
-			if err := h.outlastsFault(mayStop(i)); err != nil {
+			if err := h.probeDuringFault(mayStop(i)); err != nil {
 				t.Errorf("host %d: %v", i, err)
 			}
 		})
@@ -537,9 +537,9 @@ func outlastFault(t *testing.T, hosts []host, mayStop func(i int) bool) {
 	all.Wait()
 }
 
-// outlastsFault sends requests from the beginning of a fault. It returns an error if the service is
-// not back soon although it must be, or if /servingz says something else than the requests show.
-func (h host) outlastsFault(mayStop bool) error {
+// probeDuringFault sends requests from the beginning of a fault. It returns an error if the service
+// is not back soon although it must be, or if /servingz says something else than the requests show.
+func (h host) probeDuringFault(mayStop bool) error {
 	const backWithin = 5 * time.Second
 	begin := time.Now()
 	for h.serves() != nil && time.Since(begin) < backWithin {
@@ -630,9 +630,7 @@ func TestCutOffNodeEndsStreams(t *testing.T) {
 		testutil.Must(t, err)
 		defer stream.Body.Close()
 
-		for _, other := range []host{hosts[0], hosts[2]} {
-			cut.net.sever(cut.station(), other.station(), true)
-		}
+		cut.setLinks(hosts, fault{silent: true})
 		limit := time.AfterFunc(6*time.Second, func() { stream.Body.Close() })
 		_, _ = io.Copy(io.Discard, stream.Body)
 		if !limit.Stop() {
@@ -642,10 +640,7 @@ func TestCutOffNodeEndsStreams(t *testing.T) {
 			t.Errorf("a new stream: got %s, want 503", response)
 		}
 
-		for _, other := range []host{hosts[0], hosts[2]} {
-			cut.net.impair(cut.station(), other.station(), fault{})
-			cut.net.impair(other.station(), cut.station(), fault{})
-		}
+		cut.setLinks(hosts, fault{})
 		testutil.Eventually(t, "the node serves again", func() bool { return cut.send("GET", "/servingz", "")[0] == '2' })
 		again, err := cut.client.Get(hostURL + "/events")
 		testutil.Must(t, err)
