@@ -227,20 +227,8 @@ func (a *Applier) Apply() (value any, refusal, err error) {
 	}
 
 	switch kind {
-	case commands.KindWrite:
-		w, err := commands.DecodeWrite(body)
-		if err != nil {
-			return nil, nil, err
-		}
-		return a.write(e, w)
-	case commands.KindWriteWithResult:
-		w, err := commands.DecodeWriteWithResult(body)
-		if err != nil {
-			return nil, nil, err
-		}
-		return a.write(e, w)
-	case commands.KindSwitchedWrite:
-		w, err := commands.DecodeSwitchedWrite(body)
+	case commands.KindWrite, commands.KindWriteWithResult, commands.KindSwitchedWrite, commands.KindWriteWithProgress:
+		w, err := commands.DecodeWrite(kind, body)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -580,7 +568,16 @@ func (a *Applier) write(e logentry.Entry, w *commands.Write) (value any, refusal
 		return earlier, refusal, err
 	}
 
-	fits, err := a.adaptToModels(w, w.Operations)
+	skipped, refusal, err := a.itemsDone(w)
+	if refusal != nil || err != nil {
+		return written{}, refusal, err
+	}
+	ops := w.Operations
+	if skipped > 0 {
+		_, ops = commands.Divide(ops, skipped)
+	}
+
+	fits, err := a.adaptToModels(w, ops)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -589,7 +586,7 @@ func (a *Applier) write(e logentry.Entry, w *commands.Write) (value any, refusal
 	}
 
 	writer := a.writer(col, col.Shard(w.Shard))
-	done, refusal, err := applyOperations(writer, w.Operations)
+	done, refusal, err := applyOperations(writer, ops)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -597,11 +594,47 @@ func (a *Applier) write(e logentry.Entry, w *commands.Write) (value any, refusal
 		return nil, nil, err
 	}
 
+	result := written{deleted: writer.Deleted}
 	if cut := shard.CutOf(refusal); cut != nil {
-		return written{deleted: writer.Deleted, cut: true, done: done, fits: cut.Fits}, nil, nil
+		result.cut, result.done, result.fits = true, skipped+done, cut.Fits
+		refusal = nil
 	}
-	a.record(col, e.Group, w, refusal)
-	return written{deleted: writer.Deleted}, refusal, nil
+
+	ended := refusal != nil || !result.cut && w.Following == 0
+	if ended {
+		a.record(col, e.Group, w, refusal)
+	} else if done > 0 {
+		a.recordProgress(col, w, skipped+done)
+	}
+	return result, refusal, nil
+}
+
+// itemsDone returns how many of the first items of a command another attempt has applied. The number
+// may exceed the items of the command.
+func (a *Applier) itemsDone(w *commands.Write) (done int, refusal, err error) {
+	if w.ProgressKey == ([16]byte{}) {
+		return 0, nil, nil
+	}
+
+	record, ok, err := a.liveRecord(w.ProgressKey)
+	if err != nil || !ok {
+		return 0, nil, err
+	}
+	if record.Fingerprint != w.Fingerprint {
+		return 0, commands.ErrKeyReused, nil
+	}
+	return commands.ItemsDone(commands.Items(w.Operations...)+w.Following, record.Result), nil, nil
+}
+
+// recordProgress stores that the first items of a command are done, if it has a key for that.
+func (a *Applier) recordProgress(col *catalog.Collection, w *commands.Write, done int) {
+	if w.ProgressKey == ([16]byte{}) {
+		return
+	}
+
+	left := commands.Items(w.Operations...) + w.Following - done
+	record := storage.IdempotencyRecord{Time: a.entry.Time, Fingerprint: w.Fingerprint, Result: commands.EncodeProgress(left)}
+	a.putRecord(col, a.entry.Group, w.ProgressKey, record)
 }
 
 // applyOperations applies operations until one is refused. It returns how many items it applied.
@@ -640,7 +673,7 @@ func (a *Applier) target(w *commands.Write) (col *catalog.Collection, earlier wr
 	}
 
 	if w.RecordKey != ([16]byte{}) {
-		earlier, refusal, err = a.repeated(a.entry, w)
+		earlier, refusal, err = a.repeated(w)
 	}
 	return col, earlier, refusal, err
 }
@@ -678,20 +711,23 @@ func (a *Applier) putRecord(col *catalog.Collection, group uint32, key [16]byte,
 // repeated returns the result of a write whose idempotency key was used before, and otherwise the
 // zero value. It also returns the refusal, if the first attempt was refused or was a different
 // request.
-func (a *Applier) repeated(e logentry.Entry, w *commands.Write) (result written, refusal, err error) {
-	record, ok, err := a.batch.IdempotencyRecord(e.Group, w.RecordKey)
+func (a *Applier) repeated(w *commands.Write) (result written, refusal, err error) {
+	record, ok, err := a.liveRecord(w.RecordKey)
 	if err != nil || !ok {
 		return written{}, nil, err
-	}
-	expired := record.Time < e.Time-commands.RecordLifetime.Milliseconds()
-	if expired {
-		return written{}, nil, nil
 	}
 
 	a.db.metrics.applied.WithLabelValues("repeated").Inc()
 	_, refusal = commands.Outcome(record.Fingerprint, record.Result, w.Fingerprint)
 	first, _ := commands.CutIndex(record.Result)
 	return written{repeated: true, first: first}, refusal, nil
+}
+
+// liveRecord returns an idempotency record of the entry's group, unless it has expired.
+func (a *Applier) liveRecord(key [16]byte) (record storage.IdempotencyRecord, ok bool, err error) {
+	record, ok, err = a.batch.IdempotencyRecord(a.entry.Group, key)
+	expired := record.Time < a.entry.Time-commands.RecordLifetime.Milliseconds()
+	return record, ok && !expired, err
 }
 
 // writer returns a shard.Writer that changes points of a shard for the entry. The caller ends it

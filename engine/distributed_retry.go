@@ -3,6 +3,8 @@ package engine
 import (
 	"context"
 	"encoding/binary"
+	"iter"
+	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -19,7 +21,7 @@ import (
 
 // Recorded implements collectionWrite.
 func (w *distributedWrite) Recorded(ctx context.Context, ops []api.Operation) (results []api.UpdateResult, done bool, err error) {
-	_, done, err = w.progress(reqctx.Deciding(ctx), ops)
+	_, done, err = w.progress(reqctx.Deciding(ctx), slices.Clone(ops))
 	if !done || err != nil {
 		return nil, done, err
 	}
@@ -35,6 +37,9 @@ func (w *distributedWrite) RecordedResult(ctx context.Context) (result []byte, d
 // progress returns the points for which each operation must still be applied. If the whole request
 // was completed before, it sets w.result and w.operationID instead. If the key belongs to another
 // request, or a shard has refused its part, it returns an error. ops is nil for memories.
+//
+// Points that the collection has got before it was spread are not left out of the result. progress
+// removes them from ops instead, by replacing its elements.
 func (w *distributedWrite) progress(ctx context.Context, ops []api.Operation) (left []reshard.Portion, done bool, err error) {
 	if w.key == "" {
 		return make([]reshard.Portion, len(ops)), false, nil
@@ -72,8 +77,9 @@ type layoutRecords struct {
 
 // recordID identifies one of the idempotency records that a request has left in a layout.
 type recordID struct {
-	operation  int // position in the request, or wholeRequest
-	shardIndex int // of the shard that stored it
+	operation  int  // position in the request, or wholeRequest
+	shardIndex int  // of the shard that stored it
+	progress   bool // it is the record of the progress within a group of an ordinary collection
 }
 
 // wholeRequest takes the place of an operation in the id of the record of a whole request.
@@ -93,7 +99,7 @@ func (w *distributedWrite) progressInLayouts(layouts []layoutRecords,
 		}
 
 		home := homeShard(w.key, len(layout.Shards))
-		if record, ok := layout.found[recordID{wholeRequest, home}]; ok {
+		if record, ok := layout.found[recordID{operation: wholeRequest, shardIndex: home}]; ok {
 			return nil, true, w.adoptRequestOutcome(record, ops, layout.Whole)
 		}
 		if err := w.narrowByDistributed(layout, ops, left); err != nil {
@@ -114,7 +120,7 @@ func (w *distributedWrite) narrowByDistributed(layout layoutRecords, ops []api.O
 
 		var missing []int // indexes of the shards without a record
 		for shardIndex, part := range partsOf(shardMap, &ops[i], left[i]) {
-			record, ok := layout.found[recordID{i, shardIndex}]
+			record, ok := layout.found[recordID{operation: i, shardIndex: shardIndex}]
 			if !ok {
 				missing = append(missing, shardIndex)
 				continue
@@ -131,47 +137,116 @@ func (w *distributedWrite) narrowByDistributed(layout layoutRecords, ops []api.O
 	return nil
 }
 
-// narrowByOrdinary is narrowByDistributed for the shards that a collection had before it was
-// spread. Each of them has recorded the whole request, when it applied its part of the last
-// operation. It reports whether they have completed the request.
+// narrowByOrdinary removes from ops the points that a collection has got before it was spread. It
+// empties the portion of an operation that has ended. It reports whether the request is complete.
 func (w *distributedWrite) narrowByOrdinary(layout layoutRecords, ops []api.Operation,
 	left []reshard.Portion) (done bool, err error) {
-	for shardIndex := range layout.Shards {
-		record, ok := layout.found[recordID{wholeRequest, shardIndex}]
-		if !ok {
+	reachedEnd := false // a shard has ended the last step
+	for id, record := range layout.found {
+		if id.operation != wholeRequest || id.progress {
 			continue
 		}
+
 		w.result, err = commands.Outcome(record.Fingerprint, record.Result, w.fingerprint)
 		if err != nil {
 			return false, err
 		}
 		index, _ := commands.CutIndex(record.Result)
 		w.operationID = max(w.operationID, index)
+		reachedEnd = true
 	}
-
 	if len(layout.found) == 0 {
 		return false, nil
 	}
-	if len(ops) == 0 { // a write of memories, which only one shard records
-		return true, nil
-	}
 
-	// A shard has reached the last operation, so the operations before it are complete.
-	last := len(ops) - 1
-	for i := range last {
-		left[i] = left[i].And(len(layout.Shards), nil)
-	}
-
-	var missing []int // indexes of the shards that have not applied their part
 	shardMap := catalog.DistributedMap(layout.Shards)
-	for shardIndex, part := range partsOf(shardMap, &ops[last], nil) {
-		_, recorded := layout.found[recordID{wholeRequest, shardIndex}]
-		if part != nil && !recorded {
-			missing = append(missing, shardIndex)
+	for g := range ordinaryGroups(ops, len(layout.Shards)) {
+		itemsDone, recorded, err := w.itemsDone(layout, g.step, shardMap.Divided(ops[g.first:g.end]))
+		if err != nil {
+			return false, err
+		}
+
+		for i := g.first; i < g.end; i++ {
+			ops[i] = withoutFirstItems(ops[i], shardMap, itemsDone)
+
+			awaitsFilter := ops[i].Filter != nil && !recorded
+			if commands.Items(ops[i]) == 0 && !awaitsFilter {
+				left[i] = left[i].And(len(layout.Shards), nil)
+			}
 		}
 	}
-	left[last] = left[last].And(len(layout.Shards), missing)
-	return len(missing) == 0, nil
+
+	unfinished := slices.ContainsFunc(left, func(p reshard.Portion) bool { return !p.None() })
+	return reachedEnd && !unfinished, nil
+}
+
+// ordinaryGroup locates operations that a proposal sends together.
+type ordinaryGroup struct {
+	first, end int // positions in the request
+	step       int // recordID.operation of the group's records
+}
+
+// ordinaryGroups yields the groups that a proposal makes for so many shards. The caller may change
+// the operations of the groups that it has got.
+func ordinaryGroups(ops []api.Operation, shards int) iter.Seq[ordinaryGroup] {
+	return func(yield func(ordinaryGroup) bool) {
+		for first := 0; first < len(ops); {
+			g := ordinaryGroup{first: first, end: first + len(nextGroup(ops[first:], shards)), step: first}
+			if g.end == len(ops) {
+				g.step = wholeRequest
+			}
+			if !yield(g) {
+				return
+			}
+			first = g.end
+		}
+	}
+}
+
+// itemsDone returns how many items of its part of a group each ordinary shard has applied, and
+// whether one of them has ended the group. If a shard has refused its part, it returns that error.
+func (w *distributedWrite) itemsDone(layout layoutRecords, step int,
+	parts [][]api.Operation) (done []int, recorded bool, err error) {
+	done = make([]int, len(parts))
+	for shardIndex, part := range parts {
+		items := commands.Items(part...)
+		id := recordID{operation: step, shardIndex: shardIndex}
+
+		if record, ok := layout.found[id]; ok {
+			if _, err := commands.Outcome(record.Fingerprint, record.Result, w.fingerprint); err != nil {
+				return nil, false, err
+			}
+			done[shardIndex] = items
+			recorded = true
+			continue
+		}
+
+		id.progress = true
+		if record, ok := layout.found[id]; ok {
+			if record.Fingerprint != w.fingerprint {
+				return nil, false, commands.ErrKeyReused
+			}
+			done[shardIndex] = commands.ItemsDone(items, record.Result)
+		}
+	}
+	return done, recorded, nil
+}
+
+// withoutFirstItems returns an operation without the first items of each shard. counts has their
+// numbers, and is reduced by the items that were removed.
+func withoutFirstItems(op api.Operation, m *catalog.ShardMap, counts []int) api.Operation {
+	take := func(id api.PointID) bool {
+		count := &counts[m.ShardIndex(id)]
+		if *count == 0 {
+			return false
+		}
+		*count--
+		return true
+	}
+
+	op.IDs = slices.DeleteFunc(slices.Clone(op.IDs), take)
+	op.Points = slices.DeleteFunc(slices.Clone(op.Points), func(p api.Point) bool { return take(p.ID) })
+	return op
 }
 
 // leftPrepared returns the points for which no replaced shard has applied its part of prepared
@@ -296,10 +371,7 @@ func (w *distributedWrite) readEarlierRecords(ctx context.Context, ops []api.Ope
 			continue
 		}
 		for _, id := range w.possibleRecords(layout, ops) {
-			key := w.key
-			if id.operation != wholeRequest {
-				key = partKey(id.operation, w.key)
-			}
+			key := w.keyOf(layout, id)
 			locations = append(locations, w.locate(layoutIndex, id.shardIndex, key))
 			destinations = append(destinations, destination{len(layouts), id})
 		}
@@ -320,23 +392,47 @@ func (w *distributedWrite) readEarlierRecords(ctx context.Context, ops []api.Ope
 	return layouts, nil
 }
 
+// keyOf returns the key under which a shard of a layout stores a record of the request.
+func (w *distributedWrite) keyOf(layout catalog.Layout, id recordID) (key string) {
+	switch {
+	case id.operation == wholeRequest:
+		key = w.key
+	case layout.Ordinary:
+		key = groupKey(id.operation, w.key)
+	default:
+		key = partKey(id.operation, w.key)
+	}
+
+	if id.progress {
+		return progressKey(key)
+	}
+	return key
+}
+
 // possibleRecords returns the ids of all records that the request may have left in a layout.
 func (w *distributedWrite) possibleRecords(layout catalog.Layout, ops []api.Operation) (ids []recordID) {
 	if layout.Ordinary {
 		for shardIndex := range layout.Shards {
-			ids = append(ids, recordID{wholeRequest, shardIndex})
+			ids = append(ids, recordID{operation: wholeRequest, shardIndex: shardIndex})
+
+			for g := range ordinaryGroups(ops, len(layout.Shards)) {
+				ids = append(ids, recordID{operation: g.step, shardIndex: shardIndex, progress: true})
+				if g.step != wholeRequest {
+					ids = append(ids, recordID{operation: g.step, shardIndex: shardIndex})
+				}
+			}
 		}
 		return ids
 	}
 
 	home := homeShard(w.key, len(layout.Shards))
-	ids = append(ids, recordID{wholeRequest, home})
+	ids = append(ids, recordID{operation: wholeRequest, shardIndex: home})
 
 	shardMap := catalog.DistributedMap(layout.Shards)
 	for operation := range ops {
 		for shardIndex, part := range partsOf(shardMap, &ops[operation], nil) {
 			if part != nil {
-				ids = append(ids, recordID{operation, shardIndex})
+				ids = append(ids, recordID{operation: operation, shardIndex: shardIndex})
 			}
 		}
 	}

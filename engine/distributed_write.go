@@ -90,6 +90,8 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 	if whole || err != nil {
 		return results, err
 	}
+
+	ops = slices.Clone(ops)
 	left, done, err := w.progress(ctx, ops)
 	if done || err != nil {
 		return firstResults(ops, w.operationID), err

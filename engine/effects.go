@@ -281,16 +281,14 @@ func (a *Applier) located(b []byte) (parts []locatedWrite, gone bool, err error)
 
 // decodeEffect decodes a write command of a completed task.
 func decodeEffect(command []byte) (*commands.Write, error) {
-	switch kind, body, err := commands.Split(command); {
-	case err != nil:
+	kind, body, err := commands.Split(command)
+	if err != nil {
 		return nil, err
-	case kind == commands.KindWrite:
-		return commands.DecodeWrite(body)
-	case kind == commands.KindSwitchedWrite:
-		return commands.DecodeSwitchedWrite(body)
-	default:
+	}
+	if kind != commands.KindWrite && kind != commands.KindSwitchedWrite {
 		return nil, fmt.Errorf("command of kind %d among writes", kind)
 	}
+	return commands.DecodeWrite(kind, body)
 }
 
 // writeSome applies checked writes that cannot be refused, as far as they fit in the command. It

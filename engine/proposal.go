@@ -33,21 +33,22 @@ const (
 //
 // The parameter last always says that the operations are the last ones of the request. Their
 // commands record its idempotency key. Earlier operations record a key of their own, because two
-// attempts may run at the same time: a late filter would then delete what the other has stored.
+// attempts may run at the same time: a late filter would then delete what the other has stored. For
+// the same reason, a shard records its progress within a part that needs several commands.
 type proposal struct {
 	db         *DB
 	successors successors // nil: the collection cannot be spread
 	collection *catalog.Collection
 	writeRequest
 
-	recordKey [16]byte // hash of the idempotency key; zero if there is none
 	// recorders are the shards that record the idempotency key. Each of them gets the last command
 	// of the write, even if the command changes nothing there.
 	recorders []*shard.Shard
-	// partKey, if not empty, is the key under which a shard records its part of the present step.
-	partKey string
-	// groupKey is like partKey for the present group of operations. Distributed shards do not know it.
-	groupKey string
+	// stepKey, if not empty, is the key under which a shard records its part of the present step: of
+	// a group of operations, or of a step of Commit. The last step has the request's key instead.
+	stepKey string
+	// derived says that the operations depend on stored points, so that those of two attempts may differ.
+	derived bool
 	// result, if not nil, is recorded with the key.
 	result []byte
 
@@ -57,7 +58,8 @@ type proposal struct {
 
 	deleted  int // number of deleted points so far
 	itemsMax int // points of one operation in a command; 0: api.MaxBatchPoints
-	// begun says that commands were applied which a repetition of the request would apply again.
+	// begun says that commands were applied which a repetition of the request would apply again,
+	// unless it has records of them.
 	begun bool
 	// continued says that distributed shards get the rest of the request, see resume.
 	continued bool
@@ -114,12 +116,12 @@ func (p *proposal) proposeInOrder(ctx, waitCtx context.Context, ops []api.Operat
 	var pending []uint64 // the ids of the pending writes that no operation has waited for
 
 	for len(ops) > 0 {
-		group := p.nextGroup(ops)
+		group := nextGroup(ops, len(p.collection.Shards))
 		ops = ops[len(group):]
 		last := len(ops) == 0
 
 		if p.key != "" {
-			p.groupKey = "group " + partKey(len(results), p.key)
+			p.stepKey = groupKey(len(results), p.key)
 		}
 
 		if len(pending) > 0 && slices.ContainsFunc(group, needsPoints) {
@@ -148,10 +150,10 @@ func (p *proposal) proposeInOrder(ctx, waitCtx context.Context, ops []api.Operat
 }
 
 // nextGroup returns the first operation and all following operations that can share its command.
-func (p *proposal) nextGroup(ops []api.Operation) []api.Operation {
+func nextGroup(ops []api.Operation, shards int) []api.Operation {
 	// With several shards, each operation needs a proposal of its own. Otherwise one shard could
 	// apply an operation although another shard has refused an earlier one.
-	if len(p.collection.Shards) > 1 {
+	if shards > 1 {
 		return ops[:1]
 	}
 
@@ -161,6 +163,12 @@ func (p *proposal) nextGroup(ops []api.Operation) []api.Operation {
 	}
 	return ops[:max(separate, 1)]
 }
+
+// groupKey returns the key of the group that begins with the operation i of a request.
+func groupKey(i int, key string) string { return "group " + partKey(i, key) }
+
+// progressKey returns the key under which a shard records its progress within a step.
+func progressKey(stepKey string) string { return "progress " + stepKey }
 
 // needsPoints reports whether an operation is refused if one of its points is missing.
 func needsPoints(op api.Operation) bool { return len(commands.MustExist(&op)) > 0 }
@@ -239,7 +247,7 @@ func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) 
 		p.begun = true
 	case finished && last && p.key != "":
 		p.begun = false // the idempotency records tell a repetition what is left
-	case finished && p.partKey == "": // a repetition would skip a part that has a key
+	case finished && p.stepKey == "": // a repetition would skip a part that has a key
 		p.begun = true
 	}
 
@@ -295,22 +303,22 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 	begun := false                          // an earlier command has applied something
 	checked := len(p.collection.Shards) > 1 // the points of rest[0] are known to exist
 
+	progress, err := p.keyOfProgress(part, last)
+	if err != nil {
+		return shardOutcome{err: err}
+	}
+
 	for {
 		items := commands.Fitting(rest, itemsMax, p.db.process.CommandBytes)
 		head, tail := commands.Divide(rest, items)
-
-		// If Apply has cut the commands of another attempt, their keys differ from these.
-		endsPart := len(tail) == 0
-		if !endsPart {
-			if index, done, err := p.hasPart(ctx, s, last); done || err != nil {
-				return shardOutcome{index: index, deleted: outcome.deleted, err: err}
-			}
-		}
 
 		// A missing point must refuse the whole operation, even if that needs several commands.
 		dividesOperation := len(head)+len(tail) > len(rest)
 		if dividesOperation && !checked {
 			outcome.err = p.checkExistence(ctx, &rest[0], last)
+			if api.KindOf(outcome.err) == api.KindNotFound {
+				outcome.err = p.unlessOvertaken(ctx, s, progress, rest, outcome.err)
+			}
 			if outcome.err != nil {
 				return outcome
 			}
@@ -323,11 +331,11 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 		}
 
 		command := p.command(s, head)
-		if endsPart {
-			p.addKey(&command, last)
-		} else if outcome.err = p.addLeadingKey(&command, last, tail); outcome.err != nil {
-			return outcome
+		if progress != ([16]byte{}) {
+			command.ProgressKey = progress
+			command.Following = commands.Items(tail...)
 		}
+		p.addKey(&command, last)
 		index, result, err := p.write(ctx, s, command.Append)
 
 		// Without successors, the new shards would get all operations again, and the first ones
@@ -343,7 +351,7 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 		if result.cut {
 			_, tail = commands.Divide(rest, result.done)
 		}
-		if err != nil || len(tail) == 0 {
+		if err != nil || len(tail) == 0 || result.repeated {
 			return outcome
 		}
 
@@ -365,29 +373,9 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 	}
 }
 
-// hasPart reports whether a shard has recorded its part of the present step for another attempt,
-// and returns the index of that entry. If the shard has refused the part, hasPart returns that
-// refusal.
-func (p *proposal) hasPart(ctx context.Context, s *shard.Shard, last bool) (index uint64, done bool, err error) {
-	key := p.keyOfStep(last)
-	if key == ([16]byte{}) {
-		return 0, false, nil
-	}
-	if err := reqctx.CatchUp(ctx); err != nil {
-		return 0, false, err
-	}
-
-	record, ok, err := p.db.store.IdempotencyRecord(s.Group, key)
-	if err != nil || !ok {
-		return 0, false, err
-	}
-	index, _ = commands.CutIndex(record.Result)
-	_, refusal := commands.Outcome(record.Fingerprint, record.Result, p.fingerprint)
-	return index, true, refusal
-}
-
-// checkExistence returns an error if an operation needs a point that is missing. If another attempt
-// has begun the present step, the points existed then, and a later step may have deleted them.
+// checkExistence returns an error if an operation needs a point that is missing. If a shard has ended
+// the present step for another attempt, the points existed then, and a later step may have deleted
+// them.
 func (p *proposal) checkExistence(ctx context.Context, op *api.Operation, last bool) error {
 	missing := checkExistence(ctx, p.db.reader.Of(p.collection), op)
 	if api.KindOf(missing) != api.KindNotFound {
@@ -395,22 +383,77 @@ func (p *proposal) checkExistence(ctx context.Context, op *api.Operation, last b
 	}
 
 	for _, s := range p.collection.Shards {
-		if _, done, err := p.hasPart(ctx, s, last); done || err != nil {
+		record, ok, err := p.currentRecord(ctx, s, p.keyOfStep(last))
+		if err != nil {
 			return err
+		}
+		if ok {
+			_, refusal := commands.Outcome(record.Fingerprint, record.Result, p.fingerprint)
+			return refusal
 		}
 	}
 	return missing
 }
 
+// unlessOvertaken returns the refusal of the first operation of rest, or nil if another attempt has
+// applied some of rest. That attempt has passed the same check.
+func (p *proposal) unlessOvertaken(ctx context.Context, s *shard.Shard, progress [16]byte,
+	rest []api.Operation, refusal error) error {
+	record, _, err := p.currentRecord(ctx, s, progress)
+	if err != nil {
+		return err
+	}
+	if commands.ItemsDone(commands.Items(rest...), record.Result) > 0 {
+		return nil
+	}
+	return refusal
+}
+
+// currentRecord returns an idempotency record of a shard, also if another node has just stored it.
+// The key may be zero.
+func (p *proposal) currentRecord(ctx context.Context, s *shard.Shard,
+	key [16]byte) (record storage.IdempotencyRecord, ok bool, err error) {
+	if key == ([16]byte{}) {
+		return record, false, nil
+	}
+	if err := reqctx.CatchUp(ctx); err != nil {
+		return record, false, err
+	}
+	return p.db.store.IdempotencyRecord(s.Group, key)
+}
+
+// step returns the key of the present step, or "" if the step has none.
+func (p *proposal) step(last bool) string {
+	if last {
+		return p.key
+	}
+	return p.stepKey
+}
+
 // keyOfStep returns the key under which a shard records its part of the present step, or zero.
 func (p *proposal) keyOfStep(last bool) [16]byte {
-	if last {
-		return p.recordKey
+	if p.step(last) == "" {
+		return [16]byte{}
 	}
-	if key := cmp.Or(p.partKey, p.groupKey); key != "" {
-		return commands.RecordKey(p.collection.ID, key)
+	return commands.RecordKey(p.collection.ID, p.step(last))
+}
+
+// keyOfProgress returns the key under which a shard records how far it has come with its part of
+// the present step. It is zero if the step has no key, or if the part cannot be divided.
+func (p *proposal) keyOfProgress(part []api.Operation, last bool) ([16]byte, error) {
+	if p.step(last) == "" || commands.Items(part...) < 2 {
+		return [16]byte{}, nil
 	}
-	return [16]byte{}
+
+	key := progressKey(p.step(last))
+	if p.derived { // a position means nothing in other operations
+		content, err := commands.Fingerprint(part)
+		if err != nil {
+			return [16]byte{}, err
+		}
+		key = fmt.Sprintf("%x %s", content, key)
+	}
+	return commands.RecordKey(p.collection.ID, key), nil
 }
 
 // command returns the command for operations on a shard.
@@ -418,34 +461,16 @@ func (p *proposal) command(s *shard.Shard, ops []api.Operation) commands.Write {
 	return commands.Write{Collection: p.collection.ID, Shard: s.ID, Operations: ops, Switches: p.switches}
 }
 
-// addKey makes a command record that its shard has ended the present step.
+// addKey makes a command take effect only if its shard has not ended the present step. The command
+// that ends the step records this.
 func (p *proposal) addKey(w *commands.Write, last bool) {
 	w.RecordKey = p.keyOfStep(last)
 	if w.RecordKey != ([16]byte{}) {
 		w.Fingerprint = p.fingerprint
 	}
-	if last {
+	if last && w.Following == 0 {
 		w.Result = p.result
 	}
-}
-
-// addLeadingKey gives a key to a command that is followed by tail in the present step. So if two
-// attempts run at the same time, it takes effect only once.
-func (p *proposal) addLeadingKey(w *commands.Write, last bool, tail []api.Operation) error {
-	step := p.keyOfStep(last)
-	if step == ([16]byte{}) {
-		return nil
-	}
-
-	content, err := commands.Fingerprint(w.Operations)
-	if err != nil {
-		return err
-	}
-	itemsLeft := len(tail) + commands.Items(tail...) // tells equal commands of one step apart
-
-	w.RecordKey = commands.RecordKey(p.collection.ID, fmt.Sprintf("command %x %x %d", step, content, itemsLeft))
-	w.Fingerprint = p.fingerprint
-	return nil
 }
 
 // write proposes one command. For a repeated command, it returns the index of the first one.
@@ -557,7 +582,8 @@ func (p *proposal) proposeMatching(ctx context.Context, op api.Operation, filter
 	fitting := max(p.db.process.CommandBytes/bytesPerPoint, 1)
 	tested := testedPerCommand(payload.SizeOf(op.Filter).Tests)
 	p.itemsMax = min(fitting, tested)
-	defer func() { p.itemsMax = 0 }()
+	p.derived = true
+	defer func() { p.itemsMax, p.derived = 0, false }()
 
 	op.IDs = ids
 	return p.propose(ctx, []api.Operation{op}, last)
@@ -600,12 +626,11 @@ func (p *proposal) Recorded(ctx context.Context, ops []api.Operation) (results [
 // done so already. It returns an error if any shard has recorded the key for another request, which
 // may have changed other shards than this one does.
 func (p *proposal) repeated(ctx context.Context, recorders []*shard.Shard) (done bool, err error) {
-	p.recordKey = commands.RecordKey(p.collection.ID, p.key)
 	p.recorders = recorders
 
 	var records []storage.IdempotencyRecord // of the recorders
 	for _, s := range p.collection.Shards {
-		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.recordKey)
+		record, ok, err := p.db.store.IdempotencyRecord(s.Group, p.keyOfStep(true))
 		switch {
 		case err != nil:
 			return false, err
@@ -730,6 +755,7 @@ func (p *proposal) FitsOneCommand(bytes int) bool {
 // Commit implements memories.Writer. With an idempotency key, it must follow RecordedResult.
 func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int, err error) {
 	p.result = c.Result
+	p.derived = true
 	steps := append(slices.Clip(c.Steps), nil) // the last one only records the key
 	if len(p.collection.Shards) == 1 {
 		steps = [][]api.Operation{slices.Concat(c.Steps...)}
@@ -742,7 +768,7 @@ func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int,
 		}
 
 		if p.key != "" && len(p.collection.Shards) > 1 {
-			p.partKey = partKey(i, p.key)
+			p.stepKey = partKey(i, p.key)
 		}
 		if p.db.untrusted { // a ledger refuses a command that needs too many tests
 			p.itemsMax = testedPerCommand(mostTests(step))

@@ -354,6 +354,11 @@ func (l *randomLog) writeTo(c *catalog.Collection, s *shard.Shard) commands.Writ
 func (l *randomLog) write(c *catalog.Collection) {
 	s := oneOf(l, c.Shards...)
 	w := l.writeTo(c, s)
+	if w.RecordKey != ([16]byte{}) && l.rng.IntN(2) == 0 {
+		w.ProgressKey = commands.RecordKey(2, fmt.Sprint(l.rng.IntN(recordKeys)))
+		w.Following = l.rng.IntN(3)
+	}
+
 	for range 1 + l.rng.IntN(3) {
 		op := l.edit()
 		op.IDs = l.ids()

@@ -463,11 +463,11 @@ func pointsOfMessage(t *testing.T, i logentry.OutboxMessage) (ids []api.PointID)
 	r := binary.Reader{Rest: i.Writes}
 	r.Uvarint()
 	for len(r.Rest) > 0 {
-		_, body, err := commands.Split(r.Bytes())
+		kind, body, err := commands.Split(r.Bytes())
 		if err != nil {
 			t.Fatal(err)
 		}
-		w, err := commands.DecodeWrite(body)
+		w, err := commands.DecodeWrite(kind, body)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -533,7 +533,8 @@ type sealedLog struct {
 }
 
 func (l *sealedLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
-	if kind := commands.Kind(command[1]); kind == commands.KindWrite || kind == commands.KindFilteredWrite {
+	if kind := commands.Kind(command[1]); kind == commands.KindWrite || kind == commands.KindWriteWithProgress ||
+		kind == commands.KindFilteredWrite {
 		if l.writes--; l.writes == 0 {
 			l.before()
 			defer l.after()

@@ -14,10 +14,10 @@ import (
 //
 //   - Reads never wait. The command that lets the new shards take over is in the same log as the
 //     points, so a node that is up to date cannot read the old shards by mistake.
-//   - A write may have some of its commands applied when the new shards take over. Its proposal
-//     sends them exactly the rest (see proposal.resume).
-//   - A client may repeat a write. The new shards have the idempotency records of the old ones (see
-//     distributed_retry.go).
+//   - A write may have some of its commands applied when the new shards take over. If it has an
+//     idempotency key, it begins again, like a repetition by its client. The new shards have the
+//     idempotency records of the old ones, which say what is left (see distributed_retry.go).
+//   - The proposal of any other write sends the new shards exactly the rest (see proposal.resume).
 //   - A completion whose points were prepared for the old shards is refused, and the scheduler
 //     prepares it again. The outbox messages of teams cannot be refused, so they are passed on (see
 //     passOn).
@@ -118,9 +118,10 @@ func (p *proposal) whileOrdinary(ctx context.Context, propose func() error) erro
 }
 
 // interrupted reports whether err says that distributed shards have taken over, and the request
-// cannot begin again because some of its commands were applied.
+// cannot begin again: some of its commands were applied, and no records would tell it which.
 func (p *proposal) interrupted(err error) bool {
-	return p.successors != nil && p.begun && catalog.IsStale(err)
+	recorded := p.key != "" && !p.derived
+	return p.successors != nil && p.begun && !recorded && catalog.IsStale(err)
 }
 
 // remainder is a part of a write that distributed shards have interrupted.

@@ -46,7 +46,8 @@ type hookedLog struct {
 
 func (l *hookedLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
 	switch commands.Kind(command[1]) {
-	case commands.KindWrite, commands.KindWriteWithResult, commands.KindFilteredWrite, commands.KindDeliver, commands.KindForward:
+	case commands.KindWrite, commands.KindWriteWithResult, commands.KindWriteWithProgress,
+		commands.KindFilteredWrite, commands.KindDeliver, commands.KindForward:
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.before--; l.before == -1 {

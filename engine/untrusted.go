@@ -50,14 +50,13 @@ func (a *Applier) check() error {
 
 func (a *Applier) checkKind(kind commands.Kind, body []byte) error {
 	switch kind {
-	case commands.KindWrite, commands.KindWriteWithResult:
-		decode := commands.DecodeWrite
-		if kind == commands.KindWriteWithResult {
-			decode = commands.DecodeWriteWithResult
-		}
-		w, err := decode(body)
+	case commands.KindWrite, commands.KindWriteWithResult, commands.KindWriteWithProgress:
+		w, err := commands.DecodeWrite(kind, body)
 		if err != nil {
 			return err
+		}
+		if w.Switches != 0 {
+			return errLedgerModels
 		}
 		return a.checkWrite(w)
 	case commands.KindExpire:

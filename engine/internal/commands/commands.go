@@ -48,32 +48,33 @@ const (
 	KindCreateVectorName   Kind = 13
 	KindDeleteVectorName   Kind = 14
 	// 15 is the kind of all commands for the scheduler, see engine.OtherGroup.
-	KindWriteWithResult  Kind = 16
-	KindSetVersion       Kind = 17
-	KindPlaceShard       Kind = 18
-	KindFollow           Kind = 19
-	KindPutTeam          Kind = 20
-	KindDeleteTeam       Kind = 21
-	KindDeliver          Kind = 22
-	KindReshard          Kind = 23
-	KindStepReshard      Kind = 24
-	KindMigrationBatch   Kind = 25
-	KindForward          Kind = 26 // like KindDeliver, for outbox messages that were meant for a replaced shard
-	KindMarkLeaving      Kind = 27
-	KindStepStaged       Kind = 28
-	KindRecoverGroup     Kind = 29
-	KindSetTime          Kind = 30
-	KindFilteredWrite    Kind = 31
-	KindContinueWrite    Kind = 32
-	KindSpread           Kind = 33
-	KindMarkJoining      Kind = 34
-	KindRecordModel      Kind = 35
-	KindBeginModelChange Kind = 36
-	KindStepModelChange  Kind = 37
-	KindEmbedded         Kind = 38
-	KindSwitchedWrite    Kind = 39 // KindWrite or KindWriteWithResult, for a collection whose model has changed
-	KindCreateShardKey   Kind = 40
-	KindDeleteShardKey   Kind = 41
+	KindWriteWithResult   Kind = 16
+	KindSetVersion        Kind = 17
+	KindPlaceShard        Kind = 18
+	KindFollow            Kind = 19
+	KindPutTeam           Kind = 20
+	KindDeleteTeam        Kind = 21
+	KindDeliver           Kind = 22
+	KindReshard           Kind = 23
+	KindStepReshard       Kind = 24
+	KindMigrationBatch    Kind = 25
+	KindForward           Kind = 26 // like KindDeliver, for outbox messages that were meant for a replaced shard
+	KindMarkLeaving       Kind = 27
+	KindStepStaged        Kind = 28
+	KindRecoverGroup      Kind = 29
+	KindSetTime           Kind = 30
+	KindFilteredWrite     Kind = 31
+	KindContinueWrite     Kind = 32
+	KindSpread            Kind = 33
+	KindMarkJoining       Kind = 34
+	KindRecordModel       Kind = 35
+	KindBeginModelChange  Kind = 36
+	KindStepModelChange   Kind = 37
+	KindEmbedded          Kind = 38
+	KindSwitchedWrite     Kind = 39 // KindWrite or KindWriteWithResult, for a collection whose model has changed
+	KindCreateShardKey    Kind = 40
+	KindDeleteShardKey    Kind = 41
+	KindWriteWithProgress Kind = 42 // KindSwitchedWrite, for operations that may need several commands
 )
 
 // Version returns the version that has introduced the kind.
@@ -93,6 +94,13 @@ type Write struct {
 	Result []byte
 	// Switches is how often the collection had switched a model when the write was prepared.
 	Switches int
+
+	// If the operations under RecordKey may need several commands, ProgressKey is the key of a record
+	// that says how many of their items are left (see EncodeProgress). Apply skips the items that
+	// another attempt has applied, wherever its commands began and ended.
+	ProgressKey [16]byte
+	// Following is the number of items in later commands. It is 0 without a ProgressKey.
+	Following int
 }
 
 // Separate reports whether an operation needs commands of its own. All consecutive operations of a
@@ -125,12 +133,18 @@ func Split(b []byte) (Kind, []byte, error) {
 
 // Append encodes the command.
 func (w *Write) Append(dst []byte) ([]byte, error) {
-	if w.Switches > 0 {
+	switch {
+	case w.ProgressKey != [16]byte{}:
+		dst = append(appendKind(dst, KindWriteWithProgress), w.ProgressKey[:]...)
+		dst = binary.AppendUvarint(dst, w.Following)
+		dst = binary.AppendUvarint(dst, w.Switches)
+		dst = binary.AppendBytes(dst, w.Result)
+	case w.Switches > 0:
 		dst = binary.AppendUvarint(appendKind(dst, KindSwitchedWrite), w.Switches)
 		dst = binary.AppendBytes(dst, w.Result)
-	} else if len(w.Result) > 0 {
+	case len(w.Result) > 0:
 		dst = binary.AppendBytes(appendKind(dst, KindWriteWithResult), w.Result)
-	} else {
+	default:
 		dst = appendKind(dst, KindWrite)
 	}
 	return w.appendBody(dst)
@@ -225,37 +239,50 @@ func appendPoint(dst []byte, p *api.Point) []byte {
 	return binary.AppendBytes(dst, p.Payload)
 }
 
-// DecodeWrite reads the body of a write. The result shares no memory with b.
-func DecodeWrite(b []byte) (*Write, error) { return readWrite(&binary.Reader{Rest: b}, nil) }
-
-// DecodeWriteWithResult reads the body of a write with a result.
-func DecodeWriteWithResult(b []byte) (*Write, error) {
+// DecodeWrite reads the body of a command that Write.Append has encoded. The result shares no memory
+// with b.
+func DecodeWrite(kind Kind, b []byte) (*Write, error) {
 	r := binary.Reader{Rest: b}
-	result := bytes.Clone(r.Bytes())
-	if result == nil {
-		r.Fail(errors.New("there is no answer"))
+	var w Write
+
+	switch kind {
+	case KindWrite:
+	case KindWriteWithResult:
+		w.Result = bytes.Clone(r.Bytes())
+		if w.Result == nil {
+			r.Fail(errors.New("there is no answer"))
+		}
+	case KindWriteWithProgress:
+		w.ProgressKey = r.Bytes16()
+		if w.ProgressKey == ([16]byte{}) {
+			r.Fail(errors.New("there is no key for the progress"))
+		}
+		w.Following = int(r.Uvarint32())
+		fallthrough
+	case KindSwitchedWrite:
+		w.Switches = int(r.Uvarint32())
+		w.Result = bytes.Clone(r.Bytes())
+	default:
+		return nil, fmt.Errorf("decode write: command of kind %d", kind)
 	}
-	return readWrite(&r, result)
+
+	if err := w.readBody(&r); err != nil {
+		return nil, err
+	}
+	return &w, nil
 }
 
-// DecodeSwitchedWrite reads the body of a write with a number of switches.
-func DecodeSwitchedWrite(b []byte) (*Write, error) {
-	r := binary.Reader{Rest: b}
-	switches := int(r.Uvarint32())
-	w, err := readWrite(&r, bytes.Clone(r.Bytes()))
-	if err == nil {
-		w.Switches = switches
-	}
-	return w, err
-}
-
-func readWrite(r *binary.Reader, result []byte) (*Write, error) {
-	w := &Write{Collection: r.Fixed32(), Shard: r.Fixed32(), RecordKey: r.Bytes16(), Fingerprint: r.Fixed64(), Result: result}
+func (w *Write) readBody(r *binary.Reader) error {
+	w.Collection = r.Fixed32()
+	w.Shard = r.Fixed32()
+	w.RecordKey = r.Bytes16()
+	w.Fingerprint = r.Fixed64()
 	w.Operations = readOperations(r)
+
 	if err := r.End(); err != nil {
-		return nil, fmt.Errorf("decode write: %w", err)
+		return fmt.Errorf("decode write: %w", err)
 	}
-	return w, nil
+	return nil
 }
 
 func readOperations(r *binary.Reader) (ops []api.Operation) {

@@ -44,7 +44,7 @@ func TestWriteRoundTrip(t *testing.T) {
 	if err != nil || kind != KindWrite {
 		t.Fatalf("kind %d, error %v", kind, err)
 	}
-	got, err := DecodeWrite(body)
+	got, err := DecodeWrite(KindWrite, body)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestWriteRoundTrip(t *testing.T) {
 		t.Errorf("got  %+v\nwant %+v", got, w)
 	}
 	for i := range body {
-		if _, err := DecodeWrite(body[:i]); err == nil {
+		if _, err := DecodeWrite(KindWrite, body[:i]); err == nil {
 			t.Fatalf("the first %d of %d bytes were accepted", i, len(body))
 		}
 	}
@@ -69,7 +69,7 @@ func FuzzDecodeWriteWithResult(f *testing.F) {
 	}
 	f.Add(b[2:])
 	f.Fuzz(func(t *testing.T, body []byte) {
-		w, err := DecodeWriteWithResult(body)
+		w, err := DecodeWrite(KindWriteWithResult, body)
 		if err != nil {
 			return
 		}
@@ -81,7 +81,7 @@ func FuzzDecodeWriteWithResult(f *testing.F) {
 		if err != nil || kind != KindWriteWithResult {
 			t.Fatalf("%x became a command of kind %d (%v)", body, kind, err)
 		}
-		if w2, err := DecodeWriteWithResult(rest); err != nil || !bytes.Equal(w2.Result, w.Result) {
+		if w2, err := DecodeWrite(KindWriteWithResult, rest); err != nil || !bytes.Equal(w2.Result, w.Result) {
 			t.Fatalf("%x was decoded, its encoding was not: %v", body, err)
 		}
 	})
@@ -96,7 +96,7 @@ func FuzzDecodeWrite(f *testing.F) {
 	}
 	f.Add(b[2:])
 	f.Fuzz(func(t *testing.T, body []byte) {
-		w, err := DecodeWrite(body)
+		w, err := DecodeWrite(KindWrite, body)
 		if err != nil {
 			return
 		}
@@ -104,7 +104,7 @@ func FuzzDecodeWrite(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%x was decoded and cannot be encoded: %v", body, err)
 		}
-		w2, err := DecodeWrite(again[2:])
+		w2, err := DecodeWrite(KindWrite, again[2:])
 		if err != nil {
 			t.Fatalf("%x was decoded, its encoding was not: %v", body, err)
 		}
@@ -161,7 +161,7 @@ func FuzzDecodeSwitchedWrite(f *testing.F) {
 		f.Add(append(binary.AppendUvarint(nil, -1), b[3:]...))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		w, err := DecodeSwitchedWrite(body)
+		w, err := DecodeWrite(KindSwitchedWrite, body)
 		if err != nil || w.Switches == 0 {
 			return
 		}
@@ -169,7 +169,7 @@ func FuzzDecodeSwitchedWrite(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if w2, err := DecodeSwitchedWrite(again[2:]); err != nil || w2.Switches != w.Switches || !bytes.Equal(w2.Result, w.Result) {
+		if w2, err := DecodeWrite(KindSwitchedWrite, again[2:]); err != nil || w2.Switches != w.Switches || !bytes.Equal(w2.Result, w.Result) {
 			t.Fatalf("%x was decoded, its encoding was not: %v", body, err)
 		}
 	})
@@ -200,6 +200,33 @@ func FuzzDecodeMigrationBatch(f *testing.F) {
 		}
 		if third, err := AppendMigrationBatch(nil, p2); err != nil || !bytes.Equal(again, third) {
 			t.Fatalf("encodings differ: %x and %x (%v)", again, third, err)
+		}
+	})
+}
+
+// FuzzDecodeWriteWithProgress is like FuzzDecodeWrite.
+func FuzzDecodeWriteWithProgress(f *testing.F) {
+	w := someWrite()
+	w.ProgressKey, w.Following = RecordKey(1, "progress"), 7
+	b, err := w.Append(nil)
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(b[2:])
+
+	f.Fuzz(func(t *testing.T, body []byte) {
+		w, err := DecodeWrite(KindWriteWithProgress, body)
+		if err != nil {
+			return
+		}
+		again, err := w.Append(nil)
+		if err != nil {
+			t.Fatalf("%x was decoded and cannot be encoded: %v", body, err)
+		}
+
+		w2, err := DecodeWrite(Kind(again[1]), again[2:])
+		if err != nil || w2.ProgressKey != w.ProgressKey || w2.Following != w.Following {
+			t.Fatalf("%x was decoded, its encoding was not: %v", body, err)
 		}
 	})
 }

@@ -24,10 +24,8 @@ func Describe(command []byte) (string, error) {
 		return "", err
 	}
 	switch kind {
-	case KindWrite:
-		return describeWrite(DecodeWrite(body))
-	case KindWriteWithResult:
-		return describeWrite(DecodeWriteWithResult(body))
+	case KindWrite, KindWriteWithResult, KindWriteWithProgress:
+		return describeWrite(DecodeWrite(kind, body))
 	case KindExpire:
 		x, err := DecodeExpire(body)
 		if err != nil {
@@ -73,6 +71,10 @@ func describeWrite(w *Write, err error) (string, error) {
 	fmt.Fprintf(&b, "write to shard %d of collection %d", w.Shard, w.Collection)
 	if w.RecordKey != ([16]byte{}) {
 		fmt.Fprintf(&b, "\n  only if no earlier write has used its idempotency key (hash %x)", w.RecordKey)
+	}
+	if w.ProgressKey != ([16]byte{}) {
+		fmt.Fprintf(&b, "\n  without the first points, if another attempt has written them (hash %x, %d points follow)",
+			w.ProgressKey, w.Following)
 	}
 	for i := range w.Operations {
 		if err := describeOperation(&b, &w.Operations[i]); err != nil {

@@ -24,8 +24,8 @@ func (w *FilteredWrite) Append(dst []byte) ([]byte, error) {
 func DecodeFilteredWrite(b []byte) (*FilteredWrite, error) {
 	r := binary.Reader{Rest: b}
 	resolved := r.Byte() != 0
-	w, err := readWrite(&r, nil)
-	if err != nil {
+	var w Write
+	if err := w.readBody(&r); err != nil {
 		return nil, err
 	}
 	if len(w.Operations) != 1 {
@@ -34,7 +34,7 @@ func DecodeFilteredWrite(b []byte) (*FilteredWrite, error) {
 	if op := &w.Operations[0]; op.Filter == nil { // a filter without conditions is decoded as none
 		op.Filter = &api.Filter{}
 	}
-	return &FilteredWrite{Write: *w, Resolved: resolved}, nil
+	return &FilteredWrite{Write: w, Resolved: resolved}, nil
 }
 
 // ContinueWrite applies the pending writes of a collection to some points of one shard.

@@ -67,3 +67,19 @@ func decodeOutcome(b []byte) (result []byte, refusal error) {
 	}
 	return nil, &api.Error{Kind: api.Kind(b[0]), Text: string(b[1:])}
 }
+
+// EncodeProgress returns the content of the record under Write.ProgressKey.
+func EncodeProgress(itemsLeft int) []byte {
+	return binary.LittleEndian.AppendUint32(nil, uint32(itemsLeft))
+}
+
+// ItemsDone returns how many of some items were applied, according to a record of EncodeProgress.
+// The items must be the last ones under the record's key. Without a record, the result is 0.
+func ItemsDone(items int, progress []byte) int {
+	if len(progress) != 4 {
+		return 0
+	}
+
+	itemsLeft := int(binary.LittleEndian.Uint32(progress))
+	return max(items-itemsLeft, 0)
+}
