@@ -57,7 +57,8 @@ export class Timeouts {
     private elapsedMs = 0;
     private limitMs = 0;
     private began = 0;
-    private noteSilence = () => {};
+    private hurried = false;
+    private allowedMs = 0; // the patience that it gets if it is hurried
 
     constructor(
         private readonly patience: Patience,
@@ -76,19 +77,13 @@ export class Timeouts {
 
     /** Begins an attempt, and calls `giveUp` if it takes too long. `end` must follow. */
     begin(giveUp: () => void): void {
-        const ms = Math.max(this.patience.ms, patienceMs * 2 ** Math.min(this.silences, 10));
-        const hasTime = this.silences === 0 || performance.now() + ms < this.hurryUntil;
-        const hurried = this.impatient || (this.mayHurry && hasTime);
-        this.limitMs = hurried ? Math.min(this.longestMs, this.expectedMs + ms) : this.longestMs;
+        this.allowedMs = Math.max(this.patience.ms, patienceMs * 2 ** Math.min(this.silences, 10));
+        const hasTime = this.silences === 0 || performance.now() + this.allowedMs < this.hurryUntil;
+        this.hurried = this.impatient || (this.mayHurry && hasTime);
+        this.limitMs = this.hurried ? Math.min(this.longestMs, this.expectedMs + this.allowedMs) : this.longestMs;
         this.elapsedMs = 0;
         this.isDue = false;
         this.began = performance.now();
-        this.noteSilence = () => {
-            this.end();
-            this.silences++;
-            if (hurried) this.patience.ms = Math.min(answerMs, 2 * ms);
-            this.isDue = hurried && !this.impatient;
-        };
 
         // Only ticks count, because no answer can arrive while a function blocks the event loop.
         this.timer = setInterval(() => {
@@ -121,5 +116,13 @@ export class Timeouts {
 
     end(): void {
         clearInterval(this.timer);
+    }
+
+    /** Ends an attempt that got no answer, and decides whether another one is due. */
+    private noteSilence(): void {
+        this.end();
+        this.silences++;
+        if (this.hurried) this.patience.ms = Math.min(answerMs, 2 * this.allowedMs);
+        this.isDue = this.hurried && !this.impatient;
     }
 }
