@@ -13,8 +13,6 @@ import (
 
 // vectorOf decodes a vector. In the older form of the message, the field data has the components of
 // every kind of vector.
-//
-// The components are copied, because a write changes them in place and may have to begin again.
 func vectorOf(v *qdrant.Vector) (api.Vector, error) {
 	switch kind := v.GetVector().(type) {
 	case *qdrant.Vector_Dense:
@@ -38,7 +36,7 @@ func vectorOf(v *qdrant.Vector) (api.Vector, error) {
 	case len(data)%rows != 0:
 		return api.Vector{}, api.Errorf(api.KindInvalid, "vector: %d components in %d rows", len(data), rows)
 	}
-	return api.Vector{Kind: api.MultiVector, Values: slices.Clone(data), Rows: rows}, nil
+	return api.Vector{Kind: api.MultiVector, Values: data, Rows: rows}, nil
 }
 
 func noInference() error {
@@ -49,7 +47,7 @@ func denseVector(values []float32) (api.Vector, error) {
 	if len(values) == 0 {
 		return api.Vector{}, api.Errorf(api.KindUnprocessable, "dense vector must not be empty")
 	}
-	return api.Dense(slices.Clone(values)), nil
+	return api.Dense(values), nil
 }
 
 func sparseVector(indices []uint32, values []float32) (v api.Vector, err error) {
@@ -57,7 +55,7 @@ func sparseVector(indices []uint32, values []float32) (v api.Vector, err error) 
 		return v, api.Errorf(api.KindUnprocessable,
 			"values: must be the same length as indices, got %d values and %d indices", len(values), len(indices))
 	}
-	v = api.Sparse(slices.Clone(indices), slices.Clone(values))
+	v = api.Sparse(indices, values)
 	for i := 1; i < len(v.Indices); i++ {
 		if v.Indices[i] == v.Indices[i-1] {
 			return v, api.Errorf(api.KindUnprocessable, "indices: must be unique, %d occurs twice", v.Indices[i])

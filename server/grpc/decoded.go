@@ -43,7 +43,7 @@ func messageBytes(b []byte, message protoreflect.MessageDescriptor, depth int) i
 			total += messageBytes(value, field.Message(), depth+1)
 		case field.Kind() == protoreflect.StringKind:
 			total += textBytes(value, field, message)
-		case field.Kind() == protoreflect.FloatKind: // vectorOf copies the components
+		case field.Kind() == protoreflect.FloatKind: // a write may copy them; see copyVectors
 			total += len(value)
 		case field.IsList():
 			each := elementBytes

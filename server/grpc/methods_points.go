@@ -8,6 +8,7 @@ import (
 	"github.com/qdrant/go-client/qdrant"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // points implements qdrant.PointsServer.
@@ -35,11 +36,27 @@ func (p points) writeAll(ctx context.Context, ops []api.Operation) ([]api.Update
 	for i := range ops {
 		ops[i].ShardKeys = cmp.Or(ops[i].ShardKeys, c.shardKeys)
 	}
+	if reqctx.DeferredCheckOf(ctx) != nil {
+		copyVectors(ops)
+	}
+
 	results, err := p.s.engine.Write(ctx, c.collection, ops, api.WriteOptions{IdempotencyKey: c.idempotencyKey})
 	if err == nil && len(results) != len(ops) {
 		return nil, fmt.Errorf("the engine answered %d operations with %d results", len(ops), len(results))
 	}
 	return results, err
+}
+
+// copyVectors separates the vectors of operations from their message. The engine changes vectors in
+// place, and a write whose deferred check fails begins again with the same message.
+func copyVectors(ops []api.Operation) {
+	for i := range ops {
+		for _, point := range ops[i].Points {
+			for j := range point.Vectors {
+				point.Vectors[j].Vector = point.Vectors[j].Clone()
+			}
+		}
+	}
 }
 
 func (p points) Upsert(ctx context.Context, m *qdrant.UpsertPoints) (*qdrant.PointsOperationResponse, error) {
