@@ -656,6 +656,58 @@ func TestCutOffNodeEndsStreams(t *testing.T) {
 	})
 }
 
+// TestStreamResumesAtRestartedNode asks a node for events that it has lost, but the others have.
+func TestStreamResumesAtRestartedNode(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		hosts := newHosts(t, 3)
+		leader, restarted := hosts[0], hosts[1]
+		submit := func() { leader.must("POST", "/queues/q/tasks", `{"tasks": [{"payload": 1}]}`) }
+
+		// eventIDs returns the ids of the first n events after an id. It calls meanwhile once the stream
+		// is open.
+		eventIDs := func(at host, after string, n int, meanwhile func()) (ids []string) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			request, err := http.NewRequestWithContext(ctx, "GET", hostURL+"/events", nil)
+			testutil.Must(t, err)
+			request.Header.Set("Last-Event-ID", after)
+			stream, err := at.client.Do(request)
+			testutil.Must(t, err)
+			defer stream.Body.Close()
+
+			meanwhile()
+			lines := bufio.NewScanner(stream.Body)
+			for len(ids) < n {
+				if !lines.Scan() {
+					t.Fatalf("after %s: got status %d and %d events, want %d events", after, stream.StatusCode, len(ids), n)
+				}
+				if id, ok := strings.CutPrefix(lines.Text(), "id: "); ok {
+					ids = append(ids, id)
+				}
+			}
+			return ids
+		}
+		before := eventIDs(restarted, "0", 2, func() { submit(); submit() })
+
+		restarted.shut()
+		restarted.start()
+		restarted.client = serveInMemory(t, restarted.get())
+		testutil.Eventually(t, "the node serves again", func() bool { return restarted.send("GET", "/servingz", "")[0] == '2' })
+
+		got := eventIDs(restarted, before[0], 4, func() { submit(); submit(); submit() })
+		if want := eventIDs(leader, before[0], 4, func() {}); !slices.Equal(got, want) {
+			t.Errorf("got the events %v, want %v", got, want)
+		}
+
+		for _, at := range []host{leader, restarted} {
+			if status := at.statusOf("GET", "/events", "", http.Header{"Last-Event-Id": {"1"}}); status != http.StatusGone {
+				t.Errorf("events that no node has: got %d, want 410", status)
+			}
+		}
+	})
+}
+
 // TestCatchUpOverSlowLink lets a follower miss large entries, each of which then takes longer than
 // any timeout.
 func TestCatchUpOverSlowLink(t *testing.T) {

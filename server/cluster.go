@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"net"
 	"strconv"
 	"time"
 
@@ -19,6 +20,8 @@ type Cluster interface {
 	ClusterStatus
 	Forwarder
 	Follower
+	// ConnectLeader returns a connection that the leader passes to its Server.ServeConn.
+	ConnectLeader() (net.Conn, error)
 }
 
 // ClusterAdmin describes and changes the members of a cluster and the placement of its shards.

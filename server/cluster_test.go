@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -77,6 +78,10 @@ func (c *fakeCluster) LastHealth() *health.Cluster {
 		s.Placements = nil
 	}
 	return s.Health()
+}
+
+func (*fakeCluster) ConnectLeader() (net.Conn, error) {
+	return nil, api.Refuse(api.KindClosed, api.CodeNotLeader, "the cluster has no leader at present")
 }
 
 func (c *fakeCluster) Steady() context.Context { return c.Connected() }

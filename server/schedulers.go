@@ -46,8 +46,8 @@ func (s *schedulers) scheduled(h handler) handler {
 // for a task, and its client would give up before a second wait has ended.
 const rerouteWithin = 2 * time.Second
 
-// streamed does the same as scheduled for an event stream. It does not forward requests for the
-// events of the cluster's own tasks, because every node has these events.
+// streamed does the same as scheduled for an event stream. Every node has the events of the
+// cluster's own tasks, but only those since its start. It gets older ones from the leader.
 //
 // A node that is cut off gets no events. It ends its streams, so that their readers move on.
 func (s *schedulers) streamed(h handler) handler {
@@ -58,16 +58,26 @@ func (s *schedulers) streamed(h handler) handler {
 				return err
 			}
 		}
-		return h(r)
+
+		err := h(r)
+		if api.CodeOf(err) == api.CodeEventsCompacted && s.mayAskLeader(r) {
+			return s.passEvents(r, "the cluster", func(context.Context) (net.Conn, error) { return s.cluster.ConnectLeader() })
+		}
+		return err
 	}
 
-	route := s.choose(current, h, s.passEvents)
+	route := s.choose(current, h, s.passTeamEvents)
 	return func(r *request) error {
 		if r.connected().Err() != nil {
 			return api.Refuse(api.KindClosed, api.CodeNotLeader, "this node reaches no leader, so it gets no events: ask another node")
 		}
 		return route(r)
 	}
+}
+
+// mayAskLeader reports whether another node leads, and the request may still be forwarded to it.
+func (s *schedulers) mayAskLeader(r *request) bool {
+	return s.cluster != nil && !s.cluster.Leading() && len(r.http.Request.Header.Peek(forwardedHeader)) == 0
 }
 
 // choose returns a handler that calls ofTeam or passOn (see byTeam) if the path names a team, and
@@ -127,8 +137,15 @@ func (s *schedulers) passRequest(r *request, t api.Team) error {
 	return err
 }
 
-// passEvents gets events from the team's leader and streams them to the client.
-func (s *schedulers) passEvents(r *request, t api.Team) error {
+// passTeamEvents gets events from the team's leader and streams them to the client.
+func (s *schedulers) passTeamEvents(r *request, t api.Team) error {
+	return s.passEvents(r, fmt.Sprintf("team %q", t.Name), func(ctx context.Context) (net.Conn, error) {
+		return s.teams.Connect(ctx, t)
+	})
+}
+
+// passEvents gets events from the leader of a group and streams them to the client.
+func (s *schedulers) passEvents(r *request, group string, connect func(context.Context) (net.Conn, error)) error {
 	raw, err := encodeForwarded(r)
 	if err != nil {
 		return err
@@ -142,7 +159,7 @@ func (s *schedulers) passEvents(r *request, t api.Team) error {
 	if err != nil {
 		return err
 	}
-	conn, err := s.teams.Connect(wait, t)
+	conn, err := connect(wait)
 	if err != nil {
 		release()
 		return err
@@ -152,8 +169,7 @@ func (s *schedulers) passEvents(r *request, t api.Team) error {
 		stop: r.atEndOfStreams(func() { _ = conn.Close() })}
 	if err := e.begin(raw); err != nil {
 		_ = e.Close() // the error of begin is more useful
-		return api.Refuse(api.KindClosed, api.CodeNotLeader, "the node that leads team %q has not answered: %v",
-			t.Name, err)
+		return api.Refuse(api.KindClosed, api.CodeNotLeader, "the node that leads %s has not answered: %v", group, err)
 	}
 	done()
 	r.http.Response.SetStatusCode(e.response.StatusCode)
