@@ -609,8 +609,8 @@ func (a *Applier) write(e logentry.Entry, w *commands.Write) (value any, refusal
 	return result, refusal, nil
 }
 
-// itemsDone returns how many of the first items of a command another attempt has applied. The number
-// may exceed the items of the command.
+// itemsDone returns how many of the first items of a command another attempt has applied. The
+// number may exceed the items of the command.
 func (a *Applier) itemsDone(w *commands.Write) (done int, refusal, err error) {
 	if w.ProgressKey == ([16]byte{}) {
 		return 0, nil, nil

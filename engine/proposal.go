@@ -47,7 +47,7 @@ type proposal struct {
 	// stepKey, if not empty, is the key under which a shard records its part of the present step: of
 	// a group of operations, or of a step of Commit. The last step has the request's key instead.
 	stepKey string
-	// derived says that the operations depend on stored points, so that those of two attempts may differ.
+	// derived says that the operations depend on stored points. So two attempts may differ.
 	derived bool
 	// result, if not nil, is recorded with the key.
 	result []byte
@@ -373,9 +373,9 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 	}
 }
 
-// checkExistence returns an error if an operation needs a point that is missing. If a shard has ended
-// the present step for another attempt, the points existed then, and a later step may have deleted
-// them.
+// checkExistence returns an error if an operation needs a point that is missing. If a shard has
+// ended the present step for another attempt, the points existed then, and a later step may have
+// deleted them.
 func (p *proposal) checkExistence(ctx context.Context, op *api.Operation, last bool) error {
 	missing := checkExistence(ctx, p.db.reader.Of(p.collection), op)
 	if api.KindOf(missing) != api.KindNotFound {

@@ -16,7 +16,7 @@ import (
 //     points, so a node that is up to date cannot read the old shards by mistake.
 //   - A write may have some of its commands applied when the new shards take over. If it has an
 //     idempotency key, it begins again, like a repetition by its client. The new shards have the
-//     idempotency records of the old ones, which say what is left (see distributed_retry.go).
+//     idempotency records of the old ones, which tell it the rest (see distributed_retry.go).
 //   - The proposal of any other write sends the new shards exactly the rest (see proposal.resume).
 //   - A completion whose points were prepared for the old shards is refused, and the scheduler
 //     prepares it again. The outbox messages of teams cannot be refused, so they are passed on (see

@@ -239,8 +239,8 @@ func appendPoint(dst []byte, p *api.Point) []byte {
 	return binary.AppendBytes(dst, p.Payload)
 }
 
-// DecodeWrite reads the body of a command that Write.Append has encoded. The result shares no memory
-// with b.
+// DecodeWrite reads the body of a command that Write.Append has encoded. The result shares no
+// memory with b.
 func DecodeWrite(kind Kind, b []byte) (*Write, error) {
 	r := binary.Reader{Rest: b}
 	var w Write
