@@ -36,42 +36,76 @@ func (l overtakingLog) Propose(ctx context.Context, group uint32, command []byte
 	return l.Log.Propose(ctx, group, command)
 }
 
+// pausing returns the context of an attempt that pauses after so many commands.
+func pausing(t *testing.T, before int, meanwhile func()) context.Context {
+	return context.WithValue(t.Context(), overtakenKey{}, &overtaken{before: before, meanwhile: meanwhile})
+}
+
+// overtakable returns a cluster with a collection "c", whose logs let attempts pause.
+func overtakable(t *testing.T, config api.CollectionConfig, commandBytes int) *cluster {
+	c := newCluster(t)
+	if commandBytes > 0 {
+		c.commandBytes, c.base.db.process.CommandBytes = commandBytes, commandBytes
+	}
+	c.base.must(c.base.engine.CreateCollection(t.Context(), "c", config))
+
+	// Shards commit at the same time, so only one of them may pause an attempt.
+	db := c.base.db
+	if placement := c.base.collection().Placement; placement != nil {
+		db = c.Shard(placement[0]).(*DB)
+	}
+	db.log.Log = overtakingLog{db.log.Log}
+	return c
+}
+
+func writeKeyed(ctx context.Context, t *testing.T, co *Coordinator, ops []api.Operation) {
+	t.Helper()
+	if _, err := co.Write(ctx, "c", cloned(ops), api.WriteOptions{IdempotencyKey: "key"}); err != nil {
+		t.Errorf("write: %v", err)
+	}
+}
+
 // atEachCommand runs a test for each command of a write and for several kinds of collections. The
-// test calls write with the function that runs while the attempt pauses, or with nil.
+// test calls write with the function that runs while the attempt pauses, or with nil. The shards
+// are replaced before that function, after it, or never.
 func atEachCommand(t *testing.T, ops []api.Operation,
 	test func(t *testing.T, c *cluster, write func(meanwhile func()))) {
-	f := func(shards, commandBytes int, spread bool) {
-		for before, reached := 0, true; reached; before += 1 + before/5 {
-			name := fmt.Sprintf("%d shards, commands of %d bytes, spread %v, after %d", shards, commandBytes, spread, before)
-			reached = false
+	f := func(distributed bool, shards, commandBytes int, replace string) {
+		config := api.DefaultCollectionConfig(1, api.Dot)
+		config.Params.ShardNumber, config.Params.Distributed = shards, distributed
+		kind := fmt.Sprintf("distributed %v, %d shards, commands of %d bytes, replaced %s", distributed, shards, commandBytes, replace)
 
-			t.Run(name, func(t *testing.T) {
-				c, co := unspread(t, shards, commandBytes)
-				c.base.db.log.Log = overtakingLog{c.base.db.log.Log}
+		for before, reached := 0, true; reached; before += 1 + before/3 {
+			reached = false
+			t.Run(fmt.Sprintf("%s, command %d", kind, before), func(t *testing.T) {
+				c := overtakable(t, config, commandBytes)
+				replaceIf := func(moment string) {
+					if replace == moment {
+						c.reshard(3, func() {})
+					}
+				}
 
 				test(t, c, func(meanwhile func()) {
 					ctx := t.Context()
 					if meanwhile != nil {
-						ctx = context.WithValue(ctx, overtakenKey{}, &overtaken{before: before, meanwhile: func() {
+						ctx = pausing(t, before, func() {
 							reached = true
-							if spread {
-								c.reshard(2, func() {})
-							}
+							replaceIf("before")
 							meanwhile()
-						}})
+							replaceIf("after")
+						})
 					}
-					if _, err := co.Write(ctx, "c", cloned(ops), api.WriteOptions{IdempotencyKey: "key"}); err != nil {
-						t.Errorf("write: %v", err)
-					}
+					writeKeyed(ctx, t, c.base.engine, ops)
 				})
 			})
 		}
 	}
 
-	for _, spread := range []bool{false, true} {
-		f(1, 0, spread)
-		f(1, 3000, spread)
-		f(2, 3000, spread)
+	for _, replace := range []string{"never", "before", "after"} {
+		f(false, 1, 3000, replace)
+		f(false, 2, 3000, replace)
+		f(true, 1, 3000, replace)
+		f(true, 2, 3000, replace)
 	}
 }
 
@@ -79,18 +113,20 @@ func atEachCommand(t *testing.T, ops []api.Operation,
 // was written twice.
 func TestOvertakenAttemptAddsNothing(t *testing.T) {
 	t.Parallel()
-	ops := []api.Operation{pointsBetween(0, 4), pointsBetween(4, 30), pointsBetween(30, 34),
-		{Kind: api.OpDelete, Filter: valued("n", -1)}, pointsBetween(34, 36), pointsBetween(36, 60)}
-
-	atEachCommand(t, ops, func(t *testing.T, c *cluster, write func(func())) {
-		var first, second []uint64
-		write(func() {
-			first = c.takeAll(t)
-			write(nil)
-			second = c.takeAll(t)
+	f := func(ops ...api.Operation) {
+		atEachCommand(t, ops, func(t *testing.T, c *cluster, write func(func())) {
+			var first, second []uint64
+			write(func() {
+				first = c.takeAll(t)
+				write(nil)
+				second = c.takeAll(t)
+			})
+			eachOnce(t, 40, first, second, c.takeAll(t))
 		})
-		eachOnce(t, 60, first, second, c.takeAll(t))
-	})
+	}
+
+	f(pointsBetween(0, 4), pointsBetween(4, 40))
+	f(pointsBetween(0, 20), api.Operation{Kind: api.OpDelete, Filter: valued("n", -1)}, pointsBetween(20, 40))
 }
 
 // TestOvertakenAttemptUndoesNothing has operations that must not run again after later ones.
@@ -117,4 +153,44 @@ func TestOvertakenAttemptUndoesNothing(t *testing.T) {
 			t.Errorf("after both attempts: got points %v, want only the later point 100", got)
 		}
 	})
+}
+
+// TestLateFilterInLedger lets the first attempt resolve its filter after the second has ended.
+func TestLateFilterInLedger(t *testing.T) {
+	t.Parallel()
+	l := newUntrusted(t)
+	l.r.db.log.Log = overtakingLog{l.r.db.log.Log}
+	co := l.r.engine
+
+	upsert := func(from, to uint64, n int) api.Operation {
+		op := api.Operation{Kind: api.OpUpsert}
+		for id := from; id < to; id++ {
+			op.Points = append(op.Points, api.Point{ID: api.NumberID(id), Vectors: api.Unnamed([]float32{1, 1}),
+				Payload: fmt.Appendf(nil, `{"n":%d}`, n)})
+		}
+		return op
+	}
+	ops := []api.Operation{upsert(50, 51, 1), {Kind: api.OpDelete, Filter: valued("n", 9)}, upsert(100, 110, 9)}
+
+	var want []uint64
+	writeKeyed(pausing(t, 0, func() {
+		writeKeyed(t.Context(), t, co, ops)
+		want = numbersIn(t, co)
+	}), t, co, ops)
+
+	if got := numbersIn(t, co); !slices.Equal(got, want) {
+		t.Errorf("got points %v, want %v", got, want)
+	}
+}
+
+// TestSpreadingRepeatsNoCheck interrupts a write whose first half has filled the collection.
+func TestSpreadingRepeatsNoCheck(t *testing.T) {
+	t.Parallel()
+	config := api.DefaultCollectionConfig(1, api.Dot)
+	config.StrictMode = &api.StrictMode{Enabled: new(true), MaxPointsCount: new(int64(5))}
+	c := overtakable(t, config, 3000)
+
+	ops := []api.Operation{pointsTo(10), {Kind: api.OpDelete, Filter: valued("n", -1)}, pointsBetween(10, 14)}
+	writeKeyed(pausing(t, 2, func() { c.reshard(2, func() {}) }), t, c.base.engine, ops)
+	eachOnce(t, 14, numbersIn(t, c.base.engine))
 }

@@ -38,8 +38,8 @@ func (w *distributedWrite) RecordedResult(ctx context.Context) (result []byte, d
 // was completed before, it sets w.result and w.operationID instead. If the key belongs to another
 // request, or a shard has refused its part, it returns an error. ops is nil for memories.
 //
-// Points that the collection has got before it was spread are not left out of the result. progress
-// removes them from ops instead, by replacing its elements.
+// A portion has all points of a shard or none. So if a shard has applied only some, progress
+// removes these from ops, by replacing its elements.
 func (w *distributedWrite) progress(ctx context.Context, ops []api.Operation) (left []reshard.Portion, done bool, err error) {
 	if w.key == "" {
 		return make([]reshard.Portion, len(ops)), false, nil
@@ -79,7 +79,7 @@ type layoutRecords struct {
 type recordID struct {
 	operation  int  // position in the request, or wholeRequest
 	shardIndex int  // of the shard that stored it
-	progress   bool // it is the record of the progress within a group of an ordinary collection
+	progress   bool // it says how far the shard has come with its part
 }
 
 // wholeRequest takes the place of an operation in the id of the record of a whole request.
@@ -110,31 +110,65 @@ func (w *distributedWrite) progressInLayouts(layouts []layoutRecords,
 }
 
 // narrowByDistributed removes from left the points whose parts the shards of a distributed layout
-// have applied. Each of these shards has recorded its part of each operation.
+// have applied. Each of these shards has recorded its part of each operation, or its progress.
 func (w *distributedWrite) narrowByDistributed(layout layoutRecords, ops []api.Operation, left []reshard.Portion) error {
 	shardMap := catalog.DistributedMap(layout.Shards)
+
+	if layout.Whole { // its only shard may have got all operations at once
+		done, err := layout.itemsDone(wholeRequest, 0, ops)
+		if err != nil {
+			return err
+		}
+
+		counts := []int{done}
+		for i := range ops {
+			ops[i] = withoutFirstItems(ops[i], nil, shardMap, counts)
+		}
+	}
+
 	for i := range ops {
 		if left[i].None() {
 			continue
 		}
 
 		var missing []int // indexes of the shards without a record
+		counts := make([]int, len(layout.Shards))
 		for shardIndex, part := range partsOf(shardMap, &ops[i], left[i]) {
-			record, ok := layout.found[recordID{operation: i, shardIndex: shardIndex}]
-			if !ok {
+			var err error
+			if record, ok := layout.found[recordID{operation: i, shardIndex: shardIndex}]; ok {
+				err = w.adoptOutcome(record, part)
+			} else {
 				missing = append(missing, shardIndex)
-				continue
+				counts[shardIndex], err = layout.itemsDone(i, shardIndex, part)
 			}
-			if err := w.adoptOutcome(record, part); err != nil {
+			if err != nil {
 				return err
 			}
 		}
 
+		ops[i] = withoutFirstItems(ops[i], left[i], shardMap, counts)
 		if len(missing) < len(layout.Shards) {
 			left[i] = left[i].And(len(layout.Shards), missing)
 		}
 	}
 	return nil
+}
+
+// itemsDone returns how many items a distributed shard has applied of a part that it has not ended.
+func (l layoutRecords) itemsDone(operation, shardIndex int, part []api.Operation) (int, error) {
+	record, ok := l.found[recordID{operation: operation, shardIndex: shardIndex, progress: true}]
+	if !ok {
+		return 0, nil
+	}
+
+	fingerprint, err := commands.Fingerprint(part)
+	if err != nil {
+		return 0, err
+	}
+	if record.Fingerprint != fingerprint {
+		return 0, commands.ErrKeyReused
+	}
+	return commands.ItemsDone(commands.Items(part...), record.Result), nil
 }
 
 // narrowByOrdinary removes from ops the points that a collection has got before it was spread. It
@@ -161,13 +195,13 @@ func (w *distributedWrite) narrowByOrdinary(layout layoutRecords, ops []api.Oper
 
 	shardMap := catalog.DistributedMap(layout.Shards)
 	for g := range ordinaryGroups(ops, len(layout.Shards)) {
-		itemsDone, recorded, err := w.itemsDone(layout, g.step, shardMap.Divided(ops[g.first:g.end]))
+		itemsDone, recorded, err := w.groupProgress(layout, g.step, shardMap.Divided(ops[g.first:g.end]))
 		if err != nil {
 			return false, err
 		}
 
 		for i := g.first; i < g.end; i++ {
-			ops[i] = withoutFirstItems(ops[i], shardMap, itemsDone)
+			ops[i] = withoutFirstItems(ops[i], nil, shardMap, itemsDone)
 
 			awaitsFilter := ops[i].Filter != nil && !recorded
 			if commands.Items(ops[i]) == 0 && !awaitsFilter {
@@ -203,9 +237,9 @@ func ordinaryGroups(ops []api.Operation, shards int) iter.Seq[ordinaryGroup] {
 	}
 }
 
-// itemsDone returns how many items of its part of a group each ordinary shard has applied, and
+// groupProgress returns how many items of its part of a group each ordinary shard has applied, and
 // whether one of them has ended the group. If a shard has refused its part, it returns that error.
-func (w *distributedWrite) itemsDone(layout layoutRecords, step int,
+func (w *distributedWrite) groupProgress(layout layoutRecords, step int,
 	parts [][]api.Operation) (done []int, recorded bool, err error) {
 	done = make([]int, len(parts))
 	for shardIndex, part := range parts {
@@ -232,12 +266,12 @@ func (w *distributedWrite) itemsDone(layout layoutRecords, step int,
 	return done, recorded, nil
 }
 
-// withoutFirstItems returns an operation without the first items of each shard. counts has their
-// numbers, and is reduced by the items that were removed.
-func withoutFirstItems(op api.Operation, m *catalog.ShardMap, counts []int) api.Operation {
+// withoutFirstItems returns an operation without the first items that each shard has in a portion.
+// counts has their numbers, and is reduced by the items that were removed.
+func withoutFirstItems(op api.Operation, of reshard.Portion, m *catalog.ShardMap, counts []int) api.Operation {
 	take := func(id api.PointID) bool {
 		count := &counts[m.ShardIndex(id)]
-		if *count == 0 {
+		if *count == 0 || !of.Has(id) {
 			return false
 		}
 		*count--
@@ -427,12 +461,16 @@ func (w *distributedWrite) possibleRecords(layout catalog.Layout, ops []api.Oper
 
 	home := homeShard(w.key, len(layout.Shards))
 	ids = append(ids, recordID{operation: wholeRequest, shardIndex: home})
+	if layout.Whole {
+		ids = append(ids, recordID{operation: wholeRequest, progress: true})
+	}
 
 	shardMap := catalog.DistributedMap(layout.Shards)
 	for operation := range ops {
 		for shardIndex, part := range partsOf(shardMap, &ops[operation], nil) {
 			if part != nil {
-				ids = append(ids, recordID{operation: operation, shardIndex: shardIndex})
+				ids = append(ids, recordID{operation: operation, shardIndex: shardIndex},
+					recordID{operation: operation, shardIndex: shardIndex, progress: true})
 			}
 		}
 	}

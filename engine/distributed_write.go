@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -36,8 +37,9 @@ import (
 //
 // The shards may be replaced meanwhile. Each of them then either applies its part or refuses it.
 // The refused parts go to the new shards, which divide the points differently. So a reshard.Portion
-// says which points are left. If a client repeats a request later, the idempotency records of the
-// replaced shards give the same portion (see distributed_retry.go).
+// says which points are left. A request with an idempotency key gets its portions from the records
+// of the replaced shards instead (see distributed_retry.go), because another attempt may have come
+// further.
 type distributedWrite struct {
 	fanout     *fanout
 	collection *catalog.Collection
@@ -47,6 +49,8 @@ type distributedWrite struct {
 	result []byte
 	// operationID is the id that the first attempt has returned for the last operation; 0: unknown.
 	operationID uint64
+	// layout, if not nil, has the ids of the only shards for which the present portions hold.
+	layout []uint32
 
 	mu      sync.Mutex // guards pending
 	pending []pendingPart
@@ -91,11 +95,30 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 		return results, err
 	}
 
-	ops = slices.Clone(ops)
+	for {
+		results, err = w.runInLayout(ctx, waitCtx, slices.Clone(ops))
+		if !errors.Is(err, errOtherLayout) {
+			return results, err
+		}
+	}
+}
+
+// errOtherLayout says that the shards in distributedWrite.layout were replaced.
+var errOtherLayout = errors.New("other shards have taken over")
+
+// runInLayout sends the shards their parts of one operation after the other, and may replace the
+// elements of ops. With an idempotency key, it returns errOtherLayout if the shards are replaced.
+func (w *distributedWrite) runInLayout(ctx, waitCtx context.Context, ops []api.Operation) (results []api.UpdateResult, err error) {
 	left, done, err := w.progress(ctx, ops)
 	if done || err != nil {
 		return firstResults(ops, w.operationID), err
 	}
+
+	if w.key != "" {
+		w.layout = w.collection.IDs()
+		defer func() { w.layout = nil }()
+	}
+
 	results = make([]api.UpdateResult, len(ops))
 	for i := range ops {
 		if left[i].None() {
@@ -121,6 +144,8 @@ func (w *distributedWrite) run(ctx, waitCtx context.Context, ops []api.Operation
 	if w.key == "" {
 		return results, nil
 	}
+
+	w.layout = nil
 	if len(ops) > 0 {
 		w.operationID = results[len(ops)-1].OperationID
 		w.result = encodeOperationID(w.operationID)
@@ -144,6 +169,10 @@ func (w *distributedWrite) retry(ctx context.Context, fn func() error) error {
 			return api.Errorf(api.KindNotFound, "the collection or its shard key was deleted while the write waited")
 		}
 		w.collection = now
+
+		if w.layout != nil && !slices.Equal(w.layout, now.IDs()) {
+			return errOtherLayout
+		}
 		return fn()
 	})
 }
@@ -247,9 +276,7 @@ func (w *distributedWrite) each(ctx context.Context, of reshard.Portion,
 			return nil
 		}
 		if shards := w.collection.IDs(); !slices.Equal(shards, layout) {
-			// If all shards have refused their calls, all points are left. A filter for the indexes
-			// of all shards would then change the fingerprint of the operation, and a repetition of
-			// the request would look like another one (see narrowByDistributed).
+			// If all shards have refused their calls, all points are left, and need no filter.
 			left := of
 			if len(waiting) < len(layout) {
 				left = of.And(len(layout), waiting)

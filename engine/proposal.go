@@ -86,13 +86,21 @@ func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 		if done || err != nil {
 			return results, err
 		}
-
-		// If the collection is spread meanwhile, its new shards must get the original vectors.
-		if p.successors != nil {
-			ops = cloned(ops)
-		}
+	}
+	if p.key == "" || p.successors == nil {
+		return p.run(ctx, ops)
 	}
 
+	// If the collection is spread meanwhile, its new shards must get the original vectors.
+	results, err := p.run(ctx, cloned(ops))
+	if catalog.IsStale(err) && p.spread() {
+		return p.successors.repeat(ctx, p.collection, p.writeRequest, ops)
+	}
+	return results, err
+}
+
+// run is Run for a request that has not been completed before. It changes the vectors of ops.
+func (p *proposal) run(ctx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
 	if err := prepareVectors(ctx, p.db.reader, p.collection, ops); err != nil {
 		return nil, err
 	}
@@ -164,11 +172,14 @@ func nextGroup(ops []api.Operation, shards int) []api.Operation {
 	return ops[:max(separate, 1)]
 }
 
+// ownKeyPrefix begins the keys that the engine derives from a client's. No header can contain it.
+const ownKeyPrefix = "\x00"
+
 // groupKey returns the key of the group that begins with the operation i of a request.
-func groupKey(i int, key string) string { return "group " + partKey(i, key) }
+func groupKey(i int, key string) string { return ownKeyPrefix + "group " + partKey(i, key) }
 
 // progressKey returns the key under which a shard records its progress within a step.
-func progressKey(stepKey string) string { return "progress " + stepKey }
+func progressKey(stepKey string) string { return ownKeyPrefix + "progress " + stepKey }
 
 // needsPoints reports whether an operation is refused if one of its points is missing.
 func needsPoints(op api.Operation) bool { return len(commands.MustExist(&op)) > 0 }
@@ -269,8 +280,11 @@ func (p *proposal) startSending(ctx context.Context, ops []api.Operation, last b
 		parts[0] = ops // in a ledger, even operations without points get an entry, and so a proof
 	}
 
+	// Another attempt may find points for a filter in a shard where this one has found none.
+	allRecord := p.db.untrusted && p.key != "" && commands.Filtered(ops)
+
 	for i, s := range p.collection.Shards {
-		recordsKey := last && slices.Contains(p.recorders, s)
+		recordsKey := allRecord || last && slices.Contains(p.recorders, s)
 		if len(parts[i]) == 0 && !recordsKey {
 			continue
 		}
@@ -340,7 +354,7 @@ func (p *proposal) send(ctx context.Context, s *shard.Shard, part []api.Operatio
 
 		// Without successors, the new shards would get all operations again, and the first ones
 		// could undo later ones.
-		unsafeToRepeat := begun && len(part) > 1 && p.successors == nil
+		unsafeToRepeat := begun && len(part) > 1 && p.successors == nil && !p.repeatable()
 		if unsafeToRepeat && catalog.IsStale(err) {
 			err = api.Refuse(api.KindClosed, api.CodeShardUnavailable,
 				"the model or the number of shards has changed after only some of the operations were applied")
@@ -422,6 +436,10 @@ func (p *proposal) currentRecord(ctx context.Context, s *shard.Shard,
 	return p.db.store.IdempotencyRecord(s.Group, key)
 }
 
+// repeatable reports whether records tell any repetition of the request how far it has come, also
+// after other shards have taken over.
+func (p *proposal) repeatable() bool { return p.key != "" && !p.derived }
+
 // step returns the key of the present step, or "" if the step has none.
 func (p *proposal) step(last bool) string {
 	if last {
@@ -451,7 +469,7 @@ func (p *proposal) keyOfProgress(part []api.Operation, last bool) ([16]byte, err
 		if err != nil {
 			return [16]byte{}, err
 		}
-		key = fmt.Sprintf("%x %s", content, key)
+		key = fmt.Sprintf("%s %x", key, content)
 	}
 	return commands.RecordKey(p.collection.ID, key), nil
 }

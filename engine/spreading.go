@@ -120,8 +120,7 @@ func (p *proposal) whileOrdinary(ctx context.Context, propose func() error) erro
 // interrupted reports whether err says that distributed shards have taken over, and the request
 // cannot begin again: some of its commands were applied, and no records would tell it which.
 func (p *proposal) interrupted(err error) bool {
-	recorded := p.key != "" && !p.derived
-	return p.successors != nil && p.begun && !recorded && catalog.IsStale(err)
+	return p.successors != nil && p.begun && !p.repeatable() && catalog.IsStale(err)
 }
 
 // remainder is a part of a write that distributed shards have interrupted.
@@ -147,6 +146,17 @@ func (p *proposal) resume(ctx context.Context, r remainder, last bool) error {
 	deleted, err := p.successors.resume(ctx, p.collection, r)
 	p.deleted += deleted
 	return err
+}
+
+// repeat implements successors.
+func (f *fanout) repeat(ctx context.Context, col *catalog.Collection, r writeRequest,
+	ops []api.Operation) ([]api.UpdateResult, error) {
+	w := &distributedWrite{fanout: f, collection: col, writeRequest: r}
+	results, err := w.Run(ctx, ops)
+	if err != nil {
+		return nil, err
+	}
+	return results, w.await(ctx)
 }
 
 // resume implements successors.

@@ -52,6 +52,9 @@ type mainDB interface {
 type successors interface {
 	// retry calls fn again while it returns catalog.ErrStale.
 	retry(ctx context.Context, fn func() error) error
+	// repeat sends a whole write with an idempotency key to the distributed shards, which apply the
+	// rest. It waits for pending writes.
+	repeat(ctx context.Context, col *catalog.Collection, r writeRequest, ops []api.Operation) ([]api.UpdateResult, error)
 	// resume applies a part of the write to the distributed shards, and returns how many points it
 	// has deleted.
 	resume(ctx context.Context, col *catalog.Collection, r remainder) (deleted int, err error)
