@@ -49,7 +49,24 @@ type clientConn struct {
 func newClientConn(t *Transport, conn net.Conn, address string) *clientConn {
 	c := &clientConn{t: t, address: address, calls: map[uint64]*call{}, idle: time.Now()}
 	c.init(conn)
+	discardOnClose(conn)
 	return c
+}
+
+// discardOnClose makes Close drop the data that the other side has not got yet. The kernel would
+// otherwise deliver them once a broken link works again, long after their calls have failed.
+func discardOnClose(conn net.Conn) {
+	for {
+		switch c := conn.(type) {
+		case *net.TCPConn:
+			_ = c.SetLinger(0) // fails only if it is closed already
+			return
+		case interface{ NetConn() net.Conn }:
+			conn = c.NetConn()
+		default:
+			return
+		}
+	}
 }
 
 // serve serves the connection until it ends.

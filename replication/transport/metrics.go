@@ -120,5 +120,8 @@ func (c countingConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
+// NetConn returns the wrapped connection, like the method of tls.Conn.
+func (c countingConn) NetConn() net.Conn { return c.Conn }
+
 // CloseWrite is needed for plaintext. A TLS connection has its own message for the end of the data.
 func (c countingConn) CloseWrite() error { return closeWrite(c.Conn) }
