@@ -377,6 +377,22 @@ func TestAbandonedWriteEndsWithLeader(t *testing.T) {
 		`{"ids": [1], "pinned": true}`, "/collections/notes/points/1", `"pinned":true`)
 }
 
+// TestAttemptTakesDetour sends a write that its client may abandon to a node that nobody can call.
+func TestAttemptTakesDetour(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		hosts := newHosts(t, 3)
+		deaf := hosts[1]
+		deaf.net.impair(hosts[0].station(), deaf.station(), fault{silent: true})
+		deaf.net.impair(hosts[2].station(), deaf.station(), fault{silent: true})
+		time.Sleep(15 * time.Second)
+
+		header := http.Header{wire.AbandonHeader: {"30000"}, "Content-Type": {"application/json"}}
+		if status := deaf.statusOf("PUT", "/states/k", `"a"`, header); status != http.StatusOK {
+			t.Errorf("got status %d, want 200", status)
+		}
+	})
+}
+
 // setLinks gives all links from and to a host the same fault.
 func (h host) setLinks(others []host, f fault) {
 	for _, other := range others {

@@ -30,9 +30,15 @@ const (
 // attempt is a write that its client will send again if it fails.
 type attempt struct {
 	deadline  time.Time
-	cluster   ClusterStatus   // nil: the server is in no cluster
+	cluster   attemptCluster  // nil: the server is in no cluster
 	steady    context.Context // see ClusterStatus.Steady
 	succeeded atomic.Bool     // the work that the request has left behind must go on
+}
+
+type attemptCluster interface {
+	Steady() context.Context
+	// Current finds a detour if this node does not hear the leader.
+	Current(ctx context.Context) error
 }
 
 // readAttempt sets r.attempt, if the request is one. It refuses an attempt that is over already.
@@ -68,11 +74,19 @@ func (a *attempt) awaitLeader(ctx context.Context) error {
 		return nil
 	}
 
-	for began := time.Now(); ; {
+	if a.steady = a.cluster.Steady(); a.steady.Err() == nil {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, steadyWait)
+	defer cancel()
+	for {
+		_ = a.cluster.Current(ctx) // Steady tells whether it has found a way
+
 		if a.steady = a.cluster.Steady(); a.steady.Err() == nil {
 			return nil
 		}
-		if time.Since(began) > steadyWait || service.Sleep(ctx, steadyBackoff) != nil {
+		if service.Sleep(ctx, steadyBackoff) != nil {
 			return api.Refuse(api.KindClosed, api.CodeNotLeader, "this node reaches no leader at present")
 		}
 	}

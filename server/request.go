@@ -26,7 +26,7 @@ type request struct {
 	ctx     context.Context // ends with the request's deadline
 	cancel  func()          // ends ctx
 	serving context.Context // ends when the server begins to shut down
-	cluster ClusterStatus   // nil: the server is in no cluster
+	cluster Cluster         // nil: the server is in no cluster
 	timeout time.Duration   // Options.RequestTimeout, whatever the client asks for
 	denied  error           // why the token has ended during a wait; may be read when the wait is done
 	unwatch func()          // stops the check that endWithClient has started; nil if there is none

@@ -19,27 +19,41 @@ type contact struct {
 	connected renewableContext // ends when the node is cut off
 
 	looked time.Time // when Steady was called last
+	via    string    // the result of wayToLeader then
 	steady renewableContext
 }
 
 // pauseMax is how long Steady may not be called before the process counts as having been frozen.
 const pauseMax = time.Second
 
-// Steady returns a context that ends as soon as this node loses its leader or the way to it, or has
-// been frozen. It has ended if there is no leader now. Each call checks that again.
+// Steady returns a context that ends as soon as this node's way to a leader changes, or the node
+// has been frozen. It has ended if there is no such way now. Each call checks that again.
 func (m *Member) Steady() context.Context {
-	leader, _ := m.group.Leader()
-	led := leader != "" && m.transport.Reaches(leader).Err() == nil
+	via := m.wayToLeader()
 
 	c := &m.contact
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if time.Since(c.looked) > pauseMax {
+	if via != c.via || time.Since(c.looked) > pauseMax {
 		c.steady.update(false)
 	}
-	c.looked = time.Now()
-	return c.steady.update(led)
+	c.looked, c.via = time.Now(), via
+	return c.steady.update(via != "")
+}
+
+// wayToLeader returns the id of the leader, or of the node that relays requests to it. It returns
+// "" if this node cannot call either.
+func (m *Member) wayToLeader() string {
+	via, _ := m.group.Leader()
+	if via == "" {
+		via, _, _ = m.group.Detour()
+	}
+
+	if via == "" || m.transport.Reaches(via).Err() != nil {
+		return ""
+	}
+	return via
 }
 
 // Connected returns a context that ends when this node is cut off, and has ended if it is. That is
