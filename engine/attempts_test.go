@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -193,4 +194,50 @@ func TestSpreadingRepeatsNoCheck(t *testing.T) {
 	ops := []api.Operation{pointsTo(10), {Kind: api.OpDelete, Filter: valued("n", -1)}, pointsBetween(10, 14)}
 	writeKeyed(pausing(t, 2, func() { c.reshard(2, func() {}) }), t, c.base.engine, ops)
 	eachOnce(t, 14, numbersIn(t, c.base.engine))
+}
+
+// failingAfterLog calls a function after the second command that it gets.
+type failingAfterLog struct {
+	Log
+	commands atomic.Int32
+	fail     func()
+}
+
+func (l *failingAfterLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
+	result, err := l.Log.Propose(ctx, group, command)
+	if ctx.Value(overtakenKey{}) != nil && l.commands.Add(1) == 2 {
+		l.fail()
+	}
+	return result, err
+}
+
+// TestPendingWriteAfterSpreadingDropsNoKey lets the shard of the first shard key fail after it has
+// accepted a write by filter. If the client hears "accepted", the second key must have its points.
+func TestPendingWriteAfterSpreadingDropsNoKey(t *testing.T) {
+	t.Parallel()
+	c := unspreadKeys(t, 0)
+	c.base.write(in(pointsTo(selectedPerCommand+1), keyA))
+	c.base.db.log.Log = overtakingLog{c.base.db.log.Log}
+
+	var failing api.ShardPlacement
+	ctx := pausing(t, 0, func() {
+		c.reshardWith(api.Reshard{Copies: 1}, func() {})
+		col := c.base.collection()
+		failing = col.Placement[col.Keys[0].First]
+
+		db := c.Shard(failing).(*DB)
+		db.log.Log = &failingAfterLog{Log: db.log.Log, fail: func() { c.setDown(failing.Shard, true) }}
+	})
+
+	mark := api.Operation{Kind: api.OpSetPayload, Filter: &api.Filter{}, Payload: []byte(`{"mark":1}`)}
+	ops := []api.Operation{in(mark, keyA), in(pointsBetween(100, 110), keyB)}
+	_, err := c.base.engine.Write(ctx, "c", ops, api.WriteOptions{IdempotencyKey: "key"})
+	if api.CodeOf(err) != api.CodeWritePending {
+		t.Fatalf("got %v, want a pending write", err)
+	}
+
+	c.setDown(failing.Shard, false)
+	if n, err := c.base.engine.Count(t.Context(), "c:b", api.CountRequest{}); n != 10 {
+		t.Errorf("the second key has %d points, want 10: %v", n, err)
+	}
 }

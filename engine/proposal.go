@@ -61,8 +61,8 @@ type proposal struct {
 	// begun says that commands were applied which a repetition of the request would apply again,
 	// unless it has records of them.
 	begun bool
-	// continued says that distributed shards get the rest of the request, see resume.
-	continued bool
+	// continuation, if not nil, gets the rest of the request, because the collection was spread.
+	continuation continuation
 }
 
 // beginWrite implements mainDB.
@@ -94,7 +94,8 @@ func (p *proposal) Run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 	// If the collection is spread meanwhile, its new shards must get the original vectors.
 	results, err := p.run(ctx, cloned(ops))
 	if catalog.IsStale(err) && p.spread() {
-		return p.successors.repeat(ctx, p.collection, p.writeRequest, ops)
+		p.continuation = p.successors.takeOver(p.collection)
+		return p.continuation.repeat(ctx, p.writeRequest, ops)
 	}
 	return results, err
 }
@@ -187,7 +188,7 @@ func needsPoints(op api.Operation) bool { return len(commands.MustExist(&op)) > 
 // proposeGroup proposes operations that can share a command. If the collection was spread after the
 // request had begun, it sends them to the distributed shards.
 func (p *proposal) proposeGroup(ctx context.Context, ops []api.Operation, last bool) (api.UpdateResult, error) {
-	if !p.continued {
+	if p.continuation == nil {
 		result, err := p.proposeHere(ctx, ops, last)
 
 		// For operations without a filter, propose has already resumed the request.
@@ -223,7 +224,7 @@ func (p *proposal) proposeHere(ctx context.Context, ops []api.Operation, last bo
 // propose sends all shards their parts of the operations concurrently. It returns the highest index
 // of their commands.
 func (p *proposal) propose(ctx context.Context, ops []api.Operation, last bool) (index uint64, err error) {
-	if p.continued {
+	if p.continuation != nil {
 		return 0, p.resume(ctx, remainder{ops: ops, prepared: true}, last)
 	}
 
@@ -701,6 +702,11 @@ func (p *proposal) targets(ops []api.Operation) []*shard.Shard {
 
 // Finish implements collectionWrite.
 func (p *proposal) Finish(ctx context.Context, results []api.UpdateResult, wait bool) error {
+	if p.continuation != nil { // even without wait, because only shards have ids for its writes
+		if err := p.continuation.await(ctx); err != nil {
+			return err
+		}
+	}
 	if !wait {
 		return nil
 	}

@@ -139,40 +139,43 @@ type remainder struct {
 
 // resume sends the next part of an interrupted request to the distributed shards.
 func (p *proposal) resume(ctx context.Context, r remainder, last bool) error {
-	p.continued = true
+	if p.continuation == nil {
+		p.continuation = p.successors.takeOver(p.collection)
+	}
 	if last {
 		r.request, r.result = &p.writeRequest, p.result
 	}
-	deleted, err := p.successors.resume(ctx, p.collection, r)
+
+	deleted, err := p.continuation.resume(ctx, r)
 	p.deleted += deleted
 	return err
 }
 
-// repeat implements successors.
-func (f *fanout) repeat(ctx context.Context, col *catalog.Collection, r writeRequest,
-	ops []api.Operation) ([]api.UpdateResult, error) {
-	w := &distributedWrite{fanout: f, collection: col, writeRequest: r}
-	results, err := w.Run(ctx, ops)
-	if err != nil {
-		return nil, err
-	}
-	return results, w.await(ctx)
+// takeOver implements successors.
+func (f *fanout) takeOver(col *catalog.Collection) continuation {
+	return &distributedWrite{fanout: f, collection: col, writeRequest: writeRequest{switches: len(col.Switches.Names)}}
 }
 
-// resume implements successors.
-func (f *fanout) resume(ctx context.Context, col *catalog.Collection, r remainder) (deleted int, err error) {
-	w := &distributedWrite{fanout: f, collection: col, writeRequest: writeRequest{switches: len(col.Switches.Names)}}
+// repeat implements continuation.
+func (w *distributedWrite) repeat(ctx context.Context, r writeRequest, ops []api.Operation) ([]api.UpdateResult, error) {
+	w.writeRequest = r
+	return w.Run(ctx, ops)
+}
+
+// resume implements continuation.
+func (w *distributedWrite) resume(ctx context.Context, r remainder) (deleted int, err error) {
 	if err := w.retry(ctx, func() error { return nil }); err != nil { // finds the new shards
 		return 0, err
 	}
+
 	if r.prepared {
 		for i := 0; i < len(r.ops) && err == nil; i++ {
 			var n int
 			n, err = w.applyPrepared(ctx, r.ops[i:i+1], "")
 			deleted += n
 		}
-	} else if _, err = w.Run(ctx, r.ops); err == nil {
-		err = w.await(ctx)
+	} else {
+		_, err = w.Run(ctx, r.ops)
 	}
 	if err != nil || r.request == nil {
 		return deleted, err

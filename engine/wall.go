@@ -52,10 +52,16 @@ type mainDB interface {
 type successors interface {
 	// retry calls fn again while it returns catalog.ErrStale.
 	retry(ctx context.Context, fn func() error) error
-	// repeat sends a whole write with an idempotency key to the distributed shards, which apply the
-	// rest. It waits for pending writes.
-	repeat(ctx context.Context, col *catalog.Collection, r writeRequest, ops []api.Operation) ([]api.UpdateResult, error)
-	// resume applies a part of the write to the distributed shards, and returns how many points it
-	// has deleted.
-	resume(ctx context.Context, col *catalog.Collection, r remainder) (deleted int, err error)
+	// takeOver returns the continuation of a write in the distributed shards.
+	takeOver(col *catalog.Collection) continuation
+}
+
+// continuation is the part of a write that distributed shards get after a spreading.
+type continuation interface {
+	// repeat sends them a whole write with an idempotency key, of which they apply the rest.
+	repeat(ctx context.Context, r writeRequest, ops []api.Operation) ([]api.UpdateResult, error)
+	// resume sends them the next part of any other write, and returns how many points it has deleted.
+	resume(ctx context.Context, r remainder) (deleted int, err error)
+	// await waits for the writes by filter that these calls have left pending.
+	await(ctx context.Context) error
 }
