@@ -377,7 +377,8 @@ func TestAbandonedWriteEndsWithLeader(t *testing.T) {
 		`{"ids": [1], "pinned": true}`, "/collections/notes/points/1", `"pinned":true`)
 }
 
-// TestAttemptTakesDetour sends a write that its client may abandon to a node that nobody can call.
+// TestAttemptTakesDetour sends writes that their clients may abandon to a node that nobody can
+// call. Reads meanwhile change the node through which it reaches the leader.
 func TestAttemptTakesDetour(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		hosts := newHosts(t, 3)
@@ -386,10 +387,21 @@ func TestAttemptTakesDetour(t *testing.T) {
 		deaf.net.impair(hosts[2].station(), deaf.station(), fault{silent: true})
 		time.Sleep(15 * time.Second)
 
-		header := http.Header{wire.AbandonHeader: {"30000"}, "Content-Type": {"application/json"}}
-		if status := deaf.statusOf("PUT", "/states/k", `"a"`, header); status != http.StatusOK {
-			t.Errorf("got status %d, want 200", status)
+		var clients sync.WaitGroup
+		for range 4 {
+			clients.Go(func() {
+				for range 50 {
+					header := http.Header{wire.AbandonHeader: {"30000"}, "Content-Type": {"application/json"}}
+					if status := deaf.statusOf("PUT", "/states/k", `"a"`, header); status != http.StatusOK {
+						t.Errorf("got status %d, want 200", status)
+					}
+				}
+			})
 		}
+		for range 30 {
+			deaf.must("GET", "/collections", "")
+		}
+		clients.Wait()
 	})
 }
 

@@ -66,7 +66,9 @@ func (t *Transport) serveTunnel(tunnel net.Conn, kind byte) error {
 	})
 
 	defer context.AfterFunc(t.ctx, func() { _ = target.Close() })()
-	_, err = io.Copy(target, tunnel)
+	if _, err = io.Copy(target, tunnel); err != nil { // the caller has given up
+		discardOnClose(target)
+	}
 	return errors.Join(err, target.Close())
 }
 

@@ -42,18 +42,23 @@ func (m *Member) Steady() context.Context {
 	return c.steady.update(via != "")
 }
 
-// wayToLeader returns the id of the leader, or of the node that relays requests to it. It returns
-// "" if this node cannot call either.
+// anyDetour is the way to the leader through other nodes. Reads keep changing which node that is.
+const anyDetour = "detour"
+
+// wayToLeader returns the id of the leader, anyDetour, or "" if this node has no way to a leader.
 func (m *Member) wayToLeader() string {
-	via, _ := m.group.Leader()
-	if via == "" {
-		via, _, _ = m.group.Detour()
+	if leader, _ := m.group.Leader(); leader != "" {
+		if m.transport.Reaches(leader).Err() != nil {
+			return ""
+		}
+		return leader
 	}
 
-	if via == "" || m.transport.Reaches(via).Err() != nil {
+	relay, _, ok := m.group.Detour()
+	if !ok || m.transport.Reaches(relay).Err() != nil {
 		return ""
 	}
-	return via
+	return anyDetour
 }
 
 // Connected returns a context that ends when this node is cut off, and has ended if it is. That is
