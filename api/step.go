@@ -20,7 +20,9 @@ const (
 	MaxChunkBytes     = 64 << 10
 	MaxLogLineBytes   = 4 << 10
 
+	MaxDelegators    = 8   // of a task
 	MaxChoices       = 100 // of a question
+	MaxChoiceDetails = 8   // of one choice
 	MaxOpenQuestions = 100 // that a task shows; further ones follow when these are answered
 	MaxOpenReceives  = 100 // steps of a task that wait for messages at the same time
 	MaxRaceSteps     = 1_000
@@ -95,6 +97,9 @@ type NewStep struct {
 	// Handles names the failed steps whose errors the function had seen when this step began. A
 	// redrive does not retry them, because the function has acted on their errors.
 	Handles []string `json:"handles,omitempty"`
+	// Within names the function step whose function has begun this step; empty: none. That step must
+	// be stored first. A rerun of this step repeats it, too.
+	Within string `json:"within,omitempty"`
 
 	StepTry
 
@@ -103,8 +108,15 @@ type NewStep struct {
 	Topic   string   `json:"topic,omitempty"` // whose next message the step receives
 	Race    []string `json:"race,omitempty"`  // names of sleeps, children, questions and receiving steps
 
+	// Delegate says that Task must find its function by its text or vector, and must not go to one of
+	// its delegators. If nobody fits, it fails at once with ErrorNoEligibleAgent instead of waiting.
+	Delegate bool `json:"delegate,omitzero"`
+	// Delegators is for the server itself, which overwrites it. See Task.Delegators.
+	Delegators []Delegator `json:"-"`
+
 	Question  json.RawMessage `json:"question,omitempty"`
 	Choices   []string        `json:"choices,omitempty"`   // the only answers to Question; empty: any JSON
+	Details   Details         `json:"details,omitempty"`   // that an answer may add to its choice
 	Audience  Audience        `json:"audience,omitempty"`  // of Question; empty: as the queue says
 	TimeoutMS int64           `json:"timeout_ms,omitzero"` // after which a Question or a Topic fails; 0: never
 
@@ -167,6 +179,10 @@ func (s *NewStep) Check() error {
 			"name: step %q is more than one of a function, sleep_ms, task, question, topic and race", s.Name)
 	case len(s.Choices) > 0 && kind != StepQuestion:
 		return Errorf(KindUnprocessable, "choices: belong to a question")
+	case s.Delegate && (kind != StepTask || s.Task.Type != "" || s.Task.Text == "" && len(s.Task.Vector) == 0):
+		return Errorf(KindUnprocessable, "delegate: needs a task with a text or a vector, and without a type")
+	case s.Within == s.Name:
+		return Errorf(KindUnprocessable, "within: step %q cannot be within itself", s.Name)
 	case s.Audience != "" && kind != StepQuestion:
 		return Errorf(KindUnprocessable, "audience: belongs to a question")
 	case s.TimeoutMS != 0 && kind != StepQuestion && kind != StepMessage:
@@ -180,7 +196,9 @@ func (s *NewStep) Check() error {
 		checkLabels("handles", s.Handles, MaxSteps),
 		checkLabels("race", s.Race, MaxRaceSteps),
 		checkLabels("choices", s.Choices, MaxChoices),
+		s.Details.check(s.Choices),
 		checkAudience(s.Audience),
+		CheckText("within", s.Within, MaxNameBytes),
 		CheckText("topic", s.Topic, MaxNameBytes),
 		CheckText("type", s.Type, MaxStepTypeBytes),
 		checkSize("question", s.Question, MaxTaskBytes),
@@ -241,6 +259,7 @@ func (s *NewStep) checkChild() error {
 type Step struct {
 	Number      int             `json:"number"` // 1 for the step that was stored first
 	Name        string          `json:"name"`
+	Within      string          `json:"within,omitempty"`
 	Kind        StepKind        `json:"kind"`
 	Status      StepStatus      `json:"status"`
 	Attempt     int             `json:"attempt"`    // of the task, which has last stored the step
@@ -263,6 +282,7 @@ type Step struct {
 	FairnessKey string          `json:"fairness_key,omitempty"` // StepTask: of the child, if it is not the parent's
 	Question    json.RawMessage `json:"question,omitempty"`
 	Choices     []string        `json:"choices,omitempty"`
+	Details     Details         `json:"details,omitempty"`
 	Audience    Audience        `json:"audience,omitempty"`    // empty: ForStaff
 	AnsweredBy  string          `json:"answered_by,omitempty"` // the Sender of the answer or the message
 	ClaimedBy   string          `json:"claimed_by,omitempty"`  // its By
@@ -300,7 +320,8 @@ func (l *StepList) Check() error {
 type Question struct {
 	Name     string          `json:"name"` // of its step
 	Question json.RawMessage `json:"question"`
-	Choices  []string        `json:"choices,omitempty"`  // the only answers; empty: any JSON
+	Choices  []string        `json:"choices,omitempty"` // the only answers; empty: any JSON
+	Details  Details         `json:"details,omitempty"`
 	Until    Timestamp       `json:"until,omitzero"`     // when it times out; 0: never
 	Audience Audience        `json:"audience,omitempty"` // empty: ForStaff
 }
@@ -385,12 +406,17 @@ func checkJSON(field string, value []byte) error {
 	return checkSize(field, value, MaxTaskBytes)
 }
 
-// Output is a chunk of a task's stream, or a line of its log. It has either Chunk or Log.
+// Output is an item of a task's stream, or a line of its log. It has either Chunk or Log, unless it
+// takes chunks back.
 type Output struct {
-	Chunk json.RawMessage `json:"chunk,omitempty"`
-	Log   string          `json:"log,omitempty"`
-	Level string          `json:"level,omitempty"` // of Log: debug, info, warning or error; empty: info
-	Step  string          `json:"step,omitempty"`  // whose function has written it; empty: none
+	// Type is StreamChunk, StreamToolCall or StreamToolResult; empty: StreamChunk. StreamAttempt takes
+	// back all that Step has streamed: readers drop it, and later readers never get it.
+	Type   StreamEventType `json:"type,omitempty"`
+	Chunk  json.RawMessage `json:"chunk,omitempty"`
+	Source string          `json:"source,omitempty"` // of Chunk: an agent, a node or a tool; empty: unknown
+	Log    string          `json:"log,omitempty"`
+	Level  string          `json:"level,omitempty"` // of Log: debug, info, warning or error; empty: info
+	Step   string          `json:"step,omitempty"`  // whose function has written it; empty: none
 }
 
 // Check returns an error unless the output is valid. The error names the field and the value.
@@ -398,6 +424,10 @@ func (o *Output) Check() error {
 	switch {
 	case len(o.Chunk) > 0 && o.Log+o.Level != "":
 		return Errorf(KindUnprocessable, "chunk: cannot be given together with log or level")
+	case o.Type == StreamAttempt && len(o.Chunk)+len(o.Source+o.Log+o.Level) > 0:
+		return Errorf(KindUnprocessable, "type: %s has no other field than step", o.Type)
+	case o.Type != StreamAttempt && len(o.Chunk) == 0 && string(o.Type)+o.Source != "":
+		return Errorf(KindUnprocessable, "chunk: is needed for type and source")
 	case len(o.Chunk) > MaxChunkBytes:
 		return Errorf(KindTooLarge, "chunk: %d bytes, at most %d are accepted", len(o.Chunk), MaxChunkBytes)
 	case len(o.Log) > MaxLogLineBytes:
@@ -405,10 +435,10 @@ func (o *Output) Check() error {
 	case !utf8.ValidString(o.Log):
 		return Errorf(KindUnprocessable, "log: is not valid UTF-8")
 	}
-	if err := checkChoice("level", o.Level, "", "debug", "info", "warning", "error"); err != nil {
-		return err
-	}
-	return CheckText("step", o.Step, MaxNameBytes)
+	return cmp.Or(checkChoice("level", o.Level, "", "debug", "info", "warning", "error"),
+		checkChoice("type", o.Type, "", StreamChunk, StreamToolCall, StreamToolResult, StreamAttempt),
+		CheckText("source", o.Source, MaxNameBytes),
+		CheckText("step", o.Step, MaxNameBytes))
 }
 
 // checkEach checks a list of at most MaxTaskBatch items.
@@ -477,6 +507,10 @@ type StreamEventType string
 // The types of the events of a stream.
 const (
 	StreamChunk StreamEventType = "chunk"
+	// StreamToolCall and StreamToolResult are chunks that describe the call of an agent's tool, and
+	// its outcome.
+	StreamToolCall   StreamEventType = "tool_call"
+	StreamToolResult StreamEventType = "tool_result"
 	// StreamAttempt says that a try of a step has failed or begins again, or without a step, the
 	// output outside of steps. Readers drop the earlier chunks that have the same Step and TaskID.
 	StreamAttempt StreamEventType = "attempt"
@@ -496,6 +530,7 @@ type StreamEvent struct {
 	TaskID  TaskID          `json:"task_id,omitzero"` // only in the stream of a run
 	Attempt int             `json:"attempt"`
 	Step    string          `json:"step,omitempty"`
+	Source  string          `json:"source,omitempty"` // see Output
 	Time    Timestamp       `json:"time"`
 	Chunk   json.RawMessage `json:"chunk,omitempty"`
 	Status  TaskStatus      `json:"status,omitzero"` // StreamEnd

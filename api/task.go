@@ -251,10 +251,12 @@ type NewTask struct {
 	DependsOnRefs []string `json:"-"` // like DependsOn, for tasks of the same request
 	// RunOnDependencyFailure lets the task run even if one of DependsOn fails or is cancelled.
 	// Otherwise the task fails too.
-	RunOnDependencyFailure bool            `json:"-"`
-	StateRefs              []string        `json:"state_refs,omitempty"` // keys of states that the task keeps from expiring
-	Metadata               json.RawMessage `json:"metadata,omitempty"`   // an object for the agent
-	TraceParent            string          `json:"traceparent,omitempty"`
+	RunOnDependencyFailure bool `json:"-"`
+	// Delegated is for the server itself, which does not keep it. See NewStep.Delegate.
+	Delegated   bool            `json:"-"`
+	StateRefs   []string        `json:"state_refs,omitempty"` // keys of states that the task keeps from expiring
+	Metadata    json.RawMessage `json:"metadata,omitempty"`   // an object for the agent
+	TraceParent string          `json:"traceparent,omitempty"`
 }
 
 // Check returns an error unless the task is valid. The error names the field and the value.
@@ -483,21 +485,23 @@ func (e *TaskError) check() error {
 
 // Error codes that the server itself gives to failed attempts and tasks.
 const (
-	ErrorLeaseExpired     = "lease_expired"
-	ErrorTimeout          = "attempt_timeout"
-	ErrorDeadline         = "deadline_exceeded"
-	ErrorAgentDied        = "agent_died"
-	ErrorEvicted          = "evicted"
-	ErrorDependencyFailed = "dependency_failed"
-	ErrorQueueDeleted     = "queue_deleted"
-	ErrorTooManyReleases  = "too_many_releases"
-	ErrorTooManyQuestions = "too_many_questions"
-	ErrorDelayed          = "delayed"    // of a delay for which the agent has given no reason
-	ErrorCancelled        = "cancelled"  // of a step whose child was cancelled
-	ErrorAbandoned        = "abandoned"  // see AbandonTasks
-	ErrorChildLost        = "child_lost" // of a step whose child a repair of the store has removed
-	ErrorNotUndone        = "not_undone" // a stopped task has not had its whole last run
-	ErrorStepTimeout      = "timeout"    // of a step that got no answer or message in time
+	ErrorLeaseExpired      = "lease_expired"
+	ErrorTimeout           = "attempt_timeout"
+	ErrorDeadline          = "deadline_exceeded"
+	ErrorAgentDied         = "agent_died"
+	ErrorEvicted           = "evicted"
+	ErrorNoEligibleAgent   = string(CodeNoEligibleAgent) // a delegated task fits nobody
+	ErrorDelegatedTooOften = "delegated_too_often"
+	ErrorDependencyFailed  = "dependency_failed"
+	ErrorQueueDeleted      = "queue_deleted"
+	ErrorTooManyReleases   = "too_many_releases"
+	ErrorTooManyQuestions  = "too_many_questions"
+	ErrorDelayed           = "delayed"    // of a delay for which the agent has given no reason
+	ErrorCancelled         = "cancelled"  // of a step whose child was cancelled
+	ErrorAbandoned         = "abandoned"  // see AbandonTasks
+	ErrorChildLost         = "child_lost" // of a step whose child a repair of the store has removed
+	ErrorNotUndone         = "not_undone" // a stopped task has not had its whole last run
+	ErrorStepTimeout       = "timeout"    // of a step that got no answer or message in time
 	// ErrorUnstableQuestion fails a task that asks something else after each answer.
 	ErrorUnstableQuestion = "unstable_question"
 )
@@ -539,6 +543,9 @@ type Task struct {
 	Parents         []Parent        `json:"parents,omitempty"`  // the tasks on which it depends; only when it is leased
 	Attempts        []Attempt       `json:"attempts,omitempty"` // the oldest first; in a lease, only one that it resumes
 
+	// Delegators are the functions that have delegated this task and its ancestors, its parent last.
+	// It is empty unless the task was delegated; see NewStep.Delegate.
+	Delegators []Delegator `json:"delegators,omitempty"`
 	// StepsEpoch changes when steps that have ended are changed or forgotten; see StepList.Known. In
 	// leases, it also changes after a restart and with the leader.
 	StepsEpoch     int        `json:"steps_epoch,omitzero"`
@@ -553,6 +560,12 @@ type Task struct {
 	Undoing bool `json:"undoing,omitzero"`
 	// LimitedSteps are the RateLimit.Steps of its queue; only when the task is leased.
 	LimitedSteps []string `json:"limited_steps,omitempty"`
+}
+
+// Delegator is a function that has delegated work.
+type Delegator struct {
+	Queue    string `json:"queue"`
+	Function string `json:"function,omitempty"` // empty: its agent lists no functions
 }
 
 // Parent is the outcome of a task on which a leased task depends.

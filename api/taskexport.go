@@ -116,6 +116,7 @@ func (t *Task) checkExported() error {
 	submitted := t.NewTask
 	submitted.RunAt = 0 // it may be the end of a backoff, which can come after the deadline
 	err := cmp.Or(submitted.Check(), CheckName("queue", t.Queue), CheckText("agent_id", t.Agent, MaxNameBytes),
+		checkDelegators(t.Delegators),
 		CheckText("function", t.Function, MaxNameBytes), CheckText("version", t.Version, MaxNameBytes),
 		checkTime("created_at", t.CreatedAt), checkTime("updated_at", t.UpdatedAt), checkOptionalTime("run_at", t.RunAt),
 		checkAttempt(t.Attempt), checkFailure(t.Error),
@@ -144,7 +145,22 @@ func (s *Step) checkExported() error {
 		checkValue("result", s.Result, MaxResultBytes), CheckText("type", s.Type, MaxStepTypeBytes),
 		CheckText("queue", s.Queue, MaxNameBytes), CheckText("topic", s.Topic, MaxNameBytes), checkAudience(s.Audience),
 		CheckText("answered_by", s.AnsweredBy, MaxSenderBytes), CheckText("claimed_by", s.ClaimedBy, MaxSenderBytes),
+		CheckText("within", s.Within, MaxNameBytes), s.Details.check(s.Choices),
 		CheckText("fairness_key", s.FairnessKey, MaxNameBytes), checkLabels("choices", s.Choices, MaxChoices), checkLabels("race", s.Race, MaxRaceSteps))
+}
+
+func checkDelegators(delegators []Delegator) error {
+	if err := CheckRange("number of delegators", len(delegators), 0, MaxDelegators); err != nil {
+		return err
+	}
+
+	for _, by := range delegators {
+		err := cmp.Or(CheckText("delegators.queue", by.Queue, MaxNameBytes), CheckText("delegators.function", by.Function, MaxNameBytes))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func checkAttempt(number int) error { return CheckRange("attempt", number, 0, MaxAttemptNumber) }

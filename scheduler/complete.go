@@ -148,9 +148,10 @@ func finishCall(c *commands.Call, result api.CallOutcome) api.CallOutcome {
 func (s *Scheduler) prepareCall(ctx context.Context, c *api.TaskCall) (_ commands.Call, err error) {
 	plain := commands.Call{TaskCall: *c}
 	if c.Kind == api.CallHeartbeat {
-		if plain.Submits, err = s.prepareChildren(ctx, c); err == nil {
-			plain.Steps, err = s.admitSteps(c)
-		}
+		return s.prepareHeartbeat(ctx, c)
+	}
+	if c.Kind == api.CallRelease && c.NotForMe {
+		plain.Error, err = s.screenHandBack(ctx, c)
 		return plain, err
 	}
 	if c.Kind != api.CallComplete || c.Effects.Empty() || s.completed(c) {
@@ -160,6 +161,20 @@ func (s *Scheduler) prepareCall(ctx context.Context, c *api.TaskCall) (_ command
 	if err != nil && s.completed(c) { // by a call that was on its way
 		return plain, nil
 	}
+	return p, err
+}
+
+// prepareHeartbeat adds the leader's decisions to the steps of a heartbeat.
+func (s *Scheduler) prepareHeartbeat(ctx context.Context, c *api.TaskCall) (p commands.Call, err error) {
+	p.TaskCall = *c
+	if p.Submits, err = s.prepareChildren(ctx, c); err != nil {
+		return p, err
+	}
+	if p.Steps, err = s.admitSteps(c); err != nil {
+		return p, err
+	}
+
+	p.Steps, err = s.screenDelegations(ctx, c, p.Steps, p.Submits)
 	return p, err
 }
 

@@ -60,7 +60,7 @@ func (t *task) function() string {
 
 func (t *task) need() affinity.Need {
 	function := t.function()
-	return affinity.Need{Function: function, Bound: function != t.new.Type}
+	return affinity.Need{Function: function, Bound: function != t.new.Type, Except: t.barredFunctions()}
 }
 
 // bind notes which function of its agent a lease has chosen for a task without a type.

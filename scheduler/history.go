@@ -55,6 +55,9 @@ func (h *history) bytes() int {
 	}
 	if h.Work != nil {
 		bytes += int(unsafe.Sizeof(*h.Work)) + linkBytes
+		for _, by := range h.Work.Delegators {
+			bytes += 2*stringBytes + len(by.Queue) + len(by.Function)
+		}
 	}
 	return bytes
 }

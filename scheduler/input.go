@@ -86,7 +86,7 @@ func (s *state) addQuestions(t *task, p *api.Task) error {
 			return err
 		}
 		p.Questions = append(p.Questions, api.Question{Name: step.Name, Question: question, Choices: step.Choices, Until: step.Until,
-			Audience: step.Audience})
+			Details: step.Details, Audience: step.Audience})
 	}
 	if len(p.Questions) > 0 && p.InputRequest == nil && t.Status == api.TaskInputRequired {
 		p.InputRequest = p.Questions[0].AsRequest()
@@ -209,11 +209,17 @@ func (w *wait) firstForCustomer() (step *journal.Step, refusal, err error) {
 }
 
 // chosen returns the response as it is stored. If the question has choices, the response must be
-// one of them.
+// one of them, perhaps with details.
 func chosen(question *journal.Step, response []byte) ([]byte, error) {
 	if len(question.Choices) == 0 {
 		return response, nil
 	}
+
+	var object map[string]json.RawMessage
+	if len(question.Details) > 0 && json.Unmarshal(response, &object) == nil && object != nil {
+		return response, question.Details.CheckAnswer(object, question.Choices)
+	}
+
 	choice := string(response) // forms and the command line send the choice "1" as a number
 	_ = json.Unmarshal(response, &choice)
 	if slices.Contains(question.Choices, choice) {

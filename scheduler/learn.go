@@ -172,16 +172,22 @@ func (x *tx) handBack(t *task) error {
 		}
 		t.new.AgentID = ""
 	}
-	d := commands.Decline{Agent: t.Agent}
-	if a := x.s.agents[t.Agent]; a != nil {
-		d.Trade = a.descriptionFor(t).Trade
-	}
+	d := x.s.declineOf(t)
 	t.Declined = append(slices.Clip(t.Declined), d)
 	t.unbind()
 	if d.Trade == 0 {
 		return nil
 	}
 	return x.learnFromAttempt(t, nil, api.ExampleHandedBack)
+}
+
+// declineOf returns what a hand-back of a running task adds to its list Declined.
+func (s *state) declineOf(t *task) commands.Decline {
+	d := commands.Decline{Agent: t.Agent}
+	if a := s.agents[t.Agent]; a != nil {
+		d.Trade = a.descriptionFor(t).Trade
+	}
+	return d
 }
 
 // reassign makes a task wait for one agent. A running attempt ends, and does not count.

@@ -85,7 +85,8 @@ type streamView struct {
 	recorded
 	queue, fairnessKey string
 	end                api.StreamEvent
-	changed            chan struct{} // closed when there is more; nil: the task has ended
+	changed            chan struct{}     // closed when there is more; nil: the task has ended
+	retracted          map[string]uint64 // results of Reader.Retracted
 }
 
 func (s *Scheduler) viewStream(id api.TaskID) (v streamView, err error) {
@@ -140,7 +141,27 @@ func (s *Scheduler) awaitChange(ctx context.Context, changed chan struct{}) bool
 
 func eventOf(id uint64, it *journal.Item) api.StreamEvent {
 	return api.StreamEvent{ID: id, Type: cmp.Or(api.StreamEventType(it.Level), api.StreamChunk), Attempt: it.Attempt, Step: it.Step,
-		Time: api.Timestamp(it.Time), Chunk: it.Data}
+		Source: it.Source, Time: api.Timestamp(it.Time), Chunk: it.Data}
+}
+
+// isRetracted reports whether an item is a chunk that its step has taken back.
+func (v *streamView) isRetracted(number uint64, it *journal.Item) (bool, error) {
+	if len(it.Data) == 0 {
+		return false, nil
+	}
+
+	last, ok := v.retracted[it.Step]
+	if !ok {
+		var err error
+		if last, err = v.Retracted(it.Step); err != nil {
+			return false, err
+		}
+		if v.retracted == nil {
+			v.retracted = map[string]uint64{}
+		}
+		v.retracted[it.Step] = last
+	}
+	return number <= last, nil
 }
 
 // send passes the items that follow after to fn, and returns the number of the last one.
@@ -160,11 +181,16 @@ func (v *streamView) send(ctx context.Context, after uint64, fn func(api.StreamE
 			return after, api.Refuse(api.KindConflict, api.CodeEventsCompacted,
 				"the stream of task %s no longer has the events after %d: read it from its beginning", v.Task, after)
 		}
+		retracted, err := v.isRetracted(next, it)
+		if err != nil {
+			return after, err
+		}
+
 		event := eventOf(next, it)
 		if after == 0 && next > 1 {
 			err = fn(api.StreamEvent{ID: next - 1, Type: api.StreamTruncated, Attempt: event.Attempt, Time: event.Time})
 		}
-		if err == nil {
+		if err == nil && !retracted {
 			err = fn(event)
 		}
 		after = next

@@ -223,11 +223,43 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 		return nil, nil, err
 	}
 
+	if err := x.resetEnclosing(t, steps); err != nil {
+		return nil, nil, err
+	}
 	if err := x.awaitForgottenChildren(t); err != nil {
 		return nil, nil, err
 	}
 	x.save(t)
 	return nil, nil, nil
+}
+
+// resetEnclosing resets the steps within which a rerun has forgotten others. A replay would skip
+// them otherwise, and never reach the forgotten ones.
+func (x *tx) resetEnclosing(t *task, forgotten []*journal.Step) error {
+	j := x.journal(t)
+	seen := map[string]bool{"": true} // an agent may have stored a cycle
+
+	for _, step := range forgotten {
+		for name := step.Within; !seen[name]; {
+			seen[name] = true
+
+			outer, err := j.Named(name)
+			if err != nil {
+				return err
+			}
+			if !exists(outer) || outer.Kind != api.StepFunction {
+				break
+			}
+
+			x.resetStep(t, outer)
+			err = x.toStream(t, func() error { return j.Discard(t.Work, name, false, t.Attempt, x.now) })
+			if err != nil {
+				return err
+			}
+			name = outer.Within
+		}
+	}
+	return nil
 }
 
 // awaitForgottenChildren suspends a queued task while children without a step are still stopping.

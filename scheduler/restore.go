@@ -161,7 +161,8 @@ func (x *tx) rebuild(e *api.ExportedTask) (*task, error) {
 		t.Started, t.Earlier = int64(a.StartedAt), append(t.Earlier, a)
 	}
 	t.Work = &commands.Work{Parent: p.ParentID, Run: p.RunID, ParentStep: e.ParentStep, Function: p.Function, Version: p.Version,
-		Epoch: p.StepsEpoch + min(p.Steps, 1), Undone: e.Undone}
+		Delegators: p.Delegators,
+		Epoch:      p.StepsEpoch + min(p.Steps, 1), Undone: e.Undone}
 	if p.Status == api.TaskScheduled && p.Steps > 0 { // its time may be only one of the things that it waits for
 		t.asked.RunAt = 0
 	}

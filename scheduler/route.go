@@ -289,11 +289,13 @@ func (t *task) threshold() (similarity float64, far bool) {
 }
 
 // refusable reports whether the fallback applies to a task that is unfit. Some proper tasks seem
-// unfit, too, so the fallback must be better than the best agent.
+// unfit, too, so the fallback must be better than the best agent. For a delegated task, an
+// error is.
 func (t *task) refusable() bool {
 	kind, _ := t.queue.fallback()
 	submitted := t.Seq != 0
-	return t.queue.config.Routing.MinSimilarity > 0 && (kind == "queue" || kind == "agent" || kind == "reject" && !submitted)
+	hasAlternative := kind == "queue" || kind == "agent" || kind == "reject" && !submitted || t.delegated()
+	return t.queue.config.Routing.MinSimilarity > 0 && hasAlternative
 }
 
 // forAlike returns the similarity that an agent needs if it is alike to the best one. The best one
@@ -561,7 +563,8 @@ func (d *dispatcher) screen(ctx context.Context, q *queue, c *commands.Submit, r
 		for refused[at] != nil {
 			at++
 		}
-		if _, repeated := d.state.repeats(q.name, &t, d.now()); !repeated { // the agents may have changed since
+		_, repeated := d.state.repeats(q.name, &t, d.now()) // the agents may have changed since
+		if !repeated && !t.New.Delegated {                  // see screenDelegations
 			refused[at] = d.reject(q, &t.New)
 		}
 		if refused[at] == nil {

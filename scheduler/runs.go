@@ -106,15 +106,21 @@ func adoptChild(parent *task, j journal.Writer, child *commands.Submission, step
 }
 
 // submitChild submits the one task of c for a step. If the parent is stopping, so does the child.
-func (x *tx) submitChild(parent *task, j journal.Writer, c *commands.Submit, step int) error {
+func (x *tx) submitChild(parent *task, j journal.Writer, c *commands.Submit, n *api.NewStep, step int) error {
 	child := &c.Tasks[0]
 	adoptChild(parent, j, child, step)
+	if n.Delegate {
+		child.Work.Delegators = n.Delegators
+	}
 	if _, _, err := x.submitChecked(c); err != nil {
 		return err
 	}
 
 	if code := parent.stopCode(); code != "" {
 		return x.stop(x.s.tasks[child.ID], code)
+	}
+	if t := x.s.tasks[child.ID]; t != nil && n.Error != nil { // see screenDelegations
+		return x.end(t, api.TaskFailed, new(*n.Error))
 	}
 	return nil
 }

@@ -160,6 +160,10 @@ func (r *runReader) sendItem(ctx context.Context, v *streamView, n, number uint6
 		r.missing = true
 		return err
 	}
+
+	if retracted, err := v.isRetracted(number, it); retracted || err != nil {
+		return err
+	}
 	event := eventOf(n, it)
 	event.TaskID, r.missing = v.Task, false
 	return r.fn(event)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -240,15 +241,7 @@ func (s *Scheduler) checkHidden(id api.TaskID, names []string, only commands.Que
 
 // prepareChildren returns a Submit for each child among the steps of a heartbeat, in their order.
 func (s *Scheduler) prepareChildren(ctx context.Context, c *api.TaskCall) (commands.Graph, error) {
-	var tasks []api.NewTask
-	var names []string // of their steps
-	for i := range c.Steps {
-		if step := &c.Steps[i]; step.Task != nil {
-			tasks = append(tasks, *step.Task)
-			names = append(names, step.Name)
-		}
-	}
-	if len(tasks) == 0 {
+	if !slices.ContainsFunc(c.Steps, func(n api.NewStep) bool { return n.Task != nil }) {
 		return nil, nil
 	}
 
@@ -258,8 +251,25 @@ func (s *Scheduler) prepareChildren(ctx context.Context, c *api.TaskCall) (comma
 		s.state.Unlock()
 		return nil, errLeaseLost(c.ID)
 	}
-	queue := parent.queue.name
+	queue, tags := parent.queue.name, parent.new.Tags
 	s.state.Unlock()
+
+	var tasks []api.NewTask
+	var names []string // of their steps
+	for i := range c.Steps {
+		step := &c.Steps[i]
+		if step.Task == nil {
+			continue
+		}
+
+		child := *step.Task
+		child.Delegated = step.Delegate
+		if step.Delegate && child.Tags == nil { // they may keep a tenant's work with its own agents
+			child.Tags = tags
+		}
+		tasks = append(tasks, child)
+		names = append(names, step.Name)
+	}
 
 	if err := s.checkHidden(c.ID, names, queuesOf(ctx)); err != nil {
 		return nil, err
@@ -452,7 +462,7 @@ func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, step *journal.
 			step.FairnessKey = key
 		}
 		j.Put(step)
-		return step, x.submitChild(t, j, child, step.Number)
+		return step, x.submitChild(t, j, child, n, step.Number)
 	case api.StepQuestion:
 		j.Put(step)
 		return step, x.showQuestion(t, j, step)
@@ -470,6 +480,7 @@ func (x *tx) newStep(t *task, j journal.Writer, n *api.NewStep) *journal.Step {
 
 	step := &journal.Step{Step: api.Step{
 		Name:      n.Name,
+		Within:    n.Within,
 		Kind:      n.Kind(),
 		Status:    api.StepWaiting,
 		Attempt:   t.Attempt,
@@ -477,6 +488,7 @@ func (x *tx) newStep(t *task, j journal.Writer, n *api.NewStep) *journal.Step {
 		Type:      n.Type,
 		Topic:     n.Topic,
 		Choices:   n.Choices,
+		Details:   n.Details,
 		Race:      n.Race,
 	}}
 	if millis := n.SleepMS + n.TimeoutMS; millis > 0 {

@@ -35,6 +35,11 @@ func (x *tx) release(t *task, c *commands.Call) (refusal, err error) {
 	switch {
 	case t.CancelBy != 0 || !commands.Detailed(&c.TaskCall):
 		return nil, x.giveBack(t, c.NotForMe)
+	case c.NotForMe: // nobody else could take it, see screenHandBack
+		if err := x.giveBack(t, true); err != nil {
+			return nil, err
+		}
+		return nil, x.end(t, api.TaskFailed, new(c.Error))
 	case c.Park:
 		x.park(t, c.Error)
 		return nil, nil

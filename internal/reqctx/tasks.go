@@ -116,7 +116,10 @@ func TaskBytes(t *api.Task) int {
 	n := taskFixedBytes + len(t.Payload) + len(t.Metadata) + len(t.Text) + componentBytes*len(t.Vector) +
 		len(api.TaskID{})*len(t.DependsOn) + len(t.Progress) + len(t.InputRequest) + len(t.InputResponse) + len(t.Result)
 	for i := range t.Questions {
-		n += len(t.Questions[i].Question) + api.MaxNameBytes*(1+len(t.Questions[i].Choices))
+		n += len(t.Questions[i].Question) + api.MaxNameBytes*(1+len(t.Questions[i].Choices)) + detailsBytes(t.Questions[i].Details)
+	}
+	for _, by := range t.Delegators {
+		n += len(by.Queue) + len(by.Function)
 	}
 	for i := range t.Attempts {
 		n += errorBytes(t.Attempts[i].Error)
@@ -127,7 +130,16 @@ func TaskBytes(t *api.Task) int {
 // StepBytes returns the approximate memory that a step takes without its result.
 func StepBytes(s *api.Step) int {
 	const fixedBytes = 256
-	return fixedBytes + len(s.Name) + len(s.Type) + len(s.FairnessKey) + api.MaxNameBytes*(len(s.Choices)+len(s.Race)) + errorBytes(s.Error)
+	texts := len(s.Name) + len(s.Within) + len(s.Type) + len(s.FairnessKey)
+	lists := api.MaxNameBytes*(len(s.Choices)+len(s.Race)) + detailsBytes(s.Details)
+	return fixedBytes + texts + lists + errorBytes(s.Error)
+}
+
+func detailsBytes(details api.Details) (n int) {
+	for _, fields := range details {
+		n += api.MaxNameBytes * (1 + len(fields))
+	}
+	return n
 }
 
 // errorBytes returns the size of an error's texts, or 0 for nil.

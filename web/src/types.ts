@@ -601,6 +601,7 @@ export type Question = {
     question: Json;
     /** The only answers. Absent: any JSON. */
     choices?: string[];
+    details?: {[key: string]: {[key: string]: 'string' | 'object'}};
     /** Absent: staff. */
     audience?: 'staff' | 'customer';
     /** When the question times out. */
@@ -799,7 +800,10 @@ export type Step = {
     /** The fairness key of the child, if it is not the parent's. */
     fairness_key?: string;
     until?: string;
+    /** The function step whose function has begun this step. */
+    within?: string;
     choices?: string[];
+    details?: {[key: string]: {[key: string]: 'string' | 'object'}};
     /** Of a question. Absent: staff. */
     audience?: 'staff' | 'customer';
     /** Whose key or token has answered the question, or sent the message. */
@@ -813,12 +817,14 @@ export type Step = {
 
 export type StreamEvent = {
     id: number;
-    type: 'chunk' | 'attempt' | 'question' | 'truncated' | 'end';
+    type: 'chunk' | 'tool_call' | 'tool_result' | 'attempt' | 'question' | 'truncated' | 'end';
     attempt: number;
     task_id?: string;
     step?: string;
     time: string;
     chunk?: Json;
+    /** The agent, node or tool from which the chunk comes. */
+    source?: string;
     status?: Status;
 };
 
@@ -853,6 +859,12 @@ export type Task = {
     parent_id?: string;
     /** It is a step of its parent. */
     called?: boolean;
+    /** The functions that have delegated this task and its ancestors, its parent last. Absent: it was not delegated. */
+    delegators?: {
+        queue: string;
+        /** Absent: its agent lists no functions. */
+        function?: string;
+    }[];
     run_id?: string;
     /** The number of stored steps. */
     steps?: number;

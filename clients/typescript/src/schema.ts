@@ -400,7 +400,15 @@ export type Step = {
     /** The fairness key of the child, if it is not the parent's. */
     fairnessKey?: string;
     until?: Date;
+    /** The function step whose function has begun this step. */
+    within?: string;
     choices?: string[];
+    /** The fields that an answer may add to each choice, with their types. Such an answer is an object whose type is the choice. */
+    details?: {
+        [key: string]: {
+            [key: string]: "string" | "object";
+        };
+    };
     /**
      * Of a question. Absent: staff.
      * @enum {string}
@@ -457,6 +465,12 @@ export type Task = {
     parentId?: string;
     /** It is a step of its parent. */
     called?: boolean;
+    /** The functions that have delegated this task and its ancestors, its parent last. Absent: it was not delegated. */
+    delegators?: {
+        queue: string;
+        /** Absent: its agent lists no functions. */
+        function?: string;
+    }[];
     /**
      * Format: uuid
      * A UUID that the server chooses.
@@ -472,6 +486,12 @@ export type Task = {
         question: unknown;
         /** The only answers. Absent: any JSON. */
         choices?: string[];
+        /** The fields that an answer may add to each choice, with their types. Such an answer is an object whose type is the choice. */
+        details?: {
+            [key: string]: {
+                [key: string]: "string" | "object";
+            };
+        };
         /**
          * Absent: staff.
          * @enum {string}
@@ -565,6 +585,7 @@ export type Outlier = {
 export const free: ReadonlySet<string> = new Set([
     'chunk',
     'counts',
+    'details',
     'filter',
     'input',
     'input_request',

@@ -148,6 +148,7 @@ type Request[A Agent] struct {
 	Model         *Model  // nil: agents are ranked by their similarity and their words
 	Trades        int     // of so many trades, Similars should have an agent; 0: any number
 	Now           int64
+	WithAbsent    bool // agents that are offline or draining count as active
 }
 
 // Similar is an agent with its similarity to a task, from 0 to 1.
@@ -304,7 +305,9 @@ func (r *Request[A]) suits(a A, d *Description) (suits, active bool) {
 	if !d.Takes(r.Need) || r.Skip != nil && r.Skip(a, d) {
 		return false, false
 	}
-	return a.Suits(r.Tags, r.Pin, r.Now)
+
+	suits, active = a.Suits(r.Tags, r.Pin, r.Now)
+	return suits, active || suits && r.WithAbsent
 }
 
 // belowFloor reports whether a task with this similarity has nothing to do with a description. The

@@ -190,13 +190,17 @@ func (d *Description) Misfits(size int) bool {
 
 // Need says which function a task needs.
 type Need struct {
-	Function string // empty: its vector chooses one
-	Bound    bool   // an agent that lists no functions will not do
+	Function string   // empty: its vector chooses one
+	Bound    bool     // an agent that lists no functions will not do
+	Except   []string // functions that its vector must not choose
 }
 
 // Takes reports whether a task may get this description.
 func (d *Description) Takes(n Need) bool {
-	return d.Function == n.Function || d.Function == "" && !n.Bound || n.Function == "" && !d.byName
+	if d.Function == n.Function || d.Function == "" && !n.Bound {
+		return true
+	}
+	return n.Function == "" && !d.byName && !slices.Contains(n.Except, d.Function)
 }
 
 // Similarity returns the similarity of the description to a task's vector.

@@ -21,7 +21,7 @@ func (h *Header) Public(p *api.Task) {
 	if w := h.Work; w != nil {
 		p.Function, p.ParentID, p.RunID, p.Steps = w.Function, w.Parent, w.Run, w.Steps
 		p.StepsEpoch, p.UnreadMessages, p.Version, p.Parked = w.Epoch, w.Unread, w.Version, w.Parked
-		p.Called = w.ParentStep != 0
+		p.Called, p.Delegators = w.ParentStep != 0, w.Delegators
 		p.Undoing = w.UndoBy != 0 && !h.Status.Terminal()
 	}
 	if h.Status == api.TaskRunning {

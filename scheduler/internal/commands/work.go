@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/vectord/vectord/api"
@@ -13,8 +14,9 @@ type Work struct {
 	ParentStep   int        // number of the parent's step that waits for the task; 0: it is a follow-up
 	RunCancelled bool       // tasks that its completion submits are cancelled at once
 
-	Function string // that the last lease has chosen for a task without a type
-	Unbound  bool   // the next lease may choose another function
+	Function   string          // that the last lease has chosen for a task without a type
+	Unbound    bool            // the next lease may choose another function
+	Delegators []api.Delegator // see api.Task.Delegators; never changed
 
 	// The size of its journal.
 	Steps, StepBytes, Children int
@@ -91,12 +93,16 @@ func (w *Work) numbers() [13]*int {
 		&w.Wait.Children, &w.Wait.Alarm, &w.Forgotten, &w.Crashes, &w.Wait.Stopping}
 }
 
-func (w *Work) flags() []*bool {
-	return []*bool{&w.RunCancelled, &w.Unbound, &w.Wait.Suspended, &w.Begun, &w.Parked, &w.Undoable, &w.Undone}
+func (w *Work) flags(delegated *bool) []*bool {
+	return []*bool{&w.RunCancelled, &w.Unbound, &w.Wait.Suspended, &w.Begun, &w.Parked, &w.Undoable, &w.Undone, delegated}
 }
 
 func (w *Work) append(dst []byte) []byte {
-	dst = AppendFlags(append(append(dst, w.Parent[:]...), w.Run[:]...), w.flags()...)
+	delegated := len(w.Delegators) > 0
+	dst = AppendFlags(append(append(dst, w.Parent[:]...), w.Run[:]...), w.flags(&delegated)...)
+	if delegated {
+		dst = appendDelegators(dst, w.Delegators)
+	}
 	dst = binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(dst, w.Function), w.Version), w.Stop)
 	dst = binary.AppendStrings(binary.AppendBytes(dst, w.NeedsTurn), w.Misfits)
 	for _, n := range w.numbers() {
@@ -117,7 +123,11 @@ func (w *Work) append(dst []byte) []byte {
 
 func readWork(r *binary.Reader) *Work {
 	w := &Work{Parent: r.Bytes16(), Run: r.Bytes16()}
-	ReadFlags(r, w.flags()...)
+	var delegated bool
+	ReadFlags(r, w.flags(&delegated)...)
+	if delegated {
+		w.Delegators = readDelegators(r)
+	}
 	w.Function, w.Version, w.Stop, w.NeedsTurn = r.String(), r.String(), r.String(), r.String()
 	w.Misfits = r.Strings()
 	for _, n := range w.numbers() {
@@ -133,6 +143,53 @@ func readWork(r *binary.Reader) *Work {
 	}
 	w.DelayedSince, w.UndoBy = r.Int64(), r.Int64()
 	return w
+}
+
+func appendDelegators(dst []byte, delegators []api.Delegator) []byte {
+	dst = binary.AppendUvarint(dst, len(delegators))
+	for _, by := range delegators {
+		dst = binary.AppendBytes(binary.AppendBytes(dst, by.Queue), by.Function)
+	}
+	return dst
+}
+
+func readDelegators(r *binary.Reader) (delegators []api.Delegator) {
+	for range r.Count(2) {
+		delegators = append(delegators, api.Delegator{Queue: r.String(), Function: r.String()})
+	}
+	return delegators
+}
+
+// AppendDetails appends the details of a question.
+func AppendDetails(dst []byte, details api.Details) []byte {
+	dst = binary.AppendUvarint(dst, len(details))
+	for _, choice := range slices.Sorted(maps.Keys(details)) {
+		fields := details[choice]
+		dst = binary.AppendUvarint(binary.AppendBytes(dst, choice), len(fields))
+		for _, name := range slices.Sorted(maps.Keys(fields)) {
+			dst = binary.AppendBytes(binary.AppendBytes(dst, name), fields[name])
+		}
+	}
+	return dst
+}
+
+// ReadDetails reads what AppendDetails has encoded.
+func ReadDetails(r *binary.Reader) api.Details {
+	choices := r.Count(2)
+	if choices == 0 {
+		return nil
+	}
+
+	details := api.Details{}
+	for range choices {
+		choice, fields := r.String(), map[string]api.DetailType{}
+		for range r.Count(2) {
+			name := r.String()
+			fields[name] = api.DetailType(r.String())
+		}
+		details[choice] = fields
+	}
+	return details
 }
 
 // AppendFlags appends a byte that has up to eight flags, the first one in its lowest bit.
@@ -169,7 +226,7 @@ func Detailed(c *api.TaskCall) bool {
 	case api.CallFail:
 		return hasDetails(&c.Error)
 	case api.CallRelease:
-		return len(c.WaitFor) > 0 || c.DelayMS != 0 || c.Park
+		return len(c.WaitFor) > 0 || c.DelayMS != 0 || c.Park || c.Error.Code != ""
 	case api.CallHeartbeat:
 		return len(c.Steps)+len(c.Output) > 0
 	case api.CallRequestInput:
@@ -197,6 +254,7 @@ func (c *Call) appendDetails(dst []byte) []byte {
 		o := &c.Output[i]
 		dst = binary.AppendBytes(binary.AppendBytes(dst, o.Chunk), o.Log)
 		dst = binary.AppendBytes(binary.AppendBytes(dst, o.Level), o.Step)
+		dst = binary.AppendBytes(binary.AppendBytes(dst, o.Type), o.Source)
 	}
 	return dst
 }
@@ -242,7 +300,8 @@ func (c *Call) readReport(r *binary.Reader) {
 	c.OutputOffset = r.Int()
 	c.Output = make([]api.Output, r.Count(4))
 	for i := range c.Output {
-		c.Output[i] = api.Output{Chunk: r.Bytes(), Log: r.String(), Level: r.String(), Step: r.String()}
+		c.Output[i] = api.Output{Chunk: r.Bytes(), Log: r.String(), Level: r.String(), Step: r.String(),
+			Type: api.StreamEventType(r.String()), Source: r.String()}
 	}
 }
 
@@ -253,7 +312,8 @@ func stepMillis(s *api.NewStep) [6]*int64 {
 // appendStep appends a step without its child.
 func appendStep(dst []byte, s *api.NewStep) []byte {
 	dst = AppendFlags(dst, new(s.Task != nil), new(s.MaxRetries != nil), &s.Running, &s.WholeQueue,
-		new(s.Audience == api.ForStaff), new(s.Audience == api.ForCustomer))
+		new(s.Audience == api.ForStaff), new(s.Audience == api.ForCustomer), &s.Delegate, new(len(s.Details) > 0))
+	dst = binary.AppendBytes(dst, s.Within)
 	dst = binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(dst, s.Name), s.Topic), s.Type)
 	dst = binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(dst, s.Input), s.Result), s.Question)
 	dst = binary.AppendStrings(binary.AppendStrings(binary.AppendStrings(dst, s.Handles), s.Race), s.Choices)
@@ -264,19 +324,25 @@ func appendStep(dst []byte, s *api.NewStep) []byte {
 	if s.MaxRetries != nil {
 		dst = binary.AppendUvarint(dst, *s.MaxRetries)
 	}
+	if s.Delegate {
+		dst = appendDelegators(dst, s.Delegators)
+	}
+	if len(s.Details) > 0 {
+		dst = AppendDetails(dst, s.Details)
+	}
 	return dst
 }
 
 func readStep(r *binary.Reader, s *api.NewStep) (isChild bool) {
-	var hasMaxRetries, forStaff, forCustomer bool
-	ReadFlags(r, &isChild, &hasMaxRetries, &s.Running, &s.WholeQueue, &forStaff, &forCustomer)
+	var hasMaxRetries, forStaff, forCustomer, hasDetails bool
+	ReadFlags(r, &isChild, &hasMaxRetries, &s.Running, &s.WholeQueue, &forStaff, &forCustomer, &s.Delegate, &hasDetails)
 	if forStaff {
 		s.Audience = api.ForStaff
 	} else if forCustomer {
 		s.Audience = api.ForCustomer
 	}
 
-	s.Name, s.Topic, s.Type = r.String(), r.String(), r.String()
+	s.Within, s.Name, s.Topic, s.Type = r.String(), r.String(), r.String(), r.String()
 	s.Input, s.Result, s.Question = r.Bytes(), r.Bytes(), r.Bytes()
 	s.Handles, s.Race, s.Choices = r.Strings(), r.Strings(), r.Strings()
 	s.Error, s.Failures = ReadFailure(r), r.Int()
@@ -285,6 +351,12 @@ func readStep(r *binary.Reader, s *api.NewStep) (isChild bool) {
 	}
 	if hasMaxRetries {
 		s.MaxRetries = new(r.Int())
+	}
+	if s.Delegate {
+		s.Delegators = readDelegators(r)
+	}
+	if hasDetails {
+		s.Details = ReadDetails(r)
 	}
 	return isChild
 }

@@ -16,14 +16,15 @@ import (
 
 // The key of a row is the task's id, one of these kinds, and a number or a name.
 const (
-	kindStep   = 's' // number → the step without its result
-	kindResult = 'r' // number → the step's result
-	kindInput  = 'i' // number → the step's input or question
-	kindName   = 'n' // name → the step's number
-	kindChild  = 't' // number → id
-	kindChunk  = 'c' // number → item of the stream
-	kindLine   = 'l' // number → item of the log
-	kindWriter = 'w' // name of a step → the attempt whose chunks of this step are in the stream
+	kindStep      = 's' // number → the step without its result
+	kindResult    = 'r' // number → the step's result
+	kindInput     = 'i' // number → the step's input or question
+	kindName      = 'n' // name → the step's number
+	kindChild     = 't' // number → id
+	kindChunk     = 'c' // number → item of the stream
+	kindLine      = 'l' // number → item of the log
+	kindWriter    = 'w' // name of a step → the attempt whose chunks of this step are in the stream
+	kindRetracted = 'x' // name of a step → the last item of the stream when the step took its chunks back
 
 	kindTopic   = 'p' // topic → how many messages were sent and received
 	kindMessage = 'm' // topic, 0, number → message
@@ -103,14 +104,18 @@ func (s *Step) numbers() [9]*int {
 	return [...]*int{&s.Attempt, &s.InputBytes, &s.ResultBytes, &s.Failures, &s.AwaitedBy, &s.InRace, &s.Delays, &s.Message, &s.HandledBy}
 }
 
-func (s *Step) flags() []*bool { return []*bool{&s.Void, &s.Erased, &s.Admitted} }
+func (s *Step) flags(nested *bool) []*bool { return []*bool{&s.Void, &s.Erased, &s.Admitted, nested} }
 
 // Step returns the step with a number, or nil if there is none.
 func (r Reader) Step(number int) (*Step, error) {
 	s := &Step{Step: api.Step{Number: number}}
 	ok, err := r.read(r.numbered(kindStep, uint64(number)), func(in *binary.Reader) {
 		s.Name, s.Kind, s.Status, s.Type = in.String(), api.StepKind(in.String()), api.StepStatus(in.String()), in.String()
-		commands.ReadFlags(in, s.flags()...)
+		var nested bool
+		commands.ReadFlags(in, s.flags(&nested)...)
+		if nested {
+			s.Within = in.String()
+		}
 		for _, n := range s.numbers() {
 			*n = in.Int()
 		}
@@ -126,6 +131,9 @@ func (r Reader) Step(number int) (*Step, error) {
 			s.AnsweredBy, s.Topic, s.Choices = in.String(), in.String(), in.Strings()
 			if len(in.Rest) > 0 {
 				s.Audience, s.ClaimedBy = api.Audience(in.String()), in.String()
+			}
+			if len(in.Rest) > 0 {
+				s.Details = commands.ReadDetails(in)
 			}
 		case api.StepRace:
 			s.Race = in.Strings()
@@ -176,7 +184,11 @@ func (w Writer) Add(work *commands.Work, s *Step, input []byte) {
 // Put writes a step.
 func (w Writer) Put(s *Step) {
 	row := binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(nil, s.Name), s.Kind), s.Status)
-	row = commands.AppendFlags(binary.AppendBytes(row, s.Type), s.flags()...)
+	nested := s.Within != ""
+	row = commands.AppendFlags(binary.AppendBytes(row, s.Type), s.flags(&nested)...)
+	if nested {
+		row = binary.AppendBytes(row, s.Within)
+	}
 	for _, n := range s.numbers() {
 		row = binary.AppendUvarint(row, *n)
 	}
@@ -190,8 +202,11 @@ func (w Writer) Put(s *Step) {
 		}
 	case api.StepQuestion, api.StepMessage:
 		row = binary.AppendStrings(binary.AppendBytes(binary.AppendBytes(row, s.AnsweredBy), s.Topic), s.Choices)
-		if s.Audience != "" || s.ClaimedBy != "" {
+		if s.Audience != "" || s.ClaimedBy != "" || len(s.Details) > 0 {
 			row = binary.AppendBytes(binary.AppendBytes(row, s.Audience), s.ClaimedBy)
+		}
+		if len(s.Details) > 0 {
+			row = commands.AppendDetails(row, s.Details)
 		}
 	case api.StepRace:
 		row = binary.AppendStrings(row, s.Race)

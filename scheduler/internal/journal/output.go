@@ -15,12 +15,13 @@ type Item struct {
 	Step    string
 	Level   string // of a line; in a stream, the type of an event that is no chunk
 	Data    []byte // a chunk or a line
+	Source  string // of a chunk
 }
 
-// itemBytes is what an item counts against the limit of its list, besides its step and its data.
+// itemBytes is what an item counts against the limit of its list, besides its texts.
 const itemBytes = 32
 
-func (it *Item) size() int { return itemBytes + len(it.Step) + len(it.Data) }
+func (it *Item) size() int { return itemBytes + len(it.Step) + len(it.Data) + len(it.Source) }
 
 // list is a stream or a log, with its limits.
 type list struct {
@@ -41,7 +42,10 @@ func (r Reader) Line(number uint64) (*Item, error) { return r.item(log, number) 
 
 func (r Reader) item(l list, number uint64) (it *Item, err error) {
 	_, err = r.read(r.numbered(l.kind, number), func(in *binary.Reader) {
-		it = &Item{in.Int64(), in.Int(), in.String(), in.String(), in.Bytes()}
+		it = &Item{Time: in.Int64(), Attempt: in.Int(), Step: in.String(), Level: in.String(), Data: in.Bytes()}
+		if len(in.Rest) > 0 {
+			it.Source = in.String()
+		}
 	})
 	return it, err
 }
@@ -52,6 +56,14 @@ func (w Writer) Append(work *commands.Work, output []api.Output, attempt int, no
 	begun := map[string]bool{}
 	for i := range output {
 		o := &output[i]
+		if o.Type == api.StreamAttempt {
+			if err := w.retract(work, o.Step, attempt, now); err != nil {
+				return err
+			}
+			delete(begun, o.Step)
+			continue
+		}
+
 		it := Item{Time: now, Attempt: attempt, Step: o.Step}
 		if len(o.Chunk) == 0 {
 			it.Level, it.Data = cmp.Or(o.Level, "info"), []byte(o.Log)
@@ -64,7 +76,10 @@ func (w Writer) Append(work *commands.Work, output []api.Output, attempt int, no
 			}
 			begun[o.Step] = true
 		}
-		it.Data = o.Chunk
+		it.Data, it.Source = o.Chunk, o.Source
+		if o.Type != api.StreamChunk {
+			it.Level = string(o.Type)
+		}
 		w.push(stream, &work.Stream, &it)
 	}
 	if err := w.trim(stream, &work.Stream, keptFrom); err != nil {
@@ -107,6 +122,25 @@ func (w Writer) Discard(work *commands.Work, step string, keepOwn bool, attempt 
 	return err
 }
 
+// retract discards the chunks of a step, and hides them from later readers.
+func (w Writer) retract(work *commands.Work, step string, attempt int, now int64) error {
+	before := work.Stream.Last
+	if err := w.Discard(work, step, false, attempt, now); err != nil {
+		return err
+	}
+
+	if work.Stream.Last != before {
+		w.put(w.named(kindRetracted, step), binary.AppendUvarint(nil, before))
+	}
+	return nil
+}
+
+// Retracted returns the number of the item up to which a step has taken its chunks back, or 0.
+func (r Reader) Retracted(step string) (last uint64, err error) {
+	_, err = r.read(r.named(kindRetracted, step), func(in *binary.Reader) { last = in.Uvarint() })
+	return last, err
+}
+
 // Announce adds an event about a step to the stream.
 func (w Writer) Announce(work *commands.Work, event api.StreamEventType, step string, attempt int, now int64) {
 	w.push(stream, &work.Stream, &Item{Time: now, Attempt: attempt, Step: step, Level: string(event)})
@@ -119,7 +153,11 @@ func (w Writer) push(l list, t *commands.Tail, it *Item) {
 	t.Last++
 	t.Bytes += it.size()
 	row := binary.AppendUvarint(binary.AppendUvarint(nil, it.Time), it.Attempt)
-	w.put(w.numbered(l.kind, t.Last), binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(row, it.Step), it.Level), it.Data))
+	row = binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(row, it.Step), it.Level), it.Data)
+	if it.Source != "" {
+		row = binary.AppendBytes(row, it.Source)
+	}
+	w.put(w.numbered(l.kind, t.Last), row)
 }
 
 func (w Writer) trim(l list, t *commands.Tail, keptFrom int64) error {

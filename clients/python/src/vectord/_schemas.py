@@ -21,22 +21,15 @@ class TaskError:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Question:
-    name: str
-    question: Any
-    choices: list[str] | None = None
+class Delegator:
     """
-    The only answers. Absent: any JSON.
+    A function that has delegated work.
     """
 
-    audience: Literal["staff", "customer"] | None = None
+    queue: str
+    function: str | None = None
     """
-    Absent: staff.
-    """
-
-    until: datetime | None = None
-    """
-    When the question times out.
+    Absent: its agent lists no functions.
     """
 
 
@@ -491,6 +484,27 @@ class Parent:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Question:
+    name: str
+    question: Any
+    choices: list[str] | None = None
+    """
+    The only answers. Absent: any JSON.
+    """
+
+    details: dict[str, dict[str, Literal["string", "object"]]] | None = None
+    audience: Literal["staff", "customer"] | None = None
+    """
+    Absent: staff.
+    """
+
+    until: datetime | None = None
+    """
+    When the question times out.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
 class ScheduleInfo:
     name: str
     version: int
@@ -688,6 +702,11 @@ class Task:
     called: bool | None = None
     """
     It is a step of its parent.
+    """
+
+    delegators: list[Delegator] | None = None
+    """
+    The functions that have delegated this task and its ancestors, its parent last. Absent: it was not delegated.
     """
 
     run_id: str | None = None
