@@ -12,6 +12,7 @@ import zoneinfo
 from typing import Any
 
 import msgspec
+import numpy
 import pydantic
 import pytest
 from conftest import GIVE_UP_SECONDS
@@ -20,6 +21,7 @@ from pydantic.alias_generators import to_camel
 
 import vectord
 from vectord._values import decoder, encode, require_same
+from vectord._worker import shapes
 
 
 class Invoice(BaseModel):
@@ -183,6 +185,23 @@ class Branch:
 def test_defaults_of_decoded_dataclasses_are_written() -> None:
     value = decoder(dict[str, Branch])(b'{"trunk": {"branches": [{}]}}')
     assert json.loads(encode(value)) == {"trunk": {"length": 1, "branches": [{"length": 1, "branches": []}]}}
+
+
+class Score(float):
+    pass
+
+
+class Count(int):
+    pass
+
+
+def test_numbers_of_other_classes() -> None:
+    for number in Score(0.5), Count(3), numpy.float64(0.1), numpy.float32(0.1), numpy.int64(7), numpy.True_:
+        [again] = shapes.store([number]).value
+        assert (again, type(again)) == (number, type(number))
+
+    with pytest.raises(ValueError, match="JSON has no number"):
+        encode(numpy.float32("nan"))
 
 
 def test_unions() -> None:

@@ -210,6 +210,23 @@ def _equal(a: Any, b: Any) -> bool:
         return same_class and hasattr(b, "tolist") and a.tolist() == b.tolist()
 
 
+def is_number_class(kind: type) -> bool:
+    """Reports whether a class is a subclass of int or float, or a number of NumPy such as float32."""
+    if issubclass(kind, enum.Enum):
+        return False
+
+    numpy = sys.modules.get("numpy")
+    of_numpy = () if numpy is None else (numpy.bool_, numpy.integer, numpy.float16, numpy.float32)
+    return issubclass(kind, (int, float, *of_numpy))
+
+
+def plain_number(number: Any) -> int | float:
+    """Returns a value of such a class without its class."""
+    if isinstance(number, float):
+        return float.__float__(number)
+    return int.__int__(number) if isinstance(number, int) else number.item()
+
+
 def _is_model(value: object) -> bool:
     return hasattr(type(value), "model_fields")
 
@@ -231,8 +248,10 @@ def fields_of(value: Any) -> dict[str, Any] | None:
 
 
 def _dump_model(model: Any) -> msgspec.Raw:
-    """Returns a subclass of str as its text, and a pydantic model as JSON from which its class
-    reads the same fields."""
+    """Returns a subclass of str as its text, a number of another class as a plain one, and a
+    pydantic model as JSON from which its class reads the same fields."""
+    if is_number_class(type(model)):
+        return msgspec.Raw(encode(plain_number(model)))
     if isinstance(model, str):  # a subclass, such as the text of a message in LangChain
         return msgspec.Raw(_encode(str.__str__(model)))
     if not _is_model(model):

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from .. import _json
-from .._values import Decode, decoder, require_same
+from .._values import Decode, decoder, is_number_class, require_same
 
 SHAPE_BYTES_MAX = 64 << 10
 
@@ -181,6 +181,8 @@ def rebuild(plain: Any, shape: Shape) -> Any:
             kind = _class_of(shape)
             if issubclass(kind, str) and not issubclass(kind, enum.Enum):
                 return str.__new__(kind, plain)
+            if is_number_class(kind):
+                return kind(plain)
             return decoder(kind)(msgspec.json.encode(plain))
 
 
