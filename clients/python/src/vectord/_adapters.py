@@ -8,15 +8,36 @@ a call in a turn that is over parks the task.
 
 from __future__ import annotations
 
+import asyncio
+import concurrent.futures
 import contextlib
+import contextvars
+import functools
 import hashlib
 import json
-from typing import Any
+from collections.abc import Callable, Sequence
+from typing import Any, Literal, NamedTuple
 
-from . import Fail
+import msgspec
+
+from . import AsyncRunningTask, ChildFailed, Fail, RunningTask, current_task
+from ._options import ChildOptions
+
+Task = RunningTask | AsyncRunningTask
+
+Streamed = bool | Literal["text"]
+"""How much of a run goes to the task's stream: its text and its tools, only its text, or nothing."""
 
 CHOICES = ("approve", "deny")
 NAME_BYTES_MAX = 128
+CHUNK_CHARACTERS_MAX = 8 << 10  # so that a chunk fits into 64 KiB, however JSON escapes it
+SHOWN_BYTES_MAX = 48 << 10  # of the arguments or the result of a tool in the stream
+JOB_BYTES_MAX = 64 << 10
+
+DELEGATE_DESCRIPTION = (
+    "Gives a job to the specialist who fits it best, and returns the result. The specialist sees only the job, "
+    "so say first what must be done, and then all that is needed for it. Make one call for each job."
+)
 
 
 def fitted(name: str) -> str:
@@ -54,3 +75,132 @@ def lost_call(step: str) -> str:
 def unsupported(message: str) -> Fail:
     """Returns the error for something that a replay could not reproduce."""
     return Fail(message, code="not_durable")
+
+
+async def awaited(method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    """Calls a method of the current task without blocking the event loop."""
+    if isinstance(current_task(), AsyncRunningTask):
+        return await method(*args, **kwargs)
+
+    # Steps that fill the loop's own pool would deadlock, because their bodies need it to connect.
+    pool = concurrent.futures.ThreadPoolExecutor(1, "vectord-step")
+    try:
+        call = functools.partial(contextvars.copy_context().run, method, *args, **kwargs)
+        return await asyncio.get_running_loop().run_in_executor(pool, call)
+    finally:
+        pool.shutdown(wait=False)
+
+
+class ToolCall(NamedTuple):
+    """A model's call of a tool, as people and readers of the stream see it."""
+
+    id: str
+    """See `call_id`."""
+    tool: str
+    arguments: Any
+
+
+def call_id(task: Task, place: str) -> str:
+    """Returns an id for a tool call that is unique in the task's run, and the same in each replay. A
+    provider's ids may repeat. `place` must be unique within the caller's step."""
+    return hashlib.sha256(ascii([task.id, task.current_step, place]).encode()).hexdigest()[:16]
+
+
+# Approvals.
+
+
+class Decision(NamedTuple):
+    """A person's answer about a tool call."""
+
+    type: Literal["approve", "deny", "respond"]
+    """With "respond", the person answers in the place of the tool."""
+    arguments: dict[str, Any] | None = None
+    """With "approve": these replace the model's."""
+    message: str | None = None
+    """The reason for a denial, or the response."""
+
+
+async def ask_approval(
+    task: Task, name: str, call: ToolCall, *, choices: Sequence[str] = CHOICES, may_edit: bool = True, **options: Any
+) -> Decision:
+    """Asks whether a tool may be called. The options are those of `task.ask`."""
+    details = {choice: {"message": "string"} for choice in choices if choice != "approve"}
+    if may_edit and "approve" in choices:
+        details["approve"] = {"arguments": "object"}
+
+    answer = await awaited(task.ask, call._asdict(), name=name, choices=choices, details=details, **options)
+    return Decision(answer) if isinstance(answer, str) else Decision(**answer)  # pyright: ignore[reportArgumentType]
+
+
+# The stream. Call these functions inside steps, so that a replay does not repeat them.
+
+
+async def stream_text(task: Task, text: str, source: str) -> None:
+    """Sends the words of a model."""
+    for start in range(0, len(text), CHUNK_CHARACTERS_MAX):
+        await _send(task, text[start : start + CHUNK_CHARACTERS_MAX], source, "chunk")
+
+
+async def stream_call(task: Task, call: ToolCall, source: str) -> None:
+    """Says that the model of an agent or a node wants to call a tool."""
+    await _send(task, {"id": call.id, "tool": call.tool, **_shown("arguments", call.arguments)}, source, "tool_call")
+
+
+async def stream_result(task: Task, call: ToolCall, outcome: Literal["result", "error", "denied"], value: Any) -> None:
+    """Says how a call has ended. The value is its result, its error's text, or the reason of a denial."""
+    await _send(task, {"id": call.id, "tool": call.tool, **_shown(outcome, value)}, call.tool, "tool_result")
+
+
+async def _send(task: Task, chunk: object, source: str, kind: Any) -> None:
+    sending = task.stream(chunk, source=fitted(source or "agent"), type=kind)
+    if sending is not None:
+        await sending
+
+
+def _shown(field: str, value: Any) -> dict[str, Any]:
+    """Returns the field of a chunk that has a value. It never fails, because the run must not."""
+    try:
+        data = msgspec.json.encode(value, enc_hook=_readable)
+    except Exception:  # the methods of the value are user code
+        data = msgspec.json.encode(f"<{type(value).__name__}>")
+
+    if len(data) <= SHOWN_BYTES_MAX:
+        return {field: msgspec.Raw(data)}
+    text = value if isinstance(value, str) else data.decode()
+    return {field: text[:CHUNK_CHARACTERS_MAX], "truncated": True}
+
+
+def _readable(value: Any) -> Any:
+    dump = getattr(value, "model_dump", None)  # pydantic
+    return str.__str__(str(value)) if dump is None else dump(mode="json")
+
+
+# Delegation.
+
+
+class NotDelegated(Exception):
+    """A job has no result. The message is for the model, which can try something else."""
+
+
+async def delegate(job: str, options: ChildOptions) -> Any:
+    """The function of a tool that delegates. It must run in a step that may have steps."""
+    task = current_task()
+    if task is None or not task.can_have_steps:
+        raise unsupported("a tool can delegate only if its agent runs durably, in the function of a worker")
+    if not job.strip() or len(job.encode(errors="replace")) > JOB_BYTES_MAX:
+        raise NotDelegated(f"The job needs a text of 1 to {JOB_BYTES_MAX:,} bytes.")
+
+    try:
+        return await awaited(task.delegate, "job", job, **options)
+    except ChildFailed as e:
+        raise NotDelegated(_explain(e, elsewhere=options.get("queue", task.queue) != task.queue)) from e
+
+
+def _explain(failure: ChildFailed, *, elsewhere: bool) -> str:
+    code, message = failure.error.code, failure.error.message
+    if code in ("no_eligible_agent", "delegated_too_often"):
+        return f"Not delegated: {message}. Do the job yourself, describe it differently, or say that it cannot be done."
+
+    # The readers of this queue may have no access to the errors of another.
+    reason = code if elsewhere or not message else f"{code}: {message}"
+    return f"The specialist has failed ({reason})."

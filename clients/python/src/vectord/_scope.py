@@ -37,10 +37,13 @@ class Run(Protocol):
 class Try:
     """One call of the function of a step."""
 
-    __slots__ = ("abandoned", "announced", "began", "running", "step")
+    __slots__ = ("abandoned", "announced", "began", "flow", "running", "step")
 
-    def __init__(self, step: str, *, announced: bool) -> None:
+    def __init__(self, step: str, *, announced: bool, flow: object = None) -> None:
         self.step = step
+        self.flow = flow
+        """Identifies the thread and the asyncio task of a function that may have steps of its own.
+        None for other functions."""
         self.began = time.perf_counter()
         self.running = True
         self.announced = announced

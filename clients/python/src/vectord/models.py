@@ -88,6 +88,8 @@ class Step(msgspec.Struct, kw_only=True, frozen=True):
     attempt: int
     started_at: datetime.datetime
     ended_at: datetime.datetime | None = None
+    within: str | None = None
+    """The step whose function has begun this one."""
     until: datetime.datetime | None = None
     """The end of a sleep, a backoff or a timeout."""
     input: Any = None
@@ -107,6 +109,8 @@ class Step(msgspec.Struct, kw_only=True, frozen=True):
     """The queue of the child."""
     question: Any = None
     choices: list[str] | None = None
+    details: dict[str, dict[str, str]] | None = None
+    """The fields that an answer may add to each choice, with their types."""
     audience: str | None = None
     """It is "customer" if the tokens of the task's tenant may answer the question."""
     answered_by: str | None = None
@@ -123,8 +127,9 @@ class StreamEvent(msgspec.Struct, kw_only=True, frozen=True):
 
     id: int
     """To continue after an event, pass its id as `after`."""
-    type: Literal["chunk", "attempt", "question", "truncated", "end"]
+    type: Literal["chunk", "tool_call", "tool_result", "attempt", "question", "truncated", "end"]
     """After "attempt", drop the earlier chunks with the same `step`, because their try has failed.
+    The `chunk` of "tool_call" and "tool_result" describes the call of an agent's tool.
     "question" says that the task asks the question `step`. "truncated" says that chunks are gone.
     "end" is the last event."""
     task_id: str | None = None
@@ -133,6 +138,8 @@ class StreamEvent(msgspec.Struct, kw_only=True, frozen=True):
     step: str | None = None
     time: datetime.datetime | None = None
     chunk: Any = None
+    source: str | None = None
+    """The agent, node or tool from which the chunk comes."""
     status: str | None = None
     """How the task has ended."""
 

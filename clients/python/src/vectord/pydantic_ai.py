@@ -15,7 +15,6 @@ import concurrent.futures
 import contextvars
 import dataclasses
 import datetime
-import functools
 import hashlib
 import threading
 import weakref
@@ -63,7 +62,7 @@ from pydantic_ai.models import Model
 from pydantic_ai.tools import AgentDepsT
 
 from . import AsyncRunningTask, Fail, RunningTask, StepPolicy, Stopped, Suspended, current_task
-from ._adapters import CHOICES, arguments_digest, fitted, late_call, lost_call
+from ._adapters import CHOICES, arguments_digest, awaited, fitted, late_call, lost_call
 
 __all__ = ["VectordDurability"]
 
@@ -149,14 +148,14 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
             if _is_stored(step) and not _is_stored(approval):  # earlier code has called it unasked
                 return True
             question = {"tool": call.tool_name, "arguments": call.args_as_dict()}
-            return await _call(_task().ask, question, name=_step_name(approval), choices=CHOICES) == "approve"
+            return await awaited(_task().ask, question, name=_step_name(approval), choices=CHOICES) == "approve"
 
         answers = await asyncio.gather(*map(is_approved, requests.approvals))
         ids = [call.tool_call_id for call in requests.approvals]
         return requests.build_results(approvals=dict(zip(ids, answers, strict=True)))
 
     async def durable_sleep(self, seconds: float) -> None:
-        await _call(_task().sleep, _step_name("sleep"), seconds)
+        await awaited(_task().sleep, _step_name("sleep"), seconds)
 
     def external_event_waiter(self) -> ExternalEventWaiter:
         return _MessageWaiter()
@@ -233,7 +232,7 @@ class _MessageWaiter(ExternalEventWaiter):
         if answer is not None:
             return answer
         try:
-            return await _call(task.receive, step, topic=topic, timeout=timeout)
+            return await awaited(task.receive, step, topic=topic, timeout=timeout)
         except TimeoutError as e:
             raise ExternalEventError(f"no answer has come within {timeout}") from e
 
@@ -375,21 +374,8 @@ async def _step_in_thread(task: RunningTask, name: str, body: _Body, policy: Ste
         return future.result()
 
     try:
-        return await _call(task.step, name, wait_for_try, policy=policy)
+        return await awaited(task.step, name, wait_for_try, policy=policy)
     finally:  # the loop stops when `run_sync` returns
         unwanted.set()
         if running := [one for one in tries if one.cancel()]:
             await asyncio.wait(running)
-
-
-async def _call(method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-    """Calls a method of the current task without blocking the event loop."""
-    if isinstance(_task(), AsyncRunningTask):
-        return await method(*args, **kwargs)
-    # Steps that fill the loop's own pool would deadlock, because their bodies need it to connect.
-    pool = concurrent.futures.ThreadPoolExecutor(1, "vectord-step")
-    try:
-        call = functools.partial(contextvars.copy_context().run, method, *args, **kwargs)
-        return await asyncio.get_running_loop().run_in_executor(pool, call)
-    finally:
-        pool.shutdown(wait=False)

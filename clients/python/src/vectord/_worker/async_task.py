@@ -16,7 +16,7 @@ from .._options import ChildOptions
 from . import callers, inputs, outcomes
 from .awaiting import Calls, Pending
 from .cache import Stored
-from .journal import Journal, Step, is_cleaning_up
+from .journal import ChunkType, Journal, Step, is_cleaning_up
 from .outcomes import Outcome
 from .policy import DEFAULT, StepPolicy
 from .sender import Entry, Signal
@@ -29,7 +29,7 @@ from .task import (
     timeout_error,
 )
 from .waiter import Failed, Open, child_of
-from .waits import Ask, Audience, Child, First, Receive, Sleep, Wait
+from .waits import Ask, Audience, Child, Details, First, Receive, Sleep, Wait
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -146,9 +146,10 @@ class AsyncRunningTask(BaseTask):
         """Like `RunningTask.step`. The function runs in the event loop, so pass one that blocks to
         `asyncio.to_thread`: `await task.step("read", asyncio.to_thread, read, path)`."""
         journal = self._journal
-        if journal.current_step() is not None:
+        if journal.in_plain_step():
             return await _resolved(function(*args, **kwargs))
 
+        name = journal.full_name(name)
         if callable(function):  # otherwise `_begin` refuses it
             await self._pause_before(name)
             await self._cancel_orphans()
@@ -252,7 +253,7 @@ class AsyncRunningTask(BaseTask):
         return journal.backoff(step, entry)
 
     async def _call(self, step: Step, call: StepCall) -> Any:
-        token = self._begin_try(step)
+        token = self._begin_try(step, call.policy)
         trying = step.trying
         assert trying is not None
 
@@ -280,7 +281,12 @@ class AsyncRunningTask(BaseTask):
             ended.set_result(None)
 
     async def _cancel_orphans(self) -> None:
-        orphans = list(self._orphans.values())
+        """Cancels the running steps that the caller's function has given up."""
+        if not self._orphans:
+            return
+
+        outer = self._journal.outer_step()
+        orphans = [orphan for orphan in self._orphans.values() if orphan.step.outer is outer]
         if not orphans:
             return
 
@@ -318,6 +324,7 @@ class AsyncRunningTask(BaseTask):
         **options: Unpack[ChildOptions],
     ) -> Child:
         """Like `RunningTask.spawn`."""
+        name = self._journal.full_name(name)
         await self._pause_before(name)
 
         signal = Signal(asyncio.get_running_loop())
@@ -342,8 +349,21 @@ class AsyncRunningTask(BaseTask):
         **options: Unpack[ChildOptions],
     ) -> Any:
         """Like `RunningTask.call`."""
+        name = self._journal.full_name(name)
         await self._pause_before(name)
         self._waiter.spawn(name, type, payload, options, None)
+
+        results = await self.gather([Child("", name, returns)])
+        return results[0]
+
+    @_awaited
+    async def delegate(
+        self, name: str, job: str, payload: object = None, *, returns: Any = None, **options: Unpack[ChildOptions]
+    ) -> Any:
+        """Like `RunningTask.delegate`."""
+        name = self._journal.full_name(name)
+        await self._pause_before(name)
+        self._waiter.delegate(name, job, payload, options)
 
         results = await self.gather([Child("", name, returns)])
         return results[0]
@@ -360,12 +380,13 @@ class AsyncRunningTask(BaseTask):
         *,
         name: str | None = None,
         choices: Sequence[str] | None = None,
+        details: Details | None = None,
         audience: Audience | None = None,
         timeout: _json.Seconds | None = None,
         returns: Any = None,
     ) -> Any:
         """Like `RunningTask.ask`."""
-        asked = Ask(question, choices=choices, audience=audience, returns=returns)
+        asked = Ask(question, choices=choices, details=details, audience=audience, returns=returns)
         return await self._or_suspend(self._waiter.wait(name, asked, timeout))
 
     @_awaited
@@ -381,14 +402,14 @@ class AsyncRunningTask(BaseTask):
         return await self._or_suspend(self._waiter.first(name, waits))
 
     @_awaited
-    async def stream(self, chunk: object) -> None:
+    async def stream(self, chunk: object, *, source: str | None = None, type: ChunkType = "chunk") -> None:
         """Like `RunningTask.stream`."""
-        if (signal := self._journal.stream(chunk, asyncio.get_running_loop())) is not None:
+        if (signal := self._journal.stream(chunk, source, type, asyncio.get_running_loop())) is not None:
             await signal.wait_async()
 
     async def _pause_before(self, name: str) -> None:
         """Lets a stored error cancel the caller's branch, before that begins a step or a child."""
-        if self._journal.is_new(name) and self.in_branch:
+        if self._journal.is_new(name) and self._is_helper():
             for pause in self._journal.pauses(None, in_branch=True):
                 await asyncio.sleep(pause)
 
@@ -410,7 +431,7 @@ class AsyncRunningTask(BaseTask):
 
         try:
             await asyncio.sleep(0)
-            if self.in_branch:
+            if self._is_helper():
                 await self._linger()
         except asyncio.CancelledError:
             journal.withdraw(wait.names)

@@ -19,6 +19,8 @@ CACHE_SECONDS_MAX = 3600
 STEP_BYTES = 512  # that a step needs besides its result
 RANGES_MAX = 100  # in a request
 
+_IN_THIS_RUN = datetime.datetime.max.replace(tzinfo=datetime.UTC)
+
 
 class Stored(msgspec.Struct, eq=False, gc=False):
     """A step that the server has."""
@@ -38,6 +40,7 @@ class Stored(msgspec.Struct, eq=False, gc=False):
     ended_at: str = ""
     task_id: str = ""
     queue: str = ""
+    within: str = ""
     fits: bool = False
     """A run has found that no field of its result was renamed."""
 
@@ -47,7 +50,8 @@ class Stored(msgspec.Struct, eq=False, gc=False):
 
     def error_order(self) -> tuple[float, datetime.datetime, int]:
         """Orders failed steps as the function has seen them, and the unhandled ones last."""
-        return self.handled_by or math.inf, datetime.datetime.fromisoformat(self.ended_at), self.number
+        ended = datetime.datetime.fromisoformat(self.ended_at) if self.ended_at else _IN_THIS_RUN
+        return self.handled_by or math.inf, ended, self.number
 
 
 class _Page(msgspec.Struct):
@@ -60,6 +64,8 @@ class Known:
 
     def __init__(self) -> None:
         self.by_name: dict[str, Stored] = {}
+        self.inner: dict[str, set[str]] = {}
+        """The names of the steps within each step that has any."""
         self.failed: list[Stored] = []
         """The failed steps whose errors an earlier run may have seen, in that order."""
         self.ended = 0
@@ -96,6 +102,8 @@ class Known:
         self._remove(step.name)
         step.result = step.result.copy()  # otherwise it keeps the whole page in memory
         self.by_name[step.name] = step
+        if step.within:
+            self.inner.setdefault(step.within, set()).add(step.name)
         self.bytes += STEP_BYTES + len(step.result)
         self.ended += step.ended
         self.last_start = max(self.last_start, (step.started_at, step.attempt))

@@ -4,19 +4,25 @@ A wait that is not over ends the function by raising Suspended. The journal reme
 it holds even if the function catches that. From then on no step begins, but running steps finish
 and are stored. The same is true after a mistake that is final, after a step that does not fit the
 code, and after the function has ended.
+
+A step whose policy says `has_steps` is an outer step: its function may have inner steps and waits,
+whose stored names begin with its own. While one of them waits, the outer step does not count as
+running, and if the wait suspends the function, the outer step stores nothing.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import hashlib
 import re
 import sys
 import threading
 import time
+import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, NoReturn
+from typing import Any, Literal, NamedTuple, NoReturn
 
 import msgspec
 
@@ -28,6 +34,7 @@ from .cache import Known, Stored
 from .outcomes import RESULT_BYTES_MAX, Leased, Outcome
 from .policy import StepPolicy, retry_fields
 from .sender import Entry, Outbox, Sender, Signal, wake
+from .waits import Ask
 
 NAME_BYTES_MAX = 128
 CHUNK_BYTES_MAX = 64 << 10
@@ -45,6 +52,10 @@ ERROR_PATIENCE_SECONDS = 0.5
 
 ASK_PREFIX = "ask "  # of the names of questions that the function has not named
 GIVEN_UP = "(given up)"  # ends the name of the step that says so about another one
+WITHIN = " > "  # between the names of an outer step and of an inner one
+INNER_NAME_BYTES_MAX = 100  # which leaves room for the names that are derived from it
+
+ChunkType = Literal["chunk", "tool_call", "tool_result"]
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 
@@ -57,6 +68,16 @@ class Step:
     failures: int
     input: bytes | None = None
     handles: Sequence[str] = ()
+    outer: Step | None = None
+    """The step whose function has begun this one."""
+    inner: dict[str, Stored | None] = dataclasses.field(default_factory=dict[str, Stored | None])
+    """The names that the present try has used, with what this run knows of its function steps."""
+    asked: dict[str, int] = dataclasses.field(default_factory=dict[str, int])
+    """How often the present try has asked each question, by its digest."""
+    waits: int = 0
+    """How many branches of its function wait."""
+    suspended: bool = False
+    """Its function has got Suspended, so whatever it returns is no outcome."""
     running: bool = True
     trying: _scope.Try | None = None
     """The try whose function is running."""
@@ -70,6 +91,21 @@ class Step:
     """It must not begin before the outbox has stored which steps the function has given up."""
     interrupt: Callable[[], object] | None = None
     """Ends the step, unless it runs in the function's own thread. Any thread may call it."""
+
+    def outwards(self) -> Iterator[Step]:
+        """Yields this step, and then its outer steps."""
+        step = self
+        while step is not None:
+            yield step
+            step = step.outer
+
+
+class _Unmarked(NamedTuple):
+    """A step that was given up, and has no mark yet."""
+
+    seconds: float
+    by_group: bool
+    outer: Step | None
 
 
 class Journal:
@@ -89,9 +125,10 @@ class Journal:
         self._lock = threading.RLock()  # guards the fields below, and is taken before the outbox's
         self._stored: Mapping[str, Stored] = {}  # by earlier runs
         self._given_up: dict[str, Stored] = {}  # steps of this run whose callers were cancelled
-        self._unmarked: dict[str, tuple[float, bool]] = {}  # see `give_up`
+        self._unmarked: dict[str, _Unmarked] = {}  # see `give_up`
         self._marked: dict[str, float] = {}  # by this run
         self._used: set[str] = set()
+        self._reached: set[str] = set()  # the names of questions; unlike in `_used`, they stay
         self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
         self._unraised: dict[Stored, None] = {}  # see `pauses`
         self._just_raised = False  # a stored error may still be on its way to other branches
@@ -102,7 +139,7 @@ class Journal:
         """How many steps have begun."""
         self._waits: dict[str, None] = {}  # the names of the steps for which the task must wait, in order
         self._asked: dict[str, int] = {}  # how often this run has asked each question, by its digest
-        self._asked_anew = False  # a question without a name was not stored
+        self._asked_anew: set[str] = set()  # the outer steps, or "", with a new question without a name
         self.suspended = False
         self.mistake: errors.Fail | None = None
         self.misfit: outcomes.Error | None = None
@@ -145,13 +182,39 @@ class Journal:
         with self._lock:
             stored = self._claim(name, "function", undo=undo)
             if stored is not None and (stored.ended or stored.until):
+                self._skip_inner(name)
                 return stored
             if not self.begun:
                 self._sender.watch(self.announce_tries)
             self.begun += 1
             step = self._running[name] = Step(name, stored.failures if stored else 0, handles=list(self._seen))
+            step.outer = self.outer_step()
             step.follows_marks = self._mark(name)
             return step
+
+    def _skip_inner(self, outer: str) -> None:
+        """Notes that this run will not reach the stored steps within a step."""
+        for name in self.known.inner.get(outer, ()) if self.known is not None else ():
+            if (step := self._stored.get(name)) is not None:
+                self._unraised.pop(step, None)
+                self._replays = max(0, self._replays - step.ended)
+                self._skip_inner(name)
+
+    def begin_try(self, step: Step, flow: object) -> _scope.Try:
+        """Begins a call of a step's function. It finds the inner steps of earlier calls as stored."""
+        if step.inner:
+            with self._lock:
+                self._free_inner(step)
+        step.trying = _scope.Try(step.name, announced=self.is_limited(step.name), flow=flow)
+        return step.trying
+
+    def _free_inner(self, outer: Step) -> None:
+        """Lets the function of a step use the names of its inner steps again."""
+        for name, stored in outer.inner.items():
+            self._used.discard(name)
+            if stored is not None:
+                self._given_up[name] = stored
+        outer.inner, outer.asked = {}, {}
 
     def is_limited(self, name: str) -> bool:
         """Reports whether each try of a step must ask the rate limit first."""
@@ -168,15 +231,20 @@ class Journal:
         ended."""
         with self._lock:
             for step in self._running.values():
-                one = step.trying
-                if one is not None and not one.announced and one.seconds() >= seconds:
-                    one.announced = True
-                    report = self._report(step, b'"running":true,"duration_ms":%d' % (one.seconds() * 1000))
-                    self.outbox.offer(Entry("step", report))
+                self._announce(step, seconds)
         return not self.outbox.closed
+
+    def _announce(self, step: Step, seconds: float) -> None:
+        one = step.trying
+        if one is not None and not one.announced and one.seconds() >= seconds:
+            one.announced = True
+            report = self._report(step, b'"running":true,"duration_ms":%d' % (one.seconds() * 1000))
+            self.outbox.offer(Entry("step", report))
 
     def succeed(self, step: Step, value: object, decode: Decode | None, converts: bool, signal: Signal) -> Entry:
         """Sends the result of a try."""
+        if step.suspended:
+            raise errors.Suspended
         try:
             stored = shapes.store(value, decode, converts=converts)
             if len(stored.data) > RESULT_BYTES_MAX:
@@ -194,6 +262,8 @@ class Journal:
         """Sends the error of a try. Raises the errors that are no outcome of the step."""
         if self.cancelled.is_set():  # the error is probably a result of the interruption
             raise errors.Stopped from error
+        if step.suspended:
+            raise errors.Suspended from error
         if isinstance(error, errors.NotForMe):
             raise error
         described, packed = outcomes.describe(outcomes.decisive(error)), msgspec.Raw(failures.pack(error))
@@ -216,6 +286,8 @@ class Journal:
             fields += b',"input":' + step.input
         if step.handles:
             fields += b',"handles":' + msgspec.json.encode(step.handles)
+        if step.outer is not None:
+            fields += b',"within":' + msgspec.json.encode(step.outer.name)
         return b'{"name":%b,%b}' % (msgspec.json.encode(step.name), fields)
 
     def _send(self, entry: Entry, signal: Signal) -> Entry:
@@ -244,11 +316,15 @@ class Journal:
         with self._lock:
             step.running, step.trying = False, None
             self._running.pop(step.name, None)
+            stored = step.outcome or Stored(step.name, "function", "waiting", failures=step.failures)
             if not delivered:
                 self._used.discard(step.name)
-                waiting = Stored(step.name, "function", "waiting", failures=step.failures)
-                self._given_up[step.name] = step.outcome or waiting
-            if not self._running:
+                self._given_up[step.name] = stored
+            elif step.outer is not None:
+                step.outer.inner[step.name] = stored
+            if step.outcome is None:
+                self._free_inner(step)
+            if self._is_idle():
                 self._wake_idle()
 
     def give_up(self, step: Step, *, by_group: bool) -> None:
@@ -265,18 +341,22 @@ class Journal:
         """
         with self._lock:
             if not self.leased.undoing:
-                self._unmarked[step.name] = round(time.monotonic() - self._began, 3), by_group
+                self._unmarked[step.name] = _Unmarked(round(time.monotonic() - self._began, 3), by_group, step.outer)
 
     def _mark(self, beginning: str = "") -> bool:
         """Sends the marks that come before a new step or a wait, and reports whether there were
         any."""
         self._unmarked.pop(beginning, None)
-        names = list(self._unmarked)
+        if not self._unmarked:
+            return False
+
+        outer = self.outer_step()  # only the function that has cancelled a step can go on without it
+        names = [name for name, step in self._unmarked.items() if step.outer is outer]
         if names and _handles_failed_group():
-            names = [name for name in names if not self._unmarked[name][1]]
+            names = [name for name in names if not self._unmarked[name].by_group]
         for name in names:
-            self._marked[name], _ = self._unmarked.pop(name)
-            mark = {"name": derived_name(name, GIVEN_UP), "result": self._marked[name]}
+            self._marked[name] = self._unmarked.pop(name).seconds
+            mark = {"name": derived_name(name, GIVEN_UP), "result": self._marked[name], **_within(outer)}
             self.outbox.offer(Entry("step", msgspec.json.encode(mark)))
         return bool(names)
 
@@ -293,6 +373,7 @@ class Journal:
             for step in filter(None, (self._stored.get(name), mark)):
                 self._unraised.pop(step, None)
                 self._replays = max(0, self._replays - step.ended)
+            self._skip_inner(name)
             step = self._running[name] = Step(name, 0)
             return step, seconds
 
@@ -368,6 +449,40 @@ class Journal:
             raise errors.Stopped
         return scope.trying.step if scope.trying.running else None
 
+    def outer_step(self) -> Step | None:
+        """Returns the step in whose function the caller runs, if that may have steps of its own."""
+        name = self.current_step()
+        step = None if name is None else self._running.get(name)
+        trying = None if step is None else step.trying
+        return step if trying is not None and trying.flow is not None else None
+
+    def in_plain_step(self) -> bool:
+        """Reports whether the caller runs in a step that may have no steps of its own."""
+        return self.current_step() is not None and self.outer_step() is None
+
+    def full_name(self, name: str) -> str:
+        """Returns the name under which the caller's step of this name is stored."""
+        outer = self.outer_step()
+        if outer is None or not _is_name(name):
+            return name
+
+        whole = outer.name + WITHIN + name
+        if len(whole.encode()) <= INNER_NAME_BYTES_MAX:
+            return whole
+        short = digest(whole.encode()) + WITHIN + name
+        return short.encode()[:INNER_NAME_BYTES_MAX].decode(errors="ignore")
+
+    def _outer_steps(self) -> list[Step]:
+        """Returns the steps around the caller, the innermost first."""
+        outer = self.outer_step()
+        return [] if outer is None else list(outer.outwards())
+
+    def _suspension(self) -> errors.Suspended:
+        """Returns the error that ends the caller, and the tries of the steps around it."""
+        for step in self._outer_steps():
+            step.suspended = True
+        return errors.Suspended()
+
     def _claim(self, name: str, kind: str, *, undo: bool = False) -> Stored | None:
         """Uses up a name, and returns the step that is stored under it."""
         self._refuse_nesting(name)
@@ -383,7 +498,7 @@ class Journal:
             self.may_undo |= undo
             raise errors.Stopped
         if self.misfit is not None or self._ended or (starts and self.suspended):
-            raise errors.Suspended
+            raise self._suspension()
         if name in self._used:
             self.reject("duplicate_step", f"the step {name!r} is used twice: give each its own name", name)
         if stored is not None and stored.kind != kind:
@@ -393,7 +508,11 @@ class Journal:
                 self.not_undone = f"the {kind} {name!r} cannot undo work: use a task.step"
             self.stop_last_run()
         self._used.add(name)
+        if outer_steps := self._outer_steps():
+            outer_steps[0].inner[name] = None
         if starts:
+            for outer in reversed(outer_steps):  # a rerun from one of them must forget this step
+                self._announce(outer, 0)
             self._replays = 0
         elif self._replays and stored is not None and stored.ended:
             self._replays -= 1
@@ -405,8 +524,9 @@ class Journal:
         raise errors.Stopped
 
     def _refuse_nesting(self, name: str) -> None:
-        if (outer := self.current_step()) is not None:
-            self.reject("nested_step", f"{name!r} is used inside the step {outer!r}: move it out of there", outer)
+        if (outer := self.current_step()) is not None and self.outer_step() is None:
+            remedy = "move it out of there, or give that step StepPolicy(has_steps=True)"
+            self.reject("nested_step", f"{name!r} is used inside the step {outer!r}: {remedy}", outer)
 
     def _refuse_fork(self) -> None:
         if self._process != _forks.process():
@@ -422,7 +542,7 @@ class Journal:
     def park(self, message: str, step: str = "") -> NoReturn:
         """Ends the function, because what is stored does not fit its code."""
         self.misfit = self.misfit or outcomes.Error("misfit", outcomes.cut(message, outcomes.MESSAGE_BYTES_MAX), step)
-        raise errors.Suspended
+        raise self._suspension()
 
     # Waits.
 
@@ -430,13 +550,16 @@ class Journal:
         """Returns the stored step of this name, or sends a new one. It is no function step."""
         with self._lock:
             stored = self._claim(name, kind)
+            if kind == "question":
+                self._reached.add(name)
             if stored is not None:
                 if stored.type != fields.get("type", ""):
                     self.park(f"the step {name!r} has asked another question before", name)
                 return stored
             handles = {"handles": list(self._seen)} if self._seen else {}
             try:
-                data = outcomes.encode_within({"name": name, **fields, **handles}, RESULT_BYTES_MAX, "it")
+                step = {"name": name, **fields, **handles, **_within(self.outer_step())}
+                data = outcomes.encode_within(step, RESULT_BYTES_MAX, "it")
             except _json.ENCODE_ERRORS as e:
                 self.reject("invalid_payload", f"the {kind} {name!r} cannot be stored: {e}", name)
             self._mark(name)
@@ -466,8 +589,9 @@ class Journal:
             return True
         return False
 
-    def question(self, question: object, choices: Sequence[str] | None, audience: str | None) -> dict[str, Any]:
+    def question(self, ask: Ask) -> dict[str, Any]:
         """Returns the fields of a question's step."""
+        question, choices, audience = ask.question, ask.choices, ask.audience
         try:
             data = outcomes.encode_within(question, QUESTION_BYTES_MAX, "it")
             canonical = msgspec.json.encode(msgspec.json.decode(data), order="sorted")
@@ -478,15 +602,23 @@ class Journal:
         if audience not in (None, "staff", "customer"):
             self.reject("invalid_question", f"the audience is {audience!r}, expected 'staff' or 'customer'")
 
+        if unknown := set(ask.details or ()) - set(choices or ()):
+            self.reject("invalid_question", f"there are details for {min(unknown)!r}, which is none of the choices")
+
         fields = {"question": msgspec.Raw(data), "type": digest(canonical), "choices": list(choices or ())}
-        return fields if audience is None else fields | {"audience": audience}
+        optional = {"audience": audience, "details": ask.details}
+        return fields | {name: value for name, value in optional.items() if value}
 
     def name_question(self, fields: Mapping[str, Any]) -> str:
         """Returns the name for a question that the function has not named."""
         with self._lock:
-            count = self._asked[fields["type"]] = self._asked.get(fields["type"], 0) + 1
-            name = ASK_PREFIX + fields["type"] + (f" {count}" if count > 1 else "")
-            self._asked_anew |= name not in self._stored
+            outer = self.outer_step()
+            asked = self._asked if outer is None else outer.asked
+            count = asked[fields["type"]] = asked.get(fields["type"], 0) + 1
+
+            name = self.full_name(ASK_PREFIX + fields["type"] + (f" {count}" if count > 1 else ""))
+            if name not in self._stored:
+                self._asked_anew.add("" if outer is None else outer.name)
             return name
 
     def children(self, names: Sequence[str]) -> list[Stored | None]:
@@ -503,16 +635,24 @@ class Journal:
             self._waits.update(dict.fromkeys(names))
             self._replays = 0
 
+            for step in self._outer_steps():
+                step.waits += 1
+            if self._idle and self._is_idle():
+                self._wake_idle()
+
     def withdraw(self, names: Sequence[str]) -> None:
         """Takes back the waits of a branch that was cancelled."""
         with self._lock:
             for name in () if self.suspended or self.leased.undoing else names:
                 self._waits.pop(name, None)
+            with contextlib.suppress(errors.Stopped):  # the try around the branch has timed out
+                for step in self._outer_steps():
+                    step.waits -= 1
 
     def idleness(self, loop: asyncio.AbstractEventLoop | None) -> Signal | None:
         """Returns a signal for the moment when no step runs, or None if none does."""
         with self._lock:
-            if not self._running or self.outbox.closed:
+            if self._is_idle() or self.outbox.closed:
                 return None
             self._idle.append(Signal(loop))
             return self._idle[-1]
@@ -522,7 +662,7 @@ class Journal:
         with self._lock:
             if self._waits and not self._ended:  # otherwise the function has not cared for this branch
                 self.suspended = True
-        raise errors.Suspended
+        raise self._suspension()
 
     def waiting(self) -> Outcome:
         """Returns the outcome of a suspended function."""
@@ -530,9 +670,15 @@ class Journal:
             # The function asks something else now. An old "Sure?" must not confirm the new
             # question.
             steps = self._stored.values() if self._asked_anew else ()
-            answered = (step.name for step in steps if step.kind == "question" and step.ended)
-            forget = [name for name in answered if name.startswith(ASK_PREFIX) and name not in self._used]
+            answered = (step for step in steps if step.kind == "question" and step.ended)
+            forget = [step.name for step in answered if self._is_replaced(step)]
             return outcomes.released(self.leased, wait_for=list(self._waits), forget=forget or None)
+
+    def _is_replaced(self, question: Stored) -> bool:
+        """Reports whether the function that had asked a question without a name asks another now."""
+        own_name = question.name.rpartition(WITHIN)[2] if question.within else question.name
+        unnamed = own_name.startswith(ASK_PREFIX)
+        return unnamed and question.within in self._asked_anew and question.name not in self._reached
 
     def rest_of_undoing(self) -> Outcome | None:
         """Returns the outcome that asks for another last run, if a branch may have more to undo.
@@ -543,15 +689,36 @@ class Journal:
 
     # Output.
 
-    def stream(self, chunk: object, loop: asyncio.AbstractEventLoop | None) -> Signal | None:
+    def stream(
+        self, chunk: object, source: str | None, kind: ChunkType, loop: asyncio.AbstractEventLoop | None
+    ) -> Signal | None:
         """Sends a chunk. Returns a signal to wait for if too much is unsent."""
-        data = outcomes.encode_within(chunk, CHUNK_BYTES_MAX, "the chunk")
+        item: dict[str, Any] = {"chunk": msgspec.Raw(outcomes.encode_within(chunk, CHUNK_BYTES_MAX, "the chunk"))}
+        if source is not None:
+            if not _is_name(source):
+                raise ValueError(
+                    f"source is {source!r}, expected 1 to {NAME_BYTES_MAX} bytes without control characters"
+                )
+            item["source"] = source
+        if kind != "chunk":
+            if kind not in typing.get_args(ChunkType):
+                raise ValueError(f"type is {kind!r}, expected chunk, tool_call or tool_result")
+            item["type"] = kind
+
         self._refuse_fork()
         if self.suspended and self.current_step() is None:
             raise errors.Suspended
-        if not self._output({"chunk": msgspec.Raw(data)}):
+        if not self._output(item):
             raise errors.Stopped
         return self.outbox.flush(loop) if self.outbox.unsent_bytes > UNSENT_BYTES_MAX else None
+
+    def retract(self, step: str | None) -> None:
+        """Takes back the chunks of a step, or with None, the chunks outside of steps."""
+        if step is not None and not _is_name(step):
+            raise ValueError(f"{step!r} cannot be the name of a step")
+
+        self._refuse_fork()
+        self.outbox.add(Entry("output", _json.encode({"type": "attempt", "step": step or ""})))
 
     def log(self, text: str, level: Level) -> None:
         """Sends a log line, unless an earlier run has sent it, too much is unsent or the lease has
@@ -616,6 +783,9 @@ class Journal:
         with self._lock:
             self._wake_idle()
 
+    def _is_idle(self) -> bool:
+        return all(step.waits for step in self._running.values())
+
     def _wake_idle(self) -> None:
         idle, self._idle = self._idle, []
         wake(idle)
@@ -651,6 +821,11 @@ def derived_name(name: str, end: str) -> str:
     """Returns the name of a step that belongs to another one."""
     whole = f"{name} {end}"
     return whole if len(whole.encode(errors="replace")) <= NAME_BYTES_MAX else f"{digest(ascii(name).encode())} {end}"
+
+
+def _within(outer: Step | None) -> dict[str, str]:
+    """Returns the field that tells the server of a step's outer step."""
+    return {} if outer is None else {"within": outer.name}
 
 
 def _is_name(name: object) -> bool:

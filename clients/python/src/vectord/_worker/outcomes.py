@@ -192,6 +192,11 @@ def blame(error: BaseException, step: str, *, stored: Error | None = None) -> No
         blame(cast(BaseException, member), step, stored=stored)
 
 
+def is_stored(error: BaseException) -> bool:
+    """Reports whether an error comes from a step that has failed for good."""
+    return _STORED in vars(error)
+
+
 def describe(error: BaseException) -> Error:
     """Returns the code and the message of an error, even if its methods raise errors."""
     code = type(error).__name__

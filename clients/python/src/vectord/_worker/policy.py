@@ -37,6 +37,10 @@ class StepPolicy:
     undo: bool = False
     """The step also runs after its task was cancelled or has passed its deadline. One that is
     called in an `except` or `finally` block during `vectord.Stopped` does so anyway."""
+    has_steps: bool = False
+    """The function may have steps, waits and children of its own, as a tool of an agent may. Their
+    names need to be unique only within this step. After a wait or a crash, the function runs again
+    from its beginning, and finds them. Once it has returned, later runs skip all of it."""
 
     def __post_init__(self) -> None:
         if self.retries is not None and not 0 <= self.retries <= RETRIES_MAX:
@@ -58,6 +62,9 @@ DEFAULT = StepPolicy()
 def retry_fields(policy: StepPolicy, whole: Exception) -> dict[str, Any]:
     """Returns the fields of a failed try from which the server decides about the next one."""
     error = outcomes.decisive(whole)
+    if policy.has_steps and outcomes.is_stored(error):  # another try would only get it again
+        return {"max_retries": 0}
+
     fields: dict[str, Any] = {}
     if policy.retries is not None:
         fields["max_retries"] = policy.retries

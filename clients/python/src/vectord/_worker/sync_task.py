@@ -15,7 +15,7 @@ from .._options import ChildOptions
 from . import inputs
 from .cache import Stored
 from .interrupter import Interrupter
-from .journal import Step
+from .journal import ChunkType, Step
 from .policy import DEFAULT, StepPolicy
 from .sender import Entry, Signal
 from .task import (
@@ -27,7 +27,7 @@ from .task import (
     timeout_error,
 )
 from .waiter import Failed, Open, child_of
-from .waits import Ask, Audience, Child, First, Receive, Sleep, Wait
+from .waits import Ask, Audience, Child, Details, First, Receive, Sleep, Wait
 
 T = TypeVar("T")
 
@@ -96,13 +96,14 @@ class RunningTask(BaseTask):
         If the function raises an error, it is tried again as the `policy` says. After the last try,
         this run and all later ones get the stored error, as its own class where that is possible.
 
-        Inside another step, it only calls the function.
+        Inside another step, it only calls the function, unless that step's policy says `has_steps`.
         """
         self._refuse_in_loop("step")
         journal = self._journal
-        if journal.current_step() is not None:
+        if journal.in_plain_step():
             return _finished(function(*args, **kwargs))
 
+        name = journal.full_name(name)
         step, decode = self._begin(name, function, returns, policy)
         if isinstance(step, Stored):
             if not step.ended:
@@ -153,7 +154,7 @@ class RunningTask(BaseTask):
         return journal.backoff(step, entry)
 
     def _call(self, step: Step, call: StepCall) -> Any:
-        token = self._begin_try(step)
+        token = self._begin_try(step, call.policy)
         trying = step.trying
         assert trying is not None
 
@@ -196,6 +197,7 @@ class RunningTask(BaseTask):
         cancels it.
         """
         self._refuse_in_loop("spawn")
+        name = self._journal.full_name(name)
 
         signal = Signal()
         spawned = self._waiter.spawn(name, type, payload, options, signal)
@@ -223,7 +225,23 @@ class RunningTask(BaseTask):
     ) -> Any:
         """Submits a child task like `spawn`, and waits for its result like `gather`."""
         self._refuse_in_loop("call")
+        name = self._journal.full_name(name)
         self._waiter.spawn(name, type, payload, options, None)
+        return self.gather([Child("", name, returns)])[0]
+
+    def delegate(
+        self, name: str, job: str, payload: object = None, *, returns: Any = None, **options: Unpack[ChildOptions]
+    ) -> Any:
+        """Gives a job to the function that fits its words best, and waits for the result like `call`.
+
+        The function gets the `payload`, or else the job's text. The child has this task's tags
+        unless you give others. It never goes to a function that has delegated this work before. If
+        nobody fits, or all who fit hand it back, it raises ChildFailed at once, with the code
+        "no_eligible_agent" in its `error`.
+        """
+        self._refuse_in_loop("delegate")
+        name = self._journal.full_name(name)
+        self._waiter.delegate(name, job, payload, options)
         return self.gather([Child("", name, returns)])[0]
 
     def sleep(self, name: str, duration: _json.Seconds) -> None:
@@ -237,6 +255,7 @@ class RunningTask(BaseTask):
         *,
         name: str | None = None,
         choices: Sequence[str] | None = None,
+        details: Details | None = None,
         audience: Audience | None = None,
         timeout: _json.Seconds | None = None,
         returns: Any = None,
@@ -244,6 +263,7 @@ class RunningTask(BaseTask):
         """Asks the people who follow the task, and waits until `client.tasks.answer` answers.
 
         The question is any JSON up to 1 MiB. With `choices`, the server accepts only these answers.
+        With `details={"deny": {"message": "string"}}`, it also accepts {"type": "deny", "message": "…"}.
         After an answer that does not fit the type `returns`, it asks again. After the `timeout`, it
         raises TimeoutError. A tenant's token sees the question only if the `audience` is "customer";
         by default, the queue decides.
@@ -252,7 +272,7 @@ class RunningTask(BaseTask):
         people are asked again, and after five such changes the task fails. If a question with a
         name changes, the task is parked.
         """
-        asked = Ask(question, choices=choices, audience=audience, returns=returns)
+        asked = Ask(question, choices=choices, details=details, audience=audience, returns=returns)
         return self._or_suspend(self._waiter.wait(name, asked, timeout))
 
     def receive(
@@ -273,13 +293,16 @@ class RunningTask(BaseTask):
         """
         return self._or_suspend(self._waiter.first(name, waits))
 
-    def stream(self, chunk: object) -> None:
+    def stream(self, chunk: object, *, source: str | None = None, type: ChunkType = "chunk") -> None:
         """Sends any JSON up to 64 KiB to those who read `client.tasks.stream`.
+
+        `source` says who speaks, such as an agent. Readers keep the chunks of each source apart.
+        The other types are for adapters, which describe the calls of tools with them.
 
         It returns at once, unless the server is far behind.
         """
         self._refuse_in_loop("stream")
-        if (signal := self._journal.stream(chunk, None)) is not None:
+        if (signal := self._journal.stream(chunk, source, type, None)) is not None:
             signal.wait()
 
     def _or_suspend(self, outcome: T | Open | Failed) -> T:
@@ -297,7 +320,7 @@ class RunningTask(BaseTask):
         too."""
         self._journal.wait_for(wait.names)
 
-        in_helper_thread = self.in_branch and asyncio_task() is None
+        in_helper_thread = self._is_helper() and asyncio_task() is None
         if in_helper_thread:
             self._linger()
         self._journal.suspend()

@@ -123,9 +123,23 @@ class BaseTask:
         return self._journal.current_step()
 
     @property
+    def can_have_steps(self) -> bool:
+        """Whether the caller's steps are stored. That is so outside of steps, in a tool of an agent,
+        and in any other step whose policy says `has_steps`."""
+        return not self._journal.in_plain_step()
+
+    @property
     def in_branch(self) -> bool:
-        """Whether the caller is a helper thread or an asyncio task of the function. Branches may
-        reach their steps in another order in each run, so a counter cannot name their steps."""
+        """Whether the caller is a helper thread or an asyncio task of the function, or of the step
+        around it. Branches may reach their steps in another order in each run, so a counter cannot
+        name their steps."""
+        outer = self._journal.outer_step()
+        if outer is None or outer.trying is None:
+            return self._is_helper()
+        return outer.trying.flow != _flow()
+
+    def _is_helper(self) -> bool:
+        """Reports whether the caller runs beside the task's function."""
         return threading.get_ident() != self._thread or asyncio_task() is not self._flow
 
     @property
@@ -140,7 +154,7 @@ class BaseTask:
     def has_step(self, name: str) -> bool:
         """Reports whether the task has a step, a wait or a child of this name, ended or not. New
         code tells by it where old code has been."""
-        return self._journal.has(name)
+        return self._journal.has(self._journal.full_name(name))
 
     def park(self, reason: str) -> NoReturn:
         """Ends the function, because its code cannot continue the stored steps. The task then waits
@@ -164,6 +178,12 @@ class BaseTask:
             raise ValueError(f"level is {level!r}, expected debug, info, warning or error")
 
         self._journal.log(Redactor(sys.exception(), text).redact(str(text)), level)
+
+    def retract(self, step: str | None = None) -> None:
+        """Takes back all that a step has streamed, by default the caller's own. Readers drop it, and
+        those who come later never get it. The step may have ended, also in an earlier run."""
+        journal = self._journal
+        journal.retract(journal.current_step() if step is None else journal.full_name(step))
 
     def submit(
         self, queue: str, payload: object = None, *, ref: str | None = None, **options: Unpack[TaskOptions]
@@ -235,7 +255,7 @@ class BaseTask:
         decode = result_decoder(function, returns)
         undo = policy.undo or is_cleaning_up()
         step = self._journal.begin(name, undo=undo)
-        if self._leased.undoing and isinstance(step, Step) and self.in_branch:
+        if self._leased.undoing and isinstance(step, Step) and self._is_helper():
             self._journal.began_in_branch = True
         return step, decode
 
@@ -243,11 +263,11 @@ class BaseTask:
         """Returns the pauses before the outcome of a stored step."""
         if step.status == "completed":
             return ()
-        return self._journal.pauses(step, in_branch=self.in_branch)
+        return self._journal.pauses(step, in_branch=self._is_helper())
 
-    def _begin_try(self, step: Step) -> contextvars.Token[_scope.Scope | None]:
-        step.trying = _scope.Try(step.name, announced=self._journal.is_limited(step.name))
-        return _scope.current.set(_scope.Scope(self._journal, self, step.trying))
+    def _begin_try(self, step: Step, policy: StepPolicy) -> contextvars.Token[_scope.Scope | None]:
+        trying = self._journal.begin_try(step, _flow() if policy.has_steps else None)
+        return _scope.current.set(_scope.Scope(self._journal, self, trying))
 
     def _deliver(self, step: Step) -> Any:
         """Returns the result of a step that has just ended, or raises its error."""
@@ -262,6 +282,10 @@ class BaseTask:
 
 def timeout_error(step: Step, seconds: float) -> TimeoutError:
     return TimeoutError(f"the step {step.name!r} took longer than its timeout of {seconds:g} s")
+
+
+def _flow() -> object:
+    return threading.get_ident(), asyncio_task()
 
 
 def asyncio_task() -> asyncio.Task[Any] | None:

@@ -63,6 +63,14 @@ class Waiter:
         task = task_body({"type": kind, "payload": payload, **options})
         return self._journal.open(name, "task", {"task": task}, signal)
 
+    def delegate(self, name: str, job: str, payload: object, options: Mapping[str, Any]) -> None:
+        """Submits a child whose text finds its function, unless an earlier run has done so."""
+        if not isinstance(job, str) or not job or {"text", "vector"} & options.keys():  # pyright: ignore[reportUnnecessaryIsInstance]
+            self._journal.reject("invalid_step", f"the step {name!r} needs a job in words, and no other text or vector")
+
+        task = task_body({"text": job, "payload": job if payload is None else payload, **options})
+        self._journal.open(name, "task", {"task": task, "delegate": True})
+
     def gather(self, children: Sequence[Child], return_exceptions: bool) -> list[Any] | Open | Failed:
         """Returns the results of children once all have ended."""
         journal = self._journal
@@ -108,7 +116,7 @@ class Waiter:
 
     def wait(self, name: str | None, wait: Ask | Receive | Sleep, timeout: _json.Seconds | None = None) -> Any:
         """Returns the value of a wait. After a value of another type, it waits again."""
-        name, step = self._open(name, wait, timeout)
+        name, step = self._open(name and self._journal.full_name(name), wait, timeout)
 
         for again in _later_names(name):
             if not self._journal.passes_over(step, _decoder(wait.returns), again):
@@ -129,7 +137,7 @@ class Waiter:
             fields = {"topic": wait.topic or "default"}
         elif isinstance(wait, Ask):
             kind = "question"
-            fields = journal.question(wait.question, wait.choices, wait.audience)
+            fields = journal.question(wait)
         else:
             message = f"{name!r} is a {type(wait).__name__}, expected a Child, Ask, Receive or Sleep"
             journal.reject("invalid_step", message)
@@ -154,6 +162,7 @@ class Waiter:
 
     def first(self, name: str, waits: Mapping[str, Wait]) -> First | Open | Failed:
         """Returns the wait that has ended first. After a value of another type, all race again."""
+        name = self._journal.full_name(name)
         later_names = _later_names(name)
         while True:
             winner = self._race(name, waits)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal, ClassVar, NamedTuple
 
 from .. import _json
@@ -22,6 +22,9 @@ class Child:
 
 Audience = Literal["staff", "customer"]
 
+Details = Mapping[str, Mapping[str, Literal["string", "object"]]]
+"""The fields that an answer may add to each choice, with their types."""
+
 
 @dataclasses.dataclass(frozen=True)
 class Ask:
@@ -30,6 +33,7 @@ class Ask:
     question: object
     _: dataclasses.KW_ONLY
     choices: Sequence[str] | None = None
+    details: Details | None = None
     audience: Audience | None = None
     returns: Any = None
 
