@@ -44,9 +44,14 @@ class Request:
         return self.body.get("instructions") or "\n".join(self._texts("system", "developer"))
 
     @property
+    def prompts(self) -> list[str]:
+        """The user's messages, oldest first."""
+        return self._texts("user")
+
+    @property
     def prompt(self) -> str:
         """The user's last message."""
-        return self._texts("user")[-1]
+        return self.prompts[-1]
 
     @property
     def results(self) -> list[str]:
