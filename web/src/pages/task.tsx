@@ -5,6 +5,7 @@ import {Answer, When} from '../parts/answer';
 import {Act, Ask} from '../parts/ask';
 import {Bars} from '../parts/bars';
 import {AsCode} from '../parts/code';
+import {Delegations} from '../parts/delegations';
 import {Log, Stream, Tail} from '../parts/output';
 import {Questions} from '../parts/questions';
 import {RunTree, runSummary, TaskBadge} from '../parts/run';
@@ -63,6 +64,7 @@ export default function TaskPage({names: [id = '']}: {names: string[]}) {
                     <Now task={inRun ?? value} steps={steps.steps} done={refresh} />
                     <Waiting task={value} steps={steps.steps} />
                     <Stream task={value} />
+                    <Delegations tasks={tasks} />
                     <section aria-label="The run">
                         <div class="row between">
                             <h2>The run {run.value && tasks.length > 1 && <small>{runSummary(run.value)}</small>}</h2>

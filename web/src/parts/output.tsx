@@ -3,8 +3,8 @@
 import type {ComponentChildren} from 'preact';
 import {useLayoutEffect, useRef, useState} from 'preact/hooks';
 import {isStaff, taskPath, useCall, useChange, useStream} from '../api';
-import type {Logs, StreamEvent, Task} from '../types';
-import {ended} from '../words';
+import type {Json, Logs, StreamEvent, Task} from '../types';
+import {ended, plain} from '../words';
 import {Trouble} from './answer';
 import {AsCode} from './code';
 
@@ -12,8 +12,8 @@ const lettersMax = 200_000; // of one passage; a browser lays out more only slow
 const passagesMax = 100;
 const logRefreshMs = 2000;
 
-/** The chunks of one step, or those outside of steps, until the server discards them. */
-type Passage = {id: number; step?: string; text: string; discarded?: boolean};
+/** The chunks of one source in one step, or outside of steps, until the server discards them. */
+type Passage = {id: number; step?: string; source?: string; text: string; discarded?: boolean};
 
 type Streamed = {passages: Passage[]; cut: boolean};
 
@@ -23,23 +23,38 @@ const nothing: Streamed = {passages: [], cut: false};
 function withEvents(before: Streamed, events: StreamEvent[]): Streamed {
     const passages = before.passages.map((passage) => ({...passage}));
     let cut = before.cut;
-    for (const {id, type, step, chunk = null} of events) {
-        let passage = passages.findLast((one) => one.step === step && !one.discarded);
+    for (const event of events) {
+        const {id, type, step, source} = event;
+        const ofStep = passages.filter((one) => one.step === step && !one.discarded);
         if (type === 'truncated') {
             cut = true;
-        } else if (type === 'attempt' && passage) {
-            passage.discarded = true;
-        } else if (type === 'chunk') {
+        } else if (type === 'attempt') {
+            ofStep.forEach((passage) => (passage.discarded = true));
+        } else if (type === 'chunk' || type === 'tool_call' || type === 'tool_result') {
+            let passage = ofStep.find((one) => one.source === source);
             if (!passage) {
-                passages.push((passage = {id, step, text: ''}));
+                passages.push((passage = {id, step, source, text: ''}));
             }
-            passage.text += typeof chunk === 'string' ? chunk : `${JSON.stringify(chunk)}\n`;
+            passage.text = withChunk(passage.text, event);
         }
     }
     return {
         passages: passages.slice(-passagesMax).map((passage) => ({...passage, text: passage.text.slice(-lettersMax)})),
         cut: cut || passages.length > passagesMax || passages.some(({text}) => text.length > lettersMax),
     };
+}
+
+function withChunk(text: string, {type, chunk = null}: StreamEvent) {
+    if (type === 'chunk') {
+        return text + (typeof chunk === 'string' ? chunk : `${JSON.stringify(chunk)}\n`);
+    }
+
+    const call = (chunk ?? {}) as Record<string, Json | undefined>;
+    const line = type === 'tool_call' ? `calls ${plain(call.tool)} with ${plain(call.arguments)}`
+        : 'denied' in call ? `was denied${call.denied ? `: ${plain(call.denied)}` : ''}`
+        : 'error' in call ? `has failed: ${plain(call.error)}`
+        : `returns ${plain(call.result)}`;
+    return `${text}${text === '' || text.endsWith('\n') ? '' : '\n'}${line}\n`;
 }
 
 /** The stream of a task, live. It shows nothing if the task streams nothing. */
@@ -65,8 +80,9 @@ export function Stream({task}: {task: Task}) {
             </div>
             {stream.error && <Trouble error={stream.error} />}
             {cut && <p class="quiet">This is only the end of the output.</p>}
-            {passages.map(({id, step, text, discarded}) => {
-                const name = step === undefined ? 'The task' : `Step “${step}”`;
+            {passages.map(({id, step, source, text, discarded}) => {
+                const place = step === undefined ? 'The task' : `Step “${step}”`;
+                const name = source === undefined ? place : `${place}: ${source}`;
                 return discarded ? (
                     <details key={id}>
                         <summary>{name}: discarded output</summary>

@@ -45,8 +45,9 @@ function OfOther({summary, done}: {summary: Task; done: () => void}) {
     return <>{error && <Trouble error={error} />}{task?.questions?.map((question) => <Card key={keyOf(question)} task={task} question={question} isOther done={done} />)}</>;
 }
 
-function Card({task, question: {name, question, choices, until}, isOther, done}: {task: Task; question: Question; isOther?: boolean; done: () => void}) {
+function Card({task, question: {name, question, choices, details, until}, isOther, done}: {task: Task; question: Question; isOther?: boolean; done: () => void}) {
     const [text, setText] = useState('');
+    const [added, setAdded] = useState<Added>({});
     const button = (label: string, response: Json, look?: string) => (
         <Act
             key={label}
@@ -67,7 +68,10 @@ function Card({task, question: {name, question, choices, until}, isOther, done}:
             <blockquote tabIndex={0}><Asked question={questionIn(question)} /></blockquote>
             {until && <p class="quiet">It times out <When time={until} />.</p>}
             {!mayTasks('write', task.queue) ? choices && <p class="quiet">Choices: {choices.join(', ')}</p> : choices ? (
-                <div class="row">{choices.map((choice) => button(choice, choice))}</div>
+                <>
+                    {details && <DetailFields details={details} question={question} added={added} change={setAdded} />}
+                    <div class="row">{choices.map((choice) => button(choice, responseOf(choice, details, added)))}</div>
+                </>
             ) : (
                 <>
                     <Field label="Your answer" hint="A text, or JSON"><textarea rows={2} value={text} onInput={(event) => setText(event.currentTarget.value)} /></Field>
@@ -76,6 +80,38 @@ function Card({task, question: {name, question, choices, until}, isOther, done}:
             )}
         </div>
     );
+}
+
+type Details = NonNullable<Question['details']>;
+
+/** What a person has typed into the fields of a question's details. Untouched fields are missing. */
+type Added = Record<string, string>;
+
+/** Has a field for each detail. One that the question has too, such as a tool's arguments, begins with that value. */
+function DetailFields({details, question, added, change}: {details: Details; question: Json; added: Added; change: (added: Added) => void}) {
+    const fields = Object.entries(details).flatMap(([choice, types]) => Object.entries(types).map(([name, type]) => ({choice, name, type})));
+    const asked = (question ?? {}) as Record<string, Json | undefined>;
+    return (
+        <details>
+            <summary>Add to the answer</summary>
+            {[...Map.groupBy(fields, ({name}) => name)].map(([name, uses]) => {
+                const isObject = uses[0]!.type === 'object';
+                const initial = isObject && asked[name] ? JSON.stringify(asked[name], null, 2) : '';
+                return (
+                    <Field key={name} label={name} hint={`${isObject ? 'A JSON object' : 'A text'}, sent with ${uses.map(({choice}) => `“${choice}”`).join(' or ')}`}>
+                        <textarea rows={isObject ? 4 : 2} value={added[name] ?? initial} onInput={(event) => change({...added, [name]: event.currentTarget.value})} />
+                    </Field>
+                );
+            })}
+        </details>
+    );
+}
+
+/** Returns a choice with the details that belong to it. The server refuses those of a wrong type. */
+function responseOf(choice: string, details: Details | undefined, added: Added): Json {
+    const given = Object.entries(details?.[choice] ?? {}).filter(([name]) => added[name]?.trim());
+    const fields = given.map(([name, type]) => [name, type === 'object' ? jsonOrText(added[name]!) : added[name]]);
+    return fields.length > 0 ? {type: choice, ...Object.fromEntries(fields)} : choice;
 }
 
 /** Shows the fields of an object one below the other, so that a diff keeps its lines. */

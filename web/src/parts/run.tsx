@@ -7,7 +7,7 @@ import type {Attempt, Run, Step, Task} from '../types';
 import {count, counted, duration, ended, errorText, isNamed, isParked, plain, questionIn, statuses} from '../words';
 import {Answer, Trouble} from './answer';
 import {axisOf, timeOf, type Axis} from './axis';
-import {Doing, isOpen, Rerun, useSteps, useWholeStep, type Steps} from './steps';
+import {Doing, isOpen, Rerun, useSteps, useWholeStep, waitsWithin, type Steps} from './steps';
 import {Value} from './value';
 
 const openTasksMax = 12; // a larger run begins folded, because the steps of each task take a request
@@ -136,7 +136,7 @@ function TaskLine({tree, task, depth, step}: {tree: Tree; task: Task; depth: num
     const hasParts = attempts.length > 0 || tree.children.has(id);
     const open = hasParts && (chosen ?? (tree.above.has(id) || (tree.allOpen && (task.status === 'failed' || !!task.steps))));
     const kind = task.function ?? task.type;
-    const name = step?.name ?? kind ?? task.text?.slice(0, 80) ?? 'task';
+    const name = (step && ownName(step)) ?? kind ?? task.text?.slice(0, 80) ?? 'task';
     const whole = {from: timeOf(task.created_at), to: ended(task) ? timeOf(task.updated_at) : tree.end, look: 'waiting'};
     return (
         <>
@@ -167,8 +167,23 @@ function Parts({tree, task, depth}: {tree: Tree; task: Task; depth: number}) {
     const own = useSteps(task.task_id === tree.current ? undefined : task);
     const {steps, error} = task.task_id === tree.current ? tree.steps : own;
     const children = tree.children.get(task.task_id) ?? [];
-    const kept = new Set(children.map(({task_id: id}) => id));
-    const calls = new Map(steps.map((step) => [step.task_id, step]));
+    const kept = new Map(children.map((child) => [child.task_id, child]));
+    const called = new Set(steps.map((step) => step.task_id));
+    const names = new Set(steps.map(({name}) => name));
+    const inner = Map.groupBy(steps, ({within}) => (names.has(within ?? '') ? within : undefined));
+
+    /** Returns the row of a step, and then the rows within it. They have its time, so they stay below it. */
+    const rowsOf = (step: Step, level: number): Row[] => {
+        const child = kept.get(step.task_id ?? '');
+        const row = child ? taskRow(tree, child, level, step) : {
+            key: `step ${step.name}`,
+            at: beginOf(task, step),
+            important: step.status === 'failed' || isOpen(step),
+            content: <StepLine tree={tree} task={task} steps={steps} step={step} depth={level} />,
+        };
+        return [row, ...(inner.get(step.name) ?? []).flatMap((one) => rowsOf(one, level + 1))];
+    };
+
     let reached = 0;
     const rows: Row[] = [
         // The task's own bar shows each wait. A line for each would hide the steps.
@@ -178,16 +193,18 @@ function Parts({tree, task, depth}: {tree: Tree; task: Task; depth: number}) {
             important: attempt.attempt === task.attempt,
             content: <AttemptLine tree={tree} attempt={attempt} depth={depth} />,
         })),
-        ...steps.filter((step) => !kept.has(step.task_id ?? '')).map((step) => ({
-            key: `step ${step.name}`,
-            at: (reached = Math.max(reached, beginOf(task, step))), // keeps them in the order in which a rerun forgets them
-            important: step.status === 'failed' || isOpen(step),
-            content: <StepLine tree={tree} task={task} steps={steps} step={step} depth={depth} />,
-        })),
-        ...children.map((child) => taskRow(tree, child, depth, calls.get(child.task_id))),
+        ...(inner.get(undefined) ?? []).flatMap((step) => {
+            const own = rowsOf(step, depth);
+            const at = (reached = Math.max(reached, own[0]!.at)); // keeps them in the order in which a rerun forgets them
+            return own.map((row) => ({...row, at}));
+        }),
+        ...children.filter(({task_id: id}) => !called.has(id)).map((child) => taskRow(tree, child, depth)),
     ];
     return <>{error && <Trouble error={error} />}<Rows rows={rows} depth={depth} /></>;
 }
+
+/** The name of a step without that of the step around it. */
+const ownName = ({name, within}: Step) => (within && name.startsWith(`${within} > `) ? name.slice(within.length + 3) : name);
 
 /** The worker measures a step, so it may seem to begin before its attempt. */
 function beginOf({attempts}: Task, step: Step) {
@@ -225,7 +242,7 @@ function StepLine({tree, task, steps, step, depth}: {tree: Tree; task: Task; ste
     const name = (
         <>
             <button type="button" class="fold" aria-expanded={open} aria-label={`Details of ${step.name}`} onClick={() => setOpen(!open)} />
-            <span>{typeof question === 'string' ? question.slice(0, 200) : step.name}</span>
+            <span>{typeof question === 'string' ? question.slice(0, 200) : ownName(step)}</span>
             <small>{kind === 'function' ? 'step' : kind}{typeof question === 'string' && isNamed(step) && ` ${step.name}`}</small>
             {status !== 'completed' && <Badge status={isOpen(step) && !isLive ? 'unfinished' : status} words={stepWords} />}
             {failures > (status === 'failed' ? 1 : 0) && <span class="badge yellow">{count(failures)} failed {failures === 1 ? 'try' : 'tries'}</span>}
@@ -234,7 +251,7 @@ function StepLine({tree, task, steps, step, depth}: {tree: Tree; task: Task; ste
     return (
         <Line tree={tree} depth={depth} spans={[span]} name={name}>
             {error && <small>{errorText(error)}</small>}
-            {isLive && <small><Doing step={step} /></small>}
+            {isLive && !waitsWithin(step, steps) && <small><Doing step={step} /></small>}
             {status === 'completed' && kind in outcomes && (
                 <Whole task={task} step={step}>
                     {({result = null}) => <small>{outcomes[kind]}{by && ` from ${by}`}: <strong>{plain(result).slice(0, 300)}</strong></small>}

@@ -16,6 +16,9 @@ export type Steps = {steps: Step[]; error?: Problem};
 
 export const isOpen = ({status}: Step) => status === 'running' || status === 'waiting';
 
+/** Reports whether a step only waits for its inner steps, which say themselves what they wait for. */
+export const waitsWithin = ({name, status, until}: Step, steps: Step[]) => status === 'waiting' && !until && steps.some(({within}) => within === name);
+
 /**
  * Returns the steps of a task without their inputs and results. Pass the task after each read.
  * A step that has ended stays the same during an epoch, so the server sends it only once.
@@ -142,7 +145,7 @@ const openStepsShown = 5; // the tree has all
 
 /** The open steps of a task, except for its children and questions, which have their own places. */
 export function Now({task, steps, done}: {task: Task; steps: Step[]; done: () => void}) {
-    const open = ended(task) ? [] : steps.filter((step) => isOpen(step) && step.kind !== 'task' && step.kind !== 'question');
+    const open = ended(task) ? [] : steps.filter((step) => isOpen(step) && step.kind !== 'task' && step.kind !== 'question' && !waitsWithin(step, steps));
     return open.length > 0 ? (
         <section class="now" aria-label="Now">
             <h2>Now</h2>
