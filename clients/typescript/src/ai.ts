@@ -10,9 +10,9 @@
  */
 
 import * as ai from 'ai';
+import {digest} from './digest.js';
 import {Fail, type RunningTask, type StepContext, StepFailed, type StepOptions} from './index.js';
 import {canonical} from './json.js';
-import {digest} from './steps.js';
 
 /** Names the steps of a run, and says how they are tried. */
 export interface RunOptions<Tools = ai.ToolSet> {

@@ -1,14 +1,16 @@
 import {hasEnded, type KnownSteps, type StepCache} from './cache.js';
+import {chunkItem, type ChunkOptions, retraction} from './chunks.js';
 import {currentScope, type StepContext, type StepScope, within} from './context.js';
 import {type Duration, sleep} from './duration.js';
 import {TaskCancelled, VectordError} from './errors.js';
 import {deliver, type Heartbeats, Outbox, type Receipt, wouldRepeat} from './heartbeats.js';
 import {fromServer, parse, stringify, toServer} from './json.js';
 import type {Leased} from './leased.js';
-import {chunkBytesMax, encode, logBytesMax, memoryResultBytesMax, progressBytesMax, resultBytesMax, shorten} from './limits.js';
+import type {Level} from './level.js';
+import {encode, logBytesMax, memoryResultBytesMax, progressBytesMax, resultBytesMax, shorten} from './limits.js';
 import {type Dedup, memoryBody, type MemoryOptions} from './memories.js';
 import {cancelled, errorBody, Fail, failed, NotForMe, type Outcome, outcome, outcomeOf, released, Retry, Suspended} from './outcomes.js';
-import {type AskOptions, type Child, type ChildOptions, type LogLevel, logLevels, type ReceiveOptions, type StepOptions, type WaitFor} from './running.js';
+import {type AskOptions, type Child, type ChildOptions, type DelegateOptions, type LogLevel, logLevels, type ReceiveOptions, type StepOptions, type WaitFor} from './running.js';
 import type {Parent} from './schema.js';
 import {Steps, type StepsOwner} from './steps.js';
 import {taskBody, type TaskOptions} from './tasks.js';
@@ -263,6 +265,7 @@ export class Attempt implements StepsOwner {
     private endAfterSteps(verdict: Outcome, reason: Error): void {
         this.verdict ??= verdict;
         this.closed ??= reason;
+        this.level?.suspend();
         void this.steps.idle().then(() => this.interrupt(verdict, reason));
     }
 
@@ -322,11 +325,18 @@ export class Attempt implements StepsOwner {
         return scope?.task === this ? scope.step : undefined;
     }
 
+    get level(): Level | undefined {
+        return this.scope?.level;
+    }
+
     /** Throws inside a step, because a later run skips the step with everything in it. */
-    refuseInStep(what: string): void {
-        if (this.scope?.state === 'abandoned') throw this.scope.context.signal.reason;
-        const step = this.currentStep;
-        if (step !== undefined) this.reject('nested_step', `${what} cannot be inside the step ${step}: move it out`, step);
+    refuseInStep(what: string, allowed?: Level): void {
+        const {scope} = this;
+        if (scope?.state === 'abandoned') throw scope.context.signal.reason;
+        if (scope?.level && scope.state === 'ended') throw new Error(`${what} comes after the end of the step ${scope.name}`);
+        if (scope?.state !== 'running' || (allowed && scope.level === allowed)) return;
+
+        this.reject('nested_step', `${what} cannot be inside the step ${scope.name}: move it out`, scope.name);
     }
 
     /** Rejects with the reason why the attempt is closed. */
@@ -404,6 +414,9 @@ export class Attempt implements StepsOwner {
     get currentStep() {
         return this.scope?.state === 'running' ? this.scope.name : undefined;
     }
+    get canHaveSteps() {
+        return this.currentStep === undefined || this.level !== undefined;
+    }
     get signal() {
         if (!this.controller) {
             this.controller = new AbortController();
@@ -414,8 +427,7 @@ export class Attempt implements StepsOwner {
 
     step(name: string, run: (context: StepContext) => unknown, options?: StepOptions, ...extra: unknown[]): Promise<unknown> {
         refuseExtra('task.step(name, () => …, options)', extra);
-        const {scope} = this;
-        return scope?.state === 'running' ? (async () => run(scope.context))() : this.steps.step(name, run, options);
+        return this.canHaveSteps ? this.steps.step(name, run, options) : (async () => run(this.scope!.context))();
     }
 
     hasStep(name: string): boolean {
@@ -442,6 +454,11 @@ export class Attempt implements StepsOwner {
         return this.steps.call(name, {...options, type, payload});
     }
 
+    delegate(name: string, job: string, options?: DelegateOptions, ...extra: unknown[]): Promise<unknown> {
+        refuseExtra('task.delegate(name, job, options)', extra);
+        return this.steps.delegate(name, job, options);
+    }
+
     sleep(name: string, duration: Duration, ...extra: unknown[]): Promise<void> {
         refuseExtra('task.sleep(name, duration)', extra);
         return this.steps.sleep(name, duration);
@@ -462,14 +479,22 @@ export class Attempt implements StepsOwner {
         return this.steps.first(name, waits);
     }
 
-    async stream(chunk: unknown, ...extra: unknown[]): Promise<void> {
-        refuseExtra('task.stream(chunk)', extra);
+    async stream(chunk: unknown, options: ChunkOptions = {}, ...extra: unknown[]): Promise<void> {
+        refuseExtra('task.stream(chunk, options)', extra);
         if (this.scope?.state === 'abandoned') throw this.scope.context.signal.reason;
         const step = this.currentStep;
         // A step that runs to its end in a closed attempt is stored, so its output must be whole.
         if (this.over || (this.closed && (step === undefined || this.interrupted))) return this.refuse();
-        const json = encode('the chunk', chunk, chunkBytesMax);
-        await this.outbox.stream(`{"chunk":${json}${step === undefined ? '' : `,"step":${stringify(step)}`}}`);
+        await this.outbox.stream(chunkItem(chunk, step, options));
+    }
+
+    async retract(step?: string, ...extra: unknown[]): Promise<void> {
+        refuseExtra('task.retract(step)', extra);
+        if (this.scope?.state === 'abandoned') throw this.scope.context.signal.reason;
+        if (this.over) return this.refuse();
+
+        const name = step === undefined ? this.currentStep : (this.level?.fullName(step) ?? step);
+        await this.outbox.stream(retraction(name));
     }
 
     log(text: string, level: LogLevel = 'info', ...extra: unknown[]): void {

@@ -12,6 +12,7 @@ export interface StoredStep {
     kind: 'function' | 'sleep' | 'task' | 'question' | 'message' | 'race';
     status: 'running' | 'waiting' | 'completed' | 'failed' | 'cancelled';
     number?: number;
+    within?: string; // the outer step
     result?: unknown;
     result_bytes?: number;
     type?: string;
@@ -37,6 +38,12 @@ export class KnownSteps {
     /** Reports whether the steps that had ended are still the same. */
     fits({steps_epoch: epoch = 0}: Leased): boolean {
         return this.task.epoch === epoch;
+    }
+
+    /** Reports whether a replay reaches a step. It skips all within a step that does not run. */
+    isReached({within}: StoredStep): boolean {
+        const outer = within === undefined ? undefined : this.byName.get(within);
+        return !outer || (!hasEnded(outer) && !outer.until && this.isReached(outer));
     }
 
     /** Fetches the steps that are new, or may have changed. */

@@ -4,6 +4,8 @@
  * handles fails one task instead of the process.
  */
 
+import type {Level} from './level.js';
+
 /** The parameter of a step's function. */
 export interface StepContext {
     /**
@@ -19,6 +21,8 @@ export interface StepContext {
 export interface StepScope {
     readonly name: string;
     readonly context: StepContext;
+    /** Undefined unless the function may have steps of its own. */
+    readonly level: Level | undefined;
     /** A try that has timed out is abandoned, but its code may go on. */
     state: 'running' | 'ended' | 'abandoned';
 }
@@ -81,6 +85,9 @@ const sharedKey = Symbol.for('vectord.context');
 
 export const currentScope = (): Scope | undefined => shared().storage.getStore();
 
+/** Reports whether a scope outlasts an `await`, which it does not in browsers. */
+export const keepsScopes = (): boolean => !(shared().storage instanceof SyncStorage);
+
 /** Calls a function in a scope. Without a scope, it belongs to no task. */
 export const within = <T>(scope: Scope | undefined, act: () => T): T => shared().storage.run(scope, act);
 
@@ -90,7 +97,7 @@ export const within = <T>(scope: Scope | undefined, act: () => T): T => shared()
  */
 export function catchStrayErrors(): void {
     const state = shared();
-    if (state.catching || state.storage instanceof SyncStorage) return;
+    if (state.catching || !keepsScopes()) return;
     state.catching = true;
     const onException = (error: unknown) => {
         const scope = currentScope();

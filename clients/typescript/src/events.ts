@@ -73,8 +73,12 @@ const isOver = ({status}: {status: TaskStatus}) => ['completed', 'failed', 'canc
 
 /** An event in the output of a task. To continue after it, pass its `id` as `after`. */
 export type StreamEvent<Chunk = unknown> = {id: number; time: Date; attempt: number; step?: string; taskId?: string} & (
-    | {type: 'chunk'; chunk: Chunk}
-    /** A try has failed or starts over: drop earlier chunks with the same `step` and `taskId`. */
+    /** Keep one text for each `taskId`, `step` and `source`, which is the agent or the node. */
+    | {type: 'chunk'; chunk: Chunk; source?: string}
+    /** A model calls a tool. A later event with the same `chunk.id` has changed arguments. */
+    | {type: 'tool_call'; chunk: ToolCallChunk; source?: string}
+    | {type: 'tool_result'; chunk: ToolResultChunk; source?: string}
+    /** A try has failed or was retracted: drop earlier events with the same `step` and `taskId`. */
     | {type: 'attempt'}
     /** The task has asked the question whose name is in `step`. */
     | {type: 'question'}
@@ -82,6 +86,23 @@ export type StreamEvent<Chunk = unknown> = {id: number; time: Date; attempt: num
     | {type: 'truncated'}
     | {type: 'end'; status: TaskStatus}
 );
+
+export interface ToolCallChunk {
+    /** Unique in the run, and the same in each replay. */
+    id: string;
+    tool: string;
+    arguments: unknown;
+    /** The value was too large, so this has only the beginning of its text. */
+    truncated?: boolean;
+}
+
+/** Says how a call has ended. It has one of `result`, `error` and `denied`. */
+export interface ToolResultChunk extends Omit<ToolCallChunk, 'arguments'> {
+    result?: unknown;
+    error?: string;
+    /** The reason for a denial, or null. */
+    denied?: string | null;
+}
 
 export interface StreamOptions {
     /** Begins after the event with this id, instead of with the first one. */

@@ -1,3 +1,4 @@
+export type {ChunkOptions} from './chunks.js';
 export {Client} from './client.js';
 export type {StepContext} from './context.js';
 export type {DocumentFormat, DocumentInfo, DocumentOptions, DocumentPassage, Documents, DocumentSearchOptions, DocumentText, DocumentWriteOptions, FoundPassages, NewDocument, PassagePlace, StoredDocument} from './documents.js';
@@ -16,7 +17,7 @@ export {
     Unavailable,
     VectordError,
 } from './errors.js';
-export type {EventOptions, StreamEvent, StreamOptions, TaskEvent} from './events.js';
+export type {EventOptions, StreamEvent, StreamOptions, TaskEvent, ToolCallChunk, ToolResultChunk} from './events.js';
 export type {Flags} from './flags.js';
 export {local, type LocalOptions, type LocalServer} from './local.js';
 export type {
@@ -38,7 +39,7 @@ export type {Context, RecallOptions, Remembered, RememberOptions, ScopedMemory, 
 export {ChildFailed, Fail, NotForMe, Retry, type RetryOptions, StepFailed, Suspended} from './outcomes.js';
 export type {Purge} from './purge.js';
 export type {Agents, Queues} from './queues.js';
-export type {AskOptions, Child, ChildOptions, LogLevel, ReceiveOptions, RunningTask, StepOptions, WaitFor} from './running.js';
+export type {AskOptions, Child, ChildOptions, DelegateOptions, LogLevel, ReceiveOptions, RunningTask, StepOptions, WaitFor} from './running.js';
 export {currentTask} from './running.js';
 export type {Runs} from './runs.js';
 export type {ScheduleOptions, Schedules} from './schedules.js';

@@ -23,6 +23,11 @@ export function byteLength(text: string): number {
     return globalThis.Buffer?.byteLength(text) ?? new TextEncoder().encode(text).length;
 }
 
+/** Reports whether a value can name a step, or the source of a chunk. */
+export function isName(name: unknown): name is string {
+    return typeof name === 'string' && /^[^\p{Cc}\p{Cs}]+$/u.test(name) && byteLength(name) <= stepNameBytesMax;
+}
+
 /** Returns the beginning of a text as valid Unicode. */
 export function shorten(text: string, bytesMax: number): string {
     const bytes = new TextEncoder().encode(text.slice(0, bytesMax)).subarray(0, bytesMax);

@@ -99,6 +99,11 @@ export class StepFailed extends Error {
     }
 }
 
+/** Reports whether an error is the outcome of a step or a child, which each run gets again. */
+export function isStored(error: unknown): boolean {
+    return orElse(() => error instanceof StepFailed || error instanceof ChildFailed, false);
+}
+
 /**
  * Ends a function that must wait for a child, a time, an answer or a retry. It runs again later.
  * Catching this error changes nothing: the task waits, and no further step starts.

@@ -1,3 +1,4 @@
+import type {ChunkOptions} from './chunks.js';
 import {currentScope, type StepContext} from './context.js';
 import type {Duration} from './duration.js';
 import type {Dedup, MemoryOptions} from './memories.js';
@@ -12,8 +13,8 @@ import type {AnyTasks, PayloadAnd, PayloadOf, ResultOf, Stored, TaskId, TypeName
  * wait. It then starts from its beginning, perhaps on another machine, and its stored steps return
  * at once. So put everything that costs money, or differs from run to run, into a `step`.
  *
- * `sleep`, `call`, `gather`, `settled`, `ask`, `receive` and `first` wait without holding the
- * worker or using an attempt: they throw `Suspended`, and the function ends. Before that,
+ * `sleep`, `call`, `delegate`, `gather`, `settled`, `ask`, `receive` and `first` wait without
+ * holding the worker or using an attempt: they throw `Suspended`, and the function ends. First,
  * concurrent steps finish, and concurrent waits are collected. A wait that has begun holds, even if
  * it loses a `Promise.race`, so use `first` for that.
  */
@@ -45,14 +46,16 @@ export interface RunningTask<T = AnyTasks> {
     readonly signal: AbortSignal;
     /** The name of the step in whose function the caller runs, or undefined outside of steps. */
     readonly currentStep: string | undefined;
+    /** The caller's steps are stored: it runs outside of steps, or in one with `hasSteps`. */
+    readonly canHaveSteps: boolean;
     /**
      * Runs a function, and stores its outcome. Later runs get the outcome without running the
      * function. A result is any JSON up to 16 MiB. If the function throws, it is tried again as the
      * options say. After the last try, this run and all later ones reject with `StepFailed`.
      *
-     * Each step of a task needs a name of its own. Steps may run concurrently. A step cannot wait,
-     * and a step inside of it only runs its function. It fails the task instead of starting if
-     * nothing awaits an earlier wait: to run both at once, put them into one `Promise.all`.
+     * Each step of a task needs a name of its own. Steps may run concurrently. Without `hasSteps`,
+     * a step cannot wait, and a step inside of it only runs its function. It fails the task instead
+     * of starting if nothing awaits an earlier wait: to run both, put them into one `Promise.all`.
      */
     step<Parsed>(name: string, run: (context: StepContext) => unknown, options: StepOptions & {parse: (result: unknown) => Parsed}): Promise<Awaited<Parsed>>;
     step<Result>(name: string, run: (context: StepContext) => Result, options?: StepOptions): Promise<Stored<Awaited<Result>>>;
@@ -70,6 +73,12 @@ export interface RunningTask<T = AnyTasks> {
     settled<const Children extends readonly Child[]>(children: Children): Promise<{-readonly [I in keyof Children]: PromiseSettledResult<ResultIn<Children[I]>>}>;
     /** Submits a child, and waits for its result: `spawn` and `gather` in one call. */
     call<Type extends TypeName<T>>(name: string, type: Type, ...rest: PayloadAnd<PayloadOf<T, Type>, ChildOptions>): Promise<ResultOf<T, Type>>;
+    /**
+     * Gives a job to the function that fits its words best, and waits for the result like `call`.
+     * The job never goes to a function that has delegated this work before. If nobody fits, it
+     * rejects at once with a `ChildFailed` whose `error` has the code `no_eligible_agent`.
+     */
+    delegate<Result = unknown>(name: string, job: string, options?: DelegateOptions): Promise<Result>;
     /** Waits for a time, which begins when the task first reaches this step. */
     sleep(name: string, duration: Duration): Promise<void>;
     /**
@@ -78,7 +87,7 @@ export interface RunningTask<T = AnyTasks> {
      * The question is any JSON up to 1 MiB. Without a `name`, it identifies itself: if the next run
      * asks something else, people are asked again, and after five such changes the task fails.
      */
-    ask<const Choice extends string>(question: unknown, options: AskOptions & {choices: readonly Choice[]}): Promise<Choice>;
+    ask<const Choice extends string>(question: unknown, options: AskOptions & {choices: readonly Choice[]; details?: undefined}): Promise<Choice>;
     ask<Answer = unknown>(question: unknown, options?: AskOptions): Promise<Answer>;
     /** Returns the next message that `client.tasks.send` has given the task, or waits for one. */
     receive<Message = unknown>(name: string, options?: ReceiveOptions): Promise<Message>;
@@ -105,7 +114,12 @@ export interface RunningTask<T = AnyTasks> {
      * Sends a chunk to the readers of `client.tasks.stream`: any JSON up to 64 KiB. It resolves at
      * once, unless much output is not sent yet.
      */
-    stream(chunk: unknown): Promise<void>;
+    stream(chunk: unknown, options?: ChunkOptions): Promise<void>;
+    /**
+     * Takes back all that a step has streamed, by default the caller's own. Readers drop it, and
+     * later readers never get it. The step may have ended, also in an earlier run.
+     */
+    retract(step?: string): Promise<void>;
     /** Adds a line to the task's log. Only its first 4 KiB are kept. */
     log(text: string, level?: LogLevel): void;
     /** Stores how far the task is: any JSON up to 16 KiB. Others see it in `client.tasks.get`. */
@@ -147,6 +161,12 @@ export interface StepOptions {
      * runs a last time, in which other new steps and all open waits reject with `TaskCancelled`.
      */
     undo?: boolean;
+    /**
+     * The function may have steps, waits and children of its own, as a tool of an agent may. Their
+     * names need to be unique only within this step. After a wait, a crash or a retry, the function
+     * starts over and finds them. Once it has returned, later runs skip all of it.
+     */
+    hasSteps?: boolean;
     /** What the console shows with the step, if it has at most 8 KiB as JSON. */
     input?: unknown;
     /**
@@ -161,6 +181,11 @@ export interface AskOptions {
     name?: string;
     /** The only answers that the server accepts. */
     choices?: readonly string[];
+    /**
+     * The fields that an answer may add to each choice. With `{deny: {message: 'string'}}`, the
+     * server also accepts `{type: 'deny', message: '…'}`.
+     */
+    details?: Readonly<Record<string, Readonly<Record<string, 'string' | 'object'>>>>;
     /** A tenant's token sees the question only if this is `customer`. By default, the queue decides. */
     audience?: 'staff' | 'customer';
     /** After this time, the question rejects with a `StepFailed` whose code is `timeout`. */
@@ -175,7 +200,7 @@ export interface ReceiveOptions {
 }
 
 /** What `first` can wait for: an answer, the next message of a topic, a time, or a child. */
-export type WaitFor = ({ask: unknown} & Pick<AskOptions, 'choices' | 'audience'>) | {receive: string} | {sleep: Duration} | Child;
+export type WaitFor = ({ask: unknown} & Pick<AskOptions, 'choices' | 'details' | 'audience'>) | {receive: string} | {sleep: Duration} | Child;
 
 /** A task that `spawn` has submitted. */
 export interface Child<Result = unknown> {
@@ -189,6 +214,11 @@ type ResultIn<C> = C extends Child<infer Result> ? Result : never;
 export interface ChildOptions extends Omit<TaskOptions, 'type' | 'idempotencyKey' | 'dependsOn' | 'onDependencyFailure'> {
     /** The default is the queue of the parent. */
     queue?: string;
+}
+
+export interface DelegateOptions extends Omit<ChildOptions, 'text' | 'vector'> {
+    /** The input of the function that gets the job. The default is the job's text. */
+    payload?: unknown;
 }
 
 /**

@@ -1,31 +1,30 @@
 import {byEnd, hasEnded, KnownSteps, type StoredStep} from './cache.js';
 import type {StepContext} from './context.js';
-import {type Duration, sleep, soon, toMilliseconds} from './duration.js';
+import {digest} from './digest.js';
+import {type Duration, sleep, soon} from './duration.js';
 import {TaskCancelled} from './errors.js';
-import {canonical, copy, parse, stringify, toServer} from './json.js';
-import {byteLength, encode, questionBytesMax, resultBytesMax, stepNameBytesMax} from './limits.js';
-import {refuseUnknown} from './options.js';
-import {ChildFailed, Fail, type Outcome, outcome, StepFailed} from './outcomes.js';
-import type {AskOptions, Child, ReceiveOptions, StepOptions, WaitFor} from './running.js';
-import {type NewTask, taskBody} from './tasks.js';
+import {copy, stringify} from './json.js';
+import {isUnnamed, Level} from './level.js';
+import {encode, isName, resultBytesMax, stepNameBytesMax} from './limits.js';
+import {asking, delegating, type Opening, openingOf, receiving, sleeping, spawning} from './openings.js';
+import {checked, refuseUnknown} from './options.js';
+import {ChildFailed, Fail, isStored, type Outcome, outcome, StepFailed} from './outcomes.js';
+import type {AskOptions, Child, DelegateOptions, ReceiveOptions, StepOptions, WaitFor} from './running.js';
+import type {NewTask} from './tasks.js';
 import {messageOf} from './thrown.js';
 import {checkStepOptions, Tries, type TriesOwner} from './tries.js';
 
-const askPrefix = 'ask '; // of the names of questions that the function has not named
 const patienceMs = 500; // how long a replay waits for another branch to reach an earlier step
 
-const stepOptions: (keyof StepOptions)[] = ['retries', 'backoff', 'maxBackoff', 'timeout', 'retryIf', 'undo', 'input', 'parse'];
-const askOptions: (keyof AskOptions)[] = ['name', 'choices', 'audience', 'timeout'];
+const stepOptions: (keyof StepOptions)[] = ['retries', 'backoff', 'maxBackoff', 'timeout', 'retryIf', 'undo', 'input', 'parse', 'hasSteps'];
+const askOptions: (keyof AskOptions)[] = ['name', 'choices', 'details', 'audience', 'timeout'];
 const receiveOptions: (keyof ReceiveOptions)[] = ['topic', 'timeout'];
 
 /** An operation returns this if it must wait. */
 const mustWait = Symbol('mustWait');
 
-/** A step that is no function, with the fields that the API takes for it. */
-interface Opening {
-    kind: StoredStep['kind'];
-    fields: {type?: string} & Record<string, unknown>;
-}
+/** An operation of the function at a level. */
+type Work<T> = (level: Level) => Promise<T | typeof mustWait>;
 
 /** What the steps need of their attempt: whether they may start, and the ways to end it. */
 export interface StepsOwner extends TriesOwner {
@@ -37,11 +36,13 @@ export interface StepsOwner extends TriesOwner {
     readonly undoing: boolean;
     /** The function of a last run has ended, but its branches may have more to undo. */
     readonly isStillUndoing: boolean;
+    /** The level of the outer step from whose function the caller comes, if any. */
+    readonly level: Level | undefined;
 
     /** Adds a line to the task's log. */
     warn(message: string): void;
-    /** Throws if the caller is inside a step. */
-    refuseInStep(what: string): void;
+    /** Throws if the caller is inside a step, other than the outer step of this level. */
+    refuseInStep(what: string, level?: Level): void;
     /** Rejects with the reason why the attempt is closed. */
     refuse(): Promise<never>;
     /** Rejects when the signal aborts. */
@@ -63,6 +64,9 @@ export interface StepsOwner extends TriesOwner {
  * is suspended: all waits throw, and no operation starts any more. Throwing at once would force a
  * choice between two faults: children of other branches would start one after the other, or code
  * that catches the error would go on to paid steps without the answer that it waited for.
+ *
+ * An outer step waits as soon as one of its inner operations does. It then stores nothing, and its
+ * function starts over in the next run.
  */
 export class Steps {
     /** The function has tried to undo something. */
@@ -70,11 +74,12 @@ export class Steps {
     /** A last run has got `TaskCancelled`, so the task cannot complete. */
     wasStopped = false;
 
-    private readonly used = new Set<string>(); // names in this run of the function
+    private readonly top = new Level();
+    private readonly used = new Set<string>(); // names in this run, of all levels
+    private readonly begun = new Map<string, Promise<unknown>>(); // inner steps of this run, see `once`
     private readonly spawned = new Set<string>();
     private readonly seen = new Set<string>(); // failed steps whose errors the function has got, unless handled
-    private readonly asked = new Map<string, number>(); // how often this run has asked each question
-    private askedAnew = false; // a question without a name was not stored
+    private readonly askedAnew = new Set<string | undefined>(); // `Level.step` of new questions without a name
     private replays: number; // stored steps that this run has not reached; 0 once it has got beyond them
     private readonly due: Set<StoredStep>; // function steps whose outcomes it has not got, the earliest first
     private readonly dueErrors: Set<StoredStep>; // handled errors that it has not got, in their first order
@@ -88,9 +93,10 @@ export class Steps {
         private readonly attempt: StepsOwner,
         private readonly known = new KnownSteps(),
     ) {
-        this.replays = [...known.byName.values()].filter(hasEnded).length;
-        this.due = new Set(known.history);
-        this.dueErrors = new Set([...known.byName.values()].filter((step) => step.handled_by).sort(byHandling));
+        const reached = [...known.byName.values()].filter((step) => known.isReached(step));
+        this.replays = reached.filter(hasEnded).length;
+        this.due = new Set(known.history.filter((step) => known.isReached(step)));
+        this.dueErrors = new Set(reached.filter((step) => step.handled_by).sort(byHandling));
     }
 
     /** An earlier run has been where the function is now. */
@@ -103,22 +109,27 @@ export class Steps {
         return this.busy > 0 || this.waitFor.size > 0 || this.replaying;
     }
 
-    has(name: string): boolean {
+    has(ownName: string): boolean {
+        const name = this.attempt.level?.fullName(ownName) ?? ownName;
         return this.known.byName.has(name) || this.used.has(name);
     }
 
-    step(name: string, run: (context: StepContext) => unknown, options: StepOptions = {}): Promise<unknown> {
+    step(ownName: string, run: (context: StepContext) => unknown, options: StepOptions = {}): Promise<unknown> {
         this.triedUndo ||= options?.undo === true;
-        return this.perform(`the step ${name}`, async () => {
+        return this.perform(`the step ${ownName}`, async (level) => {
+            const name = level.fullName(ownName);
             if (typeof run !== 'function') throw new Fail(`the step ${name} needs a function, such as () => fetch(url)`, {code: 'invalid_step'});
             checked(() => {
                 refuseUnknown(`the step ${name}`, options, stepOptions);
                 checkStepOptions(options);
             });
-            const stored = this.claim(name, 'function', options.undo);
+            const stored = this.claim(level, name, 'function', options.undo);
             if (stored && this.due.has(stored)) await this.takeTurn(this.due, stored);
             if (stored?.status === 'failed') await this.takeTurn(this.dueErrors, stored);
-            const step = stored && (hasEnded(stored) || stored.until) ? stored : await this.try(name, run, options, stored);
+
+            const isSettled = stored && (hasEnded(stored) || stored.until);
+            const step = isSettled ? stored : await this.once(level, name, () => this.try(level, name, run, options, stored));
+            if (step === mustWait) return mustWait;
             if (!step || !hasEnded(step)) return this.waitsFor([name]);
             const result = this.outcomeOf(step);
             try {
@@ -130,13 +141,37 @@ export class Steps {
         });
     }
 
-    private async try(name: string, run: (context: StepContext) => unknown, options: StepOptions, stored?: StoredStep): Promise<StoredStep | undefined> {
+    /** Returns undefined if the step waits for its next try, and `mustWait` for an inner wait. */
+    private async try(
+        {step: within}: Level,
+        name: string,
+        run: (context: StepContext) => unknown,
+        options: StepOptions,
+        stored?: StoredStep,
+    ): Promise<StoredStep | undefined | typeof mustWait> {
         const handles = [...this.seen];
         if (this.unawaited.size > 0) await this.refuseUnawaited(`the step ${name}`);
         const idempotencyKey = `${this.attempt.id}-${await digest(name)}`;
-        const step = await new Tries(this.attempt, {name, run, options, idempotencyKey, handles}, stored?.failures ?? 0).run();
+        const level = options.hasSteps ? new Level(name) : undefined;
+        const tries = new Tries(this.attempt, {name, run, options, idempotencyKey, handles, within, level}, stored?.failures ?? 0);
+
+        const step = await new Promise<StoredStep | undefined | typeof mustWait>((resolve, reject) => {
+            if (level) level.onSuspend = () => resolve(mustWait);
+            tries.run().then(resolve, reject);
+        });
         for (const handled of handles) this.seen.delete(handled);
         return step;
+    }
+
+    /** Begins a step, unless an earlier try of its outer step has done so in this run. */
+    private once<T>(level: Level, name: string, begin: () => Promise<T>): Promise<T> {
+        if (level === this.top) return begin();
+
+        if (!this.begun.has(name)) {
+            level.announce(); // a rerun from the outer step must forget this one
+            this.begun.set(name, begin());
+        }
+        return this.begun.get(name) as Promise<T>;
     }
 
     /**
@@ -174,11 +209,18 @@ export class Steps {
     // Children.
 
     spawn(name: string, task: NewTask): Promise<Child> {
-        return this.perform(`the child ${name}`, () => this.submit(name, task));
+        return this.perform(`the child ${name}`, (level) => this.submit(level, name, spawning(task)));
     }
 
     call(name: string, task: NewTask): Promise<unknown> {
-        return this.wait(`the child ${name}`, async () => this.resultOf(await this.submit(name, task)));
+        return this.wait(`the child ${name}`, async (level) => this.resultOf(await this.submit(level, name, spawning(task))));
+    }
+
+    delegate(name: string, job: string, options: DelegateOptions = {}): Promise<unknown> {
+        return this.wait(`the child ${name}`, async (level) => {
+            const child = await this.submit(level, name, delegating(name, job, options));
+            return this.resultOf(child);
+        });
     }
 
     gather(children: Iterable<Child>): Promise<unknown[]> {
@@ -192,8 +234,9 @@ export class Steps {
         return this.wait('settled', async () => this.outcomesOf([...children]));
     }
 
-    private async submit(name: string, task: NewTask): Promise<Child> {
-        const step = await this.open(name, {kind: 'task', fields: {task: toServer(taskBody(task))}});
+    private async submit(level: Level, ownName: string, opening: Opening): Promise<Child> {
+        const name = level.fullName(ownName);
+        const step = await this.open(level, name, opening);
         this.spawned.add(name);
         return {name, id: step.task_id as string};
     }
@@ -226,32 +269,37 @@ export class Steps {
     // Other waits.
 
     sleep(name: string, duration: Duration): Promise<void> {
-        return this.guardedWait(`the sleep ${name}`, async () => ((await this.endOf(await this.open(name, sleeping(duration)))) === mustWait ? mustWait : undefined));
+        return this.guardedWait(`the sleep ${name}`, async (level) => {
+            const step = await this.open(level, level.fullName(name), sleeping(duration));
+            return (await this.endOf(step)) === mustWait ? mustWait : undefined;
+        });
     }
 
     ask(question: unknown, options: AskOptions = {}): Promise<unknown> {
-        return this.guardedWait('a question', async () => {
+        return this.guardedWait('a question', async (level) => {
             checked(() => refuseUnknown('a question', options, askOptions));
             const opening = await asking(question, options);
-            return this.endOf(await this.open(options.name ?? this.nameQuestion(opening.fields.type!), opening));
+            const name = options.name === undefined ? this.nameQuestion(level, opening) : level.fullName(options.name);
+            return this.endOf(await this.open(level, name, opening));
         });
     }
 
     receive(name: string, options: ReceiveOptions = {}): Promise<unknown> {
-        return this.guardedWait(`the message ${name}`, async () => {
+        return this.guardedWait(`the message ${name}`, async (level) => {
             checked(() => refuseUnknown(`the message ${name}`, options, receiveOptions));
-            return this.endOf(await this.open(name, receiving(options)));
+            return this.endOf(await this.open(level, level.fullName(name), receiving(options)));
         });
     }
 
-    first(name: string, waits: Readonly<Record<string, WaitFor>>): Promise<{key: string; value: unknown}> {
-        return this.guardedWait(`the step ${name}`, async () => {
+    first(ownName: string, waits: Readonly<Record<string, WaitFor>>): Promise<{key: string; value: unknown}> {
+        return this.guardedWait(`the step ${ownName}`, async (level) => {
+            const name = level.fullName(ownName);
             const members = await Promise.all(Object.entries(waits ?? {}).map(async ([key, wait]) => {
                 if (this.spawned.has((wait as Child)?.name)) return {key, name: (wait as Child).name, child: wait as Child};
-                return {key, name: `${name}/${key}`, step: await this.open(`${name}/${key}`, await openingOf(key, wait))};
+                return {key, name: `${name}/${key}`, step: await this.open(level, `${name}/${key}`, await openingOf(key, wait))};
             }));
             if (members.length === 0) throw new Fail(`the step ${name} waits for nothing`, {code: 'invalid_step'});
-            const first = await this.endOf(await this.open(name, {kind: 'race', fields: {race: members.map((member) => member.name)}}));
+            const first = await this.endOf(await this.open(level, name, {kind: 'race', fields: {race: members.map((member) => member.name)}}));
             if (first === mustWait) return mustWait;
             const {key, child, step} = members.find((member) => member.name === first) ??
                 this.attempt.park(`the step ${stringify(name)} no longer waits for ${stringify(first)}, which came first`, name);
@@ -260,19 +308,20 @@ export class Steps {
         });
     }
 
-    private nameQuestion(type: string): string {
-        const count = (this.asked.get(type) ?? 0) + 1;
-        this.asked.set(type, count);
-        const name = askPrefix + type + (count > 1 ? ` ${count}` : '');
-        this.askedAnew ||= !this.known.byName.has(name);
+    private nameQuestion(level: Level, {fields}: Opening): string {
+        const name = level.nameQuestion(fields.type!);
+        if (!this.known.byName.has(name)) this.askedAnew.add(level.step);
         return name;
     }
 
     /** Returns a step that is no function. It stores the step unless an earlier run has done so. */
-    private async open(name: string, {kind, fields}: Opening): Promise<StoredStep> {
-        const stored = this.claim(name, kind);
+    private async open(level: Level, name: string, {kind, fields}: Opening): Promise<StoredStep> {
+        const stored = this.claim(level, name, kind);
         if (stored && stored.type !== fields.type) this.attempt.park(`the step ${stringify(name)} has asked another question before`, name);
-        if (stored) return stored;
+        return stored ?? this.once(level, name, () => this.store(name, {kind, fields: {...fields, within: level.step}}));
+    }
+
+    private async store(name: string, {kind, fields}: Opening): Promise<StoredStep> {
         const handles = [...this.seen];
         const what = `the ${kind === 'task' ? 'child' : kind} ${name}`;
         const json = checked(() => encode(what, {name, ...fields, ...(handles.length > 0 && {handles})}, resultBytesMax), 'invalid_payload');
@@ -302,18 +351,19 @@ export class Steps {
     }
 
     /** Reserves a name for this run of the function, and returns its stored step. */
-    private claim(name: string, kind: StoredStep['kind'], undo = false): StoredStep | undefined {
+    private claim(level: Level, name: string, kind: StoredStep['kind'], undo = false): StoredStep | undefined {
         const stored = this.known.byName.get(name);
-        if (!stored && (typeof name !== 'string' || !/^[^\p{Cc}\p{Cs}]+$/u.test(name) || byteLength(name) > stepNameBytesMax)) {
+        if (!stored && !isName(name)) {
             this.attempt.reject('invalid_step', `${stringify(name)} cannot name a step: use 1 to ${stepNameBytesMax} bytes without control characters`);
         }
-        if (this.used.has(name)) this.attempt.reject('duplicate_step', `two steps have the name ${stringify(name)}: in a loop, add a number or an id to it`, name);
+        if (level.used.has(name)) this.attempt.reject('duplicate_step', `two steps have the name ${stringify(name)}: in a loop, add a number or an id to it`, name);
         if (stored && stored.kind !== kind) this.attempt.park(`the step ${stringify(name)} is stored as a ${stored.kind}, and is a ${kind} now`, name);
         const starts = !stored || (kind === 'function' && !hasEnded(stored));
         if (starts && this.attempt.undoing && !undo) {
             this.attempt.warn(`${stringify(name)} does not start: the task was stopped, so only steps with {undo: true} do`);
             this.stopLastRun();
         }
+        level.used.add(name);
         this.used.add(name);
         if (starts) this.replays = 0;
         else if (this.replays > 0 && hasEnded(stored)) this.replays--;
@@ -331,34 +381,43 @@ export class Steps {
     }
 
     /** A wait that must be awaited before a new step or child starts. */
-    private guardedWait<T>(what: string, work: () => Promise<T | typeof mustWait>): Promise<T> {
+    private guardedWait<T>(what: string, work: Work<T>): Promise<T> {
         const wait = {what};
         this.unawaited.add(wait);
         return this.wait(what, work, () => this.unawaited.delete(wait));
     }
 
-    private wait<T>(what: string, work: () => Promise<T | typeof mustWait>, onAwait?: () => void): Promise<T> {
+    private wait<T>(what: string, work: Work<T>, onAwait?: () => void): Promise<T> {
+        const {level} = this.attempt;
         const result = new Wait<T>((resolve) => resolve(this.perform(what, work)));
         result.catch(() => {}); // as in perform
         result.checkCaller = () => {
             onAwait?.();
-            this.attempt.refuseInStep(what);
+            this.attempt.refuseInStep(what, level);
         };
         return result;
     }
 
-    private perform<T>(what: string, work: () => Promise<T | typeof mustWait>): Promise<T> {
+    private perform<T>(what: string, work: Work<T>): Promise<T> {
+        const {level} = this.attempt;
         const result = (async () => {
-            this.attempt.refuseInStep(what);
+            this.attempt.refuseInStep(what, level);
             if (this.attempt.closed && !this.attempt.isStillUndoing) return this.attempt.refuse();
             this.busy++;
-            const value = await work().finally(() => {
+            const value = await work(level ?? this.top).finally(() => {
                 this.busy--;
                 void this.checkIdle();
             });
-            return value === mustWait ? this.attempt.aborted() : value;
+            if (value !== mustWait) return value;
+
+            level?.suspend();
+            return this.attempt.aborted();
         })();
-        result.catch(() => {}); // a function may start several operations, and await them later
+
+        // With this handler, a function may also start several operations, and await them later.
+        result.catch((error) => {
+            if (this.attempt.closed && !isStored(error)) level?.suspend();
+        });
         return result;
     }
 
@@ -372,43 +431,15 @@ export class Steps {
 
     private waiting(): Outcome {
         // The function asks something else now. An old "Sure?" must not confirm the new question.
-        const answered = this.askedAnew ? [...this.known.byName.values()].filter((step) => step.kind === 'question' && hasEnded(step)) : [];
-        const forget = answered.map(({name}) => name).filter((name) => name.startsWith(askPrefix) && !this.used.has(name));
+        const answered = this.askedAnew.size > 0 ? [...this.known.byName.values()].filter((step) => step.kind === 'question' && hasEnded(step)) : [];
+        const replaced = answered.filter((step) => isUnnamed(step) && this.askedAnew.has(step.within));
+        const forget = replaced.map(({name}) => name).filter((name) => !this.used.has(name));
         return outcome('release', {wait_for: [...this.waitFor], ...(forget.length > 0 && {forget})});
     }
 }
 
 /** Orders failed steps as the function has seen them, and the unhandled ones last. */
 const byHandling = (a: StoredStep, b: StoredStep) => (a.handled_by ?? Number.MAX_VALUE) - (b.handled_by ?? Number.MAX_VALUE) || byEnd(a, b);
-
-const wholeMs = (duration: Duration) => checked(() => Math.max(1, Math.ceil(toMilliseconds(duration))));
-const timeoutOf = ({timeout}: {timeout?: Duration}) => timeout !== undefined && {timeout_ms: wholeMs(timeout)};
-
-const sleeping = (duration: Duration): Opening => ({kind: 'sleep', fields: {sleep_ms: wholeMs(duration)}});
-const receiving = (options: ReceiveOptions): Opening => ({kind: 'message', fields: {topic: options.topic || 'default', ...timeoutOf(options)}});
-
-async function asking(question: unknown, options: AskOptions): Promise<Opening> {
-    const json = checked(() => encode('the question', question, questionBytesMax), 'invalid_question');
-    const fields = {question: parse(json), choices: options.choices, audience: options.audience, ...timeoutOf(options)};
-    return {kind: 'question', fields: {...fields, type: await digest(canonical(fields.question))}};
-}
-
-async function openingOf(key: string, wait: WaitFor): Promise<Opening> {
-    const fields = Object.keys(wait ?? {}).sort().join();
-    if (fields === 'sleep') return sleeping((wait as {sleep: Duration}).sleep);
-    if (fields === 'receive') return receiving({topic: (wait as {receive: string}).receive});
-    if (/^ask(,audience)?(,choices)?$/.test(fields)) return asking((wait as {ask: unknown}).ask, wait as AskOptions);
-    throw new Fail(`${key} is nothing to wait for, expected {ask}, {receive}, {sleep} or a child from task.spawn`, {code: 'invalid_step'});
-}
-
-/** Makes the error of a check final, because the next attempt would repeat it. */
-function checked<T>(check: () => T, code = 'invalid_arguments'): T {
-    try {
-        return check();
-    } catch (cause) {
-        throw new Fail(messageOf(cause), {code, cause});
-    }
-}
 
 /**
  * The promise of a wait, which checks who awaits it. A wait stays pending while a step runs, so a
@@ -433,13 +464,4 @@ function valuesOf(outcomes: readonly PromiseSettledResult<unknown>[]): unknown[]
         if (one.status === 'rejected') throw one.reason;
         return one.value;
     });
-}
-
-/** Returns the first 16 hex digits of the SHA-256 of a text. */
-export async function digest(text: string): Promise<string> {
-    const node = globalThis.process?.getBuiltinModule?.('node:crypto');
-    if (node) return node.createHash('sha256').update(text).digest('hex').slice(0, 16);
-    if (!crypto.subtle) throw new Error('in a browser, steps and questions need a page from HTTPS or localhost');
-    const hash = await crypto.subtle.digest('SHA-256', new TextEncoder().encode(text));
-    return new DataView(hash).getBigUint64(0).toString(16).padStart(16, '0');
 }

@@ -1,19 +1,21 @@
 import type {StoredStep} from './cache.js';
-import {type ScopeTask, type StepContext, type StepScope, within} from './context.js';
+import {keepsScopes, type ScopeTask, type StepContext, type StepScope, within} from './context.js';
 import {sleep, toMilliseconds} from './duration.js';
 import type {Receipt} from './heartbeats.js';
 import {parse, stringify} from './json.js';
+import type {Level} from './level.js';
 import {delayMaxMs, encode, inputBytesMax, retriesMax, shorten, tracebackBytesMax} from './limits.js';
-import {codeOf, delayOf, errorBody, Fail, NotForMe, Retry} from './outcomes.js';
+import {codeOf, delayOf, errorBody, Fail, isStored, NotForMe, Retry} from './outcomes.js';
 import type {StepOptions} from './running.js';
-import {dataOf, messageOf, orElse, tracebackOf} from './thrown.js';
+import {causesOf, dataOf, messageOf, orElse, tracebackOf} from './thrown.js';
 
 const shortBackoffMs = 3000; // the longest for which a step keeps its worker; a replay would cost more
 const runningAfterMs = 500; // how long a try runs before the server learns of it
 const temporaryStatuses = [408, 409, 425, 429]; // below 500
 
 /** Throws unless the options of a step are valid. */
-export function checkStepOptions({retries, backoff, maxBackoff, timeout}: StepOptions): void {
+export function checkStepOptions({retries, backoff, maxBackoff, timeout, hasSteps}: StepOptions): void {
+    if (hasSteps && !keepsScopes()) throw new TypeError('hasSteps needs AsyncLocalStorage, which browsers lack');
     if (retries !== undefined && !(Number.isInteger(retries) && retries >= 0 && retries <= retriesMax)) {
         throw new RangeError(`retries is ${retries}, expected 0 to ${retriesMax}`);
     }
@@ -31,6 +33,10 @@ export interface Started {
     readonly idempotencyKey: string;
     /** The failed steps whose errors the function had got before. */
     readonly handles: readonly string[];
+    /** The name of the outer step, if any. */
+    readonly within: string | undefined;
+    /** Undefined unless the function may have steps of its own. */
+    readonly level: Level | undefined;
 }
 
 /** What the tries of a step need of their attempt. */
@@ -74,7 +80,7 @@ export class Tries {
 
     /** Calls the function once. Returns the milliseconds until the next try, or 0. */
     private async try(): Promise<number> {
-        const {attempt, step: {name, options}} = this;
+        const {attempt, step: {name, options, level}} = this;
         const begin = performance.now();
         const duration = () => `"duration_ms":${Math.round(performance.now() - begin)}`;
         let announced = this.limited;
@@ -83,10 +89,16 @@ export class Tries {
             announced = true;
         };
         const timer = setTimeout(announce, runningAfterMs);
+        if (level) {
+            level.restart();
+            level.announce = announce;
+        }
+
         let value: unknown;
         try {
             value = await this.call().finally(() => clearTimeout(timer));
         } catch (thrown) {
+            if (level?.isSuspended) return 0;
             if (attempt.interrupted) announce(); // without any step, a cancelled task gets no last run
             // After an interruption, the error is probably its result.
             if (attempt.interrupted || orElse(() => thrown instanceof NotForMe, false)) throw thrown;
@@ -98,6 +110,8 @@ export class Tries {
             if (backoffMs === 0) this.ended = {name, kind: 'function', status: 'failed', ...failure};
             return backoffMs;
         }
+        if (level?.isSuspended) return 0;
+
         const json = attempt.encodeResult(`the result of the step ${name}`, value, name);
         await this.report(`${duration()},"result":${json}`);
         this.ended = {name, kind: 'function', status: 'completed', result: parse(json)};
@@ -105,11 +119,11 @@ export class Tries {
     }
 
     private async call(): Promise<unknown> {
-        const {attempt, step: {name, run, options: {timeout}, idempotencyKey}} = this;
+        const {attempt, step: {name, run, options: {timeout}, idempotencyKey, level}} = this;
         if (attempt.interrupted) attempt.signal.throwIfAborted();
         const limit = timeout === undefined ? undefined : new AbortController();
         const signal = limit ? AbortSignal.any([attempt.signal, limit.signal]) : attempt.signal;
-        const step: StepScope = {name, context: {idempotencyKey, signal}, state: 'running'};
+        const step: StepScope = {name, context: {idempotencyKey, signal}, level, state: 'running'};
         let timer: ReturnType<typeof setTimeout> | undefined;
         try {
             return await new Promise((resolve, reject) => {
@@ -129,7 +143,8 @@ export class Tries {
 
     /** Returns the milliseconds until the next try, or 0. */
     private async report(fields: string): Promise<number> {
-        const {name, handles} = this.step;
+        const {name, handles, within: outer} = this.step;
+        if (outer !== undefined) fields += `,"within":${stringify(outer)}`;
         if (this.failures > 0) fields += `,"failures":${this.failures}`;
         else if (this.input) fields += `,"input":${this.input}`;
         if (handles.length > 0) fields += `,"handles":${stringify(handles)}`;
@@ -138,7 +153,9 @@ export class Tries {
 }
 
 /** Returns the fields of a failed try from which the server decides about the next one. */
-function retryFields({retries, backoff, maxBackoff, retryIf}: StepOptions, error: unknown): Record<string, unknown> {
+function retryFields({retries, backoff, maxBackoff, retryIf, hasSteps}: StepOptions, error: unknown): Record<string, unknown> {
+    if (hasSteps && causesOf(error).some(isStored)) return {max_retries: 0}; // another try would only get it again
+
     const [backoffMs, maxBackoffMs] = [backoff, maxBackoff].map((one) => (one === undefined ? one : Math.ceil(toMilliseconds(one))));
     const fields = {max_retries: retries, backoff_ms: backoffMs, max_backoff_ms: maxBackoffMs};
     if (error instanceof Retry) {

@@ -1,5 +1,5 @@
 import type {TaskFunction} from './attempt.js';
-import {digest} from './steps.js';
+import {digest} from './digest.js';
 import {orElse} from './thrown.js';
 
 const digits = 12;
