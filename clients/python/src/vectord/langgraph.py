@@ -3,7 +3,7 @@
     pip install './clients/python[langgraph]'
 
 `VectordSaver` is a checkpointer and `VectordStore` a store. Both work with and without asyncio.
-`run` runs a graph as the steps of a task.
+`run` runs a graph as the steps of a task, and `delegation_tool` lets its model delegate jobs.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from ._async.memories import BUILT_IN_MODEL_SIZE
 from ._async.transport import AsyncTransport
 from ._checkpoints import Recent
 from ._graphs import run
+from ._graphs.delegation import delegation_tool
 from ._items import Index
 from ._requests import RETRY_SECONDS
 from ._serde import StrictSerializer
@@ -39,7 +40,7 @@ from ._sync.client import Client
 from ._sync.items import Items
 from ._sync.transport import Transport
 
-__all__ = ["VectordSaver", "VectordStore", "run"]
+__all__ = ["VectordSaver", "VectordStore", "delegation_tool", "run"]
 
 
 class VectordSaver(BaseCheckpointSaver[Any]):

@@ -113,6 +113,7 @@ class Journal:
 
     def __init__(self, leased: Leased, sender: Sender, interrupt: Callable[[], object]) -> None:
         self.leased = leased
+        self.version = sender.version
         self.outbox = Outbox(sender, leased, self.stop)
         self.cancelled = threading.Event()
         self.known: Known | None = None
@@ -128,6 +129,7 @@ class Journal:
         self._unmarked: dict[str, _Unmarked] = {}  # see `give_up`
         self._marked: dict[str, float] = {}  # by this run
         self._used: set[str] = set()
+        self._finished: set[str] = set()  # the function steps that have ended in this run
         self._reached: set[str] = set()  # the names of questions; unlike in `_used`, they stay
         self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
         self._unraised: dict[Stored, None] = {}  # see `pauses`
@@ -215,6 +217,12 @@ class Journal:
             if stored is not None:
                 self._given_up[name] = stored
         outer.inner, outer.asked = {}, {}
+
+    def restart_outer_step(self) -> None:
+        """Lets the caller's step use its inner names again, for a framework that retries by itself."""
+        with self._lock:
+            if (outer := self.outer_step()) is not None:
+                self._free_inner(outer)
 
     def is_limited(self, name: str) -> bool:
         """Reports whether each try of a step must ask the rate limit first."""
@@ -324,6 +332,8 @@ class Journal:
                 step.outer.inner[step.name] = stored
             if step.outcome is None:
                 self._free_inner(step)
+            else:
+                self._finished.add(step.name)
             if self._is_idle():
                 self._wake_idle()
 
@@ -408,6 +418,16 @@ class Journal:
         it."""
         with self._lock:
             return name in self._stored or name in self._used
+
+    def has_ended(self, name: str) -> bool:
+        """Reports whether a function step of this name has ended, in this run or an earlier one."""
+        with self._lock:
+            return name in self._finished or not self.is_new(name)
+
+    def stored_within(self, outer: str) -> list[str]:
+        """Returns the names of the steps that earlier runs have stored directly within a step."""
+        names = self.known.inner.get(outer, ()) if self.known is not None else ()
+        return [name for name in names if name in self._stored]
 
     def outcome(self, step: Stored, decode: Decode | None, cause: Exception | None = None) -> Any:
         """Returns the result of a step that has ended, or raises its error."""

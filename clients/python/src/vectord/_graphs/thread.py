@@ -1,0 +1,160 @@
+"""Finds the checkpoint at which a run continues.
+
+Usually that is the newest one. But an operator's rerun forgets steps and no checkpoints. So each
+finished node leaves a mark with the name of its step on the checkpoint of its superstep. A run that
+finds the marks of forgotten steps forks the thread at the oldest of them. It also goes back behind
+the checkpoints of later runs that the task has forgotten.
+"""
+
+# LangGraph's signatures have generic types without their arguments.
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+# pyright: reportMissingTypeStubs=false
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+from typing import Any, NamedTuple
+
+from langchain_core.runnables import RunnableConfig
+from langchain_core.runnables.config import merge_configs
+from langgraph.checkpoint.base import BaseCheckpointSaver, CheckpointTuple
+from langgraph.graph.state import CompiledStateGraph
+from langgraph.pregel import Pregel
+
+from .. import AsyncRunningTask, Fail
+from .._worker.journal import Journal
+from .hooks import BRANCH, SENDS
+
+RUN_KEY = "vectord_run"  # in the metadata of a checkpoint
+START_KEY = "vectord_start"  # there too: the task's ID, and the name of the run's first step
+MARK_CHANNEL = "vectord_step"  # which no graph has, so LangGraph ignores its writes
+
+Graph = Pregel[Any, Any, Any, Any]
+
+
+class Mark(NamedTuple):
+    superstep: int
+    step: str
+    message_ids: list[str]
+    """Of the messages whose text the step has streamed."""
+
+
+class Thread:
+    """The checkpoints of one run. Create it in the run's step."""
+
+    def __init__(
+        self,
+        task: AsyncRunningTask,
+        graph: Graph,
+        saver: BaseCheckpointSaver[Any],
+        config: RunnableConfig | None,
+        key: str,
+    ) -> None:
+        self.task = task
+        self.journal: Journal = task._journal  # pyright: ignore[reportPrivateUsage]
+        self.graph = graph
+        self.saver = saver
+        self.speakers: dict[str, str] = {}
+        """The steps that have streamed the text of messages, by the IDs of the messages."""
+
+        self._key = key
+        self._step = str(task.current_step)
+        self._start = f"{task.id} {self.journal.full_name('start')}"
+        self._loop = asyncio.get_running_loop()
+        self._superstep = 0  # the number of the newest one; LangGraph's own changes with a fork
+        self._checkpoint: str | None = None  # at which that superstep has begun
+
+        default: RunnableConfig = {"configurable": {"thread_id": f"{task.id}/{self._step}"}}
+        self._config = merge_configs(default, config, {"metadata": {RUN_KEY: key, START_KEY: self._start}})
+
+    async def open(self, input: Any) -> tuple[Any, RunnableConfig]:
+        """Returns the input and the config with which the graph begins or continues."""
+        head = await self.saver.aget_tuple(self._config)
+        kept = head
+        while kept is not None and self._is_of_forgotten_run(kept):
+            kept = await self._parent(kept)
+
+        if head is not None and kept is not None and self._is_own(kept):
+            return None, await self._resume(head, kept)
+        if self._has_begun():
+            raise Fail("another run has changed or deleted the thread of the graph", code="thread_changed")
+
+        if head is not None and kept is None:  # no fork can begin before the first checkpoint
+            await self.saver.adelete_thread(self._config.get("configurable", {})["thread_id"])
+        return input, self._config if kept is None or kept is head else self._at(kept.checkpoint["id"])
+
+    def number_of(self, checkpoint: str) -> int:
+        """Returns the number of the superstep that begins at a checkpoint."""
+        if checkpoint != self._checkpoint:
+            self._checkpoint = checkpoint
+            self._superstep += 1
+        return self._superstep
+
+    async def mark(self, checkpoint: str, step: str, message_ids: list[str]) -> None:
+        """Notes that the checkpointer is about to get the writes of a step."""
+        writes = [(MARK_CHANNEL, [self._superstep, step, message_ids])]
+        writer = str(uuid.uuid5(uuid.UUID(self._key), step))
+
+        if asyncio.get_running_loop() is self._loop:
+            await self.saver.aput_writes(self._at(checkpoint), writes, writer)
+        else:  # a node has called a graph with `invoke`
+            await asyncio.to_thread(self.saver.put_writes, self._at(checkpoint), writes, writer)
+
+    async def _resume(self, head: CheckpointTuple, newest: CheckpointTuple) -> RunnableConfig:
+        """Goes back from the run's newest checkpoint to the last superstep that the task remembers."""
+        target, forks = newest, newest is not head
+        at: CheckpointTuple | None = newest
+        is_replaced = False  # by a fork, which repeats its superstep
+
+        while at is not None and self._is_own(at):
+            marks = [] if is_replaced or (forks and at is target) else _marks(at)
+            if not all(self.journal.has_ended(mark.step) for mark in marks):
+                target, forks = at, True
+            elif marks:
+                self._superstep, self._checkpoint = marks[0].superstep, at.checkpoint["id"]
+                self.speakers = {id: mark.step for mark in marks for id in mark.message_ids}
+                break
+
+            is_replaced = at.metadata.get("source") == "fork"
+            at = await self._parent(at)
+
+        self._check_next_nodes(target)
+        return self._at(target.checkpoint["id"]) if forks else self._config
+
+    def _check_next_nodes(self, checkpoint: CheckpointTuple) -> None:
+        """Parks the task if new code has removed a node. LangGraph would end the run there."""
+        if not isinstance(self.graph, CompiledStateGraph):
+            return
+
+        values = checkpoint.checkpoint["channel_values"]
+        nodes = [channel.removeprefix(BRANCH) for channel in values if channel.startswith(BRANCH)]
+        for node in [*nodes, *(send.node for send in values.get(SENDS) or ())]:
+            if node not in self.graph.nodes:
+                self.task.park(f"the graph no longer has the node {node!r}, which comes next")
+
+    def _has_begun(self) -> bool:
+        """Reports whether a node has run. The input may have a step before it has a checkpoint."""
+        first_steps = {self.journal.full_name(name) for name in ("start", "1 input")}
+        return not first_steps.issuperset(self.journal.stored_within(self._step))
+
+    def _is_own(self, checkpoint: CheckpointTuple) -> bool:
+        return checkpoint.metadata.get(RUN_KEY) == self._key
+
+    def _is_of_forgotten_run(self, checkpoint: CheckpointTuple) -> bool:
+        start = str(checkpoint.metadata.get(START_KEY))
+        if start == self._start:
+            return not self._is_own(checkpoint)
+
+        task_id, _, step = start.partition(" ")
+        return task_id == self.task.id and not self.journal.has_ended(step)
+
+    async def _parent(self, checkpoint: CheckpointTuple) -> CheckpointTuple | None:
+        return await self.saver.aget_tuple(checkpoint.parent_config) if checkpoint.parent_config else None
+
+    def _at(self, checkpoint: str) -> RunnableConfig:
+        return merge_configs(self._config, {"configurable": {"checkpoint_ns": "", "checkpoint_id": checkpoint}})
+
+
+def _marks(checkpoint: CheckpointTuple) -> list[Mark]:
+    return [Mark(*value) for _, channel, value in checkpoint.pending_writes or () if channel == MARK_CHANNEL]
