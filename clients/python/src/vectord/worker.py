@@ -179,16 +179,16 @@ class Worker:
         if not self._functions:
             raise ValueError("the worker has no function: decorate one with @worker.task")
         functions = dict(self._functions)
+        code = self._version or version.default((function.call for function in functions.values()), self._tags)
         setup = None
         if self._processes:
             calls = {name: function.call for name, function in functions.items()}
-            setup = process.Setup(calls, _requests.servers(self._url), self._api_key, logging.root.level)
+            setup = process.Setup(calls, _requests.servers(self._url), self._api_key, logging.root.level, code)
         transport = AsyncTransport(self._url, self._api_key, _requests.RETRY_SECONDS, None)
         places = self._processes or self._concurrency
         name = names.take(transport.url, self._queues, self._name, 2 * places)  # threads and the event loop
         try:
-            sender = Sender(self._url, self._api_key)
-            code = self._version or version.default((function.call for function in functions.values()), self._tags)
+            sender = Sender(self._url, self._api_key, code)
             about = self._queues, functions, self._texts, self._tags, code
             engine = Engine(transport, sender, name, *about, places, setup, self._grace)
             started(engine)

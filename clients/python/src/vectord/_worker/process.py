@@ -49,6 +49,7 @@ class Setup:
     url: str | Sequence[str] | None
     api_key: str | None
     log_level: int
+    version: str
 
     def __post_init__(self) -> None:
         for name, call in self.calls.items():
@@ -74,7 +75,8 @@ def _serve(pipe: Connection, setup: Setup) -> None:
     logging.root.setLevel(setup.log_level)
     outgoing: queue.SimpleQueue[Outcome | bytes | str] = queue.SimpleQueue()
     by_name = {name: Function(call, name) for name, call in setup.calls.items()}
-    functions = Functions(by_name, Sender(setup.url, setup.api_key), lambda _, progress: outgoing.put(progress))
+    sender = Sender(setup.url, setup.api_key, setup.version)
+    functions = Functions(by_name, sender, lambda _, progress: outgoing.put(progress))
     calls: queue.SimpleQueue[Call] = queue.SimpleQueue()
 
     main = threading.get_ident()

@@ -242,7 +242,9 @@ class Outbox:
 class Sender:
     """Sends the outboxes of all functions of this process."""
 
-    def __init__(self, url: str | Sequence[str] | None, api_key: str | None) -> None:
+    def __init__(self, url: str | Sequence[str] | None, api_key: str | None, version: str) -> None:
+        self.version = version
+        """The version of the worker's code."""
         self.transport = Transport(url, api_key, _requests.RETRY_SECONDS, None)
         self._headers = {**_requests.headers(api_key), **JSON_HEADERS}
         self._connection = Connection(self.transport.url + PATH, self._headers)

@@ -88,6 +88,11 @@ class BaseTask:
         return self._leased.attempt
 
     @property
+    def version(self) -> str:
+        """The version of the worker that runs the function now."""
+        return self._journal.version
+
+    @property
     def lease_id(self) -> str:
         """A fencing token: later holders of the task have greater ones (they sort as text)."""
         return self._leased.lease_id
