@@ -8,25 +8,18 @@ import {createServer} from 'node:http';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {json} from 'node:stream/consumers';
-import {after, before, test} from 'node:test';
+import {test} from 'node:test';
 import {promisify} from 'node:util';
 import {createOpenAICompatible} from '@ai-sdk/openai-compatible';
 import * as ai from 'ai';
 import {MockLanguageModelV4} from 'ai/test';
-import {generate, generateText} from 'vectord/ai';
+import {delegationTool, generate, generateText} from 'vectord/ai';
 import {z} from 'zod';
-import {Client, currentTask, local, Retry, Worker} from '../dist/index.js';
-import {atEnd, eventually, gate, quiet, startGroup, startProgram, startWorker} from './server.js';
+import {currentTask, Retry} from '../dist/index.js';
+import {atEnd, eventually, gate, needsModel, startGroup, startProgram} from './server.js';
+import {answer, client, errorOf, server, start, useServer} from './tasks.js';
 
-let server;
-let client;
-let queues = 0;
-
-before(async () => {
-    server = await local();
-    client = new Client(server.url);
-});
-after(() => server?.stop());
+useServer();
 
 // Replies of the model.
 
@@ -42,9 +35,10 @@ const says = (...words) => (response) => {
     response.end('data: [DONE]\n\n');
 };
 /** Calls tools, with the same ids in each turn. */
-const calls = (...names) => (response) => {
-    const callOf = (name, index) => ({index, id: `call-${index}`, function: {name, arguments: '{"item":"tea"}'}});
-    send(response, {content: 'Wait. ', tool_calls: names.map(callOf)}, 'tool_calls');
+const calls = (...names) => callsWith(...names.map((name) => [name, {item: 'tea'}]));
+const callsWith = (...pairs) => (response) => {
+    const callOf = ([name, input], index) => ({index, id: `call-${index}`, function: {name, arguments: JSON.stringify(input)}});
+    send(response, {content: 'Wait. ', tool_calls: pairs.map(callOf)}, 'tool_calls');
     response.end('data: [DONE]\n\n');
 };
 const fails = (status, headers) => (response) => response.writeHead(status, headers).end(`{"error":{"message":"status ${status}"}}`);
@@ -67,30 +61,8 @@ async function startModel(t, ...replies) {
 const tool = (execute, more) => ai.tool({inputSchema: z.object({item: z.string()}), execute, ...more});
 const loop = {prompt: 'Buy tea', stopWhen: ai.isStepCount(9)};
 
-/** Starts a worker with one function in a new queue, and submits a task. */
-async function start(t, run) {
-    const queue = `queue-${queues++}`;
-    await client.queues.set(queue, {backoff: {initialMs: 1}});
-    const worker = new Worker(queue, {url: server.url, log: quiet});
-    worker.task('main', (_, task) => run(task));
-    startWorker(t, worker);
-    return client.tasks.submit(queue, null);
-}
-
 const startText = (t, ...what) => start(t, async (task) => (await generateText(task, ...what)).text);
 const stepsOf = async (id) => (await client.tasks.steps(id)).map(({name}) => name).sort();
-
-async function errorOf(id) {
-    await assert.rejects(client.tasks.result(id));
-    return (await client.tasks.get(id)).error;
-}
-
-/** Waits for a question, answers it, and returns it. */
-async function answer(id, name, choice) {
-    const question = await eventually(async () => (await client.tasks.get(id)).questions?.find((one) => one.name === name));
-    await client.tasks.answer(id, choice, {name});
-    return question;
-}
 
 /** Returns the chunks of a task that no later try has taken back. */
 async function chunksOf(id) {
@@ -139,7 +111,7 @@ test('the model gets the same chats as without a task', async (t) => {
     assert.equal(await client.tasks.result(id), 'Done.');
     assert.deepEqual([durable.chats, broken], [plain.chats, 2]);
     const called = ['1.1 slow', '1.2 fast', '1.3 broken', '1.4 counts', '2.1 fast'].map((call) => `tool ${call} b5dc57`);
-    const names = ['model 1', 'model 2', 'model 3', ...called];
+    const names = ['model 1', 'model 2', 'model 3', 'results 1', ...called];
     assert.deepEqual(await stepsOf(id), names.map((name) => `agent/${name}`));
 });
 
@@ -154,7 +126,7 @@ test('approvals are questions, and their rules run once', async (t) => {
     const agent = new ai.ToolLoopAgent({id: 'shop', model, tools, toolApproval: {find: 'denied'}, onError: () => ran.push('onError')});
     const id = await start(t, async (task) => (await generate(task, agent, {prompt: 'Buy tea'})).steps.length);
     const {question, choices} = await answer(id, 'shop/approval 1.1 pay', 'deny');
-    assert.deepEqual([question, choices], [{tool: 'pay', arguments: {item: 'tea'}}, ['approve', 'deny']]);
+    assert.deepEqual([question, choices], [{id: question.id, tool: 'pay', arguments: {item: 'tea'}}, ['approve', 'deny']]);
     await answer(id, 'shop/approval 1.2 ship', 'approve');
     assert.equal(await client.tasks.result(id), 2);
     assert.deepEqual([ran, chats.length], [['rule', 'ship'], 2]);
@@ -299,19 +271,112 @@ test('the options of steps give a model a timeout, and a tool retries with one k
 
 test('a result that is no JSON fails the task, and does not reach the model', async (t) => {
     const {model, chats} = await startModel(t, calls('scan'));
-    const id = await startText(t, {...loop, model, tools: {scan: tool(() => Uint8Array.of(1))}});
+    const id = await startText(t, {...loop, model, tools: {scan: tool(() => ({next: () => 1}))}});
     assert.deepEqual([(await errorOf(id)).code, chats.length], ['invalid_result', 1]);
 });
 
-test('a tool that is no step can run an agent that asks', async (t) => {
+test('a tool can run an agent that asks', async (t) => {
     const {model, chats, results} = await startModel(t, calls('buyer'), calls('pay'), says('Paid.'), says('Done.'));
     const buyer = new ai.ToolLoopAgent({id: 'buyer', model, tools: {pay: tool(() => 'paid', {needsApproval: true})}});
     const id = await start(t, async (task) => {
         const tools = {buyer: tool(async ({item}) => (await generate(task, buyer, {prompt: item})).text)};
-        return (await generateText(task, {...loop, model, tools}, {tools: {buyer: false}})).text;
+        return (await generateText(task, {...loop, model, tools})).text;
     });
-    await answer(id, 'buyer/approval 1.1 pay', 'approve');
+    await answer(id, 'agent/tool 1.1 buyer b5dc57 > buyer/approval 1.1 pay', 'approve');
     assert.deepEqual([await client.tasks.result(id), results(), chats.length], ['Done.', ['Paid.'], 4]);
+});
+
+/** Returns the events of a task that have a chunk, and numbers the ids of calls. */
+async function eventsOf(id) {
+    await client.tasks.result(id);
+    const events = (await Array.fromAsync(client.tasks.stream(id))).filter(({chunk}) => chunk);
+    const ids = [...new Set(events.map(({chunk}) => chunk.id).filter(Boolean))];
+    return events.map(({type, source, chunk}) => [type, source, chunk.id ? {...chunk, id: ids.indexOf(chunk.id)} : chunk]);
+}
+
+test('the stream has each call, and its outcome as the model reads it', async (t) => {
+    const tools = {
+        find: tool(() => 'x'.repeat(50_000)),
+        secret: tool(() => 'key', {toModelOutput: () => ({type: 'text', value: 'hidden'})}),
+        broken: tool(() => Promise.reject(new RangeError('sold out'))),
+    };
+    const f = async (stream, want) => {
+        const {model} = await startModel(t, calls('find'), calls('secret', 'broken'), says('Done.'));
+        assert.deepEqual(await eventsOf(await startText(t, {...loop, model, tools}, {name: 'shop', stream})), want);
+    };
+
+    const [wait, done] = [['chunk', 'shop', 'Wait. '], ['chunk', 'shop', 'Done.']];
+    const call = (id, tool) => ['tool_call', 'shop', {id, tool, arguments: {item: 'tea'}}];
+    const result = (id, tool, fields) => ['tool_result', tool, {id, tool, ...fields}];
+    await f(false, []);
+    await f('text', [wait, wait, done]);
+    await f(true, [
+        wait, call(0, 'find'), result(0, 'find', {result: 'x'.repeat(8192), truncated: true}),
+        wait, call(1, 'secret'), call(2, 'broken'),
+        result(1, 'secret', {result: 'hidden'}), result(2, 'broken', {error: 'RangeError: sold out'}),
+        done,
+    ]);
+});
+
+test('an approval may give a reason or change the arguments', async (t) => {
+    const {model, chats, results} = await startModel(t, calls('pay', 'pay', 'pay', 'pay'), says('Done.'));
+    const paid = [];
+    const toolApproval = {pay: ({item}) => (item === 'gold' ? {type: 'denied', reason: 'Never gold.'} : 'user-approval')};
+    const id = await startText(t, {...loop, model, toolApproval, tools: {pay: tool(({item}) => paid.push(item) && 'paid')}});
+
+    await answer(id, 'agent/approval 1.1 pay', {type: 'deny', message: 'Too dear.'});
+    for (const [i, item] of ['milk', 7, 'gold'].entries()) {
+        await answer(id, `agent/approval 1.${i + 2} pay`, {type: 'approve', arguments: {item}});
+    }
+
+    const events = (await eventsOf(id)).map(([, , chunk]) => chunk);
+    assert.deepEqual(paid, ['milk']);
+    assert.match(results().join('|'), /^Too dear\.\|paid\|.*invalid.*\|Never gold\.$/s);
+    assert.equal(chats[1][1].tool_calls[1].function.arguments, '{"item":"milk"}');
+    assert.deepEqual(events.filter(({id}) => id === 0).at(-1), {id: 0, tool: 'pay', denied: 'Too dear.'});
+    assert.deepEqual(events.filter(({id}) => id === 1).map((chunk) => chunk.result ?? chunk.arguments.item), ['tea', 'milk', 'paid']);
+});
+
+test('a tool delegates, and the model reads why a job has no result', needsModel, async (t) => {
+    const jobs = ['Pay the money for order 7 back', 'Compose a sonnet about autumn leaves', ' '];
+    const {model, chats, results} = await startModel(t, callsWith(...jobs.map((job) => ['delegate', {job}])), says('Done.'));
+    const run = async (task) => (await generateText(task, {...loop, model, tools: {delegate: delegationTool()}})).text;
+    const id = await start(t, run, {'Refunds payments for orders': (job) => `done: ${job}`});
+
+    assert.deepEqual([await client.tasks.result(id), chats.length], ['Done.', 2]);
+    assert.match(results().join('|'), /^done: Pay the money for order 7 back\|.*nobody fits.*\|.*needs a text/);
+});
+
+test('a replay fails if it cannot restore what a tool has put into a context', async (t) => {
+    class Counter {
+        #count = 0;
+        add() {
+            this.#count++;
+        }
+        get count() {
+            return this.#count;
+        }
+    }
+
+    const f = async (newContext, change, field) => {
+        const {model} = await startModel(t, calls('open'), says('Done.'));
+        const open = tool((_, {context}) => void change(context));
+        const id = await start(t, async (task) => {
+            await generateText(task, {...loop, model, tools: {open}, toolsContext: {open: newContext()}});
+            await task.sleep('replay', 1);
+        });
+
+        const {code, message} = await errorOf(id);
+        assert.equal(code, 'not_durable');
+        assert.ok(message.includes(`toolsContext.open.${field}`), message);
+    };
+    await f(() => ({}), (context) => (context.close = () => {}), 'close');
+    await f(() => new Counter(), (counter) => counter.add(), 'count');
+});
+
+test('a model with middleware streams word by word only on request', async (t) => {
+    const model = ai.wrapLanguageModel({model: (await startModel(t, says('One ', 'two.'))).model, middleware: {}});
+    assert.deepEqual(await chunksOf(await startText(t, {...loop, model}, {live: true})), ['One ', 'two.']);
 });
 
 test('a replay repeats no call of a second run, of another model or of a repair', async (t) => {
@@ -356,7 +421,7 @@ test('a stored response keeps its date, bytes, signatures and usage', async (t) 
 });
 
 test('the task fails if a replay could not reproduce the run', async (t) => {
-    const {model} = await startModel(t, calls('inner'));
+    const {model} = await startModel(t);
     const f = async (run, message) => {
         const error = await errorOf(await start(t, run));
         assert.equal(error.code, 'not_durable');
@@ -367,9 +432,11 @@ test('the task fails if a replay could not reproduce the run', async (t) => {
     await f((task) => generate(task, new ai.ToolLoopAgent({model, timeout: 1000}), {prompt: 'Hi'}), /^timeout/);
     await f((task) => generate(task, agent, {prompt: 'Hi', abortSignal: new AbortController().signal}), /^abortSignal/);
     await f((task) => generate(task, {generate() {}}, {prompt: 'Hi'}), /ToolLoopAgent/);
-    const second = await import(`${import.meta.resolve('ai')}?again`);
+    const second = {ToolLoopAgent: class ToolLoopAgent {}};
     await f((task) => generate(task, new second.ToolLoopAgent({model}), {prompt: 'Hi'}), /second copy/);
-    await f((task) => generateText(task, {...loop, model, tools: {inner: tool(() => generate(task, agent, {prompt: 'Hi'}))}}), /inside the step/);
+    await f((task) => task.step('plain', () => generate(task, agent, {prompt: 'Hi'})), /inside the step/);
+    const wait = {type: 'provider', [Symbol.for('vercel.ai.tool.asyncToolExecution')]: {}};
+    await f((task) => generateText(task, {...loop, model, tools: {wait}}), /timing/);
     await f((task) => generateText(task, {...loop, model: modelOf({type: 'tool-approval-request'})}), /provider/);
 });
 
@@ -381,17 +448,18 @@ test('long: the examples of the guide have the right types, and run', async (t) 
     await symlink(root, join(cwd, 'node_modules/vectord'));
     for (const name of ['ai', 'zod', '@ai-sdk', '@types']) await symlink(join(root, 'node_modules', name), join(cwd, 'node_modules', name));
     const page = await readFile(join(root, '../../docs/guides/ai-sdk.md'), 'utf8');
-    const [shop, buyer] = [...page.matchAll(/^```ts skip\n(.*?)^```$/gms)].map(([, text]) => text);
+    const [shop, buyer, desk] = [...page.matchAll(/^```ts skip\n(.*?)^```$/gms)].map(([, text]) => text);
     const {baseURL, results} = await startModel(t, calls('pay'), says('Paid.'));
     await writeFile(join(cwd, 'buyer.mts'), buyer);
+    await writeFile(join(cwd, 'desk.mts'), desk);
     await writeFile(join(cwd, 'shop.mts'), `
         import {createOpenAICompatible} from '@ai-sdk/openai-compatible';
         globalThis.AI_SDK_DEFAULT_PROVIDER = createOpenAICompatible({name: 'local', baseURL: '${baseURL}'});
         ${shop}`);
     const options = {cwd, env: {...process.env, VECTORD_URL: server.url}};
     const node = (...args) => promisify(execFile)(process.execPath, args, options).catch((error) => assert.fail(error.message + error.stdout));
-    await node(join(root, 'node_modules/typescript/bin/tsc'), '--strict', '--skipLibCheck', '--module', 'nodenext', 'shop.mts', 'buyer.mts');
+    await node(join(root, 'node_modules/typescript/bin/tsc'), '--strict', '--skipLibCheck', '--module', 'nodenext', 'shop.mts', 'buyer.mts', 'desk.mts');
     startGroup(t, [process.execPath, 'shop.mjs'], options);
-    assert.equal((await node('buyer.mjs')).stdout, "Wait. { tool: 'pay', arguments: { item: 'tea' } }\nPaid.");
+    assert.equal((await node('buyer.mjs')).stdout, "Wait. pay { item: 'tea' }\nPaid.");
     assert.deepEqual(results(), ['paid: tea']);
 });
