@@ -3,11 +3,13 @@
 import asyncio
 import contextlib
 import dataclasses
+import itertools
 import os
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
@@ -19,13 +21,18 @@ import pydantic
 from agent_task import DEPLOYMENTS, AgentTask, Code, Deployment, Ledger, Start, current_key, working
 from agent_task import start as start
 from agents import Agent, RunContextWrapper, function_tool
+from agents.extensions.memory import EncryptedSession
 from agents.mcp import MCPServerStdio
+from agents.testing import ScriptedModel, assistant_message
 from conftest import eventually
 from model_server import Call, Hold, ModelServer, Reply, Request
+from openai.types.responses import Response, ResponseCompletedEvent, ResponseOutputItem
+from patterns import shown
 
 import vectord
 from vectord import AsyncRunningTask
-from vectord.openai_agents import as_tool, run
+from vectord._adapters import arguments_digest
+from vectord.openai_agents import delegation_tool, run
 
 agents.set_tracing_disabled(True)
 ledger = Ledger()
@@ -107,7 +114,7 @@ def test_steps_and_requests(start: Start, model: ModelServer, api: str) -> None:
     """The model gets the same requests as without a task, also after a replay."""
     model.script = in_turns(Reply("Let me look. ", calls("lookup", "tea", "milk")), Reply(calls=calls("pay", "tea")))
     task = start(running(shopper(api)))
-    assert task.questions() == {"shop/approval 2.1 pay": {"tool": "pay", "arguments": {"item": "tea"}}}
+    assert task.questions() == {"shop/approval 2.1 pay": {"id": ANY, "tool": "pay", "arguments": {"item": "tea"}}}
     with pytest.raises(vectord.VectordError):
         task.answer("shop/approval 2.1 pay", "perhaps")
     task.answer("shop/approval 2.1 pay", "approve")
@@ -166,7 +173,7 @@ def test_long_backoff(start: Start, model: ModelServer) -> None:
     """The suspension passes through two runners."""
     model.script = lambda r: Reply(status=500) if r.instructions and not r.repeats and r.results else delegating(r)
     task = start(running(boss(), policy=vectord.StepPolicy(backoff=7)))
-    task.answer("boss/tool 1.1/approval 1.1 pay", "approve")
+    task.answer(f"{BUY_TEA} > agent/approval 1.1 pay", "approve")
     assert task.result() == "paid tea"
     assert (len(model.requests), ledger.lines()) == (5, ["pay tea"])
 
@@ -263,8 +270,11 @@ def test_handoffs(start: Start, model: ModelServer, link: Callable[[Agent[Any]],
     assert (len(model.requests), ledger.lines()) == (3, ["pay tea"])
 
 
+BUY_TEA = "boss/tool 1.1 buy " + arguments_digest({"input": "tea"})
+
+
 def boss() -> Agent[Any]:
-    return Agent("boss", model=llm(), tools=[as_tool(shopper(instructions="Pay"), "buy", "Buys something")])
+    return Agent("boss", model=llm(), tools=[shopper(instructions="Pay").as_tool("buy", "Buys something")])
 
 
 def delegating(request: Request) -> Reply:
@@ -277,12 +287,12 @@ def test_agents_as_tools(start: Start, model: ModelServer) -> None:
     both = in_turns(Reply(calls=[Call("buy", {"input": "tea"}), Call("buy", {"input": "milk"})]))
     model.script = lambda request: delegating(request) if request.instructions else both(request)
     task = start(running(boss()))
-    task.answer("boss/tool 1.1/approval 1.1 pay", "approve")
-    task.answer("boss/tool 1.2/approval 1.1 pay", "deny")
+    task.answer(f"{BUY_TEA} > agent/approval 1.1 pay", "approve")
+    task.answer(next(name for name in task.questions() if "tool 1.2" in name), "deny")
     result = task.result()
-    assert result.startswith("paid tea | ") and "".join(task.chunks()) == result
+    assert result.startswith("paid tea | ") and "".join(task.chunks()).endswith(result)
     assert (len(model.requests), ledger.lines()) == (6, ["pay tea"])
-    assert "boss/tool 1.1/tool 1.1 pay d37bf1" in task.steps()
+    assert f"{BUY_TEA} > agent/tool 1.1 pay d37bf1" in task.steps()
 
 
 @pytest.mark.long
@@ -402,7 +412,9 @@ def test_keys_after_a_rerun(start: Start, model: ModelServer) -> None:
     def buy(item: str) -> None:
         keys.append(current_key())
 
-    model.script = lambda r: Reply("Done") if r.results else Reply(calls=calls("buy", ["tea", "tea", "milk"][r.repeats]))
+    model.script = lambda r: (
+        Reply("Done") if r.results else Reply(calls=calls("buy", ["tea", "tea", "milk"][r.repeats]))
+    )
     task = start(running(shopper(tools=[buy])))
     for _ in range(2):
         task.result()
@@ -476,7 +488,7 @@ def test_wrong_arguments_of_a_handoff_do_not_park(start: Start, model: ModelServ
     model.script = in_turns(Reply(calls=[Call("transfer_to_cashier")]))
     task = start(main)
     task.result()
-    assert task.steps() == ["shop/model 1"]
+    assert task.steps() == ["shop/model 1", "shop/result 1.1"]
 
 
 @pytest.mark.long
@@ -504,17 +516,216 @@ def test_cancellation(start: Start, model: ModelServer) -> None:
     assert (len(model.requests), ledger.lines()) == (1, ["began", "ended", "undone"])
 
 
-@function_tool
-def note(context: RunContextWrapper[list[str]], item: str) -> None:
-    context.context.append(item)
+def kept(task: AgentTask) -> list[str]:
+    task.result()
+    return shown(task.client, task.id)
 
 
-class Item(pydantic.BaseModel):
-    item: str
+def test_stream_has_sources_calls_and_results(start: Start, model: ModelServer) -> None:
+    @function_tool
+    def broken() -> str:
+        raise ConnectionError
+
+    first = Reply("Hi. ", [*calls("lookup", "tea"), *calls("pay", "tea"), Call("broken"), Call("unknown")])
+    model.script = lambda request: Reply("Bye.") if request.results else first
+    config = agents.RunConfig(tool_not_found_behavior="return_error_to_model")
+    task = start(running(shopper(tools=[lookup, pay, broken]), run_config=config))
+    asked = task.questions()["shop/approval 1.2 pay"]
+    task.answer("shop/approval 1.2 pay", {"type": "deny", "message": "Too dear."})
+
+    assert [line for line in kept(task) if "tool_call" not in line] == [
+        'broken: tool_result {"error": "An error occurred while running the tool.", "tool": "broken"}',
+        'lookup: tool_result {"result": {"cents": 3, "item": "tea"}, "tool": "lookup"}',
+        'pay: tool_result {"denied": "Too dear.", "tool": "pay"}',
+        "shop: Bye.",
+        "shop: Hi. ",
+        ANY,
+    ]
+    assert "Too dear." in model.requests[-1].results
+
+    events = list(task.client.tasks.stream(task.id))
+    called, ended = ([one.chunk["id"] for one in events if one.type == kind] for kind in ("tool_call", "tool_result"))
+    assert sorted(set(called)) == sorted(ended) and called[1] == asked["id"]
 
 
-def impatient() -> Agent[Any]:
-    return shopper(model_settings=agents.ModelSettings(timeout=60))
+@pytest.mark.long
+@pytest.mark.parametrize(("stream", "lines"), [("text", 2), (False, 0)])
+def test_less_in_the_stream(start: Start, stream: Any, lines: int) -> None:
+    assert len(kept(start(running(shopper(), stream=stream)))) == lines
+
+
+def test_changed_arguments(start: Start, model: ModelServer) -> None:
+    """They pass the same checks as the model's."""
+
+    @agents.tool_input_guardrail
+    def no_gold(data: agents.ToolInputGuardrailData) -> agents.ToolGuardrailFunctionOutput:
+        output = agents.ToolGuardrailFunctionOutput
+        return output.reject_content("no gold") if "gold" in data.context.tool_arguments else output.allow()
+
+    model.script = in_turns(Reply(calls=calls("pay", "a", "b", "c")))
+    task = start(running(shopper(tools=[dataclasses.replace(pay, tool_input_guardrails=[no_gold])])))
+    for n, item in enumerate(["jam", "gold", 5], 1):
+        task.answer(f"shop/approval 1.{n} pay", {"type": "approve", "arguments": {"item": item}})
+
+    assert task.result() == "paid jam | no gold | An error occurred while running the tool."
+    assert ledger.lines() == ["pay jam"]
+    assert 'shop: tool_call {"arguments": {"item": "jam"}, "tool": "pay"}' in kept(task)
+
+
+@pytest.mark.parametrize("blocks", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.parametrize("kind", ["input", "output"])
+def test_text_waits_for_guardrails(start: Start, model: ModelServer, kind: str, blocks: bool) -> None:
+    async def main(_: None, task: AsyncRunningTask) -> None:
+        answered = asyncio.Event()
+
+        class Hooks(agents.RunHooks[Any]):
+            async def on_llm_end(self, context: Any, agent: Any, response: Any) -> None:
+                answered.set()
+
+        async def judge(*_: Any) -> agents.GuardrailFunctionOutput:
+            await answered.wait()
+            return agents.GuardrailFunctionOutput(None, blocks)
+
+        guardrail = agents.InputGuardrail(judge) if kind == "input" else agents.OutputGuardrail(judge)
+        with contextlib.suppress(agents.InputGuardrailTripwireTriggered, agents.OutputGuardrailTripwireTriggered):
+            await run(task, shopper(**{f"{kind}_guardrails": [guardrail]}), "Her number?", hooks=Hooks())
+        await task.sleep("replay", 0.001)
+
+    model.script = lambda _: Reply("It is 555.")
+    task = start(main)
+    task.result()
+    sent = [event.chunk for event in task.client.tasks.stream(task.id) if event.type == "chunk"]
+    assert sent == ([] if blocks else ["It is 555."])
+
+
+@pytest.mark.long
+def test_guarded_sub_agent_is_silent(start: Start, model: ModelServer) -> None:
+    @agents.tool_output_guardrail
+    def hide(_: agents.ToolOutputGuardrailData) -> agents.ToolGuardrailFunctionOutput:
+        return agents.ToolGuardrailFunctionOutput.reject_content("hidden")
+
+    tool = shopper(instructions="Tell").as_tool("buy", "")
+    tool.tool_output_guardrails = [hide]
+    model.script = lambda request: Reply("It is 555.") if request.instructions else delegating(request)
+    stream = str(kept(start(running(shopper(tools=[tool])))))
+    assert "555" not in stream and '"result": "hidden"' in stream
+
+
+def test_delegation(client: vectord.Client, queue: str, model: ModelServer) -> None:
+    model.script = in_turns(Reply(calls=[Call("delegate", {"job": job}) for job in ("Translate a text: tea", " ")]))
+    worker = vectord.Worker(queue)
+    worker.task(type="main")(running(shopper(tools=[delegation_tool()])))
+
+    @worker.task(description="Translate a text")
+    def translate(job: str) -> dict[str, str]:
+        return {"german": "Tee"}
+
+    with worker:
+        assert AgentTask(client, queue).result().startswith('{"german": "Tee"} | The job needs a text')
+
+
+@pytest.mark.long
+def test_not_for_me_in_a_tool(start: Start, model: ModelServer) -> None:
+    @function_tool
+    def refuse() -> str:
+        raise vectord.NotForMe
+
+    async def main(_: None, task: AsyncRunningTask) -> str:
+        with pytest.raises(vectord.NotForMe):
+            await run(task, shopper(tools=[shopper(instructions="Go", tools=[refuse]).as_tool("buy", "")]), "Tea")
+        return "handed back"
+
+    model.script = lambda request: Reply(calls=[Call("refuse")]) if request.instructions else delegating(request)
+    assert (start(main).result(), len(model.requests)) == ("handed back", 2)
+
+
+@pytest.mark.long
+def test_first_changes_of_a_handoff_count(start: Start, model: ModelServer) -> None:
+    numbers = itertools.count()
+
+    async def main(_: None, task: AsyncRunningTask) -> list[int]:
+        def draw(context: RunContextWrapper[list[int]]) -> None:
+            context.context.append(next(numbers))
+
+        drawn: list[int] = []
+        link = agents.handoff(Agent[Any]("cashier", model=llm()), on_handoff=draw)
+        await running(shopper(handoffs=[link]), context=drawn)(None, task)
+        return drawn
+
+    model.script = in_turns(Reply(calls=[Call("transfer_to_cashier")]))
+    assert start(main).result() == [0]
+
+
+@pytest.mark.long
+def test_shells_patches_and_custom_tools(start: Start) -> None:
+    class Editor:
+        def create_file(self, operation: agents.ApplyPatchOperation) -> str:
+            ledger.add(f"create {operation.path}")
+            return "created"
+
+    def shell(request: agents.ShellCommandRequest) -> agents.ShellResult:
+        ledger.add(request.data.action.commands[0])
+        return agents.ShellResult([agents.ShellCommandOutput(stdout="a.txt")])
+
+    def custom(_: object, text: str) -> str:
+        ledger.add(text)
+        raise ConnectionError("down")
+
+    def item(kind: str, **fields: Any) -> Any:
+        fields |= {"type": kind, "id": kind, "call_id": kind, "status": "completed"}
+        return pydantic.TypeAdapter(ResponseOutputItem).validate_python(fields)
+
+    def reply(input: Any) -> list[Any]:
+        if len(input) > 1:
+            return [assistant_message(str([one["output"] for one in input if "output" in one]))]
+        return [
+            item("shell_call", action={"commands": ["ls"]}),
+            item("apply_patch_call", operation={"type": "create_file", "path": "b.txt", "diff": "+b"}),
+            item("custom_tool_call", name="sql", input="select"),
+        ]
+
+    class Scripted(ScriptedModel):
+        async def stream_response(self, _: Any, input: Any, *args: Any, **kwargs: Any) -> Any:  # pyright: ignore
+            response = Response.model_construct(id="response", output=reply(input))
+            yield ResponseCompletedEvent(type="response.completed", sequence_number=0, response=response)
+
+    editor: Any = Editor()
+    tools: list[Any] = [agents.ShellTool(shell, needs_approval=True), agents.ApplyPatchTool(editor)]
+    tools.append(agents.CustomTool("sql", "", custom))
+    task = start(running(Agent("dev", model=Scripted(), tools=tools)))
+    task.answer("dev/approval 1.1 shell", "approve")
+
+    assert all(text in task.result() for text in ("a.txt", "created", "down"))
+    assert ledger.lines() == ["create b.txt", "ls", "select"]
+    assert sum("tool_result" in line for line in kept(task)) == 3
+
+
+@pytest.mark.long
+def test_timeout_of_a_model(start: Start, model: ModelServer) -> None:
+    model.script = lambda _: Reply("Half", hold=Hold())
+    agent = shopper(model_settings=agents.ModelSettings(timeout=0.05))
+    failure = start(running(agent, policy=vectord.StepPolicy(retries=1))).failure()
+    assert (failure.code, failure.step) == ("ModelTimeoutError", "shop/model 1")
+
+
+@pytest.mark.long
+def test_history_stays_encrypted(start: Start, model: ModelServer) -> None:
+    async def main(_: None, task: AsyncRunningTask) -> None:
+        session = EncryptedSession("ada", agents.SQLiteSession("ada"), "key")
+        await session.add_items([{"role": "user", "content": "my secret"}])
+        await run(task, shopper(), "Hello", session=session)
+
+    model.script = lambda _: Reply("Hi")
+    task = start(main)
+    task.result()
+    assert model.requests[0].prompts == ["my secret", "Hello"]
+    stored = [step.result for step in task.client.tasks.steps(task.id)]
+    assert "Hi" in str(stored) and "my secret" not in str(stored)
+
+
+def browser() -> Agent[Any]:
+    computer: Any = object()
+    return shopper(tools=[agents.ComputerTool(computer)])
 
 
 async def twice(_: None, task: AsyncRunningTask) -> None:
@@ -527,11 +738,8 @@ def blocking(_: None, task: vectord.RunningTask) -> Any:
 
 
 REFUSED: dict[str, Callable[[], Callable[..., Any]]] = {
-    "as_tool": lambda: running(shopper(tools=[shopper().as_tool("buy", "Buys")])),
-    "LocalShellTool": lambda: running(shopper(tools=[agents.LocalShellTool(lambda _: "")])),
-    "StepPolicy": lambda: running(impatient()),
-    "context": lambda: running(shopper(tools=[dataclasses.replace(note, name="lookup")]), context=[]),
-    "ModelSettings": lambda: running(shopper(tools=[as_tool(impatient(), "lookup", "Asks", parameters=Item)])),
+    "ComputerTool": lambda: running(shopper(handoffs=[agents.handoff(shopper(tools=[browser().as_tool("a", "b")]))])),
+    "input queue": lambda: running(shopper(), run_config={"input_queue": agents.RunInputQueue()}),
     "twice": lambda: twice,
     "AsyncRunningTask": lambda: blocking,
 }
@@ -539,6 +747,7 @@ REFUSED: dict[str, Callable[[], Callable[..., Any]]] = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("reason", REFUSED)
-def test_refusals(start: Start, reason: str) -> None:
+def test_refusals(start: Start, model: ModelServer, reason: str) -> None:
     failure = start(REFUSED[reason]()).failure()
     assert failure.code in ("not_durable", "duplicate_step") and reason in str(failure)
+    assert len(model.requests) == (2 if reason == "twice" else 0)

@@ -130,9 +130,10 @@ class Tracker:
         self._written: dict[tuple[int, Any], int] = {}  # the changed keys, and when a replay has set each
         self._appended: dict[int, list[list[int]]] = {}  # times and indexes, for each list
 
-    async def record(self, call: Awaitable[T]) -> tuple[T, Changes]:
+    async def record(self, call: Awaitable[T], *, undo: bool = False) -> tuple[T, Changes]:
         """Awaits the call of a tool, and returns its result and its changes. If it raises an error,
-        its changes are undone, because the step is tried again or stores none."""
+        its changes are undone, because the step is tried again or stores none. With `undo`, they
+        are undone in any case."""
         if not self._snapshot:  # the context cannot change
             return await call, []
 
@@ -153,7 +154,10 @@ class Tracker:
             with contextlib.suppress(ValueError):  # the garbage collector closes it from elsewhere
                 _records.reset(token)
 
-        self._end(record, undo=False)
+        self._end(record, undo=undo)
+        if undo:
+            return result, []
+
         changes = sorted(record.changes, key=lambda change: change["time"])
         if outer is not None:
             outer.take_over(record)

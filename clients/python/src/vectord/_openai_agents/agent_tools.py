@@ -1,0 +1,81 @@
+"""Reaches the agents in the tools that `Agent.as_tool` makes.
+
+Such a tool passes its agent to `Runner`, where no copy can take its place. So this module wraps the
+SDK's default runner. The wrapper changes only the run that a tool's step has announced.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+from collections.abc import AsyncIterator, Callable, Generator
+from typing import Any, Protocol
+
+import agents
+from agents.run import AgentRunner, get_default_agent_runner, set_default_agent_runner
+from agents.tool_context import ToolContext
+
+
+class Run(Protocol):
+    result: agents.RunResultStreaming
+
+    def events(self) -> AsyncIterator[agents.StreamEvent]: ...
+
+    async def finish(self) -> agents.RunResultStreaming: ...
+
+
+Start = Callable[[agents.Agent[Any], Any, dict[str, Any]], Run]
+"""Starts a durable run of an agent, with an input and the options of `Runner`."""
+
+_announced = contextvars.ContextVar[list[Start] | None]("vectord_agent_tool", default=None)
+
+
+@contextlib.contextmanager
+def intercepted(start: Start) -> Generator[None]:
+    """Gives `start` the run of the agent tool that the block invokes."""
+    runner = get_default_agent_runner()
+    if not isinstance(runner, _Runner):
+        set_default_agent_runner(_Runner(runner))
+
+    token = _announced.set([start])
+    try:
+        yield
+    finally:
+        _announced.reset(token)
+
+
+def _claim(options: dict[str, Any]) -> Start | None:
+    announced = _announced.get()
+    is_of_tool = isinstance(options.get("context"), ToolContext)  # and not of its `input_builder`
+    return announced.pop() if announced and is_of_tool else None
+
+
+class _Runner(AgentRunner):
+    def __init__(self, runner: AgentRunner) -> None:
+        self._runner = runner
+
+    async def run(self, starting_agent: agents.Agent[Any], input: Any, **options: Any) -> Any:
+        if (start := _claim(options)) is None:
+            return await self._runner.run(starting_agent, input, **options)
+        return await start(starting_agent, input, options).finish()
+
+    def run_streamed(self, starting_agent: agents.Agent[Any], input: Any, **options: Any) -> Any:
+        if (start := _claim(options)) is None:
+            return self._runner.run_streamed(starting_agent, input, **options)
+        return _Streaming(start(starting_agent, input, options))
+
+    def run_sync(self, starting_agent: agents.Agent[Any], input: Any, **options: Any) -> Any:
+        return self._runner.run_sync(starting_agent, input, **options)
+
+
+class _Streaming:
+    """The result for a tool with `on_stream`. Its events go on after approvals."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+
+    def stream_events(self) -> AsyncIterator[agents.StreamEvent]:
+        return self._run.events()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._run.result, name)

@@ -1,0 +1,96 @@
+"""Makes each call of a model a step."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import dataclasses
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+import agents
+from agents import Model
+from agents.exceptions import ModelTimeoutError
+from openai.types.responses import ResponseCompletedEvent
+
+from .reporter import Reporter
+from .steps import Steps
+
+
+class Models:
+    """Makes the copies of models for one run."""
+
+    def __init__(self, steps: Steps, reporter: Reporter) -> None:
+        self.timeout: float | None = None
+        """That of the present agent's ModelSettings. The SDK must not see it, because it would
+        count a step's retries, too."""
+        self._steps = steps
+        self._reporter = reporter
+
+    def provider(self, provider: agents.ModelProvider) -> agents.ModelProvider:
+        return _Provider(provider, self.model)
+
+    def model(self, model: Model) -> Model:
+        async def stream_response(*args: Any, **kwargs: Any) -> AsyncIterator[ResponseCompletedEvent]:
+            settings = next(one for one in (*args, *kwargs.values()) if isinstance(one, agents.ModelSettings))
+            name = self._steps.next_turn()
+            stored = await self._steps.run(name, lambda: self._call(model.stream_response(*args, **kwargs), settings))
+
+            output = stored["event"].response.output
+            self._steps.calls = self._steps.calls_in(output)
+            await self._reporter.responded(output, held=stored["held"])
+            yield stored["event"]
+
+        durable = copy.copy(model)
+        durable.stream_response = stream_response
+        return durable
+
+    async def _call(self, events: AsyncIterator[Any], settings: agents.ModelSettings) -> dict[str, Any]:
+        limit = asyncio.timeout(self.timeout)
+        try:
+            async with limit:
+                return await self._forward(events, settings)
+        except Exception as e:
+            self._steps.task.retract()  # also after the last try, for the sake of a fallback
+            if self.timeout is not None and limit.expired():
+                raise ModelTimeoutError(self.timeout) from e
+            raise
+
+    async def _forward(self, events: AsyncIterator[Any], settings: agents.ModelSettings) -> dict[str, Any]:
+        """Sends a response to the task's stream, unless it must be held back. Returns the event
+        that has all of it."""
+        reporter = self._reporter
+        completed = None
+        unsent: list[str] = []
+
+        async for event in events:
+            if event.type == "response.output_text.delta":
+                unsent.append(event.delta)
+            elif isinstance(event, ResponseCompletedEvent):
+                completed = event
+
+            if unsent and reporter.is_live:
+                await reporter.send_text("".join(unsent))
+                unsent.clear()
+
+        # For other providers than OpenAI, the SDK completes a chat that broke off. Only its usage
+        # is missing.
+        if completed is None or (settings.include_usage and completed.response.usage is None):
+            raise agents.ModelBehaviorError("the model's stream ended before its response was complete")
+
+        held = not reporter.is_live
+        if not held:
+            await reporter.send_text("".join(unsent))
+            await reporter.send_calls(self._steps.calls_in(completed.response.output))
+        return {"event": completed, "held": held}
+
+
+@dataclasses.dataclass
+class _Provider(agents.ModelProvider):
+    """Copies the models that agents choose by name."""
+
+    provider: agents.ModelProvider
+    durable: Callable[[Model], Model]
+
+    def get_model(self, model_name: str | None) -> Model:
+        return self.durable(self.provider.get_model(model_name))
