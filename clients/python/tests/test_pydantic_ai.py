@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from agent_task import DEPLOYMENTS, Code, Deployment, Start, current_key
@@ -28,13 +29,11 @@ from pydantic_ai import (
     Tool,
 )
 from pydantic_ai.capabilities import HandleDeferredToolCalls
-from pydantic_ai.durable_exec.conformance import DurableEngineSuite, EngineRun
 from pydantic_ai.messages import ModelMessage, ModelResponse, TextPart
 from pydantic_ai.models.function import AgentInfo, FunctionModel
 from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.profiles.openai import OpenAIModelProfile
 from pydantic_ai.providers.openai import OpenAIProvider
-from pydantic_ai.toolsets import FunctionToolset
 
 import vectord
 from vectord.pydantic_ai import VectordDurability
@@ -186,7 +185,7 @@ def test_tools_approvals_and_tokens(shop: Shop, way: str) -> None:
         while answers:
             question = shop.question(id)
             item = question.question["arguments"]["item"]
-            assert question.question == {"tool": "refund", "arguments": {"item": item}}
+            assert question.question == {"id": ANY, "tool": "refund", "arguments": {"item": item}}
             assert question.choices == ["approve", "deny"]
             shop.client.tasks.answer(id, answers.pop(item), name=question.name)
         answer = shop.result(id)
@@ -196,13 +195,13 @@ def test_tools_approvals_and_tokens(shop: Shop, way: str) -> None:
     if way != "iterate":  # its caller decides which requests stream
         assert shop.chunks(id) == ["3 ", "4 ", "5 ", "refunded ", "The ", "tool ", "call ", "was ", "denied."]
     # Running tasks depend on these names.
-    assert sorted(step.name for step in shop.client.tasks.steps(id)) == [
-        f"shop{' 9581393b07dc' if way.endswith('sync') else ''}: turn {name}"
-        for name in (
-            *("1 model", "1.1 price d37bf1", "1.2 price f1a4cd", "2 model", "2.1 price 8875d9"),
-            *("3 model", "3.1 approve refund", "3.1 refund d37bf1", "3.2 approve refund", "4 model"),
-        )
+    turns = [
+        *("1 model", "1.1 price d37bf1", "1.2 price f1a4cd", "2 model", "2.1 price 8875d9"),
+        *("3 model", "3.1 approve refund", "3.1 refund d37bf1", "3.2 approve refund", "4 model"),
+        *(f"{call} show result" for call in ("1.1", "1.2", "2.1", "3.1", "3.2")),
     ]
+    names = {step.name for step in shop.client.tasks.steps(id)}
+    assert names == {"shop: start", *(f"shop: turn {name}" for name in turns)}
 
 
 @pytest.mark.parametrize("deployment", DEPLOYMENTS)
@@ -444,17 +443,6 @@ def test_run_id_names_a_run(shop: Shop) -> None:
 
 
 @long
-def test_toolset_of_one_run_is_refused(shop: Shop) -> None:
-    async def work() -> Any:
-        return await output(shop.agent(), toolsets=[FunctionToolset([Tool(lambda: "paid", name="pay")])])
-
-    shop.client.queues.set(shop.queue, max_attempts=1)
-    with pytest.raises(vectord.TaskFailed) as failed:
-        shop.replayed(work)
-    assert (failed.value.code, shop.model.requests) == ("UserError", [])
-
-
-@long
 def test_suspended_response_waits_without_a_worker(shop: Shop) -> None:
     class Background(FunctionModel):
         def continuation_delay(self, response: ModelResponse) -> float:
@@ -469,7 +457,7 @@ def test_suspended_response_waits_without_a_worker(shop: Shop) -> None:
     agent = Agent(Background(respond), name="shop", capabilities=[VectordDurability(stream=False)])
     with shop.task(runner(agent)) as id:
         assert shop.result(id) == "done"
-    assert [step.kind for step in shop.client.tasks.steps(id)] == ["function", "sleep", "function"]
+    assert [step.kind for step in shop.client.tasks.steps(id)] == ["function", "function", "sleep", "function"]
     assert shop.calls == ["poll", "poll"]
 
 
@@ -539,58 +527,3 @@ def test_external_event(shop: Shop, answered: bool) -> None:
             shop.client.tasks.send(task_id, {"approvals": {"call_0": True}}, topic=topic)
         assert ("refunded" if answered else "no answer has come") in shop.result(id)
     assert (len(tokens), len(shop.calls)) == (1, answered)
-
-
-class Engine:
-    """Runs and recovers the agents of Pydantic AI's conformance suite."""
-
-    name = "vectord"
-
-    def __init__(self, client: vectord.Client, queue: str, *, stream: bool) -> None:
-        self._client, self._queue, self._stream = client, queue, stream
-        self._output: Any = None
-        self.worker = vectord.Worker(queue)
-
-        @self.worker.task
-        async def work(prompt: str, task: vectord.AsyncRunningTask) -> None:
-            try:
-                self._output = await output(self._agent, prompt)
-            except Exception as e:
-                self._output = e
-            await task.step("end", lambda: None)  # a rerun from here keeps all other steps
-
-    def durability(self) -> VectordDurability[None]:
-        return VectordDurability(stream=self._stream, model_policy=QUICKLY)
-
-    async def run(self, agent: Agent[None, str], prompt: str) -> EngineRun:
-        self._agent = agent
-        self._id = self._client.tasks.submit(self._queue, prompt)
-        return self._ended()
-
-    async def recover(self, run: EngineRun, *, after: int | None = None) -> EngineRun:
-        self._output = None
-        self._client.tasks.rerun(self._id, "end" if after is None else run.units[after])
-        return self._ended()
-
-    def _ended(self) -> EngineRun:
-        self._client.tasks.result(self._id, timeout=GIVE_UP_SECONDS)
-        steps = self._client.tasks.steps(self._id)[:-1]
-        units, failed = ([step.name for step in steps if step.status == one] for one in ("completed", "failed"))
-        return EngineRun(self._id, self._output, units=units, failed=failed)
-
-
-@long
-class TestConformance(DurableEngineSuite):
-    @pytest.fixture
-    def anyio_backend(self) -> str:
-        return "asyncio"
-
-    @pytest.fixture(params=["streamed", "whole"])
-    def engine(  # pyright: ignore[reportIncompatibleMethodOverride]
-        self, request: pytest.FixtureRequest, client: vectord.Client, queue: str, monkeypatch: pytest.MonkeyPatch
-    ) -> Iterator[Engine]:
-        monkeypatch.setenv("PYDANTIC_AI_REQUIRE_CONFORMANCE_EXTRAS", "1")  # no case is skipped
-        can_stream = "concurrent_units" not in queue  # the model of that test cannot
-        engine = Engine(client, queue, stream=request.param == "streamed" and can_stream)
-        with engine.worker:
-            yield engine

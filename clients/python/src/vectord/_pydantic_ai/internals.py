@@ -1,0 +1,108 @@
+"""What the adapter must know or change of an agent, and Pydantic AI has no public names for."""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Generator
+from typing import Any
+
+from pydantic_ai import Agent, RunContext, TemplateStr, TextOutput
+from pydantic_ai._run_context import _IN_DURABLE_UNIT
+from pydantic_ai._system_prompt import SystemPromptRunner
+from pydantic_ai.capabilities import AbstractCapability, Hooks, WrapperCapability
+from pydantic_ai.durable_exec import BaseDurabilityCapability
+from pydantic_ai.toolsets import AbstractToolset
+
+from .functions import stored_prompt
+
+# The hooks in which a capability can block or rewrite an answer.
+_GUARDING_HOOKS = (
+    *("after_model_request", "wrap_model_request", "wrap_run_event_stream", "after_run"),
+    *("after_output_validate", "before_output_process", "after_output_process", "wrap_output_process"),
+)
+
+
+def store_prompts(agent: Agent[Any, Any]) -> None:
+    """Wraps an agent's functions for instructions and system prompts. Decorators may add some at
+    any time."""
+    for index, sourced in enumerate(agent._instructions):
+        function = sourced.instruction
+        if callable(function) and not isinstance(function, TemplateStr):
+            stored = stored_prompt(function, SystemPromptRunner[Any, Any](function).run)
+            agent._instructions[index] = dataclasses.replace(sourced, instruction=stored)
+
+    for index, runner in enumerate(agent._system_prompt_functions):
+        stored = dataclasses.replace(runner, function=stored_prompt(runner.function, runner.run))
+        agent._system_prompt_functions[index] = stored
+        if agent._system_prompt_dynamic_functions.get(runner.function.__qualname__) is runner:
+            agent._system_prompt_dynamic_functions[runner.function.__qualname__] = stored
+
+
+def stored_toolset(durability: BaseDurabilityCapability[Any], leaf: AbstractToolset[Any]) -> AbstractToolset[Any]:
+    """Makes steps of the tools of a toolset that the agent was not built with, or of the
+    application's own class."""
+    stored = durability._wrap_leaf_toolset(leaf)
+    if stored is not None:
+        return stored
+
+    is_of_framework = type(leaf).__module__.startswith("pydantic_ai")
+    return leaf if is_of_framework else durability._build_function_toolset(leaf)  # pyright: ignore[reportArgumentType]
+
+
+@contextlib.contextmanager
+def outside_of_units() -> Generator[None]:
+    """Lets an agent in a tool store all its operations. Other engines cannot nest steps."""
+    token = _IN_DURABLE_UNIT.set(False)
+    try:
+        yield
+    finally:
+        _IN_DURABLE_UNIT.reset(token)
+
+
+def checks_output(ctx: RunContext[Any]) -> bool:
+    """Reports whether a run has an output validator, or a guardrail for its output."""
+    has_validators = ctx.agent is not None and bool(ctx.agent._output_validators)
+    return has_validators or any(map(_is_guardrail, _with_hooks(ctx, ("after_output_process",))))
+
+
+def may_block_text(ctx: RunContext[Any]) -> bool:
+    """Reports whether something of the application sees an answer before the run's caller does."""
+    output_type: Any = ctx.agent and ctx.agent.output_type
+    outputs: list[Any] = [*output_type] if isinstance(output_type, (list, tuple)) else [output_type]
+    if checks_output(ctx) or any(isinstance(output, TextOutput) for output in outputs):
+        return True
+
+    return any(_is_guardrail(one) or _is_of_application(one) for one in _with_hooks(ctx, _GUARDING_HOOKS))
+
+
+def _with_hooks(ctx: RunContext[Any], hooks: tuple[str, ...]) -> list[AbstractCapability[Any]]:
+    """Returns the capabilities of a run that have one of some hooks."""
+    found: list[AbstractCapability[Any]] = []
+
+    def visit(capability: AbstractCapability[Any]) -> None:
+        if any(_has_hook(capability, hook) for hook in hooks):
+            found.append(capability)
+
+    if ctx.root_capability is not None:
+        ctx.root_capability.apply(visit)
+    return found
+
+
+def _has_hook(capability: AbstractCapability[Any], hook: str) -> bool:
+    if isinstance(capability, Hooks):
+        return bool(capability._registry.get(hook))
+
+    defaults = (getattr(base, hook) for base in (AbstractCapability, WrapperCapability))
+    return getattr(type(capability), hook) not in defaults
+
+
+def _is_guardrail(capability: AbstractCapability[Any]) -> bool:
+    return type(capability).__module__.startswith("pydantic_ai_harness.guardrails")
+
+
+def _is_of_application(capability: AbstractCapability[Any]) -> bool:
+    is_of_library = type(capability).__module__.startswith(("pydantic_ai", "vectord."))
+    return isinstance(capability, Hooks) or not is_of_library

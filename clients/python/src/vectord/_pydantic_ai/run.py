@@ -1,0 +1,180 @@
+"""One run of an agent: the names of its steps, and the calls of its model and its tools.
+
+A step must get the same name in each replay, also if tools run in another order. So its name says
+where it belongs, as in "support: turn 2.1 refund 3fa2c1".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from typing import Any
+
+from pydantic_ai import (
+    ApprovalRequired,
+    ModelMessage,
+    ModelResponse,
+    RunContext,
+    SystemPromptPart,
+    ToolApproved,
+    ToolCallPart,
+    ToolDenied,
+)
+
+from .. import StepPolicy
+from .._adapters import (
+    ToolCall,
+    arguments_digest,
+    ask_approval,
+    call_id,
+    fitted,
+    late_call,
+    lost_call,
+    parsed,
+    unsupported,
+)
+from .._contexts import Tracker
+from . import steps, usage
+from .places import Place
+from .starts import Start, Twin, digest, resources_of
+
+current = contextvars.ContextVar["Run | None"]("vectord_agent_run", default=None)
+
+
+class Run:
+    def __init__(self, agent: str, name: str, start: Start, deps: object, tool_policy: StepPolicy) -> None:
+        self.agent = agent
+        self.name = name
+        self.tool_policy = tool_policy
+        self.tracker = Tracker.of(steps.task(), deps)
+        self._start = start
+        self._id = call_id(steps.task(), name)
+        self._is_compared = False
+
+    @classmethod
+    async def begin(cls, agent: str, ctx: RunContext[Any], tool_policy: StepPolicy) -> Run:
+        place = Place.current()
+        roster = place.roster(agent)
+
+        is_named = not (ctx.run_id or "").startswith(_run_id_prefix())
+        in_branch = is_named or ctx.run_id in place.branch_runs
+        start = Start.of(ctx, ctx.run_id if is_named else None, in_branch, roster.known_deps)
+        return cls(agent, await roster.name_of(start), start, ctx.deps, tool_policy)
+
+    # Names.
+
+    def step_name(self, label: str, *, use: bool = True) -> str:
+        return fitted(Place.current().unique(f"{self.name}: {label}", use=use))
+
+    def has_stored(self, label: str) -> bool:
+        """Reports whether the task has the step that the next use of a label would name."""
+        return steps.task().has_step(self.step_name(label, use=False))
+
+    def shown_call(self, turn: int, call: ToolCallPart) -> ToolCall:
+        """Returns a call as people see it. Providers repeat their ids from turn to turn."""
+        return ToolCall(digest([self._id, turn, call.tool_call_id]), call.tool_name, parsed(call.args))
+
+    # The model.
+
+    def before_model(self, ctx: RunContext[Any], request: object) -> None:
+        """Makes sure that nothing has differed silently. `request` is what the model gets beside
+        the prompts."""
+        if not self._is_compared:
+            self._is_compared = True
+            self._refuse_twin(ctx, request)
+
+        self.tracker.check()
+        for n, call in enumerate(last_calls(ctx.messages), 1):
+            step = f"{self.name}: {_call_label(ctx.run_step - 1, n, call.tool_name, call)}"
+            is_skipped = Place.current().unique(step, use=False) == step
+            if is_skipped and steps.task().has_step(fitted(step)):
+                steps.task().park(lost_call(step))
+
+    def _refuse_twin(self, ctx: RunContext[Any], request: object) -> None:
+        """Runs with equal starts go by their order, so in branches they must be interchangeable."""
+        parts = (part for message in ctx.messages for part in message.parts)
+        system_prompts = [part.content for part in parts if isinstance(part, SystemPromptPart)]
+        twin = Twin(self._start, (request, system_prompts), resources_of(ctx.deps))
+
+        first = Place.current().roster(self.agent).twins.setdefault(self._start.key, twin)
+        if twin.must_not_swap_with(first):
+            equal = "run_id" if self._start.run_id else "prompt, model and data in their deps"
+            problem = f"different runs of {self.agent!r} have the same {equal}, so a replay could swap their answers"
+            raise unsupported(f"{problem}: give each its own run_id")
+
+    # Tools, and other functions of the application.
+
+    async def call_tool(self, ctx: RunContext[Any], tool: str, body: steps.Body, policy: StepPolicy) -> Any:
+        approval, label = _labels(ctx, tool, ctx.tool_call_id or "")
+        if not self.has_stored(label):
+            if self.has_stored(approval):  # earlier code has asked, so the answer counts
+                raise ApprovalRequired
+            if self.has_stored(f"turn {ctx.run_step + 1} model"):
+                steps.task().park(late_call(self.step_name(label)))
+
+        return await self.call(ctx, label, body, policy)
+
+    async def call(self, ctx: RunContext[Any], label: str, body: steps.Body, policy: StepPolicy) -> Any:
+        """Runs a function as a step, and stores what it does to the usage and the deps as well."""
+        has_run = False
+
+        async def run() -> Any:
+            nonlocal has_run
+            has_run = True
+            Place.current().flow = asyncio.current_task()
+
+            with usage.measured(ctx.usage) as spent:
+                result, changes = await self.tracker.record(body())
+            effects = {"usage": dict(spent), "deps": changes}
+            return {"result": result} | {name: effect for name, effect in effects.items() if effect}
+
+        stored = await steps.unit(self.step_name(label), run, policy)
+        if not has_run:
+            usage.add(ctx.usage, stored.get("usage", {}))
+        self.tracker.apply(stored.get("deps", []))
+        return stored["result"]
+
+    async def ask(self, ctx: RunContext[Any], call: ToolCallPart) -> ToolApproved | ToolDenied:
+        approval, label = _labels(ctx, call.tool_name, call.tool_call_id)
+        if self.has_stored(label) and not self.has_stored(approval):  # earlier code has called it unasked
+            return ToolApproved()
+
+        decision = await ask_approval(steps.task(), self.step_name(approval), self.shown_call(ctx.run_step, call))
+        if decision.type == "approve":
+            return ToolApproved(override_args=decision.arguments)
+        return ToolDenied(decision.message) if decision.message else ToolDenied()
+
+
+def new_run_id() -> str:
+    """Call it in the caller of the agent. `wrap_run` has an asyncio task of its own."""
+    place = Place.current()
+    in_branch = place.is_in_branch()
+
+    run_id = place.unique(_run_id_prefix() + (" in a branch" if in_branch else ""))
+    if in_branch:
+        place.branch_runs.add(run_id)
+    return run_id
+
+
+def _run_id_prefix() -> str:
+    task = steps.task()
+    return f"{task.id} run" if task.current_step is None else f"{task.id} {digest(task.current_step)} run"
+
+
+def last_calls(messages: list[ModelMessage]) -> list[ToolCallPart]:
+    response = next((one for one in reversed(messages) if isinstance(one, ModelResponse)), None)
+    return response.tool_calls if response else []
+
+
+def _labels(ctx: RunContext[Any], tool: str, provider_id: str) -> tuple[str, str]:
+    """Returns the labels of a tool call's approval and of its step. They leave out the call's id if
+    they can, because the model gives the same call another one after a rerun."""
+    turn = ctx.run_step
+    for n, call in enumerate(last_calls(ctx.messages), 1):
+        if call.tool_call_id == provider_id:
+            return f"turn {turn}.{n} approve {tool}", _call_label(turn, n, tool, call)
+    return f"turn {turn} approve {tool} {provider_id}", f"turn {turn} {tool} {provider_id}".rstrip()
+
+
+def _call_label(turn: int, position: int, tool: str, call: ToolCallPart) -> str:
+    return f"turn {turn}.{position} {tool} {arguments_digest(call.args)}"

@@ -1,0 +1,145 @@
+"""Describes what a run begins with, in digests that are equal in each replay and each process."""
+
+# This module looks into values of any type.
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false, reportUnknownVariableType=false
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import decimal
+import enum
+import hashlib
+import pathlib
+import re
+import uuid
+from typing import Any
+
+import pydantic_core
+from pydantic_ai import RunContext, UserPromptPart
+
+from .. import _snapshots
+from . import steps
+
+DEPTH_MAX = 16  # to which deps are compared
+
+_CLOCK = re.compile(r"(\d{4}-\d\d-\d\d[ T])?\d\d?:\d\d(:\d\d(\.\d+)?)?|\b\d{10}(\.\d+)?\b")
+_LABELS = (str, bytes, int, type(None), enum.Enum, uuid.UUID, decimal.Decimal, pathlib.PurePath)
+_READINGS = (float, datetime.datetime, datetime.time, datetime.timedelta)
+
+
+@dataclasses.dataclass(frozen=True)
+class Start:
+    """Running tasks depend on these fields, and on how they are computed."""
+
+    run_id: str
+    """The digest of the caller's `run_id`, or ""."""
+    prompt: str
+    """With the prompts of the history."""
+    timeless_prompt: str
+    """The same without times of day."""
+    deps: str
+    """With the model."""
+    owner: str
+    """The part of the deps that says for whom the run is: no times, and no lists or caches."""
+    in_branch: bool
+    version: str
+
+    @classmethod
+    def of(cls, ctx: RunContext[Any], run_id: str | None, in_branch: bool, known_deps: dict[int, Any]) -> Start:
+        """`known_deps` keeps the first digests of each object, because parallel runs may change it."""
+        history = [part.content for one in ctx.messages for part in one.parts if isinstance(part, UserPromptPart)]
+        prompt = _json([history, ctx.prompt])
+
+        if id(ctx.deps) not in known_deps:
+            parts = _snapshots.take(ctx.deps)
+            whole, owner = (digest(_describe(ctx.deps, parts, (), whole=whole)) for whole in (True, False))
+            known_deps[id(ctx.deps)] = ctx.deps, whole, owner
+        _, whole, owner = known_deps[id(ctx.deps)]
+
+        return cls(
+            run_id="" if run_id is None else digest(run_id),
+            prompt=digest(prompt),
+            timeless_prompt=digest(_CLOCK.sub("", prompt)),
+            deps=digest([whole, ctx.model.model_name]),
+            owner=digest([owner, ctx.model.model_name]),
+            in_branch=in_branch,
+            version=steps.task().version,
+        )
+
+    @property
+    def key(self) -> str:
+        """Equal for a run and its replays."""
+        return self.run_id or f"{self.prompt} {self.deps}"
+
+    def follows_in_order(self, stored: Start) -> bool:
+        """Reports whether only their order can tell that two runs are the same."""
+        return not (self.in_branch or stored.in_branch or self.run_id or stored.run_id)
+
+    def is_alike(self, stored: Start) -> bool:
+        """Reports whether two runs differ only in a part of their deps that changes by itself."""
+        return (self.prompt, self.owner) == (stored.prompt, stored.owner)
+
+    def may_replace(self, stored: Start) -> bool:
+        """Reports whether new code, a clock or other deps may have made this run of a stored one."""
+        if self.run_id and stored.run_id:
+            return False
+        return self.version != stored.version or self.timeless_prompt == stored.timeless_prompt
+
+
+@dataclasses.dataclass(frozen=True)
+class Twin:
+    """What else can differ between runs with the same key. It means nothing in another process."""
+
+    start: Start
+    request: object
+    resources: list[object]
+
+    def must_not_swap_with(self, other: Twin) -> bool:
+        if self is other or not (self.start.in_branch or other.start.in_branch):
+            return False
+        return self._traits() != other._traits()
+
+    def _traits(self) -> object:
+        return self.start.prompt, self.start.deps, self.request, list(map(id, self.resources))
+
+
+def resources_of(deps: object) -> list[object]:
+    """Returns the values in deps that no digest describes, such as clients and functions."""
+    parts = _snapshots.take(deps)
+    values = [deps, *(item for part in parts.values() for item in _items(part))]
+
+    described = (*_LABELS, *_READINGS, datetime.date)
+    return [value for value in values if id(value) not in parts and not isinstance(value, described)]
+
+
+def _items(part: _snapshots.Part) -> list[Any]:
+    return part.contents if isinstance(part.contents, list) else list(part.contents.values())
+
+
+def _describe(value: Any, parts: _snapshots.Snapshot, outer: tuple[int, ...], *, whole: bool) -> Any:
+    if isinstance(value, _READINGS):
+        return str(value) if whole else ""
+    if isinstance(value, (*_LABELS, datetime.date)):
+        return ascii(str(value))
+
+    is_collection = isinstance(value, (list, dict, set))
+    is_left_out = is_collection and outer and not whole
+    if is_left_out or id(value) not in parts or id(value) in outer or len(outer) == DEPTH_MAX:
+        return ""
+
+    def describe(item: Any) -> Any:
+        return _describe(item, parts, (*outer, id(value)), whole=whole)
+
+    contents = parts[id(value)].contents
+    if isinstance(contents, list):
+        return digest(list(map(describe, contents)))
+    return digest(sorted((describe(key), describe(item)) for key, item in contents.items()))
+
+
+def digest(value: object) -> str:
+    return hashlib.sha256(_json(value).encode()).hexdigest()[:16]
+
+
+def _json(value: object) -> str:
+    return pydantic_core.to_json(value, bytes_mode="base64").decode()

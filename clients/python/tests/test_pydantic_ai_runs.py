@@ -1,0 +1,257 @@
+"""How runs of Pydantic AI find their steps, delegate, and show themselves in the stream."""
+
+import asyncio
+import dataclasses
+import threading
+from typing import Any
+
+import pytest
+from conftest import GIVE_UP_SECONDS, eventually, needs_model
+from model_server import Call, Reply
+from pydantic import BaseModel
+from pydantic_ai import ModelRetry, PromptedOutput, RunContext
+from pydantic_ai.capabilities import Hooks
+from pydantic_ai_harness.guardrails import GuardrailError, GuardrailResult, OutputGuardrail
+from test_pydantic_ai import Shop, calls, model, output, runner, shop
+
+import vectord
+from vectord.pydantic_ai import VectordDurability, delegation_tool
+
+__all__ = ["model", "shop"]
+
+long = pytest.mark.long
+
+
+@dataclasses.dataclass
+class Customer:
+    name: str
+    seen: list[str] = dataclasses.field(default_factory=list[str])
+
+
+def greet(ctx: RunContext[Customer]) -> str:
+    return f"Dear {ctx.deps.name}"
+
+
+def tool_events(shop: Shop, id: str) -> list[Any]:
+    return [(e.type, e.source, e.chunk) for e in shop.client.tasks.stream(id) if e.type.startswith("tool_")]
+
+
+def parked(shop: Shop, id: str) -> Any:
+    def look() -> Any:
+        task = shop.client.tasks.get(id)
+        assert task.status not in ("completed", "failed"), task.result or task.error
+        return task.parked
+
+    return eventually("a parked task", look)
+
+
+# Finding runs.
+
+
+def test_equal_prompts_go_by_their_deps(shop: Shop) -> None:
+    agent, names = shop.agent(instructions=greet), ["Ada", "Bob"]
+
+    async def work() -> Any:
+        letters = {name: await asyncio.create_task(output(agent, deps=Customer(name))) for name in names}
+        names.reverse()
+        return letters
+
+    shop.script(lambda request: Reply(request.instructions))
+    assert shop.replayed(work) == {"Ada": "Dear Ada", "Bob": "Dear Bob"}
+    assert len(shop.model.requests) == 2
+
+
+@pytest.mark.parametrize("difference", ["instructions", pytest.param("deps", marks=long)])
+def test_runs_that_could_swap_are_refused(shop: Shop, difference: str) -> None:
+    agent = shop.agent()
+
+    async def work() -> Any:
+        for value in ("Ada", "Bob") if difference == "instructions" else (threading.Lock(), threading.Lock()):
+            await asyncio.create_task(output(agent, **{difference: value}))
+
+    with pytest.raises(vectord.TaskFailed) as failed:
+        shop.replayed(work)
+    assert (failed.value.code, len(shop.model.requests)) == ("not_durable", 1)
+
+
+@long
+def test_branch_whose_deps_have_a_cache(shop: Shop) -> None:
+    agent, customer = shop.agent(), Customer("Ada")
+
+    async def work() -> Any:
+        customer.seen.append("replay")
+        return await asyncio.gather(output(agent, "tea", deps=customer), output(agent, "jam", deps=customer))
+
+    assert shop.replayed(work) == ["Got tea", "Got jam"]
+    assert len(shop.model.requests) == 2
+
+
+@long
+def test_new_branch_before_a_stored_one(shop: Shop) -> None:
+    agent, prompts = shop.agent(), ["tea"]
+
+    async def work() -> Any:
+        answers = [await asyncio.create_task(output(agent, prompt)) for prompt in prompts]
+        prompts.insert(0, "jam")
+        return answers
+
+    assert shop.replayed(work) == ["Got jam", "Got tea"]
+    assert len(shop.model.requests) == 2
+
+
+@long
+def test_branch_with_a_clock_in_its_prompt_is_parked(shop: Shop) -> None:
+    agent, prompts = shop.agent(), iter(["It is 10:15.", "It is 10:16."])
+
+    async def work(task: vectord.AsyncRunningTask) -> None:
+        await asyncio.gather(output(agent, next(prompts)))
+        await task.sleep("replay", 0.001)
+
+    function: Any = work
+    with shop.task(function) as id:
+        parked(shop, id)
+    assert len(shop.model.requests) == 1
+
+
+@long
+def test_prompt_of_run_sync_may_change(shop: Shop) -> None:
+    prompts = iter(["Monday", "Tuesday"])
+    assert shop.replayed(lambda: shop.agent().run_sync(next(prompts)).output, sync=True) == "Got Monday"
+
+
+# Tools.
+
+
+@long
+def test_wait_in_a_tool_spares_its_sibling(shop: Shop) -> None:
+    began, asked = threading.Event(), threading.Event()
+
+    async def confirm() -> str:
+        await asyncio.to_thread(began.wait, GIVE_UP_SECONDS)
+        try:
+            task: Any = vectord.current_task()
+            return task.ask("Sure?")
+        finally:
+            asked.set()
+
+    async def slow() -> str:
+        shop.calls.append("slow")
+        began.set()
+        await asyncio.to_thread(asked.wait, GIVE_UP_SECONDS)
+        await asyncio.to_thread(eventually, "a question", lambda: shop.client.tasks.steps(id)[4:])
+        return "done"
+
+    shop.turns(Reply(calls=[Call("confirm"), Call("slow")]))
+    with shop.task(runner(shop.agent(confirm, slow), "run_sync")) as id:
+        shop.client.tasks.answer(id, "yes", name=shop.question(id).name)
+        assert shop.result(id) == "yes done"
+    assert shop.calls == ["slow"]
+
+
+@needs_model
+@pytest.mark.parametrize("way", ["run", pytest.param("run_sync", marks=long)])
+def test_delegation(shop: Shop, way: str) -> None:
+    def translate(job: str) -> str:
+        """Translates a text into French."""
+        shop.calls.append(job)
+        return "Bonjour"
+
+    jobs = ["Translate into French: Hello", " "]
+    shop.turns(Reply(calls=[Call("delegate", {"job": job}) for job in jobs]))
+    experts = vectord.Worker(f"{shop.queue}-experts")
+    experts.task(translate)
+
+    agent = shop.agent(delegation_tool(queue=f"{shop.queue}-experts"), retries=0)
+    with experts, shop.task(runner(agent, way)) as id:
+        answer = shop.result(id)
+    assert answer.startswith("Bonjour") and "The job needs a text" in answer
+    assert shop.calls == jobs[:1]
+
+
+# The stream.
+
+
+def test_calls_and_results(shop: Shop) -> None:
+    def redact(ctx: RunContext[Any], *, result: Any, **_: Any) -> Any:
+        return "hidden" if result == "refunded" else result
+
+    shop.turns(
+        Reply(calls=[Call("price", {"item": "tea"}), Call("gone")]), calls("refund", "tea"), calls("refund", "jam")
+    )
+    with shop.task(runner(shop.agent(capabilities=[Hooks(after_tool_execute=redact)]))) as id:
+        asked: list[str] = []
+        for answer in {"type": "approve", "arguments": {"item": "cup"}}, {"type": "deny", "message": "too late"}:
+            question = shop.question(id)
+            asked.append(question.question["id"])
+            shop.client.tasks.answer(id, answer, name=question.name)
+        assert shop.result(id).endswith("hidden too late")
+
+    by_id: dict[str, list[Any]] = {}
+    for _, source, chunk in tool_events(shop, id):
+        by_id.setdefault(chunk.pop("id"), []).append((source, *list(chunk.items())[1]))
+
+    price, gone, edited, denied = by_id.values()
+    assert price == [("shop", "arguments", {"item": "tea"}), ("price", "result", 3)]
+    assert [event[:2] for event in gone] == [("shop", "arguments"), ("gone", "error")]
+    assert [event[2] for event in edited] == [{"item": "tea"}, {"item": "cup"}, "hidden"]
+    assert denied[1:] == [("refund", "denied", "too late")]
+    assert asked == list(by_id)[2:]
+
+
+@long
+def test_only_text(shop: Shop) -> None:
+    shop.turns(calls("price", "tea"))
+    assert shop.replayed(runner(shop.agent(durability=VectordDurability(stream="text")))) == "3"
+    assert (shop.chunks(shop.id), tool_events(shop, shop.id)) == (["3"], [])
+
+
+@long
+def test_call_of_a_failed_run_gets_a_result(shop: Shop) -> None:
+    def broken() -> None:
+        raise KeyError("secret")
+
+    shop.turns(Reply(calls=[Call("broken")]))
+    with shop.task(runner(shop.agent(broken))) as id, pytest.raises(vectord.TaskFailed):
+        shop.result(id)
+    assert tool_events(shop, id)[-1][2]["error"] == "The run has failed with KeyError."
+
+
+def test_invalid_output_is_taken_back(shop: Shop) -> None:
+    class Order(BaseModel):
+        item: str
+
+    async def work() -> str:
+        return (await output(shop.agent(output_type=PromptedOutput(Order)))).item
+
+    shop.turns(Reply("nonsense"), Reply('{"item":"tea"}'))
+    assert shop.replayed(work) == "tea"
+    assert shop.chunks(shop.id) == ['{"item":"tea"}']
+
+
+@pytest.mark.parametrize("guard", ["validator", pytest.param("guardrail", marks=long)])
+def test_guarded_text_is_held_back(shop: Shop, guard: str) -> None:
+    def validate(text: str) -> str:
+        if "555" in text:
+            raise ModelRetry("no numbers")
+        return text.upper()
+
+    def check(text: Any) -> GuardrailResult:
+        shop.calls.append("check")
+        return GuardrailResult.block("no numbers")
+
+    async def work() -> str:
+        agent = shop.agent(capabilities=[OutputGuardrail(check)] if guard == "guardrail" else [])
+        if guard == "validator":
+            agent.output_validator(validate)
+        try:
+            return await output(agent)
+        except GuardrailError:
+            return "blocked"
+
+    shop.turns(Reply("Looking. ", calls=[Call("price", {"item": "tea"})]), Reply("Call 555"), Reply("no"))
+    answer = shop.replayed(work)
+
+    events = list(shop.client.tasks.stream(shop.id))
+    assert not any(event.type == "attempt" and event.step for event in events)
+    assert shop.chunks(shop.id) == (["Looking. ", "NO"] if guard == "validator" else ["Looking. "])
+    assert (answer, shop.calls[1:]) == (("NO", []) if guard == "validator" else ("blocked", ["check"]))
