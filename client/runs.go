@@ -80,3 +80,13 @@ func (c tasks) CancelRun(ctx context.Context, id api.TaskID) (run api.Run, err e
 	err = c.change(ctx, http.MethodPost, taskPath(id, "/run/cancel"), nil, &run)
 	return run, err
 }
+
+// RunTicket returns a ticket for the run that a task has begun. A client with the ticket as its key
+// may call only RunStream, Run, GiveInput and CancelRun, for that run and as a customer.
+func (c *Client) RunTicket(ctx context.Context, id api.TaskID, n api.NewTicket) (ticket api.Ticket, err error) {
+	if err := n.Check(); err != nil {
+		return ticket, err
+	}
+	err = c.change(ctx, http.MethodPost, taskPath(id, "/run/ticket"), n, &ticket)
+	return ticket, err
+}

@@ -84,7 +84,7 @@ func TestPermissions(t *testing.T) {
 	smaller := map[string]func(rt *route) bool{
 		"token of memories, r": func(rt *route) bool { return rt.scope == scopeMemories && rt.needs == permissionRead },
 		"token of memories":    func(rt *route) bool { return rt.scope == scopeMemories },
-		"token of a queue":     func(rt *route) bool { return rt.scope == scopeQueues },
+		"token of a queue":     func(rt *route) bool { return rt.scope == scopeQueues || rt.scope == scopeRun },
 		"token of a team":      func(*route) bool { return false }, // the paths name no team
 	}
 	credentials := []struct {

@@ -51,7 +51,7 @@ func (a *eventsAPI) routes() []route {
 	return []route{
 		{"GET", "/tasks/{task}/events", permissionRead, scopeQueues, streamed(ofTask(a.taskEvents))},
 		{"GET", "/tasks/{task}/stream", permissionRead, scopeQueues, streamed(ofTask(a.taskStream))},
-		{"GET", "/tasks/{task}/run/stream", permissionRead, scopeQueues, streamed(ofTask(a.runStream))},
+		{"GET", "/tasks/{task}/run/stream", permissionRead, scopeRun, streamed(ofTask(a.runStream))},
 		{"GET", "/events", permissionRead, scopeQueues, streamed(a.events)},
 	}
 }

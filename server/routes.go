@@ -36,6 +36,7 @@ const (
 	scopeTenant     = auth.ScopeTenant
 	scopeTeam       = auth.ScopeTeam
 	scopeQueues     = auth.ScopeQueues
+	scopeRun        = auth.ScopeRun
 	scopeMemories   = auth.ScopeMemories
 	scopeChecked    = auth.ScopeChecked
 	scopeListed     = auth.ScopeListed
@@ -55,7 +56,8 @@ type handler func(r *request) error
 // Some tokens are limited to a team, a queue or some memories. They open only rows with scopeTeam,
 // scopeQueues, scopeMemories or scopeChecked. In these rows, package auth limits request.scheduler
 // and the result of memoriesAPI.of to what the token permits. The token of a tenant opens no row
-// with scopeCollection, and request.collection then names the tenant's part.
+// with scopeCollection, and request.collection then names the tenant's part. scopeRun is like
+// scopeQueues, and marks the only rows that a ticket opens.
 type route struct {
 	method string
 	path   string
@@ -182,7 +184,7 @@ func (rt *route) readsPoints() bool {
 // ofTasks reports whether the route uses a scheduler. Such a route exists twice: for the cluster's
 // tasks, and below teamPath for a team's tasks.
 func (rt *route) ofTasks() bool {
-	return rt.scope == scopeTeam || rt.scope == scopeQueues || rt.path == mcpPath
+	return rt.scope.OfScheduler() || rt.path == mcpPath
 }
 
 // alwaysServed reports whether the route has no limits on its rate.

@@ -48,14 +48,15 @@ func (a *tasksAPI) routes() []route {
 		{"POST", "/tasks/{task}/complete", permissionWrite, scopeQueues, scheduled(ofTask(a.taskCall(rest.ReadCall[rest.Complete])))},
 		{"POST", "/tasks/{task}/fail", permissionWrite, scopeQueues, scheduled(ofTask(a.taskCall(rest.ReadCall[rest.Fail])))},
 		{"POST", "/tasks/{task}/release", permissionWrite, scopeQueues, scheduled(ofTask(a.taskCall(rest.ReadCall[rest.Release])))},
-		{"POST", "/tasks/{task}/input", permissionWrite, scopeQueues, scheduled(ofTask(alsoTakes(rest.ReadOwn[rest.Input], a.giveInput)))},
+		{"POST", "/tasks/{task}/input", permissionWrite, scopeRun, scheduled(ofTask(alsoTakes(rest.ReadOwn[rest.Input], a.giveInput)))},
 		{"POST", "/tasks/{task}/messages", permissionWrite, scopeQueues, scheduled(ofTask(alsoTakes(rest.ReadOwn[rest.TaskMessage], a.send)))},
 		{"POST", "/tasks/{task}/rerun", permissionMaintain, scopeQueues, scheduled(ofTask(alsoTakes(optional(rest.ReadOwn[api.Rerun]), a.rerun)))},
 		{"POST", "/tasks/{task}/cancel", permissionWrite, scopeQueues, scheduled(ofTask(a.cancelTask))},
 		{"GET", "/tasks/{task}/steps", permissionRead, scopeQueues, scheduled(ofTask(a.getSteps))},
 		{"GET", "/tasks/{task}/logs", permissionRead, scopeQueues, scheduled(ofTask(a.getLogs))},
-		{"GET", "/tasks/{task}/run", permissionRead, scopeQueues, scheduled(ofTask(a.getRun))},
-		{"POST", "/tasks/{task}/run/cancel", permissionWrite, scopeQueues, scheduled(ofTask(a.cancelRun))},
+		{"GET", "/tasks/{task}/run", permissionRead, scopeRun, scheduled(ofTask(a.getRun))},
+		{"POST", "/tasks/{task}/run/cancel", permissionWrite, scopeRun, scheduled(ofTask(a.cancelRun))},
+		{"POST", "/tasks/{task}/run/ticket", permissionWrite, scopeQueues, scheduled(ofTask(alsoTakes(optional(rest.ReadOwn[api.NewTicket]), a.makeTicket)))},
 		{"GET", "/tasks/{task}/result", permissionRead, scopeQueues, scheduled(ofTask(a.getTaskResult))},
 	}
 }
@@ -350,6 +351,14 @@ func (a *tasksAPI) getRun(r *request, id api.TaskID) error {
 
 func (a *tasksAPI) cancelRun(r *request, id api.TaskID) error {
 	return r.reply(a.of(r).CancelRun(r.ctx, id))
+}
+
+func (a *tasksAPI) makeTicket(r *request, id api.TaskID, n api.NewTicket) error {
+	first, err := a.of(r).Get(r.ctx, id)
+	if err != nil {
+		return err
+	}
+	return r.reply(a.authorizer.RunTicket(&r.caller, &first, n.Lifetime()))
 }
 
 // getTaskResults waits for several tasks. The response may lack the last ones.

@@ -228,5 +228,5 @@ func TestTokensOfTeams(t *testing.T) {
 	f("a team, r", token.Claims{Teams: []token.Team{{Name: "a", Access: token.Read}}},
 		func(rt *route) bool { return rt.needs == permissionRead })
 	f("a queue", token.Claims{Queues: []token.Queue{{Team: "a", Name: "q", Access: token.QueueAll}}},
-		func(rt *route) bool { return rt.scope == scopeQueues })
+		func(rt *route) bool { return rt.scope == scopeQueues || rt.scope == scopeRun })
 }

@@ -60,6 +60,9 @@ const (
 	// must use the scheduler that Caller.Tasks returns. This scheduler refuses access to all other
 	// queues, or leaves them out of its responses.
 	ScopeQueues
+	// ScopeRun is like ScopeQueues, but a ticket for a run is enough, too. A ticket opens no other
+	// scope.
+	ScopeRun
 	// ScopeMemories is like ScopeTenant, but a token for the memories of one scope is enough,
 	// too. The operation must use what Caller.Memories returns.
 	ScopeMemories
@@ -77,6 +80,11 @@ const (
 // OfCollection reports whether operations with this scope are for a collection.
 func (s Scope) OfCollection() bool {
 	return s == ScopeCollection || s == ScopeTenant || s == ScopeMemories
+}
+
+// OfScheduler reports whether operations with this scope use the scheduler of a team or the cluster.
+func (s Scope) OfScheduler() bool {
+	return s == ScopeTeam || s == ScopeQueues || s == ScopeRun
 }
 
 // CheckName returns an error unless operations with this scope accept the name of a collection.
@@ -98,7 +106,8 @@ type Caller struct {
 	credential string // kind of credential, for texts and the log; never the credential itself
 	subject    string // from a token that names one
 	principal  quota.Principal
-	valid      *validity // nil unless the credential is a token
+	valid      *validity  // nil unless the credential is a token or a ticket
+	ticket     *runTicket // nil unless the credential is a ticket for a run
 	everywhere Permission
 	tenant     string        // "": the token is not limited to a tenant
 	staff      bool          // the token of a tenant sees how its tasks are done; see customers.go
@@ -107,8 +116,9 @@ type Caller struct {
 	allQueues  []token.Queue // permissions for single queues of any team
 
 	// The method In sets these fields:
-	team   Permission    // for everything that the team of the request has
-	queues []token.Queue // the elements of allQueues that belong to the team of the request
+	teamName string
+	team     Permission    // for everything that the team of the request has
+	queues   []token.Queue // the elements of allQueues that belong to the team of the request
 }
 
 // listed has the permissions of a token for single collections, and for the memories of a scope.
@@ -154,6 +164,7 @@ func (c *Caller) Within(name string) string {
 // In sets the team that a request is for. An empty name means that the request is for no team. This
 // method must be called before Authorize. Otherwise, the sender may use no team and no queue.
 func (c *Caller) In(team string) {
+	c.teamName = team
 	c.team, c.queues = 0, nil
 	for _, one := range c.allTeams {
 		if one.Name == team {
@@ -193,6 +204,8 @@ func (c *Caller) Subject() string { return c.subject }
 // else by its tenant or the kind of its credential. It is empty if the server has no key.
 func (c *Caller) Sender() string {
 	switch {
+	case c.ticket != nil && c.subject != "": // the subject has not answered itself
+		return "ticket of " + c.Author()
 	case c.subject != "":
 		return c.Author()
 	case c.tenant != "":

@@ -243,14 +243,14 @@ func TestPartsOpenNothingElse(t *testing.T) {
 		}
 	}
 	queue := token.Claims{Queues: []token.Queue{{Name: "q", Access: token.QueueRead}, {Team: "red", Name: "q", Access: token.QueueRead}}}
-	f(queue, "", Read, ScopeQueues, ScopeChecked)
-	f(queue, "red", Maintain, ScopeQueues, ScopeChecked) // the scheduler that the method Tasks returns checks the queue
+	f(queue, "", Read, ScopeQueues, ScopeRun, ScopeChecked)
+	f(queue, "red", Maintain, ScopeQueues, ScopeRun, ScopeChecked) // the scheduler that the method Tasks returns checks the queue
 	f(queue, "blue", Read, ScopeChecked)
 	team := token.Claims{Teams: []token.Team{{Name: "red", Access: token.Write}, {Name: "blue", Access: token.Read}}}
 	f(team, "", Read, ScopeChecked)
-	f(team, "red", Maintain, ScopeTeam, ScopeQueues, ScopeChecked)
+	f(team, "red", Maintain, ScopeTeam, ScopeQueues, ScopeRun, ScopeChecked)
 	f(team, "red", Manage, ScopeChecked)
-	f(team, "blue", Read, ScopeTeam, ScopeQueues, ScopeChecked)
+	f(team, "blue", Read, ScopeTeam, ScopeQueues, ScopeRun, ScopeChecked)
 	f(team, "blue", Write, ScopeChecked)
 	memories := token.Claims{Memories: []token.Memories{{Collection: "notes", Scope: api.MemoryScope{UserID: "u"}, Access: token.Write}}}
 	f(memories, "", Write, ScopeMemories, ScopeChecked)

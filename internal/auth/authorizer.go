@@ -22,6 +22,7 @@ const (
 	credentialAlternative = "alt-api-key"
 	credentialReadOnly    = "read-only-api-key"
 	credentialToken       = "token"
+	credentialTicket      = "ticket" // for a run
 )
 
 // Authorizer checks credentials and permissions. Its methods may be called from any goroutine.
@@ -31,6 +32,10 @@ type Authorizer struct {
 	now     func() time.Time
 	exists  *existsChecks
 	engine  Engine
+
+	// fullKeys has the keys that permit everything, by the kind of credential. They sign tickets. A
+	// server without keys signs with an empty one, so that a page behaves as it will in production.
+	fullKeys map[string]string
 }
 
 // key is one of the server's keys. It holds a digest, so that a comparison takes the same time for
@@ -63,7 +68,7 @@ type Keys struct {
 // points that tokens depend on. New panics if JWTRBAC is set without an APIKey, because everybody
 // could then sign tokens.
 func New(keys Keys, e Engine) *Authorizer {
-	a := &Authorizer{engine: e, now: keys.Now}
+	a := &Authorizer{engine: e, now: keys.Now, exists: newExistsChecks(e), fullKeys: map[string]string{}}
 	if a.now == nil {
 		a.now = time.Now
 	}
@@ -75,15 +80,22 @@ func New(keys Keys, e Engine) *Authorizer {
 		{credentialAlternative, keys.AltAPIKey, Manage},
 		{credentialReadOnly, keys.ReadOnlyAPIKey, Read},
 	} {
-		if k.text != "" {
-			a.keys = append(a.keys, key{k.name, sha256.Sum256([]byte(k.text)), k.grants})
+		if k.text == "" {
+			continue
 		}
+		a.keys = append(a.keys, key{k.name, sha256.Sum256([]byte(k.text)), k.grants})
+		if k.grants == Manage {
+			a.fullKeys[k.name] = k.text
+		}
+	}
+	if len(a.keys) == 0 {
+		a.fullKeys[credentialNone] = ""
 	}
 	if keys.JWTRBAC {
 		if keys.APIKey == "" {
 			panic("access: JWTRBAC without an APIKey")
 		}
-		a.signers, a.exists = []string{keys.APIKey}, newExistsChecks(e)
+		a.signers = []string{keys.APIKey}
 		if keys.AltAPIKey != "" {
 			a.signers = append(a.signers, keys.AltAPIKey)
 		}
@@ -95,7 +107,8 @@ func New(keys Keys, e Engine) *Authorizer {
 // client has sent none. The error is a *Denial, or an error of the engine if a token depends on a
 // point that could not be looked up.
 func (a *Authorizer) Authenticate(credential string) (Caller, error) {
-	if len(a.keys) == 0 {
+	isTicket := strings.HasPrefix(credential, ticketPrefix)
+	if len(a.keys) == 0 && !isTicket {
 		return Caller{credential: credentialNone, everywhere: Manage}, nil
 	}
 	if credential == "" {
@@ -112,6 +125,8 @@ func (a *Authorizer) Authenticate(credential string) (Caller, error) {
 	switch {
 	case found != nil:
 		return Caller{credential: found.name, principal: principal, everywhere: found.grants}, nil
+	case isTicket:
+		return a.readRunTicket(credential)
 	case len(a.signers) > 0 && strings.Count(credential, ".") == 2: // tokens have two dots
 		return a.readToken(credential, principal)
 	}
@@ -125,7 +140,7 @@ func principalOf(digest [sha256.Size]byte) quota.Principal {
 }
 
 func (a *Authorizer) readToken(text string, principal quota.Principal) (Caller, error) {
-	claims, valid, err := a.parse(text, func(signer string) string { return signer })
+	claims, valid, err := a.parse(text, a.signers, func(signer string) string { return signer })
 	if err != nil {
 		return Caller{}, err
 	}
@@ -143,8 +158,8 @@ func (a *Authorizer) readToken(text string, principal quota.Principal) (Caller, 
 }
 
 // parse checks a token or a ticket. The function keyOf returns the key of its signature.
-func (a *Authorizer) parse(text string, keyOf func(signer string) string) (*token.Claims, *validity, error) {
-	for _, signer := range a.signers {
+func (a *Authorizer) parse(text string, signers []string, keyOf func(signer string) string) (*token.Claims, *validity, error) {
+	for _, signer := range signers {
 		claims, err := token.ParseAt(keyOf(signer), text, a.now())
 		if errors.Is(err, token.ErrSignature) {
 			continue
@@ -165,6 +180,10 @@ func (a *Authorizer) parse(text string, keyOf func(signer string) string) (*toke
 // somebody could change the alias before the operation uses it. For a tenant's token, the name is
 // that of the tenant's part. collection matters only if s.OfCollection is true.
 func (a *Authorizer) Authorize(c *Caller, needed Permission, s Scope, collection string) (name string, err error) {
+	if c.ticket != nil {
+		return collection, c.checkTicket(needed, s)
+	}
+
 	who, what := "key", needed.String()
 	if c.credential == credentialToken {
 		who = "token"
@@ -176,8 +195,8 @@ func (a *Authorizer) Authorize(c *Caller, needed Permission, s Scope, collection
 	case !declared:
 	case s == ScopeListed && needed == Read && c.everywhere >= Open:
 		return collection, nil
-	case (s == ScopeTeam || s == ScopeQueues) && c.team >= needed,
-		s == ScopeQueues && len(c.queues) > 0,
+	case s.OfScheduler() && c.team >= needed,
+		(s == ScopeQueues || s == ScopeRun) && len(c.queues) > 0,
 		s == ScopeChecked && c.credential != "":
 		return collection, nil
 	case s == ScopeCollection && c.tenant != "":

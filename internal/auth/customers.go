@@ -17,7 +17,7 @@ import (
 // This file separates the two audiences of a task. A customer gets its status, its stream, its
 // result and the questions that are meant for customers. Everything else tells how the work is
 // done, and is for the staff. A caller is a customer if its token has a tenant, but not the claim
-// staff.
+// staff, or if it has sent a ticket.
 
 // staffOnly returns an error if the caller is a customer.
 func (o *ownScheduler) staffOnly(what string) error {

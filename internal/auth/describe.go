@@ -55,7 +55,7 @@ type Access struct {
 	KeyRequired bool   `json:"key_required"`
 	Accepted    bool   `json:"accepted"`          // false: there is no key, or it is not valid
 	Reason      string `json:"reason,omitempty"`  // why it was not accepted
-	Credential  string `json:"credential"`        // none, api-key, alt-api-key, read-only-api-key or token
+	Credential  string `json:"credential"`        // none, api-key, alt-api-key, read-only-api-key, token or ticket
 	Subject     string `json:"subject,omitempty"` // whom the token is for
 	Tenant      string `json:"tenant,omitempty"`  // to whose data the token is limited
 	Staff       bool   `json:"staff,omitempty"`   // it also sees the steps, logs and questions of the tenant's tasks

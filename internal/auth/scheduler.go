@@ -16,28 +16,37 @@ import (
 // for no team. If the caller may use only single queues, the tasks and agents of all other queues
 // seem not to exist. So do all agents, and the runs of others, if the caller is a tenant.
 func (c *Caller) Scheduler(all backend.Scheduler) backend.Scheduler {
-	if c.everywhere >= Read || c.team >= Read { // a token never lists both a team and its queues
+	switch {
+	case c.ticket != nil:
+		return c.ticket.scheduler(all)
+	case c.usesAllQueues():
 		return all
 	}
-	return &ownScheduler{all, c.queues, c.tenant, c.tenant != "" && !c.staff}
+	return &ownScheduler{all: all, queues: c.queues, tenant: c.tenant, customer: c.tenant != "" && !c.staff}
 }
+
+// usesAllQueues reports whether the caller's permission is the same for all queues. A token never
+// lists both a team and its queues.
+func (c *Caller) usesAllQueues() bool { return c.everywhere >= Read || c.team >= Read }
 
 // CheckSubmit returns an error unless the caller may submit tasks to a queue. This
 // permission includes answers to questions about its tasks.
 func (c *Caller) CheckSubmit(queue string) error {
-	if own, limited := c.Scheduler(nil).(*ownScheduler); limited {
-		return own.check(token.QueueSubmit, queue)
+	if c.usesAllQueues() {
+		return nil
 	}
-	return nil
+	own := ownScheduler{queues: c.queues}
+	return own.check(token.QueueSubmit, queue)
 }
 
 // ownScheduler gives access to the queues that a token permits, to their tasks, and to the agents
 // that serve only these queues.
 type ownScheduler struct {
-	all      backend.Scheduler
-	queues   []token.Queue
-	tenant   string // see tenants.go; "": the caller may use all tasks of the queues
-	customer bool   // see customers.go
+	all        backend.Scheduler
+	queues     []token.Queue
+	everyQueue bool   // for a ticket whose maker may use all queues
+	tenant     string // see tenants.go; "": the caller may use all tasks of the queues
+	customer   bool   // see customers.go
 }
 
 // These types embed no interface, so each new method of the scheduler must be written here, with
@@ -58,6 +67,9 @@ func (o *ownScheduler) States() backend.States { return noStates{} }
 
 // may reports whether the token permits the needed access to a queue.
 func (o *ownScheduler) may(needed token.QueueAccess, queue string) bool {
+	if o.everyQueue {
+		return true
+	}
 	return slices.ContainsFunc(o.queues, func(q token.Queue) bool { return q.Name == queue && q.Access&needed == needed })
 }
 
@@ -88,12 +100,16 @@ func (o *ownScheduler) within(ctx context.Context, needed token.QueueAccess) con
 func (o *ownScheduler) task(ctx context.Context, needed token.QueueAccess, id api.TaskID) (api.Task, error) {
 	t, err := o.all.Tasks().Get(ctx, id)
 	if api.CodeOf(err) == api.CodeTaskNotFound || err == nil && !o.shows(t.Queue, t.FairnessKey) {
-		return api.Task{}, api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "there is no task %s", id)
+		return api.Task{}, errNoTask(id)
 	}
 	if err == nil {
 		err = o.check(needed, t.Queue)
 	}
 	return o.view(t, err)
+}
+
+func errNoTask(id api.TaskID) error {
+	return api.Refuse(api.KindNotFound, api.CodeTaskNotFound, "there is no task %s", id)
 }
 
 // mayAll reports whether the token permits the needed access to all queues of an agent.

@@ -45,7 +45,7 @@ func (s onlyTasks) Tasks() backend.Tasks { return s.tasks }
 func TestCursorIsNoTaskOfOthers(t *testing.T) {
 	all := &stoppingTasks{task: api.Task{ID: api.TaskID{0: 1, 15: 1}, Queue: "q", NewTask: api.NewTask{FairnessKey: "acme"}}}
 	for _, tenant := range []string{"acme", "globex"} {
-		o := ownTasks{&ownScheduler{onlyTasks{tasks: all}, []token.Queue{{Name: "q", Access: token.QueueAll}}, tenant, false}}
+		o := ownTasks{&ownScheduler{all: onlyTasks{tasks: all}, queues: []token.Queue{{Name: "q", Access: token.QueueAll}}, tenant: tenant}}
 		_, listed, _ := o.Scroll(t.Context(), api.TaskScroll{Queue: "q"})
 		_, changed, _ := o.ChangePage(t.Context(), api.TaskChange{Select: api.TaskScroll{Queue: "q"}})
 		if *listed != *changed || (*listed == all.task.ID) != (tenant == "acme") || listed.String() < all.task.ID.String() {

@@ -107,19 +107,20 @@ func (c *Caller) Ticket() (string, error) {
 	if c.valid == nil {
 		return "", nil
 	}
-	return token.Sign(ticketKey(c.valid.signer), &token.Claims{Access: token.Read, Expires: c.valid.expires, Exists: c.valid.exists})
+	return token.Sign(ticketKey(c.valid.signer, ""), &token.Claims{Access: token.Read, Expires: c.valid.expires, Exists: c.valid.exists})
 }
 
 // Redeem checks a result of Ticket. The caller that it returns has no permissions, but can be
 // watched. It returns the same errors as Authenticate.
 func (a *Authorizer) Redeem(ticket string) (Caller, error) {
-	_, valid, err := a.parse(ticket, ticketKey)
+	_, valid, err := a.parse(ticket, a.signers, func(signer string) string { return ticketKey(signer, "") })
 	return Caller{valid: valid}, err
 }
 
-// ticketKey derives the key that signs tickets, so that a ticket is never a valid token.
-func ticketKey(signer string) string {
+// ticketKey derives the key that signs tickets, so that a ticket is never a valid token. The
+// key differs for each thing that a ticket opens; "" stands for nothing.
+func ticketKey(signer, opens string) string {
 	h := hmac.New(sha256.New, []byte(signer))
-	h.Write([]byte("ticket"))
+	h.Write([]byte("ticket" + opens))
 	return string(h.Sum(nil))
 }

@@ -1,3 +1,4 @@
+import {type Duration, toSeconds} from './duration.js';
 import {readOutput, type StreamEvent, type StreamOptions} from './events.js';
 import type {Run} from './schema.js';
 import {pathOf, type Transport} from './transport.js';
@@ -35,5 +36,18 @@ export class Runs {
     /** Cancels all tasks of a run that have not ended, and returns the run. */
     cancel(taskId: string): Promise<Run> {
         return this.transport.call('POST', `${pathOf('tasks', taskId)}/run/cancel`);
+    }
+
+    /**
+     * Returns a ticket for the run that a task has begun, which you may give to a browser. As the
+     * `apiKey` of a client, it permits only to follow this run, to answer its questions for customers
+     * and to cancel it. It lasts for `ttl`, by default a day, but never longer than your own token.
+     */
+    async ticket(taskId: string, {ttl}: {ttl?: Duration} = {}): Promise<string> {
+        const body = {ttlSeconds: ttl === undefined ? undefined : toSeconds(ttl)};
+        if (body.ttlSeconds === 0) throw new RangeError('the ttl of a ticket must be more than 0');
+
+        const {ticket} = await this.transport.call<{ticket: string}>('POST', `${pathOf('tasks', taskId)}/run/ticket`, {body});
+        return ticket;
     }
 }

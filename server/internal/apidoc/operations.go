@@ -217,6 +217,7 @@ var operations = map[string]operation{
 	"GET /tasks/{task}/stream":      {tag: tagTasks, summary: "The chunks that a task streams, from the first one until the task ends", params: "after_chunk last_event_id", result: "StreamEvent", bare: eventContentType},
 	"GET /tasks/{task}/logs":        {tag: tagTasks, summary: "The newest log lines of a task", result: "Logs"},
 	"GET /tasks/{task}/run":         {tag: tagTasks, summary: "The run to which a task belongs; can wait for its end", params: "wait_ms", result: "Run"},
+	"POST /tasks/{task}/run/ticket": {tag: tagTasks, summary: "Make a ticket, with which a browser may follow, answer and cancel the run that a task has begun", params: settingParams, body: "NewTicket", result: "Ticket"},
 	"POST /tasks/{task}/run/cancel": {tag: tagTasks, summary: "Cancel all tasks of the run to which a task belongs", params: settingParams, result: "Run"},
 	"GET /tasks/{task}/route":       {tag: tagTasks, summary: "The routing decisions about a task, with reasons", result: "Decisions"},
 	"GET /events":                   {tag: tagTasks, summary: "Stream the events of tasks", params: "events_queue last_event_id", bare: eventContentType},

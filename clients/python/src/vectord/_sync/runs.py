@@ -3,12 +3,19 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterator
+
+import msgspec
 
 from .. import _requests, _scope, models
 from . import events
 from .transport import Transport
+
+
+class _Ticket(msgspec.Struct):
+    ticket: str
 
 
 class Runs:
@@ -50,3 +57,17 @@ class Runs:
     def cancel(self, task_id: str) -> models.Run:
         """Cancels all tasks of a run that have not ended."""
         return self._transport.call("POST", _requests.path("tasks", task_id, "run", "cancel"), models.Run)
+
+    def ticket(self, task_id: str, *, ttl: float | None = None) -> str:
+        """Returns a ticket for the run that a task has begun, which you may give to a browser.
+
+        As the key of a client, it permits only to follow this run, to answer its questions for
+        customers and to cancel it. It lasts for `ttl` seconds, by default a day, but never longer
+        than your own token.
+        """
+        if ttl is not None and not 0 < ttl < math.inf:
+            raise ValueError(f"the ttl of a ticket is {ttl!r}, expected a positive number of seconds")
+
+        body = {} if ttl is None else {"ttl_seconds": math.ceil(ttl)}
+        made = self._transport.call("POST", _requests.path("tasks", task_id, "run", "ticket"), _Ticket, body=body)
+        return made.ticket
