@@ -67,7 +67,8 @@ def test_runs_that_could_swap_are_refused(shop: Shop, difference: str) -> None:
 
     async def work() -> Any:
         for value in ("Ada", "Bob") if difference == "instructions" else (threading.Lock(), threading.Lock()):
-            await asyncio.create_task(output(agent, **{difference: value}))
+            options: dict[str, Any] = {difference: value}
+            await asyncio.create_task(output(agent, **options))
 
     with pytest.raises(vectord.TaskFailed) as failed:
         shop.replayed(work)
@@ -240,7 +241,7 @@ def test_guarded_text_is_held_back(shop: Shop, guard: str) -> None:
         return GuardrailResult.block("no numbers")
 
     async def work() -> str:
-        agent = shop.agent(capabilities=[OutputGuardrail(check)] if guard == "guardrail" else [])
+        agent = shop.agent(capabilities=[OutputGuardrail(check, id="guard")] if guard == "guardrail" else [])
         if guard == "validator":
             agent.output_validator(validate)
         try:

@@ -203,7 +203,7 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
         handler: WrapOutputProcessHandler,
     ) -> Any:
         is_durable = steps.may_store() and run.current.get() is not None and not ctx.partial_output
-        if is_durable and (output_context.has_function or internals.checks_output(ctx)):
+        if is_durable and (output_context.has_function or internals.has_validators(ctx)):
             return await functions.process_output(ctx, output, handler)
         return await handler(output)
 

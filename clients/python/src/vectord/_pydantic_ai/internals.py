@@ -62,33 +62,23 @@ def outside_of_units() -> Generator[None]:
         _IN_DURABLE_UNIT.reset(token)
 
 
-def checks_output(ctx: RunContext[Any]) -> bool:
-    """Reports whether a run has an output validator, or a guardrail for its output."""
-    has_validators = ctx.agent is not None and bool(ctx.agent._output_validators)
-    return has_validators or any(map(_is_guardrail, _with_hooks(ctx, ("after_output_process",))))
+def has_validators(ctx: RunContext[Any]) -> bool:
+    return ctx.agent is not None and bool(ctx.agent._output_validators)
 
 
 def may_block_text(ctx: RunContext[Any]) -> bool:
     """Reports whether something of the application sees an answer before the run's caller does."""
     output_type: Any = ctx.agent and ctx.agent.output_type
     outputs: list[Any] = [*output_type] if isinstance(output_type, (list, tuple)) else [output_type]
-    if checks_output(ctx) or any(isinstance(output, TextOutput) for output in outputs):
+    if has_validators(ctx) or any(isinstance(output, TextOutput) for output in outputs):
         return True
 
-    return any(_is_guardrail(one) or _is_of_application(one) for one in _with_hooks(ctx, _GUARDING_HOOKS))
-
-
-def _with_hooks(ctx: RunContext[Any], hooks: tuple[str, ...]) -> list[AbstractCapability[Any]]:
-    """Returns the capabilities of a run that have one of some hooks."""
-    found: list[AbstractCapability[Any]] = []
-
-    def visit(capability: AbstractCapability[Any]) -> None:
-        if any(_has_hook(capability, hook) for hook in hooks):
-            found.append(capability)
-
+    capabilities: list[AbstractCapability[Any]] = []
     if ctx.root_capability is not None:
-        ctx.root_capability.apply(visit)
-    return found
+        ctx.root_capability.apply(capabilities.append)
+
+    suspects = (one for one in capabilities if _is_guardrail(one) or _is_of_application(one))
+    return any(_has_hook(one, hook) for one in suspects for hook in _GUARDING_HOOKS)
 
 
 def _has_hook(capability: AbstractCapability[Any], hook: str) -> bool:
