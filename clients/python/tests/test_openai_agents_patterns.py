@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import importlib
 import json
 import os
 import threading
@@ -19,6 +20,8 @@ import pydantic
 from agents import Agent, GuardrailFunctionOutput, RunContextWrapper, function_tool
 from agents.extensions.memory import AdvancedSQLiteSession, EncryptedSession
 from model_server import Call, Reply, Request
+from openai.types.chat import ChatCompletionChunk
+from openai.types.responses import Response, ResponseCompletedEvent
 from patterns import Check, Pattern, apay, change, check, pattern, patterns_of, pay
 
 import vectord
@@ -30,6 +33,12 @@ Task = vectord.AsyncRunningTask | None
 FOLDER = "PATTERN_FOLDER"
 
 agents.set_tracing_disabled(True)
+
+# Otherwise each forked run would spend most of its time on these imports and schemas.
+for module in "openai.resources.chat", "openai.resources.responses":
+    importlib.import_module(module)
+for kind in ChatCompletionChunk, Response, ResponseCompletedEvent:
+    kind.model_rebuild()
 
 
 def planned(request: Request) -> Reply:

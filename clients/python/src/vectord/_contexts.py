@@ -31,7 +31,6 @@ import decimal
 import secrets
 import threading
 import types
-import weakref
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from typing import Any, NamedTuple, TypeVar
 
@@ -46,6 +45,7 @@ Changes = list[dict[str, Any]]
 
 EDITS_KEPT = 4096  # see `_Made`
 
+_TRACKERS = "_vectord_trackers"  # the attribute through which trackers live as long as their task
 _NUMBERS = (int, float, decimal.Decimal)
 
 
@@ -101,7 +101,6 @@ class _Made:
 
 
 _made = _Made()
-_trackers = weakref.WeakValueDictionary[tuple[int, int], "Tracker"]()
 _records = contextvars.ContextVar[tuple[tuple["Tracker", _Record], ...]]("vectord_records", default=())
 
 
@@ -110,10 +109,10 @@ class Tracker:
 
     @classmethod
     def of(cls, task: Task, context: object) -> Tracker:
-        """Returns the same tracker for all agents that share a context, as long as one keeps it.
-        Raises `not_durable` if the context is too large."""
-        key = id(task), id(context)
-        return _trackers.get(key) or _trackers.setdefault(key, cls(task, context))
+        """Returns the same tracker for all agents that share a context, so that they have one
+        logical time. Raises `not_durable` if the context is too large."""
+        trackers: dict[int, Tracker] = vars(task).setdefault(_TRACKERS, {})
+        return trackers.get(id(context)) or trackers.setdefault(id(context), cls(task, context))
 
     def __init__(self, task: Task, context: object) -> None:
         self._task = task

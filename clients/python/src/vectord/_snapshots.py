@@ -14,7 +14,6 @@ import dataclasses
 import enum
 import functools
 import sys
-import sysconfig
 import types
 from collections.abc import Iterator
 from typing import Any, NamedTuple
@@ -37,7 +36,7 @@ _PLAIN = frozenset({str, int, float, bool, type(None)})
 _SEQUENCES = (list, collections.deque)
 _FROZEN = (tuple, frozenset)
 _FACTORIES: dict[str, Any] = {kind.__name__: kind for kind in (int, float, str, list, set, dict)}
-_LIBRARIES = tuple({sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")})
+_LIBRARY_FOLDERS = ("site-packages", "dist-packages")
 
 
 class Part(NamedTuple):
@@ -92,7 +91,7 @@ def _is_part(kind: type, package: str) -> bool:
         return True
 
     file = getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
-    return _package_of(kind) == package or not file.startswith(_LIBRARIES)
+    return _package_of(kind) == package or not any(folder in file for folder in _LIBRARY_FOLDERS)
 
 
 def contents_of(part: Any) -> Any:

@@ -13,6 +13,7 @@ from agents import Model
 from agents.exceptions import ModelTimeoutError
 from openai.types.responses import ResponseCompletedEvent
 
+from .._adapters import lost_call
 from .reporter import Reporter
 from .steps import Steps
 
@@ -33,8 +34,17 @@ class Models:
     def model(self, model: Model) -> Model:
         async def stream_response(*args: Any, **kwargs: Any) -> AsyncIterator[ResponseCompletedEvent]:
             settings = next(one for one in (*args, *kwargs.values()) if isinstance(one, agents.ModelSettings))
+            offered = _tool_names(*args, *kwargs.values())
+
+            async def call() -> Any:
+                fields = await self._call(model.stream_response(*args, **kwargs), settings)
+                called = {call.tool for call in self._steps.calls_in(fields["event"].response.output)}
+                return fields | {"tools": sorted(called & offered)}
+
             name = self._steps.next_turn()
-            stored = await self._steps.run(name, lambda: self._call(model.stream_response(*args, **kwargs), settings))
+            stored = await self._steps.run(name, call)
+            if gone := set(stored["tools"]) - offered:  # the SDK would blame the model
+                self._steps.task.park(f"{lost_call(self._steps.full(name))}: {min(gone)}")
 
             output = stored["event"].response.output
             self._steps.calls = self._steps.calls_in(output)
@@ -83,6 +93,13 @@ class Models:
             await reporter.send_text("".join(unsent))
             await reporter.send_calls(self._steps.calls_in(completed.response.output))
         return {"event": completed, "held": held}
+
+
+def _tool_names(*arguments: Any) -> set[str]:
+    """Returns the names of the function tools and handoffs among the arguments of a model call."""
+    items: list[Any] = [item for argument in arguments if isinstance(argument, list) for item in argument]  # pyright: ignore
+    tools = {item.name for item in items if isinstance(item, agents.FunctionTool)}
+    return tools | {item.tool_name for item in items if isinstance(item, agents.Handoff)}
 
 
 @dataclasses.dataclass

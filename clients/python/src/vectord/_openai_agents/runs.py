@@ -12,7 +12,6 @@ from typing import Any
 import agents
 from agents import Agent, Handoff, Model, RunConfig, RunContextWrapper, Tool
 from agents.lifecycle import AgentHooksBase, RunHooksBase
-from agents.tool_context import ToolContext
 
 from .. import AsyncRunningTask, Fail, StepPolicy
 from .._adapters import Streamed, unsupported
@@ -209,8 +208,8 @@ class Run:
         """Returns hooks whose changes to the context count for no tool that runs beside them."""
 
         async def call(name: str, hook: Callable[..., Awaitable[None]], *args: Any, **kwargs: Any) -> None:
-            if name == "on_tool_start" and isinstance(args[0], ToolContext):
-                self._steps.call_for(args[0])  # pyright: ignore[reportUnknownArgumentType]
+            if name == "on_tool_start" and isinstance(args[-1], agents.FunctionTool):
+                self._steps.call_for(args[0])
             await self._steps.tracker.repeated(hook(*args, **kwargs))
 
         methods = {name: getattr(hooks, name, None) for name in vars(base) if name.startswith("on_")}

@@ -59,26 +59,37 @@ class Tools:
         self._reporter = reporter
         self._config = config  # the application's
         self._start_agent = start_agent
+        self._native: dict[int, tuple[Tool, Tool]] = {}  # after an approval, the SDK wants the same copies
 
     def tool(self, tool: Tool) -> Tool:
         require_supported(tool)
         if isinstance(tool, _HOSTED_TOOLS):
             return tool
-
-        durable: Any = copy.copy(tool)
         if isinstance(tool, FunctionTool):
-            durable.on_invoke_tool = Invoker(tool.on_invoke_tool, functools.partial(self._invoke, tool))
-            durable.timeout_seconds = None  # it counts inside the step, which then stores the timeout
-            durable.tool_input_guardrails = self.guardrails(tool.tool_input_guardrails)
-            durable.tool_output_guardrails = self.guardrails(tool.tool_output_guardrails)
-        elif isinstance(tool, agents.CustomTool):
+            return self._function_tool(tool)
+
+        if id(tool) not in self._native:
+            self._native[id(tool)] = tool, self._native_tool(tool)
+        return self._native[id(tool)][1]
+
+    def _function_tool(self, tool: FunctionTool) -> FunctionTool:
+        durable = copy.copy(tool)
+        durable.on_invoke_tool = Invoker(tool.on_invoke_tool, functools.partial(self._invoke, tool))
+        durable.timeout_seconds = None  # it counts inside the step, which then stores the timeout
+        durable.tool_input_guardrails = self.guardrails(tool.tool_input_guardrails)
+        durable.tool_output_guardrails = self.guardrails(tool.tool_output_guardrails)
+        return durable
+
+    def _native_tool(self, tool: Any) -> Tool:
+        durable = copy.copy(tool)
+        if isinstance(tool, agents.CustomTool):
             durable.on_invoke_tool = self._executor(tool.on_invoke_tool, lambda context: context.tool_call_id)
         elif isinstance(tool, agents.ApplyPatchTool):
             methods = {name: getattr(tool.editor, name) for name in _EDITOR_METHODS if hasattr(tool.editor, name)}
             executors = {name: self._executor(method, lambda edit: edit.call_id) for name, method in methods.items()}
             durable.editor = Proxy(tool.editor, **executors)
-        elif durable.executor is not None:  # otherwise the provider has the shell
-            durable.executor = self._executor(durable.executor, lambda request: request.data.call_id)
+        elif tool.executor is not None:  # otherwise the provider has the shell
+            durable.executor = self._executor(tool.executor, lambda request: request.data.call_id)
         return durable
 
     # Approvals.
