@@ -25,6 +25,7 @@ from model_server import Call, Hold, ModelServer, Reply, Request
 
 import vectord
 from vectord import AsyncRunningTask
+from vectord._adapters import arguments_digest
 from vectord.langgraph import VectordSaver, run
 
 ledger = Ledger()
@@ -74,6 +75,8 @@ def shopping(request: Request, tool: str = "lookup") -> Reply:
 
 
 PRICES = "tea costs 3 | milk costs 4"
+TEA = f"3 tools.1 lookup {arguments_digest({'item': 'tea'})}"
+MILK = f"3 tools.2 lookup {arguments_digest({'item': 'milk'})}"
 
 
 def shopper(kind: str = "chat", tools: Any = (lookup, pay), **options: Any) -> Any:
@@ -107,8 +110,13 @@ def test_steps_and_stream(start: Start, model: ModelServer) -> None:
     assert task.result() == PRICES
     assert task.chunks()[:3] == ["Let ", "me ", "look. "] and "".join(task.chunks()) == f"Let me look. {PRICES}"
     assert (len(model.requests), ledger.lines()) == (2, ["lookup milk", "lookup tea"])
-    names = ["start", "1 input", "2 model", "3 tools", "4 model", "output"]
-    assert task.steps() == [*(f"graph/{name}" for name in names), "replay"]
+    names = ["start", "1 input", "2 model", TEA, MILK, "4 model"]
+    assert set(task.steps()) == {"graph", *(f"graph > {name}" for name in names), "replay"}
+
+    events = [event for event in task.client.tasks.stream(task.id) if event.type in ("tool_call", "tool_result")]
+    items = {event.chunk["id"]: event.chunk["arguments"]["item"] for event in events[:2]}
+    results = {items[event.chunk["id"]]: (event.source, event.chunk["result"]) for event in events[2:]}
+    assert results == {"tea": ("lookup", "tea costs 3"), "milk": ("lookup", "milk costs 4")}
 
 
 @pytest.mark.parametrize("named", [False, True])
@@ -143,7 +151,7 @@ def test_thread_of_another_tenant(client: vectord.Client, queue: str) -> None:
             client.tasks.result(task_id)
 
     assert failure.value.code == "other_tenant"
-    assert [step.failures for step in client.tasks.steps(task_id)] == [0, 1]
+    assert sum(step.failures for step in client.tasks.steps(task_id)) == 1
     assert graph.get_state(config).values == {"notes": ["private"]}
 
 
@@ -186,7 +194,7 @@ def test_failing_model(start: Start, model: ModelServer, kind: str) -> None:
 def test_refused_request_and_redrive(start: Start, model: ModelServer) -> None:
     model.script = lambda r: Reply(status=400) if r.results and not r.repeats else shopping(r)
     task = start(running(shopper()))
-    assert (task.failure().step, len(model.requests)) == ("graph/4 model", 2)
+    assert (task.failure().step, len(model.requests)) == ("graph > 4 model", 2)
     task.client.tasks.redrive(task.queue)
     assert task.result() == PRICES
     assert (len(model.requests), ledger.lines()) == (3, ["lookup milk", "lookup tea"])
@@ -221,7 +229,7 @@ def test_approvals(start: Start, model: ModelServer, kind: str, mode: str) -> No
             task.answer(name, "perhaps")
         task.answer(name, "approve" if question["arguments"] == {"item": "milk"} else "deny")
         answered.append(question)
-    assert {"tool": "pay", "arguments": {"item": "tea"}} in answered
+    assert ("pay", {"item": "tea"}) in [(question["tool"], question["arguments"]) for question in answered]
     result = task.result()
     assert "rejected" in result and "paid milk" in result
     assert "".join(task.chunks()) == f"Let me look. {result}"
@@ -247,7 +255,7 @@ def test_audiences(start: Start, model: ModelServer) -> None:
     model.script = lambda r: shopping(r, "pay")
     task = start(main)
     assert audiences() == ["customer"]
-    task.answer("trip/question 3.1", "Rome")
+    task.answer("trip > 2 trip > question 1", "Rome")
     assert audiences() == ["customer", "staff"]
 
 
@@ -272,15 +280,15 @@ def test_interrupts(start: Start) -> None:
     names = {str(question): name for name, question in task.questions().items()}
     task.answer(names["Where?"], "Rome")
     task.answer(names["{'spend': 100}"], False)
-    assert task.questions() == {"graph/question 4.1": "When?"}
-    task.answer("graph/question 4.1", "May")
+    assert task.questions() == {"graph > 2 trip > question 2": "When?"}
+    task.answer("graph > 2 trip > question 2", "May")
     assert task.result() == {"notes": [False, "Rome", "May", "sun"]}
     assert ledger.lines() == ["failed", "weather"]
 
 
 @pytest.mark.long
-def test_answer_that_does_not_arrive(start: Start) -> None:
-    """It is sent once more, and then the question comes again."""
+def test_answer_that_does_not_fit(start: Start) -> None:
+    """An answer outlasts an error of its node. If it does not fit its schema, the question comes again."""
 
     def party(state: Notes) -> Notes:
         ledger.add("party")
@@ -296,25 +304,25 @@ def test_answer_that_does_not_arrive(start: Start) -> None:
     assert task.result() == {"notes": ["Rome", True]}
 
 
-@pytest.mark.long
-def test_failing_tool(start: Start, model: ModelServer) -> None:
-    """Only the tool that has failed runs again."""
+def test_final_error_lets_siblings_finish(start: Start) -> None:
+    """A redrive then repeats only the node that has failed."""
 
-    async def lookup(item: str) -> str:
-        """Finds a price."""
-        ledger.add(item)
-        if item == "milk" and ledger.lines().count("milk") == 1:
-            await asyncio.to_thread(eventually, "the other result", lambda: any(map(has_result, saver.list(thread))))
-            raise ConnectionError
-        return item
+    async def refuse(_: Notes) -> Notes:
+        if "refused" not in ledger.lines():
+            ledger.add("refused")
+            raise vectord.Fail("no")
+        return {"notes": ["yes"]}
 
-    def has_result(checkpoint: Any) -> bool:
-        return any("ToolMessage" in repr(write) for write in checkpoint.pending_writes)
+    def charge(_: Notes) -> Notes:
+        ledger.add("charge")
+        eventually("the error", lambda: any(one.status == "failed" for one in task.client.tasks.steps(task.id)))
+        return {"notes": ["charged"]}
 
-    saver = VectordSaver()
-    thread: Any = {"configurable": {"thread_id": "failing-tool"}}
-    assert start(running(shopper(tools=[lookup]), config=thread)).result() == "tea | milk"
-    assert (len(model.requests), ledger.lines()) == (2, ["milk", "milk", "tea"])
+    task = start(running(side_by_side(refuse, charge), {"notes": []}))
+    assert task.failure().step == "graph > 2 refuse"
+
+    task.client.tasks.redrive(task.queue)
+    assert (task.result(), ledger.lines()) == ({"notes": ["charged", "yes"]}, ["charge", "refused"])
 
 
 class Verdict(pydantic.BaseModel):
@@ -350,7 +358,7 @@ def test_refused_class_is_not_retried(start: Start) -> None:
     with pytest.raises(vectord.TaskFailed, match=r"with_allowlist.*Verdict") as failure:
         task.result()
     assert failure.value.code == "class_not_allowed"
-    assert sum(step.failures for step in task.client.tasks.steps(task.id)) == 1
+    assert task.client.tasks.get(task.id).attempt == 1
 
 
 @pytest.mark.long
@@ -380,7 +388,7 @@ def test_functional_api(start: Start) -> None:
         return [await priced(item), interrupt("Buy?")]
 
     task = start(running(functional.entrypoint(checkpointer=VectordSaver())(order), "tea"))
-    task.answer("graph/question 2.1", "yes")
+    task.answer("graph > 1 order > question 1", "yes")
     assert (task.result(), ledger.lines()) == (["tea costs 3", "yes"], ["lookup tea"])
 
 
@@ -389,9 +397,9 @@ def test_rerun(start: Start, model: ModelServer) -> None:
     model.script = lambda r: Reply(f"Take {r.repeats}") if r.results else shopping(r)
     task = start(running(shopper()))
     assert task.result() == "Take 0"
-    reruns = [("4 model", 2), ("4 model", 2), ("3 tools", 4), ("start", 6), ("1 input", 8)]
+    reruns = [("4 model", 2), ("4 model", 2), ("2 model", 4), ("start", 6), ("1 input", 8)]
     for take, (step, lookups) in enumerate(reruns, 1):
-        task.client.tasks.rerun(task.id, f"graph/{step}")
+        task.client.tasks.rerun(task.id, f"graph > {step}")
         assert (task.result(), len(ledger.lines())) == (f"Take {take}", lookups)
 
 
@@ -414,7 +422,7 @@ def test_rerun_of_a_chat(start: Start, queue: str, earlier: list[Any]) -> None:
     task = start(chat)
     first = task.result()
     assert first[-1] == [*earlier, *(part for n, text in enumerate("abc") for part in (text, len(earlier) + 2 * n + 1))]
-    for step in ("a/2 count", "a/output", "b/start", "b/1 input", "c/start", "c/1 input", "a/start", "a/1 input"):
+    for step in ("a > 2 count", "b", "b > start", "b > 1 input", "c", "c > 1 input", "a", "a > 1 input"):
         task.client.tasks.rerun(task.id, step)
         assert (step, task.result(), graph.get_state(thread).values["notes"]) == (step, first, first[-1])
 
@@ -434,7 +442,7 @@ def test_denial_after_a_deployment(start: Start, model: ModelServer, kind: str, 
     names = list(task.questions())
     rules = {"lookup": True}
     for name in names:
-        task.answer(name, "deny")
+        task.client.tasks.answer(task.id, "deny", name=name)
     eventually("parking", lambda: task.client.tasks.get(task.id).parked)
     assert ledger.lines() == []
 
@@ -451,7 +459,7 @@ def test_node_that_new_code_has_removed(start: Start, model: ModelServer) -> Non
     names = list(task.questions())
     reviews = []
     for name in names:
-        task.answer(name, "approve")
+        task.client.tasks.answer(task.id, "approve", name=name)
     eventually("parking", lambda: task.client.tasks.get(task.id).parked)
 
 
@@ -464,6 +472,18 @@ def test_graph_inside_a_step(start: Start) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("kind", ["chat", "subgraph"])
+def test_rerun_keeps_the_nodes_before_it(start: Start, model: ModelServer, kind: str) -> None:
+    model.script = lambda r: Reply(f"Take {r.repeats}") if r.results else shopping(r)
+    task = start(running(shopper(kind)))
+    task.result()
+
+    last_tool = [step for step in task.steps() if "lookup" in step][-1]
+    task.client.tasks.rerun(task.id, last_tool)
+    assert (task.result(), len(ledger.lines()), len(model.requests)) == ("Take 1", 3, 3)
+
+
+@pytest.mark.long
 def test_rerun_from_a_question(start: Start) -> None:
     """The new answer counts, also where the node has taken the old one and then failed."""
 
@@ -473,11 +493,11 @@ def test_rerun_from_a_question(start: Start) -> None:
         return {"notes": [city]}
 
     task = start(running(side_by_side(trip), {"notes": []}))
-    task.answer("graph/question 3.1", "Atlantis")
+    task.answer("graph > 2 trip > question 1", "Atlantis")
     task.failure()
     for city in ("Rome", "Oslo"):
-        task.client.tasks.rerun(task.id, "graph/question 3.1")
-        task.answer("graph/question 3.1", city)
+        task.client.tasks.rerun(task.id, "graph > 2 trip > question 1")
+        task.answer("graph > 2 trip > question 1", city)
         assert task.result() == {"notes": [city]}
 
 
@@ -490,7 +510,7 @@ def test_changed_thread(start: Start) -> None:
     task = start(running(graph, {"notes": []}, thread))
     task.questions()
     graph.invoke({"notes": []}, thread)
-    task.answer("graph/question 3.1", "Rome")
+    task.answer("graph > 2 trip > question 1", "Rome")
     assert task.failure().code == "thread_changed"
 
 

@@ -11,6 +11,7 @@ one.
     nodes.py      runs a node as a step
     thread.py     finds the checkpoint at which a run continues
     questions.py  turns interrupts into questions
+    callbacks.py  tells a node what its models and tools do
     stream.py     sends the words of models, and the calls of tools
 """
 
@@ -22,7 +23,6 @@ from __future__ import annotations
 
 import copy
 import dataclasses
-import functools
 import uuid
 from typing import Any
 
@@ -35,6 +35,7 @@ from langgraph.errors import GraphRecursionError
 from .. import AsyncRunningTask, Fail, StepPolicy
 from .._adapters import Streamed, unsupported
 from .._serde import StrictSerializer, response_classes
+from .._worker import outcomes
 from . import hooks
 from .callbacks import Callbacks
 from .nodes import Paused, Run, current, execute
@@ -84,12 +85,17 @@ async def run(
     hooks.install(execute, lambda: current.get() is not None)
 
     async def whole_run() -> tuple[str, bytes]:
+        var_child_runnable_config.set(None)  # inside a node, the graph would become a subgraph
         key = await task.step("start", lambda: str(uuid.uuid4()))
         thread = Thread(task, graph, saver, config, key)
         output = await _continue(Run(task, thread, policy, audience, stream), input, context)
         return saver.serde.dumps_typed(output)
 
-    stored = await task.step(name, whole_run, policy=dataclasses.replace(policy, timeout=None))
+    try:
+        stored = await task.step(name, whole_run, policy=dataclasses.replace(policy, timeout=None))
+    except Exception as e:
+        outcomes.blame_innermost(e)  # so that nobody reruns the whole graph for it
+        raise
     return saver.serde.loads_typed(stored)
 
 
@@ -109,16 +115,18 @@ def _with_saver(graph: Graph) -> tuple[Graph, BaseCheckpointSaver[Any]]:
 async def _continue(run: Run, input: Any, context: Any) -> Any:
     """Runs the rest of a graph. The caller is a step, whose context variables are its own."""
     current.set(run)
-    var_child_runnable_config.set(None)  # inside a node, the graph would become a subgraph
 
+    graph = run.thread.graph
     input, config = await run.thread.open(input)
     config = merge_configs(config, {"callbacks": [Callbacks()]})
     modes: Any = ["values", "messages"] if run.stream else ["values"]  # the second makes models stream
-    events = functools.partial(run.thread.graph.astream, context=context, stream_mode=modes, durability="sync")
+    events = graph.astream(
+        input, config, context=context, stream_mode=modes, output_keys=graph.output_channels, durability="sync"
+    )
 
     output = None
     try:
-        async for mode, data in events(input, config):
+        async for mode, data in events:
             if mode == "values":
                 output = data
     except Paused as e:

@@ -20,7 +20,7 @@ import dataclasses
 import functools
 import itertools
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, MutableSequence
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, MutableSequence
 from typing import Any, Literal
 
 from langchain_core.runnables import RunnableConfig
@@ -29,7 +29,7 @@ from langgraph._internal import _constants as keys
 from langgraph.channels import UntrackedValue
 from langgraph.constants import START
 from langgraph.prebuilt import ToolNode
-from langgraph.pregel import _messages, _runner
+from langgraph.pregel import _loop, _messages, _runner
 
 from .._adapters import arguments_digest
 
@@ -156,7 +156,19 @@ def install(execute: Execute, is_active: Callable[[], bool]) -> None:
             wrap(_runner, "run_with_retry", _node_work, is_async=False)
             wrap(ToolNode, "_arun_one", _tool_work, is_async=True)
             wrap(ToolNode, "_run_one", _tool_work, is_async=False)
+            setattr(_loop.PregelLoop, "_put_checkpoint_fut", _NoCheckpoint())  # noqa: B010
         _installed = True
+
+
+class _NoCheckpoint:
+    """The finished write of no checkpoint. With `durability="sync"`, a subgraph that has
+    `checkpointer=False` waits for a write that it has never begun, and would fail."""
+
+    def result(self) -> None:
+        return None
+
+    def __await__(self) -> Generator[Any, None, None]:
+        yield from ()
 
 
 _sent_call = contextvars.ContextVar[str | None]("vectord_sent_call", default=None)

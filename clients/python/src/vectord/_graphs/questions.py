@@ -82,7 +82,9 @@ class Questions:
         reviews = self._reviews(interrupts[0])
         is_batch = bool(reviews) and "action_requests" in value
         position = len(self.answers)
-        await self._store(Asked(position=position, value=None if reviews else value, reviews=reviews, is_batch=is_batch))
+        await self._store(
+            Asked(position=position, value=None if reviews else value, reviews=reviews, is_batch=is_batch)
+        )
 
     async def repeat(self) -> None:
         """Stores the last interrupt once more, because its answer does not fit its schema."""

@@ -19,6 +19,7 @@ from typing import Any
 from uuid import UUID
 
 from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
+from langgraph.constants import START
 
 from .._adapters import CHUNK_CHARACTERS_MAX, Streamed, ToolCall, fitted, stream_call, stream_result
 from .hooks import BRANCH, SENDS, Work
@@ -117,7 +118,7 @@ class NodeStream:
 
     async def finish(self, command: Any, changed: Mapping[str, ToolCall]) -> None:
         """Sends what the writes say. `changed` has the calls whose arguments a person has changed."""
-        if not self._option:
+        if not self._option or self._work.name == START:
             return
         if self._work.kind == "tool":  # its node sends the result
             await self._send_calls(changed.values())
@@ -210,7 +211,9 @@ class NodeStream:
         if not results:
             return []
 
-        old = {(one.id, one.tool_call_id) for one in self._earlier_messages() if isinstance(one, ToolMessage) and one.id}
+        old = {
+            (one.id, one.tool_call_id) for one in self._earlier_messages() if isinstance(one, ToolMessage) and one.id
+        }
         return [one for one in results if (one.id, one.tool_call_id) not in old]
 
     def _passed(self, results: list[ToolMessage]) -> list[ToolMessage]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 import email.utils
+import itertools
 import math
 import traceback
 from collections.abc import Iterator, Sequence
@@ -190,6 +191,13 @@ def blame(error: BaseException, step: str, *, stored: Error | None = None) -> No
         vars(error)[_STORED] = stored
     for member in error.exceptions if isinstance(error, ExceptionGroup) else ():  # pyright: ignore
         blame(cast(BaseException, member), step, stored=stored)
+
+
+def blame_innermost(error: BaseException) -> None:
+    """Notes the inner step whose error has made its outer steps fail, if this run has seen it."""
+    causes = list(itertools.takewhile(is_stored, chain(error)))
+    if causes:
+        blame(error, vars(causes[-1])[_STEP])
 
 
 def is_stored(error: BaseException) -> bool:
