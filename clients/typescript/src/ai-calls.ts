@@ -119,11 +119,11 @@ export class Calls {
 
     async showText(text: string): Promise<void> {
         if (!this.streamed) return;
-        for (const chunk of text.match(chunks) ?? []) await this.steps.task.stream(chunk, {source: this.steps.name});
+        for (const chunk of text.match(chunks) ?? []) await this.steps.task.stream(chunk, {source: this.steps.source});
     }
 
     async showCall(call: Call): Promise<void> {
-        await this.show('tool_call', this.steps.name, call, {arguments: call.arguments});
+        await this.show('tool_call', this.steps.source, call, {arguments: call.arguments});
     }
 
     async showOutcome(call: Call, outcome: Outcome): Promise<void> {

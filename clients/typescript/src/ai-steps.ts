@@ -12,14 +12,19 @@ export const notDurable = (message: string) => new Fail(message, {code: 'not_dur
 
 /** Names the steps of one run of an agent, and keeps the worker's own errors away from the SDK. */
 export class RunSteps {
+    /** Unique among the runs of the caller. */
     readonly name: string;
+    /** The name that readers of the stream see. */
+    readonly source: string;
 
     constructor(
         readonly task: Task,
         name: string,
+        number: number,
         private readonly reject: (error: unknown) => void,
     ) {
-        this.name = fitted(name, runNameBytesMax);
+        this.source = fitted(name, runNameBytesMax);
+        this.name = number === 1 ? this.source : `${this.source} #${number}`;
     }
 
     has(name: string): boolean {

@@ -13,9 +13,12 @@ import * as ai from 'ai';
 import {Approvals, own, type Settings} from './ai-approvals.js';
 import {argumentsIn, Calls, stepOf} from './ai-calls.js';
 import {Contexts} from './ai-contexts.js';
-import {generated, type Model, type Response, revive, streamed, streamsTheSame} from './ai-model.js';
+import {generated, type Model, revive, streamed, streamsTheSame} from './ai-model.js';
+import {Namesakes} from './ai-namesakes.js';
 import {notDurable, RunSteps, type Task} from './ai-steps.js';
 import {givenToTools, Tools} from './ai-tools.js';
+import {pack} from './ai-values.js';
+import {digestNow} from './digest.js';
 import type {StepContext, StepOptions} from './index.js';
 import {checked, refuseUnknown} from './options.js';
 
@@ -61,7 +64,7 @@ export function generateText<Tools extends ai.ToolSet, Runtime extends Context =
 ): Promise<ai.GenerateTextResult<Tools, Runtime, Output>> {
     return new Promise((resolve, reject) => {
         const run = new Run(task, options as RunOptions, reject);
-        ai.generateText<Tools, Runtime, Output>(run.settings(settings)).then((result) => run.end(result)).then(resolve, reject);
+        run.finish(ai.generateText<Tools, Runtime, Output>(run.settings(settings))).then(resolve, reject);
     });
 }
 
@@ -83,13 +86,14 @@ export function generate<Options, Tools extends ai.ToolSet, Runtime extends Cont
         run.check(call);
         const settings = agent.settings as ai.ToolLoopAgentSettings<Options, Tools, Runtime, Output>;
         const prepareCall: typeof settings.prepareCall = async (given) => run.settings((await settings.prepareCall?.(given)) ?? given);
-        new ai.ToolLoopAgent({...settings, prepareCall}).generate(call).then((result) => run.end(result)).then(resolve, reject);
+        run.finish(new ai.ToolLoopAgent({...settings, prepareCall}).generate(call)).then(resolve, reject);
     });
 }
 
 /** Turns the calls of one run of an agent into steps. */
 class Run {
     private turn = 0;
+    private readonly namesakes: Namesakes;
     private readonly steps: RunSteps;
     private readonly calls: Calls;
     private readonly contexts: Contexts;
@@ -100,7 +104,10 @@ class Run {
         reject: (error: unknown) => void,
     ) {
         checked(() => checkOptions(options));
-        this.steps = new RunSteps(task, options.name ?? 'agent', reject);
+
+        const name = options.name ?? 'agent';
+        this.namesakes = Namesakes.of(task, name);
+        this.steps = new RunSteps(task, name, this.namesakes.add(), reject);
         this.calls = new Calls(this.steps, options.stream ?? true);
         this.contexts = new Contexts(this.steps);
     }
@@ -145,7 +152,9 @@ class Run {
         return {...given, ...durable};
     }
 
-    async end<Result extends {responseMessages: readonly ai.ModelMessage[]}>(result: Result): Promise<Result> {
+    /** Waits for the SDK's loop, and ends its last turn. */
+    async finish<Result extends {responseMessages: readonly ai.ModelMessage[]}>(loop: Promise<Result>): Promise<Result> {
+        const result = await loop.finally(() => this.namesakes.end(this));
         await this.endTurn(result.responseMessages, {isLast: true});
         return result;
     }
@@ -170,13 +179,19 @@ class Run {
 
         const wrapGenerate: ai.LanguageModelMiddleware['wrapGenerate'] = async ({model, params}) => {
             const turn = ++this.turn;
-            const call = async ({signal}: StepContext): Promise<Response> => {
+            const promptDigest = turn === 1 ? digestNow(JSON.stringify(pack(params.prompt))) : undefined;
+            if (promptDigest) this.namesakes.begin(this, promptDigest);
+
+            const call = async ({signal}: StepContext) => {
                 const response = await respond(model, {...params, abortSignal: signal}, (text) => this.calls.showText(text));
                 for (const one of this.calls.in(response, turn)) await this.calls.showCall(one);
-                return response;
+                return {...response, promptDigest};
             };
 
-            const response = revive(await this.steps.run(`model ${turn}`, call, {retries, ...this.options.model}));
+            const stored = await this.steps.run(`model ${turn}`, call, {retries, ...this.options.model});
+            if (promptDigest) this.namesakes.compare(this, stored.promptDigest);
+
+            const response = revive(stored);
             if (response.content.some(({type}) => type === 'tool-approval-request')) {
                 throw notDurable('a tool that the provider runs cannot ask for approval: use a tool with execute');
             }

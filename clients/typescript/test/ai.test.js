@@ -374,6 +374,21 @@ test('a replay fails if it cannot restore what a tool has put into a context', a
     await f(() => new Counter(), (counter) => counter.add(), 'count');
 });
 
+test('runs with one name never get the answers of each other', async (t) => {
+    const f = async (run, message) => {
+        const {model} = await startModel(t, says('One.'), says('Two.'));
+        const error = await errorOf(await start(t, (task) => run(task, (prompt) => generateText(task, {model, prompt}))));
+        assert.equal(error.code, 'not_durable');
+        assert.match(error.message, message);
+    };
+
+    await f((_, ask) => Promise.all([ask('Tea?'), ask('Tea?')]), /same prompt/);
+    await f(async (task, ask) => {
+        await Promise.all((task.hasStep('replay') ? ['Milk?', 'Tea?'] : ['Tea?', 'Milk?']).map(ask));
+        await task.sleep('replay', 1);
+    }, /another order/);
+});
+
 test('a model with middleware streams word by word only on request', async (t) => {
     const model = ai.wrapLanguageModel({model: (await startModel(t, says('One ', 'two.'))).model, middleware: {}});
     assert.deepEqual(await chunksOf(await startText(t, {...loop, model}, {live: true})), ['One ', 'two.']);
