@@ -21,6 +21,7 @@ import asyncio
 import collections
 import contextlib
 import dataclasses
+import gc
 import importlib
 import inspect
 import json
@@ -345,6 +346,7 @@ def serve(module: str) -> None:
     answers = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # for the output of frameworks
     importlib.import_module(module)
+    gc.freeze()  # or else each process would copy all of the framework, to look for garbage
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # so that a killed process leaves no zombie
 
     for line in sys.stdin:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from model_server import Call, Reply, Request
-from openai import AsyncOpenAI
+from openai import AsyncOpenAI, DefaultAsyncHttpxClient
 from patterns import Check, Pattern, apay, change, check, model_url, pattern, patterns_of, pay
 from pydantic import BaseModel
 from pydantic_ai import (
@@ -51,8 +51,9 @@ def agent(name: str, *tools: Any, **options: Any) -> Agent[Any, Any]:
     else:
         capabilities.append(VectordDurability())
 
-    provider = OpenAIProvider(openai_client=AsyncOpenAI(base_url=model_url(), api_key="none", max_retries=0))
-    model = OpenAIChatModel("stand-in", provider=provider)
+    http = DefaultAsyncHttpxClient(verify=False)  # loading certificates would take longer than a replay
+    client = AsyncOpenAI(base_url=model_url(), api_key="none", max_retries=0, http_client=http)
+    model = OpenAIChatModel("stand-in", provider=OpenAIProvider(openai_client=client))
     return Agent(model, name=name, instructions=name, tools=tools, capabilities=capabilities, **options)
 
 

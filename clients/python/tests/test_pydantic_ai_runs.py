@@ -115,6 +115,26 @@ def test_branch_with_a_clock_in_its_prompt_is_parked(shop: Shop) -> None:
 
 
 @long
+def test_branch_that_new_code_has_changed_is_parked(shop: Shop) -> None:
+    def worker(prompt: str) -> vectord.Worker:
+        async def work(task: vectord.AsyncRunningTask) -> None:
+            await asyncio.gather(output(shop.agent(), prompt))
+            await task.ask("Send?")
+
+        made = vectord.Worker(shop.queue, version=prompt)
+        made.task(work)
+        return made
+
+    id = shop.client.tasks.submit(shop.queue)
+    with worker("tea"):
+        question = shop.question(id)
+    with worker("jam"):
+        shop.client.tasks.answer(id, "yes", name=question.name)
+        parked(shop, id)
+    assert len(shop.model.requests) == 1
+
+
+@long
 def test_prompt_of_run_sync_may_change(shop: Shop) -> None:
     prompts = iter(["Monday", "Tuesday"])
     assert shop.replayed(lambda: shop.agent().run_sync(next(prompts)).output, sync=True) == "Got Monday"
@@ -167,6 +187,26 @@ def test_delegation(shop: Shop, way: str) -> None:
         answer = shop.result(id)
     assert answer.startswith("Bonjour") and "The job needs a text" in answer
     assert shop.calls == jobs[:1]
+
+
+@long
+def test_validator_changes_output_of_a_local_class(shop: Shop) -> None:
+    class Order(BaseModel):
+        item: str
+
+    def shout(order: Order) -> Order:
+        shop.calls.append("shout")
+        return Order(item=order.item.upper())
+
+    agent = shop.agent(output_type=Order)
+    agent.output_validator(shout)
+
+    async def work() -> bool:
+        return await output(agent) == Order(item="TEA")
+
+    shop.turns(calls("final_result", "tea"))
+    assert shop.replayed(work)
+    assert shop.calls == ["shout"]
 
 
 # The stream.

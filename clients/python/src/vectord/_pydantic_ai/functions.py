@@ -21,7 +21,7 @@ Function = Callable[..., Awaitable[Any]]
 _MARK = "_is_vectord_step"
 
 
-async def process_output(ctx: RunContext[Any], output: Any, process: Function) -> Any:
+async def process_output(ctx: RunContext[Any], output: object, process: Function) -> Any:
     """Calls the output function and the validators."""
 
     async def call() -> dict[str, Any]:
@@ -34,12 +34,19 @@ async def process_output(ctx: RunContext[Any], output: Any, process: Function) -
                 raise
             return {"retry": retry.message}
 
-        is_unchanged = result is output and repr(output) == before
-        return {} if is_unchanged else {"output": result}
+        if result is output and repr(output) == before:
+            return {}
+
+        is_local = "<locals>" in type(output).__qualname__  # a replay could not import that class
+        if is_local and type(result) is type(output):
+            return {"fields": JSON_CODEC.dump(type(output), result)}
+        return {"output": result}
 
     stored = await _call(ctx, "output", call)
     if "retry" in stored:
         raise ModelRetry(stored["retry"])
+    if "fields" in stored:
+        return JSON_CODEC.load(type(output), stored["fields"])
     return stored.get("output", output)
 
 
