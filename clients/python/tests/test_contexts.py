@@ -8,8 +8,8 @@ import decimal
 import itertools
 import json
 import threading
-from collections.abc import Awaitable, Callable
-from typing import Any, NoReturn
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, NoReturn, cast
 
 import httpx
 import pydantic
@@ -40,7 +40,7 @@ class Item:
 
 
 class Customer(pydantic.BaseModel, extra="allow"):
-    name: str = pydantic.Field("", alias="Name")
+    name: str = pydantic.Field(default="", alias="Name")
     _visits: int = 0
 
 
@@ -56,7 +56,8 @@ class Shop:
 
 
 def tracker_of(context: object, task: Any = None) -> Tracker:
-    return Tracker.of(task or Task(), context)
+    task = Task() if task is None else task
+    return Tracker.of(cast(Any, task), context)
 
 
 def recorded(context: object, *tools: Callable[[Any], Awaitable[Any]]) -> list[Changes]:
@@ -75,7 +76,7 @@ def replayed(context: Any, *stored: Changes) -> Any:
     return context
 
 
-def doing(*statements: str) -> Callable[[Any], Awaitable[None]]:
+def doing(*statements: str) -> Callable[[Any], Coroutine[Any, Any, None]]:
     """Returns a tool that lets others run after each statement."""
 
     async def tool(shop: Any) -> None:

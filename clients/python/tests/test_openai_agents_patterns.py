@@ -126,7 +126,7 @@ async def customer_service(task: Task) -> Any:
     async def on_handoff(context: RunContextWrapper[Booking]) -> None:
         context.context.flight = "FLT-1"
 
-    plan = [["transfer_to_seats", {}]], calls("update_seat", "1A")
+    plan: Any = [["transfer_to_seats", {}]], calls("update_seat", "1A")
     seats = agent("seats", *plan, tools=[update_seat])
     triage = agent("triage", *plan, handoffs=[agents.handoff(seats, on_handoff=on_handoff)])
 
@@ -181,7 +181,10 @@ async def agents_as_tools(task: Task) -> Any:
 
     buyer = agent("buyer", calls("note", "tea"), calls("buy", "tea"), tools=[note, buy])
     finder = agent("finder", calls("buy", "milk"), tools=[buy])
-    tools = [buyer.as_tool("order", "", custom_output_extractor=shout), finder.as_tool("find", "", on_stream=id)]
+    tools = [
+        buyer.as_tool("order", "", custom_output_extractor=shout),
+        finder.as_tool("find", "", on_stream=lambda _: None),
+    ]
 
     notes: list[str] = []
     boss = agent("boss", [["order", {"input": "a"}], ["find", {"input": "b"}]], tools=tools)
@@ -250,7 +253,7 @@ async def results_and_errors_of_tools(task: Task) -> Any:
     def broken() -> Verdict:
         raise ConnectionError(pay("broken"))
 
-    plan = [["receipt", {}], ["broken", {}], ["receipt", {"wrong": 1}]]
+    plan: Any = [["receipt", {}], ["broken", {}], ["receipt", {"wrong": 1}]]
     return summary(await go(task, agent("shop", plan, tools=[receipt, broken], api=agents.OpenAIResponsesModel)))
 
 

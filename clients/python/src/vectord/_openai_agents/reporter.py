@@ -126,7 +126,7 @@ class Reporter:
 def outcome_in(items: Sequence[Any], call: Call) -> Outcome:
     """Returns what the model reads about a call. Without the call's step, it is a refusal."""
     for item in reversed(items):
-        fields: dict[str, Any] = item if isinstance(item, dict) else vars(item)  # pyright: ignore
+        fields: dict[str, Any] = getattr(item, "__dict__", item)  # a model or a dict
         if fields.get("call_id") == call.provider_id and "output" in fields:
             return ("result" if call.reached else "error"), fields["output"]
         if fields.get("approval_request_id") == call.provider_id:

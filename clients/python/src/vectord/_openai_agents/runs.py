@@ -7,7 +7,7 @@ import copy
 import dataclasses
 import functools
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any
+from typing import Any, cast
 
 import agents
 from agents import Agent, Handoff, Model, RunConfig, RunContextWrapper, Tool
@@ -41,11 +41,7 @@ class Run:
         self._config = config = given if isinstance(given, RunConfig) else RunConfig(**given)
         _require_durable(agent, config, set())
 
-        context = options.get("context")
-        if isinstance(context, RunContextWrapper):
-            context = context.context  # pyright: ignore
-
-        self._steps = Steps(task, name, policy, context)
+        self._steps = Steps(task, name, policy, _unwrapped(options.get("context")))
         self._reporter = Reporter(self._steps, stream, agent, guards_output=bool(config.output_guardrails))
         self._reporter.unpassed.update(map(id, [*agent.input_guardrails, *(config.input_guardrails or ())]))
         self._models = Models(self._steps, self._reporter)
@@ -215,6 +211,12 @@ class Run:
         methods = {name: getattr(hooks, name, None) for name in vars(base) if name.startswith("on_")}
         own = {name: one for name, one in methods.items() if getattr(one, "__func__", one) is not vars(base)[name]}
         return Proxy(hooks, **{name: functools.partial(call, name, hook) for name, hook in own.items() if hook})
+
+
+def _unwrapped(context: Any) -> object:
+    """Returns the application's context. The agent in a tool gets it inside the tool's wrapper."""
+    is_wrapper = isinstance(context, RunContextWrapper)
+    return cast(RunContextWrapper[object], context).context if is_wrapper else cast(object, context)
 
 
 def _require_durable(agent: Agent[Any], config: RunConfig, seen: set[int]) -> None:

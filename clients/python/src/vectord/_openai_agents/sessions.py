@@ -47,7 +47,7 @@ class _Calls:
         """The response whose compaction waits for the end of the run."""
         self._steps = steps
         self._session = session
-        self._cipher = getattr(session, "cipher", None)  # of an EncryptedSession
+        self._cipher: Any = getattr(session, "cipher", None)  # of an EncryptedSession
 
     def as_step(self, name: str) -> Callable[..., Any]:
         method = getattr(self._session, name)

@@ -41,6 +41,7 @@ _HOSTED_TOOLS = (
     agents.WebSearchTool,
 )
 _LOCAL_TOOLS = (FunctionTool, agents.ShellTool, agents.LocalShellTool, agents.ApplyPatchTool, agents.CustomTool)
+_RUN_GUARDRAILS: tuple[type, ...] = (agents.InputGuardrail, agents.OutputGuardrail)
 _EDITOR_METHODS = ("create_file", "update_file", "delete_file")
 
 
@@ -205,11 +206,13 @@ class Tools:
 
     def _guardrail(self, guardrail: Any) -> Any:
         name = f"guardrail {guardrail.get_name()}"
+        function: Callable[..., Any] = guardrail.guardrail_function
 
         async def judge(name: str, *args: Any) -> dict[str, Any]:
             async def run() -> dict[str, Any]:
                 with _muting(True):
-                    return dict(vars(await resolved(guardrail.guardrail_function(*args))))
+                    output = await resolved(function(*args))
+                return {**vars(output)}
 
             return await self._steps.run_recorded(self._steps.next(name), run)
 
@@ -225,7 +228,7 @@ class Tools:
             call = self._steps.call_for(data.context)  # a turn's calls come in any order
             return agents.ToolGuardrailFunctionOutput(**await judge(f"{name} for {call.place}", data))
 
-        check = check_run if isinstance(guardrail, (agents.InputGuardrail, agents.OutputGuardrail)) else check_tool
+        check = check_run if issubclass(type(guardrail), _RUN_GUARDRAILS) else check_tool
         return dataclasses.replace(guardrail, guardrail_function=check, name=guardrail.get_name())
 
 
