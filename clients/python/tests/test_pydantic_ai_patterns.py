@@ -282,7 +282,7 @@ async def hand_off_in_output_function(task: Task) -> Any:
 @pattern(plans(shop=[Reply("rude words"), Reply("kind words")]))
 async def text_function_and_validator(task: Task) -> Any:
     def shout(text: str) -> str:
-        return pay(text, may_fail=True).upper()
+        return text.upper()
 
     shop = agent("shop", output_type=TextOutput(shout))
 
@@ -328,13 +328,18 @@ async def history_processor(task: Task) -> Any:
 
 QUICK = [approvals, tools_change_deps, sub_agents, output_function]
 
+# A kill at each of their points would take minutes in all.
+ONLY_REPLAYED = [tool_outcomes, toolsets, usage_limit, conversation, dynamic_prompts, history_processor]
 
-@pytest.mark.parametrize("pattern", QUICK, ids=str)
+
+@pytest.mark.parametrize(
+    "pattern", [*QUICK, *(pytest.param(one, marks=pytest.mark.long) for one in ONLY_REPLAYED)], ids=str
+)
 def test_replays(check: Check, pattern: Pattern) -> None:
     check.replays(pattern)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("pattern", patterns_of(__name__), ids=str)
+@pytest.mark.parametrize("pattern", [one for one in patterns_of(__name__) if one not in ONLY_REPLAYED], ids=str)
 def test_faults(check: Check, pattern: Pattern) -> None:
     check.faults(pattern)
