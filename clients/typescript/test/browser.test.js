@@ -1,15 +1,12 @@
 import assert from 'node:assert/strict';
-import {existsSync} from 'node:fs';
 import {readFile} from 'node:fs/promises';
 import {createServer} from 'node:http';
 import {once} from 'node:events';
 import {join} from 'node:path';
 import {test} from 'node:test';
-import {chromium} from 'playwright-core';
 import {Client, local, Worker} from '../dist/index.js';
+import {needsChromium, openPage} from './chromium.js';
 import {atEnd, gate, needsModel, quiet, startMortal, startWorker} from './server.js';
-
-const executablePath = [process.env.CHROMIUM, '/usr/bin/chromium', '/usr/bin/google-chrome'].find((path) => path && existsSync(path));
 
 /** Runs in the page. */
 async function drive(url) {
@@ -42,7 +39,7 @@ async function read([url, id]) {
     return seen;
 }
 
-test('the client and a worker run in a browser', {skip: executablePath ? needsModel.skip : 'there is no Chromium; Debian: apt-get install chromium'}, async (t) => {
+test('the client and a worker run in a browser', {skip: needsChromium.skip || needsModel.skip}, async (t) => {
     const site = createServer(async (request, response) => {
         const isScript = request.url.startsWith('/dist/');
         response.setHeader('Content-Type', isScript ? 'text/javascript' : 'text/html');
@@ -52,10 +49,7 @@ test('the client and a worker run in a browser', {skip: executablePath ? needsMo
     atEnd(t, () => site.closeAllConnections() ?? site.close());
     const origin = `http://127.0.0.1:${site.address().port}`;
     const server = await startMortal(t, '--cors', origin);
-    const browser = await chromium.launch({executablePath, args: ['--no-sandbox']});
-    atEnd(t, () => browser.close());
-    const page = await browser.newPage();
-    await page.goto(origin);
+    const page = await openPage(t, origin);
     assert.deepEqual(await page.evaluate(drive, server.url), {
         title: 'Hello 1', event: 'pages', state: {open: true}, conflict: true, memory: String(2n ** 64n - 1n),
     });
