@@ -15,8 +15,8 @@ import (
 )
 
 // ticketScene is a run of the tenant acme. Its first task is in the queue q. It has called a child
-// in the queue hidden-queue, and one of another tenant. Each of them has streamed, and has asked the
-// staff and the customer. All that a ticket must never show contains the word "hidden".
+// in the queue hidden-queue, and one of another tenant. Each of them has streamed, and has asked
+// the staff and the customer. All that a ticket must never show contains the word "hidden".
 type ticketScene struct {
 	*harness
 	tasks                 *hookedScheduler

@@ -82,7 +82,7 @@ func (s Scope) OfCollection() bool {
 	return s == ScopeCollection || s == ScopeTenant || s == ScopeMemories
 }
 
-// OfScheduler reports whether operations with this scope use the scheduler of a team or the cluster.
+// OfScheduler reports whether operations with this scope use a scheduler.
 func (s Scope) OfScheduler() bool {
 	return s == ScopeTeam || s == ScopeQueues || s == ScopeRun
 }

@@ -70,7 +70,7 @@ func (r runTasks) Run(ctx context.Context, id api.TaskID, wait time.Duration) (a
 	return run, err
 }
 
-// addQuestions adds the open questions to the tasks of a run, because a ticket opens no single task.
+// addQuestions adds the open questions to a run's tasks, because a ticket opens no single task.
 func (r runTasks) addQuestions(ctx context.Context, run *api.Run) error {
 	for i, listed := range run.Tasks {
 		mayAsk := listed.Attempt > 0 && !listed.Status.Terminal()

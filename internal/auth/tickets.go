@@ -35,8 +35,8 @@ type runTicket struct {
 	queues []token.Queue // nil: its maker may use all queues
 }
 
-// RunTicket returns a ticket for the run that a task has begun. The task is one that the caller's
-// scheduler has returned.
+// RunTicket returns a ticket for the run that a task has begun. The task must come from the
+// caller's scheduler.
 func (a *Authorizer) RunTicket(c *Caller, first *api.Task, lifetime time.Duration) (api.Ticket, error) {
 	if err := c.CheckSubmit(first.Queue); err != nil {
 		return api.Ticket{}, err

@@ -11,7 +11,7 @@ export type Access = {
     accepted: boolean;
     /** Why the key was not accepted. */
     reason?: string;
-    credential: 'none' | 'api-key' | 'alt-api-key' | 'read-only-api-key' | 'token';
+    credential: 'none' | 'api-key' | 'alt-api-key' | 'read-only-api-key' | 'token' | 'ticket';
     /** Whom the token is for. */
     subject?: string;
     /** The tenant to whose data the token is limited. */
