@@ -9,7 +9,7 @@ import itertools
 import json
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, NoReturn, cast
+from typing import Any, NoReturn
 
 import httpx
 import pydantic
@@ -56,8 +56,7 @@ class Shop:
 
 
 def tracker_of(context: object, task: Any = None) -> Tracker:
-    task = Task() if task is None else task
-    return Tracker.of(cast(Any, task), context)
+    return Tracker.of(task or Task(), context)  # pyright: ignore[reportArgumentType]
 
 
 def recorded(context: object, *tools: Callable[[Any], Awaitable[Any]]) -> list[Changes]:

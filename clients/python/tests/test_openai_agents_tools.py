@@ -100,8 +100,9 @@ def test_text_waits_for_guardrails(start: Start, model: ModelServer, kind: str, 
             return agents.GuardrailFunctionOutput(None, blocks)
 
         guardrail = agents.InputGuardrail(judge) if kind == "input" else agents.OutputGuardrail(judge)
+        options: dict[str, Any] = {f"{kind}_guardrails": [guardrail]}
         with contextlib.suppress(agents.InputGuardrailTripwireTriggered, agents.OutputGuardrailTripwireTriggered):
-            await run(task, shopper(**{f"{kind}_guardrails": [guardrail]}), "Her number?", hooks=Hooks())
+            await run(task, shopper(**options), "Her number?", hooks=Hooks())
         await task.sleep("replay", 0.001)
 
     model.script = lambda _: Reply("It is 555.")
@@ -226,7 +227,7 @@ def test_history_stays_encrypted(start: Start, model: ModelServer) -> None:
     async def main(_: None, task: AsyncRunningTask) -> None:
         session = EncryptedSession("ada", agents.SQLiteSession("ada"), "key")
         await session.add_items([{"role": "user", "content": "my secret"}])
-        await run(task, shopper(), "Hello", session=session)
+        await run(task, shopper(), "Hello", session=session)  # pyright: ignore[reportArgumentType]
 
     model.script = lambda _: Reply("Hi")
     task = start(main)
