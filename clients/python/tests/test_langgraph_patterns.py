@@ -1,5 +1,9 @@
 """Compares the documented patterns of LangGraph and LangChain in tasks with plain runs."""
 
+# Most of LangGraph has no types.
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
+# pyright: reportUnknownParameterType=false, reportUnknownLambdaType=false
+
 import asyncio
 import operator
 from collections.abc import Callable
@@ -7,7 +11,7 @@ from typing import Annotated, Any, TypedDict
 
 import pytest
 
-langchain: Any = pytest.importorskip("langchain.agents")  # most of LangGraph has no types
+langchain: Any = pytest.importorskip("langchain.agents")
 middleware: Any = pytest.importorskip("langchain.agents.middleware")
 graphs: Any = pytest.importorskip("langgraph.graph")
 functional: Any = pytest.importorskip("langgraph.func")
@@ -29,6 +33,9 @@ __all__ = ["check"]
 
 Task = vectord.AsyncRunningTask | None
 ORDER = {"messages": [("user", "Buy tea and milk")]}
+
+# The first client imports much more. This one does so before the processes of the runs are forked.
+ChatOpenAI(model="stand-in", api_key=pydantic.SecretStr("none"))
 
 
 def llm() -> Any:
