@@ -73,7 +73,7 @@ func (d Details) CheckAnswer(answer map[string]json.RawMessage, choices []string
 	return nil
 }
 
-// typeOfDetail returns the type of valid JSON without leading space, or "" if no detail may have it.
+// typeOfDetail returns the type of JSON without leading space, or "" if no detail may have it.
 func typeOfDetail(value json.RawMessage) DetailType {
 	switch value[0] {
 	case '"':

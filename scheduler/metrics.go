@@ -113,15 +113,17 @@ func (m *metrics) register(r prometheus.Registerer, read func() gauges) {
 // serverReasons are the error codes that the server itself gives. Agents may use any number of
 // other codes, too many for a label.
 var serverReasons = map[string]bool{
-	api.ErrorLeaseExpired:     true,
-	api.ErrorTimeout:          true,
-	api.ErrorDeadline:         true,
-	api.ErrorAgentDied:        true,
-	api.ErrorTooManyReleases:  true,
-	api.ErrorTooManyQuestions: true,
-	api.ErrorEvicted:          true,
-	api.ErrorDependencyFailed: true,
-	api.ErrorQueueDeleted:     true}
+	api.ErrorLeaseExpired:      true,
+	api.ErrorTimeout:           true,
+	api.ErrorDeadline:          true,
+	api.ErrorAgentDied:         true,
+	api.ErrorTooManyReleases:   true,
+	api.ErrorTooManyQuestions:  true,
+	api.ErrorEvicted:           true,
+	api.ErrorNoEligibleAgent:   true,
+	api.ErrorDelegatedTooOften: true,
+	api.ErrorDependencyFailed:  true,
+	api.ErrorQueueDeleted:      true}
 
 // leaseExpired counts a lease that its agent did not extend.
 func (m *metrics) leaseExpired() { m.leasesExpired.Inc() }
