@@ -18,6 +18,7 @@ from agent_task import start as start
 from agents import Agent, RunContextWrapper, function_tool
 from agents.extensions.memory import EncryptedSession
 from agents.testing import ScriptedModel, assistant_message
+from conftest import eventually
 from model_server import Call, Hold, ModelServer, Reply
 from openai.types.responses import Response, ResponseCompletedEvent, ResponseOutputItem
 from patterns import shown
@@ -224,14 +225,17 @@ def test_timeout_of_a_model(start: Start, model: ModelServer) -> None:
 
 @pytest.mark.long
 def test_history_stays_encrypted(start: Start, model: ModelServer) -> None:
+    """A replay with another key parks the task."""
+
     async def main(_: None, task: AsyncRunningTask) -> None:
-        session = EncryptedSession("ada", agents.SQLiteSession("ada"), "key")
+        session = EncryptedSession("ada", agents.SQLiteSession("ada"), f"key {task.attempt}")
         await session.add_items([{"role": "user", "content": "my secret"}])
         await run(task, shopper(), "Hello", session=session)  # pyright: ignore[reportArgumentType]
+        await task.sleep("replay", 0.001)
 
     model.script = lambda _: Reply("Hi")
     task = start(main)
-    task.result()
+    eventually("parking", lambda: task.client.tasks.get(task.id).parked)
     assert model.requests[0].prompts == ["my secret", "Hello"]
     stored = [step.result for step in task.client.tasks.steps(task.id)]
     assert "Hi" in str(stored) and "my secret" not in str(stored)

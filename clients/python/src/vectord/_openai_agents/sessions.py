@@ -105,4 +105,8 @@ class _Calls:
     def _unseal(self, stored: Any) -> Any:
         if self._cipher is None or not isinstance(stored, str):
             return stored
-        return json.loads(self._cipher.decrypt(stored.encode()))
+
+        try:
+            return json.loads(self._cipher.decrypt(stored.encode()))
+        except Exception:  # the class of the error is in a package that only this session needs
+            self._steps.task.park("the session has another encryption key than when the task read its history")
