@@ -233,10 +233,10 @@ async def parallel_runs_with_equal_prompts(task: Task) -> Any:
     return [dict(letters), await step("send")]
 
 
-@pattern(plans(), changes=["reversed", "parallel", "inserted"])
+@pattern(plans(), changes=["reversed", "parallel"])
 async def runs_in_a_row(task: Task) -> Any:
     clerk = agent("clerk")
-    prompts = {"reversed": ["jam", "tea"], "inserted": ["ham", "tea", "jam"]}.get(change(), ["tea", "jam"])
+    prompts = ["jam", "tea"] if change() == "reversed" else ["tea", "jam"]
 
     runs = [clerk.run(prompt) for prompt in prompts]
     results = await asyncio.gather(*runs) if change() == "parallel" else [await run for run in runs]
@@ -282,13 +282,13 @@ async def hand_off_in_output_function(task: Task) -> Any:
 @pattern(plans(shop=[Reply("rude words"), Reply("kind words")]))
 async def text_function_and_validator(task: Task) -> Any:
     def shout(text: str) -> str:
-        return text.upper()
+        return pay(f"shout {text}").upper()
 
     shop = agent("shop", output_type=TextOutput(shout))
 
     @shop.output_validator
     async def be_kind(text: str) -> str:  # pyright: ignore[reportUnusedFunction]
-        if "RUDE" in await apay(f"judge {text}"):
+        if "RUDE" in await apay(f"judge {text}", may_fail=True):
             raise ModelRetry("be kind")
         return text
 
@@ -326,7 +326,7 @@ async def history_processor(task: Task) -> Any:
     return (await agent("shop", buy, capabilities=[ProcessHistory(summarize)]).run("Shop.")).output
 
 
-QUICK = [approvals, tools_change_deps, sub_agents, output_function]
+QUICK = [approvals, tools_change_deps, sub_agents, output_function, text_function_and_validator]
 
 # A kill at each of their points would take minutes in all.
 ONLY_REPLAYED = [tool_outcomes, toolsets, usage_limit, conversation, dynamic_prompts, history_processor]

@@ -53,7 +53,7 @@ from pydantic_ai.toolsets import AbstractToolset
 
 from . import Fail, NotForMe, StepPolicy, Stopped, Suspended, _adapters, current_task
 from ._options import ChildOptions
-from ._pydantic_ai import backend, functions, internals, run, steps, stream
+from ._pydantic_ai import backend, functions, internals, outputs, run, steps, stream
 
 __all__ = ["VectordDurability", "delegation_tool"]
 
@@ -146,6 +146,7 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
     async def for_run(self, ctx: RunContext[AgentDepsT]) -> AbstractCapability[AgentDepsT]:
         if steps.may_store() and ctx.agent is not None:
             internals.store_prompts(ctx.agent)
+            internals.store_outputs()
         return await super().for_run(ctx)
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[AgentDepsT]) -> AbstractToolset[AgentDepsT] | None:
@@ -202,10 +203,9 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
         output: Any,
         handler: WrapOutputProcessHandler,
     ) -> Any:
-        is_durable = steps.may_store() and run.current.get() is not None and not ctx.partial_output
-        if is_durable and (output_context.has_function or internals.has_validators(ctx)):
-            return await functions.process_output(ctx, output, handler)
-        return await handler(output)
+        is_durable = functions.is_in_run() and not ctx.partial_output
+        with outputs.processing(outputs.Processed(ctx, output) if is_durable else None):
+            return await handler(output)
 
     async def handle_deferred_tool_calls(
         self, ctx: RunContext[AgentDepsT], *, requests: DeferredToolRequests

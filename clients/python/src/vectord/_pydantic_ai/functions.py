@@ -8,10 +8,9 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from pydantic import ValidationError
-from pydantic_ai import InstructionPart, ModelAPIError, ModelMessage, ModelRetry, RunContext
+from pydantic_ai import InstructionPart, ModelAPIError, ModelMessage, RunContext
 from pydantic_ai.capabilities import AbstractCapability, ProcessHistory
 from pydantic_ai.durable_exec import JSON_CODEC
-from pydantic_ai.exceptions import ToolRetryError
 
 from .. import StepPolicy
 from . import run, steps
@@ -21,48 +20,19 @@ Function = Callable[..., Awaitable[Any]]
 _MARK = "_is_vectord_step"
 
 
-async def process_output(ctx: RunContext[Any], output: object, process: Function) -> Any:
-    """Calls the output function and the validators."""
-
-    async def call() -> dict[str, Any]:
-        before = repr(output)
-        try:
-            result = await process(output)
-        except (ModelRetry, ToolRetryError) as e:
-            retry = e if isinstance(e, ModelRetry) else e.__cause__
-            if not isinstance(retry, ModelRetry):
-                raise
-            return {"retry": retry.message}
-
-        if result is output and repr(output) == before:
-            return {}
-
-        is_local = "<locals>" in type(output).__qualname__  # a replay could not import that class
-        if is_local and type(result) is type(output):
-            return {"fields": JSON_CODEC.dump(type(output), result)}
-        return {"output": result}
-
-    stored = await _call(ctx, "output", call)
-    if "retry" in stored:
-        raise ModelRetry(stored["retry"])
-    if "fields" in stored:
-        return JSON_CODEC.load(type(output), stored["fields"])
-    return stored.get("output", output)
-
-
 def stored_prompt(function: Any, evaluate: Function) -> Any:
     """Wraps a function for instructions or a system prompt, which `evaluate` calls with a context."""
     if hasattr(function, _MARK):
         return function
 
     async def prompt(ctx: RunContext[Any]) -> Any:
-        if not _is_in_run():
+        if not is_in_run():
             return await evaluate(ctx)
 
-        async def call() -> Any:
+        async def text() -> Any:
             return JSON_CODEC.dump(str | InstructionPart | None, await evaluate(ctx))
 
-        return JSON_CODEC.load(str | InstructionPart | None, await _call(ctx, f"prompt {prompt.__name__}", call))
+        return JSON_CODEC.load(str | InstructionPart | None, await call(ctx, f"prompt {prompt.__name__}", text))
 
     functools.update_wrapper(prompt, function, assigned=("__name__", "__qualname__"), updated=())
     delattr(prompt, "__wrapped__")  # or else it would seem to have the function's parameters
@@ -77,10 +47,10 @@ def store_history_processor(capability: AbstractCapability[Any]) -> None:
     original = ProcessHistory[Any](capability.processor)
 
     async def processor(ctx: RunContext[Any], messages: list[ModelMessage]) -> list[ModelMessage]:
-        if not _is_in_run():
+        if not is_in_run():
             return await original.process_history(ctx, messages)
 
-        stored = await _call(ctx, "history", lambda: _process_history(original, ctx, messages))
+        stored = await call(ctx, "history", lambda: _process_history(original, ctx, messages))
         if stored["length"] != len(messages):
             steps.task().park(f"a history processor has had {stored['length']} messages, and gets {len(messages)} now")
         return [
@@ -105,12 +75,13 @@ async def _process_history(
     return {"length": len(messages), "messages": processed}
 
 
-def _is_in_run() -> bool:
+def is_in_run() -> bool:
     """Agents that are not durable may share a function with one that is."""
     return steps.may_store() and run.current.get() is not None
 
 
-async def _call(ctx: RunContext[Any], label: str, body: steps.Body) -> Any:
+async def call(ctx: RunContext[Any], label: str, body: steps.Body) -> Any:
+    """Runs a function as a step of the current turn."""
     running = run.current.get()
     assert running is not None
     return await running.call(ctx, f"turn {ctx.run_step} {label}", body, _policy(running.tool_policy))

@@ -6,16 +6,18 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 from collections.abc import Generator
 from typing import Any
 
-from pydantic_ai import Agent, RunContext, TemplateStr, TextOutput
+from pydantic_ai import Agent, RunContext, TemplateStr, TextOutput, _output
 from pydantic_ai._run_context import _IN_DURABLE_UNIT
 from pydantic_ai._system_prompt import SystemPromptRunner
 from pydantic_ai.capabilities import AbstractCapability, Hooks, WrapperCapability
 from pydantic_ai.durable_exec import BaseDurabilityCapability
 from pydantic_ai.toolsets import AbstractToolset
 
+from . import outputs
 from .functions import stored_prompt
 
 # The hooks in which a capability can block or rewrite an answer.
@@ -41,6 +43,29 @@ def store_prompts(agent: Agent[Any, Any]) -> None:
             agent._system_prompt_dynamic_functions[runner.function.__qualname__] = stored
 
 
+@functools.cache
+def store_outputs() -> None:
+    """Wraps the functions with which Pydantic AI calls output functions, actions and validators. It
+    does so for the whole process, because a run may bring its own `output_type`. The wrappers change
+    nothing for agents that are not durable."""
+    execute_function, execute_action = _output.execute_output_function, _output.execute_choice_action
+    validate: Any = _output.OutputValidator[Any, Any].validate
+
+    async def stored_function(*args: Any, **kwargs: Any) -> Any:
+        return await outputs.call_function(lambda: execute_function(*args, **kwargs))
+
+    async def stored_action(*args: Any, **kwargs: Any) -> Any:
+        return await outputs.call_function(lambda: execute_action(*args, **kwargs))
+
+    async def stored_validate(self: Any, result: Any, *args: Any, **kwargs: Any) -> Any:
+        name = getattr(self.function, "__name__", "output")
+        return await outputs.call_validator(name, lambda: validate(self, result, *args, **kwargs), result)
+
+    _output.execute_output_function = stored_function
+    _output.execute_choice_action = stored_action
+    _output.OutputValidator.validate = stored_validate
+
+
 def stored_toolset(durability: BaseDurabilityCapability[Any], leaf: AbstractToolset[Any]) -> AbstractToolset[Any]:
     """Makes steps of the tools of a toolset that the agent was not built with, or of the
     application's own class."""
@@ -62,15 +87,12 @@ def outside_of_units() -> Generator[None]:
         _IN_DURABLE_UNIT.reset(token)
 
 
-def has_validators(ctx: RunContext[Any]) -> bool:
-    return ctx.agent is not None and bool(ctx.agent._output_validators)
-
-
 def may_block_text(ctx: RunContext[Any]) -> bool:
     """Reports whether something of the application sees an answer before the run's caller does."""
     output_type: Any = ctx.agent and ctx.agent.output_type
-    outputs: list[Any] = [*output_type] if isinstance(output_type, (list, tuple)) else [output_type]
-    if has_validators(ctx) or any(isinstance(output, TextOutput) for output in outputs):
+    output_types: list[Any] = [*output_type] if isinstance(output_type, (list, tuple)) else [output_type]
+    has_validators = ctx.agent is not None and bool(ctx.agent._output_validators)
+    if has_validators or any(isinstance(one, TextOutput) for one in output_types):
         return True
 
     capabilities: list[AbstractCapability[Any]] = []
