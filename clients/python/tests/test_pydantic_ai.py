@@ -75,7 +75,7 @@ class Shop:
         durability = durability or VectordDurability(model_policy=QUICKLY, tool_policy=QUICKLY)
         return Agent(
             OpenAIChatModel("stand-in", provider=OpenAIProvider(openai_client=openai), profile=profile),
-            name="shop",
+            name=options.pop("name", "shop"),
             tools=[price, Tool(refund, requires_approval=True), *tools],
             capabilities=[*options.pop("capabilities", ()), durability],
             **options,
@@ -201,7 +201,7 @@ def test_tools_approvals_and_tokens(shop: Shop, way: str) -> None:
         *(f"{call} show result" for call in ("1.1", "1.2", "2.1", "3.1", "3.2")),
     ]
     names = {step.name for step in shop.client.tasks.steps(id)}
-    assert names == {"shop: start", *(f"shop: turn {name}" for name in turns)}
+    assert names == {"agent run: start", *(f"shop: turn {name}" for name in turns)}
 
 
 @pytest.mark.parametrize("deployment", DEPLOYMENTS)
@@ -424,16 +424,6 @@ def test_branches_keep_their_steps_in_any_order(shop: Shop) -> None:
     shop.script(lambda request: Reply(" ".join(m["content"] for m in request.messages if m["role"] == "user")))
     assert shop.replayed(work) == {"tea": ["tea", "tea more"], "milk": ["milk", "milk more"], "twice": ["x", "x"]}
     assert len(shop.model.requests) == 6
-
-
-@long
-def test_prompt_may_change(shop: Shop) -> None:
-    prompts = iter(["Monday", "tea", "Tuesday", "milk"])
-
-    async def work() -> Any:
-        return [await output(shop.agent(), next(prompts)) for _ in range(2)]
-
-    assert shop.replayed(work) == ["Got Monday", "Got tea"]
 
 
 @long

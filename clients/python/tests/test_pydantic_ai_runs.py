@@ -3,14 +3,16 @@
 import asyncio
 import dataclasses
 import threading
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
 from conftest import GIVE_UP_SECONDS, eventually, needs_model
-from model_server import Call, Reply
+from model_server import Call, Reply, Request
 from pydantic import BaseModel
-from pydantic_ai import ModelRetry, PromptedOutput, RunContext
+from pydantic_ai import Agent, Choice, Choices, ModelResponse, ModelRetry, PromptedOutput, RunContext, TextPart
 from pydantic_ai.capabilities import Hooks
+from pydantic_ai.models.function import FunctionModel
 from pydantic_ai_harness.guardrails import GuardrailError, GuardrailResult, OutputGuardrail
 from test_pydantic_ai import Shop, calls, model, output, runner, shop
 
@@ -20,6 +22,8 @@ from vectord.pydantic_ai import VectordDurability, delegation_tool
 __all__ = ["model", "shop"]
 
 long = pytest.mark.long
+
+Work = Callable[[], Awaitable[Any]]
 
 
 @dataclasses.dataclass
@@ -114,30 +118,119 @@ def test_branch_with_a_clock_in_its_prompt_is_parked(shop: Shop) -> None:
     assert len(shop.model.requests) == 1
 
 
-@long
-def test_branch_that_new_code_has_changed_is_parked(shop: Shop) -> None:
-    def worker(prompt: str) -> vectord.Worker:
-        async def work(task: vectord.AsyncRunningTask) -> None:
-            await asyncio.gather(output(shop.agent(), prompt))
-            await task.ask("Send?")
+def deployed(shop: Shop, old: Work, new: Work) -> Any:
+    """Does the old work in a task, and replays it with the new. Returns the result, or the reason for
+    which the task is parked."""
 
-        made = vectord.Worker(shop.queue, version=prompt)
-        made.task(work)
+    def worker(work: Work, version: str) -> vectord.Worker:
+        async def main(task: vectord.AsyncRunningTask) -> Any:
+            result = await work()
+            await task.ask("Send?")
+            return result
+
+        made = vectord.Worker(shop.queue, version=version)
+        made.task(main)
         return made
 
+    def outcome() -> Any:
+        task = shop.client.tasks.get(id)
+        assert task.status != "failed", task.error
+        return task.result or (task.parked and task.error and task.error.message)
+
     id = shop.client.tasks.submit(shop.queue)
-    with worker("tea"):
+    with worker(old, "old"):
         question = shop.question(id)
-    with worker("jam"):
+    with worker(new, "new"):
         shop.client.tasks.answer(id, "yes", name=question.name)
+        return eventually("an end of the replay", outcome)
+
+
+@pytest.mark.parametrize("difference", ["prompt", "deps"])
+def test_inserted_run_gets_no_other_answer(shop: Shop, difference: str) -> None:
+    agent, answers = shop.agent(), list[str]()
+
+    async def order(item: str) -> str:
+        return await (output(agent, item) if difference == "prompt" else output(agent, deps=Customer("Ada", [item])))
+
+    async def new() -> str:
+        answers.append(await order("jam"))
+        return await order("tea")
+
+    reason = deployed(shop, lambda: order("tea"), new)
+    assert (answers, len(shop.model.requests)) == ([], 1)
+    assert "run_id" in reason and reason.endswith("from the step 'agent run: start'")
+
+
+@long
+def test_branch_that_new_code_has_changed_is_parked(shop: Shop) -> None:
+    def work(prompt: str) -> Work:
+        return lambda: asyncio.gather(output(shop.agent(), prompt))
+
+    assert "run_id" in deployed(shop, work("tea"), work("jam"))
+    assert len(shop.model.requests) == 1
+
+
+def test_changed_prompt_of_run_sync_is_parked(shop: Shop) -> None:
+    prompts = iter(["Monday", "Tuesday"])
+
+    def work(task: vectord.RunningTask) -> None:
+        shop.agent().run_sync(next(prompts))
+        task.sleep("replay", 0.001)
+
+    function: Any = work
+    with shop.task(function) as id:
         parked(shop, id)
     assert len(shop.model.requests) == 1
 
 
-@long
-def test_prompt_of_run_sync_may_change(shop: Shop) -> None:
-    prompts = iter(["Monday", "Tuesday"])
-    assert shop.replayed(lambda: shop.agent().run_sync(next(prompts)).output, sync=True) == "Got Monday"
+@pytest.mark.parametrize("run_id", [None, "reply"])
+def test_renamed_agent_is_parked(shop: Shop, run_id: str | None) -> None:
+    def work(name: str) -> Work:
+        return lambda: output(shop.agent(name=name), run_id=run_id)
+
+    assert "VectordDurability(name=" in deployed(shop, work("shop"), work("store"))
+    assert len(shop.model.requests) == 1
+
+
+def test_new_agent_before_one_that_keeps_its_old_name(shop: Shop) -> None:
+    async def new() -> list[str]:
+        renamed = shop.agent(name="store", durability=VectordDurability(name="shop"))
+        return [await output(shop.agent(name="guard"), "Safe?"), await output(renamed)]
+
+    assert deployed(shop, lambda: output(shop.agent()), new) == ["Got Safe?", "Got Hello"]
+    assert len(shop.model.requests) == 2
+
+
+def test_new_code_may_change_the_model(shop: Shop) -> None:
+    def work(model: str) -> Work:
+        def respond(*_: Any) -> ModelResponse:
+            return ModelResponse([TextPart(model)])
+
+        durability = VectordDurability[Any](stream=False)
+        agent = Agent(FunctionModel(respond, model_name=model), name="shop", capabilities=[durability])
+        return lambda: output(agent)
+
+    assert deployed(shop, work("small"), work("large")) == "small"
+
+
+def test_retried_tool_finds_its_runs(shop: Shop) -> None:
+    scout, prompts = shop.agent(name="scout"), ["tea", "jam"]
+
+    async def research() -> str:
+        answers = [await output(scout, prompt) for prompt in prompts]
+        if prompts[0] == "tea":
+            prompts.reverse()
+            raise ConnectionError
+        return " ".join(answers)
+
+    def script(request: Request) -> Reply:
+        if request.prompt in prompts:
+            return Reply(request.prompt)
+        return Reply(request.results[0]) if request.results else Reply(calls=[Call("research")])
+
+    shop.script(script)
+    assert shop.replayed(runner(shop.agent(research))) == "jam tea"
+    assert len(shop.model.requests) == 4
 
 
 # Tools.
@@ -207,6 +300,17 @@ def test_validator_changes_output_of_a_local_class(shop: Shop) -> None:
     shop.turns(calls("final_result", "tea"))
     assert shop.replayed(work)
     assert shop.calls == ["shout"]
+
+
+def test_action_of_a_choice_runs_once(shop: Shop) -> None:
+    def escalate() -> str:
+        shop.calls.append("escalate")
+        return "escalated"
+
+    choices = Choices({"escalate": Choice("Ask a person.", value=escalate), "close": Choice("Do nothing.")})
+    shop.script(lambda request: Reply(calls=[Call("final_result", {"response": "escalate"})]))
+    assert shop.replayed(runner(shop.agent(output_type=choices))) == "escalated"
+    assert shop.calls == ["escalate"]
 
 
 # The stream.

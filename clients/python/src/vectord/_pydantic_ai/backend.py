@@ -96,7 +96,7 @@ def _noted(body: steps.Body) -> steps.Body:
 def step_name(label: str) -> str:
     """Names a step that may also come before a run has begun."""
     running = run.current.get()
-    return fitted(Place.current().unique(label)) if running is None else running.step_name(label)
+    return fitted(Place.current().use_name(label)) if running is None else running.step_name(label)
 
 
 class MessageWaiter(ExternalEventWaiter):

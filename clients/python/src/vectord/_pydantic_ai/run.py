@@ -42,8 +42,8 @@ current = contextvars.ContextVar["Run | None"]("vectord_agent_run", default=None
 
 
 class Run:
-    def __init__(self, agent: str, name: str, start: Start, deps: object, tool_policy: StepPolicy) -> None:
-        self.agent = agent
+    def __init__(self, name: str, start: Start, deps: object, tool_policy: StepPolicy) -> None:
+        self.agent = start.agent
         self.name = name
         self.tool_policy = tool_policy
         self.tracker = Tracker.of(steps.task(), deps)
@@ -54,21 +54,23 @@ class Run:
     @classmethod
     async def begin(cls, agent: str, ctx: RunContext[Any], tool_policy: StepPolicy) -> Run:
         place = Place.current()
-        roster = place.roster(agent)
 
         is_named = not (ctx.run_id or "").startswith(_run_id_prefix())
         in_branch = is_named or ctx.run_id in place.branch_runs
-        start = Start.of(ctx, ctx.run_id if is_named else None, in_branch, roster.known_deps)
-        return cls(agent, await roster.name_of(start), start, ctx.deps, tool_policy)
+        start = Start.of(agent, ctx, ctx.run_id if is_named else None, in_branch, place.known_deps)
+
+        name = await place.roster.name_of(start)
+        return cls(name, start, ctx.deps, tool_policy)
 
     # Names.
 
-    def step_name(self, label: str, *, use: bool = True) -> str:
-        return fitted(Place.current().unique(f"{self.name}: {label}", use=use))
+    def step_name(self, label: str) -> str:
+        return fitted(Place.current().use_name(f"{self.name}: {label}"))
 
     def has_stored(self, label: str) -> bool:
         """Reports whether the task has the step that the next use of a label would name."""
-        return steps.task().has_step(self.step_name(label, use=False))
+        name = Place.current().next_name(f"{self.name}: {label}")
+        return steps.task().has_step(fitted(name))
 
     def shown_call(self, turn: int, call: ToolCallPart) -> ToolCall:
         """Returns a call as people see it. Providers repeat their ids from turn to turn."""
@@ -84,9 +86,13 @@ class Run:
             self._refuse_twin(ctx, request)
 
         self.tracker.check()
+        self._park_for_lost_calls(ctx)
+
+    def _park_for_lost_calls(self, ctx: RunContext[Any]) -> None:
+        """Parks the task if this replay has skipped a stored call of the last turn."""
         for n, call in enumerate(last_calls(ctx.messages), 1):
             step = f"{self.name}: {_call_label(ctx.run_step - 1, n, call.tool_name, call)}"
-            is_skipped = Place.current().unique(step, use=False) == step
+            is_skipped = Place.current().next_name(step) == step
             if is_skipped and steps.task().has_step(fitted(step)):
                 steps.task().park(lost_call(step))
 
@@ -96,7 +102,7 @@ class Run:
         system_prompts = [part.content for part in parts if isinstance(part, SystemPromptPart)]
         twin = Twin(self._start, (request, system_prompts), resources_of(ctx.deps))
 
-        first = Place.current().roster(self.agent).twins.setdefault(self._start.key, twin)
+        first = Place.current().twins.setdefault(self._start.key, twin)
         if twin.must_not_swap_with(first):
             equal = "run_id" if self._start.run_id else "prompt, model and data in their deps"
             problem = f"different runs of {self.agent!r} have the same {equal}, so a replay could swap their answers"
@@ -146,11 +152,12 @@ class Run:
 
 
 def new_run_id() -> str:
-    """Call it in the caller of the agent. `wrap_run` has an asyncio task of its own."""
+    """Returns the default id of a run, and notes whether a branch begins it. That shows only here,
+    because `wrap_run` has an asyncio task of its own."""
     place = Place.current()
     in_branch = place.is_in_branch()
 
-    run_id = place.unique(_run_id_prefix() + (" in a branch" if in_branch else ""))
+    run_id = place.use_name(_run_id_prefix() + (" in a branch" if in_branch else ""))
     if in_branch:
         place.branch_runs.add(run_id)
     return run_id

@@ -32,6 +32,8 @@ _READINGS = (float, datetime.datetime, datetime.time, datetime.timedelta)
 class Start:
     """Running tasks depend on these fields, and on how they are computed."""
 
+    agent: str
+    model: str
     run_id: str
     """The digest of the caller's `run_id`, or ""."""
     prompt: str
@@ -39,14 +41,16 @@ class Start:
     timeless_prompt: str
     """The same without times of day."""
     deps: str
-    """With the model."""
     owner: str
     """The part of the deps that says for whom the run is: no times, and no lists or caches."""
     in_branch: bool
+    """Its order among the runs means nothing. That also holds for a run with a `run_id`."""
     version: str
 
     @classmethod
-    def of(cls, ctx: RunContext[Any], run_id: str | None, in_branch: bool, known_deps: dict[int, Any]) -> Start:
+    def of(
+        cls, agent: str, ctx: RunContext[Any], run_id: str | None, in_branch: bool, known_deps: dict[int, Any]
+    ) -> Start:
         """`known_deps` keeps the first digests of each object, because parallel runs may change it."""
         history = [part.content for one in ctx.messages for part in one.parts if isinstance(part, UserPromptPart)]
         prompt = _json([history, ctx.prompt])
@@ -58,11 +62,13 @@ class Start:
         _, whole, owner = known_deps[id(ctx.deps)]
 
         return cls(
+            agent=agent,
+            model=ctx.model.model_name,
             run_id="" if run_id is None else digest(run_id),
             prompt=digest(prompt),
             timeless_prompt=digest(_CLOCK.sub("", prompt)),
-            deps=digest([whole, ctx.model.model_name]),
-            owner=digest([owner, ctx.model.model_name]),
+            deps=whole,
+            owner=owner,
             in_branch=in_branch,
             version=steps.task().version,
         )
@@ -70,21 +76,34 @@ class Start:
     @property
     def key(self) -> str:
         """Equal for a run and its replays."""
-        return self.run_id or f"{self.prompt} {self.deps}"
+        job = self.run_id or f"{self.prompt} {self.deps} {self.model}"
+        return f"{job} {self.agent}"
 
-    def follows_in_order(self, stored: Start) -> bool:
-        """Reports whether only their order can tell that two runs are the same."""
-        return not (self.in_branch or stored.in_branch or self.run_id or stored.run_id)
-
-    def is_alike(self, stored: Start) -> bool:
-        """Reports whether two runs differ only in a part of their deps that changes by itself."""
-        return (self.prompt, self.owner) == (stored.prompt, stored.owner)
+    def is_in_row_with(self, stored: Start) -> bool:
+        """Reports whether neither run is in a branch. Unchanged code begins such runs in order."""
+        return not (self.in_branch or stored.in_branch)
 
     def may_replace(self, stored: Start) -> bool:
         """Reports whether new code, a clock or other deps may have made this run of a stored one."""
-        if self.run_id and stored.run_id:
+        have_ids = bool(self.run_id and stored.run_id)
+        if have_ids and (self.run_id != stored.run_id or self.agent == stored.agent):
             return False
-        return self.version != stored.version or self.timeless_prompt == stored.timeless_prompt
+
+        has_changed = self.version != stored.version or self.is_in_row_with(stored)
+        has_same_job = self.timeless_prompt == stored.timeless_prompt or have_ids
+        if self.agent != stored.agent:  # it may have been renamed
+            return has_changed and has_same_job
+        return has_changed or has_same_job
+
+    def continues(self, stored: Start) -> bool:
+        """Reports whether this run asks the same as a stored one, although their keys differ."""
+        if (self.agent, self.prompt) != (stored.agent, stored.prompt):
+            return False
+        if self.model != stored.model:  # branches may ask several models the same
+            return self.deps == stored.deps and self.is_in_row_with(stored)
+
+        # With the same code, times and caches in the deps have changed by themselves.
+        return self.deps == stored.deps or (self.owner, self.version) == (stored.owner, stored.version)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -101,7 +120,7 @@ class Twin:
         return self._traits() != other._traits()
 
     def _traits(self) -> object:
-        return self.start.prompt, self.start.deps, self.request, list(map(id, self.resources))
+        return self.start.prompt, self.start.deps, self.start.model, self.request, list(map(id, self.resources))
 
 
 def resources_of(deps: object) -> list[object]:
