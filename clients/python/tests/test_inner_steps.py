@@ -69,6 +69,39 @@ def test_waiting_step_lets_its_sibling_finish(client: vectord.Client, queue: str
     assert bill == ["outside of inner steps", "inside"]
 
 
+def test_waiting_step_ends_before_its_slow_sibling(client: vectord.Client, queue: str) -> None:
+    """Otherwise the sibling would use up the timeout of the step, or of the framework's tool."""
+    bill = Bill()
+
+    async def main(task: AsyncRunningTask) -> list[Any]:
+        has_left = asyncio.Event()
+
+        async def prepare() -> None:
+            for part in "abc":
+                await task.step(part, bill.pay, part)
+
+        async def ask() -> str:
+            try:
+                answer, _ = await asyncio.gather(task.ask("Well?", name="well"), prepare())
+                return answer
+            finally:
+                has_left.set()
+
+        async def go_on() -> str:
+            await task.step("slow", has_left.wait)
+            return await task.step("next", bill.pay, "next")
+
+        return list(await asyncio.gather(task.step("ask", ask, policy=OUTER), go_on()))
+
+    with working(queue, main):
+        task = AgentTask(client, queue)
+        eventually("the question", task.questions)
+        eventually("all other steps", lambda: bill == ["a", "b", "c", "next"])
+        task.answer("ask > well", "yes")
+        assert task.result() == ["yes", "next"]
+    assert len(bill) == 4
+
+
 def test_retry_and_rerun_of_outer_step(client: vectord.Client, queue: str) -> None:
     bill = Bill()
     errors = [ConnectionError("after the payment")]
@@ -161,3 +194,41 @@ def test_delegation(client: vectord.Client, queue: str) -> None:
             "done: Pay the money for order 7 back",
             "no_eligible_agent: nobody fits this job. There are functions for: refund",
         ]
+
+
+@pytest.mark.parametrize("is_replayed", [False, True])
+def test_failed_task_names_the_innermost_step(client: vectord.Client, queue: str, is_replayed: bool) -> None:
+    def refuse() -> None:
+        raise vectord.Fail("no")
+
+    def main(task: RunningTask) -> None:
+        try:
+            task.step("agent", lambda: task.step("tool", task.step, "pay", refuse, policy=OUTER), policy=OUTER)
+        except vectord.Fail:
+            if is_replayed:
+                task.sleep("replay", 0.001)
+            raise
+
+    with working(queue, main):
+        assert AgentTask(client, queue).failure().step == "agent > tool > pay"
+
+
+def test_error_in_a_handler_names_its_own_step(client: vectord.Client, queue: str) -> None:
+    """The first error is the context of the second, but its step is no inner one."""
+
+    def refuse() -> None:
+        raise vectord.Fail("no")
+
+    async def main(task: AsyncRunningTask) -> None:
+        try:
+            await task.step("first", refuse)
+        except vectord.Fail as e:
+            first = e
+
+            def fallback() -> None:
+                raise vectord.Fail("neither") from first
+
+            await task.step("fallback", fallback, policy=OUTER)
+
+    with working(queue, main):
+        assert AgentTask(client, queue).failure().step == "fallback"

@@ -6,8 +6,8 @@ and are stored. The same is true after a mistake that is final, after a step tha
 code, and after the function has ended.
 
 A step whose policy says `has_steps` is an outer step: its function may have inner steps and waits,
-whose stored names begin with its own. While one of them waits, the outer step does not count as
-running, and if the wait suspends the function, the outer step stores nothing.
+whose stored names begin with its own. An inner wait suspends only that function. The outer step
+then stores nothing, and its caller waits in its place. So waiting never counts towards a timeout.
 """
 
 from __future__ import annotations
@@ -74,10 +74,10 @@ class Step:
     """The names that the present try has used, with what this run knows of its function steps."""
     asked: dict[str, int] = dataclasses.field(default_factory=dict[str, int])
     """How often the present try has asked each question, by its digest."""
-    waits: int = 0
-    """How many branches of its function wait."""
-    suspended: bool = False
-    """Its function has got Suspended, so whatever it returns is no outcome."""
+    begun: int = 0
+    """How many steps have begun within it."""
+    waits: Sequence[str] = ()
+    """The inner steps whose waits have suspended its function."""
     running: bool = True
     trying: _scope.Try | None = None
     """The try whose function is running."""
@@ -91,6 +91,9 @@ class Step:
     """It must not begin before the outbox has stored which steps the function has given up."""
     interrupt: Callable[[], object] | None = None
     """Ends the step, unless it runs in the function's own thread. Any thread may call it."""
+
+    def is_suspended(self) -> bool:
+        return self.trying is not None and self.trying.suspended
 
     def outwards(self) -> Iterator[Step]:
         """Yields this step, and then its outer steps."""
@@ -136,7 +139,7 @@ class Journal:
         self._just_raised = False  # a stored error may still be on its way to other branches
         self._seen: dict[str, None] = {}  # failed steps whose errors the function has got, unless handled
         self._running: dict[str, Step] = {}
-        self._idle: list[Signal] = []  # they wake when no step runs
+        self._idle: dict[Signal, Step | None] = {}  # each wakes when no step runs within its step
         self.begun = 0
         """How many steps have begun."""
         self._waits: dict[str, None] = {}  # the names of the steps for which the task must wait, in order
@@ -188,11 +191,16 @@ class Journal:
                 return stored
             if not self.begun:
                 self._sender.watch(self.announce_tries)
-            self.begun += 1
+            self._count_beginning()
             step = self._running[name] = Step(name, stored.failures if stored else 0, handles=list(self._seen))
             step.outer = self.outer_step()
             step.follows_marks = self._mark(name)
             return step
+
+    def _count_beginning(self) -> None:
+        self.begun += 1
+        for outer in self._outer_steps():
+            outer.begun += 1
 
     def _skip_inner(self, outer: str) -> None:
         """Notes that this run will not reach the stored steps within a step."""
@@ -251,7 +259,7 @@ class Journal:
 
     def succeed(self, step: Step, value: object, decode: Decode | None, converts: bool, signal: Signal) -> Entry:
         """Sends the result of a try."""
-        if step.suspended:
+        if step.is_suspended():
             raise errors.Suspended
         try:
             stored = shapes.store(value, decode, converts=converts)
@@ -270,13 +278,14 @@ class Journal:
         """Sends the error of a try. Raises the errors that are no outcome of the step."""
         if self.cancelled.is_set():  # the error is probably a result of the interruption
             raise errors.Stopped from error
-        if step.suspended:
+        if step.is_suspended():
             raise errors.Suspended from error
         if isinstance(error, errors.NotForMe):
             raise error
         described, packed = outcomes.describe(outcomes.decisive(error)), msgspec.Raw(failures.pack(error))
         described.traceback = outcomes.traceback_of(error)
-        reason = models.TaskError(code=described.code, message=described.message)
+        described.step = outcomes.failed_step(outcomes.decisive(error), among=step.inner)
+        reason = models.TaskError(code=described.code, message=described.message, step=described.step or None)
         step.value, step.reported = error, Stored(step.name, "function", "failed", result=packed, error=reason)
         fields = {"error": described, "result": packed, **retry_fields(policy, error)}
         return self._end_try(step, msgspec.json.encode(fields)[1:-1], signal)
@@ -319,6 +328,15 @@ class Journal:
         step.reported = None
         return entry.retry_in_ms / 1000
 
+    def pass_on_waits(self, step: Step) -> bool:
+        """Reports whether inner waits have ended the try of a step. Its caller must then wait for
+        `step.waits`."""
+        with self._lock:
+            trying = step.trying
+            if trying is not None and trying.suspended and self.misfit is None and not self.cancelled.is_set():
+                step.waits = list(trying.waits)
+            return bool(step.waits)
+
     def end(self, step: Step, *, delivered: bool) -> None:
         """Ends a step. Its name may be used again, unless the caller has got its outcome."""
         with self._lock:
@@ -334,8 +352,7 @@ class Journal:
                 self._free_inner(step)
             else:
                 self._finished.add(step.name)
-            if self._is_idle():
-                self._wake_idle()
+            self._wake_idle()
 
     def give_up(self, step: Step, *, by_group: bool) -> None:
         """Notes that the caller of a step was cancelled, as by `asyncio.timeout`.
@@ -448,7 +465,7 @@ class Journal:
         else:
             error = TimeoutError(reason.message)
         self.saw(step)
-        outcomes.blame(error, step.name, stored=outcomes.Error(reason.code, reason.message or ""))
+        outcomes.blame(error, step.name, stored=outcomes.Error(reason.code, reason.message or "", reason.step or ""))
         raise error from cause or (failures.EarlierTry(reason.traceback) if reason.traceback else None)
 
     def saw(self, step: Stored) -> None:
@@ -500,8 +517,23 @@ class Journal:
     def _suspension(self) -> errors.Suspended:
         """Returns the error that ends the caller, and the tries of the steps around it."""
         for step in self._outer_steps():
-            step.suspended = True
+            if step.trying is not None:
+                step.trying.suspended = True
         return errors.Suspended()
+
+    def _outer_try(self) -> _scope.Try | None:
+        """Returns the try of the step around the caller. A branch that outlives a suspended try
+        still belongs to it."""
+        scope = _scope.current.get()
+        trying = scope.trying if scope is not None and scope.journal is self else None
+        if trying is None or trying.flow is None:
+            return None
+        return trying if trying.running or trying.suspended else None
+
+    def is_suspended(self) -> bool:
+        """Reports whether the caller's function, or that of the task, has got Suspended."""
+        trying = self._outer_try()
+        return self.suspended or (trying is not None and trying.suspended)
 
     def _claim(self, name: str, kind: str, *, undo: bool = False) -> Stored | None:
         """Uses up a name, and returns the step that is stored under it."""
@@ -519,6 +551,8 @@ class Journal:
             raise errors.Stopped
         if self.misfit is not None or self._ended or (starts and self.suspended):
             raise self._suspension()
+        if (trying := self._outer_try()) is not None and trying.suspended and (starts or not trying.running):
+            raise errors.Suspended
         if name in self._used:
             self.reject("duplicate_step", f"the step {name!r} is used twice: give each its own name", name)
         if stored is not None and stored.kind != kind:
@@ -585,7 +619,7 @@ class Journal:
             self._mark(name)
             entry = Entry("child" if kind == "task" else "step", data, signal)
             self.outbox.add(entry)
-            self.begun += 1
+            self._count_beginning()
             self._seen = {}  # later entries follow this one
             return entry
 
@@ -646,43 +680,58 @@ class Journal:
         self._refuse_nesting("gather")
         return [step if step is not None and step.ended else None for step in map(self._stored.get, names)]
 
-    def wait_for(self, names: Sequence[str]) -> None:
-        """Notes steps for which the task must wait. The caller then calls `suspend` or
-        `withdraw`."""
+    def wait_for(self, names: Sequence[str]) -> _scope.Try | None:
+        """Notes steps for which the task must wait. Returns the try of the step around the caller,
+        with which the caller then calls `suspend` or `withdraw`."""
         with self._lock:
-            if not self.suspended and not self._ended:  # otherwise the suspension may have cancelled them
+            if not self.is_suspended() and not self._ended:  # otherwise the suspension may have cancelled them
                 self._mark()
             self._waits.update(dict.fromkeys(names))
             self._replays = 0
 
-            for step in self._outer_steps():
-                step.waits += 1
-            if self._idle and self._is_idle():
-                self._wake_idle()
+            if (trying := self._outer_try()) is not None:
+                trying.waits.update(dict.fromkeys(names))
+            return trying
 
-    def withdraw(self, names: Sequence[str]) -> None:
+    def withdraw(self, names: Sequence[str], trying: _scope.Try | None) -> None:
         """Takes back the waits of a branch that was cancelled."""
         with self._lock:
-            for name in () if self.suspended or self.leased.undoing else names:
+            if self.is_suspended() or self.leased.undoing:
+                return
+
+            for name in names:
                 self._waits.pop(name, None)
-            with contextlib.suppress(errors.Stopped):  # the try around the branch has timed out
-                for step in self._outer_steps():
-                    step.waits -= 1
+                if trying is not None:
+                    trying.waits.pop(name, None)
 
-    def idleness(self, loop: asyncio.AbstractEventLoop | None) -> Signal | None:
-        """Returns a signal for the moment when no step runs, or None if none does."""
+    def lingering(self) -> Iterator[Step | None]:
+        """Yields the step around the caller, or None, again and again while other branches of its
+        function begin steps. It stops once one of them has suspended that function."""
+        outer, begun = self.outer_step(), -1
+        while not self.is_suspended() and begun != (outer or self).begun:
+            begun = (outer or self).begun
+            yield outer
+
+    def idleness(self, loop: asyncio.AbstractEventLoop | None, within: Step | None = None) -> Signal | None:
+        """Returns a signal for the moment when no step runs, or None if none does. With `within`,
+        only the inner steps of that step count."""
         with self._lock:
-            if self._is_idle() or self.outbox.closed:
+            if self._is_idle(within):
                 return None
-            self._idle.append(Signal(loop))
-            return self._idle[-1]
 
-    def suspend(self) -> NoReturn:
-        """Ends the function, so that it runs again when one of its waits is over."""
+            signal = Signal(loop)
+            self._idle[signal] = within
+            return signal
+
+    def suspend(self, trying: _scope.Try | None) -> NoReturn:
+        """Ends the function of a try, or else that of the task. It runs again when one of its waits
+        is over."""
         with self._lock:
-            if self._waits and not self._ended:  # otherwise the function has not cared for this branch
+            if trying is not None:
+                trying.suspended = True
+            elif self._waits and not self._ended:  # otherwise the function has not cared for this branch
                 self.suspended = True
-        raise self._suspension()
+        raise errors.Suspended
 
     def waiting(self) -> Outcome:
         """Returns the outcome of a suspended function."""
@@ -726,7 +775,7 @@ class Journal:
             item["type"] = kind
 
         self._refuse_fork()
-        if self.suspended and self.current_step() is None:
+        if self.is_suspended() and self.current_step() is None:
             raise errors.Suspended
         if not self._output(item):
             raise errors.Stopped
@@ -803,11 +852,17 @@ class Journal:
         with self._lock:
             self._wake_idle()
 
-    def _is_idle(self) -> bool:
-        return all(step.waits for step in self._running.values())
+    def _is_idle(self, within: Step | None) -> bool:
+        if self.outbox.closed or not self._running:
+            return True
+        if within is None:
+            return False
+        return not any(step is not within and within in step.outwards() for step in self._running.values())
 
     def _wake_idle(self) -> None:
-        idle, self._idle = self._idle, []
+        idle = [signal for signal, within in self._idle.items() if self._is_idle(within)]
+        for signal in idle:
+            del self._idle[signal]
         wake(idle)
 
 

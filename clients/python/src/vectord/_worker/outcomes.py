@@ -5,10 +5,9 @@ from __future__ import annotations
 import contextlib
 import datetime
 import email.utils
-import itertools
 import math
 import traceback
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import Any, Literal, cast
 
 import msgspec
@@ -149,7 +148,7 @@ def raised(leased: Leased, whole: BaseException) -> Outcome:
     if isinstance(error, NotForMe):
         return released(leased, not_for_me=True)
     described = msgspec.structs.replace(vars(error).get(_STORED) or describe(error))
-    described.step = next((step for one in chain(error) if (step := vars(one).get(_STEP))), "")
+    described.step = failed_step(error)
     # The next attempt would get the same error from the step. An error that only happens while the
     # function handles that one may pass.
     causes = chain(error, with_context=isinstance(error, Retry))
@@ -193,11 +192,14 @@ def blame(error: BaseException, step: str, *, stored: Error | None = None) -> No
         blame(cast(BaseException, member), step, stored=stored)
 
 
-def blame_innermost(error: BaseException) -> None:
-    """Notes the inner step whose error has made its outer steps fail, if this run has seen it."""
-    causes = list(itertools.takewhile(is_stored, chain(error)))
-    if causes:
-        blame(error, vars(causes[-1])[_STEP])
+def failed_step(error: BaseException, among: Container[str] | None = None) -> str:
+    """Returns the step from which an error comes, or "". If that step has failed because of a step
+    within it, it returns the innermost one. `among` limits the search to errors of these steps."""
+    for one in chain(error):
+        step, stored = vars(one).get(_STEP), vars(one).get(_STORED)
+        if step and (among is None or step in among):
+            return stored.step if stored is not None and stored.step else step
+    return ""
 
 
 def is_stored(error: BaseException) -> bool:
