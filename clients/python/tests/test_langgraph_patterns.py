@@ -167,6 +167,12 @@ async def guardrails(task: Task) -> Any:
     return await shop(task, [buy], middleware=[hide, middleware.after_agent(sign)])
 
 
+@pattern(lambda r: Reply(calls=[Call("buy", {"item": str(len(r.results))}, f"call-{len(r.results)}")]))
+async def call_limit(task: Task) -> Any:
+    """The model would never stop."""
+    return await shop(task, [buy], middleware=[middleware.ModelCallLimitMiddleware(run_limit=2)])
+
+
 class Receipt(pydantic.BaseModel):
     total: int
 

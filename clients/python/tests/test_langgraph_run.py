@@ -448,12 +448,13 @@ def test_denial_after_a_deployment(start: Start, model: ModelServer, kind: str, 
 
 
 @pytest.mark.long
-def test_node_that_new_code_has_removed(start: Start, model: ModelServer) -> None:
+@pytest.mark.parametrize("kind", ["chat", "subgraph", "called"])
+def test_node_that_new_code_has_removed(start: Start, model: ModelServer, kind: str) -> None:
     model.script = lambda request: shopping(request, "pay")
     reviews = [middleware.HumanInTheLoopMiddleware({"pay": True})]
 
     async def main(_: None, task: AsyncRunningTask) -> None:
-        await run(task, shopper(middleware=reviews), ORDER)
+        await run(task, shopper(kind, middleware=reviews), ORDER)
 
     task = start(main)
     names = list(task.questions())
@@ -461,6 +462,7 @@ def test_node_that_new_code_has_removed(start: Start, model: ModelServer) -> Non
     for name in names:
         task.client.tasks.answer(task.id, "approve", name=name)
     eventually("parking", lambda: task.client.tasks.get(task.id).parked)
+    assert "no longer has the node" in str(task.client.tasks.get(task.id).error)
 
 
 @pytest.mark.long

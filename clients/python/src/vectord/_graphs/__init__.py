@@ -8,11 +8,16 @@ checkpoint and never looks at the steps before it, so a long run is as quick to 
 one.
 
     hooks.py      takes over the nodes from LangGraph; only this module uses its private names
+    patches.py    wraps LangGraph's functions, and refuses a version in which that does not work
     nodes.py      runs a node as a step
+    loops.py      prepares a graph or a subgraph that continues at a checkpoint
+    counts.py     lets the limits of a run go on counting
     thread.py     finds the checkpoint at which a run continues
     questions.py  turns interrupts into questions
     callbacks.py  tells a node what its models and tools do
     stream.py     sends the words of models, and the calls of tools
+    messages.py   finds messages and tool calls in the values of a graph
+    delegation.py has the tool that delegates a job
 """
 
 # LangGraph's signatures have generic types without their arguments.
@@ -35,12 +40,13 @@ from langgraph.errors import GraphRecursionError
 from .. import AsyncRunningTask, Fail, StepPolicy
 from .._adapters import Streamed, unsupported
 from .._serde import StrictSerializer, response_classes
-from .._worker import outcomes
-from . import hooks
+from . import hooks, loops
 from .callbacks import Callbacks
 from .nodes import Paused, Run, current, execute
 from .questions import AudienceOption, breakpoint_error
 from .thread import Graph, Thread
+
+_HANDLERS = hooks.Handlers(lambda: current.get() is not None, execute, loops.begin, loops.add_metadata)
 
 
 async def run(
@@ -82,7 +88,7 @@ async def run(
 
     graph, saver = _with_saver(graph)
     policy = dataclasses.replace(policy or StepPolicy(), has_steps=True)
-    hooks.install(execute, lambda: current.get() is not None)
+    hooks.install(_HANDLERS)
 
     async def whole_run() -> tuple[str, bytes]:
         var_child_runnable_config.set(None)  # inside a node, the graph would become a subgraph
@@ -91,11 +97,7 @@ async def run(
         output = await _continue(Run(task, thread, policy, audience, stream), input, context)
         return saver.serde.dumps_typed(output)
 
-    try:
-        stored = await task.step(name, whole_run, policy=dataclasses.replace(policy, timeout=None))
-    except Exception as e:
-        outcomes.blame_innermost(e)  # so that nobody reruns the whole graph for it
-        raise
+    stored = await task.step(name, whole_run, policy=dataclasses.replace(policy, timeout=None))
     return saver.serde.loads_typed(stored)
 
 

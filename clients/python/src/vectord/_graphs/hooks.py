@@ -2,7 +2,8 @@
 
 LangGraph has no public way to wrap every node. A copy of a graph with wrapped nodes would miss the
 graphs that nodes and tools call, and each `@task`. But all of them pass through two functions of
-its runner, and each call of a ToolNode passes through two methods. This module wraps those four.
+its runner, and each call of a ToolNode passes through two methods. This module wraps those four,
+and two methods of the loop that runs a graph: where it begins, and where it makes a checkpoint.
 Outside of `run`, the wrappers only call the originals.
 """
 
@@ -16,12 +17,12 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextvars
+import copy
 import dataclasses
 import functools
 import itertools
-import threading
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, MutableSequence
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import var_child_runnable_config
@@ -32,8 +33,12 @@ from langgraph.prebuilt import ToolNode
 from langgraph.pregel import _loop, _messages, _runner
 
 from .._adapters import arguments_digest
+from .._worker.callers import blocks_loop
+from . import patches
+from .patches import Patch
 
 SUBGRAPHS_PER_TOOL_MAX = 1000
+COUNTS_PER_CHANNEL_MAX = 1000
 BRANCH = "branch:to:"  # begins the name of the channel that starts a node
 SENDS = keys.TASKS  # the channel
 
@@ -65,6 +70,15 @@ class Work:
     @property
     def _settings(self) -> dict[str, Any]:
         return self.config[keys.CONF]
+
+    @property
+    def id(self) -> str:
+        return self._settings[keys.CONFIG_KEY_TASK_ID]
+
+    @property
+    def checkpoint(self) -> str:
+        """The checkpoint of the work's own graph at which its superstep has begun."""
+        return self._settings[keys.CONFIG_KEY_CHECKPOINT_MAP][self.graph_namespace]
 
     @property
     def graph_namespace(self) -> str:
@@ -101,6 +115,13 @@ class Work:
     def result(self) -> Any:
         return next((value for channel, value in self.writes if channel == keys.RETURN), None)
 
+    @property
+    def written_counts(self) -> list[Write]:
+        return [write for write in self.writes if self._is_untracked(write) and _is_count(write[1])]
+
+    def _is_untracked(self, write: Write) -> bool:
+        return isinstance(self.channels.get(write[0]), UntrackedValue)
+
     def rewind(self, answers: list[Any], *, resumes_subgraphs: bool) -> None:
         """Prepares an attempt, which must find the tasks and subgraphs of the earlier ones."""
         scratchpad = self._settings[keys.CONFIG_KEY_SCRATCHPAD]
@@ -120,44 +141,135 @@ class Work:
         self.writes.clear()
         self.writes.extend(writes)
 
-        return [write for write in writes if not isinstance(self.channels.get(write[0]), UntrackedValue)]
+        return [write for write in writes if not self._is_untracked(write) or _is_count(write[1])]
+
+
+class Loop:
+    """One invocation of a graph or of a subgraph."""
+
+    def __init__(self, loop: Any) -> None:
+        self._loop = loop
+
+    @property
+    def is_subgraph(self) -> bool:
+        return bool(self._loop.config[keys.CONF].get(keys.CONFIG_KEY_CHECKPOINT_NS))
+
+    @property
+    def resumes(self) -> bool:
+        """It continues at its checkpoint, and takes no input."""
+        return self._loop.config[keys.CONF].get(keys.CONFIG_KEY_RESUMING, self._loop.input is None)
+
+    @property
+    def metadata(self) -> Mapping[str, Any]:
+        return self._loop.checkpoint_metadata
+
+    @property
+    def missing_nodes(self) -> list[str]:
+        """The nodes that come next in the checkpoint, and that the graph does not have."""
+        values = self._loop.checkpoint["channel_values"]
+        nodes = [channel.removeprefix(BRANCH) for channel in values if channel.startswith(BRANCH)]
+        nodes += [send.node for send in values.get(SENDS) or ()]
+        return [node for node in nodes if node not in self._loop.nodes]
+
+    @property
+    def supersteps(self) -> int:
+        """How many have counted towards the recursion limit."""
+        left = self._loop.stop - self._loop.step
+        return self._loop.config["recursion_limit"] + 1 - left
+
+    @supersteps.setter
+    def supersteps(self, count: int) -> None:
+        self._loop.stop += self.supersteps - count
+
+    @property
+    def counts(self) -> dict[str, Any]:
+        """The untracked values that are counts, by their channels."""
+        values = {name: channel.value for name, channel in self._untracked.items()}
+        return {name: copy.copy(value) for name, value in values.items() if _is_count(value)}
+
+    @counts.setter
+    def counts(self, counts: dict[str, Any]) -> None:
+        for name, channel in self._untracked.items():
+            if name in counts:
+                channel.update([copy.copy(counts[name])])
+
+    @property
+    def _untracked(self) -> dict[str, Any]:
+        return {name: one for name, one in self._loop.channels.items() if isinstance(one, UntrackedValue)}
+
+    def notes(self, channel: str) -> list[Any]:
+        """Returns the values that were written to a channel since the checkpoint."""
+        return [value for _, name, value in self._loop.checkpoint_pending_writes if name == channel]
+
+    def complete_writes(self, work_id: str, writes: list[Write]) -> None:
+        """Adds to the writes of a work, if the checkpointer has got these."""
+        pending = self._loop.checkpoint_pending_writes
+        if any(id == work_id for id, _, _ in pending):
+            pending.extend((work_id, channel, value) for channel, value in writes)
+
+
+def _is_count(value: Any) -> bool:
+    """Reports whether an untracked value is a number, or numbers by names. Others may be secrets or
+    connections, which LangGraph promises never to store."""
+    if type(value) is dict and len(value) <= COUNTS_PER_CHANNEL_MAX:
+        return all(type(name) is str and type(count) in (int, float) for name, count in value.items())
+    return type(value) in (int, float)
 
 
 def is_of_node(config: RunnableConfig) -> bool:
     return keys.CONFIG_KEY_TASK_ID in config.get("configurable", {})
 
 
-Execute = Callable[[Work], Coroutine[Any, Any, Any]]
+class Handlers(NamedTuple):
+    is_active: Callable[[], bool]
+    """Reports whether the caller is in a run. Otherwise the others are not called."""
+    execute: Callable[[Work], Coroutine[Any, Any, Any]]
+    begin: Callable[[Loop], None]
+    add_metadata: Callable[[Loop, dict[str, Any]], None]
 
-_lock = threading.Lock()  # guards _installed
-_installed = False
 
+@functools.cache
+def install(handlers: Handlers) -> None:
+    """Makes LangGraph call the handlers. Raises `not_durable` if its version does not allow that."""
 
-def install(execute: Execute, is_active: Callable[[], bool]) -> None:
-    """Sends all work to `execute` wherever `is_active` returns True. Only the first call counts."""
-    global _installed
-
-    def wrap(owner: Any, name: str, describe: Callable[..., Work | None], *, is_async: bool) -> None:
-        original = getattr(owner, name)
-        call = original if is_async else functools.partial(_in_thread, original)
-
-        @functools.wraps(original)
-        def wrapper(*args: Any, **kwargs: Any) -> Any:
-            work = describe(call, *args, **kwargs) if is_active() else None
+    def work_wrapper(describe: Callable[..., Work | None], *, is_async: bool) -> Callable[..., Any]:
+        def wrapper(original: Any, *args: Any, **kwargs: Any) -> Any:
+            call = original if is_async else functools.partial(_in_thread, original)
+            work = describe(call, *args, **kwargs) if handlers.is_active() else None
             if work is None:
                 return original(*args, **kwargs)
-            return execute(work) if is_async else block_on(execute(work))
+            return handlers.execute(work) if is_async else block_on(handlers.execute(work))
 
-        setattr(owner, name, wrapper)
+        return wrapper
 
-    with _lock:
-        if not _installed:
-            wrap(_runner, "arun_with_retry", _node_work, is_async=True)
-            wrap(_runner, "run_with_retry", _node_work, is_async=False)
-            wrap(ToolNode, "_arun_one", _tool_work, is_async=True)
-            wrap(ToolNode, "_run_one", _tool_work, is_async=False)
-            setattr(_loop.PregelLoop, "_put_checkpoint_fut", _NoCheckpoint())  # noqa: B010
-        _installed = True
+    def begin(original: Any, loop: Any, **options: Any) -> Any:
+        if handlers.is_active():
+            handlers.begin(Loop(loop))
+            if isinstance(loop, _loop.SyncPregelLoop) and _is_in_event_loop():
+                loop.stack.callback(blocks_loop.set, blocks_loop.get())
+                blocks_loop.set(True)
+        return original(loop, **options)
+
+    def put_checkpoint(original: Any, loop: Any, metadata: dict[str, Any]) -> None:
+        if handlers.is_active() and metadata is not loop.checkpoint_metadata:
+            if metadata["source"] == "fork":  # LangGraph would count it as a superstep
+                loop.stop += 1
+            handlers.add_metadata(Loop(loop), metadata)
+        original(loop, metadata)
+
+    of_node, of_async_node = "task retry_policy configurable", "task retry_policy stream configurable"
+    of_tool = "self call input_type tool_runtime"
+    patches.apply(
+        [
+            Patch(_runner, "arun_with_retry", of_async_node, work_wrapper(_node_work, is_async=True), probe_calls=4),
+            Patch(_runner, "run_with_retry", of_node, work_wrapper(_node_work, is_async=False), probe_calls=4),
+            Patch(ToolNode, "_arun_one", of_tool, work_wrapper(_tool_work, is_async=True), probe_calls=1),
+            Patch(ToolNode, "_run_one", of_tool, work_wrapper(_tool_work, is_async=False), probe_calls=1),
+            Patch(_loop.PregelLoop, "_first", "self input_keys updated_channels", begin, probe_calls=2),
+            Patch(_loop.PregelLoop, "_put_checkpoint", "self metadata", put_checkpoint, probe_calls=6),
+        ]
+    )
+    setattr(_loop.PregelLoop, "_put_checkpoint_fut", _NoCheckpoint())  # noqa: B010
 
 
 class _NoCheckpoint:
@@ -270,7 +382,19 @@ def _tool_label(tool_call: Any) -> str:
 
 def block_on(coroutine: Coroutine[Any, Any, Any]) -> Any:
     """Runs a coroutine in an event loop of its own. The caller may be blocking another one."""
-    return _start_thread(asyncio.run, coroutine).result()
+    token = blocks_loop.set(blocks_loop.get() or _is_in_event_loop())
+    try:
+        return _start_thread(asyncio.run, coroutine).result()
+    finally:
+        blocks_loop.reset(token)
+
+
+def _is_in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 async def _in_thread(function: Any, *args: Any, **kwargs: Any) -> Any:

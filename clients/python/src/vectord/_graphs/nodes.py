@@ -18,7 +18,7 @@ import contextlib
 import contextvars
 import dataclasses
 import itertools
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from langgraph.errors import GraphBubbleUp, GraphInterrupt, GraphRecursionError, ParentCommand, is_invalid_resume
@@ -26,6 +26,7 @@ from langgraph.errors import GraphBubbleUp, GraphInterrupt, GraphRecursionError,
 from .. import AsyncRunningTask, Fail, StepPolicy, errors
 from .._adapters import Streamed, fitted
 from .._worker.journal import Journal
+from . import counts
 from .hooks import Future, Work, Write
 from .questions import AudienceOption, Questions
 from .stream import NodeStream
@@ -126,6 +127,8 @@ class Node:
             await self._wait_for_siblings()
             raise
 
+        if work.kind == "node":
+            await counts.note_writes(self.run.thread, work, step)
         if work.kind != "tool":
             await self.run.thread.mark(work.root_checkpoint, step, self.stream.message_ids)
         if self._command is not None:
@@ -206,6 +209,8 @@ class Node:
         except Paused as e:
             raise e.reason from None
         except GraphInterrupt as e:
+            step = self.run.journal.full_name(self.questions.next_step)
+            await counts.note_interrupt(self.run.thread, self._works_outwards(), step)
             await self.questions.add(e.args[0])
             return False
         except GraphRecursionError as e:  # a retry would count from zero
@@ -216,6 +221,12 @@ class Node:
             await self.questions.repeat()
             return False
         return True
+
+    def _works_outwards(self) -> Iterator[Work]:
+        """Yields this node's work, and then those around it."""
+        yield self.work
+        if isinstance(self._parent, Node):
+            yield from self._parent._works_outwards()
 
     async def _call(self) -> None:
         """Calls the node, and waits for the tasks and tools that it has left running."""

@@ -68,8 +68,8 @@ class Questions:
         self.answers, self.changed, self._asked, self._refused = [], {}, [], {}
 
         journal = self._task._journal  # pyright: ignore[reportPrivateUsage]
-        while journal.has_ended(journal.full_name(name := f"interrupt {len(self._asked) + 1}")):
-            asked = await self._task.step(name, _gone, returns=Asked)
+        while journal.has_ended(journal.full_name(self.next_step)):
+            asked = await self._task.step(self.next_step, _gone, returns=Asked)
             self._asked.append(asked)
             self.answers[asked["position"] :] = [await self._ask(f"question {len(self._asked)}", asked)]
 
@@ -102,8 +102,13 @@ class Questions:
         for provider_id in self._refused.keys() - answered:
             self.check_call(provider_id)
 
+    @property
+    def next_step(self) -> str:
+        """The name of the step that stores the next interrupt."""
+        return f"interrupt {len(self._asked) + 1}"
+
     async def _store(self, asked: Asked) -> None:
-        await self._task.step(f"interrupt {len(self._asked) + 1}", lambda: asked, returns=Asked)
+        await self._task.step(self.next_step, lambda: asked, returns=Asked)
 
     async def _ask(self, name: str, asked: Asked) -> Any:
         if not asked["reviews"]:

@@ -19,12 +19,10 @@ from typing import Any, NamedTuple
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import merge_configs
 from langgraph.checkpoint.base import BaseCheckpointSaver, CheckpointTuple
-from langgraph.graph.state import CompiledStateGraph
 from langgraph.pregel import Pregel
 
 from .. import AsyncRunningTask, Fail
 from .._worker.journal import Journal
-from .hooks import BRANCH, SENDS
 
 RUN_KEY = "vectord_run"  # in the metadata of a checkpoint
 START_KEY = "vectord_start"  # there too: the task's ID, and the name of the run's first step
@@ -55,10 +53,11 @@ class Thread:
         self.journal: Journal = task._journal  # pyright: ignore[reportPrivateUsage]
         self.graph = graph
         self.saver = saver
+        self.key = key
+        """Tells this run from others on the same thread."""
         self.speakers: dict[str, str] = {}
         """The steps that have streamed the text of messages, by the IDs of the messages."""
 
-        self._key = key
         self._step = str(task.current_step)
         self._start = f"{task.id} {self.journal.full_name('start')}"
         self._loop = asyncio.get_running_loop()
@@ -93,13 +92,17 @@ class Thread:
 
     async def mark(self, checkpoint: str, step: str, message_ids: list[str]) -> None:
         """Notes that the checkpointer is about to get the writes of a step."""
-        writes = [(MARK_CHANNEL, [self._superstep, step, message_ids])]
-        writer = str(uuid.uuid5(uuid.UUID(self._key), step))
+        await self.note("", checkpoint, MARK_CHANNEL, step, [self._superstep, step, message_ids])
+
+    async def note(self, namespace: str, checkpoint: str, channel: str, step: str, value: Any) -> None:
+        """Stores a value with a checkpoint, once for each channel and step. No graph has the channel."""
+        config = self._at(checkpoint, namespace)
+        writer = str(uuid.uuid5(uuid.UUID(self.key), f"{channel} {step}"))
 
         if asyncio.get_running_loop() is self._loop:
-            await self.saver.aput_writes(self._at(checkpoint), writes, writer)
+            await self.saver.aput_writes(config, [(channel, value)], writer)
         else:  # a node has called a graph with `invoke`
-            await asyncio.to_thread(self.saver.put_writes, self._at(checkpoint), writes, writer)
+            await asyncio.to_thread(self.saver.put_writes, config, [(channel, value)], writer)
 
     async def _resume(self, head: CheckpointTuple, newest: CheckpointTuple) -> RunnableConfig:
         """Goes back from the run's newest checkpoint to the last superstep that the task remembers."""
@@ -119,19 +122,7 @@ class Thread:
             is_replaced = at.metadata.get("source") == "fork"
             at = await self._parent(at)
 
-        self._check_next_nodes(target)
         return self._at(target.checkpoint["id"]) if forks else self._config
-
-    def _check_next_nodes(self, checkpoint: CheckpointTuple) -> None:
-        """Parks the task if new code has removed a node. LangGraph would end the run there."""
-        if not isinstance(self.graph, CompiledStateGraph):
-            return
-
-        values = checkpoint.checkpoint["channel_values"]
-        nodes = [channel.removeprefix(BRANCH) for channel in values if channel.startswith(BRANCH)]
-        for node in [*nodes, *(send.node for send in values.get(SENDS) or ())]:
-            if node not in self.graph.nodes:
-                self.task.park(f"the graph no longer has the node {node!r}, which comes next")
 
     def _has_begun(self) -> bool:
         """Reports whether a node has run. The input may have a step before it has a checkpoint."""
@@ -139,7 +130,7 @@ class Thread:
         return not first_steps.issuperset(self.journal.stored_within(self._step))
 
     def _is_own(self, checkpoint: CheckpointTuple) -> bool:
-        return checkpoint.metadata.get(RUN_KEY) == self._key
+        return checkpoint.metadata.get(RUN_KEY) == self.key
 
     def _is_of_forgotten_run(self, checkpoint: CheckpointTuple) -> bool:
         start = str(checkpoint.metadata.get(START_KEY))
@@ -152,8 +143,8 @@ class Thread:
     async def _parent(self, checkpoint: CheckpointTuple) -> CheckpointTuple | None:
         return await self.saver.aget_tuple(checkpoint.parent_config) if checkpoint.parent_config else None
 
-    def _at(self, checkpoint: str) -> RunnableConfig:
-        return merge_configs(self._config, {"configurable": {"checkpoint_ns": "", "checkpoint_id": checkpoint}})
+    def _at(self, checkpoint: str, namespace: str = "") -> RunnableConfig:
+        return merge_configs(self._config, {"configurable": {"checkpoint_ns": namespace, "checkpoint_id": checkpoint}})
 
 
 def _marks(checkpoint: CheckpointTuple) -> list[Mark]:

@@ -169,7 +169,7 @@ class AsyncRunningTask(BaseTask):
         await self._run_apart(step, call)
 
         if step.outcome is None:
-            await self._suspend(Open([name]))
+            await self._suspend(Open(list(step.waits) or [name]))
         return self._deliver(step)
 
     async def _run_apart(self, step: Step, call: StepCall) -> None:
@@ -188,7 +188,7 @@ class AsyncRunningTask(BaseTask):
             journal.give_up(step, by_group=ended.by_group)
             if not step.running:
                 journal.end(step, delivered=False)
-            elif not journal.suspended and not self._leased.undoing:
+            elif not journal.is_suspended() and not self._leased.undoing:
                 self._orphans[step] = _Orphan(step, work, e)
             raise
 
@@ -207,12 +207,19 @@ class AsyncRunningTask(BaseTask):
         self._journal.park(f"an earlier run has cancelled the step {step.name!r}, and this one does not", step.name)
 
     async def _run(self, step: Step, call: StepCall) -> None:
-        """Tries a step until it has ended, or its backoff is too long to keep the worker."""
+        """Tries a step until it has ended, its function waits, or its backoff is too long to keep
+        the worker."""
         if step.follows_marks:
             await self._flush()
 
         while True:
-            backoff = await self._try(step, call)
+            try:
+                backoff = await self._try(step, call)
+            except (errors.Suspended, BaseExceptionGroup):
+                if self._journal.pass_on_waits(step):
+                    return
+                raise
+
             if not 0 < backoff <= SHORT_BACKOFF_SECONDS:
                 return
 
@@ -427,25 +434,22 @@ class AsyncRunningTask(BaseTask):
         """Suspends the function. An asyncio task first lets the others go on until they wait,
         too."""
         journal = self._journal
-        journal.wait_for(wait.names)
+        trying = journal.wait_for(wait.names)
 
         try:
             await asyncio.sleep(0)
-            if self._is_helper():
+            if self.in_branch and not callers.blocks_loop.get():
                 await self._linger()
         except asyncio.CancelledError:
-            journal.withdraw(wait.names)
+            journal.withdraw(wait.names, trying)
             raise
 
-        journal.suspend()
+        journal.suspend(trying)
 
     async def _linger(self) -> None:
         """Waits until no other branch begins a step any more, or one has suspended the function."""
-        journal = self._journal
-        begun = -1
-        while not journal.suspended and begun != journal.begun:
-            begun = journal.begun
-            signal = None if self._orphans else journal.idleness(asyncio.get_running_loop())
+        for outer in self._journal.lingering():
+            signal = None if self._orphans else self._journal.idleness(asyncio.get_running_loop(), outer)
             if signal is not None:
                 await signal.wait_async()
             await asyncio.sleep(LINGER_SECONDS)

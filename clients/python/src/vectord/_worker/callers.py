@@ -1,10 +1,11 @@
 """Finds out from the call stack what Python does not tell: whether a step is called in a `finally`
-block, and who cancels it."""
+block, and who cancels it. Also knows whether the caller blocks an event loop."""
 
 from __future__ import annotations
 
 import ast
 import asyncio
+import contextvars
 import functools
 import itertools
 import linecache
@@ -12,6 +13,9 @@ import sys
 import traceback
 from types import FrameType
 from typing import Any
+
+blocks_loop = contextvars.ContextVar("vectord_blocks_loop", default=False)
+"""An event loop stands still until the caller returns, so the caller must not wait for other steps."""
 
 
 def in_finally() -> bool:
