@@ -119,32 +119,33 @@ def test_only_interrupts_count_anew(start: Start, queue: str, is_nested: bool) -
     assert task.result()["seen"] == expected["seen"]
 
 
-@pytest.mark.parametrize("nodes", [1, pytest.param(2, marks=long)])
-def test_blocking_call_asks_beside_a_sibling(start: Start, nodes: int) -> None:
+@pytest.mark.parametrize("sibling", ["step", pytest.param("node", marks=long)])
+def test_blocking_call_asks_beside_a_sibling(start: Start, sibling: str) -> None:
     """The sibling cannot end while the call blocks their event loop."""
     began, called = threading.Event(), threading.Event()
 
     def ask(_: Notes) -> Notes:
         return {"notes": [interrupt("Where?")]}
 
-    def idle(_: Notes) -> None:
-        pass
-
     async def blocks(state: Notes) -> Notes:
         await asyncio.to_thread(began.wait)
         called.set()
-        return side_by_side(*[ask, idle][:nodes]).invoke(state)
+        return side_by_side(ask).invoke(state)
 
-    async def sibling(_: Notes) -> Notes:
+    async def weather(_: Notes) -> None:
         began.set()
         await asyncio.to_thread(called.wait)
-        ledger.add("sibling")
-        return {"notes": ["sun"]}
+        ledger.add("weather")
 
-    task = start(running(side_by_side(blocks, sibling), {"notes": []}))
+    async def both(state: Notes) -> Notes:
+        task: Any = vectord.current_task()
+        return (await asyncio.gather(blocks(state), task.step("weather", weather, state)))[0]
+
+    graph = side_by_side(blocks, weather) if sibling == "node" else side_by_side(both)
+    task = start(running(graph, {"notes": []}))
     [name] = task.questions()
     task.answer(name, "Rome")
-    assert (task.result(), ledger.lines()) == ({"notes": ["Rome", "sun"]}, ["sibling"])
+    assert (task.result(), ledger.lines()) == ({"notes": ["Rome"]}, ["weather"])
 
 
 @pytest.mark.parametrize("change", ["missing", "signature", "not called"])

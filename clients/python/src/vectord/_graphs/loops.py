@@ -1,4 +1,4 @@
-"""Follows each graph and subgraph of a run, from its start or from the checkpoint that it has loaded."""
+"""Acts when a graph or a subgraph of a run begins, and when it makes a checkpoint."""
 
 from __future__ import annotations
 
