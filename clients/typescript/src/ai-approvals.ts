@@ -91,7 +91,7 @@ export class Approvals {
             const refine = own(this.settings.experimental_refineToolInput, call.tool);
             toolCall.input = refine ? await refine(input as never) : input; // for the tool, and for the chat
         } catch (error) {
-            return {type: 'denied', reason: `A person has changed the arguments, but they are invalid: ${messageOf(error)}`};
+            return {type: 'denied', reason: `A person has changed the arguments, but they are invalid: ${problemsOf(error)}`};
         }
         await this.steps.run(stepOf('edit', call), () => this.calls.showCall(call));
 
@@ -108,6 +108,13 @@ const typeOf = (status: Status) => (typeof status === 'object' ? status.type : s
 /** Returns a field, but no inherited one, because the model chooses the names of tools. */
 export function own<Value>(record: Partial<Record<string, Value>> | undefined, name: string): Value | undefined {
     return record && Object.hasOwn(record, name) ? record[name] : undefined;
+}
+
+/** Says what a schema has refused. The message of Zod's own error is JSON. */
+function problemsOf(error: unknown): string {
+    const issues = (error as {issues?: {path?: PropertyKey[]; message: string}[]} | undefined)?.issues;
+    if (!Array.isArray(issues)) return messageOf(error);
+    return issues.map(({path, message}) => (path?.length ? `${path.map(String).join('.')}: ${message}` : message)).join('; ');
 }
 
 async function validated(schema: unknown, value: unknown): Promise<unknown> {

@@ -331,7 +331,7 @@ test('an approval may give a reason or change the arguments', async (t) => {
 
     const events = (await eventsOf(id)).map(([, , chunk]) => chunk);
     assert.deepEqual(paid, ['milk']);
-    assert.match(results().join('|'), /^Too dear\.\|paid\|.*invalid.*\|Never gold\.$/s);
+    assert.match(results().join('|'), /^Too dear\.\|paid\|.*they are invalid: item: [^{]*expected string[^{]*\|Never gold\.$/s);
     assert.equal(chats[1][1].tool_calls[1].function.arguments, '{"item":"milk"}');
     assert.deepEqual(events.filter(({id}) => id === 0).at(-1), {id: 0, tool: 'pay', denied: 'Too dear.'});
     assert.deepEqual(events.filter(({id}) => id === 1).map((chunk) => chunk.result ?? chunk.arguments.item), ['tea', 'milk', 'paid']);
