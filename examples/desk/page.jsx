@@ -25,10 +25,15 @@ function Part({part}) {
         case 'text':
             return <p>{part.text}</p>;
         case 'tool-delegate':
-            return <div><small>“{part.input.job}” → {part.output ?? (part.errorText ? 'nobody' : '…')}</small></div>;
+            return <div><small>“{part.input.job}” → {outcomeOf(part)}</small></div>;
         case 'tool-question':
             return part.state === 'input-available' && <Question {...part.input} toolCallId={part.toolCallId}/>;
     }
+}
+
+function outcomeOf({output, errorText}) {
+    if (!errorText) return output ?? '…';
+    return ['cancelled', 'failed'].includes(errorText) ? errorText : 'nobody';
 }
 
 function Question({question, choices, toolCallId}) {

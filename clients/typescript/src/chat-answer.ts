@@ -1,4 +1,4 @@
-import type {UIMessageChunk} from 'ai';
+import type {UIMessage, UIMessageChunk} from 'ai';
 import type {StreamEvent, ToolCallChunk, ToolResultChunk} from './events.js';
 
 /** Says from whom a part of a message comes. */
@@ -21,6 +21,16 @@ export type Notice = 'waiting' | 'truncated' | 'cancelled';
 
 export const noticeChunk = (notice: Notice): UIMessageChunk => ({type: 'data-notice', id: notice, data: notice});
 
+/** Returns a message as it looks after the cancellation of its run: no part waits any more. */
+export function cancelled<Message extends UIMessage>(message: Message): Message {
+    const kept = message.parts.filter((part) => part.type !== 'data-notice' || part.id === 'truncated');
+    const parts = kept.map((part) => {
+        const isOpenCall = 'toolCallId' in part && !part.state.startsWith('output-');
+        return isOpenCall ? {...part, state: 'output-error', errorText: 'cancelled', approval: undefined} : part;
+    });
+    return {...message, parts: [...parts, noticeChunk('cancelled')]};
+}
+
 /** An event that adds something to the message. */
 type Shown = Extract<StreamEvent, {type: 'chunk' | 'tool_call' | 'tool_result' | 'truncated'}>;
 
@@ -40,6 +50,8 @@ export class Answer {
     private readonly openTexts = new Set<string>();
     /** The ids of the calls that have a part. */
     private readonly calls = new Set<string>();
+    /** The ids of those calls that have no result. */
+    private readonly openCalls = new Set<string>();
 
     constructor(readonly runId: string) {}
 
@@ -62,6 +74,7 @@ export class Answer {
     redraw(): UIMessageChunk[] {
         this.openTexts.clear();
         this.calls.clear();
+        this.openCalls.clear();
         return [{type: 'reset-step'}, ...this.events.flatMap((event) => this.draw(event))];
     }
 
@@ -79,6 +92,11 @@ export class Answer {
         return ends;
     }
 
+    /** Returns the chunks that end all open calls with an error. */
+    failCalls(errorText: string): UIMessageChunk[] {
+        return Array.from(this.openCalls, (toolCallId) => ({type: 'tool-output-error', toolCallId, errorText}));
+    }
+
     /** Returns the id of a call's part. Two tasks of a run may use the same id for their calls. */
     callId(taskId: string, id: string): string {
         return taskId === this.runId ? id : `${taskId}/${id}`;
@@ -89,6 +107,7 @@ export class Answer {
         const toolCallId = this.callId(taskId, call.id);
         const isNew = !this.calls.has(toolCallId);
         this.calls.add(toolCallId);
+        this.openCalls.add(toolCallId);
         return {
             type: 'tool-input-available',
             toolCallId,
@@ -150,6 +169,7 @@ export class Answer {
         const toolCallId = this.callId(taskId, outcome.id);
         // The SDK refuses a result without its call, which the server may have dropped.
         const chunks = this.calls.has(toolCallId) ? [] : [this.drawCall(taskId, {...outcome, arguments: undefined})];
+        this.openCalls.delete(toolCallId);
 
         if (outcome.denied !== undefined) {
             const approvalId = toolCallId; // the SDK keeps the reason in an approval

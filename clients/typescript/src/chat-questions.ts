@@ -20,6 +20,9 @@ export interface Reply extends Address {
     response: unknown;
 }
 
+/** The chunks that show replies which the server may not have yet, by the id of their question. */
+export type Drafts = Record<string, UIMessageChunk>;
+
 /** Begins the id of an approval, or of a part `tool-question`. The address follows as JSON. */
 const addressMark = 'vectord-question:';
 
@@ -35,13 +38,15 @@ export function approveWith(id: string, changed: Record<string, unknown>): {id: 
     return {id, approved: true, reason: argumentsMark + JSON.stringify(changed)};
 }
 
-/** Returns the chunks that ask the open questions of a run. */
-export function drawQuestions(answer: Answer, run: Run): UIMessageChunk[] {
-    return run.tasks.flatMap((task) => (task.questions ?? []).flatMap((question) => drawQuestion(answer, task, question)));
+/** Returns the chunks that ask the open questions of a run, each with its draft if it has one. */
+export function drawQuestions(answer: Answer, run: Run, drafts: Drafts = {}): UIMessageChunk[] {
+    return run.tasks.flatMap(({taskId, attempt, questions}) => (questions ?? []).flatMap((question) => {
+        const id = addressMark + JSON.stringify({taskId, name: question.name, attempt} satisfies Address);
+        return drawQuestion(answer, id, taskId, question).concat(drafts[id] ?? []);
+    }));
 }
 
-function drawQuestion(answer: Answer, {taskId, attempt}: Task, {name, question, choices}: Question): UIMessageChunk[] {
-    const id = addressMark + JSON.stringify({taskId, name, attempt} satisfies Address);
+function drawQuestion(answer: Answer, id: string, taskId: string, {question, choices}: Question): UIMessageChunk[] {
     const isApproval = isCall(question) && choices?.some((choice) => choice === 'approve' || choice === 'deny');
     if (!isApproval) {
         const providerMetadata = answer.metadata(taskId);
@@ -68,6 +73,20 @@ export function hasAllReplies({messages}: {messages: UIMessage[]}): boolean {
 export function repliesIn(message: UIMessage | undefined): Reply[] {
     const replies = askingParts(message).map(({part, address}) => ({...address, response: responseOf(part)}));
     return replies.filter(({response}) => response !== undefined);
+}
+
+/** Returns the replies in a message in a form that can be drawn again after a reload. */
+export function draftsIn(message: UIMessage | undefined): Drafts {
+    const drafts: Drafts = {};
+    for (const {part} of askingParts(message)) {
+        if (part.state === 'output-available') {
+            drafts[part.toolCallId] = {type: 'tool-output-available', toolCallId: part.toolCallId, output: part.output};
+        } else if (part.state === 'approval-responded') {
+            const {id, approved, reason} = part.approval;
+            drafts[id] = {type: 'tool-approval-response', approvalId: id, approved, reason};
+        }
+    }
+    return drafts;
 }
 
 function askingParts(message: UIMessage | undefined): {part: ToolPart; address: Address}[] {

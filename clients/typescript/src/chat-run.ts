@@ -1,6 +1,6 @@
 import type {UIMessageChunk} from 'ai';
 import {Answer, noticeChunk} from './chat-answer.js';
-import {drawQuestions, type Reply} from './chat-questions.js';
+import {type Drafts, drawQuestions, type Reply} from './chat-questions.js';
 import {Conflict, EventsLost, Unavailable, VectordError} from './errors.js';
 import type {StreamEvent} from './events.js';
 import {stringify} from './json.js';
@@ -8,6 +8,8 @@ import {Runs} from './runs.js';
 import type {Run, TaskStatus} from './schema.js';
 import {type ClientOptions, pathOf, Transport} from './transport.js';
 
+/** If the first response takes longer, the URL is probably wrong, or the origin is refused. */
+const firstContactMaxMs = 15_000;
 /** After a question, the events that belong to it get this time to arrive. */
 const settleMs = 150;
 /** A stream does not tell that its run waits for the staff. So if it is quiet, the page looks. */
@@ -19,6 +21,8 @@ export class ChatRun {
     readonly id: string;
     /** The chunks that show the whole answer, as soon as the run has ended. */
     ended: UIMessageChunk[] | undefined;
+    /** The server has responded for this run. From then on, the page waits without a limit. */
+    reached = false;
     /** The answer so far, while it waits for replies. Otherwise `follow` begins a new one. */
     private paused: Answer | undefined;
     private readonly transport: Transport;
@@ -41,7 +45,9 @@ export class ChatRun {
      * Sends replies, and then yields the chunks of the message until the run ends or has questions.
      * It must stop for those, because the SDK sends replies only when no response is streaming.
      */
-    async *follow(replies: Reply[], signal: AbortSignal): AsyncGenerator<UIMessageChunk[]> {
+    async *follow(replies: Reply[], drafts: Drafts, signal: AbortSignal): AsyncGenerator<UIMessageChunk[]> {
+        if (!this.reached) await this.reach(signal);
+
         const answer = this.paused ?? new Answer(this.id);
         this.paused = undefined;
 
@@ -59,7 +65,9 @@ export class ChatRun {
         for await (const event of this.eventsAndLooks(answer.after, signal)) {
             if (event.type === 'end') {
                 const outcome = await this.drawOutcome(event.status);
-                this.ended = [start, ...answer.redraw(), ...answer.endTexts(), ...outcome];
+                const parts = [...answer.redraw(), ...answer.endTexts()];
+                const failures = event.status === 'completed' ? [] : answer.failCalls(event.status);
+                this.ended = [start, ...parts, ...failures, ...outcome];
                 yield this.ended;
                 return;
             }
@@ -75,10 +83,23 @@ export class ChatRun {
 
             if (hasQuestions) {
                 this.paused = answer;
-                const questions = drawQuestions(answer, event.run);
+                const questions = drawQuestions(answer, event.run, drafts);
                 yield [...answer.endTexts(), ...questions, {type: 'finish', finishReason: 'tool-calls'}];
                 return;
             }
+        }
+    }
+
+    /** Waits for the first response. In a browser, a refused origin looks like an outage. */
+    private async reach(signal: AbortSignal): Promise<void> {
+        try {
+            await this.transport.call('GET', `${pathOf('tasks', this.id)}/run`, {retryForMs: firstContactMaxMs, signal});
+            this.reached = true;
+        } catch (cause) {
+            if (!(cause instanceof Unavailable) || cause.status !== undefined) throw cause;
+
+            const origin = globalThis.location?.origin ?? 'and the origin of this page';
+            throw new Unavailable(`cannot reach vectord at ${this.transport.url}: if it runs there, start it with --cors ${origin}`, {cause});
         }
     }
 

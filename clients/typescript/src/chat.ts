@@ -8,8 +8,8 @@
  */
 
 import type {ChatTransport, UIMessage, UIMessageChunk} from 'ai';
-import type {Origin} from './chat-answer.js';
-import {hasAllReplies, repliesIn, type Reply} from './chat-questions.js';
+import {cancelled, type Origin} from './chat-answer.js';
+import {type Drafts, draftsIn, hasAllReplies, repliesIn, type Reply} from './chat-questions.js';
 import {ChatRun} from './chat-run.js';
 
 export type {Notice, Origin} from './chat-answer.js';
@@ -45,7 +45,14 @@ export function durableChat<Message extends UIMessage = UIMessage>(options: Dura
     const {id = 'chat', storage = globalThis.sessionStorage} = options;
     const store = new Store<Message>(storage, `vectord-chat:${id}`);
     const transport = new DurableTransport(options, store);
-    return {id, transport, messages: store.saved?.messages ?? [], sendAutomaticallyWhen: hasAllReplies};
+
+    // The SDK calls this after each reply, while the transport gets the replies only all at once.
+    function sendAutomaticallyWhen(chat: {messages: UIMessage[]}): boolean {
+        store.update({drafts: draftsIn(chat.messages.at(-1))});
+        return hasAllReplies(chat);
+    }
+
+    return {id, transport, messages: store.saved?.messages ?? [], sendAutomaticallyWhen};
 }
 
 /** Says from whom a text or a tool call comes. It returns undefined for the user's own parts. */
@@ -66,7 +73,10 @@ class DurableTransport<Message extends UIMessage> implements ChatTransport<Messa
     /** @internal */
     constructor(private readonly options: DurableChatOptions, private readonly store: Store<Message>) {
         if (!options.url) throw new TypeError('a durable chat needs the url of vectord');
-        if (store.saved && !store.saved.ended) this.run = this.open(store.saved.ticket);
+        if (!store.saved || store.saved.ended) return;
+
+        this.run = this.open(store.saved.ticket);
+        this.run.reached = store.saved.reached ?? false;
     }
 
     async sendMessages(request: Request<Message>): Promise<ReadableStream<UIMessageChunk>> {
@@ -74,20 +84,20 @@ class DurableTransport<Message extends UIMessage> implements ChatTransport<Messa
         const continued = trigger === 'submit-message' ? messages.find(({id}) => id === messageId) : undefined;
         if (continued?.role === 'assistant') {
             if (continued.id !== this.run?.id) throw new Error('this answer has ended: send a new message');
-            return this.follow(this.run, repliesIn(continued), abortSignal);
+            return this.follow(this.run, repliesIn(continued), {}, abortSignal);
         }
 
         const run = this.open(await this.submit(request));
-        if (this.run?.id !== run.id) this.abandon(this.run); // nobody would answer its questions
+        if (this.run?.id !== run.id) this.supersede(messages);
         this.run = run;
         this.store.save({messages, ticket: run.ticket});
-        return this.follow(run, [], abortSignal);
+        return this.follow(run, [], {}, abortSignal);
     }
 
     async reconnectToStream({abortSignal}: {abortSignal?: AbortSignal}): Promise<ReadableStream<UIMessageChunk> | null> {
         this.resumes++;
-        const ended = this.store.saved?.ended;
-        if (!ended) return this.run ? this.follow(this.run, [], abortSignal) : null;
+        const {ended, drafts = {}} = this.store.saved ?? {};
+        if (!ended) return this.run ? this.follow(this.run, [], drafts, abortSignal) : null;
 
         return new ReadableStream({
             start(controller) {
@@ -121,16 +131,16 @@ class DurableTransport<Message extends UIMessage> implements ChatTransport<Messa
         return ((await response.json()) as {ticket: string}).ticket;
     }
 
-    private follow(run: ChatRun, replies: Reply[], stop: AbortSignal | undefined): ReadableStream<UIMessageChunk> {
+    private follow(run: ChatRun, replies: Reply[], drafts: Drafts, stop: AbortSignal | undefined): ReadableStream<UIMessageChunk> {
         this.cancelAt(stop, run);
 
         const reading = new AbortController();
-        const batches = run.follow(replies, reading.signal);
+        const batches = run.follow(replies, drafts, reading.signal);
         return new ReadableStream({
             pull: async (controller) => {
                 try {
                     const chunks = await nextChunks(batches);
-                    this.keepIfEnded(run);
+                    this.keepProgress(run);
                     if (chunks) return chunks.forEach((chunk) => controller.enqueue(chunk));
                     controller.close();
                 } catch (error) {
@@ -154,15 +164,30 @@ class DurableTransport<Message extends UIMessage> implements ChatTransport<Messa
         else stop?.addEventListener('abort', cancel, {once: true});
     }
 
+    /**
+     * Cancels the previous run, because nobody would answer its questions, and closes its parts.
+     * Chunks can change only the new answer. So this replaces the old one in the chat's own array,
+     * which the SDK shows again with the first chunk.
+     */
+    private supersede(messages: Message[]): void {
+        if (!this.run || this.run.ended) return;
+        this.abandon(this.run);
+
+        const index = messages.findIndex(({id}) => id === this.run?.id);
+        if (index >= 0) messages[index] = cancelled(messages[index]!);
+    }
+
     private abandon(run: ChatRun | undefined): void {
         if (!run || run.ended) return;
         run.cancel().catch((error: unknown) => console.warn(`vectord: could not cancel the run ${run.id}:`, error));
     }
 
-    /** Keeps the whole answer, so that a reload shows it even after its ticket has expired. */
-    private keepIfEnded({ticket, ended}: ChatRun): void {
+    private keepProgress({ticket, reached, ended}: ChatRun): void {
         const {saved} = this.store;
-        if (ended && saved?.ticket === ticket && !saved.ended) this.store.save({...saved, ended});
+        if (saved?.ticket !== ticket) return;
+
+        if (reached && !saved.reached) this.store.update({reached});
+        if (ended && !saved.ended) this.store.update({ended});
     }
 }
 
@@ -185,7 +210,10 @@ interface Saved<Message> {
     messages: Message[];
     /** Opens the run of the last answer. */
     ticket: string;
-    /** The chunks of the last answer, if its run has ended. */
+    /** The server has responded for that run. */
+    reached?: boolean;
+    drafts?: Drafts;
+    /** The chunks of the last answer, if its run has ended. They outlast the ticket. */
     ended?: UIMessageChunk[];
 }
 
@@ -196,6 +224,10 @@ class Store<Message> {
     constructor(private readonly storage: DurableChatOptions['storage'], private readonly key: string) {
         const text = storage?.getItem(key);
         if (text) this.saved = JSON.parse(text) as Saved<Message>;
+    }
+
+    update(changes: Partial<Saved<Message>>): void {
+        if (this.saved) this.save({...this.saved, ...changes});
     }
 
     save(saved: Saved<Message>): void {

@@ -103,6 +103,38 @@ test('the transport shows runs in a chat', {concurrency: true}, async (t) => {
             await becomes(() => chat.lastMessage.parts.map(lineOf).sort(), lines); // the children race
         },
 
+        async 'replies outlast a reload while another question is open'() {
+            const {chat, storage} = open();
+            const asking = ({lastMessage}) => lastMessage.parts.filter(({state}) => ['approval-requested', 'input-available'].includes(state));
+            await chat.sendMessage({text: 'three'});
+            await eventually(() => chat.resumeStream().then(() => asking(chat).length === 3));
+
+            const {id} = asking(chat).find((part) => part.approval).approval;
+            await chat.addToolApprovalResponse(approveWith(id, {euros: 20}));
+            await chat.addToolOutput({tool: 'question', toolCallId: asking(chat)[0].toolCallId, output: 'S'});
+
+            const {chat: reloaded} = open(storage);
+            await reloaded.resumeStream();
+            assert.equal(asking(reloaded).length, 1);
+
+            await reloaded.addToolOutput({tool: 'question', toolCallId: asking(reloaded)[0].toolCallId, output: 'M'});
+            const lines = ['Done.', 'Size M.', 'Size S.', 'tool-refund output-available 20 paid 20'];
+            await becomes(() => reloaded.lastMessage.parts.map(lineOf).sort(), lines.map((line) => `child clerk ${line}`));
+        },
+
+        async 'a cancelled run has no open parts'() {
+            const {chat, storage, transport, shows} = open();
+            const closed = ['clerk tool-refund output-error 50 cancelled', 'data-notice cancelled'];
+            await chat.sendMessage({text: 'refund'});
+            await chat.sendMessage({text: 'refund'});
+            assert.deepEqual(chat.messages[1].parts.map(lineOf), closed);
+            assert.deepEqual(open(storage).chat.messages[1].parts.map(lineOf), closed);
+
+            await transport.cancel();
+            await chat.resumeStream();
+            await shows('ready', ...closed);
+        },
+
         async 'a refused reply can be given again'() {
             const {chat, shows} = open();
             const reply = (output) => chat.addToolOutput({tool: 'question', toolCallId: chat.lastMessage.parts[0].toolCallId, output});
@@ -155,6 +187,41 @@ test('the transport shows runs in a chat', {concurrency: true}, async (t) => {
         },
     };
     await Promise.all(Object.entries(scenes).map(([name, scene]) => t.test(name, scene)));
+});
+
+test('only a server that has never responded is an error', async (t) => {
+    const shop = await startShop(t);
+    startWorker(t, chatAgent(shop.server.url, apiKey));
+
+    // Each failed request takes a minute.
+    let failuresLeft = Infinity;
+    let skippedMs = 0;
+    const now = performance.now.bind(performance);
+    t.mock.method(performance, 'now', () => now() + skippedMs);
+    function failingFetch(url, init) {
+        if (!url.startsWith(shop.server.url) || failuresLeft-- <= 0) return fetch(url, init);
+        skippedMs += 60_000;
+        return Promise.reject(new TypeError('Failed to fetch'));
+    }
+
+    globalThis.location = {origin: 'https://shop.example'};
+    atEnd(t, () => delete globalThis.location);
+
+    const saved = new Map();
+    const storage = {getItem: (key) => saved.get(key), setItem: (key, text) => saved.set(key, text)};
+    const open = () => new Chat(durableChat({url: shop.server.url, api: `${shop.origin}/api/chat`, storage, fetch: failingFetch}));
+
+    const chat = open();
+    void chat.sendMessage({text: 'size'});
+    await becomes(() => chat.error?.message, `cannot reach vectord at ${shop.server.url}: if it runs there, start it with --cors https://shop.example`);
+
+    // The ticket is still there. After the first contact, even a reload waits for the server.
+    for (const failures of [0, 3]) {
+        failuresLeft = failures;
+        const reloaded = open();
+        await reloaded.resumeStream();
+        assert.deepEqual(reloaded.lastMessage.parts.map(lineOf), ['tool-question input-available']);
+    }
 });
 
 test('long: useChat in Chromium survives reloads and crashes, and has approvals', needsChromium, async (t) => {
@@ -213,7 +280,13 @@ test('long: useChat in Chromium survives reloads and crashes, and has approvals'
     await page.getByText('Approve').click();
     await ends('tool-refund output-available: paid 50', 'Done.');
 
+    // A new message takes the buttons away.
     await send('refund');
+    await shows('ready', 'ApproveDeny');
+    history.push('tool-refund output-error: undefined', 'cancelled');
+
+    await send('refund');
+    await shows('ready', 'ApproveDeny');
     await page.getByText('Deny').click();
     await ends('tool-refund output-denied: too much', 'Done.');
 
@@ -231,6 +304,6 @@ test('long: useChat in Chromium survives reloads and crashes, and has approvals'
     await page.getByText('Stop').click();
     await shop.hasStatus(shop.runs.at(-1), 'cancelled');
 
-    assert.equal(shop.runs.length, 5);
+    assert.equal(shop.runs.length, 6);
     assert.deepEqual(keys, new Set([undefined, 'ticket']));
 });
