@@ -410,6 +410,6 @@ def _die_when_held(journals: list[Journal], held: Path) -> None:
         with journal._lock:  # pyright: ignore[reportPrivateUsage]
             running = list(journal._running.values())  # pyright: ignore[reportPrivateUsage]
             outer_steps = [step.outer for step in running]
-            busy = [step for step in running if not step.waits and step not in outer_steps]
+            busy = [step for step in running if step not in outer_steps]
             if len(busy) <= calls and not journal.outbox.unsent_bytes:
                 os.kill(os.getpid(), signal.SIGKILL)

@@ -37,7 +37,7 @@ class Run(Protocol):
 class Try:
     """One call of the function of a step."""
 
-    __slots__ = ("abandoned", "announced", "began", "flow", "running", "step")
+    __slots__ = ("abandoned", "announced", "began", "flow", "running", "step", "suspended", "waits")
 
     def __init__(self, step: str, *, announced: bool, flow: object = None) -> None:
         self.step = step
@@ -50,6 +50,10 @@ class Try:
         """The server knows that it runs."""
         self.abandoned = False
         """It has timed out, but its thread may go on."""
+        self.waits: dict[str, None] = {}
+        """The names of the inner steps for which its function waits."""
+        self.suspended = False
+        """Its function has got Suspended, so whatever it returns is no outcome."""
 
     def seconds(self) -> float:
         return time.perf_counter() - self.began

@@ -102,7 +102,7 @@ async def _step_in_thread(running: RunningTask, name: str, body: Body, policy: S
         await asyncio.wait([thread])
         return thread.result()
     except asyncio.CancelledError:
-        if running._journal.suspended:  # pyright: ignore[reportPrivateUsage]
+        if running._journal.is_suspended():  # pyright: ignore[reportPrivateUsage]
             await _outlast(thread)  # another tool waits, which must not cost this call
         raise
     finally:  # the loop stops when `run_sync` returns

@@ -22,11 +22,11 @@ class Calls:
     def check(self, *, at_end: bool = False) -> None:
         """Raises a final error if a call was forgotten."""
         name = self.dropped or (next(iter(self.open.values()), None) if at_end else None)
-        if name is not None and not self._journal.suspended:
+        if name is not None and not self._journal.is_suspended():
             self.reject(name)
 
     def reject(self, name: str) -> NoReturn:
-        self._journal.reject("missing_await", f"task.{name} was not awaited: write await task.{name}(…)")
+        self._journal.reject("missing_await", f"task.{name} was not awaited: write await task.{name}(…) in an async def")
 
 
 class Pending(Coroutine[Any, Any, Any]):

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import dataclasses
 import hashlib
 import re
@@ -21,7 +22,7 @@ import sys
 import threading
 import time
 import typing
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from typing import Any, Literal, NamedTuple, NoReturn
 
 import msgspec
@@ -59,6 +60,9 @@ ChunkType = Literal["chunk", "tool_call", "tool_result"]
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 
+_prefix: contextvars.ContextVar[tuple[Step | None, str]] = contextvars.ContextVar("vectord_prefix", default=(None, ""))
+"""An outer step, and the text that begins the names of the caller's steps in it."""
+
 
 @dataclasses.dataclass(eq=False, slots=True)
 class Step:
@@ -73,7 +77,7 @@ class Step:
     inner: dict[str, Stored | None] = dataclasses.field(default_factory=dict[str, Stored | None])
     """The names that the present try has used, with what this run knows of its function steps."""
     asked: dict[str, int] = dataclasses.field(default_factory=dict[str, int])
-    """How often the present try has asked each question, by its digest."""
+    """How often the present try has asked each question, by its first name."""
     begun: int = 0
     """How many steps have begun within it."""
     waits: Sequence[str] = ()
@@ -143,7 +147,7 @@ class Journal:
         self.begun = 0
         """How many steps have begun."""
         self._waits: dict[str, None] = {}  # the names of the steps for which the task must wait, in order
-        self._asked: dict[str, int] = {}  # how often this run has asked each question, by its digest
+        self._asked: dict[str, int] = {}  # how often this run has asked each question, by its first name
         self._asked_anew: set[str] = set()  # the outer steps, or "", with a new question without a name
         self.suspended = False
         self.mistake: errors.Fail | None = None
@@ -503,11 +507,24 @@ class Journal:
         if outer is None or not _is_name(name):
             return name
 
+        prefixed_step, prefix = _prefix.get()
+        if prefixed_step is outer:
+            name = prefix + name
+
         whole = outer.name + WITHIN + name
         if len(whole.encode()) <= INNER_NAME_BYTES_MAX:
             return whole
         short = digest(whole.encode()) + WITHIN + name
         return short.encode()[:INNER_NAME_BYTES_MAX].decode(errors="ignore")
+
+    @contextlib.contextmanager
+    def prefixed(self, prefix: str) -> Generator[None]:
+        """Gives a block in an outer step names of its own, for a function that runs there twice."""
+        token = _prefix.set((self.outer_step(), prefix))
+        try:
+            yield
+        finally:
+            _prefix.reset(token)
 
     def _outer_steps(self) -> list[Step]:
         """Returns the steps around the caller, the innermost first."""
@@ -668,7 +685,8 @@ class Journal:
         with self._lock:
             outer = self.outer_step()
             asked = self._asked if outer is None else outer.asked
-            count = asked[fields["type"]] = asked.get(fields["type"], 0) + 1
+            first_name = self.full_name(ASK_PREFIX + fields["type"])
+            count = asked[first_name] = asked.get(first_name, 0) + 1
 
             name = self.full_name(ASK_PREFIX + fields["type"] + (f" {count}" if count > 1 else ""))
             if name not in self._stored:

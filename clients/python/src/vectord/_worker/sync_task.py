@@ -120,13 +120,20 @@ class RunningTask(BaseTask):
             journal.end(step, delivered=True)
 
         if step.outcome is None:
-            self._suspend(Open([name]))
+            self._suspend(Open(list(step.waits) or [name]))
         return self._deliver(step)
 
     def _run(self, step: Step, call: StepCall) -> None:
-        """Tries a step until it has ended, or its backoff is too long to keep the worker."""
+        """Tries a step until it has ended, its function waits, or its backoff is too long to keep
+        the worker."""
         while True:
-            backoff = self._try(step, call)
+            try:
+                backoff = self._try(step, call)
+            except (errors.Suspended, BaseExceptionGroup):
+                if self._journal.pass_on_waits(step):
+                    return
+                raise
+
             if not 0 < backoff <= SHORT_BACKOFF_SECONDS:
                 return
 
@@ -318,20 +325,17 @@ class RunningTask(BaseTask):
     def _suspend(self, wait: Open) -> NoReturn:
         """Suspends the function. A helper thread first lets the others go on until they wait,
         too."""
-        self._journal.wait_for(wait.names)
+        trying = self._journal.wait_for(wait.names)
 
-        in_helper_thread = self._is_helper() and asyncio_task() is None
+        in_helper_thread = self.in_branch and asyncio_task() is None
         if in_helper_thread:
             self._linger()
-        self._journal.suspend()
+        self._journal.suspend(trying)
 
     def _linger(self) -> None:
         """Waits until no other branch begins a step any more, or one has suspended the function."""
-        journal = self._journal
-        begun = -1
-        while not journal.suspended and begun != journal.begun:
-            begun = journal.begun
-            if (signal := journal.idleness(None)) is not None:
+        for outer in self._journal.lingering():
+            if (signal := self._journal.idleness(None, outer)) is not None:
                 signal.wait()
             time.sleep(LINGER_SECONDS)
 
