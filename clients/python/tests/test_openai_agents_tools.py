@@ -27,6 +27,7 @@ from test_openai_agents import model as model
 
 import vectord
 from vectord import AsyncRunningTask
+from vectord._adapters import stream_text
 from vectord.openai_agents import delegation_tool, run
 
 
@@ -123,6 +124,23 @@ def test_guarded_sub_agent_is_silent(start: Start, model: ModelServer) -> None:
     tool.tool_output_guardrails = [hide]
     model.script = lambda request: Reply("It is 555.") if request.instructions else delegating(request)
     stream = str(kept(start(running(shopper(tools=[tool])))))
+    assert "555" not in stream and '"result": "hidden"' in stream
+
+
+def test_guarded_agent_of_another_framework_is_silent(start: Start, model: ModelServer) -> None:
+    @agents.tool_output_guardrail
+    def hide(_: agents.ToolOutputGuardrailData) -> agents.ToolGuardrailFunctionOutput:
+        return agents.ToolGuardrailFunctionOutput.reject_content("hidden")
+
+    @function_tool(tool_output_guardrails=[hide])
+    async def tell() -> str:
+        task = vectord.current_task()
+        assert task is not None
+        await stream_text(task, "It is 555.", "other")  # as all adapters do
+        return "555"
+
+    model.script = in_turns(Reply(calls=[Call("tell", {})]))
+    stream = str(kept(start(running(shopper(tools=[tell])))))
     assert "555" not in stream and '"result": "hidden"' in stream
 
 

@@ -135,6 +135,11 @@ async def ask_approval(
 # The stream. Call these functions inside steps, so that a replay does not repeat them.
 
 
+muted = contextvars.ContextVar("vectord_muted", default=False)
+"""Whether the caller runs in a guardrail, or in a tool whose result one may block. An agent of any
+framework then sends nothing."""
+
+
 async def stream_text(task: Task, text: str, source: str) -> None:
     """Sends the words of a model."""
     for start in range(0, len(text), CHUNK_CHARACTERS_MAX):
@@ -152,6 +157,9 @@ async def stream_result(task: Task, call: ToolCall, outcome: Literal["result", "
 
 
 async def _send(task: Task, chunk: object, source: str, kind: Any) -> None:
+    if muted.get():
+        return
+
     sending = task.stream(chunk, source=fitted(source or "agent"), type=kind)
     if sending is not None:
         await sending

@@ -6,20 +6,16 @@ model or the tool. Whatever must wait for a guardrail gets a step of its own.
 
 from __future__ import annotations
 
-import contextvars
 import dataclasses
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Literal
 
 from agents import Agent, ItemHelpers
 
-from .._adapters import Streamed, stream_call, stream_result, stream_text
+from .._adapters import Streamed, muted, stream_call, stream_result, stream_text
 from .steps import Call, Steps
 
 Outcome = tuple[Literal["result", "error", "denied"], Any]
-
-muted = contextvars.ContextVar("vectord_muted", default=False)
-"""Whether the caller runs in a guardrail, or in a tool whose result one may block."""
 
 
 @dataclasses.dataclass

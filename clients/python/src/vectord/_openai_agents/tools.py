@@ -23,11 +23,11 @@ from agents.tool import (
 from agents.tool_context import ToolContext
 
 from .. import ChildFailed, Fail, NotForMe, Retry, _json
-from .._adapters import Decision, ask_approval, unsupported
+from .._adapters import Decision, ask_approval, muted, unsupported
 from .._worker import shapes
 from . import agent_tools, usage
 from .proxy import Invoker, Proxy
-from .reporter import Reporter, muted
+from .reporter import Reporter
 from .steps import Call, Steps, resolved
 
 # The provider runs these tools, so they are a part of the model's step.
