@@ -11,6 +11,10 @@ from pydantic_ai.models.function import AgentInfo, DeltaToolCall, DeltaToolCalls
 WORD_SECONDS = 0.1  # slow enough to reload the page, or to kill the worker
 
 
+def words(text: str) -> set[str]:
+    return set(re.findall(r"\w+", text.lower()))
+
+
 async def reply(messages: list[ModelMessage], info: AgentInfo) -> AsyncIterator[str | DeltaToolCalls]:
     """Delegates each sentence of the customer, and then reads the results out."""
     prompt = next(str(part.content) for part in messages[0].parts if isinstance(part, UserPromptPart))
@@ -25,7 +29,7 @@ async def reply(messages: list[ModelMessage], info: AgentInfo) -> AsyncIterator[
     if results:
         answer = " ".join(results)
     elif memories and prompt.endswith("?"):
-        best = max(memories, key=lambda memory: len(set(prompt.split()) & set(memory.split())))
+        best = max(memories, key=lambda memory: len(words(prompt) & words(memory)))
         answer = f"I only know what you have told me: {best}"
     else:
         answer = "None of us can help with that, but I will remember it."
