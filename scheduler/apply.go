@@ -147,6 +147,8 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		value, refusal, err = decoded(body, x.forgetExamples)
 	case commands.CommandRestoreExamples:
 		value, refusal, err = decoded(body, x.restoreExamples)
+	case commands.CommandFailUntaken:
+		value, refusal, err = decoded(body, x.failUntaken)
 	case commands.CommandPutQueue:
 		value, refusal, err = decoded(body, x.putQueue)
 	case commands.CommandDeleteQueue:

@@ -102,6 +102,7 @@ func TestEveryCommandIsReplayed(t *testing.T) {
 	step(s.Tasks().Rerun(background, leased[0].ID, api.Rerun{Step: "question of attempt 1"}))
 	step(s.Router().Reassign(background, leased[0].ID, "b"))
 	step(s.Router().RestoreExamples(background, "q", []api.RoutingExample{{TaskID: api.TaskID{1}, Text: "t", Source: api.ExampleReassigned, TradeID: 1, LearnedAt: 1}}))
+	step(s.propose(background, commands.EncodeJSON(commands.CommandFailUntaken, commands.FailUntaken{ID: leased[0].ID})))
 	step(s.Router().ForgetExamples(background, "q", api.ExampleSelector{}))
 	call(1, api.TaskCall{Kind: api.CallFail, Final: true, Error: api.TaskError{Code: "x"}})
 	step(s.Tasks().Redrive(background, "q", []api.TaskID{leased[1].ID}))

@@ -16,7 +16,7 @@ import (
 //
 // So the leader looks for a taker when the child is submitted, and after each hand-back. If there
 // is none, the command carries an error, with which the child fails. An agent that is only offline
-// counts as a taker, because a crash must not change the result.
+// counts as a taker, because a crash must not change the result. See takers.go for agents that leave.
 //
 // A delegated task never goes to one of its delegators. That ends circles, and keeps a coordinator,
 // whose description fits everything, from getting its own jobs.
@@ -145,9 +145,7 @@ func (s *Scheduler) screenHandBack(ctx context.Context, c *api.TaskCall) (api.Ta
 		return api.TaskError{}, err
 	}
 
-	n := t.submission()
-	reading := t.reading()
-	n.Vector, n.Parts = reading.Vector, reading.Parts
+	n := t.asRouted()
 	n.AgentID = "" // see handBack
 	declined := append(slices.Clip(t.Declined), s.state.declineOf(t))
 
@@ -156,6 +154,14 @@ func (s *Scheduler) screenHandBack(ctx context.Context, c *api.TaskCall) (api.Ta
 		return api.TaskError{}, err
 	}
 	return *lack, nil
+}
+
+// asRouted returns the submission of a task, with the vector and the parts that route it now.
+func (t *task) asRouted() api.NewTask {
+	n := t.submission()
+	reading := t.reading()
+	n.Vector, n.Parts = reading.Vector, reading.Parts
+	return n
 }
 
 // lackOfTaker returns an error for the parent if no registered agent may get a delegated task, and
@@ -175,17 +181,30 @@ func (d *dispatcher) lackOfTaker(ctx context.Context, queue string, n *api.NewTa
 	query := d.query(t, d.now())
 	query.request.WithAbsent = true
 
-	d.state.Unlock()
-	t.comparison = query.run().comparison
-	d.state.Lock()
+	registered := query.of
+	fits := d.fitsAnybody(t, query)
+	if !fits && !d.closed {
+		query.of = d.withDeparted(registered, t)
+		fits = query.of != nil && d.fitsAnybody(t, query)
+	}
 
 	if d.closed {
 		return nil, errNotLeader()
 	}
-	if _, far := t.threshold(); !far && len(t.Similars) > 0 || d.fallbackTakes(t) {
+	if fits || d.fallbackTakes(t) {
 		return nil, nil
 	}
-	return &api.TaskError{Code: api.ErrorNoEligibleAgent, Message: describeLack(t, query.of)}, nil
+	return &api.TaskError{Code: api.ErrorNoEligibleAgent, Message: describeLack(t, registered)}, nil
+}
+
+// fitsAnybody runs a query for a task that is not in the state. It releases the lock meanwhile.
+func (d *dispatcher) fitsAnybody(t *task, query query) bool {
+	d.state.Unlock()
+	t.comparison = query.run().comparison
+	d.state.Lock()
+
+	_, far := t.threshold()
+	return !far && len(t.Similars) > 0
 }
 
 // fallbackTakes reports whether the fallback of a task's queue has an agent that may get the task.
@@ -223,6 +242,9 @@ func describeLack(t *task, agents *roster) string {
 	message := "nobody fits this job"
 	if len(t.Declined) > 0 {
 		message = "all agents that fit this job have handed it back"
+	}
+	if len(t.new.Tags) > 0 {
+		message += " (only agents with the tags " + strings.Join(t.new.Tags, ", ") + " count)"
 	}
 	if len(functions) == 0 {
 		return message

@@ -201,3 +201,63 @@ func TestRetraction(t *testing.T) {
 		}
 	})
 }
+
+// TestTakerLeaves stops a specialist cleanly. Its jobs wait while it may be restarting, and no longer.
+func TestTakerLeaves(t *testing.T) {
+	for _, returns := range []bool{true, false} {
+		h := newSpecialists(t, "bill")
+		h.queue("q", func(c *api.QueueConfig) { c.Routing.MinSimilarity = 0.8 })
+		h.offer("old", "trip")
+		parent := h.start(api.NewTask{Type: "undescribed"})
+		jobs := h.record(parent, delegating("before", "about the trip"))
+
+		h.must(h.s.Agents().Remove(background, "old"))
+		jobs = append(jobs, h.record(parent, delegating("after", "about the trip"))...)
+		h.wantError(h.record(parent, delegating("unfit", "sonnet"))[0], api.ErrorNoEligibleAgent, "nobody fits")
+		h.waitFor(parent, "before", "after")
+
+		h.pass(restartGrace.Milliseconds() - 1_000)
+		h.failUntaken()
+		h.wantStatus(jobs[0], api.TaskQueued)
+		if returns {
+			h.offer("new", "trip")
+		}
+
+		h.pass(2_000)
+		h.failUntaken()
+		for _, job := range jobs {
+			if returns {
+				h.wantStatus(job, api.TaskQueued)
+			} else {
+				h.wantError(job, api.ErrorNoEligibleAgent, "functions for: bill")
+			}
+		}
+		sameRows(t, h.replay().rows(), h.rows())
+	}
+}
+
+// TestTakerLeavesLate changes the agents after a job was screened again, and under another leader.
+func TestTakerLeavesLate(t *testing.T) {
+	h := newSpecialists(t, "bill")
+	h.queue("q", func(c *api.QueueConfig) { c.Routing.MinSimilarity = 0.8 })
+	h.offer("b", "trip")
+	parent := h.start(api.NewTask{Type: "undescribed"})
+	job := h.record(parent, delegating("job", "about the trip"))[0]
+	h.waitFor(parent, "job")
+
+	h.reopen()
+	h.embedWith(embedWords)
+	h.pass(restartGrace.Milliseconds())
+	h.failUntaken()
+	h.wantStatus(job, api.TaskQueued)
+
+	h.offer("b", "bill")
+	h.failUntaken()
+	h.wantError(job, api.ErrorNoEligibleAgent, "nobody fits")
+	h.wantStatus(parent.ID, api.TaskQueued)
+}
+
+func (h *harness) failUntaken() {
+	h.t.Helper()
+	h.must(h.s.leads.Load().dispatcher.failUntaken(background, h.s.propose))
+}

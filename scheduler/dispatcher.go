@@ -63,6 +63,7 @@ type dispatcher struct {
 	turns       uint64              // number of tasks chosen so far
 	flagsDue    int64               // when followFlags looks at the flags again
 	outdated    map[int]*outdated   // for the size of each queue
+	takers      takers
 }
 
 // dispatcherOptions configure newDispatcher.
@@ -308,6 +309,7 @@ func (d *dispatcher) agentRemoved(a *agent) {
 	a.polls = nil
 	a.waiting.Store(0)
 	d.dropUnconfirmed(a)
+	d.takers.noteDeparture(a, d.now())
 	for q := range d.state.queuesOf(a) {
 		if a.config.Version != "" {
 			d.followVersions(q)
@@ -333,6 +335,9 @@ func (d *dispatcher) enqueue(t *task) {
 	if t.choosy() {
 		t.waiting = waitsForPoll
 		d.checkVector(t)
+	}
+	if t.delegated() {
+		d.takers.watch(t, d.now())
 	}
 	d.push(t, t.Updated)
 }

@@ -44,6 +44,7 @@ func (s *Scheduler) beginLeadership() *leadership {
 	defer s.state.Unlock()
 	l.dispatcher = newDispatcher(s.state, dispatcherOptions{stop: l.stop, background: &s.background, now: s.now,
 		embed: s.embedFunc(), flags: s.o.Flags, logger: s.o.Logger, memoryShort: s.memoryShort})
+	l.sweeper.dispatcher = l.dispatcher
 	s.leads.Store(l)
 	s.leader.Begin(l.stop)
 	return l

@@ -25,13 +25,15 @@ const (
 )
 
 // sweeper is the leader's service that deletes expired tasks, idempotency keys, shared states and
-// agents. It also completes the indexes of queues. Its methods take the state's lock.
+// agents. It also completes the indexes of queues, and fails delegated tasks without a taker. Its
+// methods take the state's lock.
 type sweeper struct {
-	state   *state
-	propose func(ctx context.Context, command []byte) (any, error)
-	now     func() int64
-	logger  *slog.Logger
-	busyAt  map[*agent]int64 // when sweepAgents last saw each agent with a task
+	state      *state
+	dispatcher *dispatcher
+	propose    func(ctx context.Context, command []byte) (any, error)
+	now        func() int64
+	logger     *slog.Logger
+	busyAt     map[*agent]int64 // when sweepAgents last saw each agent with a task
 }
 
 // Run sweeps until ctx ends.
@@ -40,7 +42,8 @@ func (s *sweeper) Run(ctx context.Context) {
 	for range service.Ticks(ctx, sweepEvery) {
 		now, err := s.now(), s.completeIndexes(ctx)
 		if !s.holds() {
-			err = errors.Join(err, s.sweepStates(ctx, now), s.sweepTasks(ctx), s.sweepAgents(ctx, now))
+			err = errors.Join(err, s.sweepStates(ctx, now), s.sweepTasks(ctx), s.sweepAgents(ctx, now),
+				s.dispatcher.failUntaken(ctx, s.propose))
 			if err == nil && time.Since(keysSwept) >= sweepKeysEvery {
 				if err = s.sweepKeys(ctx, now); err == nil {
 					keysSwept = time.Now()

@@ -56,6 +56,7 @@ const (
 	CommandSubmitWriting   Kind = 31
 	CommandRestore         Kind = 32
 	CommandRestoreExamples Kind = 33
+	CommandFailUntaken     Kind = 34
 )
 
 // Version returns the version that has introduced the kind, see package logversion.

@@ -24,6 +24,13 @@ type (
 		Agent string     `json:"agent"`
 		Part  string     `json:"part,omitempty"` // of a long text, which the queue learns
 	}
+	// FailUntaken fails a delegated task that no agent fits any more, if it is still queued after
+	// this attempt.
+	FailUntaken struct {
+		ID      api.TaskID    `json:"id"`
+		Attempt int           `json:"attempt"`
+		Error   api.TaskError `json:"error"`
+	}
 	// RestoreExamples adds examples to a queue.
 	RestoreExamples struct {
 		Queue    string               `json:"queue"`
