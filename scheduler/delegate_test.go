@@ -202,7 +202,7 @@ func TestRetraction(t *testing.T) {
 	})
 }
 
-// TestTakerLeaves stops a specialist cleanly. Its jobs wait while it may be restarting, and no longer.
+// TestTakerLeaves stops a specialist cleanly. Its jobs wait only while it may be restarting.
 func TestTakerLeaves(t *testing.T) {
 	for _, returns := range []bool{true, false} {
 		h := newSpecialists(t, "bill")

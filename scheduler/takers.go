@@ -11,9 +11,10 @@ import (
 
 // This file decides what happens to delegated tasks when their takers leave.
 //
-// A worker that stops cleanly removes its agent, and the next process registers another. So a removed
-// agent counts as a taker for restartGrace. A task that is still queued after that time is screened
-// again whenever the agents change, and fails if nobody is left for it. Only the leader knows all this.
+// A worker that stops cleanly removes its agent, and the next process registers another. So a
+// removed agent counts as a taker for restartGrace. A task that is still queued after that time is
+// screened again whenever the agents change, and fails if nobody is left for it. Only the leader
+// knows all this.
 
 const (
 	// restartGrace is how long a worker may take to restart without failing delegated tasks.
@@ -71,8 +72,8 @@ func (k *takers) watch(t *task, now int64) {
 // takerChanges returns a number that grows whenever a task may have lost a taker.
 func (d *dispatcher) takerChanges() uint64 { return d.state.changes + d.takers.forgotten + 1 }
 
-// withDeparted returns a roster with the agents of another one, and with those of the queue that may
-// only be restarting. It returns nil if there are none of these.
+// withDeparted returns a roster with the agents of another one, and with those of the queue that
+// may only be restarting. It returns nil if there are none of these.
 func (d *dispatcher) withDeparted(of *roster, t *task) *roster {
 	d.takers.endDepartures(d.now())
 
@@ -132,7 +133,8 @@ func (d *dispatcher) dueForScreening() (due []*task) {
 	return due
 }
 
-// screenAgain returns the command that fails a task, or nil if it may wait. It takes the state's lock.
+// screenAgain returns the command that fails a task, or nil if it may wait. It takes the state's
+// lock.
 func (d *dispatcher) screenAgain(ctx context.Context, t *task) (*commands.FailUntaken, error) {
 	d.state.Lock()
 	defer d.state.Unlock()
@@ -158,8 +160,8 @@ func (d *dispatcher) screenAgain(ctx context.Context, t *task) (*commands.FailUn
 	return nil, nil
 }
 
-// seeksTaker reports whether a delegated task waits for any function that fits. One that has begun its
-// work waits for that function, as other tasks do.
+// seeksTaker reports whether a delegated task waits for any function that fits. One that has begun
+// its work waits for that function, as other tasks do.
 func (t *task) seeksTaker() bool {
 	return t.Status == api.TaskQueued && t.delegated() && !t.need().Bound && t.new.AgentID == ""
 }
