@@ -3,7 +3,8 @@
 Usually that is the newest one. But an operator's rerun forgets steps and no checkpoints. So each
 finished node leaves a mark with the name of its step on the checkpoint of its superstep. A run that
 finds the marks of forgotten steps forks the thread at the oldest of them. It also goes back behind
-the checkpoints of later runs that the task has forgotten.
+the checkpoints of later runs that the task has forgotten. After a rerun that keeps the later steps,
+the fork gets their writes from their results.
 """
 
 # LangGraph's signatures have generic types without their arguments.
@@ -13,6 +14,7 @@ the checkpoints of later runs that the task has forgotten.
 from __future__ import annotations
 
 import asyncio
+import math
 import uuid
 from typing import Any, NamedTuple
 
@@ -22,7 +24,7 @@ from langgraph.checkpoint.base import BaseCheckpointSaver, CheckpointTuple
 from langgraph.pregel import Pregel
 
 from .. import AsyncRunningTask, Fail
-from .._worker.journal import Journal
+from .._worker.journal import WITHIN, Journal
 
 RUN_KEY = "vectord_run"  # in the metadata of a checkpoint
 START_KEY = "vectord_start"  # there too: the task's ID, and the name of the run's first step
@@ -109,20 +111,32 @@ class Thread:
         target, forks = newest, newest is not head
         at: CheckpointTuple | None = newest
         is_replaced = False  # by a fork, which repeats its superstep
+        remembered: tuple[str, list[Mark]] | None = None  # the last such checkpoint, and its marks
+        oldest_open = self._oldest_open_superstep()
 
         while at is not None and self._is_own(at):
             marks = [] if is_replaced or (forks and at is target) else _marks(at)
             if not all(self.journal.has_ended(mark.step) for mark in marks):
-                target, forks = at, True
+                target, forks, remembered = at, True, None
             elif marks:
-                self._superstep, self._checkpoint = marks[0].superstep, at.checkpoint["id"]
-                self.speakers = {id: mark.step for mark in marks for id in mark.message_ids}
-                break
+                remembered = remembered or (at.checkpoint["id"], marks)
+                if marks[0].superstep <= oldest_open:
+                    break
 
             is_replaced = at.metadata.get("source") == "fork"
             at = await self._parent(at)
 
+        if remembered is not None:
+            self._checkpoint, marks = remembered
+            self._superstep = marks[0].superstep
+            self.speakers = {id: mark.step for mark in marks for id in mark.message_ids}
         return self._at(target.checkpoint["id"]) if forks else self._config
+
+    def _oldest_open_superstep(self) -> float:
+        """Returns the first superstep with a step that is stored without an outcome, or infinity."""
+        open_steps = (name for name in self.journal.stored_within(self._step) if not self.journal.has_ended(name))
+        numbers = (name.rpartition(WITHIN)[2].partition(" ")[0] for name in open_steps)
+        return min((int(number) for number in numbers if number.isdecimal()), default=math.inf)
 
     def _has_begun(self) -> bool:
         """Reports whether a node has run. The input may have a step before it has a checkpoint."""
