@@ -454,7 +454,7 @@ def test_node_that_new_code_has_removed(start: Start, model: ModelServer, kind: 
     reviews = [middleware.HumanInTheLoopMiddleware({"pay": True})]
 
     async def main(_: None, task: AsyncRunningTask) -> None:
-        await run(task, shopper(kind, middleware=reviews), ORDER)
+        await run(task, shopper(kind, middleware=reviews, name="shopper"), ORDER)
 
     task = start(main)
     names = list(task.questions())

@@ -7,9 +7,12 @@ The graph's checkpointer keeps the state. After a wait or a crash, the run conti
 checkpoint and never looks at the steps before it, so a long run is as quick to continue as a short
 one.
 
-    hooks.py      takes over the nodes from LangGraph; only this module uses its private names
+    hooks.py      takes over the nodes from LangGraph
+    call_hooks.py takes over the calls of graphs and tools; only these two use its private names
     patches.py    wraps LangGraph's functions, and refuses a version in which that does not work
     nodes.py      runs a node as a step
+    calls.py      finds the calls that a node has made before, in whichever order they come
+    identities.py describes such a call
     loops.py      prepares a graph or a subgraph that continues at a checkpoint
     counts.py     lets the limits of a run go on counting
     thread.py     finds the checkpoint at which a run continues
@@ -40,7 +43,7 @@ from langgraph.errors import GraphRecursionError
 from .. import AsyncRunningTask, Fail, StepPolicy
 from .._adapters import Streamed, unsupported
 from .._serde import StrictSerializer, response_classes
-from . import hooks, loops
+from . import call_hooks, hooks, loops
 from .callbacks import Callbacks
 from .nodes import Paused, Run, current, execute
 from .questions import AudienceOption, breakpoint_error
@@ -88,7 +91,7 @@ async def run(
 
     graph, saver = _with_saver(graph)
     policy = dataclasses.replace(policy or StepPolicy(), has_steps=True)
-    hooks.install(_HANDLERS)
+    hooks.install(_HANDLERS, *call_hooks.PATCHES)
 
     async def whole_run() -> tuple[str, bytes]:
         var_child_runnable_config.set(None)  # inside a node, the graph would become a subgraph

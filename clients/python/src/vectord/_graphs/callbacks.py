@@ -47,7 +47,7 @@ class Callbacks(BaseCallbackHandler):
 
     def on_tool_start(self, serialized: Any, input_str: str, **kwargs: Any) -> None:
         if isinstance(node := current.get(), Node) and (id := kwargs.get("tool_call_id")):
-            node.begin_tool(id)
+            node.questions.check_call(id)
 
 
 def _has_broken_off(message: AIMessage) -> bool:

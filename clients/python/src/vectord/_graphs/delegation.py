@@ -34,8 +34,8 @@ def delegation_tool(
 
     async def call(job: str) -> Any:
         node = current.get()
-        if isinstance(node, Node) and not node.work.is_one_call:  # the node may delegate other jobs, too
-            step = node.next_name(f"delegate {arguments_digest([job])}")
+        if isinstance(node, Node):  # the node or the tool may delegate other jobs, too
+            step = node.calls.next_name(f"delegate {arguments_digest([job])}")
             ended = await node.run.task.step(step, outcome, job, policy=StepPolicy(has_steps=True))
         else:
             ended = await outcome(job)

@@ -30,11 +30,11 @@ from langgraph._internal import _constants as keys
 from langgraph.channels import UntrackedValue
 from langgraph.constants import START
 from langgraph.prebuilt import ToolNode
-from langgraph.pregel import _loop, _messages, _runner
+from langgraph.pregel import Pregel, _loop, _messages, _runner
 
 from .._adapters import arguments_digest
 from .._worker.callers import blocks_loop
-from . import patches
+from . import calls, identities, patches
 from .patches import Patch
 
 SUBGRAPHS_PER_TOOL_MAX = 1000
@@ -57,8 +57,11 @@ class Work:
     config: Any
     writes: MutableSequence[Write]
     call: Callable[[Work], Awaitable[Any]]
-    is_one_call: bool = False
-    """It calls one tool, and does nothing else."""
+    tool: str | None = None
+    """The label of a tool call, if the work does nothing else."""
+    origin: calls.Call | None = None
+    """The call that has begun this task, or the graph of this node."""
+    is_graph: bool = False
     has_retries: bool = False
     has_subgraphs: bool = False
     first_subgraph: int = 0
@@ -94,12 +97,8 @@ class Work:
         return bool(self._settings.get(keys.CONFIG_KEY_CHECKPOINTER))
 
     @property
-    def place_in_subgraph(self) -> str:
-        """The number of the superstep. If a node calls several graphs, the later ones add theirs."""
-        superstep = self.config["metadata"]["langgraph_step"] + 1
-        last = self.graph_namespace.rpartition(keys.NS_SEP)[2]
-        earlier = int(last) % SUBGRAPHS_PER_TOOL_MAX if last.isdigit() else 0
-        return f"{earlier + 1}/{superstep}" if earlier else str(superstep)
+    def superstep(self) -> int:
+        return self.config["metadata"]["langgraph_step"] + 1
 
     @property
     def channels(self) -> Mapping[str, Any]:
@@ -128,8 +127,9 @@ class Work:
         scratchpad.resume[:] = answers
 
         # The runner keeps this frozen object, so a copy would not reach it.
-        for counter, first in (("call", 0), ("interrupt", 0), ("subgraph", self.first_subgraph)):
-            object.__setattr__(scratchpad, f"{counter}_counter", itertools.count(first).__next__)
+        object.__setattr__(scratchpad, "interrupt_counter", itertools.count().__next__)
+        object.__setattr__(scratchpad, "call_counter", _call_counter(0))
+        object.__setattr__(scratchpad, "subgraph_counter", _call_counter(self.first_subgraph))
         if resumes_subgraphs:
             self._settings[keys.CONFIG_KEY_RESUMING] = True
 
@@ -142,6 +142,17 @@ class Work:
         self.writes.extend(writes)
 
         return [write for write in writes if not self._is_untracked(write) or _is_count(write[1])]
+
+
+def _call_counter(first: int) -> Callable[[], int]:
+    """Returns a counter that gives a call its own number, whenever it comes."""
+    positions = itertools.count(first)
+
+    def number() -> int:
+        call = calls.entered.get()
+        return next(positions) if call is None or call.is_positional else call.number
+
+    return number
 
 
 class Loop:
@@ -229,7 +240,7 @@ class Handlers(NamedTuple):
 
 
 @functools.cache
-def install(handlers: Handlers) -> None:
+def install(handlers: Handlers, *more: Patch) -> None:
     """Makes LangGraph call the handlers. Raises `not_durable` if its version does not allow that."""
 
     def work_wrapper(describe: Callable[..., Work | None], *, is_async: bool) -> Callable[..., Any]:
@@ -245,13 +256,14 @@ def install(handlers: Handlers) -> None:
     def begin(original: Any, loop: Any, **options: Any) -> Any:
         if handlers.is_active():
             handlers.begin(Loop(loop))
-            if isinstance(loop, _loop.SyncPregelLoop) and _is_in_event_loop():
+            if isinstance(loop, _loop.SyncPregelLoop) and _is_in_event_loop():  # `invoke` in an async node
                 loop.stack.callback(blocks_loop.set, blocks_loop.get())
                 blocks_loop.set(True)
         return original(loop, **options)
 
     def put_checkpoint(original: Any, loop: Any, metadata: dict[str, Any]) -> None:
-        if handlers.is_active() and metadata is not loop.checkpoint_metadata:
+        is_new = metadata is not loop.checkpoint_metadata  # at its end, a loop passes its last one again
+        if is_new and handlers.is_active():
             if metadata["source"] == "fork":  # LangGraph would count it as a superstep
                 loop.stop += 1
             handlers.add_metadata(Loop(loop), metadata)
@@ -267,6 +279,7 @@ def install(handlers: Handlers) -> None:
             Patch(ToolNode, "_run_one", of_tool, work_wrapper(_tool_work, is_async=False), probe_calls=1),
             Patch(_loop.PregelLoop, "_first", "self input_keys updated_channels", begin, probe_calls=2),
             Patch(_loop.PregelLoop, "_put_checkpoint", "self metadata", put_checkpoint, probe_calls=6),
+            *more,
         ]
     )
     setattr(_loop.PregelLoop, "_put_checkpoint_fut", _NoCheckpoint())  # noqa: B010
@@ -289,11 +302,14 @@ _sent_call = contextvars.ContextVar[str | None]("vectord_sent_call", default=Non
 
 def _node_work(original: Any, task: Any, retry_policy: Any, *, configurable: dict[str, Any], **options: Any) -> Work:
     async def call(work: Work) -> Any:
-        def call_task(*args: Any, **kwargs: Any) -> Future:
-            future = configurable[keys.CONFIG_KEY_CALL](*args, **kwargs)
+        def call_task(function: Any, arguments: Any, **options: Any) -> Future:
+            present = calls.present.get()
+            with calls.entering(present and present.open(identities.of_task(function, arguments))):
+                future = configurable[keys.CONFIG_KEY_CALL](function, arguments, **options)
             work.futures.append(future)
             return future
 
+        calls.entered.set(None)
         _sent_call.set(None if tool_call is None else tool_call["id"])
         watched = dataclasses.replace(task, proc=_Attempts(task.proc, work))
         settings = {**configurable, keys.CONFIG_KEY_CALL: call_task}
@@ -302,11 +318,13 @@ def _node_work(original: Any, task: Any, retry_policy: Any, *, configurable: dic
     label = "input" if task.name == START else task.name
     label += "".join(f".{part + 1}" for part in task.path if type(part) is int)
     if (tool_call := _only_tool_call(task.input)) is not None:
-        label += f" {_tool_label(tool_call)}"
+        label += f" {tool_label(tool_call)}"
 
     kind = "task" if task.path[-1] is True else "node"
     work = Work(kind, task.name, label, task.config, task.writes, call)
-    work.is_one_call = tool_call is not None
+    work.tool = None if tool_call is None else tool_label(tool_call)
+    work.origin = calls.entered.get()
+    work.is_graph = isinstance(getattr(task.proc, "steps", [task.proc])[0], Pregel)
     work.has_retries = bool(task.retry_policy or retry_policy)
     work.has_subgraphs = bool(task.subgraphs)
     return work
@@ -352,9 +370,11 @@ def _tool_work(original: Any, node: Any, tool_call: Any, input_type: str, runtim
     number = _position(node, tool_call, runtime.state) + 1
     scratchpad = dataclasses.replace(settings[keys.CONFIG_KEY_SCRATCHPAD], resume=[])
     config = {**runtime.config, keys.CONF: {**settings, keys.CONFIG_KEY_SCRATCHPAD: scratchpad}}
-    label = f"{number} {_tool_label(tool_call)}"
+    tool = tool_label(tool_call)
     first_subgraph = number * SUBGRAPHS_PER_TOOL_MAX
-    return Work("tool", tool_call["name"], label, config, [], call, is_one_call=True, first_subgraph=first_subgraph)
+    return Work(
+        "tool", tool_call["name"], f"{number} {tool}", config, [], call, tool=tool, first_subgraph=first_subgraph
+    )
 
 
 def _position(node: Any, tool_call: Any, state: Any) -> int:
@@ -376,7 +396,7 @@ def _only_tool_call(input: Any) -> Any:
             return None
 
 
-def _tool_label(tool_call: Any) -> str:
+def tool_label(tool_call: Any) -> str:
     return f"{tool_call['name']} {arguments_digest(tool_call['args'])}"
 
 

@@ -12,7 +12,6 @@ case the step's result has the writes, too.
 from __future__ import annotations
 
 import asyncio
-import collections
 import concurrent.futures
 import contextlib
 import contextvars
@@ -26,7 +25,7 @@ from langgraph.errors import GraphBubbleUp, GraphInterrupt, GraphRecursionError,
 from .. import AsyncRunningTask, Fail, StepPolicy, errors
 from .._adapters import Streamed, fitted
 from .._worker.journal import Journal
-from . import counts
+from . import calls, counts
 from .hooks import Future, Work, Write
 from .questions import AudienceOption, Questions
 from .stream import NodeStream
@@ -93,6 +92,7 @@ async def execute(work: Work) -> Any:
 
 async def _plainly(work: Work) -> Any:
     current.set(None)
+    calls.present.set(None)
     return await work.call(work)
 
 
@@ -103,6 +103,9 @@ class Node:
         self.run: Run = parent if isinstance(parent, Run) else parent.run
         self.work = work
         self.children: set[Node] = set()  # whose steps run
+        self.calls = calls.Calls(self.run.journal)
+        self.failed_tools: dict[str, list[calls.Call | None]] = {}
+        """The calls of the present attempt that middleware may retry, by their identities."""
         self.questions = Questions(self.run.task, self.run.audience, work)
         self.stream: NodeStream = NodeStream(
             self.run.thread, work, self.run.stream, parent.stream if isinstance(parent, Node) else None
@@ -113,7 +116,6 @@ class Node:
         self._has_run = False  # in this process; otherwise the step's result has the writes
         self._has_subgraph = False
         self._command: ParentCommand | None = None
-        self._uses = collections.Counter[str]()  # of names and tool calls, by the present attempt
 
     async def execute(self) -> Any:
         parent, work = self._parent, self.work
@@ -136,24 +138,16 @@ class Node:
             raise self._command
         return work.result
 
-    def begin_tool(self, provider_id: str) -> None:
-        """Notes that a tool begins. Middleware may retry it, and it then finds its earlier steps."""
-        self.questions.check_call(provider_id)
-
-        self._uses[provider_id] += 1
-        if self._uses[provider_id] > 1 and self.work.is_one_call:
-            self.run.journal.restart_outer_step()
-
-    def next_name(self, name: str) -> str:
-        """Returns a name for a step that the present attempt has not used."""
-        self._uses[name] += 1
-        return f"{name} {self._uses[name]}"
-
     async def _take_step(self) -> str:
         """Runs or replays the step, and returns its full name."""
-        run, name = self.run, self._name()
+        run, origin = self.run, self.work.origin
         self._parent.children.add(self)
         try:
+            if origin is not None:
+                await origin.settle()
+                origin.note_step()
+
+            name = self._name()
             for repeats in itertools.count():
                 step = fitted(f"{name} (again {repeats})" if repeats else name)
                 self.stream.may_have_chunks = run.task.has_step(step)
@@ -167,11 +161,14 @@ class Node:
 
     def _name(self) -> str:
         work = self.work
+        if work.origin is not None:
+            own_name = work.name if work.kind == "task" else f"{work.superstep} {work.label}"
+            return f"{work.origin.tag} {own_name}"
         if work.kind != "node":
             return work.label
         if isinstance(self._parent, Run):
             return f"{self.run.thread.number_of(work.root_checkpoint)} {work.label}"
-        return f"{work.place_in_subgraph} {work.label}"
+        return f"{work.superstep} {work.label}"
 
     def _policy(self) -> StepPolicy:
         policy = self.run.policy
@@ -184,6 +181,7 @@ class Node:
     async def _try(self) -> Stored:
         """The function of the step. It runs the node until no interrupt is left."""
         current.set(self)
+        calls.present.set(self.calls)
         self.work.on_attempt = self._begin_attempt
         await self.questions.load()
 
@@ -241,7 +239,8 @@ class Node:
         self.run.journal.restart_outer_step()
         self.work.rewind(self.questions.answers, resumes_subgraphs=self._has_subgraph)
         self.stream.restart()
-        self._uses.clear()
+        self.calls.restart()
+        self.failed_tools.clear()
 
     async def _wait_for_children(self) -> None:
         await _wait(self.work.futures)

@@ -34,8 +34,8 @@ from .._adapters import unsupported
 class Patch(NamedTuple):
     owner: Any
     name: str
-    parameters: str
-    """The names of the original's parameters, with spaces between them."""
+    parameters: str | None
+    """The names of the original's parameters, with spaces between them. None if they are public."""
     wrapper: Callable[..., Any]
     """Gets the original, and then its arguments."""
     probe_calls: int
@@ -71,7 +71,7 @@ def _check_signature(patch: Patch) -> None:
         raise _unfit(f"it has no function {patch.name}")
 
     parameters = " ".join(inspect.signature(function).parameters)
-    if parameters != patch.parameters:
+    if patch.parameters not in (None, parameters):
         raise _unfit(f"{patch.name} has the parameters {parameters!r}, expected {patch.parameters!r}")
 
 
