@@ -100,7 +100,8 @@ func TestTaskIsAsSubmitted(t *testing.T) {
 	value := reflect.ValueOf(want)
 	for i := range value.NumField() {
 		name := value.Type().Field(i).Name
-		overHTTP, serversOwn := name == "Ref" || name == "DependsOnRefs" || name == "OtherQueue", name == "Parts"
+		overHTTP := name == "Ref" || name == "DependsOnRefs" || name == "OtherQueue"
+		serversOwn := name == "Parts" || name == "Delegated"
 		if value.Field(i).IsZero() != (overHTTP || serversOwn) {
 			t.Errorf("%s is lost, or should be", name)
 		}
