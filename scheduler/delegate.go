@@ -16,7 +16,7 @@ import (
 //
 // So the leader looks for a taker when the child is submitted, and after each hand-back. If there
 // is none, the command carries an error, with which the child fails. An agent that is only offline
-// counts as a taker, because a crash must not change the result. takers.go has those that leave.
+// counts as a taker, because a crash must not change the result. takers.go covers removed agents.
 //
 // A delegated task never goes to one of its delegators. That ends circles, and keeps a coordinator,
 // whose description fits everything, from getting its own jobs.

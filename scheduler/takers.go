@@ -72,8 +72,8 @@ func (k *takers) watch(t *task, now int64) {
 // takerChanges returns a number that grows whenever a task may have lost a taker.
 func (d *dispatcher) takerChanges() uint64 { return d.state.changes + d.takers.forgotten + 1 }
 
-// withDeparted returns a roster with the agents of another one, and with those of the queue that
-// may only be restarting. It returns nil if there are none of these.
+// withDeparted returns a roster that also has the removed agents of the task's queue, which may
+// only be restarting. It returns nil if there are none.
 func (d *dispatcher) withDeparted(of *roster, t *task) *roster {
 	d.takers.endDepartures(d.now())
 
@@ -160,8 +160,8 @@ func (d *dispatcher) screenAgain(ctx context.Context, t *task) (*commands.FailUn
 	return nil, nil
 }
 
-// seeksTaker reports whether a delegated task waits for any function that fits. One that has begun
-// its work waits for that function, as other tasks do.
+// seeksTaker reports whether a delegated task waits for any function that fits. After its work
+// has begun, it waits for the same function, as other tasks do.
 func (t *task) seeksTaker() bool {
 	return t.Status == api.TaskQueued && t.delegated() && !t.need().Bound && t.new.AgentID == ""
 }
