@@ -430,10 +430,11 @@ func (s *tenantServer) call(key, target, body string) (response string, ok bool)
 
 // timely matches what differs between two servers anyway: times, and the numbers of log entries.
 // Colors say whether the server is busy in the background, and a task's reason to wait changes with
-// the time since an agent has asked. The keys of a context are hashes of random ids.
+// the time since an agent has asked. The keys of a context are hashes of random ids, and a ticket
+// has an id and a time.
 var timely = regexp.MustCompile(`\d{4}-\d\d-\d\d([T ][\d:.]+Z?)?|(?m:^id: \d+)|"(green|yellow|Green|Yellow)\\?"|` +
 	`,?\\?"waiting_reason\\?":\\?"no suitable agent[a-z ]*\\?"|` +
-	`,"index_fields":\["fairness_key"\]|,"keys":\[("[\da-f]{16}",?)+\]|` +
+	`"ticket\.[\w.-]+"|,"index_fields":\["fairness_key"\]|,"keys":\[("[\da-f]{16}",?)+\]|` +
 	`"(time|version|operation_id|lease_id|recency|id|\w+_ms|write|next_after)\\?": *(\d[\d.e-]*|\\?"(\w{1,26}|\d+/[\w-]+)\\?")`)
 
 func timeless(response string) string {
