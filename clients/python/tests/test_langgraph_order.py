@@ -5,6 +5,7 @@ import itertools
 import uuid
 from typing import Any
 
+import numpy
 import pytest
 from agent_task import AgentTask, Start
 from agent_task import start as start
@@ -50,6 +51,12 @@ def call_once(model: ModelServer, tool: str, **arguments: Any) -> None:
 def parking(task: AgentTask) -> str:
     eventually("parking", lambda: task.client.tasks.get(task.id).parked)
     return str(task.client.tasks.get(task.id).error)
+
+
+@pytest.fixture
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(calls, "CHANGED_PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(calls, "PATIENCE_SECONDS", 0.01)
 
 
 def greet(name: str) -> str:
@@ -99,9 +106,9 @@ def test_new_call_before_a_stored_one(start: Start, model: ModelServer) -> None:
 
 
 @long
+@pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("kind", ["graph", "task"])
-def test_changed_input_parks(start: Start, model: ModelServer, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
-    monkeypatch.setattr(calls, "PATIENCE_SECONDS", 0.01)
+def test_changed_input_parks(start: Start, model: ModelServer, kind: str) -> None:
     echo(model)
     texts = map(str, itertools.count())
 
@@ -131,17 +138,113 @@ def test_calls_in_plain_steps(start: Start, model: ModelServer) -> None:
 
 
 @long
-def test_changed_prompt_keeps_the_answer(start: Start, model: ModelServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(calls, "DETAILS_PATIENCE_SECONDS", 0.01)
+@pytest.mark.usefixtures("impatient")
+def test_changed_prompts_keep_their_answers(start: Start, model: ModelServer) -> None:
     echo(model)
-    prompts = iter(["old", "new"])
+    times = map(str, itertools.count())
 
     async def node(_: Notes) -> Notes:
-        text = await answer(agent(next(prompts)), "Hi")
+        texts = [await answer(agent(next(times)), "Hi") for _ in range(4)]
         await this_task().sleep("pause", 0.001)
-        return {"notes": [text]}
+        return {"notes": texts}
 
-    assert start(running(side_by_side(node), {"notes": []})).result() == {"notes": ["old"]}
+    assert start(running(side_by_side(node), {"notes": []})).result() == {"notes": ["0", "1", "2", "3"]}
+    assert len(model.requests) == 4
+
+
+@long
+@pytest.mark.usefixtures("impatient")
+def test_changed_prompts_of_branches_park(start: Start, model: ModelServer) -> None:
+    """Nothing tells which of them is which."""
+    echo(model)
+    times = map(str, itertools.count())
+
+    async def node(_: Notes) -> None:
+        await asyncio.gather(*(answer(agent(next(times)), "Hi") for _ in range(2)))
+        await this_task().sleep("pause", 0.001)
+
+    assert "give each graph its own name" in parking(start(running(side_by_side(node), {"notes": []})))
+    assert len(model.requests) == 2
+
+
+def test_branches_that_could_swap_are_refused(start: Start, model: ModelServer) -> None:
+    echo(model)
+
+    def writer(name: str) -> Any:
+        def prompt(_: Any) -> str:
+            return name
+
+        return agent(name="writer", middleware=[middleware.dynamic_prompt(prompt)])
+
+    async def node(_: Notes) -> None:
+        await asyncio.gather(*(answer(writer(name), "Who are you?") for name in ("alice", "bob")))
+
+    with pytest.raises(vectord.TaskFailed) as failed:
+        start(running(side_by_side(node), {"notes": []})).result()
+    assert (failed.value.code, model.requests) == ("not_durable", [])
+
+
+class Document:
+    def __init__(self, number: int) -> None:
+        self.pages = [[number]]
+
+    def sum(self) -> int:
+        return self.pages[0][0]
+
+
+def long_array(number: int) -> Any:
+    """Its text does not show the number."""
+    array = numpy.zeros(5000)
+    array[2500] = number
+    return array
+
+
+@pytest.mark.parametrize("make", [long_array, Document])
+def test_tasks_go_by_all_of_their_objects(start: Start, make: Any) -> None:
+    orders = iter([[1, 2], [2, 1]])
+
+    @functional.task
+    def total(value: Any) -> str:
+        return greet(str(int(value.sum())))
+
+    async def node(_: Notes) -> Notes:
+        order = next(orders)
+        totals = dict(zip(order, await asyncio.gather(*(total(make(n)) for n in order)), strict=True))
+        await this_task().sleep("pause", 0.001)
+        return {"notes": [totals[1], totals[2]]}
+
+    assert start(running(side_by_side(node), {"notes": []})).result() == {"notes": ["1", "2"]}
+    assert ledger.lines() == ["1", "2"]
+
+
+@long
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("change", ["named", "unnamed", "context"])
+def test_new_code_continues_only_the_same_agent(
+    client: vectord.Client, queue: str, model: ModelServer, change: str
+) -> None:
+    echo(model)
+    answers: list[str] = []
+
+    def worker(version: str) -> vectord.Worker:
+        async def node(_: Notes) -> None:
+            called = agent("old" if change == "context" else version, name=None if change == "unnamed" else "writer")
+            state = await called.ainvoke({"messages": ["Hi"]}, context=version if change == "context" else None)
+            answers.append(f"{version}: {state['messages'][-1].text}")
+            await this_task().ask("Send?")
+
+        made = vectord.Worker(queue, version=version)
+        made.task(type="main")(running(side_by_side(node), {"notes": []}))
+        return made
+
+    with worker("old"):
+        task = AgentTask(client, queue)
+        [question] = eventually("a question", lambda: client.tasks.get(task.id).questions)
+    with worker("new"):
+        client.tasks.answer(task.id, "yes", name=question.name)
+        task.result() if change == "named" else parking(task)
+
+    assert answers == (["old: old", "new: old"] if change == "named" else ["old: old"])
     assert len(model.requests) == 1
 
 

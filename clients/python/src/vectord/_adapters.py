@@ -15,13 +15,15 @@ import contextvars
 import functools
 import hashlib
 import json
-from collections.abc import Callable, Sequence
-from typing import Any, Literal, NamedTuple
+from collections.abc import Callable, Generator, Sequence
+from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 
 from . import AsyncRunningTask, ChildFailed, Fail, RunningTask, current_task
 from ._options import ChildOptions
+
+T = TypeVar("T")
 
 Task = RunningTask | AsyncRunningTask
 
@@ -75,6 +77,16 @@ def lost_call(step: str) -> str:
 def unsupported(message: str) -> Fail:
     """Returns the error for something that a replay could not reproduce."""
     return Fail(message, code="not_durable")
+
+
+@contextlib.contextmanager
+def setting(variable: contextvars.ContextVar[T], value: T) -> Generator[None]:
+    """Gives a context variable a value for a block."""
+    token = variable.set(value)
+    try:
+        yield
+    finally:
+        variable.reset(token)
 
 
 async def awaited(method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:

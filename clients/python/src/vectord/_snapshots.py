@@ -60,7 +60,7 @@ def take(context: Any) -> Snapshot:
     left = collections.deque[tuple[Any, tuple[Any, ...]]]([(context, ())])
     while left:
         value, path = left.popleft()
-        if id(value) in snapshot or not _is_part(type(value), package):
+        if id(value) in snapshot or not is_part(type(value), package):
             continue
 
         contents = contents_of(value)
@@ -79,7 +79,7 @@ def _package_of(kind: type) -> str:
 
 
 @functools.lru_cache(CLASSES_KEPT)
-def _is_part(kind: type, package: str) -> bool:
+def is_part(kind: type, package: str = "") -> bool:
     """Reports whether a class has data. `package` is the application's, which may be installed."""
     if issubclass(kind, (*_SEQUENCES, *_FROZEN, set, dict, types.SimpleNamespace)):
         return True
@@ -309,7 +309,7 @@ def _find(name: str, context: Any) -> Any:
         except TypeError:
             kinds = []
 
-    if not kinds or not _is_part(kinds[-1], _package_of(type(context))):
+    if not kinds or not is_part(kinds[-1], _package_of(type(context))):
         raise Missing(f"this program has no class {name}")
     return kinds[-1]
 

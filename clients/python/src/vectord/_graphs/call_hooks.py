@@ -15,9 +15,9 @@ from langgraph._internal._config import ensure_config
 from langgraph.prebuilt import ToolNode
 from langgraph.pregel import Pregel
 
-from .._adapters import fitted
+from .._adapters import fitted, setting
 from . import identities
-from .calls import Call, entering
+from .calls import Call, entered
 from .hooks import block_on, is_of_node, tool_label
 from .nodes import Node, current
 from .patches import Patch
@@ -38,7 +38,7 @@ def _stream(original: Any, graph: Any, input: Any, config: Any = None, **options
 
         with contextlib.closing(events):
             while True:
-                with entering(call):
+                with setting(entered, call):
                     event = next(events, _END)
                 if event is _END:
                     return
@@ -60,7 +60,7 @@ def _astream(original: Any, graph: Any, input: Any, config: Any = None, **option
 
         async with contextlib.aclosing(events):
             while True:
-                with entering(call):  # the caller may read other graphs in between
+                with setting(entered, call):  # the caller may read other graphs in between
                     event = await anext(events, _END)
                 if event is _END:
                     return

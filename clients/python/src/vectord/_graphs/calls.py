@@ -4,34 +4,33 @@ LangGraph numbers such calls in the order in which they come. But the branches o
 them in another order, because stored steps return at once. So each call gets a tag with digests of
 its identity. The tag is in the names of its steps, and gives LangGraph its number.
 
-A new tag is either a further call, or a stored call whose input has changed, and which must not pay
-again. A replay reaches all stored calls without a further one. So a new call waits until it has,
-and parks the task if it does not.
+A new tag is either a further call, or a stored call that has changed, and which must not pay again.
+A replay reaches all stored calls without a further one. So a new call waits until it has. Meanwhile
+it may continue a stored call, but only if it cannot be another one. Otherwise it parks the task.
 """
 
 from __future__ import annotations
 
 import asyncio
 import collections
-import contextlib
 import contextvars
 import dataclasses
 import re
 import secrets
 import threading
 import time
-from collections.abc import Generator
+from typing import NamedTuple
 
 from .._worker.journal import WITHIN, Journal, digest
 from .identities import Identity
 
 PATIENCE_SECONDS = 10.0
 """How long a new call waits for other branches to reach the next stored call."""
-DETAILS_PATIENCE_SECONDS = 2.0
-"""After this, it continues a stored call that differs only in its details."""
+CHANGED_PATIENCE_SECONDS = 2.0
+"""After this, it may continue a stored call with the same essence."""
 PAUSE_SECONDS = 0.005
 
-_TAG = re.compile(r"\b[0-9a-f]{12}-[0-9a-f]{4}-\d+\b")  # the essence, the details, and a count of equal calls
+_TAG = re.compile(r"\b([0-9a-f]{12})-([0-9a-f]{6})([0-9a-f]{6})-(\d+)-(\d+)-([0-9a-f]{4})\b")
 
 present: contextvars.ContextVar[Calls | None] = contextvars.ContextVar("vectord_calls", default=None)
 """The calls of the node around the caller."""
@@ -39,44 +38,100 @@ entered: contextvars.ContextVar[Call | None] = contextvars.ContextVar("vectord_c
 """The call for which LangGraph works, until it begins a node or the function of a task."""
 
 
+class Tag(NamedTuple):
+    """The digests of an `Identity`, and the circumstances in which the call was made first."""
+
+    essence: str
+    code: str
+    state: str
+    repetition: int
+    """Counts the calls with the same three digests."""
+    position: int
+    """Counts the calls with the same essence. It is 0 once two branches have made such calls."""
+    version: str
+    """A digest of the worker's version."""
+
+    @classmethod
+    def all_in(cls, name: str) -> list[Tag]:
+        found = _TAG.findall(name)
+        return [
+            cls(essence, code, state, int(n), int(place), version) for essence, code, state, n, place, version in found
+        ]
+
+    @property
+    def key(self) -> tuple[str, str, str, int]:
+        """Equal for a call and its replays."""
+        return self.essence, self.code, self.state, self.repetition
+
+    def __str__(self) -> str:
+        return f"{self.essence}-{self.code}{self.state}-{self.repetition}-{self.position}-{self.version}"
+
+
 @dataclasses.dataclass
+class _Kin:
+    """The calls of one try that have the same essence."""
+
+    count: int = 0
+    unmatched: int = 0
+    """How many have found no stored call."""
+    branches: set[object] = dataclasses.field(default_factory=set[object])
+    firsts: dict[tuple[str, str], tuple[object, Identity]] = dataclasses.field(default_factory=lambda: {})
+    """The branch and the identity of the first call with each code and state."""
+
+
 class Scope:
-    """The calls of one try of a step. Any thread may use it with the lock."""
+    """The calls of one try of a step. Any thread may use it."""
 
-    unreached: set[str]
-    """The tags of stored calls that the try has not made yet."""
-    begun: set[str]
-    """The tags of the calls that have steps. All tries share them."""
-    uses: collections.Counter[str] = dataclasses.field(default_factory=collections.Counter[str])
-    names: collections.Counter[str] = dataclasses.field(default_factory=collections.Counter[str])
-    """How often `next_name` has got each name."""
-    taken_over: set[str] = dataclasses.field(default_factory=set[str])
-    """The tags of stored calls that a call with other details has continued."""
-    lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
+    def __init__(self, begun: set[Tag]) -> None:
+        self.begun = begun
+        """The tags of the calls that have steps. All tries share them."""
+        self.lock = threading.RLock()  # guards the fields below
+        self.unreached = {tag.key: tag for tag in begun}
+        """The stored calls that the try has not made yet."""
+        self.taken_over: set[tuple[str, str, str, int]] = set()
+        """The keys of stored calls that a changed call has continued."""
+        self.kin: dict[str, _Kin] = collections.defaultdict(_Kin)
+        self.names = collections.Counter[str]()
+        """How often `next_name` has got each name."""
+        self._uses = collections.Counter[object]()
 
-    def count(self, key: str) -> int:
+    def count(self, key: object) -> int:
         with self.lock:
-            self.uses[key] += 1
-            return self.uses[key]
+            self._uses[key] += 1
+            return self._uses[key]
 
-    def reach(self, tag: str) -> bool:
-        """Reports whether a call with this tag is stored."""
-        with self.lock:
-            is_stored = tag in self.unreached
-            self.unreached.discard(tag)
-            return is_stored
-
-    def similar(self, tag: str) -> list[str]:
+    def similar(self, tag: Tag) -> list[Tag]:
         """Returns the unreached calls with the same essence."""
-        essence = tag.partition("-")[0]
         with self.lock:
-            return sorted(other for other in self.unreached if other.startswith(essence))
+            return [other for other in self.unreached.values() if other.essence == tag.essence]
+
+    def take_over(self, tag: Tag) -> Tag | None:
+        """Returns the stored call that a changed one continues, or None if that is in doubt."""
+        with self.lock:
+            stored = self._only_origin(tag)
+
+            # With new code, other objects or settings may mean an inserted call.
+            if stored is None or (stored.version != tag.version and stored.state != tag.state):
+                return None
+
+            del self.unreached[stored.key]
+            self.taken_over.add(stored.key)
+            self.kin[tag.essence].unmatched -= 1
+            return stored
+
+    def _only_origin(self, tag: Tag) -> Tag | None:
+        kin, similar = self.kin[tag.essence], self.similar(tag)
+
+        were_in_row = all(other.position for other in list(self.begun) if other.essence == tag.essence)
+        if were_in_row and len(kin.branches) == 1:
+            return next((other for other in similar if other.position == tag.position), None)
+        return similar[0] if len(similar) == kin.unmatched == 1 else None
 
 
 class Call:
     """One call of a graph, a `@task` or a tool."""
 
-    def __init__(self, journal: Journal, scope: Scope, name: str, tag: str) -> None:
+    def __init__(self, journal: Journal, scope: Scope, name: str, tag: Tag, *, is_stored: bool) -> None:
         self.name = name
         self.tag = tag
         self.is_positional = False
@@ -84,9 +139,7 @@ class Call:
 
         self._journal = journal
         self._scope = scope
-        self._is_stored = scope.reach(tag)
-        if tag in scope.taken_over:
-            journal.park(f"two calls of {name!r} with the same input fit one stored call: give each its own name")
+        self._is_stored = is_stored
 
     @property
     def is_settled(self) -> bool:
@@ -97,7 +150,7 @@ class Call:
         """For LangGraph, which derives namespaces and IDs from it."""
         if not self.is_settled and self._scope.similar(self.tag):  # the tag may change, so it must find nothing
             return secrets.randbits(48) + 1
-        return int(digest(self.tag.encode())[:12], 16) + 1
+        return int(digest(str(self.tag).encode())[:12], 16) + 1
 
     async def settle(self) -> None:
         """Returns when the call may begin, and its tag is final."""
@@ -109,26 +162,22 @@ class Call:
                 left, since = len(scope.unreached), time.monotonic()
             waited = time.monotonic() - since
 
-            if (scope.taken_over or waited > DETAILS_PATIENCE_SECONDS) and self._take_over():
+            may_take_over = bool(scope.taken_over) or waited > CHANGED_PATIENCE_SECONDS
+            if may_take_over and (stored := scope.take_over(self.tag)) is not None:
+                self.tag, self._is_stored = stored, True
                 return
+
             if waited > PATIENCE_SECONDS:
                 self._journal.park(
                     f"the step {self._journal.current_step()!r} calls {self.name!r} anew, and no longer makes an "
-                    "earlier call: keep graphs and their inputs the same, and compute what changes in a step"
+                    "earlier call: give each graph its own name, keep its input the same, and compute what changes "
+                    "in a step"
                 )
             await asyncio.sleep(PAUSE_SECONDS)
 
     def note_step(self) -> None:
         """Notes that the call has a step, so that later tries must make it again."""
         self._scope.begun.add(self.tag)
-
-    def _take_over(self) -> bool:
-        for tag in self._scope.similar(self.tag):
-            if self._scope.reach(tag):
-                self._scope.taken_over.add(tag)
-                self.tag, self._is_stored = tag, True
-                return True
-        return False
 
 
 class Calls:
@@ -138,7 +187,7 @@ class Calls:
         self._journal = journal
         self._lock = threading.Lock()  # guards the fields below
         self._scopes: dict[object, Scope] = {}  # by the tries of outer steps, and the names of other steps
-        self._begun: dict[str, set[str]] = {}  # by the names of steps
+        self._begun: dict[str, set[Tag]] = {}  # by the names of steps
 
     def restart(self) -> None:
         """Begins another attempt of the node."""
@@ -147,12 +196,39 @@ class Calls:
 
     def open(self, identity: Identity) -> Call:
         scope = self.scope()
-        place = [self._journal.current_step(), self._journal.full_name("call")]  # the second has a tool's prefix
-        essence = digest(ascii([place, identity.essence]).encode())[:12]
-        details = digest(ascii(identity.details).encode())[:4]
+        with scope.lock:
+            tag = self._new_tag(scope, identity)
+            self._refuse_twin(scope.kin[tag.essence], tag, identity)
+            if tag.key in scope.taken_over:
+                problem = f"two calls of {identity.name!r} with the same input fit one stored call"
+                self._journal.park(f"{problem}: give each its own name")
 
-        stem = f"{essence}-{details}"
-        return Call(self._journal, scope, identity.name, f"{stem}-{scope.count(stem)}")
+            stored = scope.unreached.pop(tag.key, None)
+            if stored is None:
+                scope.kin[tag.essence].unmatched += 1
+        return Call(self._journal, scope, identity.name, stored or tag, is_stored=stored is not None)
+
+    def _new_tag(self, scope: Scope, identity: Identity) -> Tag:
+        place = [self._journal.current_step(), self._journal.full_name("call")]  # the second has a tool's prefix
+        essence = _digest([place, identity.essence])[:12]
+        code, state = _digest(identity.code)[:6], _digest(identity.state)[:6]
+
+        kin = scope.kin[essence]
+        kin.count += 1
+        kin.branches.add(_branch())
+        position = kin.count if len(kin.branches) == 1 else 0
+
+        repetition = scope.count((essence, code, state))
+        return Tag(essence, code, state, repetition, position, _digest(self._journal.version)[:4])
+
+    def _refuse_twin(self, kin: _Kin, tag: Tag, identity: Identity) -> None:
+        """Calls with equal digests go by their order, so in branches they must be interchangeable."""
+        branch, first = kin.firsts.setdefault((tag.code, tag.state), (_branch(), identity))
+        if branch is _branch() or identity.has_objects_of(first):
+            return
+
+        problem = f"parallel calls of {identity.name!r} have the same input but other functions or objects"
+        self._journal.reject("not_durable", f"{problem}, so a replay could swap their answers: give each its own name")
 
     def next_name(self, name: str) -> str:
         """Returns a name for a step that the present try has not used."""
@@ -171,20 +247,23 @@ class Calls:
 
         with self._lock:
             if step is None:  # the caller's step cannot have steps, so no call is stored
-                return self._scopes.setdefault(self._journal.current_step(), Scope(set(), set()))
+                return self._scopes.setdefault(self._journal.current_step(), Scope(set()))
 
             if step.name not in self._begun:
                 names = (name.rpartition(WITHIN)[2] for name in self._journal.stored_within(step.name))
-                self._begun[step.name] = {tag for name in names for tag in _TAG.findall(name)}
+                self._begun[step.name] = {tag for name in names for tag in Tag.all_in(name)}
             if step.trying not in self._scopes:
-                self._scopes[step.trying] = Scope(set(self._begun[step.name]), self._begun[step.name])
+                self._scopes[step.trying] = Scope(self._begun[step.name])
             return self._scopes[step.trying]
 
 
-@contextlib.contextmanager
-def entering(call: Call | None) -> Generator[None]:
-    token = entered.set(call)
+def _branch() -> object:
+    """Returns the caller's asyncio task, or else its thread."""
     try:
-        yield
-    finally:
-        entered.reset(token)
+        return asyncio.current_task()
+    except RuntimeError:
+        return threading.current_thread()
+
+
+def _digest(value: object) -> str:
+    return digest(ascii(value).encode())

@@ -32,7 +32,7 @@ from langgraph.constants import START
 from langgraph.prebuilt import ToolNode
 from langgraph.pregel import Pregel, _loop, _messages, _runner
 
-from .._adapters import arguments_digest
+from .._adapters import arguments_digest, setting
 from .._worker.callers import blocks_loop
 from . import calls, identities, patches
 from .patches import Patch
@@ -304,7 +304,7 @@ def _node_work(original: Any, task: Any, retry_policy: Any, *, configurable: dic
     async def call(work: Work) -> Any:
         def call_task(function: Any, arguments: Any, **options: Any) -> Future:
             present = calls.present.get()
-            with calls.entering(present and present.open(identities.of_task(function, arguments))):
+            with setting(calls.entered, present and present.open(identities.of_task(function, arguments))):
                 future = configurable[keys.CONFIG_KEY_CALL](function, arguments, **options)
             work.futures.append(future)
             return future
@@ -402,11 +402,8 @@ def tool_label(tool_call: Any) -> str:
 
 def block_on(coroutine: Coroutine[Any, Any, Any]) -> Any:
     """Runs a coroutine in an event loop of its own. The caller may be blocking another one."""
-    token = blocks_loop.set(blocks_loop.get() or _is_in_event_loop())
-    try:
+    with setting(blocks_loop, blocks_loop.get() or _is_in_event_loop()):
         return _start_thread(asyncio.run, coroutine).result()
-    finally:
-        blocks_loop.reset(token)
 
 
 def _is_in_event_loop() -> bool:

@@ -14,6 +14,7 @@ import contextlib
 import dataclasses
 import datetime
 import enum
+import hashlib
 import numbers
 import pathlib
 import uuid
@@ -26,6 +27,8 @@ from langchain_core.messages import BaseMessage
 from langchain_core.runnables import Runnable
 from langgraph.channels import BaseChannel, UntrackedValue
 
+from .. import _snapshots
+
 DEPTH_MAX = 32  # of the containers around a value
 DEFAULT_NAME = "LangGraph"  # of a graph
 
@@ -36,36 +39,69 @@ class Identity(NamedTuple):
     name: str
     essence: Any
     """Calls that differ in it never share a result."""
-    details: Any
-    """They tell calls with the same essence apart, but may change with a deployment or a process.
-    Examples are prompts, and the attributes of a client."""
+    code: Any
+    """A deployment may change it, such as the prompt of an agent that has a name."""
+    state: Any
+    """It may differ from process to process, such as the attributes of a client."""
+    objects: list[object]
+    """The functions and clients, of which the other fields may describe only a part."""
+
+    def has_objects_of(self, other: Identity) -> bool:
+        return list(map(id, self.objects)) == list(map(id, other.objects))
 
 
 def of_graph(graph: Any, input: Any, settings: Any) -> Identity:
     """Describes the call of a graph. A graph without a name is known by its nodes and tools."""
     nodes = {name: node.bound for name, node in graph.nodes.items()}
-    shape = {name: sorted(getattr(node, "tools_by_name", ())) for name, node in nodes.items()}
-    functions = {
-        name: _function(getattr(node, "afunc", None) or getattr(node, "func", None)) for name, node in nodes.items()
-    }
+    shape = sorted((name, sorted(getattr(node, "tools_by_name", ()))) for name, node in nodes.items())
+    functions = sorted((name, _function(_function_of(node))) for name, node in nodes.items())
 
-    details = [_data(shape, []), _data(functions, []), _data(settings, objects := []), objects]
+    found = _Objects()
+    data = _data(_stored_part(graph, input), found)
+    state = [_data(settings, found), found.states]
+    objects = [*nodes.values(), *found.opaque]
+
     name = graph.get_name()
-    essence = [name, _data(_stored_part(graph, input), details)]
-    if name == DEFAULT_NAME:
-        essence.append(_data(shape, []))
-    return Identity(name, essence, details)
+    if name == DEFAULT_NAME:  # with another prompt, it may be another agent
+        return Identity(name, [name, data, shape], None, [state, functions], objects)
+    return Identity(name, [name, data], [shape, functions], state, objects)
 
 
 def of_task(function: Any, arguments: Any) -> Identity:
-    name = getattr(function, "__name__", type(function).__name__)
-    details = [_function(function)]
-    return Identity(name, [name, _data(arguments, details)], details)
+    name, found = getattr(function, "__name__", type(function).__name__), _Objects()
+    data = _data(arguments, found)
+
+    # Each access to a method makes a new object.
+    objects = [getattr(function, "__func__", function), getattr(function, "__self__", None), *found.opaque]
+    return Identity(name, [name, data], _function(function), found.states, objects)
 
 
 def of_tool(tool_call: Any) -> Identity:
-    details: list[Any] = []
-    return Identity(tool_call["name"], [tool_call["name"], _data(tool_call["args"], details)], details)
+    name, found = tool_call["name"], _Objects()
+    data = _data(tool_call["args"], found)
+    return Identity(name, [name, data], None, found.states, found.opaque)
+
+
+class _Objects:
+    """Collects the values of a call that are no data."""
+
+    def __init__(self) -> None:
+        self.states: list[Any] = []
+        self.opaque: list[object] = []
+        """Those of libraries. Only their texts and numbers are described."""
+        self._seen: dict[int, object] = {}
+
+    def add(self, value: Any, outer: tuple[int, ...]) -> None:
+        if id(value) in self._seen:
+            self.states.append(list(self._seen).index(id(value)))
+            return
+        self._seen[id(value)] = value
+
+        if isinstance(value, Runnable) or not _snapshots.is_part(type(value)):
+            self.opaque.append(value)
+            self.states.append(_attributes(value))
+        else:
+            self.states.append(_data(_snapshots.contents_of(value), self, outer))
 
 
 def _stored_part(graph: Any, input: Any) -> Any:
@@ -79,7 +115,7 @@ def _stored_part(graph: Any, input: Any) -> Any:
     return {key: value for key, value in input.items() if is_stored(graph.channels.get(key))}
 
 
-def _data(value: Any, objects: list[Any], outer: tuple[int, ...] = ()) -> Any:
+def _data(value: Any, objects: _Objects, outer: tuple[int, ...] = ()) -> Any:
     """Returns a value as texts and lists. An object that is no data adds itself to `objects`."""
     if value is None or isinstance(value, (str, bytes, *_PRINTABLE)):
         return ascii(value)
@@ -98,8 +134,10 @@ def _data(value: Any, objects: list[Any], outer: tuple[int, ...] = ()) -> Any:
         return sorted(map(part, value), key=ascii)
     if (fields := _fields(value)) is not None:
         return [[part(key), part(fields[key])] for key in sorted(fields, key=ascii)]
+    if (array := _array(value)) is not None:
+        return part(array)
 
-    objects.append(_attributes(value))
+    objects.add(value, (*outer, id(value)))
     return type(value).__name__
 
 
@@ -117,16 +155,31 @@ def _fields(value: Any) -> Mapping[Any, Any] | None:
     return None
 
 
+def _array(value: Any) -> list[Any] | None:
+    """Returns the content of an array, a tensor or a table, whose text shows only some numbers."""
+    if not hasattr(type(value), "__array__"):
+        return None
+    try:
+        array = value.__array__()
+    except (TypeError, RuntimeError):  # a tensor on another device, or with gradients
+        return [value.tolist()] if hasattr(value, "tolist") else None
+
+    content = array.tolist() if array.dtype.hasobject else hashlib.sha256(array.tobytes()).hexdigest()
+    return [str(array.dtype), array.shape, list(getattr(value, "columns", ())), content]
+
+
 def _attributes(value: Any) -> list[str]:
     """Returns the texts and numbers of an object, such as the name of a model."""
     if hasattr(value, "__qualname__"):
         return _function(value)
-    if hasattr(value, "__array__"):
-        return [ascii(value)]
 
     attributes = {name: getattr(value, name, None) for name in getattr(value, "__slots__", ())}
     attributes |= getattr(value, "__dict__", {})
     return sorted(f"{name}={one!a}" for name, one in attributes.items() if isinstance(one, (str, *_PRINTABLE)))
+
+
+def _function_of(node: Any) -> Any:
+    return getattr(node, "afunc", None) or getattr(node, "func", None)
 
 
 def _function(function: Any) -> list[str]:
@@ -134,7 +187,7 @@ def _function(function: Any) -> list[str]:
     parts = [getattr(function, "__qualname__", "")]
     for value in _enclosed(function):
         if isinstance(value, str | BaseMessage):
-            parts.append(ascii(_data(value, [])))
+            parts.append(ascii(_data(value, _Objects())))
         elif isinstance(value, Runnable):
             parts += _attributes(value)
     return parts
