@@ -10,13 +10,24 @@ import pytest
 from conftest import GIVE_UP_SECONDS, eventually, needs_model
 from model_server import Call, Reply, Request
 from pydantic import BaseModel
-from pydantic_ai import Agent, Choice, Choices, ModelResponse, ModelRetry, PromptedOutput, RunContext, TextPart
+from pydantic_ai import (
+    Agent,
+    Choice,
+    Choices,
+    ModelRequest,
+    ModelResponse,
+    ModelRetry,
+    PromptedOutput,
+    RunContext,
+    TextPart,
+)
 from pydantic_ai.capabilities import Hooks
 from pydantic_ai.models.function import FunctionModel
 from pydantic_ai_harness.guardrails import GuardrailError, GuardrailResult, OutputGuardrail
 from test_pydantic_ai import Shop, calls, model, output, runner, shop
 
 import vectord
+from vectord._pydantic_ai import roster
 from vectord.pydantic_ai import VectordDurability, delegation_tool
 
 __all__ = ["model", "shop"]
@@ -49,6 +60,11 @@ def parked(shop: Shop, id: str) -> Any:
     return eventually("a parked task", look)
 
 
+@pytest.fixture
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(roster, "PATIENCE_SECONDS", 0.01)
+
+
 # Finding runs.
 
 
@@ -65,12 +81,31 @@ def test_equal_prompts_go_by_their_deps(shop: Shop) -> None:
     assert len(shop.model.requests) == 2
 
 
-@pytest.mark.parametrize("difference", ["instructions", pytest.param("deps", marks=long)])
+@pytest.mark.parametrize("difference", ["instructions", "message_history"])
+def test_equal_prompts_go_by_the_rest_of_their_request(shop: Shop, difference: str) -> None:
+    agent, names = shop.agent(), ["Ada", "Bob"]
+
+    async def letter(name: str) -> str:
+        history = [ModelRequest.user_text_prompt("Pick a name"), ModelResponse([TextPart(name)])]
+        options: dict[str, Any] = {difference: name if difference == "instructions" else history}
+        return await output(agent, **options)
+
+    async def work() -> Any:
+        letters = {name: await asyncio.create_task(letter(name)) for name in names}
+        names.reverse()
+        return letters
+
+    shop.script(lambda request: Reply("Ada" if "Ada" in str(request.body) else "Bob"))
+    assert shop.replayed(work) == {"Ada": "Ada", "Bob": "Bob"}
+    assert len(shop.model.requests) == 2
+
+
+@pytest.mark.parametrize("difference", ["model_settings", pytest.param("deps", marks=long)])
 def test_runs_that_could_swap_are_refused(shop: Shop, difference: str) -> None:
     agent = shop.agent()
 
     async def work() -> Any:
-        for value in ("Ada", "Bob") if difference == "instructions" else (threading.Lock(), threading.Lock()):
+        for value in ({"seed": 1}, {"seed": 2}) if difference != "deps" else (threading.Lock(), threading.Lock()):
             options: dict[str, Any] = {difference: value}
             await asyncio.create_task(output(agent, **options))
 
@@ -96,7 +131,7 @@ def test_new_branch_before_a_stored_one(shop: Shop) -> None:
     agent, prompts = shop.agent(), ["tea"]
 
     async def work() -> Any:
-        answers = [await asyncio.create_task(output(agent, prompt)) for prompt in prompts]
+        answers = await asyncio.gather(*(output(agent, prompt) for prompt in prompts))
         prompts.insert(0, "jam")
         return answers
 
@@ -105,8 +140,10 @@ def test_new_branch_before_a_stored_one(shop: Shop) -> None:
 
 
 @long
-def test_branch_with_a_clock_in_its_prompt_is_parked(shop: Shop) -> None:
-    agent, prompts = shop.agent(), iter(["It is 10:15.", "It is 10:16."])
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("texts", [["It is 10:15.", "It is 10:16."], ["Found tea.", "Found jam."]])
+def test_branch_whose_prompt_changes_is_parked(shop: Shop, texts: list[str]) -> None:
+    agent, prompts = shop.agent(), iter(texts)
 
     async def work(task: vectord.AsyncRunningTask) -> None:
         await asyncio.gather(output(agent, next(prompts)))
@@ -145,12 +182,13 @@ def deployed(shop: Shop, old: Work, new: Work) -> Any:
         return eventually("an end of the replay", outcome)
 
 
-@pytest.mark.parametrize("difference", ["prompt", "deps"])
+@pytest.mark.parametrize("difference", ["prompt", "deps", "instructions"])
 def test_inserted_run_gets_no_other_answer(shop: Shop, difference: str) -> None:
     agent, answers = shop.agent(), list[str]()
 
     async def order(item: str) -> str:
-        return await (output(agent, item) if difference == "prompt" else output(agent, deps=Customer("Ada", [item])))
+        options: dict[str, Any] = {difference: Customer("Ada", [item]) if difference == "deps" else item}
+        return await (output(agent, item) if difference == "prompt" else output(agent, **options))
 
     async def new() -> str:
         answers.append(await order("jam"))
@@ -162,6 +200,7 @@ def test_inserted_run_gets_no_other_answer(shop: Shop, difference: str) -> None:
 
 
 @long
+@pytest.mark.usefixtures("impatient")
 def test_branch_that_new_code_has_changed_is_parked(shop: Shop) -> None:
     def work(prompt: str) -> Work:
         return lambda: asyncio.gather(output(shop.agent(), prompt))
@@ -174,7 +213,12 @@ def test_changed_prompt_of_run_sync_is_parked(shop: Shop) -> None:
     prompts = iter(["Monday", "Tuesday"])
 
     def work(task: vectord.RunningTask) -> None:
-        shop.agent().run_sync(next(prompts))
+        with asyncio.Runner() as loop_of_thread:
+            prompt, loop = next(prompts), loop_of_thread.get_loop()
+            if prompt == "Monday":  # an earlier run has left a task, which is no branch
+                loop.create_task(asyncio.Event().wait())
+
+            shop.agent().run_sync(prompt)
         task.sleep("replay", 0.001)
 
     function: Any = work
@@ -183,6 +227,7 @@ def test_changed_prompt_of_run_sync_is_parked(shop: Shop) -> None:
     assert len(shop.model.requests) == 1
 
 
+@pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("run_id", [None, "reply"])
 def test_renamed_agent_is_parked(shop: Shop, run_id: str | None) -> None:
     def work(name: str) -> Work:

@@ -147,6 +147,7 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
         if steps.may_store() and ctx.agent is not None:
             internals.store_prompts(ctx.agent)
             internals.store_outputs()
+            internals.note_instructions()
         return await super().for_run(ctx)
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[AgentDepsT]) -> AbstractToolset[AgentDepsT] | None:
@@ -204,7 +205,7 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
         handler: WrapOutputProcessHandler,
     ) -> Any:
         is_durable = functions.is_in_run() and not ctx.partial_output
-        with outputs.processing(outputs.Processed(ctx, output) if is_durable else None):
+        with _adapters.setting(outputs.current, outputs.Processed(ctx, output) if is_durable else None):
             return await handler(output)
 
     async def handle_deferred_tool_calls(
@@ -261,9 +262,5 @@ async def _show_result(event: AgentStreamEvent) -> None:
 
 @contextlib.contextmanager
 def _following(running: run.Run | None, shown: stream.Stream | None) -> Generator[None]:
-    tokens = run.current.set(running), stream.current.set(shown)
-    try:
+    with _adapters.setting(run.current, running), _adapters.setting(stream.current, shown):
         yield
-    finally:
-        run.current.reset(tokens[0])
-        stream.current.reset(tokens[1])

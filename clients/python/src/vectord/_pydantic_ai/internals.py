@@ -7,17 +7,17 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
-from collections.abc import Generator
 from typing import Any
 
-from pydantic_ai import Agent, RunContext, TemplateStr, TextOutput, _output
+from pydantic_ai import Agent, InstructionPart, RunContext, TemplateStr, TextOutput, _instructions, _output
 from pydantic_ai._run_context import _IN_DURABLE_UNIT
 from pydantic_ai._system_prompt import SystemPromptRunner
 from pydantic_ai.capabilities import AbstractCapability, Hooks, WrapperCapability
 from pydantic_ai.durable_exec import BaseDurabilityCapability
 from pydantic_ai.toolsets import AbstractToolset
 
-from . import outputs
+from .._adapters import setting
+from . import outputs, starts
 from .functions import stored_prompt
 
 # The hooks in which a capability can block or rewrite an answer.
@@ -66,6 +66,28 @@ def store_outputs() -> None:
     _output.OutputValidator.validate = stored_validate
 
 
+@functools.cache
+def note_instructions() -> None:
+    """Wraps the method that gets the `instructions=` of a run, which no hook sees before its first
+    step."""
+    get_instructions: Any = Agent[Any, Any]._get_instructions
+
+    def noting(self: Any, additional_instructions: Any = None, *args: Any, **kwargs: Any) -> Any:
+        given = _instructions.normalize_instructions(additional_instructions)
+        starts.given_instructions.set(tuple(map(_describe_instruction, given)))
+        return get_instructions(self, additional_instructions, *args, **kwargs)
+
+    Agent._get_instructions = noting
+
+
+def _describe_instruction(instruction: object) -> str:
+    if isinstance(instruction, InstructionPart):
+        return instruction.content
+    if isinstance(instruction, str | TemplateStr):
+        return str(instruction)  # pyright: ignore[reportUnknownArgumentType]
+    return getattr(instruction, "__qualname__", type(instruction).__name__)
+
+
 def stored_toolset(durability: BaseDurabilityCapability[Any], leaf: AbstractToolset[Any]) -> AbstractToolset[Any]:
     """Makes steps of the tools of a toolset that the agent was not built with, or of the
     application's own class."""
@@ -77,14 +99,9 @@ def stored_toolset(durability: BaseDurabilityCapability[Any], leaf: AbstractTool
     return leaf if is_of_framework else durability._build_function_toolset(leaf)  # pyright: ignore[reportArgumentType]
 
 
-@contextlib.contextmanager
-def outside_of_units() -> Generator[None]:
+def outside_of_units() -> contextlib.AbstractContextManager[None]:
     """Lets an agent in a tool store all its operations. Other engines cannot nest steps."""
-    token = _IN_DURABLE_UNIT.set(False)
-    try:
-        yield
-    finally:
-        _IN_DURABLE_UNIT.reset(token)
+    return setting(_IN_DURABLE_UNIT, False)
 
 
 def may_block_text(ctx: RunContext[Any]) -> bool:

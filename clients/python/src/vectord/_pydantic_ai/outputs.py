@@ -7,15 +7,14 @@ functions that call the application's code.
 
 from __future__ import annotations
 
-import contextlib
 import contextvars
-from collections.abc import Generator
 from typing import Any, NamedTuple
 
 from pydantic_ai import ModelRetry, RunContext
 from pydantic_ai.durable_exec import JSON_CODEC
 from pydantic_ai.exceptions import ToolRetryError
 
+from .._adapters import setting
 from . import functions, steps
 
 
@@ -26,28 +25,19 @@ class Processed(NamedTuple):
     output: object
 
 
-_current = contextvars.ContextVar[Processed | None]("vectord_agent_output", default=None)
-
-
-@contextlib.contextmanager
-def processing(processed: Processed | None) -> Generator[None]:
-    token = _current.set(processed)
-    try:
-        yield
-    finally:
-        _current.reset(token)
+current = contextvars.ContextVar[Processed | None]("vectord_agent_output", default=None)
 
 
 async def call_function(function: steps.Body) -> Any:
     """Calls an output function or the action of a choice."""
-    processed = _current.get()
+    processed = current.get()
     if processed is None:
         return await function()
     return await _call(processed.ctx, "output", function, processed.output)
 
 
 async def call_validator(name: str, validator: steps.Body, output: object) -> Any:
-    processed = _current.get()
+    processed = current.get()
     if processed is None:
         return await validator()
     return await _call(processed.ctx, f"validate {name}", validator, output)
@@ -68,7 +58,7 @@ async def _outcome_of(function: steps.Body, output: object) -> dict[str, Any]:
     """Calls a function, and returns its outcome in a form that a step can store."""
     before = repr(output)
     try:
-        with processing(None):  # the function may run an agent that is not durable
+        with setting(current, None):  # the function may run an agent that is not durable
             result = await function()
     except (ModelRetry, ToolRetryError) as e:
         retry = e if isinstance(e, ModelRetry) else e.__cause__

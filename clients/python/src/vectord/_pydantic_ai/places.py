@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import threading
+import traceback
 import weakref
 from typing import Any
 
@@ -61,8 +62,13 @@ class Place:
             return asyncio.current_task() is not self.flow
 
         if isinstance(task, RunningTask) and threading.get_ident() == task._thread:  # pyright: ignore[reportPrivateUsage]
-            return len(asyncio.all_tasks()) > 1
+            return not _is_in_run_sync() and len(asyncio.all_tasks()) > 1
         return task.in_branch
+
+
+def _is_in_run_sync() -> bool:
+    """Its loop may still have tasks of earlier runs, which are no branches."""
+    return any(frame.f_code.co_name == "run_sync" for frame, _ in traceback.walk_stack(None))
 
 
 # By task and step. Each execution of a function has a new task object.

@@ -21,7 +21,8 @@ from . import steps
 from .starts import Start
 
 GAP_MAX = 64  # between the numbers of stored starts, because a crash may lose those of branches
-PATIENCE_SECONDS = 1.0  # how long a new run waits for the next branch to reach its stored run
+PATIENCE_SECONDS = 10.0  # how long a new run waits for the next branch to reach its stored run
+CHANGED_PATIENCE_SECONDS = 1.0  # the same, if it could continue one of them
 POLL_SECONDS = 0.002
 
 
@@ -124,7 +125,11 @@ class Roster:
     async def _wait_for_branches(self, start: Start) -> None:
         """A mere crash leaves new runs too. Then other branches soon reach the stored ones."""
         began = time.monotonic()
-        while self._suspects(start) and time.monotonic() < max(began, self._reached_at) + PATIENCE_SECONDS:
+        while suspects := self._suspects(start):
+            may_continue = any(map(start.continues, suspects.values()))
+            patience = CHANGED_PATIENCE_SECONDS if may_continue else PATIENCE_SECONDS
+            if time.monotonic() > max(began, self._reached_at) + patience:
+                return
             await asyncio.sleep(POLL_SECONDS)
 
     def _suspects(self, start: Start) -> dict[str, Start]:

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import contextvars
 import dataclasses
 import datetime
 import decimal
@@ -13,12 +14,14 @@ import hashlib
 import pathlib
 import re
 import uuid
+from collections.abc import Iterator
 from typing import Any
 
 import pydantic_core
-from pydantic_ai import RunContext, UserPromptPart
+from pydantic_ai import ModelMessage, RunContext, TextPart, ToolCallPart, UserPromptPart
 
 from .. import _snapshots
+from .._adapters import parsed
 from . import steps
 
 DEPTH_MAX = 16  # to which deps are compared
@@ -26,6 +29,9 @@ DEPTH_MAX = 16  # to which deps are compared
 _CLOCK = re.compile(r"(\d{4}-\d\d-\d\d[ T])?\d\d?:\d\d(:\d\d(\.\d+)?)?|\b\d{10}(\.\d+)?\b")
 _LABELS = (str, bytes, int, type(None), enum.Enum, uuid.UUID, decimal.Decimal, pathlib.PurePath)
 _READINGS = (float, datetime.datetime, datetime.time, datetime.timedelta)
+
+given_instructions = contextvars.ContextVar[tuple[str, ...]]("vectord_run_instructions", default=())
+"""The `instructions=` of the run that is about to begin, with the names of their functions."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -37,7 +43,7 @@ class Start:
     run_id: str
     """The digest of the caller's `run_id`, or ""."""
     prompt: str
-    """With the prompts of the history."""
+    """With the history, and the instructions that were given to this run."""
     timeless_prompt: str
     """The same without times of day."""
     deps: str
@@ -52,8 +58,7 @@ class Start:
         cls, agent: str, ctx: RunContext[Any], run_id: str | None, in_branch: bool, known_deps: dict[int, Any]
     ) -> Start:
         """`known_deps` keeps the first digests of each object, because parallel runs may change it."""
-        history = [part.content for one in ctx.messages for part in one.parts if isinstance(part, UserPromptPart)]
-        prompt = _json([history, ctx.prompt])
+        prompt = _json([list(_said_in(ctx.messages)), given_instructions.get(), ctx.prompt])
 
         if id(ctx.deps) not in known_deps:
             parts = _snapshots.take(ctx.deps)
@@ -93,7 +98,9 @@ class Start:
         has_same_job = self.timeless_prompt == stored.timeless_prompt or have_ids
         if self.agent != stored.agent:  # it may have been renamed
             return has_changed and has_same_job
-        return has_changed or has_same_job
+
+        # A branch may compute another prompt in each replay, for example from a search.
+        return has_changed or has_same_job or self.in_branch
 
     def continues(self, stored: Start) -> bool:
         """Reports whether this run asks the same as a stored one, although their keys differ."""
@@ -121,6 +128,15 @@ class Twin:
 
     def _traits(self) -> object:
         return self.start.prompt, self.start.deps, self.start.model, self.request, list(map(id, self.resources))
+
+
+def _said_in(history: list[ModelMessage]) -> Iterator[Any]:
+    """Yields what the user and the model have said. Ids and times differ between replays."""
+    for part in (part for message in history for part in message.parts):
+        if isinstance(part, UserPromptPart | TextPart):
+            yield part.content
+        elif isinstance(part, ToolCallPart):
+            yield [part.tool_name, parsed(part.args)]
 
 
 def resources_of(deps: object) -> list[object]:
