@@ -15,6 +15,8 @@ import agents
 from agents.run import AgentRunner, get_default_agent_runner, set_default_agent_runner
 from agents.tool_context import ToolContext
 
+from .._adapters import setting
+
 
 class Run(Protocol):
     result: agents.RunResultStreaming
@@ -37,11 +39,8 @@ def intercepted(start: Start) -> Generator[None]:
     if not isinstance(runner, _Runner):
         set_default_agent_runner(_Runner(runner))
 
-    token = _announced.set([start])
-    try:
+    with setting(_announced, [start]):
         yield
-    finally:
-        _announced.reset(token)
 
 
 def _claim(options: dict[str, Any]) -> Start | None:

@@ -23,7 +23,7 @@ from agents.tool import (
 from agents.tool_context import ToolContext
 
 from .. import ChildFailed, Fail, NotForMe, Retry, _json
-from .._adapters import Decision, ask_approval, muted, unsupported
+from .._adapters import Decision, ask_approval, muted, setting, unsupported
 from .._worker import shapes
 from . import agent_tools, usage
 from .proxy import Invoker, Proxy
@@ -143,13 +143,14 @@ class Tools:
         """The function of a tool's step."""
         reporter = self._reporter
         is_guarded = bool(tool.tool_output_guardrails) or reporter.result_may_be_blocked
+        is_muted = muted.get() or is_guarded or reporter.answer_is_guarded
 
         own = copy.copy(context)
         own.run_config, own.usage = self._config, usage.branch(context.usage)
         before = usage.branch(own.usage)
 
         try:
-            with _muting(is_guarded or reporter.answer_is_guarded), self._reaching_agent(tool, own):
+            with setting(muted, is_muted), self._reaching_agent(tool, own):
                 fields = await _outcome_of(tool, own, call.arguments)
         except Exception as e:
             await reporter.send_result(call, ("error", type(e).__name__))  # a retry takes it back
@@ -210,7 +211,7 @@ class Tools:
 
         async def judge(name: str, *args: Any) -> dict[str, Any]:
             async def run() -> dict[str, Any]:
-                with _muting(True):
+                with setting(muted, True):
                     output = await resolved(function(*args))
                 return {**vars(output)}
 
@@ -260,12 +261,3 @@ def _storable(result: object) -> object:
     except _json.ENCODE_ERRORS:
         return str(result)
     return result
-
-
-@contextlib.contextmanager
-def _muting(mutes: bool) -> Generator[None]:
-    token = muted.set(mutes or muted.get())
-    try:
-        yield
-    finally:
-        muted.reset(token)
