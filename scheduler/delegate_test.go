@@ -135,6 +135,24 @@ func TestLastHandBackFailsDelegatedTask(t *testing.T) {
 	sameRows(t, h.replay().rows(), h.rows())
 }
 
+func TestHandBackTakesWordsBack(t *testing.T) {
+	withEachDurability(t, func(t *testing.T, h *harness, _ bool) {
+		h.embedWith(embedWords)
+		h.offer("a", "bill")
+		parent := h.start(api.NewTask{Type: "undescribed"})
+		h.record(parent, delegating("job", "about the bill"))
+
+		child := h.next()
+		h.must(h.write(child, 0, api.Output{Chunk: []byte("1")}, api.Output{Step: "s", Chunk: []byte("2")}))
+		h.must(h.under(child, api.TaskCall{Kind: api.CallRelease, NotForMe: true}).Err)
+
+		want := []string{"1 chunk 1", "2 chunk s2", "3 attempt ", "4 attempt s", "4 end "}
+		if got, err := h.streamOf(child.ID, 0); !slices.Equal(got, want) || err != nil {
+			t.Errorf("got %q, want %q: %v", got, want, err)
+		}
+	})
+}
+
 // TestDelegationKeepsTags has two tenants with agents of their own.
 func TestDelegationKeepsTags(t *testing.T) {
 	h := newSpecialists(t)

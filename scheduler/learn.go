@@ -172,6 +172,12 @@ func (x *tx) handBack(t *task) error {
 		}
 		t.new.AgentID = ""
 	}
+	if t.delegated() { // readers of the run must not take these words for a part of the answer
+		if err := x.toStream(t, func() error { return x.journal(t).DiscardAll(t.Work, t.Attempt, x.now) }); err != nil {
+			return err
+		}
+	}
+
 	d := x.s.declineOf(t)
 	t.Declined = append(slices.Clip(t.Declined), d)
 	t.unbind()

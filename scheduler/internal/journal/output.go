@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"bytes"
 	"cmp"
 
 	"github.com/vectord/vectord/api"
@@ -120,6 +121,29 @@ func (w Writer) Discard(work *commands.Work, step string, keepOwn bool, attempt 
 		w.batch.DeleteRow(commands.TableJournal, w.named(kindWriter, step))
 	}
 	return err
+}
+
+// DiscardAll tells readers to drop all chunks of the task.
+func (w Writer) DiscardAll(work *commands.Work, attempt int, now int64) error {
+	var steps []string
+	prefix := w.named(kindWriter, "")
+	err := w.Rows.ScanRows(commands.TableJournal, prefix, func(key, _ []byte) (bool, error) {
+		step, isWriter := bytes.CutPrefix(key, prefix)
+		if isWriter {
+			steps = append(steps, string(step))
+		}
+		return isWriter, nil
+	})
+	if err != nil {
+		return err
+	}
+
+	for _, step := range steps {
+		if err := w.Discard(work, step, false, attempt, now); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // retract discards the chunks of a step, and hides them from later readers.
