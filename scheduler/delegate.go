@@ -226,10 +226,7 @@ func (d *dispatcher) fallbackTakes(t *task) bool {
 func describeLack(t *task, agents *roster) string {
 	need := t.need()
 	var functions []string
-	for i, a := range agents.List {
-		if i > 0 && a == agents.List[i-1] {
-			continue
-		}
+	for a := range agentsIn(agents) {
 		for _, of := range a.descriptions() {
 			if of.Function != "" && of.Takes(need) {
 				functions = append(functions, of.Function)

@@ -120,11 +120,13 @@ func (d *dispatcher) rosterOf(q *queue, scope examples.Scope) *roster {
 }
 
 // agentsOf yields each agent of a queue once.
-func (d *dispatcher) agentsOf(q *queue) iter.Seq[*agent] {
+func (d *dispatcher) agentsOf(q *queue) iter.Seq[*agent] { return agentsIn(d.registered().of(q.name)) }
+
+// agentsIn yields each agent of a roster once. The roster has it once for each description.
+func agentsIn(of *roster) iter.Seq[*agent] {
 	return func(yield func(*agent) bool) {
-		list := d.registered().of(q.name).List
-		for i, a := range list {
-			if (i == 0 || a != list[i-1]) && !yield(a) {
+		for i, a := range of.List {
+			if (i == 0 || a != of.List[i-1]) && !yield(a) {
 				return
 			}
 		}

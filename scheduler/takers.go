@@ -87,10 +87,8 @@ func (d *dispatcher) withDeparted(of *roster, t *task) *roster {
 		return nil
 	}
 
-	for i, a := range of.List {
-		if i == 0 || a != of.List[i-1] {
-			a.addTo(all)
-		}
+	for a := range agentsIn(of) {
+		a.addTo(all)
 	}
 	t.queue.finish(all)
 	return all
