@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -182,7 +183,7 @@ func (c *agentsShowCmd) Run(s *session, server *client.Client) error {
 	list := c.listing(s, "TASK", "QUEUE", "TYPE", "AGE", "NOTE")
 	for i := range tasks {
 		t := &tasks[i]
-		if err := list.add(nil, t.ID, t.Queue, t.Type, age(t.CreatedAt), remark(t)); err != nil {
+		if err := list.add(nil, t.ID, t.Queue, cmp.Or(t.Type, t.Function), age(t.CreatedAt), remark(t)); err != nil {
 			return err
 		}
 	}

@@ -120,7 +120,7 @@ func (c *tasksListCmd) Run(s *session, server *client.Client) error {
 		}
 		for i := range tasks {
 			t := &tasks[i]
-			if err := list.add(t, t.ID, t.Status, t.Queue, t.Type, age(t.CreatedAt), t.Attempt, t.Agent, remark(t)); err != nil {
+			if err := list.add(t, t.ID, t.Status, t.Queue, cmp.Or(t.Type, t.Function), age(t.CreatedAt), t.Attempt, t.Agent, remark(t)); err != nil {
 				return err
 			}
 		}
