@@ -315,6 +315,46 @@ func TestTenantSubmitsToTeamOverTCP(t *testing.T) {
 	}
 }
 
+// TestTicketOnAnyNode uses a ticket at the leader, at a follower, and at a node without the team.
+func TestTicketOnAnyNode(t *testing.T) {
+	t.Parallel()
+	c := newTeamCluster(t, 2)
+	c.create(t, "a", 1)
+	for i, node := range c.nodes {
+		s, _ := NewServers(node.get(), testSecret, 0)
+		c.urls[i] = "http://" + listen(t, s)
+	}
+
+	f := func(key, method, url, body, want string) string {
+		t.Helper()
+		response := sendPlain(t, http.DefaultClient, key, method, url, body)
+		if !strings.Contains(response, want) {
+			t.Fatalf("%s %s: got %s, want %s", method, url, response, want)
+		}
+		return response
+	}
+	field := func(response, name string) string {
+		_, rest, _ := strings.Cut(response, `"`+name+`":"`)
+		value, _, _ := strings.Cut(rest, `"`)
+		return value
+	}
+
+	for _, team := range []string{"", "/teams/a"} {
+		for i := range c.urls {
+			maker, user := c.urls[i]+team, c.urls[1-i]+team
+			submit := func() string {
+				return "/tasks/" + field(f(testSecret, "POST", maker+"/queues/q/tasks", `{"tasks": [{}]}`, "task_id"), "task_id")
+			}
+			own, other := submit(), submit()
+			ticket := field(f(testSecret, "POST", maker+own+"/run/ticket", `{}`, "200 "), "ticket")
+
+			f(ticket, "GET", user+other+"/run", "", "404 ")
+			f(ticket, "POST", user+own+"/run/cancel", "", "cancelled")
+			f(ticket, "GET", user+own+"/run/stream", "", "event: end")
+		}
+	}
+}
+
 // TestTasksOverTCPAtFollower keeps a lease while the cluster loses its leader.
 func TestTasksOverTCPAtFollower(t *testing.T) {
 	t.Parallel()
