@@ -1,9 +1,10 @@
 """A call in a graph gets its own result, in whichever order and however often calls come."""
 
 import asyncio
+import dataclasses
 import itertools
 import uuid
-from typing import Any
+from typing import Annotated, Any, TypedDict
 
 import numpy
 import pytest
@@ -11,12 +12,13 @@ from agent_task import AgentTask, Start
 from agent_task import start as start
 from conftest import eventually
 from model_server import Call, ModelServer, Reply
-from test_langgraph_run import Notes, functional, langchain, ledger, middleware, running, shopper, side_by_side
+from test_langgraph_run import Notes, functional, graphs, langchain, ledger, middleware, running, shopper, side_by_side
 from test_langgraph_run import model as model
 
 # isort: split
-from langchain_core.messages import HumanMessage
+from langchain_core.messages import HumanMessage, ToolMessage
 from langchain_openai import ChatOpenAI
+from langgraph.channels import UntrackedValue  # pyright: ignore[reportMissingTypeStubs]
 
 import vectord
 from vectord._graphs import calls
@@ -182,6 +184,106 @@ def test_branches_that_could_swap_are_refused(start: Start, model: ModelServer) 
     with pytest.raises(vectord.TaskFailed) as failed:
         start(running(side_by_side(node), {"notes": []})).result()
     assert (failed.value.code, model.requests) == ("not_durable", [])
+
+
+@dataclasses.dataclass
+class User:
+    name: str
+
+
+def personal_writer() -> Any:
+    @middleware.dynamic_prompt
+    def prompt(request: Any) -> str:
+        return request.runtime.context.name
+
+    return agent(name="writer", middleware=[prompt], context_schema=User)
+
+
+async def letter(writer: Any, name: str) -> str:
+    return (await writer.ainvoke({"messages": ["Write my summary"]}, context=User(name)))["messages"][-1].text
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("way", ["branch", pytest.param("own step", marks=long), pytest.param("row", marks=long)])
+def test_changed_context_continues_only_in_a_row(start: Start, model: ModelServer, way: str) -> None:
+    """A branch may ask the same for somebody else, while the branch of the stored call is late."""
+    echo(model)
+    writer, names = personal_writer(), iter(["bob", "alice"])
+
+    async def call(name: str) -> str:
+        text = await letter(writer, name)
+        await this_task().sleep("pause", 0.001)
+        return text
+
+    async def in_own_step() -> str:
+        return await call(next(names))
+
+    async def node(_: Notes) -> Notes:
+        if way == "row":
+            return {"notes": [await call(next(names))]}
+        if way == "branch":
+            return {"notes": list(await asyncio.gather(call(next(names))))}
+
+        step = this_task().step("letter", in_own_step, policy=vectord.StepPolicy(has_steps=True))
+        return {"notes": list(await asyncio.gather(step))}
+
+    task = start(running(side_by_side(node), {"notes": []}))
+    assert "has_steps" in parking(task) if way == "branch" else task.result() == {"notes": ["bob"]}
+    assert len(model.requests) == 1
+
+
+@pytest.mark.usefixtures("impatient")
+def test_new_call_holds_the_permit_of_a_stored_one(start: Start, model: ModelServer) -> None:
+    echo(model)
+    writer, names = personal_writer(), iter([["bob"], ["alice", "bob"]])
+
+    async def node(_: Notes) -> Notes:
+        permit = asyncio.Semaphore(1)
+
+        async def one(name: str) -> str:
+            async with permit:
+                return await letter(writer, await this_task().step(f"load {name}", greet, name))
+
+        letters = await asyncio.gather(*map(one, next(names)))
+        await this_task().sleep("pause", 0.001)
+        return {"notes": letters}
+
+    assert start(running(side_by_side(node), {"notes": []})).result() == {"notes": ["alice", "bob"]}
+    assert len(model.requests) == 2
+
+
+@long
+@pytest.mark.parametrize("place", ["untracked", "artifact", "id", "closure"])
+def test_calls_go_by_their_hidden_input(start: Start, place: str) -> None:
+    class Inbox(TypedDict, total=False):
+        token: Annotated[str, UntrackedValue]
+        owner: str
+
+    def fetch(state: Inbox) -> Inbox:
+        return {"owner": state.get("token", "")}
+
+    inbox = graphs.StateGraph(Inbox).add_node(fetch).add_edge(graphs.START, "fetch").compile()
+    orders = iter([["bob", "alice"], ["alice", "bob"]])
+
+    @functional.task
+    def read(message: Any) -> str:
+        return message[place] if place == "id" else message.artifact
+
+    async def call(name: str) -> str:
+        if place == "untracked":
+            return (await inbox.ainvoke({"token": name}))["owner"]
+        if place == "closure":
+            return await functional.task(lambda: name)()
+        if place == "id":
+            return await read({"id": name, "role": "user", "content": "yes"})
+        return await read(ToolMessage("1 file", tool_call_id="call", artifact=name))
+
+    async def node(_: Notes) -> Notes:
+        answers = {name: await call(name) for name in next(orders)}
+        await this_task().sleep("pause", 0.001)
+        return {"notes": [answers]}
+
+    assert start(running(side_by_side(node), {"notes": []})).result() == {"notes": [{"alice": "alice", "bob": "bob"}]}
 
 
 class Document:

@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import itertools
 import threading
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -20,6 +21,8 @@ from pydantic_ai import (
     PromptedOutput,
     RunContext,
     TextPart,
+    ToolCallPart,
+    ToolReturnPart,
 )
 from pydantic_ai.capabilities import Hooks
 from pydantic_ai.models.function import FunctionModel
@@ -81,13 +84,21 @@ def test_equal_prompts_go_by_their_deps(shop: Shop) -> None:
     assert len(shop.model.requests) == 2
 
 
-@pytest.mark.parametrize("difference", ["instructions", "message_history"])
+@pytest.mark.parametrize("difference", ["instructions", "message_history", "tool_result"])
 def test_equal_prompts_go_by_the_rest_of_their_request(shop: Shop, difference: str) -> None:
     agent, names = shop.agent(), ["Ada", "Bob"]
 
     async def letter(name: str) -> str:
         history = [ModelRequest.user_text_prompt("Pick a name"), ModelResponse([TextPart(name)])]
-        options: dict[str, Any] = {difference: name if difference == "instructions" else history}
+        if difference == "tool_result":
+            history[1:] = (
+                ModelResponse([ToolCallPart("pick", {}, "1")]),
+                ModelRequest([ToolReturnPart("pick", name, "1")]),
+            )
+
+        options: dict[str, Any] = (
+            {"instructions": name} if difference == "instructions" else {"message_history": history}
+        )
         return await output(agent, **options)
 
     async def work() -> Any:
@@ -115,15 +126,81 @@ def test_runs_that_could_swap_are_refused(shop: Shop, difference: str) -> None:
 
 
 @long
-def test_branch_whose_deps_have_a_cache(shop: Shop) -> None:
+def test_run_whose_deps_have_a_cache(shop: Shop) -> None:
     agent, customer = shop.agent(), Customer("Ada")
 
     async def work() -> Any:
         customer.seen.append("replay")
-        return await asyncio.gather(output(agent, "tea", deps=customer), output(agent, "jam", deps=customer))
+        return [await output(agent, "tea", deps=customer), await output(agent, "jam", deps=customer)]
 
     assert shop.replayed(work) == ["Got tea", "Got jam"]
     assert len(shop.model.requests) == 2
+
+
+@pytest.mark.usefixtures("impatient")
+def test_branch_with_other_deps_gets_no_stored_answer(shop: Shop) -> None:
+    """It may ask the same for somebody else, while the branch of the stored run is late."""
+    agent, customers = shop.agent(), iter([Customer("", ["Bob"]), Customer("", ["Ada"])])
+
+    async def work(task: vectord.AsyncRunningTask) -> None:
+        await asyncio.gather(output(agent, deps=next(customers)))
+        await task.sleep("replay", 0.001)
+
+    function: Any = work
+    with shop.task(function) as id:
+        parked(shop, id)
+
+
+@pytest.mark.usefixtures("impatient")
+def test_new_run_holds_the_permit_of_a_stored_one(shop: Shop) -> None:
+    agent, prompts = shop.agent(), iter([["tea"], ["jam", "tea"]])
+
+    async def work(task: vectord.AsyncRunningTask) -> list[str]:
+        permit = asyncio.Semaphore(1)
+
+        async def one(prompt: str) -> str:
+            async with permit:
+                return await output(agent, await task.step(f"load {prompt}", str, prompt))
+
+        answers = await asyncio.gather(*map(one, next(prompts)))
+        await task.sleep("replay", 0.001)
+        return answers
+
+    function: Any = work
+    with shop.task(function) as id:
+        assert shop.result(id) == ["Got jam", "Got tea"]
+    assert len(shop.model.requests) == 2
+
+
+def test_branch_that_outlives_a_wait_pays_nothing(shop: Shop) -> None:
+    agent, waits = shop.agent(), threading.Event()
+    branches: list[asyncio.Task[str]] = []
+
+    async def late() -> str:
+        await asyncio.to_thread(waits.wait, GIVE_UP_SECONDS)
+        return await output(agent)
+
+    async def work(task: vectord.AsyncRunningTask) -> str:
+        branches.append(asyncio.create_task(late()))
+        await task.ask("Go?")
+        return await branches[-1]
+
+    function: Any = work
+    with shop.task(function) as id:
+        question = shop.question(id)
+        waits.set()
+        eventually("the end of the branch", branches[0].done)
+
+        shop.client.tasks.answer(id, "yes", name=question.name)
+        assert shop.result(id) == "Got Hello"
+    assert len(shop.model.requests) == 1
+
+
+@long
+def test_equal_runs_may_tell_the_time(shop: Shop) -> None:
+    minutes = itertools.count(10)
+    agent = shop.agent(instructions=lambda: f"It is 10:{next(minutes)}.")
+    assert shop.replayed(lambda: asyncio.gather(output(agent), output(agent))) == 2 * ["Got Hello"]
 
 
 @long

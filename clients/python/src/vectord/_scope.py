@@ -19,6 +19,7 @@ class Run(Protocol):
     """What the client and the log know of the run of a function. The worker's journal is one."""
 
     cancelled: threading.Event
+    has_completed: bool
 
     @property
     def undoing(self) -> bool:
@@ -95,6 +96,12 @@ def in_function() -> bool:
     """Reports whether the caller holds one of a worker's places."""
     scope = current.get()
     return scope is not None and scope.journal.is_open()
+
+
+def is_left_over() -> bool:
+    """Reports whether the caller is a branch of a function that has ended and may run again."""
+    scope = current.get()
+    return scope is not None and not scope.journal.is_open() and not scope.journal.has_completed
 
 
 def blocking_wait(call: str) -> errors.Fail:

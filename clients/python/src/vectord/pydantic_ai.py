@@ -51,7 +51,7 @@ from pydantic_ai.output import OutputContext
 from pydantic_ai.tools import AgentDepsT
 from pydantic_ai.toolsets import AbstractToolset
 
-from . import Fail, NotForMe, StepPolicy, Stopped, Suspended, _adapters, current_task
+from . import Fail, NotForMe, StepPolicy, Stopped, Suspended, _adapters, _scope, current_task
 from ._options import ChildOptions
 from ._pydantic_ai import backend, functions, internals, outputs, run, steps, stream
 
@@ -122,7 +122,7 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
 
     @property
     def in_durable_context(self) -> bool:
-        return current_task() is not None
+        return current_task() is not None or _scope.is_left_over()
 
     def get_durable_operation_backend(self) -> JournalCallableOperationBackend[StepPolicy]:
         made = backend.Backend(agent_name=self.name, default_model_id=self.default_model_id, config=self._policies)

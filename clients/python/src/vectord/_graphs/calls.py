@@ -5,8 +5,9 @@ them in another order, because stored steps return at once. So each call gets a 
 its identity. The tag is in the names of its steps, and gives LangGraph its number.
 
 A new tag is either a further call, or a stored call that has changed, and which must not pay again.
-A replay reaches all stored calls without a further one. So a new call waits until it has. Meanwhile
-it may continue a stored call, but only if it cannot be another one. Otherwise it parks the task.
+A replay reaches all stored calls without a further one. So a new call waits until it has reached
+those that may be its earlier form. Meanwhile it may continue one of them, but only if it cannot be
+another call. Otherwise it parks the task.
 """
 
 from __future__ import annotations
@@ -19,9 +20,10 @@ import re
 import secrets
 import threading
 import time
+from collections.abc import Callable
 from typing import NamedTuple
 
-from .._worker.journal import WITHIN, Journal, digest
+from .._worker.journal import WITHIN, Journal, digest, latest_step
 from .identities import Identity
 
 PATIENCE_SECONDS = 10.0
@@ -30,7 +32,7 @@ CHANGED_PATIENCE_SECONDS = 2.0
 """After this, it may continue a stored call with the same essence."""
 PAUSE_SECONDS = 0.005
 
-_TAG = re.compile(r"\b([0-9a-f]{12})-([0-9a-f]{6})([0-9a-f]{6})-(\d+)-(\d+)-([0-9a-f]{4})\b")
+_TAG = re.compile(r"\b([0-9a-f]{12})-([0-9a-f]{6})([0-9a-f]{6})-(\d+)-(\d+)-([0-9a-f]{4})([0-9a-f]{4})\b")
 
 present: contextvars.ContextVar[Calls | None] = contextvars.ContextVar("vectord_calls", default=None)
 """The calls of the node around the caller."""
@@ -47,15 +49,17 @@ class Tag(NamedTuple):
     repetition: int
     """Counts the calls with the same three digests."""
     position: int
-    """Counts the calls with the same essence. It is 0 once two branches have made such calls."""
+    """Counts the calls with the same essence. It is 0 if the order of the call may vary."""
+    after: str
+    """A digest of the step that the caller's branch has reached before."""
     version: str
     """A digest of the worker's version."""
 
     @classmethod
     def all_in(cls, name: str) -> list[Tag]:
-        found = _TAG.findall(name)
         return [
-            cls(essence, code, state, int(n), int(place), version) for essence, code, state, n, place, version in found
+            cls(essence, code, state, int(repetition), int(position), after, version)
+            for essence, code, state, repetition, position, after, version in _TAG.findall(name)
         ]
 
     @property
@@ -63,8 +67,13 @@ class Tag(NamedTuple):
         """Equal for a call and its replays."""
         return self.essence, self.code, self.state, self.repetition
 
+    def may_replace(self, stored: Tag) -> bool:
+        """Reports whether this call may be a changed form of a stored one."""
+        is_of_other_branch = self.position == stored.position == 0 and self.after != stored.after
+        return self.version != stored.version or not is_of_other_branch
+
     def __str__(self) -> str:
-        return f"{self.essence}-{self.code}{self.state}-{self.repetition}-{self.position}-{self.version}"
+        return f"{self.essence}-{self.code}{self.state}-{self.repetition}-{self.position}-{self.after}{self.version}"
 
 
 @dataclasses.dataclass
@@ -74,7 +83,8 @@ class _Kin:
     count: int = 0
     unmatched: int = 0
     """How many have found no stored call."""
-    branches: set[object] = dataclasses.field(default_factory=set[object])
+    is_in_row: bool = True
+    """The node itself has made them, one after the other."""
     firsts: dict[tuple[str, str], tuple[object, Identity]] = dataclasses.field(default_factory=lambda: {})
     """The branch and the identity of the first call with each code and state."""
 
@@ -105,13 +115,16 @@ class Scope:
         with self.lock:
             return [other for other in self.unreached.values() if other.essence == tag.essence]
 
+    def has_suspects(self, tag: Tag) -> bool:
+        """Reports whether a new call may be a changed form of an unreached one."""
+        with self.lock:
+            return any(map(tag.may_replace, self.unreached.values()))
+
     def take_over(self, tag: Tag) -> Tag | None:
         """Returns the stored call that a changed one continues, or None if that is in doubt."""
         with self.lock:
-            stored = self._only_origin(tag)
-
-            # With new code, other objects or settings may mean an inserted call.
-            if stored is None or (stored.version != tag.version and stored.state != tag.state):
+            stored = self._origin(tag)
+            if stored is None:
                 return None
 
             del self.unreached[stored.key]
@@ -119,13 +132,19 @@ class Scope:
             self.kin[tag.essence].unmatched -= 1
             return stored
 
-    def _only_origin(self, tag: Tag) -> Tag | None:
+    def _origin(self, tag: Tag) -> Tag | None:
         kin, similar = self.kin[tag.essence], self.similar(tag)
 
+        # With new code, other objects or settings may mean an inserted call.
+        deployed = [other for other in similar if other.version != tag.version and other.state == tag.state]
+
         were_in_row = all(other.position for other in list(self.begun) if other.essence == tag.essence)
-        if were_in_row and len(kin.branches) == 1:
-            return next((other for other in similar if other.position == tag.position), None)
-        return similar[0] if len(similar) == kin.unmatched == 1 else None
+        if were_in_row and kin.is_in_row:
+            fitting = [other for other in similar if other.version == tag.version] + deployed
+            return next((other for other in fitting if other.position == tag.position), None)
+
+        # With the same code, another branch may ask the same for somebody else.
+        return deployed[0] if len(deployed) == len(similar) == kin.unmatched == 1 else None
 
 
 class Call:
@@ -143,7 +162,7 @@ class Call:
 
     @property
     def is_settled(self) -> bool:
-        return self._is_stored or not self._scope.unreached
+        return self._is_stored or not self._scope.has_suspects(self.tag)
 
     @property
     def number(self) -> int:
@@ -171,7 +190,8 @@ class Call:
                 self._journal.park(
                     f"the step {self._journal.current_step()!r} calls {self.name!r} anew, and no longer makes an "
                     "earlier call: give each graph its own name, keep its input the same, and compute what changes "
-                    "in a step"
+                    "in a step. If the context of a parallel call changes, make that call in a step of its own, "
+                    "with StepPolicy(has_steps=True)"
                 )
             await asyncio.sleep(PAUSE_SECONDS)
 
@@ -183,8 +203,9 @@ class Call:
 class Calls:
     """The calls of one node, also those in its inner steps."""
 
-    def __init__(self, journal: Journal) -> None:
+    def __init__(self, journal: Journal, in_branch: Callable[[], bool]) -> None:
         self._journal = journal
+        self._in_branch = in_branch
         self._lock = threading.Lock()  # guards the fields below
         self._scopes: dict[object, Scope] = {}  # by the tries of outer steps, and the names of other steps
         self._begun: dict[str, set[Tag]] = {}  # by the names of steps
@@ -215,11 +236,13 @@ class Calls:
 
         kin = scope.kin[essence]
         kin.count += 1
-        kin.branches.add(_branch())
-        position = kin.count if len(kin.branches) == 1 else 0
+        if self._in_branch() or self._journal.has_running_steps():
+            kin.is_in_row = False
+        position = kin.count if kin.is_in_row else 0
 
         repetition = scope.count((essence, code, state))
-        return Tag(essence, code, state, repetition, position, _digest(self._journal.version)[:4])
+        after, version = _digest(latest_step.get())[:4], _digest(self._journal.version)[:4]
+        return Tag(essence, code, state, repetition, position, after, version)
 
     def _refuse_twin(self, kin: _Kin, tag: Tag, identity: Identity) -> None:
         """Calls with equal digests go by their order, so in branches they must be interchangeable."""
@@ -228,7 +251,8 @@ class Calls:
             return
 
         problem = f"parallel calls of {identity.name!r} have the same input but other functions or objects"
-        self._journal.reject("not_durable", f"{problem}, so a replay could swap their answers: give each its own name")
+        remedy = "give each its own name, or let them share one graph"
+        self._journal.reject("not_durable", f"{problem}, so a replay could swap their answers: {remedy}")
 
     def next_name(self, name: str) -> str:
         """Returns a name for a step that the present try has not used."""

@@ -61,6 +61,8 @@ class Work:
     """The label of a tool call, if the work does nothing else."""
     origin: calls.Call | None = None
     """The call that has begun this task, or the graph of this node."""
+    code: frozenset[object] = frozenset()
+    """The code objects of the application's functions that do the work."""
     is_graph: bool = False
     has_retries: bool = False
     has_subgraphs: bool = False
@@ -320,11 +322,13 @@ def _node_work(original: Any, task: Any, retry_policy: Any, *, configurable: dic
     if (tool_call := _only_tool_call(task.input)) is not None:
         label += f" {tool_label(tool_call)}"
 
+    runnable = getattr(task.proc, "steps", [task.proc])[0]
     kind = "task" if task.path[-1] is True else "node"
     work = Work(kind, task.name, label, task.config, task.writes, call)
     work.tool = None if tool_call is None else tool_label(tool_call)
     work.origin = calls.entered.get()
-    work.is_graph = isinstance(getattr(task.proc, "steps", [task.proc])[0], Pregel)
+    work.code = _code_of(runnable, tool_call)
+    work.is_graph = isinstance(runnable, Pregel)
     work.has_retries = bool(task.retry_policy or retry_policy)
     work.has_subgraphs = bool(task.subgraphs)
     return work
@@ -371,10 +375,20 @@ def _tool_work(original: Any, node: Any, tool_call: Any, input_type: str, runtim
     scratchpad = dataclasses.replace(settings[keys.CONFIG_KEY_SCRATCHPAD], resume=[])
     config = {**runtime.config, keys.CONF: {**settings, keys.CONFIG_KEY_SCRATCHPAD: scratchpad}}
     tool = tool_label(tool_call)
-    first_subgraph = number * SUBGRAPHS_PER_TOOL_MAX
-    return Work(
-        "tool", tool_call["name"], f"{number} {tool}", config, [], call, tool=tool, first_subgraph=first_subgraph
-    )
+
+    work = Work("tool", tool_call["name"], f"{number} {tool}", config, [], call, tool=tool)
+    work.code = _code_of(node, tool_call)
+    work.first_subgraph = number * SUBGRAPHS_PER_TOOL_MAX
+    return work
+
+
+def _code_of(runnable: Any, tool_call: Any) -> frozenset[object]:
+    """Returns the code objects of a node's functions, or of the tool that it calls."""
+    if isinstance(runnable, ToolNode) and tool_call is not None:
+        runnable = runnable.tools_by_name.get(tool_call["name"])
+
+    functions = (getattr(runnable, name, None) for name in ("func", "afunc", "coroutine"))
+    return frozenset(getattr(function, "__code__", None) for function in functions)
 
 
 def _position(node: Any, tool_call: Any, state: Any) -> int:

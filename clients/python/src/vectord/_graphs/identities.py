@@ -57,8 +57,9 @@ def of_graph(graph: Any, input: Any, settings: Any) -> Identity:
     functions = sorted((name, _function(_function_of(node))) for name, node in nodes.items())
 
     found = _Objects()
-    data = _data(_stored_part(graph, input), found)
-    state = [_data(settings, found), found.states]
+    stored, untracked = _split(graph, input)
+    data = _data(stored, found)
+    state = [_data([settings, untracked], found), found.states]
     objects = [*nodes.values(), *found.opaque]
 
     name = graph.get_name()
@@ -68,12 +69,17 @@ def of_graph(graph: Any, input: Any, settings: Any) -> Identity:
 
 
 def of_task(function: Any, arguments: Any) -> Identity:
+    """Describes the call of a `@task`. The variables that it encloses are arguments too."""
     name, found = getattr(function, "__name__", type(function).__name__), _Objects()
-    data = _data(arguments, found)
+    with_class = getattr(function, "__qualname__", name).rpartition("<locals>.")[2]
+
+    enclosed = list(_enclosed(function))
+    data = _data([arguments, [value for value in enclosed if isinstance(value, (str, *_PRINTABLE))]], found)
+    state = [found.states, _data(enclosed, _Objects())]  # of objects, that has only the types
 
     # Each access to a method makes a new object.
     objects = [getattr(function, "__func__", function), getattr(function, "__self__", None), *found.opaque]
-    return Identity(name, [name, data], _function(function), found.states, objects)
+    return Identity(name, [with_class, data], _function(function), state, objects)
 
 
 def of_tool(tool_call: Any) -> Identity:
@@ -83,7 +89,7 @@ def of_tool(tool_call: Any) -> Identity:
 
 
 class _Objects:
-    """Collects the values of a call that are no data."""
+    """Collects the values of a call that are no data, and the parts of messages that may vary."""
 
     def __init__(self) -> None:
         self.states: list[Any] = []
@@ -104,15 +110,15 @@ class _Objects:
             self.states.append(_data(_snapshots.contents_of(value), self, outer))
 
 
-def _stored_part(graph: Any, input: Any) -> Any:
-    """Returns an input without the keys that the graph ignores, or that no checkpoint keeps."""
+def _split(graph: Any, input: Any) -> tuple[Any, Any]:
+    """Returns the part of an input that checkpoints keep, and its untracked values. It leaves out the
+    keys that the graph ignores."""
     if not isinstance(input, dict) or not hasattr(graph, "builder") or "__root__" in graph.channels:
-        return input
+        return input, None
 
-    def is_stored(channel: Any) -> bool:
-        return isinstance(channel, BaseChannel) and not isinstance(channel, UntrackedValue)
-
-    return {key: value for key, value in input.items() if is_stored(graph.channels.get(key))}
+    known = {key: value for key, value in input.items() if isinstance(graph.channels.get(key), BaseChannel)}
+    untracked = {key: known.pop(key) for key in list(known) if isinstance(graph.channels[key], UntrackedValue)}
+    return known, untracked
 
 
 def _data(value: Any, objects: _Objects, outer: tuple[int, ...] = ()) -> Any:
@@ -126,8 +132,12 @@ def _data(value: Any, objects: _Objects, outer: tuple[int, ...] = ()) -> Any:
         return _data(one, objects, (*outer, id(value)))
 
     if isinstance(value, BaseMessage):
+        objects.states.append(part([value.additional_kwargs, getattr(value, "artifact", None)]))
         calls = [[call["name"], call["args"]] for call in getattr(value, "tool_calls", ())]
         return part([value.type, value.name, value.content, calls])
+    if isinstance(value, Mapping) and value.keys() >= {"id", "role", "content"}:  # a message, or a row
+        objects.states.append(part(value["id"]))
+        return part({key: one for key, one in value.items() if key != "id"})
     if isinstance(value, list | tuple | deque):
         return [part(one) for one in value]
     if isinstance(value, Set):
@@ -144,8 +154,7 @@ def _data(value: Any, objects: _Objects, outer: tuple[int, ...] = ()) -> Any:
 def _fields(value: Any) -> Mapping[Any, Any] | None:
     """Returns None for a value that is no record."""
     if isinstance(value, Mapping):
-        is_message = "role" in value and "content" in value
-        return {key: one for key, one in value.items() if not (is_message and key == "id")}
+        return value
     if isinstance(value, Runnable | type):
         return None
     if isinstance(value, pydantic.BaseModel):
@@ -175,7 +184,11 @@ def _attributes(value: Any) -> list[str]:
 
     attributes = {name: getattr(value, name, None) for name in getattr(value, "__slots__", ())}
     attributes |= getattr(value, "__dict__", {})
-    return sorted(f"{name}={one!a}" for name, one in attributes.items() if isinstance(one, (str, *_PRINTABLE)))
+
+    def counts(name: str, one: Any) -> bool:  # private numbers are usually counters
+        return isinstance(one, str) or (isinstance(one, _PRINTABLE) and not name.startswith("_"))
+
+    return sorted(f"{name}={one!a}" for name, one in attributes.items() if counts(name, one))
 
 
 def _function_of(node: Any) -> Any:

@@ -17,14 +17,15 @@ import contextlib
 import contextvars
 import dataclasses
 import itertools
+import traceback
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 from langgraph.errors import GraphBubbleUp, GraphInterrupt, GraphRecursionError, ParentCommand, is_invalid_resume
 
 from .. import AsyncRunningTask, Fail, StepPolicy, errors
-from .._adapters import Streamed, fitted
-from .._worker.journal import Journal
+from .._adapters import Streamed, fitted, setting
+from .._worker.journal import Journal, latest_step
 from . import calls, counts
 from .hooks import Future, Work, Write
 from .questions import AudienceOption, Questions
@@ -103,7 +104,7 @@ class Node:
         self.run: Run = parent if isinstance(parent, Run) else parent.run
         self.work = work
         self.children: set[Node] = set()  # whose steps run
-        self.calls = calls.Calls(self.run.journal)
+        self.calls = calls.Calls(self.run.journal, self._is_caller_in_branch)
         self.failed_tools: dict[str, list[calls.Call | None]] = {}
         """The calls of the present attempt that middleware may retry, by their identities."""
         self.questions = Questions(self.run.task, self.run.audience, work)
@@ -123,7 +124,8 @@ class Node:
             parent._has_subgraph = True
 
         try:
-            step = await self._take_step()
+            with setting(latest_step, latest_step.get()):  # a checkpoint may spare a replay this step
+                step = await self._take_step()
         except (Exception, errors.Suspended):
             work.writes.clear()
             await self._wait_for_siblings()
@@ -219,6 +221,12 @@ class Node:
             await self.questions.repeat()
             return False
         return True
+
+    def _is_caller_in_branch(self) -> bool:
+        """Like `task.in_branch`. LangGraph gives a node's function an asyncio task or a thread of its
+        own, which is no branch."""
+        stack = (frame.f_code for frame, _ in traceback.walk_stack(None))
+        return self.run.task.in_branch and self.work.code.isdisjoint(stack)
 
     def _works_outwards(self) -> Iterator[Work]:
         """Yields this node's work, and then those around it."""

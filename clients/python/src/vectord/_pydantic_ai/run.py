@@ -15,7 +15,6 @@ from pydantic_ai import (
     ModelMessage,
     ModelResponse,
     RunContext,
-    SystemPromptPart,
     ToolApproved,
     ToolCallPart,
     ToolDenied,
@@ -36,7 +35,7 @@ from .._adapters import (
 from .._contexts import Tracker
 from . import steps, usage
 from .places import Place
-from .starts import Start, Twin, digest, resources_of
+from .starts import Start, Twin, digest
 
 current = contextvars.ContextVar["Run | None"]("vectord_agent_run", default=None)
 
@@ -56,7 +55,8 @@ class Run:
         place = Place.current()
 
         is_named = not (ctx.run_id or "").startswith(_run_id_prefix())
-        in_branch = is_named or ctx.run_id in place.branch_runs
+        is_racing = steps.task()._journal.has_running_steps()  # pyright: ignore[reportPrivateUsage]
+        in_branch = is_named or is_racing or ctx.run_id in place.branch_runs
         start = Start.of(agent, ctx, ctx.run_id if is_named else None, in_branch, place.known_deps)
 
         name = await place.roster.name_of(start)
@@ -98,10 +98,7 @@ class Run:
 
     def _refuse_twin(self, ctx: RunContext[Any], request: object) -> None:
         """Runs with equal starts go by their order, so in branches they must be interchangeable."""
-        parts = (part for message in ctx.messages for part in message.parts)
-        system_prompts = [part.content for part in parts if isinstance(part, SystemPromptPart)]
-        twin = Twin(self._start, (request, system_prompts), resources_of(ctx.deps))
-
+        twin = Twin.of(self._start, ctx, request)
         first = Place.current().twins.setdefault(self._start.key, twin)
         if twin.must_not_swap_with(first):
             equal = "run_id" if self._start.run_id else "prompt, model and data in their deps"

@@ -18,10 +18,19 @@ from collections.abc import Iterator
 from typing import Any
 
 import pydantic_core
-from pydantic_ai import ModelMessage, RunContext, TextPart, ToolCallPart, UserPromptPart
+from pydantic_ai import (
+    ModelMessage,
+    RunContext,
+    SystemPromptPart,
+    TextPart,
+    ToolCallPart,
+    ToolReturnPart,
+    UserPromptPart,
+)
 
 from .. import _snapshots
 from .._adapters import parsed
+from .._worker.journal import latest_step
 from . import steps
 
 DEPTH_MAX = 16  # to which deps are compared
@@ -51,6 +60,8 @@ class Start:
     """The part of the deps that says for whom the run is: no times, and no lists or caches."""
     in_branch: bool
     """Its order among the runs means nothing. That also holds for a run with a `run_id`."""
+    after: str
+    """The step that its branch has reached before it."""
     version: str
 
     @classmethod
@@ -75,6 +86,7 @@ class Start:
             deps=whole,
             owner=owner,
             in_branch=in_branch,
+            after=latest_step.get(),
             version=steps.task().version,
         )
 
@@ -94,6 +106,10 @@ class Start:
         if have_ids and (self.run_id != stored.run_id or self.agent == stored.agent):
             return False
 
+        is_of_other_branch = self.in_branch and stored.in_branch and self.after != stored.after
+        if is_of_other_branch and self.version == stored.version:
+            return False
+
         has_changed = self.version != stored.version or self.is_in_row_with(stored)
         has_same_job = self.timeless_prompt == stored.timeless_prompt or have_ids
         if self.agent != stored.agent:  # it may have been renamed
@@ -109,8 +125,12 @@ class Start:
         if self.model != stored.model:  # branches may ask several models the same
             return self.deps == stored.deps and self.is_in_row_with(stored)
 
-        # With the same code, times and caches in the deps have changed by themselves.
-        return self.deps == stored.deps or (self.owner, self.version) == (stored.owner, stored.version)
+        if self.deps == stored.deps:
+            return True
+
+        # With the same code, times and caches in the deps have changed by themselves. But another
+        # branch may ask the same for somebody else.
+        return self.is_in_row_with(stored) and (self.owner, self.version) == (stored.owner, stored.version)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -118,8 +138,18 @@ class Twin:
     """What else can differ between runs with the same key. It means nothing in another process."""
 
     start: Start
-    request: object
+    request: str
     resources: list[object]
+
+    @classmethod
+    def of(cls, start: Start, ctx: RunContext[Any], request: object) -> Twin:
+        """Describes a run before its first call of the model, which gets `request` beside the
+        messages."""
+        parts = [part for message in ctx.messages for part in message.parts]
+        contents = [part.content for part in parts if isinstance(part, SystemPromptPart | ToolReturnPart)]
+
+        # Instructions that tell the time differ even between runs that are interchangeable.
+        return cls(start, _CLOCK.sub("", repr((request, contents))), _resources_of(ctx.deps))
 
     def must_not_swap_with(self, other: Twin) -> bool:
         if self is other or not (self.start.in_branch or other.start.in_branch):
@@ -131,15 +161,17 @@ class Twin:
 
 
 def _said_in(history: list[ModelMessage]) -> Iterator[Any]:
-    """Yields what the user and the model have said. Ids and times differ between replays."""
+    """Yields what the user, the model and tools have said. Ids and times differ between replays."""
     for part in (part for message in history for part in message.parts):
         if isinstance(part, UserPromptPart | TextPart):
             yield part.content
         elif isinstance(part, ToolCallPart):
             yield [part.tool_name, parsed(part.args)]
+        elif isinstance(part, ToolReturnPart):
+            yield part.model_response_str()
 
 
-def resources_of(deps: object) -> list[object]:
+def _resources_of(deps: object) -> list[object]:
     """Returns the values in deps that no digest describes, such as clients and functions."""
     parts = _snapshots.take(deps)
     values = [deps, *(item for part in parts.values() for item in _items(part))]

@@ -17,7 +17,7 @@ import anyio
 from pydantic_ai.durable_exec import is_non_retryable, record_durable_unit
 from pydantic_ai.exceptions import ModelQuotaExceededError
 
-from .. import AsyncRunningTask, RunningTask, StepPolicy, Stopped, current_task
+from .. import AsyncRunningTask, RunningTask, StepPolicy, Stopped, _scope, current_task
 from .._adapters import Task, awaited
 
 INTERRUPT_SECONDS = 0.05  # how often a thread that waits for the event loop can be interrupted
@@ -36,6 +36,8 @@ def task() -> Task:
 def may_store() -> bool:
     """Reports whether the caller can have steps. An agent in a plain step is part of that step."""
     running = current_task()
+    if running is None and _scope.is_left_over():  # the replay of its function would pay again
+        raise Stopped
     return running is not None and running.can_have_steps
 
 

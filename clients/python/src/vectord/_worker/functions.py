@@ -218,8 +218,9 @@ class Call:
         except BaseException as e:  # from a method of the user's result or exception
             described = outcomes.describe(e if error is None else error)
             outcome = failed(self.leased, described.code, described.message)
+        self._journal.has_completed = outcome.call == "complete"
         self._journal.close()
-        if self._journal.known is not None and outcome.call != "complete":
+        if self._journal.known is not None and not self._journal.has_completed:
             self._functions.sender.cache.keep(self.leased.task_id, self._journal.known)
         if error is not None:  # its frames are in a cycle, and may hold the values of all steps
             traceback.clear_frames(error.__traceback__)

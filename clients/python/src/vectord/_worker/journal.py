@@ -63,6 +63,9 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _prefix: contextvars.ContextVar[tuple[Step | None, str]] = contextvars.ContextVar("vectord_prefix", default=(None, ""))
 """An outer step, and the text that begins the names of the caller's steps in it."""
 
+latest_step: contextvars.ContextVar[str] = contextvars.ContextVar("vectord_latest_step", default="")
+"""The step or wait that the caller's branch has reached last. It tells branches apart."""
+
 
 @dataclasses.dataclass(eq=False, slots=True)
 class Step:
@@ -160,6 +163,8 @@ class Journal:
         """Why a block that handles the stop of the task has not run to its end."""
         self.began_in_branch = False
         """A branch of the function has begun a step."""
+        self.has_completed = False
+        """The function has returned the result of the task."""
         self._ended = False
 
     # Before the function.
@@ -219,6 +224,7 @@ class Journal:
         if step.inner:
             with self._lock:
                 self._free_inner(step)
+        latest_step.set(step.name)
         step.trying = _scope.Try(step.name, announced=self.is_limited(step.name), flow=flow)
         return step.trying
 
@@ -501,6 +507,11 @@ class Journal:
         """Reports whether the caller runs in a step that may have no steps of its own."""
         return self.current_step() is not None and self.outer_step() is None
 
+    def has_running_steps(self) -> bool:
+        """Reports whether steps of the caller's function run beside the caller."""
+        with self._lock:
+            return not self._is_idle(self.outer_step())
+
     def full_name(self, name: str) -> str:
         """Returns the name under which the caller's step of this name is stored."""
         outer = self.outer_step()
@@ -579,6 +590,7 @@ class Journal:
                 self.not_undone = f"the {kind} {name!r} cannot undo work: use a task.step"
             self.stop_last_run()
         self._used.add(name)
+        latest_step.set(name)
         if outer_steps := self._outer_steps():
             outer_steps[0].inner[name] = None
         if starts:
