@@ -1,5 +1,34 @@
 import {notDurable} from './ai-steps.js';
+import {pack} from './ai-values.js';
 import {currentScope} from './context.js';
+import {digestNow} from './digest.js';
+
+/** What a run asks first, in digests. Its first step stores it. */
+export interface Start {
+    prompt: string;
+    /** The model and the prompt, without times of day. */
+    request: string;
+    /** The messages without instructions and times of day. */
+    input: string;
+    version?: string;
+}
+
+const clock = /\d\d?:\d\d(:\d\d(\.\d+)?)?|\b\d{10}(\d{3})?\b/g;
+
+export function startOf(model: string, prompt: readonly {role: string}[]): Start {
+    const timeless = (value: unknown) => digestNow(JSON.stringify(pack(value)).replace(clock, ''));
+    return {
+        prompt: digestNow(JSON.stringify(pack(prompt))),
+        request: timeless([model, prompt]),
+        input: timeless(prompt.filter(({role}) => role !== 'system')),
+        version: currentScope()?.task.version,
+    };
+}
+
+/** Reports whether a run asks something else than a stored one. New code may change its model and instructions. */
+export function asksOther(own: Start, stored: Start): boolean {
+    return own.version === stored.version ? own.request !== stored.request : own.input !== stored.input;
+}
 
 const byCaller = new WeakMap<object, Map<string, Namesakes>>();
 
@@ -10,8 +39,8 @@ const byCaller = new WeakMap<object, Map<string, Namesakes>>();
  */
 export class Namesakes {
     private count = 0;
-    private hasChangedPrompt = false; // for a single run, that is harmless
-    private readonly prompts = new Map<object, string>(); // of the runs that have not ended
+    private hasChangedPrompt = false; // a single run may have another prompt, see asksOther
+    private readonly starts = new Map<object, Start>(); // of the runs that have not ended
 
     private constructor(private readonly name: string) {}
 
@@ -32,20 +61,21 @@ export class Namesakes {
         return this.count;
     }
 
-    /** Takes the digest of a run's first prompt, before the model is called. */
-    begin(run: object, prompt: string): void {
-        if ([...this.prompts.values()].includes(prompt)) throw this.refusal('run at once with the same prompt');
-        this.prompts.set(run, prompt);
+    /** Takes the start of a run, before the model is called. */
+    begin(run: object, start: Start): void {
+        const isTwin = (other: Start) => other.prompt === start.prompt;
+        if ([...this.starts.values()].some(isTwin)) throw this.refusal('run at once with the same prompt');
+        this.starts.set(run, start);
     }
 
-    /** Takes the digest that the run's first step has stored. */
-    compare(run: object, stored: string | undefined): void {
-        this.hasChangedPrompt ||= stored !== this.prompts.get(run);
+    /** Takes the start that the run's first step has stored. */
+    compare(own: Start, stored: Start): void {
+        this.hasChangedPrompt ||= stored.prompt !== own.prompt || asksOther(own, stored);
         this.check();
     }
 
     end(run: object): void {
-        this.prompts.delete(run);
+        this.starts.delete(run);
     }
 
     private check(): void {

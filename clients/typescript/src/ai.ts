@@ -14,11 +14,9 @@ import {Approvals, own, type Settings} from './ai-approvals.js';
 import {argumentsIn, Calls, stepOf} from './ai-calls.js';
 import {Contexts} from './ai-contexts.js';
 import {generated, type Model, revive, streamed, streamsTheSame} from './ai-model.js';
-import {Namesakes} from './ai-namesakes.js';
+import {asksOther, Namesakes, type Start, startOf} from './ai-namesakes.js';
 import {notDurable, RunSteps, type Task} from './ai-steps.js';
 import {givenToTools, Tools} from './ai-tools.js';
-import {pack} from './ai-values.js';
-import {digestNow} from './digest.js';
 import type {StepContext, StepOptions} from './index.js';
 import {checked, refuseUnknown} from './options.js';
 
@@ -63,7 +61,7 @@ export function generateText<Tools extends ai.ToolSet, Runtime extends Context =
     options: RunOptions<NoInfer<Tools>> = {},
 ): Promise<ai.GenerateTextResult<Tools, Runtime, Output>> {
     return new Promise((resolve, reject) => {
-        const run = new Run(task, options as RunOptions, reject);
+        const run = new Run(task, options as RunOptions, 'agent', reject);
         run.finish(ai.generateText<Tools, Runtime, Output>(run.settings(settings))).then(resolve, reject);
     });
 }
@@ -82,7 +80,7 @@ export function generate<Options, Tools extends ai.ToolSet, Runtime extends Cont
         if (!(agent instanceof ai.ToolLoopAgent) || agent.generate !== ai.ToolLoopAgent.prototype.generate) {
             throw notDurable('only the loop of a ToolLoopAgent can be replayed');
         }
-        const run = new Run(task, {name: agent.id, ...options} as RunOptions, reject);
+        const run = new Run(task, options as RunOptions, agent.id ?? 'agent', reject);
         run.check(call);
         const settings = agent.settings as ai.ToolLoopAgentSettings<Options, Tools, Runtime, Output>;
         const prepareCall: typeof settings.prepareCall = async (given) => run.settings((await settings.prepareCall?.(given)) ?? given);
@@ -101,11 +99,12 @@ class Run {
     constructor(
         private readonly task: Task,
         private readonly options: RunOptions,
+        defaultName: string,
         reject: (error: unknown) => void,
     ) {
         checked(() => checkOptions(options));
 
-        const name = options.name ?? 'agent';
+        const name = options.name ?? defaultName;
         this.namesakes = Namesakes.of(task, name);
         this.steps = new RunSteps(task, name, this.namesakes.add(), reject);
         this.calls = new Calls(this.steps, options.stream ?? true);
@@ -179,17 +178,17 @@ class Run {
 
         const wrapGenerate: ai.LanguageModelMiddleware['wrapGenerate'] = async ({model, params}) => {
             const turn = ++this.turn;
-            const promptDigest = turn === 1 ? digestNow(JSON.stringify(pack(params.prompt))) : undefined;
-            if (promptDigest) this.namesakes.begin(this, promptDigest);
+            const start = turn === 1 ? startOf(model.modelId, params.prompt) : undefined;
+            if (start) this.namesakes.begin(this, start);
 
             const call = async ({signal}: StepContext) => {
                 const response = await respond(model, {...params, abortSignal: signal}, (text) => this.calls.showText(text));
                 for (const one of this.calls.in(response, turn)) await this.calls.showCall(one);
-                return {...response, promptDigest};
+                return {...response, start};
             };
 
             const stored = await this.steps.run(`model ${turn}`, call, {retries, ...this.options.model});
-            if (promptDigest) this.namesakes.compare(this, stored.promptDigest);
+            if (start && stored.start) await this.compare(start, stored.start);
 
             const response = revive(stored);
             if (response.content.some(({type}) => type === 'tool-approval-request')) {
@@ -200,6 +199,17 @@ class Run {
             return response;
         };
         return ai.wrapLanguageModel({model, middleware: {wrapGenerate}});
+    }
+
+    /**
+     * Keeps a run from the answer of another one, whose branch may not have begun it yet. A name that
+     * the caller has chosen identifies the run, as it does a step.
+     */
+    private async compare(own: Start, stored: Start): Promise<void> {
+        this.namesakes.compare(own, stored);
+        if (this.options.name === undefined && asksOther(own, stored)) {
+            await this.steps.park('model 1', 'has the answer to another prompt: compute the prompt in a step, or give each run its own {name}');
+        }
     }
 
     private tools(given: ai.ToolSet): ai.ToolSet {

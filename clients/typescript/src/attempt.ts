@@ -38,6 +38,7 @@ export interface Host {
     readonly heartbeats: Heartbeats;
     readonly cache: StepCache;
     readonly functions: ReadonlyMap<string, TaskFunction>;
+    readonly version: string | undefined;
     /** Aborts when the worker begins to shut down. */
     readonly stopping: AbortSignal;
     warn(message: string, ...error: [unknown?]): void;
@@ -95,6 +96,10 @@ export class Attempt implements StepsOwner {
 
     get taskId(): string {
         return this.leased.task_id;
+    }
+
+    get version(): string | undefined {
+        return this.host.version;
     }
 
     /** Runs the function, and returns what to tell the server. It never rejects. */

@@ -31,6 +31,8 @@ export interface StepScope {
 export interface ScopeTask {
     readonly taskId: string;
     readonly fairnessKey: string;
+    /** Of the worker's code. */
+    readonly version: string | undefined;
     /** False once the function and its steps have ended. Their callbacks may live longer. */
     readonly active: boolean;
     /** When the task's timeout passes, by `Date.now()`; Infinity: never. */

@@ -99,6 +99,7 @@ export class Engine {
             cache: new StepCache(),
             functions: options.functions,
             stopping: options.stopping.signal,
+            version: options.version,
             warn: options.log.warn,
             abandoned: (ended) => this.countAbandoned(ended),
         };

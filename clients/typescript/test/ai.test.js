@@ -389,6 +389,29 @@ test('runs with one name never get the answers of each other', async (t) => {
     }, /another order/);
 });
 
+test('a run that asks something else in the replay gets no answer', async (t) => {
+    const f = async (settingsFor, options, expected) => {
+        const {model} = await startModel(t, says('For Bob.'));
+        const id = await start(t, async (task) => {
+            const name = task.hasStep('replay') ? 'Alice at 10:16' : 'Bob at 10:15';
+            const {text} = await generateText(task, {model, prompt: 'Hi', ...settingsFor(name)}, options);
+            await task.sleep('replay', 1);
+            return text;
+        });
+
+        const outcome = await eventually(async () => {
+            const {parked, result} = await client.tasks.get(id);
+            return parked ? 'parked' : result;
+        });
+        assert.equal(outcome, expected);
+    };
+
+    await f((name) => ({prompt: name}), {}, 'parked');
+    await f((name) => ({instructions: name}), {}, 'parked');
+    await f((name) => ({instructions: name.slice(-5)}), {}, 'For Bob.');
+    await f((name) => ({prompt: name}), {name: 'greeting'}, 'For Bob.');
+});
+
 test('a model with middleware streams word by word only on request', async (t) => {
     const model = ai.wrapLanguageModel({model: (await startModel(t, says('One ', 'two.'))).model, middleware: {}});
     assert.deepEqual(await chunksOf(await startText(t, {...loop, model}, {live: true})), ['One ', 'two.']);
