@@ -14,8 +14,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // virtual runs a test of a cluster in virtual time. Elections then take no real time, and the
@@ -30,7 +31,7 @@ func virtual(t *testing.T, f func(t *testing.T)) {
 			panic(left)
 		}
 	}()
-	synctest.Test(t, func(t *testing.T) {
+	testutil.Bubble(t, func(t *testing.T) {
 		network := newMemoryNetwork(rand.New(rand.NewPCG(rand.Uint64(), 0)))
 		network.folder = memoryFolder(t)
 		networks.Store(t, network)

@@ -59,7 +59,7 @@ func bubble(t *testing.T, f func(t *testing.T, seed uint64)) {
 	t.Helper()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
-	synctest.Test(t, func(t *testing.T) { f(t, seed) })
+	testutil.Bubble(t, func(t *testing.T) { f(t, seed) })
 }
 
 func newCluster(t testing.TB, seed uint64, n int, adjust func(*Gossip, *memberlist.Config)) *cluster {

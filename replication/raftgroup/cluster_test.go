@@ -18,7 +18,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -27,6 +26,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/durable"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // bubble runs a test of a cluster in virtual time, so its result does not depend on the speed of
@@ -42,7 +42,7 @@ func bubble(t *testing.T, f func(t *testing.T)) {
 			panic(left)
 		}
 	}()
-	synctest.Test(t, f)
+	testutil.Bubble(t, f)
 }
 
 // lock is a mutex that lets virtual time pass while a goroutine waits for it.
