@@ -1,6 +1,7 @@
 package crash
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -199,29 +200,36 @@ func (n *neighbours) importConversations() {
 }
 
 func (n *neighbours) openStreams() {
-	var streams []io.Closer
+	ctx, closeStreams := context.WithCancel(n.t.Context())
+	defer closeStreams()
+
 	open := func(by *pairData) bool {
-		r, err := http.NewRequestWithContext(n.t.Context(), http.MethodGet, n.members[0].api.url+"/events", nil)
-		n.must(err)
+		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, n.members[0].api.url+"/events", nil)
 		r.Header.Set("Api-Key", by.token)
-		response, err := http.DefaultClient.Do(r) //nolint:bodyclose // below
-		n.must(err)
-		streams = append(streams, response.Body)
-		return response.StatusCode == http.StatusOK
+		response, err := http.DefaultClient.Do(r) //nolint:bodyclose // closeStreams does
+		if err != nil {
+			n.t.Error(err)
+		}
+		return err == nil && response.StatusCode == http.StatusOK
 	}
 	second := caller()
 	n.must(n.sign(second, tokenFlags("loud")+" --subject other"))
 
-	for open(n.loud) {
+	// A stream without events begins after a quarter of a second, so many clients open them.
+	var clients sync.WaitGroup
+	for range 64 {
+		clients.Go(func() {
+			for open(n.loud) {
+			}
+		})
 	}
+	clients.Wait()
+
 	if open(second) {
 		n.t.Error("a second token has given the loud tenant another stream")
 	}
 	if !open(n.quiet) {
 		n.t.Error("the quiet tenant gets no stream")
-	}
-	for _, stream := range streams {
-		n.must(stream.Close())
 	}
 }
 

@@ -25,14 +25,19 @@ const (
 )
 
 // quickLanes returns the lanes for some of the quick tests. The tests of the clients wait for
-// servers about half of the time, so they leave enough processor time for the Go tests.
+// servers about half of the time, so they leave enough processor time for the Go tests. The browser
+// follows these, so that both lanes take about as long.
 func quickLanes(s selection) [][]part {
 	var goLane, clientLane []part
 	if len(s.packages) > 0 {
 		goLane = []part{goTests("go", s.packages, "-skip", slowTests)}
 	}
 	for _, kind := range s.clients {
-		clientLane = append(clientLane, clients(kind))
+		if kind == "web" {
+			goLane = append(goLane, clients(kind))
+		} else {
+			clientLane = append(clientLane, clients(kind))
+		}
 	}
 	return [][]part{goLane, clientLane}
 }

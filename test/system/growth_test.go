@@ -32,30 +32,31 @@ const (
 // TestRequestsDoNotGrow counts the rows that each request reads, before and after the server has
 // got five times the data.
 func TestRequestsDoNotGrow(t *testing.T) {
+	checkGrowth(t, func(int) string { return "ada" })
+}
+
+func TestLongRequestsDoNotGrowWithUsers(t *testing.T) {
+	testutil.Long(t)
+	checkGrowth(t, func(memory int) string { return fmt.Sprint("user", memory/5) })
+}
+
+func checkGrowth(t *testing.T, userOf func(memory int) string) {
 	t.Parallel()
-	f := func(name string, userOf func(memory int) string) {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := newGrowingServer(t, userOf)
-			requests := slices.DeleteFunc(growthRequests(t), func(r growthRequest) bool { return r.unmeasured })
+	s := newGrowingServer(t, userOf)
+	requests := slices.DeleteFunc(growthRequests(t), func(r growthRequest) bool { return r.unmeasured })
 
-			s.growTo(smallSize)
-			before := make([]int, len(requests))
-			for i, r := range requests {
-				before[i] = s.rowsOf(r)
-			}
-
-			s.growTo(largeSize)
-			for i, r := range requests {
-				if rows := s.rowsOf(r); rows > before[i]*3/2+rowsMore {
-					t.Errorf("%s %s %s: read %d rows, and %d with a fifth of the data", r.kind, r.target, r.body, rows, before[i])
-				}
-			}
-		})
+	s.growTo(smallSize)
+	before := make([]int, len(requests))
+	for i, r := range requests {
+		before[i] = s.rowsOf(r)
 	}
 
-	f("one user", func(int) string { return "ada" })
-	f("many users", func(memory int) string { return fmt.Sprint("user", memory/5) })
+	s.growTo(largeSize)
+	for i, r := range requests {
+		if rows := s.rowsOf(r); rows > before[i]*3/2+rowsMore {
+			t.Errorf("%s %s %s: read %d rows, and %d with a fifth of the data", r.kind, r.target, r.body, rows, before[i])
+		}
+	}
 }
 
 // TestGrowthRequestsAreComplete checks that each tool, and each route of memories, documents and

@@ -282,7 +282,7 @@ async function runCode(t, actions) {
     await checkTypes();
 }
 
-test('the code for an empty server runs', options, async (t) => {
+test('long: the code for an empty server runs', options, async (t) => {
     const {run, during, checkTypes} = await programs(t);
     const server = await serve(t);
     const {page} = await open(t, pageOf(server, 'agents'));

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import {both, call, fill, open, pageOf, ranking, serve} from './browser.js';
 
-both('flags', async (t, device) => {
+both('long: flags', async (t, device) => {
     const server = await serve(t);
     await fill(server);
     const {page, check} = await open(t, pageOf(server, 'flags'), device, {allow: /status of (409|404)/});

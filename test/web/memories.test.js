@@ -77,7 +77,7 @@ both("a user's timeline", async (t, device) => {
     assert.equal(await page.getByRole('dialog').getByLabel('user_id').inputValue(), 'ada');
 });
 
-test('the timeline has pages beyond 1,000 memories', async (t) => {
+test('long: the timeline has pages beyond 1,000 memories', async (t) => {
     const server = await serve(t);
     await call(server, 'PUT', '/collections/chats', {vectors: {size: 2, distance: 'Dot'}});
     const all = Array.from({length: 1050}, (_, i) => ({text: `note ${i}`, vector: [1, 0], scope: {user_id: 'ada'}, created_at: Date.UTC(2026, 2, 2) - i * 60_000}));

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import {both, call, fill, open, pageOf, serve} from './browser.js';
 
-both('schedules', async (t, device) => {
+both('long: schedules', async (t, device) => {
     const server = await serve(t);
     await fill(server);
     const {page, check} = await open(t, pageOf(server, 'schedules'), device, {allow: /status of (409|404)/});

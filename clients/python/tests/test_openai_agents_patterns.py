@@ -341,7 +341,9 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         yield
 
 
-@pytest.mark.parametrize("pattern", [context_with_hooks, agents_as_tools], ids=str)
+@pytest.mark.parametrize(
+    "pattern", [pytest.param(context_with_hooks, marks=pytest.mark.long), agents_as_tools], ids=str
+)
 def test_replays(check: Check, pattern: Pattern) -> None:
     check.replays(pattern)
 

@@ -127,7 +127,7 @@ test('long: the first guide works in an empty folder, with its own commands', ne
     assert.deepEqual(await agents.list(), [], `the worker stops in good order at Ctrl+C: ${worker.printed}`);
 });
 
-test('the types of the examples fit', async () => {
+test('long: the types of the examples fit', async () => {
     const files = [...pages, '../../clients/typescript/README.md'].flatMap(blocksOf).filter(({language}) => language === 'ts');
     for (const {file, text} of files) writeFileSync(file, text);
     const types = ['--typeRoots', join(client, 'node_modules/@types'), '--types', 'node'];

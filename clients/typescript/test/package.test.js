@@ -33,6 +33,15 @@ const runtimes = {
     bun: [join(modules, '@oven/bun-linux-x64/bin/bun')],
 };
 
+/** The package leaves out some declarations. Checks that no other one imports them. */
+async function checkDeclarations(paths) {
+    for (const path of paths.filter((one) => one.endsWith('.d.ts'))) {
+        for (const [, name] of (await readFile(join(client, path), 'utf8')).matchAll(/['"]\.\/([\w-]+)\.js['"]/g)) {
+            assert.ok(paths.includes(`dist/${name}.d.ts`), `${path} imports ${name}`);
+        }
+    }
+}
+
 test('long: the package is small, and does its first task from an empty folder', async (t) => {
     const folder = await mkdtemp(join(tmpdir(), 'vectord-package-'));
     t.after(() => rm(folder, {recursive: true, force: true}));
@@ -40,6 +49,7 @@ test('long: the package is small, and does its first task from an empty folder',
     const [{filename, unpackedSize, files}] = JSON.parse((await run('npm', ['pack', '--json', '--ignore-scripts', client], options)).stdout);
     assert.ok(unpackedSize <= bytesMax, `${unpackedSize} bytes`);
     assert.ok(files.every(({path}) => /^(dist|bin)\/|^(package\.json|README\.md|LICENSE)$/.test(path)), JSON.stringify(files));
+    await checkDeclarations(files.map(({path}) => path));
     await run('npm', ['install', '--offline', '--no-audit', '--no-fund', filename], options);
     await writeFile(join(folder, 'first.mjs'), first);
     for (const [name, [program, ...args]] of Object.entries(runtimes)) {
@@ -55,7 +65,7 @@ test('long: the package is small, and does its first task from an empty folder',
     assert.match(stdout, /^vectord \d/);
 });
 
-test('the command in README.md installs the client from a clone', async (t) => {
+test('long: the command in README.md installs the client from a clone', async (t) => {
     const folder = await mkdtemp(join(tmpdir(), 'vectord-project-'));
     t.after(() => rm(folder, {recursive: true, force: true}));
     const options = {cwd: folder, env: {...process.env, npm_config_offline: 'true', CLONE: join(client, '../..')}};
