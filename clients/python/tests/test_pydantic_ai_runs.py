@@ -2,8 +2,9 @@
 
 import asyncio
 import dataclasses
-import itertools
+import datetime
 import threading
+import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -196,11 +197,28 @@ def test_branch_that_outlives_a_wait_pays_nothing(shop: Shop) -> None:
     assert len(shop.model.requests) == 1
 
 
-@long
-def test_equal_runs_may_tell_the_time(shop: Shop) -> None:
-    minutes = itertools.count(10)
-    agent = shop.agent(instructions=lambda: f"It is 10:{next(minutes)}.")
-    assert shop.replayed(lambda: asyncio.gather(output(agent), output(agent))) == 2 * ["Got Hello"]
+def test_deps_of_a_branch_may_tell_the_time(shop: Shop) -> None:
+    agent = shop.agent()
+
+    def work() -> Any:
+        return asyncio.gather(output(agent, deps={"day": datetime.datetime.now(), "began": time.time()}))
+
+    assert shop.replayed(work) == ["Got Hello"]
+    assert len(shop.model.requests) == 1
+
+
+@pytest.mark.usefixtures("impatient")
+def test_runs_after_parallel_steps_may_come_in_any_order(shop: Shop) -> None:
+    agent, customers = shop.agent(), iter([Customer("", ["Bob"]), Customer("", ["Ada"])])
+
+    async def work(task: vectord.AsyncRunningTask) -> None:
+        await asyncio.gather(task.step("load Ada", str), task.step("load Bob", str))
+        await output(agent, deps=next(customers))
+        await task.sleep("replay", 0.001)
+
+    function: Any = work
+    with shop.task(function) as id:
+        parked(shop, id)
 
 
 @long

@@ -1,3 +1,4 @@
+import {snapshotOf} from './ai-changes.js';
 import {notDurable} from './ai-steps.js';
 import {pack} from './ai-values.js';
 import {currentScope} from './context.js';
@@ -6,28 +7,32 @@ import {digestNow} from './digest.js';
 /** What a run asks first, in digests. Its first step stores it. */
 export interface Start {
     prompt: string;
-    /** The model and the prompt, without times of day. */
-    request: string;
-    /** The messages without instructions and times of day. */
+    /** The model, the instructions without times, and the texts and ids in the contexts. */
+    settings: string;
+    /** The other messages. */
     input: string;
     version?: string;
 }
 
-const clock = /\d\d?:\d\d(:\d\d(\.\d+)?)?|\b\d{10}(\d{3})?\b/g;
+const clock = /(\d{4}-\d\d-\d\dT)?\d\d?:\d\d(:\d\d(\.\d+)?)?(\s[AP]M)?/g;
+const label = /^("|-?\d{1,12}$)/; // the JSON of a text, or of an integer that is no time in milliseconds
 
-export function startOf(model: string, prompt: readonly {role: string}[]): Start {
-    const timeless = (value: unknown) => digestNow(JSON.stringify(pack(value)).replace(clock, ''));
+export function startOf(model: string, prompt: readonly {role: string; content: unknown}[], contexts: object): Start {
+    const digestOf = (value: unknown) => digestNow(JSON.stringify(pack(value)));
+    const instructions = prompt.filter(({role}) => role === 'system').map(({content}) => String(content).replace(clock, ''));
+    const labels = [...snapshotOf(contexts)].filter(([, {json, isDerived}]) => !isDerived && label.test(json ?? ''));
+
     return {
-        prompt: digestNow(JSON.stringify(pack(prompt))),
-        request: timeless([model, prompt]),
-        input: timeless(prompt.filter(({role}) => role !== 'system')),
+        prompt: digestOf(prompt),
+        settings: digestOf([model, instructions, labels]),
+        input: digestOf(prompt.filter(({role}) => role !== 'system')),
         version: currentScope()?.task.version,
     };
 }
 
-/** Reports whether a run asks something else than a stored one. New code may change its model and instructions. */
+/** Reports whether a run asks something else than a stored one. New code may change its settings. */
 export function asksOther(own: Start, stored: Start): boolean {
-    return own.version === stored.version ? own.request !== stored.request : own.input !== stored.input;
+    return own.input !== stored.input || (own.version === stored.version && own.settings !== stored.settings);
 }
 
 const byCaller = new WeakMap<object, Map<string, Namesakes>>();

@@ -178,7 +178,7 @@ class Run {
 
         const wrapGenerate: ai.LanguageModelMiddleware['wrapGenerate'] = async ({model, params}) => {
             const turn = ++this.turn;
-            const start = turn === 1 ? startOf(model.modelId, params.prompt) : undefined;
+            const start = turn === 1 ? startOf(model.modelId, params.prompt, this.contexts.current) : undefined;
             if (start) this.namesakes.begin(this, start);
 
             const call = async ({signal}: StepContext) => {
@@ -208,7 +208,7 @@ class Run {
     private async compare(own: Start, stored: Start): Promise<void> {
         this.namesakes.compare(own, stored);
         if (this.options.name === undefined && asksOther(own, stored)) {
-            await this.steps.park('model 1', 'has the answer to another prompt: compute the prompt in a step, or give each run its own {name}');
+            await this.steps.park('model 1', 'has the answer to another prompt or context: compute them in a step, or give each run its own {name}');
         }
     }
 

@@ -408,6 +408,8 @@ test('a run that asks something else in the replay gets no answer', async (t) =>
 
     await f((name) => ({prompt: name}), {}, 'parked');
     await f((name) => ({instructions: name}), {}, 'parked');
+    await f((name) => ({runtimeContext: {user: {name}}}), {}, 'parked');
+    await f(() => ({runtimeContext: {day: new Date(), began: Date.now()}}), {}, 'For Bob.');
     await f((name) => ({instructions: name.slice(-5)}), {}, 'For Bob.');
     await f((name) => ({prompt: name}), {name: 'greeting'}, 'For Bob.');
 });

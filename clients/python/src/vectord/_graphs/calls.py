@@ -236,7 +236,7 @@ class Calls:
 
         kin = scope.kin[essence]
         kin.count += 1
-        if self._in_branch() or self._journal.has_running_steps():
+        if self._in_branch() or self._journal.has_had_parallel_steps():
             kin.is_in_row = False
         position = kin.count if kin.is_in_row else 0
 

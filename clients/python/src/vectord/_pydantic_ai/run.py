@@ -55,7 +55,7 @@ class Run:
         place = Place.current()
 
         is_named = not (ctx.run_id or "").startswith(_run_id_prefix())
-        is_racing = steps.task()._journal.has_running_steps()  # pyright: ignore[reportPrivateUsage]
+        is_racing = steps.task()._journal.has_had_parallel_steps()  # pyright: ignore[reportPrivateUsage]
         in_branch = is_named or is_racing or ctx.run_id in place.branch_runs
         start = Start.of(agent, ctx, ctx.run_id if is_named else None, in_branch, place.known_deps)
 

@@ -29,7 +29,7 @@ from pydantic_ai import (
 )
 
 from .. import _snapshots
-from .._adapters import parsed
+from .._adapters import parsed, tells_the_time
 from .._worker.journal import latest_step
 from . import steps
 
@@ -107,7 +107,8 @@ class Start:
             return False
 
         is_of_other_branch = self.in_branch and stored.in_branch and self.after != stored.after
-        if is_of_other_branch and self.version == stored.version:
+        has_other_time = self.prompt != stored.prompt and self.timeless_prompt == stored.timeless_prompt
+        if is_of_other_branch and self.version == stored.version and not has_other_time:
             return False
 
         has_changed = self.version != stored.version or self.is_in_row_with(stored)
@@ -138,7 +139,7 @@ class Twin:
     """What else can differ between runs with the same key. It means nothing in another process."""
 
     start: Start
-    request: str
+    request: object
     resources: list[object]
 
     @classmethod
@@ -147,9 +148,7 @@ class Twin:
         messages."""
         parts = [part for message in ctx.messages for part in message.parts]
         contents = [part.content for part in parts if isinstance(part, SystemPromptPart | ToolReturnPart)]
-
-        # Instructions that tell the time differ even between runs that are interchangeable.
-        return cls(start, _CLOCK.sub("", repr((request, contents))), _resources_of(ctx.deps))
+        return cls(start, (request, contents), _resources_of(ctx.deps))
 
     def must_not_swap_with(self, other: Twin) -> bool:
         if self is other or not (self.start.in_branch or other.start.in_branch):
@@ -186,7 +185,7 @@ def _items(part: _snapshots.Part) -> list[Any]:
 
 def _describe(value: Any, parts: _snapshots.Snapshot, outer: tuple[int, ...], *, whole: bool) -> Any:
     if isinstance(value, _READINGS):
-        return str(value) if whole else ""
+        return str(value) if whole and not tells_the_time(value) else ""
     if isinstance(value, (*_LABELS, datetime.date)):
         return ascii(str(value))
 

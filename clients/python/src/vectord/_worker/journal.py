@@ -146,6 +146,7 @@ class Journal:
         self._just_raised = False  # a stored error may still be on its way to other branches
         self._seen: dict[str, None] = {}  # failed steps whose errors the function has got, unless handled
         self._running: dict[str, Step] = {}
+        self._overlapped: set[str | None] = set()  # the outer steps within which steps have run side by side
         self._idle: dict[Signal, Step | None] = {}  # each wakes when no step runs within its step
         self.begun = 0
         """How many steps have begun."""
@@ -204,6 +205,8 @@ class Journal:
             step = self._running[name] = Step(name, stored.failures if stored else 0, handles=list(self._seen))
             step.outer = self.outer_step()
             step.follows_marks = self._mark(name)
+            if any(other.outer is step.outer and other is not step for other in self._running.values()):
+                self._overlapped.add(step.outer and step.outer.name)
             return step
 
     def _count_beginning(self) -> None:
@@ -378,7 +381,7 @@ class Journal:
         """
         with self._lock:
             if not self.leased.undoing:
-                self._unmarked[step.name] = _Unmarked(round(time.monotonic() - self._began, 3), by_group, step.outer)
+                self._unmarked[step.name] = _Unmarked(round(self.seconds(), 3), by_group, step.outer)
 
     def _mark(self, beginning: str = "") -> bool:
         """Sends the marks that come before a new step or a wait, and reports whether there were
@@ -507,10 +510,16 @@ class Journal:
         """Reports whether the caller runs in a step that may have no steps of its own."""
         return self.current_step() is not None and self.outer_step() is None
 
-    def has_running_steps(self) -> bool:
-        """Reports whether steps of the caller's function run beside the caller."""
+    def has_had_parallel_steps(self) -> bool:
+        """Reports whether steps of the caller's function have run side by side. What follows may
+        depend on which of them has ended first."""
         with self._lock:
-            return not self._is_idle(self.outer_step())
+            outer = self.outer_step()
+            return (outer and outer.name) in self._overlapped or not self._is_idle(outer)
+
+    def seconds(self) -> float:
+        """Returns how long this run has taken so far."""
+        return time.monotonic() - self._began
 
     def full_name(self, name: str) -> str:
         """Returns the name under which the caller's step of this name is stored."""
