@@ -2,9 +2,7 @@
 
 import asyncio
 import dataclasses
-import datetime
 import threading
-import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -197,22 +195,13 @@ def test_branch_that_outlives_a_wait_pays_nothing(shop: Shop) -> None:
     assert len(shop.model.requests) == 1
 
 
-def test_deps_of_a_branch_may_tell_the_time(shop: Shop) -> None:
-    agent = shop.agent()
-
-    def work() -> Any:
-        return asyncio.gather(output(agent, deps={"day": datetime.datetime.now(), "began": time.time()}))
-
-    assert shop.replayed(work) == ["Got Hello"]
-    assert len(shop.model.requests) == 1
-
-
 @pytest.mark.usefixtures("impatient")
-def test_runs_after_parallel_steps_may_come_in_any_order(shop: Shop) -> None:
+@pytest.mark.parametrize("kind", ["step", "wait"])
+def test_runs_after_parallel_steps_may_come_in_any_order(shop: Shop, kind: str) -> None:
     agent, customers = shop.agent(), iter([Customer("", ["Bob"]), Customer("", ["Ada"])])
 
     async def work(task: vectord.AsyncRunningTask) -> None:
-        await asyncio.gather(task.step("load Ada", str), task.step("load Bob", str))
+        await asyncio.gather(*(task.step(name, str) if kind == "step" else task.sleep(name, 0.001) for name in "ab"))
         await output(agent, deps=next(customers))
         await task.sleep("replay", 0.001)
 

@@ -6,7 +6,7 @@ import {messageOf} from './thrown.js';
 
 export type Model = ReturnType<typeof ai.wrapLanguageModel>;
 export type Response = Awaited<ReturnType<Model['doGenerate']>>;
-type Params = Parameters<Model['doGenerate']>[0];
+export type Params = Parameters<Model['doGenerate']>[0];
 type Content = Response['content'][number];
 type Stream = Awaited<ReturnType<Model['doStream']>>['stream'];
 type Show = (text: string) => Promise<void>;

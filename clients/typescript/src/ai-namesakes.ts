@@ -1,4 +1,5 @@
 import {snapshotOf} from './ai-changes.js';
+import type {Params} from './ai-model.js';
 import {notDurable} from './ai-steps.js';
 import {pack} from './ai-values.js';
 import {currentScope} from './context.js';
@@ -7,32 +8,28 @@ import {digestNow} from './digest.js';
 /** What a run asks first, in digests. Its first step stores it. */
 export interface Start {
     prompt: string;
-    /** The model, the instructions without times, and the texts and ids in the contexts. */
-    settings: string;
-    /** The other messages. */
+    /** The messages without the instructions. */
     input: string;
+    /** The prompt, the model, the tools and the data in the contexts. */
+    whole: string;
     version?: string;
 }
 
-const clock = /(\d{4}-\d\d-\d\dT)?\d\d?:\d\d(:\d\d(\.\d+)?)?(\s[AP]M)?/g;
-const label = /^("|-?\d{1,12}$)/; // the JSON of a text, or of an integer that is no time in milliseconds
-
-export function startOf(model: string, prompt: readonly {role: string; content: unknown}[], contexts: object): Start {
+export function startOf(model: string, {prompt, tools}: Params, contexts: object): Start {
     const digestOf = (value: unknown) => digestNow(JSON.stringify(pack(value)));
-    const instructions = prompt.filter(({role}) => role === 'system').map(({content}) => String(content).replace(clock, ''));
-    const labels = [...snapshotOf(contexts)].filter(([, {json, isDerived}]) => !isDerived && label.test(json ?? ''));
+    const data = [...snapshotOf(contexts)].filter(([, field]) => !field.isDerived).map(([path, {json}]) => [path, json]);
 
     return {
         prompt: digestOf(prompt),
-        settings: digestOf([model, instructions, labels]),
         input: digestOf(prompt.filter(({role}) => role !== 'system')),
+        whole: digestOf([prompt, model, JSON.stringify(tools), data]),
         version: currentScope()?.task.version,
     };
 }
 
-/** Reports whether a run asks something else than a stored one. New code may change its settings. */
+/** Reports whether a run asks something else than a stored one. New code may change all but its input. */
 export function asksOther(own: Start, stored: Start): boolean {
-    return own.input !== stored.input || (own.version === stored.version && own.settings !== stored.settings);
+    return own.version === stored.version ? own.whole !== stored.whole : own.input !== stored.input;
 }
 
 const byCaller = new WeakMap<object, Map<string, Namesakes>>();

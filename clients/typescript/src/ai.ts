@@ -178,7 +178,7 @@ class Run {
 
         const wrapGenerate: ai.LanguageModelMiddleware['wrapGenerate'] = async ({model, params}) => {
             const turn = ++this.turn;
-            const start = turn === 1 ? startOf(model.modelId, params.prompt, this.contexts.current) : undefined;
+            const start = turn === 1 ? startOf(model.modelId, params, this.contexts.current) : undefined;
             if (start) this.namesakes.begin(this, start);
 
             const call = async ({signal}: StepContext) => {

@@ -393,7 +393,7 @@ test('a run that asks something else in the replay gets no answer', async (t) =>
     const f = async (settingsFor, options, expected) => {
         const {model} = await startModel(t, says('For Bob.'));
         const id = await start(t, async (task) => {
-            const name = task.hasStep('replay') ? 'Alice at 10:16' : 'Bob at 10:15';
+            const name = task.hasStep('replay') ? 'Alice' : 'Bob';
             const {text} = await generateText(task, {model, prompt: 'Hi', ...settingsFor(name)}, options);
             await task.sleep('replay', 1);
             return text;
@@ -409,8 +409,8 @@ test('a run that asks something else in the replay gets no answer', async (t) =>
     await f((name) => ({prompt: name}), {}, 'parked');
     await f((name) => ({instructions: name}), {}, 'parked');
     await f((name) => ({runtimeContext: {user: {name}}}), {}, 'parked');
-    await f(() => ({runtimeContext: {day: new Date(), began: Date.now()}}), {}, 'For Bob.');
-    await f((name) => ({instructions: name.slice(-5)}), {}, 'For Bob.');
+    await f((name) => ({tools: {balance: {...tool(() => 0), description: name}}}), {}, 'parked');
+    await f(() => ({runtimeContext: {user: 'Bob'}}), {}, 'For Bob.');
     await f((name) => ({prompt: name}), {name: 'greeting'}, 'For Bob.');
 });
 

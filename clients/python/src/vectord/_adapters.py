@@ -12,11 +12,9 @@ import asyncio
 import concurrent.futures
 import contextlib
 import contextvars
-import datetime
 import functools
 import hashlib
 import json
-import time
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, Literal, NamedTuple, TypeVar
 
@@ -89,22 +87,6 @@ def setting(variable: contextvars.ContextVar[T], value: T) -> Generator[None]:
         yield
     finally:
         variable.reset(token)
-
-
-def tells_the_time(value: object) -> bool:
-    """Reports whether a value was read from a clock since the task's function has begun. A replay
-    reads another one in its place."""
-    task = current_task()
-    if task is None:
-        return False
-
-    if isinstance(value, datetime.datetime):
-        ages = [(datetime.datetime.now(value.tzinfo) - value).total_seconds()]
-    elif isinstance(value, float):
-        ages = [clock() - value for clock in (time.time, time.monotonic, time.perf_counter)]
-    else:
-        return False
-    return any(0 <= age <= task._journal.seconds() for age in ages)  # pyright: ignore[reportPrivateUsage]
 
 
 async def awaited(method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:

@@ -28,7 +28,6 @@ from langchain_core.runnables import Runnable
 from langgraph.channels import BaseChannel, UntrackedValue
 
 from .. import _snapshots
-from .._adapters import tells_the_time
 
 DEPTH_MAX = 32  # of the containers around a value
 DEFAULT_NAME = "LangGraph"  # of a graph
@@ -124,8 +123,6 @@ def _split(graph: Any, input: Any) -> tuple[Any, Any]:
 
 def _data(value: Any, objects: _Objects, outer: tuple[int, ...] = ()) -> Any:
     """Returns a value as texts and lists. An object that is no data adds itself to `objects`."""
-    if tells_the_time(value):
-        return "now"
     if value is None or isinstance(value, (str, bytes, *_PRINTABLE)):
         return ascii(value)
     if id(value) in outer or len(outer) == DEPTH_MAX:

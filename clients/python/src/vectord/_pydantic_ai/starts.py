@@ -29,7 +29,7 @@ from pydantic_ai import (
 )
 
 from .. import _snapshots
-from .._adapters import parsed, tells_the_time
+from .._adapters import parsed
 from .._worker.journal import latest_step
 from . import steps
 
@@ -185,7 +185,7 @@ def _items(part: _snapshots.Part) -> list[Any]:
 
 def _describe(value: Any, parts: _snapshots.Snapshot, outer: tuple[int, ...], *, whole: bool) -> Any:
     if isinstance(value, _READINGS):
-        return str(value) if whole and not tells_the_time(value) else ""
+        return str(value) if whole else ""
     if isinstance(value, (*_LABELS, datetime.date)):
         return ascii(str(value))
 

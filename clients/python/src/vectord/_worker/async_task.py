@@ -421,6 +421,9 @@ class AsyncRunningTask(BaseTask):
                 await asyncio.sleep(pause)
 
     async def _or_suspend(self, outcome: T | Open | Failed) -> T:
+        if self.in_branch:
+            self._journal.note_wait_in_branch()
+
         if isinstance(outcome, Failed):
             for pause in self._pauses_for(outcome.step):
                 await asyncio.sleep(pause)

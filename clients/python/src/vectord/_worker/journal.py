@@ -381,7 +381,7 @@ class Journal:
         """
         with self._lock:
             if not self.leased.undoing:
-                self._unmarked[step.name] = _Unmarked(round(self.seconds(), 3), by_group, step.outer)
+                self._unmarked[step.name] = _Unmarked(round(time.monotonic() - self._began, 3), by_group, step.outer)
 
     def _mark(self, beginning: str = "") -> bool:
         """Sends the marks that come before a new step or a wait, and reports whether there were
@@ -517,9 +517,11 @@ class Journal:
             outer = self.outer_step()
             return (outer and outer.name) in self._overlapped or not self._is_idle(outer)
 
-    def seconds(self) -> float:
-        """Returns how long this run has taken so far."""
-        return time.monotonic() - self._began
+    def note_wait_in_branch(self) -> None:
+        """Counts a wait of the caller as a parallel step."""
+        with self._lock:
+            outer = self.outer_step()
+            self._overlapped.add(outer and outer.name)
 
     def full_name(self, name: str) -> str:
         """Returns the name under which the caller's step of this name is stored."""

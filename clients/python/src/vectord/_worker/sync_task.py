@@ -313,6 +313,9 @@ class RunningTask(BaseTask):
             signal.wait()
 
     def _or_suspend(self, outcome: T | Open | Failed) -> T:
+        if self.in_branch:
+            self._journal.note_wait_in_branch()
+
         if isinstance(outcome, Failed):
             for pause in self._pauses_for(outcome.step):
                 time.sleep(pause)
