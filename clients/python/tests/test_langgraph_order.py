@@ -2,8 +2,10 @@
 
 import asyncio
 import dataclasses
+import datetime
 import itertools
 import uuid
+import zoneinfo
 from typing import Annotated, Any, TypedDict
 
 import numpy
@@ -284,6 +286,25 @@ def test_calls_go_by_their_hidden_input(start: Start, place: str) -> None:
         return {"notes": [answers]}
 
     assert start(running(side_by_side(node), {"notes": []})).result() == {"notes": [{"alice": "alice", "bob": "bob"}]}
+
+
+@long
+@pytest.mark.usefixtures("impatient")
+def test_stored_time_is_the_same_input(start: Start) -> None:
+    @functional.task
+    def plan() -> datetime.datetime:
+        return datetime.datetime(2026, 5, 1, tzinfo=zoneinfo.ZoneInfo("Europe/Berlin"))
+
+    @functional.task
+    def book(day: datetime.datetime) -> str:
+        return greet(str(day.date()))
+
+    async def node(_: Notes) -> None:
+        await book(await plan())
+        await this_task().sleep("pause", 0.001)
+
+    start(running(side_by_side(node), {"notes": []})).result()
+    assert ledger.lines() == ["2026-05-01"]
 
 
 class Document:

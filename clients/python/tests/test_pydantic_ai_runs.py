@@ -196,18 +196,37 @@ def test_branch_that_outlives_a_wait_pays_nothing(shop: Shop) -> None:
 
 
 @pytest.mark.usefixtures("impatient")
-@pytest.mark.parametrize("kind", ["step", "wait"])
+@pytest.mark.parametrize("kind", ["step", "wait", "step in turn"])
 def test_runs_after_parallel_steps_may_come_in_any_order(shop: Shop, kind: str) -> None:
     agent, customers = shop.agent(), iter([Customer("", ["Bob"]), Customer("", ["Ada"])])
 
     async def work(task: vectord.AsyncRunningTask) -> None:
-        await asyncio.gather(*(task.step(name, str) if kind == "step" else task.sleep(name, 0.001) for name in "ab"))
+        loads = [task.sleep(name, 0.001) if kind == "wait" else task.step(name, str) for name in "ab"]
+        if kind == "step in turn":  # as after a crash between them
+            await asyncio.gather(loads.pop())
+        await asyncio.gather(*loads)
+
         await output(agent, deps=next(customers))
         await task.sleep("replay", 0.001)
 
     function: Any = work
     with shop.task(function) as id:
         parked(shop, id)
+
+
+def test_runs_go_by_the_present_state_of_their_deps(shop: Shop) -> None:
+    agent, names = shop.agent(instructions=greet), ["Ada", "Bob", "Eve"]
+
+    async def work() -> Any:
+        customer, letters = Customer(""), dict[str, str]()
+        for name in names:
+            customer.name = name
+            letters[name] = await output(agent, deps=customer)
+        names[1:] = "Eve", "Bob"
+        return letters
+
+    shop.script(lambda request: Reply(request.instructions))
+    assert shop.replayed(work) == {name: f"Dear {name}" for name in names}
 
 
 @long

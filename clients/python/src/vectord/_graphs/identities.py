@@ -123,6 +123,8 @@ def _split(graph: Any, input: Any) -> tuple[Any, Any]:
 
 def _data(value: Any, objects: _Objects, outer: tuple[int, ...] = ()) -> Any:
     """Returns a value as texts and lists. An object that is no data adds itself to `objects`."""
+    if isinstance(value, datetime.datetime | datetime.time):  # a stored one has another object as its zone
+        return ["time", value.isoformat()]
     if value is None or isinstance(value, (str, bytes, *_PRINTABLE)):
         return ascii(value)
     if id(value) in outer or len(outer) == DEPTH_MAX:

@@ -81,7 +81,9 @@ async def execute(work: Work) -> Any:
             return await asyncio.create_task(_plainly(work))
 
     try:
-        return await Node(parent, work).execute()
+        node = Node(parent, work)
+        with node.run.journal.steps_of_adapter():
+            return await node.execute()
     except (errors.Suspended, errors.Stopped) as e:
         raise Paused(e) from None
     except asyncio.CancelledError:

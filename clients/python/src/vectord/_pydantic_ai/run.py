@@ -57,7 +57,8 @@ class Run:
         is_named = not (ctx.run_id or "").startswith(_run_id_prefix())
         is_racing = steps.task()._journal.has_had_parallel_steps()  # pyright: ignore[reportPrivateUsage]
         in_branch = is_named or is_racing or ctx.run_id in place.branch_runs
-        start = Start.of(agent, ctx, ctx.run_id if is_named else None, in_branch, place.known_deps)
+        known_deps = place.known_deps if ctx.run_id in place.branch_runs else {}
+        start = Start.of(agent, ctx, ctx.run_id if is_named else None, in_branch, known_deps)
 
         name = await place.roster.name_of(start)
         return cls(name, start, ctx.deps, tool_policy)

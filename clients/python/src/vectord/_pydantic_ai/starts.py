@@ -68,7 +68,8 @@ class Start:
     def of(
         cls, agent: str, ctx: RunContext[Any], run_id: str | None, in_branch: bool, known_deps: dict[int, Any]
     ) -> Start:
-        """`known_deps` keeps the first digests of each object, because parallel runs may change it."""
+        """`known_deps` keeps the first digests of each object, for runs in branches. The runs beside
+        them may change it at any time."""
         prompt = _json([list(_said_in(ctx.messages)), given_instructions.get(), ctx.prompt])
 
         if id(ctx.deps) not in known_deps:

@@ -72,9 +72,10 @@ async def unit(name: str, body: Body, policy: StepPolicy) -> Any:
 
 async def step(name: str, body: Body, policy: StepPolicy | None = None) -> Any:
     running, policy = task(), policy or StepPolicy()
-    if isinstance(running, AsyncRunningTask):
-        return await running.step(name, body, policy=policy)
-    return await _step_in_thread(running, name, body, policy)
+    with running._journal.steps_of_adapter():  # pyright: ignore[reportPrivateUsage]
+        if isinstance(running, AsyncRunningTask):
+            return await running.step(name, body, policy=policy)
+        return await _step_in_thread(running, name, body, policy)
 
 
 async def _step_in_thread(running: RunningTask, name: str, body: Body, policy: StepPolicy) -> Any:

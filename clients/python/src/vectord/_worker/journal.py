@@ -66,6 +66,9 @@ _prefix: contextvars.ContextVar[tuple[Step | None, str]] = contextvars.ContextVa
 latest_step: contextvars.ContextVar[str] = contextvars.ContextVar("vectord_latest_step", default="")
 """The step or wait that the caller's branch has reached last. It tells branches apart."""
 
+_adapter_place: contextvars.ContextVar[object] = contextvars.ContextVar("vectord_adapter_place", default=None)
+"""The outer step, or the journal, in which the caller's steps are an adapter's own."""
+
 
 @dataclasses.dataclass(eq=False, slots=True)
 class Step:
@@ -146,7 +149,8 @@ class Journal:
         self._just_raised = False  # a stored error may still be on its way to other branches
         self._seen: dict[str, None] = {}  # failed steps whose errors the function has got, unless handled
         self._running: dict[str, Step] = {}
-        self._overlapped: set[str | None] = set()  # the outer steps within which steps have run side by side
+        self._first_flows: dict[str | None, object] = {}  # by outer step, see `note_step_of`
+        self._overlapped: set[str | None] = set()  # the outer steps whose functions have steps in branches
         self._idle: dict[Signal, Step | None] = {}  # each wakes when no step runs within its step
         self.begun = 0
         """How many steps have begun."""
@@ -205,8 +209,6 @@ class Journal:
             step = self._running[name] = Step(name, stored.failures if stored else 0, handles=list(self._seen))
             step.outer = self.outer_step()
             step.follows_marks = self._mark(name)
-            if any(other.outer is step.outer and other is not step for other in self._running.values()):
-                self._overlapped.add(step.outer and step.outer.name)
             return step
 
     def _count_beginning(self) -> None:
@@ -228,6 +230,7 @@ class Journal:
             with self._lock:
                 self._free_inner(step)
         latest_step.set(step.name)
+        self._first_flows.pop(step.name, None)
         step.trying = _scope.Try(step.name, announced=self.is_limited(step.name), flow=flow)
         return step.trying
 
@@ -511,11 +514,32 @@ class Journal:
         return self.current_step() is not None and self.outer_step() is None
 
     def has_had_parallel_steps(self) -> bool:
-        """Reports whether steps of the caller's function have run side by side. What follows may
-        depend on which of them has ended first."""
+        """Reports whether branches of the caller's function have had steps. What follows may depend
+        on which of them has ended first."""
         with self._lock:
             outer = self.outer_step()
             return (outer and outer.name) in self._overlapped or not self._is_idle(outer)
+
+    def note_step_of(self, flow: object) -> None:
+        """Notes the thread and the asyncio task that reach a step, stored or not."""
+        with self._lock:
+            outer = self.outer_step()
+            if _adapter_place.get() is (outer or self):
+                return
+
+            name = outer and outer.name
+            if self._first_flows.setdefault(name, flow) != flow:
+                self._overlapped.add(name)
+
+    @contextlib.contextmanager
+    def steps_of_adapter(self) -> Generator[None]:
+        """Hides the steps of a block from `note_step_of`. Frameworks use asyncio tasks of their own,
+        which are no branches of the application."""
+        token = _adapter_place.set(self.outer_step() or self)
+        try:
+            yield
+        finally:
+            _adapter_place.reset(token)
 
     def note_wait_in_branch(self) -> None:
         """Counts a wait of the caller as a parallel step."""

@@ -257,6 +257,8 @@ class BaseTask:
             message = f"the policy of the step {name!r} is no vectord.StepPolicy: use functools.partial to pass it on"
             self._journal.reject("invalid_step", message)
 
+        self._journal.note_step_of(_flow())
+
         decode = result_decoder(function, returns)
         undo = policy.undo or is_cleaning_up()
         step = self._journal.begin(name, undo=undo)
