@@ -301,9 +301,7 @@ test('events go on after the server was killed', async (t) => {
 
     const ofTask = own.events({taskId: id, after: value.id - 1});
     await mortal.kill();
-    const next = ofTask.next();
-    await mortal.start();
-    await assert.rejects(next, EventsLost, 'the server keeps events in memory');
+    await Promise.all([assert.rejects(ofTask.next(), EventsLost, 'the server keeps events in memory'), mortal.start()]);
     const until = Array.fromAsync(own.events({taskId: id}));
     await tasks.cancel(id);
     await until;
