@@ -117,17 +117,36 @@ func TestForwardedSearchOfClientThatLeft(t *testing.T) {
 	testutil.Eventually(t, "the search to end", func() bool { return h.srv.limiter.calls.Load() == 0 })
 }
 
-// TestRefusedSearch checks the response to a client when the queue of searches is full.
+// learnSlow makes a gate expect that heavy reads take longer than a millisecond.
+func learnSlow(t *testing.T, gate *admission.Gate) {
+	_, leave, err := gate.Enter(t.Context(), admission.Heavy)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for entered := time.Now(); time.Since(entered) < 10*time.Millisecond; {
+	}
+	leave()
+}
+
+// TestRefusedSearch checks the response to a client whose search would miss its deadline.
 func TestRefusedSearch(t *testing.T) {
 	b := newBusyModel()
 	h := start(t, b, Options{Gate: b.gate})
-	for n := range 257 {
+	learnSlow(t, b.gate)
+	for n := range 200 {
 		h.search(n + 1)
 		testutil.Eventually(t, "the search to be in line",
 			func() bool { return len(b.searches) == 1 && b.gate.Waiting(admission.Heavy) == n })
 	}
-	status, response, header := h.send("POST", "/collections/c/points/query", strings.NewReader(`{"limit":1}`))
-	want := "Too many requests: 256 other requests of this kind are waiting, which is the limit"
+
+	var status int
+	var response string
+	var header http.Header
+	testutil.Eventually(t, "the gate to trust its estimate", func() bool {
+		status, response, header = h.send("POST", "/collections/c/points/query?timeout=1", strings.NewReader(`{"limit":1}`))
+		return status != 408
+	})
+	want := "Too many requests: 199 other requests of this kind are waiting, so this one would miss its deadline"
 	if status != 429 || header.Get("Retry-After") != "1" || result(t, response) != want {
 		t.Errorf("%d, again after %q s: %s", status, header.Get("Retry-After"), response)
 	}
@@ -168,6 +187,7 @@ func TestFlood(t *testing.T) {
 	}
 	m := overloadedModel{oracle.New(), admission.New(1, nil)}
 	h := start(t, m, Options{Gate: m.gate})
+	learnSlow(t, m.gate)
 	for range 100 {
 		go func() {
 			if _, leave, err := m.gate.Enter(t.Context(), admission.Heavy); err == nil {
@@ -189,6 +209,12 @@ func TestFlood(t *testing.T) {
 		return response.StatusCode
 	}
 	testutil.Eventually(t, "a search to be refused", func() bool {
+		hurried, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if _, leave, err := m.gate.Enter(hurried, admission.Heavy); err == nil { // its refusal begins the overload
+			leave()
+		}
+
 		if _, err := io.WriteString(c, write+write+search); err != nil {
 			t.Fatal(err)
 		}

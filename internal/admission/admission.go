@@ -9,12 +9,13 @@
 // processed many rows.
 //
 // Each class has a limited number of permits, and a request needs a permit to compute. When all
-// permits of a class are taken, its requests wait in a queue. A request that would probably miss
-// its deadline is refused at once. Under overload, light reads are also refused if they have waited
-// for long before the server could read them (see WithDelay).
+// permits of a class are taken, its requests wait in a queue. The gate refuses requests by the work
+// that waits before them, never by the number of waiters: see backlog.go. Under overload, light
+// reads are also refused if they have waited for long before the server could read them (see
+// WithDelay).
 //
-// Tenants take turns in each queue (see reqctx.WithTenant). A full queue refuses only those that
-// have their share of it, so a quiet tenant waits for one request of each loud one.
+// Tenants take turns in each queue (see reqctx.WithTenant), so a quiet tenant waits for one request
+// of each loud one.
 //
 // A request holds a permit only while it computes or waits for the disk. It does not hold one while
 // it waits for the log or for another node.
@@ -52,20 +53,13 @@ const (
 func (c Class) String() string { return [...]string{"light", "medium", "heavy", "upload"}[c] }
 
 // permits is the number of requests of a class that may run at the same time, per core. Light and
-// medium reads have more permits than cores, because they may wait for the disk. The variable
-// waiting has the maximum length of each class's queue, per core.
-var (
-	permits = [classes]int{Light: 4, Medium: 4, Heavy: 1, Upload: 1}
-	waiting = [classes]int{Light: 64, Medium: 256, Heavy: 256, Upload: 256}
-)
+// medium reads have more permits than cores, because they may wait for the disk.
+var permits = [classes]int{Light: 4, Medium: 4, Heavy: 1, Upload: 1}
 
 const (
-	// After the queue of light reads was full, its maximum length is crowdedWaiting per core,
-	// instead of waiting[Light]. This lower limit applies until the queue has not been full for the
-	// duration crowdedFor. So during lasting overload, the server answers the reads that it admits
-	// almost as quickly as an idle server.
-	crowdedWaiting = 4
-	crowdedFor     = 5 * time.Second
+	// The typical duration of a class is the average of about as many requests as wait, and at least
+	// of recentMin. So a short stall does not count as if it held up each request of a long queue.
+	recentMin = 10
 
 	// stepRows is how many rows a read processes between calls of Step.
 	stepRows = 256
@@ -97,7 +91,7 @@ type Gate struct {
 
 	mu          sync.Mutex // guards the fields below
 	queues      [classes]waitQueue
-	lastRefused time.Time // when a light read was last refused because its queue was full
+	lastRefused time.Time // when a queue last refused a request
 	lightLoad   load      // of light reads, including those refused under overload
 	texts       textQueues
 }
@@ -114,6 +108,9 @@ type waitQueue struct {
 	worked   time.Duration
 	requests float64
 
+	filled  time.Time // when a request last found the queue empty, and had to wait
+	crowded time.Time // since when the backlog exceeds backlogMax; zero if it does not
+
 	counters
 }
 
@@ -126,6 +123,7 @@ type waiter struct {
 	tenant   string
 	arrived  time.Time
 	deadline time.Time  // zero: no deadline
+	patient  bool       // its client has said how long it will wait
 	called   chan error // receives nil when the request gets a permit, or an error when it is refused
 }
 
@@ -151,7 +149,7 @@ func (g *Gate) measure(r prometheus.Registerer, class string, running *int, wait
 		admitted: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_admitted_total",
 			Help: "Requests that got a permit to compute, by class: light, medium or heavy reads, uploads, or texts.", ConstLabels: labels}),
 		refused: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_admission_refused_total",
-			Help: "Requests refused because too many waited, or because they would not have met their deadline.", ConstLabels: labels}),
+			Help: "Requests refused because too much work waited, or because they would not have met their deadline.", ConstLabels: labels}),
 	}
 	gauge := func(name, help string, value func() int) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 {
@@ -225,6 +223,10 @@ func (g *Gate) acquire(ctx context.Context, c Class, by entrance) error {
 	}
 	w := &waiter{called: make(chan error, 1), by: by, tenant: reqctx.Tenant(ctx), arrived: time.Now()}
 	w.deadline, _ = ctx.Deadline()
+	_, w.patient = reqctx.Timeout(ctx)
+	if q.length() == 0 {
+		q.filled, q.crowded = w.arrived, time.Time{}
+	}
 	if by == asNew {
 		if err := g.refuse(c, w); err != nil {
 			g.mu.Unlock()
@@ -291,36 +293,6 @@ func (q *waitQueue) pop() (w *waiter) {
 	return w
 }
 
-// ahead returns at most how many waiting requests go before a new one of a tenant.
-func (q *waitQueue) ahead(tenant string) int {
-	own := len(q.waiting.of(tenant))
-	return min(q.waiting.length, own+(own+1)*q.waiting.others(tenant))
-}
-
-// refuse returns an error if a new request should not wait. The caller holds g.mu.
-func (g *Gate) refuse(c Class, w *waiter) error {
-	q := &g.queues[c]
-	limit := waiting[c] * g.cores
-	if c == Light && time.Since(g.lastRefused) < crowdedFor {
-		limit = crowdedWaiting * g.cores
-	}
-	if q.length() >= limit && q.waiting.hasShare(w.tenant, limit) {
-		if c == Light {
-			g.lastRefused = time.Now()
-		}
-		return q.refusal(q.typical(), "%d other requests of this kind are waiting, which is the limit", q.length())
-	}
-	ahead := time.Duration(q.ahead(w.tenant)+1) * q.typical() / time.Duration(g.permits(c))
-	if !w.has(ahead + q.typical()) {
-		// If the estimate is too high, all requests are refused, and no admitted request can
-		// correct the estimate. So each refusal lowers the estimate a little.
-		const fade = 0.99
-		q.worked = time.Duration(fade * float64(q.worked))
-		return q.refusal(q.typical(), "%d other requests of this kind are waiting, so this one would miss its deadline", q.length())
-	}
-	return nil
-}
-
 // refusal counts a refused request and returns its error. The client is told to retry after wait.
 func (c counters) refusal(wait time.Duration, format string, args ...any) error {
 	c.refused.Inc()
@@ -328,14 +300,14 @@ func (c counters) refusal(wait time.Duration, format string, args ...any) error 
 }
 
 // release frees a permit. held is how long the request has held the permit. counts says whether to
-// add the request to waitQueue.requests. It is true in only one of the calls for a request.
+// add the request to waitQueue.requests. It is true in only one of the calls for a request and a class.
 func (g *Gate) release(c Class, held time.Duration, counts bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	q := &g.queues[c]
 	q.running--
 	if counts {
-		const fade = 0.9
+		fade := 1 - 1/float64(max(recentMin, q.length()))
 		q.worked, q.requests = time.Duration(fade*float64(q.worked)), fade*q.requests+1
 	}
 	q.worked += held
@@ -364,7 +336,7 @@ func (g *Gate) call(c Class) {
 	for q.running < g.permits(c) && q.length() > 0 {
 		w := q.pop()
 		if w.by == asNew && !w.has(q.needed(w)) {
-			w.called <- q.refusal(q.typical(), "the request has waited too long to meet its deadline")
+			w.called <- g.overload(c, "the request has waited too long to meet its deadline")
 			continue
 		}
 		q.admit(w.by)

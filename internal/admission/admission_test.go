@@ -3,7 +3,6 @@ package admission
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -86,41 +85,6 @@ func refused(t *testing.T, g *Gate, ctx context.Context, c Class, why string) {
 		!strings.Contains(e.Text, why) {
 		t.Errorf("got %#v, want a refusal with %q", err, why)
 	}
-}
-
-// TestCrowded fills the queue of light reads. After that the queue is shorter, until no read has
-// been refused for a while.
-func TestCrowded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g := New(1, nil)
-		ctx, cancel := context.WithCancel(t.Context())
-		fill := func(n int) {
-			for range n {
-				go func() {
-					if _, leave, err := g.Enter(ctx, Light); err == nil {
-						<-ctx.Done()
-						leave()
-					}
-				}()
-				synctest.Wait()
-			}
-		}
-		fill(permits[Light] + waiting[Light])
-		refused(t, g, t.Context(), Light, fmt.Sprintf("%d other requests", waiting[Light]))
-		cancel()
-		synctest.Wait()
-		held(t, g, Light, 0, 0)
-
-		ctx, cancel = context.WithCancel(t.Context())
-		fill(permits[Light] + crowdedWaiting)
-		refused(t, g, t.Context(), Light, fmt.Sprintf("%d other requests", crowdedWaiting))
-		time.Sleep(crowdedFor)
-		fill(1)
-		held(t, g, Light, permits[Light], crowdedWaiting+1)
-		cancel()
-		synctest.Wait()
-		held(t, g, Light, 0, 0)
-	})
 }
 
 // TestDeadline checks that a read is refused at once if earlier reads took so long that it would

@@ -14,11 +14,15 @@ import (
 // Delay", 2012).
 //
 // A short delay is much better than a refusal. So the gate refuses light reads for their delay only
-// under overload: many long requests are waiting, and there are so many light reads that they often
-// wait for each other. Without long requests, any number of clients gets responses.
+// under overload: its queues have begun to refuse requests, many long requests are waiting, and
+// there are so many light reads that they often wait for each other. Without long requests, any
+// number of clients gets responses.
 const (
+	// Overload ends if no queue has refused a request for overloadFor.
+	overloadFor = 5 * time.Second
+
 	// Under overload, overloadWaiting long requests per core are waiting, or overloadWaitingMax in
-	// all, which is half of the requests that a server accepts by default.
+	// all.
 	overloadWaiting    = 32
 	overloadWaitingMax = 512
 
@@ -73,6 +77,10 @@ func (g *Gate) shed(tenant string, delay time.Duration) error {
 
 // overloaded reports whether the node is overloaded. The caller holds g.mu.
 func (g *Gate) overloaded(now time.Time) bool {
+	if now.Sub(g.lastRefused) >= overloadFor {
+		return false
+	}
+
 	long := g.queues[Medium].length() + g.queues[Heavy].length() + g.queues[Upload].length()
 	return long >= min(overloadWaiting*g.cores, overloadWaitingMax) && g.lightLoad.at(now) >= overloadLoad*float64(g.cores)
 }

@@ -22,6 +22,18 @@ func crowd(t *testing.T, g *Gate, n int) {
 	synctest.Wait()
 }
 
+// overload is like crowd, but the gate also refuses a heavy read.
+func overload(t *testing.T, g *Gate, n int) {
+	_, leave := enter(t, g, Heavy)
+	time.Sleep(time.Second)
+	leave()
+	crowd(t, g, n)
+
+	hurried, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	defer cancel()
+	refused(t, g, hurried, Heavy, "would miss its deadline")
+}
+
 // search is how long the light reads of these tests take.
 const search = 400 * time.Microsecond
 
@@ -46,8 +58,8 @@ func TestShed(t *testing.T) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) {
 			g := New(cores, nil)
-			crowd(t, g, long)
-			for range 1000 {
+			overload(t, g, long)
+			for begin := time.Now(); time.Since(begin) < time.Second; {
 				time.Sleep(pause)
 				for range cores - 1 {
 					go read(t, g, t.Context(), takes)
@@ -69,12 +81,25 @@ func TestShed(t *testing.T) {
 	f("light reads that wait for the disk", 1, overloadWaiting, 50*time.Millisecond, 0, time.Second, true)
 }
 
+// TestBurstIsNotShed sends delayed light reads while many heavy ones wait, all of them in time.
+func TestBurstIsNotShed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := New(1, nil)
+		crowd(t, g, 10*overloadWaiting)
+		for i := range 1000 {
+			if !read(t, g, WithDelay(t.Context(), time.Second), search) {
+				t.Fatalf("read %d was refused", i)
+			}
+		}
+	})
+}
+
 // TestShedLasts checks that refusals count as demand, so that an overload lasts until the reads
 // stop. It also checks that only the first call of a request is refused, and only if it is light.
 func TestShedLasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(1, nil)
-		crowd(t, g, overloadWaiting)
+		overload(t, g, overloadWaiting)
 		late := func() context.Context { return WithDelay(t.Context(), time.Second) }
 		begun := late()
 		read(t, g, begun, search)

@@ -38,14 +38,13 @@ func TestQuietTenantIsNotRefused(t *testing.T) {
 				synctest.Wait()
 			}
 
-			for range permits[c] + waiting[c] {
+			for range 100 * permits[c] {
 				send(of(t, "loud"))
 			}
-			time.Sleep(time.Second + time.Millisecond) // the gate learns how long a request takes
-			for g.Waiting(c) < waiting[c] {
-				send(of(t, "loud"))
-			}
-			refused(t, g, of(t, "loud"), c, "which is the limit")
+			time.Sleep(2*time.Second + time.Millisecond) // the gate learns how long a request takes
+			hurried, cancel := context.WithTimeout(of(t, "loud"), 5*time.Second)
+			defer cancel()
+			refused(t, g, hurried, c, "would miss its deadline")
 
 			mu.Lock()
 			begun := len(order)
@@ -66,7 +65,7 @@ func TestQuietTenantIsNotRefused(t *testing.T) {
 func TestQuietTenantIsNotShed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(1, nil)
-		crowd(t, g, overloadWaiting)
+		overload(t, g, overloadWaiting)
 		for range 1000 {
 			read(t, g, t.Context(), search)
 		}

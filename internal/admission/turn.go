@@ -18,6 +18,7 @@ type turn struct {
 	calls int        // number of running calls
 	begun bool       // a call has completed, so later ones are not refused
 	class Class
+	known bool // the queue of the class has counted the request
 	steps int
 	since time.Time // when the request got its permit
 	err   error     // why the request has no permit although calls are running
@@ -65,13 +66,14 @@ func (t *turn) enter(ctx context.Context, g *Gate, c Class) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.calls == 0 {
-		t.gate, t.class = g, max(t.class, c)
+		t.gate = g
 		if t.begun {
 			t.steps += callSteps
 		}
 		if t.steps > lightSteps {
-			t.class = Heavy
+			c = Heavy
 		}
+		t.raise(c)
 		t.acquire(ctx, t.entrance())
 	}
 	if t.err != nil {
@@ -79,6 +81,20 @@ func (t *turn) enter(ctx context.Context, g *Gate, c Class) error {
 	}
 	t.calls++
 	return nil
+}
+
+// raise moves the request to a class, if that is heavier than its own. The caller holds t.mu.
+func (t *turn) raise(c Class) {
+	if c > t.class {
+		t.class, t.known = c, false
+	}
+}
+
+// release frees the permit. Each class counts the request once, with all the time that it has held
+// permits of this class. The caller holds t.mu.
+func (t *turn) release() {
+	t.gate.release(t.class, time.Since(t.since), !t.known)
+	t.known = true
 }
 
 // entrance returns how the request enters a queue. It is not for heavy reads that have paused.
@@ -99,7 +115,7 @@ func (t *turn) leave() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.calls--; t.calls == 0 && t.err == nil {
-		t.gate.release(t.class, time.Since(t.since), !t.begun)
+		t.release()
 		t.begun = true
 	}
 }
@@ -154,16 +170,15 @@ func (t *turn) step(ctx context.Context) (heavy bool, err error) {
 		return false, t.err
 	}
 	t.steps++
-	held := time.Since(t.since)
 	switch {
 	case t.class == Heavy:
-		if held > heavySlice && t.gate.mayPause() {
-			t.gate.release(Heavy, held, false)
+		if time.Since(t.since) > heavySlice && t.gate.mayPause() {
+			t.release()
 			t.acquire(ctx, again)
 		}
 	case t.steps > lightSteps:
-		t.gate.release(t.class, held, false)
-		t.class = Heavy
+		t.release()
+		t.raise(Heavy)
 		t.acquire(ctx, t.entrance())
 	}
 	return t.class == Heavy, t.err
