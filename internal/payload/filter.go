@@ -20,6 +20,16 @@ type View struct {
 	ID      api.PointID
 	Payload []byte   // accepted by Check
 	Vectors []uint16 // numbers of the vector names that the point has
+	// Tested, if not nil, grows by about the number of conditions that a filter tests. That number is
+	// the same on every replica.
+	Tested *int
+}
+
+// count adds to p.Tested.
+func (p *View) count(conditions int) {
+	if p.Tested != nil {
+		*p.Tested += conditions
+	}
 }
 
 // Rules say how filters compare the values at a path. The payload index on the path decides this.
@@ -140,10 +150,11 @@ func filter(c *compiler, of *api.Condition) test {
 func (c *compiler) filter(f *api.Filter) test {
 	all := c.list(f.Must)
 	if len(f.Should) > 0 {
-		all = append(all, atLeast(1, c.list(f.Should)))
+		all = append(all, c.anyOf(f.Should))
 	}
-	for _, t := range c.list(f.MustNot) {
-		all = append(all, func(p View, v Value) bool { return !t(p, v) })
+	if len(f.MustNot) > 0 {
+		excluded := c.anyOf(f.MustNot)
+		all = append(all, func(p View, v Value) bool { return !excluded(p, v) })
 	}
 	if f.MinShould != nil {
 		all = append(all, atLeast(f.MinShould.Count, c.list(f.MinShould.Conditions)))
@@ -152,6 +163,7 @@ func (c *compiler) filter(f *api.Filter) test {
 		return all[0]
 	}
 	return func(p View, v Value) bool {
+		p.count(len(all))
 		for _, t := range all {
 			if !t(p, v) {
 				return false
@@ -174,6 +186,7 @@ func atLeast(n int, tests []test) test {
 		return tests[0]
 	}
 	return func(p View, v Value) bool {
+		p.count(len(tests))
 		held := 0
 		for _, t := range tests {
 			if t(p, v) {

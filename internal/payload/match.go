@@ -45,59 +45,83 @@ func onText(holds func(text, part []byte) bool, part string) func(Value) bool {
 	}
 }
 
-// scalarSet is the set of values of a match condition. Unless the rules say otherwise, a JSON
-// number with a fraction or an exponent equals no integer.
-type scalarSet struct {
-	rules   Rules
-	strings map[string]struct{} // if rules.UUIDs is set, UUIDs are in the form of postings.UUIDOrString
-	ints    map[int64]struct{}
-	bools   [2]bool
-}
+// scalarSet is the set of values of a match condition.
+type scalarSet struct{ scalarMap[struct{}] }
 
 func newScalarSet(scalars []api.Scalar, rules Rules) *scalarSet {
-	s := &scalarSet{rules: rules, strings: map[string]struct{}{}, ints: map[int64]struct{}{}}
+	s := &scalarSet{scalarMap[struct{}]{rules: rules}}
 	for _, scalar := range scalars {
-		switch scalar.Kind {
-		case api.ScalarString:
-			text := scalar.String
-			if rules.UUIDs {
-				text = postings.UUIDOrString(text)
-			}
-			s.strings[text] = struct{}{}
-		case api.ScalarInt:
-			s.ints[scalar.Int] = struct{}{}
-		case api.ScalarBool:
-			if scalar.Bool {
-				s.bools[1] = true
-			} else {
-				s.bools[0] = true
-			}
-		}
+		s.put(scalar, struct{}{})
 	}
 	return s
 }
 
 func (s *scalarSet) contains(e Value) bool {
+	_, ok := s.get(e)
+	return ok
+}
+
+// scalarMap is a map whose keys compare as the values of a match condition do. Unless the rules say
+// otherwise, a JSON number with a fraction or an exponent equals no integer.
+type scalarMap[T any] struct {
+	rules   Rules
+	strings map[string]T // if rules.UUIDs is set, UUIDs are in the form of postings.UUIDOrString
+	ints    map[int64]T
+	bools   map[bool]T
+}
+
+func (m *scalarMap[T]) put(key api.Scalar, value T) {
+	switch key = m.rules.normal(key); key.Kind {
+	case api.ScalarString:
+		m.strings = with(m.strings, key.String, value)
+	case api.ScalarInt:
+		m.ints = with(m.ints, key.Int, value)
+	case api.ScalarBool:
+		m.bools = with(m.bools, key.Bool, value)
+	}
+}
+
+// with adds an entry to a map that may be nil, and returns the map.
+func with[K comparable, T any](m map[K]T, key K, value T) map[K]T {
+	if m == nil {
+		m = map[K]T{}
+	}
+	m[key] = value
+	return m
+}
+
+// get returns the entry whose key equals a value of a payload.
+func (m *scalarMap[T]) get(e Value) (value T, ok bool) {
 	if text, ok := e.Text(); ok {
-		if s.rules.UUIDs {
-			_, ok = s.strings[postings.UUIDOrString(string(text))]
+		if m.rules.UUIDs {
+			value, ok = m.strings[postings.UUIDOrString(string(text))]
 		} else {
-			_, ok = s.strings[string(text)] // this conversion does not copy
+			value, ok = m.strings[string(text)] // this conversion does not copy
 		}
-		return ok
+		return value, ok
 	}
 	if b, ok := e.Bool(); ok {
-		return b && s.bools[1] || !b && s.bools[0]
+		value, ok = m.bools[b]
+		return value, ok
 	}
+
 	n, ok := e.Int()
-	if !ok && s.rules.Whole {
+	if !ok && m.rules.Whole {
 		var number api.Number
 		if number, ok = e.Number(); ok {
 			n, ok = number.Int64()
 		}
 	}
 	if ok {
-		_, ok = s.ints[n]
+		value, ok = m.ints[n]
 	}
-	return ok
+	return value, ok
+}
+
+// normal returns the same result for all scalars that are equal by the rules.
+func (r Rules) normal(s api.Scalar) api.Scalar {
+	if r.UUIDs && s.Kind == api.ScalarString {
+		s.String = postings.UUIDOrString(s.String)
+	}
+	return s
 }
