@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/RoaringBitmap/roaring/v2"
 	"pgregory.net/rapid"
@@ -128,6 +130,40 @@ func TestFieldBounds(t *testing.T) {
 	})
 	if exact == 0 {
 		t.Error("no filter was decided by indexes alone")
+	}
+}
+
+// TestSlowEvaluationEnds checks that a long list stops holding up writers, and that its bounds stay
+// right. Each condition on ids takes a tenth of the time for all.
+func TestSlowEvaluationEnds(t *testing.T) {
+	specs := Specs{mustSpec(t, Meta{Name: "a", Ready: true, Schema: api.FieldSchema{Type: api.FieldKeyword}})}
+	f := newIndexes(specs)
+	f.put(t, specs, 0, []byte(`{"a":"x"}`))
+	f.put(t, specs, 1, []byte(`{"a":"y"}`))
+
+	list := strings.Repeat(`{"has_id":[9]},`, 1000) + `{"key":"a","match":{"value":"x"}}`
+	for clause, matching := range map[string]uint32{"should": 0, "must_not": 1} {
+		filter, err := api.ParseFilter(fmt.Appendf(nil, `{%q:[%s]}`, clause, list))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		synctest.Test(t, func(t *testing.T) {
+			asked := 0
+			slowly := func(c *api.Condition, among *roaring.Bitmap, negated bool) (*roaring.Bitmap, error) {
+				asked++
+				time.Sleep(evaluationTimeMax / 10)
+				return slotsAsIDs(c, among, negated)
+			}
+
+			b, err := f.Evaluate(Question{Filter: filter, Known: specs, ByID: slowly})
+			if err != nil || asked > conditionsPerClock {
+				t.Errorf("%s: %d conditions were evaluated (%v), want at most %d", clause, asked, err, conditionsPerClock)
+			}
+			if b.Sure.Contains(1-matching) || b.Maybe != nil && !b.Maybe.Contains(matching) {
+				t.Errorf("%s: sure %v and maybe %v, but only slot %d matches", clause, b.Sure, b.Maybe, matching)
+			}
+		})
 	}
 }
 

@@ -1,8 +1,10 @@
 package payloadindex
 
 import (
+	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/RoaringBitmap/roaring/v2"
 
@@ -79,11 +81,19 @@ const (
 	askedAtLeast = 64
 )
 
+// evaluationTimeMax is about how long Evaluate keeps writers from the indexes. After that, it leaves
+// the rest of each list of conditions to the payloads, which a search reads without a lock.
+const evaluationTimeMax = 250 * time.Millisecond
+
+// conditionsPerClock is how many conditions are evaluated between two readings of the clock.
+const conditionsPerClock = 64
+
 // Evaluate returns the bounds of a filter. It only returns the errors of q.ByID.
 func (xs *Indexes) Evaluate(q Question) (Bounds, error) {
 	xs.RLock()
 	defer xs.RUnlock()
-	e := evaluation{Question: q, live: &xs.live, none: roaring.New(), having: xs.having, indexes: map[string]*fieldIndex{}}
+	e := evaluation{Question: q, live: &xs.live, none: roaring.New(), having: xs.having,
+		indexes: map[string]*fieldIndex{}, begun: time.Now()}
 	for _, x := range xs.indexes {
 		if x.ready && q.Known.ByNumber(x.spec.Number) != nil {
 			e.indexes[x.spec.Key] = x
@@ -111,6 +121,19 @@ type evaluation struct {
 	indexes map[string]*fieldIndex // ready indexes by Spec.Key
 	negated bool                   // an odd number of must_not encloses the present condition
 	err     error
+
+	steps int       // number of calls of the method late
+	begun time.Time // when Evaluate got the lock
+	over  bool      // evaluationTimeMax has passed
+}
+
+// late reports whether the evaluation has used its time. It must be called for each condition.
+func (e *evaluation) late() bool {
+	e.steps++
+	if !e.over && e.steps%conditionsPerClock == 0 {
+		e.over = time.Since(e.begun) >= evaluationTimeMax
+	}
+	return e.over
 }
 
 func (e *evaluation) unknown() bounds { return bounds{e.none, e.live} }
@@ -155,19 +178,24 @@ func (e *evaluation) filter(f *api.Filter) bounds {
 		all = and(all, b)
 		e.live = all.maybe
 	}
+	rarest := e.rarest(f.Must)
 	lists := func(ids bool) {
 		for i := range f.Must {
-			if c := &f.Must[i]; onID(c) == ids {
-				require(e.condition(c))
+			if c := &f.Must[i]; onID(c) == ids && c != rarest {
+				require(e.inTime(c))
 			}
 		}
 		for i := range f.MustNot {
 			if c := &f.MustNot[i]; onID(c) == ids {
 				e.negated = !e.negated
-				require(e.not(e.condition(c)))
+				require(e.not(e.inTime(c)))
 				e.negated = !e.negated
 			}
 		}
+	}
+
+	if rarest != nil { // first, because it leaves the other conditions the fewest slots
+		require(e.condition(rarest))
 	}
 	lists(false)
 	if len(f.Should) > 0 {
@@ -179,6 +207,40 @@ func (e *evaluation) filter(f *api.Filter) bounds {
 	lists(true) // last, because their cost grows with the slots that are left
 	e.live = outer
 	return all
+}
+
+// inTime is like the method condition, but knows nothing once the evaluation is late. The points of
+// a list of ids stay known, because callers rely on that.
+func (e *evaluation) inTime(c *api.Condition) bounds {
+	if e.late() && (c.HasID == nil || e.negated) {
+		return e.unknown()
+	}
+	return e.condition(c)
+}
+
+// rarest returns the one of several conditions that compares a keyword which the fewest slots have.
+// It returns nil if there is none.
+func (e *evaluation) rarest(conditions []api.Condition) (rarest *api.Condition) {
+	if len(conditions) < 2 {
+		return nil
+	}
+
+	fewest := math.MaxInt
+	for i := range conditions {
+		equality, ok := payload.EqualityOf(&conditions[i])
+		if !ok || equality.Value.Kind != api.ScalarString {
+			continue
+		}
+		x := e.index(equality.Key)
+		if x == nil || x.spec.Schema.Type != api.FieldKeyword {
+			continue
+		}
+
+		if slots := x.postings.Count(postings.String(equality.Value.String)); slots < fewest {
+			rarest, fewest = &conditions[i], slots
+		}
+	}
+	return rarest
 }
 
 // onID reports whether a condition tests the id of a point.
@@ -199,6 +261,10 @@ func (e *evaluation) atLeast(n int, conditions []api.Condition) bounds {
 	sure := newCounter(n, e.live)
 	var maybe *counter // nil while it would equal sure
 	for i := range conditions {
+		if e.late() {
+			return bounds{sure.reached, e.live.Clone()}
+		}
+
 		b := e.condition(&conditions[i])
 		if maybe == nil && !b.exact() {
 			maybe = sure.clone()
@@ -497,12 +563,34 @@ func (e *evaluation) anyOf(x *fieldIndex, scalars []api.Scalar) bounds {
 		maybe = append(maybe, postings.Other)
 	}
 	if len(sure) > 0 {
-		all = or(all, exactly(x.postings.Of(sure...)))
+		all = or(all, exactly(e.slotsOf(x, sure)))
 	}
 	if len(maybe) > 0 {
 		all = or(all, bounds{e.none, x.postings.Of(maybe...)})
 	}
 	return all
+}
+
+// probedSlotsMax is the number of slots up to which asking a term for each is faster than copying
+// all its slots.
+const probedSlotsMax = 256
+
+// slotsOf returns the slots that have one of the terms. It may leave out those beyond e.live.
+func (e *evaluation) slotsOf(x *fieldIndex, terms []string) *roaring.Bitmap {
+	if len(terms) > 1 || e.live.GetCardinality() > probedSlotsMax {
+		return x.postings.Of(terms...)
+	}
+
+	slots := roaring.New()
+	if having, ok := x.postings.Get(terms[0]); ok {
+		e.live.Iterate(func(slot uint32) bool {
+			if having.Contains(slot) {
+				slots.Add(slot)
+			}
+			return true
+		})
+	}
+	return slots
 }
 
 // prefix returns bounds for the slots that have a string which begins with s.
