@@ -18,6 +18,8 @@
 // add fields to its structs and methods to its interfaces.
 package api
 
+import "time"
+
 // Version is the release of this source tree.
 const Version = "0.1.0"
 
@@ -27,17 +29,19 @@ const (
 	MaxDimension          = 65536   // components of one vector
 	MaxCollectionNameSize = 255     // characters
 	MaxBatchPoints        = 10_000  // points changed in one commit; longer operations are applied in parts
-	MaxBatchQueries       = 10_000  // queries in one batch
-	MaxEf                 = 100_000 // candidates that a search keeps at a time
-	MaxOversampling       = 100_000 // candidates per hit that are compared again at full precision
+	MaxEf                 = 100_000 // candidates of a walk through the graph; a search for more scans all vectors
 	MaxPayloadBytes       = 16 << 20
 	MaxPayloadDepth       = 128 // nested brackets in one payload
 	MaxFilterDepth        = 64
-	MaxFilterConditions   = 10_000   // in the whole filter; members of has_id and match lists are not counted
-	MaxFilterListLength   = 1 << 20  // members of one has_id, any or except
-	MaxMatchTextBytes     = 16 << 10 // of one text, text_any, phrase or prefix
-	MaxPolygonPoints      = 100_000  // of all rings of one polygon
-	MaxShards             = 64       // of one collection
+	MaxFilterConditions   = 1 << 17 // in the whole filter; members of has_id and match lists are not counted
+	MaxMatchTextBytes     = 1 << 20 // of one text, text_any, phrase or prefix
+	MaxPolygonPoints      = 100_000 // of all rings of one polygon
+	MaxShards             = 64      // of one collection
+
+	// MaxRequestBytes is the largest size that a server can be set to accept for a request.
+	MaxRequestBytes = 512 << 20
+	// MaxTimeout is the longest time that a request can ask for.
+	MaxTimeout = time.Hour
 
 	// DiskReserve is how many bytes writes leave free on the disk, so that deletes, flushes and
 	// compactions can continue.
@@ -50,13 +54,8 @@ const (
 	// Larger operations are applied in parts.
 	MaxCommandBytes = 16 << 20
 	// MaxPendingWrites is how many writes by filter may continue in the background at the same time,
-	// for one collection or for one shard of a distributed collection.
+	// for one collection or for one shard of a distributed collection. Further ones wait.
 	MaxPendingWrites = 16
-	// Replicas test the filters of a write while all later writes wait. So such a filter has at most
-	// MaxWriteConditions. And the update filters of a request make at most MaxUpdateTests, which is
-	// the sum of their conditions over all points.
-	MaxWriteConditions = 2_000
-	MaxUpdateTests     = 500_000
 )
 
 // MaxLimit is the maximum for limits and offsets. It is so large because programs ask for all

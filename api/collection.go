@@ -86,20 +86,28 @@ type HNSWConfig struct {
 	IndexingEffort     string    `json:"indexing_effort,omitempty"`    // no effect
 }
 
-// The range of HNSWConfig.M for a graph.
-const linksMin, linksMax = 2, 64
+// A graph has from linksMin to linksMax links, and at most candidatesMax for EfConstruct. It doubles
+// these if it misses its recall target.
+const (
+	linksMin, linksMax = 2, 64
+	candidatesMax      = 4096
+)
 
 // efSearchMax is the largest HNSWConfig.EfSearch. A single search may ask for more, see MaxEf.
 const efSearchMax = 10_000
 
-// Links returns how many links each node of the graph has, or 0 if there is no graph. If M is 0,
-// Links returns the valid number that is nearest to PayloadM.
+// Links returns how many links each node of the graph has, or 0 if there is no graph. That is the
+// possible number nearest to M, or to PayloadM if M is 0.
 func (h *HNSWConfig) Links() int {
-	if h.M == 0 && h.PayloadM > 0 {
-		return min(max(h.PayloadM, linksMin), linksMax)
+	asked := cmp.Or(h.M, h.PayloadM)
+	if asked <= 0 {
+		return 0
 	}
-	return h.M
+	return min(max(asked, linksMin), linksMax)
 }
+
+// Candidates returns the possible number nearest to EfConstruct.
+func (h *HNSWConfig) Candidates() int { return min(h.EfConstruct, candidatesMax) }
 
 // A collection may choose its recall target from RecallTargetMin to RecallTargetMax.
 const (
@@ -193,8 +201,8 @@ func checkRanges(prefix string, checks ...rangeCheck) error {
 
 func (h *HNSWConfig) check(field string) error {
 	err := checkRanges(field+".",
-		rangeCheck{"m", h.M, 0, linksMax},
-		rangeCheck{"ef_construct", h.EfConstruct, 4, 4096},
+		rangeCheck{"m", h.M, 0, MaxLimit},
+		rangeCheck{"ef_construct", h.EfConstruct, 4, MaxLimit},
 		rangeCheck{"ef_search", h.EfSearch, 0, efSearchMax},
 		rangeCheck{"max_layers", h.MaxLayers, 1, 16},
 		rangeCheck{"full_scan_threshold", h.FullScanThreshold, 0, 1 << 30},
@@ -202,9 +210,6 @@ func (h *HNSWConfig) check(field string) error {
 	)
 	if err != nil {
 		return err
-	}
-	if h.M == 1 {
-		return Errorf(KindUnprocessable, "%s.m: value 1 invalid, must be 0 for no graph, or from 2 to 64", field)
 	}
 	if t := h.RecallTarget; !(t >= RecallTargetMin && t <= RecallTargetMax) {
 		return Errorf(KindUnprocessable,

@@ -56,7 +56,7 @@ type FieldSchema struct {
 
 // Limits of payload indexes.
 const (
-	MaxFieldIndexes     = 128  // of one collection
+	MaxFieldIndexes     = 1024 // of one collection
 	MaxFieldNameBytes   = 1024 // of one field's path
 	maxFieldParamsBytes = 1 << 20
 )

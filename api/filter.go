@@ -119,13 +119,6 @@ func (c *Condition) check(depth int, nested bool, conditions *int) error {
 	return Errorf(KindInvalid, "filter: a condition is empty")
 }
 
-func checkLength(what string, n int) error {
-	if n > MaxFilterListLength {
-		return Errorf(KindInvalid, "%s: %d values, at most %d are accepted", what, n, MaxFilterListLength)
-	}
-	return nil
-}
-
 // Leaves returns the conditions of the filter and of its inner filters, without these filters. A
 // nested condition is one leaf. The results point into f.
 func (f *Filter) Leaves() (leaves []*Condition) {

@@ -15,5 +15,4 @@ var hasIDCondition = conditionKind{
 		}
 		return c.HasID, c.HasID != nil
 	},
-	check: func(c *Condition) error { return checkLength("filter.has_id", len(*c.HasID)) },
 }

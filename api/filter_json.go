@@ -119,17 +119,12 @@ func readMembers(b []byte, what string, members ...member) error {
 	return err
 }
 
-// decodeList is like decode, for a list of values. It refuses a list that is too long before it
-// allocates memory for the values.
+// decodeList is like decode, for a list of values. It allocates the list only once.
 func decodeList[T any](f fields, key, expected string, dst **[]T) error {
 	if !f.has(key) {
 		return nil
 	}
-	n := listLength(f[key])
-	if err := checkLength(key, n); err != nil {
-		return err
-	}
-	list := make([]T, 0, n)
+	list := make([]T, 0, listLength(f[key]))
 	if err := decode(f, key, expected, &list); err != nil {
 		return err
 	}

@@ -49,9 +49,6 @@ func (m *Match) check() error {
 	for _, list := range []*[]Scalar{m.Any, m.Except} {
 		if list != nil {
 			set++
-			if err := checkLength("match", len(*list)); err != nil {
-				return err
-			}
 		}
 	}
 	for _, text := range []*string{m.Text, m.TextAny, m.Phrase, m.Prefix, m.Substring} {

@@ -97,8 +97,6 @@ func TestFilterRefuses(t *testing.T) {
 		`{"key":"a","match":{"any":[null]}}`, `{"key":"a","match":{"any":"x"}}`, `{"key":"a","match":{"text":1}}`,
 		`{"key":"a","match":{"fuzzy":"x"}}`,
 		`{"key":"a","match":{"prefix":"` + strings.Repeat("x", MaxMatchTextBytes+1) + `"}}`,
-		`{"key":"a","match":{"any":[` + many("1", MaxFilterListLength+1) + `]}}`,
-		`{"has_id":[` + many("1", MaxFilterListLength+1) + `]}`,
 		`{"key":"a","range":{"gt":1,"lt":"2026-08-04"}}`, `{"key":"a","range":{"gt":"soon"}}`,
 		`{"key":"a","range":{"above":1}}`, `{"key":"a","range":{"gt":1e999}}`,
 		`{"key":"a","range":{"gt":true}}`, `{"key":"a","range":[1]}`, `{"key":"a","values_count":{"gt":-1}}`,
@@ -391,34 +389,4 @@ func ExampleParseFilter() {
 	}
 	fmt.Println(f.Must[0].Field.Key, "from", f.Must[0].Field.Datetime.GTE)
 	// Output: born from 1990-01-01T00:00:00Z
-}
-
-// TestFilterListMemory checks that a list that is too long is refused before its values are
-// allocated.
-func TestFilterListMemory(t *testing.T) {
-	ids := []byte(`{"must":[{"has_id":[` + strings.Repeat("1,", MaxFilterListLength) + `1]}]}`)
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	_, err := ParseFilter(ids)
-	runtime.ReadMemStats(&after)
-	if err == nil || !strings.Contains(err.Error(), "has_id: 1048577 values, at most 1048576") {
-		t.Errorf("error %v", err)
-	}
-	// The text is read through buffers that double in size, and is kept once.
-	if took := after.TotalAlloc - before.TotalAlloc; took > uint64(8*len(ids)) {
-		t.Errorf("%d bytes allocated for a filter of %d", took, len(ids))
-	}
-
-	f := func(list string, want int) {
-		t.Helper()
-		if got := listLength([]byte(list)); got != want {
-			t.Errorf("%s has %d values, want %d", list, got, want)
-		}
-	}
-	f(`[]`, 0)
-	f(`[ ]`, 0)
-	f(`{"a":[1,2]}`, 0)
-	f(`"a,b"`, 0)
-	f(`[1]`, 1)
-	f(`["a,\",b",[1,2],{"a":1,"b":2}]`, 3)
 }

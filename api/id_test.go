@@ -160,12 +160,12 @@ func TestCollectionConfigValidate(t *testing.T) {
 	f(vector("a/b", VectorParams{Size: 1, Distance: Dot}), KindUnprocessable)
 	f(vector("a", VectorParams{Size: 1, Distance: Dot, Datatype: "turbo3"}), KindInvalid)
 	f(vector("a", VectorParams{Size: 1, Distance: Dot, Multi: &MultiParams{Comparator: "min_sim"}}), KindInvalid)
-	f(vector("a", VectorParams{Size: 1, Distance: Dot, HNSW: []byte(`{"m":1}`)}), KindUnprocessable)
+	f(vector("a", VectorParams{Size: 1, Distance: Dot, HNSW: []byte(`{"ef_construct":1}`)}), KindUnprocessable)
 	f(vector("a", VectorParams{Size: 1, Distance: Dot, Quantization: []byte(`{"turbo":{"bits":3}}`)}), KindInvalid)
 	f(func(c *CollectionConfig) { c.Params.SparseVectors = map[string]SparseParams{"": {}} }, KindInvalid)
 	f(func(c *CollectionConfig) { c.Params.SparseVectors = map[string]SparseParams{"s": {Modifier: "tf"}} }, KindInvalid)
 	f(func(c *CollectionConfig) { c.Params.ShardNumber = 0 }, KindUnprocessable)
-	f(func(c *CollectionConfig) { c.HNSW.M = 1 }, KindUnprocessable)
+	f(func(c *CollectionConfig) { c.HNSW.M = -1 }, KindUnprocessable)
 	f(func(c *CollectionConfig) { c.HNSW.EfConstruct = 3 }, KindUnprocessable)
 }
 

@@ -93,7 +93,7 @@ type QuantizationParams struct {
 	// Points that are not in the graph yet still get exact scores.
 	ByCodes bool
 	// Oversampling is the number of candidates per requested hit that are compared again at full
-	// precision, from 1 to MaxOversampling. 0 means that the index chooses the number.
+	// precision, 1 or more. 0 means that the index chooses the number.
 	Oversampling float64
 }
 

@@ -44,13 +44,11 @@ func (q *Query) checkNumbers(at string) error {
 	if q.Offset < 0 || q.Offset > MaxLimit {
 		return Errorf(KindUnprocessable, "%soffset: value %d invalid, must be from 0 to %d", at, q.Offset, MaxLimit)
 	}
-	if q.Params.HNSWEf < 0 || q.Params.HNSWEf > MaxEf {
-		return Errorf(KindUnprocessable,
-			"%sparams.hnsw_ef: value %d invalid, must be from 1 to %d", at, q.Params.HNSWEf, MaxEf)
+	if q.Params.HNSWEf < 0 {
+		return Errorf(KindUnprocessable, "%sparams.hnsw_ef: value %d invalid, must be 1 or larger", at, q.Params.HNSWEf)
 	}
-	if o := q.Params.Quantization.Oversampling; o != 0 && !(o >= 1 && o <= MaxOversampling) {
-		return Errorf(KindUnprocessable,
-			"%sparams.quantization.oversampling: value %v invalid, must be from 1 to %d", at, o, MaxOversampling)
+	if o := q.Params.Quantization.Oversampling; o != 0 && !(o >= 1 && o <= math.MaxFloat64) {
+		return Errorf(KindUnprocessable, "%sparams.quantization.oversampling: value %v invalid, must be 1 or larger", at, o)
 	}
 	if dims := q.Params.MaxSparseDims; dims < 0 {
 		return Errorf(KindUnprocessable, "%sparams.max_sparse_dims: value %d invalid, must be 1 or larger", at, dims)

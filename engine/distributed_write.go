@@ -217,10 +217,7 @@ func (w *distributedWrite) send(ctx context.Context, shardIndex int, ops []api.O
 	if err != nil {
 		return nil, err
 	}
-	err = w.whenThereIsRoom(ctx, ops, func() (err error) {
-		results, err = shard.Write(ctx, w.collection.NameForShards(), cloned(ops), api.WriteOptions{IdempotencyKey: key, NoWait: true})
-		return err
-	})
+	results, err = shard.Write(ctx, w.collection.NameForShards(), cloned(ops), api.WriteOptions{IdempotencyKey: key, NoWait: true})
 	w.expect(shardIndex, results)
 	return results, w.named(shardIndex, err)
 }

@@ -236,21 +236,84 @@ func TestLongTooManyTerms(t *testing.T) {
 	}
 }
 
-// TestFiltersOfWritesAreLimited checks the limits that keep a filter from holding up the log.
-func TestFiltersOfWritesAreLimited(t *testing.T) {
+// changedFiles returns the filter with which Roo Code deletes the first n files, and their points.
+func changedFiles(n int) (*api.Filter, api.Operation) {
+	filter, upsert := new(api.Filter), upsertFirst(n, `{}`)
+	for i := range n {
+		path := []string{"src", fmt.Sprint("area", i%7), "lib", fmt.Sprint("file", i)}
+		upsert.Points[i].Payload = fmt.Appendf(nil, `{"path":{"0":%q,"1":%q,"2":%q,"3":%q}}`, path[0], path[1], path[2], path[3])
+
+		file := new(api.Filter)
+		for place, part := range path {
+			file.Must = append(file.Must, api.Condition{Field: &api.FieldCondition{Key: fmt.Sprint("path.", place),
+				Match: &api.Match{Value: &api.Scalar{Kind: api.ScalarString, String: part}}}})
+		}
+		filter.Should = append(filter.Should, api.Condition{Filter: file})
+	}
+	return filter, upsert
+}
+
+// TestDeleteOfManyFiles sends 50,000 conditions. The work of the log must not grow with their number
+// times the points.
+func TestDeleteOfManyFiles(t *testing.T) {
 	t.Parallel()
-	b := newLimitedBench(t, 1, 0)
-	f := func(conditions, points int, want string) {
-		t.Helper()
-		op := upsertFirst(points, `{}`)
-		op.UpdateFilter = &api.Filter{Should: slices.Repeat(filterFrom(t, keyIs("n", 1)).Must, conditions)}
-		if err := b.accept(op); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%d conditions for %d points: %v", conditions, points, err)
+	const files, stored = 12_500, 1000
+	filter, upsert := changedFiles(files + 1)
+	filter.Should, upsert.Points = filter.Should[:files], upsert.Points[files-stored:]
+
+	for _, indexed := range []bool{false, true} {
+		b := newLimitedBench(t, 1, 0)
+		for i := 0; indexed && i < 4; i++ {
+			b.index(fmt.Sprint("path.", i), api.FieldSchema{Type: api.FieldKeyword}, true)
+		}
+		b.write(cloned([]api.Operation{upsert})...)
+
+		before := b.log.last
+		b.write(api.Operation{Kind: api.OpDelete, Filter: filter})
+		b.has(`{}`, 1)
+		if commands := b.log.last - before; commands > 2 {
+			t.Errorf("indexed %t: the delete took %d commands, want at most 2", indexed, commands)
 		}
 	}
-	f(1200, 400, "<nil>")
-	f(1200, 500, "send fewer points")
-	f(api.MaxWriteConditions+1, 1, "accepted in a write")
+}
+
+// TestTestsCountTowardTheLimit sends filters whose conditions must all be tested on each point. No
+// command may hold up the log with all these tests.
+func TestTestsCountTowardTheLimit(t *testing.T) {
+	t.Parallel()
+	const limit, points, conditions = 100_000, 100, 500
+	const commandsMin = points * conditions * 32 / (2 * limit)
+	slow := &api.Filter{MustNot: slices.Repeat(filterFrom(t, `{"must":{"key":"n","range":{"lt":0}}}`).Must, conditions)}
+	b := newLimitedBench(t, 1, limit)
+
+	f := func(name string, changed int, change func()) {
+		t.Helper()
+		b.write(upsertFirst(points, `{"n":0}`))
+
+		before := b.log.last
+		change()
+		if commands := b.log.last - before; commands < commandsMin {
+			t.Errorf("%s: %d commands, want at least %d", name, commands, commandsMin)
+		}
+		b.has(keyIs("n", 1), changed)
+	}
+	set := api.Operation{Kind: api.OpSetPayload, Filter: slow, Payload: []byte(`{"n":1}`)}
+
+	f("filter", points, func() { b.write(set) })
+	f("update filter", points, func() {
+		op := upsertFirst(points, `{"n":1}`)
+		op.UpdateFilter = slow
+		b.write(op)
+	})
+	f("write behind a pending one", 0, func() {
+		b.db.Lead(false)
+		b.must(b.accept(set))
+		b.write(upsertFirst(points, `{"n":2}`))
+		b.db.Lead(true)
+	})
+
 	b.must(b.engine.UpdateCollection(t.Context(), "c", api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"filter_max_conditions":5}`)}))
-	f(6, 1, "filter_max_conditions")
+	if err := b.accept(set); !strings.Contains(fmt.Sprint(err), "filter_max_conditions") {
+		t.Errorf("in strict mode: %v", err)
+	}
 }

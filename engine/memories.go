@@ -82,7 +82,7 @@ func (co *Coordinator) changeMemories(ctx context.Context, name string, ids []ap
 		if err != nil {
 			return 0, err
 		}
-		if err := co.checkLimits(ctx, col, []api.Operation{{Kind: api.OpSetPayload}}, nil); err != nil {
+		if err := co.checkStrictWrite(ctx, col, []api.Operation{{Kind: api.OpSetPayload}}); err != nil {
 			return 0, err
 		}
 
@@ -118,7 +118,7 @@ func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.Me
 		if reqctx.Composed(ctx) {
 			judged.Filter = nil
 		}
-		if err := co.checkLimits(ctx, col, []api.Operation{judged}, nil); err != nil {
+		if err := co.checkStrictWrite(ctx, col, []api.Operation{judged}); err != nil {
 			return 0, err
 		}
 

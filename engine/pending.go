@@ -28,10 +28,6 @@ import (
 // same as if the write had changed all points at once. Only reads can see it half done.
 
 const (
-	// pendingMax and pendingBytesMax bound the pending writes of all collections of a DB, which
-	// stay in memory.
-	pendingMax      = 256
-	pendingBytesMax = 64 << 20
 	// endedMax is how many outcomes of ended writes are kept for the requests that wait for them.
 	endedMax = 2 * pendingMax
 	// pendingBackoff is the time between two attempts to continue a write after an error.
@@ -46,6 +42,7 @@ type pendingWrites struct {
 	mu    sync.Mutex     // guards the fields below
 	shown []pendingWrite // as of the last commit; replaced, never changed
 	ended []endedWrite
+	lines map[lineKey]*roomLine // of the writes that wait for room
 }
 
 type pendingWrite struct {
@@ -246,13 +243,9 @@ func (a *Applier) beginPending(col *catalog.Collection, w commands.FilteredWrite
 	if stored.Command, err = w.Append(nil); err != nil {
 		return nil, err
 	}
-	all, bytes := a.db.pending.applied, len(stored.Command)
-	for i := range all {
-		bytes += all[i].bytes
-	}
-	if n := len(pendingOf(all, col.ID)); n >= api.MaxPendingWrites || len(all) >= pendingMax || len(all) > 0 && bytes > pendingBytesMax {
-		return &api.Error{Kind: api.KindOverloaded, RetryAfter: pendingBackoff, Text: fmt.Sprintf(
-			"too many writes by filter continue in the background: %d of this collection, and %d in all", n, len(all))}, nil
+	all := a.db.pending.applied
+	if !hasRoom(all, col.ID, len(stored.Command)) {
+		return errNoRoom(), nil
 	}
 	pending, refusal := shard.NewPending(&op, &col.Schema, stored.Index, stored.Time)
 	if refusal != nil {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/reshard"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -96,6 +98,54 @@ func randomOperation(t *testing.T, rng *rand.Rand) func() api.Operation {
 	}
 }
 
+// TestBurstOfPendingWrites sends many more writes by filter than may be pending. All must succeed,
+// the waiting ones must stay out of the log, and a quiet tenant must not wait for all of them.
+func TestBurstOfPendingWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const writes = 8 * api.MaxPendingWrites
+		b := newLimitedBench(t, 1, 1000)
+		b.write(upsertFirst(10, `{}`))
+		b.db.Lead(false)
+		before := b.log.last
+
+		var requests sync.WaitGroup
+		ids := make([]uint64, writes+1)
+		send := func(i int, tenant string) {
+			op := api.Operation{Kind: api.OpSetPayload, Filter: &api.Filter{}, Payload: fmt.Appendf(nil, `{"k%d":1}`, i)}
+			requests.Go(func() {
+				results, err := b.engine.Write(reqctx.WithTenant(t.Context(), tenant), "c", []api.Operation{op}, api.WriteOptions{})
+				if err != nil {
+					t.Errorf("write %d: %v", i, err)
+					return
+				}
+				ids[i] = results[0].OperationID
+			})
+			synctest.Wait()
+		}
+		for i := range writes {
+			send(i, "loud")
+		}
+		send(writes, "quiet")
+		time.Sleep(time.Minute)
+		if commands := b.log.last - before; commands > api.MaxPendingWrites {
+			t.Errorf("%d commands while there is no room, want %d", commands, api.MaxPendingWrites)
+		}
+
+		b.db.Lead(true)
+		requests.Wait()
+		for i := range ids {
+			b.has(keyIs(fmt.Sprint("k", i), 1), 10)
+		}
+		if ids[writes] > ids[writes-1] {
+			t.Error("the quiet tenant's write came after all of the loud one")
+		}
+		if len(b.db.pending.lines) > 0 {
+			t.Errorf("%d lines are left", len(b.db.pending.lines))
+		}
+	})
+}
+
 // TestPendingWriteAfterTimeout follows a batch whose request ends while no node leads.
 func TestPendingWriteAfterTimeout(t *testing.T) {
 	t.Parallel()
@@ -127,7 +177,10 @@ func TestPendingWriteAfterTimeout(t *testing.T) {
 		for range api.MaxPendingWrites - 1 {
 			b.must(b.accept(set))
 		}
-		if err := b.accept(set); api.KindOf(err) != api.KindOverloaded {
+		soon, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err = b.engine.Write(soon, "c", []api.Operation{set}, api.WriteOptions{NoWait: true})
+		if api.KindOf(err) != api.KindTimeout || api.CodeOf(err) == api.CodeWritePending {
 			t.Errorf("too many pending writes: %v", err)
 		}
 		b.restart()

@@ -108,9 +108,8 @@ func (d *pendingDriver) pass(ctx context.Context, collection uint32, w *shard.Pe
 	for _, slots := range selected {
 		left += len(slots)
 	}
-	perCommand := testedPerCommand(w.Tests())
 	for i, s := range col.Shards {
-		for slots := range slices.Chunk(selected[i], perCommand) {
+		for slots := range slices.Chunk(selected[i], selectedPerCommand) {
 			left -= len(slots)
 			if err := d.proposePart(ctx, col, s, w, s.IDsIn(slots), left, last && left == 0); err != nil || left == 0 {
 				return err

@@ -14,7 +14,8 @@ import (
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
-	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/storage"
 )
@@ -119,7 +120,8 @@ func (p *proposal) run(ctx context.Context, ops []api.Operation) ([]api.UpdateRe
 // proposeInOrder proposes consecutive operations as one command where possible.
 //
 // Operations follow a pending write at once, so that a crash leaves none of them out. An
-// operation waits for the write only if its points must exist, and only until waitCtx ends.
+// operation waits for the write only if its points must exist, or if there is no room for another
+// pending write. It waits only until waitCtx ends.
 func (p *proposal) proposeInOrder(ctx, waitCtx context.Context, ops []api.Operation) ([]api.UpdateResult, error) {
 	results := make([]api.UpdateResult, 0, len(ops))
 	var pending []uint64 // the ids of the pending writes that no operation has waited for
@@ -143,7 +145,7 @@ func (p *proposal) proposeInOrder(ctx, waitCtx context.Context, ops []api.Operat
 			pending = nil
 		}
 
-		result, err := p.proposeGroup(ctx, group, last)
+		result, err := p.proposeGroup(ctx, waitCtx, group, last)
 		if err != nil {
 			return nil, err
 		}
@@ -187,9 +189,9 @@ func needsPoints(op api.Operation) bool { return len(commands.MustExist(&op)) > 
 
 // proposeGroup proposes operations that can share a command. If the collection was spread after the
 // request had begun, it sends them to the distributed shards.
-func (p *proposal) proposeGroup(ctx context.Context, ops []api.Operation, last bool) (api.UpdateResult, error) {
+func (p *proposal) proposeGroup(ctx, waitCtx context.Context, ops []api.Operation, last bool) (api.UpdateResult, error) {
 	if p.continuation == nil {
-		result, err := p.proposeHere(ctx, ops, last)
+		result, err := p.proposeHere(ctx, waitCtx, ops, last)
 
 		// For operations without a filter, propose has already resumed the request.
 		mustResume := p.interrupted(err) && ops[0].Filter != nil
@@ -201,13 +203,9 @@ func (p *proposal) proposeGroup(ctx context.Context, ops []api.Operation, last b
 }
 
 // proposeHere is proposeGroup for a request that has not gone to distributed shards yet.
-func (p *proposal) proposeHere(ctx context.Context, ops []api.Operation, last bool) (r api.UpdateResult, err error) {
+func (p *proposal) proposeHere(ctx, waitCtx context.Context, ops []api.Operation, last bool) (r api.UpdateResult, err error) {
 	if ops[0].Filter != nil {
-		err = p.whenThereIsRoom(ctx, ops, func() (err error) {
-			r, err = p.proposeFiltered(ctx, ops[0], last)
-			return err
-		})
-		return r, err
+		return p.proposeFiltered(ctx, waitCtx, ops[0], last)
 	}
 
 	// No shard may apply its part if another one lacks a point.
@@ -501,7 +499,12 @@ func (p *proposal) write(ctx context.Context, s *shard.Shard,
 	}
 
 	err = p.whileOrdinary(ctx, func() error {
-		applied, err := p.db.log.Propose(ctx, s.Group, command)
+		var applied logentry.Result
+		err := admission.Await(ctx, func() (err error) { // a full log refuses a command without effect
+			applied, err = p.db.log.Propose(ctx, s.Group, command)
+			return err
+		})
+
 		result, _ = applied.Value.(written)
 		index = cmp.Or(result.first, applied.Index)
 		if err != nil {
@@ -512,8 +515,9 @@ func (p *proposal) write(ctx context.Context, s *shard.Shard,
 	return index, result, err
 }
 
-// proposeFiltered proposes an operation with a filter. The result may be pending.
-func (p *proposal) proposeFiltered(ctx context.Context, op api.Operation, last bool) (api.UpdateResult, error) {
+// proposeFiltered proposes an operation with a filter. The result may be pending. If too many
+// writes are pending, it waits for room until waitCtx ends.
+func (p *proposal) proposeFiltered(ctx, waitCtx context.Context, op api.Operation, last bool) (api.UpdateResult, error) {
 	filter, err := p.collection.CompileFilter(op.Filter)
 	if err != nil {
 		return api.UpdateResult{}, err
@@ -532,10 +536,30 @@ func (p *proposal) proposeFiltered(ctx context.Context, op api.Operation, last b
 		return api.UpdateResult{}, nil
 	}
 
-	op.IDs = ids
+	if resolved {
+		op.IDs = ids
+		result, err := p.writeFiltered(ctx, op, true, last)
+		if api.KindOf(err) != api.KindOverloaded {
+			return result, err
+		}
+		op.IDs = nil // they do not fit in a command after all
+	}
+
+	var result api.UpdateResult
+	err = p.db.whenThereIsRoom(waitCtx, p.collection.ID, func() (err error) {
+		result, err = p.writeFiltered(ctx, op, false, last)
+		return err
+	})
+	return result, err
+}
+
+// writeFiltered proposes the command for an operation with a filter. resolved says that op.IDs has
+// all points that match.
+func (p *proposal) writeFiltered(ctx context.Context, op api.Operation, resolved, last bool) (api.UpdateResult, error) {
 	s := p.collection.Shards[0]
 	command := commands.FilteredWrite{Write: p.command(s, []api.Operation{op}), Resolved: resolved}
 	p.addKey(&command.Write, last)
+
 	index, result, err := p.write(ctx, s, command.Append)
 	p.deleted += result.deleted
 	if err == nil {
@@ -569,12 +593,15 @@ func (p *proposal) resolve(ctx context.Context, op *api.Operation,
 		return nil, false, nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, resolveTimeMax)
+	// With a deadline, the gate would take a long queue for overload.
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	defer time.AfterFunc(resolveTimeMax, cancel).Stop()
+
 	bytesMax := p.db.process.CommandBytes / 2
 	ids, storedBytes, err := p.db.reader.MatchingIDs(ctx, p.collection, op.Kind, filter, selectedPerCommand, bytesMax)
 	if err != nil {
-		if kind := api.KindOf(err); kind == api.KindTimeout || kind == api.KindOverloaded {
+		if kind := api.KindOf(err); ctx.Err() != nil || kind == api.KindTimeout || kind == api.KindOverloaded {
 			return nil, false, nil
 		}
 		return nil, false, err
@@ -599,29 +626,12 @@ func (p *proposal) proposeMatching(ctx context.Context, op api.Operation, filter
 
 	bytesPerPoint := 1 + len(op.Payload) + storedBytes/max(len(ids), 1)
 	fitting := max(p.db.process.CommandBytes/bytesPerPoint, 1)
-	tested := testedPerCommand(payload.SizeOf(op.Filter).Tests)
-	p.itemsMax = min(fitting, tested)
+	p.itemsMax = min(fitting, selectedPerCommand)
 	p.derived = true
 	defer func() { p.itemsMax, p.derived = 0, false }()
 
 	op.IDs = ids
 	return p.propose(ctx, []api.Operation{op}, last)
-}
-
-// testedPerCommand returns how many points one command may compare with a filter of so many tests.
-func testedPerCommand(tests int) int {
-	points := api.MaxUpdateTests / max(tests, 1)
-	return min(max(points, 1), selectedPerCommand)
-}
-
-// mostTests returns the number of tests in the largest filter of some operations.
-func mostTests(ops []api.Operation) (tests int) {
-	for i := range ops {
-		if f := ops[i].Filter; f != nil {
-			tests = max(tests, payload.SizeOf(f).Tests)
-		}
-	}
-	return tests
 }
 
 // Recorded implements collectionWrite.
@@ -794,9 +804,6 @@ func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int,
 		if p.key != "" && len(p.collection.Shards) > 1 {
 			p.stepKey = partKey(i, p.key)
 		}
-		if p.db.untrusted { // a ledger refuses a command that needs too many tests
-			p.itemsMax = testedPerCommand(mostTests(step))
-		}
 		if _, err := p.propose(ctx, step, last); err != nil {
 			return p.deleted, err
 		}
@@ -808,7 +815,7 @@ func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int,
 func (p *proposal) DeleteMatching(ctx context.Context, f *api.Filter) (deleted int, err error) {
 	sending, cancel := reqctx.Linger(ctx) // the other shards of a distributed collection get the same request
 	defer cancel()
-	r, err := p.proposeFiltered(sending, api.Operation{Kind: api.OpDelete, Filter: f}, true)
+	r, err := p.proposeFiltered(sending, ctx, api.Operation{Kind: api.OpDelete, Filter: f}, true)
 	if err == nil && r.Pending {
 		return p.db.awaitPending(ctx, p.collection.ID, r.OperationID)
 	}

@@ -318,8 +318,7 @@ func (co *Coordinator) writeParts(ctx context.Context, col *catalog.Collection, 
 		for j := range own {
 			own[j].ShardKeys = nil // the DB of a distributed shard knows no keys
 		}
-		// Once a key has accepted its part, giving up for lack of room would leave the write half done.
-		r := writeRequest{key: o.IdempotencyKey, fingerprint: hash, waitsForRoom: i > 0}
+		r := writeRequest{key: o.IdempotencyKey, fingerprint: hash}
 		if r.key != "" && i > 0 { // a shard may get several parts
 			r.key = "part " + partKey(i, r.key)
 		}

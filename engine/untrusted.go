@@ -140,9 +140,6 @@ func (a *Applier) checkShard(collection, shard uint32, ids []api.PointID) error 
 }
 
 func (a *Applier) checkWrite(w *commands.Write) error {
-	if err := checkFilterWork(w.Operations...); err != nil {
-		return err
-	}
 	col := a.db.catalog.Get(w.Collection)
 	for i := range w.Operations {
 		op := &w.Operations[i]
@@ -157,10 +154,6 @@ func (a *Applier) checkWrite(w *commands.Write) error {
 			continue
 		}
 		if op.Filter != nil { // the proposer has added ids, which checkOperation does not accept with a filter
-			if tests := payload.SizeOf(op.Filter).Tests * len(op.IDs); tests > api.MaxUpdateTests {
-				return api.Errorf(api.KindUnprocessable,
-					"filter: its conditions times the points are %d, at most %d are accepted", tests, api.MaxUpdateTests)
-			}
 			filtered := *op
 			filtered.IDs = nil
 			op = &filtered

@@ -122,22 +122,15 @@ func TestLiesAreRefused(t *testing.T) {
 	}
 }
 
-// TestLargeFilterInLedger checks that a write by a large filter takes several commands, and that a
-// liar cannot hold up the members with a single one.
+// TestLargeFilterInLedger checks that a write by a large filter reaches all points, although the
+// members cut its commands short.
 func TestLargeFilterInLedger(t *testing.T) {
-	const points = 2 * api.MaxUpdateTests / api.MaxWriteConditions
+	const points, conditions = 500, 2000
 	l := newUntrusted(t)
 	upsert := upsertFirst(points, `{"n":1}`)
 	l.write(t, upsert)
 	op := api.Operation{Kind: api.OpDelete,
-		Filter: &api.Filter{Should: slices.Repeat(filterFrom(t, keyIs("n", 1)).Must, api.MaxWriteConditions)}}
-	lie, s := op, l.r.db.catalog.Collections["c"].ShardOf(upsert.Points[0].ID)
-	lie.IDs = slices.Repeat([]api.PointID{upsert.Points[0].ID}, points)
-	err := (&Applier{db: l.r.db, entry: logentry.Entry{Group: s.Group}}).checkWrite(
-		&commands.Write{Collection: 1, Shard: s.ID, Operations: []api.Operation{lie}})
-	if api.KindOf(err) != api.KindUnprocessable {
-		t.Errorf("all points in one command: %v", err)
-	}
+		Filter: &api.Filter{Should: slices.Repeat(filterFrom(t, keyIs("n", 1)).Must, conditions)}}
 	l.write(t, op)
 	if n, err := l.r.engine.Count(t.Context(), "c", api.CountRequest{}); n != 0 || err != nil {
 		t.Errorf("%d points are left: %v", n, err)
@@ -146,7 +139,7 @@ func TestLargeFilterInLedger(t *testing.T) {
 
 // TestLargeForgetInLedger is TestLargeFilterInLedger for memories, with ids beside the filter.
 func TestLargeForgetInLedger(t *testing.T) {
-	const conditions, count = api.MaxWriteConditions / 2, 8 * api.MaxUpdateTests / api.MaxWriteConditions
+	const conditions, count = 1000, 2000
 	l := newUntrusted(t)
 	l.write(t, upsertFirst(count, `{"n":1,"text":"x","kind":"semantic","created_at":"2026-01-01T00:00:00Z"}`))
 	s := api.MemorySelector{Filter: &api.Filter{Should: slices.Repeat(filterFrom(t, keyIs("n", 1)).Must, conditions)}}

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,26 +25,6 @@ func checkOperations(models schema.Models, c *catalog.Collection, ops []api.Oper
 		if err := checkOperation(models, c, &ops[i]); err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// checkFilterWork returns an error if testing the filters of a write would hold up the log.
-func checkFilterWork(ops ...api.Operation) error {
-	tests := 0
-	for i := range ops {
-		op := &ops[i]
-		size := payload.SizeOf(cmp.Or(op.Filter, op.UpdateFilter))
-		if size.Conditions > api.MaxWriteConditions {
-			return api.Errorf(api.KindUnprocessable, "filter: %d conditions, at most %d are accepted in a write",
-				size.Conditions, api.MaxWriteConditions)
-		}
-		tests += size.Tests * len(op.Points)
-	}
-	if tests > api.MaxUpdateTests {
-		return api.Errorf(api.KindUnprocessable,
-			"update_filter: its conditions times the points are %d, at most %d are accepted: send fewer points at a time",
-			tests, api.MaxUpdateTests)
 	}
 	return nil
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/reqctx"
-	"github.com/vectord/vectord/internal/service"
 )
 
 // Write applies operations to a collection in order. It returns when all of them are durable and
@@ -90,7 +89,7 @@ func (co *Coordinator) checkWrite(ctx context.Context, col *catalog.Collection, 
 	if err := checkTextsForNextModel(ctx, col, ops); err != nil {
 		return nil, err
 	}
-	if err := co.checkLimits(ctx, col, ops, parts); err != nil {
+	if err := co.checkStrictWrite(ctx, col, forEachKey(ops, parts)); err != nil {
 		return nil, err
 	}
 	if err := co.db.admitWrite(ctx, col, ops); err != nil {
@@ -103,15 +102,6 @@ func (co *Coordinator) checkWrite(ctx context.Context, col *catalog.Collection, 
 		return nil, err
 	}
 	return co.recordModels(ctx, col, ops)
-}
-
-// checkLimits is the part of checkWrite that also applies to operations which the server has made
-// for a client.
-func (co *Coordinator) checkLimits(ctx context.Context, col *catalog.Collection, ops []api.Operation, parts []keyedPart) error {
-	if err := checkFilterWork(ops...); err != nil {
-		return err
-	}
-	return co.checkStrictWrite(ctx, col, forEachKey(ops, parts))
 }
 
 // fingerprint returns the hash of a request with an idempotency key, and 0 for other requests. Call
@@ -192,9 +182,6 @@ type writeRequest struct {
 	key         string // idempotency key; may be empty
 	fingerprint uint64 // hash of the request, if it has a key
 	switches    int    // see commands.Write
-	// waitsForRoom makes a write by filter wait while too many such writes are pending. Otherwise it
-	// is refused.
-	waitsForRoom bool
 }
 
 // shareLastID gives the finished results of a request with an idempotency key the id of the last
@@ -202,22 +189,6 @@ type writeRequest struct {
 func (r *writeRequest) shareLastID(results []api.UpdateResult) {
 	for i := 0; i < len(results) && r.key != ""; i++ {
 		results[i].OperationID = results[len(results)-1].OperationID
-	}
-}
-
-// roomBackoff is the time between two attempts of whenThereIsRoom.
-const roomBackoff = 50 * time.Millisecond
-
-// whenThereIsRoom calls accept, which offers operations to one log, as often as waitsForRoom asks.
-func (r *writeRequest) whenThereIsRoom(ctx context.Context, ops []api.Operation, accept func() error) error {
-	for {
-		if err := accept(); err == nil || !r.waitsForRoom || !commands.Filtered(ops) || api.KindOf(err) != api.KindOverloaded {
-			return err
-		}
-		if service.Sleep(ctx, roomBackoff) != nil {
-			return api.Errorf(api.KindTimeout, "the write by filter has reached only some of its shard keys, "+
-				"because too many such writes are pending: repeat it with a longer timeout")
-		}
 	}
 }
 

@@ -419,7 +419,7 @@ func TestQuantizationParams(t *testing.T) {
 	if estimated < exact {
 		t.Errorf("%d scores are exact, %d by the codes", exact, estimated)
 	}
-	for _, o := range []float64{-1, 0.99, api.MaxOversampling + 1, math.NaN()} {
+	for _, o := range []float64{-1, 0.99, math.Inf(1), math.NaN()} {
 		_, err := db.Search(background, "c", api.Query{Nearest: api.Near(vectors[0]), Limit: 1,
 			Params: api.SearchParams{Quantization: api.QuantizationParams{Oversampling: o}}})
 		if api.KindOf(err) != api.KindUnprocessable {

@@ -494,11 +494,9 @@ func TestErrors(t *testing.T) {
 	f(400, "POST", c+"/query", `{"query":[1,2],"limit":"x"}`,
 		"Format error in JSON body: limit: expected a non-negative integer, got a string")
 	f(422, "POST", c+"/query", `{"query":[1,2],"params":{"quantization":{"oversampling":0.5}}}`,
-		"Validation error in JSON body: [params.quantization.oversampling: value 0.5 invalid, must be from 1 to 100000]")
-	f(422, "POST", c+"/query", `{"query":[1,2],"params":{"quantization":{"oversampling":100001}}}`,
-		"Validation error in JSON body: [params.quantization.oversampling: value 100001 invalid, must be from 1 to 100000]")
+		"Validation error in JSON body: [params.quantization.oversampling: value 0.5 invalid, must be 1 or larger]")
 	f(422, "POST", c+"/query", `{"query":[1,2],"params":{"hnsw_ef":0}}`,
-		"Validation error in JSON body: [params.hnsw_ef: value 0 invalid, must be from 1 to 100000]")
+		"Validation error in JSON body: [params.hnsw_ef: value 0 invalid, must be 1 or larger]")
 	f(400, "POST", c+"/query", `{"query":[1,2],"params":{"exact":1}}`,
 		"Format error in JSON body: params.exact: expected true or false, got a number")
 	f(400, "POST", c+"/query", `{"query":[1,2],"using":"image"}`, "Wrong input: Not existing vector name error: image")
@@ -633,8 +631,6 @@ func TestErrors(t *testing.T) {
 		`Bad request: quantization_config: only scalar, binary, product and turbo are offered by this server, got "{\"lattice\":{}}"`)
 	f(400, "PUT", "/collections/c/index", `{"field_name":"a[].b","field_schema":{"type":"text","nested":"a"}}`,
 		"Bad request: field_schema: nested is not offered by this server: create the index without it, and use a nested condition to test single elements")
-	f(422, "PUT", "/collections/d", `{"vectors":{"size":4,"distance":"Dot"},"hnsw_config":{"m":1}}`,
-		"Validation error in JSON body: [hnsw_config.m: value 1 invalid, must be 0 for no graph, or from 2 to 64]")
 	f(422, "PUT", "/collections/d", `{"vectors":{"size":4,"distance":"Dot"},"shard_number":18446744073709551615}`,
 		"Validation error in JSON body: [shard_number: value 18446744073709551615 invalid, must be at most 1099511627776]")
 	f(400, "PUT", "/collections/d", `{"vectors":{"size":4,"distance":"Dot"},"metadata":3}`,

@@ -40,21 +40,27 @@ type Size struct {
 	Read    int // bytes
 	Written int // bytes
 	Rows    int // that were read, written or deleted
+	Charged int // bytes that stand for other work; see Batch.Charge
 }
 
 // RowBytes is about the memory that a row in a batch takes besides its key and its value.
 const RowBytes = 64
 
 // Bytes returns one number for the memory and the work that the size stands for.
-func (s Size) Bytes() int { return s.Read + s.Written + s.Rows*RowBytes }
+func (s Size) Bytes() int { return s.Read + s.Written + s.Rows*RowBytes + s.Charged }
 
 // Since returns how much the size has grown since an earlier size of the same batch.
 func (s Size) Since(earlier Size) Size {
-	return Size{Read: s.Read - earlier.Read, Written: s.Written - earlier.Written, Rows: s.Rows - earlier.Rows}
+	return Size{Read: s.Read - earlier.Read, Written: s.Written - earlier.Written, Rows: s.Rows - earlier.Rows,
+		Charged: s.Charged - earlier.Charged}
 }
 
 // Size returns how much the batch has read and written. Writes that were rolled back still count.
 func (b *Batch) Size() Size { return b.size }
+
+// Charge adds work to the size of the batch, in the bytes that could be read in the same time. The
+// amount must be the same on all replicas.
+func (b *Batch) Charge(bytes int) { b.size.Charged += bytes }
 
 // Savepoint is a state of a batch to which Rollback can return.
 type Savepoint struct {

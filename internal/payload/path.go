@@ -27,8 +27,8 @@ const (
 	eachSegment
 )
 
-// pathSegmentsMax bounds the depth of a path.
-const pathSegmentsMax = 64
+// pathSegmentsMax bounds the depth of a path. No payload is deeper.
+const pathSegmentsMax = api.MaxPayloadDepth
 
 // ParsePath parses the text of a path, which must not be empty.
 func ParsePath(s string) (Path, error) {
@@ -80,7 +80,7 @@ func ParsePath(s string) (Path, error) {
 			p = append(p, segment{kind: indexSegment, index: int(n)})
 		}
 		if len(p) > pathSegmentsMax {
-			return bad("more than 64 segments")
+			return bad("more than " + strconv.Itoa(pathSegmentsMax) + " segments")
 		}
 	}
 	return p, nil

@@ -503,7 +503,8 @@ func FuzzDecodeUpdateCollection(f *testing.F) {
 }
 
 // TestSmallBodyLargeMemory decodes bodies with as many elements as possible. The memory needed must
-// not exceed a small multiple of the body's size.
+// not exceed a small multiple of the body's size. Only the server's estimate limits ids, operations
+// and searches; see package quota.
 func TestSmallBodyLargeMemory(t *testing.T) {
 	const size = 8 << 20
 	f := func(name string, decode func([]byte) error, begin, element, end string) {
@@ -523,20 +524,16 @@ func TestSmallBodyLargeMemory(t *testing.T) {
 	upsert := func(b []byte) error { _, err := ofKind(api.OpUpsert)(b); return err }
 	scroll := func(b []byte) error { _, err := ReadScroll(b); return err }
 	f("points", upsert, `{"points":[`, `{}`, `]}`)
-	f("ids", upsert, `{"batch":{"ids":[`, `1`, `]}}`)
 	f("vectors", upsert, `{"batch":{"ids":[1],"vectors":[`, `[]`, `]}}`)
 	f("named vectors", upsert, `{"batch":{"ids":[1],"vectors":{"":[`, `[]`, `]}}}`)
 	f("components", upsert, `{"points":[{"id":1,"vector":[`, `0`, `]}]}`)
 	f("with_payload", scroll, `{"with_payload":[`, `"a"`, `]}`)
 	f("include", scroll, `{"with_payload":{"include":[`, `"a"`, `]}}`)
-	f("filter", scroll, `{"filter":{"must":{"has_id":[`, `1`, `]}}}`)
-	f("operations", func(b []byte) error { _, err := ReadOperations(b); return err }, `{"operations":[`, `{}`, `]}`)
 	query := func(b []byte) error { _, err := ReadQuery(b); return err }
 	f("prefetches", query, `{"query":1,"prefetch":[`, `{}`, `]}`)
 	f("examples", query, `{"query":{"recommend":{"positive":[`, `1`, `]}}}`)
 	f("pairs", query, `{"query":{"context":[`, `{}`, `]}}`)
 	f("expressions", query, `{"query":{"formula":{"sum":[`, `1`, `]}},"prefetch":{}}`)
-	f("searches", func(b []byte) error { _, err := ReadQueryBatch(b); return err }, `{"searches":[`, `{}`, `]}`)
 	submission := func(b []byte) error { _, err := ReadSubmission(b); return err }
 	f("tasks", submission, `{"tasks":[`, `{}`, `]}`)
 	f("tags", submission, `{"tags":[`, `""`, `]}`)

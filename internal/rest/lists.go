@@ -3,6 +3,7 @@ package rest
 import (
 	"bytes"
 	"errors"
+	"math"
 	"reflect"
 
 	jsonv2 "github.com/go-json-experiment/json"
@@ -11,10 +12,8 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-const (
-	maxListLength = 10_000  // elements of a list
-	maxIDs        = 1 << 20 // of one list
-)
+// maxListLength limits the elements of a list.
+const maxListLength = 10_000
 
 // list is a JSON array without nulls. Some programs write numbers that JSON lacks, such as NaN, as
 // null, and the decoder would read null as 0. Elements whose types decode null themselves, such as
@@ -26,14 +25,12 @@ const (
 type list[T any] []T
 
 func (l *list[T]) UnmarshalJSONFrom(d *jsontext.Decoder) error {
-	return readElements(d, (*[]T)(l), func(n int) bool { return n >= maxListLength }, readElement[T])
+	return readElements(d, (*[]T)(l), maxListLength, readElement[T])
 }
 
-// longList is a list that may have more than maxListLength elements. But then the elements may take
-// at most longListFactor times as much memory as their text.
+// longList is a list of any length. The server limits its memory before it decodes a body; see
+// quota.DecodedBytes.
 type longList[T any] []T
-
-const longListFactor = 8
 
 func (l *longList[T]) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	return readLong(d, (*[]T)(l), readElement[T])
@@ -41,19 +38,15 @@ func (l *longList[T]) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 
 // readLong reads the elements of a longList.
 func readLong[T any](d *jsontext.Decoder, l *[]T, read func(*jsontext.Decoder, *T) error) error {
-	start, size := d.InputOffset(), int64(reflect.TypeFor[T]().Size())
-	return readElements(d, l, func(n int) bool {
-		return n >= maxListLength && int64(n)*size > longListFactor*(d.InputOffset()-start)
-	}, read)
+	return readElements(d, l, math.MaxInt, read)
 }
 
 func readElement[T any](d *jsontext.Decoder, element *T) error {
 	return jsonv2.UnmarshalDecode(d, element)
 }
 
-// readElements reads an array. Before each element, it passes the number of elements read so far to
-// the function full, and returns an error if full returns true.
-func readElements[T any](d *jsontext.Decoder, l *[]T, full func(n int) bool, read func(*jsontext.Decoder, *T) error) error {
+// readElements reads an array of at most so many elements.
+func readElements[T any](d *jsontext.Decoder, l *[]T, most int, read func(*jsontext.Decoder, *T) error) error {
 	*l = nil
 	switch kind := d.PeekKind(); kind {
 	case '[':
@@ -76,7 +69,7 @@ func readElements[T any](d *jsontext.Decoder, l *[]T, full func(n int) bool, rea
 		readsNull = true
 	}
 	for kind := d.PeekKind(); kind != ']'; kind = d.PeekKind() {
-		if full(len(*l)) {
+		if len(*l) == most {
 			return api.Errorf(api.KindUnprocessable, "more than %d elements", len(*l))
 		}
 		if kind == 'n' && !readsNull {
@@ -92,8 +85,7 @@ func readElements[T any](d *jsontext.Decoder, l *[]T, full func(n int) bool, rea
 	return err
 }
 
-// idsJSON is a JSON array of at most maxIDs ids. It counts the ids before it allocates memory for
-// them.
+// idsJSON is a JSON array of ids. It counts the ids before it allocates memory for them.
 type idsJSON []api.PointID
 
 func (l *idsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
@@ -105,11 +97,7 @@ func (l *idsJSON) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	if err != nil {
 		return err
 	}
-	n := bytes.Count(raw, []byte{','}) + 1
-	if n > maxIDs {
-		return api.Errorf(api.KindUnprocessable, "%d elements, at most %d are accepted", n, maxIDs)
-	}
-	ids := make([]api.PointID, 0, n)
+	ids := make([]api.PointID, 0, bytes.Count(raw, []byte{','})+1)
 	err = jsonv2.Unmarshal(raw, &ids)
 	var wrong *jsonv2.SemanticError
 	if errors.As(err, &wrong) {

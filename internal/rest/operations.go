@@ -84,7 +84,7 @@ func ReadOperations(body []byte) ([]api.Operation, error) {
 
 func readOperations(body []byte) ([]api.Operation, error) {
 	var b struct {
-		Operations *list[operationJSON] `json:"operations"`
+		Operations *longList[operationJSON] `json:"operations"`
 	}
 	if err := decode(body, &b); err != nil {
 		return nil, err

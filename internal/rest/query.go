@@ -161,10 +161,10 @@ func (p *paramsJSON) params(field string) (out api.SearchParams, err error) {
 		return out, nil
 	}
 	if p.HNSWEf != nil {
-		if *p.HNSWEf < 1 || *p.HNSWEf > api.MaxEf {
-			return out, OutOfRange(field+"params.hnsw_ef", *p.HNSWEf, fmt.Sprintf("from 1 to %d", api.MaxEf))
+		if *p.HNSWEf < 1 {
+			return out, OutOfRange(field+"params.hnsw_ef", *p.HNSWEf, "1 or larger")
 		}
-		out.HNSWEf = int(*p.HNSWEf)
+		out.HNSWEf = int(min(*p.HNSWEf, api.MaxLimit))
 	}
 	if p.Flag != "" {
 		if err := api.CheckFlagName(field+"params.flag", p.Flag); err != nil {
@@ -180,9 +180,8 @@ func (p *paramsJSON) params(field string) (out api.SearchParams, err error) {
 	out.Exact, out.IndexedOnly, out.Flag = p.Exact, p.IndexedOnly, p.Flag
 	if q := p.Quantization; q != nil {
 		if o := q.Oversampling; o != nil {
-			if !(*o >= 1 && *o <= api.MaxOversampling) {
-				return out, OutOfRange(field+"params.quantization.oversampling",
-					*o, fmt.Sprintf("from 1 to %d", api.MaxOversampling))
+			if *o < 1 {
+				return out, OutOfRange(field+"params.quantization.oversampling", *o, "1 or larger")
 			}
 			out.Quantization.Oversampling = *o
 		}
@@ -490,8 +489,8 @@ func readQuery[B any, P queryBody[B]](body []byte) (Query, error) {
 
 func readBatch[B any, P queryBody[B]](body []byte) ([]Query, error) {
 	var b struct {
-		Searches list[B]    `json:"searches"`
-		ShardKey notOffered `json:"shard_key"` // belongs to each search
+		Searches longList[B] `json:"searches"`
+		ShardKey notOffered  `json:"shard_key"` // belongs to each search
 	}
 	if err := decode(body, &b); err != nil {
 		return nil, err
@@ -500,12 +499,9 @@ func readBatch[B any, P queryBody[B]](body []byte) ([]Query, error) {
 }
 
 // queriesOf converts the member "searches" of a batch.
-func queriesOf[B any](searches list[B], query func(b *B, field string) (Query, error)) ([]Query, error) {
+func queriesOf[B any](searches longList[B], query func(b *B, field string) (Query, error)) ([]Query, error) {
 	if searches == nil {
 		return nil, missing("searches")
-	}
-	if len(searches) > api.MaxBatchQueries {
-		return nil, OutOfRange("searches", len(searches), fmt.Sprintf("%d elements or fewer", api.MaxBatchQueries))
 	}
 	out := make([]Query, len(searches))
 	for i := range out {
@@ -520,9 +516,9 @@ func queriesOf[B any](searches list[B], query func(b *B, field string) (Query, e
 // ReadQueryBatch reads the body of POST points/query/batch.
 func ReadQueryBatch(body []byte) ([]Query, error) {
 	var b struct {
-		Searches list[queryJSON] `json:"searches"`
-		ShardKey notOffered      `json:"shard_key"` // belongs to each search
-		OnError  *string         `json:"on_error"`
+		Searches longList[queryJSON] `json:"searches"`
+		ShardKey notOffered          `json:"shard_key"` // belongs to each search
+		OnError  *string             `json:"on_error"`
 	}
 	if err := decode(body, &b); err != nil {
 		return nil, err

@@ -50,7 +50,21 @@ func vectorWarnings(c *api.CollectionConfig, name string) (warnings []string) {
 		warnings = append(warnings, fmt.Sprintf(
 			"quantization_config: %s is served by vectord's %s, or by finer ones if recall_target needs them", q.Replaces, codes))
 	}
-	if h, err := c.HNSWOf(name); err == nil && h.Memory.Cold(h.OnDisk) {
+	if h, err := c.HNSWOf(name); err == nil {
+		warnings = append(warnings, graphWarnings(&h)...)
+	}
+	return warnings
+}
+
+// graphWarnings is vectorWarnings for the settings of a graph.
+func graphWarnings(h *api.HNSWConfig) (warnings []string) {
+	if h.M > 0 && h.M != h.Links() {
+		warnings = append(warnings, fmt.Sprintf("hnsw_config: m %d is served by a graph with m %d", h.M, h.Links()))
+	}
+	if h.EfConstruct != h.Candidates() {
+		warnings = append(warnings, fmt.Sprintf("hnsw_config: ef_construct %d is served by %d", h.EfConstruct, h.Candidates()))
+	}
+	if h.Memory.Cold(h.OnDisk) {
 		warnings = append(warnings,
 			"hnsw_config: on_disk and a cold memory move only the codes of the graph to disk: its links are always in memory")
 	}

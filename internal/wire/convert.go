@@ -420,10 +420,9 @@ func (s *Search) Query() (q api.Query, err error) {
 	if len(s.Vector) != 1 || s.Vector[0].Name != "" {
 		return q, api.Errorf(api.KindInvalid, "vector: expected one vector, without a name")
 	}
-	if s.Limit < 1 || min(s.Offset, s.HNSWEf) < 0 || s.HNSWEf > api.MaxEf {
+	if s.Limit < 1 || min(s.Offset, s.HNSWEf) < 0 {
 		return q, api.Errorf(api.KindUnprocessable,
-			"limit %d, offset %d, hnsw_ef %d: must be from 1 (offset, hnsw_ef: 0), hnsw_ef to %d",
-			s.Limit, s.Offset, s.HNSWEf, api.MaxEf)
+			"limit %d, offset %d, hnsw_ef %d: must be from 1 (offset, hnsw_ef: 0)", s.Limit, s.Offset, s.HNSWEf)
 	}
 	q = api.Query{
 		Nearest:        &api.Example{Vector: s.Vector[0].Vector},

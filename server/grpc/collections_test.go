@@ -190,8 +190,8 @@ func TestCollections(t *testing.T) {
 		func(m *qdrant.CreateCollection) { m.VectorsConfig.GetParams().Size = 1 << 40 })
 	refuse(codes.InvalidArgument, "vectors.distance",
 		func(m *qdrant.CreateCollection) { m.VectorsConfig.GetParams().Distance = 0 })
-	refuse(codes.InvalidArgument, "hnsw_config.m",
-		func(m *qdrant.CreateCollection) { m.HnswConfig = &qdrant.HnswConfigDiff{M: p(uint64(1000))} })
+	refuse(codes.InvalidArgument, "hnsw_config.ef_construct",
+		func(m *qdrant.CreateCollection) { m.HnswConfig = &qdrant.HnswConfigDiff{EfConstruct: p(uint64(1))} })
 	refuse(codes.InvalidArgument, "hnsw_config",
 		func(m *qdrant.CreateCollection) { m.HnswConfig = &qdrant.HnswConfigDiff{M: p(uint64(1) << 63)} })
 	refuse(codes.InvalidArgument, "deleted_threshold", func(m *qdrant.CreateCollection) {

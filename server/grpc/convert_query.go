@@ -31,13 +31,13 @@ func paramsOf(m *qdrant.SearchParams) (out api.SearchParams, err error) {
 	}
 	if m.HnswEf != nil {
 		if out.HNSWEf = number(m.GetHnswEf()); out.HNSWEf < 1 {
-			return out, outOfRange("params.hnsw_ef", 0, fmt.Sprintf("from 1 to %d", api.MaxEf))
+			return out, outOfRange("params.hnsw_ef", 0, "1 or larger")
 		}
 	}
 	out.Exact, out.IndexedOnly = m.GetExact(), m.GetIndexedOnly()
 	if q := m.GetQuantization(); q != nil {
-		if o := q.Oversampling; o != nil && !(*o >= 1 && *o <= api.MaxOversampling) {
-			return out, outOfRange("params.quantization.oversampling", *o, fmt.Sprintf("from 1 to %d", api.MaxOversampling))
+		if o := q.Oversampling; o != nil && !(*o >= 1) {
+			return out, outOfRange("params.quantization.oversampling", *o, "1 or larger")
 		}
 		out.Quantization = api.QuantizationParams{Ignore: q.GetIgnore(), ByCodes: q.Rescore != nil && !*q.Rescore,
 			Oversampling: q.GetOversampling()}

@@ -101,9 +101,6 @@ func (p points) ClearPayload(ctx context.Context, m *qdrant.ClearPayloadPoints) 
 
 func (p points) UpdateBatch(ctx context.Context, m *qdrant.UpdateBatchPoints) (*qdrant.UpdateBatchResponse, error) {
 	steps := m.GetOperations()
-	if len(steps) > api.MaxBatchPoints {
-		return nil, outOfRange("operations", len(steps), fmt.Sprintf("%d elements or fewer", api.MaxBatchPoints))
-	}
 	ops := make([]api.Operation, len(steps))
 	for i := range steps {
 		var err error

@@ -33,9 +33,6 @@ type batched interface {
 // searchBatch executes a batch of queries for a collection. queryOf decodes each query.
 func searchBatch[M batched](ctx context.Context, p points, collection string, batch []M,
 	queryOf func(M) (api.Query, error)) ([]*qdrant.BatchResult, error) {
-	if len(batch) > api.MaxBatchQueries {
-		return nil, outOfRange("searches", len(batch), fmt.Sprintf("%d elements or fewer", api.MaxBatchQueries))
-	}
 	queries := make([]api.Query, len(batch))
 	for i, m := range batch {
 		keys, err := selectorOf(m)

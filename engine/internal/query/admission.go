@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/admission"
@@ -90,7 +91,7 @@ func classOf(rows int) admission.Class {
 // work estimates the work of a search: its walks through indexes, and the rows besides.
 func (s *Search) work() (walks, rows int) {
 	walks, rows = 1, rowsOf(s.Collection, s.Wanted, &s.Selection)
-	rows += s.Query.Params.HNSWEf / rowCandidates
+	rows += min(s.Query.Params.HNSWEf, api.MaxEf) / rowCandidates
 	if s.compares() && s.Query.Params.Exact {
 		rows += s.Collection.Points() * s.Spec.Dim / rowCodes
 	}

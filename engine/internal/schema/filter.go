@@ -45,10 +45,18 @@ func (sc *Schema) CompileFilter(f *api.Filter) (*Filter, error) {
 
 // Matches reports whether a stored point passes the filter.
 func (f *Filter) Matches(id api.PointID, row storage.PointRow) (bool, error) {
+	return f.MatchesCounting(id, row, nil)
+}
+
+// MatchesCounting is like Matches, and counts the tested conditions; see payload.View.Tested.
+func (f *Filter) MatchesCounting(id api.PointID, row storage.PointRow, tested *int) (bool, error) {
 	if f == nil {
 		return true, nil
 	}
-	return f.filter.Matches(ViewOf(id, row))
+
+	view := ViewOf(id, row)
+	view.Tested = tested
+	return f.filter.Matches(view)
 }
 
 // ViewOf converts a stored point to a payload.View, which filters can test.

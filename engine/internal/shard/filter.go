@@ -2,6 +2,7 @@ package shard
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -102,10 +103,17 @@ func (s *Shard) resolve(ctx context.Context, m *schema.Filter, b payloadindex.Bo
 	return found, costly, err
 }
 
+// keyBytesMax is the size from which the cache keeps only the hash of a filter.
+const keyBytesMax = 1 << 10
+
 // cacheKey returns the key of a filter in the cache. It includes the schema, because the same
 // filter can match other points after a change of the schema.
 func cacheKey(m *schema.Filter) (string, error) {
 	source, err := json.Marshal(m.Source())
+	if len(source) > keyBytesMax {
+		hash := sha256.Sum256(source)
+		source = hash[:]
+	}
 	return string(source) + m.Schema, err
 }
 

@@ -7,13 +7,14 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
+	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/storage"
 )
 
 // The size of a command says little about the work of applying it: a few ids may name large points
-// with many postings. So a Writer measures what it reads and writes, and stops between two points
-// when that exceeds its Limit. The measure depends only on the log and the state, so all replicas
-// stop at the same point.
+// with many postings, and a filter may have many conditions. So a Writer measures what it reads,
+// tests and writes, and stops between two points when that exceeds its Limit. The measure depends
+// only on the log and the state, so all replicas stop at the same point.
 //
 // An operation has the whole limit for itself, and a command starts no further operation once it
 // has used the limit. So small operations stay atomic, and a command takes at most about twice the
@@ -53,6 +54,21 @@ func (c *Changes) Spent() storage.Size { return c.batch.Size().Since(c.begun) }
 // exceeds reports whether the batch has grown by at least limit bytes.
 func (w *Writer) exceeds(since storage.Size, limit int) bool {
 	return w.batch.Size().Since(since).Bytes() >= limit
+}
+
+// The test of a condition counts like reading testBytes, and a part of the payload. Conditions on
+// long texts and arrays take longer.
+const (
+	testBytes        = 32
+	testPayloadShare = 64
+)
+
+// matches tests a filter on a point, and counts this work toward the limit.
+func (w *Writer) matches(f *schema.Filter, id api.PointID, row storage.PointRow) (bool, error) {
+	w.tested = 0
+	holds, err := f.MatchesCounting(id, row, &w.tested)
+	w.batch.Charge(w.tested * (testBytes + len(row.Payload)/testPayloadShare))
+	return holds, err
 }
 
 // readEnough reports whether an operation must stop checking points, to leave room for its writes.

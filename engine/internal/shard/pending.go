@@ -8,7 +8,6 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/schema"
-	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -45,9 +44,6 @@ func NewPending(op *api.Operation, of *schema.Schema, index uint64, time int64) 
 // Kind returns the kind of the write's operation.
 func (p *Pending) Kind() api.OperationKind { return p.op.Kind }
 
-// Tests returns how many conditions the write tests on each point, at most.
-func (p *Pending) Tests() int { return payload.SizeOf(p.op.Filter).Tests }
-
 // reaches reports whether the write is for the points of a shard.
 func (p *Pending) reaches(shard uint32) bool {
 	return p.Shards == nil || slices.Contains(p.Shards, shard)
@@ -55,10 +51,15 @@ func (p *Pending) reaches(shard uint32) bool {
 
 // selects reports whether the write has yet to change a point with this row and version.
 func (p *Pending) selects(id api.PointID, row storage.PointRow, version uint64) (bool, error) {
-	if version > p.Index || Gone(row, LiveAt(p.Kind(), p.Time)) {
+	if !p.follows(row, version) {
 		return false, nil
 	}
 	return p.filter.Matches(id, row)
+}
+
+// follows reports whether the write has yet to test a point with this row and version.
+func (p *Pending) follows(row storage.PointRow, version uint64) bool {
+	return version <= p.Index && !Gone(row, LiveAt(p.Kind(), p.Time))
 }
 
 // catchUp applies the pending writes to a point, and returns its new row. If a write would make the
@@ -70,10 +71,10 @@ func (w *Writer) catchUp(id api.PointID, row storage.PointRow) (_ storage.PointR
 		return row, false, err
 	}
 	for _, p := range w.Pending {
-		if !p.reaches(s.ID) {
+		if !p.reaches(s.ID) || !p.follows(row, slot.Version) {
 			continue
 		}
-		if selected, err := p.selects(id, row, slot.Version); err != nil {
+		if selected, err := w.matches(p.filter, id, row); err != nil {
 			return row, false, err
 		} else if !selected {
 			continue

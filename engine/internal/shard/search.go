@@ -167,7 +167,7 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 	n := vectorindex.Query{
 		Vector: s.Vector.Values,
 		Ties:   shard.slots.compare,
-		Exact:  params.Exact,
+		Exact:  params.Exact || params.HNSWEf > api.MaxEf, // no timeout could interrupt such a walk
 		Probe:  s.probe,
 		Avoid:  s.avoid,
 		Scan:   s.scan,
@@ -230,7 +230,7 @@ func (s *Search) begin(ctx context.Context, shard *Shard, settled bool) (*attemp
 			n.Indexed = false
 		}
 
-		n.Ef = params.HNSWEf
+		n.Ef = min(params.HNSWEf, api.MaxEf)
 		if n.Ef == 0 {
 			n.Ef = s.ef(v.Dense, n.Wanted)
 		}
@@ -462,7 +462,7 @@ func (s *Search) depth(x *vectorindex.Index, ef, wanted int) (candidates int, as
 	case q.Ignore:
 		return max(ef, wanted), true
 	case q.Oversampling > 0:
-		return max(min(int(math.Ceil(q.Oversampling*float64(wanted))), candidatesMax), wanted), true
+		return max(int(min(math.Ceil(q.Oversampling*float64(wanted)), candidatesMax)), wanted), true
 	case q.ByCodes:
 		return wanted, true
 	}

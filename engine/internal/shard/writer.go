@@ -27,6 +27,7 @@ type Writer struct {
 	before  int          // number of slots that earlier entries of the batch touched
 	created mark         // the state before the first change
 	begun   storage.Size // of the batch when the present operation began
+	tested  int          // scratch space of the method matches
 	Deleted int          // number of deleted points, without those of pending writes
 	// Limit is how many bytes a command may read and write, see storage.Size.Bytes.
 	Limit int
@@ -199,7 +200,7 @@ func (w *Writer) points(op *api.Operation) (refusal, err error) {
 		}
 		stays := ok && op.UpdateMode == api.WriteNew || !ok && op.UpdateMode == api.WriteExists
 		if ok && !stays {
-			holds, err := condition.Matches(p.ID, row)
+			holds, err := w.matches(condition, p.ID, row)
 			if err != nil {
 				return nil, err
 			}
@@ -253,7 +254,7 @@ func (w *Writer) selected(e *edit) (points []selectedPoint, read int, refusal, e
 			return nil, 0, NoPoint(id), nil
 		}
 		if err == nil && ok {
-			ok, err = e.filter.Matches(id, row)
+			ok, err = w.matches(e.filter, id, row)
 		}
 		if err != nil {
 			return nil, 0, nil, err

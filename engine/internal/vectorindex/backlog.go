@@ -24,8 +24,10 @@ const (
 	// rateWindow is the least time over which a rate is measured.
 	rateWindow = time.Second
 
-	// writerWaitMax is how long a writer may be held back.
-	writerWaitMax = 10 * time.Second
+	// A writer is held back until 1/writerTimeShare of its time is left for the write itself. Without a
+	// deadline, it is held back for writerWaitMax.
+	writerTimeShare = 6
+	writerWaitMax   = 5 * time.Minute
 
 	// Writers that were held back continue in turn. When they have brought releaseVectors, the next
 	// one waits for releaseInterval. With much room, they may bring 1/releaseShare of it instead, so
@@ -36,10 +38,15 @@ const (
 )
 
 // AwaitRoom holds a writer of about n vectors back while too many vectors wait for the graph. It
-// returns an error of KindOverloaded if ctx ends meanwhile, or if the writer has waited for 10
-// seconds since the given time. Any goroutine may call it.
+// returns an error of KindOverloaded if ctx ends meanwhile, or if the writer has waited for most of
+// the time between since and its deadline. Any goroutine may call it.
 func (x *Index) AwaitRoom(ctx context.Context, since time.Time, n int) error {
-	return x.writers.wait(ctx, since.Add(writerWaitMax), n, func() int {
+	until := since.Add(writerWaitMax)
+	if deadline, ok := ctx.Deadline(); ok {
+		until = deadline.Add(-deadline.Sub(since) / writerTimeShare)
+	}
+
+	return x.writers.wait(ctx, until, n, func() int {
 		room := x.room()
 		if room < 0 && x.Stopped() {
 			return waitingMax // the backlog never shrinks, and other shards may have taken over

@@ -55,7 +55,8 @@ func Specs(config *api.CollectionConfig, numbers map[string]uint16) ([]*Spec, er
 			if s.HNSW, err = config.HNSWOf(name); err != nil {
 				return nil, err
 			}
-			s.HNSW.M, s.HNSW.InlineStorage = s.HNSW.Links(), nil // a pointer would make equal settings differ
+			s.HNSW.M, s.HNSW.EfConstruct = s.HNSW.Links(), s.HNSW.Candidates()
+			s.HNSW.InlineStorage = nil // a pointer would make equal settings differ
 			if s.quantization, err = config.QuantizationOf(name); err != nil {
 				return nil, err
 			}
