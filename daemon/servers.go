@@ -24,6 +24,10 @@ type ServerOptions struct {
 	CORSOrigins, Hosts                []string
 	Dashboard                         fs.FS
 	Commit                            string
+
+	// MaxRequestBytes limits an HTTP body and a gRPC message. It must not exceed the result of
+	// RequestBytesMax. 0: server.DefaultMaxBodyBytes for HTTP, and what memory allows for gRPC.
+	MaxRequestBytes int
 }
 
 // Environment is what the servers share with their node.
@@ -47,7 +51,8 @@ type Servers struct {
 func NewServers(n *node.Node, o ServerOptions, e Environment) Servers {
 	overHTTP := HTTPOptions(n, o, e)
 	keys, memory := overHTTP.Keys(), overHTTP.Memory
-	overGRPC := grpcserver.Options{Keys: keys, Commit: o.Commit, Memory: memory, Logger: e.Logger}
+	overGRPC := grpcserver.Options{Keys: keys, Commit: o.Commit, Memory: memory, Logger: e.Logger,
+		MaxMessageBytes: o.MaxRequestBytes}
 	overTCP := tcpserver.Options{Keys: keys, Flags: n.Flags(), HTTPPort: e.HTTPPort, Memory: memory, Logger: e.Logger}
 	if e.Metrics != nil {
 		overGRPC.Metrics, overTCP.Metrics = e.Metrics, e.Metrics
@@ -74,7 +79,8 @@ func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
 		CORSOrigins: o.CORSOrigins, Hosts: o.Hosts, Memories: n.Memories(), Dashboard: o.Dashboard, Commit: o.Commit,
 		Gate: n.Gate(), Clock: n, Now: n.Now, Pools: n, Backup: n.Backup, Usage: n.Usage, Measures: n.Measures,
 		Flags: n.Flags(), MCP: newMCP(n, e.Logger).HandleHTTP,
-		Memory: quota.NewMemory(bodiesBytes(e.MemoryLimit)), Logger: e.Logger, Metrics: e.Metrics, Tracer: e.Tracer}
+		MaxBodyBytes: o.MaxRequestBytes, Memory: quota.NewMemory(max(bodiesBytes(e.MemoryLimit), 2*o.MaxRequestBytes)),
+		Logger: e.Logger, Metrics: e.Metrics, Tracer: e.Tracer}
 	if l := n.Ledger(); l != nil {
 		h.Ledger = l
 	} else {
@@ -96,7 +102,15 @@ func newMCP(n *node.Node, logger *slog.Logger) *mcpserver.Server {
 	return mcpserver.New(n.Engine(), o)
 }
 
-// bodiesBytes returns how much memory the requests and responses of all protocols may use together.
+// RequestBytesMax returns the largest ServerOptions.MaxRequestBytes for a memory limit. The memory
+// for requests grows to twice that size, and decoded requests take several times as much.
+func RequestBytesMax(memoryLimit int64) int {
+	return int(min(max(memoryLimit/8, int64(bodiesBytes(memoryLimit)/2)), api.MaxRequestBytes))
+}
+
+// bodiesBytes returns how much memory the requests and responses of all protocols may use together,
+// unless ServerOptions.MaxRequestBytes needs more.
+//
 // It is an eighth of the memory limit, within bounds. Writes may use only three quarters of the
 // result. So the lower bound is large enough for the largest state, or for two other bodies of the
 // maximum size, to fit into these three quarters.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/quota"
 )
 
 // bodyLimits are the limits of all bodies of a server.
@@ -31,6 +32,15 @@ func (l *bodyLimits) of(h *fasthttp.RequestHeader) int64 {
 		return api.MaxStateBytes
 	}
 	return int64(l.bytes)
+}
+
+// timeFor returns the time that a request gets by default, for its body and its work. Each piece of
+// a snapshot has a timeout of its own.
+func (l *bodyLimits) timeFor(h *fasthttp.RequestHeader) time.Duration {
+	if isUpload(h) {
+		return l.timeout
+	}
+	return quota.TimeFor(h.ContentLength(), l.timeout)
 }
 
 // isUpload reports whether a request uploads a snapshot.

@@ -28,7 +28,7 @@ func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
 	check := func(free int, method, path, body string, want int, part string) {
 		t.Helper()
 		h.srv.options.Memory.Overdraw(quota.Owner, budget-free)
-		status, response, _ := h.send(method, path, strings.NewReader(body))
+		status, response, _ := h.send(method, path+"?timeout=1", strings.NewReader(body))
 		if status != want || !strings.Contains(response, part) {
 			t.Errorf("%s with %d bytes free: %d %.200s", path, free, status, response)
 		}
@@ -63,7 +63,7 @@ func TestDecodedBodiesAreBounded(t *testing.T) {
 	f := func(ids, want int, part string) {
 		t.Helper()
 		body := `{"filter":{"must":[{"has_id":[` + strings.Repeat("1,", ids) + `1]}]}}`
-		if status, response, _ := h.send("POST", countPath, strings.NewReader(body)); status != want || !strings.Contains(response, part) {
+		if status, response, _ := h.send("POST", countPath+"?timeout=1", strings.NewReader(body)); status != want || !strings.Contains(response, part) {
 			t.Errorf("%d ids: %d %s", ids, status, response)
 		}
 	}

@@ -88,7 +88,7 @@ func forward(r *request, send func(ctx context.Context, request []byte) ([]byte,
 	if err != nil {
 		return false, err
 	}
-	ctx, done, err := r.waitFor(api.MaxLeaseWaitMillis*time.Millisecond + r.timeout)
+	ctx, done, err := r.waitFor(api.MaxLeaseWaitMillis*time.Millisecond + max(r.timeout, r.allowed))
 	if err != nil {
 		return false, err
 	}

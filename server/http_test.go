@@ -183,7 +183,8 @@ func TestTimeoutBoundsTheContext(t *testing.T) {
 	}
 	f("", requestTimeout)
 	f("?timeout=10", requestTimeout/2)
-	f("?timeout=3600", requestTimeout)
+	f("?timeout=100", 100*time.Second)
+	f("?timeout=100000", api.MaxTimeout)
 }
 
 func gzipped(t *testing.T, b []byte) []byte {
@@ -277,9 +278,14 @@ func TestBodiesInMemoryAreBounded(t *testing.T) {
 	body := append([]byte("{}"), bytes.Repeat([]byte(" "), 99_000)...)
 	h.ok("POST", countPath, string(body), `{"count":3}`)
 	h.srv.options.Memory.Overdraw(quota.Owner, 50_000) // used by another request
-	h.refused(429, "POST", countPath, string(body),
+	h.refused(429, "POST", countPath+"?timeout=1", string(body),
 		"Too many requests: requests and answers in memory would exceed 100000 bytes")
-	h.srv.options.Memory.Return(quota.Owner, 50_000)
+
+	// With more time, the request waits for the memory.
+	go func() {
+		testutil.Eventually(t, "the request to wait", func() bool { return h.srv.limiter.calls.Load() == 1 })
+		h.srv.options.Memory.Return(quota.Owner, 50_000)
+	}()
 	h.ok("POST", countPath, string(body), `{"count":3}`)
 }
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"hash/maphash"
 	"net"
@@ -87,7 +88,7 @@ func (l *limiter) clientOf(ctx *fasthttp.RequestCtx, p quota.Principal) uint64 {
 // reserve returns an empty reservation for a request of the route. The caller must call its
 // Release.
 func (l *limiter) reserve(rt *route) reservation {
-	return reservation{limiter: l, writes: rt.needs == permissionWrite, exempt: rt.alwaysServed()}
+	return reservation{limiter: l, ctx: context.Background(), writes: rt.needs == permissionWrite, exempt: rt.alwaysServed()}
 }
 
 // reservation is the part of a limiter that one request uses: a permit to be served or to wait, and
@@ -95,6 +96,7 @@ func (l *limiter) reserve(rt *route) reservation {
 // was taken. It belongs to the request's goroutine, unless a method says otherwise.
 type reservation struct {
 	limiter   *limiter
+	ctx       context.Context // limits waits for memory
 	writes    bool            // the request also counts toward the limits on writes
 	exempt    bool            // the request needs no permit, and only its principal's share limits its body
 	principal quota.Principal // set by takeShare
@@ -225,8 +227,16 @@ func (r *reservation) leave() {
 	r.serving, r.shared, r.direct, r.waiting = false, false, false, false
 }
 
-// takeBody takes n bytes for the body.
-func (r *reservation) takeBody(n int) (err error) {
+// takeBody takes n bytes for the body. It waits until other requests have returned enough.
+func (r *reservation) takeBody(n int) error {
+	if r.exempt {
+		return r.tryBody(n)
+	}
+	return quota.Await(r.ctx, r.body, func() error { return r.tryBody(n) })
+}
+
+// tryBody takes n bytes for the body, or nothing.
+func (r *reservation) tryBody(n int) (err error) {
 	m := r.limiter.memory
 	if r.exempt {
 		err = m.TakeFromShare(r.principal, n)
@@ -236,26 +246,32 @@ func (r *reservation) takeBody(n int) (err error) {
 	if err != nil {
 		return err
 	}
-	r.body += n
+
 	if r.writes {
-		return r.takeWritten(n)
+		if err := r.takeWritten(n); err != nil {
+			m.Return(r.principal, n)
+			return err
+		}
 	}
+	r.body += n
 	return nil
 }
 
-// takeWritten counts n bytes of the body in the memory for writes. The largest state exceeds a
-// share of this memory. Such a body fills the share instead of being refused.
+// takeWritten counts n bytes of the body in the memory for writes, or nothing. The largest state
+// exceeds a share of this memory. Such a body fills the share instead of being refused.
 func (r *reservation) takeWritten(n int) error {
 	l := r.limiter
 	own := min(n, l.shares.written.Each()-r.writeShare)
 	if err := l.shares.written.Take(r.principal, own); err != nil {
 		return err
 	}
-	r.writeShare += own
 	if most := shareOfWrites(l.memory.Bytes()); l.written.Add(int64(n)) > int64(most) {
 		l.written.Add(int64(-n))
+		l.shares.written.Return(r.principal, own)
 		return api.Errorf(api.KindOverloaded, "the bodies of writes in memory exceed %d bytes", most)
 	}
+
+	r.writeShare += own
 	r.written += n
 	return nil
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"testing"
 
 	"github.com/valyala/fasthttp"
@@ -31,11 +32,15 @@ func TestReleaseReturnsWhatWasTaken(t *testing.T) {
 		{"too large a response", func(r *reservation) error { return r.takeResponse(budget) }, true},
 		{"forwarded", func(r *reservation) error { return r.takeForwarded(budget, false) }, false},
 	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+
 	for last := range steps {
 		o := Options{MaxConcurrentCalls: 4, Memory: quota.NewMemory(budget)}
 		o.setDefaults()
 		l := newLimiter(&o)
 		r := l.reserve(&route{needs: permissionWrite})
+		r.ctx = ended // do not wait for memory
 		for _, step := range steps[:last+1] {
 			if err := step.do(&r); (err != nil) != step.refused {
 				t.Fatalf("%s: %v", step.name, err)

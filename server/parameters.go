@@ -104,7 +104,7 @@ func (p *params) checkParameters(rt *route) error {
 }
 
 // parse checks the query parameters and the idempotency key. It returns the request's timeout:
-// the one that the client asks for, but at most the given one.
+// the one that the client asks for, or else the given one.
 func (p *params) parse(rt *route, timeout time.Duration) (_ time.Duration, err error) {
 	if err := p.checkParameters(rt); err != nil {
 		return 0, err
@@ -153,7 +153,7 @@ func (p *params) parse(rt *route, timeout time.Duration) (_ time.Duration, err e
 		if n < 1 {
 			return 0, rest.InQuery(rest.OutOfRange("timeout", n, "1 or larger"))
 		}
-		timeout = min(timeout, time.Duration(n)*time.Second)
+		timeout = min(api.MaxTimeout, time.Duration(n)*time.Second)
 		p.timeoutSeconds = int(n)
 	}
 	if key := p.http.Request.Header.Peek("Idempotency-Key"); len(key) > 0 {

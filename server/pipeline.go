@@ -82,7 +82,7 @@ func (s *Server) admitAndRun(r *request) (err error) {
 	if err := s.admit(r); err != nil {
 		return err
 	}
-	timeout, err := r.params.parse(r.route, r.timeout)
+	timeout, err := r.params.parse(r.route, r.body.limits.timeFor(&r.http.Request.Header))
 	if err != nil {
 		return err
 	}
@@ -216,7 +216,7 @@ func (s *Server) headerReceived(h *fasthttp.RequestHeader) (config fasthttp.Requ
 	} else if _, err := s.guard.authorizer.Authenticate(credential(h)); err != nil {
 		h.Set(refusedHeader, refusedForCredential)
 	} else {
-		config.ReadTimeout = s.options.RequestTimeout
+		config.ReadTimeout = s.bodies.timeFor(h)
 		return config
 	}
 	h.SetContentLength(0)

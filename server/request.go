@@ -28,6 +28,7 @@ type request struct {
 	serving context.Context // ends when the server begins to shut down
 	cluster Cluster         // nil: the server is in no cluster
 	timeout time.Duration   // Options.RequestTimeout, whatever the client asks for
+	allowed time.Duration   // the timeout of this request
 	denied  error           // why the token has ended during a wait; may be read when the wait is done
 	unwatch func()          // stops the check that endWithClient has started; nil if there is none
 
@@ -63,7 +64,9 @@ func (r *request) begin(timeout time.Duration, inLedger bool) {
 	if r.route.needs == permissionRead {
 		ctx = admission.WithDelay(ctx, arrivalDelay(r.http.Conn(), r.start))
 	}
+	r.allowed = timeout
 	ctx, r.cancel = r.attempt.limit(ctx, r.start.Add(timeout))
+	r.reserved.ctx = ctx
 	if r.params.timeoutSeconds > 0 {
 		ctx = reqctx.WithTimeout(ctx, r.params.timeoutSeconds)
 	}

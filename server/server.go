@@ -61,7 +61,7 @@ const (
 	DefaultHeaderTimeout      = 5 * time.Second
 	DefaultIdleTimeout        = 90 * time.Second
 	DefaultMaxConnections     = 4096
-	DefaultMaxConcurrentCalls = 1024
+	DefaultMaxConcurrentCalls = DefaultMaxConnections
 
 	// probeConnections are accepted beyond MaxConnections, for requests that need no credential, so
 	// that health probes still reach a full server.
@@ -88,8 +88,8 @@ type Options struct {
 	// a key accepts every name.
 	Hosts []string
 
-	// RequestTimeout limits a request, from its first byte to the response; 0 means
-	// DefaultRequestTimeout.
+	// RequestTimeout limits a request, from its first byte to the response, unless the request is
+	// very large or asks for another timeout; 0 means DefaultRequestTimeout.
 	RequestTimeout time.Duration
 	// HeaderTimeout limits the header of a request, from its first byte. For the first request of a
 	// connection it begins with the connection. 0 means DefaultHeaderTimeout.

@@ -68,7 +68,7 @@ func TestSharesOfRequests(t *testing.T) {
 		}
 		testutil.Eventually(t, "the bodies to be awaited", func() bool { return h.srv.options.Memory.Used() == requests*(size+1) })
 		h.key = key
-		h.refused(429, "POST", path, `{"filter":{}}`, "Too many requests: more than "+want+" with this key")
+		h.refused(429, "POST", path+"?timeout=1", `{"filter":{}}`, "Too many requests: more than "+want+" with this key")
 		h.key = "secret"
 		h.refused(404, "POST", path, `{"filter":{}}`, "Not found: Collection `c` doesn't exist!")
 		for _, c := range clients {

@@ -37,6 +37,9 @@ const (
 
 	// memoryLimitMin is the smallest memory limit with which a server starts.
 	memoryLimitMin = 32 << 20
+
+	// requestSizeMin is the smallest --max-request-size.
+	requestSizeMin = 1 << 20
 )
 
 type serveCmd struct {
@@ -54,6 +57,7 @@ type serveCmd struct {
 	TLSCert            string            `help:"PEM file with the certificate; reloaded when it changes." name:"tls-cert" setting:"" placeholder:"FILE"`
 	TLSKey             string            `help:"PEM file with the certificate's key." name:"tls-key" setting:"" placeholder:"FILE"`
 	MemoryLimit        byteSize          `help:"Memory to use, such as 2GiB; default: three quarters of the available memory." setting:"" placeholder:"SIZE"`
+	MaxRequestSize     byteSize          `help:"Largest HTTP body or gRPC message, such as 128MiB; default: 32MiB for HTTP, and what memory allows for gRPC." setting:"" placeholder:"SIZE" synonyms:"max-request-size-mb max-body-size max-message-size"`
 	SnapshotDir        string            `help:"Directory of snapshots; default: snapshots in the data directory." setting:"" placeholder:"DIR"`
 	SnapshotURLs       string            `help:"Comma-separated URLs; requests may recover snapshots from these and from paths below them." name:"snapshot-urls" setting:"" placeholder:"URLS"`
 	WebhookURLs        string            `help:"Comma-separated URLs; webhooks of queues may send messages to these and to paths below them." name:"webhook-urls" setting:"" placeholder:"URLS"`
@@ -228,6 +232,9 @@ func (c *serveCmd) config(ctx context.Context, logger *slog.Logger) (d daemon.Co
 	if d.Node, err = c.nodeConfig(logger); err != nil {
 		return d, err
 	}
+	if d.MaxRequestBytes, err = c.maxRequestBytes(d.Node.MemoryLimit); err != nil {
+		return d, err
+	}
 	if err := c.checkExposure(&d); err != nil {
 		return d, err
 	}
@@ -373,6 +380,22 @@ func (c *serveCmd) memoryLimit() (int64, error) {
 			byteSize(limit), byteSize(memoryLimitMin))
 	}
 	return limit, nil
+}
+
+// maxRequestBytes returns --max-request-size, or 0 if it is not given.
+func (c *serveCmd) maxRequestBytes(memoryLimit int64) (int, error) {
+	size, most := c.MaxRequestSize, byteSize(daemon.RequestBytesMax(memoryLimit))
+	switch {
+	case size > 0 && size < requestSizeMin:
+		return 0, fmt.Errorf("--max-request-size: %v is too little, at least %v is needed: give a unit, as in 128MiB",
+			size, byteSize(requestSizeMin))
+	case size > api.MaxRequestBytes:
+		return 0, fmt.Errorf("--max-request-size: %v is too much, at most %v is possible", size, byteSize(api.MaxRequestBytes))
+	case size > most:
+		return 0, fmt.Errorf("--max-request-size: %v is too much for the memory limit of %v, which allows %v",
+			size, byteSize(memoryLimit), most)
+	}
+	return int(size), nil
 }
 
 // certificate returns the certificate for clients, or nil for a server without TLS.

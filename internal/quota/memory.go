@@ -25,6 +25,9 @@ func NewMemory(bytes int) *Memory {
 // Bytes returns the size of the budget.
 func (m *Memory) Bytes() int { return m.bytes }
 
+// RequestBytesMax returns the size of the largest request that leaves room for others.
+func (m *Memory) RequestBytesMax() int { return m.bytes / 2 }
+
 // Used returns how many bytes are counted. After Grow or Overdraw, they can be more than Bytes.
 func (m *Memory) Used() int { return int(m.used.Load()) }
 

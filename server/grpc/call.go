@@ -22,6 +22,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -44,6 +45,19 @@ type call struct {
 	shardKeys      *api.ShardSelector // that the message selects
 	idempotencyKey string
 	admitted       proto.Message // the message, once the caller's permission for it is checked
+
+	start        time.Time    // when its header arrived
+	messageBytes int          // after decompression
+	reserved     atomic.Int64 // bytes of Options.Memory; any goroutine may add to them
+}
+
+// reserve takes memory until the call ends. Any goroutine may call it.
+func (c *call) reserve(bytes int) error {
+	err := c.server.options.Memory.Grow(c.caller.Principal(), int(c.reserved.Load()), bytes)
+	if err == nil {
+		c.reserved.Add(int64(bytes))
+	}
+	return err
 }
 
 type callKey struct{}
@@ -66,8 +80,8 @@ func (s *Server) handlerOf(m *method) grpc.StreamHandler {
 		start := time.Now()
 		s.metrics.inFlight.Inc()
 		defer s.metrics.inFlight.Dec()
-		c := &call{server: s}
-		err := s.admitAndRun(m, c, stream, start)
+		c := &call{server: s, start: start}
+		err := s.admitAndRun(m, c, stream)
 		response := statusOf(err)
 		switch response.Code() {
 		case codes.Internal:
@@ -97,7 +111,7 @@ const responseFactor = 3
 // admitAndRun makes the checks that come before the message is received, in their fixed order, and
 // then calls the method. If the method panics, the client gets the code Internal. Other calls are
 // not affected.
-func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start time.Time) (err error) {
+func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.log.Error("panic in a method", "method", m.label, "panic", p, "stack", string(debug.Stack()))
@@ -150,47 +164,38 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream, start
 		return api.Errorf(api.KindInvalid, "idempotency-key: %d bytes, at most %d are accepted",
 			len(c.idempotencyKey), maxIdempotencyKeyBytes)
 	}
-	var reserved atomic.Int64
-	defer func() { s.options.Memory.Return(c.caller.Principal(), int(reserved.Load())) }()
-	reserve := func(bytes int) error {
-		err := s.options.Memory.Grow(c.caller.Principal(), int(reserved.Load()), bytes)
-		if err == nil {
-			reserved.Add(int64(bytes))
-		}
-		return err
-	}
+	defer func() { s.options.Memory.Return(c.caller.Principal(), int(c.reserved.Load())) }()
 	ctx = reqctx.WithResponseBudget(ctx, func(bytes int) error {
-		if err := reserve(responseFactor * bytes); err != nil {
+		if err := c.reserve(responseFactor * bytes); err != nil {
 			return fmt.Errorf("%w: request fewer points, or omit vectors and payloads", err)
 		}
 		return nil
 	})
 	receive := func(message any) error {
-		if m.rule.needs == auth.Open { // its message has no fields, so no unauthenticated client gets a permit to send one
+		if m.rule.needs == auth.Open { // its message has no fields, so no unauthenticated client gets memory for one
 			return nil
 		}
-		return s.receiving.run(ctx, c.caller.Principal(), func() error { return s.receive(stream, message.(proto.Message), reserve) })
+		return c.receive(ctx, message.(proto.Message))
 	}
 	run := func(ctx context.Context, message any, _ *grpc.UnaryServerInfo, code grpc.UnaryHandler) (any, error) {
 		if m.rule.needs == auth.Open {
 			return code(ctx, message)
 		}
-		return c.run(ctx, m, message.(proto.Message), code, start)
+		return c.run(ctx, m, message.(proto.Message), code)
 	}
 
 	response, err := m.handle(context.WithValue(ctx, callKey{}, c), receive, run)
 	if err != nil {
 		return err
 	}
-	setTime(response.(proto.Message), time.Since(start))
+	setTime(response.(proto.Message), time.Since(c.start))
 	return s.send(stream, c.caller.Principal(), response.(proto.Message))
 }
 
 // run calls the code of a method, within the time that its message requests. The code sees the
 // latest writes of the cluster, unless a read accepts old data.
-func (c *call) run(ctx context.Context, m *method, message proto.Message, code grpc.UnaryHandler,
-	start time.Time) (response any, err error) {
-	ctx, cancel, err := withTimeout(ctx, message, start)
+func (c *call) run(ctx context.Context, m *method, message proto.Message, code grpc.UnaryHandler) (response any, err error) {
+	ctx, cancel, err := c.withTimeout(ctx, m, message)
 	if err != nil {
 		return nil, err
 	}
@@ -288,23 +293,31 @@ func (c *call) audit(ctx context.Context, m *method, outcome codes.Code) {
 	c.caller.Audit(c.server.log, a)
 }
 
-// withTimeout returns a context with the deadline that a message requests.
-func withTimeout(ctx context.Context, message proto.Message, start time.Time) (context.Context, context.CancelFunc, error) {
+// withTimeout returns a context with the deadline of a call. The client may choose it, by the
+// timeout of its message or by a deadline.
+func (c *call) withTimeout(ctx context.Context, m *method, message proto.Message) (context.Context, context.CancelFunc, error) {
+	timeout := quota.TimeFor(c.messageBytes, c.server.options.RequestTimeout)
+	if _, hasDeadline := ctx.Deadline(); hasDeadline {
+		timeout = api.MaxTimeout
+	}
+	if m.rule.long {
+		timeout = longTimeout
+	}
+
 	// Find the field by name, because the messages with a timeout share no interface. Some of their
 	// getters return 0 if the field is absent.
 	r := message.ProtoReflect()
-	field := r.Descriptor().Fields().ByName("timeout")
-	if field == nil || !r.Has(field) {
-		return ctx, func() {}, nil
+	if field := r.Descriptor().Fields().ByName("timeout"); field != nil && r.Has(field) {
+		seconds := min(r.Get(field).Uint(), math.MaxInt32)
+		if seconds < 1 {
+			return nil, nil, outOfRange("timeout", seconds, "1 or larger")
+		}
+		timeout = min(time.Duration(seconds)*time.Second, max(timeout, api.MaxTimeout))
+		ctx = reqctx.WithTimeout(ctx, int(seconds))
 	}
 
-	seconds := r.Get(field).Uint()
-	if seconds < 1 {
-		return nil, nil, outOfRange("timeout", seconds, "1 or larger")
-	}
-	timeout := time.Duration(min(seconds, uint64(longTimeout/time.Second))) * time.Second
-	ctx, cancel := context.WithDeadline(ctx, start.Add(timeout))
-	return reqctx.WithTimeout(ctx, int(min(seconds, math.MaxInt32))), cancel, nil
+	ctx, cancel := context.WithDeadline(ctx, c.start.Add(timeout))
+	return ctx, cancel, nil
 }
 
 // setTime sets the field "time" of a response, in seconds, if it has one.

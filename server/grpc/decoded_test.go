@@ -91,7 +91,7 @@ func TestDecodedBytesCoverTheHeap(t *testing.T) {
 	for i := range 10 {
 		wide[fmt.Sprint("key", i)] = "some value"
 	}
-	// The smallest budget of a server accepts 176 MiB, and a message has at most 32 MiB.
+	// The smallest budget of a server accepts 176 MiB, which must be enough for a message of 32 MiB.
 	if growth := upsert("ordinary points", 5000, 128, wide); growth > 176.0/32 {
 		t.Errorf("ordinary points are estimated at %.1f times their size", growth)
 	}

@@ -2,112 +2,195 @@ package grpcserver
 
 import (
 	"context"
-	"sync"
+	"encoding/binary"
+	"errors"
+	"io"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/quota"
 )
 
-// receive receives the message of a call. It reserves the memory before it decodes the message.
-func (s *Server) receive(stream grpc.ServerStream, message proto.Message, reserve func(bytes int) error) error {
-	var encoded mem.Buffer
-	err := stream.RecvMsg(&encoded)
-	if encoded != nil {
-		defer encoded.Free()
+// RecvMsg tells the size of a message only after all of it is in memory. So this file reads the
+// message from the transport itself: first its length, and its bytes when memory is reserved for
+// them. Until then, HTTP/2's flow control holds the client back.
+
+// transportStream has the methods of grpc's stream that read a message. Its type is internal to
+// grpc, so every test of this package fails if a new version changes them.
+type transportStream interface {
+	ReadMessageHeader(header []byte) error
+	Read(n int) (mem.BufferSlice, error)
+	RecvCompress() string
+}
+
+// prefixBytes is the size of the flag for compression and the length that precede a message.
+const prefixBytes = 5
+
+// errLate is the cause of a call's end if its message does not arrive.
+var errLate = api.Errorf(api.KindTimeout, "the message did not arrive in time")
+
+type interruptKey struct{}
+
+// interruptible returns the context of a new call. The transport's reads end with it, and it carries
+// the function that ends it. It runs in the goroutine that reads the connection.
+func interruptible(ctx context.Context, _ *tap.Info) (context.Context, error) {
+	ctx, interrupt := context.WithCancelCause(ctx)
+	return context.WithValue(ctx, interruptKey{}, interrupt), nil
+}
+
+// receive receives the message of a call. It waits for memory before it reads the message, and again
+// before it decodes it.
+func (c *call) receive(ctx context.Context, message proto.Message) error {
+	b, err := c.readMessage(ctx)
+	if errors.Is(context.Cause(ctx), errLate) {
+		return errLate
 	}
 	if err != nil {
 		return err
 	}
-	b := encoded.ReadOnlyData()
-	if err := reserve(len(b)); err != nil {
+	c.messageBytes = len(b)
+
+	descriptor := message.ProtoReflect().Descriptor()
+	err = c.server.options.Memory.TakeDecoded(len(b), decodedBytes(b, descriptor), func(n int) error {
+		return c.reserveUpTo(ctx, len(b)+n)
+	})
+	if err != nil {
 		return err
 	}
-	estimate := decodedBytes(b, message.ProtoReflect().Descriptor())
-	if err := s.options.Memory.TakeDecoded(len(b), estimate, reserve); err != nil {
-		return err
-	}
+
 	if err := proto.Unmarshal(b, message); err != nil { // grpc itself would answer with this code
 		return status.Errorf(codes.Internal, "the message is malformed: %v", err)
 	}
-	return checkKnown(b, message.ProtoReflect().Descriptor(), 0)
+	return checkKnown(b, descriptor, 0)
 }
 
-// Unmarshal implements encoding.CodecV2. If v points to a buffer, it gets the encoded message.
-func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
-	if encoded, ok := v.(*mem.Buffer); ok {
-		if *encoded != nil { // grpc looks for a second message, and then refuses the call
-			(*encoded).Free()
-		}
-		*encoded = data.MaterializeToBuffer(mem.DefaultBufferPool())
+// reserveUpTo waits until the call holds at least so many bytes.
+func (c *call) reserveUpTo(ctx context.Context, bytes int) error {
+	held := int(c.reserved.Load())
+	if bytes <= held {
 		return nil
 	}
-	return c.CodecV2.Unmarshal(data, v)
+	return quota.Await(ctx, held, func() error { return c.reserve(bytes - held) })
 }
 
-// receivers limits the calls that receive their messages at the same time. grpc tells the size of a
-// message only after it has arrived, so each call needs a permit for the largest message, and keeps
-// it while it waits for the client. There may be as few as two permits. So a call waits for a
-// permit instead of being refused, and one principal gets at most half of them.
-type receivers struct {
-	all        permits
-	principals permits // calls of all principals except quota.Owner
+// readMessage returns the encoded message of a call, after decompression.
+func (c *call) readMessage(ctx context.Context) ([]byte, error) {
+	stream := grpc.ServerTransportStreamFromContext(ctx).(transportStream)
+	interrupt := ctx.Value(interruptKey{}).(context.CancelCauseFunc)
+	usual := c.server.options.RequestTimeout
+	late := time.AfterFunc(usual, func() { interrupt(errLate) })
+	defer late.Stop()
 
-	mu sync.Mutex // guards of, and the field calls of its values
-	of map[quota.Principal]*principalPermits
-}
-
-// permits has an element for each permit that is taken.
-type permits chan struct{}
-
-type principalPermits struct {
-	permits
-	calls int // that have one of the permits or wait for one
-}
-
-func newReceivers(n int) *receivers {
-	return &receivers{all: make(permits, max(1, n)), principals: make(permits, max(2, n*7/8)),
-		of: map[quota.Principal]*principalPermits{}}
-}
-
-// run calls the function receive when there is a permit for a call of who.
-func (r *receivers) run(ctx context.Context, who quota.Principal, receive func() error) error {
-	needed := []permits{r.all}
-	if who != quota.Owner {
-		needed = []permits{r.join(who), r.principals, r.all}
-		defer r.leave(who)
+	var prefix [prefixBytes]byte
+	if err := stream.ReadMessageHeader(prefix[:]); err != nil {
+		return nil, readError(err)
 	}
-	for _, p := range needed {
-		select {
-		case p <- struct{}{}:
-			defer func() { <-p }()
-		case <-ctx.Done():
-			return api.Errorf(api.KindOverloaded, "no memory to receive more than %d messages at the same time", cap(p))
+	compressed, length := prefix[0] != 0, int(binary.BigEndian.Uint32(prefix[1:]))
+	if length > c.server.options.MaxMessageBytes {
+		return nil, c.errTooLarge()
+	}
+
+	deadline := c.start.Add(quota.TimeFor(length, usual))
+	late.Reset(time.Until(deadline))
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+
+	// A message of points needs about a third more for its decoded form. If it asked for that later,
+	// other messages could have filled the budget.
+	if err := c.reserveUpTo(ctx, min(length+length/3, max(length, c.server.options.Memory.RequestBytesMax()))); err != nil {
+		return nil, err
+	}
+	data, err := stream.Read(length)
+	if err != nil {
+		return nil, readError(err)
+	}
+	defer data.Free()
+
+	if err := expectEnd(stream); err != nil {
+		return nil, err
+	}
+	if compressed {
+		return c.decompress(ctx, stream.RecvCompress(), data)
+	}
+	return data.Materialize(), nil
+}
+
+// expectEnd waits until the client has said that it sends no further message.
+func expectEnd(stream transportStream) error {
+	switch err := stream.ReadMessageHeader(make([]byte, prefixBytes)); {
+	case err == nil:
+		return status.Error(codes.Internal, "the call has more than one message")
+	case errors.Is(err, io.EOF):
+		return nil
+	default:
+		return readError(err)
+	}
+}
+
+// decompress returns the content of a compressed message. It reserves memory as the content grows.
+func (c *call) decompress(ctx context.Context, name string, data mem.BufferSlice) ([]byte, error) {
+	compressor := encoding.GetCompressor(name)
+	if compressor == nil {
+		return nil, status.Error(codes.Internal, "the message is compressed, but grpc-encoding names no compression")
+	}
+
+	input := data.Reader()
+	defer input.Close()
+	content, err := compressor.Decompress(input)
+	if err != nil {
+		return nil, errNotDecompressed(err)
+	}
+	if closer, ok := content.(io.Closer); ok {
+		defer closer.Close()
+	}
+
+	most := c.server.options.MaxMessageBytes
+	var b []byte
+	for size := 2 * data.Len(); len(b) <= most; size *= 2 {
+		size = min(size, most+1)
+		if err := c.reserveUpTo(ctx, size); err != nil {
+			return nil, err
+		}
+
+		b = append(make([]byte, 0, size), b...)
+		for len(b) < size {
+			n, err := content.Read(b[len(b):size])
+			b = b[:len(b)+n]
+			if errors.Is(err, io.EOF) && len(b) <= most {
+				return b, nil
+			}
+			if err != nil && !errors.Is(err, io.EOF) {
+				return nil, errNotDecompressed(err)
+			}
 		}
 	}
-	return receive()
+	return nil, c.errTooLarge()
 }
 
-// join returns the permits of who. They exist until each join is followed by a leave.
-func (r *receivers) join(who quota.Principal) permits {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.of[who] == nil {
-		r.of[who] = &principalPermits{permits: make(permits, max(1, cap(r.all)/2))}
-	}
-	r.of[who].calls++
-	return r.of[who].permits
+func errNotDecompressed(err error) error {
+	return status.Errorf(codes.Internal, "the message cannot be decompressed: %v", err)
 }
 
-func (r *receivers) leave(who quota.Principal) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.of[who].calls--; r.of[who].calls == 0 {
-		delete(r.of, who)
+func (c *call) errTooLarge() error {
+	return api.Errorf(api.KindTooLarge, "the message is larger than %d bytes: send less at a time, "+
+		"or start the server with a larger --max-request-size", c.server.options.MaxMessageBytes)
+}
+
+// readError converts an error of the transport into an error for the client.
+func readError(err error) error {
+	if _, ok := status.FromError(err); ok {
+		return err
 	}
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return status.Error(codes.Internal, "the call has ended without a complete message")
+	}
+	return status.Errorf(codes.Unavailable, "the message could not be read: %v", err)
 }

@@ -23,9 +23,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"net"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -35,7 +33,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	_ "google.golang.org/grpc/encoding/gzip" // has clients compress messages if they want to
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/tap"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
@@ -55,9 +52,17 @@ type Engine interface {
 // The defaults of Options, and limits without an option.
 const (
 	DefaultRequestTimeout     = 30 * time.Second
-	DefaultMaxMessageBytes    = 32 << 20
 	DefaultMaxConnections     = 4096
-	DefaultMaxConcurrentCalls = 1024
+	DefaultMaxConcurrentCalls = 4096
+
+	// streamsMax limits the calls of one connection. Its client holds further calls back. The limit
+	// is below all shares of DefaultMaxConcurrentCalls, so one connection alone is never refused.
+	streamsMax = 1024
+
+	// A call that waits for memory buffers at most streamWindowBytes. The window grows to the size of
+	// a message when the server reads it. connectionWindowBytes must fill a fast link.
+	streamWindowBytes     = 128 << 10
+	connectionWindowBytes = 16 << 20
 
 	// connectWithin limits the time for the TLS handshake and the first frames of a connection.
 	connectWithin = 5 * time.Second
@@ -91,15 +96,13 @@ type Options struct {
 	// Nodes tells where the shards of collections are. nil: the server is in no cluster.
 	Nodes rest.Nodes
 
-	// RequestTimeout limits a call, from its first byte to the response; 0 means
-	// DefaultRequestTimeout.
+	// RequestTimeout limits a call, from its first byte to the response, unless the call is very large
+	// or has a deadline or timeout of its own; 0 means DefaultRequestTimeout.
 	RequestTimeout time.Duration
-	// MaxMessageBytes limits one message, before and after decompression; 0 means
-	// DefaultMaxMessageBytes.
+	// MaxMessageBytes limits one message, before and after decompression; 0 means what Memory allows.
 	MaxMessageBytes int
 	// Memory limits all messages and answers in memory together. Servers of other protocols may use
-	// the same one. Its size also limits the messages that are being received. nil means that this
-	// server has its own, of quota.DefaultMemoryBytes.
+	// the same one. nil means that this server has its own, of quota.DefaultMemoryBytes.
 	Memory             *quota.Memory
 	MaxConnections     int // 0 means DefaultMaxConnections
 	MaxConcurrentCalls int // served at the same time; 0 means DefaultMaxConcurrentCalls
@@ -113,8 +116,8 @@ type Options struct {
 
 func (o *Options) setDefaults() {
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, DefaultRequestTimeout)
-	o.MaxMessageBytes = cmp.Or(o.MaxMessageBytes, DefaultMaxMessageBytes)
 	o.Memory = cmp.Or(o.Memory, quota.NewMemory(quota.DefaultMemoryBytes))
+	o.MaxMessageBytes = cmp.Or(o.MaxMessageBytes, o.Memory.RequestBytesMax())
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxConcurrentCalls = cmp.Or(o.MaxConcurrentCalls, DefaultMaxConcurrentCalls)
 	o.Version = cmp.Or(o.Version, api.Version)
@@ -137,8 +140,7 @@ type Server struct {
 	calls atomic.Int64 // calls being served, except those of open methods
 	// writes is the number of write calls being served. It has a lower limit than calls, because
 	// writes wait while the cluster has no majority, and reads must still be served.
-	writes    atomic.Int64
-	receiving *receivers
+	writes atomic.Int64
 
 	callShares, writeShares *quota.Limit // how much of calls and of writes each key uses
 }
@@ -153,20 +155,20 @@ func New(e Engine, o Options) *Server {
 		authorizer:  auth.New(o.Keys, e),
 		metrics:     newMetrics(o.Metrics),
 		log:         o.Logger,
-		receiving:   newReceivers(o.Memory.Bytes() / o.MaxMessageBytes),
 		callShares:  quota.New(o.MaxConcurrentCalls, "calls at the same time"),
 		writeShares: quota.New(o.maxWrites(), "writes at the same time"),
 	}
 	s.grpc = grpc.NewServer(
-		grpc.MaxRecvMsgSize(o.MaxMessageBytes),
+		grpc.StaticStreamWindowSize(streamWindowBytes),
+		grpc.StaticConnWindowSize(connectionWindowBytes),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
-		grpc.MaxConcurrentStreams(uint32(min(o.MaxConcurrentCalls, math.MaxInt32))),
+		grpc.MaxConcurrentStreams(uint32(min(o.MaxConcurrentCalls, streamsMax))),
 		grpc.ConnectionTimeout(connectWithin),
 		grpc.Creds(handshake{insecure.NewCredentials()}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: pingsApart, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: idlePing, Timeout: pingTimeout}),
 		grpc.ForceServerCodecV2(newCodec()),
-		grpc.InTapHandle(s.limitTime),
+		grpc.InTapHandle(interruptible),
 		grpc.UnknownServiceHandler(s.handlerOf(&method{label: "other", rule: noSuchMethod, handle: unimplemented})),
 	)
 	s.register(&qdrant.Qdrant_ServiceDesc, health{s: s})
@@ -190,18 +192,6 @@ func (s *Server) register(desc *grpc.ServiceDesc, service any) {
 		streams.Streams = append(streams.Streams, grpc.StreamDesc{StreamName: m.MethodName, Handler: handler})
 	}
 	s.grpc.RegisterService(&streams, service)
-}
-
-// limitTime sets the deadline of a call when its header arrives. It runs in the goroutine that
-// reads the connection.
-func (s *Server) limitTime(ctx context.Context, info *tap.Info) (context.Context, error) {
-	timeout := s.options.RequestTimeout
-	if rules[strings.TrimPrefix(info.FullMethodName, "/")].long {
-		timeout = longTimeout
-	}
-	limited, cancel := context.WithTimeout(ctx, timeout)
-	context.AfterFunc(ctx, cancel)
-	return limited, nil
 }
 
 // Serve accepts connections from ln until Shutdown, and then returns nil. It closes ln.

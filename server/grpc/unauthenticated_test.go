@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/qdrant/go-client/qdrant"
 	"google.golang.org/grpc"
@@ -105,11 +104,10 @@ func TestHealthChecksWaitForNothing(t *testing.T) {
 	}
 }
 
-// TestOneKeyHasAShare checks that the calls of one key leave places to the others, both for being
-// served and for receiving.
+// TestOneKeyHasAShare checks that the calls of one key leave places to the others.
 func TestOneKeyHasAShare(t *testing.T) {
 	conn := serveAndDial(t, oracle.New(), Options{Keys: auth.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"},
-		MaxConcurrentCalls: 8, Memory: quota.NewMemory(2 * DefaultMaxMessageBytes)})
+		MaxConcurrentCalls: 8})
 	ended := make(chan error, 7)
 	for range cap(ended) {
 		stream := begin(withKey(t.Context(), "look"), t, conn, "/qdrant.Points/Count")
@@ -122,33 +120,6 @@ func TestOneKeyHasAShare(t *testing.T) {
 	if err := count(withKey(t.Context(), "secret"), conn, "c"); status.Code(err) != codes.NotFound || len(ended) > 0 {
 		t.Errorf("another key, after %d calls have ended: %v", len(ended), err)
 	}
-}
-
-// TestReceivers checks who gets the places for receiving while the clients send nothing.
-func TestReceivers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newReceivers(8)
-		ctx, cancel := context.WithCancel(t.Context())
-		f := func(h quota.Principal, want int) {
-			t.Helper()
-			before := len(r.all)
-			for range 8 {
-				go r.run(ctx, h, func() error { <-ctx.Done(); return nil })
-			}
-			synctest.Wait()
-			if len(r.all)-before != want {
-				t.Errorf("holder %d has %d places, want %d", h, len(r.all)-before, want)
-			}
-		}
-		f(1, 4)
-		f(2, 3)
-		f(quota.Owner, 1)
-		cancel()
-		synctest.Wait()
-		if len(r.all)+len(r.principals)+len(r.of) != 0 {
-			t.Errorf("places are left: %+v", r)
-		}
-	})
 }
 
 // TestAnswersCountInTheShare requests a page that fits the budget, but not the share of one key.

@@ -177,7 +177,8 @@ func Open(config Config, c Options) (*Member, error) {
 		adding: make(chan struct{}, 1)}
 	m.stop, m.cancel = context.WithCancel(context.Background())
 	o := transport.Options{Cluster: m.config.Name, Advertise: m.config.Advertise, Node: m.raftID,
-		Security: m.config.Security, Logger: c.Logger, Dial: m.config.Dial, Listen: m.config.NewListener, Registerer: c.Metrics}
+		Security: m.config.Security, Logger: c.Logger, Dial: m.config.Dial, Listen: m.config.NewListener, Registerer: c.Metrics,
+		BodyBytes: api.MaxRequestBytes + 1<<20} // a shard may get all points of a request, and their encoding
 	if m.transport, err = transport.Listen(m.config.Listen, o); err != nil {
 		return nil, fmt.Errorf("--cluster-listen: %w", err)
 	}

@@ -1,0 +1,43 @@
+package crash
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+// TestLongLargeRequest sends 100 MB to each node of a cluster. At least one of them passes it on to
+// the node with the shard.
+func TestLongLargeRequest(t *testing.T) {
+	testutil.Long(t)
+	const points = 1000
+	c := emptyCluster(t)
+	for range clusterNodes {
+		c.add(&member{http: testutil.Address(t), listen: testutil.Address(t),
+			flags: []string{"--max-request-size", "128MiB", "--memory-limit", "2GiB"}})
+	}
+	c.begin()
+
+	vectors := object{"size": memoryDim, "distance": "Cosine"}
+	for name, config := range map[string]object{
+		"/collections/everywhere":  {"vectors": vectors},
+		"/collections/distributed": {"vectors": vectors, "shard_number": 1, "replication_factor": 2},
+	} {
+		c.members[0].insist(http.MethodPut, name, config, nil, http.StatusConflict)
+
+		for i, m := range c.members {
+			body := memoryUpload(i*points, points, 100_000)
+			status, err := exchange(t.Context(), m.api, http.MethodPut, name+"/points?timeout=300", body, 0)
+			if status != http.StatusOK || err != nil {
+				t.Fatalf("%s through node %d: status %d, %v", name, i, status, err)
+			}
+		}
+
+		var result struct{ Count int }
+		c.members[0].insist(http.MethodPost, name+"/points/count", object{}, &result)
+		if want := points * len(c.members); result.Count != want {
+			t.Errorf("%s has %d points, want %d", name, result.Count, want)
+		}
+	}
+}
