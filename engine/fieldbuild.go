@@ -51,7 +51,7 @@ func (b *fieldBuilder) Run(ctx context.Context) {
 // one, which the next round fills.
 func (b *fieldBuilder) build(ctx context.Context, col *catalog.Collection, d *payloadindex.Spec) error {
 	if d.Stale {
-		b.logger.Warn("the stop words of a payload index have changed, so it is built again",
+		b.logger.Warn("the tokens of a payload index have changed, so it is built again",
 			"collection", col.Name, "field", d.Name)
 
 		rebuild := newCreateField(col.Name, d.Name, d.Schema)

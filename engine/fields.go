@@ -82,7 +82,7 @@ func (co *Coordinator) CreateFieldIndex(ctx context.Context, name, fieldName str
 }
 
 func newCreateField(collection, name string, schema api.FieldSchema) createField {
-	return createField{Collection: collection, Name: name, Schema: schema, StopwordsVersion: text.StopwordsVersion}
+	return createField{Collection: collection, Name: name, Schema: schema, TokensVersion: text.TokensVersion}
 }
 
 // checkField returns an error if an index cannot have this name or this schema.
@@ -93,7 +93,7 @@ func checkField(name string, schema api.FieldSchema) error {
 	if !schema.Type.Valid() {
 		return api.Errorf(api.KindInvalid, "field_schema: unknown type %q", schema.Type)
 	}
-	_, err := payloadindex.Define(name, schema, text.StopwordsVersion)
+	_, err := payloadindex.Define(name, schema, text.TokensVersion)
 	return err
 }
 
@@ -141,7 +141,7 @@ func (a *Applier) createField(c createField) (value any, refusal, err error) {
 		}
 	}
 
-	def, refusal := payloadindex.Define(c.Name, c.Schema, c.StopwordsVersion)
+	def, refusal := payloadindex.Define(c.Name, c.Schema, c.TokensVersion)
 	if refusal != nil {
 		return nil, refusal, nil
 	}

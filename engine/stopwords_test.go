@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // newStaleBench returns a stopped engine. Its text index on "t" has postings without the word
@@ -19,18 +21,24 @@ func newStaleBench(t *testing.T, language string) *fieldBench {
 	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{
 		pointAt(1, 1, 0, `{"t":"ampak knjiga"}`), pointAt(2, 1, 0, `{"t":"knjiga"}`)}})
 
+	stopAndEditCatalog(b, strings.NewReplacer(custom, `"`+language+`"`, storedTokensVersion, ""))
+	return b
+}
+
+var storedTokensVersion = fmt.Sprintf(`,"stopwords_version":%d`, text.TokensVersion)
+
+// stopAndEditCatalog replaces texts in the stored entries of the collections.
+func stopAndEditCatalog(b *fieldBench, edit *strings.Replacer) {
 	batch := b.store.NewBatch()
 	b.must(b.store.ScanMeta(func(key string, value []byte) error {
 		if strings.HasPrefix(key, catalog.MetaCollectionPrefix) {
-			older := strings.NewReplacer(custom, `"`+language+`"`, `,"stopwords_version":1`, "")
-			batch.PutMeta(key, []byte(older.Replace(string(value))))
+			batch.PutMeta(key, []byte(edit.Replace(string(value))))
 		}
 		return nil
 	}))
 	b.must(batch.CommitUnsynced())
 
 	b.stop()
-	return b
 }
 
 func textSchema(t *testing.T, stopwords string) api.FieldSchema {
@@ -61,6 +69,31 @@ func TestIndexWithChangedStopwordsIsBuiltAgain(t *testing.T) {
 	}
 	f("slovene", `"slovene"`)
 	f("kazakh", `{}`)
+}
+
+// TestIndexWithoutRunsIsBuiltAgain opens a multilingual index whose postings have no pairs of
+// letters, as before version 2 of the tokens.
+func TestIndexWithoutRunsIsBuiltAgain(t *testing.T) {
+	const filter = `{"must":{"key":"t","match":{"text":"退款"}}}`
+	schema, err := api.ParseFieldSchema([]byte(`{"type":"text","tokenizer":"whitespace"}`))
+	testutil.Must(t, err)
+
+	b := newFieldBench(t, 2)
+	b.index("t", schema, true)
+	b.write(api.Operation{Kind: api.OpUpsert, Points: []api.Point{
+		pointAt(1, 1, 0, `{"t":"全额退款"}`), pointAt(2, 1, 0, `{"t":"退回货款"}`)}})
+	stopAndEditCatalog(b, strings.NewReplacer("whitespace", "multilingual", storedTokensVersion, `,"stopwords_version":1`))
+
+	b.open() // without a leader, which would replace the index
+	b.has(filter, 1)
+	b.start()
+	defer b.stop()
+
+	testutil.Eventually(t, "the index is ready", func() bool {
+		col := b.collection()
+		return col.AllReady(col.Fields[0].Number)
+	})
+	b.has(filter, 1)
 }
 
 // TestRebuildYieldsToClients applies the leader's command after a client has changed the index.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // Filter is a compiled api.Filter. Its result depends only on the View of a point, so it is the
@@ -35,17 +36,9 @@ func (p *View) count(conditions int) {
 // Rules say how filters compare the values at a path. The payload index on the path decides this.
 // The zero value is for paths without an index.
 type Rules struct {
-	Text  Analyzer // splits texts into tokens; nil unless the index has type text, see matchTokens
-	UUIDs bool     // all spellings of a UUID are equal
-	Whole bool     // 1.0 equals the integer 1
-}
-
-// Analyzer splits texts into the tokens of a text index. Tokens is for stored values and
-// QueryTokens for queries. Their results may differ, for example if the index stores prefixes of
-// words.
-type Analyzer interface {
-	Tokens(dst []string, s string) []string
-	QueryTokens(dst []string, s string) []string
+	Text  *text.Analyzer // splits texts into tokens; nil unless the index has type text, see matchTokens
+	UUIDs bool           // all spellings of a UUID are equal
+	Whole bool           // 1.0 equals the integer 1
 }
 
 // NewFilter compiles a filter. It returns nil if f is empty.

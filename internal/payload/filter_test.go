@@ -3,15 +3,14 @@ package payload
 import (
 	"context"
 	"encoding/json"
-	"slices"
 	"strconv"
-	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/payload/payloadtest"
+	"github.com/vectord/vectord/internal/text"
 	"github.com/vectord/vectord/test/oracle"
 )
 
@@ -248,24 +247,16 @@ func TestHasVector(t *testing.T) {
 	f("other", false, 0, 3)
 }
 
-// words is a tokenizer that splits at white space and ignores case. It drops one-letter tokens of
-// queries.
-type words struct{}
-
-func (words) Tokens(dst []string, s string) []string {
-	return append(dst, strings.Fields(strings.ToLower(s))...)
-}
-
-func (words) QueryTokens(dst []string, s string) []string {
-	return slices.DeleteFunc(words{}.Tokens(dst, s), func(token string) bool { return len(token) == 1 })
-}
-
 // TestFilterAnalyzed checks that the tokenizer of a text index defines the meaning of text,
 // text_any and phrase, but only for the indexed field.
 func TestFilterAnalyzed(t *testing.T) {
+	words, err := text.New(text.Params{Tokenizer: text.Whitespace, MinTokenLen: 2})
+	if err != nil {
+		t.Fatal(err)
+	}
 	of := func(path string) Rules {
 		if path == "a" || path == "b[].c" || path == "b[].d[].e" {
-			return Rules{Text: words{}}
+			return Rules{Text: words}
 		}
 		return Rules{UUIDs: path == "u", Whole: path == "n"}
 	}
@@ -324,22 +315,6 @@ func TestFilterAnalyzed(t *testing.T) {
 	f(`{"nested":{"key":"b","filter":{"must":{"key":"c","match":{"text":"CAT"}}}}}`, `{"b":[{"c":"a cat"}]}`, true)
 	f(`{"nested":{"key":"b[]","filter":{"must":{"key":"a","match":{"text":"a"}}}}}`, `{"b":[{"a":"a cat"}]}`, true)
 	f(`{"nested":{"key":"b[]","filter":{"must":{"nested":{"key":"d","filter":{"must":{"key":"e","match":{"text":"CAT"}}}}}}}}`, `{"b":[{"d":[{"e":"a cat"}]}]}`, true)
-}
-
-// TestPhrase compares the phrase search with a comparison at every position.
-func TestPhrase(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		token := rapid.SampledFrom([]string{"x", "y"})
-		query := rapid.SliceOfN(token, 1, 6).Draw(t, "query")
-		tokens := rapid.SliceOfN(token, 0, 20).Draw(t, "tokens")
-		want := false
-		for i := range tokens {
-			want = want || i+len(query) <= len(tokens) && slices.Equal(tokens[i:i+len(query)], query)
-		}
-		if got := phraseOf(query)(&tokenScratch{tokens: tokens}); got != want {
-			t.Fatalf("%q in %q: %v", query, tokens, got)
-		}
-	})
 }
 
 // random makes payloads and filters that rapid can simplify.

@@ -2,14 +2,17 @@
 //
 // The tokenizer cuts the text into words. Then, depending on Params, each word is folded to ASCII,
 // converted to lower case, dropped if it is a stop word, stemmed, and dropped if its length is out
-// of range.
+// of range. In scripts without spaces, the Multilingual tokenizer finds runs of letters instead of
+// words; see runs.go.
 //
 // Tokens and vectors are stored, and queries of later versions must match them. So the same Params
-// must give the same tokens in every version. The tests contain a digest of how every character is
-// converted, and of all stop words and stems.
+// must give the same tokens until TokensVersion changes. The tests contain a digest of how every
+// character is converted, and of all stop words and stems.
 package text
 
 import (
+	"iter"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -76,8 +79,8 @@ func New(p Params) (*Analyzer, error) {
 // and repeat as often as they occur. They may share memory with s.
 func (a *Analyzer) Tokens(dst []string, s string) []string {
 	n := a.normalizer()
-	for word := range a.words(s) {
-		dst = a.appendTokens(dst, n.token(word))
+	for word, r := range a.parts(s) {
+		dst = n.appendPart(dst, word, r)
 	}
 	return dst
 }
@@ -86,10 +89,33 @@ func (a *Analyzer) Tokens(dst []string, s string) []string {
 func (a *Analyzer) EachToken(s string, yield func(token string) bool) {
 	n := a.normalizer()
 	var tokens []string
-	for word := range a.words(s) {
+	for word, r := range a.parts(s) {
+		if r.len() > 0 { // a run may be as long as the text, so its tokens are not collected
+			for token := range r.tokens(0, r.len()) {
+				if !yield(token) {
+					return
+				}
+			}
+			continue
+		}
+
 		tokens = a.appendTokens(tokens[:0], n.token(word))
 		for _, token := range tokens {
 			if !yield(token) {
+				return
+			}
+		}
+	}
+}
+
+// Words yields one token for each word of s, without prefixes or runs. With the Multilingual
+// tokenizer, a Korean word or a stretch of katakana is one word, and so is each other letter of a
+// run.
+func (a *Analyzer) Words(s string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		n := a.normalizer()
+		for word := range a.words(s) {
+			if token := n.token(word); a.fits(token) && !yield(token) {
 				return
 			}
 		}
@@ -107,45 +133,62 @@ func (a *Analyzer) appendTokens(dst []string, token string) []string {
 	return dst
 }
 
-// QueryTokens appends the tokens that a query for the words of s must look for. Tokens appends the
-// same tokens, except with the Prefix tokenizer. With the Prefix tokenizer, each word of the query
-// is one token. Even a stop word is a token, because other words may begin with it.
-func (a *Analyzer) QueryTokens(dst []string, s string) []string {
-	if a.tokenizer != Prefix {
-		return a.Tokens(dst, s)
-	}
-	n := a.normalizer()
-	for word := range a.words(s) {
-		token := n.stemmed(n.normalize(word))
-		if i, long := a.prefixes(token); long {
-			token = token[:i]
-		} else if token == "" || utf8.RuneCountInString(token) < a.minLen {
-			continue
+// parts yields the words and runs of s in their order. Either the word or the run is empty. It
+// skips a run that is a stop word as a whole. A run is only valid until the next one.
+func (a *Analyzer) parts(s string) iter.Seq2[string, run] {
+	return func(yield func(string, run) bool) {
+		if a.tokenizer != Multilingual {
+			a.words(s)(func(word string) bool { return yield(word, run{}) })
+			return
 		}
-		dst = append(dst, token)
+
+		var r run
+		for rest := compatible(s); rest != ""; {
+			start := strings.IndexFunc(rest, isRunLetter)
+			if start < 0 {
+				start = len(rest)
+			}
+			for word := range unicodeWords(rest[:start]) {
+				if !yield(word, run{}) {
+					return
+				}
+			}
+			if start == len(rest) {
+				return
+			}
+
+			r, rest = cutRun(rest[start:], r.starts)
+			if !a.isStopword(r.text) && !yield("", r) {
+				return
+			}
+		}
 	}
-	return dst
 }
 
-// words yields the parts into which the tokenizer cuts s.
+// words yields the words into which the tokenizer cuts s. It knows no runs.
 func (a *Analyzer) words(s string) func(yield func(string) bool) {
 	s = strings.ToValidUTF8(s, "\uFFFD")
 	switch a.tokenizer {
 	case Whitespace:
 		return strings.FieldsSeq(s)
 	case Multilingual:
-		return multilingualWords(s)
+		return unicodeWords(compatible(s))
 	case Code:
 		return codeWords(s)
 	}
 	return strings.FieldsFuncSeq(s, func(r rune) bool { return !alphanumeric(r) })
 }
 
-// multilingualWords yields the words of s, in normalization form KC. It finds them by Unicode
-// Standard Annex #29, "Unicode Text Segmentation". An apostrophe inside a word belongs to the word.
-// It is converted to the ASCII apostrophe, which stop words and stemmers expect.
-func multilingualWords(s string) func(yield func(string) bool) {
-	s = strings.ReplaceAll(norm.NFKC.String(s), "’", "'")
+// compatible returns s as valid UTF-8 in normalization form KC, and with the ASCII apostrophe,
+// which stop words and stemmers expect.
+func compatible(s string) string {
+	s = strings.ToValidUTF8(s, "\uFFFD")
+	return strings.ReplaceAll(norm.NFKC.String(s), "’", "'")
+}
+
+// unicodeWords yields the words of s by Unicode Standard Annex #29, "Unicode Text Segmentation". An
+// apostrophe inside a word belongs to the word.
+func unicodeWords(s string) func(yield func(string) bool) {
 	return func(yield func(string) bool) {
 		for i := words.FromString(s); i.Next(); {
 			if word := i.Value(); strings.ContainsFunc(word, alphanumeric) && !yield(word) {
@@ -207,15 +250,30 @@ func (a *Analyzer) normalizer() *tokenNormalizer {
 	return &tokenNormalizer{Analyzer: a, normalizer: normalizer{normalization: a.form}}
 }
 
+// appendPart appends the tokens of a result of Analyzer.parts.
+func (n *tokenNormalizer) appendPart(dst []string, word string, r run) []string {
+	if r.len() > 0 {
+		return slices.AppendSeq(dst, r.tokens(0, r.len()))
+	}
+	return n.appendTokens(dst, n.token(word))
+}
+
 // token returns the token for a word, or "" for a stop word.
 func (n *tokenNormalizer) token(word string) string {
 	word = n.normalize(word)
-	for _, set := range n.stopwords {
-		if _, ok := set[word]; ok {
-			return ""
-		}
+	if n.isStopword(word) {
+		return ""
 	}
 	return n.stemmed(word)
+}
+
+func (a *Analyzer) isStopword(normalized string) bool {
+	for _, set := range a.stopwords {
+		if _, ok := set[normalized]; ok {
+			return true
+		}
+	}
+	return false
 }
 
 func (n *tokenNormalizer) stemmed(word string) string {

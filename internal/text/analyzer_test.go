@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -51,8 +52,11 @@ func TestTokens(t *testing.T) {
 	f(`{"tokenizer":"whitespace"}`, "a\xffb", "a\uFFFDb")
 	f(`{"tokenizer":"prefix"}`, "Robot go", "r|ro|rob|robo|robot|g|go")
 	f(`{"tokenizer":"prefix","min_token_len":2,"max_token_len":4}`, "Überall go a", "üb|übe|über|go")
-	f(`{"tokenizer":"multilingual"}`, "It’s Qdrant's 3.14, 東京タワー é", "it's|qdrant's|3.14|東|京|タワー|e")
-	f(`{"tokenizer":"multilingual"}`, "ＡＢＣ ﬁ e\u0301 한국어 ?!", "abc|fi|e|한국어")
+	f(`{"tokenizer":"multilingual"}`, "It’s Qdrant's 3.14, 東京タワー é", "it's|qdrant's|3.14|東|東京|京|京タ|タ|タワ|ワ|ワー|ー|e")
+	f(`{"tokenizer":"multilingual"}`, "ＡＢＣ ﬁ e\u0301 한국어 ?!", "abc|fi|e|한|한국|국|국어|어")
+	f(`{"tokenizer":"multilingual","min_token_len":4}`, "CUDA를 GPU น้ำ๑๒๓๔", "cuda|를|น้ํ|น้ํา|า|๑๒๓๔")
+	f(`{"tokenizer":"multilingual"}`, "葛\U000E0100城\u200b市 ｶﾞｽ", "葛|葛城|城|城市|市|ガ|ガス|ス")
+	f(`{"tokenizer":"multilingual","stopwords":"chinese"}`, "我们，目的", "目|目的|的")
 	f(`{"tokenizer":"multilingual"}`, "Ação Größe Ärger Ώρα שָׁלוֹם Чайка", "acao|große|arger|ωρα|שלום|чайка")
 	f(`{"tokenizer":"multilingual","stopwords":"french"}`, "été café", "cafe")
 	f(`{"tokenizer":"code"}`, "getUserName(__max_size) std::Vec<T>", "get|user|name|max|size|std|vec|t")
@@ -80,6 +84,8 @@ func TestQueryTokens(t *testing.T) {
 		}
 	}
 	f(`{"stopwords":"english"}`, "The cats", "cats")
+	f(`{"tokenizer":"multilingual"}`, "東京タワー 물 ไทย", "東|東京|京|京タ|タワ|ワー|물|ไท|ทย")
+	f(`{"tokenizer":"multilingual","stopwords":"chinese"}`, "我们的猫", "们的|的猫|猫")
 	f(`{"tokenizer":"prefix"}`, "Rob g", "rob|g")
 	f(`{"tokenizer":"prefix","stopwords":"english"}`, "the", "the")
 	f(`{"tokenizer":"prefix","min_token_len":2,"max_token_len":4}`, "überall x go", "über|go")
@@ -174,18 +180,15 @@ func TestLanguages(t *testing.T) {
 // These digests cover the tokens of every character, and all stop words and their stems. Stored
 // indexes and vectors contain such tokens. If a digest changes because of a new module, toolchain
 // or change of this package, queries no longer find all stored texts. Then either keep the old
-// tokens, or rebuild indexes and vectors; see StopwordsVersion.
+// tokens, or rebuild indexes and vectors; see TokensVersion.
 const (
 	charactersDigest = "849eeb6cfecc097c71bde186057a85bf7116cb9accd2e513c75bf002983d8752"
+	runsDigest       = "6888a99b45498753a6cb3ab0e7c14d232bac97562a295dbe93fb491d93a56906"
 	stemsDigest      = "9cf62ffaf91a33843ac72edf7a63e0b5aea015ce54548dfa0a1b951fe6063e6d"
 )
 
 func TestTokensStayTheSame(t *testing.T) {
-	characters := sha256.New()
-	for _, params := range []string{
-		`{}`, `{"lowercase":false,"ascii_folding":true}`, `{"tokenizer":"whitespace"}`, `{"tokenizer":"multilingual"}`,
-	} {
-		a := parse(t, params)
+	eachCharacter := func(digest io.Writer, tokenize func(dst []string, s string) []string) {
 		var tokens []string
 		for r := rune(0); r <= unicode.MaxRune; r++ {
 			if r >= 0x3400 && r < 0x4e00 || r >= 0x4e80 && r < 0x9f00 || r >= 0xac80 && r < 0xd700 ||
@@ -193,11 +196,20 @@ func TestTokensStayTheSame(t *testing.T) {
 				continue // similar to others, or not assigned
 			}
 			if unicode.Is(assigned, r) {
-				tokens = a.Tokens(tokens[:0], "Ab"+string(r)+"Cd "+string(r))
-				fmt.Fprintf(characters, "%d %q\n", r, tokens)
+				tokens = tokenize(tokens[:0], "Ab"+string(r)+"Cd "+string(r))
+				fmt.Fprintf(digest, "%d %q\n", r, tokens)
 			}
 		}
 	}
+
+	characters, runs := sha256.New(), sha256.New()
+	for _, params := range []string{`{}`, `{"lowercase":false,"ascii_folding":true}`, `{"tokenizer":"whitespace"}`} {
+		eachCharacter(characters, parse(t, params).Tokens)
+	}
+	multilingual := parse(t, `{"tokenizer":"multilingual"}`)
+	eachCharacter(characters, func(dst []string, s string) []string { return slices.AppendSeq(dst, multilingual.Words(s)) })
+	eachCharacter(runs, func(dst []string, s string) []string { return multilingual.Tokens(dst, s+"字") })
+
 	stems := sha256.New()
 	for _, l := range languages {
 		words, err := os.ReadFile("stopwords/" + l + ".txt")
@@ -212,6 +224,9 @@ func TestTokensStayTheSame(t *testing.T) {
 	}
 	if got := hex.EncodeToString(characters.Sum(nil)); got != charactersDigest {
 		t.Errorf("characters: digest %s, want %s", got, charactersDigest)
+	}
+	if got := hex.EncodeToString(runs.Sum(nil)); got != runsDigest {
+		t.Errorf("runs: digest %s, want %s", got, runsDigest)
 	}
 	if got := hex.EncodeToString(stems.Sum(nil)); got != stemsDigest {
 		t.Errorf("stems: digest %s, want %s", got, stemsDigest)
@@ -236,8 +251,8 @@ func TestConcurrentUse(t *testing.T) {
 	wg.Wait()
 }
 
-// FuzzTokens checks that tokens are valid, not empty, and within their length limits. For all
-// tokenizers except prefix, queries must give the same tokens.
+// FuzzTokens checks that tokens are valid, not empty, and within their length limits. A text
+// must match itself.
 func FuzzTokens(f *testing.F) {
 	var analyzers []*Analyzer
 	for _, tokenizer := range tokenizers {
@@ -250,24 +265,25 @@ func FuzzTokens(f *testing.F) {
 		}
 	}
 	f.Add("Hello, World! ação \xff İ ﷺ 東京", uint8(3))
+	f.Add("GPU를 東京タワーの退款政策 น้ำ\u200bดื่ม ్", uint8(3*(len(stemmers)+1)))
 	f.Add(strings.Repeat("a\u0301", 300), uint8(70))
 	f.Fuzz(func(t *testing.T, s string, which uint8) {
 		a := analyzers[int(which)%len(analyzers)]
 		tokens, query := a.Tokens(nil, s), a.QueryTokens(nil, s)
-		if a.tokenizer != Prefix && !slices.Equal(tokens, query) {
-			t.Errorf("tokens %q, those of the query %q", tokens, query)
-		}
-		for _, token := range append(tokens, query...) {
-			n := utf8.RuneCountInString(token)
-			if n == 0 || n < a.minLen || a.maxLen > 0 && n > a.maxLen || !utf8.ValidString(token) {
+		for _, token := range tokens {
+			isRun := a.tokenizer == Multilingual && strings.ContainsFunc(token, isRunLetter)
+			if !utf8.ValidString(token) || !isRun && !a.fits(token) {
 				t.Errorf("token %q", token)
 			}
 		}
-		if a.tokenizer == Prefix && len(query) > 0 {
-			for _, q := range query {
-				if !slices.Contains(tokens, q) {
-					t.Errorf("query %q is not among %q", q, tokens)
-				}
+		for _, token := range query {
+			if !slices.Contains(tokens, token) {
+				t.Errorf("query %q is not among %q", token, tokens)
+			}
+		}
+		for _, q := range []Query{a.AllWords(s), a.AnyWord(s), a.Phrase(s)} {
+			if matches(q, tokens) != (len(tokens) > 0) {
+				t.Errorf("%q does not find its own text, %q", q, tokens)
 			}
 		}
 	})

@@ -127,6 +127,11 @@ func (m *BM25) Document(text string) (indices []uint32, values []float32) {
 // Query returns the vector of a query. Every token in it has weight 1.
 func (m *BM25) Query(text string) (indices []uint32, values []float32) {
 	tokens := m.analyzer.QueryTokens(nil, text)
+	if m.analyzer.tokenizer == Multilingual {
+		// Vectors from before runsVersion have words instead of runs, and cannot be made again.
+		tokens = slices.AppendSeq(tokens, m.analyzer.Words(text))
+	}
+
 	weights := make([]weight, len(tokens))
 	for i, t := range tokens {
 		weights[i] = weight{dimension(t), 1}

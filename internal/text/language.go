@@ -51,17 +51,26 @@ var languages = []string{"arabic", "basque", "bengali", "catalan", "chinese", "d
 // license is known.
 var languagesUnlicensed = []string{"azerbaijani", "hinglish", "kazakh", "nepali", "tajik"}
 
-// StopwordsVersion counts the changes of the lists. Text indexes store it with their tokens.
-const StopwordsVersion = 1
+// The versions of the tokens, each named after its change. Text indexes store their version.
+const (
+	stopwordsVersion = 1 // ten languages have other stop words, or none
+	runsVersion      = 2 // the Multilingual tokenizer finds runs
 
-// languagesReplaced lists the languages that had another list before version 1.
+	// TokensVersion is the version of the tokens that an Analyzer makes.
+	TokensVersion = runsVersion
+)
+
+// ChangedSince reports whether the tokenizer cuts texts differently than in a version.
+func (t Tokenizer) ChangedSince(version int) bool { return t == Multilingual && version < runsVersion }
+
+// languagesReplaced lists the languages that had another list before stopwordsVersion.
 var languagesReplaced = []string{"arabic", "basque", "chinese", "hebrew", "slovene"}
 
-// Upgraded takes the stop words of a text index that was built with a version of the lists. It
+// Upgraded takes the stop words of a text index that was built with a version of the tokens. It
 // reports whether they have changed since, and returns them without the languages that have lost
 // their list.
 func (s Stopwords) Upgraded(version int) (upgraded Stopwords, changed bool) {
-	if version >= StopwordsVersion {
+	if version >= stopwordsVersion {
 		return s, false
 	}
 

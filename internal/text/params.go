@@ -18,7 +18,7 @@ const (
 	Word         Tokenizer = "word"         // runs of letters and digits
 	Whitespace   Tokenizer = "whitespace"   // runs of characters other than white space
 	Prefix       Tokenizer = "prefix"       // all prefixes of words
-	Multilingual Tokenizer = "multilingual" // Unicode words without accents; each ideograph is a word
+	Multilingual Tokenizer = "multilingual" // Unicode words without accents; in some scripts, letters and pairs
 	Code         Tokenizer = "code"         // the words in identifiers such as getUserName and max_size
 )
 

@@ -144,35 +144,44 @@ var defaultWords = sync.OnceValue(func() *text.Analyzer {
 // matchesText reports whether a full-text condition holds for the texts among the values. A phrase
 // must be in a single text. Other conditions look for tokens in all texts together.
 func matchesText(m *api.Match, values []any, of *text.Analyzer) bool {
-	var tokens []string
+	var all []string
 	phrase := anyElement(values, func(v any) bool {
 		s, ok := v.(string)
 		if !ok {
 			return false
 		}
 		here := of.Tokens(nil, s)
-		tokens = append(tokens, here...)
-		if m.Phrase == nil {
-			return false
-		}
-		query := of.Tokens(nil, *m.Phrase)
-		for i := 0; len(query) > 0 && i+len(query) <= len(here); i++ {
-			if slices.Equal(here[i:i+len(query)], query) {
-				return true
-			}
-		}
-		return false
+		all = append(all, here...)
+		return m.Phrase != nil && satisfies(here, of.Phrase(*m.Phrase))
 	})
-	has := func(token string) bool { return slices.Contains(tokens, token) }
+
 	switch {
 	case !ofText(m) || m.Phrase != nil:
 		return phrase
 	case m.TextAny != nil:
-		return slices.ContainsFunc(of.QueryTokens(nil, *m.TextAny), has)
+		return satisfies(all, of.AnyWord(*m.TextAny))
 	default:
-		query := of.QueryTokens(nil, *m.Text)
-		return len(query) > 0 && !slices.ContainsFunc(query, func(token string) bool { return !has(token) })
+		return satisfies(all, of.AllWords(*m.Text))
 	}
+}
+
+// satisfies reports whether tokens have a sequence of each clause.
+func satisfies(tokens []string, q text.Query) bool {
+	occurs := func(s text.Sequence) bool {
+		for i := 0; i+len(s) <= len(tokens); i++ {
+			if slices.Equal(tokens[i:i+len(s)], s) {
+				return true
+			}
+		}
+		return false
+	}
+
+	for _, clause := range q {
+		if !slices.ContainsFunc(clause, occurs) {
+			return false
+		}
+	}
+	return len(q) > 0
 }
 
 func matchesValue(m *api.Match, v any, index api.FieldType) bool {

@@ -35,9 +35,9 @@ type CreateField struct {
 	Collection string          `json:"collection"`
 	Name       string          `json:"name"`
 	Schema     api.FieldSchema `json:"schema"`
-	// StopwordsVersion is the text.StopwordsVersion of the proposer. A replica that applies the
+	// TokensVersion is the text.TokensVersion of the proposer. A replica that applies the
 	// command after an upgrade thus gets the same stale index as one that has applied it before.
-	StopwordsVersion int `json:"stopwords_version,omitempty"`
+	TokensVersion int `json:"stopwords_version,omitempty"`
 	// IfStale limits the command to replacing a stale index with this name and schema. So it cannot
 	// undo what a client has done to the index meanwhile.
 	IfStale bool `json:"if_stale,omitempty"`

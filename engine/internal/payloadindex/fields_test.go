@@ -167,6 +167,47 @@ func TestSlowEvaluationEnds(t *testing.T) {
 	}
 }
 
+// TestBoundsOfRuns is like TestFieldBounds, for texts without spaces between their words.
+func TestBoundsOfRuns(t *testing.T) {
+	t.Parallel()
+	schema := api.FieldSchema{Type: api.FieldText, Params: []byte(`{"tokenizer":"multilingual","min_token_len":2}`)}
+	specs := Specs{mustSpec(t, Meta{Name: "t", Schema: schema, Ready: true})}
+	letters := rapid.RuneFrom([]rune("東京都タワの "))
+
+	rapid.Check(t, func(t *rapid.T) {
+		object := fmt.Appendf(nil, `{"t":[%q,%q]}`,
+			rapid.StringOfN(letters, 0, 40, -1).Draw(t, "first"), rapid.StringOfN(letters, 0, 40, -1).Draw(t, "second"))
+		indexes := newIndexes(specs)
+		indexes.put(t, specs, 0, object)
+
+		for range 20 {
+			query := rapid.StringOfN(letters, 1, 5, -1).Draw(t, "query")
+			match := rapid.SampledFrom([]api.Match{{Text: &query}, {TextAny: &query}, {Phrase: &query}}).Draw(t, "match")
+			filter := &api.Filter{Must: []api.Condition{{Field: &api.FieldCondition{Key: "t", Match: &match}}}}
+
+			compiled, err := payload.NewFilter(filter, specs.Rules, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			want, err := compiled.Matches(payload.View{Payload: object})
+			if err != nil {
+				t.Fatal(err)
+			}
+			b, err := indexes.Evaluate(Question{Filter: filter, Known: specs})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			if b.Sure.Contains(0) && !want || want && b.Possible() == 0 {
+				t.Fatalf("%q on %s is %v, but the index has the bounds %v and %v", query, object, want, b.Sure, b.Maybe)
+			}
+			if match.Text != nil && len([]rune(query)) <= 2 && b.Unsure() > 0 {
+				t.Fatalf("the index alone does not decide %q", query)
+			}
+		}
+	})
+}
+
 // TestUnknownMatch checks that a kind of match which the indexes do not know may hold for every
 // slot.
 func TestUnknownMatch(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/postings"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // bounds are two sets of slots that limit where a condition holds, as far as the payload indexes
@@ -489,22 +490,47 @@ func (e *evaluation) match(x *fieldIndex, m *api.Match) bounds {
 		return e.unknown() // a kind of match that is not handled here yet
 	case x.spec.text == nil:
 		return e.someString(x)
-	case m.Text != nil:
-		return e.allTokens(x, x.spec.text.QueryTokens(nil, *m.Text))
-	case m.TextAny != nil:
-		tokens := x.spec.text.QueryTokens(nil, *m.TextAny)
-		for i := range tokens {
-			tokens[i] = postings.Token(tokens[i])
-		}
-		return exactly(x.postings.Of(tokens...))
-	default:
-		tokens := x.spec.text.Tokens(nil, *m.Phrase)
-		b := e.allTokens(x, tokens)
-		if len(tokens) > 1 {
-			b.sure = e.none // the index does not know the order of the tokens
-		}
-		return b
 	}
+
+	q, _ := payload.TextQuery(m, x.spec.text)
+	return e.textQuery(x, q)
+}
+
+// textQuery returns the bounds of "the tokens of the values satisfy the query".
+func (e *evaluation) textQuery(x *fieldIndex, q text.Query) bounds {
+	if len(q) == 0 {
+		return exactly(e.none)
+	}
+
+	all := e.clause(x, q[0])
+	for _, c := range q[1:] {
+		if all.maybe.IsEmpty() {
+			break
+		}
+		all = and(all, e.clause(x, c))
+	}
+	return all
+}
+
+// clause returns the bounds of "the values have one of the sequences". The index does not know the
+// order of tokens, so it is only sure of sequences with a single token.
+func (e *evaluation) clause(x *fieldIndex, c text.Clause) bounds {
+	var terms []string
+	unordered := roaring.New()
+	for _, sequence := range c {
+		if len(sequence) == 1 {
+			terms = append(terms, postings.Token(sequence[0]))
+		} else {
+			unordered.Or(e.allTokens(x, sequence).maybe)
+		}
+	}
+
+	sure := x.postings.Of(terms...)
+	if unordered.IsEmpty() {
+		return exactly(sure)
+	}
+	unordered.Or(sure)
+	return bounds{sure, unordered}
 }
 
 // someString returns the bounds of a condition that can only hold for strings.
@@ -616,6 +642,9 @@ func (e *evaluation) allTokens(x *fieldIndex, tokens []string) bounds {
 	}
 	all := x.postings.Of(postings.Token(tokens[0]))
 	for _, token := range tokens[1:] {
+		if all.IsEmpty() {
+			break
+		}
 		all.And(x.postings.Of(postings.Token(token)))
 	}
 	return exactly(all)

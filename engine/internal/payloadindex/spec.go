@@ -105,9 +105,7 @@ func (all Specs) Rules(path string) (r payload.Rules) {
 		return r
 	}
 	r.UUIDs, r.Whole = s.Schema.Type == api.FieldUUID, s.Schema.Type == api.FieldInteger
-	if s.text != nil {
-		r.Text = s.text
-	}
+	r.Text = s.text
 	return r
 }
 

@@ -24,14 +24,16 @@ var analyzer = sync.OnceValue(func() *text.Analyzer {
 // termsOf returns the stems of a text and the pairs of neighbouring stems, each once.
 func termsOf(s string) (terms []string) {
 	last := ""
-	analyzer().EachToken(s, func(stem string) bool {
+	for stem := range analyzer().Words(s) {
 		terms = append(terms, stem)
 		if last != "" {
 			terms = append(terms, last+" "+stem)
 		}
 		last = stem
-		return len(terms) < 2*wordsMax
-	})
+		if len(terms) >= 2*wordsMax {
+			break
+		}
+	}
 	slices.Sort(terms)
 	return slices.Compact(terms)
 }

@@ -148,6 +148,12 @@ def uses_multilingual_index(pair, request):
     return any(pair.indexes[path].get("tokenizer") == "multilingual" for path, _ in indexed_fields(pair, request))
 
 
+def folds_punctuation(pair, request):
+    schemas = [pair.indexes[path] for path, _ in indexed_fields(pair, request)]
+    folds = any(schema.get("tokenizer") == "whitespace" and schema.get("ascii_folding") for schema in schemas)
+    return folds and any(not c.isascii() and not c.isalnum() for c in str(request))
+
+
 def uses_other_stopwords(pair, request):
     languages = ("arabic", "basque", "chinese", "hebrew", "slovene")
     return any(pair.indexes[path].get("stopwords") in languages for path, _ in indexed_fields(pair, request))
@@ -309,6 +315,12 @@ DIFFERENCES = [
     ]),
     Difference("The tokenizer `multilingual`", uses_multilingual_index, [
         points("room 102"), index("text", tokenizer="multilingual"), count({"key": "a", "match": {"text": "102"}}),
+    ]),
+    Difference("Chinese, Japanese, Korean and Thai", uses_multilingual_index, [
+        points("환불을 받습니다"), index("text", tokenizer="multilingual"), count({"key": "a", "match": {"text": "환불"}}),
+    ]),
+    Difference("Folding of punctuation", folds_punctuation, [
+        points("it's"), index("text", tokenizer="whitespace", ascii_folding=True), count({"key": "a", "match": {"text": "it’s"}}),
     ]),
     Difference("Other stop words", uses_other_stopwords, [
         points("ampak"), index("text", stopwords="slovene"), count({"key": "a", "match": {"text": "ampak"}}),
