@@ -92,6 +92,24 @@ func TestWordsComeBeforeMeaning(t *testing.T) {
 	})
 }
 
+func TestScoresOfWaitingPassagesDiffer(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, b *documentBench) {
+		b.hold()
+		filler := strings.Repeat(" lorem ipsum", 4)
+		b.add(api.NewDocument{Name: "once", Text: "# refunds" + filler + filler},
+			api.NewDocument{Name: "shorter", Text: "# refunds" + filler},
+			api.NewDocument{Name: "thrice", Text: "# refunds, refunds and refunds" + filler})
+		b.waits(3)
+
+		hits := b.search(api.DocumentQuery{Text: "refunds"})
+		for i, want := range []string{"thrice", "shorter", "once"} {
+			if hits[i].Document != want || i > 0 && hits[i].Score >= hits[i-1].Score {
+				t.Errorf("hit %d is %s with the score %.3f, want %s with a score of its own", i, hits[i].Document, hits[i].Score, want)
+			}
+		}
+	})
+}
+
 // hurried is a context whose time is always used up, but which does not end.
 type hurried struct{ context.Context }
 

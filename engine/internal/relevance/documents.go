@@ -1,9 +1,12 @@
 package relevance
 
 import (
+	"slices"
+
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/internal/payload"
+	"github.com/vectord/vectord/internal/text"
 )
 
 // This file reads the payloads of passages, which package documents writes.
@@ -46,15 +49,56 @@ func (a *analysis) readPassage(root payload.Value, position uint64, old *entry) 
 	revision, _ := root.Get("revision").Text()
 	a.turn = Turn{Session: xxh3.Hash(revision) | 1, Order: position, Passage: true}
 
-	name, _ := root.Get("document").Text()
-	heading, _ := root.Get("heading").Text()
-	text, _ := root.Get("text").Text()
-	all := string(name) + "\n" + string(heading) + "\n" + string(text)
+	name, all := passageTexts(root)
 	a.hash = xxh3.HashStringSeed(all, uint64(len(name))) | 1
 	if a.hash == old.hash {
 		return
 	}
 
 	a.words[fieldText] = wordsOf(all)
-	a.words[fieldName] = wordsOf(string(name))
+	a.words[fieldName] = wordsOf(name)
+}
+
+// passageTexts returns the name of a passage's document, and all text whose words count.
+func passageTexts(root payload.Value) (name, all string) {
+	document, _ := root.Get("document").Text()
+	heading, _ := root.Get("heading").Text()
+	body, _ := root.Get("text").Text()
+	return string(document), string(document) + "\n" + string(heading) + "\n" + string(body)
+}
+
+// The parameters k and b of BM25. With its usual k of 1.2, a full passage that has each word once
+// would get less than half of the meaning, and lose too often against embedded passages.
+const (
+	repeatsForHalf = 0.5
+	lengthShare    = 0.75
+)
+
+// Density says how much a passage is about those words of the question that it has, from 0 to 1. As
+// in BM25, it grows with their repetitions and falls with the passage's length. It reads the
+// passage's payload, because an Index has no counts: only passages without a vector need them.
+func (q *Question) Density(object []byte) float64 {
+	parsed, err := payload.Parse(object)
+	if err != nil {
+		return 0
+	}
+	defer parsed.Close()
+
+	_, all := passageTexts(parsed.Root)
+	repeats := make([]int, len(q.Words))
+	for _, w := range appendWords(nil, all) {
+		if i := slices.Index(q.Words, w); i >= 0 {
+			repeats[i]++
+		}
+	}
+
+	half := repeatsForHalf * (1 - lengthShare + lengthShare*float64(len(all))/text.PassageBytesMax)
+	sum, found := 0.0, 0
+	for _, n := range repeats {
+		if n > 0 {
+			sum += float64(n) / (float64(n) + half)
+			found++
+		}
+	}
+	return sum / float64(max(found, 1))
 }

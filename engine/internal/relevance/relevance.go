@@ -94,6 +94,7 @@ type Evidence struct {
 	Turn       Turn
 	Distance   float32 // from the question's vector, see index.DistanceFunc
 	NoVector   bool    // the text has none, and Distance says nothing
+	Density    float64 // only with NoVector; see Question.Density
 	Words      WordSet
 	Name       WordSet // those of Words that are in the name of a passage's document, or of a speaker
 	Date       float64 // see api.MemoryParts
@@ -182,7 +183,7 @@ type Ranking struct {
 	weights  weights
 	texts    []Scored
 	lenders  int // the first texts
-	// meaningBest is the meaning that a passage without a vector gets if it has the best words.
+	// meaningBest is the most meaning that a passage without a vector can get.
 	meaningBest float64
 }
 
@@ -255,11 +256,11 @@ func (r *Ranking) add(all []Findings) {
 }
 
 // partsOf returns the relevance of a text without its neighbors. A passage that has no vector
-// competes with embedded ones, so its words stand in for its meaning.
+// competes with embedded ones, so its words and their density stand in for its meaning.
 func (r *Ranking) partsOf(e *Evidence) api.MemoryParts {
 	words, meaning := r.weights.of(e.Words), r.question.Scale.meaning(e.Distance)
 	if e.NoVector {
-		meaning = r.meaningBest * words / wordsWeight
+		meaning = r.meaningBest * words / wordsWeight * e.Density
 	}
 	parts := api.MemoryParts{Meaning: meaning, Words: words, Date: e.Date, Length: lengthScore(e.Bytes, meaning)}
 	if e.Turn.Passage {

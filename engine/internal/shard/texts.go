@@ -256,6 +256,13 @@ func (s *Shard) evidence(ctx context.Context, q Search, r relevance.Round, settl
 		if e.NoVector && (!e.Turn.Passage || e.Words == 0 && len(r.Around) == 0) {
 			continue // a memory with a vector of another name, or a passage for which nothing speaks
 		}
+		if e.NoVector && e.Words != 0 {
+			object, err := s.payloadIn(c.slot)
+			if err != nil {
+				return f, err
+			}
+			e.Density = r.Density(object)
+		}
 		e.ID = c.held.id()
 		f.Evidence = append(f.Evidence, e)
 		// The filter and the index may know an earlier point in this slot, or a later one.
