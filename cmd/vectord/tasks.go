@@ -151,14 +151,15 @@ func remark(t *api.Task) string {
 }
 
 type tasksShowCmd struct {
-	Task        api.TaskID `arg:"" help:"Id of the task."`
+	Task        string   `arg:"" help:"Id of the task, or its idempotency key."`
+	Queue       selector `help:"Look only in this queue, because others may have the same key." placeholder:"NAME"`
 	listFlags   `embed:""`
 	serverFlags `embed:""`
 }
 
 // Run prints the task, its traceback, attempts, steps, answers and log, and why its agents got it.
 func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
-	task, err := server.Tasks().Get(s.Ctx, c.Task)
+	task, err := findTask(s, server, c.Task, string(c.Queue))
 	if err != nil {
 		return err
 	}
@@ -179,16 +180,25 @@ func (c *tasksShowCmd) Run(s *session, server *client.Client) error {
 	if err := c.showAttempts(s, task.Attempts); err != nil {
 		return err
 	}
-	if err := c.showSteps(s, server, &task); err != nil {
+
+	err = c.showDetails(s, server, &task)
+	if client.StatusOf(err) == http.StatusForbidden {
+		return nil // a customer's token sees no steps or logs, and one for single queues no other agents
+	}
+	return err
+}
+
+// showDetails prints the steps, the log and the decisions. A token that may not read one of them
+// may not read the later ones either.
+func (c *tasksShowCmd) showDetails(s *session, server *client.Client, task *api.Task) error {
+	if err := c.showSteps(s, server, task); err != nil {
 		return err
 	}
-	if err := c.showLog(s, server); err != nil {
+	if err := c.showLog(s, server, task.ID); err != nil {
 		return err
 	}
-	decisions, err := server.Tasks().Decisions(s.Ctx, c.Task)
-	if client.StatusOf(err) == http.StatusForbidden { // a token for single queues may not see other agents
-		return nil
-	}
+
+	decisions, err := server.Tasks().Decisions(s.Ctx, task.ID)
 	if err != nil || len(decisions) == 0 {
 		return err
 	}
@@ -248,7 +258,6 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 	if task.Steps == 0 {
 		return nil
 	}
-	fmt.Fprintln(s.Stdout, "\nSteps:")
 	list := c.listing(s, "STEP", "KIND", "STATUS", "ATTEMPT", "CHILD", "ERROR")
 	var answered []int
 	for page := (api.StepList{WithoutResults: true}); ; {
@@ -275,23 +284,24 @@ func (c *tasksShowCmd) showSteps(s *session, server *client.Client, task *api.Ta
 		}
 		page.After = next
 		if next == 0 {
+			fmt.Fprintln(s.Stdout, "\nSteps:")
 			if err := list.end(""); err != nil {
 				return err
 			}
-			return c.showAnswers(s, server, answered)
+			return c.showAnswers(s, server, task.ID, answered)
 		}
 	}
 }
 
 // showAnswers prints the questions with the given step numbers and their answers, in full. It reads
 // each of them on its own, because the results of the other steps may be large.
-func (c *tasksShowCmd) showAnswers(s *session, server *client.Client, numbers []int) error {
+func (c *tasksShowCmd) showAnswers(s *session, server *client.Client, id api.TaskID, numbers []int) error {
 	for _, n := range numbers {
 		only := api.StepList{After: n - 1}
 		if n < api.MaxSteps {
 			only.Known = []api.StepRange{{From: n + 1, To: api.MaxSteps}}
 		}
-		steps, _, err := server.Tasks().Steps(s.Ctx, c.Task, only)
+		steps, _, err := server.Tasks().Steps(s.Ctx, id, only)
 		if err == nil && len(steps) > 0 { // a rerun may have removed the step
 			fmt.Fprintf(s.Stdout, "\nAnswer to %q:\n", steps[0].Name)
 			err = fieldsOf(s, struct {
@@ -308,8 +318,8 @@ func (c *tasksShowCmd) showAnswers(s *session, server *client.Client, numbers []
 	return nil
 }
 
-func (c *tasksShowCmd) showLog(s *session, server *client.Client) error {
-	logs, err := server.Tasks().Logs(s.Ctx, c.Task)
+func (c *tasksShowCmd) showLog(s *session, server *client.Client, id api.TaskID) error {
+	logs, err := server.Tasks().Logs(s.Ctx, id)
 	if len(logs.Lines) > 0 {
 		fmt.Fprintln(s.Stdout, "\nLog:")
 	}
