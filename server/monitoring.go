@@ -60,6 +60,11 @@ func (a *monitoringAPI) getMetrics(r *request) (err error) {
 // the leader knows which agents are active. If it does not answer soon, this node says what it
 // knows.
 func (a *monitoringAPI) getOverview(r *request) error {
+	offset, err := r.params.integer("offset", 0, math.MaxInt32, 0)
+	if err != nil {
+		return err
+	}
+
 	c := a.cluster
 	if c != nil && !c.Leading() {
 		answered, err := forward(r, func(ctx context.Context, request []byte) ([]byte, error) {
@@ -71,7 +76,7 @@ func (a *monitoringAPI) getOverview(r *request) error {
 			return err
 		}
 	}
-	of := monitor.Source{Engine: a.engine, Readers: a.readers,
+	of := monitor.Source{Engine: a.engine, Readers: a.readers, Offset: int(offset),
 		MayRead: func(collection string) bool { return r.caller.May(permissionRead, collection) }}
 	if tasks := a.scheduler; tasks != nil {
 		of.Scheduler = r.caller.Scheduler(tasks)

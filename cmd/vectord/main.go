@@ -57,7 +57,8 @@ type commands struct {
 	Config       string           `help:"YAML file with settings; also $$VECTORD_CONFIG." placeholder:"FILE"`
 	PrintVersion kong.VersionFlag `name:"version" help:"Print the version."`
 
-	Serve serveCmd `cmd:"" group:"start" help:"Start a server."`
+	Serve  serveCmd  `cmd:"" group:"start" help:"Start a server."`
+	Status statusCmd `cmd:"" group:"start" help:"Show whether a server is healthy, what it holds, and where its console is."`
 
 	Memories memoriesCmd `cmd:"" group:"memories" help:"Add, list, find and delete what agents remember."`
 	MCP      mcpCmd      `cmd:"" group:"memories" name:"mcp" help:"Give a coding assistant a memory, by the Model Context Protocol."`

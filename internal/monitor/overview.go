@@ -16,9 +16,10 @@ import (
 
 // Limits of an overview. Pages in browsers ask for it again and again, so it must stay cheap.
 const (
-	collectionsMax = 1_000 // in the response, in the order of their names
-	queuesMax      = 1_000
-	warningsMax    = 50
+	// OverviewPage is how many collections and how many queues a response has, in the order of their
+	// names.
+	OverviewPage = 1_000
+	warningsMax  = 50
 
 	// OverviewTimeout is how long an overview waits for other nodes. The shards of a distributed
 	// collection may need several times as long before they give up.
@@ -32,6 +33,8 @@ type Source struct {
 	Engine    Engine
 	MayRead   func(collection string) bool
 	Scheduler backend.Scheduler // shows only the queues that the caller may read; nil: there are no tasks
+	// Offset is how many collections and how many queues the overview skips.
+	Offset int
 	// Node is the node that answers. nil: the caller may not read the whole server.
 	Node *Node
 	// Nodes is the cluster, as Node sees it. nil: there is none, or the caller may not see it.
@@ -65,14 +68,15 @@ func Summarize(ctx context.Context, s Source) Overview {
 	}
 	names := slices.DeleteFunc(s.Engine.Collections(), func(name string) bool { return !s.MayRead(name) })
 	o.CollectionsTotal = len(names)
-	o.Collections = s.collections(ctx, names[:min(len(names), collectionsMax)])
+	o.Collections = s.collections(ctx, pageOf(names, s.Offset))
 	for i := range o.Collections {
 		w.addCollection(&o.Collections[i])
 	}
 	if s.Scheduler != nil {
 		queues, _ := s.Scheduler.Queues().List(ctx) // a scheduler has both lists in memory
 		o.QueuesTotal = len(queues)
-		for i := range queues[:min(len(queues), queuesMax)] {
+		queues = pageOf(queues, s.Offset)
+		for i := range queues {
 			o.Queues = append(o.Queues, queueOf(&queues[i]))
 			w.addQueue(&queues[i])
 		}
@@ -89,6 +93,11 @@ func Summarize(ctx context.Context, s Source) Overview {
 	}
 	o.Warnings = w.sorted()
 	return o
+}
+
+func pageOf[T any](all []T, offset int) []T {
+	rest := all[min(offset, len(all)):]
+	return rest[:min(len(rest), OverviewPage)]
 }
 
 // collections summarizes collections. If the shards of some of them do not answer in time, their
@@ -198,14 +207,19 @@ func (w *warnings) add(level WarningLevel, path, format string, values ...any) {
 
 // sorted returns the warnings, errors first, but at most warningsMax.
 func (w *warnings) sorted() []Warning {
+	SortWarnings(w.list)
+	return w.list[:min(len(w.list), warningsMax)]
+}
+
+// SortWarnings puts errors first, and otherwise keeps the order.
+func SortWarnings(list []Warning) {
 	errors := func(a Warning) int {
 		if a.Level == LevelError {
 			return 0
 		}
 		return 1
 	}
-	slices.SortStableFunc(w.list, func(a, b Warning) int { return errors(a) - errors(b) })
-	return w.list[:min(len(w.list), warningsMax)]
+	slices.SortStableFunc(list, func(a, b Warning) int { return errors(a) - errors(b) })
 }
 
 func (w *warnings) addCollection(c *Collection) {

@@ -26,14 +26,19 @@ func of(ctx context.Context, e backend.Engine) Overview {
 func TestOverviewIsBounded(t *testing.T) {
 	e := oracle.New()
 	config := api.DefaultCollectionConfig(2, api.Dot)
-	for i := range collectionsMax + 2 {
+	for i := range OverviewPage + 2 {
 		if err := e.CreateCollection(t.Context(), fmt.Sprintf("c%05d", i), config); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := of(t.Context(), e); got.CollectionsTotal != collectionsMax+2 || len(got.Collections) != collectionsMax ||
+	if got := of(t.Context(), e); got.CollectionsTotal != OverviewPage+2 || len(got.Collections) != OverviewPage ||
 		got.Collections[7].Name != "c00007" {
 		t.Errorf("%d of %d collections", len(got.Collections), got.CollectionsTotal)
+	}
+
+	second := Source{Engine: e, MayRead: func(string) bool { return true }, Readers: new(sync.WaitGroup), Offset: OverviewPage}
+	if got := Summarize(t.Context(), second).Collections; len(got) != 2 || got[0].Name != "c01000" {
+		t.Errorf("the second page has %d collections, want the last 2", len(got))
 	}
 }
 

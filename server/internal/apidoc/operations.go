@@ -64,7 +64,7 @@ var operations = map[string]operation{
 	"GET /metrics":       {tag: tagService, summary: "Metrics in the text format of Prometheus", bare: plainContentType},
 	"GET /openapi.json":  {tag: tagService, summary: "This description", result: "Description", bare: jsonContentType},
 	"GET /access":        {tag: tagService, own: true, summary: "What the sent key or token permits; never refuses", result: "Access"},
-	"GET /overview":      {tag: tagService, own: true, summary: "State of everything that the caller may read, with warnings", result: "Overview"},
+	"GET /overview":      {tag: tagService, own: true, summary: "State of everything that the caller may read, with warnings", params: "overview_offset", result: "Overview"},
 	"GET /models":        {tag: tagService, own: true, summary: "The models that turn texts into vectors", result: "TextModels"},
 	"GET /history":       {tag: tagService, own: true, summary: "Measurements of this node: each second for 10 minutes, and each minute for a day", params: "since_time", result: "History"},
 	"GET /searches/slow": {tag: tagService, own: true, summary: "The slowest searches of the last hour on this node", params: "slow_limit", result: "SlowSearches"},
