@@ -51,8 +51,8 @@ func lookUpRole(r rune) role {
 	return roleEnd
 }
 
-// commonRoles caches lookUpRole for the Basic Multilingual Plane, because searching Unicode's tables
-// takes as long as all other work on a run.
+// commonRoles caches lookUpRole for the Basic Multilingual Plane, because searching Unicode's
+// tables takes as long as all other work on a run.
 var commonRoles = sync.OnceValue(func() []role {
 	roles := make([]role, 1<<16)
 	for r := range roles {
