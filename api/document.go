@@ -34,6 +34,10 @@ const (
 	FileSourceKey   = "vectord_source" // a hash of the folder that it was imported from
 )
 
+// CitationKey is the key of the metadata by which applications that read passages as points, such as
+// Open WebUI, cite a source. Imports and uploads set it to the document's name, unless it has a value.
+const CitationKey = "source"
+
 // NewDocument is a text to store under a name.
 type NewDocument struct {
 	Name   string         `json:"name"` // such as the path of a file

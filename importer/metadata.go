@@ -20,8 +20,8 @@ import (
 // frontMatterBytesMax bounds the front matter that becomes metadata, which each passage copies.
 const frontMatterBytesMax = 8 << 10
 
-// setMetadata gives the document of a file its metadata: its source, its time and its front matter.
-// If it returns an error, only the front matter is missing.
+// setMetadata gives the document of a file its metadata: its source, its time, a citation and its
+// front matter. If it returns an error, only the front matter is missing.
 func setMetadata(d *api.NewDocument, from source, modified time.Time) (err error) {
 	fields := map[string]json.RawMessage{}
 	if passages.FormatOf(d) == api.FormatMarkdown {
@@ -29,10 +29,19 @@ func setMetadata(d *api.NewDocument, from source, modified time.Time) (err error
 			fields = map[string]json.RawMessage{}
 		}
 	}
+	if !hasCitation(fields) {
+		fields[api.CitationKey], _ = json.Marshal(d.Name) // every string has a JSON form
+	}
 	fields[sourceKey] = fmt.Appendf(nil, "%q", from.id())
 	fields[api.FileModifiedKey] = modifiedJSON(modified)
 	d.Metadata, _ = json.Marshal(fields) // all values are valid JSON
 	return err
+}
+
+// hasCitation reports whether the user's own metadata name a source.
+func hasCitation(fields map[string]json.RawMessage) bool {
+	value := string(fields[api.CitationKey])
+	return value != "" && value != "null"
 }
 
 func modifiedJSON(t time.Time) []byte { return fmt.Appendf(nil, "%q", t.UTC().Format(time.RFC3339)) }

@@ -2,6 +2,7 @@ package importer
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -36,8 +37,17 @@ func (im *tableImport) documentOf(r table.Row) api.NewDocument {
 			metadata = append(append(metadata, members...), ',')
 		}
 	}
+
+	name := im.rowPrefix(r.File) + r.Key
+	var columns map[string]json.RawMessage
+	_ = json.Unmarshal(r.Payload, &columns) // a row may have no other columns
+	if _, cited := columns[api.CitationKey]; !cited {
+		citation, _ := json.Marshal(name) // every string has a JSON form
+		metadata = fmt.Appendf(metadata, "%q:%s,", api.CitationKey, citation)
+	}
+
 	metadata = fmt.Appendf(metadata, "%q:%q}", sourceKey, im.sources[r.File])
-	return api.NewDocument{Name: im.rowPrefix(r.File) + r.Key, Text: r.Text, Format: api.FormatText, Metadata: metadata}
+	return api.NewDocument{Name: name, Text: r.Text, Format: api.FormatText, Metadata: metadata}
 }
 
 // checkSources keeps a table from replacing the documents of another one with the same file name.

@@ -17,8 +17,11 @@ import (
 
 // sourceVersionOf returns the source version for the document of a file.
 func sourceVersionOf(f folder.File, from source) string {
-	return hashOfPath(fmt.Sprintf("%s\x00%s\x00%s", programVersion(), from.id(), f.Version()))
+	return hashOfPath(fmt.Sprintf("%s\x00%d\x00%s\x00%s", programVersion(), metadataVersion, from.id(), f.Version()))
 }
+
+// metadataVersion grows when setMetadata changes. Builds without a commit have one programVersion.
+const metadataVersion = 2
 
 // programVersion is in each source version, because another program may extract another text.
 var programVersion = sync.OnceValue(func() string {
