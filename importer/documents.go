@@ -66,7 +66,11 @@ func (o *Options) importDocuments(s *session) error {
 	}
 	im := o.newDocumentImport(s, nil)
 	stored := &storedFiles{im: im, connect: sync.OnceValues(o.connect), versions: map[string]map[string]string{}}
-	files, prefixes, err := o.listFiles(s.Ctx, func(prefix string, f folder.File) bool {
+	names, err := o.newNamer(s.Ctx, stored.connect)
+	if err != nil {
+		return err
+	}
+	files, prefixes, err := names.listFiles(s.Ctx, func(prefix string, f folder.File) bool {
 		return !o.DryRun && stored.has(prefix, f)
 	})
 	if err != nil {
@@ -92,13 +96,18 @@ func (o *Options) importDocuments(s *session) error {
 	if err := EnsureTextCollection(s.Ctx, im.server, o.Collection, s.Stderr); err != nil {
 		return err
 	}
-	if err := im.checkSources(documents, prefixes, o.Prefix != ""); err != nil {
+	if err := im.checkSources(documents, prefixes, o.Prefix); err != nil {
 		return err
 	}
-	o.rememberFolders()
+	names.rememberFolders()
 
 	begin := time.Now()
-	if err := im.storeAll(im.skipUnchanged(documents)); err != nil {
+	changed := im.skipUnchanged(documents)
+	err = im.storeAll(changed)
+	if err == nil {
+		err = im.dropFormerNames(documents, changed, o.Prefix)
+	}
+	if err != nil {
 		return fmt.Errorf("%w (after %s; run the same command to continue)", err, terminal.Counted(im.total(), "document"))
 	}
 
@@ -118,9 +127,9 @@ func (o *Options) importDocuments(s *session) error {
 
 	im.summarize(time.Since(begin))
 	im.advise()
-	im.noteLeftovers(prefixes, documents)
+	im.noteRenamed(prefixes)
 	if o.Watch {
-		return o.watch(s, im.server, files)
+		return names.watch(s, im.server, files)
 	}
 	return im.outcome()
 }
@@ -147,7 +156,7 @@ func (o *Options) dryRunDocuments(im *documentImport, files, documents []folder.
 	if err != nil {
 		return err
 	}
-	if err := im.checkSources(documents, prefixes, o.Prefix != ""); err != nil {
+	if err := im.checkSources(documents, prefixes, o.Prefix); err != nil {
 		return err
 	}
 	if err := im.pruneFiles(files, prefixes, true); err != nil {
@@ -159,12 +168,11 @@ func (o *Options) dryRunDocuments(im *documentImport, files, documents []folder.
 // listFiles returns all files that the arguments name, and the prefixes of the names in their
 // folders. A name does not depend on the current directory. listFiles does not open a file in a
 // folder if isStored reports that it is stored as it is.
-func (o *Options) listFiles(ctx context.Context,
+func (n *namer) listFiles(ctx context.Context,
 	isStored func(prefix string, f folder.File) bool) (files []folder.File, prefixes []string, err error) {
-	known := o.folders()
-	for _, arg := range o.Files {
-		selection := folder.Selection{All: o.All}
-		if err := selection.Exclude(arg, o.Exclude); err != nil {
+	for _, arg := range n.Files {
+		selection := folder.Selection{All: n.All}
+		if err := selection.Exclude(arg, n.Exclude); err != nil {
 			return nil, nil, fmt.Errorf("--exclude: %w", err)
 		}
 		absolute, err := filepath.Abs(arg)
@@ -172,31 +180,34 @@ func (o *Options) listFiles(ctx context.Context,
 			return nil, nil, err
 		}
 
-		if isFolder(arg) {
-			prefix := o.prefixOf(absolute)
-			if prefix == "." || prefix == "/" {
-				return nil, nil, fmt.Errorf("%s: give --prefix a name for its documents", arg)
+		if s, ok := n.folders[absolute]; ok && isFolder(arg) {
+			root := arg
+			if s.Dir != absolute { // one of them has a link
+				root = s.Dir
 			}
-			selection.IsText = func(f folder.File) bool { return isStored(prefix+"/", f) }
-			files = append(files, selection.List(arg, prefix)...)
-			prefixes = append(prefixes, prefix+"/")
+			selection.IsText = func(f folder.File) bool { return isStored(s.Prefix, f) }
+			files = append(files, selection.List(root, strings.TrimSuffix(s.Prefix, "/"))...)
+			prefixes = append(prefixes, s.Prefix)
 			continue
 		}
 
-		f := selection.Single(arg, path.Join(o.Prefix, filepath.Base(absolute)))
-		if err := o.checkSingleFile(arg, f); err != nil {
+		f := selection.Single(arg, path.Join(n.Prefix, filepath.Base(absolute)))
+		if err := n.checkSingleFile(arg, f); err != nil {
 			return nil, nil, err
 		}
-		if o.Prefix == "" {
-			if err := o.placeInFolder(ctx, &f, absolute, known); err != nil {
+		if n.Prefix == "" {
+			if err := n.placeInFolder(ctx, &f, absolute); err != nil {
 				return nil, nil, err
 			}
 		}
 		files = append(files, f)
 	}
 
-	if o.Prune && len(prefixes) == 0 {
+	if n.Prune && len(prefixes) == 0 {
 		return nil, nil, errors.New("--prune needs a folder, or a table of texts")
+	}
+	if len(prefixes) > 1 {
+		files = withoutInnerNames(files, n.Prefix)
 	}
 	files, err = distinct(files)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"path"
@@ -16,49 +17,108 @@ import (
 	"github.com/vectord/vectord/internal/terminal"
 )
 
-// prefixOf returns the beginning of the names in a folder, without a final slash. dir is absolute.
-func (o *Options) prefixOf(dir string) string {
-	return path.Clean(cmp.Or(o.Prefix, filepath.Base(dir)))
+// A file has one document in a collection, and the outermost imported folder decides its name. An
+// import of a file or an inner folder therefore looks for such a folder, which is the job of a
+// namer. An import of an outer folder takes over the earlier documents; see renames.go.
+
+// namer chooses the names for the arguments of one import. It asks the server once for each folder.
+type namer struct {
+	*Options
+	client  func() (*client.Client, error)
+	offline bool                // a dry run has not reached the server
+	folders map[string]source   // the folders among the arguments, by their absolute paths
+	imports map[string][]source // the imports of folders, by their real paths; this one among them
 }
 
-// folders returns the folders among the arguments, by their real paths.
-func (o *Options) folders() map[string][]source {
-	all := map[string][]source{}
+// newNamer names the folders among the arguments.
+func (o *Options) newNamer(ctx context.Context, server func() (*client.Client, error)) (*namer, error) {
+	n := &namer{Options: o, client: server, folders: map[string]source{}, imports: map[string][]source{}}
+	given := map[string][]source{}
 	for _, arg := range o.Files {
-		if dir, err := filepath.Abs(arg); err == nil && isFolder(arg) { // listFiles reports the error
-			resolved, s := folder.WithoutLinks(dir), source{dir, o.prefixOf(dir) + "/"}
-			all[resolved] = append(all[resolved], s)
+		if !isFolder(arg) {
+			continue
 		}
+		dir, err := filepath.Abs(arg)
+		if err != nil {
+			return nil, err
+		}
+
+		s := source{dir, path.Clean(cmp.Or(o.Prefix, filepath.Base(dir))) + "/"}
+		if s.Prefix == "./" || s.Prefix == "//" {
+			return nil, fmt.Errorf("%s: give --prefix a name for its documents", arg)
+		}
+		if o.Prefix == "" {
+			if s, err = n.inOuterFolder(ctx, s); err != nil {
+				return nil, err
+			}
+		}
+
+		resolved := folder.WithoutLinks(dir)
+		n.folders[dir], given[resolved] = s, append(given[resolved], s)
 	}
-	return all
+
+	maps.Copy(n.imports, given)
+	return n, nil
 }
 
 // rememberFolders notes the imported folders in the user's cache. The sources of their documents
 // are not enough, because a single file with a --prefix has the same source as its whole folder.
 // A folder has a note for each prefix. Notes name no collection, because that may have aliases.
-func (o *Options) rememberFolders() {
-	for dir, sources := range o.folders() {
-		for _, s := range sources {
-			s.remember(hashOfPath(dir), s.id())
-		}
+func (n *namer) rememberFolders() {
+	for dir, s := range n.folders {
+		s.remember(hashOfPath(folder.WithoutLinks(dir)), s.id())
 	}
 }
 
+// inOuterFolder returns a folder as a part of an imported folder around it, if that import has
+// stored some of its files. Otherwise the folder keeps its own name: the outer import may skip it,
+// and would then prune its documents.
+func (n *namer) inOuterFolder(ctx context.Context, own source) (source, error) {
+	dir, below := filepath.Dir(own.Dir), filepath.Base(own.Dir)+"/"
+	for dir != filepath.Dir(dir) {
+		imports, err := n.importsOf(ctx, dir)
+		if err != nil {
+			return source{}, err
+		}
+
+		var covering []source
+		for _, outer := range imports {
+			covers, err := n.hasDocumentsOf(ctx, outer.inner(below))
+			if err != nil {
+				return source{}, err
+			}
+			if covers {
+				covering = append(covering, outer)
+			}
+		}
+		if len(covering) > 0 {
+			outer, err := onlyName(covering, dir, below)
+			return outer.inner(below), err
+		}
+
+		dir, below = filepath.Dir(dir), filepath.Base(dir)+"/"+below
+	}
+	return own, nil
+}
+
+// inner returns the source of a folder inside of s. below is its relative path, with a final slash.
+func (s source) inner(below string) source {
+	return source{filepath.Join(s.Dir, below), s.Prefix + below}
+}
+
 // placeInFolder gives a single file the name and the source that it has in the nearest imported
-// folder, if there is one. known caches the results of importedAs.
-func (o *Options) placeInFolder(ctx context.Context, f *folder.File, absolute string, known map[string][]source) (err error) {
+// folder, if there is one.
+func (n *namer) placeInFolder(ctx context.Context, f *folder.File, absolute string) error {
 	// A link to the file itself keeps its own name, because that decides the format.
 	parent := filepath.Dir(absolute)
 	for _, dir := range slices.Compact([]string{parent, folder.WithoutLinks(parent)}) {
 		for below := filepath.Base(absolute); dir != filepath.Dir(dir); {
-			resolved := folder.WithoutLinks(dir)
-			if _, ok := known[resolved]; !ok {
-				if known[resolved], err = o.importedAs(ctx, resolved); err != nil {
-					return err
-				}
+			imports, err := n.importsOf(ctx, dir)
+			if err != nil {
+				return err
 			}
-			if len(known[resolved]) > 0 {
-				s, err := onlyName(known[resolved], dir, below)
+			if len(imports) > 0 {
+				s, err := onlyName(imports, dir, below)
 				if there := filepath.Join(s.Dir, below); there != absolute { // one of them has a link
 					f.Path = there
 				}
@@ -86,58 +146,94 @@ func onlyName(imports []source, dir, below string) (source, error) {
 	return imports[0], nil
 }
 
-// importedAs returns the notes of a folder whose documents the collection has. dir is a real path.
-func (o *Options) importedAs(ctx context.Context, dir string) (imports []source, _ error) {
-	cached, _ := sourceCacheFile(hashOfPath(dir))
-	notes, _ := os.ReadDir(cached) // most folders have none
-	for _, note := range notes {
-		s, ok := sourceNamed(hashOfPath(dir), note.Name())
-		if !ok || !SameFile(s.Dir, dir) {
+// importsOf returns the sources under which the collection has documents of a folder.
+func (n *namer) importsOf(ctx context.Context, dir string) (imports []source, _ error) {
+	resolved := folder.WithoutLinks(dir)
+	if known, ok := n.imports[resolved]; ok {
+		return known, nil
+	}
+
+	// An import without --prefix is found also if the cache is gone.
+	notes := notesOf(resolved)
+	candidates := notes
+	if plain := (source{dir, filepath.Base(dir) + "/"}); !slices.Contains(notes, plain) {
+		candidates = append(slices.Clone(notes), plain)
+	}
+
+	for _, s := range candidates {
+		stored, err := n.hasDocumentsOf(ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		presumed := n.offline && slices.Contains(notes, s)
+		if !stored && !presumed {
 			continue
 		}
-		switch has, err := o.hasDocumentsOf(ctx, s); {
-		case err != nil && o.DryRun: // which needs no server
-			return []source{s}, nil
-		case err != nil:
-			return nil, err
-		case has:
-			imports = append(imports, s)
+
+		// The documents of deleted files may have stayed behind when an outer folder took over.
+		if s.Prefix == filepath.Base(s.Dir)+"/" {
+			if s, err = n.inOuterFolder(ctx, s); err != nil {
+				return nil, err
+			}
 		}
+		imports = append(imports, s)
 	}
+
+	n.imports[resolved] = imports
 	return imports, nil
 }
 
-func (o *Options) hasDocumentsOf(ctx context.Context, s source) (bool, error) {
-	server, err := o.connect()
+// notesOf returns what rememberFolders has noted for a folder. dir is a real path.
+func notesOf(dir string) (sources []source) {
+	cached, _ := sourceCacheFile(hashOfPath(dir))
+	notes, _ := os.ReadDir(cached) // most folders have none
+	for _, note := range notes {
+		if s, ok := sourceNamed(hashOfPath(dir), note.Name()); ok && SameFile(s.Dir, dir) {
+			sources = append(sources, s)
+		}
+	}
+	return sources
+}
+
+// hasDocumentsOf reports whether the collection has a document of a source. A dry run needs no
+// server, so it sets n.offline instead of failing.
+func (n *namer) hasDocumentsOf(ctx context.Context, s source) (bool, error) {
+	request := api.DocumentList{Prefix: s.Prefix}
+	if n.offline || request.Check() != nil { // no document can have such a name
+		return false, nil
+	}
+
+	found, err := n.findDocumentOf(ctx, s, request)
+	switch {
+	case client.StatusOf(err) == http.StatusNotFound: // the import creates the collection
+		return false, nil
+	case err != nil && n.DryRun:
+		n.offline = true
+		return false, nil
+	}
+	return found, err
+}
+
+// findDocumentOf reads the pages of a list until it meets a document of the source.
+func (n *namer) findDocumentOf(ctx context.Context, s source, request api.DocumentList) (found bool, err error) {
+	from, err := sourceOfFile(folder.File{Path: filepath.Join(s.Dir, "any"), Name: s.Prefix + "any"})
 	if err != nil {
 		return false, err
 	}
-	stored, err := ListDocuments(ctx, server, o.Collection, s.Prefix)
-	if err != nil && client.StatusOf(err) != http.StatusNotFound {
+	server, err := n.client()
+	if err != nil {
 		return false, err
 	}
-	from, err := sourceOfFile(folder.File{Path: filepath.Join(s.Dir, "any"), Name: s.Prefix + "any"})
-	return slices.ContainsFunc(stored, func(d api.DocumentInfo) bool { return sourceIn(d.Metadata) == from.id() }), err
-}
 
-// noteSingles mentions the files that were imported alone before their folder. No later import
-// updates their first documents.
-func (im *documentImport) noteSingles(files []folder.File, stored func() []api.DocumentInfo) {
-	added := map[string][]folder.File{} // by their names without a folder
-	for _, f := range files {
-		if _, old := im.before[f.Name]; !old && path.Base(f.Name) != f.Name && !slices.Contains(im.failed, f.Path) {
-			added[path.Base(f.Name)] = append(added[path.Base(f.Name)], f)
+	for {
+		page, err := server.Documents().List(ctx, n.Collection, request)
+		if err != nil {
+			return false, err
 		}
-	}
-	if len(added) == 0 {
-		return
-	}
-	for _, d := range stored() {
-		for _, f := range added[d.Name] {
-			if SameFile(f.Path, LocalFile(d.Name, d.Metadata)) {
-				fmt.Fprintf(im.Stdout, "an earlier import has stored %s without its folder; to drop that copy, run: %s\n",
-					terminal.Printable(f.Name), commandLine(im.url, "documents delete", im.collection, d.Name))
-			}
+		found = slices.ContainsFunc(page.Documents, func(d api.DocumentInfo) bool { return sourceIn(d.Metadata) == from.id() })
+		if found || page.Next == "" {
+			return found, nil
 		}
+		request.After, request.Limit = page.Next, api.MaxDocumentList
 	}
 }

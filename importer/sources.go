@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
@@ -176,9 +175,9 @@ func nameUpTo(d api.DocumentInfo, local string) (name string, ok bool) {
 }
 
 // checkSources keeps files from replacing the documents of another folder with the same name (see
-// takeOver). prefixGiven says that the user has chosen the prefix. checkSources sets im.owned,
-// im.before and im.existing.
-func (im *documentImport) checkSources(files []folder.File, prefixes []string, prefixGiven bool) error {
+// takeOver). givenPrefix is the user's --prefix. checkSources sets im.owned, im.before and
+// im.existing.
+func (im *documentImport) checkSources(files []folder.File, prefixes []string, givenPrefix string) error {
 	byName := make(map[string]folder.File, len(files))
 	own := map[string]bool{}         // the ids of the files' sources
 	scopes := slices.Clone(prefixes) // the prefixes of folders, and the names of single files
@@ -195,6 +194,7 @@ func (im *documentImport) checkSources(files []folder.File, prefixes []string, p
 	im.owned = maps.Clone(own)
 	im.before = map[string]stamp{}
 	im.existing = map[string]api.DocumentInfo{}
+	former := formerNamesOf(files, givenPrefix)
 	for _, scope := range scopes {
 		stored, err := im.list(scope)
 		if err != nil {
@@ -205,11 +205,33 @@ func (im *documentImport) checkSources(files []folder.File, prefixes []string, p
 			im.existing[d.Name] = d
 		}
 
-		if err := im.takeOver(overlapIn(scope, stored, own), byName, prefixGiven); err != nil {
+		// The documents of an inner folder with the same name, as in shop/shop, only get new names.
+		others := slices.DeleteFunc(slices.Clone(stored), func(d api.DocumentInfo) bool {
+			_, renamed := former.fileOf(d)
+			return renamed
+		})
+		if err := im.takeOver(overlapIn(scope, others, own), byName, givenPrefix != ""); err != nil {
 			return err
 		}
 	}
+
+	im.noteUploads(files)
 	return nil
+}
+
+// noteUploads mentions the documents that the files replace although no import has stored them.
+func (im *documentImport) noteUploads(files []folder.File) {
+	var names []string
+	for _, f := range files {
+		if d, exists := im.existing[f.Name]; exists && sourceIn(d.Metadata) == "" {
+			names = append(names, f.Name)
+		}
+	}
+
+	if len(names) > 0 {
+		fmt.Fprintf(im.Stderr, "replacing %s that an upload or a program has stored, such as %s\n",
+			terminal.Counted(len(names), "document"), terminal.Printable(names[0]))
+	}
 }
 
 // overlap describes the documents that other sources have stored where the import will store its
@@ -319,18 +341,8 @@ func (im *documentImport) mayPrune(d api.DocumentInfo) bool {
 	return !hasFileElsewhere
 }
 
-// noteLeftovers mentions copies of the imported files that the collection has under other names.
-func (im *documentImport) noteLeftovers(prefixes []string, files []folder.File) {
-	stored := sync.OnceValue(func() []api.DocumentInfo {
-		all, _ := im.list("") // this is only advice
-		return all
-	})
-	im.noteRenamed(prefixes, stored)
-	im.noteSingles(files, stored)
-}
-
 // noteRenamed mentions the documents of a folder that has probably become one of the imported ones.
-func (im *documentImport) noteRenamed(prefixes []string, stored func() []api.DocumentInfo) {
+func (im *documentImport) noteRenamed(prefixes []string) {
 	// After a folder was renamed, all its documents are new, but the server has vectors for them.
 	created := im.stored[api.DocumentCreated]
 	allNew := created > 0 && created == im.total()
@@ -339,7 +351,8 @@ func (im *documentImport) noteRenamed(prefixes []string, stored func() []api.Doc
 		return
 	}
 
-	for _, d := range stored() {
+	stored, _ := im.list("") // this is only advice
+	for _, d := range stored {
 		top, _, inFolder := strings.Cut(d.Name, "/")
 		if !inFolder || slices.Contains(prefixes, top+"/") {
 			continue
@@ -353,8 +366,9 @@ func (im *documentImport) noteRenamed(prefixes []string, stored func() []api.Doc
 		}
 
 		prefix := terminal.ShellWord(terminal.Printable(top + "/"))
+		command := "documents delete --prefix=" + prefix + " --collection=" + terminal.ShellWord(terminal.Printable(im.collection))
 		fmt.Fprintf(im.Stdout, "the collection still has the documents of %s, a folder that is gone; if you have renamed it, run: %s\n",
-			prefix, commandLine(im.url, "documents delete --prefix="+prefix, im.collection))
+			prefix, commandLine(im.url, command))
 		return
 	}
 }

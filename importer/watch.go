@@ -24,19 +24,19 @@ const (
 
 // watcher keeps the documents of folders up to date.
 type watcher struct {
-	*Options
+	*namer
 	*session
 	server *client.Client
 	known  map[string]folder.File // by name: the files as they were when they were last read
 }
 
 // watch follows the folders until the session ends. It gets the files that were just imported.
-func (o *Options) watch(s *session, server *client.Client, imported []folder.File) error {
-	w := &watcher{Options: o, session: s, server: server, known: documentsByName(imported)}
+func (n *namer) watch(s *session, server *client.Client, imported []folder.File) error {
+	w := &watcher{namer: n, session: s, server: server, known: documentsByName(imported)}
 	fmt.Fprintln(s.Stderr, "watching for changes; Ctrl-C ends that")
 	for pause, said := watchInterval, ""; service.Sleep(s.Ctx, pause) == nil; {
 		begin := time.Now()
-		files, prefixes, err := o.listFiles(s.Ctx, w.isStored)
+		files, prefixes, err := n.listFiles(s.Ctx, w.isStored)
 		pause = max(watchInterval, watchPauseFactor*time.Since(begin))
 		if err == nil {
 			err = w.update(files, prefixes)

@@ -67,10 +67,11 @@ func (m *Manager) Passages(ctx context.Context, collection, project string, q ap
 }
 
 // Read reads a document by the name that Passages returns for it. The project's own document comes
-// before one of no project. The caller checks the permission.
+// before one of no project. It also takes the stored name of such a document, which lists show. The
+// caller checks the permission.
 func (m *Manager) Read(ctx context.Context, collection, project string, r api.DocumentRange) (api.DocumentText, error) {
 	own, name := m.DocumentName(collection, project, ""), r.Name
-	r.Name = own + name
+	r.Name = own + strings.TrimPrefix(name, own)
 	t, err := m.ReadDocument(ctx, collection, r)
 	if own != "" && api.KindOf(err) == api.KindNotFound && !strings.HasPrefix(name, api.AnyProjectPrefix) {
 		r.Name = name

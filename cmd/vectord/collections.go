@@ -235,7 +235,7 @@ func (c *collectionsDeleteCmd) Run(s *session, server *client.Client) error {
 		return err
 	}
 	if !deleted {
-		return fmt.Errorf("there is no collection %q", c.Collection)
+		return api.Errorf(api.KindNotFound, "there is no collection %q", c.Collection)
 	}
 	_, err = fmt.Fprintln(s.Stdout, "deleted")
 	return err

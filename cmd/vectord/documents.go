@@ -18,16 +18,24 @@ type documentsCmd struct {
 	Delete documentsDeleteCmd `cmd:"" help:"Delete documents, but not their files."`
 }
 
+// documentsFlag names the collection of a command for documents.
+type documentsFlag struct {
+	Collection string `help:"Collection with the documents." short:"c" default:"documents" placeholder:"NAME"`
+}
+
 type documentsListCmd struct {
-	Collection  string `arg:"" help:"Collection with the documents."`
-	Prefix      string `help:"Only documents whose names begin with this." placeholder:"TEXT"`
-	listFlags   `embed:""`
-	serverFlags `embed:""`
+	documentsFlag `embed:""`
+	Prefix        string `help:"Only documents whose names begin with this." placeholder:"TEXT"`
+	listFlags     `embed:""`
+	serverFlags   `embed:""`
 }
 
 // Run prints the documents.
 func (c *documentsListCmd) Run(s *session, server *client.Client) error {
 	all, err := importer.ListDocuments(s.Ctx, server, c.Collection, c.Prefix)
+	if c.Collection == api.DefaultDocumentCollection && api.KindOf(err) == api.KindNotFound {
+		err = nil // the first document creates it
+	}
 	list := c.listing(s, "DOCUMENT", "PASSAGES", "BYTES")
 	for i := 0; i < len(all) && err == nil; i++ {
 		err = list.add(all[i], all[i].Name, all[i].Passages, all[i].Bytes)
@@ -50,17 +58,17 @@ func noteTenants(s *session, server *client.Client, collection string) {
 	info, _ := server.Collections().Info(s.Ctx, collection) // without it, there is just no note
 	for _, index := range info.Fields {
 		if index.IsTenant() {
-			fmt.Fprintf(s.Stderr, "note: for the documents of a tenant, name %s or use its token\n", api.OfTenant(collection, "TENANT"))
+			fmt.Fprintf(s.Stderr, "note: for the documents of a tenant, give --collection %s or use its token\n", api.OfTenant(collection, "TENANT"))
 			return
 		}
 	}
 }
 
 type documentsDeleteCmd struct {
-	Collection  string   `arg:"" help:"Collection with the documents."`
-	Names       []string `arg:"" optional:"" help:"Names of the documents."`
-	Prefix      string   `help:"Instead of names: all documents of this folder, as their names begin." placeholder:"FOLDER"`
-	serverFlags `embed:""`
+	documentsFlag `embed:""`
+	Names         []string `arg:"" optional:"" help:"Names of the documents."`
+	Prefix        string   `help:"Instead of names: all documents of this folder, as their names begin." placeholder:"FOLDER"`
+	serverFlags   `embed:""`
 }
 
 // Validate refuses an unclear selection. kong calls it.

@@ -3,11 +3,13 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os"
 	"reflect"
 	"slices"
 
 	"github.com/alecthomas/kong"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer"
 	"github.com/vectord/vectord/importer/qdrant"
 
@@ -20,7 +22,7 @@ type importCmd struct {
 	FromAPIKey     string   `help:"API key of this server." placeholder:"KEY" name:"from-api-key" setting:""`
 	FromAPIKeyFile string   `help:"File with that key in its first line." placeholder:"FILE" name:"from-api-key-file" setting:""`
 	serverFlags    `embed:""`
-	Collection     string `help:"Collection to load into; with --from-qdrant the collection to copy, default: all."`
+	Collection     string `help:"Collection to load into, default for documents: documents. With --from-qdrant the collection to copy, default: all." short:"c" placeholder:"NAME"`
 	Create         bool   `help:"Create the collection if it does not exist."`
 	Distance       string `help:"With --create: cosine (the default), euclid, dot or manhattan." placeholder:"NAME"`
 	Batch          int    `help:"Points per request. Not for texts." default:"256"`
@@ -54,7 +56,7 @@ type columnFlags struct {
 func (importCmd) Help() string {
 	return `Examples:
 
-    vectord import ./handbook --collection handbook
+    vectord import README.md ./handbook
     vectord import ./notes --collection notes --exclude 'drafts/' --watch
     vectord import embeddings.npy --collection papers --create --distance cosine
     vectord import part-*.parquet --collection shop --dry-run
@@ -90,8 +92,12 @@ func (c *importCmd) Validate() error {
 		return errors.New(`expected "<files> ..." or --from-qdrant`)
 	case c.DryRun && (c.Watch || c.Wait):
 		return errors.New("--dry-run cannot be given together with --watch or --wait")
-	case c.Collection == "":
-		return errors.New("missing flags: --collection=STRING")
+	case c.Collection == "" && !c.options().ReadsDocuments():
+		const reason = "tables and vectors need --collection"
+		if _, err := os.Stat(c.Files[0]); err != nil { // it may be a misspelt document
+			return fmt.Errorf("%w; %s", err, reason)
+		}
+		return errors.New(reason)
 	}
 	return nil
 }
@@ -119,6 +125,10 @@ var flagsForDocuments = []string{"collection", "create", "dry-run", "prefix", "p
 // AfterApply refuses the flags that an import would ignore. kong calls it.
 func (c *importCmd) AfterApply(line *kong.Context) error {
 	documents := c.options().ReadsDocuments()
+	if documents && c.Collection == "" {
+		c.Collection = api.DefaultDocumentCollection
+	}
+
 	for _, step := range line.Path {
 		if step.Flag == nil || step.Resolved {
 			continue

@@ -77,11 +77,11 @@ func TestImportDocuments(t *testing.T) {
 		"3 new, 0 changed, 0 unchanged; embedded 4 of 4", at("book"))
 	load(exitOK, "1 new", at("book2"))
 	f(exitOK, `^0\.\d\d  book/shop/rules.md:1  Refunds\n      # Refunds\n      Return the parcel, and we pay you back.\n$`,
-		"search", "c", "how do I get my money?", "--limit", "1")
-	f(exitOK, "yard.\ufffd", "search", "c", "where", "to", "park")
-	f(exitOK, `^{"document":"book/lunch.html",[^\n]*"heading":"Canteen"[^\n]*\n$`, "search", "c", "money", "--prefix", "book/l", "--json")
-	f(exitOK, "^no passages\n$", "search", "c", "money", "--min-score", "9")
-	f(exitOK, `begins with "shop/"; the first one is "book`, "search", "c", "money", "--prefix", "shop/")
+		"search", "-c", "c", "how do I get my money?", "--limit", "1")
+	f(exitOK, "yard.\ufffd", "search", "-c", "c", "where", "to", "park")
+	f(exitOK, `^{"document":"book/lunch.html",[^\n]*"heading":"Canteen"[^\n]*\n$`, "search", "-c", "c", "money", "--prefix", "book/l", "--json")
+	f(exitOK, "^no passages\n$", "search", "-c", "c", "money", "--min-score", "9")
+	f(exitOK, `begins with "shop/"; the first one is "book`, "search", "-c", "c", "money", "--prefix", "shop/")
 
 	// A file that fails neither stops the import nor loses its document.
 	write("book/shop/rules.md", refunds+"Fridays.\n")
@@ -110,9 +110,9 @@ func TestImportDocuments(t *testing.T) {
 	_, err := testserver.Client(t, url).Documents().Delete(t.Context(), "c", []string{"app/main.txt"})
 	testutil.Must(t, err)
 
-	f(exitOK, "\n[0-9a-f-]+\n$", "memories", "add", "notes", "likes trains", "--user", "ada", "--pinned")
-	f(exitOK, "found no documents.*memories search", "search", "notes", "trains")
-	f(exitOK, "likes trains.*ada +pinned", "memories", "list", "notes", "--user", "ada")
+	f(exitOK, "\n[0-9a-f-]+\n$", "memories", "add", "-c", "notes", "likes trains", "--user", "ada", "--pinned")
+	f(exitOK, "found no documents.*memories search", "search", "-c", "notes", "trains")
+	f(exitOK, "likes trains.*ada +pinned", "memories", "list", "-c", "notes", "--user", "ada")
 	f(exitOK, "\nc +[a-z]+ +9 +384 Cosine .*\nnotes +[a-z]+ +1 ", "collections", "list")
 	f(exitOK, "points +9\n.*indexes +document", "collections", "show", "c")
 	f(exitOK, `"hnsw_config"`, "collections", "show", "c", "--json")
@@ -142,10 +142,10 @@ func TestFoldersWithOneName(t *testing.T) {
 	u.load(exitOK, "1 new", "club/notes", "--prefix", "notes/club")
 	u.load(exitOK, "^1 document in", "home/notes", "--prune")
 	testutil.Must(t, os.Rename("home/notes", "home/lists"))
-	u.load(exitOK, "run: vectord documents delete --prefix=notes/ --url "+u.url+" c\n", "home/lists")
-	u.run(exitOK, "^deleted 2 documents\n$", "documents", "delete", "c", "--prefix", "notes")
-	u.run(exitError, "no such documents", "documents", "delete", "c", "--prefix", "list")
-	u.run(exitOK, "^DOCUMENT[^\n]*\nlists/todo.md +1 +9\ntodo.md +1 +9\n$", "documents", "list", "c")
+	u.load(exitOK, "run: vectord documents delete --prefix=notes/ --collection=c --url "+u.url+"\n", "home/lists")
+	u.run(exitOK, "^deleted 2 documents\n$", "documents", "delete", "-c", "c", "--prefix", "notes")
+	u.run(exitError, "no such documents", "documents", "delete", "-c", "c", "--prefix", "list")
+	u.run(exitOK, "^DOCUMENT[^\n]*\nlists/todo.md +1 +9\n$", "documents", "list", "-c", "c")
 }
 
 func TestHitsOpenAndAreRead(t *testing.T) {
@@ -154,22 +154,22 @@ func TestHitsOpenAndAreRead(t *testing.T) {
 	u.write("deep/notes/a.md", text)
 	u.write("deep/notes/b.md", "# Two\nA kettle.")
 	u.load(exitOK, "2 new", "deep/notes", "--prefix", "mine")
-	u.run(exitOK, `  deep/notes/[ab].md:\d .*\(also in deep/notes/[ab].md:\d\)\n$`, "search", "c", "kettle", "--limit", "1")
+	u.run(exitOK, `  mine/[ab].md:\d .*\(also in mine/[ab].md:\d\)\n +\(opens as deep/notes/[ab].md:\d\)\n$`, "search", "-c", "c", "kettle", "--limit", "1")
 	t.Chdir("deep/notes")
-	u.run(exitOK, `^\S+  a.md:4  Two\n +# One.*first\n +> # Two\n +> A kettle.\n +# Three\n +third\n$`,
-		"search", "c", "kettle", "--limit", "1", "--prefix", "a.md", "--around", "1")
-	u.run(exitOK, "kettle", "search", "c", "kettle", "--prefix", ".")
-	u.run(exitOK, "^# Three.*fourth\n$", "read", "c", "a.md:11")
+	u.run(exitOK, `^\S+  mine/a.md:4  Two\n +# One.*first\n +> # Two\n +> A kettle.\n +# Three\n +third\n +\(opens as a.md:4\)\n$`,
+		"search", "-c", "c", "kettle", "--limit", "1", "--prefix", "a.md", "--around", "1")
+	u.run(exitOK, "kettle", "search", "-c", "c", "kettle", "--prefix", ".")
+	u.run(exitOK, "^# Three.*fourth\n$", "read", "-c", "c", "a.md:11")
 	_, err := testserver.Client(t, u.url).Documents().Store(t.Context(), "c",
 		[]api.NewDocument{{Name: "a.md", Text: "another"}, {Name: "book", Pages: []string{"one", "", "three"}}}, api.DocumentOptions{})
 	testutil.Must(t, err)
-	u.run(exitOK, "^three\n+$", "read", "c", "book", "--page", "3")
-	u.run(exitError, "no text on page 2", "read", "c", "book", "--page", "2")
-	u.run(exitOK, "^"+text+"$", "read", "c", "a.md")
-	u.run(exitOK, "^# Four\nfourth\n$", "read", "c", "mine/a.md", "--from", "4")
-	u.run(exitError, `no document "c.md"`, "read", "c", "c.md")
+	u.run(exitOK, "^three\n+$", "read", "-c", "c", "book", "--page", "3")
+	u.run(exitError, "no text on page 2", "read", "-c", "c", "book", "--page", "2")
+	u.run(exitOK, "^"+text+"$", "read", "-c", "c", "a.md")
+	u.run(exitOK, "^# Four\nfourth\n$", "read", "-c", "c", "mine/a.md", "--from", "4")
+	u.run(exitError, `no document "c.md"`, "read", "-c", "c", "c.md")
 	testutil.Must(t, os.Remove("a.md"))
-	u.run(exitOK, "  mine/a.md:", "search", "c", "fourth")
+	u.run(exitOK, "  mine/a.md:", "search", "-c", "c", "fourth")
 }
 
 func TestSearchFilters(t *testing.T) {
@@ -182,7 +182,7 @@ func TestSearchFilters(t *testing.T) {
 	u.load(exitOK, "skipped 1 excluded.*c.md: filters do not see its front matter.*3 new", "n", "--exclude", "old")
 	f := func(want string, flags ...string) {
 		t.Helper()
-		_, stdout, stderr := invoke(t, []string{"VECTORD_URL=" + u.url}, append([]string{"search", "c", "budget"}, flags...)...)
+		_, stdout, stderr := invoke(t, []string{"VECTORD_URL=" + u.url}, append([]string{"search", "-c", "c", "budget"}, flags...)...)
 		got := regexp.MustCompile(`Budget \w`).FindAllString(stdout, -1)
 		slices.Sort(got)
 		if strings.ReplaceAll(strings.Join(got, ""), "Budget ", "") != want {
@@ -193,14 +193,14 @@ func TestSearchFilters(t *testing.T) {
 	f("BC", "--where", "tags!=work")
 	f("A", "--where", "year=2020", "--where", "draft=true")
 	f("B", "--where", "year==2021", "--where", "zip=0123", "--where", `zip="0123"`, "--where", "at=2025-03-01")
-	u.run(exitOK, "the keys at, draft, ", "search", "c", "budget", "--where", "tag=work")
+	u.run(exitOK, "the keys at, draft, ", "search", "-c", "c", "budget", "--where", "tag=work")
 	f("A", "--where", "year<2020.5")
 	f("A", "--where", "due date <= 2024-05-01")
 	f("", "--where", "due date>2024-05-01")
 	f("B", "--until", "2001-02-03")
 	f("AC", "--since", "2001-02-04")
-	u.run(exitUsage, "needs a number or a date", "search", "c", "x", "--where", "year<soon")
-	u.run(exitUsage, "is no date", "search", "c", "x", "--since", "today")
+	u.run(exitUsage, "needs a number or a date", "search", "-c", "c", "x", "--where", "year<soon")
+	u.run(exitUsage, "is no date", "search", "-c", "c", "x", "--since", "today")
 }
 
 func TestWatch(t *testing.T) {
@@ -215,7 +215,7 @@ func TestWatch(t *testing.T) {
 	says("watching")
 	u.write("n/a.md", "Apples and plums.")
 	says("stored n/a.md")
-	u.run(exitOK, "^Apples and plums.\n$", "read", "c", "n/a.md")
+	u.run(exitOK, "^Apples and plums.\n$", "read", "-c", "c", "n/a.md")
 	testutil.Must(t, os.Rename("n", "away"))
 	says("trying again")
 	testutil.Must(t, os.Rename("away/b.md", "away/c.md"))
@@ -234,5 +234,5 @@ func TestImportAdvises(t *testing.T) {
 	u.write("shop/b.txt", "ห้ามสูบบุหรี่")
 	u.write("shop/c.txt", "No smoking.")
 	u.load(exitOK, "cannot read the Thai script of 2 documents", "shop", "--wait")
-	u.run(exitOK, `^\S+  shop/a.txt`, "search", "c", "ขอคืนเงินได้ภายในกี่วัน")
+	u.run(exitOK, `^\S+  shop/a.txt`, "search", "-c", "c", "ขอคืนเงินได้ภายในกี่วัน")
 }

@@ -307,7 +307,7 @@ func TestMigrationKeepsTheModel(t *testing.T) {
 	}
 	fill(from, "Cosine")
 	f(exitOK, "1 points copied", "import", "--from-qdrant", from)
-	f(exitError, "computes other vectors", "search", "c", "tea")
+	f(exitError, "computes other vectors", "search", "-c", "c", "tea")
 
 	intoEmpty := func(distance string, wantCode int, want string) {
 		t.Helper()

@@ -220,13 +220,14 @@ func TestImportOfTexts(test *testing.T) {
 	t.expect(exitError, `line 4, column "text": there is no text`, "import", faq, "--collection", "faq")
 	t.expect(exitOK, "2 documents", "import", faq, "--collection", "faq", "--skip-bad-rows", filepath.Join(t.dir, "1"))
 	t.expect(exitOK, "2 unchanged", "import", faq, "--collection", "faq", "--skip-bad-rows", filepath.Join(t.dir, "2"))
-	t.expect(exitOK, "faq.csv#8", "search", "faq", "may I bring a pet?", "--limit", "1")
+	t.expect(exitOK, "faq.csv#8", "search", "-c", "faq", "may I bring a pet?", "--limit", "1")
 
 	// Documents survive an export.
 	file := filepath.Join(t.dir, "faq.parquet")
 	t.expect(exitOK, "", "export", file, "--collection", "faq")
 	t.expect(exitOK, "", "import", file, "--collection", "copy", "--create")
-	t.expect(exitOK, `"team":"office"`, "search", "copy", "may I bring a pet?", "--limit", "1", "--json")
+	t.expect(exitOK, `"source":"faq.csv#8"`, "search", "-c", "copy", "may I bring a pet?", "--limit", "1", "--json")
+	t.expect(exitOK, `"team":"office"`, "search", "-c", "copy", "may I bring a pet?", "--limit", "1", "--json")
 
 	// A row is gone, and another one is there twice.
 	faq = t.file("faq.csv", "id,text\n8,Dogs are welcome.\n8,Cats are welcome.\n")
@@ -242,7 +243,7 @@ func TestImportOfTexts(test *testing.T) {
 	again(exitOK, "deleted faq.csv#7\n1 document in", "--prune")
 	t.file("faq.csv", "id,text\n8,\n")
 	again(exitError, "all rows are bad", "--text", "text", "--prune", "--skip-bad-rows", filepath.Join(t.dir, "3"))
-	t.expect(exitOK, "faq.csv#8", "search", "faq", "cats")
+	t.expect(exitOK, "faq.csv#8", "search", "-c", "faq", "cats")
 
 	// Another table has the same file name.
 	t.dir = t.TempDir()
@@ -430,7 +431,7 @@ func TestImportOfExport(test *testing.T) {
 	f("notes", `{"vectors":{"size":2,"distance":"Cosine"}}`, "memories", `
 		{"id":1,"text":"Prefers trains.","vector":[1,0],"scope":{"user_id":"ada"},"pinned":true,"metadata":{"a":[1]}},
 		{"id":2,"text":"Is in Oslo.","vector":[0,1],"scope":{"user_id":"ada"},"ttl_seconds":86400}`)
-	t.expect(exitOK, "pinned", "memories", "list", "notes.parquet", "--user", "ada")
+	t.expect(exitOK, "pinned", "memories", "list", "-c", "notes.parquet", "--user", "ada")
 }
 
 // constantEndpoint starts an embedding endpoint that returns the same vector for every text.

@@ -21,10 +21,9 @@ func TestColumnsStayAligned(t *testing.T) {
 func TestMemoryListsSayWhatTheyLeaveOut(test *testing.T) {
 	t := newImportTest(test)
 	t.expect(exitOK, "", "collections", "create", "memories", "--dim=256")
-	t.expect(exitOK, "--all lists the messages", "memories", "list")
-	t.expect(exitOK, "", "memories", "add", "memories", "tea")
-	t.expect(exitOK, "", "memories", "add", "memories", "coffee")
+	t.expect(exitOK, "", "memories", "add", "tea")
+	t.expect(exitOK, "", "memories", "add", "coffee")
 	t.expect(exitOK, "--limit 0 lists all", "memories", "list", "--limit=1")
 	t.expect(exitOK, "tea", "memories", "list", "--limit=0")
-	t.expect(exitError, "has no memory 7", "memories", "show", "memories", "7")
+	t.expect(exitError, "has no memory 7", "memories", "show", "7")
 }

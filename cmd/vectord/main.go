@@ -33,10 +33,10 @@ const (
 const description = `Agents that remember and survive a crash, with one binary and no account.
 
     vectord serve      # on 127.0.0.1:6333, with its data in ./data
-    vectord memories add memories "Ada is vegan" --user ada
-    vectord memories search memories "what does she eat?" --user ada
-    vectord import ./handbook --collection handbook
-    vectord search handbook "how do I get a refund?"
+    vectord memories add "Ada is vegan" --user ada
+    vectord memories search "what does she eat?" --user ada
+    vectord import ./handbook
+    vectord search "how do I get a refund?"
     vectord tasks list`
 
 // groups are the headings of the help. They appear in the order of their commands.
@@ -147,7 +147,7 @@ func execute(s *session, args, environ []string) int {
 	if interrupted && err.Error() == context.Canceled.Error() { // there is nothing else to say
 		err = errors.New("interrupted")
 	}
-	fmt.Fprintln(s.Stderr, "vectord:", describeError(command, err))
+	fmt.Fprintln(s.Stderr, "vectord:", describeError(command, err)+adviseOnCollection(s.Ctx, command, err))
 	if interrupted {
 		return exitInterrupted
 	}

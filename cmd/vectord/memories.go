@@ -17,8 +17,8 @@ import (
 
 // memoriesCmd has the commands for memories.
 type memoriesCmd struct {
-	Add    memoriesAddCmd    `cmd:"" help:"Store a memory, and print its id."`
-	List   memoriesListCmd   `cmd:"" help:"List memories, the newest first."`
+	Add    memoriesAddCmd    `cmd:"" help:"Store a memory, and print its id. A missing collection is created."`
+	List   memoriesListCmd   `cmd:"" help:"List memories and the messages of conversations, the newest first."`
 	Search memoriesSearchCmd `cmd:"" help:"Find memories by their meaning."`
 	Show   memoriesShowCmd   `cmd:"" help:"Show a memory and all memories that it has replaced."`
 	Forget memoriesForgetCmd `cmd:"" help:"Delete memories."`
@@ -26,11 +26,16 @@ type memoriesCmd struct {
 
 // Help is shown by memories --help.
 func (memoriesCmd) Help() string {
-	return `Clients and coding assistants keep their memories in the collection "memories", unless they name another.
+	return `These commands, the clients and coding assistants use the collection "memories", unless you name another.
 
-    vectord memories add memories "Ada is vegan" --user ada
-    vectord memories search memories "what does she eat?" --user ada
-    vectord memories list --all`
+    vectord memories add "Ada is vegan" --user ada
+    vectord memories search "what does she eat?" --user ada
+    vectord memories list --collection notes`
+}
+
+// memoriesFlag names the collection of a command for memories.
+type memoriesFlag struct {
+	Collection string `help:"Collection with the memories." short:"c" default:"memories" placeholder:"NAME"`
 }
 
 // scopeFlags select the memories of a user, an agent, a session or a run.
@@ -61,7 +66,11 @@ func (l *listing) addMemory(m *api.Memory, score *float64) error {
 	if m.SupersededBy != nil {
 		state = "replaced by " + string(m.SupersededBy.AppendJSON(nil))
 	}
-	cells := []any{*m.ID, m.Text, age(api.Timestamp(m.Created / 1000)), m.Scope.UserID, m.Scope.AgentID, state}
+	text := m.Text
+	if m.Kind == api.MemoryMessage && m.Role != "" {
+		text = m.Role + ": " + text
+	}
+	cells := []any{*m.ID, text, age(api.Timestamp(m.Created / 1000)), m.Scope.UserID, m.Scope.AgentID, state}
 	if score != nil {
 		cells = slices.Insert(cells, 1, any(twoDecimals(*score)))
 	}
@@ -69,16 +78,16 @@ func (l *listing) addMemory(m *api.Memory, score *float64) error {
 }
 
 type memoriesAddCmd struct {
-	Collection  string   `arg:"" help:"Collection for the memory. It is created if it does not exist."`
-	Text        string   `arg:"" help:"What to remember."`
-	User        selector `help:"The user to whom it belongs." placeholder:"ID"`
-	Agent       selector `help:"The agent to which it belongs." placeholder:"ID"`
-	Session     selector `help:"The session to which it belongs." placeholder:"ID"`
-	RunID       selector `help:"The run to which it belongs." placeholder:"ID" name:"run"`
-	Kind        string   `help:"A fact (semantic), an event (episodic), or how to do something (procedural)." enum:"semantic,episodic,procedural" default:"semantic"`
-	Importance  *float64 `help:"From 0 to 1; default: 0.5." placeholder:"N"`
-	Pinned      bool     `help:"The memory never ages or expires."`
-	serverFlags `embed:""`
+	memoriesFlag `embed:""`
+	Text         string   `arg:"" help:"What to remember."`
+	User         selector `help:"The user to whom it belongs." placeholder:"ID"`
+	Agent        selector `help:"The agent to which it belongs." placeholder:"ID"`
+	Session      selector `help:"The session to which it belongs." placeholder:"ID"`
+	RunID        selector `help:"The run to which it belongs." placeholder:"ID" name:"run"`
+	Kind         string   `help:"A fact (semantic), an event (episodic), or how to do something (procedural)." enum:"semantic,episodic,procedural" default:"semantic"`
+	Importance   *float64 `help:"From 0 to 1; default: 0.5." placeholder:"N"`
+	Pinned       bool     `help:"The memory never ages or expires."`
+	serverFlags  `embed:""`
 }
 
 // Run stores the memory.
@@ -100,11 +109,12 @@ func (c *memoriesAddCmd) Run(s *session, server *client.Client) error {
 }
 
 type memoriesListCmd struct {
-	Collection  string `arg:"" help:"Collection with the memories; default: memories." default:"memories"`
-	Limit       int    `help:"Maximum number of memories; 0 means all." default:"20"`
-	scopeFlags  `embed:""`
-	All         bool `help:"List replaced memories and the messages of conversations too."`
-	serverFlags `embed:""`
+	memoriesFlag `embed:""`
+	Limit        int `help:"Maximum number of memories; 0 means all." default:"20"`
+	scopeFlags   `embed:""`
+	All          bool `help:"List replaced memories too."`
+	NoMessages   bool `help:"Leave out the messages of conversations."`
+	serverFlags  `embed:""`
 }
 
 // Run prints the memories.
@@ -115,7 +125,10 @@ func (c *memoriesListCmd) Run(s *session, server *client.Client) error {
 	list, after := c.listing(s, "MEMORY", "TEXT", "AGE", "USER", "AGENT", "STATE"), ""
 	for left := cmp.Or(c.Limit, math.MaxInt); left > 0; {
 		page, err := server.Memories().List(s.Ctx, c.Collection, api.MemoryList{Scope: c.scope(), AllUsers: c.User == "", IncludeSuperseded: &c.All,
-			IncludeMessages: c.All, Limit: min(left, api.MaxMemories), After: after})
+			IncludeMessages: !c.NoMessages, Limit: min(left, api.MaxMemories), After: after})
+		if c.Collection == api.DefaultMemoryCollection && api.KindOf(err) == api.KindNotFound {
+			break // the first memory creates it
+		}
 		if err != nil {
 			return err
 		}
@@ -129,11 +142,7 @@ func (c *memoriesListCmd) Run(s *session, server *client.Client) error {
 		}
 		left -= len(page.Memories)
 	}
-	none := "no memories"
-	if !c.All {
-		none += "; --all lists the messages of conversations too"
-	}
-	if err := list.end(none); err != nil {
+	if err := list.end("no memories"); err != nil {
 		return err
 	}
 	if after != "" && !c.JSON {
@@ -143,11 +152,11 @@ func (c *memoriesListCmd) Run(s *session, server *client.Client) error {
 }
 
 type memoriesSearchCmd struct {
-	Collection  string `arg:"" help:"Collection with the memories."`
-	Limit       int    `help:"Maximum number of memories." default:"20"`
-	scopeFlags  `embed:""`
-	Text        string `arg:"" help:"What to look for."`
-	serverFlags `embed:""`
+	memoriesFlag `embed:""`
+	Limit        int `help:"Maximum number of memories." default:"20"`
+	scopeFlags   `embed:""`
+	Text         string `arg:"" help:"What to look for."`
+	serverFlags  `embed:""`
 }
 
 // Run prints the nearest memories.
@@ -169,10 +178,10 @@ func (c *memoriesSearchCmd) Run(s *session, server *client.Client) error {
 }
 
 type memoriesShowCmd struct {
-	Collection  string `arg:"" help:"Collection with the memory."`
-	ID          string `arg:"" help:"Id of the memory."`
-	listFlags   `embed:""`
-	serverFlags `embed:""`
+	memoriesFlag `embed:""`
+	ID           string `arg:"" help:"Id of the memory."`
+	listFlags    `embed:""`
+	serverFlags  `embed:""`
 }
 
 // Run prints the memory, and then those that it has replaced.
@@ -208,13 +217,13 @@ func (c *memoriesShowCmd) Run(s *session, server *client.Client) error {
 }
 
 type memoriesForgetCmd struct {
-	Collection  string   `arg:"" help:"Collection with the memories."`
-	IDs         []string `arg:"" optional:"" help:"Ids of the memories." name:"id"`
-	History     bool     `help:"Delete what they have replaced too."`
-	User        selector `help:"Instead of ids: all memories and messages of this user, also pinned ones." placeholder:"ID"`
-	Agent       selector `help:"With --user: only those of this agent or project." placeholder:"ID"`
-	Session     selector `help:"With --user: only this session, with its facts." placeholder:"ID"`
-	serverFlags `embed:""`
+	memoriesFlag `embed:""`
+	IDs          []string `arg:"" optional:"" help:"Ids of the memories." name:"id"`
+	History      bool     `help:"Delete what they have replaced too."`
+	User         selector `help:"Instead of ids: all memories and messages of this user, also pinned ones." placeholder:"ID"`
+	Agent        selector `help:"With --user: only those of this agent or project." placeholder:"ID"`
+	Session      selector `help:"With --user: only this session, with its facts." placeholder:"ID"`
+	serverFlags  `embed:""`
 }
 
 // Validate refuses a selection that is not clear. kong calls it.

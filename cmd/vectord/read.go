@@ -15,21 +15,21 @@ import (
 )
 
 type readCmd struct {
-	Collection  string `arg:"" help:"Collection with the document."`
-	Name        string `arg:"" help:"Name of the document, or the path of its file. With :LINE, the passages around that line."`
-	Page        int    `help:"Only this page." placeholder:"N" xor:"from,to"`
-	From        int    `help:"Position of the first passage, as search --json shows it; default: 1." placeholder:"N" xor:"from"`
-	To          int    `help:"Position of the last passage; default: the end." placeholder:"N" xor:"to"`
-	serverFlags `embed:""`
+	documentsFlag `embed:""`
+	Name          string `arg:"" help:"Name of the document, or the path of its file. With :LINE, the passages around that line."`
+	Page          int    `help:"Only this page." placeholder:"N" xor:"from,to"`
+	From          int    `help:"Position of the first passage, as search --json shows it; default: 1." placeholder:"N" xor:"from"`
+	To            int    `help:"Position of the last passage; default: the end." placeholder:"N" xor:"to"`
+	serverFlags   `embed:""`
 }
 
 // Help is shown by read --help.
 func (readCmd) Help() string {
 	return `Examples:
 
-    vectord read handbook handbook/policies/shop.docx
-    vectord read handbook handbook/policies/shop.md:6
-    vectord read handbook handbook/manual.pdf --page 12
+    vectord read handbook/policies/shop.docx
+    vectord read handbook/policies/shop.md:6
+    vectord read handbook/manual.pdf --page 12
 
 It prints the text that searches see, for example without the tags of a web page. search --around shows the text around each hit.`
 }
@@ -58,7 +58,7 @@ func (c *readCmd) Run(s *session, server *client.Client) error {
 
 var withLine = regexp.MustCompile(`^(.+):(\d{1,9})$`)
 
-// selection returns the passages to read. A path comes before a name, because search prints paths.
+// selection returns the passages to read. A path comes before a name, as search shows both.
 func (c *readCmd) selection(s *session, server *client.Client) (r api.DocumentRange, err error) {
 	r = api.DocumentRange{Name: importer.NameOfPath(s.Ctx, server, c.Collection, c.Name), From: c.From, To: c.To}
 	exists := func() error {

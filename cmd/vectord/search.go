@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -17,34 +18,39 @@ import (
 )
 
 type searchCmd struct {
-	Collection  string   `arg:"" help:"Collection with the documents."`
-	Question    []string `arg:"" help:"What to look for."`
-	Limit       int      `help:"Maximum number of passages." default:"3"`
-	Prefix      string   `help:"Only documents in this folder, or whose names begin with this." placeholder:"TEXT"`
-	Since       string   `help:"Only files that were changed on this day or later, such as 2025-03-01." placeholder:"DATE"`
-	Until       string   `help:"Only files that were last changed on this day or before." placeholder:"DATE"`
-	Where       []string `help:"Only documents with this front matter or metadata, such as tags=work or year>=2020; repeat it for several." placeholder:"CONDITION" sep:"none"`
-	Around      int      `help:"Also show this many passages before and after each one." placeholder:"N"`
-	MinScore    *float64 `help:"Only passages with at least this score." placeholder:"SCORE"`
-	listFlags   `embed:""`
-	serverFlags `embed:""`
+	documentsFlag `embed:""`
+	Question      []string `arg:"" help:"What to look for."`
+	Limit         int      `help:"Maximum number of passages." default:"3"`
+	Prefix        string   `help:"Only documents in this folder, or whose names begin with this." placeholder:"TEXT"`
+	Since         string   `help:"Only files that were changed on this day or later, such as 2025-03-01." placeholder:"DATE"`
+	Until         string   `help:"Only files that were last changed on this day or before." placeholder:"DATE"`
+	Where         []string `help:"Only documents with this front matter or metadata, such as tags=work or year>=2020; repeat it for several." placeholder:"CONDITION" sep:"none"`
+	Around        int      `help:"Also show this many passages before and after each one." placeholder:"N"`
+	MinScore      *float64 `help:"Only passages with at least this score." placeholder:"SCORE"`
+	listFlags     `embed:""`
+	serverFlags   `embed:""`
 }
 
 // Help is shown by search --help.
 func (searchCmd) Help() string {
 	return `Examples:
 
-    vectord import ./handbook --collection handbook
-    vectord search handbook "how do I get a refund?"
-    vectord search handbook "parental leave" --prefix handbook/policies/ --json
-    vectord search notes "budget" --where tags=work --since 2025-03-01 --around 1
+    vectord import ./handbook
+    vectord search "how do I get a refund?"
+    vectord search "parental leave" --prefix handbook/policies/ --json
+    vectord search "budget" --collection notes --where tags=work --since 2025-03-01 --around 1
 
 Passages are found by their meaning and their words. Each is shown with its score, its document, its line or page, and its
-heading. If you have imported the file on this machine, its path is shown so that it opens from the current directory.`
+heading. If you have imported the file on this machine, and its name does not open from the current directory, its path follows.`
 }
 
 // Validate checks the flags. kong calls it.
 func (c *searchCmd) Validate() error {
+	// Otherwise the name of a collection would silently become a word of the question.
+	isPhrase := func(words string) bool { return strings.Contains(words, " ") }
+	if len(c.Question) > 1 && slices.ContainsFunc(c.Question, isPhrase) {
+		return errors.New("expected one question; --collection names a collection")
+	}
 	if c.Limit < 1 {
 		return fmt.Errorf("--limit: %d is not positive", c.Limit)
 	}
@@ -138,10 +144,6 @@ const copiesShownMax = 3
 // describeHit returns a line that says where a passage is, and below it the indented passage. If
 // around is not nil, it shows that text instead, and marks the lines of the passage.
 func describeHit(hit api.DocumentHit, around *api.DocumentText) string {
-	hit.Document = shownPath(hit.Document, hit.Metadata)
-	for i, c := range hit.Copies { // they usually come from the same folder
-		hit.Copies[i].Document = shownPath(c.Document, hit.Metadata)
-	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s  %s", twoDecimals(hit.Score), hit.Location())
 	if hit.Heading != "" {
@@ -171,15 +173,19 @@ func describeHit(hit api.DocumentHit, around *api.DocumentText) string {
 	if len(hit.Copies) > 0 {
 		fmt.Fprintf(&b, "      (%s)\n", hit.AlsoIn(copiesShownMax))
 	}
+	if file := pathToOpen(hit.Document, hit.Metadata); file != "" {
+		hit.Document = file
+		fmt.Fprintf(&b, "      (opens as %s)\n", hit.Location())
+	}
 	return b.String()
 }
 
-// shownPath returns the path by which a document's file opens from the current directory, or else
-// the document's name.
-func shownPath(name string, metadata json.RawMessage) string {
+// pathToOpen returns the path by which a document's file opens from the current directory. It
+// returns "" if the name is such a path, or if the file is unknown.
+func pathToOpen(name string, metadata json.RawMessage) string {
 	file := importer.LocalFile(name, metadata)
-	if file == "" {
-		return name
+	if file == "" || importer.SameFile(name, file) {
+		return ""
 	}
 	here, _ := os.Getwd() // after an error, no relative path is found
 	relative, _ := filepath.Rel(here, file)

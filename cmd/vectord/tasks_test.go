@@ -123,12 +123,12 @@ func TestOperators(t *testing.T) {
 	_, err = c.Memories().Store(ctx, "notes", []api.Memory{{Text: "likes trains", Scope: api.MemoryScope{UserID: "ada"}},
 		{Text: "allergic to peanuts", Scope: api.MemoryScope{UserID: "bob"}}}, nil, api.WriteOptions{})
 	must(err)
-	f(exitOK, "trains.*ada\n", "memories", "list", "notes", "--user", "ada")
-	f(exitUsage, "--user: is empty", "memories", "list", "notes", "--user", "")
-	id, _, _ := strings.Cut(strings.Split(f(exitOK, "peanuts.*trains", "memories", "search", "notes", "what food is dangerous?"), "\n")[1], " ")
-	f(exitOK, id+"\ntext +allergic", "memories", "show", "notes", id)
-	f(exitOK, "^forgotten 1\n$", "memories", "forget", "notes", id)
-	f(exitError, "x.* is not a valid point ID", "memories", "forget", "notes", "x")
+	f(exitOK, "trains.*ada\n", "memories", "list", "-c", "notes", "--user", "ada")
+	f(exitUsage, "--user: is empty", "memories", "list", "-c", "notes", "--user", "")
+	id, _, _ := strings.Cut(strings.Split(f(exitOK, "peanuts.*trains", "memories", "search", "-c", "notes", "what food is dangerous?"), "\n")[1], " ")
+	f(exitOK, id+"\ntext +allergic", "memories", "show", "-c", "notes", id)
+	f(exitOK, "^forgotten 1\n$", "memories", "forget", "-c", "notes", id)
+	f(exitError, "x.* is not a valid point ID", "memories", "forget", "-c", "notes", "x")
 }
 
 // TestCompletion lets the shells that are installed complete a command.

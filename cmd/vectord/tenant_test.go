@@ -777,8 +777,8 @@ func TestDocumentsNeedTheirTenant(test *testing.T) {
 	t.call("PUT", "/collections/wiki", `{"vectors":{"size":256,"distance":"Cosine"}}`)
 	t.call("PUT", "/collections/wiki/index?wait=true", tenantIndex)
 	t.call("PUT", "/collections/wiki:acme/documents", `{"documents":[{"name":"a","text":"Descale the kettle."}]}`)
-	t.expect(exitOK, "wiki:TENANT", "search", "wiki", "kettle")
-	t.expect(exitOK, "wiki:TENANT", "documents", "list", "wiki")
+	t.expect(exitOK, "wiki:TENANT", "search", "-c", "wiki", "kettle")
+	t.expect(exitOK, "wiki:TENANT", "documents", "list", "-c", "wiki")
 }
 
 func TestSubmitForATenant(test *testing.T) {
@@ -792,7 +792,7 @@ func TestEraseWithoutYesOnlyCounts(test *testing.T) {
 	t := newImportTest(test)
 	t.expect(exitOK, "created", "collections", "create", "c", "--dim=256", "--tenants")
 	for _, tenant := range []string{"acme", "globex"} {
-		t.expect(exitOK, "", "memories", "add", "c:"+tenant, "tea")
+		t.expect(exitOK, "", "memories", "add", "-c", "c:"+tenant, "tea")
 		t.expect(exitOK, "", "tasks", "submit", "q", "--tenant", tenant)
 		t.expect(exitOK, "", "schedules", "set", tenant, "q", "--every=1h", "--tenant", tenant)
 	}

@@ -103,13 +103,13 @@ func TestCommandsPrintNoControlCodes(test *testing.T) {
 	}
 
 	for _, command := range []string{"tasks list", "tasks show " + failed, "tasks show " + waiting, "tasks follow " + failed,
-		"schedules show daily", "memories list memories", "memories search memories planted",
-		"memories show memories " + memory, "search documents planted"} {
+		"schedules show daily", "memories list", "memories search planted",
+		"memories show " + memory, "search planted"} {
 		f("", command)
 		exact("", command+" --json")
 	}
-	f("", "read documents a.md")
-	for _, command := range []string{"schedules list", "documents list documents", "collections show documents"} {
+	f("", "read a.md")
+	for _, command := range []string{"schedules list", "documents list", "collections show documents"} {
 		exact("", command+" --json")
 	}
 	exact(toolCall("recall"), "mcp --user ada")

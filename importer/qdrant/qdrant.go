@@ -3,6 +3,7 @@ package qdrant
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -22,6 +23,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/internal/transfer"
+	"github.com/vectord/vectord/internal/suggest"
 	"github.com/vectord/vectord/internal/terminal"
 )
 
@@ -106,15 +108,16 @@ func (m *migration) run(ctx context.Context, only string) error {
 	if err := m.source.Do(ctx, http.MethodGet, "/collections", nil, &list); err != nil {
 		return fmt.Errorf("list the collections of the source: %w", err)
 	}
-	var names []string
+	var all, names []string
 	for _, c := range list.Collections {
+		all = append(all, c.Name)
 		if only == "" || c.Name == only {
 			names = append(names, c.Name)
 		}
 	}
 	slices.Sort(names)
 	if len(names) == 0 && only != "" {
-		return fmt.Errorf("the source has no collection %q", only)
+		return fmt.Errorf("the source has no collection %q; it has: %s", only, cmp.Or(suggest.List(only, all), "none"))
 	}
 	var copied, failed []string
 	for _, name := range names {

@@ -2,7 +2,10 @@
 package suggest
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/agnivade/levenshtein"
 )
@@ -20,4 +23,24 @@ func Nearest(unknown string, names []string) string {
 		return ""
 	}
 	return fmt.Sprintf(", did you mean %s?", best)
+}
+
+// listedMax is how many names List shows.
+const listedMax = 10
+
+// List returns the known names with commas between them, those most similar to the unknown one
+// first. If there are many, it only counts the rest.
+func List(unknown string, names []string) string {
+	distances := make(map[string]int, len(names))
+	for _, name := range names {
+		distances[name] = levenshtein.ComputeDistance(strings.ToLower(unknown), strings.ToLower(name))
+	}
+	sorted := slices.SortedFunc(slices.Values(names), func(a, b string) int {
+		return cmp.Or(cmp.Compare(distances[a], distances[b]), cmp.Compare(a, b))
+	})
+
+	if len(sorted) <= listedMax {
+		return strings.Join(sorted, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(sorted[:listedMax], ", "), len(sorted)-listedMax)
 }

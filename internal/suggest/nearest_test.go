@@ -1,6 +1,10 @@
 package suggest
 
-import "testing"
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
 
 func TestOnlySimilarNamesAreSuggested(t *testing.T) {
 	f := func(unknown, want string) {
@@ -14,4 +18,19 @@ func TestOnlySimilarNamesAreSuggested(t *testing.T) {
 	f("limitss", ", did you mean limits?")
 	f("offset", "")
 	f("", "")
+}
+
+func TestListIsShortAndBeginsWithTheNearest(t *testing.T) {
+	names := []string{"notes", "handbook"}
+	if got, want := List("HANDBOK", names), "handbook, notes"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+
+	for i := range 5000 {
+		names = append(names, fmt.Sprint("file-", i))
+	}
+	got := List("handbok", names)
+	if !strings.HasPrefix(got, "handbook, ") || !strings.HasSuffix(got, " and 4992 more") {
+		t.Errorf("got %q, want handbook first and 4992 more", got)
+	}
 }

@@ -200,6 +200,7 @@ func TestDocuments(t *testing.T) {
 	blog.says("search_documents", `{"text":"refunds","prefix":"rules"}`, "[rules.md:1 #1 in documents]\nNo refunds.")
 	h.says("search_documents", `{"text":"refunds","limit":1}`, "[rules.md:1 #1 in documents] Refunds\n# Refunds\n\nWe refund within 30 days.")
 	blog.says("read_document", `{"name":"rules.md"}`, "[rules.md:1 #1 to #1 of 1]\nNo refunds.")
+	blog.says("read_document", fmt.Sprintf(`{"name":%q}`, api.ProjectPrefix("/blog")+"rules.md"), "[[project /blog] rules.md:1…")
 	h.says("read_document", `{"name":"oven.txt","around":5}`, "[oven.txt:7 #3 to #7 of 20]…")
 	if got := h.text("read_document", `{"name":"oven.txt"}`); len(got) > 10_000 || !strings.HasSuffix(got, "from=9.") {
 		t.Errorf("got %d bytes: %s", len(got), got)

@@ -152,7 +152,7 @@ func TestWindowsShareTheData(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if listed := d.run("", "memories", "list", "memories", "--url", "local", "--limit", "99"); strings.Count(listed, "of window") != windows*notes {
+	if listed := d.run("", "memories", "list", "--url", "local", "--limit", "99"); strings.Count(listed, "of window") != windows*notes {
 		t.Errorf("want %d notes:\n%s", windows*notes, listed)
 	}
 }
@@ -233,9 +233,9 @@ func TestHookAndFolder(t *testing.T) {
 	d.run("", "import", ".", "--collection", "manual", "--url", "local")
 	w.want("search_documents", `{"text":"refund"}`, "[src/refunds.md:1 #1]")
 
-	if got := d.run("", "memories", "list", "memories", "--all", "--url", "local"); !strings.Contains(got, "Postgres") {
+	if got := d.run("", "memories", "list", "--all", "--url", "local"); !strings.Contains(got, "Postgres") {
 		t.Errorf("the list lacks the prompts:\n%s", got)
 	}
-	d.run("", "memories", "forget", "memories", "--user", "me", "--url", "local")
+	d.run("", "memories", "forget", "--user", "me", "--url", "local")
 	w.want("recall", `{"text":"database"}`, "Nothing is known")
 }

@@ -27,7 +27,7 @@ export function All() {
             {may('manage') && (
                 <section>
                     <h2>Import a folder</h2>
-                    <pre tabIndex={0} aria-label="The command">vectord import ./handbook --collection handbook --url {server.href.replace(/\/$/, '')}</pre>
+                    <pre tabIndex={0} aria-label="The command">vectord import ./handbook --url {server.href.replace(/\/$/, '')}</pre>
                     <p>Or create a new collection here, and upload files to it.</p>
                 </section>
             )}
