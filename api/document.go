@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 )
@@ -23,6 +24,10 @@ const (
 	// MaxCopiedMetadataBytes bounds the metadata of one write, of which each passage has a copy.
 	MaxCopiedMetadataBytes = 32 << 20
 
+	MaxDocumentFileBytes = 256 << 20       // of a file that is imported or uploaded
+	DocumentFileTimeout  = 5 * time.Minute // for reading such a file, and for sending it
+	DocumentFileWait     = time.Minute     // how long an uploaded file waits for other ones
+
 	DefaultDocumentHits = 10
 	DefaultDocumentList = 100
 )
@@ -34,8 +39,8 @@ const (
 	FileSourceKey   = "vectord_source" // a hash of the folder that it was imported from
 )
 
-// CitationKey is the key of the metadata by which applications that read passages as points, such as
-// Open WebUI, cite a source. Imports and uploads set it to the document's name, unless it has a value.
+// CitationKey is the key of the metadata by which applications cite a passage that they read as a
+// point, as Open WebUI does. Imports and uploads set it to the document's name by default.
 const CitationKey = "source"
 
 // NewDocument is a text to store under a name.
@@ -50,6 +55,18 @@ type NewDocument struct {
 	// SourceVersion identifies the version of the text's source, like an ETag. The list returns it, so
 	// that a client can skip a source that has not changed.
 	SourceVersion string `json:"source_version,omitempty"`
+}
+
+// DocumentFile is a file from which a server takes the text of a document.
+type DocumentFile struct {
+	Name     string          // of the document; its extension tells the format
+	Content  []byte          // at most MaxDocumentFileBytes
+	Metadata json.RawMessage // as in NewDocument; it is added to the file's front matter
+}
+
+// Check returns an error if the name or the metadata are invalid.
+func (f *DocumentFile) Check() error {
+	return (&NewDocument{Name: f.Name, Metadata: f.Metadata}).Check()
 }
 
 // DocumentFormat says how a text is split into passages.

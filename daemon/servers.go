@@ -8,6 +8,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/importer/upload"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/server"
@@ -28,6 +29,8 @@ type ServerOptions struct {
 	// MaxRequestBytes limits an HTTP body and a gRPC message. It must not exceed the result of
 	// RequestBytesMax. 0: server.DefaultMaxBodyBytes for HTTP, and what memory allows for gRPC.
 	MaxRequestBytes int
+	// ConverterCommand starts a process that calls upload.Serve. nil: only texts can be uploaded.
+	ConverterCommand []string
 }
 
 // Environment is what the servers share with their node.
@@ -81,6 +84,10 @@ func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
 		Flags: n.Flags(), MCP: newMCP(n, e.Logger).HandleHTTP,
 		MaxBodyBytes: o.MaxRequestBytes, Memory: quota.NewMemory(max(bodiesBytes(e.MemoryLimit), 2*o.MaxRequestBytes)),
 		Logger: e.Logger, Metrics: e.Metrics, Tracer: e.Tracer}
+	if o.ConverterCommand != nil {
+		h.Converter = upload.NewConverter(o.ConverterCommand,
+			upload.Memory{LimitBytes: e.MemoryLimit, UsedBytes: func() int64 { return n.Usage().MemoryBytes }})
+	}
 	if l := n.Ledger(); l != nil {
 		h.Ledger = l
 	} else {

@@ -34,6 +34,8 @@ COPY deploy/start-node /usr/local/bin/start-node
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532
 ENV VECTORD_DATA_DIR=/data VECTORD_HTTP=0.0.0.0:6333 VECTORD_GRPC=0.0.0.0:6334 VECTORD_TCP=0.0.0.0:6335
+# The reader of uploaded PDF files keeps its machine code here.
+ENV XDG_CACHE_HOME=/tmp/cache
 VOLUME /data
 # HTTP, gRPC, vectord's own protocol, other nodes.
 EXPOSE 6333 6334 6335 6336

@@ -337,10 +337,7 @@ func (im *documentImport) selectDocuments(files []folder.File) (documents []fold
 
 // storeAll reads the files and stores them in batches.
 func (im *documentImport) storeAll(files []folder.File) error {
-	var reader folder.Reader
-	if cache, err := os.UserCacheDir(); err == nil {
-		reader.CacheDir = filepath.Join(cache, "vectord", "pdfium")
-	}
+	reader := folder.Reader{CacheDir: folder.UserCacheDir()}
 	defer reader.Close() //nolint:errcheck // it has only read
 	defer im.bar.Clear()
 

@@ -29,7 +29,7 @@ func TestFrontMatter(t *testing.T) {
 	f("source: https://example.com/a", `"source":"https://example.com/a"`)
 	f("a sentence", "no list of keys")
 	f("a: &x 1\nb: *x", "alias")
-	f("a: "+strings.Repeat("x", frontMatterBytesMax), "more than")
+	f("a: "+strings.Repeat("x", 8<<10), "more than")
 }
 
 func FuzzFrontMatter(f *testing.F) {

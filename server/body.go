@@ -19,6 +19,7 @@ import (
 type bodyLimits struct {
 	bytes         int             // see Options.MaxBodyBytes
 	snapshotBytes int64           // see Options.MaxSnapshotBytes
+	fileBytes     int             // of the file of a document
 	timeout       time.Duration   // within which a body must arrive
 	gate          *admission.Gate // admits large bodies to decoding; nil: all
 }
@@ -27,6 +28,9 @@ type bodyLimits struct {
 func (l *bodyLimits) of(h *fasthttp.RequestHeader) int64 {
 	if isUpload(h) {
 		return l.snapshotBytes
+	}
+	if isDocumentFile(h) {
+		return int64(l.fileBytes)
 	}
 	if isStateWrite(h) {
 		return api.MaxStateBytes

@@ -11,13 +11,16 @@ import (
 // documentsAPI serves the routes for documents.
 type documentsAPI struct {
 	documents backend.Documents
+	converter Converter // nil: see Options.Converter
 	cluster   Forwarder // nil: standalone
 	log       *slog.Logger
 }
 
 func (a *documentsAPI) routes() []route {
+	store := byLeader(a.cluster, takes(rest.ReadOwn[rest.Documents], a.storeDocuments))
 	return []route{
-		{"PUT", "/collections/{name}/documents", permissionWrite, scopeTenant, byLeader(a.cluster, takes(rest.ReadOwn[rest.Documents], a.storeDocuments))},
+		{"PUT", "/collections/{name}/documents", permissionWrite, scopeTenant, store},
+		{"PUT", "/collections/{name}" + filePath, permissionWrite, scopeTenant, a.uploading(store)},
 		{"POST", "/collections/{name}/documents/search", permissionRead, scopeTenant, takes(rest.ReadOwn[api.DocumentQuery], a.searchDocuments)},
 		{"POST", "/collections/{name}/documents/read", permissionRead, scopeTenant, takes(rest.ReadOwn[api.DocumentRange], a.readDocument)},
 		{"POST", "/collections/{name}/documents/list", permissionRead, scopeTenant, takes(rest.ReadOwn[api.DocumentList], a.listDocuments)},

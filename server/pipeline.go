@@ -217,6 +217,9 @@ func (s *Server) headerReceived(h *fasthttp.RequestHeader) (config fasthttp.Requ
 		h.Set(refusedHeader, refusedForCredential)
 	} else {
 		config.ReadTimeout = s.bodies.timeFor(h)
+		if isDocumentFile(h) {
+			config.ReadTimeout = max(config.ReadTimeout, api.DocumentFileTimeout)
+		}
 		return config
 	}
 	h.SetContentLength(0)

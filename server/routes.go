@@ -98,7 +98,7 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 		&collectionsAPI{engine: e},
 		&pointsAPI{engine: e, flags: o.Flags, authorizer: authorizer, log: s.log},
 		&memoriesAPI{all: memories, cluster: o.Cluster, authorizer: authorizer, log: s.log},
-		&documentsAPI{documents: memories, cluster: o.Cluster, log: s.log},
+		&documentsAPI{documents: memories, converter: o.Converter, cluster: o.Cluster, log: s.log},
 		&snapshotsAPI{engine: e, backup: o.Backup, downloads: l.downloads, log: s.log},
 
 		&flagsAPI{flags: o.Flags, cluster: o.Cluster},

@@ -120,6 +120,7 @@ type Options struct {
 	Schedules backend.Schedules // nil: no routes for them
 	Webhooks  backend.Webhooks  // of queues; nil: no routes for them
 	Memories  *memory.Manager   // of the server's engine; nil: one that finds no facts
+	Converter Converter         // nil: only texts can be uploaded
 	// Purger erases deleted data; nil: the server refuses purges.
 	Purger Purger
 	// Backup returns the current state of the whole server; nil means no such route.
@@ -149,7 +150,8 @@ func (o *Options) givenKeys() []string {
 }
 
 func (o *Options) bodyLimits() *bodyLimits {
-	return &bodyLimits{bytes: o.MaxBodyBytes, snapshotBytes: o.MaxSnapshotBytes, timeout: o.RequestTimeout, gate: o.Gate}
+	return &bodyLimits{bytes: o.MaxBodyBytes, snapshotBytes: o.MaxSnapshotBytes, timeout: o.RequestTimeout, gate: o.Gate,
+		fileBytes: fileBytesMax(o.Memory)}
 }
 
 func (o *Options) setDefaults() {

@@ -241,7 +241,7 @@ func snapshotPart(r *request) (part, body io.Reader, err error) {
 	if stream == nil {
 		return nil, nil, api.Errorf(api.KindInvalid, "the body is empty")
 	}
-	body = &upload{r: stream, http: r.http, timeout: r.timeout,
+	body = &snapshotUpload{r: stream, http: r.http, timeout: r.timeout,
 		left: r.body.limits.snapshotBytes}
 	form := multipart.NewReader(body, parameters["boundary"])
 	for range maxUploadParts {
@@ -279,8 +279,8 @@ func (p *formPart) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// upload is a streamed body. Each piece may take RequestTimeout.
-type upload struct {
+// snapshotUpload is a streamed body. Each piece may take RequestTimeout.
+type snapshotUpload struct {
 	r       io.Reader
 	http    *fasthttp.RequestCtx
 	timeout time.Duration
@@ -288,7 +288,7 @@ type upload struct {
 }
 
 // Read implements io.Reader.
-func (u *upload) Read(p []byte) (int, error) {
+func (u *snapshotUpload) Read(p []byte) (int, error) {
 	if err := u.http.SetReadDeadline(time.Now().Add(u.timeout)); err != nil {
 		return 0, fmt.Errorf("body: %w", err)
 	}

@@ -95,6 +95,8 @@ type commands struct {
 	Completion completionCmd `cmd:"" group:"other" help:"Print a script with which a shell completes commands."`
 	Version    versionCmd    `cmd:"" group:"other" help:"Print the version."`
 
+	ConvertUpload convertCmd `cmd:"" hidden:"" help:"Read an uploaded file for a server."`
+
 	environ []string
 }
 

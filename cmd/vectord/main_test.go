@@ -18,7 +18,7 @@ import (
 
 // TestMain lets the test binary act as the program, so that tests can start real processes.
 func TestMain(m *testing.M) {
-	if os.Getenv(runAsProgram) != "" || slices.Contains(os.Args, "--background") { // see package local
+	if os.Getenv(runAsProgram) != "" || slices.Contains(os.Args, "--background") || slices.Contains(os.Args, "convert-upload") { // see package local
 		os.Unsetenv(runAsProgram)
 		main()
 	}
@@ -98,7 +98,7 @@ func TestUsage(t *testing.T) {
 	f(exitOK, "redrive", "tasks", "--help")
 	f(exitUsage, "unexpected argument srve, did you mean \"serve\"?", "srve")
 	f(exitUsage, "unknown flag --data-dri, did you mean --data-dir?", "serve", "--data-dri=x")
-	f(exitUsage, "missing flags: --collection", "import", "a.npy")
+	f(exitUsage, "need --collection", "import", "a.npy")
 	f(exitUsage, "--embed-model is given twice", "serve", "--embed-model=./a", "--embed-model=./b")
 	f(exitUsage, "--log-format must be one of", "serve", "--log-format=xml")
 	f(exitUsage, `"2 parsecs" is not a size`, "serve", "--memory-limit=2 parsecs")

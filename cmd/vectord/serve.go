@@ -251,6 +251,10 @@ func (c *serveCmd) config(ctx context.Context, logger *slog.Logger) (d daemon.Co
 
 func (c *serveCmd) serverOptions(logger *slog.Logger) (o daemon.ServerOptions, err error) {
 	o = daemon.ServerOptions{JWTRBAC: c.JWTRBAC, Commit: commit()}
+	if o.ConverterCommand, err = converterCommand(); err != nil {
+		return o, fmt.Errorf("find the program's file: %w", err)
+	}
+
 	var errs [5]error
 	o.CORSOrigins, errs[0] = origins(c.CORS)
 	o.Hosts, errs[1] = hosts(c.Hosts)

@@ -21,7 +21,8 @@ const (
 	depthMax         = 200
 )
 
-var errTooLarge = fmt.Errorf("is too large: its content has more than %d MiB, or more than %d tags, attributes and cells",
+// ErrTooLarge is the error of a file that exceeds these limits.
+var ErrTooLarge = fmt.Errorf("is too large: its content has more than %d MiB, or more than %d tags, attributes and cells",
 	unpackedBytesMax>>20, nodesMax)
 
 // archive is a ZIP file whose parts are mostly XML. After the first error, all parts are empty. So
@@ -71,7 +72,7 @@ func (a *archive) ok() bool {
 // count adds nodes or cells, and enforces their limit.
 func (a *archive) count(nodes int) {
 	if a.nodes += nodes; a.nodes > nodesMax {
-		a.fail(errTooLarge)
+		a.fail(ErrTooLarge)
 	}
 }
 
@@ -83,7 +84,7 @@ func (a *archive) read(name string) []byte {
 	if f == nil {
 		a.fail(damaged(fmt.Errorf("it lacks %.100q", cmp.Or(name, "a part"))))
 	} else if f.UncompressedSize64 > uint64(unpackedBytesMax-a.bytes) { // package zip enforces this size
-		a.fail(errTooLarge)
+		a.fail(ErrTooLarge)
 	}
 	if !a.ok() {
 		return nil

@@ -43,7 +43,8 @@ func Supports(name string) bool { return readerOf(name) != nil }
 func readerOf(name string) reader { return readers[strings.ToLower(filepath.Ext(name))] }
 
 var (
-	errTooLong  = fmt.Errorf("has more than %d MiB of text", api.MaxDocumentTextBytes>>20)
+	// ErrTooLong is the error of a file with more text than a document may have.
+	ErrTooLong  = fmt.Errorf("has more than %d MiB of text", api.MaxDocumentTextBytes>>20)
 	errPassword = errors.New("is encrypted, or in an old format; save it again without a password")
 )
 
@@ -61,7 +62,7 @@ func File(ctx context.Context, name string, data []byte) (Document, error) {
 	case err != nil:
 		return Document{}, err
 	case (&api.NewDocument{Text: d.Text, Pages: d.Pages}).Bytes() > api.MaxDocumentTextBytes:
-		return Document{}, errTooLong
+		return Document{}, ErrTooLong
 	case !text.HasWord(d.Text) && !slices.ContainsFunc(d.Pages, text.HasWord):
 		return Document{}, errors.New("has no text")
 	}

@@ -59,7 +59,7 @@ var (
 
 func readNotebook(_ context.Context, data []byte) (Document, error) {
 	if len(data) > unpackedBytesMax || bytes.Count(data, []byte(",")) > nodesMax {
-		return Document{}, errTooLarge
+		return Document{}, ErrTooLarge
 	}
 	var n notebook
 	if err := json.Unmarshal(data, &n); err != nil {

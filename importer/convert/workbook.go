@@ -125,7 +125,7 @@ func (w *workbook) formatted(sheet string) map[position]string {
 			}
 		}
 		if w.textBytes > api.MaxDocumentTextBytes { // many cells may share one long string
-			w.fail(errTooLong)
+			w.fail(ErrTooLong)
 		}
 	}
 	if err := errors.Join(err, rows.Error(), rows.Close()); err != nil {

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"time"
+	"path/filepath"
 	"unicode/utf8"
 
 	"github.com/klippa-app/go-pdfium"
@@ -19,16 +19,8 @@ import (
 	"github.com/vectord/vectord/models/passages"
 )
 
-const (
-	// sniffBytes is how much of a file must have no zero byte for it to count as text, as in Git.
-	sniffBytes = 8000
-
-	// fileBytesMax limits the files that a Reader loads. The server has a lower limit for texts.
-	fileBytesMax = 256 << 20
-
-	// readTimeout ends the reading of a file that would otherwise hold up all others.
-	readTimeout = 5 * time.Minute
-)
+// sniffBytes is how much of a file must have no zero byte for it to count as text, as in Git.
+const sniffBytes = 8000
 
 // Reader reads documents, one at a time. Its zero value is ready to use.
 type Reader struct {
@@ -38,21 +30,37 @@ type Reader struct {
 	pdfium pdfium.Pool // nil until the first PDF
 }
 
+// UserCacheDir returns the usual Reader.CacheDir, or "" if the user has no cache.
+func UserCacheDir() string {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(cache, "vectord", "pdfium")
+}
+
 // Read returns the content of a file that List or Examine has accepted.
 func (r *Reader) Read(ctx context.Context, f File) (convert.Document, error) {
-	if f.Bytes > fileBytesMax {
-		return convert.Document{}, fmt.Errorf("is larger than %d MiB", fileBytesMax>>20)
+	if f.Bytes > api.MaxDocumentFileBytes {
+		return convert.Document{}, fmt.Errorf("is larger than %d MiB", api.MaxDocumentFileBytes>>20)
 	}
 	data, err := os.ReadFile(f.Path)
 	if err != nil {
 		return convert.Document{}, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, readTimeout, fmt.Errorf("took longer than %v to read", readTimeout))
+	return r.Parse(ctx, f.Path, data)
+}
+
+// Parse is like Read for the bytes of a file. Its errors continue a sentence that begins with name.
+func (r *Reader) Parse(ctx context.Context, name string, data []byte) (_ convert.Document, err error) {
+	late := fmt.Errorf("took longer than %v to read", api.DocumentFileTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, api.DocumentFileTimeout, late)
 	defer cancel()
-	if convert.Supports(f.Path) {
-		return convert.File(ctx, f.Path, data)
+
+	if convert.Supports(name) {
+		return convert.File(ctx, name, data)
 	}
-	if isPDF(f.Path) {
+	if isPDF(name) {
 		pages, err := r.readPDF(ctx, data)
 		if err != nil {
 			return convert.Document{}, err
@@ -64,7 +72,7 @@ func (r *Reader) Read(ctx context.Context, f File) (convert.Document, error) {
 			return convert.Document{}, err
 		}
 	}
-	if !utf8.Valid(data) && passages.FormatOf(&api.NewDocument{Name: f.Path}) == api.FormatHTML {
+	if !utf8.Valid(data) && passages.FormatOf(&api.NewDocument{Name: name}) == api.FormatHTML {
 		// A browser does the same: it takes the declared encoding, or else Windows-1252.
 		declared, _, _ := charset.DetermineEncoding(data, "")
 		if data, err = declared.NewDecoder().Bytes(data); err != nil {
@@ -92,7 +100,23 @@ func isBinary(file string) (bool, error) {
 	}
 	defer f.Close()
 	head, err := io.ReadAll(io.LimitReader(f, sniffBytes))
-	return !isUTF16(head) && bytes.IndexByte(head, 0) >= 0, err
+	return looksBinary(head), err
+}
+
+func looksBinary(data []byte) bool {
+	return !isUTF16(data) && bytes.IndexByte(data[:min(len(data), sniffBytes)], 0) >= 0
+}
+
+// CheckText returns an error if a file that is not converted has no plain text. The error continues
+// a sentence that begins with name.
+func CheckText(name string, data []byte) error {
+	if reasonInName(name) == Unknown {
+		return errors.New("is in a format that vectord does not read; save it as PDF, docx, pptx or xlsx")
+	}
+	if looksBinary(data) {
+		return errors.New("is neither a text, nor named like a PDF or an office file")
+	}
+	return nil
 }
 
 // isUTF16 reports whether data begins with a byte order mark of UTF-16.

@@ -66,7 +66,7 @@ func TestGrowthRequestsAreComplete(t *testing.T) {
 	s, requests := newGrowingServer(t, nil), growthRequests(t)
 	f := func(kind, name string) {
 		t.Helper()
-		matches := regexp.MustCompile("^" + wordInBraces.ReplaceAllString(strings.ReplaceAll(name, "_id}", "}"), "[^/]+") + "$").MatchString
+		matches := regexp.MustCompile("^" + wordInBraces.ReplaceAllString(strings.ReplaceAll(name, "_id}", "}"), "[^/]+") + `(\?.*)?$`).MatchString
 		if !slices.ContainsFunc(requests, func(r growthRequest) bool { return r.kind == kind && matches(r.target) }) {
 			t.Errorf("%s %s is not in testdata/growth.txt", kind, name)
 		}

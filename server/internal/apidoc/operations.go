@@ -161,6 +161,7 @@ var operations = map[string]operation{
 	"POST /collections/{name}/memories/delete":  {tag: tagMemories, summary: "Delete memories; the log records it", params: "wait ordering timeout", body: "ForgetMemories", result: "ForgottenMemories"},
 
 	"PUT /collections/{name}/documents":         {tag: tagDocuments, summary: "Create or replace documents; with wait=false, do not wait for their vectors", params: "wait create ordering timeout", body: "StoreDocuments", result: "StoredDocuments"},
+	"PUT /collections/{name}/documents/file":    {tag: tagDocuments, summary: "Create or replace a document from a file, such as a PDF", params: "file_name file_metadata wait create ordering timeout", body: "AnyContent", result: "StoredDocuments"},
 	"POST /collections/{name}/documents/search": {tag: tagDocuments, summary: "Search the passages of documents by meaning and words", params: readParams, body: "SearchDocuments", result: "FoundPassages"},
 	"POST /collections/{name}/documents/read":   {tag: tagDocuments, summary: "Read the text of a document, or of some of its passages", params: readParams, body: "ReadDocument", result: "DocumentText"},
 	"POST /collections/{name}/documents/list":   {tag: tagDocuments, summary: "List documents by name", params: readParams, body: "ListDocuments", result: "DocumentPage"},
