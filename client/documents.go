@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
+	"strconv"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/arguments"
@@ -32,6 +34,27 @@ func (c documents) Store(ctx context.Context, collection string, documents []api
 	}
 	err := c.tell(ctx, r, rest.Documents{Documents: documents}, &result)
 	return result.Documents, err
+}
+
+// UploadDocument is like Documents.Store for a file, from which the server takes the text. It reads
+// the formats of vectord import, such as PDF and office files. That may take minutes.
+func (c *Client) UploadDocument(ctx context.Context, collection string, f api.DocumentFile, o api.DocumentOptions) (api.DocumentResult, error) {
+	if err := f.Check(); err != nil {
+		return api.DocumentResult{}, err
+	}
+	query := url.Values{"name": {f.Name}, "wait": {strconv.FormatBool(!o.NoWait)}, "create": {strconv.FormatBool(!o.NoCreate)}}
+	if len(f.Metadata) > 0 {
+		query.Set("metadata", string(f.Metadata))
+	}
+
+	r := request{method: http.MethodPut, path: collectionPath(collection, "/documents/file?"+query.Encode()), mutating: true,
+		body: f.Content, header: http.Header{"Content-Type": {"application/octet-stream"}},
+		wait: api.DocumentFileWait + api.DocumentFileTimeout + backgroundWait}
+	var result struct {
+		Documents [1]api.DocumentResult `json:"documents"`
+	}
+	err := c.call(ctx, r, &result)
+	return result.Documents[0], err
 }
 
 func (c documents) Search(ctx context.Context, collection string, q api.DocumentQuery) (found api.FoundPassages, err error) {

@@ -372,6 +372,17 @@ def test_purge_with_a_node_away() -> None:
 
 
 @needs_model
+def test_upload(client: vectord.Client) -> None:
+    documents = client.documents("uploads")
+    report = Path(__file__).parents[3] / "importer/convert/testdata/pandoc.docx"
+    assert documents.upload(report, metadata={"team": "a & b"}, wait=False).name == "pandoc.docx"
+    assert documents.read("pandoc.docx").metadata == {"source": "pandoc.docx", "team": "a & b"}
+    assert documents.upload(b"Tea.", name="a b.txt").status == "created"
+    with pytest.raises(vectord.VectordError, match="broken.docx is damaged"):
+        documents.upload(b"Tea.", name="broken.docx")
+
+
+@needs_model
 def test_documents(client: vectord.Client) -> None:
     documents = client.documents("handbook")
     documents.create()

@@ -1,7 +1,9 @@
+import {fromServer, stringify} from './json.js';
 import {batches, batchMax, builtInModelSize, createCollection} from './memories.js';
 import {pathOf, type Transport} from './transport.js';
 
 const vectorsWaitMs = 20_000; // how long the server waits for the vectors of new passages
+const fileWaitMs = 360_000; // how long the server may wait for other files, and read this one
 
 export type DocumentFormat = 'text' | 'markdown' | 'rst' | 'html' | 'code';
 
@@ -153,6 +155,17 @@ export class Documents {
             stored.push(...result.documents);
         }
         return stored;
+    }
+
+    /**
+     * Like `add` for the content of a file, from which the server takes the text: PDF, office files
+     * and more. The extension of the name tells the format.
+     */
+    async upload(name: string, content: Uint8Array, {metadata, wait = true}: Pick<DocumentOptions, 'metadata'> & DocumentWriteOptions = {}): Promise<StoredDocument> {
+        const query = {name, wait, ...(metadata && {metadata: stringify(metadata)})};
+        const options = {content, query, headers: {'Content-Type': 'application/octet-stream'}, waitMs: fileWaitMs + vectorsWaitMs};
+        const result = fromServer(await this.transport.exchange('PUT', `${this.path}/file`, options)) as {documents: [StoredDocument]};
+        return result.documents[0];
     }
 
     /** Finds passages by the meaning and the words of a text, the best first. */

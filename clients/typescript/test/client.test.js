@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import {readFile} from 'node:fs/promises';
 import {after, before, test} from 'node:test';
 import {Client, Conflict, EventsLost, Fail, InvalidRequest, NotFound, TaskCancelled, TaskFailed, Unavailable, Worker} from '../dist/index.js';
 import {parse, stringify} from '../dist/json.js';
@@ -171,6 +172,14 @@ test('memories belong to somebody', needsModel, async () => {
     assert.equal(await memories.forget([], {userId: 'ada'}), 0);
     assert.equal(await memories.forgetAll({userId: 'ada'}), 2, 'the pinned one stays');
     assert.equal(await memories.forget([corrected.id]), 1);
+});
+
+test('files are uploaded', needsModel, async () => {
+    const documents = client.documents('uploads');
+    const report = await readFile(new URL('../../../importer/convert/testdata/pandoc.docx', import.meta.url));
+    assert.equal((await documents.upload('a b.docx', report, {metadata: {my_team: 'a & b'}, wait: false})).status, 'created');
+    assert.deepEqual((await documents.read('a b.docx')).metadata, {source: 'a b.docx', my_team: 'a & b'});
+    await assert.rejects(documents.upload('broken.docx', report.subarray(0, 99)), /broken.docx is damaged/);
 });
 
 test('documents are stored, searched, listed and deleted', needsModel, async () => {

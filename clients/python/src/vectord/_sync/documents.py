@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 import datetime
+import os
+import pathlib
 from collections.abc import Iterator, Iterable, Mapping
 from typing import Any, Unpack
 
 import msgspec
 
-from .. import _requests, models
+from .. import _json, _requests, models
 from .._documents import DocumentOptions, NewDocument
 from .._json import time_text
 from .._memories import BATCH_MAX, batches
@@ -17,6 +19,7 @@ from .memories import BUILT_IN_MODEL_SIZE, create_collection
 from .transport import Transport
 
 VECTORS_WAIT_SECONDS = 20.0  # how long the server waits for the vectors of new passages
+FILE_WAIT_SECONDS = 360.0  # how long the server may wait for other files, and read this one
 
 # Inside of the class below, the name list is a method.
 Stored = list[models.StoredDocument]
@@ -85,6 +88,33 @@ class Documents:
             answer = self._transport.call("PUT", self._path, _Stored, {"documents": batch}, query=query, wait=seconds)
             stored += answer.documents
         return stored
+
+    def upload(
+        self,
+        file: str | os.PathLike[str] | bytes,
+        *,
+        name: str | None = None,
+        metadata: Mapping[str, Any] | None = None,
+        wait: bool = True,
+    ) -> models.StoredDocument:
+        """Like `add` for a file, from which the server takes the text: PDF, office files and more.
+
+        `file` is a path, or the content. The extension of `name` tells the format; by default it is
+        the name of the file without its folder.
+        """
+        if not isinstance(file, bytes):
+            path = pathlib.Path(file)
+            name, file = name or path.name, path.read_bytes()
+        if name is None:
+            raise TypeError("the content of a file needs a name, such as 'manual.pdf'")
+
+        query = {"name": name, "wait": "true" if wait else "false"}
+        if metadata is not None:
+            query["metadata"] = _json.encode(metadata).decode()
+        headers = {"Content-Type": "application/octet-stream"}
+        seconds = FILE_WAIT_SECONDS + VECTORS_WAIT_SECONDS
+        response = self._transport.send("PUT", self._path + "/file", file, query=query, headers=headers, wait=seconds)
+        return _json.decode_result(response.content, _Stored).documents[0]
 
     def search(
         self,
