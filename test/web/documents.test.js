@@ -1,6 +1,7 @@
 // Uploading, searching and deleting documents.
 
 import assert from 'node:assert/strict';
+import {readFileSync} from 'node:fs';
 import {both, call, go, open, pageOf, serve} from './browser.js';
 
 const file = (name, content) => ({name, mimeType: 'application/octet-stream', buffer: Buffer.from(content)});
@@ -8,7 +9,7 @@ const file = (name, content) => ({name, mimeType: 'application/octet-stream', bu
 both('documents', async (t, device) => {
     const server = await serve(t);
     await call(server, 'PUT', '/collections/handbook', {vectors: {size: 384, distance: 'Cosine'}});
-    const {page, check} = await open(t, pageOf(server, 'collections/handbook'), device);
+    const {page, check} = await open(t, pageOf(server, 'collections/handbook'), device, {allow: /status of 400/});
     await page.getByRole('main').getByRole('link', {name: 'Documents'}).click();
     await page.getByText('There are no documents here.').waitFor();
 
@@ -16,11 +17,11 @@ both('documents', async (t, device) => {
     await page.getByLabel('Files').setInputFiles([
         file('logo.png', [0x89, 0x50, 0, 0xff]),
         file('refunds.md', '# Refunds\n\nReturn the parcel within 30 days, and we pay you back.\n'),
-        file('scan.pdf', '%PDF-1.4'),
+        file('old.doc', 'Word 97'),
         file(`${'lunch'.repeat(20)}.txt`, 'The canteen serves soup at noon.'),
     ]);
     await page.getByText('Stored 2 documents; 2 failed.').waitFor();
-    assert.match(await page.getByRole('alert').innerText(), /logo\.png: it is no text.*scan\.pdf: only vectord import/s);
+    assert.match(await page.getByRole('alert').innerText(), /^logo\.png is neither a text.*old\.doc is in a format/s);
     await check();
     await page.keyboard.press('Escape');
     const row = page.getByRole('row', {name: 'refunds.md'});
@@ -39,6 +40,30 @@ both('documents', async (t, device) => {
     await page.getByRole('dialog').getByRole('button', {name: 'Delete'}).click();
     await row.waitFor({state: 'detached'});
     assert.equal((await call(server, 'POST', '/collections/handbook/documents/list', {})).documents.length, 1);
+});
+
+both('PDF and office files', async (t, device) => {
+    const server = await serve(t);
+    await call(server, 'PUT', '/collections/c', {vectors: {size: 256, distance: 'Cosine'}});
+    const {page, check} = await open(t, pageOf(server, 'collections/c/documents'), device, {allow: /status of 400/});
+    const sample = (name, path) => file(name, readFileSync(new URL(`../../importer/${path}`, import.meta.url)));
+    const upload = async (...files) => page.getByLabel('Files').setInputFiles(files);
+
+    await page.getByRole('button', {name: 'Upload documents'}).click();
+    await upload(sample('kettles & ovens.pdf', 'folder/testdata/libreoffice.pdf'), sample('report.docx', 'convert/testdata/pandoc.docx'), file('scan.pdf', '%PDF-1.4'));
+    await page.getByText('Stored 2 documents; 1 failed.').waitFor({timeout: 120_000}); // the first PDF compiles its reader
+    assert.match(await page.getByRole('alert').innerText(), /^scan\.pdf is damaged/);
+
+    const other = sample('report.docx', 'convert/testdata/libreoffice.docx');
+    await upload(other);
+    await page.getByText('report.docx is the name of a stored document').waitFor();
+    await check();
+    await page.getByLabel('Replace documents').check();
+    await upload(other);
+    await page.getByText('Stored 1 document.').waitFor();
+
+    await page.getByRole('searchbox', {name: 'Ask the documents'}).fill('vinegar');
+    await page.getByRole('article', {name: 'kettles & ovens.pdf, page 1'}).getByText('vinegar').waitFor();
 });
 
 both('code and long texts', async (t, device) => {

@@ -144,3 +144,18 @@ both('the bottleneck, and correcting a route', async (t, device) => {
     await page.getByText('The queue learns when').waitFor();
     assert.equal((await call(server, 'POST', '/route', {queue: 'help', text})).agent_id, 'bea');
 });
+
+both('titles are no JSON', async (t, device) => {
+    const server = await serve(t);
+    const chat = [{role: 'user', content: 'I am vegan.'}];
+    await call(server, 'PUT', '/agents/cook', {queues: ['dinners'], functions: [{name: 'plan_dinner'}]});
+    await call(server, 'POST', '/queues/dinners/tasks', {payload: chat});
+    await call(server, 'POST', '/queues/dinners/tasks/lease', {agent_id: 'cook'});
+    await call(server, 'POST', '/queues/mail/tasks', {tasks: [{type: 'send', payload: {to: 'ada'}}, {payload: [7]}]});
+
+    const {page} = await open(t, pageOf(server, 'tasks'), device);
+    await page.getByRole('row', {name: '{"to":"ada"}'}).getByRole('link', {name: 'send', exact: true}).waitFor();
+    await page.getByRole('link', {name: /^Task [0-9a-f]{6}$/}).waitFor();
+    await page.getByRole('link', {name: 'plan_dinner', exact: true}).click();
+    await page.getByRole('heading', {level: 1, name: 'plan_dinner', exact: true}).waitFor();
+});

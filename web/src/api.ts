@@ -146,14 +146,14 @@ async function sendOnce({method, path, body}: Request, version: Version | undefi
         headers.set('api-key', key.value);
     }
     if (body !== undefined) {
-        headers.set('content-type', 'application/json');
+        headers.set('content-type', body instanceof Blob ? 'application/octet-stream' : 'application/json');
     }
     if (version !== undefined) {
         version === 0 ? headers.set('if-none-match', '*') : headers.set('if-match', `"${JSON.stringify(version)}"`);
     }
-    const text = typeof body === 'string' || body === undefined ? body : JSON.stringify(body);
+    const content = typeof body === 'string' || body instanceof Blob || body === undefined ? body : JSON.stringify(body);
     try {
-        return await fetch(new URL(path.slice(1), server), {method, headers, body: text, signal: aborted, credentials: 'omit'});
+        return await fetch(new URL(path.slice(1), server), {method, headers, body: content, signal: aborted, credentials: 'omit'});
     } catch (error) {
         aborted?.throwIfAborted();
         throw new Problem(0, `The server at ${server.host} does not answer.`);

@@ -93,14 +93,15 @@ export function questionIn(request: Json | undefined) {
     return inner !== undefined && Object.keys(request!).length === 1 ? inner : request;
 }
 
-/** Returns the first line about a task: its text, or else its payload. */
-export function taskTitle(task: Task) {
-    const payload = task.payload;
-    const readable = payload && typeof payload === 'object' && !Array.isArray(payload) && !isExact(payload)
-        ? ['title', 'text', 'subject', 'name', 'question', 'message'].map((name) => payload[name]).find((value) => typeof value === 'string')
-        : undefined;
-    return (task.text || plain(readable ?? payload ?? undefined) || task.type || 'no payload').slice(0, 300);
+/** Returns the words that a task brings along: its text, or a text in its payload. */
+export function taskWords({text, payload}: Task) {
+    const isObject = payload && typeof payload === 'object' && !Array.isArray(payload) && !isExact(payload);
+    const values = isObject ? ['title', 'text', 'subject', 'name', 'question', 'message'].map((name) => payload[name]) : [payload];
+    return [text, ...values].find((value): value is string => typeof value === 'string' && value !== '');
 }
+
+/** Returns the first line about a task: its words, or else its function. It is never JSON. */
+export const taskTitle = (task: Task) => (taskWords(task) ?? (task.function || task.type || `Task ${task.task_id.slice(-6)}`)).slice(0, 300);
 
 /** Explains in sentences how a search found its hits. */
 export function explained({plans, candidates, visited, exact}: Explain) {

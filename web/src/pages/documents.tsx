@@ -13,7 +13,7 @@ import {bytes, count, counted, score} from '../words';
 import {Holders, NewCollection} from './home';
 
 const pageSize = 100;
-const textBytesMax = 8 << 20; // the server's limit for a document
+const fileBytesMax = 256 << 20; // no server takes more
 
 type Page = {documents: DocumentInfo[]; next_after: string | null};
 
@@ -156,6 +156,7 @@ function List({page, path, isFirst, mayWrite}: {page: Call<Page>; path: string; 
 function Upload({path, close, done}: {path: string; close: () => void; done: () => void}) {
     const [progress, setProgress] = useState('');
     const [failures, setFailures] = useState<string[]>([]);
+    const [replaces, setReplaces] = useState(false);
     const upload = async (input: HTMLInputElement) => {
         const files = [...input.files ?? []];
         const failed: string[] = [];
@@ -163,9 +164,10 @@ function Upload({path, close, done}: {path: string; close: () => void; done: () 
         for (const [i, file] of files.entries()) {
             setProgress(`Storing ${file.name} (${i + 1} of ${files.length}) …`);
             try {
-                await call({method: 'PUT', path: `${path}?wait=false`, body: {documents: [{name: file.name, text: await textOf(file)}]}});
+                await store(path, file, replaces);
             } catch (error) {
-                failed.push(`${file.name}: ${(error as Error).message}`);
+                const {message} = error as Error;
+                failed.push(message.includes(file.name) ? message.replace(/^(Wrong input|Bad request): /, '') : `${file.name}: ${message}`);
                 setFailures([...failed]);
             }
         }
@@ -177,7 +179,11 @@ function Upload({path, close, done}: {path: string; close: () => void; done: () 
     };
     return (
         <Dialog title="Upload documents" close={close}>
-            <Field label="Files" hint={<>Text, Markdown, HTML or source code. A file replaces the document of the same name. For PDF, office files and whole folders, use <code>vectord import</code>.</>}>
+            <label class="inline">
+                <input type="checkbox" checked={replaces} onChange={(event) => setReplaces(event.currentTarget.checked)} />
+                Replace documents of the same name
+            </label>
+            <Field label="Files" hint={<>PDF, Word, PowerPoint, Excel, EPUB, text, Markdown, HTML or source code. For whole folders, use <code>vectord import</code>.</>}>
                 <input type="file" multiple disabled={!!progress} onChange={(event) => upload(event.currentTarget)} />
             </Field>
             <p class="source" role="status">{progress}</p>
@@ -186,22 +192,17 @@ function Upload({path, close, done}: {path: string; close: () => void; done: () 
     );
 }
 
-async function textOf(file: File) {
-    const extension = /\.(pdf|docx|pptx|xlsx|odt|epub|ipynb)$/i.exec(file.name)?.[1];
-    if (extension) {
-        throw new Error(`only vectord import reads ${extension.toUpperCase()}.`);
+/** Sends a file, whose text the server reads. Another file may have the same name, so replacing is the user's choice. */
+async function store(path: string, file: File, replaces: boolean) {
+    const {name} = file;
+    if (file.size > fileBytesMax) {
+        throw new Error(`${name} is larger than ${bytes(fileBytesMax)}`);
     }
-    if (file.size > textBytesMax) {
-        throw new Error(`it is larger than ${bytes(textBytesMax)}.`);
-    }
-    const content = await file.arrayBuffer();
-    try {
-        const text = new TextDecoder('utf-8', {fatal: true}).decode(content);
-        if (!text.includes('\0')) {
-            return text;
+    if (!replaces) {
+        const {documents} = await call<Page>({method: 'POST', path: `${path}/list`, body: {prefix: name, limit: 1}});
+        if (documents[0]?.name === name) {
+            throw new Error(`${name} is the name of a stored document: rename the file, or choose to replace it`);
         }
-    } catch {
-        // It is binary, or has another encoding.
     }
-    throw new Error('it is no text in UTF-8.');
+    await call({method: 'PUT', path: `${path}/file?${new URLSearchParams({name, wait: 'false'})}`, body: file});
 }

@@ -9,7 +9,7 @@ import {Trades} from '../parts/trades';
 import {unfinished, Versions} from '../parts/versions';
 import {place, setQuery, taskLink} from '../router';
 import type {Json, QueueVersion, Status, Task} from '../types';
-import {count, counted, duration, ended, errorText, failedAttempts, isParked, objectIn, statuses, taskTitle} from '../words';
+import {count, counted, duration, ended, errorText, failedAttempts, isParked, objectIn, plain, statuses, taskTitle, taskWords} from '../words';
 
 const pageSize = 100;
 const pageSizeMax = 1000;
@@ -134,7 +134,7 @@ export default function Tasks({names: [queue], runs}: {names: string[]; runs?: b
                                     )}
                                     <th scope="row">
                                         <a href={taskLink('tasks', task.task_id)}>{taskTitle(task)}</a>
-                                        {(task.function ?? task.type) && taskTitle(task) !== task.type && <small><code>{task.function ?? task.type}</code></small>}
+                                        <Particulars task={task} />
                                         {task.error && task.status !== 'completed' && <small>{errorText(task.error)}</small>}
                                         {task.waiting_reason && !isParked(task) && <small>{task.waiting_reason}</small>}
                                     </th>
@@ -351,4 +351,12 @@ function Submit({queue: given, close, done}: {queue?: string; close: () => void;
             </div>
         </Form>
     );
+}
+
+const payloadShown = 100; // characters
+
+/** The line below a task's title, with what that title lacks: the function, or the payload. */
+function Particulars({task}: {task: Task}) {
+    const text = taskWords(task) ? task.function ?? task.type : plain(task.payload ?? undefined).slice(0, payloadShown);
+    return text ? <small><code>{text}</code></small> : null;
 }
