@@ -95,6 +95,9 @@ const CodeShardReplaced Code = "shard_replaced"
 // needs, and could not download them in time.
 const CodeModelUnavailable Code = "model_unavailable"
 
+// CodeModelNotFound means that a request for embeddings names a model that the server lacks.
+const CodeModelNotFound Code = "model_not_found"
+
 // CodeModelMismatch means that a text was refused, because the server's model computes other
 // vectors than the model that has embedded the texts of the collection.
 const CodeModelMismatch Code = "model_mismatch"

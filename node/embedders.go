@@ -37,11 +37,15 @@ func (b builtIn) Embed(ctx context.Context, texts []string) ([][]float32, error)
 	return b.load().Embed(embedding.WithFetchNotice(ctx, b.fetching), texts)
 }
 
-// miniLMLimit is the limit of the built-in encoder. Only Truncates loads the encoder.
+// miniLMLimit is the limit of the built-in encoder. TokensMax does not load the encoder.
 type miniLMLimit struct{}
 
 func (miniLMLimit) TokensMax() int             { return embedding.MiniLMTokens }
 func (miniLMLimit) Truncates(text string) bool { return embedding.MiniLM().Truncates(text) }
+
+func (miniLMLimit) CountTokens(text string) (read int, truncated bool) {
+	return embedding.MiniLM().CountTokens(text)
+}
 
 func builtInModels(gate *admission.Gate, logger *slog.Logger) []embedding.Prefixed {
 	fetching := sync.OnceFunc(func() { logger.Info("downloading the embedding model", "model", embedding.MiniLMModel) })
@@ -56,7 +60,7 @@ func builtInModels(gate *admission.Gate, logger *slog.Logger) []embedding.Prefix
 // embedders returns the models of a node, each with a cache. These are the built-in models, and the
 // operator's present and old models if there are any. All encoders share the gate.
 func embedders(own, old embedding.Prefixed, gate *admission.Gate, logger *slog.Logger,
-	metrics prometheus.Registerer) ([]engine.Embedder, error) {
+	metrics prometheus.Registerer) ([]*embedding.Identified, error) {
 	var behind []embedding.Prefixed
 	sameName := func(a, b embedding.Prefixed) bool { return b.Embedder != nil && strings.EqualFold(a.Name(), b.Name()) }
 	if old.Embedder != nil && sameName(old, own) {
@@ -77,7 +81,7 @@ func embedders(own, old embedding.Prefixed, gate *admission.Gate, logger *slog.L
 		behind = append(behind, own)
 	}
 	var caches []*embedding.Cache
-	var models []engine.Embedder
+	var models []*embedding.Identified
 	for _, e := range behind {
 		m, err := embedding.Identify(e.Behind(gate), logger)
 		if err != nil {
@@ -89,6 +93,18 @@ func embedders(own, old embedding.Prefixed, gate *admission.Gate, logger *slog.L
 		metrics.MustRegister(embeddingCollector(caches))
 	}
 	return models, nil
+}
+
+// Models returns the models that make dense vectors. The last one is the operator's, or else the
+// built-in encoder.
+func (n *Node) Models() []*embedding.Identified { return n.models }
+
+// forEngine returns the models as the engine takes them.
+func forEngine(models []*embedding.Identified) (all []engine.Embedder) {
+	for _, m := range models {
+		all = append(all, m)
+	}
+	return all
 }
 
 // routingModels embed the texts of tasks and agents. A queue uses the last model whose dimension

@@ -100,6 +100,7 @@ type Node struct {
 	pools    *pool.Supervisor // nil: the node may not start programs
 	process  *engine.Process
 	gate     *admission.Gate
+	models   []*embedding.Identified
 	quotas   quota.Tenants
 	flags    *flags.Manager
 	memories *memory.Manager
@@ -144,7 +145,7 @@ func (n *Node) open(c *Config) (err error) {
 		metrics = c.Metrics
 	}
 	n.gate = admission.New(runtime.GOMAXPROCS(0), metrics)
-	models, err := embedders(c.Embedder, c.OldEmbedder, n.gate, c.Logger, metrics)
+	n.models, err = embedders(c.Embedder, c.OldEmbedder, n.gate, c.Logger, metrics)
 	if err != nil {
 		return err
 	}
@@ -152,6 +153,7 @@ func (n *Node) open(c *Config) (err error) {
 	n.process.CommandBytes = cmp.Or(c.commandBytes, n.process.CommandBytes)
 	n.process.NewestVersion = cmp.Or(c.newestVersion, newestVersion)
 	set := flags.NewSet(c.Logger, c.Metrics)
+	models := forEngine(n.models)
 	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
 	tasks := replica.TaskOptions{Options: scheduler.Options{Embedder: routingModels(models), Flags: tagFlags{set}, Logger: c.Logger,
 		MemoryLimit: c.MemoryLimit, Quotas: &n.quotas}}

@@ -141,6 +141,8 @@ func TestPermissions(t *testing.T) {
 			default:
 				want = 403
 			}
+			plain = plain && !strings.HasPrefix(path, openAIPath)
+
 			// Use a different header for each combination, so that every credential and every route
 			// is tested with all of them.
 			header := [][]string{{"api-key", c.text}, {"Authorization", "Bearer " + c.text}, {"Authorization", "bearer " + c.text}}[(i+j)%3]

@@ -64,7 +64,7 @@ const (
 func leaderCheckOf(r *request) leaderCheck {
 	rt := r.route
 	switch first, _, _ := strings.Cut(strings.TrimPrefix(rt.path, "/"), "/"); first {
-	case "metrics", "telemetry", "history", "searches", "issues", "models", "pools", "cluster", "ledger", "other":
+	case "metrics", "telemetry", "history", "searches", "issues", "models", "v1", "pools", "cluster", "ledger", "other":
 		return checkNone // about the node itself
 	case "backup", "mcp":
 		return checkNone // the handlers check

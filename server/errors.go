@@ -134,12 +134,14 @@ func (s *Server) writeError(r *request, err error) {
 		}
 		if refused.plain {
 			response.Header.Del(fasthttp.HeaderAllow) // set by the router; unauthenticated clients should not learn which routes exist
+		}
+		if refused.plain && !isForOpenAI(r.http) {
 			response.SetStatusCode(refused.status)
 			response.Header.SetContentType(textContentType)
 			response.SetBody(r.endLine([]byte(refused.text)))
 			return
 		}
-		writeErrorText(response, r.out, refused.status, rest.Refusal{Error: refused.text}, r.start)
+		r.writeRefusal(refused.status, rest.Refusal{Error: refused.text})
 		return
 	}
 	status, text := statusOf(err)
@@ -157,7 +159,16 @@ func (s *Server) writeError(r *request, err error) {
 	case fasthttp.StatusRequestEntityTooLarge:
 		s.metrics.rejected.WithLabelValues(reasonTooLarge).Inc()
 	}
-	writeErrorText(response, r.out, status, rest.Refusal{Error: text, Code: api.CodeOf(err), RetryAfterMS: retryAfterMillis(err)}, r.start)
+	r.writeRefusal(status, rest.Refusal{Error: text, Code: api.CodeOf(err), RetryAfterMS: retryAfterMillis(err)})
+}
+
+// writeRefusal writes an error in the form that the client expects.
+func (w *responseWriter) writeRefusal(status int, e rest.Refusal) {
+	if isForOpenAI(w.http) {
+		writeOpenAIError(&w.http.Response, w.out, status, e)
+		return
+	}
+	writeErrorText(&w.http.Response, w.out, status, e, w.start)
 }
 
 // writeErrorText writes the envelope of an error. It reuses the memory of buffer.

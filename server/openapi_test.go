@@ -30,7 +30,7 @@ var descriptions = sync.OnceValues(func() ([]*apicheck.Description, error) {
 })
 
 // ownRoutes matches routes that Qdrant does not have, or that differ from Qdrant's on purpose.
-var ownRoutes = regexp.MustCompile(`^/(openapi\.json|cluster/peers|cluster/leader|clock|ledger|queues|tasks|events|agents|route|states|teams|pools|flags|ofrep|schedules|access|overview|models|history|searches|demo)\b|/(memories|documents)\b|/map$`)
+var ownRoutes = regexp.MustCompile(`^/(openapi\.json|cluster/peers|cluster/leader|clock|ledger|queues|tasks|events|agents|route|states|teams|pools|flags|ofrep|schedules|access|overview|models|v1|history|searches|demo)\b|/(memories|documents)\b|/map$`)
 
 // checkExchange checks a request and its response against the descriptions.
 func checkExchange(t *testing.T, x apicheck.Exchange) {

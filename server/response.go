@@ -25,6 +25,8 @@ type responseWriter struct {
 	verbatim bool   // the response is a stored value, so it gets no final newline
 	streamed bool   // the handler has passed the response to fasthttp itself
 
+	uncompressed bool // the response is not compressed, whatever the client accepts
+
 	missing func() []int    // returns the shards that did not respond; nil: all must respond
 	entries func() []uint64 // returns the entries that the request has written to a ledger; nil: there is no ledger
 }
@@ -146,7 +148,7 @@ func (w *responseWriter) finish() {
 	if w.bare && !w.verbatim {
 		body = w.endLine(body)
 	}
-	if len(body) >= compressFrom {
+	if len(body) >= compressFrom && !w.uncompressed {
 		response.Header.Set(fasthttp.HeaderVary, fasthttp.HeaderAcceptEncoding)
 		encoding := acceptedCoding(&w.http.Request.Header)
 		if encoding != "" && w.reserved.cover(2*len(body)) == nil { // the compressed copy needs memory too

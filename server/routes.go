@@ -99,6 +99,7 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 		&pointsAPI{engine: e, flags: o.Flags, authorizer: authorizer, log: s.log},
 		&memoriesAPI{all: memories, cluster: o.Cluster, authorizer: authorizer, log: s.log},
 		&documentsAPI{documents: memories, converter: o.Converter, cluster: o.Cluster, log: s.log},
+		&embeddingsAPI{models: o.Models, gate: o.Gate},
 		&snapshotsAPI{engine: e, backup: o.Backup, downloads: l.downloads, log: s.log},
 
 		&flagsAPI{flags: o.Flags, cluster: o.Cluster},

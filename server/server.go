@@ -44,6 +44,7 @@ import (
 	"github.com/vectord/vectord/internal/monitor"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/memory"
+	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/server/internal/console"
 )
 
@@ -121,6 +122,8 @@ type Options struct {
 	Webhooks  backend.Webhooks  // of queues; nil: no routes for them
 	Memories  *memory.Manager   // of the server's engine; nil: one that finds no facts
 	Converter Converter         // nil: only texts can be uploaded
+	// Models answer POST /v1/embeddings, the last one if a request names none; nil: the route refuses.
+	Models []*embedding.Identified
 	// Purger erases deleted data; nil: the server refuses purges.
 	Purger Purger
 	// Backup returns the current state of the whole server; nil means no such route.

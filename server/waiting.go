@@ -3,8 +3,10 @@ package server
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/reqctx"
 )
@@ -67,6 +69,31 @@ func (r *request) waitFor(d time.Duration) (ctx context.Context, done context.Ca
 		return nil, nil, err
 	}
 	return ctx, func() { stop(); cancel() }, nil
+}
+
+// shutdownGrace is how long a request in waitLonger may go on after the server has begun to shut
+// down. It is shorter than the time that the daemon gives all requests.
+const shutdownGrace = 3 * time.Second
+
+// waitLonger calls startWaiting with a context like the request's, but with a timeout of its own.
+func (r *request) waitLonger(timeout time.Duration) (ctx context.Context, done context.CancelFunc, err error) {
+	longer, cancel := context.WithDeadline(context.WithoutCancel(r.ctx), r.start.Add(timeout))
+	ctx, stop, err := r.startWaiting(longer)
+	if err != nil {
+		cancel()
+		return nil, nil, err
+	}
+
+	unwatch := context.AfterFunc(r.serving, func() { time.AfterFunc(min(shutdownGrace, r.timeout), cancel) })
+	return ctx, func() { unwatch(); stop(); cancel() }, nil
+}
+
+// orShutdown returns err, or a clearer error if a shutdown has ended the context of waitLonger.
+func (r *request) orShutdown(err error) error {
+	if errors.Is(err, context.Canceled) && r.serving.Err() != nil {
+		return api.Errorf(api.KindClosed, "the server is shutting down")
+	}
+	return err
 }
 
 // await counts the request as waiting while f runs, and as being served again afterwards.

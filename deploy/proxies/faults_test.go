@@ -84,6 +84,7 @@ func TestIntegrationSlowSnapshots(t *testing.T) {
 		f("POST", "/snapshots", http.StatusOK)
 		f("POST", "/collections/a%2Fb/snapshots?wait=true", http.StatusOK)
 		f("PUT", "/collections/c/snapshots/recover", http.StatusOK)
+		f("POST", "/v1/embeddings", http.StatusOK)
 		f("POST", "/hangs", http.StatusGatewayTimeout)
 		all.Wait()
 	})

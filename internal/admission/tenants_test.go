@@ -87,3 +87,14 @@ func TestTenantsTakeTurnsAtTheEncoder(t *testing.T) {
 		e.expect(t, "a done 1m42s, b done 3m22s, c refused 0s, d done 5s")
 	})
 }
+
+func TestSideLineHoldsUpNoWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEncoder(1)
+		e.learn(t)
+		e.call(InSideLine(t.Context()), "a", time.Hour, 100)
+		e.call(InSideLine(t.Context()), "b", time.Hour, 100)
+		e.call(t.Context(), "c", 10*time.Second, 2)
+		e.expect(t, "a done 1m42s, b done 3m22s, c done 5s")
+	})
+}

@@ -18,7 +18,8 @@ import (
 // first: a worker interrupts a write after each of its steps, a few milliseconds, to embed one
 // waiting query. It embeds only one, so that a flood of queries slows writes but never stops them.
 //
-// That order holds within a tenant. The tenants take turns, pass by pass.
+// That order holds within a tenant. The tenants take turns, pass by pass. Jobs that may wait for
+// minutes have a second line beside their tenant's, which takes turns too.
 
 const (
 	// queryTokensMax is the size of the largest query that goes before writes.
@@ -62,6 +63,7 @@ func (s *TextSpeed) of(lane, tokens int) time.Duration {
 type (
 	queryKey struct{}
 	placeKey struct{}
+	sideKey  struct{}
 )
 
 // AsQuery returns a context whose texts go before waiting writes, unless they are long.
@@ -69,6 +71,18 @@ func AsQuery(ctx context.Context) context.Context { return context.WithValue(ctx
 
 // IsQuery reports whether ctx comes from AsQuery.
 func IsQuery(ctx context.Context) bool { return ctx.Value(queryKey{}) != nil }
+
+// InSideLine returns a context whose jobs take turns with the other jobs of their tenant, instead of
+// making these wait. It is for work that may take longer than the others' deadlines.
+func InSideLine(ctx context.Context) context.Context { return context.WithValue(ctx, sideKey{}, true) }
+
+// lineOf returns the name of the line in which the jobs of a context wait.
+func lineOf(ctx context.Context) string {
+	if ctx.Value(sideKey{}) != nil {
+		return reqctx.Tenant(ctx) + "/side" // no tenant has a slash
+	}
+	return reqctx.Tenant(ctx)
+}
 
 // KeepPlace returns a context for a request that calls encoders several times. All its jobs wait
 // as if they had arrived now, so that younger requests do not get between them.
@@ -101,7 +115,7 @@ type textLane struct {
 type textJob struct {
 	TextJob
 	lane     int
-	tenant   string
+	tenant   string // see lineOf
 	place    time.Time
 	deadline time.Time // zero: none
 	behind   bool      // it has arrived behind other jobs of its tenant
@@ -123,7 +137,7 @@ func (g *Gate) Embed(ctx context.Context, job TextJob) error {
 		return ctx.Err()
 	}
 	arrived := time.Now()
-	j := &textJob{TextJob: job, lane: writeLane, tenant: reqctx.Tenant(ctx), place: arrived, drained: make(chan error, 1)}
+	j := &textJob{TextJob: job, lane: writeLane, tenant: lineOf(ctx), place: arrived, drained: make(chan error, 1)}
 	for _, tokens := range job.Tokens {
 		j.left += tokens
 	}

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -673,4 +674,15 @@ func TestLongSparseVector(t *testing.T) {
 	if n := len(op.Points[0].Vectors[0].Indices); n != len(indices) {
 		t.Errorf("got %d components, want %d", n, len(indices))
 	}
+}
+
+func FuzzDecodeEmbeddings(f *testing.F) {
+	f.Add([]byte(`{"model":"m","input":["a","\ud83d"],"encoding_format":"base64","dimensions":2,"input_type":"query"}`))
+	f.Add([]byte(`{"input":"a"}`))
+	f.Add([]byte(`{"input":[[1,2]]}`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		if e, ok := checkDecoder(t, ReadEmbeddings, body); ok && (len(e.Texts) == 0 || slices.Contains(e.Texts, "")) {
+			t.Fatalf("the texts %q were accepted", e.Texts)
+		}
+	})
 }

@@ -156,3 +156,10 @@ func (e *Encoder) Truncates(text string) bool {
 	_, cut := e.read(text)
 	return cut
 }
+
+// CountTokens returns how many tokens the model reads of a text, with those that it adds around it,
+// and whether the text has more.
+func (e *Encoder) CountTokens(text string) (read int, truncated bool) {
+	rows, cut := e.read(text)
+	return len(rows) + len(e.tokens.last), cut
+}

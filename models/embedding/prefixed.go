@@ -84,10 +84,15 @@ func (p Prefixed) embed(ctx context.Context, prefix string, texts []string) ([][
 		if strings.TrimSpace(text) == "" {
 			return nil, nothingToEmbed(i)
 		}
-		with[i] = prefix + text
-		if len(with[i]) > api.MaxDocumentBytes { // no model reads that far
-			with[i] = strings.ToValidUTF8(with[i][:api.MaxDocumentBytes], "")
-		}
+		with[i] = withPrefix(prefix, text)
 	}
 	return p.Embedder.Embed(ctx, with)
+}
+
+func withPrefix(prefix, text string) string {
+	text = prefix + text
+	if len(text) > api.MaxDocumentBytes { // no model reads that far
+		return strings.ToValidUTF8(text[:api.MaxDocumentBytes], "")
+	}
+	return text
 }

@@ -172,6 +172,10 @@ func (o *operation) responses(rt *Route) map[string]any {
 	} else if o.bare == plainContentType { // a failed probe is answered with plain text, too
 		failed[plainContentType] = map[string]any{"schema": text}
 	}
+	if o.tag == tagOpenAI {
+		refused = content(jsonContentType, component("schemas", "OpenAIError"))
+		failed = refused
+	}
 	out := map[string]any{
 		"200": map[string]any{"description": "Done.", "content": success},
 		"4XX": map[string]any{"description": "Refused.", "content": refused},

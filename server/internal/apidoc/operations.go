@@ -49,6 +49,7 @@ const (
 	tagFlags       = "Feature flags"
 	tagSchedules   = "Schedules"
 	tagOpenFeature = "OpenFeature"
+	tagOpenAI      = "OpenAI"
 )
 
 // ownTags are the tags of operations that only vectord has.
@@ -80,6 +81,9 @@ var operations = map[string]operation{
 
 	"GET /purge":  {tag: tagService, own: true, summary: "State of the latest purge", result: "Purge"},
 	"POST /purge": {tag: tagService, own: true, summary: "Erase deleted data from the files and events of all nodes", params: "wait timeout", result: "Purge"},
+
+	"GET /v1/models":      {tag: tagOpenAI, summary: "The models that make dense vectors, the default one first", result: "OpenAIModels", bare: jsonContentType},
+	"POST /v1/embeddings": {tag: tagOpenAI, summary: "Turn texts into vectors", params: "timeout", body: "OpenAIEmbeddingsRequest", result: "OpenAIEmbeddings", bare: jsonContentType},
 
 	"POST /mcp": {tag: tagService, own: true, params: "mcp_tools mcp_user mcp_project mcp_collection mcp_time_zone", summary: "Model Context Protocol over streamable HTTP, without sessions", body: "Payload", result: "Payload", bare: jsonContentType},
 
