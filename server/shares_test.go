@@ -229,8 +229,9 @@ func TestUnreadResponsesOfUnauthenticatedClients(t *testing.T) {
 			if n := s.options.Memory.Used(); n != 0 {
 				t.Errorf("%d bytes are reserved", n)
 			}
-			get("/openapi.json")
-			get("/openapi.json")
+			for range s.options.MaxConnections / 2 {
+				get("/openapi.json")
+			}
 			if _, err := first.Read(make([]byte, 1)); err != io.EOF {
 				t.Errorf("the oldest connection beyond the limit of its address: %v", err)
 			}

@@ -27,7 +27,7 @@ import (
 type Limits struct {
 	Max             int // open at the same time
 	Spare           int // connections beyond Max, for requests that even a full server must answer; see Conn.Spare
-	Unauthenticated int // idle connections of unauthenticated clients from one address; 0: a quarter of Max
+	Unauthenticated int // idle connections of unauthenticated clients from one address; 0: half of Max
 }
 
 // Listener accepts connections within limits. It closes connections beyond these limits at once.
@@ -61,7 +61,9 @@ type Conn struct {
 // the function dropped, unless this function is nil.
 func Limit(ln net.Listener, limits Limits, dropped func()) *Listener {
 	if limits.Unauthenticated == 0 {
-		limits.Unauthenticated = max(1, limits.Max/4)
+		// Some clients open the connections for all their requests before they send the first one.
+		// They get as many as quota.Waiters lets one client use.
+		limits.Unauthenticated = max(1, limits.Max/2)
 	}
 	if dropped == nil {
 		dropped = func() {}

@@ -104,6 +104,14 @@ func TestUnauthenticatedClientsMakeRoom(t *testing.T) {
 	}
 }
 
+func TestOneClientMayOpenHalfAtOnce(t *testing.T) {
+	c := newCrowd(t, Limits{Max: 8})
+	c.come(slices.Repeat([]string{"10.0.0.1"}, 4)...)
+	c.open("half", 0, 1, 2, 3)
+	c.come("10.0.0.1")
+	c.open("one more", 1, 2, 3, 4)
+}
+
 // TestNetworksCountAsOne checks that addresses in the same IPv6 network share one limit, because
 // one client can use many of them.
 func TestNetworksCountAsOne(t *testing.T) {
