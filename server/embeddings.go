@@ -149,8 +149,8 @@ func reserveVectors(r *request, e *rest.Embeddings, dim int) error {
 	return r.reserved.takeResponse(needed)
 }
 
-// enter decides where the texts of a request wait, and returns the context for the model. The caller
-// calls leave after the work.
+// enter decides where the texts of a request wait, and returns the context for the model. The
+// caller calls leave after the work.
 func (a *embeddingsAPI) enter(ctx context.Context, model *embedding.Identified,
 	texts []string) (_ context.Context, leave func(), err error) {
 	size := 0

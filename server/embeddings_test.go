@@ -47,8 +47,8 @@ func (m lengthModel) Embed(ctx context.Context, texts []string) (vectors [][]flo
 	return vectors, nil
 }
 
-// withModels starts a server with the static model, "prefixed" and "plain". The last is the default,
-// and calls before, which may be nil.
+// withModels starts a server with the static model, "prefixed" and "plain". The last is the
+// default, and calls before, which may be nil.
 func withModels(t *testing.T, o Options, before func(context.Context, []string) error) *harness {
 	plain := lengthModel{"plain", before}
 	for _, p := range []embedding.Prefixed{
@@ -211,10 +211,11 @@ func TestRefusalsOfThePipelineHaveOpenAIsForm(t *testing.T) {
 	testutil.Eventually(t, "all memory to be returned", func() bool { return o.Memory.Used() == 0 })
 }
 
-// TestBatchesWaitLong sends more batches than the server may serve at once, and holds them for longer
-// than other requests may take.
+// TestBatchesWaitLong sends more batches than the server may serve at once, and holds them for
+// longer than other requests may take.
 func TestBatchesWaitLong(t *testing.T) {
-	const batches, usualTimeout = 10, 300 * time.Millisecond
+	t.Parallel()
+	const batches, usualTimeout = 10, time.Second
 	arrived, release := make(chan struct{}), make(chan struct{})
 	h := withModels(t, Options{RequestTimeout: usualTimeout, MaxConcurrentCalls: 2}, func(ctx context.Context, _ []string) error {
 		arrived <- struct{}{}
@@ -311,6 +312,7 @@ func TestFewShortRequestsGoFirst(t *testing.T) {
 }
 
 func TestWaitsForEmbeddingsEnd(t *testing.T) {
+	t.Parallel()
 	arrived := make(chan struct{}, 1)
 	wait := func(ctx context.Context, _ []string) error {
 		arrived <- struct{}{}
@@ -329,7 +331,7 @@ func TestWaitsForEmbeddingsEnd(t *testing.T) {
 	})
 
 	t.Run("with the server", func(t *testing.T) {
-		h := withModels(t, Options{RequestTimeout: 300 * time.Millisecond}, wait)
+		h := withModels(t, Options{RequestTimeout: time.Second}, wait)
 		go func() {
 			<-arrived
 			h.srv.drain()

@@ -72,8 +72,8 @@ func AsQuery(ctx context.Context) context.Context { return context.WithValue(ctx
 // IsQuery reports whether ctx comes from AsQuery.
 func IsQuery(ctx context.Context) bool { return ctx.Value(queryKey{}) != nil }
 
-// InSideLine returns a context whose jobs take turns with the other jobs of their tenant, instead of
-// making these wait. It is for work that may take longer than the others' deadlines.
+// InSideLine returns a context whose jobs take turns with the other jobs of their tenant, instead
+// of making these wait. It is for work that may take longer than the others' deadlines.
 func InSideLine(ctx context.Context) context.Context { return context.WithValue(ctx, sideKey{}, true) }
 
 // lineOf returns the name of the line in which the jobs of a context wait.

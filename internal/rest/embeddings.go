@@ -37,8 +37,8 @@ type embeddingsJSON struct {
 	EncodingFormat string    `json:"encoding_format"`
 }
 
-// ReadEmbeddings reads the body of POST /v1/embeddings. It replaces invalid Unicode, because clients
-// in JavaScript cut texts within surrogate pairs.
+// ReadEmbeddings reads the body of POST /v1/embeddings. It replaces invalid Unicode, because
+// clients in JavaScript cut texts within surrogate pairs.
 func ReadEmbeddings(body []byte) (e Embeddings, err error) {
 	var b embeddingsJSON
 	if err := decode(body, &b, jsontext.AllowInvalidUTF8(true)); err != nil {

@@ -157,8 +157,8 @@ func (e *Encoder) Truncates(text string) bool {
 	return cut
 }
 
-// CountTokens returns how many tokens the model reads of a text, with those that it adds around it,
-// and whether the text has more.
+// CountTokens returns how many tokens the model reads of a text, and whether the text has more. The
+// number includes the tokens that the tokenizer adds.
 func (e *Encoder) CountTokens(text string) (read int, truncated bool) {
 	rows, cut := e.read(text)
 	return len(rows) + len(e.tokens.last), cut

@@ -37,8 +37,8 @@ type tokenCounter interface {
 	CountTokens(text string) (read int, truncated bool)
 }
 
-// EmbedAs returns the vectors of texts with a role. Unlike EmbedQueries, it leaves their priority to
-// ctx.
+// EmbedAs returns the vectors of texts with a role. Unlike EmbedQueries, it leaves their priority
+// to ctx.
 func (m *Identified) EmbedAs(ctx context.Context, role Role, texts []string) ([][]float32, error) {
 	if err := checkTexts(texts); err != nil {
 		return nil, err

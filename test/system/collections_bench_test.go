@@ -18,7 +18,8 @@ import (
 )
 
 // BenchmarkManyCollections measures a server with a collection for each file, as some applications
-// make them. It reports the time of a restart, and the memory after a search in each collection.
+// make them. It reports the time of a restart, and the resident memory after the restart and after
+// a search in each collection.
 func BenchmarkManyCollections(b *testing.B) {
 	if runtime.GOOS != "linux" {
 		b.Skip("reads the memory of a process from /proc")
@@ -34,6 +35,7 @@ func BenchmarkManyCollections(b *testing.B) {
 		})
 	}
 	f(1, 20)
+	f(5000, 1)
 	f(5000, 20)
 }
 
@@ -65,7 +67,7 @@ func measureCollections(b *testing.B, program string, collections, pointsEach in
 
 	began := time.Now()
 	server = start()
-	restart := time.Since(began)
+	restart, idle := time.Since(began), residentBytes(b, server.Cmd.Process.Pid)
 
 	for c := range collections {
 		app.must("POST", fmt.Sprintf("/collections/file-%d/points/query", c), `{"query":0,"with_payload":true}`)
@@ -73,7 +75,8 @@ func measureCollections(b *testing.B, program string, collections, pointsEach in
 
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(restart.Seconds(), "start-s")
-	b.ReportMetric(float64(residentBytes(b, server.Cmd.Process.Pid))/(1<<20), "memory-MiB")
+	b.ReportMetric(float64(idle)/(1<<20), "started-MiB")
+	b.ReportMetric(float64(residentBytes(b, server.Cmd.Process.Pid))/(1<<20), "searched-MiB")
 	b.ReportMetric(float64(disk)/(1<<20), "disk-MiB")
 	server.Kill()
 }

@@ -1,10 +1,12 @@
 package system
 
 import (
-	"bytes"
+	"bufio"
 	"encoding/json"
+	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"runtime"
 	"strings"
@@ -20,12 +22,16 @@ import (
 	"github.com/vectord/vectord/test/testserver"
 )
 
-// BenchmarkEmbeddingsRoute compares the processor time of POST /v1/embeddings with that of the
+// BenchmarkEmbeddingsRoute measures the processor time of POST /v1/embeddings, and of the
 // encoder alone. Both embed the same texts in turns, so that a busy machine slows them alike. The
-// route's time includes that of its client, which runs in the same process.
+// route's time includes its client, which runs in the same process.
 func BenchmarkEmbeddingsRoute(b *testing.B) {
 	minilmtest.Need(b)
-	url := testserver.Start(b, daemon.Config{}).URL() + "/v1/embeddings"
+	conn, err := net.Dial("tcp", testserver.Start(b, daemon.Config{}).Address("http"))
+	testutil.Must(b, err)
+	defer conn.Close()
+	client := bufio.NewReadWriter(bufio.NewReader(conn), bufio.NewWriter(conn))
+
 	encoder := embedding.MiniLM().Behind(admission.New(runtime.GOMAXPROCS(0), nil))
 	random := rand.New(rand.NewPCG(1, 2))
 
@@ -38,7 +44,7 @@ func BenchmarkEmbeddingsRoute(b *testing.B) {
 				testutil.Must(b, err)
 
 				alone += processorTime(b, func() { testutil.Must(b, testutil.ErrOf(encoder.Embed(b.Context(), texts))) })
-				served += processorTime(b, func() { postAndDiscard(b, url, body) })
+				served += processorTime(b, func() { requestEmbeddings(b, client, body) })
 			}
 
 			b.ReportMetric(0, "ns/op")
@@ -50,8 +56,8 @@ func BenchmarkEmbeddingsRoute(b *testing.B) {
 	f("1 question", 1, 12, "float")
 	f("1 passage", 1, 150, "float")
 	f("60 passages", 60, 150, "base64")
-	f("1000 sentences as numbers", 1000, 12, "float")
-	f("1000 sentences as base64", 1000, 12, "base64")
+	f("500 sentences as numbers", 500, 12, "float")
+	f("500 sentences as base64", 500, 12, "base64")
 }
 
 func randomTexts(random *rand.Rand, count, words int) []string {
@@ -65,8 +71,14 @@ func randomTexts(random *rand.Rand, count, words int) []string {
 	return texts
 }
 
-func postAndDiscard(b *testing.B, url string, body []byte) {
-	response, err := http.Post(url, "application/json", bytes.NewReader(body))
+// requestEmbeddings sends a request and discards its response. It costs far less than an
+// http.Client.
+func requestEmbeddings(b *testing.B, client *bufio.ReadWriter, body []byte) {
+	const request = "POST /v1/embeddings HTTP/1.1\r\nHost: localhost\r\nAccept-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%s"
+	testutil.Must(b, testutil.ErrOf(fmt.Fprintf(client, request, len(body), body)))
+	testutil.Must(b, client.Flush())
+
+	response, err := http.ReadResponse(client.Reader, nil)
 	testutil.Must(b, err)
 	defer response.Body.Close()
 
