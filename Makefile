@@ -134,7 +134,7 @@ endif
 	$(GO) run ./test/run -full $(PART)
 
 .PHONY: test-integrations
-test-integrations: ## Run vectord with whole programs of other projects, or one PART: go, clients-java, clients-assistants
+test-integrations: ## Run vectord with whole programs of other projects, or one PART: go, clients-java, clients-assistants, clients-applications
 ifneq ($(filter go,$(or $(PART),go)),)
 	$(MAKE) model-peers || echo "sentence-transformers and llama.cpp could not be installed. Their tests will be skipped."
 endif

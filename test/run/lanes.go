@@ -92,7 +92,7 @@ func fullLanes(packages []string) [][]part {
 func integrationLanes(packages []string) [][]part {
 	return [][]part{
 		{goTests("go", packages, "-run", integrationTests).with(long)},
-		{clients("java"), clients("assistants").with(long)},
+		{clients("java"), clients("assistants").with(long), clients("applications")},
 	}
 }
 
