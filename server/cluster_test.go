@@ -379,7 +379,7 @@ func TestWithoutLeader(t *testing.T) {
 	f("POST", "/collections/c/points/delete?consistency=stale", 503, "sync")
 	f("GET", "/aliases", 503, "sync")
 	f("GET", "/flags", 503, "sync")
-	for _, path := range []string{"/livez", "/metrics", "/telemetry", "/cluster", "/cluster/peers", "/searches/slow"} {
+	for _, path := range []string{"/livez", "/metrics", "/telemetry", "/cluster", "/cluster/peers", "/searches/slow", "/v1/models"} {
 		f("GET", path, 200, "")
 	}
 	for _, path := range []string{"/overview", "/collections/c/cluster", "/collections/c/snapshots"} {

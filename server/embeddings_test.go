@@ -206,6 +206,10 @@ func TestRefusalsOfThePipelineHaveOpenAIsForm(t *testing.T) {
 	const taken = 800 << 10
 	testutil.Must(t, o.Memory.Grow(quota.Owner, 0, taken))
 	f(429, "secret", vectors(100), "rate_limit_error rate_limit_exceeded")
+	if misses := h.srv.options.Models[0].Cache.Stats().Misses; misses != 0 {
+		t.Errorf("%d texts were embedded before the refusal, want none", misses)
+	}
+
 	o.Memory.Return(quota.Owner, taken)
 	h.embeds(vectors(100), `"index":99`)
 	testutil.Eventually(t, "all memory to be returned", func() bool { return o.Memory.Used() == 0 })
