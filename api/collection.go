@@ -86,8 +86,8 @@ type HNSWConfig struct {
 	IndexingEffort     string    `json:"indexing_effort,omitempty"`    // no effect
 }
 
-// A graph has from linksMin to linksMax links, and at most candidatesMax for EfConstruct. It doubles
-// these if it misses its recall target.
+// A graph has from linksMin to linksMax links, and at most candidatesMax for EfConstruct. It
+// doubles these if it misses its recall target.
 const (
 	linksMin, linksMax = 2, 64
 	candidatesMax      = 4096

@@ -253,8 +253,8 @@ func changedFiles(n int) (*api.Filter, api.Operation) {
 	return filter, upsert
 }
 
-// TestDeleteOfManyFiles sends 50,000 conditions. The work of the log must not grow with their number
-// times the points.
+// TestDeleteOfManyFiles sends 50,000 conditions. The work of the log must not grow with their
+// number times the points.
 func TestDeleteOfManyFiles(t *testing.T) {
 	t.Parallel()
 	const files, stored = 12_500, 1000

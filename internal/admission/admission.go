@@ -300,7 +300,8 @@ func (c counters) refusal(wait time.Duration, format string, args ...any) error 
 }
 
 // release frees a permit. held is how long the request has held the permit. counts says whether to
-// add the request to waitQueue.requests. It is true in only one of the calls for a request and a class.
+// add the request to waitQueue.requests. It is true in only one of the calls for a request and a
+// class.
 func (g *Gate) release(c Class, held time.Duration, counts bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -17,9 +17,9 @@ const (
 	backlogMax = 4 * time.Second
 	burstTime  = 10 * time.Second
 
-	// The typical duration is too high when a burst begins: it comes from earlier requests, or from the
-	// first ones, which share the processors with all that arrive. So a request is not refused for its
-	// backlog until the queue has been in use for 1/learnShare of the request's time.
+	// The typical duration is too high when a burst begins: it comes from earlier requests, or from
+	// the first ones, which share the processors with all that arrive. So a request is not refused
+	// for its backlog until the queue has been in use for 1/learnShare of the request's time.
 	learnShare = 3
 )
 

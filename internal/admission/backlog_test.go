@@ -117,7 +117,8 @@ func TestLastingOverload(t *testing.T) {
 			var requests sync.WaitGroup
 			for begin := time.Now(); time.Since(begin) < time.Minute; time.Sleep(takes / 2) {
 				requests.Go(func() {
-					if sent := time.Now(); work(client(t.Context()), g, Heavy, takes) {
+					sent := time.Now()
+					if work(client(t.Context()), g, Heavy, takes) {
 						latency.Store(int64(time.Since(sent)))
 					}
 				})

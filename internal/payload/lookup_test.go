@@ -26,7 +26,8 @@ func compile(t rapid.TB, text string, rules Rules) *Filter {
 	return compiled
 }
 
-// TestLookupLikeList compares a long should with min_should, which tests one branch after the other.
+// TestLookupLikeList compares a long should with min_should, which tests one branch after the
+// other.
 func TestLookupLikeList(t *testing.T) {
 	t.Parallel()
 	values := []string{`"x"`, `"x y"`, `1`, `2`, `true`, `false`,

@@ -7,8 +7,8 @@ import (
 	"github.com/vectord/vectord/internal/admission"
 )
 
-// growTime limits the wait of a request that holds memory already. All requests that fill the budget
-// might be waiting for each other. admission.Await uses half of this time.
+// growTime limits the wait of a request that holds memory already. All requests that fill the
+// budget might be waiting for each other. admission.Await uses half of this time.
 const growTime = 4 * time.Second
 
 // Await calls take until it gets memory for a request that holds so many bytes. It gives up as

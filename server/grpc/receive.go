@@ -39,15 +39,15 @@ var errLate = api.Errorf(api.KindTimeout, "the message did not arrive in time")
 
 type interruptKey struct{}
 
-// interruptible returns the context of a new call. The transport's reads end with it, and it carries
-// the function that ends it. It runs in the goroutine that reads the connection.
+// interruptible returns the context of a new call. The transport's reads end with it, and it
+// carries the function that ends it. It runs in the goroutine that reads the connection.
 func interruptible(ctx context.Context, _ *tap.Info) (context.Context, error) {
 	ctx, interrupt := context.WithCancelCause(ctx)
 	return context.WithValue(ctx, interruptKey{}, interrupt), nil
 }
 
-// receive receives the message of a call. It waits for memory before it reads the message, and again
-// before it decodes it.
+// receive receives the message of a call. It waits for memory before it reads the message, and
+// again before it decodes it.
 func (c *call) receive(ctx context.Context, message proto.Message) error {
 	b, err := c.readMessage(ctx)
 	if errors.Is(context.Cause(ctx), errLate) {

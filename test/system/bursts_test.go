@@ -70,8 +70,8 @@ func (s qdrantServer) has(filter *qdrant.Filter, want uint64) {
 // patient is the timeout of requests that wait for many others, in seconds.
 var patient = new(uint64(testutil.Timeout.Seconds()))
 
-// allItemsAtOnce counts and deletes the points of many files, with one request for each, as n8n does.
-// The field has no payload index.
+// allItemsAtOnce counts and deletes the points of many files, with one request for each, as n8n
+// does. The field has no payload index.
 func allItemsAtOnce(t *testing.T, items, points int) {
 	s := startForQdrant(t, &qdrant.CreateCollection{VectorsConfig: vectorsOfSize(4)})
 	s.add(points, 4, 10)

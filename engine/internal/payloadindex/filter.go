@@ -82,8 +82,8 @@ const (
 	askedAtLeast = 64
 )
 
-// evaluationTimeMax is about how long Evaluate keeps writers from the indexes. After that, it leaves
-// the rest of each list of conditions to the payloads, which a search reads without a lock.
+// evaluationTimeMax is about how long Evaluate keeps writers from the indexes. After that, it
+// leaves the rest of each list of conditions to the payloads, which a search reads without a lock.
 const evaluationTimeMax = 250 * time.Millisecond
 
 // conditionsPerClock is how many conditions are evaluated between two readings of the clock.

@@ -24,8 +24,8 @@ const (
 	// rateWindow is the least time over which a rate is measured.
 	rateWindow = time.Second
 
-	// A writer is held back until 1/writerTimeShare of its time is left for the write itself. Without a
-	// deadline, it is held back for writerWaitMax.
+	// A writer is held back until 1/writerTimeShare of its time is left for the write itself.
+	// Without a deadline, it is held back for writerWaitMax.
 	writerTimeShare = 6
 	writerWaitMax   = 5 * time.Minute
 
