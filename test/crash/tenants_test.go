@@ -204,7 +204,12 @@ func (n *neighbours) openStreams() {
 	defer closeStreams()
 
 	open := func(by *pairData) bool {
-		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, n.members[0].api.url+"/events", nil)
+		r, err := http.NewRequestWithContext(ctx, http.MethodGet, n.members[0].api.url+"/events", nil)
+		if err != nil {
+			n.t.Error(err)
+			return false
+		}
+
 		r.Header.Set("Api-Key", by.token)
 		response, err := http.DefaultClient.Do(r) //nolint:bodyclose // closeStreams does
 		if err != nil {
