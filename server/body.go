@@ -86,13 +86,13 @@ func (b *requestBody) readToDecode(estimate func(body []byte) int) (body []byte,
 func (b *requestBody) readUpTo(limit int) ([]byte, error) {
 	if b.complete {
 		if len(b.buffer) > limit {
-			return nil, bodyTooLarge(limit)
+			return nil, b.limits.errTooLarge(int64(limit))
 		}
 		return b.buffer, nil
 	}
 	h := &b.http.Request.Header
 	if n := h.ContentLength(); n > limit {
-		return nil, bodyTooLarge(limit)
+		return nil, b.limits.errTooLarge(int64(limit))
 	}
 	stream := b.http.RequestBodyStream()
 	if stream == nil {
@@ -154,7 +154,7 @@ func (b *requestBody) fill(dst []byte, src io.Reader, limit int) ([]byte, error)
 		dst = dst[:len(dst)+n]
 		switch {
 		case len(dst) > limit:
-			return dst, bodyTooLarge(limit)
+			return dst, b.limits.errTooLarge(int64(limit))
 		case err == io.EOF:
 			return dst, nil
 		case err != nil:
@@ -184,7 +184,11 @@ func (b *requestBody) release() {
 	b.buffer = nil
 }
 
-func bodyTooLarge[T int | int64](limit T) error {
+// errTooLarge returns the error for a body beyond one of the limits.
+func (l *bodyLimits) errTooLarge(limit int64) error {
+	if limit == int64(l.bytes) {
+		return api.Errorf(api.KindTooLarge, "the body is larger than %d bytes, see --max-request-size", limit)
+	}
 	return api.Errorf(api.KindTooLarge, "the body is larger than %d bytes", limit)
 }
 

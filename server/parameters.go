@@ -103,8 +103,8 @@ func (p *params) checkParameters(rt *route) error {
 	return nil
 }
 
-// parse checks the query parameters and the idempotency key. It returns the request's timeout:
-// the one that the client asks for, or else the given one.
+// parse checks the query parameters and the idempotency key. It returns the timeout that the
+// client asks for, or else the given one.
 func (p *params) parse(rt *route, timeout time.Duration) (_ time.Duration, err error) {
 	if err := p.checkParameters(rt); err != nil {
 		return 0, err

@@ -126,7 +126,7 @@ func (s *Server) admit(r *request) error {
 			return api.Errorf(api.KindOverloaded, "the token has only just become valid, send the request again")
 		}
 	default:
-		return bodyTooLarge(s.bodies.of(&r.http.Request.Header))
+		return s.bodies.errTooLarge(s.bodies.of(&r.http.Request.Header))
 	}
 	return nil
 }

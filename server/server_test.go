@@ -662,7 +662,7 @@ func TestErrors(t *testing.T) {
 	f(400, "PUT", c, `{"points":[],"points":[]}`,
 		"Format error in JSON body: points: duplicate object member name at byte 13")
 	f(400, "PUT", c, "{\"points\":\"\xff\"}", "Format error in JSON body: points: invalid UTF-8 at byte 11")
-	f(413, "PUT", c, `{"points":[]`+huge(33<<20)+"}", "Bad request: the body is larger than 33554432 bytes")
+	f(413, "PUT", c, `{"points":[]`+huge(33<<20)+"}", "Bad request: the body is larger than 33554432 bytes, see --max-request-size")
 	f(400, "PUT", c+"?wait=maybe", `{}`, `Format error in query parameters: wait: expected true or false, got "maybe"`)
 	f(400, "PUT", c+"?ordering=none", `{}`, `Format error in query parameters: ordering: expected weak, medium or strong, got "none"`)
 	f(400, "POST", c+"?consistency=-1", `{}`,

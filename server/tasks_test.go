@@ -631,7 +631,7 @@ func TestStates(t *testing.T) {
 	large := strings.Repeat("x", 1<<20)
 	put(large, 200)
 	get(s, 200, large, "")
-	h.refused(413, "PUT", "/queues/q", large, "Bad request: the body is larger than 1024 bytes")
+	h.refused(413, "PUT", "/queues/q", large, "Bad request: the body is larger than 1024 bytes, see --max-request-size")
 	last := put("", 200)
 	get(s, 200, "", "")
 

@@ -22,14 +22,14 @@ func TestOnlySimilarNamesAreSuggested(t *testing.T) {
 
 func TestListIsShortAndBeginsWithTheNearest(t *testing.T) {
 	names := []string{"notes", "handbook"}
-	if got, want := List("HANDBOK", names), "handbook, notes"; got != want {
+	if got, want := List("HANDBUK", names), "handbook, notes"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 
 	for i := range 5000 {
 		names = append(names, fmt.Sprint("file-", i))
 	}
-	got := List("handbok", names)
+	got := List("handbuk", names)
 	if !strings.HasPrefix(got, "handbook, ") || !strings.HasSuffix(got, " and 4992 more") {
 		t.Errorf("got %q, want handbook first and 4992 more", got)
 	}

@@ -143,7 +143,7 @@ func (c *call) decompress(ctx context.Context, name string, data mem.BufferSlice
 	}
 
 	input := data.Reader()
-	defer input.Close()
+	defer input.Close() //nolint:errcheck // it only frees buffers
 	content, err := compressor.Decompress(input)
 	if err != nil {
 		return nil, errNotDecompressed(err)
