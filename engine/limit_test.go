@@ -281,8 +281,8 @@ func TestDeleteOfManyFiles(t *testing.T) {
 // command may hold up the log with all these tests.
 func TestTestsCountTowardTheLimit(t *testing.T) {
 	t.Parallel()
-	const limit, points, conditions = 100_000, 100, 500
-	const commandsMin = points * conditions * 32 / (2 * limit)
+	const limit, points, conditions = 50_000, 100, 500
+	const commandsMin = points * conditions * 16 / (2 * limit)
 	slow := &api.Filter{MustNot: slices.Repeat(filterFrom(t, `{"must":{"key":"n","range":{"lt":0}}}`).Must, conditions)}
 	b := newLimitedBench(t, 1, limit)
 
@@ -316,4 +316,35 @@ func TestTestsCountTowardTheLimit(t *testing.T) {
 	if err := b.accept(set); !strings.Contains(fmt.Sprint(err), "filter_max_conditions") {
 		t.Errorf("in strict mode: %v", err)
 	}
+}
+
+// TestOnePointIsTooMuchWork tests many conditions on a very large payload. No write may hang on it
+// or stop the log, and none may seem to have succeeded.
+func TestOnePointIsTooMuchWork(t *testing.T) {
+	t.Parallel()
+	b := newLimitedBench(t, 1, 0)
+	b.write(upsertFirst(3, `{"n":0}`))
+	b.write(upsertFirst(1, fmt.Sprintf(`{"n":0,"text":%q}`, strings.Repeat("x", 2<<20))))
+	slow := &api.Filter{MustNot: slices.Repeat(filterFrom(t, `{"must":{"is_null":{"key":"n"}}}`).Must, 10_000)}
+	write := func(op api.Operation) error {
+		return testutil.ErrOf(b.engine.Write(t.Context(), "c", []api.Operation{op}, api.WriteOptions{}))
+	}
+
+	update := upsertFirst(3, `{"n":1}`)
+	update.UpdateFilter = slow
+	if err := write(update); api.KindOf(err) != api.KindUnprocessable {
+		t.Errorf("update filter: %v, want a refusal", err)
+	}
+	b.has(keyIs("n", 1), 0)
+
+	// A write behind a pending one becomes pending without a look at the points.
+	b.db.Lead(false)
+	b.must(b.accept(api.Operation{Kind: api.OpSetPayload, Filter: &api.Filter{}, Payload: fmt.Appendf(nil, `{"a":%q}`, strings.Repeat("x", 3<<20))}))
+	results, err := b.engine.Write(t.Context(), "c", []api.Operation{{Kind: api.OpDelete, Filter: slow}}, api.WriteOptions{NoWait: true})
+	b.must(err)
+	b.db.Lead(true)
+	if err := b.engine.AwaitWrites(t.Context(), "c", results[0].OperationID); !strings.Contains(fmt.Sprint(err), "skipped") {
+		t.Errorf("pending write: %v, want an error about skipped points", err)
+	}
+	b.has(`{}`, 3)
 }

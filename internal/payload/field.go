@@ -36,5 +36,13 @@ func fieldCondition(c *compiler, of *api.Condition) test {
 // anyElement returns a test that passes if the given function returns true for a value at the path,
 // or for an element of an array there.
 func anyElement(at Path, holds func(Value) bool) test {
-	return func(_ View, v Value) bool { return at.anyElement(v, holds) }
+	return func(p View, v Value) bool {
+		if p.work == nil {
+			return at.anyElement(v, holds)
+		}
+		return at.anyElement(v, func(e Value) bool {
+			p.work.add(1)
+			return holds(e)
+		})
+	}
 }

@@ -12,6 +12,7 @@ import (
 // everything.
 type Filter struct {
 	root         test
+	conditions   int
 	needsPayload bool // false if it tests only the id and the names of the vectors
 	needsVectors bool
 }
@@ -21,16 +22,8 @@ type View struct {
 	ID      api.PointID
 	Payload []byte   // accepted by Check
 	Vectors []uint16 // numbers of the vector names that the point has
-	// Tested, if not nil, grows by about the number of conditions that a filter tests. That number is
-	// the same on every replica.
-	Tested *int
-}
 
-// count adds to p.Tested.
-func (p *View) count(conditions int) {
-	if p.Tested != nil {
-		*p.Tested += conditions
-	}
+	work *meter
 }
 
 // Rules say how filters compare the values at a path. The payload index on the path decides this.
@@ -61,23 +54,48 @@ func NewFilter(f *api.Filter, rules func(path string) Rules, vectors map[string]
 	if c.err != nil {
 		return nil, c.err
 	}
-	return &Filter{root, c.needsPayload, c.needsVectors}, nil
+	return &Filter{root, c.conditions, c.needsPayload, c.needsVectors}, nil
 }
 
-// Matches reports whether a point passes the filter.
+// Matches reports whether a point passes the filter. Its error is ErrTooMuchWork, or says that the
+// payload is damaged.
 func (f *Filter) Matches(p View) (bool, error) {
 	if f == nil {
 		return true, nil
 	}
-	if !f.needsPayload {
-		return f.root(p, Value{}), nil
+	if f.conditions*len(p.Payload) > workMax { // otherwise the limit is out of reach
+		p.work = newMeter(len(p.Payload))
 	}
-	d, err := Parse(p.Payload)
-	if err != nil {
-		return false, err
+	return f.matches(p)
+}
+
+// Measure is like Matches, and also returns its work, in tests of a condition on a small payload.
+func (f *Filter) Measure(p View) (holds bool, work int, err error) {
+	if f == nil {
+		return true, 0, nil
 	}
-	defer d.Close()
-	return f.root(p, d.Root), nil
+
+	p.work = newMeter(len(p.Payload))
+	holds, err = f.matches(p)
+	return holds, p.work.units, err
+}
+
+func (f *Filter) matches(p View) (bool, error) {
+	var root Value
+	if f.needsPayload {
+		d, err := Parse(p.Payload)
+		if err != nil {
+			return false, err
+		}
+		defer d.Close()
+		root = d.Root
+	}
+
+	holds := f.root(p, root)
+	if p.work.exceeded() {
+		return false, ErrTooMuchWork
+	}
+	return holds, nil
 }
 
 // MatchesParsed reports whether a point passes the filter. The last parameter is the root of the
@@ -98,6 +116,7 @@ type compiler struct {
 	vectors map[string]uint16
 	scope   string // the path prefix for conditions inside nested conditions, such as "a[].b[]."
 
+	conditions                 int
 	needsPayload, needsVectors bool
 	err                        error // the first error; if it is set, the compiled tests must not be used
 }
@@ -156,9 +175,8 @@ func (c *compiler) filter(f *api.Filter) test {
 		return all[0]
 	}
 	return func(p View, v Value) bool {
-		p.count(len(all))
 		for _, t := range all {
-			if !t(p, v) {
+			if !p.work.next() || !t(p, v) {
 				return false
 			}
 		}
@@ -167,6 +185,7 @@ func (c *compiler) filter(f *api.Filter) test {
 }
 
 func (c *compiler) list(conditions []api.Condition) []test {
+	c.conditions += len(conditions)
 	tests := make([]test, len(conditions))
 	for i := range conditions {
 		tests[i] = c.condition(&conditions[i])
@@ -179,9 +198,11 @@ func atLeast(n int, tests []test) test {
 		return tests[0]
 	}
 	return func(p View, v Value) bool {
-		p.count(len(tests))
 		held := 0
 		for _, t := range tests {
+			if !p.work.next() {
+				return false
+			}
 			if t(p, v) {
 				held++
 				if held == n {

@@ -125,15 +125,15 @@ func lookup(at Path, shelves *scalarMap[*shelf]) test {
 	return func(p View, v Value) bool {
 		tried := map[*shelf]bool{} // an array may repeat a value
 		return at.anyElement(v, func(e Value) bool {
+			p.work.add(1)
 			s, ok := shelves.get(e)
 			if !ok || tried[s] {
 				return false
 			}
 			tried[s] = true
 
-			p.count(len(s.branches))
 			for _, holds := range s.branches {
-				if holds(p, v) {
+				if p.work.next() && holds(p, v) {
 					return true
 				}
 			}

@@ -1,6 +1,7 @@
 package payload
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/payload/payloadtest"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // compile parses and compiles a filter with the same rules for all paths.
@@ -65,7 +67,7 @@ func TestLookupLikeList(t *testing.T) {
 	})
 }
 
-// TestLookupWork counts the tested conditions, which must not grow with the list.
+// TestLookupWork measures the work on a point, which must not grow with the list.
 func TestLookupWork(t *testing.T) {
 	f := func(clause, payload string, want bool) {
 		t.Helper()
@@ -75,14 +77,38 @@ func TestLookupWork(t *testing.T) {
 		}
 		filter := compile(t, fmt.Sprintf(`{%q:[%s]}`, clause, strings.Join(branches, ",")), Rules{})
 
-		tested := 0
-		got, err := filter.Matches(View{Payload: []byte(payload), Tested: &tested})
-		if got != want || err != nil || tested > 5 {
-			t.Errorf("%s on %s: %v (%v) after %d tests, want %v after at most 5", clause, payload, got, err, tested, want)
+		got, work, err := filter.Measure(View{Payload: []byte(payload)})
+		if got != want || err != nil || work > 20 {
+			t.Errorf("%s on %s: %v (%v) after %d units, want %v after at most 20", clause, payload, got, err, work, want)
 		}
 	}
 	f("should", `{"dir":"src","file":999}`, true)
 	f("should", `{"dir":"src","file":1000}`, false)
 	f("should", `{"dir":"lib","file":[7,7,7,7,7,7,7,7]}`, false)
 	f("must_not", `{"dir":"src","file":[1000,999]}`, false)
+}
+
+// TestLongWorkIsLimited tests many conditions on a large payload. They are cheap here, because the
+// payload has few keys and its texts match at once, but the filter cannot know that.
+func TestLongWorkIsLimited(t *testing.T) {
+	testutil.Long(t)
+	payload := fmt.Sprintf(`{"n":1,"text":"x %s"}`, strings.Repeat("y", 200_000))
+	f := func(clause, condition string, conditions int, want error) {
+		t.Helper()
+		list := strings.Repeat(condition+",", conditions-1) + condition
+		filter := compile(t, fmt.Sprintf(`{%q:[%s]}`, clause, list), Rules{})
+
+		_, err := filter.Matches(View{Payload: []byte(payload)})
+		_, work, measured := filter.Measure(View{Payload: []byte(payload)})
+		if !errors.Is(err, want) || !errors.Is(measured, want) || work > workMax+len(payload) {
+			t.Errorf("%d times %s in %s: %v and %v after %d units, want %v", conditions, condition, clause, err, measured, work, want)
+		}
+	}
+	f("must", `{"key":"text","match":{"text":"x"}}`, 1000, nil)
+	f("must", `{"key":"text","match":{"text":"x"}}`, 2000, ErrTooMuchWork)
+	f("must_not", `{"is_null":{"key":"n"}}`, 50_000, nil)
+	f("must_not", `{"is_null":{"key":"n"}}`, 100_000, ErrTooMuchWork)
+
+	payload = `{"a":[` + strings.Repeat(`{"b":1},`, 100_000) + `{}]}`
+	f("must", `{"nested":{"key":"a","filter":{"should":[{"is_null":{"key":"b"}},{"is_null":{"key":"c"}}]}}}`, 1, nil)
 }

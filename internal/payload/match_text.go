@@ -47,13 +47,14 @@ func matchTokens(m *api.Match, at Path, index *text.Analyzer) test {
 	}
 	matcher := text.NewMatcher(query)
 
-	return func(_ View, v Value) bool {
+	return func(p View, v Value) bool {
 		scan := scans.Get().(*text.Scan)
 		defer scans.Put(scan)
 		scan.Reset(matcher)
 
 		return at.anyElement(v, func(e Value) bool {
 			s, ok := e.Text()
+			p.work.add(1 + len(s)/textBytesPerUnit)
 			if !ok {
 				return false
 			}

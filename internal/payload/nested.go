@@ -16,9 +16,22 @@ func nested(c *compiler, of *api.Condition) test {
 	at := c.path(key)
 	outside := c.scope
 	c.scope += key + "."
+	before := c.conditions
 	passes := c.filter(of.Nested.Filter)
+	conditions := c.conditions - before
 	c.scope = outside
+
 	return func(p View, v Value) bool {
-		return at.any(v, func(e Value) bool { return e.isObject() && passes(p, e) })
+		if m := p.work; m != nil { // each condition searches the keys of all elements only once
+			whole := m.perCondition
+			m.add(conditions * whole)
+			m.perCondition = 1
+			defer func() { m.perCondition = whole }()
+		}
+
+		return at.any(v, func(e Value) bool {
+			p.work.add(1)
+			return e.isObject() && passes(p, e)
+		})
 	}
 }

@@ -25,7 +25,7 @@ func SizeOf(f *api.Filter) (size FilterSize) {
 
 // Bytes estimates the memory of the compiled filter.
 func (s FilterSize) Bytes() int {
-	const conditionBytes, elementBytes, wordFactor = 256, 64, 16
+	const conditionBytes, elementBytes, wordFactor = 256, 64, 96
 	return s.Conditions*conditionBytes + s.Elements*elementBytes + s.TextBytes*wordFactor
 }
 

@@ -45,18 +45,18 @@ func (sc *Schema) CompileFilter(f *api.Filter) (*Filter, error) {
 
 // Matches reports whether a stored point passes the filter.
 func (f *Filter) Matches(id api.PointID, row storage.PointRow) (bool, error) {
-	return f.MatchesCounting(id, row, nil)
-}
-
-// MatchesCounting is like Matches, and counts the tested conditions; see payload.View.Tested.
-func (f *Filter) MatchesCounting(id api.PointID, row storage.PointRow, tested *int) (bool, error) {
 	if f == nil {
 		return true, nil
 	}
+	return f.filter.Matches(ViewOf(id, row))
+}
 
-	view := ViewOf(id, row)
-	view.Tested = tested
-	return f.filter.Matches(view)
+// Measure is like Matches, and also returns the work; see payload.Filter.Measure.
+func (f *Filter) Measure(id api.PointID, row storage.PointRow) (holds bool, work int, err error) {
+	if f == nil {
+		return true, 0, nil
+	}
+	return f.filter.Measure(ViewOf(id, row))
 }
 
 // ViewOf converts a stored point to a payload.View, which filters can test.

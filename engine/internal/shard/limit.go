@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -56,19 +57,18 @@ func (w *Writer) exceeds(since storage.Size, limit int) bool {
 	return w.batch.Size().Since(since).Bytes() >= limit
 }
 
-// The test of a condition counts like reading testBytes, and a part of the payload. Conditions on
-// long texts and arrays take longer.
-const (
-	testBytes        = 32
-	testPayloadShare = 64
-)
+// testBytes is how many bytes of the limit one unit of a filter's work takes.
+const testBytes = 8
 
-// matches tests a filter on a point, and counts this work toward the limit.
-func (w *Writer) matches(f *schema.Filter, id api.PointID, row storage.PointRow) (bool, error) {
-	w.tested = 0
-	holds, err := f.MatchesCounting(id, row, &w.tested)
-	w.batch.Charge(w.tested * (testBytes + len(row.Payload)/testPayloadShare))
-	return holds, err
+// matches tests a filter on a point, and counts this work toward the limit. It returns a refusal if
+// this point alone is too much work.
+func (w *Writer) matches(f *schema.Filter, id api.PointID, row storage.PointRow) (holds bool, refusal, err error) {
+	holds, work, err := f.Measure(id, row)
+	w.batch.Charge(work * testBytes)
+	if errors.Is(err, payload.ErrTooMuchWork) {
+		return false, fmt.Errorf("point %s: %w", id, err), nil
+	}
+	return holds, nil, err
 }
 
 // readEnough reports whether an operation must stop checking points, to leave room for its writes.

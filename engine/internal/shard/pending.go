@@ -8,6 +8,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -54,7 +55,12 @@ func (p *Pending) selects(id api.PointID, row storage.PointRow, version uint64) 
 	if !p.follows(row, version) {
 		return false, nil
 	}
-	return p.filter.Matches(id, row)
+
+	holds, _, err := p.filter.Measure(id, row)
+	if errors.Is(err, payload.ErrTooMuchWork) {
+		return false, nil // as in catchUp
+	}
+	return holds, err
 }
 
 // follows reports whether the write has yet to test a point with this row and version.
@@ -63,7 +69,7 @@ func (p *Pending) follows(row storage.PointRow, version uint64) bool {
 }
 
 // catchUp applies the pending writes to a point, and returns its new row. If a write would make the
-// point too large, the point stays without this write.
+// point too large, or cannot test it, the point stays without this write.
 func (w *Writer) catchUp(id api.PointID, row storage.PointRow) (_ storage.PointRow, exists bool, err error) {
 	s := w.changes.shard
 	slot, _, err := w.batch.Slot(s.ID, row.Slot)
@@ -74,13 +80,19 @@ func (w *Writer) catchUp(id api.PointID, row storage.PointRow) (_ storage.PointR
 		if !p.reaches(s.ID) || !p.follows(row, slot.Version) {
 			continue
 		}
-		if selected, err := w.matches(p.filter, id, row); err != nil {
+		selected, refusal, err := w.matches(p.filter, id, row)
+		if err != nil {
 			return row, false, err
-		} else if !selected {
+		}
+		if refusal != nil {
+			w.Effects = append(w.Effects, Effect{p.Index, refusal})
+		}
+		if !selected {
 			continue
 		}
+
 		before := w.mark()
-		refusal, err := w.change(&p.edit, id, row)
+		refusal, err = w.change(&p.edit, id, row)
 		if err != nil {
 			return row, false, err
 		}
@@ -170,6 +182,9 @@ func (w *Writer) rowAfter(e *edit, old storage.PointRow) (storage.PointRow, erro
 // that will only match after an earlier pending write has changed them.
 func (s *Shard) Selected(ctx context.Context, p *Pending) (slots []uint32, err error) {
 	found, err := s.matches(ctx, p.filter, false)
+	if errors.Is(err, payload.ErrTooMuchWork) { // Apply tests all points then, and reports those that it skips
+		found, err = nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}

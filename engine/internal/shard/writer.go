@@ -27,7 +27,6 @@ type Writer struct {
 	before  int          // number of slots that earlier entries of the batch touched
 	created mark         // the state before the first change
 	begun   storage.Size // of the batch when the present operation began
-	tested  int          // scratch space of the method matches
 	Deleted int          // number of deleted points, without those of pending writes
 	// Limit is how many bytes a command may read and write, see storage.Size.Bytes.
 	Limit int
@@ -200,9 +199,9 @@ func (w *Writer) points(op *api.Operation) (refusal, err error) {
 		}
 		stays := ok && op.UpdateMode == api.WriteNew || !ok && op.UpdateMode == api.WriteExists
 		if ok && !stays {
-			holds, err := w.matches(condition, p.ID, row)
-			if err != nil {
-				return nil, err
+			holds, refusal, err := w.matches(condition, p.ID, row)
+			if refusal != nil || err != nil {
+				return refusal, err
 			}
 			stays = !holds
 		}
@@ -254,10 +253,10 @@ func (w *Writer) selected(e *edit) (points []selectedPoint, read int, refusal, e
 			return nil, 0, NoPoint(id), nil
 		}
 		if err == nil && ok {
-			ok, err = w.matches(e.filter, id, row)
+			ok, refusal, err = w.matches(e.filter, id, row)
 		}
-		if err != nil {
-			return nil, 0, nil, err
+		if refusal != nil || err != nil {
+			return nil, 0, refusal, err
 		}
 		if !ok {
 			continue
