@@ -36,6 +36,9 @@ const (
 	shortTextsBytes  = 2 << 10
 	shortRequestsMax = 4
 
+	// A request leaves spareFactor times its own memory to others, but at most 1/spareShare of all.
+	spareFactor, spareShare = 8, 6
+
 	// truncatedHeader counts the texts of a request that are longer than the model reads.
 	truncatedHeader = "Vectord-Truncated-Texts"
 )
@@ -66,13 +69,10 @@ func (a *embeddingsAPI) embed(r *request, e rest.Embeddings) error {
 	if err != nil {
 		return err
 	}
-	if err := reserveVectors(r, &e, model.Dim()); err != nil {
-		return err
-	}
 
-	timeout := max(embeddingsTimeout, r.timeout)
-	if seconds := r.params.timeoutSeconds; seconds > 0 {
-		timeout = min(timeout, time.Duration(seconds)*time.Second)
+	timeout := r.allowed
+	if r.params.timeoutSeconds == 0 {
+		timeout = max(timeout, embeddingsTimeout)
 	}
 	ctx, done, err := r.waitLonger(timeout)
 	if err != nil {
@@ -80,6 +80,9 @@ func (a *embeddingsAPI) embed(r *request, e rest.Embeddings) error {
 	}
 	defer done()
 
+	if err := reserveVectors(ctx, r, &e, model.Dim()); err != nil {
+		return err
+	}
 	ctx, leave, err := a.enter(ctx, model, e.Texts)
 	if err != nil {
 		return r.orShutdown(err)
@@ -138,15 +141,26 @@ func (a *embeddingsAPI) modelFor(e *rest.Embeddings) (*embedding.Identified, err
 	return model, nil
 }
 
-// reserveVectors reserves the memory for the vectors and the response. That comes before the work,
+// reserveVectors waits for the memory of the vectors and the response. That comes before the work,
 // so that no request is refused after it.
-func reserveVectors(r *request, e *rest.Embeddings, dim int) error {
+func reserveVectors(ctx context.Context, r *request, e *rest.Embeddings, dim int) error {
+	memory := r.reserved.limiter.memory
 	needed := 4*dim*len(e.Texts) + e.ResponseBytes(dim)
-	if most := r.reserved.limiter.memory.Bytes() / 2; needed > most {
+	if most := memory.RequestBytesMax(); needed > most {
 		return api.Errorf(api.KindTooLarge, "the vectors of %d texts would take %d bytes of memory, at most %d are accepted: "+
 			"send fewer texts at a time", len(e.Texts), needed, most)
 	}
-	return r.reserved.takeResponse(needed)
+
+	// A batch holds its memory for minutes, so it must leave some for the writes of its vectors.
+	spare := min(spareFactor*needed, memory.Bytes()/spareShare)
+	return admission.Await(ctx, func() error {
+		release, err := r.reserved.takeForStream(spare)
+		if err != nil {
+			return err
+		}
+		defer release()
+		return r.reserved.takeResponse(needed)
+	})
 }
 
 // enter decides where the texts of a request wait, and returns the context for the model. The

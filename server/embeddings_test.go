@@ -205,7 +205,7 @@ func TestRefusalsOfThePipelineHaveOpenAIsForm(t *testing.T) {
 	// The body fits into the memory that is left, but the response does not.
 	const taken = 800 << 10
 	testutil.Must(t, o.Memory.Grow(quota.Owner, 0, taken))
-	f(429, "secret", vectors(100), "rate_limit_error rate_limit_exceeded")
+	h.refusesAsOpenAI(429, "POST", "/v1/embeddings?timeout=1", vectors(100), "rate_limit_error rate_limit_exceeded")
 	if misses := h.srv.options.Models[0].Cache.Stats().Misses; misses != 0 {
 		t.Errorf("%d texts were embedded before the refusal, want none", misses)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/quota"
 )
@@ -41,6 +42,8 @@ type limiter struct {
 	writes  atomic.Int64                                  // the write requests among those in calls
 	written atomic.Int64                                  // bytes of the bodies of write requests
 	shares  struct{ calls, writes, written *quota.Limit } // of the counters above
+
+	overdrawn atomic.Bool // by a request; see reservation.takeGrowing
 
 	waiting atomic.Int64   // requests that wait, including those that other nodes forwarded
 	waiters *quota.Waiters // those that occupy a connection
@@ -111,7 +114,10 @@ type reservation struct {
 	decoded    int          // the part of body that is for its decoded form
 	written    int          // the part of body that counts in limiter.written
 	writeShare int          // the part of body that counts in the principal's share of that
+	grows      bool         // the length of the body is unknown
+	overdraws  bool         // the request has set limiter.overdrawn
 	response   atomic.Int64 // bytes for the response
+	wanted     atomic.Int64 // bytes that the response would have had when it was last refused
 	splits     bool         // takeRecord fails with errSplit if the records exceed wholeBytes
 }
 
@@ -123,6 +129,11 @@ func (r *reservation) Release() {
 	l.written.Add(int64(-r.written))
 	l.shares.written.Return(r.principal, r.writeShare)
 	r.body, r.decoded, r.written, r.writeShare = 0, 0, 0, 0
+
+	if r.overdraws {
+		r.overdraws = false
+		l.overdrawn.Store(false)
+	}
 }
 
 // enter counts the request as being served. That comes before authentication, so the share of the
@@ -229,10 +240,31 @@ func (r *reservation) leave() {
 
 // takeBody takes n bytes for the body. It waits until other requests have returned enough.
 func (r *reservation) takeBody(n int) error {
-	if r.exempt {
+	switch {
+	case r.exempt:
 		return r.tryBody(n)
+	case r.grows && r.body > 0:
+		return admission.Await(r.ctx, func() error { return r.takeGrowing(n) })
 	}
 	return quota.Await(r.ctx, r.body, func() error { return r.tryBody(n) })
+}
+
+// takeGrowing takes n more bytes for a body of unknown length, or nothing. Such bodies can fill the
+// budget when none of them is complete. So one at a time may overdraw it.
+func (r *reservation) takeGrowing(n int) error {
+	l := r.limiter
+	err := r.tryBody(n)
+	if err == nil || r.body+n > l.memory.RequestBytesMax() {
+		return err
+	}
+
+	r.overdraws = r.overdraws || l.overdrawn.CompareAndSwap(false, true)
+	if !r.overdraws {
+		return err
+	}
+	l.memory.Overdraw(r.principal, n)
+	r.body += n
+	return nil
 }
 
 // tryBody takes n bytes for the body, or nothing.
@@ -323,6 +355,7 @@ func (r *reservation) takeForStream(bytes int) (release func(), err error) {
 
 func (r *reservation) grow(bytes int) error {
 	if err := r.limiter.memory.Grow(r.principal, r.body+int(r.response.Load()), bytes); err != nil {
+		r.wanted.Store(r.response.Load() + int64(bytes))
 		return fmt.Errorf("%w: try again, or request less, such as no vectors and payloads", err)
 	}
 	return nil

@@ -149,6 +149,25 @@ func (s *Server) runHandler(r *request) error {
 		}
 	}
 
+	if !r.route.readsPoints() {
+		return r.respond()
+	}
+	ctx := r.ctx
+	return s.options.Memory.Repeat(ctx, r.reserved.principal, func() (wanted int, err error) {
+		err = r.respond()
+		wanted = int(r.reserved.wanted.Swap(0))
+		if wanted == 0 || api.KindOf(err) != api.KindOverloaded {
+			return 0, err
+		}
+
+		r.reserved.returnResponse()
+		r.ctx, r.out = ctx, append([]byte(nil), resultPrefix...) // the buffer no longer counts
+		return wanted, err
+	})
+}
+
+// respond calls the handler, and reserves memory for the response that it has encoded.
+func (r *request) respond() error {
 	if err := r.route.handle(r); err != nil || !r.route.refusable() {
 		return err
 	}

@@ -57,6 +57,9 @@ func newRequest(serving context.Context, rt *route, ctx *fasthttp.RequestCtx, l 
 	return r
 }
 
+// resultPrefix opens the envelope of a response.
+const resultPrefix = `{"result":`
+
 // begin puts the deadline and the parameters into the request's context, and opens the envelope of
 // the response. The caller must call end when the handler has returned.
 func (r *request) begin(timeout time.Duration, inLedger bool) {
@@ -80,7 +83,7 @@ func (r *request) begin(timeout time.Duration, inLedger bool) {
 		ctx, r.entries = reqctx.CollectEntries(ctx)
 	}
 	r.ctx = reqctx.WithResponseBudget(ctx, r.reserved.takeRecord)
-	r.out = append(r.out, `{"result":`...)
+	r.out = append(r.out, resultPrefix...)
 }
 
 // end ends the request's context.

@@ -250,7 +250,7 @@ func TestSlowReadersFillOnlyTheirShare(t *testing.T) {
 		if err := c.(*net.TCPConn).SetReadBuffer(4 << 10); err != nil {
 			t.Fatal(err)
 		}
-		fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: x\r\napi-key: look\r\nContent-Length: %d\r\n\r\n%s", path, len(page), page)
+		fmt.Fprintf(c, "POST %s?timeout=4 HTTP/1.1\r\nHost: x\r\napi-key: look\r\nContent-Length: %d\r\n\r\n%s", path, len(page), page)
 		if _, err := fmt.Fscanf(c, "HTTP/1.1 %d", &status); err != nil || status != 200 && status != 429 {
 			t.Fatal(status, err)
 		}

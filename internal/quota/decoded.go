@@ -48,7 +48,8 @@ var (
 
 	queries    = &prices{object: 2560, inner: 2560, list: 64, wide: 8}
 	conditions = &prices{object: 512, inner: 512, list: 64, wide: 8}
-	words      = &prices{textByte: 40}
+	words      = &prices{textByte: 96}
+	texts      = &prices{object: 1024, inner: 256, list: 64, number: 40, text: 40, textByte: 2, wide: 8}
 	points     = &prices{object: 224, inner: 256, list: 64, number: 40, text: 40, wide: 8}
 	set        = &prices{object: 128, list: 64, number: 160, text: 160, textByte: 2, wide: 8}
 	example    = &prices{object: 1024, inner: 256, list: 128, number: 12, text: 320, textByte: 2, segment: 80, wide: 8}
@@ -76,6 +77,8 @@ func pricesOf(parent, key []byte) *prices {
 	switch string(key) {
 	case "payload", "metadata", "result", "progress", "request", "response", "value", "text", "content":
 		return raw
+	case "input":
+		return texts
 	case "payloads":
 		return raws
 	case "vector", "indices", "values":

@@ -22,6 +22,34 @@ func Await(ctx context.Context, held int, take func() error) error {
 	return admission.Await(ctx, take)
 }
 
+// Repeat calls read, which must change nothing. If the response of p has lacked memory, read must
+// return all that it has taken, and report how many bytes it wanted. Repeat then calls it again
+// when these are free, and gives up as admission.Await does. The result is the last error of read.
+//
+// A read cannot wait where it lacks the memory, because it holds a permit to compute, and may hold
+// locks.
+func (m *Memory) Repeat(ctx context.Context, p Principal, read func() (wanted int, err error)) error {
+	wanted, err := read()
+	mayFit := func() bool { return wanted > 0 && wanted <= m.RequestBytesMax() }
+	if !mayFit() {
+		return err
+	}
+
+	_ = admission.Await(ctx, func() error { // err has the outcome
+		if full := m.Grow(p, 0, wanted); full != nil {
+			return full
+		}
+		m.Return(p, wanted)
+
+		wanted, err = read()
+		if mayFit() {
+			return err
+		}
+		return nil
+	})
+	return err
+}
+
 // bytesPerTimeout is the size of the largest request that gets only the usual time.
 const bytesPerTimeout = 32 << 20
 

@@ -49,6 +49,7 @@ type call struct {
 	start        time.Time    // when its header arrived
 	messageBytes int          // after decompression
 	reserved     atomic.Int64 // bytes of Options.Memory; any goroutine may add to them
+	wanted       atomic.Int64 // what reserved would have been when the response was last refused
 }
 
 // reserve takes memory until the call ends. Any goroutine may call it.
@@ -167,6 +168,7 @@ func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream) (err 
 	defer func() { s.options.Memory.Return(c.caller.Principal(), int(c.reserved.Load())) }()
 	ctx = reqctx.WithResponseBudget(ctx, func(bytes int) error {
 		if err := c.reserve(responseFactor * bytes); err != nil {
+			c.wanted.Store(c.reserved.Load() + int64(responseFactor*bytes))
 			return fmt.Errorf("%w: request fewer points, or omit vectors and payloads", err)
 		}
 		return nil
@@ -210,8 +212,10 @@ func (c *call) run(ctx context.Context, m *method, message proto.Message, code g
 		if err := c.admit(m, message); err != nil {
 			return err
 		}
-		response, err = code(reqctx.WithTenant(ctx, c.caller.Tenant(c.collection)), message)
-		return err
+		return c.repeatRead(ctx, m, func() (err error) {
+			response, err = code(reqctx.WithTenant(ctx, c.caller.Tenant(c.collection)), message)
+			return err
+		})
 	}
 
 	switch cluster := c.server.options.Consistency; {
@@ -225,6 +229,26 @@ func (c *call) run(ctx context.Context, m *method, message proto.Message, code g
 		}
 	}
 	return response, err
+}
+
+// repeatRead calls run. If the method only reads, it waits for the memory that the response has
+// lacked, and calls run again.
+func (c *call) repeatRead(ctx context.Context, m *method, run func() error) error {
+	if m.rule.needs != auth.Read {
+		return run()
+	}
+
+	memory, principal, forMessage := c.server.options.Memory, c.caller.Principal(), c.reserved.Load()
+	return memory.Repeat(ctx, principal, func() (wanted int, err error) {
+		err = run()
+		total := c.wanted.Swap(0)
+		if total == 0 || api.KindOf(err) != api.KindOverloaded {
+			return 0, err
+		}
+
+		memory.Return(principal, int(c.reserved.Swap(forMessage)-forMessage))
+		return int(total - forMessage), err
+	})
 }
 
 // admit checks the caller's permission, which may depend on aliases.

@@ -14,7 +14,7 @@ import (
 const (
 	elementBytes = 160 // an element of a set
 	segmentBytes = 80  // a segment of a payload path
-	wordBytes    = 40  // each byte of a text that a filter splits into words
+	wordBytes    = 96  // each byte of a text that a filter splits into words
 )
 
 // decodedBytes estimates the memory of a decoded message, together with the request to which the

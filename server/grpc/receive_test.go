@@ -123,3 +123,28 @@ func TestClientsChooseTheirTime(t *testing.T) {
 	f(20*time.Minute, new(uint64(120)), 2*time.Minute)
 	f(24*time.Hour, nil, api.MaxTimeout)
 }
+
+// TestResponseWaitsForMemory lets a page run out of memory once.
+func TestResponseWaitsForMemory(t *testing.T) {
+	const budget = 1 << 20
+	memory := quota.NewMemory(budget)
+	memory.Overdraw(quota.Owner, budget)
+	e := returning{reserving{oracle.New()}, sync.OnceFunc(func() { memory.Return(quota.Owner, budget) })}
+	points := qdrant.NewPointsClient(serveAndDial(t, e, Options{Memory: memory}))
+
+	if _, err := points.Scroll(t.Context(), &qdrant.ScrollPoints{CollectionName: "c", Limit: new(uint32(100_000))}); err != nil {
+		t.Error(err)
+	}
+	testutil.Eventually(t, "the memory to be returned", func() bool { return memory.Used() == 0 })
+}
+
+// returning is a model that calls a function after each page.
+type returning struct {
+	reserving
+	after func()
+}
+
+func (m returning) Scroll(ctx context.Context, name string, r api.ScrollRequest) (api.ScrollPage, error) {
+	defer m.after()
+	return m.reserving.Scroll(ctx, name, r)
+}
