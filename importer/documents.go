@@ -83,7 +83,7 @@ func (o *Options) importDocuments(s *session) error {
 		return errNoDocuments(files)
 	}
 	if o.DryRun {
-		return o.dryRunDocuments(im, files, documents, prefixes)
+		return names.dryRunDocuments(im, files, documents, prefixes)
 	}
 
 	if stored.err != nil {
@@ -113,7 +113,7 @@ func (o *Options) importDocuments(s *session) error {
 
 	// Pruning comes after storing, so that a file that has moved finds its vectors.
 	remove := o.Prune && len(documents) > 0
-	if err := im.pruneFiles(files, prefixes, remove); err != nil {
+	if err := im.pruneFiles(names, files, prefixes, remove); err != nil {
 		return err
 	}
 
@@ -144,22 +144,22 @@ func errNoDocuments(files []folder.File) error {
 
 // dryRunDocuments prints the documents that the import would store or delete. It needs the server
 // only with --prune.
-func (o *Options) dryRunDocuments(im *documentImport, files, documents []folder.File, prefixes []string) (err error) {
+func (n *namer) dryRunDocuments(im *documentImport, files, documents []folder.File, prefixes []string) (err error) {
 	for _, f := range documents {
 		fmt.Fprintln(im.Stdout, terminal.Printable(f.Name))
 	}
-	if !o.Prune {
+	if !n.Prune {
 		return im.outcome()
 	}
 
-	im.server, err = o.connect()
+	im.server, err = n.connect()
 	if err != nil {
 		return err
 	}
-	if err := im.checkSources(documents, prefixes, o.Prefix); err != nil {
+	if err := im.checkSources(documents, prefixes, n.Prefix); err != nil {
 		return err
 	}
-	if err := im.pruneFiles(files, prefixes, true); err != nil {
+	if err := im.pruneFiles(n, files, prefixes, true); err != nil {
 		return err
 	}
 	return im.outcome()
@@ -269,6 +269,7 @@ type documentImport struct {
 
 	// The results so far.
 	stored         map[api.DocumentStatus]int
+	renamed        int // created documents that replace one with a former name
 	passages       int
 	embedded       int            // passages that need a new vector
 	failed         []string       // the paths of the files
@@ -512,7 +513,10 @@ func (im *documentImport) awaitVectors(all bool) error {
 func (im *documentImport) summarize(took time.Duration) {
 	fmt.Fprintf(im.Stdout, "%s in collection %q: %d new, %d changed, %d unchanged",
 		terminal.Counted(im.total(), "document"), im.collection,
-		im.stored[api.DocumentCreated], im.stored[api.DocumentUpdated], im.stored[api.DocumentUnchanged])
+		im.stored[api.DocumentCreated]-im.renamed, im.stored[api.DocumentUpdated], im.stored[api.DocumentUnchanged])
+	if im.renamed > 0 {
+		fmt.Fprintf(im.Stdout, ", %d renamed", im.renamed)
+	}
 
 	embedded := max(im.embedded-im.waiting, 0)
 	fmt.Fprintf(im.Stdout, "; embedded %d of %s in %.1f s", embedded, terminal.Counted(im.passages, "passage"), took.Seconds())
@@ -537,10 +541,18 @@ func (im *documentImport) advise() {
 }
 
 // pruneFiles prunes the documents that no longer have a file.
-func (im *documentImport) pruneFiles(files []folder.File, prefixes []string, remove bool) error {
+func (im *documentImport) pruneFiles(n *namer, files []folder.File, prefixes []string, remove bool) error {
 	present := presentAmong(files)
-	stays := func(d api.DocumentInfo) bool { return present(d.Name) || !im.mayPrune(d) }
-	return im.prune(prefixes, "file", remove, stays)
+	gone, err := im.findGone(prefixes, func(d api.DocumentInfo) bool { return present(d.Name) || !im.mayPrune(d) })
+	if err != nil {
+		return err
+	}
+
+	left, err := im.findLeftovers(n, files, prefixes)
+	if err != nil {
+		return err
+	}
+	return im.prune(append(gone, left...), "file", remove)
 }
 
 // presentAmong returns a function that reports whether a document has one of the files. A file or
@@ -564,14 +576,12 @@ func hasAnyPrefix(name string, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// prune finds the documents below prefixes that do not stay, because their origin is gone. It
-// deletes them if remove is set, and otherwise mentions them. origin is "file" or "row".
-func (im *documentImport) prune(prefixes []string, origin string, remove bool, stays func(api.DocumentInfo) bool) error {
-	var gone []string
+// findGone returns the names of the documents below prefixes that do not stay.
+func (im *documentImport) findGone(prefixes []string, stays func(api.DocumentInfo) bool) (gone []string, _ error) {
 	for _, prefix := range prefixes {
 		stored, err := im.list(prefix)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		for _, d := range stored {
 			if !stays(d) {
@@ -579,7 +589,12 @@ func (im *documentImport) prune(prefixes []string, origin string, remove bool, s
 			}
 		}
 	}
+	return gone, nil
+}
 
+// prune deletes the documents whose origin is gone if remove is set, and otherwise mentions them.
+// origin is "file" or "row".
+func (im *documentImport) prune(gone []string, origin string, remove bool) error {
 	switch {
 	case len(gone) == 0:
 		return nil

@@ -2,6 +2,7 @@ package importer
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"path"
 	"path/filepath"
@@ -89,24 +90,15 @@ func (im *documentImport) dropFormerNames(files, changed []folder.File, givenPre
 	if hasImportedInnerFolder(files) { // an earlier import may have ended before this step
 		suspects = files
 	}
-	former := formerNamesOf(suspects, givenPrefix)
+	return im.finishRenames(suspects, documentsByName(files), givenPrefix)
+}
 
-	current := documentsByName(files)
-	renamed := map[string]string{} // the new names, by the former ones
-	for _, scope := range former.scopes() {
-		stored, err := im.list(scope)
-		if err != nil {
-			return err
-		}
-		for _, d := range stored {
-			_, inUse := current[d.Name]
-			if f, ok := former.fileOf(d); ok && !inUse && !slices.Contains(im.failed, f.Path) {
-				renamed[d.Name] = f.Name
-			}
-		}
-	}
-	if len(renamed) == 0 {
-		return nil
+// finishRenames deletes the former documents of some stored files. current has all files of the
+// import by their names.
+func (im *documentImport) finishRenames(files []folder.File, current map[string]folder.File, givenPrefix string) error {
+	renamed, err := im.formerDocuments(files, current, givenPrefix)
+	if err != nil || len(renamed) == 0 {
+		return err
 	}
 
 	clear(im.listed)
@@ -116,25 +108,63 @@ func (im *documentImport) dropFormerNames(files, changed []folder.File, givenPre
 			return err
 		}
 	}
+
+	for _, name := range slices.Compact(slices.Sorted(maps.Values(renamed))) {
+		if _, existed := im.existing[name]; !existed {
+			im.renamed++
+		}
+	}
 	fmt.Fprintf(im.Stdout, "renamed %s of an earlier import, such as %s to %s\n", terminal.Counted(len(names), "document"),
 		terminal.Printable(names[0]), terminal.Printable(renamed[names[0]]))
 	return nil
 }
 
+// formerDocuments returns the new names of some files, by the former names that still have a
+// document. It skips the names in current, and the files that have failed.
+func (im *documentImport) formerDocuments(files []folder.File, current map[string]folder.File,
+	givenPrefix string) (map[string]string, error) {
+	former := formerNamesOf(files, givenPrefix)
+	renamed := map[string]string{}
+	for _, scope := range former.scopes() {
+		stored, err := im.list(scope)
+		if err != nil {
+			return nil, err
+		}
+		for _, d := range stored {
+			_, inUse := current[d.Name]
+			if f, ok := former.fileOf(d); ok && !inUse && !slices.Contains(im.failed, f.Path) {
+				renamed[d.Name] = f.Name
+			}
+		}
+	}
+	return renamed, nil
+}
+
 // hasImportedInnerFolder reports whether this user has ever imported something from one of the
 // folders in the files' names, without that folder's own name. It reads only the user's cache.
 func hasImportedInnerFolder(files []folder.File) bool {
-	seen := map[string]bool{}
-	for _, f := range files {
-		dir := filepath.Dir(f.Path)
-		for name := parentPrefix(f.Name); name != "" && !seen[name]; name = parentPrefix(name) {
-			seen[name] = true
-			absolute, _ := filepath.Abs(dir) // listFiles has reported an error
-			if _, known := sourceNamed(source{Dir: absolute}.id()); known {
-				return true
-			}
-			dir = filepath.Dir(absolute)
+	for dir := range foldersInNames(files) {
+		if _, known := sourceNamed(source{Dir: dir}.id()); known {
+			return true
 		}
 	}
 	return false
+}
+
+// foldersInNames yields the absolute path of each folder in the files' names.
+func foldersInNames(files []folder.File) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		seen := map[string]bool{}
+		for _, f := range files {
+			dir := filepath.Dir(f.Path)
+			for name := parentPrefix(f.Name); name != "" && !seen[name]; name = parentPrefix(name) {
+				seen[name] = true
+				absolute, _ := filepath.Abs(dir) // listFiles has reported an error
+				if !yield(absolute) {
+					return
+				}
+				dir = filepath.Dir(absolute)
+			}
+		}
+	}
 }

@@ -132,7 +132,11 @@ func (im *tableImport) pruneRows(documents *documentImport) error {
 	for _, file := range im.Files {
 		prefixes = append(prefixes, im.rowPrefix(file))
 	}
-	return documents.prune(prefixes, "row", im.Prune, func(d api.DocumentInfo) bool { return im.names[d.Name] })
+	gone, err := documents.findGone(prefixes, func(d api.DocumentInfo) bool { return im.names[d.Name] })
+	if err != nil {
+		return err
+	}
+	return documents.prune(gone, "row", im.Prune)
 }
 
 func (im *tableImport) storeRows(documents *documentImport) error {

@@ -89,6 +89,9 @@ func (w *watcher) update(files []folder.File, prefixes []string) error {
 		if err := im.storeAll(changed); err != nil {
 			return err
 		}
+		if err := im.finishRenames(changed, now, w.Prefix); err != nil {
+			return err
+		}
 		maps.Copy(w.known, now)
 		for _, f := range changed {
 			if !slices.Contains(im.failed, f.Path) {
@@ -104,7 +107,22 @@ func (w *watcher) update(files []folder.File, prefixes []string) error {
 	gone := slices.DeleteFunc(slices.Sorted(maps.Keys(w.known)), func(name string) bool {
 		return present(name) || !slices.ContainsFunc(mounted, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 	})
-	if err := im.delete(gone); err != nil {
+	return w.delete(im, gone, now)
+}
+
+// delete deletes the documents of some known files. A file that could never be stored may still
+// have its former name. current has the remaining files.
+func (w *watcher) delete(im *documentImport, gone []string, current map[string]folder.File) error {
+	var files []folder.File
+	for _, name := range gone {
+		files = append(files, w.known[name])
+	}
+	former, err := im.formerDocuments(files, current, w.Prefix)
+	if err != nil {
+		return err
+	}
+
+	if err := im.delete(slices.Concat(gone, slices.Sorted(maps.Keys(former)))); err != nil {
 		return err
 	}
 	for _, name := range gone {

@@ -54,7 +54,7 @@ func TestFileHasOneDocument(t *testing.T) {
 	u := newFolderUser(t)
 	u.write("h/sub/my notes.md", "Text.")
 	u.load(exitOK, "1 new", "h/sub/my notes.md")
-	u.load(exitOK, "renamed 1 document .* my notes.md to h/sub/my notes.md\n.*because 1 had a vector already", "h")
+	u.load(exitOK, "renamed 1 document .* my notes.md to h/sub/my notes.md\n.*0 new.*1 renamed;.*because 1 had a vector already", "h")
 
 	u.load(exitOK, "1 new", "h", "--collection", "other", "--prefix", "elsewhere")
 	ask(t, "POST", u.url+"/collections/aliases", `{"actions":[{"create_alias":{"collection_name":"c","alias_name":"alias"}}]}`)
@@ -133,11 +133,73 @@ func TestRenamingLosesNoDocument(t *testing.T) {
 	u.load(exitOK, "1 unchanged", "h/sub/e.md")
 	u.load(exitOK, "1 new", "h/.private")
 	u.load(exitOK, "", "h", "--prune")
-	u.holds(".private/d.md", "a.md", "c.md", "h/a.md", "h/b.md", "h/c.md", "h/sub/e.md", "sub/gone.md")
+	u.holds(".private/d.md", "a.md", "c.md", "h/a.md", "h/b.md", "h/c.md", "h/sub/e.md")
 
 	// An earlier version, or an interrupted import, has left both names of an unchanged file.
 	u.load(exitOK, "1 new", "h/sub/e.md", "--prefix", ".")
 	u.load(exitOK, "renamed 1 document .*4 unchanged", "h")
+}
+
+func TestPruneReachesFormerNames(t *testing.T) {
+	u := newFolderUser(t)
+	f := func(first, removed, second string, want ...string) {
+		t.Helper()
+		u.run(exitOK, "", "collections", "create", "c", "--dim=256")
+		for _, name := range []string{"q/a.md", "q/docs/b.md", "q/docs/secret.md", "other/docs/c.md"} {
+			u.write(name, "Text.")
+		}
+		u.load(exitOK, "", strings.Fields(first)...)
+		testutil.Must(t, os.RemoveAll(removed))
+		for args := range strings.SplitSeq(second, ";") {
+			u.load(exitOK, "", strings.Fields(args)...)
+		}
+		u.holds(want...)
+		u.run(exitOK, "deleted", "collections", "delete", "c", "--yes")
+	}
+	f("q/docs", "q/docs/secret.md", "q --prune", "q/a.md", "q/docs/b.md")
+	f("q/docs", "q/docs/secret.md", "q; q/docs --prune", "q/a.md", "q/docs/b.md")
+	f("q/docs", "q/docs/secret.md", "q --prune --prefix p", "p/a.md", "p/docs/b.md")
+	f("q/docs", "q/docs", "q --prune", "q/a.md")
+	f("q/docs", "", "q --prune --exclude secret.md", "q/a.md", "q/docs/b.md")
+	f("q/docs/secret.md", "q/docs/secret.md", "q --prune", "q/a.md", "q/docs/b.md")
+
+	// The documents of other sources stay, even without their files.
+	f("other/docs", "other", "q --prune --exclude secret.md", "docs/c.md", "q/a.md", "q/docs/b.md")
+	f("q/docs --prefix mine", "q/docs", "q --prune", "mine/b.md", "mine/secret.md", "q/a.md")
+	f("q/docs", "q/docs/secret.md", "q --prune --exclude docs/", "docs/b.md", "docs/secret.md", "q/a.md")
+	f("q/docs", "", "q --prune --exclude docs/*", "docs/b.md", "docs/secret.md", "q/a.md")
+	f("q/a.md q/docs", "q/a.md", "q; q/docs --prune", "a.md", "q/docs/b.md", "q/docs/secret.md")
+
+	u.load(exitOK, "", "q/docs")
+	testutil.Must(t, os.Remove("q/docs/secret.md"))
+	u.load(exitOK, "kept 1 document .* docs/secret.md", "q")
+	u.load(exitOK, "kept 1 document .* docs/secret.md", "q/docs")
+	t.Setenv("XDG_CACHE_HOME", t.TempDir()) // the collection alone must tell
+	u.load(exitOK, "would delete docs/secret.md", "q", "--prune", "--dry-run")
+	u.holds("docs/secret.md", "q/docs/b.md")
+}
+
+func TestWatchReachesFormerNames(t *testing.T) {
+	u := newFolderUser(t)
+	for _, name := range []string{"gone.md", "mended.md", "removed.md", "stays.md"} {
+		u.write("q/docs/"+name, "Text.")
+	}
+	u.load(exitOK, "4 new", "q/docs")
+	testutil.Must(t, os.Remove("q/docs/gone.md"))
+	u.write("q/docs/mended.md", "v\xe9lo")
+	u.write("q/docs/removed.md", "v\xe9lo")
+
+	watcher := start(t, "import", u.at("q"), "--collection", "c", "--watch", "--prune", "--url", u.url)
+	says := func(want string) {
+		t.Helper()
+		testutil.Eventually(t, want, func() bool { return strings.Contains(watcher.output(), want) })
+	}
+	says("watching")
+	u.write("q/docs/mended.md", "Mended.")
+	testutil.Must(t, os.Remove("q/docs/removed.md"))
+	says("stored q/docs/mended.md")
+	says("deleted docs/removed.md")
+	u.holds("q/docs/mended.md", "q/docs/stays.md")
 }
 
 func TestDefaultCollections(t *testing.T) {
