@@ -127,6 +127,7 @@ func (o *Options) importDocuments(s *session) error {
 
 	im.summarize(time.Since(begin))
 	im.advise()
+	im.noteUploadedCopies(changed, o.Prefix)
 	im.noteRenamed(prefixes)
 	if o.Watch {
 		return names.watch(s, im.server, files)
@@ -265,6 +266,7 @@ type documentImport struct {
 	before     map[string]stamp              // by the names of the stored documents
 	existing   map[string]api.DocumentInfo   // the same documents
 	listed     map[string][]api.DocumentInfo // the results of list since the last write, by their prefixes
+	textBytes  map[string]int                // the sizes of the texts that were read, by the names of their documents
 	remembered source                        // of the latest file
 
 	// The results so far.
@@ -286,6 +288,7 @@ func (o *Options) newDocumentImport(s *session, server *client.Client) *document
 		dryRun:         o.DryRun,
 		bar:            terminal.NewProgress(s.Stderr),
 		listed:         map[string][]api.DocumentInfo{},
+		textBytes:      map[string]int{},
 		stored:         map[api.DocumentStatus]int{},
 		unknownScripts: map[string]int{},
 	}
@@ -385,6 +388,7 @@ func (im *documentImport) readBatch(reader *folder.Reader, files []folder.File) 
 			continue
 		}
 
+		im.textBytes[d.Name] = d.Bytes()
 		batch = append(batch, d)
 		paths = append(paths, f.Path)
 	}

@@ -140,6 +140,32 @@ func (im *documentImport) formerDocuments(files []folder.File, current map[strin
 	return renamed, nil
 }
 
+// noteUploadedCopies mentions the uploads that probably are copies of files with a new document.
+// An upload has no source, so only its name and the size of its text hint at that.
+func (im *documentImport) noteUploadedCopies(changed []folder.File, givenPrefix string) {
+	added := slices.DeleteFunc(slices.Clone(changed), func(f folder.File) bool {
+		_, existed := im.existing[f.Name]
+		return existed || slices.Contains(im.failed, f.Path)
+	})
+	former := formerNamesOf(added, givenPrefix)
+
+	var pairs []string
+	for _, scope := range former.scopes() {
+		stored, _ := im.list(scope) // this is only advice
+		for _, d := range stored {
+			at := slices.IndexFunc(former[d.Name], func(f folder.File) bool { return im.textBytes[f.Name] == d.Bytes })
+			if at >= 0 && sourceIn(d.Metadata) == "" {
+				pairs = append(pairs, d.Name+" and "+former[d.Name][at].Name)
+			}
+		}
+	}
+
+	if len(pairs) > 0 {
+		fmt.Fprintf(im.Stderr, "%s may also have been uploaded: %s have the same size; \"vectord documents delete\" removes one\n",
+			terminal.Counted(len(pairs), "imported file"), terminal.Printable(pairs[0]))
+	}
+}
+
 // hasImportedInnerFolder reports whether this user has ever imported something from one of the
 // folders in the files' names, without that folder's own name. It reads only the user's cache.
 func hasImportedInnerFolder(files []folder.File) bool {

@@ -202,6 +202,20 @@ func TestWatchReachesFormerNames(t *testing.T) {
 	u.holds("q/docs/mended.md", "q/docs/stays.md")
 }
 
+func TestImportMentionsUploadedCopies(t *testing.T) {
+	u := newFolderUser(t)
+	u.run(exitOK, "", "collections", "create", "c", "--dim=256")
+	u.write("h/a.md", "Equal.")
+	u.write("h/b.md", "Another text.")
+	_, err := testserver.Client(t, u.url).Documents().Store(t.Context(), "c",
+		[]api.NewDocument{{Name: "a.md", Text: "Equal."}, {Name: "b.md", Text: "Equal."}}, api.DocumentOptions{})
+	testutil.Must(t, err)
+
+	u.load(exitOK, "^1 imported file may also have been uploaded: a.md and h/a.md ", "h", "--prune")
+	u.load(exitOK, "^2 documents [^\n]*\n$", "h")
+	u.holds("a.md", "b.md", "h/a.md", "h/b.md")
+}
+
 func TestDefaultCollections(t *testing.T) {
 	u := newFolderUser(t)
 	u.write("README.md", "Refunds take a week.")
