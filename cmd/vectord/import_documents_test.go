@@ -111,7 +111,7 @@ func TestImportDocuments(t *testing.T) {
 	testutil.Must(t, err)
 
 	f(exitOK, "\n[0-9a-f-]+\n$", "memories", "add", "-c", "notes", "likes trains", "--user", "ada", "--pinned")
-	f(exitOK, "found no documents.*memories search", "search", "-c", "notes", "trains")
+	f(exitOK, "has 1 point but no documents.*memories search", "search", "-c", "notes", "trains")
 	f(exitOK, "likes trains.*ada +pinned", "memories", "list", "-c", "notes", "--user", "ada")
 	f(exitOK, "\nc +[a-z]+ +9 +384 Cosine .*\nnotes +[a-z]+ +1 ", "collections", "list")
 	f(exitOK, "points +9\n.*indexes +document", "collections", "show", "c")

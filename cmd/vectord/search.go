@@ -118,6 +118,11 @@ func (c *searchCmd) explainNone(s *session, server *client.Client) error {
 		return err
 	}
 	if len(page.Documents) == 0 {
+		if points := pointsWithoutDocuments(s, server, c.Collection); points > 0 {
+			fmt.Fprintf(s.Stderr, "collection %q has %s but no documents: search finds only what vectord import or an upload "+
+				"to vectord has stored, and vectord memories search finds memories\n", c.Collection, terminal.Counted(points, "point"))
+			return nil
+		}
 		fmt.Fprintf(s.Stderr, "found no documents in collection %q: vectord import adds them, and vectord memories search finds memories\n",
 			c.Collection)
 		noteTenants(s, server, c.Collection)
@@ -137,6 +142,22 @@ func (c *searchCmd) explainNone(s *session, server *client.Client) error {
 		fmt.Fprintf(s.Stderr, "no document has a name that begins with %q; the first one is %q\n", c.Prefix, example)
 	}
 	return err
+}
+
+// pointsWithoutDocuments returns the number of points of a collection, such as an application's.
+// It returns 0 if any tenant has a document there, or if a request fails.
+func pointsWithoutDocuments(s *session, server *client.Client, collection string) int {
+	isPassage, err := filterOf([]object{{"key": "kind", "match": object{"value": "passage"}}})
+	if err != nil {
+		return 0
+	}
+	passages, err := server.Points().Count(s.Ctx, collection, api.CountRequest{Filter: isPassage})
+	if err != nil || passages > 0 {
+		return 0
+	}
+
+	points, _ := server.Points().Count(s.Ctx, collection, api.CountRequest{}) // 0 after an error
+	return points
 }
 
 const copiesShownMax = 3

@@ -781,6 +781,18 @@ func TestDocumentsNeedTheirTenant(test *testing.T) {
 	t.expect(exitOK, "wiki:TENANT", "documents", "list", "-c", "wiki")
 }
 
+func TestSearchAmongPointsOfAnApplication(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/collections/app", `{"vectors":{"size":256,"distance":"Cosine"}}`)
+	t.call("PUT", "/collections/app/index?wait=true", tenantIndex)
+	t.call("PUT", "/collections/app/points?wait=true", `{"points":[{"id":1,"vector":{},"payload":{"org":"acme"}}]}`)
+
+	_, _, notes := invoke(test, nil, "search", "-c", "app", "kettle", "--url", t.url)
+	if !strings.Contains(notes, "has 1 point but no documents") || strings.Contains(notes, "TENANT") {
+		t.Errorf("got %q, want a note about points and none about tenants", notes)
+	}
+}
+
 func TestSubmitForATenant(test *testing.T) {
 	t := newImportTest(test)
 	t.expect(exitOK, "add --tenant acme", "tasks", "submit", "reports:acme", "1")
