@@ -240,6 +240,20 @@ func TestDefaultCollections(t *testing.T) {
 	u.run(exitOK, "^deleted 1", "documents", "delete", "README.md")
 }
 
+func TestMissingDocumentSuggestsAnother(t *testing.T) {
+	u := newFolderUser(t)
+	for _, name := range []string{"guides/a/schedules.md", "guides/schedules.md"} {
+		u.write(name, "Text.")
+	}
+	u.run(exitOK, "", "collections", "create", "documents", "--dim=256")
+	u.run(exitOK, "2 new", "import", "guides")
+
+	for _, name := range []string{"schedules.md", "schedules.md:3", "guides/shedules.md"} {
+		u.run(exitError, `did you mean guides/schedules.md\?\n--collection`, "read", name)
+	}
+	u.run(exitError, `"other.txt"\n--collection`, "read", "other.txt")
+}
+
 func TestMisspeltCollectionListsTheOthers(t *testing.T) {
 	const key = "a key that is long enough to sign tokens"
 	d := testserver.Start(t, daemon.Config{ServerOptions: daemon.ServerOptions{APIKey: key, JWTRBAC: true}})

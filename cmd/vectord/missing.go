@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/suggest"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // adviceTimeout limits the requests that only improve an error message.
@@ -53,6 +54,27 @@ func adviseOnCollection(ctx context.Context, command *kong.Context, failure erro
 		return "\nThere are no collections yet. \"vectord import\" and \"vectord memories add\" create theirs."
 	}
 	return fmt.Sprintf("\nThese collections exist: %s.", suggest.List(name, names))
+}
+
+// adviseOnDocument returns the end of the error for a missing document. It reads only one page of
+// names, so in a larger collection it may miss the nearest one.
+func adviseOnDocument(ctx context.Context, server *client.Client, collection, name string) string {
+	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
+	defer cancel()
+	page, err := server.Documents().List(ctx, collection, api.DocumentList{Limit: api.MaxDocumentList})
+	if err != nil { // adviseOnCollection explains a missing collection
+		return ""
+	}
+
+	var names []string
+	for _, d := range page.Documents {
+		names = append(names, d.Name)
+	}
+	advice := terminal.Printable(suggest.NearestPath(name, names))
+	if collection == api.DefaultDocumentCollection {
+		advice += "\n--collection NAME reads from another collection."
+	}
+	return advice
 }
 
 // collectionOf returns the flag or argument "collection" of a command, or "".

@@ -37,6 +37,9 @@ It prints the text that searches see, for example without the tags of a web page
 // Run prints the text.
 func (c *readCmd) Run(s *session, server *client.Client) error {
 	r, err := c.selection(s, server)
+	if api.KindOf(err) == api.KindNotFound {
+		return fmt.Errorf("%w%s", err, adviseOnDocument(s.Ctx, server, c.Collection, r.Name))
+	}
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,21 @@ func Nearest(unknown string, names []string) string {
 	return fmt.Sprintf(", did you mean %s?", best)
 }
 
+// NearestPath is like Nearest, but prefers the shortest path that only has further folders at its
+// beginning.
+func NearestPath(unknown string, paths []string) string {
+	best := ""
+	for _, path := range paths {
+		if strings.HasSuffix(path, "/"+unknown) && (best == "" || len(path) < len(best)) {
+			best = path
+		}
+	}
+	if best == "" {
+		return Nearest(unknown, paths)
+	}
+	return fmt.Sprintf(", did you mean %s?", best)
+}
+
 // listedMax is how many names List shows.
 const listedMax = 10
 
