@@ -27,3 +27,22 @@ func TestMemoryListsSayWhatTheyLeaveOut(test *testing.T) {
 	t.expect(exitOK, "tea", "memories", "list", "--limit=0")
 	t.expect(exitError, "has no memory 7", "memories", "show", "7")
 }
+
+func TestSharedMemoryGetsANote(test *testing.T) {
+	t := newImportTest(test)
+	t.expect(exitOK, "", "collections", "create", "memories", "--dim=256")
+	f := func(text string, wantShared bool, flags ...string) {
+		t.Helper()
+		_, _, notes := invoke(test, nil, append([]string{"memories", "add", text, "--url", t.url}, flags...)...)
+		recalled := ask(test, "POST", t.url+"/collections/memories/memories/recall", `{"scope":{"user_id":"bob","agent_id":"cook"}}`)
+
+		noted, shared := strings.Contains(notes, "shared with all users"), strings.Contains(recalled, text)
+		if noted != wantShared || shared != wantShared {
+			t.Errorf("%q: noted %t and recalled by another user %t, want %t", flags, noted, shared, wantShared)
+		}
+	}
+	f("Tea is free", true)
+	f("Soup needs salt", true, "--agent=cook")
+	f("Ada is vegan", false, "--user=ada")
+	f("The oven is hot", false, "--session=1")
+}

@@ -104,8 +104,28 @@ func (c *memoriesAddCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
+
+	if c.User == "" {
+		c.noteShared(s, server, results[0].ID)
+	}
 	_, err = fmt.Fprintln(s.Stdout, results[0].ID)
 	return err
+}
+
+// noteShared says so if every user recalls a memory. It reads the stored scope, because a token may
+// have added an owner.
+func (c *memoriesAddCmd) noteShared(s *session, server *client.Client, id api.PointID) {
+	stored, err := server.Memories().History(s.Ctx, c.Collection, id)
+	if err != nil || len(stored) == 0 { // this is only advice
+		return
+	}
+
+	switch scope := stored[0].Scope; scope {
+	case api.MemoryScope{}:
+		fmt.Fprintln(s.Stderr, "note: without --user, the memory is shared with all users")
+	case api.MemoryScope{AgentID: scope.AgentID}:
+		fmt.Fprintln(s.Stderr, "note: without --user, the memory is shared with all users of its agent")
+	}
 }
 
 type memoriesListCmd struct {
