@@ -180,7 +180,7 @@ func (c *agentsShowCmd) Run(s *session, server *client.Client) error {
 		return err
 	}
 	fmt.Fprintln(s.Stdout, "\nIts tasks:")
-	list := c.listing(s, "TASK", "QUEUE", "TYPE", "AGE", "NOTE")
+	list := c.listing(s, "TASK", "QUEUE", "TYPE/FUNCTION", "AGE", "NOTE")
 	for i := range tasks {
 		t := &tasks[i]
 		if err := list.add(nil, t.ID, t.Queue, cmp.Or(t.Type, t.Function), age(t.CreatedAt), remark(t)); err != nil {

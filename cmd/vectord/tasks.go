@@ -108,7 +108,7 @@ func (c *tasksListCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	list := c.listing(s, "TASK", "STATUS", "QUEUE", "TYPE", "AGE", "ATTEMPT", "AGENT", "NOTE")
+	list := c.listing(s, "TASK", "STATUS", "QUEUE", "TYPE/FUNCTION", "AGE", "ATTEMPT", "AGENT", "NOTE")
 	for left := c.Limit; ; {
 		selected.Limit = api.MaxTaskBatch
 		if c.Limit > 0 {

@@ -45,7 +45,7 @@ func TestOperators(t *testing.T) {
 	one := f(exitOK, "^[0-9a-f-]{36}\n$", "tasks", "submit", "desk", `{"user": 7, "to": "ada"}`, "--priority", "9")
 	two := f(exitOK, "", "tasks", "submit", "desk", `"two"`, "--type", "count")
 	f(exitError, "not JSON", "tasks", "submit", "desk", "{oops")
-	f(exitOK, "TASK +STATUS.*\n"+two+" +queued +desk +count.*\n"+one+" +queued", "tasks", "list", "--queue", "desk")
+	f(exitOK, "TASK +STATUS +QUEUE +TYPE/FUNCTION.*\n"+two+" +queued +desk +count.*\n"+one+" +queued", "tasks", "list", "--queue", "desk")
 	var listed api.Task
 	must(json.Unmarshal([]byte(f(exitOK, "", "tasks", "list", "--where", "payload.user=7", "--json")), &listed))
 	if listed.ID.String() != one {
