@@ -145,12 +145,13 @@ both('the bottleneck, and correcting a route', async (t, device) => {
     assert.equal((await call(server, 'POST', '/route', {queue: 'help', text})).agent_id, 'bea');
 });
 
-both('titles are no JSON', async (t, device) => {
+both('titles and texts are no JSON', async (t, device) => {
     const server = await serve(t);
     const chat = [{role: 'user', content: 'I am vegan.'}];
     await call(server, 'PUT', '/agents/cook', {queues: ['dinners'], functions: [{name: 'plan_dinner'}]});
     await call(server, 'POST', '/queues/dinners/tasks', {payload: chat});
-    await call(server, 'POST', '/queues/dinners/tasks/lease', {agent_id: 'cook'});
+    const {tasks: [leased]} = await call(server, 'POST', '/queues/dinners/tasks/lease', {agent_id: 'cook'});
+    await call(server, 'POST', `/tasks/${leased.task_id}/complete`, {lease_id: leased.lease_id, result: 'Soup\n"Green" salad'});
     await call(server, 'POST', '/queues/mail/tasks', {tasks: [{type: 'send', payload: {to: 'ada'}}, {payload: [7]}]});
 
     const {page} = await open(t, pageOf(server, 'tasks'), device);
@@ -158,4 +159,6 @@ both('titles are no JSON', async (t, device) => {
     await page.getByRole('link', {name: /^Task [0-9a-f]{6}$/}).waitFor();
     await page.getByRole('link', {name: 'plan_dinner', exact: true}).click();
     await page.getByRole('heading', {level: 1, name: 'plan_dinner', exact: true}).waitFor();
+    assert.doesNotMatch(await page.locator('p.lead').innerText(), /plan_dinner/);
+    assert.equal(await page.getByLabel('Result', {exact: true}).innerText(), 'Soup\n"Green" salad');
 });

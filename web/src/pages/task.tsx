@@ -92,7 +92,7 @@ function Summary({task}: {task: Task}) {
     return (
         <p class="lead">
             <TaskBadge task={task} />
-            {name && <><code>{name}</code>, </>}
+            {name && name !== taskTitle(task) && <><code>{name}</code>, </>}
             submitted <When time={task.created_at} /> to {task.queue ? <a href={taskLink('queues', task.queue)}>{task.queue}</a> : 'a queue that was deleted'}
             {task.parent_id && <> by <a href={taskLink('tasks', task.parent_id)}>its parent</a></>}
             {task.agent_id && <>, {task.status === 'running' ? 'with' : task.status === 'completed' ? 'done by' : 'last with'} <a href={`${taskLink('agents')}?agent=${encodeURIComponent(task.agent_id)}`}>{task.agent_id}</a></>}

@@ -6,9 +6,9 @@ import {Out} from './text';
 
 const lettersMax = 200_000; // a result may have 16 MiB, which a browser lays out only slowly
 
-/** JSON, readable. */
+/** JSON, readable. A string appears as its lines, without quotes and escapes. */
 export function Value({value, label}: {value: Json; label: string}) {
-    const text = useMemo(() => pretty(value), [value]);
+    const text = useMemo(() => (typeof value === 'string' && value.trim() ? value : pretty(value)), [value]);
     return (
         <>
             <pre class="wrapped" tabIndex={0} aria-label={label}>{text.slice(0, lettersMax)}</pre>
