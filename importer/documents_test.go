@@ -40,7 +40,7 @@ func TestUnreadableFolderIsNotGone(t *testing.T) {
 	im := documentImport{session: &session{Ctx: ctx, Stdout: io.Discard}, server: server, collection: "c",
 		listed: map[string][]api.DocumentInfo{}}
 	files := []folder.File{{Name: "book/bikes.txt"}, {Name: "book/shop", Err: errors.New("denied")}}
-	testutil.Must(t, im.pruneFiles(files, []string{"book/"}, true))
+	testutil.Must(t, im.pruneFiles(&namer{Options: &Options{Prune: true}}, files, []string{"book/"}, true))
 	stored, err := ListDocuments(ctx, server, "c", "")
 	var names []string
 	for _, d := range stored {

@@ -400,7 +400,7 @@ func TestMigrationCopiesAll(t *testing.T) {
 	collections := map[string]struct{ vectors, quantization, schema, want string }{
 		"turbo": {`{"size":2,"distance":"Dot","datatype":"turbo4"}`, `{"turbo":{"bits":"bits2"}}`, `{}`,
 			`"quantization_config":{"turbo":{"bits":"bits2"}}`},
-		"far": {`{"size":2,"distance":"Dot","hnsw_config":{"m":1000}}`, `null`, `{}`,
+		"far": {`{"size":2,"distance":"Dot","hnsw_config":{"ef_construct":1}}`, `null`, `{}`,
 			`"vectors":{"size":2,"distance":"Dot"}`},
 		"index": {`{"size":2,"distance":"Dot"}`, `null`,
 			`{"t":{"data_type":"text","params":{"type":"text","new":true},"points":1}}`, `"t":{"data_type":"text"`},

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"math"
 	"strconv"
 
 	jsonv2 "github.com/go-json-experiment/json"
@@ -163,6 +164,9 @@ func (p *paramsJSON) params(field string) (out api.SearchParams, err error) {
 	if p.HNSWEf != nil {
 		if *p.HNSWEf < 1 {
 			return out, OutOfRange(field+"params.hnsw_ef", *p.HNSWEf, "1 or larger")
+		}
+		if *p.HNSWEf > math.MaxInt64 { // a client has converted a negative number
+			return out, OutOfRange(field+"params.hnsw_ef", int64(*p.HNSWEf), "1 or larger")
 		}
 		out.HNSWEf = int(min(*p.HNSWEf, api.MaxLimit))
 	}
