@@ -8,8 +8,9 @@ import (
 	"syscall"
 )
 
-// niceness leaves a process about a tenth of a core that the server wants too.
-const niceness = 10
+// niceness leaves a process about a third of a core that the server wants too. With a tenth, the
+// first PDF took minutes on a busy machine, because it compiles PDFium.
+const niceness = 3
 
 // yieldToServer makes this process wait for processors, and die first if the machine lacks memory.
 // It ignores errors, because the limits hold without that.

@@ -51,7 +51,7 @@ both('PDF and office files', async (t, device) => {
 
     await page.getByRole('button', {name: 'Upload documents'}).click();
     await upload(sample('kettles & ovens.pdf', 'folder/testdata/libreoffice.pdf'), sample('report.docx', 'convert/testdata/pandoc.docx'), file('scan.pdf', '%PDF-1.4'));
-    await page.getByText('Stored 2 documents; 1 failed.').waitFor({timeout: 120_000}); // the first PDF compiles its reader
+    await page.getByText('Stored 2 documents; 1 failed.').waitFor({timeout: 300_000}); // the first PDF compiles its reader
     assert.match(await page.getByRole('alert').innerText(), /^scan\.pdf is damaged/);
 
     const other = sample('report.docx', 'convert/testdata/libreoffice.docx');
