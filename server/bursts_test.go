@@ -108,7 +108,7 @@ func TestChunkedBodiesDoNotBlockEachOther(t *testing.T) {
 	memory.Overdraw(quota.Owner, budget)
 
 	for _, c := range clients {
-		go fmt.Fprintf(c, "%x\r\n%s\r\n0\r\n\r\n", rest, strings.Repeat(" ", rest)) //nolint:errcheck // expectOK notices a failure
+		go fmt.Fprintf(c, "%x\r\n%s\r\n0\r\n\r\n", rest, strings.Repeat(" ", rest)) // expectOK notices a failure
 	}
 	for _, c := range clients {
 		h.expectOK(c)
