@@ -1,6 +1,7 @@
 package crash
 
 import (
+	"encoding/json"
 	"net/http"
 	"testing"
 
@@ -27,10 +28,9 @@ func TestLongLargeRequest(t *testing.T) {
 		c.members[0].insist(http.MethodPut, name, config, nil, http.StatusConflict)
 
 		for i, m := range c.members {
-			body := memoryUpload(i*points, points, 100_000)
-			status, err := exchange(t.Context(), m.api, http.MethodPut, name+"/points?timeout=300", body, 0)
-			if status != http.StatusOK || err != nil {
-				t.Fatalf("%s through node %d: status %d, %v", name, i, status, err)
+			body := json.RawMessage(memoryUpload(i*points, points, 100_000))
+			if err := m.api.call(t.Context(), http.MethodPut, name+"/points?timeout=300", body, nil); err != nil {
+				t.Fatalf("%s through node %d: %v", name, i, err)
 			}
 		}
 
