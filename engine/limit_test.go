@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
@@ -347,4 +350,44 @@ func TestOnePointIsTooMuchWork(t *testing.T) {
 		t.Errorf("pending write: %v, want an error about skipped points", err)
 	}
 	b.has(`{}`, 3)
+}
+
+// failingLog applies some commands, and then refuses all further ones.
+type failingLog struct {
+	*fieldLog
+	left    *atomic.Int32
+	refusal error
+}
+
+func (l failingLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
+	if l.left.Add(-1) < 0 {
+		return logentry.Result{}, l.refusal
+	}
+	return l.fieldLog.Propose(ctx, group, command)
+}
+
+// TestInterruptedWriteSaysSo lets the log refuse a command of a large write. The error may promise
+// that nothing has happened only if that was the first command.
+func TestInterruptedWriteSaysSo(t *testing.T) {
+	t.Parallel()
+	f := func(kind api.Kind, commands int32, want string) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) {
+			b := &fieldBench{replica: newLimitedReplica(t, 1000)}
+			b.log = &fieldLog{r: b.replica}
+			log := failingLog{b.log, new(atomic.Int32), api.Errorf(kind, "without effect")}
+			log.left.Store(math.MaxInt32)
+			b.db.Start(log)
+			defer b.stop()
+			b.must(b.engine.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Euclid)))
+
+			log.left.Store(commands)
+			if err := b.accept(upsertFirst(100, `{}`)); !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%s after %d commands: %v, want %q", kind, commands, err, want)
+			}
+		})
+	}
+	f(api.KindTimeout, 0, "without effect")
+	f(api.KindTimeout, 1, "the outcome is unknown")
+	f(api.KindOverloaded, 1, "the outcome is unknown")
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -62,6 +63,8 @@ type proposal struct {
 	// begun says that commands were applied which a repetition of the request would apply again,
 	// unless it has records of them.
 	begun bool
+	// applied says that the log has applied a command of the request. Any goroutine may set it.
+	applied atomic.Bool
 	// continuation, if not nil, gets the rest of the request, because the collection was spread.
 	continuation continuation
 }
@@ -147,7 +150,7 @@ func (p *proposal) proposeInOrder(ctx, waitCtx context.Context, ops []api.Operat
 
 		result, err := p.proposeGroup(ctx, waitCtx, group, last)
 		if err != nil {
-			return nil, err
+			return nil, p.forWhole(err)
 		}
 
 		if result.Pending {
@@ -512,7 +515,21 @@ func (p *proposal) write(ctx context.Context, s *shard.Shard,
 		}
 		return applied.Err
 	})
+	if err == nil {
+		p.applied.Store(true)
+	}
 	return index, result, err
+}
+
+// forWhole turns the error of one command into that of the request. The log says that a command has
+// had no effect, but the earlier commands of a large write have had one.
+func (p *proposal) forWhole(err error) error {
+	kind := api.KindOf(err)
+	gaveUp := (kind == api.KindTimeout || kind == api.KindOverloaded) && api.CodeOf(err) == ""
+	if !gaveUp || !p.applied.Load() {
+		return err
+	}
+	return api.Errorf(api.KindTimeout, "the write was interrupted after a part of it: the outcome is unknown, repeat it")
 }
 
 // proposeFiltered proposes an operation with a filter. The result may be pending. If too many
