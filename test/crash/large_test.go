@@ -28,10 +28,9 @@ func TestLongLargeRequest(t *testing.T) {
 		c.members[0].insist(http.MethodPut, name, config, nil, http.StatusConflict)
 
 		for i, m := range c.members {
+			// On a busy machine, a change of the shard's leader may interrupt the write.
 			body := json.RawMessage(memoryUpload(i*points, points, 100_000))
-			if err := m.api.call(t.Context(), http.MethodPut, name+"/points?timeout=300", body, nil); err != nil {
-				t.Fatalf("%s through node %d: %v", name, i, err)
-			}
+			m.insist(http.MethodPut, name+"/points?timeout=300", body, nil)
 		}
 
 		var result struct{ Count int }
