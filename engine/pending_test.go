@@ -137,8 +137,8 @@ func TestBurstOfPendingWrites(t *testing.T) {
 		for i := range ids {
 			b.has(keyIs(fmt.Sprint("k", i), 1), 10)
 		}
-		if ids[writes] > ids[writes-1] {
-			t.Error("the quiet tenant's write came after all of the loud one")
+		if ids[writes] > ids[api.MaxPendingWrites+1] {
+			t.Error("the quiet tenant has waited for more than one write of the loud one")
 		}
 		if len(b.db.pending.lines) > 0 {
 			t.Errorf("%d lines are left", len(b.db.pending.lines))

@@ -12,8 +12,9 @@ import (
 )
 
 // The number of pending writes is limited, because every later write tests their filters. A write
-// that finds no room waits for it. Each tenant of a collection has a line, and only the first write
-// of a line proposes its command. So thousands of waiting writes do not fill the log with refusals.
+// that finds no room waits for it. Each tenant of a collection has a line, and the first writes of
+// these lines wait in the collection's line. Only the first write there proposes its command. So
+// tenants take turns, and thousands of waiting writes do not fill the log with refusals.
 
 const (
 	// pendingMax and pendingBytesMax bound the pending writes of all collections of a DB, which
@@ -55,9 +56,10 @@ func errNoRoomInTime() error {
 type lineKey struct {
 	collection uint32
 	tenant     string
+	ofAll      bool // the line of the collection, and not of a tenant
 }
 
-// roomLine has the writes of one tenant to one collection that wait for room.
+// roomLine has writes that wait for room, in the order of their arrival.
 type roomLine struct {
 	first  *semaphore.Weighted // held by the write whose turn it is
 	writes int                 // guarded by pendingWrites.mu
@@ -66,13 +68,16 @@ type roomLine struct {
 // whenThereIsRoom calls propose when a collection has room for another pending write, and again
 // while propose returns an error of KindOverloaded. It gives up when ctx ends.
 func (db *DB) whenThereIsRoom(ctx context.Context, collection uint32, propose func() error) error {
-	line, leave := db.pending.join(lineKey{collection, reqctx.Tenant(ctx)})
-	defer leave()
+	own := lineKey{collection: collection, tenant: reqctx.Tenant(ctx)}
+	for _, key := range []lineKey{own, {collection: collection, ofAll: true}} {
+		line, leave := db.pending.join(key)
+		defer leave()
 
-	if !line.first.TryAcquire(1) && line.first.Acquire(ctx, 1) != nil {
-		return errNoRoomInTime()
+		if !line.first.TryAcquire(1) && line.first.Acquire(ctx, 1) != nil {
+			return errNoRoomInTime()
+		}
+		defer line.first.Release(1)
 	}
-	defer line.first.Release(1)
 
 	for {
 		if err := db.awaitRoom(ctx, collection); err != nil {

@@ -521,8 +521,8 @@ func (p *proposal) write(ctx context.Context, s *shard.Shard,
 	return index, result, err
 }
 
-// forWhole turns the error of one command into that of the request. The log says that a command has
-// had no effect, but the earlier commands of a large write have had one.
+// forWhole returns the request's error for a command's error. The log says that a command has had
+// no effect, but the earlier commands of a large write have had one.
 func (p *proposal) forWhole(err error) error {
 	kind := api.KindOf(err)
 	gaveUp := (kind == api.KindTimeout || kind == api.KindOverloaded) && api.CodeOf(err) == ""
