@@ -255,7 +255,7 @@ func eachInterruption(t *testing.T, old, memories []api.Memory, dedup *api.Memor
 			b := &interrupted{memoryBench: newMemoryBench(t, api.Cosine, shards), memories: memories, dedup: dedup}
 			b.store(nil, old...)
 
-			log := &cutLog{clockLog: b.log, left: applied}
+			log := &cutLog{Log: b.log, left: applied}
 			if failing != allShards {
 				log.only = &b.collection().Shards[failing].Group
 			}
@@ -373,7 +373,7 @@ func TestLargeWriteCountsOneUse(t *testing.T) {
 		}
 
 		b.db.process.CommandBytes = 300
-		b.db.log.Log = &cutLog{clockLog: b.log, left: applied}
+		b.db.log.Log = &cutLog{Log: b.log, left: applied}
 		if _, err := b.send(); err == nil && applied < 3 {
 			t.Fatalf("the write needs only %d commands", applied)
 		}
@@ -494,7 +494,7 @@ func TestOverlappingAttempts(t *testing.T) {
 
 	b.db.log.Log = &overtakenLog{b.log, func() {
 		b.log.now += 1000
-		b.db.log.Log = &cutLog{clockLog: b.log, left: 1}
+		b.db.log.Log = &cutLog{Log: b.log, left: 1}
 		if _, err := b.send(); err == nil {
 			t.Error("the second attempt was not interrupted")
 		}
@@ -513,7 +513,7 @@ func TestSmallWriteIsOneCommand(t *testing.T) {
 	b.store(nil, said(1, "Paris", 0), said(2, "tea", 0))
 	b.memories = saying(said(0, "tea", 0), said(0, "Berlin", 1))
 
-	b.db.log.Log = &cutLog{clockLog: b.log, left: 1}
+	b.db.log.Log = &cutLog{Log: b.log, left: 1}
 	b.repeat()
 }
 

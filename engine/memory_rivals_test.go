@@ -80,7 +80,7 @@ func TestRivalIsRepeatedToo(t *testing.T) {
 			return
 		}
 
-		b.db.log.Log = &cutLog{clockLog: b.log, left: 3} // its plan, its memory and its mark
+		b.db.log.Log = &cutLog{Log: b.log, left: 3} // its plan, its memory and its mark
 		if sendRival(b) == nil {
 			t.Fatal("the rival was not interrupted")
 		}
@@ -95,7 +95,7 @@ func TestRivalIsRepeatedToo(t *testing.T) {
 
 // interrupt sends the write, and lets a random command of it fail.
 func (b *interrupted) interrupt(rng *rand.Rand) {
-	log := &cutLog{clockLog: b.log, left: rng.IntN(8)}
+	log := &cutLog{Log: b.log, left: rng.IntN(8)}
 	if rng.IntN(3) > 0 {
 		shards := b.collection().Shards
 		log.only = &shards[rng.IntN(len(shards))].Group
@@ -167,7 +167,7 @@ func TestLargePartIsNotAppliedAgain(t *testing.T) {
 		}
 
 		b.db.process.CommandBytes = 500
-		b.db.log.Log = &cutLog{clockLog: b.log, left: applied}
+		b.db.log.Log = &cutLog{Log: b.log, left: applied}
 		if _, err := b.send(); err == nil {
 			return
 		}

@@ -1271,25 +1271,39 @@ func BenchmarkSearchMemories(b *testing.B) {
 
 // cutLog accepts a limited number of proposals and refuses all later ones.
 type cutLog struct {
-	*clockLog
-	mu   sync.Mutex
+	Log
+	only    *uint32 // if set, the proposals of other groups do not count, and are all accepted
+	refusal error   // nil: an error of the kind api.KindClosed
+
+	mu   sync.Mutex // guards left
 	left int
-	only *uint32 // if set, the proposals of other groups do not count, and are all accepted
+}
+
+// allow lets the log accept n more proposals.
+func (l *cutLog) allow(n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.left = n
 }
 
 func (l *cutLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
 	if l.only != nil && group != *l.only {
-		return l.clockLog.Propose(ctx, group, command)
+		return l.Log.Propose(ctx, group, command)
 	}
 
 	l.mu.Lock()
 	l.left--
 	cut := l.left < 0
 	l.mu.Unlock()
-	if cut {
+
+	switch {
+	case !cut:
+		return l.Log.Propose(ctx, group, command)
+	case l.refusal != nil:
+		return logentry.Result{}, l.refusal
+	default:
 		return logentry.Result{}, api.Errorf(api.KindClosed, "cut")
 	}
-	return l.clockLog.Propose(ctx, group, command)
 }
 
 // TestSupersedingCutShort interrupts a write to several shards after each of its commands. An old
@@ -1304,7 +1318,7 @@ func TestSupersedingCutShort(t *testing.T) {
 			olds, news = append(olds, aMemory(id+1, user, 1, 0)), append(news, aMemory(0, user, 1, 0))
 		}
 		b.store(nil, olds...)
-		b.db.log.Log = &cutLog{clockLog: b.log, left: cut}
+		b.db.log.Log = &cutLog{Log: b.log, left: cut}
 		o := api.WriteOptions{IdempotencyKey: "k"}
 		_, err := b.engine.StoreMemories(t.Context(), "c", news, supersede, o)
 		cutShort := err != nil

@@ -822,7 +822,7 @@ func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int,
 			p.stepKey = partKey(i, p.key)
 		}
 		if _, err := p.propose(ctx, step, last); err != nil {
-			return p.deleted, err
+			return p.deleted, p.forWhole(err)
 		}
 	}
 	return p.deleted, nil
