@@ -28,9 +28,7 @@ func TestLongLargeRequest(t *testing.T) {
 		c.members[0].insist(http.MethodPut, name, config, nil, http.StatusConflict)
 
 		for i, m := range c.members {
-			// On a busy machine, a change of the shard's leader may interrupt the write.
-			body := json.RawMessage(memoryUpload(i*points, points, 100_000))
-			m.insist(http.MethodPut, name+"/points?timeout=300", body, nil)
+			m.upload(name, memoryUpload(i*points, points, 100_000))
 		}
 
 		var result struct{ Count int }
@@ -39,4 +37,23 @@ func TestLongLargeRequest(t *testing.T) {
 			t.Errorf("%s has %d points, want %d", name, result.Count, want)
 		}
 	}
+}
+
+// upload stores points in the collection at path. On a busy machine, a change of the shard's leader
+// may interrupt the write, so upload repeats it then. Any other refusal fails the test.
+func (m *member) upload(path string, body json.RawMessage) {
+	t := m.cluster.t
+	t.Helper()
+
+	testutil.Eventually(t, "the upload to "+path, func() bool {
+		err := m.api.call(t.Context(), http.MethodPut, path+"/points?timeout=300", body, nil)
+		if isRefusal(err, http.StatusRequestTimeout, http.StatusServiceUnavailable) {
+			t.Logf("%s at node %d: %v", path, m.number, err)
+			return false
+		}
+		if err != nil {
+			t.Fatalf("%s at node %d: %v", path, m.number, err)
+		}
+		return true
+	})
 }
