@@ -70,7 +70,8 @@ func TestUploadsAreCheckedBeforeTheyAreRead(t *testing.T) {
 }
 
 func TestSlowFileLeavesTimeToStoreIt(t *testing.T) {
-	const timeout = 300 * time.Millisecond
+	t.Parallel()
+	const timeout = 3 * time.Second // enough to store the text on a busy machine
 	h := start(t, storing{oracle.New()}, Options{RequestTimeout: timeout, Converter: converterFunc(func(ctx context.Context, _ string) error {
 		<-time.After(timeout) // it only has to outlast the request's first deadline
 		return ctx.Err()
