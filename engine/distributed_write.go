@@ -218,6 +218,7 @@ func (w *distributedWrite) send(ctx context.Context, shardIndex int, ops []api.O
 		return nil, err
 	}
 	results, err = shard.Write(ctx, w.collection.NameForShards(), cloned(ops), api.WriteOptions{IdempotencyKey: key, NoWait: true})
+	notePart(ctx, err)
 	w.expect(shardIndex, results)
 	return results, w.named(shardIndex, err)
 }
@@ -230,6 +231,7 @@ func (w *distributedWrite) sendPrepared(ctx context.Context, shardIndex int, p P
 	}
 	p.Switches = w.switches
 	deleted, err = shard.WritePrepared(ctx, w.collection.NameForShards(), p)
+	notePart(ctx, err)
 	return deleted, w.named(shardIndex, err)
 }
 
@@ -420,7 +422,9 @@ func (w *distributedWrite) DeleteMatching(ctx context.Context, f *api.Filter) (d
 	defer cancel()
 	return w.sum(ctx, func(left reshard.Portion) func(int, ShardClient) (int, error) {
 		return func(_ int, shard ShardClient) (int, error) {
-			return shard.DeleteMatching(ctx, w.collection.Name, schema.Both(f, left.Filter()))
+			deleted, err := shard.DeleteMatching(ctx, w.collection.Name, schema.Both(f, left.Filter()))
+			notePart(ctx, err)
+			return deleted, err
 		}
 	})
 }

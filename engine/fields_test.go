@@ -27,7 +27,11 @@ type fieldLog struct {
 	closed bool
 }
 
-func (l *fieldLog) Propose(_ context.Context, group uint32, command []byte) (logentry.Result, error) {
+func (l *fieldLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
+	if err := takeCommand(ctx); err != nil {
+		return logentry.Result{}, err
+	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
@@ -349,52 +347,4 @@ func TestOnePointIsTooMuchWork(t *testing.T) {
 		t.Errorf("pending write: %v, want an error about skipped points", err)
 	}
 	b.has(`{}`, 3)
-}
-
-// TestInterruptedWriteSaysSo lets the log refuse a command of a large write. The error may promise
-// that nothing has happened only if that was the first command.
-func TestInterruptedWriteSaysSo(t *testing.T) {
-	t.Parallel()
-	f := func(kind api.Kind, commands int, want string) {
-		t.Helper()
-		synctest.Test(t, func(t *testing.T) {
-			b := &fieldBench{replica: newLimitedReplica(t, 1000)}
-			b.log = &fieldLog{r: b.replica}
-			log := &cutLog{Log: b.log, left: math.MaxInt, refusal: api.Errorf(kind, "without effect")}
-			b.db.Start(log)
-			defer b.stop()
-			b.must(b.engine.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(2, api.Euclid)))
-
-			log.allow(commands)
-			if err := b.accept(upsertFirst(100, `{}`)); !strings.Contains(fmt.Sprint(err), want) {
-				t.Errorf("%s after %d commands: %v, want %q", kind, commands, err, want)
-			}
-		})
-	}
-	f(api.KindTimeout, 0, "without effect")
-	f(api.KindTimeout, 1, "the outcome is unknown")
-	f(api.KindOverloaded, 1, "the outcome is unknown")
-}
-
-// TestInterruptedMemoriesSaySo is TestInterruptedWriteSaysSo for memories in several shards.
-func TestInterruptedMemoriesSaySo(t *testing.T) {
-	t.Parallel()
-	var memories []api.Memory
-	for id := range uint64(8) {
-		memories = append(memories, aMemory(id+1, fmt.Sprint("u", id), 1, 0))
-	}
-
-	f := func(commands int, want string) {
-		t.Helper()
-		b := newMemoryBench(t, api.Cosine, 4)
-		b.store(nil, aMemory(100, "first", 1, 0)) // this creates the payload indexes
-		b.db.log.Log = &cutLog{Log: b.log, left: commands, refusal: api.Errorf(api.KindTimeout, "without effect")}
-
-		_, err := b.engine.StoreMemories(t.Context(), "c", memories, nil, api.WriteOptions{})
-		if !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("after %d commands: %v, want %q", commands, err, want)
-		}
-	}
-	f(0, "without effect")
-	f(1, "the outcome is unknown")
 }

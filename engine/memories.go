@@ -74,7 +74,7 @@ func (co *Coordinator) PinMemories(ctx context.Context, name string, ids []api.P
 func (co *Coordinator) changeMemories(ctx context.Context, name string, ids []api.PointID,
 	change func(context.Context, *catalog.Collection, memories.Writer, []api.PointID) (int, error)) (_ int, err error) {
 	defer func(began time.Time) { co.wrote(began, err) }(time.Now())
-	return attempt(ctx, co, name, func(col *catalog.Collection) (int, error) {
+	return attemptWrite(ctx, co, name, func(ctx context.Context, col *catalog.Collection) (int, error) {
 		if err := col.NeedsOneKey("memories"); err != nil {
 			return 0, err
 		}
@@ -104,7 +104,7 @@ func distinctIDs(ids []api.PointID) ([]api.PointID, error) {
 // ForgetMemories deletes the selected memories and returns how many there were.
 func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.MemorySelector) (_ int, err error) {
 	defer func(began time.Time) { co.wrote(began, err) }(time.Now())
-	return attempt(ctx, co, name, func(col *catalog.Collection) (int, error) {
+	return attemptWrite(ctx, co, name, func(ctx context.Context, col *catalog.Collection) (int, error) {
 		if err := col.NeedsOneKey("memories"); err != nil {
 			return 0, err
 		}
@@ -136,7 +136,7 @@ func (co *Coordinator) ForgetMemories(ctx context.Context, name string, s api.Me
 func (co *Coordinator) StoreMemories(ctx context.Context, name string, all []api.Memory,
 	dedup *api.MemoryDedup, o api.WriteOptions) (_ []api.MemoryResult, err error) {
 	defer func(began time.Time) { co.wrote(began, err) }(time.Now())
-	return attempt(ctx, co, name, func(col *catalog.Collection) ([]api.MemoryResult, error) {
+	return attemptWrite(ctx, co, name, func(ctx context.Context, col *catalog.Collection) ([]api.MemoryResult, error) {
 		return co.storeMemories(ctx, col, all, dedup, o.IdempotencyKey)
 	})
 }

@@ -1272,18 +1272,10 @@ func BenchmarkSearchMemories(b *testing.B) {
 // cutLog accepts a limited number of proposals and refuses all later ones.
 type cutLog struct {
 	Log
-	only    *uint32 // if set, the proposals of other groups do not count, and are all accepted
-	refusal error   // nil: an error of the kind api.KindClosed
+	only *uint32 // if set, the proposals of other groups do not count, and are all accepted
 
 	mu   sync.Mutex // guards left
 	left int
-}
-
-// allow lets the log accept n more proposals.
-func (l *cutLog) allow(n int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.left = n
 }
 
 func (l *cutLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
@@ -1296,14 +1288,10 @@ func (l *cutLog) Propose(ctx context.Context, group uint32, command []byte) (log
 	cut := l.left < 0
 	l.mu.Unlock()
 
-	switch {
-	case !cut:
-		return l.Log.Propose(ctx, group, command)
-	case l.refusal != nil:
-		return logentry.Result{}, l.refusal
-	default:
+	if cut {
 		return logentry.Result{}, api.Errorf(api.KindClosed, "cut")
 	}
+	return l.Log.Propose(ctx, group, command)
 }
 
 // TestSupersedingCutShort interrupts a write to several shards after each of its commands. An old

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -63,8 +62,6 @@ type proposal struct {
 	// begun says that commands were applied which a repetition of the request would apply again,
 	// unless it has records of them.
 	begun bool
-	// applied says that the log has applied a command of the request. Any goroutine may set it.
-	applied atomic.Bool
 	// continuation, if not nil, gets the rest of the request, because the collection was spread.
 	continuation continuation
 }
@@ -150,7 +147,7 @@ func (p *proposal) proposeInOrder(ctx, waitCtx context.Context, ops []api.Operat
 
 		result, err := p.proposeGroup(ctx, waitCtx, group, last)
 		if err != nil {
-			return nil, p.forWhole(err)
+			return nil, err
 		}
 
 		if result.Pending {
@@ -515,21 +512,8 @@ func (p *proposal) write(ctx context.Context, s *shard.Shard,
 		}
 		return applied.Err
 	})
-	if err == nil {
-		p.applied.Store(true)
-	}
+	notePart(ctx, err)
 	return index, result, err
-}
-
-// forWhole returns the request's error for a command's error. The log says that a command has had
-// no effect, but the earlier commands of a large write have had one.
-func (p *proposal) forWhole(err error) error {
-	kind := api.KindOf(err)
-	gaveUp := (kind == api.KindTimeout || kind == api.KindOverloaded) && api.CodeOf(err) == ""
-	if !gaveUp || !p.applied.Load() {
-		return err
-	}
-	return api.Errorf(api.KindTimeout, "the write was interrupted after a part of it: the outcome is unknown, repeat it")
 }
 
 // proposeFiltered proposes an operation with a filter. The result may be pending. If too many
@@ -822,7 +806,7 @@ func (p *proposal) Commit(ctx context.Context, c memories.Changes) (deleted int,
 			p.stepKey = partKey(i, p.key)
 		}
 		if _, err := p.propose(ctx, step, last); err != nil {
-			return p.deleted, p.forWhole(err)
+			return p.deleted, err
 		}
 	}
 	return p.deleted, nil

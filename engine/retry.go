@@ -62,6 +62,15 @@ func attempt[T any](ctx context.Context, co *Coordinator, name string, fn func(*
 	})
 }
 
+// attemptWrite is attempt for a write. Its error also accounts for the earlier attempts, see
+// asOneWrite.
+func attemptWrite[T any](ctx context.Context, co *Coordinator, name string,
+	write func(context.Context, *catalog.Collection) (T, error)) (T, error) {
+	return asOneWrite(ctx, func(ctx context.Context) (T, error) {
+		return attempt(ctx, co, name, func(col *catalog.Collection) (T, error) { return write(ctx, col) })
+	})
+}
+
 // withNewModel returns catalog.ErrStale if a write was refused because the model has switched, and
 // otherwise err. It is for writes that can embed their texts again.
 func withNewModel(err error) error {

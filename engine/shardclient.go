@@ -48,7 +48,9 @@ func (db *DB) Write(ctx context.Context, name string, ops []api.Operation,
 	if refusal == nil {
 		refusal = db.admitWrite(ctx, p.collection, ops)
 	}
-	return runWrite(ctx, p, db.models, p.collection, ops, o, refusal)
+	return asOneWrite(ctx, func(ctx context.Context) ([]api.UpdateResult, error) {
+		return runWrite(ctx, p, db.models, p.collection, ops, o, refusal)
+	})
 }
 
 // PreparedWrite is the argument of WritePrepared.
@@ -69,7 +71,9 @@ func (db *DB) WritePrepared(ctx context.Context, name string, w PreparedWrite) (
 	if err := db.admitWrite(ctx, p.collection, commands.UpsertsFirst(w.Operations)[0]); err != nil {
 		return 0, err
 	}
-	return p.Commit(ctx, memories.Changes{Steps: [][]api.Operation{w.Operations}, Result: w.Result})
+	return asOneWrite(ctx, func(ctx context.Context) (int, error) {
+		return p.Commit(ctx, memories.Changes{Steps: [][]api.Operation{w.Operations}, Result: w.Result})
+	})
 }
 
 // DeleteMatching deletes the points that match a filter, and returns their number.

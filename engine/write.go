@@ -29,7 +29,7 @@ func (co *Coordinator) Write(ctx context.Context, name string, ops []api.Operati
 		return nil, err
 	}
 	texts := onlyTexts(ops)
-	results, err := attempt(ctx, co, name, func(col *catalog.Collection) ([]api.UpdateResult, error) {
+	results, err := attemptWrite(ctx, co, name, func(ctx context.Context, col *catalog.Collection) ([]api.UpdateResult, error) {
 		if switchedSince(ctx, col) {
 			return nil, errModelChanged
 		}

@@ -1,0 +1,145 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+var errNotAccepted = api.Errorf(api.KindTimeout, "not accepted, and without effect")
+
+// allowance is how many more commands all fieldLogs together accept from one request.
+type allowance struct {
+	left    atomic.Int64
+	refusal error
+}
+
+type allowanceKey struct{}
+
+// allowing returns a context whose commands get the refusal, except for the first ones.
+func allowing(ctx context.Context, commands int, refusal error) context.Context {
+	a := &allowance{refusal: refusal}
+	a.left.Store(int64(commands))
+	return context.WithValue(ctx, allowanceKey{}, a)
+}
+
+// takeCommand returns the refusal if ctx comes from allowing, and has used up its commands.
+func takeCommand(ctx context.Context) error {
+	a, limited := ctx.Value(allowanceKey{}).(*allowance)
+	if limited && a.left.Add(-1) < 0 {
+		return a.refusal
+	}
+	return nil
+}
+
+// manyMemories returns one memory for each of n users. The ids begin at firstID.
+func manyMemories(firstID, n uint64) (memories []api.Memory) {
+	for i := range n {
+		memories = append(memories, aMemory(firstID+i, fmt.Sprint("u", i), 1, 0))
+	}
+	return memories
+}
+
+// newInterruptedEngine returns an engine with small commands. Its collection "c" has
+// manyMemories(1, 12).
+func newInterruptedEngine(t *testing.T, shards int, distributed bool) *Coordinator {
+	c := newCluster(t)
+	c.commandBytes = 4000
+	base := c.bench()
+	base.join(c)
+
+	config := api.DefaultCollectionConfig(2, api.Cosine)
+	config.Params.ShardNumber, config.Params.Distributed = shards, distributed
+	base.must(base.engine.CreateCollection(t.Context(), "c", config))
+
+	_, err := base.engine.StoreMemories(t.Context(), "c", manyMemories(1, 12), nil, api.WriteOptions{})
+	base.must(err)
+	return base.engine
+}
+
+// TestInterruptedWriteSaysSo lets the logs refuse each command of a write in turn. The error may
+// promise that nothing has happened only if they have accepted no command.
+func TestInterruptedWriteSaysSo(t *testing.T) {
+	t.Parallel()
+	keyed := api.WriteOptions{IdempotencyKey: "k"}
+	writes := map[string]func(context.Context, *Coordinator) error{
+		"points": func(ctx context.Context, co *Coordinator) error {
+			ops := []api.Operation{upsertFirst(100, `{}`)}
+			return testutil.ErrOf(co.Write(ctx, "c", ops, api.WriteOptions{}))
+		},
+		"memories": func(ctx context.Context, co *Coordinator) error {
+			return testutil.ErrOf(co.StoreMemories(ctx, "c", manyMemories(100, 16), nil, api.WriteOptions{}))
+		},
+		"memories with a plan": func(ctx context.Context, co *Coordinator) error {
+			return testutil.ErrOf(co.StoreMemories(ctx, "c", manyMemories(100, 16), refreshes, keyed))
+		},
+		"pin": func(ctx context.Context, co *Coordinator) error {
+			return testutil.ErrOf(co.PinMemories(ctx, "c", firstIDs(12), true))
+		},
+		"forget": func(ctx context.Context, co *Coordinator) error {
+			all := api.MemorySelector{AllUsers: true, Filter: filterFrom(t, `{"must_not":{"is_empty":{"key":"text"}}}`)}
+			return testutil.ErrOf(co.ForgetMemories(ctx, "c", all))
+		},
+	}
+
+	f := func(shards int, distributed bool) {
+		for name, write := range writes {
+			t.Run(fmt.Sprintf("%s, %d shards, distributed %t", name, shards, distributed), func(t *testing.T) {
+				want := "without effect"
+				for commands := 0; ; commands++ {
+					co := newInterruptedEngine(t, shards, distributed)
+					err := write(allowing(t.Context(), commands, errNotAccepted), co)
+					if err == nil && commands > 0 {
+						return
+					}
+
+					if !strings.Contains(fmt.Sprint(err), want) {
+						t.Fatalf("after %d commands: %v, want %q", commands, err, want)
+					}
+					want = outcomeUnknown
+				}
+			})
+		}
+	}
+	f(1, false)
+	f(3, false)
+	f(3, true)
+}
+
+// TestOverloadAfterAPart checks that a write gets no 429 after a command of it was applied.
+func TestOverloadAfterAPart(t *testing.T) {
+	t.Parallel()
+	f := func(commands int, want api.Kind) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) {
+			b := newLimitedBench(t, 1, 1000)
+			ctx := allowing(t.Context(), commands, api.Errorf(api.KindOverloaded, "the log is full"))
+
+			_, err := b.engine.Write(ctx, "c", []api.Operation{upsertFirst(100, `{}`)}, api.WriteOptions{})
+			if api.KindOf(err) != want {
+				t.Errorf("after %d commands: %v, want the kind %s", commands, err, want)
+			}
+		})
+	}
+	f(0, api.KindOverloaded)
+	f(1, api.KindTimeout)
+}
+
+// TestUnknownPartCounts lets one shard refuse its part, while the outcome in another is unknown.
+func TestUnknownPartCounts(t *testing.T) {
+	t.Parallel()
+	_, err := asOneWrite(t.Context(), func(ctx context.Context) (int, error) {
+		notePart(ctx, errNotAccepted)
+		notePart(ctx, api.Errorf(api.KindTimeout, "the outcome is unknown, the write may still take effect"))
+		return 0, errNotAccepted
+	})
+	if !strings.Contains(err.Error(), outcomeUnknown) {
+		t.Errorf("got %v, want %q", err, outcomeUnknown)
+	}
+}
