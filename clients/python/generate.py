@@ -107,6 +107,7 @@ def write_sync() -> None:
         f"Async{name}": name for name in ("Tasks", "Queues", "Agents", "States", "Schedules", "Flags", "Memories")
     }
     names |= {"async_while_alive": "while_alive", "aembed_query": "embed_query", "aembed_documents": "embed_documents"}
+    names |= {"async_read_file": "read_file"}
     names |= {"asyncio": "time", "aclose": "close", "aread": "read", "aiter_bytes": "iter_bytes"}
     rule = unasync.Rule(str(PACKAGE / "_async"), str(PACKAGE / "_sync"), additional_replacements=names)
     unasync.unasync_files([str(path) for path in sorted((PACKAGE / "_async").glob("*.py"))], [rule])

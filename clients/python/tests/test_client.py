@@ -383,6 +383,23 @@ def test_upload(client: vectord.Client) -> None:
 
 
 @needs_model
+def test_upload_leaves_the_loop_free(server: vectord.Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    readers = []
+
+    def read_bytes(_: Path) -> bytes:
+        readers.append(threading.current_thread())
+        return b"Tea."
+
+    async def main() -> None:
+        async with vectord.AsyncClient(server.url) as client:
+            assert (await client.documents("async-uploads").upload("tea.txt")).status == "created"
+
+    monkeypatch.setattr(Path, "read_bytes", read_bytes)
+    asyncio.run(main())
+    assert readers and threading.current_thread() not in readers
+
+
+@needs_model
 def test_documents(client: vectord.Client) -> None:
     documents = client.documents("handbook")
     documents.create()

@@ -1,9 +1,11 @@
-"""The fields of new documents."""
+"""The fields and files of new documents."""
 
 from __future__ import annotations
 
+import asyncio
 import datetime
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any, Literal, Required, TypedDict
 
 
@@ -25,3 +27,12 @@ class NewDocument(DocumentOptions, total=False):
 
     name: Required[str]
     text: str
+
+
+def read_file(path: Path) -> bytes:
+    return path.read_bytes()
+
+
+async def async_read_file(path: Path) -> bytes:
+    """Reads in a thread, because a large file or a slow disk would hold up the event loop."""
+    return await asyncio.to_thread(read_file, path)

@@ -11,7 +11,7 @@ from typing import Any, Unpack
 import msgspec
 
 from .. import _json, _requests, models
-from .._documents import DocumentOptions, NewDocument
+from .._documents import DocumentOptions, NewDocument, async_read_file
 from .._json import time_text
 from .._memories import BATCH_MAX, batches
 from .memories import BUILT_IN_MODEL_SIZE, create_collection
@@ -103,7 +103,8 @@ class AsyncDocuments:
         """
         if not isinstance(file, bytes):
             path = pathlib.Path(file)
-            name, file = name or path.name, path.read_bytes()
+            name = name or path.name
+            file = await async_read_file(path)
         if name is None:
             raise TypeError("the content of a file needs a name, such as 'manual.pdf'")
 
