@@ -58,8 +58,8 @@ func raceLanes() [][]part {
 // fullLanes returns the lanes for the slow tests. packages are those of the quick tests.
 //
 // The first lane computes all the time, and the second waits for servers more and more. Together
-// they have an hour on two cores. More rounds of the same test belong in `make chaos`, `make soak`
-// or `make fuzz`.
+// they take about three hours on two cores. More rounds of the same test belong in `make chaos`,
+// `make soak` or `make fuzz`.
 func fullLanes(packages []string) [][]part {
 	// The race detector sees nothing of the servers that these tests start as processes.
 	inProcess := slices.DeleteFunc(slices.Clone(packages), func(dir string) bool { return dir == "test/crash" })
