@@ -14,7 +14,8 @@ import (
 
 var errNotAccepted = api.Errorf(api.KindTimeout, "not accepted, and without effect")
 
-// allowance is how many more commands all fieldLogs together accept from one request.
+// allowance is how many more commands all fieldLogs together accept from one request. A cutLog
+// counts for only one log, and also counts the commands of background work.
 type allowance struct {
 	left    atomic.Int64
 	refusal error
@@ -102,7 +103,7 @@ func TestInterruptedWriteSaysSo(t *testing.T) {
 					if !strings.Contains(fmt.Sprint(err), want) {
 						t.Fatalf("after %d commands: %v, want %q", commands, err, want)
 					}
-					want = outcomeUnknown
+					want = "the outcome is unknown"
 				}
 			})
 		}
@@ -115,20 +116,20 @@ func TestInterruptedWriteSaysSo(t *testing.T) {
 // TestOverloadAfterAPart checks that a write gets no 429 after a command of it was applied.
 func TestOverloadAfterAPart(t *testing.T) {
 	t.Parallel()
-	f := func(commands int, want api.Kind) {
+	f := func(commands int, kind api.Kind, text string) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) {
 			b := newLimitedBench(t, 1, 1000)
 			ctx := allowing(t.Context(), commands, api.Errorf(api.KindOverloaded, "the log is full"))
 
 			_, err := b.engine.Write(ctx, "c", []api.Operation{upsertFirst(100, `{}`)}, api.WriteOptions{})
-			if api.KindOf(err) != want {
-				t.Errorf("after %d commands: %v, want the kind %s", commands, err, want)
+			if api.KindOf(err) != kind || !strings.Contains(fmt.Sprint(err), text) {
+				t.Errorf("after %d commands: %v, want the kind %s and %q", commands, err, kind, text)
 			}
 		})
 	}
-	f(0, api.KindOverloaded)
-	f(1, api.KindTimeout)
+	f(0, api.KindOverloaded, "the log is full")
+	f(1, api.KindTimeout, "the outcome is unknown")
 }
 
 // TestUnknownPartCounts lets one shard refuse its part, while the outcome in another is unknown.
@@ -139,7 +140,7 @@ func TestUnknownPartCounts(t *testing.T) {
 		notePart(ctx, api.Errorf(api.KindTimeout, "the outcome is unknown, the write may still take effect"))
 		return 0, errNotAccepted
 	})
-	if !strings.Contains(err.Error(), outcomeUnknown) {
-		t.Errorf("got %v, want %q", err, outcomeUnknown)
+	if want := "the outcome is unknown"; !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
 	}
 }
