@@ -55,7 +55,7 @@ func raceLanes() [][]part {
 	return [][]part{{races(packages, slices.Concat(sequentialTests, slowRaces))}}
 }
 
-// fullLanes returns the lanes for the slow tests. packages are those of the quick tests.
+// fullLanes returns the lanes for the slow tests. packages lists the packages with quick tests.
 //
 // The first lane computes all the time, and the second waits for servers more and more. Together
 // they take about three hours on two cores. More rounds of the same test belong in `make chaos`,
