@@ -48,6 +48,34 @@ type Error struct {
 	Text       string
 	RetryAfter time.Duration // only with KindOverloaded: when a retry may succeed
 	Code       Code          // more precise than Kind; empty if Kind says enough
+	Effect     Effect        // whether the request may have changed something nevertheless
+}
+
+// Effect says whether a failed request may have changed something. It holds for the whole request.
+type Effect uint8
+
+// The effects of failed requests.
+const (
+	EffectNone    Effect = iota // nothing has changed, and nothing will
+	EffectUnknown               // some or all of the request may have taken effect, or may still do so
+)
+
+// String returns the name that the effect has in responses: "none" or "unknown".
+func (e Effect) String() string {
+	if e == EffectNone {
+		return "none"
+	}
+	return "unknown"
+}
+
+// EffectOf returns the effect of the request that has failed with err, which may be wrapped. An
+// error that is no *Error promises nothing, so its effect is unknown.
+func EffectOf(err error) Effect {
+	var e *Error
+	if errors.As(err, &e) {
+		return e.Effect
+	}
+	return EffectUnknown
 }
 
 // Code identifies an error more precisely than its Kind, for programs.
