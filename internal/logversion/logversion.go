@@ -19,8 +19,11 @@ const (
 	// First has all commands of the first release.
 	First = 13
 
+	// Second has the commands of the second release.
+	Second = 14
+
 	// Newest is the last version in this list.
-	Newest = First
+	Newest = Second
 )
 
 // OldestLog is the lowest version whose commands this program applies, and whose data it reads. A
