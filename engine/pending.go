@@ -15,6 +15,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -39,10 +40,11 @@ type pendingWrites struct {
 	applied []pendingWrite // as of the last entry; only Apply uses it
 	changes broadcast      // sent when shown has changed
 
+	turns admission.Turns[uint32] // of the writes that wait for room, by collection
+
 	mu    sync.Mutex     // guards the fields below
 	shown []pendingWrite // as of the last commit; replaced, never changed
 	ended []endedWrite
-	lines map[lineKey]*roomLine // of the writes that wait for room
 }
 
 type pendingWrite struct {

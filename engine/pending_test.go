@@ -140,8 +140,8 @@ func TestBurstOfPendingWrites(t *testing.T) {
 		if ids[writes] > ids[api.MaxPendingWrites+1] {
 			t.Error("the quiet tenant has waited for more than one write of the loud one")
 		}
-		if len(b.db.pending.lines) > 0 {
-			t.Errorf("%d lines are left", len(b.db.pending.lines))
+		if !b.db.pending.turns.Idle() {
+			t.Error("lines are left")
 		}
 	})
 }

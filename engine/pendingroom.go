@@ -4,17 +4,14 @@ import (
 	"context"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 )
 
 // The number of pending writes is limited, because every later write tests their filters. A write
-// that finds no room waits for it. Each tenant of a collection has a line, and the first writes of
-// these lines wait in the collection's line. Only the first write there proposes its command. So
-// tenants take turns, and thousands of waiting writes do not fill the log with refusals.
+// that finds no room waits for it. The tenants of a collection take turns, and only the write whose
+// turn it is proposes its command. So thousands of waiting writes do not fill the log with refusals.
 
 const (
 	// pendingMax and pendingBytesMax bound the pending writes of all collections of a DB, which
@@ -53,31 +50,14 @@ func errNoRoomInTime() error {
 		"the write by filter has waited in vain for earlier ones to end: repeat it with a longer timeout")
 }
 
-type lineKey struct {
-	collection uint32
-	tenant     string
-	ofAll      bool // the line of the collection, and not of a tenant
-}
-
-// roomLine has writes that wait for room, in the order of their arrival.
-type roomLine struct {
-	first  *semaphore.Weighted // held by the write whose turn it is
-	writes int                 // guarded by pendingWrites.mu
-}
-
 // whenThereIsRoom calls propose when a collection has room for another pending write, and again
 // while propose returns an error of KindOverloaded. It gives up when ctx ends.
 func (db *DB) whenThereIsRoom(ctx context.Context, collection uint32, propose func() error) error {
-	own := lineKey{collection: collection, tenant: reqctx.Tenant(ctx)}
-	for _, key := range []lineKey{own, {collection: collection, ofAll: true}} {
-		line, leave := db.pending.join(key)
-		defer leave()
-
-		if !line.first.TryAcquire(1) && line.first.Acquire(ctx, 1) != nil {
-			return errNoRoomInTime()
-		}
-		defer line.first.Release(1)
+	leave, err := db.pending.turns.Enter(ctx, collection, reqctx.Tenant(ctx))
+	if err != nil {
+		return errNoRoomInTime()
 	}
+	defer leave()
 
 	for {
 		if err := db.awaitRoom(ctx, collection); err != nil {
@@ -88,30 +68,6 @@ func (db *DB) whenThereIsRoom(ctx context.Context, collection uint32, propose fu
 		}
 		if service.Sleep(ctx, roomBackoff) != nil {
 			return errNoRoomInTime()
-		}
-	}
-}
-
-// join returns a line, which exists until all its writes have called leave.
-func (p *pendingWrites) join(key lineKey) (line *roomLine, leave func()) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	if p.lines == nil {
-		p.lines = map[lineKey]*roomLine{}
-	}
-	if p.lines[key] == nil {
-		p.lines[key] = &roomLine{first: semaphore.NewWeighted(1)}
-	}
-	line = p.lines[key]
-	line.writes++
-
-	return line, func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-
-		if line.writes--; line.writes == 0 {
-			delete(p.lines, key)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func (m *Manager) forgetByID(ctx context.Context, collection string, s api.Memor
 		return m.Engine.ForgetMemories(ctx, collection, s)
 	}
 	// Two deletions must not leave their tombstones with each other's messages.
-	unlock, err := m.owners.lock(ctx, "tombstones of "+m.ResolveAlias(collection))
+	unlock, err := m.owners.Lock(ctx, "tombstones of "+m.ResolveAlias(collection))
 	if err != nil {
 		return 0, err
 	}

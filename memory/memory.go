@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/models/llm"
@@ -61,7 +62,7 @@ type Manager struct {
 	Engine
 	o Options
 
-	owners keyedMutex // held while Remember decides which messages are new, and stores them
+	owners admission.Locks[string] // held while Remember decides which messages are new, and stores them
 	// forgetting keeps a task from storing facts about messages that are deleted meanwhile. Each
 	// deletion holds one permit. A task holds all while it checks its messages and completes.
 	forgetting *semaphore.Weighted

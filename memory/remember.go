@@ -55,7 +55,7 @@ func (m *Manager) Remember(ctx context.Context, collection string, c api.Convers
 
 	job := job{Collection: collection, Scope: c.Scope, Owner: ownerOf(c.Scope, by.Bound), Author: by.Author,
 		TimeZone: c.TimeZone, Instructions: c.Instructions, AgentOnly: by.Bound.AgentID != ""}
-	unlock, err := m.owners.lock(ctx, job.key())
+	unlock, err := m.owners.Lock(ctx, job.key())
 	if err != nil {
 		return r, err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer/convert"
+	"github.com/vectord/vectord/internal/admission"
 )
 
 // outputBytesMax is the size of the longest text, if JSON must escape each of its bytes.
@@ -25,7 +26,7 @@ const outputBytesMax = 6*api.MaxDocumentTextBytes + 1<<20
 type Converter struct {
 	command []string
 	budget  *budget
-	turns   *turns
+	turns   *admission.Turns[struct{}] // at the only resource, the processes
 
 	waitTimeout, readTimeout time.Duration
 }
@@ -33,7 +34,7 @@ type Converter struct {
 // NewConverter returns a Converter whose processes run a command, which must call Serve.
 func NewConverter(command []string, server Memory) *Converter {
 	b := newBudget(server, runtime.GOMAXPROCS(0))
-	return &Converter{command: command, budget: b, turns: newTurns(b.processes),
+	return &Converter{command: command, budget: b, turns: admission.NewTurns[struct{}](b.processes),
 		waitTimeout: api.DocumentFileWait, readTimeout: api.DocumentFileTimeout}
 }
 
@@ -45,7 +46,7 @@ func (c *Converter) Convert(ctx context.Context, client string, f api.DocumentFi
 		Text: fmt.Sprintf("the server has been reading other files for %v", c.waitTimeout)}
 	waiting, cancel := context.WithTimeoutCause(ctx, c.waitTimeout, busy)
 	defer cancel()
-	leave, err := c.turns.enter(waiting, client)
+	leave, err := c.turns.Enter(waiting, struct{}{}, client)
 	if err != nil {
 		return api.NewDocument{}, err
 	}

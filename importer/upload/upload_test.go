@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -113,7 +114,7 @@ func TestBadFilesCostOnlyTheirProcess(t *testing.T) {
 		if err == nil || api.KindOf(err) != wantKind || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v of kind %v, want %q of kind %v", err, api.KindOf(err), want, wantKind)
 		}
-		if len(c.turns.permits)+len(c.turns.clients) > 0 || c.budget.granted != 0 {
+		if !c.turns.Idle() || c.budget.granted != 0 {
 			t.Errorf("after %q, the turn or the memory is still taken", want)
 		}
 	}
@@ -151,11 +152,11 @@ func TestProcessesStayWithinTheirMemory(t *testing.T) {
 
 func TestQuietClientWaitsForOneFileOfEachOther(t *testing.T) {
 	testutil.Bubble(t, func(t *testing.T) {
-		turns := newTurns(2)
+		turns := admission.NewTurns[struct{}](2)
 		entered, finish := make(chan string, 100), make(chan struct{})
 		for _, client := range slices.Concat(slices.Repeat([]string{"a"}, 10), slices.Repeat([]string{"b"}, 10), []string{"quiet"}) {
 			go func() {
-				leave, _ := turns.enter(context.Background(), client)
+				leave, _ := turns.Enter(context.Background(), struct{}{}, client)
 				entered <- client
 				<-finish
 				leave()
@@ -179,8 +180,8 @@ func TestQuietClientWaitsForOneFileOfEachOther(t *testing.T) {
 
 		close(finish)
 		synctest.Wait()
-		if len(turns.clients) > 0 {
-			t.Errorf("got %d clients at the end, want none", len(turns.clients))
+		if !turns.Idle() {
+			t.Error("got clients at the end, want none")
 		}
 	})
 }

@@ -21,6 +21,8 @@
 // it waits for the log or for another node.
 //
 // Texts wait for the sentence encoders in queues of their own: see Gate.Embed.
+//
+// Requests that wait for each other, and not for a processor, use Locks and Turns.
 package admission
 
 import (

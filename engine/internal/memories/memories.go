@@ -14,6 +14,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/admission"
 )
 
 // Memories reads and changes the memories that a Reader sees. Any goroutine may call its methods.
@@ -26,12 +27,12 @@ type Memories struct {
 	reader  *query.Reader
 	metrics *Metrics
 	pending func(collection uint32) []*shard.Pending
-	locks   *locks
+	locks   admission.Locks[lockKey]
 	scales  sync.Map // scaleKey → relevance.Scale
 }
 
 // New returns the Memories that r reads. The function pending returns the pending writes of a
 // collection.
 func New(r *query.Reader, metrics *Metrics, pending func(collection uint32) []*shard.Pending) *Memories {
-	return &Memories{reader: r, pending: pending, metrics: metrics, locks: newLocks()}
+	return &Memories{reader: r, pending: pending, metrics: metrics}
 }
