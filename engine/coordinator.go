@@ -35,6 +35,9 @@ type CoordinatorOptions struct {
 	AwaitDelivered func(ctx context.Context, log uint32) error
 	// Quotas limit the points and the bytes of tenants. nil: there are none.
 	Quotas *quota.Tenants
+	// MemoryKeywords are the payload paths by which the layers above filter memories. They get
+	// keyword indexes together with the indexes that the engine itself needs for memories.
+	MemoryKeywords []string
 }
 
 // Coordinator serves the requests of a node's clients. It validates them, enforces strict mode,
@@ -54,6 +57,7 @@ type Coordinator struct {
 	sizes            sizeBounds
 	quotas           *quota.Tenants
 	accounts         accounts
+	memoryKeywords   []string
 	indexingMemories atomic.Bool // see indexMemoriesSoon
 
 	slow      monitor.SlowLog
@@ -76,7 +80,7 @@ func NewCoordinator(db *DB, o CoordinatorOptions) (*Coordinator, error) {
 		return nil, err
 	}
 	return &Coordinator{db: db, catalog: db.catalog, reader: reader, process: db.process, fanout: f,
-		memories: m, snapshotter: snapshots, quotas: o.Quotas}, nil
+		memories: m, snapshotter: snapshots, quotas: o.Quotas, memoryKeywords: o.MemoryKeywords}, nil
 }
 
 // Ready returns nil if the node can serve requests.

@@ -206,7 +206,7 @@ func (co *Coordinator) embedMemories(ctx context.Context, w *memories.Write, ups
 		return err
 	}
 
-	if err := co.createMissing(ctx, col, memoryIndexesOf(col)); err != nil {
+	if err := co.createMissing(ctx, col, memoryIndexesOf(col, co.memoryKeywords...)); err != nil {
 		return err
 	}
 	w.SetPoints(ops[0].Points)

@@ -23,7 +23,7 @@ type payloadIndex struct {
 const supersededByKey = "superseded_by"
 
 // memoryIndexes are the payload indexes of memories, besides those on their scopes. Lists are
-// ordered by the first. With the others, the filters of a search or a recall read no payloads.
+// ordered by the first. With the others, the filters of a search read no payloads.
 var memoryIndexes = []payloadIndex{
 	{memories.CreatedPath, api.FieldDatetime},
 	{"kind", api.FieldKeyword},
@@ -31,23 +31,26 @@ var memoryIndexes = []payloadIndex{
 	{"valid_from", api.FieldDatetime},
 	{"valid_to", api.FieldDatetime},
 	{"pinned", api.FieldBool},
-	{"sources", api.FieldKeyword},
-	{"metadata.overrides", api.FieldKeyword},
-	{"metadata.message_key", api.FieldKeyword},
-	{"metadata.answers", api.FieldKeyword},
 }
 
-// memoryIndexesOf returns the payload indexes that the memories of a collection should have. If one
-// of the scope fields already has an index, the other scope fields get none.
-func memoryIndexesOf(col *catalog.Collection) []payloadIndex {
-	var scopes []payloadIndex
+// memoryIndexesOf returns the payload indexes that the memories of a collection should have, with
+// keyword indexes on further paths. If one of the scope fields already has an index, the other scope
+// fields get none.
+func memoryIndexesOf(col *catalog.Collection, keywords ...string) []payloadIndex {
+	var wanted []payloadIndex
 	for _, key := range (api.MemoryScope{}).Keys() {
 		if col.Fields.ByName(key.Path) != nil {
-			return memoryIndexes
+			wanted = nil
+			break
 		}
-		scopes = append(scopes, payloadIndex{key.Path, api.FieldKeyword})
+		wanted = append(wanted, payloadIndex{key.Path, api.FieldKeyword})
 	}
-	return append(scopes, memoryIndexes...)
+
+	wanted = append(wanted, memoryIndexes...)
+	for _, path := range keywords {
+		wanted = append(wanted, payloadIndex{path, api.FieldKeyword})
+	}
+	return wanted
 }
 
 // missingIndexes returns the wanted payload indexes whose paths have none. It returns nil if the
@@ -88,7 +91,7 @@ const (
 // The read does not wait, because the log may have no majority.
 func (co *Coordinator) indexMemoriesSoon(name string) {
 	col, err := co.catalog.View(name)
-	if err != nil || len(missingIndexes(col, memoryIndexesOf(col))) == 0 {
+	if err != nil || len(missingIndexes(col, memoryIndexesOf(col, co.memoryKeywords...))) == 0 {
 		return
 	}
 	if co.db.ready() != nil || !co.indexingMemories.CompareAndSwap(false, true) {
@@ -102,7 +105,7 @@ func (co *Coordinator) indexMemoriesSoon(name string) {
 
 		err := co.db.AdmitDisk()
 		if err == nil {
-			err = co.createMissing(limited, col, memoryIndexesOf(col))
+			err = co.createMissing(limited, col, memoryIndexesOf(col, co.memoryKeywords...))
 		}
 		if err != nil { // reads work without the indexes, and a later one tries again
 			_ = service.Sleep(ctx, indexCreationBackoff)

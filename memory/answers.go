@@ -203,7 +203,7 @@ func (r *recall) findOtherAnswers(ctx context.Context, f *findings) error {
 		return nil
 	}
 
-	answers, err := r.list(ctx, hitsMax, namesAny("metadata.answers", slices.Collect(maps.Keys(best))))
+	answers, err := r.list(ctx, hitsMax, namesAny(answersPath, slices.Collect(maps.Keys(best))))
 	for _, answer := range answers {
 		id := originOf(answer.memory).Answers
 		if id == nil || best[*id] == nil || r.isTheQuestion(answer) {

@@ -19,7 +19,6 @@ import (
 // with another session. So a message also gets a key in its metadata, which stays the same.
 
 const (
-	keyPath = "metadata.message_key"
 	// An id of uniqueIDBytesMin or more is unique among the chats of a user. A shorter one may be a
 	// position, so it counts only within a session.
 	uniqueIDBytesMin = 16

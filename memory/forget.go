@@ -186,7 +186,7 @@ func (m *Manager) forgetFactsOfScope(ctx context.Context, collection string, s *
 func (m *Manager) forgetFacts(ctx context.Context, collection string, messages []api.Memory) (deleted int, err error) {
 	for scope, ofScope := range byScope(messages) {
 		sources := idsOf(ofScope)
-		filter := &api.Filter{Must: []api.Condition{exactly("scope.agent_id", scope.AgentID), namesAny("sources", sources)}}
+		filter := &api.Filter{Must: []api.Condition{exactly("scope.agent_id", scope.AgentID), namesAny(sourcesPath, sources)}}
 		if slices.ContainsFunc(sources, isRounded) { // then the filter may match other facts too
 			facts, err := factsFrom(ctx, m.Engine, collection, scope.UserID, sources)
 			if err != nil {

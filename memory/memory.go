@@ -235,7 +235,7 @@ func isRounded(id api.PointID) bool { return !id.IsUUID() && id.Number() > math.
 func factsFrom(ctx context.Context, from backend.Memories, collection, user string,
 	messages []api.PointID) (ids []api.PointID, err error) {
 	list := api.MemoryList{Scope: api.MemoryScope{UserID: user}, IncludeSuperseded: new(true), Limit: api.MaxMemories,
-		Filter: &api.Filter{Must: []api.Condition{namesAny("sources", messages)}}, Select: api.Selection{Payload: true}}
+		Filter: &api.Filter{Must: []api.Condition{namesAny(sourcesPath, messages)}}, Select: api.Selection{Payload: true}}
 	isWanted := func(source api.PointID) bool { return slices.Contains(messages, source) }
 
 	for {

@@ -32,7 +32,7 @@ func overriders(ctx context.Context, from backend.Memories, collection string, l
 	if len(memories) == 0 {
 		return nil, nil
 	}
-	filter := &api.Filter{Must: []api.Condition{namesAny("metadata.overrides", idsOf(memories))}}
+	filter := &api.Filter{Must: []api.Condition{namesAny(overridesPath, idsOf(memories))}}
 	if !list.Filter.Empty() {
 		filter.Must = append(filter.Must, api.Condition{Filter: list.Filter})
 	}

@@ -155,7 +155,7 @@ func visibleTo(q *api.RecallQuery) (scope api.MemoryScope, allUsers bool, visibl
 	scope, visible = api.MemoryScope{UserID: s.UserID}, all(own...)
 	if !q.OwnOnly {
 		// Messages without a user were still said by somebody, and so were their facts.
-		shared := &api.Filter{MustNot: []api.Condition{isMessage}, Must: []api.Condition{{IsEmpty: "scope.user_id"}, {IsEmpty: "sources"},
+		shared := &api.Filter{MustNot: []api.Condition{isMessage}, Must: []api.Condition{{IsEmpty: "scope.user_id"}, {IsEmpty: sourcesPath},
 			agent, noOther("scope.session_id", s.SessionID), noOther("scope.run_id", s.RunID)}}
 		scope, allUsers = api.MemoryScope{}, s.UserID != ""
 		visible = api.Condition{Filter: &api.Filter{Should: []api.Condition{visible, {Filter: shared}}}}

@@ -208,7 +208,8 @@ func (n *Node) open(c *Config) (err error) {
 func (n *Node) openReplica(c *Config, db engine.Options, tasks replica.TaskOptions, set *flags.Set,
 	member *ledger.Options, metrics prometheus.Registerer) (err error) {
 	db.SetHeapLimit = c.SetHeapLimit
-	coordinator := &engine.CoordinatorOptions{SnapshotDir: c.SnapshotDir, Backups: backups{}, Quotas: &n.quotas}
+	coordinator := &engine.CoordinatorOptions{SnapshotDir: c.SnapshotDir, Backups: backups{}, Quotas: &n.quotas,
+		MemoryKeywords: memory.IndexedPaths()}
 	if len(c.SnapshotURLs) > 0 {
 		f, err := newFetcher(c.SnapshotURLs)
 		if err != nil {
